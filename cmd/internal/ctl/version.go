@@ -1,12 +1,12 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 )
@@ -81,17 +81,9 @@ func ramdVersions(ctx context.Context, a *cli.App) ([]nodeVersion, error) {
 	if err != nil {
 		return nil, cli.ExplainError(err)
 	}
-	return versionsOf(nodes), nil
-}
-
-func versionsOf(nodes []api.NodeInfo) []nodeVersion {
 	var versions []nodeVersion
 	for _, n := range nodes {
-		version := n.Ramd
-		if version == "" {
-			version = "unknown"
-		}
-		versions = append(versions, nodeVersion{n.Name, version})
+		versions = append(versions, nodeVersion{n.Name, cmp.Or(n.Ramd, "unknown")})
 	}
-	return versions
+	return versions, nil
 }

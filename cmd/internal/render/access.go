@@ -2,7 +2,6 @@ package render
 
 import (
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"strconv"
@@ -24,8 +23,8 @@ func CreatedToken(created api.TokenResponse, style Style) string {
 	return text + ". It is not shown again."
 }
 
-// Tokens writes a table of tokens.
-func Tokens(w io.Writer, tokens []api.TokenInfo, style Style) error {
+// Tokens formats a table of tokens.
+func Tokens(tokens []api.TokenInfo, style Style) string {
 	type token = api.TokenInfo
 	t := table[token]{style: style, columns: []column[token]{
 		{title: "NAME", cell: func(t token) cell { return plain(t.Name) }},
@@ -51,11 +50,11 @@ func Tokens(w io.Writer, tokens []api.TokenInfo, style Style) error {
 			return cell{}
 		}},
 	}}
-	return t.write(w, tokens)
+	return t.format(tokens)
 }
 
-// Audit writes audit log entries in the given order. If more is set, the header is omitted.
-func Audit(w io.Writer, entries []api.AuditEntry, more bool, style Style) error {
+// Audit formats audit log entries in the given order. If more is set, the header is omitted.
+func Audit(entries []api.AuditEntry, more bool, style Style) string {
 	type entry = api.AuditEntry
 	t := table[entry]{style: style, untitled: more, columns: []column[entry]{
 		{title: "TIME", cell: func(e entry) cell { return plain(style.stamp(e.At)) }},
@@ -75,16 +74,13 @@ func Audit(w io.Writer, entries []api.AuditEntry, more bool, style Style) error 
 		}},
 		{title: "REQUEST", cell: func(e entry) cell {
 			text := strings.TrimSuffix(e.Action, ".")
-			if text == "" {
-				text = e.Method + " " + e.Path // written by an earlier version
-			}
 			if e.Result != "" {
 				text += ": " + strings.TrimSpace(e.Result)
 			}
 			return plain(text)
 		}},
 	}}
-	return t.write(w, entries)
+	return t.format(entries)
 }
 
 func hostOf(addr string) string {
@@ -94,8 +90,8 @@ func hostOf(addr string) string {
 	return addr
 }
 
-// NotifyTested writes the results of test notifications.
-func NotifyTested(w io.Writer, tested []api.NotifyTestResult, style Style) error {
+// NotifyTested formats the results of test notifications.
+func NotifyTested(tested []api.NotifyTestResult, style Style) string {
 	type test = api.NotifyTestResult
 	t := table[test]{style: style, columns: []column[test]{
 		{title: "NOTIFY", cell: func(t test) cell { return plain(t.Notify) }},
@@ -108,5 +104,5 @@ func NotifyTested(w io.Writer, tested []api.NotifyTestResult, style Style) error
 		}},
 		{title: "RESPONSE", cell: func(t test) cell { return plain(dash(oneLine(t.Response))) }},
 	}}
-	return t.write(w, tested)
+	return t.format(tested)
 }

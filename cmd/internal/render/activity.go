@@ -1,15 +1,14 @@
 package render
 
-import "github.com/ramhq/ram/reconcile/state"
+import (
+	"cmp"
 
-// Activity describes an agent's activity without naming its node, such as "cloning from a, 412 MB of 1.2 GB". from may
-// be empty.
-func Activity(a state.Activity, from string) string {
-	text := doing(a.Step)
-	if from != "" {
-		text += " from " + from
-	}
-	return text + transferred(a)
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// activity describes an agent's activity without naming its node, such as "cloning, 412 MB of 1.2 GB".
+func activity(a state.Activity) string {
+	return cmp.Or(participles[a.Step], string(a.Step)) + transferred(a)
 }
 
 // transferred returns the progress of an activity as a suffix, such as ", 412 MB of 1.2 GB, 53 MB/s, 15s left", or an
@@ -37,11 +36,4 @@ var participles = map[state.StepKind]string{
 	state.StepRetire:    "being removed from the cluster",
 	state.StepLeave:     "leaving the cluster",
 	state.StepMove:      "changing its address",
-}
-
-func doing(kind state.StepKind) string {
-	if word, ok := participles[kind]; ok {
-		return word
-	}
-	return string(kind)
 }

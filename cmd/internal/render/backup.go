@@ -2,17 +2,16 @@ package render
 
 import (
 	"fmt"
-	"io"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Backups writes a table of backups in the given order. The repository is shown if there are several.
-func Backups(w io.Writer, list []api.BackupInfo, style Style) error {
+// Backups formats a table of backups in the given order. The repository is shown if there are several.
+func Backups(list []api.BackupInfo, style Style) string {
 	type backup = api.BackupInfo
 	columns := []column[backup]{
 		{title: "ID", cell: func(b backup) cell {
@@ -30,12 +29,11 @@ func Backups(w io.Writer, list []api.BackupInfo, style Style) error {
 		{title: "VERIFIED", cell: func(b backup) cell { return verified(b, style) }},
 		{title: "NOTE", cell: backupNote},
 	}
-	several := slices.ContainsFunc(list, func(b backup) bool { return b.Repository != list[0].Repository })
-	if several {
+	if slices.ContainsFunc(list, func(b backup) bool { return b.Repository != list[0].Repository }) {
 		repository := column[backup]{title: "REPOSITORY", cell: func(b backup) cell { return plain(b.Repository) }}
 		columns = slices.Insert(columns, 0, repository)
 	}
-	return table[backup]{style: style, columns: columns}.write(w, list)
+	return table[backup]{style: style, columns: columns}.format(list)
 }
 
 func backupNote(b api.BackupInfo) cell {
@@ -83,8 +81,8 @@ func verified(b api.BackupInfo, style Style) cell {
 	return cell{text: "never", ink: faint}
 }
 
-// Backup writes the details of one backup. If objects is set, it also lists the stored objects.
-func Backup(w io.Writer, b api.BackupDetail, objects bool, style Style) error {
+// Backup formats the details of one backup. If objects is set, it also lists the stored objects.
+func Backup(b api.BackupDetail, objects bool, style Style) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "Backup %s%s\n", style.Bold(b.ID), in(b.Repository))
 	if b.Invalid != "" {
@@ -103,12 +101,9 @@ func Backup(w io.Writer, b api.BackupDetail, objects bool, style Style) error {
 		fmt.Fprintf(&out, "  %-10s  %s\n", line.name, line.text)
 	}
 	if objects {
-		if err := backupObjects(&out, b.Objects, style); err != nil {
-			return err
-		}
+		out.WriteString("\n" + backupObjects(b.Objects, style))
 	}
-	_, err := io.WriteString(w, out.String())
-	return err
+	return out.String()
 }
 
 func in(repository string) string {
@@ -165,7 +160,7 @@ func addedText(b api.BackupInfo) string {
 }
 
 func storedAs(b api.BackupInfo) string {
-	text := count(b.Parts, "part")
+	text := state.Count(b.Parts, "part")
 	if b.Compression != "" {
 		text += ", compression " + b.Compression
 	}
@@ -189,17 +184,12 @@ func verifiedText(b api.BackupInfo, style Style) string {
 	if p.Pages > 0 {
 		text += fmt.Sprintf(", %d page checksums verified", p.Pages)
 	}
-	if p.Indexes > 0 {
-		text += fmt.Sprintf(", %s verified", pick(p.Indexes, "index", "indexes"))
+	if p.Indexes > 1 {
+		text += fmt.Sprintf(", %d indexes verified", p.Indexes)
+	} else if p.Indexes == 1 {
+		text += ", 1 index verified"
 	}
 	return text
-}
-
-func pick(n int64, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return strconv.FormatInt(n, 10) + " " + many
 }
 
 // reachLines describes the recoverable range in at most two lines.
@@ -209,7 +199,8 @@ func reachLines(r *api.RecoveryRange, style Style) []namedLine {
 	}
 	lines := []namedLine{{"restorable", RecoveryRange(*r, style)}}
 	if r.Gap != "" {
-		lines = append(lines, namedLine{"", style.Bad(gapText(r.Gap))})
+		gap := "not to a later time, because WAL file " + oneLine(r.Gap) + " is missing, although later ones exist"
+		lines = append(lines, namedLine{"", style.Bad(gap)})
 	}
 	return lines
 }
@@ -227,12 +218,7 @@ func RecoveryRange(r api.RecoveryRange, style Style) string {
 		style.stamp(r.Until), lsnText(r.To), timelineText(r.Timeline))
 }
 
-func gapText(gap string) string {
-	return "not to a later time, because WAL file " + oneLine(gap) + " is missing, although later ones exist"
-}
-
-func backupObjects(out *strings.Builder, objects []api.BackupObject, style Style) error {
-	out.WriteString("\n")
+func backupObjects(objects []api.BackupObject, style Style) string {
 	type object = api.BackupObject
 	t := table[object]{style: style, indent: "  ", columns: []column[object]{
 		{title: "OBJECT", cell: func(o object) cell { return plain(oneLine(o.Name)) }},
@@ -240,5 +226,5 @@ func backupObjects(out *strings.Builder, objects []api.BackupObject, style Style
 		{title: "IN REPO", right: true, cell: func(o object) cell { return plain(o.Stored.Human()) }},
 		{title: "SHA-256", cell: func(o object) cell { return plain(o.SHA256) }},
 	}}
-	return t.write(out, objects)
+	return t.format(objects)
 }

@@ -68,7 +68,7 @@ func archiveBacklog(a *state.ArchiveReport) string {
 	}
 	text := "no WAL is waiting"
 	if a.Backlog > 0 {
-		text = fmt.Sprintf("%s of WAL (%s) not archived yet, the oldest for %s", count(a.Backlog, "file"), a.Bytes.Human(), Age(a.Oldest))
+		text = fmt.Sprintf("%s of WAL (%s) not archived yet, the oldest for %s", state.Count(a.Backlog, "file"), a.Bytes.Human(), Age(a.Oldest))
 	}
 	if a.Failure != "" {
 		text += fmt.Sprintf("; failing for %s: %s", Age(a.Failing), oneLine(a.Failure))

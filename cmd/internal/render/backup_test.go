@@ -1,8 +1,6 @@
 package render
 
 import (
-	"bytes"
-	"io"
 	"strings"
 	"testing"
 	"time"
@@ -19,15 +17,6 @@ var (
 	noon  = time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC)
 	atTwo = Style{Now: noon.Add(2 * time.Hour)}
 )
-
-func rendered(t *testing.T, write func(io.Writer) error) string {
-	t.Helper()
-	var out bytes.Buffer
-	if err := write(&out); err != nil {
-		t.Fatal(err)
-	}
-	return out.String()
-}
 
 // daily returns a backup that finished at noon, modified by change.
 func daily(change func(*api.BackupInfo)) api.BackupInfo {
@@ -65,7 +54,7 @@ func TestBackupsMarksBrokenBackups(t *testing.T) {
 20261122T115932Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB  400 MB         2  b     1h ago
 20261122T115933Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB  400 MB         2  [2Jx  never     NOT AUTHENTIC: it was written by an earlier version of ram, without the key, or with a different key
 `
-	got := rendered(t, func(w io.Writer) error { return Backups(w, list, atTwo) })
+	got := Backups(list, atTwo)
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}
@@ -73,7 +62,7 @@ func TestBackupsMarksBrokenBackups(t *testing.T) {
 
 func TestBackupsNamesRepositoriesWhenThereAreSeveral(t *testing.T) {
 	list := []api.BackupInfo{daily(func(*api.BackupInfo) {}), daily(func(b *api.BackupInfo) { b.Repository = "offsite" })}
-	got := rendered(t, func(w io.Writer) error { return Backups(w, list, atTwo) })
+	got := Backups(list, atTwo)
 	if !strings.HasPrefix(got, "REPOSITORY  ID") || !strings.Contains(got, "\noffsite     20261122T115930Z-daily") {
 		t.Errorf("%s", got)
 	}
@@ -101,7 +90,7 @@ func TestBackupShowsVerificationAndRestorableTimes(t *testing.T) {
   OBJECT                                                   SIZE  IN REPO  SHA-256
   backups/20261122T115930Z-daily/part-00001.tar.zst.age  1.2 GB   400 MB  ab12
 `
-	if diff := cmp.Diff(want, rendered(t, func(w io.Writer) error { return Backup(w, detail, true, atTwo) })); diff != "" {
+	if diff := cmp.Diff(want, Backup(detail, true, atTwo)); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -133,7 +122,7 @@ func TestBackupReportsMissingData(t *testing.T) {
 		t.Run(rule, func(t *testing.T) {
 			detail := api.BackupDetail{BackupInfo: daily(func(*api.BackupInfo) {})}
 			c.change(&detail)
-			got := rendered(t, func(w io.Writer) error { return Backup(w, detail, false, atTwo) })
+			got := Backup(detail, false, atTwo)
 			if !strings.Contains(got, c.wantText) || strings.Contains(got, "SHA-256") {
 				t.Errorf("no %q in\n%s", c.wantText, got)
 			}
@@ -168,7 +157,7 @@ func TestJobs(t *testing.T) {
  10  delete 2 backups     b     running   2026-11-22 12:00:00   42s  ann@desk        not started yet
  11  back up daily        b     running   2026-11-22 12:00:00   42s  ann@desk        backing up, 400 MB of 1.2 GB, 50 MB/s, 17s left
 `
-	if diff := cmp.Diff(want, rendered(t, func(w io.Writer) error { return Jobs(w, jobs, atTwo) })); diff != "" {
+	if diff := cmp.Diff(want, Jobs(jobs, atTwo)); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -198,7 +187,7 @@ THIS DATA IS LOST:
   ! everything that was written after 13:00
 `
 	style := Style{Now: atTwo.Now, Zone: time.FixedZone("CET", 3600)}
-	if diff := cmp.Diff(want, rendered(t, func(w io.Writer) error { return Restore(w, "demo", resp, style) })); diff != "" {
+	if diff := cmp.Diff(want, Restore("demo", resp, style)); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -242,7 +231,7 @@ Backups
 			if diff := cmp.Diff(c.want, out.String()); diff != "" {
 				t.Error(diff)
 			}
-			whole := rendered(t, func(w io.Writer) error { return Status(w, status.Status{Backups: c.backups}, atTwo) })
+			whole := Status(status.Status{Backups: c.backups}, atTwo)
 			if !strings.Contains(whole, c.want) {
 				t.Errorf("the status does not contain the backup section:\n%s", whole)
 			}

@@ -1,6 +1,7 @@
 package render
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -130,14 +131,8 @@ func JobPhaseDone(name string, rate float64) string {
 }
 
 func phase(name string) string {
-	text := oneLine(name)
-	if words, known := phaseWords[text]; known {
-		return words
-	}
-	if text == "" {
-		return "starting"
-	}
-	return text
+	name = oneLine(name)
+	return cmp.Or(phaseWords[name], name, "starting")
 }
 
 // stored formats the size of a backup in its repository with the compression ratio, such as "412 MB (2.9 : 1)".

@@ -2,7 +2,6 @@ package render
 
 import (
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -12,26 +11,21 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Choice writes how a primary was chosen: why a new one was needed, which node was chosen, and
+// Choice formats how a primary was chosen: why a new one was needed, which node was chosen, and
 // why each node was chosen or not.
-func Choice(w io.Writer, c api.DecisionResponse, style Style) error {
+func Choice(c api.DecisionResponse, style Style) string {
 	var out strings.Builder
 	choiceHeading(&out, c.DecisionRecord, style)
 	choiceInput(&out, c.Input, c.Decision.Chosen, c.Began, style)
-	out.WriteString("\n")
-	if err := choiceNodes(&out, c.DecisionRecord, style); err != nil {
-		return err
-	}
-	_, err := io.WriteString(w, out.String())
-	return err
+	out.WriteString("\n" + choiceNodes(c.DecisionRecord, style))
+	return out.String()
 }
 
 func choiceHeading(out *strings.Builder, c state.DecisionRecord, style Style) {
 	v := c.Decision
-	switch {
-	case v.Chosen == "":
+	if v.Chosen == "" {
 		fmt.Fprintf(out, "Term %d: %s\n", v.Term, style.Bad("no primary is chosen yet"))
-	default:
+	} else {
 		fmt.Fprintf(out, "Term %d: node %s was chosen\n", v.Term, style.Bold(v.Chosen))
 	}
 	if c.Event != 0 {
@@ -131,7 +125,7 @@ func decisionNodes(c state.DecisionRecord) []decisionNode {
 	return list
 }
 
-func choiceNodes(out *strings.Builder, c state.DecisionRecord, style Style) error {
+func choiceNodes(c state.DecisionRecord, style Style) string {
 	// known builds a cell for a value that only candidates have.
 	known := func(text func(state.Candidate) string) func(decisionNode) cell {
 		return func(n decisionNode) cell {
@@ -150,7 +144,7 @@ func choiceNodes(out *strings.Builder, c state.DecisionRecord, style Style) erro
 		{title: "ZONE", cell: func(n decisionNode) cell { return plain(dash(n.zone)) }},
 		{title: "WHY", cell: func(n decisionNode) cell { return plain(oneLine(n.Reason)) }},
 	}}
-	return t.write(out, decisionNodes(c))
+	return t.format(decisionNodes(c))
 }
 
 func timelineText(t pg.Timeline) string {

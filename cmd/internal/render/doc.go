@@ -1,3 +1,3 @@
 // Package render formats plans, status, runs and events as human-readable text. The caller supplies the current time,
-// the terminal width and color support. Functions that take an io.Writer return its write errors.
+// the terminal width and color support. Tables, plans and other multi-line reports end with a newline.
 package render

@@ -2,14 +2,13 @@ package render
 
 import (
 	"cmp"
-	"io"
 
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Drift writes manual changes, one per line.
-func Drift(w io.Writer, drift []status.NodeDrift, style Style) error {
+// Drift formats manual changes, one per line.
+func Drift(drift []status.NodeDrift, style Style) string {
 	type change = status.NodeDrift
 	t := table[change]{style: style, columns: []column[change]{
 		{title: "NODE", cell: func(d change) cell { return plain(d.Node) }},
@@ -24,7 +23,7 @@ func Drift(w io.Writer, drift []status.NodeDrift, style Style) error {
 		{title: "SPEC", cell: func(d change) cell { return plain(driftWant(d.Change)) }},
 		{title: "FOUND", cell: func(d change) cell { return plain(driftSide(d.Change.Have)) }},
 	}}
-	return t.write(w, drift)
+	return t.format(drift)
 }
 
 // driftWant formats the spec's side of a manual change. SQL is not quoted, so that it can be copied.

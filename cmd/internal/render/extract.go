@@ -2,15 +2,14 @@ package render
 
 import (
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg"
 )
 
-// Extraction writes the plan of an extraction. file is the path of the dump, or empty.
-func Extraction(w io.Writer, plan api.ExtractResponse, file string, style Style) error {
+// Extraction formats the plan of an extraction. file is the path of the dump, or empty.
+func Extraction(plan api.ExtractResponse, file string, style Style) string {
 	var out strings.Builder
 	e := plan.Job.Extraction
 	fmt.Fprintf(&out, "Extract %s", style.Bold(oneLine(e.Object.String())))
@@ -35,6 +34,5 @@ func Extraction(w io.Writer, plan api.ExtractResponse, file string, style Style)
 	for _, warning := range plan.Warnings {
 		fmt.Fprintf(&out, "\n%s %s\n", style.Notice("Warning:"), oneLine(warning))
 	}
-	_, err := io.WriteString(w, out.String())
-	return err
+	return out.String()
 }

@@ -1,7 +1,6 @@
 package render
 
 import (
-	"bytes"
 	"strings"
 	"testing"
 	"time"
@@ -43,23 +42,18 @@ func TestStatusDuringAFailover(t *testing.T) {
 Warnings:
   ! SYNCHRONOUS REPLICATION IS OFF
 `
-	var out bytes.Buffer
-	if err := Status(&out, s, Style{}); err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(want, out.String()); diff != "" {
+	out := Status(s, Style{})
+	if diff := cmp.Diff(want, out); diff != "" {
 		t.Error(diff)
 	}
 	s.Paused = true
-	out.Reset()
-	if err := Status(&out, s, Style{}); err != nil || !strings.Contains(out.String(), "NO PRIMARY, and paused") {
-		t.Errorf("%v\n%s", err, out.String())
+	if out := Status(s, Style{}); !strings.Contains(out, "NO PRIMARY, and paused") {
+		t.Error(out)
 	}
 }
 
 func TestRejectedPreflightNamesNoNewPrimary(t *testing.T) {
-	var out bytes.Buffer
-	err := Preflight(&out, failover.Preview{
+	out := Preflight(failover.Preview{
 		Kind: state.KindFailover, Term: 5, InProgress: true, Primary: "a",
 		Nodes:      []failover.PreviewNode{{Node: "b", LSN: 0x5000060, Lag: 4096, Note: "it has\npromised"}, {Node: "c", Note: "its ramd does not respond"}},
 		Rejections: state.Reasons{{Message: "no node could be chosen now"}}, Warnings: []string{"run 7 is in progress"},
@@ -76,29 +70,26 @@ Warnings:
 Rejected:
   ! no node could be chosen now
 `
-	if diff := cmp.Diff(want, out.String()); err != nil || diff != "" {
-		t.Error(err, diff)
+	if diff := cmp.Diff(want, out); diff != "" {
+		t.Error(diff)
 	}
 }
 
 func TestLostStateIsListed(t *testing.T) {
 	lost := failover.LostWithPrimary(pg.PrimaryOnly{Databases: []pg.PrimaryOnlyObjects{{Database: "app", UnloggedTables: []pg.UnloggedTable{{Name: "public.cache", Size: pg.GB}}}}})
-	var preview, plan bytes.Buffer
-	if err := Preflight(&preview, failover.Preview{Kind: state.KindSwitchover, Primary: "a", To: "b", LostState: lost}, Style{}); err != nil {
-		t.Fatal(err)
-	}
+	preview := Preflight(failover.Preview{Kind: state.KindSwitchover, Primary: "a", To: "b", LostState: lost}, Style{})
 	want := `Switchover: primary a -> b
 No acknowledged write is lost, except those to unlogged tables.
 
 Lost with the old primary:
   ! content of unlogged table public.cache in database app (1.0 GB)
 `
-	if diff := cmp.Diff(want, preview.String()); diff != "" {
+	if diff := cmp.Diff(want, preview); diff != "" {
 		t.Error(diff)
 	}
-	err := Plan(&plan, reconcile.Plan{Cluster: "demo", Steps: []reconcile.Step{{ID: "restart/a"}}, LostState: lost}, Style{})
-	if want := "Lost in the restart of the primary:\n\n  ! content of unlogged table"; err != nil || !strings.Contains(plan.String(), want) {
-		t.Errorf("%v, want %q in\n%s", err, want, plan.String())
+	plan := Plan(reconcile.Plan{Cluster: "demo", Steps: []reconcile.Step{{ID: "restart/a"}}, LostState: lost}, Style{})
+	if want := "Lost in the restart of the primary:\n\n  ! content of unlogged table"; !strings.Contains(plan, want) {
+		t.Errorf("want %q in\n%s", want, plan)
 	}
 }
 
@@ -143,11 +134,8 @@ func TestChoiceWhoseRuleWasNotMet(t *testing.T) {
   NODE  DISCONNECTED  TIMELINE  LSN   PRIORITY  ZONE  WHY
   b     yes                  1  0/60       100  -     it is reachable
 `
-	var out bytes.Buffer
-	if err := Choice(&out, resp, Style{}); err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(want, out.String()); diff != "" {
+	out := Choice(resp, Style{})
+	if diff := cmp.Diff(want, out); diff != "" {
 		t.Error(diff)
 	}
 }

@@ -2,7 +2,6 @@ package render
 
 import (
 	"fmt"
-	"io"
 	"strconv"
 	"strings"
 	"time"
@@ -11,8 +10,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Jobs writes a table of jobs in the given order.
-func Jobs(w io.Writer, jobs []api.JobResponse, style Style) error {
+// Jobs formats a table of jobs in the given order.
+func Jobs(jobs []api.JobResponse, style Style) string {
 	type job = api.JobResponse
 	t := table[job]{style: style, columns: []column[job]{
 		{title: "JOB", right: true, cell: func(j job) cell { return plain(strconv.FormatUint(j.Job.ID, 10)) }},
@@ -24,7 +23,7 @@ func Jobs(w io.Writer, jobs []api.JobResponse, style Style) error {
 		{title: "BY", cell: func(j job) cell { return plain(dash(oneLine(jobOrigin(j.Job)))) }},
 		{title: "NOTE", cell: func(j job) cell { return plain(jobNote(j)) }},
 	}}
-	return t.write(w, jobs)
+	return t.format(jobs)
 }
 
 func jobState(current state.JobState) cell {

@@ -2,7 +2,6 @@ package render
 
 import (
 	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,8 +10,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Nodes writes a table of the nodes' addresses, versions and data directories.
-func Nodes(w io.Writer, nodes []api.NodeInfo, style Style) error {
+// Nodes formats a table of the nodes' addresses, versions and data directories.
+func Nodes(nodes []api.NodeInfo, style Style) string {
 	type node = api.NodeInfo
 	t := table[node]{style: style, columns: []column[node]{
 		{title: "NODE", cell: func(n node) cell { return plain(n.Name) }},
@@ -28,7 +27,7 @@ func Nodes(w io.Writer, nodes []api.NodeInfo, style Style) error {
 		{title: "RAMD", cell: func(n node) cell { return plain(dash(n.Ramd)) }},
 		{title: "DATA", cell: func(n node) cell { return plain(dash(n.DataDir)) }},
 	}}
-	return t.write(w, nodes)
+	return t.format(nodes)
 }
 
 // unlessWitness builds a cell for a value that witnesses do not have.
@@ -53,8 +52,8 @@ func number(n int) string {
 	return strconv.Itoa(n)
 }
 
-// History writes accepted revisions, oldest first.
-func History(w io.Writer, revisions []state.Revision, style Style) error {
+// History formats accepted revisions, oldest first.
+func History(revisions []state.Revision, style Style) string {
 	type revision = state.Revision
 	t := table[revision]{style: style, columns: []column[revision]{
 		{title: "REV", right: true, cell: func(r revision) cell { return plain(strconv.FormatUint(r.Number, 10)) }},
@@ -75,7 +74,7 @@ func History(w io.Writer, revisions []state.Revision, style Style) error {
 			cell:  func(r revision) cell { return plain(dash(commitOf(r).Signer)) },
 		})
 	}
-	return t.write(w, revisions)
+	return t.format(revisions)
 }
 
 // commitOf returns the commit of a revision, or the zero Commit.
@@ -86,8 +85,8 @@ func commitOf(r state.Revision) state.Commit {
 	return r.Origin.Commit
 }
 
-// RecentHistory writes the last ten revisions, newest first, for a narrow column. It shows nothing that depends on their specs.
-func RecentHistory(w io.Writer, revisions []state.Revision, style Style) error {
+// RecentHistory formats the last ten revisions, newest first, for a narrow column. It shows nothing that depends on their specs.
+func RecentHistory(revisions []state.Revision, style Style) string {
 	var out strings.Builder
 	for _, r := range slices.Backward(revisions[max(0, len(revisions)-10):]) {
 		text := "by " + r.By
@@ -99,8 +98,7 @@ func RecentHistory(w io.Writer, revisions []state.Revision, style Style) error {
 		}
 		fmt.Fprintf(&out, "%s %s %s\n", style.Bold(strconv.FormatUint(r.Number, 10)), style.Faint(style.stamp(r.At)), oneLine(text))
 	}
-	_, err := io.WriteString(w, out.String())
-	return err
+	return out.String()
 }
 
 func shortDigest(digest string) string {
@@ -108,14 +106,13 @@ func shortDigest(digest string) string {
 	return hex[:min(len(hex), 12)]
 }
 
-// Events writes one line per event, in the given order.
-func Events(w io.Writer, events []state.Event, style Style) error {
+// Events formats one line per event, in the given order.
+func Events(events []state.Event, style Style) string {
 	var out strings.Builder
 	for _, e := range events {
 		event(&out, e, style)
 	}
-	_, err := io.WriteString(w, out.String())
-	return err
+	return out.String()
 }
 
 func event(out *strings.Builder, e state.Event, style Style) {
@@ -126,13 +123,9 @@ func event(out *strings.Builder, e state.Event, style Style) {
 	case state.Failure:
 		message = style.Bad("error: " + message)
 	}
-	node := "-"
-	if e.Node != "" {
-		node = e.Node
-	}
 	reason := ""
 	if e.Reason != "" {
 		reason = style.Faint("  # " + oneLine(e.Reason))
 	}
-	fmt.Fprintf(out, "%s  %-9s  %-8s  %s%s\n", style.stamp(e.At), e.Kind, node, message, reason)
+	fmt.Fprintf(out, "%s  %-9s  %-8s  %s%s\n", style.stamp(e.At), e.Kind, dash(e.Node), message, reason)
 }

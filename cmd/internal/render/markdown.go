@@ -3,10 +3,11 @@ package render
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 const (
@@ -20,10 +21,10 @@ const (
 	noteBytes = 500
 )
 
-// PlansMarkdown writes plans as a comment for a pull request on GitHub, GitLab or Gitea: a summary, a table, and the
+// PlansMarkdown formats plans as a comment for a pull request on GitHub, GitLab or Gitea: a summary, a table, and the
 // text of each plan. Failures and destructive plans come first. The output has at most 60,000 bytes and states what it
 // omits. Text from specs appears only as code, so that it cannot add markup, mention users or run quick actions.
-func PlansMarkdown(w io.Writer, s PlanSet) error {
+func PlansMarkdown(s PlanSet) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "<!-- ramctrl plan -->\n### ramctrl plan\n\n**%s**\n\n", s.summary())
 	if s.Base != "" {
@@ -37,13 +38,12 @@ func PlansMarkdown(w io.Writer, s PlanSet) error {
 		section := markdownDetails(c, len(clusters) == 1)
 		if len(section) > room {
 			fmt.Fprintf(&out, "**Omitted for lack of space: %s.** Run `ramctrl plan` without `-o markdown` to see all.\n",
-				count(len(clusters)-i, "plan"))
+				state.Count(len(clusters)-i, "plan"))
 			break
 		}
 		out.WriteString(section)
 	}
-	_, err := io.WriteString(w, strings.TrimRight(out.String(), "\n")+"\n")
-	return err
+	return strings.TrimRight(out.String(), "\n") + "\n"
 }
 
 // urgency ranks a result for sorting. Results that a reviewer must not miss have the lowest values.
@@ -105,7 +105,7 @@ func markdownDetails(c ClusterPlan, only bool) string {
 	text = fenceLike.ReplaceAllString(text, "\n.$1")[1:]
 	if len(text) > limit {
 		kept := text[:strings.LastIndexByte(text[:limit], '\n')+1]
-		text = fmt.Sprintf("%s... %s omitted\n", kept, count(strings.Count(text[len(kept):], "\n"), "line"))
+		text = fmt.Sprintf("%s... %s omitted\n", kept, state.Count(strings.Count(text[len(kept):], "\n"), "line"))
 	}
 	name := notInName.ReplaceAllString(cmp.Or(c.Cluster, "spec"), "?")
 	return fmt.Sprintf("<details%s><summary>%s: %s</summary>\n\n%s\n\n```diff\n%s```\n\n</details>\n\n",

@@ -9,13 +9,8 @@ import (
 	"github.com/ramhq/ram/reconcile"
 )
 
-func markdown(t *testing.T, clusters ...render.ClusterPlan) string {
-	t.Helper()
-	var out strings.Builder
-	if err := render.PlansMarkdown(&out, render.NewPlanSet("main", clusters)); err != nil {
-		t.Fatal(err)
-	}
-	return out.String()
+func markdown(clusters ...render.ClusterPlan) string {
+	return render.PlansMarkdown(render.NewPlanSet("main", clusters))
 }
 
 func changedPlan(name string, attributes int, destroys string) render.ClusterPlan {
@@ -36,7 +31,7 @@ func TestMarkdownFitsIntoACommentAndKeepsDestructiveSteps(t *testing.T) {
 		"many plans":     append(many, changedPlan("last", 1, "slot x")),
 		"one large plan": {changedPlan("last", 10_000, "slot x")},
 	} {
-		text := markdown(t, clusters...)
+		text := markdown(clusters...)
 		if len(text) > 60_000 || !strings.Contains(strings.ToLower(text), "omitted") ||
 			!strings.Contains(text, "| `slot x` |") || !strings.Contains(text, "<details open><summary>last") ||
 			strings.Count(text, "```diff\n") != strings.Count(text, "\n```\n") {
@@ -47,7 +42,7 @@ func TestMarkdownFitsIntoACommentAndKeepsDestructiveSteps(t *testing.T) {
 
 func TestMarkdownShowsUntrustedTextOnlyAsCode(t *testing.T) {
 	const untrusted = "`|<b>@someone"
-	text := markdown(t,
+	text := markdown(
 		render.ClusterPlan{Path: untrusted, Outcome: render.OutcomeFailed, Error: "```\n   ````\n/label x\n" + untrusted},
 		changedPlan(untrusted, 1, untrusted+"\n```"))
 	inBlock := false

@@ -3,7 +3,6 @@ package render
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,8 +12,8 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Operations writes one line per operation.
-func Operations(w io.Writer, operations []state.Operation, style Style) error {
+// Operations formats one line per operation.
+func Operations(operations []state.Operation, style Style) string {
 	type op = state.Operation
 	t := table[op]{style: style, columns: []column[op]{
 		{title: "ID", right: true, cell: func(o op) cell { return plain(strconv.FormatUint(o.ID, 10)) }},
@@ -24,7 +23,7 @@ func Operations(w io.Writer, operations []state.Operation, style Style) error {
 		{title: "BY", cell: func(o op) cell { return plain(dash(oneLine(o.By))) }},
 		{title: "SUMMARY", cell: func(o op) cell { return plain(oneLine(o.Summary)) }},
 	}}
-	return t.write(w, operations)
+	return t.format(operations)
 }
 
 // operationState returns the outcome of a finished operation, or the phase of a running one.
@@ -40,8 +39,8 @@ func operationState(o state.Operation) cell {
 	return plain(string(o.Outcome))
 }
 
-// Operation writes an operation with its phases, steps and problems.
-func Operation(w io.Writer, r api.OperationResponse, style Style) error {
+// Operation formats an operation with its phases, steps and problems.
+func Operation(r api.OperationResponse, style Style) string {
 	var out strings.Builder
 	o, work := r.Operation, OperationWork(r)
 	fmt.Fprintf(&out, "%s: %s\n", style.Bold(Capital(o.Title())), oneLine(o.Summary))
@@ -69,8 +68,7 @@ func Operation(w io.Writer, r api.OperationResponse, style Style) error {
 	for _, p := range work.Problems {
 		line("problem", p.Text)
 	}
-	_, err := io.WriteString(w, out.String())
-	return err
+	return out.String()
 }
 
 func permits(p state.Phase) string {

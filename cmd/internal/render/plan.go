@@ -3,7 +3,6 @@ package render
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -12,41 +11,38 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Plan writes a plan for review: its changes, steps and blockers, and a one-line summary. An empty plan is a single
+// Plan formats a plan for review: its changes, steps and blockers, and a one-line summary. An empty plan is a single
 // line.
-func Plan(w io.Writer, p reconcile.Plan, style Style) error {
+func Plan(p reconcile.Plan, style Style) string {
+	if p.Empty() && len(p.Blocked) == 0 && len(p.Warnings) == 0 {
+		return fmt.Sprintf("No changes: cluster %s matches the spec (revision %d).\n", p.Cluster, p.Revision)
+	}
 	var out strings.Builder
 	r := planText{out: &out, style: style, plan: p}
-	if p.Empty() && len(p.Blocked) == 0 && len(p.Warnings) == 0 {
-		fmt.Fprintf(&out, "No changes: cluster %s matches the spec (revision %d).\n", p.Cluster, p.Revision)
-	} else {
-		r.whole()
+	if !p.Empty() {
+		r.printf("Cluster %s, %s:\n\n", style.Bold(p.Cluster), revisions(p))
 	}
-	_, err := io.WriteString(w, out.String())
-	return err
+	r.body()
+	return out.String()
 }
 
 type planText struct {
 	out   *strings.Builder
 	style Style
 	plan  reconcile.Plan
-	// untitled omits the line with the name of the cluster and its revisions.
-	untitled bool
 }
 
 func (r *planText) printf(format string, args ...any) { fmt.Fprintf(r.out, format, args...) }
 
-func (r *planText) whole() {
-	if !r.plan.Empty() && !r.untitled {
-		r.printf("Cluster %s, %s:\n\n", r.style.Bold(r.plan.Cluster), revisions(r.plan))
-	}
+// body writes the plan without its title.
+func (r *planText) body() {
 	for _, c := range r.plan.Changes {
 		r.change(c)
 	}
 	r.steps()
 	r.blocked()
-	r.list("Lost in the restart of the primary:", lostState(r.plan.LostState))
-	r.list("Warnings:", r.plan.Warnings)
+	r.list(r.style.Notice("Lost in the restart of the primary:"), lostState(r.plan.LostState))
+	r.list(r.style.Notice("Warnings:"), r.plan.Warnings)
 	r.printf("%s\n", r.style.Bold(PlanSummary(r.plan)))
 }
 
@@ -246,29 +242,21 @@ func afterNumbers(ids []string, numbers map[string]int) string {
 }
 
 func (r *planText) blocked() {
-	if len(r.plan.Blocked) == 0 {
-		return
-	}
 	head := "Blocked:"
 	if r.plan.Rejected() {
 		head = "Rejected:"
 	}
-	r.printf("%s\n\n", r.style.Bad(head))
+	var reasons []string
 	for _, b := range r.plan.Blocked {
-		r.printf("  ! %s\n", oneLine(b.Reason))
+		reasons = append(reasons, b.Reason)
 	}
-	r.printf("\n")
+	r.list(r.style.Bad(head), reasons)
 }
 
 func (r *planText) list(head string, texts []string) {
-	if len(texts) == 0 {
-		return
+	if len(texts) > 0 {
+		r.printf("%s\n\n%s\n\n", head, Alerts(texts))
 	}
-	r.printf("%s\n\n", r.style.Notice(head))
-	for _, text := range texts {
-		r.printf("  ! %s\n", oneLine(text))
-	}
-	r.printf("\n")
 }
 
 // PlanSummary summarizes a plan in one line.
@@ -285,13 +273,13 @@ func PlanSummary(p reconcile.Plan) string {
 	line := fmt.Sprintf("Plan: %d to add, %d to change, %d to destroy", s.Create, s.Update, s.Destroy)
 	var costs []string
 	if s.Clones > 0 {
-		costs = append(costs, count(s.Clones, "clone")+sized(s.Bytes))
+		costs = append(costs, state.Count(s.Clones, "clone")+sized(s.Bytes))
 	}
 	if s.Restarts > 0 {
-		costs = append(costs, count(s.Restarts, "restart"))
+		costs = append(costs, state.Count(s.Restarts, "restart"))
 	}
 	if len(costs) == 0 && len(p.Steps) > 0 {
-		costs = append(costs, count(len(p.Steps), "step"))
+		costs = append(costs, state.Count(len(p.Steps), "step"))
 	}
 	if len(costs) > 0 {
 		line += "; " + strings.Join(costs, ", ")

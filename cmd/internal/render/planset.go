@@ -3,10 +3,10 @@ package render
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // Outcome classifies the result of planning one cluster.
@@ -119,7 +119,7 @@ func (c ClusterPlan) details(style Style) string {
 	}
 	switch {
 	case c.Plan != nil:
-		(&planText{out: &out, style: style, plan: *c.Plan, untitled: true}).whole()
+		(&planText{out: &out, style: style, plan: *c.Plan}).body()
 	case c.Outcome == OutcomeDeleted:
 		out.WriteString("The spec is deleted. The cluster keeps running with its last spec; no data is destroyed.\n")
 	case c.Outcome == OutcomeUnknown:
@@ -139,15 +139,15 @@ func (s PlanSet) summary() string {
 			counts = append(counts, fmt.Sprintf("%d %s", n, outcome))
 		}
 	}
-	line := count(len(s.Clusters), "cluster") + ": " + strings.Join(counts, ", ")
+	line := state.Count(len(s.Clusters), "cluster") + ": " + strings.Join(counts, ", ")
 	if s.Restarts > 0 {
-		line += "; " + count(s.Restarts, "restart")
+		line += "; " + state.Count(s.Restarts, "restart")
 	}
 	if s.WritesInterrupted > 0 {
-		line += "; writes are interrupted in " + count(s.WritesInterrupted, "cluster")
+		line += "; writes are interrupted in " + state.Count(s.WritesInterrupted, "cluster")
 	}
 	if s.Destructive > 0 {
-		line += "; destructive changes in " + count(s.Destructive, "cluster")
+		line += "; destructive changes in " + state.Count(s.Destructive, "cluster")
 	}
 	return line + "."
 }
@@ -155,8 +155,8 @@ func (s PlanSet) summary() string {
 // offlineNote completes a sentence that begins "Compared with BASE".
 const offlineNote = ", assuming healthy clusters. No cluster was contacted."
 
-// Plans writes the plan of each cluster that is not unchanged, and a summary in one line.
-func Plans(w io.Writer, s PlanSet, style Style) error {
+// Plans formats the plan of each cluster that is not unchanged, and a summary in one line.
+func Plans(s PlanSet, style Style) string {
 	var out strings.Builder
 	for _, c := range s.Clusters {
 		if c.notable() {
@@ -167,6 +167,5 @@ func Plans(w io.Writer, s PlanSet, style Style) error {
 		fmt.Fprintf(&out, "Compared with %s%s\n", s.Base, offlineNote)
 	}
 	out.WriteString(style.Bold(s.summary()) + "\n")
-	_, err := io.WriteString(w, out.String())
-	return err
+	return out.String()
 }

@@ -16,7 +16,7 @@ type pooler struct {
 
 // statusPoolers writes a line for each PgBouncer: first those that route to the primary, then those on read_port.
 // Pooler problems appear among the warnings.
-func statusPoolers(out *strings.Builder, s status.Status, style Style) error {
+func statusPoolers(out *strings.Builder, s status.Status, style Style) {
 	var writes, reads []pooler
 	for _, n := range s.Nodes {
 		if n.Pooler != nil {
@@ -27,7 +27,7 @@ func statusPoolers(out *strings.Builder, s status.Status, style Style) error {
 		}
 	}
 	if len(writes) == 0 {
-		return nil
+		return
 	}
 	figure := func(of func(pooler) int) func(pooler) cell {
 		return func(p pooler) cell {
@@ -45,8 +45,7 @@ func statusPoolers(out *strings.Builder, s status.Status, style Style) error {
 		{title: "LONGEST WAIT", right: true, cell: poolerWait},
 		{title: "SERVER CONNECTIONS", right: true, cell: figure(func(p pooler) int { return p.Connections })},
 	}}
-	out.WriteString("\n")
-	return t.write(out, append(writes, reads...))
+	out.WriteString("\n" + t.format(append(writes, reads...)))
 }
 
 func poolerServer(p pooler) cell {

@@ -2,23 +2,19 @@ package render
 
 import (
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Preflight writes the preview of a failover or switchover.
-func Preflight(w io.Writer, p failover.Preview, style Style) error {
+// Preflight formats the preview of a failover or switchover.
+func Preflight(p failover.Preview, style Style) string {
 	var out strings.Builder
 	preflightHeading(&out, p, style)
 	if len(p.Nodes) > 0 {
-		if err := preflightNodes(&out, p, style); err != nil {
-			return err
-		}
+		out.WriteString("\n" + preflightNodes(p, style))
 	}
 	if p.Clients != "" {
 		fmt.Fprintf(&out, "\nClients: %s.\n", oneLine(p.Clients))
@@ -31,12 +27,10 @@ func Preflight(w io.Writer, p failover.Preview, style Style) error {
 	list(&out, style.Notice("Lost with the old primary:"), lostState(p.LostState))
 	list(&out, style.Notice("Warnings:"), p.Warnings)
 	list(&out, style.Bad("Rejected:"), p.Rejections.Messages())
-	_, err := io.WriteString(w, out.String())
-	return err
+	return out.String()
 }
 
 func preflightHeading(out *strings.Builder, p failover.Preview, style Style) {
-	name := map[state.FailoverKind]string{state.KindFailover: "Failover", state.KindSwitchover: "Switchover"}[p.Kind]
 	what := fmt.Sprintf("primary %s", dash(p.Primary))
 	if p.InProgress {
 		what = fmt.Sprintf("no primary, and a failover from %s is in progress (term %d)", p.Primary, p.Term)
@@ -47,11 +41,10 @@ func preflightHeading(out *strings.Builder, p failover.Preview, style Style) {
 	if !p.At.IsZero() {
 		what = fmt.Sprintf("scheduled for %s; with the cluster as it is now: %s", style.Moment(p.At), what)
 	}
-	fmt.Fprintf(out, "%s: %s\n", style.Bold(name), what)
+	fmt.Fprintf(out, "%s: %s\n", style.Bold(Capital(string(p.Kind))), what)
 }
 
-func preflightNodes(out *strings.Builder, p failover.Preview, style Style) error {
-	out.WriteString("\n")
+func preflightNodes(p failover.Preview, style Style) string {
 	type node = failover.PreviewNode
 	t := table[node]{style: style, indent: "  ", columns: []column[node]{
 		{title: "NODE", cell: func(n node) cell { return chosen(n.Node, n.Chosen) }},
@@ -64,7 +57,7 @@ func preflightNodes(out *strings.Builder, p failover.Preview, style Style) error
 		}},
 		{title: "NOTE", cell: func(n node) cell { return plain(oneLine(n.Note)) }},
 	}}
-	return t.write(out, p.Nodes)
+	return t.format(p.Nodes)
 }
 
 // chosen builds the cell for a node name, marked if the node is to be promoted.

@@ -6,7 +6,6 @@ import (
 	"io"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -41,12 +40,11 @@ type Progress struct {
 
 // NewProgress returns a Progress that writes to w.
 func NewProgress(w io.Writer, config ProgressConfig) *Progress {
-	p := &Progress{
+	return &Progress{
 		w: w, config: config,
 		states: map[string]state.StepState{}, done: map[string]bool{},
 		written: map[string]string{}, reported: map[string]time.Time{}, since: map[string]time.Time{},
 	}
-	return p
 }
 
 // Update displays the current state of work.
@@ -170,7 +168,7 @@ func (p *Progress) current(work Work) []string {
 	lines = p.fit(lines)
 	title := work.Title
 	if work.Counted {
-		title += fmt.Sprintf(": %d of %s", done, count(all, "step"))
+		title += fmt.Sprintf(": %d of %s", done, state.Count(all, "step"))
 	}
 	return append(lines, style.Faint(title+took(work.Elapsed)))
 }
@@ -243,12 +241,8 @@ const problemDelay = 2 * time.Second
 func (p *Progress) lasting(now time.Time, problems []Problem) {
 	since := map[string]time.Time{}
 	for _, problem := range problems {
-		first, known := p.since[problem.ID]
-		if !known {
-			first = now
-		}
-		since[problem.ID] = first
-		if now.Sub(first) >= problemDelay {
+		since[problem.ID] = cmp.Or(p.since[problem.ID], now)
+		if now.Sub(since[problem.ID]) >= problemDelay {
 			p.once(problem.ID, "!     "+problem.Text)
 		}
 	}
@@ -302,7 +296,7 @@ func visible(text string) int {
 			n++
 		}
 	}
-	return min(n, utf8.RuneCountInString(text))
+	return n
 }
 
 // Work is a snapshot for a Progress to display: a run with its steps, or an operation or job with its phases.

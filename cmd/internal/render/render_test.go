@@ -1,7 +1,6 @@
 package render
 
 import (
-	"bytes"
 	"strings"
 	"testing"
 	"time"
@@ -45,12 +44,9 @@ func TestStatusShowsAScheduledSwitchover(t *testing.T) {
   scheduled: a switchover to b at 2026-01-31 02:00:00 UTC (2026-01-31 03:00:00 CET on this machine), by ann@desk
 
 `
-	var out bytes.Buffer
-	if err := Status(&out, s, Style{Zone: time.FixedZone("CET", 3600)}); err != nil {
-		t.Fatal(err)
-	}
-	if got := out.String(); !strings.HasPrefix(got, want) {
-		t.Error(cmp.Diff(want, got))
+	out := Status(s, Style{Zone: time.FixedZone("CET", 3600)})
+	if !strings.HasPrefix(out, want) {
+		t.Error(cmp.Diff(want, out))
 	}
 }
 
@@ -60,10 +56,7 @@ func TestStatusShowsPoolers(t *testing.T) {
 		{Name: "b", Pooler: &state.PoolerReport{Server: "a", Clients: 21, Waiting: 1, LongestWait: 2345 * time.Millisecond, Connections: 20}, ReadPooler: &state.PoolerReport{Problem: "port 6433 is in use"}},
 		{Name: "w"},
 	}}
-	var out bytes.Buffer
-	if err := Status(&out, s, Style{}); err != nil {
-		t.Fatal(err)
-	}
+	out := Status(s, Style{})
 	want := `
   POOLER        CONNECTED TO  CLIENTS  WAITING  LONGEST WAIT  SERVER CONNECTIONS
   a             a                  12        0             -                   3
@@ -71,8 +64,8 @@ func TestStatusShowsPoolers(t *testing.T) {
   a, read_port  b                   3        0             -                   0
   b, read_port  not usable          -        -             -                   -
 `
-	if !strings.Contains(out.String(), want) {
-		t.Error(cmp.Diff(want, out.String()))
+	if !strings.Contains(out, want) {
+		t.Error(cmp.Diff(want, out))
 	}
 }
 
@@ -117,11 +110,8 @@ Watched file:
 Warnings:
   ! commits wait for no standby
 `
-	var out bytes.Buffer
-	if err := Status(&out, s, Style{}); err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(want, out.String()); diff != "" {
+	out := Status(s, Style{})
+	if diff := cmp.Diff(want, out); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -143,9 +133,8 @@ func TestStatusVerdicts(t *testing.T) {
 		"raft leader x, 1 voter, NO QUORUM":              {Raft: status.RaftStatus{Leader: "x", Voters: []string{"x"}}},
 	}
 	for want, s := range cases {
-		var out bytes.Buffer
-		if err := Status(&out, s, Style{}); err != nil || !strings.Contains(out.String(), want) {
-			t.Errorf("no %q in %q (%v)", want, out.String(), err)
+		if out := Status(s, Style{}); !strings.Contains(out, want) {
+			t.Errorf("no %q in %q", want, out)
 		}
 	}
 }
@@ -159,11 +148,8 @@ func TestNodes(t *testing.T) {
 a      1  primary  10.0.0.11      5432  8080  7400  yes         100  north  v1.0.0  /srv/pg
 w      3  witness  10.0.0.13         -  8080  7400  no            -  -      -       -
 `
-	var out bytes.Buffer
-	if err := Nodes(&out, nodes, Style{}); err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(want, out.String()); diff != "" {
+	out := Nodes(nodes, Style{})
+	if diff := cmp.Diff(want, out); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -179,11 +165,8 @@ func TestEventsShowSeverityAndLocalTime(t *testing.T) {
 2026-11-21 00:30:00  pause      -         warning: paused
 2026-11-21 00:30:00  node       c         error: two lines[2J
 `
-	var out bytes.Buffer
-	if err := Events(&out, events, Style{Zone: time.FixedZone("CET", 3600)}); err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(want, out.String()); diff != "" {
+	out := Events(events, Style{Zone: time.FixedZone("CET", 3600)})
+	if diff := cmp.Diff(want, out); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -191,12 +174,9 @@ func TestEventsShowSeverityAndLocalTime(t *testing.T) {
 func TestColorIsOnlyForTerminals(t *testing.T) {
 	p := reconcile.Plan{Cluster: "demo", Changes: []reconcile.Change{{Action: reconcile.ActionDestroy, Object: "node c"}}}
 	for _, style := range []Style{{}, {Color: true}} {
-		var out bytes.Buffer
-		if err := Plan(&out, p, style); err != nil {
-			t.Fatal(err)
-		}
-		if got := strings.Contains(out.String(), "\x1b["); got != style.Color {
-			t.Errorf("color %v: %q", style.Color, out.String())
+		out := Plan(p, style)
+		if got := strings.Contains(out, "\x1b["); got != style.Color {
+			t.Errorf("color %v: %q", style.Color, out)
 		}
 	}
 }
@@ -230,12 +210,9 @@ func TestEscapeSequencesAreRemoved(t *testing.T) {
 		Steps:   []reconcile.Step{{ID: "x", Summary: "go\x1b[2J\n", Reason: "\x9b1A", WaitingFor: "a\tb", Interrupts: "\x07", Destroys: "\r"}},
 		Blocked: []reconcile.Blocker{{Reason: "x\x1b]0;title\x07"}},
 	}
-	var out bytes.Buffer
-	if err := Plan(&out, p, Style{}); err != nil {
-		t.Fatal(err)
-	}
-	if strings.ContainsAny(out.String(), "\x1b\x07\r\t\u009b") {
-		t.Errorf("%q", out.String())
+	out := Plan(p, Style{})
+	if strings.ContainsAny(out, "\x1b\x07\r\t\u009b") {
+		t.Errorf("%q", out)
 	}
 }
 

@@ -2,18 +2,14 @@ package render
 
 import (
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Replication writes the replication status of the standbys, and the WAL retained by the primary's slots.
-func Replication(w io.Writer, r status.Replication, style Style) error {
-	if _, err := fmt.Fprintln(w, commitsWaitFor(r)); err != nil || len(r.Standbys) == 0 {
-		return err
-	}
+// Replication formats the replication status of the standbys, and the WAL retained by the primary's slots.
+func Replication(r status.Replication, style Style) string {
 	type standby = status.StandbyStatus
 	standbys := table[standby]{style: style, columns: []column[standby]{
 		{title: "STANDBY", cell: func(s standby) cell { return plain(s.Node) }},
@@ -32,10 +28,6 @@ func Replication(w io.Writer, r status.Replication, style Style) error {
 			return plain(unlessUnknown(s.LagSeconds >= 0, fmt.Sprintf("%.3gs", s.LagSeconds)))
 		}},
 	}}
-	fmt.Fprintln(w)
-	if err := standbys.write(w, r.Standbys); err != nil || len(r.Slots) == 0 {
-		return err
-	}
 	type slot = status.SlotStatus
 	slots := table[slot]{style: style, columns: []column[slot]{
 		{title: "SLOT", cell: func(s slot) cell { return plain(s.Name) }},
@@ -43,8 +35,14 @@ func Replication(w io.Writer, r status.Replication, style Style) error {
 		{title: "IN USE", cell: func(s slot) cell { return plain(yesNo(s.Active)) }},
 		{title: "KEEPS", right: true, cell: func(s slot) cell { return plain(pg.Bytes(s.RetainedBytes).Human()) }},
 	}}
-	fmt.Fprintln(w)
-	return slots.write(w, r.Slots)
+	text := commitsWaitFor(r) + "\n"
+	if len(r.Standbys) > 0 {
+		text += "\n" + standbys.format(r.Standbys)
+		if len(r.Slots) > 0 {
+			text += "\n" + slots.format(r.Slots)
+		}
+	}
+	return text
 }
 
 func commitsWaitFor(r status.Replication) string {

@@ -2,14 +2,13 @@ package render
 
 import (
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 )
 
-// Restore writes the plan of a cluster restore, including the data that would be lost.
-func Restore(w io.Writer, cluster string, r api.RestoreResponse, style Style) error {
+// Restore formats the plan of a cluster restore, including the data that would be lost.
+func Restore(cluster string, r api.RestoreResponse, style Style) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "Restore the whole cluster %s\n", style.Bold(cluster))
 	line := func(name, text string) { fmt.Fprintf(&out, "  %-10s  %s\n", name, text) }
@@ -31,6 +30,5 @@ func Restore(w io.Writer, cluster string, r api.RestoreResponse, style Style) er
 	if r.DataLoss != "" {
 		fmt.Fprintf(&out, "\n%s\n  ! %s\n", style.Bad("THIS DATA IS LOST:"), oneLine(r.DataLoss))
 	}
-	_, err := io.WriteString(w, out.String())
-	return err
+	return out.String()
 }

@@ -1,15 +1,14 @@
 package render
 
 import (
-	"io"
 	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 )
 
-// Retention writes a table of backups with the reasons why they are kept. The repository is shown if there are several.
-func Retention(w io.Writer, list []api.RetainedBackup, style Style) error {
+// Retention formats a table of backups with the reasons why they are kept. The repository is shown if there are several.
+func Retention(list []api.RetainedBackup, style Style) string {
 	type backup = api.RetainedBackup
 	columns := []column[backup]{
 		{title: "ID", cell: func(b backup) cell { return plain(b.ID) }},
@@ -33,5 +32,5 @@ func Retention(w io.Writer, list []api.RetainedBackup, style Style) error {
 		repository := column[backup]{title: "REPOSITORY", cell: func(b backup) cell { return plain(b.Repository) }}
 		columns = slices.Insert(columns, 0, repository)
 	}
-	return table[backup]{style: style, columns: columns}.write(w, list)
+	return table[backup]{style: style, columns: columns}.format(list)
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -21,7 +20,7 @@ func Run(resp api.RunResponse) Work {
 			number = resp.StepNumbers[i]
 		}
 		t := Task{
-			ID: fmt.Sprint(run.ID, " ", s.ID), IsStep: true, State: s.State, Unfinished: isUnfinished(s),
+			ID: fmt.Sprint(run.ID, " ", s.ID), IsStep: true, State: s.State, Unfinished: s.Incomplete != "",
 			Text: fmt.Sprintf("%*d. %s", width, number, oneLine(s.Summary)), Note: addedNote(s),
 		}
 		if i < len(resp.StepElapsed) {
@@ -63,7 +62,12 @@ func Problems(resp api.RunResponse) []Problem {
 		reported[text] = true
 		list = append(list, Problem{"problem " + node, text})
 	}
-	return slices.Concat(list, Blocked(resp.Blocked, reported), Unfinished(resp.Run))
+	for _, b := range resp.Blocked {
+		if text := oneLine(b.Reason); !reported[text] {
+			list = append(list, Problem{"blocked " + b.Node + text, text})
+		}
+	}
+	return append(list, Unfinished(resp.Run)...)
 }
 
 // Unfinished returns the steps that a run needed but did not complete.
@@ -74,21 +78,8 @@ func Unfinished(run state.Run) []Problem {
 	}
 	var list []Problem
 	for _, s := range run.Steps {
-		if isUnfinished(s) && !(s.Kind == state.StepRetire && left[s.Node]) {
+		if s.Incomplete != "" && !(s.Kind == state.StepRetire && left[s.Node]) {
 			list = append(list, Problem{"unfinished " + s.ID, "not completed: " + oneLine(s.Summary+": "+s.Incomplete)})
-		}
-	}
-	return list
-}
-
-func isUnfinished(s state.RunStep) bool { return s.Incomplete != "" }
-
-// Blocked converts blockers to problems, omitting those already reported.
-func Blocked(blocked []reconcile.Blocker, reported map[string]bool) []Problem {
-	var list []Problem
-	for _, b := range blocked {
-		if text := oneLine(b.Reason); !reported[text] {
-			list = append(list, Problem{"blocked " + b.Node + text, text})
 		}
 	}
 	return list

@@ -3,6 +3,8 @@ package render
 import (
 	"fmt"
 	"strings"
+
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 const (
@@ -32,7 +34,7 @@ func Screen(text string, width, height int) string {
 			room -= rows(lines[fit])
 			fit++
 		}
-		missing := fmt.Sprintf("... and %s (the terminal is too small)", count(len(lines)-fit, "more line"))
+		missing := fmt.Sprintf("... and %s (the terminal is too small)", state.Count(len(lines)-fit, "more line"))
 		lines = append(lines[:fit:fit], clip(missing, width))
 	}
 	var out strings.Builder

@@ -2,7 +2,6 @@ package render
 
 import (
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -42,8 +41,8 @@ func statusSource(out *strings.Builder, s *gitsync.Status, style Style) {
 	fmt.Fprintf(out, "    current commit %s\n", commitLine(s.CommitInfo))
 }
 
-// Source writes the state of the Git source, and the plan that leads to its head commit if that is not applied.
-func Source(w io.Writer, r api.SourceResponse, style Style) error {
+// Source formats the state of the Git source, and the plan that leads to its head commit if that is not applied.
+func Source(r api.SourceResponse, style Style) string {
 	var out strings.Builder
 	s := r.Source
 	line := func(name, text string) { fmt.Fprintf(&out, "  %-10s  %s\n", name, text) }
@@ -66,16 +65,13 @@ func Source(w io.Writer, r api.SourceResponse, style Style) error {
 		fmt.Fprintf(&out, "\nNot applied from commit %s:\n", s.HeadInfo.Short())
 		plan := *r.Pending
 		plan.Summary.Destructive = false // omits "needs --allow-destroy": a commit is approved instead
-		if err := Plan(&out, plan, style); err != nil {
-			return err
-		}
+		out.WriteString(Plan(plan, style))
 	}
-	_, err := io.WriteString(w, out.String())
-	return err
+	return out.String()
 }
 
-// RevisionDiff writes the difference between two revisions in the notation of a plan.
-func RevisionDiff(w io.Writer, d api.RevisionDiff, style Style) error {
+// RevisionDiff formats the difference between two revisions in the notation of a plan.
+func RevisionDiff(d api.RevisionDiff, style Style) string {
 	var out strings.Builder
 	r := planText{out: &out, style: style}
 	for i, revision := range []state.Revision{d.From, d.To} {
@@ -95,8 +91,7 @@ func RevisionDiff(w io.Writer, d api.RevisionDiff, style Style) error {
 	if len(d.Changes)+len(d.Inputs) == 0 {
 		r.printf("No changes.\n")
 	}
-	_, err := io.WriteString(w, strings.TrimRight(out.String(), "\n")+"\n")
-	return err
+	return strings.TrimRight(out.String(), "\n") + "\n"
 }
 
 // inputChange writes changed variables or files. The values of variables are already HCL expressions, and files have

@@ -1,8 +1,8 @@
 package render
 
 import (
+	"cmp"
 	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,20 +16,15 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Status writes the status of a cluster: a heading, a table of nodes, and any problems and warnings.
-func Status(w io.Writer, s status.Status, style Style) error {
+// Status formats the status of a cluster: a heading, a table of nodes, and any problems and warnings.
+func Status(s status.Status, style Style) string {
 	var out strings.Builder
 	statusHeading(&out, s, style)
-	if err := statusNodes(&out, s, style); err != nil {
-		return err
-	}
-	if err := statusPoolers(&out, s, style); err != nil {
-		return err
-	}
+	out.WriteString(statusNodes(s, style))
+	statusPoolers(&out, s, style)
 	statusBackups(&out, s.Backups, style)
 	statusProblems(&out, s, style)
-	_, err := io.WriteString(w, out.String())
-	return err
+	return out.String()
 }
 
 func statusHeading(out *strings.Builder, s status.Status, style Style) {
@@ -49,16 +44,13 @@ func statusHeading(out *strings.Builder, s status.Status, style Style) {
 	case s.Failover != nil:
 		primary = style.Bad("NONE") + fmt.Sprintf(" (%s in progress, term %d)", s.Failover.Kind, s.Term)
 	}
-	leader := s.Raft.Leader
-	if leader == "" {
-		leader = "none"
-	}
+	leader := cmp.Or(s.Raft.Leader, "none")
 	quorum := "quorum"
 	if !s.Raft.HasQuorum {
 		quorum = style.Bad("NO QUORUM")
 	}
 	fmt.Fprintf(out, "  primary %s   raft leader %s, %s, %s   revision %d%s\n",
-		primary, leader, count(len(s.Raft.Voters), "voter"), quorum, s.Revision, runningReleases(s))
+		primary, leader, state.Count(len(s.Raft.Voters), "voter"), quorum, s.Revision, runningReleases(s))
 	statusSource(out, s.Source, style)
 	out.WriteString("\n")
 	statusOperations(out, s)
@@ -101,7 +93,7 @@ func hasFullDisk(s status.Status, of func(status.NodeStatus) bool) bool {
 	return slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool { return n.DiskFull && of(n) })
 }
 
-func statusNodes(out *strings.Builder, s status.Status, style Style) error {
+func statusNodes(s status.Status, style Style) string {
 	type node = status.NodeStatus
 	t := table[node]{style: style, indent: "  ", columns: []column[node]{
 		{title: "NODE", cell: func(n node) cell { return plain(n.Name) }},
@@ -116,7 +108,7 @@ func statusNodes(out *strings.Builder, s status.Status, style Style) error {
 		{title: "LAST SEEN", right: true, cell: func(n node) cell { return plain(lastSeen(n.LastSeen)) }},
 		{title: "NOTE", cell: func(n node) cell { return plain(note(n)) }},
 	}}
-	return t.write(out, s.Nodes)
+	return t.format(s.Nodes)
 }
 
 func statusRole(role state.Role) cell {
@@ -152,12 +144,7 @@ func address(host string, port int) string {
 	return host + ":" + strconv.Itoa(port)
 }
 
-func dash(text string) string {
-	if text == "" {
-		return "-"
-	}
-	return text
-}
+func dash(text string) string { return cmp.Or(text, "-") }
 
 // lastSeen formats the time since a node's last report. A negative value means that it has never reported.
 func lastSeen(ms int64) string {
@@ -170,7 +157,7 @@ func lastSeen(ms int64) string {
 func note(n status.NodeStatus) string {
 	var notes []string
 	if n.Activity != nil {
-		notes = append(notes, Activity(*n.Activity, ""))
+		notes = append(notes, activity(*n.Activity))
 	}
 	if n.PendingRestart {
 		notes = append(notes, "settings need a restart")
@@ -232,17 +219,13 @@ func driftSide(v string) string {
 
 // list writes lines under a heading, or nothing if lines is empty.
 func list(out *strings.Builder, head string, lines []string) {
-	if len(lines) == 0 {
-		return
-	}
-	fmt.Fprintf(out, "\n%s\n", head)
-	for _, line := range lines {
-		fmt.Fprintf(out, "  ! %s\n", oneLine(line))
+	if len(lines) > 0 {
+		fmt.Fprintf(out, "\n%s\n%s\n", head, Alerts(lines))
 	}
 }
 
 // Overview returns the content of the web page for a status and the pending plan, worded as in [Status] and [Plan].
-func Overview(s status.Status, p reconcile.Plan, style Style) (api.Overview, error) {
+func Overview(s status.Status, p reconcile.Plan, style Style) api.Overview {
 	o := api.Overview{Status: s, Verdict: statusVerdict(s, style), Nodes: []api.OverviewNode{}, Backups: []api.OverviewLine{}}
 	for _, n := range s.Nodes {
 		state := statusState(n)
@@ -256,16 +239,11 @@ func Overview(s status.Status, p reconcile.Plan, style Style) (api.Overview, err
 			o.Backups = append(o.Backups, api.OverviewLine{Name: line.name, Text: line.text})
 		}
 	}
-	var notes, plan strings.Builder
+	var notes strings.Builder
 	statusOperations(&notes, s)
 	statusFailover(&notes, s, style)
-	err := statusPoolers(&notes, s, style)
-	if err != nil {
-		return o, err
-	}
+	statusPoolers(&notes, s, style)
 	statusProblems(&notes, s, style)
-	o.Notes = strings.Trim(notes.String(), "\n")
-	err = Plan(&plan, p, style)
-	o.Plan = plan.String()
-	return o, err
+	o.Notes, o.Plan = strings.Trim(notes.String(), "\n"), Plan(p, style)
+	return o
 }

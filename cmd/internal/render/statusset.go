@@ -2,9 +2,8 @@ package render
 
 import (
 	"fmt"
-	"io"
-	"strings"
 
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
 
@@ -19,8 +18,8 @@ type ClusterStatus struct {
 	Status *status.Status `json:"status,omitempty"`
 }
 
-// Statuses writes a table with one line for each cluster, and a summary.
-func Statuses(w io.Writer, clusters []ClusterStatus, style Style) error {
+// Statuses formats a table with one line for each cluster, and a summary.
+func Statuses(clusters []ClusterStatus, style Style) string {
 	known := func(value func(status.Status) any) func(ClusterStatus) cell {
 		return func(c ClusterStatus) cell {
 			if c.Status == nil {
@@ -51,17 +50,13 @@ func Statuses(w io.Writer, clusters []ClusterStatus, style Style) error {
 			return cell{text: "healthy", ink: green}
 		}},
 	}}
-	var out strings.Builder
-	if err := t.write(&out, clusters); err != nil {
-		return err
-	}
+
 	problems := 0
 	for _, c := range clusters {
 		if c.Problem != "" {
 			problems++
 		}
 	}
-	_, err := fmt.Fprintf(w, "%s\n%s: %d healthy, %d with problems.\n",
-		out.String(), count(len(clusters), "cluster"), len(clusters)-problems, problems)
-	return err
+	return fmt.Sprintf("%s\n%s: %d healthy, %d with problems.\n",
+		t.format(clusters), state.Count(len(clusters), "cluster"), len(clusters)-problems, problems)
 }

@@ -24,7 +24,7 @@ const (
 )
 
 func (s Style) paint(i ink, text string) string {
-	if !s.Color || text == "" {
+	if !s.Color || i == "" || text == "" {
 		return text
 	}
 	return string(i) + text + reset

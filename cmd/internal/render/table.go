@@ -1,7 +1,6 @@
 package render
 
 import (
-	"io"
 	"strings"
 	"unicode/utf8"
 )
@@ -20,7 +19,7 @@ type cell struct {
 
 func plain(text string) cell { return cell{text: text} }
 
-// table writes values as aligned columns, one row per value, under a header.
+// table formats values as aligned columns, one row per value, under a header.
 type table[T any] struct {
 	style   Style
 	indent  string
@@ -29,7 +28,7 @@ type table[T any] struct {
 	untitled bool
 }
 
-func (t table[T]) write(w io.Writer, values []T) error {
+func (t table[T]) format(values []T) string {
 	header := make([]cell, len(t.columns))
 	for i, c := range t.columns {
 		header[i] = cell{text: c.title, ink: bold}
@@ -56,8 +55,7 @@ func (t table[T]) write(w io.Writer, values []T) error {
 	for _, line := range lines {
 		out.WriteString(t.indent + t.line(line, widths) + "\n")
 	}
-	_, err := io.WriteString(w, out.String())
-	return err
+	return out.String()
 }
 
 // line formats a row without trailing spaces.
@@ -67,10 +65,7 @@ func (t table[T]) line(cells []cell, widths []int) string {
 		if i > 0 {
 			line.WriteString("  ")
 		}
-		text, pad := c.text, strings.Repeat(" ", widths[i]-utf8.RuneCountInString(c.text))
-		if c.ink != "" {
-			text = t.style.paint(c.ink, text)
-		}
+		text, pad := t.style.paint(c.ink, c.text), strings.Repeat(" ", widths[i]-utf8.RuneCountInString(c.text))
 		if t.columns[i].right {
 			line.WriteString(pad + text)
 		} else {

@@ -2,7 +2,6 @@ package render
 
 import (
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -28,13 +27,11 @@ func runningReleases(s status.Status) string {
 	return "   PostgreSQL " + strings.Join(slices.Compact(releases), ", ")
 }
 
-// MinorUpgrade writes the plan of a minor upgrade. p is the preview of its switchover, or nil if there is none.
-func MinorUpgrade(w io.Writer, s status.Status, u minorupgrade.Plan, p *failover.Preview, style Style) error {
+// MinorUpgrade formats the plan of a minor upgrade. p is the preview of its switchover, or nil if there is none.
+func MinorUpgrade(s status.Status, u minorupgrade.Plan, p *failover.Preview, style Style) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "%s of cluster %s:\n\n", style.Bold("Minor upgrade"), s.Cluster)
-	if err := programsTable(&out, s, style); err != nil {
-		return err
-	}
+	out.WriteString(binariesTable(s, style))
 	if !u.Empty() {
 		out.WriteString("\nSteps, in order:\n\n")
 	}
@@ -49,11 +46,10 @@ func MinorUpgrade(w io.Writer, s status.Status, u minorupgrade.Plan, p *failover
 		list(&out, style.Notice("Warnings:"), p.Warnings)
 	}
 	list(&out, style.Bad("Rejected:"), u.Rejections.Messages())
-	_, err := io.WriteString(w, out.String())
-	return err
+	return out.String()
 }
 
-func programsTable(out *strings.Builder, s status.Status, style Style) error {
+func binariesTable(s status.Status, style Style) string {
 	type node = status.NodeStatus
 	servers := slices.DeleteFunc(slices.Clone(s.Nodes), func(n node) bool { return n.Role == state.RoleWitness })
 	version := func(of func(pg.BinaryVersions) string) func(n node) cell {
@@ -71,7 +67,7 @@ func programsTable(out *strings.Builder, s status.Status, style Style) error {
 		{title: "INSTALLED", cell: version(func(p pg.BinaryVersions) string { return p.Installed })},
 		{title: "REPLACED FILES", cell: version(func(p pg.BinaryVersions) string { return strings.Join(p.Replaced, ", ") })},
 	}}
-	return t.write(out, servers)
+	return t.format(servers)
 }
 
 func upgradeSteps(s status.Status, u minorupgrade.Plan, p *failover.Preview) (steps []string) {

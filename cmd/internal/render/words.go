@@ -1,6 +1,7 @@
 package render
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -22,14 +23,6 @@ func Elapsed(d time.Duration) string {
 	return fmt.Sprintf("%dh%02dm", int(d.Hours()), int(d.Minutes())%60)
 }
 
-// count is a number with a noun in the singular or plural: 1 clone, 2 clones.
-func count(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return strconv.Itoa(n) + " " + noun + "s"
-}
-
 var bareValue = regexp.MustCompile(`^(-?[0-9]+(\.[0-9]+)?|true|false|on|off|\(sensitive\))$`)
 
 // value formats the value of an attribute as it is written in a spec.
@@ -45,11 +38,7 @@ func (s Style) stamp(t time.Time) string {
 	if t.IsZero() {
 		return "-"
 	}
-	zone := s.Zone
-	if zone == nil {
-		zone = time.UTC
-	}
-	return t.In(zone).Format("2006-01-02 15:04:05")
+	return t.In(cmp.Or(s.Zone, time.UTC)).Format(time.DateTime)
 }
 
 // oneLine removes line breaks and control characters from untrusted text, so that it cannot manipulate the terminal.

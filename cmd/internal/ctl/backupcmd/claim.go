@@ -29,18 +29,14 @@ you emptied it intentionally, run this command to use it again.`,
 	}
 	cmd.Flags().BoolVar(&approve, "auto-approve", false, "skip interactive approval")
 	names.AddRepositoryFlag(a.App, cmd, &repository)
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		r := api.ClaimRepositoryRequest{Repository: repository, By: a.Sys.User, DryRun: true}
 		found, err := client.ClaimRepository(ctx, r)
 		if err != nil {
 			return err
 		}
 		if found.Own {
-			return a.showOwner(found, "already belongs to this cluster")
+			return a.Show(found, "Repository "+found.Repository+" already belongs to this cluster.\n")
 		}
 		question := fmt.Sprintf("Repository %s belongs to cluster %q (id %q) since %s.\nClaim it? Continue only if "+
 			"that cluster is permanently gone.",
@@ -55,15 +51,7 @@ you emptied it intentionally, run this command to use it again.`,
 		if found, err = client.ClaimRepository(ctx, r); err != nil {
 			return err
 		}
-		return a.showOwner(found, "now belongs to this cluster")
+		return a.Show(found, "Repository "+found.Repository+" now belongs to this cluster.\n")
 	})
 	return cmd
-}
-
-func (a app) showOwner(found api.ClaimRepositoryResponse, words string) error {
-	if a.JSON() {
-		return a.PrintJSON(found)
-	}
-	_, err := fmt.Fprintf(a.Sys.Stdout, "Repository %s %s.\n", found.Repository, words)
-	return err
 }

@@ -44,7 +44,7 @@ is 1 if the backup fails.`,
 	cmd.Flags().StringVar(&r.From, "from", "", "`SERVER` to back up: standby, primary or a node name")
 	cmd.Flags().StringVar(&r.Schedule, "schedule", "", "use the settings of this backup `BLOCK`, if the spec has several")
 	names.AddRepositoryFlag(a.App, cmd, &r.Repository)
-	names.CompleteSpecFlag(a.App, cmd, "from", a.backupSources)
+	names.CompleteSpecFlag(a.App, cmd, "from", backupSources)
 	names.CompleteSpecFlag(a.App, cmd, "schedule", names.BackupBlocks)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		if err := names.CheckNewName(r.Name); err != nil {
@@ -128,6 +128,6 @@ backup, or if any WAL since the backup is missing or corrupt.`,
 }
 
 // backupSources returns the valid values of --from.
-func (a app) backupSources(c *spec.Cluster) []string {
+func backupSources(c *spec.Cluster) []string {
 	return append([]string{spec.FromStandby, spec.FromPrimary}, names.DataNodes(c)...)
 }

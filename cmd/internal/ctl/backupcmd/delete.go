@@ -33,13 +33,11 @@ In a non-interactive session, --auto-approve is required.`,
 	f.AddApprove(cmd)
 	names.AddRepositoryFlag(a.App, cmd, &repository)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
+		r := api.DeleteBackupsRequest{Repository: repository, By: a.Sys.User}
 		for _, id := range args {
 			if err := names.CheckBackupID(id, false); err != nil {
 				return err
 			}
-		}
-		r := api.DeleteBackupsRequest{Repository: repository, By: a.Sys.User}
-		for _, id := range args {
 			if !slices.Contains(r.Backups, id) {
 				r.Backups = append(r.Backups, id)
 			}
@@ -64,7 +62,7 @@ func (a app) deleteBackups(ctx context.Context, r api.DeleteBackupsRequest, f fo
 			return fmt.Errorf("there is no backup %s, so nothing was deleted: see ramctrl backup list", id)
 		}
 	}
-	if err := render.Backups(a.HumanOut(), chosen, a.Style()); err != nil {
+	if err := a.Print(render.Backups(chosen, a.Style())); err != nil {
 		return err
 	}
 	if err := a.Confirm(ctx, deleteQuestion(chosen), f.AutoApprove); err != nil {

@@ -121,7 +121,7 @@ func (a app) extract(ctx context.Context, f extractFlags) error {
 	if err != nil {
 		return err
 	}
-	if err := render.Extraction(a.HumanOut(), plan, f.file, a.Style()); err != nil {
+	if err := a.Print(render.Extraction(plan, f.file, a.Style())); err != nil {
 		return err
 	}
 	if r.DryRun {

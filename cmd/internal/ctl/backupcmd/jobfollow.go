@@ -75,10 +75,7 @@ func (a app) followJob(ctx context.Context, client *api.Client, resp api.JobResp
 
 // printJob prints the job's outcome if JSON output was requested.
 func (a app) printJob(resp api.JobResponse, end follow.Result) error {
-	if !a.JSON() {
-		return nil
-	}
-	return a.PrintJSON(jobResult{cli.OutputFormat, end.Outcome, end.Reason, resp.Job, resp.Elapsed.Milliseconds()})
+	return a.PrintResult(jobResult{cli.OutputFormat, end.Outcome, end.Reason, resp.Job, resp.Elapsed.Milliseconds()})
 }
 
 // reportJob prints the job's outcome. It returns an error unless the job succeeded.

@@ -60,17 +60,11 @@ With --follow, show the progress of one job until it finishes.`,
 			return err
 		}
 		if cmd.Flags().Changed("follow") {
-			return a.followJobAgain(ctx, client, f)
+			return a.reportJob(a.followJob(ctx, client, api.JobResponse{Job: state.Job{ID: f.follow}}, f.Timeout))
 		}
 		return a.jobs(ctx, client, f)
 	})
 	return cmd
-}
-
-func (a app) followJobAgain(ctx context.Context, client *api.Client, f jobsFlags) error {
-	resp := api.JobResponse{Job: state.Job{ID: f.follow}}
-	last, end := a.followJob(ctx, client, resp, f.Timeout)
-	return a.reportJob(last, end)
 }
 
 // jobsOutput is the JSON output of backup jobs.
@@ -97,7 +91,7 @@ func (a app) jobs(ctx context.Context, client *api.Client, f jobsFlags) error {
 		a.Info("No matching jobs. Take a backup with: ramctrl backup create")
 		return nil
 	}
-	return render.Jobs(a.Sys.Stdout, jobs, a.Style())
+	return a.Print(render.Jobs(jobs, a.Style()))
 }
 
 func (a app) cancelCommand() *cobra.Command {

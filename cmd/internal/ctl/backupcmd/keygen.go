@@ -32,23 +32,7 @@ The key is an age identity, so the backups can also be decrypted with age.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().StringVar(&out, "out", "", "write the key to a new `FILE` readable only by its owner")
-	cmd.RunE = a.Do(func(context.Context, *cobra.Command, []string) error {
-		if out != "" {
-			return a.writeKey(out)
-		}
-		key, err := ident.GenerateKey()
-		if err != nil {
-			return err
-		}
-		if a.JSON() {
-			return a.PrintJSON(keyOutput{Format: cli.OutputFormat, Key: key})
-		}
-		if _, err := fmt.Fprint(a.Sys.Stdout, key); err != nil {
-			return fmt.Errorf("could not write output: %w", err)
-		}
-		a.adviseKey()
-		return nil
-	})
+	cmd.RunE = a.Do(func(context.Context, *cobra.Command, []string) error { return a.keygen(out) })
 	return cmd
 }
 
@@ -59,30 +43,30 @@ type keyOutput struct {
 	File   string `json:"file,omitempty"`
 }
 
-// writeKey writes a new key to a new file. It never overwrites a file, which may be the only copy of a key.
-func (a app) writeKey(path string) error {
+// keygen generates a key and writes it to a new file, or prints it if path is empty. It never overwrites a file, which
+// may be the only copy of a key.
+func (a app) keygen(path string) error {
 	key, err := ident.GenerateKey()
 	if err != nil {
 		return err
 	}
-	err = secretfile.Create(path, key)
-	if errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("%s already exists and may be the only copy of a key: choose another file", path)
+	out, text := keyOutput{Format: cli.OutputFormat, Key: key}, key
+	if path != "" {
+		err := secretfile.Create(path, key)
+		if errors.Is(err, fs.ErrExist) {
+			return fmt.Errorf("%s already exists and may be the only copy of a key: choose another file", path)
+		}
+		if err != nil {
+			return fmt.Errorf("could not write the key: %w", err)
+		}
+		out, text = keyOutput{Format: cli.OutputFormat, File: path}, "The key is in "+path+".\n"
 	}
-	if err != nil {
-		return fmt.Errorf("could not write the key: %w", err)
+	if err := a.Show(out, text); err != nil || a.JSON() {
+		return err
 	}
-	if a.JSON() {
-		return a.PrintJSON(keyOutput{Format: cli.OutputFormat, File: path})
-	}
-	a.Info("The key is in %s.", path)
-	a.adviseKey()
-	return nil
-}
-
-func (a app) adviseKey() {
 	a.Warn(`
 Copy the key to the key_file of the encryption block on EVERY data node, owned
 by the ramd user with mode 0600. Keep another copy OUTSIDE the cluster:
 encrypted backups cannot be restored without the key.`)
+	return nil
 }

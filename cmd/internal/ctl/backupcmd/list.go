@@ -25,11 +25,7 @@ broken, with the reason.`,
 		Args: cobra.NoArgs,
 	}
 	names.AddRepositoryFlag(a.App, cmd, &repository)
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		return a.backups(ctx, client, repository)
 	})
 	return cmd
@@ -54,7 +50,7 @@ func (a app) backups(ctx context.Context, client *api.Client, repository string)
 		a.Info("There are no backups yet. Take one with: ramctrl backup create")
 		return nil
 	}
-	return render.Backups(a.Sys.Stdout, list, a.Style())
+	return a.Print(render.Backups(list, a.Style()))
 }
 
 func (a app) showCommand() *cobra.Command {
@@ -86,10 +82,7 @@ archived WAL. With --verbose, also list its objects in the repository.`,
 		if err != nil {
 			return err
 		}
-		if a.JSON() {
-			return a.PrintJSON(detail)
-		}
-		return render.Backup(a.Sys.Stdout, detail, objects, a.Style())
+		return a.Show(detail, render.Backup(detail, objects, a.Style()))
 	})
 	return cmd
 }

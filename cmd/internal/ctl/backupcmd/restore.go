@@ -69,7 +69,7 @@ spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
 	names.CompleteFlag(a.App, cmd, "backup", names.BackupIDsOrLatest)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		if f.abort {
-			if f.targetFlags.any() || f.backup != "" || f.node != "" || f.repository != "" {
+			if f.targetFlags != (targetFlags{}) || f.backup != "" || f.node != "" || f.repository != "" {
 				return cli.Usagef("--abort takes no target, backup, node or repository: it aborts the running restore")
 			}
 			return a.abortRestore(ctx, f)
@@ -106,7 +106,7 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 	if err != nil {
 		return err
 	}
-	if err := render.Restore(a.HumanOut(), before.Cluster, plan, a.Style()); err != nil {
+	if err := a.Print(render.Restore(before.Cluster, plan, a.Style())); err != nil {
 		return err
 	}
 	question := fmt.Sprintf("\nThis replaces the data of the whole cluster. Type its name, %s, to confirm: ", before.Cluster)

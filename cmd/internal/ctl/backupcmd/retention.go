@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -60,9 +61,7 @@ the point-in-time recovery window, it can be restored only to its end.`,
 
 // parseUntil parses a timestamp or a date. A date means the end of that day. A nil zone is UTC.
 func parseUntil(text string, zone *time.Location) (time.Time, error) {
-	if zone == nil {
-		zone = time.UTC
-	}
+	zone = cmp.Or(zone, time.UTC)
 	if day, err := time.ParseInLocation(time.DateOnly, text, zone); err == nil {
 		return day.AddDate(0, 0, 1).Add(-time.Second).UTC(), nil
 	}
@@ -133,7 +132,7 @@ func (a app) retention(ctx context.Context, r api.RetentionRequest) error {
 		a.Info("There are no backups yet. Take one with: ramctrl backup create")
 		return nil
 	}
-	if err := render.Retention(a.Sys.Stdout, list, a.Style()); err != nil {
+	if err := a.Print(render.Retention(list, a.Style())); err != nil {
 		return err
 	}
 	expired := slices.DeleteFunc(slices.Clone(list), func(b api.RetainedBackup) bool { return len(b.Reasons) > 0 })

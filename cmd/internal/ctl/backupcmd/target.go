@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -24,8 +25,6 @@ func (f *targetFlags) add(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.end, "to-backup-end", false, "stop recovery at the end of the backup")
 }
 
-func (f *targetFlags) any() bool { return f.time != "" || f.lsn != "" || f.point != "" || f.end }
-
 // target parses the flags. If none is set, the target is the end of the archived WAL.
 func (f *targetFlags) target(zone *time.Location) (state.RecoveryTarget, error) {
 	var t state.RecoveryTarget
@@ -43,10 +42,7 @@ func (f *targetFlags) target(zone *time.Location) (state.RecoveryTarget, error) 
 	}
 	var err error
 	if f.time != "" {
-		if zone == nil {
-			zone = time.UTC
-		}
-		if t.Time, err = pg.ParseTimestamp(f.time, zone); err != nil {
+		if t.Time, err = pg.ParseTimestamp(f.time, cmp.Or(zone, time.UTC)); err != nil {
 			return t, cli.Usagef("--to-time %s", err)
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/ramhq/ram/cmd/internal/api"
 )
 
 // App holds the state of one ramctrl invocation.
@@ -102,6 +104,20 @@ func (a *App) Do(act Action) func(*cobra.Command, []string) error {
 		}
 		return act(cmd.Context(), cmd, args)
 	}
+}
+
+// DoWithClient is like [App.Do], but first creates a client with [App.Client]. A command that validates its flags or
+// arguments uses Do instead, so that a usage error takes precedence over a missing token.
+func (a *App) DoWithClient(
+	act func(ctx context.Context, client *api.Client, args []string) error,
+) func(*cobra.Command, []string) error {
+	return a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
+		client, err := a.Client()
+		if err != nil {
+			return err
+		}
+		return act(ctx, client, args)
+	})
 }
 
 // OneArg is a [cobra.PositionalArgs] that requires exactly one argument. Its error includes the command's synopsis.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -91,12 +92,8 @@ func (a *App) client(config api.ClientConfig) (*api.Client, error) {
 }
 
 func (a *App) addrs() []string {
-	text := a.addr
-	if text == "" {
-		text = a.Sys.Env("RAM_ADDR")
-	}
 	var addrs []string
-	for addr := range strings.SplitSeq(text, ",") {
+	for addr := range strings.SplitSeq(cmp.Or(a.addr, a.Sys.Env("RAM_ADDR")), ",") {
 		if addr = strings.TrimSpace(addr); addr != "" {
 			addrs = append(addrs, addr)
 		}

@@ -87,3 +87,17 @@ func (a *App) PrintResult(v any) error {
 	}
 	return a.PrintJSON(v)
 }
+
+// Print writes text to [App.HumanOut], and returns any write error.
+func (a *App) Print(text string) error {
+	_, err := io.WriteString(a.HumanOut(), text)
+	return err
+}
+
+// Show prints v if JSON output was requested, and text otherwise. It returns an error if encoding or writing fails.
+func (a *App) Show(v any, text string) error {
+	if a.JSON() {
+		return a.PrintJSON(v)
+	}
+	return a.Print(text)
+}

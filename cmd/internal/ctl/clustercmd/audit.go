@@ -2,9 +2,6 @@ package clustercmd
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -13,7 +10,9 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/ctl/follow"
 	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/pg/clock"
 )
 
 // maxAuditEntries is the maximum number of entries that ramd returns.
@@ -21,7 +20,8 @@ const maxAuditEntries = 5000
 
 func (a app) auditCommand() *cobra.Command {
 	var since days
-	request, follow := api.AuditRequest{}, false
+	var request api.AuditRequest
+	var stream bool
 	cmd := &cobra.Command{
 		Use:   "audit",
 		Short: "Show the audit log",
@@ -41,7 +41,7 @@ With -o json, each entry is printed on its own line.`,
   ramctrl audit --since 7d -n 5000 -o json | jq -r 'select(.who == "ann") | .action'`,
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "stream new entries until interrupted")
+	cmd.Flags().BoolVarP(&stream, "follow", "f", false, "stream new entries until interrupted")
 	cmd.Flags().Var(&since, "since", "show only entries from the last `TIME`, such as 1h or 7d")
 	cmd.Flags().StringVar(&request.Node, "node", "", "show only the log of this `NODE`")
 	cmd.Flags().IntVarP(&request.Limit, "limit", "n", 100, "show the last `NUMBER` entries (at most 5000)")
@@ -52,12 +52,12 @@ With -o json, each entry is printed on its own line.`,
 		if since > 0 {
 			request.Since = time.Now().Add(-time.Duration(since))
 		}
-		return a.audit(ctx, request, follow)
+		return a.audit(ctx, request, stream)
 	})
 	return cmd
 }
 
-func (a app) audit(ctx context.Context, request api.AuditRequest, follow bool) error {
+func (a app) audit(ctx context.Context, request api.AuditRequest, stream bool) error {
 	client, err := a.Client()
 	if err != nil {
 		return err
@@ -73,7 +73,7 @@ func (a app) audit(ctx context.Context, request api.AuditRequest, follow bool) e
 		return err
 	}
 	a.warnMissing(resp.Missing, nil)
-	if !follow {
+	if !stream {
 		return nil
 	}
 	return a.followAudit(ctx, client, request, resp)
@@ -83,12 +83,12 @@ func (a app) audit(ctx context.Context, request api.AuditRequest, follow bool) e
 func (a app) followAudit(ctx context.Context, client *api.Client, request api.AuditRequest, shown api.AuditResponse) error {
 	request.Limit, request.After = maxAuditEntries, shown.Latest
 	for {
-		wait(ctx, a.Timing.Redraw)
+		clock.Sleep(ctx, a.Timing.Redraw)
 		resp, err := client.AuditLog(ctx, request)
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case errors.Is(err, api.ErrUnreachable), errors.Is(err, api.ErrUnavailable):
+		case follow.IsTransient(err):
 			continue
 		case err != nil:
 			return err
@@ -103,17 +103,7 @@ func (a app) followAudit(ctx context.Context, client *api.Client, request api.Au
 
 // showAudit prints entries. If more is set, they continue an earlier table.
 func (a app) showAudit(entries []api.AuditEntry, more bool) error {
-	if !a.JSON() {
-		return render.Audit(a.Sys.Stdout, entries, more, a.Style())
-	}
-	encoder := json.NewEncoder(a.Sys.Stdout)
-	encoder.SetEscapeHTML(false)
-	for _, e := range entries {
-		if err := encoder.Encode(e); err != nil {
-			return fmt.Errorf("could not write output: %w", err)
-		}
-	}
-	return nil
+	return showLines(a, entries, render.Audit(entries, more, a.Style()))
 }
 
 // warnMissing warns about nodes whose log could not be read, except those in known.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"slices"
 	"strconv"
@@ -59,11 +58,7 @@ a result, also set keepalives_idle, keepalives_interval and keepalives_count.`,
 	cmd.Flags().StringVar(&f.dbname, "dbname", "postgres", "`NAME` of the database")
 	cmd.Flags().StringVar(&f.user, "role", "", "`ROLE` to connect as; the same as --user")
 	cmd.Flags().StringVar(&f.dbname, "database", "postgres", "`NAME` of the database; the same as --dbname")
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		return a.dsn(ctx, client, f)
 	})
 	return cmd
@@ -105,11 +100,7 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 	if f.user != "" {
 		info["user"] = f.user
 	}
-	if a.JSON() {
-		return a.PrintJSON(dsnOutput{cli.OutputFormat, info.URI(), info.String()})
-	}
-	_, err = fmt.Fprintln(a.Sys.Stdout, info.URI())
-	return err
+	return a.Show(dsnOutput{cli.OutputFormat, info.URI(), info.String()}, info.URI()+"\n")
 }
 
 // enableVerifyFull sets sslmode=verify-full if the servers use TLS and the CA file exists locally. It reports whether

@@ -57,11 +57,7 @@ key, so you can encrypt passwords before the cluster exists.`,
 			}
 			line = out.Value
 		}
-		if a.JSON() {
-			return a.PrintJSON(out)
-		}
-		_, err = fmt.Fprintln(a.Sys.Stdout, line)
-		return err
+		return a.Show(out, line+"\n")
 	})
 	return cmd
 }

@@ -3,15 +3,16 @@ package clustercmd
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"time"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/ctl/follow"
 	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -64,15 +65,9 @@ func (a app) events(ctx context.Context, client *api.Client, f eventsFlags) erro
 	if err != nil {
 		return err
 	}
-	events := about(resp.Events, f.node)
-	if len(events) > f.limit {
-		events = events[len(events)-f.limit:]
-	}
-	if err := a.showEvents(events); err != nil {
+	events := forNode(resp.Events, f.node)
+	if err := a.showEvents(events[max(0, len(events)-f.limit):]); err != nil || !f.follow {
 		return err
-	}
-	if !f.follow {
-		return nil
 	}
 	return a.followEvents(ctx, client, resp.Last, f.node)
 }
@@ -84,51 +79,40 @@ func (a app) followEvents(ctx context.Context, client *api.Client, after uint64,
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case errors.Is(err, api.ErrUnreachable), errors.Is(err, api.ErrUnavailable):
-			wait(ctx, a.Timing.Redraw)
+		case follow.IsTransient(err):
+			clock.Sleep(ctx, a.Timing.Redraw)
 			continue
 		case err != nil:
 			return err
 		}
-		if err := a.showEvents(about(resp.Events, node)); err != nil {
+		if err := a.showEvents(forNode(resp.Events, node)); err != nil {
 			return err
 		}
 		if resp.Last <= after && len(resp.Events) == 0 {
-			wait(ctx, a.Timing.Poll) // in case the server did not wait
+			clock.Sleep(ctx, a.Timing.Poll) // in case the server did not wait
 		}
 		after = max(after, resp.Last)
 	}
 	return nil
 }
 
-func wait(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-}
-
-// about filters events by node. An empty node matches all events.
-func about(events []state.Event, node string) []state.Event {
-	if node == "" {
-		return events
-	}
-	var of []state.Event
-	for _, e := range events {
-		if e.Node == node {
-			of = append(of, e)
-		}
-	}
-	return of
+// forNode removes the events of other nodes. An empty node matches all events.
+func forNode(events []state.Event, node string) []state.Event {
+	return slices.DeleteFunc(events, func(e state.Event) bool { return node != "" && e.Node != node })
 }
 
 func (a app) showEvents(events []state.Event) error {
+	return showLines(a, events, render.Events(events, a.Style()))
+}
+
+// showLines prints each entry as JSON on its own line if JSON output was requested, and text otherwise.
+func showLines[T any](a app, entries []T, text string) error {
 	if !a.JSON() {
-		return render.Events(a.Sys.Stdout, events, a.Style())
+		return a.Print(text)
 	}
 	encoder := json.NewEncoder(a.Sys.Stdout)
 	encoder.SetEscapeHTML(false)
-	for _, e := range events {
+	for _, e := range entries {
 		if err := encoder.Encode(e); err != nil {
 			return fmt.Errorf("could not write output: %w", err)
 		}

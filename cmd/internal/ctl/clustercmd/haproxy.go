@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/names"
 	"github.com/ramhq/ram/spec"
 )
@@ -41,11 +42,7 @@ cluster's nodes change.`,
 	}
 	cmd.Flags().IntVar(&p.Port, "port", 5000, "`PORT` for connections to the primary")
 	cmd.Flags().IntVar(&p.ReadPort, "read-port", 5001, "`PORT` for connections to the standbys, falling back to the primary")
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		resp, err := names.Applied(ctx, client)
 		if err != nil {
 			return err

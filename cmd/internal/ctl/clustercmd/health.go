@@ -28,11 +28,7 @@ condition is critical.`,
   until ramctrl health; do sleep 1; done`,
 		Args: cobra.NoArgs,
 	}
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		return a.health(ctx, client)
 	})
 	return cmd

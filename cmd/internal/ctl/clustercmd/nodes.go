@@ -23,8 +23,12 @@ For the current state of the nodes, use "ramctrl status".`,
   ramctrl nodes -o json | jq '.nodes[] | {name, ramd}'`,
 		Args: cobra.NoArgs,
 	}
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		return a.nodes(ctx)
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
+		nodes, err := client.Nodes(ctx)
+		if err != nil {
+			return err
+		}
+		return a.Show(nodesOutput{cli.OutputFormat, append([]api.NodeInfo{}, nodes...)}, render.Nodes(nodes, a.Style()))
 	})
 	cmd.AddCommand(a.cleanCommand())
 	return cmd
@@ -34,21 +38,6 @@ For the current state of the nodes, use "ramctrl status".`,
 type nodesOutput struct {
 	Format int            `json:"format"`
 	Nodes  []api.NodeInfo `json:"nodes"`
-}
-
-func (a app) nodes(ctx context.Context) error {
-	client, err := a.Client()
-	if err != nil {
-		return err
-	}
-	nodes, err := client.Nodes(ctx)
-	if err != nil {
-		return err
-	}
-	if a.JSON() {
-		return a.PrintJSON(nodesOutput{cli.OutputFormat, append([]api.NodeInfo{}, nodes...)})
-	}
-	return render.Nodes(a.Sys.Stdout, nodes, a.Style())
 }
 
 // findNode returns a client, the cluster name and the status of the named node.

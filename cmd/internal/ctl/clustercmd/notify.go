@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/names"
 	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/spec"
 )
 
 func (a app) notifyCommand() *cobra.Command {
@@ -32,13 +33,9 @@ message is sent by the Raft leader. Requires the operator role.`,
 		Example: `  ramctrl notify test
   ramctrl notify test chat`,
 		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: names.CompleteArgs(a.App, 1, notifyNames),
+		ValidArgsFunction: names.CompleteArgs(a.App, 1, names.FromSpec(notifyNames)),
 	}
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
 		request := api.TestNotifyRequest{By: a.Sys.User}
 		if len(args) > 0 {
 			request.Notify = args[0]
@@ -47,11 +44,7 @@ message is sent by the Raft leader. Requires the operator role.`,
 		if err != nil {
 			return err
 		}
-		if a.JSON() {
-			err = a.PrintJSON(notifyTestOutput{cli.OutputFormat, tested})
-		} else {
-			err = render.NotifyTested(a.Sys.Stdout, tested, a.Style())
-		}
+		err = a.Show(notifyTestOutput{cli.OutputFormat, tested}, render.NotifyTested(tested, a.Style()))
 		for _, t := range tested {
 			if !t.Delivered {
 				err = errors.Join(err, errors.New("notify "+t.Notify+": "+t.Error))
@@ -68,13 +61,9 @@ type notifyTestOutput struct {
 	Tested []api.NotifyTestResult `json:"tested"`
 }
 
-func notifyNames(ctx context.Context, client *api.Client) (list []string, err error) {
-	resp, err := client.Spec(ctx)
-	if err != nil || resp.Spec == nil {
-		return nil, err
-	}
-	for _, n := range resp.Spec.Notify {
+func notifyNames(c *spec.Cluster) (list []string) {
+	for _, n := range c.Notify {
 		list = append(list, n.Name)
 	}
-	return list, nil
+	return list
 }

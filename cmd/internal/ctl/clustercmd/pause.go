@@ -21,11 +21,7 @@ func (a app) pauseCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "`TEXT` to record as the reason for the pause")
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		if err := client.Pause(ctx, api.PauseRequest{Reason: reason, By: a.Sys.User}); err != nil {
 			return err
 		}
@@ -54,11 +50,7 @@ node's disk.`,
 	cmd.Flags().StringVar(&request.Primary, "primary", "", "continue with the data of `NODE` after a manual promotion")
 	cmd.Flags().BoolVar(&request.OldPrimaryStopped, "old-primary-stopped", false,
 		"confirm that PostgreSQL is stopped on the unreachable primary")
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		request.By = a.Sys.User
 		if request.Primary == "" {
 			return a.resume(ctx, client, request)
@@ -98,9 +90,5 @@ type pauseOutput struct {
 }
 
 func (a app) printPause(paused bool, message string) error {
-	if a.JSON() {
-		return a.PrintJSON(pauseOutput{cli.OutputFormat, paused})
-	}
-	a.Info("%s", message)
-	return nil
+	return a.Show(pauseOutput{cli.OutputFormat, paused}, message+"\n")
 }

@@ -50,11 +50,7 @@ Arguments after -- are passed to psql unchanged.`,
 		}
 		return nil
 	}
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
 		return a.psql(ctx, client, f, args)
 	})
 	return cmd
@@ -88,8 +84,7 @@ func (a app) psql(ctx context.Context, client *api.Client, f psqlFlags, args []s
 }
 
 func psqlConninfo(c *spec.Cluster, f psqlFlags) (pg.Conninfo, error) {
-	nodes := dataNodes(c)
-	info := conninfo(c, nodes, f.readOnly)
+	info := conninfo(c, dataNodes(c), f.readOnly)
 	if f.node != "" {
 		n, ok := c.Node(f.node)
 		if !ok || n.Witness {

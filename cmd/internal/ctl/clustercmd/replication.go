@@ -2,6 +2,7 @@ package clustercmd
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -53,19 +54,12 @@ recent WAL took to become visible to queries on the standby.`,
   ramctrl replication status -o json | jq '.standbys[] | {node, lag_bytes}'`,
 		Args: cobra.NoArgs,
 	}
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		replication, err := client.Replication(ctx)
 		if err != nil {
 			return err
 		}
-		if a.JSON() {
-			return a.PrintJSON(replicationOutput{cli.OutputFormat, replication})
-		}
-		return render.Replication(a.Sys.Stdout, replication, a.Style())
+		return a.Show(replicationOutput{cli.OutputFormat, replication}, render.Replication(replication, a.Style()))
 	})
 	return cmd
 }
@@ -85,14 +79,8 @@ type replicationChange struct {
 
 func (a app) setReplicationCommand(change replicationChange) *cobra.Command {
 	return &cobra.Command{
-		Args: cli.OneArg,
-		ValidArgsFunction: names.CompleteArgs(a.App, 1, func(ctx context.Context, client *api.Client) ([]string, error) {
-			applied, err := names.AppliedSpec(ctx, client)
-			if err != nil {
-				return nil, err
-			}
-			return names.DataNodes(applied), nil
-		}),
+		Args:              cli.OneArg,
+		ValidArgsFunction: names.CompleteArgs(a.App, 1, names.FromSpec(names.DataNodes)),
 		RunE: a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 			client, _, node, err := a.findNode(ctx, args[0])
 			if err != nil {
@@ -101,11 +89,8 @@ func (a app) setReplicationCommand(change replicationChange) *cobra.Command {
 			if err := change.request(client, ctx, api.ReplicationRequest{Node: api.NodeRef(node.Name), By: a.Sys.User}); err != nil {
 				return err
 			}
-			if a.JSON() {
-				return a.PrintJSON(replicationChanged{cli.OutputFormat, node.Name, change.stopped})
-			}
-			a.Info(change.done, node.Name)
-			return nil
+			out := replicationChanged{cli.OutputFormat, node.Name, change.stopped}
+			return a.Show(out, fmt.Sprintf(change.done+"\n", node.Name))
 		}),
 	}
 }

@@ -46,15 +46,13 @@ with "ramctrl keygen --rotate".`,
 	}
 	f.Add(cmd)
 	f.AddApprove(cmd)
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.rotate(ctx, f) })
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
+		return a.rotate(ctx, client, f)
+	})
 	return cmd
 }
 
-func (a app) rotate(ctx context.Context, f follow.Flags) error {
-	client, err := a.Client()
-	if err != nil {
-		return err
-	}
+func (a app) rotate(ctx context.Context, client *api.Client, f follow.Flags) error {
 	status, err := client.Status(ctx)
 	if err != nil {
 		return err

@@ -65,32 +65,24 @@ func (a app) status(ctx context.Context, client *api.Client) error {
 	if err != nil {
 		return err
 	}
-	if a.JSON() {
-		return a.PrintJSON(s)
-	}
-	return render.Status(a.Sys.Stdout, s, a.Style())
+	return a.Show(s, render.Status(s, a.Style()))
 }
 
-// currentStatus returns the status, preferably from a node that is part of a quorum.
+// currentStatus returns the status, preferably from a node that has a quorum. The first node may be partitioned, and
+// no node has a quorum during an election, so the search continues for quorumTimeout.
 func (a app) currentStatus(ctx context.Context, client *api.Client) (status.Status, error) {
-	s, err := client.Status(ctx)
-	if err == nil && !s.Raft.HasQuorum {
-		s = a.awaitMajority(ctx, client, s)
+	first, err := client.Status(ctx)
+	if err != nil || first.Raft.HasQuorum {
+		return first, err
 	}
-	return s, err
-}
-
-// awaitMajority returns the status from a node that has a quorum. The first node may be partitioned, and no node has a
-// quorum during an election. If none is found within quorumTimeout, it returns known.
-func (a app) awaitMajority(ctx context.Context, client *api.Client, known status.Status) status.Status {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
 	for {
 		if s, ok := client.StatusWithQuorum(ctx); ok {
-			return s
+			return s, nil
 		}
 		if !clock.Sleep(ctx, a.Timing.Poll) {
-			return known
+			return first, nil
 		}
 	}
 }

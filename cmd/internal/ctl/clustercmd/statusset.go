@@ -48,11 +48,7 @@ func (a app) statusRecursive(ctx context.Context, f fleet.Flags, opts specfile.O
 		return err
 	}
 	healthy := !slices.ContainsFunc(clusters, func(c render.ClusterStatus) bool { return c.Problem != "" })
-	if a.JSON() {
-		err = a.PrintJSON(statusSet{Format: cli.OutputFormat, Healthy: healthy, Clusters: clusters})
-	} else {
-		err = render.Statuses(a.Sys.Stdout, clusters, a.Style())
-	}
+	err = a.Show(statusSet{Format: cli.OutputFormat, Healthy: healthy, Clusters: clusters}, render.Statuses(clusters, a.Style()))
 	if err == nil && !healthy {
 		return cli.ExitError
 	}

@@ -90,11 +90,7 @@ user and application. These tokens are not affected by "ramctrl secrets rotate".
 	_ = cmd.MarkFlagRequired("role") // fails only if the flag is not defined
 	_ = cmd.RegisterFlagCompletionFunc("role", cobra.FixedCompletions([]string{"viewer", "operator", "admin"},
 		cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveKeepOrder))
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
 		created, err := client.CreateToken(ctx, api.CreateTokenRequest{
 			Name: args[0], Role: access.Role(role),
 			ValidFor: spec.Duration(expires), By: a.Sys.User,
@@ -116,11 +112,7 @@ type tokenOutput struct {
 // printToken writes only the token to standard output, which may be a file.
 func (a app) printToken(created api.TokenResponse) error {
 	a.Warn("%s", render.CreatedToken(created, a.Style()))
-	if a.JSON() {
-		return a.PrintJSON(tokenOutput{cli.OutputFormat, created})
-	}
-	_, err := fmt.Fprintln(a.Sys.Stdout, created.Token)
-	return err
+	return a.Show(tokenOutput{cli.OutputFormat, created}, created.Token+"\n")
 }
 
 func (a app) tokenListCommand() *cobra.Command {
@@ -130,19 +122,12 @@ func (a app) tokenListCommand() *cobra.Command {
 		Example: `  ramctrl token list`,
 		Args:    cobra.NoArgs,
 	}
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		tokens, err := client.Tokens(ctx)
 		if err != nil {
 			return err
 		}
-		if a.JSON() {
-			return a.PrintJSON(tokensOutput{cli.OutputFormat, tokens})
-		}
-		return render.Tokens(a.Sys.Stdout, tokens, a.Style())
+		return a.Show(tokensOutput{cli.OutputFormat, tokens}, render.Tokens(tokens, a.Style()))
 	})
 	return cmd
 }
@@ -168,11 +153,7 @@ token has the same lifetime as the original.`,
 		ValidArgsFunction: names.CompleteArgs(a.App, 1, tokenNames),
 	}
 	cmd.Flags().Var(&keepOld, "keep-old", "`TIME` for which the old token stays valid")
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
 		created, err := client.RotateToken(ctx, api.RotateTokenRequest{Name: args[0], KeepOld: spec.Duration(keepOld), By: a.Sys.User})
 		if err != nil {
 			return err
@@ -203,11 +184,7 @@ func (a app) tokenRevokeCommand() *cobra.Command {
 		Args:              cli.OneArg,
 		ValidArgsFunction: names.CompleteArgs(a.App, 1, tokenNames),
 	}
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
 		if err := client.RevokeToken(ctx, api.RevokeTokenRequest{Name: args[0], By: a.Sys.User}); err != nil {
 			return err
 		}

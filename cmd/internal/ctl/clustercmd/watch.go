@@ -2,7 +2,6 @@ package clustercmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/ctl/follow"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -87,11 +87,6 @@ func (w *statusWatch) fetchWithQuorum(ctx context.Context, known status.Status) 
 	return known
 }
 
-// isTransient reports whether a request that failed with err may succeed if it is retried.
-func isTransient(err error) bool {
-	return errors.Is(err, api.ErrUnreachable) || errors.Is(err, api.ErrUnavailable)
-}
-
 // asLog prints each status after the previous one. With JSON, each is a separate document.
 func (w *statusWatch) asLog(ctx context.Context) error {
 	tick := time.NewTicker(w.Timing.Redraw)
@@ -101,14 +96,14 @@ func (w *statusWatch) asLog(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case isTransient(err) && w.JSON():
+		case follow.IsTransient(err) && w.JSON():
 			w.Warn("%v", err)
-		case isTransient(err):
+		case follow.IsTransient(err):
 			w.Info("%v\n", err)
 		case err != nil:
 			return err
 		default:
-			if err := w.show(s); err != nil {
+			if err := w.Show(s, render.Status(s, w.Style())+"\n"); err != nil {
 				return err
 			}
 		}
@@ -118,17 +113,6 @@ func (w *statusWatch) asLog(ctx context.Context) error {
 		case <-tick.C:
 		}
 	}
-}
-
-func (w *statusWatch) show(s status.Status) error {
-	if w.JSON() {
-		return w.PrintJSON(s)
-	}
-	if err := render.Status(w.Sys.Stdout, s, w.Style()); err != nil {
-		return err
-	}
-	_, err := fmt.Fprintln(w.Sys.Stdout)
-	return err
 }
 
 // onTerminal redraws the full screen, even while no node responds, and restores the terminal on return.
@@ -146,10 +130,10 @@ func (w *statusWatch) onTerminal(ctx context.Context) error {
 			end()
 		}()
 	}
-	if _, err := io.WriteString(w.Sys.Stdout, render.ScreenBegin); err != nil {
+	if err := w.Print(render.ScreenBegin); err != nil {
 		return err
 	}
-	defer func() { _, _ = io.WriteString(w.Sys.Stdout, render.ScreenEnd) }()
+	defer func() { _ = w.Print(render.ScreenEnd) }()
 
 	type resp struct {
 		status status.Status
@@ -170,7 +154,7 @@ func (w *statusWatch) onTerminal(ctx context.Context) error {
 			return nil
 		case got := <-responses:
 			pending = false
-			if got.err != nil && ctx.Err() == nil && !isTransient(got.err) {
+			if got.err != nil && ctx.Err() == nil && !follow.IsTransient(got.err) {
 				return got.err
 			}
 			if w.problem = got.err; got.err == nil {
@@ -216,14 +200,11 @@ func (w *statusWatch) draw() error {
 		fmt.Fprintf(&text, "%s\n\n", w.Style().Notice("No response yet. This was the state "+render.Elapsed(silence)+" ago:"))
 	}
 	if !w.received.IsZero() {
-		if err := render.Status(&text, w.last, w.Style()); err != nil {
-			return err
-		}
+		text.WriteString(render.Status(w.last, w.Style()))
 	}
 	width, height := 0, 0
 	if w.Sys.Size != nil {
 		width, height = w.Sys.Size()
 	}
-	_, err := io.WriteString(w.Sys.Stdout, render.Screen(text.String(), width, height))
-	return err
+	return w.Print(render.Screen(text.String(), width, height))
 }

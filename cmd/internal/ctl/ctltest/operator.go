@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"maps"
 	"strings"
 	"testing"
 
@@ -35,9 +36,7 @@ func Typing(f *Cluster, responses string) Operator { return Operator{Cluster: f,
 func (o Operator) Run(ctx context.Context, args ...string) Outcome {
 	var stdout, stderr bytes.Buffer
 	environ := map[string]string{"RAM_TOKEN": Token}
-	for name, value := range o.Env {
-		environ[name] = value
-	}
+	maps.Copy(environ, o.Env)
 	var pairs []string
 	for name, value := range environ {
 		pairs = append(pairs, name+"="+value)

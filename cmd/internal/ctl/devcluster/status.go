@@ -125,7 +125,7 @@ func (d *dev) show(r report) error {
 		d.Info("%s", style.Notice("The cluster is not responding: "+r.Reason))
 		return nil
 	}
-	return render.Status(d.Sys.Stdout, *r.Status, style)
+	return d.Print(render.Status(*r.Status, style))
 }
 
 // env prints the shell variables that connect ramctrl to the dev cluster.

@@ -60,10 +60,7 @@ func (a app) explainEvent(ctx context.Context, event uint64) error {
 	if err != nil {
 		return err
 	}
-	if a.JSON() {
-		return a.PrintJSON(choice)
-	}
-	return render.Choice(a.Sys.Stdout, choice, a.Style())
+	return a.Show(choice, render.Choice(choice, a.Style()))
 }
 
 // replayOutput is the JSON output of explain FILE.
@@ -86,18 +83,14 @@ func (a app) explainFile(path string) error {
 	saved := choice.Decision
 	choice.Decision = failover.ChoosePrimary(choice.Input)
 	same := sameOutcome(saved, choice.Decision)
-	if a.JSON() {
-		r := replayOutput{Format: cli.OutputFormat, Input: choice.Input, Decision: choice.Decision}
-		if hasDecision {
-			r.Same = &same
-		}
-		if hasDecision && !same {
-			r.Saved = &saved
-		}
-		if err := a.PrintJSON(r); err != nil {
-			return err
-		}
-	} else if err := render.Choice(a.Sys.Stdout, choice, a.Style()); err != nil {
+	out := replayOutput{Format: cli.OutputFormat, Input: choice.Input, Decision: choice.Decision}
+	if hasDecision {
+		out.Same = &same
+	}
+	if hasDecision && !same {
+		out.Saved = &saved
+	}
+	if err := a.Show(out, render.Choice(choice, a.Style())); err != nil {
 		return err
 	}
 	switch {

@@ -140,7 +140,7 @@ func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f fail
 	if err != nil {
 		return err
 	}
-	if err := render.Preflight(a.HumanOut(), p, a.Style()); err != nil {
+	if err := a.Print(render.Preflight(p, a.Style())); err != nil {
 		return err
 	}
 	if p.Rejected() {

@@ -81,11 +81,7 @@ func (a app) upgradeAction(
 	cmd.Args = cobra.NoArgs
 	until.Add(cmd)
 	until.AddApprove(cmd)
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		preview, err := send(client, ctx, api.UpgradeRequest{DryRun: true})
 		if err != nil {
 			return err

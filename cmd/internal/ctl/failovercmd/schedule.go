@@ -1,6 +1,7 @@
 package failovercmd
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -14,10 +15,7 @@ import (
 
 // parseTime parses the value of --at. A time without a date means its next occurrence in the operator's time zone.
 func (a app) parseTime(text string, now time.Time) (time.Time, error) {
-	zone := a.Sys.Zone
-	if zone == nil {
-		zone = time.UTC
-	}
+	zone := cmp.Or(a.Sys.Zone, time.UTC)
 	clock, err := time.Parse("15:04", text)
 	if err != nil {
 		at, err := pg.ParseTimestamp(text, zone)

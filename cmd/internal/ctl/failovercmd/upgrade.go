@@ -84,7 +84,7 @@ func (a app) upgradeMinor(ctx context.Context, f follow.Flags, now bool) error {
 	if err != nil {
 		return err
 	}
-	if err := render.MinorUpgrade(a.HumanOut(), current, preview.Plan, preview.Preflight, a.Style()); err != nil {
+	if err := a.Print(render.MinorUpgrade(current, preview.Plan, preview.Preflight, a.Style())); err != nil {
 		return err
 	}
 	switch plan := preview.Plan; {

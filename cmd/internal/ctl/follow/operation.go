@@ -61,7 +61,7 @@ func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) erro
 		View: w.view, Every: a.Timing.Poll, Timeout: o.Timeout, UnknownFor: a.Timing.Election,
 		Fetch:         func(ctx context.Context) (api.OperationResponse, error) { return client.Operation(ctx, o.ID) },
 		Read:          w.read,
-		OnUnavailable: func() { w.stuck = BlockerTimer{} },
+		OnUnavailable: func() { w.stuck = blockerTimer{} },
 	}
 	end := poller.Run(ctx)
 	w.view.End()
@@ -133,7 +133,7 @@ type operationWatcher struct {
 	view   *render.Progress
 
 	last  api.OperationResponse
-	stuck BlockerTimer
+	stuck blockerTimer
 }
 
 func (w *operationWatcher) read(now time.Time, r api.OperationResponse) Result {
@@ -157,8 +157,8 @@ func (w *operationWatcher) read(now time.Time, r api.OperationResponse) Result {
 		}
 	}
 	if !stuck {
-		w.stuck = BlockerTimer{}
-	} else if w.stuck.Lasts(now, fmt.Sprint(op.Phase.Name, limit), limit) {
+		w.stuck = blockerTimer{}
+	} else if w.stuck.lasts(now, fmt.Sprint(op.Phase.Name, limit), limit) {
 		return Result{Outcome: Blocked, Reason: cmp.Or(endWithProblems(Blocked, progress).Reason, "still "+op.Phase.Summary)}
 	}
 	return Result{}

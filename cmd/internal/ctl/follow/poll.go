@@ -29,9 +29,6 @@ const (
 	Unknown    = "unknown"    // the cluster returned an error
 )
 
-// StatusCommand is the command for watching a failover or restore that ramctrl no longer follows.
-const StatusCommand = "ramctrl status --watch"
-
 // Result is the result of following. The zero value means that the work is still in progress.
 type Result struct {
 	Outcome string
@@ -64,9 +61,7 @@ type Poller[T any] struct {
 func (p *Poller[T]) Run(ctx context.Context) Result {
 	var timeout <-chan time.Time
 	if p.Timeout > 0 {
-		timer := time.NewTimer(p.Timeout)
-		defer timer.Stop()
-		timeout = timer.C
+		timeout = time.After(p.Timeout)
 	}
 	for began := time.Now(); ; {
 		next := time.After(min(p.Every, max(cmp.Or(p.Initially, p.Every), time.Since(began)/20)))
@@ -89,7 +84,7 @@ func (p *Poller[T]) once(ctx context.Context) Result {
 	switch {
 	case ctx.Err() != nil:
 		return Result{}
-	case errors.Is(err, api.ErrUnreachable), errors.Is(err, api.ErrUnavailable):
+	case IsTransient(err):
 		p.View.Lost(now, err)
 		if p.OnUnavailable != nil {
 			p.OnUnavailable()
@@ -104,6 +99,11 @@ func (p *Poller[T]) once(ctx context.Context) Result {
 	return p.Read(now, resp)
 }
 
+// IsTransient reports whether a request that failed with err may succeed if it is retried.
+func IsTransient(err error) bool {
+	return errors.Is(err, api.ErrUnreachable) || errors.Is(err, api.ErrUnavailable)
+}
+
 // mayAppear reports whether ErrNotFound should still be retried.
 func (p *Poller[T]) mayAppear(now time.Time) bool {
 	if p.notFound.IsZero() {
@@ -112,14 +112,14 @@ func (p *Poller[T]) mayAppear(now time.Time) bool {
 	return now.Sub(p.notFound) < p.UnknownFor
 }
 
-// BlockerTimer tracks how long the same blocker has persisted. The zero value is ready to use.
-type BlockerTimer struct {
+// blockerTimer tracks how long the same blocker has persisted. The zero value is ready to use.
+type blockerTimer struct {
 	since time.Time
 	what  string
 }
 
-// Lasts records the current blocker, and reports whether it has persisted for atLeast.
-func (o *BlockerTimer) Lasts(now time.Time, what string, atLeast time.Duration) bool {
+// lasts records the current blocker, and reports whether it has persisted for atLeast.
+func (o *blockerTimer) lasts(now time.Time, what string, atLeast time.Duration) bool {
 	if o.what != what {
 		o.since, o.what = now, what
 	}

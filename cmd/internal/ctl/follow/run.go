@@ -1,6 +1,7 @@
 package follow
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -41,27 +42,16 @@ func (r RunResult) Print(a *cli.App) error {
 // Run follows result.Run until it finishes or is stuck, and prints the outcome. It returns an error unless the run
 // succeeds or waits for a maintenance window.
 func Run(ctx context.Context, a *cli.App, client *api.Client, result RunResult, timeout time.Duration) error {
-	result, outcome := Watch(ctx, a, client, result, timeout)
-	if err := result.Print(a); err != nil {
-		return err
-	}
-	return outcome
-}
-
-// Watch is like [Run], but returns the result instead of printing it as JSON.
-func Watch(ctx context.Context, a *cli.App, client *api.Client, result RunResult, timeout time.Duration) (RunResult, error) {
 	w := runWatcher{run: result.Run, stuckAfter: a.Timing.Stuck, view: NewProgress(a)}
 	poller := Poller[api.RunResponse]{
 		View: w.view, Every: a.Timing.Poll, Timeout: timeout, UnknownFor: a.Timing.Election,
 		Fetch:         func(ctx context.Context) (api.RunResponse, error) { return client.Run(ctx, w.run) },
 		Read:          w.read,
-		OnUnavailable: func() { w.stuck = time.Time{} },
+		OnUnavailable: func() { w.stuck = blockerTimer{} },
 	}
 	end := poller.Run(ctx)
 	w.view.End()
-	if result.Revision == 0 {
-		result.Revision = w.last.Run.Revision
-	}
+	result.Revision = cmp.Or(result.Revision, w.last.Run.Revision)
 	if now := w.last.Run.Revision; (end.Outcome == Done || end.Outcome == Waiting) && now != result.Revision {
 		end = Result{Outcome: Superseded, Reason: fmt.Sprintf("revision %d was replaced by revision %d before "+
 			"it was complete", result.Revision, now)}
@@ -75,16 +65,16 @@ func Watch(ctx context.Context, a *cli.App, client *api.Client, result RunResult
 	if end.Outcome == Waiting {
 		result.Window = w.last.Run.Window
 		a.Info("Waiting: %s.\nTo continue immediately: ramctrl apply --now", end.Reason)
-		return result, nil
+		return result.Print(a)
 	}
 	if end.Outcome == Done {
 		a.Info("Done: run %d of revision %d took %s.", result.Run, result.Revision, render.Elapsed(w.last.Elapsed))
 		for _, left := range result.Leftovers {
 			a.Info("\n%s", left)
 		}
-		return result, nil
+		return result.Print(a)
 	}
-	return result, runError(w.run, end)
+	return cmp.Or(result.Print(a), runError(w.run, end))
 }
 
 // runError returns the error for an unsuccessful outcome, with the next action.
@@ -112,9 +102,8 @@ type runWatcher struct {
 	stuckAfter time.Duration
 	view       *render.Progress
 
-	last api.RunResponse
-	// stuck is when the run was first seen to be stuck, or zero while it makes progress.
-	stuck time.Time
+	last  api.RunResponse
+	stuck blockerTimer
 }
 
 func (w *runWatcher) read(now time.Time, resp api.RunResponse) Result {
@@ -124,7 +113,7 @@ func (w *runWatcher) read(now time.Time, resp api.RunResponse) Result {
 	case state.RunSuperseded:
 		w.view.Note(fmt.Sprintf("run %d was superseded; following run %d, which has a new plan", w.run, w.run+1))
 		w.run++ // the next run continues the remaining steps
-		w.stuck = time.Time{}
+		w.stuck = blockerTimer{}
 		return Result{}
 	case state.RunDone:
 		switch {
@@ -139,16 +128,11 @@ func (w *runWatcher) read(now time.Time, resp api.RunResponse) Result {
 		return Result{Outcome: Waiting, Reason: fmt.Sprintf("the remaining steps of run %d wait for %s", w.run, window)}
 	}
 	if !isStuck(resp) {
-		w.stuck = time.Time{}
-		return Result{}
+		w.stuck = blockerTimer{}
+	} else if w.stuck.lasts(now, Blocked, w.stuckAfter) {
+		return endWithProblems(Blocked, resp)
 	}
-	if w.stuck.IsZero() {
-		w.stuck = now
-	}
-	if now.Sub(w.stuck) < w.stuckAfter {
-		return Result{}
-	}
-	return endWithProblems(Blocked, resp)
+	return Result{}
 }
 
 // manyAttempts is the number of failed attempts after which a step counts as stuck.

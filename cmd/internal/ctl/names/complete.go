@@ -2,6 +2,7 @@
 package names
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,13 +37,18 @@ func CompleteFlag(a *cli.App, cmd *cobra.Command, flag string, from Source) {
 
 // CompleteSpecFlag completes a flag with names from the applied spec.
 func CompleteSpecFlag(a *cli.App, cmd *cobra.Command, flag string, names func(*spec.Cluster) []string) {
-	CompleteFlag(a, cmd, flag, func(ctx context.Context, client *api.Client) ([]string, error) {
-		c, err := AppliedSpec(ctx, client)
+	CompleteFlag(a, cmd, flag, FromSpec(names))
+}
+
+// FromSpec returns a [Source] of names from the applied spec.
+func FromSpec(names func(*spec.Cluster) []string) Source {
+	return func(ctx context.Context, client *api.Client) ([]string, error) {
+		resp, err := Applied(ctx, client)
 		if err != nil {
 			return nil, err
 		}
-		return names(c), nil
-	})
+		return names(resp.Spec), nil
+	}
 }
 
 // CompleteArgs completes up to maxArgs arguments; zero means any number.
@@ -57,11 +63,7 @@ func CompleteArgs(a *cli.App, maxArgs int, from Source) cobra.CompletionFunc {
 
 // complete returns the values that are not in present. On any error, it silently returns none.
 func complete(a *cli.App, cmd *cobra.Command, from Source, present []string) ([]string, cobra.ShellCompDirective) {
-	ctx := cmd.Context()
-	if ctx == nil {
-		ctx = context.Background()
-	}
-	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
+	ctx, cancel := context.WithTimeout(cmp.Or(cmd.Context(), context.Background()), completionTimeout)
 	defer cancel()
 	client, err := a.Client()
 	if err != nil {
@@ -78,13 +80,7 @@ func complete(a *cli.App, cmd *cobra.Command, from Source, present []string) ([]
 	return list, cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveKeepOrder
 }
 
-// AppliedSpec returns the current spec. It returns an error if the request fails or no spec has been applied.
-func AppliedSpec(ctx context.Context, client *api.Client) (*spec.Cluster, error) {
-	resp, err := Applied(ctx, client)
-	return resp.Spec, err
-}
-
-// Applied is like [AppliedSpec], but returns the whole response.
+// Applied fetches the current spec. It returns an error if the request fails or no spec has been applied.
 func Applied(ctx context.Context, client *api.Client) (api.SpecResponse, error) {
 	resp, err := client.Spec(ctx)
 	if err == nil && (resp.Spec == nil || resp.Revision == 0) {

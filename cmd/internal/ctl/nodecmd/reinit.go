@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -49,13 +50,13 @@ are compared by content, so damaged blocks are replaced too.`,
 	names.AddRepositoryFlag(a.App, cmd, &repository)
 	names.CompleteFlag(a.App, cmd, "from", reinitSources)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
-		order, err := parseSource(from, repository)
+		source, err := parseSource(from, repository)
 		if err != nil {
 			return err
 		}
 		return a.onNodes(ctx, args, f, nodeAction{
 			begin: func(client *api.Client, ctx context.Context, r api.NodesRequest) (api.RunStarted, error) {
-				r.Restore, r.FullCopy = order, full
+				r.Restore, r.FullCopy = source, full
 				return client.Reinit(ctx, r)
 			},
 			check: func(ctx context.Context, client *api.Client, s status.Status) error {
@@ -63,10 +64,10 @@ are compared by content, so damaged blocks are replaced too.`,
 					return fmt.Errorf("node %s is the primary: it cannot be reinitialized; "+
 						"switch over to another node first (ramctrl switchover)", args[0])
 				}
-				return findRepository(ctx, client, order)
+				return findRepository(ctx, client, source)
 			},
 			question: func(status status.Status) string {
-				return reinitQuestion(status, args[0], order)
+				return reinitQuestion(status, args[0], source)
 			},
 		})
 	})
@@ -75,13 +76,13 @@ are compared by content, so damaged blocks are replaced too.`,
 
 // parseSource parses --from. It returns nil if the source is the primary.
 func parseSource(from, repository string) (*state.RestoreSource, error) {
-	source, id, named := strings.Cut(from, ":")
+	kind, id, named := strings.Cut(from, ":")
 	switch {
 	case from == sourcePrimary && repository != "":
 		return nil, cli.Usagef("--repository needs --from backup")
 	case from == sourcePrimary:
 		return nil, nil
-	case source != sourceBackup:
+	case kind != sourceBackup:
 		return nil, cli.Usagef("invalid --from %q: must be primary, backup or backup:ID", from)
 	case !named:
 		id = state.BackupLatest
@@ -92,32 +93,24 @@ func parseSource(from, repository string) (*state.RestoreSource, error) {
 	return &state.RestoreSource{Repository: repository, Backup: id}, nil
 }
 
-// findRepository validates order.Repository, which defaults to the spec's only repository.
-func findRepository(ctx context.Context, client *api.Client, order *state.RestoreSource) error {
-	if order == nil {
+// findRepository validates source.Repository, which defaults to the spec's only repository.
+func findRepository(ctx context.Context, client *api.Client, source *state.RestoreSource) error {
+	if source == nil {
 		return nil
 	}
-	c, err := names.AppliedSpec(ctx, client)
-	if err != nil {
-		return err
-	}
-	var names []string
-	for _, r := range c.Repositories {
-		names = append(names, r.Name)
-		if r.Name == order.Repository {
-			return nil
-		}
-	}
+	known, err := names.FromSpec(names.Repositories)(ctx, client)
 	switch {
-	case len(names) == 0:
+	case err != nil, slices.Contains(known, source.Repository):
+		return err
+	case len(known) == 0:
 		return errors.New("the spec has no repository, so there is no backup: " +
 			"add a repository and an archive block to the spec, and apply it")
-	case order.Repository != "":
-		return cli.Usagef("there is no repository %q: the spec has %s", order.Repository, strings.Join(names, ", "))
-	case len(names) > 1:
-		return cli.Usagef("the spec has several repositories: select one of %s with --repository", strings.Join(names, ", "))
+	case source.Repository != "":
+		return cli.Usagef("there is no repository %q: the spec has %s", source.Repository, strings.Join(known, ", "))
+	case len(known) > 1:
+		return cli.Usagef("the spec has several repositories: select one of %s with --repository", strings.Join(known, ", "))
 	}
-	order.Repository = names[0]
+	source.Repository = known[0]
 	return nil
 }
 
@@ -133,18 +126,18 @@ func reinitSources(ctx context.Context, client *api.Client) ([]string, error) {
 	return sources, nil
 }
 
-func reinitQuestion(s status.Status, node string, order *state.RestoreSource) string {
+func reinitQuestion(s status.Status, node string, source *state.RestoreSource) string {
 	n, _ := follow.Node(s, node)
 	at := ""
 	if n.LSN != "" {
 		at = fmt.Sprintf(" (%s, at %s)", n.State, n.LSN)
 	}
-	source := "a new clone of primary " + s.Primary
+	from := "a new clone of primary " + s.Primary
 	switch {
-	case order != nil && order.Backup == state.BackupLatest:
-		source = "the latest backup in repository " + order.Repository
-	case order != nil:
-		source = fmt.Sprintf("backup %s in repository %s", order.Backup, order.Repository)
+	case source != nil && source.Backup == state.BackupLatest:
+		from = "the latest backup in repository " + source.Repository
+	case source != nil:
+		from = fmt.Sprintf("backup %s in repository %s", source.Backup, source.Repository)
 	}
 	old := "The old data is deleted once the new standby streams."
 	if n.ManualPromotion != nil {
@@ -152,5 +145,5 @@ func reinitQuestion(s status.Status, node string, order *state.RestoreSource) st
 			"Its data directory is kept beside the new one.", n.ManualPromotion)
 	}
 	return fmt.Sprintf("Replace the data of node %s of cluster %s%s with %s?\n%s Until then the cluster has one fewer standby.",
-		node, s.Cluster, at, source, old)
+		node, s.Cluster, at, from, old)
 }

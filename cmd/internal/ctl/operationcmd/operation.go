@@ -43,11 +43,7 @@ superseded.`,
 		Example: `  ramctrl operation list`,
 		Args:    cobra.NoArgs,
 	}
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		operations, err := client.Operations(ctx)
 		switch {
 		case err != nil:
@@ -58,7 +54,7 @@ superseded.`,
 			a.Info("There have been no operations yet. For other activity, such as failovers, see: ramctrl events")
 			return nil
 		}
-		return render.Operations(a.Sys.Stdout, operations, a.Style())
+		return a.Print(render.Operations(operations, a.Style()))
 	})
 	return cmd
 }
@@ -75,16 +71,13 @@ the newest finished one.`,
 	}
 	return a.withID(cmd, func(ctx context.Context, client *api.Client, id uint64) error {
 		response, err := client.Operation(ctx, id)
-		switch {
-		case err != nil:
+		if err != nil {
 			return err
-		case a.JSON():
-			return a.PrintJSON(struct {
-				Format int `json:"format"`
-				api.OperationResponse
-			}{cli.OutputFormat, response})
 		}
-		return render.Operation(a.Sys.Stdout, response, a.Style())
+		return a.Show(struct {
+			Format int `json:"format"`
+			api.OperationResponse
+		}{cli.OutputFormat, response}, render.Operation(response, a.Style()))
 	})
 }
 

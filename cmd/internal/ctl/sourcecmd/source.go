@@ -73,10 +73,7 @@ func (a app) show(ctx context.Context, client *api.Client) error {
 }
 
 func (a app) print(response api.SourceResponse) error {
-	if a.JSON() {
-		return a.PrintJSON(response)
-	}
-	return render.Source(a.Sys.Stdout, response, a.Style())
+	return a.Show(response, render.Source(response, a.Style()))
 }
 
 // showAfterFetch waits for the current fetch and prints the source's state. It returns cli.ExitError if the state is
@@ -190,7 +187,7 @@ and the command first shows the plan and prompts for confirmation.`,
 
 // confirm shows the state of the source with its pending plan, and prompts for confirmation.
 func (a app) confirm(ctx context.Context, response api.SourceResponse, question string, autoApprove bool) error {
-	if err := render.Source(a.HumanOut(), response, a.Style()); err != nil {
+	if err := a.Print(render.Source(response, a.Style())); err != nil {
 		return err
 	}
 	a.Info("")

@@ -171,7 +171,7 @@ func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, 
 		}
 	}
 	plan.Locate(p.positions)
-	if err := render.Plan(a.HumanOut(), *plan, a.Style()); err != nil {
+	if err := a.Print(render.Plan(*plan, a.Style())); err != nil {
 		return nil, err
 	}
 	switch {

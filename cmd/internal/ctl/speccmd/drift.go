@@ -83,7 +83,7 @@ func (a app) drift(ctx context.Context, f driftFlags) error {
 	case len(out.Drift) == 0:
 		a.Info("No drift.")
 	default:
-		err = render.Drift(a.Sys.Stdout, out.Drift, a.Style())
+		err = a.Print(render.Drift(out.Drift, a.Style()))
 	}
 	inEffect := slices.ContainsFunc(out.Drift, func(d status.NodeDrift) bool { return d.State != status.DriftReverted })
 	if err == nil && f.detailed && inEffect {

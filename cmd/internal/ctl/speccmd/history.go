@@ -76,7 +76,7 @@ func (a app) history(ctx context.Context, client *api.Client, limit int) error {
 		a.Info("No spec has been applied yet. Plan one with: ramctrl plan")
 		return nil
 	}
-	return render.History(a.Sys.Stdout, revisions, a.Style())
+	return a.Print(render.History(revisions, a.Style()))
 }
 
 func (a app) revision(ctx context.Context, client *api.Client, arg string) error {
@@ -111,10 +111,7 @@ func (a app) revisionDiff(ctx context.Context, client *api.Client, args []string
 	if err != nil {
 		return err
 	}
-	if a.JSON() {
-		return a.PrintJSON(diff)
-	}
-	return render.RevisionDiff(a.Sys.Stdout, diff, a.Style())
+	return a.Show(diff, render.RevisionDiff(diff, a.Style()))
 }
 
 // sourceOf returns the source text of a revision or, if it has none, the spec in canonical format.

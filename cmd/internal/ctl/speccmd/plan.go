@@ -212,9 +212,9 @@ func (a app) showPlan(p reconcile.Plan) error {
 		return a.PrintJSON(p)
 	}
 	if a.Markdown() {
-		return render.PlansMarkdown(a.Sys.Stdout, render.NewPlanSet("", []render.ClusterPlan{render.NewClusterPlan("", p)}))
+		return a.Print(render.PlansMarkdown(render.NewPlanSet("", []render.ClusterPlan{render.NewClusterPlan("", p)})))
 	}
-	return render.Plan(a.Sys.Stdout, p, a.Style())
+	return a.Print(render.Plan(p, a.Style()))
 }
 
 func (a app) savePlan(path string, resp api.PlanResponse, source string) error {

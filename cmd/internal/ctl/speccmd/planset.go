@@ -47,9 +47,9 @@ func (a app) showPlanSet(set render.PlanSet, detailed bool) (err error) {
 	case a.JSON():
 		err = a.PrintJSON(set)
 	case a.Markdown():
-		err = render.PlansMarkdown(a.Sys.Stdout, set)
+		err = a.Print(render.PlansMarkdown(set))
 	default:
-		err = render.Plans(a.Sys.Stdout, set, a.Style())
+		err = a.Print(render.Plans(set, a.Style()))
 	}
 	n := set.Outcomes
 	switch {

@@ -86,11 +86,11 @@ func (f forPostgres) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyRe
 	if err != nil {
 		return api.ApplyResponse{}, err
 	}
-	isKnown := func(wanted spec.Node) bool {
-		return slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.Name == wanted.Name && n.Host == wanted.Host })
+	isNew := func(wanted spec.Node) bool {
+		return !slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.Name == wanted.Name && n.Host == wanted.Host })
 	}
 	isWithoutKey := func(n api.NodeInfo) bool { return n.Incarnation != "" && n.Report.KeyID == "" }
-	if without := slices.IndexFunc(nodes, isWithoutKey); without >= 0 && !all(r.Spec.Nodes, isKnown) {
+	if without := slices.IndexFunc(nodes, isWithoutKey); without >= 0 && slices.ContainsFunc(r.Spec.Nodes, isNew) {
 		return api.ApplyResponse{}, &sqlError{
 			"42501", fmt.Sprintf("superusers in SQL can add nodes only when every host has the cluster's key, and "+
 				"node %s has reported none", nodes[without].Name),
@@ -98,8 +98,4 @@ func (f forPostgres) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyRe
 		}
 	}
 	return f.Cluster.Apply(ctx, r)
-}
-
-func all[T any](list []T, holds func(T) bool) bool {
-	return !slices.ContainsFunc(list, func(v T) bool { return !holds(v) })
 }

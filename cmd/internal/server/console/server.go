@@ -26,6 +26,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -96,13 +97,11 @@ func Listen(stateDir string, user sysuser.User) (*net.UnixListener, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := os.Chmod(path, 0o600); err != nil {
-		return nil, errors.Join(err, l.Close())
+	if err = os.Chmod(path, 0o600); err == nil && user.Other {
+		err = os.Chown(path, int(user.UID), int(user.GID))
 	}
-	if user.Other {
-		if err := os.Chown(path, int(user.UID), int(user.GID)); err != nil {
-			return nil, errors.Join(err, l.Close())
-		}
+	if err != nil {
+		return nil, errors.Join(err, l.Close())
 	}
 	return l, nil
 }
@@ -121,12 +120,8 @@ func (s *Server) Serve(ctx context.Context, l *net.UnixListener) error {
 		}
 		if err != nil {
 			s.Logger.Warn().Err(err).Msg("could not accept a SQL console connection; retrying")
-			select {
-			case <-ctx.Done():
-				return nil
-			case <-time.After(time.Second):
-				continue
-			}
+			clock.Sleep(ctx, time.Second)
+			continue
 		}
 		slots, handle := admitted, func(ctx context.Context, conn net.Conn) { s.serve(ctx, conn, s.Cluster) }
 		user, err := userOf(conn)

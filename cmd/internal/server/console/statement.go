@@ -53,27 +53,18 @@ var tokens = regexp.MustCompile(`(?s)--[^\n]*|/\*.*?\*/|\s+|'(?:[^']|'')*'|"(?:[
 // parse parses statements separated by semicolons.
 func parse(text string) (statements []statement, err error) {
 	var words []string
-	end := func() error {
-		if len(words) == 0 {
-			return nil
-		}
-		s, err := parseStatement(words)
-		statements, words = append(statements, s), nil
-		return err
-	}
-	for _, token := range tokens.FindAllString(text, -1) {
+	for _, token := range append(tokens.FindAllString(text, -1), ";") {
 		switch {
 		case strings.TrimSpace(token) == "", strings.HasPrefix(token, "--"), strings.HasPrefix(token, "/*"):
-		case token == ";":
-			if err := end(); err != nil {
+		case token != ";":
+			words = append(words, token)
+		case len(words) > 0:
+			s, err := parseStatement(words)
+			if err != nil {
 				return nil, err
 			}
-		default:
-			words = append(words, token)
+			statements, words = append(statements, s), nil
 		}
-	}
-	if err := end(); err != nil {
-		return nil, err
 	}
 	return statements, nil
 }

@@ -9,9 +9,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/page"
 )
 
-// addPage adds the live page for browsers.
-func (s *Server) addPage(mux *http.ServeMux) { mux.HandleFunc("GET "+page.Prefix, page.ServeFile) }
-
 // orPage serves the live page to browsers and passes other requests to health. Remote clients are redirected to https,
 // because a page loaded in clear text could have been modified to steal the token.
 func (s *Server) orPage(health http.HandlerFunc) http.HandlerFunc {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"slices"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/server/patroni"
@@ -32,12 +33,7 @@ var patroniPaths = []patroniPath{
 
 // IsPatroniPath reports whether path is a Patroni endpoint other than a health check.
 func IsPatroniPath(path string) bool {
-	for _, p := range patroniPaths {
-		if p.path == path {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(patroniPaths, func(p patroniPath) bool { return p.path == path })
 }
 
 func (s *Server) addPatroniPaths(mux *http.ServeMux) {

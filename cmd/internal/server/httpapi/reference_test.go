@@ -8,6 +8,7 @@ import (
 	"path"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -168,11 +169,7 @@ func (w *typeWriter) name(t reflect.Type) string {
 		module := strings.TrimSuffix(own, "cmd/internal/api")
 		return fmt.Sprintf("[%s.%s](../../../%s)", path.Base(t.PkgPath()), t.Name(), strings.TrimPrefix(t.PkgPath(), module))
 	}
-	known := false
-	for _, other := range w.types {
-		known = known || other == t
-	}
-	if !known {
+	if !slices.Contains(w.types, t) {
 		w.types = append(w.types, t)
 	}
 	return fmt.Sprintf("[%s](#%s)", t.Name(), strings.ToLower(t.Name()))

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/server/page"
 )
 
 // Server serves operators and load balancers.
@@ -60,7 +61,7 @@ func (s *Server) Handler() http.Handler {
 	}
 	s.addHealthChecks(mux)
 	s.addPatroniPaths(mux)
-	s.addPage(mux)
+	mux.HandleFunc("GET "+page.Prefix, page.ServeFile)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		allowed := allowedMethods(mux, r)
 		if len(allowed) == 0 {

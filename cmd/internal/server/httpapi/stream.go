@@ -3,6 +3,7 @@ package httpapi
 import (
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"time"
 
@@ -54,11 +55,18 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 		api.WriteError(w, err)
 		return
 	}
-	out := &streamWriter{w: w, conn: http.NewResponseController(w)}
+	conn := http.NewResponseController(w)
+	send := func(text string) error {
+		_ = conn.SetWriteDeadline(time.Now().Add(streamWriteTimeout))
+		if _, err := io.WriteString(w, text); err != nil {
+			return err
+		}
+		return conn.Flush()
+	}
 	w.Header().Set("Content-Type", api.EventStream)
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Accel-Buffering", "no") // nginx would otherwise buffer events
-	for err = out.send(fmt.Sprintf("retry: %d\n\n", streamRetry.Milliseconds())); err == nil; {
+	for err = send(fmt.Sprintf("retry: %d\n\n", streamRetry.Milliseconds())); err == nil; {
 		resp, failed := s.Backend.Events(r.Context(), after, limit, streamKeepAlive)
 		if failed != nil || r.Context().Err() != nil {
 			return
@@ -75,20 +83,6 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 			text += fmt.Sprintf("id: %d\ndata: %s\n\n", e.Seq, data)
 		}
 		after = resp.Last
-		err = out.send(text)
+		err = send(text)
 	}
-}
-
-type streamWriter struct {
-	w    http.ResponseWriter
-	conn *http.ResponseController
-}
-
-// send writes and flushes text.
-func (s *streamWriter) send(text string) error {
-	_ = s.conn.SetWriteDeadline(time.Now().Add(streamWriteTimeout))
-	if _, err := s.w.Write([]byte(text)); err != nil {
-		return err
-	}
-	return s.conn.Flush()
 }

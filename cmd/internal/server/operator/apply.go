@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -180,12 +181,7 @@ func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyRespo
 		return api.ApplyResponse{}, err
 	}
 	desired, source := b.desired(given)
-	if r.Source == "" {
-		r.Source = source
-	}
-	if r.Cause == "" {
-		r.Cause = state.TriggerApply
-	}
+	r.Source, r.Cause = cmp.Or(r.Source, source), cmp.Or(r.Cause, state.TriggerApply)
 	plan := b.plan(ctx, desired, r.Now)
 	plan.Spec = desired.PublicDigest()
 	resp := api.ApplyResponse{Revision: plan.Revision, Plan: plan, Override: overrideWarning(b.Store.Record(), desired)}
@@ -226,9 +222,7 @@ func checkApply(rec *state.Record, plan reconcile.Plan, r api.ApplyRequest) erro
 			"current revision is %d or a node has changed since; plan again", r.Base.Revision, plan.Base.Revision)
 	case plan.Summary.Destructive && !r.AllowDestroy:
 		return api.Conflictf(state.CodeDestructive,
-			"the plan destroys %s: repeat with --allow-destroy if that is intended", destroyed(plan))
+			"the plan destroys %s: repeat with --allow-destroy if that is intended", strings.Join(plan.Destroyed(), "; "))
 	}
 	return nil
 }
-
-func destroyed(p reconcile.Plan) string { return strings.Join(p.Destroyed(), "; ") }

@@ -43,7 +43,7 @@ func (b *Backend) backupsIn(ctx context.Context, name string) ([]api.BackupInfo,
 		return nil, err
 	}
 	defer repository.Close()
-	entries, err := b.Repositories.List(ctx, name, repository)
+	entries, err := b.Repositories.List(ctx, repository.name, repository.Repository)
 	if err != nil {
 		return nil, err
 	}
@@ -54,30 +54,38 @@ func (b *Backend) backupsIn(ctx context.Context, name string) ([]api.BackupInfo,
 	return list, nil
 }
 
-// openRepository opens a repository for reading, with errors for operators.
-func (b *Backend) openRepository(ctx context.Context, name string) (*backup.Repository, error) {
-	if _, err := b.Repositories.Find(name); err != nil {
-		return nil, api.Errorf(http.StatusBadRequest, "%s", err)
-	}
-	repository, err := b.Repositories.Open(ctx, name)
-	if err != nil {
-		return nil, api.Errorf(http.StatusServiceUnavailable, "%s", err)
-	}
-	return repository, nil
+// namedRepository is an open repository with the name of its block in the spec.
+type namedRepository struct {
+	*backup.Repository
+	name string
 }
 
-// openSystemOf is like openRepository, but opens the system that holds a backup; see repositories.Locate.
-func (b *Backend) openSystemOf(ctx context.Context, name, id string) (*backup.Repository, error) {
+// openRepository opens a repository for reading, or returns an API error. The name may be empty if the spec has only
+// one repository.
+func (b *Backend) openRepository(ctx context.Context, name string) (namedRepository, error) {
+	block, err := b.Repositories.Find(name)
+	if err != nil {
+		return namedRepository{}, badRequest(err)
+	}
+	repository, err := b.Repositories.Open(ctx, block.Name)
+	if err != nil {
+		return namedRepository{}, unavailable(err)
+	}
+	return namedRepository{repository, block.Name}, nil
+}
+
+// openSystemOf is like openRepository, but opens the system that contains a backup; see repositories.Locate.
+func (b *Backend) openSystemOf(ctx context.Context, name, id string) (namedRepository, error) {
 	repository, err := b.openRepository(ctx, name)
 	if err != nil {
-		return nil, err
+		return namedRepository{}, err
 	}
-	system, err := repositories.Locate(ctx, repository, id)
+	system, err := repositories.Locate(ctx, repository.Repository, id)
 	if err != nil {
 		repository.Close()
-		return nil, api.Errorf(http.StatusServiceUnavailable, "%s", err)
+		return namedRepository{}, unavailable(err)
 	}
-	return system, nil
+	return namedRepository{system, repository.name}, nil
 }
 
 // Backup implements api.Backend.
@@ -88,21 +96,17 @@ func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail
 		return detail, err
 	}
 	defer repository.Close()
-	entry, err := b.findBackup(ctx, name, repository, id)
+	entry, err := b.findBackup(ctx, repository, id)
 	if err != nil {
 		return detail, err
 	}
-	found, err := b.Repositories.Find(name)
-	if err != nil {
-		return detail, err
-	}
-	history := repositories.HistoryOf(ctx, repository)
-	detail.BackupInfo = b.backupInfo(found.Name, entry, history)
+	history := repositories.HistoryOf(ctx, repository.Repository)
+	detail.BackupInfo = b.backupInfo(repository.name, entry, history)
 	var objects []backup.Stored
 	if entry.CheckUsable() == nil {
 		// A damaged list of packs must not hide the rest. A verification reports it.
 		if objects, err = repository.BackupObjects(ctx, entry); errors.Is(err, backup.ErrUnavailable) {
-			return detail, api.Errorf(http.StatusServiceUnavailable, "%s", err)
+			return detail, unavailable(err)
 		}
 	}
 	for _, p := range objects {
@@ -115,8 +119,8 @@ func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail
 		detail.Range = recoveryRange(entry, wal.RecoveryWindow{})
 	} else if entry.Damaged == "" {
 		rec := b.Store.Record()
-		archive, archives := b.archiveOf(rec, name)
-		window, err := wal.FindRecoveryWindow(ctx, repository, entry)
+		archive, archives := b.archiveOf(rec, repository.name)
+		window, err := wal.FindRecoveryWindow(ctx, repository.Repository, entry)
 		detail.Range = recoveryRange(entry, window)
 		detail.Range.UntilNow = err == nil && detail.Range.Gap == "" && entry.SystemID == rec.SystemID &&
 			history.ReachableFrom(entry.Timeline, entry.StopLSN) &&
@@ -126,12 +130,12 @@ func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail
 }
 
 // findBackup returns the backup with an ID or a name, or the latest one.
-func (b *Backend) findBackup(ctx context.Context, name string, repository *backup.Repository, id string) (backup.Entry, error) {
-	entries, err := b.Repositories.Backups(ctx, name, repository)
+func (b *Backend) findBackup(ctx context.Context, repository namedRepository, id string) (backup.Entry, error) {
+	entries, err := b.Repositories.Backups(ctx, repository.name, repository.Repository)
 	if err != nil {
 		return backup.Entry{}, err
 	}
-	history := repositories.HistoryOf(ctx, repository)
+	history := repositories.HistoryOf(ctx, repository.Repository)
 	if !repositories.IsBackupID(id) {
 		e, err := repositories.LatestBackup(entries, history)
 		if err != nil {
@@ -186,31 +190,27 @@ func (b *Backend) ClaimRepository(ctx context.Context, r api.ClaimRepositoryRequ
 		return resp, err
 	}
 	defer repository.Close()
-	found, err := b.Repositories.Find(r.Repository)
-	if err != nil {
-		return resp, err
-	}
 	self := b.Repositories.Owner()
 	owner, err := repository.Owner(ctx)
 	switch {
 	case errors.Is(err, backup.ErrNotFound) && r.DryRun:
-		return api.ClaimRepositoryResponse{Repository: found.Name}, nil
+		return api.ClaimRepositoryResponse{Repository: repository.name}, nil
 	case errors.Is(err, backup.ErrNotFound):
-		return api.ClaimRepositoryResponse{Repository: found.Name}, repository.Claim(ctx, self)
+		return api.ClaimRepositoryResponse{Repository: repository.name}, repository.Claim(ctx, self)
 	case err != nil:
-		return resp, api.Errorf(http.StatusServiceUnavailable, "%s", err)
+		return resp, unavailable(err)
 	}
 	resp = api.ClaimRepositoryResponse{
-		Repository: found.Name, Cluster: owner.Cluster, ClusterID: owner.ClusterID, Since: owner.At,
+		Repository: repository.name, Cluster: owner.Cluster, ClusterID: owner.ClusterID, Since: owner.At,
 		Own: owner.ClusterID == self.ClusterID,
 	}
 	related, err := repository.HasSystem(ctx, self.SystemID)
 	if err != nil {
-		return resp, api.Errorf(http.StatusServiceUnavailable, "%s", err)
+		return resp, unavailable(err)
 	}
 	if !related && !resp.Own {
 		return resp, api.Conflictf(state.CodeWrongCluster, "repository %s belongs to another PostgreSQL cluster "+
-			"(none of its backups has system identifier %s): give this cluster a separate repository URL", found.Name, self.SystemID)
+			"(none of its backups has system identifier %s): give this cluster a separate repository URL", repository.name, self.SystemID)
 	}
 	if r.DryRun || resp.Own {
 		return resp, nil

@@ -19,7 +19,7 @@ import (
 
 // Status implements api.Backend.
 func (b *Backend) Status(context.Context) (status.Status, error) {
-	return b.statusOf(b.Store.Record(), b.Leader.Observed(), b.Raft()), nil
+	return b.statusNow(), nil
 }
 
 func (b *Backend) statusOf(rec *state.Record, obs state.Observed, raft status.RaftStatus) status.Status {

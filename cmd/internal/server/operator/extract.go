@@ -26,7 +26,7 @@ func (b *Backend) Extract(ctx context.Context, r api.ExtractRequest) (api.Extrac
 	}
 	e, err := extractionOf(rec, r)
 	if err != nil {
-		return api.ExtractResponse{}, api.Errorf(http.StatusBadRequest, "%s", err)
+		return api.ExtractResponse{}, badRequest(err)
 	}
 	plan, err := b.planExtraction(ctx, rec, r, e)
 	if err != nil || r.DryRun {
@@ -59,17 +59,12 @@ func (b *Backend) planExtraction(
 		return api.ExtractResponse{}, err
 	}
 	defer repository.Close()
-	chosen, err := b.chooseBackup(ctx, rec, repository,
-		api.RestoreRequest{Repository: r.Repository, Backup: r.Backup, Target: r.Target})
-	if err != nil {
-		return api.ExtractResponse{}, err
-	}
-	found, err := b.Repositories.Find(r.Repository)
+	chosen, err := b.chooseBackup(ctx, rec, repository, api.RestoreRequest{Backup: r.Backup, Target: r.Target})
 	if err != nil {
 		return api.ExtractResponse{}, err
 	}
 	plan := api.ExtractResponse{
-		Backup: b.backupInfo(found.Name, chosen.entry, wal.ClusterHistory{}), Warnings: chosen.warnings,
+		Backup: b.backupInfo(repository.name, chosen.entry, wal.ClusterHistory{}), Warnings: chosen.warnings,
 		DownloadWAL: pg.Bytes(chosen.archived.StoredUpTo(chosen.goal)),
 	}
 	if r.Target == (state.RecoveryTarget{}) && !chosen.window.UntilNow {
@@ -77,7 +72,7 @@ func (b *Backend) planExtraction(
 	}
 	var loaded pg.Bytes
 	if r.DryRun || r.Node == "" { // otherwise nothing depends on the estimate: the job checks the disk itself
-		loaded = estimateExtraction(ctx, repository, chosen.entry, e, &plan)
+		loaded = estimateExtraction(ctx, repository.Repository, chosen.entry, e, &plan)
 	}
 	rec, obs := b.Store.Record(), b.Leader.Observed() // reading the repository may have taken a while
 	primary := obs.Nodes[rec.Primary].Report
@@ -86,14 +81,14 @@ func (b *Backend) planExtraction(
 			primary.FreeSpace.Human()))
 	}
 	e.Source = state.RestoreSource{
-		Repository: found.Name, Backup: chosen.entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time),
+		Repository: repository.name, Backup: chosen.entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time),
 	}
 	if chosen.window.UntilNow && !r.Target.Immediate {
 		e.Source.ArchivedUpTo = primary.Server.LSN
 	}
-	plan.Job = state.Job{Kind: state.JobExtract, Repository: found.Name, Backup: chosen.entry.ID, Extraction: &e, By: r.By, Attempt: 1}
+	plan.Job = state.Job{Kind: state.JobExtract, Repository: repository.name, Backup: chosen.entry.ID, Extraction: &e, By: r.By, Attempt: 1}
 	if plan.Job.Node, e.DiskLimit, err = backups.PlaceExtraction(rec, obs, plan.Size, r.Node, r.DiskLimit); err != nil {
-		return api.ExtractResponse{}, api.Errorf(http.StatusConflict, "%s", err)
+		return api.ExtractResponse{}, conflict(err)
 	}
 	return plan, nil
 }

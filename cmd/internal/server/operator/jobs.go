@@ -46,7 +46,7 @@ func (b *Backend) newBackup(ctx context.Context, r api.CreateBackupRequest) (sta
 		return state.Job{}, err
 	}
 	if job.Node, job.Note, err = backups.SourceNode(rec, b.Leader.Observed(), from); err != nil {
-		return state.Job{}, api.Errorf(http.StatusConflict, "%s", err)
+		return state.Job{}, conflict(err)
 	}
 	return job, nil
 }
@@ -59,14 +59,14 @@ func (b *Backend) backupJob(rec *state.Record, r api.CreateBackupRequest) (job s
 	}
 	repository, err := b.Repositories.Find(cmp.Or(r.Repository, block.Repository))
 	if err != nil {
-		return job, "", api.Errorf(http.StatusBadRequest, "%s", err)
+		return job, "", badRequest(err)
 	}
 	job = state.Job{
 		Kind: state.JobBackup, Repository: repository.Name, Name: cmp.Or(r.Name, block.Name, "manual"),
 		MaxRate: block.MaxRate, Full: r.Full, By: r.By, Attempt: 1,
 	}
 	if err := ident.ValidName(job.Name); err != nil {
-		return job, "", api.Errorf(http.StatusBadRequest, "%s", err)
+		return job, "", badRequest(err)
 	}
 	return job, cmp.Or(r.From, block.From, spec.FromStandby), nil
 }
@@ -105,21 +105,17 @@ func (b *Backend) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (
 		return api.JobResponse{}, err
 	}
 	defer repository.Close()
-	entry, err := b.findBackup(ctx, r.Repository, repository, r.Backup)
-	if err != nil {
-		return api.JobResponse{}, err
-	}
-	found, err := b.Repositories.Find(r.Repository)
+	entry, err := b.findBackup(ctx, repository, r.Backup)
 	if err != nil {
 		return api.JobResponse{}, err
 	}
 	job := state.Job{
-		Kind: state.JobVerify, Repository: found.Name, Backup: entry.ID, Name: entry.Name,
+		Kind: state.JobVerify, Repository: repository.name, Backup: entry.ID, Name: entry.Name,
 		Quick: r.Quick, Node: r.Node, By: r.By, Attempt: 1,
 	}
 	if job.Node == "" {
 		if job.Node, err = backups.VerifyNode(rec, obs, repositories.CatalogEntry(entry, wal.ClusterHistory{})); err != nil {
-			return api.JobResponse{}, api.Errorf(http.StatusConflict, "%s", err)
+			return api.JobResponse{}, conflict(err)
 		}
 	}
 	if n, known := rec.Spec.Node(job.Node); !known || n.Witness || !obs.Nodes[job.Node].Reachable {
@@ -137,11 +133,7 @@ func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest)
 		return api.JobResponse{}, err
 	}
 	defer repository.Close()
-	entries, err := b.Repositories.List(ctx, r.Repository, repository)
-	if err != nil {
-		return api.JobResponse{}, err
-	}
-	found, err := b.Repositories.Find(r.Repository)
+	entries, err := b.Repositories.List(ctx, repository.name, repository.Repository)
 	if err != nil {
 		return api.JobResponse{}, err
 	}
@@ -161,14 +153,14 @@ func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest)
 		return api.JobResponse{}, api.Conflictf(state.CodeBackupProtected, "%s", reason)
 	}
 	return b.beginJob(ctx, state.Job{
-		Kind: state.JobPrune, Repository: found.Name, Delete: r.Backups, Node: b.Store.Record().Primary, By: r.By, Attempt: 1,
+		Kind: state.JobPrune, Repository: repository.name, Delete: r.Backups, Node: b.Store.Record().Primary, By: r.By, Attempt: 1,
 	})
 }
 
 // RestorePoint implements api.Backend.
 func (b *Backend) RestorePoint(ctx context.Context, r api.RestorePointRequest) (api.JobResponse, error) {
 	if err := ident.ValidName(r.Name); err != nil {
-		return api.JobResponse{}, api.Errorf(http.StatusBadRequest, "%s", err)
+		return api.JobResponse{}, badRequest(err)
 	}
 	rec := b.Store.Record()
 	if rec.Spec == nil || rec.Spec.Archive == nil {
@@ -216,7 +208,7 @@ func (b *Backend) beginJob(ctx context.Context, job state.Job) (api.JobResponse,
 	}
 	if block, err := b.Repositories.Find(job.Repository); err == nil && slices.Contains(writingJobs, job.Kind) {
 		if err := repositories.CheckWritable(block); err != nil {
-			return api.JobResponse{}, api.Errorf(http.StatusBadRequest, "%s", err)
+			return api.JobResponse{}, badRequest(err)
 		}
 	}
 	if job.Node == "" {

@@ -30,8 +30,6 @@ func (b *Backend) operate(ctx context.Context, by string, change state.StateChan
 	return after, nil
 }
 
-func conflict(err error) error { return api.Errorf(http.StatusConflict, "%s", err) }
-
 func findOperation(rec *state.Record, id uint64) (state.Operation, error) {
 	i := slices.IndexFunc(rec.Operations, func(op state.Operation) bool { return op.ID == id })
 	if i < 0 {

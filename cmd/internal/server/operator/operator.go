@@ -105,3 +105,8 @@ func (b *Backend) await(ctx context.Context, timeout time.Duration, done func(st
 	for !done(b.Leader.Observed()) && clock.Sleep(ctx, 20*time.Millisecond) {
 	}
 }
+
+// conflict, badRequest and unavailable return err as an API error with status 409, 400 and 503.
+func conflict(err error) error    { return api.Errorf(http.StatusConflict, "%s", err) }
+func badRequest(err error) error  { return api.Errorf(http.StatusBadRequest, "%s", err) }
+func unavailable(err error) error { return api.Errorf(http.StatusServiceUnavailable, "%s", err) }

@@ -2,7 +2,6 @@ package operator
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -28,16 +27,11 @@ func (b *Backend) Overview(ctx context.Context, zone *time.Location) (api.Overvi
 		plan = reconcile.Diff(b.StartSpec, rec, obs)
 	}
 	style := render.Style{Color: true, Zone: zone, Now: time.Now()}
-	o, err := render.Overview(s, plan, style)
-	var source, history strings.Builder
+	o := render.Overview(s, plan, style)
+	o.History = render.RecentHistory(rec.History, style)
 	if s.Source != nil {
-		pending := pendingPlan(b.GitSource.Head(), rec, obs)
-		err = errors.Join(err, render.Source(&source, api.SourceResponse{Source: *s.Source, Pending: pending}, style))
+		o.Source = render.Source(api.SourceResponse{Source: *s.Source, Pending: pendingPlan(b.GitSource.Head(), rec, obs)}, style)
 	}
-	if len(rec.History) > 0 {
-		err = errors.Join(err, render.RecentHistory(&history, rec.History, style))
-	}
-	o.Source, o.History = source.String(), history.String()
 	if !isPlanned {
 		o.Plan = "Not known without a leader."
 	}
@@ -51,7 +45,7 @@ func (b *Backend) Overview(ctx context.Context, zone *time.Location) (api.Overvi
 			o.Nodes[i].Upstream, o.Nodes[i].Streams = upstream.Node, obs.Nodes[n.Name].StreamingFrom(upstream)
 		}
 	}
-	return o, err
+	return o, nil
 }
 
 // Preview implements api.Backend.
@@ -89,14 +83,11 @@ func (b *Backend) previewSwitchover(ctx context.Context, to string) (api.Preview
 	if err != nil {
 		return api.PreviewResponse{}, err
 	}
-	var text strings.Builder
-	resp := api.PreviewResponse{Term: p.Term}
+	resp := api.PreviewResponse{Term: p.Term, Text: render.Preflight(p, previewStyle)}
 	if !p.Rejected() {
 		resp.Prompt = render.FailoverQuestion(p, previewStyle)
 	}
-	err = render.Preflight(&text, p, previewStyle)
-	resp.Text = text.String()
-	return resp, err
+	return resp, nil
 }
 
 // previewResume shows the plan that takes effect when the pause ends.
@@ -105,9 +96,8 @@ func (b *Backend) previewResume() (api.PreviewResponse, error) {
 		return api.PreviewResponse{Text: render.Capital(err.Error())}, nil
 	}
 	desired, _ := b.desired(nil)
-	var text strings.Builder
-	err := render.Plan(&text, reconcile.Diff(desired, b.Store.Record(), b.Leader.Observed()), previewStyle)
-	return api.PreviewResponse{Text: text.String(), Prompt: "Resume the cluster?"}, err
+	plan := reconcile.Diff(desired, b.Store.Record(), b.Leader.Observed())
+	return api.PreviewResponse{Text: render.Plan(plan, previewStyle), Prompt: "Resume the cluster?"}, nil
 }
 
 func (b *Backend) previewBackup(ctx context.Context, from string) (api.PreviewResponse, error) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"strings"
 	"time"
 
@@ -53,23 +52,19 @@ func (b *Backend) prepareRestore(
 	defer repository.Close()
 	chosen, err := b.chooseBackup(ctx, rec, repository, r)
 	if err == nil {
-		err = chosen.verifyWAL(ctx, repository, r.Target)
+		err = chosen.verifyWAL(ctx, repository.Repository, r.Target)
 	}
 	if err != nil {
 		return change, resp, err
 	}
 	rec = b.Store.Record() // reading the WAL may have taken a while
 	entry := chosen.entry
-	found, err := b.Repositories.Find(r.Repository)
-	if err != nil {
-		return change, resp, err
-	}
-	source := state.RestoreSource{Repository: found.Name, Backup: entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time)}
+	source := state.RestoreSource{Repository: repository.name, Backup: entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time)}
 	source.FullCopy = r.FullCopy
 	obs := b.Leader.Observed()
 	_, restoring := restore.InProgress(rec) // if so, the primary has not written any WAL yet
 	if v, a := obs.Nodes[rec.Primary], rec.Spec.Archive; v.Running() && !restoring && source.Timeline == 0 &&
-		a != nil && a.Repository == found.Name {
+		a != nil && a.Repository == repository.name {
 		source.ArchivedUpTo = v.Report.Server.LSN
 	}
 	change, err = restore.Start(rec, obs, source, r.Node, r.By)
@@ -82,7 +77,7 @@ func (b *Backend) prepareRestore(
 		}
 	}
 	return change, api.RestoreResponse{
-		Backup: b.backupInfo(found.Name, entry, wal.ClusterHistory{}), Target: r.Target, Range: chosen.window, Node: change.Reset.Primary,
+		Backup: b.backupInfo(repository.name, entry, wal.ClusterHistory{}), Target: r.Target, Range: chosen.window, Node: change.Reset.Primary,
 		Warnings: chosen.warnings,
 		Steps:    restoreSteps(rec, restore.Params{Source: source, Node: change.Reset.Primary}),
 		DataLoss: fmt.Sprintf("everything that was written after %s", r.Target),
@@ -113,11 +108,13 @@ type chosenBackup struct {
 
 // chooseBackup returns the backup for a restore or an extraction, after it has checked that the repository lists the
 // WAL from there to the target.
-func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repository *backup.Repository, r api.RestoreRequest) (chosenBackup, error) {
+func (b *Backend) chooseBackup(
+	ctx context.Context, rec *state.Record, repository namedRepository, r api.RestoreRequest,
+) (chosenBackup, error) {
 	reject := func(format string, args ...any) (chosenBackup, error) {
 		return chosenBackup{}, api.Conflictf(state.CodeBackupUnusable, format, args...)
 	}
-	entries, err := b.Repositories.Backups(ctx, r.Repository, repository)
+	entries, err := b.Repositories.Backups(ctx, repository.name, repository.Repository)
 	if err != nil {
 		return chosenBackup{}, err
 	}
@@ -131,13 +128,13 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 		target = state.RecoveryTarget{LSN: point.LSN}
 	}
 	timeline := rec.TimelineAt(r.Target.Time)
-	history, err := wal.ReadClusterHistory(ctx, repository, timeline)
+	history, err := wal.ReadClusterHistory(ctx, repository.Repository, timeline)
 	if err != nil && !repositories.IsBackupID(r.Backup) && len(entries) > 0 {
 		return chosenBackup{}, err
 	}
 	entry, err := repositories.ChooseBackup(entries, r.Backup, target, history)
 	if err != nil {
-		return reject("%s", explainNoBackup(ctx, repository, r, err))
+		return reject("%s", explainNoBackup(ctx, repository.Repository, r, err))
 	}
 	if entry.SystemID != rec.SystemID {
 		return reject("%s", repositories.OtherSystemError(entry))
@@ -150,8 +147,8 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 		return reject("backup %s cannot be recovered to %s: the cluster was on another timeline then; specify another "+
 			"backup, or omit it to let ram choose", entry.ID, r.Target)
 	}
-	archive, archives := b.archiveOf(rec, r.Repository) // before the listing, which must include every file in the report
-	found, err := wal.FindRecoveryWindowOn(ctx, repository, entry, timeline)
+	archive, archives := b.archiveOf(rec, repository.name) // before the listing, which must include every file in the report
+	found, err := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, timeline)
 	if err != nil && !target.Immediate {
 		return reject("%s", err)
 	}
@@ -190,7 +187,7 @@ func (c *chosenBackup) verifyWAL(ctx context.Context, repository *backup.Reposit
 	}
 	chain, err := wal.VerifyChain(ctx, repository, c.entry, c.archived, c.goal, walReadLimit)
 	if err != nil {
-		return api.Errorf(http.StatusServiceUnavailable, "%s", err)
+		return unavailable(err)
 	}
 	if chain.Unread > 0 {
 		c.warnings = append(c.warnings, unverifiedWarning(chain))
@@ -239,9 +236,8 @@ func (b *Backend) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
 // report, which may be nil. When such a primary is stopped for a restore, it commits a transaction and archives its
 // remaining WAL. Everything up to that moment can then be restored, unless archiveProblem reports a problem.
 func (b *Backend) archiveOf(rec *state.Record, repository string) (report *state.ArchiveReport, archives bool) {
-	found, err := b.Repositories.Find(repository)
 	primary := b.Leader.Observed().Nodes[rec.Primary]
-	if err != nil || rec.Spec == nil || rec.Spec.Archive == nil || rec.Spec.Archive.Repository != found.Name ||
+	if rec.Spec == nil || rec.Spec.Archive == nil || rec.Spec.Archive.Repository != repository ||
 		rec.PlanningBlocker() != nil || !primary.Running() {
 		return nil, false
 	}

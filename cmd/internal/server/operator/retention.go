@@ -23,16 +23,12 @@ func (b *Backend) KeepBackup(ctx context.Context, r api.KeepBackupRequest) (api.
 		return api.JobResponse{}, err
 	}
 	defer repository.Close()
-	entry, err := b.findBackup(ctx, r.Repository, repository, r.Backup)
-	if err != nil {
-		return api.JobResponse{}, err
-	}
-	found, err := b.Repositories.Find(r.Repository)
+	entry, err := b.findBackup(ctx, repository, r.Backup)
 	if err != nil {
 		return api.JobResponse{}, err
 	}
 	return b.beginJob(ctx, state.Job{
-		Kind: state.JobKeep, Repository: found.Name, Backup: entry.ID, KeepUntil: r.Until.UTC(),
+		Kind: state.JobKeep, Repository: repository.name, Backup: entry.ID, KeepUntil: r.Until.UTC(),
 		Node: b.Store.Record().Primary, By: requestedBy(ctx, r.By), Attempt: 1,
 	})
 }

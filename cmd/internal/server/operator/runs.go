@@ -160,7 +160,7 @@ func (b *Backend) StartNodeAction(ctx context.Context, action state.Trigger, r a
 	if r.Restore != nil {
 		repository, err := b.Repositories.Find(r.Restore.Repository)
 		if err != nil {
-			return api.RunStarted{}, api.Errorf(http.StatusBadRequest, "%s", err)
+			return api.RunStarted{}, badRequest(err)
 		}
 		r.Restore.Repository = repository.Name
 	}

@@ -146,7 +146,7 @@ func (b *Backend) ApproveCommit(ctx context.Context, r api.ApproveCommitRequest)
 	return b.updateSource(ctx, r.By, func(rec *state.Record) (*state.UpdateSource, error) {
 		update, err := gitsync.Approve(rec, r.Commit, r.Effects, r.By)
 		if err != nil {
-			return nil, api.Errorf(http.StatusConflict, "%s", err)
+			return nil, conflict(err)
 		}
 		return update, nil
 	})

@@ -54,13 +54,10 @@ func TestOnlyAnApproverSeesTheSQLOfACommit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var out strings.Builder
-		if err := render.Source(&out, source, render.Style{}); err != nil {
-			t.Fatal(err)
-		}
-		has := func(text string) bool { return strings.Contains(out.String(), text) }
+		out := render.Source(source, render.Style{})
+		has := func(text string) bool { return strings.Contains(out, text) }
 		if has(drop.SQL) != want || has(drop.Details[0]) != want || !has("1 to destroy") || has("--allow-destroy") {
-			t.Errorf("%s:\n%s", role, &out)
+			t.Errorf("%s:\n%s", role, out)
 		}
 	}
 }

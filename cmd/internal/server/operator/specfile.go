@@ -59,12 +59,12 @@ func (b *Backend) applyOrHold(ctx context.Context, r api.ApplyRequest, positions
 		return "", checkApply(b.Store.Record(), plan, r)
 	}
 	if plan.Summary.Destructive {
-		return b.hold(ctx, r, fmt.Sprintf("%s: it destroys %s", r.By, destroyed(plan)))
+		return b.hold(ctx, r, fmt.Sprintf("%s: it destroys %s", r.By, strings.Join(plan.Destroyed(), "; ")))
 	}
 	_, err = b.Apply(ctx, r)
 	if errors.Is(err, state.ErrStale) {
 		// Another host's file was applied first. This one will be checked again.
-		return "", api.Errorf(http.StatusServiceUnavailable, "%s", err)
+		return "", unavailable(err)
 	}
 	return "", err
 }

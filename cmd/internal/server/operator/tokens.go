@@ -84,9 +84,9 @@ func (b *Backend) changeTokens(ctx context.Context, name, by string, change acce
 	case errors.Is(err, access.ErrNoToken):
 		return nil, api.Errorf(http.StatusNotFound, "%s: see ramctrl token list", err)
 	case errors.Is(err, access.ErrNameTaken):
-		return nil, api.Errorf(http.StatusConflict, "%s", err)
+		return nil, conflict(err)
 	case errors.Is(err, access.ErrInvalid):
-		return nil, api.Errorf(http.StatusBadRequest, "%s", err)
+		return nil, badRequest(err)
 	case err != nil:
 		return nil, err
 	}
