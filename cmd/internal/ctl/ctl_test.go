@@ -1,14 +1,18 @@
 package ctl
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/ctl/backupcmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/ctl/clustercmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
+	"github.com/ramhq/ram/cmd/internal/ctl/operationcmd"
 	"github.com/ramhq/ram/reconcile/status"
 )
 
@@ -25,5 +29,23 @@ func TestVersionNamesEveryRamd(t *testing.T) {
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "version")
 	if got.Code != 0 || got.Stderr != "" || !strings.HasSuffix(got.Stdout, "ramd on a: v1.0.0\nramd on b: unknown\n") {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestUnknownSubcommandIsAUsageError(t *testing.T) {
+	f := ctltest.NewCluster(t, func(a *cli.App) []*cobra.Command {
+		return slices.Concat(
+			clustercmd.Commands(a), clustercmd.SecretsCommands(a), clustercmd.PauseCommands(a),
+			[]*cobra.Command{backupcmd.Command(a), operationcmd.Command(a)},
+		)
+	})
+	for _, group := range []string{"token", "secrets", "notify", "operation", "backup", "replication", "example"} {
+		o := ctltest.Operator{Cluster: f}
+		if got := o.Run(t.Context(), group, "revok", "ann"); got.Code != 2 || !strings.Contains(got.Stderr, "unknown command") {
+			t.Errorf("%s revok: %+v", group, got)
+		}
+		if got := o.Run(t.Context(), group); got.Code != 0 || !strings.Contains(got.Stdout, "Available Commands:") {
+			t.Errorf("%s: %+v", group, got)
+		}
 	}
 }

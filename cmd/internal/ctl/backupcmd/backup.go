@@ -31,8 +31,6 @@ deleted by ID. If the spec has several repositories, select one with
   ramctrl backup list
   ramctrl backup verify latest
   ramctrl backup restore --to-time "2026-11-22 14:05:00"`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
 		a.createCommand(), a.listCommand(), a.showCommand(), a.verifyCommand(), a.restoreCommand(), a.pointCommand(),

@@ -66,12 +66,25 @@ func (a *App) AddFlags(root *cobra.Command) {
 // Execute runs the command selected by a.Sys.Args, prints its error, if any, and returns the exit code.
 func (a *App) Execute(ctx context.Context, root *cobra.Command) int {
 	root.SilenceErrors, root.SilenceUsage = true, true // finish prints them
+	rejectUnknownSubcommands(root)
 	root.SetArgs(a.Sys.Args)
 	root.SetIn(a.Sys.Stdin)
 	root.SetOut(a.Sys.Stdout)
 	root.SetErr(a.Sys.Stderr)
 	cmd, err := root.ExecuteContextC(ctx)
 	return a.finish(cmd, err)
+}
+
+// rejectUnknownSubcommands gives each command that only groups subcommands an action that prints its help. Cobra does
+// not validate the arguments of a command without an action, so a misspelled subcommand would exit with 0.
+func rejectUnknownSubcommands(parent *cobra.Command) {
+	for _, cmd := range parent.Commands() {
+		if !cmd.Runnable() {
+			cmd.Args = cobra.NoArgs
+			cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+		}
+		rejectUnknownSubcommands(cmd)
+	}
 }
 
 // finish prints err, if any, and returns the exit code.

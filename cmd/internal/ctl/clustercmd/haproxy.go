@@ -19,8 +19,6 @@ func (a app) exampleCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "example",
 		Short: "Generate configuration for third-party software",
-		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(a.haproxyCommand())
 	return cmd

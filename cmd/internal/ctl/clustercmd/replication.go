@@ -17,8 +17,6 @@ func (a app) replicationCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "replication",
 		Short: "Show, stop and start replication to standbys",
-		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	stop := a.setReplicationCommand(replicationChange{
 		stopped: true, request: (*api.Client).StopReplication,
