@@ -236,3 +236,17 @@ func TestClipDoesNotCountEscapeSequences(t *testing.T) {
 		}
 	}
 }
+
+func TestReplicationShowsSlotsWithoutStandbys(t *testing.T) {
+	slot := status.SlotStatus{Slot: pg.Slot{Name: "orders"}, Logical: true, RetainedBytes: 3 << 20}
+	if got := Replication(status.Replication{Primary: "a", Slots: []status.SlotStatus{slot}}, Style{}); !strings.Contains(got, "3.0 MB") {
+		t.Error(got)
+	}
+}
+
+func TestStatusBracketsIPv6Addresses(t *testing.T) {
+	s := status.Status{Nodes: []status.NodeStatus{{Name: "a", Host: "fd00::12", Port: 5432}}}
+	if got := Status(s, Style{}); !strings.Contains(got, "[fd00::12]:5432") {
+		t.Error(got)
+	}
+}

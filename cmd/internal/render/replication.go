@@ -38,9 +38,9 @@ func Replication(r status.Replication, style Style) string {
 	text := commitsWaitFor(r) + "\n"
 	if len(r.Standbys) > 0 {
 		text += "\n" + standbys.format(r.Standbys)
-		if len(r.Slots) > 0 {
-			text += "\n" + slots.format(r.Slots)
-		}
+	}
+	if len(r.Slots) > 0 {
+		text += "\n" + slots.format(r.Slots)
 	}
 	return text
 }

@@ -3,6 +3,7 @@ package render
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -141,7 +142,7 @@ func address(host string, port int) string {
 	if port == 0 {
 		return host
 	}
-	return host + ":" + strconv.Itoa(port)
+	return net.JoinHostPort(host, strconv.Itoa(port))
 }
 
 func dash(text string) string { return cmp.Or(text, "-") }
