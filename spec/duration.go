@@ -2,6 +2,7 @@ package spec
 
 import (
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -21,11 +22,13 @@ func ParseDuration(s string) (Duration, error) {
 // Std returns d as a time.Duration.
 func (d Duration) Std() time.Duration { return time.Duration(d) }
 
-// String formats d like [time.Duration.String].
-func (d Duration) String() string { return time.Duration(d).String() }
+// String formats d like [time.Duration.String], but without trailing zero units: "1h" instead of "1h0m0s".
+func (d Duration) String() string {
+	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(d.Std().String())
+}
 
-// MarshalText implements encoding.TextMarshaler with String.
-func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
+// MarshalText implements encoding.TextMarshaler with [time.Duration.String].
+func (d Duration) MarshalText() ([]byte, error) { return []byte(d.Std().String()), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler with ParseDuration.
 func (d *Duration) UnmarshalText(text []byte) error {

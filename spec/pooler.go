@@ -137,7 +137,7 @@ func (c *Cluster) validatePooler(p *problems) {
 		p.errorf("pooler.pool_size", "write 1 to 10000; the default is 20", "pool_size is %d", pooler.PoolSize)
 	}
 	if hold := pooler.HoldTimeout.Std(); hold < minHoldTimeout || hold > maxHoldTimeout {
-		p.errorf("pooler.hold_timeout", `write "100ms" to "1m"; the default is "2s"`, "hold_timeout is %s", hold)
+		p.errorf("pooler.hold_timeout", `write "100ms" to "1m"; the default is "2s"`, "hold_timeout is %s", pooler.HoldTimeout)
 	}
 	switch action := pooler.HoldTimeoutAction; {
 	case action != "" && action != HoldTerminate && action != HoldFail:

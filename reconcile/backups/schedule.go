@@ -71,7 +71,7 @@ func jobEnd(rec *state.Record, obs state.Observed) *state.EndJob {
 	case !v.Reachable && v.SinceReport > nodeTimeout:
 		return &state.EndJob{
 			ID: job.ID, State: state.JobFailed,
-			Error: fmt.Sprintf("node %s has been unreachable for %s", job.Node, nodeTimeout),
+			Error: fmt.Sprintf("node %s has been unreachable for %s", job.Node, spec.Duration(nodeTimeout)),
 		}
 	}
 	return nil

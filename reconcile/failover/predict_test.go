@@ -284,7 +284,7 @@ func TestPreviewWarnings(t *testing.T) {
 			spec: "a b c", request: "switchover", modify: unarchived,
 			want: []string{
 				"a -> b",
-				"warning: some WAL of node a is not archived yet, and the new primary has to archive it: access denied; waiting in pg_wal: 3 files (48 MB), the oldest for 4m0s; the disk will keep filling up until archiving succeeds",
+				"warning: some WAL of node a is not archived yet, and the new primary has to archive it: access denied; waiting in pg_wal: 3 files (48 MB), the oldest for 4m; the disk will keep filling up until archiving succeeds",
 			},
 		},
 		{

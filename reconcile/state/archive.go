@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/spec"
 )
 
 const (
@@ -44,7 +45,7 @@ func ArchiveProblem(a *ArchiveReport) string {
 		return ""
 	}
 	waiting := fmt.Sprintf("waiting in pg_wal: %s (%s), the oldest for %s", Count(a.Backlog, "file"), a.Bytes.Human(),
-		a.Oldest.Round(time.Second))
+		spec.Duration(a.Oldest.Round(time.Second)))
 	switch {
 	case a.Failing > archiveDelayLimit:
 		return fmt.Sprintf("%s; %s; the disk will keep filling up until archiving succeeds", a.Failure, waiting)

@@ -96,7 +96,7 @@ func (p *planner) finalizeReason() string {
 	}
 	r := p.Spec.Replication
 	if r.Mode == spec.ModeQuorum && r.OnStandbyLoss != spec.OnStandbyLossDegrade && replicating < r.SyncStandbys {
-		return fmt.Sprintf("commits have waited for a standby for %s, and need node %s", standbyWaitLimit, fallback)
+		return fmt.Sprintf("commits have waited for a standby for %s, and need node %s", spec.Duration(standbyWaitLimit), fallback)
 	}
 	return ""
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // A phase of the write pause is abandoned after pauseFactor times the rehearsed pause, but not before minPauseLimit.
@@ -88,7 +89,7 @@ func (p *planner) failure() string {
 	case remaining < p.neededStandbys():
 		return "too few standbys can be upgraded: " + last
 	case p.inPhaseFor() > PauseLimit(&u):
-		return fmt.Sprintf("the conversion has taken more than %s", PauseLimit(&u))
+		return fmt.Sprintf("the conversion has taken more than %s", spec.Duration(PauseLimit(&u)))
 	}
 	return ""
 }

@@ -187,7 +187,8 @@ func (p *planner) describeConversion() operation.Step {
 	s.After = []string{checkStep}
 	if p.upgrade.Fallback != "" {
 		s.Details = append(s.Details, fmt.Sprintf("standby %s stays on PostgreSQL %d to allow a rollback, for %s or until "+
-			"ramctrl upgrade finalize", p.upgrade.Fallback, p.upgrade.From.Version, p.Written.Postgres.RollbackLimit()))
+			"ramctrl upgrade finalize", p.upgrade.Fallback, p.upgrade.From.Version,
+			spec.Duration(p.Written.Postgres.RollbackLimit())))
 	} else {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("no standby can be spared to stay on PostgreSQL %d: after the "+
 			"first write on PostgreSQL %d, a rollback requires restoring a backup", p.upgrade.From.Version, p.upgrade.To.Version))
