@@ -18,8 +18,6 @@ with the majority is still stopped.`
 // FailoverQuestion returns the confirmation prompt for a previewed failover or switchover.
 func FailoverQuestion(p failover.Preview, style Style) string {
 	switch {
-	case !p.At.IsZero() && style.Now.IsZero():
-		return fmt.Sprintf("Schedule it for %s?", style.Moment(p.At))
 	case !p.At.IsZero():
 		return fmt.Sprintf("Schedule it for %s, in %s?", style.Moment(p.At), Elapsed(p.At.Sub(style.Now)))
 	case p.Loss != nil:

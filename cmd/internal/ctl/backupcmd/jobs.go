@@ -84,14 +84,11 @@ func (a app) jobs(ctx context.Context, client *api.Client, f jobsFlags) error {
 	if f.limit > 0 && len(jobs) > f.limit {
 		jobs = jobs[len(jobs)-f.limit:]
 	}
-	if a.JSON() {
-		return a.PrintJSON(jobsOutput{cli.OutputFormat, append([]api.JobResponse{}, jobs...)})
-	}
+	out := jobsOutput{cli.OutputFormat, append([]api.JobResponse{}, jobs...)}
 	if len(jobs) == 0 {
-		a.Info("No matching jobs. Take a backup with: ramctrl backup create")
-		return nil
+		return a.Show(out, "No matching jobs. Take a backup with: ramctrl backup create\n")
 	}
-	return a.Print(render.Jobs(jobs, a.Style()))
+	return a.Show(out, render.Jobs(jobs, a.Style()))
 }
 
 func (a app) cancelCommand() *cobra.Command {

@@ -43,15 +43,14 @@ func (a app) backups(ctx context.Context, client *api.Client, repository string)
 		return err
 	}
 	slices.SortStableFunc(list, func(a, b api.BackupInfo) int { return a.Finished.Compare(b.Finished) })
-	if a.JSON() {
-		return a.PrintJSON(backupsOutput{cli.OutputFormat, append([]api.BackupInfo{}, list...)})
-	}
+	out := backupsOutput{cli.OutputFormat, append([]api.BackupInfo{}, list...)}
 	if len(list) == 0 {
-		a.Info("There are no backups yet. Take one with: ramctrl backup create")
-		return nil
+		return a.Show(out, noBackups)
 	}
-	return a.Print(render.Backups(list, a.Style()))
+	return a.Show(out, render.Backups(list, a.Style()))
 }
+
+const noBackups = "There are no backups yet. Take one with: ramctrl backup create\n"
 
 func (a app) showCommand() *cobra.Command {
 	var repository string

@@ -98,14 +98,14 @@ would delete. Nothing is changed; to use the policy, edit the spec and apply it.
 	for _, attribute := range keepAttributes {
 		cmd.Flags().Int(attribute.name, 0, attribute.usage)
 	}
-	cmd.RunE = a.Do(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		r.Keep = map[string]int{}
 		for _, attribute := range keepAttributes {
 			if n, err := cmd.Flags().GetInt(attribute.name); err == nil && cmd.Flags().Changed(attribute.name) {
 				r.Keep[attribute.name] = n
 			}
 		}
-		return a.retention(ctx, r)
+		return a.retention(ctx, client, r)
 	})
 	return cmd
 }
@@ -116,31 +116,21 @@ type retentionOutput struct {
 	Backups []api.RetainedBackup `json:"backups"`
 }
 
-func (a app) retention(ctx context.Context, r api.RetentionRequest) error {
-	client, err := a.Client()
-	if err != nil {
-		return err
-	}
+func (a app) retention(ctx context.Context, client *api.Client, r api.RetentionRequest) error {
 	list, err := client.Retention(ctx, r)
 	if err != nil {
 		return err
 	}
-	if a.JSON() {
-		return a.PrintJSON(retentionOutput{cli.OutputFormat, append([]api.RetainedBackup{}, list...)})
-	}
+	out := retentionOutput{cli.OutputFormat, append([]api.RetainedBackup{}, list...)}
 	if len(list) == 0 {
-		a.Info("There are no backups yet. Take one with: ramctrl backup create")
-		return nil
+		return a.Show(out, noBackups)
 	}
-	if err := a.Print(render.Retention(list, a.Style())); err != nil {
-		return err
-	}
+	text := render.Retention(list, a.Style())
 	expired := slices.DeleteFunc(slices.Clone(list), func(b api.RetainedBackup) bool { return len(b.Reasons) > 0 })
-	summary := fmt.Sprintf("%d of %d backups", len(expired), len(list))
 	if len(r.Keep) > 0 {
-		a.Info("\nThis policy would delete %s. Nothing was changed.", summary)
+		text += fmt.Sprintf("\nThis policy would delete %d of %d backups. Nothing was changed.\n", len(expired), len(list))
 	} else if len(expired) > 0 {
-		a.Info("\nRetention is about to delete %s.", summary)
+		text += fmt.Sprintf("\nRetention is about to delete %d of %d backups.\n", len(expired), len(list))
 	}
-	return nil
+	return a.Show(out, text)
 }

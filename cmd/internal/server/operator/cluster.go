@@ -33,8 +33,8 @@ func (b *Backend) statusAndPlan(rec *state.Record, obs state.Observed, raft stat
 		obs = b.ownObserved()
 	}
 	var plan reconcile.Plan
-	if rec.Spec != nil && raft.HasQuorum {
-		plan = reconcile.Diff(rec.Spec, rec, obs)
+	if raft.HasQuorum {
+		plan = currentPlan(rec, obs)
 	}
 	s := status.Of(rec, obs, plan, raft)
 	s.Notify = b.Notifier.Status(rec)
@@ -128,12 +128,8 @@ func (b *Backend) Events(ctx context.Context, after uint64, limit int, wait time
 	for {
 		changed := b.Store.Changed()
 		events := eventsAfter(b.Store.Record(), after, limit)
-		if len(events) > 0 || wait == 0 {
-			resp := api.EventsResponse{Events: append([]state.Event{}, events...), Last: after}
-			if len(events) > 0 {
-				resp.Last = events[len(events)-1].Seq
-			}
-			return resp, nil
+		if len(events) > 0 {
+			return api.EventsResponse{Events: slices.Clone(events), Last: events[len(events)-1].Seq}, nil
 		}
 		select {
 		case <-ctx.Done():
@@ -146,7 +142,7 @@ func (b *Backend) Events(ctx context.Context, after uint64, limit int, wait time
 // eventsAfter returns up to limit events that follow number after, or the latest ones if after is zero.
 func eventsAfter(rec *state.Record, after uint64, limit int) []state.Event {
 	i, _ := slices.BinarySearchFunc(rec.Events, after+1, func(e state.Event, seq uint64) int {
-		return int(int64(e.Seq) - int64(seq))
+		return cmp.Compare(e.Seq, seq)
 	})
 	events := rec.Events[i:]
 	if after == 0 && len(events) > limit {
