@@ -212,7 +212,8 @@ func RecoveryRange(r api.RecoveryRange, style Style) string {
 			style.stamp(r.Since), lsnText(r.From), style.stamp(r.Until), lsnText(r.To), timelineText(r.Timeline))
 	}
 	if r.To <= r.From {
-		return fmt.Sprintf("only to %s (%s), the end of the backup: no later WAL is archived yet", style.stamp(r.Since), lsnText(r.From))
+		return fmt.Sprintf("only to %s (%s), the end of the backup: no later WAL is archived yet", style.stamp(r.Since),
+			lsnText(r.From))
 	}
 	return fmt.Sprintf("from %s (%s) to about %s (%s), timeline %s", style.stamp(r.Since), lsnText(r.From),
 		style.stamp(r.Until), lsnText(r.To), timelineText(r.Timeline))

@@ -40,7 +40,8 @@ func statusBackupLines(s *status.BackupStatus, style Style) (lines []namedLine) 
 		line(name, oneLine(next.What)+" "+style.upcoming(next.At))
 	}
 	if j := s.Failed; j != nil {
-		line("failed", style.Bad(fmt.Sprintf("%s on %s, %s: %s", JobTitle(*j), dash(j.Node), style.ago(j.Finished), oneLine(j.Error))))
+		line("failed", style.Bad(fmt.Sprintf("%s on %s, %s: %s", JobTitle(*j), dash(j.Node), style.ago(j.Finished),
+			oneLine(j.Error))))
 	}
 	return lines
 }
@@ -68,7 +69,8 @@ func archiveBacklog(a *state.ArchiveReport) string {
 	}
 	text := "no WAL is waiting"
 	if a.Backlog > 0 {
-		text = fmt.Sprintf("%s of WAL (%s) not archived yet, the oldest for %s", state.Count(a.Backlog, "file"), a.Bytes.Human(), Age(a.Oldest))
+		text = fmt.Sprintf("%s of WAL (%s) not archived yet, the oldest for %s", state.Count(a.Backlog, "file"),
+			a.Bytes.Human(), Age(a.Oldest))
 	}
 	if a.Failure != "" {
 		text += fmt.Sprintf("; failing for %s: %s", Age(a.Failing), oneLine(a.Failure))

@@ -19,7 +19,8 @@ func Extraction(plan api.ExtractResponse, file string, style Style) string {
 	out.WriteString("\n")
 	line := func(name, text string) { fmt.Fprintf(&out, "  %-8s  %s\n", name, text) }
 	line("at", style.Bold(style.Target(e.Source.Target)))
-	line("backup", fmt.Sprintf("%s%s, %s", plan.Backup.ID, in(plan.Backup.Repository), Volume(plan.Backup.Size, plan.Backup.Stored)))
+	line("backup", fmt.Sprintf("%s%s, %s", plan.Backup.ID, in(plan.Backup.Repository),
+		Volume(plan.Backup.Size, plan.Backup.Stored)))
 	line("download", fmt.Sprintf("about %s of the backup and %s of WAL", plan.Download.Human(), plan.DownloadWAL.Human()))
 	line("scratch", fmt.Sprintf("on node %s: %s and the pages that the WAL changes, at most %s",
 		plan.Job.Node, plan.Size.Human(), e.DiskLimit.Human()))

@@ -188,7 +188,8 @@ func statusProblems(out *strings.Builder, s status.Status, style Style) {
 	var drift []string
 	for _, c := range s.Drift {
 		for _, a := range c.Attributes {
-			drift = append(drift, fmt.Sprintf("%s: %s is %s, in the spec it is %s", c.Object, a.Name, driftSide(a.Old), driftSide(a.New)))
+			drift = append(drift, fmt.Sprintf("%s: %s is %s, in the spec it is %s", c.Object, a.Name, driftSide(a.Old),
+				driftSide(a.New)))
 		}
 	}
 	list(out, style.Bad("Blocked:"), blocked)

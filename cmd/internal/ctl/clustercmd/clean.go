@@ -57,7 +57,8 @@ func (a app) clean(ctx context.Context, name string, approve bool) error {
 		}
 	}
 	if len(lines) > 0 {
-		question := fmt.Sprintf("Permanently delete these files on node %s of cluster %s?\n%s", name, cluster, strings.Join(lines, "\n"))
+		question := fmt.Sprintf("Permanently delete these files on node %s of cluster %s?\n%s", name, cluster,
+			strings.Join(lines, "\n"))
 		if err := a.Confirm(ctx, question, approve); err != nil {
 			return err
 		}

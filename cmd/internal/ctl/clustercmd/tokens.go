@@ -154,7 +154,9 @@ token has the same lifetime as the original.`,
 	}
 	cmd.Flags().Var(&keepOld, "keep-old", "`TIME` for which the old token stays valid")
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
-		created, err := client.RotateToken(ctx, api.RotateTokenRequest{Name: args[0], KeepOld: spec.Duration(keepOld), By: a.Sys.User})
+		created, err := client.RotateToken(ctx, api.RotateTokenRequest{
+			Name: args[0], KeepOld: spec.Duration(keepOld), By: a.Sys.User,
+		})
 		if err != nil {
 			return err
 		}

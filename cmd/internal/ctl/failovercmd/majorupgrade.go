@@ -34,7 +34,8 @@ postgres.version. The exit code is 1 if a problem prevents the upgrade.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().IntVar(&request.Version, "to", 0, "major `VERSION` to upgrade to")
-	cmd.Flags().StringVar(&request.BinDir, "bin-dir", "", "`DIRECTORY` of the new version's binaries, if it is not the standard one")
+	cmd.Flags().StringVar(&request.BinDir, "bin-dir", "",
+		"`DIRECTORY` of the new version's binaries, if it is not the standard one")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		if request.Version <= 0 {
 			return cli.Usagef("name the new major version, as in: ramctrl upgrade rehearse --to 18")

@@ -67,12 +67,15 @@ func (ch change) apply(ctx context.Context, c Cluster, _ int) ([][]any, error) {
 	done, err := ch(ctx, c, "SQL on "+info.Node)
 	var rejected *api.Error
 	if errors.As(err, &rejected) {
-		codes := map[int]string{http.StatusBadRequest: invalidValue, http.StatusNotFound: invalidValue, http.StatusConflict: "55000"}
+		codes := map[int]string{
+			http.StatusBadRequest: invalidValue, http.StatusNotFound: invalidValue,
+			http.StatusConflict: "55000",
+		}
 		if code := codes[rejected.Status]; code != "" {
 			return nil, &sqlError{code: code, message: rejected.Message}
 		}
 	}
-	return [][]any{{int64(done.Revision), nullIfZero(int64(done.Run)), done.Note}}, err
+	return [][]any{{int64(done.Revision), orNull(int64(done.Run)), done.Note}}, err
 }
 
 // forPostgres restricts the cluster for PostgreSQL's system user, which every SQL superuser can act as. A joining host

@@ -118,7 +118,10 @@ func (c *session) flush() error {
 // greet completes the startup of a client that has logged in.
 func (c *session) greet(begin startup, version string) {
 	if begin.newer || len(begin.unknown) > 0 {
-		c.client.Send(&pgproto3.NegotiateProtocolVersion{NewestMinorProtocol: pgproto3.ProtocolVersion30, UnrecognizedOptions: begin.unknown})
+		c.client.Send(&pgproto3.NegotiateProtocolVersion{
+			NewestMinorProtocol: pgproto3.ProtocolVersion30,
+			UnrecognizedOptions: begin.unknown,
+		})
 	}
 	c.client.Send(&pgproto3.AuthenticationOk{})
 	for _, p := range [][2]string{

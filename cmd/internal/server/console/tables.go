@@ -51,9 +51,9 @@ var tables = []table{
 	{
 		name: "STATUS", about: "the status of the cluster and of this node", rows: clusterRow,
 		columns: []column{
-			text("cluster"), text("node"), integer("node_id"), text("role"), text("primary"), integer("primary_id"), integer("term"),
-			integer("timeline"), integer("revision"), integer("nodes"), boolean("healthy"), boolean("converged"), boolean("paused"),
-			text("raft_leader"), boolean("has_quorum"),
+			text("cluster"), text("node"), integer("node_id"), text("role"), text("primary"), integer("primary_id"),
+			integer("term"), integer("timeline"), integer("revision"), integer("nodes"), boolean("healthy"),
+			boolean("converged"), boolean("paused"), text("raft_leader"), boolean("has_quorum"),
 		},
 	},
 	{
@@ -63,29 +63,32 @@ var tables = []table{
 	{
 		name: "NODES", about: "the nodes of the cluster", rows: nodeRows,
 		columns: []column{
-			integer("id"), text("name"), text("role"), text("state"), boolean("healthy"), text("host"), integer("port"), integer("timeline"),
-			text("lsn"), integer("lag_bytes"), integer("replay_lag_bytes"), text("sync"), text("zone"),
-			integer("last_seen_ms"), boolean("pending_restart"), text("reason"),
+			integer("id"), text("name"), text("role"), text("state"), boolean("healthy"), text("host"), integer("port"),
+			integer("timeline"), text("lsn"), integer("lag_bytes"), integer("replay_lag_bytes"), text("sync"),
+			text("zone"), integer("last_seen_ms"), boolean("pending_restart"), text("reason"),
 		},
 	},
 	{
 		name: "REPLICATION", about: "the WAL positions and lag of the standbys", rows: replicationRows,
 		columns: []column{
-			text("node"), text("receiver"), text("upstream_host"), integer("upstream_port"), text("lsn"), text("replay_lsn"),
-			integer("lag_bytes"), integer("replay_lag_bytes"), text("sync"), boolean("replay_paused"),
+			text("node"), text("receiver"), text("upstream_host"), integer("upstream_port"), text("lsn"),
+			text("replay_lsn"), integer("lag_bytes"), integer("replay_lag_bytes"), text("sync"),
+			boolean("replay_paused"),
 		},
 	},
 	{
 		name: "EVENTS", about: "the latest events, oldest first", limit: 100, rows: eventRows,
 		columns: []column{
-			integer("number"), instant("at"), text("severity"), text("kind"), text("node"), text("message"), text("reason"),
+			integer("number"), instant("at"), text("severity"), text("kind"), text("node"), text("message"),
+			text("reason"),
 		},
 	},
 	{
 		name: "BACKUPS", about: "the backups in all repositories", rows: backupRows,
 		columns: []column{
-			text("repository"), text("id"), text("name"), text("node"), instant("started"), instant("finished"), integer("size"), integer("stored"),
-			integer("timeline"), boolean("usable"), instant("verified_at"), text("problem"),
+			text("repository"), text("id"), text("name"), text("node"), instant("started"), instant("finished"),
+			integer("size"), integer("stored"), integer("timeline"), boolean("usable"), instant("verified_at"),
+			text("problem"),
 		},
 	},
 	{
@@ -135,9 +138,9 @@ func clusterRow(ctx context.Context, c Cluster, _ int) ([][]any, error) {
 		}
 	}
 	return [][]any{{
-		s.Cluster, info.Node, idOf(current.Spec, info.Node), string(role), nullIfZero(s.Primary), idOf(current.Spec, s.Primary), int64(s.Term),
-		int64(s.Timeline), int64(s.Revision), int64(len(s.Nodes)), len(s.Problems()) == 0, s.Converged, s.Paused,
-		nullIfZero(s.Raft.Leader), s.Raft.HasQuorum,
+		s.Cluster, info.Node, idOf(current.Spec, info.Node), string(role), orNull(s.Primary),
+		idOf(current.Spec, s.Primary), int64(s.Term), int64(s.Timeline), int64(s.Revision), int64(len(s.Nodes)),
+		len(s.Problems()) == 0, s.Converged, s.Paused, orNull(s.Raft.Leader), s.Raft.HasQuorum,
 	}}, nil
 }
 
@@ -166,9 +169,10 @@ func nodeRows(ctx context.Context, c Cluster, _ int) (rows [][]any, err error) {
 	}
 	for _, n := range s.Nodes {
 		rows = append(rows, []any{
-			idOf(current.Spec, n.Name), n.Name, string(n.Role), string(n.State), n.Healthy, n.Host, nullIfZero(int64(n.Port)), nullIfZero(int64(n.Timeline)),
-			nullIfZero(n.LSN), lagOf(n, n.LagBytes), lagOf(n, n.ReplayLagBytes), nullIfZero(n.Sync), nullIfZero(n.Zone),
-			notNegative(n.LastSeen), n.PendingRestart, nullIfZero(n.Reason),
+			idOf(current.Spec, n.Name), n.Name, string(n.Role), string(n.State), n.Healthy, n.Host,
+			orNull(int64(n.Port)), orNull(int64(n.Timeline)), orNull(n.LSN), lagOf(n, n.LagBytes),
+			lagOf(n, n.ReplayLagBytes), orNull(n.Sync), orNull(n.Zone), notNegative(n.LastSeen), n.PendingRestart,
+			orNull(n.Reason),
 		})
 	}
 	return rows, nil
@@ -186,8 +190,9 @@ func replicationRows(ctx context.Context, c Cluster, _ int) (rows [][]any, err e
 		server := n.Report.Server
 		receiver := cmp.Or(server.Receiver, &pg.WALReceiver{Status: "stopped"})
 		rows = append(rows, []any{
-			n.Name, receiver.Status, nullIfZero(receiver.Host), nullIfZero(int64(receiver.Port)), nullIfZero(n.LSN), position(server.ReplayLSN),
-			lagOf(n.NodeStatus, n.LagBytes), lagOf(n.NodeStatus, n.ReplayLagBytes), nullIfZero(n.Sync), server.ReplayPaused,
+			n.Name, receiver.Status, orNull(receiver.Host), orNull(int64(receiver.Port)), orNull(n.LSN),
+			position(server.ReplayLSN), lagOf(n.NodeStatus, n.LagBytes), lagOf(n.NodeStatus, n.ReplayLagBytes),
+			orNull(n.Sync), server.ReplayPaused,
 		})
 	}
 	return rows, nil
@@ -199,7 +204,9 @@ func eventRows(ctx context.Context, c Cluster, limit int) (rows [][]any, err err
 		return nil, err
 	}
 	for _, e := range resp.Events {
-		rows = append(rows, []any{int64(e.Seq), e.At, string(e.Severity), string(e.Kind), nullIfZero(e.Node), e.Message, nullIfZero(e.Reason)})
+		rows = append(rows, []any{
+			int64(e.Seq), e.At, string(e.Severity), string(e.Kind), orNull(e.Node), e.Message, orNull(e.Reason),
+		})
 	}
 	return rows, nil
 }
@@ -211,8 +218,8 @@ func backupRows(ctx context.Context, c Cluster, _ int) (rows [][]any, err error)
 	}
 	for _, b := range backups {
 		rows = append(rows, []any{
-			b.Repository, b.ID, nullIfZero(b.Name), nullIfZero(b.Node), at(b.Started), at(b.Finished), int64(b.Size), int64(b.Stored),
-			int64(b.Timeline), b.Useful(), at(b.VerifiedAt), nullIfZero(b.Invalid),
+			b.Repository, b.ID, orNull(b.Name), orNull(b.Node), at(b.Started), at(b.Finished), int64(b.Size),
+			int64(b.Stored), int64(b.Timeline), b.Useful(), at(b.VerifiedAt), orNull(b.Invalid),
 		})
 	}
 	return rows, nil
@@ -234,7 +241,7 @@ func metricRows(ctx context.Context, c Cluster, _ int) (rows [][]any, err error)
 			continue // JSON cannot represent it
 		}
 		name, labels, _ := strings.Cut(line[:space], "{")
-		rows = append(rows, []any{name, nullIfZero(strings.TrimSuffix(labels, "}")), value})
+		rows = append(rows, []any{name, orNull(strings.TrimSuffix(labels, "}")), value})
 	}
 	return rows, nil
 }
@@ -244,8 +251,8 @@ func versionRow(ctx context.Context, c Cluster, _ int) ([][]any, error) {
 	return [][]any{{info.Node, info.Version, at(info.Started)}}, err
 }
 
-// nullIfZero returns v, or NULL for the zero value, which means unknown or absent.
-func nullIfZero[T comparable](v T) any {
+// orNull returns v, or NULL for the zero value, which means unknown or absent.
+func orNull[T comparable](v T) any {
 	var zero T
 	if v == zero {
 		return nil

@@ -30,7 +30,8 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 			peer.Gauge("ramd_node_lag_bytes", "WAL that a node has not yet received. Absent if unknown.", float64(n.LagBytes))
 		}
 		if n.ReplayLagBytes >= 0 {
-			peer.Gauge("ramd_node_replay_lag_bytes", "WAL that a node has not yet replayed. Absent if unknown.", float64(n.ReplayLagBytes))
+			peer.Gauge("ramd_node_replay_lag_bytes", "WAL that a node has not yet replayed. Absent if unknown.",
+				float64(n.ReplayLagBytes))
 		}
 		peer.Flag("ramd_node_replay_paused", "1 if WAL replay is paused on a standby.", n.ReplayPaused)
 		addConditions(peer, n.Conditions)
@@ -42,7 +43,8 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 	set.Gauge("ramd_cluster_nodes_total", "Nodes of the cluster, witnesses included.", float64(len(s.Nodes)))
 	set.Gauge("ramd_cluster_healthy_nodes_total", "Healthy nodes.", float64(healthy))
 	set.Gauge("ramd_sync_standbys_needed", "Standbys that must confirm each commit.", float64(s.SyncStandbys.Needed))
-	set.Gauge("ramd_sync_standbys_replicating", "Standbys in the sync set that are replicating.", float64(s.SyncStandbys.Replicating))
+	set.Gauge("ramd_sync_standbys_replicating", "Standbys in the sync set that are replicating.",
+		float64(s.SyncStandbys.Replicating))
 	set.Flag("ramd_writes_wait", "1 if commits wait because too few standbys replicate or confirm them.", s.WritesWait != "")
 	steps := map[state.StepState]int{}
 	if rec.Run != nil {

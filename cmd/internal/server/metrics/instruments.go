@@ -37,7 +37,10 @@ func (m *Instruments) initialize() {
 	m.process = []prometheus.Collector{
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
-		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "go_gc_cycles_total", Help: "Completed garbage collections."}, gcCycles),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "go_gc_cycles_total",
+			Help: "Completed garbage collections.",
+		}, gcCycles),
 	}
 }
 

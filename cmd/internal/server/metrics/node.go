@@ -34,7 +34,8 @@ func (n Node) AddTo(set Set) {
 	set.Flag("ramd_raft_leader", "1 if this ramd leads the Raft group.", n.Leads)
 	set.Flag("ramd_raft_quorum", "1 if this ramd has a Raft quorum.", n.HasQuorum)
 	set.Gauge("ramd_raft_applied_index", "The last entry of the Raft log that this node has applied.", float64(n.Applied))
-	set.Counter("ramd_cluster_leader_changes_total", "Changes of the Raft leader that this ramd has seen.", float64(n.LeaderChanges))
+	set.Counter("ramd_cluster_leader_changes_total", "Changes of the Raft leader that this ramd has seen.",
+		float64(n.LeaderChanges))
 	set.Gauge("ramd_spec_revision", "The revision of the current spec.", float64(rec.Revision))
 	set.Gauge("ramd_term", "The current term. It increases with each failover and switchover.", float64(rec.Term))
 	set.Flag("ramd_paused", "1 while the cluster is paused.", rec.Pause != nil)
@@ -109,7 +110,8 @@ func addHost(set Set, r state.Report) {
 	for _, f := range r.FileSystems {
 		disk := set.With("disk", f.Uses())
 		disk.Gauge("ramd_disk_size_bytes", "The size of a disk that the node uses, labelled by its contents.", float64(f.Size))
-		disk.Gauge("ramd_disk_free_bytes", "The free space on a disk that the node uses, labelled by its contents.", float64(f.Free))
+		disk.Gauge("ramd_disk_free_bytes", "The free space on a disk that the node uses, labelled by its contents.",
+			float64(f.Free))
 		disk.Gauge("ramd_disk_min_free_bytes", "The free space below which ramctrl status warns.", float64(f.WarnBelow()))
 	}
 	if a := r.Archive; a != nil {

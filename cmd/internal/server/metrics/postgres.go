@@ -27,7 +27,8 @@ func AddStatistics(page *Page, own Set, s pg.Server, statistics []instance.Stati
 	connections, transactions := 0.0, 0.0
 	version := fmt.Sprintf("%d.%d", s.Version/10000, s.Version%10000)
 	page.With("short_version", version).Gauge("pg_static", "The version of PostgreSQL.", 1)
-	server.Gauge("pg_postmaster_start_time_seconds", "Unix time at which PostgreSQL started.", float64(s.StartedAt.UnixMilli())/1000)
+	server.Gauge("pg_postmaster_start_time_seconds", "Unix time at which PostgreSQL started.",
+		float64(s.StartedAt.UnixMilli())/1000)
 	server.Flag("pg_replication_is_replica", "1 if PostgreSQL is a standby.", s.Recovery)
 	for _, name := range slices.Sorted(maps.Keys(s.DatabaseSizes)) {
 		server.With("datname", name).Gauge("pg_database_size_bytes",
@@ -52,7 +53,8 @@ func AddStatistics(page *Page, own Set, s pg.Server, statistics []instance.Stati
 			switch {
 			case column == "datid":
 			case row.View == "pg_database_wraparound": // the exporter's name ends in _seconds
-				set.Gauge(row.View+"_"+column+"_seconds", "Age of the oldest unfrozen ID, in IDs rather than seconds.", row.Values[column])
+				set.Gauge(row.View+"_"+column+"_seconds", "Age of the oldest unfrozen ID, in IDs rather than seconds.",
+					row.Values[column])
 			case row.View == "pg_stat_bgwriter", row.View == "pg_stat_checkpointer":
 				set.Counter(row.View+"_"+column+"_total", help, row.Values[column])
 			default:

@@ -125,11 +125,13 @@ func (ch change) try(ctx context.Context, c Cluster) (api.NodesChanged, error) {
 		}
 	}
 	resp, err := c.Apply(ctx, api.ApplyRequest{
-		Spec: next, Source: string(hclspec.Encode(next)), Message: ch.message, By: ch.by, Base: &planned.Plan.Base, AllowDestroy: ch.removes,
+		Spec: next, Source: string(hclspec.Encode(next)), Message: ch.message, By: ch.by, Base: &planned.Plan.Base,
+		AllowDestroy: ch.removes,
 	})
 	if err != nil {
 		return none, err
 	}
-	note := fmt.Sprintf("the spec has changed: write revision %d into your spec file as well, with ramctrl spec pull", resp.Revision)
+	note := fmt.Sprintf("the spec has changed: write revision %d into your spec file as well, with ramctrl spec pull",
+		resp.Revision)
 	return api.NodesChanged{Revision: resp.Revision, Run: resp.Run, Node: node, Note: cmp.Or(resp.Override, note)}, nil
 }

@@ -86,7 +86,10 @@ func (b *Backend) planExtraction(
 	if chosen.window.UntilNow && !r.Target.Immediate {
 		e.Source.ArchivedUpTo = primary.Server.LSN
 	}
-	plan.Job = state.Job{Kind: state.JobExtract, Repository: repository.name, Backup: chosen.entry.ID, Extraction: &e, By: r.By, Attempt: 1}
+	plan.Job = state.Job{
+		Kind: state.JobExtract, Repository: repository.name, Backup: chosen.entry.ID, Extraction: &e,
+		By: r.By, Attempt: 1,
+	}
 	if plan.Job.Node, e.DiskLimit, err = backups.PlaceExtraction(rec, obs, plan.Size, r.Node, r.DiskLimit); err != nil {
 		return api.ExtractResponse{}, conflict(err)
 	}

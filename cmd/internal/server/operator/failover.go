@@ -44,7 +44,8 @@ func (b *Backend) preview(rec *state.Record, kind state.FailoverKind, r api.Fail
 	if !r.At.IsZero() {
 		return switchover.PreviewScheduled(rec, b.Leader.Observed(), r.To, r.At, time.Now()), nil
 	}
-	return failover.PreviewOf(rec, b.Leader.Observed(), kind, r.To, failover.Consent{Loss: r.AcceptLoss, OldPrimaryStopped: r.OldPrimaryStopped}), nil
+	return failover.PreviewOf(rec, b.Leader.Observed(), kind, r.To,
+		failover.Consent{Loss: r.AcceptLoss, OldPrimaryStopped: r.OldPrimaryStopped}), nil
 }
 
 // Failover implements api.Backend. It starts a failover or a switchover, or schedules a switchover, unless the preview
@@ -112,7 +113,8 @@ func (b *Backend) scheduleSwitchover(
 		return api.FailoverResponse{}, err
 	}
 	return api.FailoverResponse{
-		Operation: after.LastOperation, Term: after.Term, OldPrimary: after.Primary, Target: p.To, Event: after.LastEvent, Preview: p,
+		Operation: after.LastOperation, Term: after.Term, OldPrimary: after.Primary, Target: p.To,
+		Event: after.LastEvent, Preview: p,
 		Scheduled: switchover.Scheduled(after),
 	}, nil
 }

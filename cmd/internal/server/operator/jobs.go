@@ -212,7 +212,8 @@ func (b *Backend) beginJob(ctx context.Context, job state.Job) (api.JobResponse,
 		}
 	}
 	if job.Node == "" {
-		return api.JobResponse{}, api.Conflictf(state.CodeNoPrimary, "the cluster has no primary: retry when ramctrl status shows one")
+		return api.JobResponse{}, api.Conflictf(state.CodeNoPrimary,
+			"the cluster has no primary: retry when ramctrl status shows one")
 	}
 	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: job.By, BeginJob: &state.BeginJob{Job: job}})
 	if err != nil {

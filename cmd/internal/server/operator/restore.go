@@ -59,7 +59,10 @@ func (b *Backend) prepareRestore(
 	}
 	rec = b.Store.Record() // reading the WAL may have taken a while
 	entry := chosen.entry
-	source := state.RestoreSource{Repository: repository.name, Backup: entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time)}
+	source := state.RestoreSource{
+		Repository: repository.name, Backup: entry.ID, Target: r.Target,
+		Timeline: rec.TimelineAt(r.Target.Time),
+	}
 	source.FullCopy = r.FullCopy
 	obs := b.Leader.Observed()
 	_, restoring := restore.InProgress(rec) // if so, the primary has not written any WAL yet
@@ -77,7 +80,8 @@ func (b *Backend) prepareRestore(
 		}
 	}
 	return change, api.RestoreResponse{
-		Backup: b.backupInfo(repository.name, entry, wal.ClusterHistory{}), Target: r.Target, Range: chosen.window, Node: change.Reset.Primary,
+		Backup: b.backupInfo(repository.name, entry, wal.ClusterHistory{}), Target: r.Target, Range: chosen.window,
+		Node:     change.Reset.Primary,
 		Warnings: chosen.warnings,
 		Steps:    restoreSteps(rec, restore.Params{Source: source, Node: change.Reset.Primary}),
 		DataLoss: fmt.Sprintf("everything that was written after %s", r.Target),

@@ -16,7 +16,8 @@ import (
 // KeepBackup implements api.Backend.
 func (b *Backend) KeepBackup(ctx context.Context, r api.KeepBackupRequest) (api.JobResponse, error) {
 	if !r.Until.IsZero() && !r.Until.After(time.Now()) {
-		return api.JobResponse{}, api.Errorf(http.StatusBadRequest, "%s is in the past: specify a later time", r.Until.Format(time.RFC3339))
+		return api.JobResponse{}, api.Errorf(http.StatusBadRequest, "%s is in the past: specify a later time",
+			r.Until.Format(time.RFC3339))
 	}
 	repository, err := b.openSystemOf(ctx, r.Repository, r.Backup)
 	if err != nil {

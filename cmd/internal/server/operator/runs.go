@@ -192,7 +192,10 @@ func (b *Backend) restartDuringRelease(
 	if blocker != "" {
 		return api.RunStarted{}, api.Errorf(http.StatusConflict, "%s", blocker)
 	}
-	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: by, BeginStep: &state.BeginStep{Change: *change}})
+	after, err := b.Store.ProposeRecord(ctx, state.Command{
+		At: time.Now().UTC(), By: by,
+		BeginStep: &state.BeginStep{Change: *change},
+	})
 	if err != nil {
 		return api.RunStarted{}, err
 	}

@@ -25,7 +25,10 @@ func (b *Backend) RotateSecrets(ctx context.Context, r api.RotateSecretsRequest)
 			"receive the new tokens and passwords: retry when ramctrl nodes no longer lists it",
 			strings.Join(leaving, ", "))
 	}
-	next := state.Secrets{AdminToken: peer.NewSecret(), PeerToken: peer.NewSecret(), Superuser: peer.NewSecret(), Replication: peer.NewSecret()}
+	next := state.Secrets{
+		AdminToken: peer.NewSecret(), PeerToken: peer.NewSecret(), Superuser: peer.NewSecret(),
+		Replication: peer.NewSecret(),
+	}
 	next.PasswordKey = b.Store.Record().Secrets.PasswordKey
 	ca, err := transport.CAIDOf(next.PeerToken)
 	if err != nil {

@@ -28,7 +28,8 @@ type GitSource interface {
 	Ancestry(ctx context.Context, s state.Source, commit string) gitsync.Ancestry
 }
 
-var errNoSource = api.Errorf(http.StatusConflict, `the cluster follows no Git source: add a source "git" block to its spec and apply it`)
+var errNoSource = api.Errorf(http.StatusConflict,
+	`the cluster follows no Git source: add a source "git" block to its spec and apply it`)
 
 // sourceStatus describes the source; nil if the cluster follows none.
 func (b *Backend) sourceStatus(rec *state.Record, plan reconcile.Plan) *gitsync.Status {

@@ -31,7 +31,8 @@ func (b *Backend) ApplyFileChange(ctx context.Context, change peer.SpecFileChang
 	case filechange.Current:
 		return "", b.withdraw(ctx, change.Apply.By)
 	case filechange.Stale:
-		return "", api.Conflictf(state.CodeStateChanged, "revision %d has replaced this version: run ramctrl spec pull", rec.Revision)
+		return "", api.Conflictf(state.CodeStateChanged, "revision %d has replaced this version: run ramctrl spec pull",
+			rec.Revision)
 	}
 	if agreed, missing := filechange.Majority(rec, b.Leader.Observed(), change.Node, change.Apply.Spec.PublicDigest()); !agreed {
 		return "", api.Errorf(http.StatusTooEarly, "a majority of the watched copies must have the same edit, "+

@@ -25,7 +25,10 @@ func (b *Backend) Tokens(context.Context) ([]api.TokenInfo, error) {
 }
 
 func infoOf(t access.Token, now time.Time) api.TokenInfo {
-	info := api.TokenInfo{Name: t.Name, Role: t.Role, CreatedAt: t.CreatedAt, CreatedBy: t.CreatedBy, Expires: t.Expires, Expired: t.Expired(now)}
+	info := api.TokenInfo{
+		Name: t.Name, Role: t.Role, CreatedAt: t.CreatedAt, CreatedBy: t.CreatedBy,
+		Expires: t.Expires, Expired: t.Expired(now),
+	}
 	if now.Before(t.PreviousUntil) {
 		info.OldUntil = t.PreviousUntil
 	}

@@ -76,8 +76,9 @@ func (f Facts) DescribeCluster(nodes []status.NodeStatus, reports map[string]sta
 
 func (f Facts) describeMember(n status.NodeStatus, member state.Member, r state.Report) Member {
 	m := Member{
-		Name: n.Name, Role: roleLeader, State: serverState(r), Host: n.Host, Port: n.Port, Timeline: n.Timeline, PendingRestart: n.PendingRestart,
-		APIURL: transport.URL(transport.Address(member.Host, member.APIPort), "/patroni"),
+		Name: n.Name, Role: roleLeader, State: serverState(r), Host: n.Host, Port: n.Port, Timeline: n.Timeline,
+		PendingRestart: n.PendingRestart,
+		APIURL:         transport.URL(transport.Address(member.Host, member.APIPort), "/patroni"),
 	}
 	if f.record().Spec != nil {
 		own, _ := f.record().Spec.Node(n.Name)

@@ -42,8 +42,9 @@ func (f Facts) Config() (Config, bool) {
 		return Config{}, false
 	}
 	config := Config{
-		Revision: f.record().Revision, TTL: int(math.Ceil(c.Failover.Lease.Std().Seconds())), MaximumLagOnFailover: int64(c.Replication.MaxLag),
-		SynchronousMode: false, Pause: f.record().Pause != nil,
+		Revision: f.record().Revision, TTL: int(math.Ceil(c.Failover.Lease.Std().Seconds())),
+		MaximumLagOnFailover: int64(c.Replication.MaxLag),
+		SynchronousMode:      false, Pause: f.record().Pause != nil,
 		PostgreSQL: PostgresConfig{UseSlots: true, UsePgRewind: true, Parameters: map[string]string{}},
 	}
 	if c.Replication.Mode == spec.ModeQuorum {

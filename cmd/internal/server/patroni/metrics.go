@@ -34,13 +34,16 @@ func (f Facts) AddMetrics(page *metrics.Page) {
 	flag("replica", "1 if this node is a standby.", isReplica)
 	flag("sync_standby", "Always 0: commits wait for a quorum of standbys.", false)
 	flag("quorum_standby", "1 if commits may wait for this standby.", n.QuorumStandby)
-	number("xlog_received_location", "WAL position received by a standby, in bytes; otherwise 0.", float64(replica.ReceivedLocation))
-	number("xlog_replayed_location", "WAL position replayed by a standby, in bytes; otherwise 0.", float64(replica.ReplayedLocation))
+	number("xlog_received_location", "WAL position received by a standby, in bytes; otherwise 0.",
+		float64(replica.ReceivedLocation))
+	number("xlog_replayed_location", "WAL position replayed by a standby, in bytes; otherwise 0.",
+		float64(replica.ReplayedLocation))
 	number("xlog_replayed_timestamp", "Unix commit time of the last transaction that a standby replayed; 0 for none.",
 		unixSeconds(f.Report.Server.ReplayedAt))
 	flag("xlog_paused", "1 if a standby has paused the replay of WAL.", replica.Paused)
 	flag("postgres_streaming", "1 if a standby receives WAL from another node.", n.ReplicationState == stateStreaming)
-	flag("postgres_in_archive_recovery", "1 if a standby gets its WAL from the archive.", n.ReplicationState == stateInArchiveRecovery)
+	flag("postgres_in_archive_recovery", "1 if a standby gets its WAL from the archive.",
+		n.ReplicationState == stateInArchiveRecovery)
 	number("postgres_server_version", "The version of PostgreSQL as a number; 0 if it does not run.", float64(n.ServerVersion))
 	flag("cluster_unlocked", "1 if the cluster has no primary.", n.ClusterUnlocked)
 	flag("failsafe_mode_is_active", "Always 0: ram has no such mode.", false)
@@ -52,7 +55,8 @@ func (f Facts) AddMetrics(page *metrics.Page) {
 		"12=stopped.", stateNumbers[n.State])
 	if f.record().Spec != nil {
 		own, _ := f.record().Spec.Node(f.Node)
-		number("failover_priority", "Failover priority among equally advanced standbys; 0 means never promote.", float64(own.Priority))
+		number("failover_priority", "Failover priority among equally advanced standbys; 0 means never promote.",
+			float64(own.Priority))
 	}
 }
 

@@ -98,7 +98,10 @@ func (f Facts) DescribeNode() Node {
 		n.Role, n.XLog = rolePrimary, PrimaryXLog{Location: uint64(r.Server.LSN)}
 		return n
 	}
-	x := ReplicaXLog{ReceivedLocation: uint64(r.Server.LSN), ReplayedLocation: uint64(r.Server.ReplayLSN), Paused: r.Server.ReplayPaused}
+	x := ReplicaXLog{
+		ReceivedLocation: uint64(r.Server.LSN), ReplayedLocation: uint64(r.Server.ReplayLSN),
+		Paused: r.Server.ReplayPaused,
+	}
 	if at := r.Server.ReplayedAt; !at.IsZero() {
 		text := at.UTC().Format(timeFormat)
 		x.ReplayedTimestamp = &text

@@ -12,7 +12,7 @@ const actions = {
 };
 
 const dialog = $("dialog");
-let latestPreview = 0; // counts previews, so that a late one does not replace a newer
+let latestPreview = 0; // counts previews, so that a late response does not replace a newer one
 
 // fill shows buttons for actions on a node, or on the cluster if node is empty.
 export function fill(place, names, node = "") {

@@ -59,7 +59,7 @@ async function dataFrom(node, response) {
 export const get = async (path, limit = timeout) => dataFrom(base, await send(path, "application/json", { signal: AbortSignal.timeout(limit) }));
 export const post = async (path, body) => dataFrom(base, await send(path, "application/json", { method: "POST", body: JSON.stringify(body) }));
 
-// follow calls a function for each event after a number until the connection closes.
+// follow streams the events after a given number to a callback, until the connection closes.
 export async function follow(after, onEvent) {
   stream = new AbortController();
   const response = await send(`events?after=${after}&limit=60`, "text/event-stream", { signal: stream.signal });

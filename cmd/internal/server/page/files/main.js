@@ -11,7 +11,7 @@ let session = 0; // counts logins, so that the loops of an earlier one end
 let lastEvent = 0;
 let lastResponse = null; // when the cluster last responded
 let wake = () => {};
-let waking = false; // wakeSoon is about to call it
+let waking = false; // set while wakeSoon has a poll scheduled
 
 const pause = (time) => new Promise((done) => setTimeout((wake = done), time));
 
@@ -64,7 +64,7 @@ async function watch(mine) {
   }
 }
 
-// wakeSoon polls after an event. All open pages receive the event at once, when the leader is busiest, so
+// wakeSoon polls after an event. All open pages receive the event together, when the leader is busiest, so
 // each adds a random delay. Hidden pages poll when they become visible.
 function wakeSoon() {
   if (waking) return;

@@ -1,7 +1,7 @@
-// The topology diagram: the primary on top, below it those that receive WAL from it, and lines between them.
+// The topology diagram: the primary on top, and each standby below its upstream, connected by a line.
 import { $, element, show } from "./text.js";
 
-const cards = new Map(); // by name of the node
+const cards = new Map(); // by node name
 const narrow = matchMedia("(max-width: 40rem)");
 let drawn = [];
 
@@ -46,7 +46,7 @@ function update(card, node, more, buttons) {
   buttons(card.buttons, node);
 }
 
-// depths returns how many servers are between a node and the top of the picture, by name.
+// depths returns the depth of each node in the replication tree, by name.
 function depths(overview) {
   const { status, nodes } = overview;
   const top = status.primary || status.failover?.old_primary;
@@ -96,7 +96,7 @@ function connect() {
   );
 }
 
-// between leads from the bottom of one card to the top of another, beside from the left edge of one down to that of another.
+// between is a path from the bottom of one card to the top of another. beside connects their left edges.
 function between(from, to, origin) {
   const [x1, y1] = [from.left + from.width / 2 - origin.left, from.bottom - origin.top];
   const [x2, y2] = [to.left + to.width / 2 - origin.left, to.top - origin.top];
