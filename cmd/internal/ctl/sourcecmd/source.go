@@ -37,17 +37,6 @@ resume synchronization, and approve commits.`,
 	return []*cobra.Command{source, a.waitCommand()}
 }
 
-// withClient adapts an action that needs a client.
-func (a app) withClient(action func(context.Context, *api.Client, []string) error) func(*cobra.Command, []string) error {
-	return a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
-		return action(ctx, client, args)
-	})
-}
-
 func (a app) statusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
@@ -60,7 +49,7 @@ failed or unreachable.`,
 		Example: `  ramctrl source status
   ramctrl source status -o json | jq -r .source.state`,
 		Args: cobra.NoArgs,
-		RunE: a.withClient(func(ctx context.Context, client *api.Client, _ []string) error { return a.show(ctx, client) }),
+		RunE: a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error { return a.show(ctx, client) }),
 	}
 }
 
@@ -115,7 +104,7 @@ The exit code is 1 if the state is failed or unreachable.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().BoolVar(&retry, "retry", false, "retry a failed commit after fixing the cause on the hosts")
-	cmd.RunE = a.withClient(func(ctx context.Context, client *api.Client, _ []string) error {
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		if err := client.SyncSource(ctx, api.SyncSourceRequest{Retry: retry, By: a.Sys.User}); err != nil {
 			return err
 		}
@@ -138,7 +127,7 @@ to stop those too.`,
 	}
 	cmd.Flags().DurationVar(&duration, "for", 0, "suspend for this `DURATION`, such as 4h (default: until ramctrl source resume)")
 	cmd.Flags().StringVar(&reason, "reason", "", "`TEXT` to show in the status as the reason")
-	cmd.RunE = a.withClient(func(ctx context.Context, client *api.Client, _ []string) error {
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		if cmd.Flags().Changed("for") && duration <= 0 {
 			return cli.Usagef("invalid --for %s: must be a positive duration, such as 4h", duration)
 		}
@@ -166,7 +155,7 @@ and the command first shows the plan and prompts for confirmation.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().BoolVar(&autoApprove, "auto-approve", false, "skip interactive approval")
-	cmd.RunE = a.withClient(func(ctx context.Context, client *api.Client, _ []string) error {
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		response, err := client.Source(ctx)
 		if err != nil {
 			return err
@@ -212,7 +201,7 @@ commit or an additional effect requires a new approval.`,
 		},
 	}
 	cmd.Flags().BoolVar(&autoApprove, "auto-approve", false, "skip interactive approval")
-	cmd.RunE = a.withClient(func(ctx context.Context, client *api.Client, args []string) error {
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
 		commit, err := commitID(args[0])
 		if err != nil {
 			return err
