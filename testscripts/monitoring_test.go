@@ -71,8 +71,8 @@ func checkHistory(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// checkStream checks that every node streams an event as it happens, regardless of the leader, and that the stream can
-// be resumed as a browser does.
+// checkStream checks that every node streams an event as it happens, whether or not it is the leader, and that a client
+// can resume the stream with Last-Event-ID.
 func checkStream(t *testing.T, c *cluster.Cluster) {
 	ctx, cancel := context.WithTimeout(t.Context(), cluster.Timeout)
 	defer cancel()
@@ -197,7 +197,7 @@ func checkMetrics(t *testing.T, c *cluster.Cluster) {
 				}
 			}
 			if _, ok := found["ramd_cluster_nodes_total"]; ok != (node == leader) && c.Leader() == leader {
-				t.Errorf("%s: the cluster's metrics are exported: %t, and the leader is %s", address, ok, leader)
+				t.Errorf("%s: exports cluster-wide metrics = %t; want them on the leader (%s) only", address, ok, leader)
 			}
 		}
 	}

@@ -75,7 +75,7 @@ func TestSweepKeepsPacksThatArePinnedWhileItRuns(t *testing.T) {
 	}
 }
 
-func TestParentThatIsDeletedBeforeThePinIsNotUsed(t *testing.T) {
+func TestBeginBackupDoesNotUseAConcurrentlyDeletedParent(t *testing.T) {
 	r, other, hooked, packs := racingClients(t)
 	hooked.name, hooked.hook = backupObject(childID, pinFile), func() { noError(t, other.DeleteBackup(t.Context(), parentID)) }
 	if pinned, err := r.BeginBackup(t.Context(), childID, parentID, packs); err != nil || pinned.Parent {

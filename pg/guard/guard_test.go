@@ -32,7 +32,7 @@ func TestFastStopExitsCleanlyAndIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := Postmaster(w.cfg.DataDir); status.PID != got || status.State != Running {
-		t.Errorf("the status has %d %s, the lock file %d", status.PID, status.State, got)
+		t.Errorf("Status: PID %d, %s; want PID %d (from the lock file), %s", status.PID, status.State, got, Running)
 	}
 	if err := c.Stop(t.Context(), Fast, time.Minute); err != nil {
 		t.Fatal(err)

@@ -116,7 +116,7 @@ func lead(t *testing.T, test func(c *cluster)) {
 			t.Errorf("Run: %v", err)
 		}
 		if c.leader.Report(emptyNode("a")) {
-			t.Error("a previous leader accepts reports")
+			t.Error("Report accepted a report after Run returned")
 		}
 	})
 }

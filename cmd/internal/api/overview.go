@@ -11,8 +11,7 @@ import (
 // Overview is the content of the live page. Its strings are ramctrl output, including ANSI color escape sequences.
 type Overview struct {
 	Status status.Status `json:"status"`
-	// Token is the name of the request's token. CanOperate is set if its role permits every action that can be
-	// previewed.
+	// Token is the name of the request's token. CanOperate is set if the token's role is operator or higher.
 	Token      string `json:"token"`
 	CanOperate bool   `json:"can_operate"`
 	// Verdict summarizes the health of the cluster in a few words.

@@ -74,7 +74,7 @@ func (s *spool) appendSlots(dir string, slots []slot) (offset int64, err error) 
 // slotRows are slots as appendSlots stores them.
 type slotRows []byte
 
-// readSlots returns count slots, beginning with the given one, of those that appendSlots stored at offset.
+// readSlots returns count slots, starting at index first, from the table that appendSlots stored at offset.
 func (s *spool) readSlots(offset int64, first, count uint32) (slotRows, error) {
 	return s.read(offset+int64(first)*slotSize, int(count)*slotSize)
 }

@@ -22,15 +22,16 @@ import (
 // of the server.
 type Host struct {
 	dir *datadir.Dir
-	// socketDir and port name the Unix socket of the private servers, which do not listen on TCP.
+	// socketDir and port name the Unix socket of the private servers: the temporary servers that pg_upgrade or this
+	// package starts. They do not listen on TCP.
 	socketDir string
 	port      int
 	// upgraded is the time at which pg_upgrade finished in Convert.
 	upgraded time.Time
 }
 
-// The ports of private servers differ from those of a restore and a verification, whose sockets are in the same
-// directory.
+// These ports differ from those of the servers that restore or verify a backup, because all their sockets are in the
+// same directory.
 const (
 	upgradePort   = 13
 	rehearsalPort = 14
@@ -152,9 +153,9 @@ func (h *Host) controlDigest(dir string) (string, error) {
 	return fmt.Sprintf("%x", sha256.Sum256(content)), err
 }
 
-// RecordStop records that the server has stopped for an attempt to upgrade it, with its latest checkpoint if the
-// shutdown was clean. The checkpoint must be read now, because pg_upgrade starts the old server and so advances it.
-// RecordStop returns datadir.ErrRunning if the server is running.
+// RecordStop records that the server has stopped for the given upgrade attempt. If the shutdown was clean, it also
+// records the latest checkpoint. The checkpoint must be read now, because pg_upgrade starts the old server and so
+// advances it. RecordStop returns datadir.ErrRunning if the server is running.
 func (h *Host) RecordStop(ctx context.Context, attempt uint64) error {
 	if err := h.dir.CheckStopped(); err != nil {
 		return err

@@ -84,8 +84,8 @@ func (r *Repo) Commit(subject string, args ...string) string {
 	return r.Git("rev-parse", "HEAD")
 }
 
-// NewSSHSigner creates an SSH key. It returns the argument for Commit that signs with it, and its line for an allowed
-// signers file.
+// NewSSHSigner creates an SSH key. It returns the argument that makes Commit sign with the key, and the key's line for
+// an allowed signers file.
 func (r *Repo) NewSSHSigner(principal string) (sign, line string) {
 	r.t.Helper()
 	key := filepath.Join(r.t.TempDir(), "key")

@@ -13,7 +13,7 @@ import (
 
 const pathEcho = "/internal/v1/echo"
 
-// echo accepts a stream that returns its input, unless the request has a reason to reject it.
+// echo is a stream handler that echoes its input. If rejection is not empty, it rejects the stream with that message.
 func echo(_ context.Context, rejection string) (StreamFunc, error) {
 	if rejection != "" {
 		return nil, api.Errorf(http.StatusConflict, "%s", rejection)
@@ -36,7 +36,7 @@ func TestStream(t *testing.T) {
 		go func() { _, _ = stream.Write(sent) }()
 		received := make([]byte, len(sent))
 		if _, err := io.ReadFull(stream, received); err != nil || !bytes.Equal(received, sent) {
-			t.Fatalf("received other bytes: %v", err)
+			t.Fatalf("the received bytes differ from those sent (read error: %v)", err)
 		}
 		cancel()
 		if _, err := stream.Read(received); err == nil {

@@ -23,7 +23,8 @@ import (
 
 // certificateFile caches the file with the server's certificate and key.
 type certificateFile struct {
-	// current is the certificate, and purpose identifies the inputs for which it was valid at checkedAt.
+	// current is the cached certificate, last checked at checkedAt. purpose is the cache key: the required names and
+	// the peer token, or the paths of an operator-provided certificate and its CA.
 	current transport.ServerCertificate
 	// names are the host names and addresses in current. They are set only if one of the cluster's CAs signed current,
 	// because they cannot be trusted otherwise.
@@ -40,7 +41,7 @@ type certificateFile struct {
 
 // certificate is the verification state of the server's certificate.
 type certificate struct {
-	// version is the version of the secrets whose CA signed the certificate.
+	// version is the state.Rotation.Version of the cluster secrets from which the signing CA is derived.
 	version uint64
 	// verifiedFor identifies the postmaster and certificate that this ramd checked. verified and problem are the
 	// result.
@@ -137,7 +138,7 @@ func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a
 	}
 }
 
-// version returns the version of the secrets whose CA has signed the server's certificate.
+// version returns the version of the cluster secrets from which the CA of the server's certificate is derived.
 func (k *certificateKeeper) version() uint64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()

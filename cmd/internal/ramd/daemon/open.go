@@ -44,7 +44,8 @@ const (
 	reportTimeout = 5 * time.Second
 )
 
-// openMembership assembles a membership. It lasts as long as ctx, which remove cancels. The caller must close it.
+// openMembership opens the Raft store and creates the components of a membership. The membership lasts until ctx is
+// done; remove is the function that cancels ctx. The caller must close the membership.
 func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseFunc) (*membership, error) {
 	m := &membership{
 		start: d.start, dataDir: d.dataDir, opts: d.opts, logs: d.logs, log: d.log, audit: d.audit,
@@ -189,9 +190,9 @@ func (m *membership) openRaft(fsm *statestore.FSM, dialer memberDialer, onCommit
 	return nil
 }
 
-// raftTimeouts returns timeouts based on spec.Failover.RaftTimeout. If the voters' explicit campaigns (see
-// voter.campaign) elect no leader, Raft's timers must do so soon. The startup spec applies until the cluster state has
-// one.
+// raftTimeouts returns timeouts based on spec.Failover.RaftTimeout. They are short so that Raft soon starts an
+// election itself if those started by voter.campaign produce no leader. The startup spec is used until the cluster
+// state contains a spec.
 func raftTimeouts(start *spec.Cluster, rec *state.Record) raftstore.Timeouts {
 	heartbeat := cmp.Or(rec.Spec, start).Failover.RaftTimeout()
 	return raftstore.Timeouts{Heartbeat: heartbeat, Election: heartbeat, Lease: heartbeat}

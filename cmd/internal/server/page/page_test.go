@@ -23,7 +23,7 @@ import (
 func open(t *testing.T) *browser.Page {
 	t.Helper()
 	if os.Getenv("RAM_BROWSER") == "" {
-		t.Skip("optional: make browser runs it in Chromium")
+		t.Skip(`optional: run "make browser" to test in Chromium`)
 	}
 	program, found := browser.Find()
 	if !found {
@@ -32,7 +32,7 @@ func open(t *testing.T) *browser.Page {
 	return browser.Open(t, program)
 }
 
-// ramd serves the page like the ramd of node a. It returns the number of polls so far as the verdict.
+// ramd is a fake ramd that serves the page as node a. It sets Overview.Verdict to the number of polls received.
 type ramd struct {
 	other  string // host:port of node b
 	events chan state.Event
