@@ -104,6 +104,32 @@ func BenchmarkBackupOfManyFiles(b *testing.B) {
 	reportSeries(b, all...)
 }
 
+// BenchmarkBackupMemory reports ramd's anonymous memory during a full backup, an incremental backup and a restore, with
+// 2 GB and with 20 GB of data. The memory depends on the number of pages and not on their content, so each page has
+// only one row, which makes the load fast.
+func BenchmarkBackupMemory(b *testing.B) {
+	for _, gigabytes := range []int{2, 20} {
+		b.Run(fmt.Sprint(gigabytes, " GB"), func(b *testing.B) {
+			pages := gigabytes << 17
+			ram := newBenchNode(b, cluster.Spec{}, "", []string{fmt.Sprintf(`
+				CREATE TABLE accounts (aid int, filler char(400) DEFAULT '') WITH (fillfactor = 10, autovacuum_enabled = off);
+				COPY accounts (aid) FROM PROGRAM 'seq %d' (FREEZE)`, pages), "CHECKPOINT"})
+			change := []string{
+				fmt.Sprintf(`UPDATE accounts SET aid = 0 WHERE ctid = ANY (ARRAY(
+				SELECT format('(%%s,1)', page)::tid FROM generate_series(0, %d) AS page WHERE random() < 0.01))`, pages-1),
+				"CHECKPOINT",
+			}
+			all := []*series{
+				{name: "full", measure: func() cost { return ram.backUp("--full") }},
+				{name: "incremental", measure: func() cost { return ram.backUpChanges(change) }},
+				{name: "restore", measure: func() cost { return ram.restore(ram.last) }},
+			}
+			alternate(1, all...)
+			reportSeries(b, all...)
+		})
+	}
+}
+
 // cost is the result of one command. Sizes are in megabytes, and zero if they do not apply.
 type cost struct{ seconds, added, anonymous float64 }
 
