@@ -160,7 +160,7 @@ func (p *planner) planCheck(f Findings) {
 
 // blockLostSlots adds a blocker for each undeclared logical slot that the upgrade would discard, and reports whether
 // there is one. The check rejects such slots too, but a client may have created them since.
-func (p *planner) blockLostSlots() bool {
+func (p *planner) blockLostSlots() (blocked bool) {
 	if p.upgrade.From.Version >= state.SlotUpgradeVersion {
 		return false
 	}
@@ -168,10 +168,11 @@ func (p *planner) blockLostSlots() bool {
 		for _, slot := range p.Observed.Nodes[n.Name].Report.Server.LogicalSlots {
 			if !p.Record.Assignments[n.Name].Declares(slot.Name) {
 				p.Block(n.Name, "node %s: "+state.LostSlotFormat, n.Name, slot.Name)
+				blocked = true
 			}
 		}
 	}
-	return len(p.Blocked) > 0
+	return blocked
 }
 
 func (p *planner) requestCheck() *state.StateChange {
