@@ -166,13 +166,9 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	// Moving the data directory of a working standby is no repair, so it is scheduled like a restart.
 	moves := current.Role == state.RoleStandby && current.Server.DataDir != n.DataDir && d.restarts.healthy(n)
 	if moves {
-		s.After = append(s.After, d.cloneSteps...)
+		s.After = slices.Concat(s.After, d.cloneSteps, d.waitingMoves)
 	} else if len(d.cloneSteps) >= MaxClones {
 		s.After = append(s.After, d.cloneSteps[len(d.cloneSteps)-MaxClones])
-	}
-	if view.Reachable && view.Report.Problem == nil {
-		// A clone that cannot begin, or that fails, does not count towards MaxClones.
-		d.cloneSteps = append(d.cloneSteps, s.ID)
 	}
 	a, target := d.cloneAssignments(n, current)
 	d.setCloneSource(n, view, current, &a, &s)
@@ -194,6 +190,14 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	}
 	if moves {
 		d.restarts.scheduleRestart(n, &s)
+	}
+	switch {
+	case !view.Reachable || view.Report.Problem != nil:
+		// A clone that cannot begin, or that fails, does not count towards MaxClones.
+	case moves && s.change == nil:
+		d.waitingMoves = append(d.waitingMoves, s.ID)
+	default:
+		d.cloneSteps = append(d.cloneSteps, s.ID)
 	}
 	if view.StreamingFrom(current.Upstream) {
 		s.Interrupts, s.Disruption = d.interruptionBy(n), d.disruptionBy(n)

@@ -20,6 +20,9 @@ type dataPlanner struct {
 	servers    *serverPlanner
 	operations *operationPlanner
 	cloneSteps []string // IDs of clone steps, in order
+	// waitingMoves are the IDs of moves that cannot begin yet. They do not count towards MaxClones, because they may
+	// wait for a node that has to be cloned.
+	waitingMoves []string
 }
 
 // serverPlanner starts and configures the servers that have usable data.
