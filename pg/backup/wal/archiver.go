@@ -76,7 +76,7 @@ type Archiver struct {
 	done       chan struct{} // closed by Run
 
 	mu sync.Mutex
-	// status contains the results of archiving; its backlog fields are unused. failedFile caused status.Error.
+	// status contains the results of archiving; its backlog fields are unused. failedFile caused its Error.
 	status     State
 	failedFile string
 }
