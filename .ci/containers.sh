@@ -56,12 +56,12 @@ start_docker() {
     mount --bind "$work/example" "$root/src/examples/docker"
     mkdir -p "$root/var/lib/docker"
     mount --bind "$work/docker" "$root/var/lib/docker"
-    # Not chroot: a command that is to run in a container would get the root directory of this machine.
+    # With chroot, a command meant for a container would get the root directory of this machine.
     cd "$root"
     pivot_root . mnt
     cd /
     umount --lazy /mnt
-    # This shell stays as process 1, to reap what Docker leaves.
+    # This shell stays as process 1, to reap Docker's orphaned processes.
     dockerd --cgroup-parent "/$control_groups" || exit 1
   ' >"$work/dockerd.log" 2>&1 &
   docker=$!

@@ -1,9 +1,9 @@
 #!/bin/bash
 # Installs a cluster from the deb package, as described in the README, on three machines with systemd and a private
 # network. It then restarts, upgrades, reboots and removes ram on the primary's machine. PostgreSQL must keep running
-# through all but the last two, and a load balancer's connections must never be refused.
+# except during the reboot and the removal, and a load balancer's connections must never be refused.
 #
-#   .ci/service.sh             needs root on a Debian with PostgreSQL, and gets systemd-container from its packages
+#   .ci/service.sh             needs root on Debian with PostgreSQL; gets systemd-container from Debian's packages
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -70,7 +70,7 @@ make_machines() {
 boot() {
   local name
   for name in "$@"; do
-    # Not "ip netns exec", which hides the control groups.
+    # "ip netns exec" cannot be used, because it hides the control groups.
     nsenter --net="/run/netns/$network" systemd-nspawn -q -D "$work/$name/root" -M "$network-$name" --register=no --keep-unit \
       --network-bridge=bridge -b </dev/null >"$work/console-$name" 2>&1 &
     machine[$name]=$!

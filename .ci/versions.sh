@@ -58,7 +58,7 @@ download() {
     -o Acquire::Check-Valid-Until=false -o Acquire::Languages=none -o Acquire::IndexTargets::deb::DEP-11::DefaultEnabled=false
     -o APT::Install-Recommends=false -o APT::Sandbox::User=root
   )
-  # shellcheck disable=SC2046 # the packages are words
+  # shellcheck disable=SC2046 # word splitting is intended
   apt-get -q "${options[@]}" update &&
     apt-get -q -y "${options[@]}" install --download-only $(packages_of "$version") dash coreutils
 }
@@ -91,7 +91,7 @@ fetch() {
   releases=$(release_of "$1") || fail "no Debian release is known for PostgreSQL $1"
   say "downloading PostgreSQL $1 from Debian $releases"
   # timeout requires a separate process, so run the exported function in a new shell.
-  # shellcheck disable=SC2086 # the releases are words
+  # shellcheck disable=SC2086 # word splitting is intended
   if ! timeout --foreground "$download_timeout" bash -c 'download "$@"' - "$1" "$work/$1.apt" $releases >"$log" 2>&1 ||
     ! unpack "$work/$1.apt" "$work/$1" >>"$log" 2>&1; then
     fail "cannot install PostgreSQL $1: $(grep -m1 '^E:' "$log" || tail -n1 "$log")"
@@ -112,7 +112,7 @@ run_in() {
     mount --bind "$source" "$root/src"
     mount --bind "$programs" "$root/programs"
     # This shell stays as process 1, to reap the processes that the tests kill. A dead
-    # postmaster that nobody has reaped would look alive to PostgreSQL.
+    # postmaster that has not been reaped would appear to PostgreSQL to be running.
     chroot "$root" /usr/bin/env -i PATH=/usr/sbin:/usr/bin HOME=/root CI="${CI:-}" RAM_TEST_PROGRAMS=/programs \
       sh -c "cd /src/testscripts && exec /programs/cluster.test -test.timeout 10m -test.v -test.run \"\$1\"" - "$1" || exit 1
   ' - "$run"

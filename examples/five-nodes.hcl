@@ -1,5 +1,5 @@
 # Five nodes with computed addresses. Two standbys confirm each commit, so two nodes
-# can fail at once without the loss of an acknowledged write.
+# can fail simultaneously without the loss of an acknowledged write.
 
 variable "version" {
   type        = number

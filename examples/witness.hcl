@@ -1,5 +1,5 @@
 # Two data nodes and a witness. If the data nodes cannot reach each other, the witness's
-# vote decides which side has the majority. Without it, neither would.
+# vote decides which side has the majority. Without it, neither side would have one.
 
 cluster "ledger" {
   postgres {

@@ -17,7 +17,7 @@
 #   rows on the new primary: 0
 #   warnings and errors in its log: 0
 #
-# Needs micromamba, which gets PostgreSQL from conda-forge; not root.
+# Needs micromamba, to install PostgreSQL from conda-forge. Do not run it as root.
 set -euo pipefail
 
 if [ "$(id -u)" = 0 ]; then

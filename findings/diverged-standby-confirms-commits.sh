@@ -1,20 +1,19 @@
 #!/usr/bin/env bash
 #
-# PostgreSQL 18.6: after a failover, a synchronous standby that is ahead of the new primary
-# confirms commits that it does not have. After a crash it even streams, and still lacks them.
+# PostgreSQL 18.6: after a failover, a synchronous standby that is ahead of the new primary confirms commits that it
+# does not have. After a crash it even streams, and still lacks them.
 #
-# A standby that connects reports what it has replayed as flushed, before it finds that its
-# WAL has parted from the primary's. The primary believes it and answers waiting clients. If
-# that primary is lost now, so are writes that were acknowledged with a synchronous standby.
+# On connecting, a standby reports its replayed WAL as flushed, before it detects that its WAL has diverged from the
+# primary's. The primary accepts that position and acknowledges the waiting commits. If this primary is then lost, those
+# commits are lost too, despite synchronous replication.
 #
-# By then the standby has the history file of the new timeline. If it crashes and starts again,
-# it replays all of its own WAL, also from beyond the point where that timeline began, and
-# goes on with the primary's from there. Nothing shows that it lacks what is between.
+# By then the standby has the history file of the new timeline. If it crashes and restarts, it replays all its local
+# WAL, even beyond the switchpoint, and continues with the primary's WAL from the position that it has reached. No error
+# shows that it lacks the primary's WAL between the switchpoint and that position.
 #
-# This takes no mistake: a standby may well be ahead with WAL that nobody was told about. Run
-# pg_rewind on such a standby before it connects, and list no other in
-# synchronous_standby_names before it streams on the primary's timeline (received_tli in its
-# pg_stat_wal_receiver).
+# This can happen without any operator error, because a standby may be ahead with WAL that was never acknowledged to a
+# client. Run pg_rewind on such a standby before it connects. Add any other standby to synchronous_standby_names only
+# when it streams on the primary's timeline (received_tli in its pg_stat_wal_receiver).
 #
 # Seen:
 #   old primary: the client gets no answer, one of two standbys has its rows
@@ -26,7 +25,7 @@
 #   it crashes and starts again: it streams on timeline 2
 #   the synchronous standby has the row: f
 #
-# Needs micromamba, which gets PostgreSQL from conda-forge; not root.
+# Needs micromamba, to install PostgreSQL from conda-forge. Do not run it as root.
 set -euo pipefail
 
 if [ "$(id -u)" = 0 ]; then

@@ -1,20 +1,19 @@
 #!/usr/bin/env bash
 #
-# PostgreSQL 19rc1: idle_replication_slot_timeout on the primary destroys a logical slot
-# on a standby, although that slot is in use and the standby has no such timeout.
+# PostgreSQL 19rc1: idle_replication_slot_timeout on the primary invalidates a logical slot on a standby, although that
+# slot is in use and the standby has no such timeout.
 #
-# One would expect a timeout for idle slots to end idle slots only. But with wal_level =
-# replica, version 19 writes WAL for logical decoding just as long as the primary itself has
-# a valid logical slot. When the timeout takes the last one (at a checkpoint), the primary
-# falls back to plain replica WAL, and every logical slot on its standbys is invalidated. A
-# new slot on the primary does not bring them back. With wal_level = logical it cannot happen.
+# With wal_level = replica, version 19 writes the WAL needed for logical decoding only while the primary itself has a
+# valid logical slot. When the timeout invalidates the last one, at a checkpoint, the primary reverts to replica-level
+# WAL, and every logical slot on its standbys is invalidated. A new slot on the primary does not restore them. This
+# cannot happen with wal_level = logical.
 #
 # Seen:
 #   before the checkpoint   wal: logical   primary_slot: valid          standby_slot: valid
 #   after the checkpoint    wal: replica   primary_slot: idle_timeout   standby_slot: wal_level_insufficient
 #   with a new slot         wal: logical   primary_slot: idle_timeout   standby_slot: wal_level_insufficient
 #
-# Needs root and apt-get of Debian, or PostgreSQL 19 from Debian's package and an ordinary user.
+# Needs root and apt-get on Debian. If Debian's PostgreSQL 19 is installed, it also runs as an unprivileged user.
 set -euo pipefail
 
 server=/usr/lib/postgresql/19/bin

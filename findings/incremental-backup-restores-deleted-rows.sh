@@ -10,7 +10,7 @@
 # Seen:
 #   rows on the server: 53000; in the restored backup: 54020
 #
-# Needs micromamba, which gets PostgreSQL from conda-forge; not root.
+# Needs micromamba, to install PostgreSQL from conda-forge. Do not run it as root.
 set -euo pipefail
 
 if [ "$(id -u)" = 0 ]; then

@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
 #
-# PostgreSQL 18.6: after a restore to a point in time, a standby that is made later promotes
-# itself at the first commit on its primary.
+# PostgreSQL 18.6: after point-in-time recovery, a standby that is cloned from the restored server promotes itself at
+# the first commit on its primary.
 #
-# The restored server removes recovery.signal when it is done, and from then on ignores the
-# recovery_target settings in its configuration. They look spent, but a copy of the server
-# has them too, and a standby obeys them like a restore: the first commit that it receives is
-# later than the target, so that recovery_target_action = promote opens it for writing. Remove
-# the settings after a restore, before any standby is made.
+# The restored server removes recovery.signal when recovery ends, and then ignores the recovery_target settings in its
+# configuration. However, a clone inherits these settings, and a standby applies them. The first commit that it receives
+# is later than the target, so with recovery_target_action = promote it becomes a primary. Remove the settings after a
+# restore, before you clone a standby.
 #
 # Seen:
 #   restored server: rows kept, in recovery f
@@ -17,7 +16,7 @@
 #   its log: recovery stopping before commit of transaction ...
 #   and it accepts writes of its own: rows kept, written on the standby
 #
-# Needs micromamba, which gets PostgreSQL from conda-forge; not root.
+# Needs micromamba, to install PostgreSQL from conda-forge. Do not run it as root.
 set -euo pipefail
 
 if [ "$(id -u)" = 0 ]; then

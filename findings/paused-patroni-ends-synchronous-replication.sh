@@ -1,21 +1,20 @@
 #!/usr/bin/env bash
 #
-# Patroni 4.1.5 with PostgreSQL 18.6: a paused cluster goes from synchronous to asynchronous
-# replication by itself when Patroni is stopped on the standby, although that PostgreSQL streams on.
+# Patroni 4.1.5 with PostgreSQL 18.6: a paused cluster switches from synchronous to asynchronous replication when
+# Patroni is stopped on the standby, although the standby keeps streaming.
 #
-# `patronictl pause` is made for maintenance: Patroni then leaves the servers as they are, and
-# can be stopped, for example for an upgrade of its own. One would expect synchronous
-# replication to stay as it is, too. But the leader's Patroni goes on choosing the synchronous
-# standby, and takes one whose key in etcd has expired (ttl) for lost. Commits then wait for
-# nobody: if the primary's host is lost during the maintenance, acknowledged commits may be lost
-# as well. In a pause, stop Patroni on the leader first: then nobody changes the setting.
+# After `patronictl pause`, Patroni does not start or stop the servers, and can itself be stopped, for example for an
+# upgrade. However, Patroni on the leader continues to choose the synchronous standby, and considers a standby lost when
+# its key in etcd has expired (ttl). Commits then wait for no standby, so acknowledged commits may be lost if the
+# primary's host fails during the maintenance. To keep the setting unchanged during a pause, stop Patroni on the leader
+# first.
 #
 # Seen:
 #   before the pause                      synchronous_standby_names: "b"   b: streaming, sync
 #   paused, Patroni of b stopped          synchronous_standby_names: "b"   b: streaming, sync
 #   when the key of b has expired         synchronous_standby_names: ""   b: streaming, async
 #
-# Needs root and apt-get of Debian, whose next release has these versions.
+# Needs root and apt-get on Debian. These versions come from Debian's suite sid.
 set -euo pipefail
 
 programs=/usr/lib/postgresql/18/bin

@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
 #
-# repmgr 5.5.0 with PostgreSQL 18.6: a paused repmgrd promotes its standby all the same when that was restarted just
-# before the primary went away.
+# repmgr 5.5.0 with PostgreSQL 18.6: a paused repmgrd promotes its standby if the standby was restarted just before the
+# primary became unreachable.
 #
-# `repmgr service pause` is made for maintenance: no repmgrd fails over then. The mark is in the shared memory of each
-# server, and in a file from which repmgrd restores it when it connects again after a restart. But repmgrd notices the
-# restart only with its next check. If the primary does not answer at that moment, repmgrd finds no mark, and promotes
-# the standby. So whoever restarts the servers of a paused cluster one after the other has to wait before the
-# primary's turn, until `repmgr service status` shows all as paused again.
+# `repmgr service pause` disables failover during maintenance. The pause flag is stored in each server's shared memory,
+# and in a file from which repmgrd restores it when it reconnects after a server restart. However, repmgrd detects the
+# restart only at its next check. If the primary does not respond at that moment, repmgrd finds no flag and promotes the
+# standby. In a rolling restart of a paused cluster, wait until `repmgr service status` shows all nodes as paused again
+# before you restart the primary.
 #
 # Seen:
 #   paused, the primary is away                 b in recovery: t
 #   paused, b restarted, the primary is away    b in recovery: f
 #
-# Needs root and apt-get of Debian, whose next release has these versions.
+# Needs root and apt-get on Debian. These versions come from Debian's suite sid.
 set -euo pipefail
 
 programs=/usr/lib/postgresql/18/bin

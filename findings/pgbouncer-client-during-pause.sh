@@ -1,20 +1,18 @@
 #!/usr/bin/env bash
 #
-# PgBouncer 1.18.0: one client that connects during a PAUSE can make all clients wait 15
-# seconds after the RESUME.
+# PgBouncer 1.18.0: one client that connects during a PAUSE can make all clients wait 15 seconds after the RESUME.
 #
-# PAUSE, a new host in the configuration, RELOAD, RESUME is how clients are led to another
-# server without an error, and normally they go on at once. But RELOAD with a new host also
-# forgets what the server tells at a login. The next client that connects makes PgBouncer log
-# in at the server to learn it again, and since everything is paused, PgBouncer breaks that
-# login off. It then takes its own act for a failure of the server, and after the RESUME it
-# tries no new connection before server_login_retry (15 seconds) is over.
+# The usual way to move clients to another server without errors is to run PAUSE, change the host in the configuration,
+# and run RELOAD and RESUME. Clients normally continue immediately. However, a RELOAD with a new host also discards the
+# cached parameters that the server reports at login. When the next client connects, PgBouncer logs in to the server to
+# fetch them, and then aborts that login because it is paused. It counts the aborted login as a server failure, so after
+# RESUME it opens no new connection until server_login_retry (15 seconds) has passed.
 #
 # Seen, as the time from RESUME to the first answer:
 #   nobody connected during the pause: 0 s
 #   one client did: 14 s
 #
-# Needs micromamba, which gets PostgreSQL from conda-forge, and apt-get of Debian 12; not root.
+# Needs micromamba, to install PostgreSQL from conda-forge, and apt-get on Debian 12. Do not run it as root.
 set -euo pipefail
 
 if [ "$(id -u)" = 0 ]; then

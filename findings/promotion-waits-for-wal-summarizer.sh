@@ -11,7 +11,7 @@
 #   three seconds after pg_promote(), the startup process waits for: WalSummaryReady
 #   promoted within a second of a reload: t
 #
-# Needs micromamba, which gets PostgreSQL from conda-forge; not root.
+# Needs micromamba, to install PostgreSQL from conda-forge. Do not run it as root.
 set -euo pipefail
 
 if [ "$(id -u)" = 0 ]; then

@@ -2,10 +2,9 @@
 #
 # PostgreSQL 19rc1: REPACK (CONCURRENTLY) waits for transactions in other databases.
 #
-# CREATE INDEX CONCURRENTLY waits for transactions of its own database only, and one would
-# expect the same of the new command. But REPACK (CONCURRENTLY) follows changes by logical
-# decoding, whose start must wait for every transaction of the whole server that has written
-# something. One forgotten session in another database keeps it from ever starting its work.
+# CREATE INDEX CONCURRENTLY waits only for transactions in its own database. REPACK (CONCURRENTLY), however, captures
+# changes with logical decoding, which can start only after every open transaction on the server that has written data
+# has ended. One such transaction in another database can therefore block it indefinitely.
 #
 # Seen, while a transaction stays open in the database "other":
 #   create index concurrently: done
@@ -13,7 +12,7 @@
 # and when that transaction has ended:
 #   repack (concurrently): done
 #
-# Needs root and apt-get of Debian, or PostgreSQL 19 from Debian's package and an ordinary user.
+# Needs root and apt-get on Debian. If Debian's PostgreSQL 19 is installed, it also runs as an unprivileged user.
 set -euo pipefail
 
 server=/usr/lib/postgresql/19/bin

@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
 #
-# PostgreSQL 18.6: a delayed standby that is restarted receives no WAL for as long as its delay.
-# If it is a synchronous standby, commits wait for that long.
+# PostgreSQL 18.6: a delayed standby that is restarted receives no WAL for the length of its delay. If it is a
+# synchronous standby, commits wait for that long.
 #
-# recovery_min_apply_delay holds up only the replay. The standby receives and flushes WAL at once,
-# so commits with synchronous_commit = on do not notice it. But a standby that starts first replays
-# what is in its own pg_wal, and starts its walreceiver only when it has come to the end of that.
-# The delay applies there too. Meanwhile it answers queries.
+# recovery_min_apply_delay delays only replay. The standby receives and flushes WAL immediately, so commits with
+# synchronous_commit = on are normally unaffected. At startup, however, a standby first replays all WAL in its pg_wal
+# directory, and only then starts its WAL receiver. The delay also applies to that replay. The standby accepts queries
+# in the meantime.
 #
 # Seen, with a delay of 20 s:
 #   a commit while the standby runs: 0 s
 #   restarted: it answers queries, walreceivers: 0, rows in pg_stat_replication: 0
 #   a commit after the restart: 19 s
 #
-# Needs micromamba, which gets PostgreSQL from conda-forge; not root.
+# Needs micromamba, to install PostgreSQL from conda-forge. Do not run it as root.
 set -euo pipefail
 
 if [ "$(id -u)" = 0 ]; then

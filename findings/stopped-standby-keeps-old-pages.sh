@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
 #
-# PostgreSQL 18.6: a standby that is shut down cleanly does not write its buffers, unless it has
-# replayed a checkpoint since its last restartpoint. Its files lack rows that it has returned.
+# PostgreSQL 18.6: a standby that is shut down cleanly does not write its buffers, unless it has replayed a checkpoint
+# since its last restartpoint. Its files lack rows that its queries have returned.
 #
-# A primary writes all buffers in its shutdown checkpoint. A standby can only make a restartpoint
-# at a checkpoint of the primary. Without a new one it just sets the state "shut down in recovery",
-# and a CHECKPOINT on the standby writes nothing either. No data is lost, because the next start
-# replays the WAL again. But a tool that reads or compares the files of a stopped standby sees up
-# to shared_buffers of outdated pages. The background writer is off here, to make the count exact.
+# A primary writes all buffers in its shutdown checkpoint. A standby can create a restartpoint only at a checkpoint of
+# the primary. Without a new checkpoint, it only sets the state "shut down in recovery", and a CHECKPOINT on the standby
+# writes nothing either. No data is lost, because the next start replays the WAL again. However, a tool that reads or
+# compares the files of a stopped standby sees up to shared_buffers of outdated pages. The script disables the
+# background writer, so that the count is exact.
 #
 # Seen:
 #   without a checkpoint on the primary: shut down in recovery, 0 of 1000 rows in the file
 #   after a checkpoint on the primary: shut down in recovery, 1000 of 1000 rows in the file
 #
-# Needs micromamba, which gets PostgreSQL from conda-forge; not root.
+# Needs micromamba, to install PostgreSQL from conda-forge. Do not run it as root.
 set -euo pipefail
 
 if [ "$(id -u)" = 0 ]; then

@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
 #
-# PostgreSQL 18.6: after a clean switchover, WAL that the old primary had yet to archive is never
-# archived, although both servers have it and the archive works again.
+# PostgreSQL 18.6: after a clean switchover, WAL that the old primary had not yet archived is never archived, although
+# both servers have it and the archive is available again.
 #
-# The archive is out of reach for a while, so segments wait on the primary (.ready). The standby
-# has received the same segments, and with archive_mode = on it has marked them as archived
-# (.done). After its promotion it archives only what is new. The old primary keeps its .ready
-# files, but a standby runs no archiver. So the archive has a gap that no restore can cross, and
-# pg_stat_archiver of the new primary counts no failure.
+# While the archive is unavailable, segments accumulate on the primary (.ready). The standby receives the same segments
+# and, with archive_mode = on, marks them as archived (.done). After its promotion it archives only new segments. The
+# old primary keeps its .ready files, but runs no archiver as a standby. The archive therefore has a gap that no
+# recovery can cross, and pg_stat_archiver on the new primary shows no failure.
 #
 # Seen:
 #   waiting on the old primary: 000000010000000000000002 000000010000000000000003
@@ -15,7 +14,7 @@
 #   000000010000000000000002: in the archive no, on the old primary ready, on the new one done
 #   000000010000000000000003: in the archive no, on the old primary ready, on the new one done
 #
-# Needs micromamba, which gets PostgreSQL from conda-forge; not root.
+# Needs micromamba, to install PostgreSQL from conda-forge. Do not run it as root.
 set -euo pipefail
 
 if [ "$(id -u)" = 0 ]; then

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 #
-# with-debian-postgresql.sh VERSION SCRIPT [PACKAGE...]: runs a script as an ordinary user, with a
-# PostgreSQL that only Debian's next releases have, and with further packages. They are unpacked in
-# a temporary root directory, with all that they need, and are not installed. What the script
-# starts ends with it.
+# with-debian-postgresql.sh VERSION SCRIPT [PACKAGE...]: runs a script as an unprivileged user, with a PostgreSQL
+# version that only Debian's development suites provide, and with the additional packages. The packages and their
+# dependencies are unpacked into a temporary root directory, and are not installed. All processes that the script starts
+# are terminated when it exits.
 set -euo pipefail
 
 if [ "$(id -u)" != 0 ]; then

@@ -1,4 +1,4 @@
-# The cluster of compose.yaml. Change it, and it is applied at once.
+# The spec of the cluster in compose.yaml. Changes are applied when you save this file.
 
 cluster "demo" {
   postgres {
@@ -14,7 +14,7 @@ cluster "demo" {
     ]
   }
 
-  # The names of the services. A container may come back with another address.
+  # The hosts are Compose service names, because a container may restart with another address.
   node "a" {
     host = "a"
   }

@@ -1,5 +1,5 @@
-# One cluster in several files: what all environments share is here, the nodes are
-# in nodes.hcl, and what differs is in variables. Apply it with
+# One cluster in several files: the settings that all environments share are here, the nodes are in nodes.hcl, and the
+# differences are in variables. Apply it with
 #
 #   ramctrl apply --var-file examples/split/staging.vars examples/split
 

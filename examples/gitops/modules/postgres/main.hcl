@@ -1,4 +1,4 @@
-# What all clusters have in common. A change here reaches staging when it is merged, and production when it is promoted.
+# Configuration shared by all clusters. A change reaches staging when it is merged, and production when it is promoted.
 
 cluster {
   source "git" {
