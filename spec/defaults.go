@@ -88,7 +88,7 @@ func (c *Cluster) SetDefaultSyncStandbys() {
 func (c *Cluster) Standbys() int { return c.countStandbys(func(n Node) bool { return !n.Witness }) }
 
 // MaxSyncStandbys returns the upper bound of SyncStandbys: the number of promotable standbys. Commits do not wait for
-// other standbys, because a write that only they had received would be lost in a failover.
+// standbys that cannot be promoted, because a write that only such standbys had received would be lost in a failover.
 func (c *Cluster) MaxSyncStandbys() int { return c.countStandbys(Node.Promotable) }
 
 // countStandbys returns the number of matching nodes, less one for the primary.

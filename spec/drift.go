@@ -84,8 +84,8 @@ func matches(pattern, attribute string) bool {
 	return matched
 }
 
-// criticalParameters are patterns of the parameters that are always reverted, in addition to managedParameters,
-// unsafeValues and those that need a restart.
+// criticalParameters are patterns of parameters that are always reverted. The parameters in managedParameters and
+// unsafeValues, and parameters that need a restart, are always reverted too.
 var criticalParameters = []struct {
 	patterns []string
 	reason   string

@@ -15,7 +15,8 @@ var namePattern = regexp.MustCompile(`^[a-z]([a-z0-9-]*[a-z0-9])?$`)
 
 // nameProblem returns why name is invalid for a cluster, node, repository or backup, or "" if it is valid. A valid name
 // is a lower-case DNS label that begins with a letter, so it is usable as a host name and as a file name. pg.SlotName
-// derives a slot name from it, which is unique because names contain no underscores.
+// derives a slot name from it by replacing hyphens with underscores. Names contain no underscores, so slot names are
+// unique.
 func nameProblem(name string) string {
 	switch {
 	case name == "":
@@ -73,8 +74,8 @@ func SuggestName(name string) string {
 	return mapped
 }
 
-// passwordPolicyPrefixes are prefixes of the parameters of PostgreSQL and of its password policy modules that configure
-// how passwords are handled but do not contain one.
+// passwordPolicyPrefixes are prefixes of parameters that configure how passwords are handled, but do not contain a
+// password. The parameters belong to PostgreSQL or to its password policy modules.
 var passwordPolicyPrefixes = []string{
 	"credcheck.", "md5_password_warnings", "password_encryption", "password_expiration_warning_threshold",
 	"passwordcheck.", "ssl_passphrase_command",

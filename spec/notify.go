@@ -200,8 +200,8 @@ func validateNotifyURL(p *problems, at, text string) {
 	}
 }
 
-// secretLength is the minimum length at which an alphanumeric word is assumed to be a secret. Slack's have 24
-// characters.
+// secretLength is the minimum length at which an alphanumeric word is assumed to be a secret. The secret in a Slack
+// webhook URL has 24 characters.
 const secretLength = 16
 
 // pathContainsSecret reports whether a URL path has a random-looking component, as the webhooks of chat services do.

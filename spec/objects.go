@@ -228,8 +228,9 @@ func (c *Cluster) PreloadedLibraries() (libraries []string) {
 // PendingObjects.
 //
 // Removing an extension block does not drop the extension, so its library keeps its position in the list. The library
-// is removed from the list if the extension or its database is declared absent, if the removed block was never applied,
-// or if postgres.parameters lists the library, which then controls it.
+// is removed from the list if the extension or its database is declared absent, or if the removed block was never
+// applied. It is also removed if postgres.parameters lists it, because that parameter then decides whether it is
+// preloaded.
 func ExtensionLibraries(before, after *Cluster, preloaded, pending []string) (libraries []string) {
 	unneeded := map[string]bool{}
 	for _, item := range pg.SplitList(after.Parameter(Node{}, LibrariesParameter)) {
@@ -374,8 +375,9 @@ type Object struct {
 	DatabaseRenamedFrom string
 }
 
-// NewlyAbsent reports whether the object's drop needs a new approval, given the object with the same path in the
-// previous revision or the zero Object. An approval does not extend to another database that is renamed to this path.
+// NewlyAbsent reports whether the object's drop needs a new approval. was is the object with the same path in the
+// previous revision, or the zero Object. If another database is renamed so that its object gets this path, an earlier
+// approval does not cover that object.
 func (o Object) NewlyAbsent(was Object) bool {
 	return o.Absent && (!was.Absent || o.DatabaseRenamedFrom != "" && o.DatabaseRenamedFrom != was.DatabaseRenamedFrom)
 }
@@ -447,10 +449,10 @@ func (g Grant) describe() string {
 }
 
 // PendingObjects returns the paths of the objects that must be applied when the spec changes from before, which may be
-// nil, to after: those whose declaration changes, and those in pending that are still declared.
+// nil, to after. These are the objects whose declaration changes, and the objects in pending that are still declared.
 //
-// An absent object becomes pending, and is therefore dropped, only through the revision that makes it absent, which an
-// operator had to approve. The first revision never drops anything.
+// An absent object becomes pending, and is therefore dropped, only through the revision that makes it absent. An
+// operator had to approve that revision. The first revision never drops anything.
 func PendingObjects(before, after *Cluster, pending []string) (paths []string) {
 	old := map[string]Object{}
 	for _, o := range before.Objects() {

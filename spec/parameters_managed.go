@@ -74,7 +74,7 @@ func (c *Cluster) ManagedParameter(name string) (Managed, bool) {
 }
 
 // repeatsManaged reports whether value equals the value that ramd sets for a managed parameter on each of the nodes.
-// This is common in settings copied from other tools. Such a parameter is accepted and has no effect.
+// Settings copied from other tools often repeat such a value. The parameter is then accepted and has no effect.
 func (c *Cluster) repeatsManaged(name, value string, nodes []Node) bool {
 	equals := func(own string) bool {
 		setting, known := pg.LookupSetting(name, c.Postgres.Version)

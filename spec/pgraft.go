@@ -8,7 +8,8 @@ import (
 )
 
 // pgraft is the name of ram's extension, whose functions query ramd. An older extension of the same name needs a
-// preloaded library and configures the cluster through parameters. Configurations written for it are accepted.
+// preloaded library and configures the cluster through parameters. Configurations written for the older extension are
+// accepted.
 const pgraft = "pgraft"
 
 // LibrariesParameter is the parameter that lists the libraries loaded at server start.

@@ -11,18 +11,18 @@ import (
 )
 
 // Redactor removes sensitive values from free text, such as error messages of PostgreSQL. Structured output is masked
-// by position instead (Cluster.Redacted), which cannot hit an unrelated word.
+// by position instead (Cluster.Redacted), so that an unrelated word with the same text is not masked.
 //
 // The zero Redactor removes nothing. Redact is safe for concurrent use, but not concurrently with Add.
 type Redactor struct {
-	texts []string // longest first, so that a value is replaced before one that is a part of it
+	texts []string // longest first, so that a value is replaced before any value that it contains
 }
 
 // hbaOption matches an option in a line of pg_hba.conf. The groups are its quoted and its unquoted value.
 var hbaOption = regexp.MustCompile(`=(?:"([^"]*)"|(\S+))`)
 
-// NewRedactor returns a Redactor for those of the values that are sensitive. It also removes the parts that PostgreSQL
-// quotes by themselves: the items of a list, and the values of options in pg_hba.conf.
+// NewRedactor returns a Redactor for the sensitive elements of values. PostgreSQL's messages may quote only a part of a
+// value, so the Redactor also removes the items of a list and the values of options in pg_hba.conf.
 func NewRedactor(values []Value) *Redactor {
 	r := &Redactor{}
 	for _, v := range values {

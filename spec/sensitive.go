@@ -113,8 +113,9 @@ func (c *Cluster) Redacted() *Cluster {
 	})
 }
 
-// PublicDigest is Digest without the sensitive values, and is the digest that outputs show. With Digest, a reader
-// of the rest of the spec could test guesses of a password offline. Sealing a spec does not change its PublicDigest.
+// PublicDigest is Digest without the sensitive values, and is the digest that outputs show. If they showed Digest,
+// anyone who can read the rest of the spec could test guesses of a password offline. Sealing a spec, that is,
+// encrypting its sensitive values, does not change its PublicDigest.
 func (c *Cluster) PublicDigest() string { return c.Redacted().Digest() }
 
 // reportedParameters cannot be sensitive, because status, plans or unauthenticated health checks report their values.

@@ -42,7 +42,7 @@ func TestSecretsInsideValuesAreDetected(t *testing.T) {
 		"scram-sha-256":                                                       false,
 	} {
 		if got := spec.LooksSecret("archive_command", value); got != want {
-			t.Errorf("%s: %t", value, got)
+			t.Errorf("LooksSecret(%q) = %t, want the opposite", value, got)
 		}
 	}
 }
@@ -106,6 +106,6 @@ func TestValidateChecksSensitiveValuesWithoutShowingThem(t *testing.T) {
 func TestRemoveNodeRemovesItsSensitivePaths(t *testing.T) {
 	c, _, err := withSensitiveValues().RemoveNode(2)
 	if err != nil || !slices.Equal(c.Sensitive, []string{"postgres.parameters.myext.key"}) {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("RemoveNode = %+v, %v; want only the cluster's sensitive path", c, err)
 	}
 }

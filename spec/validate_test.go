@@ -159,7 +159,7 @@ func TestSingleNodeMayCommitLocally(t *testing.T) {
 	c := build("a")
 	c.Postgres.Parameters = map[string]string{"synchronous_commit": "local"}
 	if problems := c.Validate(); len(problems) > 0 {
-		t.Errorf("got %v", problems)
+		t.Errorf("got %v, want no problems", problems)
 	}
 }
 

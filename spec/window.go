@@ -43,7 +43,7 @@ func (c *Cluster) validateWindows(p *problems) {
 // NextWindow returns the earliest time, not before now, at which work of the given length can begin and end within the
 // windows, and the name of the window that is open then. A time after now is returned in that window's time zone. Work
 // that begins now may extend into overlapping and adjacent windows. The time is zero if the work cannot begin now and
-// no window is longer than it. Invalid windows are ignored.
+// no window is longer than the work. Invalid windows are ignored.
 func NextWindow(windows []MaintenanceWindow, now time.Time, length time.Duration) (name string, begin time.Time) {
 	var valid []scheduledWindow
 	for _, w := range windows {

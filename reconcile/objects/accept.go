@@ -146,8 +146,8 @@ func (c *contents) foundPublication(want spec.Publication) any {
 	return block
 }
 
-// foundGrants returns the grant blocks of one role with the observed privileges. It returns them unchanged if the
-// objects of a target differ in their privileges.
+// foundGrants returns the grant blocks of one role with the observed privileges. It returns the declared blocks
+// unchanged if no block can describe the privileges, because they differ among the objects of one target.
 func (im *importer) foundGrants(have *contents, declared []spec.Grant) (blocks []spec.Grant) {
 	role := declared[0].Role
 	if _, exists := find(im.catalog.Roles, role, ""); !exists && role != spec.Public {

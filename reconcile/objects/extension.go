@@ -30,8 +30,8 @@ type availableExtension struct {
 
 func (e availableExtension) objectName() string { return e.Name }
 
-// observeAvailable returns the query for the control files. Reading them is slow, so the query does so only if one of
-// the wanted extensions is not installed.
+// observeAvailable returns the query for the control files. Reading them is slow, so the query reads them only if one
+// of the wanted extensions is not installed.
 func observeAvailable(into *[]availableExtension, wanted []spec.Extension, installed string) Query {
 	names := []string{}
 	for _, e := range wanted {
@@ -82,8 +82,8 @@ func (extensions) diff(s *scope) {
 	listUndeclared(s.differ, s.have.Extensions, known, func(name string) string { return s.db.Path("extension", name) })
 }
 
-// createExtension adds the statement that creates an extension, and an entry to waiting. That map has the extensions
-// that earlier blocks create, and whether each waits for a restart.
+// createExtension adds the statement that creates an extension, and records the extension in waiting. The keys of
+// waiting are the extensions that earlier blocks create; the value is true if the creation waits for a restart.
 func (s *scope) createExtension(want spec.Extension, waiting map[string]bool) {
 	path := s.db.Path("extension", want.Name)
 	control, _ := find(slices.Concat(s.have.Available, s.Catalog.Available), want.Name, "")
@@ -111,8 +111,9 @@ func (s *scope) createExtension(want spec.Extension, waiting map[string]bool) {
 	s.add(create)
 }
 
-// alterExtension reports a change that PostgreSQL would reject as a conflict, because its statement would fail the
-// whole transaction of the database.
+// alterExtension adds the statements that change the version and schema of an extension. If PostgreSQL would reject a
+// change, alterExtension reports a conflict instead, because the failed statement would abort the whole transaction of
+// the database.
 func (s *scope) alterExtension(want spec.Extension, have extension) {
 	path, name := s.db.Path("extension", want.Name), ident(want.Name)
 	if have.NoUpdate {

@@ -15,7 +15,7 @@ import (
 // See https://www.postgresql.org/docs/current/ddl-priv.html.
 type grants struct{}
 
-// aclGroup is the set of objects of one kind and schema that have the same owner and ACL, or one row of pg_default_acl.
+// aclGroup is either a set of objects that share their kind, schema, owner and ACL, or one row of pg_default_acl.
 type aclGroup struct {
 	// On is a value of spec.Grant.On. Schema is empty for the database, and for global default privileges.
 	On, Schema, Owner string
@@ -166,7 +166,7 @@ type aclChange struct {
 }
 
 // changes returns the grants and revocations that give a role exactly the wanted privileges in an ACL. Wanted
-// privileges always come from the owner, so that they survive a cascading revocation.
+// privileges are always granted by the owner, so that they survive a cascading revocation from another grantor.
 func (g aclGroup) changes(role string, want privileges) (changes []aclChange) {
 	grantee := ident(role)
 	if role == spec.Public {
@@ -314,8 +314,9 @@ func (grants) diff(s *scope) {
 	}
 }
 
-// revokeAsGrantor revokes under the grantor's role; a superuser's REVOKE would succeed without effect. The grantor needs
-// USAGE on the schema and the grant option, and gets them for the duration of the statement if it has lost them.
+// revokeAsGrantor revokes under the grantor's role; a superuser's REVOKE would succeed without effect. The grantor
+// needs USAGE on the schema and the grant option. If it has lost either, that privilege is granted before the statement
+// and revoked afterwards.
 func (s *scope) revokeAsGrantor(a aclStatement, acls []aclGroup) {
 	var lend, restore []string
 	borrow := func(g aclGroup, privilege string, grantable bool) {

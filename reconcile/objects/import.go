@@ -18,7 +18,7 @@ import (
 func Import(major int, read Reader) (c *spec.Cluster, notes []string, err error) {
 	im := importer{c: spec.NewCluster("")}
 	im.c.Postgres.Version = major
-	// Each step declares more, so that the next observation covers more.
+	// Each step adds blocks to im.c, and Observe then reads the catalogs that those blocks need.
 	for _, step := range []func(){im.cluster, im.contents, im.grants} {
 		if im.catalog, err = Observe(im.c, read); err != nil {
 			return nil, nil, err
@@ -179,7 +179,7 @@ func (im *importer) grants() {
 			}
 			var grantees []string
 			if g.On == spec.OnDatabase || g.On == spec.OnFunctions || g.On == spec.OnSchema && g.Schema == "public" {
-				grantees = append(grantees, spec.Public) // it has privileges by default, which may have been revoked
+				grantees = append(grantees, spec.Public) // PUBLIC has privileges by default, which may have been revoked
 			}
 			for _, item := range g.Items {
 				grantees = append(grantees, item.Grantee)

@@ -28,7 +28,8 @@ func (memberships) observe(s *scope) []Query {
 		pg_get_userbyid(grantor) AS grantor, admin_option AS admin, ` + options + ` FROM pg_auth_members ORDER BY 2, 1, 3`}}
 }
 
-// automatic reports whether the row looks like the one that a CREATEROLE role gets in each role that it creates.
+// automatic reports whether the row looks like the membership that PostgreSQL gives a CREATEROLE role in each role that
+// it creates.
 func (m membership) automatic(member spec.Role) bool {
 	return member.CreateRole && m.Primary && m.Admin && !m.Inherit && !m.Set
 }
@@ -121,16 +122,18 @@ func closure(graph map[string][]string, from []string) (roles []string) {
 	return roles
 }
 
-// recordGain records that the statements of an object grant privileges to a role. Reverted drift is excluded, because
-// the owner of a table can cause drift at any time.
+// recordGain records that the statements of a pending object grant privileges to a role. Statements that revert drift
+// are not recorded: the owner of a table can cause drift at any time, and could thereby postpone the statements that
+// depend on the object (see addNeeds).
 func (d *differ) recordGain(path, role string) {
 	if d.pending[path] && !slices.Contains(d.gains[role], path) {
 		d.gains[role] = append(d.gains[role], path)
 	}
 }
 
-// addNeeds makes each statement that removes inherited privileges depend on the objects that may replace them: those
-// that grant privileges to an affected role, or to a role from which it inherits.
+// addNeeds sets Statement.Needs for each statement that removes inherited privileges. The statement depends on the
+// objects that may replace those privileges: objects that grant privileges to an affected role, or to a role from which
+// an affected role inherits.
 func (d *differ) addNeeds() {
 	members := map[string][]string{}
 	for member, roles := range d.memberOf {

@@ -43,8 +43,8 @@ type Query struct {
 // Reader runs queries in a database. An empty name stands for any database.
 type Reader func(database string, queries []Query) error
 
-// Catalog is the observed state of a server. Its size does not depend on the number of tables, except in schemas with
-// declared grants, for which it has their names.
+// Catalog is the observed state of a server. It holds the names of all tables only for schemas with declared grants.
+// Otherwise its size does not depend on the number of tables.
 type Catalog struct {
 	Server       []server // one row
 	Roles        []role
@@ -78,7 +78,7 @@ type contents struct {
 	ACLs         []aclGroup
 	DefaultACLs  []aclGroup
 	Publications []publication
-	Tables       []tableName // those that publications may name
+	Tables       []tableName // the existing tables that declared publications may refer to
 }
 
 // Observe reads the catalogs that Diff needs for a spec. It returns an error if the cluster-wide catalogs cannot be
@@ -128,12 +128,12 @@ type Input struct {
 	// Spec is valid, and Catalog was observed for it.
 	Spec    *spec.Cluster
 	Catalog *Catalog
-	// Pending has the paths of the objects whose declaration has yet to be applied; see spec.PendingObjects. Any other
-	// difference is drift, and no other object is dropped.
+	// Pending has the paths of the objects whose declaration has yet to be applied; see spec.PendingObjects. A
+	// difference in any other object is drift. Only pending objects are dropped.
 	Pending []string
 	// StalePasswords has the declared names of the roles that lack their declared password.
 	StalePasswords map[string]bool
-	// UnknownLocales has those of Catalog.NewLocales that the server's operating system lacks.
+	// UnknownLocales has the locales from Catalog.NewLocales that the server's operating system lacks.
 	UnknownLocales []string
 }
 
@@ -166,8 +166,8 @@ type Statement struct {
 	Phase Phase
 	// PasswordOf is the declared name of a role if SQL ends with VerifierPlaceholder, which the executor replaces.
 	PasswordOf string
-	// RequireNoObjectsOf is the role of a DROP OWNED. The executor fails the transaction if that role owns an object in the
-	// database, which it may have created since the catalog was observed.
+	// RequireNoObjectsOf is the role of a DROP OWNED. The executor fails the transaction if that role owns an object in
+	// the database. The role may have created the object after the catalog was observed.
 	RequireNoObjectsOf string
 	// Destructive statements are preceded by a restore point.
 	Destructive bool
@@ -300,8 +300,8 @@ type differ struct {
 	kept []Statement
 	// oldRoles has the observed names of the roles that are yet to be renamed, by their declared name.
 	oldRoles map[string]string
-	// gains has the paths of the pending objects that give privileges to a role, and memberOf its observed and declared
-	// memberships. Both use observed names.
+	// gains maps each role to the paths of the pending objects that give it privileges. memberOf maps each role to its
+	// observed and declared memberships. Both use observed role names.
 	gains, memberOf map[string][]string
 }
 

@@ -93,10 +93,10 @@ func TestOnlyPeriodicReportsAreShortened(t *testing.T) {
 	}
 	r := plan.ShortReport(2)
 	if sql := r.Changes[1].SQL; len(r.Changes) != 2 || r.Omitted != 1 || len(sql) > 1100 || !strings.HasSuffix(sql, "s.u TO r") {
-		t.Errorf("%+v", r)
+		t.Errorf("ShortReport(2) = %+v, want two shortened statements and one omitted", r)
 	}
 	if details := r.Changes[1].Details; len(details) != 3 || details[2] != "and 998 more" {
-		t.Errorf("%d details", len(details))
+		t.Errorf("got %d details, want two and a count of the others", len(details))
 	}
 }
 

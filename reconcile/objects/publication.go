@@ -100,7 +100,8 @@ func (p publication) members() (members []string) {
 	return slices.Compact(members)
 }
 
-// diffPublication adds and drops single members, because SET would discard the row filters and column lists of others.
+// diffPublication adds and drops members individually, because ALTER PUBLICATION SET would discard the row filters and
+// column lists of the unchanged members.
 func (s *scope) diffPublication(path string, want, have publication, exists bool) {
 	name := ident(want.Name)
 	options := fmt.Sprintf("(publish = %s, publish_via_partition_root = %t)",

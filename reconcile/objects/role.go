@@ -170,8 +170,8 @@ func roleOptions(want spec.Role, have role) (options string) {
 }
 
 // dropRole removes the role's dependencies in every database, and then the role. It never drops an object that the role
-// owns, and there is no default for the new owner: if a superuser owned the role's views and SECURITY DEFINER
-// functions, they would run with superuser privileges.
+// owns; the spec must name a new owner. A superuser is not the default owner, because the role's views and SECURITY
+// DEFINER functions would then run with superuser privileges.
 //
 // See https://www.postgresql.org/docs/current/role-removal.html.
 func (s *scope) dropRole(want spec.Role, have role) {
@@ -213,7 +213,7 @@ func (s *scope) dropRole(want spec.Role, have role) {
 			members = append(members, m.Member)
 		}
 	}
-	if have.Login { // a lock in any database can postpone the drop
+	if have.Login { // disable logins first, because a lock in any database can postpone the drop
 		s.add(destructive(s.statement(PhaseLockOut, path, "ALTER ROLE %s NOLOGIN", name)))
 	}
 	for _, statement := range disown {

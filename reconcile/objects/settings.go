@@ -24,8 +24,9 @@ func parseSettings(config []string, key func(name string) string) map[string]str
 	return settings
 }
 
-// settingChanges returns the SET and RESET clauses that turn a setconfig into the declared parameters. They name an
-// existing entry as it is stored, because PostgreSQL matches the entries of custom parameters case-sensitively.
+// settingChanges returns the SET and RESET clauses that turn a setconfig into the declared parameters. The clauses
+// spell the name of an existing entry as it is stored, because PostgreSQL matches the entries of custom parameters
+// case-sensitively.
 func settingChanges(want map[string]string, config []string) (clauses []string) {
 	have := parseSettings(config, func(name string) string { return name })
 	stored := slices.Sorted(maps.Keys(have))

@@ -85,8 +85,8 @@ func AdoptionEffects(a state.Assignment, found pg.ExistingServer) (lines []strin
 	return append(lines, "adds a Unix socket for ramd to the existing ones")
 }
 
-// usualVariables matches the environment variables that ram also sets, and those that shells, sudo, systemd and
-// Debian's tools set for their own use.
+// usualVariables matches the environment variables that ram also sets. It also matches variables that shells, sudo,
+// systemd and Debian's tools set for their own use.
 var usualVariables = regexp.MustCompile(`^(?:PATH|PGDATA|LANG|LANGUAGE|_|(?:OLD)?PWD|SHELL|SHLVL|TERM|MAIL|USER|LOGNAME|LS_COLORS|` +
 	`INVOCATION_ID|JOURNAL_STREAM|NOTIFY_SOCKET|PGLOCALEDIR|PGSYSCONFDIR|PG_GRANDPARENT_PID|(?:LC|SUDO|XDG|SYSTEMD|MEMORY_PRESSURE|PG_OOM)_.*)$`)
 

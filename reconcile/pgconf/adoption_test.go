@@ -72,6 +72,6 @@ func TestPlanListsTheVariablesThatTheArchiveCommandLoses(t *testing.T) {
 	}
 	want := "archive_command loses the environment variables HOME, WALG_S3_PREFIX: set those that it needs in the command itself"
 	if got := pgconf.AdoptionEffects(a, found); got[0] != want {
-		t.Errorf("%q", got)
+		t.Errorf("effects = %q, want the lost variables first", got)
 	}
 }

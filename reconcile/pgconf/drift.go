@@ -21,14 +21,15 @@ const (
 )
 
 // keptLinesMarker ends ramd's part of pg_hba.conf or pg_ident.conf if the drift policy keeps manual changes. Only the
-// lines after it are kept: the first matching line wins, so they cannot lock out ramd or the other nodes.
+// lines after the marker are kept. The first matching line wins, so kept lines cannot lock out ramd or the other nodes.
 const keptLinesMarker = "# Lines that are added below are kept, as the drift block of the spec specifies.\n"
 
 // maxLineDrift limits the lines of one file that are reported.
 const maxLineDrift = 20
 
-// FindDrift compares the files on disk with those of assignment a. It returns the manual changes that the next write
-// reverts, and those that a.DriftPolicy keeps, ALTER SYSTEM first. Values that look like secrets are masked.
+// FindDrift compares the files on disk with those of assignment a. revert has the manual changes that the next write
+// reverts. keep has the changes that a.DriftPolicy keeps, beginning with those made by ALTER SYSTEM. Values that look
+// like secrets are masked.
 func FindDrift(a state.Assignment, host HostValues, have pg.ConfigFiles) (revert, keep []state.Drift) {
 	host.Found = have
 	want := FilesFor(a, host)
@@ -86,10 +87,10 @@ func keepDrift(a state.Assignment, files, found pg.ConfigFiles) pg.ConfigFiles {
 
 // keptSettings returns, verbatim, the lines of a configuration file that set a parameter which the drift policy keeps.
 //
-// It omits invalid values, with which PostgreSQL would not start. It also omits values that equal the assigned one:
-// they are now part of the spec, and would override the next change of the parameter in the spec. If the effective
-// value equals the assigned one, all lines for that parameter are omitted, because an overridden line would otherwise
-// take effect.
+// It omits invalid values, with which PostgreSQL would not start. It also omits a value that equals the assigned value:
+// the spec has adopted that value, and the line would override the spec's next change of the parameter. If the
+// effective value equals the assigned value, all lines for that parameter are omitted, because an overridden line would
+// otherwise take effect.
 func keptSettings(a state.Assignment, text string, effective map[string]string) string {
 	var kept strings.Builder
 	for line := range strings.Lines(text) {

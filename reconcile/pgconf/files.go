@@ -23,8 +23,8 @@ type HostValues struct {
 	// libpq 16; older versions reject the parameter.
 	RequireSCRAM bool
 	// PeerAuthUsers are the system users that connect to the local socket as a superuser without a password. They could
-	// obtain superuser privileges anyway. ramd's own user is one of them, which avoids the cost of SCRAM in each of its
-	// sessions.
+	// obtain superuser privileges anyway. The list includes ramd's own user, so that ramd avoids the cost of SCRAM in
+	// each session.
 	PeerAuthUsers []string
 	// ArchiveCommand and RestoreCommand are the values of archive_command and restore_command, which call ramd.
 	ArchiveCommand, RestoreCommand string
@@ -41,7 +41,7 @@ type HostValues struct {
 	AwaitingPromotion bool
 	// Rejected has the assigned settings with which the server failed to start, or is nil.
 	Rejected *RejectedSettings
-	// Found has the files that are on disk. The manual changes in them that the drift policy keeps are carried over.
+	// Found has the files that are on disk. FilesFor carries over their manual changes if the drift policy keeps them.
 	Found pg.ConfigFiles
 }
 
@@ -120,14 +120,14 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 	}
 	hba, ident := hbaHeader, identHeader
 	peerRoles, previous := []string{pg.Superuser, pg.OwnSuperuser}, ""
-	if a.KeepsOriginalUpstream() { // the standby receives ramd's own role only from an adopted primary
+	if a.KeepsOriginalUpstream() { // ramd's own role reaches the standby only after the primary is adopted
 		previous = a.Adoption.Superuser
 		if !slices.Contains(peerRoles, previous) {
 			peerRoles = append(peerRoles, previous)
 		}
 	}
-	// Until the first primary has created ramd's own role, only initdb's superuser exists, and the spec's lines may
-	// deny it to ramd.
+	// Until the first primary has created ramd's own role, only initdb's superuser exists. The spec's lines might keep
+	// ramd from logging in as that superuser.
 	isNew := a.Role == state.RolePrimary && a.SystemID == 0 && a.Adoption == nil
 	for _, role := range peerRoles {
 		if line := peerLine(role); len(host.PeerAuthUsers) > 0 && (isNew || role == previous || !slices.Contains(a.HBA, line)) {

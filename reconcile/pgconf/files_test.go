@@ -24,7 +24,7 @@ func TestFilesIdentifyTheirAssignment(t *testing.T) {
 	a := standbyAssignment()
 	files := pgconf.FilesFor(a, pgconf.HostValues{Passfile: "/p"})
 	if got := pgconf.WrittenSerial(files); got != 4 {
-		t.Errorf("serial %d", got)
+		t.Errorf("WrittenSerial = %d, want 4", got)
 	}
 	entries, err := pg.ParseConf(files.Managed)
 	if err != nil {
@@ -42,7 +42,7 @@ func TestFilesIdentifyTheirAssignment(t *testing.T) {
 		t.Error("a password is in the configuration")
 	}
 	if got["primary_slot_name"] != "ram_b" || got["work_mem"] != "4MB" || !files.Standby {
-		t.Errorf("%v %v", got, files.Standby)
+		t.Errorf("settings %v, standby.signal %v; want slot ram_b, work_mem 4MB and standby.signal", got, files.Standby)
 	}
 	a.Role, a.Upstream = state.RolePrimary, nil
 	files = pgconf.FilesFor(a, pgconf.HostValues{})
@@ -59,7 +59,7 @@ func TestOnlyPeersNeedNoPassword(t *testing.T) {
 	files := pgconf.FilesFor(a, pgconf.HostValues{PeerAuthUsers: []string{"root", "db owner"}})
 	if !strings.Contains(files.HBA, "\nlocal all postgres peer map=ramd\nlocal all ram_superuser peer map=ramd\nlocal all all scram-sha-256\n") ||
 		!strings.HasSuffix(files.Ident, "\nramd \"root\" postgres\nramd \"db owner\" postgres\nramd \"root\" ram_superuser\nramd \"db owner\" ram_superuser\n") {
-		t.Errorf("%s%s", files.HBA, files.Ident)
+		t.Errorf("want peer rules and mappings for both users, got:\n%s%s", files.HBA, files.Ident)
 	}
 	if files = pgconf.FilesFor(a, pgconf.HostValues{}); strings.Contains(files.HBA, "peer") {
 		t.Errorf("a peer rule exists without a peer:\n%s", files.HBA)
@@ -163,7 +163,7 @@ func TestIdentMapsOfTheSpecFollowThoseOfRamd(t *testing.T) {
 	files := pgconf.FilesFor(a, pgconf.HostValues{PeerAuthUsers: []string{"root"}})
 	want := "ramd \"root\" postgres\nramd \"root\" ram_superuser\nadmins ann postgres\n"
 	if !strings.HasSuffix(files.Ident, want) {
-		t.Errorf("%s", files.Ident)
+		t.Errorf("pg_ident.conf does not end with ramd's maps followed by the spec's:\n%s", files.Ident)
 	}
 }
 

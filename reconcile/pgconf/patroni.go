@@ -38,7 +38,8 @@ var fixedByPatroni = []string{ListenSetting, PortSetting, "cluster_name", "hot_s
 var sharedByPatroni = append([]string{"max_replication_slots", "track_commit_timestamp", walLevelSetting}, HotStandbyMinimums...)
 
 // addPatroni adds Patroni's configuration to the files. Patroni replaces postgresql.conf and keeps
-// postgresql.base.conf, so synchronous_standby_names, which it must be able to unset, is only in postgresql.conf.
+// postgresql.base.conf. It must be able to unset synchronous_standby_names, so that setting is written only to
+// postgresql.conf.
 func (f *ReleasedFiles) addPatroni(a state.Assignment, c *spec.Cluster, host ReleasedHost, settings map[string]string) {
 	settings["cluster_name"] = c.Name // Patroni sets these two, and other values would need a restart or reload
 	if settings["wal_keep_size"] == "" {
@@ -122,8 +123,8 @@ func addReplication(dcs map[string]any, c *spec.Cluster) {
 		return
 	}
 	dcs["synchronous_mode"], dcs["synchronous_node_count"] = true, standbys
-	// Otherwise commits would be asynchronous while the standbys join. For OnStandbyLossDegrade, the operator turns it off
-	// afterwards.
+	// Without strict mode, commits would be asynchronous while the standbys join Patroni. For OnStandbyLossDegrade, the
+	// operator turns strict mode off afterwards.
 	dcs["synchronous_mode_strict"] = true
 }
 

@@ -59,10 +59,10 @@ func TestWithoutKnownValuesTheAssignedOnesStay(t *testing.T) {
 	a := standbyAssignment()
 	rejected := pgconf.RejectSettings(a, nil, "FATAL")
 	if got, want := pgconf.FilesFor(a, pgconf.HostValues{Rejected: rejected}), pgconf.FilesFor(a, pgconf.HostValues{}); got != want {
-		t.Errorf("%+v", got)
+		t.Errorf("files = %+v, want the assigned settings", got)
 	}
 	if report := rejected.Report(a); report == nil || len(report.Names) != 0 || report.Reason != "FATAL" {
-		t.Errorf("%+v", report)
+		t.Errorf("report = %+v, want the reason FATAL and no names", report)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestStartBlockers(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			if got := pgconf.StartBlockers(test.settings, test.server, test.major); len(got) != test.want {
-				t.Errorf("%q", got)
+				t.Errorf("unexpected number of blockers: %q", got)
 			}
 		})
 	}

@@ -54,8 +54,8 @@ const (
 	peerMap        = "superuser"
 )
 
-// ReleasedFilesFor returns the configuration of a released server, which keeps its current settings. Those that are not
-// in its original files go into postgresql.auto.conf.
+// ReleasedFilesFor returns the configuration of a released server, which keeps its current settings. For an adopted
+// server, settings that differ from its original files go into postgresql.auto.conf.
 func ReleasedFilesFor(a state.Assignment, c *spec.Cluster, host ReleasedHost) ReleasedFiles {
 	auto, files := map[string]string{}, ReleasedFiles{}
 	settings := releasedSettings(a, host)
@@ -108,8 +108,8 @@ func (f *OriginalFiles) restoreSettings(a state.Assignment, auto map[string]stri
 	}
 }
 
-// ReleasedNames returns the application_name and the replication slot of a released standby. For Patroni they follow
-// its naming, because it would otherwise change both while commits wait for the standby.
+// ReleasedNames returns the application_name and the replication slot of a released standby. For a release to Patroni,
+// both follow Patroni's naming. Patroni would otherwise change them while commits wait for the standby.
 func ReleasedNames(c *spec.Cluster, node string) (application, slot string) {
 	if c.ReleaseTo == spec.ReleaseToPatroni {
 		return node, pg.PatroniSlotName(node)
@@ -189,8 +189,8 @@ func (h ReleasedHost) originalValue(name string) (value string, set bool) {
 	return value, set
 }
 
-// releasedAccess returns the texts of pg_hba.conf and pg_ident.conf. Clients authenticate as before, and standbys with
-// their new role.
+// releasedAccess returns the texts of pg_hba.conf and pg_ident.conf. Clients authenticate as before, and standbys
+// authenticate as state.StandbyRole.
 func releasedAccess(a state.Assignment, c *spec.Cluster, host ReleasedHost) (hba, ident string) {
 	lines := slices.DeleteFunc(HBAWithStandbyRole(a.HBA), func(line string) bool { return !hbaNames(line, state.StandbyRole) })
 	if c.ReleaseTo == spec.ReleaseToPatroni {

@@ -32,7 +32,8 @@ const (
 	SlotSetting      = "primary_slot_name"
 	SummarizeSetting = "summarize_wal"
 
-	// SocketDirsSetting has the directories that the spec names. ramd's own comes before them when the server starts.
+	// SocketDirsSetting has the directories that the spec names. ramd prepends its own directory when the server
+	// starts.
 	SocketDirsSetting = "unix_socket_directories"
 
 	archiveModeSetting    = "archive_mode"
@@ -120,10 +121,10 @@ func connectionLimit(nodes, declaredSlots int) int {
 	return (2*nodes + declaredSlots + 8 + step - 1) / step * step
 }
 
-// HBAFor returns the lines of pg_hba.conf: those that ramd needs, then those of the spec. If TLS is required, the other
-// nodes must use it. It stays optional for the role postgres, which is for administrators and their tools.
+// HBAFor returns the lines of pg_hba.conf: first the lines that ramd needs, then the spec's lines. If TLS is required,
+// the other nodes must use it. TLS stays optional for the role postgres, which is for administrators and their tools.
 //
-// With HBAFirst, only the lines for ramd's own roles precede those of the spec, and the general ones follow them.
+// With HBAFirst, only the lines for ramd's own roles precede the spec's lines, and ramd's general lines come last.
 func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 	var lines, last []string
 	general := &lines // receives the lines for roles other than ramd's own

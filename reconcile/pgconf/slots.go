@@ -31,8 +31,8 @@ func setForSlots(settings map[string]string, c *spec.Cluster) {
 	}
 }
 
-// SetSyncSet sets the standbys that commits wait for. Consumers of the spec's logical slots wait for them
-// as well: otherwise they could receive changes that a failover loses, and then miss later ones.
+// SetSyncSet sets the standbys that commits wait for. Consumers of the spec's logical slots wait for the same standbys.
+// Otherwise a consumer could receive changes that a failover loses, and then miss later changes.
 func SetSyncSet(settings map[string]string, c *spec.Cluster, set state.SyncSet) {
 	settings[SyncNamesSetting] = SyncNames(set)
 	if !c.SyncsSlots() {
@@ -50,8 +50,8 @@ func LowersWALLevel(from, to map[string]string) bool {
 	return from[walLevelSetting] == logicalLevel && to[walLevelSetting] != logicalLevel
 }
 
-// KeepForSlots copies the current settings that logical slots need into settings. Without them, a server that still has
-// such slots does not start, and standbys do not drop their synchronized slots.
+// KeepForSlots copies the current settings that logical slots need into settings. Without these settings, a server that
+// still has logical slots does not start, and standbys do not drop their synchronized slots.
 func KeepForSlots(settings, current map[string]string) {
 	for _, name := range []string{walLevelSetting, syncSlotsSetting, feedbackSetting} {
 		if v, ok := current[name]; ok {

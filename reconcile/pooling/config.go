@@ -151,8 +151,8 @@ func (c Config) setTLS(set func(name string, value any)) {
 		set("client_tls_sslmode", mode)
 		set("client_tls_cert_file", c.Certificate)
 		set("client_tls_key_file", c.Key)
-		// Client certificates are optional. By default PgBouncer would verify them against all system CAs, and reload
-		// those at each change of server, while clients wait.
+		// Client certificates are optional. By default PgBouncer would verify them against all system CAs. It would
+		// reload those CAs at each change of server, while clients wait.
 		set("client_tls_ca_file", cmp.Or(c.CAFile, c.Certificate))
 	}
 	if c.CAFile == "" {

@@ -1,3 +1,3 @@
-// Package pooling computes the PgBouncer configuration of a node, and chooses the server for its clients: for
-// read-write clients during a change of the primary, and for read-only clients.
+// Package pooling computes the PgBouncer configuration of a node. It also chooses the server for read-only clients, and
+// the server for read-write clients during a change of the primary.
 package pooling

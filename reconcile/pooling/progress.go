@@ -47,7 +47,7 @@ func (p *Progress) Add(seen []Observation, now time.Time) {
 
 // written returns the LSN that standbys should have replayed, which is the primary's LSN at its previous probe. The
 // standbys were probed after that, so WAL written between two probes does not count as lag. While there is no primary,
-// a standby may be ahead of the last primary's reported position.
+// a standby may be ahead of the last primary's reported position; written then returns the highest standby LSN.
 func (p *Progress) written(seen []Observation, hasPrimary bool) pg.LSN {
 	lsn := p.primary.PreviousLSN
 	for _, s := range seen {

@@ -56,8 +56,8 @@ func delayed(c *spec.Cluster, n spec.Node) bool {
 const maxStall = time.Minute
 
 // Server returns the server for read-only clients: the first standby that is not too far behind, or else the primary.
-// While there is no primary, clients stay on their current server, unless it is unusable and another standby is usable.
-// p must already include seen.
+// While there is no primary, clients leave their current server only if it is unusable and another standby is usable.
+// The caller must already have passed seen to p.Add.
 func (r Readers) Server(seen []Observation, p Progress, current Server) Server {
 	byNode := map[string]Observation{}
 	for _, s := range seen {

@@ -20,8 +20,8 @@ type ackLog struct {
 type ack struct {
 	id uint64
 	at int
-	// guaranteed is set if the sync sets at the time of the write, or later ones, guarantee that it survives any
-	// failover.
+	// guaranteed is set if the write must survive any failover, because of the sync sets under which it was
+	// acknowledged or a sync set that took effect later.
 	guaranteed bool
 }
 
@@ -95,14 +95,14 @@ func (w *World) updateGuarantees(after *state.Record) {
 }
 
 // checkNewPrimary checks that the primary of a new term has every guaranteed write. Writes lost in async mode or with
-// an operator's consent are removed from the log.
+// an operator's consent are removed from w.acks.
 func (w *World) checkNewPrimary(before *state.Record, e state.CompleteFailover) {
 	p := w.byName[e.Node]
 	in, decision := e.Decision.Input, e.Decision.Decision
 	w.acks.chosenByLease = !allSynchronous(before.Sync.All()) || decision.PossibleLoss != "" && in.Target != e.Node
 	strict := !w.acks.chosenByLease && !in.AcceptLoss
 	if (p.disk.state != pg.DirCluster || p.disk.beyondDamage != 0) && strict {
-		return // it has lost data since its report; the next primary is checked instead
+		return // p has lost data since its report; the next primary is checked instead
 	}
 	w.acks.all = slices.DeleteFunc(w.acks.all, func(a ack) bool {
 		if p.has(a) {
@@ -153,8 +153,8 @@ func (w *World) check() {
 }
 
 // checkLeases checks that no lease of an earlier term remains if the primary was chosen by lease expiry. A server whose
-// commits still wait for standbys, which can happen after a mode change, is exempt: the standbys have promised, so it
-// cannot acknowledge anything.
+// commits still wait for standbys, which can happen after a mode change, is exempt. Its standbys have promised to
+// accept no more WAL from it, so it cannot acknowledge anything.
 func (w *World) checkLeases(rec *state.Record) {
 	if !w.acks.chosenByLease || w.guardFaults || rec.Primary == "" {
 		return

@@ -112,9 +112,9 @@ func TestAStandbyThatCannotBePromotedIsReplaced(t *testing.T) {
 	}
 }
 
-// The primary's ramd shuts down gracefully, so PostgreSQL keeps running without a lease. Before this is detected, the
-// mode changes to async, which only that ramd could apply. Then the primary and one standby are partitioned from the
-// others.
+// The primary's ramd shuts down gracefully, so PostgreSQL keeps running without a lease. Before the leader detects the
+// shutdown, the mode changes to async. The primary's commits still wait for standbys, because no ramd is there to apply
+// the change. Then the primary and one standby are partitioned from the others.
 func TestASuspendedLeaseCreatesNoSecondPrimary(t *testing.T) {
 	for seed := range uint64(10) {
 		w := newConverged(t, seed, "a b c d e")
@@ -180,8 +180,9 @@ func TestAPrimaryThatIsKilledWhileItRecoversIsRewound(t *testing.T) {
 	}
 }
 
-// A standby's ramd stops before the standby gets a higher max_wal_senders, so the primary must wait for it. A freshly
-// restarted primary sends no WAL to that standby, but only because it has not reconnected yet.
+// A standby's ramd stops before the standby gets a higher max_wal_senders, so the primary must not raise its own value
+// yet. A freshly restarted primary sends no WAL to that standby until it reconnects. The leader must not conclude from
+// this that the standby is lost.
 func TestAPrimaryKeepsItsLimitsWhileAStandbysRamdIsDown(t *testing.T) {
 	for seed := range uint64(10) {
 		w := newConverged(t, seed, "a b c d; async")

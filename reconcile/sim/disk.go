@@ -39,8 +39,8 @@ type disk struct {
 	// hasReplicationRole is set once the role that standbys connect as exists.
 	hasReplicationRole bool
 
-	// damaged is the position of an unreadable record, or zero. If a start has truncated the WAL at that record,
-	// beyondDamage is the previous end of WAL until the standby reaches it again.
+	// damaged is the position of an unreadable record, or zero. If a server start has truncated the WAL at that record,
+	// beyondDamage is the previous end of WAL. It is cleared once the standby has received that much WAL again.
 	damaged, beyondDamage int
 	page                  pageDamage
 

@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// seeds returns the number of seeds to test: standard, a sixteenth of it with -short, or RAM_SIM_SEEDS divided by
-// share.
+// seeds returns the number of seeds to test. If RAM_SIM_SEEDS is set, that is its value divided by share. Otherwise it
+// is standard, or a sixteenth of standard with -short.
 func seeds(t *testing.T, standard, share uint64) uint64 {
 	t.Helper()
 	text := os.Getenv("RAM_SIM_SEEDS")
@@ -52,7 +52,8 @@ func newWorld(t *testing.T, seed uint64, text string, m sim.Mutation) *sim.World
 	return w
 }
 
-// In ticks of 10 ms: how long faults are injected, and how long the cluster may then take to converge.
+// faultTicks is how long faults are injected, and convergeTicks is how long the cluster may then take to converge. A
+// tick is 10 ms.
 const faultTicks, convergeTicks = 1200, 6000
 
 // simulate runs a cluster with one seed, and returns the first failure.

@@ -34,7 +34,7 @@ type host struct {
 	slowStart    bool   // PostgreSQL takes up to 15 s to start
 	loggedFault  string // as in pg.Diagnostics
 	upgradeFault UpgradeFault
-	// noticedAt is when a leader or the primary last had contact with the host, and lostAt is when it was last
+	// noticedAt is when a leader or the primary last had contact with the host, and lostAt is when the host was last
 	// considered lost; see noteLost.
 	noticedAt, lostAt time.Duration
 
@@ -45,7 +45,8 @@ type host struct {
 	hasReplacedCopy bool // the data directory replaced by the latest clone still exists
 	usedStartPermit uint64
 	upgrade         hostUpgrade
-	// unmanaged is set before an adoption and after a release. previousConninfo is from before the adoption.
+	// unmanaged is set before an adoption and after a release. previousConninfo is the standby's primary_conninfo from
+	// before the adoption.
 	unmanaged, releasePrepared bool
 	previousConninfo           string
 	secretsVersion             uint64

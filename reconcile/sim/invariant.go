@@ -160,9 +160,9 @@ func (w *World) checkGroup(leader *host, change string) {
 	}
 }
 
-// noteLost marks the standbys that were recently out of contact with both the leader and any walsender. If that lasted
-// long enough, the primary's settings may have been raised without theirs, and their replay pauses until ramd restarts
-// them.
+// noteLost sets mayLag on the standbys that were recently out of contact with both the leader and any walsender for a
+// long time. The primary may have raised its pgconf.HotStandbyMinimums without waiting for such a standby, whose replay
+// then pauses until ramd restarts it.
 func (w *World) noteLost() {
 	const untilLost, restartOfPrimary = 14 * time.Second, 10 * time.Second
 	for _, h := range w.hosts {

@@ -75,7 +75,7 @@ func (h *host) grantLease(request leaseMessage) (granted, byLeader bool) {
 	r.heartbeatLSN[request.node] = max(r.heartbeatLSN[request.node], request.lsn)
 	byLeader = r.leadership != nil && w.hasQuorum(h)
 	if !byLeader && h.clock()-r.started <= lease+lease/20 && !w.mutation.GrantAnyTerm {
-		return false, false // it may have seen a higher term before its restart
+		return false, false // the voter may have seen a higher term before it restarted
 	}
 	r.highestTerm = max(r.highestTerm, request.term)
 	return true, byLeader

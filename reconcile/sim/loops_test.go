@@ -35,7 +35,7 @@ type realLoops struct {
 type process struct {
 	*realLoops
 	h      *host
-	ramd   *ramd // the World's state for it; replaced when it exits
+	ramd   *ramd // the World's state of this process; h.ramd differs once the process has exited
 	ctx    context.Context
 	cancel context.CancelFunc
 	agent  *agent.Agent
@@ -181,7 +181,8 @@ var (
 	errNoResponse = errors.New("the node does not respond")
 )
 
-// pause sleeps for d, and longer while the ramd is suspended. The caller holds mu before and after.
+// pause sleeps for d, and longer while the ramd is suspended. The caller must hold mu, which is released during the
+// sleep.
 func (p *process) pause(ctx context.Context, d time.Duration) error {
 	for {
 		p.mu.Unlock()

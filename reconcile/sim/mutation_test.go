@@ -27,7 +27,7 @@ func confirmFromAllStandbys(r *state.Record) {
 	r.Assignments[r.Primary] = primary
 }
 
-// allPromised makes all nodes appear to have promised.
+// allPromised makes all nodes appear to have promised to accept no more WAL from the old primary.
 func allPromised(rec *state.Record, obs *state.Observed) {
 	for name, v := range obs.Nodes {
 		a := rec.Assignments[name]
@@ -169,7 +169,8 @@ func TestPartialFailuresLoseNoWrite(t *testing.T) {
 	}
 }
 
-// The faults that expose a promotion without replay break no rule when the leader waits for replay.
+// TestEveryMutationIsDetected uses these faults to expose a promotion that does not wait for replay. Without that
+// mutation, they must break no rule.
 func TestReplayLagAndDamageLoseNoWrite(t *testing.T) {
 	for seed := range seeds(t, 40, 10) {
 		text := []string{"a b c", "a b c d; k=2", "a b w(witness)"}[seed%3]

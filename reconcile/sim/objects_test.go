@@ -35,7 +35,7 @@ func TestDeclaredObjectsSettleDespiteFaults(t *testing.T) {
 			}
 			for node, a := range w.Record.Assignments {
 				if got := a.Settings[spec.LibrariesParameter]; got != "pg_stat_statements" {
-					t.Errorf("node %s preloads %q", node, got)
+					t.Errorf("node %s preloads %q, want pg_stat_statements", node, got)
 				}
 			}
 		})

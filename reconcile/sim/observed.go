@@ -15,15 +15,16 @@ type leadership struct {
 	waits    bool // it waits for the reports of all nodes before it decides
 	reports  map[string]receivedReport
 	senders  state.WALSenders
-	// failoverSince is when this leader first saw the failover of failoverTerm, and promisesRequestedSince is when it first
-	// saw promises being requested. revokedAt is when each voter began to reject terms below revokingTerm.
+	// failoverSince is when this leader first saw the failover of failoverTerm. promisesRequestedSince is when it first
+	// saw that failover request promises from the standbys. revokedAt is when each voter began to reject terms below
+	// revokingTerm.
 	failoverSince          time.Duration
 	promisesRequestedSince time.Duration
 	failoverTerm           uint64
 	revokingTerm           uint64
 	revokedAt              map[string]time.Duration
-	// lastProbe is when the last probe of the primary was requested, lastSuccessfulProbe is when the last successful one
-	// was, and probesFailedAt is when the last failed one timed out.
+	// lastProbe is when the last probe of the primary was requested, and lastSuccessfulProbe is when the last
+	// successful probe was requested. probesFailedAt is when the last failed probe timed out.
 	lastProbe, lastSuccessfulProbe, probesFailedAt time.Duration
 	// fetched is the result of the last fetch of the Git source; nil if there is none.
 	fetched *gitsync.Candidate

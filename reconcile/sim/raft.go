@@ -291,8 +291,8 @@ func (h *host) handleNonMember(node string) {
 	w.send(message{from: h.name, to: node, removed: true})
 }
 
-// endMembership handles a node's removal: it stops PostgreSQL and archives the data directory, unless that belongs to
-// another cluster. The next ramd retains only the last start permit.
+// endMembership handles a node's removal: it stops PostgreSQL and archives the data directory, unless the directory
+// belongs to another cluster. The next ramd retains only the last start permit.
 func (h *host) endMembership() {
 	if h.mayJoin {
 		return

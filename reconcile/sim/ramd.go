@@ -111,8 +111,9 @@ func (h *host) parseFiles() {
 	}
 }
 
-// syncEffectiveLSN returns a WAL position from which the current sync set is certain to apply, or zero. It is the end
-// of WAL at an observation that follows both the first observation of that set and the checkpointer's reload.
+// syncEffectiveLSN returns a WAL position from which the current sync set is certain to apply, or zero. The position is
+// the end of WAL at the first observation that meets two conditions: an earlier observation found the same set, and the
+// checkpointer has reloaded its configuration.
 func (h *host) syncEffectiveLSN() pg.LSN {
 	s, seen := h.server, &h.ramd.sync
 	if !s.writable() || s.hung {

@@ -30,9 +30,9 @@ func (w *World) togglePause(h *host) {
 	}
 }
 
-// damageWAL makes one record on a standby's latest timeline unreadable. Usually the record has not been replayed; less
-// often it is a recently replayed one, which matters only after a restart. At most one of damageWAL and loseData takes
-// effect, once.
+// damageWAL makes one record on a standby's latest timeline unreadable. Usually the record has not been replayed yet.
+// Damage to a recently replayed record is rarer, and matters only after a restart. A World loses data at most once,
+// through either damageWAL or loseData.
 func (w *World) damageWAL(h *host) {
 	s, d := h.server, &h.disk
 	if w.dataLost || s == nil || !s.running || !s.recovery || s.promotedAt != 0 {

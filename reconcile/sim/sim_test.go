@@ -222,7 +222,7 @@ func TestAPausedClusterDecidesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if w.AssignmentsIssued() != serials || w.Record.LastRun != runs {
-		t.Errorf("serials %d, then %d; run %d, then %d", serials, w.AssignmentsIssued(), runs, w.Record.LastRun)
+		t.Errorf("while paused, assignments went from %d to %d and the run from %d to %d, want no change", serials, w.AssignmentsIssued(), runs, w.Record.LastRun)
 	}
 	w.Pause(false)
 	converge(t, w)
@@ -262,12 +262,12 @@ func TestARemovedNodeCanBeAddedAgain(t *testing.T) {
 		accept(t, w, parse(t, "a b"))
 		converge(t, w)
 		if ids := w.SystemIDs(); len(ids) != 2 {
-			t.Fatalf("remaining data directories: %v", ids)
+			t.Fatalf("remaining data directories: %v, want 2", ids)
 		}
 		accept(t, w, parse(t, "a b c"))
 		converge(t, w)
 		if ids := w.SystemIDs(); ids["c"] != ids["a"] {
-			t.Fatalf("system identifiers: %v", ids)
+			t.Fatalf("system identifiers: %v, want the same on a and c", ids)
 		}
 	}
 }

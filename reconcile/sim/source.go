@@ -109,7 +109,8 @@ func (w *World) updateSource(h *host, update *state.UpdateSource, what string) {
 	}
 }
 
-// followSource runs one round of the loop of package gitsource. A leader decides from its last fetch, which may be old.
+// followSource runs one iteration of the loop of package gitsource. The leader's decision is based on its last fetch,
+// which may be out of date.
 func (w *World) followSource(h *host) {
 	l := h.ramd.leadership
 	if w.git == nil || h.appliedRecord().Spec.Source == nil {

@@ -32,8 +32,8 @@ type hostUpgrade struct {
 	state.LocalUpgrade
 	// old is the data directory of the old system, from the beginning of its conversion.
 	old disk
-	// bundle is the primary's new data directory before its first start, and bundleFrom the WAL from which it was
-	// created.
+	// bundle is the primary's new data directory before its first start. bundleFrom is the WAL of the old data
+	// directory when the conversion began.
 	bundle     *disk
 	bundleFrom []walRecord
 }

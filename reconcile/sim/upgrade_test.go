@@ -55,7 +55,8 @@ func inPhase(w *sim.World, phase string) func() bool {
 	}
 }
 
-// inTrial returns a cluster that has acknowledged writes on PostgreSQL 18, and keeps node c on 15.
+// inTrial returns a cluster in the trial phase of an upgrade: it has acknowledged writes on PostgreSQL 18, and keeps
+// node c on 15 as the fallback.
 func inTrial(t *testing.T, seed uint64) *sim.World {
 	w := runningCluster(t, seed, operationSpec)
 	accept(t, w, withVersion(t, operationSpec, 18, time.Hour))
@@ -122,7 +123,7 @@ func TestTwoUpgradesInARowCloneNoNode(t *testing.T) {
 	}
 }
 
-// The host stays down until the others acknowledge writes again, on one version or the other.
+// The host stays down until the other nodes acknowledge writes again, on either the old or the new version.
 func TestUpgradeSurvivesTheLossOfAnyHostInAnyPhase(t *testing.T) {
 	for _, phase := range []string{"rehearse", "wait", "convert", "start-primary", "trial", "finalize", "clean-up"} {
 		for _, node := range []string{"a", "b", "c"} {
@@ -227,7 +228,7 @@ func TestAFailedCheckChangesNothing(t *testing.T) {
 	accept(t, w, withVersion(t, operationSpec, 18, time.Second))
 	w.Rounds(20)
 	if work := w.PendingWork(); !strings.Contains(work, "node b: a library is missing") {
-		t.Errorf("the plan shows %q", work)
+		t.Errorf("the plan shows %q, want the problem on node b", work)
 	}
 	accept(t, w, parse(t, operationSpec))
 	if op := ended(t, w, &majorupgrade.Kind); op.Outcome != state.OutcomeCanceled || w.AssignmentsIssued() != issued {
@@ -335,8 +336,8 @@ func TestRollbackSurvivesTheLossOfAnyHost(t *testing.T) {
 	}
 }
 
-// Other tools have run pg_upgrade on a standby or on a cluster that was down, or have skipped it because a standby was
-// lagging.
+// This guards against bugs seen in other tools: running pg_upgrade on a standby or on a cluster that was down, and
+// skipping pg_upgrade because a standby was lagging.
 func TestUpgradeWaitsForAHealthyClusterAndRunsOnItsPrimary(t *testing.T) {
 	for _, node := range []string{"a", "b"} {
 		w := runningCluster(t, 1, operationSpec)
@@ -406,7 +407,7 @@ func TestARestartThatWaitsForFinalizeIsNotAHealthProblem(t *testing.T) {
 	}
 }
 
-// The leader may not have planned between two commits, for example during a failover.
+// The spec can change twice before the leader computes a plan, for example during a failover.
 func TestAnUpgradeIsWithdrawnBeforeItHasBegun(t *testing.T) {
 	for version, want := range map[int]state.Outcome{15: state.OutcomeCanceled, 17: state.OutcomeDone} {
 		w := runningCluster(t, 1, operationSpec)
@@ -461,7 +462,7 @@ func TestSensitiveSettingsForTheNewVersionAreRedacted(t *testing.T) {
 		t.Errorf("the redacted state has the value: %v", err)
 	}
 	if got := w.Record.Assignments["a"].Upgrade.Settings["my.url"]; got != secret {
-		t.Errorf("pg_upgrade gets the value %q", got)
+		t.Errorf("pg_upgrade gets my.url = %q, want the unredacted value", got)
 	}
 }
 
@@ -472,7 +473,7 @@ func TestANodeThatIsAddedDuringTheWritePauseDoesNotProlongIt(t *testing.T) {
 	accept(t, w, withVersion(t, "a b", 18, time.Second))
 	runUntil(t, w, "the switch", func() bool { return w.Record.Upgraded() })
 	if set := w.Record.Sync.Current; set.K > len(set.Members) {
-		t.Errorf("the sync set is %+v", set)
+		t.Errorf("the sync set is %+v, want at least K members", set)
 	}
 	upgradeEnded(t, w)
 	wantVersion(t, w, 18)

@@ -11,8 +11,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Faults happen before the window opens and after it has closed in the middle of the rolling restart. The cluster
-// must recover from them without a window, and must apply the change only within one.
+// Faults are injected before the window opens, and again after the window has closed in the middle of the rolling
+// restart. The cluster must recover from the faults without waiting for a window, but may apply the change only during
+// a window.
 func TestAWaitingRevisionSurvivesFaults(t *testing.T) {
 	changes := []string{"max_connections=300", "max_connections=50", "shared_buffers=1GB; work_mem=8MB"}
 	for seed := range seeds(t, 48, 10) {

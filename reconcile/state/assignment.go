@@ -52,8 +52,9 @@ type Assignment struct {
 	// commits wait for it. Its agent resumes a paused replay, suspends recovery_min_apply_delay, and terminates sessions
 	// that block replay.
 	FinishReplay bool `json:"finish_replay,omitempty"`
-	// PromoteLSN is the position that a standby had replayed when it was chosen as the primary. It is not promoted with
-	// less. The value stays until the node follows another primary. Zero for none.
+	// PromoteLSN is the position that a standby had replayed when it was chosen as the primary. The standby is not
+	// promoted until it has replayed that far, for example after a restart. The value stays until the node follows
+	// another primary. Zero for none.
 	PromoteLSN pg.LSN `json:"promote_lsn,omitempty" compare:"-"`
 	// Rewind is set for a standby that has WAL beyond the point where its upstream's timeline began.
 	Rewind bool `json:"rewind,omitempty"`
@@ -125,7 +126,8 @@ type Assignment struct {
 // Adoption identifies an existing server to adopt. The server is restarted in place, on its own data directory.
 type Adoption struct {
 	SystemID pg.SystemID `json:"system_id"`
-	// Superuser is a role as which PostgreSQL's operating system user can connect without a password.
+	// Superuser is a superuser role. The operating system user that runs PostgreSQL can connect as this role without a
+	// password.
 	Superuser string `json:"superuser"`
 	// PreviousSlot is the replication slot that a standby used before the adoption, if any. The primary drops it once the
 	// standby uses its new slot.
@@ -139,8 +141,8 @@ type Adoption struct {
 	// SwitchoverTo is the standby that replaces a primary, which then stops instead of restarting. It is empty if the
 	// primary keeps its role.
 	SwitchoverTo string `json:"switchover_to,omitempty"`
-	// Run is the latest run that had started when this was assigned. If the server fails to start, a later run retries
-	// the adoption.
+	// Run is the latest run that had started when the adoption was assigned. If the server fails to start, a later run
+	// retries the adoption.
 	Run uint64 `json:"run,omitempty"`
 }
 
@@ -150,8 +152,8 @@ type Release struct {
 	// Superuser is the role as which PostgreSQL's operating system user connects on the Unix socket. It is not one of
 	// ram's own roles.
 	Superuser string `json:"superuser"`
-	// Run is the latest run of ramctrl release that had started when this was assigned. A later run retries a failed
-	// release.
+	// Run is the latest run of ramctrl release that had started when the release was assigned. A later run retries a
+	// failed release.
 	Run uint64 `json:"run,omitempty"`
 }
 
@@ -164,7 +166,7 @@ func (a Assignment) KeepsOriginalUpstream() bool {
 }
 
 // StepsDown reports whether an adopted primary must stop and stay down so that a standby can replace it. If no standby
-// can, the leader permits it to start.
+// can take over, the leader permits the primary to start again.
 func (a Assignment) StepsDown() bool {
 	return a.Role == RolePrimary && a.Adoption != nil && a.Adoption.SwitchoverTo != "" && a.StartPermit == 0
 }
@@ -239,7 +241,8 @@ func (a Assignment) MissesPromoteLSN(s pg.Server) bool {
 	return s.State == pg.ServerRunning && s.Recovery && !s.Replaying() && s.ReplayLSN < a.PromoteLSN
 }
 
-// DamagedUpTo returns the position up to which a standby is known to have had WAL that it can no longer replay, or zero.
+// DamagedUpTo returns the former end of a standby's WAL if the standby can no longer replay that far, and zero
+// otherwise.
 func (a Assignment) DamagedUpTo(s pg.Server) pg.LSN {
 	if a.MissesPromoteLSN(s) {
 		return max(s.DamagedUpTo, a.PromoteLSN)
@@ -266,9 +269,9 @@ func NeedsRewind(a Assignment, d pg.DataDirectory) bool {
 
 var equalAssignments = newEqual[Assignment]()
 
-// Equal reports whether two assignments request the same state. It compares all fields but those with the tag
-// `compare:"-"`: the serial, the node, and values that only a decision about the primary changes, which always issues a
-// new assignment.
+// Equal reports whether two assignments request the same state. It ignores the fields with the tag `compare:"-"`. Apart
+// from Serial and Node, these change only with a decision about the primary, and such a decision always issues a new
+// assignment.
 func (a Assignment) Equal(b Assignment) bool { return equalAssignments(&a, &b) }
 
 // Intern returns like if the two lists are equal, and list otherwise. Nodes thereby share the memory of equal lists,

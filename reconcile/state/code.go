@@ -9,7 +9,7 @@ import (
 // never changes its value or meaning. New codes may be added, so clients must tolerate unknown ones.
 type Code string
 
-// Codes of API errors that have no more specific one. Each corresponds to an HTTP status.
+// Generic codes of API errors, used when no more specific code applies. Each corresponds to an HTTP status.
 const (
 	// CodeInvalidRequest: the request is malformed, too large, or uses the wrong method or media type.
 	CodeInvalidRequest Code = "invalid_request"

@@ -114,8 +114,8 @@ type StateChange struct {
 	Operation *OperationUpdate `json:"operation,omitempty"`
 	// BeginRun begins a run, unless one is in progress.
 	BeginRun Trigger `json:"begin_run,omitempty"`
-	// RequestRestart adds restarts of nodes to Record.Requests. It requires an Operation that has started, whose end
-	// withdraws the restarts that have not begun.
+	// RequestRestart adds restarts of nodes to Record.Requests. Operation must identify an operation that has already
+	// started. When that operation ends, the restarts that have not begun are withdrawn.
 	RequestRestart []string `json:"request_restart,omitempty"`
 	// BeginFailover begins a switchover or a failover.
 	BeginFailover *BeginFailover `json:"begin_failover,omitempty"`

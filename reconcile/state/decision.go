@@ -144,8 +144,8 @@ type Decision struct {
 	Term   uint64 `json:"term"`
 	// Chosen is the new primary; empty if none can be chosen yet.
 	Chosen string `json:"chosen,omitempty"`
-	// PromoteDiverged is a previous primary that should take part with its own history. No other node remains, and an
-	// operator has accepted the loss of later writes.
+	// PromoteDiverged is a previous primary that should take part in the failover without being rewound. It is set if
+	// no other node remains and an operator has accepted the loss of later writes.
 	PromoteDiverged string `json:"promote_diverged,omitempty"`
 	// AwaitReplay is the standby that will be chosen if it can replay the rest of its WAL.
 	AwaitReplay string `json:"await_replay,omitempty"`

@@ -21,8 +21,9 @@ type Drift struct {
 	// a line that is absent. If Where is "SQL", Have is "changed" and Want holds the statements that revert the change.
 	Have string `json:"have"`
 	Want string `json:"want"`
-	// Found is set if Where is "SQL" and a block can describe the object as it was found. It is the JSON of that block
-	// without its password and inner objects, of a role's grant blocks, or "null" for an object that was dropped.
+	// Found is set if Where is "SQL" and a block can describe the object as it was found. It is the JSON of that block,
+	// without its password and nested blocks. For grants it is the JSON of all grant blocks of the role, and for a
+	// dropped object it is "null".
 	Found string `json:"found,omitempty"`
 }
 

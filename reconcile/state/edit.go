@@ -57,8 +57,8 @@ func difference(before, after reflect.Value) (edit, error) {
 	return edit{Value: value}, err
 }
 
-// same reports whether two values of a type are equal. It avoids copying comparable values, which most elements of the
-// long lists are.
+// same reports whether two values of a type are equal. It compares values of comparable types without copying them,
+// because most elements of the long lists have such types.
 func same(a, b reflect.Value) bool {
 	if a.Type().Comparable() && a.Kind() != reflect.Pointer && a.Kind() != reflect.Interface {
 		return a.Equal(b)

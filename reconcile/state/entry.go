@@ -11,8 +11,8 @@ import (
 // writes. Formats 1 and 2 belong to builds that were never released, and are rejected.
 //
 // The log contains the changes that the leader computed, not commands, so members of different versions have identical
-// states. Fields can be added to a format until it is released. The first field after that needs a new format, which
-// the leader may write only when every member reports it (Report.RecordFormat).
+// states. Fields can be added to a format until it is released. Adding a field later requires a new format. The leader
+// may write the new format only when every member supports it (Report.RecordFormat).
 const RecordFormat = 3
 
 // ErrUnknownFormat is wrapped by errors for a cluster state or log entry that this version of ramd cannot read.

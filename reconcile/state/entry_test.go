@@ -84,7 +84,7 @@ func TestEntriesOfOtherFormatsAreNotApplied(t *testing.T) {
 		`{"format":3,"base":1,"changes":{"fields":{"pause":{"value":{"invented":true}}}}}`,
 	} {
 		if next, err := state.ApplyEntry(rec, []byte(entry)); !errors.Is(err, state.ErrUnknownFormat) || next != rec {
-			t.Errorf("%s: %v", entry, err)
+			t.Errorf("%s: got %v, want ErrUnknownFormat and an unchanged state", entry, err)
 		}
 	}
 	if _, err := state.ApplyEntry(rec, []byte(`{`)); err == nil || errors.Is(err, state.ErrUnknownFormat) {

@@ -146,8 +146,8 @@ func (r *Record) setNotified(cmd SetNotified) {
 	}
 }
 
-// skipUnsubscribed advances each notify block to just before its next undelivered event. If the next spec subscribes the
-// block to more kinds of events, it then does not receive old events of those kinds.
+// skipUnsubscribed advances the delivery position of each notify block to just before the block's next undelivered
+// event. This keeps a block from receiving old events when the next spec subscribes it to more kinds.
 func (r *Record) skipUnsubscribed() {
 	if r.Spec == nil {
 		return
@@ -180,7 +180,8 @@ func (r *Record) beginNotified() {
 	r.Notified = next
 }
 
-// countDropped counts an event that is dropped from the log for each subscriber that has not received it.
+// countDropped increments DeliveryPosition.Dropped of each subscriber that has not received e, which is about to be
+// dropped from the log.
 func (r *Record) countDropped(e Event) {
 	if r.Spec == nil {
 		return

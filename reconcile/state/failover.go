@@ -70,7 +70,8 @@ type DecisionRecord struct {
 }
 
 // checkRelease rejects a spec that starts a release during a failover, a rotation of the secrets or an operation that
-// forbids planning, or that changes a release that has begun. The plan that the operator reviewed may predate these.
+// forbids planning. It also rejects a spec that changes a release that has begun. Any of these may have begun after the
+// operator reviewed the plan.
 func (r *Record) checkRelease(next *spec.Cluster) error {
 	released, starts := r.ToRelease(), next.ReleaseTo != "" && !r.Releasing()
 	switch {
@@ -180,7 +181,8 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 }
 
 // cancelStandbyWork cancels the restart and the clone that were queued for the new primary while it was a standby. The
-// restart stays requested if a restart of the primary was approved as well. Diff plans another one if settings need it.
+// restart stays requested if mayRestart is set, that is, if a restart of the old primary was also requested. Diff plans
+// another restart if the settings need one.
 func (r *Record) cancelStandbyWork(at time.Time, asStandby Assignment, requested Request, mayRestart bool) {
 	node, now := r.Primary, r.Assignments[r.Primary]
 	restart := requested.Restart || now.Restart < asStandby.Restart
@@ -206,8 +208,8 @@ func (r *Record) cancelStep(at time.Time, kind StepKind, summary string) {
 	r.updateRun(at, p)
 }
 
-// replaceSyncSets makes the new primary's sync set current. The previous sets continue to apply until enough of its
-// members have every write acknowledged in earlier terms.
+// replaceSyncSets makes the new primary's sync set current. The previous sets continue to apply until enough members of
+// the new set have every write acknowledged in earlier terms.
 func (r *Record) replaceSyncSets(cmd CompleteFailover, oldPrimary string) {
 	if cmd.Node == oldPrimary || cmd.Sync == nil {
 		return // the primary and its sync set stay the same

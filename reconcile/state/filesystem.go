@@ -59,8 +59,8 @@ func (f FileSystem) HasNoSpace() bool { return f.Size > 0 && f.Free < f.reserveS
 // HasRoom reports whether there is enough free space to run a primary: at least five times the reserve size.
 func (f FileSystem) HasRoom() bool { return f.Size > 0 && f.Free >= 5*f.reserveSize() }
 
-// WarnBelow returns the warning threshold for free space: MinFree if it is set, and otherwise 15% of the file system,
-// up to 20 GB. The threshold is never below that of IsFull or, by default, that of HasRoom.
+// WarnBelow returns the warning threshold for free space. If MinFree is set, the threshold is MinFree, but at least the
+// threshold of IsFull. Otherwise it is 15% of the file system, up to 20 GB, but at least the threshold of HasRoom.
 func (f FileSystem) WarnBelow() pg.Bytes {
 	if f.MinFree > 0 {
 		return max(f.MinFree, 2*f.reserveSize())

@@ -11,7 +11,7 @@ type HostCheck struct {
 	FreeSpace pg.Bytes         `json:"free_space,omitempty"`
 	// Findings are the parts of the spec that cannot work on this host.
 	Findings []HostFinding `json:"findings,omitempty"`
-	// Warnings are those that work, but need attention.
+	// Warnings are the parts of the spec that work, but need attention.
 	Warnings []HostFinding `json:"warnings,omitempty"`
 	// Keys holds, by repository, a fingerprint of each key in the key file. The first key is used for encryption.
 	Keys map[string][]string `json:"keys,omitempty"`

@@ -31,7 +31,8 @@ const (
 	JobCanceled JobState = "canceled"
 )
 
-// Job is one backup task, carried out by one node. Only one job runs at a time, so a repository is never used by two.
+// Job is one backup task, carried out by one node. Only one job runs at a time, so two jobs never use a repository
+// concurrently.
 type Job struct {
 	ID   uint64  `json:"id"`
 	Kind JobKind `json:"kind"`
@@ -177,8 +178,8 @@ type CatalogBackup struct {
 	// SystemID is the system identifier of the backup, and Major its major version of PostgreSQL.
 	SystemID pg.SystemID `json:"system_id,omitempty"`
 	Major    int         `json:"major,omitempty"`
-	// OtherSystem is set if the cluster has another system identifier: the backup is from before a major upgrade, or
-	// from after one that was rolled back. It can only be restored into a new cluster.
+	// OtherSystem is set if the cluster has another system identifier: the backup was taken before a major upgrade, or
+	// after an upgrade that was later rolled back. Such a backup can only be restored into a new cluster.
 	OtherSystem bool `json:"other_system,omitempty"`
 	// RollbackPossible is set if the backup is from before a major upgrade that has not been finalized.
 	RollbackPossible bool `json:"rollback_possible,omitempty"`

@@ -258,16 +258,17 @@ type NodeView struct {
 	SinceReport time.Duration `json:"since_report_ns"`
 	// NotSentWALFor is how long the primary has run without sending WAL to the node; see WALSenders.
 	NotSentWALFor time.Duration `json:"not_sent_wal_for_ns,omitempty"`
-	// CatchUpLSN is the end of the primary's WAL in its first report after the node's current server was seen to stream
-	// with its current assignment. It is zero before that report, and while the node does not stream.
+	// CatchUpLSN is a WAL position for the node to catch up to. It is the end of the primary's WAL in the primary's
+	// first report after the node began to stream with its current server and assignment. It is zero before that
+	// report, and while the node does not stream.
 	CatchUpLSN pg.LSN `json:"catch_up_lsn,omitempty"`
 	// NewlyWritable is set if, at its last report, the server had been seen to accept writes for less than
 	// StreamLossLimit. Its standbys may not have had time to connect.
 	NewlyWritable bool `json:"newly_writable,omitempty"`
 }
 
-// WALSenders tracks the walsenders in the reports that a leader receives. The only difference between a lost standby
-// and one that has yet to reconnect, for example after a restart of the primary, is how long the primary has sent it no
+// WALSenders tracks the walsenders in the reports that a leader receives. A lost standby looks like one that has yet to
+// reconnect, for example after a restart of the primary. The two differ only in how long the primary has sent them no
 // WAL. All times are on the leader's monotonic clock. The zero value is ready to use. It is not safe for concurrent
 // use.
 type WALSenders struct {

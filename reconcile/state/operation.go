@@ -65,7 +65,7 @@ type Phase struct {
 	// Elective makes the disruptive steps of the phase, and the restarts that it requests, wait for a maintenance window.
 	Elective bool `json:"elective,omitempty"`
 	// Settled is set in a phase in which the operation has taken effect and waits for an operator or a deadline.
-	// Commands that follow the operation return there.
+	// Commands that follow the operation's progress exit when it reaches this phase.
 	Settled bool `json:"settled,omitempty"`
 	// Outcome is set in a final phase, which only waits for standbys to catch up. The operation has taken effect, and
 	// has this outcome even if it is superseded.

@@ -33,7 +33,7 @@ func TestAnUpdateOfAnOperationMustMatchItsPhase(t *testing.T) {
 		"the phase forbids other kinds": {exclusive, OperationUpdate{Kind: "y", Phase: openPhase}},
 	} {
 		if _, err := Transition(c.rec, Command{Operate: &StateChange{Operation: &c.update}}); !errors.Is(err, ErrStale) {
-			t.Errorf("%s: %v", rule, err)
+			t.Errorf("%s: got %v, want ErrStale", rule, err)
 		}
 	}
 }

@@ -17,7 +17,7 @@ func TestOnlyStepsAfterTheFirstPlanAreMarkedAsAdded(t *testing.T) {
 		first(&r, []RunStep{{ID: "configure/a"}, {ID: "configure/b"}})
 		r.updateRun(time.Time{}, Progress{AddSteps: []RunStep{{ID: "restart/b"}}})
 		if s := r.Run.Steps; s[0].Added || s[1].Added || !s[2].Added {
-			t.Errorf("%s: %+v", name, s)
+			t.Errorf("%s: steps %+v, want only the last marked as added", name, s)
 		}
 	}
 }

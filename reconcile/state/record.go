@@ -37,9 +37,9 @@ type Record struct {
 	// Source is the state of the spec's Git source.
 	Source Source `json:"source,omitzero"`
 	// PendingObjects has the paths of the SQL objects whose declaration the primary has yet to apply; see
-	// spec.PendingObjects. Any other difference is drift, and no other object is dropped.
+	// spec.PendingObjects. A difference in any other object is drift. Only pending objects are dropped.
 	PendingObjects []string `json:"pending_objects,omitempty"`
-	// Libraries are preloaded for the extensions that are declared, or were; see spec.ExtensionLibraries.
+	// Libraries are the libraries to preload for extensions that are or were declared; see spec.ExtensionLibraries.
 	Libraries []string `json:"libraries,omitempty"`
 	// PendingSpec is a destructive change to a watched spec file. It is held until an operator runs ramctrl apply
 	// --allow-destroy.
@@ -77,7 +77,8 @@ type Record struct {
 	// Upgrade is the major upgrade in progress; nil for none.
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
 
-	// MinGeneration is the lowest generation of a data directory that does not predate the last restore of the cluster.
+	// MinGeneration is the lowest valid generation of a data directory. A directory with a lower generation predates
+	// the last restore of the cluster.
 	MinGeneration uint64 `json:"min_generation,omitempty"`
 
 	// Job is the backup job that is in progress, nil for none. Jobs are finished ones, oldest first.

@@ -133,8 +133,8 @@ func (r *Record) recordRestore(at time.Time, done Restored) {
 	r.markAbandonedBackups(done.Source.Backup, done.SwitchPoint)
 }
 
-// markAbandonedBackups updates the catalogs at the end of a restore, because no job may read the repository for days:
-// backups that end after the switch point are abandoned, and the restored one is not.
+// markAbandonedBackups updates the catalogs at the end of a restore, because it may be days before a job reads the
+// repository again. Backups that end after the switch point are marked as abandoned, except for the restored backup.
 func (r *Record) markAbandonedBackups(backup string, switchPoint pg.LSN) {
 	if switchPoint == 0 {
 		return // the restored node did not report it

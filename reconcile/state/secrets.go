@@ -41,9 +41,9 @@ func (s Secrets) Pooler() string {
 	return hex.EncodeToString(mac.Sum(nil))
 }
 
-// Rotation is the progress of a rotation of all secrets. No member is ever presented with a secret that it does not
-// accept: first all members accept Next; then Next replaces Record.Secrets, and Previous holds the old secrets until
-// every node uses the new ones. The zero Rotation means that the secrets were never rotated.
+// Rotation is the progress of a rotation of all secrets. Its order ensures that no member is ever presented with a
+// secret that it does not accept. First, all members accept Next. Then Next replaces Record.Secrets, and Previous holds
+// the old secrets until every node uses the new ones. The zero Rotation means that the secrets were never rotated.
 type Rotation struct {
 	// Version is incremented by each change of the secrets. Nodes report the version that they have loaded.
 	Version uint64 `json:"version"`
@@ -61,8 +61,8 @@ type Rotation struct {
 // maxReplaced limits Rotation.Replaced and Rotation.Retired.
 const maxReplaced = 20
 
-// ReplacedMark returns proof that a peer token was replaced. Computing it requires the token, so the token's holder can
-// trust it even if the sender is unauthenticated.
+// ReplacedMark returns proof that a peer token was replaced. Computing the proof requires the token, so a node that
+// holds the token can trust the proof even if the sender is unauthenticated.
 func ReplacedMark(peerToken string) string {
 	mac := hmac.New(sha256.New, []byte(peerToken))
 	mac.Write([]byte("ram: this peer token was replaced"))

@@ -71,8 +71,8 @@ func (s *SensitiveValues) Mark(c *spec.Cluster) *spec.Cluster {
 const minSourceMatch = 4
 
 // Source returns the source text of c, or an empty string if the text may contain a sensitive value; callers then
-// display c instead. The value is not masked in place, because masking an unrelated word that equals it would reveal
-// it.
+// display c instead. The value is not masked in place, because an unrelated word may equal the value, and masking that
+// word would reveal the value.
 func (s *SensitiveValues) Source(c *spec.Cluster, source string) string {
 	if s.Mark(c) != c {
 		return "" // the text predates the mark, and may contain any part of the value, for example in a variable's default

@@ -9,8 +9,9 @@ import (
 var stableReports = StableEqual[Report]()
 
 // Significant reports whether two consecutive reports of a node differ enough that the leader should plan again
-// immediately. It compares every field except those that StableEqual ignores. The leader reads those periodically,
-// unless they cross one of the thresholds below. A new counter that changes continuously needs the tag `compare:"-"`.
+// immediately. It compares every field except those that StableEqual ignores. A change in an ignored field waits for
+// the next periodic plan, unless it crosses one of the thresholds below. A new counter that changes continuously needs
+// the tag `compare:"-"`.
 func Significant(a, b Report) bool {
 	return !stableReports(&a, &b) || a.Data != b.Data || a.SyncEffectiveLSN != b.SyncEffectiveLSN ||
 		ServerCrossedThreshold(a.Server, b.Server, b.SyncEffectiveLSN) ||

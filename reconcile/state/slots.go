@@ -113,8 +113,8 @@ func (r *Record) setReplication(at time.Time, by string, cmd SetReplication) err
 // ReplicationStopped is the reason given for a standby whose replication an operator has stopped.
 const ReplicationStopped = "its replication was stopped: ramctrl replication start starts it again"
 
-// AwaitedReplication returns the blocker for a step that needs replication to a node, or an empty string unless an
-// operator has stopped that replication.
+// AwaitedReplication returns the blocker for a step that needs replication to a node, if an operator has stopped that
+// replication. Otherwise it returns an empty string.
 func (r *Record) AwaitedReplication(node string) string {
 	if _, stopped := r.StoppedReplication[node]; !stopped {
 		return ""

@@ -219,7 +219,7 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 	if r.Releasing() && (change.Reset != nil || change.NextSecrets != nil) {
 		return fmt.Errorf("%w: the servers are no longer managed by ram", ErrStale)
 	}
-	// An operation may begin a failover as it enters a phase that keeps the failover from completing.
+	// If the operation enters a phase that forbids failovers, begin its failover first, while that is still permitted.
 	if u := change.Operation; change.BeginFailover != nil && u != nil && u.Phase.Name != "" && !u.Phase.Failover {
 		if err := r.beginFailover(at, by, *change.BeginFailover); err != nil {
 			return err

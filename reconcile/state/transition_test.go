@@ -72,7 +72,7 @@ func TestAStaleCommandIsErrStale(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	_, err := state.Transition(w.Record, state.Command{AcceptSpec: &state.AcceptSpec{Base: 7, Spec: w.Record.Spec}})
 	if !errors.Is(err, state.ErrStale) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrStale", err)
 	}
 }
 

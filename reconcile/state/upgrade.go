@@ -124,7 +124,8 @@ type UpgradeTask struct {
 	From       System `json:"from"`
 	To         System `json:"to"`
 	Checkpoint pg.LSN `json:"checkpoint,omitempty"`
-	// Source is the node whose ramd provides the bundle, in UpgradeLink.
+	// Source is set in UpgradeLink. It is the node whose ramd provides the bundle, from which a standby builds its new
+	// data directory.
 	Source string `json:"source,omitempty"`
 	// Settings are Assignment.Settings for the new version, in UpgradeConvert.
 	Settings map[string]string `json:"settings,omitempty"`
@@ -174,8 +175,8 @@ type LocalUpgrade struct {
 	Checkpoint pg.LSN `json:"checkpoint,omitempty"`
 	// Failure is why the conversion is incomplete; empty if it was interrupted.
 	Failure string `json:"failure,omitempty"`
-	// Started is set if a server may have written to the converted directory. It shares its files with the old one,
-	// which is then unusable.
+	// Started is set if a server may have written to the converted directory. That directory shares its files with the
+	// old directory, so the old one is then unusable.
 	Started bool `json:"started,omitempty"`
 }
 

@@ -28,7 +28,7 @@ type Rollout struct {
 }
 
 // RolloutOf returns the value of Record.Rollout once next is accepted, or nil if the windows of next apply. A revision
-// cannot relax the windows that it is subject to, so those of the previous revision apply if it has any. Nothing waits
+// must not be able to relax its own windows, so the windows of the previous revision apply if it has any. Nothing waits
 // if immediate is set, or while the cluster is being bootstrapped.
 func (r *Record) RolloutOf(next *spec.Cluster, immediate bool) *Rollout {
 	var windows []spec.MaintenanceWindow
@@ -57,7 +57,7 @@ func (r *Record) Windows(next *spec.Cluster, immediate bool) []spec.MaintenanceW
 	return next.MaintenanceWindows
 }
 
-// UrgentRestart reports whether a restart of a node has been requested that does not wait for a maintenance window.
+// UrgentRestart reports whether a node has a requested restart that does not wait for a maintenance window.
 func (r *Record) UrgentRestart(node string) bool {
 	request := r.Requests[node]
 	return request.Restart && r.findActive(func(o *Operation) bool { return o.ID == request.RestartFor && o.Elective() }) == nil

@@ -13,8 +13,8 @@ const (
 	// ChecksCompared is the number of consecutive, evenly spaced health checks that identifies a load balancer, as
 	// opposed to manual requests.
 	ChecksCompared = 4
-	// MaxSlowInterval is the longest check interval attributed to a load balancer; those of cloud providers check every
-	// 30 s. A less frequent client is assumed to be a monitoring system.
+	// MaxSlowInterval is the longest check interval attributed to a load balancer. The load balancers of cloud
+	// providers check every 30 s. A less frequent client is assumed to be a monitoring system.
 	MaxSlowInterval = 35 * time.Second
 	// minSlowInterval is a little less than HAProxy's default.
 	minSlowInterval = 1500 * time.Millisecond

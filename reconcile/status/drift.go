@@ -77,8 +77,8 @@ func reportedDrift(rec *state.Record, obs state.Observed) (list []NodeDrift) {
 
 // AcceptDrift returns a copy of c that includes the manual changes, and a note about each change that it cannot
 // include. A later change of an attribute on a node overrides an earlier one. A parameter is set for the whole cluster
-// if every server has the same new value or if it must be equal on all nodes, and for single nodes otherwise.
-// The result is not validated.
+// if every server has the same new value, or if the parameter must be equal on all nodes. Otherwise it is set for
+// single nodes. The result is not validated.
 func AcceptDrift(c *spec.Cluster, drift []NodeDrift) (accepted *spec.Cluster, notes []string) {
 	next := *c
 	next.Nodes, next.Slots = slices.Clone(c.Nodes), slices.Clone(c.Slots)

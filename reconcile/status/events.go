@@ -35,7 +35,7 @@ const leaderlessLimit = 10 * time.Second
 
 // Leaderless returns an event if a long period without a Raft leader preceded the current leader, unless that event has
 // already been logged. sinceElection is the time since the current leader was elected. A leader needs a majority of the
-// voters, so there was no leader while a majority observed none.
+// voters, so the cluster had no leader during a period in which a majority of the voters observed no leader.
 func Leaderless(rec *state.Record, obs state.Observed, sinceElection time.Duration) []state.Event {
 	voters, known, since := 0, 0, time.Duration(math.MaxInt64)
 	for _, m := range obs.Raft {
@@ -63,7 +63,8 @@ func Leaderless(rec *state.Record, obs state.Observed, sinceElection time.Durati
 	}}
 }
 
-// writesWaitLimit is how long commits must be blocked on standbys to cause an event. A standby restarts in less time.
+// writesWaitLimit is how long commits must be blocked on standbys to cause an event. It is longer than the restart of a
+// standby.
 const writesWaitLimit = 5 * time.Second
 
 // WritesWait reports whether commits wait because too few standbys replicate.
@@ -72,8 +73,8 @@ func WritesWait(rec *state.Record, obs state.Observed) bool {
 }
 
 // WaitingWrites returns an event when commits have been blocked for writesWaitLimit because too few standbys replicate,
-// and when they no longer are. The argument waited is how long this leader has observed them blocked. An event that is
-// already logged is not repeated, even by another leader.
+// and another when they are unblocked. The argument waited is how long this leader has observed them blocked. An event
+// that is already logged is not repeated, even by another leader.
 func WaitingWrites(rec *state.Record, obs state.Observed, waited time.Duration) []state.Event {
 	reason, reported := blockedWritesReason(rec, obs), writesWaitReported(rec)
 	switch {
@@ -260,9 +261,9 @@ func (t topic) hasReasons() bool {
 	return t == topicProblem || t == topicSettings || t == topicSpecFile || t == topicDrift || t == topicKept || t == topicCrash
 }
 
-// isInitialChange reports whether a finding causes an event when no event on its topic is stored. A new node is assumed to
-// be healthy, with its server not yet running. Only the latest events are stored, however, so on a node that is older
-// than all of them the server is assumed to have been running.
+// isInitialChange reports whether a finding causes an event when no event on its topic is stored. A new node is assumed
+// to be healthy, with its server not yet running. If the node joined before the oldest stored event, its own events may
+// have been dropped, so its server is assumed to have been running.
 func (f finding) isInitialChange(rec *state.Record) bool {
 	healthy := f.event.Severity == state.Info
 	if f.topic != topicServer {

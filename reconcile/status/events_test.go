@@ -27,8 +27,8 @@ func eventLines(events []state.Event) string {
 	return strings.Join(lines, "; ")
 }
 
-// Each observation is compared with the stored events, not with the leader's memory, because any of them may be made by
-// a new leader.
+// Each observation is compared with the stored events, not with the leader's memory, because the leader may change
+// between any two observations.
 func TestEveryObservationIsReportedOnce(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	rec := w.Record
@@ -126,7 +126,7 @@ func TestDroppedEventsAreNotRepeated(t *testing.T) {
 		t.Errorf("nothing has changed, but the events are: %s", eventLines(events))
 	}
 	if got := eventLines(status.EventsOf(&rec, reconciletest.Observe(t, w, "b stopped"))); got != "PostgreSQL on node b is stopped" {
-		t.Errorf("%q", got)
+		t.Errorf("events = %q, want only that PostgreSQL on node b is stopped", got)
 	}
 }
 

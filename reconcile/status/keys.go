@@ -63,7 +63,8 @@ func keyWarnings(rec *state.Record, obs state.Observed) []string {
 }
 
 // passwordKeyWarnings lists the nodes whose cluster key file cannot decrypt the passwords in the spec. The running
-// cluster uses the key in its state, so the loss would otherwise be noticed only after a restore.
+// cluster uses the copy of the key in the cluster state, so without this warning a lost key would be noticed only after
+// a restore.
 func passwordKeyWarnings(rec *state.Record, obs state.Observed) []string {
 	if rec.Spec == nil || !slices.ContainsFunc(rec.Spec.Roles, func(r spec.Role) bool { return r.Password != "" }) {
 		return nil

@@ -288,7 +288,7 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 }
 
 // reportLimit is the age at which a report no longer shows that a node is healthy. A node reports every second, and is
-// considered unreachable slightly later.
+// considered unreachable slightly after this limit.
 const reportLimit = 3 * time.Second
 
 // outdatedReason returns the reason why a node's report may be stale, or an empty string. Other nodes detect the loss of a

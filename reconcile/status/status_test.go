@@ -87,7 +87,7 @@ func TestStatusBeforeTheFirstSpecNamesTheMembers(t *testing.T) {
 	rec.Spec, rec.Revision = nil, 0
 	status := status.Of(&rec, state.Observed{}, reconcile.Plan{}, status.RaftStatus{})
 	if len(status.Nodes) != 2 || status.Nodes[0].Name != "a" || status.Nodes[0].LastSeen != -1 || status.Converged {
-		t.Errorf("%+v", status)
+		t.Errorf("status = %+v, want two unseen members and no convergence", status)
 	}
 }
 
@@ -96,7 +96,7 @@ func TestDriftShowsInStatus(t *testing.T) {
 	obs := reconciletest.Observe(t, w, "b drift work_mem")
 	status := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{})
 	if len(status.Drift) != 1 || status.Drift[0].Object != "node b" || status.Converged {
-		t.Errorf("%+v", status.Drift)
+		t.Errorf("drift = %+v, want one change on node b and no convergence", status.Drift)
 	}
 }
 
@@ -125,7 +125,7 @@ func TestStatusDuringAFailover(t *testing.T) {
 		t.Fatalf("primary %q, converged %v, failover %+v", s.Primary, s.Converged, s.Failover)
 	}
 	if s.Failover.OldPrimary != "a" || s.Failover.Standbys != 2 || len(s.Failover.Disconnected) != 0 || !strings.HasPrefix(s.Failover.WaitingFor, "b, c must disconnect from the old primary") {
-		t.Errorf("%+v", s.Failover)
+		t.Errorf("failover = %+v, want one from a that waits for b and c to disconnect", s.Failover)
 	}
 	if s := statusOf(t, "a b c", "", func(*state.Record) {}); s.Failover != nil || len(s.Warnings) > 0 {
 		t.Errorf("a healthy cluster has a failover or warnings: %+v, %q", s.Failover, s.Warnings)
@@ -148,7 +148,7 @@ func TestAStoppedOldPrimaryIsDemoted(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			if n := statusOf(t, "a b c", rule.seen, rule.prepare).Nodes[0]; n.State != rule.want || n.Healthy {
-				t.Errorf("%+v", n)
+				t.Errorf("node a = %+v, want it unhealthy and in the expected state", n)
 			}
 		})
 	}
@@ -233,7 +233,7 @@ func TestStatusReportsUnusedSlots(t *testing.T) {
 	got := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
 	if len(got.Warnings) != 1 || !strings.HasPrefix(got.Warnings[0], "physical slot barman on standby b holds 3.0 MB of WAL, ") ||
 		!strings.Contains(got.Warnings[0], `ramctrl psql --node b -- -c "SELECT pg_drop_replication_slot('barman')"`) {
-		t.Errorf("%q", got.Warnings)
+		t.Errorf("warnings = %q, want one about slot barman on b", got.Warnings)
 	}
 	for _, n := range got.Nodes {
 		want := []state.UndeclaredSlot{{Name: "barman", Kind: "physical", Active: n.Name == "c", HeldBytes: 3 * pg.MB}}
@@ -324,7 +324,7 @@ func TestAnUnhealthyRunningNodeHasAReason(t *testing.T) {
 	} {
 		s := statusOf(t, "a b c", rule.seen, rule.prepare)
 		if b := s.Nodes[1]; b.Healthy || b.Reason != rule.want {
-			t.Errorf("%+v", b)
+			t.Errorf("node b = %+v, want it unhealthy with the expected reason", b)
 		}
 	}
 }

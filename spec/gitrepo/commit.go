@@ -44,8 +44,8 @@ func (r *Repo) commitID(ctx context.Context, revision string) (string, error) {
 }
 
 // IsAncestor reports whether the commit ancestor is head or one of its ancestors. Both are commit IDs. The error wraps
-// ErrNotFound if the repository lacks ancestor. A Mirror has the complete history of each commit, so there ErrNotFound
-// implies that the commit is not an ancestor of head.
+// ErrNotFound if the repository lacks ancestor. A Mirror has the complete history of each commit, so for a Mirror,
+// ErrNotFound implies that the commit is not an ancestor of head.
 func (r *Repo) IsAncestor(ctx context.Context, ancestor, head string) (bool, error) {
 	_, err := r.git(ctx, "merge-base", "--is-ancestor", "--end-of-options", ancestor, head)
 	if err == nil || exitedWith(err, 1) {

@@ -50,8 +50,8 @@ type Remote struct {
 const headRef = "refs/heads/source"
 
 // Fetch updates the mirror and returns the commit that the remote selects, and the name of its tag if Tags is set. It
-// follows a force-push; use IsAncestor to detect one. The error wraps ErrNotFound if there is no such branch or tag,
-// and ErrTooLarge if the mirror has exceeded MaxBytes, in which case it is emptied.
+// follows a force-push; use IsAncestor to detect one. The error wraps ErrNotFound if there is no such branch or tag. It
+// wraps ErrTooLarge if the mirror has exceeded MaxBytes; the mirror is then emptied.
 func (m *Mirror) Fetch(ctx context.Context, remote Remote) (head Commit, tag string, err error) {
 	timeout := cmp.Or(remote.Timeout, DefaultTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("the fetch did not finish within %s", timeout))
@@ -135,7 +135,7 @@ func (m *Mirror) packs() int {
 	return len(slices.DeleteFunc(entries, func(e os.DirEntry) bool { return filepath.Ext(e.Name()) != ".pack" }))
 }
 
-// limitSize runs fetch, cancels it if the mirror grows beyond limit bytes, and then deletes the mirror.
+// limitSize runs fetch. If the mirror grows beyond limit bytes, limitSize cancels fetch and deletes the mirror.
 func (m *Mirror) limitSize(ctx context.Context, limit int64, fetch func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

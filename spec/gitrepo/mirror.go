@@ -12,8 +12,9 @@ import (
 	"syscall"
 )
 
-// nobody is the user and group ID under which git runs if this process is root. Unlike PostgreSQL's user, it is not
-// available to SQL superusers, who must neither read the credentials nor alter the repository.
+// nobody is the user and group ID under which git runs if this process is root. PostgreSQL's user is unsuitable,
+// because SQL superusers can run commands as that user, and they must neither read the credentials nor alter the
+// repository.
 const nobody = 65534
 
 // Mirror is a private bare repository with the complete history of the commits that were fetched. It is a cache that
@@ -146,7 +147,7 @@ func (m *Mirror) create(ctx context.Context, objectFormat string) error {
 func (m *Mirror) scan() (size int64, interrupted bool) {
 	_ = filepath.WalkDir(m.dir, func(_ string, entry fs.DirEntry, err error) error {
 		if err != nil {
-			return nil // a running git has renamed it
+			return nil // a running git has renamed the file
 		}
 		if info, err := entry.Info(); err == nil {
 			size += info.Size()

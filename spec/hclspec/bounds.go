@@ -11,8 +11,9 @@ import (
 	"github.com/zclconf/go-cty/cty/function/stdlib"
 )
 
-// Limits on the result of one function call. Most functions return about as much data as they receive. The others could
-// make an arbitrarily large allocation, so the size of their result is estimated before the call.
+// Limits on the result of one function call. Most functions return about as much data as they receive. The functions in
+// boundedFunctions could make an arbitrarily large allocation, so the size of their result is estimated before the
+// call.
 const (
 	maxTextBytes = 1 << 20
 	maxElements  = 10_000

@@ -24,8 +24,8 @@ var ErrGenerated = errors.New("it comes from a module or from for_each")
 // Edit returns an error if the sources cannot be parsed or have no cluster block, if want has a new sensitive value, or
 // if a changed block is generated (ErrGenerated).
 //
-// The caller must evaluate the result. It can differ from want if a default depends on a changed value, in which case a
-// second Edit completes the change, or if a changed value is set outside of the sources.
+// The caller must evaluate the result, which can differ from want in two cases. A default may depend on a changed
+// value; a second Edit then completes the change. Or a changed value may be set outside of the sources.
 func Edit(sources []Source, have, want *spec.Cluster) ([]Source, error) {
 	e := editor{files: map[string]*file{}, edits: map[string][]edit{}, expanded: map[*hclsyntax.Block]bool{}}
 	var cluster []*hclsyntax.Block
@@ -75,7 +75,8 @@ type edit struct {
 	text     string
 }
 
-// applyEdits returns the edited text. If text is formatted, so is the result; otherwise only its new lines are.
+// applyEdits returns the edited text. If text was in the canonical layout, the whole result is formatted; otherwise
+// only the edited lines are.
 func applyEdits(text []byte, edits []edit) []byte {
 	slices.SortStableFunc(edits, func(a, b edit) int { return a.from - b.from })
 	var out []byte
@@ -97,7 +98,7 @@ func applyEdits(text []byte, edits []edit) []byte {
 		return hclwrite.Format(out)
 	}
 	lines := slices.Collect(bytes.Lines(out))
-	for i, line := range slices.Collect(bytes.Lines(hclwrite.Format(out))) { // it changes only spaces within lines
+	for i, line := range slices.Collect(bytes.Lines(hclwrite.Format(out))) { // Format changes only spaces within lines
 		if written[i] && i < len(lines) {
 			lines[i] = line
 		}
@@ -294,7 +295,7 @@ func isComment(line []byte) bool {
 	return bytes.HasPrefix(line, []byte("#")) || bytes.HasPrefix(line, []byte("//"))
 }
 
-// lineStart returns the offset of the line that contains an offset, and lineEnd that of the next line.
+// lineStart returns the offset of the start of the line that contains at. lineEnd returns the start of the next line.
 func lineStart(text []byte, at int) int { return bytes.LastIndexByte(text[:at], '\n') + 1 }
 
 func lineEnd(text []byte, at int) int {

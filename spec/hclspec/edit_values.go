@@ -55,7 +55,7 @@ type piece struct {
 }
 
 // expression returns the new text of a value. The argument written is nil if the source lacks the attribute, and have
-// is nil if the old encoding does.
+// is nil if the old encoding lacks it.
 func (e *editor) expression(written, have, want *hclsyntax.Attribute) (string, error) {
 	wanted, isMap, isCollection := elementsOf(want.Expr)
 	if isCollection && written != nil && have != nil {
@@ -101,8 +101,8 @@ func (e *editor) mapPieces(written, have, want []element) (pieces []piece) {
 	return pieces
 }
 
-// listPieces returns the elements of want. It reuses the source text of those that have also contains, in the same
-// order.
+// listPieces returns the elements of want. If an element also occurs in have, in the same relative order, its source
+// text is reused.
 func (e *editor) listPieces(written, have, want []element) (pieces []piece) {
 	next := 0
 	for i, old := range have {

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// localValues computes the local values and calls the modules of a scope, each after those that it refers to.
+// localValues computes the local values and calls the modules of a scope, in dependency order.
 type localValues struct {
 	r     *reader
 	attrs map[string]*hclsyntax.Attribute

@@ -43,8 +43,8 @@ type attribute struct {
 	example string
 	// alwaysWritten is set for an optional attribute that is written even if it has its default value.
 	alwaysWritten bool
-	// checkElement is called for each element of a list or map, and check for a valid value that is not null. Both may
-	// be nil.
+	// checkElement is called for each element of a list or map. check is called if the attribute has a valid value that
+	// is not null. Both may be nil.
 	checkElement elementCheck
 	check        func(b *block, name string)
 }
@@ -143,7 +143,8 @@ func (a attribute) write(w writer, byDefault member) {
 	}
 }
 
-// implicitBlock is a block whose attributes have their defaults if it is absent. It is written if one of them is.
+// implicitBlock is a block whose attributes have their defaults if the block is absent. The block is written only if at
+// least one of its attributes must be written.
 type implicitBlock struct {
 	kind       string
 	attributes []member

@@ -23,7 +23,7 @@ func nearest(name string, candidates []string) string {
 	return best
 }
 
-// blockSynonyms maps terms that PostgreSQL and other tools use to the block type that has the same purpose.
+// blockSynonyms maps terms from PostgreSQL and other tools to the block type with the same purpose.
 var blockSynonyms = map[string]string{
 	"primary": "node", "standby": "node", "replica": "node", "server": "node", "instance": "node", "member": "node",
 	"user": "role", "group": "role", "db": "database", "pgbouncer": "pooler", "replication_slot": "slot",

@@ -24,10 +24,10 @@ type Result struct {
 	Cluster     *spec.Cluster `json:"cluster,omitempty"`
 	Diagnostics Diagnostics   `json:"diagnostics,omitempty"`
 	// Variables are the values of the spec's variables by name, as HCL expressions. A value that may be a secret is
-	// [spec.Mask]. It is nil if Cluster is.
+	// [spec.Mask]. Variables is nil if Cluster is nil.
 	Variables map[string]string `json:"variables,omitempty"`
-	// SourceVarFiles are the var_files of the source block. They are set despite errors, such as variables that have no
-	// value without these files.
+	// SourceVarFiles are the var_files of the source block. They are set even if there are errors, because an error may
+	// be a variable whose value is in one of these files.
 	SourceVarFiles []string `json:"source_var_files,omitempty"`
 	// Positions maps the title of each of [spec.Cluster.Objects] to its position, as "file:line:column". A grant has
 	// the position of its database.
@@ -94,7 +94,7 @@ func (r *reader) checkTopLevel(sources []Source, title string, allowed []string)
 	}
 }
 
-// mergeAndRead reads the cluster blocks of all files and modules as one. Those of modules come first.
+// mergeAndRead reads the cluster blocks of all files and modules as one block. The blocks of modules come first.
 func (r *reader) mergeAndRead(blocks []*hclsyntax.Block, sources []Source) *spec.Cluster {
 	blocks = slices.DeleteFunc(blocks, func(b *hclsyntax.Block) bool {
 		if len(b.Labels) == 1 {

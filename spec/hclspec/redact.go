@@ -60,8 +60,8 @@ func WithoutSensitiveDefaults(text []byte) []byte {
 	return text
 }
 
-// WithSensitiveDefaults reverses WithoutSensitiveDefaults, with the defaults that the variables of the same names have
-// in the file from. It returns text unchanged if either cannot be parsed.
+// WithSensitiveDefaults reverses WithoutSensitiveDefaults. It takes each omitted default from the variable of the same
+// name in from, which is the text of another spec file. It returns text unchanged if either text cannot be parsed.
 func WithSensitiveDefaults(text, from []byte) []byte {
 	stored, local := newFile(Source{Text: text}), newFile(Source{Text: from})
 	if stored.parse().HasErrors() || local.parse().HasErrors() {

@@ -51,8 +51,8 @@ func (r *reader) context(expr hclsyntax.Expression) *hcl.EvalContext {
 	return ctx
 }
 
-// eval evaluates an expression. Ok is false if eval has reported an error, or if the value depends on an expression
-// that had one.
+// eval evaluates an expression. Ok is false if eval has reported an error, or if the value depends on another
+// expression that had an error.
 func (r *reader) eval(expr hclsyntax.Expression) (v cty.Value, ok bool) {
 	if !r.checkReferences(expr) {
 		return cty.DynamicVal, false

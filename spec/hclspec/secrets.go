@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// noteSensitive records whether a part of the spec comes from a sensitive variable and must not be shown. A list or map
-// is not sensitive if only one of its elements is.
+// noteSensitive records whether a part of the spec comes from a sensitive variable and must not be shown. A sensitive
+// element does not make its whole list or map sensitive.
 func (r *reader) noteSensitive(path string, v cty.Value) {
 	if bare, _ := v.Unmark(); v.HasMark(sensitive) && !bare.IsNull() && !isEmpty(bare) {
 		r.sourceMap.sensitive[path] = true
@@ -22,8 +22,8 @@ func (r *reader) noteSensitive(path string, v cty.Value) {
 
 func isEmpty(v cty.Value) bool { return v.IsKnown() && v.CanIterateElements() && v.LengthInt() == 0 }
 
-// markSensitive returns the spec with a mark on each value that comes from a sensitive variable. It reports such a
-// variable in any other attribute, because status, events or metrics would show its value.
+// markSensitive returns the spec with a mark on each spec.Value that comes from a sensitive variable. A sensitive
+// variable in any other attribute is reported as an error, because status, events or metrics would show its value.
 func (r *reader) markSensitive(c *spec.Cluster) *spec.Cluster {
 	unmarked := map[string]bool{} // the paths in lower case, as spec.Value has them
 	for path := range r.sourceMap.sensitive {
@@ -73,8 +73,8 @@ func (b *block) rejectPublicSecret(path string, at hcl.Range, name string, v cty
 		name)
 }
 
-// rejectReadableSecret rejects a possible secret in a URL or command. Viewers can read the spec, and unlike a
-// parameter, such a secret can be kept in a file instead.
+// rejectReadableSecret rejects a possible secret in a URL or command, because viewers can read the spec. Unlike a
+// secret in a parameter, such a secret can be kept in a file on the hosts instead.
 func (b *block) rejectReadableSecret(path string, at hcl.Range, name, hint string, v cty.Value) {
 	if !v.HasMarkDeep(private) && !v.HasMarkDeep(sensitive) {
 		return

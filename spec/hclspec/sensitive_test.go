@@ -74,7 +74,7 @@ func TestValuesFromSensitiveVariablesAreMarked(t *testing.T) {
 func TestTheStoredSourceHasNoSensitiveDefault(t *testing.T) {
 	text := hclspec.WithoutSensitiveDefaults([]byte(sensitiveSpec))
 	if strings.Contains(string(text), "MARKER") || !strings.Contains(string(text), `"8MB"`) {
-		t.Errorf("got:\n%s", text)
+		t.Errorf("want only the default that is not sensitive, got:\n%s", text)
 	}
 	options := hclspec.Options{Vars: map[string]string{"key": "x", "map": "{}"}}
 	if _, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "cluster.hcl", Text: text}}, options); diagnostics.HasErrors() {
@@ -84,6 +84,6 @@ func TestTheStoredSourceHasNoSensitiveDefault(t *testing.T) {
 
 func TestASourceThatCannotBeSearchedForDefaultsIsDropped(t *testing.T) {
 	if text := hclspec.WithoutSensitiveDefaults([]byte("{" + sensitiveSpec)); text != nil {
-		t.Errorf("got:\n%s", text)
+		t.Errorf("want nil, got:\n%s", text)
 	}
 }

@@ -65,7 +65,7 @@ func (f *file) checkBounds() hcl.Diagnostics {
 	}
 	brackets := bytes.Count(f.Text, []byte("{")) + bytes.Count(f.Text, []byte("[")) + bytes.Count(f.Text, []byte("("))
 	if brackets <= maxNesting && len(f.Text) <= maxOperators {
-		return nil // lexing dominates the parse time
+		return nil // too small to exceed the limits; skip lexing, which dominates the parse time
 	}
 	tokens, _ := hclsyntax.LexConfig(f.Text, f.Name, hcl.InitialPos)
 	depth, operators := 0, 0

@@ -52,7 +52,7 @@ func ReplaceableReason(program string, user uint32) string {
 }
 
 func writableBy(name string, user uint32) string {
-	innermost := true // a sticky bit does not protect the first path, only its parents
+	innermost := true // a sticky bit makes a writable parent safe, but not the initial path
 	for {
 		info, err := os.Lstat(name)
 		if err != nil {
@@ -169,8 +169,8 @@ func (h Host) ReadToken(name string) (string, error) {
 }
 
 // CheckCommand returns an error if the policy does not allow a spec to run an executable as PostgreSQL's user.
-// Unrestricted does not apply to a witness: on a data node the spec's author already has that user's privileges, but on
-// a witness the spec runs no other code.
+// Unrestricted does not apply to a witness. On a data node, the spec's author can already run code as that user through
+// PostgreSQL; on a witness, a command is the only way for a spec to run code.
 func (h Host) CheckCommand(program string, witness bool) error {
 	if h.Unrestricted && !witness {
 		return nil

@@ -130,7 +130,8 @@ func (d *disk) read(path string) ([]byte, error) {
 	return text, err
 }
 
-// include reads a file for file(): one inside the root, or in a directory of the spec's files or below.
+// include reads a file for the function file(). The file must be inside the root, or inside a directory that contains
+// one of the spec's files.
 func (d *disk) include(path string) ([]byte, error) {
 	if d.included[path] = true; len(d.included) > maxIncluded {
 		return nil, denied(path, "the spec reads too many files")
@@ -270,7 +271,7 @@ func onlyRootMayRead(info fs.FileInfo) bool {
 	return ok && owner.Uid == 0 && !group && info.Mode()&0o004 == 0
 }
 
-// isInside reports whether path, after following symbolic links, is in its own directory or below.
+// isInside reports whether path, after following symbolic links, stays inside its parent directory.
 func isInside(path string, info fs.FileInfo) bool {
 	root, err := os.OpenRoot(filepath.Dir(path))
 	if err != nil {

@@ -102,8 +102,8 @@ func (e *Evaluator) Evaluate(ctx context.Context, sources []hclspec.Source, opts
 	return e.last.response.Result, e.last.err
 }
 
-// validFor reports whether the cached result is valid for request, that is, whether all inputs are unchanged. A watched
-// file is read every few seconds and rarely changes.
+// validFor reports whether the cached result is valid for request, that is, whether all inputs are unchanged. The cache
+// pays off because a watched spec file is read every few seconds and rarely changes.
 func (e *evaluation) validFor(request [sha256.Size]byte, opts hclspec.Options) bool {
 	if e.request != request || e.err != nil && time.Now().After(e.retryAt) {
 		return false
@@ -251,7 +251,7 @@ func ServeEvaluation(stdin io.Reader, stdout io.Writer) int {
 	if err != nil {
 		response.Error = err.Error()
 	}
-	// After an error the evaluation continues and may still use out.
+	// Use a new encoder, because after an error the evaluation's goroutine keeps running and may still use out.
 	if json.NewEncoder(stdout).Encode(response) != nil {
 		return 1
 	}

@@ -66,7 +66,7 @@ func TestExpensiveSpecFailsInSubprocess(t *testing.T) {
 			_, _, err := specfile.Load(t.Context(), []string{path}, opts)
 			t.Logf("%s: %v", time.Since(began).Round(time.Millisecond), err)
 			if !errors.Is(err, specfile.ErrTooExpensive) {
-				t.Errorf("%v", err)
+				t.Errorf("got %v, want ErrTooExpensive", err)
 			}
 			command := opts.Evaluator.Command
 			opts.Evaluator.Command = []string{"/nonexistent"} // another evaluation would fail with another error
@@ -125,7 +125,7 @@ func TestNamedPipeDoesNotBlockLoad(t *testing.T) {
 	}
 	_, diagnostics, err := specfile.Load(t.Context(), []string{filepath.Join(dir, "cluster.hcl")}, specfile.Options{})
 	if err != nil || !strings.Contains(diagnostics.Error(), "not a regular file") {
-		t.Errorf("%v %s", err, diagnostics.Error())
+		t.Errorf("got %v and %q, want a diagnostic that the pipe is not a regular file", err, diagnostics.Error())
 	}
 	if _, _, err := specfile.Load(t.Context(), []string{pipe}, specfile.Options{Guarded: true}); err == nil ||
 		!strings.Contains(err.Error(), "not a regular file") {

@@ -37,8 +37,9 @@ type Options struct {
 	// Overlay replaces the text of files of the spec, by [hclspec.Source.Name], to evaluate an edit before it is saved.
 	Overlay map[string][]byte
 	// SourceVarFiles replaces the var_files of the spec's source block if those are not literal strings, and so cannot
-	// be known before the evaluation. Either list is relative to Root, is read before VarFiles, and is ignored without
-	// Root. If it is nil and the load is not Confined, a first evaluation computes the list.
+	// be known before the evaluation. The paths in either list are relative to Root. The files are read before
+	// VarFiles, and are ignored without Root. If SourceVarFiles is nil and the load is not Confined, a first evaluation
+	// computes the list.
 	SourceVarFiles []string
 	// Stdin is read for the path "-". If it is nil, that path is an error.
 	Stdin io.Reader
