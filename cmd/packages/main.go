@@ -26,8 +26,8 @@ func main() {
 	}
 }
 
-// write fills dir/man and dir/completions. date is the commit time in RFC 3339 format, so that the output is
-// reproducible.
+// write generates the files in dir/man and dir/completions. date is in RFC 3339 format. It should be the commit time,
+// so that the output is reproducible.
 func write(dir, version, date string) error {
 	day, err := time.Parse(time.RFC3339, date)
 	if err != nil {

@@ -127,7 +127,7 @@ func TestLinksResolve(t *testing.T) {
 	}
 }
 
-// An HCL block is a spec, or a fragment to which the required parts are added.
+// An HCL block is a complete spec or a fragment. The test adds the required parts to a fragment.
 func TestSpecsInPagesAreValid(t *testing.T) {
 	for _, p := range pages(t) {
 		for i, b := range p.blocks {
@@ -246,7 +246,7 @@ func checkCall(t *testing.T, call []string, helps map[string]string) string {
 		}
 	}
 	help, usage := "", ""
-	// The longest prefix of names that has its own help is the command. The remaining names are arguments.
+	// The command is the longest prefix of names that has its own help text. The remaining names are arguments.
 	for n := min(2, len(names)); n >= 0; n-- {
 		key := strings.Join(append([]string{call[0]}, names[:n]...), " ")
 		if _, known := helps[key]; !known {
@@ -316,7 +316,7 @@ func TestCheckCallRejects(t *testing.T) {
 	}
 }
 
-// The headings of troubleshoot.md quote messages. Each must occur in a string literal of the code.
+// The headings of troubleshoot.md quote messages. Each message must occur in a string literal of the code.
 func TestQuotedMessagesExist(t *testing.T) {
 	output := literals(t)
 	all := pages(t)

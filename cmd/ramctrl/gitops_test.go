@@ -54,7 +54,7 @@ func TestTheGitOpsExampleWorksAsARepository(t *testing.T) {
 	}
 }
 
-func TestTheCommandsOfTheGitOpsPipelinesExist(t *testing.T) {
+func TestGitOpsPipelineCommandsExist(t *testing.T) {
 	helps := map[string]string{}
 	for _, name := range []string{".github/workflows/plan.yml", ".github/workflows/deploy.yml", ".gitlab-ci.yml"} {
 		text, err := os.ReadFile(filepath.Join(gitopsExample, name))

@@ -30,8 +30,8 @@ func (w *world) disconnect(node string) {
 	w.Observed.Nodes[w.Record.Primary] = view
 }
 
-// change makes the simulated cluster deviate from its spec. The argument uses the scripts' notation, with fields
-// separated by colons.
+// change makes the simulated cluster deviate from its spec. The argument has the form VERB=NODE. Some verbs take more
+// fields after NODE, separated by colons.
 func (w *world) change(what string) error {
 	verb, rest, _ := strings.Cut(what, "=")
 	parts := strings.Split(rest, ":")
@@ -100,8 +100,9 @@ func (w *world) loseSlot(node string) error {
 	return fmt.Errorf("the primary has no slot for %q", node)
 }
 
-// observe writes the state of a cluster that has converged to a spec, with the changes applied. If the first change is
-// "fresh", no spec has been accepted; with "joined=FILE", the nodes of another spec have joined.
+// observe writes to out the state of a cluster that has converged to the spec at path, and has then undergone the
+// changes. If the first change is "fresh", the cluster has not accepted any spec. The change "joined=FILE" makes the
+// nodes of the spec in FILE join the cluster.
 func observe(out, path string, changes []string) error {
 	c, err := loadSpec(path)
 	if err != nil {

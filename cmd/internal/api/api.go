@@ -72,7 +72,7 @@ type RunResponse struct {
 	Run state.Run `json:"run"`
 	// Elapsed is the duration of the run so far, by the leader's clock.
 	Elapsed time.Duration `json:"elapsed_ns"`
-	// StepElapsed is the same for each step, in the order of Run.Steps.
+	// StepElapsed is the duration of each step so far, in the order of Run.Steps.
 	StepElapsed []time.Duration `json:"step_elapsed_ns"`
 	// StepNumbers contains the number of each step, in the order of Run.Steps. It is set only for an operation, whose
 	// steps are selected from runs. The steps of a run are numbered from 1, as in its plan.

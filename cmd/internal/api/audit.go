@@ -54,7 +54,8 @@ type AuditResponse struct {
 	More bool `json:"more,omitempty"`
 	// Missing maps each node whose log could not be read to the reason.
 	Missing map[string]string `json:"missing,omitempty"`
-	// Latest is the time of each node's latest entry. Send it as the parameter latest to get subsequent entries.
+	// Latest is the time of each node's latest entry. To get subsequent entries, send each time as the query parameter
+	// latest=NODE=TIME.
 	Latest map[string]time.Time `json:"latest"`
 }
 

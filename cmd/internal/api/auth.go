@@ -30,8 +30,8 @@ func clientIn(ctx context.Context) *client {
 	return &client{}
 }
 
-// setAuthor prefixes the request's By field, which is unverified, with the name of the token. The result appears in
-// events and in the spec history.
+// setAuthor prefixes the request's By field, which is unverified, with the name of the token. The combined value, such
+// as "ci (ann@desk)", appears in events and in the spec history.
 func (c *client) setAuthor(request any) {
 	v := reflect.ValueOf(request).Elem()
 	if v.Kind() != reflect.Struct || c.Token == "" {
@@ -55,9 +55,9 @@ func HasToken(r *http.Request) bool {
 	return r.Header.Get("Authorization") != "" || err == nil && WantsStream(r)
 }
 
-// SecretIn returns the secret part of a request's token, or "" if there is none. The part that identifies the CA is
-// used only by clients. A cookie is accepted only for the event stream: other sites can make a browser send it, but
-// cannot read the response.
+// SecretIn returns the secret part of a request's token, or "" if there is none. The other part of a token identifies
+// the cluster's CA, and only clients use it. A cookie is accepted only for the event stream, which changes nothing:
+// another site can make a browser send the cookie, but cannot read the response.
 func SecretIn(r *http.Request) string {
 	token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	if cookie, err := r.Cookie(TokenCookie); !ok && err == nil && WantsStream(r) {

@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Backend executes requests. Routes maps each request to a method and determines the node on which it runs. Errors are
-// mapped to status codes by HTTPStatus.
+// Backend executes requests. Routes maps each request to a method, and determines the node on which that method runs.
+// HTTPStatus maps errors to status codes.
 type Backend interface {
 	Status(ctx context.Context) (status.Status, error)
 	Nodes(ctx context.Context) ([]NodeInfo, error)
@@ -32,8 +32,8 @@ type Backend interface {
 	Drift(ctx context.Context) ([]status.NodeDrift, error)
 	History(ctx context.Context) ([]state.Revision, error)
 	Revision(ctx context.Context, number uint64) (state.Revision, error)
-	// Events returns at most limit events that follow number after, or the latest ones if after
-	// is zero. If there are none, it waits up to wait for one.
+	// Events returns at most limit events whose numbers are greater than after, or the latest events if after is zero.
+	// If there are no such events, it blocks until one occurs or the duration wait has passed.
 	Events(ctx context.Context, after uint64, limit int, wait time.Duration) (EventsResponse, error)
 	Operations(ctx context.Context) ([]state.Operation, error)
 	Operation(ctx context.Context, id uint64) (OperationResponse, error)
@@ -57,7 +57,7 @@ type Backend interface {
 
 	// RevisionDiff returns the difference between two revisions.
 	RevisionDiff(ctx context.Context, from, to uint64) (RevisionDiff, error)
-	// Source and the methods below it fail with status 409 if the cluster follows no Git source.
+	// Source, CommitStatus and the four methods that follow them fail with status 409 if the cluster has no Git source.
 	Source(ctx context.Context) (SourceResponse, error)
 	CommitStatus(ctx context.Context, commit string) (gitsync.CommitStatus, error)
 	SyncSource(ctx context.Context, r SyncSourceRequest) error

@@ -147,8 +147,8 @@ func body[In, Out any](f func(Backend, context.Context, In) (Out, error)) bindin
 	return o
 }
 
-// decodeBody decodes a JSON request body into the struct that in points to, and adds the name of the token to its field
-// By. An empty body sets no other field.
+// decodeBody decodes a JSON request body into the struct that in points to, and adds the name of the token to the
+// struct's By field. If the body is empty, only By is set.
 func decodeBody(r *http.Request, in any) error {
 	if sent := r.Header.Get("Content-Type"); sent != "" {
 		if kind, _, err := mime.ParseMediaType(sent); err != nil || kind != "application/json" {
@@ -223,7 +223,7 @@ func preflight(b Backend, r *http.Request) (failover.Preview, error) {
 	return b.Preflight(r.Context(), kind, request)
 }
 
-// latestDecision, in place of an event number in a path, selects the latest choice of a primary, or the one in
+// latestDecision can replace the event number in a path. It selects the latest choice of a primary, or the choice in
 // progress.
 const latestDecision = "latest"
 

@@ -29,10 +29,11 @@ type ClientConfig struct {
 	// Addrs are the addresses of the cluster's nodes in order of preference, as host:port or http URLs. At least one is
 	// required.
 	Addrs []string
-	// Token is the bearer token; it may be empty. If it identifies the cluster's CA, it is sent only to servers that
+	// Token is the bearer token; it may be empty. A token that identifies the cluster's CA is sent only to servers that
 	// are verified against that CA.
 	Token string
-	// CurrentToken is called when the cluster rejects the token, which may have been rotated. It may be nil.
+	// CurrentToken reloads the token, which may have been rotated. It is called when the cluster rejects the token, or
+	// when no server can be verified against the token's CA. It may be nil.
 	CurrentToken func() (string, error)
 	// RetryFor is how long an idempotent request is retried while the cluster has no leader, as during an election. If
 	// it is zero, each address is tried once.
@@ -51,7 +52,7 @@ type ClientConfig struct {
 // responded.
 type Client struct {
 	config ClientConfig
-	addrs  []string // host:port of each
+	addrs  []string // each in the form host:port
 
 	mu   sync.Mutex // guards the fields below
 	last int        // index of the address that responded last

@@ -21,8 +21,8 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// hosts is a transport to several ramds, by host:port. It records which ones received requests. A host with a nil
-// response hangs.
+// hosts is a transport that simulates several ramds, keyed by host:port. It records which hosts received requests. A
+// host with a nil response hangs.
 type hosts struct {
 	responses map[string]func() (*http.Response, error)
 	requested []string
@@ -78,7 +78,7 @@ func (h *hosts) client(t *testing.T, timeout time.Duration) *Client {
 	return c
 }
 
-func TestClientTriesAnotherAddressOnlyIfThatIsSafe(t *testing.T) {
+func TestClientRetriesOnlyWhenSafe(t *testing.T) {
 	ok := respond(200, RunStarted{Run: 1}, "")
 	noLeader := respond(503, nil, "there is no leader")
 	read := func(c *Client) error { _, err := c.Status(context.Background()); return err }
@@ -128,7 +128,7 @@ func TestClientReloadsARotatedToken(t *testing.T) {
 	c := h.client(t, 0)
 	c.config.CurrentToken = func() (string, error) { return token, nil }
 	if _, err := c.Status(t.Context()); !errors.Is(err, ErrUnauthorized) {
-		t.Errorf("with a wrong token: %v", err)
+		t.Errorf("with a wrong token: got %v, want ErrUnauthorized", err)
 	}
 	token, h.responses[hostA] = "new", func() (*http.Response, error) {
 		if c.auth.token == "new" {
@@ -141,7 +141,7 @@ func TestClientReloadsARotatedToken(t *testing.T) {
 	}
 }
 
-func TestAddressesWithTheSameReasonAreNamedTogether(t *testing.T) {
+func TestUnreachableErrorGroupsAddresses(t *testing.T) {
 	untrusted := fails(&transport.AuthenticationError{Wanted: "a ramd of the cluster", Err: errors.New("it has no certificate")})
 	_, err := twoHosts(untrusted, untrusted).client(t, 0).Status(t.Context())
 	want := "could not reach any ramd of this cluster (10.0.0.11:8080, 10.0.0.12:8080: could not verify that the server is a ramd of the cluster: it has no certificate)"

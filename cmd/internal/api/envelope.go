@@ -50,7 +50,8 @@ func Errorf(status int, format string, args ...any) error {
 	return &Error{Status: status, Message: fmt.Sprintf(format, args...)}
 }
 
-// HTTPStatus returns the HTTP status for err: that of an *Error, 200 for nil, and 500 for an unknown error.
+// HTTPStatus returns the HTTP status for err. It is 200 for nil, the Status field for an *Error, and 500 for an unknown
+// error.
 func HTTPStatus(err error) int {
 	var e *Error
 	switch {
@@ -89,7 +90,8 @@ var statusCodes = map[int]state.Code{
 	http.StatusServiceUnavailable:    state.CodeUnavailable,
 }
 
-// CodeOf returns the code of a non-nil error: its own if it has one, otherwise that of its HTTP status.
+// CodeOf returns the code of a non-nil error. If the error has no specific code, CodeOf returns the default code for
+// its HTTP status.
 func CodeOf(err error) state.Code {
 	var e *Error
 	switch {

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestTheCodeOfAnErrorReachesTheClient(t *testing.T) {
+func TestErrorCodeRoundTrip(t *testing.T) {
 	for want, sent := range map[state.Code]error{
 		"paused":         fmt.Errorf("apply: %w", Conflictf(state.CodePaused, "the cluster is paused")),
 		"conflict":       Errorf(http.StatusConflict, "no"),

@@ -81,7 +81,7 @@ type attemptError struct {
 
 func (e *attemptError) Error() string { return e.addr + ": " + e.reason() }
 
-// sent reports whether the request may have reached the server. Otherwise it had no effect.
+// sent reports whether the request may have reached the server. A request that was not sent had no effect.
 func (e *attemptError) sent() bool {
 	op, ok := errors.AsType[*net.OpError](e.err)
 	return !(ok && op.Op == "dial") && !e.unverified()

@@ -8,6 +8,6 @@ import (
 func TestEventRangeAcceptsEveryEventNumber(t *testing.T) {
 	after, limit, err := EventRange(url.Values{"after": {"4294967296"}, "limit": {"5"}})
 	if after != 1<<32 || limit != 5 || err != nil {
-		t.Errorf("got %d, %d, %v", after, limit, err)
+		t.Errorf("EventRange = %d, %d, %v; want 4294967296, 5, nil", after, limit, err)
 	}
 }

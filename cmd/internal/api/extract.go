@@ -56,8 +56,9 @@ type ExtractResponse struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// Names returns the object to extract and the one to create, which is zero for a dump. database is the default for
-// Database. It returns an error if the fields contradict each other or a name is invalid.
+// Names returns the name of the object to extract and the name of the object to create. For a dump, the second name is
+// zero. database is the default for r.Database. Names returns an error if the fields contradict each other or a name is
+// invalid.
 func (r ExtractRequest) Names(database string) (object, as pg.ObjectName, err error) {
 	switch {
 	case r.Table == "" && r.Schema == "" && r.Database == "":
@@ -87,7 +88,8 @@ func (r ExtractRequest) Names(database string) (object, as pg.ObjectName, err er
 	return object, as, err
 }
 
-// rename parses the name of an object of the requested kind. Omitted qualifiers are those of from.
+// rename parses text as the name of a table, schema or database, whichever the request extracts. Qualifiers that text
+// omits are copied from the argument from.
 func (r ExtractRequest) rename(from pg.ObjectName, text string) (to pg.ObjectName, err error) {
 	names := []string{text}
 	if r.Table != "" || r.Schema != "" {
@@ -127,7 +129,7 @@ type DumpChunk struct {
 }
 
 // MaxDumpChunk is the maximum size of a DumpChunk in bytes. After base64 encoding, a chunk still fits in a response
-// between members.
+// from one ramd to another.
 const MaxDumpChunk = 8 << 20
 
 // DeleteDumpRequest deletes the dump of an extraction.

@@ -59,7 +59,7 @@ type DecisionResponse struct {
 	Began *state.Event `json:"began,omitempty"`
 }
 
-// check returns an error if the request is scheduled but is not a lossless switchover.
+// check returns an error if At is set in a request for a failover, or together with AcceptLoss.
 func (r FailoverRequest) check(kind state.FailoverKind) error {
 	switch {
 	case r.At.IsZero():

@@ -19,9 +19,9 @@ const ClientHeader = "X-Ram-Client"
 // ErrLeaderChanged rejects a request that had no effect because the leader changed. Clients retry it.
 var ErrLeaderChanged = Errorf(http.StatusMisdirectedRequest, "the Raft leader changed and the request had no effect: retry it")
 
-// ForwardToLeader forwards requests to the leader, or passes them to next if this node is or becomes the leader.
-// Without a leader it responds with status 503. A request that another node forwarded to a previous leader gets 421,
-// which clients retry.
+// ForwardToLeader returns a handler that forwards requests to the leader, or passes them to next if this node is or
+// becomes the leader. If there is no leader, the handler responds with status 503. If another node forwarded the
+// request and this node is no longer the leader, the status is 421, which clients retry.
 func ForwardToLeader(f Forwarder, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {

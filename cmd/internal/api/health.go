@@ -77,7 +77,7 @@ type Health struct {
 // IsReady reports whether the node accepts connections. A witness, which runs no PostgreSQL, is always ready.
 func (h Health) IsReady() bool { return h.Running || h.Role == state.RoleWitness }
 
-// IsHealthy reports whether the node is ready and has no critical problem. The role checks do not require this: no
-// other node would accept the writes of a primary whose disk is full, and a load balancer would close sessions that can
-// still read or free disk space.
+// IsHealthy reports whether the node is ready and has no critical problem. The load balancer checks for a role, such as
+// /primary, do not require a healthy node. If the primary's disk is full, no other node would accept writes, and a
+// failed check would close sessions that can still read or free disk space.
 func (h Health) IsHealthy() bool { return h.IsReady() && h.Reason == "" }

@@ -29,7 +29,8 @@ func (n *NodeRef) UnmarshalJSON(text []byte) error {
 // AddNodeRequest adds a node in a new revision of the spec.
 type AddNodeRequest struct {
 	// Node is the number or the name of the new node. Given a number, such as 4, the node is named after the first
-	// label of the hostname if that is a valid name, and node4 otherwise. Given a name, it gets the next number.
+	// label of the hostname. If that label is not a valid name, the node is named node4. Given a name, the node gets
+	// the next number.
 	Node     NodeRef `json:"node_id"`
 	Hostname string  `json:"hostname,omitempty"`
 	// Address is the address at which the other nodes reach the new node. It defaults to the hostname.

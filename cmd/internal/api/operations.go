@@ -15,8 +15,8 @@ type OperationResponse struct {
 	Operation state.Operation `json:"operation"`
 	// Elapsed is the duration of the operation so far, by the leader's clock.
 	Elapsed time.Duration `json:"elapsed_ns"`
-	// Progress contains the completed and remaining steps of the operation. They may belong to several runs, so
-	// Progress.Run has only its Steps, and its Window while the operation waits for a maintenance window.
+	// Progress contains the completed and remaining steps of the operation. The steps may belong to several runs, so
+	// only Steps is set in Progress.Run. Window is also set while the operation waits for a maintenance window.
 	Progress RunResponse `json:"progress"`
 }
 

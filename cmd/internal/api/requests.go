@@ -38,9 +38,9 @@ func (c *Client) Status(ctx context.Context) (status.Status, error) {
 	return get[status.Status](ctx, c, "/status")
 }
 
-// StatusWithQuorum queries all addresses concurrently, because the preferred node may be partitioned. It returns the
-// first status that reports a quorum, and makes that node the preferred one. It returns false if there is none before
-// ctx is done.
+// StatusWithQuorum queries all addresses concurrently, because the node that responded last may be partitioned. It
+// returns the first status that reports a quorum, and sends later requests to that node first. It returns false if no
+// node reports a quorum before ctx is done.
 func (c *Client) StatusWithQuorum(ctx context.Context) (s status.Status, ok bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -126,8 +126,8 @@ func (c *Client) LatestEvents(ctx context.Context, limit int) (EventsResponse, e
 	return getQuery[EventsResponse](ctx, c, "/events", url.Values{"limit": {strconv.Itoa(limit)}})
 }
 
-// EventsAfter returns the events that follow the one numbered after. If there are none, the
-// server waits up to wait for one.
+// EventsAfter returns at most limit events whose numbers are greater than after. If there are none, the server blocks
+// until an event occurs or the duration wait has passed.
 func (c *Client) EventsAfter(ctx context.Context, after uint64, limit int, wait time.Duration) (out EventsResponse, err error) {
 	query := url.Values{"after": {strconv.FormatUint(after, 10)}, "limit": {strconv.Itoa(limit)}, "wait": {wait.String()}}
 	err = c.do(ctx, call{method: http.MethodGet, path: "/events", query: query.Encode(), wait: wait}, &out)

@@ -19,14 +19,14 @@ const (
 	Public = access.Role("")
 )
 
-// ServedBy identifies the node that handles a request. Any node accepts it.
+// ServedBy identifies the node that handles a request. A client can send the request to any node.
 type ServedBy string
 
 const (
 	// Leader: other nodes forward the request. Without a leader it fails with status 503.
 	Leader ServedBy = "leader"
-	// PreferLeader: without a leader, the receiving node responds from its local state. PostgreSQL keeps running in
-	// that case, and clients still have to find it.
+	// PreferLeader is like Leader, except that the receiving node responds from its local state if there is no leader.
+	// PostgreSQL keeps running in that case, and clients still have to find it.
 	PreferLeader ServedBy = "leader if there is one"
 	// ThisNode: the request is about the node that receives it.
 	ThisNode ServedBy = "this node"
@@ -45,10 +45,10 @@ type Route struct {
 	Summary string
 }
 
-// Routes lists the endpoints for operators. The server's handler, the client, the audit log and README.md use it. The
-// endpoints for load balancers are in package httpapi.
+// Routes lists the endpoints for operators. The server's handler, the client, the audit log and README.md use this
+// table. The endpoints for load balancers are in package httpapi.
 //
-// To add an endpoint, add a method to Backend, a line here and a method to Client; then run "go test
+// To add an endpoint, add a method to Backend, an entry to this table and a method to Client. Then run "go test
 // ./cmd/internal/server/httpapi -update".
 var Routes = []Route{
 	{"GET", "/status", Viewer, PreferLeader, read(Backend.Status), "Return the state of the cluster and of its nodes."},

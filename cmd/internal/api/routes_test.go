@@ -13,7 +13,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Each method of Client is called with examples. Its request and its result type must match a route.
+// The test calls each method of Client with example arguments. The request that the method sends, and the type that it
+// returns, must match a route.
 func TestClientMatchesTheRoutes(t *testing.T) {
 	used := make(map[string]bool)
 	client := reflect.TypeFor[*Client]()
@@ -46,7 +47,7 @@ func TestClientMatchesTheRoutes(t *testing.T) {
 			t.Errorf("Client.%s sends %v, the route takes %v", method.Name, body, r.Request)
 		}
 		if resp := method.Type.Out(0); method.Type.NumOut() == 2 && resp != r.Response {
-			t.Errorf("Client.%s returns %v, the route %v", method.Name, resp, r.Response)
+			t.Errorf("Client.%s returns %v, but the route returns %v", method.Name, resp, r.Response)
 		}
 		for _, name := range sent.query {
 			if !slices.Contains(r.Query, name) {
@@ -134,7 +135,7 @@ func pathExample(r Route) string {
 }
 
 // A client can send a body without Content-Length.
-func TestABodyOfUnknownLengthIsLimited(t *testing.T) {
+func TestDecodeBodyLimitsUnknownLength(t *testing.T) {
 	request := httptest.NewRequest(http.MethodPost, Prefix+"/apply", strings.NewReader(strings.Repeat(" ", MaxBody+1)+"{}"))
 	request.ContentLength = -1
 	if err := decodeBody(request, &ApplyRequest{}); HTTPStatus(err) != http.StatusRequestEntityTooLarge {
@@ -142,7 +143,7 @@ func TestABodyOfUnknownLengthIsLimited(t *testing.T) {
 	}
 }
 
-func TestANodeIsNamedByNumberOrName(t *testing.T) {
+func TestNodeRefUnmarshalJSON(t *testing.T) {
 	for text, want := range map[string]NodeRef{`{"node_id": 4}`: "4", `{"node_id": "4"}`: "4", `{"node_id": "db-4"}`: "db-4", `{}`: "", `{"node_id": 1.5}`: "!", `{"node_id": []}`: "!"} {
 		var in RemoveNodeRequest
 		err := decodeBody(httptest.NewRequest(http.MethodPost, "/", strings.NewReader(text)), &in)

@@ -50,8 +50,8 @@ type ResumeSourceRequest struct {
 type ApproveCommitRequest struct {
 	// Commit is the commit's ID, or at least the first seven digits.
 	Commit string `json:"commit"`
-	// Effects are the effects that the operator reviewed. The request is rejected if the commit has others. If they are
-	// omitted, the effects in the source's status are approved.
+	// Effects are the effects that the operator reviewed. The request is rejected if the commit has other effects. If
+	// the field is omitted, the effects in the source's status are approved.
 	Effects []string `json:"effects,omitempty"`
 	By      string   `json:"by,omitempty"`
 }

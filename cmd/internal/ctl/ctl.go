@@ -1,5 +1,5 @@
 // Package ctl implements the root command of ramctrl and the few commands that have no subpackage. A command parses its
-// flags, calls ramd through package api, and writes data to standard output and diagnostics to standard error.
+// flags and calls ramd through package api. It writes data to standard output and diagnostics to standard error.
 package ctl
 
 import (

@@ -6,7 +6,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// activity describes an agent's activity without naming its node, such as "cloning, 412 MB of 1.2 GB".
+// activity describes the long-running action of a node, such as "cloning, 412 MB of 1.2 GB". It does not name the node.
 func activity(a state.Activity) string {
 	return cmp.Or(participles[a.Step], string(a.Step)) + transferred(a)
 }

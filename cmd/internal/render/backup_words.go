@@ -143,7 +143,7 @@ func stored(size, kept pg.Bytes) string {
 	return fmt.Sprintf("%s (%.1f : 1)", kept.Human(), float64(size)/float64(kept))
 }
 
-// ResultVolume formats the size of a job's backup, such as "1.2 GB, 4 MB added" for an incremental one.
+// ResultVolume formats the size of a job's backup. For an incremental backup, the form is "1.2 GB, 4 MB added".
 func ResultVolume(r state.JobResult) string {
 	if r.Added == 0 || r.Added == r.Stored {
 		return Volume(r.Size, r.Stored)

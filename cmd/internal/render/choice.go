@@ -88,7 +88,8 @@ func choiceRule(in state.FailoverInput, chosen string) string {
 	return "synchronous replication was not active: the old primary is dead or its lease has expired"
 }
 
-// disconnectedOf counts the members of a sync set that have promised to accept no more WAL from the old primary.
+// disconnectedOf counts the standbys in s that have disconnected from the old primary and will accept no more WAL from
+// it.
 func disconnectedOf(s state.SyncSet, in state.FailoverInput) int {
 	have := 0
 	for _, n := range in.Nodes {
@@ -99,8 +100,8 @@ func disconnectedOf(s state.SyncSet, in state.FailoverInput) int {
 	return have
 }
 
-// decisionNode is a node with its input to the decision. candidate is nil for an ineligible node, such as the old
-// primary.
+// decisionNode combines the decision about a node with the input on which the decision was based. candidate is nil for
+// an ineligible node, such as the old primary.
 type decisionNode struct {
 	state.NodeDecision
 	candidate *state.Candidate

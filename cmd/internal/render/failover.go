@@ -26,7 +26,7 @@ func statusFailover(out *strings.Builder, s status.Status, style Style) {
 	fmt.Fprintf(out, "%s\n", style.Bad(title))
 	line := func(name, text string) { fmt.Fprintf(out, "    %-12s  %s\n", name, text) }
 	line("old primary", o.OldPrimary)
-	// A standby that has promised has stopped replicating from the old primary.
+	// These standbys have stopped replicating from the old primary.
 	disconnected := fmt.Sprintf("%d of %d standbys", len(o.Disconnected), o.Standbys)
 	if len(o.Disconnected) > 0 {
 		disconnected += ": " + strings.Join(o.Disconnected, ", ")

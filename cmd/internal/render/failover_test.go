@@ -114,7 +114,7 @@ func TestChoiceRuleWhenNoStandbyCouldConfirmACommit(t *testing.T) {
 	}
 }
 
-func TestChoiceWhoseRuleWasNotMet(t *testing.T) {
+func TestChoiceReportsUnmetRule(t *testing.T) {
 	in := state.FailoverInput{
 		Format: 1, Term: 5, Kind: state.KindFailover, AcceptLoss: true, WaitedFor: 6 * time.Second,
 		SyncSets: []state.SyncSet{{K: 1, Members: []string{"b", "c"}}}, OldPrimary: state.OldPrimary{Node: "a"},

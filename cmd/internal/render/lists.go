@@ -85,7 +85,8 @@ func commitOf(r state.Revision) state.Commit {
 	return r.Origin.Commit
 }
 
-// RecentHistory formats the last ten revisions, newest first, for a narrow column. It shows nothing that depends on their specs.
+// RecentHistory formats the last ten revisions, newest first, for a narrow column. Unlike History, it omits the digests
+// of their specs.
 func RecentHistory(revisions []state.Revision, style Style) string {
 	var out strings.Builder
 	for _, r := range slices.Backward(revisions[max(0, len(revisions)-10):]) {

@@ -14,7 +14,8 @@ const (
 	// maxCommentBytes keeps a comment below GitHub's limit of 65,536 characters, the lowest among the supported forges,
 	// and leaves room for a few lines that a pipeline adds.
 	maxCommentBytes = 60_000
-	// maxTableBytes limits the table. maxDetailsBytes limits each plan if there are several.
+	// maxTableBytes limits the size of the table. maxDetailsBytes limits the size of each plan if the comment has
+	// several plans.
 	maxTableBytes   = 20_000
 	maxDetailsBytes = 16_000
 	// noteBytes is reserved for the note about omitted plans.
@@ -23,7 +24,7 @@ const (
 
 // PlansMarkdown formats plans as a comment for a pull request on GitHub, GitLab or Gitea: a summary, a table, and the
 // text of each plan. Failures and destructive plans come first. The output has at most 60,000 bytes and states what it
-// omits. Text from specs appears only as code, so that it cannot add markup, mention users or run quick actions.
+// omits. Text from specs appears only as code, so that it cannot add markup, mention users or run GitLab quick actions.
 func PlansMarkdown(s PlanSet) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "<!-- ramctrl plan -->\n### ramctrl plan\n\n**%s**\n\n", s.summary())
@@ -95,7 +96,8 @@ func markdownDetails(c ClusterPlan, only bool) string {
 	if only || c.urgency() <= 1 {
 		open = " open"
 	}
-	// A diff is highlighted by the sign in the first column, where "!" marks a changed line.
+	// Diff highlighting depends on the sign in the first column, so move each sign there. In a diff, "!" marks a
+	// changed line.
 	text := changeSign.ReplaceAllStringFunc(c.details(Style{}), func(indented string) string {
 		sign := strings.TrimSpace(indented)
 		return strings.Replace(sign, "~", "!", 1) + strings.Repeat(" ", len(indented)-1)

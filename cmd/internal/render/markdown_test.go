@@ -22,7 +22,7 @@ func changedPlan(name string, attributes int, destroys string) render.ClusterPla
 	return render.NewClusterPlan("clusters/"+name, plan)
 }
 
-func TestMarkdownFitsIntoACommentAndKeepsDestructiveSteps(t *testing.T) {
+func TestPlansMarkdownTruncation(t *testing.T) {
 	var many []render.ClusterPlan
 	for i := range 1000 {
 		many = append(many, changedPlan(fmt.Sprint("c", i), 5, ""))

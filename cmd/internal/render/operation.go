@@ -81,8 +81,8 @@ func permits(p state.Phase) string {
 	return cmp.Or(strings.Join(names, ", "), "nothing else")
 }
 
-// OperationWork converts an operation for display by a Progress. The tasks are its steps and the phases that it has
-// entered.
+// OperationWork converts an operation for display by a Progress. The tasks are the operation's steps and the phases
+// that the operation has entered.
 func OperationWork(r api.OperationResponse) Work {
 	o, work := r.Operation, Run(r.Progress)
 	work.Title, work.Counted = o.Title(), false
@@ -111,7 +111,7 @@ func OperationWork(r api.OperationResponse) Work {
 // statusOperations writes one line per operation in progress.
 func statusOperations(out *strings.Builder, s status.Status) {
 	for _, o := range s.Operations {
-		if s.Scheduled == nil || s.Scheduled.ID != o.ID { // statusFailover shows that one
+		if s.Scheduled == nil || s.Scheduled.ID != o.ID { // statusFailover shows the scheduled switchover
 			fmt.Fprintf(out, "  %s: %s\n\n", o.Title(), o.Phase.Summary)
 		}
 	}

@@ -69,8 +69,8 @@ type PlanSet struct {
 	Outcomes map[Outcome]int `json:"outcomes"`
 	// Restarts is the number of restarts in all plans.
 	Restarts int `json:"restarts"`
-	// WritesInterrupted counts the plans that interrupt writes. Destructive counts those that destroy an object, even
-	// if the object is protected.
+	// WritesInterrupted counts the plans that interrupt writes. Destructive counts the plans that destroy an object,
+	// even if the object is protected.
 	WritesInterrupted int           `json:"writes_interrupted"`
 	Destructive       int           `json:"destructive"`
 	Clusters          []ClusterPlan `json:"clusters"`
@@ -155,7 +155,7 @@ func (s PlanSet) summary() string {
 // offlineNote completes a sentence that begins "Compared with BASE".
 const offlineNote = ", assuming healthy clusters. No cluster was contacted."
 
-// Plans formats the plan of each cluster that is not unchanged, and a summary in one line.
+// Plans formats the plan of each cluster that has anything to show, followed by a one-line summary.
 func Plans(s PlanSet, style Style) string {
 	var out strings.Builder
 	for _, c := range s.Clusters {

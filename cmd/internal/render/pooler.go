@@ -14,8 +14,8 @@ type pooler struct {
 	*state.PoolerReport
 }
 
-// statusPoolers writes a line for each PgBouncer: first those that route to the primary, then those on read_port.
-// Pooler problems appear among the warnings.
+// statusPoolers writes a line for each PgBouncer. The poolers that route to the primary come first, followed by the
+// poolers on read_port. Pooler problems appear among the warnings.
 func statusPoolers(out *strings.Builder, s status.Status, style Style) {
 	var writes, reads []pooler
 	for _, n := range s.Nodes {

@@ -22,19 +22,19 @@ type ProgressConfig struct {
 }
 
 // Progress displays the progress of a run, operation or job. Each finished task leaves a permanent line, and running
-// tasks are redrawn below. It is not safe for concurrent use.
+// tasks are redrawn below those lines. A Progress is not safe for concurrent use.
 type Progress struct {
 	w      io.Writer
 	screen strings.Builder // buffer for the next flush
 	config ProgressConfig
 
-	states   map[string]state.StepState // the state of each task that was last written
-	written  map[string]string          // other written lines, by ID
+	states   map[string]state.StepState // the last state written for each task
+	written  map[string]string          // the last wait or problem line written for each ID
 	reported map[string]time.Time       // when a line about a running task was last written
 	since    map[string]time.Time       // when each of the present problems was first seen
 	waiting  map[string]time.Time       // when each waiting step began to wait
 	done     map[string]bool            // the tasks that have been done at least once
-	live     int                        // lines that the next draw replaces
+	live     int                        // the number of lines that the next draw replaces
 	lost     time.Time                  // when the cluster stopped responding, or zero
 }
 
@@ -81,7 +81,7 @@ func (p *Progress) Lost(now time.Time, err error) {
 	}
 }
 
-// Note writes a permanent line between those of the tasks.
+// Note writes a permanent line between the lines of the tasks.
 func (p *Progress) Note(text string) {
 	p.erase()
 	p.line(p.config.Style.Notice(text))
@@ -105,8 +105,8 @@ func (p *Progress) line(text string) { fmt.Fprintf(&p.screen, "  %s\n", text) }
 
 func took(d time.Duration) string { return " [" + Elapsed(d) + "]" }
 
-// changed writes the permanent line of a task that has ended since the last update. In a log, it also writes a line
-// when a task other than a step starts.
+// changed writes the permanent line of a task that has ended since the last update. If Live is not set, it also writes
+// a line when a task other than a step starts.
 func (p *Progress) changed(t Task) {
 	if p.states[t.ID] == t.State {
 		return
@@ -141,7 +141,8 @@ func (p *Progress) note(t Task) string {
 	return p.config.Style.Faint("  # " + t.Note)
 }
 
-// current returns as many lines about the active tasks as fit.
+// current returns the lines for the active tasks and the problems, truncated to fit the terminal, followed by the
+// title.
 func (p *Progress) current(work Work) []string {
 	style := p.config.Style
 	var lines []string
@@ -317,7 +318,8 @@ type Task struct {
 	State state.StepState
 	// Text describes the task.
 	Text string
-	// IsStep is set for a step of a plan. Only its final line is logged, unless it runs or waits for a long time.
+	// IsStep is set for a step of a plan. Only the final line of a step is logged, unless the step runs or waits for a
+	// long time.
 	IsStep bool
 	// Note is shown as a comment at the end of the line. It may be empty.
 	Note string

@@ -13,9 +13,9 @@ const (
 	ScreenEnd   = "\x1b[?25h\x1b[?1049l"
 )
 
-// Screen returns the escape sequences and text that redraw the whole terminal. To avoid flicker, it overwrites instead
-// of clearing first. Long lines wrap, and if the text does not fit, the last row shows the number of omitted lines.
-// width and height are in characters, or zero if unknown.
+// Screen returns the escape sequences and text that redraw the whole terminal. To avoid flicker, it overwrites the
+// previous content instead of clearing the screen first. Long lines wrap. If the text does not fit, the last row shows
+// the number of omitted lines. width and height are in characters, or zero if unknown.
 func Screen(text string, width, height int) string {
 	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
 	rows := func(line string) int {

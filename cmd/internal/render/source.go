@@ -36,12 +36,13 @@ func statusSource(out *strings.Builder, s *gitsync.Status, style Style) {
 		fmt.Fprintf(out, "  source %s   commit %s\n", sourceState(s.State, style), commitLine(s.CommitInfo))
 		return
 	}
-	// The state often refers to a commit other than the current one.
+	// The reason often refers to a commit other than the current one, so the current commit gets its own line.
 	fmt.Fprintf(out, "  source %s   %s\n", sourceState(s.State, style), oneLine(s.Reason))
 	fmt.Fprintf(out, "    current commit %s\n", commitLine(s.CommitInfo))
 }
 
-// Source formats the state of the Git source, and the plan that leads to its head commit if that is not applied.
+// Source formats the state of the Git source. If the head commit is not applied, it also formats the plan for that
+// commit.
 func Source(r api.SourceResponse, style Style) string {
 	var out strings.Builder
 	s := r.Source
@@ -64,7 +65,7 @@ func Source(r api.SourceResponse, style Style) string {
 	if r.Pending != nil {
 		fmt.Fprintf(&out, "\nNot applied from commit %s:\n", s.HeadInfo.Short())
 		plan := *r.Pending
-		plan.Summary.Destructive = false // omits "needs --allow-destroy": a commit is approved instead
+		plan.Summary.Destructive = false // omits "needs --allow-destroy", because a commit needs ramctrl source approve instead
 		out.WriteString(Plan(plan, style))
 	}
 	return out.String()
@@ -94,8 +95,8 @@ func RevisionDiff(d api.RevisionDiff, style Style) string {
 	return strings.TrimRight(out.String(), "\n") + "\n"
 }
 
-// inputChange writes changed variables or files. The values of variables are already HCL expressions, and files have
-// none.
+// inputChange writes changed variables or files. The value of a variable is already an HCL expression, so it is not
+// quoted. A file is shown without a value.
 func (r *planText) inputChange(c reconcile.Change) {
 	r.printf("  %s %s\n", r.symbol(c.Action), r.style.Bold(c.Object))
 	for _, a := range c.Attributes {

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestAFailedSourceNamesTheRejectedCommitFirst(t *testing.T) {
+func TestStatusSourceShowsRejectedCommitFirst(t *testing.T) {
 	var out strings.Builder
 	statusSource(&out, &gitsync.Status{
 		State: gitsync.Failed, Reason: "commit 50a5a57d28 is rejected: invalid", CommitInfo: state.Commit{ID: "8e3e4a4000"},

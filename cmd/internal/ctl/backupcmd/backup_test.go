@@ -193,7 +193,7 @@ func TestKeygen(t *testing.T) {
 		t.Error(err)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("mode %v, %v", info.Mode(), err)
+		t.Errorf("key file: got mode %v, error %v; want mode 0600", info.Mode(), err)
 	}
 
 	again := ctltest.Operator{Cluster: f}.Run(t.Context(), "backup", "keygen", "--out", path, "-o", "json")

@@ -70,7 +70,7 @@ func checkNewFile(path string) error {
 	return nil
 }
 
-// download saves the dump of a finished job, deletes it from the node, and prints the outcome.
+// download saves the dump of a finished job, deletes the node's copy, and prints the outcome.
 func (a app) download(ctx context.Context, client *api.Client, done api.JobResponse, path string) error {
 	job := done.Job
 	if err := saveNew(path, func(w io.Writer) error { return a.copyDump(ctx, client, job, w) }); err != nil {

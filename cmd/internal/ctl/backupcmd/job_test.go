@@ -45,7 +45,8 @@ func copying(done pg.Bytes) *state.JobReport {
 	return &state.JobReport{Phase: "backing up", Done: done, Total: 1200 * pg.MB}
 }
 
-// runningJob returns a cluster that reports backup job 12 with each response or error in turn, and repeats the last.
+// runningJob returns a cluster that is running backup job 12. Requests for the job get each of the responses or errors
+// in turn, and then the last one repeatedly.
 func runningJob(t *testing.T, responses ...any) *ctltest.Cluster {
 	f := newCluster(t)
 	f.Always("POST /backup", job12(state.JobBackup, state.JobRunning, 0, nil))

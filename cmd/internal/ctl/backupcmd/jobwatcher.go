@@ -79,11 +79,11 @@ func (w *jobWatcher) endPhase(at time.Duration) {
 		return
 	}
 	p.task.Elapsed, p.task.State = at-p.start, state.StepDone
-	// The last report predates the end of the phase, so its sizes are too small. Show only the rate.
+	// The last report predates the end of the phase, so its byte counts are too low. Show only the rate.
 	p.task.Text = render.JobPhaseDone(p.name, w.rate.mean())
 }
 
-// beginDelay is how long a node may take to start a job before a waiting line is shown.
+// beginDelay is how long a node may take to start a job before ramctrl shows that it is waiting for the node.
 const beginDelay = 3 * time.Second
 
 func (w *jobWatcher) work(resp api.JobResponse) render.Work {

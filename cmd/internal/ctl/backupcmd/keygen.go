@@ -43,8 +43,8 @@ type keyOutput struct {
 	File   string `json:"file,omitempty"`
 }
 
-// keygen generates a key and writes it to a new file, or prints it if path is empty. It never overwrites a file, which
-// may be the only copy of a key.
+// keygen generates a key and writes it to a new file, or prints it if path is empty. An existing file is never
+// overwritten, because it may hold the only copy of a key.
 func (a app) keygen(path string) error {
 	key, err := ident.GenerateKey()
 	if err != nil {

@@ -75,8 +75,8 @@ func (a *App) Execute(ctx context.Context, root *cobra.Command) int {
 	return a.finish(cmd, err)
 }
 
-// rejectUnknownSubcommands gives each command that only groups subcommands an action that prints its help. Cobra does
-// not validate the arguments of a command without an action, so a misspelled subcommand would exit with 0.
+// rejectUnknownSubcommands makes a misspelled subcommand a usage error. Cobra does not validate the arguments of a
+// command without an action, and would exit with 0. Each such command therefore gets an action that prints its help.
 func rejectUnknownSubcommands(parent *cobra.Command) {
 	for _, cmd := range parent.Commands() {
 		if !cmd.Runnable() {

@@ -30,8 +30,8 @@ func (a *App) Client() (*api.Client, error) {
 }
 
 // ClientWithFallback is like [App.Client], but if a request has no response within timeout, the client tries the
-// addresses in nodes. If the token does not identify the CA, only loopback addresses are added, because such a token is
-// sent in clear text.
+// addresses in nodes. A token that does not identify the cluster's CA is sent in clear text, so with such a token only
+// the loopback addresses in nodes are used.
 func (a *App) ClientWithFallback(nodes []string, timeout time.Duration) (*api.Client, error) {
 	token, err := a.token()
 	if err != nil {
@@ -63,9 +63,9 @@ func (a *App) warnIfClearText(token string) {
 	}
 }
 
-// ClientAt returns a client for addrs, ignoring the flags. Addresses from a spec are untrusted, because a pull request
-// can change them, so ClientAt returns an error unless the token identifies the cluster's CA or all addresses are
-// loopback addresses.
+// ClientAt returns a client for addrs, ignoring the flags. It returns an error unless the token identifies the
+// cluster's CA or all addresses are loopback addresses. The addresses come from a spec, so a pull request could
+// otherwise direct the token to an attacker's host.
 func (a *App) ClientAt(addrs []string, token string) (*api.Client, error) {
 	if _, ca := transport.SplitToken(token); ca == "" {
 		for _, addr := range addrs {
@@ -109,8 +109,8 @@ func (a *App) addrs() []string {
 	return []string{defaultAddr}
 }
 
-// tokenPath returns either the path of the token file or the token itself, from --token-file or else the environment.
-// On a host with exactly one ramd, the default is that ramd's admin token.
+// tokenPath returns either the path of the token file or the token itself. --token-file takes precedence over the
+// environment. On a host with exactly one ramd, the default is that ramd's admin token.
 func (a *App) tokenPath() (path, token string) {
 	if a.tokenFile != "" {
 		return a.tokenFile, ""

@@ -106,7 +106,8 @@ func (a app) showAudit(entries []api.AuditEntry, more bool) error {
 	return showLines(a, entries, render.Audit(entries, more, a.Style()))
 }
 
-// warnMissing warns about nodes whose log could not be read, except those in known.
+// warnMissing warns about each node whose log could not be read. It skips the nodes in known, which were already
+// reported.
 func (a app) warnMissing(missing, known map[string]string) {
 	for _, node := range slices.Sorted(maps.Keys(missing)) {
 		if _, ok := known[node]; !ok {

@@ -1,5 +1,5 @@
-// Package clustercmd implements the commands that inspect, connect to and pause a running cluster, and those that
-// manage its secrets.
+// Package clustercmd implements the commands that inspect a running cluster, connect to it, pause it, and manage its
+// secrets.
 package clustercmd
 
 import (

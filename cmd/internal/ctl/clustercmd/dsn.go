@@ -121,9 +121,9 @@ func dataNodes(c *spec.Cluster) []spec.Node {
 // connectTimeout is how many seconds a client waits for one host before trying the next. libpq's minimum is 2.
 const connectTimeout = "2"
 
-// tcpUserTimeout is how many milliseconds sent data may remain unacknowledged. Without it, a client of a lost host
-// waits about 15 minutes. Drivers that do not recognize the keyword pass it to PostgreSQL, which has a parameter of the
-// same name.
+// tcpUserTimeout is how many milliseconds sent data may remain unacknowledged. Without this timeout, a client waits
+// about 15 minutes for a host that has failed. Drivers that do not recognize the keyword tcp_user_timeout pass it to
+// PostgreSQL, which has a parameter of the same name.
 const tcpUserTimeout = "5000"
 
 // conninfo returns the parameters for connecting to the primary among nodes or, if readOnly, preferably to a standby.

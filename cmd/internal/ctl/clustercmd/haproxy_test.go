@@ -103,7 +103,7 @@ func TestExampleHAProxyKeepsSessionsWhileRamdRestarts(t *testing.T) {
 			go func() { defer conn.Close(); _, _ = io.Copy(conn, conn) }()
 		}
 	}()
-	slow := make(chan struct{}) // a health check that receives from it takes a second
+	slow := make(chan struct{}) // a health check that receives from this channel takes a second
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/primary" {
 			w.WriteHeader(http.StatusServiceUnavailable)

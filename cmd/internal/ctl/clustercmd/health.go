@@ -48,7 +48,7 @@ type healthOutput struct {
 	Disks []string `json:"disks,omitempty"`
 	// Certificates lists certificates that expire soon. Only an expired one makes the cluster unhealthy.
 	Certificates []string `json:"certificates,omitempty"`
-	// Warnings are the conditions of nodes that are not critical.
+	// Warnings lists the node conditions that are not critical.
 	Warnings []string `json:"warnings,omitempty"`
 }
 

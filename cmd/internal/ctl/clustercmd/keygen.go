@@ -65,7 +65,8 @@ type keygenOutput struct {
 	PublicKey string `json:"public_key,omitempty"`
 }
 
-// keygen calls write on path, and prints the format string done with the path.
+// keygen calls write to create or update the key file at path. It then prints done, a format string whose argument is
+// path.
 func (a app) keygen(path string, write func(string) error, done string) error {
 	err := write(path)
 	if errors.Is(err, fs.ErrExist) {

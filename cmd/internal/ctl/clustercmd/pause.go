@@ -63,8 +63,8 @@ node's disk.`,
 	return cmd
 }
 
-// resume resumes the cluster with its current primary. The status only selects the message: it may come from a follower
-// and be outdated, so the request is sent in any case.
+// resume resumes the cluster with its current primary. It sends the request even if the status shows no pause, because
+// a Raft follower may return an outdated status. The status only determines the message.
 func (a app) resume(ctx context.Context, client *api.Client, request api.ResumeRequest) error {
 	before, statusErr := client.Status(ctx)
 	if err := client.Resume(ctx, request); err != nil {

@@ -135,9 +135,9 @@ func isOverridden(info pg.Conninfo, name string) bool {
 	return false
 }
 
-// findPsql searches PATH and then the standard PostgreSQL directories for psql. The spec's bin_dir comes last. Outside
-// PATH, a binary is used only if no other user can modify it, so that a spec's author cannot choose what an operator
-// runs.
+// findPsql searches for psql in PATH, then in the standard PostgreSQL directories, and last in the spec's bin_dir. A
+// binary outside PATH is used only if no user other than root and the operator can modify it. Otherwise the author of a
+// spec could choose the program that the operator runs.
 func findPsql(c *spec.Cluster) (string, error) {
 	if path, err := exec.LookPath("psql"); err == nil {
 		return filepath.Abs(path)

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestASpecDoesNotChooseTheOperatorsPsql(t *testing.T) {
+func TestFindPsqlRejectsWritableBinDir(t *testing.T) {
 	t.Setenv("PATH", "")
 	c := spec.NewCluster("demo")
 	c.Postgres.Version, c.Postgres.BinDir = 99, t.TempDir()
@@ -17,12 +17,12 @@ func TestASpecDoesNotChooseTheOperatorsPsql(t *testing.T) {
 		t.Fatal(err)
 	}
 	if found, err := findPsql(c); found != program {
-		t.Errorf("the operator's own psql: %q %v", found, err)
+		t.Errorf("findPsql = %q, %v; want the psql in bin_dir", found, err)
 	}
 	if err := os.Chmod(c.Postgres.BinDir, 0o777); err != nil {
 		t.Fatal(err)
 	}
 	if found, err := findPsql(c); err == nil {
-		t.Errorf("runs %s, which is world-writable", found)
+		t.Errorf("findPsql = %s, want an error because its directory is world-writable", found)
 	}
 }

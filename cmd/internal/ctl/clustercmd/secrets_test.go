@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestARotationIsFollowedWithTheNewToken(t *testing.T) {
+func TestSecretsRotateUsesNewToken(t *testing.T) {
 	for typed, code := range map[string]int{"yes\n": 0, "no\n": 1} {
 		synctest.Test(t, func(t *testing.T) {
 			f := ctltest.NewCluster(t, SecretsCommands)

@@ -68,8 +68,8 @@ func (a app) status(ctx context.Context, client *api.Client) error {
 	return a.Show(s, render.Status(s, a.Style()))
 }
 
-// currentStatus returns the status, preferably from a node that has a quorum. The first node may be partitioned, and
-// no node has a quorum during an election, so the search continues for quorumTimeout.
+// currentStatus returns the status, preferably from a node that has a quorum. If the first node has no quorum, it may
+// be partitioned, or an election may be in progress. currentStatus then polls all nodes for up to quorumTimeout.
 func (a app) currentStatus(ctx context.Context, client *api.Client) (status.Status, error) {
 	first, err := client.Status(ctx)
 	if err != nil || first.Raft.HasQuorum {

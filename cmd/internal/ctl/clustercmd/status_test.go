@@ -98,7 +98,7 @@ func TestStatusWaitsForAnElection(t *testing.T) {
 	})
 }
 
-func TestStatusWatchLeavesAPartitionedNode(t *testing.T) {
+func TestStatusWatchPrefersNodeWithQuorum(t *testing.T) {
 	for _, rule := range []struct {
 		name          string
 		majority      bool // whether the second node has a quorum

@@ -22,7 +22,8 @@ type statusSet struct {
 	Clusters []render.ClusterStatus `json:"clusters"`
 }
 
-// statusRecursive shows the status of every cluster below a directory. It fails if one has a problem.
+// statusRecursive shows the status of every cluster whose spec is below a directory. It fails if any cluster has a
+// problem.
 func (a app) statusRecursive(ctx context.Context, f fleet.Flags, opts specfile.Options) error {
 	opts.LookupEnv = a.Sys.LookupEnv
 	clusters, err := fleet.Visit(ctx, a.App, f, opts, func(s fleet.Spec, client *api.Client, err error) render.ClusterStatus {

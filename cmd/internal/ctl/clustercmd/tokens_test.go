@@ -90,7 +90,7 @@ func TestAuditWarnsOfUnreachableNodes(t *testing.T) {
 	}
 }
 
-// Each node's log continues from its own latest entry, because clocks may differ.
+// Each request continues from the latest entry of each node, because the clocks of the nodes may differ.
 func TestAuditFollowsTheLogOfEachNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, at := tokenCluster(t), time.Date(2026, 12, 24, 1, 2, 3, 4, time.UTC)

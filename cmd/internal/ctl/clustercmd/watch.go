@@ -32,7 +32,8 @@ const (
 	// watchAttemptTimeout is the timeout for one node before the next is tried. A node may spend up to 5s finding a new
 	// leader.
 	watchAttemptTimeout = 6 * time.Second
-	// quorumTimeout limits the search for a node with a quorum when the first node has none.
+	// quorumTimeout limits the search for a node with a quorum, after the first node has reported that it has no
+	// quorum.
 	quorumTimeout = time.Second
 	// nodeRefreshInterval is the interval at which the node addresses are refreshed.
 	nodeRefreshInterval = time.Minute
@@ -47,8 +48,8 @@ func (a app) watchStatus(ctx context.Context, client *api.Client) error {
 	return w.asLog(ctx)
 }
 
-// fetch fetches the status. It also refreshes the list of nodes to fall back to if the current one is lost or
-// partitioned.
+// fetch returns the status. It also refreshes the addresses that the client falls back to if its current node fails or
+// is partitioned.
 func (w *statusWatch) fetch(ctx context.Context) (status.Status, error) {
 	s, err := w.client.Status(ctx)
 	if err == nil && !s.Raft.HasQuorum {
@@ -77,7 +78,7 @@ func (w *statusWatch) fetch(ctx context.Context) (status.Status, error) {
 	return s, nil
 }
 
-// fetchWithQuorum returns the status from a node that has a quorum, or known if there is none.
+// fetchWithQuorum returns the status from a node that has a quorum. If there is no such node, it returns known.
 func (w *statusWatch) fetchWithQuorum(ctx context.Context, known status.Status) status.Status {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
@@ -87,7 +88,7 @@ func (w *statusWatch) fetchWithQuorum(ctx context.Context, known status.Status) 
 	return known
 }
 
-// asLog prints each status after the previous one. With JSON, each is a separate document.
+// asLog prints each status below the previous one. With -o json, each status is a separate document.
 func (w *statusWatch) asLog(ctx context.Context) error {
 	tick := time.NewTicker(w.Timing.Redraw)
 	defer tick.Stop()

@@ -38,7 +38,8 @@ type Cluster struct {
 	bodies   map[string][]byte // latest request body of each call
 }
 
-// Handler produces a response. before is the number of earlier requests for the same call.
+// Handler produces the response to a call, which is a method and a path such as "GET /status". before is the number of
+// earlier requests for the same call.
 type Handler func(before int, r *http.Request) (data any, err error)
 
 // HTTPError is an HTTP error response.

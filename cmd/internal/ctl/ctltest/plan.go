@@ -53,7 +53,7 @@ func Status() status.Status {
 	}
 }
 
-// Operation7 returns operation 7, which has one phase and one step. An empty outcome means that it is in progress.
+// Operation7 returns operation 7, which has one phase and one step. If outcome is empty, the operation is in progress.
 func Operation7(outcome state.Outcome) api.OperationResponse {
 	phase := state.Phase{Name: "work", Summary: "working", Planning: true, Cancel: true}
 	r := api.OperationResponse{Elapsed: 1500 * time.Millisecond, Progress: Run7("", state.StepRunning), Operation: state.Operation{

@@ -27,8 +27,8 @@ const pollInterval = 50 * time.Millisecond
 // quietTime is how long await waits before printing the reason for waiting.
 const quietTime = 4 * time.Second
 
-// await waits until the cluster has a leader and every started ramd has reported to it. It does not wait for nodes that
-// join only on the next apply, and returns their names.
+// await waits until the cluster has a leader and every started ramd has reported to the leader. It does not wait for
+// nodes that join only on the next apply; it returns their names in waiting.
 func (d *dev) await(ctx context.Context, p *clusterDir, c *spec.Cluster, run []*started, fresh bool) (waiting []string, err error) {
 	lastReason, quiet := "", time.Now().Add(quietTime)
 	for {
@@ -105,8 +105,8 @@ func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*start
 	return waiting, "", nil
 }
 
-// expectedMembers returns the nodes that become members without an apply. In a new cluster, all nodes do. In an
-// existing one, only the voters and the nodes of the applied spec do.
+// expectedMembers returns the nodes that become members without an apply. In a new cluster, these are all nodes of c.
+// In an existing cluster, they are the voters and the nodes of the applied spec.
 func expectedMembers(ctx context.Context, client *api.Client, c *spec.Cluster, status status.Status, fresh bool) ([]string, error) {
 	names := slices.Clone(status.Raft.Voters)
 	if !fresh {
@@ -125,8 +125,8 @@ func expectedMembers(ctx context.Context, client *api.Client, c *spec.Cluster, s
 	return names, nil
 }
 
-// hasReported reports whether a node has reported to the leader, so that a plan does not have
-// to wait for it.
+// hasReported reports whether a node has sent its first report to the leader. Until then, a plan would have to wait for
+// the node.
 func hasReported(resp status.Status, node string) bool {
 	return slices.ContainsFunc(resp.Nodes, func(n status.NodeStatus) bool { return n.Name == node && n.LastSeen >= 0 })
 }
@@ -158,12 +158,13 @@ func (p *clusterDir) formed() bool {
 	return err == nil
 }
 
-// copyToken copies the admin token out of the directory of its node, which may be removed. Rotating the cluster's
-// secrets replaces the token, so call this before each use of the copy.
+// copyToken copies the admin token to the cluster's directory, because the node that holds the original may be removed.
+// Rotating the cluster's secrets replaces the token, so call copyToken before each use of the copy.
 func (p *clusterDir) copyToken() error { return p.copyFromNode(statedir.AdminToken) }
 
-// copyFromNode copies the most recently written of the nodes' files with the given name to the cluster's directory. A
-// stopped node may have an outdated one. It does nothing if no node has the file or the copy is current.
+// copyFromNode copies the named file from a node's directory to the cluster's directory. It uses the most recently
+// written file, because the file of a stopped node may be outdated. It does nothing if no node has the file or the copy
+// is current.
 func (p *clusterDir) copyFromNode(name string) error {
 	var newest string
 	var written time.Time

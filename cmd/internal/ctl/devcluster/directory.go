@@ -21,7 +21,7 @@ import (
 type savedState struct {
 	Format  int    `json:"format"`
 	Cluster string `json:"cluster"`
-	// Dir is the directory's own path, so that a copy of the file elsewhere is not a valid marker.
+	// Dir is the directory's own path. A copy of dev.json therefore does not mark another directory.
 	Dir      string   `json:"dir"`
 	Spec     string   `json:"spec"`
 	Vars     []string `json:"vars,omitempty"`
@@ -277,7 +277,7 @@ func (d *dev) all(args []string) ([]*clusterDir, error) {
 	return found, nil
 }
 
-// sameFile compares files, or the names if one of the files no longer exists.
+// sameFile reports whether a and b are the same file. If either no longer exists, it compares their paths.
 func sameFile(a, b string) bool {
 	first, errA := os.Stat(a)
 	second, errB := os.Stat(b)

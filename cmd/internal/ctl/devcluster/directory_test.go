@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 )
 
-func TestOnlyADirectoryWithItsOwnStateFileIsADevCluster(t *testing.T) {
+func TestOpenRequiresOwnStateFile(t *testing.T) {
 	root, err := resolved(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -73,7 +73,7 @@ func TestTheDirectoryLockIsExclusive(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := p.lock(); err == nil || !strings.Contains(err.Error(), "running in "+p.dir) {
-		t.Errorf("second lock: %v", err)
+		t.Errorf("second lock: got %v, want an error that names the directory", err)
 	}
 	release()
 	release, err = p.lock()

@@ -69,9 +69,9 @@ func (s stopped) String() string {
 	return fmt.Sprintf("%s, %s", state.Count(s.ramds, "ramd"), state.Count(s.servers, "PostgreSQL server"))
 }
 
-// stop terminates every process of the dev cluster: first the ramds, which would restart PostgreSQL, then PostgreSQL
-// through its guards, then any orphans. It repeats until none is left, because a ramd may have started a process just
-// before it was killed.
+// stop terminates every process of the dev cluster. The ramds stop first, because they would restart PostgreSQL. Each
+// server is then stopped through its guard, the process that supervises it, and any orphans are killed. These steps
+// repeat until no process is left, because a ramd may have started a process just before it was killed.
 func (p *clusterDir) stop(ctx context.Context, keep bool) (stopped, error) {
 	ctx, cancel := context.WithTimeout(ctx, ramdTimeout+postgresTimeout+killTimeout)
 	defer cancel()
@@ -137,7 +137,8 @@ func waitFor(ctx context.Context, timeout time.Duration, done func() bool) bool 
 	return true
 }
 
-// stopServers stops all servers concurrently through their guards. Data that will be deleted needs no checkpoint.
+// stopServers stops all servers concurrently through their guards. Unless keep is set, it uses an immediate shutdown,
+// because data that will be deleted needs no checkpoint.
 func (p *clusterDir) stopServers(ctx context.Context, keep bool) (servers int, outside []string, err error) {
 	nodes, err := p.nodeDirs()
 	if err != nil {
@@ -147,7 +148,7 @@ func (p *clusterDir) stopServers(ctx context.Context, keep bool) (servers int, o
 	if keep {
 		mode = guard.Fast
 	}
-	dirs := make([]string, len(nodes)) // of the servers that were stopped
+	dirs := make([]string, len(nodes)) // data directories of the servers that were stopped
 	group, ctx := errgroup.WithContext(ctx)
 	for i, node := range nodes {
 		group.Go(func() (err error) {
@@ -214,8 +215,8 @@ func (p *clusterDir) killOrphans(ctx context.Context) error {
 	return p.killServers(ctx)
 }
 
-// killServers kills servers without a guard, in every directory that may be a data directory:
-// the one in use, one that was being built, and older ones that were renamed.
+// killServers kills the servers that have no guard. It checks every possible data directory of each node: the current
+// one, one that was being built, and older ones that were renamed.
 func (p *clusterDir) killServers(ctx context.Context) error {
 	dirs, err := filepath.Glob(filepath.Join(p.dir, "*", "postgres*"))
 	if err != nil {
@@ -234,8 +235,8 @@ func (p *clusterDir) killServers(ctx context.Context) error {
 	return nil
 }
 
-// remove deletes the directory. The state file is deleted last, so that an interrupted removal can be retried. The
-// parent directory is removed with the last dev cluster.
+// remove deletes the cluster's directory. The state file is deleted last, so that an interrupted removal can be
+// retried. The default parent directory is also removed once it contains no dev cluster.
 func (d *dev) remove(p *clusterDir) error {
 	entries, err := os.ReadDir(p.dir)
 	if err != nil {
@@ -254,7 +255,7 @@ func (d *dev) remove(p *clusterDir) error {
 		return fmt.Errorf("remove the dev directory: %w", err)
 	}
 	if base, err := d.base(); err == nil && filepath.Dir(p.dir) == base {
-		_ = os.Remove(base) // fails while it contains another cluster
+		_ = os.Remove(base) // fails if base contains another cluster
 	}
 	return nil
 }

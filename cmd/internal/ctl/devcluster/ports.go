@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// checkPorts verifies that the ports of a stopped node are free. If one is in use, the error names the process that is
-// using it.
+// checkPorts verifies that the ports of a stopped node are free. If a port is in use, the error names the process that
+// holds it.
 func (p *clusterDir) checkPorts(n spec.Node) error {
 	// A server left running by the node's previous ramd is not a conflict.
 	skipPostgres := n.Witness || guard.Postmaster(filepath.Join(p.data(n.Name), "postgres")) != 0

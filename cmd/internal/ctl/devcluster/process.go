@@ -20,14 +20,15 @@ type kind string
 const (
 	ramd         kind = "ramd"
 	guardProcess kind = "guard"
-	// pooler runs PgBouncer, which exits with it.
+	// pooler is the process that runs PgBouncer. PgBouncer exits when this process does.
 	pooler kind = "pooler"
 	// program is a PostgreSQL program that builds a data directory.
 	program kind = "program"
 )
 
-// process is a process of a dev cluster. It is identified through /proc: a ramd or a PostgreSQL program by a data
-// directory among its arguments, and a guard or a pooler by its log file in the cluster's directory.
+// process is a process of a dev cluster, as identified through /proc. A ramd or a PostgreSQL program belongs to the
+// cluster if the data directory in its arguments is below the cluster's directory. A guard or a pooler belongs to the
+// cluster if its log file is below that directory.
 type process struct {
 	pid  int
 	kind kind
@@ -36,8 +37,8 @@ type process struct {
 	args []string
 }
 
-// processes lists the processes of this dev cluster, without PostgreSQL servers, which package
-// guard finds. Zombies are left out.
+// processes lists the processes of this dev cluster. It omits zombies, and PostgreSQL servers, which package guard
+// finds.
 func (p *clusterDir) processes() []process {
 	all, _ := procfs.AllProcs()
 	var found []process
@@ -107,8 +108,8 @@ func flagValue(args []string, flag string) string {
 
 func procPath(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
 
-// signal sends a signal to q unless its PID has been reused. It opens the process handle before checking, so that the
-// signal cannot reach another process with the same PID.
+// signal sends a signal to q, unless q's PID has been reused. It opens the process handle before checking for reuse, so
+// that the signal cannot reach another process with the same PID.
 func (p *clusterDir) signal(q process, sig syscall.Signal) error {
 	handle, err := os.FindProcess(q.pid)
 	if err != nil {

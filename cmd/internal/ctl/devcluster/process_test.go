@@ -10,11 +10,12 @@ import (
 	"time"
 )
 
-// standIn starts a sleeping process with the given command line. The first argument is a file name.
+// standIn starts a sleeping process with the given command line. argv[1] must be valid as a file name, because it names
+// the script that the process runs.
 func standIn(t *testing.T, stderr string, argv ...string) int {
 	t.Helper()
 	dir := t.TempDir()
-	// The command after the sleep prevents the shell from replacing itself.
+	// The command after sleep prevents the shell from replacing itself with sleep.
 	if err := os.WriteFile(filepath.Join(dir, argv[1]), []byte("sleep 60; :\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +50,7 @@ func exited(pid int) bool {
 	return err != nil || strings.Contains(string(stat), ") Z ")
 }
 
-func TestOnlyProcessesOfTheDevClusterAreSignalled(t *testing.T) {
+func TestSignalIgnoresUnrelatedProcesses(t *testing.T) {
 	root, err := resolved(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -107,8 +107,8 @@ func (p *clusterDir) variables() []string {
 	return flags
 }
 
-// ramdEnviron returns the environment without settings for other ramds, and without the token
-// of ramctrl.
+// ramdEnviron returns environ without ramctrl's token, and without the RAMD_ variables, which are meant for another
+// ramd. It keeps RAMD_LOG_LEVEL.
 func ramdEnviron(environ []string) []string {
 	return slices.DeleteFunc(slices.Clone(environ), func(pair string) bool {
 		name, _, _ := strings.Cut(pair, "=")

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestRamdProgramIsBesideRamctrlOrInPath(t *testing.T) {
+func TestFindRamd(t *testing.T) {
 	dir := t.TempDir()
 	at := func(parts ...string) string { return filepath.Join(append([]string{dir}, parts...)...) }
 	for _, file := range []string{"both/ramctrl", "both/ramd", "alone/ramctrl", "path/ramd"} {

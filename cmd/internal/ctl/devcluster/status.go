@@ -142,7 +142,7 @@ func (d *dev) env(args []string) error {
 	if err := errors.Join(p.copyToken(), p.copyFromNode(transport.CABundleFile)); err != nil {
 		return err
 	}
-	if d.Sys.Env("RAM_TOKEN") != "" { // it would take precedence over the file
+	if d.Sys.Env("RAM_TOKEN") != "" { // RAM_TOKEN would take precedence over RAM_TOKEN_FILE
 		fmt.Fprintln(d.Sys.Stdout, "unset RAM_TOKEN")
 	}
 	_, err = fmt.Fprintf(d.Sys.Stdout, "export RAM_ADDR=%s\nexport RAM_TOKEN_FILE=%s\n",

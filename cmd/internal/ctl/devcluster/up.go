@@ -27,7 +27,7 @@ type upFlags struct {
 	given func(name string) bool
 }
 
-// withSavedFlags fills in the flags that are missing from f with those saved when the spec's dev cluster was last
+// withSavedFlags returns f with each omitted flag set to the value that it had when the spec's dev cluster was last
 // started.
 func (d *dev) withSavedFlags(path string, f upFlags) upFlags {
 	var args []string
@@ -135,7 +135,8 @@ func (d *dev) prepareDir(c *spec.Cluster, path string, f upFlags) (*clusterDir, 
 	return p, nil
 }
 
-// startMissing starts a ramd for each node that has none. It starts none if a port is taken.
+// startMissing starts a ramd for each node whose ramd is not running. If any of their ports is in use, it starts
+// nothing.
 func (d *dev) startMissing(p *clusterDir, c *spec.Cluster, program string) ([]*started, error) {
 	running := p.ramds()
 	var taken []error

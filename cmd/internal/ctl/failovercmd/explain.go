@@ -66,11 +66,11 @@ func (a app) explainEvent(ctx context.Context, event uint64) error {
 // replayOutput is the JSON output of explain FILE.
 type replayOutput struct {
 	Format int `json:"format"`
-	// Same reports whether the decision matches the saved one. It is nil if the file has no decision.
+	// Same reports whether the replayed decision matches the saved one. It is nil if the file has no decision.
 	Same     *bool               `json:"same,omitempty"`
 	Input    state.FailoverInput `json:"input"`
 	Decision state.Decision      `json:"decision"`
-	// Saved is the decision in the file, if it differs.
+	// Saved is the decision in the file. It is set only if it differs from Decision.
 	Saved *state.Decision `json:"saved,omitempty"`
 }
 
@@ -116,8 +116,8 @@ func decisionLine(v state.Decision) string {
 	return fmt.Sprintf("node %s, %s", v.Chosen, v.Reason)
 }
 
-// readDecision reads the output of explain -o json, or only its input. hasDecision reports whether the file includes a
-// decision.
+// readDecision reads a file that contains the output of explain -o json, or only the "input" field of that output.
+// hasDecision reports whether the file includes a decision.
 func (a app) readDecision(path string) (choice api.DecisionResponse, hasDecision bool, err error) {
 	var text []byte
 	if path == "-" {

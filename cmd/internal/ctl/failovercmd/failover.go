@@ -151,7 +151,7 @@ func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f fail
 		return err
 	}
 	if f.when.IsZero() {
-		request.Term = &p.Term // the request is rejected if the primary has changed since
+		request.Term = &p.Term // the request is rejected if the primary has changed since the preview
 	}
 	resp, err := client.Failover(ctx, cause, request)
 	if err != nil {

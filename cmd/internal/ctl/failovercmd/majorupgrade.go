@@ -73,8 +73,8 @@ func (a app) showRehearsal(r api.RehearseResponse, binDir string) error {
 	return a.PrintResult(r)
 }
 
-// upgradeAction sets the flags and the action of cmd, and returns cmd. The action sends a dry run, passes the response
-// to confirm, sends the real request, and follows the operation as specified by until.
+// upgradeAction sets the flags and the action of cmd, and returns cmd. The action sends a dry run and passes the
+// response to confirm. It then sends the real request, and follows the operation with the settings in until.
 func (a app) upgradeAction(
 	cmd *cobra.Command, send func(*api.Client, context.Context, api.UpgradeRequest) (api.UpgradeResponse, error),
 	confirm func(ctx context.Context, preview api.UpgradeResponse, approved bool) error, until follow.Operation,
@@ -157,7 +157,7 @@ Afterwards, set postgres.version in the spec back to the old version.`,
 		a.Info("%s", describeRollback(*preview.Rollback))
 		return a.ConfirmWord(ctx, "\nType discard to confirm: ", "discard", approved)
 	}
-	// A rollback cancels the upgrade's operation.
+	// A successful rollback ends the upgrade operation with the outcome canceled.
 	until := follow.Operation{Want: state.OutcomeCanceled, Verdict: follow.Done}
 	return a.upgradeAction(cmd, (*api.Client).RollBackUpgrade, confirm, until)
 }

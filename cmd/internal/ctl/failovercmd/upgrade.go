@@ -121,8 +121,8 @@ func (a app) expediteUpgrade(ctx context.Context, client *api.Client, id uint64,
 // comparisonDelay is the time that the leader needs to detect newly installed packages.
 const comparisonDelay = pg.CompareProgramsInterval + 2*time.Second
 
-// previewUpgrade polls until an upgrade is in progress or its plan can start. After comparisonDelay it returns the
-// latest plan, even if that plan is empty or rejected.
+// previewUpgrade repeats a dry run until an upgrade is in progress, or the plan is neither empty nor rejected. After
+// comparisonDelay it returns the latest plan in any case.
 func (a app) previewUpgrade(ctx context.Context, client *api.Client) (api.MinorUpgradeResponse, error) {
 	deadline := time.Now().Add(comparisonDelay)
 	for first := true; ; first = false {

@@ -25,8 +25,8 @@ var outdated = api.MinorUpgradeResponse{
 	Preflight: &failover.Preview{Kind: state.KindSwitchover, Primary: "a", To: "b", Clients: "clients of the poolers wait"},
 }
 
-// upgradable returns a cluster that responds to dry runs with each preview in turn, and then repeats the last. An
-// upgrade succeeds immediately, and its request is stored in started.
+// upgradable returns a cluster that responds to dry runs with each preview in turn, and then repeats the last preview.
+// An upgrade succeeds immediately, and its request is stored in started.
 func upgradable(t *testing.T, previews ...api.MinorUpgradeResponse) (f *ctltest.Cluster, started *api.MinorUpgradeRequest) {
 	f, started = newCluster(t), &api.MinorUpgradeRequest{}
 	s := status.Status{Cluster: "demo", Primary: "a"}

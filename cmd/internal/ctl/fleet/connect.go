@@ -18,9 +18,9 @@ import (
 // maxConnections is the number of clusters that are contacted at a time.
 const maxConnections = 32
 
-// Visit calls visit for each spec below f.Dir in parallel, and returns the results in the order of the paths. If the
-// spec is invalid or has no token, visit gets a nil client and that error. Each spec ignores the values in opts.Vars
-// that it does not declare.
+// Visit calls visit for each spec below f.Dir in parallel, and returns the results in the order of the paths. If a spec
+// is invalid or there is no token for its cluster, visit gets a nil client and the error. Each spec ignores the
+// variables in opts.Vars that it does not declare.
 func Visit[Out any](
 	ctx context.Context, a *cli.App, f Flags, opts specfile.Options, visit func(Spec, *api.Client, error) Out,
 ) ([]Out, error) {
@@ -42,7 +42,7 @@ func Visit[Out any](
 // tokens is the content of a tokens file.
 type tokens struct {
 	path string
-	// values are tokens or the paths of token files, by the name of a cluster or the path of its spec.
+	// values maps the name of a cluster, or the path of its spec, to a token or to the path of a token file.
 	values map[string]string
 }
 
@@ -75,7 +75,8 @@ func readTokens(path string) (tokens, error) {
 	return t, nil
 }
 
-// lookup returns the token of a cluster. An entry for the path of the spec takes precedence over one for its name.
+// lookup returns the token of a cluster. An entry for the path of the spec takes precedence over an entry for the name
+// of the cluster.
 func (t tokens) lookup(s Spec) (string, error) {
 	value := cmp.Or(t.values[filepath.Clean(s.Path)], t.values[s.Cluster.Name])
 	if value == "" {

@@ -76,8 +76,8 @@ func (s Spec) Problem() error {
 }
 
 // Load evaluates specs in parallel, and returns them in the order of paths. If opts.Root is empty, the root of each
-// spec is its Git work tree. An evaluation that exceeds its limits cannot be stopped, so the remaining specs then fail
-// too.
+// spec is its Git work tree. An evaluation that exceeds its limits cannot be stopped and keeps consuming resources, so
+// Load then returns an error for each spec whose evaluation has not begun.
 func Load(ctx context.Context, paths []string, opts specfile.Options) []Spec {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

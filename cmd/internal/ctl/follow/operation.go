@@ -16,7 +16,8 @@ import (
 // OperationResult is the JSON output of every command that starts, follows or cancels an operation.
 type OperationResult struct {
 	Format int `json:"format"`
-	// Outcome is the operation's outcome or, if the command returned first, one of the constants of this package.
+	// Outcome is the operation's outcome. If the command returned before the operation ended, it is one of the outcome
+	// constants of this package.
 	Outcome string `json:"outcome"`
 	// Reason describes the outcome.
 	Reason    string           `json:"reason,omitempty"`
@@ -29,7 +30,8 @@ type OperationResult struct {
 	Plan any `json:"plan,omitempty"`
 }
 
-// Print writes the result if JSON output was requested. It returns the write error, if any, and otherwise outcome.
+// Print writes the result if JSON output was requested. It returns the write error if there is one, and otherwise
+// returns outcome.
 func (r OperationResult) Print(a *cli.App, outcome error) error {
 	r.Format = cli.OutputFormat
 	return cmp.Or(a.PrintResult(r), outcome)
@@ -89,8 +91,8 @@ func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) erro
 	return result.Print(a, nil)
 }
 
-// Cancel prompts for confirmation, cancels the operation, and follows it until it has rolled back. It returns an error
-// if a request fails or the operator declines, and otherwise the result of [Operation.Run].
+// Cancel prompts for confirmation, cancels the operation, and follows it until it has rolled back. Cancel returns an
+// error if a request fails or the operator declines. Otherwise it returns the result of [Operation.Run].
 func (o Operation) Cancel(ctx context.Context, a *cli.App, client *api.Client) error {
 	request := api.CancelOperationRequest{ID: o.ID, DryRun: true, By: a.Sys.User}
 	op, err := client.CancelOperation(ctx, request)

@@ -1,5 +1,6 @@
-// Package follow displays the progress of a run, job or operation until it finishes. The work continues in the cluster
-// when ramctrl stops following it.
+// Package follow displays the progress of a run, job or operation until it finishes. A run executes a plan, a job is a
+// backup task, and an operation is a workflow with several phases. The work continues in the cluster when ramctrl stops
+// following it.
 package follow
 
 import (
@@ -29,7 +30,7 @@ const (
 	Unknown    = "unknown"    // the cluster returned an error
 )
 
-// Result is the result of following. The zero value means that the work is still in progress.
+// Result describes why polling ended. The zero value means that the work is still in progress.
 type Result struct {
 	Outcome string
 	Reason  string

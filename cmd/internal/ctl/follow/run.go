@@ -138,7 +138,7 @@ func (w *runWatcher) read(now time.Time, resp api.RunResponse) Result {
 // manyAttempts is the number of failed attempts after which a step counts as stuck.
 const manyAttempts = 3
 
-// isStuck reports whether a step keeps failing, or no step is making progress and the rest is blocked.
+// isStuck reports whether a step keeps failing, or the run has a blocker and no step is making progress.
 func isStuck(resp api.RunResponse) bool {
 	for _, problem := range resp.Problems {
 		if problem.Attempts >= manyAttempts {

@@ -48,7 +48,8 @@ func CheckBackup(text string) error {
 	return CheckBackupID(text, true)
 }
 
-// BackupArg returns the optional backup argument, which defaults to "latest", and the error from [CheckBackup].
+// BackupArg returns the optional backup argument, which defaults to "latest". It returns an error if [CheckBackup]
+// rejects the argument.
 func BackupArg(args []string) (string, error) {
 	if len(args) == 0 {
 		return state.BackupLatest, nil

@@ -61,7 +61,8 @@ func CompleteArgs(a *cli.App, maxArgs int, from Source) cobra.CompletionFunc {
 	}
 }
 
-// complete returns the values that are not in present. On any error, it silently returns none.
+// complete returns the values of the source, except those in present. After an error it returns no values and prints
+// nothing.
 func complete(a *cli.App, cmd *cobra.Command, from Source, present []string) ([]string, cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(cmp.Or(cmd.Context(), context.Background()), completionTimeout)
 	defer cancel()

@@ -121,7 +121,8 @@ back. ID defaults to the newest running operation. In a non-interactive session,
 	})
 }
 
-// withID makes cmd run an action on the operation that its optional argument names.
+// withID makes cmd run action on one operation, and returns cmd. The optional argument of cmd is the operation's ID;
+// the default is the result of newest.
 func (a app) withID(cmd *cobra.Command, action func(context.Context, *api.Client, uint64) error) *cobra.Command {
 	cmd.Args, cmd.ValidArgsFunction = cobra.MaximumNArgs(1), cobra.NoFileCompletions
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) (err error) {

@@ -152,7 +152,8 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 	return errors.New("nothing was applied, because the cluster keeps changing while ramctrl plans: see ramctrl events, and try again")
 }
 
-// waitingSpec returns a proposal for the watched spec that awaits --allow-destroy, or p if there is none.
+// waitingSpec returns a proposal for a change to the watched spec file that awaits --allow-destroy. If there is no such
+// change, it returns p.
 func (a app) waitingSpec(ctx context.Context, client *api.Client, p proposal) (proposal, error) {
 	resp, err := client.Spec(ctx)
 	if err != nil || resp.Waiting == nil {

@@ -111,7 +111,7 @@ func TestApplyNeedsConfirmation(t *testing.T) {
 					t.Errorf("%+v, want code %d and %q", got, c.code, c.wantText)
 				}
 				if n := f.Made("POST /apply"); n != 0 {
-					t.Errorf("%d requests to apply", n)
+					t.Errorf("got %d apply requests, want 0", n)
 				}
 			})
 		})
@@ -212,7 +212,7 @@ func TestApplyReportsOtherConflicts(t *testing.T) {
 }
 
 // A saved plan is rejected if it differs from the cluster's plan for its spec.
-func TestASavedPlanIsAppliedOnlyAsItWasShown(t *testing.T) {
+func TestApplyVerifiesSavedPlan(t *testing.T) {
 	for name, test := range map[string]struct {
 		now      reconcile.Plan // the plan that the cluster returns when the file is applied
 		applyErr error          // the response to the apply request
@@ -315,7 +315,7 @@ func TestDetachReturnsImmediately(t *testing.T) {
 	})
 }
 
-func TestApplyReportsThatAnotherRevisionReplacedIt(t *testing.T) {
+func TestApplyReportsSupersededRevision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := planning(t)
 		f.Always("GET /runs/7", ctltest.Run7(state.RunSuperseded, state.StepPending))

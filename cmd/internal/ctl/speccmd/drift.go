@@ -92,15 +92,15 @@ func (a app) drift(ctx context.Context, f driftFlags) error {
 	return err
 }
 
-// driftPatch returns a diff that adds the manual changes to the current spec. It warns about changes that are omitted
-// or invalid.
+// driftPatch returns a diff that adds the manual changes to the current spec. It warns about changes that the diff
+// omits, and about changes that make the spec invalid.
 func (a app) driftPatch(ctx context.Context, client *api.Client, drift []status.NodeDrift) (string, error) {
 	current, err := client.Spec(ctx)
 	if err != nil {
 		return "", err
 	}
 	accepted, notes := status.AcceptDrift(current.Spec, drift)
-	known := current.Spec.Validate() // ignore existing problems, such as sealed values
+	known := current.Spec.Validate() // ignore existing problems, such as those caused by encrypted sensitive values
 	for _, p := range accepted.Validate() {
 		if p.Severity == spec.SeverityError && !slices.Contains(known, p) {
 			notes = append(notes, "the patched spec is not valid: "+p.Summary)

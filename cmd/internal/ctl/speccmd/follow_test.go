@@ -32,7 +32,7 @@ func waiting() api.RunResponse {
 	return resp
 }
 
-// responses lists the responses for a run, each with the second from which it is returned.
+// responses is a timeline of the responses for a run. The field from is the second at which a response takes effect.
 type responses []struct {
 	from     int
 	response any

@@ -16,8 +16,8 @@ import (
 // patroniFile is the configuration file of Debian's Patroni service.
 const patroniFile = "/etc/patroni/config.yml"
 
-// showPatroniHandover prints the commands that hand the released servers to Patroni. With onlyIfDone, it prints nothing
-// while ram still manages the server of a reachable node.
+// showPatroniHandover prints the commands that hand the released servers to Patroni. If onlyIfDone is set and ram still
+// manages the server of any reachable node, it prints nothing.
 func (a app) showPatroniHandover(ctx context.Context, client *api.Client, c *spec.Cluster, onlyIfDone bool) (shown bool, err error) {
 	nodes, err := client.Nodes(ctx)
 	if err != nil {
@@ -40,8 +40,8 @@ func isStillManaged(c *spec.Cluster, n api.NodeInfo) bool {
 	return !node.Witness && !strings.HasSuffix(n.Report.ReleasedTo, ".yml")
 }
 
-// releasedPrimary returns the node whose server is the primary. Another server may have been promoted manually since
-// the release.
+// releasedPrimary returns the node whose server is the primary now. That may not be the primary at the time of the
+// release, because a standby may have been promoted manually.
 func releasedPrimary(nodes []api.NodeInfo) (string, error) {
 	var primaries []string
 	for _, n := range nodes {

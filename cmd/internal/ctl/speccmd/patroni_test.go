@@ -46,7 +46,7 @@ func TestPatroniStartsOnThePrimaryFirst(t *testing.T) {
 	}
 }
 
-func TestReleasedPrimaryIsTheCurrentOne(t *testing.T) {
+func TestReleasedPrimary(t *testing.T) {
 	node := func(name string, standby bool, nodeState status.NodeState) api.NodeInfo {
 		n := api.NodeInfo{NodeStatus: status.NodeStatus{Name: name, State: nodeState}, Report: state.Report{ReleasedTo: "/" + name + "/patroni.yml"}}
 		n.Report.Data = pg.DataDirectory{State: pg.DirCluster, Standby: standby}

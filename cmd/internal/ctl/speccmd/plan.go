@@ -156,8 +156,8 @@ func (a app) planOf(ctx context.Context, f planFlags, p proposal) (api.PlanRespo
 	return a.rehearsedPlan(ctx, client, api.PlanRequest{Spec: p.spec})
 }
 
-// rehearsedPlan returns a plan. If that is a major upgrade, it first runs the rehearsal, whose results are then part of
-// the plan.
+// rehearsedPlan returns the plan for a request. If the plan is a major upgrade, rehearsedPlan runs the rehearsal and
+// plans again, so that the plan includes the results of the rehearsal.
 func (a app) rehearsedPlan(ctx context.Context, client *api.Client, request api.PlanRequest) (api.PlanResponse, error) {
 	planned, err := client.Plan(ctx, request)
 	if err != nil || !planned.Rehearse {

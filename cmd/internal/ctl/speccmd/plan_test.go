@@ -69,7 +69,7 @@ func TestRollbackAppliesTheOldSpec(t *testing.T) {
 	})
 }
 
-func TestARejectedObjectHasItsFileAndLine(t *testing.T) {
+func TestPlanLocatesRejectedObjects(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "orders.hcl")
 	const text = `cluster "demo" {
   postgres { version = 15 }

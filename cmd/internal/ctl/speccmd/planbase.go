@@ -55,7 +55,8 @@ func (a app) planFromBase(ctx context.Context, f planFlags, args []string) error
 	return a.showPlanSet(render.NewPlanSet(base.name, plans), f.detailed)
 }
 
-// findOne returns path, unless it is a directory that has no spec files, as after git rm.
+// findOne is the finder for a single spec. It returns path, or nothing if path is a directory without spec files, as
+// after git rm.
 func findOne(path string) ([]string, error) {
 	entries, err := os.ReadDir(path)
 	if err == nil && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) == ".hcl" }) {
@@ -82,7 +83,8 @@ type baseTree struct {
 	dir      string
 }
 
-// exportBase exports a commit of the repository that contains target. The caller must remove the directory.
+// exportBase exports a commit of the repository that contains target to a temporary directory. The caller must remove
+// that directory.
 func exportBase(ctx context.Context, target, revision string) (baseTree, error) {
 	workTree := specfile.WorkTree(target)
 	if workTree == "" {
@@ -112,7 +114,8 @@ func exportBase(ctx context.Context, target, revision string) (baseTree, error) 
 	return base, nil
 }
 
-// locate returns the path in the export that corresponds to a path in the work tree, or "" for one outside of it.
+// locate returns the path in the export that corresponds to a path in the work tree. It returns "" if path is outside
+// the work tree.
 func (b baseTree) locate(path string) string {
 	path, _ = filepath.Abs(path)
 	if inside, err := filepath.Rel(b.workTree, path); err == nil && filepath.IsLocal(inside) {
@@ -122,8 +125,8 @@ func (b baseTree) locate(path string) string {
 }
 
 // load evaluates the specs at target in the base commit, and reports them under their paths in the work tree. A
-// variable file is read from the commit if it exists there. Otherwise, as for an ignored file with secrets, both sides
-// of the comparison use the same file.
+// variable file is read from the commit if it exists there. Otherwise both sides of the comparison use the local file,
+// which may be a file of secrets that Git ignores.
 func (b baseTree) load(ctx context.Context, target string, find finder, opts specfile.Options) ([]fleet.Spec, error) {
 	opts.Root, opts.IgnoreUndeclared, opts.VarFiles = b.dir, true, slices.Clone(opts.VarFiles)
 	for i, path := range opts.VarFiles {
@@ -145,8 +148,8 @@ func (b baseTree) load(ctx context.Context, target string, find finder, opts spe
 // specPair is the spec of one cluster in the base and in the work tree. One of them may be nil.
 type specPair struct{ before, after *fleet.Spec }
 
-// pairSpecs matches specs by path, and the rest by the name of the cluster, so that moving a spec deletes nothing. The
-// result is in the order of after, followed by the deleted specs.
+// pairSpecs matches specs by path. It matches the remaining specs by cluster name, so that a moved spec is not reported
+// as deleted. The result is in the order of after, followed by the deleted specs.
 func pairSpecs(before, after []fleet.Spec) []specPair {
 	unmatched := map[string]*fleet.Spec{}
 	for i, s := range before {
@@ -182,7 +185,7 @@ func (p specPair) plan() render.ClusterPlan {
 		return withoutPlan(*p.after, render.OutcomeFailed, p.after.Problem())
 	case p.before == nil:
 		p.before = &fleet.Spec{}
-	case p.before.Cluster == nil: // not a failure: the pull request may be the one that repairs it
+	case p.before.Cluster == nil: // not a failure: the pull request may repair the invalid base spec
 		return withoutPlan(*p.after, render.OutcomeUnknown, p.before.Problem())
 	case p.before.Cluster.Digest() == p.after.Cluster.Digest():
 		result := withoutPlan(*p.after, render.OutcomeUnchanged, nil)

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// onePlan returns a plan with one step, whose base has the given observation.
+// onePlan returns a plan that has one step. observed is the value of Base.Observed.
 func onePlan(observed string) reconcile.Plan {
 	return reconcile.Plan{
 		Format: reconcile.PlanFormat, Cluster: "demo", Revision: 4,

@@ -41,7 +41,7 @@ func withoutPlan(s fleet.Spec, outcome render.Outcome, reason error) render.Clus
 	return p
 }
 
-// showPlanSet prints the plans, and returns the exit code of the worst one.
+// showPlanSet prints the plans, and returns the exit code for the most severe outcome.
 func (a app) showPlanSet(set render.PlanSet, detailed bool) (err error) {
 	switch {
 	case a.JSON():

@@ -22,9 +22,9 @@ func concernsPoolers(plan reconcile.Plan, c *spec.Cluster) bool {
 		})
 }
 
-// awaitPoolers waits until the poolers are listening, so that a script can connect right after ramctrl apply. Each node
-// starts its own pooler outside the run. The spec is applied regardless, so a pooler that does not start causes only a
-// warning. timeout is the value of --timeout, or zero.
+// awaitPoolers waits until the poolers are listening, so that a script can connect right after ramctrl apply. The run
+// does not wait for them, because each node starts its pooler independently. A pooler that does not start causes only a
+// warning, because the spec is already applied. timeout is the value of --timeout, or zero.
 func (a app) awaitPoolers(ctx context.Context, client *api.Client, c *spec.Cluster, timeout time.Duration) error {
 	deadline := time.Now().Add(min(a.Timing.Stuck, cmp.Or(timeout, a.Timing.Stuck)))
 	for {

@@ -46,7 +46,7 @@ const (
 	savedPlanFormat = 1
 )
 
-// saveJSON atomically replaces a file with the JSON encoding of v. Only its owner can read it.
+// saveJSON atomically replaces a file with the JSON encoding of v. Only the owner can read the file.
 func saveJSON(path string, v any) error {
 	text, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
@@ -78,8 +78,9 @@ func readSavedPlan(path string) (savedPlan, bool, error) {
 	return saved, true, nil
 }
 
-// verifiedSource returns the saved source text, or "" if it cannot be verified against the spec without variables or
-// other files. The history then shows the spec itself, because it must never show a text that was not applied.
+// verifiedSource returns the saved source text if that text evaluates to the saved spec without variables or other
+// files. Otherwise it returns "", and the history shows the spec in canonical format. The history must never show a
+// text that was not applied.
 func (s savedPlan) verifiedSource(ctx context.Context) string {
 	written, err := specfile.Evaluate(ctx, []hclspec.Source{{Name: "saved plan", Text: []byte(s.Source)}}, hclspec.Options{})
 	if err != nil || written.Cluster == nil || written.Cluster.Digest() != s.Spec.Digest() {
@@ -89,7 +90,7 @@ func (s savedPlan) verifiedSource(ctx context.Context) string {
 }
 
 // checkAgainst compares a saved plan with a fresh plan for the same spec. The file may have been tampered with, so it
-// is trusted only if its spec produces exactly the changes that it shows.
+// is trusted only if the saved spec produces exactly the changes that the saved plan shows.
 func (p proposal) checkAgainst(now reconcile.Plan) error {
 	if p.plan.Base != now.Base && p.plan.Spec == now.Spec {
 		return errors.New("the saved plan is stale, because the cluster has changed since: plan again")
@@ -109,8 +110,8 @@ func (p proposal) checkAgainst(now reconcile.Plan) error {
 	return nil
 }
 
-// effects returns the time-independent fields of the steps. It omits wait reasons, which change with maintenance
-// windows, as well as sizes and transaction ages.
+// effects returns copies of the steps with only the fields that do not change over time. It omits sizes, transaction
+// ages, and wait reasons, which depend on maintenance windows.
 func effects(steps []reconcile.Step) []reconcile.Step {
 	list := make([]reconcile.Step, len(steps))
 	for i, s := range steps {
@@ -121,8 +122,8 @@ func effects(steps []reconcile.Step) []reconcile.Step {
 	return list
 }
 
-// propose loads the spec selected by the arguments and flags or, if plans is set, a saved plan. If none is selected,
-// the proposal uses the current spec.
+// propose loads the spec that the arguments and flags select. If plans is set, the argument may name a saved plan
+// instead. If nothing is selected, the proposal uses the current spec.
 func (a app) propose(ctx context.Context, f specFlags, args []string, plans bool) (proposal, error) {
 	path, err := a.path(f, args)
 	if err != nil {

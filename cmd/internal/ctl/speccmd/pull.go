@@ -126,7 +126,8 @@ func (a app) write(ctx context.Context, path string, f specFlags, loaded specfil
 		only := loaded.Sources[0]
 		sources = []hclspec.Source{{Name: only.Name, Text: hclspec.WithSensitiveDefaults([]byte(current.Source), only.Text)}}
 		if c, _ := evaluate(sources); c != nil && c.PublicDigest() == current.Spec.PublicDigest() {
-			// renameio replaces a symlink planted by another user instead of following it.
+			// If another user has placed a symbolic link at this path, renameio replaces the link instead of following
+			// it.
 			if err = renameio.WriteFile(only.Name+"~", only.Text, 0o600); err == nil {
 				a.Warn("The previous content of %s is in %[1]s~.", only.Name)
 			}
@@ -153,7 +154,7 @@ func editSources(
 	loaded specfile.Loaded, want *spec.Cluster, evaluate func([]hclspec.Source) (*spec.Cluster, error),
 ) (sources []hclspec.Source, err error) {
 	sources, have := loaded.Sources, loaded.Spec
-	for range 2 { // see hclspec.Edit
+	for range 2 { // a default that depends on a changed value needs a second pass; see hclspec.Edit
 		if sources, err = hclspec.Edit(sources, have, want); err != nil {
 			return nil, err
 		}

@@ -143,7 +143,7 @@ func TestPullDoesNotChangeALegacyFile(t *testing.T) {
 	}
 }
 
-func TestPullEditsTheFilesOfADirectoryButNoModule(t *testing.T) {
+func TestPullDoesNotEditModules(t *testing.T) {
 	t.Chdir(t.TempDir())
 	files := map[string]string{
 		"db/base/main.hcl": "cluster {\n  postgres { version = 15 }\n}\n",

@@ -121,8 +121,8 @@ func validated(s fleet.Spec) validatedSpec {
 	return v
 }
 
-// showValidation writes diagnostics to standard error, and a line for each valid spec to standard output. If summary is
-// set, specs without diagnostics are covered by a single summary line.
+// showValidation writes diagnostics to standard error, and writes a line for each valid spec to standard output. If
+// summary is set, it omits the lines for specs without diagnostics, and ends with the totals.
 func (a app) showValidation(result validation, summary bool) error {
 	invalid := 0
 	for _, v := range result.Specs {

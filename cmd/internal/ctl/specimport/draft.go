@@ -67,12 +67,12 @@ func (f found) draft(name string) (Draft, error) {
 	return d.Draft, nil
 }
 
-// before adds comment lines above a part of the spec.
+// before adds comment lines above the attribute or block at path.
 func (d *draftBuilder) before(path string, lines ...string) {
 	d.comments.Before[path] = append(d.comments.Before[path], lines...)
 }
 
-// after sets the comment at the end of the first line of a part.
+// after sets the comment at the end of the first line of the attribute or block at path.
 func (d *draftBuilder) after(path, remark string) {
 	if remark != "" {
 		d.comments.After[path] = remark
@@ -164,7 +164,8 @@ func loopback(s *server) string {
 	return "127.0.0.1"
 }
 
-// nodeNames names the nodes after their hosts, or else numbers them.
+// nodeNames names the nodes after their hosts. If any host name is unusable or duplicated, it numbers all nodes
+// instead.
 func nodeNames(servers []*server) []string {
 	names := make([]string, len(servers))
 	for i, s := range servers {

@@ -36,7 +36,8 @@ type found struct {
 	// repmgr holds the nodes registered with repmgr, if it manages the cluster.
 	repmgr []repmgrNode
 
-	// The remaining fields come from Patroni or repmgr. replication is nil if it is to be derived from the primary.
+	// The remaining fields come from Patroni or repmgr. If replication is nil, the replication settings are derived
+	// from the primary.
 	replication        *spec.Replication
 	replicationComment string
 	remarks            []string
@@ -56,18 +57,19 @@ type address struct {
 	host string
 	port int
 	// reason is the prefix for errors; it identifies the server that reported the address. isReceiver is set if that
-	// server sends WAL to it.
+	// server sends WAL to this address.
 	reason     string
 	isReceiver bool
 	// node is the repmgr node with this address, or nil if the address has another origin.
 	node *repmgrNode
-	// cluster is the expected cluster_name if the address is a guess, at which there may be no server or an unrelated
-	// one.
+	// cluster is set if the address is a guess, and holds the expected cluster_name. A guessed address may have no
+	// server, or an unrelated one.
 	cluster string
 }
 
-// find connects to the servers in a connection string, and to their upstreams and standbys. All must accept the same
-// role. If none responds, only missing is set. Guesses are tried first.
+// find connects to the servers in a connection string, and to their upstreams and standbys. All servers must accept the
+// same role. The addresses in guesses are tried first. If no server responds, only the field missing of the result is
+// set.
 func find(ctx context.Context, conninfo string, guesses ...address) (found, error) {
 	config, err := pgx.ParseConfig(conninfo)
 	if err != nil {
@@ -94,8 +96,8 @@ func find(ctx context.Context, conninfo string, guesses ...address) (found, erro
 	return f.found, nil
 }
 
-// hasAllStandbys reports whether a standby was found for every WAL receiver. Behind a proxy, standbys are not at the
-// addresses that the servers report.
+// hasAllStandbys reports whether a standby was found for every WAL receiver. It compares counts, because a standby that
+// connects through a proxy is not at the address that its upstream reports.
 func (f *finder) hasAllStandbys() bool {
 	standbys, receivers := 0, 0
 	for _, s := range f.servers {
@@ -125,7 +127,8 @@ func (f *finder) add(at address) {
 	}
 }
 
-// visit reads the server at an address, unless it was read already, and queues its upstream and standbys.
+// visit reads the server at an address, and queues its upstream and standbys. It skips a server that was already read
+// through another address.
 func (f *finder) visit(ctx context.Context, at address) error {
 	conn, err := connect(ctx, f.conninfo, at)
 	if err != nil {
@@ -221,7 +224,8 @@ func connect(ctx context.Context, conninfo string, at address) (*pgx.Conn, error
 	config.RuntimeParams["application_name"] = "ramctrl import"
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil && strings.HasPrefix(at.host, "/") {
-		// Debian allows passwordless login only for the system user postgres, which root can switch to.
+		// Debian allows passwordless login only for the system user postgres. If ramctrl runs as root, connect as that
+		// user.
 		if as, lookUpErr := sysuser.LookUp(""); lookUpErr == nil && as.Other {
 			conn, asErr := session.Config{SocketDir: at.host, Port: at.port, Role: config.User, As: as, Plain: true}.Connect(ctx)
 			if asErr == nil {

@@ -11,7 +11,7 @@ import (
 	running "github.com/ramhq/ram/pg/instance/outside"
 )
 
-// hbaLine is a line of pg_ident.conf, or of pg_hba.conf with its included lists expanded.
+// hbaLine is a line of pg_hba.conf or pg_ident.conf. In a line of pg_hba.conf, @file references are expanded.
 type hbaLine struct {
 	text   string
 	source string
@@ -50,8 +50,8 @@ func (s *server) readHBA(ctx context.Context, conn *pgx.Conn) error {
 	return err
 }
 
-// hbaWords matches the tokens of a line, including their quotes, and comments. A comma directly after a token joins it
-// to the next.
+// hbaWords matches a token, including its quotes, or a comment. A comma directly after a token joins that token to the
+// next one.
 //
 // See https://www.postgresql.org/docs/current/auth-pg-hba-conf.html.
 var hbaWords = regexp.MustCompile(`((?:"[^"]*"|[^\s,"#])+)(,?)|#.*`)
@@ -67,8 +67,8 @@ func ruleAt(lines []string, number int) (text string) {
 // mayBeSecret matches the first token of a rule that may contain or precede a secret.
 var mayBeSecret = regexp.MustCompile(`(?i)\S*(?:=|passw|secret)`)
 
-// unreadableRule returns the text of a rule that PostgreSQL cannot parse, truncated before its options, and the reason
-// for omitting the rule.
+// unreadableRule describes a rule that PostgreSQL cannot parse. It returns the text of the rule and the reason for
+// omitting it. The text is truncated before the options, which may contain secrets.
 func unreadableRule(lines []string, number int, problem string) (text, reason string) {
 	const unreadable = "PostgreSQL cannot parse this line, and keeps using its previous rules"
 	text = strings.Join(strings.Fields(ruleAt(lines, number)), " ")
@@ -78,7 +78,8 @@ func unreadableRule(lines []string, number int, problem string) (text, reason st
 	return text, unreadable + ": " + problem
 }
 
-// hbaOptions returns the options of the rule at a line, as they are written there: the words after the method.
+// hbaOptions returns the options of the rule that starts at a line. These are the words after the method, exactly as
+// they are written in the file.
 func hbaOptions(lines []string, number int, method string) (options []string) {
 	const earliest = 3 // after type, databases and users
 	field, found, joined := 0, false, false

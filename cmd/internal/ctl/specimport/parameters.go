@@ -20,8 +20,8 @@ var handledSeparately = []string{
 	"primary_conninfo", "primary_slot_name", "synchronous_standby_names", "hot_standby", "listen_addresses", "unix_socket_directories",
 }
 
-// addParameters adds the parameters that would change if omitted: those that differ from PostgreSQL's default, and
-// those for which ram has a different default.
+// addParameters adds the parameters whose values would change if the spec omitted them. A parameter is added if its
+// value differs from ram's default or, if ram has no default for it, from PostgreSQL's default.
 func (d *draftBuilder) addParameters() {
 	d.addAddresses()
 	d.addTLS()

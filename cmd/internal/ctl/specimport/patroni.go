@@ -32,7 +32,7 @@ type Patroni struct {
 	// Dynamic is the output of patronictl show-config. If it is nil, Patroni is queried. If Patroni does not respond,
 	// bootstrap.dcs from a member's file is used, if present.
 	Dynamic *File
-	// ReadFile reads a file on this host, which need not be a member.
+	// ReadFile reads a file on this host. The host need not be a member of the Patroni cluster.
 	ReadFile func(path string) ([]byte, error)
 	// Transport connects to Patroni's REST API. If it is nil, neither the API nor the servers are queried.
 	Transport *http.Transport
@@ -93,8 +93,8 @@ type dynamicConfig struct {
 }
 
 // FromPatroni generates a spec from Patroni's files, its REST API and the running servers. version is the PostgreSQL
-// major version to use if no server responds; if zero, it is read from the local data directory. FromPatroni returns an
-// error if a file is invalid, the files belong to different clusters, or the version cannot be determined.
+// major version to use if no server responds. If version is zero, it is read from the local data directory. FromPatroni
+// returns an error if a file is invalid, the files belong to different clusters, or the version cannot be determined.
 func FromPatroni(ctx context.Context, p Patroni, version int, name string) (Draft, error) {
 	members, err := p.parse()
 	if err != nil {
@@ -204,7 +204,7 @@ func (p Patroni) member(c memberConfig, shared dynamicConfig, sharedName string,
 	set("max_locks_per_transaction", "64", "Patroni's default")
 	eachPair(shared.PostgreSQL.Parameters, func(name, value string, line int) { set(name, value, fileLine(sharedName, line)) })
 	eachPair(local.Parameters, func(name, value string, line int) {
-		if !slices.Contains(sharedOnly, name) { // Patroni ignores them here
+		if !slices.Contains(sharedOnly, name) { // Patroni ignores these parameters in a member's file
 			set(name, value, fileLine(file.Name, line))
 		}
 	})
@@ -223,16 +223,16 @@ func (p Patroni) member(c memberConfig, shared dynamicConfig, sharedName string,
 	return s, nil
 }
 
-// sharedOnly lists the parameters that Patroni takes only from the dynamic configuration. Its defaults match those of
-// PostgreSQL 18.
+// sharedOnly lists the parameters that Patroni takes only from the dynamic configuration. Patroni's defaults for them
+// match the defaults of PostgreSQL 18.
 var sharedOnly = []string{
 	"max_connections", "max_locks_per_transaction", "max_worker_processes", "max_prepared_transactions", "wal_level",
 	"track_commit_timestamp",
 	"max_wal_senders", "max_replication_slots", "wal_log_hints",
 }
 
-// defaults returns PostgreSQL's defaults for the parameters that ram or Patroni sets. A test compares them with those
-// of a real server.
+// defaults returns PostgreSQL's defaults for the parameters that ram or Patroni sets. A test compares these values with
+// the defaults of a real server.
 func defaults(major int) map[string]string {
 	values := map[string]string{
 		"wal_buffers": "-1", "wal_retrieve_retry_interval": "5s", "wal_receiver_timeout": "60s",
@@ -293,8 +293,8 @@ func (p Patroni) readHBAFile(path string) []hbaLine {
 	return linesOf(string(text), path)
 }
 
-// hasDataOf reports whether a member's data directory is on this host. An unrelated server may use the same path, so it
-// checks the command line with which the server was last started.
+// hasDataOf reports whether a member's data directory is on this host. An unrelated server may use the same path, so
+// hasDataOf checks the cluster name in the command line that last started the server.
 func (p Patroni) hasDataOf(c memberConfig) bool {
 	if p.ReadFile == nil {
 		return false

@@ -60,8 +60,9 @@ func (f *found) addPatroni(members []memberConfig, api apiResponses, shared dyna
 	f.note("standby_cluster", shared.StandbyCluster, sharedFile, "ram does not support standby clusters: promote it first")
 }
 
-// addUnread adds the members whose servers rejected the login, assuming that they match the servers that were read.
-// With Debian's configuration, Patroni has no password and connects through each host's Unix socket.
+// addUnread adds a server for each member that could not be read, with the settings of the first server that was read.
+// This is common with Debian's configuration, in which Patroni has no password and connects through each host's Unix
+// socket.
 func (f *found) addUnread(members []memberConfig, known []apiMember) {
 	for _, s := range f.servers {
 		for _, c := range members {
@@ -128,7 +129,8 @@ func (f *found) note(what string, node yaml.Node, file, reason string) {
 	f.leftOut = append(f.leftOut, LeftOut{What: what, Source: fileLine(file, node.Line), Why: reason})
 }
 
-// knownTags maps Patroni's built-in tags to the reason why a spec has no equivalent, or to "" if it has one.
+// knownTags maps each of Patroni's built-in tags to the reason why a spec cannot express it. The reason is empty for a
+// tag that a spec can express.
 var knownTags = map[string]string{
 	"nofailover": "", "failover_priority": "",
 	"noloadbalance": "all standbys respond to load balancer health checks: exclude the host in the load balancer",
@@ -154,8 +156,8 @@ func (f *found) addTags(s *server, m apiMember) {
 	}
 }
 
-// priorityOf returns a member's failover priority from its tags. Patroni's default is 1, so its priorities are scaled
-// by ram's default. A member with a priority of zero or less is never promoted.
+// priorityOf returns a member's failover priority from its tags. Patroni's default priority is 1, so the value of the
+// tag is multiplied by ram's default priority. A member with a priority of zero or less is never promoted.
 func priorityOf(tags map[string]yaml.Node) int {
 	if !isOff(tags["nofailover"]) {
 		return 0
@@ -167,7 +169,7 @@ func priorityOf(tags map[string]yaml.Node) int {
 	return max(0, priority) * spec.DefaultPriority
 }
 
-// isOff reports whether a value is missing or false. Patroni reads YAML 1.1, which has several words for that.
+// isOff reports whether a value is missing or false. Patroni reads YAML 1.1, which has several spellings of false.
 func isOff(value yaml.Node) bool {
 	return slices.Contains([]string{"", "false", "no", "off", "0", "null", "~"}, strings.ToLower(value.Value))
 }

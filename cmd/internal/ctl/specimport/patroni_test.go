@@ -57,7 +57,7 @@ func TestPatroniFiles(t *testing.T) {
 			// The system identifier is available only from the servers.
 			_, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "spec", Text: got}}, hclspec.Options{})
 			if n := diagnostics.Errors(); n != 1 {
-				t.Errorf("%d errors: %v", n, diagnostics)
+				t.Errorf("got %d errors, want 1: %v", n, diagnostics)
 			}
 		})
 	}
@@ -82,7 +82,7 @@ func TestInvalidPatroniFilesAreRejected(t *testing.T) {
 	}
 }
 
-// Archiving must not stop just because its command contains a password.
+// An import must not turn archiving off just because archive_command contains a password.
 func TestArchiveModeIsKeptIfTheCommandHasASecret(t *testing.T) {
 	dynamic := file(t, "dynamic.yml")
 	dynamic.Text = []byte(strings.Replace(string(dynamic.Text), "pgbackrest ", "env PGPASSWORD=hidden pgbackrest ", 1))
@@ -91,7 +91,7 @@ func TestArchiveModeIsKeptIfTheCommandHasASecret(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := draft.Spec.Postgres.Parameters["archive_mode"]; got != "on" {
-		t.Errorf("archive_mode is %q", got)
+		t.Errorf("archive_mode = %q, want on", got)
 	}
 	text := string(draft.Text())
 	if !strings.Contains(text, "Left out: archive_command (dynamic.yml:5): a spec must not contain secrets") || strings.Contains(text, "hidden") {
@@ -130,7 +130,7 @@ func TestDynamicConfigComesFromPatroniAPI(t *testing.T) {
 }
 
 // Debian's configuration has no password for the superuser: Patroni uses the Unix socket of its host.
-func TestUnreadableMembersCopyTheLocalSettings(t *testing.T) {
+func TestFromPatroniCopiesSettingsToUnreadMembers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -165,7 +165,7 @@ postgresql:
 	if !strings.Contains(text, "This server was not read.") || len(draft.Missing) != 1 {
 		t.Errorf("missing: %q\n%s", draft.Missing, text)
 	}
-	// The files may be those of other hosts.
+	// Patroni's files may come from other hosts, so a local server with another cluster_name is ignored.
 	member.Text = []byte(strings.Replace(string(member.Text), "15-main", "other", 1))
 	draft, err = FromPatroni(t.Context(), Patroni{Members: []File{member}, Transport: new(http.Transport), ReadFile: os.ReadFile}, 15, "")
 	if err != nil {
@@ -192,8 +192,8 @@ func TestPrioritiesKeepTheirOrder(t *testing.T) {
 	}
 }
 
-// The default path may hold another cluster's data on the host where ramctrl runs.
-func TestOnlyTheDataDirectoryOfTheSameClusterIsRead(t *testing.T) {
+// On the host where ramctrl runs, the member's data_dir may hold the data of another cluster.
+func TestFromPatroniIgnoresOtherClustersData(t *testing.T) {
 	for name, want := range map[string]bool{"orders_db": true, "orders_db2": false, "": false} {
 		p := Patroni{Members: []File{file(t, "a.yml")}, ReadFile: func(path string) ([]byte, error) {
 			switch filepath.Base(path) {

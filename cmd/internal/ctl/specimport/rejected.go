@@ -29,8 +29,9 @@ func (d *draftBuilder) removeRejected() error {
 	}
 }
 
-// needsSecret reports whether a problem must be fixed manually: the archive command contains a secret. Removing
-// archive_mode would make the spec valid, but would stop archiving.
+// needsSecret reports whether a problem arises because archive_command or archive_library was left out, as it is if it
+// contains a secret. The operator must fix such a problem manually: removing archive_mode would make the spec valid,
+// but would stop archiving.
 func (d *draftBuilder) needsSecret(p spec.Problem) bool {
 	return strings.HasSuffix(p.Path, ".parameters.archive_mode") &&
 		slices.ContainsFunc(d.LeftOut, func(l LeftOut) bool { return l.What == "archive_command" || l.What == "archive_library" })

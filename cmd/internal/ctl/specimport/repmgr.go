@@ -24,7 +24,7 @@ const (
 	repmgrWitness = "witness"
 )
 
-// addRepmgrNodes queues the nodes registered with repmgr, which is the most reliable source of their addresses.
+// addRepmgrNodes queues the nodes registered with repmgr. Its metadata is the most reliable source of their addresses.
 func (f *finder) addRepmgrNodes(ctx context.Context, conn *pgx.Conn, s *server) {
 	if f.repmgr == nil {
 		f.repmgr = readRepmgrNodes(ctx, conn, s)
@@ -38,7 +38,8 @@ func (f *finder) addRepmgrNodes(ctx context.Context, conn *pgx.Conn, s *server) 
 	}
 }
 
-// findRepmgrReceivers determines which unread nodes are replicating. repmgr standbys connect under their node names.
+// findRepmgrReceivers sets isReceiver for each repmgr node that could not be read but is replicating. A repmgr standby
+// uses its node name as application_name.
 func (f *found) findRepmgrReceivers() {
 	for i, m := range f.missing {
 		f.missing[i].isReceiver = m.isReceiver || m.at.node != nil && slices.ContainsFunc(f.servers, func(s *server) bool {
@@ -51,8 +52,8 @@ func (f *finder) isRepmgrNode(name string) bool {
 	return slices.ContainsFunc(f.repmgr, func(n repmgrNode) bool { return n.name == name })
 }
 
-// readRepmgrNodes returns the nodes registered with repmgr. Its metadata can be in any database, usually one named
-// repmgr.
+// readRepmgrNodes returns the nodes registered with repmgr. The metadata is usually in the database repmgr, but can be
+// in any database.
 func readRepmgrNodes(ctx context.Context, conn *pgx.Conn, s *server) []repmgrNode {
 	rows, err := conn.Query(ctx, "SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit <> -2 "+
 		"AND (datname = $1 OR $2) ORDER BY datname <> $1, datname", repmgr, s.preloadsRepmgr())

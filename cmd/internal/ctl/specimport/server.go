@@ -98,9 +98,9 @@ func readServer(ctx context.Context, conn *pgx.Conn) (*server, error) {
 	return s, nil
 }
 
-// Role, database and session settings hide the value from a file, so the query takes that from pg_file_settings. Some
-// parameters are also displayed specially: TCP settings are 0 over a Unix socket, and archive_command is shown as
-// disabled without archive_mode.
+// settingsQuery reads the server's parameters. A role, database or session setting hides the value in the configuration
+// files, so the query also reads pg_file_settings. It uses reset_val where SHOW is misleading: TCP settings are shown
+// as 0 over a Unix socket, and archive_command is shown as disabled if archive_mode is off.
 const settingsQuery = `
 SELECT s.name, coalesce(CASE WHEN s.name LIKE 'tcp_%' OR s.name = 'archive_command' THEN s.reset_val
   ELSE current_setting(s.name, true) END, ''), coalesce(s.boot_val, ''),

@@ -119,7 +119,7 @@ func (b *unmanagedCluster) sql(host string, statements ...string) {
 	}
 }
 
-// setUp creates a primary with settings from several sources, and a standby as pg_basebackup -R does.
+// setUp creates a primary with settings from several sources, and clones a standby with pg_basebackup -R.
 func (b *unmanagedCluster) setUp() {
 	b.write("password", secret+"\n")
 	b.run("initdb", "-D", b.path("a"), "-U", "postgres", "--pwfile="+b.path("password"), "-N", "--locale=C", "--encoding=UTF8")
@@ -254,7 +254,7 @@ func TestImportUnmanagedServers(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := s.text("tcp_keepalives_idle"); got != "77" {
-			t.Errorf("tcp_keepalives_idle is %s", got)
+			t.Errorf("tcp_keepalives_idle = %s, want 77", got)
 		}
 		if strings.Contains(text, "(disabled)") {
 			t.Error("a command is reported as disabled")
@@ -280,7 +280,8 @@ func TestImportUnmanagedServers(t *testing.T) {
 	t.Run("node names are taken from repmgr", b.importFromRepmgr)
 }
 
-// wantSettings checks that the servers would keep their settings under ram, except for those that ram needs.
+// wantSettings checks that the servers would keep their settings under ram, except for the settings that ram must
+// change or omit.
 func (b *unmanagedCluster) wantSettings(t *testing.T, c *spec.Cluster) {
 	needed := map[string]bool{"cluster_name": true, "wal_log_hints": true, "fsync": true, "restore_command": true, "ssl_passphrase_command": true, "password_encryption": true}
 	for _, n := range c.Nodes {
@@ -330,7 +331,7 @@ func TestErrorsNameTheNextAction(t *testing.T) {
 	}
 }
 
-func TestEachServerIsReachedWithTheSameConnectionString(t *testing.T) {
+func TestWithAddressKeepsOtherParameters(t *testing.T) {
 	for _, conninfo := range []string{
 		"host=a,b port=1,2 user=admin password='p w' dbname=postgres sslmode=disable",
 		"postgresql://admin:p%20w@a:1,b:2/postgres?sslmode=disable",

@@ -55,8 +55,8 @@ func (d Draft) Text() []byte {
 // IsConninfo reports whether text is a connection string rather than a file name.
 func IsConninfo(text string) bool { return isURI(text) || strings.Contains(text, "=") }
 
-// FromServers generates a spec from running servers. conninfo must name at least one of them, and a superuser that all
-// of them accept. name is the cluster name; if empty, it is derived from the servers. FromServers returns an error if
+// FromServers generates a spec from running servers. conninfo must name at least one server, and a superuser that all
+// servers accept. name is the cluster name; if empty, it is derived from the servers. FromServers returns an error if
 // conninfo is invalid, no server can be read, or a spec cannot describe the servers.
 func FromServers(ctx context.Context, conninfo, name string) (Draft, error) {
 	f, err := find(ctx, conninfo)

@@ -60,8 +60,8 @@ func (f *found) matchSocketServers() {
 	})
 }
 
-// addStandbys adds the remote standbys that are replicating but reject the login, as is usual on Debian. Without a
-// node, such a standby would not be adopted. Their settings are copied from the primary.
+// addStandbys adds the remote standbys that are replicating but reject the login, as is usual on Debian. Their settings
+// are copied from the primary. ram would not adopt such a standby if the spec had no node for it.
 func (f *found) addStandbys() {
 	for i, m := range f.missing {
 		switch {

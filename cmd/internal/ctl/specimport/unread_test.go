@@ -36,7 +36,7 @@ func TestUnreadableRemoteStandbyGetsANode(t *testing.T) {
 	f := found{servers: []*server{primary}, missing: []missing{{at: address{host: "198.51.100.2", port: 5432}, isReceiver: true}, {at: address{host: "198.51.100.3", port: 5432}}}}
 	f.addStandbys()
 	if len(f.servers) != 2 {
-		t.Fatalf("%d servers", len(f.servers))
+		t.Fatalf("got %d servers, want 2", len(f.servers))
 	}
 	if s := f.servers[1]; !s.standby || s.host != "198.51.100.2" || s.dataDir != "/data" ||
 		s.text("listen_addresses") != "localhost,198.51.100.2" || s.copiedFrom == "" {
