@@ -263,8 +263,8 @@ func digitsLength(text string) int {
 	return n
 }
 
-// unquoteConf removes quotes and escapes: those of C, and bytes as up to three octal digits. Any other
-// escaped character stands for itself.
+// unquoteConf removes the quotes and decodes the backslash escapes, which are those of C and bytes written as up to
+// three octal digits. Any other escaped character stands for itself.
 func unquoteConf(quoted string) string {
 	inner := quoted[1 : len(quoted)-1]
 	var value strings.Builder

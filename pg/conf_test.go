@@ -128,7 +128,7 @@ func FuzzParseConfNeverPanics(f *testing.F) {
 		entries, _ := ParseConf(text)
 		for _, e := range entries {
 			if e.Name == "" || e.Line < 1 || e.Line > strings.Count(text, "\n")+1 {
-				t.Fatalf("%+v", e)
+				t.Fatalf("got entry %+v, want a name and a line number within the text", e)
 			}
 		}
 	})

@@ -26,9 +26,9 @@ func (c Conninfo) VerifyServer(caFile string) {
 	c["sslmode"], c["sslrootcert"], c["gssencmode"] = "verify-full", caFile, "disable"
 }
 
-// RequireAuth is the parameter that restricts the authentication methods that a server may request. libpq supports it
-// since version 16. With the method SCRAM, the server does not receive the password, and must prove that it has the
-// verifier.
+// RequireAuth is the parameter that restricts the authentication methods that a server may request. libpq has supported
+// it since version 16. With the method SCRAM, the server does not receive the password, and must prove that it has the
+// password's verifier.
 const (
 	RequireAuth = "require_auth"
 	SCRAM       = "scram-sha-256"
@@ -162,8 +162,8 @@ func (c Conninfo) URI() string {
 	return uri.String()
 }
 
-// authority returns the hosts and ports as the authority component of a URI. It returns false if a host is empty or a
-// socket directory, or if there are several ports and their number differs from that of the hosts.
+// authority returns the hosts and ports as the authority component of a URI. It returns false if a host is empty or is
+// a socket directory, or if there are several ports but not one for each host.
 func (c Conninfo) authority() (text string, ok bool) {
 	hosts, ports := strings.Split(c["host"], ","), strings.Split(c["port"], ",")
 	if len(ports) != 1 && len(ports) != len(hosts) {
@@ -184,8 +184,8 @@ func (c Conninfo) authority() (text string, ok bool) {
 	return strings.Join(hosts, ","), true
 }
 
-// percentEncode encodes all bytes except letters, digits, - . _ ~ and those in also. A space becomes %20, because libpq
-// does not decode a plus sign as a space.
+// percentEncode encodes all bytes except letters, digits, - . _ ~ and the characters in the argument also. A space
+// becomes %20, because libpq does not decode a plus sign as a space.
 func percentEncode(text, also string) string {
 	var b strings.Builder
 	for _, c := range []byte(text) {
@@ -219,7 +219,7 @@ func (e PassfileEntry) Line() (string, error) {
 		case i == len(fields)-1: // the password has no wildcard
 		case field == "":
 			fields[i] = "*"
-		case field == "*", i == 0 && field[0] == '#': // otherwise a wildcard or a comment
+		case field == "*", i == 0 && field[0] == '#': // unescaped, these would be read as a wildcard or a comment
 			fields[i] = `\` + fields[i]
 		}
 	}

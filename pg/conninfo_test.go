@@ -94,7 +94,7 @@ func TestURINamesEveryHost(t *testing.T) {
 	}
 }
 
-func TestPgxReadsBothForms(t *testing.T) {
+func TestPgxParsesConninfoStringAndURI(t *testing.T) {
 	for _, info := range []Conninfo{
 		{"host": "a,b,c", "port": "5432,5433,5434", "user": "ram", "dbname": "postgres", "sslmode": "disable", "target_session_attrs": "read-write"},
 		{"host": "a", "port": "5432", "user": `o'neil \ co`, "password": `p@ss:w/o?r#d% +'"`, "dbname": "näme x", "sslmode": "disable", "application_name": "a&b=c +d"},
@@ -139,7 +139,7 @@ func (s *scratch) checkConninfo(t *testing.T) {
 		for _, form := range []string{info.String(), info.URI()} {
 			out, err := exec.CommandContext(t.Context(), psql, "-XAt", "-d", form, "-c", "SHOW application_name").CombinedOutput()
 			if got := strings.TrimSuffix(string(out), "\n"); err != nil || got != application {
-				t.Errorf("%s: %q, %v", form, got, err)
+				t.Errorf("psql -d %s printed %q, %v; want the application_name that was passed", form, got, err)
 			}
 		}
 	}
@@ -208,6 +208,6 @@ func TestPgxFindsThePasswordInAPassfile(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := passfile.FindPassword(entry.Host, entry.Port, entry.Database, entry.User); got != entry.Password {
-		t.Errorf("found %q in %s", got, line)
+		t.Errorf("found password %q in %s, want that of the entry", got, line)
 	}
 }

@@ -31,8 +31,8 @@ type ControlData struct {
 	// ChecksumVersion is zero if data pages have no checksums.
 	ChecksumVersion int
 	SegmentSize     Bytes // of WAL
-	// Settings are the values that the primary had when it wrote the WAL, by parameter name. For example, a standby
-	// does not start if its own max_connections is lower.
+	// Settings are the parameter values that the primary had when it wrote the WAL, by name. Some of them are lower
+	// bounds for a standby: for example, a standby does not start if its own max_connections is lower.
 	Settings map[string]string
 }
 
@@ -107,8 +107,8 @@ var controlFormats = map[uint32]controlFormat{
 	1905: {checksumAt: 308, added: [][2]int{{56, 64}, {232, 236}}},
 }
 
-// ErrControlFormat is returned for a control file format that ParseControlData does not support. pg_controldata of the
-// same major version can read it; see ParseControlDump.
+// ErrControlFormat is returned for a control file format that ParseControlData does not support. The pg_controldata of
+// the server's major version can read such a file; see ParseControlDump.
 var ErrControlFormat = errors.New("its format is unknown")
 
 // ErrControlDamaged means that the checksum of a control file is wrong: the file is damaged, or it was read while
@@ -167,7 +167,8 @@ func (f controlFormat) common(content []byte) []byte {
 	return append(kept, content[from:]...)
 }
 
-// controlStates names the values of DBState as pg_controldata prints them, and walLevels those of WalLevel.
+// controlStates and walLevels name the values of PostgreSQL's enums DBState and WalLevel, as pg_controldata prints
+// them.
 var (
 	controlStates = []string{
 		"starting up", "shut down", "shut down in recovery", "shutting down", "in crash recovery", "in archive recovery", "in production",

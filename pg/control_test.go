@@ -97,7 +97,7 @@ func TestControlDumpMustBeComplete(t *testing.T) {
 		"pg_controldata: warning: calculated CRC checksum does not match value stored in control file\npg_control version number: 2000\n": "its checksum does not match",
 	} {
 		if _, err := ParseControlDump(text); err == nil || err.Error() != want {
-			t.Errorf("%q: %v", text, err)
+			t.Errorf("ParseControlDump(%q) returned error %v, want the one in the table", text, err)
 		}
 	}
 }
@@ -116,7 +116,7 @@ func (s *scratch) checkDamage(t *testing.T, content []byte) {
 		"empty":                                      {func([]byte) []byte { return nil }, "only 0 bytes"},
 	} {
 		if c, err := ParseControlData(test.damage(slices.Clone(content))); err == nil || !strings.Contains(err.Error(), test.want) {
-			t.Errorf("%s: %v, %+v", name, err, c)
+			t.Errorf("%s: got error %v and %+v, want an error that names the damage", name, err, c)
 		}
 	}
 }
@@ -186,7 +186,7 @@ func (s *scratch) checkPostmasterPID(t *testing.T) {
 		t.Error(diff)
 	}
 	if len(strings.Fields(got.SharedMemoryKey)) != 2 {
-		t.Errorf("shared memory key %q", got.SharedMemoryKey)
+		t.Errorf("shared memory key is %q, want two fields", got.SharedMemoryKey)
 	}
 }
 
@@ -195,7 +195,7 @@ func FuzzParsePostmasterPIDNeverPanics(f *testing.F) {
 	f.Add("-1\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		if p, err := ParsePostmasterPID(text); err == nil && p.PID <= 0 {
-			t.Fatalf("%+v", p)
+			t.Fatalf("got %+v, want a positive PID", p)
 		}
 	})
 }

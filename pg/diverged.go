@@ -11,7 +11,7 @@ import (
 )
 
 // Fork returns the point at which two histories diverge: their last common position and its timeline. It returns false
-// if one history continues the other, or if they have nothing in common.
+// if the histories are identical or have nothing in common.
 func (h TimelineHistory) Fork(other TimelineHistory) (Switchpoint, bool) {
 	one, two := h.ranges(), other.ranges()
 	var last Switchpoint
@@ -27,7 +27,7 @@ func (h TimelineHistory) Fork(other TimelineHistory) (Switchpoint, bool) {
 	return last, last.LSN != 0 && last.LSN != maxLSN
 }
 
-// endless is the end position of the last timeline of a history.
+// maxLSN stands for the end of the last timeline of a history, which is still open.
 const maxLSN = LSN(math.MaxUint64)
 
 // ranges returns all timelines of a history, oldest first, with their ends.
@@ -36,7 +36,7 @@ func (h TimelineHistory) ranges() []Switchpoint {
 }
 
 // After returns the part of the history that follows fork, oldest first. Each element has a timeline and the position
-// at which it begins, or fork.LSN if that is later.
+// at which that timeline begins, or fork.LSN if fork.LSN is later.
 func (h TimelineHistory) After(fork Switchpoint) []Switchpoint {
 	var parts []Switchpoint
 	begin := LSN(0)

@@ -31,7 +31,7 @@ func TestFork(t *testing.T) {
 		t.Run(c.rule, func(t *testing.T) {
 			fork, diverged := c.server.Fork(c.other)
 			if fork != c.fork || diverged != c.diverged {
-				t.Fatalf("got %v, %v", fork, diverged)
+				t.Fatalf("Fork returned %v, %v; want the values in the table", fork, diverged)
 			}
 			if !diverged {
 				return
@@ -64,13 +64,13 @@ rmgr: Transaction len (rec/tot):     46/    46, tx:          0, lsn: 0/03000310,
 	}
 	const want = "2 transactions (744 B of WAL), committed from 2026-12-23 19:01:41 to 19:02:44 UTC"
 	if got := d.String(); got != want || d.To != 0x3000310 {
-		t.Errorf("got %q, up to %s", got, d.To)
+		t.Errorf("got %q up to %s, want 2 transactions up to 0/3000310", got, d.To)
 	}
 	if got := (DivergedWAL{From: 0x1000, To: 0x2000}).String(); got != "4.0 kB of WAL, which could not be read to its end" {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want 4.0 kB of WAL that could not be read to its end", got)
 	}
 	d.Transactions = 1
 	if got := d.String(); got != "1 transaction (744 B of WAL), committed at 2026-12-23 19:01:41 UTC" {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want 1 transaction", got)
 	}
 }

@@ -14,9 +14,9 @@ import (
 // if any version from 13 to 19 accepts it. The server's own check (pg_hba_file_rules) is authoritative; this function
 // cannot detect, for instance, whether the server was built with GSSAPI or LDAP.
 //
-// Some lines are rejected although PostgreSQL accepts them, because they refer to files outside the spec or are
-// probably mistakes: include directives, lists in other files (@file), unterminated quotes, abbreviated IP addresses
-// (10/8, but not 0/0) and host names with unusual characters.
+// CheckHBA rejects some constructs that PostgreSQL accepts. Include directives and lists in other files (@file) refer
+// to files outside the spec. Unterminated quotes, abbreviated IP addresses (10/8, but not 0/0) and host names with
+// unusual characters are probably mistakes.
 //
 // Errors do not contain the values of options, which may be secret.
 //

@@ -123,18 +123,18 @@ func TestCheckHBAErrors(t *testing.T) {
 	}
 }
 
-func TestAnHBAEntryIsOneLine(t *testing.T) {
+func TestCheckHBARejectsMultipleLines(t *testing.T) {
 	for line, want := range map[string]string{
 		"local all all peer\nlocal all all trust": "an hba entry must be one line; write each line as a separate entry",
 		"local all all \\":                        "an hba entry cannot be continued on the next line; remove the backslash at the end",
 	} {
 		if err := CheckHBA(line, 18); err == nil || err.Error() != want {
-			t.Errorf("%q: %v", line, err)
+			t.Errorf("CheckHBA(%q) returned %v, want the error in the table", line, err)
 		}
 	}
 }
 
-func TestMethodsDependOnTheVersion(t *testing.T) {
+func TestCheckHBAMethodsByVersion(t *testing.T) {
 	const oauth, radius = "host all all 10.0.0.0/8 oauth issuer=i scope=s", "host all all 10.0.0.0/8 radius radiusservers=h radiussecrets=s"
 	for _, c := range []struct {
 		line  string
@@ -171,7 +171,7 @@ func TestErrorsOfCheckHBAContainNoSecrets(t *testing.T) {
 		"host all all 10.0.0.0/8 ldap ldapbindpasswd=s3cret",
 	} {
 		if err := CheckHBA(line, 18); err == nil || strings.Contains(err.Error(), "s3cret") {
-			t.Errorf("%s: %v", line, err)
+			t.Errorf("%s: got error %v, want one without the secret", line, err)
 		}
 	}
 }
@@ -195,7 +195,7 @@ func (s *scratch) checkHBA(t *testing.T) {
 		masked := strings.Contains(rejection, "not supported by this build") || strings.Contains(rejection, "cannot match because")
 		switch {
 		case err == nil && rejected && !masked:
-			t.Errorf("%s\nthe server: %s", line, rejection)
+			t.Errorf("CheckHBA accepts %s\nbut the server rejects it: %s", line, rejection)
 		case err != nil && !rejected && i < exact && !hbaCases[i].stricter:
 			t.Errorf("%s\nonly CheckHBA rejects the line: %v", line, err)
 		}
@@ -244,12 +244,12 @@ func FuzzCheckHBANeverPanics(f *testing.F) {
 	f.Fuzz(func(t *testing.T, line string) {
 		err := CheckHBA(line, 18)
 		if again := CheckHBA(line+" # comment", 18); err == nil && !strings.HasSuffix(line, `\`) && again != nil {
-			t.Fatalf("with a comment: %v", again)
+			t.Fatalf("a valid line is rejected once it has a comment: %v", again)
 		}
 	})
 }
 
-func TestLinesThatTrustTheNetwork(t *testing.T) {
+func TestTrustsNetwork(t *testing.T) {
 	for line, want := range map[string]bool{
 		"host all all 0/0 trust":                       true,
 		"host all all 0.0.0.0/0 trust":                 true,
@@ -271,7 +271,7 @@ func TestLinesThatTrustTheNetwork(t *testing.T) {
 		"":                                             false,
 	} {
 		if got := TrustsNetwork(line, 18); got != want {
-			t.Errorf("%s: %v", line, got)
+			t.Errorf("TrustsNetwork(%s) = %v, want the opposite", line, got)
 		}
 	}
 }

@@ -14,9 +14,9 @@ const MaxNameBytes = 63
 const SlotPrefix = "ram_"
 
 // SlotName returns the name of the replication slot that other nodes keep for a node: ram_ followed by the node's name.
-// Slot names may contain only a-z, 0-9 and _, so letters are lowercased and every other character becomes _. Nodes db-1
-// and db_1 would share a slot, but node names cannot contain underscores. An overlong name is truncated and ends in a
-// hash of the node's name.
+// Slot names may contain only a-z, 0-9 and _, so letters are lowercased and every other character becomes _. The names
+// db-1 and db_1 would map to the same slot, but node names cannot contain underscores. An overlong name is truncated
+// and ends in a hash of the node's name.
 func SlotName(node string) string { return nameFor(SlotPrefix, node) }
 
 // ReleasedName returns the replication slot name and application_name that a node's server uses after it has been
@@ -43,6 +43,6 @@ func nameFor(prefix, node string) string {
 }
 
 // ApplicationName returns the application_name of a node's walreceiver, by which synchronous_standby_names refers to
-// the node. It equals the slot name. The bare node name is avoided, because PostgreSQL would count a subscription or
-// pg_receivewal with that name as the standby.
+// the node. It equals the slot name. The bare node name is not used, because a subscription or pg_receivewal might have
+// that name too, and PostgreSQL would count that client as the standby.
 func ApplicationName(node string) string { return SlotName(node) }

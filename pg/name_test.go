@@ -29,7 +29,7 @@ func FuzzSlotNamesAreValidInPostgreSQL(f *testing.F) {
 	f.Fuzz(func(t *testing.T, node string) {
 		slot := SlotName(node)
 		if len(slot) > MaxNameBytes || strings.Trim(slot, "abcdefghijklmnopqrstuvwxyz0123456789_") != "" {
-			t.Errorf("slot %q", slot)
+			t.Errorf("%q is not a valid slot name", slot)
 		}
 	})
 }

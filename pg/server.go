@@ -59,7 +59,7 @@ func (d DataDirectory) WasPrimary() bool {
 	return false
 }
 
-// OfAnotherNode reports whether the directory was copied from another node, and so may lack writes made on this one.
+// OfAnotherNode reports whether the directory was copied from another node, and so may lack writes made on this node.
 func (d DataDirectory) OfAnotherNode() bool { return d.Copied && d.Generation != 0 }
 
 // NotAdopted reports whether ram has neither created nor adopted the directory. ram does not stop such a server or move
@@ -68,9 +68,9 @@ func (d DataDirectory) NotAdopted(running Server) bool {
 	return d.State == DirCluster && d.Generation == 0 && !running.Guarded
 }
 
-// StandbyMinimum holds the smallest values with which a standby starts. They are the primary's values according to the
-// last replayed WAL. If the primary restarts with a smaller value, it logs that in its WAL, and a standby may use the
-// smaller value only after replaying that record. Zero is unknown.
+// StandbyMinimum holds the smallest setting values with which a standby starts. They are the primary's values according
+// to the last replayed WAL. If the primary restarts with a smaller value, it writes a WAL record with that value, and a
+// standby may use the smaller value only after replaying the record. Zero means unknown.
 //
 // See https://www.postgresql.org/docs/current/hot-standby.html#HOT-STANDBY-ADMIN.
 type StandbyMinimum struct {
@@ -125,7 +125,7 @@ const (
 type Server struct {
 	State ServerState `json:"state"`
 	PID   int         `json:"pid,omitempty"`
-	// Guarded is set if the postmaster is the child of a guard.
+	// Guarded is set if the postmaster is the child of a guard, the supervisor process of package guard.
 	Guarded bool `json:"guarded,omitempty"`
 	// KillingOrphans is set while the remaining processes of an exited postmaster are being killed. State is then
 	// ServerStopping.
@@ -143,8 +143,8 @@ type Server struct {
 	SwitchPoint  LSN  `json:"switch_point,omitempty"`
 	ReplayLSN    LSN  `json:"replay_lsn,omitempty"`
 	ReplayPaused bool `json:"replay_paused,omitempty"`
-	// ReplayPending is set if a standby does not stream and has complete WAL records left to replay. ReplayLSN < LSN
-	// does not imply that, because the received WAL may end within a record.
+	// ReplayPending is set if a standby does not stream and has complete WAL records left to replay. ReplayLSN can be
+	// less than LSN without such records, because the received WAL may end within a record.
 	ReplayPending bool `json:"replay_pending,omitempty"`
 	// DamagedUpTo is set if a standby does not stream and cannot replay beyond ReplayLSN, although its WAL continues at
 	// least up to this position. It is zero if no damage is known.
@@ -193,9 +193,9 @@ func (s Server) Replaying() bool {
 		(s.ReplayPending || s.ReplayPaused || !s.AllWALRead)
 }
 
-// StuckAtDamage reports whether a standby has found damage in WAL that it received since it was started. PostgreSQL
-// then rereads the damaged file forever, and does not request that WAL again until it is restarted. Damage beyond LSN
-// does not count, because the standby is already requesting that WAL.
+// StuckAtDamage reports whether a standby has found damage in WAL that it has received since its last start. PostgreSQL
+// then rereads the damaged file forever, and requests that WAL again only after a restart. Damage beyond s.LSN does not
+// count, because the standby is already requesting that WAL from its upstream.
 func (s Server) StuckAtDamage() bool {
 	return s.DamagedUpTo != 0 && s.LSN > s.ReplayLSN && s.LSN >= s.DamagedUpTo
 }

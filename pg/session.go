@@ -31,7 +31,8 @@ func SessionSettings(major int) map[string]string {
 		"default_transaction_isolation":  "read committed",
 		"default_transaction_read_only":  "off",
 		"default_transaction_deferrable": "off",
-		// ramd repeats any write that is lost, so its commits need not wait for a standby, which may not exist yet.
+		// ramd's commits do not wait for a standby, which may not exist yet. If such a write is lost in a failover,
+		// ramd repeats it.
 		"synchronous_commit": "local",
 
 		"statement_timeout":                   "0",

@@ -114,8 +114,8 @@ func (s Setting) rangeText() string {
 	return fmt.Sprintf("%s to %s%s", s.Min, s.Max, with)
 }
 
-// scanInteger reads a number as C's strtol does with base 0, or as strtod does if the number has a fraction or an
-// exponent or is too long.
+// scanInteger reads a number as C's strtol does with base 0. If the number has a fraction or an exponent, or overflows,
+// scanInteger reads it as strtod does.
 func scanInteger(value string) (v float64, rest string, err error) {
 	if strings.HasPrefix(value, ".") {
 		return scanFloat(value)

@@ -155,8 +155,8 @@ func customName(name string) bool {
 	return class != "" && nameLength(class) == len(class) && parameter != "" && nameLength(parameter) == len(parameter)
 }
 
-// settingSuccessors maps removed parameters to their replacements. It covers the names that differ too much for
-// NearestSetting to match them by spelling. A renamed parameter is listed in both directions.
+// settingSuccessors maps removed parameters to their replacements, if the two names differ too much for NearestSetting
+// to match them by spelling. A renamed parameter is listed in both directions.
 var settingSuccessors = map[string]string{
 	"checkpoint_segments":  "max_wal_size",
 	"wal_keep_segments":    "wal_keep_size",

@@ -34,7 +34,7 @@ func TestParseTimelineHistory(t *testing.T) {
 func TestTimelineHistoryContainsAncestors(t *testing.T) {
 	h := TimelineHistory{Timeline: 4, Ancestors: []Switchpoint{{1, 0x3800000}, {2, 0x6000000}}}
 	if begin := h.Begin(); begin != 0x6000000 {
-		t.Errorf("timeline 4 begins at %s", begin)
+		t.Errorf("timeline 4 begins at %s, want 0/6000000", begin)
 	}
 	for _, c := range []struct {
 		timeline Timeline
@@ -82,7 +82,7 @@ func TestWALFileNames(t *testing.T) {
 		t.Errorf("the segment number yields the name %s", got)
 	}
 	if got := f.StartLSN(16 << 20); got != 0xAFE000000 {
-		t.Errorf("the segment starts at %s", got)
+		t.Errorf("the segment starts at %s, want A/FE000000", got)
 	}
 	if !f.Fits(16<<20) || f.Fits(32<<20) {
 		t.Error("the name must be valid for a segment size of 16 MB, but not for 32 MB")

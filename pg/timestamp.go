@@ -62,7 +62,7 @@ func parseEpoch(text string) (time.Time, error) {
 	return time.Unix(whole, nanoseconds).UTC(), err
 }
 
-// dateLayouts are the date formats of DateStyle ISO, German and Postgres. The last one has a variant with the day
+// dateLayouts are the date formats of DateStyle ISO, German and Postgres. DateStyle Postgres has a variant with the day
 // first, which PostgreSQL's programs also print.
 var dateLayouts = []string{"2006-01-02", "02.01.2006", "Mon Jan 2 2006", "Mon 2 Jan 2006"}
 
@@ -108,13 +108,15 @@ func inLocation(text string, wall time.Time, local *time.Location) (time.Time, e
 }
 
 // zoneOffset returns the UTC offset of a zone, which is given as an offset, an abbreviation as in PostgreSQL's log, or
-// an IANA name. local is the user's zone, or nil. Its abbreviations take precedence, because some are ambiguous.
+// an IANA name. local is the user's zone, or nil. The abbreviations of local take precedence, because several zones can
+// share an abbreviation.
 func zoneOffset(zone string, wall time.Time, local *time.Location) (time.Duration, error) {
 	if parts := offsetForm.FindStringSubmatch(zone); parts != nil {
 		return parseOffset(parts)
 	}
 	if local != nil {
-		// Trying an hour earlier and later also finds the abbreviation at the end of daylight saving time.
+		// At the end of daylight saving time, a wall-clock time occurs twice with different abbreviations. Trying an
+		// hour earlier and later finds both.
 		for _, near := range []time.Duration{0, -time.Hour, time.Hour} {
 			t := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), 0, local).Add(near)
 			if name, offset := t.Zone(); name == zone {

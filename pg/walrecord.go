@@ -99,12 +99,13 @@ func CheckRecord(wal WAL, at, end LSN) RecordState {
 	return RecordIncomplete
 }
 
-// maxWALGap is the longest run of invalid pages that WALBeyondDamage searches past: two segments of the default size.
+// maxWALGap is how many bytes of invalid pages WALBeyondDamage skips in search of a valid page: two segments of the
+// default size.
 const maxWALGap = 32 << 20
 
 // WALBeyondDamage distinguishes damage from the end of WAL when replay has stopped at the position at and the true end
-// is unknown. It returns the start of the last valid page after an invalid record, or zero if there is none. Damage in
-// the last page is therefore not detected.
+// is unknown. If the next record is invalid and valid pages follow it, WALBeyondDamage returns the start of the last
+// valid page. Otherwise it returns zero, so damage in the last page is not detected.
 func WALBeyondDamage(wal WAL, at LSN) LSN {
 	header, last := make([]byte, walPageHeader), at-at%walPage
 	for start := last + walPage; start <= last+maxWALGap; start += walPage {
@@ -137,7 +138,7 @@ func headerBefore(wal io.ReaderAt, start LSN) []byte {
 	return nil
 }
 
-// validHeader checks xlp_magic, xlp_info and xlp_tli, which no CRC covers, as XLogReaderValidatePageHeader does.
+// validHeader checks xlp_magic, xlp_info and xlp_tli as XLogReaderValidatePageHeader does. No CRC covers these fields.
 // previous is the header of an earlier page, or nil.
 func validHeader(page, previous []byte, newest Timeline) bool {
 	order := binary.NativeEndian

@@ -15,7 +15,7 @@ const crashResetAfter = 10 * time.Minute
 // crashDetector detects that the postmaster has reinitialized the server after the crash of a child process
 // (restart_after_crash). The postmaster survives, so the guard reports nothing. Two effects are visible (see
 // postmaster.c): connections are rejected while postmaster.pid still has the status "ready", and shared memory is
-// recreated with a new ID in that file. The latter also reveals a recovery that completed between two probes.
+// recreated with a new ID in that file. The new ID also reveals a recovery that completed between two probes.
 //
 // The zero value is ready to use.
 type crashDetector struct {
@@ -27,8 +27,8 @@ type crashDetector struct {
 }
 
 // add records the result err of a connection attempt to the postmaster with the given process ID. lock is the content
-// of postmaster.pid. It must have been read before the attempt, so that a server that completes a normal start in
-// between is not mistaken for one in crash recovery.
+// of postmaster.pid, which must have been read before the attempt. Otherwise a server that rejects the attempt and then
+// completes a normal start would appear to be in crash recovery.
 func (c *crashDetector) add(pid int, lock pg.PostmasterPID, err error, now time.Time) {
 	if pid != c.pid {
 		*c = crashDetector{pid: pid}

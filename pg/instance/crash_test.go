@@ -13,7 +13,7 @@ func TestProbeCountsCrashes(t *testing.T) {
 	a := pgtest.StartPrimary(t)
 	before := pgtest.Probe(t, a)
 	if before.Crashes != 0 || before.CrashRecoveryFor != 0 {
-		t.Fatalf("after a normal start: %+v", before)
+		t.Fatalf("after a normal start: got %+v, want no crashes", before)
 	}
 	crash := func() {
 		t.Helper()

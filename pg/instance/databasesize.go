@@ -12,9 +12,9 @@ import (
 	"github.com/ramhq/ram/pg/backoff"
 )
 
-// databaseSize caches the total size of all databases. Computing it requires a stat of every file, so it is refreshed
-// only after sizeInterval, or when enough WAL has been written for the databases to have grown by more than one part in
-// sizeAccuracy.
+// databaseSize caches the total size of all databases, because computing it requires a stat of every file. The size is
+// refreshed after sizeInterval, or earlier if the WAL written since the last refresh exceeds the fraction
+// 1/sizeAccuracy of the size.
 type databaseSize struct {
 	// bytes is zero if the size is unknown.
 	bytes pg.Bytes

@@ -146,10 +146,10 @@ func (f *detacher) awaitConninfoCleared(ctx context.Context) error {
 	}
 }
 
-// ReconnectUpstream connects a detached standby to the primary named in its configuration files. Call Reload to apply
-// the other settings. Reload alone would also reconnect the standby, but later, because the postmaster is busy with
-// clients that are searching for the new primary. ReconnectUpstream returns ErrNotStandby if the server is not in
-// recovery.
+// ReconnectUpstream connects a detached standby to the primary named in its configuration files. Call Process.Reload to
+// apply the other settings. Reload alone would also reconnect the standby, but later: its signal goes through the
+// postmaster, which is busy with clients that are searching for the new primary. ReconnectUpstream returns
+// ErrNotStandby if the server is not in recovery.
 func (repl *Replication) ReconnectUpstream(ctx context.Context) error {
 	err := repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error { return repl.reloadStartup(ctx, conn) })
 	if err != nil {
@@ -158,8 +158,8 @@ func (repl *Replication) ReconnectUpstream(ctx context.Context) error {
 	return nil
 }
 
-// reloadStartup sends SIGHUP to the startup process. The postmaster also forwards the signal on a reload, but
-// confirming that would require a new session, and a fork is slow.
+// reloadStartup sends SIGHUP directly to the startup process. The postmaster also forwards the signal on a reload, but
+// confirming that it has done so would require a new session, and forking a backend is slow.
 func (repl *Replication) reloadStartup(ctx context.Context, conn *pgx.Conn) error {
 	r, err := readWALReaders(ctx, conn)
 	switch {
@@ -176,8 +176,8 @@ func (repl *Replication) reloadStartup(ctx context.Context, conn *pgx.Conn) erro
 // awaitNoReceiver terminates the walreceiver and waits until the startup process cannot start another.
 //
 // When the startup process switches from WAL files to streaming, it starts a walreceiver with the primary_conninfo that
-// it last read. It reloads the configuration only between records, so the signal alone guarantees nothing. Any of the
-// following observations proves that it will reload before it can start a walreceiver:
+// it last read. It reloads the configuration only between records, so having sent SIGHUP guarantees nothing. Any of the
+// following observations proves that the startup process will reload before it can start a walreceiver:
 //
 //   - It is waiting to retry. It has stopped the previous walreceiver, and reloads next.
 //   - It was streaming after the signal. It reloads before it starts the next walreceiver.
@@ -221,9 +221,10 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 	}
 }
 
-// forceReload forces a busy startup process to show that it has reloaded the configuration. PostgreSQL reports that
-// replay has paused at a point where it also reloads. Version 13 does not report the pause state, so there a paused
-// replay is resumed until it waits for WAL. If client sessions block replay, they are terminated.
+// forceReload forces a busy startup process to show that it has reloaded the configuration. It requests a pause of
+// replay, because the startup process also reloads at the point where it reports the pause. Version 13 does not report
+// the pause state, so there forceReload only resumes a paused replay, which then runs until it waits for WAL. If client
+// sessions block replay, forceReload terminates them instead.
 func (f *detacher) forceReload(ctx context.Context, r walReaders) error {
 	if r.blocked() {
 		return f.terminateClients(ctx, f.conn, "they blocked WAL replay while the standby was being disconnected from its primary")
@@ -277,7 +278,8 @@ func (f *detacher) restorePause(ctx context.Context) {
 	}
 }
 
-// endQuery must check whether all WAL has been read before it reads the position.
+// endQuery must check whether all WAL has been read before it reads the position. Otherwise an earlier position could
+// be reported as final.
 const endQuery = `
 SELECT c.complete, pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(), c.timeline
 FROM (SELECT ` + completeExpression + ` AS complete, ` + standbyTimelineExpression + ` AS timeline OFFSET 0) c`

@@ -124,7 +124,7 @@ func TestDetachedStandbyAcknowledgesNoWAL(t *testing.T) {
 			}
 			first := pgtest.Detach(t, b)
 			if !first.AllWALRead || first.Timeline != 1 || first.LSN == 0 {
-				t.Errorf("%+v", first)
+				t.Errorf("Detach returned %+v, want all WAL read and a position on timeline 1", first)
 			}
 			if got := acknowledged(t, a); got > first.LSN {
 				t.Errorf("%s was acknowledged, but the standby reports %s", got, first.LSN)
@@ -139,7 +139,7 @@ func TestDetachedStandbyAcknowledgesNoWAL(t *testing.T) {
 			}
 			server := pgtest.Probe(t, b)
 			if server.LSN != first.LSN || !server.AllWALRead || server.ReplayPaused != paused {
-				t.Errorf("the probe returned %+v", server)
+				t.Errorf("Probe returned %+v, want the position from Detach and an unchanged pause state", server)
 			}
 		})
 	}
@@ -183,7 +183,7 @@ func TestRestartedStandbyReportsEndAfterReadingAllWAL(t *testing.T) {
 		t.Error(diff)
 	}
 	if server := pgtest.Probe(t, b); server.LSN != want || !server.AllWALRead {
-		t.Errorf("the probe returned %+v", server)
+		t.Errorf("Probe returned %+v, want the position from before the crash, and all WAL read", server)
 	}
 }
 
@@ -250,6 +250,6 @@ func TestCanceledDetachRestoresPauseState(t *testing.T) {
 		t.Errorf("%v, want context.DeadlineExceeded", err)
 	}
 	if paused := b.SQL(t, "SELECT pg_is_wal_replay_paused()::text"); paused != "false" {
-		t.Errorf("replay is paused: %s", paused)
+		t.Errorf("pg_is_wal_replay_paused() is %s, want false", paused)
 	}
 }

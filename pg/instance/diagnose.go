@@ -34,9 +34,9 @@ FROM pg_stat_database WHERE checksum_failures > 0`
 SELECT coalesce(array_agg(backend_xid::text), '{}') FROM pg_stat_activity
 WHERE wait_event = 'SyncRep' AND backend_xid IS NOT NULL`
 
-	// $1 and $2 are lowercase setting names, and $3 are role names. Custom settings are selected only through these
-	// parameters, because they often hold secrets. Values are truncated, because any user could otherwise make a report
-	// too large by storing a long value for their own role.
+	// $1 and $2 are lowercase setting names, and $3 are role names. Custom settings often hold secrets, so the query
+	// returns them only if $1, $2 or $3 selects them. Values are truncated, because any user could otherwise make the
+	// node's report too large by storing a long value for their own role.
 	roleSettingsQuery = `
 SELECT coalesce(rolname, ''), coalesce(datname, ''),
   CASE WHEN rolname IS NULL THEN coalesce('ALTER DATABASE ' || quote_ident(datname), 'ALTER ROLE ALL')
@@ -50,8 +50,8 @@ ORDER BY (setrole = 0 AND setdatabase = 0 OR rolname = ANY($3::name[])) IS TRUE 
   array_position($1::text[], lower(name)), scope, name
 LIMIT 50`
 
-	// The snapshot of a lazy VACUUM does not hold back the horizon. A session that has merely inherited the oldest
-	// transaction as its xmin is not the cause either, so holders of a transaction ID rank first.
+	// The snapshot of a lazy VACUUM does not hold back the horizon. The xmin of a session may merely reflect an old
+	// transaction of another session, so at equal ages the holder of the transaction ID ranks first.
 	horizonQuery = `
 SELECT kind, name, coalesce(database, ''), age FROM (
   SELECT 'prepared_transaction' AS kind, gid AS name, database::text, age(transaction), 0 AS rank FROM pg_prepared_xacts
@@ -94,7 +94,7 @@ func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.
 	})
 	err := mon.sessions.withCachedSession(ctx, func(conn *pgx.Conn) (err error) {
 		if err = conn.SendBatch(ctx, batch).Close(); err == nil && d.XID.Overdue() {
-			d.Horizon, err = horizon(ctx, conn, d.XID.Age/2) // VACUUM can still halve the age despite a younger holder
+			d.Horizon, err = horizon(ctx, conn, d.XID.Age/2) // a younger holder would still let VACUUM halve the age
 		}
 		return err
 	})
@@ -105,7 +105,7 @@ func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.
 	return d, nil
 }
 
-// horizon returns the holder of the oldest transaction ID, or nil if that is younger than minAge.
+// horizon returns the holder of the oldest transaction ID, or nil if that ID is younger than minAge.
 func horizon(ctx context.Context, conn *pgx.Conn, minAge int64) (*pg.Horizon, error) {
 	var h pg.Horizon
 	err := conn.QueryRow(ctx, horizonQuery, minAge).Scan(&h.Kind, &h.Name, &h.Database, &h.Age)

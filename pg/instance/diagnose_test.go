@@ -57,7 +57,7 @@ func TestDiagnose(t *testing.T) {
 		for _, n := range []*pgtest.Node{a, b} {
 			if d := diagnose(t, n); d.XID.Database == "" || d.XID.Overdue() || d.MultiXact.Overdue() ||
 				d.ChecksumFailures != 0 || d.CommitWait != 0 {
-				t.Errorf("%+v", d)
+				t.Errorf("Diagnose returned %+v, want no findings", d)
 			}
 		}
 	})
@@ -94,13 +94,13 @@ func TestDiagnose(t *testing.T) {
 			}
 		}
 		if left := diagnose(t, a).RoleSettings; len(left) > 0 {
-			t.Errorf("after the reset: %v", left)
+			t.Errorf("after the reset: got %v, want no role settings", left)
 		}
 	})
 	t.Run("a long value is truncated", func(t *testing.T) {
 		begin(t, a, "SET ROLE own; ALTER ROLE own SET work_mem = '4MB"+strings.Repeat(" ", 2000)+"'")
 		if got := diagnose(t, a).RoleSettings; len(got) != 1 || len(got[0].Value) != 1000 {
-			t.Errorf("got %.1100v", got)
+			t.Errorf("got %.1100v, want one value of 1000 characters", got)
 		}
 	})
 	t.Run("multixacts increase the age of a database", func(t *testing.T) {
@@ -117,7 +117,7 @@ func TestDiagnose(t *testing.T) {
 		for limit, counts := range map[int]bool{-1: true, -2: false} {
 			begin(t, a, fmt.Sprintf("UPDATE pg_database SET datfrozenxid = '3', datconnlimit = %d WHERE datname = 'template0'", limit))
 			if got := diagnose(t, a).XID; (got.Database == "template0") != counts {
-				t.Errorf("with datconnlimit %d: %+v", limit, got)
+				t.Errorf("with datconnlimit %d: got %+v, want template0 only if the limit is -1", limit, got)
 			}
 		}
 	})
@@ -148,7 +148,7 @@ func TestDiagnose(t *testing.T) {
 			t.Fatal(err)
 		}
 		if wait := diagnose(t, a).CommitWait; wait != 0 {
-			t.Errorf("after the commit: %s", wait)
+			t.Errorf("after the commit: CommitWait is %s, want 0", wait)
 		}
 	})
 }

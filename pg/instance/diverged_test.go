@@ -9,8 +9,9 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// The standby already has the history of the new primary's timeline when it is killed. Without ram's intervention,
-// PostgreSQL would replay all of the standby's WAL and then stream on the new timeline, missing the writes in between.
+// Standby c has WAL beyond the switchpoint, and has already received the history of the new primary's timeline when it
+// is killed. If Start did not remove that history file, PostgreSQL would replay all of the standby's WAL and then
+// stream on the new timeline, missing the writes in between.
 func TestStandbyDetectsDivergenceAfterCrash(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")

@@ -19,7 +19,8 @@ type History struct {
 
 const launchFile = "launched.json"
 
-// launch records the assignment for which the server was last started or promoted.
+// launch records the assignment for which the server was last started or promoted. An assignment is the desired state
+// that the leader issues to a node, and Serial is its version.
 type launch struct {
 	Serial uint64 `json:"serial"`
 	// Promoted is the process ID of the postmaster that was promoted, or zero after a start.
@@ -33,8 +34,8 @@ type launch struct {
 	StandbyTimeline pg.Timeline `json:"standby_timeline,omitempty"`
 }
 
-// RecordStart durably records the serial of the assignment for which the server is being started or was promoted, and
-// the timeline that its promotion creates. The timeline is zero if the server was never promoted.
+// RecordStart durably records the serial (version) of the assignment for which the server is being started or promoted,
+// and the timeline that the promotion creates. The timeline is zero if the server was never promoted.
 func (hist *History) RecordStart(serial uint64, timeline pg.Timeline) error {
 	pid, _ := hist.process.postmaster()
 	mark, _, err := datadir.ReadMarker(hist.dir.User, hist.cfg.DataDir)
@@ -103,8 +104,8 @@ func (hist *History) ReserveTimelines(next pg.Timeline) error {
 // again.
 //
 // PostgreSQL removes standby.signal before it switches to the new timeline (StartupXLOG, versions 13 to 18). A server
-// that exited in between would start as a primary on the old timeline, and its WAL would diverge from that of other
-// servers on that timeline.
+// that exited between these two steps would start as a primary on the old timeline, and its WAL would diverge from that
+// of other servers on that timeline.
 func (p *Process) undoPromotion(ctx context.Context) error {
 	dir := p.cfg.DataDir
 	control, err := p.dir.ReadControl(ctx)
@@ -123,7 +124,7 @@ func (p *Process) undoPromotion(ctx context.Context) error {
 	// Once the new timeline has begun, it appears in the control file, and crash recovery continues on it.
 	begun := promoted && max(control.Timeline, control.MinRecoveryEndTimeline) >= last.Timeline
 	if control.InRecovery() && !begun {
-		if promoted { // otherwise the files came from the archive, and a new clone may need them
+		if promoted { // otherwise the timeline's files came from the archive, and a new clone may need them
 			if err := history.Remove(p.dir.User, dir, last.Timeline); err != nil {
 				return err
 			}

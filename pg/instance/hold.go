@@ -27,7 +27,7 @@ const (
 	readersGrace       = 2 * time.Second
 	poolerQueryTimeout = time.Second
 	// restartCheckpointTimeout bounds the wait for the checkpoint that precedes a restart. A server with a hung disk
-	// may never complete one, which may be the very reason for the restart.
+	// may never complete the checkpoint, and the hang may be the very reason for the restart.
 	restartCheckpointTimeout = time.Minute
 )
 
@@ -58,12 +58,12 @@ func (c *Clients) HoldClients(ctx context.Context, h guard.Hold) error {
 	return nil
 }
 
-// DrainReaders makes poolers redirect their read-only clients to other servers before this one stops, and gives short
-// transactions time to finish. It does nothing on a primary.
+// DrainReaders makes poolers redirect their read-only clients to other servers before this server stops, and gives
+// short transactions time to finish. It does nothing on a primary.
 //
 // Poolers monitor the server through sessions of poolerRole with the application_name "ramd". DrainReaders terminates
 // these sessions, which the poolers treat as the loss of the server. Each pooler reconnects once its clients have
-// moved.
+// moved, and DrainReaders waits for these new sessions.
 func (c *Clients) DrainReaders(ctx context.Context, poolerRole string) error {
 	const sessions = "FROM pg_stat_activity WHERE usename = $1 AND application_name = 'ramd' AND "
 	var terminated []int32

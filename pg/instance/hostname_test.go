@@ -36,7 +36,7 @@ func TestStandbyConnectsDespiteReverseDNSMismatch(t *testing.T) {
 			conn.Close(t.Context())
 		}
 		if (err == nil) != want {
-			t.Errorf("with the password %q: %v", password, err)
+			t.Errorf("login with password %q returned %v, want success only for the right password", password, err)
 		}
 	}
 }

@@ -106,7 +106,7 @@ func Open(cfg Config) (*Instance, error) {
 	if programs.User, err = program.LookUpUser(cfg.User); err != nil {
 		return nil, err
 	}
-	if programs.User.CanRedirect(named) { // the user could have created a symlink to a directory owned by root
+	if programs.User.CanRedirect(named) { // the user could have made the path a symlink to a directory owned by root
 		programs.User = programs.User.WithoutRoot()
 	}
 	if programs.Binaries, err = program.Find(cfg.BinDir, cfg.Major, programs.User); err != nil {

@@ -57,6 +57,6 @@ func TestReplacedBinariesAndLibrariesAreDetected(t *testing.T) {
 	a.MustStart(t)
 	compare("the server was restarted", "", pg.BinaryVersions{Running: installed.Version, Installed: installed.Version})
 	if got := pgtest.Probe(t, a).Binaries; !cmp.Equal(got, &pg.BinaryVersions{Running: installed.Version, Installed: installed.Version}) {
-		t.Errorf("a probe reports %+v", got)
+		t.Errorf("Probe reports %+v, want the upgraded version both running and installed", got)
 	}
 }

@@ -21,13 +21,13 @@ type PoolerLogin struct {
 	Function string
 }
 
-// The function is created in pg_catalog so that dumps omit it. For the same reason it has no ACL, and checks
-// session_user instead. It returns nothing for superusers or for roles that can become one, so that these cannot log in
-// through a pooler.
+// The function is created in pg_catalog so that dumps omit it. It has no ACL, which a dump would include, and checks
+// session_user instead. It returns nothing for superusers or for roles that can become a superuser, so that they cannot
+// log in through a pooler.
 //
 // The function is SECURITY DEFINER, owned by a superuser and executable by PUBLIC, so pg_temp must come last in
-// search_path. By default it comes first, and a caller could shadow pg_authid with a view that calls the caller's own
-// functions. See https://www.postgresql.org/docs/current/sql-createfunction.html.
+// search_path. By default pg_temp comes first, and a caller could shadow pg_authid with a view that calls the caller's
+// own functions. See https://www.postgresql.org/docs/current/sql-createfunction.html.
 const poolerFunction = `CREATE OR REPLACE FUNCTION %s(login text, OUT rolname text, OUT rolpassword text) RETURNS record
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT r.rolname::text, r.rolpassword FROM pg_catalog.pg_authid r
@@ -109,16 +109,16 @@ func (r *Roles) ensurePoolerFunction(ctx context.Context, login PoolerLogin, dat
 	return err
 }
 
-// removePoolerLogin runs as one transaction. HasPoolerLogin checks only for the function, so that must not be dropped
-// before the role.
+// removePoolerLogin runs as one transaction. HasPoolerLogin checks only for the function, so the function must not be
+// dropped before the role.
 const removePoolerLogin = `DO $$ DECLARE name text; BEGIN
   FOR name IN SELECT DISTINCT d.datname FROM pg_database d, aclexplode(d.datacl) a JOIN pg_roles r ON r.oid = a.grantee WHERE r.rolname = '%[2]s' LOOP
     EXECUTE format('REVOKE ALL ON DATABASE %%I FROM %[2]s', name);
   END LOOP;
 END $$; DROP ROLE IF EXISTS %[2]s; DROP FUNCTION %[1]s(text)`
 
-// HasPoolerLogin reports whether RemovePoolerLogin has anything to remove. It checks only for the function: a role of
-// the same name without it was not created by ram.
+// HasPoolerLogin reports whether RemovePoolerLogin has anything to remove. It checks only for the function: if the role
+// exists without the function, ram did not create the role.
 func (r *Roles) HasPoolerLogin(ctx context.Context, login PoolerLogin) (exists bool, err error) {
 	err = r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		return conn.QueryRow(ctx, "SELECT to_regproc($1) IS NOT NULL", login.Function).Scan(&exists)

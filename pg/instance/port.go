@@ -42,8 +42,9 @@ func CheckPort(host string, port int, dataDirs ...string) error {
 	return fmt.Errorf("%w: %s; stop it or change ports.postgres", serverlog.ErrPortInUse, address)
 }
 
-// mayListen reports whether a process listens on the address, and returns true if that cannot be determined. Comparing
-// ports is not enough, because a server may listen on the same port at another address of this host.
+// mayListen reports whether the process pid listens on the address, and returns true if the process cannot be
+// inspected. Comparing ports is not enough, because a server may listen on the same port at another address of this
+// host.
 func mayListen(pid int, host string, port int) bool {
 	proc, err := procfs.NewProc(pid)
 	if err != nil {
@@ -78,8 +79,8 @@ func PortHolder(host string, number int) string {
 	return "a process of another user"
 }
 
-// programName returns the name of a process. The kernel truncates names to 15 characters, so the name from the command
-// line is preferred if it has that prefix.
+// programName returns the name of a process. The kernel truncates that name to 15 characters, so programName prefers
+// the name from the command line if it begins with the kernel's name.
 func programName(p procfs.Proc) string {
 	name, _ := p.Comm()
 	if args, _ := p.CmdLine(); len(args) > 0 && strings.HasPrefix(filepath.Base(args[0]), name) {

@@ -25,7 +25,7 @@ func TestMayListenComparesAddresses(t *testing.T) {
 		}
 		for host, want := range c.want {
 			if got := instance.MayListen(os.Getpid(), host, listener.Addr().(*net.TCPAddr).Port); got != want {
-				t.Errorf("%s at %s: %v", c.listens, host, got)
+				t.Errorf("listening on %s: MayListen(%s) = %v, want the opposite", c.listens, host, got)
 			}
 		}
 		listener.Close()

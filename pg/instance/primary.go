@@ -27,12 +27,12 @@ func (repl *Replication) RestorePoint(ctx context.Context, name string) (at pg.L
 }
 
 // EffectiveSyncNames returns the value of synchronous_standby_names that is in effect for all sessions, and a WAL
-// position from which it applies.
+// position from which the value applies.
 //
-// It reads the value in a new session. The postmaster does not fork while it propagates a reload, so all WAL senders
-// have been signaled by then. However, the checkpointer determines whether commits wait at all. If checkpoint is true,
-// EffectiveSyncNames also performs a checkpoint, which makes the checkpointer reload its configuration. This is
-// required if synchronous replication was previously off.
+// It reads the value in a new session. The postmaster does not fork while it propagates a reload, so if the new session
+// has the value, all WAL senders have been signaled. However, the checkpointer determines whether commits wait at all.
+// If checkpoint is true, EffectiveSyncNames also performs a checkpoint, which makes the checkpointer reload its
+// configuration. The checkpoint is required if synchronous replication was previously off.
 func (repl *Replication) EffectiveSyncNames(ctx context.Context, checkpoint bool) (names string, end pg.LSN, err error) {
 	conn, err := repl.sessions.login().Connect(ctx)
 	if err != nil {

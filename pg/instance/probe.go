@@ -167,9 +167,9 @@ func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, e
 }
 
 // probeStopped handles a server without a postmaster. A leftover lock file means that the postmaster did not shut down
-// cleanly, so any remaining child processes are killed. There are two exceptions: the process that wrote the lock file
-// is alive, which means that it was just started, for example manually or in single-user mode; or ram does not manage
-// the data directory.
+// cleanly, so probeStopped kills any remaining child processes. It kills nothing if ram does not manage the data
+// directory, or if the process that wrote the lock file is alive. Such a process was just started, for example manually
+// or in single-user mode.
 func (mon *Monitor) probeStopped(ctx context.Context) (pg.Server, error) {
 	stopped := pg.Server{State: pg.ServerStopped}
 	if !mon.hasLockFile() {

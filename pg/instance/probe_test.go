@@ -73,7 +73,7 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 			t.Errorf("size %s, started %s, process %d", got.Size, got.StartedAt, got.PID)
 		}
 		if got.OldestWAL == 0 || got.OldestWAL > got.LSN || got.OldestWAL%(4<<20) != 0 {
-			t.Errorf("oldest WAL %s of %s", got.OldestWAL, got.LSN)
+			t.Errorf("the oldest WAL is at %s, want the start of a segment up to %s", got.OldestWAL, got.LSN)
 		}
 		if replayed := pgtest.Probe(t, b).ReplayedAt; got.Version/10000 != a.Config.Major || !got.ReplayedAt.IsZero() ||
 			replayed.Before(got.StartedAt) {
@@ -97,7 +97,7 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 			}
 			if seen["pg_stat_database postgres numbackends"] == 0 || seen["pg_settings  max_connections"] != 100 ||
 				seen["pg_settings  shared_buffers_bytes"] != 128<<20 {
-				t.Errorf("%v", seen)
+				t.Errorf("got %v, want backends, max_connections = 100 and shared_buffers = 128MB", seen)
 			}
 			for _, name := range []string{
 				"pg_stat_bgwriter  checkpoints_timed", "pg_stat_checkpointer  num_timed", "pg_stat_bgwriter  buffers_alloc", "pg_database_wraparound postgres age_datfrozenxid",
@@ -118,7 +118,7 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 	t.Run("promotion", func(t *testing.T) {
 		b.SQL(t, "SELECT pg_promote()")
 		if got := pgtest.Probe(t, b); got.Recovery || got.Timeline != 2 || got.Receiver != nil || got.LSN < end {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want a primary on timeline 2", got)
 		}
 	})
 }
@@ -136,10 +136,10 @@ func TestProbeSeesChangedSettings(t *testing.T) {
 	pgtest.WaitFor(t, "the new value", func() bool { return pgtest.Probe(t, n, names...).Settings["work_mem"] == "7MB" })
 	got := pgtest.Probe(t, n, names...)
 	if diff := cmp.Diff([]string{"max_connections"}, got.PendingRestart); diff != "" || got.Settings["max_connections"] != "100" {
-		t.Errorf("max_connections %s: %s", got.Settings["max_connections"], diff)
+		t.Errorf("max_connections is %s, want 100; pending restart (-want +got):\n%s", got.Settings["max_connections"], diff)
 	}
 	if got := pgtest.Probe(t, n, "port").Settings; got["port"] != strconv.Itoa(n.Config.Port) || len(got) != 1 {
-		t.Errorf("other names: %v", got)
+		t.Errorf("got settings %v, want only the port", got)
 	}
 }
 
@@ -169,7 +169,7 @@ func TestProbeSeesOpenTransactions(t *testing.T) {
 		t.Errorf("the oldest transaction is not that of process %d: %+v", sessions[0].PgConn().PID(), got)
 	}
 	if got.Prepared != 1 || got.PreparedBy != "postgres" || got.PreparedAge <= 0 {
-		t.Errorf("prepared: %+v", got)
+		t.Errorf("got %+v, want one prepared transaction of postgres", got)
 	}
 	for _, s := range sessions {
 		s.Close(t.Context())
@@ -186,11 +186,11 @@ func TestProbeSurvivesTheServersRestart(t *testing.T) {
 	first := pgtest.Probe(t, n)
 	n.MustStop(t)
 	if got := pgtest.Probe(t, n); got.State != pg.ServerStopped || got.PID != 0 {
-		t.Errorf("%s, process %d", got.State, got.PID)
+		t.Errorf("the server is %s with PID %d, want stopped", got.State, got.PID)
 	}
 	n.MustStart(t)
 	if got := pgtest.Probe(t, n); got.State != pg.ServerRunning || got.PID == first.PID {
-		t.Errorf("%s, process %d", got.State, got.PID)
+		t.Errorf("the server is %s with PID %d, want running with a new PID", got.State, got.PID)
 	}
 	n.SQL(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'ramd' AND pid <> pg_backend_pid()")
 	if got := pgtest.Probe(t, n); got.State != pg.ServerRunning {
@@ -213,7 +213,7 @@ func TestHungServerIsDetectedAtTheDeadline(t *testing.T) {
 			defer cancel()
 			got, err := n.Monitor.Probe(ctx, nil)
 			if err != nil || got.State != pg.ServerUnresponsive || got.PID == 0 {
-				t.Errorf("%s, process %d, %v", got.State, got.PID, err)
+				t.Errorf("the server is %s with PID %d, %v; want hung", got.State, got.PID, err)
 			}
 			for _, pid := range serverProcesses(t, n) {
 				pgtest.Kill(t, pid, syscall.SIGCONT)
@@ -242,7 +242,7 @@ func TestRejectedProbeReportsCause(t *testing.T) {
 	got, err := pgtest.Open(t, cfg).Monitor.Probe(t.Context(), nil)
 	pgtest.WantError(t, err, nil, "password authentication failed")
 	if got.State != pg.ServerRunning || got.PID == 0 {
-		t.Errorf("%s, process %d", got.State, got.PID)
+		t.Errorf("the server is %s with PID %d, want running", got.State, got.PID)
 	}
 }
 
@@ -257,7 +257,7 @@ func TestProbeDuringShutdownReportsStopping(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := pgtest.Probe(t, n); got.State != pg.ServerStopping {
-		t.Errorf("the server is %s", got.State)
+		t.Errorf("the server is %s, want stopping", got.State)
 	}
 }
 
@@ -278,10 +278,9 @@ func TestSingleUserServerIsNotKilled(t *testing.T) {
 	if got := pgtest.Probe(t, n); got.State == pg.ServerStopped || got.PID != cmd.Process.Pid {
 		t.Errorf("%s, process %d, want %d", got.State, got.PID, cmd.Process.Pid)
 	}
-	// The same happens if the single-user server starts right after Probe has found no
-	// postmaster.
+	// The single-user server also survives if it starts right after Probe has found no postmaster.
 	if got, err := n.ProbeStopped(t.Context()); err != nil || got.State != pg.ServerStopping {
-		t.Errorf("%s, %v", got.State, err)
+		t.Errorf("ProbeStopped returned %s, %v; want stopping", got.State, err)
 	}
 	commands.Close()
 	if err := cmd.Wait(); err != nil {
@@ -292,7 +291,7 @@ func TestSingleUserServerIsNotKilled(t *testing.T) {
 	}
 }
 
-func TestADatabaseWithoutFilesDoesNotHideTheSizeOfTheOthers(t *testing.T) {
+func TestProbeSizesWithMissingDatabaseFiles(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
 	n.SQL(t, "CREATE DATABASE gone")
 	n.SQL(t, "CHECKPOINT")
@@ -321,6 +320,6 @@ func TestRamdLogsInAsPostgreSQLsSystemUser(t *testing.T) {
 	}
 	n.MustStart(t)
 	if got := pgtest.Probe(t, n); got.State != pg.ServerRunning {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want a running server", got)
 	}
 }

@@ -45,8 +45,8 @@ func (p *Process) Attach(ctx context.Context) error {
 	return nil
 }
 
-// keepGuard stores client as the connection to this instance's guard and returns the connection to use. An existing
-// connection to the same guard is preferred, because a caller may be waiting on its Done channel.
+// keepGuard stores client as the connection to this instance's guard and returns the connection to use. It prefers an
+// existing connection to the same guard, because a caller may be waiting on that connection's Done channel.
 func (p *Process) keepGuard(client *guard.Client) *guard.Client {
 	p.mu.Lock()
 	defer p.mu.Unlock()

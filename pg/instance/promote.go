@@ -81,8 +81,8 @@ func (p *promotion) run(ctx context.Context) error {
 	}
 }
 
-// trigger requests the promotion, which also wakes a startup process that is waiting to retry. It resumes a paused
-// replay first, because after the request the pause could last up to another second.
+// trigger requests the promotion, which also wakes a startup process that is waiting to retry. trigger resumes a paused
+// replay first, because a paused startup process can take up to a second to notice the request.
 func (p *promotion) trigger(ctx context.Context, r walReaders) error {
 	if r.paused {
 		if err := p.execInRecovery(ctx, "SELECT pg_wal_replay_resume()"); err != nil {

@@ -59,7 +59,7 @@ func TestPromotedStandbyAcceptsWritesAndReplaysAllWAL(t *testing.T) {
 			pgtest.Promote(t, b)
 			server := pgtest.Probe(t, b)
 			if server.Recovery || server.Timeline != 2 || server.SwitchPoint < received || server.SwitchPoint > server.LSN {
-				t.Errorf("%+v, received %s", server, received)
+				t.Errorf("got %+v, want a primary on timeline 2 that branched off at or after %s", server, received)
 			}
 			if pgtest.Inspect(t, b).Standby {
 				t.Error("standby.signal still exists")
@@ -67,7 +67,7 @@ func TestPromotedStandbyAcceptsWritesAndReplaysAllWAL(t *testing.T) {
 			t.Run("a second promotion does nothing", func(t *testing.T) {
 				pgtest.Promote(t, b)
 				if got := pgtest.Probe(t, b).Timeline; got != 2 {
-					t.Errorf("timeline %d", got)
+					t.Errorf("got timeline %d, want 2", got)
 				}
 			})
 		})
@@ -101,7 +101,7 @@ func TestInterruptedPromotionIsRepeated(t *testing.T) {
 			pgtest.Promote(t, b)
 			server := pgtest.Probe(t, b)
 			if server.Recovery || server.Timeline != 2 || server.SwitchPoint < detached.LSN {
-				t.Errorf("%+v, detached at %+v", server, detached)
+				t.Errorf("got %+v, want a primary on timeline 2 that branched off at or after %+v", server, detached)
 			}
 		})
 	}
@@ -180,7 +180,7 @@ func TestStandbyRestartsWithReservedTimelines(t *testing.T) {
 	}
 	pgtest.Promote(t, b)
 	if got := pgtest.Probe(t, b).Timeline; got != 4 {
-		t.Errorf("timeline %d", got)
+		t.Errorf("got timeline %d, want 4", got)
 	}
 }
 

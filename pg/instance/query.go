@@ -21,9 +21,9 @@ type cachedFacts struct {
 	loadedAt    time.Time
 	settingsDue time.Time
 
-	// pending and the fields below are read together with the settings, except on a standby without a walreceiver,
-	// which may be about to be promoted and must not be delayed. pendingOf is the value of loadedAt when they were
-	// read.
+	// pending, defaults, transactions and oldestWAL are read together with the settings. After a reload they are
+	// postponed on a standby that is not streaming, because it may be about to be promoted and must not be delayed.
+	// pendingOf is the value of loadedAt when they were read.
 	pending      []string
 	defaults     pg.StandbyMinimum
 	pendingOf    time.Time
@@ -37,7 +37,7 @@ type cachedFacts struct {
 const settingsInterval = 10 * time.Second
 
 // These queries work in all versions since 13. serverQuery must check whether a standby has read all WAL before it
-// reads the position.
+// reads the position, or an earlier position could be reported as final.
 const (
 	serverQuery = `
 SELECT s.r, pg_postmaster_start_time(), pg_conf_load_time(),

@@ -43,7 +43,7 @@ func (mon *Monitor) inspectReplay(ctx context.Context, s *pg.Server, received pg
 	case pg.RecordValid:
 	case pg.RecordIncomplete:
 		s.ReplayPending = false
-		if endUnknown { // received may be the start of a segment that is requested because it is damaged or missing
+		if endUnknown { // received may only be the start of a damaged or missing segment that the standby is requesting
 			s.DamagedUpTo = pg.WALBeyondDamage(wal, s.ReplayLSN)
 		}
 	case pg.RecordDamaged:

@@ -33,7 +33,7 @@ func pausedWithBacklog(t *testing.T) (b *pgtest.Node, middle pg.LSN) {
 	}
 	pgtest.Detach(t, b)
 	if s := pgtest.Probe(t, b); !s.ReplayPending || s.DamagedUpTo != 0 {
-		t.Fatalf("paused: %+v", s)
+		t.Fatalf("with paused replay: got %+v, want pending replay and no damage", s)
 	}
 	return b, end - end%walPage - 10*walPage
 }
@@ -75,11 +75,11 @@ func TestProbeDistinguishesDamagedWALFromEndOfWAL(t *testing.T) {
 	t.Run("intact", func(t *testing.T) {
 		b, _ := pausedWithBacklog(t)
 		if s := replayAll(t, b); s.ReplayLSN != s.LSN || s.DamagedUpTo != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want all WAL replayed and no damage", s)
 		}
 		pgtest.Crash(t, b)
 		if s := replayAll(t, b.MustStart(t)); s.DamagedUpTo != 0 {
-			t.Errorf("after a restart: %+v", s)
+			t.Errorf("after a restart: got %+v, want no damage", s)
 		}
 	})
 	t.Run("a zeroed page", func(t *testing.T) {
@@ -87,7 +87,7 @@ func TestProbeDistinguishesDamagedWALFromEndOfWAL(t *testing.T) {
 		received := pgtest.Probe(t, b).LSN
 		zeroWAL(t, b, middle, 1)
 		if s := replayAll(t, b); s.DamagedUpTo != received || s.ReplayLSN >= middle || !s.StuckAtDamage() {
-			t.Errorf("received %s: %+v", received, s)
+			t.Errorf("want replay stuck at damage, with WAL up to %s; got %+v", received, s)
 		}
 		pgtest.Crash(t, b)
 		if s := replayAll(t, b.MustStart(t)); s.DamagedUpTo+walPage < received || s.StuckAtDamage() {
@@ -116,7 +116,7 @@ func TestProbeDistinguishesDamagedWALFromEndOfWAL(t *testing.T) {
 		}
 		pgtest.Detach(t, b)
 		if s := replayAll(t, b); s.ReplayLSN >= s.LSN || s.DamagedUpTo != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want replay to stop before the incomplete record, and no damage", s)
 		}
 	})
 	t.Run("an incomplete last record after a restart", func(t *testing.T) {
@@ -124,7 +124,7 @@ func TestProbeDistinguishesDamagedWALFromEndOfWAL(t *testing.T) {
 		pgtest.Crash(t, b)
 		zeroWAL(t, b, middle, 20)
 		if s := replayAll(t, b.MustStart(t)); s.DamagedUpTo != 0 || s.ReplayLSN >= middle {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want replay to stop before the incomplete record, and no damage", s)
 		}
 	})
 }
@@ -141,7 +141,7 @@ func TestProbeFindsDamageInAPageHeader(t *testing.T) {
 			b, middle := pausedWithBacklog(t)
 			overwriteWAL(t, b, middle+change.offset, change.data)
 			if s := replayAll(t, b); s.DamagedUpTo != s.LSN || s.ReplayLSN >= middle {
-				t.Errorf("%+v", s)
+				t.Errorf("got %+v, want replay to stop before the damaged page, and DamagedUpTo at the end of WAL", s)
 			}
 		})
 	}
@@ -171,7 +171,7 @@ func TestProbeFindsDamageAtTheStartOfASegment(t *testing.T) {
 	pgtest.Crash(t, b)
 	zeroWAL(t, b, segment, 1)
 	if s := restart(); s.LSN != segment || s.DamagedUpTo+walPage < end || s.StuckAtDamage() {
-		t.Errorf("received %s: %+v", end, s)
+		t.Errorf("want damage up to about %s, with replay not stuck; got %+v", end, s)
 	}
 
 	pgtest.Crash(t, b)
@@ -190,11 +190,11 @@ func TestUnblockReplayTerminatesBlockingSessions(t *testing.T) {
 	}
 	pgtest.Detach(t, b)
 	if s := replayAll(t, b); s.ReplayLSN != s.LSN || s.DamagedUpTo != 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("got %+v, want all WAL replayed and no damage", s)
 	}
 }
 
-func TestABufferPinBlocksReplayInEveryVersion(t *testing.T) {
+func TestBlocksReplayRecognizesBufferPin(t *testing.T) {
 	if !instance.BlocksReplay("BufferPin", "BufferPin") || !instance.BlocksReplay("Buffer", "BufferCleanup") {
 		t.Error("a wait for a pinned buffer is not recognized")
 	}

@@ -21,11 +21,12 @@ const (
 
 // AwaitRestartpoint prepares a standby for a base backup, which begins at the last restartpoint and must not span two
 // timelines. After a failover, the first checkpoint on the new timeline can take minutes, and until then standbys have
-// no restartpoint on it. In that case AwaitRestartpoint requests a checkpoint on the primary and waits until the
-// standby has replayed it; it returns an error if that takes more than five minutes. On a primary it does nothing.
+// no restartpoint on that timeline. In that case AwaitRestartpoint requests a checkpoint on the primary and waits until
+// the standby has replayed the checkpoint. It returns an error if the replay takes more than five minutes. On a primary
+// it does nothing.
 //
-// The restartpoint must also begin at or after earliest, which may be zero. Equality must be accepted: if the primary
-// is idle, its next checkpoint begins exactly where the standby's previous backup ended.
+// The restartpoint must also begin at or after earliest, which may be zero. A restartpoint exactly at earliest
+// suffices, because the next checkpoint of an idle primary begins exactly where the standby's previous backup ended.
 func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conninfo, earliest pg.LSN) error {
 	return repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		isBehind, err := restartpointIsBehind(ctx, conn, earliest)
@@ -50,14 +51,14 @@ func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conni
 	})
 }
 
-// restartpointIsBehind performs a restartpoint if one is due, and reports whether the last restartpoint is on an
-// earlier timeline than the one that the standby is replaying or receiving, or begins before the given position.
+// restartpointIsBehind performs a restartpoint if one is due, and reports whether the last restartpoint is too old. It
+// is too old if it begins before earliest, or if the standby is replaying or receiving a later timeline.
 func restartpointIsBehind(ctx context.Context, conn *pgx.Conn, earliest pg.LSN) (isBehind bool, err error) {
 	if err := conn.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&isBehind); err != nil || !isBehind {
 		return false, err
 	}
-	// PostgreSQL writes the replayed timeline to the control file only when no restartpoint is due, which is the case
-	// at the second attempt.
+	// CHECKPOINT writes the replayed timeline to the control file only if no restartpoint is due. The first CHECKPOINT
+	// performs any restartpoint that is due, so the second writes the timeline.
 	for range 2 {
 		if _, err := conn.Exec(ctx, "CHECKPOINT"); err != nil {
 			return false, fmt.Errorf("restartpoint: %w", err)

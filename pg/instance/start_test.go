@@ -109,7 +109,7 @@ func TestStartErrorOmitsEarlierFailures(t *testing.T) {
 	err := n.Process.Start(t.Context(), instance.StartOptions{})
 	pgtest.WantError(t, err, serverlog.ErrConfiguration, "work_mem")
 	if strings.Contains(err.Error(), "nonsense") {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want no mention of the earlier failure", err)
 	}
 }
 
@@ -175,10 +175,10 @@ func TestStopAndExitStatus(t *testing.T) {
 	n.MustStop(t)
 	pgtest.WaitClosed(t, "the exit event", exited)
 	if exit, err := n.Process.Exit(); err != nil || !exit.Clean() {
-		t.Errorf("%+v, %v", exit, err)
+		t.Errorf("Exit returned %+v, %v; want a clean exit", exit, err)
 	}
 	if got := pgtest.Inspect(t, n).ControlState; got != "shut down" {
-		t.Errorf("the control state is %q", got)
+		t.Errorf("the control state is %q, want shut down", got)
 	}
 	t.Run("a stopped server can be stopped", func(t *testing.T) {
 		n.MustStop(t)
@@ -188,7 +188,7 @@ func TestStopAndExitStatus(t *testing.T) {
 	})
 	t.Run("another ramd reads the exit status", func(t *testing.T) {
 		if exit, err := pgtest.Open(t, n.Config).Process.Exit(); err != nil || !exit.Clean() {
-			t.Errorf("%+v, %v", exit, err)
+			t.Errorf("Exit returned %+v, %v; want a clean exit", exit, err)
 		}
 	})
 	t.Run("killed", func(t *testing.T) {
@@ -201,10 +201,10 @@ func TestStopAndExitStatus(t *testing.T) {
 			t.Errorf("%d processes are left", left)
 		}
 		if got := pgtest.Probe(t, n).State; got != pg.ServerStopped {
-			t.Errorf("the server is %s", got)
+			t.Errorf("the server is %s, want stopped", got)
 		}
 		if got := pgtest.Inspect(t, n).ControlState; got != "in production" {
-			t.Errorf("the control state is %q", got)
+			t.Errorf("the control state is %q, want in production", got)
 		}
 	})
 }
@@ -233,11 +233,11 @@ func TestDeathOfPostmasterIsReported(t *testing.T) {
 	pgtest.Kill(t, pgtest.Probe(t, n).PID, syscall.SIGKILL)
 	pgtest.WaitClosed(t, "the exit event", n.Process.Exited())
 	if exit, err := n.Process.Exit(); err != nil || exit.Signal != "killed" || exit.Requested != "" {
-		t.Errorf("%+v, %v", exit, err)
+		t.Errorf("Exit returned %+v, %v; want an unrequested kill", exit, err)
 	}
 	n.MustStart(t)
 	if got := pgtest.Probe(t, n).State; got != pg.ServerRunning {
-		t.Errorf("the server is %s", got)
+		t.Errorf("the server is %s, want running", got)
 	}
 }
 
@@ -341,7 +341,7 @@ func TestServerWithoutAGuard(t *testing.T) {
 	n.MustStop(t)
 	pgtest.WaitClosed(t, "the server to exit", ended)
 	if !cmd.ProcessState.Success() {
-		t.Errorf("the server exited with %s", cmd.ProcessState)
+		t.Errorf("the server exited with %s, want success", cmd.ProcessState)
 	}
 }
 
@@ -356,7 +356,7 @@ func TestStopEscalates(t *testing.T) {
 		t.Fatal(err)
 	}
 	if exit, err := n.Process.Exit(); err != nil || exit.Requested != string(guard.Immediate) {
-		t.Errorf("%+v, %v", exit, err)
+		t.Errorf("Exit returned %+v, %v; want an immediate shutdown", exit, err)
 	}
 }
 
@@ -370,7 +370,7 @@ func TestAdditionalSocketDirs(t *testing.T) {
 	}
 	absent := filepath.Join(dir, "absent")
 	if got := n.UnusableSocketDirs([]string{dir, absent, "@abstract"}); len(got) != 1 || got[0] != absent {
-		t.Errorf("unusable: %q", got)
+		t.Errorf("UnusableSocketDirs returned %q, want only the absent directory", got)
 	}
 	if err := n.Process.Start(t.Context(), instance.StartOptions{SocketDirs: []string{dir}}); err != nil {
 		t.Fatal(err)

@@ -48,10 +48,10 @@ FROM pg_get_wal_summarizer_state() s`
 // ErrSummarizer is returned if the WAL summarizer is waiting to retry after an error.
 var ErrSummarizer = errors.New("the WAL summarizer has failed")
 
-// WakeSummarizer wakes the WAL summarizer. If the summarizer has failed, WakeSummarizer repairs the only cause known to
-// arise in a cluster: the last segment of an earlier timeline is missing. A failed summarizer prevents the removal of
-// WAL, and a promotion waits for it. Even after a repair, WakeSummarizer returns ErrSummarizer until the summarizer
-// retries. The server's version must be pg.WALSummaryMajor or later.
+// WakeSummarizer wakes the WAL summarizer. A failed summarizer prevents the removal of WAL, and a promotion waits for
+// it. WakeSummarizer therefore repairs the only cause of failure known to arise in a cluster: the last segment of an
+// earlier timeline is missing. Even after a repair, WakeSummarizer returns ErrSummarizer until the summarizer retries.
+// The server's version must be pg.WALSummaryMajor or later.
 func (repl *Replication) WakeSummarizer(ctx context.Context) error {
 	return repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		s, err := repl.wakeSummarizer(ctx, conn)
@@ -88,7 +88,8 @@ func (repl *Replication) wakeSummarizer(ctx context.Context, conn *pgx.Conn) (s 
 func (repl *Replication) completeTimelines(s summarizer) error {
 	h, err := repl.newestHistory()
 	for _, end := range h.Ancestors {
-		// The later timeline's segment is certain to be complete up to the switchpoint only once replay has passed it.
+		// The later timeline's segment is certain to be complete up to the switchpoint only once replay has passed the
+		// switchpoint.
 		if end.Timeline >= s.timeline && end.LSN >= s.summarized && end.LSN < s.end {
 			err = errors.Join(err, repl.completeSegment(h, end, s.segmentSize))
 		}
@@ -96,8 +97,9 @@ func (repl *Replication) completeTimelines(s summarizer) error {
 	return err
 }
 
-// completeSegment copies the WAL before a switchpoint from the segment that recovery has read to the corresponding
-// segment of the timeline that ends there. It does nothing if that segment already contains this WAL.
+// completeSegment creates the last segment of the timeline that ends at the switchpoint end. It copies the WAL before
+// the switchpoint from the later timeline's segment, which recovery has read. It does nothing if the target segment
+// already contains this WAL.
 func (repl *Replication) completeSegment(h pg.TimelineHistory, end pg.Switchpoint, size int64) error {
 	number, length := uint64(end.LSN)/uint64(size), int64(uint64(end.LSN)%uint64(size))
 	name := pg.SegmentName(end.Timeline, number, size)
@@ -132,7 +134,8 @@ func (repl *Replication) readSegment(name string, length int64) ([]byte, bool) {
 	return content, err == nil
 }
 
-// newestHistory returns the history of the highest timeline in pg_wal, not counting reserved numbers.
+// newestHistory returns the history of the highest timeline in pg_wal. It skips the timelines that history.Reserve has
+// only reserved.
 func (repl *Replication) newestHistory() (pg.TimelineHistory, error) {
 	entries, err := repl.dir.User.ReadDir(repl.walPath())
 	if err != nil {

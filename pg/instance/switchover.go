@@ -66,7 +66,7 @@ func (repl *Replication) PrepareShutdown(ctx context.Context) error {
 const shutdownPoll = 2 * time.Millisecond
 
 // catchUpTimeout is how long a standby may take to receive the last WAL. It is slightly shorter than the time for which
-// the leader waits for the standbys to detach.
+// the Raft leader waits for the standbys to detach.
 const catchUpTimeout = 4 * time.Second
 
 // CatchUpTo waits until a standby has received its primary's shutdown checkpoint, which begins at the position last. It

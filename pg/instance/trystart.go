@@ -28,9 +28,9 @@ var (
 // neither the data directory nor the server, which may be running. Any error other than ErrWouldNotStart and
 // ErrDryRunFailed means that the check was inconclusive.
 //
-// TryStart runs the postmaster on an empty directory until it has read its configuration, loaded its libraries and
-// certificates, and computed its shared memory size. It does not check that enough memory is available, because the
-// running server occupies it.
+// TryStart runs the postmaster on an empty directory until the postmaster has read its configuration, loaded its
+// libraries and certificates, and computed its shared memory size. TryStart does not check that enough memory is
+// available, because the running server may be using the memory that a restart would free.
 func (p *Process) TryStart(ctx context.Context, files pg.ConfigFiles) error {
 	p.dryRunMu.Lock()
 	defer p.dryRunMu.Unlock()
@@ -67,8 +67,9 @@ const (
 	// earlyMemorySize is the first major version that computes and prints the size of its shared
 	// memory (postgres -C) after it has loaded its libraries.
 	earlyMemorySize = 15
-	// dryRunEnd is the error with which a successful dry run exits on older versions: pg_notify is the first directory
-	// that the postmaster opens after it has read its configuration and created shared memory.
+	// dryRunEnd is the error with which a successful dry run exits on versions before earlyMemorySize. The dry-run
+	// directory has no pg_notify, which is the first directory that the postmaster opens after it has read its
+	// configuration and created shared memory.
 	dryRunEnd = `could not open directory "pg_notify"`
 )
 

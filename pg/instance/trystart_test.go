@@ -61,6 +61,6 @@ func TestDryRunFindsFilesInDataDirectory(t *testing.T) {
 	err := n.Process.TryStart(t.Context(), pgtest.Files("ssl = on"))
 	pgtest.WantError(t, err, instance.ErrWouldNotStart, "server.crt")
 	if strings.Contains(err.Error(), "No such file") {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want the dry run to find the file", err)
 	}
 }

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// walWaitTime is how long the startup process must be idle at the same segment to count as waiting for WAL. While
-	// it replays a segment, it is either running or waiting for disk I/O.
+	// walWaitTime is how long the startup process must be idle at the same segment to count as waiting for WAL. A
+	// process that is replaying a segment is not idle: it is either running or waiting for disk I/O.
 	walWaitTime = 2 * time.Second
 	// walWaitInterval is the interval between process scans, each of which takes a few milliseconds.
 	walWaitInterval = 400 * time.Millisecond
@@ -29,8 +29,8 @@ type walWait struct {
 	// active scan does not prove that the wait has ended.
 	awake     bool
 	scannedAt time.Time
-	// waited is the process ID of the last startup process that waited for WAL. It may need more WAL before the server
-	// is consistent.
+	// waited is the process ID of the last startup process that waited for WAL. Such a process may have to wait again
+	// before the server is consistent.
 	waited int
 }
 

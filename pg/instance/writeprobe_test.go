@@ -65,7 +65,7 @@ func TestWriteProbe(t *testing.T) {
 		a.Write(t, pgtest.Files("commit_delay = 100000", "commit_siblings = 0", "fsync = on"))
 		pgtest.WaitFor(t, "the setting", func() bool { return pgtest.Probe(t, a, "commit_delay").Settings["commit_delay"] != "0" })
 		if got := pgtest.Probe(t, a).State; got != pg.ServerRunning {
-			t.Errorf("the server is %s", got)
+			t.Errorf("the server is %s, want running", got)
 		}
 		pgtest.WaitFor(t, "a probe that misses its deadline", func() bool {
 			begun := time.Now()
@@ -120,7 +120,7 @@ func TestLeasedServer(t *testing.T) {
 	})
 	pgtest.WaitClosed(t, "the server to exit", n.Process.Exited())
 	if exit, err := n.Process.Exit(); err != nil || exit.Requested != "lease" {
-		t.Errorf("%+v, %v", exit, err)
+		t.Errorf("Exit returned %+v, %v; want a stop because the lease expired", exit, err)
 	}
 }
 

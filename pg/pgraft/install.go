@@ -19,10 +19,10 @@ import (
 //go:embed pgraft.control pgraft--*.sql
 var files embed.FS
 
-// Install writes the extension's files into a PostgreSQL installation, unless identical files exist, as when ram's
-// packages have installed them. Up to version 17, PostgreSQL searches only this directory for extensions. No other
-// files are modified. It returns an error if the directory cannot be found or written, or if PostgreSQL's system user
-// could redirect the path.
+// Install writes the extension's files into the extension directory of a PostgreSQL installation. Up to version 17,
+// PostgreSQL searches only that directory for extensions. Install skips files that are up to date, as when ram's
+// packages have installed them, and modifies no other files. It returns an error if the directory cannot be found or
+// written, or if PostgreSQL's system user could redirect the path.
 func Install(ctx context.Context, postgres program.Runner) error {
 	dir, err := Directory(ctx, postgres)
 	if err != nil {

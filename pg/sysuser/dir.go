@@ -137,8 +137,8 @@ func (u User) rename(from, to string) error {
 	if !rootOnly && !targetRootOnly {
 		return u.Do(move)
 	}
-	// Root privileges are needed if root owns one of the directories. The user must then own the other one, so that
-	// root never moves anything that the user could not.
+	// Root privileges are needed if root owns one of the two directories. The user must then own the other directory,
+	// so that root never moves anything that the user could not move.
 	if err := errors.Join(u.checkOwns(source, rootOnly), u.checkOwns(target, targetRootOnly)); err != nil {
 		return err
 	}

@@ -167,7 +167,7 @@ func (u User) Lstat(path string) (fs.FileInfo, error) { return valueAt(u, path, 
 func (u User) Remove(path string) error { return u.At(path, os.Remove) }
 
 // RemoveAll removes a file or a directory tree without following links. In a directory owned by the user it also
-// removes files owned by root, which a ramd that was killed during a restore may have left.
+// removes files owned by root. Such files remain if ramd was killed during a restore.
 func (u User) RemoveAll(path string) error {
 	err := u.At(path, os.RemoveAll)
 	if !u.Other || !errors.Is(err, fs.ErrPermission) {

@@ -86,8 +86,8 @@ func valueAt[T any](u User, path string, fn func(path string) (T, error)) (value
 // maxLinks limits the number of symbolic links in a path, as in the kernel.
 const maxLinks = 40
 
-// resolveProtected reports whether the user cannot change how a path resolves: the user neither owns nor can write any
-// directory in it, and root owns every link. It returns the directory with symbolic links resolved.
+// resolveProtected returns dir with symbolic links resolved, and reports whether dir is protected from the user. It is
+// protected if the user neither owns nor can write any directory in the path, and root owns every link.
 func (u User) resolveProtected(dir string) (real string, ok bool) {
 	if info, err := os.Lstat(dir); err == nil && !u.cannotModify(info, true) {
 		return "", false // the usual case
@@ -103,7 +103,7 @@ func (u User) CanRedirect(path string) bool {
 }
 
 // follow resolves a path from the root directory, including its symbolic links. It returns false as soon as the user
-// could change the next element. The last element itself is checked only if whole is set.
+// could change the next element. The last element itself is checked only if the argument whole is true.
 func (u User) follow(path string, whole bool) (real string, ok bool) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -142,9 +142,10 @@ func (u User) follow(path string, whole bool) (real string, ok bool) {
 	return at, true
 }
 
-// cannotModify reports whether the user cannot modify an element of a path. For all but the last element, it is enough
-// that the user cannot replace the entries of others (the sticky bit, as in /tmp). A directory may belong to a third
-// user, such as /home/ann, because that user could move ramd's own directory anyway.
+// cannotModify reports whether the user cannot modify an element of a path. For all but the last element, a writable
+// directory with the sticky bit, such as /tmp, counts as safe, because the user cannot replace the entries of others
+// there. A directory of a third user, such as /home/ann, counts as safe too, because that user could move ramd's own
+// directory anyway.
 func (u User) cannotModify(info fs.FileInfo, last bool) bool {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	if !ok || stat.Uid == u.UID {

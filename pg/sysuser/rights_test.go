@@ -70,7 +70,7 @@ func must(t *testing.T, problems ...error) {
 	}
 }
 
-func TestRootFollowsNoLinkInADirectoryOfTheUser(t *testing.T) {
+func TestRootDoesNotFollowUserSymlinks(t *testing.T) {
 	u, dir := nobody(t), openTempDir(t)
 	roots, users := filepath.Join(dir, "roots"), filepath.Join(dir, "users")
 	must(t, os.Mkdir(roots, 0o700), os.Mkdir(filepath.Join(roots, "empty"), 0o700), os.WriteFile(filepath.Join(roots, "secret"), []byte("root's"), 0o600))
@@ -104,7 +104,7 @@ func TestRootFollowsNoLinkInADirectoryOfTheUser(t *testing.T) {
 	}
 	for name, operation := range operations {
 		if err := operation(); !errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.ELOOP) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want a permission error or ELOOP", name, err)
 		}
 	}
 	if diff := cmp.Diff(before, tree(t, roots)); diff != "" {

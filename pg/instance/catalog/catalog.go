@@ -1,4 +1,5 @@
-// Package catalog reads a server's catalogs for package objects, and executes the statements of its plans.
+// Package catalog reads a server's catalogs for package objects, and executes the statements that package objects
+// plans.
 //
 // It uses superuser sessions in databases that untrusted roles may own. The sessions rely on pg.SessionSettings, which
 // take precedence over ALTER DATABASE SET and pin search_path.
@@ -108,8 +109,8 @@ func (s Server) Plan(ctx context.Context, c *spec.Cluster, pending []string) (ob
 }
 
 // unknownLocales returns the locales that the server's operating system lacks. It tries each as a value of lc_time,
-// which is validated like the locale of a new database. pg_collation cannot be used, because it lists only the locales
-// that existed when initdb ran.
+// which PostgreSQL validates like the locale of a new database. pg_collation cannot be used, because it lists only the
+// locales that existed when initdb ran.
 func (c Connect) unknownLocales(ctx context.Context, locales []string) (unknown []string, err error) {
 	const invalidParameterValue = "22023"
 	for _, locale := range locales {
@@ -126,8 +127,9 @@ func (c Connect) unknownLocales(ctx context.Context, locales []string) (unknown 
 	return unknown, nil
 }
 
-// maxPasses limits the number of plans that Converge executes. More than one is needed after a transient failure, if a
-// statement has effects that the plan does not model, such as REASSIGN OWNED, or if clients change the catalog.
+// maxPasses limits the number of plans that Converge executes. Another pass is needed after a transient failure, after
+// clients have changed the catalog, and after a statement with effects that the plan does not model, such as REASSIGN
+// OWNED.
 const maxPasses = 5
 
 // Converge plans and executes repeatedly until no runnable statements remain or the failures are not transient. It
@@ -171,8 +173,8 @@ type execution struct {
 	failedPaths, failedDatabases map[string]bool
 }
 
-// execute runs one pass. A failure postpones only the statements in the same database, and those that depend on the
-// failed object.
+// execute runs one pass. A failure postpones only the statements that are in the same database or depend on the failed
+// object.
 func (e *execution) execute(ctx context.Context, statements []objects.Statement, unreadable []string) {
 	e.problems, e.transient, e.failedPaths, e.failedDatabases = nil, false, map[string]bool{}, map[string]bool{}
 	for _, path := range unreadable {
@@ -191,7 +193,8 @@ func (e *execution) execute(ctx context.Context, statements []objects.Statement,
 	}
 }
 
-// postpones reports whether a statement must wait because of an earlier failure. If so, it marks its object as failed.
+// postpones reports whether a statement must wait because of an earlier failure. If so, postpones marks the statement's
+// object as failed too.
 func (e *execution) postpones(s objects.Statement) bool {
 	i := slices.IndexFunc(s.Needs, func(path string) bool { return e.failedPaths[path] })
 	if i >= 0 && s.Needs[i] != s.Path {
@@ -202,14 +205,14 @@ func (e *execution) postpones(s objects.Statement) bool {
 	return postponed
 }
 
-// transient lists the SQLSTATEs after which a transaction is retried: internal_error, which is the code of "tuple
-// concurrently updated", lock_not_available, deadlock_detected, serialization_failure, and undefined_table for a table
-// that was dropped after planning.
+// transient lists the SQLSTATEs after which a transaction is retried: internal_error (the code of "tuple concurrently
+// updated"), lock_not_available, deadlock_detected, serialization_failure and undefined_table. The last occurs if a
+// table was dropped after planning.
 var transient = []string{"XX000", "55P03", "40P01", "40001", "42P01"}
 
-// commit executes one transaction. If it fails, commit returns the statements to retry without the failed one. Within a
-// database there are none, because its changes are atomic. In a batch for roles, they are the statements for the other
-// roles.
+// commit executes a batch as one transaction. If a statement fails, commit returns the statements to retry. For a batch
+// of roles, these are the statements for the other roles. For a batch within a database there are none, because the
+// changes to a database must be atomic.
 func (e *execution) commit(ctx context.Context, batch []objects.Statement) (rest []objects.Statement) {
 	at := batch[0]
 	err := e.beforeDrop(ctx, batch)

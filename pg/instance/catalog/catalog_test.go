@@ -128,7 +128,7 @@ func (s *server) wantTrue(database string, expectations ...string) {
 	for _, expression := range expectations {
 		var ok bool
 		if err := conn.QueryRow(s.t.Context(), "SELECT "+expression).Scan(&ok); err != nil || !ok {
-			s.t.Errorf("%s: %v, %v", expression, ok, err)
+			s.t.Errorf("%s returned %v, %v; want true", expression, ok, err)
 		}
 	}
 }
@@ -207,8 +207,8 @@ func concurrentGrant(t *testing.T, s *server) {
 	s.wantTrue("d", "has_table_privilege('c1', 'public.busy', 'select')", "has_table_privilege('migration', 'public.busy', 'select')")
 }
 
-// The client has the SELECT privilege in every version of the spec, but the group that grants it and the other
-// privileges change.
+// The client has the SELECT privilege in every version of the spec. The versions differ in the group through which the
+// client has it, and in the other privileges.
 func noGapForClients(t *testing.T, s *server) {
 	s.exec("d", "CREATE TABLE public.hot ()")
 	version := func(i int) *spec.Cluster {
@@ -307,7 +307,7 @@ func passwordsAreNotLogged(t *testing.T, s *server) {
 	}
 	rest, _, err := failing.Converge(t.Context(), version("/3", ""), nil)
 	if err != nil || len(rest.Problems) != 1 {
-		t.Fatalf("%v, %q", err, rest.Problems)
+		t.Fatalf("got error %v and problems %q, want only one problem", err, rest.Problems)
 	}
 	s.wantTrue("d", "NOT EXISTS (SELECT FROM public.pg_stat_statements WHERE query ~* 'ALTER ROLE.*PASSWORD')")
 	log, err := os.ReadFile(s.node.LogFile())
@@ -447,7 +447,7 @@ func acceptedDrift(t *testing.T, s *server) {
 	}
 	text := string(hclspec.EncodeObjects(&accepted))
 	contains(t, text, `"/a1"`, "TimeZone")
-	// No block can grant a privilege on only one of the tables.
+	// No grant block can express a privilege on only one of the tables, so that change cannot be accepted.
 	left := script(s.plan(s.parse(text)).Statements)
 	if fmt.Sprint(omitted) != "[database.drifting.grant.a4]" || left != `drifting: REVOKE SELECT ON TABLE "public".one FROM "a4" []`+"\n" {
 		t.Errorf("omitted %q, and the plan is:\n%s\n%s", omitted, left, text)
@@ -509,6 +509,6 @@ func importRoundTrip(t *testing.T, s *server) {
 	contains(t, text, `role "heir"`, `database "settle"`, `extension "pgcrypto"`, `publication "p"`, `["select", "insert"]`, `["w"]`)
 	contains(t, fmt.Sprint(notes), "the privileges of migration on tables public are omitted")
 	if plan := s.plan(s.parse(text)); len(plan.Statements)+len(plan.Conflicts) > 0 {
-		t.Errorf("%v\n%s\n%s", plan.Conflicts, script(plan.Statements), text)
+		t.Errorf("got conflicts %v and statements\n%s\nwant none for the imported spec\n%s", plan.Conflicts, script(plan.Statements), text)
 	}
 }

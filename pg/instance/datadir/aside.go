@@ -12,7 +12,8 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// asideInfix separates the path of the data directory from the sequence number in the name of a replaced one.
+// asideInfix separates the path of the data directory from the sequence number in the name of a replaced data
+// directory.
 const asideInfix = ".ram-aside-"
 
 // asides returns the paths of the replaced data directories, and the highest sequence number in their names.
@@ -49,14 +50,15 @@ type KeepWAL struct {
 	Reason string
 	// Timeline is the cluster's current timeline.
 	Timeline pg.Timeline
-	// MinGeneration is the lowest generation whose WAL is preserved. Older generations were discarded by an operator.
+	// MinGeneration is the lowest generation whose WAL is preserved. An operator has chosen to discard the data of
+	// older generations.
 	MinGeneration uint64
 }
 
 // RemoveReplaced removes the replaced data directories, after preserving their diverged WAL as specified by keep. Call
 // it once the server on the new directory is streaming. It never removes a directory renamed by Retire. It also removes
-// an interrupted clone, which remains if the node has resumed using its old directory. It returns an error if the WAL
-// cannot be preserved or a file cannot be removed.
+// the files of an interrupted clone, which remain if the node has resumed using its old directory. It returns an error
+// if the WAL cannot be preserved or a file cannot be removed.
 func (d *Dir) RemoveReplaced(ctx context.Context, keep KeepWAL) error {
 	d.changing.Lock()
 	defer d.changing.Unlock()
@@ -84,8 +86,8 @@ func (d *Dir) RemoveReplaced(ctx context.Context, keep KeepWAL) error {
 	return nil
 }
 
-// keepWALOf preserves the diverged WAL of a replaced data directory if it contains transactions. The cluster's timeline
-// is not taken from the current control file, which may come from an old backup.
+// keepWALOf preserves the diverged WAL of a replaced data directory if that WAL contains transactions. It takes the
+// cluster's timeline from keep, because the current control file may come from an old backup.
 func (d *Dir) keepWALOf(ctx context.Context, path string, keep KeepWAL) error {
 	mark, _, err := ReadMarker(d.User, path)
 	if err != nil || keep.Reason == "" || mark.Generation < keep.MinGeneration {

@@ -32,7 +32,7 @@ func TestRetiredDirectoryIsKept(t *testing.T) {
 		t.Errorf("%s, want %s", path, want)
 	}
 	if m, _, _ := datadir.ReadMarker(sysuser.User{}, path); !strings.Contains(m.Removed, "node a left") {
-		t.Errorf("unexpected marker %+v", m)
+		t.Errorf("got marker %+v, want the reason in Removed", m)
 	}
 	if got := pgtest.Inspect(t, n).State; got != pg.DirAbsent {
 		t.Errorf("the data directory is %s, want absent", got)

@@ -23,13 +23,14 @@ type Build struct {
 	// Marker identifies the owner of the directory. Fill may modify it.
 	Marker *Marker
 	// Fill writes the data into the directory dir. The directory is empty, unless Marker.Cloned is set and a clone of
-	// the same generation was interrupted. In that case it has the files of that clone except pg_wal, and they may be
-	// incomplete.
+	// the same generation was interrupted. In that case dir has the possibly incomplete files of that clone, except
+	// pg_wal.
 	Fill func(dir string) error
 	// Files is the configuration. It replaces any configuration files written by Fill.
 	Files pg.ConfigFiles
-	// Retain is the reason for keeping the replaced directory permanently, as Retire does. If it is empty, the
-	// directory is kept only until RemoveReplaced. Diverged describes the WAL in it that the cluster lacks, or is nil.
+	// Retain is the reason for keeping the replaced directory permanently, as Retire does. If Retain is empty, the
+	// directory is kept only until RemoveReplaced. Diverged describes the WAL in the replaced directory that the
+	// cluster lacks, or is nil.
 	Retain   string
 	Diverged *pg.DivergedWAL
 }
@@ -38,7 +39,7 @@ type Build struct {
 // RemoveReplaced, or permanently if b.Retain is set. Replace must be called within Change.
 //
 // It returns ErrRunning if a server is running on the old directory, ErrNotReplaceable if that directory cannot be
-// renamed, and ErrBuilding if another process is building one.
+// renamed, and ErrBuilding if another process is building a new directory.
 func (d *Dir) Replace(b Build) error {
 	defer d.unlockBuild()
 	if err := d.prepareBuild(b.Marker); err != nil {
@@ -66,8 +67,8 @@ func (d *Dir) buildDir() string { return d.Path + ".ram-new" }
 
 func (d *Dir) buildData() string { return filepath.Join(d.buildDir(), "data") }
 
-// prepareBuild checks that the data directory can be replaced and creates an empty one in buildDir, unless it
-// resumes a clone. The caller must hold changing.
+// prepareBuild checks that the data directory can be replaced. It then creates an empty buildData, unless it resumes an
+// interrupted clone. The caller must hold changing.
 func (d *Dir) prepareBuild(m *Marker) (err error) {
 	if err := d.finishSwap(); err != nil {
 		return err
@@ -132,9 +133,9 @@ func (d *Dir) unlockBuild() {
 	}
 }
 
-// Install writes the configuration and the marker into the new data directory dir, and calls swap, which must move it
-// to Path. The new directory inherits the certificate, the server log and the WAL file system of the old one. Install
-// must be called within Change.
+// Install writes the configuration and the marker into the new data directory dir, and calls swap, which must move dir
+// to Path. The new directory inherits the certificate and the server log of the old one, and its WAL goes on the same
+// file system as the old WAL. Install must be called within Change.
 func (d *Dir) Install(dir string, m Marker, files pg.ConfigFiles, swap func() error) error {
 	if err := d.writeConfigTo(dir, files); err != nil {
 		return err
@@ -209,7 +210,7 @@ func (d *Dir) CheckOwn(dir string) error {
 }
 
 // killOrphans kills processes that a previous ramd started and that are still writing to buildDir. When ramd is killed,
-// the kernel kills its direct children but not theirs.
+// the kernel kills its direct children but not its grandchildren.
 func (d *Dir) killOrphans() {
 	processes, _ := procfs.AllProcs()
 	for _, p := range processes {
@@ -220,8 +221,7 @@ func (d *Dir) killOrphans() {
 		_ = syscall.Kill(p.PID, syscall.SIGKILL)
 		d.Logger.Warn().Int("pid", p.PID).Str("program", filepath.Base(args[0])).Msg("killed a process that a previous ramd had started")
 	}
-	// A temporary server of a restore has child processes without the directory in their
-	// command line.
+	// The temporary server of a restore has child processes whose command lines do not name the directory.
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	if err := guard.KillLeftovers(ctx, d.buildData()); err != nil {

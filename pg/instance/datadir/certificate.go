@@ -37,8 +37,9 @@ func (d *Dir) certificateFiles(files pg.ConfigFiles) map[string]string {
 	return inside
 }
 
-// SaveCertificate saves the certificate and key in the data directory for RestoreCertificate. After an interrupted
-// rewind, and if there is no data directory, it keeps the files saved earlier. It must be called within Change.
+// SaveCertificate saves copies of the certificate and key that are in the data directory, for RestoreCertificate. After
+// an interrupted rewind, or if there is no data directory, it keeps the copies saved earlier. It must be called within
+// Change.
 func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
 	mark, _, err := ReadMarker(d.User, d.Path)
 	if err != nil {
@@ -69,8 +70,8 @@ func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
 // of the link, relative to the data directory.
 const targetSuffix = ".target"
 
-// followInside resolves symlinks as long as their targets are inside the data directory, where they would not survive a
-// rewind. The argument and the result are relative to that directory.
+// followInside resolves symlinks as long as their targets are inside the data directory, where the targets would not
+// survive a rewind. The argument and the result are relative to that directory.
 func (d *Dir) followInside(relative string) string {
 	const maxLinks = 40 // as in Linux
 	for range maxLinks {
@@ -124,8 +125,8 @@ func (d *Dir) restoreCertificateTo(dir string, files pg.ConfigFiles) error {
 	})
 }
 
-// withSavedCertificate calls fn for each file saved by SaveCertificate, with two paths in dir: the one that the setting
-// names, and that of the actual file. They differ if the former is a symlink.
+// withSavedCertificate calls fn for each file saved by SaveCertificate. saved is the saved copy. path is the location
+// in dir that the setting names, and target is the location of the actual file. The two differ if path is a symlink.
 func (d *Dir) withSavedCertificate(dir string, files pg.ConfigFiles, fn func(saved, path, target string) error) error {
 	for name, relative := range d.certificateFiles(files) {
 		saved, target := filepath.Join(d.savedCertificateDir(), name), relative

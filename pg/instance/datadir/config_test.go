@@ -27,7 +27,7 @@ func TestConfigurationFiles(t *testing.T) {
 		return got
 	}
 	if got := read(); got != f {
-		t.Errorf("read %+v", got)
+		t.Errorf("ReadConfig returned %+v, want the files that were written", got)
 	}
 	pgtest.NoLeftovers(t, n)
 	path := filepath.Join(n.DataDir(), datadir.ManagedConf)
@@ -57,7 +57,7 @@ func TestConfigurationFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		if stat().Mode().Perm() != 0o600 {
-			t.Errorf("mode %s", stat().Mode())
+			t.Errorf("mode is %s, want 0600", stat().Mode())
 		}
 	})
 	t.Run("a link is replaced and not followed", func(t *testing.T) {
@@ -79,7 +79,7 @@ func TestConfigurationFiles(t *testing.T) {
 		}
 		text, _ := os.ReadFile(victim)
 		if got := read(); got != f || string(text) != "precious" {
-			t.Errorf("victim %q, read %+v", text, got)
+			t.Errorf("the link's target contains %q and ReadConfig returned %+v; want an unchanged target and the written files", text, got)
 		}
 	})
 	t.Run("standby.signal is removed", func(t *testing.T) {
@@ -96,7 +96,7 @@ func TestConfigurationFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := read(); got.Managed != "" || got.Main == "" {
-			t.Errorf("read %+v", got)
+			t.Errorf("ReadConfig returned %+v, want an empty Managed and a non-empty Main", got)
 		}
 	})
 }

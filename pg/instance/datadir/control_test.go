@@ -24,6 +24,6 @@ func TestDamagedControlFileOfUnknownFormatIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	if found, err := n.Data.Inspect(t.Context()); !errors.Is(err, pg.ErrControlDamaged) {
-		t.Errorf("%+v, %v", found, err)
+		t.Errorf("Inspect returned %+v, %v; want ErrControlDamaged", found, err)
 	}
 }

@@ -206,15 +206,15 @@ func unescapeMount(s string) string {
 	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(s)
 }
 
-// WrongSystem returns an error that wraps ErrWrongSystem and includes both system identifiers. The message begins with
-// what, the name of the server or directory.
+// WrongSystem returns an error that wraps ErrWrongSystem and includes both system identifiers. The argument what names
+// the server or directory, and begins the message.
 func WrongSystem(what string, have, want pg.SystemID) error {
 	return fmt.Errorf("%s %w: its system identifier is %s, not %s", what, ErrWrongSystem, have, want)
 }
 
 // IsReplaceableDamage reports whether a clone of the given generation may replace the data directory although Describe
-// failed with err. That is the case if a file is missing, or if the marker identifies the directory as an earlier
-// generation of this node.
+// failed with err. The clone may do so if a file is missing, or if the marker shows that the directory belongs to this
+// node and has an earlier generation.
 func (d *Dir) IsReplaceableDamage(err error, generation uint64) bool {
 	if err == nil {
 		return false

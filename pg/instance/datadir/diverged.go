@@ -26,7 +26,7 @@ func (d *Dir) HistoryIn(ctx context.Context, dir string) (pg.TimelineHistory, er
 	return d.readHistory(dir, max(control.Timeline, control.MinRecoveryEndTimeline))
 }
 
-// readHistory is like history.Read, but requires the file of every timeline after the first.
+// readHistory is like history.Read, but returns an error if a timeline other than 1 has no history file.
 func (d *Dir) readHistory(dir string, timeline pg.Timeline) (pg.TimelineHistory, error) {
 	h, exists, err := history.Read(d.User, dir, timeline)
 	if err == nil && !exists && timeline > 1 {

@@ -59,9 +59,9 @@ func (d *Dir) checkFree(m Marker) (done bool, err error) {
 	return false, fmt.Errorf("%s %w; move it away or change data_dir", d.Path, ErrExists)
 }
 
-// walSegment is initdb's --wal-segsize in MB. A promotion copies a WAL segment, and the first
-// standby creates one before any commit is acknowledged. With PostgreSQL's default of 16 MB
-// that takes a third of a failover.
+// walSegment is initdb's --wal-segsize in MB. In a failover, the promotion copies a WAL segment, and the first standby
+// creates a segment before any commit is acknowledged. With PostgreSQL's default of 16 MB, these two steps take a third
+// of the failover time.
 const walSegment = 4
 
 // initdb runs initdb. It passes the password in a temporary file that only PostgreSQL's user can read.

@@ -32,7 +32,7 @@ func TestUnmarkedBuildDirectoryIsRemoved(t *testing.T) {
 		}
 		pgtest.Inspect(t, n)
 		if _, err := os.Lstat(n.BuildDir()); errors.Is(err, os.ErrNotExist) != removed {
-			t.Errorf("with %q: %v", file, err)
+			t.Errorf("with file %q: Lstat returned %v; want the directory removed unless it has an unrelated file", file, err)
 		}
 		if err := os.RemoveAll(n.BuildDir()); err != nil {
 			t.Fatal(err)
@@ -43,7 +43,7 @@ func TestUnmarkedBuildDirectoryIsRemoved(t *testing.T) {
 func TestInit(t *testing.T) {
 	n := pgtest.New(t, "a")
 	if got := pgtest.Inspect(t, n).State; got != pg.DirAbsent {
-		t.Errorf("before: %s", got)
+		t.Errorf("before Init the directory is %s, want absent", got)
 	}
 	options := datadir.InitOptions{Generation: 7, Files: pgtest.Files()}
 	if err := n.Init(t.Context(), options); err != nil {
@@ -92,7 +92,7 @@ func TestInitReportsInitdbError(t *testing.T) {
 	n := pgtest.New(t, "a")
 	pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{Locale: "xx_XX"}), nil, "initdb: exit status 1", "invalid locale name")
 	if got := pgtest.Inspect(t, n).State; got != pg.DirAbsent {
-		t.Errorf("afterwards: %s", got)
+		t.Errorf("after the failure the directory is %s, want absent", got)
 	}
 	if err := n.Init(t.Context(), datadir.InitOptions{Locale: "C", Files: pgtest.Files()}); err != nil {
 		t.Errorf("the next attempt: %v", err)
@@ -113,7 +113,7 @@ func TestForeignDirectoryIsNeverTouched(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := pgtest.Inspect(t, n).State; got != pg.DirForeign {
-				t.Errorf("the directory is %s", got)
+				t.Errorf("the directory is %s, want foreign", got)
 			}
 			pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{}), datadir.ErrForeign, "move it away")
 			pgtest.WantError(t, n.Clone(t.Context(), standby.CloneOptions{}), datadir.ErrForeign, "move it away")

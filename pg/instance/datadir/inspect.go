@@ -118,7 +118,7 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	}
 	found.Standby = d.has(filepath.Join(dir, StandbySignal))
 	// Check the label before reading the control file, because the server updates the control file first and then
-	// removes the label.
+	// removes the label. In the other order, a backup that is just starting could be mistaken for a former primary.
 	found.BackupLabel = d.has(filepath.Join(dir, "backup_label"))
 	control, err := d.ReadControlIn(ctx, dir)
 	if err != nil && found.SystemID != 0 {

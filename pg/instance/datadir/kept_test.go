@@ -72,20 +72,20 @@ func TestTablespacesOfAReplacedDirectory(t *testing.T) {
 	}
 	// "filled" is shared with a server of another version, and an unknown server may be using "other".
 	if want := []string{"filled/PG_13_202007201", "other/PG_15_202209061"}; !slices.Equal(left(), want) {
-		t.Errorf("left: %q", left())
+		t.Errorf("got %q, want only the files that other servers may use", left())
 	}
 	kept, err := d.Kept()
 	if err != nil || !slices.Equal(paths(kept), []string{"other"}) || time.Since(kept[0].At) > time.Minute {
-		t.Fatalf("kept: %+v, %v", kept, err)
+		t.Fatalf("Kept returned %+v, %v; want only the tablespace named other", kept, err)
 	}
 	if size, err := d.KeptSize(t.Context(), other); size != 8192 || err != nil {
-		t.Errorf("the size is %s, %v", size, err)
+		t.Errorf("KeptSize returned %s, %v; want 8kB", size, err)
 	}
 	if err := d.RemoveKept([]string{other}); err != nil {
 		t.Fatal(err)
 	}
 	if kept, err := d.Kept(); len(kept) > 0 || err != nil || len(left()) != 1 {
-		t.Errorf("kept: %+v, %v; left: %q", kept, err, left())
+		t.Errorf("Kept returned %+v, %v, and %q remain; want nothing kept and one directory", kept, err, left())
 	}
 }
 
@@ -104,7 +104,7 @@ func TestRemoveKeptRemovesOnlyKeptFiles(t *testing.T) {
 	kept, err := d.Kept()
 	if err != nil || !slices.Equal(paths(kept), []string{filepath.Base(previous), "data.ram-aside-1"}) ||
 		kept[0].Reason != "it is old" || !kept[1].Temporary {
-		t.Errorf("kept: %+v, %v", kept, err)
+		t.Errorf("Kept returned %+v, %v; want the retired and the replaced directory", kept, err)
 	}
 	if err := d.RemoveKept(all); err != nil {
 		t.Fatal(err)
@@ -114,6 +114,6 @@ func TestRemoveKeptRemovesOnlyKeptFiles(t *testing.T) {
 		left[i] = filepath.Base(left[i])
 	}
 	if want := []string{"data", "data.ram-aside-1"}; !slices.Equal(left, want) {
-		t.Errorf("left: %q", left)
+		t.Errorf("%q remain, want data and data.ram-aside-1", left)
 	}
 }

@@ -46,8 +46,9 @@ func (d *Dir) updateLeftoverTablespaces(add, remove []string) error {
 	return d.WriteState(leftoverFile, left)
 }
 
-// removeTablespaces removes those tablespaces of a replaced data directory whose directories this node created or found
-// empty. The others may be in use by another server on this host, and are recorded in leftoverFile.
+// removeTablespaces removes the tablespaces of a replaced data directory, if this node created their directories or
+// found them empty. Any other tablespace may be in use by another server on this host, and is recorded in leftoverFile
+// instead.
 func (d *Dir) removeTablespaces(dir string) error {
 	links, err := externalDirs(d.User, dir)
 	if err != nil || len(links) == 0 {
@@ -82,7 +83,7 @@ func (d *Dir) removeTablespaces(dir string) error {
 func (d *Dir) majorOf(dir string) int { return cmp.Or(VersionOf(d.User, dir), d.Major) }
 
 // RemoveTablespace removes the files of one major version from a tablespace or WAL directory. It also removes the
-// directory if that leaves it empty, unless it is a mount point.
+// directory itself if the directory is then empty and is not a mount point.
 func (d *Dir) RemoveTablespace(tsDir string, major int) error {
 	version := TablespacePrefix(major)
 	wal := d.isWALDir(tsDir)
@@ -104,7 +105,7 @@ func (d *Dir) RemoveTablespace(tsDir string, major int) error {
 }
 
 // usedOnHost returns the tablespace and WAL directories of all servers running on this host, and of all of this node's
-// data directories other than except.
+// data directories. It skips this node's data directory at the path except.
 func (d *Dir) usedOnHost(except string) (map[string]bool, error) {
 	used, err := d.TablespacesInUse(except)
 	if err != nil {

@@ -29,7 +29,8 @@ type Marker struct {
 	RewoundState      string `json:"rewound_state,omitempty"`
 	RewoundCheckpoint pg.LSN `json:"rewound_checkpoint,omitempty"`
 	// LinkedAt is the checkpoint at which a standby's directory was built in a major upgrade. Until the first start,
-	// the directory has a copy of the primary's control file, and would otherwise be mistaken for that of a primary.
+	// the directory has a copy of the primary's control file, so without LinkedAt it would be mistaken for a primary's
+	// directory.
 	LinkedAt pg.LSN `json:"linked_at,omitempty"`
 	// Restored is the point at which the recovery of a restored directory ended.
 	Restored *Recovered `json:"restored,omitempty"`
@@ -47,7 +48,7 @@ type Marker struct {
 func (d *Dir) isOwn(m Marker) bool { return m.Cluster == d.Cluster && m.Node == d.Node }
 
 // OwnGeneration returns the generation in the marker of the data directory, or zero if the marker is unreadable or
-// belongs to another node. It identifies a directory whose control file is damaged.
+// belongs to another node. The generation identifies a directory even if its control file is damaged.
 func (d *Dir) OwnGeneration() uint64 {
 	m, _, err := ReadMarker(d.User, d.Path)
 	if err != nil || !d.isOwn(m) {
@@ -57,7 +58,7 @@ func (d *Dir) OwnGeneration() uint64 {
 }
 
 // ReadMarker reads the marker of a directory. It returns false if the marker is missing or malformed. The generation is
-// then unknown, so the directory does not count as up to date. It returns an error if the file cannot be read.
+// then unknown, so the directory does not count as up to date. ReadMarker returns an error if the file cannot be read.
 func ReadMarker(as sysuser.User, dir string) (Marker, bool, error) {
 	text, exists, err := as.ReadFile(filepath.Join(dir, MarkerFile))
 	if err != nil || !exists {

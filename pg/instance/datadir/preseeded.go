@@ -32,8 +32,9 @@ func (d *Dir) LabelStart() (pg.LSN, error) {
 	return pg.ParseLSN(string(match[1]))
 }
 
-// nextWAL returns the start of the segment from which a standby would begin streaming. That is the last of its
-// contiguous segments, because that segment may be incomplete. hasLabel is set if backup_label exists.
+// nextWAL returns the start of the segment from which a standby would begin streaming. That is the last of the
+// contiguous segments in pg_wal, which the standby requests again because it may be incomplete. hasLabel is set if
+// backup_label exists.
 func (d *Dir) nextWAL(control pg.ControlData, hasLabel bool) (pg.LSN, error) {
 	at := control.CheckpointRedo
 	if hasLabel {
@@ -144,7 +145,7 @@ func (d *Dir) preseededTablespaces() (tsDirs []string, err error) {
 
 // UsePreseeded turns a stopped, pre-seeded data directory into this node's standby. The marker is written last, so an
 // interrupted call must be repeated. If the directory was copied from a primary and needs no rewind, term is the term
-// of the primary that it can follow; otherwise it is zero.
+// of the primary that the directory can follow. Otherwise term is zero.
 func (d *Dir) UsePreseeded(generation, term uint64, control pg.ControlData) error {
 	if err := d.SetSignalFile(filepath.Join(d.Path, StandbySignal), true); err != nil {
 		return err

@@ -11,8 +11,9 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// Reserve is a file that reserves space on a file system, to be freed when PostgreSQL needs it. The file is next to a
-// directory rather than inside it, so that clones and backups do not include it. The zero value means no reserve.
+// Reserve is a file that reserves space on a file system, to be freed when PostgreSQL needs the space. The file is next
+// to a directory rather than inside it, so that clones and backups do not include the file. The zero value means no
+// reserve.
 type Reserve struct {
 	Path string
 	as   sysuser.User

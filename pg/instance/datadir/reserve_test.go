@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-func TestReserveTakesSpaceBesideTheData(t *testing.T) {
+func TestReserveAllocateAndFree(t *testing.T) {
 	parent := t.TempDir()
 	data, link := filepath.Join(parent, "data"), filepath.Join(parent, "link")
 	if err := os.Mkdir(data, 0o700); err != nil {
@@ -35,7 +35,7 @@ func TestReserveTakesSpaceBesideTheData(t *testing.T) {
 		}
 	}
 	if _, taken = datadir.ReserveOf(sysuser.User{}, data); taken != 0 {
-		t.Errorf("%s are left", taken)
+		t.Errorf("the reserve takes %s after Free, want nothing", taken)
 	}
 	if r, _ := datadir.ReserveOf(sysuser.User{}, "/proc"); r.Path != "" {
 		t.Errorf("a mount point has the reserve %s on another file system", r.Path)

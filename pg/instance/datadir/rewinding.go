@@ -36,7 +36,7 @@ func (d *Dir) Rewinding(mark Marker) (state RewindState, is bool, err error) {
 	return state, is && !replaced && !finished, nil
 }
 
-// BeginRewind durably records that a rewind for term is starting. It also clears the term in the marker, so that a
+// BeginRewind durably records that a rewind for term is starting. It also clears Marker.RewoundForTerm, so that a
 // marker with the new term proves that the rewind has finished.
 func (d *Dir) BeginRewind(generation, term uint64, system pg.SystemID) error {
 	mark, _, err := ReadMarker(d.User, d.Path)
@@ -56,8 +56,8 @@ func (d *Dir) BeginRewind(generation, term uint64, system pg.SystemID) error {
 func (d *Dir) CancelRewind() error { return d.removeState(rewindFile) }
 
 // EndRewind turns the rewound directory into this node's standby. pg_rewind has copied the primary's configuration,
-// certificate and marker, so EndRewind restores this node's own, with the given tablespaces in the marker. The
-// RewindState is removed last.
+// certificate and marker, so EndRewind replaces them with those of this node. The new marker lists the given
+// tablespaces. The RewindState is removed last.
 func (d *Dir) EndRewind(ctx context.Context, generation, term uint64, files pg.ConfigFiles, tablespaces []string) error {
 	files.Standby = true
 	if err := errors.Join(d.writeConfigTo(d.Path, files), d.RestoreCertificate(files)); err != nil {

@@ -11,13 +11,13 @@ import (
 )
 
 // With logging_collector, the server's log is in the data directory by default (log_directory). A rewind or clone
-// treats it as data and replaces it with the primary's log, just when an operator needs it to find the cause of a
-// failure. The log directory is therefore moved next to the data directory during those operations.
+// treats the log as data and replaces it with the primary's, just when an operator needs the old log to find the cause
+// of a failure. The log directory is therefore moved next to the data directory during those operations.
 
 func (d *Dir) savedLog() string { return d.Path + ".ram-log" }
 
-// logDir returns the log directory of a configuration. It returns false if the directory is outside the data directory,
-// or may also contain data.
+// logDir returns the log directory of a configuration. It returns false if the log directory is outside the data
+// directory, or may also contain data.
 func (d *Dir) logDir(files pg.ConfigFiles) (path string, inside bool) {
 	entries, err := pg.ParseConf(files.Managed + "\n" + files.Auto)
 	if err != nil {
@@ -38,8 +38,9 @@ func (d *Dir) logDir(files pg.ConfigFiles) (path string, inside bool) {
 func isLogName(name string) bool { return name == "pg_log" || name == "pg_logs" }
 
 // WithLogPreserved calls replace, which may overwrite or replace the data directory of the stopped server, and
-// preserves the log directory. Failing to preserve it is logged and does not keep the node from rejoining. If the
-// process is killed in between, the next call or RestoreLog moves the log back. Call WithLogPreserved within Change.
+// preserves the log directory. A failure to preserve the directory is only logged, so that the node can still rejoin
+// the cluster. If ramd is killed during the call, the next call or RestoreLog moves the log back. Call WithLogPreserved
+// within Change.
 func (d *Dir) WithLogPreserved(files pg.ConfigFiles, replace func() error) error {
 	path, inside := d.logDir(files)
 	if _, err := d.User.Lstat(d.savedLog()); inside && errors.Is(err, fs.ErrNotExist) {

@@ -14,8 +14,9 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// TablespaceLocator returns a function that chooses the directory for each tablespace of a new data directory: the same
-// location as on the source or, if that is in use on this host, a new directory next to it.
+// TablespaceLocator returns a function that chooses the directory for each tablespace of a new data directory. The
+// function returns the tablespace's location on the source, or a new sibling of that location if the location is in use
+// on this host.
 func (d *Dir) TablespaceLocator(generation uint64) func(location string) string {
 	taken := map[string]bool{}
 	return func(location string) string {
@@ -47,7 +48,7 @@ func (d *Dir) isFree(path string) bool {
 var siblingSuffix = regexp.MustCompile(`[./]ram-[^/.]+-[0-9.]+$`)
 
 // siblingPrefix returns the prefix for a path next to a tablespace. If the tablespace is a mount point, the path is
-// inside it, to stay on the same file system.
+// inside the tablespace instead, so that it stays on the same file system.
 func (d *Dir) siblingPrefix(location string) string {
 	location = siblingSuffix.ReplaceAllString(location, "")
 	if mounted, err := isMountPoint(location); mounted && err == nil {
@@ -148,9 +149,9 @@ func TablespaceLinks(as sysuser.User, dir string) (map[string]string, error) {
 	return links, nil
 }
 
-// AllowTablespaces allows or prevents the creation of tablespaces in a data directory, by changing the mode of
-// pg_tblspc, and returns an error if that fails. Replay of CREATE TABLESPACE uses the original location, which may
-// contain the files of another server on this host.
+// AllowTablespaces allows or prevents the creation of tablespaces in a data directory by changing the mode of
+// pg_tblspc. It returns an error if the mode cannot be changed. Preventing the creation protects other servers on this
+// host: replay of CREATE TABLESPACE uses the original location, which may contain their files.
 func AllowTablespaces(as sysuser.User, dir string, open bool) error {
 	mode := os.FileMode(0o500)
 	if open {

@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// pg_wal may be a symlink to another disk. Its target is treated like a tablespace: a new clone gets a sibling
-// directory.
+// pg_wal may be a symlink to another disk. The link's target is treated like a tablespace: a new clone gets a new
+// directory next to the target.
 
 const walDir = "pg_wal"
 
@@ -44,8 +44,8 @@ func externalDirs(as sysuser.User, dir string) (tsDirs []string, err error) {
 	return tsDirs, err
 }
 
-// linkWAL moves the WAL of a new data directory to the disk that has the WAL of the current one. If the copy fails, the
-// WAL stays in the data directory, so that the node can still start.
+// linkWAL moves the WAL of the new data directory dir to the disk that has the WAL of the current data directory. If
+// the copy fails, the WAL stays in dir, so that the node can still start.
 func (d *Dir) linkWAL(dir string, generation uint64) error {
 	previous := LinkedWAL(d.User, d.Path)
 	if d.isAbsent() {
@@ -81,9 +81,9 @@ func (d *Dir) isAbsent() bool {
 	return absent && err == nil
 }
 
-// unfinishedMark is a file in a WAL directory that is being populated. It contains the path of the data directory,
-// which is the only way to distinguish the WAL directory from similarly named ones of other servers on the host. Its
-// name sorts last, so it is removed last.
+// unfinishedMark is a file in a WAL directory that is being populated. The file contains the path of the data
+// directory, because nothing else distinguishes this WAL directory from similarly named directories of other servers on
+// the host. The name of the file sorts last, so the file is removed last.
 const unfinishedMark = "unfinished-copy"
 
 // copyWALTo copies a pg_wal directory to tsDir, which must be empty or absent.
@@ -144,8 +144,8 @@ func (d *Dir) copyTree(from, to string) error {
 	return as.SyncDir(to)
 }
 
-// archiveStatus exists in every pg_wal, but not in a WAL archive. Its name sorts after those of the WAL files, so it is
-// removed after them.
+// archiveStatus exists in every pg_wal, but not in a WAL archive. Its name sorts after the names of WAL files, so it is
+// removed last, and isWALDir still recognizes a partially removed directory.
 const archiveStatus = "archive_status"
 
 // isWALDir reports whether a directory is or was the pg_wal of a server.

@@ -28,9 +28,9 @@ func (t table) String() string { return pg.ObjectName{Schema: t.Schema, Table: t
 
 func (t table) quoted() string { return pgx.Identifier{t.Schema, t.Name}.Sanitize() }
 
-// tablesQuery lists table $2 of schema $1, followed by its partitions and children. If $2 is empty, it lists all tables
-// of the schema in that way, and a partition appears only below its topmost ancestor in the schema. If $1 is empty, it
-// covers all schemas.
+// tablesQuery lists table $2 of schema $1, followed by its partitions and children. If $2 is empty, the query lists all
+// tables of the schema in that way, and a partition appears only below its topmost ancestor in the schema. If $1 is
+// empty, the query covers all schemas.
 const tablesQuery = `
 WITH RECURSIVE tree(root, oid) AS (
     SELECT c.oid, c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -99,8 +99,9 @@ func (e *extraction) schemaOwner(ctx context.Context) (owner role, err error) {
 	return owner, err
 }
 
-// relationsQuery lists the files that are read for the tables $1: their own, and their TOAST tables with indexes. A
-// dump ($2) also reads all sequences, and plans queries on the tables of extensions. $3 selects the whole database.
+// relationsQuery lists the files that are needed to read the tables $1: those of the tables themselves, of their TOAST
+// tables and of the TOAST indexes. $2 is true for a dump, which also needs all sequences, and the indexes of
+// extensions' configuration tables because it plans queries on them. $3 selects the whole database.
 const relationsQuery = `
 WITH toast AS (SELECT reltoastrelid FROM pg_class WHERE oid = ANY ($1))
 SELECT d.oid, pg_relation_filenode(c.oid)
@@ -154,7 +155,7 @@ func (e *extraction) checkTables() error {
 	return nil
 }
 
-// maxNamed limits the objects that a warning names, because it is stored in the cluster state.
+// maxNamed limits the number of objects that a warning names, because warnings are stored in the cluster state.
 const maxNamed = 5
 
 // warn adds a warning about some objects, unless there are none.

@@ -19,7 +19,7 @@ type Destination struct {
 	Primary func(context.Context) (pg.Conninfo, error)
 	// Major is the primary's major version.
 	Major int
-	// Name is the name of the new object, which must be of the same kind as the extracted one.
+	// Name is the name of the new object, which must be of the same kind as the extracted object.
 	Name pg.ObjectName
 	// Comment becomes the object's comment. It must be unique to this extraction: Run succeeds immediately if the
 	// object already exists with this comment, so that it can be repeated after a crash.
@@ -84,7 +84,8 @@ SELECT n.oid IS NOT NULL, CASE
 FROM (SELECT) one LEFT JOIN pg_namespace n ON n.nspname::text = $2`
 
 // check reports whether this extraction has already created the object. Otherwise it returns an error if the object
-// cannot be created. It only serves to fail early: the statements that create the object never replace an existing one.
+// cannot be created. That error only serves to fail early: the statements that create the object never replace an
+// existing object.
 func (d Destination) check(ctx context.Context) (loaded bool, err error) {
 	conn, err := d.connectParent(ctx)
 	if err != nil {
@@ -132,9 +133,9 @@ func (d Destination) transaction(ctx context.Context, create func(*pgx.Conn) err
 	return nil
 }
 
-// SwitchWAL commits a transaction on the primary and switches to a new WAL segment, so that the current one is
-// archived. A recovery can then reach any earlier time, because PostgreSQL needs a later commit to stop at. SwitchWAL
-// returns the end of that WAL, or an error if the connection or a statement fails. It ignores Name.
+// SwitchWAL commits a transaction on the primary and switches to a new WAL segment, so that the current segment is
+// archived. A recovery to a target time stops only at a later commit, so afterwards any earlier time can be reached.
+// SwitchWAL returns the end of that WAL, or an error if the connection or a statement fails. It ignores Name.
 func (d Destination) SwitchWAL(ctx context.Context) (pg.LSN, error) {
 	d.Name = pg.ObjectName{}
 	conn, err := d.connectParent(ctx)
@@ -156,8 +157,8 @@ type role struct {
 	name string
 }
 
-// ownerQuery returns role $1 if it still has the name $2, and otherwise the bootstrap superuser. A new role of the same
-// name must not gain access to the data.
+// ownerQuery returns the name of the role with OID $1 if that name is still $2, and otherwise the name of the bootstrap
+// superuser. A new role of the same name must not gain access to the data.
 const ownerQuery = `SELECT pg_get_userbyid(coalesce((SELECT oid FROM pg_roles WHERE oid = $1 AND rolname::text = $2), 10))`
 
 // finish sets the owner and the comment of a new object. object is in SQL syntax, such as "TABLE t".

@@ -23,7 +23,8 @@ import (
 // maxStatement is how long pg_dump and pg_restore may be idle, for example while the server builds an index.
 const maxStatement = 24 * time.Hour
 
-// dump writes the object to w in pg_dump's custom format. Unlike a script, it cannot contain commands for psql.
+// dump writes the object to w in pg_dump's custom format. Unlike a plain script, that format cannot contain psql
+// meta-commands.
 func (e *extraction) dump(ctx context.Context, w io.Writer, args ...string) error {
 	config := e.source.Config()
 	source := pg.Conninfo{"host": config.Host, "port": strconv.Itoa(int(config.Port)), "user": config.User, "dbname": config.Database}
@@ -81,8 +82,9 @@ SELECT format('ENCODING %L LC_COLLATE %L LC_CTYPE %L', pg_encoding_to_char(encod
     FROM aclexplode(coalesce(datacl, acldefault('d', datdba))) WHERE grantee <> datdba)
 FROM pg_database d, to_jsonb(d) j WHERE datname = current_database()`
 
-// loadDatabase restores the database under the staging name, where only superusers can connect, and then renames it.
-// Unlike loadTables it restores all definitions, so code of the objects' owners runs in a superuser's session.
+// loadDatabase restores the database under the staging name, with connections allowed only for superusers, and then
+// renames the database. Unlike loadTables it restores all definitions, so code written by the objects' owners runs in a
+// superuser's session.
 func (e *extraction) loadDatabase(ctx context.Context) (err error) {
 	d, staging := e.Destination, quote(e.Destination.Staging)
 	var options string
@@ -108,8 +110,8 @@ func (e *extraction) loadDatabase(ctx context.Context) (err error) {
 	dump := func(ctx context.Context, w io.Writer) error {
 		return e.dump(ctx, io.MultiWriter(w, progress), "--compress=0", "--no-subscriptions")
 	}
-	// The transaction begins before pg_restore, so that a failover aborts it. A new primary may lack some of the data
-	// that pg_restore has written.
+	// The transaction begins before pg_restore does, so that a failover during the restore aborts the rename. A new
+	// primary may lack some of the data that pg_restore has written.
 	return d.transaction(ctx, func(conn *pgx.Conn) error {
 		if err := pipe(ctx, dump, e.restoreStaging); err != nil {
 			return err
@@ -140,8 +142,8 @@ func (e *extraction) restoreStaging(ctx context.Context, dump io.Reader) error {
 	})
 }
 
-// DropStaging drops the staging database if it exists, as it does after a node was lost during an extraction. It
-// returns an error if the connection or the statement fails.
+// DropStaging drops the staging database if it exists. The database is left behind if a node is lost during an
+// extraction. DropStaging returns an error if the connection or the statement fails.
 func (d Destination) DropStaging(ctx context.Context) error {
 	return d.execute(ctx, "DROP DATABASE IF EXISTS "+quote(d.Staging)+" WITH (FORCE)")
 }

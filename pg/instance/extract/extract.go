@@ -156,8 +156,9 @@ func (e *extraction) restore(ctx context.Context) (err error) {
 	return err
 }
 
-// inspect finds the object in the recovered directory, and selects the files that it needs. A file that was left out
-// reads as an empty relation without any error, so the directory is usable only if the selection has not grown.
+// inspect finds the object in the recovered directory, and selects the files that the object needs. A file that was
+// left out reads as an empty relation without any error, so the directory is usable only if the selection has not
+// grown.
 func (e *extraction) inspect(ctx context.Context) error {
 	before := e.selection.selected
 	if err := e.selectRecoveredCatalogs(ctx); err != nil || e.selection.selected > before {
@@ -178,8 +179,8 @@ func (e *extraction) inspect(ctx context.Context) error {
 	return e.selectRelations(ctx)
 }
 
-// selectRecoveredCatalogs selects the catalogs of the recovered database. It does not use the server, which cannot open
-// a database without them.
+// selectRecoveredCatalogs selects the catalogs of the recovered database. It reads the files directly, because the
+// server cannot open a database whose catalogs were left out.
 func (e *extraction) selectRecoveredCatalogs(ctx context.Context) error {
 	s := e.selection
 	if s.IsWhole() {

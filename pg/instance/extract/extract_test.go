@@ -122,7 +122,7 @@ func TestExtract(t *testing.T) {
 func testDroppedTable(t *testing.T, f *fixture, digests map[string]string) {
 	o := f.options(t, "shop.public.orders", "shop.public.orders_restored", "target")
 	if result := f.mustRun(t, o, 1); result.Rows != 50 || result.Tables != 1 || result.Warnings != nil {
-		t.Errorf("result: %+v", result)
+		t.Errorf("got %+v, want 1 table, 50 rows and no warnings", result)
 	}
 	f.want(t, "shop", digest("orders_restored"), digests["orders"])
 	f.want(t, "shop", `SELECT concat_ws(' ', relowner::regrole, relrowsecurity, relacl, (SELECT string_agg(format_type(atttypid, atttypmod), ' '
@@ -195,7 +195,7 @@ func testSchema(t *testing.T, f *fixture, digests map[string]string) {
 		"the copy of a parent also has the rows of its inheritance children, without their own columns: table public.child",
 	}
 	if diff := cmp.Diff(want, result.Warnings); diff != "" || result.Tables != 5 {
-		t.Errorf("%d tables; %s", result.Tables, diff)
+		t.Errorf("got %d tables, want 5; warnings (-want +got):\n%s", result.Tables, diff)
 	}
 }
 
@@ -205,7 +205,7 @@ func testDump(t *testing.T, f *fixture, digests map[string]string) {
 	result := f.mustRun(t, o, 2)
 	content, err := os.ReadFile(o.DumpFile)
 	if err != nil || pg.Bytes(len(content)) != result.DumpSize || fmt.Sprintf("%x", sha256.Sum256(content)) != result.DumpSHA256 {
-		t.Fatalf("%d bytes, %v, %+v", len(content), err, result)
+		t.Fatalf("read %d bytes of the dump, %v; want the size and digest in %+v", len(content), err, result)
 	}
 	primary, _ := o.Destination.Primary(t.Context())
 	primary["dbname"] = "shop"

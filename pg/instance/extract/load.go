@@ -83,8 +83,9 @@ func (l *loader) load(ctx context.Context) error {
 	return nil
 }
 
-// lockSchema keeps the destination's schema from being renamed until the commit; CREATE TABLE does not. Otherwise its
-// owner could make the name of the copy refer to another table, whose constraints COPY would execute.
+// lockSchema keeps the destination's schema from being renamed until the commit; CREATE TABLE takes no such lock.
+// Otherwise the schema's owner could make the name of the copy refer to another table, and COPY would run that table's
+// constraints as a superuser.
 func (l *loader) lockSchema(ctx context.Context) error {
 	schema := l.Destination.Name.Schema
 	tag, err := l.primary.Exec(ctx, "SELECT FROM pg_namespace WHERE nspname::text = $1 FOR KEY SHARE", schema)
@@ -94,9 +95,9 @@ func (l *loader) lockSchema(ctx context.Context) error {
 	return err
 }
 
-// inertType is a condition on the pg_type row t: its input runs no user-defined SQL. That holds for built-in types, for
-// enums, for base types, which only a superuser can create, and for arrays of these. The constraints of a domain are
-// arbitrary code, and composite and range types can contain domains.
+// inertType is an SQL condition on the pg_type row t. It is true if the input of a value of that type runs no
+// user-defined SQL. That holds for built-in types, enums, base types (which only a superuser can create) and arrays of
+// these. The constraints of a domain are arbitrary code, and composite and range types can contain domains.
 const inertType = `(t.oid < 16384 OR (SELECT e.typtype = 'e' OR e.typtype = 'b' AND (e.typelem = 0 OR e.typlen <> -1) FROM pg_type e
   WHERE e.oid = CASE WHEN t.typtype = 'b' AND t.typlen = -1 AND t.typelem <> 0 THEN t.typelem ELSE t.oid END))`
 

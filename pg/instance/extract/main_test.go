@@ -126,7 +126,7 @@ func (f *fixture) run(ctx context.Context, t *testing.T, o extract.Options) (ext
 	t.Helper()
 	result, err := extract.Run(ctx, o)
 	if left, _ := filepath.Glob(f.DataDir() + ".*"); len(left) > 0 {
-		t.Errorf("left: %v", left)
+		t.Errorf("leftover files: %v", left)
 	}
 	return result, err
 }

@@ -133,8 +133,8 @@ func (s *Selection) predict(ctx context.Context, object pg.ObjectName, dump bool
 }
 
 // origins returns the databases of the backup from which a database's files may originate. A database created after the
-// backup may be a copy of any of them, with the same file numbers, because CREATE DATABASE does not always write the
-// content to the WAL.
+// backup may be a copy of any database in the backup, with the same file numbers. Replay then needs the original files,
+// because CREATE DATABASE does not always write their content to the WAL.
 func (s *Selection) origins(database uint32) []uint32 {
 	if s.dirs[database] != "" {
 		return []uint32{database}
@@ -166,8 +166,8 @@ func (s *Selection) addOriginalCatalogs(ctx context.Context, database uint32) er
 // catalogFiles maps the OID of each catalog of a database to its current and previous file numbers.
 type catalogFiles map[uint32][]uint32
 
-// addCatalogs selects the catalogs of a database, except the content of large objects. It reads their file numbers,
-// which are arbitrary after VACUUM FULL, from the directory dir. If pg_class is unreadable, the catalogs in
+// addCatalogs selects the catalogs of a database, except the content of large objects. It reads the file numbers of the
+// catalogs from the directory dir, because VACUUM FULL changes them. If pg_class is unreadable, the catalogs in
 // pg_filenode.map are still selected.
 func (s *Selection) addCatalogs(ctx context.Context, files Files, database uint32, dir string) (catalogFiles, error) {
 	mapped, err := readFilenodeMap(ctx, files, dir)
@@ -198,8 +198,9 @@ func (s *Selection) addCatalogs(ctx context.Context, files Files, database uint3
 // toastName matches the name of a TOAST table or its index, which contains the OID of the owning table.
 var toastName = regexp.MustCompile(`^pg_toast_(\d+)(?:_index)?$`)
 
-// addTables selects the relations of a table or schema, their descendants and TOAST tables, and optionally all
-// sequences, which pg_dump 18 reads even if it dumps one table. The indexes in a schema are left out.
+// addTables selects the relations of a table or schema, with their descendants and TOAST tables. The indexes in a
+// schema are left out. If sequences is set, addTables also selects all sequences, which pg_dump 18 reads even if it
+// dumps only one table.
 func (s *Selection) addTables(
 	ctx context.Context, database uint32, catalogs catalogFiles, object pg.ObjectName, sequences bool,
 ) error {

@@ -13,8 +13,9 @@ func Path(dataDir string, timeline pg.Timeline) string {
 	return filepath.Join(dataDir, "pg_wal", timeline.HistoryFileName())
 }
 
-// Read reads the history file of a timeline, and reports whether it exists. As in PostgreSQL, a timeline without that
-// file has no ancestors, and neither has a reserved one. Read returns an error if the file is unreadable or malformed.
+// Read reads the history file of a timeline, and reports whether the file exists. As in PostgreSQL, a timeline without
+// that file has no ancestors. A timeline that Reserve has reserved has none either. Read returns an error if the file
+// is unreadable or malformed.
 func Read(user sysuser.User, dataDir string, timeline pg.Timeline) (h pg.TimelineHistory, exists bool, err error) {
 	text, exists, err := user.ReadFile(Path(dataDir, timeline))
 	if err == nil {

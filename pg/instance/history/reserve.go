@@ -15,8 +15,8 @@ import (
 const reservedHistory = "# reserved by ramd: this timeline was given to another server\n"
 
 // Reserve ensures that the next promotion creates timeline next or a later one. PostgreSQL chooses the first number
-// that has no history file, so Reserve writes one for each free number below next. If next is zero, it reserves
-// nothing. It returns an error if a file cannot be written.
+// that has no history file, so Reserve writes a history file for each free number below next. If next is zero, Reserve
+// does nothing. It returns an error if a file cannot be written.
 func Reserve(user program.User, dataDir string, next pg.Timeline) error {
 	for timeline := pg.Timeline(2); timeline < next; timeline++ {
 		path := Path(dataDir, timeline)
@@ -31,13 +31,14 @@ func Reserve(user program.User, dataDir string, next pg.Timeline) error {
 	return nil
 }
 
-// RemoveUnfollowed removes the history files of timelines that are later than both followed and the timeline of every
-// WAL segment in the data directory. It returns an error if pg_wal cannot be read or modified.
+// RemoveUnfollowed removes the history files of timelines that the server has not reached. These are later than the
+// timeline followed, and later than the timeline of every WAL segment in the data directory. RemoveUnfollowed returns
+// an error if pg_wal cannot be read or modified.
 //
-// At startup, a standby would follow the newest of these timelines, which fails if Reserve has blocked it. Worse, if
-// the standby has WAL beyond the switchpoint of that timeline, PostgreSQL would replay this WAL and then continue as if
-// it belonged to the new timeline. Without the file, the standby receives the history from its primary and detects the
-// divergence.
+// At startup, a standby would follow the newest of these timelines, which fails if that timeline is only reserved (see
+// Reserve). Worse, if the standby has WAL beyond the switchpoint of that timeline, PostgreSQL would replay this WAL and
+// then continue as if the WAL belonged to the new timeline. Without the file, the standby receives the history from its
+// primary and detects the divergence.
 func RemoveUnfollowed(user program.User, dataDir string, followed pg.Timeline) error {
 	dir := filepath.Join(dataDir, "pg_wal")
 	entries, err := user.ReadDir(dir)

@@ -13,7 +13,8 @@ type ConfigFile struct {
 	Path string      `json:"path"`
 	Text []byte      `json:"text,omitempty"`
 	Mode fs.FileMode `json:"mode,omitempty"`
-	// SavedPath, if set, is the path of the file saved before the adoption. It is copied to Path instead of Text.
+	// SavedPath, if set, is the path of the file saved before the adoption. Write then copies that file to Path and
+	// ignores Text.
 	SavedPath string `json:"saved_path,omitempty"`
 	// Replaced is the operator's content that Write overwrites. It is nil if there is none, and empty but not nil for
 	// an empty file.

@@ -31,16 +31,16 @@ func TestUserConfigFilesAreNeverLost(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err := f.Write(sysuser.User{}); err != nil || read(path) != c.next {
-				t.Errorf("written: %q, %v", read(path), err)
+				t.Errorf("after Write: got %q, %v; want the new text", read(path), err)
 			}
 			if err := f.Restore(sysuser.User{}); err != nil || read(path) != c.before {
-				t.Errorf("restored: %q, %v", read(path), err)
+				t.Errorf("after Restore: got %q, %v; want the previous text", read(path), err)
 			}
 			if err := f.SaveReplaced(sysuser.User{}); err != nil || read(path+".before-ram") != c.beside {
 				t.Errorf("saved: %q, %v", read(path+".before-ram"), err)
 			}
 			if info, err := os.Stat(path); err != nil || info.Mode() != 0o640 {
-				t.Errorf("mode: %v, %v", info, err)
+				t.Errorf("Stat returned %v, %v; want mode 0640", info, err)
 			}
 		})
 	}

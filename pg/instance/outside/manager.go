@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// Manager is a running Patroni or repmgrd process, which manages a server and may promote it or another one. The zero
-// value means no manager.
+// Manager is a running Patroni or repmgrd process, which manages a server and may promote that server or another one.
+// The zero value means no manager.
 type Manager struct {
 	Name string `json:"name"`
 	PID  int    `json:"pid"`
@@ -103,8 +103,8 @@ func enabledUnit(ctx context.Context, pattern string) string {
 }
 
 // Suspend stops a paused manager with SIGSTOP while the primary is restarted. With no standby connected, Patroni would
-// otherwise disable synchronous replication and overwrite the new configuration. Its responses to load balancers are
-// delayed in the meantime. Suspend returns an error if the process exists and cannot be signaled.
+// otherwise disable synchronous replication and overwrite the new configuration. Patroni's responses to load balancers
+// are delayed in the meantime. Suspend returns an error if the process exists and cannot be signaled.
 func (m Manager) Suspend() error { return ignoreGone(syscall.Kill(m.PID, syscall.SIGSTOP)) }
 
 // Resume undoes Suspend. It returns an error if the process exists and cannot be signaled.

@@ -48,7 +48,7 @@ func Blockers(ctx context.Context, as sysuser.User, s Server, dataDir string, se
 				"start PostgreSQL with pg_ctl, and plan again", p.name, p.pid))
 		}
 	}
-	// The manager's own service does not act on the server unless the manager does.
+	// The manager's own service is no blocker, because it acts on the server only through the manager.
 	if unit := unitOf(s.PID); unit != "" && unit != manager.Unit {
 		add(unitBlocker(unit, showUnit(ctx, unit)))
 	}
@@ -100,7 +100,7 @@ func scriptOf(proc procfs.Proc) string {
 	return ""
 }
 
-// supervisors are the programs that restart a postmaster if they are its parent.
+// supervisors are the programs that restart a postmaster that is their child process.
 var supervisors = []string{"pg_autoctl", "supervisord", "runsv", "s6-supervise"}
 
 // unitOf returns the systemd service in which a process runs. It returns an empty string if there is none, or if ramd

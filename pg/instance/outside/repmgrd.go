@@ -46,8 +46,8 @@ func findRepmgrd(as sysuser.User, dataDir string) (found, unknown Manager) {
 	return Manager{}, unknown
 }
 
-// pauseCommand returns the command that pauses repmgrd on all nodes. repmgr is installed next to repmgrd, and does not
-// run as root.
+// pauseCommand returns the command that pauses repmgrd on all nodes. The repmgr program is installed next to repmgrd,
+// and refuses to run as root.
 func pauseCommand(as sysuser.User, pid int, file string) string {
 	program, _ := os.Readlink(filepath.Join("/proc", strconv.Itoa(pid), "exe"))
 	return fmt.Sprintf("runuser -u %s -- %s -f %s service pause", as.Name, filepath.Join(filepath.Dir(program), "repmgr"), file)

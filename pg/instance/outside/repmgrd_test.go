@@ -47,10 +47,10 @@ func TestRepmgrdPauseStateMustMatchNodeID(t *testing.T) {
 func TestDebianRepmgrdIsDisabled(t *testing.T) {
 	const enabled = "# yes/no\n#REPMGRD_ENABLED=no\nREPMGRD_ENABLED=yes\nREPMGRD_CONF=\"/etc/repmgr.conf\"\n"
 	if got := startedByDebian(enabled); got != "/etc/repmgr.conf" {
-		t.Errorf("repmgrd is started with %q", got)
+		t.Errorf("repmgrd is started with %q, want /etc/repmgr.conf", got)
 	}
 	disabled := startsRepmgrd.ReplaceAllString(enabled, "${1}no")
 	if want := strings.Replace(enabled, "=yes", "=no", 1); disabled != want || startedByDebian(disabled) != "" {
-		t.Errorf("unexpected file:\n%s", disabled)
+		t.Errorf("got this file, want only REPMGRD_ENABLED changed to no:\n%s", disabled)
 	}
 }

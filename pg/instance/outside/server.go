@@ -187,8 +187,9 @@ func (s *Server) AwaitReady(ctx context.Context, as sysuser.User, dataDir string
 	}
 }
 
-// openLog opens the server's previous log file. It returns nil if there is none or the system user cannot write to it,
-// as after a start from a root shell: starting the server is more important than its log.
+// openLog opens the server's previous log file. It returns nil if there is none, or if the system user cannot write to
+// the file, as after a start from a root shell. That is not an error, because starting the server is more important
+// than its log.
 func (s Server) openLog(as sysuser.User) (log *os.File) {
 	if s.Log == "" {
 		return nil

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-func TestCommandOfAServerWorksInAnyDirectory(t *testing.T) {
+func TestMakeAbsolute(t *testing.T) {
 	const program, data, etc = "/opt/pg/bin/postgres", "/srv/data", "/etc/pg/postgresql.conf"
 	for _, c := range []struct {
 		name, configFile string

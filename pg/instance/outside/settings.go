@@ -33,8 +33,8 @@ func Settings(ctx context.Context, conn *pgx.Conn) ([]pg.RunningSetting, error) 
 	return settings, nil
 }
 
-// ConninfoWithName returns a standby's primary_conninfo with an explicit application_name. PostgreSQL defaults it to
-// cluster_name, which is about to change. An empty or invalid conninfo is returned unchanged.
+// ConninfoWithName returns a standby's primary_conninfo with an explicit application_name. Without one, PostgreSQL uses
+// cluster_name, which the adoption is about to change. An empty or invalid conninfo is returned unchanged.
 func ConninfoWithName(conninfo, clusterName string) string {
 	info, err := pg.ParseConninfo(conninfo)
 	if err != nil || conninfo == "" || info["application_name"] != "" {

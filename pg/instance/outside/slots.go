@@ -8,9 +8,9 @@ import (
 )
 
 // TransferSlot replaces the target replication slot (to) with a copy of the source slot (from), so that the target
-// retains the same WAL. It does nothing if the target is active or already retains WAL, or if the source retains none.
-// The standby that uses the slots may be offline, and would have to be re-cloned without that WAL. TransferSlot returns
-// an error if a statement fails.
+// retains the same WAL. The standby that uses the slots may be offline, and would have to be re-cloned without that
+// WAL. TransferSlot does nothing if the target is active or already retains WAL, or if the source retains none. It
+// returns an error if a statement fails.
 func TransferSlot(ctx context.Context, conn *pgx.Conn, from, to string) error {
 	var needed bool
 	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 AND restart_lsn IS NOT NULL)

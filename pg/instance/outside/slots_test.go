@@ -9,7 +9,7 @@ import (
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
-func TestSlotsOfOfflineStandbys(t *testing.T) {
+func TestTransferAndDropSlots(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -43,12 +43,12 @@ func TestSlotsOfOfflineStandbys(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := slots(); got != "ram_1, standby_b, standby_c retains no WAL" {
-		t.Errorf("afterwards: %s", got)
+		t.Errorf("got slots %s, want ram_b dropped and its WAL retained by standby_b", got)
 	}
 	if err := outside.DropSlots(t.Context(), conn, "ram_"); err != nil {
 		t.Fatal(err)
 	}
 	if got := slots(); got != "standby_b, standby_c retains no WAL" {
-		t.Errorf("without exceptions: %s", got)
+		t.Errorf("got slots %s, want all slots of ram dropped", got)
 	}
 }

@@ -30,7 +30,7 @@ type Binaries struct {
 // ErrNoBinaries is returned when no usable installation was found.
 var ErrNoBinaries = errors.New("PostgreSQL's server binaries were not found")
 
-// programs are the programs that ram runs. Every distribution ships them in its server package.
+// programs are the programs that ram requires of an installation. Every distribution ships them in its server package.
 var programs = []string{"postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_waldump"}
 
 // Find locates PostgreSQL's server programs for a major version. It searches only binDir if that is set, and otherwise
@@ -94,7 +94,7 @@ func check(ctx context.Context, dir string, major int, as User) (Binaries, error
 	return Binaries{Dir: dir, Version: version.String(), ServerVersion: full, Major: major}, nil
 }
 
-// CheckFiles returns an error if one of the programs that ram runs is missing. It runs none of them.
+// CheckFiles returns an error if one of the required programs is missing. It runs none of them.
 func (b Binaries) CheckFiles() error {
 	if _, err := os.Stat(b.Dir); err != nil {
 		return errors.New("not there")
@@ -111,5 +111,5 @@ func (b Binaries) CheckFiles() error {
 // Path returns the absolute path of the named program.
 func (b Binaries) Path(program string) string { return filepath.Join(b.Dir, program) }
 
-// IsServerProgram reports whether ram runs a program of this name.
+// IsServerProgram reports whether name is one of the programs that Find requires.
 func IsServerProgram(name string) bool { return slices.Contains(programs, name) }

@@ -10,12 +10,12 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestAnInstallationNeedsEveryRequiredBinary(t *testing.T) {
+func TestFindRequiresAllPrograms(t *testing.T) {
 	n := pgtest.New(t, "a")
 	installed, dir := n.Programs.Binaries.Dir, t.TempDir()
 	for _, name := range []string{"postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_waldump"} {
 		if _, err := program.Find(dir, n.Config.Major, program.User{}); err == nil || !strings.Contains(err.Error(), name) {
-			t.Errorf("without %s: %v", name, err)
+			t.Errorf("without %s: got %v, want an error that names the program", name, err)
 		}
 		if err := os.Symlink(filepath.Join(installed, name), filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)

@@ -54,7 +54,7 @@ func kill(pid int) bool {
 	return len(line) > 0 && syscall.Kill(pid, syscall.SIGKILL) == nil
 }
 
-func TestAProcessInAnotherSessionIsNotWaitedFor(t *testing.T) {
+func TestRunDoesNotWaitForOtherSessions(t *testing.T) {
 	t.Parallel()
 	for status, want := range map[string]string{"0": "", "3": "page: exit status 3: some trouble"} {
 		t.Run("exit status "+status, func(t *testing.T) {
@@ -70,7 +70,7 @@ func TestAProcessInAnotherSessionIsNotWaitedFor(t *testing.T) {
 	}
 }
 
-func TestProcessInAnotherSessionIsNotWaitedForOnCancel(t *testing.T) {
+func TestCanceledRunDoesNotWaitForOtherSessions(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	script := "#!/bin/sh\nsetsid sleep 60 &\necho $! > \"$1\"\nwait\n"

@@ -24,8 +24,8 @@ type Comparison struct {
 	found    *pg.BinaryVersions
 	pid      int
 	compared time.Time
-	// installed is the postgres binary whose version is found.Installed. It is nil for a wrapper script, which can run
-	// another version without being modified.
+	// installed is the postgres binary whose version is found.Installed. It is nil if postgres is a wrapper script,
+	// because an unmodified script can still run another version.
 	installed fs.FileInfo
 }
 
@@ -44,15 +44,16 @@ const (
 	versionTimeout = 500 * time.Millisecond
 )
 
-// IsOverdue reports whether a comparison is due even for a server that may be about to be promoted; a standby whose
-// replication was stopped stays in that state indefinitely. A postmaster pid that has not been compared yet is always
-// due, because a minor upgrade continues only once the restarted standby is known to run the new version.
+// IsOverdue reports whether a comparison is due even for a server that may be about to be promoted. Comparisons are not
+// suspended entirely for such a server, because a standby whose replication was stopped looks like one indefinitely. A
+// postmaster pid that has not been compared yet is always due, because a minor upgrade continues only once the
+// restarted standby is known to run the new version.
 func (c *Comparison) IsOverdue(pid int) bool {
 	return pid != c.pid || time.Since(c.compared) >= urgentCompareInterval
 }
 
 // Refresh repeats the comparison if it is due. pid is the postmaster's process ID, running is its server_version
-// setting, and r is the runner with which it was started.
+// setting, and r is the runner with which the postmaster was started.
 func (c *Comparison) Refresh(ctx context.Context, r Runner, pid int, running string) {
 	if pid == c.pid && time.Since(c.compared) < pg.CompareProgramsInterval {
 		return

@@ -68,7 +68,7 @@ func TestReplacedBinaryIsDetectedBehindWrapperScript(t *testing.T) {
 	compare(pg.BinaryVersions{Running: "15.17", Replaced: []string{"postgres"}})
 }
 
-func TestAServerThatMayBePromotedIsComparedOnceAMinute(t *testing.T) {
+func TestComparisonIsOverdueOnceAMinute(t *testing.T) {
 	r, pid, _ := startedByScript(t)
 	synctest.Test(t, func(t *testing.T) {
 		var c program.Comparison

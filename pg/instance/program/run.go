@@ -125,9 +125,9 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 	return nil
 }
 
-// SupportsRequireAuth reports whether the installation's libpq supports pg.RequireAuth. This does not follow from the
-// server version, because distributions ship the newest libpq for all servers. It therefore runs pg_basebackup against
-// a nonexistent socket and examines the error.
+// SupportsRequireAuth reports whether the installation's libpq supports pg.RequireAuth. The server version does not
+// determine that, because distributions ship the newest libpq for all servers. SupportsRequireAuth therefore runs
+// pg_basebackup against a nonexistent socket and examines the error.
 func (r Runner) SupportsRequireAuth() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -151,9 +151,9 @@ func awaitExit(pid int) {
 	}
 }
 
-// killGroup kills the remaining members of the process group of a program that has exited. The WAL-receiving child of
-// pg_basebackup does not detect that its parent was killed. The program must not have been reaped yet, so that its
-// group ID cannot have been reused.
+// killGroup kills the remaining members of the process group of a program that has exited. Child processes may not
+// detect that their parent was killed; the WAL-receiving child of pg_basebackup, for example, does not. The program
+// must not have been reaped yet, so that its group ID cannot have been reused.
 func killGroup(pid int) {
 	_ = syscall.Kill(-pid, syscall.SIGKILL) // usually the group is empty
 }

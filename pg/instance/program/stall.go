@@ -35,7 +35,7 @@ func activityOf(pid int) (activity, bool) {
 }
 
 // watchProgress calls kill if process pid is inactive for the stall timeout. It returns when ctx is done, or
-// immediately if ctx has a deadline. Child processes are ignored, because one may stay active while the program
+// immediately if ctx has a deadline. Child processes are ignored, because a child may stay active while the program
 // hangs.
 func (r Runner) watchProgress(ctx context.Context, c Command, pid int, kill context.CancelCauseFunc) {
 	if _, limited := ctx.Deadline(); limited {

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-func TestAProgramIsKilledOnlyIfItMakesNoProgress(t *testing.T) {
+func TestRunKillsOnlyStalledPrograms(t *testing.T) {
 	for name, test := range map[string]struct {
 		script string
 		want   error

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-func TestAServerWithoutOpenSSLIsRecognized(t *testing.T) {
+func TestSupportsTLS(t *testing.T) {
 	for message, want := range map[string]bool{
 		"on": true,
 		"FATAL:  SSL is not supported by this build": false,
@@ -20,7 +20,7 @@ func TestAServerWithoutOpenSSLIsRecognized(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := (program.Runner{Binaries: program.Binaries{Dir: dir}}).SupportsTLS(); got != want {
-			t.Errorf("%s: %t", message, got)
+			t.Errorf("for the output %s: SupportsTLS() = %t, want the opposite", message, got)
 		}
 	}
 }

@@ -9,10 +9,12 @@ import (
 	"github.com/ramhq/ram/pg/instance/history"
 )
 
-// markForArchive marks the files of new timelines as ready for archiving. PostgreSQL does so only if archiving is
-// enabled, which it is not on a temporary server. The files are the complete WAL segments and the history files,
-// without which other servers would not find the timelines. The node's own server archives them when it starts. The
-// last segment of each timeline is omitted, because it is incomplete or the next timeline contains its WAL.
+// markForArchive marks the files of new timelines as ready for archiving, so that the node's own server archives them
+// when it starts. PostgreSQL has not marked them, because archiving is disabled on a temporary server.
+//
+// The files are the complete WAL segments and the history files. Without the history files, other servers would not
+// find the timelines. The last segment of each timeline is omitted, because it is incomplete or the next timeline
+// contains its WAL.
 func (r *Recoverer) markForArchive(dir string, control pg.ControlData, first pg.Timeline) error {
 	end := control.Checkpoint
 	for timeline := control.Timeline; timeline >= first && timeline > 1; timeline-- {

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestKilledRestoreStartsOverOrIsFinished(t *testing.T) {
+func TestRestoreAfterKill(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -52,12 +52,12 @@ func TestKilledRestoreStartsOverOrIsFinished(t *testing.T) {
 				t.Fatal(err)
 			}
 			if done.Timeline != 2 || done.LSN == 0 || done.Time.IsZero() {
-				t.Errorf("recovered to %+v", done)
+				t.Errorf("recovered to %+v, want timeline 2 with an LSN and a time", done)
 			}
 			pgtest.NoLeftovers(t, b)
 			b.MustStart(t)
 			if got := pgtest.Rows(t, b); got != "1 2" {
-				t.Errorf("rows %q", got)
+				t.Errorf("got rows %q, want 1 and 2", got)
 			}
 		})
 	}
@@ -120,7 +120,7 @@ func TestTablespaceOfAnotherDirectoryIsNotWrittenTo(t *testing.T) {
 		}
 		w.MustStart(t)
 		if got := w.SQL(t, "SELECT count(*) FROM public.u"); got != "1" {
-			t.Errorf("the old server has %s rows", got)
+			t.Errorf("the old server has %s rows, want 1", got)
 		}
 	})
 }
@@ -189,6 +189,6 @@ func TestTablespacesOfKilledRestoreAreCleared(t *testing.T) {
 	}
 	b.MustStart(t)
 	if got := pgtest.Rows(t, b); got != "1" {
-		t.Errorf("rows %q", got)
+		t.Errorf("got rows %q, want 1", got)
 	}
 }

@@ -163,11 +163,12 @@ func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings
 	return run.log.reached.Time, err
 }
 
-// promoteAtEnd promotes a directory that has already replayed all WAL. A zero timeline means its current one.
+// promoteAtEnd promotes a directory that has already replayed all WAL. A zero timeline means the directory's current
+// timeline.
 //
 // PostgreSQL detects that it has reached TargetImmediate or TargetLSN only when it reads the next record, and a backup
-// or archive may end just before that record. Without a target, recovery simply ends at the end of WAL. PostgreSQL
-// still fails if that is before the end of the backup.
+// or archive may end just before that record. promoteAtEnd therefore sets no target, so that recovery simply ends at
+// the end of WAL. PostgreSQL still fails if the WAL ends before the backup does.
 func (r *Recoverer) promoteAtEnd(ctx context.Context, s *tempServer, timeline pg.Timeline) (commit time.Time, err error) {
 	settings := maps.Clone(s.settings)
 	settings["restore_command"] = "false"
@@ -191,7 +192,7 @@ func (s *tempServer) setSuperuserPassword(ctx context.Context) error {
 
 // beginLaterTimeline promotes the directory again, so that its timeline number is at least minTimeline. The lower
 // numbers cannot be reserved before the first recovery, because a recovery to the latest timeline would follow the
-// reserved ones.
+// reserved timelines.
 func (r *Recoverer) beginLaterTimeline(ctx context.Context, s *tempServer, minTimeline pg.Timeline) (pg.ControlData, error) {
 	if err := history.Reserve(r.dir.User, s.dir, minTimeline); err != nil {
 		return pg.ControlData{}, err
@@ -213,9 +214,10 @@ var errPreparedTransactions = errors.New("max_prepared_transactions is too low")
 // manyPreparedTransactions is the value of max_prepared_transactions when the right one is not known.
 const manyPreparedTransactions = "256"
 
-// controlSettings returns the settings recorded in the control file, which PostgreSQL also writes to WAL. If the
-// temporary server used higher values, every standby that replays this WAL would briefly need them too, and would have
-// to be restarted. Without track_commit_timestamp, PostgreSQL would delete the commit timestamps.
+// controlSettings returns the settings that the temporary server takes from the control file. PostgreSQL also writes
+// these settings to WAL. If the temporary server used higher values, every standby that replays this WAL would briefly
+// need them too, and would have to be restarted. Without track_commit_timestamp, PostgreSQL would delete the commit
+// timestamps.
 func controlSettings(c pg.ControlData) map[string]string {
 	set := map[string]string{"wal_level": "replica"}
 	for _, name := range []string{

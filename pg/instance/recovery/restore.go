@@ -23,8 +23,8 @@ type Recoverer struct {
 
 	// usingScratch is held while a scratch directory is in use.
 	usingScratch sync.Mutex
-	// sweeping is held by RemoveAbandonedScratch, so that other users of the scratch directory wait for it instead of
-	// failing.
+	// sweeping is held by RemoveAbandonedScratch, so that other users of the scratch directory wait for the removal
+	// instead of failing.
 	sweeping sync.Mutex
 }
 
@@ -42,9 +42,8 @@ type RestoreOptions struct {
 	// Generation is written into the marker. If the data directory already has this generation,
 	// Restore does nothing.
 	Generation uint64
-	// SystemID is the system identifier of the cluster. Restore fails with
-	// datadir.ErrWrongSystem if the backup, or the data directory to be replaced, has another
-	// one. Zero accepts any backup.
+	// SystemID is the system identifier of the cluster. Restore fails with datadir.ErrWrongSystem if the backup, or the
+	// data directory to be replaced, has a different identifier. Zero accepts any backup.
 	SystemID pg.SystemID
 	Fetch    FetchFunc `json:"-"`
 	RecoveryOptions

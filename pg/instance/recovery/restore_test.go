@@ -117,7 +117,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 				var missed *recovery.TargetError
 				if !errors.As(err, &missed) || missed.Early || missed.Reached.LSN < second ||
 					missed.Reached.Time.After(before) || missed.Reached.Time.Before(between) {
-					t.Errorf("unexpected error %+v", missed)
+					t.Errorf("got %+v, want a TargetError with the last record and commit in the archive", missed)
 				}
 				wantAbsent(t, b)
 			})
@@ -163,7 +163,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 		}
 		b.MustStart(t)
 		if got := pgtest.Rows(t, b); got != "1 2" {
-			t.Errorf("got rows %q", got)
+			t.Errorf("got rows %q, want 1 and 2", got)
 		}
 		t.Run("a standby follows the restored server", func(t *testing.T) {
 			if err := b.Slots.CreateSlot(t.Context(), "ram_b"); err != nil {
@@ -195,14 +195,14 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 func wantAbsent(t *testing.T, n *pgtest.Node) {
 	t.Helper()
 	if got := pgtest.Inspect(t, n).State; got != pg.DirAbsent {
-		t.Errorf("the data directory is %s", got)
+		t.Errorf("the data directory is %s, want absent", got)
 	}
 	beside, _ := filepath.Glob(n.DataDir() + "*")
 	if len(beside) != 0 {
-		t.Errorf("left: %v", beside)
+		t.Errorf("leftover files: %v", beside)
 	}
 	if got := pgtest.Processes(t, n); got != 0 {
-		t.Errorf("%d processes", got)
+		t.Errorf("%d processes remain, want none", got)
 	}
 }
 
@@ -232,7 +232,7 @@ func TestRestoreErrors(t *testing.T) {
 			_, err := b.Recovery.Restore(t.Context(), o)
 			pgtest.WantError(t, err, datadir.ErrWrongSystem)
 			if got := pgtest.Inspect(t, b); got.Generation != 5 || b.Data.HasReplaced() {
-				t.Errorf("generation %d is in place", got.Generation)
+				t.Errorf("generation %d is in place, want 5 and no replaced directory", got.Generation)
 			}
 		}
 	})
@@ -327,7 +327,7 @@ func TestRestoreKeepsReplacedDirectory(t *testing.T) {
 	}
 	w.MustStart(t)
 	if got := pgtest.Rows(t, w.Node); got != "1" {
-		t.Errorf("rows %q", got)
+		t.Errorf("got rows %q, want 1", got)
 	}
 }
 

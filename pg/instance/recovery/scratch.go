@@ -12,9 +12,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
-// scratchDir is the directory in which a backup is verified or an object is extracted. Its owner holds a lock on it,
-// which is released when the process exits. A directory that has the marker but is not locked was therefore left by a
-// killed process, and may be removed.
+// scratchDir is the directory in which a backup is verified or an object is extracted. The process that uses the
+// directory holds a lock on it, which is released when the process exits. A directory that has the marker but is not
+// locked was therefore left by a killed process, and may be removed.
 //
 //	DIR/ram.json  the marker: written first, removed last
 //	DIR/data      the data directory
@@ -68,8 +68,8 @@ func (r *Recoverer) useScratch(ctx context.Context, path string, use func(*scrat
 }
 
 // RemoveAbandonedScratch removes the default scratch directory and its processes if a killed ramd has left them, and
-// reports whether it did. It does not remove a directory that is in use, and returns an error for one that belongs to
-// another node.
+// reports whether it removed them. It does not remove a directory that is in use, and returns an error if the directory
+// belongs to another node.
 func (r *Recoverer) RemoveAbandonedScratch(ctx context.Context) (removed bool, err error) {
 	r.sweeping.Lock()
 	defer r.sweeping.Unlock()
@@ -127,8 +127,8 @@ func (s *scratchDir) prepare() error {
 	return dir.User.MakeDir(s.data())
 }
 
-// acquire creates the directory if necessary, and locks it. Its previous owner may remove it between the two steps, so
-// acquire checks that the locked directory is still the one at the path.
+// acquire creates the directory if necessary, and locks it. The previous lock holder may remove the directory between
+// the two steps, so acquire checks that the locked directory is still the one at the path.
 func (s *scratchDir) acquire() error {
 	for range 10 {
 		if err := s.r.dir.User.MakeDir(s.path); err != nil && !errors.Is(err, os.ErrNotExist) {

@@ -43,8 +43,8 @@ type tempServer struct {
 	err        error         // the exit error; valid once exited is closed
 }
 
-// Port numbers of temporary servers. They are only part of the names of their sockets, which
-// are in the same directory as that of the node's own server.
+// Port numbers of temporary servers. These servers do not listen on TCP: the numbers only distinguish their sockets
+// from that of the node's own server, which is in the same directory.
 const (
 	restorePort = 1
 	verifyPort  = 2
@@ -113,7 +113,7 @@ func (s *tempServer) prepare(ctx context.Context) error {
 	}
 	for path, text := range map[string]string{
 		s.configFile(): pg.RenderConf("written by ramd for a recovery", s.isolationSettings()),
-		// Any user who can reach the socket can also read the data files.
+		// trust is safe, because any user who can reach the socket can also read the data files.
 		filepath.Join(s.aux, "private_hba.conf"):   "local all all trust\n",
 		filepath.Join(s.aux, "private_ident.conf"): "",
 		filepath.Join(s.dir, datadir.AutoConf):     "",
@@ -180,8 +180,8 @@ func (s *tempServer) stop(ctx context.Context) error {
 	return nil
 }
 
-// kill kills all processes of the server. They are identified by their working directory, which a new postmaster enters
-// only after a moment, so kill retries until the postmaster has exited.
+// kill kills all processes of the server. They are identified by their working directory. A new postmaster takes a
+// moment to enter that directory, so kill retries until the postmaster has exited.
 func (s *tempServer) kill() {
 	for {
 		s.killGroups()

@@ -60,9 +60,9 @@ func (t Target) Check() error {
 	return nil
 }
 
-// mayBeAtEnd returns the *TargetError in missed if the recovery may have reached the target despite that error, and nil
-// otherwise. PostgreSQL detects that it has reached TargetImmediate or TargetLSN only when it reads the next record,
-// which may not exist.
+// mayBeAtEnd returns the *TargetError in the error missed if the recovery may have reached the target nevertheless, and
+// nil otherwise. PostgreSQL detects that it has reached TargetImmediate or TargetLSN only when it reads the next
+// record, which may not exist.
 func (t Target) mayBeAtEnd(missed error) *TargetError {
 	targetErr, ok := errors.AsType[*TargetError](missed)
 	if !ok || targetErr.Early || t.Kind != TargetImmediate && t.Kind != TargetLSN {

@@ -67,7 +67,7 @@ func TestRestoreFollowsTargetTimeline(t *testing.T) {
 		o.MinTimeline = 6
 		o.Files = pgtest.Files("archive_mode = on", "archive_command = 'cp %p "+w.Archive+"/%f'")
 		if done, err := c.Recovery.Restore(t.Context(), o); err != nil || done.Timeline != 6 {
-			t.Fatalf("recovered to %+v: %v", done, err)
+			t.Fatalf("Restore returned %+v, %v; want timeline 6", done, err)
 		}
 		c.MustStart(t)
 		c.SQL(t, "INSERT INTO public.t VALUES (4)")
@@ -75,7 +75,7 @@ func TestRestoreFollowsTargetTimeline(t *testing.T) {
 		for name, want := range map[string]bool{"00000003.history": true, "00000004.history": false, "00000005.history": false, "00000006.history": true} {
 			_, err := os.Stat(filepath.Join(w.Archive, name))
 			if (err == nil) != want {
-				t.Errorf("%s in the archive: %v", name, err)
+				t.Errorf("Stat of %s returned %v, want only the history of timelines 3 and 6 in the archive", name, err)
 			}
 		}
 		d := pgtest.New(t, "d")
@@ -84,7 +84,7 @@ func TestRestoreFollowsTargetTimeline(t *testing.T) {
 		}
 		d.MustStart(t)
 		if got := pgtest.Rows(t, d); got != "1 2 4" {
-			t.Errorf("rows %q", got)
+			t.Errorf("got rows %q, want 1, 2 and 4", got)
 		}
 	})
 	t.Run("a timeline that does not exist", func(t *testing.T) {

@@ -73,7 +73,8 @@ func (r *Recoverer) Verify(ctx context.Context, o VerifyOptions) (checked Checke
 	return checked, err
 }
 
-// server returns the directory's temporary server, which is not running. name is that of its log file.
+// server returns the directory's temporary server, which is not running. name is the base name of the server's log
+// file.
 func (s *scratchDir) server(name string, progress func(RecoveryProgress)) *tempServer {
 	return &tempServer{r: s.r, dir: s.data(), aux: s.path, name: name, port: s.r.tempPort(verifyPort), progress: progress}
 }

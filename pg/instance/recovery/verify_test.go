@@ -32,7 +32,7 @@ func noScratch(t *testing.T, n *pgtest.Node) {
 	own := filepath.Join(n.SocketDir(), ".s.PGSQL."+strconv.Itoa(n.Config.Port))
 	sockets = slices.DeleteFunc(sockets, func(path string) bool { return strings.TrimSuffix(path, ".lock") == own })
 	if len(beside) != 0 || len(sockets) != 0 {
-		t.Errorf("left: %v %v", beside, sockets)
+		t.Errorf("leftover files: %v %v", beside, sockets)
 	}
 	noTempServer(t, n.DataDir()+".ram-verify/data")
 }
@@ -68,7 +68,7 @@ func TestVerifyChecksAllPagesAndIndexesWhileServerRuns(t *testing.T) {
 		t.Error(diff)
 	}
 	if got.Timeline != 2 || got.LSN == 0 || got.Pages < 2000 || got.Files < 500 || got.Indexes < 300 {
-		t.Errorf("checked %+v", got)
+		t.Errorf("got %+v, want timeline 2 and at least 2000 pages, 500 files and 300 indexes", got)
 	}
 	if diff := cmp.Diff([]string{recovery.PhaseFetch, recovery.PhaseRecover, recovery.PhasePages, recovery.PhaseIndexes}, phases); diff != "" {
 		t.Error(diff)
@@ -84,7 +84,7 @@ func TestVerifyChecksAllPagesAndIndexesWhileServerRuns(t *testing.T) {
 			t.Fatal(err)
 		}
 		if further.LSN <= got.LSN || further.Time.IsZero() || further.Indexes == 0 {
-			t.Errorf("checked %+v", further)
+			t.Errorf("got %+v, want a later LSN, a commit time and checked indexes", further)
 		}
 	})
 	t.Run("backup of another cluster", func(t *testing.T) {
@@ -196,7 +196,7 @@ func TestVerifyNamesDamagedIndexes(t *testing.T) {
 	checked, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch})
 	pgtest.WantError(t, err, recovery.ErrCorrupt, "1 indexes", "database postgres, index public.outdated", "lacks matching index tuple")
 	if checked.Pages == 0 || checked.Indexes == 0 {
-		t.Errorf("checked %+v", checked)
+		t.Errorf("got %+v, want some checked pages and indexes", checked)
 	}
 	noScratch(t, b)
 }
@@ -213,10 +213,10 @@ func TestVerifyReportsDisabledChecksums(t *testing.T) {
 	b := pgtest.New(t, "b", func(c *instance.Config) { c.Logger = zerolog.New(&messages) })
 	checked, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch})
 	if err != nil || checked.Checksums || checked.Pages != 0 {
-		t.Errorf("%+v, %v", checked, err)
+		t.Errorf("Verify returned %+v, %v; want success without checked pages", checked, err)
 	}
 	if !strings.Contains(messages.String(), "data checksums are off") {
-		t.Errorf("unexpected messages %q", messages.String())
+		t.Errorf("the log is %q, want a warning that checksums are off", messages.String())
 	}
 }
 
@@ -294,7 +294,7 @@ func TestTemporaryServerIsIsolated(t *testing.T) {
 		}
 		file, err := pg.ParsePostmasterPID(string(text))
 		if err != nil || file.ListenAddr != "" || file.SocketDir != b.SocketDir() {
-			t.Errorf("%+v %v", file, err)
+			t.Errorf("postmaster.pid is %+v, %v; want only a socket in the node's socket directory", file, err)
 		}
 	}
 	if _, err := b.Recovery.Verify(t.Context(), o); err != nil {

@@ -17,7 +17,7 @@ import (
 const templateDatabase = "template1"
 
 // The roles and databases for logging in, in order of preference. Operators may alter or drop any of them, but rarely
-// all of them, and ramd on the primary repairs them.
+// all at once. The primary's ramd logs in with those that remain, and repairs pg.OwnSuperuser and pg.Database.
 var (
 	roles     = []string{pg.OwnSuperuser, pg.Superuser}
 	databases = []string{pg.Database, templateDatabase}
@@ -106,8 +106,8 @@ func (e *LoginCache) Reset() {
 	e.since = time.Time{}
 }
 
-// IsReusable reports whether a session may stay open. A session with the fallback role is replaced periodically, and
-// one in the template database must be closed promptly.
+// IsReusable reports whether a session may stay open. A session with the fallback role is replaced periodically, and a
+// session in the template database must be closed promptly.
 func (e *LoginCache) IsReusable(conn *pgx.Conn) bool {
 	used := conn.Config()
 	if used.Database == templateDatabase {

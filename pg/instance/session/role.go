@@ -18,9 +18,9 @@ type Role struct {
 	Superuser, OnlyLogin bool
 }
 
-// OwnSuperuser returns the role pg.OwnSuperuser. Its sessions default to the bootstrap superuser as their current role,
-// so that objects that an operator creates through it are owned by that superuser. ramd's own sessions override the
-// default.
+// OwnSuperuser returns the role pg.OwnSuperuser. Its sessions default to the bootstrap superuser as their current role.
+// If an operator logs in as pg.OwnSuperuser, the bootstrap superuser therefore owns the objects that the operator
+// creates. ramd's own sessions override the default.
 func OwnSuperuser(password string) Role {
 	return Role{Name: pg.OwnSuperuser, Password: password, Superuser: true}
 }

@@ -18,8 +18,8 @@ const (
 	scramMethod     = "SCRAM-SHA-256"
 	scramIterations = 4096
 	// replicationIterations is the SCRAM iteration count for roles other than superusers. Iterations slow down password
-	// guessing, which is infeasible for 256 random bits anyway. They would also take a third of the time that a standby
-	// needs to connect to a new primary, during which commits wait.
+	// guessing, but these passwords have 256 random bits and cannot be guessed anyway. The default count would take a
+	// third of the time that a standby needs to connect to a new primary, and commits wait during that time.
 	replicationIterations = 1
 	// maxIterations limits the work of Verifies, because every role can store any verifier as its own password.
 	maxIterations = 100_000

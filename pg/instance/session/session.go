@@ -21,8 +21,8 @@ type Config struct {
 	// SocketDir and Port name the server's unix socket.
 	SocketDir string
 	Port      int
-	// Host is the server's TCP address. It is the fallback if the socket file has been deleted, because PostgreSQL
-	// creates that only at startup. It may be empty.
+	// Host is the server's TCP address, and may be empty. It is the fallback if the socket file has been deleted,
+	// because PostgreSQL creates that file only at startup.
 	Host string
 	// Password is the password of the role pg.OwnSuperuser, and the initial password of pg.Superuser.
 	Password string
@@ -36,7 +36,7 @@ type Config struct {
 	// server rejects a login with ramd's own identity.
 	As sysuser.User
 	// OriginalRole is the superuser that an adopted server had before its adoption. Until the primary has been adopted,
-	// it is the only role with which ramd can log in to a standby. It may be empty.
+	// a standby has no other role with which ramd can log in. OriginalRole may be empty.
 	OriginalRole string
 	// Plain omits pg.SessionSettings, so that the session shows the server's own settings.
 	Plain bool

@@ -7,8 +7,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// Timeouts that an operator has set for all sessions must not apply to ramd's. However, every version rejects a session
-// with an unrecognized setting.
+// Timeouts that an operator has set for all sessions must not apply to ramd's sessions. However, ramd may override only
+// the settings that a version has, because PostgreSQL rejects a session with an unrecognized setting.
 func TestSessionDisablesTimeoutsInEveryVersion(t *testing.T) {
 	for major := pg.OldestKnownMajor; major <= pg.NewestKnownMajor; major++ {
 		config, err := session.Config{SocketDir: "/state/run", Port: 5432, Major: major}.ConnConfig(pg.OwnSuperuser, pg.Database)

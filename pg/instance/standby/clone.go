@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
-// dir is the data directory that becomes a standby's.
+// dir is a data directory that is being prepared for a standby.
 type dir struct{ *datadir.Dir }
 
 // CloneOptions are the options of Clone.
@@ -20,8 +20,8 @@ type CloneOptions struct {
 	// Generation is written into the marker. If the data directory already has this generation,
 	// Clone does nothing.
 	Generation uint64
-	// SystemID is the system identifier of the cluster. Clone fails with datadir.ErrWrongSystem
-	// if the source, or the data directory to be replaced, has another one.
+	// SystemID is the system identifier of the cluster. Clone fails with datadir.ErrWrongSystem if the source, or the
+	// data directory to be replaced, has a different identifier.
 	SystemID pg.SystemID
 	// Source has the host, port and user of the source server, and any other libpq option except the password.
 	Source   pg.Conninfo
@@ -29,8 +29,8 @@ type CloneOptions struct {
 	// Connect sends a request to the ramd on the source host, and returns the stream that carries the base backup; see
 	// take.Relay.
 	Connect func(context.Context, delta.Request) (io.ReadWriteCloser, error) `json:"-"`
-	// Basis is an older data directory of this node, usually the one to be replaced. Blocks that it already contains
-	// are not transferred. It is never modified, and may be damaged or absent. Empty means none.
+	// Basis is an older data directory of this node, usually the one to be replaced. Blocks that this directory already
+	// contains are not transferred. The directory is never modified, and may be damaged or absent. Empty means none.
 	Basis string
 	// Slot is an existing physical replication slot on the source, which retains WAL until the clone starts streaming.
 	// It may be empty.

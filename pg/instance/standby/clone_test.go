@@ -28,7 +28,7 @@ func TestCloneStreamsFromItsSource(t *testing.T) {
 
 	cloned := pgtest.Inspect(t, b)
 	if cloned.SystemID != pgtest.Inspect(t, a).SystemID || cloned.Generation != 2 || !cloned.Standby {
-		t.Errorf("the clone is %+v", cloned)
+		t.Errorf("the clone is %+v, want a standby of generation 2 with the source's system identifier", cloned)
 	}
 	if got, err := b.Data.ReadConfig(); err != nil || got != pgtest.StandbyFiles(a, "ram_b") {
 		t.Errorf("configuration: %v: %s", err, cmp.Diff(pgtest.StandbyFiles(a, "ram_b"), got))
@@ -37,7 +37,7 @@ func TestCloneStreamsFromItsSource(t *testing.T) {
 	b.MustStart(t)
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
 	if got := b.SQL(t, "SELECT n FROM public.t"); got != "42" {
-		t.Errorf("the clone has %s", got)
+		t.Errorf("the clone has %s, want 42", got)
 	}
 	source := pgtest.CloneOptions(t, a)
 	for password, want := range map[string]bool{source.Password: true, "another": false} {
@@ -60,11 +60,11 @@ func TestCloneKeepsOldDirectoryUntilRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := pgtest.Inspect(t, b).Generation; got != 3 {
-		t.Errorf("generation %d is in place", got)
+		t.Errorf("generation %d is in place, want 3", got)
 	}
 	old, marked, err := datadir.ReadMarker(sysuser.User{}, b.DataDir()+".ram-aside-1")
 	if err != nil || !marked || old.Generation != 2 {
-		t.Errorf("set aside: %+v, %v", old, err)
+		t.Errorf("the replaced directory has marker %+v, %v; want generation 2", old, err)
 	}
 	t.Run("a clone of the same generation does nothing", func(t *testing.T) {
 		options.Source = pg.Conninfo{"host": "127.0.0.1", "port": "1"}
@@ -97,7 +97,7 @@ func TestCloneErrors(t *testing.T) {
 		}
 		beside, _ := filepath.Glob(n.DataDir() + ".*")
 		if len(beside) != 0 {
-			t.Errorf("left: %v", beside)
+			t.Errorf("leftover files: %v", beside)
 		}
 	}
 	t.Run("source of another cluster", func(t *testing.T) {
@@ -139,7 +139,7 @@ func TestCloneErrors(t *testing.T) {
 		o.Slot = "missing"
 		pgtest.WantError(t, b.Clone(t.Context(), o), nil, "stream WAL", `replication slot "missing" does not exist`)
 		if got := pgtest.Inspect(t, b).State; got != pg.DirAbsent {
-			t.Errorf("afterwards: %s", got)
+			t.Errorf("after the failure the directory is %s, want absent", got)
 		}
 		b.MustClone(t, a) // the leftovers do not block a retry
 	})
@@ -159,7 +159,7 @@ func TestCanceledCloneReleasesItsSource(t *testing.T) {
 	o := slowly(pgtest.CloneOptions(t, a))
 	o.Progress = func(done, total pg.Bytes) {
 		if total < 10*pg.MB || done == 0 || done > total {
-			t.Errorf("%s of %s", done, total)
+			t.Errorf("progress is %s of %s, want part of at least 10MB", done, total)
 		}
 		cancel()
 	}
@@ -175,7 +175,7 @@ func TestCanceledCloneReleasesItsSource(t *testing.T) {
 			t.Fatal(err)
 		}
 		if left, _ := filepath.Glob(b.DataDir() + "*"); len(left) != 0 {
-			t.Errorf("left: %q", left)
+			t.Errorf("leftover files: %q", left)
 		}
 	})
 }
@@ -286,7 +286,7 @@ func TestReplacementSurvivesKillAtAnyStep(t *testing.T) {
 	}
 }
 
-func TestRemovalOfLeftoversCanBeKilled(t *testing.T) {
+func TestCloneAfterInterruptedCleanup(t *testing.T) {
 	a := pgtest.StartPrimary(t)
 	b := pgtest.New(t, "b")
 	o := pgtest.CloneOptions(t, a)

@@ -166,7 +166,7 @@ func TestCloneReusesExistingBlocks(t *testing.T) {
 	wantSmall := func(t *testing.T, transferred pg.Bytes) {
 		t.Helper()
 		if transferred > randomSize/8 {
-			t.Errorf("transferred %s", transferred.Human())
+			t.Errorf("transferred %s, want at most an eighth of a table", transferred.Human())
 		}
 	}
 	t.Run("a standby that is behind and has a damaged page", func(t *testing.T) {
@@ -191,7 +191,7 @@ func TestCloneReusesExistingBlocks(t *testing.T) {
 			}
 		})
 		if transferred < 2*randomSize {
-			t.Errorf("transferred only %s", transferred.Human())
+			t.Errorf("transferred only %s, want at least the size of both tables", transferred.Human())
 		}
 		wantEqual(t, b, a)
 	})
@@ -205,7 +205,7 @@ func TestCloneReusesExistingBlocks(t *testing.T) {
 		})
 		runBlock(t, b, "DELETE FROM public.plain WHERE id % 2000 = 2; CREATE TABLE public.won AS SELECT 2 AS n")
 		if transferred := reclone(t, a, b); transferred > randomSize/2 {
-			t.Errorf("transferred %s", transferred.Human())
+			t.Errorf("transferred %s, want at most half of a table", transferred.Human())
 		}
 		wantEqual(t, a, b)
 		follow(t, a, b)
@@ -222,7 +222,7 @@ func TestCloneReusesExistingBlocks(t *testing.T) {
 		o := recloneOptions(t, a, b)
 		pgtest.WantError(t, a.Clone(t.Context(), o), nil, "checksum verification failure", "switch over")
 		if got := pgtest.Inspect(t, a).Generation; got != o.Generation-1 {
-			t.Errorf("generation %d is in place", got)
+			t.Errorf("generation %d is in place, want the previous one", got)
 		}
 	})
 }
@@ -245,7 +245,7 @@ func resumesAfterKill(t *testing.T, n, from *pgtest.Node, file string) {
 	_ = cmd.Process.Signal(syscall.SIGKILL)
 	_ = cmd.Wait()
 	if got := pgtest.Inspect(t, n).Generation; got != o.Generation-1 {
-		t.Errorf("generation %d is in place", got)
+		t.Errorf("generation %d is in place, want the previous one", got)
 	}
 	runBlock(t, from, "DROP TABLE public.dropped; UPDATE public.spaced SET v = public.noise(md5(v)) WHERE id % 3000 = 0")
 	from.SQL(t, "CHECKPOINT")
@@ -256,6 +256,6 @@ func resumesAfterKill(t *testing.T, n, from *pgtest.Node, file string) {
 	}
 	wantEqual(t, n, from)
 	if whole := reclone(t, n, from, withoutBasis); resumed > whole-randomSize*9/10 {
-		t.Errorf("transferred %s of %s again", resumed.Human(), whole.Human())
+		t.Errorf("the resumed clone transferred %s and a full clone %s, want about one table less", resumed.Human(), whole.Human())
 	}
 }

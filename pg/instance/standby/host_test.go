@@ -106,7 +106,7 @@ func TestCloneKeepsWALOnItsDisk(t *testing.T) {
 	}
 	clone(3, first, first+".ram-b-3") // directories that ram did not create are kept
 	if kept, err := b.Data.Kept(); err != nil || len(kept) != 1 || kept[0].Path != first {
-		t.Fatalf("kept: %+v, %v", kept, err)
+		t.Fatalf("Kept returned %+v, %v; want only the original WAL directory", kept, err)
 	}
 	if err := b.Data.RemoveKept([]string{first}); err != nil {
 		t.Fatal(err)

@@ -96,7 +96,7 @@ func TestPartiallyRewoundDirectoryNeedsClone(t *testing.T) {
 
 	was := pgtest.Inspect(t, b).SystemID
 	if got := pgtest.Inspect(t, a); !got.Rewinding || got.Generation != 1 || got.SystemID != was {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want Rewinding with the previous generation and system identifier", got)
 	}
 	// pg_rewind 13 may leave the file in this state.
 	if err := os.Truncate(filepath.Join(a.DataDir(), "global", "pg_control"), 0); err != nil {
@@ -113,13 +113,13 @@ func TestPartiallyRewoundDirectoryNeedsClone(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := pgtest.Inspect(t, a); got.Rewinding || got.RewoundForTerm != 0 || got.Generation != 2 {
-		t.Errorf("the clone is %+v", got)
+		t.Errorf("the clone is %+v, want generation 2 without any rewind state", got)
 	}
 	a.MustStart(t)
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, a).Receiver.Streaming() })
 }
 
-func TestRewindDuringWhichRamdIsKilled(t *testing.T) {
+func TestRewindAfterKill(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -135,11 +135,11 @@ func TestRewindDuringWhichRamdIsKilled(t *testing.T) {
 			o := rewindOptions(t, a, b)
 			cmd := pgtest.StartRamd(t, pgtest.RamdTask{Config: a.Plain(), Rewind: &o, DieAt: test.at})
 			if err := cmd.Wait(); err == nil || !strings.Contains(err.Error(), "killed") {
-				t.Fatalf("ramd exited with %v", err)
+				t.Fatalf("ramd exited with %v, want it killed", err)
 			}
 			pgtest.WaitFor(t, "pg_rewind to exit", func() bool { return pgRewind(a) == 0 })
 			if got := pgtest.Inspect(t, a).Rewinding; got != test.rewinding {
-				t.Errorf("Rewinding is %v", got)
+				t.Errorf("Rewinding is %v, want the opposite", got)
 			}
 			if !test.rewinding {
 				rewind(t, a, b)
@@ -149,7 +149,7 @@ func TestRewindDuringWhichRamdIsKilled(t *testing.T) {
 	}
 }
 
-func TestAHungRewindIsKilled(t *testing.T) {
+func TestHungRewindIsKilled(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // WAL that an old primary wrote after losing its standby can be replayed on an earlier clone.
-func TestTransactionsThatAreRewoundAreKept(t *testing.T) {
+func TestRewindKeepsDivergedWAL(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -37,11 +37,11 @@ func TestTransactionsThatAreRewoundAreKept(t *testing.T) {
 	wantFollows(t, a, b, 1)
 	kept, err := a.Data.Kept()
 	if err != nil || len(kept) != 1 || kept[0].WAL == nil {
-		t.Fatalf("kept: %+v, %v", kept, err)
+		t.Fatalf("Kept returned %+v, %v; want one entry with WAL", kept, err)
 	}
 	if k := kept[0]; k.WAL.Transactions != 3 || k.WAL.Timeline != 1 || k.Reason != options.KeepWAL ||
 		k.At.Sub(k.WAL.First).Abs().Minutes() > 1 {
-		t.Errorf("kept: %+v, %s", k, k.WAL)
+		t.Errorf("kept %+v with %s, want 3 recent transactions on timeline 1 and the given reason", k, k.WAL)
 	}
 
 	c.Write(t, pgtest.DetachedFiles(`restore_command = 'cp "`+kept[0].Path+`/%f" "%p"'`, "recovery_target_timeline = 'current'"))
@@ -51,7 +51,7 @@ func TestTransactionsThatAreRewoundAreKept(t *testing.T) {
 	})
 }
 
-func TestNothingIsKeptWithoutTransactions(t *testing.T) {
+func TestRewindDiscardsWALWithoutTransactions(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	failOver(t, a, b, func() {
 		a.SQL(t, "SELECT pg_logical_emit_message(true, 'ram', '')")
@@ -83,6 +83,6 @@ func TestTransactionsOfReplacedDirectoryAreKept(t *testing.T) {
 	}
 	kept, err := a.Data.Kept()
 	if err != nil || len(kept) != 1 || kept[0].WAL == nil || kept[0].WAL.Transactions != 1 {
-		t.Errorf("kept: %+v, %v", kept, err)
+		t.Errorf("Kept returned %+v, %v; want one entry with 1 transaction", kept, err)
 	}
 }

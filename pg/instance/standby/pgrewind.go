@@ -72,9 +72,8 @@ var cannotRewind = regexp.MustCompile(`could not find common ancestor|could not 
 	`could not read WAL record|could not open file ".*pg_wal/|data checksums|clusters are from different systems|` +
 	`clusters are not compatible|is of different type in source and target|is not a (?:regular file|directory|symbolic link)$`)
 
-// checkRecovers returns an error if WAL is missing that the rewound server needs to become
-// consistent. pg_rewind copies the segments that the primary still has and does not check that
-// they suffice.
+// checkRecovers returns an error if the rewound server lacks WAL that it needs to become consistent. pg_rewind copies
+// the segments that the primary still has, and does not check that they suffice.
 func (d dir) checkRecovers(ctx context.Context) error {
 	begin, err := d.LabelStart()
 	if err != nil {

@@ -19,9 +19,9 @@ import (
 var ErrPreseededUnusable = errors.New("the pre-seeded data directory cannot be used")
 
 // UsePreseeded turns a pre-seeded data directory, one that was not created by ramd, into this node's standby.
-// PostgreSQL itself checks whether a base backup or a copy of a standby can follow the primary. It would not detect
-// that a copy of a primary, such as a disk snapshot, has been started and has diverged, so UsePreseeded compares its
-// WAL with the primary's.
+// PostgreSQL itself checks whether a base backup or a copy of a standby can follow the primary. However, a copy of a
+// primary, such as a disk snapshot, diverges if a server is started on it, and PostgreSQL would not detect that.
+// UsePreseeded therefore compares the WAL of such a copy with the primary's.
 //
 // It returns ErrPreseededUnusable if a retry would fail too. The directory is unchanged in that case.
 func UsePreseeded(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
@@ -114,8 +114,8 @@ func (d dir) readWAL(control pg.ControlData, at pg.LSN, into []byte) error {
 // compareChunkSize is the maximum number of bytes of WAL compared in one query.
 const compareChunkSize = 16 << 20
 
-// compareWAL compares the directory's WAL, from its latest checkpoint to end, with the primary's. Servers that have
-// diverged have either different checkpoints or different WAL after their last common one.
+// compareWAL compares the directory's WAL, from its latest checkpoint to end, with the primary's. This range suffices:
+// servers that have diverged have either different checkpoints, or different WAL after their last common checkpoint.
 func (d dir) compareWAL(ctx context.Context, conn *pgx.Conn, control pg.ControlData, history pg.TimelineHistory, end pg.LSN) error {
 	size := pg.LSN(control.SegmentSize)
 	for at := control.Checkpoint; at < end; {

@@ -178,7 +178,7 @@ func TestPreseededDirectoryWithoutWritesBecomesStandby(t *testing.T) {
 				t.Fatal(err)
 			}
 			if found := pgtest.Inspect(t, c); found.Copied || !found.Standby || found.Generation != 4 {
-				t.Errorf("the data directory is %+v", found)
+				t.Errorf("the data directory is %+v, want this node's standby of generation 4", found)
 			}
 			c.SetUpstream(t, a)
 			c.MustStart(t)

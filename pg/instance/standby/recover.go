@@ -15,9 +15,9 @@ import (
 )
 
 // recoverSingleUser replays all WAL of a data directory in single-user mode and shuts down cleanly, as pg_rewind
-// requires. pg_rewind does this itself after a crash, but not for a stopped standby. For such a standby, pg_rewind
-// would overlook WAL that was received but not replayed, and the next start would replay that WAL past the switchpoint
-// to the primary's timeline.
+// requires. pg_rewind runs such a recovery itself after a crash, but not for a stopped standby. It would therefore
+// overlook WAL that the standby has received but not replayed, and the next start would replay that WAL past the point
+// where the primary's timeline branches off.
 //
 // The recovery writes a checkpoint that no other server has, so the directory must be rewound afterwards.
 func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) error {

@@ -25,8 +25,8 @@ type RewindOptions struct {
 	// RestoreWAL lets pg_rewind fetch missing WAL with the restore_command of the directory's
 	// configuration.
 	RestoreWAL bool
-	// KeepWAL, if not empty, preserves WAL with transactions that the primary lacks, next to the data directory. Its
-	// value is recorded as the reason.
+	// KeepWAL, if not empty, makes Rewind preserve diverged WAL next to the data directory, provided that the WAL
+	// contains transactions. The value is recorded as the reason.
 	KeepWAL string
 	// Progress is called periodically with the number of copied bytes and the total. It may be nil.
 	Progress func(done, total pg.Bytes) `json:"-"`
@@ -143,8 +143,8 @@ func sourceHasAllWAL(source rewindSource, control pg.ControlData) bool {
 		left > control.Checkpoint && left < control.Checkpoint+maxCheckpointRecord
 }
 
-// keepDiverged preserves the WAL that the primary lacks, if it contains transactions. It must precede crash recovery,
-// which may remove old WAL.
+// keepDiverged preserves the WAL that the primary lacks, if that WAL contains transactions. keepDiverged must precede
+// crash recovery, which may remove old WAL.
 func (d dir) keepDiverged(ctx context.Context, o RewindOptions, source rewindSource) error {
 	if o.KeepWAL == "" {
 		return nil
@@ -157,9 +157,9 @@ func (d dir) keepDiverged(ctx context.Context, o RewindOptions, source rewindSou
 }
 
 // makeRewindable recovers a directory that was not cleanly shut down as a primary. The recovery writes a checkpoint
-// that no other server has. pg_rewind undoes it only if it lies beyond the primary's switchpoint, so a standby that had
-// received less WAL must be re-cloned. The rewind is therefore recorded first, and stays recorded if the directory
-// turns out to be unusable.
+// that no other server has. pg_rewind undoes that checkpoint only if it lies beyond the primary's switchpoint, so a
+// standby whose WAL ends before the switchpoint must be re-cloned. For a standby, makeRewindable therefore calls
+// BeginRewind first, so that an unusable directory stays marked as Rewinding.
 func (d dir) makeRewindable(ctx context.Context, o RewindOptions, source rewindSource, control pg.ControlData, timeline pg.Timeline) error {
 	if control.State == "shut down" {
 		return nil
@@ -184,9 +184,9 @@ func (d dir) makeRewindable(ctx context.Context, o RewindOptions, source rewindS
 }
 
 // checkSameTimeline handles a directory whose timeline has the same number as the primary's, in which case pg_rewind
-// would do nothing. A standby on that timeline has followed this primary and needs no rewind. A previous primary has
-// diverged: two servers created a timeline with the same number, which can happen when a promotion is interrupted and
-// another server is promoted.
+// would do nothing. A standby on that timeline has followed this primary and needs no rewind. A former primary on that
+// timeline has usually diverged, because two servers created a timeline with the same number. That can happen when a
+// promotion is interrupted and another server is promoted.
 func (d dir) checkSameTimeline(ctx context.Context, o RewindOptions, control pg.ControlData, source rewindSource) error {
 	own, _, err := d.User.ReadFile(history.Path(d.Path, source.timeline))
 	if err != nil {

@@ -46,11 +46,11 @@ func wantFollows(t *testing.T, n, primary *pgtest.Node, generation uint64) {
 	t.Helper()
 	found := pgtest.Inspect(t, n)
 	if found.Rewinding || found.RewoundForTerm != 7 || found.Generation != generation || !found.Standby {
-		t.Errorf("the directory is %+v", found)
+		t.Errorf("the directory is %+v, want a standby of the same generation, rewound for term 7", found)
 	}
 	mark, _, err := datadir.ReadMarker(sysuser.User{}, n.DataDir())
 	if err != nil || mark.Node != n.Config.Name {
-		t.Errorf("the marker is %+v, %v", mark, err)
+		t.Errorf("the marker is %+v, %v; want this node's", mark, err)
 	}
 	n.SetUpstream(t, primary)
 	n.MustStart(t)
@@ -123,7 +123,7 @@ func TestOldPrimaryIsRewound(t *testing.T) {
 			o := rewindOptions(t, a, b)
 			o.Source["port"] = "1"
 			if err := a.Rewind(t.Context(), o); err != nil {
-				t.Errorf("again: %v", err)
+				t.Errorf("the second Rewind failed: %v", err)
 			}
 			wantFollows(t, a, b, 1)
 			pgtest.NoLeftovers(t, a)
@@ -195,8 +195,8 @@ func TestStandbyAheadOfTheForkIsRewound(t *testing.T) {
 	}
 }
 
-// The recovery would write a checkpoint at a position where the other servers have different WAL, and pg_rewind would
-// not detect that.
+// The recovery before pg_rewind writes a checkpoint before the switchpoint, where the other servers have different WAL.
+// pg_rewind would not detect that difference.
 func TestStandbyThatEndsBeforeTheForkIsNotRewound(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	if err := a.Slots.CreateSlot(t.Context(), "ram_c"); err != nil {
@@ -216,7 +216,7 @@ func TestStandbyThatEndsBeforeTheForkIsNotRewound(t *testing.T) {
 	pgtest.WaitFor(t, "the WAL on b", func() bool { return pgtest.Probe(t, b).ReplayLSN >= end })
 	failOver(t, a, b, func() { pgtest.Crash(t, a) })
 	if err := c.Rewind(t.Context(), rewindOptions(t, c, b)); !errors.Is(err, standby.ErrRewindImpossible) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrRewindImpossible", err)
 	}
 	if !pgtest.Inspect(t, c).Rewinding {
 		t.Error("the directory is not marked as unusable")
@@ -290,7 +290,7 @@ func TestPermanentRewindErrors(t *testing.T) {
 				a.MustStop(t)
 			})
 			if x, y := pgtest.Inspect(t, a).Timeline, pgtest.Probe(t, b).Timeline; x != y {
-				t.Fatalf("timelines %d and %d", x, y)
+				t.Fatalf("the servers are on timelines %d and %d, want the same one", x, y)
 			}
 		}, false, "began at a different position"},
 		"a clone that was never started": {func(t *testing.T, a, b *pgtest.Node) {
@@ -316,7 +316,7 @@ func TestPermanentRewindErrors(t *testing.T) {
 			err := a.Rewind(t.Context(), rewindOptions(t, a, b))
 			pgtest.WantError(t, err, standby.ErrRewindImpossible, test.message)
 			if got := pgtest.Inspect(t, a).Rewinding; got != test.damaged {
-				t.Errorf("Rewinding is %v", got)
+				t.Errorf("Rewinding is %v, want the opposite", got)
 			}
 		})
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestTheServerLogSurvivesARewindAndAClone(t *testing.T) {
+func TestServerLogSurvivesRewindAndClone(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	logFile := func(n *pgtest.Node) string { return filepath.Join(n.DataDir(), "log", "postgresql.log") }
 	for _, n := range []*pgtest.Node{a, b} {

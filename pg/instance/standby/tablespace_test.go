@@ -35,7 +35,7 @@ func TestCloneOfTablespaces(t *testing.T) {
 		}
 		b.MustStart(t)
 		if got := pgtest.Rows(t, b); got != "1" {
-			t.Errorf("rows %q", got)
+			t.Errorf("got rows %q, want 1", got)
 		}
 		b.MustStop(t)
 		return slices.Collect(maps.Values(links))[0]
@@ -64,11 +64,11 @@ func TestCloneOfTablespaces(t *testing.T) {
 	})
 	t.Run("other servers' tablespaces are kept", func(t *testing.T) {
 		if got := a.SQL(t, "SELECT n::text FROM public.t"); got != "1" {
-			t.Errorf("the source has %q", got)
+			t.Errorf("the source has rows %q, want 1", got)
 		}
 		b.MustStart(t)
 		if got := pgtest.Rows(t, b); got != "1" {
-			t.Errorf("rows %q", got)
+			t.Errorf("got rows %q, want 1", got)
 		}
 	})
 }

@@ -25,11 +25,11 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// The bundle is a tar archive of the primary's new data directory before its first start, compressed with S2, which
-// also checksums it. Its entries are:
+// The bundle is a tar archive of the primary's new data directory before its first start. It is compressed with S2,
+// which also adds checksums. Its entries are:
 //
 //   - first, headerName with the header;
-//   - a hard link for each relation that pg_upgrade has linked, which stands for all its forks and segments;
+//   - for each relation that pg_upgrade has linked, one hard link that stands for all its forks and segments;
 //   - a symbolic link without a target for each tablespace;
 //   - all other directories and files;
 //   - last, the control file, which shows that the archive is complete.
@@ -63,7 +63,7 @@ func linkedFork(name string) (relation string) {
 }
 
 // walk calls visit with the entries of each directory of a data directory, parents first. Paths are relative to root.
-// It follows the links to tablespaces, in which it visits only the files of the given major version. visit returns the
+// walk follows the links to tablespaces, where it visits only the files of the given major version. visit returns the
 // entries into which walk may descend.
 func walk(root, dir string, major int, visit func(dir string, entries []fs.DirEntry) ([]fs.DirEntry, error)) error {
 	entries, err := os.ReadDir(filepath.Join(root, dir))
@@ -123,8 +123,8 @@ func only(entries []fs.DirEntry, keep func(name string) bool) []fs.DirEntry {
 	return slices.DeleteFunc(entries, func(entry fs.DirEntry) bool { return !keep(entry.Name()) })
 }
 
-// flusher flushes files concurrently, so that the file system can combine their commits. It opens no file itself, and
-// may therefore be used within sysuser.User.Do.
+// flusher flushes files concurrently, so that the file system can combine their journal commits. Its goroutines open no
+// files, so it may be used within sysuser.User.Do.
 type flusher struct{ errgroup.Group }
 
 func newFlusher() *flusher {
@@ -156,8 +156,8 @@ type packer struct {
 	old  map[inode]string
 	out  *tar.Writer
 	buf  []byte
-	// flush receives each file that is packed. written lists what must be flushed in addition: the directories, and the
-	// files that pg_upgrade has written but that are not packed.
+	// flush receives each file that is packed. written lists the other paths that must be flushed: the directories, and
+	// the files that pg_upgrade has written but the bundle omits.
 	flush   *flusher
 	written []string
 }
@@ -219,12 +219,13 @@ func (p *packer) write(ctx context.Context, head header, major int) error {
 	return errors.Join(p.addFile(controlFile), p.out.Close())
 }
 
-// addDir adds the entries of one directory. A relation is linked if its first file has the inode of an old one. Which
-// kinds of relations pg_upgrade links depends on both versions.
+// addDir adds the entries of one directory. A relation counts as linked if its first file has the inode of a file in
+// the old data directory. The inodes are compared because the kinds of relations that pg_upgrade links depend on both
+// versions.
 func (p *packer) addDir(dir string, entries []fs.DirEntry) error {
 	p.written = append(p.written, filepath.Join(p.root, dir))
 	linked := map[string]bool{}
-	for _, entry := range entries { // the first file of a relation sorts before its others
+	for _, entry := range entries { // the first file of a relation sorts before its other files
 		path, relation := filepath.Join(dir, entry.Name()), linkedFork(entry.Name())
 		var from string
 		if relation == entry.Name() && entry.Type().IsRegular() {
@@ -280,10 +281,10 @@ func (p *packer) addFile(path string) error {
 	return err
 }
 
-// OpenBundle opens the bundle of an attempt, which the primary and every converted standby keep until CleanUp. If this
-// host is still converting its data directory, OpenBundle waits until the bundle file exists, and Read waits for
-// further data, so that a standby can unpack the bundle while the primary writes it. Both return an error if the
-// conversion fails or ctx is done.
+// OpenBundle opens the bundle of an upgrade attempt. The primary and every converted standby keep the bundle until
+// CleanUp. If this host is still converting its data directory, OpenBundle waits until the bundle file exists, and Read
+// waits for further data. A standby can thus unpack the bundle while the primary writes it. OpenBundle and Read return
+// an error if the conversion fails or ctx is done.
 func (h *Host) OpenBundle(ctx context.Context, attempt uint64) (io.ReadCloser, error) {
 	for {
 		complete, err := h.bundleState(attempt)

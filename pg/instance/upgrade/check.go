@@ -180,7 +180,8 @@ func isInstalled(searchPath, macro, dir string, names ...string) bool {
 	return false
 }
 
-// checkLibrary checks that the new version has a shared library. user describes the object that needs it.
+// checkLibrary checks that the new version has a shared library. The argument user describes the object that needs the
+// library.
 //
 // See https://www.postgresql.org/docs/current/xfunc-c.html#XFUNC-C-DYNLOAD.
 func (c *checker) checkLibrary(library, user string) {
@@ -218,14 +219,15 @@ type rule struct {
 	query, text string
 	// from and before limit the rule to these versions of the old server. Zero means no limit.
 	from, before int
-	// onStandby is set if the objects are not replicated, so that standbys are checked too. warns is set if they do not
-	// prevent the upgrade.
+	// onStandby is set if the objects are not replicated, so that standbys are checked too. warns is set if the objects
+	// do not prevent the upgrade.
 	onStandby, warns bool
 	// declared is the warning that replaces text if the object is one of Target.Slots.
 	declared string
 }
 
-// rules are mostly about objects that a schema-only copy lacks, and that pg_upgrade would discard silently.
+// rules mostly find objects that a rehearsal would miss, because a schema-only copy lacks them, and that pg_upgrade
+// would discard silently.
 var rules = []rule{
 	{
 		query: "SELECT datname FROM pg_database WHERE NOT datallowconn AND datname <> 'template0' OR datconnlimit = -2",

@@ -63,7 +63,7 @@ func TestProblemsAreFoundBeforeTheUpgrade(t *testing.T) {
 		}
 		wantText(t, found.Warnings, "physical replication slot barman")
 		if len(found.Problems) != len(want) {
-			t.Errorf("problems: %q", found.Problems)
+			t.Errorf("got problems %q, want only the expected ones", found.Problems)
 		}
 		to.Slots = []string{"events"}
 		wantText(t, h.Check(t.Context(), to, n.Sessions.ConnectTo).Warnings, "slot events is created again")

@@ -107,8 +107,8 @@ func (h *Host) buildAndSwap(
 	return h.dir.Install(h.newDir(), marker, files, h.swap)
 }
 
-// checkUnused returns an error if a path that the upgrade creates exists already. It may hold the only copy of data
-// (S7), and Revert would remove it.
+// checkUnused returns an error if a path that the upgrade creates exists already. Revert would remove that path,
+// although it may hold the only copy of some data (S7 in ARCHITECTURE.md).
 func (h *Host) checkUnused(to int) error {
 	if h.exists(h.oldDir()) {
 		return fmt.Errorf("%s is left from an earlier upgrade: move it away", h.oldDir())
@@ -133,8 +133,8 @@ func (h *Host) checkUnused(to int) error {
 
 // swap moves the old data directory to oldDir, and the new one into its place.
 func (h *Host) swap() error {
-	// Disable the old directory, because a server on it would corrupt the new one. On a primary, pg_upgrade has done
-	// so.
+	// Disable the old directory, because it shares hard-linked files with the new one, which a server on the old
+	// directory would corrupt. On a primary, pg_upgrade has disabled it already.
 	if control := filepath.Join(h.dir.Path, controlFile); h.exists(control) {
 		if err := h.rename(control, filepath.Join(h.dir.Path, disabledControlFile)); err != nil {
 			return err
@@ -175,7 +175,7 @@ func (h *Host) runUpgrade(ctx context.Context, to Target) error {
 	if err := errors.Join(oldErr, newErr, h.forgetPrepared()); err != nil {
 		return err
 	}
-	// pg_upgrade analyzes the empty databases that it then replaces, and discards the WAL that it writes.
+	// Save time: pg_upgrade analyzes empty databases that it then replaces, and discards the WAL that it writes.
 	newOptions["default_statistics_target"], newOptions["wal_init_zero"] = "1", "off"
 	port := strconv.Itoa(h.port)
 	args := []string{

@@ -19,9 +19,10 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
-// A schema-only copy is a base backup in which the files of tables and indexes are empty sparse files. Unlike a dump it
-// takes no locks, and has exactly the catalogs that pg_upgrade will read, with statistics and the list of large
-// objects. Recovery works because the first change to a page during a backup is logged with a full-page image.
+// A schema-only copy is a base backup in which the files of tables and indexes are empty sparse files. Unlike a dump,
+// the copy takes no locks, and has exactly the catalogs that pg_upgrade will read, including statistics and the list of
+// large objects. Recovery works despite the empty files, because the first change to a page during a backup is logged
+// with a full-page image.
 //
 // See https://www.postgresql.org/docs/current/continuous-archiving.html#BACKUP-LOWLEVEL-BASE-BACKUP.
 

@@ -13,8 +13,8 @@ import (
 // and then rebuilds the planner statistics. It may be repeated. failed has the errors of statements that PostgreSQL
 // rejected; err is not nil if Finish was interrupted.
 //
-// pg_upgrade 18 and later carry over all but the extended and the cumulative statistics. A database without statistics
-// first receives minimal ones, as with vacuumdb --analyze-in-stages.
+// pg_upgrade 18 and later carry over the statistics, except extended and cumulative statistics. If a database has no
+// statistics, Finish first collects minimal ones, as vacuumdb --analyze-in-stages does.
 func Finish(
 	ctx context.Context, connect Connector, isPinned func(database, extension string) bool,
 ) (failed []error, err error) {

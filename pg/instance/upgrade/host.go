@@ -82,8 +82,8 @@ const (
 // record is the durable state of an upgrade.
 type record struct {
 	state.LocalUpgrade
-	// From and To are the major versions. To is zero until the conversion begins, and from then on every directory of
-	// that version in a tablespace belongs to this upgrade.
+	// From and To are the major versions. To is zero until the conversion begins. Once To is set, every directory of
+	// version To in a tablespace belongs to this upgrade.
 	From int `json:"from"`
 	To   int `json:"to,omitempty"`
 	// Control is the SHA-256 digest of the new control file before the first start.
@@ -154,8 +154,8 @@ func (h *Host) controlDigest(dir string) (string, error) {
 }
 
 // RecordStop records that the server has stopped for the given upgrade attempt. If the shutdown was clean, it also
-// records the latest checkpoint. The checkpoint must be read now, because pg_upgrade starts the old server and so
-// advances it. RecordStop returns datadir.ErrRunning if the server is running.
+// records the latest checkpoint. The checkpoint must be read now, because pg_upgrade starts the old server, which
+// writes further checkpoints. RecordStop returns datadir.ErrRunning if the server is running.
 func (h *Host) RecordStop(ctx context.Context, attempt uint64) error {
 	if err := h.dir.CheckStopped(); err != nil {
 		return err
@@ -174,14 +174,14 @@ func (h *Host) RecordStop(ctx context.Context, attempt uint64) error {
 // checkpointRecordSize is an upper bound on the size of a checkpoint record in bytes, including a page header.
 const checkpointRecordSize = 256
 
-// endsAtCheckpoint reports whether the relation files are exactly those of the latest checkpoint.
+// endsAtCheckpoint reports whether the relation files are exactly in their state at the latest checkpoint.
 func endsAtCheckpoint(c pg.ControlData) bool {
 	// A standby may have replayed more WAL after its latest restartpoint.
 	return c.State == "shut down" ||
 		c.State == "shut down in recovery" && c.MinRecoveryEnd <= c.Checkpoint+checkpointRecordSize
 }
 
-// rename renames a directory durably.
+// rename renames a file or directory durably.
 func (h *Host) rename(from, to string) error {
 	as := h.dir.User
 	if err := as.Rename(from, to); err != nil {

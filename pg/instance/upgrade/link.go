@@ -28,8 +28,8 @@ type LinkOptions struct {
 	Open func(ctx context.Context) (io.ReadCloser, error)
 }
 
-// ErrOtherCheckpoint is returned by Link if the standby did not stop at the primary's shutdown checkpoint. If linked,
-// it would replicate without any error but have wrong data, so it must be cloned.
+// ErrOtherCheckpoint is returned by Link if the standby did not stop at the primary's shutdown checkpoint. If such a
+// standby were linked, it would replicate without any error but have wrong data, so it must be re-cloned.
 var ErrOtherCheckpoint = errors.New("this standby did not stop at the last checkpoint of the old primary")
 
 // Link upgrades the data directory of a standby after RecordStop. It reads no relation file. When it returns nil, the
@@ -37,7 +37,7 @@ var ErrOtherCheckpoint = errors.New("this standby did not stop at the last check
 // an interruption, the caller must call Revert.
 func (h *Host) Link(ctx context.Context, o LinkOptions) error {
 	return h.convert(ctx, o.To.Binaries.Major, func(r record, old pg.ControlData, marker *datadir.Marker) error {
-		if err := h.forgetPrepared(); err != nil { // the node may have been the primary
+		if err := h.forgetPrepared(); err != nil { // the node may have been the primary, on which Prepare runs
 			return err
 		}
 		if err := h.dir.User.RemoveAll(h.newDir()); err != nil {
@@ -171,8 +171,8 @@ func (u *unpacker) linkTablespace(path string) error {
 	return os.Symlink(location, filepath.Join(u.root, path))
 }
 
-// linkRelation links all forks and segments of a relation that exist on the standby. Even at the same checkpoint, they
-// may differ from the primary's in size, in hint bits and in the existence of a free space map.
+// linkRelation links all forks and segments of a relation that exist on the standby. Even at the same checkpoint, these
+// files may differ from the primary's in size and in hint bits, and the free space map may exist on only one side.
 func (u *unpacker) linkRelation(from, to string) error {
 	dir, relation := filepath.Split(from)
 	if u.files[dir] == nil {

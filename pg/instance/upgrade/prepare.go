@@ -59,8 +59,8 @@ func (h *Host) readPrepared(ctx context.Context, to Target) (p prepared, ok bool
 	return p, ok
 }
 
-// forgetPrepared durably removes preparedFile, so that newDir is not used for a second pg_upgrade. Each system
-// identifier thereby belongs to one bundle.
+// forgetPrepared durably removes preparedFile, so that newDir is not used for a second pg_upgrade. Each pg_upgrade thus
+// gets a new system identifier from initdb, and no two bundles share an identifier.
 func (h *Host) forgetPrepared() error { return datadir.RemoveDurably(h.dir.User, h.work(preparedFile)) }
 
 // initdb creates newDir with the properties that pg_upgrade requires to be equal in both data directories.

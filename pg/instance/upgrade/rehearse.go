@@ -20,9 +20,9 @@ import (
 
 // Rehearsal is the result of a successful upgrade of a schema-only copy.
 type Rehearsal struct {
-	// Pause estimates the write pause: the time from the shutdown of the copy until it accepted connections with the
-	// new version. The part after pg_upgrade is counted twice, because a standby must then write the same files and
-	// start.
+	// Pause estimates how long the upgrade will block writes. It is the time from the shutdown of the copy until the
+	// copy accepted connections with the new version. The part after pg_upgrade is counted twice, because a standby
+	// must then write the same files and start.
 	Pause time.Duration
 	// Warnings describe differences between the versions that need attention. Each ends with the action to take.
 	Warnings []string
@@ -41,11 +41,11 @@ func (h *Host) rehearsal() *Host {
 	return &Host{dir: datadir.New(config), socketDir: h.socketDir, port: rehearsalPort}
 }
 
-// Rehearse upgrades a schema-only copy of the running primary with the same code as Convert, starts the result, and
-// returns an error if either fails. That includes all checks of pg_upgrade --check, and detects schemas that pass those
-// checks but cannot be restored. The primary performs one checkpoint and is otherwise unaffected. The copy is removed
-// afterwards. connect opens a superuser session in a database of the primary, and progress is called with a description
-// of each activity.
+// Rehearse upgrades a schema-only copy of the running primary with the same code as Convert, and starts the result. It
+// returns an error if either step fails. The rehearsal includes all checks of pg_upgrade --check, and also detects
+// schemas that pass those checks but cannot be restored. The primary performs one checkpoint and is otherwise
+// unaffected. The copy is removed afterwards. connect opens a superuser session in a database of the primary, and
+// progress is called with a description of each activity.
 //
 // Calls must not overlap.
 func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progress func(string)) (r Rehearsal, err error) {
@@ -100,7 +100,7 @@ func (h *Host) createCopy(ctx context.Context, connect Connector, clone *Host) (
 		return nil, err
 	}
 	err = clone.dir.WriteConfig(pg.ConfigFiles{Managed: pg.RenderConf("written by ramd for a rehearsal", settings)})
-	// Without wal_log_hints, some records refer to a page without an image of it.
+	// Without wal_log_hints, some WAL records modify a page without including its image, and the copy lacks that page.
 	settings["ignore_invalid_pages"], settings["fsync"] = "on", "off"
 	return settings, err
 }
@@ -159,7 +159,8 @@ func readEnvironment(ctx context.Context, connect Connector, major int) (environ
 	return e, err
 }
 
-// compare returns warnings about the differences from the environment of the new version, which will run with settings.
+// compare returns warnings about the differences between e and next, the environment of the new version. settings are
+// the parameters with which the new version will run.
 func (e environment) compare(next environment, settings map[string]string) (warnings []string) {
 	for _, name := range slices.Sorted(maps.Keys(e.collations)) {
 		if was, is := e.collations[name], next.collations[name]; was != "" && is != "" && was != is {

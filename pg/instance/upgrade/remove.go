@@ -70,7 +70,8 @@ func (h *Host) revert(ctx context.Context, r record) error {
 	if err := guard.KillLeftovers(ctx, h.newDir()); err != nil {
 		return err
 	}
-	// The new directory may lack the link to a tablespace in which it has files.
+	// Use the tablespace links of the old directory, because the new one may have files in a tablespace but no link to
+	// it.
 	return errors.Join(h.removeTablespaces(path, r.To), h.removeWAL(h.newDir()))
 }
 
@@ -103,8 +104,8 @@ func (h *Host) removeWAL(dir string) error {
 	return h.dir.RemoveTablespace(wal, 0)
 }
 
-// SetAside moves the data directory of the old version away, so that a standby that could not be linked can be cloned.
-// CleanUp removes it. SetAside returns datadir.ErrRunning if a server is running.
+// SetAside moves the data directory of the old version away, so that a standby on which Link failed can be re-cloned.
+// CleanUp removes that directory. SetAside returns datadir.ErrRunning if a server is running.
 func (h *Host) SetAside(attempt uint64) error {
 	return h.dir.Change(func() error {
 		if err := errors.Join(h.dir.CheckStopped(), h.dir.SaveLayout()); err != nil {
@@ -122,10 +123,10 @@ func (h *Host) SetAside(attempt uint64) error {
 	})
 }
 
-// Abandon leaves the host without a data directory, so that it can be cloned with the old version, from. A directory of
-// any other major version is kept permanently, as by datadir.Dir.Retire, because it may have writes that exist nowhere
-// else (S7). The directory of the old version is removed if it has been moved away. Abandon returns datadir.ErrRunning
-// if a server is running.
+// Abandon leaves the host without a data directory, so that it can be cloned with the old major version, which is the
+// argument from. A directory of any other major version is kept permanently, as by datadir.Dir.Retire, because it may
+// have writes that exist nowhere else (S7). The directory of the old version is removed if it has been moved away.
+// Abandon returns datadir.ErrRunning if a server is running.
 func (h *Host) Abandon(ctx context.Context, from int, reason string) error {
 	if version := datadir.VersionOf(h.dir.User, h.dir.Path); version != 0 && version != from {
 		if err := h.dir.Change(h.dir.SaveLayout); err != nil {
@@ -139,9 +140,9 @@ func (h *Host) Abandon(ctx context.Context, from int, reason string) error {
 	return h.CleanUp()
 }
 
-// CleanUp removes the old data directory, with its WAL and its files in tablespaces, and the bundle. It does nothing if
-// there is no upgrade. It returns an error if the conversion is incomplete, or no server has run on the converted
-// directory yet. The server of the new version may be running.
+// CleanUp removes the bundle and the old data directory, including that directory's WAL and its files in tablespaces.
+// It does nothing if there is no upgrade. It returns an error if the conversion is incomplete, or if no server has run
+// on the converted directory yet. The server of the new version may be running.
 func (h *Host) CleanUp() error {
 	return h.dir.Change(func() error {
 		r, err := h.read()

@@ -91,7 +91,7 @@ func (h *Host) serverOptions(major int, settings map[string]string) (map[string]
 	return options, h.dir.User.Do(func() error {
 		return errors.Join(
 			os.WriteFile(config, []byte(pg.RenderConf("written by ramd for a major upgrade", settings)), 0o600),
-			// Any user who can reach the socket can also read the data files.
+			// trust is safe, because any user who can reach the socket can also read the data files.
 			os.WriteFile(options["hba_file"], []byte("local all all trust\n"), 0o600),
 			os.WriteFile(options["ident_file"], nil, 0o600),
 		)
@@ -113,12 +113,12 @@ const (
 	shutdownTimeout = time.Minute
 )
 
-// lock terminates all processes that remain from an earlier call, and returns a lock for new processes to inherit. The
-// caller must close it.
+// lock terminates all processes that remain from an earlier call, and returns a locked file for new processes to
+// inherit. The caller must close the file.
 //
-// The servers that pg_upgrade starts can outlive both pg_upgrade and ramd, and so can a pg_ctl that is about to start
-// one. They all inherit the lock, so acquiring it proves that none is left. The servers are shut down cleanly if
-// possible, because crash recovery would empty the unlogged tables of the old data directory.
+// The servers that pg_upgrade starts can outlive both pg_upgrade and ramd, and so can a pg_ctl that is about to start a
+// server. All these processes inherit the lock, so acquiring it proves that none is left. The servers are shut down
+// cleanly if possible, because crash recovery would empty the unlogged tables of the old data directory.
 func (h *Host) lock(ctx context.Context) (*os.File, error) {
 	if err := h.makeWorkDir(); err != nil {
 		return nil, err
@@ -149,7 +149,7 @@ func (h *Host) lock(ctx context.Context) (*os.File, error) {
 		file.Close()
 		return nil, err
 	}
-	// PostgreSQL would mistake any process with the ID in a stale lock file for a server.
+	// Remove the stale lock file, because PostgreSQL would mistake any process with the ID in that file for a server.
 	_ = h.dir.User.Remove(filepath.Join(h.socketDir, ".s.PGSQL."+strconv.Itoa(h.port)+".lock"))
 	return file, nil
 }

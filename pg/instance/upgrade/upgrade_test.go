@@ -97,7 +97,7 @@ func (cl *cluster) rehearse(t *testing.T) {
 	h, before := upgrade.New(cl.a.Data), files(t, cl.a)
 	for _, n := range []*pgtest.Node{cl.a, cl.b} {
 		if found := upgrade.New(n.Data).Check(t.Context(), cl.to, n.Sessions.ConnectTo); len(found.Problems)+len(found.Warnings) > 0 {
-			t.Errorf("%s: %+v", n.Config.Name, found)
+			t.Errorf("Check on %s returned %+v, want no findings", n.Config.Name, found)
 		}
 	}
 	// The copy must replay changes to tables whose data it lacks.
@@ -118,7 +118,7 @@ func (cl *cluster) rehearse(t *testing.T) {
 	defer func() { cl.a.OnStep = nil }()
 	r, err := h.Rehearse(t.Context(), cl.to, connect, func(string) {})
 	if err != nil || r.Pause == 0 {
-		t.Fatalf("%+v: %v", r, err)
+		t.Fatalf("Rehearse returned %+v, %v; want an estimate of the pause", r, err)
 	}
 	wantText(t, r.Warnings, "the defaults of these parameters change")
 	wantFiles(t, cl.a, before...)
@@ -206,11 +206,11 @@ func (cl *cluster) convert(t *testing.T) {
 		t.Error("a server of pg_upgrade has archived WAL")
 	}
 	if got := wantProgress(t, cl.a, state.UpgradeConverted); got.Started || got.Checkpoint != checkpoint {
-		t.Errorf("state: %+v", got)
+		t.Errorf("the state is %+v, want not started, with the shutdown checkpoint", got)
 	}
 	control, err := onVersion(t, cl.a, cl.to).Data.ReadControl(t.Context())
 	if err != nil || control.ChecksumVersion == 0 || control.SegmentSize != 4*pg.MB || control.Settings["wal_level"] != "logical" {
-		t.Errorf("control file: %+v: %v", control, err)
+		t.Errorf("the control file is %+v, %v; want checksums, 4MB segments and wal_level = logical", control, err)
 	}
 	var whole []byte
 	if cl.bundle, whole = saveBundle(t, cl.a); !bytes.Equal(streamed, whole) {
@@ -326,7 +326,7 @@ func (cl *cluster) start(t *testing.T) {
 		wantSQL(t, n, digest, cl.digest)
 		exec(t, n, "SELECT public.bt_index_check('public.near_pkey', true)::text")
 		if wal := datadir.LinkedWAL(n.SystemUser(), n.DataDir()); filepath.Dir(wal) != n.Dir {
-			t.Errorf("the WAL of %s is in %q", n.Config.Name, wal)
+			t.Errorf("the WAL of %s is in %q, want it outside the data directory", n.Config.Name, wal)
 		}
 	}
 	wantSQL(t, cl.a, "SELECT max(i) || '/' || count(*) FROM public.scratch", "2/2")
@@ -378,7 +378,7 @@ func (cl *cluster) abandon(t *testing.T) {
 	wantProgress(t, cl.a, "")
 	kept, err := cl.a.Data.Kept()
 	if err != nil || len(kept) != 1 || pgtest.Inspect(t, cl.a).State != pg.DirAbsent {
-		t.Fatalf("kept %+v: %v", kept, err)
+		t.Fatalf("Kept returned %+v, %v; want one entry, and no data directory", kept, err)
 	}
 	wantFiles(t, cl.a, filepath.Base(kept[0].Path), "wal.ram-a-1")
 	must(t, os.Rename(kept[0].Path, cl.a.DataDir()))
@@ -419,7 +419,7 @@ func TestUpgradeOnIPv6Host(t *testing.T) {
 	exec(t, n.MustStart(t), "CREATE TABLE public.t AS SELECT 1")
 	h := upgrade.New(n.Data)
 	if found := h.Check(t.Context(), to, n.Sessions.ConnectTo); len(found.Problems) > 0 {
-		t.Errorf("problems: %q", found.Problems)
+		t.Errorf("got problems %q, want none", found.Problems)
 	}
 	stop(t, n)
 	must(t, h.Convert(t.Context(), to))

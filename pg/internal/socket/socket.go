@@ -15,9 +15,9 @@ import (
 // ErrInUse means that another process is listening on the path.
 var ErrInUse = errors.New("another process is listening")
 
-// Listen opens a socket that only the given user and root may use. The zero User is the user of this process. It
-// replaces the stale socket of a dead process, and returns ErrInUse if a process accepts connections on it. Closing the
-// listener removes the path.
+// Listen opens a socket that only the given user and root may use. The zero User is the user of this process. Listen
+// replaces the stale socket of a dead process, and returns ErrInUse if a process accepts connections at path. Closing
+// the listener removes the path.
 func Listen(path string, as sysuser.User) (*net.UnixListener, error) {
 	listener, err := listen(path, as)
 	if !errors.Is(err, syscall.EADDRINUSE) {

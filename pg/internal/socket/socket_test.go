@@ -21,7 +21,7 @@ func TestListen(t *testing.T) {
 		t.Errorf("the socket is %v (%v), want mode 0600", info.Mode(), err)
 	}
 	if _, err := socket.Listen(path, sysuser.User{}); !errors.Is(err, socket.ErrInUse) || !strings.Contains(err.Error(), path) {
-		t.Errorf("a second listener got %v", err)
+		t.Errorf("a second listener got %v, want ErrInUse with the path", err)
 	}
 	first.SetUnlinkOnClose(false) // as if its process had been killed
 	first.Close()
@@ -41,9 +41,9 @@ func TestListenKeepsNonSocketFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := socket.Listen(path, sysuser.User{}); err == nil || !strings.Contains(err.Error(), "not a socket") {
-		t.Errorf("unexpected error %v", err)
+		t.Errorf("got %v, want an error for a file that is not a socket", err)
 	}
 	if text, err := os.ReadFile(path); string(text) != "mine" {
-		t.Errorf("the file is %q (%v)", text, err)
+		t.Errorf("the file contains %q (%v), want it unchanged", text, err)
 	}
 }

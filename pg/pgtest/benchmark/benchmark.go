@@ -138,9 +138,9 @@ func IntFromEnv(variable string, defaultValue int) int {
 	return defaultValue
 }
 
-// TempDir returns a new directory that PostgreSQL's user owns, and deletes it after the benchmark. It is in
-// RAM_BENCH_DIR, or in the default directory for temporary files. That should be on disk, because the disk is part of
-// the measurement.
+// TempDir returns a new directory that PostgreSQL's user owns, and deletes it after the benchmark. The directory is in
+// RAM_BENCH_DIR, or in the default directory for temporary files. That location should be on disk, because the disk is
+// part of the measurement.
 func TempDir(b *testing.B) string {
 	b.Helper()
 	dir, err := os.MkdirTemp(os.Getenv("RAM_BENCH_DIR"), "rambench")

@@ -124,8 +124,8 @@ func (s *Server) SystemID(b *testing.B) string {
 	return strings.TrimSpace(id)
 }
 
-// hasWalsender reports whether the server has a walsender, or a process that has exited but whose CPU time is not yet
-// counted. Such a process has no title.
+// hasWalsender reports whether the server has a walsender, or an exited child whose CPU time is not yet counted. An
+// exited child has no process title.
 func (s *Server) hasWalsender() bool {
 	children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", s.pid))
 	return slices.ContainsFunc(strings.Fields(string(children)), func(pid string) bool {

@@ -50,8 +50,8 @@ func (p PgBackRest) Prepare(b *testing.B, dir string) {
 	MustRun(b, p.Command(b, dir, "stanza-create", "--no-online"))
 }
 
-// Backup returns the command for a full backup with two processes. The backup includes no WAL, because pgBackRest
-// leaves that to the archive, and there is none here.
+// Backup returns the command for a full backup with two processes. The backup includes no WAL: pgBackRest relies on the
+// WAL archive, and the benchmark has no archive.
 func (p PgBackRest) Backup(b *testing.B, dir string, args ...string) *exec.Cmd {
 	b.Helper()
 	return p.Command(b, dir, "backup", append(args, "--pg1-socket-path="+p.SocketDir, "--pg1-user=postgres",
