@@ -1,6 +1,7 @@
 package testscripts
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -369,6 +370,14 @@ func restoreInPlace(t *testing.T, dir, url string, h history) {
 		backedUp(alone, repositoryAt(url)+"bootstrap {\n  restore {\n    repository = \"main\"\n  }\n}\n"))
 	checkContents(t, c, h.last)
 	c.CtlFails([]string{"belongs to another cluster", "ramctrl backup claim"}, "backup", "create")
+	c.Part("the claim is rejected if the owner has a later timeline", func(t *testing.T) {
+		later := filepath.Join(dir, "wal", "000000FF", "000000FF00000000", "000000FF0000000000000020.zst")
+		if err := errors.Join(os.MkdirAll(filepath.Dir(later), 0o755), os.WriteFile(later, nil, 0o644)); err != nil {
+			t.Fatal(err)
+		}
+		defer os.RemoveAll(filepath.Join(dir, "wal", "000000FF"))
+		c.CtlFails([]string{"cannot be claimed", "000000FF0000000000000020"}, "backup", "claim", "--auto-approve")
+	})
 	c.CtlOK("backup", "claim", "--auto-approve")
 	archiveWAL(c)
 	second := backUp(c)

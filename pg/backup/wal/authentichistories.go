@@ -90,17 +90,22 @@ func localHistories(as sysuser.User, dir string) []pg.TimelineHistory {
 		if err != nil || name.Kind != pg.TimelineHistoryFile {
 			continue
 		}
-		f, err := as.OpenRegular(filepath.Join(dir, file.Name()))
-		if err != nil {
-			continue
-		}
-		text, err := historyText(file.Name(), f)
-		if err != nil {
-			continue
-		}
-		if h, err := pg.ParseTimelineHistory(name.Timeline, text); err == nil {
+		if h, err := localHistory(as, dir, name.Timeline); err == nil {
 			list = append(list, h)
 		}
 	}
 	return list
+}
+
+// localHistory reads the history file of timeline t in a pg_wal directory.
+func localHistory(as sysuser.User, dir string, t pg.Timeline) (pg.TimelineHistory, error) {
+	f, err := as.OpenRegular(filepath.Join(dir, t.HistoryFileName()))
+	if err != nil {
+		return pg.TimelineHistory{}, err
+	}
+	text, err := historyText(t.HistoryFileName(), f)
+	if err != nil {
+		return pg.TimelineHistory{}, err
+	}
+	return pg.ParseTimelineHistory(t, text)
 }

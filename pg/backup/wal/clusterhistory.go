@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -50,12 +51,7 @@ func ReadClusterHistory(ctx context.Context, r *backup.Repository, t pg.Timeline
 	if err != nil {
 		return ClusterHistory{}, fmt.Errorf("timelines of the repository: %w", err)
 	}
-	latest := t
-	if t == 0 {
-		for t := range known.known {
-			latest = max(latest, t)
-		}
-	}
+	latest := cmp.Or(t, known.latest())
 	if err := known.check(latest, t == 0); err != nil {
 		return ClusterHistory{}, fmt.Errorf("timelines of the repository: %w", err)
 	}

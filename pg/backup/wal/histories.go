@@ -29,6 +29,14 @@ func (h histories) of(t pg.Timeline) pg.TimelineHistory {
 	return pg.TimelineHistory{Timeline: t}
 }
 
+// latest returns the highest timeline that has a readable history, or zero.
+func (h histories) latest() (latest pg.Timeline) {
+	for t := range h.known {
+		latest = max(latest, t)
+	}
+	return latest
+}
+
 // check returns an error if the history file of timeline t exists but is unreadable. If newer is set, it also checks
 // later timelines, which may descend from t.
 func (h histories) check(t pg.Timeline, newer bool) error {

@@ -66,7 +66,7 @@ func checkExisting(ctx context.Context, r *cachedRepository, name pg.WALFile, fi
 	if !authentic {
 		return errNotAuthentic
 	}
-	err = compare(ctx, r, object, f)
+	err = compare(ctx, r.Repository, object, f)
 	switch {
 	case !errors.Is(err, ErrContentMismatch):
 		return err
@@ -168,7 +168,7 @@ func (a *Archiver) create(ctx context.Context, r *cachedRepository, object strin
 }
 
 // compare returns ErrContentMismatch if the content of an object differs from that of f.
-func compare(ctx context.Context, r *cachedRepository, object string, f io.ReaderAt) error {
+func compare(ctx context.Context, r *backup.Repository, object string, f io.ReaderAt) error {
 	stored, err := r.Read(ctx, object)
 	if err != nil {
 		return err

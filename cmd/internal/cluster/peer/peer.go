@@ -31,6 +31,7 @@ const (
 	PathCheckHost    = "/internal/v1/check-host"    // spec.Cluster; returns state.HostCheck
 	PathPrimaryOnly  = "/internal/v1/primary-only"  // returns pg.PrimaryOnly
 	PathCheckRestore = "/internal/v1/check-restore" // state.Assignment; returns why the backup cannot be restored
+	PathCheckClaim   = "/internal/v1/check-claim"   // a repository name; returns why it must not be claimed
 	PathCheckUpgrade = "/internal/v1/check-upgrade" // starts the check for a major upgrade
 	PathHoldClients  = "/internal/v1/hold-clients"  // true to hold the pooler's clients, false to resume them
 	PathCheckpoint   = "/internal/v1/checkpoint"    // returns after a checkpoint on the node's server

@@ -20,6 +20,7 @@ func (a app) claimCommand() *cobra.Command {
 cluster that was bootstrapped from a backup can claim the repository once the
 original cluster is permanently gone. The previous owner then loses write
 access: if it is still running, its WAL archiving fails and its disk fills up.
+The claim is rejected if this cluster's WAL conflicts with the archive.
 
 ramd treats a repository that has been emptied as an unmounted file system. If
 you emptied it intentionally, run this command to use it again.`,

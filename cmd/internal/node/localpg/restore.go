@@ -54,11 +54,12 @@ func (pr *provisioner) restore(
 		return err
 	}
 	attempt := restoreAttempt{serial: a.Serial, backup: entry.ID, walEnd: window.To}
-	if pr.lastFailedRestore.restoreAttempt == attempt && time.Since(pr.lastFailedRestore.at) < retryRestoreAfter {
-		pr.log.Info().
-			Msg("did not repeat the restore: it cannot reach its target, because the repository has no more WAL than " +
-				"at the last attempt")
-		return pr.lastFailedRestore.err
+	if err := pr.recentFailure(attempt); err != nil {
+		return err
+	}
+	minTimeline, err := lowestNewTimeline(ctx, repository, a)
+	if err != nil {
+		return err
 	}
 	source, err := pr.newRecoverySource(ctx, pr.server, restoreService, a.Restore.Repository, repository.SystemID(),
 		neededSegments(ctx, repository, entry, window, target))
@@ -72,7 +73,7 @@ func (pr *provisioner) restore(
 		Files: pr.initialConfig(inst, a), Retain: retain, Diverged: diverged,
 		Fetch: pr.fetchBackup(inst, repository, entry, tablespacesFor(inst, a.Generation), pr.basis(inst, a), progress),
 		RecoveryOptions: recovery.RecoveryOptions{
-			Target: target, RestoreCommand: source.restoreCommand, MinTimeline: a.Timeline, BackupEnded: entry.Finished,
+			Target: target, RestoreCommand: source.restoreCommand, MinTimeline: minTimeline, BackupEnded: entry.Finished,
 			AtLeast: minRecoveredLSN(target, entry, window),
 			Progress: func(p recovery.RecoveryProgress) {
 				pr.log.Debug().Str("phase", p.Phase).Stringer("lsn", p.LSN).Msg("restoring PostgreSQL from a backup")
@@ -89,6 +90,26 @@ func (pr *provisioner) restore(
 	pr.log.Info().Str("backup", entry.ID).Stringer("lsn", recovered.LSN).Uint32("timeline", uint32(recovered.Timeline)).
 		Time("last_commit", recovered.Time).Msg("restored PostgreSQL from a backup")
 	return nil
+}
+
+// recentFailure returns the error of the last restore if attempt would only repeat it, and otherwise nil.
+func (pr *provisioner) recentFailure(attempt restoreAttempt) error {
+	if pr.lastFailedRestore.restoreAttempt != attempt || time.Since(pr.lastFailedRestore.at) >= retryRestoreAfter {
+		return nil
+	}
+	pr.log.Info().
+		Msg("did not repeat the restore: it cannot reach its target, because the repository has no more WAL than " +
+			"at the last attempt")
+	return pr.lastFailedRestore.err
+}
+
+// lowestNewTimeline returns the lowest timeline that a restore may create. A new cluster may later claim the repository,
+// so it must not reuse the repository's timelines.
+func lowestNewTimeline(ctx context.Context, repository *backup.Repository, a state.Assignment) (pg.Timeline, error) {
+	if a.SystemID != 0 {
+		return a.Timeline, nil
+	}
+	return wal.NextTimeline(ctx, repository)
 }
 
 // openSource opens the system of a repository from which an assignment is restored. For a node of an existing cluster,

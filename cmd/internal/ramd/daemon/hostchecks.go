@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/node/pooler"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -170,4 +172,27 @@ func (m *membership) tryStart(ctx context.Context, a state.Assignment) (blocker 
 		return "", nil
 	}
 	return m.host.TryStart(ctx, a), nil
+}
+
+// checkClaimTimeout limits the comparison of a primary with a repository, which lists the whole archive.
+const checkClaimTimeout = time.Minute
+
+// checkClaimOn runs checkClaim on a node.
+func (m *membership) checkClaimOn(ctx context.Context, node, repository string) (blocker string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, checkClaimTimeout)
+	defer cancel()
+	return callNode(ctx, m, node, peer.PathCheckClaim, m.checkClaim, repository)
+}
+
+// checkClaim handles PathCheckClaim.
+func (m *membership) checkClaim(ctx context.Context, repository string) (blocker string, err error) {
+	if m.host == nil {
+		return "", errors.New("a witness has no WAL")
+	}
+	// A single observation can fail on a busy host.
+	server := m.agent.CurrentReport().Server
+	for i := 0; i < 100 && server.State != pg.ServerRunning && clock.Sleep(ctx, 100*time.Millisecond); i++ {
+		server = m.agent.CurrentReport().Server
+	}
+	return m.host.Checker.CheckClaim(ctx, repository, server)
 }

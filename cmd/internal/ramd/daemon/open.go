@@ -123,7 +123,7 @@ func (m *membership) openOperator(ctx context.Context, host hostfile.Host) {
 		StartSpec: m.start.Spec, StartSource: m.start.loaded.Text(), Notifier: m.notifier,
 		Raft: m.raftStatus, LastReport: m.agent.CurrentReport, Push: m.pusher(ctx), PushPause: m.pushPause,
 		TryStart: m.tryStartOn, CheckHosts: m.checkHosts, CheckUpgrade: m.checkUpgradeOn, FetchPrimaryOnly: m.fetchPrimaryOnly,
-		RemoveKept: m.removeKeptOn, CheckRestore: m.checkRestoreOn, Dumps: dumps{m},
+		RemoveKept: m.removeKeptOn, CheckRestore: m.checkRestoreOn, CheckClaim: m.checkClaimOn, Dumps: dumps{m},
 	}
 }
 
@@ -244,6 +244,7 @@ func (m *membership) newPeerServer() *peer.Server {
 	s.Handle(peer.PathCheckHost, peer.Members, peer.Decoded(m.checkHost))
 	s.Handle(peer.PathPrimaryOnly, peer.Members, peer.Decoded(m.primaryOnly))
 	s.Handle(peer.PathCheckUpgrade, peer.Members, peer.Decoded(m.checkUpgrade))
+	s.Handle(peer.PathCheckClaim, peer.Members, peer.Decoded(m.checkClaim))
 	s.Handle(peer.PathCheckRestore, peer.Members, peer.Decoded(m.checkRestore))
 	s.Handle(peer.PathHoldClients, peer.Members, peer.Decoded(m.holdClients))
 	s.Handle(peer.PathTransactions, peer.Members, peer.Decoded(m.transactionStarts))

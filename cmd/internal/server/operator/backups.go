@@ -212,8 +212,30 @@ func (b *Backend) ClaimRepository(ctx context.Context, r api.ClaimRepositoryRequ
 		return resp, api.Conflictf(state.CodeWrongCluster, "repository %s belongs to another PostgreSQL cluster "+
 			"(none of its backups has system identifier %s): give this cluster a separate repository URL", repository.name, self.SystemID)
 	}
-	if r.DryRun || resp.Own {
+	if resp.Own {
 		return resp, nil
 	}
+	if err := b.checkClaim(ctx, repository.name); err != nil || r.DryRun {
+		return resp, err
+	}
 	return resp, repository.TransferOwnership(ctx, self)
+}
+
+// checkClaim returns an error unless this cluster's WAL can continue the archive in another cluster's repository.
+func (b *Backend) checkClaim(ctx context.Context, repository string) error {
+	primary := b.Store.Record().Primary
+	if primary == "" {
+		return api.Conflictf(state.CodeNoPrimary, "repository %s cannot be claimed without a primary, whose WAL must be "+
+			"compared with the archive: retry when the cluster has one", repository)
+	}
+	blocker, err := b.CheckClaim(ctx, primary, repository)
+	if err != nil {
+		return api.Errorf(http.StatusServiceUnavailable, "node %s cannot compare its WAL with repository %s: %s",
+			primary, repository, err)
+	}
+	if blocker != "" {
+		return api.Conflictf(state.CodeWrongCluster, "repository %s cannot be claimed: %s; give this cluster a separate "+
+			"repository URL", repository, blocker)
+	}
+	return nil
 }

@@ -72,6 +72,9 @@ type Backend struct {
 	// CheckRestore returns the reason why the node of an assignment could not restore the assigned backup. It returns
 	// "" if there is none or the node cannot check.
 	CheckRestore func(ctx context.Context, a state.Assignment) (blocker string)
+	// CheckClaim returns the reason why the history of the primary conflicts with a repository, or "". It returns an
+	// error if the primary cannot compare them.
+	CheckClaim func(ctx context.Context, primary, repository string) (blocker string, err error)
 	// PushPause sends the pause state to all agents and waits for their acknowledgement.
 	PushPause func(ctx context.Context)
 	// RemoveKept makes a member delete retained files. done is false if the deletion is still in progress.

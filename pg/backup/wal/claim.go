@@ -1,0 +1,148 @@
+package wal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/sysuser"
+)
+
+// ErrDiverged indicates that a repository contains WAL or backups that conflict with a server's history.
+var ErrDiverged = errors.New("the histories have diverged")
+
+// Claimant is the running primary of a cluster that is about to claim another cluster's repository.
+type Claimant struct {
+	// Dir is the path of the server's pg_wal, which is read as User.
+	Dir  string
+	User sysuser.User
+	// Timeline and LSN are the end of the server's WAL.
+	Timeline pg.Timeline
+	LSN      pg.LSN
+}
+
+// CheckClaim returns ErrDiverged unless the claimant can continue the archive: the repository must have nothing after
+// the end of the claimant's WAL, and the timelines that both have must be the same. Otherwise two histories would share
+// WAL file names, or a restore would follow the previous owner's timeline instead of the claimant's. Any other error
+// means that the repository or pg_wal could not be read.
+func CheckClaim(ctx context.Context, r *backup.Repository, c Claimant) error {
+	own, err := c.history()
+	if err != nil {
+		return err
+	}
+	entries, err := r.Backups(ctx)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if e.CheckUsable() == nil && (e.Timeline > c.Timeline || e.Timeline == c.Timeline && e.StopLSN > c.LSN) {
+			return c.behind("backup " + e.ID)
+		}
+	}
+	known, err := readHistories(ctx, r)
+	if err != nil {
+		return err
+	}
+	for t, stored := range known.known {
+		if own.Contains(t, 0) && !isConsistent(stored, []pg.TimelineHistory{own}) {
+			return fmt.Errorf("%w: both clusters have created a timeline %d", ErrDiverged, t)
+		}
+	}
+	return c.checkFiles(ctx, r, own)
+}
+
+func (c Claimant) history() (pg.TimelineHistory, error) {
+	if c.Timeline == 1 {
+		return pg.TimelineHistory{Timeline: 1}, nil
+	}
+	return localHistory(c.User, c.Dir, c.Timeline)
+}
+
+func (c Claimant) behind(object string) error {
+	return fmt.Errorf("%w: the repository has %s, but this cluster's WAL ends before it, at %s on timeline %d",
+		ErrDiverged, object, c.LSN, c.Timeline)
+}
+
+// checkFiles compares the archived files with pg_wal. Equal history files do not prove equal timelines, because two
+// clusters that were restored to the same point have the same switchpoint. WAL records form a chain, so it is enough to
+// compare the last segment of each timeline that both have.
+func (c Claimant) checkFiles(ctx context.Context, r *backup.Repository, own pg.TimelineHistory) error {
+	size, err := c.segmentSize()
+	if err != nil {
+		return err
+	}
+	objects, err := r.List(ctx, "wal/")
+	if err != nil {
+		return err
+	}
+	compared := map[pg.Timeline]bool{}
+	for _, o := range slices.Backward(objects) {
+		file := path.Base(o.Name)
+		switch f, err := pg.ParseWALFile(file); {
+		case err != nil:
+		case f.Timeline > c.Timeline, f.Timeline == c.Timeline && f.Kind == pg.WALSegment && f.StartLSN(size) >= c.LSN:
+			return c.behind("WAL file " + file)
+		case f.Kind == pg.WALSegment && !compared[f.Timeline] && own.SegmentTimeline(f.Number(size), size) == f.Timeline:
+			if compared[f.Timeline], err = c.compareSegment(ctx, r, o.Name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// segmentSize returns the size in bytes of the segments in pg_wal.
+func (c Claimant) segmentSize() (int64, error) {
+	files, err := c.User.ReadDir(c.Dir)
+	if err != nil {
+		return 0, err
+	}
+	for _, file := range files {
+		if f, err := pg.ParseWALFile(file.Name()); err == nil && f.Kind == pg.WALSegment {
+			if info, err := c.User.Lstat(filepath.Join(c.Dir, file.Name())); err == nil && pg.ValidSegmentSize(info.Size()) {
+				return info.Size(), nil
+			}
+		}
+	}
+	return 0, fmt.Errorf("%s has no WAL segment", c.Dir)
+}
+
+// compareSegment returns ErrDiverged if an archived segment differs from the one in pg_wal. compared is false if pg_wal
+// lacks the segment, or the object is damaged.
+func (c Claimant) compareSegment(ctx context.Context, r *backup.Repository, object string) (compared bool, err error) {
+	f, err := c.User.OpenRegular(filepath.Join(c.Dir, path.Base(object)))
+	if err == nil {
+		defer f.Close()
+		err = compare(ctx, r, object, f)
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && f == nil, isDamage(err):
+		return false, nil
+	case errors.Is(err, ErrContentMismatch):
+		return true, fmt.Errorf("%w: both clusters have written a WAL segment %s", ErrDiverged, path.Base(object))
+	}
+	return err == nil, err
+}
+
+// NextTimeline returns a timeline that is later than those of all history files and usable backups in a repository. It
+// returns an error if the repository is unavailable.
+func NextTimeline(ctx context.Context, r *backup.Repository) (pg.Timeline, error) {
+	known, err := readHistories(ctx, r)
+	if err != nil {
+		return 0, err
+	}
+	entries, err := r.Backups(ctx)
+	last := known.latest()
+	for _, e := range entries {
+		if e.CheckUsable() == nil {
+			last = max(last, e.Timeline)
+		}
+	}
+	return last + 1, err
+}
