@@ -154,7 +154,7 @@ func (r *recovery) close() {
 }
 
 // checkRecoverable rejects a directory that is not ramd's, before anything is written to it. It also rejects any user
-// but the directory's owner, because ramd could not read the new files.
+// but the directory's owner, because ramd could not read the files that another user creates.
 func checkRecoverable(dir string) error {
 	info, err := os.Stat(filepath.Join(dir, "raft"))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -60,8 +60,9 @@ func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at 
 	return state.Transition(&from, state.Command{At: at, By: by, BeginFailover: begin})
 }
 
-// beginsFailover reports whether the new group begins with a failover. None is needed if this node is the last known
-// primary, and none is allowed while the cluster is paused, during a release, or while an operation forbids it.
+// beginsFailover reports whether the new group begins with a failover. A failover is not needed if this node is the
+// last known primary. It is not allowed while the cluster is paused, during a release, or while an operation forbids
+// it.
 func beginsFailover(rec *state.Record, self string) bool {
 	allowed := rec.Pause == nil && !rec.Releasing() && rec.FailoverBlocker() == nil
 	return rec.SystemID != 0 && allowed && rec.Primary != self && (rec.Primary != "" || rec.Failover != nil)

@@ -308,7 +308,7 @@ func TestRecoveryShowsThePossibleLoss(t *testing.T) {
 	}
 }
 
-func TestRecoveryNamesTheRepositoryThatBelongsToTheLostCluster(t *testing.T) {
+func TestRecoveryAdvisesBackupClaim(t *testing.T) {
 	r := openTest(t, dirWithoutQuorum(t))
 	for _, repositories := range [][]spec.Repository{nil, {{Name: "main"}}} {
 		r.record = oldRecord()

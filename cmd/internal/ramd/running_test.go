@@ -38,7 +38,7 @@ func dataDirOf(t *testing.T, pid int) string {
 	return dir
 }
 
-func TestStopDoesNotSignalAnotherProcessWithThePIDOfAKilledRamd(t *testing.T) {
+func TestStopIgnoresReusedPID(t *testing.T) {
 	other := exec.Command("sleep", "60")
 	if err := other.Start(); err != nil {
 		t.Fatal(err)
@@ -66,11 +66,11 @@ func TestRunningRamdIsFoundByItsLock(t *testing.T) {
 	defer lock.Close()
 	l := localRamd{Options: daemon.Options{DataDir: filepath.Join(dir, ".")}}
 	if _, r, err := l.find(); err != nil || r.PID != os.Getpid() {
-		t.Errorf("%+v, %v", r, err)
+		t.Errorf("find = %+v, %v; want this process", r, err)
 	}
 }
 
-func TestOnlyRamdInTheDefaultDirectoryNeedsNoFlags(t *testing.T) {
+func TestRunningInListsRunningRamds(t *testing.T) {
 	parent := t.TempDir()
 	create := func(node string) string {
 		dir := filepath.Join(parent, "demo", node)

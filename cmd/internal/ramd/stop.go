@@ -75,7 +75,7 @@ func (l *localRamd) stop(ctx context.Context, pid int, f stopFlags) (postgres st
 		return postgres, err
 	}
 	if unit := serviceOf(ctx, pid); unit != "" {
-		// Otherwise systemd would restart it after the abnormal exit.
+		// Otherwise systemd would restart ramd after the abnormal exit.
 		if out, err := exec.CommandContext(ctx, "systemctl", "stop", "--no-block", unit).CombinedOutput(); err != nil {
 			return "", fmt.Errorf("systemctl stop %s: %w: %s", unit, err, strings.TrimSpace(string(out)))
 		}
@@ -136,6 +136,6 @@ func isRunning(pid int) bool {
 	return err != nil || !isZombie(stat)
 }
 
-// isZombie reports whether a process has exited. The state alone is not enough: it describes the main thread, which is
-// also a zombie while another thread calls exec, as in reexec.
+// isZombie reports whether a process has exited. The state alone is not enough, because it describes only the main
+// thread. That thread is also a zombie while another thread calls exec, as in reexec.
 func isZombie(stat procfs.ProcStat) bool { return stat.State == "Z" && stat.NumThreads == 1 }

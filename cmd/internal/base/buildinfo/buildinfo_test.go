@@ -26,7 +26,7 @@ func TestDevBuildsIncludeTheCommit(t *testing.T) {
 		{"v1.2.0", "0123456789ab", "v1.2.0"}, {"dev", "0123456789ab", "dev-0123456789ab"}, {"dev", "", "dev"},
 	} {
 		if got := short(c.version, c.commit); got != c.want {
-			t.Errorf("%+v: %q", c, got)
+			t.Errorf("%+v: got %q", c, got)
 		}
 	}
 }

@@ -21,7 +21,7 @@ func open(t *testing.T, path string) *clusterkey.File {
 	return f
 }
 
-func TestAKeyIsReplacedWhileRamdRuns(t *testing.T) {
+func TestFileReloadsRotatedKeys(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "orders.key")
 	if err := clusterkey.Create(path); err != nil {
 		t.Fatal(err)
@@ -32,7 +32,7 @@ func TestAKeyIsReplacedWhileRamdRuns(t *testing.T) {
 	f := open(t, path)
 	first, passwordKey := f.Keys(), f.PasswordKey()
 	if len(first) != 1 || len(first[0]) != 64 {
-		t.Fatalf("%d keys", len(first))
+		t.Fatalf("got %d keys, want one key of 64 digits", len(first))
 	}
 	for range 2 {
 		if err := clusterkey.Rotate(path); err != nil {
@@ -63,7 +63,7 @@ func TestAKeyIsReplacedWhileRamdRuns(t *testing.T) {
 		t.Error("an invalid file discarded the previous keys")
 	}
 	if err := f.Problem(); err == nil || !strings.Contains(err.Error(), "is not a cluster key") {
-		t.Errorf("%v", err)
+		t.Errorf("Problem() = %v, want an error about an invalid key file", err)
 	}
 }
 

@@ -52,8 +52,8 @@ func isOwnLink(path string) bool {
 	return ok && (link.Uid == 0 || int(link.Uid) == os.Geteuid())
 }
 
-// Write writes one line. Of consecutive errors it returns only the first, because zerolog prints each error to standard
-// error, which already received the line.
+// Write writes one line. If several writes in a row fail, it returns only the first error: zerolog prints each error to
+// standard error, and the line itself has already been written there.
 func (f *file) Write(line []byte) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

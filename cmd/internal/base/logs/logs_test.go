@@ -46,10 +46,10 @@ func TestLinesHaveTimestampLevelComponentAndMessage(t *testing.T) {
 			Term                            int
 		}
 		if err := json.Unmarshal([]byte(got[0]), &line); err != nil || len(got) != 1 {
-			t.Fatalf("%v: %q", err, got)
+			t.Fatalf("want one line of JSON, got error %v and lines %q", err, got)
 		}
 		if line.Level != "warn" || line.Component != "raft" || line.Node != "a" || line.Message != "no leader" || line.Term != 7 || time.Since(line.Timestamp) > time.Hour {
-			t.Errorf("%+v", line)
+			t.Errorf("got %+v, want a recent warning of raft on node a with term 7", line)
 		}
 	}
 }
@@ -60,7 +60,7 @@ func TestTextBeginsWithTheTime(t *testing.T) {
 	daemon.Info().Msg("ramd starts")
 	got := written()[0]
 	if _, err := time.Parse("2006-01-02 15:04:05.000", got[:min(len(got), 23)]); err != nil || !strings.HasSuffix(got, " INF ramd starts component=daemon") {
-		t.Errorf("%v: %q", err, got)
+		t.Errorf("want a time followed by the message, got error %v and line %q", err, got)
 	}
 }
 
@@ -116,14 +116,14 @@ func TestLogFileIsReopened(t *testing.T) {
 	}
 	daemon.Info().Msg("third")
 	if old, now := lines(t, file+".1"), lines(t, file); len(old) != 2 || len(now) != 1 || !strings.Contains(now[0], "third") {
-		t.Errorf("%q, then %q", old, now)
+		t.Errorf("the renamed file has %q and the new file has %q, want two lines and one line", old, now)
 	}
 	// Logging continues if the directory is deleted.
 	if err := os.RemoveAll(filepath.Dir(file)); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.Reopen(); err == nil || !strings.Contains(err.Error(), "--log-file") {
-		t.Errorf("%v", err)
+		t.Errorf("Reopen() = %v, want an error that names --log-file", err)
 	}
 	daemon.Info().Msg("fourth")
 }

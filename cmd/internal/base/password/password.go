@@ -50,8 +50,8 @@ func Parse(text []byte) (string, error) {
 	return line, nil
 }
 
-// isMapped reports whether SASLprep may remove or replace a character. libpq applies SASLprep and other drivers apply its
-// successor, so no verifier matches for all clients if the two differ.
+// isMapped reports whether SASLprep may remove or replace a character. libpq applies SASLprep, and other drivers apply
+// its successor, PRECIS. If the two normalize a password differently, no SCRAM verifier works for all clients.
 //
 // See https://www.rfc-editor.org/rfc/rfc4013.
 func isMapped(r rune) bool {

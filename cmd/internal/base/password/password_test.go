@@ -11,7 +11,7 @@ func TestParseRejectsPasswordsThatClientsNormalizeDifferently(t *testing.T) {
 		"\ufeffsecret": false, "m\u00b2": false, "10\u00b5s": false, "a\u00a0b": false, "soft\u00adhyphen": false,
 	} {
 		if _, err := Parse([]byte(text)); (err == nil) != valid {
-			t.Errorf("%q: %v", text, err)
+			t.Errorf("Parse(%q): unexpected result: error %v", text, err)
 		}
 	}
 }
@@ -23,7 +23,7 @@ func TestOnlyTheClusterKeyDecrypts(t *testing.T) {
 		t.Fatal(err)
 	}
 	if plain, err := Decrypt(key, value); plain != "secret" || err != nil {
-		t.Errorf("%q, %v", plain, err)
+		t.Errorf("Decrypt = %q, %v; want the original password", plain, err)
 	}
 	if _, err := Decrypt(NewKey(), value); !errors.Is(err, ErrDecrypt) {
 		t.Error(err)

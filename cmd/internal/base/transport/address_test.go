@@ -42,7 +42,7 @@ func FuzzAddressesAreReadAgain(f *testing.F) {
 			return
 		}
 		if again, err := ParseAddress(addr, "1"); err != nil || again != addr {
-			t.Errorf("%q is %q, and that is %q, %v", written, addr, again, err)
+			t.Errorf("%q is parsed as %q, but parsing that again gives %q, %v", written, addr, again, err)
 		}
 		if parsed, err := url.Parse(URL(addr, "/x")); err != nil || parsed.Host != addr || parsed.RequestURI() != "/x" {
 			t.Errorf("%q is parsed as %v, %v", written, parsed, err)

@@ -94,7 +94,7 @@ func (c *Credentials) issuers() ([]issuer, error) {
 			if err != nil {
 				return nil, err
 			}
-			i.own, i.issued = cert, now.Round(0) // wall clock, as used by peers to verify it
+			i.own, i.issued = cert, now.Round(0) // the wall clock, by which peers verify the certificate
 			i.forClients = c.issueForClients(i, now)
 		}
 		next = append(next, i)

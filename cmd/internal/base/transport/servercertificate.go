@@ -228,8 +228,8 @@ var (
 	ErrOtherCertificate = errors.New("it presents a certificate other than the configured one")
 )
 
-// errEd25519 rejects a certificate signed with Ed25519, for which libpq 15 to 19 finds no digest for SCRAM channel
-// binding.
+// errEd25519 rejects a certificate signed with Ed25519. libpq 15 to 19 cannot derive a digest for SCRAM channel binding
+// from such a certificate.
 var errEd25519 = errors.New("the certificate is signed with an Ed25519 key, " +
 	"which prevents PostgreSQL clients from using SCRAM: have it signed with ECDSA or RSA")
 

@@ -126,7 +126,7 @@ func TestServerCertificateIsReplacedInTime(t *testing.T) {
 		{"issued when there is none", ServerCertificate{}, a, []string{"10.0.0.1"}, now, false},
 	} {
 		if got := test.cert.Serves(test.by, test.names, test.at); got != test.want {
-			t.Errorf("%s: %t", test.rule, got)
+			t.Errorf("%s: Serves = %t, want the opposite", test.rule, got)
 		}
 	}
 	if c.leaf.NotAfter.Sub(now) < 10*renewServerAfter {

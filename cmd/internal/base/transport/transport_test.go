@@ -36,7 +36,7 @@ func TestListenAndDial(t *testing.T) {
 	}
 	defer response.Body.Close()
 	if text, err := io.ReadAll(response.Body); err != nil || string(text) != "hello" {
-		t.Errorf("%q, %v", text, err)
+		t.Errorf("got %q, %v; want hello", text, err)
 	}
 }
 

@@ -10,8 +10,8 @@ import (
 )
 
 // Prober checks whether the primary's PostgreSQL server responds to this host. A probe without a response takes the
-// full timeout, so one is started as soon as heartbeats are missing and its result is cached. A newly elected leader
-// then gets the result immediately. Prober is safe for concurrent use.
+// full timeout, so a probe is started as soon as heartbeats are missing, and its result is cached. A newly elected
+// leader then gets the result immediately. Prober is safe for concurrent use.
 type Prober struct {
 	// responds reports whether the server at address responds before ctx is done.
 	responds func(ctx context.Context, address string) bool

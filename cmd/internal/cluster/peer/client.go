@@ -104,8 +104,8 @@ func readEnvelope(addr string, resp *http.Response) (e api.Envelope, err error) 
 	return e, nil
 }
 
-// CallNode is like Call, but sends a POST to a member after authenticating it. If that fails, the error wraps a
-// *transport.AuthenticationError.
+// CallNode is like Call, but sends a POST to a member after authenticating it. If the authentication fails, the error
+// wraps a *transport.AuthenticationError.
 func (c Client) CallNode(ctx context.Context, to Node, path string, in, out any) error {
 	return call(ctx, &http.Client{Transport: c.Transport(to)}, to.url(path), http.MethodPost, in, out)
 }

@@ -15,7 +15,7 @@ import (
 
 // A persistent connection carries the calls of one ramd to another, one at a time. It begins as an HTTP request with an
 // Upgrade header, so it needs no separate port or handshake, and continues inside TLS without HTTP. A call is two JSON
-// values, the path and the body. So is a response: the result and the data.
+// values, the path and the body. A response is also two JSON values, the result and the data.
 
 const (
 	protocol = "ram-line"
@@ -117,8 +117,9 @@ func (p *pool) call(ctx context.Context, to Node, path string, in, out any) erro
 }
 
 // release returns a connection to the pool after a call that returned err, and reports whether the call got a valid
-// response. If not, it closes the connection, which is either broken, no longer authenticated because the cluster
-// secret was rotated, or connected to another incarnation of the node (see CheckReceiver).
+// response. Without a valid response, release closes the connection. The connection is then broken, no longer
+// authenticated because the cluster secret was rotated, or connected to another incarnation of the node (see
+// CheckReceiver).
 func (p *pool) release(to Node, c *conn, err error) (responded bool) {
 	_, rejected := errors.AsType[*StatusError](err)
 	if err != nil && !rejected || HasStatus(err, http.StatusUnauthorized) || HasStatus(err, http.StatusPreconditionFailed) {

@@ -122,7 +122,7 @@ func TestOneConnectionCarriesManyCalls(t *testing.T) {
 	}
 }
 
-func TestEachCallNeedsTheTokenOfTheCurrentMembership(t *testing.T) {
+func TestCallRequiresCurrentPeerToken(t *testing.T) {
 	id := Identity{PeerToken: secret}
 	r := startRamd(t, id, unchanged)
 	another := id
@@ -176,7 +176,7 @@ func TestAConnectionToAnotherIncarnationIsNotKept(t *testing.T) {
 	}
 }
 
-func TestCallWithoutAResponseIsCanceledWithItsContext(t *testing.T) {
+func TestCallIsCanceledWithItsContext(t *testing.T) {
 	id := Identity{PeerToken: secret}
 	c := newTestClient(t, id)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

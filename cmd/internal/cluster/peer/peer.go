@@ -67,7 +67,7 @@ type NodeInfo struct {
 	RecordFormat int `json:"record_format,omitempty"`
 	// CAID is the ID of the cluster's CA; empty before this ramd belongs to a cluster.
 	CAID string `json:"ca_id,omitempty"`
-	// HasKey reports whether its host has a cluster key.
+	// HasKey reports whether the ramd's host has a cluster key.
 	HasKey bool `json:"has_key,omitempty"`
 	// Voters are the initial voters in the spec that this ramd was started with.
 	Voters []string `json:"voters"`

@@ -58,9 +58,9 @@ func (s Store) ProposeRecord(ctx context.Context, cmd state.Command) (*state.Rec
 // them.
 func (s Store) Announce(ctx context.Context) error { return s.raft.Barrier(ctx) }
 
-// encode computes the log entry for a command from this node's cluster state. A rejection may be due to stale state:
-// this node may not have applied the whole log, or may have lost its leadership unnoticed. So encode retries after a
-// barrier, which rules out both.
+// encode computes the log entry for a command from this node's cluster state. A rejection of the command may be due to
+// stale state: this node may not have applied the whole log, or may have lost its leadership unnoticed. So encode
+// retries after a Raft barrier, which rules out both causes.
 func (s Store) encode(ctx context.Context, cmd state.Command) ([]byte, error) {
 	rec := s.Record()
 	entry, err := state.EncodeEntry(rec, cmd)

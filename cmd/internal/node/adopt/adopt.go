@@ -82,7 +82,8 @@ type Original struct {
 	Configured []string `json:"configured,omitempty"`
 	// StartedBy is the Debian cluster, if the host started the server at boot. A rollback re-enables that.
 	StartedBy outside.DebianCluster `json:"started_by,omitzero"`
-	// PIDFile is its external_pid_file, which Debian's tools use to detect the running server. ram keeps it.
+	// PIDFile is the server's external_pid_file, which Debian's tools use to detect the running server. ram keeps the
+	// setting.
 	PIDFile string `json:"pid_file,omitempty"`
 	// Conninfo and Slot are the primary_conninfo and primary_slot_name of a standby.
 	Conninfo string `json:"conninfo,omitempty"`
@@ -212,7 +213,7 @@ func (s Server) start(ctx context.Context, a state.Assignment, holdsClients bool
 		return s.rollBackIfStopped(ctx, a, s.Host.Start(ctx, a, holdsClients))
 	}
 	defer resumeManager(s.Instance)
-	err := suspendManager(s.Instance) // the previous ramd may have been killed before suspending it
+	err := suspendManager(s.Instance) // the previous ramd may have been killed before it suspended the manager
 	if err == nil {
 		err = s.Host.Start(ctx, a, holdsClients)
 	}
@@ -311,7 +312,7 @@ func (s Server) rollBack(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, runs := s.Instance.Sessions.ExternalServer(); !runs { // an interrupted call may have started it
+	if _, runs := s.Instance.Sessions.ExternalServer(); !runs { // an interrupted call may have started the server
 		if err := s.Instance.Data.RollBackAdoption(original.Files); err != nil {
 			return fmt.Errorf("restore the configuration files of PostgreSQL: %w", err)
 		}
@@ -333,8 +334,8 @@ func (s Server) rollBack(ctx context.Context) error {
 	return s.Instance.Data.WriteState(OriginalFile, original)
 }
 
-// Confirm records that a server runs as assigned, after which its adoption is never rolled back. It must succeed before
-// that is reported to the leader, because another node can then become the primary.
+// Confirm records that a server runs as assigned, after which its adoption is never rolled back. Confirm must succeed
+// before the assignment is reported to the leader as applied, because another node can then become the primary.
 func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	if a.Adoption == nil {
 		return nil
@@ -376,8 +377,8 @@ func ReadSettings(
 	return found, err
 }
 
-// unarchivedTimeout is how long an adoption waits for unarchived WAL. A clean shutdown would archive it while clients
-// wait.
+// unarchivedTimeout is how long an adoption waits for the server to archive its WAL before stopping it. Otherwise the
+// clean shutdown would archive that WAL while clients wait.
 const unarchivedTimeout = time.Minute
 
 // awaitArchived waits until the server has archived its WAL.

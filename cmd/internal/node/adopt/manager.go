@@ -30,8 +30,8 @@ func suspendManager(inst *instance.Instance) error {
 	return nil
 }
 
-// withoutManager calls change. If hold is set, it first suspends the server's previous manager, and resumes it only if
-// change fails.
+// withoutManager calls change. If hold is set, it first suspends the server's previous manager. The manager is resumed
+// only if change fails.
 func withoutManager(inst *instance.Instance, hold bool, change func() error) error {
 	if !hold {
 		return change()

@@ -80,8 +80,9 @@ func (p *hostPolicy) check(server state.Server) (r policyErrors) {
 	return r
 }
 
-// isOwned reports whether uid already owns the data directory, a sibling left by a replacement, or the directory in
-// which it would be created. In that case root grants the user no new access.
+// isOwned reports whether uid already owns the data directory or a sibling left by a replacement. If the data directory
+// does not exist, its nearest existing parent counts instead. If uid owns one of these, root grants the user no new
+// access.
 func isOwned(path string, uid uint32) bool {
 	dirs, _ := filepath.Glob(escapeGlob(path) + ".ram-*")
 	for dirs = append(dirs, path); ; path = filepath.Dir(path) {

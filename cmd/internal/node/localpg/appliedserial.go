@@ -49,7 +49,8 @@ func (s *appliedSerials) setApplied(ctx context.Context, inst *instance.Instance
 }
 
 // setAppliedSerial records that the server matches the assignment. The file is only an optimization. The serial of an
-// assignment that detaches the server is not saved: each ramd must detach the server itself before it makes a promise.
+// assignment that detaches the server is not saved: after a restart, ramd must detach the server again before it
+// reports the assignment as applied.
 func (s *appliedSerials) setAppliedSerial(a state.Assignment) {
 	s.mu.Lock()
 	s.appliedSerial = a.Serial

@@ -110,7 +110,7 @@ func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a
 		return
 	}
 	if observed.LoadedSerial != a.Serial {
-		return // it may not have loaded the TLS settings yet
+		return // the server may not have loaded the TLS settings yet
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -123,7 +123,7 @@ func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a
 	if ends := current.Expiry(); !ends.IsZero() {
 		c.inUse = []state.Certificate{state.NewCertificate(state.ForPostgres, k.certificateFile.operatorFile, ends, time.Now())}
 	}
-	if k.certificateFile.problem != "" { // it may have expired since it was verified
+	if k.certificateFile.problem != "" { // the certificate may have expired since it was verified
 		c.problem, c.verified, c.verifiedFor = k.certificateFile.problem, false, presentedCertificate{}
 		return
 	}
@@ -200,7 +200,7 @@ func (k *certificateKeeper) ensureCertificate(
 	case err != nil:
 		return f.current, false, err
 	case !bytes.Equal(text, f.current.PEM):
-		f.current, _ = transport.ParseServerCertificate(text) // a damaged one is replaced
+		f.current, _ = transport.ParseServerCertificate(text) // a damaged certificate is replaced
 	case known:
 		return f.current, false, nil
 	}
@@ -293,9 +293,9 @@ func readLinked(as sysuser.User, path string) (text []byte, err error) {
 	return text, err
 }
 
-// certificateNames returns the names by which other nodes reach the server. While a node moves, they include its
-// previous address, provided that the current certificate has it. The server's listen address alone is not trusted: a
-// SQL superuser could set it to another node's name and obtain a certificate to impersonate that node.
+// certificateNames returns the names by which other nodes reach the server. While a node moves, the names include its
+// previous address, provided that the current certificate contains that address. The server's listen address alone is
+// not trusted: a SQL superuser could set it to another node's name and obtain a certificate to impersonate that node.
 func (k *certificateKeeper) certificateNames(a state.Assignment) []string {
 	names := []string{a.Server.Host}
 	if k.node != a.Server.Host {

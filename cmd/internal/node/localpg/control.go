@@ -51,8 +51,8 @@ func (c *controller) configPaths(inst *instance.Instance, a state.Assignment, ob
 	return paths
 }
 
-// writeSecretFiles writes the password file for the upstream and the server's certificate. The configuration refers to
-// them, but they are outside the data directory and may be stale or missing.
+// writeSecretFiles writes the server's certificate, and the password file for connections to the upstream. The
+// configuration refers to both files, but they are outside the data directory and may be stale or missing.
 func (c *controller) writeSecretFiles(inst *instance.Instance, a state.Assignment) error {
 	secrets, ok := c.passwords.secrets()
 	if !ok {
@@ -122,8 +122,8 @@ func (c *controller) detach(ctx context.Context, inst *instance.Instance, a stat
 	return nil
 }
 
-// start starts the server. If holdsClients is set, new clients of a primary wait until it accepts connections; this
-// delays a client that connects too early by a second.
+// start starts the server. If holdsClients is set, new clients of a primary wait until it accepts connections. A client
+// that connects too early is then delayed by a second, until TCP retransmits its SYN.
 func (c *controller) start(ctx context.Context, inst *instance.Instance, a state.Assignment, holdsClients bool) (err error) {
 	if err = c.writeSecretFiles(inst, a); err != nil {
 		return err

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// diagnoseInterval is the time between two checks of a server. It is shortInterval after a start, and while
-	// commits wait.
+	// diagnoseInterval is the time between two checks of a server. shortInterval applies instead after a start, and
+	// while commits wait.
 	diagnoseInterval = 10 * time.Second
 	shortInterval    = time.Second
 	// diagnoseGrace is how long the checks may fail before that is reported.

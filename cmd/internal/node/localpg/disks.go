@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// diskInterval is the time between disk space checks while less than half of a disk is free. Otherwise it is
-	// idleDiskInterval.
+	// diskInterval is the time between disk space checks while less than half of a disk is free. Otherwise
+	// idleDiskInterval applies.
 	diskInterval     = time.Second
 	idleDiskInterval = 3 * time.Second
 )
@@ -124,7 +124,7 @@ func (d *Disks) diskDirs(as sysuser.User) []diskDir {
 	return append(dirs, diskDir{state.UseRamd, d.stateDir})
 }
 
-// fileSystem is a file system and its reserve, whose path is empty if it has none.
+// fileSystem is a file system and its reserve. The reserve's path is empty if the file system has no reserve.
 type fileSystem struct {
 	state.FileSystem
 	reserve datadir.Reserve

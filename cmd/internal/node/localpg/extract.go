@@ -70,8 +70,8 @@ func (r JobRunner) extract(ctx context.Context, job state.Job, progress jobProgr
 	return result, nil
 }
 
-// prepareRecovery sets the recovery options of an extraction, and returns their source of WAL, which the caller must
-// close.
+// prepareRecovery sets the recovery options of an extraction. It returns the recovery's source of WAL, which the caller
+// must close.
 func (r JobRunner) prepareRecovery(
 	ctx context.Context, repository *backup.Repository, entry backup.Entry, from state.RestoreSource, o *extract.Options,
 ) (*recoverySource, error) {

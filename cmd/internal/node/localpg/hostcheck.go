@@ -107,7 +107,7 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 	}
 	major := c.Postgres.Version
 	if inst := ck.server.opened(); inst != nil && inst.DataDir() == path && ck.repositories.Record().SystemID != 0 {
-		major = inst.Binaries().Major // the spec may upgrade it
+		major = inst.Binaries().Major // the spec may name a later version, for an upgrade
 	}
 	dir := datadir.New(datadir.Config{
 		Cluster: c.Name, Node: n.Name, Path: path, StateDir: ck.stateDir,

@@ -143,15 +143,16 @@ func (r JobRunner) backupResult(b basebackup.Result) state.JobResult {
 	}
 	result.Text = fmt.Sprintf("%s, %s stored as %s (%s)", b.ID, result.Size.Human(), result.Added.Human(),
 		state.DescribeMethod(result.Method))
-	// There is nothing to warn about if the spec disables summaries.
+	// A fallback is expected, and needs no warning, if the spec disables WAL summaries.
 	if b.Fallback != "" && r.latest.currentAssignment().Settings[pgconf.SummarizeSetting] == "on" {
 		result.Warning = "all pages were read instead of using WAL summaries: " + b.Fallback
 	}
 	return result
 }
 
-// backupOfJob returns the backup that an earlier ramd took for this job but did not report before it was killed. An
-// older backup may have the same job number, because numbering may restart in a recovered cluster.
+// backupOfJob returns the backup that an earlier ramd took for this job but did not report before it was killed. The
+// start time must match too: job numbers may restart in a recovered cluster, so an older backup may have the same
+// number.
 func backupOfJob(backups []backup.Entry, job state.Job) (backup.Entry, bool) {
 	i := slices.IndexFunc(backups, func(e backup.Entry) bool {
 		return e.Job == job.ID && e.Name == job.Name && e.Damaged == "" && !e.Unauthenticated &&
@@ -200,8 +201,8 @@ func (r JobRunner) backupSource() pg.Conninfo {
 	return pg.NodeConninfo(server.Host, server.Port, state.ReplicationRole)
 }
 
-// checkOwner returns an error unless a new backup is in the repository of this cluster. If the file system of the
-// repository was unmounted meanwhile, the backup is below its mount point and would be hidden by the next mount.
+// checkOwner returns an error unless a new backup is in the repository of this cluster. If the repository's file system
+// was unmounted during the backup, the backup was written below the bare mount point, and the next mount would hide it.
 func (r JobRunner) checkOwner(ctx context.Context, repository *backup.Repository, id string) error {
 	owner, err := repository.Owner(ctx)
 	switch {

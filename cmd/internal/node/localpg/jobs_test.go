@@ -30,11 +30,11 @@ func TestPruneResumesAKilledPruneJob(t *testing.T) {
 	job := state.Job{Kind: state.JobPrune, Repository: "main", Delete: []string{deleted, expired}}
 	result, err := r.RunJob(t.Context(), job, func(string, pg.Bytes, pg.Bytes) {})
 	if err != nil || result.Catalog == nil || len(result.Catalog.Backups) != 1 || result.Catalog.Backups[0].ID != kept {
-		t.Errorf("result %+v, %v", result, err)
+		t.Errorf("got %+v, %v; want a catalog with only the kept backup", result, err)
 	}
 }
 
-func TestBackupOfAKilledRamdIsUsed(t *testing.T) {
+func TestBackupOfJobFindsUnreportedBackup(t *testing.T) {
 	begun := time.Date(2026, 12, 1, 2, 0, 0, 0, time.UTC)
 	job := state.Job{ID: 7, Kind: state.JobBackup, Name: "nightly", Started: begun}
 	whole := backup.Entry{ID: "20261201T020001Z-nightly", Job: 7, Name: "nightly", Started: begun.Add(time.Second)}

@@ -44,8 +44,8 @@ type Lease struct {
 	leaseDuration time.Duration // from the spec that ramd was started with
 
 	mu sync.Mutex // guards the fields below
-	// confirmedLease is the newest lease that the voters granted. A server that starts as the
-	// primary begins with it.
+	// confirmedLease is the newest lease that the voters granted. A server that starts as the primary begins with this
+	// lease.
 	confirmedLease lease
 	// guardLease is the lease held by the guard of the running server.
 	guardLease lease
@@ -127,9 +127,9 @@ func (l *Lease) suspend(ctx context.Context, inst *instance.Instance) {
 	}
 }
 
-// restoreLease undoes a suspension by an earlier ramd. It gives the server an expiring lease before this ramd has
-// contacted any other, because it may never reach a majority. It must return before renew is called for inst, or it
-// could replace a granted lease with a longer one.
+// restoreLease undoes a suspension by an earlier ramd. It gives the server an expiring lease without first contacting
+// the voters, because this ramd may never reach a majority of them. restoreLease must return before renew is called for
+// inst, or it could replace a granted lease with a longer one.
 func (l *Lease) restoreLease(ctx context.Context, inst *instance.Instance) error {
 	current, ok := inst.Process.Lease()
 	if !ok {

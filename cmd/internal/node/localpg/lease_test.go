@@ -58,7 +58,7 @@ func TestOnlySignificantLeaseChangesAreSentToTheGuard(t *testing.T) {
 	})
 }
 
-func TestARestartDoesNotHoldAStandbyThatConnectsFromAnotherAddress(t *testing.T) {
+func TestHoldExemptsStandbyAddresses(t *testing.T) {
 	rec := &state.Record{Spec: &spec.Cluster{Nodes: []spec.Node{{Name: "a", Host: "10.0.0.1"}, {Name: "b", Host: "10.0.0.2"}}}}
 	m := &clientHolder{}
 	m.repositories = repositories.New(func() *state.Record { return rec }, t.TempDir())

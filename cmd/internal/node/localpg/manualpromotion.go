@@ -24,7 +24,7 @@ const (
 // promotionWAL summarizes the WAL read so far from a manually promoted server.
 type promotionWAL struct {
 	dump pg.WALDump
-	// at is the time of the last read, and pid the postmaster at that time; zero if it was stopped.
+	// at is the time of the last read. pid is the postmaster's PID at that time, or zero if the server was stopped.
 	at  time.Time
 	pid int
 }
@@ -85,8 +85,8 @@ func (pw *promotionWatcher) detect(
 func (pr *provisioner) retainReason(a state.Assignment) (reason string, diverged *pg.DivergedWAL) {
 	observed := pr.latest.observation()
 	diverged = observed.ManuallyPromoted
-	unreadable := observed.Failure != ""   // it may have writes that no other node has
-	halfRewound := observed.Data.Rewinding // it has the primary's ram.json, so it resembles a pre-seeded standby
+	unreadable := observed.Failure != ""   // the directory may have writes that no other node has
+	halfRewound := observed.Data.Rewinding // the directory has the primary's ram.json, so it resembles a pre-seeded standby
 	switch {
 	case diverged != nil:
 		reason = "it was promoted manually, and then replaced by a new clone"
@@ -117,8 +117,9 @@ func (pr *provisioner) walToKeep(ctx context.Context, a state.Assignment) datadi
 // Raft log.
 const recordTimeout = 10 * time.Second
 
-// keepWALReason returns the reason to keep transactions that this node has and its new primary lacks. It is empty if none
-// of them was acknowledged to a client, which the cluster state shows once it includes the choice of that primary.
+// keepWALReason returns the reason to keep transactions that this node has and its new primary lacks. The reason is
+// empty if none of them was acknowledged to a client. That is known only once the local cluster state includes the
+// choice of the new primary, so keepWALReason waits for it.
 func (pr *provisioner) keepWALReason(ctx context.Context, a state.Assignment) string {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()

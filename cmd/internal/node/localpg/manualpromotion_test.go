@@ -10,7 +10,7 @@ import (
 )
 
 // Node a, the primary of term 2, returns. It receives its assignment before the Raft log.
-func TestLatestFailoverDeterminesWhetherAReturningNodeKeepsWAL(t *testing.T) {
+func TestKeepWALReasonUsesLatestFailover(t *testing.T) {
 	quorum := []state.SyncSet{{K: 1, Members: []string{"b", "c"}}}
 	chosen := func(old, next string, acceptLoss bool) state.DecisionRecord {
 		return state.DecisionRecord{

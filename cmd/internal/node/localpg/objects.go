@@ -30,8 +30,8 @@ const (
 	objectPoll = 250 * time.Millisecond
 	// objectRetry is the delay after a failure.
 	objectRetry = 5 * time.Second
-	// The interval between checks for drift is driftCheckRatio times the duration of the last one, within these limits,
-	// so that checks use about 0.3 % of a core.
+	// The interval between checks for drift is driftCheckRatio times the duration of the last check, so that checks use
+	// about 0.3 % of a core. It is kept between minDriftInterval and maxDriftInterval.
 	driftCheckRatio                    = 300
 	minDriftInterval, maxDriftInterval = 10 * time.Second, 5 * time.Minute
 	// objectPlanTimeout limits the comparison for an operator's plan, and is below the leader's timeout for a host check.
@@ -260,8 +260,8 @@ func (o *Objects) writeRestorePoint(ctx context.Context, task objectTask, rec *s
 	return point, err
 }
 
-// awaitRecorded includes a restore point in reports until it appears in the cluster state. A restore looks it up there,
-// so it must be recorded before anything is dropped.
+// awaitRecorded includes a restore point in reports until the point appears in the cluster state. A restore looks up
+// the point in the cluster state, so it must be recorded before anything is dropped.
 func (o *Objects) awaitRecorded(ctx context.Context, point state.RestorePoint) error {
 	report := func(p *state.RestorePoint) {
 		o.mu.Lock()
@@ -304,7 +304,7 @@ func (o *Objects) rolePassword(r spec.Role) (string, error) {
 	return plain, nil
 }
 
-// plan returns the comparison of the local server with a spec, or nil if it is not a running primary.
+// plan compares the local server with a spec. It returns nil if the server is not a running primary.
 func (o *Objects) plan(ctx context.Context, c *spec.Cluster) *state.ObjectReport {
 	rec := o.repositories.Record()
 	inst, server := o.server.opened(), o.latest.observation().Server
@@ -340,8 +340,8 @@ func (h *hostCheck) tryPasswords(o *Objects, c *spec.Cluster) {
 	}
 }
 
-// tryExtensions checks that the declared extensions are installed on this host. A standby without one would replicate,
-// and fail only after its promotion.
+// tryExtensions checks that the declared extensions are installed on this host. A standby that lacks an extension would
+// replicate normally, and fail only after its promotion.
 func (h *hostCheck) tryExtensions(ctx context.Context, c *spec.Cluster, n spec.Node, programs program.Runner) {
 	var dirs []string
 	for _, o := range c.Objects() {

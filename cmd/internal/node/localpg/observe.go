@@ -103,8 +103,8 @@ func (m *Manager) Ping(ctx context.Context) pg.ServerState {
 	return inst.Monitor.Ping(ctx)
 }
 
-// PrimaryOnly returns the state that only the local primary has, and not its standbys. A failure is reported in the
-// Problem field. It may be called at any time.
+// PrimaryOnly returns the state that the local primary has and its standbys lack. A failure is reported in the Problem
+// field. PrimaryOnly may be called at any time.
 func (m *Manager) PrimaryOnly(ctx context.Context) pg.PrimaryOnly {
 	inst, err := m.Server.Instance(ctx)
 	if err != nil {
@@ -155,8 +155,8 @@ func (m *Manager) observeFiles(
 	if observed.Refusal != "" {
 		observed.StartedSerial = startedSerialOnDisk(inst)
 	}
-	// A configuration that the server has loaded was written earlier, so files without its serial were changed
-	// externally.
+	// If the server has loaded the assignment's configuration, ramd has written it. Files that then lack the
+	// assignment's serial were changed externally.
 	if a.Serial > 0 && (observed.WrittenSerial == a.Serial || observed.LoadedSerial == a.Serial) {
 		paths := m.control.configPaths(inst, a, *observed)
 		observed.Drift, observed.KeptDrift = pgconf.FindDrift(a, paths, observed.Files)

@@ -52,7 +52,7 @@ func (r *released) addFiles(
 		info, err := inst.SystemUser().Lstat(had)
 		if err == nil && info.Mode().IsRegular() {
 			file.Mode = info.Mode().Perm()
-			if previous == nil { // the new file retains none of its content
+			if previous == nil { // the new file retains nothing of the old one
 				file.Replaced, _, err = inst.SystemUser().ReadFile(had)
 			}
 		}
@@ -87,7 +87,7 @@ func (f *accessFiles) readOriginal(
 ) (*pgconf.OriginalFiles, error) {
 	as, found := inst.SystemUser(), &pgconf.OriginalFiles{Values: map[string]string{}}
 	conf, replaced := inst.Data.OriginalConfig(previous.ConfigFile)
-	if replaced { // it may include other files in the data directory
+	if replaced { // the file may include other files in the data directory
 		beside := filepath.Join(inst.DataDir(), "ram.former.conf")
 		if err := as.Copy(conf, beside); err != nil {
 			return nil, err

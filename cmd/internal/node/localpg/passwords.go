@@ -19,8 +19,8 @@ import (
 
 // PostgreSQL accepts only one password per role. During a rotation, the primary changes its roles as soon as it
 // receives the new secrets. Open connections are unaffected. A standby uses the new password for its next connection
-// once the changed role has been replicated to it. That may never happen if it is disconnected or replays WAL with a
-// delay, so its ramd then tests whether the upstream accepts the new password.
+// once the changed role has been replicated to it. The change may not arrive if the standby is disconnected or replays
+// WAL with a delay, so the standby's ramd then tests whether the upstream accepts the new password.
 
 // passwords tracks which passwords the local server uses for its upstream.
 type passwords struct {
@@ -76,7 +76,7 @@ func (k *passwordKeeper) update(
 	}
 	replacing := previous != nil && rec.SystemID != 0 && a.Role != state.RoleRetired
 	if replacing && !running {
-		return // it may start as the primary, with roles that have the previous passwords
+		return // the server may start as the primary, with roles that have the previous passwords
 	}
 	isPrimary := replacing && !observed.Server.Recovery
 	if k.version() == rec.Rotation.Version && !isPrimary {
@@ -85,7 +85,7 @@ func (k *passwordKeeper) update(
 	next := passwords{version: rec.Rotation.Version}
 	var err error
 	switch {
-	case isPrimary: // even if this version was applied: it may have been promoted since
+	case isPrimary: // even if this version was applied: the server may have been promoted since
 		err = replacePasswords(ctx, inst, *previous, rec.Secrets)
 	case replacing:
 		next, err = k.replicatedPasswords(ctx, inst, rec, a, observed)
@@ -149,9 +149,9 @@ func (k *passwordKeeper) replicatedPasswords(
 	return next, err
 }
 
-// replacePasswords sets the new passwords on a primary. It skips a role that does not have the previous password,
-// because it already has the new one or was changed manually. The replication role comes last, because standbys infer
-// from it that all roles have changed.
+// replacePasswords sets the new passwords on a primary. It skips a role that does not have the previous password: such
+// a role already has the new password or was changed manually. The replication role comes last, because standbys infer
+// from its new password that all roles have changed.
 func replacePasswords(ctx context.Context, inst *instance.Instance, previous, latest state.Secrets) error {
 	next := rolesOf(latest)
 	for i, role := range rolesOf(previous) {

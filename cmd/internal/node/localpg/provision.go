@@ -65,10 +65,11 @@ func (pr *provisioner) basis(inst *instance.Instance, a state.Assignment) string
 	return inst.DataDir()
 }
 
-// ServeClone sends a clone of the local server to another node, and closes the stream. That node receives any error.
+// ServeClone sends a clone of the local server to another node, and closes the stream. Any error is sent to that node
+// too.
 func (m *Manager) ServeClone(ctx context.Context, stream io.ReadWriteCloser, node string, request delta.Request) {
 	defer debug.FreeOSMemory()
-	secrets, _ := m.passwords.secrets() // without them the login fails
+	secrets, _ := m.passwords.secrets() // without the secrets, the login fails
 	err := take.Relay(ctx, stream, take.RelayOptions{
 		Request: request, Source: NewJobRunner(m).backupSource(), Password: secrets.Replication,
 		Logger: m.log,

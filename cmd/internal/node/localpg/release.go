@@ -28,8 +28,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// released is saved before the server is stopped, and kept until ramd is removed. It holds all inputs of the remaining
-// steps, so that the next ramd can resume the release.
+// released is the state of this server's release. It is saved before the server is stopped, and kept until ramd is
+// removed. It holds all inputs of the remaining steps, so that the next ramd can resume the release.
 type released struct {
 	// Cluster is the ID of the cluster to which the server belonged.
 	Cluster string `json:"cluster"`
@@ -40,7 +40,8 @@ type released struct {
 	Server outside.Server        `json:"server"`
 	// Patroni is the path of the Patroni configuration file. It is empty unless the server is released to Patroni.
 	Patroni string `json:"patroni,omitempty"`
-	// Done is set once the server is running and all of ram's objects are removed. ramd then no longer touches it.
+	// Done is set once the server is running and all of ram's objects are removed. ramd then no longer touches the
+	// server.
 	Done bool `json:"done,omitempty"`
 	// Failed is the reason why the server did not start without ram, and Run is the state.Release.Run of that attempt.
 	Failed string `json:"failed,omitempty"`
@@ -91,7 +92,7 @@ func (m *Manager) observeReleased(
 		observed.Data, err = inst.Data.Inspect(ctx)
 	} else {
 		_, err = m.observeFiles(ctx, inst, a, observed)
-		m.Archive.update(a, *observed) // it archives until it is restarted without ram
+		m.Archive.update(a, *observed) // the server archives until it is restarted without ram
 		// The server may stay under the guard for days if its release has failed.
 		if observed.Server.Guarded {
 			m.PrimaryWAL.advanceSlots(ctx, inst, a, *observed)
@@ -184,7 +185,7 @@ func (rl *releaser) startReleased(
 	return nil, fmt.Errorf("PostgreSQL runs without ram, which has yet to remove its roles, slots and files there: %w", err)
 }
 
-// start starts the server as the host would. The files that ramd needs for a rollback are kept until it runs.
+// start starts the server as the host would. The files that ramd needs for a rollback are kept until the server runs.
 func (r *released) start(ctx context.Context, inst *instance.Instance) error {
 	as := inst.SystemUser()
 	for _, file := range r.Files {
@@ -250,7 +251,7 @@ func (r released) removeOthers(inst *instance.Instance) error {
 		}
 	}
 	if r.Patroni != "" {
-		previous := filepath.Join(inst.DataDir(), "patroni.dynamic.json") // it would override r.Patroni
+		previous := filepath.Join(inst.DataDir(), "patroni.dynamic.json") // this file would override r.Patroni
 		err = errors.Join(err, keepBeside(as, previous))
 	}
 	for _, path := range paths {
@@ -321,8 +322,8 @@ func (rl *releaser) prepareRelease(ctx context.Context, inst *instance.Instance,
 	return r, inst.Replication.PrepareShutdown(ctx)
 }
 
-// copyCertificate copies ramd's certificate into the data directory. An existing file may be the user's, so it is
-// renamed.
+// copyCertificate copies ramd's certificate into the data directory. An existing file at the destination may be the
+// user's, so that file is renamed first.
 func copyCertificate(as sysuser.User, from, to string) error {
 	own, _, err := as.ReadFile(from)
 	if err != nil {

@@ -113,7 +113,8 @@ func lowestNewTimeline(ctx context.Context, repository *backup.Repository, a sta
 }
 
 // openSource opens the system of a repository from which an assignment is restored. For a node of an existing cluster,
-// that is the node's own system, unless the assignment names a backup of another one, which chooseBackup rejects.
+// that is the node's own system, unless the assignment names a backup of another system. chooseBackup rejects such a
+// backup.
 func (env *environment) openSource(ctx context.Context, a state.Assignment) (*backup.Repository, error) {
 	from := env.repositories
 	from.System = a.SystemID
@@ -193,7 +194,7 @@ func chooseBackup(ctx context.Context, repository *backup.Repository, a state.As
 }
 
 // sourceFor returns the restore source of an assignment for a backup. A new cluster without a target is restored as far
-// as possible, which for a standalone backup is its end.
+// as possible. With a standalone backup, recovery can only reach the end of the backup.
 func sourceFor(a state.Assignment, e backup.Entry) state.RestoreSource {
 	source := *a.Restore
 	if a.SystemID == 0 && e.Retention.Standalone && source.Target == (state.RecoveryTarget{}) {
@@ -242,10 +243,10 @@ func awaitArchivedWAL(ctx context.Context, repository *backup.Repository, entry 
 	return nil
 }
 
-// recoveryTarget returns the target for PostgreSQL and the range of WAL that is available for
-// it. The timeline is the one of the restore source, or the latest that descends from the
-// backup. PostgreSQL cannot find the latest one itself: it stops at the first missing number,
-// and numbers that were reserved but not used are missing.
+// recoveryTarget returns the target for PostgreSQL and the range of WAL that is available for it. The timeline is the
+// restore source's, or else the latest timeline that descends from the backup. PostgreSQL cannot find the latest
+// timeline itself: its search stops at the first missing history file, and a timeline that was reserved but not used
+// has none.
 func (env *environment) recoveryTarget(
 	ctx context.Context, repository *backup.Repository, entry backup.Entry, source state.RestoreSource,
 ) (recovery.Target, wal.RecoveryWindow, error) {
@@ -292,8 +293,8 @@ func targetOf(t state.RecoveryTarget) recovery.Target {
 // tablespaceMapper returns, for a new data directory, a function that maps each tablespace to its directory.
 type tablespaceMapper func(dataDir string) func(backup.Tablespace) string
 
-// tablespacesFor puts tablespaces in their original locations, or next to them if a retained data directory still uses
-// them.
+// tablespacesFor puts each tablespace in its original location, or next to that location if a retained data directory
+// still uses it.
 func tablespacesFor(inst *instance.Instance, generation uint64) tablespaceMapper {
 	return func(string) func(backup.Tablespace) string {
 		place := inst.Data.TablespaceLocator(generation)

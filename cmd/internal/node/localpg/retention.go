@@ -36,9 +36,9 @@ func updateRetention(ctx context.Context, repository *backup.Repository, id stri
 	return system.UpdateRetention(ctx, id, change)
 }
 
-// prepareDeletion marks the backups that a prune job makes standalone, and returns the IDs of those that the job may
-// delete. It rereads the catalog from the repository, because the copy in the cluster state lacks a KeepUntil set by a
-// job that was killed before it reported its result.
+// prepareDeletion marks the backups that a prune job makes standalone, and returns the IDs of the backups that the job
+// may delete. It rereads the catalog from the repository: a job may have set a KeepUntil and been killed before it
+// reported its result, and the catalog in the cluster state then lacks that KeepUntil.
 func prepareDeletion(ctx context.Context, repository *backup.Repository, job state.Job) (ids []string, warning string, err error) {
 	for _, id := range job.Standalone {
 		err := updateRetention(ctx, repository, id, func(r *backup.Retention) { r.Standalone = true })

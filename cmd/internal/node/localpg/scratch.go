@@ -95,8 +95,9 @@ func (s *Scratch) removeFiles(ctx context.Context, inst *instance.Instance) erro
 	return err
 }
 
-// dropStagingDatabases drops the incomplete databases of failed extractions. It runs only on the primary, because the
-// job's node may have been lost. It skips the names in dropped, and adds those that it drops.
+// dropStagingDatabases drops the incomplete databases of failed extractions. It runs on the primary and not on the
+// job's node, because that node may have been lost. It skips the databases named in dropped, and adds the name of each
+// database that it drops.
 func (s *Scratch) dropStagingDatabases(ctx context.Context, inst *instance.Instance, dropped map[string]bool) error {
 	rec := s.repositories.Record()
 	if rec.Primary != s.node || rec.Pause != nil {

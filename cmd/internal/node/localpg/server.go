@@ -270,7 +270,8 @@ func (s *Server) signalExited() {
 const installTimeout = 2 * time.Second
 
 // installExtension installs the files for CREATE EXTENSION pgraft. Functions that already exist in the database do not
-// need them. It runs a subprocess, so callers must not wait for it: a primary's lease could expire meanwhile.
+// need these files. installExtension runs a subprocess, so callers must not wait for it: a primary's lease could expire
+// meanwhile.
 func (s *Server) installExtension(inst *instance.Instance) {
 	ctx, cancel := context.WithTimeout(s.lifetime, installTimeout)
 	defer cancel()

@@ -94,8 +94,8 @@ func (p *PrimaryWAL) ReplayLag(replayed pg.LSN) (lag pg.Bytes, known bool) {
 const slotAdvanceInterval = 10 * time.Second
 
 // advanceSlots advances the slots of a standby to the positions of the same slots on the primary. Whichever standby is
-// promoted then has the WAL that the others need, and little more. The old primary has no slot on that standby; it gets
-// missing WAL through pg_rewind. Unassigned slots are not advanced, because a client may still need their WAL.
+// promoted then has the WAL that the others need, and little more. The old primary has no slot on the promoted standby,
+// and gets missing WAL through pg_rewind. Unassigned slots are not advanced, because a client may still need their WAL.
 func (p *PrimaryWAL) advanceSlots(ctx context.Context, inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) {
 	p.mu.Lock()
 	due := observed.Server.State == pg.ServerRunning && observed.Server.Recovery && time.Since(p.slotsAdvancedAt) > slotAdvanceInterval

@@ -28,7 +28,7 @@ type startSettings struct {
 	// LastStarted are the settings with which the server last started (pgconf.StartSettings).
 	// It is nil if that is not known.
 	LastStarted map[string]string `json:"last_started,omitempty"`
-	// Rejected holds the settings with which it failed, or would fail, to start.
+	// Rejected holds the settings with which the server failed, or would fail, to start.
 	Rejected *pgconf.RejectedSettings `json:"rejected,omitempty"`
 	// UnusableSocketDirs are the spec's socket directories that PostgreSQL could not use at its last start.
 	UnusableSocketDirs []string `json:"unusable_socket_dirs,omitempty"`
@@ -72,8 +72,9 @@ func (st *startSettingsStore) setStartSettings(s startSettings) error {
 	return err
 }
 
-// learnStartSettings records the settings of a running server if none are recorded, once it is certain that the
-// server runs with them. The file may be lost or damaged, or ramd was killed during the server's first start (S9).
+// learnStartSettings records the settings of a running server if none are recorded, once it is certain that the server
+// runs with them. None are recorded if the file is lost or damaged, or if ramd was killed during the server's first
+// start (S9 in ARCHITECTURE.md).
 func (st *startSettingsStore) learnStartSettings(a state.Assignment, observed nodeplan.HostState) {
 	s := observed.Server
 	// A standby that is not streaming may be about to be promoted, so its pending settings are not queried.
@@ -107,7 +108,8 @@ func (st *startSettingsStore) recordStarted(a state.Assignment) {
 }
 
 // socketDirs returns the socket directories for the next start. PostgreSQL does not start if one of them is unusable,
-// and a directory in /run disappears at a reboot. Unusable ones are therefore omitted, in the configuration files too.
+// and a directory in /run disappears at a reboot. Unusable directories are therefore omitted from the result and from
+// the configuration files.
 func (c *controller) socketDirs(inst *instance.Instance, a state.Assignment) ([]string, error) {
 	observed := c.latest.observation()
 	observed.Server = pg.Server{State: pg.ServerStopped}
@@ -208,9 +210,9 @@ func (st *startSettingsStore) rejectSettings(a state.Assignment, reason string) 
 	return st.setStartSettings(s)
 }
 
-// startOrDiscardDrift calls start. If the configuration may have caused a failure, it retries without the manual
-// changes that the drift policy keeps, because only PostgreSQL can validate a value such as a time zone. If the retry
-// fails too, the manual changes are restored.
+// startOrDiscardDrift calls start. If the start fails and the configuration may be the cause, it retries without the
+// manual changes that the drift policy keeps. They cannot be checked beforehand, because only PostgreSQL can validate a
+// value such as a time zone. If the retry fails too, the manual changes are restored.
 func (c *controller) startOrDiscardDrift(ctx context.Context, inst *instance.Instance, a state.Assignment, start func() error) error {
 	found, kept := c.latest.observation().Files, c.latest.observation().KeptDrift
 	failure := start()
@@ -239,7 +241,8 @@ func (c *controller) startOrDiscardDrift(ctx context.Context, inst *instance.Ins
 }
 
 // retryStart handles the result of a start. If the server exited and the assigned settings differ from those of its
-// last successful start, it is started with the latter. If that fails too, the first error is returned.
+// last successful start, the server is started with the settings of that start. If that fails too, the first error is
+// returned.
 //
 // If the cause of the exit is unknown, the assigned settings are first retried once: the postmaster may have been
 // killed, for example by the OOM killer.

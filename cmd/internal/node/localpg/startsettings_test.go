@@ -23,7 +23,7 @@ func TestKilledStartIsRepeatedWithTheSameSettings(t *testing.T) {
 			starts := 0
 			err := m.retryStart(t.Context(), nil, a, killed, func() error { starts++; return second })
 			if !errors.Is(err, second) || starts != 1 {
-				t.Errorf("%d starts: %v", starts, err)
+				t.Errorf("got %d starts and error %v, want one start and its result", starts, err)
 			}
 			if rejected := m.settings.startSettings().Rejected; rejected != nil {
 				t.Errorf("rejected the settings: %+v", rejected)

@@ -55,7 +55,7 @@ func upgradedRepository(t *testing.T) JobRunner {
 	return r
 }
 
-func TestTheWALOfAnEarlierSystemIsDeletedWithItsLastBackup(t *testing.T) {
+func TestPruneDeletesWALOfEarlierSystem(t *testing.T) {
 	r := upgradedRepository(t)
 	for _, step := range []struct {
 		delete   []string
@@ -140,7 +140,7 @@ func TestNoWALIsArchivedOrFetchedForAnotherSystem(t *testing.T) {
 	}
 }
 
-func TestAStandaloneBackupLosesItsWALAndAHeldOneIsNotDeleted(t *testing.T) {
+func TestPruneOfStandaloneAndKeptBackups(t *testing.T) {
 	r, now := upgradedRepository(t), time.Now()
 	run := func(job state.Job) state.JobResult {
 		t.Helper()

@@ -96,8 +96,8 @@ func (u *Upgrades) findPrograms(server state.Server, system state.System, as pro
 }
 
 const (
-	// finalArchiveTimeout is how long a primary may archive after its shutdown checkpoint, and finalSendTimeout how
-	// much longer it may send WAL to a standby that does not respond. No node accepts writes in the meantime.
+	// finalArchiveTimeout is how long a primary may archive after its shutdown checkpoint. finalSendTimeout is how much
+	// longer it may send WAL to a standby that does not respond. No node accepts writes in the meantime.
 	finalArchiveTimeout = 2 * time.Second
 	finalSendTimeout    = 5 * time.Second
 	// replayStallTimeout is how long a standby's replay may stall before the last checkpoint.
@@ -145,15 +145,16 @@ func awaitReplay(ctx context.Context, inst *instance.Instance, lsn pg.LSN) {
 		if s.ReplayLSN > replayed {
 			replayed, advanced = s.ReplayLSN, time.Now()
 		}
-		_ = inst.Replication.UnblockReplay(ctx, true) // if it fails, the standby is cloned
+		_ = inst.Replication.UnblockReplay(ctx, true) // if this fails, the standby is cloned
 		if !clock.Sleep(ctx, 10*time.Millisecond) {
 			return
 		}
 	}
 }
 
-// ServeBundle writes the bundle of an attempt to stream. If this node is still converting its data, ServeBundle first
-// waits for the bundle. A failure is only logged, because the reader detects an incomplete bundle.
+// ServeBundle writes the bundle of an upgrade attempt to stream. The bundle holds the files with which a standby
+// upgrades its data directory. If this node is still converting its data, ServeBundle first waits for the bundle. A
+// failure is only logged, because the reader detects an incomplete bundle.
 func (u *Upgrades) ServeBundle(ctx context.Context, stream io.ReadWriter, attempt uint64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

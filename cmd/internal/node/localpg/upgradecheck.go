@@ -44,7 +44,8 @@ type upgradeCheck struct {
 
 func (c *upgradeCheck) isRunning() bool { return c != nil && c.ended.IsZero() }
 
-// startLocked cancels the current task, and runs task once that has ended. The caller must hold background.mu.
+// startLocked cancels the current task, and runs task once the canceled task has ended. The caller must hold
+// background.mu.
 func (u *Upgrades) startLocked(task func(context.Context)) {
 	b := &u.background
 	if b.cancel != nil {

@@ -69,7 +69,7 @@ func (r JobRunner) verify(ctx context.Context, job state.Job, progress jobProgre
 }
 
 // compareWithServer compares a sample of an incremental backup with this node's data, and returns the sample's size in
-// pages. A wrong incremental backup can have valid checksums and indexes.
+// pages. The test restore alone is not enough, because a wrong incremental backup can have valid checksums and indexes.
 func (r JobRunner) compareWithServer(
 	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
 ) (int, error) {

@@ -27,7 +27,8 @@ import (
 )
 
 // walService moves WAL between the local PostgreSQL and the repository of the spec's archive block. PostgreSQL runs
-// "ramd wal" as its archive_command and restore_command, which sends its request to the walService through a socket.
+// "ramd wal" as its archive_command and restore_command, and "ramd wal" sends each request to the walService through a
+// socket.
 type walService struct {
 	archive      *Archive
 	user         sysuser.User
@@ -118,8 +119,9 @@ func (s *walService) run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// errRepositoryChanged stops a walService that must be restarted. Either its repository or system has changed, so that
-// files archived to the old one may be missing from the new one, or its socket was deleted.
+// errRepositoryChanged stops a walService that must be restarted, because its repository or system has changed or its
+// socket was deleted. After such a change, files that were archived to the old destination may be missing from the new
+// one.
 var errRepositoryChanged = errors.New("the repository of the archive has changed")
 
 // specCheckInterval is how often the repository is compared with the spec while the host is not
@@ -153,8 +155,8 @@ func (s *walService) awaitRepositoryChange(ctx context.Context) error {
 	}
 }
 
-// keyFileVersion changes when the key file of a repository is replaced. WAL that is encrypted
-// with the old key would be lost with it.
+// keyFileVersion returns a value that changes when the key file of a repository is replaced. Archiving must then switch
+// to the new key, because WAL encrypted with the old key becomes unreadable once that key is lost.
 func keyFileVersion(r spec.Repository) string {
 	if r.Encryption == nil {
 		return ""
@@ -184,9 +186,9 @@ func (s *walService) fetch(ctx context.Context, name string) (*os.File, error) {
 	return file, nil
 }
 
-// isAbandoned reports whether a segment is outside the history of the current timeline. A standby that replayed it
-// would diverge from the primary, and it may request the segment before it has received the new timeline from the
-// primary. pg_rewind needs such segments, so they are not withheld from it.
+// isAbandoned reports whether a segment is outside the history of the current timeline. A standby may request such a
+// segment before it has received the new timeline from the primary, and would diverge from the primary by replaying it.
+// pg_rewind needs such segments, so isAbandoned returns false during a rewind.
 func (s *walService) isAbandoned(ctx context.Context, name string, file *os.File) bool {
 	info, err := file.Stat()
 	rec := s.repositories.Record()
@@ -201,7 +203,7 @@ func (s *walService) isAbandoned(ctx context.Context, name string, file *os.File
 	return false
 }
 
-// historyOf returns the history of a timeline, if the repository has it. It never changes.
+// historyOf returns the history of a timeline, if the repository has it. A history never changes, so it is cached.
 func (s *walService) historyOf(ctx context.Context, t pg.Timeline) (wal.ClusterHistory, bool) {
 	if history, ok := s.histories.Load(t); ok {
 		return history.(wal.ClusterHistory), true

@@ -14,8 +14,8 @@ import (
 const (
 	// loginInterval is the time between checks for databases in which poolers cannot look up roles yet.
 	loginInterval = 2 * time.Second
-	// removalInterval is the time between attempts to drop the poolers' role after they were removed from the spec. A
-	// failure usually needs an operator's action, and PostgreSQL logs each attempt.
+	// removalInterval is the time between attempts to drop the poolers' role after the pooler block was removed from
+	// the spec. It is long because a failure usually needs an operator's action, and PostgreSQL logs each attempt.
 	removalInterval = 10 * time.Minute
 )
 

@@ -127,7 +127,7 @@ func (h *host) awaitStatement(text string) {
 	})
 }
 
-func TestSessionModeKeepsSessionStateAndHoldsOnlyNewClients(t *testing.T) {
+func TestSessionModeHoldsOnlyNewClients(t *testing.T) {
 	h := newHost(t)
 	h.change("pool_mode = session", func(p *spec.Pooler) { p.Mode = spec.PoolSessions })
 	listener, other := h.mustConnect(h.pooler.Port), h.mustConnect(h.pooler.Port)
@@ -217,7 +217,7 @@ func TestClientsWaitWhilePostgreSQLIsDown(t *testing.T) {
 }
 
 // The path of ramd's directory may be as long as PostgreSQL's socket path allows. See instance.CheckStateDir.
-func TestPoolerSocketPathsAreNoLongerThanPostgreSQLs(t *testing.T) {
+func TestPoolerSocketPathLength(t *testing.T) {
 	n := NewNode(Config{DataDir: "/ram"})
 	for _, s := range []*service{n.writes, n.reads} {
 		for _, socket := range []string{pgbouncer.SocketPath(s.dir), filepath.Join(s.dir, ".s.PGSQL.6433")} {

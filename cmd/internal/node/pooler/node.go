@@ -40,8 +40,9 @@ type Node struct {
 	// writes routes to the primary. reads routes to the standbys if the spec has a read_port.
 	writes, reads *service
 
-	// databases are those in which poolers are known to be able to look up roles. loginEnsured is when the primary's
-	// databases were last checked. Only the loop of writes uses these and the following fields.
+	// databases lists the databases in which poolers are known to be able to look up roles. loginEnsured is when the
+	// primary's databases were last checked. Only the goroutine that runs keep for writes uses these and the following
+	// fields.
 	databases    []string
 	loginEnsured time.Time
 	// removed are the databases from which the role lookup was removed after the pooler block was deleted from the
@@ -53,7 +54,8 @@ type Node struct {
 
 // NewNode returns a Node that does nothing until Run is called.
 func NewNode(cfg Config) *Node {
-	// instance.CheckStateDir checks the path length of "run" only, so "ro" must not be longer.
+	// instance.CheckStateDir checks the length of socket paths only for the directory "run", so the name "ro" must not
+	// be longer.
 	return &Node{
 		cfg:    cfg,
 		writes: &service{cfg: cfg, dir: filepath.Join(cfg.DataDir, "run"), logFile: filepath.Join(cfg.DataDir, "pgbouncer.log")},
@@ -67,7 +69,7 @@ func NewNode(cfg Config) *Node {
 const (
 	// interval is the time between checks of PgBouncer while the cluster state is unchanged.
 	interval = time.Second
-	// requestTimeout is how long the process may take for a request that does not wait for clients.
+	// requestTimeout is how long the supervisor process may take for a request that does not wait for clients.
 	requestTimeout = 10 * time.Second
 )
 

@@ -384,7 +384,7 @@ func TestAPoolerRoleThatOwnsObjectsIsKept(t *testing.T) {
 	}
 }
 
-// Stop cannot reach a process that does not listen yet.
+// Stop cannot reach a process that does not listen yet, so an interrupted spawn must kill the process itself.
 func TestNoProcessLeaksWhenRamdExitsDuringItsStart(t *testing.T) {
 	h := newHost(t)
 	settings, err := h.node.settings(t.Context(), h.rec.Load(), h.server.Instance)

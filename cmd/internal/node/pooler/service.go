@@ -65,7 +65,7 @@ func (s *service) keepRunning(ctx context.Context, settings pgbouncer.Settings, 
 	resp, err := (pgbouncer.Client{Dir: s.dir}).Apply(ctx, settings)
 	switch hook := settings.Hook != nil; {
 	case err == nil && resp.Status.Hook != hook:
-		return pgbouncer.Status{Problem: state.PoolerStarting}, s.stop(ctx) // the next call starts it
+		return pgbouncer.Status{Problem: state.PoolerStarting}, s.stop(ctx) // the next call starts the right kind of process
 	case err == nil && (hook || resp.Status.Version != ""):
 		return resp.Status, nil
 	}

@@ -34,7 +34,7 @@ func list(ctx context.Context, r *backup.Repository) ([]Listed, error) {
 		}
 		history := HistoryOf(ctx, s)
 		for _, e := range entries {
-			e.SystemID = s.SystemID() // a damaged entry has none, and an unauthenticated one could claim any
+			e.SystemID = s.SystemID() // a damaged entry has no system ID, and an unauthenticated entry could claim any
 			all = append(all, Listed{e, history})
 		}
 	}
@@ -95,8 +95,8 @@ func CatalogEntry(e backup.Entry, history wal.ClusterHistory) state.CatalogBacku
 	return c
 }
 
-// HistoryOf returns the timeline history of the cluster that is stored in its repository. It returns an empty history
-// if that cannot be read, because the backups can be used without it.
+// HistoryOf returns the cluster's timeline history as stored in a repository. If the history cannot be read, it returns
+// an empty one, because the backups can be used without it.
 func HistoryOf(ctx context.Context, r *backup.Repository) wal.ClusterHistory {
 	history, err := wal.ReadClusterHistory(ctx, r, 0)
 	if err != nil {

@@ -29,8 +29,8 @@ func FindBackup(entries []backup.Entry, idOrName string, history wal.ClusterHist
 }
 
 // LatestBackup returns the newest authentic backup that is not on an abandoned timeline, or an error if there is none.
-// Unlike ChooseBackup, it does not skip a damaged one, so that it can be examined. The entries must be sorted oldest
-// first.
+// Unlike ChooseBackup, it does not skip a damaged backup, so that the caller can examine the damage. The entries must
+// be sorted oldest first.
 func LatestBackup(entries []backup.Entry, history wal.ClusterHistory) (backup.Entry, error) {
 	for _, e := range slices.Backward(entries) {
 		if !e.Unauthenticated && !isAbandoned(e, history) {

@@ -153,8 +153,8 @@ func CheckWritable(r spec.Repository) error {
 	return nil
 }
 
-// hasOwner reports whether a repository has an owner. It returns an error if it has none
-// although this cluster has written to it.
+// hasOwner reports whether a repository has an owner. It returns an error if the repository has no owner although this
+// cluster has written to it.
 func (s Set) hasOwner(ctx context.Context, block spec.Repository, repository *backup.Repository) (bool, error) {
 	// A concurrent first claim writes the owner and then the local file, so they are read in the opposite order.
 	used, err := s.usedBefore(block)

@@ -130,7 +130,7 @@ func TestBackupsBeforeTheFirstWriteAndAfterAnUnmount(t *testing.T) {
 }
 
 // The archiver and the first backup claim a new repository at the same time.
-func TestAConcurrentFirstClaimDoesNotLookLikeAnEmptiedRepository(t *testing.T) {
+func TestHasOwnerDuringConcurrentClaim(t *testing.T) {
 	block := spec.Repository{Name: "main", URL: "file://" + filepath.Join(t.TempDir(), "main")}
 	rec := &state.Record{
 		Cluster: "orders", ClusterID: "1", SystemID: 7, Spec: &spec.Cluster{Repositories: []spec.Repository{block}},

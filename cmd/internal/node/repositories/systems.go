@@ -36,12 +36,12 @@ func Locate(ctx context.Context, r *backup.Repository, idOrName string) (*backup
 	return found, nil
 }
 
-// LocateForNewCluster returns the repository of the system from which to restore a new cluster. That is the system with
-// the backup ID in source, or else with the newest authenticated backup that matches the name in source and ended by
-// its target time. This system was in use at the target time, because a backup follows each major upgrade and each
-// rollback.
+// LocateForNewCluster returns the repository of the system from which to restore a new cluster. If source names a
+// backup by ID, that is the system that contains the backup. Otherwise it is the system with the newest authenticated
+// backup that matches the name in source and ended by the target time. This system was in use at the target time,
+// because a backup follows each major upgrade and each rollback.
 //
-// It returns an error if the systems or their backups cannot be listed.
+// LocateForNewCluster returns an error if the systems or their backups cannot be listed.
 func LocateForNewCluster(ctx context.Context, r *backup.Repository, source state.RestoreSource) (*backup.Repository, error) {
 	systems, err := r.Systems(ctx)
 	if err != nil || len(systems) == 0 {

@@ -22,8 +22,8 @@ type auditLog struct {
 
 	mu   sync.Mutex // guards the fields below
 	file *os.File
-	// unauthenticated counts requests without a valid token, and forbidden those whose token has an insufficient role. They
-	// are limited separately, so that unauthenticated clients cannot crowd out the other entries.
+	// unauthenticated counts requests without a valid token. forbidden counts requests whose token has an insufficient
+	// role. The two are limited separately, so that unauthenticated clients cannot crowd out the other entries.
 	unauthenticated, forbidden rejections
 }
 

@@ -54,7 +54,7 @@ func (m *membership) auditLogs(ctx context.Context, r api.AuditRequest) (api.Aud
 		case known:
 			resp.Latest[log.node] = after
 		case log.err != nil:
-			resp.Latest[log.node] = began // skip its earlier entries, in later requests too
+			resp.Latest[log.node] = began // skip the node's earlier entries, in later requests too
 		}
 		for _, e := range log.value {
 			e.Node = log.node

@@ -22,8 +22,9 @@ import (
 	"github.com/ramhq/ram/spec/specfile"
 )
 
-// Begin determines the startup spec, this node in it, and the cluster key. If the spec file is unusable, it falls back
-// to the applied spec. It fails if there is neither, or if a node that is not yet a member lacks a required key.
+// Begin determines the startup spec, this node in it, and the cluster key. If the spec file is unusable, Begin falls
+// back to the applied spec. It fails if neither spec is available, or if a node that is not yet a member lacks a
+// required key.
 func (o Options) Begin(ctx context.Context) (Start, error) {
 	s, err := o.chooseSpec(ctx)
 	if err != nil {
@@ -139,7 +140,7 @@ func (o Options) existingDataDirIn(parent string) (string, error) {
 	found, _ := filepath.Glob(filepath.Join(parent, "*", cmp.Or(o.Node, "*"), "raft"))
 	found = slices.DeleteFunc(found, func(dir string) bool {
 		path, err := os.ReadFile(filepath.Join(filepath.Dir(dir), specPathFile))
-		return err == nil && string(path) != o.absoluteSpecPath() // the file is missing if the disk was full
+		return err == nil && string(path) != o.absoluteSpecPath() // specPathFile is missing if the disk was full
 	})
 	if len(found) != 1 {
 		return "", errNoAppliedSpec

@@ -219,8 +219,8 @@ func cannotListen(n spec.Node, port string, err error) error {
 	return fmt.Errorf("ramd cannot listen on ports.%s of node %s: %w", port, n.Name, err)
 }
 
-// runMemberships runs memberships one after another. After a removal, the next one starts with an empty Raft directory;
-// after a change of the Raft timeouts, it reuses the old one.
+// runMemberships runs memberships one after another. After a removal, the next membership starts with an empty Raft
+// directory. After a change of the Raft timeouts, it reuses the existing directory.
 func (d *Daemon) runMemberships(ctx context.Context) error {
 	for ctx.Err() == nil {
 		err := d.runMembership(ctx)

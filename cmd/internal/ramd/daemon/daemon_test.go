@@ -17,6 +17,6 @@ func TestListenErrorForANonLocalAddressNamesTheHost(t *testing.T) {
 	}
 	got := cannotListen(n, "api", err).Error()
 	if !strings.HasPrefix(got, "node b has host 192.0.2.1 in the spec, which is not an address of this host: start node b on") || strings.Contains(got, "port") {
-		t.Errorf("%q", got)
+		t.Errorf("got %q, want an error that names the host and no port", got)
 	}
 }

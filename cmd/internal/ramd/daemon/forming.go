@@ -60,7 +60,7 @@ func (j *joiner) nodeInfo() peer.NodeInfo {
 	hasState, _ := j.raft.HasState()
 	ca, _ := j.credentials.CAID()
 	var replaced []string
-	if j.raft.HasQuorum() { // a node that sees its token here retires its data, so require a quorum
+	if j.raft.HasQuorum() { // a node that finds its token in this list retires its data, so require a quorum
 		replaced = j.store.Record().Rotation.Replaced
 	}
 	return peer.NodeInfo{
@@ -74,8 +74,8 @@ func (j *joiner) nodeInfo() peer.NodeInfo {
 
 const (
 	joinInterval = 300 * time.Millisecond
-	// attemptsPerMember is the number of join requests sent to one member before trying the next, since an impostor may be
-	// listening on its port.
+	// attemptsPerMember is the number of join requests sent to one member before the next member is tried. Members are
+	// tried in turn because an impostor may be listening on a member's port.
 	attemptsPerMember = 10
 	// discoveryTimeout limits a request to a node that is likely to be down.
 	discoveryTimeout = time.Second
@@ -187,7 +187,7 @@ func (j *joiner) queryAll(ctx context.Context) (responses map[string]peer.NodeIn
 }
 
 // bootstrap creates a Raft group of all initial voters, after sending each of them the cluster's identity. A voter
-// rejects it if it already belongs to a cluster or was started with a different spec.
+// rejects the identity if it already belongs to a cluster or was started with a different spec.
 func (j *joiner) bootstrap(ctx context.Context, responses map[string]peer.NodeInfo) (reason string, err error) {
 	id := j.identity.Get()
 	if id.ClusterID == "" {

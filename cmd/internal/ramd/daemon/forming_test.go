@@ -192,7 +192,7 @@ func TestPeerTokenOfANewClusterIsSealed(t *testing.T) {
 	network := &recorder{RoundTripper: a.joiner.client.HTTP.Transport}
 	a.joiner.client.HTTP = &http.Client{Transport: network}
 	if reason, err := a.joiner.bootstrap(t.Context(), map[string]peer.NodeInfo{"b": info}); reason != "" || err != nil {
-		t.Fatalf("%s, %v", reason, err)
+		t.Fatalf("bootstrap = %q, %v; want no reason and no error", reason, err)
 	}
 	token := a.identity.Token()
 	if token == "" || b.identity.Token() != token || network.sent.Len() == 0 || strings.Contains(network.sent.String(), token) {
@@ -253,7 +253,7 @@ func TestReadIsRetriedOnTheNextLeader(t *testing.T) {
 }
 
 // raftstore's error for a damaged Raft directory advises moving it away, which leaves the identity file in place.
-func TestNodeWhoseRaftDirectoryWasMovedAwayDoesNotCountAsRemoved(t *testing.T) {
+func TestNodeWithoutRaftDirectoryIsNotRemoved(t *testing.T) {
 	a, b := openTwo(t)
 	form(t, a)
 	if err := b.identity.Set(a.identity.Get()); err != nil {
@@ -280,7 +280,7 @@ func TestNodeWhoseRaftDirectoryWasMovedAwayDoesNotCountAsRemoved(t *testing.T) {
 }
 
 // The cluster rotated its tokens after the node was removed, while its ramd was down.
-func TestANodeDetectsItsRemovalAlthoughItsTokenIsRejected(t *testing.T) {
+func TestRemovalIsDetectedAfterRotation(t *testing.T) {
 	a, b := openTwo(t)
 	form(t, a)
 	if err := b.identity.Set(a.identity.Get()); err != nil {

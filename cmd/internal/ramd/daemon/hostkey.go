@@ -41,8 +41,8 @@ func (o Options) findKey(s Start) (Start, error) {
 }
 
 // isMember reports whether this node already belongs to its cluster. A member needs the key only to admit other nodes,
-// so a missing key must not keep it, and possibly a primary, from starting. It admits no node until the file is
-// readable.
+// so a missing key must not keep its ramd, and possibly a primary, from starting. The member admits no node until the
+// key file is readable.
 func (o Options) isMember(s Start) bool {
 	dataDir, err := o.ChooseDataDir(s)
 	if err != nil {

@@ -70,8 +70,8 @@ func (m *membership) saveIdentity(rec *state.Record) error {
 	return nil
 }
 
-// restoreIdentity restores a missing or damaged identity file from the cluster state. Without it, this node cannot
-// authenticate to other members.
+// restoreIdentity restores a missing or damaged identity file from the cluster state. Without the identity, this node
+// cannot authenticate to other members.
 func (m *membership) restoreIdentity(rec *state.Record) error {
 	if m.identity.Token() != "" || !rec.Formed() {
 		return nil

@@ -9,7 +9,7 @@ import (
 )
 
 // lastLeader tracks how long this node had no Raft leader before the current one. The modification time of a file
-// carries this across restarts, so that outages during which ramd was stopped are measured too.
+// records when a leader was last seen, so that outages during which ramd was stopped are measured too.
 type lastLeader struct {
 	path string
 
@@ -24,8 +24,9 @@ type lastLeader struct {
 	changes uint64
 }
 
-// briefLeadership is the time within which a leader may not yet have reported the preceding outage. Leaders can change
-// in quick succession while the members reconnect.
+// briefLeadership is how long a leader may take to report the outage that preceded its election. A leader that lasts
+// less is not counted as having ended the outage, because leaders can change in quick succession while the members
+// reconnect.
 const briefLeadership = 5 * time.Second
 
 func openLastLeader(dataDir string) *lastLeader {

@@ -45,6 +45,6 @@ func TestNodeMeasuresTimeWithoutALeader(t *testing.T) {
 	next := openLastLeader(dir)
 	next.update("a", now)
 	if got := next.sincePrevious(now).Round(time.Second); got != time.Minute {
-		t.Errorf("after a restart: %s", got)
+		t.Errorf("after a restart: %s, want 1m0s", got)
 	}
 }

@@ -98,7 +98,8 @@ func (l *leaderLink) await(ctx context.Context) (peer.Node, bool) {
 }
 
 // otherNode returns the ramd of another node, in round-robin order. A node that was removed from the Raft group no
-// longer learns of a leader; the other nodes forward its report, and the response informs it of the removal.
+// longer learns of a leader, so it reports to another node. That node forwards the report, and the leader's response
+// informs the sender of its removal.
 func (l *leaderLink) otherNode() (peer.Node, bool) {
 	if l.identity.Token() == "" {
 		return peer.Node{}, false // this node has not joined the cluster yet

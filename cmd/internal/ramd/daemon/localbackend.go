@@ -147,7 +147,7 @@ func (b localBackend) Health(context.Context) api.Health { return b.localState()
 
 func (b localBackend) localState() httpapi.LocalState {
 	m, rec := b.membership, b.Store.Record()
-	promoted := m.agent.JustPromoted() // before the report, which could otherwise predate the promotion unnoticed
+	promoted := m.agent.JustPromoted() // read first, or the report could predate an unnoticed promotion
 	r := m.agent.CurrentReport().Current()
 	r.Server.Recovery = r.Server.Recovery && !promoted
 	h := unknownHealth(m.start.Node.Name)
@@ -156,7 +156,7 @@ func (b localBackend) localState() httpapi.LocalState {
 		n, _ := rec.Spec.Node(h.Node)
 		h.Tags = n.Tags
 	}
-	if rec.OnOldVersion(h.Node) && !majorupgrade.PausesWrites(rec) { // it lacks all writes since the upgrade
+	if rec.OnOldVersion(h.Node) && !majorupgrade.PausesWrites(rec) { // the node lacks all writes since the upgrade
 		h.Tags = map[string]string{"noloadbalance": "true"}
 	}
 	if m.start.Node.Witness {
@@ -170,7 +170,7 @@ func (b localBackend) localState() httpapi.LocalState {
 	conditions, _ := status.Conditions(rec.Spec, r)
 	for _, c := range conditions {
 		if c.Severity == state.Failure && h.Reason == "" {
-			h.Reason = string(c.Type) // the message names database objects, and health checks need no token
+			h.Reason = string(c.Type) // not the message: it names database objects, and health checks need no token
 		}
 	}
 	switch {

@@ -24,7 +24,7 @@ func LockPath(dataDir string) string { return filepath.Join(dataDir, "ramd.lock"
 // LockDataDir creates ramd's data directory if necessary and locks it until release is called. It fails if the
 // directory is not writable or another ramd holds the lock.
 func LockDataDir(dataDir string, s Start) (release func(), err error) {
-	// PostgreSQL's data directory is below it, so PostgreSQL's user needs search permission.
+	// By default PostgreSQL's data directory is below dataDir, so PostgreSQL's user needs search permission.
 	if err := os.MkdirAll(dataDir, 0o755); err != nil {
 		return nil, fmt.Errorf("create ramd's data directory: %w: choose another with --data-dir", err)
 	}
@@ -71,8 +71,8 @@ func writeInPlace(path string, content []byte) error {
 	return errors.Join(err, file.Close())
 }
 
-// lockTimeout is how long the lock may outlast a killed ramd. The exiting process still holds it, and so does a newly
-// forked child until it calls exec.
+// lockTimeout is how long the lock may outlast a killed ramd. The exiting process still holds the lock, and so does a
+// newly forked child that has not called exec yet.
 const lockTimeout = 3 * time.Second
 
 // ErrNotRunning indicates that no ramd is running on a data directory.

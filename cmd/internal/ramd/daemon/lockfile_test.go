@@ -48,7 +48,7 @@ func TestFindRunning(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r, err := FindRunning(dir); err != nil || r.PID != os.Getpid() || r.Cluster != "demo" {
-			t.Errorf("%+v, %v", r, err)
+			t.Errorf("FindRunning = %+v, %v; want this process in cluster demo", r, err)
 		}
 		if err := os.Truncate(statedir.RunningPath(dir), 0); err != nil { // as if there had been no space for it
 			t.Fatal(err)

@@ -178,7 +178,7 @@ func (m *membership) lead(ctx context.Context) error {
 	}
 	m.leader.active.Store(true)
 	defer m.leader.active.Store(false)
-	m.notifying.Go(func() { m.notifier.Run(ctx) }) // stepping down does not wait for it
+	m.notifying.Go(func() { m.notifier.Run(ctx) }) // stepping down does not wait for the notifier
 	m.notifying.Go(func() { m.gitSource.Run(ctx) })
 	m.assignments.Go(func() { m.pushJobs(ctx) })
 	return m.leader.Run(ctx)
@@ -226,9 +226,9 @@ func (m *membership) followLeader(ctx context.Context) error {
 // reopenPause staggers the nodes when they reopen Raft after a change of failover.detect.
 const reopenPause = 3 * time.Second
 
-// awaitNewTimeouts returns errOldTimeouts when the spec requires different Raft timeouts, because hashicorp/raft cannot
-// change all of them at run time. The nodes take turns to preserve a quorum, and each waits for its agent to be idle.
-// For PostgreSQL the effect is that of restarting ramd.
+// awaitNewTimeouts returns errOldTimeouts when the spec requires different Raft timeouts. Raft must then be reopened,
+// because hashicorp/raft cannot change all of its timeouts at run time. The nodes take turns to preserve a quorum, and
+// each waits for its agent to be idle. For PostgreSQL the effect is the same as a restart of ramd.
 func (m *membership) awaitNewTimeouts(ctx context.Context) error {
 	for {
 		changed := m.store.Changed()

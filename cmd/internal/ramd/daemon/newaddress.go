@@ -69,9 +69,9 @@ func newAddress(listening net.IP, own []net.Addr, lookup func() []net.IP) net.IP
 }
 
 // memberDialer connects to other members, even if their address has changed. Updating the addresses in the Raft
-// configuration and the cluster state requires a quorum, which may include the voters that moved. So it also tries the
-// addresses in the applied spec and in the startup spec. The latter is newer if nodes had to move before the change
-// could be applied.
+// configuration and the cluster state requires a quorum, which may include the voters that moved. So memberDialer also
+// tries the addresses in the applied spec and in the startup spec. The startup spec is the newer of the two if nodes
+// had to move before the change could be applied.
 type memberDialer struct {
 	start  *spec.Cluster
 	record func() *state.Record

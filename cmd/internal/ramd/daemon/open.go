@@ -190,9 +190,9 @@ func (m *membership) openRaft(fsm *statestore.FSM, dialer memberDialer, onCommit
 	return nil
 }
 
-// raftTimeouts returns timeouts based on spec.Failover.RaftTimeout. They are short so that Raft soon starts an
-// election itself if those started by voter.campaign produce no leader. The startup spec is used until the cluster
-// state contains a spec.
+// raftTimeouts returns timeouts based on spec.Failover.RaftTimeout. They are short so that Raft soon starts an election
+// itself if the elections of voter.campaign produce no leader. The startup spec is used until the cluster state
+// contains a spec.
 func raftTimeouts(start *spec.Cluster, rec *state.Record) raftstore.Timeouts {
 	heartbeat := cmp.Or(rec.Spec, start).Failover.RaftTimeout()
 	return raftstore.Timeouts{Heartbeat: heartbeat, Election: heartbeat, Lease: heartbeat}

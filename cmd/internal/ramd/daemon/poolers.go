@@ -14,9 +14,9 @@ import (
 // poolers controls the poolers of all nodes, which hold their clients during a planned change of the primary.
 type poolers struct{ *membership }
 
-// checkpointTimeout is how long a planned change waits for the primary's checkpoint; a hung disk may be the very reason
-// for the change. Its sum with the longest hold_timeout must be less than both requestTimeout and api.Client's timeout
-// for a switchover.
+// checkpointTimeout is how long a planned change waits for the primary's checkpoint. The wait is limited because a hung
+// disk may be the very reason for the change. checkpointTimeout plus the longest hold_timeout must be less than both
+// requestTimeout and api.Client's timeout for a switchover.
 const checkpointTimeout = 45 * time.Second
 
 // CheckpointPrimary implements leader.Poolers.
@@ -28,7 +28,7 @@ func (p poolers) CheckpointPrimary(ctx context.Context) {
 	if err != nil && ctx.Err() == nil {
 		p.log.Warn().Err(err).Str("primary", rec.Primary).Msg("could not checkpoint the primary before a planned " +
 			"change; the change may take long enough for pooler clients to notice")
-		// If the server has exited, give the leader time to notice, so that it does not hold clients for it.
+		// If the server has exited, give the leader time to notice, so that clients are not held for a failed primary.
 		clock.Sleep(limited, reportInterval)
 	}
 }
@@ -99,13 +99,14 @@ type holdResponse struct {
 	Open []pooling.OpenTransaction `json:"open,omitempty"`
 }
 
-// openTimeout is how long after hold_timeout a node may take to report its open transactions. It applies if open
-// transactions abort the change, because without the node's response they would be terminated instead.
+// openTimeout is how long after hold_timeout a node may take to report its open transactions. It applies if
+// hold_timeout_action lets open transactions abort the change. Without the node's response, the change would proceed
+// and terminate them instead.
 const openTimeout = 5 * time.Second
 
 // setHold makes every pooler hold or resume its clients, and returns the transactions that did not finish in time. A
 // node that does not respond is skipped, and its clients notice the change. No hold request is sent to an unreachable
-// node, because the clients of the others would have to wait for its response.
+// node, because the clients of the other nodes would be held until that request timed out.
 func (p poolers) setHold(ctx context.Context, rec *state.Record, hold bool) (open []pooling.OpenTransaction) {
 	if rec.Spec == nil || rec.Spec.Pooler == nil {
 		return nil

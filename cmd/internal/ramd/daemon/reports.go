@@ -68,7 +68,7 @@ func checkSender(ctx context.Context, node string) error {
 }
 
 // missedRotation reports whether the node at addr lists this node's peer token as replaced. A token is listed only
-// after all members have the new one.
+// after all members have its successor, so a node whose token is listed is no longer a member.
 func (m *membership) missedRotation(ctx context.Context, addr string) bool {
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
@@ -104,7 +104,7 @@ func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.In
 	if r.Serial == resp.Assignment.Serial && r.Serial > 0 {
 		return resp, nil // The agent has this assignment already.
 	}
-	// An agent acts on a new assignment only if a majority follows the leader (S4).
+	// An agent acts on a new assignment only if a majority follows the leader (S4 in ARCHITECTURE.md).
 	if err := m.raft.VerifyLeader(ctx); err != nil {
 		return agent.Instructions{}, errNoLeader
 	}

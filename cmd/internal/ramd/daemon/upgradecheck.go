@@ -14,8 +14,8 @@ type upgradeCheckRequest struct {
 	Spec spec.Cluster `json:"spec"`
 }
 
-// checkUpgradeOn starts the check for a major upgrade on a node, unless the node has one with this ID. The result
-// arrives in the node's reports.
+// checkUpgradeOn starts the check for a major upgrade on a node, unless the node already has a check with this ID. The
+// result arrives in the node's reports.
 func (m *membership) checkUpgradeOn(ctx context.Context, node, id string, c *spec.Cluster) error {
 	ctx, cancel := context.WithTimeout(ctx, hostChecksTimeout)
 	defer cancel()

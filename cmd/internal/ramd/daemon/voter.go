@@ -90,8 +90,8 @@ func (v *voter) untilSilent(detect, interval time.Duration) time.Duration {
 	return failover.ProbeAfter(detect) + time.Millisecond - silent
 }
 
-// probeSilentPrimary starts probing a silent primary, because the leader will soon request the result. Only voters do
-// so, since other nodes receive no heartbeats. It returns the time until the next check.
+// probeSilentPrimary starts probing a silent primary, because the leader will soon request the result. Only voters
+// probe, since other nodes receive no heartbeats. probeSilentPrimary returns the time until the next check.
 func (v *voter) probeSilentPrimary(detect, interval time.Duration) time.Duration {
 	rec := v.store.Record()
 	if rec.Spec == nil || rec.Primary == "" || rec.Primary == v.name || !slices.Contains(v.Names(), v.name) {
@@ -106,8 +106,8 @@ func (v *voter) probeSilentPrimary(detect, interval time.Duration) time.Duration
 }
 
 // campaign starts a Raft election if the leader is on the primary's host and is also silent. If the leader is
-// elsewhere, this node is more likely to be partitioned itself, and a campaign would depose a working leader. It
-// returns the time until this node's turn, or zero if there is nothing to wait for.
+// elsewhere, this node is more likely to be partitioned itself, and an election would depose a working leader. Voters
+// campaign in turn: campaign returns the time until this node's turn, or zero if there is nothing to wait for.
 func (v *voter) campaign(primary string, detect time.Duration) (wait time.Duration) {
 	if v.lastLeader.Load() != primary { // the current leader is unknown once another voter campaigns
 		return 0
@@ -164,8 +164,8 @@ func (v *voter) grantLease(ctx context.Context, r failover.LeaseRequest) (failov
 	return reply, nil
 }
 
-// recentContact is the maximum age of the last contact with a majority for a leader to count as verified. Leases
-// granted on that basis are shortened by that age.
+// recentContact is the maximum age of the last contact with a majority for a leader to count as verified. A lease
+// granted on that basis is shortened by the actual age of the contact.
 const recentContact = time.Second
 
 // verifyLeadership reports whether a majority still follows this leader, and how long ago that was confirmed.

@@ -60,7 +60,7 @@ type Loop struct {
 	wake    chan struct{} // capacity 1
 
 	mu sync.Mutex // guards the fields below
-	// requested counts the requests for a fetch, and served those whose fetch has been processed.
+	// requested counts the requests for a fetch. served counts the requests whose fetch has been processed.
 	requested, served uint64
 	// servedVersion is the first state.Source.Version that includes the outcome of the served fetch.
 	servedVersion uint64

@@ -161,7 +161,7 @@ func TestSignaturesAreCheckedAgainstThePreviousCommitsSigners(t *testing.T) {
 		t.Errorf("after the handover: %+v", c)
 	}
 
-	// Ann's key is retired. It is still listed in the first parent of these commits, but not in the applied one.
+	// Ann's key is retired. It is still listed in the first parent of these commits, but not in the applied commit.
 	f.Git("reset", "--quiet", "--hard", first)
 	f.Git("merge", "--no-ff", ann, "--message", "merge into an old commit", f.from.Applied.ID)
 	f.wantInvalid("its key is not listed")

@@ -84,7 +84,7 @@ func TestResumeDoesNotApplyARevertedCommit(t *testing.T) {
 	}
 }
 
-func TestAStatusFromBeforeAFetchIsNotReportedAsItsResult(t *testing.T) {
+func TestStatusOfStaleRecordIsFetching(t *testing.T) {
 	l := newSteppedLoop(t)
 	before := l.rec
 	l.writeSpec("orders", "nonsense = 1")

@@ -178,9 +178,9 @@ func (r Reader) inspect(ctx context.Context, mirror *gitrepo.Mirror, s spec.Sour
 	return nil
 }
 
-// verify checks the signature of each first-parent commit after the candidate's base against the signers file of the
-// preceding commit, and sets the candidate's signer. signers is the content of the base's signers file, or "" if the
-// cluster state does not have it.
+// verify checks the signatures of the first-parent commits after the candidate's base, and sets the candidate's signer.
+// Each commit is checked against the signers file of the preceding commit. signers is the content of the base's signers
+// file, or "" if the cluster state does not have it.
 //
 // Only the signers files of the base and its descendants count, so a merge or a force-push cannot restore an older
 // file. Without a base, the head is checked against its own file. After a force-push only the head is checked, because
@@ -260,7 +260,7 @@ func (r Reader) evaluate(ctx context.Context, mirror *gitrepo.Mirror, commit str
 		if err != nil {
 			return loaded, invalidError{err}
 		}
-		if env.denied.Load() { // the name is not quoted, because it can be computed from a secret
+		if env.denied.Load() { // the error omits the variable's name, which can be computed from a secret
 			return specfile.Loaded{}, invalidf("the spec is not valid: in a commit, env() can only read variables whose names "+
 				"begin with %s; rename the variable in the spec and on every voter", envPrefix)
 		}

@@ -40,7 +40,7 @@ func (l *Loop) Webhook(r *http.Request) error {
 }
 
 // authentic reports whether a request proves knowledge of the secret. GitHub and Gitea send an HMAC-SHA256 of the body,
-// GitLab the secret itself.
+// and GitLab sends the secret itself.
 //
 // See https://docs.github.com/en/webhooks/using-webhooks/validating-webhook-deliveries,
 // https://docs.gitea.com/usage/webhooks and https://docs.gitlab.com/user/project/integrations/webhooks/.

@@ -1,8 +1,8 @@
 // Package notifier delivers notifications to the receivers in the spec's notify blocks. Package reconcile/notify
 // determines their content.
 //
-// The Raft leader sends them, alongside its main loop, which never waits for delivery. While there is no leader, every
-// voter reports that instead; a voter that was merely partitioned also reports the recovery.
+// The Raft leader sends the notifications, alongside its main loop, which never waits for delivery. While there is no
+// leader, every voter reports the outage itself. A voter that was merely partitioned also reports the recovery.
 package notifier
 
 import (
@@ -114,7 +114,7 @@ func (n *Notifier) forget() {
 // idle is how long Run waits if there is nothing to do.
 const idle = time.Hour
 
-// sendDue starts sending all messages that are due, and returns the time until the next one is.
+// sendDue starts sending all messages that are due, and returns the time until the next message is due.
 func (n *Notifier) sendDue(ctx context.Context, sending *sync.WaitGroup, rec *state.Record) time.Duration {
 	if rec.Spec == nil {
 		return idle

@@ -29,8 +29,8 @@ const (
 	commandTimeout = 30 * time.Second
 	// maxResponseBytes limits the bytes read from a response.
 	maxResponseBytes = 2000
-	// maxLine limits the bytes of a response that are shown. The spec's author chooses the URL, which may be one that
-	// only this host can reach.
+	// maxLine limits the bytes of a response that are shown. The spec's author chooses the URL, and must not be able to
+	// read whole responses from a service that only this host can reach.
 	maxLine = 200
 )
 
@@ -45,9 +45,9 @@ type Sender struct {
 	User func() (sysuser.User, error)
 }
 
-// Send delivers a message and returns the response: a command's output, or the HTTP status, or the first line of the
-// body if the status is an error. The error is visible to viewers, so it contains no part of a secret URL and no
-// command output. The response is shown only to users who may send test messages.
+// Send delivers a message and returns the response. For a command, that is its output. For a URL, it is the HTTP status
+// or, if the status is an error, the first line of the body. The error is visible to viewers, so it contains no part of
+// a secret URL and no command output. The response is shown only to users who may send test messages.
 func (s Sender) Send(ctx context.Context, n spec.Notify, m notify.Message) (reply string, err error) {
 	if len(n.Command) > 0 {
 		return s.run(ctx, n, m)
@@ -130,7 +130,7 @@ func (s Sender) request(ctx context.Context, n spec.Notify, method, subpath stri
 		if ctx.Err() != nil {
 			return "", fmt.Errorf("%s did not respond within %s", to.Host, requestTimeout)
 		}
-		return "", fmt.Errorf("%s cannot be reached: %s", to.Host, firstLine(hide(err.Error()))) // it may quote a non-HTTP response
+		return "", fmt.Errorf("%s cannot be reached: %s", to.Host, firstLine(hide(err.Error()))) // err may quote a non-HTTP response
 	}
 	defer response.Body.Close()
 	status := strings.TrimSpace(fmt.Sprintf("HTTP %d %s", response.StatusCode, http.StatusText(response.StatusCode)))

@@ -130,11 +130,11 @@ func TestACommandGetsTheMessageAndIsNeverRoot(t *testing.T) {
 	reply, err := send(t, s, n)
 	lines := strings.Split(reply, "\n")
 	if err != nil || len(lines) != 4 || !strings.Contains(lines[0], `"text":"orders: this is a test by ann.`) || lines[1] == "0" || lines[2] != "with space" {
-		t.Errorf("%q, %v", reply, err)
+		t.Errorf("got %q, %v; want the message, a user ID other than 0, the argument and the error output", reply, err)
 	}
 	n.Command[2] = "3"
 	if _, err := send(t, s, n); err == nil || err.Error() != "page: exit status 3" {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want only the name of the command and exit status 3", err)
 	}
 	if os.Geteuid() == 0 {
 		n.Command = []string{"/bin/sh", "-c", "true"}

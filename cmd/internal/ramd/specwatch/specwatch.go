@@ -36,8 +36,8 @@ const (
 	maxDelay = 2 * time.Second
 	// pollInterval is how often the file is read without a notification, since some file systems send none.
 	pollInterval = 10 * time.Second
-	// revisionDelay is the time between a new revision and the next read of the file. Copies on different hosts are
-	// rarely updated within the same second.
+	// revisionDelay is the time between a new revision and the next read of the file. The delay lets this host's copy
+	// catch up, because copies on different hosts are rarely updated within the same second.
 	revisionDelay = 3 * time.Second
 	// retryDelay is the time before the file is read again after a transient error.
 	retryDelay = time.Second
@@ -128,8 +128,8 @@ type watcher struct {
 	lastProblem string    // most recently logged
 	edit        string    // digest of the edit that is not applied yet; empty for none
 	editedAt    time.Time // when edit was first read
-	// awaiting is set if the current check has called await. awaitingSince is the time of the first of the consecutive
-	// checks that called it.
+	// awaiting is set if the current check has called await. awaitingSince is when the current series of such checks
+	// began.
 	awaiting      bool
 	awaitingSince time.Time
 	held          string // digest of the content that awaits approval
@@ -147,7 +147,7 @@ func (w *watcher) delay(now time.Time) time.Duration {
 	return min(quietTime, max(0, w.firstEvent.Add(maxDelay).Sub(now)))
 }
 
-// watchDirs watches the directories of all files that the spec was read from, and of the links to them. A watch on a
+// watchDirs watches the directories that contain the spec's files and the symbolic links to those files. A watch on a
 // file itself would be lost when the file is replaced.
 func (w *watcher) watchDirs(events *fsnotify.Watcher) {
 	if events.Events == nil {
@@ -200,7 +200,7 @@ func (w *watcher) check(ctx context.Context) time.Duration {
 	return w.decide(ctx, loaded)
 }
 
-// decide acts on a valid file. It returns the same as check.
+// decide acts on a valid file. It returns the delay before a retry, as check does.
 func (w *watcher) decide(ctx context.Context, loaded specfile.Loaded) time.Duration {
 	rec, digest := w.Store.Record(), loaded.Spec.Digest()
 	decision, baseline := filechange.Decide(rec, w.baseline, digest)
@@ -243,7 +243,7 @@ func (w *watcher) setEdit(edit *spec.Cluster) {
 }
 
 // await handles a blocker that is expected while the copies are being updated, and reports it as a problem only if it
-// persists. It returns the same as check.
+// persists. await returns the delay before a retry, as check does.
 func (w *watcher) await(format string, args ...any) time.Duration {
 	if w.awaitingSince.IsZero() {
 		w.awaitingSince = time.Now()
@@ -259,7 +259,7 @@ func (w *watcher) await(format string, args ...any) time.Duration {
 // by returns the author recorded for edits of this file.
 func (w *watcher) by() string { return "watch on " + w.Node }
 
-// propose submits an edit to the leader. It returns the same as check.
+// propose submits an edit to the leader. It returns the delay before a retry, as check does.
 func (w *watcher) propose(ctx context.Context, loaded specfile.Loaded, digest string) time.Duration {
 	waitsFor, err := w.Propose(ctx, peer.SpecFileChange{
 		Node: w.Node, Baseline: w.baseline, Positions: loaded.Positions,

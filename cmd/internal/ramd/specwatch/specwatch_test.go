@@ -105,7 +105,7 @@ type storeOf struct {
 
 func (s *storeOf) Record() *state.Record { return s.rec }
 
-func TestRevertOfAnEditThatAnotherHostAppliedIsAnEdit(t *testing.T) {
+func TestCheckReportsRevertAsEdit(t *testing.T) {
 	dir := t.TempDir()
 	before, after := spec.NewCluster("before"), spec.NewCluster("after")
 	store := &storeOf{rec: &state.Record{Format: state.RecordFormat, Spec: before, Revision: 1}}

@@ -60,7 +60,7 @@ func TestNoNotificationsWithoutSystemd(t *testing.T) {
 	t.Setenv("NOTIFY_SOCKET", "")
 	s, err := FromEnvironment()
 	if s != nil || err != nil {
-		t.Fatalf("%v, %v", s, err)
+		t.Fatalf("FromEnvironment = %v, %v; want nil, nil", s, err)
 	}
 	s.Ready()
 	s.KeepAlive(t.Context(), func() { t.Error("there is no watchdog") })
@@ -98,8 +98,8 @@ func TestSystemdIsNotified(t *testing.T) {
 	}
 }
 
-// The test binary runs itself as the restarted service. It receives the socket stored in systemd, and serves a client
-// that connected while no process held it.
+// The test binary runs itself as the restarted service. The service receives the socket stored in systemd, and serves a
+// client that connected while no service was running.
 func TestSocketSurvivesARestart(t *testing.T) {
 	if addr := os.Getenv("TEST_SERVE"); addr != "" {
 		os.Setenv("LISTEN_PID", strconv.Itoa(os.Getpid()))
@@ -131,7 +131,7 @@ func TestSocketSurvivesARestart(t *testing.T) {
 	}
 	text, kept := next(t, conn)
 	if text != "FDSTORE=1\nFDNAME=api" || kept == nil {
-		t.Fatalf("%q with %v", text, kept)
+		t.Fatalf("got %q with socket %v, want FDSTORE with a socket", text, kept)
 	}
 	defer kept.Close()
 	accepted := make(chan error, 1)
@@ -155,6 +155,6 @@ func TestSocketSurvivesARestart(t *testing.T) {
 	resp := make([]byte, 10)
 	n, err := client.Read(resp)
 	if err != nil || strings.TrimSpace(string(resp[:n])) != "hello" {
-		t.Errorf("%q, %v", resp[:n], err)
+		t.Errorf("got %q, %v; want hello", resp[:n], err)
 	}
 }

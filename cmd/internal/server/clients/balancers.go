@@ -37,9 +37,9 @@ func (b *Balancers) Add(from string, now time.Time) {
 	b.checks[addr] = append(times, now)
 }
 
-// Slow returns the check interval, in whole seconds and keyed by IP address, of each load balancer that checks so
-// rarely that its clients wait for seconds after a change of primary. It returns nil if there is none. Load balancers
-// that have stopped checking are dropped.
+// Slow returns the check interval of each slow load balancer, in whole seconds and keyed by IP address, or nil if there
+// is none. A load balancer is slow if it checks so rarely that its clients wait for seconds after a change of primary.
+// Slow also drops the load balancers that have stopped checking.
 func (b *Balancers) Slow(now time.Time) (intervals map[string]time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

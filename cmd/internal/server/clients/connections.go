@@ -70,9 +70,9 @@ func (c *Connections) Changed(conn net.Conn, state http.ConnState) {
 	c.open = slices.Delete(c.open, i, i+1) // closed, or from a member
 }
 
-// toClose returns the index of the connection to evict: the oldest one of the client that has the most. Connections
-// that have sent a request are chosen only if none is silent. New connections do not count as silent; otherwise a
-// client with many active connections could evict every newcomer. open is in order of arrival.
+// toClose returns the index of the connection to evict: the oldest connection of the client that has the most
+// connections. If any connections are silent, only those are considered. New connections do not count as silent;
+// otherwise a client with many active connections could evict every newcomer. open is in order of arrival.
 func toClose(open []connection) int {
 	now := time.Now()
 	silent := slices.ContainsFunc(open, func(c connection) bool { return c.isSilent(now) })

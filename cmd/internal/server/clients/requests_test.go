@@ -84,7 +84,7 @@ func TestOnlyAllowedAddressesAreServed(t *testing.T) {
 		t.Errorf("the rules of the previous spec still apply: %d", got.StatusCode)
 	}
 	if got := s.limits.Rejected()[ByAddress]; got != 6 {
-		t.Errorf("%d requests are counted", got)
+		t.Errorf("%d rejected requests are counted, want 6", got)
 	}
 }
 
@@ -136,7 +136,7 @@ func TestDefaultsDoNotLimitNormalLoad(t *testing.T) {
 		s := newSite(spec.NewAPI())
 		for range 20 * 60 {
 			if got := s.count(2*5, "10.1.0.1", anyRequest, "right"); got[200] != 10 {
-				t.Fatalf("%v", got)
+				t.Fatalf("responses by status: %v, want 10 with status 200", got)
 			}
 			time.Sleep(50 * time.Millisecond)
 		}
@@ -168,7 +168,7 @@ func TestTokensCannotBeGuessed(t *testing.T) {
 			responded += s.count(10, "10.1.0.1", anyRequest, "wrong")[401]
 		}
 		if responded < 9 || responded > 11 {
-			t.Errorf("%d guesses in 10 s", responded)
+			t.Errorf("%d guesses were checked in 10 s, want about 10", responded)
 		}
 	})
 }

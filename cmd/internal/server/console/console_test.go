@@ -282,7 +282,7 @@ func TestAddAndRemoveNode(t *testing.T) {
 	}
 }
 
-func TestSuperusersInSQLAddOnlyHostsWithTheKey(t *testing.T) {
+func TestSQLAddNodeRequiresClusterKey(t *testing.T) {
 	for _, withoutKey := range []bool{false, true} {
 		var applied api.ApplyRequest
 		c := fakeCluster{applied: &applied, withoutKey: withoutKey}

@@ -1,12 +1,12 @@
 // Package console implements PostgreSQL's wire protocol, so that psql and any driver can query ramd with commands such
-// as SHOW NODES, as in PgBouncer's admin console. The functions of the pgraft extension also use it.
+// as SHOW NODES, as in PgBouncer's admin console. The functions of the pgraft extension also use the console.
 //
-// It listens on a Unix socket and identifies clients by their peer credentials. Only root, ramd's user and PostgreSQL's
-// user may connect. Every SQL superuser can act as PostgreSQL's user, which therefore must not gain admin rights over
-// the cluster.
+// The console listens on a Unix socket and identifies clients by their peer credentials. Only root, ramd's user and
+// PostgreSQL's user may connect. Every SQL superuser can act as PostgreSQL's user, which therefore must not gain admin
+// rights over the cluster.
 //
-// If the spec configures a port, it also listens on TCP. Clients there log in with a token and have the permissions of
-// its role.
+// If the spec configures a port, the console also listens on TCP. Clients there log in with a token and have the
+// permissions of the token's role.
 //
 // See https://www.postgresql.org/docs/current/protocol.html.
 package console
@@ -58,8 +58,8 @@ type Server struct {
 }
 
 const (
-	// Dir is the socket's directory within ramd's state directory. Its path is no longer than that of PostgreSQL's
-	// socket.
+	// Dir is the socket's directory within ramd's state directory. The name is short so that the socket's path is no
+	// longer than the path of PostgreSQL's socket.
 	Dir = "sql"
 	// Port is the port number in the socket's name, which is the clients' default.
 	Port = "5432"
@@ -69,8 +69,8 @@ const (
 	// maxRejections limits the rejected clients that are concurrently sent an error. Others are just disconnected.
 	maxRejections    = 16
 	rejectionTimeout = time.Second
-	// startupTimeout bounds the startup phase, idleTimeout the wait for the next message, and writeTimeout the sending
-	// of a response.
+	// startupTimeout bounds the startup phase. idleTimeout bounds the wait for the next message. writeTimeout bounds
+	// the sending of a response.
 	startupTimeout = 5 * time.Second
 	idleTimeout    = time.Hour
 	writeTimeout   = 10 * time.Second

@@ -37,8 +37,8 @@ type session struct {
 	types   *pgtype.Map
 
 	transaction byte
-	// ascii is set if the client requests an encoding other than UTF-8. Output is then restricted to ASCII, a subset of
-	// all of them.
+	// ascii is set if the client requests an encoding other than UTF-8. Output is then restricted to ASCII, which is a
+	// subset of every client encoding.
 	ascii bool
 	// skip is set after an error in the extended protocol, until the next Sync.
 	skip       bool
@@ -60,7 +60,8 @@ func (s *Server) serve(ctx context.Context, conn net.Conn, cluster Cluster) {
 	s.logIn(ctx, conn, nil, func(context.Context, *pgproto3.Backend, net.Conn) (Cluster, error) { return cluster, nil })
 }
 
-// logIn starts and serves a session. cluster authenticates the client; its error is sent to the client.
+// logIn starts and serves a session. The function cluster authenticates the client; if it fails, its error is sent to
+// the client.
 func (s *Server) logIn(ctx context.Context, conn net.Conn, encrypt encrypt,
 	cluster func(context.Context, *pgproto3.Backend, net.Conn) (Cluster, error),
 ) {

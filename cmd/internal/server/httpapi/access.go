@@ -71,9 +71,9 @@ func errInClearText(holder access.Holder) error {
 		"ramctrl uses https automatically if it has the whole token, including the part after the dot", holder.Token, replace)
 }
 
-// isAudited reports whether a request is written to the audit log: it failed authentication or authorization, or it
-// needs more than the viewer role because it changes something or returns a secret. A client that follows the audit log
-// is logged only once; otherwise each poll would produce the next entry.
+// isAudited reports whether a request is written to the audit log. A request is logged if it failed authentication or
+// authorization, or if it needs more than the viewer role because it changes something or returns a secret. A client
+// that follows the audit log is logged only once; otherwise each poll would produce the next entry.
 func isAudited(r api.Route, request *http.Request, status int) bool {
 	follows := r.Path == "/audit" && request.URL.Query().Has("latest")
 	return r.Role != api.Viewer && r.Role != api.Public && !follows || status == http.StatusUnauthorized || status == http.StatusForbidden

@@ -92,21 +92,21 @@ func TestFailoverOverTheNetwork(t *testing.T) {
 	ctx := t.Context()
 	r, _, client := serve(t)
 	if p, err := client.Preflight(ctx, state.KindFailover, api.FailoverRequest{To: "b", AcceptLoss: true}); err != nil || p.To != "b" || p.Term != 4 {
-		t.Errorf("%+v, %v", p, err)
+		t.Errorf("Preflight: unexpected result %+v, %v", p, err)
 	}
 	resp, err := client.Failover(ctx, state.KindSwitchover, api.FailoverRequest{To: "b", By: "ann"})
 	if err != nil || resp.Term != 5 || resp.Event != 40 {
-		t.Errorf("%+v, %v", resp, err)
+		t.Errorf("Failover = %+v, %v; want term 5 and event 40", resp, err)
 	}
 	at := time.Date(2026, 1, 31, 3, 0, 0, 0, time.UTC)
 	if p, err := client.Preflight(ctx, state.KindSwitchover, api.FailoverRequest{At: at}); err != nil || !p.At.Equal(at) {
-		t.Errorf("%+v, %v", p, err)
+		t.Errorf("Preflight: unexpected result %+v, %v", p, err)
 	}
 	if c, err := client.CancelSwitchover(ctx, api.CancelSwitchoverRequest{By: "ann"}); err != nil || c.Scheduled.By != "bob" {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("CancelSwitchover = %+v, %v; want the switchover scheduled by bob", c, err)
 	}
 	if v, err := client.Decision(ctx, 0); err != nil || v.Event != 41 || v.Began == nil || v.Began.Seq != 40 {
-		t.Errorf("%+v, %v", v, err)
+		t.Errorf("Decision = %+v, %v; want event 41 of the failover that began with event 40", v, err)
 	}
 	if _, err := client.Decision(ctx, 41); err != nil {
 		t.Error(err)

@@ -102,8 +102,8 @@ func (h LocalState) document() patroni.Node {
 	return node
 }
 
-// matches reports whether the node meets the conditions in the query: lag=16MB is the maximum lag of a standby,
-// tag_rack=r1 a required tag, and replication_state=streaming the required source of WAL.
+// matches reports whether the node meets the conditions in the query. lag=16MB limits the lag of a standby, tag_rack=r1
+// requires a tag, and replication_state=streaming requires a source of WAL.
 func (h LocalState) matches(query url.Values) (bool, error) {
 	matches := true
 	for name := range query {

@@ -24,8 +24,8 @@ func (s *Server) orPage(health http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// withCORS adds CORS headers that let the live page of one node, and no other origin, read the responses of
-// another. Every request still needs a token, which the page sends in a header that browsers never add automatically.
+// withCORS adds CORS headers that let the live page of one node read the responses of another node. No other origin is
+// allowed. Every request still needs a token, which the page sends in a header that browsers never add automatically.
 // Clear-text requests get no CORS headers, so that browsers do not send the token.
 func (s *Server) withCORS(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

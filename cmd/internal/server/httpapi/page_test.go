@@ -120,7 +120,7 @@ func TestFilesOfThePage(t *testing.T) {
 	}
 }
 
-// The page of one node switches to another when its own fails. No other site can read a response.
+// The page switches to another node when the node that served it fails. No other site can read a response.
 func TestCORSAllowsOnlyNodes(t *testing.T) {
 	for origin, allowed := range map[string]bool{"https://10.0.0.12:8080": true, "http://10.0.0.12:8080": true, "https://10.0.0.12": false, "https://example.com": false, "null": false} {
 		requested := http.Header{"Origin": {origin}, "Access-Control-Request-Method": {"GET"}, "Authorization": {"Bearer viewer"}}

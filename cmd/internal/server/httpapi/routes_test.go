@@ -78,7 +78,7 @@ func TestAuditRecordsTheAction(t *testing.T) {
 }
 
 // A client such as curl reads the response only after it has sent the whole body.
-func TestTheErrorArrivesWhenABodyIsRejected(t *testing.T) {
+func TestOversizedBodyGetsErrorResponse(t *testing.T) {
 	_, server, _ := serve(t)
 	conn, err := net.Dial("tcp", server.Listener.Addr().String())
 	if err != nil {

@@ -95,8 +95,8 @@ func (w *schemaWriter) structure(t reflect.Type) object {
 	return append(schema, member{"properties", properties})
 }
 
-// fields returns the properties of a struct, including those of embedded structs. Those of an embedded pointer are
-// optional.
+// fields returns the properties of a struct, including the properties of embedded structs. The properties of a struct
+// that is embedded as a pointer are optional.
 func (w *schemaWriter) fields(t reflect.Type) (properties object, required []string) {
 	for i := range t.NumField() {
 		f := t.Field(i)

@@ -22,8 +22,8 @@ type Server struct {
 	// InClearText reports whether a request came from another host without TLS. Such requests are rejected. It may be
 	// nil.
 	InClearText func(*http.Request) bool
-	// Nodes returns the host:port of every ramd, whose pages may query this one. If it is nil, as before ramd is a
-	// member, the page is not served.
+	// Nodes returns the host:port of every ramd. The live pages that those ramds serve may query this ramd. If Nodes is
+	// nil, as before ramd is a member, the page is not served.
 	Nodes func() []string
 	// Metrics serves Prometheus scrapes, which need no token.
 	Metrics http.HandlerFunc
@@ -139,8 +139,8 @@ func (s *Server) execute(route api.Route) http.Handler {
 }
 
 // resultAfterLeadershipLoss returns the result of a request during which this node lost leadership; err is nil if the
-// request succeeded. A previous leader has no observations, so its reads and rejections may be wrong. Only events are
-// available on every node.
+// request succeeded. A previous leader has no observations, so its reads and rejections may be wrong, and are replaced
+// by api.ErrLeaderChanged. Requests for events do not get here, because every node has the events.
 func resultAfterLeadershipLoss(r api.Route, err error) error {
 	status := api.HTTPStatus(err)
 	isReading := r.ServedBy == api.Leader && r.Role == api.Viewer

@@ -20,7 +20,7 @@ import (
 type feed struct {
 	recorder
 	began time.Time
-	// revoked is when the token becomes invalid; zero for never.
+	// revoked is how long after began the token becomes invalid; zero for never.
 	revoked time.Duration
 }
 

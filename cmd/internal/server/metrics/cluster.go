@@ -8,8 +8,8 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// AddCluster adds the cluster-wide metrics. Only the leader exports them, so that nothing is counted twice. The set has
-// the label cluster.
+// AddCluster adds the cluster-wide metrics. Only the leader exports them, so that nothing is counted twice. set must
+// have the label "cluster".
 func AddCluster(set Set, rec *state.Record, s status.Status) {
 	set.Flag("ramd_converged", "1 if every server matches the spec.", s.Converged)
 	set.Flag("ramd_awaiting_window", "1 if the only remaining steps wait for a maintenance window.", s.Window != nil)
@@ -77,8 +77,8 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 	}
 }
 
-// addConditions adds one series for each type of condition, so that alerts can distinguish its absence from missing
-// data.
+// addConditions adds one series for each type of condition, so that alerts can distinguish an absent condition from
+// missing data.
 func addConditions(peer Set, conditions []status.Condition) {
 	levels := map[status.ConditionType]float64{}
 	for _, c := range conditions {

@@ -8,8 +8,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Failovers counts changes of the primary. The cluster state retains only the latest ones, so it cannot serve as a
-// monotonic counter.
+// Failovers counts changes of the primary. The cluster state retains only the latest changes, so their number there
+// cannot serve as a monotonic counter.
 type Failovers struct {
 	started time.Time
 

@@ -108,11 +108,11 @@ func TestFailoversAreCountedOnce(t *testing.T) {
 	}
 	for range 2 {
 		if got := f.Count(first); got[state.KindFailover] != 1 || got[state.KindSwitchover] != 0 {
-			t.Errorf("%v", got)
+			t.Errorf("Count = %v, want one failover and no switchover", got)
 		}
 	}
 	if got := f.Count([]state.DecisionRecord{decision(12, after, state.KindFailover, "b")}); got[state.KindFailover] != 2 {
-		t.Errorf("%v", got)
+		t.Errorf("Count = %v, want two failovers", got)
 	}
 }
 
@@ -211,7 +211,7 @@ func TestAStoppedServerIsNotUp(t *testing.T) {
 	page := NewPage()
 	AddStatistics(page, page.With("node", "a"), pg.Server{State: pg.ServerStopped}, nil)
 	if got := text(t, page); !strings.HasSuffix(got, "\npg_up 0\n") || strings.Contains(got, "ramd_") {
-		t.Errorf("%q", got)
+		t.Errorf("got %q, want only pg_up 0", got)
 	}
 }
 

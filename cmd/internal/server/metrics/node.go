@@ -23,11 +23,11 @@ type Node struct {
 	Report *state.Report
 	// Lease is the time left on the primary's lease; zero on other nodes.
 	Lease time.Duration
-	// Certificates are those in use on the node.
+	// Certificates are the certificates in use on the node.
 	Certificates []state.Certificate
 }
 
-// AddTo adds the metrics of the node to a page. The set has the labels cluster and node.
+// AddTo adds the metrics of the node to a page. set must have the labels "cluster" and "node".
 func (n Node) AddTo(set Set) {
 	rec := n.Record
 	set.Flag("ramd_member", "1 if this ramd belongs to the cluster.", n.Member)

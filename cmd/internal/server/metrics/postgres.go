@@ -10,9 +10,9 @@ import (
 	"github.com/ramhq/ram/pg/instance"
 )
 
-// AddStatistics adds PostgreSQL's statistics under ramd's names and under those of postgres_exporter
-// (https://github.com/prometheus-community/postgres_exporter), which existing dashboards and alerts use. The set own
-// has the labels cluster and node.
+// AddStatistics adds PostgreSQL's statistics under ramd's names and under the names of postgres_exporter
+// (https://github.com/prometheus-community/postgres_exporter), which existing dashboards and alerts use. The metrics
+// with ramd's names are added to own, which must have the labels "cluster" and "node".
 //
 // If statistics is empty, only pg_up is added, so that alerts can still detect a stopped server.
 func AddStatistics(page *Page, own Set, s pg.Server, statistics []instance.Statistic) {

@@ -29,7 +29,7 @@ func errPaused(rec *state.Record) error {
 }
 
 // desired returns the spec of a request and its source text. If given is nil, it returns the current spec or, if there
-// is none, the one that ramd was started with.
+// is none, the spec that ramd was started with.
 func (b *Backend) desired(given *spec.Cluster) (desired *spec.Cluster, source string) {
 	rec := b.Store.Record()
 	switch {
@@ -75,7 +75,8 @@ func (b *Backend) planResponse(plan reconcile.Plan, desired *spec.Cluster) api.P
 	return api.PlanResponse{Plan: plan, Spec: newSealer(rec).seal(desired), Override: overrideWarning(rec, desired)}
 }
 
-// earlierRevision returns the latest revision with a digest; zero if there is none, or if it is the current one.
+// earlierRevision returns the number of the latest revision with a digest. It returns zero if there is no such
+// revision, or if that revision is the current one.
 func earlierRevision(history []state.Revision, digest string) uint64 {
 	for i, r := range slices.Backward(history) {
 		if r.Digest == digest {
@@ -93,7 +94,7 @@ func earlierRevision(history []state.Revision, digest string) uint64 {
 const maxUncheckedBytes = 256 << 10
 
 // planUnchecked plans a spec for a client that may not apply it. Nothing is checked on the hosts, because starting
-// PostgreSQL with the client's settings would allow it to run arbitrary code.
+// PostgreSQL with the client's settings would let the client run arbitrary code.
 func (b *Backend) planUnchecked(desired *spec.Cluster, now bool) reconcile.Plan {
 	b.unchecked.Lock()
 	defer b.unchecked.Unlock()
@@ -205,8 +206,8 @@ func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyRespo
 	return resp, nil
 }
 
-// storedSource returns the source of a request without the defaults of sensitive variables. Viewers can read it, and
-// not every client removes them.
+// storedSource returns the source of a request without the defaults of sensitive variables. Viewers can read the stored
+// source, and not every client removes those defaults itself.
 func storedSource(r api.ApplyRequest) string {
 	return string(hclspec.WithoutSensitiveDefaults([]byte(r.Source)))
 }

@@ -104,7 +104,7 @@ func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail
 	detail.BackupInfo = b.backupInfo(repository.name, entry, history)
 	var objects []backup.Stored
 	if entry.CheckUsable() == nil {
-		// A damaged list of packs must not hide the rest. A verification reports it.
+		// A damaged list of packs must not hide the backup's other details. A verification reports the damage.
 		if objects, err = repository.BackupObjects(ctx, entry); errors.Is(err, backup.ErrUnavailable) {
 			return detail, unavailable(err)
 		}
@@ -153,7 +153,8 @@ func errNoBackup(id string) error {
 	return api.Errorf(http.StatusNotFound, "there is no backup %q: see ramctrl backup list", id)
 }
 
-// recoveryRange describes the recovery window of a backup. For the zero window it is only the backup's end.
+// recoveryRange describes the recovery window of a backup. If found is the zero value, the range is only the backup's
+// end.
 func recoveryRange(e backup.Entry, found wal.RecoveryWindow) *api.RecoveryRange {
 	window := &api.RecoveryRange{From: e.StopLSN, To: e.StopLSN, Timeline: e.Timeline, Since: e.Finished, Until: e.Finished}
 	window.Timeline = cmp.Or(found.Timeline, e.Timeline)

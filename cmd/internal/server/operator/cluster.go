@@ -27,7 +27,8 @@ func (b *Backend) statusOf(rec *state.Record, obs state.Observed, raft status.Ra
 	return s
 }
 
-// statusAndPlan also returns the plan for the current spec, which is empty if there is no spec or no quorum.
+// statusAndPlan is like statusOf, but also returns the plan for the current spec. The plan is empty if there is no spec
+// or no quorum.
 func (b *Backend) statusAndPlan(rec *state.Record, obs state.Observed, raft status.RaftStatus) (status.Status, reconcile.Plan) {
 	if !b.Leader.Leads() {
 		obs = b.ownObserved()

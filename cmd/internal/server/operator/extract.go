@@ -49,8 +49,8 @@ func extractionOf(rec *state.Record, r api.ExtractRequest) (e state.Extraction, 
 	return e, err
 }
 
-// planExtraction chooses the backup and the node. A target outside the recovery range is rejected. The WAL is only
-// listed: if it turns out to be damaged, the job fails without having changed anything.
+// planExtraction chooses the backup and the node. A target outside the recovery range is rejected. The WAL files are
+// listed but not read: if one turns out to be damaged, the job fails without having changed anything.
 func (b *Backend) planExtraction(
 	ctx context.Context, rec *state.Record, r api.ExtractRequest, e state.Extraction,
 ) (api.ExtractResponse, error) {
@@ -109,7 +109,7 @@ func staleWarning(window *api.RecoveryRange) string {
 // estimateTimeout limits the reading of a backup's catalogs.
 const estimateTimeout = 30 * time.Second
 
-// estimateExtraction adds the estimates to a plan, and returns the size of the files, or zero if it is unknown. A
+// estimateExtraction adds the estimates to a plan, and returns the size of the files, or zero if the size is unknown. A
 // failure is only a warning, because the leader may not have the repository's key.
 func estimateExtraction(
 	ctx context.Context, r *backup.Repository, entry backup.Entry, e state.Extraction, plan *api.ExtractResponse,

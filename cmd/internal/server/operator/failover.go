@@ -80,7 +80,7 @@ func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.F
 	}
 	after, err := b.operate(ctx, r.By, change)
 	if err != nil {
-		if planned && !errors.Is(err, raftstore.ErrOutcomeUnknown) { // otherwise it is left to the next leader
+		if planned && !errors.Is(err, raftstore.ErrOutcomeUnknown) { // otherwise the switchover may have begun
 			b.Leader.ResumeClients(context.WithoutCancel(ctx))
 		}
 		return api.FailoverResponse{}, err

@@ -32,7 +32,7 @@ func (l preparingLeader) HoldClients(context.Context) string {
 	return l.reason
 }
 
-func TestASwitchoverIsNotBegunIfThePrimaryHasChangedMeanwhile(t *testing.T) {
+func TestSwitchoverIsRejectedIfTermChanges(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
@@ -113,6 +113,6 @@ func TestASwitchoverWaitsForTheTargetToReconnect(t *testing.T) {
 	}
 	p, err := b.Preflight(t.Context(), state.KindSwitchover, api.FailoverRequest{To: "b"})
 	if err != nil || p.Rejected() || p.To != "b" {
-		t.Errorf("%+v, %v", p, err)
+		t.Errorf("Preflight = %+v, %v; want an accepted switchover to b", p, err)
 	}
 }

@@ -126,7 +126,7 @@ func (b *Backend) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (
 }
 
 // DeleteBackups implements api.Backend. It never deletes the newest backup that passed a restore test, or the only
-// remaining backup (S7).
+// remaining backup (S7 in ARCHITECTURE.md).
 func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest) (api.JobResponse, error) {
 	repository, err := b.openRepository(ctx, r.Repository)
 	if err != nil {

@@ -76,7 +76,7 @@ func TestSecretsAreNotRotatedWhileReplicationIsStopped(t *testing.T) {
 	}
 	_, err := b.RotateSecrets(t.Context(), api.RotateSecretsRequest{By: "ann"})
 	if api.HTTPStatus(err) != http.StatusConflict || !strings.Contains(err.Error(), `ramctrl replication start c starts it again`) {
-		t.Errorf("got %v", err)
+		t.Errorf("RotateSecrets = %v, want status 409 and the command that starts replication", err)
 	}
 	if err := b.SetReplication(t.Context(), false, api.ReplicationRequest{Node: "c"}); err != nil {
 		t.Fatal(err)

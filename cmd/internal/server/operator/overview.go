@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Overview implements api.Backend. Pages poll it, so its plan skips the host checks.
+// Overview implements api.Backend. The live page polls Overview, so the plan skips the host checks.
 func (b *Backend) Overview(ctx context.Context, zone *time.Location) (api.Overview, error) {
 	rec, obs, raft := b.Store.Record(), b.Leader.Observed(), b.Raft()
 	s, plan := b.statusAndPlan(rec, obs, raft)

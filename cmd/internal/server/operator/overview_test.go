@@ -25,7 +25,8 @@ type noNotifier struct{ Notifier }
 
 func (noNotifier) Status(*state.Record) []status.ReceiverStatus { return nil }
 
-// settled returns the backend and the API server of a healthy three-node cluster, whose record change modifies first.
+// settled returns the backend and the API server of a healthy three-node cluster. It first calls change to modify the
+// cluster state.
 func settled(t *testing.T, change func(*state.Record)) (*Backend, *httptest.Server) {
 	t.Helper()
 	w := reconciletest.ConvergedWorld(t, "a b c")

@@ -105,7 +105,8 @@ type chosenBackup struct {
 	entry    backup.Entry
 	window   *api.RecoveryRange
 	warnings []string
-	// archived is the WAL that follows the backup, and goal the target in it. Both are zero if no such WAL is needed.
+	// archived is the WAL that follows the backup, and goal is the target in that WAL. Both are zero if no such WAL is
+	// needed.
 	archived wal.RecoveryWindow
 	goal     wal.Target
 }
@@ -151,7 +152,7 @@ func (b *Backend) chooseBackup(
 		return reject("backup %s cannot be recovered to %s: the cluster was on another timeline then; specify another "+
 			"backup, or omit it to let ram choose", entry.ID, r.Target)
 	}
-	archive, archives := b.archiveOf(rec, repository.name) // before the listing, which must include every file in the report
+	archive, archives := b.archiveOf(rec, repository.name) // before listing the WAL; see archiveProblem
 	found, err := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, timeline)
 	if err != nil && !target.Immediate {
 		return reject("%s", err)
@@ -184,7 +185,8 @@ func (c *chosenBackup) rejection(reason string) error {
 const walReadLimit = 15 * time.Second
 
 // verifyWAL downloads the WAL up to the target, and returns an error if recovery could not get there. It adds a warning
-// if some of it was not read. A restore needs this check because it stops the cluster before it replays the WAL.
+// if some of the WAL was not read. A restore needs this check because the cluster is stopped before the WAL is
+// replayed.
 func (c *chosenBackup) verifyWAL(ctx context.Context, repository *backup.Repository, target state.RecoveryTarget) error {
 	if c.archived.Timeline == 0 {
 		return nil
@@ -220,9 +222,9 @@ func explainNoBackup(ctx context.Context, own *backup.Repository, r api.RestoreR
 	return repositories.OtherSystemError(entry)
 }
 
-// writtenLSN returns the position up to which the primary has written WAL. Reports lag slightly, so it waits briefly
-// for a report whose position is not below least. A primary that is not running may have written more than it reported,
-// so the result is then never below least.
+// writtenLSN returns the position up to which the primary has written WAL. Reports lag slightly, so writtenLSN waits
+// briefly for a report whose position has reached least. A primary that is not running may have written more than it
+// reported, so in that case the result is never below least.
 func (b *Backend) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
 	for range 30 {
 		v := b.Leader.Observed().Nodes[b.Store.Record().Primary]

@@ -33,7 +33,7 @@ func TestARestoreAcceptsItsReportedRange(t *testing.T) {
 		t.Run(rule.name, func(t *testing.T) {
 			got := unreachable(rule.target, &rule.window, now)
 			if (got == "") != (rule.want == "") || !strings.Contains(got, rule.want) {
-				t.Errorf("%q", got)
+				t.Errorf("unexpected reason %q", got)
 			}
 		})
 	}

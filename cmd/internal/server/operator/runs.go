@@ -205,8 +205,8 @@ func (b *Backend) restartDuringRelease(
 	return api.RunStarted{Run: after.LastRun}, nil
 }
 
-// checkReclone returns an error if a node cannot be re-cloned now, from a backup or, if source is nil, from the
-// primary. This avoids stopping its server needlessly.
+// checkReclone returns an error if a node cannot be re-cloned now. The clone is from a backup or, if source is nil,
+// from the primary. The check avoids stopping the node's server needlessly.
 func (b *Backend) checkReclone(ctx context.Context, rec *state.Record, node string, source *state.RestoreSource) error {
 	if r := b.Leader.Observed().Nodes[node].Report; r.Problem != nil && r.Data == (pg.DataDirectory{}) {
 		return api.Conflictf(state.CodeDataDirUnusable,

@@ -25,7 +25,7 @@ func markedSpec(t *testing.T) *spec.Cluster {
 	return c
 }
 
-func TestASealedSpecOpensOnlyUnalteredAndInItsCluster(t *testing.T) {
+func TestOpenRejectsAlteredOrForeignValues(t *testing.T) {
 	c, s := markedSpec(t), newSealer(&state.Record{Secrets: state.Secrets{PeerToken: "one"}})
 	sealed := s.seal(c)
 	opened, err := s.open(sealed)

@@ -153,7 +153,8 @@ func (b *Backend) ApproveCommit(ctx context.Context, r api.ApproveCommitRequest)
 	})
 }
 
-// overrideWarning returns the warning for applying a spec without a commit; empty if it does not concern a Git source.
+// overrideWarning returns the warning for applying a spec that overrides the Git source. It returns "" if the cluster
+// follows no Git source, or if desired equals the current spec or the spec of the head commit.
 func overrideWarning(rec *state.Record, desired *spec.Cluster) string {
 	if rec.Spec == nil || rec.Spec.Source == nil {
 		return ""

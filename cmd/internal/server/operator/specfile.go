@@ -41,8 +41,8 @@ func (b *Backend) ApplyFileChange(ctx context.Context, change peer.SpecFileChang
 	return b.applyOrHold(ctx, change.Apply, change.Positions)
 }
 
-// withdraw removes the spec that awaits approval if it came from the same file, which now matches the current spec
-// again.
+// withdraw removes the spec that awaits approval, if by proposed it. It is called when the watched file of by matches
+// the current spec again.
 func (b *Backend) withdraw(ctx context.Context, by string) error {
 	if pending := b.Store.Record().PendingSpec; pending == nil || pending.By != by {
 		return nil
@@ -64,7 +64,7 @@ func (b *Backend) applyOrHold(ctx context.Context, r api.ApplyRequest, positions
 	}
 	_, err = b.Apply(ctx, r)
 	if errors.Is(err, state.ErrStale) {
-		// Another host's file was applied first. This one will be checked again.
+		// Another host's file was applied first. This host's file will be checked again.
 		return "", unavailable(err)
 	}
 	return "", err

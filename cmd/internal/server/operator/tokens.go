@@ -93,6 +93,6 @@ func (b *Backend) changeTokens(ctx context.Context, name, by string, change acce
 	case err != nil:
 		return nil, err
 	}
-	_ = b.Store.Announce(ctx) // on failure they receive the change a moment later
+	_ = b.Store.Announce(ctx) // on failure, the nodes receive the change a moment later
 	return after.Tokens, nil
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // A pause would interrupt pg_upgrade, and nothing would start the primary again.
-func TestTheClusterIsNotPausedWhileAnUpgradeHasStoppedWrites(t *testing.T) {
+func TestPauseIsRejectedDuringUpgrade(t *testing.T) {
 	b, phases := leading(t, "a b c"), majorupgrade.Kind.Phases
 	convert := phases[slices.IndexFunc(phases, func(p state.Phase) bool { return p.Name == "convert" })]
 	start := state.StateChange{Operation: operation.Start(majorupgrade.Name, convert, "upgrade", nil)}
@@ -20,6 +20,6 @@ func TestTheClusterIsNotPausedWhileAnUpgradeHasStoppedWrites(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := b.Pause(t.Context(), api.PauseRequest{By: "ann"}); api.HTTPStatus(err) != http.StatusConflict {
-		t.Errorf("got %v", err)
+		t.Errorf("Pause = %v, want status 409", err)
 	}
 }

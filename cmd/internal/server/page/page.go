@@ -37,8 +37,8 @@ func IsRequested(r *http.Request) bool {
 		strings.HasPrefix(r.UserAgent(), "Mozilla/")
 }
 
-// Serve serves the page. nodes lists the host:port of every ramd, so that the page can switch to another one when its
-// own fails.
+// Serve serves the page. nodes lists the host:port of every ramd, so that the page can switch to another ramd when the
+// one that served it fails.
 func Serve(w http.ResponseWriter, r *http.Request, nodes []string) {
 	w.Header().Set("Vary", "Accept, User-Agent")
 	w.Header().Set("Content-Security-Policy", policy(nodes))

@@ -84,7 +84,7 @@ func TestClusterShowsPauseAndScheduledSwitchover(t *testing.T) {
 		rec.Operations = []state.Operation{{ID: 1, Kind: u.Kind, Phase: u.Phase, Params: u.Params}}
 	})
 	if want := (patroni.Switchover{At: "2026-01-31T03:00:00Z", From: "a", To: "b"}); !c.Pause || c.ScheduledSwitchover == nil || *c.ScheduledSwitchover != want {
-		t.Errorf("%+v", c)
+		t.Errorf("got %+v, want a paused cluster with the scheduled switchover", c)
 	}
 }
 
