@@ -125,7 +125,7 @@ func rejoinAdvice(path string) string {
 }
 
 // createIdentity writes the identity of a new raft directory. It rejects a directory that already contains a log or
-// snapshots: such a directory had an identity before, and under a new one the node would lose its votes.
+// snapshots: such a directory had an identity before, and under a new identity the node would lose its votes.
 func createIdentity(path, cluster, node string) (identity, error) {
 	for _, name := range []string{logFile, snapshotsDir} {
 		if _, err := os.Lstat(filepath.Join(path, name)); err == nil {
@@ -186,8 +186,8 @@ func syncDirectory(path string) error {
 }
 
 // checkLog returns an error if the log was lost. hashicorp/raft would start an empty log, and this member would lose
-// its votes and the entries it acknowledged. The log is created before the other files, so it may be missing only if
-// they are too.
+// its votes and the entries it acknowledged. The log is created before appliedFile and snapshotsDir, so it may be
+// missing only if both of those are missing too.
 func (d *directory) checkLog() error {
 	if info, err := os.Stat(d.file(logFile)); err == nil && info.Size() > 0 {
 		return nil

@@ -164,7 +164,7 @@ func TestNodeWithAnotherSecretCannotConnectInEitherDirection(t *testing.T) {
 		if n := c.log.count("raft connection rejected"); n != 4 {
 			t.Errorf("%d rejections are logged, want one for each end of two connections", n)
 		}
-		// It cannot participate, even if it is listed as a member.
+		// The node with another secret cannot participate, even if it is listed as a member.
 		must(t, a.AddNonvoter(t.Context(), untrusted.Self()))
 		c.propose("one")
 		if has, err := untrusted.HasState(); has || err != nil {
@@ -173,7 +173,7 @@ func TestNodeWithAnotherSecretCannotConnectInEitherDirection(t *testing.T) {
 	})
 }
 
-func TestMemberWithoutSecretJoinsWhenItReceivesIt(t *testing.T) {
+func TestMemberJoinsAfterReceivingSecret(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		b := c.add("b")

@@ -218,7 +218,7 @@ func (s *Store) HasQuorum() bool {
 // is a no-op.
 //
 // It returns a *NotLeaderError if this node is not the leader. It also fails if the target is not a voter, does not
-// catch up within one election timeout, or does not start its election within a second one.
+// catch up within one election timeout, or does not start its election within a further election timeout.
 func (s *Store) TransferLeadership(ctx context.Context, to string) error {
 	if !s.IsLeader() {
 		return s.notLeaderError()

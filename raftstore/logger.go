@@ -31,8 +31,8 @@ func newRaftLogger(logger zerolog.Logger) *raftLogger {
 func (l *raftLogger) close() { l.DeregisterSink(l.sink) }
 
 // zerologSink implements hclog.SinkAdapter, whose calls hclog serializes. The store logs leadership changes itself, so
-// the library's info and warning messages are logged at debug level. Its errors are logged as warnings, because it
-// retries.
+// the info and warning messages of hashicorp/raft are logged at debug level. The library's errors are logged as
+// warnings, because the library retries the failed operation.
 type zerologSink struct {
 	logger     zerolog.Logger
 	lastLogged map[string]time.Time // by error message and member

@@ -12,7 +12,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-func TestRaftErrorsAreWarningsOncePerPeerAndTheRestIsDebug(t *testing.T) {
+func TestRaftLoggerLevels(t *testing.T) {
 	rejected := fmt.Errorf("dial: %w", &rejectedError{peer: "b", err: errWrongSecret})
 	cases := []struct {
 		name string

@@ -69,7 +69,7 @@ func TestMembershipCallsCanBeRepeated(t *testing.T) {
 	})
 }
 
-func TestLeaderIsRemovedByTheNextOne(t *testing.T) {
+func TestRemoveMemberTransfersLeadershipFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a", "b", "c")
 		old := c.leader()
@@ -150,8 +150,8 @@ func TestNodeWithWipedDiskIsANewMember(t *testing.T) {
 	})
 }
 
-// Raft requests do not identify their receiver. If the handshake did not either, the wiped node would store entries and
-// vote at its old address as its previous incarnation.
+// Raft requests do not identify their receiver, so the handshake must. Otherwise the wiped node, at its old address,
+// would store entries and vote as its previous incarnation.
 func TestWipedNodeDoesNotCountAsTheMemberThatItWas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a", "b", "c")

@@ -21,11 +21,11 @@ import (
 var ErrNoState = errors.New("it holds no log and no snapshot of a cluster")
 
 // Recovery creates a new Raft group from the directory of a stopped member whose group has permanently lost its
-// majority, like RecoverCluster of hashicorp/raft. Use OpenForRecovery to obtain one. It is not safe for concurrent
-// use. While it is open, no Store can open the directory.
+// majority, like RecoverCluster of hashicorp/raft. Use OpenForRecovery to obtain a Recovery. It is not safe for
+// concurrent use. While it is open, no Store can open the directory.
 //
-// The whole log is applied to the Machine, including entries not known to be committed. Some of those may have been
-// committed and acknowledged, and omitting them would lose them.
+// The whole log is applied to the Machine, including entries not known to be committed, because some of those may have
+// been committed and acknowledged to a client.
 type Recovery struct {
 	// Cluster is the cluster's name.
 	Cluster string
@@ -285,8 +285,9 @@ type recoveryMark struct {
 }
 
 // finishRecovery cleans up after an interrupted recovery. If the recovery was interrupted while exchanging the two
-// directories, it completes the exchange. If it was interrupted earlier, it removes the new directory, which is the one
-// whose recoveryMarkFile contains the member ID of the other.
+// directories, finishRecovery completes the exchange. If the recovery was interrupted earlier, finishRecovery removes
+// the new directory. The new directory is recognized by its recoveryMarkFile, which contains the old directory's member
+// ID.
 func finishRecovery(dir string) error {
 	next := dir + recoveringSuffix
 	if _, err := os.Lstat(next); errors.Is(err, fs.ErrNotExist) {

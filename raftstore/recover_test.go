@@ -66,7 +66,7 @@ func (c *cluster) wantWorkingGroup(n *node, want ...string) {
 	c.converge(append(want, "after", "with d")...)
 }
 
-func TestLastNodeContinuesAloneWithItsWholeLog(t *testing.T) {
+func TestRecoveryAppliesWholeLog(t *testing.T) {
 	for name, compacting := range map[string]bool{"with a log from the beginning": false, "with snapshots": true} {
 		runInBubble(t, name, func(t *testing.T) {
 			c, n, want := lostMajority(t, compacting)
@@ -103,7 +103,7 @@ func TestLastNodeContinuesAloneWithItsWholeLog(t *testing.T) {
 	}
 }
 
-func TestRecoveryKeepsEntriesThatMayBeCommittedWithoutMarkingThemCommitted(t *testing.T) {
+func TestRecoveryKeepsUncommittedEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, n, want := lostMajority(t, false)
 		// After a power failure the saved index may be too small.

@@ -189,7 +189,7 @@ func TestSnapshotOfANewerFormatIsRejected(t *testing.T) {
 	})
 }
 
-func TestSnapshotThatTheMachineRejectsStopsTheStart(t *testing.T) {
+func TestOpenFailsIfMachineRejectsSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		a := c.nodes["a"]

@@ -363,7 +363,7 @@ func TestClosedStoreRejectsCalls(t *testing.T) {
 	})
 }
 
-func TestProposalThatIsCanceledBeforeSubmissionIsNotApplied(t *testing.T) {
+func TestProposeWithCanceledContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		ctx, cancel := context.WithCancel(t.Context())

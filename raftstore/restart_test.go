@@ -66,7 +66,7 @@ func TestAllMembersAreRestartedTogether(t *testing.T) {
 	})
 }
 
-func TestRestartedNodeHasCommittedEntriesBeforeItReachesAnyMember(t *testing.T) {
+func TestOpenAppliesCommittedEntriesWithoutQuorum(t *testing.T) {
 	for _, compacting := range []bool{false, true} {
 		runInBubble(t, fmt.Sprintf("compacting %v", compacting), func(t *testing.T) {
 			c := bootstrappedCluster(t, "a", "b", "c")

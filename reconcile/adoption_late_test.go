@@ -91,7 +91,7 @@ func TestUnadoptedServerStaysWhenItsNodeIsRemoved(t *testing.T) {
 	}
 }
 
-func TestPlanShowsTheTransactionThatAnAdoptionAborts(t *testing.T) {
+func TestAdoptionPlanShowsLongTransaction(t *testing.T) {
 	for age, want := range map[time.Duration]bool{time.Second: false, time.Hour: true} {
 		c := newAdoption(t)
 		a := c.obs.Nodes["a"]

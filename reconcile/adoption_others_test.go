@@ -55,7 +55,7 @@ func TestPlanWarnsOfStandbysThatWouldNotArchive(t *testing.T) {
 	}
 }
 
-// The primary has retained no WAL for a cascaded standby.
+// The primary has retained no WAL for a cascaded standby, so the standby must catch up before it switches upstream.
 func TestStandbyInACascadeCatchesUpBeforeItFollowsThePrimary(t *testing.T) {
 	c := newAdoption(t)
 	view := c.obs.Nodes["c"]
@@ -115,7 +115,7 @@ func TestAdoptionNeedsASpareSlotPerStandby(t *testing.T) {
 	}
 }
 
-func TestAdoptionRejectsADelayedStandbyThatCommitsWouldWaitFor(t *testing.T) {
+func TestAdoptionRejectsDelayedStandby(t *testing.T) {
 	for delay, want := range map[string]bool{"1h": true, "0s": false} {
 		c := newAdoption(t)
 		desired := *c.rec.Spec

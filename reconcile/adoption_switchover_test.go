@@ -145,8 +145,8 @@ func TestAdoptionSwitchoverWaitsForItsTarget(t *testing.T) {
 	}
 }
 
-// The leader is lost right after it has recorded the system identifier. The next one receives the nodes' reports one at
-// a time.
+// The leader is lost right after it has recorded the system identifier. The next leader receives the nodes' reports one
+// at a time.
 func TestAdoptionSwitchoverContinuesUnderTheNextLeader(t *testing.T) {
 	c := newAdoptionSwitchover(t)
 	c.change("a", func(v *state.NodeView) {

@@ -189,8 +189,8 @@ func TestStandbysReconnectQuicklyDuringAnAdoption(t *testing.T) {
 	}
 }
 
-// A new run triggers a retry. If the agent received the run before the corrected settings, it would retry with the old
-// ones.
+// A new run number in the assignment triggers a retry. If the agent received that number before the corrected settings,
+// it would retry with the old settings.
 func TestRetryOfAnAdoptionUsesTheCorrectedSettings(t *testing.T) {
 	c := newAdoption(t)
 	c.runLeader()
@@ -209,7 +209,7 @@ func TestRetryOfAnAdoptionUsesTheCorrectedSettings(t *testing.T) {
 	}
 }
 
-// A reload does not retry a failed adoption. If it did, clients would be affected by another failure.
+// A reload does not retry a failed adoption, because a second failure would disrupt clients again.
 func TestOnlyAppliedSpecsRepeatAnAdoption(t *testing.T) {
 	c := newAdoption(t)
 	steps := []state.RunStep{{ID: "adopt/b"}}

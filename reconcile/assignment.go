@@ -126,12 +126,12 @@ func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) st
 	return next
 }
 
-// nextSerial returns the serial of a node's next assignment: the current one plus one.
+// nextSerial returns the serial of a node's next assignment: the current serial plus one.
 //
 // A node without an assignment may have been a member before. Its agent, files and server then still show serials from
-// that membership, and the agent would ignore an assignment with a lower serial, so the result exceeds all of them. For
-// a node with an assignment, the serial in the files is ignored: an interrupted pg_rewind may have left the upstream's
-// files there.
+// that membership. The result exceeds all of those serials, because the agent would ignore an assignment with a lower
+// one. For a node with an assignment, the serial in the files is ignored: an interrupted pg_rewind may have left the
+// upstream's files there.
 func (d *cluster) nextSerial(node string) uint64 {
 	if current := d.rec.Assignments[node]; current.Serial > 0 {
 		return current.Serial + 1
@@ -171,7 +171,7 @@ func (d *cluster) diverged(node string) bool {
 
 // primaryPort returns the port on which the primary accepts connections now. A standby that switched to a new port too
 // early would stop streaming, which would block the primary's restart on that port: a restart requires all standbys to
-// be healthy. Until the primary has reported its port, standbys keep their current one.
+// be healthy. Until the primary has reported its port, standbys keep the port that they use now.
 func (d *restartPlanner) primaryPort(followed *state.Upstream) int {
 	current := d.rec.Assignments[d.primary.Name]
 	port, err := strconv.Atoi(d.obs.Nodes[d.primary.Name].Report.Server.Settings[pgconf.PortSetting])
@@ -225,8 +225,8 @@ func (d *assigner) collectSlots() {
 	slices.SortFunc(d.slots, func(a, b memberSlot) int { return strings.Compare(a.slot, b.slot) })
 }
 
-// slotsFor returns the replication slots of a node. Every promotable node has one for each other member with data. If
-// the current assignment has the same slots, as is usual, its slice is returned to avoid an allocation.
+// slotsFor returns the replication slots of a node. Every promotable node has a slot for each other member with data.
+// If the current assignment has the same slots, as is usual, its slice is returned to avoid an allocation.
 func (d *assigner) slotsFor(n spec.Node) []string {
 	if !n.Promotable() && n.Name != d.primary.Name {
 		return nil
@@ -285,8 +285,8 @@ func (d *assigner) noLongerDeclared(a, current state.Assignment) []string {
 	return slices.Compact(names)
 }
 
-// preAdoptionSlots returns the slots on a node that standbys used before their adoption and no longer need. They exist
-// on the node that was the primary at that time.
+// preAdoptionSlots returns the slots on a node that standbys used before their adoption and no longer need. Such slots
+// exist on the node that was the primary before the adoption.
 func (d *assigner) preAdoptionSlots(node string) (names []string) {
 	for _, n := range d.nodes {
 		adoption, r := d.rec.Assignments[n.Name].Adoption, d.obs.Nodes[n.Name].Report.Server.Receiver

@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A server that is not yet consistent accepts no connections, so no query shows that it lacks WAL. It can neither
-// confirm commits nor be promoted.
+// A server that is not yet consistent accepts no connections, so no query shows that it lacks WAL. Such a server can
+// neither confirm commits nor be promoted.
 func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 	const here, gone = "c awaits 0/F0000000", "a without-sender c; c awaits 0/1"
 	for _, rule := range []struct {
@@ -50,7 +50,7 @@ func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 			}
 			c := status.Of(&rec, obs, plan, status.RaftStatus{HasQuorum: true}).Nodes[2]
 			if c.State != status.NodeStarting || !strings.Contains(c.Reason, rule.text) {
-				t.Errorf("%s: %s", c.State, c.Reason)
+				t.Errorf("node c is %s with reason %q; want it to be starting, with the reason of this case", c.State, c.Reason)
 			}
 		})
 	}
@@ -67,6 +67,6 @@ func TestAStandbyThatReplaysLocalWALIsNotRecloned(t *testing.T) {
 		}
 	}
 	if c := status.Of(w.Record, obs, plan, status.RaftStatus{HasQuorum: true}).Nodes[2]; !strings.Contains(c.Reason, "is replaying its local WAL") {
-		t.Errorf("%s: %s", c.State, c.Reason)
+		t.Errorf("node c is %s with reason %q; want a reason that mentions its local WAL", c.State, c.Reason)
 	}
 }

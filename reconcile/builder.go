@@ -79,7 +79,8 @@ func (d *builder) addStep(s Step) {
 	d.ids[s.ID] = true
 }
 
-// planned returns the IDs that are steps of the plan. Step.After is built with it, so it never names a completed step.
+// planned returns those of ids that are steps of the plan. Step.After is built with planned, so Step.After never names
+// a completed step.
 func (d *builder) planned(ids ...string) []string {
 	var found []string
 	for _, id := range ids {

@@ -262,7 +262,7 @@ func marksOf(c *spec.Cluster) map[string]marks {
 
 // mask replaces the sensitive values of an attribute. Both values of a parameter are masked if either is sensitive. The
 // old and the new line at a list index are masked independently, because lines can move: a reviewer must see a rule
-// that is inserted before a sensitive one.
+// that is inserted before a sensitive rule.
 func (a *Attribute) mask(before, after marks) {
 	name := strings.TrimPrefix(a.Name, "parameters.")
 	isLine := strings.HasSuffix(a.Name, "]") && a.Old != a.New

@@ -115,7 +115,7 @@ func TestRemovingANodeDoesNotChangeTheOthers(t *testing.T) {
 	next.Nodes[2].ID = 3 // the position of d in the new file
 	for _, c := range reconcile.Diff(&next, w.Record, w.Observed()).Changes {
 		if c.Object != "node c" {
-			t.Errorf("%+v", c)
+			t.Errorf("got change %+v, want only a change of node c", c)
 		}
 	}
 	next.Nodes[0].ID, next.Nodes[1].ID = 2, 1

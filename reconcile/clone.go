@@ -104,16 +104,16 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 	return ""
 }
 
-// MissingWAL reports whether a standby is not streaming and cannot resume: the upstream has removed the WAL that the
-// standby needs next (which a lost slot also shows), or the standby's timeline is not in the upstream's history. A
-// manually promoted server is stopped first.
+// MissingWAL reports whether a standby is not streaming and cannot resume. Either the upstream has removed the WAL that
+// the standby needs next (which a lost slot also shows), or the standby's timeline is not in the upstream's history.
+// The timeline of a manually promoted server is not checked, because its agent stops that server.
 //
 // After a start, a standby replays its local WAL before it streams, which can take hours with recovery_min_apply_delay.
-// Only then is it known which WAL it needs next.
+// Only then is it known which WAL the standby needs next.
 //
 // A standby that is not yet consistent reports neither its timeline nor whether it has received more WAL than it has
-// replayed. While the primary sends it WAL, nothing is missing. Otherwise its WAL also counts as missing after a long
-// wait.
+// replayed. While the primary sends WAL to such a standby, nothing is missing. Otherwise the awaited WAL also counts as
+// missing after archiveFetchTimeout.
 func MissingWAL(node string, v, upstream state.NodeView) bool {
 	if !v.Reachable || v.Report.Server.Receiver.Streaming() || !upstream.Running() {
 		return false
@@ -163,7 +163,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		s.Details = []string{fmt.Sprintf("if node %s already has a running standby or a pre-seeded data directory "+
 			"when it joins, ram uses that instead", n.Name)}
 	}
-	// Moving the data directory of a working standby is no repair, so it is scheduled like a restart.
+	// Moving the data directory of a working standby is not a repair, so the move is scheduled like a restart.
 	moves := current.Role == state.RoleStandby && current.Server.DataDir != n.DataDir && d.restarts.healthy(n)
 	if moves {
 		s.After = slices.Concat(s.After, d.cloneSteps, d.waitingMoves)
@@ -178,7 +178,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		s.WaitingFor = ramdToRespond(n.Name)
 	case data.State == pg.DirUnknown && data.Generation == 0 && view.Report.Problem == nil:
 		// An agent inspects the data directory before its first report, unless its node was a witness when ramd
-		// started.
+		// started. An unknown directory without a problem therefore indicates a former witness.
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to be restarted with this spec", n.Name)
 		d.out.block(state.CodeRamdRestartRequired, n.Name, "ramd on node %s was started when the node was a "+
 			"witness: restart ramd there with this spec", n.Name)
@@ -260,9 +260,9 @@ func (d *dataPlanner) setCloneSource(n spec.Node, view state.NodeView, current s
 	}
 }
 
-// cloneSourceChanged reports whether an operator has requested a source other than that of the clone in progress, which
-// may never succeed: the repository's key may be lost, for example. Requesting a full copy also changes the source,
-// because it excludes the old data directory.
+// cloneSourceChanged reports whether an operator has requested a source other than that of the clone in progress. That
+// clone may never succeed: the repository's key may be lost, for example. Requesting a full copy also changes the
+// source, because a full copy does not reuse the old data directory.
 func cloneSourceChanged(request state.Request, current state.Assignment) bool {
 	if request.FullCopy && !current.FullCopy {
 		return true

@@ -29,7 +29,7 @@ func TestNoCloneBeginsWithoutDiskSpace(t *testing.T) {
 			obs := state.Observed{Nodes: map[string]state.NodeView{"a": a, "b": b}}
 			got := reconcile.NoRoomToClone(&state.Record{Primary: "a"}, obs, "b")
 			if (got == "") != (rule.want == "") || !strings.HasPrefix(got, rule.want) {
-				t.Errorf("%q", got)
+				t.Errorf("NoRoomToClone = %q, which does not match this case", got)
 			}
 		})
 	}

@@ -20,8 +20,8 @@ type dataPlanner struct {
 	servers    *serverPlanner
 	operations *operationPlanner
 	cloneSteps []string // IDs of clone steps, in order
-	// waitingMoves are the IDs of moves that cannot begin yet. They do not count towards MaxClones, because they may
-	// wait for a node that has to be cloned.
+	// waitingMoves are the IDs of clone steps that move a data directory and cannot begin yet. They do not count
+	// towards MaxClones, because they may wait for a node that has to be cloned.
 	waitingMoves []string
 }
 
@@ -236,7 +236,7 @@ func (d *serverPlanner) planFollow(n spec.Node, view state.NodeView, current sta
 }
 
 // planCatchUp adds a step for a standby that streams but is not yet eligible for failover (Assignment.CatchingUp). The
-// cluster has not converged until it is.
+// cluster has not converged until the standby is eligible.
 func (d *serverPlanner) planCatchUp(n spec.Node, view state.NodeView, current state.Assignment) {
 	if !current.CatchingUp || current.StopReceiver || !view.StreamingFrom(current.Upstream) || d.caughtUp(n.Name) {
 		return

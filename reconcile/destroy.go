@@ -41,8 +41,9 @@ func (d *reviewer) markDestructiveChanges() {
 	d.markMovedRetention()
 }
 
-// markMovedRetention marks changes that apply an existing retention rule to a location whose content is unknown. Its
-// catalog is read only after the spec is accepted, and the backups that have expired there are then deleted.
+// markMovedRetention marks changes that apply an existing retention rule to a location whose content is unknown. The
+// catalog of that location is read only after the spec is accepted, and the backups that have expired there are then
+// deleted.
 func (d *reviewer) markMovedRetention() {
 	for _, b := range d.desired.Backups {
 		i := slices.IndexFunc(d.rec.Spec.Backups, func(old spec.Backup) bool { return old.Name == b.Name })
@@ -84,7 +85,7 @@ func (d *cluster) destroyedBackups(b spec.Backup, p backups.Pruning) string {
 }
 
 // protected reports whether destroying backups (if isBackup is set) or data requires the operator's permission. A spec
-// that removes a protection is still subject to it: the removal takes effect with the next revision.
+// that removes a protection is still subject to that protection: the removal takes effect with the next revision.
 func (d *cluster) protected(isBackup bool) bool {
 	what := spec.ProtectData
 	if isBackup {

@@ -124,8 +124,8 @@ func (d *cluster) setDesired(desired *spec.Cluster) {
 // inProgress is the reason of a step that an agent is already executing.
 const inProgress = "in progress"
 
-// firstPrimary returns primaryNode, except during an adoption without a primary in the spec. It then returns the node
-// whose existing server is a primary.
+// firstPrimary usually returns the result of primaryNode. During an adoption, while Record.Primary is unset or not in
+// the spec, it returns the node whose existing server is a primary.
 func (d *cluster) firstPrimary() spec.Node {
 	if _, stays := d.desired.Node(d.rec.Primary); stays || !adopt.Pending(d.rec, d.desired) {
 		return primaryNode(d.rec, d.desired)

@@ -17,8 +17,8 @@ func hasNoData(rec *state.Record, node string) bool {
 }
 
 // awaitsApply reports whether a node's data directory must not be created yet, and if so adds a blocker. That is the
-// case if the path is occupied, or was when the spec was applied. An operator who moves those files away does not
-// necessarily want a new server on the same port, and so must apply the spec again.
+// case if the path is occupied, or was occupied when the spec was applied. An operator who moves those files away does
+// not necessarily want a new server on the same port, and so must apply the spec again.
 func (d *dataPlanner) awaitsApply(n spec.Node) bool {
 	if reason := d.dataDirBlocker(n); reason != "" {
 		d.out.plan.Blocked = append(d.out.plan.Blocked, Blocker{
@@ -167,8 +167,8 @@ func (d *dataPlanner) planPreseeded(n spec.Node, view state.NodeView, current st
 	}
 }
 
-// addFirstAssignment adds step s for a standby with existing data. The step assigns a as soon as the primary has a slot
-// for the standby.
+// addFirstAssignment adds step s for a standby with existing data. The step gives the standby the assignment a as soon
+// as the primary has a slot for it.
 func (d *dataPlanner) addFirstAssignment(s Step, a state.Assignment) {
 	view, current := d.obs.Nodes[s.Node], d.rec.Assignments[s.Node]
 	switch {

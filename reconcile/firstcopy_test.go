@@ -119,11 +119,11 @@ func TestHostAndDataDirectoryMayChange(t *testing.T) {
 	desired.Nodes = slices.Clone(desired.Nodes)
 	desired.Nodes[1].Host, desired.Nodes[2].DataDir = "10.9.9.9", "/elsewhere"
 	if got := reconcile.Rejections(rec, &desired); len(got) > 0 {
-		t.Errorf("%+v", got)
+		t.Errorf("got rejections %+v, want none", got)
 	}
 }
 
-func TestEveryNodeCanReadWhatTheOthersEncrypt(t *testing.T) {
+func TestMismatchedEncryptionKeysRejectSpec(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	with := *w.Record.Spec
 	with.Repositories = []spec.Repository{spec.NewRepository("main")}
@@ -142,7 +142,7 @@ func TestEveryNodeCanReadWhatTheOthersEncrypt(t *testing.T) {
 		}
 		p := reconcile.Diff(&with, w.Record, obs)
 		if p.Rejected() != (test.rejection != "") || p.Rejected() && p.Blocked[0].Reason != test.rejection {
-			t.Errorf("%+v: %+v", test, p.Blocked)
+			t.Errorf("case %+v: got blockers %+v", test, p.Blocked)
 		}
 	}
 }

@@ -12,9 +12,9 @@ import (
 // standby takes to detect a broken connection and reconnect.
 const goneAfter = 15 * time.Second
 
-// isGone reports whether a standby's host is lost: for goneAfter, its ramd has not reported and the primary has not
-// sent it WAL. If the primary still sends it WAL, only its ramd is down, and its server must still match the primary's
-// settings. A standby is not considered lost just after a restart of the primary either.
+// isGone reports whether a standby's host is lost: for goneAfter, the standby's ramd has not reported and the primary
+// has not sent it WAL. If the primary still sends WAL, only the standby's ramd is down, and the standby's server must
+// still match the primary's settings. A standby is not considered lost just after a restart of the primary either.
 func (d *restartPlanner) isGone(name string) bool {
 	view := d.obs.Nodes[name]
 	return name != d.primary.Name && !view.Reachable && view.SinceReport >= goneAfter &&
@@ -47,8 +47,8 @@ func (d *restartPlanner) explainHeldRestarts() {
 	}
 }
 
-// restartsHeldBy returns the names of the nodes whose restart waits for the given node, directly
-// or because an earlier step does.
+// restartsHeldBy returns the names of the nodes whose restart waits for the given node, either directly or through an
+// earlier step.
 func (d *restartPlanner) restartsHeldBy(node string) []string {
 	held := slices.Clone(d.held[node])
 	var nodes []string

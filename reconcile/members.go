@@ -63,9 +63,9 @@ func (d *memberPlanner) planVote(node string, vote bool) {
 	d.out.addStep(s)
 }
 
-// awaitQuorumWithout makes step s, which removes the vote of node, wait until the Raft group has a quorum without it.
-// Voters change one at a time, and new voters are added first. A majority of the remaining voters must be reachable:
-// otherwise the group could never change its membership again.
+// awaitQuorumWithout makes step s, which removes the vote of node, wait until the Raft group has a quorum without that
+// node. Voters change one at a time, and new voters are added first. A majority of the remaining voters must be
+// reachable: otherwise the group could never change its membership again.
 func (d *memberPlanner) awaitQuorumWithout(node string, s *Step) {
 	remaining, reachable := 0, 0
 	voter := false

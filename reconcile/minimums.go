@@ -35,7 +35,7 @@ func (d *cluster) settingValue(value, name string) int64 {
 }
 
 // defaultMinimum returns PostgreSQL's default for one of the HotStandbyMinimums. The servers report their defaults,
-// which are the same on all nodes. The built-in table is used until one has reported.
+// which are the same on all nodes. The built-in table is used until a server has reported.
 func (d *cluster) defaultMinimum(name string) int64 {
 	if d.defaults == nil {
 		defaults := pg.DefaultStandbyMinimum(d.major())
@@ -83,9 +83,9 @@ func (d *cluster) onlyLowersMinimums() bool {
 	return lowers && !raises
 }
 
-// minimumFor returns the lowest value of a setting that a standby may have. That is the highest of three values on the
-// primary: the running one, the one that a restart would apply, and the one in the WAL that the standby replayed last.
-// Until the primary has reported the first two, the standby's current value is not lowered either.
+// minimumFor returns the lowest value of a setting that a standby may have. That is the highest of three values of the
+// primary: its running value, the value that a restart would apply, and the value in the WAL that the standby replayed
+// last. Until the primary has reported the first two, the standby's current value is not lowered either.
 func (d *restartPlanner) minimumFor(name, node string, current state.Assignment) int64 {
 	primary := d.rec.Assignments[d.primary.Name]
 	if primary.Role != state.RolePrimary {
@@ -111,9 +111,9 @@ func (d *restartPlanner) raiseToMinimums(n spec.Node, settings map[string]string
 	}
 }
 
-// raiseForReplay raises the HotStandbyMinimums of a standby that is restored from a backup to the highest values that
-// the cluster has had since the backup. The standby replays the WAL of that period, and would not start with lower
-// values. They are lowered once it has caught up.
+// raiseForReplay raises the HotStandbyMinimums of a standby that is restored from a backup. Each gets the highest value
+// that the cluster has had since the backup. The standby replays the WAL of that period, and would not start with lower
+// values. The settings are lowered once the standby has caught up.
 func (d *dataPlanner) raiseForReplay(a *state.Assignment, view state.NodeView, current state.Assignment) {
 	inProgress := current.Generation > view.Report.Data.Generation
 	since := d.backupStarted(*a.Restore)
@@ -169,9 +169,9 @@ func (d *serverPlanner) awaitsReplay(n spec.Node, target state.Assignment) bool 
 	return false
 }
 
-// standbysNotReady reports whether the primary's settings that need a restart must still be withheld. That is the case
-// while any standby must be restarted first, has not reported whether it needs a restart, or has a lower value than the
-// primary would have.
+// standbysNotReady reports whether settings that need a restart must still be withheld from the primary. That is the
+// case while any standby must be restarted first, has not reported whether it needs a restart, or has a lower value of
+// one of the HotStandbyMinimums than the primary would have.
 func (d *restartPlanner) standbysNotReady(target state.Assignment) bool {
 	if len(d.out.planned(d.standbyRestarts...)) > 0 {
 		return true

@@ -197,8 +197,9 @@ func (d *builder) planObjects() {
 	d.addObjectFindings(r)
 }
 
-// planUncompared adds steps without SQL while the primary has not compared its catalog with the spec. It adds those of
-// first and later that are unfinished in the current run. If there are none and objects are pending, it adds first.
+// planUncompared adds steps without SQL while the primary has not compared its catalog with the spec. Each of the steps
+// first and later is added if it is unfinished in the current run. If neither is and objects are pending, the step
+// first is added.
 func (d *builder) planUncompared(first, later Step) {
 	steps := slices.DeleteFunc([]Step{first, later}, func(s Step) bool {
 		progress := stateInRun(d.rec, s.ID)

@@ -39,7 +39,7 @@ func TestOnlyAnAbsentBlockIsDestructive(t *testing.T) {
 	}
 }
 
-func TestAnExtensionWaitsForTheWindowAndOtherObjectsDoNot(t *testing.T) {
+func TestOnlyPreloadedExtensionsAwaitWindow(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b; window=0 2 * * * for 2h")
 	next, obs := *w.Record.Spec, w.Observed()
 	next.Databases = []spec.Database{{Name: "orders", Extensions: []spec.Extension{{Name: "pg_stat_statements"}}}}
@@ -56,7 +56,7 @@ func TestAnExtensionWaitsForTheWindowAndOtherObjectsDoNot(t *testing.T) {
 		}
 	}
 	if fmt.Sprint(deferred) != "map[CREATE DATABASE:false CREATE EXTENSION:true]" || !plan.Restarts("a") || !plan.Restarts("b") {
-		t.Errorf("%+v", plan.Steps)
+		t.Errorf("got steps %+v; want both nodes restarted, and only CREATE EXTENSION deferred", plan.Steps)
 	}
 
 	report.Changes[0].SQL = "ALTER DATABASE"
@@ -103,7 +103,7 @@ func TestRejectionsNameTheirObject(t *testing.T) {
 	}}
 	blocked := reconcile.Diff(&next, w.Record, obs).Blocked
 	if len(blocked) != 2 || blocked[0].Object != "extension orders.postgis" || blocked[1].Object != "database orders" {
-		t.Errorf("%+v", blocked)
+		t.Errorf("got blockers %+v, want one for the extension and one for the database", blocked)
 	}
 }
 

@@ -42,7 +42,8 @@ type Plan struct {
 	operationChanges []state.StateChange
 }
 
-// Base identifies the inputs of a plan. If they have changed when the plan is applied, it is rejected (S10).
+// Base identifies the inputs of a plan. If they have changed by the time the plan is applied, the plan is rejected
+// (S10).
 type Base struct {
 	Revision uint64 `json:"revision"`
 	// Observed is the digest of the plan's steps and of the condition of each node.

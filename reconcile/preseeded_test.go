@@ -162,6 +162,6 @@ func TestTheArchiveMayHaveWALThatAStandbyLacks(t *testing.T) {
 	}}
 	step, used := stepOf(reconcile.Diff(&with, c.rec, obs), "start/d")
 	if !used || !strings.Contains(strings.Join(step.Details, "\n"), "which the standby fetches from repository main") {
-		t.Errorf("%+v", step)
+		t.Errorf("got step %+v, want a start that fetches WAL from the repository", step)
 	}
 }

@@ -14,9 +14,9 @@ import (
 // pruneRetryDelay is the time between a prune job that failed and the next one.
 const pruneRetryDelay = time.Minute
 
-// planPrune plans the deletion of expired backups, and of the WAL that follows backups which only a calendar rule
-// keeps. A deletion that a spec change causes needs the operator's approval. Expiry over time was approved with the
-// spec.
+// planPrune plans the deletion of expired backups, and of the WAL after standalone backups (see backups.Verdict). A
+// deletion that a spec change causes needs the operator's approval. Expiry over time needs none, because it was
+// approved with the spec.
 func (d *builder) planPrune() {
 	for _, b := range d.desired.Backups {
 		p := d.pruning(b)

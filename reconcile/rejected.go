@@ -47,7 +47,7 @@ func rejectedSettings(r state.Report, current state.Assignment) *state.RejectedS
 }
 
 // planRejected adds the restart step and the blocker for a node that does not start with its settings. Later restarts
-// wait for it, so that the other nodes keep their working settings.
+// wait for this step, so that the other nodes keep their working settings.
 func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.RejectedSettings) {
 	what, kept := "its settings", "it keeps running with its current settings"
 	if len(rejected.Names) > 0 {
@@ -66,7 +66,7 @@ func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.Reject
 }
 
 // StartDryRuns returns, by node, the assignments whose settings should be tested in a dry run before a new spec is
-// accepted: those of running servers that would have to restart.
+// accepted. There is one for each running server that would have to restart.
 func StartDryRuns(desired *spec.Cluster, rec *state.Record, obs state.Observed) map[string]state.Assignment {
 	desired = rec.RunningSpec(desired)
 	d := &cluster{desired: desired, rec: rec, obs: obs}

@@ -97,8 +97,8 @@ func checkSlotChanges(before, after []spec.Slot) string {
 	return ""
 }
 
-// keepRemovedPrimary returns desired, with the primary added if both desired and the current spec lack it. A failover
-// can choose a removed node if it has more WAL than the others.
+// keepRemovedPrimary returns desired, with the primary added if both desired and the current spec lack it. This can
+// happen because a failover chooses a removed node that has more WAL than the others.
 func keepRemovedPrimary(rec *state.Record, desired *spec.Cluster) *spec.Cluster {
 	if rec.Spec == nil || rec.Primary == "" || adopt.Pending(rec, desired) {
 		return desired
@@ -146,8 +146,8 @@ func hasSuccessor(desired *spec.Cluster, primary string) bool {
 	return slices.ContainsFunc(desired.Nodes, func(n spec.Node) bool { return n.Promotable() && n.Name != primary })
 }
 
-// withCheckedData returns obs with the data directories that the host checks found for the desired spec. It applies to
-// nodes without data, whose agents still report the directory of an earlier spec.
+// withCheckedData returns obs with the data directories that the host checks found for the desired spec. Only nodes
+// without data are changed; their agents still report the directory of an earlier spec.
 func withCheckedData(rec *state.Record, obs state.Observed) state.Observed {
 	if len(obs.HostChecks) == 0 {
 		return obs
@@ -162,8 +162,8 @@ func withCheckedData(rec *state.Record, obs state.Observed) state.Observed {
 	return obs
 }
 
-// hostRejections returns the failed host checks, in the order of the spec. A finding that concerns neither a change nor
-// a node without data is only a warning: a broken repository must not prevent unrelated changes.
+// hostRejections returns the failed host checks, in the order of the spec. A finding is only a warning unless it
+// concerns a change or a node without data: a broken repository must not prevent unrelated changes.
 func (d *reviewer) hostRejections() (rejected []Blocker) {
 	nodesOf := map[string][]string{} // by text
 	var texts []string

@@ -69,8 +69,9 @@ func (d *reviewer) releaseRejections() []Blocker {
 	return nil
 }
 
-// sharedSocket returns two nodes on one machine, as in ramctrl dev up, that differ only in their loopback address.
-// Adopted servers are exempt, because they ran side by side before.
+// sharedSocket returns two nodes that would need the same Unix socket after a release. Such nodes run on one machine,
+// as in ramctrl dev up, and differ only in their loopback address. Adopted servers are exempt, because they ran side by
+// side before.
 func sharedSocket(c *spec.Cluster) (a, b string, found bool) {
 	if state.ExistingData(c) != nil {
 		return "", "", false

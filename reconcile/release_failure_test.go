@@ -112,7 +112,7 @@ func TestStatusNamesTheStandbyToPromoteDuringRelease(t *testing.T) {
 		for _, text := range []string{failover.Decide(c.rec, c.obs).WaitingFor, strings.Join(preview.Rejections.Messages(), " ")} {
 			pause, promote := strings.Index(text, "ramctrl pause"), strings.Index(text, "pg_ctl promote on node "+test.promote)
 			if pause < 0 || promote < pause || strings.Contains(text, "ramctrl failover") || strings.Contains(text, "leave the cluster paused") != test.staysPaused {
-				t.Errorf("%q", text)
+				t.Errorf("got advice %q, want a pause and then pg_ctl promote on the standby with the most WAL", text)
 			}
 		}
 	}
@@ -139,11 +139,11 @@ func TestReleaseContinuesAfterAManualPromotion(t *testing.T) {
 	replicating := c.obs.Nodes["c"]
 	c.change("c", disconnected)
 	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); len(plan.Steps) != 1 || plan.Steps[0].WaitingFor != "PostgreSQL on node c to replicate from node b" {
-		t.Errorf("%q", sim.PlanLines(plan))
+		t.Errorf("got plan %q, want one step that waits for c to replicate from b", sim.PlanLines(plan))
 	}
 	c.obs.Nodes["c"] = replicating
 	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); !plan.Empty() || len(plan.Blocked) != 1 || plan.Blocked[0].Node != "a" {
-		t.Errorf("%q", sim.PlanLines(plan))
+		t.Errorf("got plan %q, want only a blocker for node a", sim.PlanLines(plan))
 	}
 }
 
@@ -163,7 +163,7 @@ func TestReleaseContinuesWithoutALostStandby(t *testing.T) {
 	c.releaseUntil("release/b")
 	c.change("c", lost)
 	if began := c.runLeader(); !slices.Equal(began, []string{"configure/a"}) {
-		t.Errorf("%q", began)
+		t.Errorf("steps %q began, want configure/a", began)
 	}
 	if slices.Contains(c.rec.Assignments["a"].Slots, pg.SlotName("b")) {
 		t.Error("the unused slot of b still retains WAL while the release waits for c")
@@ -175,7 +175,7 @@ func TestReleaseContinuesWithoutALostStandby(t *testing.T) {
 	}
 	c.change("c", func(v *state.NodeView) { v.SinceReport = time.Hour })
 	if began := c.runLeader(); !slices.Equal(began, []string{"release/c", "release/a"}) {
-		t.Errorf("%q", began)
+		t.Errorf("steps %q began, want release/c and release/a", began)
 	}
 }
 
@@ -212,7 +212,7 @@ func TestReleaseHonorsOnStandbyLoss(t *testing.T) {
 	}
 }
 
-func TestPlanOfAReleaseWarnsThatPostgreSQLDoesNotDegrade(t *testing.T) {
+func TestReleasePlanWarnsThatDegradeEnds(t *testing.T) {
 	for _, onLoss := range []spec.OnStandbyLoss{spec.OnStandbyLossWait, spec.OnStandbyLossDegrade} {
 		c, before := newReleased(t)
 		before.Replication.OnStandbyLoss = onLoss
@@ -221,7 +221,7 @@ func TestPlanOfAReleaseWarnsThatPostgreSQLDoesNotDegrade(t *testing.T) {
 		plan := reconcile.Diff(&next, &rec, c.obs)
 		warned := slices.ContainsFunc(plan.Warnings, func(text string) bool { return strings.Contains(text, "synchronous_standby_names") })
 		if plan.Rejected() || warned != (onLoss == spec.OnStandbyLossDegrade) {
-			t.Errorf("%s: %q, %q", onLoss, plan.Warnings, sim.PlanLines(plan))
+			t.Errorf("%s: got warnings %q and plan %q; want a warning only for degrade", onLoss, plan.Warnings, sim.PlanLines(plan))
 		}
 	}
 }
@@ -233,7 +233,7 @@ func TestPrimaryIsNotReleasedWhileAStandbyIsUnreachable(t *testing.T) {
 	c.runAgents()
 	c.change("b", lost)
 	if began := c.runLeader(); len(began) > 0 {
-		t.Errorf("%q", began)
+		t.Errorf("steps %q began, want none", began)
 	}
 }
 

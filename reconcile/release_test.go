@@ -44,7 +44,7 @@ func TestAPartialAdoptionIsCompletedBeforeTheRelease(t *testing.T) {
 	next.ReleaseTo = spec.ReleaseToService
 	plan := reconcile.Diff(&next, c.rec, c.obs)
 	if !plan.Rejected() || !strings.Contains(plan.Blocked[0].Reason, "complete the adoption with ramctrl apply") {
-		t.Errorf("%q", sim.PlanLines(plan))
+		t.Errorf("got plan %q, want a rejection that mentions the adoption", sim.PlanLines(plan))
 	}
 }
 
@@ -102,7 +102,7 @@ func TestReleaseRequiresAHealthyClusterAndNoOtherChange(t *testing.T) {
 		next.ReleaseTo = spec.ReleaseToService
 		change(c, &next)
 		if plan := reconcile.Diff(&next, &rec, c.obs); !plan.Rejected() {
-			t.Errorf("%s: %q", name, sim.PlanLines(plan))
+			t.Errorf("%s: got plan %q, want a rejection", name, sim.PlanLines(plan))
 		}
 	}
 }

@@ -124,7 +124,7 @@ func (d *memberPlanner) planRetire(name string) {
 }
 
 // clonesBeforeRetiring returns the IDs of the steps that provide new nodes with their data. A healthy standby that was
-// removed keeps running until they complete, so that a replacement never reduces the number of copies.
+// removed keeps running until these steps complete, so that a replacement never reduces the number of copies.
 func (d *memberPlanner) clonesBeforeRetiring(name string) (ids []string) {
 	view := d.obs.Nodes[name]
 	// Do not wait if the primary needs a restart for the new slots: that restart itself waits for the removal.

@@ -115,7 +115,7 @@ func TestAStandbyThatIsAboutToStopIsNotCounted(t *testing.T) {
 	}
 }
 
-func TestStepsBlockedByStoppedReplicationReportIt(t *testing.T) {
+func TestStepsNameStoppedReplicationAsBlocker(t *testing.T) {
 	const want = `replication to node c, which an operator has stopped: ramctrl replication start c starts it again`
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	stopped, err := state.Transition(w.Record, state.Command{At: time.Unix(1, 0), By: "ann", SetReplication: &state.SetReplication{Node: "c", Stopped: true}})
@@ -150,13 +150,13 @@ func TestStepsBlockedByStoppedReplicationReportIt(t *testing.T) {
 	})
 	t.Run("a backup", func(t *testing.T) {
 		if _, _, err := backups.SourceNode(stopped, reconciletest.Observe(t, w, "c idle"), "c"); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v", err)
+			t.Errorf("got error %v, want one that names the stopped replication", err)
 		}
 	})
 	t.Run("a switchover", func(t *testing.T) {
 		p := failover.PreviewOf(stopped, reconciletest.Observe(t, w, "c idle"), state.KindSwitchover, "c", failover.Consent{})
 		if !strings.Contains(strings.Join(p.Rejections.Messages(), "\n"), state.ReplicationStopped) {
-			t.Errorf("got %q", p.Rejections)
+			t.Errorf("got rejections %q, want one that names the stopped replication", p.Rejections)
 		}
 	})
 }

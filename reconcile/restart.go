@@ -152,7 +152,7 @@ func pendingRestart(current state.Assignment, r state.Report) []string {
 }
 
 // awaitEarlierConfigs delays a standby's restart while a node that precedes it is loading its configuration, or must
-// replay WAL before it can do so. Only afterwards is it known whether that node needs a restart as well, and the
+// replay WAL before it can do so. Only afterwards is it known whether the preceding node needs a restart as well. The
 // restarts must happen in the order that the plan has shown.
 func (d *restartPlanner) awaitEarlierConfigs(n spec.Node, s *Step) {
 	if s.change == nil || n.Name == d.primary.Name {
@@ -183,7 +183,7 @@ func requestRestart(node string, a state.Assignment) *state.StateChange {
 	return assign(node, a)
 }
 
-// interruptionBy describes how a restart of n affects writes. It is empty if it does not.
+// interruptionBy describes how a restart of n affects writes. The result is empty if writes are not affected.
 func (d *cluster) interruptionBy(n spec.Node) string {
 	if n.Name == d.primary.Name {
 		const others = "clients of the primary are disconnected, writes stop until it is back"
@@ -203,8 +203,8 @@ func (d *cluster) interruptionBy(n spec.Node) string {
 	return ""
 }
 
-// longTransactionNote returns a note on the oldest transaction of a server, which a restart rolls back, if it is
-// long-running.
+// longTransactionNote returns a note on the oldest transaction of a server if that transaction is long-running. A
+// restart would roll it back.
 func (d *cluster) longTransactionNote(node string) []string {
 	t := d.obs.Nodes[node].Report.Server.Transactions
 	if t.PID == 0 || t.Age < failover.LongTransaction {

@@ -44,8 +44,9 @@ func (d *restartPlanner) holdConfigure(node string, awaitsReplay bool) {
 // addAfterClones queues the restart of a node that is cloned first. orderSteps adds it to the plan.
 func (d *restartPlanner) addAfterClones(s Step) { d.laterRestarts = append(d.laterRestarts, s) }
 
-// scheduleRestart makes a step that stops the server of n wait until it may begin: ramd stops no server while another
-// one is being restarted or is not healthy, nor while a standby that commits would need is catching up.
+// scheduleRestart makes a step that stops the server of n wait until the step may begin. ramd stops no server while
+// another server is being restarted or is not healthy. Nor does it stop a standby while commits would then need another
+// standby that is still catching up.
 func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	if s.change == nil {
 		s.After = append(s.After, d.restartsBefore(n, *s)...)
@@ -84,9 +85,10 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	}
 }
 
-// awaitedSyncStandby returns a standby that streams but cannot confirm commits yet, if commits would block without it
-// while the healthy standby n is down. Otherwise it returns an empty string. A standby that has just been cloned,
-// upgraded or restarted confirms commits only once it is in the sync set and its WAL sender has left the catchup state.
+// awaitedSyncStandby returns a standby that must catch up before the healthy standby n may stop, or an empty string.
+// The returned standby streams but cannot confirm commits yet, and commits would block without it while n is down. A
+// standby that has just been cloned, upgraded or restarted confirms commits only once it is in the sync set and its WAL
+// sender has left the catchup state.
 //
 // See https://www.postgresql.org/docs/current/warm-standby.html#SYNCHRONOUS-REPLICATION-HA.
 func (d *restartPlanner) awaitedSyncStandby(n spec.Node) (awaited string) {
@@ -190,8 +192,8 @@ func (d *restartPlanner) firstToAwait(names []string, node string) string {
 }
 
 // orderSteps adds the restarts of nodes that are cloned first, and the dependencies on steps that were planned later. A
-// restart waits for clones in progress, because it might stop their source. A configure step in heldConfigs waits for
-// the restart on which it depends.
+// restart waits for clones in progress, because the restart might stop the server that they copy from. A configure step
+// in heldConfigs waits for the restart on which it depends.
 func (d *restartPlanner) orderSteps() {
 	var copies []string
 	for _, s := range d.out.plan.Steps {

@@ -7,9 +7,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// RevisionChanges returns the differences between the specs of two revisions, with sensitive values masked, and between
-// their inputs. Files are listed without their digests. Neither result is nil. Inputs are compared only if both
-// revisions recorded them, which a rollback or a change through the API does not.
+// RevisionChanges returns the differences between the specs of two revisions, with sensitive values masked, and the
+// differences between their inputs. Files are listed without their digests. Neither result is nil. Inputs are compared
+// only if both revisions recorded them. A rollback or a change through the API records no inputs.
 func RevisionChanges(from, to state.Revision) (changes, inputs []Change) {
 	changes, inputs = allChanges(from.Spec, to.Spec), []Change{}
 	recorded := func(r state.Revision) bool { return r.Origin != nil || len(r.Inputs.Variables)+len(r.Inputs.Files) > 0 }
@@ -28,9 +28,9 @@ func RevisionChanges(from, to state.Revision) (changes, inputs []Change) {
 	return changes, inputs
 }
 
-// allChanges returns the changes that a plan lists for two specs, and the differences that it does not list: release_to,
-// and the removal of a block that is declared absent. It describes the specs and not the effects of applying one, so
-// Change.Destroys is empty. The result is never nil.
+// allChanges returns the changes that a plan lists for two specs, and two kinds of differences that a plan omits:
+// release_to, and the removal of a block that is declared absent. The result describes the specs and not the effects of
+// applying one, so Change.Destroys is empty. The result is never nil.
 func allChanges(before, after *spec.Cluster) []Change {
 	changes := append([]Change{}, specChanges(before, after)...)
 	if before == nil {

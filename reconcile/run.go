@@ -41,7 +41,7 @@ func StepsOfRun(p Plan) []state.RunStep {
 // there is nothing to record. p must have been computed from rec and obs.
 //
 // A step is done when the plan no longer has it and its outcome is observed. Any other step that is missing from the
-// plan is dropped only when the plan is empty, because it may reappear: a restart, for instance, is not in the plan
+// plan may reappear, and is therefore dropped only when the plan is empty. A restart, for instance, is not in the plan
 // until the server has reported which settings need it.
 func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 	if rec.Pause != nil { // operations do not advance, but may end: a scheduled switchover is dropped
@@ -123,7 +123,8 @@ func stateInRun(rec *state.Record, id string) state.StepState {
 func requestsRestart(c state.StateChange) bool { return len(c.RequestRestart) > 0 }
 
 // includingStep returns the ID of the running step that s is a part of, or an empty string. The clone or the upgrade of
-// a node includes the first start of its server, which the plan that the operator reviewed does not show separately.
+// a node includes the first start of its server, because the plan that the operator reviewed has no separate step for
+// that start.
 func includingStep(rec *state.Record, s Step) string {
 	for _, id := range []string{state.StepClone.ID(s.Node), state.StepUpgrade.ID(s.Node)} {
 		if s.Kind == state.StepStart && stateInRun(rec, id) == state.StepRunning {
@@ -133,15 +134,15 @@ func includingStep(rec *state.Record, s Step) string {
 	return ""
 }
 
-// hasAssignment reports whether the node that executes a step has its current assignment. If its latest report is
-// older, the step may not be running: the node may have failed since.
+// hasAssignment reports whether the node that executes a step has its current assignment. If the node's latest report
+// predates that assignment, the step may not be running: the node may have failed since.
 func hasAssignment(s Step, rec *state.Record, obs state.Observed) bool {
 	return s.Kind == state.StepFailover || obs.Nodes[s.Node].Report.Serial == rec.Assignments[s.Node].Serial
 }
 
 // reportsAfterApply is how long after an apply the reports of an occupied data directory are ignored. An earlier report
-// may show files that an operator moved away just before ramctrl apply. This does not apply to a node that joined
-// later.
+// may show files that an operator moved away just before ramctrl apply. Reports of a node that joined after the apply
+// are never ignored.
 const reportsAfterApply = 3 * time.Second
 
 // newlyAwaitingApply returns the nodes that must be added to Record.AwaitingApply.
@@ -223,8 +224,8 @@ func isConfigured(view state.NodeView, current state.Assignment) bool {
 	return r.WrittenSerial >= current.Serial && (r.Server.State != pg.ServerRunning || view.HasApplied(current))
 }
 
-// incompleteReason returns why a step that has begun was not seen to complete, given a plan without steps. It is empty if
-// the cluster has converged without it, for example because a failover has replaced the step.
+// incompleteReason returns why a step that has begun was not seen to complete, given a plan without steps. The result
+// is empty if the cluster has converged without the step, for example because a failover has replaced the step.
 func incompleteReason(s state.RunStep, obs state.Observed, p Plan) string {
 	switch {
 	case s.Node != "" && !obs.Nodes[s.Node].Reachable:

@@ -165,7 +165,7 @@ func TestAFinishedRunListsItsIncompleteSteps(t *testing.T) {
 }
 
 // The sync step of a primary that a failover has replaced can never be seen to complete.
-func TestAStepIsNotIncompleteIfTheClusterHasConvergedWithoutIt(t *testing.T) {
+func TestStepDroppedAfterConvergenceIsNotIncomplete(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec := *w.Record
 	rec.Run = run("sync/b:running")

@@ -64,7 +64,7 @@ var (
 	changes = spec.Slot{Name: "changes", Plugin: "pgoutput", Database: "app"}
 )
 
-func TestEveryNodeThatCanBecomePrimaryKeepsTheDeclaredPhysicalSlots(t *testing.T) {
+func TestPromotableNodesKeepDeclaredPhysicalSlots(t *testing.T) {
 	w := withSlots(t, 15, barman)
 	for node, want := range map[string][]string{"a": {"barman", "ram_b"}, "b": {"barman", "ram_a"}} {
 		if diff := cmp.Diff(want, w.Record.Assignments[node].Slots); diff != "" {
@@ -122,10 +122,10 @@ func TestMissingLogicalSlotsAreCreatedOnThePrimary(t *testing.T) {
 	obs.Nodes["a"] = primary
 	plan := reconcile.Diff(w.Record.Spec, w.Record, obs)
 	if len(plan.Steps) != 1 || plan.Steps[0].Summary != "create 1 logical slot on node a: changes" {
-		t.Errorf("%+v", plan.Steps)
+		t.Errorf("got steps %+v, want one that creates the slot", plan.Steps)
 	}
 	if len(plan.Blocked) != 1 || plan.Blocked[0].Reason != "node a: there is no database app" {
-		t.Errorf("%+v", plan.Blocked)
+		t.Errorf("got blockers %+v, want one about the missing database", plan.Blocked)
 	}
 }
 
@@ -137,7 +137,7 @@ func TestTheWALLevelStaysUntilTheLastLogicalSlotIsGone(t *testing.T) {
 	obs := observedWithSlots(t, w)
 	plan := reconcile.Diff(&without, w.Record, obs)
 	if len(plan.Blocked) > 0 || len(reconcile.ReadySteps(plan)) == 0 {
-		t.Fatalf("%+v", plan)
+		t.Fatalf("got plan %+v, want ready steps and no blockers", plan)
 	}
 	for _, id := range []string{"restart/a", "restart/b"} {
 		if !slices.ContainsFunc(plan.Steps, func(s reconcile.Step) bool { return s.ID == id && strings.Contains(s.Reason, "wal_level") }) {
@@ -175,6 +175,6 @@ func TestASlotKeepsItsPluginAndDatabase(t *testing.T) {
 	other.Slots = []spec.Slot{{Name: "changes", Plugin: "pgoutput", Database: "other"}}
 	rejected := reconcile.Rejections(w.Record, &other)
 	if !slices.ContainsFunc(rejected, func(o reconcile.Blocker) bool { return strings.Contains(o.Reason, "slot changes cannot change") }) {
-		t.Errorf("%+v", rejected)
+		t.Errorf("got rejections %+v, want one about the slot", rejected)
 	}
 }

@@ -22,7 +22,7 @@ func TestAPrimaryThatIsNoLongerInTheSpecIsNotRetired(t *testing.T) {
 	rec.Spec = &next
 	plan := reconcile.Diff(rec.Spec, &rec, reconciletest.Observe(t, w, "c absent"))
 	if len(plan.Blocked) != 1 || !strings.Contains(plan.Blocked[0].Reason, "node a is no longer in the spec") {
-		t.Errorf("%+v", plan.Blocked)
+		t.Errorf("got blockers %+v, want one about node a", plan.Blocked)
 	}
 	if !slices.ContainsFunc(plan.Steps, func(s reconcile.Step) bool { return s.ID == "clone/c" }) {
 		t.Errorf("the lost standby is not re-cloned: %+v", plan.Steps)
@@ -163,7 +163,7 @@ func TestEnablingEncryptionWarnsOfUnencryptedBackups(t *testing.T) {
 	}
 }
 
-func TestACloneFromAnotherSourceReplacesARunningOne(t *testing.T) {
+func TestNewCloneSourceRestartsClone(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	obs := reconciletest.Observe(t, w, "")
 	rec := w.Record
@@ -212,7 +212,7 @@ func TestAnExitedServerIsStartedAndNotRestarted(t *testing.T) {
 		}
 	}
 	if !slices.Equal(steps, []string{"start/b"}) {
-		t.Errorf("%v", steps)
+		t.Errorf("got steps %v for b, want start/b", steps)
 	}
 }
 
@@ -343,7 +343,7 @@ func TestTLSChangesWhileReplicationContinues(t *testing.T) {
 	}
 }
 
-func TestARestartOfThePrimaryWaitsAfterAnAbortedOne(t *testing.T) {
+func TestPrimaryRestartHonorsPostponement(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec := reconciletest.Apply(t, w.Record, state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"a"}}})
 	obs := w.Observed()
@@ -388,7 +388,7 @@ func TestAReplacedStandbyIsRetiredAfterTheNewClone(t *testing.T) {
 			plan := reconcile.Diff(&next, w.Record, reconciletest.Observe(t, w, rule.seen))
 			i := slices.IndexFunc(plan.Steps, func(s reconcile.Step) bool { return s.ID == "retire/c" })
 			if i < 0 || slices.Contains(plan.Steps[i].After, "clone/d") != rule.waits {
-				t.Errorf("%+v", plan)
+				t.Errorf("got plan %+v, want a step retire/c that follows clone/d only if the standby waits", plan)
 			}
 		})
 	}

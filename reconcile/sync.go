@@ -62,7 +62,8 @@ func (d *syncPlanner) planSync() {
 	d.out.addStep(s)
 }
 
-// syncWaitReason returns the condition that the new sync set waits for, unless that is a step of the plan.
+// syncWaitReason returns the condition that the new sync set waits for. It returns an empty string if the set waits for
+// a step of the plan.
 func (d *syncPlanner) syncWaitReason(full, next state.SyncSet, after []string) string {
 	if len(after) > 0 {
 		return ""
@@ -75,8 +76,8 @@ func (d *syncPlanner) syncWaitReason(full, next state.SyncSet, after []string) s
 	return fmt.Sprintf("PostgreSQL on node %s to run", d.primary.Name)
 }
 
-// fullSyncSet returns the sync set that applies once all standbys stream, except those whose replication was stopped
-// and those that a major upgrade keeps on the old version.
+// fullSyncSet returns the sync set that applies once all standbys stream. It excludes standbys whose replication was
+// stopped, and standbys that a major upgrade keeps on the old version.
 func (d *cluster) fullSyncSet() state.SyncSet {
 	set := failover.AllSyncCandidates(d.desired, d.primary.Name)
 	all := len(set.Members)
@@ -167,9 +168,9 @@ func (d *syncPlanner) syncSetOnStandbyLoss(next state.SyncSet, remaining []strin
 	return next, len(next.Members) >= next.K
 }
 
-// standbyLost reports whether a member of the sync set will not stream soon: it is unreachable, reports a problem, is
-// being cloned, or receives no WAL while it runs or waits to become consistent. A standby that is restarting or
-// changing its upstream is not lost.
+// standbyLost reports whether a member of the sync set will not stream soon. That is the case if the member is
+// unreachable, reports a problem, is being cloned or rewound, or receives no WAL while it runs or waits to become
+// consistent. A standby that is restarting or changing its upstream is not lost.
 func (d *cluster) standbyLost(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	r := view.Report
@@ -186,8 +187,8 @@ func (d *cluster) standbyLost(name string) bool {
 
 // streamLost reports whether a standby has received no WAL for state.StreamLossLimit, although the primary has since
 // reported that it is running. Without such a report, the primary itself may be lost. The sync set must then stay
-// unchanged, so that the standbys' promises prove that they have every commit. Time in which a restart or failover left
-// the standby without a primary does not count either.
+// unchanged, so that the standbys' promises (see package failover) prove that they have every commit. Time in which a
+// restart or failover left the standby without a primary does not count toward the limit.
 func (d *cluster) streamLost(name string) bool {
 	standby, primary := d.obs.Nodes[name], d.obs.Nodes[d.primary.Name]
 	lostFor := standby.Report.NotStreamingFor + standby.SinceReport - primary.SinceReport // as of the primary's last report
@@ -206,10 +207,10 @@ func (d *syncPlanner) standbyStepIDs() []string {
 	return ids
 }
 
-// syncSetEffective reports whether earlier sync sets no longer count. There are two conditions: a new session on the
-// primary has shown this set in synchronous_standby_names, and enough members of the set have flushed all WAL up to
-// that moment (SyncEffectiveLSN). Later WAL is acknowledged only by this set, because a walsender reads its new
-// configuration before it processes replies to WAL that it sent after the reload.
+// syncSetEffective reports whether earlier sync sets no longer count. There are two conditions. First, a new session on
+// the primary has shown this set in synchronous_standby_names. Second, enough members of the set have flushed all WAL
+// up to that moment (SyncEffectiveLSN). Later WAL is acknowledged only by this set: if a walsender sends WAL after the
+// reload, it reads its new configuration before it processes the reply.
 func (d *syncPlanner) syncSetEffective(current state.Assignment, set state.SyncSet) bool {
 	view := d.obs.Nodes[d.primary.Name]
 	r, names := view.Report, pgconf.SyncNames(set)

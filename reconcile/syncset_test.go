@@ -96,7 +96,7 @@ func TestTheFirstSyncSetIsReplacedAsSoonAsCommitsWait(t *testing.T) {
 }
 
 // A diverged standby must be rewound, which can take a long time.
-func TestADegradedSyncSetWaitsForNoStandbyThatHasDiverged(t *testing.T) {
+func TestDegradingDoesNotAwaitDivergedStandby(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c d; k=2; on_standby_loss=degrade")
 	rec, obs := *w.Record, reconciletest.Observe(t, w, "b silent 1m; d idle")
 	rec.Sync = state.SyncState{Current: state.SyncSet{K: 2, Members: []string{"b", "c"}}}

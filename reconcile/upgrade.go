@@ -16,8 +16,9 @@ import (
 // waitingForFinalize is Step.WaitingFor of a restart while a standby is kept on the old version.
 const waitingForFinalize = "the major upgrade to be finalized (ramctrl upgrade finalize)"
 
-// AwaitsFinalize reports whether a restart waits for the major upgrade to be finalized, and all other steps wait for
-// that too, for another step or for a maintenance window. The cluster is then idle, and not stuck.
+// AwaitsFinalize reports whether a restart waits for the major upgrade to be finalized, and no other step can proceed.
+// Each other step then waits for the finalization, for another step or for a maintenance window. The cluster is idle,
+// and not stuck.
 func (p Plan) AwaitsFinalize() bool {
 	waits := func(s Step) bool { return s.WaitingFor == waitingForFinalize }
 	return slices.ContainsFunc(p.Steps, waits) &&

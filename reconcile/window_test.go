@@ -38,7 +38,7 @@ func TestOpeningAWindowDoesNotMakeAPlanStale(t *testing.T) {
 	}
 }
 
-func TestAWaitingClusterIsHealthyAndReportsItOnce(t *testing.T) {
+func TestWindowWaitIsHealthyAndReportedOnce(t *testing.T) {
 	w := waitingWorld(t)
 	statusWith := func(seen string) status.Status {
 		obs := reconciletest.Observe(t, w, seen)

@@ -32,7 +32,7 @@ type Token struct {
 	Name   string `json:"name"`
 	Role   Role   `json:"role"`
 	Secret Secret `json:"secret"`
-	// CreatedAt and CreatedBy refer to the token, IssuedAt to its current secret.
+	// CreatedAt and CreatedBy record the creation of the token. IssuedAt is when its current secret was issued.
 	CreatedAt time.Time `json:"created_at"`
 	CreatedBy string    `json:"created_by,omitempty"`
 	IssuedAt  time.Time `json:"issued_at"`
@@ -65,7 +65,7 @@ const (
 var ErrUnknown = errors.New("there is no such token")
 
 // Holder authenticates a secret. It returns ErrUnknown if the secret belongs to no token. If the token was revoked or
-// replaced, or has expired, it returns an error together with a Holder that has the token's name but no role.
+// replaced, or has expired, Holder returns an error, and the first result has the token's name but no role.
 func (ts Tokens) Holder(secret string, now time.Time) (Holder, error) {
 	hash := HashOf(secret)
 	matches := func(s Secret) bool { return subtle.ConstantTimeCompare([]byte(s.Hash), []byte(hash)) == 1 }

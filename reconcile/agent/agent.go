@@ -125,18 +125,18 @@ type Agent struct {
 	// lastResponse is when Host.Probe last succeeded, and lastQuery when Host.Observe last queried the server
 	// successfully.
 	lastResponse, lastQuery time.Time
-	// lastKnown is when the state of the server was last known, in active time.
+	// lastKnown is when the state of the server was last known, as a value of activeTime.
 	lastKnown time.Duration
 	// lastStreaming is when the local server was last observed in any state other than a standby that receives no WAL.
 	lastStreaming time.Time
-	// lastProbeSuccess is when the last successful probe ended, in active time.
+	// lastProbeSuccess is when the last successful probe ended, as a value of activeTime.
 	lastProbeSuccess time.Duration
 	probeSucceeded   bool
-	// cancelAction cancels the running action, except for the part that Committed protects; abortAction cancels that
-	// too. Both are nil if no action is running.
+	// cancelAction cancels the running action, except for the part that Committed protects; abortAction cancels the
+	// whole action. Both are nil if no action is running.
 	cancelAction, abortAction context.CancelFunc
-	// restarting is set from the stop of a restart until the server runs again or fails to start. A pause takes effect
-	// only after that.
+	// restarting is set from the time a server is stopped for a restart until it runs again or fails to start. A pause
+	// takes effect only after that.
 	restarting bool
 	// promoted is set from the end of a promotion until the next observation.
 	promoted bool

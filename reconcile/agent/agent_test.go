@@ -155,7 +155,7 @@ func TestAnAssignmentIsAppliedOneActionAtATime(t *testing.T) {
 	})
 }
 
-func TestAServerThatRejectsRamdIsStillConfiguredAndReported(t *testing.T) {
+func TestUnqueryableServerIsConfiguredAndReported(t *testing.T) {
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
 	run(t, h, l, func(a *agent.Agent) {
 		wait(5 * time.Second)
@@ -258,7 +258,7 @@ func TestANewAssignmentEndsTheBackoff(t *testing.T) {
 	})
 }
 
-func TestALongActionIsCanceledWhenTheAssignmentNoLongerNeedsIt(t *testing.T) {
+func TestUnneededActionIsCanceled(t *testing.T) {
 	retired := standby(2)
 	retired.Role, retired.Upstream = state.RoleRetired, nil
 	for _, rule := range []struct {
@@ -385,7 +385,7 @@ func TestReportsAreRepeatedUntilALeaderAcceptsThem(t *testing.T) {
 	})
 }
 
-func TestAHostThatCanBeObservedAgainHasNoProblem(t *testing.T) {
+func TestSuccessfulObservationClearsProblem(t *testing.T) {
 	h, l := newHost(), &leader{}
 	h.observeErr = errors.New("PostgreSQL's server programs were not found")
 	run(t, h, l, func(*agent.Agent) {

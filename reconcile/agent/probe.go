@@ -37,8 +37,8 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 	}
 }
 
-// probeInterval returns the time between probes. Each probe may take as long as a lease, and the interval is short
-// enough that an unresponsive server has failed two of them soon after its lease expires.
+// probeInterval returns the time between probes. Each probe may take as long as a lease. The interval is short enough
+// that an unresponsive server has failed two probes soon after its lease expires.
 func (a *Agent) probeInterval() time.Duration { return max(a.cfg.Timeouts().Lease/2, time.Second) }
 
 // hasRunningPrimary reports whether the local server is a primary that should respond. That includes a server that was

@@ -12,7 +12,7 @@ const rateSpan = 10 * time.Second
 // progress is the number of bytes that an action has processed. The zero value means that it has reported none.
 type progress struct {
 	done, total pg.Bytes
-	// The rate is measured since older. newer replaces it after rateSpan.
+	// The rate is measured since the sample older. When the sample newer is rateSpan old, it replaces older.
 	older, newer sample
 }
 

@@ -30,8 +30,8 @@ func (a *Agent) syncLoop(ctx context.Context) error {
 	}
 }
 
-// syncOnce observes the host once and executes at most one action. It reports whether to continue immediately with the
-// next one.
+// syncOnce observes the host once and executes at most one action. It reports whether the caller should call it again
+// immediately.
 func (a *Agent) syncOnce(ctx context.Context) bool {
 	a.mu.Lock()
 	assignment, confirmed := a.assignment, a.confirmed
@@ -99,7 +99,7 @@ func (a *Agent) isPaused(host nodeplan.HostState) bool {
 }
 
 // confirmStopped reports immediately that the old primary's server has stopped, even if it stopped before the failover
-// began. The leader may be waiting for that, and no other change would trigger a report.
+// began. The leader may be waiting for this report, and no other change would trigger it.
 func (a *Agent) confirmStopped(assignment state.Assignment, host nodeplan.HostState) {
 	if assignment.Detached() && host.Server.State == pg.ServerStopped && a.confirmedStop != assignment.Serial {
 		a.confirmedStop = assignment.Serial
@@ -127,8 +127,8 @@ const longAction = 100 * time.Millisecond
 // that is much shorter than the interval.
 const (
 	requeueDelay = 20 * time.Millisecond
-	// standbyRequeueDelay applies to a standby that is about to connect. That observation is not urgent, and its cost
-	// would delay clients that are waiting for the connection.
+	// standbyRequeueDelay applies to a standby that is about to connect to the primary. Observing it is not urgent, and
+	// would slow down the connection, for which commits may be waiting.
 	standbyRequeueDelay = 100 * time.Millisecond
 	// maxRequeues limits the early observations of a state that does not change.
 	maxRequeues = 50
@@ -201,8 +201,9 @@ func (a *Agent) recordHostState(host nodeplan.HostState) {
 	}
 }
 
-// withLastObservation returns the state of a host whose server rejects ramd's queries, completed with the last successful
-// observation of the same server. If there is none, the control file shows whether it is a primary.
+// withLastObservation returns the state of a host whose server rejects ramd's queries, completed with the last
+// successful observation of the same server. Without such an observation, the control file shows whether the server is
+// a primary.
 func withLastObservation(host, last nodeplan.HostState) nodeplan.HostState {
 	if last.Server.State == pg.ServerRunning && last.Server.PID == host.Server.PID {
 		host.Server, host.SyncEffectiveLSN = last.Server, last.SyncEffectiveLSN
@@ -315,7 +316,7 @@ func (a *Agent) recordProgress(done, total pg.Bytes) {
 }
 
 // hasStandbyBehind reports whether a standby has yet to receive WAL that was written before the current sync set took
-// effect. The leader waits for that.
+// effect. The leader waits until the standbys have received that WAL.
 func hasStandbyBehind(l nodeplan.HostState) bool {
 	return l.SyncEffectiveLSN != 0 && slices.ContainsFunc(l.Server.Senders,
 		func(s pg.WALSender) bool { return s.FlushLSN < l.SyncEffectiveLSN })

@@ -10,7 +10,7 @@ import (
 
 // PlaceExtraction chooses the node and the disk limit of an extraction that restores size bytes. node and limit are the
 // operator's choices, or zero. The default node is a standby, if one has enough space. The default limit is half of the
-// node's free space, because its server uses the same disk.
+// node's free space, because the node's PostgreSQL server uses the same disk.
 //
 // It returns an error if the node is unknown, unreachable or a witness, if the limit exceeds the free space, or if size
 // exceeds the limit.

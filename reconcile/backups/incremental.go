@@ -27,8 +27,8 @@ type Parent struct {
 // Comparing pages by content is correct with any parent. The newest backup in the server's timeline history is
 // preferred, because it differs least and permits the use of WAL summaries.
 //
-// Both older and newer backups may share the damaged blocks of a suspect backup, so only the first full backup after it
-// and later backups are eligible.
+// Both older and newer backups may share the damaged blocks of a suspect backup. Therefore only the first full backup
+// after a suspect backup, and the backups that follow that full backup, are eligible.
 func ChooseParent(candidates []Parent, source pg.BackupSource) (parent Parent, ok bool) {
 	for _, p := range slices.Backward(withoutSuspectBlocks(candidates)) {
 		switch {
@@ -42,8 +42,8 @@ func ChooseParent(candidates []Parent, source pg.BackupSource) (parent Parent, o
 	return parent, ok
 }
 
-// withoutSuspectBlocks returns the candidates from the first full backup after the last suspect one, or all of them if
-// none is suspect.
+// withoutSuspectBlocks returns the candidates starting at the first full backup that follows the last suspect backup.
+// If no candidate is suspect, it returns all of them.
 func withoutSuspectBlocks(candidates []Parent) (clean []Parent) {
 	needsFull := false
 	for _, p := range candidates {

@@ -13,28 +13,29 @@ import (
 // Verdict is the decision of a retention policy about one backup.
 type Verdict struct {
 	ID string `json:"id"`
-	// Reasons are the rules that keep the backup, such as "monthly 2026-10". It has expired if there are none.
+	// Reasons are the rules that keep the backup, such as "monthly 2026-10". The backup has expired if there are none.
 	Reasons []string `json:"reasons"`
 	// Standalone is set if the backup is kept without the archived WAL after it, so that it can be restored only to its
 	// end.
 	Standalone bool `json:"standalone,omitempty"`
 }
 
-// Retain applies the keep block of b to the backups that have its name, and returns their verdicts, oldest first.
+// Retain applies the keep block of b to the backups that have b's name, and returns their verdicts, oldest first.
 // backups is the catalog of b's repository. Retain returns nil if now is zero.
 //
-// The rules are independent: a backup is kept if any of them selects it. Those of windowRules also keep the archived
-// WAL from the backup onwards. The calendar rules and KeepUntil keep only the backup.
+// The rules are independent: a backup is kept if any of them selects it. The rules in windowRules also keep the
+// archived WAL from the backup onwards. The calendar rules and KeepUntil keep only the backup.
 //
-// A backup is unusable if it failed a restore test, is on a timeline that a restore has abandoned, or was taken after an
-// upgrade that was rolled back. Such backups count for no rule, but are kept for examination: they expire when there are
-// b.Keep.Last newer usable backups, or as many newer unusable ones. Backups from before an upgrade are usable.
+// A backup is unusable if it failed a restore test, is on a timeline that a restore has abandoned, or was taken after
+// an upgrade that was rolled back. Such backups count for no rule, but are kept for examination: they expire when there
+// are b.Keep.Last newer usable backups, or as many newer unusable ones. Backups from before an upgrade are usable.
 //
-// A backup that failed is also kept by the calendar rules that would otherwise have selected it. One damaged pack fails
-// all backups that share it, although some may not need the damaged part, and the pack may be recoverable.
+// A backup that failed a restore test is also kept by the calendar rules that would otherwise have selected it. One
+// damaged pack fails all backups that share the pack. Yet some of them may not need the damaged part, and the pack may
+// be recoverable.
 //
-// An unauthenticated backup never makes another one expire, regardless of its metadata. It may still be genuine, so it
-// is kept by the rules that would keep a usable one in its place.
+// An unauthenticated backup never makes another backup expire, regardless of its metadata. It may still be genuine, so
+// it is kept by the rules that would keep a usable backup in its place.
 func Retain(b spec.Backup, backups []state.CatalogBackup, now time.Time) []Verdict {
 	if now.IsZero() {
 		return nil
@@ -124,8 +125,8 @@ func (w *windowRules) reasons(c state.CatalogBackup, usable bool) (reasons []str
 	return reasons
 }
 
-// calendarRule keeps the newest backup of each of the latest periods that have one. Periods without a backup do not
-// count, so nothing expires while backups fail. It is applied to backups from newest to oldest.
+// calendarRule keeps the newest backup of each recent period, such as a week. Periods without a backup do not count, so
+// nothing expires while backups fail. The rule is applied to backups from newest to oldest.
 type calendarRule struct {
 	name   string
 	left   int // the number of periods still to be kept
@@ -189,8 +190,8 @@ func Prune(b spec.Backup, backups []state.CatalogBackup, now time.Time) (p Pruni
 }
 
 // DeletionForbidden returns why an operator may not delete the backups with the given IDs, or an empty string. backups
-// is the catalog of the repository, oldest first. The newest usable backup that passed a restore test and the last
-// usable backup cannot be deleted (S7), nor can a backup whose KeepUntil is after now.
+// is the catalog of the repository, oldest first. The newest usable backup that passed a restore test cannot be
+// deleted, nor can the only remaining usable backup (S7). A backup whose KeepUntil is after now is protected too.
 func DeletionForbidden(backups []state.CatalogBackup, ids []string, now time.Time) string {
 	deleted := func(b state.CatalogBackup) bool { return slices.Contains(ids, b.ID) }
 	for _, b := range backups {

@@ -190,7 +190,7 @@ func TestTheNewestBackupIsVerifiedOnANodeWithSpace(t *testing.T) {
 	}
 }
 
-func TestAScheduleRunsAgainAfterALeaderWhoseClockWasWrong(t *testing.T) {
+func TestScheduleRecoversFromWrongLeaderClock(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	c.want("with a clock that is a year ahead", c.at("2027-11-22 12:00:00"), "backup nightly on b, attempt 1")
 	c.report(state.JobDone)
@@ -202,7 +202,7 @@ func TestAScheduleRunsAgainAfterALeaderWhoseClockWasWrong(t *testing.T) {
 	c.want("a moment later", c.at("2026-11-23 02:00:30"), "")
 }
 
-func TestAScheduleIsNotRepeatedWhenTheSpecChangesElsewhere(t *testing.T) {
+func TestDueBackupSurvivesUnrelatedSpecChange(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	again := *c.rec.Spec
 	again.Failover.Detect *= 2
@@ -364,7 +364,7 @@ func TestAYearOfSchedules(t *testing.T) {
 			}
 		}
 		catalog = kept
-		// There are only nine when daylight saving time ends, in the hour before that night's backup.
+		// The catalog has only nine backups when daylight saving time ends, in the hour before that night's backup.
 		if day := hour / 24; day > 20 && (len(catalog) < 9 || len(catalog) > 12) {
 			t.Fatalf("on day %d there are %d backups", day, len(catalog))
 		}

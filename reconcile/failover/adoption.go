@@ -9,7 +9,8 @@ import (
 
 // HasSteppedDown reports whether an adopted primary has stopped, and stays stopped so that a standby can replace it.
 // Until the cluster has a system identifier, the primary's agent must confirm this. Afterwards no confirmation is
-// required: the agent does not start the server without a permit, and a restarted agent would not repeat it.
+// required: the agent does not start the server without a permit, and a restarted agent would not repeat the
+// confirmation.
 func HasSteppedDown(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
 	r := view.Report

@@ -10,8 +10,8 @@ import (
 )
 
 // chooseByLease chooses the primary when synchronous replication was not active: in async mode, or while a sync set
-// required no standby. The old primary may be the only node with an acknowledged write, and may still accept more. It
-// must therefore be fenced first, and max_lag bounds the loss.
+// required no standby. The old primary may be the only node with an acknowledged write, and may still accept more
+// writes. The old primary must therefore be fenced first, and max_lag bounds the loss.
 func (c *chooser) chooseByLease() {
 	old, mayCommit := c.in.OldPrimary, c.mayCommitWithoutLease()
 	strict := c.in.Mode == spec.ModeQuorum && c.in.OnStandbyLoss != spec.OnStandbyLossDegrade && !c.in.AcceptLoss
@@ -66,7 +66,7 @@ func (c *chooser) awaitsSuccessor() bool {
 //
 // If a primary's ramd is stopped cleanly while every commit waits for standbys, PostgreSQL keeps running without a
 // lease (see MayRunWithoutLease). The cluster state may since have moved to a sync set without standbys, but only a
-// running ramd can apply it. The preceding sets therefore still count.
+// running ramd can apply that set. The sets that precede it therefore still count.
 func (c *chooser) mayCommitWithoutLease() string {
 	sets := c.in.SyncSets
 	if i := slices.IndexFunc(sets, func(s state.SyncSet) bool { return s.K == 0 }); i >= 0 {

@@ -66,7 +66,7 @@ func candidateNamed(in state.FailoverInput, node string) state.Candidate {
 }
 
 // nextTimeline returns a timeline that no server of the cluster has ever used. PostgreSQL avoids only the timelines
-// that it has seen, and two servers that create the same one would each mistake the other's WAL for their own.
+// that it has seen, and two servers that create the same timeline would each mistake the other's WAL for their own.
 func nextTimeline(rec *state.Record, obs state.Observed) pg.Timeline {
 	last := max(rec.Timeline, 1)
 	for _, view := range obs.Nodes {
@@ -80,10 +80,11 @@ func nextTimeline(rec *state.Record, obs state.Observed) pg.Timeline {
 // canFollow reports whether n can stream from the chosen node without being rewound.
 //
 // No standby is ahead of the old primary, which has all the WAL that it sent. If the chosen node has the last WAL
-// record of a clean shutdown, no standby can get ahead of it either, so n can follow even if it has not promised.
+// record of a clean shutdown, no standby can get ahead of the chosen node either, so n can follow even if n has not
+// promised.
 //
 // A node with damaged WAL is left to the planner, which repairs it. If the chosen node has damaged WAL, no standby
-// follows it before its promotion, because it would send that WAL.
+// follows that node before its promotion, because the standby would receive the damaged WAL.
 func canFollow(n state.Candidate, in state.FailoverInput, node string) bool {
 	old := in.OldPrimary
 	isDamagedChoice := func(c state.Candidate) bool { return c.Node == node && c.Damaged() }

@@ -13,15 +13,15 @@ const (
 	crashLoop = 3
 	// lossyRecoveryTimeout is how long crash recovery may take if a failover could lose acknowledged writes.
 	lossyRecoveryTimeout = time.Minute
-	// replayMargin is how far a standby's reported replay position may be behind without counting as replay lag. Its
-	// report can be a second older than the primary's latest checkpoint.
+	// replayMargin is how far a standby's reported replay position may be behind without counting as replay lag. The
+	// standby's report can be a second older than the primary's latest checkpoint.
 	replayMargin = 16 * pg.MB
 )
 
 // crashFailure returns the reason to replace a primary whose postmaster is recovering from the crash of a child
-// process, or an empty string if it is not recovering or should be given more time. With an active sync quorum a
-// failover loses nothing, and is faster unless the standbys have more WAL to replay than the primary. Without a sync
-// quorum, only crash recovery is sure to keep every acknowledged write.
+// process. It returns an empty string if the primary is not recovering or should be given more time. With an active
+// sync quorum, a failover loses nothing, and is faster than crash recovery unless the standbys have more WAL to replay
+// than the primary. Without a sync quorum, only crash recovery is sure to keep every acknowledged write.
 func crashFailure(rec *state.Record, obs state.Observed) string {
 	name := rec.Primary
 	server := obs.Nodes[name].Report.Server
@@ -45,7 +45,7 @@ func crashFailure(rec *state.Record, obs state.Observed) string {
 }
 
 // recoveryIsFaster reports whether the primary has less WAL to replay than every promotable standby. Crash recovery
-// begins at about the latest checkpoint, and a promotion at the standby's replay position.
+// begins at about the latest checkpoint, whereas a promotion continues from the standby's replay position.
 func recoveryIsFaster(rec *state.Record, obs state.Observed) bool {
 	checkpoint := obs.Nodes[rec.Primary].Report.Data.Checkpoint
 	for _, n := range rec.Spec.Nodes {

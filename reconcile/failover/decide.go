@@ -182,8 +182,8 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 	return ""
 }
 
-// dataNodes returns the nodes that hold data: those of the spec by ID, then standbys that are being
-// removed, by name. Commits may have waited for the latter, so their promises count too.
+// dataNodes returns the nodes that hold data: first the nodes of the spec, sorted by ID, then the standbys that are
+// being removed, sorted by name. Commits may have waited for the latter, so their promises count too.
 func dataNodes(rec *state.Record) []spec.Node {
 	nodes := slices.DeleteFunc(spec.NodesByID(rec.Spec.Nodes), func(n spec.Node) bool { return n.Witness })
 	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {

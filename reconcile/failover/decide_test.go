@@ -142,7 +142,7 @@ func TestAPrimaryThatCannotStartIsReplaced(t *testing.T) {
 }
 
 // Standbys may promise while the last processes of the old server are still exiting. In async mode no node is chosen
-// until they have exited, because nothing else prevents two primaries.
+// until those processes have exited, because nothing else prevents two primaries.
 func TestAFailoverBeginsAsSoonAsThePostmasterHasExited(t *testing.T) {
 	for spec, want := range map[string]string{"a b c": "choose c: ", "a b; async": "wait: "} {
 		s := newCluster(t, spec, "b lsn 0/400", "a")
@@ -152,7 +152,7 @@ func TestAFailoverBeginsAsSoonAsThePostmasterHasExited(t *testing.T) {
 		a.Report.Server = pg.Server{State: pg.ServerStopping, KillingOrphans: true}
 		s.obs.Nodes["a"] = a
 		if got := s.next(); got != "begin: PostgreSQL on node a has stopped" {
-			t.Fatalf("%s: %s", spec, got)
+			t.Fatalf("%s: got %q, want a failover to begin", spec, got)
 		}
 		a = s.obs.Nodes["a"]
 		a.Report.Server = pg.Server{State: pg.ServerStopping, KillingOrphans: true}
@@ -163,8 +163,8 @@ func TestAFailoverBeginsAsSoonAsThePostmasterHasExited(t *testing.T) {
 	}
 }
 
-// PostgreSQL marks itself as shut down while it still sends WAL. Standbys promise when they have the
-// last record. In async mode the failover also waits for the last process.
+// PostgreSQL marks itself as shut down while it still sends WAL. Standbys promise when they have the last WAL record.
+// In async mode the switchover also waits for the old server's last process to exit.
 func TestASwitchoverContinuesAsSoonAsTheOldPrimaryHasShutDown(t *testing.T) {
 	for spec, want := range map[string]string{"a b c": "choose b: ", "a b c; async": "wait: the lease of node a must expire"} {
 		s := newCluster(t, spec, "b lsn 0/500; c lsn 0/480")
@@ -179,12 +179,12 @@ func TestASwitchoverContinuesAsSoonAsTheOldPrimaryHasShutDown(t *testing.T) {
 		}
 		ending("in production")
 		if got := s.next(); got != "wait: node a is shutting down" {
-			t.Fatalf("%s: %s", spec, got)
+			t.Fatalf("%s: got %q, want to wait for the shutdown of a", spec, got)
 		}
 		serial := s.rec.Assignments["a"].Serial
 		ending("shut down")
 		if got := s.next(); got != "begin: requested by an operator" {
-			t.Fatalf("%s: %s", spec, got)
+			t.Fatalf("%s: got %q, want the switchover to continue", spec, got)
 		}
 		for name, a := range s.rec.Assignments {
 			if name == "a" && a.Serial != serial || name != "a" && (!a.Detached() || a.CatchUpTo != 0x470) {
@@ -357,7 +357,7 @@ func TestAPrimaryWhoseRamdFailsBeforeThePromotionIsReplaced(t *testing.T) {
 	}
 }
 
-func TestAPrimaryThatStartsForTooLongIsReplacedIfNoWriteIsLost(t *testing.T) {
+func TestSlowStartCausesFailoverOnlyInQuorumMode(t *testing.T) {
 	for spec, want := range map[string]string{
 		"a b c":        "begin: PostgreSQL on node a has been starting for more than 5s",
 		"a b c; async": "",
@@ -379,7 +379,7 @@ func TestAPrimaryThatStartsForTooLongIsReplacedIfNoWriteIsLost(t *testing.T) {
 }
 
 // An operator chooses a standby that is behind, while another one is on a later timeline.
-func TestANewTimelineSkipsANumberIfItDoesNotContinueTheLastOne(t *testing.T) {
+func TestNewTimelineSkipsIDAfterDivergence(t *testing.T) {
 	for _, rule := range []struct {
 		ahead, want pg.Timeline
 	}{{1, 2}, {5, 7}} {

@@ -86,7 +86,7 @@ func inPlannedRestart(a state.Assignment, r state.Report) bool {
 }
 
 // promotionUnseen reports whether other nodes are running and none of them is on the timeline that the primary was to
-// create. Its server may still respond, as a standby that is never promoted.
+// create. The primary's server may still respond to probes, as a standby that is never promoted.
 func promotionUnseen(rec *state.Record, obs state.Observed) bool {
 	othersRun := false
 	for name, view := range obs.Nodes {
@@ -110,6 +110,6 @@ func shouldProbe(rec *state.Record, obs state.Observed) bool {
 // PostgreSQL.
 func ProbeAfter(detect time.Duration) time.Duration { return detect / 3 }
 
-// ProbeTimeout returns the timeout of a probe. Its sum with ProbeAfter is less than detect, so that a node may start
-// its probe slightly late.
+// ProbeTimeout returns the timeout of a probe. ProbeAfter plus ProbeTimeout is less than detect, so that a node may
+// start its probe slightly late.
 func ProbeTimeout(detect time.Duration) time.Duration { return detect / 2 }

@@ -23,8 +23,8 @@ func (c *chooser) restartOldOrRequireLoss(problem string) {
 	c.wait("%s; start node %s, or accept data loss (ramctrl failover --accept-data-loss)", problem, c.in.OldPrimary.Node)
 }
 
-// restartOldOrPromotePrevious restarts the old primary if possible. Otherwise an earlier primary can continue with its
-// own data. An operator must name it, because all writes made since it was the primary are lost.
+// restartOldOrPromotePrevious restarts the old primary if possible. Otherwise a previous primary can continue with its
+// own data. An operator must name that node, because all writes made since it was the primary are lost.
 func (c *chooser) restartOldOrPromotePrevious(problem string) {
 	previous, old := c.intactPreviousPrimary(), c.in.OldPrimary.Node
 	switch {

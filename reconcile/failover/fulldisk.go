@@ -46,9 +46,9 @@ func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool
 	return standbys >= r.SyncStandbys
 }
 
-// storageWaitReason returns the reason why a switchover waits for another standby: the best one that has promised
-// is low on disk space or has a storage fault. It returns an empty string if there is no better one, or after the
-// timeout.
+// storageWaitReason returns the reason why a switchover waits for another standby: the best standby that has promised
+// is low on disk space or has a storage fault. It returns an empty string if no better standby may still promise, or
+// after the timeout.
 func (c *chooser) storageWaitReason() string {
 	if c.in.Kind != state.KindSwitchover || c.in.Target != "" || c.in.WaitedFor >= c.in.WaitLimit || len(c.promised) == 0 {
 		return ""

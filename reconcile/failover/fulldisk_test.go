@@ -34,7 +34,7 @@ func TestAPrimaryWithAFullDiskStepsDown(t *testing.T) {
 		s := newCluster(t, "a b c", "a free 1GB")
 		s.obs.Nodes["a"].Report.FileSystems[0].Reserve = pg.GB
 		if got := s.lines(1); got != nil {
-			t.Errorf("%q", got)
+			t.Errorf("got decisions %q, want none", got)
 		}
 	})
 	t.Run("not while paused or with automatic failover disabled", func(t *testing.T) {

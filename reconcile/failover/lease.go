@@ -33,9 +33,9 @@ type LeaseReply struct {
 	Age time.Duration `json:"age_ns,omitempty"`
 }
 
-// LeaseGranted reports whether the replies renew a lease. This requires a majority of the voters, or the leader alone,
-// because the leader has every term that a majority has committed. The start of the lease is the time at which the
-// request was sent, minus age.
+// LeaseGranted reports whether the replies renew a lease. This requires a majority of the voters, or the leader alone.
+// The leader suffices because it has seen every term that a majority has committed. The start of the lease is the time
+// at which the request was sent, minus age.
 func LeaseGranted(replies []LeaseReply, voters int) (granted bool, age time.Duration) {
 	renewing := 0
 	for _, r := range replies {

@@ -54,7 +54,7 @@ func TestMayRunWithoutLease(t *testing.T) {
 			rec.Members["b"] = state.Member{}
 		}
 		if got := failover.MayRunWithoutLease(rec, "a"); got != test.want {
-			t.Errorf("%s: %t", test.rule, got)
+			t.Errorf("%s: MayRunWithoutLease = %t, want the opposite", test.rule, got)
 		}
 	}
 }

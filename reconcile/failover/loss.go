@@ -6,8 +6,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// MayHaveLost reports whether a node may have acknowledged writes that the current primary lacks. It returns false only
-// if every choice of a primary since the node was last the primary was based on the promises of a sync quorum.
+// MayHaveLost reports whether a node may have acknowledged writes that the current primary lacks. It examines each
+// choice of a primary since the node was last the primary, and returns false only if all of them were based on the
+// promises of a sync quorum.
 func MayHaveLost(rec *state.Record, node string) bool {
 	for _, d := range slices.Backward(rec.Decisions) {
 		switch in, decision := d.Input, d.Decision; {

@@ -34,7 +34,7 @@ func TestMayHaveLost(t *testing.T) {
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			if got := failover.MayHaveLost(&state.Record{Decisions: c.list}, "a"); got != c.lost {
-				t.Errorf("got %v", got)
+				t.Errorf("MayHaveLost = %v, want the opposite", got)
 			}
 		})
 	}

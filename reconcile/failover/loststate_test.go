@@ -61,6 +61,6 @@ func TestManyUnresponsiveDatabasesAreSummarized(t *testing.T) {
 		found.Databases = append(found.Databases, pg.PrimaryOnlyObjects{Database: name, Problem: "no response within 2s"})
 	}
 	if lost := failover.LostByRestart(found); len(lost) != 1 || lost[0].Text != "unknown for 4 databases, such as d1: no response within 2s" {
-		t.Errorf("%+v", lost)
+		t.Errorf("got %+v, want one entry for all four databases", lost)
 	}
 }

@@ -143,7 +143,7 @@ func (p *previewer) ifLossAccepted() string {
 }
 
 // samePrimaryReason returns the reason why the old primary would be chosen. The decision's own reason may assume that
-// its server has stopped, which is true only in this prediction.
+// the old primary's server has stopped, which is true only in this prediction.
 func samePrimaryReason(in state.FailoverInput, decision state.Decision) string {
 	if c := newChooser(in); c.syncQuorumActive() {
 		return cmp.Or(c.missingPromises(), decision.Reason)
@@ -296,8 +296,8 @@ func (p *previewer) checkOngoingWork() {
 // usualArchiveDelay is how long a file may wait for a working archive_command.
 const usualArchiveDelay = 5 * time.Second
 
-// leavesGap reports whether WAL is waiting that only the current primary would archive. With archive_mode = on, a
-// standby treats all received WAL as archived, and a demoted primary stops archiving.
+// leavesGap reports whether WAL is waiting to be archived and only the current primary would archive it. With
+// archive_mode = on, a standby treats all received WAL as archived, and a demoted primary stops archiving.
 //
 // See https://www.postgresql.org/docs/current/warm-standby.html#CONTINUOUS-ARCHIVING-IN-STANDBY.
 func (p *previewer) leavesGap(archive *state.ArchiveReport) bool {

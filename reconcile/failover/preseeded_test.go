@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// While b was down, its data directory was replaced with a clone of the old primary. It may lack commits that b has
-// acknowledged.
+// While b was down, its data directory was replaced with a clone of the old primary. The clone may lack commits that b
+// has acknowledged.
 func TestAPreseededStandbyDoesNotPromise(t *testing.T) {
 	s := newCluster(t, "a b c", "a silent 1m")
 	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", false)})

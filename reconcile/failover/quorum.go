@@ -13,8 +13,8 @@ import (
 //
 // In each applicable sync set, n - k + 1 of the n members must have promised. The old primary can then no longer
 // commit, because fewer than k members remain to acknowledge. Also, at least one of the k members that acknowledged a
-// write is among those that promised, so the one with the most WAL has every acknowledged write. The old primary has
-// them too: it is restarted if it is dead and its data is intact.
+// write has promised. Therefore, among the members that have promised, the one with the most WAL has every acknowledged
+// write. The old primary has those writes too: it is restarted if it is dead and its data is intact.
 //
 // See https://www.postgresql.org/docs/current/warm-standby.html#SYNCHRONOUS-REPLICATION.
 func (c *chooser) chooseByPromises() {
@@ -36,11 +36,11 @@ func (c *chooser) chooseByPromises() {
 	}
 }
 
-// missingPromises describes a sync set with too few promises, or returns an empty string if all have enough.
+// missingPromises describes a sync set with too few promises, or returns an empty string if all sets have enough.
 //
 // If the node chosen last time was never promoted and has promised again, it still has every acknowledged write: the
-// standbys that promised then have received WAL from no other node. No other promise is therefore needed. Reachable
-// nodes are still awaited, because promoting that node may fail again.
+// standbys that promised last time have received WAL from no other node since. No other promise is therefore needed.
+// Reachable nodes are still awaited, because promoting the same node may fail again.
 func (c *chooser) missingPromises() string {
 	if !c.expectsPromises() && len(c.promised) > 0 && c.hasAllOfUnpromoted(c.promised[0]) {
 		return ""
@@ -92,15 +92,15 @@ func (c *chooser) missingFrom(sets []state.SyncSet, counts func(state.Candidate)
 	return ""
 }
 
-// reachedOldTimeline reports whether the best standby can be chosen and has WAL of the old primary's timeline. It then
-// has everything that was written on earlier timelines.
+// reachedOldTimeline reports whether the best standby can be chosen and has WAL of the old primary's timeline. Such a
+// standby has everything that was written on earlier timelines.
 func (c *chooser) reachedOldTimeline() bool {
 	return c.in.OldPrimary.Timeline != 0 && len(c.promised) > 0 &&
 		c.promised[0].CanBeChosen() && !c.promised[0].Damaged() && c.promised[0].Timeline >= c.in.OldPrimary.Timeline
 }
 
-// chooseBest chooses the first standby in the order of preference, unless another node has WAL that it lacks, or the
-// operator requested a node that may still catch up.
+// chooseBest chooses the first standby in the order of preference, unless that standby lacks WAL that another node has,
+// or the operator requested a node that may still catch up.
 func (c *chooser) chooseBest() {
 	best, old := c.promised[0], c.in.OldPrimary
 	furthest := c.furthestMember()
@@ -128,8 +128,8 @@ func (c *chooser) chooseBest() {
 // mostWAL is the reason for the usual choice.
 const mostWAL = "it has the most WAL of the standbys that can be promoted"
 
-// furthestMember returns the sync set member with the most WAL of those that promised. It has
-// every acknowledged write.
+// furthestMember returns the node with the most WAL among the sync set members that have promised. That node has every
+// acknowledged write.
 func (c *chooser) furthestMember() state.Candidate {
 	sets := slices.Concat(c.in.SyncSets, c.in.PreviousSyncSets)
 	var furthest state.Candidate

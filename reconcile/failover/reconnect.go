@@ -37,7 +37,7 @@ func AwaitsReconnect(rec *state.Record, obs state.Observed) bool {
 }
 
 // restartPending reports whether a node is carrying out a planned restart. A stopped server reports no StartedSerial,
-// so it counts only while the restart is the node's latest assignment.
+// so it counts as restarting only while the node's latest assignment is the one that requested the restart.
 func restartPending(rec *state.Record, obs state.Observed, node string) bool {
 	view, assigned := obs.Nodes[node], rec.Assignments[node]
 	return view.Reachable && view.Report.Problem == nil && view.Report.StartedSerial < assigned.Restart &&

@@ -5,8 +5,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// negligibleBacklog is an amount of unreplayed WAL that takes milliseconds to replay. Until the wait limit, it does not
-// break a tie; otherwise the timing of two reports would override the priorities in the spec.
+// negligibleBacklog is an amount of unreplayed WAL that takes milliseconds to replay. Until FailoverInput.WaitLimit has
+// passed, such a backlog does not break a tie; otherwise the timing of two reports would override the priorities in the
+// spec.
 const negligibleBacklog = pg.MB
 
 // backlog returns the unreplayed WAL of n for the order of preference, or zero if it is negligible.
@@ -32,7 +33,7 @@ func (c *chooser) awaitReplay() {
 func covers(best, n state.Candidate) bool {
 	if n.Damaged() {
 		// After a restart, a standby reports the timeline on which replay has stopped. The WAL beyond the damage can be
-		// on a later one, so a higher timeline does not prove that best has it.
+		// on a later timeline, so a higher timeline does not prove that best has that WAL.
 		n.Timeline, n.LSN = max(n.Timeline, best.Timeline), max(n.LSN, n.DamagedUpTo)
 	}
 	return best.CanBeChosen() && !best.Damaged() && !n.IsAheadOf(best)
@@ -53,7 +54,8 @@ func setReplay(c *state.Candidate, rec *state.Record, server pg.Server) {
 	}
 }
 
-// requestReplay sets FinishReplay for a node that did not get it when the failover began, because it was not promotable.
+// requestReplay sets FinishReplay in a node's assignment. The flag was not set when the failover began, because the
+// node was not promotable then.
 func requestReplay(rec *state.Record, node string) *state.BeginFailover {
 	a := rec.Assignments[node]
 	a.Serial++

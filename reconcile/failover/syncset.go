@@ -25,8 +25,8 @@ func AllSyncCandidates(c *spec.Cluster, primary string) state.SyncSet {
 	return set
 }
 
-// firstSyncSet returns the initial sync set of a new primary: those of its future standbys that cannot have diverged
-// from it. The others join the set once they stream on the new timeline. Until then there may be fewer members than a
+// firstSyncSet returns the initial sync set of a new primary: the future standbys that cannot have diverged from it.
+// The other standbys join the set once they stream on the new timeline. Until then there may be fewer members than a
 // commit needs.
 //
 // When a standby connects, it reports all replayed WAL as flushed, even if the primary does not have that WAL. A
@@ -48,8 +48,8 @@ func firstSyncSet(c *spec.Cluster, in state.FailoverInput, primary string) state
 func mayHaveDiverged(in state.FailoverInput, primary, node string) bool {
 	i := slices.IndexFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == node })
 	if i < 0 {
-		// This is the old primary. Unless its own sync set was observed to be the only active one, it may never have
-		// been promoted.
+		// node is the old primary. It may never have been promoted, unless its own sync set was observed to be the only
+		// active set.
 		if in.HasShutdownCheckpoint(candidateNamed(in, primary)) {
 			return false
 		}
@@ -61,8 +61,9 @@ func mayHaveDiverged(in state.FailoverInput, primary, node string) bool {
 // promiseDelay is how long a failover waits for further promises once it has enough to choose a primary.
 const promiseDelay = 100 * time.Millisecond
 
-// latePromise returns a standby that will probably promise in a few milliseconds, or an empty string. Without its promise
-// it would follow the new primary later, and enter the sync set after that. Commits might have to wait for it.
+// latePromise returns a standby that will probably promise in a few milliseconds, or an empty string. If the failover
+// completed without that promise, the standby would follow the new primary later, and enter the sync set later still.
+// Commits might have to wait until then.
 func latePromise(rec *state.Record, obs state.Observed, in state.FailoverInput, chosen string) string {
 	if in.WaitedFor >= promiseDelay || chosen == in.OldPrimary.Node {
 		return ""

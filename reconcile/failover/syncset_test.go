@@ -11,7 +11,7 @@ import (
 )
 
 // A standby that has diverged reports everything that it has replayed as flushed when it connects.
-func TestANewPrimaryWaitsForNoStandbyThatMayHaveDiverged(t *testing.T) {
+func TestFirstSyncSetExcludesDivergedStandbys(t *testing.T) {
 	unproven := []state.SyncSet{{K: 1, Members: []string{"b", "c"}}}
 	for _, rule := range []struct {
 		name, spec, seen string
@@ -52,7 +52,7 @@ func TestAFailoverWaitsBrieflyForTheLastPromise(t *testing.T) {
 	s.obs.Nodes["d"] = d
 	s.obs.Primary.PromisesRequestedFor = 10 * time.Millisecond
 	if next := failover.Decide(s.rec, s.obs); next.Complete != nil || next.WaitingFor != "node d is about to disconnect from the old primary" {
-		t.Errorf("%+v", next)
+		t.Errorf("got %+v, want to wait for the promise of d", next)
 	}
 	s.obs.Primary.PromisesRequestedFor = 200 * time.Millisecond
 	if next := failover.Decide(s.rec, s.obs); next.Complete == nil {
@@ -72,12 +72,12 @@ func TestAFailoverDoesNotCountOnAStandbyThatWillNotStream(t *testing.T) {
 	s.obs.Nodes["e"] = e
 	s.obs.Primary.PromisesRequestedFor = 10 * time.Millisecond
 	if next := failover.Decide(s.rec, s.obs); next.Complete != nil || next.WaitingFor != "node e is about to disconnect from the old primary" {
-		t.Errorf("%+v", next)
+		t.Errorf("got %+v, want to wait for the promise of e", next)
 	}
 }
 
 // With five nodes, three promises suffice to choose a primary, and two standbys suffice to confirm its commits.
-func TestAFailoverWaitsForNoPromiseThatCommitsDoNotNeed(t *testing.T) {
+func TestFailoverDoesNotAwaitUnneededPromise(t *testing.T) {
 	s := newCluster(t, "a b c d e; k=2", "b lsn 0/9000", "a")
 	if got := s.next(); got != "begin: PostgreSQL on node a has stopped" {
 		t.Fatal(got)

@@ -29,9 +29,9 @@ type Baseline struct {
 	Revision uint64 `json:"revision,omitempty"`
 }
 
-// Decide classifies a spec file whose current digest is now, and returns the next baseline. A return to earlier
-// content, as by git revert, is an edit too. The exception is content that was applied and replaced after the
-// baseline's revision: the file then merely lags behind the other copies.
+// Decide classifies a spec file and returns the next baseline. The argument now is the file's current digest. A return
+// to earlier content, as by git revert, is an edit too. The exception is content that was applied and replaced after
+// the baseline's revision: the file then merely lags behind the other copies.
 func Decide(rec *state.Record, base Baseline, now string) (Decision, Baseline) {
 	switch {
 	case rec.Spec == nil:
@@ -50,10 +50,10 @@ func Decide(rec *state.Record, base Baseline, now string) (Decision, Baseline) {
 	return Edited, base
 }
 
-// Majority reports whether more than half of the watching members have the edit that proposer has, identified as in
-// [state.Report.SpecFileEdit]. missing lists the other watching members, sorted by name. An unreachable member that is
-// known to watch counts against the edit, and so does a member that has yet to report to a new leader. The first spec
-// needs no majority.
+// Majority reports whether more than half of the watching members have the same edit as proposer. The edit is
+// identified as in [state.Report.SpecFileEdit]. missing lists the members that count against the edit, sorted by name.
+// They include any unreachable member that is known to watch, and any member that has yet to report to a new leader.
+// The first spec needs no majority.
 func Majority(rec *state.Record, obs state.Observed, proposer, edit string) (agreed bool, missing []string) {
 	agreeing := 1
 	for _, name := range slices.Sorted(maps.Keys(rec.Members)) {

@@ -48,7 +48,7 @@ func TestAWatchedFileIsProposedWhenItWasEdited(t *testing.T) {
 	}
 }
 
-// Otherwise a host that reports an edit later than the other hosts would reapply it after it was reverted.
+// If such an edit were not stale, a host that reports it later than the other hosts would reapply it after the revert.
 func TestAnEditThatWasAppliedAndRevertedIsStale(t *testing.T) {
 	one, two := reconciletest.MustSpec(t, "a b"), reconciletest.MustSpec(t, "a b; work_mem=1MB")
 	w := reconciletest.ConvergedWorld(t, "a b")

@@ -51,8 +51,7 @@ func planEffects(rec *state.Record, plan reconcile.Plan) (effects []string) {
 }
 
 // ruleEffects returns the ways in which next weakens the approval rules. Weakening them must itself need approval;
-// otherwise one commit could lift the rules for the following one. The argument current is nil before the first
-// revision.
+// otherwise one commit could lift the rules for the next commit. The argument current is nil before the first revision.
 func ruleEffects(current, next *spec.Cluster) (effects []string) {
 	if current == nil {
 		return nil

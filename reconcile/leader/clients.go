@@ -17,8 +17,8 @@ type Poolers interface {
 	// CheckpointPrimary runs a checkpoint on the primary before clients are held, so that the shutdown checkpoint is
 	// short. It has its own timeout.
 	CheckpointPrimary(ctx context.Context)
-	// Hold pauses all clients. It returns when no transaction is open or, after hold_timeout, returns the transactions
-	// that still are.
+	// Hold pauses all clients. It returns when no transaction is open. After hold_timeout, it returns the transactions
+	// that are still open.
 	Hold(ctx context.Context) []pooling.OpenTransaction
 	// Resume resumes all clients after the change was aborted.
 	Resume(ctx context.Context)
@@ -60,9 +60,9 @@ func (l *Leader) hasPoolers(rec *state.Record) bool {
 }
 
 // clientsHeld reports whether a planned change of the primary may begin. If the checkpoint or the hold is still needed,
-// it starts that in the background and returns false; the loop is woken when it completes. The loop must not block,
-// because the primary may fail or the change may be withdrawn in the meantime. An urgent change terminates long
-// transactions regardless of the spec. Other changes may be postponed.
+// clientsHeld starts it in the background and returns false; the loop is woken when the call completes. The loop must
+// not block, because the primary may fail or the change may be withdrawn in the meantime. An urgent change terminates
+// long transactions regardless of the spec. Other changes may be postponed.
 func (l *leadership) clientsHeld(ctx context.Context, rec *state.Record, urgent bool) bool {
 	if !l.hasPoolers(rec) {
 		return true
@@ -126,7 +126,7 @@ func (l *leadership) endUnusedHold(ctx context.Context) {
 }
 
 // endOrphanedHold resumes clients that are held although no change is pending: the leader that held them was lost, or
-// their ramd missed the abort. If a change has begun, they resume automatically when it completes.
+// their ramd missed the abort. If a change has begun, the clients resume automatically when the change completes.
 func (l *leadership) endOrphanedHold(ctx context.Context, rec *state.Record, obs state.Observed) {
 	held := false
 	for _, v := range obs.Nodes {

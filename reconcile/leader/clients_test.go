@@ -116,7 +116,7 @@ func pause(t *testing.T, s *store, paused bool) {
 	}
 }
 
-func TestClientsAreNotHeldIfTheClusterIsPausedDuringTheCheckpoint(t *testing.T) {
+func TestPauseDuringCheckpointHoldsNoClients(t *testing.T) {
 	p := &slowPoolers{checkpoint: 30 * time.Second}
 	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
 		schedule(t, s, "b", 10*time.Second)
@@ -214,7 +214,7 @@ func setPooler(s *store, pooler *spec.Pooler) {
 	s.rec = &rec
 }
 
-func TestAChangeDoesNotInheritAnotherChangesDelay(t *testing.T) {
+func TestSpecChangeEndsPostponement(t *testing.T) {
 	for rule, change := range map[string]func(*store){
 		"the spec now permits terminating transactions": func(s *store) {
 			pooler := spec.NewPooler()

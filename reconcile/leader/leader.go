@@ -32,8 +32,8 @@ type Group interface {
 	TransferLeadership(ctx context.Context, node string) error
 	// SetAddress changes the address of a member.
 	SetAddress(ctx context.Context, node string, to state.RamdAddress) error
-	// Remove removes a member. If that is this node, it transfers the leadership first and
-	// returns ErrLeadershipTransferred.
+	// Remove removes a member. If the member is this node, Remove transfers the leadership first and returns
+	// ErrLeadershipTransferred.
 	Remove(ctx context.Context, node string) error
 }
 
@@ -69,7 +69,7 @@ type Leader struct {
 	reports atomic.Pointer[nodeReports]    // nil while this node is not the leader
 	monitor atomic.Pointer[primaryMonitor] // nil while this node is not the leader
 	holds   atomic.Int32                   // calls of PrepareChange that are not done
-	// postponed is the latest aborted planned change, or nil if another has begun since. See postponedFor.
+	// postponed is the latest aborted planned change, or nil if another change has begun since. See postponedFor.
 	postponed atomic.Pointer[postponement]
 }
 

@@ -150,7 +150,7 @@ func emptyNode(node string) state.Report {
 	}
 }
 
-func TestNoStepBeginsBeforeEveryMemberHasReportedOrIsUnreachable(t *testing.T) {
+func TestStepsWaitForFirstReports(t *testing.T) {
 	lead(t, func(c *cluster) {
 		c.report(emptyNode("a"))
 		time.Sleep(4 * time.Second)

@@ -34,8 +34,8 @@ type leadership struct {
 	writesWaitSince time.Time
 	// changeWanted is set if a planned change of the primary is about to begin in this round, as soon as clients are held.
 	changeWanted bool
-	// checkpoint is closed when the checkpoint for that change is complete, and held when all clients are held. Each is
-	// nil until it is started.
+	// checkpoint is closed when the checkpoint for that change is complete. held is closed when all clients are held.
+	// Each channel is nil until the corresponding call of Poolers is started.
 	checkpoint, held <-chan struct{}
 	// open lists the transactions that were still open when held was closed.
 	open      []pooling.OpenTransaction
@@ -49,8 +49,8 @@ type leadership struct {
 // report after the pause continues the plan.
 const quietAfterDecision = 300 * time.Millisecond
 
-// leaderlessPeriod is how long a new leader checks for a preceding period without a leader. The first reports may date
-// from that period, and so do not yet include its duration.
+// leaderlessPeriod is how long a new leader checks for a preceding period without a leader. The first reports may have
+// been created during that period, and so do not yet include the period's duration.
 const leaderlessPeriod = 10 * time.Second
 
 // Run leads the cluster until ctx is done, and then returns nil. The caller must cancel ctx when the Raft leadership is

@@ -17,8 +17,8 @@ import (
 // The implementation also calls Leader.Wake when a primary has sent no heartbeat for failover.ProbeAfter. Polling for
 // that would wake the leader several times a second.
 type Peers interface {
-	// LastHeartbeat returns the time since the last heartbeat of a primary that this node has
-	// received, as a voter or as the leader, and the end of WAL that it contained.
+	// LastHeartbeat returns the time since this node, as a voter or as the leader, last received a heartbeat from a
+	// primary. It also returns the end of WAL that the heartbeat contained.
 	LastHeartbeat(node string) (age time.Duration, lsn pg.LSN)
 	// ProbePrimary requests that node probe a PostgreSQL server, and reports whether the server responded.
 	ProbePrimary(ctx context.Context, node string, server state.Upstream) (bool, error)
@@ -144,8 +144,8 @@ const (
 	revocationRetryDelay = 100 * time.Millisecond
 )
 
-// revokeLeases requests that the voters reject leases of earlier terms, unless a majority already does. It returns
-// immediately, and wakes the leader when the voters have responded.
+// revokeLeases requests that the voters reject leases of earlier terms, unless a majority already rejects them. It
+// returns immediately, and wakes the leader when the voters have responded.
 func (m *primaryMonitor) revokeLeases(ctx context.Context, rec *state.Record, voters []string) {
 	now := time.Now()
 	m.mu.Lock()
@@ -179,7 +179,7 @@ func (m *primaryMonitor) revokeLeases(ctx context.Context, rec *state.Record, vo
 }
 
 // countRevocation counts a voter that rejects leases of earlier terms. The wait for the last lease to expire begins
-// when a majority does.
+// when a majority of the voters has been counted.
 func (m *primaryMonitor) countRevocation(term uint64, voter string, voters int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -21,7 +21,7 @@ func (silentPeers) RevokeLeases(context.Context, string, uint64) error { return 
 
 // If the timeout included a slow shutdown of the old primary, the standbys would have no time left to promise, and the
 // switchover would choose the old primary again.
-func TestTheTimeForPromisesBeginsAfterTheOldPrimaryHasShutDown(t *testing.T) {
+func TestPromiseTimeoutExcludesShutdown(t *testing.T) {
 	m := &primaryMonitor{peers: silentPeers{}}
 	stopping := &state.Record{Term: 2, Failover: &state.Failover{OldPrimary: "a", StoppingOldPrimary: true}}
 	requested := &state.Record{Term: 2, Failover: &state.Failover{OldPrimary: "a"}}

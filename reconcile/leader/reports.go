@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// nodeReports holds the latest report of every node. Each leadership begins with an empty one.
+// nodeReports holds the latest report of every node. Each leadership begins without any reports.
 type nodeReports struct {
 	// unreachableAfter is the time without a report after which a node counts as unreachable.
 	unreachableAfter time.Duration

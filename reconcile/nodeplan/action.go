@@ -14,14 +14,14 @@ type HostState struct {
 	Data   pg.DataDirectory
 	Server pg.Server
 	// Refusal is why the running server rejects all of ramd's queries: the login fails, or a setting makes every query
-	// fail. Only State, PID and Guarded of Server are then known, and neither LoadedSerial nor AppliedSerial. It is
-	// empty otherwise.
+	// fail. It is empty if the server accepts queries. If it is set, LoadedSerial and AppliedSerial are unknown, and so
+	// are all fields of Server but State, PID and Guarded.
 	Refusal string
-	// Failure is why the observation is incomplete; see Partial. It is empty if it is complete.
+	// Failure is why the observation is incomplete; see Partial. It is empty for a complete observation.
 	Failure string
 	Files   pg.ConfigFiles
-	// Drift has the differences between Files and the files that ramd wrote (pgconf.FindDrift). KeptDrift has those
-	// that the drift policy keeps.
+	// Drift has the differences between Files and the files that ramd wrote (pgconf.FindDrift). KeptDrift has the
+	// differences that the drift policy keeps.
 	Drift, KeptDrift []state.Drift
 	// FilesOutdated is set if the files have the serial of this assignment, but must be rewritten; see pgconf.Outdated.
 	FilesOutdated bool
@@ -38,8 +38,8 @@ type HostState struct {
 	NoSpace string
 	// ManuallyPromoted is as in state.Report.
 	ManuallyPromoted *pg.DivergedWAL
-	// AdoptionFailed is why the server did not start during its adoption. It is empty if it started, or if an operator
-	// has requested a retry.
+	// AdoptionFailed is why the server did not start during its adoption. It is empty if the server started, or if an
+	// operator has requested a retry.
 	AdoptionFailed string
 	// RolledBack is set once the server of a failed adoption has run again with its previous configuration.
 	RolledBack bool
@@ -53,7 +53,8 @@ type HostState struct {
 	ReleasedTo, ReleaseFailed string
 	// ReleasePrepared is set once ramd has determined how the server starts without ram.
 	ReleasePrepared bool
-	// ManagerReturns is set if that Patroni or repmgrd has exited, but may start again at the next boot.
+	// ManagerReturns is set if the Patroni or repmgrd that previously managed the server has exited, but may start
+	// again at the next boot.
 	ManagerReturns bool
 	// HasReplacedDataDir is set while a data directory that a clone replaced is still on disk.
 	HasReplacedDataDir bool
@@ -300,7 +301,8 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	case !host.Server.Guarded:
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
 	case host.Manager && !a.KeepsOriginalUpstream() && !a.Detached() && !awaitsPromotion(a, host) && !connectsToNext(a, host):
-		// From now on the standbys connect under ram's names, which would make Patroni disable synchronous replication.
+		// From now on the standbys connect with ram's application names, which would make Patroni disable synchronous
+		// replication.
 		return Action{Kind: ActStopManager, Step: state.StepAdopt, Reason: "the cluster is now managed by ram"}
 	case a.Rewind && host.Data.RewoundForTerm != a.Term:
 		return Action{Kind: ActStop, Step: state.StepRewind, Reason: "it has received WAL that node " + a.Upstream.Node + " does not have"}
@@ -350,9 +352,9 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	return Action{}
 }
 
-// adjustUnqueryable returns the next action for a running server that rejects ramd's queries. The usual cause is its
-// configuration, so the assigned one is written and reloaded unconditionally. The control file shows whether the server
-// is a primary.
+// adjustUnqueryable returns the next action for a running server that rejects ramd's queries. The usual cause is the
+// server's configuration, so the assigned configuration is written and reloaded unconditionally. The control file shows
+// whether the server is a primary.
 func adjustUnqueryable(a state.Assignment, host HostState) Action {
 	switch {
 	case a.Role == state.RoleStandby && host.Data.WasPrimary() && a.ShutDownCleanly:
@@ -372,7 +374,8 @@ func adjustUnqueryable(a state.Assignment, host HostState) Action {
 	return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the server rejects ramd's queries: " + host.Refusal}
 }
 
-// connectsToNext reports whether a standby has yet to be configured for the new primary. Commits may be waiting for it.
+// connectsToNext reports whether a standby has yet to be configured for the new primary. Commits may be waiting for
+// that standby.
 func connectsToNext(a state.Assignment, host HostState) bool {
 	return a.Role == state.RoleStandby && host.mustWrite(a) && !host.Server.Receiver.Streaming()
 }
@@ -382,8 +385,8 @@ func awaitsPromotion(a state.Assignment, host HostState) bool {
 	return a.Role == state.RolePrimary && host.Server.Recovery && host.Data.Standby
 }
 
-// finish returns the last actions for an assignment, which need a running server: the
-// replication slots, and on the primary the replication role.
+// finish returns the last actions for an assignment, which need a running server. They set up the replication slots
+// and, on the primary, the replication role.
 func finish(a state.Assignment, host HostState) Action {
 	action := Action{
 		Kind: ActSlots, Step: state.StepConfigure,

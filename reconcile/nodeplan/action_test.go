@@ -354,7 +354,7 @@ func checkConverges(t *testing.T, role state.Role, host string) {
 		}
 		l = after(a, l, act)
 	}
-	t.Errorf("%s %q: %s", role, host, fmt.Sprint(acts))
+	t.Errorf("%s %q: the actions do not converge: %s", role, host, fmt.Sprint(acts))
 }
 
 // after returns the state of the host after the action.

@@ -8,8 +8,8 @@ import (
 )
 
 // isBeingAdopted reports whether a node has an externally created server in a cluster whose adoption is incomplete.
-// Once the cluster has a system identifier, failover is enabled and the server is managed like any other: it is never
-// rolled back to its previous configuration, with which it would run without a lease.
+// Once the cluster has a system identifier, failover is enabled and the server is managed like any other. The server is
+// then never rolled back, because with its previous configuration it would run without a lease.
 func isBeingAdopted(a state.Assignment) bool { return a.Adoption != nil && a.SystemID == 0 }
 
 // isLateAdoption reports whether a node of an already managed cluster has an externally created standby that ramd has yet
@@ -19,10 +19,10 @@ func isLateAdoption(a state.Assignment, host HostState) bool {
 		host.Data.State == pg.DirCluster && host.Data.Generation < a.Generation && !host.Server.Guarded
 }
 
-// adopt returns the next action to adopt an externally started server. Its data directory is never initialized or
-// replaced. If the server does not start with ramd's configuration, it is restarted once with its original one; a later
-// stop is assumed to be deliberate. begun is set if ramd has begun to restart the server, in which case the ordinary
-// actions apply.
+// adopt returns the next action to adopt an externally started server. The server's data directory is never initialized
+// or replaced. If the server does not start with ramd's configuration, it is restarted once with its original
+// configuration; a later stop is assumed to be deliberate. begun is set if ramd has begun to restart the server, in
+// which case the ordinary actions apply.
 func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 	fail := func(reason string) (Action, bool) {
 		return Action{Kind: ActFail, Step: state.StepAdopt, Reason: reason}, false

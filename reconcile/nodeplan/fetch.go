@@ -13,9 +13,9 @@ import (
 const fetchDelay = time.Second
 
 // MayFetchWAL reports whether PostgreSQL may fetch WAL from the backup repository (restore_command). That is allowed
-// only for a standby with an upstream that has received nothing for fetchDelay (see LacksStream) or is being rewound. A
-// standby whose replication was stopped, for a failover or by an operator, must not receive WAL from any source, and
-// one that is being promoted must not wait for the repository.
+// only for a standby that has an upstream, and only while the standby is being rewound or has received nothing for
+// fetchDelay (see LacksStream). A standby whose replication was stopped, for a failover or by an operator, must not
+// receive WAL from any source. A standby that is being promoted must not wait for the repository.
 func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Duration) bool {
 	if a.Role != state.RoleStandby || a.Detached() {
 		return false
@@ -24,8 +24,8 @@ func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Durati
 }
 
 // LacksStream reports whether a server runs as a standby and receives no WAL. A standby that is not yet consistent
-// cannot be queried. It counts once it waits for WAL, which its upstream may no longer have, but not while it replays
-// local WAL.
+// cannot be queried. For such a standby, the result is false while it replays local WAL, and true once it waits for
+// WAL, which its upstream may no longer have.
 func LacksStream(a state.Assignment, s pg.Server) bool {
 	switch s.State {
 	case pg.ServerStarting:

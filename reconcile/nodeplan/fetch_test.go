@@ -35,7 +35,7 @@ func TestWhenAStandbyMayFetchArchivedWAL(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			if got := nodeplan.MayFetchWAL(rule.assignment, hostWith(t, rule.assignment.Role, rule.host), rule.notStreamingFor); got != rule.want {
-				t.Errorf("got %v", got)
+				t.Errorf("MayFetchWAL = %v, want the opposite", got)
 			}
 		})
 	}

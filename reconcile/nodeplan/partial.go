@@ -24,8 +24,8 @@ func (h HostState) Partial(err error) HostState {
 }
 
 // actOnPartial returns the next action on a host whose data directory cannot be read. The error may be transient and
-// the system identifier is unknown (S6), so only two things are done: an old primary is stopped, and a data directory
-// whose marker identifies it as this node's is replaced once the leader has assigned a newer generation.
+// the system identifier is unknown (S6), so only two things are done. An old primary is stopped. A data directory is
+// replaced if its ram.json identifies it as this node's and the leader has assigned a newer generation.
 func actOnPartial(a state.Assignment, host HostState) Action {
 	server := host.Server
 	if a.Role != state.RoleStandby || a.Release != nil {

@@ -10,7 +10,7 @@ import (
 func TestUnadoptedServerStaysOnARetiredNode(t *testing.T) {
 	for _, host := range []string{"external", "external stopped"} {
 		if got := actionLine(nodeplan.NextAction(assigned(state.RoleRetired), hostWith(t, state.RoleRetired, host))); got != "" {
-			t.Errorf("%s: %s", host, got)
+			t.Errorf("%s: got action %q, want none", host, got)
 		}
 	}
 }

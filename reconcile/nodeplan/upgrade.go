@@ -10,14 +10,15 @@ const (
 	// ActStopForUpgrade shuts the server of the old system down cleanly, if it runs, and records its latest checkpoint.
 	// A standby first replays UpgradeTask.Checkpoint, if it can.
 	ActStopForUpgrade ActionKind = "stop-for-upgrade"
-	// ActUpgrade runs pg_upgrade --link, and creates the bundle of the files that standbys cannot link.
+	// ActUpgrade runs pg_upgrade --link, and creates the bundle: the files of the new system that standbys cannot link
+	// from their own data directories.
 	ActUpgrade ActionKind = "upgrade"
 	// ActLink builds a standby's new data directory from its own files and the bundle.
 	ActLink ActionKind = "link"
 	// ActRevertUpgrade puts the old data directory back in place, and removes the new one, which no server has used.
 	ActRevertUpgrade ActionKind = "revert-upgrade"
 	// ActSetAside renames a data directory that does not belong to the cluster's current system, so that the node can
-	// be cloned. A directory of the old system is kept until ActCleanUpUpgrade; one of the new system is kept
+	// be cloned. A directory of the old system is kept until ActCleanUpUpgrade. A directory of the new system is kept
 	// permanently (S7).
 	ActSetAside ActionKind = "set-aside"
 	// ActCleanUpUpgrade removes the old data directory and the bundle.
@@ -64,7 +65,8 @@ func convert(a state.Assignment, host HostState) (next Action, decided bool) {
 	case task.Stage == state.UpgradeConvert:
 		return upgradeAction(ActUpgrade, "the primary has shut down cleanly"), true
 	case task.Stage == state.UpgradeLink && local.Checkpoint == task.Checkpoint:
-		// A standby that stopped at another checkpoint would replicate without an error, and have wrong data.
+		// A standby that stopped at another checkpoint must not be linked: it would replicate without an error, but
+		// have wrong data.
 		return upgradeAction(ActLink, "it has stopped at the last checkpoint of the old primary"), true
 	}
 	return Action{}, true

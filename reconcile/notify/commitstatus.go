@@ -15,9 +15,9 @@ type CommitStatus struct {
 	Description string
 }
 
-// commitStatuses returns the statuses that were changed by the events with a sequence number of at least first, oldest
-// first and one for each commit. A commit that is still pending when a later one succeeds or fails gets the same
-// outcome; otherwise it would stay pending forever.
+// commitStatuses returns the statuses that were changed by the events with a sequence number of at least first. The
+// result has one status for each commit, oldest first. A commit that is still pending when a later commit succeeds or
+// fails gets the same outcome; otherwise it would stay pending forever.
 func commitStatuses(events []state.Event, first uint64) (changed []CommitStatus) {
 	var pending []string
 	set := func(e state.Event, commit, description string) {

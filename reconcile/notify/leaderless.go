@@ -20,10 +20,11 @@ const LeaderlessLimit = 10 * time.Second
 const AlertInterval = time.Minute
 
 // Leaderless returns the message sent by a voter that has had no Raft leader since the given time. Without a leader, no
-// events are logged and no other notifications are sent. It returns false if the receiver does not subscribe to the
-// event.
+// events are logged and no other notifications are sent. Leaderless returns false if the receiver does not subscribe to
+// the event.
 //
-// Every running voter sends this message. All use the same ID, because no event has been logged in the meantime.
+// Every running voter sends this message. All of them use the same ID, because the ID derives from the last logged
+// event.
 func Leaderless(rec *state.Record, n spec.Notify, node string, since time.Time) (m Message, ok bool) {
 	e := state.Event{
 		At: since.UTC(), Kind: state.EventLeader, Severity: state.Failure, Node: node,

@@ -76,9 +76,9 @@ func Next(rec *state.Record, n spec.Notify, position state.DeliveryPosition) (m 
 	return m, state.DeliveryPosition{Event: rec.LastEvent, Dropped: position.Dropped}, true
 }
 
-// WithAlerts returns a message that also repeats the alerts of open problems, and resolves those in fired that are no
-// longer open. The argument fired is the Firing field of the last message that the receiver accepted. For formats other
-// than Alertmanager, WithAlerts returns m unchanged.
+// WithAlerts returns a message that also repeats the alerts of open problems, and resolves the alerts in fired whose
+// problems are no longer open. The argument fired is the Firing field of the last message that the receiver accepted.
+// For formats other than Alertmanager, WithAlerts returns m unchanged.
 //
 // Alertmanager resolves an alert that is not sent again within its resolve_timeout, so such a message is due every
 // AlertInterval. See https://prometheus.io/docs/alerting/latest/alerts_api/.

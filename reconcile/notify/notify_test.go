@@ -165,7 +165,7 @@ func TestBodyFormats(t *testing.T) {
 	}
 	for _, format := range []string{spec.NotifyJSON, spec.NotifySlack, spec.NotifyAlertmanager} {
 		if text, err := notify.Test("orders", oncall, "ann").Body(format); err != nil || !strings.Contains(string(text), "this is a test by ann") {
-			t.Errorf("%s: %s, %v", format, text, err)
+			t.Errorf("%s: got body %s, error %v; want a test message by ann", format, text, err)
 		}
 	}
 }
@@ -188,7 +188,7 @@ func TestLeaderlessNodesSendTheSameAlert(t *testing.T) {
 		}
 		var alerts []map[string]any
 		if err := json.Unmarshal(text, &alerts); err != nil || len(alerts) != 1 {
-			t.Fatalf("%s, %v", text, err)
+			t.Fatalf("got body %s, error %v; want one alert", text, err)
 		}
 		labels = append(labels, alerts[0]["labels"])
 	}

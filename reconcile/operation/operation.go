@@ -1,9 +1,9 @@
 // Package operation defines the kinds of multi-step operations, such as a restore or an upgrade.
 //
-// Each kind is one package below this one, with a table of phases and a pure function from the operation, the cluster
-// state and the observations to the next steps. reconcile.Diff calls that function for every operation in progress and
-// adds the steps to its plan. The leader and the simulation therefore need no code for any kind, and an operation
-// survives a change of leader like any other plan (S9).
+// Each kind is a subpackage with a table of phases and a pure function. That function computes the next steps from the
+// operation, the cluster state and the observations. reconcile.Diff calls it for every operation in progress and adds
+// the steps to the plan. The leader and the simulation therefore need no code for any kind, and an operation survives a
+// change of leader like any other plan (S9).
 package operation
 
 import (
@@ -48,7 +48,7 @@ type Input struct {
 	Busy bool
 	// Preview is set if Spec has not been accepted yet.
 	Preview bool
-	// Primary is the primary or, before there is one, the node that becomes the first.
+	// Primary is the primary or, before there is one, the node that is to become the first primary.
 	Primary spec.Node
 	Planner Planner
 }
@@ -62,7 +62,8 @@ type Planner struct {
 	Settings func(*spec.Cluster, spec.Node) map[string]string
 	// NextSerial returns the serial of a node's next assignment.
 	NextSerial func(node string) uint64
-	// StreamLost and StandbyLost report whether a standby has stopped replicating, and whether it will not resume soon.
+	// StreamLost reports whether a standby has stopped replicating. StandbyLost reports whether a standby will not
+	// replicate again soon.
 	StreamLost, StandbyLost func(node string) bool
 	// SettingValue parses an integer setting. An empty value stands for the default.
 	SettingValue func(value, name string) int64
@@ -151,7 +152,7 @@ func (in Input) Observe(phase state.Phase) *state.OperationUpdate {
 	return in.Enter(phase)
 }
 
-// Finish returns the update that ends the operation. An empty message keeps the one of an earlier update.
+// Finish returns the update that ends the operation. If message is empty, the message of an earlier update is kept.
 func (in Input) Finish(outcome state.Outcome, message string) *state.OperationUpdate {
 	return &state.OperationUpdate{ID: in.Operation.ID, From: in.Operation.Phase.Name, Outcome: outcome, Message: message}
 }

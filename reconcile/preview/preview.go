@@ -15,9 +15,9 @@ import (
 // is a new cluster on empty hosts. Both specs must be valid, and are not modified. Plan returns an error if the model
 // cannot converge to before.
 //
-// The plan assumes that the primary is the node with the highest priority among those that can remain primary, and that
-// ramd runs on new nodes. It omits everything that depends on the state of a real cluster: drift, sizes, host checks
-// and expiring backups. Its revision numbers are those of the model, and it cannot be applied.
+// The plan assumes that ramd runs on new nodes. It also assumes that the primary is the highest-priority node that is
+// promotable in both specs. The plan omits everything that depends on the state of a real cluster: drift, sizes, host
+// checks and expiring backups. Its revision numbers are those of the model, and it cannot be applied.
 func Plan(before, after *spec.Cluster) (reconcile.Plan, error) {
 	model, err := NewModel(cmp.Or(before, after))
 	if err != nil {

@@ -36,7 +36,7 @@ func effectsOf(p reconcile.Plan, existing *spec.Cluster) effects {
 	return e
 }
 
-func TestAPreviewHasTheEffectsOfThePlanOfASimulatedCluster(t *testing.T) {
+func TestPlanMatchesSimulatedCluster(t *testing.T) {
 	restarts, destroys := 0, 0
 	for seed := range uint64(60) {
 		g := sim.NewGenerator(seed)
@@ -66,15 +66,15 @@ func TestAPreviewHasTheEffectsOfThePlanOfASimulatedCluster(t *testing.T) {
 	}
 }
 
-func TestRemovingTheLikelyPrimaryIsPlannedAsAfterASwitchover(t *testing.T) {
+func TestPlanWarnsOfRemovingLikelyPrimary(t *testing.T) {
 	plan, err := preview.Plan(reconciletest.MustSpec(t, "a b c"), reconciletest.MustSpec(t, "b c"))
 	warned := slices.ContainsFunc(plan.Warnings, func(w string) bool { return strings.Contains(w, "node a is the primary") })
 	if err != nil || plan.Rejected() || !plan.Summary.Destructive || !warned {
-		t.Errorf("%+v, %v", plan, err)
+		t.Errorf("Plan = %+v, %v; want a destructive plan with a warning about node a", plan, err)
 	}
 }
 
-func TestAnAdoptedClusterIsPlannedAsItRuns(t *testing.T) {
+func TestPlanTreatsAdoptedClusterAsRunning(t *testing.T) {
 	before, after := reconciletest.MustSpec(t, "a b"), reconciletest.MustSpec(t, "a b; shared_buffers=1GB")
 	existing := spec.NewExisting()
 	existing.SystemIdentifier = "7301122334455667788"
@@ -82,6 +82,6 @@ func TestAnAdoptedClusterIsPlannedAsItRuns(t *testing.T) {
 	after.Bootstrap = before.Bootstrap
 	plan, err := preview.Plan(before, after)
 	if err != nil || len(plan.Blocked) > 0 || len(plan.Changes) != 1 || plan.Summary.Restarts != 2 {
-		t.Errorf("%+v, %v", plan, err)
+		t.Errorf("Plan = %+v, %v; want one change and two restarts", plan, err)
 	}
 }

@@ -110,10 +110,10 @@ func (p *planner) isMember(node string) bool {
 	return ok
 }
 
-// OtherPrimary returns another node on which a primary of the existing cluster runs while the primary on node is being
-// adopted, or an empty string. An operator may have promoted that server because node was lost. No lease applies yet,
-// so no other primary may start until the operator chooses between them. certain is false if the returned node is
-// unreachable, so that its role is not confirmed.
+// OtherPrimary returns another node that runs a primary of the existing cluster while the primary on node is being
+// adopted. It returns an empty string if there is none. An operator may have promoted the other server because node was
+// lost. No lease applies yet, so the server on node must not start until the operator chooses between the two. certain
+// is false if the returned node is unreachable, so that its role is not confirmed.
 func OtherPrimary(rec *state.Record, obs state.Observed, node string) (other string, certain bool) {
 	if rec.Assignments[node].Role != state.RolePrimary || !Pending(rec, rec.Spec) {
 		return "", false

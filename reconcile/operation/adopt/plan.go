@@ -91,7 +91,7 @@ func isManaged(view state.NodeView, current state.Assignment) bool {
 }
 
 // isAdoptedStandby reports whether a standby was adopted and is replicating again. If its primary was lost meanwhile,
-// it cannot replicate until the next primary is adopted, and counts as done.
+// the standby cannot replicate until the next primary is adopted, and counts as adopted without replicating.
 func (p *planner) isAdoptedStandby(n spec.Node) bool {
 	view, current := p.Observed.Nodes[n.Name], p.Record.Assignments[n.Name]
 	s := view.Report.Server
@@ -153,7 +153,8 @@ func (p *planner) withPrimarysMinimums(n spec.Node, settings map[string]string) 
 }
 
 // successor returns the standby to promote when the primary is adopted. It is empty if the primary is restarted in
-// place: by default, if an operator has already promoted that standby, or if its promotion failed.
+// place. That is the default, and also happens if an operator has already promoted the standby in switchover_to, or if
+// the promotion of that standby failed.
 func (p *planner) successor() string {
 	current := p.Record.Assignments[p.Primary.Name]
 	if to := p.Spec.Bootstrap.Existing.SwitchoverTo; to != p.Primary.Name && (current.Role == "" || current.StepsDown()) {
@@ -251,8 +252,8 @@ func (p *planner) logicalSlotsWithout(standby string) (names []string) {
 	return names
 }
 
-// standbysToWaitFor returns Adoption.SyncStandbys for the primary being adopted. Commits stay synchronous if the spec
-// requires that too. With on_standby_loss = "degrade", they do not wait for lost standbys.
+// standbysToWaitFor returns Adoption.SyncStandbys for the primary being adopted. Commits that were synchronous before
+// stay synchronous if the spec has quorum mode. With on_standby_loss = "degrade", they do not wait for lost standbys.
 func (p *planner) standbysToWaitFor(current state.Assignment) int {
 	r, server := p.Spec.Replication, p.Observed.Nodes[p.Primary.Name].Report.Server
 	switch {
@@ -314,8 +315,9 @@ func (p *planner) continueAdoption(view state.NodeView, current, target state.As
 	return nil
 }
 
-// Remaining returns the Adoption for the next assignment of a node whose current assignment has one. A standby switches
-// to ram's role and slot once ownSlot is set. On the primary, the first sync set replaces Adoption.SyncStandbys.
+// Remaining returns the Adoption for the next assignment of a node. The current assignment must have an Adoption. A
+// standby switches to ram's role and slot once ownSlot is set. On the primary, the first sync set replaces
+// Adoption.SyncStandbys.
 func Remaining(in operation.Input, n spec.Node, current state.Assignment, ownSlot bool) *state.Adoption {
 	p := newPlanner(in)
 	next := *current.Adoption

@@ -68,7 +68,8 @@ type Params struct {
 	Checked uint64 `json:"checked,omitempty"`
 	// Sync has the sync sets of the old system.
 	Sync state.SyncState `json:"sync,omitzero"`
-	// Start is the position at which the WAL of the new system begins, and Resumed is when it accepted connections.
+	// Start is the position at which the WAL of the new system begins. Resumed is when the new system began to accept
+	// connections.
 	Start   pg.LSN    `json:"start,omitempty"`
 	Resumed time.Time `json:"resumed,omitzero"`
 	// RollbackBy is the operator who has requested a rollback.

@@ -36,8 +36,8 @@ func (p *planner) neededStandbys() int {
 	return max(1, failover.AllSyncCandidates(p.Spec, p.Record.Primary).K)
 }
 
-// chooseFallback returns the standby that stays on the old version: the one that is least likely to be promoted. It is
-// empty if no promotable standby can be spared.
+// chooseFallback returns the standby that stays on the old version: the promotable standby that is least likely to be
+// promoted. It is empty if no promotable standby can be spared.
 func (p *planner) chooseFallback() string {
 	p.upgrade.Fallback = ""
 	candidates := slices.DeleteFunc(p.standbys(), func(n spec.Node) bool { return !n.Promotable() })
@@ -61,7 +61,8 @@ func (p *planner) idle(node string) (state.Report, bool) {
 	return view.Report, view.Reachable && view.Report.Serial == p.Record.Assignments[node].Serial && view.Report.Activity == nil
 }
 
-// local returns the state of this attempt on a node.
+// local returns a node's state for the current upgrade attempt, or the zero value if its report concerns another
+// attempt.
 func (p *planner) local(node string) state.LocalUpgrade {
 	if local := p.Observed.Nodes[node].Report.Upgrade; local.Attempt == p.upgrade.Attempt {
 		return local

@@ -21,7 +21,7 @@ const (
 func PauseLimit(u *state.Upgrade) time.Duration { return max(pauseFactor*u.Pause, minPauseLimit) }
 
 // planConversion plans the phase in which the primary runs pg_upgrade and the standbys link their files. No server of
-// the new system starts in it, so every node can return to its old data directory.
+// the new system starts in this phase, so every node can return to its old data directory.
 func (p *planner) planConversion() {
 	u, primary := &p.upgrade, p.Record.Primary
 	if wanted := p.Written.Postgres.Version; wanted != u.To.Version {
@@ -164,8 +164,8 @@ func (p *planner) reset(primary string, sync state.SyncState) *state.ResetCluste
 	return &state.ResetCluster{Term: p.Record.Term, Primary: primary, MinGeneration: p.Record.MinGeneration, Sync: sync}
 }
 
-// planStart plans the first start of the new primary. The standbys start after it, so that they can still return to
-// their old data directories if it fails.
+// planStart plans the first start of the new primary. The standbys start after the primary, so that they can still
+// return to their old data directories if the primary fails to start.
 func (p *planner) planStart() {
 	primary := p.Record.Primary
 	s, a := p.primaryStep(), p.Record.Assignments[primary]

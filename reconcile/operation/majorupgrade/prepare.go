@@ -11,8 +11,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// checkLifetime is how long the result of a check is valid. After that, a failed check is repeated. A successful one is
-// repeated before the primary is stopped, because the schema may have changed during the wait for a maintenance window.
+// checkLifetime is how long the result of a check is valid. After that, a failed check is repeated. An expired
+// successful check is repeated before the primary is stopped, because the schema may have changed during the wait for a
+// maintenance window.
 const checkLifetime = 10 * time.Minute
 
 var checkStep = state.StepUpgrade.ID("check")
@@ -239,7 +240,7 @@ func (p *planner) addLaterSteps(after string) {
 }
 
 // awaited describes the condition that must be met before the write pause can begin, or returns an empty string. Every
-// standby must be replicating, because one that misses the last checkpoint has to be cloned.
+// standby must be replicating, because a standby that misses the last checkpoint has to be cloned.
 func (p *planner) awaited() string {
 	rec := p.Record
 	for _, n := range spec.NodesByID(p.Spec.Nodes) {

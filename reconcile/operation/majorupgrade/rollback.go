@@ -119,8 +119,8 @@ func (p *planner) planStopWrites() {
 	p.Add(s)
 }
 
-// fenced reports whether the primary of the new system can no longer acknowledge writes: it has stopped, or it is lost,
-// its lease has expired and its standbys have disconnected.
+// fenced reports whether the primary of the new system can no longer acknowledge writes. Either the primary has
+// stopped, or all of these hold: it is lost, its lease has expired, and its standbys have disconnected.
 func (p *planner) fenced() bool {
 	in := failover.GatherInput(p.Record, p.Observed)
 	if in.OldPrimary.Dead {

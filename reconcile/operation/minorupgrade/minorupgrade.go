@@ -33,7 +33,8 @@ var (
 // Kind defines the minor upgrade.
 var Kind = operation.Kind{Name: Name, Phases: []state.Phase{restartStandbys, replacePrimary}, Next: next, Cancel: cancel}
 
-// params lists the servers that the upgrade has stopped or requested to restart. None is stopped twice in one role.
+// params lists the servers that the upgrade has stopped or requested to restart. No server is stopped twice in the same
+// role.
 type params struct {
 	Standbys  []string `json:"standbys,omitempty"`
 	Primaries []string `json:"primaries,omitempty"`

@@ -117,7 +117,7 @@ func TestUpgradeFailsIfARestartDoesNotHelp(t *testing.T) {
 	rec.Requests = nil
 	op := advance(t, rec, obs).Operations[0]
 	if op.Outcome != state.OutcomeFailed || !strings.Contains(op.Message, "on b, c still uses replaced files") {
-		t.Errorf("%+v", op)
+		t.Errorf("got operation %+v, want a failure that names b and c", op)
 	}
 }
 
@@ -159,8 +159,8 @@ func TestUpgradeWaitsForAMaintenanceWindow(t *testing.T) {
 	}
 	for _, c := range []struct {
 		rule, nodes string
-		// meanwhile runs while the upgrade waits. Afterwards, the steps must have begun, and the upgrade must have
-		// finished if done is set, and still wait otherwise.
+		// meanwhile runs while the upgrade waits. steps lists the steps that must have begun afterwards. If done is
+		// set, the upgrade must have finished by then; otherwise it must still be waiting.
 		meanwhile func(w *sim.World) error
 		steps     string
 		done      bool
@@ -192,7 +192,7 @@ func TestUpgradeWaitsForAMaintenanceWindow(t *testing.T) {
 	}
 }
 
-func TestCancelWithdrawsRestartsRequestedAfterItWasDecided(t *testing.T) {
+func TestCancelWithdrawsConcurrentlyRequestedRestarts(t *testing.T) {
 	rec, obs := servers(t, outdated)
 	start, err := minorupgrade.Start(rec, minorupgrade.PlanOf(rec, obs), nil)
 	if err != nil {

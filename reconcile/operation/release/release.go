@@ -119,7 +119,7 @@ func (p *planner) lostDuringRelease(name string) bool {
 const lostStandbyLimit = 10 * time.Minute
 
 // streamsReleased reports whether a standby was released and is replicating. Once the primary has been assigned its own
-// release, which restarts it, the standby need not be replicating.
+// release, the standby need not be replicating, because that release restarts the primary.
 func (p *planner) streamsReleased(name string) bool {
 	v := p.Observed.Nodes[name]
 	return v.Report.ReleasedTo != "" && (v.Reachable && v.Report.Server.Receiver.Streaming() ||
@@ -162,9 +162,9 @@ func (p *planner) planPermanentReplication(standbys []spec.Node) []string {
 	return []string{s.ID}
 }
 
-// syncNames returns synchronous_standby_names for the released server of a node. With both set, it lists the old and
-// the new name of each standby, for the time in which they change their names. Each standby matches only one, so
-// commits wait for as many standbys as before.
+// syncNames returns synchronous_standby_names for the released server of a node. If both is set, the value lists the
+// old and the new application name of each standby, for the period in which the standbys change their names. Each
+// standby matches only one name, so commits wait for as many standbys as before.
 func (p *planner) syncNames(node string, standbys []spec.Node, both bool) string {
 	set := p.Record.Sync.Target()
 	names := pg.SyncNames{K: set.K}
@@ -186,8 +186,8 @@ func (p *planner) syncNames(node string, standbys []spec.Node, both bool) string
 	return names.String()
 }
 
-// cannotConfirm reports whether a standby is unreachable or not replicating. One that has yet to report to a new leader
-// may be replicating.
+// cannotConfirm reports whether a standby is unreachable or not replicating. A standby that has yet to report to a new
+// leader does not count as unreachable, because it may be replicating.
 func (p *planner) cannotConfirm(name string) bool {
 	v := p.Observed.Nodes[name]
 	return !v.Reachable && (v.Reported || v.SinceReport >= state.FirstReportLimit) || p.Planner.StreamLost(name)
@@ -218,7 +218,7 @@ func (p *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	a.Settings = maps.Clone(current.Settings)
 	a.Settings[pgconf.SyncNamesSetting] = p.syncNames(n.Name, standbys, false)
 	again := current.Release != nil && current.Release.Run < a.Release.Run && view.Report.ReleasedTo == ""
-	lost := current.Role == state.RoleStandby && p.lostDuringRelease(n.Name) // it releases its server when it reconnects
+	lost := current.Role == state.RoleStandby && p.lostDuringRelease(n.Name) // its agent releases the server when it reconnects
 	switch {
 	case current.Release == nil && (view.Reachable || lost), again:
 		s.Change = operation.Reissue(n.Name, a)

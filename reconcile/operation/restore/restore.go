@@ -74,7 +74,7 @@ func InProgress(rec *state.Record) (Params, bool) {
 }
 
 // Start returns the change that starts a restore on a node. An empty node stands for the primary. The new restore
-// supersedes one that can no longer be canceled, because that one may never finish.
+// supersedes an earlier restore that can no longer be canceled, because the earlier restore may never finish.
 //
 // Start returns an error if operation.CheckStart fails, the cluster has no data, a backup job is running, a standby
 // still has the old major version, or the node is unreachable or cannot become the primary.

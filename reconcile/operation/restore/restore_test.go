@@ -77,7 +77,7 @@ func TestNoFailureIsDetectedDuringARestore(t *testing.T) {
 	_, after, obs := restoring(t, "b")
 	obs.Primary.SinceContact = 1 << 40
 	if got := failover.Decide(after, obs); got.Begin != nil || got.Complete != nil || got.Restart != nil {
-		t.Errorf("got %+v", got)
+		t.Errorf("Decide = %+v, want no action", got)
 	}
 }
 

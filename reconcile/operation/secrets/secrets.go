@@ -16,7 +16,7 @@ import (
 // Name is the kind of a rotation.
 const Name state.OperationKind = "rotate-secrets"
 
-// A rotation cannot be canceled, because its author may already use the new admin token.
+// A rotation cannot be canceled, because the operator who started it may already use the new admin token.
 var (
 	distribute = state.Phase{Name: "distribute", Summary: "distributing the new secrets", Failover: true, Planning: true}
 	activate   = state.Phase{Name: "activate", Summary: "switching to the new secrets", Failover: true, Planning: true}
@@ -83,8 +83,8 @@ func next(in operation.Input) (r operation.Result) {
 	return operation.Result{Steps: steps}
 }
 
-// awaited returns the condition that the next change waits for, or an empty string. Every member is required: one that
-// missed a change could no longer authenticate to the others.
+// awaited returns the condition that the next change waits for, or an empty string. Every member must have applied the
+// previous change: a member that missed a change could no longer authenticate to the others.
 func awaited(in operation.Input) string {
 	for _, name := range slices.Sorted(maps.Keys(in.Record.Members)) {
 		view, stopped := in.Observed.Nodes[name], in.Record.AwaitedReplication(name)

@@ -44,8 +44,9 @@ func Schedule(rec *state.Record, to string, at time.Time, by string) state.State
 	return state.StateChange{Operation: u}
 }
 
-// planScheduled begins the switchover when it is due, or drops it permanently, because no operator would be present to
-// supervise a later attempt. It reads the leader's wall clock, on which no safety rule depends.
+// planScheduled begins the switchover when it is due. If the switchover cannot begin, it is dropped permanently,
+// because no operator would be present to supervise a later attempt. planScheduled reads the leader's wall clock, on
+// which no safety rule depends.
 func planScheduled(in operation.Input, p params) (r operation.Result) {
 	rec, s := in.Record, Scheduled(in.Record)
 	late, postponed := in.Observed.Now.Sub(p.At), in.Observed.Postponed

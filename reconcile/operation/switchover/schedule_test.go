@@ -66,7 +66,7 @@ func lastEvent(rec *state.Record) string {
 func TestASwitchoverIsScheduled(t *testing.T) {
 	rec, obs := scheduled(t, "b")
 	if p := switchover.Scheduled(rec); p == nil || p.To != "b" || p.From != "a" || p.By != "ann" || !p.At.Equal(ten) || p.ID != 1 {
-		t.Errorf("%+v", p)
+		t.Errorf("Scheduled = %+v, want a switchover from a to b at 10:00 by ann", p)
 	}
 	if got, want := lastEvent(rec), "planned info: a switchover is scheduled for 2026-01-31T10:00:00Z; by ann"; got != want {
 		t.Errorf("%s, want %s", got, want)
@@ -168,16 +168,16 @@ func TestThePreviewOfAScheduledSwitchoverWarnsOfCurrentProblems(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	p := switchover.PreviewScheduled(w.Record, reconciletest.Observe(t, w, "b silent"), "b", ten, nine)
 	if p.Rejected() || len(p.Warnings) != 1 || !strings.HasPrefix(p.Warnings[0], "it would be rejected if it began now: node b cannot become the primary") {
-		t.Errorf("%+v", p)
+		t.Errorf("got preview %+v, want only a warning about node b", p)
 	}
 	p = switchover.PreviewScheduled(w.Record, reconciletest.Observe(t, w, ""), "x", ten, nine)
 	if !p.Rejected() || len(p.Warnings) != 0 || !strings.HasPrefix(p.Rejections[0].Message, "there is no node") {
-		t.Errorf("%+v", p)
+		t.Errorf("got preview %+v, want a rejection of the unknown node", p)
 	}
 	rec, obs := scheduled(t, "b")
 	p = switchover.PreviewScheduled(rec, obs, "c", ten, nine)
 	if p.Rejected() || p.To != "c" || !p.At.Equal(ten) || len(p.Warnings) != 1 || p.Warnings[0] != "the switchover to node b scheduled for 2026-01-31T10:00:00Z is replaced" {
-		t.Errorf("%+v", p)
+		t.Errorf("got preview %+v, want a switchover to c that replaces the one to b", p)
 	}
 }
 
@@ -197,7 +197,7 @@ func TestAnAbortedScheduledSwitchoverIsRetried(t *testing.T) {
 		begin, next := decide(t, rec, obs, ten.Add(c.at))
 		op := next.Operations[0]
 		if (begin != nil) != c.begins || op.InProgress() == c.dropped || c.dropped && op.Message != "a transaction is open" {
-			t.Errorf("%s: %+v", c.rule, op)
+			t.Errorf("%s: got operation %+v", c.rule, op)
 		}
 	}
 }
@@ -208,12 +208,12 @@ func TestAScheduledSwitchoverIsReplacedOrCanceled(t *testing.T) {
 	later := schedule(t, rec, "c", ten.Add(time.Hour))
 	if switchover.Scheduled(later).To != "c" ||
 		!strings.Contains(lastEvent(later), "replaces the switchover to node b scheduled for 2026-01-31T10:00:00Z") {
-		t.Errorf("%+v: %s", later.Operations, lastEvent(later))
+		t.Errorf("got operations %+v and event %q, want the switchover to b replaced", later.Operations, lastEvent(later))
 	}
 	none := cancel(t, later)
 	want := "planned info: the switchover to node c scheduled for 2026-01-31T11:00:00Z is canceled; by bob"
 	if switchover.Scheduled(none) != nil || lastEvent(none) != want {
-		t.Errorf("%+v: %s", none.Operations, lastEvent(none))
+		t.Errorf("got operations %+v and event %q, want the switchover canceled", none.Operations, lastEvent(none))
 	}
 	reconciletest.WantRejected(t, later, *begin, "has changed")
 	reconciletest.WantRejected(t, cancel(t, rec), *begin, "has changed")

@@ -49,7 +49,7 @@ func TestAnOperationIsSupersededByALaterTerm(t *testing.T) {
 	rec := reconciletest.Apply(t, w.Record, state.Command{Operate: new(switchover.Start(w.Record, state.KindSwitchover, "", false))})
 	rec.Term++
 	if _, next := decide(t, rec, w.Observed(), ten); next.Operations[0].Outcome != state.OutcomeSuperseded {
-		t.Errorf("%+v", next.Operations)
+		t.Errorf("got operations %+v, want the switchover superseded", next.Operations)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 
 // Rollout is a cluster's progress towards the TLS phase that its spec requires.
 type Rollout struct {
-	// Now is the phase that nodes may be assigned now, and Next the one that they are assigned next. The two differ
+	// Now is the phase that nodes may be assigned now. Next is the phase that they are assigned next. The two differ
 	// until the condition in WaitingFor is met.
 	Now, Next  state.TLSPhase
 	WaitingFor string
@@ -53,8 +53,8 @@ func wantedPhase(c *spec.Cluster) state.TLSPhase {
 	return state.TLSOff
 }
 
-// choose returns the rollout of a cluster. All nodes are always in the same phase or in two adjacent ones. While the
-// servers change to certificates from a different CA, standbys do not verify them.
+// choose returns the rollout of a cluster. All nodes are always in the same phase or in two adjacent phases. While the
+// servers change to certificates from a different CA, standbys do not verify certificates.
 func choose(wanted state.TLSPhase, nodes []node) Rollout {
 	assigned := slices.DeleteFunc(slices.Clone(nodes), func(n node) bool { return !n.HasAssignment })
 	low, high := state.TLSRequired, state.TLSOff
