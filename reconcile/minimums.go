@@ -217,9 +217,12 @@ func (d *restartPlanner) raisedMinimums(target state.Assignment) map[string]int6
 // start with it.
 func (d *restartPlanner) hasAtLeast(view state.NodeView, current state.Assignment, name string, need int64) bool {
 	r := view.Report
-	if view.Running() {
+	switch r.Server.State {
+	case pg.ServerRunning:
 		v, err := strconv.ParseInt(r.Server.Settings[name], 10, 64)
-		return err == nil && v >= need
+		return view.Reachable && err == nil && v >= need
+	case pg.ServerStarting, pg.ServerUnresponsive, pg.ServerUnknown:
+		return false // its postmaster may have started before the files were written, and crash recovery keeps its values
 	}
 	return view.Reachable && r.Rejected == nil && !filesUncertain(view, current) && r.WrittenSerial == current.Serial &&
 		d.settingValue(current.Settings[name], name) >= need

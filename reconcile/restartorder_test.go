@@ -84,3 +84,29 @@ func TestMovingAllStandbysAlwaysLeavesOneRunning(t *testing.T) {
 		t.Errorf("remaining steps: %+v", plan.Steps)
 	}
 }
+
+// Both standbys have written the higher max_connections to their files. Node c is stopped, so it will start with it.
+func TestThePrimaryIsRaisedOnlyIfAStandbyThatDoesNotRespondIsStopped(t *testing.T) {
+	for server, want := range map[pg.ServerState]bool{
+		pg.ServerStopped: true, pg.ServerStopping: true,
+		pg.ServerStarting: false, pg.ServerUnresponsive: false, pg.ServerUnknown: false,
+	} {
+		w := reconciletest.ConvergedWorld(t, "a b c")
+		if err := w.Accept(reconciletest.MustSpec(t, "a b c; max_connections=300")); err != nil {
+			t.Fatal(err)
+		}
+		w.Rounds(1)
+		rec, obs := w.Record, w.Observed()
+		for name, reported := range map[string]pg.ServerState{"b": server, "c": pg.ServerStopped} {
+			view, serial := obs.Nodes[name], rec.Assignments[name].Serial
+			view.Report.Server = pg.Server{State: reported}
+			view.Report.Serial, view.Report.WrittenSerial = serial, serial
+			obs.Nodes[name] = view
+		}
+
+		s, _ := stepOf(reconcile.Diff(rec.Spec, rec, obs), "configure/a")
+		if got := s.Change() != nil; got != want {
+			t.Errorf("b is %s: the primary is configured: %t, want %t: %+v", server, got, want, s)
+		}
+	}
+}
