@@ -357,8 +357,10 @@ func (c *Client) Restore(ctx context.Context, r RestoreRequest) (out RestoreResp
 }
 
 // ClaimRepository claims a repository for this cluster.
-func (c *Client) ClaimRepository(ctx context.Context, r ClaimRepositoryRequest) (ClaimRepositoryResponse, error) {
-	return post[ClaimRepositoryResponse](ctx, c, "/backup/takeover", r)
+func (c *Client) ClaimRepository(ctx context.Context, r ClaimRepositoryRequest) (out ClaimRepositoryResponse, err error) {
+	// The primary first compares its WAL with the archive, for up to a minute.
+	err = c.do(ctx, call{method: http.MethodPost, path: "/backup/takeover", in: r, wait: time.Minute}, &out)
+	return out, err
 }
 
 // Jobs returns the latest jobs, oldest first. A job in progress is the last one.
