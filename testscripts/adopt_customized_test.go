@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// A heavily customized cluster: c replicates from b, commits wait for x, which does not become a node, and other tools
-// use slots and archive WAL. The primary came from a point-in-time recovery.
+// The cluster is heavily customized. Node c replicates from b, and commits wait for x, a standby that is not in the
+// spec. Other tools use slots and archive WAL. The primary came from a point-in-time recovery.
 func TestCustomizedClusterIsAdoptedAndReleased(t *testing.T) {
 	cluster.NeedRoot(t) // so that PostgreSQL runs as a separate user
 	t.Parallel()
@@ -100,11 +100,11 @@ archive_command = 'cp %%p %s/%%f'
 		got := c.SQLUnmanaged("a", "postgres",
 			"SELECT current_setting('recovery_target_timeline') || current_setting('recovery_target_name')")
 		if got[0] != "latest" {
-			t.Errorf("node a has the recovery target %q", got)
+			t.Errorf("node a has the recovery target %q, want only the timeline latest", got)
 		}
 		const otherSlots = "SELECT slot_name FROM pg_replication_slots WHERE slot_name NOT LIKE 'standby%' ORDER BY 1"
 		if got := c.SQLUnmanaged(primary, "postgres", otherSlots); !slices.Equal(got, []string{"barman", "cdc"}) {
-			t.Errorf("the slots of other programs are %q", got)
+			t.Errorf("the slots of other programs are %q, want barman and cdc", got)
 		}
 		checkNoGap(t, archive, awaitArchived(c, primary))
 	})
@@ -119,7 +119,7 @@ func receiversOf(c *cluster.Cluster, node string) []string {
 		"SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
 }
 
-// customizationsOf returns the properties that a server created by InitCustomized must keep.
+// customizationsOf returns the properties of a server from InitCustomized that adoption and release must preserve.
 func customizationsOf(t *testing.T, c *cluster.Cluster, node string) []string {
 	t.Helper()
 	wal, _ := os.Readlink(filepath.Join(c.DataDir(node), "pg_wal"))

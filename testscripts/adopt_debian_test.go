@@ -67,7 +67,7 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 		}
 	}
 	if changed := changedSettings(plan); !slices.Equal(changed, []string{"cluster_name", "wal_log_hints"}) {
-		t.Errorf("the plan changes the settings %q", changed)
+		t.Errorf("the plan changes the settings %q, want cluster_name and wal_log_hints", changed)
 	}
 	c.Mark("b")
 	c.Part("the host starts the server at boot until it is adopted", func(t *testing.T) {
@@ -145,7 +145,7 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 	}
 }
 
-// debianTool runs one of Debian's tools for the server whose configuration is in a directory.
+// debianTool runs one of Debian's tools for the server whose configuration is in the directory etc.
 func debianTool(program, etc, argument string) (string, error) {
 	out, err := exec.Command(program, filepath.Base(filepath.Dir(etc)), filepath.Base(etc), argument).CombinedOutput()
 	return string(out), err

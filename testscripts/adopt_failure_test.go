@@ -18,8 +18,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// checkRunsWithoutRamd checks that an unmanaged server keeps running when its node is shut down, as on package
-// removal. It then restarts ramd.
+// checkRunsWithoutRamd checks that an unmanaged server keeps running when "ramd stop --postgres" shuts its node down,
+// as on package removal. It then restarts ramd.
 func checkRunsWithoutRamd(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	before := c.Postmaster(node)
@@ -126,7 +126,8 @@ func wasResumed(t *testing.T, process *exec.Cmd) bool {
 	return change.Continued()
 }
 
-// Another process binds the node's port just as PostgreSQL stops and archives its last WAL.
+// Another process binds the node's port while PostgreSQL is stopping. The test prolongs the shutdown by blocking
+// archive_command.
 func TestAdoptionRestartsServerIfPortIsInUse(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
@@ -166,7 +167,8 @@ func TestAdoptionRestartsServerIfPortIsInUse(t *testing.T) {
 	c.Apply(spec, "--detach")
 	awaitStop()
 	other = take()
-	// A new ramd resumes from here. Patroni must neither act while the primary is down nor stay suspended.
+	// A new ramd continues the adoption from here. It must keep Patroni suspended while the primary is down, and resume
+	// Patroni afterwards.
 	c.Kill9("a")
 	if err := patroni.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)

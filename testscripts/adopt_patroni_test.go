@@ -70,7 +70,8 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 		if h.Outages > 2 { // the restart of its server, and the handover of the port
 			t.Errorf("health checks of node %s failed in %d periods", name, h.Outages)
 		}
-		// ramd listens only once the primary is adopted, so an earlier gap would last for the restarts of other nodes.
+		// ramd takes over Patroni's port only once the primary is adopted. If Patroni stopped listening earlier, health
+		// checks would fail until all nodes had been restarted.
 		if !h.FirstRefused.IsZero() && h.FirstRefused.Before(restarted[0]) {
 			t.Errorf("Patroni on node %s stopped listening before the primary was restarted at %s", name, restarted[0])
 		}
@@ -177,7 +178,7 @@ func checkImported(t *testing.T, c *cluster.Cluster, imported string, changes []
 type syncNames struct {
 	stop  context.CancelFunc
 	ended sync.WaitGroup
-	// seen is owned by the goroutine until it exits.
+	// seen must not be read until the polling goroutine has exited.
 	seen map[string]time.Duration
 }
 

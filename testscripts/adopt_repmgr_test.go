@@ -51,7 +51,7 @@ func TestRepmgrClusterIsAdopted(t *testing.T) {
 	for _, name := range []string{"a", "b"} {
 		c.Until("repmgrd on node "+name+" has exited", cluster.Timeout, func() bool { return !repmgr.Runs(name) })
 	}
-	// Until it reconnects, repmgrd has lost its paused state.
+	// After its server restarts, repmgrd behaves as if it were not paused until it has reconnected.
 	if log := repmgr.Log("b"); !strings.Contains(log, `reconnected to node "b"`) {
 		t.Errorf("the primary was restarted before the repmgrd of its restarted standby was paused again:\n%s", log)
 	}

@@ -45,7 +45,7 @@ func TestAdoptionWithSwitchover(t *testing.T) {
 	}
 	writer.checkLedger(t, c, threeNodes.Nodes...)
 	if s := c.AwaitConverged(); s.Primary != "b" {
-		t.Errorf("the primary is %q:\n%s\n%s", s.Primary, c.CtlOK("explain"), c.CtlOK("events"))
+		t.Errorf("the primary is %q, want b:\n%s\n%s", s.Primary, c.CtlOK("explain"), c.CtlOK("events"))
 	}
 	if _, err := os.Stat(mark); err != nil {
 		t.Errorf("the old primary was re-cloned: %v", err)

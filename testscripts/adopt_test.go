@@ -31,13 +31,14 @@ type client struct {
 	acknowledged  int
 	interruptions int // the number of lost connections
 	longestPause  time.Duration
-	failures      []error  // of writes whose connection stayed open
+	failures      []error  // errors of writes whose connection stayed open
 	lineages      []string // the distinct results of lineageQuery, in order
 	rejections    int      // the result of rejectedStandbys at the start
 }
 
-// lineageQuery returns a value that only a clean restart of the same server preserves. A promotion changes the timeline.
-// Crash recovery, which follows an expired lease and a timeout of the shutdown or startup, resets the statistics.
+// lineageQuery returns a value that survives a clean restart of the same server, but no promotion or crash. A promotion
+// changes the timeline, and crash recovery resets the statistics. A server needs crash recovery if it was killed
+// because its lease expired, or because its shutdown or startup timed out.
 const lineageQuery = `SELECT format('%s on timeline %s with statistics since %s', inet_server_addr(),
 	substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), extract(epoch FROM stats_reset)) FROM pg_stat_bgwriter`
 
@@ -86,7 +87,8 @@ func conninfoOf(hosts, port string) string {
 		hosts, port)
 }
 
-// start executes the SQL statement first, and then starts writing. Row numbers continue from any earlier run.
+// start executes the SQL statement in the argument first, and then starts writing. Row numbers continue from any
+// earlier run.
 func (w *client) start(t testing.TB, first string) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
@@ -149,14 +151,14 @@ func (w *client) end() {
 	w.stop()
 }
 
-// checkPause checks that one clean restart of the primary was the only reason for writes to pause: there was no second
-// restart, failover, kill or failed write, and no commit waited for a standby that the primary rejected.
-// BenchmarkAdoption measures the length of the pause.
+// checkPause checks that writes paused only for one clean restart of the primary. There must have been no second
+// restart, failover, kill or failed write. The primary must not have rejected a standby, because commits would wait for
+// that standby. BenchmarkAdoption measures the length of the pause.
 func (w *client) checkPause(t *testing.T) {
 	t.Helper()
 	t.Logf("%d rows, the longest pause was %s", w.acknowledged, w.longestPause.Round(time.Millisecond))
 	if w.interruptions != 1 {
-		t.Errorf("the client was interrupted %d times", w.interruptions)
+		t.Errorf("the client was interrupted %d times, want once", w.interruptions)
 	}
 	if len(w.lineages) != 1 {
 		t.Errorf("the primary was replaced, or not shut down cleanly: %q", w.lineages)
@@ -233,7 +235,7 @@ func TestRunningServerIsAdopted(t *testing.T) {
 		c.CtlOK("pause")
 		c.PgCtl("a", "stop", "-w", "-m", "fast")
 		if plan := c.CtlOK("plan", c.SpecFile("a")); strings.Contains(plan, "as you did before") {
-			t.Errorf("the plan:\n%s", plan)
+			t.Errorf("the plan advises starting the server as before the adoption:\n%s", plan)
 		}
 		c.CtlOK("resume")
 		c.CheckHealthy()
@@ -304,7 +306,7 @@ func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	c.Apply(first)
 	c.CheckHealthy()
 
-	c.Snapshot("a", "c") // it has no standby.signal, and has the postmaster.pid of a running server
+	c.Snapshot("a", "c") // the copy has no standby.signal, and has the postmaster.pid of a running server
 	c.Write()
 	for _, name := range []string{"b", "c"} {
 		c.Mark(name)
@@ -337,7 +339,7 @@ func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	c.Apply(all)
 	c.CheckHealthy()
 	if s := c.AwaitConverged(); len(s.Nodes) != 3 || s.Primary != "a" {
-		t.Errorf("the primary of %d nodes is %s", len(s.Nodes), s.Primary)
+		t.Errorf("%d nodes with the primary %s, want 3 nodes with the primary a", len(s.Nodes), s.Primary)
 	}
 	c.CheckMark("b")
 	c.CheckMark("c")

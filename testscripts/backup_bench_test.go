@@ -30,8 +30,8 @@ var changePages = []string{`UPDATE accounts SET abalance = abalance + 1 WHERE ct
 
 // loadAccounts returns the statements that create RAM_BENCH_MB megabytes (2048 by default) of rows like pgbench's.
 func loadAccounts() []string {
-	// FREEZE, which needs the table's creation in the same transaction, avoids a VACUUM that would write every page
-	// again.
+	// COPY FREEZE avoids a VACUUM that would write every page again. It requires that the same transaction has created
+	// the table.
 	return []string{
 		fmt.Sprintf(`CREATE TABLE accounts (aid int NOT NULL, bid int GENERATED ALWAYS AS (aid / 100000) STORED,
 				abalance int DEFAULT 0, filler char(84) DEFAULT '') WITH (fillfactor = 95, autovacuum_enabled = off);
@@ -41,9 +41,10 @@ func loadAccounts() []string {
 }
 
 // BenchmarkBackupCommands measures whole commands on a single node: a full backup, a backup after 1 % of the pages have
-// changed, and a restore. On the default version of PostgreSQL, they alternate with pgBackRest's backups of the same
-// server, and with the full backups and restores of the build in RAM_BENCH_BASELINE, if that is set. On PostgreSQL 18,
-// which has WAL summaries, it compares the restore of the thirtieth incremental backup with that of the full backup.
+// changed, and a restore. On the default version of PostgreSQL, these commands alternate with pgBackRest's backups of
+// the same server. If RAM_BENCH_BASELINE names the directory of another build, they also alternate with that build's
+// full backups and restores. On PostgreSQL 18, which has WAL summaries, the benchmark compares the restore of the
+// thirtieth incremental backup with the restore of the full backup.
 func BenchmarkBackupCommands(b *testing.B) {
 	b.Run("default", benchBackupsWithPeers)
 	b.Run("18", benchBackupsAndRestores)
@@ -88,7 +89,7 @@ func benchBackupsAndRestores(b *testing.B) {
 }
 
 // BenchmarkBackupOfManyFiles measures backups of RAM_BENCH_FILES tables (100,000 by default) with one row each, on
-// PostgreSQL 18. One table in a hundred changes between them.
+// PostgreSQL 18. One table in a hundred changes before each incremental backup.
 func BenchmarkBackupOfManyFiles(b *testing.B) {
 	each := func(step int, statement string) []string {
 		return []string{fmt.Sprintf(`DO $$ BEGIN FOR i IN 1..%d BY %d LOOP EXECUTE format('%s', i); COMMIT; END LOOP; END $$`,
@@ -157,7 +158,8 @@ func (s *series) sorted(value func(cost) float64) []float64 {
 	return values
 }
 
-// reportSeries reports the median time and size of each series, also relative to the first, and its peak memory.
+// reportSeries reports the median time, the median size and the peak memory of each series. It also reports the time
+// and size relative to the first series.
 func reportSeries(b *testing.B, all ...*series) {
 	seconds := func(s *series) float64 { return s.sorted(func(c cost) float64 { return c.seconds })[len(s.results)/2] }
 	added := func(s *series) float64 { return s.sorted(func(c cost) float64 { return c.added })[len(s.results)/2] }
@@ -226,7 +228,8 @@ type benchNode struct {
 	last       string // ID of the newest backup
 }
 
-// newBenchNode starts the ramd in the directory programs, or this build if that is empty, and runs the statements.
+// newBenchNode starts a node with the ramd in the directory programs, or with this build if programs is empty. It then
+// runs the SQL statements in load.
 func newBenchNode(b *testing.B, s cluster.Spec, programs string, load []string) *benchNode {
 	n := &benchNode{b: b, repository: b.TempDir()}
 	s.Nodes, s.UseDefaults, s.Cluster = alone.Nodes, true, alone.Cluster+repositoryAt("file://"+n.repository)
@@ -258,7 +261,7 @@ func (n *benchNode) ctl(args ...string) cost {
 	})
 }
 
-// backUp gives each backup its own name, because earlier builds reject a second one with that name within a second.
+// backUp gives each backup its own name, because earlier builds reject two backups with the same name within a second.
 func (n *benchNode) backUp(flags ...string) cost {
 	n.taken++
 	c := n.ctl(append([]string{"backup", "create", "--name", fmt.Sprint("b", n.taken)}, flags...)...)
@@ -281,8 +284,9 @@ func (n *benchNode) restore(id string) cost {
 	return c
 }
 
-// pgBackRestSeries returns pgBackRest's backups of the node. It uses two processes, zstd, and block incremental backups
-// if its version has them. Unlike ram's, its backups include no WAL. The incremental series changes no data itself.
+// pgBackRestSeries returns the series that measure pgBackRest's backups of the node. pgBackRest uses two processes,
+// zstd, and block incremental backups if its version has them. Unlike ram's backups, these include no WAL. The
+// incremental series changes no data itself.
 func (n *benchNode) pgBackRestSeries() (full, incremental *series) {
 	b, dir := n.b, benchmark.TempDir(n.b)
 	p := benchmark.PgBackRest{DataDir: n.c.DataDir("a"), SocketDir: filepath.Join(n.c.StateDir("a"), "run")}

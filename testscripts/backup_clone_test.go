@@ -9,7 +9,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// A standby needs the primary's earlier, higher settings while it replays WAL from that time.
+// If a setting such as max_prepared_transactions was lowered after a backup, a standby cloned from that backup needs
+// the higher value until it has replayed the change.
 func TestStandbyFromABackupIsRestartedNoMoreThanNecessary(t *testing.T) {
 	t.Parallel()
 	dir, url := emptyRepository(t)
@@ -40,7 +41,7 @@ func TestStandbyFromABackupIsRestartedNoMoreThanNecessary(t *testing.T) {
 		backUp(c)
 		c.Apply(spec(""))
 		c.CheckHealthy()
-		rebuild(t, 2) // with the old value, and with the new one when it has caught up
+		rebuild(t, 2) // first with the old value, then with the new one when the standby has caught up
 	})
 	c.Part("from before a restore of the whole cluster", func(t *testing.T) {
 		backUp(c)

@@ -50,8 +50,8 @@ func extractsDroppedTable(t *testing.T, c *cluster.Cluster) {
 	checkNoSiblingDirs(t, c)
 }
 
-// blockedExtraction starts an extraction that waits for an uncommitted statement when it creates its object. release
-// rolls the statement back.
+// blockedExtraction starts an extraction that blocks when it creates its target object, because the uncommitted SQL
+// statement has taken the same name. release rolls the statement back.
 func blockedExtraction(c *cluster.Cluster, statement string, flags ...string) (job state.Job, release func()) {
 	primary := primaryOf(c)
 	blocker := c.Session(primary)
@@ -125,7 +125,7 @@ func TestExtraction(t *testing.T) {
 		var rows int
 		err := c.ConnectTo(primary, "postgres_restored").QueryRow(t.Context(), "SELECT count(*) FROM accounts").Scan(&rows)
 		if rows != 9000 {
-			t.Errorf("%d rows: %v", rows, err)
+			t.Errorf("got %d rows and the error %v, want 9000 rows", rows, err)
 		}
 		checkNoSiblingDirs(t, c)
 	})
@@ -154,7 +154,7 @@ func downloadsDump(t *testing.T, c *cluster.Cluster) {
 		t.Errorf("the dump lacks the last row or the index: %v", err)
 	}
 	if files, _ := os.ReadDir(dir); len(files) != 1 {
-		t.Errorf("files: %v", files)
+		t.Errorf("the directory has the files %v, want only the first dump", files)
 	}
 	if audit := c.CtlOK("audit"); !strings.Contains(audit, "dump") {
 		t.Errorf("the audit log lacks the download:\n%s", audit)
@@ -173,11 +173,12 @@ func (w countingWriter) Write(p []byte) (int, error) {
 	return w.ResponseWriter.Write(p)
 }
 
-// BenchmarkExtract compares the download of ramctrl backup extract for a table of 50,000 rows with that of a full
-// restore, on one node with RAM_BENCH_SCALE units of data like pgbench's (135 by default, or 2 GB). The full restore is
-// that of ramctrl backup verify, because ramctrl backup restore reuses the node's blocks. A proxy counts all bytes that
-// the object store sends during each command, including listings, WAL, and the checks before the confirmation. A second
-// extraction, after updates of another table, shows how many times the WAL is downloaded.
+// BenchmarkExtract compares the bytes that ramctrl backup extract downloads for a table of 50,000 rows with the bytes
+// that a full restore downloads. The single node has pgbench-like data of scale RAM_BENCH_SCALE (135 by default, or 2
+// GB). ramctrl backup verify performs the full restore, because ramctrl backup restore would reuse the node's blocks. A
+// proxy counts all bytes that the object store sends during each command, including listings, WAL, and the checks
+// before the confirmation. A second extraction, after updates of another table, shows how many times the WAL is
+// downloaded.
 func BenchmarkExtract(b *testing.B) {
 	server := s3server.Start(b)
 	target, err := url.Parse(server.Endpoint)

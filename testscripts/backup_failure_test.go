@@ -236,7 +236,7 @@ func truncatedWAL(t *testing.T, c *cluster.Cluster, dir string) {
 	truncate := func() {
 		c.Until(segment+" is archived", cluster.Timeout, func() bool {
 			_, err := os.Stat(statusFile + ".done")
-			// While ramd's marker file exists, archive_command succeeds without calling ramd.
+			// While the segment has a marker in wal-ahead, archive_command succeeds without calling ramd.
 			_, markerErr := os.Stat(filepath.Join(c.StateDir("a"), "run", "wal-ahead", segment))
 			return err == nil && markerErr != nil
 		})
@@ -273,7 +273,7 @@ func truncatedWAL(t *testing.T, c *cluster.Cluster, dir string) {
 	if diff := cmp.Diff(started, c.StartedAt("a")); diff != "" {
 		t.Errorf("PostgreSQL was restarted (-before +after):\n%s", diff)
 	}
-	// A target in the segment before it can be reached, although PostgreSQL reads ahead.
+	// A target before the truncated segment can be reached, although PostgreSQL reads ahead.
 	restore(t, c, "--to-time", target)
 	checkContents(t, c, want)
 }

@@ -56,8 +56,8 @@ func (f forger) write(name string, text []byte) backup.Stored {
 	return stored
 }
 
-// publish publishes a copy of a backup with the current time. If a location is given, the copy also has a tablespace
-// there that contains file.
+// publish publishes a copy of a backup with the current time. If location is not empty, the copy also has a tablespace
+// at that location, which contains file.
 func (f forger) publish(original, name, location, file string) (id string) {
 	f.t.Helper()
 	e, err := f.from.Backup(context.Background(), original)
@@ -175,8 +175,9 @@ func forgedBackupIsNotRoot(c *cluster.Cluster, url string) func(t *testing.T) {
 	}
 }
 
-// unauthenticatedBackups checks the use of a backup without an authentication code in an encrypted repository. It
-// replaces the backup original, which must be the only one, with such a copy. spec is the current spec.
+// unauthenticatedBackups checks how an encrypted repository treats a backup without an authentication code. It replaces
+// the backup whose ID is original with an unauthenticated copy. The repository must have no other backup. spec is the
+// current spec.
 func unauthenticatedBackups(c *cluster.Cluster, url, key, original, spec string) func(t *testing.T) {
 	return func(t *testing.T) {
 		old := newForger(t, url, key).publish(original, "old", "", "")

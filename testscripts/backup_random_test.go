@@ -55,11 +55,12 @@ func TestRandomBackupsOfLargeTable(t *testing.T) {
 	}
 }
 
-// blocksPerFile is the length of a relation's file. A block of data.large holds one row.
+// blocksPerFile is the number of blocks in a full 1 GB file of a relation. A block of data.large holds one row.
 const blocksPerFile = 1 << 30 / 8192
 
-// digestFunction describes every table in the schema data, once from a sequential scan and once from an index-only scan,
-// which relies on the visibility map. The balances change during backups, but always add up to zero.
+// digestFunction creates a SQL function that summarizes the contents of every table in the schema data. It reads each
+// table with a sequential scan and with an index-only scan, which relies on the visibility map. The digest includes the
+// sum of the balances in accounts, which stays zero although the balances change during backups.
 const digestFunction = `CREATE FUNCTION digest() RETURNS text LANGUAGE plpgsql SET enable_bitmapscan = off AS $$
 DECLARE
 	name text; heap text; index text; result text := (SELECT 'balance ' || sum(balance) FROM accounts);
@@ -106,7 +107,7 @@ func newBackupHistory(t *testing.T, major int) *backupHistory {
 	s.Version, s.BinDir, s.Parameters = major, h.binDir, "autovacuum = \"off\"\n"
 	h.c = newHealthyCluster(t, backedUp(s, repositoryAt(h.url)))
 	fill(h.c, "a", 1)
-	newTablespace(t, h.c, "a") // while there is no standby that would create it at the same path
+	newTablespace(t, h.c, "a") // before a standby exists, because the standby would create the tablespace at the same path
 	h.exec("CREATE SCHEMA data", digestFunction)
 	for range 3 {
 		h.createTable()
@@ -278,7 +279,8 @@ func (h *backupHistory) reclone() {
 	h.c.CheckHealthy()
 }
 
-// restore returns the cluster to a point before its newest backup, which is then on an abandoned timeline.
+// restore takes a backup, and then restores the cluster to a point before that backup. This leaves the backup on an
+// abandoned timeline.
 func (h *backupHistory) restore() {
 	h.t.Log("restore")
 	c := h.c

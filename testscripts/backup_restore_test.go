@@ -20,7 +20,7 @@ import (
 type history struct {
 	backup    string // ID
 	abandoned string // the ID of a backup on a timeline that a restore abandoned
-	// atTarget is the database contents at the time target, and last at the end of the archive.
+	// atTarget is the database contents at the time target, and last is the contents at the end of the archive.
 	target         string
 	atTarget, last map[string]string
 }
@@ -342,7 +342,8 @@ func restoreElsewhere(t *testing.T, dir, url string, h history) {
 	}
 }
 
-// restoreToFutureTime checks that the backup is fetched once, not on every retry.
+// restoreToFutureTime bootstraps a cluster with a recovery target that cannot be reached. It checks that the backup is
+// fetched once, not on every retry.
 func restoreToFutureTime(t *testing.T, url string) {
 	t.Helper()
 	_, own := emptyRepository(t)
@@ -358,7 +359,7 @@ func restoreToFutureTime(t *testing.T, url string) {
 		return strings.Contains(c.Log("a"), "no more WAL than at the last attempt")
 	})
 	if n := strings.Count(c.Log("a"), "fetched a backup"); n != 1 {
-		t.Errorf("the backup was fetched %d times", n)
+		t.Errorf("the backup was fetched %d times, want once", n)
 	}
 }
 

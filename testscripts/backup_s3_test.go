@@ -37,7 +37,8 @@ func TestBackupInAnObjectStore(t *testing.T) {
 	checkNoLeak(t, c, s3server.SecretKey)
 }
 
-// checkNoLeak checks that a secret has not leaked.
+// checkNoLeak checks that a secret appears in no output of ramctrl, log or command line, and in the environment of no
+// process other than ramd.
 func checkNoLeak(t *testing.T, c *cluster.Cluster, secret string) {
 	t.Helper()
 	for _, command := range []string{"status", "backup list", "backup show -v", "backup jobs", "events", "history", "plan"} {

@@ -136,7 +136,7 @@ func TestScheduledBackups(t *testing.T) {
 		c.CtlOK("backup", "keep", newest[0], "--until", "2999-01-01")
 		r := c.Ctl("backup", "delete", newest[0], "--auto-approve")
 		if r.Code == 0 || !strings.Contains(r.String(), "--clear") {
-			t.Errorf("deleting it: %s", r)
+			t.Errorf("deleting a kept backup should fail and mention --clear: %s", r)
 		}
 		preview := c.CtlOK("backup", "retention", "--last", "1", "--yearly", "1")
 		if !lineWith(preview, []string{newest[0], "its end", "until 2999-01-0"}) ||
@@ -169,7 +169,7 @@ func TestScheduledBackups(t *testing.T) {
 		c.Apply(fewer, "--allow-destroy")
 		awaitBackups(c, newest[1])
 	})
-	// For several missed runs, see the tests of reconcile/backups.
+	// The tests of reconcile/backups cover a schedule that is missed several times.
 	c.Part("a backup that is missed while the cluster is down is taken once afterwards", func(t *testing.T) {
 		// The schedule fires once a day, so a later backup can only be the missed one.
 		var at time.Time

@@ -70,8 +70,8 @@ func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
 	c.Part("a forged backup in an unencrypted repository does not act as root", forgedBackupIsNotRoot(c, url))
 	c.Part("a standby is cloned from the backup", func(t *testing.T) {
 		c.CtlOK("reinit", "b", "--from", "backup", "--auto-approve")
-		// The previous restore left higher settings in the WAL. b needs them until it has replayed their reduction, and
-		// each change requires a restart.
+		// The WAL since the previous restore records higher limits, such as max_connections. Node b needs those values
+		// until it has replayed the record that lowers them, and each change requires a restart.
 		c.Until("node b has stopped restarting", cluster.Timeout, func() bool {
 			last := c.LastEvent()
 			awaitReports(c)
@@ -81,7 +81,7 @@ func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
 		checkSameContents(t, c)
 	})
 	c.Part("replaced directories are deleted on request", func(t *testing.T) {
-		checkTablespaceDirs(t, location, 3) // the replaced ones on a, plus one per node
+		checkTablespaceDirs(t, location, 3) // one per node, plus the directory that the restore replaced on a
 		cleanNode(t, c, "a")
 		checkTablespaceDirs(t, location, 2)
 	})

@@ -67,7 +67,7 @@ func fill(c *cluster.Cluster, node string, megabytes int) {
 type writer struct {
 	stop  chan struct{}
 	ended sync.WaitGroup
-	done  int // the number of transactions; read after ended
+	done  int // the number of transactions; must not be read before ended.Wait returns
 }
 
 func startWriter(t *testing.T, c *cluster.Cluster, node string) *writer {
@@ -229,11 +229,11 @@ func archiveWAL(c *cluster.Cluster) {
 		if s.Backups == nil || s.Backups.Archive == nil {
 			return fmt.Errorf("the status has no archive")
 		}
-		if strings.HasSuffix(s.Backups.Archive.Last, ".history") { // archived before or after the segment
+		if strings.HasSuffix(s.Backups.Archive.Last, ".history") { // a history file does not show whether the segment is archived
 			c.Query(node, "SELECT pg_create_restore_point('next')::text")
 			c.Query(node, "SELECT pg_switch_wal()::text")
 		}
-		// Require this timeline and an empty backlog, because a later segment may be archived first.
+		// A later segment may be archived before this one, so the backlog must be empty too.
 		if a := s.Backups.Archive; len(a.Last) < len(segment) || a.Last < segment || a.Backlog > 0 {
 			return fmt.Errorf("archive %+v", s.Backups.Archive)
 		}

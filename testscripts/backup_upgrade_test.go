@@ -51,12 +51,13 @@ func TestBackupsAcrossAMajorUpgrade(t *testing.T) {
 	}
 }
 
-// upgradeAndRollBack returns a state from before the upgrade, and one that the rollback has discarded.
+// upgradeAndRollBack upgrades a cluster and rolls the upgrade back. It returns a state from before the upgrade, and a
+// state that the rollback has discarded.
 func upgradeAndRollBack(t *testing.T, dir, url string) []pastState {
 	const from, to = 17, 18
 	spec := backedUp(threeNodes, repositoryAt(url))
 	c := newHealthyCluster(t, onMajor(t, spec, from))
-	c.CtlOK("switchover", "--to", "b", "--auto-approve") // a history file that the new system must not fetch
+	c.CtlOK("switchover", "--to", "b", "--auto-approve") // creates a history file, which the upgraded cluster must not fetch
 	c.AwaitConverged()
 	old := backUp(c)
 	oldContents, oldTime := betweenMarks(t, c)
@@ -86,7 +87,7 @@ func upgradeAndRollBack(t *testing.T, dir, url string) []pastState {
 		c.CtlFails(advice, "backup", "restore", "--to-time", oldTime, "--auto-approve")
 		c.CtlFails(advice, "reinit", "a", "--from", "backup:"+old, "--auto-approve")
 	})
-	c.Exec(primaryOf(c), "DROP TABLE marks") // pg_upgrade does not keep their commit timestamps
+	c.Exec(primaryOf(c), "DROP TABLE marks") // pg_upgrade does not keep the commit timestamps of its rows
 	newContents, newTime := betweenMarks(t, c)
 	archiveWAL(c)
 

@@ -28,9 +28,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// BenchmarkApplyThreeEmptyNodes compares the time that "ramctrl apply" takes to converge on three empty nodes with a
-// manual setup: initdb, start, two concurrent runs of pg_basebackup, and start, until both standbys stream. It measures
-// three pairs, and reports the medians and their ratio.
+// BenchmarkApplyThreeEmptyNodes compares the time that "ramctrl apply" takes to converge on three empty nodes with the
+// time of a manual setup. The manual setup runs initdb, starts the primary, clones and starts two standbys
+// concurrently, and ends when both stream. The benchmark measures three pairs, and reports the medians and their ratio.
 func BenchmarkApplyThreeEmptyNodes(b *testing.B) {
 	const pairs = 3
 	var applied, manual []time.Duration
@@ -191,11 +191,11 @@ func freePorts(b *testing.B, n int) []int {
 }
 
 // BenchmarkIdle measures the cost per node of an idle three-node cluster: CPU time over 30 s, in percent of a core, and
-// anonymous memory, PSS and RSS. A ram node is ramd and its guard, and is reported by role. If Patroni and etcd are
-// installed, it reports the mean of three such nodes. PostgreSQL is not counted. For reference, it also reports one
-// guard alone, and the CPU time of a bare Raft store.
+// anonymous memory, PSS and RSS. A ram node consists of ramd and its guard, and is reported by role. PostgreSQL is not
+// counted. If Patroni and etcd are installed, the benchmark also reports the mean of three nodes that run both. For
+// reference, it reports one guard alone, and the CPU time of a bare Raft store.
 //
-// The nodes share one machine, so PSS charges each for a third of the binaries' pages.
+// The nodes share one machine, so the PSS of each node includes a third of the binaries' pages.
 func BenchmarkIdle(b *testing.B) {
 	const interval = 30 * time.Second
 	for b.Loop() {

@@ -14,8 +14,8 @@ import (
 // largeTimeout limits a command that copies the data of a benchmark.
 const largeTimeout = time.Hour
 
-// loadedCluster starts a cluster, and loads RAM_BENCH_MB megabytes (default 2048) of rows that do not compress. Its
-// standbys receive them as WAL, so their pages are not byte-identical to the primary's.
+// loadedCluster starts a cluster, and loads RAM_BENCH_MB megabytes (default 2048) of rows that do not compress. The
+// standbys receive the rows as WAL, so the standbys' pages are not byte-identical to the primary's.
 func loadedCluster(b *testing.B, s cluster.Spec) *cluster.Cluster {
 	s.Parameters += "autovacuum = false\n"
 	c := cluster.New(b, s.String())
@@ -74,9 +74,9 @@ func lastClone(c *cluster.Cluster, node string) (size, transferred float64) {
 	return size, transferred
 }
 
-// BenchmarkReinit measures ramctrl reinit of a standby that is 1 % behind, and reinit --full. The ratio compares the
-// bytes on the network, in both directions and with WAL, with the size of the files, which pg_basebackup would send.
-// Target: at most 0.05.
+// BenchmarkReinit measures ramctrl reinit, with and without --full, of a standby on which 1 % of the pages are
+// outdated. The ratio divides the network traffic by the size of the files, which is what pg_basebackup would send. The
+// traffic includes WAL and both directions. Target: at most 0.05.
 func BenchmarkReinit(b *testing.B) {
 	for b.Loop() {
 		c := loadedCluster(b, cluster.Spec{Nodes: []string{"a", "b"}, Cluster: "replication {\n  mode = \"async\"\n}\n"})

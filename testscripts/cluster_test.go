@@ -36,7 +36,7 @@ func withFailover(s cluster.Spec) cluster.Spec {
 	return s
 }
 
-// withDefaults is like withFailover, but also uses the installed programs, including initdb.
+// withDefaults is like withFailover, but also uses the real initdb instead of a copy of a template.
 func withDefaults(s cluster.Spec) cluster.Spec {
 	s.Initdb = true
 	return withFailover(s)
@@ -140,7 +140,7 @@ func TestClusterOfSixNodes(t *testing.T) {
 		roles = append(roles, string(n.Role))
 	}
 	if got := strings.Join(roles, " "); got != "primary standby standby standby witness standby" {
-		t.Errorf("roles are %s", got)
+		t.Errorf("the roles are %s, want a primary, three standbys, a witness and a standby", got)
 	}
 }
 
@@ -184,7 +184,8 @@ func nodeState(name string, want status.NodeState) cluster.Condition {
 	}
 }
 
-// checkServersOutlive ends every ramd with end and starts it again. No server may restart or close a session.
+// checkServersOutlive stops or kills every ramd with the function end, and starts them again. No server may restart or
+// close a session.
 func checkServersOutlive(t *testing.T, c *cluster.Cluster, end func(nodes ...string)) {
 	t.Helper()
 	const started = "SELECT pg_postmaster_start_time()::text"
@@ -303,7 +304,8 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 			c.CheckHealthy()
 		})
 	}
-	// A killed ramd must return before the lease expires. This part is last, because failovers would wait for its lease.
+	// A killed ramd must return before the lease expires, so this part sets a long lease. It comes last, because a
+	// later failover would have to wait for that lease.
 	c.Part("PostgreSQL and its sessions continue when ramd is killed, and the new ramd reattaches", func(t *testing.T) {
 		longLease := threeNodes
 		longLease.Lease = cluster.Timeout
@@ -339,7 +341,7 @@ func TestClusterRejectsUnreadableState(t *testing.T) {
 			}
 			c.Start("a")
 			if code := c.AwaitExit("a"); code != 1 {
-				t.Errorf("exit code %d", code)
+				t.Errorf("exit code %d, want 1", code)
 			}
 			if log := c.Log("a"); !strings.Contains(log[strings.LastIndex(strings.TrimSpace(log), "\n")+1:], broken.want) {
 				t.Errorf("the last line does not contain %q:\n%s", broken.want, log)

@@ -35,7 +35,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 		}
 		checkShown(t, c, "work_mem", everywhere("5MB"))
 		c.CheckHealthy()
-		checkStale(t, c, saved) // it has been applied
+		checkStale(t, c, saved) // the plan is stale once it has been applied
 	})
 	c.Part("a saved plan is rejected after another revision", func(t *testing.T) {
 		saved := filepath.Join(t.TempDir(), "next.plan")
@@ -158,7 +158,8 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 	checkErrorMessages(t, c, base)
 }
 
-// checkAltered checks that a saved plan is rejected if its spec does more than the plan shows.
+// checkAltered adds a change to the spec in a saved plan, without adding it to the plan's steps. It checks that apply
+// rejects the file.
 func checkAltered(t *testing.T, c *cluster.Cluster, saved string) {
 	t.Helper()
 	text, err := os.ReadFile(saved)
@@ -181,7 +182,8 @@ func checkAltered(t *testing.T, c *cluster.Cluster, saved string) {
 	}
 }
 
-// checkLostState creates state on primary a that is not replicated to any standby.
+// checkLostState creates state on primary a that no standby has, such as an unlogged table. It checks that previews and
+// plans list the state that the operation would lose.
 func checkLostState(t *testing.T, c *cluster.Cluster, newSpec string) {
 	t.Helper()
 	c.Exec("a", "CREATE UNLOGGED TABLE public.cache AS SELECT 1 AS x")

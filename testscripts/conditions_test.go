@@ -14,7 +14,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestConditions breaks a server in ways that leave it running. pg_resetwal would break standbys, so there are none.
+// TestConditions breaks a server in ways that leave it running. The cluster has no standbys, because the test runs
+// pg_resetwal, which would break them.
 func TestConditions(t *testing.T) {
 	t.Parallel()
 	c := newHealthyCluster(t, cluster.Spec{
@@ -76,7 +77,7 @@ func wraparound(t *testing.T, c *cluster.Cluster) {
 		t.Errorf("health has no warning:\n%s", out)
 	}
 
-	seq := advance(pg.WraparoundAge - 500_000) // PostgreSQL stops a million or more before the wraparound
+	seq := advance(pg.WraparoundAge - 500_000) // PostgreSQL stops assigning XIDs a million or more before the wraparound
 	c.AwaitEvent(seq, "node a rejects writes", "wraparound")
 	c.AwaitEvent(seq, "node a is approaching wraparound", "99%")
 	awaitHealthFailure(t, c, "replication slot forgotten")

@@ -208,7 +208,7 @@ func changesNodesInSQL(t *testing.T, c *cluster.Cluster) {
 	c.Start("node4")
 	c.CheckHealthy()
 	if s := c.AwaitConverged(); len(s.Nodes) != 4 {
-		t.Errorf("%d nodes after ADD NODE", len(s.Nodes))
+		t.Errorf("%d nodes after ADD NODE, want 4", len(s.Nodes))
 	}
 	if plan := c.Plan(more.String()); !plan.Empty() {
 		t.Errorf("the spec file with the node differs from the result of ADD NODE: %+v", plan.Steps)

@@ -18,7 +18,7 @@ func TestCrashRecoveryMayOutlastTheLease(t *testing.T) {
 	c.Start("a")
 	c.Apply("")
 	c.CheckHealthy()
-	c.Exec("a", "CHECKPOINT") // no other checkpoint is due, which would replace the named pipe
+	c.Exec("a", "CHECKPOINT") // so that no later checkpoint replaces the named pipe
 	c.Write()
 
 	// The startup process reads this file before it replays WAL. A named pipe in its place blocks the recovery.

@@ -42,7 +42,7 @@ func TestRaftUsesChangedDetectTimeout(t *testing.T) {
 	for _, h := range checks {
 		h.end()
 	}
-	c.Kill9("a") // it must restart with the timeouts of the cluster state, not those of its old file
+	c.Kill9("a") // ramd must restart with the timeouts in the cluster state, not those in its old spec file
 	c.Start("a")
 	c.CheckHealthy()
 	if n := strings.Count(c.Log("a"), reopened); n != 1 {
@@ -59,7 +59,7 @@ func TestRaftUsesChangedDetectTimeout(t *testing.T) {
 }
 
 // daemonizingCommand returns a command for a notify block. The command starts a background process in a new session,
-// which keeps the command's output open.
+// and that process keeps the command's output open.
 func daemonizingCommand(t *testing.T) string {
 	dir, err := os.MkdirTemp("", "notify") // PostgreSQL's user cannot enter t.TempDir()
 	if err != nil {
@@ -108,7 +108,7 @@ func startHealthChecks(t *testing.T, c *cluster.Cluster, node, path string) *hea
 	return h
 }
 
-// end stops the checks. All must have passed, because a load balancer closes a server's sessions when one fails.
+// end stops the checks. All must have passed, because a load balancer closes a server's sessions when a check fails.
 func (h *healthChecks) end() {
 	h.t.Helper()
 	close(h.stop)

@@ -11,9 +11,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// A standby receives unacknowledged writes. Then its ramd and the primary are down while another node is the primary.
-// When the first node is the primary again, the standby reconnects to it without ramd, and PostgreSQL assumes that all
-// of the standby's WAL matches the primary's.
+// The standby "ahead" receives unacknowledged writes from the primary "first". Then "first" and the ramd of "ahead" are
+// down while "second" is the primary, so "ahead" diverges. When "first" is the primary again, "ahead" reconnects to it
+// without ramd. PostgreSQL then assumes that all of the standby's WAL matches the primary's.
 func TestDivergedStandbyDoesNotConfirmCommits(t *testing.T) {
 	t.Parallel()
 	c := newHealthyCluster(t, cluster.Spec{
@@ -80,6 +80,6 @@ func TestDivergedStandbyDoesNotConfirmCommits(t *testing.T) {
 	c.CheckHealthy()
 	got := c.Query(ahead, "SELECT row FROM copies ORDER BY row")
 	if !slices.Equal(got, []string{"acknowledged", "confirmed"}) {
-		t.Errorf("%s has %q", ahead, got)
+		t.Errorf("%s has the rows %q, want acknowledged and confirmed", ahead, got)
 	}
 }

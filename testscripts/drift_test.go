@@ -205,7 +205,7 @@ func TestConfigurationDrift(t *testing.T) {
 func TestServerDrift(t *testing.T) {
 	t.Parallel()
 	c := newHealthyCluster(t, withFailover(cluster.Spec{Nodes: abc}))
-	var postmaster int // before the part
+	var postmaster int // the PID before the drift
 	guarded := func(node string) func(*testing.T, *cluster.Cluster) {
 		return func(t *testing.T, c *cluster.Cluster) {
 			t.Helper()

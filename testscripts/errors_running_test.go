@@ -56,7 +56,7 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 		c.Await("the primary is killed when its lease expires", nodeState("a", status.NodeStopped))
 		c.Start("b", "c")
 		c.CheckHealthy()
-		if primaryOf(c) != "a" { // either node may become the primary, depending on which reports first
+		if primaryOf(c) != "a" { // another node may have become the primary, depending on which reported first
 			c.CtlOK("switchover", "--to", "a", "--auto-approve")
 			c.CheckHealthy()
 		}

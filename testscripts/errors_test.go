@@ -162,7 +162,8 @@ func TestFirstNodeSetupErrorsAreActionable(t *testing.T) {
 		cause func(t *testing.T, c *cluster.Cluster) (fix func())
 		want  []string
 		root  bool
-		// follow also checks the error of apply, which first waits in case the problem is transient.
+		// follow is set to check the output of apply too. That is slow, because apply waits in case the problem is
+		// transient.
 		follow bool
 	}{
 		{
@@ -268,8 +269,8 @@ func TestFirstNodeSetupErrorsAreActionable(t *testing.T) {
 	}
 }
 
-// Problems that depend only on the spec and on how ramd was started also appear in the status, and a corrected spec can
-// be applied.
+// A problem that depends only on the spec and on ramd's flags is reported in the status too. A corrected spec can be
+// applied afterwards.
 func TestFirstNodeSpecErrorsAreActionable(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -277,7 +278,8 @@ func TestFirstNodeSpecErrorsAreActionable(t *testing.T) {
 		spec cluster.Spec
 		want []string
 		root bool
-		// follow also checks the error of apply, which first waits in case the problem is transient.
+		// follow is set to check the output of apply too. That is slow, because apply waits in case the problem is
+		// transient.
 		follow bool
 	}{
 		{
@@ -316,7 +318,7 @@ func TestFirstNodeSpecErrorsAreActionable(t *testing.T) {
 		long := filepath.Join(c.Dir("a"), strings.Repeat("long/", 20))
 		c.StartWith("a", "--data-dir", long)
 		if code := c.AwaitExit("a"); code != 1 {
-			t.Errorf("exit code %d", code)
+			t.Errorf("exit code %d, want 1", code)
 		}
 		text, err := os.ReadFile(c.LogFile("a"))
 		if err != nil {
@@ -328,8 +330,8 @@ func TestFirstNodeSpecErrorsAreActionable(t *testing.T) {
 	})
 }
 
-// tryUnusable applies an unusable spec and checks the error: in the plan if it rejects the spec, and otherwise in the
-// status and, if follow is set, in the output of apply.
+// tryUnusable applies an unusable spec and checks that the error contains all of want. If the plan rejects the spec,
+// the error must be in the plan. Otherwise it must be in the status and, if follow is set, in the output of apply.
 func tryUnusable(t *testing.T, c *cluster.Cluster, follow bool, want []string) {
 	t.Helper()
 	var flags []string
@@ -355,7 +357,8 @@ func tryUnusable(t *testing.T, c *cluster.Cluster, follow bool, want []string) {
 	}
 }
 
-// problemReported returns a condition that holds if a node's reason or a plan blocker contains all of parts.
+// problemReported returns a condition that holds if the reason of node a, or a blocker of the plan, contains all of
+// parts.
 func problemReported(parts []string) cluster.Condition {
 	return func(s status.Status) error {
 		err := reason("a", parts...)(s)

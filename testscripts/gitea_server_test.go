@@ -61,7 +61,8 @@ type gitea struct {
 	// httpURL is the root of the server, and sshURL the repository.
 	httpURL, sshURL string
 	password        string
-	// deployKey is a read-only SSH key, and token an access token with the scope write:repository. All are files.
+	// These are the paths of a read-only SSH key, a known_hosts file, and an access token with the scope
+	// write:repository.
 	deployKey, knownHosts, token string
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/testscripts/s3server"
 )
 
-// giteaScenario is the cluster of TestGitea. Its interval is an hour, so only Gitea's webhook starts a fetch.
+// giteaScenario is the cluster of TestGitea. Its polling interval is an hour, so only Gitea's webhook starts a fetch.
 type giteaScenario struct {
 	*gitCluster
 	gitea *gitea
@@ -110,7 +110,7 @@ func (g giteaScenario) pullRequest(t *testing.T) {
 		return g.gitea.try("POST", giteaRepo+"/pulls",
 			object{"title": "Drop the slot", "head": "drop-slot", "base": "main"}, nil)
 	})
-	s3server.Await(t, func() error { // and checks for conflicts in the background
+	s3server.Await(t, func() error { // Gitea also checks for conflicts in the background
 		return g.gitea.try("POST", giteaRepo+"/pulls/1/merge", object{"Do": "merge"}, nil)
 	})
 	g.repo.Git("pull", "--quiet", "--ff-only", "origin", "main")

@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// newUnpolledCluster returns a cluster whose interval is so long that only requests start a fetch.
+// newUnpolledCluster returns a cluster whose polling interval is so long that only requests start a fetch.
 func newUnpolledCluster(b *testing.B, repo *gittest.Repo, source string) *gitCluster {
 	return &gitCluster{
 		Cluster: cluster.New(b, ""), repo: repo, spec: cluster.Spec{Nodes: abc, UseDefaults: true},
@@ -24,7 +24,7 @@ func newUnpolledCluster(b *testing.B, repo *gittest.Repo, source string) *gitClu
 	}
 }
 
-// followOverHTTPS starts a cluster that follows a forge.
+// followOverHTTPS starts a cluster that fetches its spec from a fakeForge.
 func followOverHTTPS(b *testing.B, repo *gittest.Repo, forge *fakeForge) *gitCluster {
 	g := newUnpolledCluster(b, repo, fmt.Sprintf("url = %q\ntoken_file = %q\nca_file = %q\nwebhook_secret_file = %q\n",
 		forge.url(), forge.token, forge.ca, forge.key))
@@ -34,10 +34,10 @@ func followOverHTTPS(b *testing.B, repo *gittest.Repo, forge *fakeForge) *gitClu
 	return g
 }
 
-// BenchmarkPushToApplied compares two ways to apply a commit that needs a reload, alternately on one cluster of three
-// nodes: a webhook and ramctrl wait, and git fetch and ramctrl apply. Both begin when the server has the commit, and
-// fetch over HTTPS. It reports the medians and their ratio. The checkout between git fetch and ramctrl apply is not
-// counted.
+// BenchmarkPushToApplied compares two ways to apply a commit that needs a reload. One is a webhook followed by ramctrl
+// wait; the other is git fetch followed by ramctrl apply. They alternate on one cluster of three nodes. Both begin when
+// the Git server has the commit, and fetch over HTTPS. The checkout between git fetch and ramctrl apply is not counted.
+// The benchmark reports the medians and their ratio.
 func BenchmarkPushToApplied(b *testing.B) {
 	const rounds = 15
 	for b.Loop() {
@@ -131,8 +131,8 @@ func BenchmarkPolling(b *testing.B) {
 	})
 }
 
-// reportPolling alternates between intervals with and without a fetch. The request that starts the fetch counts as its
-// cost.
+// reportPolling alternates between intervals with and without a fetch. The cost of a fetch includes the API request
+// that starts it.
 func reportPolling(b *testing.B, g *gitCluster) {
 	const fetches, interval = 12, time.Second
 	g.AwaitConverged()

@@ -25,13 +25,13 @@ import (
 
 const gitSpecDir = "clusters/orders"
 
-// gitCluster is a cluster that follows a repository.
+// gitCluster is a cluster that fetches its spec from a Git repository.
 type gitCluster struct {
 	*cluster.Cluster
 	repo *gittest.Repo
 	spec cluster.Spec
-	// source contains the attributes of the source block other than its path. blocks contains the blocks that follow
-	// it.
+	// source contains the attributes of the source block other than its path. blocks contains the blocks after the
+	// source block.
 	source, blocks string
 }
 
@@ -69,7 +69,7 @@ func (g *gitCluster) wait(commit string) {
 	g.CtlOK("wait", "--commit", commit, "--timeout", cluster.Timeout.String())
 }
 
-// awaitSource waits until the source has a state whose reason contains a text.
+// awaitSource waits until the Git source has the state want, with a reason that contains the given text.
 func (g *gitCluster) awaitSource(want gitsync.State, reason string) status.Status {
 	g.T().Helper()
 	return g.Await(fmt.Sprintf("the source is %s (%s)", want, reason), func(s status.Status) error {
@@ -80,7 +80,7 @@ func (g *gitCluster) awaitSource(want gitsync.State, reason string) status.Statu
 	})
 }
 
-// syncTo fetches, and checks that the source then has the given state, and the cluster the same revision.
+// syncTo fetches, and checks that the Git source then has the given state and that the cluster's revision is unchanged.
 func (g *gitCluster) syncTo(want gitsync.State, reason string) {
 	g.T().Helper()
 	before, _ := g.Status()
@@ -148,7 +148,8 @@ func newFakeForge(t testing.TB, repo *gittest.Repo) *fakeForge {
 
 func (f *fakeForge) url() string { return f.git.URL + "/.git" }
 
-// gitScenario is the cluster of TestGitSource. Its interval is an hour, so each part decides when a fetch happens.
+// gitScenario is the cluster of TestGitSource. Its polling interval is an hour, so each part decides when a fetch
+// happens.
 type gitScenario struct {
 	*gitCluster
 	forge *fakeForge
@@ -545,7 +546,7 @@ func (g gitScenario) rebuild(t *testing.T) {
 	g.AwaitFormed()
 	g.wait(head)
 	if got := g.Query(primaryOf(g.Cluster), "SELECT word FROM survivor"); !slices.Equal(got, []string{"restored"}) {
-		t.Errorf("the new cluster has %v", got)
+		t.Errorf("the table survivor has %v in the new cluster, want [restored]", got)
 	}
 	g.CtlOK("backup", "claim", "--auto-approve")
 }

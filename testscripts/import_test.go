@@ -49,7 +49,7 @@ func TestImportedSpecIsApplied(t *testing.T) {
 	writer.end()
 	writer.checkLedger(t, c, "a", "b", "c")
 	if got := c.Query("a", "SHOW work_mem"); got[0] != "7MB" {
-		t.Errorf("work_mem is %s", got)
+		t.Errorf("work_mem is %s, want 7MB", got)
 	}
 	postmasters := postmastersOf(c)
 	c.Apply(strings.Replace(imported, `"7MB"`, `"8MB"`, 1))

@@ -53,8 +53,8 @@ var levels = [][]string{
 	20: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
 }
 
-// Packages of the levels from firstIO to lastIO touch files, processes and the network. The loops on the level
-// above them declare the methods that they need instead of importing them.
+// Packages of the levels from firstIO to lastIO access files, processes and the network. The control loops, on the
+// level loops, must not import those packages. They declare interfaces with the methods that they need.
 const (
 	firstIO = 10
 	lastIO  = 12
@@ -72,8 +72,8 @@ var sameLevel = map[string]string{
 	"cmd/internal/ctl/... -> cmd/internal/ctl/...":       "the commands share flags, output and progress display",
 }
 
-// testOnly packages and their subpackages may import anything, and production code must not import them. The simulation
-// also has a level: it may import only the decision packages.
+// testOnly packages and their subpackages may import anything, and production code must not import them. The exception
+// is reconcile/sim, which is also in levels and may import only lower levels.
 var testOnly = []string{"reconcile/sim", "reconcile/reconciletest", "pg/pgtest", "spec/gitrepo/gittest", "testscripts", "examples"}
 
 // pure lists the packages whose results depend only on their arguments. The value true permits seeded randomness, which

@@ -34,7 +34,7 @@ func TestRollingRestartContinuesWithoutALostHost(t *testing.T) {
 	c.Start("b")
 	c.CheckHealthy()
 	if got := c.Query("b", "SHOW max_files_per_process")[0]; got != "900" {
-		t.Errorf("node b restarted with max_files_per_process = %s", got)
+		t.Errorf("node b restarted with max_files_per_process = %s, want 900", got)
 	}
 }
 
@@ -85,6 +85,6 @@ func TestBlockedWritesAreReportedEverywhere(t *testing.T) {
 		}
 	}
 	if events != 1 {
-		t.Errorf("%d events report blocked writes", events)
+		t.Errorf("%d events report blocked writes, want 1", events)
 	}
 }

@@ -29,18 +29,19 @@ func (u upgradeCase) statements() []string {
 			EXECUTE format('CREATE TABLE t%%s (i int PRIMARY KEY, t text); INSERT INTO t%%1$s VALUES (0, ''x'')', i);
 			IF i %% 100 = 0 THEN COMMIT; END IF;
 		END LOOP; END $$`, u.tables),
-		// A low fill factor puts each row on a separate page, without much WAL. FREEZE keeps VACUUM from writing them
-		// again.
+		// A low fill factor puts each row on a separate page, without much WAL. FREEZE keeps VACUUM from writing the
+		// pages again.
 		"ALTER TABLE t1 SET (fillfactor = 10), ALTER t SET DEFAULT repeat('x', 400)",
 		fmt.Sprintf("TRUNCATE t1; COPY t1 (i) FROM PROGRAM 'seq %d' (FREEZE)", u.megabytes*128),
 		"VACUUM ANALYZE",
 	}
 }
 
-// BenchmarkMajorUpgrade alternately measures how long commits pause during the upgrade of three nodes from PostgreSQL
-// 15 to 18, and how long pg_upgrade --link alone takes for the standby that was kept on 15. It reports the medians of
-// RAM_BENCH_RUNS rounds (default 1) and their ratio, whose target is 1.25 or less; the ratio of the pause to the
-// rehearsal's estimate, whose target is between 1/1.5 and 1.5; and the amount of data that a standby receives.
+// BenchmarkMajorUpgrade measures how long commits pause during the upgrade of three nodes from PostgreSQL 15 to 18. In
+// alternation, it measures pg_upgrade --link alone, on the data of the standby that was kept on 15. It reports:
+//   - the medians of RAM_BENCH_RUNS rounds (default 1) and their ratio, whose target is 1.25 or less;
+//   - the ratio of the pause to the rehearsal's estimate, whose target is between 1/1.5 and 1.5;
+//   - the amount of data that a standby receives.
 func BenchmarkMajorUpgrade(b *testing.B) {
 	rounds, _ := strconv.Atoi(os.Getenv("RAM_BENCH_RUNS"))
 	for _, u := range []upgradeCase{{10, 50}, {5000, 50}, {10, 5000}} {
@@ -86,8 +87,9 @@ var (
 	bundleSent     = regexp.MustCompile(`"bytes":(\d+).*sent the files of the major upgrade`)
 )
 
-// upgradeCluster returns the write pause, its estimate, and the size of the bundle in bytes. It moves the data
-// directory of the standby that stays on the old version to the path keep.
+// upgradeCluster returns the write pause, its estimate, and the size in bytes of the files from pg_upgrade that the
+// primary sends to a standby. One standby stays on the old version; upgradeCluster moves its data directory to the path
+// keep.
 func (u upgradeCase) upgradeCluster(b *testing.B, keep string) (pause, estimate time.Duration, received float64) {
 	round := &scope{TB: b}
 	defer round.end()
@@ -109,7 +111,7 @@ func (u upgradeCase) upgradeCluster(b *testing.B, keep string) (pause, estimate 
 			return node == primary || c.Query(node, "SELECT (pg_last_wal_replay_lsn() >= '"+end+"')::text")[0] == "true"
 		})
 	}
-	syscall.Sync() // or the first checkpoint would have to write all data
+	syscall.Sync() // otherwise the first checkpoint would have to write all data
 	c.AwaitConverged()
 	plan := c.Apply(on18.String(), "--detach") // the upgrade begins with another rehearsal
 	match := predictedPause.FindStringSubmatch(plan.Stdout + plan.Stderr)

@@ -79,7 +79,7 @@ func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 		c.Await("the spec's version is not applied again", cluster.Blocked("ramctrl upgrade retry"))
 		checkServerVersion(t, c, "17", abc...)
 		if got := c.Query("c", "SELECT note FROM notes"); !slices.Equal(got, []string{"before"}) {
-			t.Errorf("the notes are %q", got)
+			t.Errorf("the notes are %q, want only the row from before the upgrade", got)
 		}
 		c.Await("node a lists its upgraded data", func(s status.Status) error {
 			for _, kept := range s.Nodes[0].Kept {
@@ -91,7 +91,7 @@ func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 		})
 	})
 	c.Part("a second attempt is finalized", func(t *testing.T) {
-		if _, err := c.ConnectTo("c", "shop").Exec(t.Context(), "TRUNCATE sales"); err != nil { // the rollback undid the last one
+		if _, err := c.ConnectTo("c", "shop").Exec(t.Context(), "TRUNCATE sales"); err != nil { // the rollback undid the last TRUNCATE
 			t.Fatal(err)
 		}
 		writers := startPooledClients(t, c, 1, abc...)

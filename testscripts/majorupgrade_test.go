@@ -30,7 +30,7 @@ func onMajor(t testing.TB, s cluster.Spec, major int) cluster.Spec {
 	return s
 }
 
-// upgradable returns a spec whose cluster writeTo can write to.
+// upgradable is like onMajor, and also adds the hba line that the client of writeTo needs.
 func upgradable(t testing.TB, s cluster.Spec, major int) cluster.Spec {
 	s.Postgres += "    hba = [\"host all app 127.0.0.0/8 trust\"]\n"
 	return onMajor(t, s, major)
@@ -53,7 +53,7 @@ func newUpgradeLoad(t *testing.T, s cluster.Spec) upgradeLoad {
 	return upgradeLoad{c, writeTo(t, c, abc...), t}
 }
 
-// accountsInode identifies the file of a table on a node. It changes if the node is cloned.
+// accountsInode returns the inode of the file of the table accounts on a node. The inode changes if the node is cloned.
 func (u upgradeLoad) accountsInode(t *testing.T, node string) uint64 {
 	t.Helper()
 	var path []string
@@ -171,13 +171,13 @@ func TestTwoMajorUpgradesUnderLoad(t *testing.T) {
 	on15.Cluster += "slot \"barman\" {\n}\n"
 	on17, on18 := onMajor(t, on15, 17), onMajor(t, on15, 18)
 	u := newUpgradeLoad(t, on15)
-	// The old archive gets a timeline that the new system must not follow.
+	// The switchover adds a timeline to the old archive, which the upgraded cluster must not follow.
 	u.CtlOK("switchover", "--to", others(abc, primaryOf(u.Cluster))[0], "--auto-approve")
 	u.AwaitConverged()
 	primary := primaryOf(u.Cluster)
 	u.Exec(primary, "CREATE SCHEMA cache")
 	u.Exec(primary, "CREATE UNLOGGED TABLE cache.t AS SELECT 1 AS n")
-	if os.Geteuid() == 0 { // only root can install its files
+	if os.Geteuid() == 0 { // only root can install the extension's files
 		u.Exec(primary, "CREATE EXTENSION pgraft")
 	}
 	oldBackup := backUp(u.Cluster)
@@ -251,7 +251,7 @@ func TestMajorUpgradeOfOneNodeDoesNotWaitForAHungArchiver(t *testing.T) {
 		t.Errorf("tables (-before +after):\n%s", diff)
 	}
 	if dirs, _ := filepath.Glob(filepath.Join(space, "*")); len(dirs) != 1 || !strings.Contains(dirs[0], "PG_18_") {
-		t.Errorf("the tablespace has %s", dirs)
+		t.Errorf("the tablespace has the directories %s, want one for PostgreSQL 18", dirs)
 	}
 	c.CheckHealthy()
 }

@@ -50,8 +50,8 @@ func cleanNode(t *testing.T, c *cluster.Cluster, name string) {
 }
 
 // promotedManually manually promotes b during a pause and writes 500 rows to it. No row may be discarded silently: the
-// operator chooses one history, and the other is retained. The transaction counts are lower bounds, because PostgreSQL
-// runs internal transactions too.
+// operator chooses the history of a or of b, and ram keeps the files of the other history. The transaction counts are
+// lower bounds, because PostgreSQL runs internal transactions too.
 func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		c.Exec("a", "CREATE TABLE orders (id int PRIMARY KEY, taken_by text)")
@@ -107,7 +107,7 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 		}
 		c.CheckHealthy()
 		if now := primaryOf(c); now != "b" {
-			t.Fatalf("the primary is %s", now)
+			t.Fatalf("the primary is %s, want b", now)
 		}
 		checkRows("<= 500", "b", "500")
 		checkRows("<= 500", "a", "0")

@@ -117,7 +117,7 @@ var inheritedNames = []string{
 	"pg_stat_activity_count", "pg_locks_count",
 }
 
-// metricsOf returns one value for each metric at an address. The value is 0 only if all of the metric's series are.
+// metricsOf returns one value for each metric at an address. The value is 0 only if all series of the metric are 0.
 func metricsOf(t *testing.T, address string) map[string]string {
 	t.Helper()
 	response, err := http.Get("http://" + address + "/metrics")

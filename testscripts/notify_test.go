@@ -61,8 +61,8 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	fmt.Fprint(w, "ok")
 }
 
-// checkNotified makes the receiver reject the events after since until the leader changes. The new leader must deliver
-// them all.
+// checkNotified makes the receiver reject messages until the Raft leader changes. The new leader must then deliver all
+// events after the sequence number since.
 func checkNotified(t *testing.T, c *cluster.Cluster, r *receiver, since uint64) {
 	c.Await("status reports that the receiver rejects messages", func(s status.Status) error {
 		if !strings.Contains(strings.Join(s.Warnings, "\n"), "notify tester could not deliver ") {
@@ -91,8 +91,8 @@ func checkNotified(t *testing.T, c *cluster.Cluster, r *receiver, since uint64) 
 	})
 }
 
-// checkNotifiedWithoutQuorum kills a majority of the ramds. The remaining one must report the loss of quorum, and the
-// next leader the recovery.
+// checkNotifiedWithoutQuorum kills a majority of the ramds. The remaining ramd must report the loss of quorum, and the
+// next leader must report the recovery.
 func checkNotifiedWithoutQuorum(t *testing.T, c *cluster.Cluster, r *receiver) {
 	seq, survivor := c.LastEvent(), others(abc, c.Leader())[0]
 	killed := others(abc, survivor)

@@ -14,8 +14,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// BenchmarkObjects compares an empty plan for 1,000 roles and 10,000 tables with pg_dumpall --schema-only, and measures
-// the CPU time that checking them for drift adds to an idle primary, in percent of a core.
+// BenchmarkObjects compares the time of an empty plan for 1,000 roles and 10,000 tables with the time of pg_dumpall
+// --schema-only. It also measures the CPU time that the drift checks of these objects add to an idle primary, in
+// percent of a core.
 func BenchmarkObjects(b *testing.B) {
 	const roles, tables = 1000, 10_000
 	for b.Loop() {
@@ -75,7 +76,8 @@ func medianTime(do func()) time.Duration {
 	return times[1]
 }
 
-// idlePercent returns the CPU time that the processes of node a use during a period, including those that have exited.
+// idlePercent returns the CPU use of node a's processes during a period, in percent of a core. It includes child
+// processes that have exited.
 func idlePercent(b *testing.B, c *cluster.Cluster, period time.Duration) float64 {
 	ticks := func() (sum int) {
 		for _, p := range c.Processes("a") {

@@ -57,8 +57,8 @@ func encrypted(t *testing.T, env []string, suffix string, flags ...string) strin
 	return strings.TrimSpace(string(value))
 }
 
-// withMissingExtension returns the text of a cluster.hcl that the host check rejects, and the position that the error
-// names.
+// withMissingExtension adds an extension that is not installed to the text of a cluster.hcl, so that the check on the
+// hosts rejects it. It also returns the file position that the error names.
 func withMissingExtension(text string) (rejected, position string) {
 	before, after, _ := strings.Cut(text, "  postgres {")
 	rejected = before + "database \"d\" {\nextension \"no_such\" {}\n}\n  postgres {" + after
@@ -136,7 +136,8 @@ func restoresDroppedDatabase(t *testing.T, c *cluster.Cluster, absent cluster.Sp
 	checkContains(t, c.CtlOK("plan"), "database.scratch is declared absent but exists")
 }
 
-// declaresObjects declares one object of each type, reverts drift, and imports the result. It ends with the spec base.
+// declaresObjects declares one object of each type, reverts drift, and imports the result. Finally it applies base
+// again.
 func declaresObjects(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 	s := base
 	s.Cluster += fmt.Sprintf(strings.Replace(ordersBlocks, "password_file", "password", 1), encrypted(t, c.CtlEnv(), "1"), `
@@ -152,7 +153,7 @@ func declaresObjects(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 	primary := primaryOf(c)
 	execIn(t, c, primary, "orders",
 		"CREATE TABLE sales.invoices (); GRANT ALL ON sales.invoices TO readers; REVOKE readers FROM app")
-	// An apply could race with the periodic check for drift, so the test waits for that.
+	// An apply could race with the periodic check for drift, so the test waits for that check instead.
 	c.Until("the drift is reverted", cluster.Timeout, func() bool { return c.Ctl("plan", "--detailed-exitcode").Code == 0 })
 	execIn(t, c, primary, "orders", `DO $$ BEGIN
 		ASSERT has_table_privilege('app', 'sales.invoices', 'select') AND NOT has_table_privilege('app', 'sales.invoices', 'insert');

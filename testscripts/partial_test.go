@@ -21,7 +21,8 @@ func TestPartialFailures(t *testing.T) {
 
 	c.Part("a killed backend causes a failover, and the log survives the rewind", func(t *testing.T) {
 		old, seq := primaryOf(c), c.LastEvent()
-		// The postmaster cannot finish recovery until all its children have exited, so it waits for the suspended one.
+		// The postmaster cannot begin crash recovery until all its children have exited, so a suspended child delays
+		// it.
 		signalProcess(t, c.FindProcess(old, "background writer").PID, syscall.SIGSTOP)
 		backend := int(c.Connect(old).PgConn().PID())
 		signalProcess(t, backend, syscall.SIGKILL)
@@ -70,7 +71,7 @@ func TestPartialFailures(t *testing.T) {
 		c.AwaitNewPrimary(old)
 		for _, path := range []string{"/primary", "/replica", "/health"} {
 			if code := healthCheckStatus(t, c, old, path); code != http.StatusServiceUnavailable {
-				t.Errorf("%s of %s returns %d", path, old, code)
+				t.Errorf("%s of %s returns %d, want 503", path, old, code)
 			}
 		}
 		c.Await("status names the remedy", cluster.Blocked("pg_control", "ramctrl reinit "+old))

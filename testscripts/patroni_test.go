@@ -16,7 +16,7 @@ import (
 )
 
 // patroniConfig configures a node with Patroni's default timings. Its arguments are the API and PostgreSQL ports, the
-// node name, and the data and binary directories.
+// node name, the data and binary directories, and etcd's addresses.
 const patroniConfig = `
 scope: bench
 name: %[3]s
@@ -36,8 +36,9 @@ postgresql:
   authentication: {replication: {username: replicator, password: bench}, superuser: {username: postgres, password: bench}}
 `
 
-// startPatroni starts a three-node cluster with Patroni and etcd on each node, and returns their PIDs. It returns none
-// if they are not installed (Debian packages patroni and etcd-server). They are stopped when the benchmark ends.
+// startPatroni starts a three-node cluster with Patroni and etcd on each node, and returns the PIDs of those processes.
+// They are stopped when the benchmark ends. It returns nil unless both programs are installed (Debian packages patroni
+// and etcd-server).
 func startPatroni(b *testing.B) (pids []int) {
 	b.Helper()
 	etcd, noEtcd := exec.LookPath("etcd")

@@ -150,15 +150,15 @@ func restartMoved(c *cluster.Cluster, s cluster.Spec, names ...string) {
 	c.Start(names...)
 }
 
-// Electing the leader that changes the address requires both voters. The voter that stays has log entries that the
-// other lacks, so only it can lead, and it must find the other at its new address.
+// Only a Raft leader can change a member's address, and electing one requires both voters. Node a, which stays, has log
+// entries that b lacks, so only a can be elected. It must therefore find b at the new address.
 func TestOneOfTwoVotersMoves(t *testing.T) {
 	t.Parallel()
 	s := cluster.Spec{Nodes: []string{"a", "b"}}
 	c := newHealthyCluster(t, s)
 	oldSpec := c.Text(s.String())
 	c.MoveHost("b")
-	c.Apply(s.String(), "--detach") // from now on a keeps the leadership once it has it, because the plan has a pending step
+	c.Apply(s.String(), "--detach") // while this run is pending, a does not transfer the leadership to b
 	c.WriteSpec("b", oldSpec)
 	for c.Leader() != "a" {
 		c.Kill9("b")
@@ -177,7 +177,7 @@ func TestOneOfTwoVotersMoves(t *testing.T) {
 		return nil
 	})
 	c.Kill9("b")
-	// The request returns when a steps down for lack of followers.
+	// The request returns when node a steps down for lack of followers.
 	err := c.RequestAs(c.Token(), "a", http.MethodPost, "/tokens/create",
 		map[string]string{"name": "unconfirmed", "role": "viewer"}, nil)
 	if err == nil {

@@ -19,7 +19,8 @@ import (
 
 const plannedLease = 6 * time.Second
 
-// plannedSpec returns a spec with automatic failover. Changing connections requires a restart of all servers.
+// plannedSpec returns a spec with automatic failover. connections is max_connections, so changing it restarts all
+// servers.
 func plannedSpec(nodes []string, connections int, restartTimeout time.Duration) cluster.Spec {
 	s := cluster.Spec{
 		Nodes: nodes, UseDefaults: true, Node: map[string]string{},
@@ -33,8 +34,8 @@ func plannedSpec(nodes []string, connections int, restartTimeout time.Duration) 
 	return s
 }
 
-// blockStartup makes the next postmaster of a node hang until release is called: it writes postmaster.opts, which is
-// replaced by a FIFO.
+// blockStartup makes the next postmaster of a node hang until release is called. It replaces postmaster.opts, which the
+// postmaster writes at startup, with a FIFO.
 func blockStartup(t *testing.T, c *cluster.Cluster, name string) (release func()) {
 	t.Helper()
 	path := filepath.Join(c.DataDir(name), "postmaster.opts")
@@ -122,7 +123,7 @@ func restartsSlowly(t *testing.T, c *cluster.Cluster) {
 		t.Error(r)
 	}
 	if now := c.AwaitConverged(); now.Term != before.Term {
-		t.Errorf("term %d after %d", now.Term, before.Term)
+		t.Errorf("the term is %d, want %d as before", now.Term, before.Term)
 	}
 }
 
@@ -141,7 +142,8 @@ func losesHostDuringRestart(t *testing.T, c *cluster.Cluster) {
 func cancelsQueuedRestart(t *testing.T, c *cluster.Cluster) {
 	standbys := others(abc, c.AwaitConverged().Primary)
 	first, queued := standbys[0], standbys[1]
-	// The switchover does not need a standby of priority 0, whose restart then delays that of the other standby.
+	// The switchover does not need a standby of priority 0, so the restart of first can stay blocked. That keeps the
+	// restart of the other standby queued.
 	spec := plannedSpec(abc, 34, time.Hour)
 	spec.Node[first] += "\npriority = 0"
 	c.Apply(spec.String())
@@ -185,7 +187,7 @@ func resumesAfterManualPromotion(t *testing.T, c *cluster.Cluster) {
 	c.CtlOK("resume", "--primary", promoted)
 	awaitSwitchover(c, promoted)
 	if got := c.Query(promoted, "SELECT n::text FROM after_promotion"); !slices.Equal(got, []string{"1"}) {
-		t.Errorf("rows: %q", got)
+		t.Errorf("the rows written after the promotion are %q, want [1]", got)
 	}
 }
 
@@ -215,6 +217,6 @@ func replacesHealthyNode(t *testing.T, c *cluster.Cluster) {
 	run := lastRunBy(c, state.TriggerApply)
 	clone, retire := run.Steps[run.Step("clone/d")], run.Steps[run.Step("retire/"+old)]
 	if clone.State != state.StepDone || retire.Started.Before(clone.Finished) {
-		t.Errorf("%+v\n%+v", clone, retire)
+		t.Errorf("the clone should finish before the old node is retired:\n%+v\n%+v", clone, retire)
 	}
 }

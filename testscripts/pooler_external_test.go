@@ -15,7 +15,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// externalPoolers are external PgBouncers, one per node, managed with the commands from the guide.
+// externalPoolers are external PgBouncers, one per node, managed with the commands from
+// examples/guides/applications.md.
 type externalPoolers struct {
 	dir string
 	as  sysuser.User // the PostgreSQL system user

@@ -53,8 +53,8 @@ func startReaders(t *testing.T, c *cluster.Cluster, nodes ...string) *readers {
 	return r
 }
 
-// read performs one read. It reports whether the server stopped during a query that outlasted the servers' grace
-// period.
+// read performs one read. It reports whether a slow query was terminated by a server shutdown. That is not a failure,
+// because a shutdown waits only briefly for running queries.
 func (r *readers) read(conn *pgx.Conn, node string) (stopped bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), cluster.Timeout)
 	defer cancel()
@@ -145,7 +145,7 @@ func readersOfLostStandbys(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		primary := c.AwaitConverged().Primary
 		lost, behind := others(abc, primary)[0], others(abc, primary)[1]
-		replay := c.Connect(behind) // the Raft leader, which provides the password, may be lost
+		replay := c.Connect(behind) // connect now, because fetching the password needs the Raft leader, which may be killed
 		defer replay.Close(context.Background())
 		if _, err := replay.Exec(t.Context(), "SELECT pg_wal_replay_pause()"); err != nil {
 			t.Fatal(err)

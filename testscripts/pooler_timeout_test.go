@@ -57,7 +57,7 @@ func openTransactionAbortsChange(c *cluster.Cluster) func(t *testing.T) {
 			t.Errorf("the restart, %s after the transaction: %s", time.Since(ended), r)
 		}
 		if now := c.AwaitConverged(); now.Term != before.Term {
-			t.Errorf("term %d after %d", now.Term, before.Term)
+			t.Errorf("the term is %d, want %d as before", now.Term, before.Term)
 		}
 		s.close(t, c)
 	}

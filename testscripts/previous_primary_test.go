@@ -11,8 +11,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// The newer of two data directories is lost before the older one, which belonged to the previous primary, has been
-// rewound.
+// After a failover, the new primary's data directory is lost before the previous primary has been rewound.
 func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 	t.Parallel()
 	_, url := emptyRepository(t)

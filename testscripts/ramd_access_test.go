@@ -48,7 +48,7 @@ func TestRamdRegainsAccess(t *testing.T) {
 	c.Part("an upgraded ramd creates its own role", func(t *testing.T) { upgradedRamdCreatesItsRole(t, c) })
 	c.Part("a setting that locks ramd out is reverted", func(t *testing.T) { lockoutIsReverted(t, c) })
 	c.Part("required roles and databases are repaired", func(*testing.T) { requiredObjectsAreRepaired(c) })
-	c.Part("operators may change the superuser", func(*testing.T) { superuserMayChange(c) }) // last: it renames the role
+	c.Part("operators may change the superuser", func(*testing.T) { superuserMayChange(c) }) // this part is last, because it renames the superuser
 }
 
 func requiredObjectsAreRepaired(c *cluster.Cluster) {

@@ -250,7 +250,8 @@ func TestStandbySurvivesLossOfMajority(t *testing.T) {
 	})
 }
 
-// checkLossIsAccepted loses the majority again. The surviving standby is not the node of the first recovery.
+// checkLossIsAccepted loses the majority again, and recovers with --accept-data-loss. first is the node of the first
+// recovery; this time another node, a standby, survives.
 func checkLossIsAccepted(t *testing.T, c *cluster.Cluster, first string) {
 	t.Helper()
 	s, _ := c.Status()

@@ -29,8 +29,8 @@ func ctlIn(t testing.TB, dir string, args ...string) (code int, output string) {
 	return cmd.ProcessState.ExitCode(), string(out)
 }
 
-// checkRecursive runs status and plan on a directory with a changed spec of a converged cluster, and then also with a
-// spec whose cluster does not run.
+// checkRecursive runs status and plan with --recursive. At first the directory contains only changed, a modified spec
+// of the converged cluster c. Later it also contains the spec of a cluster that is not running.
 func checkRecursive(t *testing.T, c *cluster.Cluster, changed string) {
 	c.CheckHealthy()
 	dir := t.TempDir()

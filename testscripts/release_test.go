@@ -184,7 +184,7 @@ func TestClusterIsReleasedUnderLoad(t *testing.T) {
 	for _, name := range []string{"b", "c"} { // with the default, commits would wait for 5 s after the restart of the primary
 		got := c.SQLUnmanaged(name, "postgres", "SHOW wal_retrieve_retry_interval")
 		if !slices.Equal(got, []string{"100ms"}) {
-			t.Errorf("node %s has wal_retrieve_retry_interval = %s", name, got)
+			t.Errorf("node %s has wal_retrieve_retry_interval = %s, want 100ms", name, got)
 		}
 	}
 	writer.checkReleasedLedger(t, c, "a", "b", "c")

@@ -272,7 +272,8 @@ func (w *watched) followREST(t *testing.T) {
 	}
 }
 
-// stopsReplication stops replication to c, including across a restart of its host, while a writes and b receives.
+// stopsReplication stops replication to c while a writes and b receives. It must stay stopped after a restart of
+// PostgreSQL on c.
 func stopsReplication(t *testing.T, c *cluster.Cluster) {
 	set := func(what, node string) error {
 		return c.RequestAs(c.Token(), "b", http.MethodPost, "/replication/"+what, map[string]any{"node_id": node}, nil)

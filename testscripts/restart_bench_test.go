@@ -19,8 +19,8 @@ import (
 // pg_ctl restart. Both primaries wait for one of two standbys, which retry every 100 ms. It reports the medians and
 // their ratio, whose target is 1.3 or less.
 //
-// The client shares the standbys' loopback address, so the guard does not hold it. A client that is held waits for
-// TCP's retransmission after one second instead of getting errors; see pg/DESIGN.md.
+// During a restart the guard normally drops the SYN packets of new clients, which then retransmit after one second
+// instead of getting errors; see pg/DESIGN.md. This client is exempt, because it shares the standbys' loopback address.
 func BenchmarkRestartPrimary(b *testing.B) {
 	const rounds = 9
 	for b.Loop() {

@@ -63,7 +63,8 @@ func (s secrets) accepted(t *testing.T, c *cluster.Cluster) (valid []string) {
 	if response.StatusCode != http.StatusUnauthorized {
 		valid = append(valid, "admin token")
 	}
-	// A peer token is never sent. Members accept certificates from the CAs derived from the tokens in this file.
+	// A peer token is never sent, so it cannot be tested with a request. A member derives a CA from each token in
+	// identity.json, and accepts the certificates of those CAs.
 	identity, err := os.ReadFile(filepath.Join(c.StateDir("a"), "identity.json"))
 	if err != nil {
 		t.Fatal(err)

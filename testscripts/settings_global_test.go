@@ -24,7 +24,8 @@ var disruptiveSettings = []string{
 	"log_statement = 'all'", "log_duration = 'on'", "log_min_duration_statement = '0'",
 }
 
-// With db_user_namespace, which PostgreSQL has until version 16, the role postgres is called postgres@postgres.
+// lockoutIsReverted turns on db_user_namespace, which PostgreSQL has until version 16. The server then appends the
+// database to user names, as in postgres@postgres, so ramd cannot log in.
 func lockoutIsReverted(t *testing.T, c *cluster.Cluster) {
 	if len(c.Query("a", "SELECT name FROM pg_settings WHERE name = 'db_user_namespace'")) == 0 {
 		t.Skip("optional: needs db_user_namespace, which PostgreSQL 17 removed")

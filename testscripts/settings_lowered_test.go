@@ -10,7 +10,7 @@ import (
 )
 
 // checkLowered lowers max_connections. A standby may use the lower value only after it has replayed the primary's
-// change; if restarted earlier, it cannot start.
+// change. If it were restarted with that value earlier, it could not start.
 func checkLowered(t *testing.T, c *cluster.Cluster, spec, before, after string) {
 	t.Helper()
 	c.Exec("b", "SELECT pg_wal_replay_pause()::text")
@@ -21,14 +21,14 @@ func checkLowered(t *testing.T, c *cluster.Cluster, spec, before, after string) 
 		})
 	})
 	if got := c.Query("a", "SHOW max_connections"); got[0] != after {
-		t.Errorf("the primary runs with %s", got)
+		t.Errorf("the primary has max_connections = %s, want the lowered value", got)
 	}
 	if got := c.Query("b", "SHOW max_connections"); got[0] != before {
-		t.Errorf("b, which has not replayed the change, runs with %s", got)
+		t.Errorf("b, which has not replayed the change, has max_connections = %s, want the old value", got)
 	}
 	c.Exec("b", "SELECT pg_wal_replay_resume()::text")
 	c.CheckHealthy()
 	if got := c.Query("b", "SHOW max_connections"); got[0] != after {
-		t.Errorf("b runs with %s", got)
+		t.Errorf("b has max_connections = %s after replay, want the lowered value", got)
 	}
 }

@@ -29,8 +29,9 @@ func plannedRestarts(p reconcile.Plan) []string {
 	return nodes
 }
 
-// restarted returns the nodes whose start times differ. The last one restarted comes last. The others are sorted by
-// name, because a standby that has just lost its connection lets the next one go first.
+// restarted returns the nodes whose start times differ. The node that was restarted last comes last. The others are
+// sorted by name, because their order varies: a standby that has just lost its connection is restarted after the next
+// standby.
 func restarted(before, after map[string]time.Time) []string {
 	nodes := []string{}
 	for node, at := range after {

@@ -43,7 +43,7 @@ func removeDeclaredSlot(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 // one does not.
 func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
 	if got := slotsOf(c, "a"); got != "barman changes" {
-		t.Errorf("the first primary has the slots %q", got)
+		t.Errorf("the first primary has the slots %q, want barman and changes", got)
 	}
 	major, err := strconv.Atoi(c.Query("a", "SELECT (current_setting('server_version_num')::int / 10000)::text")[0])
 	if err != nil {
@@ -66,7 +66,7 @@ func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
 	c.CtlOK("switchover", "--to", "b", "--auto-approve")
 	awaitSwitchover(c, "b")
 	if got := slotsOf(c, "b"); got != "barman changes" {
-		t.Errorf("the new primary has the slots %q", got)
+		t.Errorf("the new primary has the slots %q, want barman and changes", got)
 	}
 	c.Exec("b", "INSERT INTO changed VALUES ('written later')")
 	changes := strings.Join(c.Query("b", "SELECT data FROM pg_logical_slot_get_changes('changes', NULL, NULL)"), "\n")

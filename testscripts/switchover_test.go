@@ -59,7 +59,7 @@ func TestScheduledSwitchover(t *testing.T) {
 		time.Sleep(time.Until(at.Add(time.Second)))
 		c.Start(threeNodes.Nodes...)
 		if s := awaitSwitchover(c, to); s.Term != before.Term+1 {
-			t.Errorf("term %d after %d", s.Term, before.Term)
+			t.Errorf("the term is %d, want one more than %d", s.Term, before.Term)
 		}
 		c.CheckHealthy()
 	})
@@ -71,7 +71,7 @@ func TestScheduledSwitchover(t *testing.T) {
 		e := c.AwaitEvent(seq, "the switchover to node "+to+" scheduled for", "is dropped")
 		if e.Kind != state.EventScheduled || e.Severity != state.Warning ||
 			!strings.Contains(e.Reason, "node "+to+" cannot become the primary") {
-			t.Errorf("%+v", e)
+			t.Errorf("got the event %+v, want a warning that the node cannot become the primary", e)
 		}
 		c.Start(to)
 		if s := c.AwaitConverged(); s.Term != before.Term || s.Primary != before.Primary || s.Scheduled != nil {

@@ -155,7 +155,8 @@ func ownCertificates(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 	}
 }
 
-// signCertificates writes a certificate and key for each node, and the CA certificate next to node a.
+// signCertificates writes a certificate and key to the directory of each node, and the CA certificate to the directory
+// of node a.
 func signCertificates(t *testing.T, c *cluster.Cluster, caID string, key crypto.Signer) {
 	t.Helper()
 	ca := &x509.Certificate{

@@ -17,7 +17,7 @@ type auditLine struct {
 	Status                      int
 }
 
-// auditPart contains the nodes' audit entries after the last known ones.
+// auditPart is a response of /audit: the entries after the requested times, and the time of each node's latest entry.
 type auditPart struct {
 	Entries []auditLine
 	Latest  map[string]time.Time

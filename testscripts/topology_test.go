@@ -131,7 +131,8 @@ func TestTopologyNodesAreAddedAndRemoved(t *testing.T) {
 	})
 }
 
-// incarnations returns the incarnation of each member, by name.
+// incarnations returns the incarnation of each member, by name. A member gets a new incarnation when it rejoins with an
+// empty state directory.
 func incarnations(t *testing.T, c *cluster.Cluster) map[string]string {
 	t.Helper()
 	var nodes []struct {

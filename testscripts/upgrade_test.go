@@ -194,8 +194,8 @@ func writeContinuously(t *testing.T, c *cluster.Cluster, node string) (stop func
 	}
 }
 
-// checkSameState checks that the stopped nodes have the same cluster state, with the given revision. It compares them
-// at the last log entry that all know to be committed, because later entries may have been in transit.
+// checkSameState checks that the stopped nodes have the same cluster state, with the given revision. It compares the
+// states at the lowest of the nodes' commit indexes, because later entries may have been in transit.
 func checkSameState(t *testing.T, c *cluster.Cluster, revision uint64, nodes []string) {
 	t.Helper()
 	replays, committed := map[string]*replay{}, uint64(math.MaxUint64)

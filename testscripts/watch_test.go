@@ -82,7 +82,8 @@ func (g gitSync) write(t *testing.T, text string) {
 	}
 }
 
-// configMap mimics a Kubernetes ConfigMap mount: the file is a link through the link ..data.
+// configMap mimics a Kubernetes ConfigMap mount: the file is a symbolic link to ..data/cluster.hcl, and ..data is a
+// link to the directory of the current version.
 type configMap struct {
 	dir     string
 	version *int

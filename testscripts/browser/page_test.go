@@ -14,8 +14,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(cluster.Main(m)) }
 
-// TestLivePage views a real cluster during a switchover and a failover, including the loss of the node that served the
-// page. It runs if RAM_BROWSER names a directory, and saves screenshots there.
+// TestLivePage views ramd's web page of a real cluster during a switchover and a failover, including the loss of the
+// node that served the page. It runs if RAM_BROWSER names a directory, and saves screenshots there.
 func TestLivePage(t *testing.T) {
 	screenshotDir := os.Getenv("RAM_BROWSER")
 	if screenshotDir == "" {

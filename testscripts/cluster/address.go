@@ -7,8 +7,8 @@ import (
 	"strconv"
 )
 
-// block is the address range 127.50.N.1 to 127.50.N.99. The process that listens on lock owns the block, so ownership
-// ends when it exits.
+// block is the address range 127.50.N.1 to 127.50.N.99. The process that listens on lock owns the block, so the block
+// is released when that process exits.
 type block struct {
 	n    int
 	lock net.Listener

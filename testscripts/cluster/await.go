@@ -185,7 +185,7 @@ func (c *Cluster) AwaitLog(node, text string) {
 }
 
 // AwaitLogMatch waits until any ramd logs a line that matches pattern after mark, a result of MarkLogs. It returns the
-// node and the last submatch. It polls every 2 ms, for tests that inject a fault at that exact moment.
+// node and the last submatch. It polls every 2 ms, so that a test can inject a fault right after the line is logged.
 func (c *Cluster) AwaitLogMatch(mark map[string]int, pattern *regexp.Regexp) (node, group string) {
 	c.t.Helper()
 	deadline := time.Now().Add(Timeout)

@@ -30,8 +30,8 @@ func (c *Cluster) CtlFails(parts []string, args ...string) {
 	}
 }
 
-// ResetExpectedRows resets the rows that CheckHealthy expects to those on the primary. Call it after a point-in-time
-// restore.
+// ResetExpectedRows makes CheckHealthy expect only the rows from Write that the primary has now. Call it after a
+// point-in-time restore.
 func (c *Cluster) ResetExpectedRows() {
 	c.t.Helper()
 	s, _ := c.Status()
@@ -61,8 +61,8 @@ func (c *Cluster) Contents(node string) map[string]string {
 	return contents
 }
 
-// SiblingDirs returns the sorted name suffixes of the directories that ram has left next to a node's data directory,
-// such as a replaced one.
+// SiblingDirs lists the directories that ram has left next to a node's data directory, such as a replaced data
+// directory. It returns the suffixes of their names, sorted.
 func (c *Cluster) SiblingDirs(node string) []string {
 	c.t.Helper()
 	paths, err := filepath.Glob(c.DataDir(node) + ".ram-*")

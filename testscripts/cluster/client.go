@@ -31,7 +31,7 @@ func (r Result) String() string {
 	return fmt.Sprintf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 }
 
-// run starts a command with start and waits for it. It kills the command after timeout, unless that is zero.
+// run starts cmd with the function start and waits for it. It kills the command after timeout, unless timeout is zero.
 func run(cmd *exec.Cmd, start func(*exec.Cmd) error, timeout time.Duration) Result {
 	var stdout, stderr bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(nil), &stdout, &stderr

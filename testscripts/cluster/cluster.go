@@ -47,7 +47,7 @@ type Cluster struct {
 	flags       map[string][]string // set by SetFlags
 }
 
-// node is the most recent ramd process of a host. It remains after the process has exited.
+// node is the most recent ramd process of a host. It stays in Cluster.nodes after the process has exited.
 type node struct {
 	name string
 	cmd  *exec.Cmd // nil before the first start
@@ -130,8 +130,8 @@ func start(t testing.TB, spec string) *Cluster {
 // HostFile returns the path of the host file that AllowFiles writes in dir.
 func HostFile(dir string) string { return filepath.Join(dir, "host.hcl") }
 
-// AllowFiles writes a host file that permits specs to use the nonstandard paths of tests. It returns an error if the
-// file cannot be written.
+// AllowFiles writes a host file (ramd's policy for the paths in a spec) that permits the nonstandard paths of tests. It
+// returns an error if the file cannot be written.
 func AllowFiles(dir string) error {
 	var binDirs string
 	for _, allowed := range append(filepath.SplitList(os.Getenv("RAM_TEST_BINDIRS")), cmp.Or(binDir(), "/usr")) {

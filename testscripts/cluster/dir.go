@@ -33,8 +33,8 @@ func MakeDir(prefix string) (dir string, release func(), err error) {
 	return dir, func() { lock.Close() }, nil
 }
 
-// ClearLeftovers calls remove for each directory with the given prefix that MakeDir created in a killed test run.
-// Directories marked by Keep are skipped.
+// ClearLeftovers calls remove for each directory that MakeDir created with the given prefix in a test run that was
+// killed. Directories marked by Keep are skipped.
 func ClearLeftovers(prefix string, remove func(dir string)) {
 	dirs, _ := filepath.Glob(filepath.Join(os.TempDir(), prefix+"*"))
 	for _, dir := range dirs {
@@ -63,7 +63,7 @@ func Keep(dir string) {
 	_ = os.WriteFile(filepath.Join(dir, keptFile), nil, 0o644)
 }
 
-// prune removes everything from dir but logs and specs, and dir itself if it has none.
+// prune removes everything but logs and specs from dir. It also removes dir if nothing remains.
 func prune(dir string) {
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {

@@ -146,8 +146,8 @@ func (c *Cluster) ReceiveWAL(node, application string) (stop func()) {
 	return stop
 }
 
-// RamdStart runs "ramd start" on a node when it is expected to exit, and returns the result. The process is killed
-// after Timeout.
+// RamdStart runs "ramd start" on a node, waits for it to exit, and returns the result. It is for starts that are
+// expected to fail. The process is killed after Timeout.
 func (c *Cluster) RamdStart(node string, flags ...string) Result {
 	c.t.Helper()
 	cmd := c.ramd(node, append([]string{"start", "--data-dir", c.StateDir(node)}, flags...)...)
@@ -244,7 +244,7 @@ func (c *Cluster) StartedAt(nodes ...string) map[string]time.Time {
 	return started
 }
 
-// Serials returns the assignment serial of each node, from the leader's cluster state.
+// Serials returns the serial number of each node's state.Assignment, from the leader's cluster state.
 func (c *Cluster) Serials() map[string]uint64 {
 	c.t.Helper()
 	var file struct {
@@ -273,8 +273,8 @@ func (c *Cluster) LastEvent() uint64 {
 	return events[len(events)-1].Seq
 }
 
-// AwaitEvent waits for an event after seq that has a reason, and whose node, message and reason together contain all of
-// parts.
+// AwaitEvent waits for an event after seq whose node, message and reason together contain all of parts. It ignores
+// events without a reason.
 func (c *Cluster) AwaitEvent(seq uint64, parts ...string) state.Event {
 	c.t.Helper()
 	var found state.Event
@@ -334,7 +334,7 @@ func (c *Cluster) Snapshot(from, to string) {
 
 const markerFile = "test-marker"
 
-// Mark creates a marker file in a node's data directory. A clone from another node does not contain it.
+// Mark creates a marker file in a node's data directory, so that CheckMark can detect a re-clone.
 func (c *Cluster) Mark(node string) {
 	c.t.Helper()
 	mark := filepath.Join(c.DataDir(node), markerFile)

@@ -37,8 +37,8 @@ type Network interface {
 // NewOn is like NewIdle, but runs the cluster on the hosts of network, which must outlive the cluster's cleanup.
 //
 // Such hosts may be partitioned or frozen, so Status queries all nodes concurrently, Credentials are fetched only once,
-// and ramctrl is killed after Timeout. The API is reached over TLS, because ramd rejects a token in clear text unless
-// it comes from a loopback address.
+// and ramctrl is killed after Timeout. The API is reached over TLS, because ramd accepts a token in clear text only
+// from a loopback address.
 func NewOn(t testing.TB, network Network, spec string) *Cluster {
 	t.Helper()
 	c := NewIdle(t, spec)

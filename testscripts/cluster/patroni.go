@@ -58,8 +58,8 @@ postgresql:
   authentication: {replication: {username: replicator, password: replicator}, superuser: {username: postgres, password: postgres}}
 `
 
-// NeedPrograms skips a test with -short, or if one of the programs is not on PATH. make test-integration
-// installs them, and fails if a test is skipped.
+// NeedPrograms skips a test with -short, or if one of the programs is not on PATH. "make test-integration" installs the
+// programs, and fails if a test is skipped.
 func NeedPrograms(t testing.TB, programs ...string) {
 	t.Helper()
 	skipIfShort(t)
@@ -221,7 +221,7 @@ func (p *Patroni) check(node, path string) (int, error) {
 
 // HealthHistory summarizes the health checks on Patroni's port of one node.
 type HealthHistory struct {
-	// Outages counts the runs of failed checks, and Longest is the longest time without a successful one.
+	// Outages counts the periods of consecutive failed checks. Longest is the longest time without a successful check.
 	Outages int
 	Longest time.Duration
 	// FirstRefused is the end of the first check that found no listener; zero if there was none.
@@ -278,7 +278,7 @@ func (p *Patroni) Ctl(node string, args ...string) string {
 	return string(out)
 }
 
-// Pause pauses Patroni and waits until every member is paused, because patronictl waits for only 3 s.
+// Pause pauses Patroni and waits until every member is paused, because "patronictl pause --wait" gives up after 3 s.
 func (p *Patroni) Pause(node string) {
 	p.c.t.Helper()
 	p.Ctl(node, "pause", "--wait", "test")

@@ -29,8 +29,8 @@ func (p Process) String() string {
 	return fmt.Sprintf("%d (child of %d, %s) %s", p.PID, p.Parent, p.State, p.Command)
 }
 
-// processesBelow returns the processes that belong to dir: those whose command line contains a path below it, those
-// that run in a data directory below it, and their descendants.
+// processesBelow returns the processes that belong to dir. A process belongs to dir if its command line contains a path
+// below dir, if it runs in a data directory below dir, or if its parent belongs to dir.
 func processesBelow(dir string) []Process {
 	all := processTable()
 	belongs := map[int]bool{}

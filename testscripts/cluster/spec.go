@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// Spec builds a spec for tests. If the first spec of a cluster sets Initdb or AutoFailover, later specs inherit them.
+// Spec builds a spec for tests. If the first spec of a cluster sets Initdb or AutoFailover, later specs inherit that
+// setting.
 type Spec struct {
 	// Nodes lists the node names in file order.
 	Nodes []string
@@ -31,7 +32,7 @@ type Spec struct {
 	// Lease is failover.lease. Zero means 9 s.
 	Lease time.Duration
 	// UseDefaults omits the failover block, so that ram's defaults apply, and implies Initdb. It is for benchmarks, and
-	// for tests that write their own block.
+	// for tests that write their own failover block.
 	UseDefaults bool
 }
 

@@ -48,9 +48,11 @@ func (c *Cluster) write(primary *Session) {
 	c.rows++
 }
 
-// CheckHealthy waits for convergence and then verifies it: the plan is empty, there is one primary from which all
-// standbys stream, the replication slots match the spec, and every standby has a newly written row as well as all
-// earlier ones.
+// CheckHealthy waits for convergence and then checks that:
+//   - the plan is empty;
+//   - there is one primary, from which all standbys stream;
+//   - the replication slots match the spec;
+//   - every standby has a newly written row, and all earlier rows from Write.
 func (c *Cluster) CheckHealthy() {
 	c.t.Helper()
 	var s status.Status
@@ -131,7 +133,7 @@ func (c *Cluster) checkServers(s status.Status, sessions map[string]*Session) {
 		slices.Sort(standbys)
 		if name == s.Primary {
 			role = "primary"
-			// The status reflects the standbys' view; this checks the primary's.
+			// The status is based on the standbys' reports, so check pg_stat_replication on the primary too.
 			c.Until("the primary streams to every standby", Timeout, func() bool {
 				got := session.Query("SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
 				return slices.Equal(got, standbys)

@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 )
 
-// linkTemplateBinDir creates a bin_dir in dir that links to the installed PostgreSQL programs. Its initdb is
-// dir/initdb, built from testscripts/cluster/initdb, which copies a template data directory. It returns the installed
-// bin_dir if dir has no initdb.
+// linkTemplateBinDir creates a bin_dir in dir whose entries are links to the installed PostgreSQL programs. The
+// exception is initdb, which links to dir/initdb. That program is built from testscripts/cluster/initdb, and copies a
+// template data directory. If dir has no initdb, linkTemplateBinDir returns the installed bin_dir.
 func linkTemplateBinDir(dir string) (string, error) {
 	server, err := Program("postgres")
 	if err != nil {

@@ -32,8 +32,8 @@ func (c *Cluster) CreateHomes(nodes ...string) {
 // Home returns the directory that CreateHomes creates for a node.
 func (c *Cluster) Home(node string) string { return filepath.Join(c.Dir(node), "home") }
 
-// Import returns the spec that "ramctrl import" generates, with the nodes renamed to nodes in order of discovery, and
-// with the failover timeouts of a Spec.
+// Import returns the spec that "ramctrl import" generates, with the failover timeouts of a Spec. The nodes get the
+// given names, in order of discovery.
 func (c *Cluster) Import(conninfo string, nodes ...string) string {
 	c.t.Helper()
 	imported := c.CtlOK("import", conninfo, "--name", Name)
@@ -118,7 +118,8 @@ func (c *Cluster) SQLUnmanaged(node, role, sql string) []string {
 	return strings.Fields(string(out))
 }
 
-// Under systemd, Debian's tools would start the server as a service, and ram does not adopt an active service.
+// These constants make Debian's tools bypass systemd. Otherwise the tools would start the server as a service, and ram
+// does not adopt an active service.
 const (
 	skipSystemd    = "_SYSTEMCTL_SKIP_REDIRECT"
 	outsideSystemd = skipSystemd + "=1"

@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// Watch is a workload of one ordinary writer, one writer local to each server, and two register clients. Their
-// histories show whether any write was lost and whether there was ever more than one primary.
+// Watch is a workload of one ordinary writer, one writer local to each server, and two clients of a register (see
+// RegisterClient). Their histories show whether any write was lost and whether there was ever more than one primary.
 type Watch struct {
 	c         *Cluster
 	Writer    *Writer
@@ -69,8 +69,8 @@ func (w *Watch) stop() ([]*Ledger, []Operation) {
 	return ledgers, histories
 }
 
-// CheckLedger fails the test unless the ledger's table matches the ledger immediately on the primary, and eventually on
-// every standby.
+// CheckLedger compares the ledger with its table. The table must match on the primary now, and on every standby
+// eventually.
 func (c *Cluster) CheckLedger(primary string, l *Ledger) {
 	c.T().Helper()
 	present := c.numbers(primary, l.Table)
@@ -85,8 +85,8 @@ func (c *Cluster) CheckLedger(primary string, l *Ledger) {
 }
 
 // CheckRecovered waits until the cluster has converged, its plan is empty, and PostgreSQL reports one primary from
-// which all standbys stream. These must hold together, because a connection affected by a fault may fail after the
-// cluster appears healthy.
+// which all standbys stream. All three conditions must hold at the same time, because a connection affected by a fault
+// may fail after the cluster appears healthy.
 func (c *Cluster) CheckRecovered() status.Status {
 	c.T().Helper()
 	var s status.Status
@@ -127,7 +127,7 @@ func (c *Cluster) checkReplication(primary string) error {
 	return nil
 }
 
-// numbers returns a node's contents of a table created by newTable.
+// numbers returns the rows that a node has in a table created by newTable.
 func (c *Cluster) numbers(node, table string) []int64 {
 	c.T().Helper()
 	numbers, err := cluster.Column[int64](c.Cluster, node, "SELECT number FROM "+table+" ORDER BY number")

@@ -17,8 +17,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// clientsAreRestricted restricts access to the test's client and a monitoring system. Other clients are rejected. The
-// nodes' own addresses are not listed, but the nodes keep working.
+// clientsAreRestricted sets api.allow to the addresses of the test's client and a monitoring system. Other clients must
+// be rejected. The nodes must keep working, although their own addresses are not listed.
 func clientsAreRestricted(c *Cluster) {
 	c.T().Helper()
 	monitoring, untrusted := c.newClient("monitoring", 201), c.newClient("untrusted", 202)
@@ -69,7 +69,7 @@ func clientsAreRestricted(c *Cluster) {
 	isolated := c.Others(c.awaitStablePrimary())[0]
 	c.Kill9(isolated)
 	c.Net.Split([]string{isolated}, c.Others(isolated))
-	c.Start(isolated) // with the file from before the change
+	c.Start(isolated) // its spec file is from before the change
 	untrusted.want(c, isolated, "8080/liveness", http.StatusForbidden)
 	c.Repair()
 

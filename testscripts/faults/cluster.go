@@ -33,8 +33,8 @@ type Cluster struct {
 
 	// The state of the faults in partial.go.
 	repairs       []func()    // each repairs one fault
-	repairQueries []nodeQuery // likewise
-	walDamaged    bool        // in the current Round
+	repairQueries []nodeQuery // each repairs one fault, and needs a running server
+	walDamaged    bool        // whether damageWAL has taken effect in the current Round
 }
 
 // Timing is the failover block of a cluster's spec. A zero field has ram's default.
@@ -43,7 +43,7 @@ type Timing struct{ Detect, Lease time.Duration }
 var (
 	// Defaults is for benchmarks, and for tests that pass even if a busy machine causes additional failovers.
 	Defaults = Timing{}
-	// Relaxed is for tests that expect no failover other than those that they cause.
+	// Relaxed is for tests that expect only the failovers that they cause.
 	Relaxed = Timing{Detect: 3 * time.Second, Lease: 9 * time.Second}
 	// LongLease is for tests in which the primary must keep its lease while ramds are stopped or frozen.
 	LongLease = Timing{Detect: 3 * time.Second, Lease: time.Minute}
@@ -73,8 +73,8 @@ func New(t testing.TB, s cluster.Spec, timing Timing) *Cluster {
 	return c
 }
 
-// UsePrograms is like the method of cluster.Cluster, but also replaces the cluster key with one that those programs
-// generate, because an earlier build may not accept the current format.
+// UsePrograms is like the method of cluster.Cluster, but also generates a new cluster key with the ramctrl in dir,
+// because an earlier build may not accept the current key format.
 func (c *Cluster) UsePrograms(dir string) {
 	c.T().Helper()
 	c.Cluster.UsePrograms(dir)

@@ -15,7 +15,7 @@ func TestMain(m *testing.M) { os.Exit(cluster.Main(m)) }
 
 var threeNodes = cluster.Spec{Nodes: []string{"a", "b", "c"}}
 
-// parallel is New for a test that runs in parallel with the others.
+// parallel is like New, and also marks the test as parallel.
 func parallel(t *testing.T, s cluster.Spec, timing Timing) *Cluster {
 	t.Helper()
 	Need(t)
@@ -23,7 +23,7 @@ func parallel(t *testing.T, s cluster.Spec, timing Timing) *Cluster {
 	return New(t, s, timing)
 }
 
-// formed is parallel for a cluster that has converged.
+// formed is like parallel, and also starts the cluster and waits until it has converged.
 func formed(t *testing.T, s cluster.Spec, timing Timing) *Cluster {
 	t.Helper()
 	c := parallel(t, s, timing)
@@ -34,7 +34,7 @@ func formed(t *testing.T, s cluster.Spec, timing Timing) *Cluster {
 // longTimeout is the pace of a client that waits for a slow server instead of reconnecting.
 var longTimeout = Pace{Timeout: cluster.Timeout}
 
-// TestFaultsWithoutFailover injects faults that either do not justify a failover or leave no candidate for one.
+// TestFaultsWithoutFailover injects faults that either do not justify a failover or leave no standby to promote.
 func TestFaultsWithoutFailover(t *testing.T) {
 	c := formed(t, threeNodes, LongLease)
 	for _, p := range []struct {

@@ -41,8 +41,8 @@ func TestFaultsDisksFill(t *testing.T) {
 	c.Part("the disk of the primary fills up gradually", func(*testing.T) { primaryDiskFills(c) })
 }
 
-// primaryDiskFills gradually fills the primary's 1 GB disk. The reserve is released to PostgreSQL, a node with free
-// space is promoted before writes fail, and the status reports the problem until space is freed.
+// primaryDiskFills gradually fills the primary's 1 GB disk. ramd must delete its reserve file to give PostgreSQL more
+// space, and promote another node before writes fail. The status must report the problem until space is freed.
 func primaryDiskFills(c *Cluster) {
 	c.T().Helper()
 	watch := c.Watch(Pace{})
@@ -88,7 +88,7 @@ func primaryDiskFills(c *Cluster) {
 	c.must(c.hasEvent(state.EventDisk, "free of"))
 }
 
-// primaryDiskFull fills the primary's disk completely, without a reserve, before ramd can react.
+// primaryDiskFull fills the primary's disk completely before ramd can react. ramd has no reserve file to delete.
 func primaryDiskFull(c *Cluster) {
 	c.T().Helper()
 	watch := c.Watch(Pace{})

@@ -139,8 +139,9 @@ func switchovers(c *Cluster) {
 	watch.Check()
 }
 
-// commandsDuringTransfer makes the Raft leader's node the primary. Leadership then moves at an unpredictable moment, so
-// every command must succeed exactly once: a second token with the same name would be rejected.
+// commandsDuringTransfer makes the Raft leader's node the primary, so that Raft leadership moves to another node at an
+// unpredictable moment. Meanwhile clients create and revoke tokens. Every command must succeed, and take effect only
+// once: a second token with the same name would be rejected.
 func commandsDuringTransfer(c *Cluster) {
 	c.T().Helper()
 	c.awaitStablePrimary()

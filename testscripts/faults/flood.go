@@ -14,8 +14,8 @@ import (
 // floodHostName is the name of the flooding host, which no node may have.
 const floodHostName = "flood"
 
-// The number of flooding connections to each port of each node. PostgreSQL allows a few hundred sessions and has its
-// own timeout for idle ones. More or faster connections would only load the test's switch.
+// The number of flooding connections to each port of each node. PostgreSQL gets fewer, because it allows only a few
+// hundred sessions and has its own timeout for idle connections. More or faster connections would only load Net.
 const (
 	floodConnsPerRamdPort = 60
 	floodConnsPerPostgres = 10

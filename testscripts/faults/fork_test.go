@@ -56,7 +56,7 @@ func clonedManually(c *Cluster) {
 	watch.Check()
 }
 
-// promotedManually writes to a standby that was promoted while its ramd was briefly unable to observe it. A check for
+// promotedManually promotes a standby and writes to it while its ramd is frozen. It does not use Watch, whose check for
 // overlapping primaries would fail here.
 func promotedManually(c *Cluster) {
 	c.T().Helper()
@@ -129,7 +129,8 @@ func (c *Cluster) promoteAndWrite(node string) (table string) {
 	return table
 }
 
-// discardFork waits until the status offers a choice about a manually promoted node, and discards that node's writes.
+// discardFork waits until the status reports that the node fork was promoted manually and is stopped. It then re-clones
+// the node, which discards the node's writes.
 func (c *Cluster) discardFork(fork string) {
 	c.T().Helper()
 	c.until("node "+fork+" reports the choices", func() bool {
@@ -157,5 +158,5 @@ func (c *Cluster) checkForkDiscarded(writer *Writer, table string) {
 	c.T().Log(ledger)
 }
 
-// bulkRows is about 30 MB of WAL.
+// bulkRows is a query whose result takes about 30 MB of WAL to store.
 const bulkRows = "SELECT i, repeat(md5(i::text), 30) FROM generate_series(1, 30000) i"

@@ -11,8 +11,8 @@ import (
 )
 
 // BenchmarkHAProxy compares the outage of a client behind HAProxy, configured by "ramctrl example haproxy", with that
-// of a multi-host client. Both write during the same outages, and the first waits as long as HAProxy allows. Target: at
-// most 1.5 times.
+// of a multi-host client. Both clients write during the same faults. The proxied client has a long timeout, so it waits
+// until HAProxy closes its connection. Target: at most 1.5 times.
 func BenchmarkHAProxy(b *testing.B) {
 	pace := Pace{Timeout: 10 * time.Second}
 	for _, o := range []outage{outages[0], outages[2], outages[len(outages)-1]} {

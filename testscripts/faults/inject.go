@@ -66,9 +66,9 @@ func (c *Cluster) AwaitAcknowledged(w *Writer, more int64) {
 	c.until(fmt.Sprintf("%d more writes are acknowledged", more), func() bool { return w.Acknowledged() >= goal })
 }
 
-// MoveLeaderToPrimary kills the Raft leader's ramd until the primary's ramd is elected, and returns that node once
-// all nodes are reporting. The cluster is paused meanwhile, because otherwise leadership moves off the primary's host
-// within a second. It also moves after the pause, so the caller must inject its fault immediately.
+// MoveLeaderToPrimary kills the Raft leader's ramd until the primary's ramd is elected, and returns that node once all
+// nodes are reporting. The cluster is paused meanwhile, because otherwise leadership moves off the primary's host
+// within a second. Leadership moves again once the pause ends, so the caller must inject its fault immediately.
 func (c *Cluster) MoveLeaderToPrimary() string {
 	c.T().Helper()
 	for range 20 {

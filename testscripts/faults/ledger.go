@@ -12,8 +12,8 @@ import (
 type Outcome int
 
 const (
-	// Maybe is a write that got no response, or a WARNING, with which PostgreSQL reports that a commit may not have
-	// reached its synchronous standbys.
+	// Maybe is a write that got no response or got a WARNING. PostgreSQL sends a WARNING if a commit may not have
+	// reached the synchronous standbys.
 	Maybe Outcome = iota
 	// Acknowledged is a write that must never be lost.
 	Acknowledged
@@ -29,9 +29,9 @@ type Write struct {
 	// Tenure identifies the server that acknowledged the write by its address, start time and timeline. A server is
 	// continuously primary between any two writes of one tenure, because demotion requires a restart.
 	Tenure string
-	// Missing is the number of the client's previous acknowledged write, if the server that acknowledged this one did
-	// not have it; otherwise zero. So each promoted primary is checked at its first commit, even if it is replaced
-	// before the end of the test.
+	// Missing is the number of the client's previous acknowledged write, if the server that acknowledged this write
+	// lacked it. Otherwise it is zero. This checks each promoted primary at its first commit, even if that primary is
+	// replaced before the end of the test.
 	Missing int64
 	// Reason is the error or warning of a write that is not acknowledged.
 	Reason string

@@ -57,8 +57,8 @@ func TestLeftoversOfAKilledRunAreCleared(t *testing.T) {
 	}
 }
 
-// runUntilKilled starts two processes on a host, one of which has no visible link to the test's directory. It prints
-// that directory and waits to be killed.
+// runUntilKilled starts two processes on a host, and only one of them has its working directory below the test's
+// directory. It prints the test's directory and waits to be killed.
 func runUntilKilled(t *testing.T) {
 	dir, release, err := cluster.MakeDir(dirPrefix)
 	if err != nil {

@@ -30,8 +30,8 @@ var manualOutages = []struct {
 
 // measureManual measures a client's outage with an instantaneous manual failover: as soon as a session on the primary
 // breaks, one standby is promoted and the other is pointed at it. Nothing checks whether the primary is dead, which
-// standby is ahead, or whether either still confirms the old primary's commits. This is close to PostgreSQL's lower
-// bound on this machine.
+// standby is ahead, or whether a standby still confirms the old primary's commits. The result is therefore close to the
+// shortest outage that PostgreSQL allows on this machine.
 func (c *Cluster) measureManual(inject func(*Cluster, string)) time.Duration {
 	c.T().Helper()
 	primary := c.Primary()

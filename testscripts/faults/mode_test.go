@@ -38,7 +38,7 @@ func TestFaultsAsync(t *testing.T) {
 		cut := time.Now()
 		c.Net.Cut(old)
 		c.AwaitNewPrimary(old)
-		// The lease may have been confirmed up to half of failover.detect earlier.
+		// The lease may have begun up to half of failover.detect before the cut.
 		if waited := time.Since(cut); waited < c.timing.Lease-c.timing.Detect/2 {
 			t.Errorf("another node was the primary %s after %s was cut off; the lease is %s", waited, old, c.timing.Lease)
 		}
@@ -63,8 +63,8 @@ func TestFaultsAsync(t *testing.T) {
 		c.applyDetached(threeNodes)
 		c.KillHost(old)
 		time.Sleep(c.timing.Detect + 2*time.Second) // the duration of the fault
-		// Once quorum mode is accepted, a node that may lack an acknowledged write is never promoted, whether or not a
-		// sync set has taken effect.
+		// Once the spec with quorum mode is accepted, ram must not promote a node that may lack an acknowledged write,
+		// even if commits do not wait for a standby yet.
 		c.Repair()
 		c.AwaitAcknowledged(watch.Writer, 20)
 		watch.Check()

@@ -25,11 +25,12 @@ type network struct {
 	net    *Net
 	client *Host
 	hosts  map[string]*Host // by node
-	// dir is the default working directory on all hosts. It identifies their namespaces if the test run is killed.
+	// dir is the default working directory on all hosts. If the test run is killed, the next run finds the hosts'
+	// namespaces through the processes that use dir.
 	dir string
 }
 
-// leftovers are cleared once, before the first network.
+// leftovers ensures that clearLeftovers runs once, before the first network is created.
 var leftovers sync.Once
 
 // newNetwork creates the hosts. Their processes are killed and the hosts are removed when the test ends.
@@ -119,8 +120,8 @@ func clearLeftovers() {
 	})
 }
 
-// leftIn returns the processes of the test run whose files are in dir: those whose executable or working directory is
-// in it, and all others in their namespaces.
+// leftIn returns the processes of the test run whose files are in dir. It finds the processes whose executable or
+// working directory is in dir, and returns all processes in their network namespaces.
 func leftIn(dir string) []int {
 	home, err := os.Readlink("/proc/self/ns/net")
 	if err != nil {

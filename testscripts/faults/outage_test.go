@@ -56,8 +56,8 @@ func BenchmarkOutage(b *testing.B) {
 	}
 }
 
-// compareBuilds measures on a new cluster, and reports like reportOutages. If RAM_BENCH_BASELINE names a directory with
-// the ramd and ramctrl of another build, it alternates with a cluster of that build, and reports like reportPairs.
+// compareBuilds calls measure on a new cluster, and reports like reportOutages. If RAM_BENCH_BASELINE names a directory
+// with the ramd and ramctrl of another build, it alternates with a cluster of that build, and reports like reportPairs.
 func compareBuilds(b *testing.B, s cluster.Spec, timing Timing, measure func(*Cluster) time.Duration) {
 	c := New(b, s, timing)
 	c.Form()
@@ -132,7 +132,7 @@ func reportPairs(b *testing.B, measure func(changed bool) time.Duration) {
 	b.ReportMetric(float64(after)/float64(before), "times")
 }
 
-// reportOutages measures benchRuns times.
+// reportOutages calls measure benchRuns times, and reports the median, the 95th percentile and the maximum.
 func reportOutages(b *testing.B, measure func() time.Duration) {
 	var measured []time.Duration
 	for b.Loop() {
@@ -155,7 +155,7 @@ func (c *Cluster) measure(o outage) time.Duration {
 }
 
 // recordOutage injects a fault on the primary while a client writes. It returns the client's ledger, that primary, and
-// the time of the fault. The client keeps writing for at least lasting afterwards.
+// the time of the fault. The client keeps writing for at least minDuration after the fault.
 func (c *Cluster) recordOutage(o outage, minDuration time.Duration) (l *Ledger, primary string, begin time.Time) {
 	c.T().Helper()
 	w := c.StartWriter(o.pace())
@@ -177,7 +177,7 @@ func (c *Cluster) recordOutage(o outage, minDuration time.Duration) (l *Ledger, 
 	return l, primary, begin
 }
 
-// quantile returns the smallest of the sorted values that is at least as large as the given share of them.
+// quantile returns the nearest-rank quantile of the sorted values. share is between 0 and 1.
 func quantile(sorted []time.Duration, share float64) time.Duration {
 	at := 0
 	for float64(at+1) < share*float64(len(sorted)) {

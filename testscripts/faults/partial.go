@@ -20,8 +20,8 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// This file contains partial failures, which Repair clears. Each returns an error if the node's state does not allow
-// the fault, which is normal among the overlapping faults of a Round.
+// This file contains partial failures, which Repair clears. A function that injects one returns an error if the node's
+// state does not allow the fault. Such errors are normal in a Round, whose faults overlap.
 
 // pageSize is the size of PostgreSQL's data pages and WAL pages, in bytes.
 const pageSize = 8192
@@ -50,7 +50,7 @@ func (c *Cluster) tryQuery(node, sql string) (string, error) {
 // killBackend kills the server process of a client, as the OOM killer does.
 func (c *Cluster) killBackend(node string) error {
 	for _, p := range c.HostOf(node).Processes() {
-		// The title has the user, the database and the client's address. A walsender's has no database.
+		// A backend's process title has the user, the database and the client's address. A walsender's has no database.
 		if strings.HasPrefix(p.Command, "postgres: ") && strings.Contains(p.Command, " "+pg.Database+" 10.77.") {
 			return syscall.Kill(p.PID, syscall.SIGKILL)
 		}
@@ -81,8 +81,8 @@ func (c *Cluster) runRepairQueries() {
 	c.repairQueries = nil
 }
 
-// damageWAL zeroes one page of WAL that a standby has confirmed and not replayed. Intact pages follow it. It does so
-// once in a Round, because ram does not tolerate damage to all copies.
+// damageWAL zeroes one page of WAL that a standby has confirmed but not replayed. Intact pages follow that page. It
+// damages WAL at most once per Round, because ram does not tolerate damage to all copies.
 func (c *Cluster) damageWAL(standby string) error {
 	if c.walDamaged {
 		return errors.New("WAL was already damaged in this round")
@@ -193,10 +193,11 @@ func (c *Cluster) failIO(node, calls string) error {
 	return nil
 }
 
-// blockFile blocks every open of a file in a node's data directory, or fails it if it is nonblocking. The kernel breaks
-// the lease after fs.lease-break-time, 45 s by default. See "Leases" in fcntl(2).
+// blockFile takes a Linux file lease on a file in a node's data directory. Every open of the file then blocks, or fails
+// if it uses O_NONBLOCK. The kernel breaks the lease after fs.lease-break-time, 45 s by default. See "Leases" in
+// fcntl(2).
 func (c *Cluster) blockFile(node, path string) error {
-	file, err := os.OpenFile(filepath.Join(c.DataDir(node), path), os.O_RDONLY|syscall.O_NONBLOCK, 0) // it may be blocked
+	file, err := os.OpenFile(filepath.Join(c.DataDir(node), path), os.O_RDONLY|syscall.O_NONBLOCK, 0) // an earlier fault may have blocked the file
 	if err != nil {
 		return err
 	}
@@ -212,8 +213,8 @@ func (c *Cluster) blockFile(node, path string) error {
 // failInspection prevents ramd from reading a node's data directory. A running PostgreSQL is not affected.
 func (c *Cluster) failInspection(node string) error { return c.blockFile(node, "PG_VERSION") }
 
-// failSessions terminates ramd's sessions with a node's PostgreSQL, and replaces ramd's Unix socket with one that never
-// responds. Clients are not affected.
+// failSessions terminates ramd's sessions with a node's PostgreSQL, and replaces the Unix socket that ramd connects to
+// with one that never responds. Clients are not affected.
 func (c *Cluster) failSessions(node string) error {
 	socket := filepath.Join(c.StateDir(node), "run", ".s.PGSQL.5432")
 	hidden := fmt.Sprintf("%s.%d", socket, len(c.repairs))
@@ -243,7 +244,7 @@ func (c *Cluster) failSessions(node string) error {
 	return err
 }
 
-// slowStart kills a node's postmaster, and blocks the startup process of the next one before it replays any WAL.
+// slowStart kills a node's postmaster, and blocks the next server's startup process before it replays any WAL.
 func (c *Cluster) slowStart(node string) error {
 	if err := c.blockFile(node, "pg_logical/replorigin_checkpoint"); err != nil {
 		return err

@@ -20,7 +20,7 @@ type recordedRun struct {
 }
 
 // TestRecordFailover records failovers for the chart in README.md, in the file named by RAM_PICTURE; "make picture"
-// runs it. It keeps the run with the median outage out of five.
+// runs it. For each fault, it makes five runs and keeps the one with the median outage.
 func TestRecordFailover(t *testing.T) {
 	skipIfShort(t)
 	path := os.Getenv("RAM_PICTURE")
@@ -62,7 +62,7 @@ func TestRecordFailover(t *testing.T) {
 	c.must(os.WriteFile(path, append(text, '\n'), 0o644))
 }
 
-// writesByNode returns the times of each node's acknowledged writes in milliseconds after begin, starting at -500.
+// writesByNode returns the times of each node's acknowledged writes, in milliseconds after begin, from -550 to 2050.
 func (c *Cluster) writesByNode(l *Ledger, begin time.Time) map[string][]float64 {
 	writes := map[string][]float64{}
 	for _, w := range l.Writes {

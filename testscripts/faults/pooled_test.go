@@ -149,7 +149,7 @@ func (c *Cluster) startPooledClients(nodes ...string) *pooledClients {
 }
 
 // fillPools opens a transaction on all connections simultaneously, so that PgBouncer needs no new server connections
-// later. A login in progress when the primary fails would fail too.
+// later. Otherwise a server login might be in progress when the primary fails, and cause additional errors.
 func fillPools(conns []*pgx.Conn) error {
 	ctx := context.Background()
 	for _, statement := range []string{"BEGIN", "COMMIT"} {
@@ -169,7 +169,7 @@ func (s *pooledClients) configAt(node string) *pgx.ConnConfig {
 	return config
 }
 
-// connect waits until a node's pooler accepts the client. The role may not have reached it yet.
+// connect waits until a node's pooler accepts the client. The client's role may not be known to the pooler yet.
 func (s *pooledClients) connect(node string) (conn *pgx.Conn) {
 	s.c.T().Helper()
 	config := s.configAt(node)
@@ -235,12 +235,13 @@ func (s *pooledClients) awaitWrites() {
 	}
 }
 
-// check waits for the stopped clients and counts their failures. Each may have lost the transaction that was running
-// and those that it began during the crash, but no other, unless the failover took so long that PgBouncer timed out.
+// check waits for the stopped clients and counts their failures. A client may lose only its running transaction and the
+// transactions that it begins during the crash. This limit does not apply if the failover took so long that PgBouncer
+// timed out.
 //
-// PgBouncer also rejects clients from when it loads the address of the new primary, which was chosen at granted, until
-// its first login there succeeds (see pg/DESIGN.md). The number of these rejections depends only on the
-// speed of the machine, so they are not counted.
+// granted is the time at which the new primary was chosen. After PgBouncer loads the address of that primary, it
+// rejects clients until its first login there succeeds (see pg/DESIGN.md). The number of these rejections depends only
+// on the speed of the machine, so they are not counted.
 func (s *pooledClients) check(failover time.Duration, granted time.Time) {
 	t := s.c.T()
 	t.Helper()

@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// BenchmarkPooledSwitchover compares the longest transaction of a client that writes every 5 ms through a pooler during
-// a switchover with the same client's outage without poolers. Target: at most 1.2 times.
+// BenchmarkPooledSwitchover measures the longest transaction during a switchover, for a client that writes every 5 ms
+// through a pooler. It compares that with the same client's outage without poolers. Target: at most 1.2 times.
 func BenchmarkPooledSwitchover(b *testing.B) {
 	c := New(b, threeNodes, Defaults)
 	c.Form()
@@ -46,7 +46,7 @@ server_login_retry = 0.1
 ignore_startup_parameters = tcp_user_timeout
 `
 
-// switchoverScript switches over to node $1 at the address $2, while that PgBouncer holds its clients.
+// switchoverScript switches over to node $1 at the address $2, while the PgBouncer of scriptedPooler is paused.
 const switchoverScript = `
 console() { PGPASSWORD=secret psql -Xq -h "$PWD" -p 6432 -U clerk -d pgbouncer -c "$1"; }
 console PAUSE
@@ -56,8 +56,8 @@ console RELOAD
 console RESUME
 `
 
-// BenchmarkScriptedSwitchover compares the longest transaction during a switchover with that through an external
-// PgBouncer, which a shell script pauses and resumes. Target: at most half.
+// BenchmarkScriptedSwitchover compares the longest transaction during a switchover through ram's pooler and through an
+// external PgBouncer, which a shell script pauses and resumes. Target: ram's takes at most half as long.
 func BenchmarkScriptedSwitchover(b *testing.B) {
 	c := New(b, threeNodes, Defaults)
 	c.Form()

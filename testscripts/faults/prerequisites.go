@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// Need skips the test with -short, or if hosts cannot be created. When running as root with CI=true, the latter fails
-// the test instead.
+// Need skips the test with -short, or if hosts cannot be created. When running as root with CI=true, it fails the test
+// if hosts cannot be created.
 func Need(t testing.TB) {
 	t.Helper()
 	skipIfShort(t)

@@ -48,7 +48,7 @@ func readersLoseTheirHost(c *Cluster) {
 			}
 		})
 	}
-	// awaitReads waits until every reader has completed enough further reads at some nodes to have used all
+	// awaitReads waits until every reader has completed 20 more reads at the given nodes, which is enough to use all
 	// connections of the pool.
 	awaitReads := func(description string, nodes ...string) {
 		c.T().Helper()

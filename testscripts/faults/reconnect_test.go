@@ -9,11 +9,12 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// restartInPlace restarts the primary while clients that have only its address open a new connection for each
-// transaction. Clients that connect before the new server has started must wait for it, instead of being refused.
+// restartInPlace restarts the primary while clients open a new connection for each transaction. The clients have only
+// the primary's address. A client that connects before the new server has started must wait for it, instead of being
+// refused.
 //
 // Not every client can wait, because the port is closed for a moment between the two servers. So the clients are
-// staggered, and at least one must have waited. If the guard did not hold new connections, none would wait.
+// staggered, and at least one must have waited. If the guard did not delay new connections, none would wait.
 func restartInPlace(c *Cluster) {
 	c.T().Helper()
 	primary := c.awaitStablePrimary()

@@ -15,7 +15,7 @@ func withoutCheckpoints(nodes ...string) cluster.Spec {
 }
 
 // BenchmarkKilledBackend measures the outage after a backend of the primary is killed, with 200 MB of WAL since the
-// last checkpoint. Target: at most 0.1 times that of a build which waits for crash recovery; see compareBuilds.
+// last checkpoint. Target: at most 0.1 times the outage with a build that waits for crash recovery; see compareBuilds.
 func BenchmarkKilledBackend(b *testing.B) {
 	o := outage{name: "backend killed", inPlace: true, inject: func(c *Cluster, primary string) {
 		c.must(c.killBackend(primary))
@@ -25,8 +25,8 @@ func BenchmarkKilledBackend(b *testing.B) {
 	})
 }
 
-// BenchmarkReplayLag compares a failover while one standby has 500 MB of WAL to replay with one after it has replayed
-// that WAL. Target: at most 1.2 times.
+// BenchmarkReplayLag compares two failovers: one while a standby has 500 MB of WAL to replay, and one after the standby
+// has replayed that WAL. Target: at most 1.2 times.
 //
 // Three nodes cannot meet the target. Commits on the new primary need the lagging standby, and PostgreSQL starts a
 // walreceiver for the new primary only when replay has reached the end of the local WAL.
@@ -42,8 +42,8 @@ func BenchmarkReplayLag(b *testing.B) {
 	}
 }
 
-// measureWithBacklog is measure after a checkpoint and size bytes of WAL. All standbys have flushed that WAL when the
-// fault happens. They have also replayed it, except for one if lagging is set.
+// measureWithBacklog is like measure, but first runs a checkpoint and writes size bytes of WAL. All standbys have
+// flushed that WAL when the fault happens. They have also replayed it, except for one standby if lagging is set.
 func (c *Cluster) measureWithBacklog(o outage, size pg.Bytes, lagging bool) time.Duration {
 	c.T().Helper()
 	primary := c.awaitStablePrimary()

@@ -12,7 +12,7 @@ import (
 )
 
 // Operation is a client's read or write of a register. A read also modifies a row, so that its commit waits for
-// standbys: a former primary serves plain reads until its lease expires.
+// standbys. A plain read could be stale, because a former primary serves reads until its lease expires.
 type Operation struct {
 	Client   int
 	Write    bool
@@ -40,7 +40,8 @@ var register = porcupine.Model{
 	},
 }
 
-// checkTimeout limits porcupine's search. An undecided history is an error; the test must produce shorter ones.
+// checkTimeout limits porcupine's search. A timeout is an error, and means that the test must produce shorter
+// histories.
 const checkTimeout = 2 * time.Minute
 
 // CheckRegister returns an error unless history is linearizable for a register with the initial value 0. Every write
@@ -83,7 +84,7 @@ func boundUnknownWrites(history []Operation) []Operation {
 			if !ok {
 				continue
 			}
-			// Its client has continued meanwhile, so porcupine needs a separate client ID.
+			// The writer has begun other operations meanwhile, so porcupine needs a separate client ID for this one.
 			o.To, o.Client = end, -1-i
 			if o.To.Before(o.From) {
 				o.To = o.From // read before it was written; porcupine reports this
@@ -124,7 +125,8 @@ func staleReads(history []porcupine.Operation) string {
 	return fmt.Sprint(stale)
 }
 
-// RegisterClient alternately reads and writes the register until Stop is called.
+// RegisterClient alternately reads and writes a register, which is a single value in a one-row table, until Stop is
+// called.
 type RegisterClient struct {
 	session
 	id      int

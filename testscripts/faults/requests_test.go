@@ -13,8 +13,8 @@ import (
 )
 
 // BenchmarkRequests measures the total throughput and median latency of the three nodes' APIs, with eight closed-loop
-// clients per node. It then compares outages with and without load on both paths, at 200 requests per second each (the
-// default limit per address) and at the maximum rate.
+// clients per node. It then compares outages with and without load on /api/v1/cluster/status and /primary. The load is
+// first 200 requests per second on each path (the default limit per address), and then the maximum rate.
 func BenchmarkRequests(b *testing.B) {
 	const clients = 8
 	s := threeNodes

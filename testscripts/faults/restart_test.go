@@ -46,13 +46,14 @@ func TestFaultsHostsRestartInEveryOrder(t *testing.T) {
 	}
 }
 
-// TestFaultsTwoOfThreeHosts loses two of three hosts. Writes stop until one returns, and then resume on the two.
+// TestFaultsTwoOfThreeHosts loses two of three hosts. Writes stop until one of them returns, and then resume without
+// the other.
 func TestFaultsTwoOfThreeHosts(t *testing.T) {
 	skipUnlessAllFaults(t)
 	c := formed(t, threeNodes, Relaxed)
 	for _, f := range []struct {
 		rule string
-		// lost selects the hosts that fail, and back those that restart first.
+		// lost selects the hosts that fail, and back selects the hosts that restart first.
 		lost, back func(primary string, standbys []string) []string
 	}{
 		{

@@ -198,7 +198,7 @@ var kinds = []kind{
 	{"spec changed", true, func(c *Cluster, _ string, pick uint64) {
 		s := c.base
 		s.Parameters += fmt.Sprintf("      work_mem = \"%dMB\"\n      max_connections = %d\n", 4+pick%8, 201+pick%5)
-		superuser := c.superuser // it stays valid, and later faults may need it while ramctrl dsn fails
+		superuser := c.superuser // UseSpec clears this cache, but later faults may need it while ramctrl dsn fails
 		c.UseSpec(s)
 		c.superuser = superuser
 		c.ctlFor(10*time.Second, "apply", c.ApplyFile(""), "--auto-approve")
@@ -220,7 +220,7 @@ var kinds = []kind{
 	{"postmaster killed, and slow to start", false, ifPossible((*Cluster).slowStart)},
 }
 
-// ifPossible adapts a fault that earlier faults may prevent.
+// ifPossible adapts a fault that may be impossible after earlier faults. If inject fails, the error is only logged.
 func ifPossible(inject func(c *Cluster, node string) error) func(*Cluster, string, uint64) {
 	return func(c *Cluster, node string, _ uint64) {
 		if err := inject(c, node); err != nil {
@@ -229,7 +229,7 @@ func ifPossible(inject func(c *Cluster, node string) error) func(*Cluster, strin
 	}
 }
 
-// onStandby is ifPossible for a fault that needs a standby.
+// onStandby is like ifPossible, but injects the fault on a standby instead of the selected node.
 func onStandby(inject func(c *Cluster, node string) error) func(*Cluster, string, uint64) {
 	return func(c *Cluster, _ string, pick uint64) {
 		standby := c.find(ofStandby, pick)

@@ -12,9 +12,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// BenchmarkSpuriousFailovers counts spurious failovers in a cluster without faults. It runs for RAM_BENCH_DURATION
-// (default 1m) when idle and as long under pgbench, which saturates all cores, for each timeout in RAM_BENCH_DETECT
-// (default 1s). Target: none.
+// BenchmarkSpuriousFailovers counts spurious failovers in a cluster without faults. For each value of failover.detect
+// in RAM_BENCH_DETECT (default 1s), it observes an idle cluster and a cluster under pgbench, which saturates all cores.
+// Each observation lasts for RAM_BENCH_DURATION (default 1m). Target: no failover.
 func BenchmarkSpuriousFailovers(b *testing.B) {
 	duration := time.Minute
 	if text := os.Getenv("RAM_BENCH_DURATION"); text != "" {

@@ -16,7 +16,7 @@ import (
 type Writer struct {
 	session
 	ledger       Ledger // owned by the writing goroutine until it exits
-	last         int64  // the latest acknowledged number; same owner
+	last         int64  // the latest acknowledged number; owned like ledger
 	acknowledged atomic.Int64
 	uncertain    atomic.Int64 // writes whose outcome is Maybe
 }
@@ -75,7 +75,8 @@ func (w *Writer) run(ctx context.Context) {
 	w.ledger.End = time.Now()
 }
 
-// insert inserts a number, and returns whether the previous one is present and the server's tenure.
+// insert inserts a number. It returns whether the previous acknowledged number is present, followed by the server's
+// start time and timeline for Write.Tenure.
 const insert = `INSERT INTO %s VALUES (%d) RETURNING EXISTS (SELECT FROM %[1]s WHERE number = %[3]d) ||
 	' started ' || pg_postmaster_start_time() ||
 	', timeline ' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)`

@@ -41,7 +41,8 @@ func main() {
 
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	// A reader that exits first, as in "make test | tee log" at Ctrl-C, must not prevent the cleanup.
+	// If the reader of the output exits first, as tee does in "make test | tee log" at Ctrl-C, the cleanup must still
+	// run.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 
 	passed, err := run(ctx, os.Stdout, o, flag.Args())

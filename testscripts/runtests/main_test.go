@@ -93,7 +93,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// daemonize is a script that prints the PID of a process in another session, whose parent has exited.
+// daemonize is a script that starts an orphaned process in a new session, and prints its PID.
 const daemonize = `(setsid sleep 3600 >/dev/null 2>&1 & echo $!)`
 
 func TestSandboxLeavesNoProcess(t *testing.T) {

@@ -20,8 +20,8 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
-// A sandbox contains the processes and temporary files of one test run. A process can have only one,
-// because the sandbox reaps all children.
+// A sandbox contains the processes and temporary files of one test run. A process can have only one sandbox, because
+// the sandbox reaps all children.
 type sandbox struct {
 	// dir is the TMPDIR of the tests.
 	dir string
@@ -53,13 +53,13 @@ func newSandbox() (*sandbox, error) {
 		if err != nil {
 			return nil, err
 		}
-		// Like /tmp, because PostgreSQL runs as another user.
+		// The mode is that of /tmp, because PostgreSQL runs as another user.
 		return &sandbox{dir}, os.Chmod(dir, fs.ModeSticky|0o777)
 	}
 }
 
-// tempRoot returns TMPDIR if it is set, and otherwise /dev/shm if that has 8 GB available: PostgreSQL and Raft
-// call fsync thousands of times, and no test depends on its latency.
+// tempRoot returns TMPDIR if it is set. Otherwise it prefers /dev/shm, if that has 8 GB available, because PostgreSQL
+// and Raft call fsync thousands of times and no test depends on the latency of fsync.
 func tempRoot() string {
 	const memory = "/dev/shm"
 	var stat unix.Statfs_t

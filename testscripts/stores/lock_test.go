@@ -79,7 +79,8 @@ func separatingTime(t *testing.T) time.Time {
 	return at
 }
 
-// wipe overwrites and deletes every object below a prefix, and tries to delete all their versions that were locked.
+// wipe overwrites and deletes every object below a prefix. It also tries to delete each existing version, which must
+// fail because the versions are locked.
 func (b lockedBucket) wipe(t *testing.T, prefix string) {
 	t.Helper()
 	list, err := b.client.ListObjectVersions(t.Context(),
@@ -238,7 +239,7 @@ backup "nightly" {
 	c.CtlOK("backup", "restore", "--repository", "before", "--auto-approve")
 	c.AwaitConverged()
 	if rows := c.Query("a", "SELECT count(*)::text FROM orders"); rows[0] != "1001" {
-		t.Errorf("the restored table has %s rows", rows[0])
+		t.Errorf("the restored table has %s rows, want 1001", rows[0])
 	}
 	c.CtlOK("backup", "create")
 }

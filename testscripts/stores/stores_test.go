@@ -82,14 +82,14 @@ type proxy struct {
 	fault   atomic.Pointer[fault]
 }
 
-// fault handles a request instead of the store, to which it may pass it.
+// fault handles a request instead of the store. It may forward the request to store.
 type fault func(w http.ResponseWriter, r *http.Request, store http.Handler)
 
 func newProxy(t *testing.T) *proxy {
 	p := &proxy{}
 	store := &httputil.ReverseProxy{ErrorLog: log.New(io.Discard, "", 0), Rewrite: func(r *httputil.ProxyRequest) {
 		r.SetURL(p.target.Load())
-		r.Out.Host = r.In.Host // it is signed
+		r.Out.Host = r.In.Host // the signature covers the Host header
 	}}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if f := p.fault.Load(); f != nil {
@@ -323,7 +323,7 @@ func testServerErrors(t *testing.T, p location) {
 	wantContent(t, r, "wal/x", content)
 }
 
-// The outage begins with the second part, and lasts until the driver has exhausted its retries.
+// The outage begins with the second part of the upload, and lasts until the driver has exhausted its retries.
 func testOutage(t *testing.T, p location) {
 	var parts atomic.Int64
 	var over atomic.Bool

@@ -46,10 +46,11 @@ func TestMain(m *testing.M) {
 	os.Exit(cluster.Main(m))
 }
 
-// BenchmarkPush compares ram with pgBackRest's asynchronous archive-push. They archive a backlog of RAM_BENCH_SEGMENTS
-// segments (200 by default) of pgbench's WAL, with 16 MB each, to a directory. Like PostgreSQL's archiver it runs
-// archive_command for one file after the other, until the last one is durable. The memory is that of the process group
-// of the archiver, which includes ramd but not pgBackRest's asynchronous process, because that leaves the group.
+// BenchmarkPush compares ram with pgBackRest's asynchronous archive-push. Both archive a backlog of RAM_BENCH_SEGMENTS
+// segments (200 by default) of pgbench's WAL, with 16 MB each, to a directory. A process emulates PostgreSQL's
+// archiver: it runs archive_command for one file after the other, until the last file is durable. The reported memory
+// is that of the archiver's process group. It includes ramd, but not pgBackRest's asynchronous process, which leaves
+// the group.
 func BenchmarkPush(b *testing.B) {
 	w, ramd := newBacklog(b), benchRamd(b)
 	w.fill(b, benchSegment)
@@ -116,7 +117,7 @@ func BenchmarkPrefetchDistant(b *testing.B) {
 const storeLatency = 50 * time.Millisecond
 
 // distantStore is an S3 server behind a proxy with TLS, which pgBackRest requires. The proxy delays each request by one
-// round trip, and each new connection by two.
+// round trip, and adds two more round trips for a new connection.
 type distantStore struct {
 	s3server.Server
 	ca      string       // the path of the proxy's certificate
@@ -139,7 +140,7 @@ func startDistantStore(b *testing.B) *distantStore {
 		forward.ServeHTTP(w, r)
 	}))
 	proxy.Config.ConnContext = func(ctx context.Context, _ net.Conn) context.Context {
-		trips := new(atomic.Int64) // of the connection's next request
+		trips := new(atomic.Int64) // the number of round trips for the connection's next request
 		trips.Store(3)
 		return context.WithValue(ctx, s, trips)
 	}
@@ -263,8 +264,8 @@ func (w backlog) archiverCommand(b *testing.B, kind, command, ramd string) *exec
 	return exec.Command(w.archiverBinary, "play", kind, w.dir, command, ramd)
 }
 
-// play is the main function of the archiver process. It archives the backlog in dir with command, or to the repository
-// at that URL if kind is "ram", and waits for all processes that it has started.
+// play is the main function of the archiver process. It archives the backlog in dir, and waits for all processes that
+// it has started. If kind is "ram", command is the URL of a repository. Otherwise it is the archive_command.
 func play(kind, dir, command, ramd string) error {
 	// Also wait for processes that leave the process group, such as pgBackRest's asynchronous one.
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
@@ -356,7 +357,7 @@ const firstSegment = 1000
 
 func (w backlog) size() int64 { return int64(len(w.names)) * benchSegment }
 
-// fill writes the segments. Each has used bytes of a sample, followed by zeros.
+// fill writes the segments. Each consists of the first used bytes of a sample, followed by zeros.
 func (w backlog) fill(b *testing.B, used int) {
 	b.Helper()
 	for n, name := range w.names {
@@ -364,7 +365,7 @@ func (w backlog) fill(b *testing.B, used int) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		// Only the header of the first page has the position.
+		// Set the WAL address (xlp_pageaddr) of the first page only; the other pages keep the sample's.
 		binary.NativeEndian.PutUint64(segment[8:], (firstSegment+uint64(n))*benchSegment)
 		clear(segment[used:])
 		if err := os.WriteFile(filepath.Join(w.dir, name), segment, 0o644); err != nil {

@@ -1,9 +1,9 @@
-// Initdb replaces PostgreSQL's initdb in cluster tests. It copies a template data directory, which takes a
-// fifth of the CPU time.
+// Initdb replaces PostgreSQL's initdb in cluster tests. It copies a template data directory, which takes a fifth of the
+// CPU time.
 //
-// It must be installed in a directory whose "postgres" is a symbolic link into a real installation, and which has a
-// subdirectory "templates" that PostgreSQL's user can write. The first call with a set of options creates their
-// template with the real initdb. Each copy gets its own system identifier and superuser password.
+// The directory in which it is installed must contain "postgres", a symbolic link into a real installation, and
+// "templates", a subdirectory that PostgreSQL's user can write. The first call with a set of options creates the
+// template for those options with the real initdb. Each copy gets its own system identifier and superuser password.
 package main
 
 import (
