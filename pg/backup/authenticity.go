@@ -18,8 +18,8 @@ import (
 
 // age encrypts to a public key and therefore does not authenticate the writer. When a key file is configured, objects
 // also carry a message authentication code (MAC): an HMAC-SHA-256 under a key derived from the secret in that file. The
-// MAC covers the object's full name and the cluster's system identifier, so that objects cannot be swapped or copied
-// from another cluster, or from before a major upgrade.
+// MAC covers the object's full name and the cluster's system identifier. An attacker therefore cannot swap two objects,
+// or substitute an object from another cluster or from before a major upgrade.
 //
 // In an encrypted object, a stanza in the age header holds the MAC of the file key. age authenticates each chunk with
 // the file key, so a reader never returns unauthenticated content. See https://age-encryption.org/v1.
@@ -140,7 +140,8 @@ func (i authenticIdentity) check(stanzas []*age.Stanza, code []byte) error {
 const quarantinePrefix = "refused/"
 
 // Quarantine saves a copy of a damaged or unauthenticated object under "refused/", before the caller replaces the
-// object. ram never reads the copy. name is the plain name. Quarantine returns ErrNotFound if there is no such object.
+// object. ram never reads the copy. name is the object's name without encoding extensions. Quarantine returns
+// ErrNotFound if there is no such object.
 func (r *Repository) Quarantine(ctx context.Context, name string) error {
 	object, err := r.Stat(ctx, name)
 	if err != nil {

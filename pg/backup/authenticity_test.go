@@ -118,7 +118,7 @@ func TestUnauthenticatedObjectsAreRejected(t *testing.T) {
 				t.Errorf("Read() = %q, %v; want no content and an error that names the object", got, err)
 			}
 			if authentic, err := repository(t, c).IsAuthentic(t.Context(), name); authentic || err != nil {
-				t.Errorf("IsAuthentic: %t, %v", authentic, err)
+				t.Errorf("IsAuthentic() = %t, %v; want false", authentic, err)
 			}
 			if forged, err := repository(t, c).IsForged(t.Context(), name); forged == strings.Contains(test.rule, "public key") || err != nil {
 				t.Errorf("IsForged: %t, %v", forged, err)
@@ -185,7 +185,7 @@ func TestForgedCatalogEntriesAreShownAndRejected(t *testing.T) {
 
 	entries, err := r.Backups(t.Context())
 	if err != nil || len(entries) != 2 {
-		t.Fatalf("%+v, %v", entries, err)
+		t.Fatalf("Backups() = %+v, %v; want two entries", entries, err)
 	}
 	if e := entries[0]; e.ID != authentic.ID || e.Unauthenticated || e.Rejected != "" || e.Verification != nil || len(e.Parts) == 0 {
 		t.Errorf("the authentic backup is %+v", e)
@@ -214,7 +214,7 @@ func TestBackupWithoutMACRequiresAllowUnauthenticated(t *testing.T) {
 	}
 	entries, err := repository(t, c).Backups(t.Context())
 	if err != nil || len(entries) != 1 {
-		t.Fatalf("%+v, %v", entries, err)
+		t.Fatalf("Backups() = %+v, %v; want one entry", entries, err)
 	}
 	if e := entries[0]; e.Rejected == "" || e.StartLSN != old.StartLSN || e.SegmentSize != old.SegmentSize || e.Verification == nil || !e.Verification.OK {
 		t.Errorf("%+v; want it rejected, with the fields that retention needs", e)
@@ -234,7 +234,7 @@ func TestVerifyKeyAddsAMissingMAC(t *testing.T) {
 		t.Error(err)
 	}
 	if authentic, err := r.IsAuthentic(t.Context(), keyObject); !authentic || err != nil {
-		t.Errorf("authentic: %t, %v", authentic, err)
+		t.Errorf("IsAuthentic() = %t, %v; want true", authentic, err)
 	}
 }
 

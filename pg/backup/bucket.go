@@ -19,7 +19,7 @@ type bucket struct {
 	prefix   string // ends in a slash, or is empty
 	config   Config
 	client   objstore.Bucket
-	// versioned is the driver without the retry layer, or nil if it does not support object versions.
+	// versioned is the driver without the retry layer. It is nil if the driver does not support object versions.
 	versioned objstore.Versioned
 	timeouts  timeouts
 	// concurrency is the number of parts of one object that are uploaded concurrently.

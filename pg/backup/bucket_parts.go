@@ -38,7 +38,7 @@ type parts struct {
 }
 
 func (b *bucket) parts(ctx context.Context, key string, o objstore.WriteOptions) *parts {
-	// free has room for all buffers, so that returning one never blocks: those in flight, and the one being written.
+	// free has room for the buffers in flight and the buffer being filled, so that returning a buffer never blocks.
 	p := &parts{ctx: ctx, client: b.client, key: key, options: o, free: make(chan []byte, b.concurrency+1)}
 	p.sending, p.sendCtx = errgroup.WithContext(ctx)
 	p.sending.SetLimit(b.concurrency)

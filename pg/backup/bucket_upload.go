@@ -7,8 +7,8 @@ import (
 )
 
 var (
-	// errConflict indicates that another request is creating the object concurrently. A retry shows which one
-	// succeeded.
+	// errConflict indicates that another request is creating the object concurrently. A retry shows which of the two
+	// requests succeeded.
 	errConflict = fmt.Errorf("%w: another request is creating it", ErrUnavailable)
 	// errNoConditions indicates that the server does not support conditional creation. The next attempt is
 	// unconditional.

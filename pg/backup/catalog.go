@@ -16,9 +16,9 @@ import (
 // concurrentRecords is the number of records that are read or deleted concurrently.
 const concurrentRecords = 8
 
-// Backups returns the catalog, sorted by Started and then by ID. An entry that cannot be read does not cause an error:
-// it has Damaged set, and its start time is derived from its ID. The error wraps ErrUnavailable if the repository
-// cannot be accessed.
+// Backups returns the catalog, sorted by Started and then by ID. An entry that cannot be read does not cause an error;
+// the entry is returned with Damaged set, and with a start time derived from its ID. If the repository cannot be
+// accessed, the error wraps ErrUnavailable.
 func (r *Repository) Backups(ctx context.Context) ([]Entry, error) {
 	files, err := r.listFiles(ctx, "")
 	if err != nil {
@@ -73,8 +73,8 @@ func (r *Repository) listFiles(ctx context.Context, id string) (map[string][]str
 	return files, nil
 }
 
-// readEntry reads the records of a backup. A damaged record yields an Entry with Damaged set, an unauthenticated record
-// one with Unauthenticated set, and a missing record the zero Entry.
+// readEntry reads the records of a backup. It sets Damaged in the result if the catalog entry cannot be read, and
+// Unauthenticated if the entry fails authentication. It returns the zero Entry if the entry is missing.
 func (r *Repository) readEntry(ctx context.Context, id string, hasVerification bool) (Entry, error) {
 	e, err := r.readEntryRecord(ctx, id)
 	switch {
@@ -204,8 +204,8 @@ func damagedEntry(id string, err error) Entry {
 	return Entry{ID: id, Name: name, Started: ident.Started(id), Damaged: err.Error()}
 }
 
-// rejectedEntry keeps only the numeric fields and timestamps of an unauthenticated entry. They determine which WAL the
-// backup needs, and that WAL must be retained in case the backup is a genuine one from an earlier version of ram.
+// rejectedEntry keeps only the numeric fields and timestamps of an unauthenticated entry. These fields determine which
+// WAL the backup needs. That WAL must be retained, because the backup may be genuine and predate authentication in ram.
 func rejectedEntry(id string, e Entry, err error) Entry {
 	_, name, _ := strings.Cut(id, "-")
 	return Entry{

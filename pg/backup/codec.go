@@ -21,8 +21,8 @@ const (
 	ageExt  = ".age"
 )
 
-// defaultChunk is the number of uncompressed bytes in a frame. A Writer holds about one chunk per worker in memory,
-// plus two.
+// defaultChunk is the number of uncompressed bytes in a chunk, which by default becomes one frame. A Writer holds about
+// one chunk per worker in memory, and two more.
 const defaultChunk = 1 << 20
 
 // plainName returns an object's name without its encoding extensions.
@@ -75,9 +75,9 @@ func newCodec(compression string) (*codec, error) {
 	return c, nil
 }
 
-// newZstdEncoder returns an encoder with the fastest level. For PostgreSQL's pages and WAL, the next
-// level needs twice the CPU time and saves a few percent of space (see DESIGN.md). The encoder allocates its
-// whole window, and no frame is larger than a chunk.
+// newZstdEncoder returns an encoder with the fastest level. For PostgreSQL's pages and WAL, the next level needs twice
+// the CPU time and saves a few percent of space (see DESIGN.md). The window is limited to one chunk, because the
+// encoder allocates the whole window and no frame is larger than a chunk.
 func newZstdEncoder() any {
 	return must(zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(true),
 		zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(defaultChunk)))
@@ -92,7 +92,8 @@ func gzipEncoders(level int) func() any {
 	return func() any { return must(gzip.NewWriterLevel(nil, level)) }
 }
 
-// must returns a new encoder or decoder. Their constructors fail only for invalid options, and the options are constant.
+// must returns v, a new encoder or decoder, and panics if err is not nil. Their constructors fail only for invalid
+// options, and the options are constant.
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)

@@ -26,7 +26,7 @@ type Config struct {
 	AllowUnauthenticated bool
 	// Retry controls how long requests are retried while an object store is unavailable.
 	Retry Retry
-	// StorageClass is the object store's storage class for the data of backups, and WALStorageClass that for WAL
+	// StorageClass is the object store's storage class for the data of backups. WALStorageClass is the class for WAL
 	// segments. Empty means the bucket's default.
 	StorageClass, WALStorageClass string
 	// Lock configures object locks, and requires an S3 bucket that was created with them enabled.

@@ -61,7 +61,7 @@ func TestEveryChangedByteAndTruncationIsDetected(t *testing.T) {
 	content := bytes.Repeat([]byte("ram "), 20)
 	for _, c := range encodings(t) {
 		if c.KeyFile != "" && c.Compression != "zstd" {
-			continue // the age layer is the same forevery compression method, and slow
+			continue // the age layer is slow, and the same for every compression method
 		}
 		t.Run(c.label(), func(t *testing.T) {
 			t.Parallel()
@@ -230,7 +230,7 @@ func TestDamagedRecordsAreDetected(t *testing.T) {
 	}
 	entries, err := r.Backups(t.Context())
 	if err != nil || len(entries) != 1 {
-		t.Fatalf("%d entries, %v", len(entries), err)
+		t.Fatalf("Backups() returned %d entries, %v; want one", len(entries), err)
 	}
 	if got := entries[0]; got.Damaged == "" || got.ID != e.ID || !got.Started.Equal(e.Started) || got.Verification == nil {
 		t.Errorf("the catalog has %+v; want it damaged, with its ID, start and verification", got)
@@ -262,6 +262,6 @@ func TestRecordWithUnknownMembersIsRead(t *testing.T) {
 	}
 	var o Owner
 	if err := decodeRecord(text, &o); err != nil || o.ClusterID != "1" {
-		t.Errorf("%+v, %v", o, err)
+		t.Errorf("decoded %+v, %v; want cluster ID 1", o, err)
 	}
 }

@@ -22,8 +22,8 @@ func (r *Repository) DeleteBackup(ctx context.Context, id string) error {
 	return r.DeleteUnusedPacks(ctx)
 }
 
-// RemoveBackup is like DeleteBackup, but leaves the packs to a later call of DeleteUnusedPacks. It deletes the pin
-// first, so that a partly deleted backup protects no packs, and then the catalog entry.
+// RemoveBackup is like DeleteBackup, but leaves the packs to a later call of DeleteUnusedPacks. It deletes the pin (see
+// BeginBackup) first, so that a partly deleted backup protects no packs. The catalog entry is deleted second.
 func (r *Repository) RemoveBackup(ctx context.Context, id string) error {
 	if err := ident.ValidID(id); err != nil {
 		return err
@@ -62,8 +62,8 @@ func (r *Repository) deleteAll(ctx context.Context, objects []string) error {
 	return group.Wait()
 }
 
-// DeleteIncomplete deletes all incomplete backups and the packs that no other backup needs, and returns the IDs of
-// those backups. A backup that is still running either fails or, if it completes first, remains.
+// DeleteIncomplete deletes all incomplete backups and the packs that no other backup needs, and returns the IDs of the
+// deleted backups. A backup that is still running fails, unless it completes first; in that case it is kept.
 func (r *Repository) DeleteIncomplete(ctx context.Context) ([]string, error) {
 	ids, err := r.IncompleteBackups(ctx)
 	if err != nil || len(ids) == 0 {
@@ -71,7 +71,8 @@ func (r *Repository) DeleteIncomplete(ctx context.Context) ([]string, error) {
 	}
 	var deleted []string
 	for _, id := range ids {
-		// A backup checks its pin after it has written its entry, so at least one side detects the race.
+		// A running backup writes its catalog entry and then checks its pin. This loop deletes the pin and then checks
+		// for the entry, so at least one side detects a race.
 		if err := r.Delete(ctx, backupObject(id, pinFile)); err != nil {
 			return deleted, err
 		}
@@ -93,10 +94,11 @@ func (r *Repository) DeleteIncomplete(ctx context.Context) ([]string, error) {
 // sweepAttempts limits how often DeleteUnusedPacks rereads the references if backups are added or deleted meanwhile.
 const sweepAttempts = 10
 
-// DeleteUnusedPacks deletes the packs that no complete backup refers to and no incomplete one has pinned. It returns
-// ErrUnavailable if the set of backups keeps changing while it reads their references.
+// DeleteUnusedPacks deletes every pack that is neither used by a complete backup nor pinned by an incomplete backup. It
+// returns ErrUnavailable if the set of backups keeps changing while it reads their references.
 func (r *Repository) DeleteUnusedPacks(ctx context.Context) error {
-	// The packs are listed first, because a backup stores its pin before it writes any pack.
+	// The packs are listed before the backups. A backup stores its pin before it writes any pack, so the second listing
+	// includes the pin that protects any new pack in the first.
 	objects, err := r.List(ctx, dataPrefix)
 	if err != nil || len(objects) == 0 {
 		return err
@@ -142,8 +144,9 @@ func (used references) unused(objects []Object) []string {
 	return unused
 }
 
-// readReferences reads the references of the backups in a listing. A complete backup whose list of packs cannot be read
-// retains everything that it had pinned. Unauthenticated records count, because their backups may be genuine.
+// readReferences reads the references of the backups in a listing. If a complete backup's list of packs cannot be read,
+// all packs that the backup had pinned are retained. Unauthenticated records are honored, because their backups may be
+// genuine.
 func (r *Repository) readReferences(ctx context.Context, backups map[string][]string) (references, error) {
 	used := references{packs: map[string]bool{}, writers: map[string]bool{}}
 	for id, files := range backups {

@@ -217,6 +217,6 @@ func syncIn(root *os.Root, dir string) error {
 	return f.Sync()
 }
 
-// lock protects a file that is being written from removeStaleTempFiles. If the file system supports it, the lock also applies
-// across hosts.
+// lock protects a file that is being written, so that removeStaleTempFiles does not delete it. The lock also applies
+// across hosts if the file system supports that.
 func lock(f *os.File) error { return flock.Lock(f, 0) }

@@ -33,7 +33,8 @@ type Entry struct {
 	Checksums bool `json:"checksums"` // the source had data checksums; always false in format 1
 
 	Method Method `json:"method"`
-	// Parent is the ID of the backup with which the source was compared. This backup does not depend on it.
+	// Parent is the ID of the backup with which the source was compared. Restoring this backup does not require the
+	// parent.
 	Parent string `json:"parent,omitempty"`
 	// ParentStartLSN is the parent's StartLSN if the parent is known to be in the backup's history, and otherwise zero.
 	ParentStartLSN pg.LSN `json:"parent_start_lsn,omitempty"`
@@ -126,6 +127,6 @@ type Verification struct {
 	Pages            int64  `json:"pages"`             // pages with a valid checksum
 	Indexes          int64  `json:"indexes"`           // indexes that passed amcheck
 	AmcheckDatabases int    `json:"amcheck_databases"` // databases with the amcheck extension
-	// Located is set if the failure was traced to specific damaged objects. New backups do not reuse those.
+	// Located is set if the failure was traced to specific damaged objects. New backups do not reuse those objects.
 	Located bool `json:"located,omitempty"`
 }

@@ -81,9 +81,9 @@ func (r *Repository) KeyFingerprints() []string {
 	return fingerprints
 }
 
-// VerifyKey verifies that this node has the same key as the other nodes, which could otherwise not restore its backups
-// and WAL. The first caller creates a small encrypted object, and every node must be able to decrypt it. VerifyKey
-// returns ErrKey if this node cannot. It does nothing if the repository has no key.
+// VerifyKey verifies that this node has the same key as the other nodes; otherwise they could not restore the backups
+// and WAL that this node writes. The first caller creates a small encrypted object, and every node must be able to
+// decrypt it. VerifyKey returns ErrKey if this node cannot. It does nothing if the repository has no key.
 func (r *Repository) VerifyKey(ctx context.Context) error {
 	if r.key.recipient == nil {
 		return nil
@@ -113,9 +113,10 @@ func (r *Repository) ReencryptKeyCheck(ctx context.Context) error {
 	return nil
 }
 
-// Reencrypt re-encrypts a small object with the current key if it was encrypted with an older one, so that the older
-// key can be retired. It skips objects that no key can decrypt, and unauthenticated objects, which must not acquire a
-// valid MAC this way. It returns ErrNotFound if the repository has a key and no such object.
+// Reencrypt re-encrypts a small object with the current key if the object was encrypted with an older key, so that the
+// older key can be retired. It skips objects that no key can decrypt. It also skips unauthenticated objects, which
+// would otherwise acquire a valid MAC. It returns ErrNotFound if the repository has a key but the object does not
+// exist.
 func (r *Repository) Reencrypt(ctx context.Context, name string) error {
 	if r.key.recipient == nil {
 		return nil

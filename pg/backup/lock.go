@@ -16,15 +16,16 @@ import (
 type ObjectLock struct {
 	// Compliance selects compliance mode instead of governance mode.
 	Compliance bool
-	// Days is the minimum time for which an object stays locked after it was written, and after ExtendLocks.
+	// Days is the minimum number of days for which an object stays locked, counted from its creation or from the last
+	// call of ExtendLocks.
 	Days int
 }
 
 const day = 24 * time.Hour
 
-// at returns the lock for objects that are in use at the given time. Its expiry is rounded up to a multiple of an
-// interval, so that locks need to be extended only once per interval. The interval is a quarter of Days, but at least a
-// day and at most a week.
+// at returns the lock for objects that are in use at the given time. The lock's expiry is rounded up to a multiple of
+// an interval, so that locks need to be extended only once per interval. The interval is a quarter of Days, but at
+// least a day and at most a week.
 func (l ObjectLock) at(now time.Time) objstore.Lock {
 	if l.Days == 0 {
 		return objstore.Lock{}
@@ -93,9 +94,9 @@ func (b *bucket) checkLock(ctx context.Context, name string) error {
 // ExtendLocks locks every object of the repository, in all systems, for at least Config.Lock.Days from now. An object
 // is locked when it is written, but backups, shared packs, WAL and ram.json must outlive that initial lock.
 //
-// ExtendLocks returns the number of objects, which is zero if no lock is configured or an earlier call has locked them
-// long enough. It returns an error if the objects cannot be listed or a lock cannot be extended. It calls progress with
-// the number of objects for which a request was started, and the total.
+// ExtendLocks returns the number of objects. The result is zero if no lock is configured, or if an earlier call has
+// locked the objects for long enough. It returns an error if the objects cannot be listed or a lock cannot be extended.
+// It calls progress with the number of requests started so far and the total number of objects.
 func (r *Repository) ExtendLocks(ctx context.Context, now time.Time, progress func(done, total int)) (int, error) {
 	top := r.view(0, 0)
 	b, isBucket := top.store.(*bucket)

@@ -20,7 +20,7 @@ type Owner struct {
 }
 
 // Owner returns the cluster that owns the repository, or ErrNotFound if none has claimed it. One cluster owns all
-// systems of a repository. SystemID is that of r's system.
+// database systems of a repository (see System). The result's SystemID identifies the system that r gives access to.
 func (r *Repository) Owner(ctx context.Context) (Owner, error) {
 	o, err := r.readOwner(ctx)
 	if err != nil || r.systemID == 0 {
@@ -33,8 +33,8 @@ func (r *Repository) Owner(ctx context.Context) (Owner, error) {
 	return o, nil
 }
 
-// hasMoved reports whether the given content of ram.json implies a different prefix for r's system than the one that r
-// was opened with.
+// hasMoved reports whether r.prefix is outdated, given the current content of ram.json. The system named in ram.json
+// has no prefix, and every other system has one.
 func (r *Repository) hasMoved(holder Owner) bool {
 	return r.systemID != 0 && (holder.SystemID == r.systemID) != (r.prefix == "")
 }
@@ -71,7 +71,7 @@ func (r *Repository) ownerRecord(o Owner) (Owner, error) {
 // Claim makes a cluster the owner of an unowned repository. It returns nil if the cluster already owns the repository,
 // and ErrForeign if the owner has a different cluster identifier. Of several concurrent claims, only one succeeds.
 //
-// r must be the system of o; see System. Claim adds that system to the repository if it is new.
+// r must give access to the system o.SystemID; see System. If that system is new, Claim adds it to the repository.
 func (r *Repository) Claim(ctx context.Context, o Owner) error {
 	record, err := r.ownerRecord(o)
 	if err != nil {
@@ -107,7 +107,7 @@ func (r *Repository) foreignError(ctx context.Context, holder, o Owner) error {
 
 // TransferOwnership makes o the owner of the repository, with all its systems. The previous owner must no longer exist,
 // because two writers would corrupt each other's archive. TransferOwnership returns ErrForeign unless the repository
-// has the system of o.
+// contains the system o.SystemID.
 func (r *Repository) TransferOwnership(ctx context.Context, o Owner) error {
 	holder, err := r.readOwner(ctx)
 	if errors.Is(err, ErrNotFound) {

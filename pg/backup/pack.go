@@ -26,8 +26,9 @@ const (
 	damagedSuffix = ".damaged"
 )
 
-// NewPackName returns a name for the n-th pack that a backup writes, without a suffix. Its random part ensures that no
-// name is ever used twice, so that an authenticated object cannot be replaced by an older one of the same name.
+// NewPackName returns a name for the n-th pack that a backup writes, without a suffix. The name has a random part, so
+// it is never used twice. An attacker therefore cannot replace an authenticated object with an older object of the same
+// name.
 func NewPackName(id string, n int) string {
 	return fmt.Sprintf("%s%s/%05d-%s", dataPrefix, id, n, strings.ToLower(rand.Text()[:8]))
 }
@@ -78,7 +79,8 @@ type Compaction struct {
 }
 
 // Encoding identifies the compression method and the key of new objects, such as "zstd" or "lz4 0123456789abcdef". A
-// backup shares only packs with its own encoding, so that a replaced key becomes obsolete with its last backup.
+// backup shares only packs that have its own encoding. An old key is therefore no longer needed for packs once the last
+// backup written with that key is deleted.
 func (r *Repository) Encoding() string {
 	if keys := r.KeyFingerprints(); len(keys) > 0 {
 		return r.codec.name + " " + keys[0]
@@ -176,8 +178,8 @@ func (i Inventory) IndexesOf(id string) []string {
 }
 
 // MarkDamaged records that an object of a pack is damaged or missing, so that no new backup refers to the pack. Only
-// the existence of the mark matters. It needs no authentication, because a forged one merely causes blocks to be stored
-// again. MarkDamaged does nothing for an object that does not belong to a pack.
+// the existence of the mark matters. The mark needs no authentication, because a forged mark merely causes blocks to be
+// stored again. MarkDamaged does nothing for an object that does not belong to a pack.
 func (r *Repository) MarkDamaged(ctx context.Context, object string, cause error) error {
 	if !strings.HasPrefix(object, dataPrefix) || validObject(object) != nil {
 		return nil

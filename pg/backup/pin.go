@@ -10,11 +10,11 @@ import (
 	"github.com/ramhq/ram/pg/backup/ident"
 )
 
-// pin is the first record of a backup. It claims the ID and, until the backup is complete, protects the packs that the
-// backup may refer to. DESIGN.md explains why that is sufficient without locks.
+// pin is the first record that a backup writes. It claims the ID and, until the backup is complete, protects the packs
+// that the backup may refer to. DESIGN.md explains why that is sufficient without locks.
 type pin struct {
 	Format int `json:"format"`
-	// Token distinguishes the record from that of another backup with the same ID.
+	// Token is random, and distinguishes this pin from the pin of another backup with the same ID.
 	Token string `json:"token"`
 	// Writers are the IDs of the backups whose packs are protected.
 	Writers []string `json:"writers"`
@@ -28,9 +28,9 @@ type Pinned struct {
 	Interrupted []string
 }
 
-// BeginBackup claims a backup ID, and protects from deletion the packs of the backup itself, of its parent and of all
-// incomplete backups. parent is empty if there is none. The protection lasts until the backup is published or deleted.
-// BeginBackup returns ErrExists if the ID is in use.
+// BeginBackup claims a backup ID by writing a record, the pin. The pin prevents the deletion of the new backup's packs,
+// the parent's packs and the packs of all incomplete backups, until the new backup is published or deleted. parent is
+// empty if there is none. BeginBackup returns ErrExists if the ID is in use.
 func (r *Repository) BeginBackup(ctx context.Context, id, parent string, parentPacks []Pack) (Pinned, error) {
 	if err := ident.ValidID(id); err != nil {
 		return Pinned{}, err
@@ -51,8 +51,8 @@ func (r *Repository) BeginBackup(ctx context.Context, id, parent string, parentP
 	if err := r.writePin(ctx, id, slices.Compact(writers)); err != nil {
 		return Pinned{}, err
 	}
-	// If a concurrent DeleteUnusedPacks missed the pin, it has at least read the references of every backup in this
-	// listing, so their packs are safe.
+	// A concurrent DeleteUnusedPacks may have missed the pin. It has then at least read the references of every backup
+	// that still appears in the following listing, so the packs of those backups are safe.
 	after, err := r.listFiles(ctx, "")
 	if err != nil {
 		return Pinned{}, err

@@ -58,8 +58,8 @@ func (s Stored) DownloadSize(frames []Frame) (size int64) {
 }
 
 // ReadFrames downloads, authenticates and verifies some frames of an object. For every frame, it calls each with the
-// index in frames and the content, which is valid only during the call. The frames must be in ascending order. The
-// errors are those of Read, except that a missing object results in ErrDamaged.
+// frame's index in frames and with its content. The content is valid only during the call. The frames must be in
+// ascending order. The errors are those of Read, except that a missing object results in ErrDamaged.
 func (r *Repository) ReadFrames(ctx context.Context, object Stored, frames []Frame, each func(int, []byte) error) error {
 	if err := validObject(object.Object); err != nil {
 		return err
@@ -199,8 +199,8 @@ func (s *rangeReader) explain(err error) error {
 	return fmt.Errorf("object %s: %w: %w", s.object.Object, ErrDamaged, err)
 }
 
-// truncated reports whether the object is shorter than its recorded size. Stores reject a range that begins after the
-// end.
+// truncated reports whether the object is shorter than its recorded size. That would explain a failed request, because
+// stores reject a range that begins after the end of the object.
 func (s *rangeReader) truncated() bool {
 	listed, err := s.r.store.list(WithoutRetry(s.ctx), s.object.Object)
 	return err == nil && len(listed) == 1 && listed[0].Size < s.object.Size

@@ -76,8 +76,8 @@ func (r *reader) decrypt(ctx context.Context, allowUnauthenticated bool) (io.Rea
 	return nil, r.explain(err)
 }
 
-// identityFor returns the identity that decrypts and authenticates an object. It returns nil if the object is not
-// encrypted, and an error if such an object must not be read.
+// identityFor returns the identity that decrypts and authenticates an object, or nil if the object is not encrypted. It
+// returns an error if the object is encrypted and there is no key, or if it is unencrypted and must not be read.
 func (r *Repository) identityFor(ctx context.Context, object string, allowUnauthenticated bool) (age.Identity, error) {
 	encrypted := strings.HasSuffix(object, ageExt)
 	if !encrypted && r.key.recipient != nil && !allowUnauthenticated {

@@ -17,7 +17,7 @@ import (
 // formatVersion is the format version of the records that this package writes.
 const formatVersion = 2
 
-// maxRecord limits the size of a record in bytes. The largest is the list of a backup's packs, with about 550 bytes each.
+// maxRecord limits the size of a record in bytes. The largest record is a PackList, with about 550 bytes per pack.
 const maxRecord = 64 << 20
 
 // sumLine is the prefix of a record's last member, which holds the SHA-256 of all preceding bytes. A record can
@@ -43,8 +43,8 @@ func encodeRecord(v any, code func(text []byte) []byte) ([]byte, error) {
 	return append(text, (sumLine + hex.EncodeToString(sum[:]) + "\"\n}\n")...), nil
 }
 
-// checkRecord verifies a record's checksum. It returns the text covered by the MAC, and the MAC itself, or nil if the
-// record has none.
+// checkRecord verifies a record's checksum. It returns the text covered by the MAC, and the MAC itself. code is nil if
+// the record has no MAC.
 func checkRecord(text []byte) (covered, code []byte, err error) {
 	at := bytes.LastIndex(text, []byte(sumLine))
 	if at < 0 {
@@ -120,9 +120,9 @@ func (r *Repository) putRaw(ctx context.Context, name string, ifAbsent bool, tex
 	return u.commit()
 }
 
-// recordMAC returns the function that computes a record's MAC, or nil if the record is written without one. The owner
-// record has no MAC. It supplies the system identifier that all other MACs cover, so forging it only makes all other
-// objects fail authentication.
+// recordMAC returns the function that computes a record's MAC, or nil if the record is written without one. ram.json
+// has no MAC. That file supplies the system identifier that all MACs cover, so forging it only makes the other objects
+// fail authentication.
 func (r *Repository) recordMAC(ctx context.Context, name string) (func(text []byte) []byte, error) {
 	if r.key.recipient == nil || isOwnership(name) {
 		return nil, nil

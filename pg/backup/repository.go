@@ -34,8 +34,8 @@ type Repository struct {
 	// system.
 	systemID pg.SystemID
 	prefix   string
-	// first caches the system identifier in ram.json, and is zero until first needed. Later changes to that file do not
-	// affect it.
+	// first caches the system identifier in ram.json, and is zero until it is needed. Later changes to ram.json do not
+	// affect the cached value.
 	first atomic.Uint64
 	// large is held while a large record is in memory.
 	large sync.Mutex
@@ -253,9 +253,10 @@ func (r *Repository) IsAuthentic(ctx context.Context, name string) (bool, error)
 	return problem == nil, err
 }
 
-// IsForged reports whether an object was written without the key. It reports false for objects from earlier versions of
-// ram, which are encrypted but have no MAC; for objects that no key decrypts, because this host may lack the newest
-// key; and for objects that Config.AllowUnauthenticated permits.
+// IsForged reports whether an object was written without the key. It reports false for:
+//   - objects from earlier versions of ram, which are encrypted but have no MAC;
+//   - objects that no key decrypts, because this host may lack the newest key;
+//   - objects that Config.AllowUnauthenticated permits.
 func (r *Repository) IsForged(ctx context.Context, name string) (bool, error) {
 	problem, err := r.authenticityError(ctx, name)
 	if errors.Is(problem, errNoMAC) || errors.Is(problem, ErrKey) || r.allowUnauthenticated && errors.Is(problem, errNotEncrypted) {

@@ -17,8 +17,8 @@ type Retention struct {
 	// KeepUntil is the time before which the backup must not be deleted, and By identifies who requested that.
 	KeepUntil time.Time `json:"keep_until,omitzero"`
 	By        string    `json:"by,omitempty"`
-	// Standalone is set once the archived WAL after the backup may be deleted. The backup contains the WAL that it
-	// needs, so it can still be restored to its end.
+	// Standalone is set once the archived WAL that follows the backup may be deleted. The backup contains the WAL
+	// needed to reach its own end, so it can still be restored to that point.
 	Standalone bool `json:"standalone,omitempty"`
 }
 

@@ -14,9 +14,10 @@ import (
 
 // A major upgrade creates a new database system: the cluster gets another system identifier and starts again on
 // timeline 1, so the names of WAL files repeat. A repository therefore stores the backups and WAL of each system
-// separately. The system named in ram.json is at the top level, and each later one has the same layout below a prefix.
+// separately. The first system, which ram.json names, is at the top level. Each later system has the same layout below
+// a prefix.
 
-// systemsPrefix holds one record for each later system, so that they can be found without listing their objects.
+// systemsPrefix holds one record for each later system, so that the systems can be found without listing their objects.
 const systemsPrefix = "systems/"
 
 // maxSystems limits the result of Systems. Anyone with write access could create any number of records.
@@ -25,8 +26,8 @@ const maxSystems = 100
 func systemRecordName(id pg.SystemID) string { return systemsPrefix + id.String() + ".json" }
 func systemPrefix(id pg.SystemID) string     { return "system-" + id.String() + "/" }
 
-// isOwnership reports whether a name is that of ram.json or of the record of a later system. These records are at the
-// top of the repository and have no MAC.
+// isOwnership reports whether name is ram.json or the record of a later system. These ownership records are at the top
+// level of the repository and have no MAC.
 func isOwnership(name string) bool {
 	return name == ownerObject || strings.HasPrefix(name, systemsPrefix)
 }
@@ -39,9 +40,9 @@ type systemRecord struct {
 }
 
 // System returns the part of the repository that contains the backups and WAL of a database system. No object of
-// another system can be read, listed, written or deleted through the result. It is empty if the repository has no such
-// system; Claim adds it. The zero identifier selects the first system, as Open does. System returns an error if
-// ram.json exists but cannot be read.
+// another system can be read, listed, written or deleted through the result. If the repository has no such system, the
+// result contains no objects, and Claim adds the system. The zero identifier selects the first system, as Open does.
+// System returns an error if ram.json exists but cannot be read.
 //
 // The result shares its connections with r, so only one of the two needs to be closed.
 func (r *Repository) System(ctx context.Context, id pg.SystemID) (*Repository, error) {
@@ -134,8 +135,8 @@ func (r *Repository) recordSystem(ctx context.Context) error {
 	return err
 }
 
-// prefixedStore implements store for a later system. It adds a prefix to all names but those of the ownership records.
-// It does not embed the store, so that a new method cannot bypass the prefix.
+// prefixedStore implements store for a later system. It adds a prefix to every name for which isOwnership is false. It
+// does not embed the store, so that a new method cannot bypass the prefix.
 type prefixedStore struct {
 	whole  store
 	prefix string

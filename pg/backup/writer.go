@@ -25,10 +25,11 @@ type CreateOptions struct {
 	// Workers is the number of chunks that are compressed concurrently. Zero means one.
 	Workers int
 	// BeforeCommit, if not nil, is called by Commit with the stored size in bytes, after all content has been encoded
-	// and before the object becomes visible. If it returns an error, Commit aborts the upload and returns that error.
+	// and before the object becomes visible. If BeforeCommit returns an error, Commit aborts the upload and returns
+	// that error.
 	BeforeCommit func(size int64) error
-	// FrameSize is the number of uncompressed bytes in a frame, the unit of ReadFrames. It must divide 1 MB, which is
-	// the default.
+	// FrameSize is the number of uncompressed bytes in a frame, the unit of ReadFrames. It must be a divisor of 1 MB.
+	// Zero means 1 MB.
 	FrameSize int
 }
 
@@ -141,7 +142,8 @@ func (w *Writer) Write(p []byte) (int, error) {
 		if w.chunk == nil {
 			w.chunk = *w.r.codec.chunks.Get().(*[]byte)
 		}
-		// A reader may have enlarged the buffer. Filling it to its capacity would produce a short frame.
+		// The buffer comes from a pool, and a reader may have enlarged it. Filling the buffer to its capacity would
+		// then produce a short frame.
 		take := min(w.r.codec.chunk-len(w.chunk), len(p)-n)
 		w.chunk = append(w.chunk, p[n:n+take]...)
 		w.crc.Write(p[n : n+take]) // while the bytes are in the processor's cache

@@ -2,12 +2,12 @@
 // receiver already has in an older directory or from an interrupted transfer. The result is a byte-for-byte copy of the
 // sender's files, regardless of what the receiver had before; pg/DESIGN.md explains why.
 //
-// The sender splits the files into batches of extents. For each batch there are three messages, and several batches are
-// in flight concurrently:
+// The sender splits the files into ranges called extents, and groups the extents into batches. Several batches are in
+// flight concurrently. For each batch there are three messages:
 //
 //  1. The sender offers the extents: their paths, offsets and lengths.
 //  2. The receiver reads these ranges of its own files, and returns the digests of their blocks.
-//  3. The sender returns a patch that turns those blocks into its own.
+//  3. The sender returns a patch that turns the receiver's blocks into the sender's.
 package delta
 
 import (
@@ -25,8 +25,8 @@ const (
 	// batchSize and batchExtents limit the bytes and the extents of a batch.
 	batchSize    = 1 << 20
 	batchExtents = 512
-	// window is the number of batches in flight. It limits the memory of both sides, and the rate to about
-	// window*batchSize per round trip.
+	// window is the number of batches in flight. It limits the memory use of both sides. It also limits the transfer
+	// rate, to about window*batchSize bytes per round trip.
 	window = 16
 )
 

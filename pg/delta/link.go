@@ -14,8 +14,8 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 )
 
-// Each side sends heartbeats, so that a lost or suspended host is detected even during a long checkpoint. The sender
-// then releases its replication slot.
+// Each side sends heartbeats, so that a lost or suspended host is detected even during a long checkpoint. If the
+// receiver is lost, the sender releases its replication slot.
 const (
 	heartbeatInterval = 2 * time.Second
 	idleTimeout       = 30 * time.Second

@@ -83,8 +83,9 @@ func (v *volatileBytes) movePage(page []byte) {
 	}
 }
 
-// move moves one field to or from the buffer. It joins with XOR, because the fields of a damaged page may overlap; a
-// byte that is split a second time yields zero.
+// move moves one field to or from the buffer. Joining uses XOR instead of assignment, because the fields of a damaged
+// page may overlap. A byte in two fields is stored as zero the second time, and assigning that zero would erase the
+// byte.
 func (v *volatileBytes) move(field []byte) {
 	switch {
 	case !v.joining:

@@ -69,7 +69,7 @@ type receiver struct {
 // incoming is a batch on the receiving side.
 type incoming struct {
 	batch
-	inPlace []bool // for each extent, whether all of its content was read from the file that it is written to
+	inPlace []bool // for each extent, whether the destination file already covered all of it
 	patch   *patch
 }
 

@@ -21,7 +21,8 @@ type Sender struct {
 	differs chan *differ // limits the number of batches that are compared and compressed concurrently
 
 	offering sync.Mutex // ensures that offers are sent in the order in which they enter the offered channel
-	// A batch passes through these channels in turn. There are window batches, so sending to a channel never blocks.
+	// A batch passes through these channels in turn. Each channel has room for all window batches, so a send never
+	// blocks.
 	free, offered, replied chan *outgoing
 
 	background sync.WaitGroup
@@ -37,8 +38,8 @@ type outgoing struct {
 const maxWorkers = 4
 
 // Send serves one transfer to Receive, and closes the stream. produce must call Sender.Begin, and then write the files.
-// Its context is done when the transfer fails. Send returns the error of the stream or of produce; the latter is also
-// sent to the receiver.
+// The context passed to produce is done when the transfer fails. Send returns the error of the stream or of produce; an
+// error of produce is also sent to the receiver.
 func Send(ctx context.Context, stream io.ReadWriteCloser, produce func(context.Context, *Sender) error) error {
 	l := newLink(ctx, stream)
 	defer l.close()
@@ -157,8 +158,8 @@ func (s *Sender) drain() error {
 	return nil
 }
 
-// Write calls add with a Writer, and sends the files that it adds. It returns the error of add or of the transfer. A
-// few calls may run concurrently, for different files; their order is then undefined.
+// Write calls add with a Writer, and sends the files that add adds. It returns the error of add or of the transfer. A
+// few calls may run concurrently, for different files; the order of the files is then undefined.
 func (s *Sender) Write(add func(*Writer) error) error {
 	w := &Writer{sender: s}
 	if err := add(w); err != nil {

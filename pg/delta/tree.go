@@ -26,9 +26,9 @@ func newTree(dir, basis string, h Header) *tree {
 	return t
 }
 
-// read fills the beginning of content with whole blocks of an extent. It reads from the file of an interrupted transfer
-// up to its end, and then from the basis. inPlace reports whether the interrupted transfer's file contained the entire
-// extent.
+// read fills the beginning of content with whole blocks of an extent. It first reads from the file that an interrupted
+// transfer has left. Where that file ends, it continues with the file in the basis (Options.Basis). inPlace reports
+// whether the first file contained the entire extent.
 func (t *tree) read(e extent, content []byte) (n int, inPlace bool) {
 	n = readBlocks(filepath.Join(t.dir, e.Path), content, e.Offset)
 	if n == len(content) || t.basis == "" {

@@ -14,8 +14,9 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 )
 
-// ErrLost is returned when the connection to a guard closes without an exit event. The guard was killed, and the kernel
-// has sent the postmaster SIGQUIT. Call Processes to check whether the server is still running.
+// ErrLost is returned when the connection to a guard closes before the guard has reported that all server processes
+// have exited. The guard was killed, and the kernel has sent the postmaster SIGQUIT. Call Processes to check whether
+// the server is still running.
 var ErrLost = errors.New("the guard was killed before it reported PostgreSQL's exit status")
 
 // ErrNoGuard is returned when no guard listens on a socket.
@@ -153,7 +154,7 @@ func (c *Client) Renew(ctx context.Context, term uint64, ttl time.Duration) erro
 }
 
 // Hold makes new clients wait during an imminent restart. The port stays open until the guard of the next server claims
-// it or the hold expires. It returns ErrUnknownOp if the guard is too old. After any error, connections are refused
+// it or the hold expires. Hold returns ErrUnknownOp if the guard is too old. After any error, connections are refused
 // while the server is down.
 func (c *Client) Hold(ctx context.Context, h Hold) error {
 	_, err := c.call(ctx, request{Op: opHold, Hold: &h, SentNS: int64(clock.SinceBoot())})
@@ -188,7 +189,7 @@ func (c *Client) Exit() (Exit, error) {
 	return *c.last.Exit, nil
 }
 
-// Close closes the connection and then Done. The guard and the server keep running.
+// Close closes the connection and waits until the Done channel is closed. The guard and the server keep running.
 func (c *Client) Close() error {
 	err := c.conn.Close()
 	<-c.done

@@ -18,7 +18,7 @@ import (
 const maxSocketPath = 107
 
 // Config is everything that a guard needs to start a postmaster. Spawn writes it to the guard's standard input, so that
-// it does not appear in the process list.
+// the configuration does not appear in the process list.
 type Config struct {
 	// Version is the version of the ramd that starts the guard. It is only shown in Status.
 	Version string `json:"version,omitempty"`
@@ -45,11 +45,12 @@ type Config struct {
 	// without a lease, as a standby. Term is the term of the lease.
 	Lease time.Duration `json:"lease,omitempty"`
 	Term  uint64        `json:"term,omitempty"`
-	// Watchdog is the path of a kernel watchdog such as /dev/watchdog, or empty. It resets the machine if the guard
-	// hangs or dies while its server holds a lease. If the device cannot be opened, the guard only logs a warning.
+	// Watchdog is the path of a kernel watchdog such as /dev/watchdog, or empty. The watchdog resets the machine if the
+	// guard hangs or dies while the server holds a lease. If the device cannot be opened, the guard only logs a
+	// warning.
 	Watchdog string `json:"watchdog,omitempty"`
-	// Hold makes new clients wait until the server accepts connections. If it is nil, PostgreSQL rejects them during
-	// startup as usual.
+	// Hold makes new clients wait until the server accepts connections. If Hold is nil, PostgreSQL rejects clients
+	// during startup as usual.
 	Hold *Hold `json:"hold,omitempty"`
 	// SpawnedNS is the time of the call of Spawn, on CLOCK_BOOTTIME. Spawn sets it.
 	SpawnedNS int64 `json:"spawned_ns,omitempty"`

@@ -38,8 +38,8 @@ type guard struct {
 	watchdog *watchdog
 	// hold keeps new clients waiting. It is nil unless the server restarts.
 	hold *hold
-	// crashHold is the hold to start if the server exits unexpectedly. It is set only while spare contains duplicates
-	// of the postmaster's sockets.
+	// crashHold is the hold to start if the server exits unexpectedly. spare holds duplicates of the postmaster's
+	// listening sockets for that hold, because they cannot be duplicated after a crash.
 	crashHold *Hold
 	spare     []int
 	// holdDecided is set by decideHold.
@@ -98,8 +98,9 @@ func (g *guard) start() error {
 	return nil
 }
 
-// loop handles one event at a time until all server processes have exited. It checks the lease before each event,
-// because after a suspension several events are ready and select picks one at random.
+// loop handles one event at a time until all server processes have exited. It checks the lease before it handles a
+// signal, a request or a shutdown timeout. After the guard was suspended, several events can be ready at once, and
+// select may pick another one before the expiry of the lease.
 func (g *guard) loop(signals <-chan os.Signal) {
 	go g.control.serve()
 	feedTicker := time.NewTicker(watchdogFeedInterval)
@@ -285,9 +286,9 @@ func (g *guard) snapshot() *Status {
 	return s
 }
 
-// finish is called when all server processes have exited. ramd may start the next server as soon as it receives the
-// exit event, so the exit record is written, and the socket and the lock are released, before the event is sent. The
-// port may stay open for the next server.
+// finish is called when all server processes have exited. ramd may start the next server as soon as it receives
+// eventEnded. finish therefore writes the exit record and releases the socket and the lock before it sends that event.
+// The port may stay open for the next server.
 func (g *guard) finish(signals <-chan os.Signal) {
 	status := g.snapshot()
 	status.State = Ended

@@ -24,8 +24,8 @@ import (
 type Hold struct {
 	// Except lists the addresses that are exempt from the hold, such as those of standbys.
 	Except []netip.Addr `json:"except,omitempty"`
-	// Limit is the maximum duration of the hold. After it, clients are served or refused, whatever the state of the
-	// server.
+	// Limit is the maximum duration of the hold. When it expires, clients no longer wait: they are served or refused,
+	// depending on the state of the server.
 	Limit time.Duration `json:"limit_ns"`
 }
 
@@ -79,8 +79,8 @@ func (h *hold) take(sockets []int) (err error) {
 }
 
 // disconnectQueued closes the connections that a dead postmaster left in its accept queue. The clients may retry
-// immediately, and are then held. It runs until the hold is over, because the filter lets handshakes that were already
-// in progress complete.
+// immediately, and are then held. disconnectQueued runs until the hold is over, because the packet filter of
+// dropNewClients does not stop handshakes that were already in progress.
 func (h *hold) disconnectQueued() {
 	for ; !h.isOver(); time.Sleep(holdPollInterval) {
 		h.disconnectQueuedNow()
@@ -208,8 +208,8 @@ func (g *guard) holdClients(r request) *Error {
 	return &Error{CodeHold, err.Error()}
 }
 
-// portSocket returns the socket on which a guard whose server has exited receives the request to release the port. Its
-// path is no longer than that of the control socket.
+// portSocket returns the path of the socket for requests to release PostgreSQL's port. A guard listens there while it
+// keeps the port open after its server has exited. The path is no longer than that of the control socket.
 func portSocket(controlSocket string) string {
 	return filepath.Join(filepath.Dir(controlSocket), "port.sock")
 }
@@ -273,8 +273,9 @@ func KeepsPort(controlSocket string) bool {
 // releaseTimeout is how long a guard may take to close a port that it keeps.
 const releaseTimeout = time.Second
 
-// ReleasePort makes the guard of a previous server close its port, and waits until it has. It kills a guard that does
-// not respond, and returns an error only if that fails. It does nothing if no guard is keeping the port.
+// ReleasePort makes the guard of a previous server close that server's port, and waits until the port is closed. It
+// kills a guard that does not respond, and returns an error only if the kill fails. It does nothing if no guard is
+// keeping the port.
 func ReleasePort(ctx context.Context, controlSocket string) error {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()

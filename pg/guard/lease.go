@@ -12,8 +12,8 @@ import (
 // lease is the permission for the server to run until a certain time. The time is measured on CLOCK_BOOTTIME, which,
 // unlike Go's CLOCK_MONOTONIC, advances while the machine is suspended.
 //
-// Invariant: only renew changes until, and it is called only before the lease has expired. Only the guard's loop uses
-// the fields, except expired.
+// Invariant: the until field is changed only by renew, and renew is called only before the lease has expired. Only the
+// guard's loop uses the fields, except that watchTimer reads from alarm and sends on expired.
 type lease struct {
 	term  uint64
 	until time.Duration // on CLOCK_BOOTTIME; zero if there is no lease

@@ -57,9 +57,9 @@ func renewShortly(t *testing.T, c *Client, term uint64) {
 	})
 }
 
-// duringShortLease starts a busy server, grants it a short lease of term 1, and calls act before that expires. If the
-// machine is too slow for that, it starts over with a lease twice as long. The lease has expired at the returned time,
-// unless act has renewed it.
+// duringShortLease starts a busy server, grants it a short lease of term 1, and calls act before the lease expires. If
+// the machine is too slow for that, duringShortLease starts over with a lease twice as long. The lease has expired at
+// the returned time, unless act has renewed it.
 func duringShortLease(t *testing.T, act func(*testServer, *Client) error) (*testServer, *Client, time.Time) {
 	t.Helper()
 	for ttl := shortLease; ; ttl *= 2 {
@@ -182,7 +182,7 @@ func TestRenewedLeaseHolds(t *testing.T) {
 	time.Sleep(time.Until(expired.Add(shortLease))) // the first lease would have expired
 	status, err := c.Status(t.Context())
 	if err != nil || status.State != Running || status.Lease == nil {
-		t.Fatalf("%+v, %v", status, err)
+		t.Fatalf("Status() = %+v, %v; want a running server with a lease", status, err)
 	}
 	if got := *status.Lease; got.Term != 7 || got.Left <= 0 || got.Left > ttl {
 		t.Errorf("the lease is %+v", got)
@@ -231,7 +231,7 @@ func TestRejectedRenewals(t *testing.T) {
 		}
 		waitDone(t, c)
 		if exit, _ := c.Exit(); exit.Requested != "kill" {
-			t.Errorf("%+v", exit)
+			t.Errorf("Exit() = %+v, want Requested to be kill", exit)
 		}
 	})
 }
@@ -345,7 +345,7 @@ func TestWatchdogIsFedWhileTheLeaseHolds(t *testing.T) {
 		}
 		waitDone(t, c)
 		if got := written(t, f); got != "" {
-			t.Errorf("wrote %q", got)
+			t.Errorf("wrote %q, want nothing", got)
 		}
 	})
 	t.Run("until the server has exited", func(t *testing.T) {
@@ -376,7 +376,7 @@ func TestWatchdogIsFedWhileTheLeaseHolds(t *testing.T) {
 		written(t, f) // drains the pipe
 		time.Sleep(3 * watchdogFeedInterval)
 		if got := written(t, f); got != "" {
-			t.Errorf("wrote %q", got)
+			t.Errorf("wrote %q, want nothing", got)
 		}
 		kill(t, c.Last().GuardPID, syscall.SIGCONT)
 	})
@@ -393,7 +393,7 @@ func TestWatchdogIsFedWhileTheLeaseHolds(t *testing.T) {
 	})
 }
 
-func TestOlderGuardIsDistinguishedFromRejection(t *testing.T) {
+func TestUnsupportedOperationReturnsErrUnknownOp(t *testing.T) {
 	w := newTestServer(t)
 	c := w.spawn(t)
 	_, err := c.call(t.Context(), request{Op: "future_operation"})

@@ -155,8 +155,8 @@ func RemoveStaleLocks(as sysuser.User, dataDir string) error {
 	return removeLocks(as, path, lock)
 }
 
-// removeLocksOf removes the lock files of a killed postmaster, which saves later checks of whether it is still running.
-// All server processes must have exited.
+// removeLocksOf removes the lock files of a killed postmaster, so that nothing has to check later whether that
+// postmaster is still running. All server processes must have exited.
 func removeLocksOf(as sysuser.User, dataDir string, postmaster int) error {
 	path := filepath.Join(dataDir, "postmaster.pid")
 	lock := readLock(path)
@@ -215,8 +215,8 @@ func KillLeftovers(ctx context.Context, dataDir string) error {
 	}
 }
 
-// killTrees first stops the topmost processes, so that they cannot fork, and then kills all processes from the bottom
-// up.
+// killTrees first suspends the topmost processes with SIGSTOP, so that they cannot fork. It then kills their
+// descendants, and finally the topmost processes.
 func killTrees(dataDir string, found []Process) {
 	member := make(map[int]bool, len(found))
 	for _, p := range found {

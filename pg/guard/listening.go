@@ -13,9 +13,9 @@ import (
 )
 
 // copyListeners duplicates the TCP sockets on which a process listens. While a duplicate is open, the port stays open
-// even after the process exits. The caller must close them.
+// even after the process exits. The caller must close the duplicates.
 //
-// It needs Linux 5.6 and permission to trace the process, which root often lacks in a container. See
+// copyListeners needs Linux 5.6 and permission to trace the process, which root often lacks in a container. See
 // https://man7.org/linux/man-pages/man2/pidfd_getfd.2.html.
 func copyListeners(pid int) (sockets []int, err error) {
 	process, err := unix.PidfdOpen(pid, 0)

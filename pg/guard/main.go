@@ -109,13 +109,13 @@ func lockDataDir(as sysuser.User, path string) (*os.File, error) {
 	return dir, nil
 }
 
-// orphanExitTimeout is how long a postmaster may take to exit after its guard was killed. It kills its own children
-// after 5 s.
+// orphanExitTimeout is how long a postmaster may take to exit after its guard was killed. The postmaster kills its own
+// children after 5 s.
 const orphanExitTimeout = 8 * time.Second
 
 // clearLeftovers ensures that no process of a previous server uses the data directory. If a guard was killed, its
-// postmaster is shutting down, and clearLeftovers waits for it. Orphaned processes are killed, because they could
-// continue to commit and would keep the shared memory in use.
+// postmaster is shutting down, and clearLeftovers waits for the postmaster to exit. Orphaned processes are killed,
+// because they could continue to commit and would keep the shared memory in use.
 func clearLeftovers(as sysuser.User, dataDir string, logger zerolog.Logger) error {
 	for deadline := time.Now().Add(orphanExitTimeout); ; time.Sleep(5 * time.Millisecond) {
 		pid := Postmaster(dataDir)
@@ -141,9 +141,9 @@ func clearLeftovers(as sysuser.User, dataDir string, logger zerolog.Logger) erro
 	return RemoveStaleLocks(as, dataDir)
 }
 
-// protectFromOOM makes the OOM killer prefer other processes, because killing the postmaster terminates all sessions.
-// It returns the environment variables with which PostgreSQL resets the score of its children. It has no effect without
-// CAP_SYS_RESOURCE.
+// protectFromOOM makes the OOM killer prefer other processes to the guard and the postmaster, because killing the
+// postmaster terminates all sessions. It returns the environment variables with which the postmaster resets the OOM
+// score of its children. protectFromOOM has no effect without CAP_SYS_RESOURCE.
 //
 // See https://www.postgresql.org/docs/current/kernel-resources.html#LINUX-MEMORY-OVERCOMMIT.
 func protectFromOOM() []string {

@@ -203,8 +203,8 @@ func (w *testServer) connect(t *testing.T) *pgx.Conn {
 	}
 }
 
-// keepCommitting runs a loop of commits inside the server, which detects neither the exit of its client nor that of the
-// postmaster.
+// keepCommitting runs a loop of commits inside the server. The session that runs the loop does not notice when its
+// client or the postmaster exits.
 func (w *testServer) keepCommitting(t *testing.T) {
 	t.Helper()
 	conn := w.connect(t)
@@ -231,8 +231,8 @@ func (w *testServer) keepCommitting(t *testing.T) {
 	})
 }
 
-// keepBusy keeps many sessions committing, so that some of them outlive the postmaster. A session that is waiting for a
-// buffer at that moment exits with it.
+// keepBusy keeps three sessions committing, so that at least one is likely to outlive the postmaster. A single session
+// is not enough: if it is waiting for a buffer when the postmaster exits, it exits too.
 func (w *testServer) keepBusy(t *testing.T) {
 	t.Helper()
 	for range 3 {

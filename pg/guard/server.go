@@ -148,8 +148,8 @@ func (s *server) signal(sig syscall.Signal) error {
 	return s.sendSignal(s.pid, sig)
 }
 
-// kill kills all processes of the server. It stops the postmaster first, so that it can neither fork nor reap, then
-// kills its children and then the postmaster. reap kills the rest.
+// kill kills all processes of the server. It first suspends the postmaster with SIGSTOP, so that the postmaster can
+// neither fork nor reap. It then kills the postmaster's children, and finally the postmaster. reap kills the rest.
 func (s *server) kill() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

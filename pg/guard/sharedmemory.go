@@ -31,9 +31,9 @@ const (
 // sharedMemoryDir is Linux's directory for POSIX shared memory.
 const sharedMemoryDir = "/dev/shm"
 
-// clearSharedMemory removes the shared memory of a killed server. PostgreSQL removes it only when it starts on the same
-// directory again. If the directory were replaced instead, a megabyte of memory and one of the machine's 4,096 System V
-// segments would leak. The caller must have checked that no process uses the directory.
+// clearSharedMemory removes the shared memory of a killed server. PostgreSQL removes that memory only when it starts on
+// the same directory again. If the directory were replaced instead, a megabyte of memory and one of the machine's 4,096
+// System V segments would leak. The caller must have checked that no process uses the directory.
 func clearSharedMemory(dataDir string) error {
 	id, exists := blockOf(dataDir)
 	if !exists {

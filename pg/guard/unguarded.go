@@ -40,7 +40,7 @@ func StopUnguarded(ctx context.Context, dataDir string, mode Mode, timeout time.
 }
 
 // awaitPostmaster waits until a postmaster has exited or timeout has passed. It returns an error only if ctx is done.
-// It checks the process, because the lock file disappears before the postmaster exits.
+// It checks the process rather than the lock file, because the lock file disappears before the postmaster exits.
 func awaitPostmaster(ctx context.Context, dataDir string, pid int, timeout time.Duration) error {
 	limit := time.After(timeout)
 	tick := time.NewTicker(5 * time.Millisecond)

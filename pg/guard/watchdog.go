@@ -11,9 +11,9 @@ import (
 // default, and of at least one second.
 const watchdogFeedInterval = 500 * time.Millisecond
 
-// watchdog is a kernel watchdog (Documentation/watchdog/watchdog-api.rst). Once it is open, the kernel resets the
-// machine if nothing is written to it in time. It deliberately stays armed if the guard is killed. Only the guard's
-// loop uses it.
+// watchdog is a kernel watchdog (Documentation/watchdog/watchdog-api.rst). Once the device is open, the kernel resets
+// the machine unless something is written to the device in time. The watchdog deliberately stays armed if the guard is
+// killed. Only the guard's loop uses it.
 type watchdog struct {
 	path   string
 	logger zerolog.Logger

@@ -137,8 +137,8 @@ func (b *bouncer) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// handleLogLine processes a line of PgBouncer's log. It reports whether PgBouncer has started without its TCP port, in
-// which case it would continue with only its Unix socket and never retry.
+// handleLogLine processes a line of PgBouncer's log. It reports whether PgBouncer has started without its TCP port. In
+// that case PgBouncer would continue with only its Unix socket, and would never retry the port.
 func (b *bouncer) handleLogLine(line string) (lacksPort bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

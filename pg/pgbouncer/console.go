@@ -53,7 +53,7 @@ func command(ctx context.Context, c pooling.Config, text string) ([]map[string]s
 }
 
 // pause makes PgBouncer hold its clients. It returns when all transactions have finished or ctx is done. PgBouncer
-// never responds if clients are resumed first.
+// never responds to PAUSE if clients are resumed before the transactions have finished.
 func pause(ctx context.Context, c pooling.Config) error {
 	conn, err := openConsole(ctx, c)
 	if err != nil {

@@ -24,8 +24,8 @@ type hold struct {
 	// The following fields are guarded by process.mu.
 
 	deadline time.Time
-	// begun is set once the current primary has responded, so that clients can be paused. ending is set when they are
-	// about to be resumed.
+	// begun is set once the current primary has responded, so that clients can be paused. ending is set when the
+	// clients are about to be resumed.
 	begun, ending bool
 	// resumed is set if clients are resumed because a change was canceled. Another change may be waiting for the same
 	// hold.
@@ -33,13 +33,16 @@ type hold struct {
 }
 
 // sessionWait is how long a planned change waits in session pooling mode, where clients keep their server connection
-// until they disconnect. Waiting for them is pointless, but new clients should be held by then.
+// until they disconnect. Waiting for those clients is pointless; the delay only gives the hold time to take effect for
+// new clients.
 const sessionWait = 100 * time.Millisecond
 
 var errNotHeld = errors.New("clients could not be held")
 
 // holdClients lets running transactions finish and holds new ones until there is a new primary. It returns true when
-// all transactions have finished, and false if that takes longer than limit or another change has resumed clients.
+// all transactions have finished. It returns false if that takes longer than limit, or if another change has resumed
+// clients.
+//
 // Clients are resumed after at most twice limit, even if ramd or the primary fails. A repeated call restarts that
 // timeout. Clients that read from a standby are not held.
 func (p *process) holdClients(ctx context.Context, limit time.Duration) (idle bool, err error) {
@@ -149,9 +152,9 @@ func (p *process) keepHold(ctx context.Context, h *hold, limit time.Duration) {
 	p.endHold(ctx, h, to)
 }
 
-// awaitFirstObservation waits until the current primary has been observed once, so that it can be distinguished from
-// the next primary. It returns false if that takes longer than limit, the change is canceled, or another server has
-// become the primary.
+// awaitFirstObservation waits until the current primary has been observed once, so that the next primary can be
+// distinguished from it. It returns false if the wait takes longer than limit, the change is canceled, or another
+// server has become the primary.
 func (p *process) awaitFirstObservation(h *hold, w *watch, current pooling.Server, limit time.Duration) bool {
 	timeout := time.After(limit)
 	for {

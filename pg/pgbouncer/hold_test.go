@@ -101,12 +101,12 @@ func runFakeBouncer(t *testing.T, p *process) {
 	pgtest.WaitFor(t, "the program runs", p.bouncer.running)
 }
 
-func TestHoldOfAProcess(t *testing.T) {
+func TestHoldClients(t *testing.T) {
 	h := newHost(t)
 	t.Run("a hold does not wait for a stopped PgBouncer", func(t *testing.T) {
 		p := h.newTestProcess(t, nil)
 		if idle, err := p.holdClients(t.Context(), testTimeout); !idle || err != nil {
-			t.Errorf("idle %t, %v", idle, err)
+			t.Errorf("holdClients() = %t, %v; want true", idle, err)
 		}
 	})
 	t.Run("a major upgrade extends a hold, and other settings do not shorten it", func(t *testing.T) {
@@ -168,14 +168,14 @@ func TestHoldOfAProcess(t *testing.T) {
 		<-held
 		pgtest.WaitClosed(t, "the end of the first session", c.firstEnded)
 		if got := c.received(); slices.Contains(got, "PAUSE") {
-			t.Errorf("PgBouncer received %q", got)
+			t.Errorf("PgBouncer received %q, want no PAUSE", got)
 		}
 	})
 	t.Run("in session mode the request returns early, and the hold begins once the primary responds", func(t *testing.T) {
 		h.server.MustStop(t)
 		p := h.newTestProcess(t, func(s *Settings) { s.Config.Pooler.Mode = spec.PoolSessions })
 		if idle, err := p.holdClients(t.Context(), testTimeout); idle || err != nil {
-			t.Fatalf("idle %t, %v", idle, err)
+			t.Fatalf("holdClients() = %t, %v; want false and no error", idle, err)
 		}
 		p.mu.Lock()
 		held := p.hold
@@ -204,7 +204,7 @@ func TestFailedReloadIsRetried(t *testing.T) {
 		}
 	}
 	if got := c.received(); !slices.Equal(got, []string{"RELOAD"}) {
-		t.Errorf("PgBouncer received %q", got)
+		t.Errorf("PgBouncer received %q, want one RELOAD", got)
 	}
 }
 

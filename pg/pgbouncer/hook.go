@@ -48,7 +48,8 @@ func (e *commandError) Error() string {
 	return fmt.Sprintf("the %s command failed at %s: %v", e.command, e.at.UTC().Format(time.RFC3339), e.err)
 }
 
-// keepHeld is the equivalent of keepPaused for external poolers. If the command fails, clients are resumed.
+// keepHeld is the equivalent of keepPaused for external poolers. If the operator's hold command fails, clients are
+// resumed.
 func (p *process) keepHeld(ctx context.Context, h *hold) {
 	p.mu.Lock()
 	command, primary := p.settings.Hook.Hold, p.target
@@ -150,8 +151,8 @@ func (h *hook) recordHold(err error) {
 	h.holdProblem = err
 }
 
-// recordResume records the result of the resume command. While the error stays the same, it keeps the first failure and
-// its time; otherwise every retry would cause a notification.
+// recordResume records the result of the resume command. While the error stays the same, recordResume keeps the first
+// failure and its time. Otherwise the reported problem would change, and cause a notification, with every retry.
 func (h *hook) recordResume(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -36,7 +36,7 @@ func hooked(t *testing.T, h *host, hold, resume string) (p *process, called func
 	return p, called
 }
 
-func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
+func TestHookHoldsClientsOfExternalPoolers(t *testing.T) {
 	h := newHost(t)
 	t.Run("clients are held until the primary has restarted", func(t *testing.T) {
 		p, called := hooked(t, h, "", "")
@@ -45,10 +45,10 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 		}
 		pgtest.WaitFor(t, "the first command, for clients that an earlier process has left waiting", func() bool { return called() == "resume a a" })
 		if idle, err := p.holdClients(t.Context(), testTimeout); !idle || err != nil {
-			t.Errorf("idle %t, %v", idle, err)
+			t.Errorf("holdClients() = %t, %v; want true", idle, err)
 		}
 		if got := called(); got != "resume a a, hold a a" {
-			t.Errorf("called: %s", got)
+			t.Errorf("called %s; want resume, hold", got)
 		}
 		h.server.MustStop(t)
 		h.server.MustStart(t)
@@ -60,10 +60,10 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 	t.Run("clients are resumed if the hold command fails", func(t *testing.T) {
 		p, called := hooked(t, h, "exit 3", "")
 		if idle, err := p.holdClients(t.Context(), testTimeout); idle || err == nil {
-			t.Errorf("idle %t, %v", idle, err)
+			t.Errorf("holdClients() = %t, %v; want false and an error", idle, err)
 		}
 		if got := called(); got != "hold a a, resume a a" {
-			t.Errorf("called: %s", got)
+			t.Errorf("called %s; want hold, resume", got)
 		}
 		if problem := p.status(t.Context()).Problem; !strings.Contains(problem, "the hold command failed") || !strings.Contains(problem, "exit status 3") {
 			t.Errorf("the problem is %q", problem)
@@ -94,15 +94,15 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 	t.Run("clients are held again if a change begins while they are being resumed", func(t *testing.T) {
 		p, called := hooked(t, h, "", "sleep 0.5")
 		if idle, err := p.holdClients(t.Context(), testTimeout); !idle || err != nil {
-			t.Fatalf("idle %t, %v", idle, err)
+			t.Fatalf("holdClients() = %t, %v; want true", idle, err)
 		}
 		go p.resumeClients()
 		pgtest.WaitFor(t, "clients begin to resume", func() bool { return called() == "hold a a, resume a a" })
 		if idle, err := p.holdClients(t.Context(), testTimeout); !idle || err != nil {
-			t.Errorf("idle %t, %v", idle, err)
+			t.Errorf("holdClients() = %t, %v; want true", idle, err)
 		}
 		if got := called(); got != "hold a a, resume a a, hold a a" {
-			t.Errorf("called: %s", got)
+			t.Errorf("called %s; want hold, resume, hold", got)
 		}
 	})
 }

@@ -78,7 +78,8 @@ func run(in io.Reader, out, logs io.Writer, log zerolog.Logger) error {
 	return nil
 }
 
-// raiseFileLimit lets PgBouncer have as many connections as the host allows. It inherits the limit.
+// raiseFileLimit raises this process's limit on open files to the hard limit. PgBouncer inherits the limit, and can
+// then have as many connections as the host allows.
 func raiseFileLimit() {
 	var limit syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) == nil {

@@ -32,15 +32,15 @@ type process struct {
 	// certificate identifies the version of the certificate files that PgBouncer has loaded.
 	certificate string
 	// outdated is set until PgBouncer has reloaded its files, or external poolers have been notified of target. restart
-	// is set if PgBouncer must be restarted to load them.
+	// is set if PgBouncer must be restarted to load the files.
 	outdated, restart bool
 	hold              *hold // nil while clients are not held
 	// stopFollowing stops the goroutine that waits for awaited to become the primary. It is nil if there is no such
 	// goroutine.
 	stopFollowing context.CancelFunc
 	awaited       awaited
-	// With Config.Reads, that goroutine selects a standby instead. watched holds the settings that it uses, and
-	// progress the replay progress that it has observed.
+	// With Config.Reads, the goroutine that stopFollowing stops selects a standby instead. watched holds the settings
+	// that the goroutine uses, and progress holds the replay progress that it has observed.
 	watched  Settings
 	progress pooling.Progress
 	// awaitsReconnect is set while reconnectWhenAvailable waits for a server.
@@ -239,7 +239,7 @@ func (p *process) followPrimary(ctx context.Context) {
 	next := awaited{to, p.settings.Config, p.settings.Password}
 	if p.stopFollowing != nil {
 		if ok && !p.routesTo(to) && next == p.awaited {
-			return // settings arrive every second; a login to a busy server may take longer
+			return // keep the goroutine: settings arrive every second, and its login may take longer
 		}
 		p.stopFollowing()
 		p.stopFollowing = nil

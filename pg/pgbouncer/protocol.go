@@ -67,14 +67,14 @@ type Status struct {
 
 // Load holds PgBouncer's client and connection counts.
 type Load struct {
-	// Clients is the number of connected clients, and Waiting the number of those that are waiting for a server
-	// connection. LongestWait is the age of the oldest wait.
+	// Clients is the number of connected clients. Waiting is the number of clients that wait for a server connection,
+	// and LongestWait is how long the first of them has waited.
 	Clients     int           `json:"clients,omitempty"`
 	Waiting     int           `json:"waiting,omitempty"`
 	LongestWait time.Duration `json:"longest_wait_ns,omitempty"`
 	// Connections is the number of connections to PostgreSQL.
 	Connections int `json:"connections,omitempty"`
-	// loggingIn is the number of those that are still logging in.
+	// loggingIn is the number of connections to PostgreSQL that are still logging in.
 	loggingIn int
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestAStandbyStopsWhenItsReadersHaveLeft(t *testing.T) {
+func TestDrainReadersWaitsForRerouting(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}

@@ -12,8 +12,9 @@ import (
 const reconnectInterval = 100 * time.Millisecond
 
 // reconnectWhenAvailable makes PgBouncer reconnect as soon as an unresponsive server is available again. Otherwise
-// reconnecting could take up to 8 s: PgBouncer's sockets ignore refusals (see sockets.go), so the kernel retransmits
-// the SYN with exponential backoff. ctx must be the supervisor's context, because the wait continues in the background.
+// reconnecting could take up to 8 s: PgBouncer's sockets ignore "connection refused" (see ignoreRefusals), so the
+// kernel retransmits the SYN with exponential backoff. ctx must be the supervisor's context, because the wait continues
+// in the background.
 func (p *process) reconnectWhenAvailable(ctx context.Context, load Load) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -11,10 +11,11 @@ import (
 )
 
 // When a server refuses a connection, as the port of a crashed primary does, PgBouncer rejects every client that begins
-// a transaction until a login succeeds. When it gets no response, as from a lost host, clients wait. The supervisor
-// therefore creates PgBouncer's TCP sockets itself, with a filter that ignores refusals. See pg/DESIGN.md.
+// a transaction until a login succeeds. When PgBouncer gets no response at all, as from a lost host, it makes clients
+// wait instead. The supervisor therefore creates PgBouncer's TCP sockets itself, with a filter that drops refusals. See
+// pg/DESIGN.md.
 
-// sockets creates the TCP sockets of the child processes that a thread starts.
+// sockets uses seccomp to create TCP sockets on behalf of the child processes of one thread.
 type sockets struct {
 	// calls is the seccomp notification descriptor. It is readable while a child is blocked in socket(2).
 	calls *os.File
@@ -64,8 +65,8 @@ func interceptSockets(log zerolog.Logger) (*sockets, error) {
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil { // required for a seccomp filter
 		return nil, err
 	}
-	// TSYNC_ESRCH has no effect here, except that Linux before 5.7 rejects it. Such kernels could not let a call
-	// continue, which is the fallback of systemCall.respond.
+	// TSYNC_ESRCH has no effect here, and only serves to exclude Linux before 5.7, which rejects the flag. Such kernels
+	// may be unable to let an intercepted call continue, which systemCall.respond needs as its fallback.
 	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER | unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW | unix.SECCOMP_FILTER_FLAG_TSYNC_ESRCH
 	listener, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags,
 		uintptr(unsafe.Pointer(&unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]})))
@@ -149,8 +150,9 @@ func (c systemCall) respond(listener uintptr) error {
 	return err
 }
 
-// addSocket installs a socket in the calling process and returns its descriptor there. SECCOMP_ADDFD_FLAG_SEND would
-// complete the call at the same time, but a signal to ramd at that moment can make the call return descriptor 0.
+// addSocket installs a socket in the calling process and returns its descriptor there. It does not use
+// SECCOMP_ADDFD_FLAG_SEND, which would also complete the system call: with that flag, a signal to the supervisor at the
+// wrong moment can make the call return descriptor 0.
 func (c systemCall) addSocket(listener uintptr) (number uintptr, err error) {
 	socket, err := unix.Socket(int(c.arguments[0]), int(c.arguments[1])|unix.SOCK_CLOEXEC, int(c.arguments[2]))
 	if err != nil {

@@ -38,7 +38,8 @@ var (
 )
 
 // readerAvoidPeriod is how long readers avoid a server that has terminated the pooler's session but accepts a new one.
-// Such a server is about to stop. See instance.Clients.DrainReaders, which may wait almost as long.
+// Such a server is about to stop: instance.Clients.DrainReaders terminates the session, and may then wait for almost
+// this long.
 const readerAvoidPeriod = 3 * time.Second
 
 // observeQuery needs no privileges. The name of a WAL file begins with the timeline.
@@ -174,8 +175,8 @@ func (s Settings) connect(ctx context.Context, server pooling.Server) (*pgconn.P
 		return nil, err
 	}
 	config.Password, config.RequireAuth = s.Password, pg.SCRAM
-	// Up to PostgreSQL 14, any role may create operators in schema public. They would run with the privileges of this
-	// role, which can read the password verifiers of other roles.
+	// Up to PostgreSQL 14, any role may create operators in schema public. Such an operator would run with the
+	// privileges of the pooler's role, which can read the password verifiers of other roles.
 	config.RuntimeParams["search_path"] = "pg_catalog"
 	return pgconn.ConnectConfig(ctx, config)
 }

@@ -25,7 +25,8 @@ type fileWriter struct {
 	*Writer
 	file File
 	old  File // the parent's version, if there is one
-	// blocks initially holds the parent's blocks, which are replaced by those of the new file as it is added.
+	// blocks initially holds the parent's blocks. Each is replaced when the new file's block at that position is
+	// stored.
 	blocks    []candidate
 	resumable map[slot]location
 }
@@ -60,7 +61,8 @@ func (w *Writer) AddFile(path string, size int64, content io.Reader) (crc32c uin
 	if err != nil {
 		return 0, err
 	}
-	// A partial page has the same LSN as the whole page. A backup can read one while CREATE DATABASE copies the file.
+	// A partially written page has the same LSN as the complete page, so LSNs are compared only if both versions of the
+	// file consist of whole pages. A backup can read a partial page while CREATE DATABASE copies the file.
 	byLSN := w.trustLSNs && size%Size == 0 && f.old.Size%Size == 0 && mainFork.MatchString(path)
 	var tail uint32 // the CRC of a short last block
 	for block, rest := uint32(0), size; rest > 0; {
@@ -87,10 +89,12 @@ func (w *Writer) AddFile(path string, size int64, content io.Reader) (crc32c uin
 	return crc32c, f.finish(tail)
 }
 
-// AddChanges adds a file with a length of blocks. content supplies only the blocks listed in changed, in ascending
-// order. Any other block is taken from the parent if its number is below keep and the parent has it, and is otherwise
-// filled with zeros. CanInherit must be true. AddChanges returns an error if the parent lacks the file or any of its
-// blocks, or if changed is out of range or out of order.
+// AddChanges adds a file of the given length in blocks. content supplies only some blocks. changed lists the numbers of
+// the supplied blocks in ascending order. Any other block is taken from the parent if its number is below keep and the
+// parent has it, and is otherwise filled with zeros.
+//
+// CanInherit must be true. AddChanges returns an error if the parent lacks the file or any of its blocks, or if changed
+// is out of range or out of order.
 func (w *Writer) AddChanges(path string, blocks, keep uint32, changed []uint32, content io.Reader) error {
 	f, found, err := w.beginFile(path, int64(blocks)*Size)
 	if err != nil {
@@ -128,7 +132,7 @@ func (w *Writer) AddChanges(path string, blocks, keep uint32, changed []uint32, 
 	return f.finish(0)
 }
 
-// storePending stores blocks. moved is the subset that comes from the parent; the others come from content.
+// storePending stores the blocks in pending. It reads the subset in moved from the parent, and the others from content.
 func (f *fileWriter) storePending(pending, moved []uint32, content io.Reader) error {
 	fetched, err := f.fetch(moved)
 	if err != nil {
@@ -151,8 +155,8 @@ func (f *fileWriter) storePending(pending, moved []uint32, content io.Reader) er
 // concurrentFetches is the number of packs from which compaction reads concurrently.
 const concurrentFetches = 8
 
-// fetch returns blocks of the parent's version of the file. It marks a pack that turns out to be damaged, so that the
-// next backup does not depend on it.
+// fetch returns blocks of the parent's version of the file. If a pack turns out to be damaged, fetch marks it in the
+// repository, so that the next backup does not depend on that pack.
 func (f *fileWriter) fetch(blocks []uint32) ([]byte, error) {
 	if len(blocks) == 0 {
 		return nil, nil
@@ -201,8 +205,8 @@ func (f *fileWriter) samePage(old, current Digest) bool {
 		old.AllVisible == current.AllVisible
 }
 
-// store sets the location of a block. It writes the block to a new pack unless it contains only zeros or an interrupted
-// backup has already stored it.
+// store sets the location of a block. It writes the block to a new pack, unless the block contains only zeros or an
+// interrupted backup has already stored it.
 func (f *fileWriter) store(block uint32, digest Digest, data []byte) (err error) {
 	s := slot{Digest: digest, block: block}
 	at, found := f.resumable[s]

@@ -28,8 +28,9 @@ func (e *PackError) Unwrap() error { return e.Err }
 // Backup reads the files of a backup. It treats the repository as untrusted, and is safe for concurrent use. Errors may
 // wrap backup.ErrDamaged, backup.ErrKey, backup.ErrUnauthenticated or backup.ErrUnavailable.
 type Backup struct {
-	// ScratchDir is the directory for a temporary file of up to 0.3 % of the backup's size, which is only needed for
-	// digests and single blocks. If it is empty, os.TempDir is used. It must be set before any method is called.
+	// ScratchDir is the directory for a temporary file of up to 0.3 % of the backup's size. Only Digests and requests
+	// for single blocks need that file. If ScratchDir is empty, os.TempDir is used. It must be set before any method is
+	// called.
 	ScratchDir string
 
 	repository *backup.Repository
@@ -77,8 +78,8 @@ func (b *Backup) Close() { b.spool.close() }
 // maxMapLine limits the length of a line of the map in bytes. A file of 1 GB needs at most 2 MB.
 const maxMapLine = 64 << 20
 
-// Files downloads the map and yields its files and directories, in the order in which they were added. An error is the
-// last element. The map is only known to be complete if the iteration ends without one.
+// Files downloads the map and yields its files and directories, in the order in which they were added. An error ends
+// the iteration. The map is known to be complete only if the iteration ends without an error.
 func (b *Backup) Files(ctx context.Context) iter.Seq2[File, error] {
 	return func(yield func(File, error) bool) {
 		if err := b.readMap(ctx, func(f File) bool { return yield(f, nil) }); err != nil {
@@ -154,7 +155,8 @@ func (b *Backup) Digests(ctx context.Context, f File) ([]Digest, error) {
 	return digests, b.eachDigest(ctx, f.Extents, func(e Extent, i uint32, d Digest) { digests[e.Block+i] = d })
 }
 
-// eachDigest calls each for the i-th block of every extent, in no particular order.
+// eachDigest calls each with the digest of every block of the extents, in no particular order. i is the block's
+// position within its extent.
 func (b *Backup) eachDigest(ctx context.Context, extents []Extent, each func(e Extent, i uint32, d Digest)) error {
 	byPack := map[uint32][]Extent{}
 	for _, e := range extents {

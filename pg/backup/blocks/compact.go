@@ -9,22 +9,22 @@ import (
 // Compaction stores some unchanged blocks again, so that neither the time of a restore nor the size of the repository
 // grows with the number of backups. DESIGN.md derives the constants.
 const (
-	// A backup rewrites at most the larger of two fractions of the stored bytes: allowanceShare, and rewritesPerChange
-	// times the fraction of blocks that changed, taking the smaller value of the last two backups. It may always
-	// rewrite minAllowance bytes.
+	// The allowance is the number of stored bytes that a backup may rewrite. As a share of all stored bytes, it is
+	// rewritesPerChange times the share of blocks that changed, in whichever of the last two backups changed fewer. It
+	// is never less than allowanceShare of the stored bytes, nor less than minAllowance bytes.
 	allowanceShare    = 0.03
 	rewritesPerChange = 3
 	minAllowance      = 16 << 10
 
-	// A region of a file is fragmented if at least fragmentedShare of its blocks begin an extent. That is the case once
-	// a tenth of them have changed at random. A shorter region is treated as having minRegion blocks, because a few
-	// extents in a small file cost little.
+	// A region is regionBlocks consecutive blocks of a file. It is fragmented if at least fragmentedShare of its blocks
+	// begin an extent, which happens once a tenth of them have changed at random. A region of fewer than minRegion
+	// blocks counts as minRegion blocks, because a few extents in a small file cost little.
 	regionBlocks, minRegion = 1024, 64
 	fragmentedShare         = 0.17
 
 	// A pack is retired, that is, its live blocks are moved to new packs, if fewer than 1/deadRatio of its blocks are
-	// live. If more than maxSmallPacks packs have fewer than smallPack live blocks, the smallest of them are retired
-	// too.
+	// live. A pack is small if it has fewer than smallPack live blocks. If there are more than maxSmallPacks small
+	// packs, the smallest are retired too.
 	deadRatio     = 8
 	maxSmallPacks = 64
 	smallPack     = 1024
@@ -56,13 +56,14 @@ func (s *spans) add(next span, limit int64) {
 	s.list, s.cost = append(s.list, next), s.cost+next.cost
 }
 
-// survey collects the statistics of a parent from which compaction is planned.
+// survey collects statistics about the parent backup, in order to plan compaction.
 type survey struct {
 	parent   *parent
 	position int64 // blocks in the files so far
 	packs    []usage
 	total    int64 // stored bytes of all live blocks
-	// ahead and behind are the first fragmented regions after and before the cursor.
+	// ahead and behind hold the first fragmented regions after and before the cursor, the position at which the
+	// parent's compaction stopped.
 	ahead, behind spans
 }
 
@@ -115,7 +116,7 @@ func (s *survey) add(f File) {
 func (s *survey) plan() *compaction {
 	c := &compaction{parent: s.parent, spans: map[string][]span{}, cursor: s.parent.list.Compaction.Cursor}
 	allowance := s.allowance(s.total)
-	// Retiring takes at most half of the allowance, unless the regions need less.
+	// Retiring packs gets half of the allowance, or more if the fragmented regions do not need the other half.
 	c.forPacks = s.retire(max(allowance/2, allowance-s.ahead.cost-s.behind.cost))
 	var chosen spans
 	for _, next := range slices.Concat(s.ahead.list, s.behind.list) {
@@ -127,7 +128,8 @@ func (s *survey) plan() *compaction {
 	return c
 }
 
-// retire marks packs, those with the fewest live blocks first, and returns the stored bytes to move out of them.
+// retire marks packs as retired, beginning with those that have the fewest live blocks. It returns the stored bytes to
+// move out of them, at most limit.
 func (s *survey) retire(limit int64) (cost int64) {
 	var order []int
 	small := 0

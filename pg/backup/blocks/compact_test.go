@@ -23,8 +23,9 @@ func (r *testRepository) decompressedBlocks(e backup.Entry) (blocks int) {
 	return blocks
 }
 
-// Without compaction, a restore of the last backup would decompress 1.6 times its size. A large database reaches 1.2;
-// the test allows 1.4, because its small packs have partly used frames at both ends.
+// Without compaction, a restore of the last backup would decompress 1.6 times the backup's size. With compaction, the
+// factor is 1.2 for a large database. The test allows 1.4, because its packs are small and have partly used frames at
+// both ends.
 func TestCompactionBoundsBothTheBackupAndTheRestore(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes many backups")

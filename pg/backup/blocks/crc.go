@@ -2,9 +2,9 @@ package blocks
 
 import "hash/crc32"
 
-// A CRC is a remainder of polynomials over GF(2), so the CRC of a file can be computed from those of its pieces. A
-// backup can therefore compute it without reading unchanged blocks, and a restore can verify it although blocks arrive
-// in any order. The bits of a polynomial are reversed, as in package crc32.
+// A CRC is a remainder of polynomials over GF(2), so the CRC of a file can be computed from the CRCs of its pieces. A
+// backup can therefore compute the file's CRC without reading unchanged blocks, and a restore can verify it although
+// blocks arrive in any order. The bits of a polynomial are reversed, as in package crc32.
 
 // multiply returns the product of two polynomials modulo the CRC-32C polynomial.
 func multiply(a, b uint32) (product uint32) {

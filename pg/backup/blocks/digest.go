@@ -12,8 +12,8 @@ import (
 // Size is the size of a block in bytes. It equals PostgreSQL's default page size, but applies to files of all kinds.
 const Size = 8192
 
-// Digest identifies the content of a block. Blocks with equal digests are considered equal; for blocks that differ, the
-// probability of that is about 2^-96.
+// Digest identifies the content of a block. Blocks with equal digests are considered equal. Two different blocks have
+// the same digest with a probability of about 2^-96.
 type Digest struct {
 	// LSN and AllVisible are pd_lsn and the flag PD_ALL_VISIBLE if the block is a page, and arbitrary otherwise. See
 	// https://www.postgresql.org/docs/current/storage-page-layout.html.

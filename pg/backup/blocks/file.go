@@ -29,7 +29,7 @@ type Extent struct {
 	Slot         uint32 // the first block in the pack
 }
 
-// maxFileSize limits the size of a file in bytes, because memory use is proportional to that of the largest file.
+// maxFileSize limits the size of a file in bytes, because memory use is proportional to the size of the largest file.
 // PostgreSQL splits relations into files of 1 GB.
 const maxFileSize = 256 << 30
 
@@ -60,9 +60,12 @@ type mapLine struct {
 	Dir     bool   `json:"dir,omitempty"`
 	Size    int64  `json:"size,omitempty"`
 	CRC32C  uint32 `json:"crc32c,omitempty"`
-	// Runs has three numbers for each run of blocks: its length, its pack or -1 for zeros, and the distance of its first
-	// slot from the end of the file's previous run in that pack. Such small numbers compress several times better than
-	// positions.
+	// Runs has three numbers for each run of blocks:
+	//   1. its length;
+	//   2. its pack, or -1 for a run of zeros;
+	//   3. the distance of its first slot from the end of the file's previous run in that pack.
+	//
+	// Distances are small numbers, which compress several times better than absolute positions.
 	Runs []int32 `json:"runs,omitempty"`
 }
 
@@ -82,7 +85,8 @@ func encodeFile(f File) mapLine {
 	return line
 }
 
-// decode returns the File, whose extents lie within the file and the packs.
+// decode returns the File that the line describes. It returns an error if the path or size is invalid, or if an extent
+// lies outside the file or the packs.
 func (line mapLine) decode(packs []backup.Pack) (File, error) {
 	f := File{Path: line.Path, Dir: line.Dir, Size: line.Size, CRC32C: line.CRC32C}
 	path, err := hex.DecodeString(line.HexPath)

@@ -14,8 +14,8 @@ import (
 )
 
 // index describes a pack. It is stored as a line of JSON followed by columns of little-endian numbers, which compress
-// better than rows: the size of each frame (4 bytes), and for each block the distance from the previous block number
-// (4), the LSN (8), the hash (8), the CRC (4) and the flag (1).
+// better than rows. The first column holds the size of each frame (4 bytes). The others have one value for each block:
+// the distance from the previous block number (4), the LSN (8), the hash (8), the CRC (4) and AllVisible (1).
 type index struct {
 	indexHead
 	frames []uint32 // compressed bytes

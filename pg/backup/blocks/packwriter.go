@@ -19,7 +19,8 @@ const (
 // packRef is a pack that a new backup may refer to.
 type packRef struct {
 	backup.Pack // for a new pack, valid only after packWriter.wait has returned
-	// number is the position in the new backup's list of packs, counting from 1. It is zero while no file refers to it.
+	// number is the pack's position in the new backup's list of packs, counting from 1. It is zero while no file refers
+	// to the pack.
 	number uint32
 	// inherited is the position in the parent's list of packs, counting from 1, or zero.
 	inherited uint32

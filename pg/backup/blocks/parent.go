@@ -41,8 +41,8 @@ func unusable(err error) bool {
 		func(target error) bool { return errors.Is(err, target) })
 }
 
-// openParent opens a backup as a parent. If a new backup must not share its packs, it returns an error for which
-// unusable is true.
+// openParent opens a backup as a parent. If a new backup must not share that backup's packs, openParent returns an
+// error for which unusable is true.
 func openParent(ctx context.Context, r *backup.Repository, e backup.Entry, scratchDir string) (*parent, error) {
 	if e.Unauthenticated {
 		return nil, backup.ErrUnauthenticated
@@ -58,7 +58,7 @@ func openParent(ctx context.Context, r *backup.Repository, e backup.Entry, scrat
 	return &parent{Backup: b, entry: e, refs: make([]*packRef, len(b.packs)), files: map[string]parentFile{}}, nil
 }
 
-// load reads the indexes of the intact packs and the map, and plans the compaction.
+// load reads the map and the indexes of the intact packs, and plans the compaction.
 func (p *parent) load(ctx context.Context, inventory backup.Inventory) (*compaction, error) {
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(concurrentIndexes)

@@ -101,8 +101,9 @@ func (b *Backup) plan(ctx context.Context, requests []Request) ([]job, error) {
 		}
 		withSlots = withSlots || r.Blocks != nil
 	}
-	// Pack names begin with the time of the backup. The blocks between the runs of one pack are in newer packs, so
-	// reading the newest packs first completes the files from front to back, and lets the caller start writeback.
+	// Pack names begin with the time of the backup, so this sorts the newest packs first. The gaps between the runs of
+	// a pack are filled by blocks from newer packs. In this order the files are therefore completed from front to back,
+	// and the caller can start writeback early.
 	packs := slices.SortedFunc(maps.Keys(byPack), func(x, y uint32) int {
 		return cmp.Compare(b.packs[y].Data.Object, b.packs[x].Data.Object)
 	})

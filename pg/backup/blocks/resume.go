@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// leftovers are the blocks that interrupted backups have stored. A new backup refers to one only if the source's block
-// has the same digest, so the origin of those backups is irrelevant.
+// leftovers are the blocks that interrupted backups have stored. A new backup reuses such a block only if the source's
+// block has the same digest, so it does not matter which server those backups came from.
 type leftovers struct {
 	spool spool
 	mu    sync.Mutex

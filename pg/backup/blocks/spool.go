@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// spool holds tables that grow with the database in an unlinked temporary file instead of in memory. The file is
-// created by the first append. The zero value is ready to use, and is safe for concurrent use.
+// spool is an unlinked temporary file for tables that grow with the database and would take too much memory. The file
+// is created by the first append. The zero value is ready to use, and is safe for concurrent use.
 type spool struct {
 	mu   sync.Mutex
 	file *os.File

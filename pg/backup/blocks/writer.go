@@ -123,7 +123,7 @@ func (w *Writer) begin() (err error) {
 	return nil
 }
 
-// dropParent continues without the parent if err shows that it is unusable, and returns any other error.
+// dropParent discards the parent and returns nil if err shows that the parent is unusable. Otherwise it returns err.
 func (w *Writer) dropParent(err error) error {
 	if !unusable(err) {
 		return err
@@ -165,8 +165,8 @@ func (w *Writer) ParentFiles() iter.Seq2[string, int64] {
 	}
 }
 
-// TrustPageLSNs lets AddFile reuse a page of a main fork that has the same LSN as the parent's, although its bytes
-// differ, as they do between a primary and its standby. The caller must have established that:
+// TrustPageLSNs lets AddFile reuse the parent's copy of a page of a main fork if both copies have the same LSN, even if
+// their bytes differ, as they do between a primary and its standby. The caller must have established that:
 //
 //   - the parent's timeline up to its StopLSN is part of the source's history,
 //   - the new backup starts at or after that position,
@@ -183,7 +183,7 @@ func (w *Writer) AddDir(path string) error {
 	return w.mapLines.Encode(encodeFile(File{Path: path, Dir: true}))
 }
 
-// number returns the position of a pack in the backup's list, to which it is added on first use.
+// number returns the position of a pack in the backup's list of packs. It adds the pack to the list on first use.
 func (w *Writer) number(pack *packRef) uint32 {
 	if pack.number == 0 {
 		w.used = append(w.used, pack)
@@ -218,8 +218,9 @@ func (w *Writer) Finish() (err error) {
 func (w *Writer) Backup() *Backup { return w.written }
 
 // Publish makes the backup visible; call it after Finish. It returns e with the ID, parent, sizes, encoding and map
-// filled in, and with the method if e has none or there is no parent. It returns an error if one of the backup's
-// objects is missing or damaged, or if another job has deleted the backup as incomplete.
+// filled in. The method becomes backup.MethodFull if there is no parent, and otherwise defaults to backup.MethodPages.
+// Publish returns an error if one of the backup's objects is missing or damaged, or if another job has deleted the
+// backup as incomplete.
 func (w *Writer) Publish(e backup.Entry) (backup.Entry, error) {
 	e = w.complete(e)
 	if err := w.checkStored(); err != nil {
@@ -235,8 +236,8 @@ func (w *Writer) Publish(e backup.Entry) (backup.Entry, error) {
 	if err != nil {
 		return backup.Entry{}, err
 	}
-	// A deletion removes the pin and then checks for the entry. If the pin still exists, any deletion will find the
-	// entry.
+	// DeleteIncomplete first removes the pin, the record that protects a running backup's packs, and then checks for
+	// the catalog entry. If the pin still exists now, any such deletion will find the entry and keep the backup.
 	if err := w.checkPinned(); err != nil {
 		if errors.Is(err, backup.ErrNotFound) {
 			err = errors.Join(err, w.repository.DeleteBackup(context.WithoutCancel(w.ctx), e.ID))
@@ -296,7 +297,7 @@ func (w *Writer) checkPinned() error {
 }
 
 // Close stops all uploads and removes the temporary files. A backup that was not published remains in the repository as
-// incomplete, and the next one reuses its packs.
+// incomplete, and the next backup reuses its packs.
 func (w *Writer) Close() {
 	w.packs.abort()
 	if w.mapObject != nil {

@@ -128,7 +128,7 @@ func TestUnchangedBlocksBeyondKeepAreZeroed(t *testing.T) {
 	}
 }
 
-func TestPageWithTheSameLSNIsReusedOnlyIfThatIsSafe(t *testing.T) {
+func TestTrustPageLSNs(t *testing.T) {
 	page := func(lsn pg.LSN, flags, hint byte) []byte {
 		b := make([]byte, Size)
 		binary.LittleEndian.PutUint32(b[4:], uint32(lsn))
@@ -180,11 +180,11 @@ func TestInterruptedBackupIsResumed(t *testing.T) {
 	changePage(random, files["a"][5*Size:])
 	e := r.backUp(nil, files)
 	if n := r.newBlocks(e); n != 51 || e.Added != e.Stored {
-		t.Errorf("stored %d blocks again: %+v", n, e)
+		t.Errorf("stored %d blocks, want 51; the entry is %+v", n, e)
 	}
 	deleted, err := r.DeleteIncomplete(t.Context())
 	if err != nil || len(deleted) != 2 {
-		t.Errorf("deleted %v, %v", deleted, err)
+		t.Errorf("DeleteIncomplete() = %v, %v; want two IDs", deleted, err)
 	}
 	r.wantFiles(e, files)
 	r.wantOnly(e)
@@ -229,7 +229,7 @@ func TestUnusableParentYieldsAFullBackup(t *testing.T) {
 			r.reopen()
 			e := r.backUp(&parent, files)
 			if e.Method != backup.MethodFull || e.Parent != "" || r.newBlocks(e) != 10 {
-				t.Errorf("%+v", e)
+				t.Errorf("got %+v, want a full backup of 10 new blocks without a parent", e)
 			}
 			r.wantFiles(e, files)
 		})
@@ -258,7 +258,7 @@ func TestNextBackupDoesNotDependOnALostPack(t *testing.T) {
 			}
 			e := r.backUp(&parent, files)
 			if n := r.newBlocks(e); n != 256 {
-				t.Errorf("stored %d blocks", n)
+				t.Errorf("stored %d blocks, want the 256 of the lost pack", n)
 			}
 			must(t, r.DeleteBackup(t.Context(), parent.ID))
 			_, err := r.DeleteIncomplete(t.Context())
@@ -291,7 +291,7 @@ func TestOversizedPackListIsNotStored(t *testing.T) {
 	list := backup.PackList{Packs: []backup.Pack{{Data: backup.Stored{Object: strings.Repeat("x", 64<<20)}}}}
 	err := newRepository(t, "zstd", false).SavePacks(t.Context(), "20260101T000000Z-test", list)
 	if err == nil || !strings.Contains(err.Error(), "the limit is") {
-		t.Errorf("got %v", err)
+		t.Errorf("SavePacks() = %v, want an error about the size limit", err)
 	}
 }
 

@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// maxResumes limits how often an interrupted download is resumed before it has advanced by resumeAdvance bytes.
+	// maxResumes limits how often an interrupted download is resumed. The count is reset whenever the download has
+	// advanced by resumeAdvance bytes.
 	maxResumes    = 3
 	resumeAdvance = 1 << 20
 )

@@ -40,7 +40,7 @@ type Error struct {
 }
 
 // ResponseError returns the error for an HTTP status, with the store's own error code and message, which may be empty.
-// The caller refines it according to the code.
+// The caller may then set the error's fields according to the code.
 func ResponseError(status int, code, message string) *Error {
 	e := &Error{text: fmt.Sprintf("the server returned status %d", status), Temporary: isTemporaryStatus(status)}
 	for _, part := range []string{code, message} {

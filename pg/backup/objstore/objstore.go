@@ -1,8 +1,8 @@
 // Package objstore is the interface between backup repositories and object stores.
 //
 // The drivers are in the subpackages s3, azure and gcs, and use the vendors' SDKs. As with database/sql, a binary
-// imports the drivers that it needs for their side effects. Only ramd does, so that other binaries and their tests need
-// not compile the SDKs.
+// registers a driver by importing it. Only ramd imports the drivers, so that other binaries and their tests need not
+// compile the SDKs.
 package objstore
 
 import (

@@ -51,7 +51,7 @@ func (s *Session[C]) Classify(err error) *Error {
 	return s.classify(err)
 }
 
-// get returns the current client, or a new one if there is none or it is the expired one.
+// get returns the current client. It first creates a new client if there is none, or if the current client is expired.
 func (s *Session[C]) get(ctx context.Context, expired *C) (client *C, err error) {
 	if err := s.lock.Acquire(ctx, 1); err != nil {
 		return nil, err

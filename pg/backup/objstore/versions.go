@@ -12,8 +12,9 @@ import (
 // Versioned is a Bucket that keeps the earlier versions of its objects, and can lock them.
 type Versioned interface {
 	Bucket
-	// Versions is like List, but returns all versions and delete markers. The entries of one key can span pages, and
-	// earlier pages have the newer ones. Within a page, the order is defined only for versions, not for delete markers.
+	// Versions is like List, but returns all versions and delete markers. The entries of one key can span pages, with
+	// the newer entries on the earlier pages. Within a page, the order is defined only for versions, not for delete
+	// markers.
 	Versions(ctx context.Context, prefix, page string) (versions []Version, next string, err error)
 	// GetVersion is like Get for one version.
 	GetVersion(ctx context.Context, key, version string, r Range) (io.ReadCloser, error)
@@ -34,7 +35,7 @@ type Version struct {
 // See https://docs.aws.amazon.com/AmazonS3/latest/userguide/object-lock.html.
 type Lock struct {
 	// Compliance selects compliance mode, in which no user can remove the lock. In governance mode, a user with a
-	// special permission can.
+	// special permission can remove it.
 	Compliance bool
 	Until      time.Time
 }
@@ -42,8 +43,8 @@ type Lock struct {
 // ErrReadOnly is returned for writes to the result of AsOf.
 var ErrReadOnly = errors.New("a bucket as of an earlier time is read-only")
 
-// AsOf returns a read-only view of a bucket as it was at a time in the past, by the store's clock. Versions that have
-// been deleted permanently are missing from it.
+// AsOf returns a read-only view of a bucket as it was at a time in the past, by the store's clock. The view lacks
+// versions that have been deleted permanently.
 func AsOf(b Versioned, at time.Time) Bucket { return &asOf{bucket: b, at: at} }
 
 type asOf struct {

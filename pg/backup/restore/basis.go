@@ -43,8 +43,9 @@ func (f *fileFetcher) reuseBasis(ctx context.Context) ([]blocks.Request, error) 
 	return slices.DeleteFunc(requests, complete), nil
 }
 
-// reuseFile copies the blocks of a file whose digests match in the basis. It returns the numbers of the other blocks,
-// or nil if the basis does not have the file. Blocks that cannot be read count as different.
+// reuseFile copies from Options.Basis the blocks of a file that have the same digest there as in the backup. It returns
+// the numbers of the other blocks, or nil if the basis does not have the file. Blocks that cannot be read count as
+// different.
 func (f *fileFetcher) reuseFile(
 	ctx context.Context, file blocks.File, to *countedFile, buffer []byte,
 ) ([]uint32, error) {
@@ -88,8 +89,8 @@ func (f *fileFetcher) reuseFile(
 	return missing, nil
 }
 
-// copyFrom writes content, which the file old has at the same offset. File systems with reflinks, such as XFS and
-// Btrfs, share the blocks instead of writing them.
+// copyFrom writes content at offset. The file old has the same content at that offset, so file systems with reflinks,
+// such as XFS and Btrfs, can share old's blocks instead of writing new ones.
 //
 // See https://man7.org/linux/man-pages/man2/ioctl_ficlonerange.2.html.
 func (c *countedFile) copyFrom(old *os.File, content []byte, offset int64) error {

@@ -50,9 +50,10 @@ func pgBackRest(b *testing.B, s *benchmark.Server, level string) benchmark.Candi
 	}}
 }
 
-// BenchmarkIncremental takes a full backup of a pgbench database and thirty incremental ones, by comparing pages. Before
-// each, one row is updated in 1 % of the pages, at random. It reports the time and the bytes of the backups, and compares
-// the restore of the thirtieth with that of a full backup of the same data.
+// BenchmarkIncremental takes a full backup of a pgbench database, and then thirty incremental backups that compare
+// pages. Before each incremental backup, it updates one row in a random 1 % of the pages. It reports the duration and
+// size of the backups. It also compares the restore of the thirtieth backup with the restore of a full backup of the
+// same data.
 func BenchmarkIncremental(b *testing.B) {
 	scale := benchmark.IntFromEnv("RAM_BENCH_SCALE", 40)
 	s := benchmark.StartServer(b, scale, "autovacuum=off")

@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/pg/backup/blocks"
 )
 
-// Check verifies, without writing anything, that this host could restore a backup: the backup must pass authentication,
-// the host must have its key, and its map or manifest must be intact. Check does not read the backup's files. It
+// Check verifies, without writing anything, that this host could restore a backup. The backup must pass authentication,
+// its map or manifest must be intact, and the host must have its key. Check does not read the backup's files. It
 // returns the same errors as Fetch.
 func Check(ctx context.Context, r *backup.Repository, e backup.Entry) error {
 	err := e.CheckUsable()

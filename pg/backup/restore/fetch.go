@@ -31,9 +31,9 @@ type Options struct {
 	// Tablespace returns the new location of a tablespace: an absolute path outside Dir that is empty or absent. If
 	// Tablespace is nil, the original locations are used.
 	Tablespace func(backup.Tablespace) string
-	// User is the system user that PostgreSQL runs as. It owns all restored files. They are written with its privileges
-	// even if the process runs as root, because file names and tablespace locations come from the repository. The zero
-	// value is the process's own user.
+	// User is the system user that PostgreSQL runs as, and owns all restored files. The files are written with this
+	// user's privileges even if the process runs as root, because file names and tablespace locations come from the
+	// repository and are untrusted. The zero value is the process's own user.
 	User sysuser.User
 	// MakeTablespace creates a tablespace directory if it does not exist. If MakeTablespace is nil, the directory is
 	// created with the privileges of User.
@@ -44,7 +44,7 @@ type Options struct {
 	Select func(path string, size int64) Choice
 	// Basis is the path of an older data directory, or empty. Blocks that have the same content and position there are
 	// copied instead of downloaded. The directory is only read, and may be damaged or absent, but no server may be
-	// running on it. A backup of format 1 does not use it.
+	// running on it. Basis is ignored for a backup of format 1.
 	Basis string
 	// Workers is the number of concurrent downloads. Zero means twice the number of processors, up to 4.
 	Workers int
@@ -121,8 +121,8 @@ func fetchArchives(ctx context.Context, o Options) error {
 	return targets.explainNoSpace(targets.finish(ctx))
 }
 
-// checkEntry verifies that an entry refers only to its own objects and tablespaces. An attacker with write access to
-// the repository may have modified it.
+// checkEntry verifies that a catalog entry refers only to its own objects and tablespaces. An attacker with write
+// access to the repository may have modified the entry.
 func checkEntry(e backup.Entry) error {
 	if err := ident.ValidID(e.ID); err != nil {
 		return err

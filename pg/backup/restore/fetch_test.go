@@ -100,7 +100,8 @@ func TestFilesAreReadableByTheirOwnerOnly(t *testing.T) {
 	}
 }
 
-// Tablespace locations and contents come from the repository, and an attacker could use them to escalate to root.
+// Tablespace locations and contents come from the repository. If root wrote the files, an attacker could use them to
+// gain root privileges.
 func TestTablespacesAreRestoredWithoutRootPrivileges(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("requires root")

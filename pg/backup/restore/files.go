@@ -54,9 +54,9 @@ func (b *batch) add(r blocks.Request) (full bool) {
 	return len(b.requests) >= batchFiles || b.extents >= batchExtents || b.bytes >= batchBytes
 }
 
-// DownloadSize returns the number of stored bytes that Fetch reads with the given options, of which it uses only
-// Repository, Entry and Select. It downloads the map and the indexes of the packs, and returns an error if they cannot
-// be read or the backup is unusable.
+// DownloadSize returns the number of stored bytes that Fetch reads with the given options. Only Repository, Entry and
+// Select are used. DownloadSize downloads the map and the indexes of the packs, and returns an error if they cannot be
+// read or the backup is unusable.
 func DownloadSize(ctx context.Context, o Options) (pg.Bytes, error) {
 	if !o.Entry.HasMap() {
 		return pg.Bytes(o.Entry.Stored), o.Entry.CheckUsable()

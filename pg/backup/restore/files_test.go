@@ -90,7 +90,7 @@ func TestRepositoryOfFormat1RemainsUsable(t *testing.T) {
 	defer r.Close()
 	old, err := r.Backup(t.Context(), testID)
 	if err != nil || old.Format != 1 || old.Verification == nil || old.Added != old.Stored {
-		t.Fatalf("%+v, %v", old, err)
+		t.Fatalf("Backup() = %+v, %v; want a verified backup of format 1", old, err)
 	}
 	next := storeMap(t, r, old, laterID, &old, sample())
 	for _, e := range []backup.Entry{old, next} {
@@ -163,7 +163,7 @@ func TestDamageIsRecordedForAllBackupsThatShareAnObject(t *testing.T) {
 	}
 	damage, found := errors.AsType[*DamageError](CheckStored(t.Context(), r, second, nil))
 	if !found || !slices.Equal(damage.Objects, []string{changed, missing}) {
-		t.Fatalf("found %+v", damage)
+		t.Fatalf("got %+v, want the changed pack and the missing index", damage)
 	}
 	err = damage.Record(t.Context(), r, backup.Verification{Node: "a"})
 	wantError(t, errors.Join(err, damage), backup.ErrDamaged, changed, "affected backups: "+first.ID+", "+second.ID+";")

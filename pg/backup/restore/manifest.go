@@ -29,7 +29,7 @@ func readManifest(ctx context.Context, r *backup.Repository, e backup.Entry) (*m
 	return files, nil
 }
 
-// objectReader saves any read error, so that explain can distinguish it from invalid content.
+// objectReader saves any read error, so that explain can distinguish read errors from invalid content.
 type objectReader struct {
 	from io.Reader
 	done *atomic.Int64 // incremented by the bytes read

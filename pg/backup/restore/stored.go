@@ -36,7 +36,7 @@ func (e *DamageError) Error() string {
 }
 
 // Record marks the objects as damaged, so that no new backup refers to them. It sets Affected, and stores a failed
-// verification for each of those backups, with the time and the node of v. It stops at the first error from the
+// verification for each affected backup, with the time and the node of v. It stops at the first error from the
 // repository.
 func (e *DamageError) Record(ctx context.Context, r *backup.Repository, v backup.Verification) error {
 	for _, object := range e.Objects {

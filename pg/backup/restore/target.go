@@ -20,8 +20,8 @@ import (
 )
 
 // target is a directory that files are restored to: the data directory or a tablespace. Its contents are created with
-// the privileges of its user, and all paths are resolved through os.Root, so nothing is written outside the directory
-// even if another process creates symbolic links in it. It is safe for concurrent use.
+// the privileges of the directory's owner. All paths are resolved through os.Root, so nothing is written outside the
+// directory even if another process creates symbolic links in it. A target is safe for concurrent use.
 type target struct {
 	path string
 	root *os.Root
@@ -296,7 +296,8 @@ func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
 	return n, err
 }
 
-// finish makes all files durable, and then writes the files without which PostgreSQL rejects the data directory.
+// finish makes all files durable, and then writes pg_control and PG_VERSION. Until these two exist, PostgreSQL rejects
+// the data directory.
 func (t *targets) finish(ctx context.Context) error {
 	for _, d := range t.byOID {
 		if err := ctx.Err(); err != nil {

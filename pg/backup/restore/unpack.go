@@ -108,7 +108,7 @@ func checkTablespaceName(name string) error {
 }
 
 // checkLink returns an error unless the entry is a link to one of the backup's tablespaces. The link is not extracted,
-// because createLinks has already created one to the new location.
+// because createLinks has already created a link to the tablespace's new location.
 func (u *unpacker) checkLink(name string) error {
 	dir, base := path.Split(name)
 	oid, err := strconv.ParseUint(base, 10, 32)

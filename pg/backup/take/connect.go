@@ -153,7 +153,8 @@ func (s *source) queryRow(ctx context.Context, command string, columns int) ([]s
 }
 
 // createSlot creates a temporary replication slot, which retains WAL from the last checkpoint until the connection
-// closes. The slot name must not begin with ram_, because agents drop such slots unless they belong to a member.
+// closes. The slot's name must not begin with ram_, because ramd drops slots with that prefix unless they belong to a
+// cluster member.
 func (s *source) createSlot(ctx context.Context) error {
 	var random [8]byte
 	_, _ = rand.Read(random[:]) // never fails

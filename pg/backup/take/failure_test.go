@@ -258,7 +258,7 @@ func TestKilledBackupIsIncompleteAndDeletable(t *testing.T) {
 	}
 }
 
-// corrupt changes a byte in the middle of the second page.
+// corrupt overwrites two bytes in the second page of a file.
 func corrupt(t *testing.T, path string) {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_RDWR, 0)

@@ -45,7 +45,7 @@ func TestManualRestoreOfAnIncrementalBackup(t *testing.T) {
 	o.ID, o.Parent = "20270101T000000Z-later", &full
 	e, err := Take(t.Context(), o)
 	if err != nil || e.Method != backup.MethodPages || e.Added > full.Added/2 {
-		t.Fatalf("%+v, %v", e, err)
+		t.Fatalf("Take() = %+v, %v; want an incremental backup of at most half the full size", e, err)
 	}
 	if err := repository.DeleteBackup(t.Context(), full.ID); err != nil {
 		t.Fatal(err)

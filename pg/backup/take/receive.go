@@ -215,8 +215,8 @@ func (r *receiver) receiveLabel(content io.Reader) error {
 	return err
 }
 
-// receiveManifest compares the received files with the server's manifest. The manifest is not stored, because the map
-// has the same information.
+// receiveManifest compares the received files with the server's manifest. The manifest is not stored, because the
+// backup's map (see package blocks) has the same information.
 func (r *receiver) receiveManifest() (err error) {
 	r.manifest, err = manifest.Read(r.stream, func(f manifest.File) error {
 		r.files.Compare(f)

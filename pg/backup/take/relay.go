@@ -34,11 +34,12 @@ type RelayOptions struct {
 // an error if the server's system identifier is not o.SystemID, or if the backup or the transfer fails; the error is
 // also sent to the receiver.
 func Relay(ctx context.Context, stream io.ReadWriteCloser, o RelayOptions) error {
-	// The application name must not be that of a node. The WAL connection reports flush positions, so it would count as
-	// that node's synchronous standby, although a failed clone is discarded.
+	// The application name must not be the name of a node. The WAL connection reports flush positions, so the server
+	// would count it as that node's synchronous standby. That is unsafe, because the WAL is discarded if the clone
+	// fails.
 	o.Source = maps.Clone(o.Source)
 	o.Source["application_name"] = "ramd clone"
-	o.Source["wal_sender_timeout"] = "0" // a slow receiver delays the replies; package delta detects a lost one
+	o.Source["wal_sender_timeout"] = "0" // a slow receiver delays the replies; package delta detects a lost receiver
 	return delta.Send(ctx, stream, func(ctx context.Context, to *delta.Sender) error {
 		err := o.relay(ctx, to)
 		if hasSQLState(err, dataCorrupted) {
@@ -143,8 +144,8 @@ func relayArchives(backup *stream, w *delta.Writer) error {
 	return nil
 }
 
-// relayArchive writes the directories and files of a tar archive. Its only other entries are the links to tablespaces,
-// which the receiver creates itself.
+// relayArchive writes the directories and files of a tar archive. It skips the archive's only other entries, the links
+// to tablespaces, because the receiver creates those links itself.
 func relayArchive(from io.Reader, t tablespace, w *delta.Writer) error {
 	root := ""
 	if t.oid != 0 {

@@ -16,8 +16,8 @@ import (
 	"github.com/ramhq/ram/pg/delta"
 )
 
-// walRelay streams the WAL of a base backup while its files are copied, so that the server need not retain the WAL of a
-// clone that takes hours. Only stopAt may be called concurrently with run.
+// walRelay streams the WAL of a base backup while the backup's files are copied, so that the server need not retain WAL
+// for the hours that a clone can take. Only stopAt may be called concurrently with run.
 //
 // See START_REPLICATION in https://www.postgresql.org/docs/current/protocol-replication.html.
 type walRelay struct {
@@ -69,8 +69,8 @@ func (r *walRelay) run(o RelayOptions, w *delta.Writer) error {
 		return fmt.Errorf("stream WAL: %w", err)
 	}
 	for previous := r.next; ; {
-		// The slot retains the previous segment: if the standby's WAL ends in an incomplete record, the standby
-		// requests that record again from its beginning.
+		// The slot is advanced only to the start of the previous segment. If the new standby's WAL ends in an
+		// incomplete record, the standby requests that record again from its beginning, which may be in that segment.
 		if err := r.advanceSlot(previous); err != nil {
 			return fmt.Errorf("stream WAL: %w", err)
 		}

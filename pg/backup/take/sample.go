@@ -25,7 +25,7 @@ const (
 	// thousandth of its blocks, the sample detects that with a probability of 98 %.
 	sampledBlocks = 4096
 	// The last block of each of the first sampledFiles files is added to the sample, so that small tables are
-	// represented. For later files it is added with decreasing probability.
+	// represented. The last block of each later file is added with decreasing probability.
 	sampledFiles = 1000
 )
 
@@ -40,8 +40,8 @@ type Sample struct {
 	Since, Start pg.LSN
 	// Size is the size of the backup in bytes.
 	Size int64
-	// Recent adds a check: a page that is empty on the server must be empty in the backup, or not older than Since. Set
-	// it only immediately after the backup, because a later truncation can fail the check.
+	// Recent adds a check: if a page is empty on the server, the backup's copy must be empty too, or not older than
+	// Since. Set Recent only immediately after the backup, because a later truncation can make the check fail.
 	Recent bool
 }
 

@@ -105,7 +105,8 @@ local replication,all postgres trust
 host replication postgres 127.0.0.0/8 trust
 `
 
-// owner returns the user that runs PostgreSQL, which cannot run as root. It returns nil for the user of this process.
+// owner returns the user that runs PostgreSQL if this process runs as root, because PostgreSQL refuses to run as root.
+// Otherwise it returns nil, which stands for the user of this process.
 func owner(t testing.TB) *syscall.Credential {
 	t.Helper()
 	if os.Geteuid() != 0 {

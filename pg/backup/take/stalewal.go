@@ -16,9 +16,9 @@ const (
 	pageSizeOffset    = 36
 )
 
-// withoutStaleWAL returns the content of a file. In a WAL segment, it replaces the pages that remain from before the
-// segment was recycled with zeros; recovery treats both as the end of WAL. A standby cannot switch segments when a
-// backup ends, so up to 16 MB of such pages would otherwise be stored with every backup.
+// withoutStaleWAL returns the content of a file. If the file is a recycled WAL segment, the pages that remain from its
+// previous use are replaced with zeros. Recovery treats both stale pages and zeros as the end of WAL. A standby cannot
+// switch segments when a backup ends, so up to 16 MB of stale pages would otherwise be stored with every backup.
 func withoutStaleWAL(name string, size int64, content io.Reader) io.Reader {
 	dir, base := path.Split(name)
 	file, err := pg.ParseWALFile(base)

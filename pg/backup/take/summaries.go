@@ -83,9 +83,9 @@ func parseMainFork(name string) (relation pg.Relation, segment uint32, ok bool) 
 	return relation, number(4), true
 }
 
-// priorManifest returns the manifest that describes the parent to the server, which uses only the names of its files
-// and its WAL range. It lists only main forks, so the server sends all other files whole. That includes visibility
-// maps, whose changes are missing from the summaries of PostgreSQL 17.10.
+// priorManifest returns the manifest that describes the parent to the server. The server uses only the file names and
+// the WAL range. The manifest lists only main forks, so the server sends all other files whole. That includes
+// visibility maps, whose changes are missing from the summaries of PostgreSQL 17.10.
 //
 // See https://www.postgresql.org/docs/current/backup-manifest-format.html.
 func priorManifest(parent backup.Entry, files iter.Seq2[string, int64]) io.Reader {
@@ -147,7 +147,8 @@ func (r *receiver) receiveChanges(tablespace uint32, sent string, h *tar.Header,
 		return fmt.Errorf("the server's file %s: %w", sent, err)
 	}
 	// After a truncation, the relation may have been extended again with pages of zeros, which are not WAL-logged. The
-	// header does not distinguish them from unchanged pages, so pg_combinebackup restores deleted rows there.
+	// header does not distinguish such pages from unchanged ones, which is why pg_combinebackup restores deleted rows
+	// there. To avoid that, no block beyond the truncation point is taken from the parent.
 	keep := length
 	if limit, truncated := r.truncations[relation]; truncated {
 		keep = uint32(min(int64(keep), max(0, int64(limit)-int64(segment)*int64(perSegment))))

@@ -56,7 +56,7 @@ func TestDamageFoundByCompactionCausesAFallback(t *testing.T) {
 	r := &receiver{options: Options{Summaries: &Summaries{SegmentBlocks: 131072}}, writer: begin(3)}
 	err = r.receiveChanges(0, "base/5/INCREMENTAL.100", &tar.Header{Size: int64(len(unchanged))}, bytes.NewReader(unchanged))
 	if !errors.Is(err, ErrSummaries) || !errors.Is(err, backup.ErrDamaged) {
-		t.Errorf("got %v", err)
+		t.Errorf("receiveChanges() = %v, want ErrSummaries and ErrDamaged", err)
 	}
 	if begin(4).CanInherit() {
 		t.Error("the next backup would use the damaged pack")

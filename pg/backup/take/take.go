@@ -44,10 +44,11 @@ type Options struct {
 	// MaxRate limits the transfer rate in bytes per second, from 32kB to 1GB. Zero means no limit.
 	MaxRate pg.Bytes
 	// Parent is the backup whose blocks are reused, or nil for a full backup. Any backup is valid as a parent, and the
-	// new backup does not depend on it. If it cannot be read, Take logs a warning and takes a full backup.
+	// new backup does not depend on its parent. If the parent cannot be read, Take logs a warning and takes a full
+	// backup.
 	Parent *backup.Entry
-	// Descendant, if not zero, is a timeline whose history includes all WAL of Parent. If the backup starts on it, pages
-	// may be compared by their LSNs. The server's pages must be of blocks.Size.
+	// Descendant, if not zero, is a timeline whose history includes all WAL of Parent. If the backup starts on that
+	// timeline, pages may be compared by their LSNs. The server's page size must be blocks.Size.
 	Descendant pg.Timeline
 	// Summaries, if not nil, requests an incremental backup from the server. It requires Parent and Descendant.
 	Summaries *Summaries
@@ -67,10 +68,10 @@ type Options struct {
 	Now func() time.Time
 }
 
-// Take takes a base backup, publishes it in the repository's catalog and returns its entry. If it fails or ctx is
-// canceled, no backup becomes visible. The repository then lists it as incomplete, and the next backup reuses its
-// blocks; they are deleted only if the disk is full. If the ID is in use, Take returns backup.ErrExists and leaves the
-// existing backup unchanged.
+// Take takes a base backup, publishes it in the repository's catalog and returns its entry. If Take fails or ctx is
+// canceled, no backup becomes visible. The repository then lists the backup as incomplete, and the next backup reuses
+// its blocks. Take deletes those blocks only if the disk is full. If the ID is in use, Take returns backup.ErrExists
+// and leaves the existing backup unchanged.
 func Take(ctx context.Context, o Options) (backup.Entry, error) {
 	o, err := o.withDefaults()
 	if err != nil {

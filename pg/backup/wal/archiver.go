@@ -53,9 +53,9 @@ type ArchiverConfig struct {
 	Dir func() string
 	// Role returns the node's current role. It is polled every 25 ms while Push waits.
 	Role func() Role
-	// MarkerDir is the directory for marker files, which the command from ArchiveCommand tests. A marker is an empty
-	// file named after a WAL file that was archived before PostgreSQL requested it. The directory is for the Archiver's
-	// exclusive use. If MarkerDir is empty, no markers are written.
+	// MarkerDir is the directory for marker files, which the command returned by ArchiveCommand checks. A marker is an
+	// empty file with the name of a WAL file. It shows that the WAL file was archived before PostgreSQL requested that.
+	// The directory is for the Archiver's exclusive use. If MarkerDir is empty, no markers are written.
 	MarkerDir string
 	// User is PostgreSQL's system user, which owns MarkerDir. The zero value is ramd's own user.
 	User sysuser.User
@@ -76,7 +76,8 @@ type Archiver struct {
 	done       chan struct{} // closed by Run
 
 	mu sync.Mutex
-	// status contains the results of archiving; its backlog fields are unused. failedFile caused its Error.
+	// status contains the results of archiving; its backlog fields are unused. failedFile is the file that caused
+	// status.Error.
 	status     State
 	failedFile string
 }

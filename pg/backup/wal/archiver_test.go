@@ -31,7 +31,7 @@ func TestPushedFilesAreInTheRepository(t *testing.T) {
 		t.Error(diff)
 	}
 	if s := b.State(); s.Last != "00000002.history" && s.Last != segmentFile(3)+".00000028.backup" || s.Error != "" {
-		t.Errorf("%+v", s)
+		t.Errorf("State() = %+v, want the history file as Last and no error", s)
 	}
 }
 
@@ -47,14 +47,14 @@ func TestPushAcceptsAStoredSegmentOnlyWithTheSameContent(t *testing.T) {
 	err := b.Push(t.Context(), segmentFile(3))
 	wantError(t, err, ErrContentMismatch, "move wal/", "out of the repository")
 	if s := b.State(); s.Error != err.Error() || s.ErrorSince.IsZero() {
-		t.Errorf("%+v", s)
+		t.Errorf("State() = %+v, want the error of Push and its time", s)
 	}
 	b.put(t, segmentFile(3), 1)
 	if err := b.Push(t.Context(), segmentFile(3)); err != nil {
 		t.Fatal(err)
 	}
 	if s := b.State(); s.Error != "" || !s.ErrorSince.IsZero() {
-		t.Errorf("%+v", s)
+		t.Errorf("State() = %+v, want no error", s)
 	}
 }
 
@@ -68,7 +68,7 @@ func TestSecondPartialSegmentIsNotStored(t *testing.T) {
 		}
 	}
 	if s := b.State(); s.Error != "" {
-		t.Errorf("%+v", s)
+		t.Errorf("State() = %+v, want no error", s)
 	}
 }
 
@@ -106,7 +106,7 @@ func TestOnlyOneOfTwoPrimariesStoresASegment(t *testing.T) {
 		both.Wait()
 		rejected := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, ErrContentMismatch) })
 		if rejected < 0 || errs[1-rejected] != nil {
-			t.Fatalf("%v", errs)
+			t.Fatalf("Push returned %v, want one success and one ErrContentMismatch", errs)
 		}
 	}
 }
@@ -172,7 +172,7 @@ func TestBacklogIsUploadedBeforePostgreSQLRequestsIt(t *testing.T) {
 		b.ready(t, segmentFile(n))
 	}
 	if s := b.State(); s.Backlog != 20 || s.Bytes != 20<<20 || s.Oldest <= 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("State() = %+v, want a backlog of 20 segments", s)
 	}
 	if err := b.Push(t.Context(), segmentFile(0)); err != nil {
 		t.Fatal(err)
@@ -202,7 +202,7 @@ func TestBacklogIsUploadedBeforePostgreSQLRequestsIt(t *testing.T) {
 		return len(left) == 0
 	})
 	if s := b.State(); s.Backlog != 0 || s.Bytes != 0 || s.Oldest != 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("State() = %+v, want no backlog", s)
 	}
 }
 
@@ -312,7 +312,7 @@ func TestPushFailsWhileTheRepositoryIsUnmounted(t *testing.T) {
 		t.Error(err)
 	}
 	if s := b.State(); s.Error != "" || s.Last != segmentFile(4) {
-		t.Errorf("%+v", s)
+		t.Errorf("State() = %+v, want segment 4 as Last and no error", s)
 	}
 }
 
@@ -327,7 +327,7 @@ func TestBacklogIsArchivedAfterAnOutage(t *testing.T) {
 	}
 	wantError(t, b.Push(t.Context(), segmentFile(0)), nil)
 	if s := b.State(); s.Error == "" || s.Backlog != 5 {
-		t.Errorf("%+v", s)
+		t.Errorf("State() = %+v, want an error and a backlog of 5 segments", s)
 	}
 	if err := os.Rename(b.repo+".away", b.repo); err != nil {
 		t.Fatal(err)

@@ -106,7 +106,7 @@ func TestWALOfAnUnknownKeyIsInTheRecoveryWindow(t *testing.T) {
 	}
 }
 
-func TestHistoriesThatMatchTheServerGetAMAC(t *testing.T) {
+func TestAuthenticateHistories(t *testing.T) {
 	repo, dir := newRepository(t, systemID), t.TempDir()
 	texts := historyTexts(t, "2<1:6 3<2:8<1:6")
 	stored := map[pg.Timeline]string{2: texts[2], 3: texts[3], 4: "1\t0/100000\tforged\n"}

@@ -23,8 +23,8 @@ type TransactionEnd struct {
 	Time time.Time
 }
 
-// Chain is the result of VerifyChain. At most one of Reached, Damage and Unread is set. If none is, the whole window is
-// intact but contains no record at which recovery to the target would stop.
+// Chain is the result of VerifyChain. At most one of Reached, Damage and Unread is set. If none is set, the whole
+// recovery window is intact, but contains no record at which recovery to the target would stop.
 type Chain struct {
 	// Reached is set if the WAL before To contains the record at which PostgreSQL would stop.
 	Reached bool

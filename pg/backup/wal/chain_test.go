@@ -137,7 +137,7 @@ func TestVerifyChainLeavesSegmentsWithoutAKeyUnread(t *testing.T) {
 	}
 	c, err := VerifyChain(t.Context(), r, e, window, Target{}, 0)
 	if err != nil || c.Damage != nil || !errors.Is(c.KeyError, backup.ErrKey) || c.To != 5<<20 || c.Unread != 2 {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("VerifyChain() = %+v, %v; want ErrKey at segment 5 and two unread segments", c, err)
 	}
 }
 

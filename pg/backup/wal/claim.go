@@ -27,10 +27,10 @@ type Claimant struct {
 	LSN      pg.LSN
 }
 
-// CheckClaim returns ErrDiverged unless the claimant can continue the archive: the repository must have nothing after
-// the end of the claimant's WAL, and the timelines that both have must be the same. Otherwise two histories would share
-// WAL file names, or a restore would follow the previous owner's timeline instead of the claimant's. Any other error
-// means that the repository or pg_wal could not be read.
+// CheckClaim returns ErrDiverged unless the claimant can continue the archive. The repository must have nothing after
+// the end of the claimant's WAL, and any timeline that exists on both sides must be the same on both. Otherwise two
+// histories would share WAL file names, or a restore would follow the previous owner's timeline instead of the
+// claimant's. Any other error means that the repository or pg_wal could not be read.
 func CheckClaim(ctx context.Context, r *backup.Repository, c Claimant) error {
 	own, err := c.history()
 	if err != nil {
@@ -71,7 +71,7 @@ func (c Claimant) behind(object string) error {
 
 // checkFiles compares the archived files with pg_wal. Equal history files do not prove equal timelines, because two
 // clusters that were restored to the same point have the same switchpoint. WAL records form a chain, so it is enough to
-// compare the last segment of each timeline that both have.
+// compare, for each timeline, the last segment that is both in the archive and in pg_wal.
 func (c Claimant) checkFiles(ctx context.Context, r *backup.Repository, own pg.TimelineHistory) error {
 	size, err := c.segmentSize()
 	if err != nil {
@@ -130,8 +130,8 @@ func (c Claimant) compareSegment(ctx context.Context, r *backup.Repository, obje
 	return err == nil, err
 }
 
-// NextTimeline returns a timeline that is later than those of all history files and usable backups in a repository. It
-// returns an error if the repository is unavailable.
+// NextTimeline returns a timeline ID that is higher than the timeline of every history file and usable backup in a
+// repository. It returns an error if the repository is unavailable.
 func NextTimeline(ctx context.Context, r *backup.Repository) (pg.Timeline, error) {
 	known, err := readHistories(ctx, r)
 	if err != nil {

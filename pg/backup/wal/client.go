@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// Exit codes of the client. PostgreSQL treats a code above 128 like termination by a signal: instead of retrying the
-// command, the process that ran it exits. See https://www.postgresql.org/docs/current/continuous-archiving.html.
+// Exit codes of the client. PostgreSQL treats a code above 128 like termination by a signal: the PostgreSQL process
+// that ran the command exits instead of retrying it. See
+// https://www.postgresql.org/docs/current/continuous-archiving.html.
 const (
 	exitOK = 0
 	// exitFailed makes PostgreSQL retry archive_command. For restore_command it means that the file does not exist.

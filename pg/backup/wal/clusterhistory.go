@@ -58,9 +58,9 @@ func ReadClusterHistory(ctx context.Context, r *backup.Repository, t pg.Timeline
 	return ClusterHistory{history: known.of(latest), superseded: t != 0}, nil
 }
 
-// ReachableFrom reports whether a server at the given position on timeline t can recover to the end of the history. For
-// a timeline later than the history's last one, it reports true unless the cluster has switched away from that last
-// timeline.
+// ReachableFrom reports whether a server at the given position on timeline t can recover to the end of the history. If
+// t is later than the history's last timeline, ReachableFrom reports true unless the history is superseded, that is,
+// unless the cluster has switched away from that last timeline.
 func (c ClusterHistory) ReachableFrom(t pg.Timeline, at pg.LSN) bool {
 	if t > c.history.Timeline {
 		return !c.superseded

@@ -68,8 +68,9 @@ func RestoreCommand(ramd, socket, flag string) string {
 }
 
 // RecoveryCommand returns the value of restore_command for point-in-time recovery. If the archive is unreachable, the
-// command retries and eventually stops the server. Otherwise PostgreSQL would assume that it had reached the end of WAL
-// and finish recovery before the target. A server stopped this way resumes recovery when it is restarted.
+// command retries and eventually stops the server. If it reported the file as missing instead, PostgreSQL would assume
+// that it had reached the end of WAL, and would finish recovery before the target. A server stopped this way resumes
+// recovery when it is restarted.
 func RecoveryCommand(ramd, socket string) string {
 	return "exec " + quote(ramd) + " wal fetch --strict --socket " + quote(socket) + ` %f "%p"`
 }

@@ -51,8 +51,9 @@ func (a *Archiver) isStored(ctx context.Context, object string) (stored bool, er
 	return err == nil, err
 }
 
-// checkExpired returns nil if no backup needs the file, because the primary may have archived it long ago and it may
-// since have expired. Otherwise it returns ErrNotYetArchived.
+// checkExpired handles a file that is not in the repository. It returns nil if no backup needs the file, because the
+// primary may have archived the file long ago and Expire may have deleted it since. Otherwise it returns
+// ErrNotYetArchived.
 func (a *Archiver) checkExpired(ctx context.Context, file string) error {
 	return a.repository.use(ctx, func(r *cachedRepository) error {
 		backups, err := r.Backups(ctx)

@@ -24,9 +24,9 @@ type Expired struct {
 // concurrentDeletions is the number of objects that are deleted concurrently.
 const concurrentDeletions = 8
 
-// Expire deletes the WAL that none of the kept backups needs, oldest first, so that an interruption leaves no gap. It
-// never deletes history files, and deletes nothing if kept is empty. It returns an error if the repository is
-// unavailable or the WAL needed by a backup cannot be determined; the result then counts the objects deleted so far.
+// Expire deletes the WAL that none of the kept backups needs, oldest first. It never deletes history files, and deletes
+// nothing if kept is empty. It returns an error if the repository is unavailable or the WAL needed by a backup cannot
+// be determined; the result then counts the objects deleted so far.
 func Expire(ctx context.Context, r *backup.Repository, kept []backup.Entry) (Expired, error) {
 	if len(kept) == 0 {
 		return Expired{}, nil
@@ -42,9 +42,9 @@ func Expire(ctx context.Context, r *backup.Repository, kept []backup.Entry) (Exp
 	return expired, err
 }
 
-// ExpireAll deletes all WAL except the history files. It is for a system that no longer runs and has no backup left.
-// The history files remain, so that no timeline ID is reused if the cluster returns to the system. ExpireAll returns an
-// error if the repository is unavailable.
+// ExpireAll deletes all WAL except the history files. It is for a database system that no longer runs and has no backup
+// left, such as the system from before a major upgrade. The history files remain, so that no timeline ID is reused if
+// the cluster returns to that system. ExpireAll returns an error if the repository is unavailable.
 func ExpireAll(ctx context.Context, r *backup.Repository) (Expired, error) {
 	return deleteAll(ctx, r, func(file string) bool {
 		f, err := pg.ParseWALFile(file)

@@ -204,7 +204,7 @@ func TestFetchRejectsADamagedSegment(t *testing.T) {
 	wantError(t, f.Fetch(t.Context(), segmentFile(2), filepath.Join(tempDir(t), "x")), backup.ErrDamaged, segmentFile(2))
 }
 
-func TestFileIsOnlyMissingFromAnAvailableRepository(t *testing.T) {
+func TestFetchDistinguishesMissingFromUnavailable(t *testing.T) {
 	f, repo := newTestFetcher(t, 1)
 	to := filepath.Join(tempDir(t), "x")
 	for _, name := range []string{segmentFile(5), "00000002.history", segmentFile(0) + ".00000028.backup", segmentFile(0) + ".partial"} {

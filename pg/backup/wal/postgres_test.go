@@ -26,7 +26,7 @@ func TestPostgreSQLArchivesABacklog(t *testing.T) {
 		t.Errorf("a node without a confirmed role has archived %d segments", n)
 	}
 	if b := d.State(); b.Backlog < 200 || b.Bytes < 200<<20 || b.Oldest <= 0 {
-		t.Errorf("%+v", b)
+		t.Errorf("State() = %+v, want a backlog of at least 200 segments", b)
 	}
 	d.role.set(Primary)
 	waitFor(t, "the backlog in the repository", func() bool { return d.stored(t) >= 200 })
@@ -57,7 +57,7 @@ func TestPostgreSQLRunsWithoutRepositoryAndWithoutRamd(t *testing.T) {
 		return strings.Contains(s.log(), "is its file system mounted?") || strings.Contains(s.log(), "ram.json")
 	})
 	if state := d.State(); state.Error == "" || state.Backlog < 10 {
-		t.Errorf("%+v", state)
+		t.Errorf("State() = %+v, want an error and a backlog of at least 10 segments", state)
 	}
 	if err := os.Rename(d.repo+".away", d.repo); err != nil {
 		t.Fatal(err)
@@ -96,7 +96,7 @@ func TestStandbyConfirmsFilesArchivedByThePrimary(t *testing.T) {
 	}
 	waiting := f.State()
 	if waiting.Backlog == 0 || waiting.Error != "" {
-		t.Errorf("%+v", waiting)
+		t.Errorf("State() = %+v on the standby, want a backlog and no error", waiting)
 	}
 	d.role.set(Primary)
 	waitFor(t, "the primary to archive", func() bool { return d.stored(t) >= before+2 })

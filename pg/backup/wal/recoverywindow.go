@@ -85,7 +85,7 @@ func FindRecoveryWindowOn(ctx context.Context, r *backup.Repository, e backup.En
 const maxForged = 1000
 
 // readRecoveryWindow returns the recovery window up to the last segment that is not forged. An attacker without the key
-// may have appended segments, which would prevent any recovery from completing.
+// may have appended forged segments. If the window included them, no recovery to its end could complete.
 func readRecoveryWindow(ctx context.Context, r *backup.Repository, e backup.Entry, t pg.Timeline) (RecoveryWindow, error) {
 	known, err := readHistories(ctx, r)
 	if err != nil {

@@ -138,10 +138,10 @@ func (c *repositoryCache) close() {
 	}
 }
 
-// checkOwner returns an error unless the repository exists and still belongs to the same cluster. Only then does a
-// stored file count as archived, and a missing one as not archived.
+// checkOwner returns an error unless the repository exists and still belongs to the same cluster. Only then does the
+// presence or absence of a file show whether the file is archived.
 //
-// Concurrent callers share one request, but each gets the result of a request that began after its call.
+// Concurrent callers share one request, but each caller gets the result of a request that began after its own call.
 func (r *cachedRepository) checkOwner(ctx context.Context) error {
 	begun := r.ownerReads.Load()
 	var last ownerCheck

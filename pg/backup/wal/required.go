@@ -19,8 +19,9 @@ type RequiredWAL struct {
 	segmentSize int64 // zero means that nothing may be deleted
 	histories   histories
 	starts      []startPoint // one for each backup
-	// unauthenticated holds the WAL needed by each unauthenticated backup. That WAL is retained too, because an earlier
-	// version of ram may have taken the backup, but such a backup never allows WAL to expire.
+	// unauthenticated holds the WAL needed by each unauthenticated backup. That WAL is retained too, because the backup
+	// may be genuine and come from an earlier version of ram. However, such a backup may also be forged, so it never
+	// causes any WAL to expire.
 	unauthenticated []RequiredWAL
 }
 
@@ -63,8 +64,8 @@ func requiredBy(kept []backup.Entry, known histories) (RequiredWAL, error) {
 	return required, nil
 }
 
-// Contains reports whether the named WAL file must be retained. History files always are, because they are small and
-// all other files depend on them. So are files with unrecognized names.
+// Contains reports whether the named WAL file must be retained. History files are always retained, because they are
+// small and all other files depend on them. Files with unrecognized names are retained too.
 func (r RequiredWAL) Contains(file string) bool {
 	f, err := pg.ParseWALFile(file)
 	if err != nil || r.segmentSize == 0 || f.Kind != pg.WALSegment && f.Kind != pg.PartialWALSegment {
@@ -78,10 +79,12 @@ func (r RequiredWAL) Contains(file string) bool {
 			func(other RequiredWAL) bool { return other.segmentSize == r.segmentSize && other.Contains(file) })
 }
 
-// oldest returns the first required position on timeline t, which is the start of the oldest backup that t descends
-// from. If there is no such backup and t is newer than the timelines of all backups, the whole timeline is required,
-// because the next backup will be on it. Any other timeline is required from the start of the oldest backup. That
-// includes timelines with an unreadable history, which may descend from any backup.
+// oldest returns the first required position on timeline t:
+//   - If t descends from some backups, the position is the start of the oldest of them.
+//   - Otherwise, if t is newer than the timelines of all backups, the whole timeline is required, because the next
+//     backup will be taken on it.
+//   - Any other timeline is required from the start of the oldest backup. That includes timelines with an unreadable
+//     history, which may descend from any backup.
 func (r RequiredWAL) oldest(t pg.Timeline) pg.LSN {
 	var oldestAncestor, oldestBackup pg.LSN
 	var newestTimeline pg.Timeline

@@ -92,7 +92,7 @@ func segments(t *testing.T, text string) []string {
 	return all
 }
 
-func TestWALThatTheKeptBackupsNeed(t *testing.T) {
+func TestRequiredWALContains(t *testing.T) {
 	for _, c := range []struct{ rule, backups, histories, stored, expired string }{
 		{"without a backup nothing expires", "", "", "1:1-9", ""},
 		{"WAL before the only backup expires", "1:5-6", "", "1:1-9", "1:1-4"},

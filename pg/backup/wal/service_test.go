@@ -51,7 +51,7 @@ func TestExitCodesOfPush(t *testing.T) {
 			}, nil)
 			var stderr bytes.Buffer
 			if code := PushVia(socket, segmentFile(1), &stderr); code != c.code || !strings.Contains(stderr.String(), c.wantErr) || strings.Count(stderr.String(), "\n") > 1 {
-				t.Errorf("%d: %s", code, stderr.String())
+				t.Errorf("unexpected exit code %d or output %s", code, stderr.String())
 			}
 		})
 	}
@@ -84,20 +84,20 @@ func TestExitCodesOfFetch(t *testing.T) {
 			var stderr bytes.Buffer
 			code := FetchVia(socket, segmentFile(1), to, c.strict, &stderr)
 			if code != c.code || c.wantErr == "" && stderr.Len() > 0 || !strings.Contains(stderr.String(), c.wantErr) {
-				t.Errorf("%d: %s", code, stderr.String())
+				t.Errorf("unexpected exit code %d or output %s", code, stderr.String())
 			}
 			got, err := os.ReadFile(to)
 			if c.code == 0 && string(got) != "WAL" || c.code != 0 && err == nil {
-				t.Errorf("%q, %v", got, err)
+				t.Errorf("the target file has %q, %v; want it to exist only after a success", got, err)
 			}
 		})
 	}
 }
 
-func TestWithoutRamd(t *testing.T) {
+func TestClientFailsWithoutRamd(t *testing.T) {
 	var stderr bytes.Buffer
 	if code := PushVia(filepath.Join(tempDir(t), "none"), segmentFile(1), &stderr); code != 1 || !strings.Contains(stderr.String(), "is it running?") {
-		t.Errorf("%d: %s", code, stderr.String())
+		t.Errorf("unexpected exit code %d or output %s", code, stderr.String())
 	}
 	if code := FetchVia(filepath.Join(tempDir(t), "none"), segmentFile(1), "x", false, &stderr); code != 1 {
 		t.Error(code)

@@ -78,10 +78,10 @@ func checkExisting(ctx context.Context, r *cachedRepository, name pg.WALFile, fi
 	return acceptAbandoned(ctx, r, file, f, err)
 }
 
-// acceptAbandoned returns nil instead of ErrContentMismatch for the segment in which the cluster left a timeline. Every
-// standby that was receiving that segment has a copy. With archive_mode = always, PostgreSQL archives it under its full
-// name even though it is incomplete, and the bytes after the end of WAL differ between servers. As with partial
-// segments, storing one copy is enough.
+// acceptAbandoned returns nil for the segment in which the cluster left a timeline, and otherwise the error different.
+// Every standby that was receiving that segment has an incomplete copy, and the bytes after the end of WAL differ
+// between the copies. With archive_mode = always, PostgreSQL nevertheless archives each copy under the name of a
+// complete segment. As with partial segments, storing one copy is enough.
 func acceptAbandoned(ctx context.Context, r *cachedRepository, file string, f *os.File, different error) error {
 	info, err := f.Stat()
 	if err != nil {

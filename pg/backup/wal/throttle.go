@@ -8,24 +8,25 @@ import (
 )
 
 const (
-	// compressors is the largest number of files that are compressed concurrently, and the lowest limit on uploads.
+	// compressors is the largest number of files that are compressed concurrently. It is also the lowest value of the
+	// limit on concurrent uploads.
 	compressors = 4
 	// maxUploads is the highest limit on concurrent uploads.
 	maxUploads = 32
 	// uploadMemory is the maximum buffer size of one upload, in bytes: three parts of a multipart upload, and the
 	// chunks that are being compressed.
 	uploadMemory = 28 << 20
-	// totalMemory limits the buffers of all uploads, in bytes. The number of full reservations that fit in it equals
-	// compressors.
+	// totalMemory limits the buffers of all uploads, in bytes. It has room for compressors reservations of
+	// uploadMemory.
 	totalMemory = 128 << 20
 )
 
 // throttle adapts the number of concurrent uploads to the latency of the store, and limits their memory. It is safe for
 // concurrent use.
 //
-// An upload reserves memory before it compresses its file, and releases most of it afterwards. If memory is available
-// immediately, the other uploads are waiting for responses, so the limit is raised by one. Otherwise compression or
-// bandwidth is the bottleneck, and the limit is lowered by one.
+// An upload reserves memory before it compresses its file, and releases most of that memory afterwards. If a
+// reservation succeeds immediately, the other uploads must be waiting for responses, so the limit is raised by one.
+// Otherwise compression or bandwidth is the bottleneck, and the limit is lowered by one.
 type throttle struct {
 	memory *semaphore.Weighted
 

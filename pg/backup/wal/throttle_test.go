@@ -120,7 +120,7 @@ func (b *distantBucket) List(_ context.Context, prefix, _ string) (found []objst
 
 func (b *distantBucket) Close() {}
 
-func TestBacklogToADistantStoreUsesMoreUploadsAndSharesOwnerChecks(t *testing.T) {
+func TestArchiverAdaptsToHighLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const files = 60
 		bucket, open := newDistantBucket(t)

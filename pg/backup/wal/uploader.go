@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// scanInterval is the interval between scans for files to archive when there are no requests. PostgreSQL's archiver
-	// sleeps for a minute after three failures.
+	// scanInterval is the interval between scans for files to archive when there are no requests. Requests can cease
+	// despite a backlog, because PostgreSQL's archiver sleeps for a minute after three failures.
 	scanInterval = 5 * time.Second
 	// minScanInterval is the shortest time between two scans.
 	minScanInterval = 100 * time.Millisecond

@@ -29,7 +29,7 @@ func withChecksum(content string) string {
 	return content + fmt.Sprintf("\"Manifest-Checksum\": \"%x\"}\n", sha256.Sum256([]byte(content)))
 }
 
-func TestReadIsTheSameInPiecesOfAnySize(t *testing.T) {
+func TestReadAcceptsShortReads(t *testing.T) {
 	text := withChecksum(content)
 	wantFiles := []File{{"backup_label", 5, 0x04030201}, {"b\xff", 0, 0}}
 	want := Manifest{SystemID: 7, WALRanges: []WALRange{{2, 0x10028, 0x20100}}}

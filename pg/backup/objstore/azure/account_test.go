@@ -113,14 +113,14 @@ func TestListingFollowsMarkersAndOmitsDirectories(t *testing.T) {
 	}
 	objects, next, err := b.List(t.Context(), "wal", "one")
 	if err != nil || next != "after-one" || !slices.Equal(objects, []objstore.Object{{Key: "wal/x", Size: 7}}) {
-		t.Errorf("%v, %q, %v", objects, next, err)
+		t.Errorf("List() = %v, %q, %v; want only wal/x and the marker after-one", objects, next, err)
 	}
 	if _, _, err := b.List(t.Context(), "wal", "empty"); err == nil {
 		t.Error("an empty response was accepted as a listing")
 	}
 }
 
-func TestUnreachableAccountIsTemporaryAndKeepsTheSignatureSecret(t *testing.T) {
+func TestConnectionErrorIsTemporaryAndOmitsSignature(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := openWith(t, "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_SAS_TOKEN=sig=hunter2", "", &http.Transport{
 			DialContext: func(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED },

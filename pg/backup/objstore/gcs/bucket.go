@@ -1,7 +1,8 @@
 // Package gcs is the objstore driver for gs URLs: Google Cloud Storage, through Google's client for the JSON API.
 //
-// cloud.google.com/go/storage is a layer over the same client. It adds gRPC transports and telemetry exporters that
-// ram does not use, and that would more than double the code that every start of ramd has to load and initialize.
+// The package does not use cloud.google.com/go/storage, which is a layer over the same client. That layer adds gRPC
+// transports and telemetry exporters, which ram does not need. They would more than double the code that ramd loads and
+// initializes at every start.
 package gcs
 
 import (

@@ -25,7 +25,7 @@ const (
 //
 // Google's client reads the whole object from an io.Reader in one call, and cannot resume once that call has returned.
 // The call therefore runs in a goroutine and retries until it is canceled. After every objstore.UploadAttempts
-// failures, the goroutine pauses until Send or Finish has returned the error to its caller, which decides whether to
+// failures, the goroutine pauses until Send or Finish has received the error. Their caller then decides whether to
 // retry.
 type upload struct {
 	buffers  chan []byte   // Read sends the buffer that Send is to fill

@@ -79,8 +79,8 @@ func (b *bucket) checksum(content []byte) *string {
 	return new(base64.StdEncoding.EncodeToString(binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(content))))
 }
 
-// signContent makes a request without a CRC-32 carry a signed SHA-256 of its content, which every server supports.
-// With TLS, the SDK would send neither.
+// signContent adds a signed SHA-256 of the content to a request that has no CRC-32. Every server supports the SHA-256.
+// Over TLS, the SDK would otherwise send no checksum at all.
 func (b *bucket) signContent(o *s3.Options) {
 	if b.crc {
 		return

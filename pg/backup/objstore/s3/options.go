@@ -167,8 +167,8 @@ func (o options) apply(c *s3.Options) {
 	}
 }
 
-// omitAcceptEncoding keeps the SDK from sending and signing a header that proxies and Google's S3 interface rewrite.
-// The transport requests no compression anyway.
+// omitAcceptEncoding keeps the SDK from sending and signing the Accept-Encoding header. Proxies and Google's S3
+// interface rewrite that header, which invalidates the signature. The transport requests no compression anyway.
 func omitAcceptEncoding(stack *middleware.Stack) error {
 	_, _ = stack.Finalize.Remove("DisableAcceptEncodingGzip") // not every operation has it
 	return nil
