@@ -26,11 +26,11 @@ func (d *Dir) ReadControlIn(ctx context.Context, dir string) (pg.ControlData, er
 	path := filepath.Join(dir, "global", "pg_control")
 	for tries := 1; ; tries++ {
 		file, exists, err := d.User.ReadFile(path)
-		if err == nil && !exists {
-			err = fs.ErrNotExist
+		if err != nil { // a permission or I/O error does not imply that the data is damaged
+			return pg.ControlData{}, fmt.Errorf("could not read %s: %w; check its permissions and the storage", path, err)
 		}
-		var control pg.ControlData
-		if err == nil {
+		control, err := pg.ControlData{}, fs.ErrNotExist
+		if exists {
 			control, err = pg.ParseControlData(file)
 		}
 		if errors.Is(err, pg.ErrControlFormat) {

@@ -4,9 +4,11 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
@@ -25,5 +27,31 @@ func TestDamagedControlFileOfUnknownFormatIsRejected(t *testing.T) {
 	}
 	if found, err := n.Data.Inspect(t.Context()); !errors.Is(err, pg.ErrControlDamaged) {
 		t.Errorf("Inspect returned %+v, %v; want ErrControlDamaged", found, err)
+	}
+}
+
+func TestReadErrorIsNotReportedAsDamage(t *testing.T) {
+	for _, test := range []struct {
+		name    string
+		create  func(global string) error
+		damaged bool
+	}{
+		{"missing file", func(global string) error { return os.Mkdir(global, 0o700) }, true},
+		{"empty file", func(global string) error {
+			return errors.Join(os.Mkdir(global, 0o700), os.WriteFile(filepath.Join(global, "pg_control"), nil, 0o600))
+		}, true},
+		// Unlike a lack of permission, a loop of symbolic links also causes an error for root.
+		{"read error", func(global string) error { return os.Symlink("global", global) }, false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			dir := t.TempDir()
+			if err := test.create(filepath.Join(dir, "global")); err != nil {
+				t.Fatal(err)
+			}
+			_, err := datadir.New(datadir.Config{}).ReadControlIn(t.Context(), dir)
+			if err == nil || strings.Contains(err.Error(), "move it away") != test.damaged {
+				t.Errorf("got %v, want an error that reports damage: %t", err, test.damaged)
+			}
+		})
 	}
 }

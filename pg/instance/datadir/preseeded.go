@@ -103,7 +103,10 @@ func (d *Dir) CheckPreseeded() error {
 		if used[tsDir] {
 			return fmt.Errorf("%w: another server on this host uses its tablespace %s", errIncomplete, tsDir)
 		}
-		if empty, err := d.User.WithoutRoot().IsEmptyOrAbsent(tsDir); err != nil || empty {
+		switch empty, err := d.User.WithoutRoot().IsEmptyOrAbsent(tsDir); {
+		case err != nil:
+			return fmt.Errorf("%w: its tablespace %s cannot be read: %v", errIncomplete, tsDir, err)
+		case empty:
 			return fmt.Errorf("%w: its tablespace %s is empty", errIncomplete, tsDir)
 		}
 	}

@@ -2,6 +2,7 @@ package standby
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"time"
@@ -30,7 +31,10 @@ func (d dir) checkSource(ctx context.Context, o CloneOptions) error {
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
 	results, err := conn.Exec(ctx, "IDENTIFY_SYSTEM").ReadAll()
-	if err != nil || len(results) == 0 || len(results[0].Rows) == 0 {
+	if err == nil && (len(results) == 0 || len(results[0].Rows) == 0) {
+		err = errors.New("IDENTIFY_SYSTEM returned no row")
+	}
+	if err != nil {
 		return fmt.Errorf("read the system identifier of the source: %w", err)
 	}
 	id, err := pg.ParseSystemID(string(results[0].Rows[0][0]))
