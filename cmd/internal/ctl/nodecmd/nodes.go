@@ -102,7 +102,7 @@ func (a app) onNodes(ctx context.Context, nodes []string, f follow.Flags, act no
 		return err
 	}
 	result := follow.RunResult{Run: started.Run}
-	if f.Detach || started.Run == 0 {
+	if f.Detach {
 		a.Info("Run %d has started. Follow it with: ramctrl apply --follow %d", started.Run, started.Run)
 		result.Outcome = follow.Detached
 		return result.Print(a.App)

@@ -50,7 +50,11 @@ FILE to read standard input.`,
 	cmd.Flags().IntVar(&version, "postgres-version", 0, "PostgreSQL major `VERSION` (default: "+
 		"detected from the paths in the file, or the newest installed)")
 	cmd.RunE = a.Do(func(_ context.Context, _ *cobra.Command, args []string) error {
-		return a.importConfig(args[0], version)
+		text, err := a.readConfig(args[0])
+		if err != nil {
+			return err
+		}
+		return a.importConfig(args[0], text, version)
 	})
 	return cmd
 }
@@ -63,11 +67,8 @@ type importOutput struct {
 	Keys []ramdconf.Key `json:"keys"`
 }
 
-func (a app) importConfig(path string, version int) error {
-	text, err := a.readConfig(path)
-	if err != nil {
-		return err
-	}
+// importConfig prints the spec for a legacy ramd.conf. path is used only in error messages.
+func (a app) importConfig(path string, text []byte, version int) error {
 	imported, err := ramdconf.Read(text, version, ramdconf.Installed)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)

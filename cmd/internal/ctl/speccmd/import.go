@@ -117,7 +117,7 @@ func (a app) importFiles(ctx context.Context, paths []string, f importFlags) err
 			return fmt.Errorf("%w; a connection string has the form \"host=10.0.0.11 user=postgres\"", err)
 		}
 		if len(paths) == 1 && ramdconf.Is(path, text) {
-			return a.importConfig(path, f.version)
+			return a.importConfig(path, text, f.version)
 		}
 		p.Members = append(p.Members, specimport.File{Name: path, Text: text})
 	}
