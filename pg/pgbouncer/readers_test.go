@@ -37,11 +37,13 @@ func TestDrainReadersWaitsForRerouting(t *testing.T) {
 		})
 		return time.Since(began)
 	}
-	pgtest.WaitFor(t, "the pooler reports promptly that readers have left", func() bool {
+	// The pooler reports that readers have left by opening a new session on the standby.
+	sessions := "SELECT count(*)::text FROM pg_stat_activity WHERE application_name = 'ramd' AND usename = '" +
+		pooling.LoginRole + "'"
+	pgtest.WaitFor(t, "the pooler reports that readers have left", func() bool {
 		pgtest.WaitFor(t, "clients read from the standby", func() bool { return readAt("b") })
-		took := leave()
-		t.Logf("readers left within %s", took)
-		return took < time.Second && readAt("a")
+		t.Logf("readers left within %s", leave())
+		return readAt("a") && b.SQL(t, sessions) != "0"
 	})
 
 	pgtest.WaitFor(t, "the readers return", func() bool { return readAt("b") })

@@ -115,14 +115,14 @@ func (c *Cluster) checkReplication(primary string) error {
 		want = append(want, pg.ApplicationName(name))
 		standby, err := cluster.Column[bool](c.Cluster, name, "SELECT pg_is_in_recovery()")
 		if err != nil || !standby[0] {
-			return fmt.Errorf("node %s accepts writes, but the primary is %s: %w", name, primary, err)
+			return fmt.Errorf("node %s accepts writes, but the primary is %s (query error: %v)", name, primary, err)
 		}
 	}
 	slices.Sort(want)
 	got, err := cluster.Column[string](c.Cluster, primary,
 		"SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
 	if err != nil || !slices.Equal(got, want) {
-		return fmt.Errorf("%v stream from the primary, want %v: %w", got, want, err)
+		return fmt.Errorf("%v stream from the primary, want %v (query error: %v)", got, want, err)
 	}
 	return nil
 }

@@ -87,12 +87,12 @@ func TestBaseBackupCommandOfEachVersion(t *testing.T) {
 		rate  pg.Bytes
 		want  string
 	}{
-		{13, 0, "BASE_BACKUP LABEL 'ram x' PROGRESS WAL FAST NOWAIT"},
-		{14, pg.KB, "BASE_BACKUP LABEL 'ram x' PROGRESS WAL MAX_RATE 32 FAST NOWAIT"},
-		{15, 0, "BASE_BACKUP (LABEL 'ram x', PROGRESS, WAL, CHECKPOINT 'fast', WAIT false)"},
-		{18, 2 * pg.GB, "BASE_BACKUP (LABEL 'ram x', PROGRESS, WAL, MAX_RATE 1048576, CHECKPOINT 'fast', WAIT false)"},
+		{13, 0, "BASE_BACKUP LABEL 'ram x' PROGRESS WAL TABLESPACE_MAP MANIFEST 'yes' MANIFEST_CHECKSUMS 'CRC32C' FAST NOWAIT"},
+		{14, pg.KB, "BASE_BACKUP LABEL 'ram x' PROGRESS WAL TABLESPACE_MAP MANIFEST 'yes' MANIFEST_CHECKSUMS 'CRC32C' MAX_RATE 32 FAST NOWAIT"},
+		{15, 0, "BASE_BACKUP (LABEL 'ram x', PROGRESS, WAL, TABLESPACE_MAP, MANIFEST 'yes', MANIFEST_CHECKSUMS 'CRC32C', CHECKPOINT 'fast', WAIT false)"},
+		{18, 2 * pg.GB, "BASE_BACKUP (LABEL 'ram x', PROGRESS, WAL, TABLESPACE_MAP, MANIFEST 'yes', MANIFEST_CHECKSUMS 'CRC32C', MAX_RATE 1048576, CHECKPOINT 'fast', WAIT false)"},
 	} {
-		if got := baseBackupCommand(test.major, "ram x", test.rate, "WAL"); got != test.want {
+		if got := baseBackupCommand(test.major, "ram x", test.rate, repositoryOptions...); got != test.want {
 			t.Errorf("%d: %s", test.major, got)
 		}
 	}

@@ -189,8 +189,11 @@ func TestClientsVerifyServerCertificates(t *testing.T) {
 			if got.Code != 0 || !strings.Contains(got.Stdout, c.uri) || c.uri == "" && strings.Contains(got.Stdout, "ssl") || strings.Contains(got.Stderr, "ca.crt") != (c.tls && c.uri == "") {
 				t.Errorf("%+v", got)
 			}
+			if _, err := findPsql(s); err != nil {
+				t.Skip(err)
+			}
 			if got := o.Run(t.Context(), "psql"); got.Code != 0 {
-				t.Skipf("no psql: %+v", got)
+				t.Fatalf("%+v", got)
 			}
 			for _, pair := range c.environ {
 				if !slices.Contains(environ, pair) {
