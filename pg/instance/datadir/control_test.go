@@ -40,8 +40,8 @@ func TestReadErrorIsNotReportedAsDamage(t *testing.T) {
 		{"empty file", func(global string) error {
 			return errors.Join(os.Mkdir(global, 0o700), os.WriteFile(filepath.Join(global, "pg_control"), nil, 0o600))
 		}, true},
-		// Unlike a lack of permission, a loop of symbolic links also causes an error for root.
-		{"read error", func(global string) error { return os.Symlink("global", global) }, false},
+		// Unlike a lack of permission, a name that is too long also causes an error for root.
+		{"read error", func(global string) error { return os.Symlink(strings.Repeat("x", 300), global) }, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			dir := t.TempDir()
