@@ -69,7 +69,7 @@ func (w DivergedWAL) String() string {
 	size := w.From.Behind(w.To).Human()
 	switch w.Transactions {
 	case 0:
-		return fmt.Sprintf("%s of WAL, which could not be read to its end", size)
+		return fmt.Sprintf("%s of WAL (or more: not all of it could be read)", size)
 	case 1:
 		return fmt.Sprintf("1 transaction (%s of WAL), committed at %s", size, w.First.UTC().Format("2006-01-02 15:04:05 MST"))
 	}

@@ -66,8 +66,8 @@ rmgr: Transaction len (rec/tot):     46/    46, tx:          0, lsn: 0/03000310,
 	if got := d.String(); got != want || d.To != 0x3000310 {
 		t.Errorf("got %q up to %s, want 2 transactions up to 0/3000310", got, d.To)
 	}
-	if got := (DivergedWAL{From: 0x1000, To: 0x2000}).String(); got != "4.0 kB of WAL, which could not be read to its end" {
-		t.Errorf("got %q, want 4.0 kB of WAL that could not be read to its end", got)
+	if got := (DivergedWAL{From: 0x1000, To: 0x2000}).String(); got != "4.0 kB of WAL (or more: not all of it could be read)" {
+		t.Errorf("got %q, want 4.0 kB of WAL, with a note that not all of it could be read", got)
 	}
 	d.Transactions = 1
 	if got := d.String(); got != "1 transaction (744 B of WAL), committed at 2026-12-23 19:01:41 UTC" {

@@ -66,7 +66,8 @@ func AdoptionEffects(a state.Assignment, found pg.ExistingServer) (lines []strin
 		lines = append(lines, "pg_hba.conf loses rules that the spec does not have in hba: "+strings.Join(lost, "; "))
 	}
 	if added := addedRules(a, found.HBA); len(added) > 0 {
-		lines = append(lines, "pg_hba.conf gains rules for ram's own roles, and these for other roles: "+strings.Join(added, "; "))
+		lines = append(lines, "pg_hba.conf gains rules for ram's roles, and the following rules for other roles: "+
+			strings.Join(added, "; "))
 	}
 	if found.NextLog != "" && a.Settings["logging_collector"] != "on" {
 		line := "the log continues in " + found.NextLog + ", which only root can read"
@@ -77,7 +78,7 @@ func AdoptionEffects(a state.Assignment, found pg.ExistingServer) (lines []strin
 	}
 	if lost := lostVariables(found.Environment); len(lost) > 0 && found.Archives() && a.Settings[archiveCommandSetting] != "" {
 		lines = append(lines, "archive_command loses the environment variables "+strings.Join(lost, ", ")+
-			": set those that it needs in the command itself")
+			": if the command needs any of them, set them in the command")
 	}
 	if found.StartConf != "" {
 		lines = append(lines, "writes disabled into "+found.StartConf+": from then on only ram starts PostgreSQL at boot")

@@ -54,7 +54,7 @@ func TestRulesThatAnAdoptedServerLoses(t *testing.T) {
 func TestPlanShowsAccessRulesAndTheLogLocation(t *testing.T) {
 	a := state.Assignment{HBA: []string{"local all all peer map=x", "host all postgres 10.0.0.1/32 scram-sha-256", "host all " + pg.OwnSuperuser + " 10.0.0.1/32 scram-sha-256"}}
 	want := []string{
-		"pg_hba.conf gains rules for ram's own roles, and these for other roles: host all postgres 10.0.0.1/32 scram-sha-256",
+		"pg_hba.conf gains rules for ram's roles, and the following rules for other roles: host all postgres 10.0.0.1/32 scram-sha-256",
 		"the log continues in /s/postgresql.log, which only root can read, instead of /var/log/15.log",
 		"adds a Unix socket for ramd to the existing ones",
 	}
@@ -70,7 +70,7 @@ func TestPlanListsTheVariablesThatTheArchiveCommandLoses(t *testing.T) {
 		Settings:    []pg.RunningSetting{{Name: "archive_command", Value: "wal-g wal-push %p"}, {Name: "archive_mode", Value: "on"}},
 		Environment: []string{"HOME", "LC_ALL", "PATH", "PG_OOM_ADJUST_FILE", "WALG_S3_PREFIX"},
 	}
-	want := "archive_command loses the environment variables HOME, WALG_S3_PREFIX: set those that it needs in the command itself"
+	want := "archive_command loses the environment variables HOME, WALG_S3_PREFIX: if the command needs any of them, set them in the command"
 	if got := pgconf.AdoptionEffects(a, found); got[0] != want {
 		t.Errorf("effects = %q, want the lost variables first", got)
 	}

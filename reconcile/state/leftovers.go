@@ -16,11 +16,11 @@ type Leftovers struct {
 
 // Describe describes the files left on a host, followed by the command that deletes them.
 func (r Leftovers) Describe(host string) string {
-	text := fmt.Sprintf("on host %s its ramd waits to be added again", host)
+	text := fmt.Sprintf("ramd keeps running on host %s, so that the node can be added again", host)
 	if len(r.Data) > 0 {
-		text = fmt.Sprintf("on host %s its data is kept in %s, and its ramd waits to be added again", host, r.Data[len(r.Data)-1])
+		text = fmt.Sprintf("its data is kept in %s, and %s", r.Data[len(r.Data)-1], text)
 	}
-	return text + ": when this is no longer needed, run on that host: " + r.RemoveCommand()
+	return text + "; to stop ramd and delete the node's files, run on that host: " + r.RemoveCommand()
 }
 
 // RemoveCommand returns the shell command that stops ramd and deletes its remaining files.

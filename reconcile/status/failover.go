@@ -170,5 +170,6 @@ func replicationStopped(rec *state.Record) string {
 	if len(stopped) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("has stopped replication to %s, until ramctrl replication start %s", strings.Join(stopped, ", "), stopped[0])
+	return fmt.Sprintf("has stopped replication to %s; to resume it, run ramctrl replication start %s",
+		strings.Join(stopped, ", "), stopped[0])
 }

@@ -54,8 +54,8 @@ func keyWarnings(rec *state.Record, obs state.Observed) []string {
 		return []string{fmt.Sprintf("the nodes have different cluster keys: copy the latest file, usually %s, to every host", file)}
 	case len(keeping) > 0 && !unreachable:
 		return []string{
-			fmt.Sprintf("all nodes have the new cluster key, and %s the old one too, which a host that joins with "+
-				"such a file would trust: run ramctrl keygen --drop-old %s on %s", have(keeping), file,
+			fmt.Sprintf("all nodes have the new cluster key, and %s the old one too; a host that joins with a copy "+
+				"of their key file would still trust the old key: run ramctrl keygen --drop-old %s on %s", have(keeping), file,
 				theirHosts(keeping)),
 		}
 	}

@@ -23,7 +23,7 @@ func ProgramWarnings(obs state.Observed) []string {
 		}
 	}
 	for _, difference := range slices.Sorted(maps.Keys(where)) {
-		warnings = append(warnings, fmt.Sprintf("PostgreSQL on %s: %s; to restart without an error for clients of the poolers: %s",
+		warnings = append(warnings, fmt.Sprintf("PostgreSQL on %s: %s; to restart while the poolers hold their clients, run %s",
 			strings.Join(where[difference], ", "), difference, MinorUpgradeCommand))
 	}
 	return warnings

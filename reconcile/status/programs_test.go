@@ -41,7 +41,7 @@ func TestServersThatWaitForARestartAreNamed(t *testing.T) {
 	for _, n := range servers("a:15.17/15.18 b:15.18/15.18 c:15.17/15.18 d:15.16/15.18 e:15.17/15.18").Nodes {
 		obs.Nodes[n.Name] = state.NodeView{Reachable: n.Name != "e", Report: state.Report{Server: pg.Server{State: pg.ServerRunning, Binaries: n.Binaries}}}
 	}
-	const how = "; to restart without an error for clients of the poolers: ramctrl upgrade --minor"
+	const how = "; to restart while the poolers hold their clients, run ramctrl upgrade --minor"
 	want := []string{"PostgreSQL on d: 15.16 runs, 15.18 is installed" + how, "PostgreSQL on a, c: 15.17 runs, 15.18 is installed" + how}
 	if diff := cmp.Diff(want, status.ProgramWarnings(obs)); diff != "" {
 		t.Error(diff)

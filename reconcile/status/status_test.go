@@ -168,7 +168,7 @@ func TestStatusNamesNodesWithoutTheClusterKey(t *testing.T) {
 		{"2+1 1 1", "nodes b, c have the old cluster key"},
 		{"2+1 2+1 1", "node c has the old cluster key"},
 		{"2+1 3 1", "have different cluster keys"},
-		{"2+1 2+1 2", "nodes a, b have the old one too, which a host that joins with such a file would trust: run ramctrl keygen --drop-old"},
+		{"2+1 2+1 2", "nodes a, b have the old one too; a host that joins with a copy of their key file would still trust the old key: run ramctrl keygen --drop-old"},
 		{"2+1 2+1 down", ""},
 		{"2 2 2", ""},
 	} {
@@ -203,7 +203,7 @@ func TestStatusWarns(t *testing.T) {
 		prepare          func(*state.Record)
 		want             string
 	}{
-		{"writes wait because an operator has stopped replication", "a b c", "b silent; c idle; a without-sender b", stopped, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate: start the others, or see their notes above. An operator has stopped replication to c, until ramctrl replication start c"},
+		{"writes wait because an operator has stopped replication", "a b c", "b silent; c idle; a without-sender b", stopped, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate: start the others, or see their notes above. An operator has stopped replication to c; to resume it, run ramctrl replication start c"},
 		{"synchronous replication is off", "a b c", "", reconciletest.AllowDegraded, "SYNCHRONOUS REPLICATION IS OFF: commits wait for no standby (on_standby_loss is degrade)"},
 		{"synchronous replication is not on yet", "a b c", "", reconciletest.WithoutSyncQuorum, "SYNCHRONOUS REPLICATION IS NOT ON YET"},
 		{"too few synchronous standbys", "a b c", "", two, "SYNCHRONOUS REPLICATION IS REDUCED: commits wait for 1 standby, but sync_standbys is 2"},

@@ -72,12 +72,12 @@ func choiceRule(in state.FailoverInput, chosen string) string {
 	}
 	switch {
 	case len(sets) > 0 && met:
-		return strings.Join(sets, ", and ") + " have disconnected from the old primary: one of them has every acknowledged write"
+		return strings.Join(sets, ", and ") + " have disconnected from the old primary, so one of them has every acknowledged write"
 	case slices.ContainsFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == chosen && in.HasShutdownCheckpoint(n) }):
 		return fmt.Sprintf("%s has shut down cleanly, and %s has all of its WAL", in.OldPrimary.Node, chosen)
 	case len(sets) > 0:
-		return strings.Join(sets, ", and ") + " must disconnect from the old primary, " +
-			"so that one of them has every acknowledged write: not met"
+		return "not met: " + strings.Join(sets, ", and ") + " must disconnect from the old primary " +
+			"to guarantee that one of them has every acknowledged write"
 	case unconfirmed:
 		return fmt.Sprintf("too few standbys followed %s to confirm a commit, "+
 			"so nothing that it wrote was acknowledged", in.OldPrimary.Node)

@@ -129,7 +129,7 @@ func TestChoiceReportsUnmetRule(t *testing.T) {
   because   it is reachable
   may lose  writes after 0/60
   cause     failover from a, event 40: no heartbeat from a, data loss accepted by an operator; decided after 6.0s
-  rule      2 of b, c must disconnect from the old primary, so that one of them has every acknowledged write: not met
+  rule      not met: 2 of b, c must disconnect from the old primary to guarantee that one of them has every acknowledged write
 
   NODE  DISCONNECTED  TIMELINE  LSN   PRIORITY  ZONE  WHY
   b     yes                  1  0/60       100  -     it is reachable

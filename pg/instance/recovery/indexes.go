@@ -70,7 +70,11 @@ func (s *tempServer) checkAllIndexes(ctx context.Context, progress func(Recovery
 	if len(damaged) > maxNamed {
 		more = fmt.Sprintf("; and %d more", len(damaged)-maxNamed)
 	}
-	return fmt.Errorf("%w: %d indexes: %s%s", ErrCorrupt, len(damaged), strings.Join(damaged[:min(len(damaged), maxNamed)], "; "), more)
+	count := fmt.Sprintf("%d indexes", len(damaged))
+	if len(damaged) == 1 {
+		count = "1 index"
+	}
+	return fmt.Errorf("%w: %s: %s%s", ErrCorrupt, count, strings.Join(damaged[:min(len(damaged), maxNamed)], "; "), more)
 }
 
 // databases returns the names of the databases that accept connections.

@@ -144,8 +144,9 @@ func (e *TargetError) Error() string {
 	if !e.Reached.Time.IsZero() {
 		last = "the last replayed commit was at " + e.Reached.Time.UTC().Format(TimeLayout)
 	}
-	return fmt.Sprintf("%v: WAL ends %s, and %s, without %s; choose an earlier target, or check that the archive has the missing WAL",
-		ErrTarget, position, last, e.Target)
+	return fmt.Sprintf("%v: the target is %s, but WAL ends %s, and %s; "+
+		"choose an earlier target, or check that the archive has the missing WAL",
+		ErrTarget, e.Target, position, last)
 }
 
 // Unwrap returns ErrTarget.

@@ -194,7 +194,7 @@ func TestVerifyNamesDamagedIndexes(t *testing.T) {
 	w.BackUp(t)
 	b := pgtest.New(t, "b")
 	checked, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch})
-	pgtest.WantError(t, err, recovery.ErrCorrupt, "1 indexes", "database postgres, index public.outdated", "lacks matching index tuple")
+	pgtest.WantError(t, err, recovery.ErrCorrupt, "1 index:", "database postgres, index public.outdated", "lacks matching index tuple")
 	if checked.Pages == 0 || checked.Indexes == 0 {
 		t.Errorf("got %+v, want some checked pages and indexes", checked)
 	}

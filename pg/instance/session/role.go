@@ -29,7 +29,7 @@ func OwnSuperuser(password string) Role {
 type RoleState string
 
 const (
-	RoleValid   RoleState = "as made by ramd"
+	RoleValid   RoleState = "as defined by ramd"
 	RoleMissing RoleState = "dropped"
 	// RoleChanged means that the role cannot log in, lacks an attribute, has an expiry date or has another password.
 	RoleChanged RoleState = "changed"

@@ -132,7 +132,8 @@ func jobSummary(j state.Job) string {
 	case j.Kind == state.JobPrune && len(r.Deleted) == 0:
 		return "deleted " + state.Count(r.Segments, "WAL file")
 	case j.Kind == state.JobPrune:
-		return fmt.Sprintf("deleted %s, and %d WAL files that only they needed", strings.Join(r.Deleted, ", "), r.Segments)
+		return fmt.Sprintf("deleted %s, and %s that no remaining backup needs", strings.Join(r.Deleted, ", "),
+			state.Count(r.Segments, "WAL file"))
 	case j.Kind == state.JobExtract:
 		return text
 	case j.Kind == state.JobRestorePoint:

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/render"
@@ -92,8 +91,8 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	default:
 		d.Info("%s", d.Style().Good(fmt.Sprintf("%s started after %s.", state.Count(len(run), "ramd"), took)))
 	}
-	if len(waiting) > 0 {
-		d.Info("Node %s becomes a member when you apply a spec that contains it.", strings.Join(waiting, ", "))
+	for _, name := range waiting {
+		d.Info("Node %s becomes a member when you apply a spec that contains it.", name)
 	}
 	d.printNextSteps(p)
 	return nil

@@ -144,6 +144,7 @@ func reinitQuestion(s status.Status, node string, source *state.RestoreSource) s
 		old = fmt.Sprintf("The cluster discards %s, which only this node has. "+
 			"Its data directory is kept beside the new one.", n.ManualPromotion)
 	}
-	return fmt.Sprintf("Replace the data of node %s of cluster %s%s with %s?\n%s Until then the cluster has one fewer standby.",
+	return fmt.Sprintf("Replace the data of node %s of cluster %s%s with %s?\n%s "+
+		"The cluster has one fewer standby while the data is replaced.",
 		node, s.Cluster, at, from, old)
 }

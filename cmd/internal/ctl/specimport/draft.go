@@ -217,8 +217,8 @@ func (d *draftBuilder) addReplication() {
 		r.SyncStandbys, _ = strconv.Atoi(form[1])
 	}
 	r.SyncStandbys = min(r.SyncStandbys, d.Spec.MaxSyncStandbys())
-	d.before(at, fmt.Sprintf("synchronous_standby_names is %s now (%s). With ram, commits wait for %s of this spec, "+
-		"whichever is first.", strconv.Quote(names.value), names.source, state.Count(r.SyncStandbys, "standby")))
+	d.before(at, fmt.Sprintf("synchronous_standby_names is %s now (%s). With ram, a commit waits for any %s "+
+		"in this spec.", strconv.Quote(names.value), names.source, state.Count(r.SyncStandbys, "standby")))
 }
 
 // addSlots adds the replication slots of external consumers. ram creates new slots for standbys.

@@ -245,10 +245,10 @@ func (k *certificateKeeper) operatorCertificate(
 	current, err = readOperatorCertificate(inst.SystemUser(), path, a.TLSCAFile, a.Server.Host)
 	problem := ""
 	if err != nil {
-		problem = "other nodes cannot replicate from it with its certificate: " + err.Error()
+		problem = "its certificate is unusable, so other nodes cannot replicate from it: " + err.Error()
 	}
 	if problem != "" && problem != f.problem {
-		k.log.Warn().Err(err).Msg("other nodes cannot replicate from PostgreSQL on this node with its certificate")
+		k.log.Warn().Err(err).Msg("the PostgreSQL certificate is unusable, so other nodes cannot replicate from this node")
 	}
 	replaced = f.purpose == purpose && !bytes.Equal(current.PEM, f.current.PEM)
 	f.current, f.purpose, f.checkedAt, f.problem, f.expiryWarning, f.operatorFile = current, purpose, now, problem, "", path

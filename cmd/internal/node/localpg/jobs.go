@@ -264,7 +264,8 @@ func (r JobRunner) prune(ctx context.Context, job state.Job, progress jobProgres
 		expired.Objects, expired.Unreadable = expired.Objects+e.Objects, cmp.Or(expired.Unreadable, e.Unreadable)
 	}
 	result.Segments = expired.Objects
-	result.Text = fmt.Sprintf("%s, and %d files of WAL that only they needed", strings.Join(result.Deleted, ", "), expired.Objects)
+	result.Text = fmt.Sprintf("%s, and %s that no remaining backup needs", strings.Join(result.Deleted, ", "),
+		state.Count(expired.Objects, "WAL file"))
 	if len(result.Deleted) == 0 {
 		result.Text = state.Count(expired.Objects, "file")
 	}

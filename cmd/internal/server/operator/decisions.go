@@ -61,7 +61,7 @@ func noDecision(rec *state.Record, event uint64) string {
 	case len(rec.Decisions) == 0 && rec.Primary != "":
 		return "node " + rec.Primary + " has been the primary since the cluster was set up: there was no failover or switchover yet"
 	case len(rec.Decisions) == 0:
-		return "no primary has been chosen yet: the first one is the first node of the spec"
+		return "no primary has been chosen yet: the first node in the spec will be the initial primary"
 	}
 	var known []string
 	for _, d := range rec.Decisions {
