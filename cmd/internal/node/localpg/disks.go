@@ -172,7 +172,7 @@ func (d *Disks) fileSystems() []fileSystem {
 		f := &list[i]
 		f.MinFree = minFree
 		if slices.Contains(f.Contents, state.UseData) && f.Free < f.WarnBelow() {
-			f.OldDirectories, _ = filepath.Glob(d.server.dataDir() + ".ram-*-*")
+			f.OldDirectories, _ = filepath.Glob(escapeGlob(d.server.dataDir()) + ".ram-*-*")
 		}
 	}
 	return list

@@ -114,8 +114,8 @@ func (m *Manager) RemoveKept(ctx context.Context, paths []string) error {
 
 // Leftovers returns the directories that this node leaves on its host after its removal from the cluster.
 func (m *Manager) Leftovers() state.Leftovers {
-	wal, _ := filepath.Glob(m.Server.dataDir() + ".ram-wal-*")
-	data, _ := filepath.Glob(m.Server.dataDir() + ".ram-removed-*") // their names end in a timestamp
+	wal, _ := filepath.Glob(escapeGlob(m.Server.dataDir()) + ".ram-wal-*")
+	data, _ := filepath.Glob(escapeGlob(m.Server.dataDir()) + ".ram-removed-*") // their names end in a timestamp
 	slices.Sort(data)
 	return state.Leftovers{RamdDir: m.stateDir, Data: append(wal, data...)}
 }
