@@ -111,8 +111,8 @@ func checkSQLPort(t *testing.T, c *cluster.Cluster, s cluster.Spec) {
 		return err != nil
 	})
 	rejected(err, "28P01", "token dashboard was revoked")
-	if lines := audited(t, c, "dashboard"); len(lines) == 0 || lines[0].Path != "/api/v1/apply" && lines[0].Status != 403 {
-		t.Errorf("the audit log has %+v", lines)
+	if lines := audited(t, c, "dashboard"); len(lines) == 0 || lines[0].Status != 403 {
+		t.Errorf("the audit log has %+v, want the rejection of REMOVE NODE", lines)
 	}
 }
 

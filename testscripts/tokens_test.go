@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -115,7 +116,9 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 		}
 		rejections := map[string]bool{}
 		for _, l := range audited(t, c, "eve") {
-			rejections[l.Node] = rejections[l.Node] || l.Status == http.StatusForbidden
+			if l.Status == http.StatusForbidden {
+				rejections[l.Node] = true
+			}
 		}
 		if len(rejections) != len(c.Running()) {
 			t.Errorf("these nodes audited the rejection of a viewer: %v", rejections)
@@ -167,13 +170,14 @@ func sendWithForgedClient(t *testing.T, c *cluster.Cluster, node, token string) 
 // hashIsSecret checks that no read request reveals a token's hash, which would allow a ramd to be impersonated.
 func hashIsSecret(t *testing.T, c *cluster.Cluster, token string) {
 	t.Helper()
-	_, ca, _ := strings.Cut(token, ".")
+	secret, ca, _ := strings.Cut(token, ".")
 	for _, path := range []string{"/observed", "/tokens", "/events", "/status", "/nodes"} {
 		var data json.RawMessage
 		if err := c.Get(c.Leader(), path, &data); err != nil {
 			t.Fatal(err)
 		}
-		if strings.Contains(string(data), ca) || strings.Contains(string(data), `"hash"`) {
+		if text := string(data); strings.Contains(text, access.HashOf(secret)) || strings.Contains(text, ca) ||
+			strings.Contains(text, `"hash"`) {
 			t.Errorf("%s reveals the stored hash of a token", path)
 		}
 	}
