@@ -117,6 +117,9 @@ func (w *World) followSource(h *host) {
 		return
 	}
 	w.updateSource(h, gitsync.Track(h.appliedRecord(), h.observed(), w.time()), "tracks the rollout")
+	if h.ramd.leadership == nil {
+		return // the command could not be committed
+	}
 	rec := h.appliedRecord()
 	switch head, base := w.git.head, rec.Source.Applied.ID; {
 	case w.soon(70) && !w.sequential:
