@@ -283,7 +283,7 @@ func (a *Agent) retryForNewRun(run uint64) {
 
 // stillWanted reports whether an action that was begun for the old assignment is still needed for the new one.
 func stillWanted(old, next state.Assignment, paused bool) bool {
-	return !paused && !next.Upgrade.Interrupts(old.Upgrade) &&
+	return !paused && !next.Upgrade.Interrupts(old.Upgrade) && (old.RestoreCanceled || !next.RestoreCanceled) &&
 		old.Role == next.Role && old.Generation == next.Generation && old.ShutDownCleanly == next.ShutDownCleanly &&
 		old.Upstream != nil == (next.Upstream != nil) && (old.Upstream == nil || old.Upstream.Node == next.Upstream.Node)
 }

@@ -146,6 +146,9 @@ func NextAction(a state.Assignment, host HostState) Action {
 		return usePreseeded(a)
 	}
 	if action := provideData(a, host); action.Kind != ActNone {
+		if a.RestoreCanceled {
+			return Action{} // wait for the next assignment
+		}
 		return action
 	}
 

@@ -105,7 +105,7 @@ func (h *host) receiveInstructions(m message) {
 		r.problem = nil
 		if r.running != nil && (a.Role != r.assignment.Role || a.Generation != r.assignment.Generation ||
 			a.Term != r.assignment.Term || a.Detached() != r.assignment.Detached() ||
-			a.Upgrade.Interrupts(r.assignment.Upgrade)) {
+			a.Upgrade.Interrupts(r.assignment.Upgrade) || a.RestoreCanceled && !r.assignment.RestoreCanceled) {
 			r.running = nil
 		}
 	}

@@ -232,6 +232,34 @@ func TestARestoreSupersedesOneThatCannotBeCanceled(t *testing.T) {
 	}
 }
 
+// The cancellation arrives after each event of a restore, so also just after the node has replaced its data.
+func TestARestoreCanBeCanceledAtAnyTime(t *testing.T) {
+	late := 0
+	for seed := range max(40, seeds(t, 120, 4)) {
+		w, node := sim.New(seed, parse(t, operationSpec)), []string{"a", "b"}[seed%2]
+		running((*sim.World).TakeBackup, func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+			return restore.Start(rec, obs, state.RestoreSource{Repository: "main", Backup: "x"}, node, "ann")
+		})(t, w)
+		if err := w.Run(int(seed/2%20), 0); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		accepted := w.Operate(sim.Cancel(restore.Name)) == nil
+		if err := w.Run(200, 0); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		op := ended(t, w, &restore.Kind)
+		if done := op.Outcome == state.OutcomeDone; done != w.IsRestored() || done && accepted != (op.Warning != "") {
+			t.Fatalf("seed %d: %+v\n%s", seed, op, w.Transcript(100))
+		}
+		if op.Warning != "" {
+			late++
+		}
+	}
+	if late == 0 {
+		t.Error("no cancellation came too late")
+	}
+}
+
 // Only node c has the latest writes of the primary, which is lost just after a restore was canceled.
 func TestACanceledRestoreLosesNoAcknowledgedWrite(t *testing.T) {
 	for _, node := range []string{"a", "c"} {
@@ -247,6 +275,11 @@ func TestACanceledRestoreLosesNoAcknowledgedWrite(t *testing.T) {
 		}
 		if err := errors.Join(w.Operate(start), w.Operate(sim.Cancel(restore.Name))); err != nil {
 			t.Fatal(err)
+		}
+		for restoring := true; restoring; _, restoring = restore.InProgress(w.Record) {
+			if err := w.Run(1, 0); err != nil {
+				t.Fatal(err)
+			}
 		}
 		w.InjectFault(sim.HostDies, "a")
 		w.InjectFault("server hangs", "c")

@@ -31,6 +31,9 @@ var (
 		Name: "clone-standbys", Summary: "cloning the standbys from the restored primary",
 		Failover: true, Planning: true, Disruption: state.DisruptsStandby, Outcome: state.OutcomeDone,
 	}
+	stopRestore = state.Phase{
+		Name: "stop-restore", Summary: "stopping the restore", Disruption: state.DisruptsWrites,
+	}
 	rollBack = state.Phase{
 		Name: "roll-back", Summary: "returning to the data from before the restore",
 		Failover: true, Planning: true, Disruption: state.DisruptsWrites, Outcome: state.OutcomeCanceled,
@@ -39,7 +42,7 @@ var (
 
 // Kind defines the restore.
 var Kind = operation.Kind{
-	Name: Name, Phases: []state.Phase{restorePrimary, cloneStandbys, rollBack}, Next: next, Cancel: cancel,
+	Name: Name, Phases: []state.Phase{restorePrimary, cloneStandbys, stopRestore, rollBack}, Next: next, Cancel: cancel,
 }
 
 // Params are the parameters of a restore.
@@ -49,6 +52,8 @@ type Params struct {
 	Node string `json:"node"`
 	// Previous is the state to which a canceled restore returns.
 	Previous Previous `json:"previous"`
+	// CanceledBy is the operator who asked to cancel the restore, if any.
+	CanceledBy string `json:"canceled_by,omitempty"`
 }
 
 // Previous is the state of the cluster before a restore.
@@ -67,7 +72,7 @@ type Previous struct {
 // InProgress returns the parameters of the restore for which writes have stopped. It reports false if there is none.
 func InProgress(rec *state.Record) (Params, bool) {
 	op := rec.ActiveOperation(Name)
-	if op == nil || op.Phase.Name != restorePrimary.Name {
+	if op == nil || op.Phase.Name != restorePrimary.Name && op.Phase.Name != stopRestore.Name {
 		return Params{}, false
 	}
 	return operation.Params[Params](*op), true
@@ -97,7 +102,7 @@ func Start(rec *state.Record, obs state.Observed, source state.RestoreSource, no
 	for i := range assignments {
 		name, a := assignments[i].Node, &assignments[i].Assignment
 		if supersedes {
-			a.Restore, a.Generation = nil, p.Previous.Generations[name]
+			a.Restore, a.RestoreCanceled, a.Generation = nil, false, p.Previous.Generations[name]
 		}
 		a.KeepOldCopy = name == rec.Primary || supersedes && a.KeepOldCopy
 		// The current primary shuts down cleanly, so that all its WAL is archived.
@@ -123,7 +128,8 @@ func check(rec *state.Record, obs state.Observed, node string) error {
 		return errors.New("the cluster has no data yet: write bootstrap { restore { ... } } in the spec")
 	}
 	others := *rec
-	if p, restoring := InProgress(rec); restoring && checkCancel(rec, obs, p) != nil {
+	if p, restoring := InProgress(rec); restoring &&
+		(rec.Assignments[p.Node].RestoreCanceled || checkCancel(rec, obs, p) != nil) {
 		others.Operations = nil // only one operation forbids planning at a time
 	}
 	if err := operation.CheckStart(&others); err != nil {
@@ -165,33 +171,14 @@ func next(in operation.Input) (r operation.Result) {
 	if in.In(restorePrimary) {
 		return planRestore(in)
 	}
-	if u := warnOfLateCancel(in); u != nil {
-		r.Update(u)
-		return r
+	if in.In(stopRestore) {
+		return planStop(in)
 	}
 	lags := func(n spec.Node) bool { return !n.Witness && !in.Serves(n.Name) }
 	if !in.Busy && !slices.ContainsFunc(in.Record.Spec.Nodes, lags) {
 		r.Update(in.Finish(in.Operation.Phase.Outcome, ""))
 	}
 	return r
-}
-
-// warnOfLateCancel returns the update that reports a cancellation that came too late: the primary had installed the
-// restored data since its last report. It returns nil if that did not happen, or has already been reported.
-func warnOfLateCancel(in operation.Input) *state.OperationUpdate {
-	node := operation.Params[Params](in.Operation).Node
-	if !in.In(rollBack) || in.Operation.Warning != "" || node != in.Record.Primary ||
-		in.Observed.Nodes[node].Report.Data.Generation <= in.Record.Assignments[node].Generation {
-		return nil
-	}
-	u := in.Enter(rollBack)
-	u.Message = fmt.Sprintf("the restore was canceled too late: node %s is the primary, with the restored data", node)
-	u.Warning = fmt.Sprintf("node %s had already replaced its data: use ramctrl backup restore to go to another "+
-		"point in time; the previous data is kept beside it", node)
-	u.Event = &state.Event{
-		Kind: state.EventRestore, Severity: state.Warning, Node: node, Message: u.Message, Reason: u.Warning,
-	}
-	return u
 }
 
 // planRestore returns all steps of the cluster until the restored primary accepts writes.
@@ -268,16 +255,68 @@ func checkCancel(rec *state.Record, obs state.Observed, p Params) error {
 	return nil
 }
 
-// cancel returns to the previous data in a new term. That data is kept until the restored data is in place.
+// cancel tells the node to stop its restore. The cluster cannot return to the previous data yet, because the node may
+// have put the restored data in place since its last report, and may even accept writes.
 func cancel(in operation.Input, by string) (state.StateChange, error) {
-	rec, p := in.Record, operation.Params[Params](in.Operation)
-	if err := checkCancel(rec, in.Observed, p); err != nil {
+	p := operation.Params[Params](in.Operation)
+	if err := checkCancel(in.Record, in.Observed, p); err != nil {
 		return state.StateChange{}, err
 	}
+	assigned := in.Record.Assignments[p.Node]
+	assigned.RestoreCanceled, p.CanceledBy = true, by
+	change := operation.Reissue(p.Node, assigned)
+	change.Operation = in.Enter(stopRestore)
+	change.Operation.Params = operation.Encode(p)
+	return *change, nil
+}
+
+// planStop waits until the node has stopped its restore. The cluster then returns to the previous data or, if the
+// restored data is in place, completes the restore.
+func planStop(in operation.Input) (r operation.Result) {
+	p := operation.Params[Params](in.Operation)
+	view, assigned := in.Observed.Nodes[p.Node], in.Record.Assignments[p.Node]
+	s := operation.Step{
+		ID: state.StepRestore.ID(p.Node), Kind: state.StepRestore, Node: p.Node,
+		Summary: "stop the restore of node " + p.Node, Reason: "requested by " + p.CanceledBy,
+	}
+	report := view.Report
+	// A node with an unreadable data directory must not prevent the cancellation, unless its server may be running.
+	observed := report.Data.State != pg.DirUnknown || report.Server.State == pg.ServerStopped
+	switch {
+	case !view.Reachable:
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", p.Node)
+	case report.Data.Generation >= in.Record.MinGeneration:
+		s.Change = resume(in, p)
+	case report.Serial == assigned.Serial && report.Activity == nil && observed:
+		s.Change = returnToPrevious(in, p)
+	}
+	r.Add(s)
+	return r
+}
+
+// resume returns the change that continues a restore whose cancellation came too late.
+func resume(in operation.Input, p Params) *state.StateChange {
+	u := in.Enter(restorePrimary)
+	u.Message = fmt.Sprintf("the restore was canceled too late: node %s becomes the primary, with the restored data", p.Node)
+	u.Warning = fmt.Sprintf("node %s had already replaced its data: use ramctrl backup restore to go to another "+
+		"point in time; the previous data is kept beside it", p.Node)
+	u.Event = &state.Event{
+		Kind: state.EventRestore, Severity: state.Warning, Node: p.Node, Message: u.Message, Reason: u.Warning,
+	}
+	assigned := in.Record.Assignments[p.Node]
+	assigned.RestoreCanceled = false
+	change := operation.Reissue(p.Node, assigned)
+	change.Operation = u
+	return change
+}
+
+// returnToPrevious returns the change that continues with the previous data in a new term.
+func returnToPrevious(in operation.Input, p Params) *state.StateChange {
+	rec := in.Record
 	assignments := failover.DetachAll(rec)
 	for i := range assignments {
 		name, a := assignments[i].Node, &assignments[i].Assignment
-		a.Restore, a.KeepOldCopy, a.Generation = nil, false, p.Previous.Generations[name]
+		a.Restore, a.RestoreCanceled, a.KeepOldCopy, a.Generation = nil, false, false, p.Previous.Generations[name]
 		if name == p.Previous.Primary {
 			a.Role, a.StartPermit, a.Timeline = state.RolePrimary, a.Serial, p.Previous.AssignedTimeline
 			if name == p.Node { // Start has cleared its sync set
@@ -291,10 +330,10 @@ func cancel(in operation.Input, by string) (state.StateChange, error) {
 	u.Event = &state.Event{
 		Kind: state.EventRestore, Severity: state.Warning, Node: p.Previous.Primary,
 		Message: "the restore was aborted: the cluster continues with the data from before it",
-		Reason:  "requested by " + by,
+		Reason:  "requested by " + p.CanceledBy,
 	}
 	reset := &state.ResetCluster{
 		Term: rec.Term, Primary: p.Previous.Primary, MinGeneration: p.Previous.MinGeneration, Sync: p.Previous.Sync,
 	}
-	return state.StateChange{Operation: u, Reset: reset, Assignments: assignments}, nil
+	return &state.StateChange{Operation: u, Reset: reset, Assignments: assignments}
 }

@@ -130,14 +130,7 @@ func TestTheOtherNodesAreClonedAfterARestore(t *testing.T) {
 
 func TestAnAbortedRestoreReturnsToThePreviousData(t *testing.T) {
 	before, after, obs := restoring(t, "b")
-	cmd, err := sim.Cancel(restore.Name)(after, obs)
-	if err != nil {
-		t.Fatal(err)
-	}
-	back, err := state.Transition(after, state.Command{By: "anna", Operate: &cmd})
-	if err != nil {
-		t.Fatal(err)
-	}
+	back := canceled(t, after, obs)
 	if back.Primary != "a" || back.Term != after.Term+1 || back.PlanningBlocker() != nil || back.MinGeneration != before.MinGeneration {
 		t.Errorf("primary %s, term %d, lowest generation %d", back.Primary, back.Term, back.MinGeneration)
 	}
@@ -209,14 +202,33 @@ func TestARestoreWhoseDataIsInPlaceCanBeSuperseded(t *testing.T) {
 	}
 }
 
-// canceled returns the cluster state after the restore in progress has been canceled.
-func canceled(t *testing.T, rec *state.Record, obs state.Observed) *state.Record {
+// stopping returns the cluster state after an operator has asked to cancel the restore in progress.
+func stopping(t *testing.T, rec *state.Record, obs state.Observed) *state.Record {
 	t.Helper()
 	change, err := sim.Cancel(restore.Name)(rec, obs)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return reconciletest.Apply(t, rec, state.Command{Operate: &change})
+}
+
+// afterReport modifies the report of the node that is being restored, and commits the step that becomes ready, if any.
+func afterReport(t *testing.T, rec *state.Record, obs state.Observed, modify func(*state.Report)) *state.Record {
+	t.Helper()
+	v := obs.Nodes[rec.Primary]
+	v.Report.Serial = rec.Assignments[rec.Primary].Serial
+	modify(&v.Report)
+	obs.Nodes[rec.Primary] = v
+	for _, s := range reconcile.ReadySteps(reconcile.Diff(rec.Spec, rec, obs)) {
+		rec = reconciletest.Apply(t, rec, state.Command{BeginStep: &state.BeginStep{Step: s.ID, Change: *s.Change()}})
+	}
+	return rec
+}
+
+// canceled returns the cluster state after the restore in progress has been canceled, and its node has stopped it.
+func canceled(t *testing.T, rec *state.Record, obs state.Observed) *state.Record {
+	t.Helper()
+	return afterReport(t, stopping(t, rec, obs), obs, func(*state.Report) {})
 }
 
 func TestACanceledRestoreReturnsToTheSyncSetAndTimeline(t *testing.T) {
@@ -252,18 +264,30 @@ func TestARestoreIsNotCanceledWithoutACurrentReport(t *testing.T) {
 	}
 }
 
-func TestACancellationThatWasTooLateHasAWarning(t *testing.T) {
-	for _, late := range []bool{false, true} {
-		_, after, obs := restoring(t, "a")
-		rec := canceled(t, after, obs)
-		if v := obs.Nodes["a"]; late {
-			v.Report.Data.Generation = after.MinGeneration
-			obs.Nodes["a"] = v
+func TestACancellationWaitsUntilTheNodeHasStopped(t *testing.T) {
+	for _, rule := range []struct {
+		name   string
+		modify func(*state.Report)
+		phase  string
+	}{
+		{"stopped", func(*state.Report) {}, "roll-back"},
+		{"earlier assignment", func(r *state.Report) { r.Serial-- }, "stop-restore"},
+		{"still restoring", func(r *state.Report) { r.Activity = &state.Activity{Step: state.StepRestore} }, "stop-restore"},
+		{"not observed", func(r *state.Report) { r.Data, r.Server = pg.DataDirectory{}, pg.Server{} }, "stop-restore"},
+		{"unreadable", func(r *state.Report) { r.Data, r.Server.State = pg.DataDirectory{}, pg.ServerStopped }, "roll-back"},
+		{"too late", func(r *state.Report) { r.Data.Generation += 100 }, "restore-primary"},
+	} {
+		_, after, obs := restoring(t, "b")
+		rec := afterReport(t, stopping(t, after, obs), obs, rule.modify)
+		op, stops := rec.Operations[0], rule.phase == "stop-restore"
+		if string(op.Phase.Name) != rule.phase || (op.Warning != "") != (rule.name == "too late") {
+			t.Errorf("%s: phase %s with the warning %q, want phase %s", rule.name, op.Phase.Name, op.Warning, rule.phase)
 		}
-		p := reconcile.UpdateRun(rec, obs, reconcile.Diff(rec.Spec, rec, obs))
-		rec = reconciletest.Apply(t, rec, state.Command{Progress: &p})
-		if op := rec.Operations[0]; (op.Warning != "") != late {
-			t.Errorf("late: %t, but the warning is %q", late, op.Warning)
+		if (rec.Primary == "a") != (rule.phase == "roll-back") || rec.Assignments["b"].RestoreCanceled != stops {
+			t.Errorf("%s: the primary is %s, and b is assigned %+v", rule.name, rec.Primary, rec.Assignments["b"])
+		}
+		if _, err := restore.Start(rec, obs, state.RestoreSource{Backup: "y"}, "c", "anna"); stops && err != nil {
+			t.Errorf("%s: the restore cannot be superseded: %v", rule.name, err)
 		}
 	}
 }
