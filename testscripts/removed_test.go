@@ -19,7 +19,7 @@ func TestRemovedNodeReportsRetainedFiles(t *testing.T) {
 		return strings.Contains(text, c.DataDir("b")+".ram-removed-") && strings.HasSuffix(strings.TrimSpace(text), remove)
 	}
 	if !showsFiles(applied.Stdout) {
-		t.Errorf("apply does not show the location of the data, and %q:\n%s", remove, applied)
+		t.Errorf("the output of apply must show where the data is and end with the command %q:\n%s", remove, applied)
 	}
 	c.Until("ramd status on b shows the files too", cluster.Timeout, func() bool {
 		return showsFiles(c.Ramd("b", "status").Stderr)

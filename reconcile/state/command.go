@@ -119,7 +119,8 @@ type StateChange struct {
 	RequestRestart []string `json:"request_restart,omitempty"`
 	// BeginFailover begins a switchover or a failover.
 	BeginFailover *BeginFailover `json:"begin_failover,omitempty"`
-	// Reset begins a term with different data, and Restored records the history that a restore has abandoned.
+	// Reset begins a new term in which the cluster's data is replaced, as in a restore. Restored records a completed
+	// restore, and the point at which the cluster left its old timeline.
 	Reset    *ResetCluster `json:"reset,omitempty"`
 	Restored *Restored     `json:"restored,omitempty"`
 	// Upgrade changes the major upgrade. It is applied before Reset.
@@ -181,7 +182,7 @@ type Progress struct {
 	Resumed bool        `json:"resumed,omitempty"`
 	// Objects is the primary's progress in applying the declared SQL objects; nil if unchanged.
 	Objects *ObjectProgress `json:"objects,omitempty"`
-	// RolledOut clears Record.Rollout if it is the current revision.
+	// RolledOut is a revision whose rollout is complete. If that revision is still current, Record.Rollout is cleared.
 	RolledOut uint64 `json:"rolled_out,omitempty"`
 }
 

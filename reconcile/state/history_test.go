@@ -37,7 +37,8 @@ func TestTheHistoryOfLongSpecsIsBounded(t *testing.T) {
 		total += size
 	}
 	if total != maxSources || len(rec.History) != 10 {
-		t.Errorf("%d revisions have %d bytes: %v", len(rec.History), total, kept())
+		t.Errorf("got %d revisions with %d bytes of source text (%v), want 10 with %d",
+			len(rec.History), total, kept(), maxSources)
 	}
 	accept(3 * maxSources)
 	if sizes := kept(); sizes[10] != 3*maxSources || sizes[9] != 0 {

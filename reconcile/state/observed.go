@@ -400,8 +400,9 @@ type Postponed struct {
 // Waits reports whether it is too early for another attempt.
 func (p *Postponed) Waits(now time.Time) bool { return p != nil && now.Before(p.Until) }
 
-// HaveKey reports whether id identifies the latest cluster key of every reachable member. Unreachable members are
-// ignored; otherwise a client with an old key and the address of a lost node could impersonate that node.
+// HaveKey reports whether id identifies the latest cluster key of every reachable member. It ignores unreachable
+// members, because waiting for a lost node would keep the old key valid. Anyone with that key and the node's address
+// could then impersonate the node.
 func (o Observed) HaveKey(rec *Record, id string) bool {
 	for name := range rec.Members {
 		if v := o.Nodes[name]; v.Reported && v.Reachable && v.Report.KeyID != id {
@@ -418,7 +419,8 @@ type PrimaryHealth struct {
 	// received as a voter.
 	SinceContact time.Duration `json:"since_contact_ns,omitempty"`
 	// ProbesFailed is set if other nodes probed the primary's PostgreSQL, had enough time, and received no response. A
-	// probe that was never sent does not count as failed: a leader that was delayed probes first.
+	// probe that was never sent does not count as failed. If the leader itself was stalled, it must therefore send
+	// probes before it can conclude that they have failed.
 	ProbesFailed bool `json:"probes_failed,omitempty"`
 	// LSN is the primary's last reported WAL position.
 	LSN pg.LSN `json:"lsn,omitempty"`
@@ -427,8 +429,8 @@ type PrimaryHealth struct {
 	// PromisesRequestedFor is the time since this leader first observed that nodes are assigned to disconnect from the
 	// old primary. Unlike FailoverFor, it excludes the clean shutdown of the old primary.
 	PromisesRequestedFor time.Duration `json:"promises_requested_for_ns,omitempty"`
-	// LeasesRevokedFor is how long a majority of the voters is known to have rejected lease renewals for earlier terms;
-	// zero if it has not.
+	// LeasesRevokedFor is the time since a majority of the voters confirmed that they no longer renew leases for
+	// earlier terms; zero until then.
 	LeasesRevokedFor time.Duration `json:"leases_revoked_for_ns,omitempty"`
 }
 

@@ -93,6 +93,6 @@ func TestOnlyAPrimaryLacksLogicalSlots(t *testing.T) {
 	inRecovery.Recovery, complete.LogicalSlots = true, []pg.Slot{{Name: "changes"}}
 	got := missing(state.RolePrimary, server) + missing(state.RolePrimary, complete) + missing(state.RolePrimary, inRecovery) + missing(state.RoleStandby, inRecovery)
 	if got != "1000" {
-		t.Errorf("missing slots on the four servers: %s, want 1000", got)
+		t.Errorf("numbers of missing slots, one digit per server: got %s, want 1000", got)
 	}
 }

@@ -196,7 +196,8 @@ lowSpeedLimit = 1
 lowSpeedTime = 60
 `
 
-// files returns the content of the home directory of a fetch. Secrets appear in neither arguments nor environment (S8).
+// files returns the content of the home directory of a fetch. Secrets are passed in these files, so that they appear in
+// neither arguments nor environment (S8 in ARCHITECTURE.md).
 func (r Remote) files() map[string][]byte {
 	config := gitConfig
 	if u, err := url.Parse(r.URL); err == nil && len(r.Token) > 0 {
@@ -239,7 +240,7 @@ func (r Remote) sshCommand() string {
 	return command
 }
 
-// explain adds the next action to the common failures of a fetch.
+// explain replaces git's common fetch errors with ones that name the cause or the remedy.
 func (r Remote) explain(err error) error {
 	exit, ok := errors.AsType[*exitError](err)
 	switch {

@@ -112,9 +112,9 @@ func lowestNewTimeline(ctx context.Context, repository *backup.Repository, a sta
 	return wal.NextTimeline(ctx, repository)
 }
 
-// openSource opens the system of a repository from which an assignment is restored. For a node of an existing cluster,
-// that is the node's own system, unless the assignment names a backup of another system. chooseBackup rejects such a
-// backup.
+// openSource opens the repository from which an assignment is restored. A repository keeps separate backups for each
+// PostgreSQL system identifier, and the result covers only one identifier. For a node of an existing cluster, it is the
+// cluster's own, unless the assignment names a backup with another identifier. chooseBackup rejects such a backup.
 func (env *environment) openSource(ctx context.Context, a state.Assignment) (*backup.Repository, error) {
 	from := env.repositories
 	from.System = a.SystemID
