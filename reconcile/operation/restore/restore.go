@@ -280,8 +280,9 @@ func planStop(in operation.Input) (r operation.Result) {
 		Summary: "stop the restore of node " + p.Node, Reason: "requested by " + p.CanceledBy,
 	}
 	report := view.Report
-	// A node with an unreadable data directory must not prevent the cancellation, unless its server may be running.
-	observed := report.Data.State != pg.DirUnknown || report.Server.State == pg.ServerStopped
+	// A node with an unreadable data directory must not prevent the cancellation, unless a server may be running on data
+	// of an unknown generation.
+	observed := report.Data.State != pg.DirUnknown || report.Data.Generation != 0 || report.Server.State == pg.ServerStopped
 	switch {
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", p.Node)

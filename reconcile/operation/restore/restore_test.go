@@ -275,6 +275,7 @@ func TestACancellationWaitsUntilTheNodeHasStopped(t *testing.T) {
 		{"still restoring", func(r *state.Report) { r.Activity = &state.Activity{Step: state.StepRestore} }, "stop-restore"},
 		{"not observed", func(r *state.Report) { r.Data, r.Server = pg.DataDirectory{}, pg.Server{} }, "stop-restore"},
 		{"unreadable", func(r *state.Report) { r.Data, r.Server.State = pg.DataDirectory{}, pg.ServerStopped }, "roll-back"},
+		{"unreadable and running", func(r *state.Report) { r.Data = pg.DataDirectory{Generation: 1} }, "roll-back"},
 		{"too late", func(r *state.Report) { r.Data.Generation += 100 }, "restore-primary"},
 	} {
 		_, after, obs := restoring(t, "b")
