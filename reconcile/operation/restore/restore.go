@@ -284,6 +284,9 @@ func planStop(in operation.Input) (r operation.Result) {
 	// of an unknown generation.
 	observed := report.Data.State != pg.DirUnknown || report.Data.Generation != 0 || report.Server.State == pg.ServerStopped
 	switch {
+	case in.Record.Pause != nil:
+		s.WaitingFor = "ramctrl resume"
+		r.Block("", "the cluster is paused by %s: run ramctrl resume to complete the cancellation", in.Record.Pause.By)
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", p.Node)
 	case report.Data.Generation >= in.Record.MinGeneration:

@@ -293,6 +293,16 @@ func TestACancellationWaitsUntilTheNodeHasStopped(t *testing.T) {
 	}
 }
 
+// Without a blocker, ramctrl would follow the cancellation for ever.
+func TestACancellationInAPausedClusterIsBlocked(t *testing.T) {
+	_, after, obs := restoring(t, "b")
+	paused := reconciletest.Apply(t, after, state.Command{Pause: &state.SetPause{Paused: true}})
+	rec := stopping(t, paused, obs)
+	if plan := reconcile.Diff(rec.Spec, rec, obs); len(plan.Blocked) != 1 || plan.Steps[0].WaitingFor != "ramctrl resume" {
+		t.Errorf("steps %+v, blockers %+v", plan.Steps, plan.Blocked)
+	}
+}
+
 // Both commands are computed from the same cluster state, so only the transition can reject the second.
 func TestAReleaseExcludesARestoreAndARotation(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
