@@ -34,7 +34,7 @@ type Existing struct {
 	// Superuser is the superuser role that PostgreSQL's system user can connect as on the Unix socket without a
 	// password.
 	Superuser string `json:"superuser"`
-	// SwitchoverTo is the standby to promote when the current primary is adopted. By default the primary is restarted
+	// SwitchoverTo is the standby that becomes the primary during the adoption. By default the primary is restarted
 	// in place, which is least disruptive for load balancers and for clients configured with a single address. The plan
 	// shows the impact of either choice.
 	//

@@ -371,10 +371,10 @@ type Backup struct {
 	Verify  *Verify  `json:"verify,omitempty"`
 }
 
-// Keep is the retention policy. A backup is deleted when no attribute retains it. Last and Days also retain the
-// archived WAL, and so determine how far back point-in-time recovery reaches. A backup that is retained only by the
-// other attributes can be restored only to the time at which it finished. Days, weeks, months and years are those of
-// the backup block's time zone.
+// Keep is the retention policy. A backup is deleted when no attribute retains it. The attributes `last` and `days`
+// also retain the archived WAL, and so determine how far back point-in-time recovery reaches. A backup that is retained
+// only by the other attributes can be restored only to the time at which it finished. Calendar periods use the time
+// zone of the backup block.
 type Keep struct {
 	// Last is the number of most recent backups to retain.
 	//
@@ -384,7 +384,7 @@ type Keep struct {
 	//
 	// Allowed: 0 or more
 	Days int `json:"days"`
-	// Daily is the number of daily backups to retain: the last backup of each day. Days without a backup do not count.
+	// Daily is the number of daily backups to retain: the last backup of each day. A day without a backup is skipped.
 	//
 	// Allowed: 0 or more
 	Daily int `json:"daily,omitempty"`

@@ -43,7 +43,7 @@ type Pooler struct {
 	// Allowed: 1 to 10000
 	PoolSize int `json:"pool_size"`
 	// HoldTimeout is how long a planned change of the primary waits for running transactions before HoldTimeoutAction
-	// applies. Clients then wait for the primary for at most the same time again.
+	// applies. It also limits how long paused clients then wait for the new primary.
 	//
 	// Allowed: "100ms" to "1m"
 	HoldTimeout Duration `json:"hold_timeout"`

@@ -47,16 +47,16 @@ type Report struct {
 	// SyncEffectiveLSN is the end of WAL at the time when a new session first observed the current value of
 	// synchronous_standby_names; zero until then.
 	SyncEffectiveLSN pg.LSN `json:"sync_effective_lsn,omitempty"`
-	// NotStreamingFor is how long a standby has run without receiving WAL, or has tried to become consistent; zero if
-	// it receives WAL.
+	// NotStreamingFor is how long a standby has received no WAL, including time spent waiting for WAL during its
+	// startup. It is zero while the standby receives WAL.
 	NotStreamingFor time.Duration `json:"not_streaming_for_ns,omitempty"`
 	// SinceArchiveFetch is the time since the server last fetched WAL from the repository; zero for
 	// never.
 	SinceArchiveFetch time.Duration `json:"since_archive_fetch_ns,omitempty"`
 	// UnresponsiveFor is how long the server has not responded to new sessions; zero if it responds.
 	UnresponsiveFor time.Duration `json:"unresponsive_for_ns,omitempty"`
-	// UnknownFor is how long the state of the server has been unknown, if Server.State is pg.ServerUnknown. It counts only
-	// time in which the ramd of a primary was running.
+	// UnknownFor is how long the state of the server has been unknown, if Server.State is pg.ServerUnknown. Time during
+	// which ramd itself was suspended is not counted.
 	UnknownFor time.Duration `json:"unknown_for_ns,omitempty"`
 	// WrittenSerial is the serial in the configuration on disk, LoadedSerial the one that the running server has
 	// loaded, and StartedSerial the one with which it was started.
@@ -90,8 +90,8 @@ type Report struct {
 	ManualPromotion *pg.DivergedWAL `json:"manual_promotion,omitempty"`
 	// Kept are the files that this node keeps although its server no longer uses them.
 	Kept []pg.KeptFiles `json:"kept,omitempty"`
-	// ReleasedTo is the service or command that runs this node's server since its release. For Patroni it is the path
-	// of the configuration file. It is empty before the release.
+	// ReleasedTo is the service or command to which ramctrl release has handed this node's server. For Patroni it is
+	// the path of the configuration file. It is empty while ramd manages the server.
 	ReleasedTo string `json:"released_to,omitempty"`
 	// Upgrade is the state of a major upgrade on the host.
 	Upgrade LocalUpgrade `json:"upgrade,omitzero"`
@@ -109,8 +109,8 @@ type Report struct {
 	// SpecFileEdit is the [spec.Cluster.PublicDigest] of the watched spec file while it has an edit that is not applied
 	// yet; empty otherwise.
 	SpecFileEdit string `json:"spec_file_edit,omitempty"`
-	// SpecFileProblem is why the watched spec file is not applied; empty if it is, and if no file is
-	// watched.
+	// SpecFileProblem is why the watched spec file cannot be applied. It is empty if there is no problem or no
+	// watched file.
 	SpecFileProblem string `json:"spec_file_problem,omitempty"`
 
 	Activity *Activity `json:"activity,omitempty"`
