@@ -132,7 +132,8 @@ func (w *World) runWALSender(h *host, x *sender) {
 	s := h.server
 	peer := w.byName[x.standby]
 	x.gone = peer.server == nil || peer.server.receiver == nil || peer.server.receiver.sender != x
-	if x.gone && len(x.replies) == 0 && w.soon(10) {
+	const senderTimeout = 10 * time.Second // ram's wal_sender_timeout; the replies of a dead host never arrive
+	if x.gone && (len(x.replies) == 0 || w.now-x.replies[0].due >= senderTimeout) && w.soon(10) {
 		s.senders = slices.DeleteFunc(s.senders, func(o *sender) bool { return o == x })
 		return
 	}
