@@ -76,8 +76,8 @@ type Archiver struct {
 	done       chan struct{} // closed by Run
 
 	mu sync.Mutex
-	// status contains the results of archiving; its backlog fields are unused. failedFile is the file that caused
-	// status.Error.
+	// status contains the results of archiving; its backlog fields are unused. failedFile is the file that caused the
+	// error in status.
 	status     State
 	failedFile string
 }
