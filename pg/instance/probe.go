@@ -14,7 +14,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/session"
@@ -98,8 +97,11 @@ func (mon *Monitor) Probe(ctx context.Context, names []string) (pg.Server, error
 			return server, err
 		}
 		// The postmaster may have just died. Retry, and report the error only if the connection is refused again.
-		if !clock.Sleep(ctx, refusedRetryDelay) {
+		select {
+		case <-ctx.Done():
 			return server, err
+		case <-mon.process.PostmasterExited(): // a failover is waiting for this result
+		case <-time.After(refusedRetryDelay):
 		}
 		if pid, _ := mon.process.postmaster(); pid == server.PID {
 			return mon.probeOnce(ctx, names)
