@@ -45,7 +45,7 @@ func (w *world) change(what string) error {
 		return fmt.Errorf("%s: needs %d parts", what, need)
 	}
 	switch verb {
-	case "gone", "stopped", "adrift", "wiped", "foreign", "stranger", "lost":
+	case "gone", "stopped", "adrift", "wiped", "foreign", "other-cluster", "lost":
 		w.disconnect(parts[0])
 	}
 	switch verb {
@@ -63,7 +63,7 @@ func (w *world) change(what string) error {
 		r.Data, r.Server = pg.DataDirectory{State: pg.DirAbsent}, pg.Server{State: pg.ServerStopped}
 	case "foreign": // its data directory contains unrelated files
 		r.Data, r.Server = pg.DataDirectory{State: pg.DirForeign}, pg.Server{State: pg.ServerStopped}
-	case "stranger": // its data directory belongs to another cluster
+	case "other-cluster": // its data directory belongs to another cluster
 		r.Data.State, r.Data.SystemID, r.Data.Version = pg.DirCluster, 7311111111111111111, 15
 	case "lost": // its slot on the primary has lost required WAL
 		return w.loseSlot(parts[0])

@@ -134,7 +134,7 @@ func (d *Dir) unlockBuild() {
 }
 
 // Install writes the configuration and the marker into the new data directory dir, and calls swap, which must move dir
-// to Path. The new directory inherits the certificate and the server log of the old one, and its WAL goes on the same
+// to Path. The new directory inherits the certificate and the server log of the old one, and its WAL is on the same
 // file system as the old WAL. Install must be called within Change.
 func (d *Dir) Install(dir string, m Marker, files pg.ConfigFiles, swap func() error) error {
 	if err := d.writeConfigTo(dir, files); err != nil {

@@ -255,7 +255,7 @@ func checkCancel(rec *state.Record, obs state.Observed, p Params) error {
 	return nil
 }
 
-// cancel tells the node to stop its restore. The cluster cannot return to the previous data yet, because the node may
+// cancel instructs the node to stop its restore. The cluster cannot return to the previous data yet: the node may
 // have put the restored data in place since its last report, and may even accept writes.
 func cancel(in operation.Input, by string) (state.StateChange, error) {
 	p := operation.Params[Params](in.Operation)
