@@ -14,16 +14,18 @@ import (
 const shutdownTimeout = 20 * time.Second
 
 // BeginRequested returns the command for a failover or switchover that an operator requested. If one is already in
-// progress, the command updates its target and its acceptance of data loss.
-func BeginRequested(rec *state.Record, kind state.FailoverKind, target string, acceptLoss bool) *state.BeginFailover {
+// progress, the command updates its target and adds the operator's consent.
+func BeginRequested(rec *state.Record, kind state.FailoverKind, target string, consent Consent) *state.BeginFailover {
+	consent = consent.withStored(rec.Failover)
 	if rec.Failover == nil {
 		return begin(rec, state.Failover{
-			Kind: kind, OldPrimary: rec.Primary, Target: target, AcceptLoss: acceptLoss,
+			Kind: kind, OldPrimary: rec.Primary, Target: target,
+			AcceptLoss: consent.Loss, OldPrimaryStopped: consent.OldPrimaryStopped,
 			StoppingOldPrimary: kind == state.KindSwitchover, Reason: "requested by an operator",
 		})
 	}
 	f := *rec.Failover
-	f.Target, f.AcceptLoss = cmp.Or(target, f.Target), f.AcceptLoss || acceptLoss
+	f.Target, f.AcceptLoss, f.OldPrimaryStopped = cmp.Or(target, f.Target), consent.Loss, consent.OldPrimaryStopped
 	f.StoppingOldPrimary = f.StoppingOldPrimary && kind == state.KindSwitchover
 	if kind == state.KindFailover {
 		f.Kind = state.KindFailover

@@ -54,6 +54,7 @@ func chooseIfIntact(in state.FailoverInput) *chooser {
 	default:
 		c.chooseByLease()
 	}
+	c.requireStoppedOldPrimary()
 	return c
 }
 
@@ -141,6 +142,29 @@ func (c *chooser) promiseOf(node string) (n state.Candidate, promised bool) {
 
 func (c *chooser) isReachable(node string) bool {
 	return slices.ContainsFunc(c.in.Nodes, func(n state.Candidate) bool { return n.Node == node && (n.Reachable || n.Promised) })
+}
+
+// requireStoppedOldPrimary withdraws a choice that rests on accepted data loss if the old primary may still commit. The
+// preview checks the same condition, but a node can fail between the request and the choice.
+func (c *chooser) requireStoppedOldPrimary() {
+	chosen := c.decision.Chosen != "" || c.decision.PromoteDiverged != ""
+	if !chosen || !c.in.AcceptLoss || c.in.OldPrimaryStopped || !c.oldPrimaryMayCommit() {
+		return
+	}
+	c.decision = state.Decision{Format: state.FailoverFormat, Term: c.in.Term}
+	c.wait("PostgreSQL on node %[1]s may run without a lease, and too few standbys have disconnected from it; start a missing "+
+		"node or node %[1]s, or stop PostgreSQL there and confirm this (ramctrl failover --accept-data-loss --old-primary-stopped)",
+		c.in.OldPrimary.Node)
+}
+
+// oldPrimaryMayCommit reports whether the old primary may acknowledge writes even after its lease has expired. In
+// quorum mode, a ramd that was stopped cleanly leaves its server running without a lease (see MayRunWithoutLease), and
+// only the promises of its standbys stop that server.
+func (c *chooser) oldPrimaryMayCommit() bool {
+	if old := c.in.OldPrimary; old.Dead || old.ShutDownCleanly {
+		return false
+	}
+	return c.syncQuorumActive() && c.missingPromises() != "" || c.mayCommitWithoutLease() != ""
 }
 
 func (c *chooser) oldPrimaryIsFenced() bool {

@@ -170,6 +170,8 @@ func parseRequest(in *state.FailoverInput, text string) (err error) {
 			in.OnStandbyLoss = spec.OnStandbyLossDegrade
 		case "accept-loss":
 			in.AcceptLoss = true
+		case "old-primary-stopped":
+			in.OldPrimaryStopped = true
 		case "target":
 			in.Target = value
 		case "max_lag":

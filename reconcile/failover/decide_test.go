@@ -168,7 +168,7 @@ func TestAFailoverBeginsAsSoonAsThePostmasterHasExited(t *testing.T) {
 func TestASwitchoverContinuesAsSoonAsTheOldPrimaryHasShutDown(t *testing.T) {
 	for spec, want := range map[string]string{"a b c": "choose b: ", "a b c; async": "wait: the lease of node a must expire"} {
 		s := newCluster(t, spec, "b lsn 0/500; c lsn 0/480")
-		s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindSwitchover, "", false)})
+		s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindSwitchover, "", failover.Consent{})})
 		s.runAgents()
 		s.obs.Primary = state.PrimaryHealth{}
 		ending := func(control string) {
@@ -215,7 +215,7 @@ func TestDataFromBeforeARestoreIsNeverPromoted(t *testing.T) {
 	if got := s.next(); !strings.HasPrefix(got, "wait: ") {
 		t.Errorf("%s; want to wait for a", got)
 	}
-	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", false)})
+	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", failover.Consent{})})
 	s.runAgents()
 	if got := s.next(); !strings.HasPrefix(got, "wait: ") {
 		t.Errorf("%s; want to wait for a", got)
@@ -259,7 +259,7 @@ func TestANewLeaderWaitsForAllReports(t *testing.T) {
 			s := newCluster(t, rule.spec, "b lsn 0/300; c lsn 0/400", "a")
 			s.obs.Primary.LSN = 0x400
 			if rule.begun {
-				s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", false)})
+				s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", failover.Consent{})})
 			}
 			received := s.obs.Nodes[rule.late]
 			s.obs.Nodes[rule.late] = state.NodeView{}
@@ -387,7 +387,8 @@ func TestNewTimelineSkipsIDAfterDivergence(t *testing.T) {
 		b := s.obs.Nodes["b"]
 		b.Report.Server.Timeline = rule.ahead
 		s.obs.Nodes["b"] = b
-		s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "c", true)})
+		begin := failover.BeginRequested(s.rec, state.KindFailover, "c", failover.Consent{Loss: true})
+		s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: begin})
 		s.runAgents()
 		if line := s.next(); line != "choose c: requested by an operator" || s.rec.Timeline != rule.want {
 			t.Errorf("with another standby on timeline %d: %s, timeline %d, want %d", rule.ahead, line, s.rec.Timeline, rule.want)

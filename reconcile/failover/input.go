@@ -16,7 +16,8 @@ const promiseTimeout = 5 * time.Second
 func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 	f := rec.Failover
 	in := state.FailoverInput{
-		Format: state.FailoverFormat, Term: rec.Term, Kind: f.Kind, Target: f.Target, AcceptLoss: f.AcceptLoss,
+		Format: state.FailoverFormat, Term: rec.Term, Kind: f.Kind, Target: f.Target,
+		AcceptLoss: f.AcceptLoss, OldPrimaryStopped: f.OldPrimaryStopped,
 		Mode: rec.Spec.Replication.Mode, OnStandbyLoss: rec.Spec.Replication.OnStandbyLoss, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
 		SyncSets: rec.Sync.CurrentTerm(), PreviousSyncSets: rec.Sync.Previous,
 		WaitedFor: obs.Primary.PromisesRequestedFor, WaitLimit: promiseTimeout,

@@ -66,7 +66,8 @@ func (p *previewer) predict() {
 // expectedInput returns the input that ChoosePrimary will have once every reachable node has promised.
 func (p *previewer) expectedInput() state.FailoverInput {
 	next := *p.rec
-	next.Failover = &BeginRequested(p.rec, p.Kind, p.target, p.acceptLoss).Failover
+	consent := Consent{Loss: p.acceptLoss, OldPrimaryStopped: true} // see checkOldPrimary
+	next.Failover = &BeginRequested(p.rec, p.Kind, p.target, consent).Failover
 	if !p.InProgress {
 		next.Term++
 	}
@@ -74,7 +75,8 @@ func (p *previewer) expectedInput() state.FailoverInput {
 	in.WaitedFor = in.WaitLimit
 	old, primary := &in.OldPrimary, p.obs.Nodes[p.Primary]
 	old.LeaseExpired, old.ShutDownCleanly = true, old.ShutDownCleanly || p.Kind == state.KindSwitchover
-	if data := primary.Report.Data; primary.Reachable {
+	// A reachable agent stops its server. If a failover waits despite accepted data loss, the agent has failed to do so.
+	if data := primary.Report.Data; primary.Reachable && (!p.InProgress || !p.rec.Failover.AcceptLoss) {
 		old.Dead = true
 		old.DataIntact = data.State == pg.DirCluster && data.SystemID == p.rec.SystemID && !data.Rewinding
 	}
@@ -202,12 +204,9 @@ func (p *previewer) possibleLoss(in state.FailoverInput, decision state.Decision
 }
 
 // checkOldPrimary rejects a failover after which the old primary may still accept writes, unless the operator confirms
-// that it has stopped. This can happen if too few standbys have promised: in quorum mode, a ramd that was stopped
-// cleanly leaves its server running without a lease.
+// that it has stopped.
 func (p *previewer) checkOldPrimary(in state.FailoverInput) {
-	c := newChooser(in)
-	mayCommit := c.syncQuorumActive() && !enoughPromises(in) || c.mayCommitWithoutLease() != ""
-	if !p.oldPrimaryStopped && p.Loss != nil && !p.obs.Nodes[p.Primary].Reachable && mayCommit {
+	if !p.oldPrimaryStopped && p.Loss != nil && newChooser(in).oldPrimaryMayCommit() {
 		p.Rejections.Add(state.CodePrimaryNotFenced, "PostgreSQL on node %[1]s may still run and accept writes, and "+
 			"then there would be two primaries: stop it there, or switch the host off, and then add "+
 			"--old-primary-stopped; writes made on node %[1]s until then are lost", p.Primary)

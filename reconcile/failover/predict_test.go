@@ -302,6 +302,24 @@ func TestPreviewWarnings(t *testing.T) {
 			},
 		},
 		{
+			name: "the stop of the old primary can be confirmed after data loss was accepted",
+			spec: "a b c", seen: "a silent; b silent", request: "failover stopped", prepare: beginWithLoss,
+			want: []string{
+				"a -> c",
+				"loss: only the WAL that node a wrote after its last heartbeat, an unknown amount",
+				"warning: sync_standbys is 1, but no standby would replicate from node c: writes will wait until enough standbys replicate",
+			},
+		},
+		{
+			name: "the stop can be confirmed while the old primary's agent fails to stop its server",
+			spec: "a b c", seen: "b silent", request: "failover lossy stopped", prepare: beginWithLoss,
+			want: []string{
+				"a -> c",
+				"loss: 0 B of WAL as of now, and everything that node a writes until it stops",
+				"warning: sync_standbys is 1, but no standby would replicate from node c: writes will wait until enough standbys replicate",
+			},
+		},
+		{
 			name: "a switchover warns of a gap in an external WAL archive",
 			spec: "a b c; archive_mode=on; archive_command=false", request: "switchover", modify: unarchived,
 			want: []string{
@@ -334,4 +352,10 @@ func TestPreviewWarnings(t *testing.T) {
 			},
 		},
 	})
+}
+
+// beginWithLoss begins a failover from node a, for which an operator has accepted data loss.
+func beginWithLoss(rec *state.Record) {
+	reconciletest.BeginFailover(rec)
+	rec.Failover.AcceptLoss = true
 }

@@ -13,7 +13,7 @@ import (
 // has acknowledged.
 func TestAPreseededStandbyDoesNotPromise(t *testing.T) {
 	s := newCluster(t, "a b c", "a silent 1m")
-	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", false)})
+	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", failover.Consent{})})
 	s.runAgents()
 	for own, promised := range map[bool]bool{true: true, false: false} {
 		b := s.obs.Nodes["b"]
@@ -31,7 +31,7 @@ func TestAPreseededStandbyDoesNotPromise(t *testing.T) {
 // The old primary's data directory was replaced with a clone of b. The next primary may still need the WAL that a had.
 func TestAPreseededDirectoryIsNotTheOldPrimarysData(t *testing.T) {
 	s := newCluster(t, "a b c", "")
-	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", false)})
+	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", failover.Consent{})})
 	s.runAgents()
 	a := s.obs.Nodes["a"]
 	a.Report.Server = pg.Server{State: pg.ServerStopped}

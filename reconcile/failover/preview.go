@@ -82,9 +82,20 @@ type Consent struct {
 	OldPrimaryStopped bool
 }
 
+// withStored adds the consent that was given earlier for the failover in progress, which may be nil. OldPrimaryStopped
+// counts only together with Loss.
+func (c Consent) withStored(f *state.Failover) Consent {
+	if f != nil {
+		c.Loss, c.OldPrimaryStopped = c.Loss || f.AcceptLoss, c.OldPrimaryStopped || f.OldPrimaryStopped
+	}
+	c.OldPrimaryStopped = c.OldPrimaryStopped && c.Loss
+	return c
+}
+
 // PreviewOf predicts the outcome of BeginRequested. It rejects requests that are invalid, or that would leave the
 // cluster with no primary or with two. An empty target selects the best candidate.
 func PreviewOf(rec *state.Record, obs state.Observed, kind state.FailoverKind, target string, consent Consent) Preview {
+	consent = consent.withStored(rec.Failover)
 	p := previewer{
 		rec: rec, obs: obs, target: target, acceptLoss: consent.Loss, oldPrimaryStopped: consent.OldPrimaryStopped,
 		Preview: Preview{
@@ -146,8 +157,9 @@ func (p *previewer) checkKind() {
 	case switchover && p.acceptLoss:
 		p.Rejections.Add(state.CodeInvalidRequest, "a switchover loses no data: omit --accept-data-loss")
 	case !switchover && current != nil && !p.changes(*current):
-		p.Rejections.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d), and only --to or "+
-			"--accept-data-loss would change it: ramctrl status shows what it waits for", current.Kind, p.rec.Term)
+		p.Rejections.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d), and only --to, "+
+			"--accept-data-loss or --old-primary-stopped would change it: ramctrl status shows what it waits for",
+			current.Kind, p.rec.Term)
 	case !switchover && current == nil && primary.Running() && !primary.Report.Server.Recovery:
 		p.warn("node %s is healthy and accepts writes: ramctrl switchover would shut it down cleanly first", p.Primary)
 	}
@@ -170,7 +182,8 @@ func (p *previewer) checkKind() {
 
 // changes reports whether the request would change the failover that is in progress.
 func (p *previewer) changes(current state.Failover) bool {
-	return p.target != "" && p.target != current.Target || p.acceptLoss && !current.AcceptLoss || current.Kind == state.KindSwitchover
+	return p.target != "" && p.target != current.Target || current.Kind == state.KindSwitchover ||
+		p.acceptLoss != current.AcceptLoss || p.oldPrimaryStopped != current.OldPrimaryStopped
 }
 
 // checkTarget checks the node that the operator requested.

@@ -141,7 +141,7 @@ func TestPreviewRejectsRequestsThatTheClusterStateForbids(t *testing.T) {
 		{
 			name: "a failover cannot begin twice",
 			spec: "a b c", seen: "a silent", request: "failover", prepare: reconciletest.BeginFailover,
-			want: []string{"rejected: a failover is already in progress (term 2), and only --to or --accept-data-loss would change it: ramctrl status shows what it waits for"},
+			want: []string{"rejected: a failover is already in progress (term 2), and only --to, --accept-data-loss or --old-primary-stopped would change it: ramctrl status shows what it waits for"},
 		},
 		{
 			name: "a switchover cannot begin during a failover",

@@ -33,7 +33,7 @@ func TestWorkQueuedForAStandbyIsCanceledByItsPromotion(t *testing.T) {
 					Change: state.StateChange{Revision: s.rec.Revision, Assignments: []state.Assignment{restart}},
 				}})
 			}
-			s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "b", false)})
+			s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "b", failover.Consent{})})
 			s.runAgents()
 			if line := s.next(); !strings.HasPrefix(line, "choose b") {
 				t.Fatal(line)

@@ -32,11 +32,12 @@ func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStoppe
 	}
 	resumed := *rec
 	resumed.Pause = nil
-	p := PreviewOf(&resumed, obs, state.KindFailover, keep, Consent{Loss: true, OldPrimaryStopped: oldPrimaryStopped})
+	consent := Consent{Loss: true, OldPrimaryStopped: oldPrimaryStopped}
+	p := PreviewOf(&resumed, obs, state.KindFailover, keep, consent)
 	if p.Rejected() {
 		return nil, errors.New("the cluster stays paused: " + p.Rejections.String())
 	}
-	return &state.SetPause{Failover: BeginRequested(&resumed, state.KindFailover, keep, true)}, nil
+	return &state.SetPause{Failover: BeginRequested(&resumed, state.KindFailover, keep, consent)}, nil
 }
 
 // manuallyPromoted returns the standbys with commits from a manual promotion that no operator has discarded. The last

@@ -66,6 +66,39 @@ func TestALatePromotionCreatesNoSecondPrimary(t *testing.T) {
 	}
 }
 
+// The primary runs without a lease, and a standby that cannot disconnect may still confirm its commits.
+func TestAcceptedDataLossCreatesNoSecondPrimary(t *testing.T) {
+	for seed := range uint64(5) {
+		w := newConverged(t, seed, "a b c")
+		old := w.byName[w.Record.Primary]
+		standbys := slices.DeleteFunc(slices.Clone(w.hosts), func(h *host) bool { return h == old })
+		w.hangServer(standbys[0])
+		w.shutDownRamd(old)
+		acceptLoss := func() {
+			w.runUntil(t, "the request is committed", func() bool {
+				if h := w.quorumLeader(); h != nil {
+					w.requestFailover(h, state.KindFailover, "", true)
+				}
+				f := w.Record.Failover
+				return f != nil && f.AcceptLoss && f.OldPrimaryStopped == (old.server == nil)
+			})
+		}
+		acceptLoss()
+		if err := w.Run(1000, 0); err != nil {
+			t.Fatal(err)
+		}
+		if w.Record.Primary != "" {
+			t.Fatalf("%s was promoted while the old primary runs\n%s", w.Record.Primary, w.Transcript(50))
+		}
+		w.killServer(old)
+		acceptLoss()
+		w.runUntil(t, "the other standby is promoted", func() bool { return standbys[1].server.writable() })
+		if err := w.Recover(6000); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // A node is removed from the spec, and the primary is lost while its commits still wait for that node.
 func TestAFailoverWorksWhileANodeIsRemoved(t *testing.T) {
 	for seed := range uint64(20) {

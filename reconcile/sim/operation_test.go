@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
@@ -35,7 +36,7 @@ func operationCases() map[state.OperationKind]operationCase {
 	rotated := state.Secrets{AdminToken: "admin", PeerToken: "peer", Superuser: "super", Replication: "replication"}
 	replacing := func(kind state.FailoverKind) sim.Starter {
 		return func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
-			return switchover.Start(rec, kind, "", false), nil
+			return switchover.Start(rec, kind, "", failover.Consent{}), nil
 		}
 	}
 	replaced := func(w *sim.World) bool {
@@ -212,7 +213,7 @@ func TestARestoreSupersedesOneThatCannotBeCanceled(t *testing.T) {
 	for seed := range uint64(24) {
 		w, node := sim.New(seed, parse(t, operationSpec)), []string{"a", "b", "c"}[seed%3]
 		running((*sim.World).TakeBackup, func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
-			return switchover.Start(rec, state.KindFailover, "", false), nil
+			return switchover.Start(rec, state.KindFailover, "", failover.Consent{}), nil
 		})(t, w)
 		if err := w.Operate(restoreOn("b")); err != nil {
 			t.Fatal(err)

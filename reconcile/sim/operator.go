@@ -41,10 +41,14 @@ func (w *World) runOperator(*host) {
 	}
 }
 
-// requestFailover requests a failover or a switchover on behalf of an operator.
+// requestFailover requests a failover or a switchover on behalf of an operator. An operator who accepts data loss also
+// confirms that the old primary has stopped, if that is true.
 func (w *World) requestFailover(h *host, kind state.FailoverKind, target string, acceptLoss bool) {
-	begin := failover.BeginRequested(h.appliedRecord(), kind, target, acceptLoss)
-	_ = w.decide(h, state.Command{BeginFailover: begin}, fmt.Sprintf("OPERATOR %s to %q, accept loss: %v", kind, target, acceptLoss))
+	rec := h.appliedRecord()
+	old := w.byName[failover.MonitoredNode(rec)]
+	consent := failover.Consent{Loss: acceptLoss, OldPrimaryStopped: acceptLoss && old != nil && old.server == nil}
+	begin := failover.BeginRequested(rec, kind, target, consent)
+	_ = w.decide(h, state.Command{BeginFailover: begin}, fmt.Sprintf("OPERATOR %s to %q, consent: %+v", kind, target, consent))
 }
 
 // anyLeader returns a host that considers itself the leader, or nil.

@@ -482,7 +482,7 @@ func TestANodeThatIsAddedDuringTheWritePauseDoesNotProlongIt(t *testing.T) {
 func TestASwitchoverKeepsTheFallback(t *testing.T) {
 	for _, target := range []string{"b", "c", ""} {
 		w := inTrial(t, 1)
-		begin := failover.BeginRequested(w.Record, state.KindSwitchover, target, false)
+		begin := failover.BeginRequested(w.Record, state.KindSwitchover, target, failover.Consent{})
 		if err := errors.Join(w.Run(4000, 0), w.Propose(state.Command{BeginFailover: begin}), w.Run(1000, 0)); err != nil {
 			t.Fatal(err)
 		}

@@ -22,6 +22,8 @@ type FailoverInput struct {
 	Target string `json:"target,omitempty"`
 	// AcceptLoss is set if an operator accepts that acknowledged writes may be lost.
 	AcceptLoss bool `json:"accept_data_loss,omitempty"`
+	// OldPrimaryStopped is set if an operator confirms that PostgreSQL is stopped on the old primary.
+	OldPrimaryStopped bool `json:"old_primary_stopped,omitempty"`
 
 	Mode          spec.Mode          `json:"mode"`
 	OnStandbyLoss spec.OnStandbyLoss `json:"on_standby_loss"`

@@ -33,6 +33,8 @@ type Failover struct {
 	Target string `json:"target,omitempty"`
 	// AcceptLoss is set if an operator accepts that acknowledged writes may be lost.
 	AcceptLoss bool `json:"accept_data_loss,omitempty"`
+	// OldPrimaryStopped is set if an operator confirms that PostgreSQL is stopped on the old primary.
+	OldPrimaryStopped bool `json:"old_primary_stopped,omitempty"`
 	// StoppingOldPrimary is set while a switchover waits for the old primary to shut down cleanly.
 	// Its standbys stay connected for that time.
 	StoppingOldPrimary bool `json:"stopping_old_primary,omitempty"`

@@ -56,7 +56,8 @@ recent the log is, so you can run it on each node and decline.
 
 The PostgreSQL data directory is not modified. If this node may lack acknowledged writes, it
 becomes the primary only with your consent: give --accept-data-loss here, or run
-ramctrl failover --accept-data-loss later.`,
+ramctrl failover --accept-data-loss later. Giving it here also confirms that
+PostgreSQL is stopped on the old primary; ramd cannot verify this.`,
 		Example: `  ramd recover --force-new-cluster --data-dir /var/lib/ram/demo/a
   ramd recover --force-new-cluster --spec cluster.hcl --node a --yes`,
 		Args: noArgs,

@@ -55,7 +55,8 @@ func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at 
 	}
 	from := *withEvent
 	from.Term += termGap
-	begin := failover.BeginRequested(&from, state.KindFailover, "", acceptLoss)
+	// For this command, --accept-data-loss also confirms that the old primary is stopped.
+	begin := failover.BeginRequested(&from, state.KindFailover, "", failover.Consent{Loss: acceptLoss, OldPrimaryStopped: acceptLoss})
 	begin.Failover.Reason = "the majority of the Raft group was lost"
 	return state.Transition(&from, state.Command{At: at, By: by, BeginFailover: begin})
 }

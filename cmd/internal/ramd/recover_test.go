@@ -62,14 +62,14 @@ func TestClusterStateAfterARecovery(t *testing.T) {
 		},
 		{
 			name: "the failover accepts data loss if the operator does", self: "b", acceptLoss: true, term: 1004,
-			failover: &state.Failover{Kind: state.KindFailover, OldPrimary: "a", By: "ramd recover", At: now, AcceptLoss: true},
+			failover: &state.Failover{Kind: state.KindFailover, OldPrimary: "a", By: "ramd recover", At: now, AcceptLoss: true, OldPrimaryStopped: true},
 		},
 		{
 			name: "a switchover that was in progress becomes a failover", self: "b", acceptLoss: true, term: 1003,
 			change: func(r *state.Record) {
 				r.Primary, r.Failover = "", &state.Failover{Kind: state.KindSwitchover, OldPrimary: "a", By: "ann", At: now.Add(-1), StoppingOldPrimary: true}
 			},
-			failover: &state.Failover{Kind: state.KindFailover, OldPrimary: "a", By: "ann", At: now.Add(-1), AcceptLoss: true},
+			failover: &state.Failover{Kind: state.KindFailover, OldPrimary: "a", By: "ann", At: now.Add(-1), AcceptLoss: true, OldPrimaryStopped: true},
 		},
 		{
 			name: "a paused cluster begins no failover", self: "b", term: 3,

@@ -50,6 +50,9 @@ func choiceInput(out *strings.Builder, in state.FailoverInput, chosen string, ev
 	if in.AcceptLoss {
 		cause += ", " + style.Notice("data loss accepted by an operator")
 	}
+	if in.OldPrimaryStopped {
+		cause += ", who confirmed that the old primary is stopped"
+	}
 	fmt.Fprintf(out, "  cause     %s; decided after %s\n", cause, Elapsed(in.WaitedFor))
 	fmt.Fprintf(out, "  rule      %s\n", choiceRule(in, chosen))
 }

@@ -84,7 +84,7 @@ func Rollback(rec *state.Record, obs state.Observed, by string) (state.StateChan
 	p.params.RollbackBy = by
 	change := p.enter(stopWrites)
 	if rec.Failover == nil {
-		begin := failover.BeginRequested(rec, state.KindFailover, "", false)
+		begin := failover.BeginRequested(rec, state.KindFailover, "", failover.Consent{})
 		begin.Failover.Reason = "the upgrade is rolled back"
 		for i, a := range begin.Assignments {
 			begin.Assignments[i].ShutDownCleanly = a.Node == rec.Primary

@@ -125,7 +125,7 @@ func planSwitchover(in operation.Input, p params, ready bool, r *operation.Resul
 		s.WaitingFor = "the next attempt, at " + postponed.Until.UTC().Format(time.RFC3339)
 		r.Block(rec.Primary, "the switchover was postponed: %s", postponed.Reason)
 	default:
-		begin := failover.BeginRequested(rec, state.KindSwitchover, "", false)
+		begin := failover.BeginRequested(rec, state.KindSwitchover, "", failover.Consent{})
 		begin.Failover.Reason, begin.Failover.By = "a minor upgrade replaces the primary", in.Operation.By
 		p.Primaries = append(p.Primaries, rec.Primary)
 		s.Change = &state.StateChange{Operation: enter(in, replacePrimary, p), BeginFailover: begin}

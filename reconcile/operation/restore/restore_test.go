@@ -70,7 +70,7 @@ func TestNoFailoverBeginsDuringARestore(t *testing.T) {
 		if p := failover.PreviewOf(after, obs, cause, "", failover.Consent{}); !p.Rejected() {
 			t.Errorf("%s is not rejected", cause)
 		}
-		reconciletest.WantRejected(t, after, state.Command{BeginFailover: failover.BeginRequested(after, cause, "", false)}, "(restore) is in progress")
+		reconciletest.WantRejected(t, after, state.Command{BeginFailover: failover.BeginRequested(after, cause, "", failover.Consent{})}, "(restore) is in progress")
 	}
 }
 

@@ -78,7 +78,7 @@ func planScheduled(in operation.Input, p params) (r operation.Result) {
 		return drop(preview.Rejections.String())
 	}
 	reason := "it was scheduled for " + s.TimeText()
-	begin := failover.BeginRequested(rec, state.KindSwitchover, p.To, false)
+	begin := failover.BeginRequested(rec, state.KindSwitchover, p.To, failover.Consent{})
 	begin.Failover.Reason, begin.Failover.By = strings.Join(append([]string{reason}, preview.Warnings...), "; "), s.By
 	p.From, p.Term = rec.Primary, rec.Term+1
 	u := in.Enter(replace)

@@ -57,8 +57,8 @@ type params struct {
 
 // Start returns the change that begins a switchover or a failover, or amends the failover in progress. The caller has
 // checked failover.PreviewOf.
-func Start(rec *state.Record, kind state.FailoverKind, to string, acceptLoss bool) state.StateChange {
-	begin := failover.BeginRequested(rec, kind, to, acceptLoss)
+func Start(rec *state.Record, kind state.FailoverKind, to string, consent failover.Consent) state.StateChange {
+	begin := failover.BeginRequested(rec, kind, to, consent)
 	p := params{From: begin.Failover.OldPrimary, To: to, Term: rec.Term + 1}
 	if rec.Failover != nil {
 		p.Term = rec.Term

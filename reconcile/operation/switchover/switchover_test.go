@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
@@ -29,7 +30,7 @@ func TestOutcomes(t *testing.T) {
 	} {
 		w := reconciletest.ConvergedWorld(t, "a b c v(witness) w(witness)")
 		err := w.Operate(func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
-			return switchover.Start(rec, c.kind, "c", false), nil
+			return switchover.Start(rec, c.kind, "c", failover.Consent{}), nil
 		})
 		for _, host := range strings.Fields(c.stopped) {
 			w.InjectFault(sim.HostDies, host)
@@ -46,7 +47,7 @@ func TestOutcomes(t *testing.T) {
 
 func TestAnOperationIsSupersededByALaterTerm(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
-	rec := reconciletest.Apply(t, w.Record, state.Command{Operate: new(switchover.Start(w.Record, state.KindSwitchover, "", false))})
+	rec := reconciletest.Apply(t, w.Record, state.Command{Operate: new(switchover.Start(w.Record, state.KindSwitchover, "", failover.Consent{}))})
 	rec.Term++
 	if _, next := decide(t, rec, w.Observed(), ten); next.Operations[0].Outcome != state.OutcomeSuperseded {
 		t.Errorf("got operations %+v, want the switchover superseded", next.Operations)
@@ -55,7 +56,7 @@ func TestAnOperationIsSupersededByALaterTerm(t *testing.T) {
 
 func TestAFailoverThatWaitsIsReportedAsBlocked(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
-	rec := reconciletest.Apply(t, w.Record, state.Command{Operate: new(switchover.Start(w.Record, state.KindFailover, "", false))})
+	rec := reconciletest.Apply(t, w.Record, state.Command{Operate: new(switchover.Start(w.Record, state.KindFailover, "", failover.Consent{}))})
 	for waited, problems := range map[time.Duration]int{time.Second: 0, time.Minute: 1} {
 		obs := w.Observed()
 		obs.Primary.PromisesRequestedFor = waited

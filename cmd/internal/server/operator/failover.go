@@ -44,8 +44,11 @@ func (b *Backend) preview(rec *state.Record, kind state.FailoverKind, r api.Fail
 	if !r.At.IsZero() {
 		return switchover.PreviewScheduled(rec, b.Leader.Observed(), r.To, r.At, time.Now()), nil
 	}
-	return failover.PreviewOf(rec, b.Leader.Observed(), kind, r.To,
-		failover.Consent{Loss: r.AcceptLoss, OldPrimaryStopped: r.OldPrimaryStopped}), nil
+	return failover.PreviewOf(rec, b.Leader.Observed(), kind, r.To, consentOf(r)), nil
+}
+
+func consentOf(r api.FailoverRequest) failover.Consent {
+	return failover.Consent{Loss: r.AcceptLoss, OldPrimaryStopped: r.OldPrimaryStopped}
 }
 
 // Failover implements api.Backend. It starts a failover or a switchover, or schedules a switchover, unless the preview
@@ -67,7 +70,7 @@ func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.F
 			return api.FailoverResponse{}, err
 		}
 	}
-	change := switchover.Start(rec, kind, r.To, r.AcceptLoss)
+	change := switchover.Start(rec, kind, r.To, consentOf(r))
 	if planned {
 		if blocker := b.Leader.HoldClients(ctx); blocker != "" {
 			return api.FailoverResponse{}, api.Conflictf(state.CodeSwitchoverAborted,
