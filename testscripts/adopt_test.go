@@ -314,16 +314,16 @@ func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	c.SetSpec(both)
 	c.WriteSpec("a", both)
 	c.Part("the server is untouched when its node is removed again", func(t *testing.T) {
-		follow := func(conninfo string) {
+		setUpstream := func(conninfo string) {
 			c.SQLUnmanaged("b", "postgres",
 				"ALTER SYSTEM SET primary_conninfo = '"+strings.ReplaceAll(conninfo, "'", "''")+"'")
-			c.SQLUnmanaged("b", "postgres", "SELECT pg_reload_conf()")
 		}
-		conninfo, before := c.SQLUnmanaged("b", "postgres", "SHOW primary_conninfo"), c.Postmaster("b")
-		follow("host=127.0.0.1 port=1")
-		c.Until("the server of node b has stopped replicating", func() bool {
-			return len(c.SQLUnmanaged("b", "postgres", "SELECT pid FROM pg_stat_wal_receiver WHERE status = 'streaming'")) == 0
-		})
+		conninfo := c.SQLUnmanaged("b", "postgres", "SHOW primary_conninfo")
+		setUpstream("host=127.0.0.1 port=1")
+		// The standby is reconnecting to its restarted primary, and a reload at that moment may leave it connected.
+		c.PgCtl("b", "stop", "-w", "-m", "fast")
+		c.StartUnmanaged("b")
+		before := c.Postmaster("b")
 		c.Start("b") // not earlier, or its first report could show a standby that replicates
 		c.Apply(both, "--detach")
 		c.Await("the reason is reported", cluster.Blocked("node b", "is not replicating from this cluster"))
@@ -333,7 +333,8 @@ func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 		if c.Postmaster("b") != before {
 			t.Error("the server was stopped")
 		}
-		follow(strings.Join(conninfo, " "))
+		setUpstream(strings.Join(conninfo, " "))
+		c.SQLUnmanaged("b", "postgres", "SELECT pg_reload_conf()")
 	})
 	c.SetSpec(all)
 	c.Start("c")
