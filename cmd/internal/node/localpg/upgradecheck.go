@@ -107,9 +107,16 @@ func (u *Upgrades) update(inst *instance.Instance, rec *state.Record, a state.As
 			b.finishing = up.Attempt
 			u.startLocked(func(ctx context.Context) { u.finish(ctx, inst, rec.Spec, up.Attempt) })
 		}
-	case up.Check != "" && (b.required == nil || b.required.ID != up.Check) && observed.Upgrade.Progress == "":
+	case up.Check != "" && (b.required == nil || b.required.ID != up.Check) && readyForCheck(rec.Primary == u.node, observed):
 		b.required = u.startCheckLocked(up.Check, rec.Spec, true)
 	}
+}
+
+// readyForCheck reports whether a node can begin the check that the leader has requested. The primary's check includes
+// a rehearsal, so it waits for the server to run, for example after a restart of the host.
+func readyForCheck(primary bool, observed nodeplan.HostState) bool {
+	server := observed.Server
+	return observed.Upgrade.Progress == "" && (!primary || server.State == pg.ServerRunning && !server.Recovery)
 }
 
 func (u *Upgrades) cleanUp(ctx context.Context, inst *instance.Instance) {
