@@ -13,14 +13,17 @@ import (
 // choices.
 //
 // Naming the promoted node begins a failover in the same command, so that a stopped primary is not started in between.
-// oldPrimaryStopped is as in Consent.
+// oldPrimaryStopped is as in Consent; a repeated request can add it to that failover.
 func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStopped bool) (*state.SetPause, error) {
 	primary, target := rec.Primary, ""
 	if f := rec.Failover; f != nil {
 		primary, target = f.OldPrimary, f.Target
 	}
 	promoted := manuallyPromoted(rec, obs)
+	consent := Consent{Loss: true, OldPrimaryStopped: oldPrimaryStopped}
 	switch {
+	case keep != "" && keep == target && oldPrimaryStopped && rec.Failover.AcceptLoss && !rec.Failover.OldPrimaryStopped:
+		return &state.SetPause{Failover: BeginRequested(rec, state.KindFailover, keep, consent)}, nil
 	case keep == "" && (len(promoted) == 0 || rec.Pause == nil), keep != "" && (keep == primary || keep == target):
 		return &state.SetPause{}, nil
 	case keep == "":
@@ -32,7 +35,6 @@ func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStoppe
 	}
 	resumed := *rec
 	resumed.Pause = nil
-	consent := Consent{Loss: true, OldPrimaryStopped: oldPrimaryStopped}
 	p := PreviewOf(&resumed, obs, state.KindFailover, keep, consent)
 	if p.Rejected() {
 		return nil, errors.New("the cluster stays paused: " + p.Rejections.String())

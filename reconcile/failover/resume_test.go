@@ -49,3 +49,19 @@ func TestResumeAfterAManualPromotion(t *testing.T) {
 		})
 	}
 }
+
+func TestARepeatedResumeConfirmsThatTheOldPrimaryIsStopped(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	begin := failover.BeginRequested(w.Record, state.KindFailover, "b", failover.Consent{Loss: true})
+	rec := reconciletest.Apply(t, w.Record, state.Command{BeginFailover: begin})
+	for _, stopped := range []bool{false, true} {
+		cmd, err := failover.Resume(rec, reconciletest.Observe(t, w, "a silent"), "b", stopped)
+		if err != nil {
+			t.Fatal(err)
+		}
+		after := reconciletest.Apply(t, rec, state.Command{Pause: cmd})
+		if f := after.Failover; f.OldPrimaryStopped != stopped || f.Target != "b" || after.Term != rec.Term {
+			t.Errorf("confirmed %t: term %d, failover %+v", stopped, after.Term, f)
+		}
+	}
+}
