@@ -72,7 +72,13 @@ func (r JobRunner) RunJob(
 	}}
 	switch job.Kind {
 	case state.JobBackup:
-		return r.backUp(ctx, job, progress)
+		result, err := r.backUp(ctx, job, progress)
+		if err != nil && ctx.Err() != nil {
+			if published, found := r.findPublished(ctx, job, progress); found {
+				return published, nil
+			}
+		}
+		return result, err
 	case state.JobVerify:
 		return r.verify(ctx, job, progress)
 	case state.JobExtract:
@@ -133,6 +139,30 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 	result.Warning = cmp.Or(extendLocks(ctx, repository, progress), result.Warning)
 	result.Catalog, err = repositories.CatalogOf(ctx, repository)
 	return result, err
+}
+
+// findPublishedTimeout is short because a cancellation and the shutdown of ramd wait for findPublished.
+const findPublishedTimeout = 5 * time.Second
+
+// findPublished returns the result of a canceled backup job whose backup was already published. The repository lists
+// such a backup, so the job has succeeded. It reports false if there is no such backup, or if that is unknown.
+func (r JobRunner) findPublished(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, bool) {
+	ctx, cancel := context.WithTimeout(backup.WithoutRetry(context.WithoutCancel(ctx)), findPublishedTimeout)
+	defer cancel()
+	repository, err := r.repositories.Open(ctx, job.Repository)
+	if err != nil {
+		return state.JobResult{}, false
+	}
+	defer repository.Close()
+	backups, err := repository.Backups(ctx)
+	entry, exists := backupOfJob(backups, job)
+	if err != nil || !exists || r.checkOwner(ctx, repository, entry.ID) != nil {
+		return state.JobResult{}, false
+	}
+	result := r.backupResult(basebackup.Result{Entry: entry})
+	result.Catalog, err = repositories.CatalogOf(ctx, repository)
+	result.Warning = extendLocks(ctx, repository, progress)
+	return result, err == nil
 }
 
 // backupResult returns the result of a backup job, without the catalog.

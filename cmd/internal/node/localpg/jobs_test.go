@@ -1,6 +1,8 @@
 package localpg
 
 import (
+	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -11,16 +13,47 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestPruneResumesAKilledPruneJob(t *testing.T) {
+// newJobRunner returns a JobRunner without a server, and its empty repository "main".
+func newJobRunner(t *testing.T) (JobRunner, *backup.Repository) {
+	t.Helper()
 	block := spec.NewRepository("main")
 	block.URL = "file://" + t.TempDir()
-	rec := &state.Record{Cluster: "test", ClusterID: "c1", SystemID: 7, Spec: &spec.Cluster{Repositories: []spec.Repository{block}}}
-	r := JobRunner{environment: environment{repositories: repositories.New(func() *state.Record { return rec }, t.TempDir())}}
+	rec := &state.Record{
+		Format: 1, Cluster: "test", ClusterID: "c1", SystemID: 7, Spec: &spec.Cluster{Repositories: []spec.Repository{block}},
+	}
+	env := environment{repositories: repositories.New(func() *state.Record { return rec }, t.TempDir())}
+	r := JobRunner{environment: env, passwords: &passwordKeeper{environment: env}}
 	repository, err := r.repositories.OpenForWriting(t.Context(), "main")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer repository.Close()
+	t.Cleanup(func() { repository.Close() })
+	return r, repository
+}
+
+func TestABackupThatIsCanceledAfterItWasPublishedSucceeds(t *testing.T) {
+	r, repository := newJobRunner(t)
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	job := state.Job{ID: 7, Kind: state.JobBackup, Repository: "main", Name: "nightly", Started: time.Now()}
+	if _, err := r.RunJob(canceled, job, func(string, pg.Bytes, pg.Bytes) {}); !errors.Is(err, context.Canceled) {
+		t.Errorf("before the backup is published: %v, want a cancellation", err)
+	}
+	entry := backup.Entry{
+		ID: "20261120T020000Z-nightly", Job: job.ID, Name: job.Name, Timeline: 1, StartLSN: 0x100, SegmentSize: 1 << 20,
+		Started: job.Started, Finished: time.Now(),
+	}
+	if err := repository.Publish(t.Context(), entry); err != nil {
+		t.Fatal(err)
+	}
+	result, err := r.RunJob(canceled, job, func(string, pg.Bytes, pg.Bytes) {})
+	if err != nil || result.Backup != entry.ID || result.Catalog == nil || len(result.Catalog.Backups) != 1 {
+		t.Errorf("got %+v, %v; want the backup and a catalog that lists it", result, err)
+	}
+}
+
+func TestPruneResumesAKilledPruneJob(t *testing.T) {
+	r, repository := newJobRunner(t)
 	const deleted, expired, kept = "20261120T020000Z-nightly", "20261121T020000Z-nightly", "20261122T020000Z-nightly"
 	for _, id := range []string{expired, kept} {
 		if err := repository.Publish(t.Context(), backup.Entry{ID: id, Timeline: 1, StartLSN: 0x100, SegmentSize: 1 << 20, Finished: time.Now()}); err != nil {
