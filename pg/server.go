@@ -24,6 +24,8 @@ type DataDirectory struct {
 	// Timeline and Checkpoint are those of the latest checkpoint.
 	Timeline   Timeline `json:"timeline,omitempty"`
 	Checkpoint LSN      `json:"checkpoint,omitempty"`
+	// SegmentSize is the size of a WAL segment; zero if the control file is unreadable.
+	SegmentSize Bytes `json:"segment_size,omitempty"`
 	// ControlState is ControlData.State, such as "shut down", "in production" or "in archive recovery".
 	ControlState string `json:"control_state,omitempty"`
 	// Standby is set if standby.signal exists.

@@ -60,7 +60,7 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	if n.Name == d.primary.Name {
 		a.Role, a.StartPermit, a.Timeline, a.PromoteDiverged = state.RolePrimary, current.StartPermit,
 			current.Timeline, current.PromoteDiverged
-		a.Restore, a.KeepOldCopy, a.PromoteLSN = current.Restore, current.KeepOldCopy, current.PromoteLSN
+		a.Restore, a.PromoteLSN = current.Restore, current.PromoteLSN
 		pgconf.SetSyncSet(a.Settings, d.desired, d.rec.Sync.Target())
 		if a.Adoption != nil && a.Adoption.SyncStandbys > 0 {
 			pgconf.KeepSynchronous(a.Settings, a.Adoption.SyncStandbys)

@@ -56,6 +56,9 @@ func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 	if from.Upgrade != nil && to.Upgrade == nil {
 		parts = append(parts, "the major upgrade has ended")
 	}
+	if from.KeepOldCopy && !to.KeepOldCopy {
+		parts = append(parts, "the restore has ended")
+	}
 	if to.Restart < from.Restart {
 		parts = append(parts, "the restart is canceled, because PostgreSQL would not start again")
 	}

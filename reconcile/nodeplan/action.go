@@ -146,7 +146,7 @@ func NextAction(a state.Assignment, host HostState) Action {
 		return usePreseeded(a)
 	}
 	if action := provideData(a, host); action.Kind != ActNone {
-		if a.RestoreCanceled {
+		if a.RestoreCanceled || a.RestoreDeferred && action.Kind == ActRestore {
 			return Action{} // wait for the next assignment
 		}
 		return action

@@ -26,6 +26,8 @@ func assigned(role state.Role) state.Assignment {
 		a.Role, a.ShutDownCleanly = state.RoleStandby, true
 	case "restored-primary":
 		a.Role, a.Restore = state.RolePrimary, &state.RestoreSource{Repository: "main", Backup: "x"}
+	case "deferred-primary":
+		a.Role, a.Restore, a.RestoreDeferred = state.RolePrimary, &state.RestoreSource{Repository: "main", Backup: "x"}, true
 	case "restored-standby":
 		a.Role, a.Upstream, a.Restore = state.RoleStandby, &state.Upstream{Node: "b"}, &state.RestoreSource{Repository: "main", Backup: "x"}
 	case "existing":
@@ -194,6 +196,8 @@ func TestNextAction(t *testing.T) {
 		{"restore a primary from a backup", "restored-primary", "absent stopped", "restore"},
 		{"stop a primary before a backup replaces its data", "restored-primary", "older-generation", "stop"},
 		{"restore a primary over older data", "restored-primary", "older-generation stopped", "restore"},
+		{"stop the server while a restore is deferred", "deferred-primary", "older-generation", "stop"},
+		{"neither restore nor start while a restore is deferred", "deferred-primary", "older-generation stopped", ""},
 		{"no second restore when a primary's data is lost", "restored-primary", "absent stopped permit-used", "fail: the data directory of the primary is missing: restore it, or make another node the primary (ramctrl failover)"},
 		{"restore a standby from a backup", "restored-standby", "absent stopped", "restore"},
 		{"clone a standby that has no data", "standby", "absent stopped", "clone"},

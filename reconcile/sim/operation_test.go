@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation"
@@ -58,7 +59,7 @@ func operationCases() map[state.OperationKind]operationCase {
 		restore.Name: {
 			running((*sim.World).TakeBackup, func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
 				node := rec.Spec.Nodes[rec.LastEvent%2].Name
-				return restore.Start(rec, obs, state.RestoreSource{Repository: "main", Backup: "x"}, node, "ann")
+				return restore.Start(rec, obs, latest, node, "ann")
 			}),
 			(*sim.World).IsRestored,
 		},
@@ -98,6 +99,9 @@ func operationCases() map[state.OperationKind]operationCase {
 }
 
 const operationSpec = "a b c"
+
+// latest is the source of a restore to the end of the archive, in a cluster whose primary archives its WAL.
+var latest = state.RestoreSource{Repository: "main", Backup: "x", ArchivedUpTo: 1}
 
 // running returns a start function that calls prepare on a converged cluster and then requests the operation.
 func running(prepare func(*sim.World), starter sim.Starter) func(*testing.T, *sim.World) {
@@ -202,11 +206,40 @@ func TestEveryOperationSurvivesFaults(t *testing.T) {
 	})
 }
 
+// Clients commit until the previous primary shuts down, and its archiver runs until the server exits.
+func TestARestoreOnAnotherNodeWaitsForThePreviousPrimary(t *testing.T) {
+	for seed := range uint64(16) {
+		w, lost := sim.New(seed, parse(t, operationSpec)), seed%4 == 0
+		running((*sim.World).TakeBackup, func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+			return restore.Start(rec, obs, latest, "b", "ann")
+		})(t, w)
+		if lost {
+			w.InjectFault(sim.HostDies, "a")
+		}
+		for ticks := 0; !strings.Contains(w.Transcript(100), "b: restore for assignment"); ticks++ {
+			if err := w.Run(1, 0); err != nil || ticks == 2000 {
+				t.Fatalf("seed %d: the restore has not begun: %v\n%s", seed, err, w.Transcript(100))
+			}
+		}
+		if server := w.Observed().Nodes["a"].Report.Server; !lost && server.State != pg.ServerStopped {
+			t.Fatalf("seed %d: the restore began while node a was %s\n%s", seed, server.State, w.Transcript(100))
+		}
+		if op := ended(t, w, &restore.Kind); op.Outcome != state.OutcomeDone || !w.IsRestored() || (op.Warning != "") != lost {
+			t.Fatalf("seed %d: %+v\n%s", seed, op, w.Transcript(100))
+		}
+		for name, a := range w.Record.Assignments {
+			if a.KeepOldCopy {
+				t.Errorf("seed %d: node %s would still archive WAL after losing the primary role", seed, name)
+			}
+		}
+	}
+}
+
 // A restore that began during a failover cannot be canceled, so another restore must be able to replace it at any point.
 func TestARestoreSupersedesOneThatCannotBeCanceled(t *testing.T) {
 	restoreOn := func(node string) sim.Starter {
 		return func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
-			return restore.Start(rec, obs, state.RestoreSource{Repository: "main", Backup: "x"}, node, "ann")
+			return restore.Start(rec, obs, latest, node, "ann")
 		}
 	}
 	superseded := 0
@@ -240,7 +273,7 @@ func TestARestoreCanBeCanceledAtAnyTime(t *testing.T) {
 	for seed := range max(40, seeds(t, 120, 4)) {
 		w, node := sim.New(seed, parse(t, operationSpec)), []string{"a", "b"}[seed%2]
 		running((*sim.World).TakeBackup, func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
-			return restore.Start(rec, obs, state.RestoreSource{Repository: "main", Backup: "x"}, node, "ann")
+			return restore.Start(rec, obs, latest, node, "ann")
 		})(t, w)
 		if err := w.Run(int(seed/2%20), 0); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
@@ -268,7 +301,7 @@ func TestTheDataOfACanceledRestoreIsNeverStarted(t *testing.T) {
 	for seed := range uint64(40) {
 		w := sim.New(seed, parse(t, operationSpec))
 		running((*sim.World).TakeBackup, func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
-			return restore.Start(rec, obs, state.RestoreSource{Repository: "main", Backup: "x"}, "a", "ann")
+			return restore.Start(rec, obs, latest, "a", "ann")
 		})(t, w)
 		run := func(ticks int) {
 			if err := w.Run(ticks, 0); err != nil {
@@ -312,7 +345,7 @@ func TestACanceledRestoreLosesNoAcknowledgedWrite(t *testing.T) {
 		w.InjectFault(sim.Isolated, "b")
 		w.Rounds(3)
 		start := func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
-			return restore.Start(rec, obs, state.RestoreSource{Repository: "main", Backup: "x"}, node, "ann")
+			return restore.Start(rec, obs, latest, node, "ann")
 		}
 		if err := errors.Join(w.Operate(start), w.Operate(sim.Cancel(restore.Name))); err != nil {
 			t.Fatal(err)

@@ -72,6 +72,8 @@ type Assignment struct {
 	// Restore is the backup from which the data directory is created. A primary is recovered up to a target; a standby
 	// continues from the backup by following its upstream.
 	Restore *RestoreSource `json:"restore,omitempty"`
+	// RestoreDeferred delays the restore of a primary until the previous primary has stopped and archived its last WAL.
+	RestoreDeferred bool `json:"restore_deferred,omitempty"`
 	// RestoreCanceled stops the restore of a primary. It has no effect once the restored data is in place.
 	RestoreCanceled bool `json:"restore_canceled,omitempty"`
 	// FullCopy is set if the clone or restore must not reuse blocks of the data directory that it replaces.

@@ -50,7 +50,9 @@ func TestInit(t *testing.T) {
 		t.Fatal(err)
 	}
 	created := pgtest.Inspect(t, n)
-	want := pg.DataDirectory{State: pg.DirCluster, Version: n.Config.Major, Timeline: 1, ControlState: "shut down", Generation: 7}
+	want := pg.DataDirectory{
+		State: pg.DirCluster, Version: n.Config.Major, Timeline: 1, SegmentSize: 4 * pg.MB, ControlState: "shut down", Generation: 7,
+	}
 	want.StandbyMinimum = pg.StandbyMinimum{MaxConnections: 100, MaxLocksPerTransaction: 64, MaxWALSenders: 10, MaxWorkerProcesses: 8} // initdb's defaults
 	if diff := cmp.Diff(want, created, cmpopts.IgnoreFields(pg.DataDirectory{}, "SystemID", "Checkpoint")); diff != "" {
 		t.Error(diff)

@@ -128,7 +128,7 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 		return pg.DataDirectory{}, err
 	}
 	found.SystemID, found.Timeline = control.SystemID, control.Timeline
-	found.Checkpoint, found.ControlState = control.Checkpoint, control.State
+	found.Checkpoint, found.SegmentSize, found.ControlState = control.Checkpoint, control.SegmentSize, control.State
 	found.StandbyMinimum = control.StandbyMinimum()
 	if control.State == "shut down" && control.Checkpoint == mark.LinkedAt {
 		found.ControlState = "shut down in recovery"

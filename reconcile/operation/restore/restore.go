@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
@@ -105,9 +106,12 @@ func Start(rec *state.Record, obs state.Observed, source state.RestoreSource, no
 		if supersedes {
 			a.Restore, a.RestoreCanceled, a.Generation = nil, false, p.Previous.Generations[name]
 		}
-		a.KeepOldCopy = name == rec.Primary || supersedes && a.KeepOldCopy
+		// The previous primary of an earlier restore may not have been cloned yet.
+		notCloned := obs.Nodes[name].Report.Data.Generation < rec.MinGeneration
+		a.KeepOldCopy = name == rec.Primary || a.KeepOldCopy && (supersedes || notCloned)
 		// The current primary shuts down cleanly, so that all its WAL is archived.
 		a.ShutDownCleanly = name == rec.Primary && node != rec.Primary
+		a.RestoreDeferred = name == node && source.ArchivedUpTo != 0 && p.Previous.Primary != "" && p.Previous.Primary != node
 		if name == node {
 			a.Role, a.Generation, a.Restore, a.KeepOldCopy = state.RolePrimary, reset.MinGeneration, &source, true
 			a.StartPermit, a.Timeline = a.Serial, reset.Timeline
@@ -198,6 +202,10 @@ func planRestore(in operation.Input) (r operation.Result) {
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", p.Node)
 		blockUnreachable(&r, p.Node, view, "restore")
+	case assigned.RestoreDeferred && mayStillArchive(in, p.Previous.Primary):
+		s.WaitingFor = fmt.Sprintf("node %s to shut down and archive its last WAL", p.Previous.Primary)
+	case assigned.RestoreDeferred:
+		s.Change = begin(in, p)
 	case restored && !view.Report.Server.Recovery && view.HasApplied(assigned):
 		s.Change = complete(in, p, view.Report.Server)
 	case restored && hasExited(view.Report, assigned):
@@ -221,6 +229,43 @@ func planRestore(in operation.Input) (r operation.Result) {
 	return r
 }
 
+// shutdownTimeout is how long a restore waits for the previous primary to stop. Its guard kills it earlier, when its
+// lease expires, unless the host hangs.
+const shutdownTimeout = 90 * time.Second
+
+// mayStillArchive reports whether to keep waiting for the last WAL of the previous primary. Clients commit until its
+// shutdown begins, so the position that it reported earlier does not show where its WAL ends.
+func mayStillArchive(in operation.Input, node string) bool {
+	return !hasStopped(in, node) && !in.Observed.Nodes[node].KnownUnreachable() &&
+		in.Observed.Now.Sub(in.Operation.Started) < shutdownTimeout
+}
+
+// hasStopped reports whether the server of the previous primary has exited. The archiver is among its last processes.
+func hasStopped(in operation.Input, node string) bool {
+	view := in.Observed.Nodes[node]
+	return view.Reported && view.Report.Serial == in.Record.Assignments[node].Serial &&
+		view.Report.Server.State == pg.ServerStopped
+}
+
+// begin returns the change that lets the node begin a deferred restore. PostgreSQL switches to a new segment before its
+// shutdown checkpoint, so after a clean shutdown the earlier segments have all commits, and the last is never archived.
+func begin(in operation.Input, p Params) *state.StateChange {
+	u, data := in.Enter(restorePrimary), in.Observed.Nodes[p.Previous.Primary].Report.Data
+	switch clean := hasStopped(in, p.Previous.Primary) && data.ControlState == "shut down"; {
+	case clean && data.SegmentSize != 0:
+		p.Source.ArchivedUpTo = data.Checkpoint - data.Checkpoint%pg.LSN(data.SegmentSize)
+		u.Params = operation.Encode(p)
+	case !clean && p.Source.Target == (state.RecoveryTarget{}):
+		u.Warning = fmt.Sprintf("node %s did not confirm a clean shutdown, so the archive may lack its last writes; "+
+			"its data directory is kept", p.Previous.Primary)
+	}
+	assigned := in.Record.Assignments[p.Node]
+	assigned.Restore, assigned.RestoreDeferred = &p.Source, false
+	change := operation.Reissue(assigned)
+	change.Operation = u
+	return change
+}
+
 // blockUnreachable adds the blocker for the unreachable node of a restore. No failover replaces that node, so the
 // cluster has no primary until an operator acts.
 func blockUnreachable(r *operation.Result, node string, view state.NodeView, work string) {
@@ -240,6 +285,10 @@ func complete(in operation.Input, p Params, server pg.Server) *state.StateChange
 	u := in.Enter(cloneStandbys)
 	u.Message = fmt.Sprintf("the cluster is restored to %s, and node %s is its primary on timeline %d",
 		p.Source.Target, p.Node, server.Timeline)
+	if end := server.SwitchPoint; p.Source.Target == (state.RecoveryTarget{}) && end != 0 && end < p.Source.ArchivedUpTo {
+		u.Warning = fmt.Sprintf("the archive ended at LSN %s, so the restored data lacks the later writes of node %s, which "+
+			"had reached LSN %s; its previous data directory is kept", end, p.Previous.Primary, p.Source.ArchivedUpTo)
+	}
 	u.Event = &state.Event{
 		Kind: state.EventRestore, Severity: state.Info, Node: p.Node,
 		Message: fmt.Sprintf("node %s has been restored and accepts writes; the other nodes are cloned from it", p.Node),
@@ -335,7 +384,9 @@ func returnToPrevious(in operation.Input, p Params) *state.StateChange {
 	assignments := failover.DetachAll(rec)
 	for i := range assignments {
 		name, a := assignments[i].Node, &assignments[i]
-		a.Restore, a.RestoreCanceled, a.KeepOldCopy, a.Generation = nil, false, false, p.Previous.Generations[name]
+		a.Restore, a.RestoreDeferred, a.RestoreCanceled = nil, false, false
+		a.KeepOldCopy = a.KeepOldCopy && name != p.Node && name != p.Previous.Primary
+		a.Generation = p.Previous.Generations[name]
 		if name == p.Previous.Primary {
 			a.Role, a.StartPermit, a.Timeline = state.RolePrimary, a.Serial, p.Previous.AssignedTimeline
 			if name == p.Node { // Start has cleared its sync set

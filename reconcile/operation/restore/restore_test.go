@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -365,5 +366,104 @@ func TestAReleaseExcludesARestoreAndARotation(t *testing.T) {
 		if _, err := state.Transition(reconciletest.Apply(t, rec, release), start); !errors.Is(err, state.ErrStale) {
 			t.Errorf("%s during a release: %v", change.Operation.Kind, err)
 		}
+	}
+}
+
+// restoringLatest returns the cluster state after a restore to the end of the archive has begun on a node. The primary
+// had reported the position 0/500.
+func restoringLatest(t *testing.T, node string) (*state.Record, state.Observed) {
+	t.Helper()
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	obs := w.Observed()
+	change, err := restore.Start(w.Record, obs, state.RestoreSource{Repository: "main", Backup: "x", ArchivedUpTo: 0x500}, node, "anna")
+	if err != nil {
+		t.Fatal(err)
+	}
+	rec, err := state.Transition(w.Record, state.Command{At: obs.Now, By: "anna", Operate: &change})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return rec, obs
+}
+
+func TestARestoreIsDeferredUntilThePreviousPrimaryHasStopped(t *testing.T) {
+	if rec, _ := restoringLatest(t, "a"); rec.Assignments["a"].RestoreDeferred {
+		t.Error("the restore of the primary itself is deferred")
+	}
+	killed := func(v *state.NodeView) { v.Report.Data.ControlState = "in production" }
+	unreachable := func(v *state.NodeView) { v.Reachable = false }
+	for _, rule := range []struct {
+		name            string
+		server          pg.ServerState
+		modify          func(*state.NodeView)
+		elapsed         time.Duration
+		begins, warning bool
+	}{
+		{name: "running", server: pg.ServerRunning},
+		{name: "still archiving", server: pg.ServerStopping, elapsed: time.Minute},
+		{name: "earlier assignment", server: pg.ServerStopped, modify: func(v *state.NodeView) { v.Report.Serial-- }},
+		{name: "new leader", modify: func(v *state.NodeView) { *v = state.NodeView{} }},
+		{name: "stopped", server: pg.ServerStopped, begins: true},
+		{name: "killed", server: pg.ServerStopped, modify: killed, begins: true, warning: true},
+		{name: "unreachable", server: pg.ServerRunning, modify: unreachable, begins: true, warning: true},
+		{name: "hangs", server: pg.ServerStopping, elapsed: 2 * time.Minute, begins: true, warning: true},
+	} {
+		rec, obs := restoringLatest(t, "b")
+		old := obs.Nodes["a"]
+		old.Report.Serial, old.Report.Server.State = rec.Assignments["a"].Serial, rule.server
+		old.Report.Data.ControlState, old.Report.Data.Checkpoint, old.Report.Data.SegmentSize = "shut down", 0x2028, 0x1000
+		if rule.modify != nil {
+			rule.modify(&old)
+		}
+		obs.Nodes["a"], obs.Now = old, obs.Now.Add(rule.elapsed)
+		rec = afterReport(t, rec, obs, func(*state.Report) {})
+		begins, warning := !rec.Assignments["b"].RestoreDeferred, rec.Operations[0].Warning
+		if begins != rule.begins || (warning != "") != rule.warning {
+			t.Errorf("%s: the restore begins: %t; warning %q", rule.name, begins, warning)
+		}
+		want := pg.LSN(0x500)
+		if rule.name == "stopped" {
+			want = 0x2000
+		}
+		if p, _ := restore.InProgress(rec); p.Source.ArchivedUpTo != want || *rec.Assignments["b"].Restore != p.Source {
+			t.Errorf("%s: the source is %+v, and %+v is assigned; want WAL up to %s", rule.name, p.Source, rec.Assignments["b"].Restore, want)
+		}
+	}
+}
+
+func TestARestoreWarnsIfTheArchiveLacksTheLastWrites(t *testing.T) {
+	for end, want := range map[pg.LSN]string{0x400: "the archive ended at LSN 0/400", 0x500: "", 0x600: ""} {
+		rec, obs := restoringLatest(t, "a")
+		rec = afterReport(t, rec, obs, func(r *state.Report) {
+			r.Data.Generation, r.Server.SwitchPoint = rec.MinGeneration, end
+			r.WrittenSerial, r.LoadedSerial, r.AppliedSerial = r.Serial, r.Serial, r.Serial
+		})
+		if op := rec.Operations[0]; op.Phase.Name != "clone-standbys" || !strings.HasPrefix(op.Warning, want) || want == "" && op.Warning != "" {
+			t.Errorf("recovered to %s: phase %s with the warning %q, want %q", end, op.Phase.Name, op.Warning, want)
+		}
+	}
+}
+
+func TestThePreviousPrimaryKeepsItsDataThroughASecondRestore(t *testing.T) {
+	rec, obs := restoringLatest(t, "b")
+	obs.Nodes["a"] = state.NodeView{Report: obs.Nodes["a"].Report, Reported: true}
+	rec = afterReport(t, rec, obs, func(*state.Report) {})
+	rec = afterReport(t, rec, obs, func(r *state.Report) {
+		r.Data.Generation, r.Server.Recovery = rec.MinGeneration, false
+		r.WrittenSerial, r.LoadedSerial, r.AppliedSerial = r.Serial, r.Serial, r.Serial
+	})
+	if _, restoring := restore.InProgress(rec); restoring {
+		t.Fatal("the first restore is not complete")
+	}
+	change, err := restore.Start(rec, obs, state.RestoreSource{Backup: "y"}, "b", "anna")
+	if err != nil {
+		t.Fatal(err)
+	}
+	rec = reconciletest.Apply(t, rec, state.Command{Operate: &change})
+	if a := rec.Assignments["a"]; !a.KeepOldCopy {
+		t.Errorf("during the second restore, node a is assigned %+v", a)
+	}
+	if a := canceled(t, rec, obs).Assignments["a"]; !a.KeepOldCopy {
+		t.Errorf("after the second restore is canceled, node a is assigned %+v", a)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/reconcile/nodeplan"
@@ -75,6 +76,11 @@ func (m *Manager) execute(
 	case nodeplan.ActKill:
 		return inst.Process.KillTree(ctx)
 	case nodeplan.ActShutDown:
+		if a.KeepOldCopy {
+			// A restore needs the last segment, which PostgreSQL completes before its shutdown checkpoint. A checkpoint in
+			// advance could outlast the lease.
+			return inst.Process.Stop(ctx, guard.Fast, stopTimeout)
+		}
 		return inst.Replication.ShutDownForSwitchover(ctx, switchoverStopTimeout)
 	case nodeplan.ActDetach:
 		return m.control.detach(ctx, inst, a)

@@ -225,8 +225,7 @@ const retryRestoreAfter = 30 * time.Minute
 const archiveTimeout = time.Minute
 
 // awaitArchivedWAL waits until the repository has the WAL that the primary had written when the restore was requested.
-// Meanwhile that primary is being stopped, perhaps on another node. After archiveTimeout the restore continues with the
-// available WAL.
+// After archiveTimeout the restore continues with the available WAL.
 func awaitArchivedWAL(ctx context.Context, repository *backup.Repository, entry backup.Entry, source state.RestoreSource) error {
 	return awaitWindow(ctx, source, func() (wal.RecoveryWindow, error) {
 		return wal.FindRecoveryWindow(ctx, repository, entry)
@@ -235,16 +234,14 @@ func awaitArchivedWAL(ctx context.Context, repository *backup.Repository, entry 
 
 // awaitWindow implements awaitArchivedWAL by polling find.
 //
-// Segments are uploaded in parallel, so a gap may be about to close. A recovery to the end of the archive waits for
-// that, because it would silently stop at the gap. Any other target either precedes the gap, or makes recovery fail.
+// Segments are uploaded in parallel, so a gap may be about to close, and does not end the wait.
 func awaitWindow(ctx context.Context, source state.RestoreSource, find func() (wal.RecoveryWindow, error)) error {
-	if source.Target.Immediate || source.ArchivedUpTo == 0 {
+	if source.ArchivedUpTo == 0 {
 		return nil
 	}
-	toEnd := targetOf(source.Target).Kind == recovery.TargetLatest
 	for deadline := time.Now().Add(archiveTimeout); time.Now().Before(deadline); {
 		window, err := find()
-		if err != nil || window.To >= source.ArchivedUpTo || len(window.Gaps) > 0 && !toEnd {
+		if err != nil || window.To >= source.ArchivedUpTo {
 			return err
 		}
 		if !clock.Sleep(ctx, 500*time.Millisecond) {

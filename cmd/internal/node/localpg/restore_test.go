@@ -18,11 +18,11 @@ func TestRestoreWaitsForTheLastWAL(t *testing.T) {
 		windows windows
 		want    time.Duration
 	}{
-		"already archived":       {latest, windows{0: {To: end}}, 0},
-		"never archived":         {latest, windows{0: {To: 100}}, archiveTimeout},
-		"a permanent gap":        {latest, windows{0: {To: 100, Gaps: gap}}, archiveTimeout},
-		"a gap that closes":      {latest, windows{0: {To: 100, Gaps: gap}, 40 * time.Second: {To: end}}, 40 * time.Second},
-		"a gap after the target": {state.RecoveryTarget{LSN: 50}, windows{0: {To: 100, Gaps: gap}}, 0},
+		"already archived":      {latest, windows{0: {To: end}}, 0},
+		"never archived":        {latest, windows{0: {To: 100}}, archiveTimeout},
+		"a permanent gap":       {latest, windows{0: {To: 100, Gaps: gap}}, archiveTimeout},
+		"a gap that closes":     {latest, windows{0: {To: 100, Gaps: gap}, 40 * time.Second: {To: end}}, 40 * time.Second},
+		"a gap before a target": {state.RecoveryTarget{LSN: 200}, windows{0: {To: 100, Gaps: gap}, time.Second: {To: end}}, time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

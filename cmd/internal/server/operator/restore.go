@@ -64,10 +64,9 @@ func (b *Backend) prepareRestore(
 	}
 	source.FullCopy = r.FullCopy
 	obs := b.Leader.Observed()
-	_, restoring := restore.InProgress(rec) // if so, the primary has not written any WAL yet
-	if v, a := obs.Nodes[rec.Primary], rec.Spec.Archive; v.Running() && !restoring && source.Timeline == 0 &&
-		a != nil && a.Repository == repository.name {
-		source.ArchivedUpTo = v.Report.Server.LSN
+	// During another restore, the primary has not written any WAL yet, and archiveOf reports false.
+	if _, archives := b.archiveOf(rec, repository.name); archives && chosen.needsLatestWAL(r.Target) {
+		source.ArchivedUpTo = obs.Nodes[rec.Primary].Report.Server.LSN
 	}
 	change, err = restore.Start(rec, obs, source, r.Node, r.By)
 	if err != nil {
@@ -110,6 +109,8 @@ type chosenBackup struct {
 	entry    backup.Entry
 	window   *api.RecoveryRange
 	warnings []string
+	// abandoned is set if recovery follows a timeline that the cluster has left.
+	abandoned bool
 	// archived is the WAL that follows the backup, and goal is the target in that WAL. Both are zero if no such WAL is
 	// needed.
 	archived wal.RecoveryWindow
@@ -166,12 +167,12 @@ func (b *Backend) chooseBackup(
 	if written := b.writtenLSN(ctx, r.Target.LSN); r.Target.LSN > max(written, window.To) {
 		return reject("%s cannot be reached: the primary has written WAL to LSN %s so far", r.Target, written)
 	}
-	chosen := chosenBackup{entry: entry, window: window}
+	chosen := chosenBackup{entry: entry, window: window, abandoned: timeline != 0 || !reachable}
 	problem := archiveProblem(archive, found, entry.SegmentSize)
 	if problem != "" {
 		chosen.warnings = append(chosen.warnings, problem)
 	}
-	window.UntilNow = timeline == 0 && reachable && window.Gap == "" && archives && problem == ""
+	window.UntilNow = !chosen.abandoned && window.Gap == "" && archives && problem == ""
 	if reason := unreachable(target, window, time.Now()); reason != "" {
 		return chosenBackup{}, chosen.rejection(reason)
 	}
@@ -179,6 +180,12 @@ func (b *Backend) chooseBackup(
 		chosen.archived, chosen.goal = found, wal.Target{LSN: target.LSN, Time: target.Time}
 	}
 	return chosen, nil
+}
+
+// needsLatestWAL reports whether WAL that the primary has yet to archive can matter to a restore. A target that was
+// accepted despite a gap in the archive precedes the gap, unless it is the end of the archive.
+func (c *chosenBackup) needsLatestWAL(target state.RecoveryTarget) bool {
+	return !c.abandoned && !target.Immediate && (target == state.RecoveryTarget{} || c.window.Gap == "")
 }
 
 // rejection returns the error for an unreachable target.

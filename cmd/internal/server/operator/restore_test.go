@@ -88,3 +88,25 @@ func TestArchiveProblem(t *testing.T) {
 		})
 	}
 }
+
+func TestARestoreWaitsOnlyForWALThatItMayNeed(t *testing.T) {
+	const gap = "000000010000000000000005"
+	toLSN := state.RecoveryTarget{LSN: 0x100}
+	for _, rule := range []struct {
+		name, gap       string
+		target          state.RecoveryTarget
+		abandoned, want bool
+	}{
+		{name: "the end of the archive", want: true},
+		{name: "the end of the archive, whose gap may close", gap: gap, want: true},
+		{name: "a target", target: toLSN, want: true},
+		{name: "a gap after the target", target: toLSN, gap: gap},
+		{name: "the end of the backup", target: state.RecoveryTarget{Immediate: true}},
+		{name: "an abandoned timeline", abandoned: true},
+	} {
+		chosen := chosenBackup{window: &api.RecoveryRange{Gap: rule.gap}, abandoned: rule.abandoned}
+		if got := chosen.needsLatestWAL(rule.target); got != rule.want {
+			t.Errorf("%s: got %t, want %t", rule.name, got, rule.want)
+		}
+	}
+}
