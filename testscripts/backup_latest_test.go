@@ -32,6 +32,7 @@ func TestRestoreReachesTheLastWrite(t *testing.T) {
 		primary := primaryOf(c)
 		c.Exec(primary, "CREATE TABLE late (id int)")
 		want, acknowledged := c.Contents(primary), commitUntilShutdown(t, c.Connect(primary))
+		c.Until("the client commits", func() bool { return len(c.Query(primary, "SELECT id::text FROM late LIMIT 2")) == 2 })
 		restore(t, c, "--node", others(threeNodes.Nodes, primary)[0])
 		n := <-acknowledged
 		if got := c.Query(primaryOf(c), "SELECT count(*)::text FROM late WHERE id < $1", n)[0]; got != strconv.Itoa(n) {

@@ -385,7 +385,8 @@ func returnToPrevious(in operation.Input, p Params) *state.StateChange {
 	for i := range assignments {
 		name, a := assignments[i].Node, &assignments[i]
 		a.Restore, a.RestoreDeferred, a.RestoreCanceled = nil, false, false
-		a.KeepOldCopy = a.KeepOldCopy && name != p.Node && name != p.Previous.Primary
+		notCloned := in.Observed.Nodes[name].Report.Data.Generation < p.Previous.MinGeneration // after an earlier restore
+		a.KeepOldCopy = a.KeepOldCopy && name != p.Previous.Primary && notCloned
 		a.Generation = p.Previous.Generations[name]
 		if name == p.Previous.Primary {
 			a.Role, a.StartPermit, a.Timeline = state.RolePrimary, a.Serial, p.Previous.AssignedTimeline

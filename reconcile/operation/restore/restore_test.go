@@ -455,15 +455,18 @@ func TestThePreviousPrimaryKeepsItsDataThroughASecondRestore(t *testing.T) {
 	if _, restoring := restore.InProgress(rec); restoring {
 		t.Fatal("the first restore is not complete")
 	}
-	change, err := restore.Start(rec, obs, state.RestoreSource{Backup: "y"}, "b", "anna")
-	if err != nil {
-		t.Fatal(err)
-	}
-	rec = reconciletest.Apply(t, rec, state.Command{Operate: &change})
-	if a := rec.Assignments["a"]; !a.KeepOldCopy {
-		t.Errorf("during the second restore, node a is assigned %+v", a)
-	}
-	if a := canceled(t, rec, obs).Assignments["a"]; !a.KeepOldCopy {
-		t.Errorf("after the second restore is canceled, node a is assigned %+v", a)
+	obs.Nodes["a"] = state.NodeView{Report: obs.Nodes["a"].Report, Reported: true, Reachable: true}
+	for _, node := range []string{"a", "b"} {
+		change, err := restore.Start(rec, obs, state.RestoreSource{Backup: "y"}, node, "anna")
+		if err != nil {
+			t.Fatal(err)
+		}
+		second := reconciletest.Apply(t, rec, state.Command{Operate: &change})
+		if a := second.Assignments["a"]; !a.KeepOldCopy {
+			t.Errorf("during a second restore on %s, node a is assigned %+v", node, a)
+		}
+		if a := canceled(t, second, obs).Assignments["a"]; !a.KeepOldCopy {
+			t.Errorf("after a second restore on %s is canceled, node a is assigned %+v", node, a)
+		}
 	}
 }
