@@ -183,6 +183,10 @@ func (r *receiver) receiveFile(tablespace uint32, prefix string, h *tar.Header, 
 	case r.options.Summaries != nil && strings.HasPrefix(path.Base(name), incrementalPrefix):
 		return r.receiveChanges(tablespace, prefix+h.Name, h, content)
 	}
+	content, err := checkControlFile(name, content)
+	if err != nil {
+		return err
+	}
 	sum, err := r.writer.AddFile(name, h.Size, withoutStaleWAL(name, h.Size, content))
 	r.files.Add(manifest.File{Path: prefix + h.Name, Size: h.Size, CRC32C: sum})
 	r.result.sizes[tablespace] += h.Size

@@ -159,10 +159,18 @@ func relayArchive(from io.Reader, t tablespace, w *delta.Writer) error {
 		case h.Typeflag == tar.TypeDir:
 			err = w.Dir(path.Join(root, h.Name), h.FileInfo().Mode().Perm())
 		case h.Typeflag == tar.TypeReg:
-			err = w.File(path.Join(root, h.Name), h.FileInfo().Mode().Perm(), h.Size, archive)
+			err = relayFile(path.Join(root, h.Name), h, archive, w)
 		}
 		if err != nil {
 			return err
 		}
 	}
+}
+
+func relayFile(name string, h *tar.Header, content io.Reader, w *delta.Writer) error {
+	content, err := checkControlFile(name, content)
+	if err != nil {
+		return err
+	}
+	return w.File(name, h.FileInfo().Mode().Perm(), h.Size, content)
 }

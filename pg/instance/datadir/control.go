@@ -11,6 +11,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
@@ -48,9 +49,19 @@ func (d *Dir) ReadControlIn(ctx context.Context, dir string) (pg.ControlData, er
 				return pg.ControlData{}, ctx.Err()
 			}
 		default:
-			return pg.ControlData{}, fmt.Errorf("%s: %w; the data directory is damaged; move it away, and ram creates a new one", path, err)
+			return pg.ControlData{}, fmt.Errorf("%s: %w; %s", path, err, controlAdvice(dir, exists))
 		}
 	}
+}
+
+// controlAdvice returns the next action for a data directory with an invalid or missing control file. A running server
+// has the contents in memory, and writes them at each checkpoint, but does not recreate the file.
+func controlAdvice(dir string, exists bool) string {
+	if exists && guard.Postmaster(dir) != 0 {
+		return "the running server rewrites the file at its next checkpoint, and could not start before that: " +
+			"run CHECKPOINT on the primary, and then on this server if it is a standby"
+	}
+	return "the data directory is damaged; move it away, and ram creates a new one"
 }
 
 const controlTries = 10

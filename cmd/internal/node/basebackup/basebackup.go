@@ -46,7 +46,7 @@ type Result struct {
 }
 
 // Take takes and publishes a backup. It returns an error if a query of the server or take.Take fails. If the WAL
-// summaries are unusable, it retries once without them.
+// summaries are unusable, it retries once without them. It also retries once after a torn control file.
 func (r Request) Take(ctx context.Context) (Result, error) {
 	r.Options.ScratchDir = filepath.Dir(r.Server.DataDir())
 	fallback, err := r.prepare(ctx)
@@ -57,6 +57,10 @@ func (r Request) Take(ctx context.Context) (Result, error) {
 	if errors.Is(err, take.ErrSummaries) && ctx.Err() == nil {
 		fallback = take.SummariesReason(err)
 		r.Options.Summaries, r.Options.Descendant = nil, 0 // rely only on the content of pages
+		entry, err = r.takeWithNewID(ctx)
+	}
+	if errors.Is(err, take.ErrTornControlFile) && ctx.Err() == nil {
+		r.Options.Logger.Warn().Err(err).Msg("repeating the base backup")
 		entry, err = r.takeWithNewID(ctx)
 	}
 	return Result{Entry: entry, Fallback: fallback}, err

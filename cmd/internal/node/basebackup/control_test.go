@@ -1,0 +1,39 @@
+package basebackup_test
+
+import (
+	"testing"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/restore"
+	"github.com/ramhq/ram/pg/pgtest"
+)
+
+// The server sends pg_control last, and cannot get that far while the receiver is in its progress callback.
+func TestBackupHasValidControlFile(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	f := newFixture(t, 17)
+	r, torn := f.request(t, f.primary), false
+	r.Options.Progress = func(done, _ pg.Bytes) {
+		if !torn && done > 0 {
+			torn = f.primary.TearControlFile() == nil
+		}
+	}
+	e := backUp(t, r, backup.MethodFull, "")
+	if !torn {
+		t.Fatal("the control file was not changed")
+	}
+	restored := pgtest.New(t, "restored", pgtest.WithVersion(t, 17))
+	if err := restored.Programs.User.MakeDir(restored.DataDir()); err != nil {
+		t.Fatal(err)
+	}
+	o := restore.Options{Repository: f.repository, Entry: e, Dir: restored.DataDir(), User: restored.SystemUser()}
+	if err := restore.Fetch(t.Context(), o); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := restored.Data.ReadControl(t.Context()); err != nil {
+		t.Error(err)
+	}
+}
