@@ -62,6 +62,7 @@ func (p *promotion) run(ctx context.Context) error {
 	if err != nil || !r.recovery {
 		return err
 	}
+	p.writeSequences(ctx)
 	begin := time.Now()
 	if err := p.trigger(ctx, r); err != nil {
 		return err
@@ -78,6 +79,32 @@ func (p *promotion) run(ctx context.Context) error {
 		if err := sleep(ctx, promotePoll); err != nil {
 			return fmt.Errorf("the server is still in recovery at %s and its startup process waits for %q: %w", p.replayed, p.event, err)
 		}
+	}
+}
+
+// sequencesTimeout limits the restartpoint of writeSequences, during which the cluster accepts no writes.
+const sequencesTimeout = 20 * time.Second
+
+// writeSequences performs a restartpoint if the promotion would otherwise leave an unlogged sequence unusable; see
+// datadir.Dir.HasUnwrittenSequences. A restartpoint needs a new checkpoint record. A switchover always provides one, and
+// after a failover the statement may do nothing. A failure does not prevent the promotion, because CheckDatabases finds
+// the affected sequences afterwards.
+func (p *promotion) writeSequences(ctx context.Context) {
+	if !pg.DefectUnloggedSequences.Affects(pg.ParseRelease(p.conn.PgConn().ParameterStatus("server_version"))) {
+		return
+	}
+	unwritten, err := p.dir.HasUnwrittenSequences()
+	if unwritten {
+		p.logger.Info().Msg("performing a restartpoint before the promotion, to keep new unlogged sequences usable")
+		ctx, cancel := context.WithTimeout(ctx, sequencesTimeout)
+		defer cancel()
+		err = p.sessions.withSession(ctx, func(conn *pgx.Conn) error { // a timeout closes the session
+			_, err := conn.Exec(ctx, "CHECKPOINT")
+			return err
+		})
+	}
+	if err != nil {
+		p.logger.Warn().Err(err).Msg("new unlogged sequences may be unusable after the promotion")
 	}
 }
 

@@ -160,6 +160,9 @@ func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings
 		err = fmt.Errorf("recover to %s: the data directory is %q and not \"shut down\" afterwards; see %s", t,
 			control.State, run.logFile())
 	}
+	if err == nil {
+		err = r.dir.ResetUnwrittenSequences(s.dir)
+	}
 	return run.log.reached.Time, err
 }
 

@@ -1,0 +1,97 @@
+package datadir
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+// At the end of recovery, PostgreSQL resets an unlogged relation by copying the file of its initialization fork to that
+// of its main fork. A release with pg.DefectUnloggedSequences replays the initialization fork of a sequence only into
+// shared buffers. Until that buffer is written, the file is one page of zeros, which is not a valid sequence.
+//
+// See https://www.postgresql.org/docs/current/storage-init.html.
+const initForkSuffix = "_init"
+
+// maxPageSize is the largest block size with which PostgreSQL can be built.
+const maxPageSize = 32 << 10
+
+// HasUnwrittenSequences reports whether a promotion would now leave an unlogged sequence unusable. It lists the
+// directories of all databases, as the promotion itself does, and returns an error if one cannot be read.
+func (d *Dir) HasUnwrittenSequences() (bool, error) {
+	forks, err := d.initForks(d.Path)
+	return slices.ContainsFunc(forks, d.isZeroPage), err
+}
+
+// ResetUnwrittenSequences completes the reset of unlogged sequences in the data directory dir. Its server must have been
+// shut down cleanly right after the end of recovery, so that the initialization forks are written and no client has used
+// a sequence. It returns an error if a file cannot be listed or copied.
+func (d *Dir) ResetUnwrittenSequences(dir string) error {
+	forks, err := d.initForks(dir)
+	for _, fork := range forks {
+		if main := strings.TrimSuffix(fork, initForkSuffix); err == nil && d.isZeroPage(main) {
+			var page []byte
+			if page, _, err = d.User.ReadFile(fork); err == nil {
+				err = d.User.WriteFile(main, page)
+			}
+		}
+	}
+	return err
+}
+
+// initForks returns the paths of the initialization forks in all tablespaces of the data directory dir.
+func (d *Dir) initForks(dir string) (forks []string, err error) {
+	parents := []string{filepath.Join(dir, "base")}
+	tablespaces, err := d.pathsIn([]string{filepath.Join(dir, "pg_tblspc")}, anyName)
+	if err != nil {
+		return nil, err
+	}
+	versions, err := d.pathsIn(tablespaces, func(name string) bool { return strings.HasPrefix(name, TablespacePrefix(d.Major)) })
+	if err != nil {
+		return nil, err
+	}
+	databases, err := d.pathsIn(append(parents, versions...), anyName)
+	if err != nil {
+		return nil, err
+	}
+	return d.pathsIn(databases, func(name string) bool { return strings.HasSuffix(name, initForkSuffix) })
+}
+
+func anyName(string) bool { return true }
+
+// pathsIn returns the paths of the matching entries of dirs, in no particular order. It skips a directory that was
+// removed meanwhile, and a path that is not a directory.
+func (d *Dir) pathsIn(dirs []string, matches func(name string) bool) (paths []string, err error) {
+	for _, dir := range dirs {
+		f, err := d.User.OpenDir(dir + "/.") // follows the link to a tablespace
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		names, err := f.Readdirnames(0)
+		if err := errors.Join(err, f.Close()); err != nil {
+			return nil, err
+		}
+		for _, name := range names {
+			if matches(name) {
+				paths = append(paths, filepath.Join(dir, name))
+			}
+		}
+	}
+	return paths, nil
+}
+
+// isZeroPage reports whether a file consists of at most one page, and has only zeros. It returns false for an empty or
+// unreadable file.
+func (d *Dir) isZeroPage(path string) bool {
+	if info, err := d.User.Lstat(path); err != nil || info.Size() == 0 || info.Size() > maxPageSize {
+		return false
+	}
+	page, _, _ := d.User.ReadFile(path)
+	return len(page) > 0 && !slices.ContainsFunc(page, func(b byte) bool { return b != 0 })
+}
