@@ -42,6 +42,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 		out.deferDependents()
 		review.markDestructiveChanges()
 		review.warnOfOverrides()
+		review.warnOfIncompatibleHosts()
 	}
 	out.plan.Summary = out.summary()
 	out.plan.Base.Observed = fingerprint(out.plan, rec, obs)

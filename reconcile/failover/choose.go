@@ -18,7 +18,8 @@ import (
 //  3. the higher timeline
 //  4. the higher LSN
 //  5. the node that the operator requested
-//  6. a node other than the old primary, which was chosen last time but was not promoted
+//  6. a node that is not unfit (see state.UnfitNodes), and then a node other than the old primary, which was chosen
+//     last time but was not promoted
 //  7. a node whose certificate the others accept, so that they can replicate from it
 //  8. a node without a storage fault, such as checksum failures
 //  9. a node with enough free disk space
@@ -54,6 +55,7 @@ func chooseIfIntact(in state.FailoverInput) *chooser {
 	default:
 		c.chooseByLease()
 	}
+	c.avoidUnfit()
 	c.requireStoppedOldPrimary()
 	return c
 }
@@ -65,6 +67,8 @@ type chooser struct {
 	decision state.Decision
 	// awaitsCatchUp is set if the positions in the input are those that the standbys will reach. It affects only explain.
 	awaitsCatchUp bool
+	// avoided is the unfit standby instead of which the old primary is chosen; empty for none.
+	avoided string
 }
 
 func newChooser(in state.FailoverInput) *chooser {
@@ -87,6 +91,7 @@ func (c *chooser) compare(a, b state.Candidate) int {
 		highestFirst(a.LSN, b.LSN),
 		trueFirst(!a.Damaged(), !b.Damaged()),
 		trueFirst(a.Node == c.in.Target, b.Node == c.in.Target),
+		trueFirst(a.Unfit == "", b.Unfit == ""),
 		trueFirst(a.Node != old.Node, b.Node != old.Node),
 		trueFirst(!a.CertificateRejected, !b.CertificateRejected),
 		trueFirst(a.StorageFault == "", b.StorageFault == ""),

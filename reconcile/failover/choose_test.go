@@ -34,7 +34,7 @@ var update = flag.Bool("update", false, "rewrite the expected decisions in testd
 //	NODE [T:LSN] WORD...             promised at LSN of timeline T, or reachable; needs-rewind,
 //	                                 previous-primary=T (on timeline T), manually-promoted, removed, catching-up,
 //	                                 low-disk-space, storage-fault, certificate-rejected, priority=N, zone=Z,
-//	                                 unreplayed=SIZE, damaged-up-to=L
+//	                                 unreplayed=SIZE, damaged-up-to=L, unfit
 func TestChoosePrimary(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -253,6 +253,8 @@ func parseCandidate(name, text string) (n state.Candidate, err error) {
 			n.DamagedUpTo, err = pg.ParseLSN(value)
 		case key == "storage-fault":
 			n.StorageFault = "PostgreSQL has found pages with a wrong checksum"
+		case key == "unfit":
+			n.Unfit = "a collation has another version"
 		case key == "low-disk-space":
 			n.LowDiskSpace = true
 		case key == "certificate-rejected":

@@ -83,6 +83,8 @@ func (c *chooser) notChosenReason(n state.Candidate) string {
 		return fmt.Sprintf("its WAL ends at %s, that of node %s at %s", n.LSN, chosen.Node, chosen.LSN)
 	case chosen.Node == c.in.Target:
 		return fmt.Sprintf("an operator requested node %s", chosen.Node)
+	case n.Unfit != "" && chosen.Unfit == "":
+		return "it is unfit, because " + n.Unfit
 	case n.Node == c.in.OldPrimary.Node:
 		return fmt.Sprintf("it was chosen last time but was not promoted, and node %s has as much WAL", chosen.Node)
 	case n.CertificateRejected && !chosen.CertificateRejected:

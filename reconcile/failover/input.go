@@ -38,7 +38,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	view, assigned := obs.Nodes[n.Name], rec.Assignments[n.Name]
 	r := view.Report
 	c := state.Candidate{
-		Node: n.Name, Zone: n.Zone, Priority: n.Priority, Removed: n.ID == 0,
+		Node: n.Name, Zone: n.Zone, Priority: n.Priority, Removed: n.ID == 0, Unfit: rec.Unfit[n.Name],
 		CatchingUp: assigned.CatchingUp, LowDiskSpace: r.LowDiskSpace(),
 		CertificateRejected: certificateRejected(assigned, r), Timeline: r.Server.Timeline, LSN: r.Server.LSN,
 	}

@@ -40,6 +40,9 @@ func (p *previewer) predict() {
 		p.Reason = ""
 		p.Rejections.Add(state.CodeNoCandidate, "the %s could not complete now: %s%s", p.Kind, decision.Reason, p.ifLossAccepted())
 		return
+	case chosen == p.Primary && c.avoided != "":
+		p.checkFitness(c.avoided)
+		return
 	case chosen == p.Primary:
 		p.Rejections.Add(state.CodeNoCandidate,
 			"node %s would become the primary again: %s; see ramctrl status, and try again when this is resolved",
@@ -215,6 +218,7 @@ func (p *previewer) checkOldPrimary(in state.FailoverInput) {
 
 // checkChosen adds the rejections and warnings that concern the node that would become the primary.
 func (p *previewer) checkChosen(node string) {
+	p.checkFitness(node)
 	for _, n := range p.Nodes {
 		if lag := pg.Bytes(n.Lag); n.Node == node && p.Kind == state.KindSwitchover && lag > maxSwitchoverLag {
 			p.Rejections.Add(state.CodeReplicationLag, "node %s is %s behind, and clients would have to wait until it "+

@@ -80,6 +80,8 @@ type Consent struct {
 	Loss bool
 	// OldPrimaryStopped asserts that PostgreSQL on the old primary is stopped, for when the cluster cannot verify it.
 	OldPrimaryStopped bool
+	// Unfit permits a switchover to the requested node although it is unfit.
+	Unfit bool
 }
 
 // withStored adds the consent that was given earlier for the failover in progress, which may be nil. OldPrimaryStopped
@@ -98,6 +100,7 @@ func PreviewOf(rec *state.Record, obs state.Observed, kind state.FailoverKind, t
 	consent = consent.withStored(rec.Failover)
 	p := previewer{
 		rec: rec, obs: obs, target: target, acceptLoss: consent.Loss, oldPrimaryStopped: consent.OldPrimaryStopped,
+		acceptUnfit: consent.Unfit,
 		Preview: Preview{
 			Format: PreviewFormat, Kind: kind, Term: rec.Term, InProgress: rec.Failover != nil, Primary: rec.Primary,
 			Nodes: []PreviewNode{}, Rejections: state.Reasons{}, Warnings: []string{},
@@ -125,6 +128,7 @@ type previewer struct {
 	target            string
 	acceptLoss        bool
 	oldPrimaryStopped bool
+	acceptUnfit       bool
 }
 
 func (p *previewer) warn(format string, args ...any) {

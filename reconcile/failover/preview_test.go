@@ -14,7 +14,8 @@ import (
 )
 
 // previewCase is an operator's request and its expected preview. request is "failover" or "switchover", optionally
-// followed by "to NODE" for a target, "lossy" for --accept-data-loss, and "stopped" for --old-primary-stopped.
+// followed by "to NODE" for a target, "lossy" for --accept-data-loss, "stopped" for --old-primary-stopped, and
+// "forced" for --force.
 type previewCase struct {
 	name, spec, seen, request string
 	prepare                   func(*state.Record)
@@ -41,6 +42,7 @@ func previewOf(t *testing.T, c previewCase) failover.Preview {
 	}
 	return failover.PreviewOf(&rec, obs, state.FailoverKind(words[0]), target, failover.Consent{
 		Loss: slices.Contains(words, "lossy"), OldPrimaryStopped: slices.Contains(words, "stopped"),
+		Unfit: slices.Contains(words, "forced"),
 	})
 }
 
@@ -153,6 +155,21 @@ func TestPreviewRejectsRequestsThatTheClusterStateForbids(t *testing.T) {
 			spec: "a b c", seen: "a silent", request: "failover to a", prepare: reconciletest.BeginFailover,
 			want: []string{"rejected: node a was the primary until now, and is restarted automatically if no standby can be promoted: name another node"},
 		},
+	})
+}
+
+func TestPreviewOfUnfitNodes(t *testing.T) {
+	unfit := func(rec *state.Record) { rec.Unfit = state.UnfitNodes{"b": "X"} }
+	const rejection = "rejected: node b is unfit to be the primary, because X: correct its host (ramctrl status), or switch " +
+		"over regardless with --to b --force"
+	const warning = "warning: node b is unfit to be the primary, because X: queries can fail or miss rows, and unique " +
+		"indexes can accept duplicates, until that is corrected (ramctrl status)"
+	runPreviews(t, []previewCase{
+		{name: "a switchover prefers another node", spec: "a b c", prepare: unfit, request: "switchover", want: []string{"a -> c"}},
+		{name: "a failover too", spec: "a b c", seen: "a silent", prepare: unfit, request: "failover", want: []string{"a -> c"}},
+		{name: "as a target it is rejected", spec: "a b c", prepare: unfit, request: "switchover to b", want: []string{rejection}},
+		{name: "also as the only standby", spec: "a b w(witness)", prepare: unfit, request: "switchover", want: []string{rejection}},
+		{name: "it can be forced", spec: "a b c", prepare: unfit, request: "switchover to b forced", want: []string{"a -> b", warning}},
 	})
 }
 

@@ -125,6 +125,8 @@ const (
 	CodeNoCandidate Code = "no_candidate"
 	// CodeTargetIneligible: the requested node cannot become the primary.
 	CodeTargetIneligible Code = "target_ineligible"
+	// CodeTargetUnfit: the node's host is unfit for the databases, and the switchover is not forced.
+	CodeTargetUnfit Code = "target_unfit"
 	// CodeReplicationLag: a standby is too far behind.
 	CodeReplicationLag Code = "replication_lag"
 	// CodeReplicationStopped: an operator has stopped a standby's replication.

@@ -172,6 +172,8 @@ type Progress struct {
 	Operations []StateChange `json:"operations,omitempty"`
 	// AwaitApply are nodes to add to Record.AwaitingApply.
 	AwaitApply []string `json:"await_apply,omitempty"`
+	// Unfit replaces Record.Unfit; nil if unchanged.
+	Unfit *UnfitNodes `json:"unfit,omitempty"`
 	// Window sets Run.Window, and Resumed clears it.
 	Window  *WindowWait `json:"window,omitempty"`
 	Resumed bool        `json:"resumed,omitempty"`
@@ -211,5 +213,5 @@ type RequestAction struct {
 func (p Progress) Empty() bool {
 	return p.BeginRun == "" && p.Objects == nil && len(p.AddSteps) == 0 && len(p.Started) == 0 && len(p.Done) == 0 &&
 		len(p.Dropped) == 0 && !p.Finish && len(p.Events) == 0 && len(p.AwaitApply) == 0 &&
-		p.Window == nil && !p.Resumed && p.RolledOut == 0 && len(p.Operations) == 0
+		p.Unfit == nil && p.Window == nil && !p.Resumed && p.RolledOut == 0 && len(p.Operations) == 0
 }

@@ -106,6 +106,8 @@ type Candidate struct {
 	// CatchingUp is set if its data was restored from a backup or had damaged WAL, and has not caught
 	// up. It may lack writes that it acknowledged before, so its promise does not count for a sync set.
 	CatchingUp bool `json:"catching_up,omitempty"`
+	// Unfit is its entry in Record.Unfit; empty if it is fit. Another node is preferred.
+	Unfit string `json:"unfit,omitempty"`
 	// CertificateRejected is set if other nodes do not accept the certificate of its server, for example because it has
 	// expired. They could not replicate from it, so another node is preferred.
 	CertificateRejected bool `json:"certificate_rejected,omitempty"`

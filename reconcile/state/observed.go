@@ -83,6 +83,8 @@ type Report struct {
 	TLSProblem string `json:"tls_problem,omitempty"`
 	// Diagnostics are the latest results of the checks of the running server; nil if there are none yet.
 	Diagnostics *pg.Diagnostics `json:"diagnostics,omitempty" compare:"-"`
+	// Databases is the latest check of the running server's databases; nil if there is none yet.
+	Databases *pg.DatabaseCheck `json:"databases,omitempty" compare:"-"`
 	// Drift lists the manual changes to the assigned configuration that are to be reverted, and KeptDrift those that
 	// the drift policy reports or ignores.
 	Drift     []Drift `json:"drift,omitempty"`

@@ -66,6 +66,9 @@ func (r *Record) recordProgress(at time.Time, p Progress) error {
 		}
 	}
 	r.recordObjects(at, p.Objects)
+	if p.Unfit != nil {
+		r.Unfit = *p.Unfit
+	}
 	for _, e := range p.Events {
 		r.addEvent(at, e)
 	}

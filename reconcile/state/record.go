@@ -66,6 +66,8 @@ type Record struct {
 	Requests map[string]Request `json:"requests,omitempty"`
 	// StoppedReplication records, by standby, which operator stopped its replication and when.
 	StoppedReplication map[string]Pause `json:"stopped_replication,omitempty"`
+	// Unfit holds the standbys whose hosts are unfit for the databases, each with the reason.
+	Unfit UnfitNodes `json:"unfit,omitempty"`
 	// AwaitingApply lists, sorted, the nodes whose data directory location had unexpected contents. They have no data
 	// yet, and receive none until an operator applies a spec.
 	AwaitingApply []string `json:"awaiting_apply,omitempty"`

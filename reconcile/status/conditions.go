@@ -23,6 +23,10 @@ const (
 	StorageFault ConditionType = "storage_fault"
 	// UnsafeSetting is a primary with a role or database setting that can lose or damage data.
 	UnsafeSetting ConditionType = "unsafe_setting"
+	// IncompatibleHost is a node whose host has another version of a collation, or lacks a locale or a library.
+	IncompatibleHost ConditionType = "incompatible_host"
+	// BrokenSequences is a primary with unlogged sequences that cannot be used.
+	BrokenSequences ConditionType = "broken_sequences"
 	// ChecksFailing is a node whose other conditions are unknown.
 	ChecksFailing ConditionType = "checks_failing"
 )
@@ -51,6 +55,8 @@ var conditionRules = []conditionRule{
 	{WritesRejected, " rejects writes", " no longer reports rejected writes", true, checkWrites},
 	{StorageFault, " has a storage fault", " no longer reports a storage fault", false, checkStorage},
 	{UnsafeSetting, " has an unsafe role or database setting", " no longer reports an unsafe setting", true, checkSettings},
+	{IncompatibleHost, " does not meet the requirements of its databases", " meets the requirements of its databases", false, checkHost},
+	{BrokenSequences, " has broken unlogged sequences", " no longer reports broken sequences", true, checkSequences},
 	{ChecksFailing, " cannot check its server", " checks its server again", false, checkChecks},
 }
 
@@ -154,6 +160,9 @@ func checkSettings(c *spec.Cluster, r state.Report) (state.Severity, string) {
 }
 
 func checkChecks(_ *spec.Cluster, r state.Report) (state.Severity, string) {
+	if r.Databases != nil && r.Diagnostics.Error == "" {
+		return state.Warning, r.Databases.Error
+	}
 	return state.Warning, r.Diagnostics.Error
 }
 
@@ -218,6 +227,9 @@ func (f *findings) addConditions(c *spec.Cluster, r state.Report) {
 		return
 	}
 	for _, rule := range conditionRules {
+		if r.Databases == nil && (rule.name == IncompatibleHost || rule.name == BrokenSequences) {
+			continue
+		}
 		severity, message, reason := state.Info, rule.ends, ""
 		if i := slices.IndexFunc(conditions, func(found Condition) bool { return found.Type == rule.name }); i >= 0 {
 			severity, message, reason = conditions[i].Severity, rule.begins, conditions[i].Message

@@ -111,6 +111,12 @@ type NodeStatus struct {
 	Healthy      bool   `json:"healthy"`
 	// Conditions are the problems of the node's running server.
 	Conditions []Condition `json:"conditions,omitempty"`
+	// Unfit is the reason why a standby serves no reads and is avoided as the next primary; empty if it is fit.
+	Unfit string `json:"unfit,omitempty"`
+	// Incompatibilities are the requirements of the databases that the node's host does not meet.
+	Incompatibilities []pg.Incompatibility `json:"incompatibilities,omitempty"`
+	// BrokenSequences are the unlogged sequences that a primary cannot read.
+	BrokenSequences []pg.BrokenSequence `json:"broken_sequences,omitempty"`
 	// DiskFull is set if PostgreSQL has, or will soon have, no more space for writes.
 	DiskFull bool `json:"disk_full,omitempty"`
 	// PendingRestart is set if a changed setting needs a restart.
@@ -167,6 +173,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 			node.Healthy, node.DiskFull, node.Reason = false, true, cmp.Or(node.Reason, "only "+full.String())
 		}
 		node.addConditions(rec.Spec, view)
+		node.addDatabaseFindings(rec, view)
 		s.Disks = append(s.Disks, diskWarnings(n.Name, view)...)
 		healthy = healthy && node.Healthy
 		if problem := view.Report.CertificateProblem; problem != "" && view.Reachable {

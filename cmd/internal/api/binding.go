@@ -198,7 +198,9 @@ func preflight(b Backend, r *http.Request) (failover.Preview, error) {
 	var none failover.Preview
 	q := r.URL.Query()
 	request := FailoverRequest{To: q.Get("to")}
-	for name, field := range map[string]*bool{"accept_data_loss": &request.AcceptLoss, "old_primary_stopped": &request.OldPrimaryStopped} {
+	for name, field := range map[string]*bool{
+		"accept_data_loss": &request.AcceptLoss, "old_primary_stopped": &request.OldPrimaryStopped, "force": &request.Force,
+	} {
 		text := q.Get(name)
 		if text == "" {
 			continue

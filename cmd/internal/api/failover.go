@@ -17,6 +17,8 @@ type FailoverRequest struct {
 	// OldPrimaryStopped confirms that PostgreSQL is not running on the old primary. It is required with AcceptLoss when
 	// the cluster cannot verify this.
 	OldPrimaryStopped bool `json:"old_primary_stopped,omitempty"`
+	// Force permits an immediate switchover to the node To although its host is unfit for the databases.
+	Force bool `json:"force,omitempty"`
 	// At is when a switchover begins. Zero means now.
 	At time.Time `json:"at,omitzero"`
 	By string    `json:"by,omitempty"`
@@ -59,9 +61,13 @@ type DecisionResponse struct {
 	Began *state.Event `json:"began,omitempty"`
 }
 
-// check returns an error if At is set in a request for a failover, or together with AcceptLoss.
+// check returns an error if At is set in a request for a failover, or together with AcceptLoss, and if Force is set in
+// anything but an immediate switchover to a named node.
 func (r FailoverRequest) check(kind state.FailoverKind) error {
 	switch {
+	case r.Force && (kind != state.KindSwitchover || r.To == "" || !r.At.IsZero()):
+		return Errorf(http.StatusBadRequest, "only an immediate switchover to a named node can be forced: name the node "+
+			"with to, or omit force")
 	case r.At.IsZero():
 		return nil
 	case kind != state.KindSwitchover:

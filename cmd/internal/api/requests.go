@@ -271,6 +271,9 @@ func (c *Client) Preflight(ctx context.Context, cause state.FailoverKind, reques
 	if request.OldPrimaryStopped {
 		query.Set("old_primary_stopped", "true")
 	}
+	if request.Force {
+		query.Set("force", "true")
+	}
 	if !request.At.IsZero() {
 		query.Set("at", request.At.UTC().Format(time.RFC3339))
 	}

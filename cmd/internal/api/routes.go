@@ -162,7 +162,7 @@ var Routes = []Route{
 
 	{
 		"GET", "/preflight/{cause}", Viewer, Leader,
-		query(preflight, "to", "accept_data_loss", "old_primary_stopped", "at"), "Preview a failover or switchover.",
+		query(preflight, "to", "accept_data_loss", "old_primary_stopped", "force", "at"), "Preview a failover or switchover.",
 	},
 	{"POST", "/failover", Operator, Leader, body(changePrimary(state.KindFailover)), "Promote a standby when the primary has failed."},
 	{

@@ -3,6 +3,7 @@ package failovercmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,6 +21,7 @@ type failoverFlags struct {
 	acceptLoss bool
 	// oldStopped is set if the operator confirms that the old primary is stopped.
 	oldStopped bool
+	force      bool
 	at         string
 	cancel     bool
 	// when is the parsed value of at. Zero means now.
@@ -97,6 +99,10 @@ Confirming the prompt requests the node that is shown, as --to does. With
 --auto-approve or --at, and without --to, the best standby is chosen after the
 shutdown, and may differ from the one shown.
 
+A switchover to an unfit node, whose host has another version of a collation or
+lacks a locale or a library, is rejected. --force with --to overrides this, for
+example in an upgrade of the operating system.
+
 --at schedules the switchover up to a week ahead. A time such as 15:04 means its
 next occurrence in local time. At that time the cluster repeats its checks. If
 they fail, it drops the switchover without retrying and records the reason in
@@ -117,12 +123,17 @@ primary resumes its role.`,
 	f.add(cmd)
 	cmd.Flags().StringVar(&f.at, "at", "", "schedule for `TIME`, such as 03:00 or 2026-01-31T03:00:00Z (default: now)")
 	cmd.Flags().BoolVar(&f.cancel, "cancel", false, "cancel the scheduled switchover")
-	for _, other := range []string{"at", "to", "auto-approve", "detach", "timeout"} {
+	cmd.Flags().BoolVar(&f.force, "force", false, "promote the node given with --to even if it is unfit")
+	cmd.MarkFlagsMutuallyExclusive("force", "at")
+	for _, other := range []string{"at", "to", "force", "auto-approve", "detach", "timeout"} {
 		cmd.MarkFlagsMutuallyExclusive("cancel", other)
 	}
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		if f.cancel {
 			return a.cancelSwitchover(ctx)
+		}
+		if f.force && f.to == "" {
+			return errors.New("--force applies to one node: name it with --to")
 		}
 		if f.at != "" {
 			var err error
@@ -141,7 +152,9 @@ func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f fail
 	if err != nil {
 		return err
 	}
-	request := api.FailoverRequest{To: f.to, AcceptLoss: f.acceptLoss, OldPrimaryStopped: f.oldStopped, At: f.when, By: a.Sys.User}
+	request := api.FailoverRequest{
+		To: f.to, AcceptLoss: f.acceptLoss, OldPrimaryStopped: f.oldStopped, Force: f.force, At: f.when, By: a.Sys.User,
+	}
 	p, err := client.Preflight(ctx, cause, request)
 	if err != nil {
 		return err

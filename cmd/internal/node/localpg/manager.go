@@ -39,6 +39,7 @@ type Manager struct {
 	Disks      *Disks
 	Backups    *Backups
 	Summarizer *Summarizer
+	Databases  *DatabaseChecker
 	Scratch    *Scratch
 	Checker    *Checker
 	Objects    *Objects
@@ -124,6 +125,7 @@ func New(c Config) *Manager {
 		environment: env, archiveLog: c.ArchiveLogger, server: m.Server, latest: m.latest, lease: m.Lease,
 	}
 	m.Summarizer = &Summarizer{log: env.log, server: m.Server, latest: m.latest}
+	m.Databases = &DatabaseChecker{log: env.log, server: m.Server, latest: m.latest}
 	m.Disks = &Disks{environment: env, server: m.Server}
 	m.Scratch = &Scratch{environment: env, server: m.Server, primary: primaryLogin{env, m.latest, m.passwords}}
 	m.Objects = &Objects{environment: env, server: m.Server, latest: m.latest, policy: policy}

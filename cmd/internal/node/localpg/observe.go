@@ -245,6 +245,7 @@ func (m *Manager) AddToReport(r *state.Report) {
 	m.Objects.addToReport(r)
 	r.SuperuserRole, r.FileSystems, r.UnusableBackups = m.needs.superuserRole(), m.Disks.latest(), m.Backups.unusable()
 	r.Diagnostics = m.diagnoser.report(r.Server)
+	r.Databases = m.Databases.report(r.Server)
 	m.certificates.addToReport(r)
 	m.Archive.addToReport(r)
 	m.Upgrades.addToReport(r)

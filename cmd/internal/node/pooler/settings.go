@@ -89,6 +89,7 @@ func forReaders(s pgbouncer.Settings, rec *state.Record, node, dir string) pgbou
 	}
 	s.Config.Reads, s.Config.Dir, s.Config.Pooler.Port = true, dir, c.Pooler.ReadPort
 	s.Readers = pooling.NewReaders(c, node)
+	s.Readers.Standbys = slices.DeleteFunc(s.Readers.Standbys, rec.Unfit.Has)
 	return s
 }
 

@@ -65,6 +65,7 @@ var parameters = map[string]object{
 	"to":                  {{"description", "The node to promote. If it is omitted, ram chooses the best one."}, {"schema", object{{"type", "string"}}}, {"example", "b"}},
 	"accept_data_loss":    {{"description", "Whether acknowledged writes may be lost."}, {"schema", object{{"type", "boolean"}}}, {"example", false}},
 	"old_primary_stopped": {{"description", "Confirms that PostgreSQL is not running on the old primary."}, {"schema", object{{"type", "boolean"}}}, {"example", false}},
+	"force":               {{"description", "Whether the node given in to may be unfit."}, {"schema", object{{"type", "boolean"}}}, {"example", false}},
 	"at":                  {{"description", "The start time of the switchover; defaults to now."}, {"schema", object{{"type", "string"}, {"format", "date-time"}}}, {"example", "2036-01-31T03:00:00Z"}},
 	"node_id":             {{"description", "The number or the name of the node."}, {"required", true}, {"schema", object{{"type", "string"}}}, {"example", "4"}},
 	"repository":          {{"description", "The name of a repository in the spec. It may be omitted if there is only one."}, {"schema", object{{"type", "string"}}}, {"example", "main"}},

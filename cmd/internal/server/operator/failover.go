@@ -48,7 +48,7 @@ func (b *Backend) preview(rec *state.Record, kind state.FailoverKind, r api.Fail
 }
 
 func consentOf(r api.FailoverRequest) failover.Consent {
-	return failover.Consent{Loss: r.AcceptLoss, OldPrimaryStopped: r.OldPrimaryStopped}
+	return failover.Consent{Loss: r.AcceptLoss, OldPrimaryStopped: r.OldPrimaryStopped, Unfit: r.Force}
 }
 
 // Failover implements api.Backend. It starts a failover or a switchover, or schedules a switchover, unless the preview

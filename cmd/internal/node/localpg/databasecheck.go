@@ -1,0 +1,87 @@
+package localpg
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+)
+
+const (
+	// databaseCheckInterval is the time between two checks of the databases. diagnoseInterval applies instead while
+	// there are findings, so that a repair is noticed soon.
+	databaseCheckInterval = time.Minute
+	// databaseCheckPause is the minimum pause after a check, as a multiple of its duration, up to
+	// maxDatabaseCheckPause. It limits the load on a server with many databases.
+	databaseCheckPause    = 5
+	maxDatabaseCheckPause = 10 * time.Minute
+)
+
+// DatabaseChecker checks the databases of the local server for requirements that this host does not meet, and for broken
+// sequences. It has its own goroutine, because it opens a session in every database.
+type DatabaseChecker struct {
+	log    zerolog.Logger
+	server *Server
+	latest *latest
+
+	result atomic.Pointer[checkedDatabases]
+}
+
+// checkedDatabases is the result of a check of the postmaster with the given PID. It is never modified.
+type checkedDatabases struct {
+	pid   int
+	found pg.DatabaseCheck
+}
+
+// serverRun identifies the time from a start or a promotion of a server to the next.
+type serverRun struct {
+	pid      int
+	recovery bool
+}
+
+// Watch checks the databases after each start and promotion, and then periodically. It returns nil when ctx is done.
+func (dc *DatabaseChecker) Watch(ctx context.Context) error {
+	var run serverRun
+	var due, succeededAt time.Time
+	sequences := false // they break only at the end of recovery, so one check without findings is sufficient
+	for clock.Sleep(ctx, shortInterval) {
+		inst, server := dc.server.opened(), dc.latest.observation().Server
+		// A standby without an upstream may be about to be promoted.
+		if inst == nil || server.State != pg.ServerRunning || !server.Guarded || server.Recovery && !server.Receiver.Streaming() {
+			continue
+		}
+		began := time.Now()
+		if now := (serverRun{server.PID, server.Recovery}); now != run {
+			run, due, succeededAt, sequences = now, began, began, !server.Recovery
+		}
+		if began.Before(due) {
+			continue
+		}
+		found, interval := inst.Monitor.CheckDatabases(ctx, sequences), diagnoseInterval
+		if found.Error != "" {
+			dc.log.Debug().Str("error", found.Error).Msg("could not check the databases; retrying")
+		} else {
+			succeededAt, sequences = began, len(found.BrokenSequences) > 0
+		}
+		if found.Error == "" || began.Sub(succeededAt) >= diagnoseGrace {
+			dc.result.Store(&checkedDatabases{server.PID, found})
+		}
+		if found.Error == "" && len(found.Incompatibilities)+len(found.BrokenSequences) == 0 {
+			interval = databaseCheckInterval
+		}
+		due = time.Now().Add(max(interval, min(databaseCheckPause*time.Since(began), maxDatabaseCheckPause)))
+	}
+	return nil
+}
+
+// report returns Report.Databases for a server.
+func (dc *DatabaseChecker) report(server pg.Server) *pg.DatabaseCheck {
+	if result := dc.result.Load(); result != nil && result.pid == server.PID {
+		return &result.found
+	}
+	return nil
+}

@@ -1,0 +1,46 @@
+package failover
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// avoidUnfit withdraws the choice of an unfit standby that no operator has requested, if there may be an alternative
+// that loses nothing: a fit standby that has yet to promise or, in a switchover, the old primary.
+func (c *chooser) avoidUnfit() {
+	n, promised := c.promiseOf(c.decision.Chosen)
+	if !promised || n.Unfit == "" || n.Node == c.in.Target {
+		return
+	}
+	isAwaited := func(o state.Candidate) bool { return o.Unfit == "" && o.CanBeChosen() && o.Reachable && !o.Promised }
+	mayWait, switchover := c.in.WaitedFor < c.in.WaitLimit, c.in.Kind == state.KindSwitchover
+	withdrawn := state.Decision{Format: state.FailoverFormat, Term: c.in.Term}
+	switch old := c.in.OldPrimary; {
+	case mayWait && (slices.ContainsFunc(c.in.Nodes, isAwaited) || switchover && !old.Dead):
+		c.decision = withdrawn
+		c.wait("node %s is unfit to be the primary, and another node may still become available", n.Node)
+	case switchover && c.canRestartOldPrimary():
+		c.decision, c.avoided = withdrawn, n.Node
+		c.choose(old.Node, describeUnfit(n.Node, n.Unfit))
+	}
+}
+
+func describeUnfit(node, reason string) string {
+	return fmt.Sprintf("node %s is unfit to be the primary, because %s", node, reason)
+}
+
+// checkFitness rejects a switchover to an unfit node unless it is forced, and otherwise warns of that node.
+func (p *previewer) checkFitness(node string) {
+	reason := p.rec.Unfit[node]
+	switch {
+	case reason == "":
+	case p.Kind == state.KindSwitchover && (!p.acceptUnfit || node != p.target):
+		p.Rejections.Add(state.CodeTargetUnfit, "%s: correct its host (ramctrl status), or switch over regardless with "+
+			"--to %s --force", describeUnfit(node, reason), node)
+	default:
+		p.warn("%s: queries can fail or miss rows, and unique indexes can accept duplicates, until that is corrected "+
+			"(ramctrl status)", describeUnfit(node, reason))
+	}
+}
