@@ -74,6 +74,9 @@ func (d *dataPlanner) planInit() {
 		s.Kind, s.From = state.StepRestore, "repository "+source.Repository
 		s.Summary = fmt.Sprintf("restore node %s from backup %s of repository %s to %s and start it as primary",
 			name, source.Backup, source.Repository, source.Target)
+		if source.AcceptGap != "" {
+			s.Summary += fmt.Sprintf("; if WAL file %s is missing, lose all later commits", source.AcceptGap)
+		}
 		if source.IfExists {
 			s.Summary += "; initialize it if the repository has no backup"
 		}

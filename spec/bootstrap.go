@@ -20,6 +20,11 @@ type Restore struct {
 	//
 	// Default: the end of the archived WAL
 	TargetTime string `json:"target_time,omitempty"`
+	// AcceptGap accepts the loss of all commits after a gap in the archived WAL. A restore without a target time is
+	// rejected at any other gap.
+	//
+	// Allowed: the name of the first missing WAL file, as shown by the rejection
+	AcceptGap string `json:"accept_gap,omitempty"`
 	// IfExists initializes an empty cluster if the repository has no backup, so that one spec serves both the first
 	// installation and a rebuild. A repository that cannot be read is an error, not an empty one.
 	IfExists bool `json:"if_exists,omitempty"`

@@ -301,6 +301,10 @@ func (c *Cluster) validateBootstrap(p *problems) {
 	if r.IfExists && r.Backup != NewRestore().Backup {
 		p.errorf("bootstrap.restore.if_exists", "remove backup or if_exists", "if_exists applies only to the latest backup")
 	}
+	if _, err := pg.ParseWALFile(r.AcceptGap); r.AcceptGap != "" && err != nil {
+		p.errorf("bootstrap.restore.accept_gap", "write the name that ramctrl status shows for the missing file",
+			"%q is not the name of a WAL file", r.AcceptGap)
+	}
 	if _, err := pg.ParseTimestamp(r.TargetTime, nil); r.TargetTime != "" && err != nil {
 		p.errorf("bootstrap.restore.target_time", `write date, time and offset, such as "2026-11-20 12:00:00+00"`, "%s", err)
 	}

@@ -35,6 +35,10 @@ func TestRepositoryFailures(t *testing.T) {
 	c.Apply("")
 	c.CheckHealthy()
 	fill(c, "a", 2)
+	c.Until("ramctrl health warns that there is no backup", func() bool {
+		health := c.Ctl("health")
+		return health.Code == 0 && strings.Contains(health.Stdout+health.Stderr, "no backup yet")
+	})
 	good := backUp(c)
 
 	c.Part("during an outage writes continue, status reports it, and the backlog drains", func(t *testing.T) {

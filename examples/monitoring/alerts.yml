@@ -92,6 +92,14 @@ groups:
           summary: "The latest scheduled backup or verification of cluster {{ $labels.cluster }} has failed"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#rambackupfailed
 
+      - alert: RamBackupIncomplete
+        expr: max by (cluster) (ramd_backup_incomplete) == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} could not be rebuilt from its repository"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#rambackupincomplete
+
       - alert: RamBackupOld
         expr: time() - (max by (cluster) (ramd_backup_last_timestamp_seconds) != 0) > 36 * 3600
         for: 1h

@@ -24,6 +24,7 @@ tests:
       - { series: 'ramd_paused{cluster="orders",node="b"}', values: "0x9 1x120" }
       - { series: 'ramd_archive_backlog_seconds{cluster="orders",node="b"}', values: "299x9 301x120" }
       - { series: 'ramd_backup_failed{cluster="orders"}', values: "0x9 1x120" }
+      - { series: 'ramd_backup_incomplete{cluster="orders"}', values: "0x9 1x120" }
       - { series: 'ramd_backup_last_timestamp_seconds{cluster="orders"}', values: "-129000x130" }
       - { series: 'ramd_backup_last_verification_timestamp_seconds{cluster="orders"}', values: "-3023400x130" }
       - { series: 'ramd_source_state{cluster="orders",state="failed"}', values: "0x9 1x120" }
@@ -62,6 +63,7 @@ tests:
           - { labels: '{alertname="RamDrift"}', value: 1 }
           - { labels: '{alertname="RamArchiveBehind"}', value: 1 }
           - { labels: '{alertname="RamBackupFailed"}', value: 1 }
+          - { labels: '{alertname="RamBackupIncomplete"}', value: 1 }
           - { labels: '{alertname="RamBackupOld"}', value: 1 }
           - { labels: '{alertname="RamBackupVerificationOld"}', value: 1 }
           - { labels: '{alertname="RamSourceFailed"}', value: 1 }

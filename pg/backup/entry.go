@@ -127,6 +127,34 @@ type Verification struct {
 	Pages            int64  `json:"pages"`             // pages with a valid checksum
 	Indexes          int64  `json:"indexes"`           // indexes that passed amcheck
 	AmcheckDatabases int    `json:"amcheck_databases"` // databases with the amcheck extension
-	// Located is set if the failure was traced to specific damaged objects. New backups do not reuse those objects.
-	Located bool `json:"located,omitempty"`
+	// Fault is the cause of the failure. It is empty if OK is set, or if the cause is unknown.
+	Fault Fault `json:"fault,omitempty"`
+}
+
+// Fault is the cause of a failed verification.
+type Fault string
+
+const (
+	// FaultObjects means that specific objects are damaged or missing. New backups do not reuse those objects.
+	FaultObjects Fault = "objects"
+	// FaultDatabase means that the backup was restored as it was written, but that the database in it has damaged pages
+	// or indexes.
+	FaultDatabase Fault = "database"
+)
+
+// RestoreError returns the reason why the backup could not be restored when it was last verified, or an empty string.
+// A backup of a damaged database can be restored; see DatabaseError.
+func (e Entry) RestoreError() string {
+	if v := e.Verification; v != nil && !v.OK && v.Fault != FaultDatabase {
+		return v.Error
+	}
+	return ""
+}
+
+// DatabaseError returns the damage that the last verification found in the restored database, or an empty string.
+func (e Entry) DatabaseError() string {
+	if v := e.Verification; v != nil && v.Fault == FaultDatabase {
+		return v.Error
+	}
+	return ""
 }

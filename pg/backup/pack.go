@@ -159,10 +159,15 @@ func (r *Repository) Inventory(ctx context.Context) (Inventory, error) {
 	return Inventory{sizes}, err
 }
 
-// Intact reports whether both objects of a pack have their original size, and the pack is not marked as damaged.
+// Complete reports whether both objects of a pack have their original size.
+func (i Inventory) Complete(p Pack) bool {
+	return i.sizes[p.Data.Object] == p.Data.Size && i.sizes[p.Index.Object] == p.Index.Size
+}
+
+// Intact reports whether a pack is complete and not marked as damaged.
 func (i Inventory) Intact(p Pack) bool {
 	_, marked := i.sizes[p.Name()+damagedSuffix]
-	return !marked && i.sizes[p.Data.Object] == p.Data.Size && i.sizes[p.Index.Object] == p.Index.Size
+	return !marked && i.Complete(p)
 }
 
 // IndexesOf returns the sorted full names of the pack indexes that a backup wrote.

@@ -26,11 +26,14 @@ type Verdict struct {
 // The rules are independent: a backup is kept if any of them selects it. The rules in windowRules also keep the
 // archived WAL from the backup onwards. The calendar rules and KeepUntil keep only the backup.
 //
-// A backup is unusable if it failed a restore test, is on a timeline that a restore has abandoned, or was taken after
-// an upgrade that was rolled back. Such backups count for no rule, but are kept for examination: they expire when there
-// are b.Keep.Last newer usable backups, or as many newer unusable ones. Backups from before an upgrade are usable.
+// A restore makes no backup expire. A backup on a timeline that it has abandoned is kept for as long as it would have
+// been without the restore, but displaces no backup of the cluster's current history.
 //
-// A backup that failed a restore test is also kept by the calendar rules that would otherwise have selected it. One
+// A backup is unusable if it could not be restored in a test, or was taken after an upgrade that was rolled back. Such
+// backups count for no rule, but are kept for examination: they expire when there are b.Keep.Last newer usable backups,
+// or as many newer unusable ones. Backups from before an upgrade are usable.
+//
+// A backup that could not be restored is also kept by the calendar rules that would otherwise have selected it. One
 // damaged pack fails all backups that share the pack. Yet some of them may not need the damaged part, and the pack may
 // be recoverable.
 //
@@ -46,32 +49,50 @@ func Retain(b spec.Backup, backups []state.CatalogBackup, now time.Time) []Verdi
 	}
 	sorted := slices.SortedStableFunc(slices.Values(backups), func(a, b state.CatalogBackup) int { return a.Started.Compare(b.Started) })
 	firstOwn := slices.IndexFunc(sorted, func(c state.CatalogBackup) bool { return !c.OtherSystem && !c.Unauthenticated })
-	window := windowRules{keep: b.Keep, now: now}
-	periods, ignoringFailures := calendarRules(b.Keep), calendarRules(b.Keep)
+	current, withoutRestores := newPolicy(b.Keep, zone, now), newPolicy(b.Keep, zone, now)
 	var verdicts []Verdict
 	for i, c := range slices.Backward(sorted) {
 		if c.Name != b.Name {
 			continue
 		}
 		rolledBack := c.OtherSystem && firstOwn >= 0 && firstOwn < i
-		inHistory := !c.OnAbandonedTimeline && !rolledBack
-		usable := c.Invalid == "" && inHistory
-		v := Verdict{ID: c.ID, Reasons: window.reasons(c, usable)}
-		v.Standalone = c.Standalone || len(v.Reasons) == 0
-		if usable {
-			v.Reasons = append(v.Reasons, periods.reasons(c, zone)...)
+		v := withoutRestores.verdict(c, rolledBack)
+		if !c.OnAbandonedTimeline {
+			v = current.verdict(c, rolledBack)
 		}
-		if inHistory {
-			if selected := ignoringFailures.reasons(c, zone); !usable && len(selected) > 0 {
-				v.Reasons = append(v.Reasons, strings.Join(selected, " and ")+" if it were usable")
-			}
-		}
-		v.Reasons = append(v.Reasons, holdReasons(c, now)...)
-		v.Standalone = v.Standalone && len(v.Reasons) > 0
 		verdicts = append(verdicts, v)
 	}
 	slices.Reverse(verdicts)
 	return verdicts
+}
+
+// policy holds all rules of a keep block. It is applied to backups from newest to oldest.
+type policy struct {
+	window                    windowRules
+	periods, ignoringFailures calendar
+	zone                      *time.Location
+}
+
+func newPolicy(k spec.Keep, zone *time.Location, now time.Time) *policy {
+	return &policy{windowRules{keep: k, now: now}, calendarRules(k), calendarRules(k), zone}
+}
+
+// verdict applies the rules to the next backup. rolledBack is set if it follows an upgrade that was rolled back.
+func (p *policy) verdict(c state.CatalogBackup, rolledBack bool) Verdict {
+	usable := c.Invalid == "" && !rolledBack
+	v := Verdict{ID: c.ID, Reasons: p.window.reasons(c, usable)}
+	v.Standalone = c.Standalone || len(v.Reasons) == 0
+	if usable {
+		v.Reasons = append(v.Reasons, p.periods.reasons(c, p.zone)...)
+	}
+	if !rolledBack {
+		if selected := p.ignoringFailures.reasons(c, p.zone); !usable && len(selected) > 0 {
+			v.Reasons = append(v.Reasons, strings.Join(selected, " and ")+" if it were usable")
+		}
+	}
+	v.Reasons = append(v.Reasons, holdReasons(c, p.window.now)...)
+	v.Standalone = v.Standalone && len(v.Reasons) > 0
+	return v
 }
 
 // Unmanaged returns the verdict on a backup whose name matches no backup block. Such a backup never expires.
@@ -114,6 +135,9 @@ func (w *windowRules) reasons(c state.CatalogBackup, usable bool) (reasons []str
 	if usable && !w.fallback && c.RollbackPossible {
 		reasons = append(reasons, "upgrade not finalized")
 		w.fallback = !c.Unauthenticated
+	}
+	if c.UndoUntil.After(w.now) {
+		reasons = append(reasons, "reverses a restore until "+c.UndoUntil.UTC().Format(time.RFC3339))
 	}
 	switch {
 	case c.Unauthenticated:

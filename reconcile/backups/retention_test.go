@@ -51,12 +51,25 @@ func TestCalendarRules(t *testing.T) {
 			[]string{"n200: monthly 2026-05 (no WAL)", "n100: last 1, monthly 2026-08"},
 		},
 		{
-			"an unusable backup does not represent its period", "UTC", "n32 n31- n30/ n0",
+			"an unusable backup does not represent its period", "UTC", "n32 n31- n0",
 			spec.Keep{Last: 1, Monthly: 2},
 			[]string{
 				"n32: monthly 2026-10 (no WAL)", "n31-: monthly 2026-10 if it were usable (no WAL)",
 				"n0: last 1, monthly 2026-11",
 			},
+		},
+		{
+			"a restore of the oldest backup expires none", "UTC", "n100 n70/ n40/ n1/",
+			spec.Keep{Last: 1, Monthly: 12},
+			[]string{
+				"n100: last 1, monthly 2026-08", "n70/: monthly 2026-09 (no WAL)", "n40/: monthly 2026-10 (no WAL)",
+				"n1/: last 1, newest verified, monthly 2026-11",
+			},
+		},
+		{
+			"a backup on an abandoned timeline displaces no other, and expires with its period", "UTC", "n70/ n32 n30/ n0+",
+			spec.Keep{Last: 1, Monthly: 2},
+			[]string{"n32: monthly 2026-10 (no WAL)", "n30/: monthly 2026-10 (no WAL)", "n0+: last 1, newest verified, monthly 2026-11"},
 		},
 		{
 			"damage to a shared pack does not expire the backups of earlier periods", "UTC", "n200- n100- n32- n31- n1- n0-",

@@ -43,7 +43,7 @@ func NextJob(rec *state.Record, obs state.Observed) (*state.BeginJob, *state.End
 		}
 	}
 	for _, r := range rec.Spec.Repositories {
-		if begin := dueAfterUpgrade(rec, obs, r.Name); begin != nil {
+		if begin := dueReplacement(rec, obs, r.Name); begin != nil {
 			return begin, nil
 		}
 	}
@@ -122,32 +122,48 @@ func dueBackup(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 	}
 }
 
-// ByUpgrade is Job.By of the backup that follows a major upgrade or its rollback.
-const ByUpgrade = "upgrade"
+// The values of Job.By for a backup that an operation has made necessary.
+const (
+	ByUpgrade = "upgrade" // a major upgrade or its rollback
+	ByRestore = "restore"
+)
 
-// dueAfterUpgrade returns a backup job if the newest backup in a repository belongs to another system, as after a major
-// upgrade or its rollback. Until that job succeeds, the cluster cannot be restored to the present. A failed job is
-// therefore retried indefinitely, but a canceled one is not. The backup has the attributes of the repository's first
-// backup block, if any.
-func dueAfterUpgrade(rec *state.Record, obs state.Observed, repository string) *state.BeginJob {
+// replacementCause returns the operation after which the backups in a catalog no longer lead to the present, as a value
+// of Job.By, or an empty string. since is the end of a restore, and zero for an upgrade.
+func replacementCause(rec *state.Record, catalog []state.CatalogBackup) (by string, since time.Time) {
 	var newest state.CatalogBackup
-	for _, b := range rec.Catalogs[repository].Backups {
+	for _, b := range catalog {
 		if !b.Unauthenticated {
 			newest = b
 		}
 	}
-	if !newest.OtherSystem {
+	continued := func(b state.CatalogBackup) bool { return b.Useful() && !b.Standalone }
+	switch restores := rec.PastRestores; {
+	case newest.OtherSystem:
+		return ByUpgrade, time.Time{}
+	case len(restores) > 0 && len(catalog) > 0 && !slices.ContainsFunc(catalog, continued):
+		return ByRestore, restores[len(restores)-1].Restored
+	}
+	return "", time.Time{}
+}
+
+// dueReplacement returns a backup job if a major upgrade, its rollback or a restore has left a repository without a
+// backup that leads to the present. A failed job is retried indefinitely, but a canceled one is not. The backup has the
+// attributes of the repository's first backup block, if any.
+func dueReplacement(rec *state.Record, obs state.Observed, repository string) *state.BeginJob {
+	by, since := replacementCause(rec, rec.Catalogs[repository].Backups)
+	if by == "" {
 		return nil
 	}
 	attempt := 1
 	last, ok := rec.LastJobOf(func(j state.Job) bool { return j.Kind == state.JobBackup && j.Repository == repository })
-	if ok && last.SystemID == rec.SystemID {
+	if ok && last.SystemID == rec.SystemID && !last.Started.Before(since) {
 		if last.State != state.JobFailed || obs.Now.Sub(last.Finished) < retryAfter(last.Attempt) {
 			return nil
 		}
 		attempt = last.Attempt + 1
 	}
-	block := spec.Backup{Name: ByUpgrade, From: spec.FromStandby}
+	block := spec.Backup{Name: by, From: spec.FromStandby}
 	if i := slices.IndexFunc(rec.Spec.Backups, func(b spec.Backup) bool { return b.Repository == repository }); i >= 0 {
 		block = rec.Spec.Backups[i]
 	}
@@ -159,7 +175,7 @@ func dueAfterUpgrade(rec *state.Record, obs state.Observed, repository string) *
 	}
 	return &state.BeginJob{Job: state.Job{
 		Kind: state.JobBackup, Name: block.Name, Repository: repository, MaxRate: block.MaxRate,
-		Node: node, Note: note, Attempt: attempt, By: ByUpgrade,
+		Node: node, Note: note, Attempt: attempt, By: by,
 	}}
 }
 

@@ -301,7 +301,8 @@ func TestExpired(t *testing.T) {
 		{"broken backups expire after as many newer broken ones", 2, 0, "n10 n9- n8- n7-", "n9-"},
 		{"a broken backup does not count as verified", 1, 0, "n9+ n8- n7", "n8-"},
 		{"a backup on an abandoned timeline does not count", 2, 0, "n9 n8 n7/", ""},
-		{"a backup on an abandoned timeline is not the newest verified one", 1, 0, "n9+ n8/ n7", "n8/"},
+		{"a backup on an abandoned timeline does not displace the newest verified one", 1, 0, "n9+ n8/ n7", ""},
+		{"a backup on an abandoned timeline expires as it would have without the restore", 1, 0, "n8/ n7+", "n8/"},
 		{"an unauthenticated backup expires no other", 1, 0, "n9+ n8~ n7* n6~", ""},
 		{"an unauthenticated backup expires after enough newer ones", 1, 0, "n9~ n8", "n9~"},
 		{"an unauthenticated backup stays if it is the newest verified one", 1, 0, "n9* n8 n7", "n8"},
@@ -430,4 +431,42 @@ func TestABackupFollowsAMajorUpgradeAndItsRollback(t *testing.T) {
 	c.report(state.JobCanceled)
 	c.step()
 	c.want("after it was canceled", c.at("2026-11-23 12:00:00"), "")
+}
+
+// restoreTo records a completed restore.
+func (c *scheduler) restoreTo(done state.Restored) {
+	c.do(state.Command{Operate: &state.StateChange{Restored: &done}})
+}
+
+func TestARestoreRemainsReversible(t *testing.T) {
+	b := reconciletest.NightlyBackup()
+	b.Schedule, b.Keep = "0 2 1 * *", spec.Keep{Last: 1, Monthly: 12}
+	c := scheduled(t, "2026-11-30 12:00:00", b)
+	backup := func(id, at string, timeline pg.Timeline, stop pg.LSN) state.CatalogBackup {
+		taken := reconciletest.ParseTime(t, at)
+		return state.CatalogBackup{ID: id, Name: b.Name, Started: taken, Finished: taken, Timeline: timeline, StopLSN: stop}
+	}
+	old, undo := backup("old", "2026-10-01 02:00:00", 1, 0x100), backup("undo", "2026-12-01 02:00:00", 1, 0x800)
+	old.Standalone = true
+	pruned := func(at string) string {
+		p := backups.Prune(b, c.rec.Catalogs["main"].Backups, reconciletest.ParseTime(t, at))
+		return strings.Join(append(p.Delete, p.Standalone...), " ")
+	}
+	c.at("2026-12-01 02:00:00")
+	c.report(state.JobDone, old, undo)
+	c.step()
+	c.want("before the restore", c.at("2026-12-02 12:00:00"), "")
+	c.restoreTo(state.Restored{Source: state.RestoreSource{Backup: "old", UndoBackup: "undo"}, SwitchPoint: 0x100, Abandoned: 1})
+	c.want("no backup leads to the present", c.step(), "backup  on b, attempt 1")
+	undo.OnAbandonedTimeline = true
+	c.report(state.JobDone, old, undo, backup("next", "2026-12-02 12:00:00", 2, 0x200))
+	c.step()
+	c.want("after that backup", c.step(), "")
+	c.want("pruned within a week", pruned("2026-12-09 11:00:00"), "")
+	c.want("pruned after a week", pruned("2026-12-09 13:00:00"), "undo")
+
+	c.restoreTo(state.Restored{Source: state.RestoreSource{Backup: "undo", Timeline: 1}, SwitchPoint: 0x900, Abandoned: 2})
+	if newest, _ := c.rec.Catalogs["main"].Newest(); newest.ID != "undo" {
+		t.Errorf("after the restore was reversed, the cluster counts on backup %q", newest.ID)
+	}
 }

@@ -51,6 +51,7 @@ const (
 	TopicManualPromotion Topic = "manual_promotion" // a standby has no writes from a manual promotion
 	TopicSpecFile        Topic = "spec_file"        // the watched spec file is applied
 	TopicArchive         Topic = "archive"          // WAL is archived
+	TopicRebuild         Topic = "rebuild"          // the cluster could be rebuilt from its repository
 	TopicDrift           Topic = "drift"            // there is no drift to revert
 	TopicKeptDrift       Topic = "kept_drift"       // there is no drift that the policy reports
 	TopicDisk            Topic = "disk"             // the disks have enough free space

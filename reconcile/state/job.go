@@ -130,6 +130,14 @@ type UnusableBackup struct {
 	Unauthenticated bool `json:"unauthenticated,omitempty"`
 }
 
+// RebuildProblem is the reason why the present state of the cluster could not be rebuilt from the repository of its
+// archive.
+type RebuildProblem struct {
+	Reason string `json:"reason"`
+	// NoBackup is set if the cluster awaits its first backup.
+	NoBackup bool `json:"no_backup,omitempty"`
+}
+
 // Newest returns the newest backup in the catalog from which the cluster can be restored; ok is false if there is none.
 func (c Catalog) Newest() (newest CatalogBackup, ok bool) {
 	for _, b := range c.Backups {
@@ -188,6 +196,9 @@ type CatalogBackup struct {
 	RollbackPossible bool `json:"rollback_possible,omitempty"`
 	// KeepUntil is the time before which the backup is not deleted; zero unless an operator has set one.
 	KeepUntil time.Time `json:"keep_until,omitzero"`
+	// UndoUntil is the time until which the backup and its WAL are kept, so that a restore can be reversed; zero for a
+	// backup that is not a PastRestore.UndoBackup.
+	UndoUntil time.Time `json:"undo_until,omitzero"`
 	// Standalone is set if retention no longer keeps the archived WAL after the backup, which can therefore be restored
 	// only to its end.
 	Standalone bool `json:"standalone,omitempty"`
@@ -195,6 +206,9 @@ type CatalogBackup struct {
 	VerifiedAt time.Time `json:"verified_at,omitzero"`
 	// Invalid is why the backup cannot be restored; empty if no reason is known.
 	Invalid string `json:"invalid,omitempty"`
+	// DatabaseDamage is the damage that a restore test found in the database, such as an index that does not match its
+	// table. The backup itself is intact, and can be restored.
+	DatabaseDamage string `json:"database_damage,omitempty"`
 	// OnAbandonedTimeline is set if the cluster was restored to a point before this backup, which therefore belongs to
 	// the abandoned history.
 	OnAbandonedTimeline bool `json:"on_abandoned_timeline,omitempty"`
@@ -203,16 +217,22 @@ type CatalogBackup struct {
 	Unauthenticated bool `json:"unauthenticated,omitempty"`
 }
 
-// Useful reports whether the cluster can be restored from a backup: no restore test has failed, it is authenticated, it
-// has the cluster's system identifier, and it is not on a timeline that a restore has abandoned.
+// RepairDatabase is the advice for a CatalogBackup.DatabaseDamage.
+const RepairDatabase = "repair the running database, an index with REINDEX, and then take and verify a new backup"
+
+// Useful reports whether the cluster can be restored from a backup: it is not known to be invalid, it is authenticated,
+// it has the cluster's system identifier, and it is not on a timeline that a restore has abandoned.
 func (b CatalogBackup) Useful() bool {
 	return b.Invalid == "" && !b.OnAbandonedTimeline && !b.Unauthenticated && !b.OtherSystem
 }
 
-// RelativeTo returns b with OtherSystem and RollbackPossible set for a cluster state.
+// RelativeTo returns b with OtherSystem, RollbackPossible and UndoUntil set for a cluster state.
 func (b CatalogBackup) RelativeTo(r *Record) CatalogBackup {
 	b.OtherSystem = b.SystemID != 0 && r.SystemID != 0 && b.SystemID != r.SystemID
 	b.RollbackPossible = b.OtherSystem && r.Upgrade != nil && b.SystemID == r.Upgrade.From.ID
+	if past, ok := findLast(r.PastRestores, func(p PastRestore) bool { return p.UndoBackup == b.ID }); ok {
+		b.UndoUntil = past.Restored.AddDate(0, 0, UndoDays)
+	}
 	return b
 }
 

@@ -139,6 +139,8 @@ type Report struct {
 	Archive *ArchiveReport `json:"archive,omitempty" compare:"-"`
 	// UnusableBackups holds, by repository, the reason why this node cannot restore the newest backup.
 	UnusableBackups map[string]UnusableBackup `json:"unusable_backups,omitempty"`
+	// Rebuild is the result of the primary's latest check of the repository; nil if it found no problem.
+	Rebuild *RebuildProblem `json:"rebuild,omitempty"`
 	// FreeSpace is the free space in the file system of the data directory.
 	FreeSpace pg.Bytes `json:"free_space,omitempty"`
 	// FileSystems are the file systems that the node uses.

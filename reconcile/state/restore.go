@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -22,6 +23,11 @@ type RestoreSource struct {
 	// ArchivedUpTo is the last WAL position of the previous primary, which must be archived before the restore can
 	// begin. If it is zero, the restore does not wait.
 	ArchivedUpTo pg.LSN `json:"archived_up_to,omitempty"`
+	// AcceptGap is the first missing file of a gap in the archive. A restore without a target may end at that gap, and
+	// is rejected at any other.
+	AcceptGap string `json:"accept_gap,omitempty"`
+	// UndoBackup becomes PastRestore.UndoBackup.
+	UndoBackup string `json:"undo_backup,omitempty"`
 	// FullCopy is Assignment.FullCopy for the node on which the cluster is restored.
 	FullCopy bool `json:"full_copy,omitempty"`
 	// IfExists allows a new cluster to be initialized if the repository has no backup.
@@ -100,6 +106,20 @@ type PastRestore struct {
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	Restored time.Time   `json:"restored"`
 	SystemID pg.SystemID `json:"system_id,omitempty"`
+	// UndoBackup is the ID of the backup from which the data before the restore can be recovered; empty if there was
+	// none. Retention keeps it and its WAL for UndoDays.
+	UndoBackup string `json:"undo_backup,omitempty"`
+}
+
+// UndoDays is the number of days for which a restore can at least be reversed.
+const UndoDays = 7
+
+// TimelineOf is like TimelineAt, for the time of a target or of the restore point that it names.
+func (r *Record) TimelineOf(target RecoveryTarget) pg.Timeline {
+	if point, ok := r.FindRestorePoint(target.RestorePoint); ok {
+		return r.TimelineAt(point.At)
+	}
+	return r.TimelineAt(target.Time)
 }
 
 // TimelineAt returns the timeline that the cluster was on at a given time, if a restore has abandoned
@@ -122,31 +142,40 @@ func (r *Record) PredatesRestore(d pg.DataDirectory) bool {
 // DataPredateRestore is the reason given for a node whose data directory predates the last restore.
 const DataPredateRestore = "its data is from before the last restore of the cluster"
 
-// recordRestore adds a restore to PastRestores, and removes the restore points that are no longer reachable.
+// recordRestore adds a restore to PastRestores. It also updates the catalogs, because it may be days before a job reads
+// the repository again. Later restore points remain, because another restore can reach them.
 func (r *Record) recordRestore(at time.Time, done Restored) {
-	target := done.Source.Target.Time
-	past := PastRestore{LSN: done.SwitchPoint, Timeline: done.Abandoned, Restored: at, SystemID: r.SystemID}
-	r.PastRestores = appendBounded(r.PastRestores, maxRestorePoints, past)
-	r.RestorePoints = slices.DeleteFunc(slices.Clone(r.RestorePoints), func(p RestorePoint) bool {
-		return p.SystemID == r.SystemID && (p.LSN > done.SwitchPoint || !target.IsZero() && p.At.After(target))
+	r.PastRestores = appendBounded(r.PastRestores, maxRestorePoints, PastRestore{
+		LSN: done.SwitchPoint, Timeline: done.Abandoned, Restored: at, SystemID: r.SystemID,
+		UndoBackup: done.Source.UndoBackup,
 	})
-	r.markAbandonedBackups(done.Source.Backup, done.SwitchPoint)
+	for name, c := range r.Catalogs {
+		c.Backups = markAbandoned(c.Backups, done)
+		r.setCatalog(name, c)
+	}
 }
 
-// markAbandonedBackups updates the catalogs at the end of a restore, because it may be days before a job reads the
-// repository again. Backups that end after the switch point are marked as abandoned, except for the restored backup.
-func (r *Record) markAbandonedBackups(backup string, switchPoint pg.LSN) {
-	if switchPoint == 0 {
-		return // the restored node did not report it
+// markAbandoned returns a copy of backups in which those that a restore has abandoned are marked. They end after its
+// switch point or, if it returned to an abandoned timeline, are on a later timeline.
+func markAbandoned(backups []CatalogBackup, done Restored) []CatalogBackup {
+	if done.SwitchPoint == 0 {
+		return backups // the restored node did not report it
 	}
-	for name, c := range r.Catalogs {
-		c.Backups = slices.Clone(c.Backups)
-		for i, b := range c.Backups {
-			restored := b.ID == backup
-			c.Backups[i].OnAbandonedTimeline = !restored && (b.OnAbandonedTimeline || !b.OtherSystem && b.StopLSN > switchPoint)
+	returnedTo := done.Source.Timeline
+	if b, _ := findLast(backups, func(b CatalogBackup) bool { return b.ID == done.Source.Backup }); b.OnAbandonedTimeline {
+		returnedTo = cmp.Or(returnedTo, b.Timeline)
+	}
+	backups = slices.Clone(backups)
+	for i, b := range backups {
+		switch {
+		case b.ID == done.Source.Backup:
+			backups[i].OnAbandonedTimeline = false
+		case b.OtherSystem:
+		case b.StopLSN > done.SwitchPoint, returnedTo != 0 && b.Timeline > returnedTo:
+			backups[i].OnAbandonedTimeline = true
 		}
-		r.Catalogs = withEntry(r.Catalogs, name, c)
 	}
+	return backups
 }
 
 // BootstrapSource returns the backup from which the spec creates the cluster; nil for initdb.
@@ -155,7 +184,7 @@ func BootstrapSource(c *spec.Cluster) *RestoreSource {
 		return nil
 	}
 	b := c.Bootstrap.Restore
-	source := &RestoreSource{Repository: b.Repository, Backup: b.Backup, IfExists: b.IfExists}
+	source := &RestoreSource{Repository: b.Repository, Backup: b.Backup, IfExists: b.IfExists, AcceptGap: b.AcceptGap}
 	if at, err := pg.ParseTimestamp(b.TargetTime, nil); err == nil {
 		source.Target.Time = at
 	}

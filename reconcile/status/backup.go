@@ -30,6 +30,9 @@ type BackupStatus struct {
 	// Unusable lists the repositories whose newest backup cannot be restored, with reasons. Unauthenticated backups
 	// appear only in Status.Warnings: they are expected after an upgrade of ram, and the remedy is a new backup.
 	Unusable []string `json:"unusable,omitempty"`
+	// Rebuild is the reason why a new cluster could not be restored to the WAL that has been archived; nil if the
+	// primary has found none.
+	Rebuild *state.RebuildProblem `json:"rebuild,omitempty"`
 	// Archive describes the archiving of the primary's WAL; nil if the primary has not reported, or there is no
 	// archive.
 	Archive *state.ArchiveReport `json:"archive,omitempty"`
@@ -64,14 +67,37 @@ func backupStatus(rec *state.Record, obs state.Observed) *BackupStatus {
 		}
 	}
 	s.Unusable = unusableBackups(rec, obs, false)
+	s.Rebuild = rebuildProblem(rec, obs.Nodes[rec.Primary].Report)
 	s.Next = upcoming(rec, obs.Now)
 	scheduled := func(j state.Job) bool {
-		return j.Schedule != "" && j.Kind != state.JobPrune || j.By == backups.ByUpgrade
+		return j.Schedule != "" && j.Kind != state.JobPrune || j.By == backups.ByUpgrade || j.By == backups.ByRestore
 	}
 	if last, ok := rec.LastJobOf(scheduled); ok && last.State == state.JobFailed {
 		s.Failed = &last
 	}
 	return s
+}
+
+// rebuildProblem returns the problem that a primary reports, as a complete sentence, or nil.
+func rebuildProblem(rec *state.Record, r state.Report) *state.RebuildProblem {
+	if r.Rebuild == nil || rec.Spec == nil || rec.Spec.Archive == nil {
+		return nil
+	}
+	problem := *r.Rebuild
+	problem.Reason = fmt.Sprintf("the cluster could not be rebuilt from repository %s: %s",
+		rec.Spec.Archive.Repository, problem.Reason)
+	return &problem
+}
+
+// addRebuild adds whether the cluster could be rebuilt. Only the primary reports a problem, so the problem of a former
+// primary is resolved. A first backup that is yet to be taken causes no event.
+func (f *findings) addRebuild(rec *state.Record, r state.Report) {
+	node := "node " + f.node
+	if problem := rebuildProblem(rec, r); problem != nil && !problem.NoBackup {
+		f.add(state.TopicRebuild, state.EventArchive, state.Failure, node+" found the backups incomplete", problem.Reason)
+	} else {
+		f.add(state.TopicRebuild, state.EventArchive, state.Info, node+" no longer reports incomplete backups", "")
+	}
 }
 
 // unusableBackups returns the reasons why nodes cannot restore the newest backup of a repository: authentication
@@ -138,19 +164,31 @@ func backupWarnings(rec *state.Record, obs state.Observed, s *BackupStatus) []st
 	if s != nil {
 		list = append(list, slices.Concat(s.Unusable, unusableBackups(rec, obs, true))...)
 	}
+	if s != nil && s.Rebuild != nil && !s.Rebuild.NoBackup { // Last shows that there is no backup
+		list = append(list, s.Rebuild.Reason)
+	}
 	if s != nil && s.Failed != nil {
 		list = append(list, fmt.Sprintf("the latest scheduled job failed (%s): %s", s.Failed.Title(), s.Failed.Error))
 	}
 	for _, r := range rec.Spec.Repositories {
 		unauthenticated := 0
+		var checked state.CatalogBackup // the newest backup whose database was checked
 		for _, b := range rec.Catalogs[r.Name].Backups {
 			if b.Unauthenticated {
 				unauthenticated++
 				continue
 			}
 			if b.Invalid != "" {
-				list = append(list, fmt.Sprintf("backup %s cannot be restored: %s. Delete it with ramctrl backup delete", b.ID, b.Invalid))
+				list = append(list, fmt.Sprintf("backup %s cannot be restored: %s. Repair it and verify it again, or "+
+					"delete it once a newer backup has been verified", b.ID, b.Invalid))
 			}
+			if b.Useful() && (b.DatabaseDamage != "" || !b.VerifiedAt.IsZero()) {
+				checked = b
+			}
+		}
+		if checked.DatabaseDamage != "" {
+			list = append(list, fmt.Sprintf("backup %s can be restored, but %s; %s", checked.ID, checked.DatabaseDamage,
+				state.RepairDatabase))
 		}
 		if unauthenticated > 0 {
 			list = append(list, fmt.Sprintf("backups in repository %s that are not authenticated and will not be restored: %d. "+

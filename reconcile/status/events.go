@@ -224,6 +224,7 @@ func findingsOf(name string, rec *state.Record, v state.NodeView) []state.Event 
 		f.addServer(v.Report.Server)
 		f.addAgent(v.Report)
 		f.addFiles(v.Report)
+		f.addRebuild(rec, v.Report)
 		f.addKeptDrift(rec, v)
 		f.addConditions(rec.Spec, v.Report)
 	case v.Reported || v.SinceReport >= state.FirstReportLimit:

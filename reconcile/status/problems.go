@@ -53,6 +53,9 @@ func (s Status) ProblemReasons() state.Reasons {
 		for _, problem := range s.Backups.Unusable {
 			reasons.Add(state.CodeBackupUnusable, "%s", problem)
 		}
+		if problem := s.Backups.Rebuild; problem != nil && !problem.NoBackup {
+			reasons.Add(state.CodeBackupUnusable, "%s", problem.Reason)
+		}
 	}
 	if s.Converged || s.Window != nil || s.Upgrade != nil && s.Upgrade.RestartsWait {
 		return reasons

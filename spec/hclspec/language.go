@@ -252,6 +252,7 @@ func bootstrapMembers(b *spec.Bootstrap) []member {
 				repositoryName(&r.Repository),
 				attr("backup", &r.Backup),
 				attr("target_time", &r.TargetTime),
+				attr("accept_gap", &r.AcceptGap),
 				attr("if_exists", &r.IfExists),
 			}
 		}),

@@ -199,6 +199,7 @@ func (d generator) backups(c *spec.Cluster) {
 		restore.Repository = "main"
 		restore.Backup = pick(d, "latest", "20261120T020000Z-nightly")
 		restore.TargetTime = pick(d, "", "2026-11-20T12:00:00Z")
+		restore.AcceptGap = pick(d, "", "000000010000000000000005")
 		restore.IfExists = restore.Backup == "latest" && d.chance()
 		c.Bootstrap = &spec.Bootstrap{Restore: &restore}
 	} else if d.chance() {

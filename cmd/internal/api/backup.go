@@ -187,6 +187,9 @@ type RestoreRequest struct {
 	// BackupName is an alias for Backup, and TargetNode for Node.
 	BackupName string  `json:"backup_name,omitempty"`
 	TargetNode NodeRef `json:"target_node,omitempty"`
+	// AcceptGap is the first missing file of a gap in the archive. A restore without a target may end at that gap, and
+	// is rejected at any other.
+	AcceptGap string `json:"accept_gap,omitempty"`
 	// FullCopy downloads all blocks of the backup, including those that are already in the data directory of Node.
 	FullCopy bool `json:"full_copy,omitempty"`
 	// DryRun only returns the plan.
@@ -206,6 +209,6 @@ type RestoreResponse struct {
 	Steps []string `json:"steps"`
 	// DataLoss describes the data that the restore discards.
 	DataLoss string `json:"data_loss,omitempty"`
-	// Warnings are problems with the archived WAL that are not known to prevent the restore.
+	// Warnings are problems with the backup or the archived WAL that are not known to prevent the restore.
 	Warnings []string `json:"warnings,omitempty"`
 }

@@ -44,6 +44,8 @@ func backupNote(b api.BackupInfo) cell {
 		return cell{text: "BROKEN: " + oneLine(b.Invalid), ink: red}
 	case b.OnAbandonedTimeline:
 		return cell{text: abandoned, ink: yellow}
+	case b.DatabaseDamage != "":
+		return cell{text: restorable + oneLine(b.DatabaseDamage), ink: yellow}
 	case b.Verification != nil && !b.Verification.OK:
 		return cell{text: oneLine(b.Verification.Error), ink: yellow}
 	}
@@ -68,6 +70,9 @@ func otherSystem(b api.BackupInfo) string {
 // abandoned is the note for a backup with OnAbandonedTimeline set.
 const abandoned = "on a timeline that a later restore has abandoned"
 
+// restorable precedes the note for a backup with DatabaseDamage set.
+const restorable = "can be restored, but "
+
 // unauthenticated is the note for a backup with Unauthenticated set.
 const unauthenticated = "it was written by an earlier version of ram, without the key, or with a different key"
 
@@ -87,6 +92,9 @@ func Backup(b api.BackupDetail, objects bool, style Style) string {
 	fmt.Fprintf(&out, "Backup %s%s\n", style.Bold(b.ID), in(b.Repository))
 	if b.Invalid != "" {
 		fmt.Fprintf(&out, "  %s\n", style.Bad("BROKEN      "+oneLine(b.Invalid)))
+	}
+	if b.DatabaseDamage != "" {
+		fmt.Fprintf(&out, "  %s\n", style.Notice("DAMAGED DATA  "+restorable+oneLine(b.DatabaseDamage)))
 	}
 	if b.Unauthenticated {
 		fmt.Fprintf(&out, "  %s\n", style.Bad("NOT AUTHENTIC  "+unauthenticated))

@@ -75,6 +75,28 @@ func CheckKey(ctx context.Context, r *backup.Repository, id string) error {
 	return err
 }
 
+// CheckListed verifies that the repository lists all packs of a backup with their original sizes. It reads none of
+// them. It returns backup.ErrDamaged for the first that differs, and otherwise the errors of the repository.
+func CheckListed(ctx context.Context, r *backup.Repository, e backup.Entry) error {
+	if !e.HasMap() {
+		return nil
+	}
+	list, err := r.Packs(ctx, e)
+	if err != nil {
+		return fmt.Errorf("backup %s: %w", e.ID, err)
+	}
+	inventory, err := r.Inventory(ctx)
+	if err != nil {
+		return err
+	}
+	for _, p := range list.Packs {
+		if !inventory.Complete(p) {
+			return fmt.Errorf("backup %s is %w: pack %s is missing or incomplete", e.ID, backup.ErrDamaged, p.Name())
+		}
+	}
+	return nil
+}
+
 // DataDirSize returns the uncompressed size of a backup's data directory, excluding tablespaces.
 func DataDirSize(e backup.Entry) (size pg.Bytes) {
 	if e.HasMap() {

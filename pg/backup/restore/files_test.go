@@ -170,7 +170,7 @@ func TestDamageIsRecordedForAllBackupsThatShareAnObject(t *testing.T) {
 	err = damage.Record(t.Context(), r, backup.Verification{Node: "a"})
 	wantError(t, errors.Join(err, damage), backup.ErrDamaged, changed, "affected backups: "+first.ID+", "+second.ID+";")
 	for id, broken := range map[string]bool{first.ID: true, second.ID: true, separate.ID: false} {
-		if e, err := r.Backup(t.Context(), id); err != nil || (e.Verification != nil && e.Verification.Located) != broken {
+		if e, err := r.Backup(t.Context(), id); err != nil || (e.Verification != nil && e.Verification.Fault == backup.FaultObjects) != broken {
 			t.Errorf("backup %s has the verification %+v, %v", id, e.Verification, err)
 		}
 	}

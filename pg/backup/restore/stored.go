@@ -48,7 +48,7 @@ func (e *DamageError) Record(ctx context.Context, r *backup.Repository, v backup
 	if err != nil {
 		return err
 	}
-	v.OK, v.Located, v.Error, e.Affected = false, true, e.Error(), nil
+	v.OK, v.Fault, v.Error, e.Affected = false, backup.FaultObjects, e.Error(), nil
 	for _, entry := range affected {
 		e.Affected = append(e.Affected, entry.ID)
 		if err := r.SaveVerification(ctx, entry.ID, v); err != nil && !errors.Is(err, backup.ErrNotFound) {

@@ -58,6 +58,9 @@ func ReadClusterHistory(ctx context.Context, r *backup.Repository, t pg.Timeline
 	return ClusterHistory{history: known.of(latest), superseded: t != 0}, nil
 }
 
+// Timeline returns the last timeline of the history, or zero if the history is unknown.
+func (c ClusterHistory) Timeline() pg.Timeline { return c.history.Timeline }
+
 // ReachableFrom reports whether a server at the given position on timeline t can recover to the end of the history. If
 // t is later than the history's last timeline, ReachableFrom reports true unless the history is superseded, that is,
 // unless the cluster has switched away from that last timeline.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/clock"
 )
 
 // RecoveryWindow is the range of WAL positions to which a backup can be recovered.
@@ -25,10 +26,13 @@ type RecoveryWindow struct {
 	// Until is the time at which the last reachable segment was stored, or zero if the archive does not extend the
 	// backup. All commits in that segment are older, possibly much older.
 	Until time.Time
-	// Gaps are the missing segments after To that are followed by existing ones.
+	// Gaps are the missing files after To, in order: segments that are followed by existing ones or by the start of
+	// Timeline, and the history file of a later timeline that has segments.
 	Gaps []Gap
 
 	segments []reachableSegment // in order
+	// afterGaps is the object name of the last segment that follows a gap, or empty.
+	afterGaps string
 }
 
 // reachableSegment is an archived segment in a recovery window.
@@ -49,15 +53,58 @@ func (w RecoveryWindow) StoredUpTo(target Target) (size int64) {
 	return size
 }
 
-// Gap is a range of missing segments, given by the inclusive file names First and Last.
+// Gap is a range of missing WAL files, given by the inclusive file names First and Last.
 type Gap struct{ First, Last string }
 
-// String returns the names of the first and the last missing segment.
+// String returns the names of the first and the last missing file.
 func (g Gap) String() string {
 	if g.First == g.Last {
 		return g.First
 	}
 	return g.First + " to " + g.Last
+}
+
+// CheckGaps returns an error if a recovery to the end of the window would omit archived WAL, unless accepted is the
+// first missing file.
+func (w RecoveryWindow) CheckGaps(accepted string) error {
+	if len(w.Gaps) == 0 || w.Gaps[0].First == accepted {
+		return nil
+	}
+	since := "the backup"
+	if !w.Until.IsZero() {
+		since = "about " + w.Until.UTC().Format(time.RFC3339)
+	}
+	return fmt.Errorf("the archive has a gap: it lacks WAL file %s, so recovery would end at LSN %s and lose all "+
+		"commits after %s; put the missing WAL back into the repository", w.Gaps[0], w.To, since)
+}
+
+// gapTimeout is how long AwaitUploads waits.
+const gapTimeout = 10 * time.Second
+
+// AwaitUploads waits for the gaps in a window of the newest timeline to close, because a running primary uploads
+// segments concurrently. If they do, it returns the new window without the gaps that have appeared meanwhile. Otherwise
+// it returns the latest window after gapTimeout. It does not wait if CheckGaps(accepted) succeeds. The errors are
+// those of FindRecoveryWindow and ctx.
+func AwaitUploads(
+	ctx context.Context, r *backup.Repository, e backup.Entry, w RecoveryWindow, accepted string,
+) (_ RecoveryWindow, err error) {
+	if w.CheckGaps(accepted) == nil {
+		return w, nil
+	}
+	last := w.Gaps[len(w.Gaps)-1].Last
+	for deadline := time.Now().Add(gapTimeout); time.Now().Before(deadline); {
+		if !clock.Sleep(ctx, 500*time.Millisecond) {
+			return w, ctx.Err()
+		}
+		if w, err = FindRecoveryWindow(ctx, r, e); err != nil {
+			return w, err
+		}
+		if len(w.Gaps) == 0 || w.Gaps[0].First > last { // along a history, names sort in the order of recovery
+			w.Gaps = nil
+			break
+		}
+	}
+	return w, nil
 }
 
 // FindRecoveryWindow returns the recovery window of a backup. The window always includes the end of the backup, because
@@ -101,21 +148,51 @@ func readRecoveryWindow(ctx context.Context, r *backup.Repository, e backup.Entr
 	}
 	for range maxForged {
 		window := recoveryWindow(e, history, objects)
-		if window.To == window.From {
-			return window, nil
+		if t == 0 {
+			window.addMissingHistory(known, objects)
 		}
-		last, err := backup.WALName(segmentOf(history, uint64(window.To-1)/uint64(e.SegmentSize), e.SegmentSize))
-		if err != nil {
+		forged, err := window.forgedEnd(ctx, r)
+		if forged == "" || err != nil {
 			return window, err
 		}
-		if forged, err := r.IsForged(ctx, last); !forged || err != nil {
-			return window, err
-		}
-		objects = slices.DeleteFunc(objects, func(o backup.Object) bool { return o.Name == last })
+		objects = slices.DeleteFunc(objects, func(o backup.Object) bool { return o.Name == forged })
 	}
 	return RecoveryWindow{}, fmt.Errorf("%w: more than %d segments at the end of the archive; "+
 		"set allow_unauthenticated = true if they are from before the repository had a key, "+
 		"and delete them otherwise", backup.ErrUnauthenticated, maxForged)
+}
+
+// forgedEnd returns the object name of the last segment after the gaps or in the window if it is forged, or an empty
+// string.
+func (w RecoveryWindow) forgedEnd(ctx context.Context, r *backup.Repository) (string, error) {
+	var ends []string
+	if w.afterGaps != "" {
+		ends = append(ends, w.afterGaps)
+	}
+	if len(w.segments) > 0 {
+		ends = append(ends, w.segments[len(w.segments)-1].Name)
+	}
+	for _, name := range ends {
+		if forged, err := r.IsForged(ctx, name); forged || err != nil {
+			return name, err
+		}
+	}
+	return "", nil
+}
+
+// addMissingHistory adds a gap for the newest timeline that follows the window's and has segments, but no history file.
+// Recovery cannot find that timeline, although the cluster may have continued on it.
+func (w *RecoveryWindow) addMissingHistory(known histories, objects []backup.Object) {
+	newest := w.Timeline
+	for _, o := range objects {
+		f, err := pg.ParseWALFile(path.Base(o.Name))
+		if _, has := known.known[f.Timeline]; err == nil && f.Kind == pg.WALSegment && f.Timeline > newest && !has {
+			newest, w.afterGaps = f.Timeline, o.Name
+		}
+	}
+	if newest > w.Timeline {
+		w.Gaps = append(w.Gaps, Gap{newest.HistoryFileName(), newest.HistoryFileName()})
+	}
 }
 
 // recoveryWindow computes the recovery window of a backup along a timeline history, from a listing of the repository.
@@ -123,17 +200,27 @@ func recoveryWindow(e backup.Entry, history pg.TimelineHistory, objects []backup
 	window := RecoveryWindow{Timeline: history.Timeline, From: e.StopLSN, To: e.StopLSN}
 	stored := storedSegments(history, e.SegmentSize, objects)
 	next := uint64(e.StopLSN) / uint64(e.SegmentSize)
+	addGap := func(end uint64) {
+		gap := Gap{segmentOf(history, next, e.SegmentSize), segmentOf(history, end-1, e.SegmentSize)}
+		window.Gaps = append(window.Gaps, gap)
+	}
 	for _, number := range slices.Sorted(maps.Keys(stored)) {
 		switch {
 		case number < next:
 			continue
 		case number > next:
-			window.Gaps = append(window.Gaps, Gap{segmentOf(history, next, e.SegmentSize), segmentOf(history, number-1, e.SegmentSize)})
+			addGap(number)
 		case len(window.Gaps) == 0:
 			window.To, window.Until = pg.LSN((number+1)*uint64(e.SegmentSize)), stored[number].At
 			window.segments = append(window.segments, reachableSegment{stored[number], window.To})
 		}
+		if len(window.Gaps) > 0 {
+			window.afterGaps = stored[number].Name
+		}
 		next = number + 1
+	}
+	if begin := uint64(history.Begin()) / uint64(e.SegmentSize); begin > next {
+		addGap(begin)
 	}
 	return window
 }

@@ -264,6 +264,7 @@ func TestRecoveryWindowOfABackup(t *testing.T) {
 		{"a timeline that begins before the end of the backup does not count", "1:3-7", "2<1:6", "1:1-9 2:6-20", "timeline 1, 7 to 10, until 9"},
 		{"the newest of two timelines", "1:3-4", "2<1:6 3<1:5", "1:1-6 2:6-20 3:5-7", "timeline 3, 4 to 8, until 7"},
 		{"a promotion from which nothing was archived", "1:3-4", "2<1:6", "1:1-9", "timeline 2, 4 to 6, until 5"},
+		{"the segments before a promotion must exist", "1:3-4", "2<1:8", "1:1-5", "timeline 2, 4 to 6, until 5, missing 1:6-7"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			known := parseHistories(historyTexts(t, c.histories))
@@ -325,6 +326,42 @@ func TestFindRecoveryWindowReadsTheRepository(t *testing.T) {
 	}
 	if got.Timeline != 2 || got.From != 4<<20+300 || got.To != 9<<20 || got.Gaps != nil {
 		t.Errorf("window: %+v", got)
+	}
+}
+
+func TestATimelineWithoutItsHistoryFileIsAGap(t *testing.T) {
+	repo := newRepository(t, systemID)
+	for _, name := range segments(t, "1:4-6 2:6-8") {
+		storeFile(t, repo, name, []byte("WAL"))
+	}
+	window, err := FindRecoveryWindow(t.Context(), openRepository(t, repo), entries(t, "1:4-4")[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	for accepted, rejected := range map[string]bool{"": true, "000000010000000000000005": true, "00000002.history": false} {
+		if err := window.CheckGaps(accepted); (err != nil) != rejected {
+			t.Errorf("CheckGaps(%q) = %v for the gaps %v", accepted, err, window.Gaps)
+		}
+	}
+}
+
+func TestAnUploadInProgressIsNotAGap(t *testing.T) {
+	repo, e := newRepository(t, systemID), entries(t, "1:4-4")[0]
+	store := func(names string) {
+		for _, name := range segments(t, names) {
+			storeFile(t, repo, name, []byte("WAL"))
+		}
+	}
+	store("1:4 1:6")
+	r := openRepository(t, repo)
+	window, err := FindRecoveryWindow(t.Context(), r, e)
+	if err != nil || window.CheckGaps("") == nil {
+		t.Fatalf("window %+v, %v; want a gap", window, err)
+	}
+	store("1:5 1:8")
+	window, err = AwaitUploads(t.Context(), r, e, window, "")
+	if got := windowNotation(window); err != nil || window.To != 7<<20 || window.CheckGaps("") != nil {
+		t.Errorf("got %s, %v; want segments 4 to 6 without a gap", got, err)
 	}
 }
 

@@ -76,6 +76,25 @@ func (a *Archiver) AwaitBacklog(ctx context.Context) error {
 	return nil
 }
 
+// ArchivedUpTo returns the position up to which a primary considers its WAL archived. dir is its pg_wal, written a
+// position that it had reached before the call, and size its segment size in bytes. The result is zero while a history
+// file is waiting, because recovery cannot find that timeline. It returns an error if dir cannot be read.
+func ArchivedUpTo(as sysuser.User, dir string, written pg.LSN, size int64) (pg.LSN, error) {
+	ready, err := readyFiles(as, dir)
+	if err != nil {
+		return 0, err
+	}
+	upTo := written - written%pg.LSN(size)
+	for _, file := range ready {
+		f, _ := pg.ParseWALFile(file)
+		if f.Kind == pg.TimelineHistoryFile {
+			return 0, nil
+		}
+		upTo = min(upTo, f.StartLSN(size))
+	}
+	return upTo, nil
+}
+
 // backlogBytes returns the size of the segments in the backlog. They all have the same size.
 func backlogBytes(as sysuser.User, dir string, ready []string) pg.Bytes {
 	var segments, size int64

@@ -42,9 +42,9 @@ type Checked struct {
 	Skipped []string `json:"skipped,omitempty"`
 }
 
-// ErrCorrupt is returned when the backup has a damaged page or index. The error names the
+// ErrCorrupt is returned when the restored database has a damaged page or index. The error names the
 // files, or the databases and indexes.
-var ErrCorrupt = errors.New("the backup has damaged data")
+var ErrCorrupt = errors.New("the restored database is damaged")
 
 // Verify restores a backup in a scratch directory, recovers it, verifies every page checksum and compares every B-tree
 // index with its table. The node's own server may be running and is not affected. Verify removes the scratch directory

@@ -88,7 +88,7 @@ func TestTheOtherNodesAreClonedAfterARestore(t *testing.T) {
 	v := obs.Nodes["a"]
 	v.Report.Data.Generation, v.Report.Server.SwitchPoint = after.MinGeneration, 0x300
 	after.RestorePoints = []state.RestorePoint{
-		{Name: "early", LSN: 0x200, SystemID: after.SystemID}, {Name: "late", LSN: 0x400, SystemID: after.SystemID},
+		{Name: "late", LSN: 0x400, SystemID: after.SystemID, At: reconciletest.ParseTime(t, "2026-11-22 13:00:00")},
 	}
 	after.Catalogs = map[string]state.Catalog{"main": {Backups: []state.CatalogBackup{
 		{ID: "early", StopLSN: 0x200}, {ID: "late", StopLSN: 0x400},
@@ -105,11 +105,8 @@ func TestTheOtherNodesAreClonedAfterARestore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, early := done.FindRestorePoint("early"); !early {
-		t.Error("a restore point on the new timeline was removed")
-	}
-	if _, late := done.FindRestorePoint("late"); late {
-		t.Error("a restore point on the abandoned timeline was kept")
+	if got := done.TimelineOf(state.RecoveryTarget{RestorePoint: "late"}); got != 1 {
+		t.Errorf("the restore point is on timeline %d, want the abandoned timeline 1", got)
 	}
 	if b := done.Catalogs["main"].Backups; b[0].OnAbandonedTimeline || !b[1].OnAbandonedTimeline {
 		t.Errorf("only the late backup must be abandoned, but the catalog has %+v", b)

@@ -20,8 +20,8 @@ import (
 type restoreFlags struct {
 	follow.Flags
 	targetFlags
-	backup, repository, node string
-	abort, full              bool
+	backup, repository, node, acceptGap string
+	abort, full                         bool
 }
 
 func (a app) restoreCommand() *cobra.Command {
@@ -33,11 +33,12 @@ func (a app) restoreCommand() *cobra.Command {
 is restored from a backup, recovers to the target and becomes the primary on a
 new timeline. The other nodes are cloned from it. The old data directories are
 renamed and kept. All changes after the target are discarded; a second restore
-to a later target can recover them while they remain in the repository.
+to a later target can recover them for at least 7 days.
 
 Set the recovery target with one of the --to flags. The default is the end of
 the archived WAL. A time without a zone is interpreted as local time. Unless
---backup is given, the newest backup that can reach the target is used.
+--backup is given, the newest backup that can reach the target is used. If the
+archive has a gap, a restore to its end requires --accept-gap.
 
 ramctrl first shows the plan and the data that would be lost, and prompts for
 the cluster name as confirmation. An unreachable target is rejected, and the
@@ -63,6 +64,7 @@ spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
 	cmd.Flags().StringVar(&f.backup, "backup", "", "`ID` of the backup to restore (default: the newest that can reach the target)")
 	cmd.Flags().StringVar(&f.node, "node", "", "`NODE` to restore and promote (default: the current primary)")
 	cmd.Flags().BoolVar(&f.full, "full", false, "download all blocks, without reading the old data directory")
+	cmd.Flags().StringVar(&f.acceptGap, "accept-gap", "", "end at the missing WAL `FILE`, and lose all later commits")
 	cmd.Flags().BoolVar(&f.abort, "abort", false, "abort the running restore")
 	names.AddRepositoryFlag(a.App, cmd, &f.repository)
 	names.CompleteSpecFlag(a.App, cmd, "node", names.DataNodes)
@@ -84,7 +86,8 @@ spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
 			}
 		}
 		return a.restore(ctx, f, api.RestoreRequest{
-			Repository: f.repository, Backup: f.backup, Target: target, Node: f.node, FullCopy: f.full, By: a.Sys.User,
+			Repository: f.repository, Backup: f.backup, Target: target, Node: f.node, FullCopy: f.full,
+			AcceptGap: f.acceptGap, By: a.Sys.User,
 		})
 	})
 	return cmd

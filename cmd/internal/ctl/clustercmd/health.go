@@ -18,12 +18,12 @@ func (a app) healthCommand() *cobra.Command {
 		Long: `Exit with 0 if the cluster is healthy. Otherwise, list the problems and exit
 with 1. A cluster is healthy if Raft has a quorum, all nodes are healthy, the
 cluster matches its spec, any watched spec file is applied, WAL archiving works,
-and the newest backup is readable.
+and the cluster could be rebuilt from the newest backup and the archived WAL.
 
 Low disk space, certificates that expire within ten days, and server conditions
 such as approaching transaction ID wraparound are reported as warnings. They
 fail the check once the disk is full, the certificate has expired or the
-condition is critical.`,
+condition is critical. A repository without a backup yet is only a warning.`,
 		Example: `  ramctrl health
   until ramctrl health; do sleep 1; done`,
 		Args: cobra.NoArgs,
@@ -48,7 +48,7 @@ type healthOutput struct {
 	Disks []string `json:"disks,omitempty"`
 	// Certificates lists certificates that expire soon. Only an expired one makes the cluster unhealthy.
 	Certificates []string `json:"certificates,omitempty"`
-	// Warnings lists the node conditions that are not critical.
+	// Warnings lists the node conditions that are not critical, and the lack of a first backup.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
@@ -63,6 +63,9 @@ func (a app) health(ctx context.Context, client *api.Client) error {
 	}
 	out.Problems = status.ProblemReasons()
 	out.Healthy, out.Warnings = len(out.Reasons) == 0, status.ConditionWarnings()
+	if b := status.Backups; b != nil && b.Rebuild != nil && b.Rebuild.NoBackup {
+		out.Warnings = append(out.Warnings, b.Rebuild.Reason)
+	}
 	switch {
 	case a.JSON():
 		err = a.PrintJSON(out)

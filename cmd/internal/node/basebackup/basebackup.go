@@ -113,7 +113,8 @@ func (r *Request) chooseParent(source pg.BackupSource) (backups.Parent, bool) {
 			v := e.Verification
 			candidates = append(candidates, backups.Parent{
 				CatalogBackup: repositories.CatalogEntry(e, wal.ClusterHistory{}), Checksums: e.Checksums,
-				OtherCluster: e.ClusterID != r.Options.ClusterID, Suspect: v != nil && !v.OK && !v.Located,
+				OtherCluster: e.ClusterID != r.Options.ClusterID,
+				Suspect:      v != nil && !v.OK && v.Fault != backup.FaultObjects,
 			})
 		}
 	}

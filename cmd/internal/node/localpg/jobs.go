@@ -115,7 +115,7 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 	if err := wal.AuthenticateHistories(ctx, repository, user, r.server.walDir()); err != nil {
 		return result, fmt.Errorf("timeline history files in the repository: %w", err)
 	}
-	entry, exists := backupOfJob(backups, job)
+	entry, exists := backupOfJob(backups, r.repositories.Owner().ClusterID, job)
 	taken := basebackup.Result{Entry: entry}
 	if !exists {
 		taken, err = r.takeBackup(ctx, repository, backups, secrets, job, progress)
@@ -155,7 +155,7 @@ func (r JobRunner) findPublished(ctx context.Context, job state.Job, progress jo
 	}
 	defer repository.Close()
 	backups, err := repository.Backups(ctx)
-	entry, exists := backupOfJob(backups, job)
+	entry, exists := backupOfJob(backups, r.repositories.Owner().ClusterID, job)
 	if err != nil || !exists || r.checkOwner(ctx, repository, entry.ID) != nil {
 		return state.JobResult{}, false
 	}
@@ -181,11 +181,11 @@ func (r JobRunner) backupResult(b basebackup.Result) state.JobResult {
 }
 
 // backupOfJob returns the backup that an earlier ramd took for this job but did not report before it was killed. The
-// start time must match too: job numbers may restart in a recovered cluster, so an older backup may have the same
-// number.
-func backupOfJob(backups []backup.Entry, job state.Job) (backup.Entry, bool) {
+// cluster ID and the start time must match too, because job numbers restart in a rebuilt cluster and may repeat in a
+// recovered one.
+func backupOfJob(backups []backup.Entry, clusterID string, job state.Job) (backup.Entry, bool) {
 	i := slices.IndexFunc(backups, func(e backup.Entry) bool {
-		return e.Job == job.ID && e.Name == job.Name && e.Damaged == "" && !e.Unauthenticated &&
+		return e.ClusterID == clusterID && e.Job == job.ID && e.Name == job.Name && e.Damaged == "" && !e.Unauthenticated &&
 			e.Started.After(job.Started.Add(-time.Minute))
 	})
 	if i < 0 {

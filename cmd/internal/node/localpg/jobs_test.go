@@ -41,7 +41,7 @@ func TestABackupThatIsCanceledAfterItWasPublishedSucceeds(t *testing.T) {
 	}
 	entry := backup.Entry{
 		ID: "20261120T020000Z-nightly", Job: job.ID, Name: job.Name, Timeline: 1, StartLSN: 0x100, SegmentSize: 1 << 20,
-		Started: job.Started, Finished: time.Now(),
+		ClusterID: "c1", Started: job.Started, Finished: time.Now(),
 	}
 	if err := repository.Publish(t.Context(), entry); err != nil {
 		t.Fatal(err)
@@ -70,7 +70,7 @@ func TestPruneResumesAKilledPruneJob(t *testing.T) {
 func TestBackupOfJobFindsUnreportedBackup(t *testing.T) {
 	begun := time.Date(2026, 12, 1, 2, 0, 0, 0, time.UTC)
 	job := state.Job{ID: 7, Kind: state.JobBackup, Name: "nightly", Started: begun}
-	whole := backup.Entry{ID: "20261201T020001Z-nightly", Job: 7, Name: "nightly", Started: begun.Add(time.Second)}
+	whole := backup.Entry{ID: "20261201T020001Z-nightly", ClusterID: "c1", Job: 7, Name: "nightly", Started: begun.Add(time.Second)}
 	for name, test := range map[string]struct {
 		change func(*backup.Entry)
 		found  bool
@@ -78,6 +78,7 @@ func TestBackupOfJobFindsUnreportedBackup(t *testing.T) {
 		"the same job":                           {func(*backup.Entry) {}, true},
 		"a clock that is a little behind":        {func(e *backup.Entry) { e.Started = begun.Add(-time.Second) }, true},
 		"another job":                            {func(e *backup.Entry) { e.Job = 6 }, false},
+		"a job of the lost cluster":              {func(e *backup.Entry) { e.ClusterID = "c0" }, false},
 		"another name":                           {func(e *backup.Entry) { e.Name = "weekly" }, false},
 		"damaged":                                {func(e *backup.Entry) { e.Damaged = "truncated" }, false},
 		"a job before the cluster was recovered": {func(e *backup.Entry) { e.Started = begun.AddDate(0, -1, 0) }, false},
@@ -85,10 +86,28 @@ func TestBackupOfJobFindsUnreportedBackup(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			e := whole
 			test.change(&e)
-			got, found := backupOfJob([]backup.Entry{{ID: "20261130T020000Z-nightly", Job: 5, Name: "nightly"}, e}, job)
+			got, found := backupOfJob([]backup.Entry{{ID: "20261130T020000Z-nightly", Job: 5, Name: "nightly"}, e}, "c1", job)
 			if found != test.found || found && got.ID != whole.ID {
 				t.Errorf("found %q, %t; want %t", got.ID, found, test.found)
 			}
 		})
+	}
+}
+
+func TestARebuildDoesNotSilentlyFallBackToAnOlderBackup(t *testing.T) {
+	_, repository := newJobRunner(t)
+	older := backup.Entry{ID: "20261120T020000Z-nightly", Timeline: 1, StartLSN: 0x100, StopLSN: 0x200, SegmentSize: 1 << 20}
+	latest := older
+	latest.ID, latest.Started, latest.StopLSN = "20261121T020000Z-nightly", time.Now(), 5<<20
+	err := errors.Join(repository.Publish(t.Context(), older), repository.Publish(t.Context(), latest),
+		repository.SaveVerification(t.Context(), latest.ID, backup.Verification{Error: "an object is missing"}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for named, rejected := range map[string]bool{state.BackupLatest: true, older.ID: false} {
+		a := state.Assignment{Role: state.RolePrimary, Restore: &state.RestoreSource{Backup: named}}
+		if err := checkGaps(t.Context(), repository, older, a); (err != nil) != rejected {
+			t.Errorf("backup = %q: %v", named, err)
+		}
 	}
 }

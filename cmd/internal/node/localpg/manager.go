@@ -104,7 +104,6 @@ func New(c Config) *Manager {
 		environment: env,
 		cancel:      cancel,
 		Lease:       &Lease{log: env.log, leaseDuration: c.Spec.Failover.Lease.Std()},
-		Backups:     &Backups{environment: env},
 		PrimaryWAL:  &PrimaryWAL{log: env.log},
 		clients:     &clientHolder{environment: env},
 		latest:      &latest{},
@@ -126,6 +125,7 @@ func New(c Config) *Manager {
 	}
 	m.Summarizer = &Summarizer{log: env.log, server: m.Server, latest: m.latest}
 	m.Databases = &DatabaseChecker{log: env.log, server: m.Server, latest: m.latest}
+	m.Backups = &Backups{environment: env, server: m.Server, latest: m.latest}
 	m.Disks = &Disks{environment: env, server: m.Server}
 	m.Scratch = &Scratch{environment: env, server: m.Server, primary: primaryLogin{env, m.latest, m.passwords}}
 	m.Objects = &Objects{environment: env, server: m.Server, latest: m.latest, policy: policy}

@@ -243,7 +243,8 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, inst *instance.Insta
 // operators, and the leftovers of a removed node.
 func (m *Manager) AddToReport(r *state.Report) {
 	m.Objects.addToReport(r)
-	r.SuperuserRole, r.FileSystems, r.UnusableBackups = m.needs.superuserRole(), m.Disks.latest(), m.Backups.unusable()
+	r.SuperuserRole, r.FileSystems = m.needs.superuserRole(), m.Disks.latest()
+	m.Backups.addToReport(r)
 	r.Diagnostics = m.diagnoser.report(r.Server)
 	r.Databases = m.Databases.report(r.Server)
 	m.certificates.addToReport(r)

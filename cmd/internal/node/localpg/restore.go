@@ -49,6 +49,12 @@ func (pr *provisioner) restore(
 	if err := awaitArchivedWAL(ctx, repository, entry, *a.Restore); err != nil {
 		return err
 	}
+	if err := checkGaps(ctx, repository, entry, a); err != nil {
+		return err
+	}
+	if warning := repositories.VerificationWarning(entry); warning != "" {
+		pr.log.Warn().Str("problem", warning).Msg("restoring a backup that failed its verification")
+	}
 	target, window, err := pr.recoveryTarget(ctx, repository, entry, *a.Restore)
 	if err != nil {
 		return err
@@ -82,6 +88,9 @@ func (pr *provisioner) restore(
 	})
 	err = source.explain(err)
 	if errors.Is(err, recovery.ErrTarget) {
+		if len(window.Gaps) > 0 {
+			err = fmt.Errorf("the archive lacks WAL file %s: %w", window.Gaps[0], err)
+		}
 		pr.lastFailedRestore = failedRestore{attempt, time.Now(), err}
 	}
 	if err != nil {
@@ -89,6 +98,51 @@ func (pr *provisioner) restore(
 	}
 	pr.log.Info().Str("backup", entry.ID).Stringer("lsn", recovered.LSN).Uint32("timeline", uint32(recovered.Timeline)).
 		Time("last_commit", recovered.Time).Msg("restored PostgreSQL from a backup")
+	return nil
+}
+
+// checkGaps returns an error if the restore of a primary to the end of the archive would stop at a gap that was not
+// accepted. PostgreSQL takes a missing file for the end of the WAL. A standby can stream the rest.
+func checkGaps(ctx context.Context, repository *backup.Repository, entry backup.Entry, a state.Assignment) error {
+	if a.Role == state.RoleStandby || a.Restore.Target != (state.RecoveryTarget{}) {
+		return nil
+	}
+	window, err := wal.FindRecoveryWindow(ctx, repository, entry)
+	if err == nil {
+		window, err = wal.AwaitUploads(ctx, repository, entry, window, a.Restore.AcceptGap)
+	}
+	if err != nil {
+		return fmt.Errorf("find the end of the WAL in the repository: %w", err)
+	}
+	switch err := window.CheckGaps(a.Restore.AcceptGap); {
+	case err == nil && len(window.Gaps) == 0 && !repositories.IsBackupID(a.Restore.Backup):
+		return checkSkippedBackup(ctx, repository, entry, window)
+	case err == nil:
+		return nil
+	case a.SystemID == 0:
+		return fmt.Errorf("%w, or accept the loss with accept_gap = %q in the restore block", err, window.Gaps[0].First)
+	default:
+		return fmt.Errorf("%w, or abort this restore and repeat it with --accept-gap %s", err, window.Gaps[0].First)
+	}
+}
+
+// checkSkippedBackup returns an error if the latest backup is unusable, and the WAL after the chosen one ends before it.
+func checkSkippedBackup(
+	ctx context.Context, repository *backup.Repository, chosen backup.Entry, window wal.RecoveryWindow,
+) error {
+	entries, err := repository.Backups(ctx)
+	if err != nil {
+		return err
+	}
+	latest, err := repositories.LatestBackup(entries, repositories.HistoryOf(ctx, repository))
+	if err != nil || latest.Damaged == "" && latest.RestoreError() == "" {
+		return err
+	}
+	// A damaged catalog entry has a time, but no position.
+	if window.To < latest.StopLSN || latest.Damaged != "" && window.Until.Before(latest.Started) {
+		return fmt.Errorf("the latest backup, %s, is damaged, and the archive ends before it; accept the loss of the "+
+			"commits after LSN %s with backup = %q in the restore block", latest.ID, window.To, chosen.ID)
+	}
 	return nil
 }
 
@@ -177,10 +231,17 @@ func chooseBackup(ctx context.Context, repository *backup.Repository, a state.As
 	if err != nil && !repositories.IsBackupID(a.Restore.Backup) {
 		return backup.Entry{}, err
 	}
+	if a.SystemID == 0 {
+		entries = repositories.ContinueLatest(entries, history)
+	}
 	named, _ := repositories.FindBackup(entries, a.Restore.Backup, history)
 	entry, err := repositories.ChooseBackup(entries, a.Restore.Backup, sourceFor(a, named).Target, history)
 	if err != nil {
 		return backup.Entry{}, err
+	}
+	if a.Role == state.RoleStandby && entry.RestoreError() != "" {
+		return backup.Entry{}, fmt.Errorf("backup %s could not be restored when it was verified (%s): "+
+			"choose another one, or clone the node from the primary", entry.ID, entry.RestoreError())
 	}
 	if a.SystemID != 0 && entry.SystemID != a.SystemID {
 		return backup.Entry{}, repositories.OtherSystemError(entry)

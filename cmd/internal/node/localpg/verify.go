@@ -44,9 +44,16 @@ func (r JobRunner) verify(ctx context.Context, job state.Job, progress jobProgre
 	}
 	started := time.Now()
 	checked, err := r.testRestore(ctx, repository, entry, progress)
+	var fault backup.Fault
+	if checked.LSN != 0 && errors.Is(err, recovery.ErrCorrupt) { // found by the checks that follow the recovery
+		fault = backup.FaultDatabase
+	}
 	sampled := 0
-	if err == nil {
-		sampled, err = r.compareWithServer(ctx, repository, entry, progress)
+	if err == nil || fault == backup.FaultDatabase {
+		var mismatch error
+		if sampled, mismatch = r.compareWithServer(ctx, repository, entry, progress); mismatch != nil {
+			fault, err = "", mismatch
+		}
 	}
 	if ctx.Err() != nil || err != nil && !isBackupFault(err) {
 		return result, err
@@ -62,10 +69,14 @@ func (r JobRunner) verify(ctx context.Context, job state.Job, progress jobProgre
 	if sampled > 0 {
 		result.Text += fmt.Sprintf(", compared a sample of %d pages with node %s", sampled, r.node)
 	}
-	return r.saveVerification(ctx, repository, result, backup.Verification{
+	result, err = r.saveVerification(ctx, repository, result, backup.Verification{
 		Took: time.Since(started), RestoredLSN: checked.LSN, Timeline: checked.Timeline,
-		Pages: checked.Pages, Indexes: checked.Indexes, AmcheckDatabases: checked.Databases,
+		Pages: checked.Pages, Indexes: checked.Indexes, AmcheckDatabases: checked.Databases, Fault: fault,
 	}, err)
+	if fault == backup.FaultDatabase {
+		err = fmt.Errorf("%w. The backup can be restored; %s", err, state.RepairDatabase)
+	}
+	return result, err
 }
 
 // compareWithServer compares a sample of an incremental backup with this node's data, and returns the sample's size in
@@ -141,7 +152,7 @@ func (r JobRunner) saveVerification(
 			return result, errors.Join(fault, err)
 		}
 		fault = fmt.Errorf("backup %s: %w", result.Backup, damage) // Record has added the affected backups to the message
-		v.Located = true
+		v.Fault = backup.FaultObjects
 	}
 	if fault != nil {
 		v.Error = fault.Error()
@@ -183,20 +194,29 @@ type backupCheck struct {
 	next    time.Time // time of the next check
 }
 
-// Backups checks that this node can read the newest backups. It is safe for concurrent use.
+// Backups checks that this node can read the newest backups and, on the primary, that the cluster could be rebuilt. It
+// is safe for concurrent use.
 type Backups struct {
 	environment
+	server *Server
+	latest *latest
 
 	mu              sync.Mutex // guards the fields below
 	unusableBackups map[string]state.UnusableBackup
+	rebuildProblem  *state.RebuildProblem
 }
 
 // Watch checks, until ctx is done, that this node can still read the newest backup in each repository. A changed key
-// would otherwise go unnoticed until a restore. It reads a few kilobytes after each change and every hour. It always
-// returns nil.
+// would otherwise go unnoticed until a restore. It reads a few kilobytes after each change and every hour. It also
+// runs checkRebuild. It always returns nil.
 func (b *Backups) Watch(ctx context.Context) error {
 	tried := map[string]backupCheck{}
+	var rebuild rebuildCheck
 	for clock.Sleep(ctx, specCheckInterval) {
+		rebuild = b.checkRebuild(ctx, rebuild)
+		b.mu.Lock()
+		b.rebuildProblem = rebuild.problem
+		b.mu.Unlock()
 		rec := b.repositories.Record()
 		if rec.Spec == nil || rec.Job != nil {
 			continue // a job may add or delete backups
@@ -220,11 +240,11 @@ func (b *Backups) Watch(ctx context.Context) error {
 	return nil
 }
 
-// unusable returns Report.UnusableBackups, which must not be modified.
-func (b *Backups) unusable() map[string]state.UnusableBackup {
+// addToReport adds the results of the latest checks, which must not be modified.
+func (b *Backups) addToReport(r *state.Report) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.unusableBackups
+	r.UnusableBackups, r.Rebuild = b.unusableBackups, b.rebuildProblem
 }
 
 // checkBackup checks a backup, unless the previous result is still valid.

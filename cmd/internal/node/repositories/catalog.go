@@ -1,6 +1,7 @@
 package repositories
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -80,17 +81,14 @@ func limitUnauthenticated(entries []Listed) []Listed {
 func CatalogEntry(e backup.Entry, history wal.ClusterHistory) state.CatalogBackup {
 	c := state.CatalogBackup{
 		ID: e.ID, Name: e.Name, Node: e.Node, Started: e.Started, Finished: e.Finished, Timeline: e.Timeline,
-		StartLSN: e.StartLSN, StopLSN: e.StopLSN, Size: pg.Bytes(e.Size), Stored: pg.Bytes(e.Stored), Invalid: e.Damaged,
+		StartLSN: e.StartLSN, StopLSN: e.StopLSN, Size: pg.Bytes(e.Size), Stored: pg.Bytes(e.Stored),
+		Invalid: cmp.Or(e.Damaged, e.RestoreError()), DatabaseDamage: e.DatabaseError(),
 		OnAbandonedTimeline: isAbandoned(e, history), Unauthenticated: e.Unauthenticated,
 		SystemID: e.SystemID, Major: e.Version, KeepUntil: e.Retention.KeepUntil, Standalone: e.Retention.Standalone,
 		Added: pg.Bytes(e.Added), Method: string(e.Method),
 	}
-	switch {
-	case e.Verification == nil:
-	case e.Verification.OK:
+	if e.Verification != nil && e.Verification.OK {
 		c.VerifiedAt = e.Verification.At
-	case c.Invalid == "":
-		c.Invalid = e.Verification.Error
 	}
 	return c
 }

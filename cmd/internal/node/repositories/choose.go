@@ -55,7 +55,8 @@ func isAbandoned(e backup.Entry, history wal.ClusterHistory) bool {
 
 // ChooseBackup returns the backup from which a restore starts: the one that id names, or else the newest one in the
 // cluster's current history from which the target can be reached. It returns an error if the named backup is missing or
-// unsuitable, or if no backup qualifies.
+// unsuitable, or if no backup qualifies. A backup that could not be restored in a verification must be named: it may
+// be the only copy, and may have been repaired since.
 func ChooseBackup(entries []backup.Entry, id string, target state.RecoveryTarget, history wal.ClusterHistory) (backup.Entry, error) {
 	if IsBackupID(id) {
 		named, ok := FindBackup(entries, id, history)
@@ -76,12 +77,43 @@ func ChooseBackup(entries []backup.Entry, id string, target state.RecoveryTarget
 		if reason == "" && isAbandoned(e, history) {
 			reason = "is on a timeline that the cluster has abandoned with a restore"
 		}
+		if reason == "" && e.RestoreError() != "" {
+			reason = fmt.Sprintf("could not be restored when it was verified (%s), so it is only used if you name it",
+				e.RestoreError())
+		}
 		if reason == "" {
 			return e, nil
 		}
 		explanation = fmt.Sprintf("the oldest, %s, %s", e.ID, reason)
 	}
 	return backup.Entry{}, fmt.Errorf("no backup leads to %s: %s", target, explanation)
+}
+
+// ContinueLatest returns entries without the standalone mark of the latest backup, if a later timeline continues that
+// backup, as after it was restored. A new cluster can replay that timeline, if it checks the recovery window for gaps.
+// The argument is not modified.
+func ContinueLatest(entries []backup.Entry, history wal.ClusterHistory) []backup.Entry {
+	latest, err := LatestBackup(entries, history)
+	if err != nil || latest.Timeline >= history.Timeline() {
+		return entries
+	}
+	entries = slices.Clone(entries)
+	entries[slices.IndexFunc(entries, func(e backup.Entry) bool { return e.ID == latest.ID })].Retention.Standalone = false
+	return entries
+}
+
+// VerificationWarning returns the warning for a restore of a backup that failed its last verification, or an empty
+// string.
+func VerificationWarning(e backup.Entry) string {
+	switch {
+	case e.DatabaseError() != "":
+		return fmt.Sprintf("backup %s is intact, but %s; unless that was repaired before the target, repair it after "+
+			"the restore, an index with REINDEX", e.ID, e.DatabaseError())
+	case e.RestoreError() != "":
+		return fmt.Sprintf("backup %s could not be restored when it was verified (%s); this attempt may fail too, or "+
+			"yield wrong data", e.ID, e.RestoreError())
+	}
+	return ""
 }
 
 // IsBackupID reports whether id selects a specific backup by ID or name, as opposed to being "latest" or empty.
@@ -95,8 +127,6 @@ func unsuitableReason(e backup.Entry, t state.RecoveryTarget) string {
 		return "is rejected: " + e.Rejected
 	case e.Damaged != "":
 		return "is damaged: " + e.Damaged
-	case e.Verification != nil && !e.Verification.OK:
-		return "could not be restored when it was verified: " + e.Verification.Error
 	case e.Retention.Standalone && !t.Immediate:
 		return "is kept without the WAL after it, and can only be restored to its end (--to-backup-end)"
 	case !t.Time.IsZero() && e.Finished.After(t.Time):

@@ -26,6 +26,9 @@ func TestChoose(t *testing.T) {
 	forged[3].Unauthenticated, forged[3].Rejected, forged[4].Unauthenticated = true, "not authenticated", true
 	named := append(forged[:5:5], backupOf("first", 16, 2, 0x430), backupOf("second", 17, 2, 0x440), backupOf("unauthenticated", 18, 2, 0x450))
 	named[5].Name, named[6].Name, named[7].Name, named[7].Unauthenticated = "before-migration", "before-migration", "before-migration", true
+	failed := append(later[:3:3], backupOf("bad index", 14, 2, 0x410), backupOf("failed", 15, 2, 0x420))
+	failed[3].Verification = &backup.Verification{Error: "1 index", Fault: backup.FaultDatabase}
+	failed[4].Verification = &backup.Verification{Error: "1 object", Fault: backup.FaultObjects}
 	history, _, err := wal.ParseClusterHistory(2, "1\t0/300\tno recovery target specified\n")
 	if err != nil {
 		t.Fatal(err)
@@ -50,6 +53,9 @@ func TestChoose(t *testing.T) {
 		{"never a forged backup, even if it is named", forged, "forged", state.RecoveryTarget{}, history, "not authenticated"},
 		{"an unauthenticated backup if it is allowed and named", forged, "allowed", state.RecoveryTarget{}, history, "allowed"},
 		{"the newest authentic one with the name", named, "before-migration", state.RecoveryTarget{}, history, "second"},
+		{"a backup of a damaged database, but not a damaged backup", failed, "", state.RecoveryTarget{}, history, "bad index"},
+		{"a damaged backup if it is named", failed, "failed", state.RecoveryTarget{}, history, "failed"},
+		{"an error that shows how to use the only backup", failed[4:], "", state.RecoveryTarget{}, history, "if you name it"},
 		{"none if all are on abandoned timelines", entries[1:], "", state.RecoveryTarget{}, history, "has abandoned"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

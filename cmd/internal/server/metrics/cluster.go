@@ -129,4 +129,6 @@ func addBackups(set Set, b status.BackupStatus) {
 		float64(verified.Unix()))
 	set.Gauge("ramd_backups", "Backups in all repositories.", float64(b.Count))
 	set.Flag("ramd_backup_failed", "1 if the latest scheduled backup or verification has failed.", b.Failed != nil)
+	set.Flag("ramd_backup_incomplete", "1 if the cluster could not be rebuilt from its repository.",
+		b.Rebuild != nil && !b.Rebuild.NoBackup)
 }

@@ -81,7 +81,7 @@ func (b *Backend) planExtraction(
 			primary.FreeSpace.Human()))
 	}
 	e.Source = state.RestoreSource{
-		Repository: repository.name, Backup: chosen.entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time),
+		Repository: repository.name, Backup: chosen.entry.ID, Target: r.Target, Timeline: rec.TimelineOf(r.Target),
 	}
 	if chosen.window.UntilNow && !r.Target.Immediate {
 		e.Source.ArchivedUpTo = primary.Server.LSN

@@ -3,6 +3,7 @@ package operator
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -51,18 +52,25 @@ func (b *Backend) prepareRestore(
 	defer repository.Close()
 	chosen, err := b.chooseBackup(ctx, rec, repository, r)
 	if err == nil {
+		err = chosen.checkComplete(r)
+	}
+	if err == nil {
 		err = chosen.verifyWAL(ctx, repository.Repository, r.Target)
 	}
 	if err != nil {
 		return change, resp, err
 	}
+	undo, err := b.undoBackup(ctx, rec)
+	if err != nil {
+		chosen.warnings = append(chosen.warnings, fmt.Sprintf("another restore cannot reverse this one (%s); "+
+			"only the old data directory will have the present data", err))
+	}
 	rec = b.Store.Record() // reading the WAL may have taken a while
 	entry := chosen.entry
 	source := state.RestoreSource{
 		Repository: repository.name, Backup: entry.ID, Target: r.Target,
-		Timeline: rec.TimelineAt(r.Target.Time),
+		Timeline: rec.TimelineOf(r.Target), AcceptGap: r.AcceptGap, UndoBackup: undo, FullCopy: r.FullCopy,
 	}
-	source.FullCopy = r.FullCopy
 	obs := b.Leader.Observed()
 	// During another restore, the primary has not written any WAL yet, and archiveOf reports false.
 	if _, archives := b.archiveOf(rec, repository.name); archives && chosen.needsLatestWAL(r.Target) {
@@ -82,8 +90,28 @@ func (b *Backend) prepareRestore(
 		Node:     change.Reset.Primary,
 		Warnings: chosen.warnings,
 		Steps:    restoreSteps(rec, restore.Params{Source: source, Node: change.Reset.Primary}),
-		DataLoss: fmt.Sprintf("everything that was written after %s", r.Target),
+		DataLoss: chosen.dataLoss(r.Target),
 	}, nil
+}
+
+// undoBackup returns the ID of the backup from which the cluster's present data can be recovered, or the reason why
+// there is none.
+func (b *Backend) undoBackup(ctx context.Context, rec *state.Record) (string, error) {
+	if rec.Spec.Archive == nil {
+		return "", errors.New("the spec has no archive")
+	}
+	repository, err := b.openRepository(ctx, rec.Spec.Archive.Repository)
+	if err != nil {
+		return "", err
+	}
+	defer repository.Close()
+	entries, err := b.Repositories.Backups(ctx, repository.name, repository.Repository)
+	if err != nil {
+		return "", err
+	}
+	history := repositories.HistoryOf(ctx, repository.Repository)
+	entry, err := repositories.ChooseBackup(entries, state.BackupLatest, state.RecoveryTarget{}, history)
+	return entry.ID, err
 }
 
 // checkRestoreTimeout limits a node's check of a backup. A repository may contain many backups.
@@ -138,7 +166,7 @@ func (b *Backend) chooseBackup(
 		}
 		target = state.RecoveryTarget{LSN: point.LSN}
 	}
-	timeline := rec.TimelineAt(r.Target.Time)
+	timeline := rec.TimelineOf(r.Target)
 	history, err := wal.ReadClusterHistory(ctx, repository.Repository, timeline)
 	if err != nil && !repositories.IsBackupID(r.Backup) && len(entries) > 0 {
 		return chosenBackup{}, err
@@ -150,8 +178,12 @@ func (b *Backend) chooseBackup(
 	if entry.SystemID != rec.SystemID {
 		return reject("%s", repositories.OtherSystemError(entry))
 	}
+	var warnings []string
+	if warning := repositories.VerificationWarning(entry); warning != "" {
+		warnings = append(warnings, warning)
+	}
 	if entry.Retention.Standalone {
-		return chosenBackup{entry: entry, window: recoveryRange(entry, wal.RecoveryWindow{})}, nil
+		return chosenBackup{entry: entry, window: recoveryRange(entry, wal.RecoveryWindow{}), warnings: warnings}, nil
 	}
 	reachable := history.ReachableFrom(entry.Timeline, entry.StopLSN)
 	if timeline != 0 && !reachable {
@@ -160,6 +192,9 @@ func (b *Backend) chooseBackup(
 	}
 	archive, archives := b.archiveOf(rec, repository.name) // before listing the WAL; see archiveProblem
 	found, err := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, timeline)
+	if err == nil && archives && target == (state.RecoveryTarget{}) {
+		found, err = wal.AwaitUploads(ctx, repository.Repository, entry, found, r.AcceptGap)
+	}
 	if err != nil && !target.Immediate {
 		return reject("%s", err)
 	}
@@ -167,7 +202,7 @@ func (b *Backend) chooseBackup(
 	if written := b.writtenLSN(ctx, r.Target.LSN); r.Target.LSN > max(written, window.To) {
 		return reject("%s cannot be reached: the primary has written WAL to LSN %s so far", r.Target, written)
 	}
-	chosen := chosenBackup{entry: entry, window: window, abandoned: timeline != 0 || !reachable}
+	chosen := chosenBackup{entry: entry, window: window, warnings: warnings, abandoned: timeline != 0 || !reachable}
 	problem := archiveProblem(archive, found, entry.SegmentSize)
 	if problem != "" {
 		chosen.warnings = append(chosen.warnings, problem)
@@ -182,10 +217,36 @@ func (b *Backend) chooseBackup(
 	return chosen, nil
 }
 
-// needsLatestWAL reports whether WAL that the primary has yet to archive can matter to a restore. A target that was
-// accepted despite a gap in the archive precedes the gap, unless it is the end of the archive.
+// checkComplete returns an error if objects that a restore needs are known to be missing. An extraction does not need
+// this check, because it may not read them, and stops no server.
+func (c *chosenBackup) checkComplete(r api.RestoreRequest) error {
+	if v := c.entry.Verification; v != nil && v.Fault == backup.FaultObjects {
+		return api.Conflictf(state.CodeBackupUnusable, "backup %s is damaged, so nothing was changed: %s. Repair it and "+
+			"run ramctrl backup verify %[1]s, or recover its intact tables with ramctrl backup extract", c.entry.ID, v.Error)
+	}
+	if r.Target != (state.RecoveryTarget{}) {
+		return nil
+	}
+	if err := c.archived.CheckGaps(r.AcceptGap); err != nil {
+		return c.rejection(fmt.Sprintf("nothing was changed: %s, or accept the loss with --accept-gap %s",
+			err, c.window.Gap))
+	}
+	return nil
+}
+
+// dataLoss describes the data that a restore to a target discards.
+func (c *chosenBackup) dataLoss(target state.RecoveryTarget) string {
+	if target == (state.RecoveryTarget{}) && c.window.Gap != "" {
+		return fmt.Sprintf("everything that was written after LSN %s, because WAL file %s is missing",
+			c.window.To, c.window.Gap)
+	}
+	return fmt.Sprintf("everything that was written after %s", target)
+}
+
+// needsLatestWAL reports whether WAL that the primary has yet to archive can matter to a restore. A restore that was
+// accepted despite a gap in the archive ends before the gap.
 func (c *chosenBackup) needsLatestWAL(target state.RecoveryTarget) bool {
-	return !c.abandoned && !target.Immediate && (target == state.RecoveryTarget{} || c.window.Gap == "")
+	return !c.abandoned && !target.Immediate && c.window.Gap == ""
 }
 
 // rejection returns the error for an unreachable target.
@@ -340,6 +401,10 @@ func restoreSteps(rec *state.Record, r restore.Params) []string {
 		if n.Name != r.Node && !n.Witness {
 			steps = append(steps, fmt.Sprintf("clone node %s from node %s", n.Name, r.Node))
 		}
+	}
+	if undo := r.Source.UndoBackup; undo != "" {
+		steps = append(steps, fmt.Sprintf("keep backup %s and its WAL for %d days or more, to allow reversing this restore",
+			undo, state.UndoDays))
 	}
 	return steps
 }

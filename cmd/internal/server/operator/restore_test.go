@@ -98,7 +98,7 @@ func TestARestoreWaitsOnlyForWALThatItMayNeed(t *testing.T) {
 		abandoned, want bool
 	}{
 		{name: "the end of the archive", want: true},
-		{name: "the end of the archive, whose gap may close", gap: gap, want: true},
+		{name: "the end of the archive, whose gap was accepted", gap: gap},
 		{name: "a target", target: toLSN, want: true},
 		{name: "a gap after the target", target: toLSN, gap: gap},
 		{name: "the end of the backup", target: state.RecoveryTarget{Immediate: true}},
