@@ -24,6 +24,7 @@ const (
 const (
 	recordHeaderSize = 24
 	recordCRCOffset  = 20
+	recordAlignment  = 8
 
 	pageContinuesRecord = 0x1 // XLP_FIRST_IS_CONTRECORD
 	pageHasLongHeader   = 0x2 // XLP_LONG_HEADER
@@ -51,27 +52,83 @@ type WAL interface {
 // at end. A primary sends WAL up to the end of a record or of a page, so a record is incomplete only if end is a page
 // boundary.
 func CheckRecord(wal WAL, at, end LSN) RecordState {
+	state, _ := newRecordReader(wal, at).next(at, end)
+	return state
+}
+
+// EndOfWAL returns how far crash recovery can read the WAL from the record that begins at from. The result includes the
+// complete pages of a last record that is incomplete, because a standby may have received them. A read error counts as
+// the end of WAL. EndOfWAL reads all of that WAL, which can be several times max_wal_size.
+func EndOfWAL(wal WAL, from LSN, segmentSize Bytes) LSN {
+	r := newRecordReader(wal, from)
+	for at := from; ; {
+		state, reached := r.next(at, maxLSN)
+		if state != RecordValid {
+			return reached
+		}
+		at = alignLSN(reached, recordAlignment)
+		if r.isSegmentSwitch() {
+			at = alignLSN(at, LSN(segmentSize))
+		}
+	}
+}
+
+func alignLSN(l, to LSN) LSN { return (l + to - 1) / to * to }
+
+// recordReader validates consecutive WAL records.
+type recordReader struct {
+	wal   WAL
+	table *crc32.Table
+	// page is the valid page that begins at pageStart, which is maxLSN if there is none. previous is the header of the
+	// latest valid page, or nil.
+	page, previous []byte
+	pageStart      LSN
+	header         []byte // of the latest record, as far as it was read
+}
+
+func newRecordReader(wal WAL, at LSN) *recordReader {
+	return &recordReader{
+		wal: wal, table: crc32.MakeTable(crc32.Castagnoli),
+		page: make([]byte, walPage), previous: headerBefore(wal, at-at%walPage), pageStart: maxLSN,
+	}
+}
+
+// load reads the page at start, and reports whether it is valid.
+func (r *recordReader) load(start LSN) bool {
+	if r.pageStart == start {
+		return true
+	}
+	r.pageStart = maxLSN
+	if !readPage(r.wal, start, r.page) || !validHeader(r.page, r.previous, r.wal.Timeline()) {
+		return false
+	}
+	r.pageStart, r.previous = start, append(r.previous[:0], r.page[:walPageHeader]...)
+	return true
+}
+
+// next validates a record as CheckRecord does. reached is the end of a valid record. Otherwise it is the end of the last
+// page that the record fills, or at if there is none.
+func (r *recordReader) next(at, end LSN) (state RecordState, reached LSN) {
 	var (
-		page      = make([]byte, walPage)
-		table     = crc32.MakeTable(crc32.Castagnoli)
-		previous  = headerBefore(wal, at-at%walPage)
-		header    []byte
 		remaining int
 		crc       uint32
 	)
+	page := r.page
+	r.header = r.header[:0]
 	for start := at - at%walPage; max(at, start) < end; start += walPage {
-		if !readPage(wal, start, page) || !validHeader(page, previous, wal.Timeline()) {
-			return RecordDamaged
+		reached = max(at, start)
+		if !r.load(start) {
+			return RecordDamaged, reached
 		}
-		previous = append(previous[:0], page[:walPageHeader]...)
-		begun, offset := len(header) > 0, int(max(at, start)-start)
+		begun, offset := len(r.header) > 0, int(reached-start)
 		if offset == 0 {
 			flags, rest := binary.NativeEndian.Uint16(page[2:]), int(binary.NativeEndian.Uint32(page[16:]))
 			if overwritesRecord, _ := pageFlags(page); begun && flags&overwritesRecord != 0 {
-				return RecordValid // the primary abandoned the record in a crash, and replay skips it
+				r.header = r.header[:0]
+				return RecordValid, start // the primary abandoned the record in a crash, and replay skips it
 			}
 			if begun != (flags&pageContinuesRecord != 0) || begun && rest != remaining {
-				return RecordDamaged
+				return RecordDamaged, reached
 			}
 			if offset = walPageHeader; flags&pageHasLongHeader != 0 {
 				offset = walSegmentHeader
@@ -79,24 +136,31 @@ func CheckRecord(wal WAL, at, end LSN) RecordState {
 		}
 		if !begun {
 			if remaining = int(binary.NativeEndian.Uint32(page[offset:])); remaining < recordHeaderSize {
-				return RecordDamaged
+				return RecordDamaged, reached
 			}
 		}
 		part := page[offset : offset+min(remaining, walPage-offset)]
-		if start+LSN(offset+len(part)) > end {
-			return RecordDamaged
+		partEnd := start + LSN(offset+len(part))
+		if partEnd > end {
+			return RecordDamaged, reached
 		}
-		inHeader := min(len(part), recordHeaderSize-len(header))
-		header, crc = append(header, part[:inHeader]...), crc32.Update(crc, table, part[inHeader:])
+		inHeader := min(len(part), recordHeaderSize-len(r.header))
+		r.header, crc = append(r.header, part[:inHeader]...), crc32.Update(crc, r.table, part[inHeader:])
 		if remaining -= len(part); remaining > 0 {
 			continue
 		}
-		if crc32.Update(crc, table, header[:recordCRCOffset]) != binary.NativeEndian.Uint32(header[recordCRCOffset:]) {
-			return RecordDamaged
+		if crc32.Update(crc, r.table, r.header[:recordCRCOffset]) != binary.NativeEndian.Uint32(r.header[recordCRCOffset:]) {
+			return RecordDamaged, reached
 		}
-		return RecordValid
+		return RecordValid, partEnd
 	}
-	return RecordIncomplete
+	return RecordIncomplete, end
+}
+
+// isSegmentSwitch reports whether the latest record is XLOG_SWITCH, after which the rest of the segment is unused.
+func (r *recordReader) isSegmentSwitch() bool {
+	const infoOffset, managerOffset, xlogManager, xlogSwitch = 16, 17, 0, 0x40
+	return len(r.header) == recordHeaderSize && r.header[managerOffset] == xlogManager && r.header[infoOffset]&0xF0 == xlogSwitch
 }
 
 // maxWALGap is how many bytes of invalid pages WALBeyondDamage skips in search of a valid page: two segments of the

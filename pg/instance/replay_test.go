@@ -48,7 +48,12 @@ func zeroWAL(t *testing.T, n *pgtest.Node, at pg.LSN, pages int) {
 func overwriteWAL(t *testing.T, n *pgtest.Node, at pg.LSN, data []byte) {
 	t.Helper()
 	const size = 4 << 20
-	f, err := os.OpenFile(filepath.Join(n.DataDir(), "pg_wal", pg.SegmentName(1, uint64(at/size), size)), os.O_WRONLY, 0)
+	anyTimeline := "????????" + pg.SegmentName(1, uint64(at/size), size)[8:]
+	segments, _ := filepath.Glob(filepath.Join(n.DataDir(), "pg_wal", anyTimeline))
+	if len(segments) == 0 {
+		t.Fatalf("no segment contains %s", at)
+	}
+	f, err := os.OpenFile(segments[len(segments)-1], os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -56,6 +56,7 @@ func chooseIfIntact(in state.FailoverInput) *chooser {
 		c.chooseByLease()
 	}
 	c.avoidUnfit()
+	c.checkOldPrimaryWAL()
 	c.requireStoppedOldPrimary()
 	return c
 }

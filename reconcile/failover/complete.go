@@ -33,9 +33,13 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	primary.FinishReplay = false
 	primary.PromoteLSN = cmp.Or(obs.Nodes[node].Report.Server.ReplayLSN, primary.PromoteLSN) // a stopped server reports none
 	primary.Settings = maps.Clone(primary.Settings)
-	if node != in.OldPrimary.Node {
+	replaces := node != in.OldPrimary.Node
+	if !replaces {
+		primary.PromoteDiverged = primary.PromoteDiverged && slices.ContainsFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == node })
+	}
+	if replaces || primary.PromoteDiverged {
 		cmd.Timeline = nextTimeline(rec, obs)
-		if chosen := candidateNamed(in, node); primary.PromoteDiverged || chosen.Damaged() || chosen.Timeline+1 != cmd.Timeline {
+		if chosen := candidateNamed(in, node); replaces && primary.PromoteDiverged || chosen.Damaged() || chosen.Timeline+1 != cmd.Timeline {
 			// The new timeline does not branch from the timeline whose ID precedes it. The planner checks for
 			// divergence on every standby that is more than one timeline behind, so skipping an ID makes it check all
 			// standbys.
@@ -91,7 +95,7 @@ func canFollow(n state.Candidate, in state.FailoverInput, node string) bool {
 	if n.Damaged() || slices.ContainsFunc(in.Nodes, isDamagedChoice) {
 		return false
 	}
-	if node == old.Node {
+	if node == old.Node && old.WAL.State != state.WALBranching {
 		return n.Promised
 	}
 	chosen := candidateNamed(in, node)

@@ -38,7 +38,7 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 	case rec.Spec == nil || rec.Pause != nil || rec.SystemID == 0:
 		return NextAction{}
 	case rec.FailoverBlocker() != nil && !rec.Releasing(): // a release still restarts its primary
-		return NextAction{}
+		return renewPermit(rec, obs)
 	case rec.Failover == nil:
 		return checkPrimary(rec, obs)
 	case rec.Failover.StoppingOldPrimary:
@@ -69,9 +69,8 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 		return NextAction{}
 	}
 	failure, dead := detectFailure(rec, obs)
-	canRestart := dead && hasIntactData(rec, obs)
 	if rec.Releasing() {
-		return whileReleasing(rec, obs, failure, canRestart)
+		return whileReleasing(rec, obs, failure, dead && hasIntactData(rec, obs))
 	}
 	if next := replaceAdoptedPrimary(rec, obs); next != (NextAction{}) {
 		return next
@@ -83,25 +82,83 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 		}
 		return next
 	}
+	if dead && hasIntactData(rec, obs) {
+		return restartOrReplace(rec, obs, failure)
+	}
+	return replacePrimary(rec, obs, failure, dead)
+}
+
+// restartOrReplace decides the next action for a stopped primary that has a data directory.
+func restartOrReplace(rec *state.Record, obs state.Observed, failure string) NextAction {
+	wal, automatic := checkWAL(rec, obs), rec.Spec.Failover.Automatic
+	hasSuccessor := automatic && successorBlocker(rec, obs) == ""
+	switch {
+	case wal.State == state.WALBehind && hasSuccessor:
+		return beginFailover(rec, wal.Reason)
+	case wal.State == state.WALBehind && automatic:
+		return NextAction{WaitingFor: fmt.Sprintf("%s; %s; %s", wal.Reason, successorBlocker(rec, obs), startMissingNodes)}
+	case wal.State == state.WALBehind:
+		return replacePrimary(rec, obs, wal.Reason, true)
+	case hasSuccessor && !prefersRestart(rec, obs):
+		return beginFailover(rec, failure)
+	case automatic && !hasSuccessor && anyAwaitingFirstReport(rec, obs):
+		return NextAction{WaitingFor: failure + notAllReported}
+	case wal.State == state.WALComplete:
+		return NextAction{Restart: restartPrimary(rec)}
+	case wal.State == state.WALPending:
+		return NextAction{WaitingFor: failure + "; " + wal.Reason}
+	case hasSuccessor, automatic && !branchingNeedsConsent(rec.Sync.CurrentTerm(), rec.Spec.Replication.OnStandbyLoss):
+		return beginFailover(rec, wal.Reason)
+	}
+	return NextAction{WaitingFor: wal.Reason + "; " + startMissingNodes}
+}
+
+// prefersRestart reports whether a stopped primary is restarted although a standby could replace it.
+func prefersRestart(rec *state.Record, obs state.Observed) bool {
+	// If its host is back before a failover has begun, the standbys have probably restarted too, and may have lost WAL.
+	if r := obs.Nodes[rec.Primary].Report; r.ColdStart() && rec.Assignments[rec.Primary].StartPermit <= r.ColdStartSerial {
+		return true
+	}
+	// Without a sync quorum a failover may lose writes.
+	return !rec.Assignments[rec.Primary].RestartedInPlace && !syncQuorumActive(rec.Sync.All())
+}
+
+const notAllReported = "; not every node has reported to this leader yet"
+
+// replacePrimary decides the next action for a failed primary that cannot be restarted. dead is as in detectFailure.
+func replacePrimary(rec *state.Record, obs state.Observed, failure string, dead bool) NextAction {
 	if !rec.Spec.Failover.Automatic {
-		if canRestart {
-			return NextAction{Restart: restartPrimary(rec)}
-		}
 		return NextAction{WaitingFor: failure + "; failover.automatic is false: ramctrl failover makes a standby the primary"}
 	}
-	unreported := func(n spec.Node) bool { return awaitingFirstReport(rec, obs, n.Name) }
-	noSuccessor := successorBlocker(rec, obs)
-	// Without a sync quorum a failover may lose writes, so a restart is tried first.
-	restartFirst := !assigned.RestartedInPlace && !syncQuorumActive(rec.Sync.All())
-	switch {
-	case dead && noSuccessor != "" && slices.ContainsFunc(dataNodes(rec), unreported):
-		return NextAction{WaitingFor: failure + "; not every node has reported to this leader yet"}
-	case canRestart && (noSuccessor != "" || restartFirst):
-		return NextAction{Restart: restartPrimary(rec)}
-	case noSuccessor != "":
+	switch noSuccessor := successorBlocker(rec, obs); {
+	case noSuccessor == "":
+		return beginFailover(rec, failure)
+	case dead && anyAwaitingFirstReport(rec, obs):
+		return NextAction{WaitingFor: failure + notAllReported}
+	default:
 		return NextAction{WaitingFor: failure + "; " + noSuccessor}
 	}
-	return NextAction{Begin: begin(rec, state.Failover{Kind: state.KindFailover, OldPrimary: rec.Primary, Reason: failure})}
+}
+
+func beginFailover(rec *state.Record, reason string) NextAction {
+	return NextAction{Begin: begin(rec, state.Failover{Kind: state.KindFailover, OldPrimary: rec.Primary, Reason: reason})}
+}
+
+// renewPermit replaces a permit that an operation has issued, and that a cold start has invalidated before its use. The
+// operation controls the primary's data, so there is nothing to compare it with.
+func renewPermit(rec *state.Record, obs state.Observed) NextAction {
+	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
+	r := view.Report
+	idle := view.Reachable && r.Serial == assigned.Serial && r.Activity == nil && r.Server.State == pg.ServerStopped
+	invalidated := assigned.MayStart(r.UsedStartPermit) && !assigned.MayStartAfter(r.UsedStartPermit, r.ColdStartSerial)
+	if assigned.Role != state.RolePrimary || !idle || !invalidated {
+		return NextAction{}
+	}
+	return NextAction{Restart: restartPrimary(rec)}
+}
+
+func anyAwaitingFirstReport(rec *state.Record, obs state.Observed) bool {
+	return slices.ContainsFunc(dataNodes(rec), func(n spec.Node) bool { return awaitingFirstReport(rec, obs, n.Name) })
 }
 
 // hasIntactData reports whether the primary has a data directory of the cluster.

@@ -23,6 +23,7 @@ const maxStartAttempts = 3
 //	PostgreSQL has stopped, and the data directory is unreadable     none
 //	the data directory is that of a canceled restore                 none
 //	the agent reports that PostgreSQL has stopped                    none
+//	the running server has less WAL than the watermark               WatermarkInterval  5s
 //	PostgreSQL cannot be started or promoted                         maxStartAttempts   3
 //	the chosen standby cannot replay up to Assignment.PromoteLSN     none
 //	PostgreSQL recovers from the crash of one of its processes       see crashFailure
@@ -33,7 +34,7 @@ const maxStartAttempts = 3
 //	no heartbeat since the primary was chosen, and no promotion      failover.lease     5s
 //
 // The agent's reports count only if it has the latest assignment. A stopped server counts only if
-// the permit to start it was used: otherwise the agent is about to start it. During a planned
+// the agent has no valid permit to start it: otherwise the agent is about to start it. During a planned
 // restart, a server that is slow or unresponsive is no evidence, but a missing heartbeat is.
 func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead bool) {
 	name, limits := rec.Primary, rec.Spec.Failover
@@ -59,8 +60,10 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 		return fmt.Sprintf("the data directory of node %s was replaced by a restore that was canceled", name), true
 	case upToDate && r.UnknownFor >= limits.Lease.Std():
 		return fmt.Sprintf("the state of PostgreSQL on node %s has been unknown for %s", name, limits.Lease), false
-	case idle && (stopped || r.Server.KillingOrphans) && !assigned.MayStart(r.UsedStartPermit):
+	case idle && (stopped || r.Server.KillingOrphans) && !assigned.MayStartAfter(r.UsedStartPermit, r.ColdStartSerial):
 		return fmt.Sprintf("PostgreSQL on node %s has stopped", name), true
+	case runsBehindWatermark(rec, obs):
+		return fmt.Sprintf("PostgreSQL on node %s has lost WAL that it had written up to %s", name, rec.PrimaryWatermark().Flushed), false
 	case upToDate && crash != "":
 		return crash, false
 	case upToDate && !restarting && r.UnresponsiveFor >= limits.Lease.Std():

@@ -54,7 +54,9 @@ func (c *chooser) candidateReason(n state.Candidate) string {
 }
 
 func (c *chooser) oldPrimaryReason() string {
-	switch {
+	switch wal := c.in.OldPrimary.WAL; {
+	case wal.State == state.WALBehind, wal.State != state.WALComplete && c.decision.Chosen == "":
+		return "it was the primary; " + wal.Reason
 	case c.canRestartOldPrimary() && c.decision.Chosen == "":
 		return "it was the primary; it has stopped and can be restarted"
 	case c.canRestartOldPrimary():

@@ -7,10 +7,11 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// canRestartOldPrimary reports whether the old primary can be started again. It is the only server that is certain to
-// have every write that it acknowledged.
+// canRestartOldPrimary reports whether the old primary can be started again. Unless it has lost WAL, it is the only
+// server that is certain to have every write that it acknowledged. checkOldPrimaryWAL verifies that.
 func (c *chooser) canRestartOldPrimary() bool {
-	return c.in.OldPrimary.Dead && c.in.OldPrimary.DataIntact
+	old := c.in.OldPrimary
+	return old.Dead && old.DataIntact && old.WAL.State != state.WALBehind
 }
 
 // restartOldOrRequireLoss restarts the old primary if possible. Otherwise it reports that promoting a standby requires

@@ -20,13 +20,17 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 		AcceptLoss: f.AcceptLoss, OldPrimaryStopped: f.OldPrimaryStopped,
 		Mode: rec.Spec.Replication.Mode, OnStandbyLoss: rec.Spec.Replication.OnStandbyLoss, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
 		SyncSets: rec.Sync.CurrentTerm(), PreviousSyncSets: rec.Sync.Previous,
-		WaitedFor: obs.Primary.PromisesRequestedFor, WaitLimit: promiseTimeout,
+		Confirmed: rec.PrimaryWatermark().Confirmed, WaitedFor: obs.Primary.PromisesRequestedFor, WaitLimit: promiseTimeout,
 	}
 	in.OldPrimary = oldPrimaryOf(rec, obs)
-	if neverPromoted(rec, obs) && in.OldPrimary.Dead && promotionNotStarted(rec, obs, f.OldPrimary) {
+	branching := in.OldPrimary.WAL.State == state.WALBranching
+	if neverPromoted(rec, obs) && !branching && in.OldPrimary.Dead && promotionNotStarted(rec, obs, f.OldPrimary) {
 		undoUnusedGrant(rec, rec.Term-1, &in)
 	}
 	for _, n := range dataNodes(rec) {
+		if n.Name == f.OldPrimary && branching {
+			n.Priority = max(n.Priority, 1) // it would have been restarted whatever its priority
+		}
 		if n.Name != f.OldPrimary || neverPromoted(rec, obs) {
 			in.Nodes = append(in.Nodes, candidateOf(rec, obs, n))
 		}
@@ -39,7 +43,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	r := view.Report
 	c := state.Candidate{
 		Node: n.Name, Zone: n.Zone, Priority: n.Priority, Removed: n.ID == 0, Unfit: rec.Unfit[n.Name],
-		CatchingUp: assigned.CatchingUp, LowDiskSpace: r.LowDiskSpace(),
+		CatchingUp: assigned.CatchingUp, ColdStart: r.ColdStart(), LowDiskSpace: r.LowDiskSpace(),
 		CertificateRejected: certificateRejected(assigned, r), Timeline: r.Server.Timeline, LSN: r.Server.LSN,
 	}
 	if fault, certain := r.StorageFault(); certain {

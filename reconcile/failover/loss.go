@@ -14,6 +14,8 @@ func MayHaveLost(rec *state.Record, node string) bool {
 		switch in, decision := d.Input, d.Decision; {
 		case in.AcceptLoss, decision.PossibleLoss != "", !syncQuorumActive(slices.Concat(in.SyncSets, in.PreviousSyncSets)):
 			return true
+		case anyColdStart(in):
+			return true // a standby may have lost writes that it acknowledged
 		case in.OldPrimary.Node == node && decision.Chosen != node:
 			return false // it was the primary until then
 		}

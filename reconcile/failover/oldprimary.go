@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -19,6 +20,9 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	old.LeaseExpired = obs.Primary.LeasesRevokedFor > LeaseExpiryWait(longestLease(rec))
 	old.RestartedBefore = restartedInTerm(rec, rec.Term-1)
 	switch {
+	case isBranching(rec, obs):
+		old.WAL = state.WALCheck{State: state.WALBranching, Reason: fmt.Sprintf("node %s replays its WAL before it begins a new timeline", name)}
+		return old
 	case neverPromoted(rec, obs):
 		return old // it is one of the candidates
 	case data.OfAnotherNode(), rec.Assignments[name].IsCanceledRestore(data):
@@ -26,10 +30,29 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	}
 	old.DataIntact = old.Dead && data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.Rewinding &&
 		rec.Members[name].Name != ""
-	if (old.Dead || shutDown(rec, obs)) && data.ControlState == "shut down" {
+	if old.DataIntact {
+		old.WAL = checkWAL(rec, obs)
+	}
+	if (old.Dead || shutDown(rec, obs)) && data.ControlState == "shut down" && isLatestShutdown(rec, obs, old.WAL) {
 		old.ShutDownCleanly, old.LSN, old.EndTimeline = true, data.Checkpoint, data.Timeline
 	}
 	return old
+}
+
+// isLatestShutdown reports whether the shutdown checkpoint of the old primary is the last record that it ever wrote. It
+// is not if its disks have returned to the state after an earlier shutdown.
+func isLatestShutdown(rec *state.Record, obs state.Observed, wal state.WALCheck) bool {
+	r := obs.Nodes[rec.Failover.OldPrimary].Report
+	if r.ColdStart() {
+		return wal.State == state.WALComplete && wal.End != state.Position{}
+	}
+	return wal.State != state.WALBehind
+}
+
+// isBranching reports whether the old primary is assigned to replay its WAL as a standby, and is able to.
+func isBranching(rec *state.Record, obs state.Observed) bool {
+	name := rec.Failover.OldPrimary
+	return rec.Assignments[name].PromoteDiverged && obs.Nodes[name].Reachable && obs.Nodes[name].Report.Problem == nil
 }
 
 // lastKnown returns a primary's timeline and its last known WAL position.
@@ -81,10 +104,13 @@ func shutDown(rec *state.Record, obs state.Observed) bool {
 }
 
 // neverPromoted reports whether the old primary was replaced before its server was promoted. It is
-// then a standby like the others.
+// then a standby like the others. So is an old primary that is to begin a new timeline.
 func neverPromoted(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Failover.OldPrimary], rec.Assignments[rec.Failover.OldPrimary]
 	r := view.Report
+	if rec.PrimaryWatermark().Term != 0 && !assigned.PromoteDiverged {
+		return false // it was promoted, whatever its data directory shows
+	}
 	return view.Reachable && assigned.Detached() && assigned.Term == rec.Term && r.Serial == assigned.Serial &&
 		r.Data.State == pg.DirCluster && r.Data.Standby && !r.Data.WasPrimary() && (r.Server.State == pg.ServerStopped || r.Server.Recovery)
 }

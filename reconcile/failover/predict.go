@@ -33,6 +33,9 @@ func (p *previewer) predict() {
 		if p.obs.Nodes[previous].Report.ManualPromotion != nil {
 			p.Loss.Text = fmt.Sprintf("everything that was written to node %s since node %s was promoted manually", p.Primary, previous)
 		}
+		if previous == p.Primary {
+			p.Loss.Text = fmt.Sprintf("any writes that node %s has lost, which only a missing standby would have", previous)
+		}
 		p.Clients = fmt.Sprintf("writes fail or wait now, and continue when node %s accepts them", previous)
 		p.checkOldPrimary(in)
 		return
@@ -82,6 +85,9 @@ func (p *previewer) expectedInput() state.FailoverInput {
 	if data := primary.Report.Data; primary.Reachable && (!p.InProgress || !p.rec.Failover.AcceptLoss) {
 		old.Dead = true
 		old.DataIntact = data.State == pg.DirCluster && data.SystemID == p.rec.SystemID && !data.Rewinding
+		if old.DataIntact && primary.Report.Server.State == pg.ServerStopped && !p.InProgress {
+			old.WAL = checkWAL(p.rec, p.obs)
+		}
 	}
 	end := old.LSN + 1
 	for i, n := range in.Nodes {

@@ -40,9 +40,12 @@ func (c *chooser) chooseByPromises() {
 //
 // If the node chosen last time was never promoted and has promised again, it still has every acknowledged write: the
 // standbys that promised last time have received WAL from no other node since. No other promise is therefore needed.
-// Reachable nodes are still awaited, because promoting the same node may fail again.
+// Reachable nodes are still awaited, because promoting the same node may fail again. After a cold start, that node may
+// only appear not to have been promoted.
 func (c *chooser) missingPromises() string {
-	if !c.expectsPromises() && len(c.promised) > 0 && c.hasAllOfUnpromoted(c.promised[0]) {
+	old, _ := c.promiseOf(c.in.OldPrimary.Node)
+	trusted := !old.ColdStart || c.in.OldPrimary.WAL.State == state.WALBranching
+	if trusted && !c.expectsPromises() && len(c.promised) > 0 && c.hasAllOfUnpromoted(c.promised[0]) {
 		return ""
 	}
 	missing := c.missingFrom(c.in.SyncSets, c.hasAcknowledged)
@@ -109,6 +112,13 @@ func (c *chooser) chooseBest() {
 		c.restartOldOrPromotePrevious("no standby that has disconnected from the old primary can be promoted")
 	case best.Damaged() && !c.in.AcceptLoss && !c.in.HasShutdownCheckpoint(best):
 		c.restartOldOrRequireLoss(fmt.Sprintf("the WAL of node %s is damaged after %s", best.Node, best.LSN))
+	case best.LSN < c.in.Confirmed && (!c.in.AcceptLoss || c.canRestartOldPrimary() && !targetReady):
+		c.restartOldOrRequireLoss(fmt.Sprintf("standbys had confirmed the WAL up to %s, but that of node %s ends at %s, so "+
+			"the disks of a standby may have returned to an earlier state", c.in.Confirmed, best.Node, best.LSN))
+	case best.LSN < c.in.Confirmed:
+		c.chooseDespiteLoss("an operator accepted data loss: the standbys have lost WAL that they had confirmed")
+	case c.oldPrimaryMayHaveMore(best):
+		c.choose(old.Node, "it has more WAL than the standbys, and the host of a standby has restarted")
 	case c.in.AcceptLoss && targetReady:
 		c.chooseBehind(target, furthest, "requested by an operator")
 	case furthest.IsAheadOf(best):

@@ -18,7 +18,7 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 	case !canRestart:
 		return NextAction{WaitingFor: failure + "; " + manualPromotionHint(rec, obs)}
 	}
-	if other := otherPrimary(rec, obs); other != "" {
+	if other := cmp.Or(otherPrimary(rec, obs), checkWAL(rec, obs).Reason); other != "" {
 		return NextAction{
 			WaitingFor: fmt.Sprintf("%s; %s: to make it the primary again, run ramctrl restart %s", failure, other,
 				rec.Primary),

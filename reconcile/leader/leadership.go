@@ -14,6 +14,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/backups"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -135,6 +136,11 @@ func (l *leadership) reconcile(ctx context.Context) {
 		}
 	}
 	l.endUnusedHold(ctx)
+	if mark := failover.NextWatermark(l.cfg.Store.Record(), obs); mark != nil {
+		if err := l.propose(ctx, state.Command{Watermark: mark}); err != nil {
+			l.logError(ctx, "recording the WAL position of the primary", err)
+		}
+	}
 }
 
 // writesWaitFor returns how long this leader has observed commits waiting because too few standbys replicate.

@@ -31,6 +31,8 @@ type HostState struct {
 	WrittenSerial, LoadedSerial, StartedSerial, AppliedSerial uint64
 
 	UsedStartPermit  uint64
+	ColdStartSerial  uint64
+	WALEnd           *state.Position
 	SyncEffectiveLSN pg.LSN
 	// Promoting is set if promotion was requested and the server is still in recovery.
 	Promoting bool
@@ -65,6 +67,10 @@ type HostState struct {
 // mustWrite reports whether the configuration files have yet to be written for an assignment.
 func (h HostState) mustWrite(a state.Assignment) bool {
 	return h.WrittenSerial != a.Serial || h.FilesOutdated
+}
+
+func (h HostState) mayStart(a state.Assignment) bool {
+	return a.MayStartAfter(h.UsedStartPermit, h.ColdStartSerial)
 }
 
 // ActionKind is a kind of action that an agent takes on its host. The values appear in logs.
@@ -264,9 +270,9 @@ func startServer(a state.Assignment, host HostState) Action {
 			Reason: "the data directory was replaced by a restore that was canceled, and the previous one is kept beside it: " +
 				"move that back, make another node the primary (ramctrl failover), or run ramctrl backup restore",
 		}
-	case a.Role == state.RolePrimary && !a.MayStart(host.UsedStartPermit) && a.SystemID != 0:
-		// The server was already started as a primary with this permit, and has exited. Only the leader decides whether
-		// it may start again (S4).
+	case a.Role == state.RolePrimary && !host.mayStart(a) && a.SystemID != 0:
+		// The server may already have been started as a primary with this permit. Only the leader decides whether it may
+		// start again (S4).
 		return Action{}
 	case a.Role == state.RoleStandby && host.Data.Rewinding:
 		return Action{

@@ -1,6 +1,8 @@
 package nodeplan
 
 import (
+	"cmp"
+	"math"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -48,7 +50,7 @@ func (h HostState) Report(a state.Assignment) state.Report {
 		WrittenSerial: h.WrittenSerial, LoadedSerial: h.LoadedSerial, StartedSerial: h.StartedSerial,
 		Data: h.Data, Server: h.Server, UsedStartPermit: h.UsedStartPermit, SyncEffectiveLSN: h.SyncEffectiveLSN,
 		Drift: h.Drift, KeptDrift: h.KeptDrift, Rejected: h.Rejected, ManualPromotion: h.ManuallyPromoted,
-		ReleasedTo: h.ReleasedTo, Upgrade: h.Upgrade,
+		ColdStartSerial: min(h.ColdStartSerial, a.Serial), WALEnd: h.WALEnd, ReleasedTo: h.ReleasedTo, Upgrade: h.Upgrade,
 		Retired: a.Role == state.RoleRetired && h.Data.State == pg.DirAbsent && h.Server.State == pg.ServerStopped,
 	}
 }
@@ -59,6 +61,39 @@ func (h HostState) NotStreamingFor(a state.Assignment, sinceStreaming time.Durat
 		return 0
 	}
 	return sinceStreaming
+}
+
+// ColdStart derives state.Report.ColdStartSerial from the observations of one ramd process. The zero ColdStart is that of
+// a process that has just started.
+type ColdStart struct {
+	firstSerial uint64
+	ended       bool
+}
+
+// Observe records an observation of the server, and returns the ColdStartSerial for it. Before the first assignment that
+// is the highest possible serial, because the observation may be reported together with that assignment.
+func (c *ColdStart) Observe(a state.Assignment, s pg.Server) uint64 {
+	works := s.State == pg.ServerRunning && s.LSN != 0 && (!s.Recovery || s.Receiver.Streaming())
+	// A server without a guard was started by something else, without a check of its data. It counts only until an
+	// adoption has established the cluster's data.
+	beingAdopted := a.Adoption != nil && a.SystemID == 0
+	if works && (s.Guarded || beingAdopted) {
+		c.ended = true
+	}
+	if c.ended {
+		return 0
+	}
+	if c.firstSerial == 0 {
+		c.firstSerial = a.Serial
+	}
+	return cmp.Or(c.firstSerial, math.MaxUint64)
+}
+
+// NeedsWALEnd reports whether an observation must include WALEnd: the host has a stopped primary that the leader may
+// restart.
+func (h HostState) NeedsWALEnd(a state.Assignment) bool {
+	return h.Server.State == pg.ServerStopped && h.Data.WasPrimary() && !h.Data.Rewinding &&
+		(a.Role == state.RolePrimary && !h.mayStart(a) || a.Detached())
 }
 
 // Failure is the latest failure of an action or, with ActFail, a state in which no action is possible. The zero Failure

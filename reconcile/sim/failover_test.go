@@ -78,6 +78,9 @@ func simulate(t *testing.T, seed uint64) error {
 	if seed%11 < 5 {
 		w.AllowStorageFaults()
 	}
+	if seed%13 < 5 {
+		w.AllowRollback()
+	}
 	defer func() { t.Log(w.Summary()) }()
 	for range 2 {
 		if err := w.Run(faultTicks, 25); err != nil {

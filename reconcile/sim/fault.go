@@ -36,6 +36,9 @@ const (
 	PageDamaged   Fault = "data page is damaged"
 	IOErrors      Fault = "I/O fails"
 	StartsSlowly  Fault = "starts slowly"
+	SnapshotTaken Fault = "snapshot is taken"
+	RolledBack    Fault = "disks are rolled back"
+	PowerFails    Fault = "power fails everywhere"
 )
 
 // A faultKind is a Fault with its effect on a host. Run injects each kind in proportion to its weight.
@@ -84,7 +87,7 @@ func guardFaults() []faultKind {
 
 // OnlyFaults restricts Run to the given faults.
 func (w *World) OnlyFaults(only ...Fault) {
-	kinds := slices.Concat(faults(), replayFaults(), partialFaults(), storageFaults())
+	kinds := slices.Concat(faults(), replayFaults(), partialFaults(), storageFaults(), rollbackFaults())
 	w.enabledFaults = slices.DeleteFunc(kinds, func(f faultKind) bool { return !slices.Contains(only, f.fault) })
 }
 
@@ -110,7 +113,7 @@ func (w *World) injectFault() {
 // InjectFault injects a fault on the named host. It does nothing if the fault does not apply to that host, and panics
 // if the fault is unknown.
 func (w *World) InjectFault(f Fault, name string) {
-	kinds := slices.Concat(faults(), partialFaults(), manualChanges(), replayFaults(), storageFaults())
+	kinds := slices.Concat(faults(), partialFaults(), manualChanges(), replayFaults(), storageFaults(), rollbackFaults())
 	i := slices.IndexFunc(kinds, func(k faultKind) bool { return k.fault == f })
 	if i < 0 {
 		panic(fmt.Sprintf("sim: there is no fault %q", f))

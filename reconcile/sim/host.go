@@ -51,6 +51,8 @@ type host struct {
 	previousConninfo           string
 	secretsVersion             uint64
 	lastAssignment             state.Assignment
+	// diskSnapshot is the latest snapshot of that state; nil for none.
+	diskSnapshot *diskSnapshot
 
 	// planned identifies the first assignment of a term that came from a plan. Assignments from a failover do not
 	// count, because they leave the settings unchanged.

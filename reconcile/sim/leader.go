@@ -80,6 +80,12 @@ func (w *World) runLeader(h *host) (idle bool) {
 	if l := h.ramd.leadership; l.waits && !l.reports.Complete(rec, h.now()) || !w.soon(30) {
 		return false
 	}
+	if mark := failover.NextWatermark(rec, obs); mark != nil {
+		if err := w.propose(h, state.Command{Watermark: mark}); err != nil {
+			w.checkRejection(state.Command{Watermark: mark}, err)
+			return false
+		}
+	}
 	plan := reconcile.Diff(rec.Spec, rec, obs)
 	w.checkPlan(plan, rec, obs)
 	for _, s := range plan.Steps {

@@ -14,6 +14,8 @@ type Mutation struct {
 	TrustPushes bool
 	// TrustOldAssignment makes an agent act on its last assignment after a restart, before any contact with a leader.
 	TrustOldAssignment bool
+	// NoColdStart makes an agent trust the disks of its host after a restart.
+	NoColdStart bool
 	// AnyTimeline lets a promotion begin the timeline that PostgreSQL would choose.
 	AnyTimeline bool
 	// NoCheckpoint makes an agent report a sync set as effective before the checkpointer has read it.

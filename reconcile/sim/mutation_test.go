@@ -60,6 +60,8 @@ func receivedCountsAsReplayed(_ *state.Record, obs *state.Observed) {
 
 var replayFaults = []sim.Fault{sim.ReplayLags, sim.ReplayPaused, sim.WALDamaged, sim.ServerDies}
 
+var rollbackFaults = []sim.Fault{sim.SnapshotTaken, sim.RolledBack, sim.PowerFails, sim.HostStarts, sim.ServerDies}
+
 // mutationSeeds is the number of seeds within which each mutation must be detected.
 const mutationSeeds = 300
 
@@ -92,6 +94,7 @@ var mutations = []struct {
 	{"a standby that may have diverged confirms commits", sim.Mutation{Transition: confirmFromAllStandbys}, "a b c d; k=2", "S2", 148, nil},
 	{"a sync set is active before the checkpointer has read it", sim.Mutation{NoCheckpoint: true}, "a b c; async", "S2", 6, nil},
 	{"an agent acts on its old assignment after a restart", sim.Mutation{TrustOldAssignment: true}, "a b c; async", "S", 0, nil},
+	{"a host that has restarted is trusted", sim.Mutation{NoColdStart: true}, "a b c", "their WAL differs", 0, rollbackFaults},
 	{"the reported position is from before the promise", sim.Mutation{PositionBeforeDetach: true}, "a b c", "S2", 5, nil},
 	{"a promotion begins the timeline that PostgreSQL chooses", sim.Mutation{AnyTimeline: true}, "a b c d; async", "timeline", 235, nil},
 	{"a server is reported as stopped while it has processes", sim.Mutation{ReportStoppedEarly: true}, "a b c; async", "S", 189, nil},
@@ -175,6 +178,15 @@ func TestReplayLagAndDamageLoseNoWrite(t *testing.T) {
 	for seed := range seeds(t, 40, 10) {
 		text := []string{"a b c", "a b c d; k=2", "a b w(witness)"}[seed%3]
 		if err := findViolation(t, seed, text, sim.Mutation{}, replayFaults...); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+	}
+}
+
+// Without the mutation that these faults expose, they break no rule.
+func TestRollbackOfOneHostLosesNoWrite(t *testing.T) {
+	for seed := range seeds(t, 80, 4) {
+		if err := findViolation(t, seed, clusters[seed%uint64(len(clusters))], sim.Mutation{}, rollbackFaults...); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 	}

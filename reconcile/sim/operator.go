@@ -66,7 +66,8 @@ func (w *World) anyLeader() *host {
 func (w *World) forceFailover() {
 	rec := w.Record
 	p := w.byName[rec.Primary]
-	if !w.dataLost || rec.Failover == nil && (p == nil || p.disk.state == pg.DirCluster) {
+	unusable := p != nil && (p.disk.state != pg.DirCluster || w.rolledBack && p.server == nil)
+	if !w.dataLost || rec.Failover == nil && !unusable {
 		return
 	}
 	target := ""

@@ -23,6 +23,8 @@ type ramd struct {
 	sync            observedSync
 	lsnBeforeDetach pg.LSN // the end of WAL before the agent detached
 	failure         nodeplan.Failure
+	coldStart       nodeplan.ColdStart
+	walRead         bool // the end of the stopped primary's WAL is known
 	running         *runningAction
 	lease           lease
 	// observed is the latest observation. lastStep is the step of the action that has completed since then.
@@ -97,7 +99,16 @@ func (h *host) observe() nodeplan.HostState {
 		l.LoadedSerial = parseNumber(h.server.settings[pgconf.SerialSetting])
 		l.StartedSerial = parseNumber(h.server.settings[pgconf.StartedSetting])
 	}
-	return h.withProbeFault(l)
+	l = h.withProbeFault(l)
+	if !h.w.mutation.NoColdStart {
+		l.ColdStartSerial = h.ramd.coldStart.Observe(h.ramd.assignment, l.Server)
+	}
+	if l.NeedsWALEnd(h.ramd.assignment) {
+		l.WALEnd = h.walEnd()
+	} else {
+		h.ramd.walRead = false
+	}
+	return l
 }
 
 // parseFiles parses the configuration files again if they or the assignment have changed.

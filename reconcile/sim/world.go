@@ -61,7 +61,8 @@ type World struct {
 	// guardFaults is set when guards may be stopped, or killed together with their postmaster. No
 	// lease is enforced then.
 	guardFaults bool
-	dataLost    bool // a data directory was deleted, or its WAL was damaged
+	dataLost    bool // a data directory was deleted or rolled back, or its WAL was damaged
+	rolledBack  bool // the disks of a host were rolled back
 	// tampered is set after a manual change to a server that the leader cannot foresee. It disables some invariant
 	// checks.
 	tampered bool

@@ -246,6 +246,15 @@ func (a Assignment) MayStart(usedPermit uint64) bool {
 	return usedPermit < max(a.StartPermit, a.Restart)
 }
 
+// MayStartAfter is like MayStart, but also takes a Report.ColdStartSerial. After a cold start, the host's record of used
+// permits cannot be trusted and its data must be checked, so only a StartPermit that was issued since is valid (S4).
+func (a Assignment) MayStartAfter(usedPermit, coldStartSerial uint64) bool {
+	if coldStartSerial != 0 {
+		return max(usedPermit, coldStartSerial) < a.StartPermit
+	}
+	return a.MayStart(usedPermit)
+}
+
 // Detached reports whether the assignment is that of a standby without an upstream.
 func (a Assignment) Detached() bool { return a.Role == RoleStandby && a.Upstream == nil }
 

@@ -34,12 +34,16 @@ type FailoverInput struct {
 	// that the old primary created, because the old primary had every write that was acknowledged under them.
 	PreviousSyncSets []SyncSet `json:"previous_sync_sets,omitempty"`
 
+	// Confirmed is Watermark.Confirmed of the old primary: WAL up to it has been acknowledged. Zero if unknown.
+	Confirmed pg.LSN `json:"confirmed,omitempty"`
+
 	OldPrimary OldPrimary `json:"old_primary"`
 	// WaitedFor is the time since nodes were assigned to disconnect from the old primary. WaitLimit is how long to wait
 	// for reachable nodes that have not done so.
 	WaitedFor time.Duration `json:"waited_for_ns"`
 	WaitLimit time.Duration `json:"wait_limit_ns"`
-	// Nodes are the data nodes, by ID. The old primary is among them only if it was never promoted.
+	// Nodes are the data nodes, by ID. The old primary is among them only if it runs as a standby: it was
+	// never promoted, or is about to begin a new timeline (WALBranching).
 	Nodes []Candidate `json:"nodes"`
 }
 
@@ -58,6 +62,8 @@ type OldPrimary struct {
 	// set if its data directory can then be started again.
 	Dead       bool `json:"dead"`
 	DataIntact bool `json:"data_intact"`
+	// WAL is the result of comparing its data with the other nodes' and with the watermark.
+	WAL WALCheck `json:"wal,omitzero"`
 	// LeaseExpired is set if its lease has certainly expired.
 	LeaseExpired bool `json:"lease_expired"`
 	// Timeline is the timeline that it began as the primary; zero if it began none.
@@ -76,6 +82,32 @@ type OldPrimary struct {
 	// RestartedBefore is set if it was also restarted at the beginning of its own term.
 	RestartedBefore bool `json:"restarted_before,omitempty"`
 }
+
+// WALCheck is the result of checking whether a stopped primary still has all the WAL that it wrote.
+type WALCheck struct {
+	State WALState `json:"state,omitempty"`
+	// End is the end of its WAL; zero if unknown.
+	End Position `json:"end,omitzero"`
+	// Reason explains any state but WALComplete.
+	Reason string `json:"reason,omitempty"`
+}
+
+// WALState determines whether a stopped primary may be started again.
+type WALState string
+
+const (
+	// WALComplete permits the primary to continue its timeline.
+	WALComplete WALState = ""
+	// WALPending means that a position which the check needs will be reported shortly.
+	WALPending WALState = "pending"
+	// WALUnproven means that its host has restarted, and too few standbys are available for the comparison. It may
+	// continue only on a new timeline, so that a standby with more WAL is recognized as diverged.
+	WALUnproven WALState = "unproven"
+	// WALBehind means that it has lost WAL. It continues only as a last resort, on a new timeline.
+	WALBehind WALState = "behind"
+	// WALBranching means that it is being started as a standby, in order to begin a new timeline.
+	WALBranching WALState = "branching"
+)
 
 // Candidate is a node that may become the primary, or whose promise may count toward a quorum.
 type Candidate struct {
@@ -108,6 +140,9 @@ type Candidate struct {
 	CatchingUp bool `json:"catching_up,omitempty"`
 	// Unfit is its entry in Record.Unfit; empty if it is fit. Another node is preferred.
 	Unfit string `json:"unfit,omitempty"`
+	// ColdStart is set if it has not streamed since its ramd started. If its disks have returned to an earlier state, it
+	// may lack writes that it acknowledged.
+	ColdStart bool `json:"cold_start,omitempty"`
 	// CertificateRejected is set if other nodes do not accept the certificate of its server, for example because it has
 	// expired. They could not replicate from it, so another node is preferred.
 	CertificateRejected bool `json:"certificate_rejected,omitempty"`

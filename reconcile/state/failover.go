@@ -159,8 +159,11 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 		return fmt.Errorf("%w: timeline %d has been used", ErrStale, cmd.Timeline)
 	}
 	oldPrimary, decision, planned := r.Failover.OldPrimary, cmd.Decision.Decision, r.Failover.Kind == KindSwitchover
+	if cmd.Timeline == 0 && r.PrimaryWatermark().Term != 0 {
+		r.Watermark.Term = r.Term // the old primary continues its timeline
+	}
 	r.Primary, r.Failover, r.Timeline = cmd.Node, nil, max(r.Timeline, cmd.Timeline)
-	r.replaceSyncSets(cmd, oldPrimary)
+	r.replaceSyncSets(cmd)
 	asStandby, requested := r.Assignments[cmd.Node], r.Requests[cmd.Node]
 	if err := r.assignAll(cmd.Assignments); err != nil {
 		return err
@@ -212,8 +215,8 @@ func (r *Record) cancelStep(at time.Time, kind StepKind, summary string) {
 
 // replaceSyncSets makes the new primary's sync set current. The previous sets continue to apply until enough members of
 // the new set have every write acknowledged in earlier terms.
-func (r *Record) replaceSyncSets(cmd CompleteFailover, oldPrimary string) {
-	if cmd.Node == oldPrimary || cmd.Sync == nil {
+func (r *Record) replaceSyncSets(cmd CompleteFailover) {
+	if cmd.Sync == nil {
 		return // the primary and its sync set stay the same
 	}
 	previous := r.Sync.All()

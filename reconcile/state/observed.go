@@ -48,6 +48,13 @@ type Report struct {
 	// UsedStartPermit is the last StartPermit with which the server was started, or promoted, as a
 	// primary.
 	UsedStartPermit uint64 `json:"used_start_permit,omitempty"`
+	// ColdStartSerial is the serial of the first assignment that this ramd process received, as long as the process has
+	// not seen its server accept writes or stream; zero afterwards. The host's disks may have returned to an earlier
+	// state before the process started, and UsedStartPermit with them.
+	ColdStartSerial uint64 `json:"cold_start_serial,omitempty"`
+	// WALEnd is the end of the WAL of a stopped primary, or the zero Position while the agent reads that WAL. It is nil
+	// for any other server.
+	WALEnd *Position `json:"wal_end,omitempty"`
 	// SyncEffectiveLSN is the end of WAL at the time when a new session first observed the current value of
 	// synchronous_standby_names; zero until then.
 	SyncEffectiveLSN pg.LSN `json:"sync_effective_lsn,omitempty"`
@@ -146,6 +153,9 @@ type Report struct {
 	// FileSystems are the file systems that the node uses.
 	FileSystems []FileSystem `json:"file_systems,omitempty"`
 }
+
+// ColdStart reports whether the node's data has not been seen to work since its ramd started; see ColdStartSerial.
+func (r Report) ColdStart() bool { return r.ColdStartSerial != 0 }
 
 // CertificateUse is the purpose of a certificate.
 type CertificateUse string

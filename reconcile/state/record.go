@@ -57,6 +57,8 @@ type Record struct {
 	// Failover is the failover or switchover that is in progress; nil for none.
 	Failover *Failover `json:"failover,omitempty"`
 	Sync     SyncState `json:"sync"`
+	// Watermark is the latest recorded WAL position of a primary; see PrimaryWatermark.
+	Watermark Watermark `json:"watermark,omitzero"`
 	// Decisions are the latest choices of a primary, oldest first.
 	Decisions []DecisionRecord `json:"decisions,omitempty"`
 

@@ -64,6 +64,8 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		err = next.beginFailover(cmd.At, cmd.By, *cmd.BeginFailover)
 	case cmd.CompleteFailover != nil:
 		err = next.completeFailover(cmd.At, *cmd.CompleteFailover)
+	case cmd.Watermark != nil:
+		err = next.setWatermark(*cmd.Watermark)
 	case cmd.BeginJob != nil:
 		err = next.beginJob(cmd.At, *cmd.BeginJob)
 	case cmd.EndJob != nil:

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -25,6 +26,22 @@ func (c *Cluster) KillPostmaster(node string) {
 func (c *Cluster) KillHost(node string) {
 	c.T().Helper()
 	c.KillTree(node)
+}
+
+// rollBackPrimary takes a snapshot of the primary's disks, lets clients write, kills all hosts, and restores the
+// snapshot. It starts the primary's host with one other, chosen by pick. Earlier faults are repaired first, because a
+// commit does not survive the loss of all its copies.
+func (c *Cluster) rollBackPrimary(_ string, pick uint64) {
+	c.T().Helper()
+	c.Repair()
+	snapshot := c.TakeSnapshot(c.AwaitConverged().Primary)
+	primary := c.AwaitConverged().Primary
+	time.Sleep(time.Duration(100+pick%6000) * time.Millisecond)
+	c.KillTree(c.names...)
+	snapshot.Restore()
+	c.walDamaged = true
+	others := c.Others(primary)
+	c.Start(primary, others[pick%uint64(len(others))])
 }
 
 // stopRamd runs ramd stop on a node and waits for its ramd to exit. PostgreSQL keeps running unless a flag stops it.

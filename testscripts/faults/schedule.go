@@ -218,6 +218,7 @@ var kinds = []kind{
 	{"ramd cannot read the data directory", false, ifPossible((*Cluster).failInspection)},
 	{"ramd cannot connect to PostgreSQL", false, ifPossible((*Cluster).failSessions)},
 	{"postmaster killed, and slow to start", false, ifPossible((*Cluster).slowStart)},
+	{"all hosts killed, and the primary's disks rolled back", true, (*Cluster).rollBackPrimary},
 }
 
 // ifPossible adapts a fault that may be impossible after earlier faults. If inject fails, the error is only logged.

@@ -50,7 +50,7 @@ func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at 
 	}
 	by := "ramd recover"
 	withEvent, err := state.Transition(&next, state.Command{At: at, By: by, Progress: &state.Progress{Events: []state.Event{event}}})
-	if err != nil || !beginsFailover(rec, self.Name) {
+	if err != nil || !beginsFailover(rec, self.Name, acceptLoss) {
 		return withEvent, err
 	}
 	from := *withEvent
@@ -62,9 +62,10 @@ func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at 
 }
 
 // beginsFailover reports whether the new group begins with a failover. A failover is not needed if this node is the
-// last known primary. It is not allowed while the cluster is paused, during a release, or while an operation forbids
-// it.
-func beginsFailover(rec *state.Record, self string) bool {
+// last known primary, unless it is to continue without comparing its WAL with the lost standbys'. It is not allowed
+// while the cluster is paused, during a release, or while an operation forbids it.
+func beginsFailover(rec *state.Record, self string, acceptLoss bool) bool {
 	allowed := rec.Pause == nil && !rec.Releasing() && rec.FailoverBlocker() == nil
-	return rec.SystemID != 0 && allowed && rec.Primary != self && (rec.Primary != "" || rec.Failover != nil)
+	needed := rec.Primary != self || acceptLoss
+	return rec.SystemID != 0 && allowed && needed && (rec.Primary != "" || rec.Failover != nil)
 }

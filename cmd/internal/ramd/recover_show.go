@@ -189,8 +189,9 @@ func (r *recovery) effectOnPrimary() string {
 		return fmt.Sprintf("No failover begins, because %s is in progress. It continues when node %s returns.\n"+
 			"A restore can be replaced by one on another node, with ramctrl backup restore --node.",
 			rec.FailoverBlocker().Title(), rec.Primary)
-	case !beginsFailover(rec, r.oldGroup.Self.Name):
-		return "This node stays the primary."
+	case !beginsFailover(rec, r.oldGroup.Self.Name, r.acceptLoss):
+		return "This node stays the primary. If its PostgreSQL has stopped, it is started when the standbys have rejoined.\n" +
+			"To start it without them, run ramctrl failover --accept-data-loss."
 	case r.acceptLoss:
 		return "A failover begins. This node may become the primary, even if it lacks writes (--accept-data-loss), after the\n" +
 			"lease of the old primary has expired. If only ramd was stopped there, " +

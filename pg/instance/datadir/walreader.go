@@ -71,6 +71,35 @@ func (r *WALReader) ReadAt(p []byte, lsn int64) (int, error) {
 	return r.file.ReadAt(p, lsn%r.segmentSize)
 }
 
+// EndOfWAL returns the position up to which crash recovery can replay the WAL of a stopped primary, and its timeline.
+// See pg.EndOfWAL for the cost. It returns an error if the control file or pg_wal cannot be read, or ctx is done.
+func (d *Dir) EndOfWAL(ctx context.Context) (pg.Timeline, pg.LSN, error) {
+	control, err := d.ReadControl(ctx)
+	if err != nil {
+		return 0, 0, err
+	}
+	r, err := d.OpenWAL(ctx, control.Checkpoint)
+	if err != nil {
+		return 0, 0, err
+	}
+	defer r.Close()
+	end := pg.EndOfWAL(cancelableWAL{r, ctx}, control.Checkpoint, control.SegmentSize)
+	return max(r.Timeline(), control.Timeline), end, ctx.Err()
+}
+
+// cancelableWAL is WAL that cannot be read once ctx is done.
+type cancelableWAL struct {
+	pg.WAL
+	ctx context.Context
+}
+
+func (w cancelableWAL) ReadAt(p []byte, lsn int64) (int, error) {
+	if err := w.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return w.WAL.ReadAt(p, lsn)
+}
+
 // Timeline returns the highest timeline of the segments that existed when the reader was opened.
 func (r *WALReader) Timeline() pg.Timeline { return r.newest }
 

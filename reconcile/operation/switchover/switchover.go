@@ -116,7 +116,7 @@ func conclude(in operation.Input, p params) *state.OperationUpdate {
 	primary, explain := in.Record.Primary, fmt.Sprintf("ramctrl explain %d", decision.Event)
 	u := in.Enter(rejoin)
 	switch {
-	case primary == p.From:
+	case primary == p.From && decision.Input.OldPrimary.WAL.State != state.WALBranching:
 		u = in.Finish(state.OutcomeFailed, fmt.Sprintf("node %s is the primary again: %s; see %s",
 			primary, decision.Decision.Reason, explain))
 	case p.To != "" && primary != p.To:

@@ -21,6 +21,7 @@ var errNoSecrets = errors.New("this node has not received the passwords of the c
 
 // Execute implements agent.Host.
 func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, progress func(done, total pg.Bytes)) error {
+	m.walEnd.reset()
 	inst, err := m.Server.instance(ctx, a.Server)
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg/delta"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hostfile"
@@ -62,6 +63,8 @@ type Manager struct {
 	diagnoser    diagnoser
 	promotions   promotionWatcher
 	sync         syncWatcher
+	coldStart    nodeplan.ColdStart
+	walEnd       walEndReader
 	keptFiles    keptFiles
 }
 
@@ -120,6 +123,7 @@ func New(c Config) *Manager {
 		environment: env, env: c.Env, configuredServer: c.server, existing: c.existing,
 		policy: policy, passwords: m.passwords, lease: m.Lease, exited: make(chan struct{}, 1),
 	}
+	m.walEnd = walEndReader{log: env.log, done: m.Server.signalExited}
 	m.Archive = &Archive{
 		environment: env, archiveLog: c.ArchiveLogger, server: m.Server, latest: m.latest, lease: m.Lease,
 	}

@@ -28,6 +28,12 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	if err != nil {
 		observed = observed.Partial(err)
 	}
+	observed.ColdStartSerial = m.coldStart.Observe(a, observed.Server)
+	if observed.NeedsWALEnd(a) {
+		observed.WALEnd = m.walEnd.end(m.lifetime, m.Server.opened(), observed.Data)
+	} else {
+		m.walEnd.reset()
+	}
 	m.latest.setObservation(observed)
 	m.clients.recordSenderAddrs(observed.Server.Senders)
 	m.Server.watch(observed.Server)

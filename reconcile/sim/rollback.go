@@ -1,0 +1,93 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// rollbackFaults returns the faults that return the disks of a host to an earlier state.
+func rollbackFaults() []faultKind {
+	return []faultKind{
+		{SnapshotTaken, 3, (*World).takeSnapshot},
+		{RolledBack, 2, (*World).rollBack},
+		{PowerFails, 1, (*World).failPower},
+	}
+}
+
+// AllowRollback makes Run return the disks of one host to a snapshot, and restart all hosts at once.
+func (w *World) AllowRollback() { w.enabledFaults = append(w.enabledFaults, rollbackFaults()...) }
+
+// diskSnapshot is the durable state of a host at an earlier time, including that of Raft.
+type diskSnapshot struct {
+	id                  string
+	raftTerm            uint64
+	acked, raftSnapshot int
+	disk                disk
+	hasReplacedCopy     bool
+	usedStartPermit     uint64
+}
+
+func (w *World) takeSnapshot(h *host) {
+	w.logf("%s: a snapshot of its disks is taken at %s", h.name, lsn(h.disk.flushed))
+	d := h.disk
+	d.wal, d.history, d.slots = slices.Clone(d.wal[:d.flushed]), slices.Clone(d.history), map[string]*slot{}
+	for name, s := range h.disk.slots {
+		d.slots[name] = new(*s)
+	}
+	h.diskSnapshot = &diskSnapshot{h.id, h.raftTerm, h.acked, h.snapshot, d, h.hasReplacedCopy, h.usedStartPermit}
+}
+
+// rollBack reboots a host from its snapshot, often during a power failure of all hosts. A World loses data at most once.
+func (w *World) rollBack(h *host) {
+	s := h.diskSnapshot
+	if w.dataLost || s == nil || s.id != h.id || s.disk.state != pg.DirCluster {
+		return
+	}
+	if w.chance(50) {
+		w.failPower(h)
+	}
+	w.logf("FAULT %s: its disks return to the snapshot at %s", h.name, lsn(s.disk.flushed))
+	h.crash()
+	w.dataLost, w.rolledBack = true, true
+	w.forgetRecentConfirmations(h, &s.disk)
+	h.raftTerm, h.acked, h.snapshot = s.raftTerm, s.acked, s.raftSnapshot
+	h.disk, h.hasReplacedCopy, h.usedStartPermit = s.disk, s.hasReplacedCopy, s.usedStartPermit
+	if w.chance(50) {
+		w.startHost(h)
+	}
+}
+
+// forgetRecentConfirmations ends the guarantee for the writes that a host loses in a rollback, if it stored them as a
+// standby and the watermark does not cover them. Such a write may be left on one node only, and no report shows that.
+func (w *World) forgetRecentConfirmations(h *host, after *disk) {
+	mark := w.Record.PrimaryWatermark()
+	wroteAsPrimary := func(a ack) bool {
+		return h.name == failover.MonitoredNode(w.Record) && h.disk.dataDirectory().WasPrimary() &&
+			h.disk.wal[a.at-1].timeline == h.disk.timeline()
+	}
+	for i, a := range w.acks.all {
+		lost := h.has(a) && (a.at > len(after.wal) || after.wal[a.at-1].id != a.id)
+		if lost && !wroteAsPrimary(a) && lsn(a.at) > mark.Confirmed {
+			w.acks.all[i].guaranteed = false
+		}
+	}
+}
+
+// failPower stops all hosts. They start again in random order.
+func (w *World) failPower(*host) {
+	for _, h := range w.hosts {
+		w.crashHost(h)
+	}
+}
+
+// walEnd returns state.Report.WALEnd for a stopped primary. The first observation begins to read its WAL.
+func (h *host) walEnd() *state.Position {
+	if !h.ramd.walRead {
+		h.ramd.walRead = true
+		return &state.Position{}
+	}
+	return &state.Position{Timeline: h.disk.timeline(), LSN: lsn(len(h.disk.wal))}
+}

@@ -1,0 +1,104 @@
+package sim
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile/failover"
+)
+
+// runFor advances the simulation by a number of ticks without injecting faults.
+func (w *World) runFor(t *testing.T, ticks int) {
+	t.Helper()
+	if err := w.Run(ticks, 0); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// rollBackDuringPowerFailure stops all hosts after one has written for the given number of ticks beyond its snapshot,
+// and returns that host to the snapshot. It returns the writes that were acknowledged by then.
+func (w *World) rollBackDuringPowerFailure(t *testing.T, h *host, ticks int) []ack {
+	t.Helper()
+	w.takeSnapshot(h)
+	w.runFor(t, ticks)
+	acknowledged := append([]ack(nil), w.acks.all...)
+	w.rollBack(h)
+	w.failPower(h)
+	return acknowledged
+}
+
+func (w *World) checkPrimaryHas(t *testing.T, acknowledged []ack) {
+	t.Helper()
+	if err := w.Recover(6000); err != nil {
+		t.Fatal(err)
+	}
+	for _, a := range acknowledged {
+		if p := w.byName[w.Record.Primary]; !p.has(a) {
+			t.Fatalf("%s lacks write %d\n%s", p.name, a.id, w.Transcript(100))
+		}
+	}
+}
+
+// The snapshot is newer than the watermark, so only the standbys show that the primary has lost WAL.
+func TestPrimaryFromSnapshotLosesNoWriteInAnyStartOrder(t *testing.T) {
+	for seed, order := range []string{"abc", "acb", "bac", "bca", "cab", "cba"} {
+		for _, pause := range []int{0, 30, 600} {
+			t.Run(fmt.Sprintf("%s/%d", order, pause), func(t *testing.T) {
+				w := newConverged(t, uint64(seed), "a b c")
+				acknowledged := w.rollBackDuringPowerFailure(t, w.byName[w.Record.Primary], 100)
+				for _, name := range order {
+					w.startHost(w.byName[string(name)])
+					w.runFor(t, pause)
+				}
+				w.checkPrimaryHas(t, acknowledged)
+			})
+		}
+	}
+}
+
+// The only standby returns from a snapshot, and forms a majority with the witness before the primary is back.
+func TestStandbyFromSnapshotIsNotPromotedBelowTheWatermark(t *testing.T) {
+	w := newConverged(t, 1, "a b w(witness)")
+	acknowledged := w.rollBackDuringPowerFailure(t, w.byName["b"], int(2*failover.WatermarkInterval/tick))
+	w.startHost(w.byName["b"])
+	w.startHost(w.byName["w"])
+	w.runFor(t, 1000)
+	if pending := w.PendingWork(); !strings.Contains(pending, "may have returned to an earlier state") {
+		t.Fatalf("the failover does not wait for the old primary: %s", pending)
+	}
+	w.checkPrimaryHas(t, acknowledged)
+}
+
+// The snapshot is newer than the watermark, and all hosts start together.
+func TestStandbyFromSnapshotDoesNotReplaceAnAvailablePrimary(t *testing.T) {
+	for seed := range uint64(10) {
+		w := newConverged(t, seed, "a b w(witness)")
+		w.checkPrimaryHas(t, w.rollBackDuringPowerFailure(t, w.byName["b"], 100))
+	}
+}
+
+// After a power failure one standby stays down. It may have writes that the primary has lost.
+func TestPrimaryWithoutItsStandbyContinuesOnANewTimeline(t *testing.T) {
+	for _, text := range []string{"a b w(witness)", "a b w(witness); async"} {
+		t.Run(text, func(t *testing.T) {
+			w := newConverged(t, 1, text)
+			a, timeline := w.byName["a"], w.byName["a"].disk.timeline()
+			w.failPower(a)
+			w.startHost(a)
+			w.startHost(w.byName["w"])
+			w.runFor(t, 1000)
+			if !strings.Contains(text, "async") {
+				if a.server != nil {
+					t.Fatalf("the primary was started without the operator's consent\n%s", w.Transcript(50))
+				}
+				w.requestFailover(w.quorumLeader(), "failover", "", true)
+			}
+			w.runUntil(t, "the primary accepts writes", func() bool { return a.server.writable() })
+			if a.disk.timeline() == timeline {
+				t.Errorf("the primary continues timeline %d", timeline)
+			}
+			w.checkPrimaryHas(t, w.acks.all)
+		})
+	}
+}

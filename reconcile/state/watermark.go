@@ -1,0 +1,56 @@
+package state
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// Position is a position in the WAL of one system. The zero Position precedes all others.
+type Position struct {
+	Timeline pg.Timeline `json:"timeline"`
+	LSN      pg.LSN      `json:"lsn"`
+}
+
+// After reports whether p has a higher timeline than other or, on the same one, a higher LSN.
+func (p Position) After(other Position) bool {
+	return cmp.Or(cmp.Compare(p.Timeline, other.Timeline), cmp.Compare(p.LSN, other.LSN)) > 0
+}
+
+// String returns text such as "0/3000060 on timeline 2".
+func (p Position) String() string { return fmt.Sprintf("%s on timeline %d", p.LSN, p.Timeline) }
+
+// Watermark records how far the primary of a term has written. A majority stores it, so it survives when the disks of
+// one host return to an earlier state, and reveals that they did. The zero Watermark belongs to no term.
+type Watermark struct {
+	Term uint64 `json:"term"`
+	// Flushed is a position up to which the primary has flushed its WAL.
+	Flushed Position `json:"flushed"`
+	// Confirmed is a position up to which as many standbys as a commit needs have replayed; zero for none.
+	Confirmed pg.LSN `json:"confirmed,omitempty"`
+	// At is the leader's wall clock when it observed the positions. It only schedules the next Watermark.
+	At time.Time `json:"at"`
+}
+
+// PrimaryWatermark returns the watermark of the primary, or during a failover that of the old primary. It returns the
+// zero Watermark if that node has not been observed to accept writes in its term.
+func (r *Record) PrimaryWatermark() Watermark {
+	term := r.Term
+	if r.Failover != nil {
+		term--
+	}
+	if r.Watermark.Term != term {
+		return Watermark{}
+	}
+	return r.Watermark
+}
+
+func (r *Record) setWatermark(w Watermark) error {
+	if w.Term != r.Term || r.Failover != nil {
+		return fmt.Errorf("%w: the watermark belongs to the primary of term %d", ErrStale, w.Term)
+	}
+	r.Watermark = w
+	return nil
+}
