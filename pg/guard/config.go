@@ -27,6 +27,9 @@ type Config struct {
 	Env []string `json:"env,omitempty"`
 	// DataDir is the data directory. The guard locks it, and it is the working directory of the postmaster.
 	DataDir string `json:"data_dir"`
+	// ServerSockets are the paths of the Unix sockets that the postmaster creates. The guard removes their stale lock
+	// files.
+	ServerSockets []string `json:"server_sockets,omitempty"`
 	// User is the system user that runs the postmaster and owns its files. The zero value means the guard's own user.
 	User sysuser.User `json:"user,omitzero"`
 	// Socket is the guard's control socket. ExitFile is where the guard records the postmaster's exit status. The

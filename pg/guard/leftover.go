@@ -2,7 +2,9 @@ package guard
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -142,17 +144,29 @@ func readLock(path string) pg.PostmasterPID {
 	return lock
 }
 
-// RemoveStaleLocks removes the lock files of a dead postmaster if its process ID is still in use. PostgreSQL checks
-// only whether a process with that ID exists, so it would mistake an unreaped zombie, or an unrelated process after a
-// reboot, for a running server. The caller must hold the lock of the data directory and have checked that no process
-// uses the directory.
-func RemoveStaleLocks(as sysuser.User, dataDir string) error {
+// RemoveStaleLocks removes the lock files of a dead postmaster with which PostgreSQL would not start: postmaster.pid,
+// and the lock files of the given Unix sockets. The caller must hold the lock of the data directory and have checked
+// that no process uses the directory.
+//
+// PostgreSQL rejects a lock file without a process ID, which a power loss can leave behind. It also checks only whether
+// a process with the ID exists, so it would mistake an unreaped zombie, or an unrelated process after a reboot, for a
+// running server. See CreateLockFile in src/backend/utils/init/miscinit.c.
+func RemoveStaleLocks(as sysuser.User, dataDir string, sockets ...string) error {
+	for _, socket := range sockets {
+		// Servers can share a socket directory, so the lock file may belong to another one.
+		if lock := readLock(socket + ".lock"); lock.DataDir == "" || lock.DataDir == dataDir {
+			_ = as.Remove(socket + ".lock") // if it remains, PostgreSQL reports it
+		}
+	}
 	path := filepath.Join(dataDir, "postmaster.pid")
 	lock := readLock(path)
-	if lock.PID == 0 || !pidInUse(lock.PID) {
-		return nil
+	if lock.PID != 0 && !pidInUse(lock.PID) {
+		return nil // PostgreSQL removes it, together with the shared memory that it names
 	}
-	return removeLocks(as, path, lock)
+	if err := removeLocks(as, path, lock); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // removeLocksOf removes the lock files of a killed postmaster, so that nothing has to check later whether that

@@ -46,7 +46,7 @@ func run(in io.Reader, out, logs io.Writer, sendSignal func(int, syscall.Signal)
 	if err != nil {
 		return failStartup(out, logger, err)
 	}
-	if err := clearLeftovers(cfg.User, cfg.DataDir, logger); err != nil {
+	if err := clearLeftovers(cfg, logger); err != nil {
 		return failStartup(out, logger, err)
 	}
 	control, err := listenControl(cfg.Socket)
@@ -116,7 +116,8 @@ const orphanExitTimeout = 8 * time.Second
 // clearLeftovers ensures that no process of a previous server uses the data directory. If a guard was killed, its
 // postmaster is shutting down, and clearLeftovers waits for the postmaster to exit. Orphaned processes are killed,
 // because they could continue to commit and would keep the shared memory in use.
-func clearLeftovers(as sysuser.User, dataDir string, logger zerolog.Logger) error {
+func clearLeftovers(cfg Config, logger zerolog.Logger) error {
+	dataDir := cfg.DataDir
 	for deadline := time.Now().Add(orphanExitTimeout); ; time.Sleep(5 * time.Millisecond) {
 		pid := Postmaster(dataDir)
 		if pid == 0 {
@@ -138,7 +139,7 @@ func clearLeftovers(as sysuser.User, dataDir string, logger zerolog.Logger) erro
 	if err := KillLeftovers(ctx, dataDir); err != nil {
 		return err
 	}
-	return RemoveStaleLocks(as, dataDir)
+	return RemoveStaleLocks(cfg.User, dataDir, cfg.ServerSockets...)
 }
 
 // protectFromOOM makes the OOM killer prefer other processes to the guard and the postmaster, because killing the

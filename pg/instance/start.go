@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -114,7 +115,14 @@ func (p *Process) guardConfig(o StartOptions) guard.Config {
 	settings := map[string]string{}
 	maps.Copy(settings, o.Args)
 	settings["port"] = strconv.Itoa(p.cfg.Port)
-	settings["unix_socket_directories"] = pg.JoinList(append([]string{p.SocketDir()}, o.SocketDirs...))
+	socketDirs := append([]string{p.SocketDir()}, o.SocketDirs...)
+	settings["unix_socket_directories"] = pg.JoinList(socketDirs)
+	var sockets []string
+	for _, dir := range socketDirs {
+		if filepath.IsAbs(dir) { // an abstract socket has no lock file
+			sockets = append(sockets, filepath.Join(dir, ".s.PGSQL."+settings["port"]))
+		}
+	}
 	args := []string{"-D", p.cfg.DataDir}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		args = append(args, "-c", name+"="+settings[name])
@@ -123,7 +131,7 @@ func (p *Process) guardConfig(o StartOptions) guard.Config {
 		Version: p.cfg.Version,
 		Binary:  p.dir.Binaries.Path("postgres"), Args: args,
 		Env:     p.dir.Environment("PGDATA=" + p.cfg.DataDir),
-		DataDir: p.cfg.DataDir, User: p.dir.User,
+		DataDir: p.cfg.DataDir, ServerSockets: sockets, User: p.dir.User,
 		Socket: p.guardSocket(), ExitFile: p.exitFile(), ServerLog: p.LogFile(), GuardLog: p.guardLog(),
 		Lease: o.Lease, Term: o.Term, Watchdog: o.Watchdog, Hold: o.Hold,
 	}

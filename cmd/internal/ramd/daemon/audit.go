@@ -53,15 +53,29 @@ func (a *auditLog) open() error {
 			return nil
 		}
 	}
-	f, err := os.OpenFile(a.path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	f, err := os.OpenFile(a.path, os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)
 	if err != nil {
 		return err
 	}
+	endLastLine(f)
 	if a.file != nil {
 		_ = a.file.Close()
 	}
 	a.file = f
 	return nil
+}
+
+// endLastLine ends a line that a power loss or a full disk has left incomplete. The next entry would otherwise continue
+// that line, and readers would skip both.
+func endLastLine(f *os.File) {
+	info, err := f.Stat()
+	if err != nil || info.Size() == 0 {
+		return
+	}
+	var last [1]byte
+	if _, err := f.ReadAt(last[:], info.Size()-1); err == nil && last[0] != '\n' {
+		_, _ = f.WriteString("\n")
+	}
 }
 
 // maxAudited limits the logged bytes of each client-supplied string.

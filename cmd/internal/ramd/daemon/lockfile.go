@@ -86,7 +86,7 @@ func FindRunning(dataDir string) (statedir.Running, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return r, err
 	}
-	if len(bytes.TrimSpace(b)) > 0 {
+	if json.Valid(b) { // it is blank after a clean shutdown, and may be incomplete after a power loss
 		return r, json.Unmarshal(b, &r)
 	}
 	if flock.Held(LockPath(dataDir)) {
