@@ -1,7 +1,8 @@
 #!/bin/bash
 # Installs a cluster from the deb package, as described in the README, on three machines with systemd and a private
 # network. It then restarts, upgrades, reboots and removes ram on the primary's machine. PostgreSQL must keep running
-# except during the reboot and the removal, and a load balancer's connections must never be refused.
+# except during the reboot and the removal, and a load balancer's connections must never be refused. The reboot must
+# begin with a switchover.
 #
 #   .ci/service.sh             needs root on Debian with PostgreSQL; gets systemd-container from Debian's packages
 set -euo pipefail
@@ -250,7 +251,16 @@ SPEC
   say "$(tail -n1 "$work/log")"
   on a ramctrl switchover --to a --auto-approve >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "machine a does not become the primary again"; }
 
+  # The unit stands for a network manager, which takes the interface down when it stops.
+  on a systemd-run -q --unit=interface -p RemainAfterExit=yes -p Before=network.target -p Wants=network.target \
+    -p ExecStop="$(type -P ip) link set host0 down" true
   shut_down a
+  on b ramctrl operation list >"$work/log"
+  grep -q 'switchover.*done.*shutdown of the host' "$work/log" ||
+    { cat "$work/log" >&2; fail "the shutdown did not switch over"; }
+  LC_ALL=C /usr/lib/postgresql/15/bin/pg_controldata "$work/a/root$data/postgres" >"$work/log"
+  grep -q 'cluster state: *shut down' "$work/log" || fail "PostgreSQL was not shut down cleanly"
+  say "the shutdown of the primary's machine switched over, and stopped PostgreSQL cleanly"
   boot a || fail "the machine does not boot again"
   responds /replica || fail "the node does not come back after a reboot"
   say "the node came back after a reboot, as a standby"

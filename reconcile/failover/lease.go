@@ -112,3 +112,9 @@ func MayRunWithoutLease(rec *state.Record, node string) bool {
 	}
 	return rec.Spec.Replication.Mode == spec.ModeQuorum && syncQuorumActive(rec.Sync.All())
 }
+
+// HandsOverAtShutdown reports whether a node requests a switchover before its host shuts down. Without automatic
+// failover, only an operator changes the primary.
+func HandsOverAtShutdown(rec *state.Record, node string) bool {
+	return rec.Spec != nil && rec.Primary == node && rec.Spec.Failover.Automatic && len(dataNodes(rec)) > 1
+}

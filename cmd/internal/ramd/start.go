@@ -46,7 +46,8 @@ follows the source block, and a ramd that restarts uses its stored copy of the s
 
 PostgreSQL keeps running while ramd is stopped or upgraded, with one exception: a
 primary stops when its lease (failover.lease) expires if its ramd was killed, or was
-stopped in async mode, and is not started again before that.
+stopped in async mode, and is not started again before that. When systemd shuts down the
+host, ramd first switches over to another node if it can, and then stops PostgreSQL.
 
 With --config, ramd also accepts a legacy ramd.conf, for evaluation. ramctrl config import
 converts it to a spec and reports how each key was translated. Without any file, --address

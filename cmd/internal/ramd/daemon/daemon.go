@@ -64,7 +64,8 @@ type Daemon struct {
 }
 
 // Run implements ramd start. It returns when ctx is done, after ramd stop, or on a fatal error such as a locked data
-// directory or a port in use. PostgreSQL keeps running under its guard unless it was requested to stop too.
+// directory or a port in use. PostgreSQL keeps running under its guard unless it was requested to stop too, or
+// the host is shutting down.
 func Run(ctx context.Context, opts Options, output *logs.Log) (err error) {
 	s, err := opts.Begin(ctx)
 	if err != nil {
@@ -85,7 +86,7 @@ func Run(ctx context.Context, opts Options, output *logs.Log) (err error) {
 		return err
 	}
 	defer release()
-	ctx, cancel := context.WithCancel(ctx)
+	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	d := &Daemon{
 		opts: opts, start: s, dataDir: dataDir, logs: output, log: output.Component(logs.Daemon), transport: transport.New(),
@@ -111,7 +112,13 @@ func Run(ctx context.Context, opts Options, output *logs.Log) (err error) {
 	d.limits = clients.NewLimits(d.requestRules)
 	d.logStart()
 	defer func() { d.log.Info().Err(err).Msg("ramd has stopped") }()
-	return d.run(ctx)
+	defer context.AfterFunc(ctx, func() {
+		defer cancel()
+		if opts.Service.HostIsStopping(running) {
+			d.prepareHostShutdown(running)
+		}
+	})()
+	return d.run(running)
 }
 
 // setUpCredentials creates the credentials for members and clients and, if this host has a cluster key, for joining.
@@ -261,8 +268,11 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 		}
 	case m.host == nil:
 	case d.stopPostgres.Load():
-		stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Minute)
+		stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopServerTimeout)
 		defer cancel()
+		if failover.MayRunWithoutLease(m.store.Record(), d.start.Node.Name) {
+			m.host.SuspendLease(stopCtx) // the lease is no longer renewed, and the shutdown checkpoint may outlast it
+		}
 		m.stopPooler(stopCtx)
 		if stopErr := m.host.StopServer(stopCtx); stopErr != nil {
 			return errors.Join(err, fmt.Errorf("stop PostgreSQL: %w", stopErr))

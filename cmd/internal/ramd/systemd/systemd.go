@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -135,6 +136,29 @@ func (s *Service) Ready() { s.sendStatus("READY=1") }
 
 // Stopping notifies systemd that the service is shutting down.
 func (s *Service) Stopping() { s.sendStatus("STOPPING=1") }
+
+// queryTimeout limits a query of systemd's state.
+const queryTimeout = 5 * time.Second
+
+// HostIsStopping reports whether the host is shutting down or rebooting. systemd sends the same signal then as when it
+// stops only this service. The result is false if systemd does not respond.
+//
+// See is-system-running in https://www.freedesktop.org/software/systemd/man/latest/systemctl.html.
+func (s *Service) HostIsStopping(ctx context.Context) bool {
+	if s == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails in any state but "running"
+	return strings.TrimSpace(string(state)) == "stopping"
+}
+
+// ExtendTimeout requests that systemd wait at least d from now before it kills a service that is stopping, regardless
+// of the unit's TimeoutStopSec.
+func (s *Service) ExtendTimeout(d time.Duration) {
+	s.sendStatus("EXTEND_TIMEOUT_USEC=" + strconv.FormatInt(d.Microseconds(), 10))
+}
 
 // KeepAlive sends keep-alive notifications to systemd's watchdog. Before each one it calls check; if a call blocks for
 // WatchdogSec, systemd kills and restarts the process. KeepAlive returns when ctx is done, or immediately if the unit

@@ -1,0 +1,74 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+const (
+	// handoverTimeout limits the switchover before a host shuts down. It covers the primary's checkpoint and the time
+	// for which poolers hold their clients.
+	handoverTimeout = 2 * time.Minute
+	// stopServerTimeout limits the shutdown of PgBouncer and PostgreSQL when they stop together with ramd.
+	stopServerTimeout = 2 * time.Minute
+	// handoverInterval is how often ramd checks whether its switchover has finished.
+	handoverInterval = 50 * time.Millisecond
+)
+
+// prepareHostShutdown moves the primary role to another node if possible, and makes PostgreSQL stop together with ramd.
+// systemd would otherwise signal PostgreSQL only after the network is down, when standbys can no longer receive its last
+// WAL. The membership must still be running, because it renews the lease and takes part in the switchover.
+func (d *Daemon) prepareHostShutdown(ctx context.Context) {
+	d.log.Info().Msg("the host is shutting down; PostgreSQL stops together with ramd")
+	d.opts.Service.ExtendTimeout(handoverTimeout + checkpointTimeout + stopServerTimeout)
+	d.stopPostgres.Store(true)
+	name := d.start.Node.Name
+	if failover.HandsOverAtShutdown(d.record(), name) {
+		if err := d.handOver(ctx); err != nil {
+			d.log.Warn().Err(err).Msg("could not switch over before the host shuts down; stopping the primary anyway")
+		}
+	}
+	if m := d.membership.Load(); m != nil && d.record().Primary == name {
+		// The shutdown checkpoint then has little to write, and ends before the lease does.
+		ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
+		defer cancel()
+		if _, err := m.checkpoint(ctx, struct{}{}); err != nil {
+			d.log.Warn().Err(err).Msg("could not perform a checkpoint before the shutdown, which may take longer")
+		}
+	}
+}
+
+// handOver requests a switchover to the best standby, as ramctrl would, and waits until it has finished.
+func (d *Daemon) handOver(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
+	defer cancel()
+	name, rec := d.start.Node.Name, d.record()
+	cluster, err := d.clusterFor(localTransport{handler: d.requestHandler(), token: d.adminToken, from: "ramd"})
+	if err != nil {
+		return err
+	}
+	// With the term, the request is rejected if another node has become the primary meanwhile.
+	begun, err := cluster.Failover(ctx, state.KindSwitchover,
+		api.FailoverRequest{By: "the shutdown of the host of node " + name, Term: &rec.Term})
+	if err != nil {
+		return err
+	}
+	for clock.Sleep(ctx, handoverInterval) {
+		for _, o := range d.record().Operations {
+			switch {
+			case o.ID != begun.Operation || o.InProgress():
+			case o.Outcome == state.OutcomeDone:
+				return nil
+			default:
+				return fmt.Errorf("%s: %s", o.Title(), o.Message)
+			}
+		}
+	}
+	return fmt.Errorf("wait for operation %d: %w", begun.Operation, ctx.Err())
+}
