@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +19,25 @@ type Conninfo map[string]string
 // NodeConninfo returns the parameters with which one node of a cluster connects to the server of another.
 func NodeConninfo(host string, port int, user string) Conninfo {
 	return Conninfo{"host": host, "port": strconv.Itoa(port), "user": user}
+}
+
+// SetAddresses makes libpq try the given addresses in order instead of resolving the host, which must be a single one.
+// The host name is still used to verify the server. Without addresses, nothing changes.
+func (c Conninfo) SetAddresses(addrs []netip.Addr) {
+	if len(addrs) == 0 {
+		return
+	}
+	c["host"] = strings.Join(slices.Repeat([]string{c["host"]}, len(addrs)), ",") // libpq requires lists of equal length
+	c["hostaddr"] = JoinAddresses(addrs)
+}
+
+// JoinAddresses returns IP addresses separated by commas.
+func JoinAddresses(addrs []netip.Addr) string {
+	texts := make([]string, len(addrs))
+	for i, addr := range addrs {
+		texts[i] = addr.String()
+	}
+	return strings.Join(texts, ",")
 }
 
 // VerifyServer requires the server to present a certificate that matches the host name and is signed by a CA in the

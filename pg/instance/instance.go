@@ -39,6 +39,8 @@ type Config struct {
 	// Host and Port are the address for clients and other nodes.
 	Host string
 	Port int
+	// AddressOf, if not nil, returns the IP address of a host name without a lookup, or the name if it is not known.
+	AddressOf func(host string) string `json:"-"`
 	// SuperuserPassword is the password of the role pg.OwnSuperuser, and the initial password of pg.Superuser.
 	// SetSuperuserPassword changes it.
 	SuperuserPassword string
@@ -55,6 +57,14 @@ type Config struct {
 	// Step, if not nil, is called with the name of each step of a change to the data directory, before the step begins.
 	// Tests use it to kill the process at that point.
 	Step func(name string) `json:"-"`
+}
+
+// address returns Host, as an IP address if possible.
+func (c Config) address() string {
+	if c.AddressOf == nil {
+		return c.Host
+	}
+	return c.AddressOf(c.Host)
 }
 
 // Instance is one local server, represented by the components that manage it. Their methods are safe for concurrent use

@@ -49,7 +49,7 @@ func (ss *Sessions) login() session.Config {
 		originalRole = *role
 	}
 	return session.Config{
-		SocketDir: ss.SocketDir(), Port: ss.cfg.Port, Host: ss.cfg.Host, Password: ss.superuserPassword(),
+		SocketDir: ss.SocketDir(), Port: ss.cfg.Port, Host: ss.cfg.address(), Password: ss.superuserPassword(),
 		Major: ss.cfg.Major, LoginCache: &ss.loginCache, OriginalRole: originalRole, As: ss.dir.User,
 	}
 }

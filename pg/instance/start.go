@@ -105,7 +105,7 @@ func (p *Process) checkStartable(ctx context.Context) error {
 	if err := p.dir.PrepareState(); err != nil {
 		return err
 	}
-	if err := CheckPort(p.cfg.Host, p.cfg.Port); err != nil && !KeepsPort(p.cfg.StateDir) {
+	if err := CheckPort(p.cfg.address(), p.cfg.Port); err != nil && !KeepsPort(p.cfg.StateDir) {
 		return err
 	}
 	return nil

@@ -165,7 +165,7 @@ func (w *watch) pause(ctx context.Context, conn *pgconn.PgConn, d time.Duration)
 func (s Settings) connect(ctx context.Context, server pooling.Server) (*pgconn.PgConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	info := pg.NodeConninfo(server.Host, server.Port, pooling.LoginRole)
+	info := pg.NodeConninfo(server.Reachable(), server.Port, pooling.LoginRole)
 	info["dbname"], info["sslmode"], info["application_name"] = pg.Database, "prefer", "ramd"
 	if s.Config.CAFile != "" {
 		info["sslmode"], info["sslrootcert"] = "verify-full", s.Config.CAFile

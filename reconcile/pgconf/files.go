@@ -32,6 +32,9 @@ type HostValues struct {
 	// PostgreSQL could not create a socket at its last start.
 	SocketDir          string
 	UnusableSocketDirs []string
+	// Addresses are the last known addresses of the nodes that have host names. Listen applies to the node's own name.
+	Addresses Addresses
+	Listen    ListenFallback
 	// OriginalConninfo and OriginalSlot are a standby's primary_conninfo and primary_slot_name from before its
 	// adoption.
 	OriginalConninfo, OriginalSlot string
@@ -69,16 +72,17 @@ include 'ram.conf'
 )
 
 // Outdated reports whether ramd wrote the files for assignment a under other conditions: with another version of libpq,
-// or before a new cluster had its roles. Such files are not drift, but must be written again.
+// with other addresses, or before a new cluster had its roles. Such files are not drift, but must be written again.
 func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	if have == FilesFor(a, host) {
 		return false
 	}
+	host.Addresses = writtenAddresses(have)
 	asNew := a
 	asNew.SystemID = 0
 	otherLibpq := host
 	otherLibpq.RequireSCRAM = !host.RequireSCRAM
-	return have == FilesFor(asNew, host) || have == FilesFor(a, otherLibpq)
+	return have == FilesFor(a, host) || have == FilesFor(asNew, host) || have == FilesFor(a, otherLibpq)
 }
 
 // FilesFor returns the configuration files for an assignment on a host.
@@ -90,6 +94,12 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 	}
 	if named, set := settings[SocketDirsSetting]; set {
 		settings[SocketDirsSetting] = pg.JoinList(append([]string{host.SocketDir}, host.usable(pg.SplitList(named))...))
+	}
+	if listens, set := settings[ListenSetting]; set {
+		settings[ListenSetting] = host.Listen.apply(listens)
+	}
+	if len(host.Addresses) > 0 {
+		settings[addressesSetting] = host.Addresses.setting()
 	}
 	settings[SerialSetting] = strconv.FormatUint(a.Serial, 10)
 	if archivesWAL(a) {
@@ -141,7 +151,7 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 		Main:    mainConf,
 		Managed: pg.RenderConf(managedHeader, settings),
 		Auto:    autoConf,
-		HBA:     hba + strings.Join(a.HBA, "\n") + "\n",
+		HBA:     hba + strings.Join(host.Addresses.inHBA(a.HBA), "\n") + "\n",
 		Ident:   ident + joinLines(a.Ident),
 		Standby: a.Role == state.RoleStandby || host.AwaitingPromotion,
 	}, host.Found)
@@ -158,8 +168,9 @@ func joinLines(lines []string) string {
 func peerLine(role string) string { return "local all " + role + " peer map=" + pg.IdentMap }
 
 // UpstreamConninfo returns the parameters with which a role connects from a standby to its upstream.
-func UpstreamConninfo(a state.Assignment, role, caFile string) pg.Conninfo {
+func UpstreamConninfo(a state.Assignment, role, caFile string, known Addresses) pg.Conninfo {
 	info := pg.NodeConninfo(a.Upstream.Host, a.Upstream.Port, role)
+	info.SetAddresses(known[a.Upstream.Host])
 	if a.TLS >= state.TLSVerified {
 		info.VerifyServer(cmp.Or(a.TLSCAFile, caFile))
 	}
@@ -169,7 +180,7 @@ func UpstreamConninfo(a state.Assignment, role, caFile string) pg.Conninfo {
 // upstreamConninfo returns the value of primary_conninfo. synchronous_standby_names refers to
 // the standby by its application_name.
 func upstreamConninfo(a state.Assignment, host HostValues) string {
-	info := UpstreamConninfo(a, state.ReplicationRole, host.CAFile)
+	info := UpstreamConninfo(a, state.ReplicationRole, host.CAFile, host.Addresses)
 	info["application_name"] = pg.ApplicationName(a.Node)
 	info["passfile"] = host.Passfile
 	if host.RequireSCRAM {

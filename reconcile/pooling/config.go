@@ -31,15 +31,22 @@ type Server struct {
 	Node string `json:"node"`
 	Host string `json:"host"`
 	Port int    `json:"port"`
+	// Address is the last IP address of Host while that name cannot be resolved, and otherwise empty.
+	Address string `json:"address,omitempty"`
 }
+
+// Reachable returns the name or address to which poolers connect.
+func (s Server) Reachable() string { return cmp.Or(s.Address, s.Host) }
 
 // Config is the configuration of one PgBouncer process.
 type Config struct {
 	// LongWait is how long logins and queries may wait during a major upgrade. It is zero at other times.
 	LongWait time.Duration `json:"long_wait_ns,omitempty"`
-	// Host is the address that PgBouncer listens on.
-	Host   string      `json:"host"`
-	Pooler spec.Pooler `json:"pooler"`
+	// Host is the name or address that PgBouncer listens on. Addresses are the last IP addresses of such a name,
+	// separated by commas. With them, PgBouncer does not wait for the resolver when it starts.
+	Host      string      `json:"host"`
+	Addresses string      `json:"addresses,omitempty"`
+	Pooler    spec.Pooler `json:"pooler"`
 	// Reads is set for the PgBouncer that serves read_port. Pooler.Port is then that port.
 	Reads bool `json:"reads,omitempty"`
 	// Dir is the directory for PgBouncer's files and its Unix socket. Only PgBouncer's system user can access it.
@@ -88,9 +95,9 @@ const preparedStatements = 200
 func (c Config) Text(to Server, v Version) string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "; Written by ramd from the cluster's spec.\n[databases]\n* = host=%s port=%d\n[pgbouncer]\n",
-		to.Host, to.Port)
+		to.Reachable(), to.Port)
 	set := func(name string, value any) { fmt.Fprintf(&text, "%s = %v\n", name, value) }
-	set("listen_addr", c.Host)
+	set("listen_addr", cmp.Or(c.Addresses, c.Host))
 	set("listen_port", c.Pooler.Port)
 	set("unix_socket_dir", c.Dir)
 	set("unix_socket_mode", "0700")

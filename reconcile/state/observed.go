@@ -139,6 +139,8 @@ type Report struct {
 	// SlowBalancers holds, by IP address, the health check interval of each load balancer that checks too infrequently
 	// whether this node is the primary.
 	SlowBalancers map[string]time.Duration `json:"slow_balancers_ns,omitempty"`
+	// UnresolvedHosts are the host names of nodes whose lookup fails or is slow on this node, sorted.
+	UnresolvedHosts []UnresolvedHost `json:"unresolved_hosts,omitempty"`
 
 	// Job is the state of the latest job assigned to this ramd.
 	Job *JobReport `json:"job,omitempty"`
@@ -156,6 +158,13 @@ type Report struct {
 
 // ColdStart reports whether the node's data has not been seen to work since its ramd started; see ColdStartSerial.
 func (r Report) ColdStart() bool { return r.ColdStartSerial != 0 }
+
+// UnresolvedHost is a host name that a node cannot resolve.
+type UnresolvedHost struct {
+	Name string `json:"name"`
+	// HasAddress is set if the node continues with the addresses that the name last had.
+	HasAddress bool `json:"has_address,omitempty"`
+}
 
 // CertificateUse is the purpose of a certificate.
 type CertificateUse string

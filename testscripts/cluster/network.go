@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/prometheus/procfs"
@@ -107,4 +108,21 @@ func mappedMemory(processes []Process) []string {
 		}
 	}
 	return slices.Sorted(maps.Keys(files))
+}
+
+// OverlayEtc makes the files in dir replace those of /etc for every ramd started from now on, and for its children. It
+// requires root. Each file must exist in /etc, and later changes must not replace its inode.
+func (c *Cluster) OverlayEtc(dir string) { c.network = etcOverlay{c.network, dir} }
+
+// etcOverlay starts the commands of nodes in mount namespaces of their own.
+type etcOverlay struct {
+	Network
+	dir string
+}
+
+func (o etcOverlay) Start(node string, cmd *exec.Cmd) error {
+	const script = `for file in "$0"/*; do mount --bind "$file" "/etc/${file##*/}" || exit; done; exec "$@"`
+	cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-c", script, o.dir}, cmd.Args...)
+	cmd.SysProcAttr.Unshareflags = syscall.CLONE_NEWNS // Go also makes all mounts private
+	return o.Network.Start(node, cmd)
 }

@@ -38,7 +38,7 @@ func (d Destination) connect(ctx context.Context, database string) (*pgx.Conn, e
 	if err != nil {
 		return nil, err
 	}
-	config, err := pgx.ParseConfig(primary.String())
+	config, err := session.ParseConninfo(primary)
 	if err != nil {
 		return nil, err
 	}

@@ -70,7 +70,11 @@ func (o RewindOptions) connect(ctx context.Context, major int) (*pgx.Conn, error
 	c["password"], c[pg.RequireAuth] = o.Password, pg.SCRAM
 	conn, err := new(session.LoginCache).Connect(ctx, func(ctx context.Context, role, database string) (*pgx.Conn, error) {
 		c["user"], c["dbname"] = role, database
-		return pgx.Connect(ctx, c.String())
+		config, err := session.ParseConninfo(c)
+		if err != nil {
+			return nil, err
+		}
+		return pgx.ConnectConfig(ctx, config)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("connect to the primary: %w", err)

@@ -70,5 +70,9 @@ func connectToReplicate(ctx context.Context, to pg.Conninfo, password string) (*
 	}
 	maps.Copy(source, to)
 	delete(source, "gssencmode") // pgx does not support GSSAPI encryption, and would send this as a setting
-	return pgconn.Connect(ctx, source.String())
+	config, err := session.ParseConninfo(source)
+	if err != nil {
+		return nil, err
+	}
+	return pgconn.ConnectConfig(ctx, &config.Config)
 }

@@ -61,8 +61,10 @@ func ParseAddress(addr, defaultPort string) (string, error) {
 	return joined, nil
 }
 
-// IsHost reports whether host, a name or an IP address, resolves to ip.
+// IsHost reports whether host, a name or an IP address, resolves to ip within two seconds.
 func IsHost(ctx context.Context, ip netip.Addr, host string) bool {
+	ctx, cancel := context.WithTimeout(ctx, slowLookup)
+	defer cancel()
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	return err == nil && slices.ContainsFunc(addrs, func(a netip.Addr) bool { return a.Unmap() == ip.Unmap().WithZone("") })
 }

@@ -233,11 +233,11 @@ var (
 var errEd25519 = errors.New("the certificate is signed with an Ed25519 key, " +
 	"which prevents PostgreSQL clients from using SCRAM: have it signed with ECDSA or RSA")
 
-// VerifyPostgres checks that the PostgreSQL server at host and port presents want, and that clients that trust
-// the given CAs (PEM) accept it. It does not log in. It returns ErrNoTLS, ErrOtherCertificate, or a connection or
-// verification error.
-func VerifyPostgres(ctx context.Context, host string, port int, want ServerCertificate, cas []byte) error {
-	conn, err := DialPostgres(ctx, Address(host, port))
+// VerifyPostgres checks that the PostgreSQL server at addr (host:port) presents want, and that clients that trust the
+// given CAs (PEM) accept it for the name host. It does not log in. It returns ErrNoTLS, ErrOtherCertificate, or a
+// connection or verification error.
+func VerifyPostgres(ctx context.Context, addr, host string, want ServerCertificate, cas []byte) error {
+	conn, err := DialPostgres(ctx, addr)
 	if err != nil {
 		return err
 	}

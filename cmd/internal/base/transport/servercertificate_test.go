@@ -229,7 +229,7 @@ func TestServerMustPresentItsCertificate(t *testing.T) {
 				pair, _ := tls.X509KeyPair(test.presented.PEM, test.presented.PEM)
 				_ = tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{pair}}).Handshake()
 			}()
-			err = VerifyPostgres(t.Context(), "127.0.0.1", listener.Addr().(*net.TCPAddr).Port, c, cas)
+			err = VerifyPostgres(t.Context(), listener.Addr().String(), "127.0.0.1", c, cas)
 			if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
 				t.Errorf("got %v, want %q", err, test.want)
 			}

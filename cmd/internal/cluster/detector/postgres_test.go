@@ -69,7 +69,8 @@ func TestProbesAreNotLoggedByARealServerWithTLS(t *testing.T) {
 	if !detector.PostgresResponds(t.Context(), transport.Address("127.0.0.1", n.Config.Port)) {
 		t.Error("the server does not respond")
 	}
-	if err := transport.VerifyPostgres(t.Context(), "127.0.0.1", n.Config.Port, cert, cas); err != nil {
+	addr := transport.Address("127.0.0.1", n.Config.Port)
+	if err := transport.VerifyPostgres(t.Context(), addr, "127.0.0.1", cert, cas); err != nil {
 		t.Error(err)
 	}
 	pgtest.WaitFor(t, "the backends of the probes to exit", func() bool {

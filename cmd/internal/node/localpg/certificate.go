@@ -161,7 +161,8 @@ func (k *certificateKeeper) checkCertificate(
 	defer cancel()
 	caCerts, err := readLinked(inst.SystemUser(), cmp.Or(a.TLSCAFile, k.caFile()))
 	if err == nil {
-		err = transport.VerifyPostgres(ctx, a.Server.Host, a.Server.Port, want, caCerts)
+		addr := transport.Address(k.resolver.Address(a.Server.Host), a.Server.Port)
+		err = transport.VerifyPostgres(ctx, addr, a.Server.Host, want, caCerts)
 	}
 	if errors.Is(err, transport.ErrOtherCertificate) {
 		err = errors.Join(err, inst.Process.Reload())
@@ -300,6 +301,9 @@ func (k *certificateKeeper) certificateNames(a state.Assignment) []string {
 	names := []string{a.Server.Host}
 	if k.node != a.Server.Host {
 		names = append(names, k.node)
+	}
+	for _, addr := range k.resolver.Known()[a.Server.Host] { // poolers connect to these while DNS is down
+		names = append(names, addr.String())
 	}
 	listens := pgconf.ReachableAt(k.latest.observation().Server.Settings[pgconf.ListenSetting], a.Server.Host)
 	if !slices.Contains(names, listens) && slices.Contains(k.certificateFile.names, listens) {

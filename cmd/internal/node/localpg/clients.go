@@ -3,7 +3,6 @@ package localpg
 import (
 	"context"
 	"errors"
-	"net"
 	"net/netip"
 	"sync"
 	"time"
@@ -14,13 +13,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-const (
-	// holdLimit is the maximum time that new clients wait while the primary restarts. After that a failover may have
-	// begun, and they should try the other nodes.
-	holdLimit = 5 * time.Second
-	// lookupTimeout limits the DNS lookup of the nodes' host names.
-	lookupTimeout = 100 * time.Millisecond
-)
+// holdLimit is the maximum time that new clients wait while the primary restarts. After that a failover may have begun,
+// and they should try the other nodes.
+const holdLimit = 5 * time.Second
 
 // clientHolder makes new clients wait while the primary restarts. It is safe for concurrent use.
 type clientHolder struct {
@@ -42,8 +37,6 @@ func (ch *clientHolder) hold(ctx context.Context) *guard.Hold {
 	if cluster == nil || hasOneServer(cluster) {
 		return h
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
 	for _, n := range cluster.Nodes {
 		ch.mu.Lock()
 		if address, known := ch.senderAddrs[pg.ApplicationName(n.Name)]; known {
@@ -54,7 +47,7 @@ func (ch *clientHolder) hold(ctx context.Context) *guard.Hold {
 			h.Except = append(h.Except, address)
 			continue
 		}
-		found, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", n.Host) // a node whose name does not resolve is held like any client
+		found, _ := ch.resolver.Lookup(ctx, n.Host) // a node without a known address is held like any client
 		h.Except = append(h.Except, found...)
 	}
 	return h

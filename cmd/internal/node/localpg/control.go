@@ -40,6 +40,7 @@ func (c *controller) configPaths(inst *instance.Instance, a state.Assignment, ob
 	paths.Found = observed.Files
 	known := c.settings.startSettings()
 	paths.Rejected, paths.UnusableSocketDirs = known.Rejected, known.UnusableSocketDirs
+	paths.Listen = known.Listen
 	if a.KeepsOriginalUpstream() {
 		previous, _, err := adopt.ReadOriginal(inst)
 		if err != nil {
@@ -143,7 +144,7 @@ func (c *controller) start(ctx context.Context, inst *instance.Instance, a state
 		options.Args["external_pid_file"] = previous.PIDFile
 	}
 	start := func() (err error) {
-		if options.SocketDirs, err = c.socketDirs(inst, a); err != nil {
+		if options.SocketDirs, err = c.chooseSockets(ctx, inst, a); err != nil {
 			return err
 		}
 		if a.Role == state.RolePrimary {

@@ -25,6 +25,7 @@ type environment struct {
 	guardCommand  []string
 	log           zerolog.Logger
 	repositories  repositories.Set
+	resolver      *transport.Resolver
 	lifetime      context.Context // for background work; canceled by Manager.Close
 }
 
@@ -61,6 +62,7 @@ func (env *environment) fixedConfigPaths(inst *instance.Instance) pgconf.HostVal
 		Passfile:       inst.PasswordFile(),
 		Certificate:    inst.CertificateFile(),
 		CAFile:         env.caFile(),
+		Addresses:      env.resolver.Known(),
 		RequireSCRAM:   inst.RequiresSCRAM(),
 		PeerAuthUsers:  inst.PeerAuthUsers(),
 		ArchiveCommand: wal.ArchiveCommand(env.executable(), socket, filepath.Join(env.runDir(), archivedMarkers)),
@@ -73,9 +75,14 @@ func (env *environment) initialConfig(inst *instance.Instance, a state.Assignmen
 	return pgconf.FilesFor(a, env.fixedConfigPaths(inst))
 }
 
+// upstreamConninfo returns the parameters with which a role connects from a standby to its upstream.
+func (env *environment) upstreamConninfo(a state.Assignment, role string) pg.Conninfo {
+	return pgconf.UpstreamConninfo(a, role, env.caFile(), env.resolver.Known())
+}
+
 // primaryConninfo returns the parameters with which a standby's ramd connects to the primary as superuser.
 func (env *environment) primaryConninfo(a state.Assignment) pg.Conninfo {
-	c := pgconf.UpstreamConninfo(a, pg.OwnSuperuser, env.caFile())
+	c := env.upstreamConninfo(a, pg.OwnSuperuser)
 	c["application_name"], c["connect_timeout"] = "ramd", "5"
 	return c
 }

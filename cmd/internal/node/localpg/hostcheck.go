@@ -128,7 +128,8 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 		h.add(dir.CheckCreatable(), node, "data_dir")
 	}
 	if !instance.KeepsPort(ck.stateDir) {
-		h.add(instance.CheckPort(n.Host, n.Ports.Postgres, ck.server.dataDir(), path), node, "ports.postgres", "host")
+		address := ck.resolver.Address(n.Host)
+		h.add(instance.CheckPort(address, n.Ports.Postgres, ck.server.dataDir(), path), node, "ports.postgres", "host")
 	}
 }
 

@@ -224,6 +224,7 @@ func (r JobRunner) takeBackup(
 // the replication role may use the Unix socket, which avoids the cost of encryption.
 func (r JobRunner) backupSource() pg.Conninfo {
 	server := r.server.address()
+	server.Host = r.resolver.Address(server.Host)
 	inst, a := r.server.opened(), r.latest.currentAssignment()
 	if inst != nil && a.TLS >= state.TLSRequired && r.latest.observation().LoadedSerial == a.Serial {
 		server.Host = inst.SocketDir()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/reconcile/nodeplan"
@@ -84,6 +85,8 @@ type Config struct {
 	Watchdog string
 	// Record returns the cluster state.
 	Record func() *state.Record
+	// Resolver resolves the host names of nodes.
+	Resolver *transport.Resolver
 	// RequestClone opens the stream on which another node serves a clone; see Manager.ServeClone.
 	RequestClone func(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error)
 	Logger       zerolog.Logger
@@ -100,7 +103,7 @@ func New(c Config) *Manager {
 	lifetime, cancel := context.WithCancel(context.Background())
 	env := environment{
 		cluster: c.Spec.Name, node: c.Node.Name, stateDir: c.DataDir, guardCommand: c.GuardCommand, log: c.Logger,
-		repositories: repositories.New(c.Record, c.DataDir), lifetime: lifetime,
+		repositories: repositories.New(c.Record, c.DataDir), resolver: c.Resolver, lifetime: lifetime,
 	}
 	env.repositories.Allow = c.Host.CheckRepository
 	m := &Manager{

@@ -61,6 +61,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	probe, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	observed.Server, err = inst.Monitor.Probe(probe, pgconf.WatchedSettings())
+	observed.Server.Settings = m.settings.restoreListenName(observed.Server.Settings)
 	switch {
 	case err == nil:
 	case observed.Server.State == pg.ServerRunning:

@@ -13,7 +13,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/reconcile/nodeplan"
-	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -142,7 +141,7 @@ func (k *passwordKeeper) replicatedPasswords(
 	}
 	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
-	source := pgconf.UpstreamConninfo(a, state.ReplicationRole, k.caFile())
+	source := k.upstreamConninfo(a, state.ReplicationRole)
 	source["application_name"] = "ramd"
 	accepted, err := standby.AcceptsPassword(ctx, source, rec.Secrets.Replication)
 	next.old = !accepted

@@ -14,7 +14,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/reconcile/agent"
-	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -45,7 +44,7 @@ func (pr *provisioner) clone(
 	retain, diverged := pr.retainReason(a)
 	return inst.Clone(ctx, standby.CloneOptions{
 		Generation: a.Generation, SystemID: a.SystemID,
-		Source:   pgconf.UpstreamConninfo(a, state.ReplicationRole, pr.caFile()),
+		Source:   pr.upstreamConninfo(a, state.ReplicationRole),
 		Password: secrets.Replication, Slot: a.Upstream.Slot, Files: pr.initialConfig(inst, a), Progress: progress,
 		Retain: retain, Diverged: diverged, Basis: pr.basis(inst, a),
 		Connect: func(ctx context.Context, r delta.Request) (io.ReadWriteCloser, error) {

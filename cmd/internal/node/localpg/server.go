@@ -143,7 +143,7 @@ func (s *Server) open(want state.Server) (*instance.Instance, error) {
 	secrets, _ := s.passwords.secrets()
 	return instance.Open(instance.Config{
 		Cluster: s.cluster, Name: s.node, Major: want.Version, BinDir: want.BinDir, User: want.User,
-		DataDir: s.dataDirOf(want), StateDir: s.stateDir, Host: want.Host, Port: want.Port,
+		DataDir: s.dataDirOf(want), StateDir: s.stateDir, Host: want.Host, Port: want.Port, AddressOf: s.resolver.Address,
 		SuperuserPassword: secrets.Superuser, GuardCommand: s.guardCommand, Env: s.env, Version: buildinfo.Version, Logger: s.log,
 	})
 }

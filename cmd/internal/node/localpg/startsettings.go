@@ -32,6 +32,8 @@ type startSettings struct {
 	Rejected *pgconf.RejectedSettings `json:"rejected,omitempty"`
 	// UnusableSocketDirs are the spec's socket directories that PostgreSQL could not use at its last start.
 	UnusableSocketDirs []string `json:"unusable_socket_dirs,omitempty"`
+	// Listen is set if the node's host name could not be resolved at the last start.
+	Listen pgconf.ListenFallback `json:"listen,omitzero"`
 }
 
 // startSettingsStore keeps startSettings in a file. It is safe for concurrent use.
@@ -87,6 +89,17 @@ func (st *startSettingsStore) learnStartSettings(a state.Assignment, observed no
 	}
 }
 
+// restoreListenName returns the observed settings of a server with the assigned listen_addresses, if it was started with
+// a pgconf.ListenFallback. The leader would otherwise conclude that the node has yet to move to its name.
+func (st *startSettingsStore) restoreListenName(settings map[string]string) map[string]string {
+	listens := settings[pgconf.ListenSetting]
+	if assigned := st.startSettings().Listen.Restore(listens); assigned != listens {
+		settings = maps.Clone(settings)
+		settings[pgconf.ListenSetting] = assigned
+	}
+	return settings
+}
+
 // recordStarted records that the server has started with the settings in its files.
 func (st *startSettingsStore) recordStarted(a state.Assignment) {
 	s := st.startSettings()
@@ -107,17 +120,20 @@ func (st *startSettingsStore) recordStarted(a state.Assignment) {
 	}
 }
 
-// socketDirs returns the socket directories for the next start. PostgreSQL does not start if one of them is unusable,
+// chooseSockets returns the socket directories for the next start. PostgreSQL does not start if one of them is unusable,
 // and a directory in /run disappears at a reboot. Unusable directories are therefore omitted from the result and from
-// the configuration files.
-func (c *controller) socketDirs(inst *instance.Instance, a state.Assignment) ([]string, error) {
+// the configuration files. Likewise, the files get the node's last address if its name cannot be resolved.
+func (c *controller) chooseSockets(ctx context.Context, inst *instance.Instance, a state.Assignment) ([]string, error) {
 	observed := c.latest.observation()
 	observed.Server = pg.Server{State: pg.ServerStopped}
 	host := c.configPaths(inst, a, observed)
-	before := host.UnusableSocketDirs
-	host.UnusableSocketDirs = nil
+	before := host
+	host.UnusableSocketDirs, host.Listen = nil, pgconf.ListenFallback{}
+	if addrs, current := c.resolver.Lookup(ctx, a.Server.Host); !current && len(addrs) > 0 {
+		host.Listen = pgconf.ListenFallback{Host: a.Server.Host, Address: pg.JoinAddresses(addrs)}
+	}
 	host.UnusableSocketDirs = inst.UnusableSocketDirs(pgconf.SocketDirs(a, host))
-	if slices.Equal(before, host.UnusableSocketDirs) {
+	if slices.Equal(before.UnusableSocketDirs, host.UnusableSocketDirs) && before.Listen == host.Listen {
 		return pgconf.SocketDirs(a, host), nil
 	}
 	if len(host.UnusableSocketDirs) > 0 {
@@ -125,7 +141,7 @@ func (c *controller) socketDirs(inst *instance.Instance, a state.Assignment) ([]
 			Msg("PostgreSQL starts without a socket in directories of unix_socket_directories that it cannot use")
 	}
 	known := c.settings.startSettings()
-	known.UnusableSocketDirs = host.UnusableSocketDirs
+	known.UnusableSocketDirs, known.Listen = host.UnusableSocketDirs, host.Listen
 	if err := c.settings.setStartSettings(known); err != nil {
 		return nil, err
 	}
@@ -175,7 +191,7 @@ func (c *controller) restartBlocker(ctx context.Context, inst *instance.Instance
 		return blockers[0]
 	}
 	if port, known := observed.Server.Settings[pgconf.PortSetting]; known && port != a.Settings[pgconf.PortSetting] {
-		if err := instance.CheckPort(a.Server.Host, a.Server.Port); err != nil {
+		if err := instance.CheckPort(c.resolver.Address(a.Server.Host), a.Server.Port); err != nil {
 			return err.Error()
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/pgbouncer"
 	"github.com/ramhq/ram/reconcile/pooling"
@@ -28,6 +29,8 @@ type Config struct {
 	Changed func() <-chan struct{}
 	// Instance returns the local PostgreSQL server.
 	Instance func(context.Context) (*instance.Instance, error)
+	// Resolver resolves the host names of nodes.
+	Resolver *transport.Resolver
 	// CheckCommand returns an error if the host does not allow a command that the spec names.
 	CheckCommand func(program string) error
 	Logger       zerolog.Logger

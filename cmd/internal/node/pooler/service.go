@@ -73,7 +73,7 @@ func (s *service) keepRunning(ctx context.Context, settings pgbouncer.Settings, 
 		return pgbouncer.Status{}, err
 	}
 	port := settings.Config.Pooler.Port
-	pid, holder := instance.PortHolder(settings.Config.Host, port)
+	pid, holder := instance.PortHolder(s.cfg.Resolver.Address(settings.Config.Host), port)
 	isOwn := pid != 0 && pid == resp.Status.PID // the process that this node has just started
 	if holder != "" && !isOwn && settings.Hook == nil {
 		return pgbouncer.Status{}, fmt.Errorf("port %d is taken by %s: stop that, or choose another port in the "+

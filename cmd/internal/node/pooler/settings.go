@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgbouncer"
@@ -32,11 +33,19 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 	poolerSpec.ReadPort, poolerSpec.MaxLag = 0, 0 // see forReaders
 	s := pgbouncer.Settings{
 		Binary: program, Hook: hook, Node: n.cfg.Node, Primary: rec.Primary, Password: n.password(ctx, rec, inst),
-		Config: pooling.Config{Host: own.Server.Host, Pooler: poolerSpec, Dir: n.writes.dir},
+		Config: pooling.Config{
+			Host: own.Server.Host, Addresses: pg.JoinAddresses(n.cfg.Resolver.Known()[own.Server.Host]),
+			Pooler: poolerSpec, Dir: n.writes.dir,
+		},
 	}
 	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
 		if a := rec.Assignments[name]; a.Role == state.RolePrimary || a.Role == state.RoleStandby {
-			s.Servers = append(s.Servers, pooling.Server{Node: name, Host: a.Server.Host, Port: a.Server.Port})
+			server := pooling.Server{Node: name, Host: a.Server.Host, Port: a.Server.Port}
+			// PgBouncer verifies the address to which it connects. Only ramd's own certificates are known to include it.
+			if own.TLS < state.TLSVerified || own.TLSCAFile == "" {
+				server.Address = n.fallback(server.Host)
+			}
+			s.Servers = append(s.Servers, server)
 		}
 	}
 	setForUpgrade(&s, rec)
@@ -55,6 +64,14 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 		s.Config.CAFile = cmp.Or(own.TLSCAFile, filepath.Join(n.cfg.DataDir, transport.CABundleFile))
 	}
 	return s, nil
+}
+
+// fallback returns the last address of a host name that cannot be resolved, and otherwise "".
+func (n *Node) fallback(host string) string {
+	if address := n.cfg.Resolver.Address(host); n.cfg.Resolver.Failing(host) && address != host {
+		return address
+	}
+	return ""
 }
 
 // upgradeGrace is how long clients stay held after a major upgrade last extended the hold. It covers the restart or the

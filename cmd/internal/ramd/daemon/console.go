@@ -68,7 +68,7 @@ func (d *Daemon) serveSQLPort(ctx context.Context) error {
 		if port == 0 {
 			continue
 		}
-		listener, err := transport.Listen(transport.Address(d.start.Node.Host, port))
+		listener, err := transport.Listen(d.start.listenAddress(port))
 		if err != nil {
 			if failedOn != port {
 				log.Warn().Err(err).Int("port", port).Msg("could not listen on the SQL port; retrying")

@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -43,6 +44,7 @@ type Daemon struct {
 	logs      *logs.Log
 	log       zerolog.Logger
 	transport *http.Transport
+	resolver  *transport.Resolver
 	// credentials are for the calls between members.
 	credentials *transport.Credentials
 	// joining are the credentials for ramds that are not yet members; nil if this host has no cluster key.
@@ -81,6 +83,8 @@ func Run(ctx context.Context, opts Options, output *logs.Log) (err error) {
 		}
 	}
 	output = output.OfNode(s.Node.Name)
+	resolver := openResolver(dataDir)
+	s.address = localAddress(ctx, resolver, s.Node.Host)
 	release, err := LockDataDir(dataDir, s)
 	if err != nil {
 		return err
@@ -90,7 +94,10 @@ func Run(ctx context.Context, opts Options, output *logs.Log) (err error) {
 	defer cancel()
 	d := &Daemon{
 		opts: opts, start: s, dataDir: dataDir, logs: output, log: output.Component(logs.Daemon), transport: transport.New(),
-		started: time.Now(), cancel: cancel, failovers: metrics.NewFailovers(time.Now()),
+		resolver: resolver, started: time.Now(), cancel: cancel, failovers: metrics.NewFailovers(time.Now()),
+	}
+	d.transport.DialContext = func(ctx context.Context, _, addr string) (net.Conn, error) {
+		return transport.DialAny(ctx, resolver.Expand(ctx, addr), transport.Dial)
 	}
 	defer d.transport.CloseIdleConnections()
 	output.Redact(func() *spec.Redactor { return d.sensitive.of(d.record()).Redactor() })
@@ -157,12 +164,12 @@ func (d *Daemon) logStart() {
 
 func (d *Daemon) run(ctx context.Context) error {
 	n := d.start.Node
-	requests, err := d.opts.Service.Listen("api", transport.Address(n.Host, n.Ports.API), transport.Listen)
+	requests, err := d.opts.Service.Listen("api", d.start.listenAddress(n.Ports.API), transport.Listen)
 	if err != nil {
 		return cannotListen(n, "api", err)
 	}
 	defer requests.Close()
-	scrapes, err := d.opts.Service.Listen("metrics", transport.Address(n.Host, n.Ports.Metrics), transport.Listen)
+	scrapes, err := d.opts.Service.Listen("metrics", d.start.listenAddress(n.Ports.Metrics), transport.Listen)
 	if err != nil {
 		return cannotListen(n, "metrics", err)
 	}

@@ -76,7 +76,7 @@ func (d *Daemon) serveHealthPort(ctx context.Context) error {
 		if !mayListen {
 			continue
 		}
-		listener, err := transport.Listen(transport.Address(d.start.Node.Host, port))
+		listener, err := transport.Listen(d.start.listenAddress(port))
 		if err != nil {
 			if failedOn != port {
 				d.log.Info().Err(err).Int("port", port).Msg("could not listen on ports.health; retrying until the port is free")

@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
-	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/pg/flock"
 )
 
@@ -41,7 +40,7 @@ func LockDataDir(dataDir string, s Start) (release func(), err error) {
 		return nil, fmt.Errorf("%s already runs on %s: stop it, or give this one its own --data-dir", who, dataDir)
 	}
 	b, err := json.Marshal(statedir.Running{
-		PID: os.Getpid(), Address: transport.Address(s.Node.Host, s.Node.Ports.API),
+		PID: os.Getpid(), Address: s.listenAddress(s.Node.Ports.API),
 		Node: s.Node.Name, Cluster: s.Spec.Name, Started: time.Now(),
 	})
 	if err == nil {

@@ -51,8 +51,9 @@ type membership struct {
 	credentials *transport.Credentials    // for the calls between members
 	files       atomic.Pointer[fileState] // the latest result of watchFiles, or nil
 
-	client peer.Client
-	raft   *raftstore.Store
+	resolver *transport.Resolver
+	client   peer.Client
+	raft     *raftstore.Store
 	// raftTimeouts are the timeouts with which raft was opened.
 	raftTimeouts raftstore.Timeouts
 	store        statestore.Store // the cluster state, replicated by raft
@@ -115,6 +116,7 @@ func (m *membership) run(ctx context.Context) error {
 	group.Go(func() error { return m.voter.monitor(ctx) })
 	group.Go(func() error { return m.awaitNewTimeouts(ctx) })
 	group.Go(func() error { return m.watchFiles(ctx) })
+	group.Go(func() error { return m.watchHostNames(ctx) })
 	if m.host != nil {
 		group.Go(func() error { return m.host.Archive.Serve(ctx) })
 		group.Go(func() error { return m.host.Disks.Watch(ctx) })
@@ -267,7 +269,7 @@ func (m *membership) addToReport(r *state.Report) {
 	leader, _, _ := m.raft.Leader()
 	m.lastLeader.update(leader, time.Now())
 	r.SincePreviousLeader = m.lastLeader.sincePrevious(time.Now())
-	r.SlowBalancers = m.balancers.Slow(time.Now())
+	r.SlowBalancers, r.UnresolvedHosts = m.balancers.Slow(time.Now()), m.unresolvedHosts()
 	if m.host != nil {
 		m.host.AddToReport(r)
 		m.pooler.AddToReport(r)

@@ -73,8 +73,9 @@ func newAddress(listening net.IP, own []net.Addr, lookup func() []net.IP) net.IP
 // tries the addresses in the applied spec and in the startup spec. The startup spec is the newer of the two if nodes
 // had to move before the change could be applied.
 type memberDialer struct {
-	start  *spec.Cluster
-	record func() *state.Record
+	start    *spec.Cluster
+	record   func() *state.Record
+	resolver *transport.Resolver
 }
 
 func apiPort(p spec.Ports) int  { return p.API }
@@ -83,10 +84,13 @@ func raftPort(p spec.Ports) int { return p.Raft }
 // to wraps dial so that it tries every candidate address of a member. The port function selects the port to connect to.
 func (d memberDialer) to(port func(spec.Ports) int, dial transport.MemberDialer) transport.MemberDialer {
 	return func(ctx context.Context, addr, node string) (net.Conn, error) {
-		return transport.DialAny(ctx, addressesOf(node, addr, port, d.record().Spec, d.start),
-			func(ctx context.Context, addr string) (net.Conn, error) {
-				return dial(ctx, addr, node)
-			})
+		var addrs []string
+		for _, addr := range addressesOf(node, addr, port, d.record().Spec, d.start) {
+			addrs = append(addrs, d.resolver.Expand(ctx, addr)...)
+		}
+		return transport.DialAny(ctx, addrs, func(ctx context.Context, addr string) (net.Conn, error) {
+			return dial(ctx, addr, node)
+		})
 	}
 }
 

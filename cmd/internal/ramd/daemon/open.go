@@ -50,7 +50,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	m := &membership{
 		start: d.start, dataDir: d.dataDir, opts: d.opts, logs: d.logs, log: d.log, audit: d.audit,
 		credentials: d.credentials, leader: &leading{}, lastLeader: openLastLeader(d.dataDir), remove: remove,
-		ended: make(chan struct{}),
+		resolver: d.resolver, ended: make(chan struct{}),
 	}
 	key, err := peer.NewJoinKey()
 	if err != nil {
@@ -61,7 +61,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	}
 	d.identity.Store(m.identity)
 	fsm := statestore.NewFSM()
-	dialer := memberDialer{start: d.start.Spec, record: fsm.Record}
+	dialer := memberDialer{start: d.start.Spec, record: fsm.Record, resolver: d.resolver}
 	m.client = peer.NewClient(&http.Client{Transport: d.transport}, m.identity, dialer.to(apiPort, d.credentials.DialMember))
 	if err := m.openRaft(fsm, dialer, d.instruments.ObserveCommit); err != nil {
 		return nil, err
@@ -91,7 +91,7 @@ func (m *membership) openLeader(ctx context.Context) {
 	m.peerServer = peer.NewServer(m.link)
 	m.voter = &voter{
 		name: name, timeouts: m.timeouts, store: m.store, raft: m.raft, leader: m.leader, client: m.client, log: m.log,
-		heartbeats: detector.NewHeartbeats(), prober: detector.NewProber(detector.PostgresResponds),
+		heartbeats: detector.NewHeartbeats(), prober: detector.NewProber(m.postgresResponds),
 	}
 	m.leader.Leader = leader.New(leader.Config{
 		Name: name, Store: m.store, Group: statestore.NewGroup(m.raft), Logger: m.logs.Component(logs.Leader),
@@ -154,7 +154,7 @@ func (m *membership) openRaft(fsm *statestore.FSM, dialer memberDialer, onCommit
 	var lost error
 	m.raft, err = raftstore.Open(raftstore.Config{
 		Dir: filepath.Join(m.dataDir, "raft"), Cluster: m.start.Spec.Name, Name: n.Name,
-		Bind: transport.Address(n.Host, n.Ports.Raft), Advertise: transport.Address(n.Host, n.Ports.Raft),
+		Bind: m.start.listenAddress(n.Ports.Raft), Advertise: transport.Address(n.Host, n.Ports.Raft),
 		Version: buildinfo.Version, Machine: fsm,
 		Secret:      func() []byte { return []byte(m.identity.Token()) },
 		OtherSecret: func() []byte { return []byte(m.identity.Get().OtherToken) },
@@ -215,13 +215,13 @@ func (m *membership) openAgent(host hostfile.Host) {
 			Spec: m.start.Spec, Node: m.start.Node, DataDir: m.dataDir,
 			GuardCommand: m.opts.GuardCommand, Env: m.opts.Env, Watchdog: m.opts.Watchdog, Host: host,
 			FetchBundle: m.fetchBundle, ReportNow: func() { m.agent.ReportNow() },
-			Record: m.store.Record, RequestClone: m.requestClone,
+			Record: m.store.Record, RequestClone: m.requestClone, Resolver: m.resolver,
 			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive),
 		})
 		cfg.Host, cfg.JobRunner = m.host, localpg.NewJobRunner(m.host)
 		m.pooler = pooler.NewNode(pooler.Config{
 			Node: m.start.Node.Name, DataDir: m.dataDir, Command: m.opts.PoolerCommand,
-			Record: m.store.Record, Changed: m.store.Changed, Instance: m.host.Server.Instance,
+			Record: m.store.Record, Changed: m.store.Changed, Instance: m.host.Server.Instance, Resolver: m.resolver,
 			CheckCommand: func(program string) error { return host.CheckCommand(program, false) },
 			Logger:       m.logs.Component(logs.Pooler),
 		})

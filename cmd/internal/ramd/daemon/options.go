@@ -12,6 +12,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/ramd/systemd"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
@@ -68,6 +69,8 @@ type Start struct {
 	// problem is the reason why the spec file was unusable. If it is set, Spec is the applied spec instead.
 	problem string
 	key     *clusterkey.File // nil if this host has no cluster key
+	// address is the IP address on which the node listens if its host is a name, or empty if that is not known.
+	address string
 }
 
 func (o Options) load(ctx context.Context) (specfile.Loaded, hclspec.Diagnostics, error) {
@@ -150,7 +153,15 @@ func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
 		return spec.Node{}, fmt.Errorf("could not determine the local node: use --node with one of %s, or RAMD_NODE: %w",
 			NodeNames(c), err)
 	}
-	return nodeWithAddress(c, func(host string) bool { return isOwnAddress(host, addresses) })
+	var resolver *transport.Resolver
+	if dir, err := o.existingDataDir(); err == nil {
+		resolver = openResolver(dir)
+	}
+	return nodeWithAddress(c, func(host string) bool {
+		// The saved addresses let a node start while DNS is down.
+		resolver.Lookup(context.Background(), host)
+		return isOwnAddress(resolver.Address(host), addresses)
+	})
 }
 
 // checkMatches returns an error if n does not match the flags.

@@ -1,0 +1,83 @@
+package daemon
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"slices"
+
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/detector"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// openResolver returns a resolver with the addresses that were saved in ramd's directory.
+func openResolver(dataDir string) *transport.Resolver {
+	return transport.OpenResolver(filepath.Join(dataDir, "addresses.json"))
+}
+
+// localAddress returns the address of this machine that a host name has or last had, or "" if none is known.
+func localAddress(ctx context.Context, resolver *transport.Resolver, host string) string {
+	addrs, _ := resolver.Lookup(ctx, host)
+	if len(addrs) == 0 {
+		return ""
+	}
+	own, _ := net.InterfaceAddrs()
+	i := slices.IndexFunc(addrs, func(addr netip.Addr) bool { return isOneOf(addr.AsSlice(), own) })
+	if i < 0 {
+		return ""
+	}
+	return addrs[i].String()
+}
+
+// listenAddress returns the host:port on which this node listens for a port.
+func (s Start) listenAddress(port int) string {
+	if s.address != "" {
+		return transport.Address(s.address, port)
+	}
+	return transport.Address(s.Node.Host, port)
+}
+
+// hostsOf returns the hosts of the nodes in the applied spec, or in the startup spec until there is one, and those at
+// which nodes that are moving or leaving still run.
+func hostsOf(start Start, rec *state.Record) []string {
+	nodes := start.Spec.Nodes
+	if rec.Spec != nil {
+		nodes = rec.Spec.Nodes
+	}
+	var hosts []string
+	for _, n := range nodes {
+		hosts = append(hosts, n.Host)
+	}
+	for name, member := range rec.Members {
+		hosts = append(hosts, member.Host, rec.Assignments[name].Server.Host)
+	}
+	slices.Sort(hosts)
+	return slices.DeleteFunc(slices.Compact(hosts), func(host string) bool { return host == "" })
+}
+
+// watchHostNames keeps the addresses of all nodes up to date until ctx is done.
+func (m *membership) watchHostNames(ctx context.Context) error {
+	m.resolver.Watch(ctx, func() []string { return hostsOf(m.start, m.store.Record()) }, func(err error) {
+		m.log.Debug().Err(err).Msg("could not save the addresses of the nodes; retrying")
+	})
+	return nil
+}
+
+// unresolvedHosts returns the value of state.Report.UnresolvedHosts.
+func (m *membership) unresolvedHosts() (hosts []state.UnresolvedHost) {
+	for _, host := range hostsOf(m.start, m.store.Record()) {
+		if m.resolver.Failing(host) {
+			hosts = append(hosts, state.UnresolvedHost{Name: host, HasAddress: len(m.resolver.Known()[host]) > 0})
+		}
+	}
+	return hosts
+}
+
+// postgresResponds is detector.PostgresResponds for any address of the server's host.
+func (m *membership) postgresResponds(ctx context.Context, addr string) bool {
+	return slices.ContainsFunc(m.resolver.Expand(ctx, addr), func(addr string) bool {
+		return detector.PostgresResponds(ctx, addr)
+	})
+}
