@@ -109,6 +109,8 @@ type JobReport struct {
 	Phase string   `json:"phase,omitempty"`
 	Done  pg.Bytes `json:"done,omitempty"`
 	Total pg.Bytes `json:"total,omitempty"`
+	// Stall is set while a verification or extraction makes no progress.
+	Stall *Stall `json:"stall,omitempty"`
 	// For is how long the node has worked on the job.
 	For    time.Duration `json:"for_ns,omitempty"`
 	State  JobState      `json:"state"`

@@ -241,6 +241,8 @@ type Activity struct {
 	Total pg.Bytes `json:"total,omitempty"`
 	// Rate is the recent growth of Done, in bytes per second; zero if it is not known.
 	Rate pg.Bytes `json:"rate,omitempty"`
+	// Stall is set while a restore makes no progress.
+	Stall *Stall `json:"stall,omitempty"`
 	// For is how long the activity has taken.
 	For time.Duration `json:"for_ns"`
 	// Server is the current state of a server that was running when the activity began. It is empty until the activity

@@ -14,6 +14,9 @@ func activity(a state.Activity) string {
 // transferred returns the progress of an activity as a suffix, such as ", 412 MB of 1.2 GB, 53 MB/s, 15s left", or an
 // empty string.
 func transferred(a state.Activity) string {
+	if a.Stall != nil {
+		return ", " + a.Stall.String()
+	}
 	if text := Transfer(a.Done, a.Total, float64(a.Rate)); text != "" {
 		return ", " + text
 	}

@@ -112,6 +112,9 @@ func JobPhase(r *state.JobReport, rate float64) string {
 		return "not started yet"
 	}
 	text := phase(r.Phase)
+	if r.Stall != nil {
+		text, rate = text+", "+r.Stall.String(), 0
+	}
 	if r.Phase == phaseIndexes && r.Total > 0 {
 		return fmt.Sprintf("%s, %d of %d", text, int64(r.Done), int64(r.Total))
 	}

@@ -13,8 +13,9 @@ import (
 // recoveryLog reads the log of a recovering server. The server accepts no connections during recovery, so the log is
 // the only source of progress information. The results may be read only after the server has exited.
 type recoveryLog struct {
-	file     *os.File // the server's log file
-	progress func(RecoveryProgress)
+	file        *os.File // the server's log file
+	progress    func(RecoveryProgress)
+	segmentSize pg.Bytes // zero if it is not known
 
 	lines   []string // the last lines of the log
 	reached datadir.Recovered
@@ -29,7 +30,7 @@ const keptLog = 100
 var (
 	redoDone     = regexp.MustCompile(`redo done at ([0-9A-F]+/[0-9A-F]+)`)
 	lastCommit   = regexp.MustCompile(`last completed transaction was at log time (\S+ \S+)`)
-	redoProgress = regexp.MustCompile(`redo in progress, .*current LSN: ([0-9A-F]+/[0-9A-F]+)`)
+	redoProgress = regexp.MustCompile(`redo (?:starts at|in progress, .*current LSN:) ([0-9A-F]+/[0-9A-F]+)`)
 	restoredFile = regexp.MustCompile(`restored log file "([0-9A-F]{24})" from archive`)
 )
 
@@ -50,6 +51,9 @@ func (l *recoveryLog) line(text string) bool {
 		l.reached.LSN, _ = pg.ParseLSN(match[1])
 	} else if match := redoProgress.FindStringSubmatch(text); match != nil {
 		at, _ = pg.ParseLSN(match[1])
+	} else if match := restoredFile.FindStringSubmatch(text); match != nil && l.segmentSize > 0 {
+		segment, _ := pg.ParseWALFile(match[1])
+		at = segment.StartLSN(int64(l.segmentSize))
 	} else if match := lastCommit.FindStringSubmatch(text); match != nil {
 		if t, err := time.Parse(TimeLayout, match[1]); err == nil {
 			l.reached.Time = t.UTC()
@@ -57,7 +61,7 @@ func (l *recoveryLog) line(text string) bool {
 	}
 	l.missed = l.missed || strings.Contains(text, targetMissed)
 	l.early = l.early || strings.Contains(text, targetEarly)
-	if at != 0 || restoredFile.MatchString(text) {
+	if at != 0 {
 		report(l.progress, RecoveryProgress{Phase: PhaseRecover, LSN: at})
 	}
 	return true

@@ -82,7 +82,7 @@ func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOpti
 	if err := os.Remove(s.logFile()); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return datadir.Recovered{}, err
 	}
-	s.settings = controlSettings(control)
+	s.settings, s.segmentSize = controlSettings(control), control.SegmentSize
 	promote := func() (time.Time, error) {
 		withTarget := maps.Clone(s.settings)
 		maps.Copy(withTarget, o.Target.settings())

@@ -31,8 +31,9 @@ type tempServer struct {
 	name string
 	port int
 	// settings are added to isolationSettings.
-	settings map[string]string
-	progress func(RecoveryProgress)
+	settings    map[string]string
+	progress    func(RecoveryProgress)
+	segmentSize pg.Bytes // of WAL; set by recoverTo
 	// setPassword gives pg.OwnSuperuser this node's password. The backup may come from another
 	// cluster.
 	setPassword bool
@@ -85,7 +86,8 @@ func (s *tempServer) start(ctx context.Context) error {
 	}
 	s.loginCache = new(session.LoginCache)
 	s.loginCache.ExpectNew() // a backup may be older than pg.OwnSuperuser
-	s.log, s.exited, s.err = &recoveryLog{file: file, progress: s.progress}, make(chan struct{}), nil
+	s.log = &recoveryLog{file: file, progress: s.progress, segmentSize: s.segmentSize}
+	s.exited, s.err = make(chan struct{}), nil
 	go func() {
 		defer close(s.exited)
 		defer file.Close()

@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -62,7 +63,11 @@ func (m *Manager) execute(
 	case nodeplan.ActUsePreseeded:
 		return m.data.usePreseeded(ctx, inst, a)
 	case nodeplan.ActRestore:
-		return m.data.restore(ctx, inst, a, progress)
+		defer m.data.restoreStalls.end()
+		return m.data.restore(ctx, inst, a, func(done, total pg.Bytes) {
+			m.data.restoreStalls.recordBytes(recovery.PhaseFetch, done, total)
+			progress(done, total)
+		})
 	case nodeplan.ActWrite:
 		return m.control.writeConfig(ctx, inst, a)
 	case nodeplan.ActStart:

@@ -54,7 +54,7 @@ func (r JobRunner) extract(ctx context.Context, job state.Job, progress jobProgr
 		return result, err
 	}
 	defer release()
-	o.Backup, o.Progress = files, progress.ofRecovery
+	o.Backup, o.Progress = files, r.ofRecovery(progress)
 	o.Fetch = func(ctx context.Context, dir string, s *extract.Selection) error {
 		fetch := repositories.FetchOptions(repository, entry, s)
 		fetch.Dir, fetch.User, fetch.Tablespace = dir, inst.SystemUser(), scratchTablespaces(dir)

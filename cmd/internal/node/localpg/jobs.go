@@ -30,13 +30,14 @@ type JobRunner struct {
 	passwords *passwordKeeper
 	archive   *Archive
 	primary   primaryLogin
+	stalls    *stallWatch
 }
 
 // NewJobRunner returns the JobRunner of the local server.
 func NewJobRunner(m *Manager) JobRunner {
 	return JobRunner{
 		environment: m.environment, server: m.Server, latest: m.latest, passwords: m.passwords, archive: m.Archive,
-		primary: primaryLogin{m.environment, m.latest, m.passwords},
+		primary: primaryLogin{m.environment, m.latest, m.passwords}, stalls: &m.jobStalls,
 	}
 }
 
@@ -47,10 +48,22 @@ func (p jobProgress) in(phase string) func(done, total pg.Bytes) {
 	return func(done, total pg.Bytes) { p(phase, done, total) }
 }
 
-// ofRecovery reports the progress of a temporary server. The fetch phase has a separate callback.
-func (p jobProgress) ofRecovery(r recovery.RecoveryProgress) {
-	if r.Phase != recovery.PhaseFetch {
-		p(r.Phase, pg.Bytes(r.Done), pg.Bytes(r.Total))
+// watched returns a jobProgress that also detects stalls.
+func (r JobRunner) watched(progress jobProgress) jobProgress {
+	return func(phase string, done, total pg.Bytes) {
+		r.stalls.recordBytes(phase, done, total)
+		progress(phase, done, total)
+	}
+}
+
+// ofRecovery returns a function that reports the progress of a temporary server. The fetch phase has a separate
+// callback.
+func (r JobRunner) ofRecovery(progress jobProgress) func(recovery.RecoveryProgress) {
+	return func(p recovery.RecoveryProgress) {
+		if p.Phase != recovery.PhaseFetch {
+			progress(p.Phase, pg.Bytes(p.Done), pg.Bytes(p.Total))
+			r.stalls.record(p) // with the LSN
+		}
 	}
 }
 
@@ -80,9 +93,11 @@ func (r JobRunner) RunJob(
 		}
 		return result, err
 	case state.JobVerify:
-		return r.verify(ctx, job, progress)
+		defer r.stalls.end()
+		return r.verify(ctx, job, r.watched(progress))
 	case state.JobExtract:
-		return r.extract(ctx, job, progress)
+		defer r.stalls.end()
+		return r.extract(ctx, job, r.watched(progress))
 	case state.JobPrune:
 		return r.prune(ctx, job, progress)
 	case state.JobKeep:

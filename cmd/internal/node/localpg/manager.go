@@ -67,6 +67,8 @@ type Manager struct {
 	coldStart    nodeplan.ColdStart
 	walEnd       walEndReader
 	keptFiles    keptFiles
+
+	jobStalls stallWatch
 }
 
 // Config is the argument of New. All fields but Watchdog and Env are required.

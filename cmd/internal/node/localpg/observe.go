@@ -258,6 +258,12 @@ func (m *Manager) AddToReport(r *state.Report) {
 	m.Archive.addToReport(r)
 	m.Upgrades.addToReport(r)
 	r.FreeSpace, r.Kept = freeSpace(m.Server.dataDir()), m.kept()
+	if r.Activity != nil {
+		r.Activity.Stall = m.data.restoreStalls.stall()
+	}
+	if r.Job != nil {
+		r.Job.Stall = m.jobStalls.stall()
+	}
 	if r.Retired {
 		remains := m.Leftovers()
 		r.Leftovers = &remains

@@ -28,6 +28,7 @@ type provisioner struct {
 	archive           *Archive
 	requestClone      func(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error)
 	lastFailedRestore failedRestore
+	restoreStalls     stallWatch
 }
 
 func (pr *provisioner) clone(

@@ -82,6 +82,7 @@ func (pr *provisioner) restore(
 			Target: target, RestoreCommand: source.restoreCommand, MinTimeline: minTimeline, BackupEnded: entry.Finished,
 			AtLeast: minRecoveredLSN(target, entry, window),
 			Progress: func(p recovery.RecoveryProgress) {
+				pr.restoreStalls.record(p)
 				pr.log.Debug().Str("phase", p.Phase).Stringer("lsn", p.LSN).Msg("restoring PostgreSQL from a backup")
 			},
 		},

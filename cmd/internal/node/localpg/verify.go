@@ -134,7 +134,7 @@ func (r JobRunner) testRestore(
 	return inst.Recovery.Verify(ctx, recovery.VerifyOptions{
 		SystemID:        entry.SystemID,
 		Fetch:           r.fetchBackup(inst, repository, entry, scratchTablespaces, "", progress.in("restoring")),
-		RecoveryOptions: recovery.RecoveryOptions{Progress: progress.ofRecovery},
+		RecoveryOptions: recovery.RecoveryOptions{Progress: r.ofRecovery(progress)},
 	})
 }
 
