@@ -119,7 +119,7 @@ func (c *chooser) chooseDespiteLoss(circumstance string) {
 		c.wait("no standby can be promoted; start a standby or node %s", c.in.OldPrimary.Node)
 		return
 	}
-	chosen, reason := c.promised[0], mostWAL+"; "+circumstance
+	chosen, reason := c.promised[0], c.bestReason()+"; "+circumstance
 	if target, ready := c.promisedTarget(); c.in.AcceptLoss && ready && chosen.Node != c.in.Target {
 		chosen, reason = target, "requested by an operator"
 	}

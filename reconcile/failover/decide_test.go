@@ -320,7 +320,7 @@ func TestAPrimaryThatCannotBePromotedIsReplaced(t *testing.T) {
 	s.obs.Nodes["c"] = c
 	want = []string{
 		"begin: PostgreSQL on node b cannot be promoted: no space left on device",
-		"choose c: it has the most WAL of the standbys that can be promoted",
+		"choose c: it has as much WAL as node b, and is the preferred standby",
 	}
 	if diff := cmp.Diff(want, s.lines(2)); diff != "" {
 		t.Error(diff)

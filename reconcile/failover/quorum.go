@@ -130,12 +130,20 @@ func (c *chooser) chooseBest() {
 	case c.lacksShutdownCheckpoint(best) && c.canRestartOldPrimary():
 		c.choose(old.Node, fmt.Sprintf("no standby has received the last WAL record of its shutdown (at %s)", old.LSN))
 	default:
-		c.choose(best.Node, mostWAL)
+		c.choose(best.Node, c.bestReason())
 	}
 }
 
-// mostWAL is the reason for the usual choice.
-const mostWAL = "it has the most WAL of the standbys that can be promoted"
+// bestReason returns the reason for the usual choice, that of the first standby in the order of preference.
+func (c *chooser) bestReason() string {
+	best := c.promised[0]
+	for _, n := range c.promised[1:] {
+		if n.CanBeChosen() && n.Timeline == best.Timeline && n.LSN == best.LSN {
+			return fmt.Sprintf("it has as much WAL as node %s, and is the preferred standby", n.Node)
+		}
+	}
+	return "it has the most WAL of the standbys that can be promoted"
+}
 
 // furthestMember returns the node with the most WAL among the sync set members that have promised. That node has every
 // acknowledged write.
@@ -158,7 +166,7 @@ func (c *chooser) chooseWithoutFurthest(best, furthest state.Candidate) {
 		c.choose(furthest.Node, fmt.Sprintf("it may have acknowledged writes that node %s lacks; it is no longer in "+
 			"the spec, so a switchover to another node follows", best.Node))
 	case c.in.AcceptLoss && !c.canRestartOldPrimary():
-		c.chooseBehind(best, furthest, mostWAL+", and an operator accepted data loss")
+		c.chooseBehind(best, furthest, c.bestReason()+", and an operator accepted data loss")
 	default:
 		c.restartOldOrRequireLoss(fmt.Sprintf("node %s may have acknowledged writes that node %s lacks, and node %[1]s "+
 			"cannot be promoted because %[3]s", furthest.Node, best.Node, furthest.WhyNeverChosen()))
