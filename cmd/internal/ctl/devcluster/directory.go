@@ -249,13 +249,18 @@ func (d *dev) find(args []string) (*clusterDir, error) {
 	return nil, fmt.Errorf("%w was started: start one with ramctrl dev up SPEC, or name its directory with --dir", errNoCluster)
 }
 
-// all returns the dev clusters in the default directory. If args names a spec or a cluster, it returns only those that
-// match.
+// all is like allIn for the default directory.
 func (d *dev) all(args []string) ([]*clusterDir, error) {
 	base, err := d.base()
 	if err != nil {
 		return nil, err
 	}
+	return d.allIn(base, args)
+}
+
+// allIn returns the dev clusters below base. If args names a spec or a cluster, it returns only those that
+// match. It skips a directory that cannot be read with a warning, unless args names that directory's cluster.
+func (d *dev) allIn(base string, args []string) ([]*clusterDir, error) {
 	dirs, err := filepath.Glob(filepath.Join(base, "*", "dev.json"))
 	if err != nil {
 		return nil, err
@@ -266,11 +271,12 @@ func (d *dev) all(args []string) ([]*clusterDir, error) {
 		if err != nil {
 			continue
 		}
-		p, err := open(dir)
-		if err != nil {
+		switch p, err := open(dir); {
+		case err != nil && len(args) > 0 && args[0] == filepath.Base(filepath.Dir(path)):
 			return nil, err
-		}
-		if len(args) == 0 || args[0] == p.Cluster || sameFile(args[0], p.Spec) {
+		case err != nil:
+			d.Warn("Skipping a dev cluster: %s.", err)
+		case len(args) == 0 || args[0] == p.Cluster || sameFile(args[0], p.Spec):
 			found = append(found, p)
 		}
 	}

@@ -130,3 +130,26 @@ func TestEnvCopiesTheCACertificatesNextToTheToken(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUnreadableClusterDoesNotHideTheOthers(t *testing.T) {
+	base, err := resolved(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := create(filepath.Join(base, "mine"), savedState{Cluster: "mine"}); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.MkdirAll(statePath(filepath.Join(base, "other")), 0o755); err != nil { // unreadable for root too
+		t.Fatal(err)
+	}
+	var warnings strings.Builder
+	d := &dev{App: cli.New(cli.System{Stderr: &warnings})}
+	for _, args := range [][]string{nil, {"mine"}} {
+		if found, err := d.allIn(base, args); err != nil || len(found) != 1 || !strings.Contains(warnings.String(), "other") {
+			t.Errorf("%q: got %v, %v and the warnings %q", args, found, err, warnings.String())
+		}
+	}
+	if _, err := d.allIn(base, []string{"other"}); err == nil {
+		t.Error("naming the unreadable cluster is no error")
+	}
+}
