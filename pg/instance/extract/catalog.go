@@ -16,7 +16,8 @@ type table struct {
 	// Root is the table whose copy receives this table's rows: either the table itself or an ancestor.
 	Root, OID    uint32
 	Schema, Name string
-	// Kind is relkind: "r" for an ordinary, "p" for a partitioned and "f" for a foreign table.
+	// Kind is relkind: "r" for an ordinary, "p" for a partitioned and "f" for a foreign table, or "m" for a
+	// materialized view.
 	Kind                  string
 	Unlogged, RowSecurity bool
 	Partition             bool
@@ -30,11 +31,12 @@ func (t table) quoted() string { return pgx.Identifier{t.Schema, t.Name}.Sanitiz
 
 // tablesQuery lists table $2 of schema $1, followed by its partitions and children. If $2 is empty, the query lists all
 // tables of the schema in that way, and a partition appears only below its topmost ancestor in the schema. If $1 is
-// empty, the query covers all schemas.
+// empty, the query covers all schemas. A materialized view is listed only if $2 names it.
 const tablesQuery = `
 WITH RECURSIVE tree(root, oid) AS (
     SELECT c.oid, c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-    WHERE c.relkind IN ('r', 'p') AND (n.nspname::text = $1 OR $1 = '' AND c.oid >= 16384) AND (c.relname::text = $2 OR $2 = ''
+    WHERE (c.relkind IN ('r', 'p') OR c.relkind = 'm' AND $2 <> '')
+      AND (n.nspname::text = $1 OR $1 = '' AND c.oid >= 16384) AND (c.relname::text = $2 OR $2 = ''
       AND NOT EXISTS (SELECT FROM pg_partition_ancestors(c.oid) a JOIN pg_class p ON p.oid = a.relid
                       WHERE p.oid <> c.oid AND p.relnamespace = c.relnamespace))
   UNION
@@ -75,7 +77,7 @@ func (e *extraction) readTables(ctx context.Context) (err error) {
 	return err
 }
 
-// otherRelationQuery describes the relation $1.$2, as in "materialized view s.v".
+// otherRelationQuery describes the relation $1.$2, as in "view s.v".
 const otherRelationQuery = `SELECT o.type || ' ' || o.identity
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace, pg_identify_object(c.tableoid, c.oid, 0) o
 WHERE n.nspname::text = $1 AND c.relname::text = $2`
@@ -170,21 +172,35 @@ func (e *extraction) warn(text string, objects []string) {
 }
 
 // column is a column of a recovered table. Type is in SQL syntax.
-type column struct{ Name, Type string }
+type column struct {
+	Name, Type string
+	// Labels are the values of an enum or of the elements of an array of enums. They are nil for other types.
+	Labels []string
+}
+
+// enumLabels is an SQL expression for column.Labels of the pg_type row t.
+const enumLabels = `(SELECT array_agg(enumlabel::text) FROM pg_enum WHERE enumtypid IN (t.oid, t.typelem))`
 
 // columnsQuery lists the stored columns of table $1, with the base types of domains.
 const columnsQuery = `
-SELECT a.attname, (
+SELECT a.attname, format_type(t.oid, b.typmod), ` + enumLabels + `
+FROM pg_attribute a, LATERAL (
   WITH RECURSIVE base(oid, typmod, depth) AS (
       SELECT a.atttypid, a.atttypmod, 0
     UNION ALL
       SELECT t.typbasetype, t.typtypmod, depth + 1 FROM base JOIN pg_type t USING (oid) WHERE t.typtype = 'd')
-  SELECT format_type(oid, typmod) FROM base ORDER BY depth DESC LIMIT 1)
-FROM pg_attribute a
+  SELECT oid, typmod FROM base ORDER BY depth DESC LIMIT 1) b JOIN pg_type t USING (oid)
 WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated <> 'v'
 ORDER BY a.attnum`
 
 func (e *extraction) columns(ctx context.Context, t table) ([]column, error) {
 	rows, _ := e.source.Query(ctx, columnsQuery, t.OID)
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[column])
+}
+
+// fitsEnum reports whether a type with the given labels, which are nil unless it is an enum, accepts the same values as
+// the column's type did.
+func (c column) fitsEnum(labels []string) bool {
+	isMissing := func(label string) bool { return !slices.Contains(labels, label) }
+	return (c.Labels == nil) == (labels == nil) && !slices.ContainsFunc(c.Labels, isMissing)
 }

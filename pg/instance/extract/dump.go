@@ -93,6 +93,9 @@ func (e *extraction) loadDatabase(ctx context.Context) (err error) {
 	if err := e.source.QueryRow(ctx, databaseQuery, d.Staging).Scan(&options, &owner.oid, &owner.name, &grants); err != nil {
 		return fmt.Errorf("read the recovered catalog: %w", err)
 	}
+	if err := e.prepareCopy(ctx); err != nil {
+		return err
+	}
 	defer func() {
 		if err != nil {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
@@ -104,6 +107,9 @@ func (e *extraction) loadDatabase(ctx context.Context) (err error) {
 		return err
 	}
 	if err := d.execute(ctx, "CREATE DATABASE "+staging+" TEMPLATE template0 CONNECTION LIMIT 0 "+options); err != nil {
+		return err
+	}
+	if err := d.execute(ctx, e.setRestoring("on")); err != nil {
 		return err
 	}
 	progress := e.report(PhaseLoad)
@@ -120,9 +126,9 @@ func (e *extraction) loadDatabase(ctx context.Context) (err error) {
 			return err
 		}
 		_, err := conn.Exec(ctx, fmt.Sprintf(
-			"REVOKE ALL ON DATABASE %[1]s FROM PUBLIC; %[2]s; "+
+			"REVOKE ALL ON DATABASE %[1]s FROM PUBLIC; %[2]s; %[4]s; "+
 				"ALTER DATABASE %[1]s CONNECTION LIMIT -1; ALTER DATABASE %[1]s RENAME TO %[3]s",
-			staging, strings.Join(grants, "; "), quote(d.Name.Database)))
+			staging, strings.Join(grants, "; "), quote(d.Name.Database), e.setRestoring("DEFAULT")))
 		return err
 	})
 }

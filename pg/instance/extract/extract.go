@@ -43,6 +43,9 @@ type Options struct {
 	recovery.RecoveryOptions
 	// DiskLimit limits the scratch directory, including a dump.
 	DiskLimit pg.Bytes
+	// Settings are those of the node's own server, by lowercase name. They determine the libraries with which a whole
+	// database is dumped. Nil preloads none.
+	Settings map[string]string
 
 	// DumpFile, if not empty, is the path of a dump to write, on the file system of Dir. It appears only when it is
 	// complete. Otherwise the object is loaded into Destination.
@@ -102,7 +105,9 @@ type extraction struct {
 	workspace *recovery.Workspace
 	source    *pgx.Conn // session in the recovered database; nil until its catalogs are known to be restored
 	tables    []table   // the tables of the object
-	result    Result
+	// extensions are the names of the recovered database's extensions. They are read only if it is the object.
+	extensions []string
+	result     Result
 }
 
 func (e *extraction) run(ctx context.Context) error {
@@ -128,6 +133,14 @@ func (e *extraction) run(ctx context.Context) error {
 	}
 	if err := e.checkTables(); err != nil {
 		return err
+	}
+	if err := e.checkStorage(ctx); err != nil {
+		return err
+	}
+	if e.Object.IsDatabase() {
+		if err := e.preloadLibraries(ctx); err != nil {
+			return err
+		}
 	}
 	e.Dir.Step("extracting")
 	switch {

@@ -147,10 +147,7 @@ func testNoCodeRuns(t *testing.T, f *fixture, digests map[string]string) {
 	o.Backup = nil // backups in format 1 can only be restored as a whole
 	result := f.mustRun(t, o, 1)
 	f.want(t, "shop", digest("sales.trapped"), digests["trapped"])
-	want := []string{"columns were loaded as text, because their types are gone or can run code: trapped.a, trapped.p, trapped.s"}
-	if diff := cmp.Diff(want, result.Warnings); diff != "" {
-		t.Error(diff)
-	}
+	wantWarning(t, result, "trapped.a, trapped.p, trapped.s")
 }
 
 func testSchemaIsLocked(t *testing.T, f *fixture, digests map[string]string) {

@@ -26,12 +26,16 @@ type loader struct {
 	asText   []string // the columns whose type was replaced
 }
 
+// allowCopy changes the tables $1 in the recovered catalog, which is disposable. COPY rejects generated columns and
+// materialized views, although their values are stored.
+const allowCopy = `
+WITH views AS (UPDATE pg_class SET relkind = 'r' WHERE relkind = 'm' AND oid = ANY ($1))
+UPDATE pg_attribute SET attgenerated = '' WHERE attgenerated = 's' AND attrelid = ANY ($1)`
+
 // loadTables creates the destination table or schema in one transaction.
 func (e *extraction) loadTables(ctx context.Context) error {
 	l := &loader{extraction: e, progress: e.report(PhaseLoad)}
-	// COPY rejects generated columns, although their values are stored. The recovered catalog is disposable.
-	_, err := e.source.Exec(ctx, "UPDATE pg_attribute SET attgenerated = '' WHERE attgenerated = 's' AND attrelid = ANY ($1)",
-		e.tableOIDs())
+	_, err := e.source.Exec(ctx, allowCopy, e.tableOIDs())
 	if err == nil {
 		err = e.source.QueryRow(ctx, "SELECT current_setting('server_encoding'), set_config('lc_monetary', 'C', false)").
 			Scan(&l.encoding, nil)
@@ -46,7 +50,7 @@ func (e *extraction) loadTables(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("load %s: %w", e.Destination.Name, err)
 	}
-	e.warn("columns were loaded as text, because their types are gone or can run code", l.asText)
+	e.warn("columns were loaded as text, because their types are gone, may reject the old values or can run code", l.asText)
 	return nil
 }
 
@@ -73,7 +77,7 @@ func (l *loader) load(ctx context.Context) error {
 			name = pgx.Identifier{to.Schema, cmp.Or(to.Table, t.Name)}.Sanitize()
 			columns, err = l.createTable(ctx, t, name)
 		}
-		if err == nil && t.Kind == "r" {
+		if err == nil && (t.Kind == "r" || t.Kind == "m") {
 			err = l.copyRows(ctx, t.quoted()+columns, name)
 		}
 		if err != nil {
@@ -101,8 +105,17 @@ func (l *loader) lockSchema(ctx context.Context) error {
 const inertType = `(t.oid < 16384 OR (SELECT e.typtype = 'e' OR e.typtype = 'b' AND (e.typelem = 0 OR e.typlen <> -1) FROM pg_type e
   WHERE e.oid = CASE WHEN t.typtype = 'b' AND t.typlen = -1 AND t.typelem <> 0 THEN t.typelem ELSE t.oid END))`
 
-// usableTypesQuery reports for each type name in $1 whether it exists and is inert.
-const usableTypesQuery = `SELECT coalesce(` + inertType + `, false)
+// primaryType describes the type on the primary that has the name of a column's type.
+type primaryType struct {
+	// Usable is set if the type exists and is inert. It is not set for types such as regclass, whose input looks up an
+	// object that may have been dropped.
+	Usable bool
+	Labels []string // see column
+}
+
+// primaryTypesQuery returns a primaryType for each name in $1.
+const primaryTypesQuery = `
+SELECT coalesce(` + inertType + ` AND NOT (t.oid < 16384 AND t.typname ~ '^_?(reg|aclitem)'), false), ` + enumLabels + `
 FROM unnest($1::text[]) WITH ORDINALITY u(name, n) LEFT JOIN pg_type t ON t.oid = to_regtype(u.name) ORDER BY n`
 
 // unsafeColumnsQuery counts the columns of table $1 whose type is not inert.
@@ -119,13 +132,13 @@ func (l *loader) createTable(ctx context.Context, t table, name string) (list st
 	for _, c := range columns {
 		names, types = append(names, quote(c.Name)), append(types, c.Type)
 	}
-	rows, _ := l.primary.Query(ctx, usableTypesQuery, types)
-	usable, err := pgx.CollectRows(rows, pgx.RowTo[bool])
+	rows, _ := l.primary.Query(ctx, primaryTypesQuery, types)
+	current, err := pgx.CollectRows(rows, pgx.RowToStructByPos[primaryType])
 	if err != nil {
 		return "", err
 	}
 	for i, c := range columns {
-		if !usable[i] {
+		if !current[i].Usable || !c.fitsEnum(current[i].Labels) {
 			c.Type, l.asText = "text", append(l.asText, t.Name+"."+c.Name)
 		}
 		definitions = append(definitions, names[i]+" "+c.Type)

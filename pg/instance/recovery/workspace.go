@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"syscall"
 	"time"
@@ -154,6 +155,17 @@ func (w *Workspace) Connect(ctx context.Context, database string) (*pgx.Conn, er
 		return nil, errors.Join(err, conn.Close(ctx))
 	}
 	return conn, nil
+}
+
+// Reconfigure shuts the restored server down, and adds settings with which Connect starts it again. The caller must
+// have closed its sessions. Reconfigure returns an error if the shutdown fails.
+func (w *Workspace) Reconfigure(ctx context.Context, settings map[string]string) error {
+	maps.Copy(w.server.settings, settings)
+	if !w.running {
+		return nil
+	}
+	w.running = false
+	return w.server.stop(ctx)
 }
 
 func (w *Workspace) kill() {

@@ -37,7 +37,7 @@ func (r JobRunner) extract(ctx context.Context, job state.Job, progress jobProgr
 	e := *job.Extraction
 	o := extract.Options{
 		Dir: inst.Data, Recoverer: inst.Recovery, Object: e.Object, SystemID: entry.SystemID, DiskLimit: e.DiskLimit,
-		Destination: r.primary.destination(inst, job),
+		Destination: r.primary.destination(inst, job), Settings: r.primary.latest.currentAssignment().Settings,
 	}
 	if e.IsDump() {
 		o.DumpFile = dumpPath(inst, job.ID)
