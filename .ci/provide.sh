@@ -4,6 +4,8 @@
 
 readonly area=$1
 readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test/$area
+readonly nodejs=nodejs=22
+readonly npm_before=2026-12-26 # pins the dependencies of npm packages
 
 say() { echo "$area: $*" >&2; }
 
@@ -30,6 +32,29 @@ provide() {
 }
 
 from_conda() { "$conda" create --yes --override-channels --channel conda-forge --prefix "$@"; }
+
+from_npm() { npm install --global --ignore-scripts --no-audit --no-fund --before "$npm_before" --prefix "$@"; }
+
+apt_update() { apt-get -q -o DPkg::Lock::Timeout=300 update >/dev/null </dev/null; }
+
+apt_install() {
+  say "installing Debian's $*"
+  apt_update
+  DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=300 \
+    install --no-install-recommends "$@" >/dev/null </dev/null
+}
+
+# from_debian DIR PACKAGE: unpacks a package without its dependencies, which could upgrade the system's PostgreSQL.
+from_debian() (
+  mkdir -p "$1" && cd "$1" || exit
+  apt-get -q download "$2" || { apt_update && apt-get -q download "$2"; } || exit
+  dpkg-deb --extract "$2"_*.deb . && rm "$2"_*.deb
+)
+
+provide_npm() {
+  if type -P npm >/dev/null; then return 0; fi
+  if [[ $conda ]]; then provide "${nodejs/=/-}" from_conda "$nodejs"; else apt_install nodejs npm; fi
+}
 
 mkdir -p "$cache"
 exec 9>"$cache/lock"

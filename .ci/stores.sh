@@ -11,31 +11,15 @@
 set -euo pipefail
 
 readonly s3_servers=(minio-server=2025.01.20.14.49.07 seaweedfs=4.18 garage=2.2.0)
-readonly nodejs=nodejs=22
 readonly azurite=3.35.0
-readonly npm_before=2026-12-26 # pins the dependencies of Azurite
 readonly fake_gcs_server=v1.56.1
 
 source "$(dirname "${BASH_SOURCE[0]}")/provide.sh" stores
-
-from_npm() { npm install --global --ignore-scripts --no-audit --no-fund --before "$npm_before" --prefix "$@"; }
 
 # Optimization would double the build time.
 from_go() {
   GOBIN=$1/bin CGO_ENABLED=0 GOFLAGS='' \
     go install -trimpath -tags disable_grpc_modules -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' "$2"
-}
-
-provide_npm() {
-  if type -P npm >/dev/null; then return 0; fi
-  if [[ $conda ]]; then
-    provide "${nodejs/=/-}" from_conda "$nodejs"
-    return 0
-  fi
-  say "installing Debian's nodejs and npm"
-  apt-get -q -o DPkg::Lock::Timeout=300 update >/dev/null </dev/null
-  DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=300 \
-    install --no-install-recommends nodejs npm >/dev/null </dev/null
 }
 
 if [[ $conda ]]; then

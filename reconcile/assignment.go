@@ -85,6 +85,7 @@ func (d *cluster) settingsFor(n spec.Node) map[string]string { return d.settings
 
 func (d *cluster) settingsOf(c *spec.Cluster, n spec.Node) map[string]string {
 	settings := pgconf.SettingsFor(c, n, d.libraries...)
+	pgconf.KeepCronDatabase(settings, d.rec.Assignments[d.rec.Primary].Settings, d.libraries)
 	pgconf.SetLoginTimeout(settings)
 	pgconf.SetForPgraft(settings, c, n)
 	return settings

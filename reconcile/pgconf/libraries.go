@@ -13,12 +13,62 @@ func HasLibrary(items []string, library string) bool {
 	return slices.ContainsFunc(items, func(item string) bool { return spec.LibraryName(item) == library })
 }
 
-// setForExtensions appends the libraries of extensions to shared_preload_libraries. The libraries that the spec lists
-// there keep their order.
-func setForExtensions(settings map[string]string, libraries []string) {
-	for _, library := range libraries {
-		if list := settings[spec.LibrariesParameter]; !HasLibrary(pg.SplitList(list), library) {
-			settings[spec.LibrariesParameter] = strings.TrimPrefix(strings.TrimSpace(list)+","+library, ",")
+// addedLibraries returns the libraries that ram adds to a node's shared_preload_libraries: those of kept and of the
+// extension blocks, unless the spec lists them there.
+func addedLibraries(c *spec.Cluster, n spec.Node, kept []string) (added []string) {
+	listed := pg.SplitList(c.Parameter(n, spec.LibrariesParameter))
+	for _, library := range slices.Concat(kept, c.PreloadedLibraries()) {
+		if !HasLibrary(listed, library) && !slices.Contains(added, library) {
+			added = append(added, library)
 		}
+	}
+	return added
+}
+
+// preload adds libraries to shared_preload_libraries. The libraries that the spec lists there keep their order.
+func preload(settings map[string]string, libraries []string) {
+	for _, library := range libraries {
+		first, second := strings.TrimSpace(settings[spec.LibrariesParameter]), library
+		if library == "citus" { // the server does not start unless it is the first
+			first, second = second, first
+		}
+		settings[spec.LibrariesParameter] = strings.Trim(first+","+second, ",")
+	}
+}
+
+const (
+	cronLibrary = "pg_cron"
+	// cronDatabaseSetting names the only database in which pg_cron can be created and looks for jobs.
+	cronDatabaseSetting = "cron.database_name"
+)
+
+// setDefaultsForLibraries adds the settings without which the extensions of the added libraries do not work.
+func setDefaultsForLibraries(settings map[string]string, c *spec.Cluster, n spec.Node, added []string) {
+	if slices.Contains(added, "pglogical") || slices.Contains(added, "pg_squeeze") {
+		settings[walLevelSetting] = logicalLevel
+	}
+	if !slices.Contains(added, cronLibrary) {
+		return
+	}
+	// By default a job logs in at localhost without a password, which ram's servers do not accept.
+	if c.Parameter(n, "cron.host") == "" {
+		settings["cron.use_background_workers"] = "on"
+	}
+	isCron := func(e spec.Extension) bool { return e.Name == cronLibrary && e.Ensure != spec.Absent }
+	for _, db := range c.Databases {
+		if db.Ensure != spec.Absent && slices.ContainsFunc(db.Extensions, isCron) {
+			settings[cronDatabaseSetting] = db.Name
+			return
+		}
+	}
+}
+
+// KeepCronDatabase copies the database of pg_cron from the current settings if kept, the result of
+// spec.ExtensionLibraries, has its library and settings name no database. Jobs then continue to run after the
+// extension's block is removed.
+func KeepCronDatabase(settings, current map[string]string, kept []string) {
+	database := current[cronDatabaseSetting]
+	if database != "" && settings[cronDatabaseSetting] == "" && slices.Contains(kept, cronLibrary) {
+		settings[cronDatabaseSetting] = database
 	}
 }

@@ -87,6 +87,8 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 		s[SummarizeSetting] = "on" // on every node, because any node may be the source of the next incremental backup
 	}
 	setForSlots(s, c)
+	libraries = addedLibraries(c, n, libraries)
+	setDefaultsForLibraries(s, c, n, libraries)
 	// PostgreSQL ignores the case of names. Parameters of the node override those of the cluster.
 	for _, parameters := range []map[string]string{c.Postgres.Parameters, n.Parameters} {
 		for name, v := range parameters {
@@ -95,7 +97,7 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 			}
 		}
 	}
-	setForExtensions(s, slices.Concat(libraries, c.PreloadedLibraries()))
+	preload(s, libraries)
 	if _, archives := s[archiveModeSetting]; archives && c.Archive == nil && s[archiveCommandSetting] == "" {
 		s[archiveCommandSetting] = "" // PostgreSQL's default; see archivesWAL
 	}

@@ -1,0 +1,56 @@
+package testscripts
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// queryIn returns the only value of a query in a database of node a.
+func queryIn(t *testing.T, c *cluster.Cluster, database, query string) (value string) {
+	t.Helper()
+	conn := c.ConnectTo("a", database)
+	defer conn.Close(t.Context())
+	if err := conn.QueryRow(t.Context(), query).Scan(&value); err != nil {
+		t.Fatalf("%s: %v", query, err)
+	}
+	return value
+}
+
+func TestPgCron(t *testing.T) {
+	t.Parallel()
+	_, url := emptyRepository(t)
+	undeclared := backedUp(alone, repositoryAt(url))
+	if undeclared.BinDir = os.Getenv("RAM_TEST_PG_CRON"); undeclared.BinDir == "" {
+		t.Skip("optional: RAM_TEST_PG_CRON is not set; make test-integration sets it with .ci/pg_cron.sh")
+	}
+	declared := undeclared
+	declared.Cluster += "database \"shop\" {\n  extension \"pg_cron\" {}\n}\n"
+	c := newHealthyCluster(t, declared)
+	// A job for @reboot runs at the next start of the server. Any other would wait for up to a minute.
+	queryIn(t, c, "shop", "SELECT cron.schedule('@reboot', 'SELECT 42')::text")
+
+	c.Part("a database with pg_cron can be extracted", func(t *testing.T) {
+		backUp(c)
+		job := extract(c, "--database", "shop", "--trust-owners")
+		if got := queryIn(t, c, "shop_restored", "SELECT command FROM cron.job"); got != "SELECT 42" {
+			t.Errorf("the copy has the job %q", got)
+		}
+		checkContains(t, job.Result.Warning, "the copy lacks pg_cron")
+	})
+	c.Part("jobs run, also after the block is removed", func(t *testing.T) {
+		c.Apply(undeclared.String())
+		c.CtlOK("restart", "--auto-approve")
+		var outcome string
+		c.Until("the job has ended", func() bool {
+			outcome = queryIn(t, c, "shop", `SELECT coalesce(min(concat(status, ': ', return_message)), '')
+				FROM cron.job_run_details WHERE status IN ('succeeded', 'failed')`)
+			return outcome != ""
+		})
+		if !strings.HasPrefix(outcome, "succeeded") {
+			t.Errorf("the job has %s", outcome)
+		}
+	})
+}
