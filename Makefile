@@ -93,6 +93,7 @@ PURE = $(addprefix ./reconcile,/. /backups /failover /sim /state /status)
 .PHONY: integration-clusters integration-race integration-stores integration-faults integration-versions integration-sim
 integration-clusters: integration-prerequisites
 	@gitea=$$(.ci/gitea.sh); postgres=$$(.ci/postgres.sh); \
+	  drivers=$$(.ci/drivers.sh); cron=$$(.ci/pg_cron.sh); export RAM_TEST_DRIVERS=$$drivers RAM_TEST_PG_CRON=$$cron; \
 	  RAM_TEST_GITEA=$$gitea RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 8 -run '$(RUN)' -skip '^TestMainPath' ./testscripts
 
 integration-race: integration-prerequisites

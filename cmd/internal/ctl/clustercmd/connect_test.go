@@ -28,6 +28,21 @@ func TestDSNListsAllDataNodes(t *testing.T) {
 		"read-only on PostgreSQL 13": {[]string{"--read-only"}, 13, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&target_session_attrs=any&tcp_user_timeout=5000\n"},
 		"through poolers":            {[]string{"--pooled"}, 15, "postgresql://10.0.0.11:6432,10.0.0.12:6432/postgres?connect_timeout=2&tcp_user_timeout=5000\n"},
 		"read-only through poolers":  {[]string{"--pooled", "--read-only"}, 15, "postgresql://10.0.0.11:6433,10.0.0.12:6433/postgres?connect_timeout=2&tcp_user_timeout=5000\n"},
+		"for JDBC": {
+			[]string{"--driver", "JDBC", "--user", "a&b"},
+			15,
+			"jdbc:postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connectTimeout=2&targetServerType=primary&tcpKeepAlive=true&user=a%26b\n",
+		},
+		"for lib/pq through poolers": {
+			[]string{"--driver", "lib/pq", "--pooled"},
+			15,
+			"host=10.0.0.11,10.0.0.12 port=6432,6432 dbname=postgres binary_parameters=yes connect_timeout=2 sslmode=prefer\n",
+		},
+		"for postgres.js, read-only on PostgreSQL 13": {
+			[]string{"--driver", "postgres.js", "--read-only"},
+			13,
+			"postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2\n",
+		},
 		"as a given user": {
 			[]string{"--user", "a b", "--dbname", "orders"},
 			15,

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -14,7 +13,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/names"
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -22,6 +20,7 @@ type dsnFlags struct {
 	readOnly     bool
 	pooled       bool
 	user, dbname string
+	driver       string
 }
 
 func (a app) dsnCommand() *cobra.Command {
@@ -29,24 +28,30 @@ func (a app) dsnCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dsn",
 		Short: "Print a connection string for the cluster",
-		Long: `Print a libpq URI that lists all data nodes. psql and most drivers try each host
-in turn until they find the primary or, with --read-only, a standby if one is
-available. The URI contains no password.
+		Long: `Print a connection string that lists all data nodes. The client tries each host
+in turn until it finds the primary or, with --read-only, a standby if one is
+available. The string contains no password.
+
+By default it is a URI for libpq, which psql uses. Name any other driver with
+--driver: some accept libpq's URI, and then connect to a standby. Settings that
+the string cannot contain are printed to standard error. The drivers are libpq,
+psycopg, asyncpg, pgx, lib/pq, jdbc, postgres.js and node-postgres.
 
 If the servers use certificates issued by the cluster, the client verifies them
 against the ca.crt next to admin.token. Copy that file to clients on other
 hosts.
 
-With --pooled, the URI points to the connection poolers. Each pooler routes to
-the primary and keeps client connections open during a switchover. With both
---pooled and --read-only, the URI points to the poolers' read_port, which routes
-to a standby if one is available.
+With --pooled, the string points to the connection poolers. Each pooler routes
+to the primary and keeps client connections open during a switchover. With both
+--pooled and --read-only, it points to the poolers' read_port, which routes to a
+standby if one is available.
 
-The URI remains valid after a failover. Clients detect a clean shutdown
-immediately, but detect an unresponsive host only by a timeout. The URI sets
+The string remains valid after a failover. Clients detect a clean shutdown
+immediately, but detect an unresponsive host only by a timeout. libpq's URI sets
 tcp_user_timeout, which applies while a client sends. For clients that wait for
 a result, also set keepalives_idle, keepalives_interval and keepalives_count.`,
 		Example: `  psql "$(ramctrl dsn --user app --dbname orders)"
+  ramctrl dsn --driver jdbc --user app --dbname orders
   ramctrl dsn --pooled --user app --dbname orders
   ramctrl dsn --pooled --read-only --user app --dbname orders
   ramctrl dsn --read-only`,
@@ -58,6 +63,8 @@ a result, also set keepalives_idle, keepalives_interval and keepalives_count.`,
 	cmd.Flags().StringVar(&f.dbname, "dbname", "postgres", "`NAME` of the database")
 	cmd.Flags().StringVar(&f.user, "role", "", "`ROLE` to connect as; the same as --user")
 	cmd.Flags().StringVar(&f.dbname, "database", "postgres", "`NAME` of the database; the same as --dbname")
+	cmd.Flags().StringVar(&f.driver, "driver", "libpq", "`NAME` of the client's driver")
+	_ = cmd.RegisterFlagCompletionFunc("driver", cobra.FixedCompletions(driverNames(), cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		return a.dsn(ctx, client, f)
 	})
@@ -66,17 +73,25 @@ a result, also set keepalives_idle, keepalives_interval and keepalives_count.`,
 
 // dsnOutput is the JSON output of dsn.
 type dsnOutput struct {
-	Format int    `json:"format"`
-	URI    string `json:"uri"`
-	DSN    string `json:"dsn"`
+	Format int `json:"format"`
+	// ConnectionString is for the chosen driver, and Notes describe what else that driver needs.
+	ConnectionString string   `json:"connection_string"`
+	Notes            []string `json:"notes,omitempty"`
+	// URI and DSN are the two forms for libpq, whichever driver is chosen.
+	URI string `json:"uri"`
+	DSN string `json:"dsn"`
 }
 
 func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
+	format, known := drivers[strings.ToLower(f.driver)]
+	if !known {
+		return cli.Usagef("--driver %q is unknown: use one of %s", f.driver, strings.Join(driverNames(), ", "))
+	}
 	resp, err := names.Applied(ctx, client)
 	if err != nil {
 		return err
 	}
-	info := conninfo(resp.Spec, dataNodes(resp.Spec), f.readOnly)
+	e := directEndpoint(resp.Spec, dataNodes(resp.Spec), f.readOnly)
 	if f.pooled {
 		if resp.Spec.Pooler == nil {
 			return errors.New("the spec has no poolers: add the block pooler {} and apply it, or omit --pooled")
@@ -88,30 +103,31 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 		if port == 0 {
 			return errors.New("the poolers have no read port: add read_port to the pooler block of the spec and apply it, or omit --pooled")
 		}
-		info["port"] = strconv.Itoa(port)
-		delete(info, "target_session_attrs")
+		e.pool, e.ports = resp.Spec.Pooler.Mode, slices.Repeat([]int{port}, len(e.hosts))
 	}
-	info["tcp_user_timeout"] = tcpUserTimeout
-	if verified := a.enableVerifyFull(info, resp); resp.TLS && !verified {
+	e.user, e.dbname, e.caFile = f.user, f.dbname, a.serverCAFile(resp)
+	s, err := format(e)
+	if err != nil {
+		return err
+	}
+	if resp.TLS && e.caFile == "" {
 		missing := cmp.Or(resp.Spec.Postgres.TLSCAFile, "ca.crt from a ramd data directory to the directory of admin.token")
 		a.Warn("With this connection string, clients do not verify the server's identity. Copy %s, and run this again.", missing)
 	}
-	info["dbname"] = f.dbname
-	if f.user != "" {
-		info["user"] = f.user
+	for _, note := range s.notes {
+		a.Warn("%s", note)
 	}
-	return a.Show(dsnOutput{cli.OutputFormat, info.URI(), info.String()}, info.URI()+"\n")
+	return a.Show(dsnOutput{cli.OutputFormat, s.text, s.notes, e.libpq().URI(), e.libpq().String()}, s.text+"\n")
 }
 
-// enableVerifyFull sets sslmode=verify-full if the servers use TLS and the CA file exists locally. It reports whether
-// it did.
-func (a app) enableVerifyFull(info pg.Conninfo, resp api.SpecResponse) bool {
+// serverCAFile returns the file with which clients verify the servers. It returns an empty string if the servers do not
+// use TLS, or the file does not exist locally.
+func (a app) serverCAFile(resp api.SpecResponse) string {
 	caFile := cmp.Or(resp.Spec.Postgres.TLSCAFile, a.CAFile())
 	if _, err := os.Stat(caFile); err != nil || !resp.TLS {
-		return false
+		return ""
 	}
-	info["sslmode"], info["sslrootcert"] = "verify-full", caFile
-	return true
+	return caFile
 }
 
 func dataNodes(c *spec.Cluster) []spec.Node {
@@ -122,23 +138,16 @@ func dataNodes(c *spec.Cluster) []spec.Node {
 const connectTimeout = "2"
 
 // tcpUserTimeout is how many milliseconds sent data may remain unacknowledged. Without this timeout, a client waits
-// about 15 minutes for a host that has failed. Drivers that do not recognize the keyword tcp_user_timeout pass it to
-// PostgreSQL, which has a parameter of the same name.
+// about 15 minutes for a host that has failed. Only libpq implements it.
 const tcpUserTimeout = "5000"
 
-// conninfo returns the parameters for connecting to the primary among nodes or, if readOnly, preferably to a standby.
-func conninfo(c *spec.Cluster, nodes []spec.Node, readOnly bool) pg.Conninfo {
-	var hosts, ports []string
+// directEndpoint returns the endpoint for the primary among nodes or, if readOnly, preferably for a standby.
+func directEndpoint(c *spec.Cluster, nodes []spec.Node, readOnly bool) endpoint {
+	e := endpoint{version: c.Postgres.Version, readOnly: readOnly}
 	for _, n := range nodes {
-		hosts = append(hosts, n.Host)
-		ports = append(ports, strconv.Itoa(n.Ports.Postgres))
+		e.hosts, e.ports = append(e.hosts, n.Host), append(e.ports, n.Ports.Postgres)
 	}
-	return pg.Conninfo{
-		"host":                 strings.Join(hosts, ","),
-		"port":                 strings.Join(ports, ","),
-		"target_session_attrs": sessionAttrs(c.Postgres.Version, readOnly),
-		"connect_timeout":      connectTimeout,
-	}
+	return e
 }
 
 // sessionAttrs returns the value of target_session_attrs. It assumes that clients have the cluster's version: libpq

@@ -62,11 +62,10 @@ func (a app) psql(ctx context.Context, client *api.Client, f psqlFlags, args []s
 		return err
 	}
 	cluster := resp.Spec
-	info, err := psqlConninfo(cluster, f)
+	info, err := psqlConninfo(cluster, f, a.serverCAFile(resp))
 	if err != nil {
 		return err
 	}
-	a.enableVerifyFull(info, resp)
 	path, err := findPsql(cluster)
 	if err != nil {
 		return err
@@ -83,17 +82,21 @@ func (a app) psql(ctx context.Context, client *api.Client, f psqlFlags, args []s
 	return nil
 }
 
-func psqlConninfo(c *spec.Cluster, f psqlFlags) (pg.Conninfo, error) {
-	info := conninfo(c, dataNodes(c), f.readOnly)
+func psqlConninfo(c *spec.Cluster, f psqlFlags, caFile string) (pg.Conninfo, error) {
+	nodes := dataNodes(c)
 	if f.node != "" {
 		n, ok := c.Node(f.node)
 		if !ok || n.Witness {
 			return nil, cli.Usagef("there is no data node %q: see ramctrl nodes", f.node)
 		}
-		info = conninfo(c, []spec.Node{n}, false)
+		nodes = []spec.Node{n}
+	}
+	e := directEndpoint(c, nodes, f.readOnly)
+	e.dbname, e.caFile = f.dbname, caFile
+	info := e.conninfo()
+	if f.node != "" {
 		info["target_session_attrs"] = "any"
 	}
-	info["dbname"] = f.dbname
 	return info, nil
 }
 

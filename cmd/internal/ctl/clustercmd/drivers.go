@@ -1,0 +1,198 @@
+package clustercmd
+
+import (
+	"errors"
+	"maps"
+	"net"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/spec"
+)
+
+// endpoint is the destination of a connection string.
+type endpoint struct {
+	hosts []string
+	ports []int // one for each host
+	// version is the major version of the servers.
+	version int
+	// readOnly prefers a standby to the primary.
+	readOnly bool
+	// pool is the mode of the poolers, which choose the server themselves. It is empty for direct connections.
+	pool spec.PoolMode
+	// caFile is the file with which the client verifies the server; empty for no verification.
+	caFile string
+	// user is empty for the client's default.
+	user, dbname string
+}
+
+// connectionString is a driver's form of an endpoint.
+type connectionString struct {
+	text string
+	// notes describe the settings that the driver needs, but that the string cannot contain.
+	notes []string
+}
+
+// drivers holds the function that returns the connection string for each value of --driver. An error means that the
+// driver cannot reach the endpoint. Most drivers send a parameter that they do not know to the server, which rejects
+// it, and some ignore it and then stay on a standby.
+var drivers = map[string]func(endpoint) (connectionString, error){
+	"libpq": forLibpq, "psycopg": forPsycopg, "asyncpg": forAsyncpg, "pgx": forPgx, "lib/pq": forLibPQ,
+	"jdbc": forJDBC, "postgres.js": forPostgresJS, "node-postgres": forNodePostgres,
+}
+
+func driverNames() []string { return slices.Sorted(maps.Keys(drivers)) }
+
+// sharesSessions reports whether successive transactions of a client may use different server sessions. PgBouncer
+// before 1.21 then supports no prepared statements.
+func (e endpoint) sharesSessions() bool { return e.pool == spec.PoolTransactions }
+
+// conninfo returns the libpq parameters that all drivers with libpq's keywords accept.
+func (e endpoint) conninfo() pg.Conninfo {
+	var ports []string
+	for _, port := range e.ports {
+		ports = append(ports, strconv.Itoa(port))
+	}
+	info := pg.Conninfo{
+		"host": strings.Join(e.hosts, ","), "port": strings.Join(ports, ","), "dbname": e.dbname,
+		"connect_timeout": connectTimeout,
+	}
+	if e.pool == "" {
+		info["target_session_attrs"] = sessionAttrs(e.version, e.readOnly)
+	}
+	if e.caFile != "" {
+		info["sslmode"], info["sslrootcert"] = "verify-full", e.caFile
+	}
+	if e.user != "" {
+		info["user"] = e.user
+	}
+	return info
+}
+
+// libpq returns the parameters for libpq itself.
+func (e endpoint) libpq() pg.Conninfo {
+	info := e.conninfo()
+	info["tcp_user_timeout"] = tcpUserTimeout
+	return info
+}
+
+func forLibpq(e endpoint) (connectionString, error) {
+	return connectionString{text: e.libpq().URI()}, nil
+}
+
+func forPsycopg(e endpoint) (connectionString, error) {
+	s := connectionString{text: e.libpq().URI()}
+	if e.readOnly && e.pool == "" {
+		s.notes = append(s.notes, "psycopg 3 before 3.2.6 may connect to the primary although a standby is available.")
+	}
+	if e.sharesSessions() {
+		s.notes = append(s.notes, "With PgBouncer before 1.21, pass prepare_threshold=None to psycopg 3.")
+	}
+	return s, nil
+}
+
+func forAsyncpg(e endpoint) (connectionString, error) {
+	info := e.conninfo()
+	delete(info, "connect_timeout")
+	s := connectionString{text: info.URI()}
+	if e.sharesSessions() {
+		s.notes = append(s.notes, "With PgBouncer before 1.21, pass statement_cache_size=0 to asyncpg.")
+	}
+	return s, nil
+}
+
+func forPgx(e endpoint) (connectionString, error) {
+	info := e.conninfo()
+	if e.sharesSessions() {
+		info["default_query_exec_mode"] = "exec"
+	}
+	return connectionString{text: info.URI()}, nil
+}
+
+// forLibPQ returns keywords, because lib/pq takes the hosts of a URI for one name.
+func forLibPQ(e endpoint) (connectionString, error) {
+	info := e.conninfo()
+	if e.sharesSessions() {
+		info["binary_parameters"] = "yes" // prepares and executes a statement in one round trip
+	}
+	if e.caFile == "" {
+		info["sslmode"] = "prefer" // lib/pq's default is require
+	}
+	return connectionString{text: info.String()}, nil
+}
+
+// forJDBC returns a URL with the parameters of https://jdbc.postgresql.org/documentation/use/.
+func forJDBC(e endpoint) (connectionString, error) {
+	var addresses []string
+	for i, host := range e.hosts {
+		addresses = append(addresses, net.JoinHostPort(host, strconv.Itoa(e.ports[i])))
+	}
+	query := url.Values{"connectTimeout": {connectTimeout}, "tcpKeepAlive": {"true"}}
+	switch {
+	case e.sharesSessions():
+		query.Set("prepareThreshold", "0")
+	case e.pool != "":
+	case e.readOnly:
+		query.Set("targetServerType", "preferSecondary")
+	default:
+		query.Set("targetServerType", "primary")
+	}
+	info := e.conninfo()
+	for _, name := range []string{"user", "sslmode", "sslrootcert"} {
+		if info[name] != "" {
+			query.Set(name, info[name])
+		}
+	}
+	parameters := strings.ReplaceAll(query.Encode(), "%2F", "/")
+	text := "jdbc:postgresql://" + strings.Join(addresses, ",") + "/" + url.QueryEscape(e.dbname) + "?" + parameters
+	return connectionString{text: text}, nil
+}
+
+func forPostgresJS(e endpoint) (connectionString, error) {
+	info := e.conninfo()
+	switch info["target_session_attrs"] {
+	case "read-write": // postgres.js would check only default_transaction_read_only, which is off on a standby
+		info["target_session_attrs"] = "primary"
+	case "any": // not accepted
+		delete(info, "target_session_attrs")
+	}
+	if e.sharesSessions() {
+		info["prepare"] = "false"
+	}
+	var notes []string
+	if e.caFile != "" {
+		delete(info, "sslrootcert") // version 3 would send it to the server
+		notes = append(notes, "Start Node.js with NODE_EXTRA_CA_CERTS="+e.caFile+", so that it trusts the servers.")
+		if slices.ContainsFunc(e.hosts, isIPAddress) {
+			notes = append(notes, "postgres.js 3 cannot verify a certificate for an IP address: use version 4, or host names.")
+		}
+	}
+	return connectionString{text: info.URI(), notes: notes}, nil
+}
+
+func isIPAddress(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err == nil
+}
+
+// forNodePostgres returns a URI with one host, because node-postgres accepts no more.
+func forNodePostgres(e endpoint) (s connectionString, err error) {
+	if len(e.hosts) > 1 {
+		if e.pool == "" {
+			return s, errors.New("node-postgres accepts only one host, so it cannot find the primary: add --pooled " +
+				"to connect through a pooler, or use a load balancer (see ramctrl example haproxy)")
+		}
+		s.notes = append(s.notes, "node-postgres accepts only one host. This pooler follows a change of the primary, but "+
+			"if its own host fails, the application must change to another: "+strings.Join(e.hosts[1:], ", ")+".")
+	}
+	e.hosts, e.ports = e.hosts[:1], e.ports[:1]
+	info := e.conninfo()
+	delete(info, "target_session_attrs")
+	delete(info, "connect_timeout")
+	s.text = info.URI()
+	return s, nil
+}
