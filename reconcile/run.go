@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -91,8 +92,11 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		if planned || completing[k.ID] {
 			continue
 		}
-		switch {
+		switch failure := majorupgrade.StepFailure(k.ID, rec, obs); {
 		case !begun && k.State != state.StepPending:
+		case failure != "":
+			incomplete[k.ID] = failure
+			progress.Dropped, progress.Incomplete = append(progress.Dropped, k.ID), incomplete
 		case (begun || needsNoCommand[k.Kind]) && outcomeSeen(k, rec, obs):
 			progress.Done = append(progress.Done, k.ID)
 			if k.Kind == state.StepRelease {

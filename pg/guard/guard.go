@@ -277,7 +277,7 @@ func (g *guard) snapshot() *Status {
 	s := &Status{
 		Protocol: Protocol, Version: g.cfg.Version, GuardPID: os.Getpid(),
 		DataDir: g.cfg.DataDir, PID: g.pid, Started: g.started, State: g.state,
-		Lease: g.lease.left(clock.SinceBoot()),
+		Lease: g.lease.left(clock.SinceBoot()), WatchdogError: g.watchdog.failure,
 	}
 	if e := g.server.exit(); e != nil {
 		e.PID, e.Requested = g.pid, g.requested

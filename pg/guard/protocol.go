@@ -43,6 +43,8 @@ type Status struct {
 	State    State     `json:"state"`
 	// Lease is nil if the server runs without a lease.
 	Lease *Lease `json:"lease,omitempty"`
+	// WatchdogError is why Config.Watchdog could not be opened; empty otherwise.
+	WatchdogError string `json:"watchdog_error,omitempty"`
 	// Exit is set if State is KillingOrphans or Ended.
 	Exit *Exit `json:"exit,omitempty"`
 }

@@ -20,6 +20,8 @@ type watchdog struct {
 	tried  bool
 	armed  bool
 	fd     int
+	// failure is why open has failed.
+	failure string
 }
 
 // open arms the watchdog. Only the first call has an effect.
@@ -31,6 +33,7 @@ func (w *watchdog) open() {
 	// The loop must never block here, and no child process may inherit the file.
 	fd, err := unix.Open(w.path, unix.O_WRONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
+		w.failure = "open " + w.path + ": " + err.Error()
 		w.logger.Warn().Err(err).Str("watchdog", w.path).
 			Msg("the kernel watchdog cannot be used: a frozen machine will not be reset; load its driver, free it or configure none")
 		return

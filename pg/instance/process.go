@@ -229,6 +229,15 @@ func (p *Process) Renew(ctx context.Context, term uint64, ttl time.Duration) err
 	return client.Renew(ctx, term, ttl)
 }
 
+// WatchdogError returns why the guard could not open the kernel watchdog. It returns nil if the guard has not tried, or
+// if the server has no guard.
+func (p *Process) WatchdogError() error {
+	if client := p.runningGuard(); client != nil && client.Last().WatchdogError != "" {
+		return errors.New(client.Last().WatchdogError)
+	}
+	return nil
+}
+
 // Lease returns the lease that the guard reported last. It returns false if the server runs without a lease or has no
 // guard.
 func (p *Process) Lease() (lease guard.Lease, is bool) {

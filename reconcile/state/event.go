@@ -50,6 +50,7 @@ const (
 	TopicSettings        Topic = "settings"         // PostgreSQL starts with the assigned settings
 	TopicManualPromotion Topic = "manual_promotion" // a standby has no writes from a manual promotion
 	TopicSpecFile        Topic = "spec_file"        // the watched spec file is applied
+	TopicWarnings        Topic = "warnings"         // the node reports no warnings
 	TopicArchive         Topic = "archive"          // WAL is archived
 	TopicRebuild         Topic = "rebuild"          // the cluster could be rebuilt from its repository
 	TopicDrift           Topic = "drift"            // there is no drift to revert

@@ -112,6 +112,8 @@ type Report struct {
 	UpgradeCheck *UpgradeCheck `json:"upgrade_check,omitempty"`
 	// UpgradeAnalyzed is the Upgrade.Attempt after which this primary has updated extensions and planner statistics.
 	UpgradeAnalyzed uint64 `json:"upgrade_analyzed,omitempty"`
+	// UpgradeUnfinished describes the statements of that update that failed; empty if there are none.
+	UpgradeUnfinished string `json:"upgrade_unfinished,omitempty"`
 	// Retired is set if a node that is being removed has stopped its server and moved its data aside.
 	Retired bool `json:"retired,omitempty"`
 	// Leftovers lists the files that a retired node leaves on its host; nil for other nodes.
@@ -150,6 +152,8 @@ type Report struct {
 	UnusableBackups map[string]UnusableBackup `json:"unusable_backups,omitempty"`
 	// Rebuild is the result of the primary's latest check of the repository; nil if it found no problem.
 	Rebuild *RebuildProblem `json:"rebuild,omitempty"`
+	// Warnings describe the lasting problems of this ramd that need an operator and that no other field reports.
+	Warnings []string `json:"warnings,omitempty"`
 	// FreeSpace is the free space in the file system of the data directory.
 	FreeSpace pg.Bytes `json:"free_space,omitempty"`
 	// FileSystems are the file systems that the node uses.

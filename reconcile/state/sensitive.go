@@ -141,7 +141,8 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	}
 	redact := s.redactor.Redact
 	r.TLSProblem, r.CertificateProblem = redact(r.TLSProblem), redact(r.CertificateProblem)
-	r.SpecFileProblem = redact(r.SpecFileProblem)
+	r.SpecFileProblem, r.Warnings = redact(r.SpecFileProblem), mapped(r.Warnings, redact)
+	r.UpgradeUnfinished = redact(r.UpgradeUnfinished)
 	r.Objects = edited(r.Objects, func(o *ObjectReport) {
 		o.Problems = mapped(o.Problems, redact)
 		o.Drift, o.Reverted = mapped(o.Drift, s.RedactDrift), mapped(o.Reverted, s.redactReverted)

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -186,7 +187,8 @@ func isChange(last, now state.Event) bool {
 // hasReasons reports whether a new reason for the same kind of problem causes a new event.
 func hasReasons(t state.Topic) bool {
 	switch t {
-	case state.TopicAgent, state.TopicSettings, state.TopicSpecFile, state.TopicDrift, state.TopicKeptDrift, state.TopicCrash:
+	case state.TopicAgent, state.TopicSettings, state.TopicSpecFile, state.TopicDrift, state.TopicKeptDrift,
+		state.TopicCrash, state.TopicWarnings:
 		return true
 	}
 	return false
@@ -225,6 +227,7 @@ func findingsOf(name string, rec *state.Record, v state.NodeView) []state.Event 
 		f.addAgent(v.Report)
 		f.addFiles(v.Report)
 		f.addRebuild(rec, v.Report)
+		f.addWarnings(v.Report)
 		f.addKeptDrift(rec, v)
 		f.addConditions(rec.Spec, v.Report)
 	case v.Reported || v.SinceReport >= state.FirstReportLimit:
@@ -304,6 +307,15 @@ func (f *findings) addFiles(r state.Report) {
 		f.add(state.TopicDisk, state.EventDisk, severity, "a disk of "+node+" is filling up", reason)
 	case state.Info:
 		f.add(state.TopicDisk, state.EventDisk, severity, "the disks of "+node+" have enough free space again", "")
+	}
+}
+
+func (f *findings) addWarnings(r state.Report) {
+	node := "node " + f.node
+	if len(r.Warnings) > 0 {
+		f.add(state.TopicWarnings, state.EventNode, state.Warning, node+" has warnings", strings.Join(r.Warnings, "; "))
+	} else {
+		f.add(state.TopicWarnings, state.EventNode, state.Info, node+" no longer has warnings", "")
 	}
 }
 

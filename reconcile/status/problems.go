@@ -2,6 +2,8 @@ package status
 
 import (
 	"cmp"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
@@ -76,4 +78,16 @@ func archiveProblem(a *state.ArchiveReport) string {
 		return a.Failure
 	}
 	return state.ArchiveProblem(a)
+}
+
+// reportedWarnings returns the warnings in the reports of the reachable nodes, each with the node's name.
+func reportedWarnings(obs state.Observed) (list []string) {
+	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {
+		if view := obs.Nodes[name]; view.Reachable {
+			for _, warning := range view.Report.Warnings {
+				list = append(list, "node "+name+": "+warning)
+			}
+		}
+	}
+	return list
 }

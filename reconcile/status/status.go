@@ -194,7 +194,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	s.Warnings = slices.Concat(clusterWarnings(rec, obs, raft), keyWarnings(rec, obs), passwordKeyWarnings(rec, obs),
 		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
 		backupWarnings(rec, obs, s.Backups))
-	s.Warnings = slices.Concat(s.Warnings, hostNameWarnings(obs), stallWarnings(rec, obs))
+	s.Warnings = slices.Concat(s.Warnings, hostNameWarnings(obs), stallWarnings(rec, obs), reportedWarnings(obs))
 	s.Warnings = slices.Concat(s.Warnings, s.ConditionWarnings(), overrideWarnings(rec, obs), s.Upgrade.warnings())
 	switch {
 	case !healthy || len(plan.Blocked) > 0:

@@ -36,13 +36,30 @@ func (p *planner) planTrial() {
 	if !analyzed {
 		p.Add(p.statisticsStep())
 	}
+	unfinished := StepFailure(statisticsStepID, p.Record, p.Observed)
+	if unfinished != "" {
+		p.Warnings = append(p.Warnings, unfinished)
+	}
 	switch {
+	case unfinished != "" && unfinished != p.Operation.Warning:
+		p.Change = p.enter(p.Operation.Phase)
+		p.Change.Operation.Warning = unfinished
 	case p.In(trial) && p.finalizeReason() != "":
 		p.Change = p.finalize(p.finalizeReason())
 	case p.In(finalize) && !pending && analyzed && p.allServe():
 		p.upgrade.Stage = state.UpgradeCleanUp
 		p.Change = p.enter(cleanUp)
 	}
+}
+
+// StepFailure returns why the step of an upgrade with the given ID has ended without reaching its goal, or an empty
+// string. Only the update of extensions and statistics can end that way; the upgrade continues regardless.
+func StepFailure(id string, rec *state.Record, obs state.Observed) string {
+	r := obs.Nodes[rec.Primary].Report
+	if id != statisticsStepID || rec.Upgrade == nil || r.UpgradeAnalyzed != rec.Upgrade.Attempt {
+		return ""
+	}
+	return r.UpgradeUnfinished
 }
 
 // planLateStandby plans the upgrade of a standby after the write pause. Its replication slot has retained the WAL

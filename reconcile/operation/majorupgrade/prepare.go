@@ -221,9 +221,11 @@ func (p *planner) standbyStep(node string) operation.Step {
 	}
 }
 
+var statisticsStepID = state.StepUpgrade.ID("statistics")
+
 func (p *planner) statisticsStep(after ...string) operation.Step {
 	return operation.Step{
-		ID: state.StepUpgrade.ID("statistics"), Kind: state.StepUpgrade, After: after,
+		ID: statisticsStepID, Kind: state.StepUpgrade, After: after,
 		Summary: "update the extensions and the planner statistics", Reason: "pg_upgrade does not carry all of them over",
 	}
 }

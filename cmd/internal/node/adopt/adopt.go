@@ -323,7 +323,7 @@ func (s Server) rollBack(ctx context.Context) error {
 		}
 	}
 	if err := original.StartedBy.Enable(s.Instance.SystemUser()); err != nil {
-		s.Log.Error().Err(err).Msg("the host will not start PostgreSQL at the next boot: set start.conf to auto")
+		original.Failed += fmt.Sprintf("; the host will not start PostgreSQL at the next boot (%v): set start.conf to auto", err)
 	}
 	resumeManager(s.Instance)
 	if _, err := original.Server.AwaitReady(ctx, s.Instance.SystemUser(), s.Instance.DataDir(),

@@ -65,10 +65,19 @@ func (ar *Archive) Serve(ctx context.Context) error {
 		if errors.Is(err, errRepositoryChanged) {
 			continue
 		}
-		ar.log.Warn().Err(err).Msg("PostgreSQL can neither archive WAL nor restore it from the repository; retrying in 5 s")
+		ar.warnUnserved(err)
 		clock.Sleep(ctx, 5*time.Second)
 	}
 	return nil
+}
+
+// warnUnserved records whether the WAL service runs. Only a cluster with a repository needs it.
+func (ar *Archive) warnUnserved(err error) {
+	if c := ar.repositories.Record().Spec; c == nil || len(c.Repositories) == 0 {
+		err = nil
+	}
+	ar.warnings.Update(ar.log, err, "PostgreSQL can neither archive WAL nor restore it from the repository",
+		"remove the cause, and ramd retries")
 }
 
 func (ar *Archive) runWALService(ctx context.Context) error {
@@ -84,6 +93,8 @@ func (ar *Archive) runWALService(ctx context.Context) error {
 		return err
 	}
 	ar.service.Store(service)
+	// A service that cannot listen fails at once, which must not resolve the warning.
+	defer time.AfterFunc(time.Second, func() { ar.warnUnserved(nil) }).Stop()
 	return service.run(ctx)
 }
 

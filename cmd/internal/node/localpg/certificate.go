@@ -36,7 +36,6 @@ type certificateFile struct {
 	// expiryWarning is a warning if the certificate expires soon.
 	expiryWarning string
 	operatorFile  string // path of an operator-provided certificate; empty if ramd issued it
-	logged        string // the most recently logged renewal error
 }
 
 // certificate is the verification state of the server's certificate.
@@ -102,11 +101,8 @@ func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a
 	if err == nil && replaced {
 		err = inst.Process.Reload()
 	}
+	k.warnings.Update(k.log, err, "could not renew the certificate of PostgreSQL", "remove the cause, and ramd retries")
 	if err != nil {
-		if text := err.Error(); text != k.certificateFile.logged { // the disk may be full
-			k.certificateFile.logged = text
-			k.log.Warn().Err(err).Msg("could not renew the certificate of PostgreSQL; retrying")
-		}
 		return
 	}
 	if observed.LoadedSerial != a.Serial {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
@@ -24,6 +25,7 @@ type environment struct {
 	stateDir      string // ramd's own directory
 	guardCommand  []string
 	log           zerolog.Logger
+	warnings      *logs.Warnings
 	repositories  repositories.Set
 	resolver      *transport.Resolver
 	lifetime      context.Context // for background work; canceled by Manager.Close

@@ -145,13 +145,13 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 	if err := r.deleteIncomplete(ctx, repository); err != nil {
 		r.log.Warn().Err(err).Str("repository", job.Repository).Msg("could not delete incomplete backups; the next job retries")
 	}
-	if err := wal.ReencryptHistories(ctx, repository); err != nil {
-		r.log.Warn().Err(err).Str("repository", job.Repository).
-			Msg("could not re-encrypt the timeline history files of the repository with the new key; " +
-				"keep the old key file, because restores need it")
-	}
+	reencryptErr := wal.ReencryptHistories(ctx, repository)
 	result = r.backupResult(taken)
 	result.Warning = cmp.Or(extendLocks(ctx, repository, progress), result.Warning)
+	if reencryptErr != nil {
+		result.Warning = strings.TrimPrefix(fmt.Sprintf("%s; could not re-encrypt the timeline history files with the "+
+			"new key: %v; keep the old key file, because restores need it", result.Warning, reencryptErr), "; ")
+	}
 	result.Catalog, err = repositories.CatalogOf(ctx, repository)
 	return result, err
 }

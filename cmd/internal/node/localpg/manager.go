@@ -8,6 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg/delta"
@@ -92,6 +93,8 @@ type Config struct {
 	// RequestClone opens the stream on which another node serves a clone; see Manager.ServeClone.
 	RequestClone func(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error)
 	Logger       zerolog.Logger
+	// Warnings receives the lasting problems that no field of a report describes.
+	Warnings *logs.Warnings
 	// FetchBundle opens the stream on which another node calls Upgrades.ServeBundle. The stream ends when ctx is done.
 	FetchBundle func(ctx context.Context, node string, attempt uint64) (io.ReadCloser, error)
 	// ReportNow makes the agent send a report. It must not block.
@@ -105,7 +108,7 @@ func New(c Config) *Manager {
 	lifetime, cancel := context.WithCancel(context.Background())
 	env := environment{
 		cluster: c.Spec.Name, node: c.Node.Name, stateDir: c.DataDir, guardCommand: c.GuardCommand, log: c.Logger,
-		repositories: repositories.New(c.Record, c.DataDir), resolver: c.Resolver, lifetime: lifetime,
+		repositories: repositories.New(c.Record, c.DataDir), resolver: c.Resolver, lifetime: lifetime, warnings: c.Warnings,
 	}
 	env.repositories.Allow = c.Host.CheckRepository
 	m := &Manager{
@@ -132,9 +135,9 @@ func New(c Config) *Manager {
 	m.Archive = &Archive{
 		environment: env, archiveLog: c.ArchiveLogger, server: m.Server, latest: m.latest, lease: m.Lease,
 	}
-	m.Summarizer = &Summarizer{log: env.log, server: m.Server, latest: m.latest}
 	m.Databases = &DatabaseChecker{log: env.log, server: m.Server, latest: m.latest}
 	m.Backups = &Backups{environment: env, server: m.Server, latest: m.latest}
+	m.Summarizer = &Summarizer{environment: env, server: m.Server, latest: m.latest}
 	m.Disks = &Disks{environment: env, server: m.Server}
 	m.Scratch = &Scratch{environment: env, server: m.Server, primary: primaryLogin{env, m.latest, m.passwords}}
 	m.Objects = &Objects{environment: env, server: m.Server, latest: m.latest, policy: policy}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/rs/zerolog"
@@ -37,7 +38,23 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	m.latest.setObservation(observed)
 	m.clients.recordSenderAddrs(observed.Server.Senders)
 	m.Server.watch(observed.Server)
+	m.warnAboutServer()
 	return observed, err
+}
+
+// warnAboutServer updates the warnings about features that the server has started without.
+func (m *Manager) warnAboutServer() {
+	var sockets, watchdog error
+	if dirs := m.settings.startSettings().UnusableSocketDirs; len(dirs) > 0 {
+		sockets = fmt.Errorf("it cannot write to %s", strings.Join(dirs, ", "))
+	}
+	m.warnings.Update(m.log, sockets, "PostgreSQL has no socket in some of unix_socket_directories",
+		"create them for PostgreSQL's user or remove them from the spec, and restart the node")
+	if inst := m.Server.opened(); inst != nil {
+		watchdog = inst.Process.WatchdogError()
+	}
+	m.warnings.Update(m.log, watchdog, "the kernel watchdog cannot be used, so a frozen machine will not be reset",
+		"load its driver or free the device, and restart the node")
 }
 
 // observe implements Observe. On error it returns a partial observation.

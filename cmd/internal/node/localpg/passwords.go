@@ -97,8 +97,10 @@ func (k *passwordKeeper) update(
 	k.passwords = next
 	k.mu.Unlock()
 	if secrets, ok := k.secrets(); ok && running {
-		if err := writePasswordFile(inst, secrets); err != nil {
-			k.log.Warn().Err(err).Msg("could not give PostgreSQL its new password for replication; retrying")
+		err := writePasswordFile(inst, secrets)
+		k.warnings.Update(k.log, err, "could not give PostgreSQL its new password for replication",
+			"remove the cause, and ramd retries")
+		if err != nil {
 			k.mu.Lock()
 			k.passwords.version = 0
 			k.mu.Unlock()

@@ -207,12 +207,13 @@ func (rl *releaser) rollBack(ctx context.Context, inst *instance.Instance, a sta
 	rl.log.Error().Err(failure).Msg("PostgreSQL does not start without ram: starting it again as before")
 	if r.Debian != (outside.DebianCluster{}) {
 		if err := r.Debian.Disable(inst.SystemUser()); err != nil {
-			rl.log.Error().Err(err).Msg("the host may start PostgreSQL at the next boot, outside of ram: set start.conf to disabled")
+			failure = fmt.Errorf("%w; the host may start PostgreSQL at the next boot, outside of ram (%w): "+
+				"set start.conf to disabled", failure, err)
 		}
 	}
 	for _, file := range r.Files { // files in the data directory are rewritten below
 		if err := file.Restore(inst.SystemUser()); err != nil {
-			rl.log.Error().Err(err).Str("path", file.Path).Msg("could not restore the original configuration file")
+			failure = fmt.Errorf("%w; %s could not be restored (%w): check its content", failure, file.Path, err)
 		}
 	}
 	r.Failed, r.Run = strings.Join(strings.Fields(failure.Error()), " "), a.Release.Run

@@ -60,16 +60,15 @@ func (s *Scratch) DeleteDump(ctx context.Context, job uint64) error {
 // Watch removes the leftovers of jobs that were killed, and expired dumps, until ctx is done. It always returns nil.
 func (s *Scratch) Watch(ctx context.Context) error {
 	dropped := map[string]bool{}
-	var lastError string
 	for clock.Sleep(ctx, specCheckInterval) {
 		inst := s.server.opened()
 		if inst == nil {
 			continue
 		}
 		err := errors.Join(s.removeFiles(ctx, inst), s.dropStagingDatabases(ctx, inst, dropped))
-		if err != nil && ctx.Err() == nil && err.Error() != lastError {
-			lastError = err.Error()
-			s.log.Warn().Err(err).Msg("could not remove the leftovers of an interrupted verification or extraction; retrying")
+		if ctx.Err() == nil {
+			s.warnings.Update(s.log, err, "could not remove the leftovers of an interrupted verification or extraction",
+				"remove the cause, and ramd retries")
 		}
 	}
 	return nil

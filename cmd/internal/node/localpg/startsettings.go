@@ -136,10 +136,6 @@ func (c *controller) chooseSockets(ctx context.Context, inst *instance.Instance,
 	if slices.Equal(before.UnusableSocketDirs, host.UnusableSocketDirs) && before.Listen == host.Listen {
 		return pgconf.SocketDirs(a, host), nil
 	}
-	if len(host.UnusableSocketDirs) > 0 {
-		c.log.Warn().Strs("directories", host.UnusableSocketDirs).
-			Msg("PostgreSQL starts without a socket in directories of unix_socket_directories that it cannot use")
-	}
 	known := c.settings.startSettings()
 	known.UnusableSocketDirs, known.Listen = host.UnusableSocketDirs, host.Listen
 	if err := c.settings.setStartSettings(known); err != nil {

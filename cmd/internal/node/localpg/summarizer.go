@@ -5,8 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance"
@@ -19,7 +17,7 @@ const summarizerInterval = 5 * time.Second
 
 // Summarizer keeps the WAL summarizer of the local server running.
 type Summarizer struct {
-	log    zerolog.Logger
+	environment
 	server *Server
 	latest *latest
 }
@@ -28,10 +26,15 @@ type Summarizer struct {
 func (s *Summarizer) Watch(ctx context.Context) error {
 	// Warn only after several failures, because a repaired summarizer is reported as failed until its next attempt.
 	const failuresBeforeWarning = 6
+	warn := func(err error) {
+		s.warnings.Update(s.log, err, "PostgreSQL cannot summarize WAL, so it retains WAL and may fail to be promoted",
+			`see its log, and set summarize_wal = "off" in the spec if the cause cannot be removed`)
+	}
 	for failures := 0; clock.Sleep(ctx, summarizerInterval); {
 		inst := s.server.opened()
 		if inst == nil || s.latest.currentAssignment().Settings[pgconf.SummarizeSetting] != "on" ||
 			s.latest.observation().Server.State != pg.ServerRunning {
+			warn(nil)
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, summarizerInterval)
@@ -39,9 +42,9 @@ func (s *Summarizer) Watch(ctx context.Context) error {
 		cancel()
 		if !errors.Is(err, instance.ErrSummarizer) {
 			failures = 0
-		} else if failures++; failures == failuresBeforeWarning {
-			s.log.Error().Err(err).Msg("PostgreSQL cannot summarize WAL, so it retains WAL and may fail to be promoted; " +
-				"see its log, and set summarize_wal = \"off\" in the spec if the cause cannot be removed")
+			warn(nil)
+		} else if failures++; failures >= failuresBeforeWarning {
+			warn(err)
 		}
 	}
 	return nil

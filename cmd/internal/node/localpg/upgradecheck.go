@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -30,6 +31,8 @@ type upgradeBackground struct {
 	// finishing and finished are the latest upgrade attempts for which upgrade.Finish has started and completed,
 	// respectively.
 	finishing, finished uint64
+	// failed describes the statements that failed in the attempt finished. It is empty if there are none.
+	failed string
 	// primarySince is when the upgraded primary was first observed running.
 	primarySince time.Time
 	// cleaned is set if no check has started since the files of earlier checks were removed.
@@ -146,11 +149,28 @@ func (u *Upgrades) finish(ctx context.Context, inst *instance.Instance, c *spec.
 	b := &u.background
 	b.mu.Lock()
 	if err == nil {
-		b.finished = attempt
+		b.finished, b.failed = attempt, describeFailed(failed)
 	}
 	b.finishing = b.finished
 	b.mu.Unlock()
 	u.reportNow()
+}
+
+// describeFailed returns the first errors of upgrade.Finish with the remedy, or an empty string if there are none.
+func describeFailed(failed []error) string {
+	const maxListed = 5 // the text is stored in the cluster state
+	if len(failed) == 0 {
+		return ""
+	}
+	var parts []string
+	for _, err := range failed[:min(len(failed), maxListed)] {
+		parts = append(parts, err.Error())
+	}
+	if more := len(failed) - maxListed; more > 0 {
+		parts = append(parts, fmt.Sprintf("%d more are in the log of the primary's ramd", more))
+	}
+	return fmt.Sprintf("%s failed after the upgrade: %s; remove the causes, and run the statements manually",
+		state.Count(len(failed), "statement"), strings.Join(parts, "; "))
 }
 
 // CheckUpgrade starts a check of whether this node can be upgraded to the version in c, and returns the state of the
@@ -291,7 +311,7 @@ func (u *Upgrades) addToReport(r *state.Report) {
 	b := &u.background
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	r.UpgradeAnalyzed = b.finished
+	r.UpgradeAnalyzed, r.UpgradeUnfinished = b.finished, b.failed
 	check := b.required
 	if check == nil && b.check != nil && (b.check.isRunning() || time.Since(b.check.ended) < checkLifetime) {
 		check = b.check

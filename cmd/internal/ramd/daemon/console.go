@@ -32,7 +32,8 @@ func (d *Daemon) serveConsole(ctx context.Context) error {
 	}
 	listener, err := console.Listen(d.dataDir, postgres)
 	if err != nil {
-		log.Warn().Err(err).Msg("could not start the SQL console; the functions of the pgraft extension will fail on this node")
+		d.warnings.Update(log, err, "could not start the SQL console, which the pgraft extension needs",
+			"remove the cause, and restart ramd")
 		return nil
 	}
 	cluster, err := d.clusterFor(localTransport{handler: d.requestHandler(), token: d.adminToken, from: "console"})
@@ -62,18 +63,17 @@ const sqlPortInterval = time.Second
 func (d *Daemon) serveSQLPort(ctx context.Context) error {
 	log := d.logs.Component(logs.Console)
 	server := console.Server{Version: buildinfo.Short(), Logger: log}
-	failedOn := 0
+	warn := func(err error) {
+		d.warnings.Update(log, err, "could not listen on the SQL port", "free the port, or change ports.sql")
+	}
 	for clock.Sleep(ctx, sqlPortInterval) {
 		port := d.sqlPort()
 		if port == 0 {
+			warn(nil)
 			continue
 		}
 		listener, err := transport.Listen(d.start.listenAddress(port))
-		if err != nil {
-			if failedOn != port {
-				log.Warn().Err(err).Int("port", port).Msg("could not listen on the SQL port; retrying")
-			}
-			failedOn = port
+		if warn(err); err != nil {
 			continue
 		}
 		log.Info().Int("port", port).Msg("listening for SQL clients")

@@ -43,6 +43,7 @@ type Daemon struct {
 	dataDir   string
 	logs      *logs.Log
 	log       zerolog.Logger
+	warnings  logs.Warnings
 	transport *http.Transport
 	resolver  *transport.Resolver
 	// credentials are for the calls between members.

@@ -67,21 +67,20 @@ const healthPortInterval = 100 * time.Millisecond
 
 // serveHealthPort serves requests on ports.health whenever the spec sets it and the port is free.
 func (d *Daemon) serveHealthPort(ctx context.Context) error {
-	failedOn := 0
+	warn := func(err error) {
+		d.warnings.Update(d.log, err, "could not listen on ports.health", "free the port, or change it in the spec")
+	}
 	for clock.Sleep(ctx, healthPortInterval) {
 		port, mayListen := d.healthPort()
 		if port == 0 {
 			clock.Sleep(ctx, time.Second)
 		}
 		if !mayListen {
+			warn(nil)
 			continue
 		}
 		listener, err := transport.Listen(d.start.listenAddress(port))
-		if err != nil {
-			if failedOn != port {
-				d.log.Info().Err(err).Int("port", port).Msg("could not listen on ports.health; retrying until the port is free")
-			}
-			failedOn = port
+		if warn(err); err != nil {
 			continue
 		}
 		d.log.Info().Int("port", port).Msg("listening on ports.health")

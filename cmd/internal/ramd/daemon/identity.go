@@ -31,9 +31,8 @@ func (m *membership) saveSecrets(ctx context.Context) error {
 		changed := m.store.Changed()
 		rec := m.store.Record()
 		if now := (content{rec.Secrets, rec.Rotation.Version, rec.SystemID}); rec.Formed() && now != saved {
-			if err := m.saveIdentity(rec); err != nil {
-				m.log.Warn().Err(err).Msg("could not save the tokens of the cluster; retrying")
-			}
+			m.warnings.Update(m.log, m.saveIdentity(rec), "could not save the tokens of the cluster",
+				"remove the cause before ramd restarts")
 			saved = now
 		}
 		select {

@@ -35,12 +35,13 @@ import (
 // membership is one membership of this ramd in its cluster: from opening the Raft directory until
 // ramd stops, or the node is removed from the cluster.
 type membership struct {
-	start   Start
-	dataDir string
-	opts    Options
-	logs    *logs.Log
-	log     zerolog.Logger
-	audit   httpapi.Auditor
+	start    Start
+	dataDir  string
+	opts     Options
+	logs     *logs.Log
+	log      zerolog.Logger
+	warnings *logs.Warnings // those of the Daemon
+	audit    httpapi.Auditor
 	// auditedChange maps each node to the latest audit log entry about its watched spec file.
 	auditedChange sync.Map
 	// specFileEdit is the value of Report.SpecFileEdit.
@@ -270,6 +271,7 @@ func (m *membership) addToReport(r *state.Report) {
 	m.lastLeader.update(leader, time.Now())
 	r.SincePreviousLeader = m.lastLeader.sincePrevious(time.Now())
 	r.SlowBalancers, r.UnresolvedHosts = m.balancers.Slow(time.Now()), m.unresolvedHosts()
+	r.Warnings = m.warnings.Lasting()
 	if m.host != nil {
 		m.host.AddToReport(r)
 		m.pooler.AddToReport(r)

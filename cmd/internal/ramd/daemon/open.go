@@ -50,7 +50,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	m := &membership{
 		start: d.start, dataDir: d.dataDir, opts: d.opts, logs: d.logs, log: d.log, audit: d.audit,
 		credentials: d.credentials, leader: &leading{}, lastLeader: openLastLeader(d.dataDir), remove: remove,
-		resolver: d.resolver, ended: make(chan struct{}),
+		resolver: d.resolver, ended: make(chan struct{}), warnings: &d.warnings,
 	}
 	key, err := peer.NewJoinKey()
 	if err != nil {
@@ -216,7 +216,7 @@ func (m *membership) openAgent(host hostfile.Host) {
 			GuardCommand: m.opts.GuardCommand, Env: m.opts.Env, Watchdog: m.opts.Watchdog, Host: host,
 			FetchBundle: m.fetchBundle, ReportNow: func() { m.agent.ReportNow() },
 			Record: m.store.Record, RequestClone: m.requestClone, Resolver: m.resolver,
-			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive),
+			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive), Warnings: m.warnings,
 		})
 		cfg.Host, cfg.JobRunner = m.host, localpg.NewJobRunner(m.host)
 		m.pooler = pooler.NewNode(pooler.Config{
