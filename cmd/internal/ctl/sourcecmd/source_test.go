@@ -55,3 +55,12 @@ func TestWaitNamesAFailedCommitOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestWaitReportsItsTimeout(t *testing.T) {
+	f := ctltest.NewCluster(t, Commands)
+	f.Always("GET /source/commits/50a5a57", gitsync.CommitStatus{State: state.CommitPending, Reason: "not fetched"})
+	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "wait", "--commit", "50a5a57", "--timeout", "1ms")
+	if got.Code != 1 || !strings.Contains(got.Stderr, "timed out after 1ms of waiting for commit 50a5a57") {
+		t.Errorf("%+v", got)
+	}
+}

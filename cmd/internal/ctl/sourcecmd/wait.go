@@ -14,6 +14,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/follow"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 func (a app) waitCommand() *cobra.Command {
@@ -93,8 +94,12 @@ func (a app) wait(ctx context.Context, client *api.Client, commit string, timeou
 		}
 		return fmt.Errorf("commit %s is not applied: %s", state.ShortID(commit), last.Reason)
 	}
-	if named {
-		return fmt.Errorf("stopped waiting: %s", last.Reason)
+	stopped := "stopped waiting"
+	if end.Outcome == follow.TimedOut {
+		stopped = fmt.Sprintf("timed out after %s of waiting", spec.Duration(timeout))
 	}
-	return fmt.Errorf("stopped waiting for commit %s: %s", state.ShortID(commit), last.Reason)
+	if named {
+		return fmt.Errorf("%s: %s", stopped, last.Reason)
+	}
+	return fmt.Errorf("%s for commit %s: %s", stopped, state.ShortID(commit), last.Reason)
 }
