@@ -40,7 +40,7 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 		Generation: current.Generation, Restart: current.Restart, Serial: current.Serial,
 		Server:   state.ServerOf(d.desired, n),
 		Settings: d.settingsFor(n),
-		Ident:    d.desired.Postgres.Ident, DriftPolicy: d.desired.Drift,
+		Ident:    d.desired.Postgres.Ident, DriftPolicy: d.desired.Drift.Policy(),
 		MovedFrom: current.MovedFrom, TLSCAFile: tlsrollout.CAFile(d.desired), Upgrade: d.rec.UpgradeTask(),
 	}
 	if current.Adoption != nil {

@@ -4,6 +4,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 )
@@ -18,6 +19,28 @@ type Drift struct {
 	Report []string `json:"report,omitempty"`
 	// Ignore lists the attributes whose manual changes are kept silently.
 	Ignore []string `json:"ignore,omitempty"`
+	// Interval is the time between the primary's comparisons of its roles and databases with the spec.
+	//
+	// Allowed: "1s" or more
+	//
+	// Default: "10s"
+	Interval Duration `json:"interval,omitempty"`
+}
+
+// CheckInterval returns Interval or its default. d may be nil.
+func (d *Drift) CheckInterval() time.Duration {
+	if d == nil || d.Interval == 0 {
+		return 10 * time.Second
+	}
+	return d.Interval.Std()
+}
+
+// Policy returns the patterns without the interval, or nil if there are none. d may be nil.
+func (d *Drift) Policy() *Drift {
+	if d == nil || len(d.Report)+len(d.Ignore) == 0 {
+		return nil
+	}
+	return &Drift{Report: d.Report, Ignore: d.Ignore}
 }
 
 // DriftAction is the response to a manual change.
@@ -137,6 +160,9 @@ func alwaysRevertedReason(attribute string, major int) string {
 func (c *Cluster) validateDrift(p *problems) {
 	if c.Drift == nil || !c.versionUsable() {
 		return
+	}
+	if c.Drift.CheckInterval() < time.Second {
+		p.errorf("drift.interval", `write "1s" or more; the default is "10s"`, "interval is %s, which is too short", c.Drift.Interval)
 	}
 	attributes := []string{HBAPath, IdentPath}
 	for _, name := range pg.SettingNames(c.Postgres.Version) {

@@ -62,7 +62,7 @@ type Role struct {
 	// Default: never
 	ValidUntil string `json:"valid_until,omitempty"`
 	// Password is the encrypted password, as printed by ramctrl encrypt. If neither this nor PasswordFile is set, the
-	// password is not managed.
+	// password is not managed. In both, a SCRAM verifier or an MD5 hash is stored unchanged, as by ALTER ROLE.
 	Password string `json:"password,omitempty"`
 	// PasswordFile is the absolute path of a file that contains the password. It must exist on every node and have mode
 	// 0600. A change to the file takes effect without ramctrl apply.
@@ -146,10 +146,19 @@ type Database struct {
 	// Parameters are the defaults for sessions in the database, as with ALTER DATABASE SET.
 	Parameters map[string]string `json:"parameters,omitempty"`
 
-	Schemas      []Schema      `json:"schemas,omitempty"`
-	Extensions   []Extension   `json:"extensions,omitempty"`
-	Grants       []Grant       `json:"grants,omitempty"`
-	Publications []Publication `json:"publications,omitempty"`
+	Schemas      []Schema       `json:"schemas,omitempty"`
+	Extensions   []Extension    `json:"extensions,omitempty"`
+	Grants       []Grant        `json:"grants,omitempty"`
+	Publications []Publication  `json:"publications,omitempty"`
+	RoleSettings []RoleSettings `json:"role_settings,omitempty"`
+}
+
+// RoleSettings is the complete list of one role's parameters in the database. The label is the name of the role.
+type RoleSettings struct {
+	Name string `json:"name"`
+	// Parameters are the defaults for the role's sessions in the database, as with ALTER ROLE IN DATABASE SET. They take
+	// precedence over the parameters of the role and of the database.
+	Parameters map[string]string `json:"parameters,omitempty"`
 }
 
 // Schema is a schema of the database. The label is its name.
@@ -275,8 +284,8 @@ const (
 )
 
 // Grant is the complete list of one role's privileges on one target; any other privileges are revoked. Several blocks
-// for the same role and target are combined. The privileges of an object's owner, and those on objects that belong to
-// extensions, are not changed.
+// for the same role and target are combined. The privileges of an object's owner are not changed, nor are those on an
+// object that belongs to an extension, unless a block names it.
 type Grant struct {
 	// Role is the role that receives the privileges, or "public" for all roles.
 	Role string `json:"role"`
@@ -286,11 +295,18 @@ type Grant struct {
 	On string `json:"on"`
 	// Schema is the schema of the target. It is required unless the target is "database".
 	Schema string `json:"schema,omitempty"`
+	// Objects limits the target to the tables, sequences or functions with these names, without quotes or schema. A
+	// function has its argument types as psql's \df shows them, such as "total(integer, text)". For these objects, the
+	// block replaces any that covers the whole schema. An object that does not exist gets its privileges at the first
+	// drift check after its creation.
+	//
+	// Default: all present and future objects in the schema
+	Objects []string `json:"objects,omitempty"`
 	// Privileges are privilege names in lower case, such as "select", or "all". An empty list revokes everything.
 	Privileges []string `json:"privileges,omitempty"`
 	// GrantOption allows the role to grant the privileges to others.
 	GrantOption bool `json:"grant_option,omitempty"`
-	// Creators are the roles whose future objects get the privileges at creation, through default privileges. Objects
+	// Creators are the roles whose future objects get the privileges at creation, through default privileges. Those
 	// created by other roles get them at the next drift check.
 	//
 	// Default: the owners of the schema and of the database
@@ -298,6 +314,9 @@ type Grant struct {
 	// NoDefaults leaves default privileges unmanaged.
 	NoDefaults bool `json:"no_defaults,omitempty"`
 }
+
+// OnContents reports whether the target is objects in a schema, as opposed to the database or the schema itself.
+func (g Grant) OnContents() bool { return g.On != OnDatabase && g.On != OnSchema }
 
 // Privileges returns the privileges that exist for a value of Grant.On in a major version, or nil for an unknown value.
 //
@@ -336,7 +355,8 @@ type Publication struct {
 	// Schemas are the schemas whose present and future tables are published. They require PostgreSQL 15.
 	Schemas []string `json:"schemas,omitempty"`
 	// Tables are the published tables, each written as "schema.table". A table that does not exist yet is added once it
-	// is created.
+	// is created. A partitioned table includes its partitions. Inheritance children are not included, as with ONLY in
+	// SQL; list them too.
 	Tables []string `json:"tables,omitempty"`
 	// Publish lists the published operations.
 	//
@@ -357,7 +377,8 @@ func RolePath(name string) string { return "role." + name }
 // DatabasePath returns the Object.Path of a database.
 func DatabasePath(name string) string { return "database." + name }
 
-// Path returns the Object.Path of an object in the database. The name of a grant is that of its role.
+// Path returns the Object.Path of an object in the database. The name of a grant or of role_settings is that of its
+// role.
 func (d Database) Path(kind, name string) string {
 	return DatabasePath(d.Name) + "." + kind + "." + name
 }
@@ -407,6 +428,7 @@ func (c *Cluster) Objects() (objects []Object) {
 // WithContentsOf returns d with the inner blocks of other. These blocks declare separate objects. The slices are shared.
 func (d Database) WithContentsOf(other Database) Database {
 	d.Schemas, d.Extensions, d.Grants, d.Publications = other.Schemas, other.Extensions, other.Grants, other.Publications
+	d.RoleSettings = other.RoleSettings
 	return d
 }
 
@@ -427,8 +449,9 @@ func (d Database) objects() (objects []Object) {
 		if targets[g.Role] == nil {
 			roles, targets[g.Role] = append(roles, g.Role), map[string]string{}
 		}
-		target := strings.TrimSuffix(g.On+"."+g.Schema, ".")
-		targets[g.Role][target] = strings.TrimPrefix(targets[g.Role][target]+"; "+g.describe(), "; ")
+		for _, target := range g.targets() {
+			targets[g.Role][target] = strings.TrimPrefix(targets[g.Role][target]+"; "+g.describe(), "; ")
+		}
 	}
 	for _, role := range roles {
 		add("grant", role, "", targets[role])
@@ -436,7 +459,22 @@ func (d Database) objects() (objects []Object) {
 	for _, p := range d.Publications {
 		add("publication", p.Name, p.Ensure, p)
 	}
+	for _, s := range d.RoleSettings {
+		add("role_settings", s.Name, "", s)
+	}
 	return objects
+}
+
+// targets returns the names of the grant's targets in plans, such as "tables.sales" or "tables.sales.orders".
+func (g Grant) targets() (names []string) {
+	whole := strings.TrimSuffix(g.On+"."+g.Schema, ".")
+	if len(g.Objects) == 0 {
+		return []string{whole}
+	}
+	for _, name := range g.Objects {
+		names = append(names, whole+"."+name)
+	}
+	return names
 }
 
 func (g Grant) describe() string {
@@ -482,6 +520,15 @@ func (c *Cluster) DeclaresSetting(s pg.RoleSetting) bool {
 	}
 	inRole := func(r Role) bool { return has(s.Role, r.Name, r.RenamedFrom, r.Parameters) }
 	inDatabase := func(d Database) bool { return has(s.Database, d.Name, d.RenamedFrom, d.Parameters) }
-	return s.Database == "" && slices.ContainsFunc(c.Roles, inRole) ||
-		s.Role == "" && slices.ContainsFunc(c.Databases, inDatabase)
+	inBoth := func(d Database) bool {
+		inSettings := func(r RoleSettings) bool { return has(s.Role, r.Name, "", r.Parameters) }
+		return (s.Database == d.Name || s.Database == d.RenamedFrom) && slices.ContainsFunc(d.RoleSettings, inSettings)
+	}
+	switch {
+	case s.Database == "":
+		return slices.ContainsFunc(c.Roles, inRole)
+	case s.Role == "":
+		return slices.ContainsFunc(c.Databases, inDatabase)
+	}
+	return slices.ContainsFunc(c.Databases, inBoth)
 }

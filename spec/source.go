@@ -72,8 +72,9 @@ type Source struct {
 	// Default: none; signatures are not checked
 	AllowedSigners string `json:"allowed_signers,omitempty"`
 	// RequireApprovalFor selects the commits that wait for ramctrl source approve: "destructive" selects those that
-	// would need --allow-destroy, "disruptive" also those that restart PostgreSQL or interrupt clients, and "all" every
-	// change to the spec.
+	// would need --allow-destroy, "disruptive" also those that stop or restart a server or interrupt clients, and
+	// "all" every change to the spec. A commit that stops managing an SQL object, or declares a dropped one again, always
+	// waits.
 	//
 	// Allowed: "destructive", "disruptive", "all"
 	RequireApprovalFor string `json:"require_approval_for"`
@@ -105,6 +106,15 @@ func (s Source) Ref() string {
 		return "branch " + s.Branch
 	}
 	return "default branch"
+}
+
+// SameRef reports whether both sources follow the same branch or tags at the same URL.
+func (s Source) SameRef(other Source) bool { return s.URL == other.URL && s.Ref() == other.Ref() }
+
+// SameFetch reports whether both sources have the same ref, and the same files to authenticate its fetch.
+func (s Source) SameFetch(other Source) bool {
+	files := func(s Source) [4]string { return [4]string{s.SSHKeyFile, s.KnownHostsFile, s.TokenFile, s.CAFile} }
+	return s.SameRef(other) && files(s) == files(other)
 }
 
 // Validate returns the problems of a source block that is not part of a spec.

@@ -328,6 +328,11 @@ func (v objectRules) contents(outer string, d Database) {
 			v.publication(at, d, d.Publications[i])
 		}
 	}
+	headerOf := func(s RoleSettings) header { return header{name: s.Name} }
+	for i, at := range checkBlocks(v, outer, "role_settings", d.RoleSettings, headerOf) {
+		v.reference(at, d.RoleSettings[i].Name)
+		v.parameters(at, d.RoleSettings[i].Parameters)
+	}
 }
 
 func (v objectRules) schemaReference(at string, d Database, name string) {
@@ -368,11 +373,24 @@ func (v objectRules) grant(at string, d Database, g Grant) {
 				"PostgreSQL %d has no privilege %q on %s", v.c.Postgres.Version, name, g.On)
 		}
 	}
-	if len(g.Creators) > 0 && (g.NoDefaults || g.On == OnDatabase || g.On == OnSchema) {
+	v.grantObjects(at+".objects", g)
+	if len(g.Creators) > 0 && (g.NoDefaults || !g.OnContents() || len(g.Objects) > 0) {
 		v.errorf(at+".creators", "remove it", "creators has no effect, because this grant has no default privileges")
 	}
 	for i, name := range g.Creators {
 		v.reference(indexPath(at+".creators", i), name)
+	}
+}
+
+func (v objectRules) grantObjects(at string, g Grant) {
+	if len(g.Objects) > 0 && !g.OnContents() {
+		v.errorf(at, "remove it", "only a grant on tables, sequences or functions can name objects")
+	}
+	for i, name := range g.Objects {
+		if g.On == OnFunctions && !strings.HasSuffix(name, ")") {
+			v.errorf(indexPath(at, i), `write them as in "total(integer, text)" or "refresh()"`,
+				"function %q lacks its argument types", name)
+		}
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
@@ -154,9 +153,8 @@ func declaresObjects(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 	primary := primaryOf(c)
 	execIn(t, c, primary, "orders",
 		"CREATE TABLE sales.invoices (); GRANT ALL ON sales.invoices TO readers; REVOKE readers FROM app")
-	// An apply could race with the periodic check for drift, so the test waits for that check instead. After a
-	// slow check, the next one may be five minutes later.
-	c.UntilFor("the drift is reverted", 5*time.Minute+cluster.Timeout, func() bool {
+	// An apply could race with the periodic check for drift, so the test waits for that check instead.
+	c.Until("the drift is reverted", func() bool {
 		return c.Ctl("plan", "--detailed-exitcode").Code == 0
 	})
 	execIn(t, c, primary, "orders", `DO $$ BEGIN

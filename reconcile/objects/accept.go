@@ -58,6 +58,9 @@ func (d *differ) addFound(lists ...[]Statement) {
 		for _, p := range db.Publications {
 			record(db.Path("publication", p.Name), p, func() any { return have.foundPublication(p) })
 		}
+		for _, s := range db.RoleSettings {
+			record(db.Path("role_settings", s.Name), s, func() any { return have.foundRoleSettings(s) })
+		}
 		for _, g := range db.Grants {
 			if path := db.Path("grant", g.Role); drifted[path] != nil {
 				blocks := slices.DeleteFunc(slices.Clone(db.Grants), func(other spec.Grant) bool { return other.Role != g.Role })
@@ -145,8 +148,14 @@ func (c *contents) foundPublication(want spec.Publication) any {
 	return block
 }
 
+func (c *contents) foundRoleSettings(want spec.RoleSettings) any {
+	have, _ := find(c.RoleSettings, want.Name, "")
+	want.Parameters = foundParameters(want.Parameters, have.Settings)
+	return want
+}
+
 // foundGrants returns the grant blocks of one role with the observed privileges. It returns the declared blocks
-// unchanged if no block can describe the privileges, because they differ among the objects of one target.
+// unchanged if no block can describe the privileges.
 func (im *importer) foundGrants(have *contents, declared []spec.Grant) (blocks []spec.Grant) {
 	role := declared[0].Role
 	if _, exists := find(im.catalog.Roles, role, ""); !exists && role != spec.Public {
@@ -157,22 +166,46 @@ func (im *importer) foundGrants(have *contents, declared []spec.Grant) (blocks [
 		if _, exists := find(have.Schemas, g.Schema, ""); !exists && g.On != spec.OnDatabase || slices.ContainsFunc(declared[:i], same) {
 			continue
 		}
-		ofTarget := slices.DeleteFunc(slices.Clone(declared), func(other spec.Grant) bool { return !same(other) })
-		t := target{role: role, on: g.On, schema: g.Schema, want: privileges{}}
-		for _, block := range ofTarget {
-			t.want.add(block, im.c.Postgres.Version)
+		found, ok := im.foundTarget(have, slices.DeleteFunc(slices.Clone(declared), func(other spec.Grant) bool { return !same(other) }))
+		if !ok {
+			return declared
 		}
-		if differing := t.statements(have.ACLs); len(differing) > 0 {
-			if ofTarget = im.grant("", have, differing[0].groups[0], role); ofTarget == nil {
-				return declared
-			}
-			for j := range ofTarget {
-				ofTarget[j].Creators, ofTarget[j].NoDefaults = g.Creators, g.NoDefaults
-			}
-		}
-		blocks = append(blocks, ofTarget...)
+		blocks = append(blocks, found...)
 	}
 	return blocks
+}
+
+// foundTarget is foundGrants for the blocks of one target, and reports whether blocks can describe the privileges. It
+// names the objects that differ, so that a manual grant is never extended to other objects.
+func (im *importer) foundTarget(have *contents, declared []spec.Grant) (blocks []spec.Grant, ok bool) {
+	t := target{role: declared[0].Role, on: declared[0].On, schema: declared[0].Schema}
+	for _, g := range declared {
+		t.add(g, im.c.Postgres.Version)
+	}
+	var differing []aclGroup
+	changed := map[string]bool{}
+	for _, s := range t.statements(have.ACLs) {
+		differing = append(differing, s.groups...)
+	}
+	if len(differing) == 0 {
+		return declared, true
+	}
+	for _, g := range differing {
+		if g.grantedByOthers(t.role) {
+			return nil, false
+		}
+		for _, name := range g.Names {
+			changed[plainName(name)] = true
+		}
+	}
+	for _, g := range declared {
+		named := len(g.Objects) > 0
+		g.Objects = slices.DeleteFunc(slices.Clone(g.Objects), func(name string) bool { return changed[name] })
+		if g.OnContents() && (!named || len(g.Objects) > 0) {
+			blocks = append(blocks, g)
+		}
+	}
+	return append(blocks, im.grantBlocks(t.role, differing)...), true
 }
 
 // Accept changes the blocks of c to match the observed state of the drifted object in d, and reports whether it
@@ -192,6 +225,8 @@ func Accept(c *spec.Cluster, d state.Drift) bool {
 		db.Schemas = replace(db.Schemas, d, &ok, func(s spec.Schema) string { return db.Path("schema", s.Name) }, nil)
 		db.Extensions = replace(db.Extensions, d, &ok, func(e spec.Extension) string { return db.Path("extension", e.Name) }, nil)
 		db.Publications = replace(db.Publications, d, &ok, func(p spec.Publication) string { return db.Path("publication", p.Name) }, nil)
+		db.RoleSettings = replace(db.RoleSettings, d, &ok,
+			func(s spec.RoleSettings) string { return db.Path("role_settings", s.Name) }, nil)
 		changed := func(g spec.Grant) bool { return db.Path("grant", g.Role) == d.Path }
 		if first := slices.IndexFunc(db.Grants, changed); first >= 0 {
 			var found []spec.Grant

@@ -78,6 +78,7 @@ func (databases) diff(s *scope) {
 		have, exists := s.Catalog.database(want)
 		unknown := slices.DeleteFunc(systemLocales(want), func(l string) bool { return !slices.Contains(s.UnknownLocales, l) })
 		known[have.Name] = true
+		checkRename(s.differ, path, s.Catalog.Databases, want.Name, want.RenamedFrom)
 		switch {
 		case want.Ensure == spec.Absent:
 			if exists && s.mayDrop(path) {
@@ -123,23 +124,39 @@ func createDatabase(want spec.Database, owner string) string {
 	return sql
 }
 
+// publicPrivileges returns the privileges that PostgreSQL grants to PUBLIC on a new object, or on the schema public of a
+// new database. on is a value of spec.Grant.On.
+func publicPrivileges(on, schema string, major int) []string {
+	switch {
+	case on == spec.OnDatabase:
+		return []string{"connect", "temporary"}
+	case on == spec.OnFunctions:
+		return []string{"execute"}
+	case on != spec.OnSchema || schema != "public":
+		return nil
+	case major < 15:
+		return []string{"usage", "create"}
+	}
+	return []string{"usage"}
+}
+
 // template returns the contents of a new database.
 func (s *scope) template(owner string) *contents {
-	toPublic := func(on, schema, owner string, privileges ...string) aclGroup {
+	toPublic := func(on, schema, owner string) aclGroup {
 		g := aclGroup{On: on, Schema: schema, Owner: owner}
-		for _, p := range privileges {
+		for _, p := range publicPrivileges(on, schema, s.major()) {
 			g.Items = append(g.Items, aclItem{Grantor: owner, Grantee: spec.Public, Privilege: p})
 		}
 		return g
 	}
-	public := toPublic(spec.OnSchema, "public", databaseOwnerRole, "usage")
+	public := toPublic(spec.OnSchema, "public", databaseOwnerRole)
 	if s.major() < 15 {
-		public = toPublic(spec.OnSchema, "public", s.server().Superuser, "usage", "create")
+		public = toPublic(spec.OnSchema, "public", s.server().Superuser)
 	}
 	return &contents{
 		Schemas:    []schema{{Name: "public", Owner: public.Owner}},
 		Extensions: []extension{{Name: "plpgsql", Version: "1.0", Schema: "pg_catalog"}},
-		ACLs:       []aclGroup{toPublic(spec.OnDatabase, "", owner, "connect", "temporary"), public},
+		ACLs:       []aclGroup{toPublic(spec.OnDatabase, "", owner), public},
 	}
 }
 
@@ -197,9 +214,7 @@ func (d *differ) diffDatabase(want spec.Database, have database, inside *content
 	if limit := valueOr(want.ConnectionLimit, -1); limit != have.ConnectionLimit {
 		s.emit(PhaseContents, path, "ALTER DATABASE %s CONNECTION LIMIT %d", name, limit)
 	}
-	for _, clause := range settingChanges(want.Parameters, have.Settings) {
-		s.emit(PhaseContents, path, "ALTER DATABASE %s %s", name, clause)
-	}
+	s.diffSettings(PhaseContents, path, "DATABASE "+name, want.Parameters, have.Settings)
 	for _, r := range databaseResources {
 		r.diff(s)
 	}

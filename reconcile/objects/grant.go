@@ -25,6 +25,22 @@ type aclGroup struct {
 	Items []aclItem
 }
 
+// plainName returns an element of aclGroup.Names as it is written in spec.Grant.Objects.
+func plainName(quoted string) string {
+	rest, isQuoted := strings.CutPrefix(quoted, `"`)
+	if !isQuoted {
+		return quoted
+	}
+	for name := ""; ; name += `"` {
+		part, after, _ := strings.Cut(rest, `"`)
+		var doubled bool
+		if rest, doubled = strings.CutPrefix(after, `"`); !doubled {
+			return name + part + after
+		}
+		name += part
+	}
+}
+
 // aclItem is one privilege, in lower case. The grantee can be spec.Public.
 type aclItem struct {
 	Grantor, Grantee, Privilege string
@@ -83,20 +99,103 @@ func (grants) observe(s *scope) []Query {
 // privileges maps each privilege that a role has to whether it has the grant option.
 type privileges map[string]bool
 
-func (p privileges) add(g spec.Grant, major int) {
+// with adds the privileges of a block to p, which may be nil. The result is never nil.
+func (p privileges) with(g spec.Grant, major int) privileges {
+	if p == nil {
+		p = privileges{}
+	}
 	for _, name := range spec.Privileges(g.On, major) {
 		if slices.Contains(g.Privileges, name) || slices.Contains(g.Privileges, "all") {
 			p[name] = p[name] || g.GrantOption
 		}
 	}
+	return p
 }
 
 // target is the union of the grant blocks for one role on one kind of object in one schema, with observed names.
 type target struct {
 	path, role, on, schema string
-	want                   privileges
+	// named has the privileges on the objects that blocks name. want has those on all others, and is nil if they are not
+	// managed.
+	named map[string]privileges
+	want  privileges
 	// creators are the roles whose default privileges are managed.
 	creators []string
+}
+
+// add includes a block in the target.
+func (t *target) add(g spec.Grant, major int) {
+	if len(g.Objects) == 0 {
+		t.want = t.want.with(g, major)
+	} else if t.named == nil {
+		t.named = map[string]privileges{}
+	}
+	for _, name := range g.Objects {
+		t.named[name] = t.named[name].with(g, major)
+	}
+}
+
+// managedGroup is a set of objects with the same ACL and the same wanted privileges.
+type managedGroup struct {
+	aclGroup
+	want privileges
+}
+
+// split returns the objects of a group whose privileges the target manages.
+func (t *target) split(g aclGroup) (parts []managedGroup) {
+	others := g
+	if len(t.named) > 0 {
+		others.Names = nil
+		for _, name := range slices.Sorted(slices.Values(g.Names)) {
+			want, named := t.named[plainName(name)]
+			if !named {
+				others.Names = append(others.Names, name)
+				continue
+			}
+			i := slices.IndexFunc(parts, func(p managedGroup) bool { return maps.Equal(p.want, want) })
+			if i < 0 {
+				i, parts = len(parts), append(parts, managedGroup{g, want})
+				parts[i].Names = nil
+			}
+			parts[i].Names = append(parts[i].Names, name)
+		}
+		if len(others.Names) == 0 {
+			return parts
+		}
+	}
+	if t.want != nil && !g.OfExtension {
+		parts = append(parts, managedGroup{others, t.want})
+	}
+	return parts
+}
+
+// warnOfMissing warns of the named objects of a target that do not exist.
+func (s *scope) warnOfMissing(t *target, acls []aclGroup) {
+	const maxListed = 5
+	if len(t.named) == 0 {
+		return
+	}
+	missing := maps.Clone(t.named)
+	for _, g := range acls {
+		if g.On != t.on || g.Schema != t.schema {
+			continue
+		}
+		for _, name := range g.Names {
+			delete(missing, plainName(name))
+		}
+	}
+	if len(missing) == 0 {
+		return
+	}
+	names, hint := slices.Sorted(maps.Keys(missing)), ""
+	if len(names) > maxListed {
+		names = append(names[:maxListed], "...")
+	}
+	if t.on == spec.OnFunctions {
+		hint = `; write argument types as psql's \df shows them, with the schema of a type that is not built in`
+	}
+	s.warn("%s has no effect yet on these %s, which do not exist in schema %s: %s%s",
+		t.path, t.on, t.schema, strings.Join(names, ", "), hint)
 }
 
 func (s *scope) targets() (targets []*target) {
@@ -110,12 +209,12 @@ func (s *scope) targets() (targets []*target) {
 		}
 		t := byKey[key]
 		if t == nil {
-			t = &target{path: path, role: s.role(g.Role), on: g.On, schema: schema.Name, want: privileges{}}
+			t = &target{path: path, role: s.role(g.Role), on: g.On, schema: schema.Name}
 			byKey[key], targets = t, append(targets, t)
 		}
-		t.want.add(g, s.major())
+		t.add(g, s.major())
 		switch {
-		case g.NoDefaults || g.On == spec.OnDatabase || g.On == spec.OnSchema:
+		case g.NoDefaults || !g.OnContents() || len(g.Objects) > 0:
 		case len(g.Creators) == 0:
 			t.creators = append(t.creators, schema.Owner, s.owner)
 		default:
@@ -228,19 +327,21 @@ func (t *target) statements(acls []aclGroup) (list []aclStatement) {
 			continue
 		}
 		total++
-		if g.OfExtension || g.Owner == t.role {
+		if g.Owner == t.role {
 			continue
 		}
-		for _, c := range g.changes(t.role, t.want) {
-			i := slices.IndexFunc(list, func(s aclStatement) bool { return s.aclChange == c })
-			if i < 0 {
-				i, list = len(list), append(list, aclStatement{aclChange: c, target: t})
+		for _, part := range t.split(g) {
+			for _, c := range part.changes(t.role, part.want) {
+				i := slices.IndexFunc(list, func(s aclStatement) bool { return s.aclChange == c })
+				if i < 0 {
+					i, list = len(list), append(list, aclStatement{aclChange: c, target: t})
+				}
+				list[i].groups = append(list[i].groups, part.aclGroup)
 			}
-			list[i].groups = append(list[i].groups, g)
 		}
 	}
 	for i := range list {
-		list[i].all = len(list[i].groups) == total
+		list[i].all = len(t.named) == 0 && len(list[i].groups) == total
 	}
 	return list
 }
@@ -296,6 +397,7 @@ func (grants) diff(s *scope) {
 	var list []aclStatement
 	for _, t := range targets {
 		list = append(list, t.statements(acls)...)
+		s.warnOfMissing(t, acls)
 	}
 	slices.SortStableFunc(list, func(a, b aclStatement) int { return cmp.Compare(b.depth(), a.depth()) })
 	for _, a := range list {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -14,7 +15,8 @@ import (
 
 // Import returns an otherwise default spec with role and database blocks for a server of the given major version. The
 // blocks match the server: anything that they cannot express is omitted, and described in notes. Passwords are never
-// imported. The errors are those of Observe.
+// imported. The blocks grant nothing that does not exist already, not even on objects that are created later. The errors
+// are those of Observe and read.
 func Import(major int, read Reader) (c *spec.Cluster, notes []string, err error) {
 	im := importer{c: spec.NewCluster("")}
 	im.c.Postgres.Version = major
@@ -24,6 +26,9 @@ func Import(major int, read Reader) (c *spec.Cluster, notes []string, err error)
 			return nil, nil, err
 		}
 		step()
+	}
+	if err := im.noteOmissions(read); err != nil {
+		return nil, nil, err
 	}
 	for _, s := range Diff(Input{Spec: im.c, Catalog: im.catalog}).Statements {
 		im.note("the first apply runs %s", s.SQL)
@@ -55,6 +60,23 @@ func unless[T comparable](value, byDefault T) *T {
 		return nil
 	}
 	return &value
+}
+
+// owner returns the attribute owner for the object with a path, and notes an owner to which no block can refer.
+func (im *importer) owner(path, role string) string {
+	if im.reference(role) == "" {
+		im.note("%s: the owner is omitted, because no block can declare role %s", path, role)
+	}
+	return im.reference(role)
+}
+
+// noteSecrets notes the parameters that importSettings omits.
+func (im *importer) noteSecrets(path string, config []string) {
+	for _, entry := range config {
+		if name, value, _ := strings.Cut(entry, "="); spec.IsSecretName(name) || spec.LooksSecret(strings.ToLower(name), value) {
+			im.note("%s: parameter %s is omitted, because it looks like a secret", path, name)
+		}
+	}
 }
 
 func importSettings(config []string) map[string]string {
@@ -91,24 +113,43 @@ func (p publication) block() spec.Publication {
 	return block
 }
 
+// unsupported returns the property of a publication that block omits, or "". A block without that property would publish
+// more than the publication does.
+func (p publication) unsupported() string {
+	switch {
+	case len(p.Publish) == 0:
+		return "a publication without operations"
+	case len(p.Filtered) > 0:
+		return "the row filter or column list of " + strings.Join(p.Filtered, ", ")
+	}
+	return ""
+}
+
 func (im *importer) cluster() {
 	for _, r := range im.catalog.Roles {
 		if spec.ReservedRole(r.Name) || r.Name == im.catalog.Server[0].Superuser {
 			continue
 		}
 		im.c.Roles = append(im.c.Roles, r.block())
+		im.noteSecrets(spec.RolePath(r.Name), r.Settings)
 	}
 	for i := range im.c.Roles {
 		im.memberships(&im.c.Roles[i], func(role string) bool { return im.reference(role) != "" })
 	}
 	template, _ := find(im.catalog.Databases, "template0", "")
 	for _, d := range im.catalog.Databases {
-		if !d.Connectable || d.Name == "template1" || d.Name == pg.Database {
+		if slices.Contains([]string{pg.Database, "template0", "template1"}, d.Name) {
 			continue
 		}
+		path := spec.DatabasePath(d.Name)
+		if !d.Connectable {
+			im.note("%s is omitted, because it does not allow connections", path)
+			continue
+		}
+		im.noteSecrets(path, d.Settings)
 		differing := func(value, byDefault string) string { return valueOr(unless(value, byDefault), "") }
 		im.c.Databases = append(im.c.Databases, spec.Database{
-			Name: d.Name, Owner: im.reference(d.Owner), Encoding: d.Encoding,
+			Name: d.Name, Owner: im.owner(path, d.Owner), Encoding: d.Encoding,
 			LCCollate: differing(d.LCCollate, template.LCCollate), LCCtype: differing(d.LCCtype, template.LCCtype),
 			ICULocale: d.ICULocale, BuiltinLocale: d.BuiltinLocale, Tablespace: differing(d.Tablespace, "pg_default"),
 			ConnectionLimit: unless(d.ConnectionLimit, -1), Parameters: importSettings(d.Settings),
@@ -146,7 +187,7 @@ func (im *importer) contents() {
 		declared := map[string]bool{}
 		for _, s := range have.Schemas {
 			if !s.OfExtension {
-				db.Schemas = append(db.Schemas, spec.Schema{Name: s.Name, Owner: im.reference(s.Owner)})
+				db.Schemas = append(db.Schemas, spec.Schema{Name: s.Name, Owner: im.owner(db.Path("schema", s.Name), s.Owner)})
 				db.Grants, declared[s.Name] = append(db.Grants, spec.Grant{Schema: s.Name}), true
 			}
 		}
@@ -159,7 +200,20 @@ func (im *importer) contents() {
 			}
 		}
 		for _, p := range have.Publications {
-			db.Publications = append(db.Publications, p.block())
+			if reason := p.unsupported(); reason != "" {
+				im.note("%s is omitted, because no block can declare %s", db.Path("publication", p.Name), reason)
+			} else {
+				db.Publications = append(db.Publications, p.block())
+			}
+		}
+		for _, s := range have.RoleSettings {
+			path := db.Path("role_settings", s.Name)
+			if im.reference(s.Name) == "" {
+				im.note("%s is omitted, because no block can declare that role", path)
+				continue
+			}
+			im.noteSecrets(path, s.Settings)
+			db.RoleSettings = append(db.RoleSettings, spec.RoleSettings{Name: s.Name, Parameters: importSettings(s.Settings)})
 		}
 	}
 }
@@ -171,66 +225,119 @@ func (im *importer) grants() {
 		if db.Grants = nil; have == nil {
 			continue
 		}
-		seen := map[[3]string]bool{}
-		for _, g := range slices.Concat(have.ACLs, have.DefaultACLs) {
-			inScope := g.On == spec.OnDatabase || slices.ContainsFunc(db.Schemas, func(s spec.Schema) bool { return s.Name == g.Schema })
-			if g.OfExtension || !inScope {
-				continue
+		groups := map[string][]aclGroup{} // by grantee
+		for _, g := range have.ACLs {
+			for _, role := range im.grantees(g) {
+				groups[role] = append(groups[role], g)
 			}
-			var grantees []string
-			if g.On == spec.OnDatabase || g.On == spec.OnFunctions || g.On == spec.OnSchema && g.Schema == "public" {
-				grantees = append(grantees, spec.Public) // PUBLIC has privileges by default, which may have been revoked
-			}
-			for _, item := range g.Items {
-				grantees = append(grantees, item.Grantee)
-			}
-			for _, role := range grantees {
-				key := [3]string{role, g.On, g.Schema}
-				if !seen[key] && role != g.Owner && (role == spec.Public || im.reference(role) != "") {
-					seen[key] = true
-					db.Grants = append(db.Grants, im.grant(db.Name, have, g, role)...)
-				}
-			}
+		}
+		for _, role := range slices.Sorted(maps.Keys(groups)) {
+			db.Grants = append(db.Grants, im.grantsTo(role, db.Path("grant", role), groups[role])...)
 		}
 	}
 }
 
-// grant returns the blocks that give a role the privileges that it has in sample. It returns nil unless the role has
-// the same privileges on all objects of that kind and schema.
-func (im *importer) grant(database string, have *contents, sample aclGroup, role string) (blocks []spec.Grant) {
-	t := target{role: role, on: sample.On, schema: sample.Schema, want: privileges{}}
-	for _, item := range sample.Items {
-		if item.Grantee == role {
-			t.want[item.Privilege] = t.want[item.Privilege] || item.Grantable
-		}
-	}
-	if len(t.statements(have.ACLs)) > 0 {
-		im.note("database %s: the privileges of %s on %s %s are omitted, because they differ between objects or "+
-			"were not granted by the owner", database, role, t.on, t.schema)
+// grantees returns the roles whose privileges on a group of objects are imported. PostgreSQL's default privileges of
+// PUBLIC are not, because a block for them would undo a later REVOKE.
+func (im *importer) grantees(g aclGroup) (roles []string) {
+	if g.OfExtension {
 		return nil
 	}
-	plain := spec.Grant{Role: role, On: t.on, Schema: t.schema}
-	for _, g := range have.DefaultACLs {
-		matches := g.On == t.on && g.Schema == t.schema && len(t.want) > 0 && len(g.changes(role, t.want)) == 0
-		if matches && g.Owner != role && im.reference(g.Owner) != "" {
-			plain.Creators = append(plain.Creators, g.Owner)
+	for _, item := range g.Items {
+		if item.Grantee != g.Owner && item.Grantee != spec.Public && !slices.Contains(roles, item.Grantee) {
+			roles = append(roles, item.Grantee)
 		}
 	}
-	plain.NoDefaults = len(plain.Creators) == 0 && t.on != spec.OnDatabase && t.on != spec.OnSchema
-	withOption := plain
-	withOption.GrantOption = true
-	for _, name := range spec.Privileges(t.on, im.c.Postgres.Version) {
-		if grantable, has := t.want[name]; grantable {
-			withOption.Privileges = append(withOption.Privileges, name)
-		} else if has {
-			plain.Privileges = append(plain.Privileges, name)
+	byDefault := spec.Grant{On: g.On, Privileges: publicPrivileges(g.On, g.Schema, im.c.Postgres.Version)}
+	if !maps.Equal(g.held(spec.Public), privileges{}.with(byDefault, im.c.Postgres.Version)) {
+		roles = append(roles, spec.Public)
+	}
+	return roles
+}
+
+// grantsTo returns the blocks for a role's privileges on groups of objects, and notes the privileges that it omits.
+func (im *importer) grantsTo(role, path string, groups []aclGroup) []spec.Grant {
+	if role != spec.Public && im.reference(role) == "" {
+		im.note("%s is omitted, because no block can declare that role", path)
+		return nil
+	}
+	var included []aclGroup
+	for _, g := range groups {
+		if g.grantedByOthers(role) {
+			im.note("%s: the privileges on %s are omitted, because they were not granted by the owner", path, g.describe())
+		} else {
+			included = append(included, g)
 		}
 	}
-	if len(plain.Privileges) > 0 || len(withOption.Privileges) == 0 {
-		blocks = append(blocks, plain)
+	return im.grantBlocks(role, included)
+}
+
+// held returns the privileges of a role, from any grantor.
+func (g aclGroup) held(role string) privileges {
+	held := privileges{}
+	for _, item := range g.Items {
+		if item.Grantee == role {
+			held[item.Privilege] = held[item.Privilege] || item.Grantable
+		}
 	}
-	if len(withOption.Privileges) > 0 {
-		blocks = append(blocks, withOption)
+	return held
+}
+
+// grantedByOthers reports whether a role has a privilege from a grantor other than the owner. A block would have the
+// owner grant it, so that it would outlast the grantor's own privilege.
+func (g aclGroup) grantedByOthers(role string) bool {
+	return slices.ContainsFunc(g.Items, func(i aclItem) bool { return i.Grantee == role && i.Grantor != g.Owner })
+}
+
+func (g aclGroup) describe() string {
+	switch g.On {
+	case spec.OnDatabase:
+		return "the database"
+	case spec.OnSchema:
+		return "schema " + g.Schema
+	}
+	return fmt.Sprintf("%s %s in schema %s", g.On, strings.Join(slices.Sorted(slices.Values(g.Names)), ", "), g.Schema)
+}
+
+// grantBlocks returns the blocks that give a role the privileges that it has on groups of objects. They name each table,
+// sequence and function, because a block for a whole schema would also cover those that are created later.
+func (im *importer) grantBlocks(role string, groups []aclGroup) (blocks []spec.Grant) {
+	add := func(block spec.Grant, names []string) {
+		i := slices.IndexFunc(blocks, func(b spec.Grant) bool {
+			b.Objects = nil
+			return reflect.DeepEqual(b, block)
+		})
+		if i < 0 {
+			i, blocks = len(blocks), append(blocks, block)
+		}
+		if !block.OnContents() {
+			return
+		}
+		for _, name := range names {
+			blocks[i].Objects = append(blocks[i].Objects, plainName(name))
+		}
+	}
+	for _, g := range groups {
+		plain, held := spec.Grant{Role: role, On: g.On, Schema: g.Schema}, g.held(role)
+		withOption := plain
+		withOption.GrantOption = true
+		for _, name := range spec.Privileges(g.On, im.c.Postgres.Version) {
+			if grantable, has := held[name]; grantable {
+				withOption.Privileges = append(withOption.Privileges, name)
+			} else if has {
+				plain.Privileges = append(plain.Privileges, name)
+			}
+		}
+		if len(plain.Privileges) > 0 || len(withOption.Privileges) == 0 {
+			add(plain, g.Names)
+		}
+		if len(withOption.Privileges) > 0 {
+			add(withOption, g.Names)
+		}
+	}
+	for i := range blocks {
+		slices.Sort(blocks[i].Objects)
+		blocks[i].Objects = slices.Compact(blocks[i].Objects)
 	}
 	return blocks
 }

@@ -29,7 +29,7 @@ type resource interface {
 // The resources of the whole server, and of each database, in the order of their dependencies.
 var (
 	clusterResources  = []resource{roles{}, memberships{}, databases{}, slots{}}
-	databaseResources = []resource{schemas{}, extensions{}, grants{}, publications{}}
+	databaseResources = []resource{schemas{}, extensions{}, grants{}, publications{}, roleSettings{}}
 )
 
 // Query reads a part of the catalog.
@@ -79,6 +79,7 @@ type contents struct {
 	DefaultACLs  []aclGroup
 	Publications []publication
 	Tables       []tableName // the existing tables that declared publications may refer to
+	RoleSettings []roleSetting
 }
 
 // Observe reads the catalogs that Diff needs for a spec. It returns an error if the cluster-wide catalogs cannot be
@@ -169,6 +170,9 @@ type Statement struct {
 	// RequireNoObjectsOf is the role of a DROP OWNED. The executor fails the transaction if that role owns an object in
 	// the database. The role may have created the object after the catalog was observed.
 	RequireNoObjectsOf string
+	// Trial, if not empty, is a statement that PostgreSQL rejects for the same invalid values as SQL, but that depends on
+	// no other statement of the plan. It must be rolled back.
+	Trial string
 	// Destructive statements are preceded by a restore point.
 	Destructive bool
 	// Needs has the paths of the objects whose earlier statements must have succeeded, such as the grants that replace a
@@ -214,6 +218,7 @@ func Diff(in Input) Plan {
 			d.plan.Unfinished = append(d.plan.Unfinished, path)
 		}
 	}
+	d.reportObstacles()
 	d.addNeeds()
 	d.addFound(d.plan.Statements, d.kept)
 	d.plan.Kept = ManualChanges(d.kept)
@@ -298,6 +303,8 @@ type differ struct {
 	pending, unfinished map[string]bool
 	// kept has the statements that the drift policy withholds.
 	kept []Statement
+	// obstacles prevent the change of an object, but the statements for other objects may remove them.
+	obstacles []state.ObjectConflict
 	// oldRoles has the observed names of the roles that are yet to be renamed, by their declared name.
 	oldRoles map[string]string
 	// gains maps each role to the paths of the pending objects that give it privileges. memberOf maps each role to its
@@ -380,6 +387,24 @@ func (d *differ) warnOfNoRename(path, previous string) {
 	}
 }
 
+// checkRename reports an object that cannot be renamed because both of its names exist. That is a conflict only if the
+// block has changed, because the previous name may have been reused since the rename.
+func checkRename[T named](d *differ, path string, objects []T, name, previous string) {
+	if previous == "" {
+		return
+	}
+	_, hasName := find(objects, name, "")
+	if _, hasPrevious := find(objects, previous, ""); !hasName || !hasPrevious {
+		return
+	}
+	const text = "%q cannot be renamed, because %q exists too; rename or drop one of them with SQL, or remove renamed_from"
+	if d.pending[path] {
+		d.conflict(path, text, previous, name)
+	} else {
+		d.warn("%s: "+text, path, previous, name)
+	}
+}
+
 func destructive(s Statement, details ...string) Statement {
 	s.Destructive, s.Details = true, details
 	return s
@@ -392,6 +417,23 @@ func (d *differ) warn(format string, args ...any) {
 func (d *differ) problem(path, format string, args ...any) {
 	d.unfinished[path] = true
 	d.plan.Problems = append(d.plan.Problems, path+": "+fmt.Sprintf(format, args...))
+}
+
+// obstacle records why an object cannot be changed in the present state of the catalog.
+func (d *differ) obstacle(path, format string, args ...any) {
+	d.unfinished[path] = true
+	d.obstacles = append(d.obstacles, state.ObjectConflict{Path: path, Text: fmt.Sprintf(format, args...)})
+}
+
+// reportObstacles reports each obstacle as a problem or, if no statement is left that could remove it, as a conflict.
+func (d *differ) reportObstacles() {
+	if len(d.plan.Statements)+len(d.plan.Unreadable) == 0 {
+		d.plan.Conflicts = append(d.plan.Conflicts, d.obstacles...)
+		return
+	}
+	for _, o := range d.obstacles {
+		d.problem(o.Path, "%s", o.Text)
+	}
 }
 
 func (d *differ) conflict(path, format string, args ...any) {

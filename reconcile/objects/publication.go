@@ -17,6 +17,8 @@ type publication struct {
 	Publish []string
 	Schemas []string
 	Tables  []tableName
+	// Filtered has the qualified names of the tables with a row filter or a column list.
+	Filtered []string
 }
 
 func (p publication) objectName() string { return p.Name }
@@ -24,8 +26,10 @@ func (p publication) objectName() string { return p.Name }
 type tableName struct{ Schema, Name string }
 
 func (publications) observe(s *scope) []Query {
-	schemas := "NULL"
+	schemas, filtered := "NULL", "NULL"
 	if s.major() >= 15 {
+		filtered = `ARRAY(SELECT prrelid::regclass::text FROM pg_publication_rel
+			WHERE prpubid = p.oid AND (prqual IS NOT NULL OR prattrs IS NOT NULL) ORDER BY 1)`
 		schemas = `ARRAY(SELECT nspname FROM pg_publication_namespace JOIN pg_namespace n ON n.oid = pnnspid WHERE pnpubid = p.oid ORDER BY 1)`
 	}
 	names := []string{}
@@ -40,7 +44,7 @@ func (publications) observe(s *scope) []Query {
 		Into: &s.have.Publications, SQL: `SELECT pubname AS name, puballtables AS alltables, pubviaroot AS viapartitionroot,
 			array_remove(ARRAY[CASE WHEN pubinsert THEN 'insert' END, CASE WHEN pubupdate THEN 'update' END,
 				CASE WHEN pubdelete THEN 'delete' END, CASE WHEN pubtruncate THEN 'truncate' END], NULL) AS publish,
-			` + schemas + ` AS schemas,
+			` + schemas + ` AS schemas, ` + filtered + ` AS filtered,
 			(SELECT json_agg(t) FROM (` + tables + `c.oid IN (SELECT prrelid FROM pg_publication_rel
 				WHERE prpubid = p.oid AND NOT puballtables) ORDER BY 1, 2) t) AS tables
 		FROM pg_publication p ORDER BY 1`,

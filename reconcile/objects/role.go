@@ -92,6 +92,7 @@ func (roles) diff(s *scope) {
 		name, path := s.role(want.Name), spec.RolePath(want.Name)
 		have, exists := observed[name]
 		known[name] = true
+		checkRename(s.differ, path, s.Catalog.Roles, want.Name, want.RenamedFrom)
 		switch {
 		case name == s.server().Superuser:
 			s.conflict(path, "it is the bootstrap superuser, which ram needs")
@@ -124,9 +125,7 @@ func (s *scope) configureRole(want spec.Role, have role) {
 		set.PasswordOf, set.Drift = want.Name, false // a changed password file is indistinguishable from a manual change
 		s.add(set)
 	}
-	for _, clause := range settingChanges(want.Parameters, have.Settings) {
-		s.emit(PhaseRoles, path, "ALTER ROLE %s %s", ident(name), clause)
-	}
+	s.diffSettings(PhaseRoles, path, "ROLE "+ident(name), want.Parameters, have.Settings)
 	if name != want.Name {
 		rename := s.statement(PhaseRenames, path, "ALTER ROLE %s RENAME TO %s", ident(name), ident(want.Name))
 		if strings.HasPrefix(have.Verifier, "md5") && !s.StalePasswords[want.Name] {
@@ -190,7 +189,7 @@ func (s *scope) dropRole(want spec.Role, have role) {
 			where = "among the databases and tablespaces"
 		}
 		if dep.Owned > 0 && want.ReassignTo == "" {
-			s.problem(path, "the role owns %s %s; name their new owner with reassign_to", state.Count(dep.Owned, "object"), where)
+			s.obstacle(path, "the role owns %s %s; name their new owner with reassign_to", state.Count(dep.Owned, "object"), where)
 			return
 		}
 		if dep.Owned > 0 {

@@ -93,6 +93,7 @@ func (schemas) diff(s *scope) {
 		path, owner := s.db.Path("schema", want.Name), s.role(want.Owner)
 		have, exists := find(s.have.Schemas, want.Name, want.RenamedFrom)
 		known[have.Name] = true
+		checkRename(s.differ, path, s.have.Schemas, want.Name, want.RenamedFrom)
 		switch {
 		case want.Ensure == spec.Absent:
 			if exists && s.mayDrop(path) {

@@ -24,6 +24,18 @@ func parseSettings(config []string, key func(name string) string) map[string]str
 	return settings
 }
 
+// diffSettings adds the ALTER statements that give a target, such as `ROLE "app"`, its declared parameters.
+func (s *scope) diffSettings(phase Phase, path, target string, want map[string]string, config []string) {
+	for _, clause := range settingChanges(want, config) {
+		alter := s.statement(phase, path, "ALTER %s %s", target, clause)
+		// The role that a parameter names may not exist until the plan runs.
+		if strings.HasPrefix(clause, "SET ") && !strings.HasPrefix(clause, `SET "role" `) {
+			alter.Trial = "ALTER DATABASE template0 " + clause
+		}
+		s.add(alter)
+	}
+}
+
 // settingChanges returns the SET and RESET clauses that turn a setconfig into the declared parameters. The clauses
 // spell the name of an existing entry as it is stored, because PostgreSQL matches the entries of custom parameters
 // case-sensitively.

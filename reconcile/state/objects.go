@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/ramhq/ram/spec"
 )
 
 // ObjectReport is the primary's comparison of its roles, databases and their contents with a spec. In a HostCheck it
@@ -48,10 +50,32 @@ type ObjectChange struct {
 	AfterRestart bool `json:"after_restart,omitempty"`
 }
 
-// ObjectConflict is a declaration that no statement can satisfy, such as a different encoding for an existing database.
+// ObjectConflict is a declaration that no statement can satisfy, such as a different encoding for an existing database,
+// or whose statement has failed with an error that retrying cannot fix.
 type ObjectConflict struct {
 	Path string `json:"path"`
 	Text string `json:"text"`
+}
+
+// DriftQuery requests a comparison of the primary's objects with the current spec.
+type DriftQuery struct {
+	// Spec is the result of Record.RunningSpec, and Pending is Record.PendingObjects.
+	Spec    *spec.Cluster `json:"spec"`
+	Pending []string      `json:"pending,omitempty"`
+}
+
+// ObjectDrift is the response to a DriftQuery.
+type ObjectDrift struct {
+	// Pending is the drift that is yet to be reverted, and Kept the drift that the policy leaves in place.
+	Pending []Drift `json:"pending,omitempty"`
+	Kept    []Drift `json:"kept,omitempty"`
+}
+
+// Into returns a report in which d replaces the result of the primary's last periodic comparison.
+func (d ObjectDrift) Into(r Report, revision uint64) Report {
+	others := slices.DeleteFunc(slices.Clone(r.KeptDrift), func(x Drift) bool { return x.Where == InSQL })
+	r.KeptDrift, r.Objects = append(others, d.Kept...), &ObjectReport{Revision: revision, Drift: d.Pending}
+	return r
 }
 
 // DropRestorePoint returns the name of the restore point that precedes the drops of a revision.

@@ -291,5 +291,6 @@ func driftMembers(d *spec.Drift) []member {
 	return []member{
 		collection("report", &d.Report, `["postgres.parameters.log_*"]`, nil),
 		collection("ignore", &d.Ignore, `["postgres.parameters.work_mem"]`, nil),
+		attr("interval", &d.Interval),
 	}
 }

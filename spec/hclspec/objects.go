@@ -59,6 +59,7 @@ func databaseMembers(d *spec.Database) []member {
 		labeled("extension", &d.Extensions, spec.Extension{}, extensionMembers),
 		repeated("grant", &d.Grants, grantMembers),
 		labeled("publication", &d.Publications, spec.Publication{}, publicationMembers),
+		labeled("role_settings", &d.RoleSettings, spec.RoleSettings{}, roleSettingsMembers),
 	}
 }
 
@@ -77,6 +78,11 @@ func grantMembers(g *spec.Grant) []member {
 		attr("role", &g.Role).required(`role = "readers"`),
 		attr("on", &g.On).required(`on = "tables"`),
 		attr("schema", &g.Schema),
+		nameList("objects", &g.Objects).checkedBy(func(b *block, name string) {
+			if len(g.Objects) == 0 { // a computed list that happens to be empty must not select the whole schema
+				b.invalid(name, "name an object, or remove the attribute to select all", "objects must not be empty")
+			}
+		}),
 		nameList("privileges", &g.Privileges).required(`privileges = ["select"], or [] to revoke everything`),
 		attr("grant_option", &g.GrantOption),
 		nameList("creators", &g.Creators),
@@ -93,4 +99,8 @@ func publicationMembers(p *spec.Publication) []member {
 		nameList("publish", &p.Publish),
 		attr("via_partition_root", &p.ViaPartitionRoot),
 	}
+}
+
+func roleSettingsMembers(s *spec.RoleSettings) []member {
+	return []member{sessionParameters(&s.Parameters)}
 }

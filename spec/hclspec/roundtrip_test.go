@@ -100,6 +100,7 @@ func (d generator) cluster() *spec.Cluster {
 	}
 	if d.chance() {
 		c.Drift = &spec.Drift{Report: pick(d, nil, []string{"postgres.*"}), Ignore: pick(d, nil, []string{"postgres.hba"})}
+		c.Drift.Interval = pick(d, 0, spec.Duration(time.Minute))
 	}
 	if d.chance() {
 		c.Source = d.source()
@@ -298,8 +299,10 @@ func (d generator) objects(c *spec.Cluster) {
 		Extensions: []spec.Extension{{Name: "x", Ensure: spec.Present, Version: "1.0", Schema: "sales", Preload: "x"}},
 		Grants: []spec.Grant{
 			{Role: spec.Public, On: spec.OnFunctions, Schema: "sales", NoDefaults: true},
+			{Role: spec.Public, On: spec.OnTables, Schema: "sales", Objects: []string{"orders"}},
 			{Role: "readers", On: spec.OnTables, Schema: "sales", Privileges: []string{"all"}, GrantOption: true, Creators: []string{app.Name}},
 		},
+		RoleSettings: []spec.RoleSettings{{Name: "readers", Parameters: map[string]string{"work_mem": "8MB"}}},
 		Publications: []spec.Publication{
 			{Name: "all", Ensure: spec.Present, AllTables: true, Publish: []string{"insert"}, ViaPartitionRoot: true},
 			{Name: "some", Tables: []string{"sales.orders"}},

@@ -20,6 +20,7 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/reconcile/objects"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -30,7 +31,7 @@ type Connect func(ctx context.Context, database string) (*pgx.Conn, error)
 // calls, because that would prevent dropping or renaming a database.
 type Server struct {
 	Connect Connect
-	// Password returns the declared password of a role. Its errors must not contain the password.
+	// Password returns the declared password of a role, which may be hashed. Its errors must not contain the password.
 	Password func(spec.Role) (string, error)
 	// Verifies is session.Verifies or session.VerifierCache.Verifies.
 	Verifies func(verifier, password string) bool
@@ -95,6 +96,8 @@ func (s Server) Plan(ctx context.Context, c *spec.Cluster, pending []string) (ob
 		}
 		if password, err := s.Password(r); err != nil {
 			problems = append(problems, fmt.Sprintf("%s: %v", spec.RolePath(r.Name), err))
+		} else if session.IsHashed(password) {
+			stale[r.Name] = catalog.Verifier(r) != password
 		} else {
 			stale[r.Name] = !s.Verifies(catalog.Verifier(r), password)
 		}
@@ -106,6 +109,54 @@ func (s Server) Plan(ctx context.Context, c *spec.Cluster, pending []string) (ob
 	plan := objects.Diff(objects.Input{Spec: c, Catalog: catalog, Pending: pending, StalePasswords: stale, UnknownLocales: unknown})
 	plan.Problems = append(plan.Problems, problems...)
 	return plan, nil
+}
+
+// Check is like Plan, and also reports as conflicts the new parameter values that the server would reject, such as an
+// unknown time zone. It tests them in a transaction that it rolls back.
+func (s Server) Check(ctx context.Context, c *spec.Cluster, pending []string) (objects.Plan, error) {
+	plan, err := s.Plan(ctx, c, pending)
+	trials := slices.DeleteFunc(slices.Clone(plan.Statements), func(s objects.Statement) bool { return s.Trial == "" || s.Drift })
+	if err != nil || len(trials) == 0 {
+		return plan, err
+	}
+	err = s.Connect.with(ctx, "", func(conn *pgx.Conn) error {
+		results := map[string]error{} // by trial, because many roles can have the same parameters
+		for _, statement := range trials {
+			err, tried := results[statement.Trial]
+			if !tried {
+				err = conn.PgConn().Exec(ctx, "BEGIN").Close()
+				if err == nil {
+					_, err = conn.PgConn().ExecParams(ctx, statement.Trial, nil, nil, nil, nil).Close()
+				}
+				if _, err := conn.Exec(ctx, "ROLLBACK"); err != nil {
+					return err
+				}
+				results[statement.Trial] = err
+			}
+			if permanent(err) {
+				plan.Conflicts = append(plan.Conflicts, conflict(statement, err))
+			}
+		}
+		return nil
+	})
+	return plan, err
+}
+
+// permanentClasses lists the SQLSTATE classes of errors that only a change of the spec or of the database can fix:
+// feature not supported, invalid grantor, invalid role specification, data exception, dependent objects, invalid schema
+// name, syntax error or access rule violation, and the PL/pgSQL errors that an event trigger raises.
+//
+// See https://www.postgresql.org/docs/current/errcodes-appendix.html.
+var permanentClasses = []string{"0A", "0L", "0P", "22", "2B", "3F", "42", "P0"}
+
+// permanent reports whether err is an error of the server that retrying cannot fix.
+func permanent(err error) bool {
+	server, fromServer := errors.AsType[*pgconn.PgError](err)
+	return fromServer && slices.Contains(permanentClasses, server.Code[:2]) && !slices.Contains(transient, server.Code)
+}
+
+func conflict(s objects.Statement, err error) state.ObjectConflict {
+	return state.ObjectConflict{Path: s.Path, Text: fmt.Sprintf("%.200s: %v; correct the spec, or the database", s.SQL, err)}
 }
 
 // unknownLocales returns the locales that the server's operating system lacks. It tries each as a value of lc_time,
@@ -133,8 +184,9 @@ func (c Connect) unknownLocales(ctx context.Context, locales []string) (unknown 
 const maxPasses = 5
 
 // Converge plans and executes repeatedly until no runnable statements remain or the failures are not transient. It
-// returns the last plan and the committed statements. Failed statements are reported in the plan's Problems; an error
-// means that the server's catalogs could not be read. Converge can be interrupted at any point and called again.
+// returns the last plan and the committed statements. Failed statements are reported in the plan's Problems or, if
+// retrying cannot fix them, in its Conflicts. An error means that the server's catalogs could not be read. Converge can
+// be interrupted at any point and called again.
 //
 // A failed transaction is retried in the next pass, so a locked object delays the others by only one lock timeout.
 func (s Server) Converge(ctx context.Context, c *spec.Cluster, pending []string) (rest objects.Plan, done []objects.Statement, err error) {
@@ -144,10 +196,11 @@ func (s Server) Converge(ctx context.Context, c *spec.Cluster, pending []string)
 			return rest, run.done, err
 		}
 		statements := rest.Runnable()
+		conflicts := run.conflictsIn(statements)
 		switch {
 		case len(statements) == 0:
-		case len(run.problems) > 0 && (!run.transient || pass == maxPasses):
-			rest.Problems = append(rest.Problems, run.problems...)
+		case len(run.problems)+len(conflicts) > 0 && (!run.transient || pass == maxPasses):
+			rest.Problems, rest.Conflicts = append(rest.Problems, run.problems...), append(rest.Conflicts, conflicts...)
 		case pass == maxPasses:
 			rest.Problems = append(rest.Problems, statements[0].Path+": the statements succeed, but the object still differs from the spec")
 		default:
@@ -166,17 +219,32 @@ type execution struct {
 	spec *spec.Cluster
 	done []objects.Statement
 
-	// These fields describe the failures of the current pass: their messages, whether any was transient, and the
-	// affected objects and databases.
+	// These fields describe the failures of the current pass: the messages of those that may be temporary, the
+	// permanent errors, whether any was transient, and the affected objects and databases.
 	problems                     []string
+	refused                      map[string]error // by statementKey
 	transient                    bool
 	failedPaths, failedDatabases map[string]bool
+}
+
+func statementKey(s objects.Statement) string { return s.Database + "\x00" + s.SQL }
+
+// conflictsIn returns the permanent errors of the last pass for the statements of a new plan. A statement that is no
+// longer planned has failed only because a client changed the object at the same time.
+func (e *execution) conflictsIn(statements []objects.Statement) (conflicts []state.ObjectConflict) {
+	for _, s := range statements {
+		if err := e.refused[statementKey(s)]; err != nil {
+			conflicts = append(conflicts, conflict(s, err))
+		}
+	}
+	return conflicts
 }
 
 // execute runs one pass. A failure postpones only the statements that are in the same database or depend on the failed
 // object.
 func (e *execution) execute(ctx context.Context, statements []objects.Statement, unreadable []string) {
-	e.problems, e.transient, e.failedPaths, e.failedDatabases = nil, false, map[string]bool{}, map[string]bool{}
+	e.problems, e.refused, e.transient = nil, map[string]error{}, false
+	e.failedPaths, e.failedDatabases = map[string]bool{}, map[string]bool{}
 	for _, path := range unreadable {
 		e.failedPaths[path] = true
 	}
@@ -206,9 +274,9 @@ func (e *execution) postpones(s objects.Statement) bool {
 }
 
 // transient lists the SQLSTATEs after which a transaction is retried: internal_error (the code of "tuple concurrently
-// updated"), lock_not_available, deadlock_detected, serialization_failure and undefined_table. The last occurs if a
-// table was dropped after planning.
-var transient = []string{"XX000", "55P03", "40P01", "40001", "42P01"}
+// updated"), lock_not_available, deadlock_detected, serialization_failure, undefined_table and undefined_function. The
+// last two occur if an object was dropped after planning.
+var transient = []string{"XX000", "55P03", "40P01", "40001", "42P01", "42883"}
 
 // commit executes a batch as one transaction. If a statement fails, commit returns the statements to retry. For a batch
 // of roles, these are the statements for the other roles. For a batch within a database there are none, because the
@@ -228,7 +296,11 @@ func (e *execution) commit(ctx context.Context, batch []objects.Statement) (rest
 	if fromServer && server.Detail != "" && at.PasswordOf == "" {
 		err = fmt.Errorf("%w: %.300s", err, server.Detail)
 	}
-	e.problems = append(e.problems, fmt.Sprintf("%s: %.200s: %v", at.Path, at.SQL, err))
+	if permanent(err) {
+		e.refused[statementKey(at)] = err
+	} else {
+		e.problems = append(e.problems, fmt.Sprintf("%s: %.200s: %v", at.Path, at.SQL, err))
+	}
 	if at.Phase == objects.PhaseCreateDatabases {
 		e.failedDatabases[at.Path] = true
 	} else if at.Phase == objects.PhaseContents {
@@ -327,6 +399,9 @@ func (e *execution) withVerifier(s objects.Statement) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	verifier, err := session.Verifier(password)
+	verifier := password
+	if !session.IsHashed(password) {
+		verifier, err = session.Verifier(password)
+	}
 	return strings.TrimSuffix(s.SQL, objects.VerifierPlaceholder) + "'" + verifier + "'", err
 }

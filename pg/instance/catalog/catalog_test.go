@@ -170,6 +170,10 @@ func TestObjectsOnARealServer(t *testing.T) {
 	s.part("ALL, later objects, overlapping blocks and the defaults of PUBLIC converge", grantsConverge)
 	s.part("memberships that are automatic or have other grantors", membershipRows)
 	s.part("passwords appear in no log or output", passwordsAreNotLogged)
+	s.part("a hashed password is stored unchanged", hashedPasswords)
+	s.part("grants on named objects", namedGrants)
+	s.part("the parameters of a role in one database", settingsInOneDatabase)
+	s.part("an invalid parameter is a conflict", invalidParameters)
 	s.part("custom parameters converge in any spelling", customParameters)
 	s.part("drops, with objects in other databases", drops)
 	s.part("DROP OWNED keeps an object that is newer than the plan", objectCreatedBeforeDrop)
@@ -180,6 +184,7 @@ func TestObjectsOnARealServer(t *testing.T) {
 	s.part("impossible declarations are conflicts", impossibleDeclarations)
 	s.part("unusual names, renames, publications and slots", unusualNames)
 	s.part("import has an empty plan", importRoundTrip)
+	s.part("import grants nothing later, and notes its omissions", importDoesNotWiden)
 }
 
 func concurrentGrant(t *testing.T, s *server) {
@@ -340,7 +345,7 @@ func objectCreatedBeforeDrop(t *testing.T, s *server) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	contains(t, fmt.Sprint(rest.Problems), "owns 1 object in database d")
+	contains(t, fmt.Sprint(rest.Conflicts), "owns 1 object in database d")
 	s.wantTrue("d", "to_regclass('public.recent') IS NOT NULL")
 	s.exec("d", "DROP OWNED BY active; DROP ROLE active")
 }
@@ -353,7 +358,7 @@ func drops(t *testing.T, s *server) {
 		SET ROLE leaver; GRANT SELECT ON public.shared TO friend`)
 	s.exec("d", `CREATE SCHEMA old; CREATE TABLE old.t AS SELECT 1 AS n; CREATE VIEW public.outside AS TABLE old.t; CREATE EXTENSION citext SCHEMA public`)
 	const absent = `ensure = "absent"`
-	contains(t, fmt.Sprint(s.plan(s.parse(role("leaver", absent))).Problems), "owns 1 object in database undeclared", "reassign_to")
+	contains(t, fmt.Sprint(s.plan(s.parse(role("leaver", absent))).Conflicts), "owns 1 object in database undeclared", "reassign_to")
 
 	c := s.parse(role("heir") + role("leaver", absent, `reassign_to = "heir"`) + database("doomed", absent) +
 		database("d", `schema "old" { `+absent+` }`, `extension "citext" { `+absent+` }`))
@@ -432,13 +437,14 @@ func acceptedDrift(t *testing.T, s *server) {
 	c := s.parse(role("a1", `password_file = "/a1"`, `parameters = { TimeZone = "UTC" }`) + role("a2") + role("a3") + role("a4") +
 		database("drifting", `owner = "a1"`, `schema "kept" { owner = "a1" }`, `schema "dropped" {}`,
 			`extension "hstore" { schema = "public" }`,
-			`publication "feed" {}`, grant("a2", "database", "connect"), grant("a2", "schema", "usage"), grant("a4", "tables")))
+			`publication "feed" {}`, `role_settings "a4" {}`,
+			grant("a2", "database", "connect"), grant("a2", "schema", "usage"), grant("a4", "tables")))
 	s.apply(c)
 	s.exec("drifting", `ALTER ROLE a1 CREATEDB; ALTER ROLE a1 SET work_mem = '9MB'; GRANT a2 TO a1; DROP ROLE a3;
 		ALTER DATABASE drifting CONNECTION LIMIT 20; ALTER SCHEMA kept OWNER TO a2; DROP SCHEMA dropped;
 		ALTER EXTENSION hstore SET SCHEMA kept; GRANT CREATE ON SCHEMA public TO a2 WITH GRANT OPTION;
 		CREATE TABLE public.one (); CREATE TABLE public.two (); ALTER PUBLICATION feed ADD TABLE public.one;
-		GRANT SELECT ON public.one TO a4`)
+		GRANT SELECT ON public.one TO a4; ALTER ROLE a4 IN DATABASE drifting SET work_mem = '7MB'`)
 	accepted, omitted := *c, []string(nil)
 	for _, d := range objects.ManualChanges(s.plan(c).Statements) {
 		if !objects.Accept(&accepted, d) {
@@ -446,10 +452,8 @@ func acceptedDrift(t *testing.T, s *server) {
 		}
 	}
 	text := string(hclspec.EncodeObjects(&accepted))
-	contains(t, text, `"/a1"`, "TimeZone")
-	// No grant block can express a privilege on only one of the tables, so that change cannot be accepted.
-	left := script(s.plan(s.parse(text)).Statements)
-	if fmt.Sprint(omitted) != "[database.drifting.grant.a4]" || left != `drifting: REVOKE SELECT ON TABLE "public".one FROM "a4" []`+"\n" {
+	contains(t, text, `"/a1"`, "TimeZone", `["one"]`, `"7MB"`)
+	if left := script(s.plan(s.parse(text)).Statements); len(omitted) > 0 || left != "" {
 		t.Errorf("omitted %q, and the plan is:\n%s\n%s", omitted, left, text)
 	}
 	s.applyAsPlanned(c)
@@ -467,6 +471,8 @@ func impossibleDeclarations(t *testing.T, s *server) {
 	}
 	contains(t, fmt.Sprint(s.plan(s.parse(role("x", `renamed_from = "typo"`))).Warnings),
 		`role.x is created, because renamed_from names "typo"`)
+	contains(t, fmt.Sprint(s.plan(s.parse(database("d", `renamed_from = "settle"`))).Conflicts),
+		`"settle" cannot be renamed, because "d" exists too`)
 	s.applyAsPlanned(s.parse(database("native", `locale = "C"`) + database("d", `extension "cube" {}`, `extension "earthdistance" {}`)))
 }
 
@@ -506,9 +512,109 @@ func importRoundTrip(t *testing.T, s *server) {
 		t.Fatal(err)
 	}
 	text := string(hclspec.EncodeObjects(imported))
-	contains(t, text, `role "heir"`, `database "settle"`, `extension "pgcrypto"`, `publication "p"`, `["select", "insert"]`, `["w"]`)
-	contains(t, fmt.Sprint(notes), "the privileges of migration on tables public are omitted")
+	contains(t, text, `role "heir"`, `database "settle"`, `extension "pgcrypto"`, `publication "p"`, `["select", "insert"]`,
+		`["busy"]`, `role_settings "local"`)
+	contains(t, fmt.Sprint(notes), "default privileges are omitted")
 	if plan := s.plan(s.parse(text)); len(plan.Statements)+len(plan.Conflicts) > 0 {
 		t.Errorf("got conflicts %v and statements\n%s\nwant none for the imported spec\n%s", plan.Conflicts, script(plan.Statements), text)
+	}
+}
+
+func importDoesNotWiden(t *testing.T, s *server) {
+	s.exec("", "CREATE DATABASE site")
+	s.exec("site", `CREATE ROLE anon; CREATE SCHEMA api; GRANT USAGE ON SCHEMA api TO anon;
+		CREATE TABLE api.posts (id int PRIMARY KEY, draft bool); GRANT SELECT ON api.posts TO anon;
+		GRANT UPDATE (draft) ON api.posts TO anon; CREATE TYPE api.mood AS ENUM (); REVOKE USAGE ON TYPE api.mood FROM PUBLIC;
+		GRANT EXECUTE ON FUNCTION pg_switch_wal() TO anon; ALTER ROLE anon SET app.password = 'x';
+		CREATE FUNCTION api.admin() RETURNS int SECURITY DEFINER LANGUAGE sql AS 'SELECT 1'`)
+	if s.major >= 15 {
+		s.exec("site", "CREATE PUBLICATION published FOR TABLE api.posts WHERE (id > 0)")
+	}
+	imported, notes, err := objects.Import(s.major, s.Connect.Reader(t.Context()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := s.parse(string(hclspec.EncodeObjects(imported)))
+	s.apply(c)
+	s.exec("site", `CREATE TABLE api.secrets (); REVOKE EXECUTE ON FUNCTION api.admin() FROM PUBLIC;
+		REVOKE CONNECT ON DATABASE site FROM PUBLIC; DROP TABLE api.posts; CREATE TABLE api.posts ()`)
+	if done := s.apply(c); done != `site: GRANT SELECT ON TABLE "api".posts TO "anon" []`+"\n" {
+		t.Errorf("after a migration, the imported spec executes:\n%s", done)
+	}
+	text := strings.Join(notes, "\n")
+	contains(t, text, "column draft of table api.posts", "type api.mood", "function pg_switch_wal()", "parameter app.password")
+	if s.major >= 15 {
+		contains(t, text, "database.site.publication.published is omitted", "row filter or column list of api.posts")
+	}
+	if strings.Contains(text, "database.native") {
+		t.Errorf("an unchanged database has notes:\n%s", text)
+	}
+}
+
+func hashedPasswords(t *testing.T, s *server) {
+	scram, err := session.Verifier("real")
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := s.parse(role("hashed", "login = true", `password_file = "/hash"`))
+	for text, stored := range map[string]bool{
+		scram: true, "md5" + strings.Repeat("0a", 16): true, scram + "'": false, "md5" + strings.Repeat("0A", 16): false,
+	} {
+		s.Password = func(spec.Role) (string, error) { return text, nil }
+		s.applyAsPlanned(c)
+		got := s.node.SQL(t, "SELECT rolpassword FROM pg_authid WHERE rolname = 'hashed'")
+		if stored && got != text || !stored && !session.Verifies(got, text) {
+			t.Errorf("the password %s is stored as %s", text, got)
+		}
+	}
+}
+
+func namedGrants(t *testing.T, s *server) {
+	named := func(block, objects string) string { return strings.Replace(block, "{", "{\nobjects = "+objects, 1) }
+	s.exec("", "CREATE DATABASE named")
+	s.exec("named", `CREATE TABLE public.open (id serial); CREATE TABLE public."Se""cret" (); CREATE TABLE public.plain ();
+		CREATE FUNCTION public."F"(int, text) RETURNS int LANGUAGE sql AS 'SELECT 1'; CREATE EXTENSION pgcrypto SCHEMA public;
+		CREATE FUNCTION public."F"() RETURNS int LANGUAGE sql AS 'SELECT 1';
+		CREATE ROLE n1; GRANT INSERT ON public.open, public.plain TO n1`)
+	c := s.parse(role("n1") + role("n2") + database("named",
+		named(grant("n1", "tables", "select"), `["open", "later"]`), named(grant("n1", "sequences", "usage"), `["open_id_seq"]`),
+		grant("n2", "tables", "select"), named(grant("n2", "tables"), `["Se\"cret"]`),
+		named(grant("public", "functions"), `["F(integer, text)", "gen_random_bytes(integer)"]`)))
+	contains(t, fmt.Sprint(s.plan(c).Warnings), "do not exist in schema public: later")
+	s.applyAsPlanned(c)
+	s.exec("named", "CREATE TABLE public.later (); CREATE TABLE public.other ()")
+	s.applyAsPlanned(c)
+	s.wantTrue("named", "has_table_privilege('n1', 'public.open', 'select')", "NOT has_table_privilege('n1', 'public.open', 'insert')",
+		"has_table_privilege('n1', 'public.plain', 'insert')", "NOT has_table_privilege('n1', 'public.plain', 'select')",
+		"has_table_privilege('n1', 'public.later', 'select')", "NOT has_table_privilege('n1', 'public.other', 'select')",
+		"has_sequence_privilege('n1', 'public.open_id_seq', 'usage')", "has_table_privilege('n2', 'public.other', 'select')",
+		`NOT has_table_privilege('n2', 'public."Se""cret"', 'select')`, `has_function_privilege('n1', 'public."F"()', 'execute')`,
+		`NOT has_function_privilege('n1', 'public."F"(int, text)', 'execute')`,
+		"NOT has_function_privilege('n1', 'public.gen_random_bytes(int)', 'execute')")
+}
+
+func settingsInOneDatabase(t *testing.T, s *server) {
+	c := s.parse(role("local") + database("tuned", `role_settings "local" { parameters = { work_mem = "9MB" } }`))
+	s.applyAsPlanned(c)
+	s.exec("", "ALTER ROLE local IN DATABASE tuned SET jit = off")
+	s.applyAsPlanned(c)
+	s.wantTrue("", `(SELECT setconfig = '{work_mem=9MB}' AND datname = 'tuned'
+		FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase WHERE setrole = 'local'::regrole)`)
+}
+
+func invalidParameters(t *testing.T, s *server) {
+	const valid = `parameters = { timezone = "Europe/Berlin", role = "zoned", default_text_search_config = "public.later" }`
+	c := s.parse(role("zoned", `parameters = { timezone = "Europe/Berln" }`) + role("fine", valid) +
+		database("dated", `parameters = { datestyle = "ISO, YDM2" }`, `role_settings "fine" { parameters = { lc_time = "xx_YY" } }`))
+	pending := spec.PendingObjects(s.spec, c, nil)
+	plan, err := s.Check(t.Context(), c, pending)
+	if err != nil || len(plan.Conflicts) != 3 {
+		t.Fatalf("got error %v and conflicts %v, want three conflicts", err, plan.Conflicts)
+	}
+	contains(t, fmt.Sprint(plan.Conflicts), `"Europe/Berln"`, "database.dated ", "database.dated.role_settings.fine")
+	s.wantTrue("", "NOT EXISTS (SELECT FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase WHERE datname = 'template0')")
+	rest, _, err := s.Converge(t.Context(), s.parse(role("zoned", `parameters = { timezone = "Europe/Berln" }`)), pending)
+	if err != nil || len(rest.Problems) > 0 || len(rest.Conflicts) != 1 {
+		t.Errorf("got error %v, problems %q and conflicts %v, want one conflict", err, rest.Problems, rest.Conflicts)
 	}
 }

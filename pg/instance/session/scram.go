@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -28,6 +29,16 @@ const (
 
 // Verifier returns the SCRAM verifier of a password, with a random salt and PostgreSQL's default iteration count.
 func Verifier(password string) (string, error) { return makeVerifier(password, scramIterations) }
+
+// hashedPassword matches an MD5 hash, and a SCRAM verifier with a salt and two keys of 32 bytes in base64.
+var hashedPassword = regexp.MustCompile(strings.ReplaceAll(
+	`^(md5[0-9a-f]{32}|SCRAM-SHA-256\$\d+:(@{4})*(@{4}|@{3}=|@{2}==)\$@{43}=:@{43}=)$`, "@", "[A-Za-z0-9+/]"))
+
+// IsHashed reports whether a password is already in one of the formats of pg_authid.rolpassword. PostgreSQL stores such
+// a password unchanged. It contains no character that needs quoting in an SQL literal.
+//
+// See https://www.postgresql.org/docs/current/sql-createrole.html.
+func IsHashed(password string) bool { return hashedPassword.MatchString(password) }
 
 // makeVerifier returns the verifier that PostgreSQL stores for a password:
 // SCRAM-SHA-256$iterations:salt$StoredKey:ServerKey.

@@ -38,7 +38,8 @@ func (a app) driftCommand() *cobra.Command {
 		Long: `Show manual changes to the servers, with the value in the spec and the actual
 value. A change is "reported" if the spec's drift block keeps it, "pending" if
 it is about to be reverted, or "reverted". Ignored changes and changes on
-unreachable nodes are not shown. Sensitive values are masked.
+unreachable nodes are not shown. Sensitive values are masked. Roles and
+databases are compared with the spec when you run the command.
 
 With --patch, print the edits that would add the listed changes to the spec. The
 diff is against the spec in canonical format, not against your files; make the

@@ -44,7 +44,7 @@ are never included.
 
 With --objects, ramctrl instead prints the role and database blocks of one
 server, with its schemas, extensions, grants and publications. Add them to the
-cluster block.`,
+cluster block. The blocks grant nothing new, and notes name what they omit.`,
 		Example: `  ramctrl import "host=10.0.0.11 user=postgres" > orders.hcl
   ramctrl import postgresql://postgres@10.0.0.11,10.0.0.12/ --name orders
   ramctrl import --objects "host=10.0.0.11 user=postgres"

@@ -3,6 +3,7 @@ package localpg
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -30,10 +31,6 @@ const (
 	objectPoll = 250 * time.Millisecond
 	// objectRetry is the delay after a failure.
 	objectRetry = 5 * time.Second
-	// The interval between checks for drift is driftCheckRatio times the duration of the last check, so that checks use
-	// about 0.3 % of a core. It is kept between minDriftInterval and maxDriftInterval.
-	driftCheckRatio                    = 300
-	minDriftInterval, maxDriftInterval = 10 * time.Second, 5 * time.Minute
 	// objectPlanTimeout limits the comparison for an operator's plan, and is below the leader's timeout for a host check.
 	objectPlanTimeout = 5 * time.Second
 
@@ -49,8 +46,9 @@ type Objects struct {
 	latest *latest
 	policy *hostPolicy
 
-	comparisons session.VerifierCache
-	decrypted   sync.Map // passwords by their ciphertext
+	comparisons  session.VerifierCache
+	decrypted    sync.Map   // passwords by their ciphertext
+	findingDrift sync.Mutex // held by FindDrift
 	// restorePoint is the latest restore point that was written. Only Run uses it.
 	restorePoint restorePoint
 
@@ -182,7 +180,7 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 		return applied < a.Serial || !slices.Contains(a.LogicalSlots, s)
 	})
 	inst := o.server.opened()
-	server, began := o.catalogOf(inst), time.Now()
+	server := o.catalogOf(inst)
 	if c.Archive != nil {
 		server.BeforeDrop = func(ctx context.Context) error {
 			point, err := o.writeRestorePoint(ctx, task, rec, inst.Replication.RestorePoint)
@@ -213,15 +211,26 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	report.Revision, report.Run, report.Drift = task.revision, task.run, objects.ManualChanges(plan.Statements)
 	report.Drift = report.Drift[:min(len(report.Drift), reportedChanges)]
 	o.setReport(&report, plan.Kept)
-	if len(plan.Problems) > 0 || len(done) > 0 {
-		return objectRetry
+	if len(plan.Problems)+len(plan.Conflicts)+len(done) > 0 {
+		return min(objectRetry, c.Drift.CheckInterval())
 	}
-	return driftInterval(time.Since(began))
+	return c.Drift.CheckInterval()
 }
 
-// driftInterval returns the time until the next check for drift, given the duration of the last one.
-func driftInterval(last time.Duration) time.Duration {
-	return min(max(driftCheckRatio*last, minDriftInterval), maxDriftInterval)
+// FindDrift compares the local server with a spec now, and changes nothing. It returns an error if the server's
+// catalogs cannot be read. Concurrent calls run one at a time, because any viewer can make them.
+func (o *Objects) FindDrift(ctx context.Context, q state.DriftQuery) (state.ObjectDrift, error) {
+	inst := o.server.opened()
+	if inst == nil {
+		return state.ObjectDrift{}, errors.New("PostgreSQL is not running")
+	}
+	o.findingDrift.Lock()
+	defer o.findingDrift.Unlock()
+	plan, err := o.catalogOf(inst).Plan(ctx, q.Spec, q.Pending)
+	if err == nil {
+		err = ctx.Err() // the databases that were not read in time are merely among the plan's problems
+	}
+	return state.ObjectDrift{Pending: objects.ManualChanges(plan.Statements), Kept: plan.Kept}, err
 }
 
 // recordStatements logs committed statements, and remembers the drift that they have reverted.
@@ -319,7 +328,7 @@ func (o *Objects) plan(ctx context.Context, c *spec.Cluster) *state.ObjectReport
 	}
 	ctx, cancel := context.WithTimeout(ctx, objectPlanTimeout)
 	defer cancel()
-	plan, err := o.catalogOf(inst).Plan(ctx, rec.RunningSpec(c), spec.PendingObjects(rec.Spec, c, rec.PendingObjects))
+	plan, err := o.catalogOf(inst).Check(ctx, rec.RunningSpec(c), spec.PendingObjects(rec.Spec, c, rec.PendingObjects))
 	if err != nil || ctx.Err() != nil {
 		o.log.Debug().Err(err).Msg("could not compare roles and databases with a planned spec")
 		return nil

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
@@ -35,15 +34,5 @@ func TestRetriedDropsWriteOneRestorePoint(t *testing.T) {
 	}
 	if got := fmt.Sprint(calls); got != "[before-drop-3 before-drop-3 before-drop-3-2 before-drop-4]" {
 		t.Error(got)
-	}
-}
-
-func TestDriftInterval(t *testing.T) {
-	for last, want := range map[time.Duration]time.Duration{
-		time.Millisecond: 10 * time.Second, 100 * time.Millisecond: 30 * time.Second, time.Minute: 5 * time.Minute,
-	} {
-		if got := driftInterval(last); got != want {
-			t.Errorf("driftInterval(%s) = %s, want %s", last, got, want)
-		}
 	}
 }

@@ -29,6 +29,7 @@ func (m *membership) operatorCalls() operator.Calls {
 		CheckHost:    remote(m, "check-host", m.checkHost),
 		TryStart:     remote(m, "try-start", m.tryStart),
 		PrimaryOnly:  remote(m, "primary-only", m.primaryOnly),
+		FindDrift:    remote(m, "find-drift", m.findDrift),
 		CheckRestore: remote(m, "check-restore", m.checkRestore),
 		CheckClaim:   remote(m, "check-claim", m.checkClaim),
 		CheckUpgrade: remote(m, "check-upgrade", m.checkUpgrade),

@@ -98,6 +98,14 @@ func (m *membership) primaryOnly(ctx context.Context, _ struct{}) (pg.PrimaryOnl
 	return m.host.PrimaryOnly(ctx), nil
 }
 
+// findDrift handles operator.Calls.FindDrift.
+func (m *membership) findDrift(ctx context.Context, q state.DriftQuery) (state.ObjectDrift, error) {
+	if m.host == nil {
+		return state.ObjectDrift{}, errors.New("a witness has no databases")
+	}
+	return m.host.Objects.FindDrift(ctx, q)
+}
+
 // tryStart handles operator.Calls.TryStart.
 func (m *membership) tryStart(ctx context.Context, a state.Assignment) (blocker string, err error) {
 	if m.host == nil {

@@ -21,6 +21,8 @@ type Calls struct {
 	TryStart peer.Func[state.Assignment, string]
 	// PrimaryOnly returns the state that only the primary has, such as unlogged tables.
 	PrimaryOnly peer.Func[struct{}, pg.PrimaryOnly]
+	// FindDrift compares the roles and databases of the primary with the spec.
+	FindDrift peer.Func[state.DriftQuery, state.ObjectDrift]
 	// CheckRestore checks that the node can restore the backup in an assignment.
 	CheckRestore peer.Func[state.Assignment, string]
 	// CheckClaim checks that the history of the primary does not conflict with the named repository.

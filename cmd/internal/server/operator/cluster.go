@@ -3,6 +3,7 @@ package operator
 import (
 	"cmp"
 	"context"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -91,9 +92,22 @@ func (b *Backend) Spec(context.Context) (api.SpecResponse, error) {
 	}, nil
 }
 
-// Drift implements api.Backend.
-func (b *Backend) Drift(context.Context) ([]status.NodeDrift, error) {
-	return status.DriftOf(b.Store.Record(), b.Leader.Observed()), nil
+// Drift implements api.Backend. A running primary compares its roles and databases with the spec for each call, because
+// its report can be as old as the spec's drift interval.
+func (b *Backend) Drift(ctx context.Context) ([]status.NodeDrift, error) {
+	rec, obs := b.Store.Record(), b.Leader.Observed()
+	primary := obs.Nodes[rec.Primary]
+	if !rec.Spec.HasObjects() || !primary.Reachable || primary.Report.Server.State == pg.ServerStopped {
+		return status.DriftOf(rec, obs), nil
+	}
+	found, err := b.Calls.FindDrift(ctx, rec.Primary, state.DriftQuery{Spec: rec.RunningSpec(rec.Spec), Pending: rec.PendingObjects})
+	if err != nil {
+		return nil, api.Errorf(http.StatusServiceUnavailable,
+			"node %s could not compare its roles and databases with the spec: %v; see ramctrl status", rec.Primary, err)
+	}
+	primary.Report, obs.Nodes = found.Into(primary.Report, rec.Revision), maps.Clone(obs.Nodes)
+	obs.Nodes[rec.Primary] = primary
+	return status.DriftOf(rec, obs), nil
 }
 
 // History implements api.Backend. The returned revisions have no spec.
