@@ -56,12 +56,10 @@ func objectChanges(before, after *spec.Cluster, revision uint64) (changes []Chan
 	for _, o := range before.Objects() {
 		if !declared[o.Path] && !o.Absent && !superseded(o, after) {
 			changes = append(changes, unmanaged(o))
-			remedy := `to drop it, keep the block with ensure = "absent"`
-			if strings.HasPrefix(o.Title, "grant ") {
-				remedy = "to revoke it, keep the block with privileges = []"
-			}
-			warnings = append(warnings, fmt.Sprintf("%s is no longer managed, and stays as it is; %s", o.Title, remedy))
 		}
+	}
+	for _, p := range unmanagedParts(before, after) {
+		warnings = append(warnings, fmt.Sprintf("%s is no longer managed, and stays as it is; %s", p.title, p.remedy))
 	}
 	return changes, warnings
 }
@@ -93,7 +91,8 @@ func unmanaged(o spec.Object) Change {
 func superseded(o spec.Object, after *spec.Cluster) bool {
 	within := func(path string) bool { return o.Path == path || strings.HasPrefix(o.Path, path+".") }
 	return slices.ContainsFunc(after.Roles, func(r spec.Role) bool {
-		return r.RenamedFrom != "" && (o.Path == spec.RolePath(r.RenamedFrom) || strings.HasSuffix(o.Path, ".grant."+r.RenamedFrom))
+		forRole := func(kind string) bool { return strings.HasSuffix(o.Path, "."+kind+"."+r.RenamedFrom) }
+		return r.RenamedFrom != "" && (o.Path == spec.RolePath(r.RenamedFrom) || forRole("grant") || forRole("role_settings"))
 	}) || slices.ContainsFunc(after.Databases, func(db spec.Database) bool {
 		return within(spec.DatabasePath(db.RenamedFrom)) || db.Ensure == spec.Absent && within(spec.DatabasePath(db.Name)) ||
 			slices.ContainsFunc(db.Schemas, func(s spec.Schema) bool { return o.Path == db.Path("schema", s.RenamedFrom) })
@@ -222,12 +221,18 @@ func (d *builder) addObjectFindings(r *state.ObjectReport) {
 			d.plan.Changes = append(d.plan.Changes, Change{Action: ActionUpdate, Object: c.Path, Drift: true, Attributes: []Attribute{}})
 		}
 	}
-	for _, c := range r.Conflicts {
-		d.block(state.CodeUnsupportedChange, d.primary.Name, "%s: %s", c.Path, c.Text)
-	}
-	problems := r.Problems
+	conflicts, problems := slices.Clone(r.Conflicts), r.Problems
 	if len(r.Changes) > 0 && !d.isPreview() { // only the report has the failures of statements
-		problems = slices.Concat(problems, cmp.Or(currentObjects(d.rec, d.obs), r).Problems)
+		reported := cmp.Or(currentObjects(d.rec, d.obs), r)
+		problems = slices.Concat(problems, reported.Problems)
+		for _, c := range reported.Conflicts {
+			if !slices.Contains(conflicts, c) {
+				conflicts = append(conflicts, c)
+			}
+		}
+	}
+	for _, c := range conflicts {
+		d.block(state.CodeUnsupportedChange, d.primary.Name, "%s: %s", c.Path, c.Text)
 	}
 	for _, problem := range slices.Compact(slices.Sorted(slices.Values(problems))) {
 		d.block(state.CodeActionFailed, d.primary.Name, "node %s: %s", d.primary.Name, problem)

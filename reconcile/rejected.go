@@ -66,7 +66,8 @@ func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.Reject
 }
 
 // StartDryRuns returns, by node, the assignments whose settings should be tested in a dry run before a new spec is
-// accepted. There is one for each running server that would have to restart.
+// accepted. There is one for each running server that would have to restart, or that would get a value which only
+// PostgreSQL can validate.
 func StartDryRuns(desired *spec.Cluster, rec *state.Record, obs state.Observed) map[string]state.Assignment {
 	desired = rec.RunningSpec(desired)
 	d := &cluster{desired: desired, rec: rec, obs: obs}
@@ -75,7 +76,8 @@ func StartDryRuns(desired *spec.Cluster, rec *state.Record, obs state.Observed) 
 	for _, n := range desired.Nodes {
 		a := rec.Assignments[n.Name]
 		settings := d.settingsFor(n)
-		if !n.Witness && obs.Nodes[n.Name].Running() && len(d.settingsNeedingRestart(a.Settings, settings)) > 0 {
+		needed := len(d.settingsNeedingRestart(a.Settings, settings)) > 0 || d.changesStringParameter(n)
+		if !n.Witness && obs.Nodes[n.Name].Running() && needed {
 			if a.Role == "" { // it has yet to be adopted
 				a.Node, a.Server = n.Name, state.ServerOf(d.desired, n)
 			}
@@ -86,17 +88,37 @@ func StartDryRuns(desired *spec.Cluster, rec *state.Record, obs state.Observed) 
 	return dryRuns
 }
 
+// changesStringParameter reports whether the desired spec gives a node a new value for a parameter of type string, such
+// as a time zone. A reload ignores an invalid value, and the next start then fails. The result is false for a node that
+// has rejected its settings, because its dry run would fail for the earlier reason.
+func (d *cluster) changesStringParameter(n spec.Node) bool {
+	was, existed := nodesByName(d.rec.Spec)[n.Name]
+	if !existed || d.obs.Nodes[n.Name].Report.Rejected != nil {
+		return false
+	}
+	return slices.ContainsFunc(pgconf.ParameterNames(d.desired), func(name string) bool {
+		setting, known := pg.LookupSetting(name, d.major())
+		value := d.desired.Parameter(n, name)
+		return known && setting.Type == pg.SettingString && value != "" && value != d.rec.Spec.Parameter(was, name)
+	})
+}
+
 // Reject returns p as the plan of a spec that is rejected because PostgreSQL does not start with it. reasons is keyed
 // by node.
 func Reject(p Plan, reasons map[string]string) Plan {
-	p.Steps = []Step{}
 	for _, node := range slices.Sorted(maps.Keys(reasons)) {
-		p.Blocked = append(p.Blocked, Blocker{
-			Code: state.CodeSettingsRejected, Node: node, Rejected: true,
+		p.Reject(Blocker{
+			Code: state.CodeSettingsRejected, Node: node,
 			StartFails: true, Reason: fmt.Sprintf("node %s: %s: change the spec, or repair the host",
 				node, reasons[node]),
 		})
 	}
-	p.Summary = Summary{Create: p.Summary.Create, Update: p.Summary.Update, Destroy: p.Summary.Destroy}
 	return p
+}
+
+// Reject adds a reason why the spec is rejected, and removes the steps.
+func (p *Plan) Reject(b Blocker) {
+	b.Rejected = true
+	p.Steps, p.Blocked = []Step{}, append(p.Blocked, b)
+	p.Summary = Summary{Create: p.Summary.Create, Update: p.Summary.Update, Destroy: p.Summary.Destroy}
 }

@@ -71,7 +71,7 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 				"remove the node, apply, then add it again", n.Name)
 		}
 	}
-	return rejected
+	return append(rejected, revertedRenames(rec, desired)...)
 }
 
 // nodesByName returns the nodes of a spec, which may be nil.
@@ -304,6 +304,10 @@ func (d *reviewer) addWarnings() {
 		return
 	}
 	d.warnOfIrreversible(before)
+	for _, title := range redeclared(d.rec, d.written) {
+		d.out.warn("%s was declared absent, and declaring it again does not undo its drop: "+
+			"to recover data, see ramctrl backup restore and ramctrl backup extract", title)
+	}
 
 	if before.Failover.Detect != d.desired.Failover.Detect {
 		d.out.warn("failover.detect: Raft's election timeout changes only after each ramd is restarted with this spec")

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/preview"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -26,7 +27,7 @@ func (u *update) rewriteEffects(c Candidate) []string {
 
 // planEffects returns the effects of a plan that need approval under the current revision. Each completes the sentence
 // "The commit ...".
-func planEffects(rec *state.Record, plan reconcile.Plan) (effects []string) {
+func planEffects(rec *state.Record, next *spec.Cluster, plan reconcile.Plan) (effects []string) {
 	if plan.Summary.Destructive {
 		for _, destroyed := range plan.Destroyed() {
 			effects = append(effects, "destroys "+destroyed)
@@ -40,8 +41,9 @@ func planEffects(rec *state.Record, plan reconcile.Plan) (effects []string) {
 	if rec.Spec == nil {
 		return effects
 	}
+	effects = append(effects, reconcile.UnrestoredEffects(rec, next)...)
 	level := rec.Spec.Source.RequireApprovalFor
-	if level != spec.ApproveDestructive && disrupts(rec, plan) {
+	if level != spec.ApproveDestructive && disrupts(rec, next, plan) {
 		effects = append(effects, effectDisrupts)
 	}
 	if level == spec.ApproveAll {
@@ -68,16 +70,16 @@ func ruleEffects(current, next *spec.Cluster) (effects []string) {
 	return effects
 }
 
-// disrupts reports whether a plan causes a restart or an interruption that is not already part of the current run. It
-// checks the attributes as well as the steps, because no steps are planned during a failover or for a stopped server.
-func disrupts(rec *state.Record, plan reconcile.Plan) bool {
-	for _, c := range plan.Changes {
-		if !c.Drift && slices.ContainsFunc(c.Attributes, func(a reconcile.Attribute) bool { return a.Forces == "restart" }) {
-			return true
-		}
+// disrupts reports whether the plan for next has a disruptive step that is not already part of the current run, or
+// whether a healthy cluster would need one. The plan alone does not suffice, because no steps are planned during a
+// failover or for a stopped server.
+func disrupts(rec *state.Record, next *spec.Cluster, plan reconcile.Plan) bool {
+	disruptive := func(s reconcile.Step) bool { return s.Disruption != state.DisruptsNothing }
+	if healthy, err := preview.Plan(rec.Spec, next); err != nil || slices.ContainsFunc(healthy.Steps, disruptive) {
+		return true
 	}
 	return slices.ContainsFunc(plan.Steps, func(s reconcile.Step) bool {
-		if s.Kind != state.StepRestart && s.Interrupts == "" {
+		if !disruptive(s) {
 			return false
 		}
 		return rec.Run == nil || !slices.ContainsFunc(rec.Run.Steps, func(known state.RunStep) bool {

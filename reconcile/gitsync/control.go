@@ -49,8 +49,9 @@ func Retry(rec *state.Record, by string) *state.UpdateSource {
 // needs no fetch, so it works while the remote is unreachable. Call it only after every member has had time to report.
 //
 // A rollout fails when PostgreSQL does not start with the new settings on a node. That node's agent has then reverted
-// to the last working settings, and the planner blocks all later restarts. The revision is not rolled back, because
-// undoing its other changes could destroy data. A newer commit clears the failure, as does convergence after a repair.
+// to the last working settings, and the planner blocks all later restarts. It also fails when the primary cannot apply a
+// declared object, and retrying cannot change that. The revision is not rolled back, because undoing its other changes
+// could destroy data. A newer commit clears the failure, as does convergence after a repair.
 func Track(rec *state.Record, obs state.Observed, now time.Time) *state.UpdateSource {
 	u := newUpdate(rec)
 	s := &u.Source
@@ -63,6 +64,9 @@ func Track(rec *state.Record, obs state.Observed, now time.Time) *state.UpdateSo
 	}
 	plan := reconcile.Diff(rec.Spec, rec, obs)
 	i := slices.IndexFunc(plan.Blocked, func(o reconcile.Blocker) bool {
+		if o.Code == state.CodeUnsupportedChange {
+			return true
+		}
 		// An older report concerns the settings of the previous commit.
 		return o.StartFails && obs.Nodes[o.Node].Report.WrittenSerial >= rec.Assignments[o.Node].Serial
 	})

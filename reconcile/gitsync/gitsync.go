@@ -9,8 +9,8 @@
 //  3. An override lasts until a commit changes the spec.
 //  4. A spec with which PostgreSQL did not start is not tried again.
 //  5. A commit whose spec cannot be accepted is rejected, and checked again after the next fetch.
-//  6. Rewritten history, the effects that require_approval_for selects, and weaker rules for approval need an approval
-//     of that commit.
+//  6. Rewritten history, the effects that require_approval_for selects, a revert that does not restore the earlier
+//     state, and weaker rules for approval need an approval of that commit.
 //
 // Only the head of the branch is considered, so a newer commit supersedes one that waits or has failed. All rules come
 // from the current revision, never from the commit.
@@ -67,6 +67,17 @@ func (c Candidate) Current(rec *state.Record) bool {
 // Applied reports whether the candidate is the applied commit, and its spec is still current.
 func (c Candidate) Applied(rec *state.Record) bool {
 	return c.Commit.ID == rec.Source.Applied.ID && rec.Spec != nil && rec.Spec.Digest() == rec.Source.Digest
+}
+
+// CheckSpec returns an error if the named cluster cannot follow a commit with a spec, regardless of its plan.
+func CheckSpec(cluster string, c *spec.Cluster) error {
+	switch {
+	case c.Name != cluster:
+		return fmt.Errorf("the spec is for cluster %q, but this cluster is %q; correct the name or the path", c.Name, cluster)
+	case c.Source == nil:
+		return errors.New("the spec has no source block; add it, or remove it with ramctrl apply to stop following the repository")
+	}
+	return nil
 }
 
 // Planner returns the plan for a spec, including the checks on the hosts. Decide calls it at most once.
@@ -175,11 +186,11 @@ func (u *update) consider(c Candidate, plan Planner) {
 	s, digest := &u.Source, c.Spec.Digest()
 	unchanged := u.rec.Spec != nil && u.rec.Spec.Digest() == digest
 	overridden := s.Override != nil && !unchanged && (digest == s.Override.HeadDigest || c.Commit.ID == s.Applied.ID && digest == s.Digest)
+	if err := CheckSpec(u.rec.Cluster, c.Spec); err != nil {
+		u.reject(err.Error())
+		return
+	}
 	switch {
-	case c.Spec.Name != u.rec.Cluster:
-		u.reject(fmt.Sprintf("the spec is for cluster %q, but this cluster is %q; correct the name or the path", c.Spec.Name, u.rec.Cluster))
-	case c.Spec.Source == nil:
-		u.reject("the spec has no source block; add it, or remove it with ramctrl apply to stop following the repository")
 	case overridden && digest != s.Digest:
 		s.Rejection = "" // the commit was known when the operator overrode it
 	case unchanged, overridden:
@@ -244,7 +255,7 @@ func (u *update) apply(c Candidate, plan reconcile.Plan) {
 		}
 		return
 	}
-	if !u.approved(c, slices.Concat(u.rewriteEffects(c), planEffects(u.rec, plan), ruleEffects(u.rec.Spec, c.Spec))) {
+	if !u.approved(c, slices.Concat(u.rewriteEffects(c), planEffects(u.rec, c.Spec, plan), ruleEffects(u.rec.Spec, c.Spec))) {
 		return
 	}
 	if len(rejections) > 0 {

@@ -2,9 +2,14 @@ package gitsync_test
 
 import (
 	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/gitsync"
@@ -203,6 +208,7 @@ func TestEffectsThatNeedApproval(t *testing.T) {
 		{spec.ApproveDestructive, "a b; slot=cdc", "destroys the data on node c"},
 		{spec.ApproveDisruptive, base + "; work_mem=8MB", ""},
 		{spec.ApproveDisruptive, base + "; max_connections=200", "restarts PostgreSQL"},
+		{spec.ApproveDisruptive, "a b c(dir=/srv/new); slot=cdc", "restarts PostgreSQL"},
 		{spec.ApproveAll, base + "; work_mem=8MB", "changes the spec"},
 	} {
 		t.Run(c.level+" "+c.next, func(t *testing.T) {
@@ -227,6 +233,79 @@ func TestEffectsThatNeedApproval(t *testing.T) {
 			s.want(gitsync.Synced, 2, "")
 		})
 	}
+}
+
+func TestADisruptionNeedsApprovalEvenIfItsStepsAreNotPlannedYet(t *testing.T) {
+	for _, next := range []string{"a b c(dir=/srv/new)", "a b c(port=5433)", "a b c; max_connections=200"} {
+		s := newCluster(t, "a b c", spec.ApproveDisruptive)
+		head := gitsync.Candidate{Commit: state.Commit{ID: id(2)}, Base: id(1), Spec: s.spec(next)}
+		s.propose(gitsync.Decide(s.w.Record, head, func(c *spec.Cluster) reconcile.Plan {
+			plan := reconcile.Diff(c, s.w.Record, s.w.Observed())
+			plan.Steps = nil // as during a failover
+			return plan
+		}, s.now))
+		s.want(gitsync.AwaitingApproval, 1, "restarts PostgreSQL")
+	}
+}
+
+// The counterpart for roles and databases is in pg/instance/catalog.
+func TestARevertRestoresTheAssignmentsOrWaits(t *testing.T) {
+	restored := 0
+	for seed := range uint64(20) {
+		random := rand.New(rand.NewPCG(seed, 46))
+		pick := func(list ...string) string { return list[random.IntN(len(list))] }
+		version := func() string {
+			return "a " + pick("b c", "b c", "b(priority=0) c", "b c(port=5433)", "b c(dir=/srv/new)", "b c(work_mem=9MB)") +
+				pick("", "; async") + pick("", "", "; slot=cdc") + pick("", "; work_mem=8MB", "; max_connections=200") +
+				pick("", "; hba host all all 10.0.0.0/8 scram-sha-256") + pick("", "; report=postgres.hba")
+		}
+		first, second := version(), version()
+		s := newCluster(t, first, spec.ApproveDestructive)
+		describe := func() (text string) {
+			for _, name := range slices.Sorted(maps.Keys(s.w.Record.Assignments)) {
+				a := s.w.Record.Assignments[name]
+				text += fmt.Sprintln(name, a.Role, a.Server, a.Settings, a.HBA, a.Slots, a.DriftPolicy)
+			}
+			return text
+		}
+		before := describe()
+		if s.push(second); len(s.w.Record.Source.Unapproved) > 0 {
+			s.approve(2)
+			s.fetch()
+		}
+		s.settle()
+		if s.push(first); s.w.Record.Source.Rejection != "" || len(s.w.Record.Source.Unapproved) > 0 {
+			continue
+		}
+		s.settle()
+		if restored++; describe() != before {
+			t.Errorf("%q, %q and back (-before +after):\n%s", first, second, cmp.Diff(before, describe()))
+		}
+	}
+	if restored < 5 {
+		t.Errorf("only %d reverts were applied", restored)
+	}
+}
+
+func TestARevertOfSeveralCommitsDoesNotReplaceAnObject(t *testing.T) {
+	declare := func(db ...spec.Database) func(*gitsync.Candidate) {
+		return func(c *gitsync.Candidate) { c.Spec.Databases = db }
+	}
+	s := newCluster(t, "a b", spec.ApproveDestructive)
+	s.push("a b", declare(spec.Database{Name: "orders"}))
+	s.push("a b", declare(spec.Database{Name: "shop", RenamedFrom: "orders"}))
+	s.push("a b", declare(spec.Database{Name: "store", RenamedFrom: "shop"}))
+	s.push("a b", declare(spec.Database{Name: "store"}))
+	s.push("a b", declare(spec.Database{Name: "orders"}))
+	s.want(gitsync.Failed, 5, `add renamed_from = "store"`)
+
+	s.push("a b", declare(spec.Database{Name: "store", Ensure: spec.Absent}))
+	s.approve(7)
+	s.fetch()
+	s.settle()
+	s.push("a b")
+	s.push("a b", declare(spec.Database{Name: "store"}))
+	s.want(gitsync.AwaitingApproval, 8, "declares database store again, which does not undo its drop")
 }
 
 func TestWeakerRulesForApprovalNeedApproval(t *testing.T) {

@@ -51,6 +51,9 @@ type Options struct {
 	// Evaluator evaluates the spec in a subprocess. If it is nil, the spec is evaluated in this process, which must
 	// exit soon after ErrTooExpensive.
 	Evaluator *Evaluator
+
+	// hostVarFiles are read after VarFiles, and are never confined.
+	hostVarFiles []string
 }
 
 // Loaded is a spec and the files from which it was loaded.
@@ -169,6 +172,13 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 	fromSource := sourceVarFiles(sources, opts)
 	for _, path := range slices.Concat(fromSource, opts.VarFiles) {
 		text, err := disk.read(path)
+		if err != nil {
+			return disk.loaded(nil, sources), nil, fmt.Errorf("variable file: %w", err)
+		}
+		parse.VarFiles = append(parse.VarFiles, hclspec.Source{Name: path, Text: text})
+	}
+	for _, path := range opts.hostVarFiles {
+		text, err := newDisk(Options{}).read(path)
 		if err != nil {
 			return disk.loaded(nil, sources), nil, fmt.Errorf("variable file: %w", err)
 		}

@@ -38,8 +38,8 @@ type ClusterPlan struct {
 	// Cluster is empty if the spec is invalid.
 	Cluster string  `json:"cluster,omitempty"`
 	Outcome Outcome `json:"outcome"`
-	// Plan is nil if planning was not possible. Error is the reason for OutcomeFailed and OutcomeUnknown, in one or
-	// more lines.
+	// Plan is nil if planning was not possible. Error is then the reason for OutcomeFailed, OutcomeRejected and
+	// OutcomeUnknown, in one or more lines.
 	Plan  *reconcile.Plan `json:"plan,omitempty"`
 	Error string          `json:"error,omitempty"`
 }
@@ -122,6 +122,8 @@ func (c ClusterPlan) details(style Style) string {
 		(&planText{out: &out, style: style, plan: *c.Plan}).body()
 	case c.Outcome == OutcomeDeleted:
 		out.WriteString("The spec is deleted. The cluster keeps running with its last spec; no data is destroyed.\n")
+	case c.Outcome == OutcomeRejected:
+		out.WriteString("The cluster follows this repository, and would reject the commit:\n\n")
 	case c.Outcome == OutcomeUnknown:
 		out.WriteString("The spec is valid, but its effects are unknown, because the base cannot be used:\n\n")
 	}

@@ -1,6 +1,7 @@
 package speccmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
 	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/preview"
 	"github.com/ramhq/ram/spec/gitrepo"
 	"github.com/ramhq/ram/spec/specfile"
@@ -51,7 +53,9 @@ func (a app) planFromBase(ctx context.Context, f planFlags, args []string) error
 	if len(before)+len(after) == 0 {
 		return fmt.Errorf("there is no spec at %s, either in the work tree or in %s", target, f.base)
 	}
-	plans := fleet.Map(pairSpecs(before, after), runtime.GOMAXPROCS(0), specPair.plan)
+	plans := fleet.Map(pairSpecs(before, after), runtime.GOMAXPROCS(0), func(p specPair) render.ClusterPlan {
+		return base.plan(ctx, p, opts)
+	})
 	return a.showPlanSet(render.NewPlanSet(base.name, plans), f.detailed)
 }
 
@@ -175,6 +179,39 @@ func pairSpecs(before, after []fleet.Spec) []specPair {
 		}
 	}
 	return pairs
+}
+
+// plan returns the result for one cluster. If the cluster follows this repository, it first evaluates the work tree as
+// the cluster would evaluate a commit.
+func (b baseTree) plan(ctx context.Context, p specPair, opts specfile.Options) render.ClusterPlan {
+	invalid := p.after != nil && p.after.Cluster == nil
+	if invalid || !b.isSourceOf(p.before) {
+		return p.plan()
+	}
+	current := p.before.Cluster
+	loaded, err := specfile.LoadCommit(ctx, b.workTree, *current.Source, opts)
+	if err == nil {
+		err = gitsync.CheckSpec(current.Name, loaded.Spec)
+	}
+	if err != nil {
+		return withoutPlan(*cmp.Or(p.after, p.before), render.OutcomeRejected, err)
+	}
+	if p.after != nil {
+		p.after = &fleet.Spec{Path: p.after.Path, Cluster: loaded.Spec}
+	}
+	return p.plan()
+}
+
+// isSourceOf reports whether a spec of the base, which may be nil, has a source block whose path is a spec of the base.
+// Otherwise its cluster does not follow this repository.
+func (b baseTree) isSourceOf(s *fleet.Spec) bool {
+	if s == nil || s.Cluster == nil || s.Cluster.Source == nil {
+		return false
+	}
+	path := filepath.Join(b.dir, s.Cluster.Source.Path)
+	_, err := os.Stat(path)
+	found, _ := findOne(path)
+	return err == nil && len(found) > 0
 }
 
 func (p specPair) plan() render.ClusterPlan {

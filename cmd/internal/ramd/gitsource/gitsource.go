@@ -279,8 +279,7 @@ func (l *leadership) decide(ctx context.Context, rec *state.Record) (*state.Reco
 		l.Sync()
 		return rec, nil
 	default:
-		plan := func(c *spec.Cluster) reconcile.Plan { return l.cfg.Plan(ctx, c) }
-		update = gitsync.Decide(rec, r.candidate, plan, time.Now().UTC())
+		update = l.decideCommit(ctx, rec, r.candidate)
 	}
 	if rec, err = l.propose(ctx, rec, update); err != nil {
 		return rec, err
@@ -293,6 +292,21 @@ func (l *leadership) decide(ctx context.Context, rec *state.Record) (*state.Reco
 	}
 	l.decided = new(basisOf(rec))
 	return rec, nil
+}
+
+// decideCommit returns the update for a fetched commit, or nil. A commit that changes where the cluster fetches is
+// rejected unless that source works. It is tried last, so that no credential goes to a URL that awaits approval.
+func (l *leadership) decideCommit(ctx context.Context, rec *state.Record, c gitsync.Candidate) *state.UpdateSource {
+	plan := func(c *spec.Cluster) reconcile.Plan { return l.cfg.Plan(ctx, c) }
+	update := gitsync.Decide(rec, c, plan, time.Now().UTC())
+	if update == nil || update.Accept == nil || c.Spec.Source.SameFetch(*l.rules) {
+		return update
+	}
+	if err := l.cfg.Reader.tryNext(ctx, c); err != nil {
+		c.Invalid = gitrepo.Printable(err.Error())
+		return gitsync.Decide(rec, c, nil, time.Now().UTC())
+	}
+	return update
 }
 
 // propose replicates an update, which may be nil, and returns the new cluster state.

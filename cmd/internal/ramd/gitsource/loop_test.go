@@ -3,6 +3,7 @@ package gitsource
 import (
 	"context"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -95,5 +96,24 @@ func TestStatusOfStaleRecordIsFetching(t *testing.T) {
 	}
 	if s := l.lead.Status(l.rec, reconcile.Plan{}); s.Fetching || s.State != gitsync.Failed {
 		t.Errorf("state %s and Fetching %t after the fetch, want %s and false", s.State, s.Fetching, gitsync.Failed)
+	}
+}
+
+func TestAChangedSourceIsFetchedBeforeItIsAccepted(t *testing.T) {
+	l := newSteppedLoop(t)
+	wantRejected := func(reason string) {
+		t.Helper()
+		if l.sync(t); l.rec.Revision != 1 || !strings.Contains(l.rec.Source.Rejection, reason) {
+			t.Fatalf("revision %d with the source %+v, want a rejection with %q", l.rec.Revision, l.rec.Source, reason)
+		}
+	}
+	l.writeSpec("orders", "path = \"orders\"\nbranch = \"next\"")
+	l.Commit("follow another branch")
+	wantRejected("the new source was not found: branch next")
+	l.Git("branch", "next", "HEAD~1") // its spec would lead back to this branch
+	wantRejected("push the new block there first")
+	l.Git("branch", "--force", "next", "HEAD")
+	if l.sync(t); l.rec.Spec.Source.Branch != "next" || l.rec.Source.Rejection != "" {
+		t.Errorf("the source is %+v, want the branch next", l.rec.Source)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/gitsync"
@@ -25,8 +24,6 @@ const (
 	inspectTimeout = 5 * time.Minute
 	// maxSignersBytes limits the allowed_signers file, which is stored in the cluster state.
 	maxSignersBytes = 256 << 10
-	// maxEvaluations limits how often a spec is re-evaluated because it names a different path or var_files.
-	maxEvaluations = 3
 )
 
 // Reader reads specs from Git on this host.
@@ -100,16 +97,70 @@ func (r Reader) fetch(ctx context.Context, s spec.Source) (*gitrepo.Mirror, stat
 	return mirror, state.Commit{ID: head.ID, Author: head.Author, Subject: head.Subject, Tag: tag}, err
 }
 
+// temporary returns a Reader with a new mirror, and the function that deletes it.
+func (r Reader) temporary() (Reader, func(), error) {
+	tmp, err := os.MkdirTemp("", "ramd-git")
+	r.Dir = filepath.Join(tmp, "git")
+	return r, func() { _ = os.RemoveAll(tmp) }, err
+}
+
+// tryNext fetches and inspects the source that an accepted candidate would make the cluster follow. It returns an error
+// unless the cluster could continue from there, because no commit can repair a source that is not fetched.
+func (r Reader) tryNext(ctx context.Context, c gitsync.Candidate) error {
+	r, remove, err := r.temporary()
+	if err != nil {
+		return err
+	}
+	defer remove()
+	next := *c.Spec.Source
+	head, err := r.read(ctx, next, state.Source{Applied: c.Commit, Signers: c.Signers}, gitsync.Candidate{})
+	switch {
+	case err != nil:
+		return newSourceError(next, err)
+	case head.Invalid != "":
+		err = errors.New(head.Invalid)
+	default:
+		err = gitsync.CheckSpec(c.Spec.Name, head.Spec)
+	}
+	if err == nil && !head.Spec.Source.SameFetch(next) {
+		err = errors.New("its source block has another url, ref or credential file; push the new block there first")
+	}
+	if err != nil {
+		return fmt.Errorf("commit %s of the new source (%s) cannot be applied: %w", head.Commit.Short(), next.Ref(), err)
+	}
+	return nil
+}
+
+// TryFetch returns an error if this host cannot fetch a source. It uses a temporary mirror.
+func (l *Loop) TryFetch(ctx context.Context, s spec.Source) error {
+	r, remove, err := l.cfg.Reader.temporary()
+	if err != nil {
+		return err
+	}
+	defer remove()
+	if _, _, err := r.fetch(ctx, s); err != nil {
+		return newSourceError(s, err)
+	}
+	return nil
+}
+
+// newSourceError explains the failed fetch of a source that has not been accepted.
+func newSourceError(s spec.Source, err error) error {
+	if errors.Is(err, gitrepo.ErrNotFound) {
+		return fmt.Errorf("the new source was not found: %s of %s; push it, or correct the source block", s.Ref(), s.URL)
+	}
+	return fmt.Errorf("the new source cannot be fetched: %w; correct the source block, or retry later", err)
+}
+
 // First returns the spec at the head of a source, from which a starting ramd determines its node and the other members.
 // It uses a temporary mirror instead of Dir, and verifies no signature: the leader does that before it applies a
 // commit. It returns an error if the fetch fails, or the spec is invalid or has no source block.
 func (r Reader) First(ctx context.Context, s spec.Source) (specfile.Loaded, error) {
-	tmp, err := os.MkdirTemp("", "ramd-git")
+	r, remove, err := r.temporary()
 	if err != nil {
 		return specfile.Loaded{}, err
 	}
-	defer os.RemoveAll(tmp)
-	r.Dir = filepath.Join(tmp, "git")
+	defer remove()
 	mirror, head, err := r.fetch(ctx, s)
 	if err != nil {
 		return specfile.Loaded{}, fmt.Errorf("fetch %s: %w", s.URL, err)
@@ -235,8 +286,7 @@ func readSigners(ctx context.Context, mirror *gitrepo.Mirror, commit, file strin
 	return string(content), err
 }
 
-// evaluate returns the spec of a commit. If the spec's own source block names a different path or var_files in the same
-// branch, the commit is evaluated again with those values, as it would be after the next fetch.
+// evaluate returns the spec of a commit.
 func (r Reader) evaluate(ctx context.Context, mirror *gitrepo.Mirror, commit string, s spec.Source) (specfile.Loaded, error) {
 	dir, err := mirror.TempDir()
 	if err != nil {
@@ -249,33 +299,12 @@ func (r Reader) evaluate(ctx context.Context, mirror *gitrepo.Mirror, commit str
 		return specfile.Loaded{}, err
 	}
 	opts := r.Options
-	opts.Root, opts.Confined, opts.VarFiles = dir, true, nil
-	var env environment
-	opts.LookupEnv = env.lookup
-	for range maxEvaluations {
-		if _, err := os.Stat(filepath.Join(dir, s.Path)); err != nil {
-			return specfile.Loaded{}, invalidf("the path %s does not exist in the commit; restore it, or correct the path", s.Path)
-		}
-		opts.SourceVarFiles = s.VarFiles
-		loaded, diagnostics, err := specfile.Load(ctx, []string{path.Clean(s.Path)}, opts)
-		if err != nil {
-			return loaded, invalidError{err}
-		}
-		if env.denied.Load() { // the error omits the variable's name, which can be computed from a secret
-			return specfile.Loaded{}, invalidf("the spec is not valid: in a commit, env() can only read variables whose names "+
-				"begin with %s; rename the variable in the spec and on every voter", envPrefix)
-		}
-		if diagnostics.HasErrors() {
-			return loaded, invalidf("the spec is not valid: %s", diagnostics.First())
-		}
-		next := loaded.Spec.Source
-		if next == nil || next.URL != s.URL || next.Ref() != s.Ref() ||
-			path.Clean(next.Path) == path.Clean(s.Path) && slices.Equal(next.VarFiles, s.VarFiles) {
-			return loaded, nil
-		}
-		s = *next
+	opts.VarFiles, opts.LookupEnv = nil, nil
+	loaded, err := specfile.LoadCommit(ctx, dir, s, opts)
+	if err != nil {
+		return loaded, invalidError{err}
 	}
-	return specfile.Loaded{}, invalidf("the source block keeps redirecting to another path or other var_files; correct them")
+	return loaded, nil
 }
 
 // Ancestry locates a commit, given by its ID or a prefix, relative to the applied commit and the head. A commit that this

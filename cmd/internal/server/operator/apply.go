@@ -112,6 +112,7 @@ const tryTimeout = 5 * time.Second
 // plan returns the plan for a spec, including the host checks and the state that a restart of the primary would lose.
 func (b *Backend) plan(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
 	plan := b.PlanOnHosts(ctx, desired, now)
+	b.checkSource(ctx, &plan, desired)
 	if rec := b.Store.Record(); !plan.Rejected() && plan.Restarts(rec.Primary) {
 		plan.LostState = failover.LostByRestart(b.primaryOnly(ctx, rec))
 	}

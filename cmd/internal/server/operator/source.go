@@ -26,6 +26,30 @@ type GitSource interface {
 	// Sync requests a fetch and returns immediately.
 	Sync()
 	Ancestry(ctx context.Context, s state.Source, commit string) gitsync.Ancestry
+	// TryFetch returns an error for an operator if a source cannot be fetched.
+	TryFetch(ctx context.Context, s spec.Source) error
+}
+
+// tryFetchTimeout limits the fetch of a changed source for a plan. A wrong branch or credential fails much sooner than a
+// large repository is fetched.
+const tryFetchTimeout = 3 * time.Second
+
+// checkSource rejects a plan if its spec changes the source to one that cannot be fetched.
+func (b *Backend) checkSource(ctx context.Context, plan *reconcile.Plan, desired *spec.Cluster) {
+	current, next := gitsync.Rules(b.Store.Record(), nil), desired.Source
+	if b.GitSource == nil || plan.Rejected() || next == nil || current != nil && current.SameFetch(*next) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, tryFetchTimeout)
+	defer cancel()
+	switch err := b.GitSource.TryFetch(ctx, *next); {
+	case err == nil:
+	case ctx.Err() != nil:
+		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the new source was not fetched within %s: "+
+			"check ramctrl source status after the apply", tryFetchTimeout))
+	default:
+		plan.Reject(reconcile.Blocker{Code: state.CodeHostCheckFailed, Object: "source", Reason: err.Error()})
+	}
 }
 
 var errNoSource = api.Errorf(http.StatusConflict,
