@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -44,6 +45,40 @@ func BenchmarkRestartPrimary(b *testing.B) {
 		b.ReportMetric(ram[rounds/2].Seconds(), "s-ram")
 		b.ReportMetric(pgCtl[rounds/2].Seconds(), "s-pg_ctl")
 		b.ReportMetric(ram[rounds/2].Seconds()/pgCtl[rounds/2].Seconds(), "ratio")
+		b.ReportMetric(0, "ns/op")
+	}
+}
+
+// BenchmarkRestartAgainstSwitchover alternately measures how long commits pause during a restart of the primary and
+// during a switchover. It reports the medians and their ratio. The client is not held, as in BenchmarkRestartPrimary.
+func BenchmarkRestartAgainstSwitchover(b *testing.B) {
+	const rounds = 9
+	for b.Loop() {
+		c := cluster.New(b, cluster.Spec{Nodes: abc, UseDefaults: true}.String())
+		c.Start(abc...)
+		c.Apply("")
+		c.AwaitConverged()
+		config := c.Connect(abc[0]).Config()
+		config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsPrimary
+		config.Fallbacks = nil
+		for _, name := range abc[1:] {
+			other := c.Connect(name).Config()
+			config.Fallbacks = append(config.Fallbacks,
+				&pgconn.FallbackConfig{Host: other.Host, Port: other.Port, TLSConfig: other.TLSConfig})
+		}
+		var restarts, switchovers []time.Duration
+		for range rounds {
+			primary := c.AwaitConverged().Primary
+			restarts = append(restarts, commitGap(b, config, func() { c.CtlOK("restart", primary, "--auto-approve") }))
+			c.AwaitConverged()
+			switchovers = append(switchovers, commitGap(b, config, func() { c.CtlOK("switchover", "--auto-approve") }))
+		}
+		b.Logf("restart: %v\nswitchover: %v", restarts, switchovers)
+		slices.Sort(restarts)
+		slices.Sort(switchovers)
+		b.ReportMetric(restarts[rounds/2].Seconds(), "s-restart")
+		b.ReportMetric(switchovers[rounds/2].Seconds(), "s-switchover")
+		b.ReportMetric(restarts[rounds/2].Seconds()/switchovers[rounds/2].Seconds(), "ratio")
 		b.ReportMetric(0, "ns/op")
 	}
 }
