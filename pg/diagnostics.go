@@ -24,11 +24,20 @@ type Diagnostics struct {
 	// LoggedFault names the kind of the latest I/O or corruption error that the server has logged within the last hour,
 	// such as "an invalid page"; empty for none. It never contains text from the log.
 	LoggedFault string `json:"logged_fault,omitempty"`
+	// Stopped lists the server processes that are stopped by a signal, apart from the startup process and sessions.
+	Stopped []ServerProcess `json:"stopped,omitempty"`
 	// RoleSettings are at most 50 entries of pg_db_role_setting that may conflict with the spec, followed by the
 	// synchronous_commit of at most 10 subscriptions.
 	RoleSettings []RoleSetting `json:"role_settings,omitempty"`
 	// Error is set if the checks have failed for a minute. The other fields are then out of date.
 	Error string `json:"error,omitempty"`
+}
+
+// ServerProcess is a child process of the postmaster.
+type ServerProcess struct {
+	PID int `json:"pid"`
+	// Type is pg_stat_activity.backend_type, such as "checkpointer".
+	Type string `json:"type"`
 }
 
 // These ages are numbers of transaction IDs or multixact IDs. PostgreSQL stops assigning IDs shortly before an age

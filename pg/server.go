@@ -148,6 +148,10 @@ type Server struct {
 	// ReplayPending is set if a standby does not stream and has complete WAL records left to replay. ReplayLSN can be
 	// less than LSN without such records, because the received WAL may end within a record.
 	ReplayPending bool `json:"replay_pending,omitempty"`
+	// ReplayWait is why ReplayLSN has not advanced since an earlier probe, and ReplayWaitFor is how long that has
+	// lasted. Both are zero if replay advances or waits for more WAL.
+	ReplayWait    ReplayWait    `json:"replay_wait,omitempty" compare:"-"`
+	ReplayWaitFor time.Duration `json:"replay_wait_for_ns,omitempty"`
 	// DamagedUpTo is set if a standby does not stream and cannot replay beyond ReplayLSN, although its WAL continues at
 	// least up to this position. It is zero if no damage is known.
 	DamagedUpTo LSN `json:"damaged_up_to,omitempty"`
@@ -189,10 +193,10 @@ type Server struct {
 }
 
 // Replaying reports whether a running standby is not streaming and either has local WAL left to replay or has replay
-// paused. PostgreSQL does not connect to an upstream in that state.
+// paused or stuck. PostgreSQL does not connect to an upstream in that state.
 func (s Server) Replaying() bool {
 	return s.State == ServerRunning && s.Recovery && !s.Receiver.Streaming() &&
-		(s.ReplayPending || s.ReplayPaused || !s.AllWALRead)
+		(s.ReplayPending || s.ReplayPaused || !s.AllWALRead || s.ReplayStuck())
 }
 
 // StuckAtDamage reports whether a standby has found damage in WAL that it has received since its last start. PostgreSQL

@@ -171,16 +171,53 @@ const maxWALGap = 32 << 20
 // is unknown. If the next record is invalid and valid pages follow it, WALBeyondDamage returns the start of the last
 // valid page. Otherwise it returns zero, so damage in the last page is not detected.
 func WALBeyondDamage(wal WAL, at LSN) LSN {
+	last := lastPage(wal, at)
+	if last <= at || CheckRecord(wal, at, last+walPage) != RecordDamaged {
+		return 0
+	}
+	return last
+}
+
+// lastPage returns the start of the last valid page after the position at, or that of the page that contains at.
+func lastPage(wal io.ReaderAt, at LSN) LSN {
 	header, last := make([]byte, walPageHeader), at-at%walPage
 	for start := last + walPage; start <= last+maxWALGap; start += walPage {
 		if readPage(wal, start, header) {
 			last = start
 		}
 	}
-	if last <= at || CheckRecord(wal, at, last+walPage) != RecordDamaged {
-		return 0
-	}
 	return last
+}
+
+// WALEndAfter returns a position at or before which all complete records of wal end, and which does not lie beyond the
+// WAL that was written. The WAL is known to reach the position known, which need not be the end of a record; the result
+// is at least that. Unlike EndOfWAL it does not stop at damage, and reads only page headers and the last page.
+func WALEndAfter(wal WAL, known LSN) LSN {
+	order, page, start := binary.NativeEndian, make([]byte, walPage), lastPage(wal, known)
+	if !readPage(wal, start, page) {
+		return known
+	}
+	aligned := func(length uint32) LSN { return (LSN(length) + 7) &^ 7 }
+	flags, at := order.Uint16(page[2:]), start+walPageHeader
+	if flags&pageHasLongHeader != 0 {
+		at = start + walSegmentHeader
+	}
+	end := start
+	if flags&pageContinuesRecord != 0 {
+		if at += aligned(order.Uint32(page[16:])); at <= start+walPage {
+			end = at
+		}
+	}
+	for at < start+walPage && CheckRecord(wal, at, start+walPage) == RecordValid {
+		// The rest of a recycled page has intact records too, but their xl_prev points into WAL that is gone.
+		previous := LSN(order.Uint64(page[at-start+8:]))
+		if at >= known && !readPage(wal, previous-previous%walPage, make([]byte, walPageHeader)) {
+			break
+		}
+		at += aligned(order.Uint32(page[at-start:]))
+		end = at
+	}
+	return max(known, end)
 }
 
 // readPage fills buf from the page at start, and reports whether the page has that address. Pages of a recycled segment

@@ -113,3 +113,31 @@ func TestWALBeyondDamage(t *testing.T) {
 		})
 	}
 }
+
+func TestWALEndAfter(t *testing.T) {
+	const first = page + 24
+	// withSecond appends a record of 104 bytes with the given xl_prev to a record of 104 bytes.
+	withSecond := func(previous uint64) []byte {
+		wal := walWith(first, 104)
+		second, table := wal[first+104:first+208], crc32.MakeTable(crc32.Castagnoli)
+		copy(second, wal[first:])
+		binary.NativeEndian.PutUint64(second[8:], previous)
+		binary.NativeEndian.PutUint32(second[20:], crc32.Update(crc32.Checksum(second[24:], table), table, second[:20]))
+		return wal
+	}
+	for _, test := range []struct {
+		name        string
+		wal         []byte
+		known, want pg.LSN
+	}{
+		{"a record after the known position", withSecond(first), first + 104, first + 208},
+		{"a record of a recycled segment", withSecond(5 * page), first + 104, first + 104},
+		{"a record that ends in a later page", walWith(first, 2*page), first, 3*page + 72},
+		{"an incomplete record", walWith(first, 3*page)[:3*page], first, 2 * page},
+		{"WAL that is gone", make([]byte, 8*page), first, first},
+	} {
+		if got := pg.WALEndAfter(walReader{bytes.NewReader(test.wal)}, test.known); got != test.want {
+			t.Errorf("%s: got %s, want %s", test.name, got, test.want)
+		}
+	}
+}

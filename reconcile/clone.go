@@ -41,7 +41,7 @@ func (d *dataPlanner) planStandby(n spec.Node) {
 	}
 	if written := d.manualPromotionWrites(n, view, current); written != nil {
 		d.out.block(state.CodeManuallyPromoted, n.Name, "node %s: %s",
-			n.Name, state.DescribeManualPromotion(n.Name, d.primary.Name, *written))
+			n.Name, state.DescribeManualPromotion(n.Name, d.primary.Name, *written, d.rec.Pause != nil))
 		return
 	}
 	if d.isPreseeded(n, view, current) {

@@ -25,7 +25,8 @@ func (d *builder) planFailover() {
 	d.addStep(s)
 	for _, n := range d.nodes {
 		if written := d.obs.Nodes[n.Name].Report.ManualPromotion; written != nil && n.Name != f.Target {
-			d.block(state.CodeManuallyPromoted, n.Name, "node %s: %s", n.Name, state.DescribeManualPromotion(n.Name, f.OldPrimary, *written))
+			d.block(state.CodeManuallyPromoted, n.Name, "node %s: %s", n.Name,
+				state.DescribeManualPromotion(n.Name, f.OldPrimary, *written, d.rec.Pause != nil))
 		}
 	}
 }

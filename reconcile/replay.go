@@ -11,8 +11,8 @@ import (
 const commitWaitLimit = 5 * time.Second
 
 // mustFinishReplay returns Assignment.FinishReplay for a standby. PostgreSQL connects to its upstream only after it has
-// replayed its local WAL, so a standby whose replay is paused, delayed or blocked never reconnects. ram does not
-// intervene as long as other standbys confirm the commits.
+// replayed its local WAL, so a standby whose replay is paused, delayed, blocked or stuck never reconnects. ram does
+// not intervene as long as other standbys confirm the commits.
 func (d *assigner) mustFinishReplay(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	_, stopped := d.rec.StoppedReplication[name]

@@ -134,7 +134,7 @@ func (d *restartPlanner) restartsBefore(n spec.Node, s Step) []string {
 // about to be replaced by a clone.
 func (d *restartPlanner) healthy(n spec.Node) bool {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
-	return view.Running() &&
+	return view.Running() && !view.Report.Server.ReplayStuck() &&
 		(n.Name == d.primary.Name || view.Follows(current) && view.Report.Data.Generation >= current.Generation)
 }
 

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
@@ -149,7 +150,7 @@ func (d *cluster) streamsOnTimeline(name string) bool {
 // excluded: it cannot promise, so as a member it would block a failover.
 func (d *cluster) canJoinSyncSet(name string) bool {
 	named := d.rec.Assignments[name].Adoption == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
-	return named && d.streamsOnTimeline(name) && d.obs.Nodes[name].Report.Data.State == pg.DirCluster
+	return named && d.streamsOnTimeline(name) && !d.receiverHangs(name) && d.obs.Nodes[name].Report.Data.State == pg.DirCluster
 }
 
 // syncSetOnStandbyLoss returns the results of nextSyncSet while there are fewer standbys than commits must wait for.
@@ -182,7 +183,18 @@ func (d *cluster) standbyLost(name string) bool {
 	case r.Activity != nil && (r.Activity.Step == state.StepClone || r.Activity.Step == state.StepRewind):
 		return true
 	}
-	return d.streamLost(name)
+	return d.streamLost(name) || d.receiverHangs(name)
+}
+
+// receiverHangLimit exceeds ram's wal_receiver_timeout, after which a working WAL receiver has noticed a lost
+// connection.
+const receiverHangLimit = 15 * time.Second
+
+// receiverHangs reports whether a standby still shows a connection that the primary has long since closed.
+func (d *cluster) receiverHangs(name string) bool {
+	view, primary := d.obs.Nodes[name], d.obs.Nodes[d.primary.Name]
+	return d.primaryTakesWrites() && view.Report.Server.Receiver.Streaming() && !primary.Report.Server.SendsTo(name) &&
+		view.NotSentWALFor-primary.SinceReport > receiverHangLimit
 }
 
 // streamLost reports whether a standby has received no WAL for state.StreamLossLimit, although the primary has since

@@ -1,11 +1,13 @@
 package reconcile_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
@@ -32,6 +34,20 @@ func TestAStandbyWithUnreadableDataLeavesTheSyncSet(t *testing.T) {
 	want := &state.SyncSet{K: 1, Members: []string{"b"}}
 	if diff := cmp.Diff(want, newSyncSet(w.Record, reconciletest.Observe(t, w, "c unreadable"))); diff != "" {
 		t.Error(diff)
+	}
+}
+
+func TestAStandbyWhoseWALReceiverHangsLeavesTheSyncSet(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	for seen, want := range map[string]*state.SyncSet{"c unsent 5s": nil, "c unsent 20s": {K: 1, Members: []string{"b"}}} {
+		obs := reconciletest.Observe(t, w, seen)
+		primary := obs.Nodes["a"]
+		primary.Report.Server.Senders = slices.DeleteFunc(slices.Clone(primary.Report.Server.Senders),
+			func(s pg.WALSender) bool { return s.Application == pg.ApplicationName("c") })
+		obs.Nodes["a"] = primary
+		if diff := cmp.Diff(want, newSyncSet(w.Record, obs)); diff != "" {
+			t.Errorf("%s: %s", seen, diff)
+		}
 	}
 }
 

@@ -181,6 +181,13 @@ func resumesAfterManualPromotion(t *testing.T, c *cluster.Cluster) {
 	if err := errors.Join(failedWith(r, "resume --primary "+stale), failedWith(r, "resume --primary "+promoted)); err != nil {
 		t.Error(err)
 	}
+	c.Until("status shows the manual promotion", func() bool {
+		return strings.Contains(c.Ctl("status").Stdout, "To keep these")
+	})
+	if out := strings.Join(strings.Fields(c.Ctl("status").Stdout), " "); strings.Contains(out, "--accept-data-loss") ||
+		!strings.Contains(out, "ramctrl resume --primary "+promoted) {
+		t.Errorf("status does not give the advice of ramctrl resume: %s", out)
+	}
 	if s, _ := c.Status(); !s.Paused || c.Postmaster(stale) != 0 {
 		t.Fatalf("paused: %t, postmaster of %s: %d", s.Paused, stale, c.Postmaster(stale))
 	}

@@ -220,6 +220,22 @@ groups:
           summary: "Node {{ $labels.peer }} of cluster {{ $labels.cluster }} has damaged data, I/O errors or a disk that cannot be written"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramstoragefault
 
+      - alert: RamReplayStalled
+        expr: 'max by (cluster, peer) (ramd_node_condition{condition="replay_stalled"}) > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Standby {{ $labels.peer }} of cluster {{ $labels.cluster }} makes no progress in replaying WAL"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramreplaystalled
+
+      - alert: RamProcessStopped
+        expr: 'max by (cluster, peer) (ramd_node_condition{condition="process_stopped"}) > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A PostgreSQL process on node {{ $labels.peer }} of cluster {{ $labels.cluster }} is stopped by a signal"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramprocessstopped
+
       - alert: RamUnsafeSetting
         expr: 'max by (cluster) (ramd_node_condition{condition="unsafe_setting"}) > 0'
         for: 10m

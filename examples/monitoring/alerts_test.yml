@@ -41,6 +41,8 @@ tests:
       - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="wraparound"}', values: "0x9 1x120" }
       - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="writes_rejected"}', values: "1x9 2x120" }
       - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="storage_fault"}', values: "0x9 1x120" }
+      - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="replay_stalled"}', values: "0x9 1x120" }
+      - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="process_stopped"}', values: "0x9 1x120" }
       - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="unsafe_setting"}', values: "0x9 1x120" }
       - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="checks_failing"}', values: "0x9 1x120" }
     promql_expr_test:
@@ -77,6 +79,8 @@ tests:
           - { labels: '{alertname="RamTransactionIDs"}', value: 1 }
           - { labels: '{alertname="RamWritesFail"}', value: 1 }
           - { labels: '{alertname="RamStorageFault"}', value: 1 }
+          - { labels: '{alertname="RamReplayStalled"}', value: 1 }
+          - { labels: '{alertname="RamProcessStopped"}', value: 1 }
           - { labels: '{alertname="RamUnsafeSetting"}', value: 1 }
           - { labels: '{alertname="RamChecksFailing"}', value: 1 }
 

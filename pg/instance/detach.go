@@ -46,7 +46,8 @@ const (
 // primary until another primary_conninfo is loaded. Detach works even if replay is paused or blocked.
 //
 // It returns ErrNotStandby if the server is not in recovery, and ErrStillConfigured if primary_conninfo is not empty
-// after a reload. All waits are bounded by ctx.
+// after a reload. It returns ErrReplayStuck if the startup process or the walreceiver hangs; KillStandby then
+// disconnects the standby. All waits are bounded by ctx.
 func (repl *Replication) Detach(ctx context.Context) (end DetachedEnd, err error) {
 	err = repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		f := detacher{Replication: repl, conn: conn}
@@ -73,13 +74,12 @@ type detacher struct {
 // walReaders is the state of the two processes of a standby that read WAL: the startup process,
 // which replays it, and the walreceiver.
 type walReaders struct {
-	recovery         bool
-	startup          int // process ID
-	receiver         int // process ID, or zero if there is none
-	slotSync         int // process ID of the slotsync worker (PostgreSQL 17 and later), or zero
-	status           string
-	event, eventType string // the wait event of the startup process
-	paused           bool
+	startupSample
+	recovery bool
+	receiver int // process ID, or zero if there is none
+	slotSync int // process ID of the slotsync worker (PostgreSQL 17 and later), or zero
+	status   string
+	paused   bool
 }
 
 const walReadersQuery = `
@@ -88,12 +88,13 @@ SELECT pg_is_in_recovery(), coalesce(s.pid, 0),
   coalesce((SELECT pid FROM pg_stat_activity WHERE backend_type = 'slotsync worker' LIMIT 1), 0),
   coalesce((SELECT status FROM pg_stat_wal_receiver), ''),
   coalesce(s.wait_event, ''), coalesce(s.wait_event_type, ''),
-  CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() ELSE false END
+  CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() ELSE false END,
+  pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()
 FROM (SELECT 1) one LEFT JOIN pg_stat_activity s ON s.backend_type = 'startup'`
 
 func readWALReaders(ctx context.Context, conn *pgx.Conn) (r walReaders, err error) {
-	err = conn.QueryRow(ctx, walReadersQuery).Scan(&r.recovery, &r.startup, &r.receiver, &r.slotSync, &r.status,
-		&r.event, &r.eventType, &r.paused)
+	err = conn.QueryRow(ctx, walReadersQuery).Scan(&r.recovery, &r.pid, &r.receiver, &r.slotSync, &r.status,
+		&r.event, &r.eventType, &r.paused, &r.received, &r.replayed)
 	return r, err
 }
 
@@ -102,12 +103,6 @@ func readWALReaders(ctx context.Context, conn *pgx.Conn) (r walReaders, err erro
 func readConninfoCleared(ctx context.Context, conn *pgx.Conn) (recovery, cleared bool, err error) {
 	err = conn.QueryRow(ctx, "SELECT pg_is_in_recovery(), current_setting('primary_conninfo') = ''").Scan(&recovery, &cleared)
 	return recovery, cleared, err
-}
-
-// blocked reports whether replay is waiting for a client session. PostgreSQL 19 renamed BufferPin to BufferCleanup.
-func (r walReaders) blocked() bool {
-	return r.eventType == "Lock" || r.eventType == "BufferPin" || r.event == "BufferPin" || r.event == "BufferCleanup" ||
-		r.event == "RecoveryConflictSnapshot" || r.event == "RecoveryConflictTablespace"
 }
 
 func (f *detacher) detach(ctx context.Context) error {
@@ -167,7 +162,7 @@ func (repl *Replication) reloadStartup(ctx context.Context, conn *pgx.Conn) erro
 		return err
 	case !r.recovery:
 		return ErrNotStandby
-	case !guard.Signal(repl.cfg.DataDir, r.startup, syscall.SIGHUP):
+	case !guard.Signal(repl.cfg.DataDir, r.pid, syscall.SIGHUP):
 		return errors.New("could not signal its startup process, which may have just exited")
 	}
 	return nil
@@ -208,6 +203,9 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 			guard.Signal(f.cfg.DataDir, r.receiver, syscall.SIGTERM)
 		} else if r.status == "" && proven {
 			return nil
+		}
+		if err := f.checkNotStuck(ctx, r.startupSample); err != nil {
+			return err
 		}
 		if !forced && !proven && time.Since(begin) > forceReloadAfter {
 			forced = true

@@ -30,6 +30,13 @@ FROM (SELECT datname, age(datfrozenxid) FROM valid ORDER BY 2 DESC, 1 LIMIT 1) x
 SELECT coalesce(sum(checksum_failures), 0)::bigint, coalesce((array_agg(datname ORDER BY checksum_failures DESC))[1], '')
 FROM pg_stat_database WHERE checksum_failures > 0`
 
+	// The archiver appears in pg_stat_activity from PostgreSQL 14 on.
+	processesQuery = `
+SELECT pid, backend_type FROM pg_stat_activity
+WHERE backend_type IN ('archiver', 'autovacuum launcher', 'background writer', 'checkpointer', 'walreceiver', 'walsender',
+  'walsummarizer', 'walwriter')
+ORDER BY pid`
+
 	waitingQuery = `
 SELECT coalesce(array_agg(backend_xid::text), '{}') FROM pg_stat_activity
 WHERE wait_event = 'SyncRep' AND backend_xid IS NOT NULL`
@@ -94,6 +101,15 @@ func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.
 	})
 	batch.Queue(checksumsQuery).QueryRow(func(row pgx.Row) error { return row.Scan(&d.ChecksumFailures, &d.ChecksumDatabase) })
 	batch.Queue(waitingQuery).QueryRow(func(row pgx.Row) error { return row.Scan(&waiting) })
+	batch.Queue(processesQuery).Query(func(rows pgx.Rows) error {
+		all, err := pgx.CollectRows(rows, pgx.RowToStructByPos[pg.ServerProcess])
+		for _, p := range all {
+			if stat, err := processStat(p.PID); err == nil && stat.State == "T" {
+				d.Stopped = append(d.Stopped, p)
+			}
+		}
+		return err
+	})
 	addSettings := func(rows pgx.Rows) error {
 		found, err := pgx.CollectRows(rows, pgx.RowToStructByPos[pg.RoleSetting])
 		d.RoleSettings = append(d.RoleSettings, found...)

@@ -57,5 +57,5 @@ func (i *Instance) ServerSocket() string { return i.dir.SocketPath(i.cfg.Port) }
 
 // BlocksReplay reports whether a startup process with the given wait event waits for a client session.
 func BlocksReplay(eventType, event string) bool {
-	return walReaders{eventType: eventType, event: event}.blocked()
+	return startupSample{eventType: eventType, event: event}.blocked()
 }

@@ -93,6 +93,7 @@ type installation struct {
 	// requiresSCRAM reports whether libpq supports pg.RequireAuth. The first call runs a subprocess.
 	requiresSCRAM func() bool
 	supportsTLS   func() bool // the first call runs a subprocess
+	replay        replayWatch
 }
 
 // Open locates PostgreSQL's binaries and system user, and validates the configuration. It modifies nothing. It returns

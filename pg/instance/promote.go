@@ -34,7 +34,8 @@ const (
 
 // Promote promotes a running standby and waits until it accepts writes. The standby first replays all its WAL; Promote
 // terminates sessions that block replay. It does nothing if the server is already a primary, and may be repeated after
-// an interruption. If ctx is done first, the error includes the replay position and the wait event.
+// an interruption. If ctx is done first, the error includes the replay position and the wait event. It returns
+// ErrReplayStuck if the startup process hangs; the request for the promotion then remains.
 func (repl *Replication) Promote(ctx context.Context) error {
 	conn, err := repl.sessions.acquireSession(ctx)
 	if err != nil {
@@ -140,6 +141,9 @@ func (p *promotion) check(ctx context.Context) (done bool, err error) {
 	if err != nil || !at.recovery {
 		return !at.recovery, err
 	}
+	if err := p.checkNotStuck(ctx, at.startupSample); err != nil {
+		return false, err
+	}
 	if at.event == "WalSummaryReady" { // a server that archives waits until the old timeline is summarized
 		p.promotionState = at
 		_, err := p.wakeSummarizer(ctx, p.conn)
@@ -158,17 +162,17 @@ func (p *promotion) check(ctx context.Context) (done bool, err error) {
 
 // promotionState is the progress of a promotion.
 type promotionState struct {
-	recovery         bool
-	replayed         pg.LSN
-	event, eventType string // the wait event of the startup process
+	startupSample
+	recovery bool
 }
 
 const promotionStateQuery = `
-SELECT pg_is_in_recovery(), pg_last_wal_replay_lsn(), coalesce(s.wait_event, ''), coalesce(s.wait_event_type, '')
+SELECT pg_is_in_recovery(), coalesce(s.pid, 0), pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(),
+  coalesce(s.wait_event, ''), coalesce(s.wait_event_type, '')
 FROM (SELECT 1) one LEFT JOIN pg_stat_activity s ON s.backend_type = 'startup'`
 
 func readPromotionState(ctx context.Context, conn *pgx.Conn) (p promotionState, err error) {
-	err = conn.QueryRow(ctx, promotionStateQuery).Scan(&p.recovery, &p.replayed, &p.event, &p.eventType)
+	err = conn.QueryRow(ctx, promotionStateQuery).Scan(&p.recovery, &p.pid, &p.received, &p.replayed, &p.event, &p.eventType)
 	return p, err
 }
 

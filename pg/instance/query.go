@@ -52,6 +52,11 @@ SELECT s.r, pg_postmaster_start_time(), pg_conf_load_time(),
 FROM (SELECT pg_is_in_recovery() AS r, CASE WHEN pg_is_in_recovery() THEN ` + completeExpression + ` ELSE false END AS complete OFFSET 0) s
 LEFT JOIN pg_stat_wal_receiver w ON true`
 
+	// This query reads pg_stat_activity only on a standby.
+	startupQuery = `
+SELECT pid, coalesce(wait_event, ''), coalesce(wait_event_type, '')
+FROM pg_stat_activity WHERE backend_type = 'startup' AND (SELECT pg_is_in_recovery())`
+
 	sendersQuery = `
 SELECT application_name, coalesce(state, ''), coalesce(sync_state, ''), sent_lsn, flush_lsn, replay_lsn,
   coalesce(extract(epoch FROM replay_lag), 0)::float8, coalesce(host(client_addr), '')
@@ -105,6 +110,11 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 		server, received, loadedAt, err = scanServer(row)
 		return err
 	})
+	var startup startupSample
+	batch.Queue(startupQuery).Query(func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, []any{&startup.pid, &startup.event, &startup.eventType}, func() error { return nil })
+		return err
+	})
 	// The first batch of a session prepares the statements. After that a batch is one round
 	// trip.
 	batch.Queue(sendersQuery).Query(func(rows pgx.Rows) (err error) {
@@ -117,6 +127,10 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 	})
 	if err := m.conn.SendBatch(ctx, batch).Close(); err != nil {
 		return pg.Server{}, err
+	}
+	if server.Recovery {
+		startup.received, startup.replayed = received, server.ReplayLSN
+		server.ReplayWait, server.ReplayWaitFor = mon.replayWait(ctx, startup)
 	}
 	urgent := server.Recovery && !server.Receiver.Streaming()
 	if urgent {

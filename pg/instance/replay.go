@@ -14,6 +14,9 @@ import (
 // retryWaitEvent is the wait event of a startup process that has found no valid record in any source of WAL.
 const retryWaitEvent = "RecoveryRetrieveRetryInterval"
 
+// streamWaitEvent is the wait event of a startup process that waits for the walreceiver to deliver WAL.
+const streamWaitEvent = "RecoveryWalStream"
+
 // minSegmentSize divides every WAL segment size.
 const minSegmentSize = 1 << 20
 
@@ -75,7 +78,7 @@ func (repl *Replication) UnblockReplay(ctx context.Context, terminate bool) erro
 		case r.blocked() && terminate:
 			return repl.terminateClients(ctx, conn, "they blocked WAL replay on a standby that the cluster needs")
 		case r.event == retryWaitEvent:
-			guard.Signal(repl.cfg.DataDir, r.startup, syscall.SIGHUP)
+			guard.Signal(repl.cfg.DataDir, r.pid, syscall.SIGHUP)
 		}
 		return nil
 	})

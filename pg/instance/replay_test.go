@@ -207,3 +207,59 @@ func TestBlocksReplayRecognizesBufferPin(t *testing.T) {
 		t.Error("a brief wait for a content lock counts as blocked replay")
 	}
 }
+
+func TestProbeNamesTheReasonWhyReplayWaits(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	for want, block := range map[pg.ReplayWait]func(t *testing.T, a, b *pgtest.Node){
+		pg.ReplayWaitQuery: blockReplay,
+		pg.ReplayWaitDelay: func(t *testing.T, _, b *pgtest.Node) {
+			b.SQL(t, "ALTER SYSTEM SET recovery_min_apply_delay = '1h'")
+			b.SQL(t, "SELECT pg_reload_conf()::text")
+		},
+	} {
+		t.Run(string(want), func(t *testing.T) {
+			a, b := pgtest.Pair(t, "max_standby_streaming_delay = -1")
+			block(t, a, b)
+			pgtest.WaitFor(t, "the reason", func() bool {
+				a.SQL(t, "SELECT pg_logical_emit_message(true, 'test', '')::text")
+				return pgtest.Probe(t, b).ReplayWait == want
+			})
+		})
+	}
+}
+
+func TestKillStandbyFindsTheWALThatAStuckStandbyHasAcknowledged(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	a, b := pgtest.Pair(t)
+	startup, err := strconv.Atoi(b.SQL(t, "SELECT pid::text FROM pg_stat_activity WHERE backend_type = 'startup'"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	early := pgtest.Probe(t, b)
+	pgtest.Kill(t, startup, syscall.SIGSTOP)
+	a.SQL(t, "INSERT INTO public.t SELECT generate_series(1, 100000)")
+	end, err := pg.ParseLSN(a.SQL(t, "SELECT pg_logical_emit_message(true, 'test', '')::text"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	pgtest.WaitFor(t, "all WAL at the stuck standby", func() bool {
+		s := pgtest.Probe(t, b)
+		return s.LSN >= end && s.ReplayStuck()
+	})
+	pgtest.Crash(t, a)
+	pgtest.WaitFor(t, "no receiver", func() bool { return readWALReaders(t, b).Receiver == 0 })
+	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
+		t.Fatal(err)
+	}
+	_, err = b.Replication.Detach(t.Context())
+	pgtest.WantError(t, err, instance.ErrReplayStuck)
+	received := pgtest.Probe(t, b).LSN
+	timeline, got, err := b.Replication.KillStandby(t.Context(), early)
+	if err != nil || timeline != 1 || got < end || got > received {
+		t.Errorf("got %s on timeline %d, %v; want a position from %s to %s", got, timeline, err, end, received)
+	}
+}

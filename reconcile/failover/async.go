@@ -21,8 +21,8 @@ func (c *chooser) chooseByLease() {
 	case mayCommit != "" && !c.in.AcceptLoss && c.expectsPromises():
 		c.wait("%s", mayCommit)
 	case mayCommit != "" && !c.in.AcceptLoss:
-		c.wait("%s; PostgreSQL on node %s may run without a lease; start a missing node or node %[2]s, or accept "+
-			"data loss (ramctrl failover --accept-data-loss)", mayCommit, old.Node)
+		c.wait("%s; PostgreSQL on node %s may run without a lease; %s", mayCommit, old.Node,
+			c.promiseAdvice((*chooser).mayCommitWithoutLease))
 	case strict && c.awaitsSuccessor():
 		c.wait("the reachable standbys must disconnect from node %s first", old.Node)
 	case strict && len(c.promised) > 0 && c.in.HasShutdownCheckpoint(c.promised[0]):

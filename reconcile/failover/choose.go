@@ -13,21 +13,22 @@ import (
 //
 // Only standbys that have promised are considered, in this order of preference:
 //
-//  1. an eligible node: its priority is above 0, and it need not be rewound first
+//  1. an eligible node: its priority is above 0, it need not be rewound first, and it is not stuck after a restart
 //  2. a node whose WAL is not damaged; if writes may be lost anyway, this ranks after the LSN
 //  3. the higher timeline
 //  4. the higher LSN
 //  5. the node that the operator requested
-//  6. a node that is not unfit (see state.UnfitNodes), and then a node other than the old primary, which was chosen
-//     last time but was not promoted
-//  7. a node whose certificate the others accept, so that they can replicate from it
-//  8. a node without a storage fault, such as checksum failures
-//  9. a node with enough free disk space
-//  10. the node with the least WAL left to replay
-//  11. the higher priority
-//  12. a node that has logged no I/O or corruption error
-//  13. a node in the zone of the old primary
-//  14. the name that sorts first
+//  6. a node that is not unfit (see state.UnfitNodes)
+//  7. a node whose replay is not stuck
+//  8. a node other than the old primary, which was chosen last time but was not promoted
+//  9. a node whose certificate the others accept, so that they can replicate from it
+//  10. a node without a storage fault, such as checksum failures
+//  11. a node with enough free disk space
+//  12. the node with the least WAL left to replay
+//  13. the higher priority
+//  14. a node that has logged no I/O or corruption error
+//  15. a node in the zone of the old primary
+//  16. the name that sorts first
 //
 // An operator can also choose a manually promoted server: see chooseManuallyPromoted.
 //
@@ -93,6 +94,7 @@ func (c *chooser) compare(a, b state.Candidate) int {
 		trueFirst(!a.Damaged(), !b.Damaged()),
 		trueFirst(a.Node == c.in.Target, b.Node == c.in.Target),
 		trueFirst(a.Unfit == "", b.Unfit == ""),
+		trueFirst(a.Replay == "", b.Replay == ""),
 		trueFirst(a.Node != old.Node, b.Node != old.Node),
 		trueFirst(!a.CertificateRejected, !b.CertificateRejected),
 		trueFirst(a.StorageFault == "", b.StorageFault == ""),

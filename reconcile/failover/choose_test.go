@@ -34,7 +34,7 @@ var update = flag.Bool("update", false, "rewrite the expected decisions in testd
 //	NODE [T:LSN] WORD...             promised at LSN of timeline T, or reachable; needs-rewind,
 //	                                 previous-primary=T (on timeline T), manually-promoted, removed, catching-up,
 //	                                 low-disk-space, storage-fault, certificate-rejected, priority=N, zone=Z,
-//	                                 unreplayed=SIZE, damaged-up-to=L, unfit
+//	                                 unreplayed=SIZE, damaged-up-to=L, unfit, replay=restarting or stuck_again
 func TestChoosePrimary(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -249,6 +249,8 @@ func parseCandidate(name, text string) (n state.Candidate, err error) {
 			n.Promised, n.NeedsRewind, n.IntactOldPrimary, n.Timeline = true, true, true, pg.Timeline(number)
 		case key == "unreplayed":
 			n.Unreplayed, err = pg.ParseBytes(value)
+		case key == "replay":
+			n.Replay = state.ReplayState(value)
 		case key == "damaged-up-to":
 			n.DamagedUpTo, err = pg.ParseLSN(value)
 		case key == "storage-fault":

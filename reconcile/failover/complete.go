@@ -58,7 +58,7 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		a := rec.Assignments[n.Node]
 		a.Serial++
 		a.CatchUpTo, a.PromoteLSN = 0, 0
-		a.FinishReplay = a.FinishReplay && (n.Unreplayed > 0 || obs.Nodes[n.Node].Report.Server.ReplayPaused)
+		a.FinishReplay = a.FinishReplay && (n.Unreplayed > 0 || n.Replay != "" || obs.Nodes[n.Node].Report.Server.ReplayPaused)
 		a.Upstream = state.UpstreamOf(n.Node, node, primary.Server.Host, primary.Server.Port)
 		cmd.Assignments = append(cmd.Assignments, a)
 	}

@@ -210,7 +210,7 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 			NeedsRewind: needsRewind(rec, view), CatchingUp: rec.Assignments[n.Name].CatchingUp,
 			ManualPromotion: view.Report.ManualPromotion != nil,
 		}
-		setReplay(&candidate, rec, server)
+		setReplay(&candidate, rec, view.Report)
 		usableStandby := view.Running() && server.Recovery && data.SystemID == rec.SystemID && !rec.PredatesRestore(data)
 		candidate.Promised = candidate.NeedsRewind || usableStandby
 		if n.Name == rec.Primary && !neverPromoted || !candidate.Promised {

@@ -29,6 +29,8 @@ func (c *chooser) explainNode(node, reason string) {
 	c.decision.Nodes = append(c.decision.Nodes, state.NodeDecision{Node: node, Chosen: chosen, Reason: reason})
 }
 
+const notCaughtUp = "its data was restored or repaired and has not caught up, so it may lack acknowledged writes"
+
 func (c *chooser) candidateReason(n state.Candidate) string {
 	switch {
 	case n.Node == c.decision.PromoteDiverged, n.Node == c.decision.AwaitReplay:
@@ -39,6 +41,8 @@ func (c *chooser) candidateReason(n state.Candidate) string {
 		return "it is a previous primary and must be rewound first"
 	case n.Priority == 0:
 		return n.WhyNeverChosen() + ", so it is never promoted"
+	case n.Replay == state.ReplayStuckAgain:
+		return n.WhyNeverChosen()
 	case !n.Promised && n.NotPromisedReason != "":
 		return n.NotPromisedReason
 	case !n.Promised:
@@ -46,7 +50,7 @@ func (c *chooser) candidateReason(n state.Candidate) string {
 	case n.Damaged():
 		return fmt.Sprintf("its WAL is damaged: it can replay up to %s, but had received up to %s", n.LSN, n.DamagedUpTo)
 	case c.decision.Chosen == "" && n.CatchingUp:
-		return "its data was restored or repaired and has not caught up, so it may lack acknowledged writes"
+		return notCaughtUp
 	case c.decision.Chosen == "":
 		return fmt.Sprintf("it has disconnected from the old primary, at %s on timeline %d", n.LSN, n.Timeline)
 	}
@@ -87,6 +91,8 @@ func (c *chooser) notChosenReason(n state.Candidate) string {
 		return fmt.Sprintf("an operator requested node %s", chosen.Node)
 	case n.Unfit != "" && chosen.Unfit == "":
 		return "it is unfit, because " + n.Unfit
+	case n.Replay != "" && chosen.Replay == "":
+		return sameWAL + ", but its WAL replay is stuck"
 	case n.Node == c.in.OldPrimary.Node:
 		return fmt.Sprintf("it was chosen last time but was not promoted, and node %s has as much WAL", chosen.Node)
 	case n.CertificateRejected && !chosen.CertificateRejected:

@@ -28,9 +28,15 @@ func (c *chooser) restartOldOrRequireLoss(problem string) {
 // own data. An operator must name that node, because all writes made since it was the primary are lost.
 func (c *chooser) restartOldOrPromotePrevious(problem string) {
 	previous, old := c.intactPreviousPrimary(), c.in.OldPrimary.Node
+	stuck := slices.IndexFunc(c.promised, func(n state.Candidate) bool {
+		return n.Priority > 0 && n.Replay == state.ReplayStuckAgain
+	})
 	switch {
 	case c.canRestartOldPrimary():
 		c.choose(old, problem)
+	case stuck >= 0 && (previous == "" || !c.in.AcceptLoss):
+		c.wait("%s; on node %s, %s; remove the cause, or start node %s", problem, c.promised[stuck].Node,
+			c.promised[stuck].WhyNeverChosen(), old)
 	case previous == "":
 		c.wait("%s; start node %s, or give another node a priority above 0", problem, old)
 	case c.expectsPromises():

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -51,7 +52,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	} else {
 		c.SuspectedFault = fault
 	}
-	setReplay(&c, rec, r.Server)
+	setReplay(&c, rec, r)
 	usable := r.Data.State == pg.DirCluster && r.Data.SystemID == rec.SystemID && !r.Data.Rewinding &&
 		!rec.PredatesRestore(r.Data) && !isPreseeded(r) && !rec.OnOldVersion(n.Name)
 	unreported := awaitingFirstReport(rec, obs, n.Name) && !rec.OnOldVersion(n.Name)
@@ -80,6 +81,10 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		c.NotPromisedReason = "it has no usable data directory"
 	case r.Server.State == pg.ServerRunning && !r.Server.Recovery:
 		c.NotPromisedReason = "its PostgreSQL is not running as a standby"
+	case detached && r.WrittenSerial == assigned.Serial && isRestartingStuck(assigned, r):
+		// No process that had an upstream is left, and the configuration files name none.
+		c.Promised, c.Timeline, c.LSN = true, max(c.Timeline, r.StuckRestart.Timeline), max(c.LSN, r.StuckRestart.LSN)
+		c.Replay = cmp.Or(c.Replay, state.ReplayRestarting)
 	case r.Problem != nil:
 		c.NotPromisedReason = r.Problem.Text
 	case r.Server.State != pg.ServerRunning:
@@ -92,6 +97,19 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		c.Promised = true
 	}
 	return c
+}
+
+// NotPromisedReason returns why a standby does not count as disconnected from the old primary in the failover in
+// progress. It returns an empty string if it does, or if no failover is in progress.
+func NotPromisedReason(rec *state.Record, obs state.Observed, node string) string {
+	if rec.Failover == nil {
+		return ""
+	}
+	c := candidateOf(rec, obs, spec.Node{Name: node})
+	if c.Promised && c.CatchingUp {
+		return notCaughtUp
+	}
+	return c.NotPromisedReason
 }
 
 // certificateRejected reports whether other nodes would reject the certificate of a node's server.

@@ -93,6 +93,9 @@ func (p *previewer) expectedInput() state.FailoverInput {
 	for i, n := range in.Nodes {
 		view := p.obs.Nodes[n.Node]
 		n.NotPromisedReason = p.promiseBlocker(view, p.rec.Assignments[n.Node])
+		if n.Promised && n.Replay != "" { // its server need not be running
+			n.NotPromisedReason = ""
+		}
 		n.Promised = n.NotPromisedReason == ""
 		n.Reachable = n.Promised
 		if s := view.Report.Server; s.ReplayLSN != 0 && !n.Damaged() && s.ReplayLSN.Behind(s.LSN) > maxSwitchoverLag {
@@ -237,6 +240,9 @@ func (p *previewer) checkChosen(node string) {
 			"first (ramctrl status)", node)
 	}
 	server := p.obs.Nodes[node].Report.Server
+	if server.ReplayStuck() && p.Kind == state.KindSwitchover {
+		p.rejectStuck(node)
+	}
 	if server.ReplayPaused {
 		p.warn("WAL replay is paused on node %s; the promotion resumes it", node)
 	}

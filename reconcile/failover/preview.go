@@ -200,7 +200,14 @@ func (p *previewer) checkTarget() {
 		p.Rejections.Add(state.CodeTargetIneligible, "%s", rejection)
 	} else if reason := p.promiseBlocker(view, p.rec.Assignments[p.target]); reason != "" && !p.isUsablePreviousPrimary(view) {
 		p.Rejections.Add(state.CodeTargetIneligible, "node %s cannot become the primary: %s; see ramctrl status", p.target, reason)
+	} else if view.Report.Server.ReplayStuck() && p.Kind == state.KindSwitchover {
+		p.rejectStuck(p.target)
 	}
+}
+
+// rejectStuck rejects a switchover to a node whose replay is stuck. Clients would wait for its restart.
+func (p *previewer) rejectStuck(node string) {
+	p.Rejections.Add(state.CodeTargetIneligible, "WAL replay is stuck on node %[1]s: run ramctrl restart %[1]s first", node)
 }
 
 // isUsablePreviousPrimary reports whether a node is a previous primary that can continue with its own data, because the

@@ -32,8 +32,27 @@ func (c *chooser) chooseByPromises() {
 	case c.in.AcceptLoss:
 		c.wait("the lease of node %s must expire first, because too few standbys have disconnected from it", old)
 	default:
-		c.wait("%s; start a missing node or node %s, or accept data loss (ramctrl failover --accept-data-loss)", missing, old)
+		c.wait("%s; %s", missing, c.promiseAdvice((*chooser).missingPromises))
 	}
+}
+
+// promiseAdvice returns the operator's next action while missing, which describes the promises that a choice lacks, is
+// not empty. It mentions data loss only if the promises of all reachable nodes would not suffice.
+func (c *chooser) promiseAdvice(missing func(*chooser) string) string {
+	hoped, pending := c.in, []string{}
+	hoped.Nodes = slices.Clone(hoped.Nodes)
+	for i, n := range hoped.Nodes {
+		if n.Reachable && !n.Promised {
+			hoped.Nodes[i].Promised = true
+			pending = append(pending, n.Node)
+		}
+	}
+	if len(pending) > 0 && missing(newChooser(hoped)) == "" {
+		return fmt.Sprintf("ramd is still working on that: if this persists, see the server log on %s, or start node %s",
+			strings.Join(pending, ", "), c.in.OldPrimary.Node)
+	}
+	return fmt.Sprintf("start a missing node or node %s, or accept data loss (ramctrl failover --accept-data-loss)",
+		c.in.OldPrimary.Node)
 }
 
 // missingPromises describes a sync set with too few promises, or returns an empty string if all sets have enough.

@@ -22,10 +22,15 @@ func (c *chooser) backlog(n state.Candidate) pg.Bytes {
 // a promotion ends recovery at the first invalid record, and reports no error.
 func (c *chooser) awaitReplay() {
 	n, promised := c.promiseOf(c.decision.Chosen)
-	if !promised || n.Unreplayed == 0 {
+	if !promised || n.Unreplayed == 0 && n.Replay == "" {
 		return
 	}
 	c.decision.Chosen, c.decision.PossibleLoss, c.decision.AwaitReplay = "", "", n.Node
+	if n.Replay != "" {
+		c.wait("node %s is being restarted because its WAL replay was stuck, and must replay its WAL before "+
+			"it can be promoted", n.Node)
+		return
+	}
 	c.wait("node %s must replay %s of WAL before it can be promoted", n.Node, n.Unreplayed.Human())
 }
 
@@ -46,12 +51,26 @@ func (c *chooser) hasAcknowledged(n state.Candidate) bool {
 }
 
 // setReplay adds the replay state of its server to a candidate.
-func setReplay(c *state.Candidate, rec *state.Record, server pg.Server) {
+func setReplay(c *state.Candidate, rec *state.Record, r state.Report) {
+	server := r.Server
+	restarted := r.StuckRestart.Detaches(rec.Assignments[c.Node])
+	switch {
+	case server.ReplayStuck() && restarted:
+		c.Replay = state.ReplayStuckAgain
+	case server.ReplayStuck():
+		c.Replay = state.ReplayRestarting
+	}
 	if c.DamagedUpTo = rec.Assignments[c.Node].DamagedUpTo(server); c.Damaged() {
 		c.LSN = server.ReplayLSN
 	} else if server.ReplayPending {
 		c.Unreplayed = server.ReplayLSN.Behind(server.LSN)
 	}
+}
+
+// isRestartingStuck reports whether a detached standby was killed because its replay was stuck, and cannot yet report
+// the end of its WAL as other standbys do.
+func isRestartingStuck(assigned state.Assignment, r state.Report) bool {
+	return r.StuckRestart.Detaches(assigned) && (!r.Server.AllWALRead || r.AppliedSerial < assigned.Serial)
 }
 
 // requestReplay sets FinishReplay in a node's assignment. The flag was not set when the failover began, because the

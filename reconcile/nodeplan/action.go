@@ -36,6 +36,8 @@ type HostState struct {
 	SyncEffectiveLSN pg.LSN
 	// Promoting is set if promotion was requested and the server is still in recovery.
 	Promoting bool
+	// StuckRestart is as in state.Report.
+	StuckRestart *state.StuckRestart
 	// NoSpace names the disk that PostgreSQL has filled up. It is empty if there is none.
 	NoSpace string
 	// ManuallyPromoted is as in state.Report.
@@ -96,6 +98,7 @@ const (
 	ActRetireData     ActionKind = "retire-data"     // rename the data directory of a removed node and keep it
 	ActDeleteReplaced ActionKind = "delete-replaced" // delete the data directory that a clone replaced
 	ActKill           ActionKind = "kill"            // kill all processes of the server immediately
+	ActKillStuck      ActionKind = "kill-stuck"      // kill a standby whose replay is stuck, and find the end of its WAL
 	ActShutDown       ActionKind = "shut-down"       // shut down cleanly for a switchover, after a checkpoint
 	ActDetach         ActionKind = "detach"          // stop replicating from the old primary
 	ActReplay         ActionKind = "replay"          // unblock WAL replay, and wait briefly for it
@@ -291,7 +294,7 @@ func startServer(a state.Assignment, host HostState) Action {
 	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data) && host.ManuallyPromoted != nil:
 		return Action{
 			Kind: ActFail, Step: state.StepRewind,
-			Reason: state.DescribeManualPromotion(a.Node, a.Upstream.Node, *host.ManuallyPromoted),
+			Reason: state.DescribeManualPromotion(a.Node, a.Upstream.Node, *host.ManuallyPromoted, false),
 		}
 	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data):
 		return Action{
@@ -321,6 +324,13 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActStopManager, Step: state.StepAdopt, Reason: "the cluster is now managed by ram"}
 	case a.Rewind && host.Data.RewoundForTerm != a.Term:
 		return Action{Kind: ActStop, Step: state.StepRewind, Reason: "it has received WAL that node " + a.Upstream.Node + " does not have"}
+	case restartsStuck(a, host) && host.mustWrite(a): // it must not start again with its previous upstream
+		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
+	case restartsStuck(a, host):
+		return Action{
+			Kind: ActKillStuck, Step: state.StepStart,
+			Reason: "WAL replay is stuck: " + host.Server.ReplayWait.Cause(),
+		}
 	case awaitsPromotion(a, host) && a.MissesPromoteLSN(host.Server):
 		return Action{Kind: ActFail, Step: state.StepFailover, Reason: fmt.Sprintf(
 			"WAL replay ends at %s, but the node was chosen at %s: its WAL is damaged, so it is not promoted",
@@ -387,6 +397,17 @@ func adjustUnqueryable(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
 	}
 	return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the server rejects ramd's queries: " + host.Refusal}
+}
+
+// restartsStuck reports whether a standby is killed and started again because its replay is stuck. That is done once,
+// and only if the assignment depends on the startup process: the restart ends all sessions, and may not help.
+func restartsStuck(a state.Assignment, host HostState) bool {
+	if !host.Server.ReplayStuck() || host.StuckRestart != nil {
+		return false
+	}
+	detaches := a.Detached() && host.AppliedSerial < a.Serial
+	restarts := host.StartedSerial < a.Restart && host.Rejected == nil && !a.Detached() // a shutdown would hang
+	return detaches || restarts || a.FinishReplay && host.Server.Replaying() || awaitsPromotion(a, host)
 }
 
 // connectsToNext reports whether a standby has yet to be configured for the new primary. Commits may be waiting for

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/nodeplan"
@@ -127,6 +128,10 @@ func changeProgress(t *testing.T, l *nodeplan.HostState, word string) {
 	switch word {
 	case "promoting":
 		l.Promoting = true
+	case "stuck":
+		l.Server.ReplayWait, l.Server.ReplayWaitFor = pg.ReplayWaitHung, time.Minute
+	case "restarted-stuck":
+		l.StuckRestart = &state.StuckRestart{Term: 2, Timeline: 1, LSN: 1}
 	case "permit-used":
 		l.UsedStartPermit = 5
 	case "was-primary":
@@ -187,6 +192,12 @@ func TestNextAction(t *testing.T) {
 	checkActions(t, []actionRule{
 		{"no action when the server matches its assignment", "primary", "", ""},
 		{"no action on a streaming standby", "standby", "", ""},
+		{"leave a stuck standby running while nothing depends on it", "standby", "stuck", ""},
+		{"remove the upstream of a stuck standby before it is killed", "detached", "stuck unwritten", "write"},
+		{"kill a stuck standby that cannot be detached", "detached", "stuck unapplied", "kill-stuck"},
+		{"kill a stuck standby only once", "detached", "stuck unapplied restarted-stuck", "detach"},
+		{"kill a stuck standby instead of waiting for its shutdown", "standby", "stuck started-before", "kill-stuck"},
+		{"kill a stuck standby that is to be promoted", "primary", "recovering stuck", "kill-stuck"},
 		{"no action while the server starts", "standby", "starting", ""},
 		{"no action while the server stops", "primary", "stopping", ""},
 		{"write the new upstream of a standby that is not consistent yet", "standby", "unwritten starting", "write"},
@@ -245,7 +256,7 @@ func TestNextActionDuringAFailover(t *testing.T) {
 
 		{"rewind a previous primary before it follows the new one", "standby", "was-primary stopped", "rewind"},
 		{"kill a manually promoted server too", "standby", "writable was-primary manually-promoted", "kill"},
-		{"do not rewind a manually promoted server automatically", "standby", "was-primary manually-promoted stopped", "fail: " + state.DescribeManualPromotion("a", "b", pg.DivergedWAL{Timeline: 2, From: 0x3000000, To: 0x3000400, Transactions: 1})},
+		{"do not rewind a manually promoted server automatically", "standby", "was-primary manually-promoted stopped", "fail: " + state.DescribeManualPromotion("a", "b", pg.DivergedWAL{Timeline: 2, From: 0x3000000, To: 0x3000400, Transactions: 1}, false)},
 		{"re-clone a manually promoted server once an operator has discarded its writes", "standby", "was-primary manually-promoted older-generation stopped", "clone"},
 		{"no action on a manually promoted server while there is no primary", "detached", "was-primary manually-promoted stopped", ""},
 		{"start a previous primary that is rewound", "standby", "was-primary rewound stopped", "start"},

@@ -51,7 +51,8 @@ func (h HostState) Report(a state.Assignment) state.Report {
 		Data: h.Data, Server: h.Server, UsedStartPermit: h.UsedStartPermit, SyncEffectiveLSN: h.SyncEffectiveLSN,
 		Drift: h.Drift, KeptDrift: h.KeptDrift, Rejected: h.Rejected, ManualPromotion: h.ManuallyPromoted,
 		ColdStartSerial: min(h.ColdStartSerial, a.Serial), WALEnd: h.WALEnd, ReleasedTo: h.ReleasedTo, Upgrade: h.Upgrade,
-		Retired: a.Role == state.RoleRetired && h.Data.State == pg.DirAbsent && h.Server.State == pg.ServerStopped,
+		StuckRestart: h.StuckRestart,
+		Retired:      a.Role == state.RoleRetired && h.Data.State == pg.DirAbsent && h.Server.State == pg.ServerStopped,
 	}
 }
 

@@ -39,6 +39,7 @@ func (h *host) begin(a state.Assignment, action nodeplan.Action) (problem string
 		h.disk.rewinding = true
 	}
 	repeated := action.Kind == nodeplan.ActReplay || action.Kind == nodeplan.ActStopForUpgrade && h.server != nil ||
+		action.Kind == nodeplan.ActDetach && h.server != nil && h.server.stuckSince != 0 ||
 		h.server != nil && h.server.promotedAt != 0 // these actions repeat until the server has finished
 	if !repeated {
 		h.w.logf("%s: %s for assignment %d (%s)", h.name, action.Kind, a.Serial, action.Reason)
@@ -81,6 +82,9 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 	case nodeplan.ActKill:
 		// Killed sessions acknowledge nothing, but linger briefly.
 		s.stoppedAt, s.senders, s.waiting = w.now+w.delay(1, 3), nil, nil
+	case nodeplan.ActKillStuck:
+		h.terminateServer()
+		r.stuckRestart = state.NewStuckRestart(a, h.disk.timeline(), lsn(max(len(h.disk.wal), h.disk.beyondDamage)))
 	case nodeplan.ActShutDown:
 		s.shuttingDown = true
 	case nodeplan.ActReload:
@@ -91,6 +95,9 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		s.paused = s.paused && !a.FinishReplay
 		if lsn(h.disk.flushed) <= a.CatchUpTo && s.receiver != nil && !w.chance(2) {
 			return // it has yet to receive the last WAL record
+		}
+		if s.stuckSince != 0 && s.receiver == nil && !r.stuckRestart.Detaches(a) {
+			return // nothing proves that the startup process cannot start another walreceiver
 		}
 		r.lsnBeforeDetach = lsn(h.disk.flushed / 2)
 		s.reload(h.disk.files)

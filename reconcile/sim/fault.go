@@ -32,6 +32,7 @@ const (
 	Operator      Fault = "operator"
 	ReplayLags    Fault = "replay lags"
 	ReplayPaused  Fault = "replay is paused"
+	ReplayHangs   Fault = "replay hangs"
 	WALDamaged    Fault = "WAL is damaged"
 	PageDamaged   Fault = "data page is damaged"
 	IOErrors      Fault = "I/O fails"
@@ -302,6 +303,7 @@ func (w *World) RepairFaults() {
 	for _, h := range w.hosts {
 		h.up, h.stopped, h.slow, h.slowReplay, h.diskFull = true, false, false, false, false
 		w.repairProbes(h)
+		h.repairReplay()
 		w.repairStorage(h)
 		if h.guard != nil {
 			h.guard.stopped = false

@@ -23,17 +23,18 @@ type host struct {
 	mayJoin     bool
 	group       groupMember
 	// rate is the clock's speed in milliseconds per second, and skew is its initial value.
-	rate, skew   time.Duration
-	up           bool
-	stopped      bool // all its processes are suspended
-	slow         bool // it receives and flushes WAL slowly
-	slowReplay   bool // it replays WAL slowly
-	diskFull     bool // ramd cannot store a start permit, so no primary can start
-	probeFault   probeFault
-	ioErrors     bool   // I/O in its data directory fails intermittently
-	slowStart    bool   // PostgreSQL takes up to 15 s to start
-	loggedFault  string // as in pg.Diagnostics
-	upgradeFault UpgradeFault
+	rate, skew       time.Duration
+	up               bool
+	stopped          bool // all its processes are suspended
+	slow             bool // it receives and flushes WAL slowly
+	slowReplay       bool // it replays WAL slowly
+	replayHangsAgain bool // the startup process of a standby hangs after each start
+	diskFull         bool // ramd cannot store a start permit, so no primary can start
+	probeFault       probeFault
+	ioErrors         bool   // I/O in its data directory fails intermittently
+	slowStart        bool   // PostgreSQL takes up to 15 s to start
+	loggedFault      string // as in pg.Diagnostics
+	upgradeFault     UpgradeFault
 	// noticedAt is when a leader or the primary last had contact with the host, and lostAt is when the host was last
 	// considered lost; see noteLost.
 	noticedAt, lostAt time.Duration

@@ -271,6 +271,10 @@ func (l localHost) Execute(ctx context.Context, a state.Assignment, action nodep
 				return nil
 			case action.Kind == nodeplan.ActDetach && l.ramd.appliedSerial == a.Serial:
 				return nil
+			case action.Kind == nodeplan.ActPromote && pg.ReplayWaitHung.StuckAfter(s.stuckFor(w.now)):
+				return errors.New("WAL replay is stuck")
+			case action.Kind == nodeplan.ActDetach && pg.ReplayWaitHung.StuckAfter(s.stuckFor(w.now)):
+				return nil
 			case action.Kind == nodeplan.ActDetach:
 				h.execute(a, action)
 			}

@@ -22,6 +22,7 @@ type ramd struct {
 	appliedSerial   uint64
 	sync            observedSync
 	lsnBeforeDetach pg.LSN // the end of WAL before the agent detached
+	stuckRestart    *state.StuckRestart
 	failure         nodeplan.Failure
 	coldStart       nodeplan.ColdStart
 	walRead         bool // the end of the stopped primary's WAL is known
@@ -99,6 +100,8 @@ func (h *host) observe() nodeplan.HostState {
 		l.LoadedSerial = parseNumber(h.server.settings[pgconf.SerialSetting])
 		l.StartedSerial = parseNumber(h.server.settings[pgconf.StartedSetting])
 	}
+	h.ramd.stuckRestart = h.ramd.stuckRestart.Remaining(h.ramd.assignment, l.Server)
+	l.StuckRestart = h.ramd.stuckRestart
 	l = h.withProbeFault(l)
 	if !h.w.mutation.NoColdStart {
 		l.ColdStartSerial = h.ramd.coldStart.Observe(h.ramd.assignment, l.Server)

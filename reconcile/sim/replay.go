@@ -2,6 +2,7 @@ package sim
 
 import (
 	"slices"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 )
@@ -11,11 +12,12 @@ func replayFaults() []faultKind {
 	return []faultKind{
 		{ReplayLags, 2, (*World).toggleSlowReplay},
 		{ReplayPaused, 2, (*World).togglePause},
+		{ReplayHangs, 2, (*World).hangReplay},
 		{WALDamaged, 2, (*World).damageWAL},
 	}
 }
 
-// AllowReplayFaults makes Run inject slow and paused replay, and damaged WAL on one standby.
+// AllowReplayFaults makes Run inject slow, paused and stuck replay, and damaged WAL on one standby.
 func (w *World) AllowReplayFaults() { w.enabledFaults = append(w.enabledFaults, replayFaults()...) }
 
 func (w *World) toggleSlowReplay(h *host) {
@@ -28,6 +30,28 @@ func (w *World) togglePause(h *host) {
 		s.paused = !s.paused
 		w.logf("FAULT %s: replay is paused: %v", h.name, s.paused)
 	}
+}
+
+// hangReplay stops the startup process of a standby. Sometimes it hangs again after each restart.
+func (w *World) hangReplay(h *host) {
+	if s := h.server; s != nil && s.running && s.recovery && s.stuckSince == 0 {
+		s.stuckSince, h.replayHangsAgain = w.now, w.chance(30)
+		w.logf("FAULT %s: the startup process hangs; also after a restart: %v", h.name, h.replayHangsAgain)
+	}
+}
+
+func (h *host) repairReplay() {
+	if h.replayHangsAgain = false; h.server != nil {
+		h.server.stuckSince = 0
+	}
+}
+
+// stuckFor returns how long the startup process has hung, or zero.
+func (s *server) stuckFor(now time.Duration) time.Duration {
+	if s.stuckSince == 0 {
+		return 0
+	}
+	return max(now-s.stuckSince, 1)
 }
 
 // damageWAL makes one record on a standby's latest timeline unreadable. Usually the record has not been replayed yet.
@@ -65,7 +89,7 @@ func (h *host) replay() {
 		limit = h.disk.damaged - 1
 	}
 	switch {
-	case s.paused:
+	case s.paused, s.stuckSince != 0:
 	case !h.slowReplay:
 		s.replayed = limit
 	case h.w.chance(25):
@@ -74,7 +98,9 @@ func (h *host) replay() {
 }
 
 // atDamage reports whether replay has failed to read the next record.
-func (h *host) atDamage() bool { return !h.server.paused && h.disk.damaged == h.server.replayed+1 }
+func (h *host) atDamage() bool {
+	return !h.server.paused && h.server.stuckSince == 0 && h.disk.damaged == h.server.replayed+1
+}
 
 // hasIntact reports whether the host has replayed a write, or can replay it.
 func (h *host) hasIntact(a ack) bool {
@@ -86,6 +112,9 @@ func (h *host) hasIntact(a ack) bool {
 func (h *host) probeReplay(out *pg.Server) {
 	s, d := h.server, &h.disk
 	out.ReplayLSN, out.ReplayPaused = lsn(s.replayed), s.paused
+	if out.ReplayWaitFor = s.stuckFor(h.w.now); out.ReplayWaitFor > 0 {
+		out.ReplayWait = pg.ReplayWaitHung
+	}
 	switch {
 	case s.receiver != nil:
 	case h.atDamage():

@@ -84,3 +84,35 @@ func TestAFailoverLeavesAStandbyOfPriorityZeroPaused(t *testing.T) {
 		t.Error("replay on d was resumed")
 	}
 }
+
+// hangWithBacklog stops the startup process of a host until it has WAL to replay.
+func (w *World) hangWithBacklog(t *testing.T, name string, again bool) {
+	t.Helper()
+	h := w.byName[name]
+	h.server.stuckSince, h.replayHangsAgain = w.now, again
+	w.runUntil(t, name+" has a backlog", func() bool { return h.disk.flushed > h.server.replayed+20 })
+}
+
+func TestAFailoverRestartsStuckStandbys(t *testing.T) {
+	w := newConverged(t, 1, "a b c")
+	w.hangWithBacklog(t, "b", false)
+	w.hangWithBacklog(t, "c", false)
+	w.crashWhenReplicated(t, "a", "b", "c")
+	w.runUntil(t, "there is a new primary", func() bool { return w.Record.Primary != "" && w.Record.Primary != "a" })
+	w.runUntil(t, "it commits", w.commitsOn(w.Record.Primary))
+}
+
+func TestAStandbyThatStaysStuckDoesNotBlockAFailover(t *testing.T) {
+	w := newConverged(t, 1, "a b c d w(witness)")
+	w.hangWithBacklog(t, "b", true)
+	w.crashWhenReplicated(t, "a", "b", "c", "d")
+	w.byName["b"].terminateReceiver()
+	w.runUntil(t, "c commits", w.commitsOn("c"))
+}
+
+func TestStuckReplayDoesNotBlockCommitsAfterALostConnection(t *testing.T) {
+	w := newConverged(t, 1, "a b w(witness)")
+	w.hangWithBacklog(t, "b", false)
+	w.byName["b"].terminateReceiver()
+	w.runUntil(t, "a commits", w.commitsOn("a"))
+}

@@ -43,12 +43,14 @@ type receiver struct {
 func (w *World) runStandby(h *host) {
 	s := h.server
 	r := s.receiver
-	if r != nil && (r.upstream != s.upstream || r.from.server != r.server || !r.server.postmaster && w.soon(20)) {
+	reconfigured := r != nil && r.upstream != s.upstream && s.stuckSince == 0 // only the startup process acts on that
+	if r != nil && (reconfigured || r.from.server != r.server || !r.server.postmaster && w.soon(20)) {
 		h.terminateReceiver()
 		return
 	}
 	switch {
-	case s.upstream.host == "" || s.promotedAt != 0:
+	case s.upstream.host == "" && r == nil || s.promotedAt != 0:
+	case r == nil && s.stuckSince != 0:
 	case r == nil && (s.paused || s.replayed < h.disk.flushed): // the startup process replays local WAL first
 	case r != nil && h.atDamage():
 		h.terminateReceiver()

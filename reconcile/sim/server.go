@@ -22,9 +22,10 @@ type server struct {
 	mayLag       bool // it was out of contact when the primary's settings may have been raised; see noteLost
 	running      bool
 	recovery     bool
-	walComplete  bool // a standby has read all WAL that it has
-	replayed     int  // the number of records that a standby has replayed
-	paused       bool // replay is paused
+	walComplete  bool          // a standby has read all WAL that it has
+	replayed     int           // the number of records that a standby has replayed
+	paused       bool          // replay is paused
+	stuckSince   time.Duration // when the startup process began to hang; zero if it works
 	promotedAt   time.Duration
 	nextTimeline pg.Timeline   // for the promotion
 	stoppedAt    time.Duration // when its last process exits; zero unless it is stopping
@@ -95,6 +96,9 @@ func (h *host) startServer(a state.Assignment) {
 		d.cutAtDamage()
 	}
 	s.replayed = d.flushed
+	if h.replayHangsAgain && s.recovery {
+		s.stuckSince, s.replayed = s.startedAt, max(d.flushed-1, 0)
+	}
 	switch {
 	case s.recovery:
 		d.controlState = "in archive recovery"
@@ -197,14 +201,14 @@ func (w *World) runServer(h *host) {
 			h.disk.controlState = "in production"
 			w.append(h)
 		}
-	case s.promotedAt != 0 && w.now >= s.promotedAt:
+	case s.promotedAt != 0 && w.now >= s.promotedAt && s.stuckSince == 0:
 		w.promote(h)
 	}
 	if !s.running || s.hung && w.chance(50) {
 		return
 	}
 	if s.recovery {
-		s.walComplete = s.walComplete || w.soon(30)
+		s.walComplete = s.walComplete || s.stuckSince == 0 && w.soon(30)
 		w.runStandby(h)
 		h.replay()
 	}

@@ -49,8 +49,8 @@ type Assignment struct {
 	// receives that record before it disconnects. Zero for none.
 	CatchUpTo pg.LSN `json:"catch_up_to,omitempty"`
 	// FinishReplay is set for a standby that must replay its local WAL without delay, because it may be promoted or
-	// commits wait for it. Its agent resumes a paused replay, suspends recovery_min_apply_delay, and terminates sessions
-	// that block replay.
+	// commits wait for it. Its agent resumes a paused replay, suspends recovery_min_apply_delay, terminates sessions
+	// that block replay, and restarts the server once if replay is stuck.
 	FinishReplay bool `json:"finish_replay,omitempty"`
 	// PromoteLSN is the position that a standby had replayed when it was chosen as the primary. The standby is not
 	// promoted until it has replayed that far, for example after a restart. The value stays until the node follows

@@ -125,6 +125,8 @@ type Candidate struct {
 	LSN      pg.LSN      `json:"lsn,omitempty"`
 	// Unreplayed is how much of its WAL it has yet to replay. It is chosen only when this is zero.
 	Unreplayed pg.Bytes `json:"unreplayed_bytes,omitempty"`
+	// Replay is set if its WAL replay is stuck, or was stuck before the restart that is in progress.
+	Replay ReplayState `json:"replay,omitempty"`
 	// DamagedUpTo is set if its WAL is damaged. LSN is then the end of the intact part, and it may have acknowledged
 	// writes up to this position.
 	DamagedUpTo pg.LSN `json:"damaged_up_to,omitempty"`
@@ -157,16 +159,31 @@ type Candidate struct {
 	NotPromisedReason string `json:"not_promised_reason,omitempty"`
 }
 
+// ReplayState is the state of a candidate whose WAL replay has been stuck. The zero value means that replay works.
+type ReplayState string
+
+const (
+	// ReplayRestarting means that the server is about to be restarted, or has yet to replay its WAL after the restart.
+	ReplayRestarting ReplayState = "restarting"
+	// ReplayStuckAgain means that the restart has not helped.
+	ReplayStuckAgain ReplayState = "stuck_again"
+)
+
 // CanBeChosen reports whether the node may become the primary at all.
-func (n Candidate) CanBeChosen() bool { return n.Priority > 0 && !n.NeedsRewind }
+func (n Candidate) CanBeChosen() bool {
+	return n.Priority > 0 && !n.NeedsRewind && n.Replay != ReplayStuckAgain
+}
 
 // Damaged reports whether the node cannot replay all WAL that it has received.
 func (n Candidate) Damaged() bool { return n.DamagedUpTo != 0 }
 
-// WhyNeverChosen returns the reason why a node with priority 0 is never chosen.
+// WhyNeverChosen returns the reason why a standby for which CanBeChosen is false is not chosen.
 func (n Candidate) WhyNeverChosen() string {
-	if n.Removed {
+	switch {
+	case n.Removed:
 		return "it is no longer in the spec"
+	case n.Priority > 0:
+		return "its WAL replay is stuck even after a restart (see its server log)"
 	}
 	return "its priority is 0"
 }

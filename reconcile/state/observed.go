@@ -61,6 +61,9 @@ type Report struct {
 	// NotStreamingFor is how long a standby has received no WAL, including time spent waiting for WAL during its
 	// startup. It is zero while the standby receives WAL.
 	NotStreamingFor time.Duration `json:"not_streaming_for_ns,omitempty"`
+	// StuckRestart is set if the agent has restarted a standby in this term because its replay was stuck, and the
+	// standby has not streamed since.
+	StuckRestart *StuckRestart `json:"stuck_restart,omitempty"`
 	// SinceArchiveFetch is the time since the server last fetched WAL from the repository; zero for
 	// never.
 	SinceArchiveFetch time.Duration `json:"since_archive_fetch_ns,omitempty"`
@@ -399,11 +402,18 @@ func (v NodeView) Follows(a Assignment) bool {
 	return v.StreamingFrom(a.Upstream)
 }
 
-// DescribeManualPromotion describes the diverged writes of a manually promoted node, and the operator's choices.
-func DescribeManualPromotion(node, primary string, written pg.DivergedWAL) string {
-	return fmt.Sprintf("it was promoted manually, and primary %[2]s lacks the writes made on it since: %[3]s. "+
-		"To keep these writes and discard those made on node %[2]s since: ramctrl failover --to %[1]s --accept-data-loss. "+
-		"To continue with node %[2]s and move the data directory of node %[1]s aside: ramctrl reinit %[1]s", node, primary, written)
+// DescribeManualPromotion describes the diverged writes of a manually promoted node, and the operator's choices. In a
+// paused cluster these are the choices of ramctrl resume, which does not start a stopped primary in between.
+func DescribeManualPromotion(node, primary string, written pg.DivergedWAL, paused bool) string {
+	keep := fmt.Sprintf("ramctrl failover --to %s --accept-data-loss", node)
+	discard := fmt.Sprintf("move the data directory of node %[1]s aside: ramctrl reinit %[1]s", node)
+	if paused {
+		keep = "ramctrl resume --primary " + node
+		discard = fmt.Sprintf("stop node %s: ramctrl resume --primary %s", node, primary)
+	}
+	return fmt.Sprintf("it was promoted manually, and primary %[1]s lacks the writes made on it since: %[2]s. "+
+		"To keep these writes and discard those made on node %[1]s since: %[3]s. To continue with node %[1]s and %[4]s",
+		primary, written, keep, discard)
 }
 
 // HasApplied reports whether a node's server is running with its current assignment fully applied. An agent that has

@@ -21,9 +21,11 @@ func Significant(a, b Report) bool {
 }
 
 // ServerCrossedThreshold reports whether a WAL position or duration of a server changed in a way that decisions wait
-// for: damaged WAL was found, crash recovery began or ended, or a standby has flushed the WAL up to syncEffective.
+// for: damaged WAL was found, replay became stuck or continued, crash recovery began or ended, or a standby has flushed
+// the WAL up to syncEffective.
 func ServerCrossedThreshold(a, b pg.Server, syncEffective pg.LSN) bool {
-	return a.DamagedUpTo != b.DamagedUpTo || (a.CrashRecoveryFor > 0) != (b.CrashRecoveryFor > 0) ||
+	return a.DamagedUpTo != b.DamagedUpTo || a.ReplayStuck() != b.ReplayStuck() ||
+		(a.CrashRecoveryFor > 0) != (b.CrashRecoveryFor > 0) ||
 		!slices.EqualFunc(a.Senders, b.Senders, func(x, y pg.WALSender) bool {
 			return (x.FlushLSN < syncEffective) == (y.FlushLSN < syncEffective)
 		})

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/pgconf"
@@ -21,6 +22,11 @@ const (
 	Wraparound ConditionType = "wraparound"
 	// StorageFault is a node with damaged data, I/O errors or a disk that cannot be written.
 	StorageFault ConditionType = "storage_fault"
+	// ReplayStalled is a standby whose WAL replay makes no progress, although it is not paused, delayed or waiting for
+	// a query.
+	ReplayStalled ConditionType = "replay_stalled"
+	// ProcessStopped is a server with a process that is stopped by a signal.
+	ProcessStopped ConditionType = "process_stopped"
 	// UnsafeSetting is a primary with a role or database setting that can lose or damage data.
 	UnsafeSetting ConditionType = "unsafe_setting"
 	// IncompatibleHost is a node whose host has another version of a collation, or lacks a locale or a library.
@@ -54,6 +60,8 @@ var conditionRules = []conditionRule{
 	{Wraparound, " is approaching wraparound", " no longer reports a risk of wraparound", true, checkWraparound},
 	{WritesRejected, " rejects writes", " no longer reports rejected writes", true, checkWrites},
 	{StorageFault, " has a storage fault", " no longer reports a storage fault", false, checkStorage},
+	{ReplayStalled, " does not replay WAL", " replays WAL again", false, checkReplay},
+	{ProcessStopped, " has a stopped PostgreSQL process", " no longer reports a stopped process", false, checkProcesses},
 	{UnsafeSetting, " has an unsafe role or database setting", " no longer reports an unsafe setting", true, checkSettings},
 	{IncompatibleHost, " does not meet the requirements of its databases", " meets the requirements of its databases", false, checkHost},
 	{BrokenSequences, " has broken unlogged sequences", " no longer reports broken sequences", true, checkSequences},
@@ -147,6 +155,38 @@ func checkStorage(_ *spec.Cluster, r state.Report) (state.Severity, string) {
 		return state.Failure, fault + ": repair the disk, and run ramctrl reinit " + r.Node + " if data is damaged"
 	}
 	return state.Failure, fault + ": run ramctrl switchover, repair the disk, and run ramctrl reinit " + r.Node + " if data is damaged"
+}
+
+// Replay that is stuck is reported after stuckLimit, and work on a single record after busyLimit.
+const (
+	stuckLimit = 15 * time.Second
+	busyLimit  = 5 * time.Minute
+)
+
+func checkReplay(_ *spec.Cluster, r state.Report) (state.Severity, string) {
+	s := r.Server
+	stalled := fmt.Sprintf("WAL replay has made no progress at %s for more than", s.ReplayLSN)
+	switch {
+	case s.ReplayStuck() && r.StuckRestart != nil:
+		return state.Failure, fmt.Sprintf("WAL replay is stuck again after a restart, at %s: %s; see the server log, and "+
+			"remove the cause or run ramctrl reinit %s", s.ReplayLSN, s.ReplayWait.Cause(), r.Node)
+	case s.ReplayStuck() && s.ReplayWaitFor > stuckLimit:
+		return state.Failure, fmt.Sprintf("%s %s: %s; see the server log, and run ramctrl restart %s", stalled,
+			spec.Duration(stuckLimit), s.ReplayWait.Cause(), r.Node)
+	case s.ReplayWait == pg.ReplayWaitBusy && s.ReplayWaitFor > busyLimit:
+		return state.Warning, fmt.Sprintf("%s %s: %s; check the host's disks", stalled, spec.Duration(busyLimit),
+			s.ReplayWait.Cause())
+	}
+	return "", ""
+}
+
+func checkProcesses(_ *spec.Cluster, r state.Report) (state.Severity, string) {
+	var parts []string
+	for _, p := range r.Diagnostics.Stopped {
+		parts = append(parts, fmt.Sprintf("the %s process is stopped by a signal: run kill -CONT %d on its host",
+			p.Type, p.PID))
+	}
+	return state.Failure, strings.Join(parts, "; ")
 }
 
 func checkSettings(c *spec.Cluster, r state.Report) (state.Severity, string) {

@@ -46,6 +46,7 @@ func TestDiagnosticsReachStatusAndHealth(t *testing.T) {
 		{"a", pg.Diagnostics{CommitWait: time.Minute}, "WRITES WAIT", "no confirmation for 1m"},
 		{"b", pg.Diagnostics{ChecksumFailures: 1, ChecksumDatabase: "shop"}, "ramctrl reinit b", ""},
 		{"b", pg.Diagnostics{LoggedFault: "an I/O error"}, "", "has logged an I/O error"},
+		{"a", pg.Diagnostics{Stopped: []pg.ServerProcess{{PID: 7, Type: "checkpointer"}}}, "kill -CONT 7", ""},
 		{"b", pg.Diagnostics{Error: "timeout"}, "", "node b: timeout"},
 		{"a", setting("", "default_transaction_read_only", "on"), "read-only", ""},
 		{"a", setting("app", "synchronous_commit", "off"), "", "can lose acknowledged writes"},
@@ -61,6 +62,33 @@ func TestDiagnosticsReachStatusAndHealth(t *testing.T) {
 		}
 		if len(plan.Warnings) != len(c.found.RoleSettings) {
 			t.Errorf("%+v: the plan has the warnings %q", c.found, plan.Warnings)
+		}
+	}
+}
+
+func TestOnlyStuckReplayIsAProblem(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	for _, c := range []struct {
+		wait               pg.ReplayWait
+		lasted             time.Duration
+		problems, warnings int
+	}{
+		{pg.ReplayWaitHung, 5 * time.Second, 0, 0},
+		{pg.ReplayWaitHung, time.Minute, 1, 0},
+		{pg.ReplayWaitRestore, time.Minute, 1, 0},
+		{pg.ReplayWaitBusy, time.Minute, 0, 0},
+		{pg.ReplayWaitBusy, time.Hour, 0, 1},
+		{pg.ReplayWaitPaused, time.Hour, 0, 0},
+		{pg.ReplayWaitDelay, time.Hour, 0, 0},
+		{pg.ReplayWaitQuery, time.Hour, 0, 0},
+	} {
+		obs := diagnosed(w.Observed(), "b", pg.Diagnostics{})
+		b := obs.Nodes["b"]
+		b.Report.Server.ReplayWait, b.Report.Server.ReplayWaitFor = c.wait, c.lasted
+		obs.Nodes["b"] = b
+		s := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
+		if len(s.Problems()) != c.problems || len(s.Warnings) != c.warnings || s.Nodes[1].ReplayWait != c.wait {
+			t.Errorf("%s for %s: problems %q, warnings %q, node %+v", c.wait, c.lasted, s.Problems(), s.Warnings, s.Nodes[1])
 		}
 	}
 }

@@ -18,6 +18,8 @@ func missingWALReason(node string, rec *state.Record, view, primary state.NodeVi
 	switch {
 	case r.Server.DamagedUpTo != 0:
 		return fmt.Sprintf("its WAL is damaged after %s, and has to be received again: check its disk", r.Server.ReplayLSN)
+	case r.Server.ReplayStuck():
+		return fmt.Sprintf("it cannot connect to primary %s while WAL replay is stuck", rec.Primary)
 	case r.Server.ReplayPaused:
 		return fmt.Sprintf("it cannot connect to primary %s while replay is paused: run SELECT pg_wal_replay_resume() there", rec.Primary)
 	case r.Server.ReplayPending:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
@@ -106,9 +107,11 @@ type NodeStatus struct {
 	// ReplayLagBytes is how much of the primary's WAL a standby has not replayed, including LagBytes; -1 if unknown.
 	ReplayLagBytes int64 `json:"replay_lag_bytes"`
 	// ReplayPaused is set if WAL replay is paused on a standby.
-	ReplayPaused bool   `json:"replay_paused,omitempty"`
-	Sync         string `json:"sync"`
-	Healthy      bool   `json:"healthy"`
+	ReplayPaused bool `json:"replay_paused,omitempty"`
+	// ReplayWait is why replay has not advanced for at least 3 s; empty if it advances or waits for more WAL.
+	ReplayWait pg.ReplayWait `json:"replay_wait,omitempty"`
+	Sync       string        `json:"sync"`
+	Healthy    bool          `json:"healthy"`
 	// Conditions are the problems of the node's running server.
 	Conditions []Condition `json:"conditions,omitempty"`
 	// Unfit is the reason why a standby serves no reads and is avoided as the next primary; empty if it is fit.
@@ -164,7 +167,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	healthy := true
 	for _, n := range statusNodes(rec) {
 		view := obs.Nodes[n.Name]
-		node := nodeStatus(n, rec, view, primary, raft)
+		node := nodeStatus(n, rec, obs, raft)
 		if outdated := outdatedReason(node, rec, obs); outdated != "" && node.Healthy {
 			node.Healthy, node.Reason = false, outdated
 		}
@@ -225,7 +228,8 @@ func statusNodes(rec *state.Record) []spec.Node {
 	return nodes
 }
 
-func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, raft RaftStatus) NodeStatus {
+func nodeStatus(n spec.Node, rec *state.Record, obs state.Observed, raft RaftStatus) NodeStatus {
+	view, primary := obs.Nodes[n.Name], obs.Nodes[rec.Primary]
 	view.Report = view.Report.Current()
 	r := view.Report
 	s := NodeStatus{
@@ -255,6 +259,9 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 		}
 		s.Timeline, s.Binaries = r.Server.Timeline, r.Server.Binaries
 		s.PendingRestart, s.ReplayPaused = len(r.Server.PendingRestart) > 0, r.Server.ReplayPaused
+		if r.Server.ReplayWaitFor >= replayWaitLimit {
+			s.ReplayWait = r.Server.ReplayWait
+		}
 		s.UndeclaredSlots = rec.Assignments[n.Name].UndeclaredSlots(r.Server)
 	}
 	if r.Server.LSN != 0 && r.Server.State == pg.ServerRunning {
@@ -290,11 +297,17 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 	if !s.Healthy && s.Reason == "" {
 		s.Reason = missingWALReason(n.Name, rec, view, primary)
 	}
+	if s.Reason == "" && s.Role == state.RoleStandby && assigned.Detached() {
+		s.Reason = failover.NotPromisedReason(rec, obs, n.Name)
+	}
 	if !s.Healthy && s.Reason == "" && s.State == NodeRunning {
 		s.Reason = unhealthyReason(s.Role, assigned, view.SinceReport)
 	}
 	return s
 }
+
+// replayWaitLimit is how long replay waits before NodeStatus shows the reason.
+const replayWaitLimit = 3 * time.Second
 
 // reportLimit is the age at which a report no longer shows that a node is healthy. A node reports every second, and is
 // considered unreachable slightly after this limit.

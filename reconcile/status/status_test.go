@@ -343,7 +343,13 @@ func TestAnUnhealthyRunningNodeHasAReason(t *testing.T) {
 		prepare func(*state.Record)
 		want    string
 	}{
-		{"a silent", failoverFromA, "it has disconnected from the old primary, and waits for the new one"},
+		{"a silent", failoverFromA, "it has not disconnected from the old primary yet"},
+		{"a silent", func(rec *state.Record) {
+			failoverFromA(rec)
+			b := rec.Assignments["b"]
+			b.Serial-- // the serial that b has applied
+			rec.Assignments["b"] = b
+		}, "it has disconnected from the old primary, and waits for the new one"},
 		{"b idle", func(*state.Record) {}, "it does not replicate from node a"},
 	} {
 		s := statusOf(t, "a b c", rule.seen, rule.prepare)

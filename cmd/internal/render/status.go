@@ -164,8 +164,11 @@ func note(n status.NodeStatus) string {
 	if n.PendingRestart {
 		notes = append(notes, "settings need a restart")
 	}
-	if n.ReplayPaused {
+	switch {
+	case n.ReplayPaused:
 		notes = append(notes, "WAL replay is paused")
+	case n.ReplayWait != "" && n.Reason == "":
+		notes = append(notes, "WAL replay does not advance: "+n.ReplayWait.Cause())
 	}
 	if n.Reason != "" {
 		notes = append(notes, oneLine(n.Reason))

@@ -30,6 +30,7 @@ type controller struct {
 	certificates *certificateKeeper
 	settings     *startSettingsStore
 	applied      *appliedSerials
+	stuckRestart *state.StuckRestart
 }
 
 // configPaths returns the host-specific parts of the configuration for a server in the observed state.
@@ -72,7 +73,7 @@ func (c *controller) writeSecretFiles(inst *instance.Instance, a state.Assignmen
 }
 
 // writeConfig writes the configuration files and reloads a running server immediately, because a failover waits until
-// the standbys follow the new primary. If the assignment detaches the server, it is detached when writeConfig returns.
+// the standbys follow the new primary. If the assignment detaches the server, writeConfig calls detach.
 func (c *controller) writeConfig(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	observed := c.latest.observation()
 	if err := c.writeSecretFiles(inst, a); err != nil {
@@ -100,7 +101,7 @@ func (c *controller) writeConfig(ctx context.Context, inst *instance.Instance, a
 }
 
 // detach stops replication from the upstream. From then on the standby acknowledges no write of
-// the old primary.
+// the old primary. If replay is stuck, detach leaves the assignment unapplied, and the agent kills the server next.
 func (c *controller) detach(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	paused := c.latest.observation().Server.ReplayPaused
 	if paused && a.FinishReplay {
@@ -114,7 +115,13 @@ func (c *controller) detach(ctx context.Context, inst *instance.Instance, a stat
 		}
 	}
 	detached, err := inst.Replication.Detach(ctx)
-	if err != nil {
+	switch {
+	case errors.Is(err, instance.ErrReplayStuck):
+		if c.stuckRestart.Detaches(a) { // the server was started without an upstream
+			c.applied.setAppliedSerial(a)
+		}
+		return nil
+	case err != nil:
 		return err
 	}
 	c.log.Info().Stringer("lsn", detached.LSN).Uint32("timeline", uint32(detached.Timeline)).Bool("complete", detached.AllWALRead).

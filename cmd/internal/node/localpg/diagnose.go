@@ -54,11 +54,12 @@ type diagnoser struct {
 	writeError string
 }
 
-// diagnose checks a running server if a check is due. It skips a standby without an upstream, which may be about to be
-// promoted, and keeps the previous results in that case.
+// diagnose checks a running server if a check is due. It skips a standby that does not stream, which may be about to be
+// promoted, and keeps the previous results in that case. A standby whose replay is stuck is checked regardless.
 func (dg *diagnoser) diagnose(ctx context.Context, inst *instance.Instance, c *spec.Cluster, observed nodeplan.HostState) {
 	server, now := observed.Server, time.Now()
-	if c == nil || server.State != pg.ServerRunning || server.Recovery && !server.Receiver.Streaming() {
+	mayBePromoted := server.Recovery && !server.Receiver.Streaming() && !server.ReplayStuck()
+	if c == nil || server.State != pg.ServerRunning || mayBePromoted {
 		return
 	}
 	dg.mu.Lock()

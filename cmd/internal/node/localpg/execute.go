@@ -32,9 +32,10 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 			m.log.Warn().Err(err).Msg("clients may wait for PostgreSQL on this node, although it is no longer the primary")
 		}
 	}
-	m.latest.setStopping(action.Kind == nodeplan.ActStop || action.Kind == nodeplan.ActShutDown || action.Kind == nodeplan.ActKill)
-	defer m.latest.setStopping(false)
 	switch action.Kind {
+	case nodeplan.ActStop, nodeplan.ActShutDown, nodeplan.ActKill, nodeplan.ActKillStuck:
+		m.latest.setStopping(true)
+		defer m.latest.setStopping(false)
 	case nodeplan.ActClone, nodeplan.ActRestore, nodeplan.ActRewind, nodeplan.ActDeleteReplaced, nodeplan.ActSetAside:
 		defer m.keptFiles.invalidate()
 	}
@@ -81,6 +82,8 @@ func (m *Manager) execute(
 		return reload(ctx, inst, a)
 	case nodeplan.ActKill:
 		return inst.Process.KillTree(ctx)
+	case nodeplan.ActKillStuck:
+		return m.control.killStuck(ctx, inst, a)
 	case nodeplan.ActShutDown:
 		if a.KeepOldCopy {
 			// A restore needs the last segment, which PostgreSQL completes before its shutdown checkpoint. A checkpoint in

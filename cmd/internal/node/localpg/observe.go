@@ -103,6 +103,8 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 		observed.StartedSerial <= observed.UsedStartPermit
 	observed.ManuallyPromoted = m.promotions.detect(ctx, inst, a, observed)
 	m.applied.restoreAppliedSerial(observed)
+	m.control.stuckRestart = m.control.stuckRestart.Remaining(a, observed.Server)
+	observed.StuckRestart = m.control.stuckRestart
 	observed.HasReplacedDataDir = inst.Data.HasReplaced() || m.data.hasPreviousData(a)
 	observed.AppliedSerial, observed.NoSpace = m.applied.serial(), m.Disks.full()
 	m.PrimaryWAL.advanceSlots(ctx, inst, a, observed)

@@ -8,6 +8,7 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 const (
@@ -40,5 +41,18 @@ func finishReplay(ctx context.Context, inst *instance.Instance) error {
 			return ctx.Err()
 		}
 	}
+	return nil
+}
+
+// killStuck kills a standby whose replay is stuck, and records that. The agent's next action starts it again.
+func (c *controller) killStuck(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	server := c.latest.observation().Server
+	timeline, end, err := inst.Replication.KillStandby(ctx, server)
+	if err != nil {
+		return err
+	}
+	c.log.Warn().Stringer("replayed", server.ReplayLSN).Stringer("lsn", end).Str("cause", server.ReplayWait.Cause()).
+		Msg("killed PostgreSQL to restart it, because its WAL replay is stuck")
+	c.stuckRestart = state.NewStuckRestart(a, timeline, end)
 	return nil
 }

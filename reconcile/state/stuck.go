@@ -1,0 +1,37 @@
+package state
+
+import "github.com/ramhq/ram/pg"
+
+// StuckRestart records that an agent has killed a standby whose WAL replay was stuck, in order to start it again. The
+// agent does not do so a second time while it has the record, which it keeps in memory only. Nil means none.
+type StuckRestart struct {
+	// Term is the term of the assignment at that time.
+	Term uint64 `json:"term"`
+	// Timeline and LSN are the end of the WAL in the data directory after the kill. They are zero unless the standby
+	// was detached, and so can receive no more WAL in that term.
+	Timeline pg.Timeline `json:"timeline,omitempty"`
+	LSN      pg.LSN      `json:"lsn,omitempty"`
+}
+
+// NewStuckRestart returns the record for a standby that was killed with the given end of WAL. Its configuration files
+// must be those of the assignment.
+func NewStuckRestart(a Assignment, timeline pg.Timeline, end pg.LSN) *StuckRestart {
+	if !a.Detached() {
+		return &StuckRestart{Term: a.Term}
+	}
+	return &StuckRestart{Term: a.Term, Timeline: timeline, LSN: end}
+}
+
+// Remaining returns r, or nil once the standby streams again, is detached since, or is in another term. r may be nil.
+func (r *StuckRestart) Remaining(a Assignment, s pg.Server) *StuckRestart {
+	if r == nil || r.Term != a.Term || s.Receiver.Streaming() || a.Detached() && r.LSN == 0 {
+		return nil
+	}
+	return r
+}
+
+// Detaches reports whether the kill has disconnected the standby from the old primary, as the assignment requires. r
+// may be nil.
+func (r *StuckRestart) Detaches(a Assignment) bool {
+	return r != nil && r.Term == a.Term && r.LSN != 0 && a.Detached()
+}

@@ -1,0 +1,63 @@
+package testscripts
+
+import (
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile/status"
+)
+
+// The old primary stays down until the new one has committed, so that each failover needs both standbys.
+func TestFailoverWithStuckStandby(t *testing.T) {
+	t.Parallel()
+	c := newHealthyCluster(t, withFailover(threeNodes))
+	c.Exec(primaryOf(c), "CREATE TABLE stuck (n int)")
+	rows := 0
+	insert := func(primary string) {
+		c.Exec(primary, "INSERT INTO stuck SELECT generate_series(1, 1000)")
+		rows += 1000
+	}
+	stop := func(t *testing.T, name, process string) {
+		signalProcess(t, c.FindProcess(name, "postgres: ", process).PID, syscall.SIGSTOP)
+	}
+	failOver := func(t *testing.T, old string) {
+		t.Helper()
+		c.KillTree(old)
+		next := c.AwaitNewPrimary(old)
+		c.AwaitPrimary(next)
+		if got := c.Query(next, "SELECT count(*)::text FROM stuck")[0]; got != fmt.Sprint(rows) {
+			t.Fatalf("%s has %s of %d acknowledged rows", next, got, rows)
+		}
+		c.Write()
+		c.Start(old)
+		c.CheckHealthy()
+	}
+
+	c.Part("stuck replay is reported, and blocks neither a failover nor commits", func(t *testing.T) {
+		primary := primaryOf(c)
+		stuck, paused := others(abc, primary)[0], others(abc, primary)[1]
+		c.Exec(paused, "SELECT pg_wal_replay_pause()::text")
+		stop(t, stuck, "startup")
+		insert(primary)
+		c.Await("only the stuck standby is unhealthy", func(s status.Status) error {
+			if n := node(s, stuck); n.Healthy || !strings.Contains(n.Reason, "WAL replay has made no progress") {
+				return fmt.Errorf("%+v", n)
+			}
+			if n := node(s, paused); !n.Healthy || n.ReplayWait != "paused" {
+				return fmt.Errorf("%+v", n)
+			}
+			return nil
+		})
+		awaitHealthFailure(t, c, "ramctrl restart "+stuck)
+		failOver(t, primary)
+	})
+	c.Part("the only complete standby is restarted, and a stopped WAL receiver is detached", func(t *testing.T) {
+		primary := primaryOf(c)
+		stop(t, others(abc, primary)[0], "walreceiver")
+		stop(t, others(abc, primary)[1], "startup")
+		insert(primary)
+		failOver(t, primary)
+	})
+}
