@@ -1,10 +1,13 @@
 #!/bin/bash
-# Installs further major versions of PostgreSQL from conda-forge if necessary, and prints their program directories,
+# Installs several major versions of PostgreSQL from conda-forge if necessary, and prints their program directories,
 # separated by colons: the value of RAM_TEST_BINDIRS. Debian's stable release has only one version. Without micromamba,
 # mamba or conda the output is empty, and the tests that need two versions are skipped.
+#
+# Tests of major upgrades take both sides from here. No version may have a later release date than a higher one, because
+# a minor release cannot always be upgraded to a release that preceded it.
 set -euo pipefail
 
-readonly versions=(postgresql=17.10 postgresql=18.6)
+readonly versions=(postgresql=15.18 postgresql=17.10 postgresql=18.6)
 
 # Under root the servers run as another user, who cannot enter root's home directory.
 if ((EUID == 0)); then XDG_CACHE_HOME=/var/cache; fi

@@ -25,9 +25,6 @@ const (
 	DefectWALSummaries
 )
 
-// minors maps a major version to one of its minor releases.
-type minors map[int]int
-
 // never is the release that fixes a defect in a major version whose support ended before the fix.
 const never = math.MaxInt
 
@@ -86,7 +83,7 @@ var defects = [...]struct {
 		fixed:  minors{13: never, 14: 25, 15: 20, 16: 16, 17: 12, 18: 7},
 	},
 	DefectRenamedFiles: { // 15.20: non-relation files in base backups (David Steele)
-		effect: "a base backup can contain a damaged copy of a file that is replaced meanwhile, as by ALTER SYSTEM",
+		effect: "a base backup can contain a damaged copy of a file that is replaced meanwhile",
 		fixed:  minors{13: never, 14: 25, 15: 20, 16: 16, 17: 12, 18: 7},
 	},
 	DefectStandbySnapshotExport: { // 15.20: snapshot export during recovery (Peter Geoghegan)
@@ -94,7 +91,7 @@ var defects = [...]struct {
 		fixed:  minors{13: never, 14: 25, 15: 20, 16: 16, 17: 12, 18: 7},
 	},
 	DefectWALSummaries: { // 17.12: order and selection of WAL summaries (Fujii Masao, Ayush Tiwari)
-		effect: "with summarize_wal, an incremental backup can contain outdated pages",
+		effect: "an incremental backup that uses WAL summaries can contain outdated pages",
 		fixed:  minors{17: 12, 18: 7},
 	},
 }
@@ -131,7 +128,8 @@ func (d Defect) String() string { return defects[d].effect }
 // Warning describes the defect to the operator of an affected release, and ends with the remedy.
 func (d Defect) Warning(r Release) string {
 	if fixed := d.FixedIn(r.Major()); fixed != 0 {
-		return fmt.Sprintf("%s: install %s or later", d, fixed)
+		return fmt.Sprintf("in PostgreSQL %s, %s: install %s or later", r, d, fixed)
 	}
-	return fmt.Sprintf("%s: upgrade to a later major version, because %d receives no more fixes", d, r.Major())
+	return fmt.Sprintf("in PostgreSQL %s, %s: upgrade to a later major version, because %d receives no more fixes",
+		r, d, r.Major())
 }

@@ -31,3 +31,27 @@ func (r Release) String() string { return fmt.Sprintf("%d.%d", r.Major(), r.Mino
 func (r Release) NotesURL() string {
 	return "https://www.postgresql.org/docs/release/" + r.String() + "/"
 }
+
+// minors maps a major version to one of its minor releases.
+type minors map[int]int
+
+// RestrictsOutputPlugins reports whether the release has OutputPluginsSetting. See the release notes of 15.19.
+func (r Release) RestrictsOutputPlugins() bool {
+	first, listed := minors{13: never, 14: 24, 15: 19, 16: 15, 17: 11, 18: 6}[r.Major()]
+	return r != 0 && (!listed || r.Minor() >= first)
+}
+
+// ColumnVersionOption is the internal option of columns that the releases of November 2026 introduced. The pg_dump of an
+// earlier release copies it like any other option, and the server of such a release rejects it.
+//
+// See attoptions in https://www.postgresql.org/docs/15/catalog-pg-attribute.html.
+const ColumnVersionOption = "pg_attver"
+
+// FirstWithColumnVersions returns the first release of a major version that supports ColumnVersionOption, or zero if
+// that is not known.
+func FirstWithColumnVersions(major int) Release {
+	if first, listed := (minors{14: 25, 15: 20, 16: 16, 17: 12, 18: 7})[major]; listed {
+		return NewRelease(major, first)
+	}
+	return 0
+}

@@ -257,6 +257,8 @@ type Slot struct {
 	Name       string `json:"name"`
 	Active     bool   `json:"active,omitempty"`
 	RestartLSN LSN    `json:"restart_lsn,omitempty"`
+	// Plugin is the output plugin of a logical slot; empty for a physical one.
+	Plugin string `json:"plugin,omitempty"`
 	// WALStatus is "reserved", "extended", "unreserved" or "lost". It is empty if the slot has never reserved WAL.
 	WALStatus string `json:"wal_status,omitempty"`
 	// Synced is set for a logical slot on a standby that PostgreSQL 17 or later synchronizes from the primary. Such a

@@ -87,7 +87,7 @@ func (d *assigner) operationInput() operation.Input {
 // planOperations plans the operations that match and have not been planned yet.
 func (d *operationPlanner) planOperations(match func(activeOperation) bool) {
 	busy := slices.ContainsFunc(d.out.plan.Steps, func(s Step) bool {
-		return len(s.After) == 0 && s.WaitingFor == "" && d.obs.Nodes[s.Node].Report.Problem == nil
+		return len(s.After) == 0 && s.WaitingFor == "" && !failing(s, d.obs.Nodes[s.Node].Report)
 	})
 	for _, op := range d.pending {
 		if match(op) {
@@ -97,6 +97,13 @@ func (d *operationPlanner) planOperations(match func(activeOperation) bool) {
 		}
 	}
 	d.pending = slices.DeleteFunc(d.pending, match)
+}
+
+// failing reports whether the last attempt to execute a step has failed. Operations do not wait for such a step, because
+// they may be the remedy: a server cannot load the libraries of a later minor release until it is upgraded.
+func failing(s Step, r state.Report) bool {
+	runsSQL := s.Kind == state.StepObjects || s.Kind == state.StepSlots
+	return r.Problem != nil || runsSQL && r.Objects != nil && len(r.Objects.Problems)+len(r.Objects.Conflicts) > 0
 }
 
 func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {

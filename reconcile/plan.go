@@ -29,6 +29,9 @@ type Plan struct {
 	// Blocked lists the problems that prevent progress, with reasons for the operator.
 	Blocked  []Blocker `json:"blocked"`
 	Warnings []string  `json:"warnings"`
+	// Defects are warnings about the known defects of the releases of PostgreSQL that the cluster runs. They do not
+	// depend on the spec, and Diff does not set them.
+	Defects []string `json:"defects,omitempty"`
 	// Undeclared lists the paths of roles, databases, and objects in declared databases that exist but have no block.
 	Undeclared []string `json:"undeclared,omitempty"`
 	// Window is the maintenance window for which the deferred steps wait; nil if no step is deferred.

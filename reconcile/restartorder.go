@@ -62,7 +62,10 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		other = cmp.Or(other, d.anotherUnhealthy(n.Name))
 	} else {
 		// The server is unhealthy itself and may need this restart to recover. Waiting for other unhealthy servers
-		// could deadlock.
+		// could deadlock, and so could waiting for the restart of a lost host.
+		if !d.obs.Nodes[other].Reachable && d.obs.NeedsRestartToStream(d.rec, n.Name) {
+			other = ""
+		}
 		s.After = append(s.After, d.restartsNow...)
 	}
 	joining := ""
@@ -192,8 +195,8 @@ func (d *restartPlanner) firstToAwait(names []string, node string) string {
 }
 
 // orderSteps adds the restarts of nodes that are cloned first, and the dependencies on steps that were planned later. A
-// restart waits for clones in progress, because the restart might stop the server that they copy from. A configure step
-// in heldConfigs waits for the restart on which it depends.
+// restart waits for clones in progress, because the restart might stop the server that they copy from, unless it lets a
+// standby stream again. A configure step in heldConfigs waits for the restart on which it depends.
 func (d *restartPlanner) orderSteps() {
 	var copies []string
 	for _, s := range d.out.plan.Steps {
@@ -209,7 +212,7 @@ func (d *restartPlanner) orderSteps() {
 	for i := range d.out.plan.Steps {
 		s := &d.out.plan.Steps[i]
 		switch {
-		case s.Kind == state.StepRestart && s.change != nil:
+		case s.Kind == state.StepRestart && s.change != nil && !d.obs.NeedsRestartToStream(d.rec, s.Node):
 			s.After = append(s.After, copies...)
 		case slices.Contains(d.heldConfigs, s.ID) && s.WaitingFor == "":
 			before := fmt.Sprintf("node %s to apply this change first", d.primary.Name)

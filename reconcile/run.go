@@ -209,20 +209,28 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 	case state.StepFollow:
 		return view.Follows(assigned)
 	case state.StepSlots:
-		return view.Running() && len(assigned.MissingLogicalSlots(view.Report.Server)) == 0
+		server := view.Report.Server
+		return s.Node == rec.Primary && view.Running() && !server.Recovery && len(assigned.MissingLogicalSlots(server)) == 0
 	case state.StepObjects:
-		return s.Node == rec.Primary && currentObjects(rec, obs) != nil
+		report := currentObjects(rec, obs)
+		return s.Node == rec.Primary && report != nil && !objectsFailed(report)
 	case state.StepSync:
 		return s.Node == rec.Primary && rec.Sync.Settled()
 	case state.StepRetire:
 		return view.Reachable && view.Report.Retired
 	case state.StepUpgrade:
-		return s.Node == "" || rec.Upgraded() && !rec.OnOldVersion(s.Node)
+		return majorupgrade.StepSucceeded(s, rec)
 	case state.StepFailover:
 		primary := obs.Nodes[rec.Primary]
 		return primary.Running() && !primary.Report.Server.Recovery
 	}
 	return true // The command that began the step also completed it.
+}
+
+// objectsFailed reports whether a problem has left declared objects unfinished, such as a failed comparison or a missing
+// password file. No statement is planned for such objects, so their step leaves the plan.
+func objectsFailed(r *state.ObjectReport) bool {
+	return len(r.Unfinished) > 0 && len(r.Problems)+len(r.Conflicts) > 0
 }
 
 // isConfigured reports whether a node has written its assigned configuration and, if its server

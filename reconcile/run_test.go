@@ -132,6 +132,7 @@ func TestAStepIsDoneOnlyWhenItsOutcomeIsObserved(t *testing.T) {
 		{"an unreachable node has not finished retiring", "retire/c:running", "c silent 1m", ""},
 		{"a primary that is not promoted yet", "failover/:running", "a stopped", ""},
 		{"a primary that accepts writes", "failover/:running", "", "done failover/"},
+		{"slots on a node that is no longer the primary", "slots/a:running slots/c:running", "", "done slots/a"},
 		{"a node that is still a member", "leave/c:running", "", ""},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -144,6 +145,23 @@ func TestAStepIsDoneOnlyWhenItsOutcomeIsObserved(t *testing.T) {
 				t.Error(diff)
 			}
 		})
+	}
+}
+
+func TestAFailedStepIsNotDone(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	rec, obs := *w.Record, w.Observed()
+	rec.Run = run("objects/a:running upgrade/check:running")
+	rec.Run.Steps[1].Node = ""
+	rec.Operations = []state.Operation{{ID: 1, Kind: "major-upgrade", Phase: state.Phase{Name: "rehearse"}}}
+	primary := obs.Nodes["a"]
+	primary.Report.Objects = &state.ObjectReport{
+		Revision: rec.Revision, Run: rec.Run.ID, Unfinished: []string{"role.app"}, Problems: []string{"no password file"},
+	}
+	obs.Nodes["a"] = primary
+	got := reconcile.UpdateRun(&rec, obs, reconcile.Plan{Blocked: []reconcile.Blocker{{Reason: "the cause"}}})
+	if diff := cmp.Diff("dropped objects/a upgrade/check; finish", progressLine(got)); diff != "" || len(got.Incomplete) != 2 {
+		t.Errorf("%s\nincomplete: %q", diff, got.Incomplete)
 	}
 }
 

@@ -197,15 +197,9 @@ func (d *cluster) receiverHangs(name string) bool {
 		view.NotSentWALFor-primary.SinceReport > receiverHangLimit
 }
 
-// streamLost reports whether a standby has received no WAL for state.StreamLossLimit, although the primary has since
-// reported that it is running. Without such a report, the primary itself may be lost. The sync set must then stay
-// unchanged, so that the standbys' promises (see package failover) prove that they have every commit. Time in which a
-// restart or failover left the standby without a primary does not count toward the limit.
-func (d *cluster) streamLost(name string) bool {
-	standby, primary := d.obs.Nodes[name], d.obs.Nodes[d.primary.Name]
-	lostFor := standby.Report.NotStreamingFor + standby.SinceReport - primary.SinceReport // as of the primary's last report
-	return d.primaryTakesWrites() && !primary.NewlyWritable && standby.Report.NotStreamingFor > 0 && lostFor > state.StreamLossLimit
-}
+// streamLost returns state.Observed.StreamLost for a standby. While the primary itself may be lost, the sync set must
+// stay unchanged, so that the standbys' promises (see package failover) prove that they have every commit.
+func (d *cluster) streamLost(name string) bool { return d.obs.StreamLost(name, d.primary.Name) }
 
 // standbyStepIDs returns the IDs of all steps that could bring a further standby into the sync set.
 func (d *syncPlanner) standbyStepIDs() []string {

@@ -81,8 +81,12 @@ func (d *restartPlanner) assignableNow(n spec.Node, next state.Assignment) state
 // restartIsRepair reports whether a running server does not work until it is restarted: it does not listen on its
 // node's address, or it is a standby that cannot replay WAL because one of its HotStandbyMinimums is below the
 // primary's. The latter happens after a failover in the middle of a rolling restart.
+// A standby may also need a restart to stream.
 func (d *restartPlanner) restartIsRepair(n spec.Node) bool {
-	return d.listensElsewhere(n) || slices.ContainsFunc(pgconf.HotStandbyMinimums, func(name string) bool {
+	if d.listensElsewhere(n) || d.obs.NeedsRestartToStream(d.rec, n.Name) {
+		return true
+	}
+	return slices.ContainsFunc(pgconf.HotStandbyMinimums, func(name string) bool {
 		least, known := d.runningOnPrimary(name)
 		have, err := strconv.ParseInt(d.obs.Nodes[n.Name].Report.Server.Settings[name], 10, 64)
 		return known && err == nil && have < least

@@ -10,7 +10,7 @@ import (
 // installation.
 var libraryParameters = []string{
 	"archive_library", "dynamic_library_path", "extension_control_path", "jit_provider",
-	"local_preload_libraries", "session_preload_libraries", "shared_preload_libraries",
+	"local_preload_libraries", "output_plugin_libraries", "session_preload_libraries", "shared_preload_libraries",
 }
 
 // warnCodeExecution warns about parameters that let the spec's author run arbitrary code as PostgreSQL's user, or write

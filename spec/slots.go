@@ -60,6 +60,7 @@ func (c *Cluster) validateSlots(p *problems) {
 			p.errorf(at, "give each slot a unique name", "there are two slots named %q", s.Name)
 		}
 		names[s.Name] = true
+		warnCodeExecution(p, at+".plugin", pg.OutputPluginsSetting, s.Plugin)
 		switch {
 		case s.Plugin == "" && s.Database != "":
 			p.errorf(at+".database",

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -273,6 +274,7 @@ func TestFirstNodeSetupErrorsAreActionable(t *testing.T) {
 // applied afterwards.
 func TestFirstNodeSpecErrorsAreActionable(t *testing.T) {
 	t.Parallel()
+	absent := pgtest.AbsentMajor(t)
 	for _, test := range []struct {
 		name string
 		spec cluster.Spec
@@ -289,8 +291,8 @@ func TestFirstNodeSpecErrorsAreActionable(t *testing.T) {
 		},
 		{
 			name: "a version that is not installed",
-			spec: func() cluster.Spec { s := oneNode("", ""); s.Version = 14; return s }(),
-			want: []string{"version 14", "postgresql-14"},
+			spec: func() cluster.Spec { s := oneNode("", ""); s.Version = absent; return s }(),
+			want: []string{fmt.Sprint("version ", absent), fmt.Sprint("postgresql-", absent)},
 		},
 		{
 			name: "an unknown system user",

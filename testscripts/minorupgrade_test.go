@@ -118,3 +118,27 @@ func TestMinorUpgrade(t *testing.T) {
 func postmastersOf(c *cluster.Cluster) string {
 	return fmt.Sprint(c.Postmaster("a"), c.Postmaster("b"), c.Postmaster("c"))
 }
+
+func TestStandbyWithReplacedBinariesIsRestartedToStream(t *testing.T) {
+	t.Parallel()
+	installed := pgtest.CopyInstallation(t)
+	c := newHealthyCluster(t, withFailover(cluster.Spec{Nodes: abc, BinDir: installed.BinDir}))
+	installed.UpgradeIncompatibly(t)
+	before := map[string]int{"b": c.Postmaster("b"), "c": c.Postmaster("c")}
+	mark := c.LastEvent()
+
+	c.KillTree("a")
+	primary := c.AwaitNewPrimary("a")
+	standby := others([]string{"b", "c"}, primary)[0]
+	c.AwaitEvent(mark, "restart PostgreSQL on node "+standby)
+	c.Await("the standby confirms commits", func(s status.Status) error {
+		if n := node(s, standby); !n.Healthy || n.Sync != "quorum" {
+			return fmt.Errorf("%+v", n)
+		}
+		return nil
+	})
+	c.Exec(primary, "CREATE TABLE written_after_the_failover ()")
+	if c.Postmaster(primary) != before[primary] || c.Postmaster(standby) == before[standby] {
+		t.Errorf("want a restart of standby %s, and none of primary %s", standby, primary)
+	}
+}

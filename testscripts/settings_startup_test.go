@@ -68,8 +68,8 @@ func TestSettingsThatPreventStartup(t *testing.T) {
 	})
 
 	c.Part("a plan reports a library that is not installed", func(t *testing.T) {
-		rejected(t, with("wal_level = \"logical\"\nshared_preload_libraries = \"pg_cron\""),
-			"node b: PostgreSQL would not start", `could not access file "pg_cron"`)
+		rejected(t, with("wal_level = \"logical\"\nshared_preload_libraries = \"no_such\""),
+			"node b: PostgreSQL would not start", `could not access file "no_such"`)
 	})
 
 	c.Part("a library that is lost later prevents the restart", func(t *testing.T) {

@@ -62,11 +62,13 @@ SELECT application_name, coalesce(state, ''), coalesce(sync_state, ''), sent_lsn
   coalesce(extract(epoch FROM replay_lag), 0)::float8, coalesce(host(client_addr), '')
 FROM pg_stat_replication ORDER BY application_name, pid`
 
-	// The column synced was added in PostgreSQL 17.
+	// The column synced was added in PostgreSQL 17. A logical slot is listed as soon as its creation begins, but has no
+	// confirmed position until that has succeeded.
 	slotsQuery = `
-SELECT slot_name, active, restart_lsn, coalesce(wal_status, ''), slot_type = 'logical',
+SELECT slot_name, active, restart_lsn, coalesce(wal_status, ''), slot_type = 'logical', coalesce(plugin, ''),
   coalesce((to_jsonb(s) ->> 'synced')::boolean, false)
-FROM pg_replication_slots s WHERE NOT temporary ORDER BY slot_name`
+FROM pg_replication_slots s WHERE NOT temporary AND (slot_type = 'physical' OR confirmed_flush_lsn IS NOT NULL)
+ORDER BY slot_name`
 
 	settingsQuery = `SELECT n, current_setting(n, true) FROM unnest($1::text[]) n`
 
@@ -146,7 +148,7 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 	if !urgent {
 		m.size.refresh(ctx, m.conn, server.LSN)
 	}
-	if !urgent || m.programs.IsOverdue(pid) {
+	if !urgent || m.programs.IsOverdue(mon.Runner(), pid) {
 		m.programs.Refresh(ctx, mon.Runner(), pid, m.conn.PgConn().ParameterStatus("server_version"))
 	}
 	server.Settings, server.PendingRestart = m.slow.settings, m.slow.pending
@@ -193,7 +195,8 @@ func scanSlots(rows pgx.Rows) (physical, logical []pg.Slot, err error) {
 	var s pg.Slot
 	var isLogical bool
 	physical = []pg.Slot{}
-	_, err = pgx.ForEachRow(rows, []any{&s.Name, &s.Active, &s.RestartLSN, &s.WALStatus, &isLogical, &s.Synced}, func() error {
+	columns := []any{&s.Name, &s.Active, &s.RestartLSN, &s.WALStatus, &isLogical, &s.Plugin, &s.Synced}
+	_, err = pgx.ForEachRow(rows, columns, func() error {
 		if isLogical {
 			logical = append(logical, s)
 		} else {

@@ -23,7 +23,7 @@ func TestDryRunWhileServerIsRunning(t *testing.T) {
 		"the current settings":            {},
 		"a setting that needs a restart":  {settings: []string{"max_connections = 50"}},
 		"an installed library":            {settings: []string{"shared_preload_libraries = 'pg_stat_statements'"}},
-		"a library that is not installed": {settings: []string{"shared_preload_libraries = 'pg_cron'"}, message: `could not access file "pg_cron"`},
+		"a library that is not installed": {settings: []string{"shared_preload_libraries = 'no_such'"}, message: `could not access file "no_such"`},
 		"conflicting settings": {
 			settings: []string{"max_connections = 5", "superuser_reserved_connections = 5"}, message: "must be less than max_connections",
 		},

@@ -2,6 +2,7 @@ package pgtest
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -70,6 +71,37 @@ func (i *Installation) Upgrade(t *testing.T) {
 	if err != nil || installed.ServerVersion != version {
 		t.Fatalf("the programs are of version %q, want %q: %v", installed.ServerVersion, version, err)
 	}
+}
+
+// UpgradeIncompatibly is like Upgrade, but servers that are already running can no longer load the library of the WAL
+// receiver, as after an update from 15.18 to 15.19. It must be the last change of the installation.
+func (i *Installation) UpgradeIncompatibly(t *testing.T) {
+	t.Helper()
+	must := func(err error) {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	// A server finds its libraries relative to the resolved path of its binary at its start.
+	next := CopyInstallation(t)
+	next.Upgrade(t)
+	postgres := filepath.Join(i.BinDir, "postgres")
+	must(os.Symlink(filepath.Join(next.BinDir, "postgres"), postgres+".new"))
+	must(os.Rename(postgres+".new", postgres))
+	i.Version = next.Version
+
+	lib := filepath.Join(filepath.Dir(i.BinDir), "lib")
+	original, err := os.Readlink(lib)
+	must(err)
+	files, err := os.ReadDir(original)
+	must(errors.Join(err, os.Mkdir(lib+".new", 0o755)))
+	for _, file := range files {
+		if file.Name() != "libpqwalreceiver.so" {
+			must(os.Symlink(filepath.Join(original, file.Name()), filepath.Join(lib+".new", file.Name())))
+		}
+	}
+	must(os.Symlink(lib+".new", lib+".link"))
+	must(os.Rename(lib+".link", lib))
 }
 
 // Replace replaces a binary or library as a package manager does: running processes keep the old file.

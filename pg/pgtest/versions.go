@@ -30,9 +30,35 @@ func BinDirOf(t testing.TB, major int) string {
 			return found.Dir
 		}
 	}
-	t.Skipf("optional: PostgreSQL %d is not in RAM_TEST_BINDIRS; with micromamba, make test-integration installs 17 and 18",
-		major)
+	t.Skipf("optional: PostgreSQL %d is not in RAM_TEST_BINDIRS; with micromamba, make test-integration installs 15, 17 "+
+		"and 18", major)
 	return ""
+}
+
+// UseBinDirs makes Installed return a major version from RAM_TEST_BINDIRS, if it is there and RAM_TEST_BINDIR is not
+// set. Tests of major upgrades need that, because the distribution's release may be too new to be upgraded to the other
+// versions; see pg.ColumnVersionOption. It must be called before Main.
+func UseBinDirs(major int) {
+	for _, dir := range filepath.SplitList(os.Getenv("RAM_TEST_BINDIRS")) {
+		if binDir() != "" {
+			return
+		}
+		if _, err := program.Find(dir, major, sysuser.User{}); err == nil {
+			os.Setenv("RAM_TEST_BINDIR", dir)
+		}
+	}
+}
+
+// AbsentMajor returns a supported major version that is not installed where ramd searches by default.
+func AbsentMajor(t testing.TB) int {
+	t.Helper()
+	for major := pg.OldestKnownMajor; major <= pg.NewestKnownMajor; major++ {
+		if _, err := program.Find("", major, sysuser.User{}); err != nil {
+			return major
+		}
+	}
+	t.Skip("optional: all versions of PostgreSQL are installed")
+	return 0
 }
 
 // WithVersion is an option of New that selects a major version. It skips the test as BinDirOf does.

@@ -26,7 +26,7 @@ func Adopted(a state.Assignment, running []pg.RunningSetting) []ChangedSetting {
 	const ownCertificate = "a certificate of the cluster"
 	entries, err := pg.ParseConf(FilesFor(a, HostValues{
 		Certificate: ownCertificate, ArchiveCommand: "ramd",
-		RestoreCommand: "ramd",
+		RestoreCommand: "ramd", RestrictsPlugins: true,
 	}).Managed)
 	if err != nil {
 		panic("pgconf: cannot parse the output of RenderConf: " + err.Error())

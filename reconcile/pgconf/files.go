@@ -22,6 +22,9 @@ type HostValues struct {
 	// RequireSCRAM makes the standby accept only SCRAM authentication, so that it never sends the password. It requires
 	// libpq 16; older versions reject the parameter.
 	RequireSCRAM bool
+	// RestrictsPlugins is set if the server that reads the files has pg.OutputPluginsSetting. Otherwise that parameter
+	// is omitted, so that one spec is valid before, during and after a minor upgrade.
+	RestrictsPlugins bool
 	// PeerAuthUsers are the system users that connect to the local socket as a superuser without a password. They could
 	// obtain superuser privileges anyway. The list includes ramd's own user, so that ramd avoids the cost of SCRAM in
 	// each session.
@@ -71,8 +74,9 @@ include 'ram.conf'
 `
 )
 
-// Outdated reports whether ramd wrote the files for assignment a under other conditions: with another version of libpq,
-// with other addresses, or before a new cluster had its roles. Such files are not drift, but must be written again.
+// Outdated reports whether ramd wrote the files for assignment a under other conditions: with another version of libpq
+// or of the server, with other addresses, or before a new cluster had its roles. Such files are not drift, but must be
+// written again.
 func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	if have == FilesFor(a, host) {
 		return false
@@ -80,9 +84,14 @@ func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	host.Addresses = writtenAddresses(have)
 	asNew := a
 	asNew.SystemID = 0
-	otherLibpq := host
-	otherLibpq.RequireSCRAM = !host.RequireSCRAM
-	return have == FilesFor(a, host) || have == FilesFor(asNew, host) || have == FilesFor(a, otherLibpq)
+	for _, host.RequireSCRAM = range []bool{false, true} {
+		for _, host.RestrictsPlugins = range []bool{false, true} {
+			if have == FilesFor(a, host) || have == FilesFor(asNew, host) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // FilesFor returns the configuration files for an assignment on a host.
@@ -100,6 +109,9 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 	}
 	if len(host.Addresses) > 0 {
 		settings[addressesSetting] = host.Addresses.setting()
+	}
+	if !host.RestrictsPlugins {
+		delete(settings, pg.OutputPluginsSetting)
 	}
 	settings[SerialSetting] = strconv.FormatUint(a.Serial, 10)
 	if archivesWAL(a) {
@@ -207,6 +219,13 @@ func WrittenSerial(f pg.ConfigFiles) uint64 {
 		return 0
 	}
 	return n
+}
+
+// RestrictsPlugins reports whether files were written with HostValues.RestrictsPlugins and set the parameter.
+func RestrictsPlugins(f pg.ConfigFiles) bool {
+	entries, _ := pg.ParseConf(f.Managed) // the drift check reports a syntax error
+	_, set := confValues(entries)[pg.OutputPluginsSetting]
+	return set
 }
 
 // archivesWAL reports whether ramd archives the server's WAL. With an external archiver, the spec sets archive_command.

@@ -167,6 +167,9 @@ func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 func withAssigned(running []pg.RunningSetting, a state.Assignment) []pg.RunningSetting {
 	all := slices.Clone(running)
 	for name, value := range a.Settings {
+		if name == pg.OutputPluginsSetting {
+			continue // if it is not among the running settings, the server lacks it
+		}
 		if !slices.ContainsFunc(running, func(s pg.RunningSetting) bool { return strings.EqualFold(s.Name, name) }) {
 			all = append(all, pg.RunningSetting{Name: name, Value: value, Configured: true})
 		}

@@ -48,7 +48,7 @@ const (
 func WatchedSettings() []string {
 	return append([]string{
 		SyncNamesSetting, PortSetting, ListenSetting, SlotSetting, SerialSetting,
-		StartedSetting, walLevelSetting,
+		StartedSetting, walLevelSetting, pg.OutputPluginsSetting,
 	}, HotStandbyMinimums...)
 }
 
@@ -97,6 +97,7 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 			}
 		}
 	}
+	permitPlugins(s, c)
 	preload(s, libraries)
 	if _, archives := s[archiveModeSetting]; archives && c.Archive == nil && s[archiveCommandSetting] == "" {
 		s[archiveCommandSetting] = "" // PostgreSQL's default; see archivesWAL

@@ -31,6 +31,16 @@ func setForSlots(settings map[string]string, c *spec.Cluster) {
 	}
 }
 
+// permitPlugins adds the plugins of the spec's logical slots to those that settings permit. FilesFor omits the
+// parameter for a server that lacks it.
+func permitPlugins(settings map[string]string, c *spec.Cluster) {
+	for _, slot := range c.Slots {
+		if slot.Logical() && !pg.PermitsOutputPlugin(settings, slot.Plugin) {
+			settings[pg.OutputPluginsSetting] = pg.JoinList(append(pg.OutputPlugins(settings), slot.Plugin))
+		}
+	}
+}
+
 // SetSyncSet sets the standbys that commits wait for. Consumers of the spec's logical slots wait for the same standbys.
 // Otherwise a consumer could receive changes that a failover loses, and then miss later changes.
 func SetSyncSet(settings map[string]string, c *spec.Cluster, set state.SyncSet) {

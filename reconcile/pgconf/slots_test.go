@@ -59,3 +59,32 @@ func TestLogicalSlotsImplyTheirSettings(t *testing.T) {
 		})
 	}
 }
+
+func TestPluginsOfSlotsArePermittedWhereTheServerRestrictsThem(t *testing.T) {
+	for _, c := range []struct{ rule, plugin, parameter, want string }{
+		{"a default plugin needs no setting", "pgoutput", "", ""},
+		{"another plugin is added to the default", "wal2json", "", "pgoutput test_decoding wal2json"},
+		{"the spec's list is extended", "pgoutput", "decoderbufs", "decoderbufs pgoutput"},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			cluster := spec.NewCluster("demo")
+			cluster.Slots = []spec.Slot{{Name: "cdc", Plugin: c.plugin, Database: "app"}}
+			if c.parameter != "" {
+				cluster.Postgres.Parameters = map[string]string{pg.OutputPluginsSetting: c.parameter}
+			}
+			a := state.Assignment{Role: state.RolePrimary, SystemID: 1, Settings: pgconf.SettingsFor(cluster, spec.Node{})}
+			if got := strings.Join(pg.SplitList(a.Settings[pg.OutputPluginsSetting]), " "); got != c.want {
+				t.Errorf("got the plugins %q, want %q", got, c.want)
+			}
+			older, newer := pgconf.HostValues{}, pgconf.HostValues{RestrictsPlugins: true}
+			before, after := pgconf.FilesFor(a, older), pgconf.FilesFor(a, newer)
+			needed := c.want != ""
+			if pgconf.RestrictsPlugins(before) || pgconf.RestrictsPlugins(after) != needed {
+				t.Errorf("got files for an older release:\n%s\nand for a newer one:\n%s", before.Managed, after.Managed)
+			}
+			if pgconf.Outdated(a, newer, before) != needed || pgconf.Outdated(a, older, after) != needed {
+				t.Errorf("after a change of release, want the files to be outdated = %v", needed)
+			}
+		})
+	}
+}

@@ -159,6 +159,8 @@ func applyPhrase(v *state.NodeView, phrase string) (err error) {
 	case "silent":
 		v.Reachable = false
 		v.SinceReport, err = time.ParseDuration(cmp.Or(rest, "5s"))
+	case "late": // the age of a report that is not overdue yet
+		v.SinceReport, err = time.ParseDuration(rest)
 	case "unsent": // how long the primary has not sent it WAL
 		v.NotSentWALFor, err = time.ParseDuration(rest)
 	case "unheard":
@@ -235,6 +237,8 @@ func applyStatePhrase(r *state.Report, phrase string) (known bool) {
 		r.Server = pg.Server{State: pg.ServerRunning, PID: 1, Timeline: 1}
 	case "idle":
 		r.Server.Receiver = nil
+	case "replaced": // the packages of the next minor release are installed
+		r.Server.Binaries = &pg.BinaryVersions{Running: "15.18", Installed: "15.19", Replaced: []string{"postgres"}}
 	case "outlived":
 		r.Server.Receiver, r.Server.LSN, r.Server.AllWALRead = nil, 1, true
 	case "replaying": // it was started, and has later WAL on its disk

@@ -402,6 +402,30 @@ func (v NodeView) Follows(a Assignment) bool {
 	return v.StreamingFrom(a.Upstream)
 }
 
+// NeedsRestartToStream reports whether a standby fails to stream from a working primary while it runs binaries that
+// were replaced. Each new WAL receiver loads the library libpqwalreceiver from disk, and the library of a later minor
+// release may need symbols that the running server lacks.
+func (o Observed) NeedsRestartToStream(rec *Record, node string) bool {
+	view, assigned := o.Nodes[node], rec.Assignments[node]
+	server := view.Report.Server
+	switch {
+	case !view.Running(), !server.Binaries.Outdated(), server.Binaries.Installed == "":
+		return false
+	case assigned.Upstream == nil, assigned.StopReceiver, view.Report.LoadedSerial < assigned.Serial, server.Replaying():
+		return false // it does not try to connect
+	}
+	return o.StreamLost(node, rec.Primary)
+}
+
+// StreamLost reports whether a standby has received no WAL for StreamLossLimit, although the primary has since reported
+// that it accepts writes. Without such a report, the primary itself may be lost. Time in which a restart or failover
+// left the standby without a primary does not count toward the limit.
+func (o Observed) StreamLost(standby, primary string) bool {
+	s, p := o.Nodes[standby], o.Nodes[primary]
+	lostFor := s.Report.NotStreamingFor + s.SinceReport - p.SinceReport // as of the primary's last report
+	return p.Running() && !p.Report.Server.Recovery && !p.NewlyWritable && s.Report.NotStreamingFor > 0 && lostFor > StreamLossLimit
+}
+
 // DescribeManualPromotion describes the diverged writes of a manually promoted node, and the operator's choices. In a
 // paused cluster these are the choices of ramctrl resume, which does not start a stopped primary in between.
 func DescribeManualPromotion(node, primary string, written pg.DivergedWAL, paused bool) string {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -25,6 +26,22 @@ func ProgramWarnings(obs state.Observed) []string {
 	for _, difference := range slices.Sorted(maps.Keys(where)) {
 		warnings = append(warnings, fmt.Sprintf("PostgreSQL on %s: %s; to restart while the poolers hold their clients, run %s",
 			strings.Join(where[difference], ", "), difference, MinorUpgradeCommand))
+	}
+	return warnings
+}
+
+// DefectWarnings lists the known defects of the releases that the servers run, each with the remedy.
+func DefectWarnings(obs state.Observed) (warnings []string) {
+	running := map[pg.Release]bool{}
+	for _, v := range obs.Nodes {
+		if v.Running() {
+			running[pg.Release(v.Report.Server.Version)] = true
+		}
+	}
+	for _, release := range slices.Sorted(maps.Keys(running)) {
+		for _, defect := range pg.DefectsOf(release) {
+			warnings = append(warnings, defect.Warning(release))
+		}
 	}
 	return warnings
 }

@@ -171,6 +171,9 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 		if outdated := outdatedReason(node, rec, obs); outdated != "" && node.Healthy {
 			node.Healthy, node.Reason = false, outdated
 		}
+		if obs.NeedsRestartToStream(rec, n.Name) {
+			node.Reason = "it receives no WAL, and needs a restart because its binaries were replaced"
+		}
 		s.Upgrade.describeFallback(&node, view)
 		if full, is := view.Report.FullDisk(); is && view.Reachable {
 			node.Healthy, node.DiskFull, node.Reason = false, true, cmp.Or(node.Reason, "only "+full.String())

@@ -12,13 +12,15 @@ import (
 )
 
 // Plan formats a plan for review: its changes, steps and blockers, and a one-line summary. An empty plan is a single
-// line.
+// line after the known defects.
 func Plan(p reconcile.Plan, style Style) string {
-	if p.Empty() && len(p.Blocked) == 0 && len(p.Warnings) == 0 {
-		return fmt.Sprintf("No changes: cluster %s matches the spec (revision %d).\n", p.Cluster, p.Revision)
-	}
 	var out strings.Builder
 	r := planText{out: &out, style: style, plan: p}
+	if p.Empty() && len(p.Blocked) == 0 && len(p.Warnings) == 0 {
+		r.defects()
+		r.printf("No changes: cluster %s matches the spec (revision %d).\n", p.Cluster, p.Revision)
+		return out.String()
+	}
 	if !p.Empty() {
 		r.printf("Cluster %s, %s:\n\n", style.Bold(p.Cluster), revisions(p))
 	}
@@ -43,8 +45,11 @@ func (r *planText) body() {
 	r.blocked()
 	r.list(r.style.Notice("Lost in the restart of the primary:"), lostState(r.plan.LostState))
 	r.list(r.style.Notice("Warnings:"), r.plan.Warnings)
+	r.defects()
 	r.printf("%s\n", r.style.Bold(PlanSummary(r.plan)))
 }
+
+func (r *planText) defects() { r.list(r.style.Notice("Warnings about known defects:"), r.plan.Defects) }
 
 func revisions(p reconcile.Plan) string {
 	switch {

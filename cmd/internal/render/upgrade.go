@@ -38,13 +38,15 @@ func MinorUpgrade(s status.Status, u minorupgrade.Plan, p *failover.Preview, sty
 	for i, step := range upgradeSteps(s, u, p) {
 		fmt.Fprintf(&out, "  %d. %s\n", i+1, step)
 	}
+	warnings := u.Warnings
 	if p != nil {
 		if p.Clients != "" {
 			fmt.Fprintf(&out, "\nClients during the switchover: %s.\n", oneLine(p.Clients))
 		}
 		list(&out, style.Notice("Lost with the old primary:"), lostState(p.LostState))
-		list(&out, style.Notice("Warnings:"), p.Warnings)
+		warnings = slices.Concat(p.Warnings, warnings)
 	}
+	list(&out, style.Notice("Warnings:"), warnings)
 	list(&out, style.Bad("Rejected:"), u.Rejections.Messages())
 	return out.String()
 }

@@ -48,9 +48,14 @@ const (
 // IsOverdue reports whether a comparison is due even for a server that may be about to be promoted. Comparisons are not
 // suspended entirely for such a server, because a standby whose replication was stopped looks like one indefinitely. A
 // postmaster pid that has not been compared yet is always due, because a minor upgrade continues only once the
-// restarted standby is known to run the new version.
-func (c *Comparison) IsOverdue(pid int) bool {
-	return pid != c.pid || time.Since(c.compared) >= urgentCompareInterval
+// restarted standby is known to run the new version. So is a newly replaced binary, which may be the reason why the
+// standby does not stream.
+func (c *Comparison) IsOverdue(r Runner, pid int) bool {
+	if pid != c.pid || time.Since(c.compared) >= urgentCompareInterval {
+		return true
+	}
+	onDisk, err := os.Stat(r.Binaries.Path("postgres"))
+	return err == nil && c.installed != nil && !os.SameFile(c.installed, onDisk)
 }
 
 // Refresh repeats the comparison if it is due. pid is the postmaster's process ID, running is its server_version

@@ -74,10 +74,10 @@ func TestComparisonIsOverdueOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c program.Comparison
 		for _, want := range []bool{true, false, false, true} {
-			if got := c.IsOverdue(pid); got != want {
+			if got := c.IsOverdue(program.Runner{}, pid); got != want {
 				t.Errorf("overdue: %t, want %t", got, want)
 			}
-			if !c.IsOverdue(pid + 1) {
+			if !c.IsOverdue(program.Runner{}, pid+1) {
 				t.Error("the comparison for a new server is not overdue")
 			}
 			if want {

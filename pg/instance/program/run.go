@@ -146,6 +146,14 @@ func (r Runner) SupportsTLS() bool {
 	return err == nil || !strings.Contains(err.Error(), "SSL is not supported")
 }
 
+// HasSetting reports whether the installed server has a configuration parameter. It runs postgres, and returns false if
+// that fails.
+func (r Runner) HasSetting(name string) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	return r.Run(ctx, Command{Program: "postgres", Args: []string{"-C", name, "-c", "config_file=/dev/null", "-D", "/"}}) == nil
+}
+
 // awaitExit waits for a process to exit, without reaping it.
 func awaitExit(pid int) {
 	for unix.Waitid(unix.P_PID, pid, nil, unix.WEXITED|unix.WNOWAIT, nil) == unix.EINTR {

@@ -107,6 +107,8 @@ type checker struct {
 	libDir, shareDir string
 	// catalogs is the size of the system catalogs of all databases.
 	catalogs pg.Bytes
+	// columnVersions is set if a column in any database has pg.ColumnVersionOption.
+	columnVersions bool
 }
 
 func (c *checker) checkPaths() {
@@ -210,7 +212,22 @@ func (c *checker) checkObjects(ctx context.Context, connect Connector) error {
 	if err := inSession(ctx, connect, "", func(conn *pgx.Conn) error { return c.checkCluster(ctx, conn) }); err != nil {
 		return err
 	}
-	return inDatabases(ctx, connect, func(name string, conn *pgx.Conn) error { return c.checkDatabase(ctx, name, conn) })
+	err := inDatabases(ctx, connect, func(name string, conn *pgx.Conn) error { return c.checkDatabase(ctx, name, conn) })
+	if c.columnVersions && pg.ParseRelease(c.to.Binaries.Version) < pg.FirstWithColumnVersions(c.to.Binaries.Major) {
+		c.problem("%s", columnVersionProblem(c.to))
+	}
+	return err
+}
+
+// columnVersionProblem explains why columns with pg.ColumnVersionOption cannot be upgraded to a release. The option
+// belongs to PostgreSQL's checks of composite values, so ram does not remove it.
+func columnVersionProblem(to Target) string {
+	remedy := fmt.Sprintf("a release of PostgreSQL %d from November 2026 or later", to.Binaries.Major)
+	if first := pg.FirstWithColumnVersions(to.Binaries.Major); first != 0 {
+		remedy = fmt.Sprintf("PostgreSQL %s or later", first)
+	}
+	return fmt.Sprintf("PostgreSQL %s was released before the minor release that this cluster has run, and rejects the "+
+		"column option %s that it stores: install %s", to.Binaries.Version, pg.ColumnVersionOption, remedy)
 }
 
 func (c *checker) checkDatabase(ctx context.Context, database string, conn *pgx.Conn) error {
@@ -227,11 +244,15 @@ func (c *checker) checkDatabase(ctx context.Context, database string, conn *pgx.
 	for _, library := range libraries {
 		c.checkLibrary(library, "database "+database)
 	}
+	var versioned bool
+	versionsErr := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_attribute, unnest(attoptions) o
+		WHERE attrelid >= 16384 AND NOT attisdropped AND starts_with(o, '`+pg.ColumnVersionOption+`='))`).Scan(&versioned)
+	c.columnVersions = c.columnVersions || versioned
 	var size int64
 	err := conn.QueryRow(ctx, `SELECT sum(pg_total_relation_size(oid))::bigint FROM pg_class
 		WHERE oid < 16384 AND relkind = 'r' AND NOT `+dataRelations).Scan(&size)
 	c.catalogs += pg.Bytes(size)
-	return errors.Join(extensionsErr, librariesErr, err)
+	return errors.Join(extensionsErr, librariesErr, versionsErr, err)
 }
 
 // A rule finds objects that prevent or affect an upgrade.
@@ -327,6 +348,10 @@ func (c *checker) checkCluster(ctx context.Context, conn *pgx.Conn) error {
 	plugins, err := pairs(ctx, conn, "SELECT slot_name, plugin FROM pg_replication_slots WHERE plugin IS NOT NULL")
 	for _, slot := range slices.Sorted(maps.Keys(plugins)) {
 		c.checkLibrary(plugins[slot], "replication slot "+slot)
+		if pg.ParseRelease(c.to.Binaries.Version).RestrictsOutputPlugins() && !pg.PermitsOutputPlugin(c.to.Settings, plugins[slot]) {
+			c.problem("PostgreSQL %s does not permit the plugin %s of replication slot %s: declare the slot in the spec, "+
+				"or add the plugin to the parameter %s", c.to.Binaries.Version, plugins[slot], slot, pg.OutputPluginsSetting)
+		}
 	}
 	if err != nil || isStandby {
 		return err

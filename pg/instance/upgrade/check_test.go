@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/upgrade"
 	"github.com/ramhq/ram/pg/pgtest"
 )
@@ -23,6 +24,21 @@ func TestProblemsAreFoundBeforeTheUpgrade(t *testing.T) {
 	rehearse := func() (upgrade.Rehearsal, error) {
 		return h.Rehearse(t.Context(), upgrade.Target{Binaries: to.Binaries}, n.Sessions.ConnectTo, func(string) {})
 	}
+
+	t.Run("a release that precedes that of the cluster is named", func(t *testing.T) {
+		first := pg.FirstWithColumnVersions(to.Binaries.Major)
+		if pg.ParseRelease(to.Binaries.Version) >= first {
+			t.Skip("optional: the new version supports " + pg.ColumnVersionOption)
+		}
+		// 15.20 stores this option when a column is added.
+		exec(t, n, "CREATE TABLE public.versioned (added int)",
+			"UPDATE pg_attribute SET attoptions = '{pg_attver=1}' WHERE attrelid = 'public.versioned'::regclass AND attnum = 1")
+		defer exec(t, n, "DROP TABLE public.versioned")
+		want := []string{"was released before", "pg_attver", "install PostgreSQL " + first.String() + " or later"}
+		wantText(t, h.Check(t.Context(), to, n.Sessions.ConnectTo).Problems, want...)
+		_, err := rehearse()
+		wantText(t, []string{fmt.Sprint(err)}, want...)
+	})
 
 	t.Run("the rehearsal finds a problem that the checks of pg_upgrade miss", func(t *testing.T) {
 		exec(t, n, "CREATE VIEW public.checkpoints AS SELECT checkpoints_timed FROM pg_stat_bgwriter")

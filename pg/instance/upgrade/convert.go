@@ -171,7 +171,7 @@ func (h *Host) runUpgrade(ctx context.Context, to Target) error {
 	}
 	defer lock.Close()
 	oldOptions, oldErr := h.serverOptions(h.dir.Major, settings)
-	newOptions, newErr := h.serverOptions(to.Binaries.Major, inheritedFrom(to.Settings))
+	newOptions, newErr := h.serverOptions(to.Binaries.Major, h.newSettings(to))
 	if err := errors.Join(oldErr, newErr, h.forgetPrepared()); err != nil {
 		return err
 	}
@@ -199,10 +199,14 @@ func (h *Host) runUpgrade(ctx context.Context, to Target) error {
 		Program: "pg_upgrade", Args: args, Env: env, Dir: h.workDir(), Inherit: lock, Stdout: &out,
 		MinStallTimeout: maxIdle,
 	})
-	if err != nil && ctx.Err() == nil {
-		return fmt.Errorf("%w: %s", err, h.explain(out.String()))
+	if err == nil || ctx.Err() != nil {
+		return err
 	}
-	return err
+	reason := h.explain(out.String())
+	if strings.Contains(reason, pg.ColumnVersionOption) { // a release that Check has no information about
+		reason = columnVersionProblem(to)
+	}
+	return fmt.Errorf("%w: %s", err, reason)
 }
 
 // outputDir is where pg_upgrade 15 and later write their logs in the new data directory. Earlier versions use the

@@ -9,8 +9,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/upgrade"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -66,9 +69,18 @@ func TestConvertDoesNotVacuumOldTables(t *testing.T) {
 // No slot is active once the server has stopped, which must not count as a slot without a consumer.
 func TestConvertKeepsALogicalSlotThatHasCaughtUp(t *testing.T) {
 	t.Parallel()
+	const plugin = "test_decoding.so" // stands for a plugin that is not in PostgreSQL's default list
 	to := targetFor(t, state.SlotUpgradeVersion, map[string]string{"wal_level": "logical"})
-	n := pgtest.StartPrimaryOf(t, state.SlotUpgradeVersion, "wal_level = logical", "autovacuum = off")
-	exec(t, n, "SELECT pg_create_logical_replication_slot('events', 'pgoutput')::text")
+	settings := []string{"wal_level = logical", "autovacuum = off"}
+	old, err := program.Find(pgtest.BinDirOf(t, state.SlotUpgradeVersion), state.SlotUpgradeVersion, sysuser.User{})
+	must(t, err)
+	if pg.ParseRelease(old.Version).RestrictsOutputPlugins() {
+		settings = append(settings, pg.OutputPluginsSetting+" = '"+plugin+"'")
+	}
+	n := pgtest.StartPrimaryOf(t, state.SlotUpgradeVersion, settings...)
+	exec(t, n, "SELECT pg_create_logical_replication_slot('events', '"+plugin+"')::text")
+	wantText(t, upgrade.New(n.Data).Check(t.Context(), to, n.Sessions.ConnectTo).Problems, "does not permit the plugin "+plugin)
+	to.Settings[pg.OutputPluginsSetting] = plugin
 	stop(t, n)
 	must(t, upgrade.New(n.Data).Convert(t.Context(), to))
 	wantText(t, []string{fmt.Sprint(n.SystemUser().ReadDir(filepath.Join(n.DataDir(), "pg_replslot")))}, "events")

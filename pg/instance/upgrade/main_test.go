@@ -16,7 +16,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestMain(m *testing.M) { pgtest.Main(m) }
+func TestMain(m *testing.M) {
+	pgtest.UseBinDirs(15)
+	pgtest.Main(m)
+}
 
 const attempt = 7
 

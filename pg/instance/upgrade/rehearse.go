@@ -78,7 +78,7 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 	if err := clone.Convert(ctx, to); err != nil {
 		return Rehearsal{}, err
 	}
-	err = clone.withServer(ctx, clone.programs(to), inheritedFrom(to.Settings), func(connect Connector) (err error) {
+	err = clone.withServer(ctx, clone.programs(to), h.newSettings(to), func(connect Connector) (err error) {
 		r.Pause = time.Since(stopping) + time.Since(clone.upgraded)
 		after, err = readEnvironment(ctx, connect, to.Binaries.Major)
 		return err

@@ -36,7 +36,7 @@ var inherited = []string{
 	"wal_log_hints", "track_commit_timestamp",
 	// The schema, the logical slots and the subscriptions need these.
 	"shared_preload_libraries", "dynamic_library_path", "extension_control_path", "max_stack_depth",
-	"max_replication_slots", "max_active_replication_origins",
+	"max_replication_slots", "max_active_replication_origins", pg.OutputPluginsSetting,
 	// These depend on the host.
 	"dynamic_shared_memory_type", "shared_memory_type", "max_files_per_process", "wal_sync_method", "fsync",
 }
@@ -48,6 +48,15 @@ func inheritedFrom(settings map[string]string) map[string]string {
 		return !slices.Contains(inherited, name) && !strings.Contains(name, ".")
 	})
 	return kept
+}
+
+// newSettings returns the inherited settings for a private server of the new version.
+func (h *Host) newSettings(to Target) map[string]string {
+	settings := inheritedFrom(to.Settings)
+	if _, set := settings[pg.OutputPluginsSetting]; set && !h.programs(to).HasSetting(pg.OutputPluginsSetting) {
+		delete(settings, pg.OutputPluginsSetting)
+	}
+	return settings
 }
 
 // oldSettings returns the inherited settings of the old data directory.

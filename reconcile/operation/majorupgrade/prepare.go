@@ -18,6 +18,21 @@ const checkLifetime = 10 * time.Minute
 
 var checkStep = state.StepUpgrade.ID("check")
 
+// StepSucceeded reports whether a step of the upgrade that has left the plan has reached its goal. A step also leaves
+// the plan if the check fails, or if the upgrade or its rollback is abandoned.
+func StepSucceeded(s state.RunStep, rec *state.Record) bool {
+	switch {
+	case s.Node != "":
+		return rec.Upgraded() && !rec.OnOldVersion(s.Node)
+	case s.ID == checkStep:
+		op := rec.ActiveOperation(Name)
+		return op != nil && op.Phase.Name != rehearse.Name
+	case s.ID == rollbackStepID:
+		return !rec.Upgraded()
+	}
+	return rec.Upgrade == nil || rec.Upgraded()
+}
+
 // Findings combines the checks of all nodes.
 type Findings struct {
 	// Running describes the activity of the first node whose check is incomplete. It is empty if all have finished.

@@ -13,9 +13,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+var rollbackStepID = state.StepUpgrade.ID("roll-back")
+
 func (p *planner) rollbackStep(reason string) operation.Step {
 	return operation.Step{
-		ID: state.StepUpgrade.ID("roll-back"), Kind: state.StepUpgrade, Reason: reason,
+		ID: rollbackStepID, Kind: state.StepUpgrade, Reason: reason,
 		Summary: fmt.Sprintf("return to PostgreSQL %d", p.upgrade.From.Version),
 	}
 }

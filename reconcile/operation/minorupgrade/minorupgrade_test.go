@@ -42,6 +42,34 @@ func servers(t *testing.T, text string) (*state.Record, state.Observed) {
 	return w.Record, obs
 }
 
+func TestPlanWarnsOfTheInstalledRelease(t *testing.T) {
+	const hang, slot, notes = "can hang on WAL that an older minor release wrote", "logical slot cdc stops working", "REINDEX"
+	for _, c := range []struct {
+		releases, permitted string
+		want                []string
+	}{
+		{releases: "15.17/15.18", want: []string{hang, notes}},
+		{releases: "15.18/15.20", want: []string{slot, notes}},
+		{releases: "15.18/15.20", permitted: "wal2json", want: []string{notes}},
+		{releases: "15.19/15.99", want: []string{notes}},
+		{releases: "15.99/15.99"},
+	} {
+		rec, obs := servers(t, "a:"+c.releases+" b:"+c.releases)
+		primary := obs.Nodes["a"]
+		primary.Report.Server.LogicalSlots = []pg.Slot{{Name: "cdc", Plugin: "wal2json"}}
+		obs.Nodes["a"] = primary
+		if c.permitted != "" {
+			rec.Assignments["a"].Settings[pg.OutputPluginsSetting] = c.permitted
+		}
+		text := strings.Join(minorupgrade.PlanOf(rec, obs).Warnings, "\n")
+		for _, part := range []string{hang, slot, notes} {
+			if want := slices.Contains(c.want, part); strings.Contains(text, part) != want {
+				t.Errorf("%s: want %q to be %v in:\n%s", c.releases, part, want, text)
+			}
+		}
+	}
+}
+
 func TestPlan(t *testing.T) {
 	for _, c := range []struct{ rule, servers, want string }{
 		{"no server is outdated", "a:15.18/15.18 b:15.18/15.18", "standbys []"},

@@ -18,6 +18,8 @@ type Plan struct {
 	Primary string `json:"primary,omitempty"`
 	// InPlace is set if no other node has data, so that the primary is restarted instead.
 	InPlace bool `json:"in_place,omitempty"`
+	// Warnings are the consequences of running the installed release, each with the next action.
+	Warnings []string `json:"warnings,omitempty"`
 	// Rejections are the problems that prevent the upgrade, each with the next action.
 	Rejections state.Reasons `json:"rejections,omitempty"`
 }
@@ -70,7 +72,34 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 		p.Rejections.Add(state.CodeVersionMismatch, "%s", "different releases of PostgreSQL are installed: "+strings.Join(where, ", ")+
 			"; install the same one on every host first")
 	}
+	p.Warnings = warnings(rec, obs)
 	return p
+}
+
+// warnings returns Plan.Warnings, for the releases on the primary's host.
+func warnings(rec *state.Record, obs state.Observed) (list []string) {
+	server := obs.Nodes[rec.Primary].Report.Server
+	if server.Binaries == nil {
+		return nil
+	}
+	from, to := pg.ParseRelease(server.Binaries.Running), pg.ParseRelease(server.Binaries.Installed)
+	if to.RestrictsOutputPlugins() && !from.RestrictsOutputPlugins() {
+		for _, slot := range server.LogicalSlots {
+			if !pg.PermitsOutputPlugin(rec.Assignments[rec.Primary].Settings, slot.Plugin) {
+				list = append(list, fmt.Sprintf("logical slot %s stops working, because PostgreSQL %s does not permit its "+
+					"plugin %s: first declare the slot in the spec, or add the plugin to the parameter %s",
+					slot.Name, to, slot.Plugin, pg.OutputPluginsSetting))
+			}
+		}
+	}
+	for _, defect := range pg.DefectsOf(to) {
+		list = append(list, defect.Warning(to))
+	}
+	if from < to {
+		list = append(list, fmt.Sprintf("the releases after %s may require steps such as REINDEX: after the upgrade, "+
+			"follow the section Migration in %s", from, to.NotesURL()))
+	}
+	return list
 }
 
 // unknownRelease returns a reason to reject the upgrade if the release that a node would run after a restart is

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -146,11 +147,19 @@ func isStuck(resp api.RunResponse) bool {
 		}
 	}
 	for _, s := range resp.Run.Steps {
-		if s.State == state.StepRunning && resp.Waits[s.ID] == "" {
+		if s.State == state.StepRunning && resp.Waits[s.ID] == "" && !statementFails(s, resp.Blocked) {
 			return false
 		}
 	}
 	return len(resp.Blocked) > 0
+}
+
+// statementFails reports whether a step executes SQL that the primary retries after an error. Such errors are blockers,
+// and not among the problems of nodes.
+func statementFails(s state.RunStep, blocked []reconcile.Blocker) bool {
+	return (s.Kind == state.StepObjects || s.Kind == state.StepSlots) && slices.ContainsFunc(blocked, func(b reconcile.Blocker) bool {
+		return b.Node == s.Node && (b.Code == state.CodeActionFailed || b.Code == state.CodeUnsupportedChange)
+	})
 }
 
 func endWithProblems(outcome string, resp api.RunResponse) Result {

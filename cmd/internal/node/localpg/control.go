@@ -50,7 +50,24 @@ func (c *controller) configPaths(inst *instance.Instance, a state.Assignment, ob
 		paths.OriginalConninfo, paths.OriginalSlot = previous.Conninfo, previous.Slot
 	}
 	paths.AwaitingPromotion = a.Role == state.RolePrimary && observed.Data.Standby && !wasPromoted
+	if _, assigned := a.Settings[pg.OutputPluginsSetting]; assigned {
+		paths.RestrictsPlugins = restrictsPlugins(inst, observed)
+	}
 	return paths
+}
+
+// restrictsPlugins returns pgconf.HostValues.RestrictsPlugins. The running server can be of another minor release than
+// the installed one, which reads the files at the next start.
+func restrictsPlugins(inst *instance.Instance, observed nodeplan.HostState) bool {
+	switch server := observed.Server; {
+	case server.State == pg.ServerStopped:
+		return inst.Runner().HasSetting(pg.OutputPluginsSetting)
+	case len(server.Settings) == 0: // it cannot be queried, but has accepted the present files
+		return pgconf.RestrictsPlugins(observed.Files)
+	default:
+		_, has := server.Settings[pg.OutputPluginsSetting]
+		return has
+	}
 }
 
 // writeSecretFiles writes the server's certificate, and the password file for connections to the upstream. The

@@ -196,6 +196,7 @@ func (c *controller) restartBlocker(ctx context.Context, inst *instance.Instance
 	}
 	paths := c.configPaths(inst, a, observed)
 	paths.Rejected = nil
+	paths.RestrictsPlugins = paths.RestrictsPlugins && inst.Runner().HasSetting(pg.OutputPluginsSetting)
 	ctx, cancel := context.WithTimeout(ctx, dryRunTimeout)
 	defer cancel()
 	err := inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths))

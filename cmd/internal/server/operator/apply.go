@@ -62,7 +62,7 @@ func (b *Backend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResponse
 
 // planResponse adds two kinds of warnings to a plan. One is for a spec that equals an earlier revision, which happens
 // if nodes were added through REST or SQL and the spec file was not updated. The other lists the servers that need
-// ramctrl upgrade, because no plan restarts them.
+// ramctrl upgrade, because no plan restarts them. It also adds the known defects of the running releases.
 func (b *Backend) planResponse(plan reconcile.Plan, desired *spec.Cluster) api.PlanResponse {
 	rec := b.Store.Record()
 	if earlier := earlierRevision(rec.History, desired.Digest()); earlier != 0 {
@@ -70,7 +70,8 @@ func (b *Backend) planResponse(plan reconcile.Plan, desired *spec.Cluster) api.P
 			"is %d: this plan rolls back. "+
 			"To update a spec file instead, run ramctrl spec pull", earlier, rec.Revision))
 	}
-	plan.Warnings = append(plan.Warnings, status.ProgramWarnings(b.Leader.Observed())...)
+	obs := b.Leader.Observed()
+	plan.Warnings, plan.Defects = append(plan.Warnings, status.ProgramWarnings(obs)...), status.DefectWarnings(obs)
 	plan.Spec = desired.PublicDigest()
 	return api.PlanResponse{Plan: plan, Spec: newSealer(rec).seal(desired), Override: overrideWarning(rec, desired)}
 }
