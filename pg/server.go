@@ -53,10 +53,14 @@ type DataDirectory struct {
 
 // WasPrimary reports whether the last server on this data directory was a primary, according to the control file. The
 // result is correct even if the server was killed. It returns false if the role is unknown.
-func (d DataDirectory) WasPrimary() bool {
+func (d DataDirectory) WasPrimary() bool { return d.HasControlFileOfPrimary() && !d.BackupLabel }
+
+// HasControlFileOfPrimary is like WasPrimary, but is also true for a base backup of a primary, and for a primary that
+// stopped during an exclusive backup.
+func (d DataDirectory) HasControlFileOfPrimary() bool {
 	switch d.ControlState {
 	case "in production", "shutting down", "shut down", "in crash recovery":
-		return d.State == DirCluster && !d.BackupLabel
+		return d.State == DirCluster
 	}
 	return false
 }

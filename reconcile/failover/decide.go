@@ -95,7 +95,7 @@ func restartOrReplace(rec *state.Record, obs state.Observed, failure string) Nex
 	switch {
 	case wal.State == state.WALBehind && hasSuccessor:
 		return beginFailover(rec, wal.Reason)
-	case wal.State == state.WALBehind && automatic:
+	case wal.State == state.WALBehind && automatic && syncQuorumActive(rec.Sync.All()):
 		return NextAction{WaitingFor: fmt.Sprintf("%s; %s; %s", wal.Reason, successorBlocker(rec, obs), startMissingNodes)}
 	case wal.State == state.WALBehind:
 		return replacePrimary(rec, obs, wal.Reason, true)
@@ -145,13 +145,16 @@ func beginFailover(rec *state.Record, reason string) NextAction {
 }
 
 // renewPermit replaces a permit that an operation has issued, and that a cold start has invalidated before its use. The
-// operation controls the primary's data, so there is nothing to compare it with.
+// operation controls the primary's data, so only evidence against that data counts.
 func renewPermit(rec *state.Record, obs state.Observed) NextAction {
 	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
 	r := view.Report
 	idle := view.Reachable && r.Serial == assigned.Serial && r.Activity == nil && r.Server.State == pg.ServerStopped
 	invalidated := assigned.MayStart(r.UsedStartPermit) && !assigned.MayStartAfter(r.UsedStartPermit, r.ColdStartSerial)
 	if assigned.Role != state.RolePrimary || !idle || !invalidated {
+		return NextAction{}
+	}
+	if reading := r.WALEnd != nil && r.WALEnd.LSN == 0; reading || checkWAL(rec, obs).State == state.WALBehind {
 		return NextAction{}
 	}
 	return NextAction{Restart: restartPrimary(rec)}

@@ -33,6 +33,9 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	if old.DataIntact {
 		old.WAL = checkWAL(rec, obs)
 	}
+	if obs.Nodes[name].Report.ColdStart() && old.WAL.State != state.WALBehind {
+		old.LSN = max(old.LSN, old.WAL.End.LSN) // its last heartbeat may be much older
+	}
 	if (old.Dead || shutDown(rec, obs)) && data.ControlState == "shut down" && isLatestShutdown(rec, obs, old.WAL) {
 		old.ShutDownCleanly, old.LSN, old.EndTimeline = true, data.Checkpoint, data.Timeline
 	}

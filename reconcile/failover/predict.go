@@ -80,6 +80,9 @@ func (p *previewer) expectedInput() state.FailoverInput {
 	in := GatherInput(&next, p.obs)
 	in.WaitedFor = in.WaitLimit
 	old, primary := &in.OldPrimary, p.obs.Nodes[p.Primary]
+	if primary.Running() {
+		in.Confirmed = 0 // the standbys' reports may be older than the watermark
+	}
 	old.LeaseExpired, old.ShutDownCleanly = true, old.ShutDownCleanly || p.Kind == state.KindSwitchover
 	// A reachable agent stops its server. If a failover waits despite accepted data loss, the agent has failed to do so.
 	if data := primary.Report.Data; primary.Reachable && (!p.InProgress || !p.rec.Failover.AcceptLoss) {

@@ -85,7 +85,7 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 		return check
 	}
 	const rolledBack = ", so its disks may have returned to an earlier state"
-	unpromoted := r.Data.ControlState != "" && !r.Data.WasPrimary()
+	unpromoted := r.Data.ControlState != "" && !r.Data.HasControlFileOfPrimary()
 	switch {
 	case r.Server.State == pg.ServerRunning && !r.Server.Recovery:
 		return check
@@ -103,27 +103,30 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	if mark.Flushed.After(check.End) {
 		return result(state.WALBehind, "the WAL of node %s ends at %s, but had reached %s"+rolledBack, node, check.End, mark.Flushed)
 	}
-	var unseen []string
-	pending := false
+	var unseen, starting []string
 	for _, n := range dataNodes(rec) {
 		if n.Name == node {
 			continue
 		}
-		position, progress := standbyPosition(rec, obs, n.Name)
+		position, progress := standbyPosition(rec, obs, n)
 		if position.After(check.End) && position.Timeline <= max(check.End.Timeline, assigned.Timeline) {
 			return result(state.WALBehind, "node %s has WAL up to %s, which node %s lacks"+rolledBack, n.Name, position, node)
 		}
 		if progress != positionFinal {
 			unseen = append(unseen, n.Name)
 		}
-		pending = pending || progress == positionExpected
+		if progress == positionExpected {
+			starting = append(starting, n.Name)
+		}
 	}
-	missing := strings.Join(neededStandbys(rec.Sync.CurrentTerm(), unseen), ", ")
+	needed := neededStandbys(rec.Sync.CurrentTerm(), unseen)
+	missing := strings.Join(needed, ", ")
 	switch {
 	case !r.ColdStart() || missing == "":
 		return check
-	case pending:
-		return result(state.WALPending, "the host of node %s has restarted, so its WAL is compared with that of %s first", node, missing)
+	case slices.ContainsFunc(needed, func(name string) bool { return slices.Contains(starting, name) }):
+		return result(state.WALPending, "the host of node %s has restarted, so its WAL is compared with that of %s once "+
+			"PostgreSQL has started there", node, missing)
 	}
 	return result(state.WALUnproven, "the host of node %s has restarted, and its WAL cannot be compared with that of %s, "+
 		"which would show whether it has returned from a snapshot", node, missing)
@@ -140,7 +143,8 @@ const (
 
 // standbyPosition returns how much WAL a standby is known to have while the primary is stopped. The position is zero
 // and final for a node that has no usable WAL of the primary's timeline.
-func standbyPosition(rec *state.Record, obs state.Observed, node string) (state.Position, positionProgress) {
+func standbyPosition(rec *state.Record, obs state.Observed, n spec.Node) (state.Position, positionProgress) {
+	node := n.Name
 	view, assigned := obs.Nodes[node], rec.Assignments[node]
 	r, server := view.Report, view.Report.Server
 	hasOurData := r.Data.State == pg.DirCluster && r.Data.SystemID == rec.SystemID && !rec.PredatesRestore(r.Data)
@@ -158,10 +162,12 @@ func standbyPosition(rec *state.Record, obs state.Observed, node string) (state.
 	case server.AwaitedWAL != 0:
 		return state.Position{Timeline: r.Data.Timeline, LSN: server.AwaitedWAL}, positionFinal
 	}
-	position := state.Position{Timeline: server.Timeline, LSN: server.LSN}
+	position := state.Position{Timeline: server.Timeline, LSN: max(server.LSN, server.DamagedUpTo)}
 	switch {
 	case view.Running() && server.AllWALRead && !server.Receiver.Streaming():
 		return position, positionFinal
+	case view.Running() && n.ID != 0 && !n.Promotable() && r.NotStreamingFor > promiseTimeout:
+		return position, positionFinal // it confirms no commits, and its replay may be delayed for hours
 	case r.Problem != nil, r.NotStreamingFor > promiseTimeout:
 		return position, positionUnavailable
 	}
@@ -204,7 +210,12 @@ func (c *chooser) checkOldPrimaryWAL() {
 	}
 	switch old.WAL.State {
 	case state.WALPending:
-		if d.Chosen == old.Node {
+		awaitsStandbys := old.WAL.End != state.Position{}
+		switch {
+		case d.Chosen != old.Node:
+		case awaitsStandbys && c.in.AcceptLoss && !c.expectsPromises():
+			branch()
+		default:
 			withdraw()
 			c.wait("%s", old.WAL.Reason)
 		}
@@ -223,8 +234,10 @@ func (c *chooser) checkOldPrimaryWAL() {
 		case d.Chosen != "", d.PromoteDiverged != "", c.expectsPromises():
 		case c.in.AcceptLoss && noStandby && old.Dead && old.DataIntact:
 			branch()
-		case !c.in.AcceptLoss:
+		case c.syncQuorumActive() && !c.in.AcceptLoss:
 			c.wait("%s; no standby is known to have every acknowledged write: %s", old.WAL.Reason, startMissingNodes)
+		default:
+			c.wait("%s; %s", old.WAL.Reason, d.Reason)
 		}
 	case state.WALBranching:
 		switch {

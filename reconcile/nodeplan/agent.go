@@ -93,7 +93,7 @@ func (c *ColdStart) Observe(a state.Assignment, s pg.Server) uint64 {
 // NeedsWALEnd reports whether an observation must include WALEnd: the host has a stopped primary that the leader may
 // restart.
 func (h HostState) NeedsWALEnd(a state.Assignment) bool {
-	return h.Server.State == pg.ServerStopped && h.Data.WasPrimary() && !h.Data.Rewinding &&
+	return h.Server.State == pg.ServerStopped && h.Data.HasControlFileOfPrimary() && !h.Data.Rewinding &&
 		(a.Role == state.RolePrimary && !h.mayStart(a) || a.Detached())
 }
 

@@ -47,7 +47,7 @@ func TestFaultsHostsRestartInEveryOrder(t *testing.T) {
 }
 
 // TestFaultsTwoOfThreeHosts loses two of three hosts. Writes stop until one of them returns, and then resume without
-// the other.
+// the other. A primary that has restarted needs consent for that.
 func TestFaultsTwoOfThreeHosts(t *testing.T) {
 	skipUnlessAllFaults(t)
 	c := formed(t, threeNodes, Relaxed)
@@ -83,7 +83,15 @@ func TestFaultsTwoOfThreeHosts(t *testing.T) {
 			lost := time.Now()
 			time.Sleep(c.timing.Lease + 2*time.Second) // the duration of the fault
 			back := time.Now()
-			c.Start(f.back(primary, standbys)...)
+			returned := f.back(primary, standbys)
+			c.Start(returned...)
+			if returned[0] == primary {
+				// Only the missing standby can show that the primary has not returned from a snapshot.
+				c.Until("an operator lets the primary continue", func() bool {
+					return strings.Contains(c.Ctl("status").Stdout, "cannot be compared with that of "+standbys[0])
+				})
+				c.CtlOK("failover", "--accept-data-loss", "--auto-approve")
+			}
 			c.AwaitAcknowledged(watch.Writer, 20)
 			c.Repair()
 			for _, w := range watch.Check().Writes {

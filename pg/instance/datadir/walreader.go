@@ -2,6 +2,8 @@ package datadir
 
 import (
 	"context"
+	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -72,7 +74,7 @@ func (r *WALReader) ReadAt(p []byte, lsn int64) (int, error) {
 }
 
 // EndOfWAL returns the position up to which crash recovery can replay the WAL of a stopped primary, and its timeline.
-// See pg.EndOfWAL for the cost. It returns an error if the control file or pg_wal cannot be read, or ctx is done.
+// See pg.EndOfWAL for the cost. It returns an error if the control file or a segment cannot be read, or ctx is done.
 func (d *Dir) EndOfWAL(ctx context.Context) (pg.Timeline, pg.LSN, error) {
 	control, err := d.ReadControl(ctx)
 	if err != nil {
@@ -83,21 +85,26 @@ func (d *Dir) EndOfWAL(ctx context.Context) (pg.Timeline, pg.LSN, error) {
 		return 0, 0, err
 	}
 	defer r.Close()
-	end := pg.EndOfWAL(cancelableWAL{r, ctx}, control.Checkpoint, control.SegmentSize)
-	return max(r.Timeline(), control.Timeline), end, ctx.Err()
+	wal := &checkedWAL{WAL: r, ctx: ctx}
+	end := pg.EndOfWAL(wal, control.Checkpoint, control.SegmentSize)
+	return max(r.Timeline(), control.Timeline), end, wal.err
 }
 
-// cancelableWAL is WAL that cannot be read once ctx is done.
-type cancelableWAL struct {
+// checkedWAL records a failure to read WAL that exists, and fails once ctx is done.
+type checkedWAL struct {
 	pg.WAL
 	ctx context.Context
+	err error
 }
 
-func (w cancelableWAL) ReadAt(p []byte, lsn int64) (int, error) {
-	if err := w.ctx.Err(); err != nil {
-		return 0, err
+func (w *checkedWAL) ReadAt(p []byte, lsn int64) (n int, err error) {
+	if err = w.ctx.Err(); err == nil {
+		n, err = w.WAL.ReadAt(p, lsn)
 	}
-	return w.WAL.ReadAt(p, lsn)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, io.EOF) {
+		w.err = err
+	}
+	return n, err
 }
 
 // Timeline returns the highest timeline of the segments that existed when the reader was opened.

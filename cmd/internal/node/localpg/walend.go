@@ -3,10 +3,12 @@ package localpg
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -37,19 +39,31 @@ func (w *walEndReader) end(ctx context.Context, inst *instance.Instance, data pg
 	read, pending := &walRead{data: data, cancel: cancel}, &state.Position{}
 	read.end.Store(pending)
 	w.current = read
-	go func() {
+	go w.read(ctx, inst, read)
+	return pending
+}
+
+// walReadRetry is the delay before WAL that could not be read is read again.
+const walReadRetry = 5 * time.Second
+
+// read stores the end of WAL in r. Until the WAL can be read, the latest checkpoint counts as the end, so that a failover
+// can replace the primary.
+func (w *walEndReader) read(ctx context.Context, inst *instance.Instance, r *walRead) {
+	for {
 		timeline, lsn, err := inst.Data.EndOfWAL(ctx)
 		if ctx.Err() != nil {
 			return
 		}
 		if err != nil {
-			w.log.Warn().Err(err).Msg("could not read the WAL of the stopped primary; reporting its latest checkpoint as the end")
-			timeline, lsn = data.Timeline, data.Checkpoint
+			w.log.Warn().Err(err).Msg("could not read the WAL of the stopped primary; retrying")
+			timeline, lsn = r.data.Timeline, r.data.Checkpoint
 		}
-		read.end.Store(&state.Position{Timeline: timeline, LSN: lsn})
+		r.end.Store(&state.Position{Timeline: timeline, LSN: lsn})
 		w.done()
-	}()
-	return pending
+		if err == nil || !clock.Sleep(ctx, walReadRetry) {
+			return
+		}
+	}
 }
 
 // reset discards the result. It must be called whenever the WAL may change.
