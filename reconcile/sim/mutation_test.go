@@ -74,29 +74,29 @@ var mutations = []struct {
 	first     uint64      // the first seed to try, which is known to detect the mutation
 	faults    []sim.Fault // the faults that expose it; all if empty
 }{
-	{"the leader does not wait for promises", sim.Mutation{Observed: allPromised}, "a b c d e; k=2", "S2", 18, nil},
-	{"received WAL counts as replayed", sim.Mutation{Observed: receivedCountsAsReplayed}, "a b c", "is promoted without write", 0, replayFaults},
-	{"a node without data counts as a standby", sim.Mutation{Observed: lostDataCounts}, "a b c d", "S2", 0, nil},
+	{"the leader does not wait for promises", sim.Mutation{Observed: allPromised}, "a b c d e; k=2", "S2", 37, nil},
+	{"received WAL counts as replayed", sim.Mutation{Observed: receivedCountsAsReplayed}, "a b c", "is promoted without write", 3, replayFaults},
+	{"a node without data counts as a standby", sim.Mutation{Observed: lostDataCounts}, "a b c d", "S2", 33, nil},
 	{"one promise is enough", sim.Mutation{Record: func(r *state.Record) {
 		r.Sync.Current.K = max(r.Sync.Current.K, len(r.Sync.Current.Members)*min(1, r.Sync.Current.K))
-	}}, "a b c d", "S2", 0, nil},
+	}}, "a b c d", "S2", 3, nil},
 	{"one promise fewer is enough", sim.Mutation{Record: func(r *state.Record) {
 		if r.Failover != nil && r.Sync.Current.K > 0 {
 			r.Sync.Current.K++
 		}
-	}}, "a b c d e; k=2", "S2", 1, nil},
+	}}, "a b c d e; k=2", "S2", 38, nil},
 	{"only the next sync set counts", sim.Mutation{Record: func(r *state.Record) {
 		if r.Failover != nil {
 			r.Sync = state.SyncState{Current: r.Sync.Target(), Previous: r.Sync.Previous}
 		}
-	}}, "a b c d; k=2", "S2", 269, nil},
-	{"the sync sets of earlier terms are discarded", sim.Mutation{Transition: func(r *state.Record) { r.Sync.Previous = nil }}, "a b c d", "S2", 10, nil},
-	{"a standby that may have diverged confirms commits", sim.Mutation{Transition: confirmFromAllStandbys}, "a b c d; k=2", "S2", 148, nil},
-	{"a sync set is active before the checkpointer has read it", sim.Mutation{NoCheckpoint: true}, "a b c; async", "S2", 6, nil},
+	}}, "a b c d; k=2", "S2", 229, nil},
+	{"the sync sets of earlier terms are discarded", sim.Mutation{Transition: func(r *state.Record) { r.Sync.Previous = nil }}, "a b c d", "S2", 67, nil},
+	{"a standby that may have diverged confirms commits", sim.Mutation{Transition: confirmFromAllStandbys}, "a b c d; k=2", "S2", 215, nil},
+	{"a sync set is active before the checkpointer has read it", sim.Mutation{NoCheckpoint: true}, "a b c; async", "S2", 284, nil},
 	{"an agent acts on its old assignment after a restart", sim.Mutation{TrustOldAssignment: true}, "a b c; async", "S", 0, nil},
-	{"a host that has restarted is trusted", sim.Mutation{NoColdStart: true}, "a b c", "their WAL differs", 0, rollbackFaults},
-	{"the reported position is from before the promise", sim.Mutation{PositionBeforeDetach: true}, "a b c", "S2", 5, nil},
-	{"a promotion begins the timeline that PostgreSQL chooses", sim.Mutation{AnyTimeline: true}, "a b c d; async", "timeline", 235, nil},
+	{"a host that has restarted is trusted", sim.Mutation{NoColdStart: true}, "a b c", "their WAL differs", 2, rollbackFaults},
+	{"the reported position is from before the promise", sim.Mutation{PositionBeforeDetach: true}, "a b c", "S2", 149, nil},
+	{"a promotion begins the timeline that PostgreSQL chooses", sim.Mutation{AnyTimeline: true}, "a b c d; async", "timeline", 153, nil},
 	{"a server is reported as stopped while it has processes", sim.Mutation{ReportStoppedEarly: true}, "a b c; async", "S", 189, nil},
 	{"an agent follows a push before a leader has replied", sim.Mutation{TrustPushes: true}, "a b c", "S4", 4, nil},
 	{"a lease counts from the reply", sim.Mutation{LeaseFromReply: true}, "a b c; async", "S", 13, []sim.Fault{sim.Isolated, sim.MessagesLost, sim.NetworkWorks}},
@@ -152,7 +152,7 @@ func TestEveryMutationIsDetected(t *testing.T) {
 // Without a mutation, the same simulation finds no violation. With some of these seeds, diverged standbys connect to a
 // primary that has waiting commits.
 func TestNothingIsFoundWithoutAMutation(t *testing.T) {
-	for text, seeds := range map[string][]uint64{"a b c d": {60, 61, 62, 63, 64, 65, 66, 67, 68, 69}, "a b c d; k=2": {148, 217}} {
+	for text, seeds := range map[string][]uint64{"a b c d": {60, 61, 62, 63, 64, 65, 66, 67, 68, 69}, "a b c d; k=2": {148, 215}} {
 		for _, seed := range seeds {
 			if err := findViolation(t, seed, text, sim.Mutation{}); err != nil {
 				t.Fatal(err)
