@@ -49,6 +49,8 @@ type DataDirectory struct {
 	// NextWAL is the start of the first WAL segment that a copied directory needs from another server. It is zero while
 	// a primary is running on it.
 	NextWAL LSN `json:"next_wal,omitempty"`
+	// RestoreWarnings has the warnings of the restore that created the directory, one per line. It is for display only.
+	RestoreWarnings string `json:"restore_warnings,omitempty"`
 }
 
 // WasPrimary reports whether the last server on this data directory was a primary, according to the control file. The

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/operation"
@@ -115,9 +116,32 @@ func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment
 	case !current.Equal(a):
 		return operation.Reissue(a)
 	case data.State == pg.DirCluster && data.Generation >= current.Generation && view.HasApplied(current):
-		return &state.StateChange{SystemID: data.SystemID}
+		return &state.StateChange{SystemID: data.SystemID, Events: d.bootstrapEvents(data)}
 	}
 	return nil
+}
+
+// bootstrapEvents returns a warning for each way in which a cluster that was created from a backup differs from the
+// original one.
+func (d *dataPlanner) bootstrapEvents(data pg.DataDirectory) (events []state.Event) {
+	if data.Timeline <= 1 { // created by initdb
+		return nil
+	}
+	warnings := []string{"a backup contains no API tokens; copy the new admin.token, and create the tokens of " +
+		"pipelines and other clients again with ramctrl token create"}
+	if d.rec.Secrets.CA == (state.DerivedCA{}) {
+		warnings = append(warnings, "the hosts have no cluster key, so the CA is new; give clients the new ca.crt")
+	}
+	for line := range strings.Lines(data.RestoreWarnings) {
+		warnings = append(warnings, strings.TrimSpace(line))
+	}
+	for _, warning := range warnings {
+		events = append(events, state.Event{
+			Kind: state.EventRestore, Severity: state.Warning, Node: d.primary.Name,
+			Message: "the cluster was created from a backup", Reason: warning,
+		})
+	}
+	return events
 }
 
 // foreignData returns the blocker for a data directory that ramd did not create and must not touch (S6).

@@ -113,6 +113,8 @@ type StateChange struct {
 	Leftovers string `json:"leftovers,omitempty"`
 	// BeginJob begins a backup job.
 	BeginJob *BeginJob `json:"begin_job,omitempty"`
+	// Events are added to the event log.
+	Events []Event `json:"events,omitempty"`
 
 	// Operation starts, advances or finishes an operation together with the other changes.
 	Operation *OperationUpdate `json:"operation,omitempty"`

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"crypto/hmac"
 	"crypto/sha256"
 	"crypto/subtle"
@@ -26,7 +27,21 @@ type Secrets struct {
 	// PasswordKey is the age identity that decrypts the passwords in the spec. It comes from the cluster key file,
 	// if that has one. A rotation keeps it, because specs in Git depend on it.
 	PasswordKey string `json:"password_key,omitempty"`
+	// CA is zero if the hosts have no cluster key.
+	CA DerivedCA `json:"ca,omitzero"`
 }
+
+// DerivedCA is a CA for the certificates that clients verify. It is derived from the cluster key, so that a cluster
+// which is rebuilt with the same key has the same CA.
+type DerivedCA struct {
+	// Secret determines the CA's private key. The cluster key cannot be computed from it.
+	Secret string `json:"secret"`
+	// KeyID is the Report.KeyID of the cluster key.
+	KeyID string `json:"key_id"`
+}
+
+// CASecret returns the secret of the CA in ca.crt. Without a cluster key, that is the CA of the members.
+func (s Secrets) CASecret() string { return cmp.Or(s.CA.Secret, s.PeerToken) }
 
 // String masks the secrets.
 func (Secrets) String() string { return "(secrets)" }

@@ -284,6 +284,9 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 	if change.MoveMember != nil {
 		r.moveMember(at, *change.MoveMember)
 	}
+	for _, e := range change.Events {
+		r.addEvent(at, e)
+	}
 	if change.BeginJob != nil {
 		return r.beginJob(at, *change.BeginJob)
 	}

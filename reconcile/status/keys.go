@@ -11,7 +11,7 @@ import (
 )
 
 // keyWarnings lists the nodes that could not rejoin after losing their disk, because they lack the current cluster key,
-// and the nodes that still have the previous key.
+// and the nodes that still have the previous key. When all have only the new key, the CA has to follow it.
 func keyWarnings(rec *state.Record, obs state.Observed) []string {
 	var without, behind, keeping []string
 	ids, previous, unreachable := map[string]bool{}, map[string]bool{}, false
@@ -57,6 +57,11 @@ func keyWarnings(rec *state.Record, obs state.Observed) []string {
 			fmt.Sprintf("all nodes have the new cluster key, and %s the old one too; a host that joins with a copy "+
 				"of their key file would still trust the old key: run ramctrl keygen --drop-old %s on %s", have(keeping), file,
 				theirHosts(keeping)),
+		}
+	case rec.Secrets.CA.KeyID != "" && !ids[rec.Secrets.CA.KeyID] && !rec.Rotation.InProgress():
+		return []string{
+			"the CA in ca.crt belongs to an earlier cluster key, so holders of that key can impersonate the servers, " +
+				"and clients would reject a rebuilt cluster: run ramctrl secrets rotate, and give clients the new ca.crt",
 		}
 	}
 	return nil

@@ -172,6 +172,7 @@ func TestStatusNamesNodesWithoutTheClusterKey(t *testing.T) {
 		{"2+1 2+1 2", "nodes a, b have the old one too; a host that joins with a copy of their key file would still trust the old key: run ramctrl keygen --drop-old"},
 		{"2+1 2+1 down", ""},
 		{"2 2 2", ""},
+		{"3 3 3", "the CA in ca.crt belongs to an earlier cluster key"},
 	} {
 		t.Run(rule.keys, func(t *testing.T) {
 			w := reconciletest.ConvergedWorld(t, "a b c")
@@ -183,7 +184,11 @@ func TestStatusNamesNodesWithoutTheClusterKey(t *testing.T) {
 				v.Report.KeyID, v.Report.PreviousKeyID, _ = strings.Cut(strings.Trim(key, "-"), "+")
 				obs.Nodes[name] = v
 			}
-			got := strings.Join(status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "; ")
+			rec := *w.Record
+			if rec.Secrets.CA.KeyID = "2"; rule.keys == "1 1 1" {
+				rec.Secrets.CA.KeyID = "1"
+			}
+			got := strings.Join(status.Of(&rec, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "; ")
 			if rule.want == "" && got != "" || !strings.Contains(got, rule.want) {
 				t.Errorf("%q", got)
 			}

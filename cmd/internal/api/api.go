@@ -84,6 +84,8 @@ type RunResponse struct {
 	Leftovers []string `json:"leftovers,omitempty"`
 	// Failovers describes each failover and switchover that was completed during a run that has ended, oldest first.
 	Failovers []string `json:"failovers,omitempty"`
+	// Warnings describe how a cluster that the run has created from a backup differs from the original one.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // ObservedFile holds all inputs of the planner, for offline planning. It contains no secrets.

@@ -72,7 +72,8 @@ func VerifyChain(ctx context.Context, r *backup.Repository, e backup.Entry, wind
 		var reads sync.WaitGroup
 		for i := range batch {
 			file := segmentOf(known.of(window.Timeline), next+uint64(i), e.SegmentSize)
-			reads.Go(func() { batch[i], errs[i] = readSegment(ctx, r, file, e.SystemID) })
+			scanner := recordScanner{visit: batch[i].add}
+			reads.Go(func() { errs[i] = scanner.read(ctx, r, file, e.SystemID) })
 		}
 		reads.Wait()
 		for i, s := range batch {
@@ -104,18 +105,4 @@ func VerifyChain(ctx context.Context, r *backup.Repository, e backup.Entry, wind
 func isDamage(err error) bool {
 	return errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrUnauthenticated) ||
 		errors.Is(err, backup.ErrNotFound)
-}
-
-// readSegment reads a segment from the repository to its end.
-func readSegment(ctx context.Context, r *backup.Repository, file string, id pg.SystemID) (segmentSummary, error) {
-	object, err := backup.WALName(file)
-	if err != nil {
-		return segmentSummary{}, err
-	}
-	in, err := r.Read(ctx, object)
-	if err != nil {
-		return segmentSummary{}, err
-	}
-	defer in.Close()
-	return scanSegment(in, file, id)
 }

@@ -165,7 +165,8 @@ func TestScanFindsTheLastCommitOfPostgreSQL(t *testing.T) {
 				t.Fatal(err)
 			}
 			committed := time.UnixMicro(micros)
-			found, err := scanSegment(bytes.NewReader(content), file, s.systemID(t))
+			var found segmentSummary
+			err = (&recordScanner{visit: found.add}).scan(bytes.NewReader(content), file, s.systemID(t))
 			if err != nil || !found.lastTransaction.Time.Equal(committed) {
 				t.Fatalf("found %+v, %v; want a commit at %s", found, err, committed)
 			}

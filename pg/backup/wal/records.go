@@ -2,10 +2,10 @@ package wal
 
 import (
 	"bufio"
+	"context"
 	"encoding/binary"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -20,14 +20,30 @@ const (
 	recordAlignment  = 8
 	recordHeaderSize = 24 // length uint32, XID uint32, previous uint64, info uint8, resource manager uint8, CRC
 	// recordPrefixSize is enough for the header, the block headers and the time of a transaction record.
-	recordPrefixSize = 48
+	recordPrefixSize = 64
 
-	resourceManagerXact = 1
-	xactOperationMask   = 0x70
-	xactCommit          = 0x00
-	xactAbort           = 0x20
-	xactCommitPrepared  = 0x30
-	xactAbortPrepared   = 0x40
+	// See rmgrlist.h.
+	resourceManagerXact       = 1
+	resourceManagerDatabase   = 4
+	resourceManagerTablespace = 5
+	resourceManagerHeap       = 10
+	resourceManagerSequence   = 15
+	resourceManagerOrigin     = 19
+
+	operationMask    = 0x70
+	databaseCreate   = 0x00
+	tablespaceCreate = 0x00
+	heapInPlace      = 0x70
+	originDrop       = 0x10
+
+	// preparedAtOffset is the offset of prepared_at in xl_xact_prepare.
+	preparedAtOffset = 16
+
+	xactCommit         = 0x00
+	xactPrepare        = 0x10
+	xactAbort          = 0x20
+	xactCommitPrepared = 0x30
+	xactAbortPrepared  = 0x40
 
 	blockTopLevelXID = 252
 	blockOrigin      = 253
@@ -46,20 +62,43 @@ type segmentSummary struct {
 	latest time.Time
 }
 
+func (s *segmentSummary) add(rec record) {
+	s.lastRecord = rec.start
+	if rec.effect == endsTransaction {
+		s.lastTransaction = TransactionEnd{LSN: rec.start, Time: rec.time}
+		if rec.time.After(s.latest) {
+			s.latest = rec.time
+		}
+	}
+}
+
 // reaches reports whether an inclusive recovery to t stops in or before this segment. With an LSN target, recovery
 // stops after the first record that begins at or after that LSN. With a time target, it stops before the first commit
 // or abort after that time. See recoveryStopsAfter and recoveryStopsBefore in PostgreSQL's xlogrecovery.c.
-func (s segmentSummary) reaches(t Target) bool {
+func (s *segmentSummary) reaches(t Target) bool {
 	return t.LSN != 0 && s.lastRecord >= t.LSN || !t.Time.IsZero() && s.latest.After(t.Time)
 }
 
-// scanSegment reads a segment to its end. The error wraps backup.ErrDamaged if its header or size does not match its
-// name and system. The checksums of records are not verified.
-func scanSegment(in io.Reader, file string, id pg.SystemID) (segmentSummary, error) {
-	var s recordScanner
+// read scans a segment in the repository.
+func (s *recordScanner) read(ctx context.Context, r *backup.Repository, file string, id pg.SystemID) error {
+	object, err := backup.WALName(file)
+	if err != nil {
+		return err
+	}
+	in, err := r.Read(ctx, object)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	return s.scan(in, file, id)
+}
+
+// scan reads a segment to its end. The error wraps backup.ErrDamaged if its header or size does not match its name and
+// system. The checksums of records are not verified.
+func (s *recordScanner) scan(in io.Reader, file string, id pg.SystemID) error {
 	name, err := pg.ParseWALFile(file)
 	if err != nil {
-		return s.summary, err
+		return err
 	}
 	mismatch := func(err error) error {
 		return fmt.Errorf("WAL segment %s: %w: %w", file, backup.ErrDamaged, err)
@@ -67,7 +106,7 @@ func scanSegment(in io.Reader, file string, id pg.SystemID) (segmentSummary, err
 	buffered := bufio.NewReader(in)
 	first, err := buffered.Peek(headerSize)
 	if err != nil && !isEOF(err) {
-		return s.summary, err
+		return err
 	}
 	h, err := parseHeader(first)
 	if err == nil {
@@ -77,18 +116,18 @@ func scanSegment(in io.Reader, file string, id pg.SystemID) (segmentSummary, err
 		err = fmt.Errorf("its header has an invalid page size of %d bytes", h.pageSize)
 	}
 	if err != nil {
-		return s.summary, mismatch(err)
+		return mismatch(err)
 	}
 	page := make([]byte, h.pageSize)
 	for size := int64(0); ; size += h.pageSize {
 		n, err := io.ReadFull(buffered, page)
 		switch {
 		case err != nil && !isEOF(err):
-			return s.summary, err
+			return err
 		case size == h.segmentSize && n == 0:
-			return s.summary, nil
+			return nil
 		case size == h.segmentSize || err != nil:
-			return s.summary, mismatch(fmt.Errorf("it does not have %d bytes", h.segmentSize))
+			return mismatch(fmt.Errorf("it does not have %d bytes", h.segmentSize))
 		}
 		s.scanPage(page, h.start+pg.LSN(size))
 	}
@@ -96,7 +135,8 @@ func scanSegment(in io.Reader, file string, id pg.SystemID) (segmentSummary, err
 
 // recordScanner scans the records in consecutive WAL pages.
 type recordScanner struct {
-	summary segmentSummary
+	// visit is called for each record whose first and last byte were scanned.
+	visit func(record)
 	// start is the position of a record that continues on the next page, or zero. prefix holds its first bytes.
 	start  pg.LSN
 	prefix []byte
@@ -134,31 +174,88 @@ func (s *recordScanner) consume(rest []byte, remaining uint32) int {
 	n := int(min(int64(remaining), int64(len(rest))))
 	s.prefix = append(s.prefix, rest[:min(n, recordPrefixSize-len(s.prefix))]...)
 	if s.start != 0 && uint32(n) == remaining {
-		s.summary.lastRecord = s.start
-		if at, ok := transactionTime(s.prefix); ok {
-			s.summary.lastTransaction = TransactionEnd{LSN: s.start, Time: at}
-			if at.After(s.summary.latest) {
-				s.summary.latest = at
-			}
-		}
+		s.visit(parseRecord(s.start, s.prefix))
 		s.start = 0
 	}
 	return (n + recordAlignment - 1) &^ (recordAlignment - 1)
 }
 
-// transactionTime returns the timestamp of a commit or abort record, given its first bytes. It returns false for other
-// records.
-func transactionTime(record []byte) (time.Time, bool) {
-	if len(record) < recordHeaderSize || record[17] != resourceManagerXact {
-		return time.Time{}, false
+// record describes a WAL record.
+type record struct {
+	start  pg.LSN
+	effect effect
+	time   time.Time // set for endsTransaction and prepares
+}
+
+// effect classifies a record by what remains of it if recovery ends before the next commit.
+type effect int
+
+const (
+	rollsBack         effect = iota // nothing that a query could see
+	endsTransaction                 // a commit or an abort
+	prepares                        // PREPARE TRANSACTION
+	createsTablespace               // permanent
+	// permanent is any other change that no rollback undoes: the files of a database or tablespace, a sequence, a
+	// replication origin, or an in-place update of a catalog, with which DROP DATABASE begins.
+	permanent
+)
+
+func (e effect) isPermanent() bool { return e == permanent || e == createsTablespace }
+
+// parseRecord describes the record at start, given its first bytes.
+func parseRecord(start pg.LSN, prefix []byte) record {
+	rec := record{start: start}
+	if len(prefix) < recordHeaderSize {
+		return rec
 	}
-	ends := []byte{xactCommit, xactAbort, xactCommitPrepared, xactAbortPrepared}
-	if !slices.Contains(ends, record[16]&xactOperationMask) {
-		return time.Time{}, false
+	switch operation := prefix[16] & operationMask; prefix[17] {
+	case resourceManagerXact:
+		rec.effect, rec.time = parseTransaction(operation, prefix)
+	case resourceManagerDatabase:
+		// ALTER DATABASE SET TABLESPACE deletes the old files after its commit, without a transaction ID.
+		if operation == databaseCreate || binary.NativeEndian.Uint32(prefix[4:]) != 0 {
+			rec.effect = permanent
+		}
+	case resourceManagerTablespace:
+		if rec.effect = permanent; operation == tablespaceCreate {
+			rec.effect = createsTablespace
+		}
+	case resourceManagerHeap:
+		if operation == heapInPlace {
+			rec.effect = permanent
+		}
+	case resourceManagerSequence:
+		rec.effect = permanent
+	case resourceManagerOrigin:
+		if operation == originDrop {
+			rec.effect = permanent
+		}
 	}
-	// The main data header is the last of the block headers, and the main data begins with the timestamp.
-	for offset := recordHeaderSize; offset < len(record); {
-		block := record[offset]
+	return rec
+}
+
+// parseTransaction returns the effect and the timestamp of a transaction record.
+func parseTransaction(operation byte, prefix []byte) (effect, time.Time) {
+	found, timeOffset := endsTransaction, 0
+	switch operation {
+	case xactCommit, xactAbort, xactCommitPrepared, xactAbortPrepared:
+	case xactPrepare:
+		found, timeOffset = prepares, preparedAtOffset
+	default:
+		return rollsBack, time.Time{}
+	}
+	data := mainData(prefix)
+	if len(data) < timeOffset+8 {
+		return rollsBack, time.Time{}
+	}
+	return found, time.UnixMicro(postgresEpoch + int64(binary.NativeEndian.Uint64(data[timeOffset:]))).UTC()
+}
+
+// mainData returns the main data in the first bytes of a record that refers to no blocks, or nil. Its header is the
+// last of the block headers.
+func mainData(prefix []byte) []byte {
+	for offset := recordHeaderSize; offset < len(prefix); {
+		block := prefix[offset]
 		switch block {
 		case blockDataShort:
 			offset += 2
@@ -167,11 +264,11 @@ func transactionTime(record []byte) (time.Time, bool) {
 		case blockDataLong, blockTopLevelXID:
 			offset += 5
 		default:
-			return time.Time{}, false
+			return nil
 		}
-		if block >= blockDataLong && offset+8 <= len(record) {
-			return time.UnixMicro(postgresEpoch + int64(binary.NativeEndian.Uint64(record[offset:]))).UTC(), true
+		if block >= blockDataLong && offset <= len(prefix) {
+			return prefix[offset:]
 		}
 	}
-	return time.Time{}, false
+	return nil
 }

@@ -41,16 +41,31 @@ type reachableSegment struct {
 	end pg.LSN
 }
 
+func (s reachableSegment) file() string { return path.Base(s.Name) }
+
+// reaches estimates from the listing whether a target is in or before the segment.
+func (s reachableSegment) reaches(target Target) bool {
+	return target.LSN != 0 && s.end > target.LSN || !target.Time.IsZero() && s.At.After(target.Time)
+}
+
 // StoredUpTo estimates the stored bytes of the segments that a recovery to target reads. For a target time, it counts
 // the segments up to and including the first one stored after that time.
 func (w RecoveryWindow) StoredUpTo(target Target) (size int64) {
 	for _, s := range w.segments {
 		size += s.Size
-		if target.LSN != 0 && s.end > target.LSN || !target.Time.IsZero() && s.At.After(target.Time) {
+		if s.reaches(target) {
 			break
 		}
 	}
 	return size
+}
+
+// StoredSince returns the window without the leading segments that were stored before t.
+func (w RecoveryWindow) StoredSince(t time.Time) RecoveryWindow {
+	for len(w.segments) > 0 && w.segments[0].At.Before(t) {
+		w.From, w.segments = w.segments[0].end, w.segments[1:]
+	}
+	return w
 }
 
 // Gap is a range of missing WAL files, given by the inclusive file names First and Last.

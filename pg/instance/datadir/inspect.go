@@ -107,6 +107,9 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 		return pg.DataDirectory{}, err
 	}
 	found.Generation, found.RewoundForTerm, found.Copied = mark.Generation, mark.RewoundForTerm, !d.isOwn(mark)
+	if mark.Restored != nil {
+		found.RestoreWarnings = mark.Restored.Warnings
+	}
 	if dir == d.Path {
 		state, is, err := d.Rewinding(mark)
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -180,6 +181,8 @@ func (e *extraction) inspect(ctx context.Context) error {
 	var err error
 	if e.source, err = e.workspace.Connect(ctx, e.Object.Database); session.HasCode(err, invalidCatalogName) {
 		return e.absent(pg.ObjectName{Database: e.Object.Database})
+	} else if err != nil && strings.Contains(err.Error(), invalidDatabase) {
+		return fmt.Errorf("%w: DROP DATABASE had begun at %s; choose a target before that statement began", ErrNoObject, e.Target)
 	} else if err != nil {
 		return err
 	}
@@ -274,3 +277,6 @@ func (d directory) catalogDirs(database uint32) (dirs []string) {
 
 // invalidCatalogName is the SQLSTATE for a database that does not exist.
 const invalidCatalogName = "3D000"
+
+// invalidDatabase is PostgreSQL's message for a partly dropped database, which has no SQLSTATE of its own.
+const invalidDatabase = "cannot connect to invalid database"

@@ -107,14 +107,14 @@ func TestTablespaceOfAnotherDirectoryIsNotWrittenTo(t *testing.T) {
 	t.Run("by a verification", func(t *testing.T) {
 		o := recovery.VerifyOptions{Fetch: w.Fetch, RecoveryOptions: recovery.RecoveryOptions{Target: recovery.Target{Kind: recovery.TargetLatest}, RestoreCommand: w.RestoreCommand()}}
 		_, err := pgtest.New(t, "b").Recovery.Verify(t.Context(), o)
-		pgtest.WantError(t, err, nil, "pg_tblspc", "take a new backup")
+		pgtest.WantError(t, err, nil, "pg_tblspc", "a later backup")
 	})
 	t.Run("by a restore that keeps the old directory", func(t *testing.T) {
 		w.MustStop(t)
 		files := listFiles(t, location)
 		o := w.RestoreOptions(recovery.Target{})
 		_, err := w.Recovery.Restore(t.Context(), o)
-		pgtest.WantError(t, err, nil, "pg_tblspc", "take a new backup")
+		pgtest.WantError(t, err, nil, "pg_tblspc", "a later backup")
 		if got := listFiles(t, location); got != files {
 			t.Errorf("the files changed from %s to %s", files, got)
 		}

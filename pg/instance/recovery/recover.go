@@ -144,8 +144,10 @@ func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings
 	err = run.start(ctx)
 	if err == nil {
 		r.dir.Step("promoted")
-		if run.setPassword {
-			err = run.setSuperuserPassword(ctx)
+		if s.afterRecovery != nil {
+			if err = s.afterRecovery(ctx, &run); err == nil {
+				s.afterRecovery = nil
+			}
 		}
 		err = errors.Join(err, run.stop(ctx))
 	}
@@ -182,7 +184,8 @@ func (r *Recoverer) promoteAtEnd(ctx context.Context, s *tempServer, timeline pg
 	return r.promoteAtTarget(ctx, s, settings, Target{})
 }
 
-// setSuperuserPassword creates or corrects pg.OwnSuperuser, so that ramd can log in.
+// setSuperuserPassword creates or corrects pg.OwnSuperuser, so that ramd can log in. The backup may come from
+// another cluster.
 func (s *tempServer) setSuperuserPassword(ctx context.Context) error {
 	conn, err := s.session(ctx, "")
 	if err != nil {

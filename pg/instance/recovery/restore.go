@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"sync"
 
 	"github.com/ramhq/ram/pg"
@@ -50,6 +51,9 @@ type RestoreOptions struct {
 	// Standby skips the recovery: the server recovers when it starts, and then follows the primary configured in Files.
 	// All RecoveryOptions except Progress are ignored.
 	Standby bool
+	// Copy is set if the backup belongs to another cluster, which may still be running. Subscriptions and scheduled jobs
+	// are then disabled. The result's Warnings list them, and what could not be disabled.
+	Copy bool
 	// Retain and Diverged are as in datadir.Build.
 	Retain   string
 	Diverged *pg.DivergedWAL
@@ -151,9 +155,16 @@ func (r *Recoverer) restore(ctx context.Context, data string, o RestoreOptions, 
 		}
 	}
 	report(o.Progress, RecoveryProgress{Phase: PhaseRecover})
+	var warnings []string
 	server := &tempServer{
 		r: r, dir: data, aux: filepath.Dir(data), name: "restore", port: r.tempPort(restorePort),
-		progress: o.Progress, setPassword: true,
+		progress: o.Progress,
+		afterRecovery: func(ctx context.Context, s *tempServer) (err error) {
+			if err = s.setSuperuserPassword(ctx); err == nil {
+				warnings, err = s.review(ctx, o.Copy)
+			}
+			return err
+		},
 	}
 	if *done, err = r.recoverTo(ctx, server, o.RecoveryOptions); err != nil {
 		if len(used) > 0 {
@@ -161,6 +172,7 @@ func (r *Recoverer) restore(ctx context.Context, data string, o RestoreOptions, 
 		}
 		return err
 	}
+	done.Warnings = strings.Join(warnings, "\n")
 	r.dir.Step("recovered")
 	if err := datadir.AllowTablespaces(r.dir.User, data, true); err != nil {
 		return err
@@ -222,5 +234,5 @@ func (r *Recoverer) explainTablespaces(err error, dir string) error {
 		return err
 	}
 	return fmt.Errorf("%w; a tablespace was created after the backup began, and another data directory beside %s may use its location; "+
-		"take a new backup, or move the old data directories and their tablespaces away", err, filepath.Dir(dir))
+		"choose an earlier target or a later backup, or restore the backup as a new cluster on other hosts", err, filepath.Dir(dir))
 }

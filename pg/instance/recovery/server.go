@@ -34,9 +34,8 @@ type tempServer struct {
 	settings    map[string]string
 	progress    func(RecoveryProgress)
 	segmentSize pg.Bytes // of WAL; set by recoverTo
-	// setPassword gives pg.OwnSuperuser this node's password. The backup may come from another
-	// cluster.
-	setPassword bool
+	// afterRecovery, if not nil, is called with the running server after its first promotion.
+	afterRecovery func(context.Context, *tempServer) error
 
 	loginCache *session.LoginCache // set by start
 	log        *recoveryLog

@@ -34,6 +34,9 @@ type Target struct {
 	Name string    `json:"name,omitempty"`
 	// Inclusive also replays the transaction or record that is exactly at Time or LSN.
 	Inclusive bool `json:"inclusive,omitempty"`
+	// Before, if not zero, is the start of the record before which recovery stops instead. It must not be before the
+	// end of the backup, and no commit that the target includes may follow it.
+	Before pg.LSN `json:"before,omitzero"`
 	// Timeline is the timeline to follow. Zero means the latest one or, for TargetImmediate, that of the backup.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 }
@@ -95,6 +98,9 @@ func (t Target) String() string {
 
 // settings returns the target as PostgreSQL's recovery_target settings.
 func (t Target) settings() map[string]string {
+	if t.Before != 0 {
+		t = Target{Kind: TargetLSN, LSN: t.Before, Timeline: t.Timeline}
+	}
 	set := map[string]string{"recovery_target_action": "promote", "recovery_target_timeline": "latest"}
 	switch t.Kind {
 	case TargetImmediate:

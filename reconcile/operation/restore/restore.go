@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -207,7 +208,7 @@ func planRestore(in operation.Input) (r operation.Result) {
 	case assigned.RestoreDeferred:
 		s.Change = begin(in, p)
 	case restored && !view.Report.Server.Recovery && view.HasApplied(assigned):
-		s.Change = complete(in, p, view.Report.Server)
+		s.Change = complete(in, p, view.Report)
 	case restored && hasExited(view.Report, assigned):
 		// Failure detection is off, so nothing else permits another start. The leader applies its backoff.
 		assigned.Restart = assigned.Serial + 1
@@ -281,13 +282,17 @@ func hasExited(r state.Report, a state.Assignment) bool {
 }
 
 // complete returns the change that records the restored primary.
-func complete(in operation.Input, p Params, server pg.Server) *state.StateChange {
-	u := in.Enter(cloneStandbys)
+func complete(in operation.Input, p Params, report state.Report) *state.StateChange {
+	u, server := in.Enter(cloneStandbys), report.Server
 	u.Message = fmt.Sprintf("the cluster is restored to %s, and node %s is its primary on timeline %d",
 		p.Source.Target, p.Node, server.Timeline)
 	if end := server.SwitchPoint; p.Source.Target == (state.RecoveryTarget{}) && end != 0 && end < p.Source.ArchivedUpTo {
 		u.Warning = fmt.Sprintf("the archive ended at LSN %s, so the restored data lacks the later writes of node %s, which "+
 			"had reached LSN %s; its previous data directory is kept", end, p.Previous.Primary, p.Source.ArchivedUpTo)
+	}
+	if found := report.Data.RestoreWarnings; found != "" {
+		u.Warning = strings.TrimSpace(cmp.Or(u.Warning, in.Operation.Warning) + "\n" + found)
+		u.Warning = strings.ReplaceAll(u.Warning, "\n", "; also, ")
 	}
 	u.Event = &state.Event{
 		Kind: state.EventRestore, Severity: state.Info, Node: p.Node,

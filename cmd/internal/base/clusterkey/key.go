@@ -1,6 +1,7 @@
 // Package clusterkey reads and writes the key file of a cluster. Hosts that share the file use it to authenticate each
 // other while the cluster is being formed and when a node joins. The file also contains the key that decrypts the
 // passwords in the spec. Passwords can thus be encrypted before the cluster exists, and stay valid if it is re-created.
+// So does the CA that clients trust, which is derived from the key.
 package clusterkey
 
 import (

@@ -17,10 +17,11 @@ import (
 type CertificateFiles struct{ Certificate, Key string }
 
 // ServeClients lets clients that verify host names, such as curl and browsers, authenticate this ramd. It presents the
-// operator-supplied certificate that files returns or, if there is none, a certificate for names that verifies against
-// CABundlePEM. ServeClients must be called before the first connection.
-func (c *Credentials) ServeClients(names []string, files func() CertificateFiles) {
-	c.names, c.files = names, files
+// operator-supplied certificate that files returns or, if there is none, a certificate for names from the CA of caSecret.
+// If caSecret is nil or returns "", the CA is that of the members. ServeClients must be called before the first
+// connection.
+func (c *Credentials) ServeClients(names []string, caSecret func() string, files func() CertificateFiles) {
+	c.names, c.caSecret, c.files = names, caSecret, files
 }
 
 // ClientCertificateProblem returns an error if the operator-supplied certificate cannot be loaded, has expired or

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -26,7 +27,8 @@ type Credentials struct {
 	// tokenHash returns the token hash from which a CA is derived; see ServeTokenCAs. It may be nil.
 	tokenHash func(caID string) string
 
-	names     []string // names, files and fromFiles are described at ServeClients
+	names     []string // names, caSecret, files and fromFiles are described at ServeClients
+	caSecret  func() string
 	files     func() CertificateFiles
 	fromFiles loadedCertificate
 
@@ -41,13 +43,14 @@ type issuer struct {
 	own    *tls.Certificate
 	// forClients is for clients that verify host names. It is nil unless ServeClients was given names.
 	forClients *tls.Certificate
+	caSecret   string // the result of Credentials.caSecret when forClients was issued
 	issued     time.Time
 }
 
-// isFresh reports whether the certificate is not yet due for renewal.
-func (i issuer) isFresh(now time.Time) bool {
+// isFresh reports whether the certificates are not yet due for renewal, and were issued for caSecret.
+func (i issuer) isFresh(now time.Time, caSecret string) bool {
 	age := now.Round(0).Sub(i.issued)
-	return i.own != nil && age >= 0 && age <= renewAfter
+	return i.own != nil && age >= 0 && age <= renewAfter && i.caSecret == caSecret
 }
 
 var errNoCluster = errors.New("this ramd does not belong to a cluster yet")
@@ -72,9 +75,14 @@ func (c *Credentials) issuers() ([]issuer, error) {
 	if len(secrets) == 0 {
 		return nil, errNoCluster
 	}
+	var caSecret string
+	if c.caSecret != nil {
+		caSecret = c.caSecret()
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if slices.EqualFunc(c.known, secrets, func(i issuer, secret string) bool { return i.secret == secret && i.isFresh(now) }) {
+	current := func(i issuer, secret string) bool { return i.secret == secret && i.isFresh(now, caSecret) }
+	if slices.EqualFunc(c.known, secrets, current) {
 		return c.known, nil
 	}
 	next := make([]issuer, 0, len(secrets))
@@ -89,13 +97,13 @@ func (c *Credentials) issuers() ([]issuer, error) {
 			}
 			i = issuer{CA: ca, secret: secret}
 		}
-		if !i.isFresh(now) {
+		if !i.isFresh(now, caSecret) {
 			cert, err := i.issue(c.self, now)
 			if err != nil {
 				return nil, err
 			}
 			i.own, i.issued = cert, now.Round(0) // the wall clock, by which peers verify the certificate
-			i.forClients = c.issueForClients(i, now)
+			i.forClients, i.caSecret = c.issueForClients(cmp.Or(caSecret, secret), now), caSecret
 		}
 		next = append(next, i)
 	}
@@ -105,11 +113,15 @@ func (c *Credentials) issuers() ([]issuer, error) {
 
 // issueForClients returns a certificate for the names given to ServeClients, or nil. Failure is not an error, because a
 // host name may be invalid in a certificate and connections between members must still work.
-func (c *Credentials) issueForClients(i issuer, now time.Time) *tls.Certificate {
+func (c *Credentials) issueForClients(caSecret string, now time.Time) *tls.Certificate {
 	if len(c.names) == 0 {
 		return nil
 	}
-	server, err := i.IssueServer(c.names, now, Replaced{})
+	ca, err := NewCA([]byte(caSecret))
+	if err != nil {
+		return nil
+	}
+	server, err := ca.IssueServer(c.names, now, Replaced{})
 	if err != nil {
 		return nil
 	}

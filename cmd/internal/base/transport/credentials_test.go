@@ -279,7 +279,7 @@ func TestClientsVerifyTheServerByItsName(t *testing.T) {
 	files := CertificateFiles{filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")}
 	var inUse CertificateFiles
 	c := credentials("demo", "b", secretA)
-	c.ServeClients([]string{"127.0.0.1", "db-1.example.org"}, func() CertificateFiles { return inUse })
+	c.ServeClients([]string{"127.0.0.1", "db-1.example.org"}, nil, func() CertificateFiles { return inUse })
 	addr := serve(t, c)
 	getTrusting := func(secret, name string) string {
 		cas, err := CABundlePEM([]string{secret})

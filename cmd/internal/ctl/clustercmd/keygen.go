@@ -25,13 +25,15 @@ Install the key on every host as /etc/ram/CLUSTER.key, or at the path given to
 "ramd start --key-file", owned by the ramd user with mode 0600. Hosts use it to
 authenticate each other when the cluster is formed and when a node joins.
 Traffic between members is encrypted with separate secrets, which
-"ramctrl secrets rotate" replaces.
+"ramctrl secrets rotate" replaces. The CA in ca.crt is derived from the key, so
+keep a copy elsewhere: clients accept a cluster that is rebuilt with it.
 
 Rotate the key after removing a host that has a copy. --rotate adds a new key to
 the file and keeps the previous one. Copy the file to every host; ramd reloads
 it automatically. Once all nodes have the new key, the old key can no longer be
 used to join, and you can remove it with --drop-old on every host.
-"ramctrl status" lists the hosts that still need updating.
+"ramctrl status" lists the hosts that still need updating. Then run
+"ramctrl secrets rotate" to replace the CA.
 
 The file also contains the key that decrypts the passwords in the spec. --rotate
 does not change that key. Its public key is printed for "ramctrl encrypt --key".`,

@@ -33,13 +33,16 @@ contains the old secrets. Writes, replication and open sessions are not
 interrupted. The old secrets stay valid until every node uses the new ones, so
 all nodes must be up.
 
+A removed host also has the cluster key, from which the CA in ca.crt is derived.
+Replace the key first with "ramctrl keygen --rotate"; otherwise the CA stays the
+same. A cluster without a key always gets a new CA.
+
 Each ramd writes the new admin.token and ca.crt to its --data-dir. PostgreSQL
 clients can use the old ca.crt for a limited time; clients of the HTTP API need
 the new one immediately. A password that you set for the postgres role is kept.
 
 Tokens created by "ramctrl token create" stay valid; replace a compromised one
-with "ramctrl token rotate". A removed host also has the cluster key; replace it
-with "ramctrl keygen --rotate".`,
+with "ramctrl token rotate".`,
 		Example: `  ramctrl secrets rotate`,
 		Args:    cobra.NoArgs,
 	}
@@ -58,7 +61,9 @@ func (a app) rotate(ctx context.Context, client *api.Client, f follow.Flags) err
 	}
 	question := fmt.Sprintf(`Rotate all tokens and passwords that ramd generated for cluster %s?
 Clients that use the admin token need the new admin.token from any host. `+
-		`API clients that verify ramd with ca.crt, such as curl, need the new ca.crt immediately; PostgreSQL clients need it soon.`, status.Cluster)
+		`The CA changes too, unless it is derived from the current cluster key. `+
+		`API clients that verify ramd with ca.crt, such as curl, then need the new ca.crt immediately; `+
+		`PostgreSQL clients need it soon.`, status.Cluster)
 	if err := a.Confirm(ctx, question, f.AutoApprove); err != nil {
 		return err
 	}

@@ -32,6 +32,8 @@ type RunResult struct {
 	Leftovers []string `json:"leftovers,omitempty"`
 	// Failovers describes each change of the primary during the run.
 	Failovers []string `json:"failovers,omitempty"`
+	// Warnings describe how a cluster that the run has created from a backup differs from the original one.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Print writes the result if JSON output was requested, and returns any write error.
@@ -59,7 +61,10 @@ func Run(ctx context.Context, a *cli.App, client *api.Client, result RunResult, 
 	}
 	result.Run, result.Outcome, result.Reason = w.run, end.Outcome, end.Reason
 	result.Steps, result.ElapsedMS, result.Leftovers = w.last.Run.Steps, w.last.Elapsed.Milliseconds(), w.last.Leftovers
-	result.Failovers = w.last.Failovers
+	result.Failovers, result.Warnings = w.last.Failovers, w.last.Warnings
+	for _, warning := range result.Warnings {
+		a.Warn("Warning: %s.", warning)
+	}
 	for _, failover := range result.Failovers {
 		a.Info("During this run, %s.", failover)
 	}

@@ -24,7 +24,7 @@ import (
 // certificateFile caches the file with the server's certificate and key.
 type certificateFile struct {
 	// current is the cached certificate, last checked at checkedAt. purpose is the cache key: the required names and
-	// the peer token, or the paths of an operator-provided certificate and its CA.
+	// the CA's secret, or the paths of an operator-provided certificate and its CA.
 	current transport.ServerCertificate
 	// names are the host names and addresses in current. They are set only if one of the cluster's CAs signed current,
 	// because they cannot be trusted otherwise.
@@ -187,7 +187,7 @@ func (k *certificateKeeper) ensureCertificate(
 		return k.operatorCertificate(inst, a)
 	}
 	now, rec, f := time.Now(), k.repositories.Record(), &k.certificateFile
-	purpose := func() string { return strings.Join(append(k.certificateNames(a), rec.Secrets.PeerToken), "\n") }
+	purpose := func() string { return strings.Join(append(k.certificateNames(a), rec.Secrets.CASecret()), "\n") }
 	known := f.purpose == purpose() && now.Sub(f.checkedAt) < certificateInterval
 	if known && !reread {
 		return f.current, false, nil
@@ -201,13 +201,13 @@ func (k *certificateKeeper) ensureCertificate(
 	case known:
 		return f.current, false, nil
 	}
-	ca, err := transport.NewCA([]byte(rec.Secrets.PeerToken))
+	ca, err := transport.NewCA([]byte(rec.Secrets.CASecret()))
 	if err != nil {
 		return f.current, false, err
 	}
 	before := transport.Replaced{Certificate: f.current}
-	if previous := rec.Rotation.Previous; previous != nil {
-		if before.CA, err = transport.NewCA([]byte(previous.PeerToken)); err != nil {
+	if previous := rec.Rotation.Previous; previous != nil && previous.CASecret() != rec.Secrets.CASecret() {
+		if before.CA, err = transport.NewCA([]byte(previous.CASecret())); err != nil {
 			return f.current, false, err
 		}
 	}

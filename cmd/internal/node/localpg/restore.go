@@ -67,6 +67,10 @@ func (pr *provisioner) restore(
 	if err != nil {
 		return err
 	}
+	isCopy, err := pr.restoresCopy(ctx, repository, a)
+	if err != nil {
+		return err
+	}
 	source, err := pr.newRecoverySource(ctx, pr.server, restoreService, a.Restore.Repository, repository.SystemID(),
 		neededSegments(ctx, repository, entry, window, target))
 	if err != nil {
@@ -76,7 +80,7 @@ func (pr *provisioner) restore(
 	retain, diverged := pr.retainReason(a)
 	recovered, err := inst.Recovery.Restore(ctx, recovery.RestoreOptions{
 		Generation: a.Generation, SystemID: a.SystemID, Standby: a.Role == state.RoleStandby,
-		Files: pr.initialConfig(inst, a), Retain: retain, Diverged: diverged,
+		Files: pr.initialConfig(inst, a), Retain: retain, Diverged: diverged, Copy: isCopy,
 		Fetch: pr.fetchBackup(inst, repository, entry, tablespacesFor(inst, a.Generation), pr.basis(inst, a), progress),
 		RecoveryOptions: recovery.RecoveryOptions{
 			Target: target, RestoreCommand: source.restoreCommand, MinTimeline: minTimeline, BackupEnded: entry.Finished,
@@ -145,6 +149,16 @@ func checkSkippedBackup(
 			"commits after LSN %s with backup = %q in the restore block", latest.ID, window.To, chosen.ID)
 	}
 	return nil
+}
+
+// restoresCopy reports whether an assignment restores the data of another cluster. A new cluster cannot determine
+// whether that cluster is gone, so a rebuild counts too.
+func (pr *provisioner) restoresCopy(ctx context.Context, repository *backup.Repository, a state.Assignment) (bool, error) {
+	if a.SystemID == 0 {
+		return true, nil
+	}
+	owner, err := repository.Owner(ctx)
+	return owner.ClusterID != pr.repositories.Owner().ClusterID, err
 }
 
 // recentFailure returns the error of the last restore if attempt would only repeat it, and otherwise nil.
@@ -332,6 +346,10 @@ func (env *environment) recoveryTarget(
 		// Given the name, PostgreSQL would stop at the first restore point of that name.
 		target = recovery.Target{Kind: recovery.TargetLSN, LSN: point.LSN}
 	}
+	goal := wal.Target{LSN: source.Target.LSN, Time: source.Target.Time}
+	if target.Before, err = wal.FindStop(ctx, repository, entry, window, goal); err != nil {
+		return target, window, err
+	}
 	target.Timeline = window.Timeline
 	env.log.Info().Stringer("to", window.To).Uint32("timeline", uint32(window.Timeline)).Msg("found the end of the WAL in the repository")
 	return target, window, nil
@@ -420,5 +438,8 @@ func (ck *Checker) checkRestore(ctx context.Context, a state.Assignment) error {
 		return fmt.Errorf("backup %s needs %s beside the present data in %s, and %s are free: free some space",
 			entry.ID, needed.Human(), dir, free.Human())
 	}
-	return nil
+	if a.Role == state.RoleStandby {
+		return nil
+	}
+	return ck.checkTablespaces(ctx, repository, entry, *a.Restore)
 }

@@ -134,7 +134,8 @@ func (d *Daemon) setUpCredentials() {
 	self := transport.Member{Cluster: d.start.Spec.Name, Node: d.start.Node.Name}
 	d.credentials = transport.NewCredentials(self, d.secrets)
 	d.credentials.ServeTokenCAs(func(ca string) string { return d.record().Tokens.SecretOf(ca).Hash })
-	d.credentials.ServeClients(clientNames(d.start.Node), func() transport.CertificateFiles {
+	caSecret := func() string { return d.record().Secrets.CA.Secret }
+	d.credentials.ServeClients(clientNames(d.start.Node), caSecret, func() transport.CertificateFiles {
 		rules := d.clientRules()
 		return transport.CertificateFiles{Certificate: rules.TLSCertFile, Key: rules.TLSKeyFile}
 	})

@@ -350,7 +350,7 @@ func (j *joiner) createRecord(ctx context.Context) error {
 		Cluster: j.start.Spec.Name, ClusterID: id.ClusterID,
 		Secrets: state.Secrets{
 			AdminToken: peer.NewSecret(), PeerToken: id.PeerToken, Superuser: peer.NewSecret(), Replication: peer.NewSecret(),
-			PasswordKey: cmp.Or(j.start.key.PasswordKey(), password.NewKey()),
+			PasswordKey: cmp.Or(j.start.key.PasswordKey(), password.NewKey()), CA: deriveCA(j.start.key),
 		},
 	}
 	for _, m := range j.raft.Members() {

@@ -3,6 +3,9 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -68,6 +71,18 @@ func (d *Daemon) keys() []string {
 		m := d.membership.Load()
 		return m != nil && m.leader.Leads() && m.leader.Observed().HaveKey(m.store.Record(), id)
 	})
+}
+
+// deriveCA returns the CA that belongs to the newest key in a file, or the zero value if there is no key.
+func deriveCA(file *clusterkey.File) state.DerivedCA {
+	keys := file.Keys()
+	if len(keys) == 0 {
+		return state.DerivedCA{}
+	}
+	mac := hmac.New(sha256.New, []byte(keys[0]))
+	mac.Write([]byte("ram: secret of the CA for clients"))
+	id, _ := transport.CAIDOf(keys[0]) // a valid key is long enough
+	return state.DerivedCA{Secret: hex.EncodeToString(mac.Sum(nil)), KeyID: id}
 }
 
 // acceptedKeys drops the previous key once every member has the newest one. Only the leader, which admits nodes, can

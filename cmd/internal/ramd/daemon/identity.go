@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/google/renameio/v2"
@@ -114,9 +115,9 @@ func identityIn(rec *state.Record, id peer.Identity) peer.Identity {
 func (m *membership) saveCABundle(rec *state.Record) error {
 	var secrets []string
 	for _, s := range rec.AcceptedSecrets() {
-		secrets = append(secrets, s.PeerToken)
+		secrets = append(secrets, s.CASecret())
 	}
-	text, err := transport.CABundlePEM(secrets)
+	text, err := transport.CABundlePEM(slices.Compact(secrets))
 	if err != nil {
 		return err
 	}

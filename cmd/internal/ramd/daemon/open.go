@@ -124,7 +124,7 @@ func (m *membership) openOperator(ctx context.Context, host hostfile.Host) {
 		Store: m.store, Leader: m.leader, Repositories: repos, GitSource: m.gitSource,
 		StartSpec: m.start.Spec, StartSource: m.start.loaded.Text(), Notifier: m.notifier,
 		Raft: m.raftStatus, LastReport: m.agent.CurrentReport, Push: m.pusher(ctx), PushPause: m.pushPause,
-		Calls: m.operatorCalls(),
+		Calls: m.operatorCalls(), DeriveCA: func() state.DerivedCA { return deriveCA(m.start.key) },
 	}
 }
 

@@ -31,7 +31,7 @@ func serveNetwork(t *testing.T, ip string) (host, port string) {
 		t.Fatal(err)
 	}
 	credentials := transport.NewCredentials(transport.Member{Cluster: "shop", Node: "a"}, func() []string { return []string{strings.Repeat("secret", 10)} })
-	credentials.ServeClients([]string{ip}, func() transport.CertificateFiles { return transport.CertificateFiles{} })
+	credentials.ServeClients([]string{ip}, nil, func() transport.CertificateFiles { return transport.CertificateFiles{} })
 	var mu sync.Mutex // guards open
 	open := 0
 	ctx, cancel := context.WithCancel(context.Background())

@@ -16,6 +16,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // leading returns the backend of a Raft leader without followers. Its nodes have converged.
@@ -74,6 +75,7 @@ func TestSecretsAreNotRotatedWhileReplicationIsStopped(t *testing.T) {
 	if err := b.SetReplication(t.Context(), true, api.ReplicationRequest{Node: "c"}); err != nil {
 		t.Fatal(err)
 	}
+	b.DeriveCA = func() state.DerivedCA { return state.DerivedCA{} }
 	_, err := b.RotateSecrets(t.Context(), api.RotateSecretsRequest{By: "ann"})
 	if api.HTTPStatus(err) != http.StatusConflict || !strings.Contains(err.Error(), `ramctrl replication start c starts it again`) {
 		t.Errorf("RotateSecrets = %v, want status 409 and the command that starts replication", err)

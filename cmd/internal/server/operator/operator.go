@@ -67,6 +67,8 @@ type Backend struct {
 	Push func(node string, a state.Assignment)
 	// PushPause sends the pause state to all agents and waits for their acknowledgement.
 	PushPause func(ctx context.Context)
+	// DeriveCA returns the CA that belongs to this host's cluster key, or the zero value if it has none.
+	DeriveCA func() state.DerivedCA
 
 	unchecked   sync.Mutex // held by planUnchecked
 	replication sync.Mutex // held by SetReplication

@@ -35,7 +35,7 @@ func (b *Backend) Run(_ context.Context, id uint64) (api.RunResponse, error) {
 		if r.ID == id {
 			resp := api.RunResponse{
 				Run: r, Elapsed: r.Finished.Sub(r.Started), StepElapsed: stepTimes(r, r.Finished),
-				Leftovers: leftoversOf(rec, id),
+				Leftovers: leftoversOf(rec, id), Warnings: restoreWarningsOf(rec, id),
 			}
 			resp.Failovers = failoversDuring(rec, r)
 			if id == rec.LastRun && rec.Spec != nil {
@@ -256,4 +256,14 @@ func nodesFor(rec *state.Record, action state.Trigger, names []string) ([]string
 		}
 	}
 	return names, nil
+}
+
+// restoreWarningsOf returns the warnings about restored data that were recorded during a run.
+func restoreWarningsOf(rec *state.Record, run uint64) (warnings []string) {
+	for _, e := range rec.Events {
+		if e.Run == run && e.Kind == state.EventRestore && e.Severity == state.Warning {
+			warnings = append(warnings, e.Message+": "+e.Reason)
+		}
+	}
+	return warnings
 }

@@ -27,7 +27,7 @@ func (b *Backend) RotateSecrets(ctx context.Context, r api.RotateSecretsRequest)
 	}
 	next := state.Secrets{
 		AdminToken: peer.NewSecret(), PeerToken: peer.NewSecret(), Superuser: peer.NewSecret(),
-		Replication: peer.NewSecret(),
+		Replication: peer.NewSecret(), CA: b.DeriveCA(),
 	}
 	next.PasswordKey = b.Store.Record().Secrets.PasswordKey
 	ca, err := transport.CAIDOf(next.PeerToken)

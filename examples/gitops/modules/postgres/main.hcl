@@ -40,5 +40,17 @@ cluster {
   backup "nightly" {
     repository = "main"
     schedule   = "30 0 * * *"
+
+    verify {
+      schedule = "0 5 * * 0"
+    }
+  }
+
+  # Empty hosts restore the latest backup, and initialize a new cluster only if the repository has none.
+  bootstrap {
+    restore {
+      repository = "main"
+      if_exists  = true
+    }
   }
 }

@@ -1,0 +1,126 @@
+package wal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+)
+
+// FindStop returns the start of the record before which a recovery to target must stop, or zero if PostgreSQL can be
+// left to stop by itself.
+//
+// PostgreSQL replays everything up to the first commit after a target time, and the first record at or after a target
+// LSN. That includes the first records of a statement whose commit is not replayed, and some of those are not rolled
+// back: DROP DATABASE marks the database as invalid and deletes its files before it commits. The result is the first
+// such record that follows all transactions which the target includes, so no commit is lost.
+//
+// FindStop reads only the segments near the target. It returns zero if they are unusable or do not contain the target,
+// which the recovery then reports. An error means that the repository could not be read.
+//
+// See recoveryStopsBefore and recoveryStopsAfter in PostgreSQL's xlogrecovery.c.
+func FindStop(ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, target Target) (pg.LSN, error) {
+	if target == (Target{}) || len(window.segments) == 0 {
+		return 0, nil
+	}
+	first, err := segmentBefore(ctx, r, e, window, target)
+	if err != nil {
+		return 0, err
+	}
+	var candidate, stop pg.LSN
+	err = readRecords(ctx, r, e, window.segments[first:], func(rec record) bool {
+		switch {
+		case rec.start < target.LSN:
+		case rec.effect.isPermanent() || rec.effect == prepares && !target.includes(rec):
+			if candidate == 0 {
+				candidate = rec.start
+			}
+		case rec.effect != rollsBack && target.includes(rec):
+			candidate = 0
+		}
+		if !target.stopsAt(rec) {
+			return true
+		}
+		stop = candidate
+		return false
+	})
+	return stop, err
+}
+
+// CreatesTablespace returns the start of the first CREATE TABLESPACE that a recovery to target replays from the archive,
+// or zero if there is none before the end of the usable segments. An error means that the repository could not be read.
+func CreatesTablespace(
+	ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, target Target,
+) (pg.LSN, error) {
+	var created, replayed pg.LSN
+	err := readRecords(ctx, r, e, window.segments, func(rec record) bool {
+		if target.stopsAt(rec) {
+			return false
+		}
+		if rec.effect == createsTablespace && created == 0 {
+			created = rec.start
+		}
+		if target.Time.IsZero() || rec.effect == endsTransaction { // otherwise FindStop may exclude it
+			replayed = created
+		}
+		return replayed == 0
+	})
+	return replayed, err
+}
+
+// stopsAt reports whether an inclusive recovery to t stops at a record, unless it has stopped earlier.
+func (t Target) stopsAt(rec record) bool {
+	if t.LSN != 0 {
+		return rec.start >= t.LSN
+	}
+	return !t.Time.IsZero() && rec.effect == endsTransaction && rec.time.After(t.Time)
+}
+
+// includes reports whether a record that ends or prepares a transaction is at or before t.
+func (t Target) includes(rec record) bool {
+	if t.LSN != 0 {
+		return rec.start <= t.LSN
+	}
+	return !rec.time.After(t.Time)
+}
+
+// segmentBefore returns the index of a segment in the window from which FindStop can start. For a time, that is a
+// segment with an earlier transaction, or the first one. The times at which the segments were stored are only a hint,
+// because they come from another clock.
+func segmentBefore(ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, target Target) (int, error) {
+	i := slices.IndexFunc(window.segments, func(s reachableSegment) bool { return s.reaches(target) })
+	if i < 0 {
+		i = len(window.segments) - 1
+	}
+	for ; i > 0 && target.LSN == 0; i-- {
+		found := false
+		err := readRecords(ctx, r, e, window.segments[i:i+1], func(rec record) bool {
+			found = rec.effect == endsTransaction && target.includes(rec)
+			return rec.effect != endsTransaction
+		})
+		if found || err != nil {
+			return i, err
+		}
+	}
+	return i, nil
+}
+
+// readRecords calls visit for the records of consecutive segments that follow the end of the backup, until it returns
+// false or a segment is unusable.
+func readRecords(ctx context.Context, r *backup.Repository, e backup.Entry, segments []reachableSegment, visit func(record) bool) error {
+	more := true
+	scanner := recordScanner{visit: func(rec record) { more = more && (rec.start < e.StopLSN || visit(rec)) }}
+	for i := 0; more && i < len(segments); i++ {
+		err := scanner.read(ctx, r, segments[i].file(), e.SystemID)
+		if isDamage(err) || errors.Is(err, backup.ErrKey) {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("read the WAL after backup %s: %w", e.ID, err)
+		}
+	}
+	return nil
+}
