@@ -137,8 +137,8 @@ type Fault string
 const (
 	// FaultObjects means that specific objects are damaged or missing. New backups do not reuse those objects.
 	FaultObjects Fault = "objects"
-	// FaultDatabase means that the backup was restored as it was written, but that the database in it has damaged pages
-	// or indexes.
+	// FaultDatabase means that the backup was restored as it was written, but that the database in it has damaged
+	// indexes.
 	FaultDatabase Fault = "database"
 )
 

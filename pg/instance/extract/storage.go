@@ -64,6 +64,11 @@ func (e *extraction) checkStorage(ctx context.Context) error {
 		return nil
 	}
 	if e.DumpFile != "" && e.Object.Table != "" {
+		for _, t := range e.tables {
+			if t.Kind == "m" {
+				return fmt.Errorf("pg_dump omits the rows of materialized view %s; omit --file to load them instead", e.Object.Table)
+			}
+		}
 		members, err := e.list(ctx, memberQuery, e.tableOIDs())
 		if err != nil {
 			return err

@@ -75,7 +75,7 @@ func (r *Recoverer) checkPages(ctx context.Context, dir string, progress func(Re
 		if bad.count > len(bad.found) {
 			more = fmt.Sprintf(" and %d more", bad.count-len(bad.found))
 		}
-		return fmt.Errorf("%w: %d pages have invalid checksums: %s%s", ErrCorrupt, bad.count, strings.Join(bad.found, ", "), more)
+		return fmt.Errorf("%w: %d pages have invalid checksums: %s%s", ErrPageChecksums, bad.count, strings.Join(bad.found, ", "), more)
 	}
 	if err != nil {
 		return err

@@ -46,6 +46,10 @@ type Checked struct {
 // files, or the databases and indexes.
 var ErrCorrupt = errors.New("the restored database is damaged")
 
+// ErrPageChecksums is the ErrCorrupt for pages with invalid checksums. Unlike a damaged index, they cannot be rebuilt,
+// and may be damaged only on the server from which the backup was taken.
+var ErrPageChecksums = fmt.Errorf("%w", ErrCorrupt)
+
 // Verify restores a backup in a scratch directory, recovers it, verifies every page checksum and compares every B-tree
 // index with its table. The node's own server may be running and is not affected. Verify removes the scratch directory
 // and its processes; if ramd is killed, RemoveAbandonedScratch or the next Verify does so.

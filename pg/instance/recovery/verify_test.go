@@ -154,7 +154,7 @@ func TestVerifyNamesDamagedPages(t *testing.T) {
 	flip(t, filepath.Join(w.Backup, file), 7*8192+4000)
 	b := pgtest.New(t, "b")
 	checked, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch})
-	pgtest.WantError(t, err, recovery.ErrCorrupt, "2 pages", file+" block 3, "+file+" block 7")
+	pgtest.WantError(t, err, recovery.ErrPageChecksums, "2 pages", file+" block 3, "+file+" block 7")
 	if checked.LSN == 0 || checked.Timeline != 2 {
 		t.Errorf("the result lacks the position reached: %+v", checked)
 	}

@@ -66,7 +66,7 @@ func (a app) verifyCommand() *cobra.Command {
 start PostgreSQL on it without networking, and recover to the end of the backup.
 Then verify all page checksums and, if the amcheck extension is installed, all
 indexes. The temporary directory is removed and the result is stored with the
-backup. The cluster's data is not affected. A damaged page or index fails the
+backup. The cluster's data is not affected. A damaged index fails the
 verification, but the backup can still be restored.
 
 The default is latest: the newest backup that is not on a timeline abandoned by

@@ -45,7 +45,8 @@ func (r JobRunner) verify(ctx context.Context, job state.Job, progress jobProgre
 	started := time.Now()
 	checked, err := r.testRestore(ctx, repository, entry, progress)
 	var fault backup.Fault
-	if checked.LSN != 0 && errors.Is(err, recovery.ErrCorrupt) { // found by the checks that follow the recovery
+	indexDamage := errors.Is(err, recovery.ErrCorrupt) && !errors.Is(err, recovery.ErrPageChecksums)
+	if checked.LSN != 0 && indexDamage { // found by the check that follows the recovery
 		fault = backup.FaultDatabase
 	}
 	sampled := 0
