@@ -224,7 +224,7 @@ func (c *databaseChecker) checkLibraries(ctx context.Context, conn *pgx.Conn, da
 	rows, _ := conn.Query(ctx, librariesQuery)
 	libraries, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	for _, name := range libraries {
-		if !slices.ContainsFunc(c.libraryFiles(name, searchPath), mayExist) {
+		if !slices.ContainsFunc(c.libraryFiles(name, searchPath), c.mayExist) {
 			c.add(pg.Incompatibility{Kind: pg.LibraryMissing, Database: database, Name: name})
 		}
 	}
@@ -256,8 +256,12 @@ func (c *databaseChecker) libraryFiles(name, searchPath string) (files []string)
 	return files
 }
 
-func mayExist(path string) bool {
-	_, err := os.Stat(path)
+// mayExist checks a path with the privileges of PostgreSQL's user, because the path comes from the catalog.
+func (c *databaseChecker) mayExist(path string) bool {
+	err := c.dir.User.Do(func() error {
+		_, err := os.Stat(path)
+		return err
+	})
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
