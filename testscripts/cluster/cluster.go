@@ -72,17 +72,16 @@ func (n *node) runs() bool {
 	}
 }
 
-// New returns a cluster with an initial spec and no running processes. It blocks while the maximum number of clusters
-// is in use.
+// New returns a cluster with an initial spec and no running processes. It blocks while the maximum number of tests
+// have clusters, unless t or one of its parents is among them.
 func New(t testing.TB, spec string) *Cluster {
 	t.Helper()
 	prepareOrSkip(t)
-	shared.slots <- struct{}{}
-	t.Cleanup(func() { <-shared.slots })
+	shared.slots.acquire(t)
 	return start(t, spec)
 }
 
-// NewIdle is like New, but does not count against the maximum number of clusters. It is for tests that mostly wait.
+// NewIdle is like New, but does not count against that maximum. It is for tests that mostly wait.
 func NewIdle(t testing.TB, spec string) *Cluster {
 	t.Helper()
 	prepareOrSkip(t)

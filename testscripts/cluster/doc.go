@@ -6,8 +6,8 @@
 //	c.CheckHealthy()
 //
 // A test package calls Main from its TestMain. Each cluster has its own addresses and directory, so tests may call
-// t.Parallel before New. New blocks while RAM_TEST_CLUSTERS clusters (default 4) are in use. In a spec, "@a" stands for
-// the address of node a.
+// t.Parallel before New. New blocks while RAM_TEST_CLUSTERS other tests (default 4) have clusters. In a spec, "@a"
+// stands for the address of node a.
 //
 // NewOn runs a cluster on the hosts of another Network, such as the network namespaces of package faults.
 //

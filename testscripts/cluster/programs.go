@@ -30,7 +30,7 @@ var shared struct {
 	dir     string // contains ramd and ramctrl; empty before they are built
 	binDir  string // created by linkTemplateBinDir
 	release func() // unlocks dir
-	slots   chan struct{}
+	slots   *slots
 }
 
 func prepare() error {
@@ -39,7 +39,7 @@ func prepare() error {
 		if err != nil || limit < 1 {
 			limit = 4
 		}
-		shared.slots = make(chan struct{}, limit)
+		shared.slots = newSlots(limit)
 		ClearLeftovers(dirPrefix, func(dir string) {
 			killBelow(dir)
 			UnmountBelow(dir)
