@@ -196,6 +196,10 @@ func parseOldPrimary(d *state.OldPrimary, text string) (err error) {
 		switch {
 		case i == 0:
 			d.Node = word
+		case key == "reachable":
+			d.Reachable = true
+		case key == "restarted":
+			d.RestartedBefore = true
 		case key == "dead":
 			d.Dead = true
 		case key == "intact":

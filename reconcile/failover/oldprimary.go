@@ -15,7 +15,7 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	n, _ := rec.Spec.Node(name)
 	data := obs.Nodes[name].Report.Data
 	old := lastKnown(rec, obs, name)
-	old.Zone = n.Zone
+	old.Zone, old.Reachable = n.Zone, obs.Nodes[name].Reachable
 	old.Dead = confirmedDead(rec, obs)
 	old.LeaseExpired = obs.Primary.LeasesRevokedFor > LeaseExpiryWait(longestLease(rec))
 	old.RestartedBefore = restartedInTerm(rec, rec.Term-1)

@@ -43,7 +43,7 @@ func (p *previewer) predict() {
 		p.Reason = ""
 		p.Rejections.Add(state.CodeNoCandidate, "the %s could not complete now: %s%s", p.Kind, decision.Reason, p.ifLossAccepted())
 		return
-	case chosen == p.Primary && c.avoided != "":
+	case chosen == p.Primary && c.avoided != "" && p.Kind == state.KindSwitchover:
 		p.checkFitness(c.avoided)
 		return
 	case chosen == p.Primary:

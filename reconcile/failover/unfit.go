@@ -8,20 +8,23 @@ import (
 )
 
 // avoidUnfit withdraws the choice of an unfit standby that no operator has requested, if there may be an alternative
-// that loses nothing: a fit standby that has yet to promise or, in a switchover, the old primary.
+// that loses nothing: a fit standby that has yet to promise, or the old primary. A failover restarts the old primary
+// only once, because it may fail again.
 func (c *chooser) avoidUnfit() {
 	n, promised := c.promiseOf(c.decision.Chosen)
 	if !promised || n.Unfit == "" || n.Node == c.in.Target {
 		return
 	}
 	isAwaited := func(o state.Candidate) bool { return o.Unfit == "" && o.CanBeChosen() && o.Reachable && !o.Promised }
-	mayWait, switchover := c.in.WaitedFor < c.in.WaitLimit, c.in.Kind == state.KindSwitchover
+	old := c.in.OldPrimary
+	prefersOld := c.in.Kind == state.KindSwitchover || !old.RestartedBefore
+	awaitsOld := prefersOld && old.Reachable && !old.Dead
 	withdrawn := state.Decision{Format: state.FailoverFormat, Term: c.in.Term}
-	switch old := c.in.OldPrimary; {
-	case mayWait && (slices.ContainsFunc(c.in.Nodes, isAwaited) || switchover && !old.Dead):
+	switch {
+	case c.in.WaitedFor < c.in.WaitLimit && (awaitsOld || slices.ContainsFunc(c.in.Nodes, isAwaited)):
 		c.decision = withdrawn
 		c.wait("node %s is unfit to be the primary, and another node may still become available", n.Node)
-	case switchover && c.canRestartOldPrimary():
+	case prefersOld && c.canRestartOldPrimary():
 		c.decision, c.avoided = withdrawn, n.Node
 		c.choose(old.Node, describeUnfit(n.Node, n.Unfit))
 	}

@@ -58,6 +58,8 @@ func (in FailoverInput) HasShutdownCheckpoint(n Candidate) bool {
 type OldPrimary struct {
 	Node string `json:"node"`
 	Zone string `json:"zone,omitempty"`
+	// Reachable is set if its agent responds.
+	Reachable bool `json:"reachable,omitempty"`
 	// Dead is set if its agent has received the new term and confirmed that no server process remains. DataIntact is
 	// set if its data directory can then be started again.
 	Dead       bool `json:"dead"`

@@ -37,7 +37,9 @@ func UnfitChange(rec *Record, obs Observed) *UnfitNodes {
 	return &next
 }
 
-// unfitReason returns the first incompatibility of a node that the primary does not share, or an empty string.
+// unfitReason returns the first incompatibility of a node that the primary does not share, or an empty string. The
+// primary's check may be older or incomplete. The node is then unfit until a later check shows that the primary is no
+// better, because the opposite error can corrupt indexes.
 func unfitReason(node, primary NodeView) (reason string, known bool) {
 	own, reference := node.Report.Databases, primary.Report.Databases
 	switch {
