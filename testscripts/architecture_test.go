@@ -18,26 +18,66 @@ var quoted = regexp.MustCompile("`([^`\n]+)`")
 // goName is a qualified Go name, such as state.Record or leader.Leader.Run.
 var goName = regexp.MustCompile(`^[a-z]+(\.[A-Z][A-Za-z0-9]*)+$`)
 
-// TestArchitectureNamesExist fails if ARCHITECTURE.md mentions a package, file or Go name that no longer exists.
+// testName is the name of a test, and testFunction captures it in a declaration.
+var (
+	testName     = regexp.MustCompile(`^Test[A-Z]\w*$`)
+	testFunction = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
+)
+
+// notInRepository matches inline code that resembles a path or a Go name of the repository, but is none.
+var notInRepository = regexp.MustCompile(`^(/|bin/|testdata/|os\.)|[ <>=]`)
+
+// TestArchitectureNamesExist fails if a document for contributors mentions a package, file, Go name or test that no
+// longer exists.
 func TestArchitectureNamesExist(t *testing.T) {
-	page, err := os.ReadFile("../ARCHITECTURE.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	names := exportedNames(t)
-	for _, match := range quoted.FindAllStringSubmatch(string(page), -1) {
-		text := match[1]
+	names, tests := exportedNames(t), testNames(t)
+	exists := func(text string) bool {
 		switch {
+		case notInRepository.MatchString(text):
+			return true
 		case goName.MatchString(text):
-			if !names[text] {
-				t.Errorf("ARCHITECTURE.md names %s, which does not exist", text)
-			}
-		case strings.Contains(text, "/") && !strings.ContainsAny(text, " <>"):
-			if _, err := os.Stat(filepath.Join("..", text)); err != nil {
-				t.Errorf("ARCHITECTURE.md names %s, which does not exist", text)
+			return names[text]
+		case testName.MatchString(text):
+			return tests[text]
+		case strings.Contains(text, "/"):
+			_, err := os.Stat(filepath.Join("..", text))
+			return err == nil
+		}
+		return true
+	}
+	for _, document := range []string{"ARCHITECTURE.md", "CONTRIBUTING.md", "findings/README.md"} {
+		page, err := os.ReadFile(filepath.Join("..", document))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, match := range quoted.FindAllStringSubmatch(string(page), -1) {
+			if !exists(match[1]) {
+				t.Errorf("%s names %s, which does not exist", document, match[1])
 			}
 		}
 	}
+}
+
+// testNames returns the names of the tests of all packages.
+func testNames(t *testing.T) map[string]bool {
+	t.Helper()
+	names := map[string]bool{}
+	for _, file := range trackedFiles(t) {
+		if !strings.HasSuffix(file, "_test.go") {
+			continue
+		}
+		source, err := os.ReadFile(filepath.Join("..", file))
+		if os.IsNotExist(err) {
+			continue // deleted, and not committed yet
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, match := range testFunction.FindAllSubmatch(source, -1) {
+			names[string(match[1])] = true
+		}
+	}
+	return names
 }
 
 // exportedNames returns the exported names of all packages, qualified as code outside of the package writes them.

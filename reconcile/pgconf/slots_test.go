@@ -25,6 +25,7 @@ func TestLogicalSlotsImplyTheirSettings(t *testing.T) {
 		{"with a physical slot", 17, []spec.Slot{{Name: "barman"}}, "replica|-|-|-|-"},
 		{"with a logical slot, before PostgreSQL 17", 16, logical, "logical|-|-|-|-"},
 		{"with a logical slot that standbys synchronize", 17, logical, "logical|on|on|ram_b, ram_c|postgres"},
+		{"with a logical slot, although replica would suffice", 19, logical, "logical|on|on|ram_b, ram_c|postgres"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			cluster := spec.NewCluster("demo")

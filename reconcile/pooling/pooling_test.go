@@ -85,7 +85,11 @@ func TestConfigurationFitsTheVersion(t *testing.T) {
 		if strings.Contains(text, prepared) != want {
 			t.Errorf("%q: %s", version, text)
 		}
-		for _, line := range []string{"* = host=10.0.0.2 port=5433\n", "listen_port = 6432\n", "server_tls_sslmode = verify-full\n", "client_tls_sslmode = allow\n", "client_tls_ca_file = /ca\n", "tcp_user_timeout = 20000\n"} {
+		for _, line := range []string{
+			"* = host=10.0.0.2 port=5433\n", "listen_port = 6432\n", "server_tls_sslmode = verify-full\n",
+			"client_tls_sslmode = allow\n", "client_tls_ca_file = /ca\n", "tcp_user_timeout = 20000\n",
+			"server_login_retry = 0.1\n",
+		} {
 			if !strings.Contains(text, line) {
 				t.Errorf("%q is not in\n%s", line, text)
 			}

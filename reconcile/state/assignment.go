@@ -229,7 +229,7 @@ type Upstream struct {
 }
 
 // UpstreamOf returns the upstream of a standby, given the primary and the address at which it accepts connections. The
-// upstream is always the primary: ram has no cascading replication. ARCHITECTURE.md lists the code that relies on that.
+// upstream is always the primary: ram has no cascading replication. CONTRIBUTING.md lists the code that relies on that.
 func UpstreamOf(standby, primary, host string, port int) *Upstream {
 	return &Upstream{Node: primary, Host: host, Port: port, Slot: pg.SlotName(standby)}
 }
