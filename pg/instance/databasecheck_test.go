@@ -2,7 +2,6 @@ package instance_test
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -19,9 +18,13 @@ func TestCheckDatabases(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
-	for _, major := range []int{pgtest.Major(t), 18} {
-		t.Run(fmt.Sprint(major), func(t *testing.T) {
-			n := pgtest.StartPrimaryOf(t, major)
+	for name, start := range map[string]func(*testing.T) *pgtest.Node{
+		// pgtest.StartPrimaryOf prefers conda-forge's build of 15, which lacks ICU.
+		"installed": func(t *testing.T) *pgtest.Node { return pgtest.StartPrimary(t) },
+		"18":        func(t *testing.T) *pgtest.Node { return pgtest.StartPrimaryOf(t, 18) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := start(t)
 			for _, statement := range []string{
 				"CREATE COLLATION public.old (provider = icu, locale = 'und')",
 				"CREATE COLLATION public.unused (provider = icu, locale = 'und', version = '1')",
