@@ -58,10 +58,10 @@ func keyWarnings(rec *state.Record, obs state.Observed) []string {
 				"of their key file would still trust the old key: run ramctrl keygen --drop-old %s on %s", have(keeping), file,
 				theirHosts(keeping)),
 		}
-	case rec.Secrets.CA.KeyID != "" && !ids[rec.Secrets.CA.KeyID] && !rec.Rotation.InProgress():
+	case !ids[rec.Secrets.CA.KeyID] && !rec.Rotation.InProgress():
 		return []string{
-			"the CA in ca.crt belongs to an earlier cluster key, so holders of that key can impersonate the servers, " +
-				"and clients would reject a rebuilt cluster: run ramctrl secrets rotate, and give clients the new ca.crt",
+			"the CA in ca.crt does not belong to the current cluster key, so clients would reject a rebuilt cluster, and " +
+				"holders of an earlier key may be able to impersonate the servers: run ramctrl secrets rotate, and give clients the new ca.crt",
 		}
 	}
 	return nil

@@ -172,7 +172,8 @@ func TestStatusNamesNodesWithoutTheClusterKey(t *testing.T) {
 		{"2+1 2+1 2", "nodes a, b have the old one too; a host that joins with a copy of their key file would still trust the old key: run ramctrl keygen --drop-old"},
 		{"2+1 2+1 down", ""},
 		{"2 2 2", ""},
-		{"3 3 3", "the CA in ca.crt belongs to an earlier cluster key"},
+		{"4 4 4", "the CA in ca.crt does not belong to the current cluster key"}, // it was created without a key
+		{"3 3 3", "the CA in ca.crt does not belong to the current cluster key"},
 	} {
 		t.Run(rule.keys, func(t *testing.T) {
 			w := reconciletest.ConvergedWorld(t, "a b c")
@@ -185,8 +186,11 @@ func TestStatusNamesNodesWithoutTheClusterKey(t *testing.T) {
 				obs.Nodes[name] = v
 			}
 			rec := *w.Record
-			if rec.Secrets.CA.KeyID = "2"; rule.keys == "1 1 1" {
+			switch rec.Secrets.CA.KeyID = "2"; rule.keys {
+			case "1 1 1":
 				rec.Secrets.CA.KeyID = "1"
+			case "4 4 4":
+				rec.Secrets.CA.KeyID = ""
 			}
 			got := strings.Join(status.Of(&rec, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "; ")
 			if rule.want == "" && got != "" || !strings.Contains(got, rule.want) {

@@ -102,7 +102,7 @@ func replaceClusterKey(c *Cluster) {
 	awaitKeyWarning("all nodes have the new cluster key, and nodes a, b, c have the old one too")
 	c.CtlOK("keygen", "--drop-old", c.clientFile(keyFile))
 	c.InstallKey(c.Nodes()...)
-	awaitKeyWarning("the CA in ca.crt belongs to an earlier cluster key")
+	awaitKeyWarning("the CA in ca.crt does not belong to the current cluster key")
 }
 
 // client is a host that sends requests to ramds.
