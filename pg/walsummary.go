@@ -24,6 +24,7 @@ type Truncations map[Relation]uint32
 // BackupSource is the server state that determines the method of a backup.
 type BackupSource struct {
 	SystemID SystemID
+	Release  Release
 	// History is the history of the timeline on which a backup would start.
 	History TimelineHistory
 	// Redo is the redo position of the last checkpoint or restartpoint. No backup starts before it.
@@ -31,6 +32,8 @@ type BackupSource struct {
 	Standby bool
 	// Checksums and Summarizes are the values of data_checksums and summarize_wal.
 	Checksums, Summarizes bool
+	// SummariesRequested is set if the spec itself sets summarize_wal. The server cannot report that.
+	SummariesRequested bool
 	// BlockSize is the size of a page in bytes, and SegmentBlocks the number of pages in a full file of a relation.
 	BlockSize, SegmentBlocks uint32
 	// CanSummarize is set if the server's version is WALSummaryMajor or later.

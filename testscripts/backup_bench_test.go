@@ -73,7 +73,7 @@ func benchBackupsWithPeers(b *testing.B) {
 }
 
 func benchBackupsAndRestores(b *testing.B) {
-	ram := newBenchNode(b, cluster.Spec{Version: 18, BinDir: pgtest.BinDirOf(b, 18)}, "", loadAccounts())
+	ram := newBenchNode(b, cluster.Spec{Version: 18, BinDir: pgtest.BinDirOf(b, 18), Parameters: useSummaries}, "", loadAccounts())
 	full := &series{name: "full", measure: func() cost { return ram.backUp("--full") }}
 	incremental := &series{name: "incremental", measure: func() cost { return ram.backUpChanges(changePages) }}
 	alternate(benchRounds, full)
@@ -95,7 +95,7 @@ func BenchmarkBackupOfManyFiles(b *testing.B) {
 		return []string{fmt.Sprintf(`DO $$ BEGIN FOR i IN 1..%d BY %d LOOP EXECUTE format('%s', i); COMMIT; END LOOP; END $$`,
 			benchmark.IntFromEnv("RAM_BENCH_FILES", 100_000), step, statement), "CHECKPOINT"}
 	}
-	s := cluster.Spec{Version: 18, BinDir: pgtest.BinDirOf(b, 18)}
+	s := cluster.Spec{Version: 18, BinDir: pgtest.BinDirOf(b, 18), Parameters: useSummaries}
 	ram := newBenchNode(b, s, "", each(1, "CREATE TABLE t%s AS SELECT 0 AS n"))
 	all := []*series{
 		{name: "full", measure: func() cost { return ram.backUp("--full") }},

@@ -89,6 +89,9 @@ type backupHistory struct {
 	methods map[string]int    // number of backups by method
 }
 
+// useSummaries is the parameter that makes backups use WAL summaries even on a release with pg.DefectWALSummaries.
+const useSummaries = "summarize_wal = \"on\"\n"
+
 func newBackupHistory(t *testing.T, major int) *backupHistory {
 	seed := uint64(major)
 	if text := os.Getenv("RAM_TEST_SEED"); text != "" {
@@ -105,6 +108,9 @@ func newBackupHistory(t *testing.T, major int) *backupHistory {
 	_, h.url = emptyRepository(t)
 	s := alone
 	s.Version, s.BinDir, s.Parameters = major, h.binDir, "autovacuum = \"off\"\n"
+	if major >= 17 {
+		s.Parameters += useSummaries
+	}
 	h.c = newHealthyCluster(t, backedUp(s, repositoryAt(h.url)))
 	fill(h.c, "a", 1)
 	newTablespace(t, h.c, "a") // before a standby exists, because the standby would create the tablespace at the same path

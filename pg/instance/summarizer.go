@@ -178,7 +178,7 @@ const backupSourceQuery = `
 SELECT s.system_identifier, r, c.redo_lsn,
 	CASE WHEN r THEN c.timeline_id ELSE ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int END,
 	current_setting('data_checksums') = 'on', coalesce(current_setting('summarize_wal', true) = 'on', false),
-	i.database_block_size, i.blocks_per_segment
+	i.database_block_size, i.blocks_per_segment, current_setting('server_version_num')::int
 FROM pg_control_system() s, pg_control_init() i, pg_control_checkpoint() c, pg_is_in_recovery() r`
 
 // BackupSource returns the state of the running server that determines the method of a backup. For a standby, it
@@ -189,7 +189,7 @@ func (repl *Replication) BackupSource(ctx context.Context) (pg.BackupSource, err
 		var id int64
 		var timeline pg.Timeline
 		err = conn.QueryRow(ctx, backupSourceQuery).
-			Scan(&id, &s.Standby, &s.Redo, &timeline, &s.Checksums, &s.Summarizes, &s.BlockSize, &s.SegmentBlocks)
+			Scan(&id, &s.Standby, &s.Redo, &timeline, &s.Checksums, &s.Summarizes, &s.BlockSize, &s.SegmentBlocks, &s.Release)
 		if err != nil {
 			return err
 		}

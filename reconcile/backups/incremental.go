@@ -104,6 +104,8 @@ func CheckSummarizable(parent Parent, source pg.BackupSource) error {
 	switch {
 	case !source.Summarizes:
 		return errors.New("summarize_wal is off")
+	case pg.DefectWALSummaries.Affects(source.Release) && !source.SummariesRequested:
+		return errors.New(pg.DefectWALSummaries.Warning(source.Release))
 	case source.BlockSize != repositoryBlockSize:
 		return fmt.Errorf("the server has pages of %d bytes", source.BlockSize)
 	case parent.OtherCluster:

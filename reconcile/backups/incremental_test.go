@@ -87,6 +87,15 @@ func TestChooseMethod(t *testing.T) {
 		{"a new primary before its first checkpoint", early, nil, 0x20, using(all[1:2])},
 		{"a parent that ended at the switchpoint", parentAt("p", 1, 0x20, 0x30), nil, 0x50, using(all[2:])},
 		{"an old version needs no explanation", late, func(s *source) { s.CanSummarize = false }, 0x50, backups.Method{}},
+		{
+			"a release whose summaries are defective", late, func(s *source) { s.Release = pg.NewRelease(18, 6) }, 0x50,
+			fallback("in PostgreSQL 18.6, an incremental backup that uses WAL summaries can contain outdated pages: install 18.7 or later"),
+		},
+		{"the release that corrects them", early, func(s *source) { s.Release = pg.NewRelease(18, 7) }, 0x20, using(all[1:2])},
+		{
+			"the spec accepts the defect", early,
+			func(s *source) { s.Release, s.SummariesRequested = pg.NewRelease(18, 6), true }, 0x20, using(all[1:2]),
+		},
 		{"summaries are off", late, func(s *source) { s.Summarizes = false }, 0x50, fallback("summarize_wal is off")},
 		{
 			"a parent that ended beyond the switchpoint", parentAt("p", 1, 0x20, 0x31), nil, 0x50,

@@ -34,6 +34,8 @@ type Request struct {
 	Existing []backup.Entry
 	// Full forces a full backup, which reuses no blocks.
 	Full bool
+	// SummariesRequested permits WAL summaries on a release that has pg.DefectWALSummaries.
+	SummariesRequested bool
 	// Options are passed to take.Take, with the ID, the parent and the method filled in.
 	Options take.Options
 }
@@ -80,7 +82,7 @@ func (r *Request) prepare(ctx context.Context) (fallback string, err error) {
 	if r.Full {
 		return "", nil
 	}
-	source, err := server.BackupSource(ctx)
+	source, err := r.source(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -103,6 +105,12 @@ func (r *Request) prepare(ctx context.Context) (fallback string, err error) {
 		}
 	}
 	return method.Fallback, nil
+}
+
+func (r *Request) source(ctx context.Context) (pg.BackupSource, error) {
+	source, err := r.Server.Replication.BackupSource(ctx)
+	source.SummariesRequested = r.SummariesRequested
+	return source, err
 }
 
 // chooseParent returns the parent of the backup, if there is one, and sets Options.Parent.
@@ -136,7 +144,7 @@ func (r *Request) catchUp(ctx context.Context, parent backups.Parent, source pg.
 		if err := server.AwaitRestartpoint(limited, r.Primary, parent.StopLSN); err != nil {
 			r.Options.Logger.Info().Err(err).Msg("continuing without a checkpoint that follows the previous backup")
 		}
-		if source, err = server.BackupSource(ctx); err != nil {
+		if source, err = r.source(ctx); err != nil {
 			return source, err
 		}
 	}
@@ -146,14 +154,14 @@ func (r *Request) catchUp(ctx context.Context, parent backups.Parent, source pg.
 	if err := server.AwaitSummaries(ctx, source.Redo); err != nil {
 		return source, err
 	}
-	return server.BackupSource(ctx)
+	return r.source(ctx)
 }
 
 // checkSummaries returns the function for take.Summaries.Check. It chooses the method again, because the backup's own
 // checkpoint has added summaries and the server may have been promoted.
 func (r *Request) checkSummaries(parent backups.Parent) func(context.Context, pg.Timeline, pg.LSN) (pg.Truncations, error) {
 	return func(ctx context.Context, timeline pg.Timeline, start pg.LSN) (pg.Truncations, error) {
-		source, err := r.Server.Replication.BackupSource(ctx)
+		source, err := r.source(ctx)
 		if err != nil {
 			return nil, err
 		}

@@ -68,7 +68,7 @@ func (f *fixture) request(t *testing.T, n *pgtest.Node) basebackup.Request {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := basebackup.Request{Server: n.Instance, Name: "test", Existing: existing, Options: take.Options{
+	r := basebackup.Request{Server: n.Instance, Name: "test", Existing: existing, SummariesRequested: true, Options: take.Options{
 		Repository: f.repository, Conninfo: address(n), Password: pgtest.ReplicatorPassword,
 		SystemID: pgtest.Inspect(t, n).SystemID,
 	}}
@@ -198,6 +198,14 @@ func TestWALSummaries(t *testing.T) {
 			f.exec(t, update)
 			f.checkBackup(t, a, backup.MethodPages, "data_checksums has changed")
 		}
+	})
+	t.Run("the release has a defect", func(t *testing.T) {
+		r := f.request(t, a)
+		r.SummariesRequested = false
+		if release := pg.Release(pgtest.Probe(t, a).Version); !pg.DefectWALSummaries.Affects(release) {
+			t.Skipf("optional: PostgreSQL %s does not have the defect", release)
+		}
+		backUp(t, r, backup.MethodPages, "can contain outdated pages")
 	})
 	t.Run("summaries are off", func(t *testing.T) {
 		a.MustStop(t)

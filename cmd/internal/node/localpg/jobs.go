@@ -220,8 +220,10 @@ func (r JobRunner) takeBackup(
 	source := r.backupSource()
 	source["application_name"] = "ramd backup"
 	rec := r.repositories.Record()
+	node, _ := rec.Spec.Node(r.node)
 	request := basebackup.Request{
 		Server: inst, Name: job.Name, Existing: existing, Full: job.Full,
+		SummariesRequested: rec.Spec.Parameter(node, pgconf.SummarizeSetting) != "",
 		Options: take.Options{
 			Repository: repository, Cluster: rec.Cluster, ClusterID: r.repositories.Owner().ClusterID,
 			Node: r.node, By: job.By, Job: job.ID, SystemID: rec.SystemID,
