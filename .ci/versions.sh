@@ -11,7 +11,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly run=${RUN:-TestOneVersion\$|TestMajorUpgradeFrom18To19\$}
+readonly run=${RUN:-TestOneVersion\$|TestMajorUpgradeFrom18To19\$|TestFailoverWithStuckStandby\$|TestRestoreAroundStatements}
 readonly download_timeout=600 # seconds, for one version
 readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test
 

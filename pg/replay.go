@@ -15,7 +15,7 @@ const (
 	ReplayWaitQuery ReplayWait = "query"
 	// ReplayWaitBusy is work on one record, which includes disk I/O and waiting for a checkpoint.
 	ReplayWaitBusy ReplayWait = "busy"
-	// ReplayWaitRestore is one call of restore_command. Before PostgreSQL 15 it appears as ReplayWaitHung.
+	// ReplayWaitRestore is one call of restore_command. Before PostgreSQL 15, it is any sleep without a wait event.
 	ReplayWaitRestore ReplayWait = "restore_command"
 	// ReplayWaitHung is a startup process that is stopped by a signal, or sleeps for none of the other reasons.
 	ReplayWaitHung ReplayWait = "hung"

@@ -57,6 +57,11 @@ const CompareProgramsInterval = 10 * time.Second
 // Outdated reports whether a restart would load different files. It returns false for a nil receiver.
 func (p *BinaryVersions) Outdated() bool { return p != nil && len(p.Replaced) > 0 }
 
+// ServerReplaced reports whether the program postgres is among the replaced files. It returns false for a nil receiver.
+func (p *BinaryVersions) ServerReplaced() bool {
+	return p != nil && slices.Contains(p.Replaced, serverProgram)
+}
+
 // ReleaseOf returns the release number in a value of server_version, such as 15.18 for "15.18 (Debian
 // 15.18-0+deb12u1)".
 func ReleaseOf(version string) string {

@@ -31,7 +31,7 @@ func (d *assigner) isPromotable(name string) bool {
 }
 
 // commitsAreStuck reports whether the primary has had fewer standbys than a commit needs for commitWaitLimit.
-func (d *assigner) commitsAreStuck() bool {
+func (d *cluster) commitsAreStuck() bool {
 	available := 0
 	for _, n := range d.rec.Spec.Nodes {
 		if n.Promotable() && n.Name != d.primary.Name && d.obs.Nodes[n.Name].NotSentWALFor <= commitWaitLimit {
@@ -39,6 +39,19 @@ func (d *assigner) commitsAreStuck() bool {
 		}
 	}
 	return d.primaryTakesWrites() && available < min(d.rec.Sync.Target().K, d.rec.Spec.Replication.SyncStandbys)
+}
+
+// streamRepair returns the reason why a standby must be restarted in order to receive WAL, or an empty string. A WAL
+// receiver that hangs may be waiting for a slow disk, so it is left alone as long as other standbys confirm the commits.
+func (d *cluster) streamRepair(name string) string {
+	view := d.obs.Nodes[name]
+	switch {
+	case d.obs.NeedsRestartToStream(d.rec, name):
+		return "it receives no WAL, and its binaries were replaced: " + view.Report.Server.Binaries.String()
+	case view.Running() && d.receiverHangs(name) && d.inSyncSet(name) && d.commitsAreStuck():
+		return "commits wait for it, and its WAL receiver hangs"
+	}
+	return ""
 }
 
 // hasDamagedWAL reports whether a standby cannot replay WAL that it may have acknowledged.

@@ -121,8 +121,8 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	case d.rec.Requests[n.Name].Restart:
 		s.Reason = "an operator requested it"
 		s.change = requestRestart(current)
-	case d.obs.NeedsRestartToStream(d.rec, n.Name):
-		s.Reason, s.Interrupts = "it receives no WAL, and its binaries were replaced: "+r.Server.Binaries.String(), ""
+	case d.streamRepair(n.Name) != "":
+		s.Reason, s.Interrupts = d.streamRepair(n.Name), ""
 		s.change = requestRestart(current)
 	default:
 		return

@@ -62,8 +62,8 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		other = cmp.Or(other, d.anotherUnhealthy(n.Name))
 	} else {
 		// The server is unhealthy itself and may need this restart to recover. Waiting for other unhealthy servers
-		// could deadlock, and so could waiting for the restart of a lost host.
-		if !d.obs.Nodes[other].Reachable && d.obs.NeedsRestartToStream(d.rec, n.Name) {
+		// could deadlock. So could waiting for another restart, which ends only when that server streams.
+		if d.streamRepair(n.Name) != "" {
 			other = ""
 		}
 		s.After = append(s.After, d.restartsNow...)
@@ -137,7 +137,7 @@ func (d *restartPlanner) restartsBefore(n spec.Node, s Step) []string {
 // about to be replaced by a clone.
 func (d *restartPlanner) healthy(n spec.Node) bool {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
-	return view.Running() && !view.Report.Server.ReplayStuck() &&
+	return view.Running() && !view.Report.Server.ReplayStuck() && !d.receiverHangs(n.Name) &&
 		(n.Name == d.primary.Name || view.Follows(current) && view.Report.Data.Generation >= current.Generation)
 }
 
@@ -212,7 +212,7 @@ func (d *restartPlanner) orderSteps() {
 	for i := range d.out.plan.Steps {
 		s := &d.out.plan.Steps[i]
 		switch {
-		case s.Kind == state.StepRestart && s.change != nil && !d.obs.NeedsRestartToStream(d.rec, s.Node):
+		case s.Kind == state.StepRestart && s.change != nil && d.streamRepair(s.Node) == "":
 			s.After = append(s.After, copies...)
 		case slices.Contains(d.heldConfigs, s.ID) && s.WaitingFor == "":
 			before := fmt.Sprintf("node %s to apply this change first", d.primary.Name)

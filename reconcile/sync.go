@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
@@ -186,16 +185,8 @@ func (d *cluster) standbyLost(name string) bool {
 	return d.streamLost(name) || d.receiverHangs(name)
 }
 
-// receiverHangLimit exceeds ram's wal_receiver_timeout, after which a working WAL receiver has noticed a lost
-// connection.
-const receiverHangLimit = 15 * time.Second
-
-// receiverHangs reports whether a standby still shows a connection that the primary has long since closed.
-func (d *cluster) receiverHangs(name string) bool {
-	view, primary := d.obs.Nodes[name], d.obs.Nodes[d.primary.Name]
-	return d.primaryTakesWrites() && view.Report.Server.Receiver.Streaming() && !primary.Report.Server.SendsTo(name) &&
-		view.NotSentWALFor-primary.SinceReport > receiverHangLimit
-}
+// receiverHangs returns state.Observed.ReceiverHangs for a standby.
+func (d *cluster) receiverHangs(name string) bool { return d.obs.ReceiverHangs(name, d.primary.Name) }
 
 // streamLost returns state.Observed.StreamLost for a standby. While the primary itself may be lost, the sync set must
 // stay unchanged, so that the standbys' promises (see package failover) prove that they have every commit.

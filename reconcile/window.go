@@ -83,7 +83,7 @@ func (d *restartPlanner) assignableNow(n spec.Node, next state.Assignment) state
 // primary's. The latter happens after a failover in the middle of a rolling restart.
 // A standby may also need a restart to stream.
 func (d *restartPlanner) restartIsRepair(n spec.Node) bool {
-	if d.listensElsewhere(n) || d.obs.NeedsRestartToStream(d.rec, n.Name) {
+	if d.listensElsewhere(n) || d.streamRepair(n.Name) != "" {
 		return true
 	}
 	return slices.ContainsFunc(pgconf.HotStandbyMinimums, func(name string) bool {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // The old primary stays down until the new one has committed, so that each failover needs both standbys.
@@ -60,4 +61,20 @@ func TestFailoverWithStuckStandby(t *testing.T) {
 		insert(primary)
 		failOver(t, primary)
 	})
+}
+
+// The test mostly waits: for the limit on a WAL receiver's silence, and then for a shutdown that needs that process.
+func TestStandbyWithHungReceiverIsRestartedWhenCommitsWait(t *testing.T) {
+	t.Parallel()
+	c := cluster.NewIdle(t, cluster.Spec{Nodes: []string{"a", "b"}}.String())
+	c.Start("a", "b")
+	c.Apply("")
+	c.CheckHealthy()
+	c.Exec("a", "CREATE TABLE stuck (n int)")
+	signalProcess(t, c.FindProcess("b", "postgres: ", "walreceiver").PID, syscall.SIGSTOP)
+	committed := c.Begin("a", "INSERT INTO stuck VALUES (1)")
+	if err := <-committed; err != nil {
+		t.Fatal(err)
+	}
+	c.CheckHealthy()
 }

@@ -59,3 +59,8 @@ func (i *Instance) ServerSocket() string { return i.dir.SocketPath(i.cfg.Port) }
 func BlocksReplay(eventType, event string) bool {
 	return startupSample{eventType: eventType, event: event}.blocked()
 }
+
+// ReplayWaitOf classifies a startup process with the given wait event and state in /proc/PID/stat.
+func ReplayWaitOf(eventType, event, state string, major int) pg.ReplayWait {
+	return startupSample{eventType: eventType, event: event}.wait(state, major)
+}

@@ -208,12 +208,41 @@ func TestBlocksReplayRecognizesBufferPin(t *testing.T) {
 	}
 }
 
+func TestOnlyAnUnexplainedSleepCountsAsHung(t *testing.T) {
+	for _, rule := range []struct {
+		eventType, event, state string
+		major                   int
+		want                    pg.ReplayWait
+	}{
+		{"LWLock", "ControlFile", "S", 15, pg.ReplayWaitBusy},
+		{"IPC", "BufferIO", "S", 15, pg.ReplayWaitBusy},
+		{"IPC", "BufferIo", "S", 17, pg.ReplayWaitBusy},
+		{"IO", "DataFileRead", "T", 15, pg.ReplayWaitHung},
+		{"LWLock", "XactSLRU", "S", 15, pg.ReplayWaitHung},
+		{"", "", "R", 14, pg.ReplayWaitBusy},
+		{"", "", "S", 14, pg.ReplayWaitRestore},
+		{"", "", "S", 15, pg.ReplayWaitHung},
+	} {
+		if got := instance.ReplayWaitOf(rule.eventType, rule.event, rule.state, rule.major); got != rule.want {
+			t.Errorf("%+v: got %q", rule, got)
+		}
+	}
+}
+
 func TestProbeNamesTheReasonWhyReplayWaits(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
 	for want, block := range map[pg.ReplayWait]func(t *testing.T, a, b *pgtest.Node){
 		pg.ReplayWaitQuery: blockReplay,
+		pg.ReplayWaitRestore: func(t *testing.T, _, b *pgtest.Node) {
+			b.MustStop(t)
+			b.Write(t, pgtest.DetachedFiles("restore_command = 'test -e slow || exit 1; sleep 600'"))
+			b.MustStart(t)
+			if err := os.WriteFile(filepath.Join(b.DataDir(), "slow"), nil, 0o644); err != nil {
+				t.Fatal(err)
+			}
+		},
 		pg.ReplayWaitDelay: func(t *testing.T, _, b *pgtest.Node) {
 			b.SQL(t, "ALTER SYSTEM SET recovery_min_apply_delay = '1h'")
 			b.SQL(t, "SELECT pg_reload_conf()::text")

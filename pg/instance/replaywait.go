@@ -32,7 +32,7 @@ func (s startupSample) blocked() bool {
 // process that gets no CPU time on an overloaded host is runnable, and so counts as busy.
 //
 // See https://www.postgresql.org/docs/current/monitoring-stats.html#WAIT-EVENT-TABLE.
-func (s startupSample) wait(state string) pg.ReplayWait {
+func (s startupSample) wait(state string, major int) pg.ReplayWait {
 	switch {
 	case state == "T":
 		return pg.ReplayWaitHung
@@ -40,6 +40,8 @@ func (s startupSample) wait(state string) pg.ReplayWait {
 		return pg.ReplayWaitQuery
 	case s.eventType == "IO", s.event == "" && state != "S":
 		return pg.ReplayWaitBusy
+	case s.event == "" && major < 15: // the wait event RestoreCommand is new in 15
+		return pg.ReplayWaitRestore
 	}
 	switch s.event {
 	case retryWaitEvent, streamWaitEvent:
@@ -51,6 +53,8 @@ func (s startupSample) wait(state string) pg.ReplayWait {
 	case "RestoreCommand":
 		return pg.ReplayWaitRestore
 	case "CheckpointStart", "CheckpointDone", "RegisterSyncRequest", "WalSummaryReady", "RecoveryEndCommand":
+		return pg.ReplayWaitBusy
+	case "ControlFile", "BufferIO", "BufferIo", "BufferContent": // held by another process during its disk I/O
 		return pg.ReplayWaitBusy
 	}
 	return pg.ReplayWaitHung
@@ -82,7 +86,7 @@ func (in *installation) replayWait(ctx context.Context, s startupSample) (pg.Rep
 	w, now := &in.replay, time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	progress, wait := replayProgress{s.pid, s.replayed, stat.CMinFlt}, s.wait(stat.State)
+	progress, wait := replayProgress{s.pid, s.replayed, stat.CMinFlt}, s.wait(stat.State, in.cfg.Major)
 	if progress == w.progress && wait == "" && s.event == streamWaitEvent && in.hasNextRecord(ctx, s) {
 		wait = pg.ReplayWaitHung // it waits for WAL that has arrived
 	}

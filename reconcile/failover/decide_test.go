@@ -395,3 +395,19 @@ func TestNewTimelineSkipsIDAfterDivergence(t *testing.T) {
 		}
 	}
 }
+
+// Node b has the most WAL, and was killed because its replay was stuck.
+func TestAFailoverNamesAStuckStandbyThatDoesNotStartAgain(t *testing.T) {
+	s := newCluster(t, "a b c", "a silent 1m; b lsn 0/400; c lsn 0/300")
+	s.obs.Primary = state.PrimaryHealth{SinceContact: time.Minute, ProbesFailed: true}
+	if got := s.next(); !strings.HasPrefix(got, "begin: ") {
+		t.Fatalf("got %q, want a failover to begin", got)
+	}
+	b := s.obs.Nodes["b"]
+	b.Report.StuckRestart = state.NewStuckRestart(s.rec.Assignments["b"], b.Report.Server.Timeline, 0x400)
+	b.Report.Server, b.Report.Problem = pg.Server{State: pg.ServerStopped}, &state.Problem{Text: "PostgreSQL has exited"}
+	s.obs.Nodes["b"] = b
+	if got := s.next(); !strings.Contains(got, "node b cannot be promoted") || !strings.Contains(got, "start node a") {
+		t.Errorf("got %q, want the cause and the next action", got)
+	}
+}

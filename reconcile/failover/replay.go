@@ -1,6 +1,8 @@
 package failover
 
 import (
+	"fmt"
+
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -19,19 +21,26 @@ func (c *chooser) backlog(n state.Candidate) pg.Bytes {
 }
 
 // awaitReplay postpones the choice of a standby until it has replayed its WAL. Only replay proves that the WAL is intact:
-// a promotion ends recovery at the first invalid record, and reports no error.
+// a promotion ends recovery at the first invalid record, and reports no error. A standby that was stuck may never
+// finish, so the old primary is restarted instead as soon as that is safe.
 func (c *chooser) awaitReplay() {
 	n, promised := c.promiseOf(c.decision.Chosen)
 	if !promised || n.Unreplayed == 0 && n.Replay == "" {
 		return
 	}
-	c.decision.Chosen, c.decision.PossibleLoss, c.decision.AwaitReplay = "", "", n.Node
-	if n.Replay != "" {
-		c.wait("node %s is being restarted because its WAL replay was stuck, and must replay its WAL before "+
-			"it can be promoted", n.Node)
-		return
+	c.decision.Chosen, c.decision.PossibleLoss = "", ""
+	old := c.in.OldPrimary
+	switch {
+	case n.Replay == "":
+		c.decision.AwaitReplay = n.Node
+		c.wait("node %s must replay %s of WAL before it can be promoted", n.Node, n.Unreplayed.Human())
+	case c.in.WaitedFor >= c.in.WaitLimit && c.canRestartOldPrimary() && old.WAL.State == state.WALComplete:
+		c.choose(old.Node, fmt.Sprintf("WAL replay was stuck on node %s, and has not finished since its restart", n.Node))
+	default:
+		c.decision.AwaitReplay = n.Node
+		c.wait("node %s is being restarted because its WAL replay was stuck, and must replay its WAL before it can be "+
+			"promoted; if this persists, see its server log, or start node %s", n.Node, old.Node)
 	}
-	c.wait("node %s must replay %s of WAL before it can be promoted", n.Node, n.Unreplayed.Human())
 }
 
 // covers reports whether the standby best is known to have all WAL that n may have acknowledged.

@@ -163,6 +163,8 @@ func applyPhrase(v *state.NodeView, phrase string) (err error) {
 		v.SinceReport, err = time.ParseDuration(rest)
 	case "unsent": // how long the primary has not sent it WAL
 		v.NotSentWALFor, err = time.ParseDuration(rest)
+	case "reconnected": // the primary has not reported since its stream began
+		v.CatchUpLSN = 0
 	case "unheard":
 		*v = state.NodeView{}
 	case "pending":
@@ -239,6 +241,8 @@ func applyStatePhrase(r *state.Report, phrase string) (known bool) {
 		r.Server.Receiver = nil
 	case "replaced": // the packages of the next minor release are installed
 		r.Server.Binaries = &pg.BinaryVersions{Running: "15.18", Installed: "15.19", Replaced: []string{"postgres"}}
+	case "library-replaced":
+		r.Server.Binaries = &pg.BinaryVersions{Running: "15.18", Installed: "15.18", Replaced: []string{"libssl.so.3"}}
 	case "outlived":
 		r.Server.Receiver, r.Server.LSN, r.Server.AllWALRead = nil, 1, true
 	case "replaying": // it was started, and has later WAL on its disk

@@ -402,19 +402,33 @@ func (v NodeView) Follows(a Assignment) bool {
 	return v.StreamingFrom(a.Upstream)
 }
 
-// NeedsRestartToStream reports whether a standby fails to stream from a working primary while it runs binaries that
-// were replaced. Each new WAL receiver loads the library libpqwalreceiver from disk, and the library of a later minor
+// NeedsRestartToStream reports whether a standby fails to stream from a working primary while it runs a program that
+// was replaced. Each new WAL receiver loads the library libpqwalreceiver from disk, and the library of a later minor
 // release may need symbols that the running server lacks.
 func (o Observed) NeedsRestartToStream(rec *Record, node string) bool {
 	view, assigned := o.Nodes[node], rec.Assignments[node]
 	server := view.Report.Server
 	switch {
-	case !view.Running(), !server.Binaries.Outdated(), server.Binaries.Installed == "":
+	case !view.Running(), !server.Binaries.ServerReplaced(), server.Binaries.Installed == "":
 		return false
 	case assigned.Upstream == nil, assigned.StopReceiver, view.Report.LoadedSerial < assigned.Serial, server.Replaying():
 		return false // it does not try to connect
 	}
 	return o.StreamLost(node, rec.Primary)
+}
+
+// receiverHangLimit exceeds ram's wal_receiver_timeout, after which a working WAL receiver has noticed a lost
+// connection.
+const receiverHangLimit = 15 * time.Second
+
+// ReceiverHangs reports whether a standby still shows a connection that the primary has long since closed. A new
+// connection does not count until the primary has reported again, which NodeView.CatchUpLSN shows.
+func (o Observed) ReceiverHangs(standby, primary string) bool {
+	s, p := o.Nodes[standby], o.Nodes[primary]
+	if !p.Running() || p.Report.Server.Recovery || !s.Report.Server.Receiver.Streaming() || s.CatchUpLSN == 0 {
+		return false
+	}
+	return !p.Report.Server.SendsTo(standby) && s.NotSentWALFor-p.SinceReport > receiverHangLimit
 }
 
 // StreamLost reports whether a standby has received no WAL for StreamLossLimit, although the primary has since reported

@@ -167,6 +167,7 @@ func checkReplay(_ *spec.Cluster, r state.Report) (state.Severity, string) {
 	s := r.Server
 	stalled := fmt.Sprintf("WAL replay has made no progress at %s for more than", s.ReplayLSN)
 	switch {
+	case s.ReplayWait == pg.ReplayWaitRestore && s.ReplayWaitFor <= stuckLimit: // a distant archive can be this slow
 	case s.ReplayStuck() && r.StuckRestart != nil:
 		return state.Failure, fmt.Sprintf("WAL replay is stuck again after a restart, at %s: %s; see the server log, and "+
 			"remove the cause or run ramctrl reinit %s", s.ReplayLSN, s.ReplayWait.Cause(), r.Node)
