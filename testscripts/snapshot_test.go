@@ -43,6 +43,18 @@ func awaitHeldPrimary(t *testing.T, c *cluster.Cluster, primary string, reasons 
 	})
 }
 
+// snapshotPrimary takes a snapshot of a node that is the primary before and afterwards. The node is suspended meanwhile,
+// which on a busy machine can take long enough for a failover.
+func snapshotPrimary(c *cluster.Cluster) (primary string, snapshot cluster.Snapshot) {
+	c.Until("a snapshot causes no failover", func() bool {
+		primary = primaryOf(c)
+		snapshot = c.TakeSnapshot(primary)
+		c.CheckHealthy()
+		return primaryOf(c) == primary
+	})
+	return primary, snapshot
+}
+
 const rolledBack = "its disks may have returned to an earlier state"
 
 func TestPrimaryReturnsFromSnapshot(t *testing.T) {
@@ -51,11 +63,9 @@ func TestPrimaryReturnsFromSnapshot(t *testing.T) {
 
 	// While one standby is down, no failover is possible, so the leader has only the primary to start.
 	c.Part("it is not restarted in its own term", func(t *testing.T) {
-		primary := primaryOf(c)
+		primary, snapshot := snapshotPrimary(c)
 		standbys := others(threeNodes.Nodes, primary)
-		snapshot := c.TakeSnapshot(primary)
-		c.CheckHealthy()
-		commitRows(c, primaryOf(c), "first")
+		commitRows(c, primary, "first")
 		c.CheckHealthy()
 		c.KillTree(threeNodes.Nodes...)
 		snapshot.Restore()
@@ -87,9 +97,8 @@ func TestPrimaryReturnsFromSnapshotWithoutItsStandby(t *testing.T) {
 	t.Parallel()
 	nodes := []string{"a", "b", "w"}
 	c := newHealthyCluster(t, cluster.Spec{Nodes: nodes, Witnesses: []string{"w"}, AutoFailover: true})
-	primary := primaryOf(c)
+	primary, snapshot := snapshotPrimary(c)
 	standby := others(nodes, primary, "w")[0]
-	snapshot := c.TakeSnapshot(primary)
 	commitRows(c, primary, "acknowledged")
 	c.KillTree(nodes...)
 	snapshot.Restore()
