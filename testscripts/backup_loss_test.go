@@ -120,8 +120,30 @@ func TestABackupOfADamagedDatabaseCanBeRestored(t *testing.T) {
 	extract(c, "--table", "marks", "--to-backup-end")
 	checkValue(t, c, "SELECT name FROM marks_restored", "unrelated")
 
+	c.Part("a backup with an invalid page is broken", func(t *testing.T) {
+		c.Exec("a", "CREATE TABLE damaged AS SELECT 'sound' AS page")
+		c.Exec("a", "CHECKPOINT")
+		path := filepath.Join(c.DataDir("a"), c.Query("a", "SELECT pg_relation_filepath('damaged')")[0])
+		page, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		page[1]++ // raises its LSN; a base backup does not verify a page that is newer than its start
+		if err := os.WriteFile(path, page, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		broken := backUp(c, "--full")
+		c.CtlFails([]string{"invalid checksums"}, "backup", "verify", broken)
+		if list := c.CtlOK("backup", "list"); !lineWith(list, []string{broken, "BROKEN"}) {
+			t.Errorf("ramctrl backup list:\n%s", list)
+		}
+	})
+
+	// The rebuild uses the earlier backup, and the WAL that created the page.
 	c.StopPostgres("a")
-	checkValue(t, newEmptyCluster(t, rebuiltFrom(url, "")), "SELECT count(*)::text FROM numbers", "100")
+	rebuilt := newEmptyCluster(t, rebuiltFrom(url, ""))
+	checkValue(t, rebuilt, "SELECT count(*)::text FROM numbers", "100")
+	checkValue(t, rebuilt, "SELECT page FROM damaged", "sound")
 }
 
 func TestARestoreCanBeReversed(t *testing.T) {
@@ -166,6 +188,9 @@ func TestARestoreCanBeReversed(t *testing.T) {
 		})
 	})
 	c.Part("that backup displaces none", checkKept)
+	c.Part("the backup that reverses the restore cannot be deleted", func(*testing.T) {
+		c.CtlFails([]string{"needed to reverse a restore"}, "backup", "delete", "--auto-approve", last)
+	})
 	t.Run("a rebuild does not depend on that backup", func(t *testing.T) {
 		archiveWAL(c)
 		if next != "" {

@@ -215,15 +215,24 @@ func Prune(b spec.Backup, backups []state.CatalogBackup, now time.Time) (p Pruni
 
 // DeletionForbidden returns why an operator may not delete the backups with the given IDs, or an empty string. backups
 // is the catalog of the repository, oldest first. The newest usable backup that passed a restore test cannot be
-// deleted, nor can the only remaining usable backup (S7). A backup whose KeepUntil is after now is protected too.
+// deleted, nor can the only remaining usable backup (S7). A backup whose KeepUntil or UndoUntil is after now is
+// protected too, and so is the last usable backup to which a major upgrade could be rolled back.
 func DeletionForbidden(backups []state.CatalogBackup, ids []string, now time.Time) string {
 	deleted := func(b state.CatalogBackup) bool { return slices.Contains(ids, b.ID) }
 	for _, b := range backups {
 		if hold := holdReasons(b, now); deleted(b) && hold != nil {
 			return fmt.Sprintf("backup %s is kept %s: run ramctrl backup keep %[1]s --clear first", b.ID, hold[0])
 		}
+		if deleted(b) && b.UndoUntil.After(now) {
+			return fmt.Sprintf("backup %s is needed to reverse a restore: delete it after %s",
+				b.ID, b.UndoUntil.UTC().Format(time.RFC3339))
+		}
 	}
 	remaining := slices.DeleteFunc(slices.Clone(backups), deleted)
+	ofOldVersion := func(b state.CatalogBackup) bool { b.OtherSystem = false; return b.RollbackPossible && b.Useful() }
+	if slices.ContainsFunc(backups, ofOldVersion) && !slices.ContainsFunc(remaining, ofOldVersion) {
+		return "no backup would be left if the major upgrade is rolled back: finalize it first (ramctrl upgrade finalize)"
+	}
 	useful := state.CatalogBackup.Useful
 	if !slices.ContainsFunc(backups, useful) {
 		// Without a usable backup, protect unauthenticated backups and those of another system.

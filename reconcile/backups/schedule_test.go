@@ -244,6 +244,8 @@ func catalogOf(words string, now time.Time) []state.CatalogBackup {
 			b.VerifiedAt, b.OnAbandonedTimeline = at, true
 		case '!':
 			b.KeepUntil = now.AddDate(0, 0, 1)
+		case '<':
+			b.UndoUntil = at.AddDate(0, 0, state.UndoDays)
 		case '~':
 			b.Unauthenticated = true
 		case '*':
@@ -268,6 +270,10 @@ func TestBackupsThatAnOperatorMayNotDelete(t *testing.T) {
 		{"an unauthenticated backup does not count as remaining", "n9 n8~", "n9", "no backup would be left"},
 		{"an unauthenticated backup may always be deleted", "n9+ n8*", "n8*", ""},
 		{"a backup with KeepUntil is kept", "n9! n8", "n9!", "--clear first"},
+		{"the backup that reverses a restore is kept", "n6< n1", "n6<", "needed to reverse a restore"},
+		{"that backup may be deleted after a week", "n8< n1", "n8<", ""},
+		{"the last backup for the rollback of an upgrade is kept", "r9- r8 n7", "r8", "finalize it first"},
+		{"another backup for that rollback may be deleted", "r9 r8 n7", "r8", ""},
 		{"a backup from before an upgrade may be deleted", "o9 n8", "o9", ""},
 		{"the newest verified backup stays even if it is from before an upgrade", "o9+ n8", "o9+", "o9+ is the newest"},
 		{"a backup from before an upgrade does not replace the only later one", "o9 n8", "n8", "no backup would be left"},

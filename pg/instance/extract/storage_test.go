@@ -88,6 +88,7 @@ func TestExtractReturnsEveryRowOrFails(t *testing.T) {
 		{"a hypertable", "managed.public.metrics", "managed.public.y", "table public.metrics may have rows that TimescaleDB"},
 		{"a dump of a chunk", "managed._timescaledb_internal.chunk", "", "extract the whole database"},
 		{"a dump of an extension's table", "managed.public.member", "", "omit --file"},
+		{"a dump of a materialized view", "shop.public.local", "", "pg_dump omits the rows of materialized view"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			o := f.options(t, test.object, test.as, "target")
