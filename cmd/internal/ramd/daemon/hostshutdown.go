@@ -1,7 +1,9 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -44,11 +46,14 @@ func (d *Daemon) prepareHostShutdown(ctx context.Context) {
 	}
 }
 
-// handOver requests a switchover to the best standby, as ramctrl would, and waits until it has finished.
+// handOver requests a switchover to the best standby, as ramctrl would, and waits until it has finished. It gives up
+// if there is no leader for as long as a lease lasts, as when all hosts shut down together.
 func (d *Daemon) handOver(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
 	name, rec := d.start.Node.Name, d.record()
+	ctx, stop := untilLeaderless(ctx, time.Duration(rec.Spec.Failover.Lease), d.hasLeader)
+	defer stop()
 	cluster, err := d.clusterFor(localTransport{handler: d.requestHandler(), token: d.adminToken, from: "ramd"})
 	if err != nil {
 		return err
@@ -57,7 +62,7 @@ func (d *Daemon) handOver(ctx context.Context) error {
 	begun, err := cluster.Failover(ctx, state.KindSwitchover,
 		api.FailoverRequest{By: "the shutdown of the host of node " + name, Term: &rec.Term})
 	if err != nil {
-		return err
+		return cmp.Or(context.Cause(ctx), err)
 	}
 	for clock.Sleep(ctx, handoverInterval) {
 		for _, o := range d.record().Operations {
@@ -70,5 +75,34 @@ func (d *Daemon) handOver(ctx context.Context) error {
 			}
 		}
 	}
-	return fmt.Errorf("wait for operation %d: %w", begun.Operation, ctx.Err())
+	return fmt.Errorf("wait for operation %d: %w", begun.Operation, context.Cause(ctx))
+}
+
+func (d *Daemon) hasLeader() bool {
+	m := d.membership.Load()
+	if m == nil {
+		return false
+	}
+	_, _, known := m.raft.Leader()
+	return known
+}
+
+var errLeaderless = errors.New("the cluster has no leader")
+
+// untilLeaderless returns a context that is canceled with errLeaderless once hasLeader has been false for limit. The
+// caller must call stop.
+func untilLeaderless(
+	ctx context.Context, limit time.Duration, hasLeader func() bool,
+) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func() {
+		for seen := time.Now(); clock.Sleep(ctx, handoverInterval); {
+			if hasLeader() {
+				seen = time.Now()
+			} else if time.Since(seen) >= limit {
+				cancel(errLeaderless)
+			}
+		}
+	}()
+	return ctx, func() { cancel(nil) }
 }
