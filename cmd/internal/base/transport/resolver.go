@@ -19,8 +19,8 @@ const (
 	lookupWait = 50 * time.Millisecond
 	// slowLookup is the duration after which a lookup counts as failing, even if it succeeds later.
 	slowLookup = 2 * time.Second
-	// lookupTimeout limits a lookup. It leaves the system's resolver time to try each of its servers.
-	lookupTimeout = 30 * time.Second
+	// LookupTimeout limits a lookup. It leaves the system's resolver time to try each of its servers.
+	LookupTimeout = 30 * time.Second
 	// refreshInterval is how often Watch repeats the lookups.
 	refreshInterval = 5 * time.Second
 )
@@ -93,7 +93,7 @@ func (r *Resolver) begin(ctx context.Context, host string) pendingLookup {
 	r.pending[host] = lookup
 	go func() {
 		defer close(lookup.done)
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookupTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), LookupTimeout)
 		defer cancel()
 		addrs, err := r.lookup(ctx, host)
 		r.mu.Lock()
@@ -173,16 +173,22 @@ func (r *Resolver) Expand(ctx context.Context, addr string) []string {
 	return addrs
 }
 
+// Refresh resolves names concurrently, for Known. It returns when each lookup has finished or has lasted for wait, or
+// when ctx is done.
+func (r *Resolver) Refresh(ctx context.Context, hosts []string, wait time.Duration) {
+	var lookups sync.WaitGroup
+	for _, host := range hosts {
+		lookups.Go(func() { r.lookupWithin(ctx, host, wait) })
+	}
+	lookups.Wait()
+}
+
 // Watch resolves the names that hosts returns every 5 s until ctx is done, and saves the addresses whenever they have
 // changed. It passes errors of saving to onError, and retries.
 func (r *Resolver) Watch(ctx context.Context, hosts func() []string, onError func(error)) {
 	var saved map[string][]netip.Addr
 	for {
-		var lookups sync.WaitGroup
-		for _, host := range hosts() {
-			lookups.Go(func() { r.lookupWithin(ctx, host, slowLookup) })
-		}
-		lookups.Wait()
+		r.Refresh(ctx, hosts(), slowLookup)
 		if known := r.Known(); !maps.EqualFunc(known, saved, slices.Equal) {
 			if err := statedir.WriteJSON(r.file, known); err != nil {
 				onError(err)

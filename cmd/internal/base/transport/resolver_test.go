@@ -55,6 +55,6 @@ func TestResolverKeepsLastAddresses(t *testing.T) {
 		check("a restarted process has the address without a response", false, "10.0.0.3:1")
 		time.Sleep(slowLookup)
 		check("a slow lookup is failing", true, "10.0.0.3:1")
-		time.Sleep(lookupTimeout)
+		time.Sleep(LookupTimeout)
 	})
 }

@@ -3,6 +3,7 @@ package detector
 import (
 	"context"
 	"io"
+	"net"
 	"sync"
 	"time"
 
@@ -32,7 +33,7 @@ type probe struct {
 	ended     time.Time
 }
 
-// NewProber returns a Prober. Its argument, usually PostgresResponds, reports whether the server at address responds
+// NewProber returns a Prober. Its argument, like PostgresResponds, reports whether the server at address responds
 // before ctx is done.
 func NewProber(responds func(ctx context.Context, address string) bool) *Prober {
 	return &Prober{responds: responds}
@@ -125,19 +126,31 @@ func (p *Prober) finish(ended *probe, responded, timedOut bool) {
 // See https://www.postgresql.org/docs/current/protocol-message-formats.html.
 var encryptionRequest = [...]byte{0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30}
 
-// PostgresResponds reports whether the PostgreSQL server at addr responds before ctx is done.
-func PostgresResponds(ctx context.Context, addr string) bool {
-	conn, err := transport.DialPostgres(ctx, addr)
+// PostgresResponds reports whether a PostgreSQL server responds before ctx is done. addrs are its addresses, of which
+// there must be at least one. An address that does not respond does not use up the time of the others.
+func PostgresResponds(ctx context.Context, addrs ...string) bool {
+	conn, err := transport.DialAny(ctx, addrs, requestEncryption)
 	if err != nil {
 		return false
 	}
 	defer conn.Close()
+	return true
+}
+
+// requestEncryption returns a connection on which the server has responded to encryptionRequest.
+func requestEncryption(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := transport.DialPostgres(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	if _, err := conn.Write(encryptionRequest[:]); err != nil {
-		return false
+	if _, err = conn.Write(encryptionRequest[:]); err == nil {
+		_, err = io.ReadFull(conn, make([]byte, 1))
 	}
-	var response [1]byte
-	_, err = io.ReadFull(conn, response[:])
-	return err == nil
+	if err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return conn, nil
 }

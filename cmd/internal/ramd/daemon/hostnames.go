@@ -77,7 +77,5 @@ func (m *membership) unresolvedHosts() (hosts []state.UnresolvedHost) {
 
 // postgresResponds is detector.PostgresResponds for any address of the server's host.
 func (m *membership) postgresResponds(ctx context.Context, addr string) bool {
-	return slices.ContainsFunc(m.resolver.Expand(ctx, addr), func(addr string) bool {
-		return detector.PostgresResponds(ctx, addr)
-	})
+	return detector.PostgresResponds(ctx, m.resolver.Expand(ctx, addr)...)
 }

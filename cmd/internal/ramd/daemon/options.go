@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
@@ -153,15 +155,44 @@ func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
 		return spec.Node{}, fmt.Errorf("could not determine the local node: use --node with one of %s, or RAMD_NODE: %w",
 			NodeNames(c), err)
 	}
-	var resolver *transport.Resolver
+	resolver := transport.OpenResolver("")
 	if dir, err := o.existingDataDir(); err == nil {
 		resolver = openResolver(dir)
 	}
-	return nodeWithAddress(c, func(host string) bool {
-		// The saved addresses let a node start while DNS is down.
-		resolver.Lookup(context.Background(), host)
-		return isOwnAddress(resolver.Address(host), addresses)
-	})
+	return localNode(context.Background(), c, resolver, addresses)
+}
+
+// savedAddressWait is how long a starting ramd waits for DNS before it tries the saved addresses. It is short, because
+// the lease of a running primary is not renewed meanwhile.
+const savedAddressWait = time.Second
+
+// nameResolver is the part of transport.Resolver that localNode uses.
+type nameResolver interface {
+	Refresh(ctx context.Context, hosts []string, wait time.Duration)
+	Known() map[string][]netip.Addr
+}
+
+// localNode returns the only node whose host has one of the addresses in own. While DNS is slow or down, the saved
+// addresses decide. If they select no single node, localNode waits for DNS as long as a lookup can take.
+func localNode(ctx context.Context, c *spec.Cluster, resolver nameResolver, own []net.Addr) (n spec.Node, err error) {
+	var hosts []string
+	for _, n := range c.Nodes {
+		hosts = append(hosts, n.Host)
+	}
+	isOwn := func(host string) bool {
+		addrs := resolver.Known()[host]
+		if addr, err := netip.ParseAddr(host); err == nil {
+			addrs = []netip.Addr{addr}
+		}
+		return slices.ContainsFunc(addrs, func(addr netip.Addr) bool { return isOneOf(addr.AsSlice(), own) })
+	}
+	for _, wait := range []time.Duration{savedAddressWait, transport.LookupTimeout} {
+		resolver.Refresh(ctx, hosts, wait)
+		if n, err = nodeWithAddress(c, isOwn); err == nil {
+			break
+		}
+	}
+	return n, err
 }
 
 // checkMatches returns an error if n does not match the flags.
@@ -214,15 +245,6 @@ func nodeWithAddress(c *spec.Cluster, isOwn func(host string) bool) (spec.Node, 
 	return spec.Node{}, fmt.Errorf("could not determine the local node: "+
 		"the hosts of nodes %s are all addresses of this machine: use --node or RAMD_NODE",
 		NodeNames(&spec.Cluster{Nodes: here}))
-}
-
-// isOwnAddress reports whether a host name or IP address resolves to one of this machine's addresses.
-func isOwnAddress(host string, own []net.Addr) bool {
-	ips, err := net.LookupIP(host)
-	if err != nil {
-		return false
-	}
-	return slices.ContainsFunc(ips, func(ip net.IP) bool { return isOneOf(ip, own) })
 }
 
 // isOneOf reports whether an IP address is one of this machine's addresses.

@@ -1,13 +1,37 @@
 package daemon
 
 import (
+	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ramhq/ram/spec"
 )
+
+// slowDNS has saved addresses, and responses that replace them after a delay.
+type slowDNS struct {
+	known     map[string][]netip.Addr
+	responses map[string]dnsResponse
+}
+
+type dnsResponse struct {
+	after time.Duration
+	addr  string
+}
+
+func (d slowDNS) Known() map[string][]netip.Addr { return d.known }
+
+func (d slowDNS) Refresh(_ context.Context, hosts []string, wait time.Duration) {
+	for _, host := range hosts {
+		if r, responds := d.responses[host]; responds && r.after <= wait {
+			d.known[host] = []netip.Addr{netip.MustParseAddr(r.addr)}
+		}
+	}
+}
 
 func TestTheNodeOfThisHostIsFoundByItsAddress(t *testing.T) {
 	own := []net.Addr{
@@ -20,6 +44,9 @@ func TestTheNodeOfThisHostIsFoundByItsAddress(t *testing.T) {
 	}{
 		{[]string{"10.0.0.11", "10.0.0.12", "10.0.0.13"}, "b"},
 		{[]string{"127.0.0.5"}, "a"},
+		{[]string{"10.0.0.11", "two-addresses"}, "b"},
+		{[]string{"moved-away", "moved-here"}, "b"},
+		{[]string{"10.0.0.11", "very-slow"}, "b"},
 		{[]string{"10.0.0.11", "10.0.0.13"}, "none of the nodes a, b has a host that is an address of this machine"},
 		{[]string{"127.0.0.5", "10.0.0.11", "127.0.0.6"}, "the hosts of nodes a, c are all addresses of this machine"},
 	} {
@@ -29,7 +56,17 @@ func TestTheNodeOfThisHostIsFoundByItsAddress(t *testing.T) {
 			n.Host = host
 			c.Nodes = append(c.Nodes, n)
 		}
-		n, err := nodeWithAddress(c, func(host string) bool { return isOwnAddress(host, own) })
+		here, other := netip.MustParseAddr("10.0.0.12"), netip.MustParseAddr("10.0.0.99")
+		n, err := localNode(t.Context(), c, slowDNS{
+			known: map[string][]netip.Addr{
+				"two-addresses": {other, here}, "moved-away": {here}, "moved-here": {other}, "very-slow": {other},
+			},
+			responses: map[string]dnsResponse{
+				"moved-away": {200 * time.Millisecond, "10.0.0.99"},
+				"moved-here": {200 * time.Millisecond, "10.0.0.12"},
+				"very-slow":  {5 * time.Second, "10.0.0.12"},
+			},
+		}, own)
 		if got := n.Name; err == nil && got != test.want || err != nil && !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%v: %s, %v; want %s", test.hosts, got, err, test.want)
 		}
