@@ -64,7 +64,7 @@ func (m *Mirror) Fetch(ctx context.Context, remote Remote) (head Commit, tag str
 		}
 	}
 	err = m.fetch(ctx, remote)
-	if format := formatAfter(err); format != "" {
+	if format := m.formatAfter(ctx, err); format != "" {
 		if err = m.create(ctx, format); err == nil {
 			err = m.fetch(ctx, remote)
 		}
@@ -88,7 +88,7 @@ func (m *Mirror) Fetch(ctx context.Context, remote Remote) (head Commit, tag str
 
 // formatAfter returns the object format with which to re-create the mirror if a fetch failed because the mirror is
 // damaged or has the wrong format. Otherwise it returns "".
-func formatAfter(err error) string {
+func (m *Mirror) formatAfter(ctx context.Context, err error) string {
 	exit, ok := errors.AsType[*exitError](err)
 	if !ok {
 		return ""
@@ -96,8 +96,13 @@ func formatAfter(err error) string {
 	if strings.Contains(exit.stderr, "mismatched algorithms: client sha1") {
 		return "sha256"
 	}
-	damage := []string{"mismatched algorithms", "fatal: not a git repository", "fatal: bad object", "is corrupt", "cannot lock ref"}
+	damage := []string{"mismatched algorithms", "fatal: bad object", "is corrupt", "cannot lock ref"}
 	if slices.ContainsFunc(damage, func(text string) bool { return strings.Contains(exit.stderr, text) }) {
+		return "sha1"
+	}
+	// A damaged HEAD or config file causes many different messages, but fails every command.
+	_, err = m.git(ctx, "rev-parse", "--git-dir")
+	if _, unusable := errors.AsType[*exitError](err); unusable {
 		return "sha1"
 	}
 	return ""

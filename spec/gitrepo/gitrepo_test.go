@@ -181,6 +181,31 @@ func TestFetchRecovers(t *testing.T) {
 	}
 }
 
+func TestFetchRecoversFromAPowerLoss(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	origin := gittest.New(t)
+	want := origin.Commit("first")
+	for _, pattern := range []string{"config", "HEAD", headRef, "objects/pack/*.idx", "objects/pack/*.pack"} {
+		for kind, damage := range map[string]func([]byte) []byte{
+			"empty":       func([]byte) []byte { return nil },
+			"zero-filled": func(content []byte) []byte { return make([]byte, len(content)) },
+			"truncated":   func(content []byte) []byte { return content[:len(content)/2] },
+		} {
+			m := newMirror(t)
+			fetch(t, m, Remote{URL: origin.URL()})
+			files, err := filepath.Glob(filepath.Join(m.dir, pattern))
+			must(t, err)
+			content, err := os.ReadFile(files[0])
+			must(t, errors.Join(err, os.Chmod(files[0], 0o600), os.WriteFile(files[0], damage(content), 0o600)))
+			if got, _, err := m.Fetch(t.Context(), Remote{URL: origin.URL()}); got.ID != want {
+				t.Errorf("%s is %s: fetched %q, %v", pattern, kind, got.ID, err)
+			}
+		}
+	}
+}
+
 func TestFirstParentsOmitsMergedBranches(t *testing.T) {
 	origin := gittest.New(t)
 	base := origin.Commit("base")
