@@ -142,15 +142,43 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	redact := s.redactor.Redact
 	r.TLSProblem, r.CertificateProblem = redact(r.TLSProblem), redact(r.CertificateProblem)
 	r.SpecFileProblem, r.Warnings = redact(r.SpecFileProblem), mapped(r.Warnings, redact)
-	r.UpgradeUnfinished = redact(r.UpgradeUnfinished)
+	r.UpgradeUnfinished, r.Data.RestoreWarnings = redact(r.UpgradeUnfinished), redact(r.Data.RestoreWarnings)
 	r.Objects = edited(r.Objects, func(o *ObjectReport) {
-		o.Problems = mapped(o.Problems, redact)
+		o.Problems, o.Warnings = mapped(o.Problems, redact), mapped(o.Warnings, redact)
+		o.Conflicts = mapped(o.Conflicts, func(c ObjectConflict) ObjectConflict {
+			c.Text = redact(c.Text)
+			return c
+		})
+		o.Changes = mapped(o.Changes, func(c ObjectChange) ObjectChange {
+			c.SQL, c.Details = redact(c.SQL), mapped(c.Details, redact)
+			return c
+		})
 		o.Drift, o.Reverted = mapped(o.Drift, s.RedactDrift), mapped(o.Reverted, s.redactReverted)
 	})
 	r.Problem = edited(r.Problem, func(p *Problem) { p.Text = redact(p.Text) })
 	r.Upgrade.Failure, r.UpgradeCheck = redact(r.Upgrade.Failure), r.UpgradeCheck.Redacted(s.redactor)
 	r.Rejected = edited(r.Rejected, func(p *RejectedSettings) { p.Reason = redact(p.Reason) })
-	r.Job = edited(r.Job, func(j *JobReport) { j.Error = redact(j.Error) })
+	r.Job = edited(r.Job, func(j *JobReport) {
+		j.Error, j.Result.Text, j.Result.Warning = redact(j.Error), redact(j.Result.Text), redact(j.Result.Warning)
+		j.Result.Catalog = edited(j.Result.Catalog, func(c *Catalog) {
+			c.Backups = mapped(c.Backups, func(b CatalogBackup) CatalogBackup {
+				b.Invalid, b.DatabaseDamage = redact(b.Invalid), redact(b.DatabaseDamage)
+				return b
+			})
+		})
+	})
+	r.Rebuild = edited(r.Rebuild, func(p *RebuildProblem) { p.Reason = redact(p.Reason) })
+	r.UnusableBackups = maps.Clone(r.UnusableBackups)
+	for id, b := range r.UnusableBackups {
+		b.Reason = redact(b.Reason)
+		r.UnusableBackups[id] = b
+	}
+	r.Databases = edited(r.Databases, func(c *pg.DatabaseCheck) { c.Error = redact(c.Error) })
+	r.Kept = mapped(r.Kept, func(k pg.KeptFiles) pg.KeptFiles {
+		k.Reason = redact(k.Reason)
+		return k
+	})
+	r.PoolerHook = edited(r.PoolerHook, func(h *HookReport) { h.Problem = redact(h.Problem) })
 	r.Archive = edited(r.Archive, func(a *ArchiveReport) { a.Failure = redact(a.Failure) })
 	r.Pooler = edited(r.Pooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })
 	r.ReadPooler = edited(r.ReadPooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })

@@ -90,6 +90,10 @@ func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a
 		defer k.mu.Unlock()
 		c := &k.certificate
 		c.version, c.verified, c.inUse = rec.Rotation.Version, false, nil
+		if a.TLS == state.TLSOff {
+			c.expiryWarning = ""
+			k.warnOfRenewal(nil)
+		}
 		if unable {
 			c.problem = withoutOpenSSL
 		} else if a.TLS == state.TLSOff || c.problem != withoutOpenSSL {
@@ -101,8 +105,7 @@ func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a
 	if err == nil && replaced {
 		err = inst.Process.Reload()
 	}
-	k.warnings.Update(k.log, err, "could not renew the certificate of PostgreSQL", "remove the cause, and ramd retries")
-	if err != nil {
+	if k.warnOfRenewal(err); err != nil {
 		return
 	}
 	if observed.LoadedSerial != a.Serial {
@@ -132,6 +135,10 @@ func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a
 		c.checking = true
 		go k.checkCertificate(inst, a, current, presented)
 	}
+}
+
+func (k *certificateKeeper) warnOfRenewal(err error) {
+	k.warnings.Update(k.log, err, "could not renew the certificate of PostgreSQL", "remove the cause, and ramd retries")
 }
 
 // version returns the version of the cluster secrets from which the CA of the server's certificate is derived.

@@ -1,14 +1,18 @@
 package localpg
 
 import (
+	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -48,4 +52,22 @@ func TestSuperusersDoNotChooseTheNamesInACertificate(t *testing.T) {
 			t.Errorf("%s (-want +got):\n%s", c.rule, diff)
 		}
 	}
+}
+
+func TestCertificateWarningsEndWithTLS(t *testing.T) {
+	inst := pgtest.New(t, "a").Instance
+	synctest.Test(t, func(t *testing.T) {
+		k := &certificateKeeper{environment: environment{warnings: &logs.Warnings{}}}
+		k.certificate.expiryWarning = "server.crt expires tomorrow"
+		k.warnOfRenewal(errors.New("no space left on device"))
+		time.Sleep(time.Minute)
+		for _, a := range []state.Assignment{{TLS: state.TLSRequired}, {TLS: state.TLSOff}} {
+			k.update(inst, &state.Record{}, a, nodeplan.HostState{})
+			var r state.Report
+			k.addToReport(&r)
+			if want := a.TLS != state.TLSOff; (r.CertificateProblem != "") != want || (k.warnings.Lasting() != nil) != want {
+				t.Errorf("with TLS %q: problem %q, warnings %q", a.TLS, r.CertificateProblem, k.warnings.Lasting())
+			}
+		}
+	})
 }
