@@ -3,6 +3,7 @@ package testscripts
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -158,7 +160,15 @@ func TestRebuildDrill(t *testing.T) {
 	})
 	c.Part("the new cluster claims the repository", func(t *testing.T) {
 		c.CtlOK("backup", "claim", "--auto-approve")
+		// Nothing is written yet, because a completed segment would wake PostgreSQL's archiver.
+		c.Await("the backlog is archived", func(s status.Status) error {
+			if b := s.Backups; b == nil || b.Archive == nil || b.Archive.Last == "" || b.Archive.Backlog > 0 {
+				return errors.New("the status shows no empty backlog")
+			}
+			return nil
+		})
 		application(t, insert)
+		archiveWAL(c)
 		c.CheckHealthy()
 	})
 }

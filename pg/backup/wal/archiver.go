@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -59,6 +60,9 @@ type ArchiverConfig struct {
 	MarkerDir string
 	// User is PostgreSQL's system user, which owns MarkerDir. The zero value is ramd's own user.
 	User sysuser.User
+	// Wake, if not nil, wakes PostgreSQL's archiver, which sleeps for a minute after three failures. It is called when a
+	// file has become durable that PostgreSQL has not requested, unless its last request succeeded. It must not block.
+	Wake func()
 	// Wait is how long a standby waits for the primary before Push returns ErrNotYetArchived. Zero means five seconds.
 	Wait   time.Duration
 	Logger zerolog.Logger
@@ -74,6 +78,7 @@ type Archiver struct {
 	throttle   *throttle
 	requests   chan pushRequest
 	done       chan struct{} // closed by Run
+	awake      atomic.Bool   // set if the last Push succeeded, or Wake was called since
 
 	mu sync.Mutex
 	// status contains the results of archiving; its backlog fields are unused. failedFile is the file that caused the
@@ -136,6 +141,7 @@ func (a *Archiver) Push(ctx context.Context, file string) error {
 		return nil
 	}
 	err = a.push(ctx, file)
+	a.awake.Store(err == nil)
 	a.recordPush(file, err)
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -318,7 +319,8 @@ func TestPushFailsWhileTheRepositoryIsUnmounted(t *testing.T) {
 }
 
 func TestBacklogIsArchivedAfterAnOutage(t *testing.T) {
-	b := newTestArchiver(t, Primary)
+	var woken atomic.Bool
+	b := newTestArchiver(t, Primary, func(c *ArchiverConfig) { c.Wake = func() { woken.Store(true) } })
 	if err := os.Rename(b.repo, b.repo+".away"); err != nil {
 		t.Fatal(err)
 	}
@@ -335,4 +337,5 @@ func TestBacklogIsArchivedAfterAnOutage(t *testing.T) {
 	}
 	waitFor(t, "the backlog in the repository", func() bool { return len(names(t, b.repo, "wal/")) == 5 })
 	waitFor(t, "the error to disappear", func() bool { return b.State().Error == "" })
+	waitFor(t, "PostgreSQL's archiver to be woken", woken.Load)
 }

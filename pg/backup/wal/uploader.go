@@ -2,11 +2,13 @@ package wal
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"path/filepath"
 	"time"
 
 	"github.com/ramhq/ram/pg/backoff"
+	"github.com/ramhq/ram/pg/backup"
 )
 
 const (
@@ -103,7 +105,7 @@ func (u *uploader) handleResult(r uploadResult) {
 	u.recordUpload(r.file, r.err)
 	switch {
 	case r.err != nil:
-		u.backoffUntil = time.Now().Add(backoff.Delay(minBackoff, maxBackoff, u.failures))
+		u.backoffUntil = time.Now().Add(retryDelay(r.err, u.failures))
 		u.failures++
 		u.throttle.reset()
 		u.ready, u.scanSoon = nil, true // the next scan requeues the file in order
@@ -113,7 +115,19 @@ func (u *uploader) handleResult(r uploadResult) {
 	default:
 		u.failures, u.backoffUntil = 0, time.Time{}
 		u.mark(r.file)
+		if u.cfg.Wake != nil && !u.awake.Swap(true) {
+			u.cfg.Wake()
+		}
 	}
+}
+
+// retryDelay returns how long uploads of unrequested files pause after a failure. Another cluster's repository is
+// retried often, because an operator who has claimed it is waiting, and an attempt only reads from it.
+func retryDelay(err error, failures int) time.Duration {
+	if errors.Is(err, backup.ErrForeign) {
+		return backoff.Delay(minBackoff, scanInterval, failures)
+	}
+	return backoff.Delay(minBackoff, maxBackoff, failures)
 }
 
 // startUploads starts as many uploads as the throttle allows. Files that PostgreSQL has requested take priority.

@@ -98,6 +98,21 @@ func (ar *Archive) runWALService(ctx context.Context) error {
 	return service.run(ctx)
 }
 
+// wakeArchiver wakes PostgreSQL's archiver in the background.
+func (ar *Archive) wakeArchiver() {
+	inst := ar.server.opened()
+	if inst == nil {
+		return
+	}
+	go func() {
+		ctx, cancel := context.WithTimeout(ar.lifetime, 10*time.Second)
+		defer cancel()
+		if err := inst.Replication.WakeArchiver(ctx); err != nil {
+			ar.archiveLog.Debug().Err(err).Msg("could not wake the archiver of PostgreSQL; it continues within a minute")
+		}
+	}()
+}
+
 // update passes the server's state to the WAL service.
 func (ar *Archive) update(a state.Assignment, observed nodeplan.HostState) {
 	now := time.Now()

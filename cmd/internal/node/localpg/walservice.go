@@ -63,6 +63,7 @@ func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 			return s.repositories.OpenForWriting(ctx, s.repository())
 		},
 		Dir: ar.server.walDir, Role: s.role, MarkerDir: filepath.Join(ar.runDir(), archivedMarkers), User: user, Logger: log,
+		Wake: ar.wakeArchiver,
 	})
 	if err != nil {
 		return nil, err
