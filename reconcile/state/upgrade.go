@@ -26,7 +26,8 @@ func SystemOf(c *spec.Cluster) System {
 }
 
 // Spec returns c as it applies to the system. If c has another version, the result is a copy with the system's Version
-// and BinDir. The copy omits parameters that are unknown or have an invalid value in that version.
+// and BinDir. The copy omits parameters that are unknown or have an invalid value in that version, including those of
+// roles and databases.
 func (s System) Spec(c *spec.Cluster) *spec.Cluster {
 	if c.Postgres.Version == s.Version {
 		return c
@@ -35,7 +36,8 @@ func (s System) Spec(c *spec.Cluster) *spec.Cluster {
 		parameters = maps.Clone(parameters)
 		maps.DeleteFunc(parameters, func(name, value string) bool {
 			setting, known := pg.LookupSetting(name, s.Version)
-			return !strings.Contains(name, ".") && (!known || setting.Check(value) != nil)
+			unlisted := strings.Contains(name, ".") || strings.EqualFold(name, "role") // pg_settings lacks these
+			return !unlisted && (!known || setting.Check(value) != nil)
 		})
 		return parameters
 	}
@@ -45,6 +47,18 @@ func (s System) Spec(c *spec.Cluster) *spec.Cluster {
 	for i, n := range out.Nodes {
 		out.Nodes[i].Parameters = supported(n.Parameters)
 	}
+	out.Roles = mapped(c.Roles, func(r spec.Role) spec.Role {
+		r.Parameters = supported(r.Parameters)
+		return r
+	})
+	out.Databases = mapped(c.Databases, func(db spec.Database) spec.Database {
+		db.Parameters = supported(db.Parameters)
+		db.RoleSettings = mapped(db.RoleSettings, func(r spec.RoleSettings) spec.RoleSettings {
+			r.Parameters = supported(r.Parameters)
+			return r
+		})
+		return db
+	})
 	return &out
 }
 
@@ -297,6 +311,8 @@ func (r *Record) setUpgrade(cmd *SetUpgrade) error {
 	case cmd.Switch == 0:
 	case u != nil && cmd.Switch == u.To.ID && u.To.Version == r.Spec.Postgres.Version:
 		r.SystemID, r.Timeline = u.To.ID, 1
+		// The parameters that the old version lacked are yet to be applied. They would otherwise count as drift.
+		r.PendingObjects = spec.PendingObjects(u.From.Spec(r.Spec), r.Spec, r.PendingObjects)
 	case u != nil && cmd.Switch == u.From.ID:
 		r.SystemID, r.Timeline = u.From.ID, u.Timeline
 	default:

@@ -140,6 +140,32 @@ func restartsRequested(t *testing.T) (*state.Record, state.Observed) {
 	return rec, obs
 }
 
+func TestUpgradeDoesNotWaitForFailingSQL(t *testing.T) {
+	for _, c := range []struct {
+		rule   string
+		report state.ObjectReport
+		begins bool
+	}{
+		{"SQL that is running is awaited", state.ObjectReport{}, false},
+		{"SQL that is retried is not", state.ObjectReport{Problems: []string{"role.app: could not load library"}}, true},
+		{"nor is SQL that was refused", state.ObjectReport{Conflicts: []state.ObjectConflict{{Path: "role.app"}}}, true},
+	} {
+		rec, obs := servers(t, outdated)
+		change, err := minorupgrade.Start(rec, minorupgrade.PlanOf(rec, obs), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		rec = reconciletest.Apply(t, rec, state.Command{Operate: &change})
+		c.report.Revision, c.report.Changes = rec.Revision, []state.ObjectChange{{Path: "role.app", SQL: "CREATE ROLE app"}}
+		primary := obs.Nodes["a"]
+		primary.Report.Objects = &c.report
+		obs.Nodes["a"] = primary
+		if requests := advance(t, rec, obs).Requests; requests["b"].Restart != c.begins {
+			t.Errorf("%s: got the requests %+v", c.rule, requests)
+		}
+	}
+}
+
 func TestUpgradeFailsIfARestartDoesNotHelp(t *testing.T) {
 	rec, obs := restartsRequested(t)
 	rec.Requests = nil
