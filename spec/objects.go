@@ -296,9 +296,9 @@ type Grant struct {
 	// Schema is the schema of the target. It is required unless the target is "database".
 	Schema string `json:"schema,omitempty"`
 	// Objects limits the target to the tables, sequences or functions with these names, without quotes or schema. A
-	// function has its argument types as psql's \df shows them, such as "total(integer, text)". For these objects, the
-	// block replaces any that covers the whole schema. An object that does not exist gets its privileges at the first
-	// drift check after its creation.
+	// function has the types of its input arguments, without names, modes or defaults, such as "total(integer, text)".
+	// For these objects, the block replaces any that covers the whole schema. An object that does not exist gets its
+	// privileges at the first drift check after its creation.
 	//
 	// Default: all present and future objects in the schema
 	Objects []string `json:"objects,omitempty"`

@@ -249,6 +249,9 @@ func TestDeclaredObjects(t *testing.T) {
 		c.Exec("b", "CREATE ROLE unlisted")
 		checkOutput(t, c.Ctl("plan", "--undeclared"), 0, `ALTER ROLE "app" LOGIN;`, "role.app  # drift",
 			"role.unlisted is not declared")
+		c.Exec("b", "ALTER DATABASE orders ALLOW_CONNECTIONS false")
+		checkContains(t, c.Ctl("drift").Stderr, "could not compare database.orders")
+		c.Exec("b", "ALTER DATABASE orders ALLOW_CONNECTIONS true")
 		seq := c.LastEvent()
 		c.CtlOK("resume")
 		c.AwaitEvent(seq, "reverted a manual change of role.app")

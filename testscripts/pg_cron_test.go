@@ -53,4 +53,11 @@ func TestPgCron(t *testing.T) {
 			t.Errorf("the job has %s", outcome)
 		}
 	})
+	c.Part("pg_cron moves to another database", func(t *testing.T) {
+		moved := undeclared
+		moved.Cluster += "database \"jobs\" {\n  extension \"pg_cron\" {}\n}\n"
+		r := c.Apply(moved.String())
+		checkContains(t, r.Stdout+r.Stderr, "create extensions on node a")
+		queryIn(t, c, "jobs", "SELECT count(*)::text FROM cron.job")
+	})
 }

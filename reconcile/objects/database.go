@@ -186,6 +186,7 @@ func (s *scope) checkImmutable(want spec.Database, have database) {
 func (d *differ) unreadable(db spec.Database, reason string) {
 	path := spec.DatabasePath(db.Name)
 	d.problem(path, "%s", reason)
+	d.plan.NotCompared = append(d.plan.NotCompared, path+": "+reason)
 	for _, pending := range d.Pending {
 		if strings.HasPrefix(pending, path+".") {
 			d.unfinished[pending], d.plan.Unreadable = true, append(d.plan.Unreadable, pending)

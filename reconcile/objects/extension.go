@@ -98,7 +98,8 @@ func (s *scope) createExtension(want spec.Extension, waiting map[string]bool) {
 	if want.Version != "" {
 		create.SQL += " VERSION " + literal(want.Version)
 	}
-	create.AfterRestart = want.Library() != "" && !pgconf.HasLibrary(pg.SplitList(s.server().Preloaded), want.Library())
+	lacksLibrary := want.Library() != "" && !pgconf.HasLibrary(pg.SplitList(s.server().Preloaded), want.Library())
+	create.AfterRestart = lacksLibrary || pgconf.AwaitsCronDatabase(s.Spec, want, s.db.Name, s.server().CronDatabase)
 	for _, required := range control.Requires {
 		waits, planned := waiting[required]
 		if _, exists := find(s.have.Extensions, required, ""); !exists && !planned {

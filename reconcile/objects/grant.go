@@ -192,7 +192,8 @@ func (s *scope) warnOfMissing(t *target, acls []aclGroup) {
 		names = append(names[:maxListed], "...")
 	}
 	if t.on == spec.OnFunctions {
-		hint = `; write argument types as psql's \df shows them, with the schema of a type that is not built in`
+		hint = "; write only the types of the input arguments, as in total(integer, public.mood), " +
+			"with the schema of a type that is not built in"
 	}
 	s.warn("%s has no effect yet on these %s, which do not exist in schema %s: %s%s",
 		t.path, t.on, t.schema, strings.Join(names, ", "), hint)

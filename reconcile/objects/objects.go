@@ -65,6 +65,8 @@ type server struct {
 	// Preloaded is shared_preload_libraries.
 	Preloaded string
 	WALLevel  string
+	// CronDatabase is cron.database_name, or empty.
+	CronDatabase string
 }
 
 // contents is the observed state of one database.
@@ -88,7 +90,8 @@ func Observe(c *spec.Cluster, read Reader) (*Catalog, error) {
 	catalog := &Catalog{Contents: map[string]*contents{}}
 	s := &scope{differ: &differ{Input: Input{Spec: c, Catalog: catalog}}}
 	queries := append(s.queries(clusterResources), Query{Into: &catalog.Server, SQL: `SELECT current_user AS superuser,
-		current_setting('shared_preload_libraries') AS preloaded, current_setting('wal_level') AS wallevel`})
+		current_setting('shared_preload_libraries') AS preloaded, current_setting('wal_level') AS wallevel,
+		current_setting('cron.database_name', true) AS crondatabase`})
 	if err := read("", queries); err != nil {
 		return nil, err
 	}
@@ -194,6 +197,8 @@ type Plan struct {
 	Warnings  []string
 	// Unreadable has the paths of Input.Pending in databases that could not be observed.
 	Unreadable []string
+	// NotCompared has those of Problems that may hide a difference, such as a database that could not be observed.
+	NotCompared []string
 	// Kept is the drift that the drift policy leaves in place.
 	Kept []state.Drift
 	// Unfinished has the paths of Input.Pending for which work remains.

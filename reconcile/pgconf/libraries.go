@@ -54,13 +54,31 @@ func setDefaultsForLibraries(settings map[string]string, c *spec.Cluster, n spec
 	if c.Parameter(n, "cron.host") == "" {
 		settings["cron.use_background_workers"] = "on"
 	}
+	if database := declaredCronDatabase(c); database != "" {
+		settings[cronDatabaseSetting] = database
+	}
+}
+
+// declaredCronDatabase returns the name of the first database with a block for pg_cron, or an empty string.
+func declaredCronDatabase(c *spec.Cluster) string {
 	isCron := func(e spec.Extension) bool { return e.Name == cronLibrary && e.Ensure != spec.Absent }
 	for _, db := range c.Databases {
 		if db.Ensure != spec.Absent && slices.ContainsFunc(db.Extensions, isCron) {
-			settings[cronDatabaseSetting] = db.Name
-			return
+			return db.Name
 		}
 	}
+	return ""
+}
+
+// AwaitsCronDatabase reports whether an extension is pg_cron, and cannot be created in a database until a restart has
+// applied the spec's cron.database_name. running is the value with which the server runs. The result is false if the
+// spec gives the parameter another value, because no restart would help.
+func AwaitsCronDatabase(c *spec.Cluster, e spec.Extension, database, running string) bool {
+	wanted := c.Parameter(spec.Node{}, cronDatabaseSetting)
+	if wanted == "" && slices.Contains(addedLibraries(c, spec.Node{}, nil), cronLibrary) {
+		wanted = declaredCronDatabase(c)
+	}
+	return e.Name == cronLibrary && wanted == database && running != database
 }
 
 // KeepCronDatabase copies the database of pg_cron from the current settings if kept, the result of

@@ -69,6 +69,8 @@ type ObjectDrift struct {
 	// Pending is the drift that is yet to be reverted, and Kept the drift that the policy leaves in place.
 	Pending []Drift `json:"pending,omitempty"`
 	Kept    []Drift `json:"kept,omitempty"`
+	// NotCompared has the path of each object that could not be compared, with the reason.
+	NotCompared []string `json:"not_compared,omitempty"`
 }
 
 // Into returns a report in which d replaces the result of the primary's last periodic comparison.

@@ -63,6 +63,23 @@ func DriftOf(rec *state.Record, obs state.Observed) []NodeDrift {
 	return list
 }
 
+// UncomparedNodes describes the data nodes whose manual changes DriftOf may lack, each with the reason.
+func UncomparedNodes(rec *state.Record, obs state.Observed) (list []string) {
+	if rec.Spec == nil {
+		return nil
+	}
+	for _, n := range rec.Spec.Nodes {
+		switch v := obs.Nodes[n.Name]; {
+		case n.Witness:
+		case !v.Reachable:
+			list = append(list, "the configuration of node "+n.Name+": its ramd is unreachable")
+		case !v.Running():
+			list = append(list, "the configuration of node "+n.Name+": PostgreSQL does not accept connections")
+		}
+	}
+	return list
+}
+
 // reportedDrift returns the manual changes in effect that the policy reports, by node.
 func reportedDrift(rec *state.Record, obs state.Observed) (list []NodeDrift) {
 	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {

@@ -112,6 +112,15 @@ type SpecResponse struct {
 	PublicKey string `json:"public_key,omitempty"`
 }
 
+// DriftResponse is the result of comparing the servers with the spec.
+type DriftResponse struct {
+	// Drift lists the manual changes that were recently reverted, followed by those in effect.
+	Drift []status.NodeDrift `json:"drift"`
+	// NotCompared describes each node or object that could not be compared, with the reason. It may have changes that
+	// Drift lacks.
+	NotCompared []string `json:"not_compared,omitempty"`
+}
+
 // EventsResponse lists events, oldest first.
 type EventsResponse struct {
 	Events []state.Event `json:"events"`

@@ -29,7 +29,7 @@ type Backend interface {
 	Observed(ctx context.Context) (ObservedFile, error)
 	Spec(ctx context.Context) (SpecResponse, error)
 	// Drift returns the manual changes that are in effect or were recently reverted.
-	Drift(ctx context.Context) ([]status.NodeDrift, error)
+	Drift(ctx context.Context) (DriftResponse, error)
 	History(ctx context.Context) ([]state.Revision, error)
 	Revision(ctx context.Context, number uint64) (state.Revision, error)
 	// Events returns at most limit events whose numbers are greater than after, or the latest events if after is zero.

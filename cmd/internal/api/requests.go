@@ -377,6 +377,6 @@ func (c *Client) Job(ctx context.Context, id uint64) (JobResponse, error) {
 }
 
 // Drift returns the manual changes that are in effect or were recently reverted.
-func (c *Client) Drift(ctx context.Context) ([]status.NodeDrift, error) {
-	return get[[]status.NodeDrift](ctx, c, "/drift")
+func (c *Client) Drift(ctx context.Context) (DriftResponse, error) {
+	return get[DriftResponse](ctx, c, "/drift")
 }

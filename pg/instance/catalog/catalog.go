@@ -107,7 +107,7 @@ func (s Server) Plan(ctx context.Context, c *spec.Cluster, pending []string) (ob
 		return objects.Plan{}, err
 	}
 	plan := objects.Diff(objects.Input{Spec: c, Catalog: catalog, Pending: pending, StalePasswords: stale, UnknownLocales: unknown})
-	plan.Problems = append(plan.Problems, problems...)
+	plan.Problems, plan.NotCompared = append(plan.Problems, problems...), append(plan.NotCompared, problems...)
 	return plan, nil
 }
 

@@ -2,6 +2,7 @@ package speccmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -24,8 +25,8 @@ type driftFlags struct {
 
 // driftOutput is the JSON output of drift.
 type driftOutput struct {
-	Format int                `json:"format"`
-	Drift  []status.NodeDrift `json:"drift"`
+	Format int `json:"format"`
+	api.DriftResponse
 	// Patch is a unified diff. It is only set with --patch.
 	Patch string `json:"patch,omitempty"`
 }
@@ -37,16 +38,17 @@ func (a app) driftCommand() *cobra.Command {
 		Short: "Show manual changes to the servers",
 		Long: `Show manual changes to the servers, with the value in the spec and the actual
 value. A change is "reported" if the spec's drift block keeps it, "pending" if
-it is about to be reverted, or "reverted". Ignored changes and changes on
-unreachable nodes are not shown. Sensitive values are masked. Roles and
-databases are compared with the spec when you run the command.
+it is about to be reverted, or "reverted". Ignored changes are not shown, and
+sensitive values are masked. Roles and databases are compared with the spec when
+you run the command. A warning names each node or database that could not be
+compared.
 
 With --patch, print the edits that would add the listed changes to the spec. The
 diff is against the spec in canonical format, not against your files; make the
 same edits in your files and apply them.
 
 With --detailed-exitcode, the exit code is 0 if no change is reported or
-pending, 2 if one is, and 1 on error.`,
+pending, 2 if one is, and 1 on error or if an incomplete comparison found none.`,
 		Example: `  ramctrl drift
   ramctrl drift --patch --since 10m
   ramctrl drift --detailed-exitcode -o json`,
@@ -62,13 +64,17 @@ pending, 2 if one is, and 1 on error.`,
 }
 
 func (a app) drift(ctx context.Context, client *api.Client, f driftFlags) error {
-	drift, err := client.Drift(ctx)
+	found, err := client.Drift(ctx)
 	if err != nil {
 		return err
 	}
-	out := driftOutput{Format: cli.OutputFormat, Drift: slices.DeleteFunc(drift, func(d status.NodeDrift) bool {
+	out := driftOutput{Format: cli.OutputFormat, DriftResponse: found}
+	out.Drift = slices.DeleteFunc(out.Drift, func(d status.NodeDrift) bool {
 		return d.State == status.DriftReverted && (f.since == 0 || time.Since(d.RevertedAt) > f.since)
-	})}
+	})
+	for _, text := range out.NotCompared {
+		a.Warn("Warning: could not compare %s.", text)
+	}
 	if f.patch && len(out.Drift) > 0 {
 		if out.Patch, err = a.driftPatch(ctx, client, out.Drift); err != nil {
 			return err
@@ -79,14 +85,20 @@ func (a app) drift(ctx context.Context, client *api.Client, f driftFlags) error 
 		err = a.PrintJSON(out)
 	case f.patch:
 		_, err = fmt.Fprint(a.Sys.Stdout, out.Patch)
-	case len(out.Drift) == 0:
-		a.Info("No drift.")
-	default:
+	case len(out.Drift) > 0:
 		err = a.Print(render.Drift(out.Drift, a.Style()))
+	case len(out.NotCompared) > 0:
+		a.Info("The comparison is incomplete. It found no changes elsewhere.")
+	default:
+		a.Info("No drift.")
 	}
 	inEffect := slices.ContainsFunc(out.Drift, func(d status.NodeDrift) bool { return d.State != status.DriftReverted })
-	if err == nil && f.detailed && inEffect {
+	switch {
+	case err != nil, !f.detailed:
+	case inEffect:
 		return cli.ExitChanges
+	case len(out.NotCompared) > 0:
+		return errors.New("drift cannot be ruled out: see ramctrl status, and retry")
 	}
 	return err
 }

@@ -230,7 +230,8 @@ func (o *Objects) FindDrift(ctx context.Context, q state.DriftQuery) (state.Obje
 	if err == nil {
 		err = ctx.Err() // the databases that were not read in time are merely among the plan's problems
 	}
-	return state.ObjectDrift{Pending: objects.ManualChanges(plan.Statements), Kept: plan.Kept}, err
+	pending := objects.ManualChanges(plan.Statements)
+	return state.ObjectDrift{Pending: pending, Kept: plan.Kept, NotCompared: plan.NotCompared}, err
 }
 
 // recordStatements logs committed statements, and remembers the drift that they have reverted.

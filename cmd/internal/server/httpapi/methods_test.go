@@ -80,8 +80,8 @@ func (m *methods) Events(_ context.Context, _ uint64, _ int, _ time.Duration) (a
 	return record[api.EventsResponse](m, "Events")
 }
 
-func (m *methods) Drift(_ context.Context) ([]status.NodeDrift, error) {
-	return record[[]status.NodeDrift](m, "Drift")
+func (m *methods) Drift(_ context.Context) (api.DriftResponse, error) {
+	return record[api.DriftResponse](m, "Drift")
 }
 
 func (m *methods) Operations(_ context.Context) ([]state.Operation, error) {

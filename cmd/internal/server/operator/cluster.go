@@ -3,6 +3,7 @@ package operator
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -94,20 +95,28 @@ func (b *Backend) Spec(context.Context) (api.SpecResponse, error) {
 
 // Drift implements api.Backend. A running primary compares its roles and databases with the spec for each call, because
 // its report can be as old as the spec's drift interval.
-func (b *Backend) Drift(ctx context.Context) ([]status.NodeDrift, error) {
+func (b *Backend) Drift(ctx context.Context) (api.DriftResponse, error) {
 	rec, obs := b.Store.Record(), b.Leader.Observed()
-	primary := obs.Nodes[rec.Primary]
-	if !rec.Spec.HasObjects() || !primary.Reachable || primary.Report.Server.State == pg.ServerStopped {
-		return status.DriftOf(rec, obs), nil
+	notCompared := status.UncomparedNodes(rec, obs)
+	switch primary := obs.Nodes[rec.Primary]; {
+	case !rec.Spec.HasObjects():
+	case !primary.Running():
+		notCompared = append(notCompared, "roles and databases: no primary is running")
+	default:
+		query := state.DriftQuery{Spec: rec.RunningSpec(rec.Spec), Pending: rec.PendingObjects}
+		found, err := b.Calls.FindDrift(ctx, rec.Primary, query)
+		if err != nil {
+			notCompared = append(notCompared, fmt.Sprintf("roles and databases on node %s: %v", rec.Primary, err))
+			break
+		}
+		primary.Report, obs.Nodes = found.Into(primary.Report, rec.Revision), maps.Clone(obs.Nodes)
+		obs.Nodes[rec.Primary], notCompared = primary, append(notCompared, found.NotCompared...)
 	}
-	found, err := b.Calls.FindDrift(ctx, rec.Primary, state.DriftQuery{Spec: rec.RunningSpec(rec.Spec), Pending: rec.PendingObjects})
-	if err != nil {
-		return nil, api.Errorf(http.StatusServiceUnavailable,
-			"node %s could not compare its roles and databases with the spec: %v; see ramctrl status", rec.Primary, err)
+	redactor := rec.SensitiveValues().Redactor()
+	for i, text := range notCompared {
+		notCompared[i] = redactor.Redact(text)
 	}
-	primary.Report, obs.Nodes = found.Into(primary.Report, rec.Revision), maps.Clone(obs.Nodes)
-	obs.Nodes[rec.Primary] = primary
-	return status.DriftOf(rec, obs), nil
+	return api.DriftResponse{Drift: status.DriftOf(rec, obs), NotCompared: notCompared}, nil
 }
 
 // History implements api.Backend. The returned revisions have no spec.
