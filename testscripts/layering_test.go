@@ -155,6 +155,18 @@ func TestLayeringOnlyRamdAndStorageTestsLinkTheCloudSDKs(t *testing.T) {
 	}
 }
 
+// From v1.8.1, azblob imports Apache Arrow for a listing format that ram does not request. Arrow and its dependencies
+// add a sixth to the time of the first build.
+func TestLayeringRamdLinksNoArrow(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", "../cmd/ramd").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if bytes.Contains(out, []byte("github.com/apache/arrow-go/")) {
+		t.Error(`ramd links Apache Arrow: see "Dependencies" in CONTRIBUTING.md`)
+	}
+}
+
 func TestLayeringTopLevelHasOnlyKnownEntries(t *testing.T) {
 	for _, violation := range topLevelViolations(trackedFiles(t)) {
 		t.Error(violation)
