@@ -159,6 +159,9 @@ func TestRebuildDrill(t *testing.T) {
 		}
 	})
 	c.Part("the new cluster claims the repository", func(t *testing.T) {
+		c.Until("PostgreSQL's archiver has given up for a minute", func() bool {
+			return c.Query(primaryOf(c), "SELECT (failed_count >= 3)::text FROM pg_stat_archiver")[0] == "true"
+		})
 		c.CtlOK("backup", "claim", "--auto-approve")
 		// Nothing is written yet, because a completed segment would wake PostgreSQL's archiver.
 		c.Await("the backlog is archived", func(s status.Status) error {

@@ -17,6 +17,6 @@ func TestWakeArchiver(t *testing.T) {
 		if err := n.Replication.WakeArchiver(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		return n.SQL(t, "SELECT (failed_count > 9 OR current_setting('server_version_num')::int < 140000)::text FROM pg_stat_archiver") == "true"
+		return pgtest.Major(t) < 14 || n.SQL(t, "SELECT (failed_count > 9)::text FROM pg_stat_archiver") == "true"
 	})
 }
