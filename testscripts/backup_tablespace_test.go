@@ -35,6 +35,7 @@ func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
 	t.Parallel()
 	_, url := emptyRepository(t)
 	one := cluster.Spec{Nodes: []string{"a"}, Cluster: "replication {\n  mode = \"async\"\n}\n"}
+	one.Parameters = "autovacuum = \"off\"\n"
 	c := newHealthyCluster(t, withFailover(backedUp(one, repositoryAt(url))))
 	fill(c, "a", 2)
 	location := newTablespace(t, c, "a")

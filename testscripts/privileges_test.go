@@ -63,7 +63,7 @@ func rootOwnedDirectory(t *testing.T, c *cluster.Cluster) (dir string, list func
 }
 
 // superuserIsNotRoot checks that a SQL superuser cannot exploit ramd's root privileges. Node a is the primary and has a
-// tablespace.
+// tablespace, and autovacuum is off.
 func superuserIsNotRoot(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		if os.Geteuid() != 0 {
@@ -97,6 +97,7 @@ func superuserIsNotRoot(c *cluster.Cluster) func(t *testing.T) {
 		}
 
 		// Point a tablespace at root's configuration, for cloning to another host.
+		c.Exec("a", "CHECKPOINT") // the clone's own checkpoint could not write pages of that tablespace
 		link, target := "", ""
 		asPostgres(c, t, "a", func() (err error) {
 			links, err := filepath.Glob(filepath.Join(c.DataDir("a"), "pg_tblspc", "*"))

@@ -137,9 +137,11 @@ func (c *Cluster) checkServers(s status.Status, sessions map[string]*Session) {
 		slices.Sort(standbys)
 		if name == s.Primary {
 			role = "primary"
-			// The status is based on the standbys' reports, so check pg_stat_replication on the primary too.
+			// The status is based on the standbys' reports, so check pg_stat_replication on the primary too. A standby
+			// that ram does not manage may be connected as well.
 			c.Until("the primary streams to every standby", func() bool {
-				got := session.Query("SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
+				got := session.Query(`SELECT application_name FROM pg_stat_replication
+					WHERE state = 'streaming' AND application_name LIKE 'ram\_%' ORDER BY 1`)
 				return slices.Equal(got, standbys)
 			})
 		}
