@@ -54,8 +54,8 @@ func isLatestShutdown(rec *state.Record, obs state.Observed, wal state.WALCheck)
 
 // isBranching reports whether the old primary is assigned to replay its WAL as a standby, and is able to.
 func isBranching(rec *state.Record, obs state.Observed) bool {
-	name := rec.Failover.OldPrimary
-	return rec.Assignments[name].PromoteDiverged && obs.Nodes[name].Reachable && obs.Nodes[name].Report.Problem == nil
+	view, assigned := obs.Nodes[rec.Failover.OldPrimary], rec.Assignments[rec.Failover.OldPrimary]
+	return assigned.Detached() && assigned.PromoteDiverged && view.Reachable && view.Report.Problem == nil
 }
 
 // lastKnown returns a primary's timeline and its last known WAL position.

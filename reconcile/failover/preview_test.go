@@ -2,6 +2,7 @@ package failover_test
 
 import (
 	"encoding/json"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -183,6 +184,19 @@ func runPreviews(t *testing.T, cases []previewCase) {
 			}
 		})
 	}
+}
+
+func TestAPrimaryThatContinuedWithItsOwnDataCanSwitchOver(t *testing.T) {
+	diverged := func(rec *state.Record) {
+		a := rec.Assignments["a"]
+		a.PromoteDiverged = true
+		rec.Assignments = maps.Clone(rec.Assignments)
+		rec.Assignments["a"] = a
+	}
+	runPreviews(t, []previewCase{
+		{name: "quorum", spec: "a b c", request: "switchover to b", prepare: diverged, want: []string{"a -> b"}},
+		{name: "async", spec: "a b; async", request: "switchover to b", prepare: diverged, want: []string{"a -> b"}},
+	})
 }
 
 func TestThePreviewExplainsEveryNode(t *testing.T) {
