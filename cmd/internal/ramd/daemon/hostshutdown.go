@@ -47,12 +47,12 @@ func (d *Daemon) prepareHostShutdown(ctx context.Context) {
 }
 
 // handOver requests a switchover to the best standby, as ramctrl would, and waits until it has finished. It gives up
-// if there is no leader for as long as a lease lasts, as when all hosts shut down together.
+// if there is no leader, as when all hosts shut down together, while the lease leaves time for a clean shutdown.
 func (d *Daemon) handOver(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
 	name, rec := d.start.Node.Name, d.record()
-	ctx, stop := untilLeaderless(ctx, time.Duration(rec.Spec.Failover.Lease), d.hasLeader)
+	ctx, stop := untilLeaderless(ctx, (rec.Spec.Failover.Lease.Std()-rec.Spec.Failover.Detect.Std())/2, d.hasLeader)
 	defer stop()
 	cluster, err := d.clusterFor(localTransport{handler: d.requestHandler(), token: d.adminToken, from: "ramd"})
 	if err != nil {
