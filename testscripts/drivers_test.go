@@ -144,7 +144,7 @@ func TestDriversFindTheirServer(t *testing.T) {
 		for _, d := range drivers {
 			c.Part(d.name+" with primary "+primary, func(t *testing.T) {
 				if d.client == nil {
-					t.Skip("optional: the driver is not in RAM_TEST_DRIVERS; make test-integration sets it with .ci/drivers.sh")
+					t.Skip("missing: the driver is not in RAM_TEST_DRIVERS; make test-integration sets it with .ci/drivers.sh")
 				}
 				check(t, d.client, primary, d.flag, "--pooled")
 				check(t, d.client, standby, d.flag, "--read-only", "--pooled")

@@ -72,7 +72,7 @@ func startGitea(t testing.TB, repo *gittest.Repo) *gitea {
 	cluster.NeedPrograms(t, "ssh", "ssh-keygen")
 	program := os.Getenv("RAM_TEST_GITEA")
 	if program == "" {
-		t.Skip("optional: RAM_TEST_GITEA is not set; with micromamba, make test-integration AREA=clusters installs Gitea")
+		t.Skip("missing: RAM_TEST_GITEA is not set; with micromamba, make test-integration AREA=clusters installs Gitea")
 	}
 	httpPort, sshPort := pgtest.FreePort(t), pgtest.FreePort(t)
 	secrets := t.TempDir()

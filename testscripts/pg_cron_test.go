@@ -24,7 +24,7 @@ func TestPgCron(t *testing.T) {
 	_, url := emptyRepository(t)
 	undeclared := backedUp(alone, repositoryAt(url))
 	if undeclared.BinDir = os.Getenv("RAM_TEST_PG_CRON"); undeclared.BinDir == "" {
-		t.Skip("optional: RAM_TEST_PG_CRON is not set; make test-integration sets it with .ci/pg_cron.sh")
+		t.Skip("missing: RAM_TEST_PG_CRON is not set; make test-integration sets it with .ci/pg_cron.sh")
 	}
 	declared := undeclared
 	declared.Cluster += "database \"shop\" {\n  extension \"pg_cron\" {}\n}\n"

@@ -5,6 +5,7 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read
@@ -17,7 +18,7 @@ jobs:
   make:
     name: make ${{ matrix.target }}
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
@@ -37,7 +38,13 @@ jobs:
       options: --privileged --init --shm-size 2g
     steps:
       - uses: actions/checkout@v5
-      - run: make ${{ matrix.target }}
+      # The scripts in .ci use it to install PostgreSQL 15, 17 and 18, Gitea, MinIO, SeaweedFS, Garage and client drivers.
+      - uses: mamba-org/setup-micromamba@v2
+        if: startsWith(matrix.target, 'test-integration')
+        with:
+          init-shell: none
+      # With REQUIRE_ALL, a test fails if one of these programs is missing.
+      - run: make ${{ matrix.target }} REQUIRE_ALL=1
       - name: Keep the logs of failed tests
         if: failure()
         uses: actions/upload-artifact@v4

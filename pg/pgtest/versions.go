@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -30,8 +31,10 @@ func BinDirOf(t testing.TB, major int) string {
 			return found.Dir
 		}
 	}
-	t.Skipf("optional: PostgreSQL %d is not in RAM_TEST_BINDIRS; with micromamba, make test-integration installs 15, 17 "+
-		"and 18", major)
+	if !slices.Contains([]int{15, 17, 18}, major) {
+		t.Skipf("optional: PostgreSQL %d is not installed; see make test-integration AREA=versions", major)
+	}
+	t.Skipf("missing: PostgreSQL %d is not in RAM_TEST_BINDIRS; with micromamba, make test-integration installs it", major)
 	return ""
 }
 

@@ -2,7 +2,7 @@
 //
 // Usage:
 //
-//	go run ./testscripts/runtests [-strict] [-tests] [-jsonfile FILE] -- [go test flags] packages
+//	go run ./testscripts/runtests [-strict] [-require-all] [-tests] [-jsonfile FILE] -- [go test flags] packages
 //
 // It prints each package as it finishes, then the output of failed tests, the skipped tests by reason, the failed tests
 // with the first lines of their errors, and one line with the numbers of passed, failed and skipped tests.
@@ -27,14 +27,18 @@ import (
 
 // options are the command-line flags.
 type options struct {
-	strict   bool
-	tests    bool
-	jsonFile string
+	strict     bool
+	requireAll bool
+	tests      bool
+	jsonFile   string
 }
 
 func main() {
 	var o options
-	flag.BoolVar(&o.strict, "strict", false, `fail if a test is skipped, unless the reason begins with "`+optionalPrefix+`"`)
+	flag.BoolVar(&o.strict, "strict", false,
+		fmt.Sprintf("fail if a test is skipped, unless the reason begins with %q or %q", optionalPrefix, missingPrefix))
+	flag.BoolVar(&o.requireAll, "require-all", false,
+		fmt.Sprintf("fail if a test is skipped for a reason that begins with %q", missingPrefix))
 	flag.BoolVar(&o.tests, "tests", false, "print each top-level test as it finishes")
 	flag.StringVar(&o.jsonFile, "jsonfile", "", "write the events of go test -json to `FILE`")
 	flag.Parse()

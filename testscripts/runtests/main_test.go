@@ -33,6 +33,8 @@ func TestFails(t *testing.T) {
 	os.WriteFile(filepath.Join(os.TempDir(), "ramd.log"), nil, 0o644)
 	t.Error("wrong result\n2\n3\n4\n5")
 }
+
+func TestMissing(t *testing.T) { t.Skip("missing: Gitea") }
 `
 
 func TestReport(t *testing.T) {
@@ -54,13 +56,19 @@ func TestReport(t *testing.T) {
 		{
 			name: "skips are listed with their reasons", args: []string{"-skip=Fails"}, passed: true,
 			contains: []string{"1 skipped: integration test (make", "1 skipped: needs root\n    sample TestNeedsRoot\n"},
-			last:     "1 passed, 0 failed, 3 skipped",
+			last:     "1 passed, 0 failed, 4 skipped",
 		},
 		{
-			name: "strict mode allows only optional tests to skip", options: options{strict: true},
+			name: "strict mode allows only optional tests and missing programs", options: options{strict: true},
 			args:     []string{"-skip=Fails"},
 			contains: []string{"must run, but skipped: needs root\n", "1 skipped: optional: make browser\n"},
-			last:     "1 passed, 2 failed, 1 skipped",
+			last:     "1 passed, 2 failed, 2 skipped",
+		},
+		{
+			name: "a missing program fails if all are required", options: options{strict: true, requireAll: true},
+			args:     []string{"-run=Optional|Missing"},
+			contains: []string{"must run, but skipped: missing: Gitea\n"},
+			last:     "0 passed, 1 failed, 1 skipped",
 		},
 		{
 			name: "a failed test keeps its files", args: []string{"-run=Fails"},

@@ -14,6 +14,10 @@ import (
 // optionalPrefix begins the skip reason of a test that runs only on request, such as one that takes hours.
 const optionalPrefix = "optional:"
 
+// missingPrefix begins the skip reason of a test that needs a program which the scripts in .ci cannot install on every
+// machine, such as one from conda-forge.
+const missingPrefix = "missing:"
+
 // shortReason is the skip reason of tests that -short leaves to make test-integration. They are counted, not named.
 const shortReason = "integration test"
 
@@ -111,7 +115,7 @@ func messages(output []string) (found [][]string) {
 	return found
 }
 
-// printSkips lists the skipped tests by reason, and returns how many of them strict mode forbids.
+// printSkips lists the skipped tests by reason, and returns how many of them the options forbid.
 func (r *report) printSkips() (forbidden int) {
 	byReason := map[string][]string{}
 	for _, test := range r.execution.Skipped() {
@@ -121,7 +125,7 @@ func (r *report) printSkips() (forbidden int) {
 	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
 		tests := byReason[reason]
 		switch {
-		case r.options.strict && !strings.HasPrefix(reason, optionalPrefix):
+		case r.options.forbidsSkip(reason):
 			forbidden += len(tests)
 			fmt.Fprintf(r.out, "FAIL: %d must run, but skipped: %s\n", len(tests), reason)
 		case reason == shortReason:
@@ -135,6 +139,14 @@ func (r *report) printSkips() (forbidden int) {
 		}
 	}
 	return forbidden
+}
+
+// forbidsSkip reports whether a test that is skipped for the reason counts as failed.
+func (o options) forbidsSkip(reason string) bool {
+	if strings.HasPrefix(reason, missingPrefix) {
+		return o.requireAll
+	}
+	return o.strict && !strings.HasPrefix(reason, optionalPrefix)
 }
 
 // messageStart matches the first line of a message from t.Log, t.Error or t.Skip.

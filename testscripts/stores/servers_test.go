@@ -64,7 +64,7 @@ func condaProgram(t *testing.T, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		t.Skipf("optional: %s is not in the PATH; with micromamba, make test-integration AREA=stores installs it", name)
+		t.Skipf("missing: %s is not in the PATH; with micromamba, make test-integration AREA=stores installs it", name)
 	}
 	return path
 }
