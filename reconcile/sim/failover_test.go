@@ -2,8 +2,7 @@ package sim_test
 
 import (
 	"fmt"
-	"os"
-	"strconv"
+	"iter"
 	"testing"
 	"time"
 
@@ -11,22 +10,23 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// seeds returns the number of seeds to test. If RAM_SIM_SEEDS is set, that is its value divided by share. Otherwise it
-// is standard, or a sixteenth of standard with -short.
-func seeds(t *testing.T, standard, share uint64) uint64 {
+// seeds returns the seeds to test; seedCount determines their number.
+func seeds(t *testing.T, standard, share uint64) iter.Seq[uint64] {
 	t.Helper()
-	text := os.Getenv("RAM_SIM_SEEDS")
-	switch {
-	case text == "" && testing.Short():
+	return sim.Seeds(t, seedCount(t, standard, share))
+}
+
+// seedCount returns the number of seeds to test. If RAM_SIM_SEEDS is set, that is its value divided by share. Otherwise
+// it is standard, or a sixteenth of standard with -short.
+func seedCount(t *testing.T, standard, share uint64) uint64 {
+	t.Helper()
+	switch n, isSet := sim.NumberFromEnv(t, "RAM_SIM_SEEDS"); {
+	case isSet:
+		return (n + share - 1) / share
+	case testing.Short():
 		return (standard + 15) / 16
-	case text == "":
-		return standard
 	}
-	n, err := strconv.ParseUint(text, 10, 32)
-	if err != nil {
-		t.Fatalf("RAM_SIM_SEEDS=%s: %v", text, err)
-	}
-	return (n + share - 1) / share
+	return standard
 }
 
 // clusters lists the specs that the seeds cycle through.

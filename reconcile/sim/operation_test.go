@@ -270,7 +270,7 @@ func TestARestoreSupersedesOneThatCannotBeCanceled(t *testing.T) {
 // The cancellation arrives after each event of a restore, so also just after the node has replaced its data.
 func TestARestoreCanBeCanceledAtAnyTime(t *testing.T) {
 	late := 0
-	for seed := range max(40, seeds(t, 120, 4)) {
+	for seed := range sim.Seeds(t, max(40, seedCount(t, 120, 4))) {
 		w, node := sim.New(seed, parse(t, operationSpec)), []string{"a", "b"}[seed%2]
 		running((*sim.World).TakeBackup, func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
 			return restore.Start(rec, obs, latest, node, "ann")

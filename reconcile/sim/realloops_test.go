@@ -2,8 +2,6 @@ package sim
 
 import (
 	"fmt"
-	"os"
-	"strconv"
 	"testing"
 	"testing/synctest"
 
@@ -14,18 +12,13 @@ import (
 // realLoopsSeeds returns the number of seeds for the real loops: 100, 8 with -short, or half of RAM_SIM_SEEDS.
 func realLoopsSeeds(t *testing.T) uint64 {
 	t.Helper()
-	text := os.Getenv("RAM_SIM_SEEDS")
-	switch {
-	case text == "" && testing.Short():
+	switch n, isSet := NumberFromEnv(t, "RAM_SIM_SEEDS"); {
+	case isSet:
+		return (n + 1) / 2
+	case testing.Short():
 		return 8
-	case text == "":
-		return 100
 	}
-	n, err := strconv.ParseUint(text, 10, 32)
-	if err != nil {
-		t.Fatalf("RAM_SIM_SEEDS=%s: %v", text, err)
-	}
-	return (n + 1) / 2
+	return 100
 }
 
 // newRealWorld returns a World that runs the real loops with the default timeouts.
@@ -54,7 +47,7 @@ func runSpec(t *testing.T, seed uint64, c *spec.Cluster, m Mutation) *World {
 // The real agent and leader loops, with their delays and timeouts, obey the same rules as the simulated ones.
 func TestTheRealLoopsBreakNoRule(t *testing.T) {
 	texts := []string{"a b c", "a b c; async", "a b c d; k=2", "a b w(witness)"}
-	for seed := range realLoopsSeeds(t) {
+	for seed := range Seeds(t, realLoopsSeeds(t)) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -90,7 +83,7 @@ func TestTheRealLoopsBreakNoRule(t *testing.T) {
 
 // Random clusters of up to eight nodes get random new specs, while hosts fail.
 func TestEveryChangeConvergesWithTheRealLoops(t *testing.T) {
-	for seed := range (realLoopsSeeds(t) + 4) / 5 {
+	for seed := range Seeds(t, (realLoopsSeeds(t)+4)/5) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {

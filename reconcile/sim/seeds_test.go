@@ -1,0 +1,36 @@
+package sim
+
+import (
+	"iter"
+	"os"
+	"strconv"
+	"testing"
+)
+
+// Seeds returns n consecutive seeds, beginning with RAM_SIM_FIRST_SEED or 0.
+func Seeds(t *testing.T, n uint64) iter.Seq[uint64] {
+	t.Helper()
+	first, _ := NumberFromEnv(t, "RAM_SIM_FIRST_SEED")
+	return func(yield func(uint64) bool) {
+		for i := range n {
+			if !yield(first + i) {
+				return
+			}
+		}
+	}
+}
+
+// NumberFromEnv returns the value of an environment variable, or 0 and false if it is empty. It fails the test if the
+// value is not a number.
+func NumberFromEnv(t *testing.T, name string) (n uint64, isSet bool) {
+	t.Helper()
+	text := os.Getenv(name)
+	if text == "" {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(text, 10, 32)
+	if err != nil {
+		t.Fatalf("%s: %v", name, err)
+	}
+	return n, true
+}
