@@ -2,6 +2,7 @@
 #   make test PKG=./pg/... RUN=TestParseLSN    make test-integration AREA=clusters RUN='Patroni|Repmgr'
 #   make bench PKG=./reconcile BENCH=Diff BENCHTIME=2s
 #   make sim SEEDS=10000                    make faults HOURS=1 SEED=7 NODES=5
+#   make nightly PART="sim fuzz" SEED=7
 #   make install PREFIX=/usr DESTDIR=/tmp/package VERSION=v1.2.0
 
 SHELL       := /bin/bash
@@ -14,11 +15,13 @@ RUN          = .
 BENCH        = .
 BENCHTIME    = 1s
 AREA         = clusters race stores sim versions faults
+PART         = vulnerabilities openapi browser service containers fuzz sim faults
+REQUIRE_ALL  =
 TEST_TIMEOUT = 45m
 SEEDS        = 2000
 HOURS        = 0.1
 FUZZTIME     = 1m
-SEED         = 1
+SEED         =
 NODES        = 3
 PREFIX       = /usr/local
 
@@ -44,7 +47,7 @@ LDFLAGS = -s -w -X $(STAMP).Version=$(VERSION) -X $(STAMP).Commit=$(COMMIT) -X $
 # Go's test cache does not detect changes to PostgreSQL, hence -count=1. make check runs the full go vet.
 TESTFLAGS = -count=1 -vet=off -timeout $(TEST_TIMEOUT) -p 3 -parallel 4
 # GOGC is for the compiler and the tests; the ramd processes of clusters run without it.
-RUNTESTS  = GOGC=400 go run ./testscripts/runtests
+RUNTESTS  = GOGC=400 go run ./testscripts/runtests $(if $(REQUIRE_ALL),-require-all)
 
 .PHONY: help
 help: ## list the targets
@@ -59,20 +62,23 @@ build: ## static bin/ramd and bin/ramctrl
 # Debian and RPM sort "~" before everything else, so a release supersedes all earlier development builds.
 PACKAGE_VERSION = $(or $(patsubst v%,%,$(filter v%,$(subst -,.,$(VERSION)))),0~$(subst :,,$(subst -,,$(DATE))).$(subst -,.,$(COMMIT)))
 ARCHITECTURES   = amd64 arm64
+GORELEASER      = ARCHITECTURES='$(ARCHITECTURES)' PACKAGE_VERSION='$(PACKAGE_VERSION)' DATE='$(DATE)' \
+                  RAM_LDFLAGS='$(LDFLAGS)' .ci/goreleaser.sh
 
 .PHONY: packages
-packages: ## deb and rpm for $(ARCHITECTURES), in bin/packages
-	@rm -rf bin/packages && mkdir -p bin/packages
-	@go run ./cmd/packages bin/packages '$(VERSION)' '$(DATE)'
-	@gzip -9n bin/packages/man/*.1
-	@for arch in $(ARCHITECTURES); do \
-	  echo "packages: $$arch"; \
-	  GOARCH=$$arch go build -ldflags '$(LDFLAGS)' -o bin/packages/programs/ ./cmd/ramd ./cmd/ramctrl; \
-	  for format in deb rpm; do \
-	    ARCH=$$arch PACKAGE_VERSION='$(PACKAGE_VERSION)' SOURCE_DATE_EPOCH=$$(date -d '$(DATE)' +%s) \
-	      go tool -modfile=cmd/packages/tools.mod nfpm package --config cmd/packages/nfpm.yaml --packager $$format --target bin/packages/; \
-	  done; \
-	done
+packages: manuals ## deb and rpm packages and archives for $(ARCHITECTURES), in bin/packages
+	@$(GORELEASER) release --clean --snapshot --skip=sbom,docker
+
+# The release workflow runs this for a tag. It needs Docker, micromamba, GITHUB_TOKEN, and the image's name in IMAGE.
+.PHONY: release
+release: manuals
+	@$(GORELEASER) release --clean
+
+.PHONY: manuals
+manuals:
+	@rm -rf bin/manuals
+	@go run ./cmd/packages bin/manuals '$(VERSION)' '$(DATE)'
+	@gzip -9n bin/manuals/man/*.1
 
 .PHONY: demo
 demo: prerequisites build ## run a local cluster that follows a Git repository (KEEP=1 leaves it running)
@@ -175,8 +181,8 @@ picture: prerequisites ## record real failovers and generate the chart in README
 	@$(MAKE) images
 
 .PHONY: sim
-sim: ## simulate failover and reconciliation with SEEDS random fault schedules
-	GOGC=400 RAM_SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 0 ./reconcile/sim
+sim: ## simulate failover and reconciliation with SEEDS random fault schedules, beginning with SEED
+	GOGC=400 RAM_SIM_SEEDS=$(SEEDS) RAM_SIM_FIRST_SEED=$(SEED) go test -count=1 -timeout 0 ./reconcile/sim
 
 .PHONY: browser
 browser: prerequisites ## test the live page in headless Chromium through a failover; screenshots in bin/page
@@ -188,14 +194,52 @@ browser: prerequisites ## test the live page in headless Chromium through a fail
 
 .PHONY: fuzz
 fuzz: ## run each fuzz target for FUZZTIME; PKG='./raftstore ./cmd/...' selects packages
-	@go list -f '{{.Dir}}' $(PKG) | while read -r dir; do \
-	  { grep -hoE '^func Fuzz[A-Za-z0-9]+' "$$dir"/*_test.go 2>/dev/null || true; } | while read -r _ target; do \
-	    go test "$$dir" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 1s; done; done
+	@dirs=$$(go list -f '{{.Dir}}' $(PKG)); count=0; failed=; \
+	  for dir in $$dirs; do for target in $$(grep -shoP '^func \KFuzz\w+' "$$dir"/*_test.go); do \
+	    echo "fuzz: $$target in $$dir"; count=$$((count + 1)); \
+	    go test "$$dir" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 1s || failed+=" $$target"; \
+	  done; done; \
+	  ((count > 0)) || { echo 'fuzz: the packages have no fuzz target; change PKG' >&2; exit 1; }; \
+	  [ -z "$$failed" ] || { echo "fuzz: failed:$$failed" >&2; exit 1; }
+
+FAULTS      = RAM_FAULTS_ALL=1 RAM_FAULTS_HOURS=$(HOURS) RAM_FAULTS_SEED=$(SEED) RAM_FAULTS_NODES=$(NODES)
+FAULT_TESTS = TestFaults|TestSchedule
 
 .PHONY: faults
 faults: integration-prerequisites ## inject real faults into hosts in network namespaces for HOURS (root)
-	RAM_FAULTS_ALL=1 RAM_FAULTS_HOURS=$(HOURS) RAM_FAULTS_SEED=$(SEED) RAM_FAULTS_NODES=$(NODES) \
-	  go test -count=1 -v -timeout 0 -run 'TestFaults|TestSchedule' ./testscripts/faults
+	$(FAULTS) go test -count=1 -v -timeout 0 -run '$(FAULT_TESTS)' ./testscripts/faults
+
+# The parts run one at a time, and a failure of one does not hide those of the others.
+.PHONY: nightly
+nightly: ## the checks that are too slow for each commit, or depend on the day (root); PART selects among them
+	@$(MAKE) --keep-going --jobs 1 $(addprefix nightly-,$(PART)) SEED=$(or $(SEED),$$((RANDOM * 32768 + RANDOM)))
+
+.PHONY: nightly-vulnerabilities nightly-openapi nightly-browser nightly-service nightly-containers nightly-fuzz
+.PHONY: nightly-sim nightly-faults
+nightly-vulnerabilities:
+	@go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./cmd/ramd ./cmd/ramctrl
+
+nightly-openapi: prerequisites build
+	@.ci/openapi.sh
+
+nightly-browser: browser
+
+nightly-service: integration-prerequisites
+	@.ci/service.sh
+
+nightly-containers: integration-prerequisites
+	@.ci/containers.sh
+
+nightly-fuzz: fuzz
+
+nightly-sim:
+	@echo 'nightly: to repeat the simulation, run: make sim SEED=$(SEED) SEEDS=$(SEEDS)'
+	@$(MAKE) sim
+
+# Unlike make faults, this fails if a scenario is skipped.
+nightly-faults: integration-prerequisites
+	@echo 'nightly: to repeat the faults, run: make faults SEED=$(SEED) HOURS=$(HOURS) NODES=$(NODES)'
+	@$(FAULTS) $(RUNTESTS) -strict -tests -- -count=1 -timeout 0 -run '$(FAULT_TESTS)' ./testscripts/faults
 
 .PHONY: fmt
 fmt: build ## gofumpt for Go, ramctrl fmt for examples

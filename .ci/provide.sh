@@ -35,6 +35,12 @@ from_conda() { "$conda" create --yes --override-channels --channel conda-forge -
 
 from_npm() { npm install --global --ignore-scripts --no-audit --no-fund --before "$npm_before" --prefix "$@"; }
 
+# Optimization would double the build time.
+from_go() {
+  GOBIN=$1/bin CGO_ENABLED=0 GOFLAGS='' \
+    go install -trimpath -tags disable_grpc_modules -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' "$2"
+}
+
 apt_update() { apt-get -q -o DPkg::Lock::Timeout=300 update >/dev/null </dev/null; }
 
 apt_install() {

@@ -16,12 +16,6 @@ readonly fake_gcs_server=v1.56.1
 
 source "$(dirname "${BASH_SOURCE[0]}")/provide.sh" stores
 
-# Optimization would double the build time.
-from_go() {
-  GOBIN=$1/bin CGO_ENABLED=0 GOFLAGS='' \
-    go install -trimpath -tags disable_grpc_modules -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' "$2"
-}
-
 if [[ $conda ]]; then
   provide "$(IFS=_ && echo "${s3_servers[*]//=/-}")" from_conda "${s3_servers[@]}"
 else

@@ -4,11 +4,12 @@
 #
 # "node" runs ramd and PostgreSQL. The other two are for compose.yaml.
 
+# A release replaces this stage with a directory that has the two binaries; see .goreleaser.yaml.
 FROM golang:1.26-trixie AS build
 WORKDIR /src
 COPY . .
 ARG VERSION=dev
-RUN CGO_ENABLED=0 go build -trimpath -buildvcs=false -o /out/ \
+RUN CGO_ENABLED=0 go build -trimpath -buildvcs=false -o / \
     -ldflags "-s -w -X github.com/ramhq/ram/cmd/internal/base/buildinfo.Version=$VERSION" ./cmd/ramd ./cmd/ramctrl
 
 FROM debian:13-slim AS haproxy
@@ -37,9 +38,9 @@ RUN groupadd --gid 999 postgres \
  && apt-get install -y --no-install-recommends postgresql-17 tini git openssh-client ca-certificates \
  && rm -rf /var/lib/apt/lists/* /usr/lib/*/libLLVM* /usr/lib/postgresql/*/lib/llvmjit* \
  && install -d -m 0700 -o postgres -g postgres /var/lib/ram /var/lib/ram-key
-COPY --from=build /out/ /usr/bin/
+COPY --from=build /ramd /ramctrl /usr/bin/
 # ramd is not root here, and cannot install the extension itself.
-COPY --from=build /src/pg/pgraft/pgraft* /usr/share/postgresql/17/extension/
+COPY pg/pgraft/pgraft* /usr/share/postgresql/17/extension/
 USER postgres
 ENV RAMD_DATA_DIR=/var/lib/ram \
     RAMD_KEY_FILE=/var/lib/ram-key/cluster.key \
