@@ -1,6 +1,7 @@
 # `make` lists the targets. Variables may be set on the command line:
 #   make test PKG=./pg/... RUN=TestParseLSN    make test-integration AREA=clusters RUN='Patroni|Repmgr'
 #   make bench PKG=./reconcile BENCH=Diff BENCHTIME=2s
+#   make compare ROWS=switchover RUNS=1
 #   make sim SEEDS=10000                    make faults HOURS=1 SEED=7 NODES=5
 #   make nightly PART="sim fuzz" SEED=7
 #   make install PREFIX=/usr DESTDIR=/tmp/package VERSION=v1.2.0
@@ -24,6 +25,15 @@ FUZZTIME     = 1m
 SEED         =
 NODES        = 3
 PREFIX       = /usr/local
+
+# Variables of make compare.
+ROWS         = .
+CONTENDERS   = .
+RUNS         = 3
+SCALE        = 10
+BACKUP_SCALE = 70
+DURATION     = 10s
+OUT          = examples/images
 
 # The binaries are static; only the race detector needs cgo. By default, a race-enabled process sleeps for a second at
 # exit.
@@ -170,6 +180,15 @@ bench: prerequisites ## benchmarks, including clusters; results in bin/bench.txt
 	@RAM_TEST_GITEA=$$(.ci/gitea.sh || true) RAM_TEST_BINDIRS=$$(.ci/postgres.sh || true) \
 	  go test -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -timeout $(TEST_TIMEOUT) -p 1 $(PKG) | tee bin/bench.txt | awk "$$READABLE"
 	@go run ./testscripts/plot -out bin/images bin/bench.txt
+
+# The data is on disk, unlike that of the tests, because fsync is part of the measurements.
+.PHONY: compare
+compare: build ## measure ram, Patroni and pgBackRest, and write tables and charts (root); see BENCHMARKS.md
+	@.ci/prerequisites.sh --compare
+	@TMPDIR=$${TMPDIR:-/var/tmp} RAM_TEST_PROGRAMS='$(CURDIR)/bin' $(RUNTESTS) -strict -verbose -- \
+	  -count=1 -vet=off -timeout 0 -run '^TestCompare$$' ./testscripts/compare -args \
+	  -out '$(abspath $(OUT))' -rows '$(value ROWS)' -contenders '$(value CONTENDERS)' -runs $(RUNS) \
+	  -scale $(SCALE) -backup-scale $(BACKUP_SCALE) -duration $(DURATION)
 
 .PHONY: images
 images: ## generate the charts of README.md and BENCHMARKS.md from the results in examples/images

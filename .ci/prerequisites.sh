@@ -1,6 +1,7 @@
 #!/bin/bash
 # Installs git and PostgreSQL from Debian's packages, unless a supported version (13 to 19) is present. With
-# --integration it also installs the tools that make test-integration needs. It prints nothing if nothing is missing.
+# --integration it also installs the tools that make test-integration needs, and with --compare the peers of make
+# compare. It prints nothing if nothing is missing.
 # Without root privileges, it prints the command to run as root and fails.
 #
 # ram creates its own data directories, so two temporary files prevent Debian from creating its "main" cluster and from
@@ -10,6 +11,7 @@ set -euo pipefail
 readonly oldest=13 newest=19
 # The other executables that tests run, and their packages.
 declare -A others=([git]=git)
+keep_postgres=
 if [[ ${1:-} == --integration ]]; then
   others=(
     [pgbouncer]=pgbouncer [haproxy]=haproxy [patroni]=patroni [etcd]=etcd-server [repmgr]=repmgr
@@ -17,6 +19,9 @@ if [[ ${1:-} == --integration ]]; then
     [gpg]=gnupg [ssh-keygen]=openssh-client [strace]=strace [age]=age [python3]=python3
     [javac]=default-jdk-headless
   )
+elif [[ ${1:-} == --compare ]]; then
+  others=([patroni]=patroni [etcd]=etcd-server [pgbackrest]=pgbackrest)
+  keep_postgres=1
 fi
 readonly no_cluster=/etc/postgresql-common/createcluster.d/ram-no-main-cluster.conf
 readonly no_start=/usr/sbin/policy-rc.d
@@ -86,6 +91,11 @@ apt_install() {
   rm -f "$log"
 }
 
+# upgrades_postgres PACKAGE: succeeds if installing the package would replace an installed PostgreSQL or libpq.
+upgrades_postgres() {
+  [[ $(apt-get -s install --no-install-recommends "$1") =~ Inst\ (postgresql-(client-)?[0-9]+|libpq5)\ \[ ]]
+}
+
 hold_debian_back() {
   if [[ ! -d ${no_cluster%/*} ]]; then
     mkdir -p "${no_cluster%/*}"
@@ -119,6 +129,9 @@ install_missing() {
   hold_debian_back
   if ! have_postgres; then install_postgres; fi
   for program in $(missing_others); do
+    if [[ $keep_postgres ]] && upgrades_postgres "${others[$program]}"; then
+      fail "installing ${others[$program]} would upgrade PostgreSQL; upgrade it yourself, then run this again"
+    fi
     say "installing ${others[$program]}, without starting a service"
     apt_install "${others[$program]}"
     systemctl disable "$program" >/dev/null 2>&1 || true # it would otherwise start at boot

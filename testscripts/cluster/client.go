@@ -53,6 +53,9 @@ func run(cmd *exec.Cmd, start func(*exec.Cmd) error, timeout time.Duration) Resu
 	return r
 }
 
+// Run runs a command on a node's host, and returns its result.
+func (c *Cluster) Run(node string, cmd *exec.Cmd) Result { return run(cmd, c.starter(node), 0) }
+
 // Ctl runs ramctrl with the admin token and the addresses of the running nodes, or of all nodes if none is running.
 func (c *Cluster) Ctl(args ...string) Result {
 	c.t.Helper()

@@ -109,6 +109,9 @@ func (c *Cluster) Credentials() (Credentials, error) {
 	return role, nil
 }
 
+// SetCredentials sets the result of Credentials, for servers that ram does not manage.
+func (c *Cluster) SetCredentials(role Credentials) { c.credentials = &role }
+
 func (c *Cluster) connect(node, database string) (*pgx.Conn, error) {
 	role, err := c.Credentials()
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -176,6 +177,24 @@ func (c *Cluster) Superuser() *pgx.ConnConfig {
 	config.RuntimeParams["application_name"] = "faults"
 	c.superuser = config
 	return config.Copy()
+}
+
+// UseSuperuser makes all clients log in as role, with a DSN that lists every node. It is for servers that ram does not
+// manage, and lasts until the next UseSpec.
+func (c *Cluster) UseSuperuser(role cluster.Credentials) {
+	c.T().Helper()
+	var hosts []string
+	for _, name := range c.names {
+		hosts = append(hosts, c.Host(name))
+	}
+	config, err := pgx.ParseConfig(pg.Conninfo{
+		"host": strings.Join(hosts, ","), "port": "5432", "user": role.User, "password": role.Password,
+		"dbname": pg.Database, "sslmode": "disable", "target_session_attrs": "read-write",
+	}.String())
+	c.must(err)
+	config.DialFunc = c.Client.Dial
+	c.superuser = config
+	c.SetCredentials(role)
 }
 
 // at restricts a configuration to one node, which may be a standby, and connects from the given host.

@@ -1,16 +1,10 @@
 package faults
 
 import (
-	"context"
 	"os"
-	"os/exec"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // BenchmarkSpuriousFailovers counts spurious failovers in a cluster without faults. For each value of failover.detect
@@ -71,45 +65,7 @@ func (c *Cluster) observe(b *testing.B, duration time.Duration) {
 // underPgbench calls do while pgbench saturates the CPU.
 func (c *Cluster) underPgbench(do func()) {
 	c.T().Helper()
-	ctx, stop := context.WithCancel(context.Background())
-	first := c.pgbench(ctx, "-i", "-q", "-s", "10")
-	c.must(c.Client.Start(first))
-	c.must(first.Wait())
-	ended := make(chan struct{})
-	defer func() {
-		stop()
-		<-ended
-	}()
-	cmd := c.pgbench(ctx, "-n", "-c", "16", "-j", "2", "-T", "86400")
-	c.must(c.Client.Start(cmd))
-	go func() {
-		defer close(ended)
-		for {
-			_ = cmd.Wait() // it exits when the primary fails or ctx is done
-			clock.Sleep(ctx, time.Second)
-			again := exec.CommandContext(ctx, cmd.Path, cmd.Args[1:]...)
-			again.Env = cmd.Env
-			if cmd = again; ctx.Err() != nil || c.Client.Start(cmd) != nil {
-				return
-			}
-		}
-	}()
+	c.Pgbench("-i", "-q", "-s", "10")
+	defer c.StartPgbench("-c", "16", "-j", "2")()
 	do()
-}
-
-// pgbench returns a command that runs pgbench on the client host against the primary. It is killed when ctx is done.
-func (c *Cluster) pgbench(ctx context.Context, args ...string) *exec.Cmd {
-	c.T().Helper()
-	path, err := cluster.Program("pgbench")
-	c.must(err)
-	config := c.Superuser()
-	hosts := []string{config.Host}
-	for _, f := range config.Fallbacks {
-		hosts = append(hosts, f.Host)
-	}
-	cmd := exec.CommandContext(ctx, path, args...)
-	cmd.Env = append(os.Environ(), "PGHOST="+strings.Join(hosts, ","), "PGPORT="+strconv.Itoa(int(config.Port)),
-		"PGUSER="+config.User,
-		"PGPASSWORD="+config.Password, "PGDATABASE="+config.Database, "PGTARGETSESSIONATTRS=read-write", "PGCONNECT_TIMEOUT=5")
-	return cmd
 }

@@ -1,21 +1,49 @@
 package main
 
-import "fmt"
+import (
+	"fmt"
 
-// charts lists the charts and their benchmarks. Other products are measured manually; their results are in
-// examples/images/measured.txt.
+	"github.com/ramhq/ram/testscripts/plot/svg"
+)
+
+// chart is a bar chart of benchmark results.
+type chart struct {
+	file, title, note string
+	groups            []group
+}
+
+type group struct {
+	name string
+	// unit is printed after each value. Benchmark results are divided by per.
+	unit string
+	per  float64
+	rows []row
+}
+
+// row is one bar. Each key is a benchmark name and a unit, separated by a space.
+type row struct {
+	label string
+	keys  []string
+	color int
+}
+
+// draw returns the chart as SVG, or "" if there are no results for it.
+func (c chart) draw(measured results) string {
+	drawn := svg.Chart{Title: c.title, Note: c.note}
+	for _, g := range c.groups {
+		var bars []svg.Bar
+		for _, r := range g.rows {
+			if lowest, highest, ok := measured.span(r.keys); ok {
+				bars = append(bars, svg.Bar{Label: r.label, Lowest: lowest / g.per, Highest: highest / g.per, Color: r.color})
+			}
+		}
+		drawn.Groups = append(drawn.Groups, svg.Group{Name: g.name, Unit: g.unit, Bars: bars})
+	}
+	return drawn.Draw()
+}
+
+// charts lists the charts and their benchmarks. Package compare draws the charts of "make compare".
 var charts = []chart{
-	{
-		file: "outages.svg", title: "How long clients cannot write",
-		note:        "Three hosts, a client that writes every 5 ms; shorter is better, each step of the scale is ten times the one before",
-		logarithmic: true,
-		groups: []group{
-			outage("PostgreSQL on the primary is killed", "postmaster_killed"),
-			outage("The primary's host is killed", "host_killed"),
-			outage("The primary's host is cut off from the network", "host_cut_off"),
-			outage("Switchover", "switchover"),
-		},
-	},
 	{
 		file: "idle.svg", title: "Cost per node of an idle cluster, without PostgreSQL",
 		note: "A ram node is ramd and its guard. Measured in the same 30 s on the same machine; shorter is better",
@@ -30,21 +58,6 @@ var charts = []chart{
 		note:   "One changed parameter, a few nodes that can be promoted",
 		groups: []group{{name: "Nodes in the cluster", unit: "ms", per: 1e6, rows: []row{plan(10), plan(100), plan(1000)}}},
 	},
-}
-
-// outage compares the median outages for one event. The labels show each product's settings.
-func outage(name, event string) group {
-	of := func(label, benchmark string, color int) row {
-		return row{label, []string{benchmark + "/" + event + " ns/op"}, color}
-	}
-	return group{name: name, unit: "s", per: 1e9, rows: []row{
-		of("ram", "Outage/detect_1s", 0),
-		of(`ram, detect = "300ms"`, "Outage/detect_300ms", 0),
-		of("Patroni, lowest settings", "Peer/patroni_lowest", 3),
-		of("Patroni", "Peer/patroni", 3),
-		of("pg_auto_failover, 0.5 s checks", "Peer/pg_auto_failover_lowest", 4),
-		of("pg_auto_failover", "Peer/pg_auto_failover", 4),
-	}}
 }
 
 // idle compares ram nodes with a node that runs Patroni and etcd.

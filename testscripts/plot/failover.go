@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/ramhq/ram/testscripts/plot/svg"
 )
 
 // failover is the recording made by "make picture": failovers as seen by a client that writes every 5 ms.
@@ -44,9 +46,9 @@ func drawFailover(record []byte) (string, error) {
 	if len(f.Runs) == 0 {
 		return "", errors.New("the recording has no runs")
 	}
-	var to canvas
-	to.text("title", "start", 20, 30, "Acknowledged writes of a client that writes every 5 ms, while its primary dies")
-	to.text("quiet", "start", 20, 49, f.Note)
+	var to svg.Canvas
+	to.Text("title", "start", 20, 30, "Acknowledged writes of a client that writes every 5 ms, while its primary dies")
+	to.Text("quiet", "start", 20, 49, f.Note)
 	y := 62.0
 	var outages []string
 	for _, r := range f.Runs {
@@ -57,20 +59,20 @@ func drawFailover(record []byte) (string, error) {
 		outages = append(outages, fmt.Sprintf("%s: %s s", r.Event, outage))
 		y += plotHeight + 82
 	}
-	return to.picture(chartWidth, y+8,
+	return to.Picture(y+8,
 		"Acknowledged writes while a primary is lost. Without a write: "+strings.Join(outages, "; ")), nil
 }
 
 // draw plots one run and returns its outage in seconds.
-func (r recordedRun) draw(to *canvas, top float64) (outage string, err error) {
+func (r recordedRun) draw(to *svg.Canvas, top float64) (outage string, err error) {
 	begin, end := r.gap()
 	if math.IsInf(end, 0) || math.IsInf(begin, 0) {
 		return "", errors.New("there are no writes before or after the outage")
 	}
 	outage = strconv.FormatFloat((end-begin)/1000, 'f', 2, 64)
 	bottom := top + 30 + plotHeight
-	to.text("strong", "start", 20, top+20, r.Event)
-	to.rect("gap", xOf(begin), top+30, xOf(end)-xOf(begin), plotHeight)
+	to.Text("strong", "start", 20, top+20, r.Event)
+	to.Rect("gap", xOf(begin), top+30, xOf(end)-xOf(begin), plotHeight)
 	for i, node := range slices.Sorted(maps.Keys(r.Writes)) {
 		writes := r.Writes[node]
 		for at := from; at < until; at += bin {
@@ -81,21 +83,21 @@ func (r recordedRun) draw(to *canvas, top float64) (outage string, err error) {
 				}
 			}
 			if height := plotHeight * float64(count) / 7; count > 0 {
-				to.rect("c"+strconv.Itoa(i), xOf(at)+0.5, bottom-height, plotWidth*bin/(until-from)-1, height)
+				to.Rect("c"+strconv.Itoa(i), xOf(at)+0.5, bottom-height, plotWidth*bin/(until-from)-1, height)
 			}
 		}
 		if len(writes) > 0 {
 			first, last := max(from, writes[0]), min(until, writes[len(writes)-1])
-			to.rect("c"+strconv.Itoa(i), xOf(first), bottom+4, xOf(last)-xOf(first), 4)
-			to.text("quiet", "middle", (xOf(first)+xOf(last))/2, bottom+23, "primary "+node)
+			to.Rect("c"+strconv.Itoa(i), xOf(first), bottom+4, xOf(last)-xOf(first), 4)
+			to.Text("quiet", "middle", (xOf(first)+xOf(last))/2, bottom+23, "primary "+node)
 		}
 	}
-	to.line("line", plotLeft, bottom, plotLeft+plotWidth, bottom)
-	to.line("badline", xOf(0), top+24, xOf(0), bottom)
+	to.Line("line", plotLeft, bottom, plotLeft+plotWidth, bottom)
+	to.Line("badline", xOf(0), top+24, xOf(0), bottom)
 	middle := (xOf(begin) + xOf(end)) / 2
-	to.text("strong", "middle", middle, top+30+plotHeight/2, outage+" s")
+	to.Text("strong", "middle", middle, top+30+plotHeight/2, outage+" s")
 	for ms := from; ms <= until; ms += 500 {
-		to.text("quiet", "middle", xOf(ms), bottom+42, strconv.FormatFloat(ms/1000, 'f', 1, 64)+" s")
+		to.Text("quiet", "middle", xOf(ms), bottom+42, strconv.FormatFloat(ms/1000, 'f', 1, 64)+" s")
 	}
 	return outage, nil
 }

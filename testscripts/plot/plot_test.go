@@ -59,11 +59,11 @@ func TestChartsOmitMissingMeasurements(t *testing.T) {
 	if svg := charts[0].draw(r); svg != "" {
 		t.Errorf("a chart without measurements was drawn: %s", svg)
 	}
-	r.add("BenchmarkOutage/detect_1s/switchover-2 1 240000000 ns/op")
+	r.add("BenchmarkIdle-2 1 0.24 %cpu-ram-standby")
 	svg := charts[0].draw(r)
-	if !strings.Contains(svg, "Switchover") || !strings.Contains(svg, "0.24 s") || strings.Contains(svg, "Patroni") ||
-		strings.Contains(svg, "killed") {
-		t.Errorf("want one bar for the switchover, got:\n%s", svg)
+	if !strings.Contains(svg, "CPU") || !strings.Contains(svg, "0.24 %") || strings.Contains(svg, "Patroni") ||
+		strings.Contains(svg, "memory") {
+		t.Errorf("want one bar for the CPU time, got:\n%s", svg)
 	}
 }
 

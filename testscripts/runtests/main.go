@@ -2,7 +2,8 @@
 //
 // Usage:
 //
-//	go run ./testscripts/runtests [-strict] [-require-all] [-tests] [-jsonfile FILE] -- [go test flags] packages
+//	go run ./testscripts/runtests [-strict] [-require-all] [-tests] [-verbose] [-jsonfile FILE] --
+//		[go test flags] packages
 //
 // It prints each package as it finishes, then the output of failed tests, the skipped tests by reason, the failed tests
 // with the first lines of their errors, and one line with the numbers of passed, failed and skipped tests.
@@ -30,6 +31,7 @@ type options struct {
 	strict     bool
 	requireAll bool
 	tests      bool
+	verbose    bool
 	jsonFile   string
 }
 
@@ -40,6 +42,7 @@ func main() {
 	flag.BoolVar(&o.requireAll, "require-all", false,
 		fmt.Sprintf("fail if a test is skipped for a reason that begins with %q", missingPrefix))
 	flag.BoolVar(&o.tests, "tests", false, "print each top-level test as it finishes")
+	flag.BoolVar(&o.verbose, "verbose", false, "print the output of the tests while they run")
 	flag.StringVar(&o.jsonFile, "jsonfile", "", "write the events of go test -json to `FILE`")
 	flag.Parse()
 

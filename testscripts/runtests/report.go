@@ -36,6 +36,9 @@ func newReport(out io.Writer, o options) *report {
 	if o.tests {
 		format = "testname"
 	}
+	if o.verbose {
+		format = "standard-verbose"
+	}
 	formatter := testjson.NewEventFormatter(out, format, testjson.FormatOptions{HideEmptyPackages: true, Icons: "text"})
 	return &report{out: out, options: o, formatter: formatter}
 }

@@ -95,7 +95,7 @@ func (c Comparison) measure(b *testing.B, candidate Candidate) measurement {
 	dir := TempDir(b)
 	defer os.RemoveAll(dir)
 	cmd := candidate.Command(b, dir)
-	before := size(b, dir)
+	before := DirSize(dir)
 	var output bytes.Buffer
 	if cmd.Stdout == nil {
 		cmd.Stdout = &output
@@ -126,7 +126,7 @@ func (c Comparison) measure(b *testing.B, candidate Candidate) measurement {
 	return measurement{
 		seconds: took.Seconds(), serverCPU: serverCPU.Seconds(),
 		cpu:  (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds(),
-		peak: float64(sampled) / 1024, stored: float64(size(b, dir)-before) / 1e6,
+		peak: float64(sampled) / 1024, stored: float64(DirSize(dir)-before) / 1e6,
 	}
 }
 
@@ -174,9 +174,8 @@ func Repository(b *testing.B, dir, compression string) backup.Config {
 	return c
 }
 
-// size returns the size of all files below a directory. It ignores files that a running server deletes meanwhile.
-func size(b *testing.B, dir string) (bytes int64) {
-	b.Helper()
+// DirSize returns the size of all files below a directory. It ignores files that a running server deletes meanwhile.
+func DirSize(dir string) (bytes int64) {
 	_ = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {
 			return nil

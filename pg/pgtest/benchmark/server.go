@@ -19,7 +19,7 @@ import (
 )
 
 // Account returns the user that runs PostgreSQL, which cannot run as root. It returns nil for the user of this process.
-func Account(b *testing.B) *syscall.Credential {
+func Account(b testing.TB) *syscall.Credential {
 	b.Helper()
 	u, err := sysuser.LookUp("")
 	if err != nil {
@@ -35,7 +35,7 @@ func Program(b *testing.B, name string, args ...string) *exec.Cmd {
 }
 
 // CommandAsPostgres returns a command that runs as PostgreSQL's user.
-func CommandAsPostgres(b *testing.B, name string, args ...string) *exec.Cmd {
+func CommandAsPostgres(b testing.TB, name string, args ...string) *exec.Cmd {
 	b.Helper()
 	cmd := exec.Command(name, args...)
 	cmd.Dir = "/"
@@ -109,7 +109,7 @@ func (s *Server) Data() string { return filepath.Join(s.Dir, "data") }
 
 // Size returns the size of the data directory in bytes, excluding WAL. A backup must contain at least that much.
 func (s *Server) Size(b *testing.B) int64 {
-	return size(b, s.Data()) - size(b, filepath.Join(s.Data(), "pg_wal"))
+	return DirSize(s.Data()) - DirSize(filepath.Join(s.Data(), "pg_wal"))
 }
 
 // SystemID returns the system identifier as a decimal number.

@@ -1,4 +1,5 @@
-package main
+// Package svg draws the charts of README.md and BENCHMARKS.md, for light and dark themes.
+package svg
 
 import (
 	"fmt"
@@ -6,8 +7,12 @@ import (
 	"strings"
 )
 
-// canvas collects the elements of an SVG picture. Coordinates are pixels from the top left.
-type canvas struct{ strings.Builder }
+// Width is the width of a picture, in pixels.
+const Width = 860.0
+
+// Canvas collects the elements of an SVG picture. Coordinates are pixels from the top left, and classes are those of
+// the style sheet in this file. The zero value is an empty picture.
+type Canvas struct{ strings.Builder }
 
 // style defines the colors for light and dark themes. The image has its own background, because the page's theme may
 // differ from the system's.
@@ -27,25 +32,27 @@ text { fill: #f0f6fc } .quiet { fill: #9198a1 }
 </style>
 `
 
-func (c *canvas) rect(class string, x, y, width, height float64) {
+// Rect draws a rectangle whose top left corner is at x, y.
+func (c *Canvas) Rect(class string, x, y, width, height float64) {
 	fmt.Fprintf(c, `<rect class="%s" x="%.1f" y="%.1f" width="%.1f" height="%.1f"/>`+"\n", class, x, y, width, height)
 }
 
-func (c *canvas) line(class string, x1, y1, x2, y2 float64) {
+// Line draws a straight line.
+func (c *Canvas) Line(class string, x1, y1, x2, y2 float64) {
 	fmt.Fprintf(c, `<line class="%s" x1="%.1f" y1="%.1f" x2="%.1f" y2="%.1f"/>`+"\n", class, x1, y1, x2, y2)
 }
 
-// text draws text at x. anchor is "start", "middle" or "end".
-func (c *canvas) text(class, anchor string, x, y float64, text string) {
+// Text draws text at x. anchor is "start", "middle" or "end".
+func (c *Canvas) Text(class, anchor string, x, y float64, text string) {
 	fmt.Fprintf(c, `<text class="%s" text-anchor="%s" x="%.1f" y="%.1f">%s</text>`+"\n", class, anchor, x, y,
 		html.EscapeString(text))
 }
 
-// picture returns the complete SVG. description is its accessible title.
-func (c *canvas) picture(width, height float64, description string) string {
+// Picture returns the complete SVG. description is its accessible title.
+func (c *Canvas) Picture(height float64, description string) string {
 	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %.0f %.0f" width="%.0f" height="%.0f" role="img">`+
 		"\n<title>%s</title>\n",
-		width, height, width, height, html.EscapeString(description)) + style +
-		fmt.Sprintf(`<rect class="page" x="0.5" y="0.5" width="%.0f" height="%.0f" rx="6"/>`+"\n", width-1, height-1) +
+		Width, height, Width, height, html.EscapeString(description)) + style +
+		fmt.Sprintf(`<rect class="page" x="0.5" y="0.5" width="%.0f" height="%.0f" rx="6"/>`+"\n", Width-1, height-1) +
 		c.String() + "</svg>\n"
 }

@@ -1,0 +1,109 @@
+package compare
+
+import (
+	"syscall"
+	"time"
+
+	"github.com/ramhq/ram/pg/pgtest/benchmark"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// This file contains the measurements of backups and restores.
+
+// backupNode is the only node of a contender that takes backups.
+const backupNode = "a"
+
+// extent selects the data that a backup or a restore transfers.
+type extent int
+
+const (
+	// full is all data.
+	full extent = iota
+	// delta is the differences from the previous backup, or from the old data directory.
+	delta
+)
+
+// A backupTool is the software that takes and restores backups. Its methods run the commands that a user would run.
+type backupTool interface {
+	// repository returns the directory of the backups and the archived WAL.
+	repository() string
+	// backUp takes a backup. The first one is always full.
+	backUp(extent)
+	// restore replaces the running server with the newest backup, recovered to the end of that backup.
+	restore(extent)
+	// tidy does the work that remains once a restored server accepts writes.
+	tidy()
+}
+
+func (d *deployment) measureFullBackup() sample { return d.measureBackup(full) }
+
+func (d *deployment) measureIncrementalBackup() sample {
+	d.drainArchive()
+	d.backups.backUp(delta)
+	d.changePages()
+	return d.measureBackup(delta)
+}
+
+func (d *deployment) measureBackup(e extent) sample {
+	d.drainArchive()
+	before := benchmark.DirSize(d.backups.repository())
+	begun := time.Now()
+	d.backups.backUp(e)
+	elapsed := time.Since(begun)
+	d.awaitArchiver()
+	added := benchmark.DirSize(d.backups.repository()) - before
+	return sample{elapsedMetric: elapsed.Seconds(), storedMetric: float64(added) / 1e6}
+}
+
+func (d *deployment) measureRestore(e extent) sample {
+	const contents = "SELECT count(*) || ' rows, sum ' || sum(abalance) FROM pgbench_accounts"
+	want := d.Query(backupNode, contents)[0]
+	d.drainArchive()
+	d.backups.backUp(delta)
+	d.changePages()
+	d.drainArchive()
+
+	begun := time.Now()
+	d.backups.restore(e)
+	d.Until("the restored server accepts writes", func() bool {
+		_, err := cluster.Column[string](d.Cluster.Cluster, backupNode, "UPDATE pgbench_branches SET bbalance = 0")
+		return err == nil
+	})
+	elapsed := time.Since(begun)
+
+	d.backups.tidy()
+	if got := d.Query(backupNode, contents)[0]; got != want {
+		d.T().Fatalf("the restored table has %s, want %s", got, want)
+	}
+	return sample{elapsedMetric: elapsed.Seconds()}
+}
+
+// changeRows updates one row in about a hundredth of the pages of pgbench_accounts. A hash of the page number and $1
+// selects the pages, so that they are the same for all contenders.
+const changeRows = `UPDATE pgbench_accounts SET abalance = abalance + 1 WHERE ctid = ANY (ARRAY(
+	SELECT format('(%s,%s)', page, 1 + $1::int % 50)::tid
+	FROM generate_series(0, pg_relation_size('pgbench_accounts') / 8192 - 1) AS page
+	WHERE hashint8extended(page, $1::int) % 100 = 0))`
+
+func (d *deployment) changePages() {
+	d.changes++
+	d.Exec(backupNode, changeRows, d.changes)
+}
+
+// drainArchive writes all changes to disk and archives their WAL, so that the next command does not pay for them.
+func (d *deployment) drainArchive() {
+	d.ExecPrimary("CHECKPOINT; SELECT pg_switch_wal()")
+	d.awaitArchiver()
+	syscall.Sync()
+}
+
+// awaitArchiver waits until all complete WAL segments are archived.
+func (d *deployment) awaitArchiver() {
+	session := d.Session(backupNode)
+	defer session.Close()
+	// The limit grows with the data, whose load may have left a backlog.
+	timeout := cluster.Timeout + time.Duration(d.options.BackupScale)*time.Second
+	d.UntilFor("all WAL is archived", timeout, func() bool {
+		return len(session.Query("SELECT name FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'")) == 0
+	})
+}

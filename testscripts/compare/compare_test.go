@@ -1,0 +1,149 @@
+package compare
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+var (
+	update  = flag.Bool("update", false, "rewrite the tables and charts in examples/images")
+	options Options
+)
+
+func TestMain(m *testing.M) {
+	flag.StringVar(&options.Dir, "out", "", "measure, and write the results to this directory")
+	flag.StringVar(&options.Rows, "rows", ".", "regular expression for the rows to measure")
+	flag.StringVar(&options.Contenders, "contenders", ".", "regular expression for the contenders to measure")
+	flag.IntVar(&options.Runs, "runs", 1, "number of runs")
+	flag.IntVar(&options.Scale, "scale", 1, "pgbench's scale factor for clusters")
+	flag.IntVar(&options.BackupScale, "backup-scale", 1, "pgbench's scale factor for backups")
+	flag.DurationVar(&options.Duration, "duration", time.Second, "duration of the load before a fault")
+	os.Exit(cluster.Main(m))
+}
+
+func TestCompare(t *testing.T) {
+	if options.Dir == "" {
+		t.Skip("optional: make compare runs it")
+	}
+	Run(t, options)
+}
+
+// The committed tables and charts match the committed results.
+func TestPublishedReportIsCurrent(t *testing.T) {
+	const dir = "../../examples/images"
+	published, err := readResults(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(published) == 0 {
+		t.Skip("optional: make compare has published no results")
+	}
+	if *update {
+		if err := published.write(dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, want := range published.report() {
+		got, err := os.ReadFile(filepath.Join(dir, name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if diff := cmp.Diff(want, string(got)); diff != "" {
+			t.Errorf("%s does not match %s; run make golden (-want +got):\n%s", name, resultsFile, diff)
+		}
+	}
+}
+
+func TestScheduleAlternatesTheSelectedContenders(t *testing.T) {
+	o := Options{Rows: "^host|backup-full", Contenders: "ram|fastest", Runs: 2, Scale: 1, BackupScale: 1, Duration: time.Second}
+	turns, err := schedule(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, next := range turns {
+		line := fmt.Sprint(next.run, " ", next.contender.name)
+		for _, r := range next.rows {
+			line += " " + r.name
+		}
+		got = append(got, line)
+	}
+	want := []string{
+		"1 ram host-idle host-load", "1 patroni-fastest host-idle host-load", "1 ram-backup backup-full",
+		"2 ram-backup backup-full", "2 patroni-fastest host-idle host-load", "2 ram host-idle host-load",
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+
+	o.Rows = "no-such-row"
+	if _, err := schedule(o); err == nil || !strings.Contains(err.Error(), "pgbackrest: backup-full") {
+		t.Errorf("an empty selection returned %v, want an error that lists the rows", err)
+	}
+}
+
+func TestMeasurementReplacesOnlyItsOwnResult(t *testing.T) {
+	dir := t.TempDir()
+	first := time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
+	second := first.AddDate(0, 0, 1)
+	for _, m := range []struct {
+		begun          time.Time
+		row, contender string
+		outage, lost   float64
+	}{
+		{first, "host-idle", "ram", 9, 0},
+		{first, "host-idle", "patroni-default", 30, 1},
+		{first, "host-idle", "patroni-default", 20, 2},
+		{first, "switchover-idle", "ram", 0.25, 0},
+		{second, "host-idle", "ram", 1, 0},
+		{second, "host-idle", "ram", 1.5, 0},
+		{second, "host-idle", "ram", 1.1, 0},
+	} {
+		all, err := readResults(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all.add(result{Row: m.row, Contender: m.contender, Begun: m.begun}, sample{outageMetric: m.outage, lostMetric: m.lost})
+		if err := all.write(dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, parts := range map[string][]string{
+		tablesFile: {
+			"| Host killed, idle | 1.10 s (1.00 to 1.50) | 25 s (20 to 30) | not measured |\n" +
+				"| Switchover, idle | 0.25 s | not measured | not measured |\n\n",
+			"| Host killed, idle | 0 | 3 | not measured |\n",
+			"| ram | host-idle | 3 | 2 December 2026 |",
+			"| ram | switchover-idle | 1 | 1 December 2026 |",
+		},
+		"outages.svg": {">1.10 s<", ">25 s<", ">0.25 s<"},
+	} {
+		text, err := os.ReadFile(filepath.Join(dir, name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, part := range parts {
+			if !strings.Contains(string(text), part) {
+				t.Errorf("%s lacks %q:\n%s", name, part, text)
+			}
+		}
+		if strings.Contains(string(text), "Backup and restore") || strings.Contains(string(text), "partitioned") {
+			t.Errorf("%s shows a section or a row without results:\n%s", name, text)
+		}
+	}
+}
+
+func TestLostWritesAreCounted(t *testing.T) {
+	if got := countMissing([]int64{1, 2, 3, 5, 8}, []int64{8, 4, 1, 3}); got != 2 {
+		t.Errorf("%d writes are missing, want 2", got)
+	}
+}

@@ -1,0 +1,153 @@
+package compare
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"testing"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/benchmark"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/faults"
+)
+
+// A deployment is a running contender. Its methods must be called from the test's goroutine, and fail the test on
+// error.
+type deployment struct {
+	// Cluster provides the hosts, the directories and the clients. Its ramds run only if the contender is ram.
+	*faults.Cluster
+	options Options
+	setup   setup
+	// manager and backups are nil if the contender has none.
+	manager manager
+	backups backupTool
+	// changes counts the calls of changePages.
+	changes int
+}
+
+// parameters are the settings that are chosen for the comparison. Patroni creates the slot of an old primary only after
+// the promotion, so wal_keep_size must cover the WAL that the old primary needs to rejoin.
+var parameters = map[string]string{"shared_buffers": "1GB", "wal_keep_size": "1GB"}
+
+// initdbOptions are the options of ram's initdb that affect performance.
+var initdbOptions = []string{"data-checksums", "wal-segsize=4", "encoding=UTF8", "locale=C.UTF-8"}
+
+// serverSettings returns the settings of every server: parameters, and those that ram adds.
+func serverSettings() map[string]string {
+	settings := pgconf.SettingsFor(&spec.Cluster{}, spec.Node{Parameters: parameters})
+	for _, name := range []string{pgconf.ListenSetting, pgconf.PortSetting, "cluster_name"} {
+		delete(settings, name)
+	}
+	return settings
+}
+
+// deploy starts a contender on new hosts, and loads pgbench's tables. All processes are killed when t ends.
+func deploy(t *testing.T, c *contender, o Options) *deployment {
+	d := &deployment{Cluster: faults.New(t, cluster.Spec{Nodes: c.nodes}, faults.Defaults), options: o}
+	t.Cleanup(func() { d.KillTree(c.nodes...) })
+	d.UseSuperuser(cluster.Credentials{User: pg.Superuser, Password: c.deploy(d)})
+	d.checkSettings()
+
+	scale := o.Scale
+	if c.archives {
+		scale = o.BackupScale
+	}
+	d.Pgbench("--initialize", "--quiet", "--scale", strconv.Itoa(scale))
+	d.setup.Data = fmt.Sprintf("scale %d (about %d MB)", scale, 15*scale)
+	if !c.archives {
+		d.setup.Data += fmt.Sprintf(", `DURATION=%s`", o.Duration)
+	}
+	d.noteVersion("PostgreSQL", d.program("postgres"), "--version")
+	var err error
+	d.setup.Machine, err = describeMachine()
+	d.must(err)
+	return d
+}
+
+// checkSettings fails the test unless every server has the settings that the report states.
+func (d *deployment) checkSettings() {
+	want := serverSettings()
+	maps.Copy(want, map[string]string{
+		"fsync": "on", "synchronous_commit": "on", "full_page_writes": "on", "ssl": "off", "data_checksums": "on",
+		"wal_segment_size": "4MB",
+	})
+	for _, node := range d.Nodes() {
+		session := d.Session(node)
+		for name, value := range want {
+			got := session.Query("SELECT current_setting($1)", name)[0]
+			setting, known := pg.LookupSetting(name, pgtest.Major(d.T()))
+			if same := got == value || known && setting.Equal(got, value); !same {
+				d.T().Fatalf("node %s has %s = %s, want %s for all contenders", node, name, got, value)
+			}
+		}
+		session.Close()
+	}
+}
+
+// program returns the path of one of PostgreSQL's programs.
+func (d *deployment) program(name string) string {
+	path, err := cluster.Program(name)
+	d.must(err)
+	return path
+}
+
+// home returns a directory on a node's host that belongs to PostgreSQL's user. It is for the files of the peers.
+func (d *deployment) home(node string) string {
+	if _, err := os.Stat(d.Home(node)); err != nil {
+		d.CreateHomes(node)
+	}
+	return d.Home(node)
+}
+
+// writeFile writes a file in a node's home, and returns its path.
+func (d *deployment) writeFile(node, name, text string) string {
+	path := filepath.Join(d.home(node), name)
+	d.must(os.WriteFile(path, []byte(text), 0o644))
+	return path
+}
+
+// peerPassword is the password of all roles on the servers of the peers.
+const peerPassword = "compare"
+
+// command returns a command that runs as PostgreSQL's user in a node's home.
+func (d *deployment) command(node, program string, args ...string) *exec.Cmd {
+	cmd := benchmark.CommandAsPostgres(d.T(), program, args...)
+	cmd.Dir = d.home(node)
+	cmd.Env = cluster.Environment("HOME="+cmd.Dir, "LC_ALL=C.UTF-8")
+	return cmd
+}
+
+// run runs a program that must succeed on a node's host, as PostgreSQL's user.
+func (d *deployment) run(node, program string, args ...string) {
+	d.T().Helper()
+	cmd := d.command(node, program, args...)
+	cmd.Env = append(cmd.Env, "PGPASSWORD="+peerPassword)
+	if r := d.Run(node, cmd); r.Code != 0 {
+		d.T().Fatalf("%s on node %s: %s", cmd, node, r)
+	}
+}
+
+// startDaemon starts a command on a node's host. Its output is appended to a log in the node's directory.
+func (d *deployment) startDaemon(node string, cmd *exec.Cmd) {
+	path := filepath.Join(d.Dir(node), filepath.Base(cmd.Path)+".log")
+	log, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	d.must(err)
+	defer log.Close()
+	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr.Setpgid = log, log, true
+	d.must(d.HostOf(node).Start(cmd))
+	go func() { _ = cmd.Wait() }()
+}
+
+func (d *deployment) must(err error) {
+	d.T().Helper()
+	if err != nil {
+		d.T().Fatal(err)
+	}
+}

@@ -1,0 +1,94 @@
+package compare
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+)
+
+// pgBackRestTool is pgBackRest as a backup tool, on a server without a manager.
+type pgBackRestTool struct {
+	*deployment
+	configFile string
+}
+
+// pgBackRestConfig is the configuration file. Its arguments are the home directory, the data directory, additional
+// options, and the numbers of processes for backups and restores.
+const pgBackRestConfig = `[global]
+repo1-path=%[1]s/repository
+repo1-retention-full=99
+repo1-bundle=y
+%[3]s
+lock-path=%[1]s
+log-path=%[1]s
+compress-type=zst
+compress-level=1
+start-fast=y
+
+[global:backup]
+process-max=%[4]d
+
+[global:restore]
+process-max=%[5]d
+
+[main]
+pg1-path=%[2]s
+pg1-socket-path=%[1]s
+pg1-user=postgres
+`
+
+// maxWorkers is the limit of ram's default numbers of workers.
+const maxWorkers = 4
+
+func deployPgBackRest(d *deployment) string {
+	var major, minor int
+	_, err := fmt.Sscanf(d.noteVersion("pgBackRest", "pgbackrest", "version"), "%d.%d", &major, &minor)
+	d.must(err)
+	var options string
+	if major > 2 || minor >= 46 {
+		options = "repo1-block=y"
+	}
+	home, cores := d.home(backupNode), runtime.GOMAXPROCS(0)
+	p := pgBackRestTool{d, d.writeFile(backupNode, "pgbackrest.conf", fmt.Sprintf(pgBackRestConfig,
+		home, d.DataDir(backupNode), options, min(cores, maxWorkers), min(2*cores, maxWorkers)))}
+	d.backups = p
+	d.initdb(backupNode, map[string]string{
+		"archive_mode": "on", "archive_timeout": "60s", // the timeout that ram sets
+		"archive_command": "pgbackrest --config=" + p.configFile + " --stanza=main archive-push %p",
+	})
+	d.startServer(backupNode)
+	p.pgBackRest("stanza-create")
+	return peerPassword
+}
+
+func (p pgBackRestTool) pgBackRest(args ...string) {
+	p.run(backupNode, "pgbackrest", append([]string{"--config=" + p.configFile, "--stanza=main"}, args...)...)
+}
+
+func (p pgBackRestTool) repository() string { return filepath.Join(p.home(backupNode), "repository") }
+
+func (p pgBackRestTool) backUp(e extent) {
+	if e == full {
+		p.pgBackRest("backup", "--type=full")
+	} else {
+		p.pgBackRest("backup", "--type=incr")
+	}
+}
+
+// restore renames the old data directory for a full restore, as ram does.
+func (p pgBackRestTool) restore(e extent) {
+	p.pgCtl(backupNode, "stop", "--mode=fast")
+	args := []string{"restore", "--type=immediate", "--target-action=promote"}
+	if e == full {
+		p.must(os.Rename(p.DataDir(backupNode), p.oldDataDir()))
+	} else {
+		args = append(args, "--delta")
+	}
+	p.pgBackRest(args...)
+	p.startServer(backupNode)
+}
+
+func (p pgBackRestTool) tidy() { p.must(os.RemoveAll(p.oldDataDir())) }
+
+func (p pgBackRestTool) oldDataDir() string { return p.DataDir(backupNode) + ".old" }

@@ -1,0 +1,82 @@
+package compare
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// ramCluster is ram as a manager and as a backup tool.
+type ramCluster struct{ *deployment }
+
+func deployRam(d *deployment) string {
+	d.manager = ramCluster{d}
+	return ramCluster{d}.form("")
+}
+
+func deployRamBackup(d *deployment) string {
+	r := ramCluster{d}
+	d.backups = r
+	d.must(os.MkdirAll(r.repository(), 0o700))
+	return r.form(fmt.Sprintf("repository \"main\" {\nurl = %q\n}\narchive {\nrepository = \"main\"\n}\n",
+		"file://"+r.repository()))
+}
+
+// form creates the cluster with additional blocks in its spec, and returns the superuser's password. The spec is not a
+// cluster.Spec, whose servers have small buffers.
+func (r ramCluster) form(blocks string) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "cluster %q {\npostgres {\nversion = %d\nbin_dir = %q\ntls = \"off\"\nhba = [%q]\nparameters = {\n",
+		cluster.Name, pgtest.Major(r.T()), filepath.Dir(r.program("postgres")), clientHBA)
+	for _, name := range slices.Sorted(maps.Keys(parameters)) {
+		fmt.Fprintf(&b, "%s = %q\n", name, parameters[name])
+	}
+	b.WriteString("}\n}\n")
+	for _, node := range r.Nodes() {
+		fmt.Fprintf(&b, "node %q {\nhost = %q\n}\n", node, r.Host(node))
+	}
+	r.SetSpec(b.String() + blocks + "}\n")
+	r.Form()
+	version, _, _ := strings.Cut(r.CtlOK("version"), "\n")
+	r.noteProduct("ram " + strings.Fields(version)[1])
+	role, err := r.Credentials()
+	r.must(err)
+	return role.Password
+}
+
+func (r ramCluster) awaitReady() { r.AwaitConverged() }
+
+// cycle returns the default of failover.detect.
+func (ramCluster) cycle() time.Duration { return time.Second }
+
+func (r ramCluster) start(node string) { r.Start(node) }
+
+func (r ramCluster) switchOver(string) { r.CtlOK("switchover", "--auto-approve") }
+
+func (r ramCluster) repository() string { return filepath.Join(r.Dir(backupNode), "repository") }
+
+func (r ramCluster) backUp(e extent) { r.ctl(e, "backup", "create") }
+
+func (r ramCluster) restore(e extent) {
+	r.ctl(e, "backup", "restore", "--backup", "latest", "--to-backup-end", "--auto-approve")
+}
+
+// tidy waits until ramd has no work left.
+func (r ramCluster) tidy() { r.AwaitConverged() }
+
+// ctl runs ramctrl without a time limit, because its duration depends on the amount of data.
+func (r ramCluster) ctl(e extent, args ...string) {
+	if e == full {
+		args = append(args, "--full")
+	}
+	if result := r.CtlFor(0, args...); result.Code != 0 {
+		r.T().Fatalf("ramctrl %q: %s\n%s", args, result, r.Dump())
+	}
+}

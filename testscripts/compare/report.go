@@ -1,0 +1,166 @@
+package compare
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/testscripts/plot/svg"
+)
+
+// report returns the contents of the tables and charts, by file name. Sections and rows without results are omitted.
+func (all results) report() map[string]string {
+	files := map[string]string{}
+	var page document
+	page.paragraph("# Comparison")
+	page.paragraph("`make compare` generates this page from `" + resultsFile + "`. Figures are medians. If there were " +
+		"several runs, their range is in parentheses. Lost writes are the total of all runs.")
+	for _, s := range sections {
+		var tables document
+		for _, m := range s.metrics {
+			if chart := all.chart(s, m); chart != "" {
+				files[m.chart] = chart
+				tables.paragraph(fmt.Sprintf("![%s](%s)", m.title, m.chart))
+			}
+			tables.table(all.table(s, m))
+		}
+		if tables.Len() > 0 {
+			page.paragraph("## " + s.title)
+			page.paragraph(s.method)
+			page.WriteString(tables.String())
+		}
+	}
+	page.paragraph("## Settings")
+	page.paragraph(describeSettings())
+	for _, c := range contenders {
+		page.paragraph("**" + c.label + ".** " + c.settings)
+	}
+	page.paragraph("## Versions and machine")
+	page.table(all.setups())
+	files[tablesFile] = strings.TrimSuffix(page.String(), "\n")
+	return files
+}
+
+// table returns the cells of a metric's table, beginning with the header.
+func (all results) table(s section, m metric) [][]string {
+	header := []string{m.title}
+	for _, c := range s.contenders {
+		header = append(header, c.label)
+	}
+	lines := [][]string{header}
+	for _, r := range s.rows {
+		line, samples := []string{r.label}, 0
+		for _, c := range s.contenders {
+			values := all.values(r, c, m)
+			line = append(line, m.summarize(values))
+			samples += len(values)
+		}
+		if samples > 0 {
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}
+
+// chart returns the chart of a metric's medians, or "" if the metric has no chart or no results.
+func (all results) chart(s section, m metric) string {
+	if m.chart == "" {
+		return ""
+	}
+	chart := svg.Chart{Title: m.title, Note: m.note, Logarithmic: m.logarithmic}
+	for _, r := range s.rows {
+		group := svg.Group{Name: r.label, Unit: m.unit}
+		for _, c := range s.contenders {
+			if values := all.values(r, c, m); len(values) > 0 {
+				middle := median(values)
+				group.Bars = append(group.Bars, svg.Bar{Label: c.label, Lowest: middle, Highest: middle, Color: c.color})
+			}
+		}
+		chart.Groups = append(chart.Groups, group)
+	}
+	return chart.Draw()
+}
+
+// setups returns a table of the conditions of each contender's measurements, beginning with the header. A contender
+// has several lines if its rows were measured under different conditions.
+func (all results) setups() [][]string {
+	lines := [][]string{{"Contender", "Rows", "Runs", "Date", "Versions", "Data", "Machine"}}
+	type conditions struct {
+		runs  int
+		date  string
+		setup setup
+	}
+	for _, c := range contenders {
+		var order []conditions
+		names := map[conditions][]string{}
+		for _, r := range rowsOf(c) {
+			found := all.find(r.name, c.name)
+			if found == nil {
+				continue
+			}
+			key := conditions{len(found.Samples), found.Begun.Format("2 January 2006"), found.Setup}
+			if names[key] == nil {
+				order = append(order, key)
+			}
+			names[key] = append(names[key], r.name)
+		}
+		for _, key := range order {
+			rows := strings.Join(names[key], ", ")
+			if len(names[key]) == len(rowsOf(c)) {
+				rows = "all"
+			}
+			lines = append(lines,
+				[]string{c.label, rows, fmt.Sprint(key.runs), key.date, key.setup.Versions, key.setup.Data, key.setup.Machine})
+		}
+	}
+	return lines
+}
+
+// describeSettings describes the settings that all contenders share.
+func describeSettings() string {
+	var list []string
+	settings := serverSettings()
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		list = append(list, fmt.Sprintf("`%s=%s`", name, settings[name]))
+	}
+	return "All hosts are network namespaces of one machine, and share its cores and its disk. The contenders take " +
+		"turns, and only one runs at a time. All servers have data checksums, `fsync`, SCRAM authentication and no TLS, " +
+		"which ram would enable by default. The peers are given the settings that ram chooses by default, including " +
+		"WAL segments of 4 MB, so every server has " + strings.Join(list, ", ") + "."
+}
+
+// document builds a Markdown page.
+type document struct{ strings.Builder }
+
+// paragraph appends text, wrapped at 120 columns. An empty line in text begins a new paragraph.
+func (d *document) paragraph(text string) {
+	const columns = 120
+	for part := range strings.SplitSeq(text, "\n\n") {
+		words := strings.Fields(part)
+		line := words[0]
+		for _, word := range words[1:] {
+			if len(line)+1+len(word) > columns {
+				d.WriteString(line + "\n")
+				line = word
+			} else {
+				line += " " + word
+			}
+		}
+		d.WriteString(line + "\n\n")
+	}
+}
+
+// table appends a table whose first line is the header, unless that is its only line.
+func (d *document) table(lines [][]string) {
+	if len(lines) < 2 {
+		return
+	}
+	for i, cells := range lines {
+		d.WriteString("| " + strings.Join(cells, " | ") + " |\n")
+		if i == 0 {
+			d.WriteString(strings.Repeat("|---", len(cells)) + "|\n")
+		}
+	}
+	d.WriteString("\n")
+}

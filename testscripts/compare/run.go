@@ -1,0 +1,156 @@
+package compare
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/testscripts/faults"
+)
+
+// Options selects and sizes the measurements. All fields are required.
+type Options struct {
+	// Dir is the directory of the results, tables and charts.
+	Dir string
+	// Rows and Contenders are regular expressions for the names of the rows and contenders to measure.
+	Rows, Contenders string
+	// Runs is the number of samples of each row and contender.
+	Runs int
+	// Scale is pgbench's scale factor for clusters, and BackupScale that for backups. One unit is about 15 MB.
+	Scale, BackupScale int
+	// Duration is the time for which pgbench runs before a fault. Throughput is measured for twice as long.
+	Duration time.Duration
+}
+
+// A turn is the rows that are measured on one deployment of a contender.
+type turn struct {
+	run       int // from 1
+	contender *contender
+	rows      []row
+}
+
+// schedule returns the turns of all runs. Every second run has the reverse order, so that a gradual change in the
+// machine's speed favors no contender. It returns an error if the options are invalid or select nothing.
+func schedule(o Options) ([]turn, error) {
+	if min(o.Runs, o.Scale, o.BackupScale) < 1 || o.Duration < time.Second {
+		return nil, errors.New("set RUNS, SCALE and BACKUP_SCALE to 1 or more, and DURATION to 1s or more")
+	}
+	rowNames, rowsErr := regexp.Compile(o.Rows)
+	contenderNames, contendersErr := regexp.Compile(o.Contenders)
+	if err := errors.Join(rowsErr, contendersErr); err != nil {
+		return nil, fmt.Errorf("%w; correct ROWS or CONTENDERS", err)
+	}
+	var turns []turn
+	order := slices.Clone(contenders)
+	for run := 1; run <= o.Runs; run++ {
+		for _, c := range order {
+			rows := slices.DeleteFunc(rowsOf(c), func(r row) bool { return !rowNames.MatchString(r.name) })
+			if len(rows) > 0 && contenderNames.MatchString(c.name) {
+				turns = append(turns, turn{run, c, rows})
+			}
+		}
+		slices.Reverse(order)
+	}
+	if len(turns) == 0 {
+		return nil, errors.New("ROWS and CONTENDERS select nothing; choose from these contenders and rows:\n" + choices())
+	}
+	return turns, nil
+}
+
+func rowsOf(c *contender) []row {
+	var rows []row
+	for _, s := range sections {
+		if slices.Contains(s.contenders, c) {
+			rows = append(rows, s.rows...)
+		}
+	}
+	return rows
+}
+
+// choices lists each contender with its rows.
+func choices() string {
+	var b strings.Builder
+	for _, c := range contenders {
+		b.WriteString(c.name + ":")
+		for _, r := range rowsOf(c) {
+			b.WriteString(" " + r.name)
+		}
+		b.WriteString("\n")
+	}
+	return b.String()
+}
+
+// Run measures the selected rows, and prints its progress. It updates the files in o.Dir after each measurement, so an
+// interruption loses only the current one. A failed measurement fails t and records nothing; the remaining rows are
+// measured on a new deployment.
+func Run(t *testing.T, o Options) {
+	turns, err := schedule(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	faults.Need(t)
+	s := session{options: o, begun: time.Now()}
+	if s.results, err = readResults(o.Dir); err != nil {
+		t.Fatal(err)
+	}
+	for _, next := range turns {
+		s.total += len(next.rows)
+	}
+	for _, next := range turns {
+		s.take(t, next)
+	}
+	s.printf("%d of %d measurements succeeded; see %s/%s", s.succeeded, s.total, o.Dir, tablesFile)
+	if s.succeeded < s.total {
+		s.printf("the others keep their earlier results, if any; repeat them with ROWS and CONTENDERS")
+	}
+}
+
+// A session is the state of one call of Run.
+type session struct {
+	options Options
+	begun   time.Time
+	results results
+	// total, started and succeeded count measurements.
+	total, started, succeeded int
+}
+
+// take measures the rows of a turn. If the contender cannot be deployed, it skips the remaining rows.
+func (s *session) take(t *testing.T, next turn) {
+	c, pending := next.contender, next.rows
+	for deployed := true; deployed && len(pending) > 0; {
+		deployed = false
+		t.Run(c.name, func(t *testing.T) {
+			s.printf("run %d of %d: deploying %s", next.run, s.options.Runs, c.name)
+			d := deploy(t, c, s.options)
+			deployed = true
+			for len(pending) > 0 {
+				r := pending[0]
+				pending = pending[1:]
+				s.measure(d, c, r)
+			}
+		})
+	}
+	s.started += len(pending)
+}
+
+func (s *session) measure(d *deployment, c *contender, r row) {
+	s.started++
+	s.printf("%d/%d %s %s", s.started, s.total, c.name, r.name)
+	measured := r.measure(d)
+	if d.T().Failed() {
+		d.T().FailNow()
+	}
+	s.printf("    %s", measured)
+	s.results.add(result{Row: r.name, Contender: c.name, Begun: s.begun, Setup: d.setup}, measured)
+	d.must(s.results.write(s.options.Dir))
+	s.succeeded++
+}
+
+func (s *session) printf(format string, args ...any) {
+	elapsed := int(time.Since(s.begun).Seconds())
+	fmt.Printf("[%2d:%02d] %s\n", elapsed/60, elapsed%60, fmt.Sprintf(format, args...))
+}
