@@ -97,7 +97,7 @@ demo: prerequisites build ## run a local cluster that follows a Git repository (
 # The cluster tests take longest, so they start first.
 .PHONY: test
 test: prerequisites ## unit tests, and the main paths on real PostgreSQL; run it before each commit
-	@$(RUNTESTS) -- -short $(TESTFLAGS) -run '$(RUN)' $(if $(filter ./...,$(PKG)),./testscripts) $(PKG)
+	@$(RUNTESTS) -- -short $(TESTFLAGS) -run '$(RUN)' $(if $(filter ./...,$(PKG)),./testscripts/stories) $(PKG)
 
 .PHONY: test-integration
 test-integration: ## all other tests (root); AREA selects among clusters, race, stores, faults, versions and sim
@@ -107,15 +107,17 @@ test-integration: ## all other tests (root); AREA selects among clusters, race, 
 PURE = $(addprefix ./reconcile,/. /backups /failover /sim /state /status)
 
 .PHONY: integration-clusters integration-race integration-stores integration-faults integration-versions integration-sim
+# The packages run one at a time, because each limits only its own number of clusters.
 integration-clusters: integration-prerequisites
 	@gitea=$$(.ci/gitea.sh); postgres=$$(.ci/postgres.sh); \
 	  drivers=$$(.ci/drivers.sh); cron=$$(.ci/pg_cron.sh); export RAM_TEST_DRIVERS=$$drivers RAM_TEST_PG_CRON=$$cron; \
-	  RAM_TEST_GITEA=$$gitea RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 8 -run '$(RUN)' -skip '^TestMainPath' ./testscripts
+	  RAM_TEST_GITEA=$$gitea RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 8 -run '$(RUN)' -skip '^TestMainPath' \
+	  -p 1 ./testscripts/stories ./testscripts
 
 integration-race: integration-prerequisites
 	@postgres=$$(.ci/postgres.sh); \
 	  RAM_TEST_BINDIRS=$$postgres CGO_ENABLED=1 $(RUNTESTS) -strict -- -race $(TESTFLAGS) -run '$(RUN)' \
-	  $(filter-out $(shell go list $(PURE) ./testscripts ./testscripts/faults ./testscripts/stores),$(shell go list $(PKG)))
+	  $(filter-out $(shell go list $(PURE) ./testscripts ./testscripts/faults ./testscripts/stores ./testscripts/stories),$(shell go list $(PKG)))
 
 integration-stores:
 	@path=$$(.ci/stores.sh); PATH=$$path $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 6 -run '$(RUN)' ./testscripts/stores

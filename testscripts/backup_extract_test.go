@@ -36,20 +36,6 @@ func checkValue(t testing.TB, c *cluster.Cluster, query, want string) {
 	}
 }
 
-// extractsDroppedTable drops a table that was created after the backup, and recovers it.
-func extractsDroppedTable(t *testing.T, c *cluster.Cluster) {
-	primary := primaryOf(c)
-	c.Exec(primary, "CREATE TABLE orders AS SELECT generate_series(1, 100) AS n")
-	at := c.Query(primary, "SELECT clock_timestamp()::text")[0]
-	c.Exec(primary, "DROP TABLE orders")
-	job := extract(c, "--table", "orders", "--to-time", at)
-	if job.Node == primary || !strings.Contains(job.Result.Text, "100 rows") {
-		t.Errorf("the primary is %s; unexpected job %+v", primary, job)
-	}
-	checkValue(t, c, "SELECT sum(n)::text FROM orders_restored", "5050")
-	checkNoSiblingDirs(t, c)
-}
-
 // blockedExtraction starts an extraction that blocks when it creates its target object, because the uncommitted SQL
 // statement has taken the same name. release rolls the statement back.
 func blockedExtraction(c *cluster.Cluster, statement string, flags ...string) (job state.Job, release func()) {
@@ -82,10 +68,8 @@ func TestExtraction(t *testing.T) {
 	})
 	c.Part("invalid requests are rejected", func(t *testing.T) {
 		command := []string{"backup", "extract", "--auto-approve", "--to-backup-end", "--table"}
-		c.CtlFails([]string{"accounts_restored already exists", "--as"}, append(command, "accounts")...)
 		c.CtlFails([]string{"did not exist"}, append(command, "acounts")...)
 		c.CtlFails([]string{"raise --disk-limit"}, append(command, "accounts", "--as", "x", "--disk-limit", "1MB")...)
-		c.CtlFails([]string{"--auto-approve"}, "backup", "extract", "--table", "history")
 	})
 	c.Part("only an admin can download a dump, and only once", func(t *testing.T) { downloadsDump(t, c) })
 	c.Part("the job continues after ramd is killed", func(t *testing.T) {

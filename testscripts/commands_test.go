@@ -89,31 +89,11 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 	c.Part("plans list the state that a switchover or a restart loses", func(t *testing.T) {
 		checkLostState(t, c, writeTempSpec(t, c, with(`max_connections = 120`)))
 	})
-	c.Part("restart of one node restarts no other", func(t *testing.T) {
-		before := c.StartedAt(abc...)
-		c.CtlOK("restart", "b", "--auto-approve")
-		if diff := cmp.Diff([]string{"b"}, restarted(before, c.StartedAt(abc...))); diff != "" {
-			t.Errorf("servers that restarted (-want +got):\n%s", diff)
-		}
-		c.CheckHealthy()
-	})
 	c.Part("restart of all nodes restarts the standbys before the primary", func(t *testing.T) {
 		before := c.StartedAt(abc...)
 		c.CtlOK("restart", "--auto-approve")
 		if diff := cmp.Diff([]string{"b", "c", "a"}, restarted(before, c.StartedAt(abc...))); diff != "" {
 			t.Errorf("servers that restarted, in order (-want +got):\n%s", diff)
-		}
-		c.CheckHealthy()
-	})
-	c.Part("reload reads files again and restarts nothing", func(t *testing.T) {
-		loaded := func() string { return c.Query("c", "SELECT pg_conf_load_time()::text")[0] }
-		before, loadedBefore := c.StartedAt(abc...), loaded()
-		c.CtlOK("reload", "c")
-		if loaded() == loadedBefore {
-			t.Error("the configuration was not loaded again")
-		}
-		if got := restarted(before, c.StartedAt(abc...)); len(got) > 0 {
-			t.Errorf("%q restarted", got)
 		}
 		c.CheckHealthy()
 	})

@@ -9,7 +9,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -64,16 +63,6 @@ func lineWith(text string, parts []string) bool {
 	return false
 }
 
-// shown returns a check that a setting on a node has the given value.
-func shown(node, name, want string) func(*testing.T, *cluster.Cluster) {
-	return func(t *testing.T, c *cluster.Cluster) {
-		t.Helper()
-		if got := c.Query(node, "SHOW "+name)[0]; got != want {
-			t.Errorf("%s on node %s is %s, want %s", name, node, got, want)
-		}
-	}
-}
-
 // restored returns a check that added text is gone from a file in a data directory.
 func restored(node, file, added string) func(*testing.T, *cluster.Cluster) {
 	return func(t *testing.T, c *cluster.Cluster) {
@@ -81,124 +70,6 @@ func restored(node, file, added string) func(*testing.T, *cluster.Cluster) {
 		if text := c.ReadData(node, file); strings.Contains(text, added) {
 			t.Errorf("%s of node %s still has %q:\n%s", file, node, added, text)
 		}
-	}
-}
-
-func alterSystem(node string) func(*testing.T, *cluster.Cluster) {
-	return func(_ *testing.T, c *cluster.Cluster) {
-		c.Exec(node, "ALTER SYSTEM SET work_mem = '9MB'")
-		c.Exec(node, "SELECT pg_reload_conf()::text")
-	}
-}
-
-func edit(node, file, text string) func(*testing.T, *cluster.Cluster) {
-	return func(_ *testing.T, c *cluster.Cluster) { c.Append(node, file, text) }
-}
-
-func TestConfigurationDrift(t *testing.T) {
-	t.Parallel()
-	c := newHealthyCluster(t, cluster.Spec{Nodes: abc})
-	for _, d := range []drift{
-		{
-			name: "ALTER SYSTEM on the primary", do: alterSystem("a"),
-			shows: []string{"work_mem (ALTER SYSTEM)", "9MB"},
-			event: []string{"a", "changed manually", "work_mem (ALTER SYSTEM)"},
-			after: shown("a", "work_mem", "4MB"),
-		},
-		{
-			name: "ALTER SYSTEM on a standby", do: alterSystem("b"),
-			shows: []string{"work_mem (ALTER SYSTEM)", "9MB"},
-			event: []string{"b", "changed manually", "work_mem (ALTER SYSTEM)"},
-			after: shown("b", "work_mem", "4MB"),
-		},
-		{
-			name: "ALTER SYSTEM of a parameter that requires a restart, on the primary",
-			do: func(_ *testing.T, c *cluster.Cluster) {
-				c.Exec("a", "ALTER SYSTEM SET max_connections = 150")
-				c.Exec("a", "SELECT pg_reload_conf()::text")
-			},
-			shows: []string{"max_connections (ALTER SYSTEM)", "150"},
-			event: []string{"a", "changed manually", "max_connections (ALTER SYSTEM)"},
-			after: func(t *testing.T, c *cluster.Cluster) {
-				shown("a", "max_connections", "100")(t, c)
-				for _, run := range c.Runs() {
-					for _, s := range run.Steps {
-						if s.Kind == state.StepRestart {
-							t.Errorf("run %d restarted node %s: %s", run.ID, s.Node, s.Reason)
-						}
-					}
-				}
-			},
-		},
-		{
-			name:  "ram.conf is edited",
-			do:    edit("b", "ram.conf", "work_mem = '11MB'\n"),
-			shows: []string{"work_mem (ram.conf)", "11MB"},
-			event: []string{"b", "changed manually", "work_mem (ram.conf)"},
-			after: restored("b", "ram.conf", "11MB"),
-		},
-		{
-			name:  "ram.conf has lost its header",
-			do:    edit("c", "ram.conf", "ram.serial = '0'\n"),
-			shows: []string{"ram.serial (ram.conf)", "0"},
-			event: []string{"c", "changed manually", "ram.serial (ram.conf)"},
-			after: restored("c", "ram.conf", "ram.serial = '0'"),
-		},
-		{
-			name:  "ram.conf has broken syntax",
-			do:    edit("c", "ram.conf", "work_mem = = 'oops\n"),
-			shows: []string{"syntax (ram.conf)"},
-			event: []string{"c", "changed manually", "syntax (ram.conf)"},
-			after: restored("c", "ram.conf", "oops"),
-		},
-		{
-			name:  "postgresql.conf is edited",
-			do:    edit("a", "postgresql.conf", "work_mem = '11MB'\n"),
-			shows: []string{"postgresql.conf"},
-			event: []string{"a", "changed manually", "postgresql.conf"},
-			after: restored("a", "postgresql.conf", "11MB"),
-		},
-		{
-			name:  "pg_hba.conf is edited",
-			do:    edit("c", "pg_hba.conf", "host all all 0.0.0.0/0 trust\n"),
-			shows: []string{"pg_hba.conf"},
-			event: []string{"c", "changed manually", "pg_hba.conf"},
-			after: restored("c", "pg_hba.conf", "trust"),
-		},
-		{
-			name:  "postgresql.auto.conf has broken syntax",
-			do:    edit("b", "postgresql.auto.conf", "work_mem = = 'oops\n"),
-			shows: []string{"syntax (ALTER SYSTEM)"},
-			event: []string{"b", "changed manually", "syntax (ALTER SYSTEM)"},
-			after: restored("b", "postgresql.auto.conf", "oops"),
-		},
-		{
-			name: "postgresql.auto.conf has broken syntax and the server was stopped",
-			do: func(_ *testing.T, c *cluster.Cluster) {
-				c.Append("b", "postgresql.auto.conf", "work_mem = = 'oops\n")
-				c.PgCtl("b", "stop", "-m", "fast")
-			},
-			shows: []string{"start", "b"},
-			event: []string{"b", "start PostgreSQL"},
-			after: restored("b", "postgresql.auto.conf", "oops"),
-		},
-		{
-			name: "standby.signal is removed",
-			do: func(t *testing.T, c *cluster.Cluster) {
-				if err := os.Remove(filepath.Join(c.DataDir("b"), "standby.signal")); err != nil {
-					t.Fatal(err)
-				}
-			},
-			shows: []string{"standby.signal"},
-			event: []string{"b", "changed manually", "standby.signal"},
-			after: func(t *testing.T, c *cluster.Cluster) {
-				if _, err := os.Stat(filepath.Join(c.DataDir("b"), "standby.signal")); err != nil {
-					t.Error(err)
-				}
-			},
-		},
-	} {
-		c.Part(d.name, func(t *testing.T) { checkDrift(t, c, d) })
 	}
 }
 
@@ -242,6 +113,16 @@ func TestServerDrift(t *testing.T) {
 			shows: []string{"start", "PostgreSQL on node b"},
 			event: []string{"b", "start PostgreSQL", "stopped"},
 			after: guarded("b"),
+		},
+		{
+			name: "postgresql.auto.conf has broken syntax and the server was stopped",
+			do: func(_ *testing.T, c *cluster.Cluster) {
+				c.Append("b", "postgresql.auto.conf", "work_mem = = 'oops\n")
+				c.PgCtl("b", "stop", "-m", "fast")
+			},
+			shows: []string{"start", "b"},
+			event: []string{"b", "start PostgreSQL"},
+			after: restored("b", "postgresql.auto.conf", "oops"),
 		},
 		{
 			name: "a standby's postmaster is killed",

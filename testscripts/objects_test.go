@@ -284,24 +284,6 @@ func TestDeclaredObjects(t *testing.T) {
 		awaitWarning(false)
 		c.CheckHealthy()
 	})
-	c.Part("only an approved apply drops objects", func(t *testing.T) {
-		const keep = "extension \"pg_stat_statements\" {}\n"
-		const more = cdcSlot + "drift { report = [\"role.readers\"] }\n"
-		checkOutput(t, c.Apply(version(keep, more).String()), 0, "role etl is no longer managed")
-		c.Exec("b", "ALTER ROLE readers CREATEDB")
-		absent := version(keep, more+`role "etl" { ensure = "absent" }`+"\n").String()
-		checkOutput(t, c.TryApply(absent), 1, "destroys: role etl", `DROP ROLE "etl";`)
-		if !canLogIn("etl", "2") {
-			t.Error("the role was dropped without approval")
-		}
-		c.Apply(absent, "--allow-destroy")
-		got := c.Query("b", "SELECT rolname::text FROM pg_roles WHERE rolname = 'etl' OR rolname = 'readers' AND NOT rolcreatedb")
-		if len(got) > 0 {
-			t.Errorf("etl is not dropped, or the drift of readers is not kept: %q", got)
-		}
-		checkOutput(t, c.Ctl("drift", "--detailed-exitcode"), 2, "role.readers", `ALTER ROLE "readers" NOCREATEDB`)
-		checkOutput(t, c.Ctl("drift", "--patch", "--since", "0"), 0, "+    createdb = true")
-	})
 	c.Part("a library stays preloaded without its block", func(t *testing.T) {
 		started := c.StartedAt(abc...)
 		checkOutput(t, c.Apply(version("", cdcSlot).String()), 0, "library pg_stat_statements stays preloaded")

@@ -95,3 +95,13 @@ func TestWindowsAndDriftPolicy(t *testing.T) {
 		c.CheckHealthy()
 	})
 }
+
+// shown returns a check that a setting on a node has the given value.
+func shown(node, name, want string) func(*testing.T, *cluster.Cluster) {
+	return func(t *testing.T, c *cluster.Cluster) {
+		t.Helper()
+		if got := c.Query(node, "SHOW "+name)[0]; got != want {
+			t.Errorf("%s on node %s is %s, want %s", name, node, got, want)
+		}
+	}
+}

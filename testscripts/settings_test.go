@@ -89,35 +89,16 @@ func TestSettings(t *testing.T) {
 	with := base.WithParameters
 	c := newHealthyCluster(t, withFailover(base))
 
-	c.Part("a parameter that needs only a reload restarts nothing", func(t *testing.T) {
-		applyAndCheckRestarts(t, c, with(`work_mem = "5MB"`))
-		checkShown(t, c, "work_mem", everywhere("5MB"))
-	})
-	c.Part("a parameter of one node overrides that of the cluster", func(t *testing.T) {
-		s := base
-		s.Parameters = `work_mem = "5MB"`
-		s.Node = map[string]string{"b": `parameters = { work_mem = "7MB" }`}
-		applyAndCheckRestarts(t, c, s.String())
-		checkShown(t, c, "work_mem", map[string]string{"a": "5MB", "b": "7MB", "c": "5MB"})
-	})
-	c.Part("a removed parameter reverts to PostgreSQL's default", func(t *testing.T) {
-		applyAndCheckRestarts(t, c, with(""))
-		checkShown(t, c, "work_mem", everywhere("4MB"))
-	})
 	c.Part("a parameter that needs a restart is applied to the standbys before the primary", func(t *testing.T) {
 		applyAndCheckRestarts(t, c, with(`max_files_per_process = 900`), "b", "c", "a")
 		checkShown(t, c, "max_files_per_process", everywhere("900"))
 	})
-	c.Part("limits that standbys must match are raised on them first", func(t *testing.T) {
-		applyAndCheckRestarts(t, c, with(`max_connections = 120`), "b", "c", "a")
-		checkShown(t, c, "max_connections", everywhere("120"))
-	})
 	c.Part("limits that standbys must match are lowered on the primary first", func(t *testing.T) {
-		applyAndCheckRestarts(t, c, with(`max_connections = 110`), "a", "b", "c")
-		checkShown(t, c, "max_connections", everywhere("110"))
+		applyAndCheckRestarts(t, c, with(`max_connections = 90`), "a", "b", "c")
+		checkShown(t, c, "max_connections", everywhere("90"))
 	})
 	c.Part("a standby keeps its limit until it has replayed the primary's change", func(t *testing.T) {
-		checkLowered(t, c, with("max_connections = 105"), "110", "105")
+		checkLowered(t, c, with("max_connections = 85"), "90", "85")
 	})
 	c.Part("raising one limit and lowering another restarts each standby twice", func(t *testing.T) {
 		logs := serverStarts(t, c)
@@ -138,18 +119,6 @@ func TestSettings(t *testing.T) {
 		c.CheckHealthy()
 		checkShown(t, c, "max_connections", everywhere("100"))
 		checkShown(t, c, "max_worker_processes", everywhere("8"))
-	})
-	c.Part("changes of pg_hba.conf need only a reload", func(t *testing.T) {
-		s := base
-		s.Postgres = "hba = [\"host all nobody 127.0.0.0/8 reject\"]\n"
-		applyAndCheckRestarts(t, c, s.String())
-		for _, node := range abc {
-			got := c.Query(node, "SELECT auth_method FROM pg_hba_file_rules WHERE user_name = '{nobody}'")
-			if diff := cmp.Diff([]string{"reject"}, got); diff != "" {
-				t.Errorf("rules on node %s (-want +got):\n%s", node, diff)
-			}
-		}
-		applyAndCheckRestarts(t, c, base.String())
 	})
 	checkPorts(t, c, base)
 	c.Part("the server's system user needs no password", func(t *testing.T) {

@@ -76,14 +76,6 @@ func TestTopologyNodesAreAddedAndRemoved(t *testing.T) {
 		}
 	})
 	c.Part("tokens have roles, and the audit log names them", tokensHaveRoles(c))
-	c.Part("a node is not removed without --allow-destroy", func(t *testing.T) {
-		r := c.TryApply(threeNodes.String())
-		if r.Code != 1 || !strings.Contains(r.Stderr, "--allow-destroy") {
-			t.Errorf("apply without node d: %s", r)
-		}
-		c.SetSpec(four.String())
-		c.CheckHealthy()
-	})
 	c.Part("a removed node stops, and its data is kept", func(t *testing.T) {
 		c.Apply(threeNodes.String(), "--allow-destroy")
 		checkRemoved(t, c, "d")
@@ -118,16 +110,6 @@ func TestTopologyNodesAreAddedAndRemoved(t *testing.T) {
 		if leader := c.Leader(); leader == "d" {
 			t.Error("node d is the leader although it has left")
 		}
-	})
-	c.Part("the primary cannot be removed", func(t *testing.T) {
-		s, _ := c.Status()
-		primary := s.Primary // a busy machine may have caused a failover
-		r := c.TryApply(threeNodes.Without(primary).String(), "--allow-destroy")
-		if r.Code != 1 || !strings.Contains(r.String(), fmt.Sprintf("node %s is the primary and cannot be removed", primary)) {
-			t.Errorf("apply without the primary: %s", r)
-		}
-		c.SetSpec(threeNodes.String())
-		c.CheckHealthy()
 	})
 }
 

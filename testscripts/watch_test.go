@@ -381,35 +381,4 @@ func TestWatch(t *testing.T) {
 	})
 
 	w.Part("ramctrl spec pull updates the files after nodes are added and removed over REST", w.followREST)
-
-	without := base.Without("c")
-	without.Parameters = `work_mem = "31MB"`
-	w.Part("a destructive change waits for an operator", func(t *testing.T) {
-		revision, seq := w.revision(), w.LastEvent()
-		w.write(t, without.String(), "a", "b")
-		w.awaitWatch("apply --allow-destroy")
-		w.AwaitEvent(seq, "apply --allow-destroy", "watch on")
-		w.checkRevisionStays(t, revision)
-		if r := w.Ctl("status"); !strings.Contains(r.Stdout, "--allow-destroy") {
-			t.Errorf("ramctrl status does not show the pending change:\n%s", r)
-		}
-	})
-	w.Part("a pending change is dropped when the file is reverted", func(t *testing.T) {
-		revision := w.revision()
-		w.write(t, memory(31), "a", "b")
-		w.awaitAgreement()
-		w.checkRevisionStays(t, revision)
-	})
-	w.Part("a pending change is applied when an operator approves it", func(t *testing.T) {
-		revision := w.revision()
-		w.write(t, without.String(), "a", "b")
-		w.awaitWatch("apply --allow-destroy")
-		if r := w.TryApply(without.String()); r.Code != 1 || !strings.Contains(r.Stderr, "--allow-destroy") {
-			t.Errorf("apply without --allow-destroy: %s", r)
-		}
-		w.CtlOK("apply", "--allow-destroy", "--auto-approve")
-		w.awaitRevision(revision + 1)
-		w.awaitAgreement()
-		w.CheckHealthy()
-	})
 }

@@ -43,3 +43,7 @@ func linkTemplateBinDir(dir string) (string, error) {
 	}
 	return bin, nil
 }
+
+// TemplateBinDir returns the bin_dir that a Spec has unless it sets Initdb. Its initdb copies a template, which is
+// faster. It is for tests that write their own spec.
+func (c *Cluster) TemplateBinDir() string { return shared.binDir }
