@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -22,15 +23,33 @@ func MakeDir(prefix string) (dir string, release func(), err error) {
 	if err := os.Chmod(dir, 0o755); err != nil {
 		return "", nil, err
 	}
-	lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	// The file gets its name once it is locked. Otherwise ClearLeftovers in another process could lock it first.
+	lock, err := lockFile(filepath.Join(dir, "lock.new"), unix.LOCK_EX)
 	if err != nil {
 		return "", nil, err
 	}
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := os.Rename(lock.Name(), filepath.Join(dir, "lock")); err != nil {
 		lock.Close()
 		return "", nil, err
 	}
 	return dir, func() { lock.Close() }, nil
+}
+
+// lockFile opens or creates a file, and locks it with an operation of flock(2). Closing the file releases the lock.
+// Unlike flock.Lock, it waits in the kernel, which queues the waiters.
+func lockFile(path string, operation int) (*os.File, error) {
+	file, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
+		err = unix.Flock(int(file.Fd()), operation)
+	}
+	if err != nil {
+		file.Close()
+		return nil, &os.PathError{Op: "flock", Path: path, Err: err}
+	}
+	return file, nil
 }
 
 // ClearLeftovers calls remove for each directory that MakeDir created with the given prefix in a test run that was
@@ -42,9 +61,10 @@ func ClearLeftovers(prefix string, remove func(dir string)) {
 		if err != nil {
 			continue // not created by MakeDir, or still being created
 		}
-		_, err = os.Stat(filepath.Join(dir, keptFile))
-		if err != nil && unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
-			remove(dir)
+		if unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
+			if _, err := os.Stat(filepath.Join(dir, keptFile)); err != nil {
+				remove(dir)
+			}
 		}
 		lock.Close()
 	}

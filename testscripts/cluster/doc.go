@@ -18,6 +18,10 @@
 // With -short, New skips all tests except those whose names begin with TestMainPath. Unless a Spec requests otherwise,
 // automatic failover is disabled and the first data directory is copied from a template.
 //
-// The binaries are built once per run of a test binary, with the race detector if the tests use it. RAM_TEST_PROGRAMS
-// names a directory of prebuilt binaries. The tests use the newest installed PostgreSQL, or the one in RAM_TEST_BINDIR.
+// The binaries are built on first use, with the race detector if the tests use it. RAM_TEST_PROGRAMS names a directory
+// of prebuilt binaries. The tests use the newest installed PostgreSQL, or the one in RAM_TEST_BINDIR.
+//
+// The test processes of several packages share the binaries, the template and the limit on clusters if RAM_TEST_SHARED
+// names a directory in TMPDIR that is empty when the run begins. The Makefile's test targets set it, through
+// testscripts/runtests. Without it, each process has its own.
 package cluster

@@ -2,12 +2,16 @@ package cluster
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
@@ -15,7 +19,7 @@ import (
 // Main runs a package's tests, removes their shared files, and returns the exit code for TestMain.
 func Main(m *testing.M) int {
 	defer func() {
-		if shared.dir != "" {
+		if shared.release != nil {
 			os.RemoveAll(shared.dir)
 			shared.release()
 		}
@@ -27,45 +31,64 @@ func Main(m *testing.M) int {
 var shared struct {
 	once    sync.Once
 	err     error
-	dir     string // contains ramd and ramctrl; empty before they are built
+	dir     string // contains ramd, ramctrl and the slots
 	binDir  string // created by linkTemplateBinDir
-	release func() // unlocks dir
+	release func() // unlocks dir; nil if dir belongs to the caller of go test
 	slots   *slots
 }
 
 func prepare() error {
 	shared.once.Do(func() {
-		limit, err := strconv.Atoi(os.Getenv("RAM_TEST_CLUSTERS"))
-		if err != nil || limit < 1 {
-			limit = 4
-		}
-		shared.slots = newSlots(limit)
 		ClearLeftovers(dirPrefix, func(dir string) {
 			killBelow(dir)
 			UnmountBelow(dir)
 			os.RemoveAll(dir)
 		})
-		if shared.err = build(); shared.err == nil {
-			shared.binDir, shared.err = linkTemplateBinDir(shared.dir)
+		if shared.dir = os.Getenv("RAM_TEST_SHARED"); shared.dir == "" {
+			if shared.dir, shared.release, shared.err = MakeDir(dirPrefix + "bin-"); shared.err != nil {
+				return
+			}
 		}
+		limit, err := strconv.Atoi(os.Getenv("RAM_TEST_CLUSTERS"))
+		if err != nil || limit < 1 {
+			limit = 4
+		}
+		shared.slots = &slots{dir: shared.dir, limit: limit}
+		shared.binDir, shared.err = installOnce(shared.dir)
 	})
 	return shared.err
 }
 
 // Programs returns the directory of ramd and ramctrl, which are built on first use. It returns an error if the build
-// fails. Main removes the directory.
+// fails. The directory is removed after the tests.
 func Programs() (dir string, err error) {
 	err = prepare()
 	return shared.dir, err
 }
 
-// build builds ramd and ramctrl, or copies them from RAM_TEST_PROGRAMS.
-func build() error {
-	dir, release, err := MakeDir(dirPrefix + "bin-")
+// installOnce builds the programs in dir, and returns the result of linkTemplateBinDir. If several processes share dir,
+// the first one does the work and records the result, and the others wait for it.
+func installOnce(dir string) (binDir string, err error) {
+	record, err := lockFile(filepath.Join(dir, "installed"), unix.LOCK_EX)
 	if err != nil {
-		return err
+		return "", err
 	}
-	shared.dir, shared.release = dir, release
+	defer record.Close()
+	if recorded, err := io.ReadAll(record); err != nil || len(recorded) > 0 {
+		return string(recorded), err
+	}
+	if err := build(dir); err != nil {
+		return "", err
+	}
+	if binDir, err = linkTemplateBinDir(dir); err != nil {
+		return "", err
+	}
+	_, err = record.WriteString(binDir)
+	return binDir, err
+}
+
+// build builds ramd and ramctrl in dir, or copies them from RAM_TEST_PROGRAMS.
+func build(dir string) error {
 	if prebuilt := os.Getenv("RAM_TEST_PROGRAMS"); prebuilt != "" {
 		return testenv.CopyPrograms(dir, prebuilt)
 	}

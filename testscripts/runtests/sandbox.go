@@ -73,13 +73,19 @@ func tempRoot() string {
 // run runs a command and passes its standard output to read. When run returns, no descendant of this process
 // is left. If ctx is canceled, it kills them all and returns ctx.Err().
 func (s *sandbox) run(ctx context.Context, command []string, read func(stdout io.Reader) error) (result, error) {
+	// The test processes keep their common programs and locks here. See the documentation of testscripts/cluster.
+	shared := filepath.Join(s.dir, "shared")
+	if err := errors.Join(os.Mkdir(shared, 0o755), os.Chmod(shared, 0o755)); err != nil { // regardless of the umask
+		return result{}, err
+	}
+	defer os.RemoveAll(shared)
 	stdout, w, err := os.Pipe()
 	if err != nil {
 		return result{}, err
 	}
 	defer stdout.Close()
 	cmd := exec.Command(command[0], command[1:]...)
-	cmd.Env = append(os.Environ(), "TMPDIR="+s.dir)
+	cmd.Env = append(os.Environ(), "TMPDIR="+s.dir, "RAM_TEST_SHARED="+shared)
 	cmd.Stdout, cmd.Stderr = w, os.Stderr
 	err = cmd.Start()
 	w.Close()
