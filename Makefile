@@ -106,18 +106,26 @@ test-integration: ## all other tests (root); AREA selects among clusters, race, 
 # Packages without goroutines do not need the race detector.
 PURE = $(addprefix ./reconcile,/. /backups /failover /sim /state /status)
 
+# The area clusters has every package whose tests import testscripts/cluster, unless it has its own target.
+IMPORTS_CLUSTER = {{range .TestImports}}{{if eq . "github.com/ramhq/ram/testscripts/cluster"}}{{$$.ImportPath}}{{end}}{{end}}
+CLUSTER_TESTS   = $(filter-out %/browser %/compare %/faults %/stores, \
+                    $(shell go list -f '$(IMPORTS_CLUSTER)' ./testscripts/...))
+
 .PHONY: integration-clusters integration-race integration-stores integration-faults integration-versions integration-sim
-# The packages run one at a time, because each limits only its own number of clusters.
+# All packages run at once and share four slots for clusters, so the timeout of each must cover the whole area. With
+# -parallel 6, the last package still fills the slots while two of its tests run without one.
+integration-clusters: TEST_TIMEOUT = 75m
 integration-clusters: integration-prerequisites
 	@gitea=$$(.ci/gitea.sh); postgres=$$(.ci/postgres.sh); \
 	  drivers=$$(.ci/drivers.sh); cron=$$(.ci/pg_cron.sh); export RAM_TEST_DRIVERS=$$drivers RAM_TEST_PG_CRON=$$cron; \
-	  RAM_TEST_GITEA=$$gitea RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 8 -run '$(RUN)' -skip '^TestMainPath' \
-	  -p 1 ./testscripts/stories ./testscripts
+	  RAM_TEST_GITEA=$$gitea RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) \
+	  -p $(words $(CLUSTER_TESTS)) -parallel 6 -run '$(RUN)' -skip '^TestMainPath' $(CLUSTER_TESTS)
 
 integration-race: integration-prerequisites
 	@postgres=$$(.ci/postgres.sh); \
 	  RAM_TEST_BINDIRS=$$postgres CGO_ENABLED=1 $(RUNTESTS) -strict -- -race $(TESTFLAGS) -run '$(RUN)' \
-	  $(filter-out $(shell go list $(PURE) ./testscripts ./testscripts/faults ./testscripts/stores ./testscripts/stories),$(shell go list $(PKG)))
+	  $(filter-out $(CLUSTER_TESTS) $(shell go list $(PURE) ./testscripts/architecture ./testscripts/faults ./testscripts/stores), \
+	    $(shell go list $(PKG)))
 
 integration-stores:
 	@path=$$(.ci/stores.sh); PATH=$$path $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 6 -run '$(RUN)' ./testscripts/stores
@@ -153,7 +161,7 @@ check-static:
 
 check-layering:
 	@echo 'check: layering'
-	@go test -count=1 -run '^Test(Layering|Architecture)' ./testscripts
+	@go test -count=1 ./testscripts/architecture
 
 check-workflows:
 	@echo 'check: actionlint'

@@ -101,7 +101,15 @@ fetch() {
   mv "$work/$1" "$root"
 }
 
-# run_in VERSION: runs the tests with the version's root directory.
+# test_packages prints the packages in testscripts that have a selected test.
+test_packages() {
+  local dir
+  for dir in testscripts/*/; do
+    if grep -hsoP '^func \KTest\w+' "$dir"*_test.go | grep -E "${run%%/*}" >/dev/null; then basename "$dir"; fi
+  done
+}
+
+# run_in VERSION PACKAGE: runs the tests of a package with the version's root directory.
 run_in() {
   root=$cache/postgresql-$1 programs=$work/programs source=$PWD unshare --mount --pid --fork --kill-child --net --ipc bash -euc '
     ip link set lo up
@@ -114,14 +122,17 @@ run_in() {
     # This shell stays as process 1, to reap the processes that the tests kill. A dead
     # postmaster that has not been reaped would appear to PostgreSQL to be running.
     chroot "$root" /usr/bin/env -i PATH=/usr/sbin:/usr/bin HOME=/root CI="${CI:-}" RAM_TEST_PROGRAMS=/programs \
-      sh -c "cd /src/testscripts && exec /programs/cluster.test -test.timeout 20m -test.v -test.run \"\$1\"" - "$1" || exit 1
-  ' - "$run"
+      sh -c "cd /src/testscripts/$2 && exec /programs/$2.test -test.timeout 20m -test.v -test.run \"\$1\"" - "$1" || exit 1
+  ' - "$run" "$2"
 }
 
 main() {
-  local version running=() ran=() failed=()
+  local version package packages passed ran=() failed=()
+  local -A running
   ((EUID == 0)) || fail "only root can run other versions beside the installed one"
   type -P apt-get dpkg-deb unshare ip >/dev/null || fail "this needs apt-get, dpkg-deb, unshare and ip"
+  mapfile -t packages < <(test_packages)
+  ((${#packages[@]} > 0)) || fail "no test in testscripts matches $run"
   mirror=$(find_mirror)
   # apt reports a source's origin only after it has read the package lists.
   if [[ ! $mirror ]] && apt-get -q update >/dev/null; then mirror=$(find_mirror); fi
@@ -136,16 +147,20 @@ main() {
   for version in "$@"; do fetch "$version"; done
   mkdir "$work/programs"
   CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags=-w -o "$work/programs/" ./cmd/ramd ./cmd/ramctrl
-  CGO_ENABLED=0 go test -trimpath -ldflags=-w -c -o "$work/programs/cluster.test" ./testscripts
+  CGO_ENABLED=0 go test -trimpath -ldflags=-w -c -o "$work/programs/" "${packages[@]/#/./testscripts/}"
   for version in "$@"; do
-    run_in "$version" >"$work/$version.log" 2>&1 &
-    running[version]=$!
+    for package in "${packages[@]}"; do
+      run_in "$version" "$package" >"$work/$version-$package.log" 2>&1 &
+      running[$version-$package]=$!
+    done
   done
-  for version in "${!running[@]}"; do
-    if wait "${running[version]}" && grep -q '^--- PASS' "$work/$version.log"; then
+  for version in "$@"; do
+    passed=true
+    for package in "${packages[@]}"; do wait "${running[$version-$package]}" || passed=false; done
+    if $passed && grep -q '^--- PASS' "$work/$version"-*.log; then
       ran+=("$version")
     else
-      cat "$work/$version.log"
+      cat "$work/$version"-*.log
       failed+=("$version")
     fi
   done

@@ -6,6 +6,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
 )
 
 // This file contains helpers for backup tests.
@@ -74,4 +77,64 @@ func (c *Cluster) SiblingDirs(node string) []string {
 	names = slices.DeleteFunc(names, func(name string) bool { return name == ".ram-reserve" }) // depends on free disk space
 	slices.Sort(names)
 	return names
+}
+
+// BackUp takes a backup and returns its ID.
+func (c *Cluster) BackUp(flags ...string) string {
+	var done struct {
+		Job state.Job `json:"job"`
+	}
+	c.CtlJSON(&done, append([]string{"backup", "create"}, flags...)...)
+	return done.Job.Result.Backup
+}
+
+// Restore runs ramctrl backup restore with flags, and then calls CheckRestored.
+func (c *Cluster) Restore(flags ...string) {
+	c.t.Helper()
+	before := c.AwaitConverged()
+	c.CtlOK(append([]string{"backup", "restore", "--auto-approve"}, flags...)...)
+	c.CheckRestored(before)
+}
+
+// CheckRestored waits until the cluster has converged, and checks that all nodes are on a later timeline, and in a
+// later term, than before.
+func (c *Cluster) CheckRestored(before status.Status) {
+	c.t.Helper()
+	after := c.AwaitConverged()
+	if after.Timeline <= before.Timeline || after.Term <= before.Term {
+		c.t.Errorf("timeline %d, term %d before; timeline %d, term %d after", before.Timeline, before.Term, after.Timeline,
+			after.Term)
+	}
+	for _, n := range after.Nodes {
+		if n.Timeline != after.Timeline {
+			c.t.Errorf("node %s is on timeline %d, the primary on %d", n.Name, n.Timeline, after.Timeline)
+		}
+	}
+}
+
+// Extract runs ramctrl backup extract, and returns the job.
+func (c *Cluster) Extract(flags ...string) state.Job {
+	var out struct{ Job state.Job }
+	c.CtlJSON(&out, append([]string{"backup", "extract", "--auto-approve"}, flags...)...)
+	return out.Job
+}
+
+// ArchiveWAL waits until the WAL that the primary has written so far is in the repository.
+func (c *Cluster) ArchiveWAL() {
+	node := c.Primary()
+	segment := c.Query(node, "SELECT pg_walfile_name(pg_switch_wal())")[0]
+	c.Await("WAL to "+segment+" is archived", func(s status.Status) error {
+		if s.Backups == nil || s.Backups.Archive == nil {
+			return fmt.Errorf("the status has no archive")
+		}
+		if strings.HasSuffix(s.Backups.Archive.Last, ".history") { // a history file does not show whether the segment is archived
+			c.Query(node, "SELECT pg_create_restore_point('next')::text")
+			c.Query(node, "SELECT pg_switch_wal()::text")
+		}
+		// A later segment may be archived before this one, so the backlog must be empty too.
+		if a := s.Backups.Archive; len(a.Last) < len(segment) || a.Last < segment || a.Backlog > 0 {
+			return fmt.Errorf("archive %+v", s.Backups.Archive)
+		}
+		return nil
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/ramhq/ram/pg/clock"
@@ -380,4 +381,20 @@ func (c *Cluster) ReplaceLeader(leader string) {
 		return nil
 	})
 	c.Start(leader)
+}
+
+// CtlIn runs ramctrl in a directory, without an address or a token. It returns the exit code and the combined output.
+func CtlIn(t testing.TB, dir string, args ...string) (code int, output string) {
+	t.Helper()
+	programs, err := Programs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), filepath.Join(programs, "ramctrl"), args...)
+	cmd.Dir, cmd.Env = dir, Environment()
+	out, err := cmd.CombinedOutput()
+	if cmd.ProcessState == nil {
+		t.Fatal(err)
+	}
+	return cmd.ProcessState.ExitCode(), string(out)
 }

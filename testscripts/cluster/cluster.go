@@ -370,3 +370,13 @@ func (c *Cluster) goroutines(n *node) string {
 func (c *Cluster) context(timeout time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), timeout)
 }
+
+// NewHealthy starts a cluster, applies the spec, and checks that the cluster is healthy. Its primary is the first node.
+func NewHealthy(t testing.TB, s Spec) *Cluster {
+	t.Helper()
+	c := New(t, s.String())
+	c.Start(s.Nodes...)
+	c.Apply("")
+	c.CheckHealthy()
+	return c
+}

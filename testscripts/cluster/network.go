@@ -44,7 +44,7 @@ func NewOn(t testing.TB, network Network, spec string) *Cluster {
 	t.Helper()
 	c := NewIdle(t, spec)
 	c.network, c.remote = network, true
-	// Certificates are not verified here; tls_test.go and impostor_test.go cover that.
+	// Certificates are not verified here; the packages interfaces and membership cover that.
 	c.http.Transport = &http.Transport{DialContext: network.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
 	c.SetSpec(spec) // again, with the addresses of network
 	return c

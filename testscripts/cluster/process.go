@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"testing"
 	"time"
 
 	"github.com/prometheus/procfs"
@@ -182,4 +183,18 @@ func (c *Cluster) AwaitRenewal(node string, least time.Duration) {
 		previous = lease.Left
 		return renewed
 	})
+}
+
+// CPUTime returns the CPU time that a process has used.
+func CPUTime(b *testing.B, pid int) time.Duration {
+	var used unix.Timespec
+	if err := unix.ClockGettime(int32(^pid<<3|2), &used); err != nil { // the clock that clock_getcpuclockid(3) returns
+		b.Fatal(err)
+	}
+	return time.Duration(used.Nano())
+}
+
+// Postmasters returns the postmaster PIDs of the nodes a, b and c, as one value that can be compared.
+func (c *Cluster) Postmasters() string {
+	return fmt.Sprint(c.Postmaster("a"), c.Postmaster("b"), c.Postmaster("c"))
 }

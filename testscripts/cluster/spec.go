@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest"
@@ -127,4 +128,41 @@ func lines(s string) string {
 		return s
 	}
 	return s + "\n"
+}
+
+// ABC lists the nodes of most test clusters. It must not be modified.
+var ABC = []string{"a", "b", "c"}
+
+// ThreeNodes is the spec of a cluster with the nodes a, b and c.
+var ThreeNodes = Spec{Nodes: []string{"a", "b", "c"}}
+
+// OneNode is the spec of a cluster with only node a.
+var OneNode = Spec{Nodes: []string{"a"}, Cluster: "replication {\n  sync_standbys = 0\n}\n"}
+
+// WithPoolers is the spec of three nodes with poolers. Its hold_timeout is long enough for a busy machine.
+var WithPoolers = Spec{Nodes: ABC, Cluster: "  pooler {\n    read_port    = 6433\n    hold_timeout = \"30s\"\n  }\n"}
+
+// WithFailover returns a copy of s with automatic failover, for a test that expects a failover or asserts that there is
+// none.
+func (s Spec) WithFailover() Spec {
+	s.AutoFailover = true
+	return s
+}
+
+// WithDefaults is like WithFailover, but also uses the real initdb instead of a copy of a template.
+func (s Spec) WithDefaults() Spec {
+	s.Initdb = true
+	return s.WithFailover()
+}
+
+// OnMajor returns s with another major version. It skips the test if that is not installed.
+func (s Spec) OnMajor(t testing.TB, major int) Spec {
+	t.Helper()
+	s.Version, s.BinDir = major, pgtest.BinDirOf(t, major)
+	return s
+}
+
+// Except returns a copy of nodes without the given names.
+func Except(nodes []string, except ...string) []string {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return slices.Contains(except, n) })
 }

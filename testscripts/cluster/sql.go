@@ -169,3 +169,31 @@ func (c *Cluster) electable(name string) bool {
 	i := slices.IndexFunc(nodes, func(n node) bool { return n.Name == name })
 	return i >= 0 && nodes[i].Priority > 0
 }
+
+// ExecIn runs statements sequentially in the given database, as the superuser that initdb created.
+func (c *Cluster) ExecIn(node, database string, statements ...string) {
+	c.t.Helper()
+	conn := c.ConnectTo(node, database)
+	defer conn.Close(context.Background())
+	for _, statement := range statements {
+		if _, err := conn.Exec(c.t.Context(), statement); err != nil {
+			c.t.Fatalf("%s: %v", statement, err)
+		}
+	}
+}
+
+// CheckValue checks that a query returns exactly one value on the primary, and that it is want.
+func (c *Cluster) CheckValue(query, want string) {
+	c.t.Helper()
+	if got := c.Query(c.Primary(), query); !slices.Equal(got, []string{want}) {
+		c.t.Errorf("%s: got %q, want %q", query, got, want)
+	}
+}
+
+// TerminateRamdSessions terminates ramd's sessions, so that it must log in again, and waits for new reports.
+func (c *Cluster) TerminateRamdSessions(nodes ...string) {
+	for _, node := range nodes {
+		c.Exec(node, "SELECT pg_terminate_backend(pid)::text FROM pg_stat_activity WHERE application_name = 'ramd'")
+	}
+	c.AwaitConverged()
+}

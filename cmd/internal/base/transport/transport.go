@@ -1,7 +1,7 @@
 // Package transport provides the connections between ram's processes: all listeners, dialers, HTTP transports and URL
 // schemes. It is the only place that adds encryption. Packages outside cmd/internal receive a listener or dialer as an
-// argument. A test (testscripts/layering_network_test.go) lists the few connections made elsewhere, such as those to
-// PostgreSQL and object stores.
+// argument. A test (testscripts/architecture/layering_network_test.go) lists the few connections made elsewhere, such
+// as those to PostgreSQL and object stores.
 package transport
 
 import (

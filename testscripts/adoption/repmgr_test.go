@@ -1,0 +1,74 @@
+package adoption
+
+import (
+	"fmt"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/workload"
+)
+
+func TestRepmgrClusterIsAdopted(t *testing.T) {
+	t.Parallel()
+	all := cluster.Spec{Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}}
+	c := cluster.New(t, all.WithDefaults().String())
+	repmgr := c.StartRepmgr("a", "b")
+	imported := c.CtlOK("import", fmt.Sprintf("host=%s user=repmgr dbname=postgres", c.Host("b")), "--name", cluster.Name)
+	witness := fmt.Sprintf("  node \"w\" {\n    host    = %q\n    witness = true\n  }\n\n", c.Host("w"))
+	// Other tests share the machine, so a CPU-starved host must not count as failed.
+	spec := strings.Replace(imported, "  bootstrap {\n",
+		witness+"  failover {\n    detect = \"3s\"\n    lease  = \"9s\"\n  }\n\n  bootstrap {\n", 1)
+	c.SetSpec(spec)
+	c.Start("a", "b", "w")
+	c.AwaitUnmanaged()
+	writer := workload.StartWriter(t, c, "a", "b")
+
+	c.Part("a repmgrd that is not paused blocks the adoption", func(t *testing.T) {
+		r := c.TryApply(spec)
+		advice := regexp.MustCompile(`repmgrd \(process ` + fmt.Sprint(repmgr.PID("a")) +
+			`\).*: run (runuser .* service pause), and plan again`)
+		pause := advice.FindStringSubmatch(strings.Join(strings.Fields(r.Stdout), " "))
+		if r.Code != 1 || pause == nil {
+			t.Fatalf("apply: %s", r)
+		}
+		if out, err := exec.Command("sh", "-c", pause[1]).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v\n%s", pause[1], err, out)
+		}
+	})
+	checkImported(t, c, imported, nil, `node "a" {`, `node "b" {`, `shared_preload_libraries = "repmgr"`,
+		"Keep the repmgr packages installed")
+	plan := c.CtlOK("plan", c.SpecFile("a"))
+	if !strings.Contains(plan, fmt.Sprintf("leaves repmgrd (process %d) paused", repmgr.PID("b"))) {
+		t.Errorf("the plan does not describe what happens to repmgrd:\n%s", plan)
+	}
+	c.Apply(spec)
+	c.CheckHealthy()
+	writer.End()
+	writer.CheckPause(t)
+	writer.CheckLedger(t, c, "a", "b")
+	for _, name := range []string{"a", "b"} {
+		c.Until("repmgrd on node "+name+" has exited", func() bool { return !repmgr.Runs(name) })
+	}
+	// After its server restarts, repmgrd behaves as if it were not paused until it has reconnected.
+	if log := repmgr.Log("b"); !strings.Contains(log, `reconnected to node "b"`) {
+		t.Errorf("the primary was restarted before the repmgrd of its restarted standby was paused again:\n%s", log)
+	}
+	awaitSlotsDropped(c, "a", "repmgr")
+	c.Part("ram fails over", func(t *testing.T) {
+		c.KillTree("a") // without concurrent writes, because replication is still asynchronous
+		c.AwaitPrimary("b")
+		c.Start("a")
+		c.CheckHealthy()
+		writer.Start(t, "SELECT")
+		writer.End()
+		writer.CheckLedger(t, c, "a", "b")
+		var acted int
+		const query = "SELECT count(*) FROM repmgr.events WHERE event LIKE '%promote%' OR event LIKE '%follow%'"
+		if err := c.ConnectTo("b", "repmgr").QueryRow(t.Context(), query).Scan(&acted); err != nil || acted > 0 {
+			t.Errorf("repmgr recorded %d promote or follow events: %v", acted, err)
+		}
+	})
+}

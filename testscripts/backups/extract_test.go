@@ -1,0 +1,217 @@
+package backups
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest/benchmark"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/s3server"
+	"github.com/ramhq/ram/testscripts/workload"
+)
+
+// blockedExtraction starts an extraction that blocks when it creates its target object, because the uncommitted SQL
+// statement has taken the same name. release rolls the statement back.
+func blockedExtraction(c *cluster.Cluster, statement string, flags ...string) (job state.Job, release func()) {
+	primary := c.Primary()
+	blocker := c.Session(primary)
+	blocker.Query("BEGIN")
+	blocker.Query(statement)
+	job = c.Extract(append(flags, "--detach")...)
+	c.UntilFor("the extraction waits", 5*time.Minute, func() bool {
+		return len(c.Query(primary,
+			"SELECT query FROM pg_stat_activity WHERE application_name = 'ramd extract' AND wait_event = 'transactionid'")) > 0
+	})
+	return job, func() { blocker.Query("ROLLBACK"); blocker.Close() }
+}
+
+func TestExtraction(t *testing.T) {
+	t.Parallel()
+	_, repository := cluster.EmptyRepository(t)
+	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithBackups(cluster.RepositoryAt(repository)))
+	primary := c.Primary()
+	workload.CreateAccounts(c, primary, 10)
+	c.Exec(primary, "CREATE DATABASE spare")
+	c.BackUp()
+	c.Exec(primary, "UPDATE accounts SET balance = 7 WHERE id = 1")
+
+	c.Part("a table is extracted at a time after the last commit, on the primary's host", func(*testing.T) {
+		c.Extract("--table", "accounts", "--node", primary, "--to-time",
+			c.Query(primary, "SELECT clock_timestamp()::text")[0])
+		c.CheckValue("SELECT count(*) || ' ' || sum(balance) FROM accounts_restored", "9000 7")
+	})
+	c.Part("invalid requests are rejected", func(t *testing.T) {
+		command := []string{"backup", "extract", "--auto-approve", "--to-backup-end", "--table"}
+		c.CtlFails([]string{"did not exist"}, append(command, "acounts")...)
+		c.CtlFails([]string{"raise --disk-limit"}, append(command, "accounts", "--as", "x", "--disk-limit", "1MB")...)
+	})
+	c.Part("only an admin can download a dump, and only once", func(t *testing.T) { downloadsDump(t, c) })
+	c.Part("the job continues after ramd is killed", func(t *testing.T) {
+		job, release := blockedExtraction(c, "CREATE SCHEMA back", "--schema", "public", "--as", "back")
+		c.Kill9(job.Node)
+		release()
+		c.Start(job.Node)
+		if job = awaitJob(c); job.State != state.JobDone {
+			t.Errorf("job %+v", job)
+		}
+		c.CheckValue("SELECT count(*)::text FROM back.accounts", "9000")
+	})
+	c.Part("a killed and canceled job leaves no files or databases", func(t *testing.T) {
+		c.AwaitConverged()
+		job, release := blockedExtraction(c, "ALTER DATABASE spare RENAME TO back", "--database", "postgres", "--as",
+			"back", "--trust-owners")
+		c.Kill9(job.Node)
+		release()
+		// The node may have been the Raft leader. If the election is slow, the job fails because its node is
+		// unreachable.
+		c.Until("the job is canceled or has failed", func() bool {
+			r := c.Ctl("backup", "cancel", "--detach")
+			return r.Code == 0 || strings.Contains(r.Stderr, "no such job is in progress")
+		})
+		c.Start(job.Node)
+		if job = awaitJob(c); job.State == state.JobDone {
+			t.Errorf("job %+v", job)
+		}
+		c.Until("the scratch directory and the incomplete database are removed", func() bool {
+			return len(c.SiblingDirs(job.Node)) == 0 &&
+				len(c.Query(primary, "SELECT datname::text FROM pg_database WHERE datname ~ '^(back|ram_extract)'")) == 0
+		})
+	})
+	c.Part("a whole database is extracted", func(t *testing.T) {
+		c.AwaitConverged()
+		c.Extract("--database", "postgres", "--trust-owners")
+		var rows int
+		err := c.ConnectTo(primary, "postgres_restored").QueryRow(t.Context(), "SELECT count(*) FROM accounts").Scan(&rows)
+		if rows != 9000 {
+			t.Errorf("got %d rows and the error %v, want 9000 rows", rows, err)
+		}
+		checkNoSiblingDirs(t, c)
+	})
+}
+
+func downloadsDump(t *testing.T, c *cluster.Cluster) {
+	dir := t.TempDir()
+	job := c.Extract("--table", "accounts", "--file", filepath.Join(dir, "first"), "--detach")
+	id := strconv.FormatUint(job.ID, 10)
+	awaitJob(c)
+	var created struct{ Token string }
+	c.CtlJSON(&created, "token", "create", "night-shift", "--role", "operator")
+	r := c.CtlAs(created.Token, "backup", "download", id, filepath.Join(dir, "first"))
+	if r.Code == 0 || !strings.Contains(r.Stderr, "admin") {
+		t.Errorf("an operator's download: %s", r)
+	}
+	c.CtlOK("backup", "download", id, filepath.Join(dir, "first"))
+	c.CtlFails([]string{"was deleted"}, "backup", "download", id, filepath.Join(dir, "again"))
+	c.CtlFails([]string{"already exists"}, "backup", "extract", "--table", "history", "--file", filepath.Join(dir, "first"))
+	program, err := cluster.Program("pg_restore")
+	if err != nil {
+		t.Fatal(err)
+	}
+	script, err := exec.Command(program, "--file=-", filepath.Join(dir, "first")).Output()
+	if err != nil || !strings.Contains(string(script), "\n9000\t0\t") || !strings.Contains(string(script), "accounts_pkey") {
+		t.Errorf("the dump lacks the last row or the index: %v", err)
+	}
+	if files, _ := os.ReadDir(dir); len(files) != 1 {
+		t.Errorf("the directory has the files %v, want only the first dump", files)
+	}
+	if audit := c.CtlOK("audit"); !strings.Contains(audit, "dump") {
+		t.Errorf("the audit log lacks the download:\n%s", audit)
+	}
+	checkNoSiblingDirs(t, c)
+}
+
+// countingWriter counts the bytes of a response.
+type countingWriter struct {
+	http.ResponseWriter
+	bytes *atomic.Int64
+}
+
+func (w countingWriter) Write(p []byte) (int, error) {
+	w.bytes.Add(int64(len(p)))
+	return w.ResponseWriter.Write(p)
+}
+
+// BenchmarkExtract compares the bytes that ramctrl backup extract downloads for a table of 50,000 rows with the bytes
+// that a full restore downloads. The single node has pgbench-like data of scale RAM_BENCH_SCALE (135 by default, or 2
+// GB). ramctrl backup verify performs the full restore, because ramctrl backup restore would reuse the node's blocks. A
+// proxy counts all bytes that the object store sends during each command, including listings, WAL, and the checks
+// before the confirmation. A second extraction, after updates of another table, shows how many times the WAL is
+// downloaded.
+func BenchmarkExtract(b *testing.B) {
+	server := s3server.Start(b)
+	target, err := url.Parse(server.Endpoint)
+	if err != nil {
+		b.Fatal(err)
+	}
+	var sent atomic.Int64
+	forward := httputil.NewSingleHostReverseProxy(target)
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		forward.ServeHTTP(countingWriter{w, &sent}, r)
+	}))
+	b.Cleanup(proxy.Close)
+	server.Endpoint = proxy.URL
+	for b.Loop() {
+		c := cluster.New(b,
+			cluster.OneNode.WithBackups(cluster.RepositoryAt(server.URL(strconv.FormatInt(sent.Load(), 10)))).String())
+		for name, value := range s3server.Env() {
+			c.Setenv(name, value)
+		}
+		c.Start("a")
+		c.Apply("")
+		c.Exec("a", "CREATE TABLE accounts (aid int PRIMARY KEY, bid int, abalance int, filler char(84))")
+		for unit := range benchmark.IntFromEnv("RAM_BENCH_SCALE", 135) { // each statement stays within the time limit
+			c.Exec("a", "INSERT INTO accounts SELECT $1::int * 100000 + n, $1, 0, '' FROM generate_series(1, 100000) n", unit)
+		}
+		c.Exec("a", "VACUUM (FREEZE, ANALYZE) accounts") // as pgbench does; otherwise autovacuum logs every page later
+		c.Exec("a", "CREATE TABLE orders AS SELECT n, 'order ' || n AS note FROM generate_series(1, 50000) n")
+		c.BackUp()
+		c.Exec("a", "UPDATE orders SET note = 'paid' WHERE n <= 100")
+		at := c.Query("a", "SELECT clock_timestamp()::text")[0]
+		c.Exec("a", "DROP TABLE orders")
+		c.ArchiveWAL()
+		download := func(args ...string) (megabytes float64) {
+			before := sent.Load()
+			if r := c.CtlFor(time.Hour, args...); r.Code != 0 {
+				b.Fatal(r)
+			}
+			return float64(sent.Load()-before) / 1e6
+		}
+		part := download("backup", "extract", "--table", "orders", "--to-time", at, "--auto-approve")
+		c.CheckValue("SELECT count(*) || ' ' || count(*) FILTER (WHERE note = 'paid') FROM orders_restored", "50000 100")
+		full := download("backup", "verify")
+		wal := writeWAL(c)
+		withWAL := download("backup", "extract", "--table", "orders_restored", "--auto-approve")
+		b.ReportMetric((withWAL-part)/wal, "times-WAL")
+		b.ReportMetric(wal, "WAL-MB")
+		b.ReportMetric(0, "ns/op")
+		b.ReportMetric(part, "extract-MB")
+		b.ReportMetric(full, "full-MB")
+		b.ReportMetric(part/full, "times-full")
+	}
+}
+
+// writeWAL updates 500,000 accounts, and returns the stored size of the WAL since the backup, in megabytes.
+func writeWAL(c *cluster.Cluster) float64 {
+	c.Exec("a", "ALTER TABLE accounts SET (autovacuum_enabled = off)")
+	for unit := range 5 {
+		c.Exec("a", "UPDATE accounts SET abalance = 1 WHERE aid > $1::int * 100000 AND aid <= ($1 + 1) * 100000", unit)
+	}
+	c.ArchiveWAL()
+	var plan struct {
+		WAL pg.Bytes `json:"download_wal"`
+	}
+	c.CtlJSON(&plan, "backup", "extract", "--table", "orders_restored", "--dry-run")
+	return float64(plan.WAL) / 1e6
+}

@@ -1,0 +1,71 @@
+package backups
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// blockRecoveryAt makes the restore_command of a node's temporary servers hang when it is called for a WAL segment. It
+// replaces the file of the running ramd with a script.
+func blockRecoveryAt(t *testing.T, c *cluster.Cluster, node, segment string) {
+	t.Helper()
+	program := filepath.Join(c.Dir(node), "ramd")
+	script := fmt.Sprintf("#!/bin/sh\ncase \"$*\" in *--strict*%s*) exec sleep 600;; esac\nexec '%s.real' \"$@\"\n",
+		segment, program)
+	if err := os.Rename(program, program+".real"); err != nil {
+		t.Fatal(err)
+	}
+	if err := testenv.WriteProgram(program, []byte(script)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestStalledRecoveryIsReportedAndCanceled(t *testing.T) {
+	t.Parallel()
+	_, repository := cluster.EmptyRepository(t)
+	c := cluster.NewIdle(t, cluster.OneNode.WithBackups(cluster.RepositoryAt(repository)).String())
+	c.Start("a")
+	c.Apply("")
+	c.CheckHealthy()
+	c.BackUp()
+	for range 3 { // recovery replays these segments before it is blocked
+		c.Write()
+		c.Exec("a", "SELECT pg_switch_wal()::text")
+	}
+	c.Write()
+	segment := c.Query("a", "SELECT pg_walfile_name(pg_current_wal_lsn())")[0]
+	c.ArchiveWAL()
+	blockRecoveryAt(t, c, "a", segment)
+
+	// cancelStalled waits for the warning, and runs the command that it names.
+	cancelStalled := func(work string, flags ...string) {
+		warning := regexp.MustCompile(work + ` on node a has made no progress for \S+ at LSN 0/\w+, .* run ramctrl (.*)`)
+		var match []string
+		c.Until("status reports that "+work+" has stalled", func() bool {
+			s, _ := c.Status()
+			match = warning.FindStringSubmatch(strings.Join(s.Warnings, "\n"))
+			return match != nil
+		})
+		c.CtlOK(append(strings.Fields(match[1]), flags...)...)
+		c.Until("the warning is gone", func() bool {
+			s, ok := c.Status()
+			return ok && !strings.Contains(strings.Join(s.Warnings, "\n"), "no progress")
+		})
+		c.CheckHealthy()
+	}
+	c.Part("an extraction", func(t *testing.T) {
+		c.Extract("--table", "ledger", "--detach")
+		cancelStalled(`\(extract\)`)
+	})
+	c.Part("a restore", func(t *testing.T) {
+		c.CtlOK("backup", "restore", "--auto-approve", "--detach")
+		cancelStalled("the restore", "--auto-approve")
+	})
+}

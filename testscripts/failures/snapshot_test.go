@@ -1,0 +1,126 @@
+package failures
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// commitRows creates a table with 5000 rows on a node.
+func commitRows(c *cluster.Cluster, node, table string) {
+	c.Exec(node, "CREATE TABLE "+table+" AS SELECT generate_series(1, 5000) AS n")
+}
+
+func checkRowsOnPrimary(t *testing.T, c *cluster.Cluster, table string) {
+	t.Helper()
+	if got := c.Query(c.Primary(), "SELECT count(*)::text FROM "+table); !slices.Equal(got, []string{"5000"}) {
+		t.Errorf("the primary has %s of the 5000 acknowledged rows in %s", got, table)
+	}
+}
+
+// awaitHeldPrimary waits until status gives one of the reasons why the primary is not started. It fails the test if that
+// primary runs instead.
+func awaitHeldPrimary(t *testing.T, c *cluster.Cluster, primary string, reasons ...string) {
+	t.Helper()
+	c.Await("status shows why "+primary+" is not started", func(s status.Status) error {
+		if cluster.NodeStatus(s, primary).State == status.NodeRunning {
+			t.Fatalf("node %s was started as the primary without the rows that it has acknowledged", primary)
+		}
+		text := strings.Join(s.Warnings, "\n")
+		if s.Failover != nil {
+			text += s.Failover.WaitingFor
+		}
+		explained := slices.ContainsFunc(reasons, func(r string) bool { return strings.Contains(text, r) })
+		if !explained || !strings.Contains(text, "start the missing standbys") {
+			return fmt.Errorf("status shows %q", text)
+		}
+		return nil
+	})
+}
+
+// snapshotPrimary takes a snapshot of a node that is the primary before and afterwards. The node is suspended meanwhile,
+// which on a busy machine can take long enough for a failover.
+func snapshotPrimary(c *cluster.Cluster) (primary string, snapshot cluster.Snapshot) {
+	c.Until("a snapshot causes no failover", func() bool {
+		primary = c.Primary()
+		snapshot = c.TakeSnapshot(primary)
+		c.CheckHealthy()
+		return c.Primary() == primary
+	})
+	return primary, snapshot
+}
+
+const rolledBack = "its disks may have returned to an earlier state"
+
+func TestPrimaryReturnsFromSnapshot(t *testing.T) {
+	t.Parallel()
+	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithFailover())
+
+	// While one standby is down, no failover is possible, so the leader has only the primary to start.
+	c.Part("it is not restarted in its own term", func(t *testing.T) {
+		primary, snapshot := snapshotPrimary(c)
+		standbys := cluster.Except(cluster.ThreeNodes.Nodes, primary)
+		commitRows(c, primary, "first")
+		c.CheckHealthy()
+		c.KillTree(cluster.ThreeNodes.Nodes...)
+		snapshot.Restore()
+		c.Start(primary, standbys[0])
+		awaitHeldPrimary(t, c, primary, rolledBack)
+		c.Start(standbys[1])
+		c.AwaitNewPrimary(primary)
+		c.CheckHealthy()
+		checkRowsOnPrimary(t, c, "first")
+	})
+	// The snapshot shows a standby that has not used its permit to become the primary.
+	c.Part("it is not promoted again", func(t *testing.T) {
+		next := cluster.Except(cluster.ThreeNodes.Nodes, c.Primary())[0]
+		snapshot := c.TakeSnapshot(next)
+		c.CheckHealthy()
+		c.CtlOK("switchover", "--to", next, "--auto-approve")
+		commitRows(c, next, "second")
+		c.CheckHealthy()
+		c.KillTree(cluster.ThreeNodes.Nodes...)
+		snapshot.Restore()
+		c.Start(cluster.ThreeNodes.Nodes...)
+		c.AwaitNewPrimary(next)
+		c.CheckHealthy()
+		checkRowsOnPrimary(t, c, "second")
+	})
+}
+
+func TestPrimaryReturnsFromSnapshotWithoutItsStandby(t *testing.T) {
+	t.Parallel()
+	nodes := []string{"a", "b", "w"}
+	c := cluster.NewHealthy(t, cluster.Spec{Nodes: nodes, Witnesses: []string{"w"}, AutoFailover: true})
+	primary, snapshot := snapshotPrimary(c)
+	standby := cluster.Except(nodes, primary, "w")[0]
+	commitRows(c, primary, "acknowledged")
+	c.KillTree(nodes...)
+	snapshot.Restore()
+
+	c.Part("it waits for the standby or an operator", func(t *testing.T) {
+		c.Start(primary, "w")
+		awaitHeldPrimary(t, c, primary, rolledBack, "cannot be compared with that of "+standby)
+		if r := c.Ctl("failover", "--auto-approve"); r.Code == 0 {
+			t.Errorf("a failover that loses writes needs no consent: %s", r)
+		}
+	})
+	c.Part("with consent it begins a new timeline, and the standby's WAL is kept", func(t *testing.T) {
+		c.CtlOK("failover", "--accept-data-loss", "--auto-approve")
+		c.AwaitPrimary(primary)
+		c.Start(standby)
+		c.CheckHealthy()
+		if got := c.Query(standby, "SELECT (to_regclass('acknowledged') IS NULL)::text"); got[0] != "true" {
+			t.Error("the standby still has rows that its primary lacks")
+		}
+		c.Until("the standby has saved the WAL with these rows", func() bool {
+			kept, _ := filepath.Glob(c.DataDir(standby) + ".ram-wal-2*/0000*")
+			return len(kept) > 0
+		})
+	})
+}

@@ -1,0 +1,79 @@
+package interfaces
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// declaredSlots declares slots for a backup tool and a logical replication consumer.
+const declaredSlots = `  slot "barman" {
+  }
+  slot "changes" {
+    plugin   = "test_decoding"
+    database = "postgres"
+  }
+`
+
+// switchoverWithSlots switches over from a to b. The slots in declaredSlots move with the primary, and an undeclared
+// one does not.
+func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
+	if got := c.ReplicationSlots("a"); got != "barman changes" {
+		t.Errorf("the first primary has the slots %q, want barman and changes", got)
+	}
+	major, err := strconv.Atoi(c.Query("a", "SELECT (current_setting('server_version_num')::int / 10000)::text")[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Exec("a", "SELECT pg_create_physical_replication_slot('forgotten', true)::text")
+	c.Exec("a", "CREATE TABLE changed (what text)")
+	if major >= 17 {
+		// PostgreSQL persists the standby's copy only after the consumer has advanced.
+		c.Until("standby b has a copy of the logical slot", func() bool {
+			c.Exec("a", "INSERT INTO changed VALUES ('consumed')")
+			c.Exec("a", "SELECT pg_log_standby_snapshot()::text")
+			c.Exec("a", "SELECT data FROM pg_logical_slot_get_changes('changes', NULL, NULL)")
+			return c.ReplicationSlots("b") == "barman changes" &&
+				!strings.Contains(c.CtlOK("status"), "has no copy of logical slot changes")
+		})
+	}
+	c.Exec("a", "INSERT INTO changed VALUES ('not yet consumed')")
+
+	c.CtlOK("switchover", "--to", "b", "--auto-approve")
+	c.AwaitSwitchover("b")
+	if got := c.ReplicationSlots("b"); got != "barman changes" {
+		t.Errorf("the new primary has the slots %q, want barman and changes", got)
+	}
+	c.Exec("b", "INSERT INTO changed VALUES ('written later')")
+	changes := strings.Join(c.Query("b", "SELECT data FROM pg_logical_slot_get_changes('changes', NULL, NULL)"), "\n")
+	kept := strings.Contains(changes, "not yet consumed")
+	if kept != (major >= 17) || !strings.Contains(changes, "written later") {
+		t.Errorf("PostgreSQL %d: the consumer gets:\n%s", major, changes)
+	}
+
+	c.Await("the slot that remains on a is shown with the WAL that it retains", func(s status.Status) error {
+		i := slices.IndexFunc(s.Nodes, func(n status.NodeStatus) bool { return n.Name == "a" })
+		slots := s.Nodes[i].UndeclaredSlots
+		if len(slots) != 1 || slots[0].Name != "forgotten" || slots[0].Kind != "physical" || slots[0].Active ||
+			slots[0].HeldBytes == 0 {
+			return fmt.Errorf("%+v", slots)
+		}
+		return nil
+	})
+	cluster.CheckContains(t, c.CtlOK("status"), "physical slot forgotten on standby a holds",
+		"pg_drop_replication_slot('forgotten')")
+
+	// The backup tool has received everything from b, so a retains no WAL for it.
+	c.Exec("b", "SELECT pg_switch_wal()::text")
+	c.Exec("b", "SELECT pg_replication_slot_advance('barman', pg_current_wal_flush_lsn())::text")
+	received := c.Query("b", "SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = 'barman'")[0]
+	c.Until("the old primary retains no WAL for the declared slot", func() bool {
+		return c.Query("a", "SELECT (restart_lsn >= $1::text::pg_lsn)::text "+
+			"FROM pg_replication_slots WHERE slot_name = 'barman'", received)[0] == "true"
+	})
+}
