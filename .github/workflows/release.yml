@@ -1,4 +1,5 @@
-# Publishes the artifacts in .goreleaser.yaml for a tag such as v1.2.0, if all tests pass.
+# Publishes the artifacts in .goreleaser.yaml for a tag such as v1.2.0, if all tests pass. The repository variable
+# REGISTRY names the container registry, which must accept the workflow's token, as GitHub's own does.
 name: Release
 
 on:
@@ -20,6 +21,8 @@ jobs:
       contents: write
       packages: write
     steps:
+      - if: vars.REGISTRY == ''
+        run: echo 'set the repository variable REGISTRY to the host of the container registry' >&2 && exit 1
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0
@@ -36,10 +39,10 @@ jobs:
       - uses: docker/setup-qemu-action@v3
       - uses: docker/login-action@v3
         with:
-          registry: ghcr.io
+          registry: ${{ vars.REGISTRY }}
           username: ${{ github.actor }}
           password: ${{ secrets.GITHUB_TOKEN }}
       - run: make release VERSION="$GITHUB_REF_NAME"
         env:
           GITHUB_TOKEN: ${{ secrets.GITHUB_TOKEN }}
-          IMAGE: ghcr.io/${{ github.repository }}
+          IMAGE: ${{ vars.REGISTRY }}/${{ github.repository }}
