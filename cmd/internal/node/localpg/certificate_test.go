@@ -66,7 +66,7 @@ func TestCertificateWarningsEndWithTLS(t *testing.T) {
 			var r state.Report
 			k.addToReport(&r)
 			if want := a.TLS != state.TLSOff; (r.CertificateProblem != "") != want || (k.warnings.Lasting() != nil) != want {
-				t.Errorf("with TLS %q: problem %q, warnings %q", a.TLS, r.CertificateProblem, k.warnings.Lasting())
+				t.Errorf("with TLS %v: problem %q, warnings %q", a.TLS, r.CertificateProblem, k.warnings.Lasting())
 			}
 		}
 	})
