@@ -20,6 +20,9 @@ func queryIn(t *testing.T, c *cluster.Cluster, database, query string) (value st
 }
 
 func TestPgCron(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	undeclared := cluster.OneNode.WithBackups(cluster.RepositoryAt(url))
