@@ -186,7 +186,7 @@ func (d *cluster) standbyLost(name string) bool {
 }
 
 // receiverHangs returns state.Observed.ReceiverHangs for a standby.
-func (d *cluster) receiverHangs(name string) bool { return d.obs.ReceiverHangs(name, d.primary.Name) }
+func (d *cluster) receiverHangs(name string) bool { return d.obs.ReceiverHangs(d.rec, name) }
 
 // streamLost returns state.Observed.StreamLost for a standby. While the primary itself may be lost, the sync set must
 // stay unchanged, so that the standbys' promises (see package failover) prove that they have every commit.

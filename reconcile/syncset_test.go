@@ -39,7 +39,10 @@ func TestAStandbyWithUnreadableDataLeavesTheSyncSet(t *testing.T) {
 
 func TestAStandbyWhoseWALReceiverHangsLeavesTheSyncSet(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
-	for seen, want := range map[string]*state.SyncSet{"c unsent 5s": nil, "c unsent 20s": {K: 1, Members: []string{"b"}}} {
+	for seen, want := range map[string]*state.SyncSet{
+		"c unsent 5s, streaming 1m":  nil,
+		"c unsent 20s, streaming 1m": {K: 1, Members: []string{"b"}},
+	} {
 		obs := reconciletest.Observe(t, w, seen)
 		primary := obs.Nodes["a"]
 		primary.Report.Server.Senders = slices.DeleteFunc(slices.Clone(primary.Report.Server.Senders),

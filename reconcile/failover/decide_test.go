@@ -405,8 +405,13 @@ func TestAFailoverNamesAStuckStandbyThatDoesNotStartAgain(t *testing.T) {
 	}
 	b := s.obs.Nodes["b"]
 	b.Report.StuckRestart = state.NewStuckRestart(s.rec.Assignments["b"], b.Report.Server.Timeline, 0x400)
-	b.Report.Server, b.Report.Problem = pg.Server{State: pg.ServerStopped}, &state.Problem{Text: "PostgreSQL has exited"}
+	b.Report.Server = pg.Server{State: pg.ServerStopped}
+	b.Report.Problem = &state.Problem{Step: state.StepStart, Text: "PostgreSQL has exited", Attempts: 1}
 	s.obs.Nodes["b"] = b
+	if got := s.next(); !strings.Contains(got, "node b is being restarted") {
+		t.Errorf("after one failed start: got %q, want to wait for b", got)
+	}
+	b.Report.Problem.Attempts = 3
 	if got := s.next(); !strings.Contains(got, "node b cannot be promoted") || !strings.Contains(got, "start node a") {
 		t.Errorf("got %q, want the cause and the next action", got)
 	}

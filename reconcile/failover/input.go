@@ -84,8 +84,9 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	case detached && r.WrittenSerial == assigned.Serial && isRestartingStuck(assigned, r):
 		// No process that had an upstream is left, and the configuration files name none.
 		c.Promised, c.Timeline, c.LSN = true, max(c.Timeline, r.StuckRestart.Timeline), max(c.LSN, r.StuckRestart.LSN)
-		if c.Replay = cmp.Or(c.Replay, state.ReplayRestarting); r.Problem != nil {
-			c.Replay = state.ReplayStuckAgain // it cannot even start
+		c.Replay = cmp.Or(c.Replay, state.ReplayRestarting)
+		if p := r.Problem; p != nil && p.Step == state.StepStart && p.Attempts >= maxStartAttempts {
+			c.Replay = state.ReplayStuckAgain
 		}
 	case r.Problem != nil:
 		c.NotPromisedReason = r.Problem.Text

@@ -18,13 +18,14 @@ func (c *chooser) avoidUnfit() {
 	isAwaited := func(o state.Candidate) bool { return o.Unfit == "" && o.CanBeChosen() && o.Reachable && !o.Promised }
 	old := c.in.OldPrimary
 	prefersOld := c.in.Kind == state.KindSwitchover || !old.RestartedBefore
-	awaitsOld := prefersOld && old.Reachable && !old.Dead
+	restartable := c.canRestartOldPrimary() && old.WAL.State == state.WALComplete
+	awaitsOld := prefersOld && old.Reachable && (!old.Dead || old.WAL.State == state.WALPending)
 	withdrawn := state.Decision{Format: state.FailoverFormat, Term: c.in.Term}
 	switch {
 	case c.in.WaitedFor < c.in.WaitLimit && (awaitsOld || slices.ContainsFunc(c.in.Nodes, isAwaited)):
 		c.decision = withdrawn
 		c.wait("node %s is unfit to be the primary, and another node may still become available", n.Node)
-	case prefersOld && c.canRestartOldPrimary():
+	case prefersOld && restartable:
 		c.decision, c.avoided = withdrawn, n.Node
 		c.choose(old.Node, describeUnfit(n.Node, n.Unfit))
 	}

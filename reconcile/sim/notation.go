@@ -163,8 +163,8 @@ func applyPhrase(v *state.NodeView, phrase string) (err error) {
 		v.SinceReport, err = time.ParseDuration(rest)
 	case "unsent": // how long the primary has not sent it WAL
 		v.NotSentWALFor, err = time.ParseDuration(rest)
-	case "reconnected": // the primary has not reported since its stream began
-		v.CatchUpLSN = 0
+	case "streaming": // how long it has reported a streaming WAL receiver
+		v.StreamingFor, err = time.ParseDuration(rest)
 	case "unheard":
 		*v = state.NodeView{}
 	case "pending":

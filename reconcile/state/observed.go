@@ -296,6 +296,9 @@ type NodeView struct {
 	// standby from one that has yet to reconnect, for example after a restart of the primary. It is zero while the
 	// primary does not run.
 	NotSentWALFor time.Duration `json:"not_sent_wal_for_ns,omitempty"`
+	// StreamingFor is the time from the first to the latest of the node's consecutive reports with a streaming WAL
+	// receiver. It is zero while the node does not stream.
+	StreamingFor time.Duration `json:"streaming_for_ns,omitempty"`
 	// CatchUpLSN is a WAL position for the node to catch up to. It is the end of the primary's WAL in the primary's
 	// first report after the node began to stream with its current server and assignment. It is zero before that
 	// report, and while the node does not stream.
@@ -422,10 +425,13 @@ func (o Observed) NeedsRestartToStream(rec *Record, node string) bool {
 const receiverHangLimit = 15 * time.Second
 
 // ReceiverHangs reports whether a standby still shows a connection that the primary has long since closed. A new
-// connection does not count until the primary has reported again, which NodeView.CatchUpLSN shows.
-func (o Observed) ReceiverHangs(standby, primary string) bool {
-	s, p := o.Nodes[standby], o.Nodes[primary]
-	if !p.Running() || p.Report.Server.Recovery || !s.Report.Server.Receiver.Streaming() || s.CatchUpLSN == 0 {
+// connection does not count, because the primary's report may be older.
+func (o Observed) ReceiverHangs(rec *Record, standby string) bool {
+	s, p := o.Nodes[standby], o.Nodes[rec.Primary]
+	if a := rec.Assignments[standby]; a.KeepsOriginalUpstream() || a.Release != nil {
+		return false // it may replicate under another application name
+	}
+	if !p.Running() || p.Report.Server.Recovery || s.StreamingFor <= receiverHangLimit {
 		return false
 	}
 	return !p.Report.Server.SendsTo(standby) && s.NotSentWALFor-p.SinceReport > receiverHangLimit

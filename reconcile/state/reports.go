@@ -25,6 +25,8 @@ type nodeReports struct {
 	// runningSince is the first of the consecutive reports with a running server, and writableSince the first of those
 	// in which the same postmaster accepts writes. Each is valid only while the latest report meets that condition.
 	runningSince, writableSince time.Time
+	// streamingSince is likewise the first of the reports in which the same postmaster has a streaming WAL receiver.
+	streamingSince time.Time
 	// catchUpLSN is NodeView.CatchUpLSN, from a report of the node catchUpWith.
 	catchUpLSN  pg.LSN
 	catchUpWith string
@@ -63,6 +65,9 @@ func (n *nodeReports) add(r Report, at time.Time) {
 	if restarted || !acceptsWrites(before) {
 		n.writableSince = at
 	}
+	if restarted || !before.Receiver.Streaming() {
+		n.streamingSince = at
+	}
 	if restarted || r.Serial != n.latest.Serial || !r.Server.Receiver.Streaming() {
 		n.catchUpWith, n.catchUpLSN = "", 0
 	}
@@ -93,6 +98,9 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 		}
 		if n := rs.nodes[name]; n != nil {
 			v.NewlyWritable = acceptsWrites(n.latest.Server) && n.at.Sub(n.writableSince) < StreamLossLimit
+			if v.Report.Server.Receiver.Streaming() {
+				v.StreamingFor = n.at.Sub(n.streamingSince)
+			}
 			if n.catchUpWith == rec.Primary {
 				v.CatchUpLSN = n.catchUpLSN
 			}

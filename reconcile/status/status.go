@@ -328,7 +328,7 @@ func outdatedReason(node NodeStatus, rec *state.Record, obs state.Observed) stri
 	case node.Name == rec.Primary && rec.Spec != nil && silence > rec.Spec.Failover.Detect.Std()/2:
 		return fmt.Sprintf("it has sent no heartbeat for %s", spec.Duration(silence.Round(10*time.Millisecond)))
 	case obs.Nodes[node.Name].Report.ReleasedTo != "": // a released standby replicates under another application name
-	case obs.ReceiverHangs(node.Name, rec.Primary):
+	case obs.ReceiverHangs(rec, node.Name):
 		return fmt.Sprintf("its WAL receiver hangs, and primary %s sends it no WAL: run ramctrl restart %s", rec.Primary, node.Name)
 	case node.Role == state.RoleStandby && primary.Running() && primary.SinceReport < age && !primary.Report.Server.SendsTo(node.Name):
 		return fmt.Sprintf("primary %s sends it no WAL", rec.Primary)
