@@ -88,6 +88,10 @@ func (databases) diff(s *scope) {
 		case exists:
 			s.checkImmutable(want, have)
 			s.diffDatabase(want, have, s.Catalog.Contents[have.Name])
+		case !s.pending[path] && !s.Spec.Drift.Keeps(path, s.major()):
+			// An empty database would hide the loss, and accept writes that a restore would discard.
+			s.unreadable(want, fmt.Sprintf("the database no longer exists; recover it with ramctrl backup extract "+
+				"--database %[1]s --as %[1]s --to-time TIME, create an empty one with SQL, or remove its block", want.Name))
 		case want.Tablespace != "" && !slices.Contains(s.Catalog.Tablespaces, struct{ Name string }{want.Tablespace}):
 			s.conflict(path, "tablespace %q does not exist; create it with CREATE TABLESPACE, or correct the name", want.Tablespace)
 		case len(unknown) > 0:
