@@ -87,7 +87,7 @@ func statusVerdict(s status.Status, style Style) string {
 	case hasFullDisk(s, func(status.NodeStatus) bool { return true }):
 		return style.Bad("a disk is full: see below")
 	}
-	return style.Bad("not converged: see ramctrl plan")
+	return style.Bad("not converged: see below, and ramctrl plan")
 }
 
 func hasFullDisk(s status.Status, of func(status.NodeStatus) bool) bool {
