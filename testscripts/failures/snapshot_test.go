@@ -113,6 +113,7 @@ func TestPrimaryReturnsFromSnapshotWithoutItsStandby(t *testing.T) {
 	c.Part("with consent it begins a new timeline, and the standby's WAL is kept", func(t *testing.T) {
 		c.CtlOK("failover", "--accept-data-loss", "--auto-approve")
 		c.AwaitPrimary(primary)
+		c.ResetExpectedRows()
 		c.Start(standby)
 		c.CheckHealthy()
 		if got := c.Query(standby, "SELECT (to_regclass('acknowledged') IS NULL)::text"); got[0] != "true" {
