@@ -122,7 +122,7 @@ func TestStatusVerdicts(t *testing.T) {
 		"converged": {Converged: true, Revision: 1, Raft: up},
 		"paused: the cluster makes no automatic changes": {Converged: true, Paused: true, Revision: 1, Raft: up},
 		"no spec applied yet":                            {},
-		"not converged: see below, and ramctrl plan":                {Revision: 1, Raft: up},
+		"not converged: see below, and ramctrl plan":     {Revision: 1, Raft: up},
 		"run 4 in progress":                              {Revision: 1, Run: 4, Raft: up},
 		"demo  WRITES WAIT: commits need 1":              {Cluster: "demo", Revision: 1, Run: 4, Paused: true, Raft: up, WritesWait: "commits need 1 of b, and 0 of them replicate"},
 		"NO QUORUM: writes stop until":                   {Revision: 1, Run: 4, Paused: true},
