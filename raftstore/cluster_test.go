@@ -166,7 +166,7 @@ func (c *cluster) add(name string) *node {
 		Logger:     zerolog.New(c.log).With().Timestamp().Str("node", name).Logger(),
 		Timeouts:   Timeouts{Heartbeat: 500 * time.Millisecond, Election: 500 * time.Millisecond, Lease: 400 * time.Millisecond, Commit: 20 * time.Millisecond},
 		Compaction: Compaction{Threshold: 1 << 20, Trailing: 1 << 20, Interval: time.Hour},
-		Listen:     c.network.listen, Dial: c.network.dialFrom(name), tick: c.network.tick,
+		Listen:     c.network.listen, Dial: c.network.dialFrom(name),
 	}}
 	c.nodes[name] = n
 	c.all = append(c.all, n)

@@ -57,9 +57,6 @@ type Config struct {
 	// OnCommit, if not nil, is called with the latency of each Propose whose command was committed. It must be safe for
 	// concurrent use.
 	OnCommit func(time.Duration)
-
-	// tick, if not nil, replaces clock.Ticker.Wait. Tests set it because synctest cannot control a kernel timer.
-	tick func(ctx context.Context, interval time.Duration) bool
 }
 
 // Timeouts holds the Raft timeouts. Shorter timeouts replace a failed leader sooner but use more CPU in an idle

@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/ramhq/ram/pg/clock"
 )
 
 // leadership describes a period during which this node is, or is not, the leader. The number distinguishes consecutive
@@ -39,59 +37,6 @@ func (s *Store) setLeading(leading bool) {
 	}
 	s.leadershipChanges.notify()
 	s.changes.notify()
-}
-
-// A leader sends heartbeatsPerTimeout heartbeats per follower heartbeat timeout. These pass through the main loop of
-// hashicorp/raft and are delayed when it blocks on disk I/O. As a fallback, the library's own heartbeats continue,
-// slowed by raftHeartbeatFactor to one every 0.35 to 0.7 timeouts.
-const (
-	heartbeatsPerTimeout = 3
-	raftHeartbeatFactor  = 3.5
-)
-
-// runHeartbeats sends heartbeats to all members from a single timer while this node is the leader. hashicorp/raft uses
-// one timer per member, and those timers would account for most of the CPU time of an idle cluster.
-func (s *Store) runHeartbeats() {
-	for closing := false; !closing; {
-		changed := s.leadershipChanges.changed()
-		ctx, cancel := context.WithCancel(context.Background())
-		var sending sync.WaitGroup
-		if s.currentLeadership().leading {
-			sending.Go(func() { s.sendHeartbeats(ctx) })
-		}
-		select {
-		case <-changed:
-		case <-s.done:
-			closing = true
-		}
-		cancel()
-		sending.Wait()
-	}
-}
-
-func (s *Store) sendHeartbeats(ctx context.Context) {
-	var ticker clock.Ticker
-	defer ticker.Close()
-	tick := ticker.Wait
-	if s.tick != nil {
-		tick = s.tick
-	}
-	for tick(ctx, s.timeouts.Heartbeat/heartbeatsPerTimeout) {
-		s.raft.VerifyLeader() // sends a heartbeat to every member; the result is not needed
-	}
-}
-
-// setHeartbeatRate sets how often hashicorp/raft sends its own heartbeats.
-func (s *Store) setHeartbeatRate(leading bool) {
-	conf := s.raft.ReloadableConfig()
-	conf.HeartbeatTimeout, conf.ElectionTimeout = s.timeouts.Heartbeat, s.timeouts.Election
-	if leading {
-		conf.HeartbeatTimeout = time.Duration(raftHeartbeatFactor * float64(conf.HeartbeatTimeout))
-		conf.ElectionTimeout = max(conf.ElectionTimeout, conf.HeartbeatTimeout)
-	}
-	if err := s.raft.ReloadConfig(conf); err != nil {
-		s.logger.Warn().Err(err).Msg("could not change the rate of raft heartbeats")
-	}
 }
 
 func (s *Store) leaderChanged() {

@@ -7,16 +7,12 @@ import (
 	"net"
 	"sync"
 	"syscall"
-	"time"
-
-	"github.com/ramhq/ram/pg/clock"
 )
 
 // network connects the nodes of one test. It can partition a node or delay the responses to it.
 type network struct {
 	listen func(address string) (net.Listener, error)
 	dial   func(ctx context.Context, address, node string) (net.Conn, error)
-	tick   func(context.Context, time.Duration) bool // see Config
 
 	mu      sync.Mutex
 	names   map[string]string        // address to node
@@ -30,7 +26,7 @@ type network struct {
 func newNetwork() *network {
 	p := &pipes{listeners: map[string]*pipeListener{}}
 	return &network{
-		listen: p.listen, dial: p.dial, tick: clock.Sleep,
+		listen: p.listen, dial: p.dial,
 		names: map[string]string{}, cut: map[string]bool{}, conns: map[net.Conn][2]string{},
 		delayed: map[string]*delayed{}, hung: map[string]chan struct{}{},
 	}
@@ -39,7 +35,7 @@ func newNetwork() *network {
 // newTCPNetwork returns a network of real sockets, which needs the real clock.
 func newTCPNetwork() *network {
 	n := newNetwork()
-	n.listen, n.dial, n.tick = listenTCP, dialTCP, nil
+	n.listen, n.dial = listenTCP, dialTCP
 	return n
 }
 

@@ -19,7 +19,6 @@ type Store struct {
 	name      string
 	id        raft.ServerID
 	timeouts  Timeouts
-	tick      func(context.Context, time.Duration) bool // see Config
 	stream    *stream
 	transport transport
 	raft      *raft.Raft
@@ -64,7 +63,7 @@ func Open(cfg Config) (*Store, error) {
 	}
 	s := &Store{
 		storage: files, id: raft.ServerID(files.ID()),
-		name: cfg.Name, timeouts: cfg.Timeouts, tick: cfg.tick, onCommit: cfg.OnCommit,
+		name: cfg.Name, timeouts: cfg.Timeouts, onCommit: cfg.OnCommit,
 		proposed: make(chan struct{}, 1), raftLeading: make(chan bool, 1), raftLeader: make(chan raft.Observation, 1),
 		done: make(chan struct{}), stopped: make(chan struct{}), appending: semaphore.NewWeighted(allEntries),
 	}
@@ -99,7 +98,6 @@ func (s *Store) start(cfg Config) error {
 		return ok
 	}))
 	s.background.Go(s.watchRaft)
-	s.background.Go(s.runHeartbeats)
 	if cfg.Timeouts.Commit > commitAnnounceDelay {
 		s.background.Go(s.announceCommits)
 	}
@@ -130,7 +128,6 @@ func (s *Store) watchRaft() {
 	for {
 		select {
 		case leading := <-s.raftLeading:
-			s.setHeartbeatRate(leading)
 			s.setLeading(leading)
 		case <-s.raftLeader:
 			s.leaderChanged()
@@ -209,7 +206,6 @@ func (s *Store) shutdown() error {
 // calls.
 func (s *Store) finishCalls() {
 	if s.raft.State() == raft.Leader && s.otherVoters() {
-		s.setHeartbeatRate(false)
 		_ = s.TransferLeadership(context.Background(), "") // bounded by two election timeouts
 	}
 	waitAtMost(&s.pendingCalls, 2*s.timeouts.Election+s.timeouts.Lease)

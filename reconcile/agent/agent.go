@@ -87,8 +87,6 @@ type Config struct {
 	JobRunner JobRunner
 	// AddToReport adds further information about the host to a report. It may be nil.
 	AddToReport func(*state.Report)
-	// Ticker schedules the heartbeats. If it is nil, an ordinary timer is used.
-	Ticker Ticker
 	// Timeouts returns the current timeouts. The result is not cached, since a new spec may change them.
 	Timeouts func() Timeouts
 	Logger   zerolog.Logger

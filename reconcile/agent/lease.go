@@ -29,23 +29,6 @@ type Timeouts struct {
 	Lease time.Duration
 }
 
-// Ticker schedules the heartbeats.
-type Ticker interface {
-	// Wait returns true when the next heartbeat is due, or false when ctx is done.
-	Wait(ctx context.Context, interval time.Duration) bool
-	// Close is called when heartbeats are suspended, and when the agent stops.
-	Close()
-}
-
-// sleeper is a Ticker that uses an ordinary timer.
-type sleeper struct{}
-
-func (sleeper) Wait(ctx context.Context, interval time.Duration) bool {
-	return clock.Sleep(ctx, interval)
-}
-
-func (sleeper) Close() {}
-
 // maxPendingRenewals limits the number of concurrent renewals, which accumulate if voters are slow.
 const maxPendingRenewals = 4
 
@@ -55,14 +38,8 @@ func (a *Agent) leaseLoop(ctx context.Context) error {
 	var renewals sync.WaitGroup
 	defer renewals.Wait()
 	slots := make(chan struct{}, maxPendingRenewals)
-	ticker := a.cfg.Ticker
-	if ticker == nil {
-		ticker = sleeper{}
-	}
-	defer ticker.Close()
 	for {
 		if !a.isPrimary() {
-			ticker.Close()
 			select {
 			case <-ctx.Done():
 				return nil
@@ -79,7 +56,7 @@ func (a *Agent) leaseLoop(ctx context.Context) error {
 			})
 		default: // the voters are slow, and enough requests are pending
 		}
-		if !ticker.Wait(ctx, a.heartbeatInterval()) {
+		if !clock.Sleep(ctx, a.heartbeatInterval()) {
 			return nil
 		}
 	}

@@ -26,7 +26,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/clients"
 	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
-	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/agent"
@@ -203,7 +202,7 @@ func raftTimeouts(start *spec.Cluster, rec *state.Record) raftstore.Timeouts {
 func (m *membership) openAgent(host hostfile.Host) {
 	cfg := agent.Config{
 		Name: m.start.Node.Name, Incarnation: m.raft.Incarnation(), Version: buildinfo.Short(),
-		Leader: m, Voters: m.voter, Ticker: &clock.Ticker{}, Timeouts: m.timeouts, Interval: reportInterval,
+		Leader: m, Voters: m.voter, Timeouts: m.timeouts, Interval: reportInterval,
 		AddToReport: func(r *state.Report) {
 			m.addToReport(r)
 			m.sensitive.of(m.store.Record()).RedactReport(r)
