@@ -28,7 +28,7 @@ func TestDegradingPrimaryStaysSynchronousWhileItHasStandbys(t *testing.T) {
 				}
 			}
 			c.runLeader()
-			if now := c.rec.Assignments["a"]; now.Role == state.RolePrimary {
+			if now := c.rec.Assignments["a"]; now.Role() == state.RolePrimary {
 				waits = append(waits, now.Settings["synchronous_standby_names"])
 				for _, name := range []string{"b", "c"} {
 					v := c.obs.Nodes[name]

@@ -29,7 +29,7 @@ func newAdoptionSwitchover(t *testing.T) *adopted {
 	}
 	c.change("a", func(v *state.NodeView) {
 		r := &v.Report
-		r.Data.Generation, r.Data.ControlState, r.Data.Checkpoint = c.rec.Assignments["a"].Generation, "shut down", 1000
+		r.Data.Generation, r.Data.ControlState, r.Data.Checkpoint = c.rec.Assignments["a"].Data.Generation, "shut down", 1000
 		r.Server = pg.Server{State: pg.ServerStopped}
 	})
 	return c
@@ -101,7 +101,8 @@ func TestStandbyReplacesAPrimaryDuringItsAdoption(t *testing.T) {
 			}
 			got := []string{c.decide()}
 			if c.rec.Failover != nil {
-				if b := c.rec.Assignments["b"]; !b.Detached() || b.CatchUpTo != 1000 || c.rec.Assignments["a"].Role != state.RoleStandby {
+				if b := c.rec.Assignments["b"]; !b.Detached() || b.Duty.Replay.CatchUpTo != 1000 ||
+					c.rec.Assignments["a"].Role() != state.RoleStandby {
 					t.Errorf("assigned to b: %+v", b)
 				}
 				c.promise(rule.upTo)

@@ -99,7 +99,7 @@ func (c *adopted) runAgents() {
 		v := c.obs.Nodes[name]
 		r := &v.Report
 		r.Serial, r.AppliedSerial, r.WrittenSerial, r.LoadedSerial = a.Serial, a.Serial, a.Serial, a.Serial
-		r.Data.Generation, r.Server.Guarded = a.Generation, true
+		r.Data.Generation, r.Server.Guarded = a.Data.Generation, true
 		r.Server.Settings = maps.Clone(a.Settings)
 		if a.Release != nil {
 			r.ReleasedTo = "postgresql.service"
@@ -111,8 +111,8 @@ func (c *adopted) runAgents() {
 			}
 		}
 		slices.SortFunc(r.Server.Slots, func(a, b pg.Slot) int { return strings.Compare(a.Name, b.Name) })
-		if a.Role == state.RoleStandby && !a.KeepsOriginalUpstream() {
-			r.Server.Receiver = &pg.WALReceiver{Status: "streaming", Timeline: 1, Host: a.Upstream.Host, Port: a.Upstream.Port, Slot: a.Upstream.Slot}
+		if a.Role() == state.RoleStandby && !a.KeepsOriginalUpstream() {
+			r.Server.Receiver = &pg.WALReceiver{Status: "streaming", Timeline: 1, Host: a.Upstream().Host, Port: a.Upstream().Port, Slot: a.Upstream().Slot}
 			if a.Release != nil {
 				r.Server.Receiver.Slot = pg.ReleasedName(name)
 			}
@@ -175,7 +175,7 @@ func TestStandbysReconnectQuicklyDuringAnAdoption(t *testing.T) {
 	desired := existingSpec(t, "a b c")
 	desired.Postgres.Parameters = map[string]string{"wal_retrieve_retry_interval": "5s"}
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: desired, Trigger: state.TriggerApply}})
-	for round := 0; c.rec.Assignments["a"].Role == ""; round++ {
+	for round := 0; c.rec.Assignments["a"].Role() == ""; round++ {
 		if round == 10 {
 			t.Fatal("the primary was not adopted")
 		}
@@ -320,13 +320,14 @@ func TestPromotedStandbyIsAdoptedAsThePrimary(t *testing.T) {
 		if plan := reconcile.Diff(&desired, c.rec, c.obs); len(plan.Blocked) > 0 {
 			t.Fatalf("granted before: %v: %+v", granted, plan.Blocked)
 		}
-		generation := c.rec.Assignments["b"].Generation
+		generation := c.rec.Assignments["b"].Data.Generation
 		c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: &desired, Trigger: state.TriggerApply}})
 		for range 3 {
 			c.runLeader()
 		}
-		if now := c.rec.Assignments["b"]; c.rec.Primary != "b" || now.Role != state.RolePrimary || now.Generation != generation {
-			t.Errorf("granted before: %v: the primary is %q, and b is a %s with generation %d after %d", granted, c.rec.Primary, now.Role, now.Generation, generation)
+		if now := c.rec.Assignments["b"]; c.rec.Primary != "b" || now.Role() != state.RolePrimary ||
+			now.Data.Generation != generation {
+			t.Errorf("granted before: %v: the primary is %q, and b is a %s with generation %d after %d", granted, c.rec.Primary, now.Role(), now.Data.Generation, generation)
 		}
 	}
 }
@@ -343,7 +344,7 @@ func TestSynchronousPrimaryStaysSynchronousDuringAdoption(t *testing.T) {
 			c.obs.Nodes["a"] = a
 		}
 		c.runLeader()
-		if now := c.rec.Assignments["a"]; now.Role == state.RolePrimary {
+		if now := c.rec.Assignments["a"]; now.Role() == state.RolePrimary {
 			waits = append(waits, now.Settings["synchronous_standby_names"])
 		}
 		c.runAgents()

@@ -22,7 +22,7 @@ type assigner struct {
 	// slots lists the physical replication slots, sorted by name: one for each member with data, and those that the
 	// spec declares.
 	slots []memberSlot
-	// absentSlots is the Assignment.AbsentSlots of all nodes.
+	// absentSlots is the Config.AbsentSlots of all nodes.
 	absentSlots []string
 	// hbaFor lists the nodes that pg_hba.conf admits. hba caches its lines by TLS phase; they are the same on all
 	// nodes.
@@ -36,12 +36,16 @@ type assigner struct {
 func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	current := d.rec.Assignments[n.Name]
 	a := state.Assignment{
-		Node: n.Name, Role: state.RoleStandby, Term: max(d.rec.Term, 1), SystemID: d.rec.SystemID,
-		Generation: current.Generation, Restart: current.Restart, Serial: current.Serial,
-		Server:   state.ServerOf(d.desired, n),
-		Settings: d.settingsFor(n),
-		Ident:    d.desired.Postgres.Ident, DriftPolicy: d.desired.Drift.Policy(),
-		MovedFrom: current.MovedFrom, TLSCAFile: tlsrollout.CAFile(d.desired), Upgrade: d.rec.UpgradeTask(),
+		Serial: current.Serial, Node: n.Name, Term: max(d.rec.Term, 1), SystemID: d.rec.SystemID,
+		Restart: current.Restart, Upgrade: d.rec.UpgradeTask(),
+		Data: state.Data{Generation: current.Data.Generation, MovedFrom: current.Data.MovedFrom},
+		Config: state.Config{
+			Server:      state.ServerOf(d.desired, n),
+			Settings:    d.settingsFor(n),
+			Ident:       d.desired.Postgres.Ident,
+			DriftPolicy: d.desired.Drift.Policy(),
+			TLSCAFile:   tlsrollout.CAFile(d.desired),
+		},
 	}
 	if current.Adoption != nil {
 		a.Adoption = adopt.Remaining(d.operationInput(), n, current, d.readyToClone(n.Name))
@@ -51,16 +55,15 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	if n.Name == d.primary.Name && d.rec.SystemID != 0 {
 		a.Server.DataDir = current.Server.DataDir // only a standby can be cloned to a new path
 	}
-	if previous := current.Server.DataDir; current.Role != "" && previous != a.Server.DataDir {
-		a.MovedFrom = &previous
+	if previous := current.Server.DataDir; current.Role() != "" && previous != a.Server.DataDir {
+		a.Data.MovedFrom = &previous
 	}
 	if r := d.obs.Nodes[n.Name].Report; rejectedSettings(r, current) != nil && r.StartedSerial != 0 {
 		a.Restart = min(a.Restart, r.StartedSerial) // the node skips this restart
 	}
 	if n.Name == d.primary.Name {
-		a.Role, a.StartPermit, a.Timeline, a.PromoteDiverged = state.RolePrimary, current.StartPermit,
-			current.Timeline, current.PromoteDiverged
-		a.Restore, a.PromoteLSN = current.Restore, current.PromoteLSN
+		a.Duty = state.Primary{Branched: current.KeepsOwnHistory()}.Duty()
+		a.Grant, a.Data.Source = current.Grant, state.RestoreFrom(current.Restore())
 		pgconf.SetSyncSet(a.Settings, d.desired, d.rec.Sync.Target())
 		if a.Adoption != nil && a.Adoption.SyncStandbys > 0 {
 			pgconf.KeepSynchronous(a.Settings, a.Adoption.SyncStandbys)
@@ -72,11 +75,13 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	} else {
 		pgconf.SetSyncSet(a.Settings, d.desired, state.SyncSet{})
 	}
-	a.Upstream = state.UpstreamOf(n.Name, d.primary.Name, d.primary.Host, d.primary.Ports.Postgres)
+	a.Duty = state.Follow{
+		Upstream:     state.UpstreamOf(n.Name, d.primary.Name, d.primary.Host, d.primary.Ports.Postgres),
+		Rewind:       current.Duty.Follow.Rewind && current.Term == a.Term || d.diverged(n.Name),
+		FinishReplay: d.mustFinishReplay(n.Name),
+	}.Duty()
 	_, a.StopReceiver = d.rec.StoppedReplication[n.Name]
-	a.Rewind = current.Rewind && current.Term == a.Term || d.diverged(n.Name)
-	a.CatchingUp = current.CatchingUp && !d.caughtUp(n.Name) || hasDamagedWAL(d.obs.Nodes[n.Name], current)
-	a.FinishReplay = d.mustFinishReplay(n.Name)
+	a.Data.CatchingUp = current.Data.CatchingUp && !d.caughtUp(n.Name) || hasDamagedWAL(d.obs.Nodes[n.Name], current)
 	return a
 }
 
@@ -101,7 +106,7 @@ func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) st
 		pgconf.KeepForSlots(target.Settings, current.Settings)
 	}
 	d.targets.setTLS(&target, d.targets.tls.Now)
-	if d.targets.tls.KeepsCA && current.Role != "" {
+	if d.targets.tls.KeepsCA && current.Role() != "" {
 		tlsrollout.KeepCA(&target, current)
 	}
 	next := target
@@ -113,12 +118,12 @@ func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) st
 		return next
 	}
 	next.Settings = maps.Clone(target.Settings)
-	if d.primaryFirst && current.Role == state.RoleStandby {
+	if d.primaryFirst && current.Role() == state.RoleStandby {
 		next.Settings = d.deferRestartSettings(current.Settings, target.Settings)
 		next.Server = current.Server
 	}
 	d.raiseToMinimums(n, next.Settings)
-	next.Upstream = state.UpstreamOf(n.Name, d.primary.Name, d.primaryHost(), d.primaryPort(current.Upstream))
+	next.Duty.Follow.Upstream = state.UpstreamOf(n.Name, d.primary.Name, d.primaryHost(), d.primaryPort(current.Upstream()))
 	return next
 }
 
@@ -176,7 +181,7 @@ func (d *restartPlanner) primaryPort(followed *state.Upstream) int {
 		return port
 	case followed != nil && followed.Node == d.primary.Name:
 		return followed.Port
-	case current.Role == state.RolePrimary:
+	case current.Role() == state.RolePrimary:
 		return current.Server.Port
 	}
 	return d.primary.Ports.Postgres
@@ -188,7 +193,7 @@ func (d *restartPlanner) primaryHost() string {
 	if listens := d.obs.Nodes[d.primary.Name].Report.Server.Settings[pgconf.ListenSetting]; listens != "" {
 		return pgconf.ReachableAt(listens, d.primary.Host)
 	}
-	if current := d.rec.Assignments[d.primary.Name]; current.Role == state.RolePrimary {
+	if current := d.rec.Assignments[d.primary.Name]; current.Role() == state.RolePrimary {
 		return current.Server.Host
 	}
 	return d.primary.Host

@@ -26,12 +26,12 @@ func (d *dataPlanner) planStandby(n spec.Node) {
 	switch {
 	case d.rec.OnOldVersion(n.Name), d.hasOtherSystem(n.Name):
 		return
-	case current.Role == "" && d.awaitsApply(n):
+	case current.Role() == "" && d.awaitsApply(n):
 		return
 	case adopt.IsLate(d.desired, d.rec, d.obs, n.Name):
 		d.planLateAdoption(n)
 		return
-	case current.Role == "" && view.Report.Data.State == pg.DirCluster:
+	case current.Role() == "" && view.Report.Data.State == pg.DirCluster:
 		d.planPreseeded(n, view, current)
 		return
 	}
@@ -63,7 +63,7 @@ func (d *dataPlanner) planStandby(n spec.Node) {
 // discarded them. No steps are planned for a node with such writes.
 func (d *dataPlanner) manualPromotionWrites(n spec.Node, view state.NodeView, current state.Assignment) *pg.DivergedWAL {
 	data := view.Report.Data
-	if d.rec.Requests[n.Name].Reinit || data.Generation < current.Generation || d.rec.PredatesRestore(data) {
+	if d.rec.Requests[n.Name].Reinit || data.Generation < current.Data.Generation || d.rec.PredatesRestore(data) {
 		return nil
 	}
 	return view.Report.ManualPromotion
@@ -75,7 +75,7 @@ func (d *dataPlanner) manualPromotionWrites(n spec.Node, view state.NodeView, cu
 func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current state.Assignment) string {
 	data := view.Report.Data
 	switch {
-	case current.Generation == 0 || current.Role != state.RoleStandby:
+	case current.Data.Generation == 0 || current.Role() != state.RoleStandby:
 		return "it has no data yet"
 	case current.Server.DataDir != n.DataDir:
 		return "its data directory moves to " + state.DataDirName(n)
@@ -85,7 +85,7 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 		return "" // the agent does not replace a directory that it cannot identify
 	case data.State == pg.DirAbsent:
 		return "it has no data directory"
-	case data.Generation < current.Generation && !cloneSourceChanged(d.rec.Requests[n.Name], current):
+	case data.Generation < current.Data.Generation && !cloneSourceChanged(d.rec.Requests[n.Name], current):
 		return inProgress
 	case d.rec.PredatesRestore(data):
 		return state.DataPredateRestore
@@ -166,7 +166,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 			"when it joins, ram uses that instead", n.Name)}
 	}
 	// Moving the data directory of a working standby is not a repair, so the move is scheduled like a restart.
-	moves := current.Role == state.RoleStandby && current.Server.DataDir != n.DataDir && d.restarts.healthy(n)
+	moves := current.Role() == state.RoleStandby && current.Server.DataDir != n.DataDir && d.restarts.healthy(n)
 	if moves {
 		s.After = slices.Concat(s.After, d.cloneSteps, d.waitingMoves)
 	} else if len(d.cloneSteps) >= MaxClones {
@@ -186,7 +186,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 			"witness: restart ramd there with this spec", n.Name)
 	case !d.readyToClone(n.Name):
 		s.WaitingFor = fmt.Sprintf("replication slot %s on node %s", pg.SlotName(n.Name), d.primary.Name)
-	case current.Generation > data.Generation && current.Equal(a):
+	case current.Data.Generation > data.Generation && current.Equal(a):
 	default:
 		s.change = d.assignClone(a, current, data)
 	}
@@ -201,7 +201,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	default:
 		d.cloneSteps = append(d.cloneSteps, s.ID)
 	}
-	if view.StreamingFrom(current.Upstream) {
+	if view.StreamingFrom(current.Upstream()) {
 		s.Interrupts, s.Disruption = d.interruptionBy(n), d.disruptionBy(n)
 	}
 	d.out.addStep(s)
@@ -220,13 +220,13 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 // cloneAssignments returns the next assignment of a standby that is to be cloned, and its target assignment.
 func (d *dataPlanner) cloneAssignments(n spec.Node, current state.Assignment) (next, target state.Assignment) {
 	target = d.targets.targetAssignment(n)
-	target.Rewind = false // the data that would have to be rewound is replaced
+	target.Duty.Follow.Rewind = false // the data that would have to be rewound is replaced
 	next = d.restarts.nextAssignment(n, target)
-	if current.Role == state.RoleStandby { // a new node has no earlier settings to keep
+	if current.Role() == state.RoleStandby { // a new node has no earlier settings to keep
 		next = d.restarts.assignableNow(n, next)
 	}
 	next.Server.DataDir, next.Adoption = target.Server.DataDir, nil
-	next.ReplacesCopy = d.obs.Nodes[n.Name].Report.Data.Copied
+	next.Data.ReplacesCopy = d.obs.Nodes[n.Name].Report.Data.Copied
 	return next, target
 }
 
@@ -234,31 +234,32 @@ func (d *dataPlanner) cloneAssignments(n spec.Node, current state.Assignment) (n
 // generation, and thus resumes, unless its source has changed.
 func (d *dataPlanner) assignClone(a, current state.Assignment, data pg.DataDirectory) *state.StateChange {
 	a.Serial = d.nextSerial(a.Node)
-	complete := current.Generation <= data.Generation || data.Copied && !current.ReplacesCopy
+	complete := current.Data.Generation <= data.Generation || data.Copied && !current.Data.ReplacesCopy
 	if complete || cloneSourceChanged(d.rec.Requests[a.Node], current) {
-		a.Generation = max(current.Generation, data.Generation, d.rec.MinGeneration) + 1
+		a.Data.Generation = max(current.Data.Generation, data.Generation, d.rec.MinGeneration) + 1
 	}
 	if complete && a.Server.DataDir == current.Server.DataDir {
-		a.MovedFrom = nil // that move is complete
+		a.Data.MovedFrom = nil // that move is complete
 	}
 	return operation.Assign(a)
 }
 
 // setCloneSource sets the source of a clone: the primary or, if an operator requested it, a backup.
 func (d *dataPlanner) setCloneSource(n spec.Node, view state.NodeView, current state.Assignment, a *state.Assignment, s *Step) {
-	a.KeepOldCopy = current.KeepOldCopy && view.Report.Data.Generation < d.rec.MinGeneration
+	a.Data.KeepOldCopy = current.Data.KeepOldCopy && view.Report.Data.Generation < d.rec.MinGeneration
 	switch request := d.rec.Requests[n.Name]; {
-	case current.Generation > view.Report.Data.Generation && !cloneSourceChanged(request, current):
-		a.Restore, a.FullCopy = current.Restore, current.FullCopy // the clone is in progress
+	case current.Data.Generation > view.Report.Data.Generation && !cloneSourceChanged(request, current):
+		a.Data.Source, a.Data.FullCopy = current.Data.Source, current.Data.FullCopy // the clone is in progress
 	case request.Reinit:
-		a.Restore, a.FullCopy = request.Restore, request.FullCopy
+		a.Data.Source, a.Data.FullCopy = state.RestoreFrom(request.Restore), request.FullCopy
 	}
 	// Until the clone is in place, a failover uses the old data directory, which may have lost WAL.
-	a.CatchingUp = a.CatchingUp && !view.Report.Data.Copied || a.Restore != nil
-	if a.Restore != nil {
+	a.Data.CatchingUp = a.Data.CatchingUp && !view.Report.Data.Copied || a.Restore() != nil
+	if a.Restore() != nil {
 		d.raiseForReplay(a, view, current)
-		s.From = "repository " + a.Restore.Repository
-		s.Summary = fmt.Sprintf("rebuild node %s from backup %s of repository %s", n.Name, a.Restore.Backup, a.Restore.Repository)
+		s.From = "repository " + a.Restore().Repository
+		s.Summary = fmt.Sprintf("rebuild node %s from backup %s of repository %s",
+			n.Name, a.Restore().Backup, a.Restore().Repository)
 	}
 }
 
@@ -266,13 +267,13 @@ func (d *dataPlanner) setCloneSource(n spec.Node, view state.NodeView, current s
 // clone may never succeed: the repository's key may be lost, for example. Requesting a full copy also changes the
 // source, because a full copy does not reuse the old data directory.
 func cloneSourceChanged(request state.Request, current state.Assignment) bool {
-	if request.FullCopy && !current.FullCopy {
+	if request.FullCopy && !current.Data.FullCopy {
 		return true
 	}
-	if !request.Reinit || request.Restore == nil || current.Restore == nil {
-		return request.Reinit && request.Restore != current.Restore
+	if !request.Reinit || request.Restore == nil || current.Restore() == nil {
+		return request.Reinit && request.Restore != current.Restore()
 	}
-	return *request.Restore != *current.Restore
+	return *request.Restore != *current.Restore()
 }
 
 // readyToClone reports whether a standby can be cloned from the primary now. That requires the replication role, and

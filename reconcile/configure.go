@@ -84,7 +84,7 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 
 // changesUpstream reports whether a standby is assigned a first or a different upstream.
 func changesUpstream(from, to state.Assignment) bool {
-	return to.Upstream != nil && (from.Upstream == nil || from.Upstream.Node != to.Upstream.Node)
+	return to.Upstream() != nil && (from.Upstream() == nil || from.Upstream().Node != to.Upstream().Node)
 }
 
 // coveredByAnotherStep reports whether another step of the plan already shows the agent's remaining work on its

@@ -61,7 +61,7 @@ func (d *dataPlanner) planInit() {
 	}
 	name := d.primary.Name
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
-	if d.isMember(name) && view.Reachable && current.Role != state.RolePrimary && d.awaitsApply(d.primary) {
+	if d.isMember(name) && view.Reachable && current.Role() != state.RolePrimary && d.awaitsApply(d.primary) {
 		return
 	}
 	s := Step{
@@ -86,14 +86,14 @@ func (d *dataPlanner) planInit() {
 	case !d.isMember(name):
 	case !view.Reachable:
 		s.WaitingFor = ramdToRespond(name)
-	case current.Role == state.RolePrimary:
+	case current.Role() == state.RolePrimary:
 		s.change = d.continueInit(view, current, source)
 	case view.Report.Data.State == "":
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to inspect its data directory", name)
 	default:
 		a := d.targets.targetAssignment(d.primary)
-		a.Term, a.Generation, a.Serial = d.rec.Term+1, 1, d.nextSerial(name)
-		a.StartPermit, a.Restore = a.Serial, source
+		a.Term, a.Data.Generation, a.Serial = d.rec.Term+1, 1, d.nextSerial(name)
+		a.Grant.StartPermit, a.Data.Source = a.Serial, state.RestoreFrom(source)
 		s.change = &state.StateChange{
 			GrantPrimary: &state.GrantPrimary{Node: name, Term: d.rec.Term + 1},
 			Assignments:  []state.Assignment{a},
@@ -107,15 +107,15 @@ func (d *dataPlanner) planInit() {
 // has been corrected, or the system identifier once the server runs. It returns nil while the agent is working.
 func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment, source *state.RestoreSource) *state.StateChange {
 	a := d.targets.targetAssignment(d.primary)
-	a.Restore, a.Adoption = source, nil
+	a.Data.Source, a.Adoption = state.RestoreFrom(source), nil
 	if a.Server.DataDir != current.Server.DataDir {
-		a.Generation++ // ignore any data at the previous path
+		a.Data.Generation++ // ignore any data at the previous path
 	}
 	data := view.Report.Data
 	switch {
 	case !current.Equal(a):
 		return operation.Reissue(a)
-	case data.State == pg.DirCluster && data.Generation >= current.Generation && view.HasApplied(current):
+	case data.State == pg.DirCluster && data.Generation >= current.Data.Generation && view.HasApplied(current):
 		return &state.StateChange{SystemID: data.SystemID, Events: d.bootstrapEvents(data)}
 	}
 	return nil
@@ -222,12 +222,12 @@ func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current stat
 	r := view.Report
 	serverState := r.Server.State
 	justStarted := r.Serial > 0 && r.StartedSerial == current.Serial && !view.HasApplied(current)
-	manualPromotion := current.Role == state.RoleStandby && serverState == pg.ServerRunning && !r.Server.Recovery
+	manualPromotion := current.Role() == state.RoleStandby && serverState == pg.ServerRunning && !r.Server.Recovery
 	if d.restartInProgress(n, view, current) || !view.Reachable || serverState == pg.ServerRunning &&
 		!justStarted && !manualPromotion || r.Data.State != pg.DirCluster {
 		return
 	}
-	if manualPromotion || current.Role == state.RoleStandby && current.Upstream != nil &&
+	if manualPromotion || current.Role() == state.RoleStandby && current.Upstream() != nil &&
 		serverState == pg.ServerStopped && state.NeedsRewind(current, r.Data) {
 		d.out.addStep(Step{
 			ID: state.StepRewind.ID(n.Name), Kind: state.StepRewind, Node: n.Name, From: d.primary.Name,
@@ -262,10 +262,10 @@ func (d *serverPlanner) planFollow(n spec.Node, view state.NodeView, current sta
 	})
 }
 
-// planCatchUp adds a step for a standby that streams but is not yet eligible for failover (Assignment.CatchingUp). The
+// planCatchUp adds a step for a standby that streams but is not yet eligible for failover (Data.CatchingUp). The
 // cluster has not converged until the standby is eligible.
 func (d *serverPlanner) planCatchUp(n spec.Node, view state.NodeView, current state.Assignment) {
-	if !current.CatchingUp || current.StopReceiver || !view.StreamingFrom(current.Upstream) || d.caughtUp(n.Name) {
+	if !current.Data.CatchingUp || current.StopReceiver || !view.StreamingFrom(current.Upstream()) || d.caughtUp(n.Name) {
 		return
 	}
 	d.out.addStep(Step{

@@ -31,7 +31,7 @@ func (d *reviewer) markDestructiveChanges() {
 		case kind == "replication" && d.hasServers() &&
 			d.desired.Replication.DropUndeclaredSlots && !d.rec.Spec.Replication.DropUndeclaredSlots:
 			c.Destroys = "the inactive replication slots on standbys that no slot block declares"
-		case kind == "node" && c.Action == ActionDestroy && stepsDeferred && d.rec.Assignments[name].Generation > 0:
+		case kind == "node" && c.Action == ActionDestroy && stepsDeferred && d.rec.Assignments[name].Data.Generation > 0:
 			c.Destroys = fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
 		case kind == "backup" && c.Action != ActionDestroy && stepsDeferred:
 			b := d.desired.Backups[slices.IndexFunc(d.desired.Backups, func(b spec.Backup) bool { return b.Name == name })]

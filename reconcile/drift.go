@@ -35,19 +35,19 @@ func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 	if !state.EqualLists(from.Slots, to.Slots) {
 		parts = append(parts, slotChanges(from.Slots, to.Slots))
 	}
-	if from.Upstream != nil && to.Upstream != nil && *from.Upstream != *to.Upstream {
-		parts = append(parts, "upstream node "+to.Upstream.Node)
+	if from.Upstream() != nil && to.Upstream() != nil && *from.Upstream() != *to.Upstream() {
+		parts = append(parts, "upstream node "+to.Upstream().Node)
 	}
 	if from.KeepsOriginalUpstream() && !to.KeepsOriginalUpstream() {
 		parts = append(parts, "ram's replication role and slot")
 	}
-	if to.CatchingUp && !from.CatchingUp {
+	if to.Data.CatchingUp && !from.Data.CatchingUp {
 		parts = append(parts, "its WAL is damaged and must be received again")
 	}
-	if from.CatchingUp && !to.CatchingUp {
+	if from.Data.CatchingUp && !to.Data.CatchingUp {
 		parts = append(parts, "it has caught up")
 	}
-	if to.FinishReplay && !from.FinishReplay {
+	if to.FinishesReplay() && !from.FinishesReplay() {
 		parts = append(parts, "commits wait for it, so WAL replay is resumed")
 	}
 	if to.Upgrade != nil && to.Upgrade.Stage == state.UpgradeCleanUp && from.Upgrade != nil && from.Upgrade.Stage != state.UpgradeCleanUp {
@@ -56,7 +56,7 @@ func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 	if from.Upgrade != nil && to.Upgrade == nil {
 		parts = append(parts, "the major upgrade has ended")
 	}
-	if from.KeepOldCopy && !to.KeepOldCopy {
+	if from.Data.KeepOldCopy && !to.Data.KeepOldCopy {
 		parts = append(parts, "the restore has ended")
 	}
 	if to.Restart < from.Restart {
@@ -95,7 +95,8 @@ func DriftToRevert(current state.Assignment, view state.NodeView) []state.Drift 
 // marked them as lost.
 func slotDrift(current state.Assignment, r state.Report) []state.Drift {
 	return slices.DeleteFunc(unusableSlots(current, r), func(x state.Drift) bool {
-		return current.Role == state.RolePrimary && x.Have == state.SlotDropped && current.DriftPolicy.Keeps(x.Path, current.Server.Version)
+		return current.Role() == state.RolePrimary && x.Have == state.SlotDropped &&
+			current.DriftPolicy.Keeps(x.Path, current.Server.Version)
 	})
 }
 

@@ -13,7 +13,7 @@ import (
 
 // hasNoData reports whether a node has none of the cluster's data yet, so that all its attributes can still change.
 func hasNoData(rec *state.Record, node string) bool {
-	return rec.Assignments[node].Role == "" || rec.SystemID == 0
+	return rec.Assignments[node].Role() == "" || rec.SystemID == 0
 }
 
 // awaitsApply reports whether a node's data directory must not be created yet, and if so adds a blocker. That is the
@@ -95,8 +95,9 @@ func (d *cluster) preseedBlocker(data pg.DataDirectory) string {
 func (d *dataPlanner) isPreseeded(n spec.Node, view state.NodeView, current state.Assignment) bool {
 	r := view.Report
 	preseeded := !r.Server.Guarded && r.Data.Copied && !r.Data.Rewinding && r.Data.SystemID == d.rec.SystemID
-	return preseeded && current.Role == state.RoleStandby && current.Release == nil && current.Server.DataDir == n.DataDir &&
-		!current.ReplacesCopy && !d.rec.Requests[n.Name].Reinit
+	return preseeded && current.Role() == state.RoleStandby && current.Release == nil &&
+		current.Server.DataDir == n.DataDir &&
+		!current.Data.ReplacesCopy && !d.rec.Requests[n.Name].Reinit
 }
 
 // planLateAdoption plans to restart an external standby in place; see adopt.IsLate.
@@ -120,7 +121,8 @@ func (d *dataPlanner) planPreseeded(n spec.Node, view state.NodeView, current st
 		After:   d.out.planned(state.StepStart.ID(d.primary.Name)),
 	}
 	a := d.restarts.nextAssignment(n, d.targets.targetAssignment(n))
-	a.Generation, a.CatchingUp, a.Rewind = max(1, data.Generation, current.Generation), true, false
+	a.Data.Generation, a.Data.CatchingUp = max(1, data.Generation, current.Data.Generation), true
+	a.Duty.Follow.Rewind = false
 	d.addFirstAssignment(s, a)
 	if p := view.Report.Problem; view.Reachable && p != nil && p.Impossible {
 		d.out.block(p.Code, n.Name, "node %s: %s: move it away so that ram clones the node, or run ramctrl reinit "+
@@ -140,7 +142,7 @@ func (d *dataPlanner) addFirstAssignment(s Step, a state.Assignment) {
 		s.WaitingFor = ramdToRespond(s.Node)
 	case !d.readyToClone(s.Node):
 		s.WaitingFor = fmt.Sprintf("replication slot %s on node %s", pg.SlotName(s.Node), d.primary.Name)
-	case current.Role == "":
+	case current.Role() == "":
 		a.Serial = d.nextSerial(s.Node)
 		s.change = operation.Assign(a)
 	case !current.Equal(a):

@@ -88,7 +88,7 @@ func (d *cluster) onlyLowersMinimums() bool {
 // last. Until the primary has reported the first two, the standby's current value is not lowered either.
 func (d *restartPlanner) minimumFor(name, node string, current state.Assignment) int64 {
 	primary := d.rec.Assignments[d.primary.Name]
-	if primary.Role != state.RolePrimary {
+	if primary.Role() != state.RolePrimary {
 		return 0
 	}
 	least := max(d.settingValue(primary.Settings[name], name), d.obs.Nodes[node].Report.Data.StandbyMinimum.Of(name))
@@ -96,7 +96,7 @@ func (d *restartPlanner) minimumFor(name, node string, current state.Assignment)
 	if known {
 		least = max(least, running)
 	}
-	if known && d.obs.Nodes[d.primary.Name].Report.WrittenSerial == primary.Serial || current.Role != state.RoleStandby {
+	if known && d.obs.Nodes[d.primary.Name].Report.WrittenSerial == primary.Serial || current.Role() != state.RoleStandby {
 		return least
 	}
 	return max(least, d.settingValue(current.Settings[name], name))
@@ -115,8 +115,8 @@ func (d *restartPlanner) raiseToMinimums(n spec.Node, settings map[string]string
 // that the cluster has had since the backup. The standby replays the WAL of that period, and would not start with lower
 // values. The settings are lowered once the standby has caught up.
 func (d *dataPlanner) raiseForReplay(a *state.Assignment, view state.NodeView, current state.Assignment) {
-	inProgress := current.Generation > view.Report.Data.Generation
-	since := d.backupStarted(*a.Restore)
+	inProgress := current.Data.Generation > view.Report.Data.Generation
+	since := d.backupStarted(*a.Restore())
 	for _, name := range pgconf.HotStandbyMinimums {
 		least := d.settingValue(current.Settings[name], name)
 		if !inProgress {
@@ -184,7 +184,8 @@ func (d *restartPlanner) standbysNotReady(target state.Assignment) bool {
 	needs := d.raisedMinimums(target)
 	for _, n := range d.nodes {
 		current := d.rec.Assignments[n.Name]
-		if current.Role != state.RoleStandby || n.Name == d.primary.Name || d.isGone(n.Name) && d.enoughStandbysWithout(d.primary.Name) {
+		if current.Role() != state.RoleStandby || n.Name == d.primary.Name ||
+			d.isGone(n.Name) && d.enoughStandbysWithout(d.primary.Name) {
 			continue // a lost standby receives its settings before it starts
 		}
 		view := d.obs.Nodes[n.Name]

@@ -243,10 +243,10 @@ func (d *builder) addObjectFindings(r *state.ObjectReport) {
 // planLogicalSlots shows the logical slots that the primary lacks, with their statements if those are known.
 func (d *builder) planLogicalSlots(sql []state.ObjectChange) {
 	node := d.primary.Name
-	view, target := d.obs.Nodes[node], state.Assignment{Role: state.RolePrimary}
+	view, target := d.obs.Nodes[node], state.Assignment{Duty: state.Primary{}.Duty()}
 	target.LogicalSlots = slices.DeleteFunc(slices.Clone(d.desired.Slots), func(s spec.Slot) bool { return !s.Logical() })
 	missing := target.MissingLogicalSlots(view.Report.Server)
-	if !view.Reachable || len(missing) == 0 || d.rec.Assignments[node].Role != state.RolePrimary {
+	if !view.Reachable || len(missing) == 0 || d.rec.Assignments[node].Role() != state.RolePrimary {
 		return
 	}
 	names := make([]string, len(missing))

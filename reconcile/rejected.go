@@ -78,7 +78,7 @@ func StartDryRuns(desired *spec.Cluster, rec *state.Record, obs state.Observed) 
 		settings := d.settingsFor(n)
 		needed := len(d.settingsNeedingRestart(a.Settings, settings)) > 0 || d.changesStringParameter(n)
 		if !n.Witness && obs.Nodes[n.Name].Running() && needed {
-			if a.Role == "" { // it has yet to be adopted
+			if a.Role() == "" { // it has yet to be adopted
 				a.Node, a.Server = n.Name, state.ServerOf(d.desired, n)
 			}
 			a.Settings, a.Server.Port = settings, n.Ports.Postgres

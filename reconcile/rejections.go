@@ -58,7 +58,7 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 	before := nodesByName(rec.Spec)
 	for _, n := range spec.NodesByID(desired.Nodes) {
 		was, had := before[n.Name]
-		if !had || rec.Assignments[n.Name].Role == "" {
+		if !had || rec.Assignments[n.Name].Role() == "" {
 			continue
 		}
 		replaceable := n.Name != rec.Primary || hasSuccessor(desired, n.Name)
@@ -256,8 +256,8 @@ func (d *reviewer) changes(f state.HostFinding) bool {
 // applies to nodes without data and to those whose data directory changes.
 func (d *reviewer) dataDirRejection(n spec.Node, check state.HostCheck) Blocker {
 	current := d.rec.Assignments[n.Name]
-	moves := current.Role != "" && current.Server.DataDir != n.DataDir
-	if check.Data.State == "" || current.Role != "" && !moves {
+	moves := current.Role() != "" && current.Server.DataDir != n.DataDir
+	if check.Data.State == "" || current.Role() != "" && !moves {
 		return Blocker{}
 	}
 	if moves && check.Data.State != pg.DirAbsent {

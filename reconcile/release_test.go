@@ -65,8 +65,8 @@ func TestServersAreReleasedStandbysFirst(t *testing.T) {
 		if next := failover.Decide(c.rec, lost); next.Begin != nil || next.Complete != nil {
 			t.Fatalf("after %q a failover begins: %+v", order, next)
 		}
-		if a := c.rec.Assignments["b"]; a.Upstream.Slot != "ram_b" {
-			t.Errorf("if its release fails, b uses slot %s, and ram_b retains WAL needlessly", a.Upstream.Slot)
+		if a := c.rec.Assignments["b"]; a.Upstream().Slot != "ram_b" {
+			t.Errorf("if its release fails, b uses slot %s, and ram_b retains WAL needlessly", a.Upstream().Slot)
 		}
 		c.runAgents()
 	}

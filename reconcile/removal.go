@@ -70,7 +70,7 @@ func (d *cluster) canBeDropped(name string) bool {
 	data := view.Report.Data
 	foreign := data.State == pg.DirForeign || data.State == pg.DirCluster && data.SystemID != d.rec.SystemID &&
 		!d.hasOtherSystem(name)
-	return current.Role == "" || current.Role == state.RoleRetired && view.Report.Retired || foreign ||
+	return current.Role() == "" || current.Role() == state.RoleRetired && view.Report.Retired || foreign ||
 		d.notAdopted(name) || removalTimedOut(view)
 }
 
@@ -113,8 +113,8 @@ func (d *memberPlanner) planRetire(name string) {
 		if len(s.After) == 0 {
 			s.WaitingFor = outOfSyncNames(name)
 		}
-	case current.Role != state.RoleRetired:
-		current.Role = state.RoleRetired
+	case current.Role() != state.RoleRetired:
+		current.Duty = state.Retire()
 		s.change = operation.Reissue(current)
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond; "+
@@ -129,12 +129,12 @@ func (d *memberPlanner) clonesBeforeRetiring(name string) (ids []string) {
 	view := d.obs.Nodes[name]
 	// Do not wait if the primary needs a restart for the new slots: that restart itself waits for the removal.
 	maxSlots, _ := strconv.Atoi(d.rec.Assignments[d.primary.Name].Settings["max_replication_slots"])
-	if d.rec.Assignments[name].Role != state.RoleStandby || !view.Running() || view.Report.Problem != nil ||
+	if d.rec.Assignments[name].Role() != state.RoleStandby || !view.Running() || view.Report.Problem != nil ||
 		len(d.targets.slots) > maxSlots {
 		return nil
 	}
 	for _, n := range d.nodes {
-		hasCopy := d.rec.Assignments[n.Name].Role != "" && d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster
+		hasCopy := d.rec.Assignments[n.Name].Role() != "" && d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster
 		switch {
 		case d.conflictsWith(n, name):
 		case !hasCopy:
@@ -165,7 +165,7 @@ func (d *memberPlanner) planLeave(name string) {
 	switch {
 	case d.notAdopted(name):
 		s.Details = []string{fmt.Sprintf("PostgreSQL on node %s was not adopted and is left unchanged", name)}
-	case d.rec.Assignments[name].Role != "" && removalTimedOut(d.obs.Nodes[name]):
+	case d.rec.Assignments[name].Role() != "" && removalTimedOut(d.obs.Nodes[name]):
 		s.Destroys = fmt.Sprintf("the data on node %s: when ramd runs there again, it stops PostgreSQL and renames "+
 			"the data directory", name)
 	}
@@ -190,7 +190,7 @@ func (d *memberPlanner) remainingFiles(name string) string {
 	switch left := view.Report.Leftovers; {
 	case left != nil:
 		return left.Describe(host)
-	case d.rec.Assignments[name].Role != "" && !view.Reachable && !d.notAdopted(name):
+	case d.rec.Assignments[name].Role() != "" && !view.Reachable && !d.notAdopted(name):
 		return fmt.Sprintf("ramd on host %s was unreachable: when it runs again, it stops PostgreSQL and renames "+
 			"the data directory; ramd status there shows how to remove what is left", host)
 	}

@@ -10,7 +10,7 @@ import (
 // undone, so the limit is well above the time that standbys need to reconnect after a restart of the primary.
 const commitWaitLimit = 5 * time.Second
 
-// mustFinishReplay returns Assignment.FinishReplay for a standby. PostgreSQL connects to its upstream only after it has
+// mustFinishReplay returns Follow.FinishReplay for a standby. PostgreSQL connects to its upstream only after it has
 // replayed its local WAL, so a standby whose replay is paused, delayed, blocked or stuck never reconnects. ram does
 // not intervene as long as other standbys confirm the commits.
 func (d *assigner) mustFinishReplay(name string) bool {
@@ -19,7 +19,7 @@ func (d *assigner) mustFinishReplay(name string) bool {
 	if stopped || !view.Reachable || !view.Report.Server.Replaying() || !d.isPromotable(name) {
 		return false
 	}
-	return current.FinishReplay || d.commitsAreStuck()
+	return current.FinishesReplay() || d.commitsAreStuck()
 }
 
 func (d *assigner) isPromotable(name string) bool {
@@ -62,5 +62,5 @@ func hasDamagedWAL(view state.NodeView, current state.Assignment) bool {
 // damagedAgain reports whether a standby was restarted to receive damaged WAL again, and that copy is damaged too.
 func damagedAgain(view state.NodeView, current state.Assignment) bool {
 	r := view.Report
-	return view.Reachable && current.CatchingUp && r.Server.StuckAtDamage() && r.StartedSerial == current.Serial
+	return view.Reachable && current.Data.CatchingUp && r.Server.StuckAtDamage() && r.StartedSerial == current.Serial
 }

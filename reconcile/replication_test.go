@@ -41,7 +41,7 @@ func TestAStandbyWhoseReplicationIsStoppedIsLeftAlone(t *testing.T) {
 		return steps
 	}
 	observe(rec, "")
-	if assigned == nil || !assigned.StopReceiver || assigned.Upstream == nil {
+	if assigned == nil || !assigned.StopReceiver || assigned.Upstream() == nil {
 		t.Fatalf("c is assigned %+v", assigned)
 	}
 	stopped := *rec

@@ -138,7 +138,7 @@ func (d *restartPlanner) restartsBefore(n spec.Node, s Step) []string {
 func (d *restartPlanner) healthy(n spec.Node) bool {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	return view.Running() && !view.Report.Server.ReplayStuck() && !d.receiverHangs(n.Name) &&
-		(n.Name == d.primary.Name || view.Follows(current) && view.Report.Data.Generation >= current.Generation)
+		(n.Name == d.primary.Name || view.Follows(current) && view.Report.Data.Generation >= current.Data.Generation)
 }
 
 // anotherUnhealthy returns the name of an unhealthy node other than the given one, or an empty

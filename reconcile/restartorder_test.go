@@ -48,7 +48,7 @@ func TestARestartThatWaitsForACloneAlsoWaitsForTheSyncSet(t *testing.T) {
 	if err := w.Accept(reconciletest.MustSpec(t, "a b c")); err != nil {
 		t.Fatal(err)
 	}
-	for w.Record.Assignments["c"].Role == "" {
+	for w.Record.Assignments["c"].Role() == "" {
 		w.Rounds(1)
 	}
 	if err := w.RequestAction(state.TriggerRestart, "b"); err != nil {

@@ -181,7 +181,7 @@ var needsNoCommand = map[state.StepKind]bool{
 func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[s.Node], rec.Assignments[s.Node]
 	data := view.Report.Data
-	hasCopy := view.Reachable && data.State == pg.DirCluster && data.Generation >= assigned.Generation
+	hasCopy := view.Reachable && data.State == pg.DirCluster && data.Generation >= assigned.Data.Generation
 	_, member := rec.Members[s.Node]
 	switch s.Kind {
 	case state.StepJoin:
@@ -195,9 +195,9 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 	case state.StepRelease:
 		return view.Report.ReleasedTo != ""
 	case state.StepClone:
-		return hasCopy && assigned.Role == state.RoleStandby
+		return hasCopy && assigned.Role() == state.RoleStandby
 	case state.StepRestore:
-		return hasCopy && view.Running() && assigned.Restore != nil && rec.PlanningBlocker() == nil
+		return hasCopy && view.Running() && assigned.Restore() != nil && rec.PlanningBlocker() == nil
 	case state.StepConfigure:
 		return view.Reachable && isConfigured(view, assigned)
 	case state.StepStart:

@@ -50,7 +50,7 @@ func observedWithSlots(t *testing.T, w *sim.World) state.Observed {
 			r.Server.Slots = append(r.Server.Slots, pg.Slot{Name: slot, WALStatus: "reserved"})
 		}
 		for _, slot := range a.LogicalSlots {
-			if a.Role == state.RolePrimary {
+			if a.Role() == state.RolePrimary {
 				r.Server.LogicalSlots = append(r.Server.LogicalSlots, pg.Slot{Name: slot.Name})
 			}
 		}

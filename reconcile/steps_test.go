@@ -130,7 +130,7 @@ func TestACloneFromABackupIsMarkedUntilItHasCaughtUp(t *testing.T) {
 		}
 		return rec.Assignments["b"]
 	}
-	if a := next(); !a.CatchingUp || a.Restore == nil {
+	if a := next(); !a.Data.CatchingUp || a.Restore() == nil {
 		t.Fatalf("during the restore: %+v", a)
 	}
 	for _, observe := range []struct {
@@ -139,10 +139,10 @@ func TestACloneFromABackupIsMarkedUntilItHasCaughtUp(t *testing.T) {
 	}{{0x400, true}, {0x500, false}} {
 		v, serial := obs.Nodes["b"], rec.Assignments["b"].Serial
 		r := &v.Report
-		r.Data.Generation, r.Server.LSN = rec.Assignments["b"].Generation, observe.lsn
+		r.Data.Generation, r.Server.LSN = rec.Assignments["b"].Data.Generation, observe.lsn
 		r.Serial, r.WrittenSerial, r.LoadedSerial, r.AppliedSerial = serial, serial, serial, serial
 		obs.Nodes["b"] = v
-		if a := next(); a.CatchingUp != observe.want || a.Restore != nil {
+		if a := next(); a.Data.CatchingUp != observe.want || a.Restore() != nil {
 			t.Errorf("at %s: %+v", observe.lsn, a)
 		}
 	}
@@ -180,11 +180,12 @@ func TestNewCloneSourceRestartsClone(t *testing.T) {
 	}
 	lost := reinit(&state.RestoreSource{Repository: "main", Backup: "x"}, false) // its key is lost
 	next := reinit(nil, false)
-	if lost.Restore == nil || next.Restore != nil || next.Generation != lost.Generation+1 {
+	if lost.Restore() == nil || next.Restore() != nil || next.Data.Generation != lost.Data.Generation+1 {
 		t.Errorf("first %+v\nthen %+v", lost, next)
 	}
 	// The new generation prevents the node from resuming with the blocks that it copied from its old directory.
-	if full := reinit(nil, true); next.FullCopy || !full.FullCopy || full.Generation != next.Generation+1 {
+	if full := reinit(nil, true); next.Data.FullCopy || !full.Data.FullCopy ||
+		full.Data.Generation != next.Data.Generation+1 {
 		t.Errorf("first %+v\nthen %+v", next, full)
 	}
 	if request, ok := rec.Requests["b"]; ok {
@@ -223,10 +224,10 @@ func TestNoStepBeginsOnANodeWithoutItsAssignment(t *testing.T) {
 	rec := *w.Record
 	rec.Assignments = maps.Clone(rec.Assignments)
 	for name, a := range rec.Assignments { // b has replaced a
-		a.Role, a.Term, a.Serial = state.RoleStandby, 2, a.Serial+1
-		a.Upstream = &state.Upstream{Node: "b", Host: "10.0.1.2", Port: 5432, Slot: pg.SlotName(name)}
+		a.Term, a.Serial = 2, a.Serial+1
+		a.Duty = state.Follow{Upstream: &state.Upstream{Node: "b", Host: "10.0.1.2", Port: 5432, Slot: pg.SlotName(name)}}.Duty()
 		if name == "b" {
-			a.Role, a.Upstream = state.RolePrimary, nil
+			a.Duty = state.Primary{}.Duty()
 		}
 		rec.Assignments[name] = a
 	}

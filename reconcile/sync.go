@@ -43,7 +43,7 @@ func (d *syncPlanner) planSync() {
 	switch {
 	case !sets.Settled() && d.syncSetEffective(current, newest):
 		s.change = &state.StateChange{Sync: &newest, SyncActivated: true}
-	case ready && !state.EqualSyncSets(newest, next) && d.primaryTakesWrites() && current.Role == state.RolePrimary:
+	case ready && !state.EqualSyncSets(newest, next) && d.primaryTakesWrites() && current.Role() == state.RolePrimary:
 		current.Serial++
 		current.Settings = maps.Clone(current.Settings)
 		pgconf.SetSyncSet(current.Settings, d.desired, next)
@@ -140,7 +140,7 @@ func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready
 // lacks. A diverged standby also streams for a moment, but on its own timeline.
 func (d *cluster) streamsOnTimeline(name string) bool {
 	view := d.obs.Nodes[name]
-	return view.StreamingFrom(d.rec.Assignments[name].Upstream) &&
+	return view.StreamingFrom(d.rec.Assignments[name].Upstream()) &&
 		view.Report.Server.Receiver.Timeline == d.obs.Nodes[d.primary.Name].Report.Server.Timeline
 }
 
@@ -175,7 +175,8 @@ func (d *cluster) standbyLost(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	r := view.Report
 	switch {
-	case !view.Reachable, r.Problem != nil, r.Data.State != pg.DirCluster, r.Data.Generation < current.Generation, r.Data.Rewinding:
+	case !view.Reachable, r.Problem != nil, r.Data.State != pg.DirCluster,
+		r.Data.Generation < current.Data.Generation, r.Data.Rewinding:
 		return true
 	case r.Server.State == pg.ServerStopped && r.Data.WasPrimary():
 		return true // it has to be rewound
@@ -253,7 +254,8 @@ func StopReplicationBlocker(rec *state.Record, obs state.Observed, node string) 
 	left := 0
 	for _, n := range rec.Spec.Nodes {
 		_, stopped := rec.StoppedReplication[n.Name] // it may still stream for a moment
-		if n.Name != node && !stopped && n.Promotable() && obs.Nodes[n.Name].StreamingFrom(rec.Assignments[n.Name].Upstream) {
+		if n.Name != node && !stopped && n.Promotable() &&
+			obs.Nodes[n.Name].StreamingFrom(rec.Assignments[n.Name].Upstream()) {
 			left++
 		}
 	}

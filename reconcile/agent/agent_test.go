@@ -70,7 +70,7 @@ func TestAPushedJobTriggersAReport(t *testing.T) {
 // primary returns an assignment as the primary.
 func primary(serial uint64) state.Assignment {
 	a := standby(serial)
-	a.Role, a.Upstream, a.StartPermit = state.RolePrimary, nil, serial
+	a.Duty, a.Grant.StartPermit = state.Primary{}.Duty(), serial
 	return a
 }
 
@@ -260,7 +260,7 @@ func TestANewAssignmentEndsTheBackoff(t *testing.T) {
 
 func TestUnneededActionIsCanceled(t *testing.T) {
 	retired := standby(2)
-	retired.Role, retired.Upstream = state.RoleRetired, nil
+	retired.Duty = state.Retire()
 	for _, rule := range []struct {
 		name string
 		next agent.Instructions

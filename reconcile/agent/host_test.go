@@ -83,11 +83,11 @@ func (h *host) Execute(ctx context.Context, a state.Assignment, action nodeplan.
 	l := &h.state
 	switch action.Kind {
 	case nodeplan.ActInit, nodeplan.ActClone:
-		l.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: a.Generation, Standby: a.Role == state.RoleStandby}
+		l.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: a.Data.Generation, Standby: a.Role() == state.RoleStandby}
 	case nodeplan.ActWrite:
 		l.WrittenSerial = a.Serial
 	case nodeplan.ActStart:
-		l.Server = pg.Server{State: pg.ServerRunning, Guarded: true, Recovery: a.Role == state.RoleStandby, Receiver: &pg.WALReceiver{Status: "streaming"}}
+		l.Server = pg.Server{State: pg.ServerRunning, Guarded: true, Recovery: a.Role() == state.RoleStandby, Receiver: &pg.WALReceiver{Status: "streaming"}}
 		l.LoadedSerial, l.StartedSerial = a.Serial, a.Serial
 	case nodeplan.ActStop:
 		l.Server = pg.Server{State: pg.ServerStopped}
@@ -202,9 +202,10 @@ func (l *leader) lastReport() state.Report {
 
 func standby(serial uint64) state.Assignment {
 	return state.Assignment{
-		Serial: serial, Node: "b", Role: state.RoleStandby, Term: 1, SystemID: 7, Generation: 1,
-		Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "ram_b"},
-		Server:   state.Server{Version: 15},
+		Serial: serial, Node: "b", Term: 1, SystemID: 7,
+		Duty:   state.Follow{Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "ram_b"}}.Duty(),
+		Data:   state.Data{Generation: 1},
+		Config: state.Config{Server: state.Server{Version: 15}},
 	}
 }
 

@@ -75,7 +75,7 @@ func (a *Agent) activeTime() time.Duration {
 func (a *Agent) isPrimary() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.assignment.Role == state.RolePrimary
+	return a.assignment.Role() == state.RolePrimary
 }
 
 // renewLease sends one heartbeat and passes the new expiry time to the Host. It withholds the renewal while PostgreSQL

@@ -67,7 +67,7 @@ func (a *Agent) hasRunningPrimary() bool {
 	defer a.mu.Unlock()
 	s := a.hostState.Server
 	observed := !s.Recovery && (s.State == pg.ServerRunning || s.State == pg.ServerUnresponsive)
-	return a.assignment.Role == state.RolePrimary && (observed || a.startedPrimary || a.promoted)
+	return a.assignment.Role() == state.RolePrimary && (observed || a.startedPrimary || a.promoted)
 }
 
 // recordResponse records a successful write probe.
@@ -92,7 +92,7 @@ func (a *Agent) recordProbe(succeeded bool) {
 // holds mu.
 func (a *Agent) unresponsiveFor() time.Duration {
 	s := a.hostState.Server.State
-	if !a.probeSucceeded || a.probeIdle || a.assignment.Role != state.RolePrimary ||
+	if !a.probeSucceeded || a.probeIdle || a.assignment.Role() != state.RolePrimary ||
 		s != pg.ServerRunning && s != pg.ServerUnresponsive {
 		return 0
 	}

@@ -145,7 +145,7 @@ func (a *Agent) requeue(ctx context.Context, assignment state.Assignment, host n
 		return
 	}
 	delay := requeueDelay
-	if host.Server.Recovery && assignment.Upstream != nil {
+	if host.Server.Recovery && assignment.Upstream() != nil {
 		delay = standbyRequeueDelay
 	}
 	time.AfterFunc(delay, func() {
@@ -164,7 +164,7 @@ func isTransient(a state.Assignment, l nodeplan.HostState) bool {
 		return true
 	case l.Server.State != pg.ServerRunning:
 		return false
-	case l.Server.Recovery && a.Upstream != nil:
+	case l.Server.Recovery && a.Upstream() != nil:
 		return !l.Server.Receiver.Streaming()
 	case l.Server.Recovery:
 		return l.Server.Replaying()
@@ -250,7 +250,7 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 	a.cancelAction, a.abortAction, a.action.ended = nil, nil, true
 	a.restarting = committed.Err() == nil && (err == nil || ctx.Err() != nil) && (a.restarting || isStopToRestart(action))
 	a.promoted = err == nil && action.Kind == nodeplan.ActPromote
-	a.startedPrimary = err == nil && action.Kind == nodeplan.ActStart && assignment.Role == state.RolePrimary &&
+	a.startedPrimary = err == nil && action.Kind == nodeplan.ActStart && assignment.Role() == state.RolePrimary &&
 		!a.hostState.Data.Standby
 	if a.startedPrimary {
 		a.lastProbeSuccess = a.activeTime() // probes that failed during a slow shutdown do not count against this server

@@ -27,7 +27,12 @@ func TestTheLastGoodObservationExpires(t *testing.T) {
 		{"the observation waits for a server that accepts writes", func(h *host) { h.observeHangs = true }, pg.ServerRunning},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			primary := state.Assignment{Serial: 1, Node: "b", Role: state.RolePrimary, Term: 1, Generation: 1, StartPermit: 1}
+			primary := state.Assignment{
+				Serial: 1, Node: "b", Term: 1,
+				Duty:  state.Primary{}.Duty(),
+				Data:  state.Data{Generation: 1},
+				Grant: state.Grant{StartPermit: 1},
+			}
 			h, l := newHost(), &leader{reply: agent.Instructions{Assignment: primary}}
 			run(t, h, l, func(*agent.Agent) {
 				wait(5 * time.Second)
@@ -69,7 +74,7 @@ func TestTheFirstObservationOfAPrimaryMayWaitForACheckpoint(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			assigned := primary(1)
-			assigned.StartPermit = 1
+			assigned.Grant.StartPermit = 1
 			h, l := newHost(), &leader{reply: agent.Instructions{Assignment: assigned}}
 			h.state.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: 1}
 			if rule.action == nodeplan.ActPromote {
@@ -142,7 +147,7 @@ func TestTheServerIsWatchedDuringALongAction(t *testing.T) {
 
 func TestAShortenedLeaseDoesNotMakeThePrimaryUnresponsive(t *testing.T) {
 	assigned := primary(1)
-	assigned.StartPermit = 1
+	assigned.Grant.StartPermit = 1
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: assigned}}
 	h.state.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: 1}
 	h.extraLease.Store(int64(time.Minute))
@@ -167,7 +172,7 @@ func TestAShortenedLeaseDoesNotMakeThePrimaryUnresponsive(t *testing.T) {
 
 func TestAShortenedLeaseAppliesToTheNextProbe(t *testing.T) {
 	assigned := primary(1)
-	assigned.StartPermit = 1
+	assigned.Grant.StartPermit = 1
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: assigned}}
 	h.state.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: 1}
 	h.extraLease.Store(int64(time.Minute))
@@ -187,7 +192,7 @@ func TestAShortenedLeaseAppliesToTheNextProbe(t *testing.T) {
 
 func TestALeaseThatIsShortenedAfterAPauseDoesNotCountThePause(t *testing.T) {
 	assigned := primary(1)
-	assigned.StartPermit = 1
+	assigned.Grant.StartPermit = 1
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: assigned}}
 	h.state.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: 1}
 	h.extraLease.Store(int64(55 * time.Second)) // a probe every 30 s

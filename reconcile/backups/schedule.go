@@ -243,7 +243,7 @@ func SourceNode(rec *state.Record, obs state.Observed, from string) (node, note 
 		return "", "", fmt.Errorf("no backup can be taken from node %s without %s", from, stopped)
 	}
 	v := obs.Nodes[from]
-	if !v.Running() || from != rec.Primary && !v.StreamingFrom(rec.Assignments[from].Upstream) {
+	if !v.Running() || from != rec.Primary && !v.StreamingFrom(rec.Assignments[from].Upstream()) {
 		return "", "", fmt.Errorf("no backup can be taken from node %s: it is not running, or not streaming from the primary", from)
 	}
 	return from, "", nil
@@ -254,7 +254,7 @@ func freshestStandby(rec *state.Record, obs state.Observed) string {
 	primary := obs.Nodes[rec.Primary].Report.Server
 	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
 		v := obs.Nodes[n.Name]
-		if n.Witness || n.Name == rec.Primary || !v.StreamingFrom(rec.Assignments[n.Name].Upstream) {
+		if n.Witness || n.Name == rec.Primary || !v.StreamingFrom(rec.Assignments[n.Name].Upstream()) {
 			continue
 		}
 		if l := state.ReplayLag(n.Name, v.Report.Server, primary); best == "" || l < behind {

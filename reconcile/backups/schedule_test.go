@@ -35,7 +35,7 @@ func scheduled(t *testing.T, at string, b spec.Backup) *scheduler {
 	c.rec = &state.Record{
 		Format: state.RecordFormat, Cluster: want.Name, SystemID: 7, Primary: "a", Term: 1,
 		Members:     map[string]state.Member{},
-		Assignments: map[string]state.Assignment{"a": {Serial: 1, Role: state.RolePrimary}, "b": {Serial: 1, Role: state.RoleStandby, Upstream: up}},
+		Assignments: map[string]state.Assignment{"a": {Serial: 1, Duty: state.Primary{}.Duty()}, "b": {Serial: 1, Duty: state.Follow{Upstream: up}.Duty()}},
 	}
 	for _, n := range want.Nodes {
 		c.rec.Members[n.Name] = state.Member{Name: n.Name, Incarnation: "1", Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}

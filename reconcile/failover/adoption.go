@@ -41,12 +41,12 @@ func replaceAdoptedPrimary(rec *state.Record, obs state.Observed) NextAction {
 		return NextAction{}
 	}
 	next := begin(rec, state.Failover{
-		Kind: state.KindSwitchover, OldPrimary: rec.Primary, Target: successor,
+		Kind: state.KindSwitchover, Phase: state.PhaseChoose, OldPrimary: rec.Primary, Target: successor,
 		Reason: fmt.Sprintf("the spec makes node %s the primary when the cluster is adopted", successor),
 	})
 	for i := range next.Assignments {
 		if a := &next.Assignments[i]; a.Node != rec.Primary {
-			a.CatchUpTo = stopped.Checkpoint
+			a.Duty.Replay.CatchUpTo = stopped.Checkpoint
 		}
 	}
 	return NextAction{Begin: next}

@@ -18,17 +18,20 @@ const shutdownTimeout = 20 * time.Second
 func BeginRequested(rec *state.Record, kind state.FailoverKind, target string, consent Consent) *state.BeginFailover {
 	consent = consent.withStored(rec.Failover)
 	if rec.Failover == nil {
+		phase := state.PhaseChoose
+		if kind == state.KindSwitchover {
+			phase = state.PhaseDrain
+		}
 		return begin(rec, state.Failover{
-			Kind: kind, OldPrimary: rec.Primary, Target: target,
+			Kind: kind, Phase: phase, OldPrimary: rec.Primary, Target: target,
 			AcceptLoss: consent.Loss, OldPrimaryStopped: consent.OldPrimaryStopped,
-			StoppingOldPrimary: kind == state.KindSwitchover, Reason: "requested by an operator",
+			Reason: "requested by an operator",
 		})
 	}
 	f := *rec.Failover
 	f.Target, f.AcceptLoss, f.OldPrimaryStopped = cmp.Or(target, f.Target), consent.Loss, consent.OldPrimaryStopped
-	f.StoppingOldPrimary = f.StoppingOldPrimary && kind == state.KindSwitchover
 	if kind == state.KindFailover {
-		f.Kind = state.KindFailover
+		f.Kind, f.Phase = state.KindFailover, state.PhaseChoose
 	}
 	return &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: detachAssignments(rec, rec.Term, f)}
 }
@@ -40,7 +43,11 @@ func begin(rec *state.Record, f state.Failover) *state.BeginFailover {
 // DetachAll returns the assignments that make every data node a standby without an upstream in the next term, in which
 // the cluster abandons its current data.
 func DetachAll(rec *state.Record) []state.Assignment {
-	return detachAssignments(rec, rec.Term+1, state.Failover{})
+	list := detachAssignments(rec, rec.Term+1, state.Failover{Phase: state.PhaseChoose})
+	for i := range list {
+		list[i].Duty, list[i].Grant.PromoteLSN = state.Detach(state.Replay{}), 0 // their WAL is discarded
+	}
+	return list
 }
 
 // detachAssignments returns the assignments for a term without a primary: every data node becomes a
@@ -50,22 +57,20 @@ func detachAssignments(rec *state.Record, term uint64, f state.Failover) []state
 	var list []state.Assignment
 	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
 		a := rec.Assignments[name]
-		shutDown := f.StoppingOldPrimary && name == f.OldPrimary
-		holdsData := a.Role == state.RolePrimary || a.Role == state.RoleStandby
-		unchanged := a.Detached() && a.Term == term && a.ShutDownCleanly == shutDown
-		if !holdsData || unchanged || f.StoppingOldPrimary && !shutDown {
+		drains := f.Phase == state.PhaseDrain
+		unchanged := a.Detached() && a.Term == term && a.Draining() == drains
+		if !a.HoldsData() || unchanged || drains && name != f.OldPrimary {
 			continue
 		}
-		a.Serial++
-		a.Role, a.Term, a.Upstream = state.RoleStandby, term, nil
-		a.Rewind, a.RestartedInPlace, a.PromoteDiverged = false, false, false
-		a.ShutDownCleanly, a.CatchUpTo = shutDown, 0
+		var replay state.Replay
 		if rec.Spec != nil {
 			n, inSpec := rec.Spec.Node(name)
-			a.FinishReplay = inSpec && n.Promotable()
+			replay.Finish = inSpec && n.Promotable()
 		}
-		if f.Kind == "" { // a restore, which discards the WAL of all nodes
-			a.FinishReplay, a.PromoteLSN = false, 0
+		a.Serial++
+		a.Term, a.Duty = term, state.Detach(replay)
+		if drains {
+			a.Duty = state.Drain(replay)
 		}
 		list = append(list, a)
 	}
@@ -81,12 +86,12 @@ func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 	if !stopped && !unreachable && obs.Primary.FailoverFor < shutdownTimeout {
 		return NextAction{WaitingFor: fmt.Sprintf("node %s is shutting down", f.OldPrimary), ProbePrimary: shouldProbe(rec, obs)}
 	}
-	f.StoppingOldPrimary = false
+	f.Phase = state.PhaseChoose
 	list := detachAssignments(rec, rec.Term, f)
 	list = slices.DeleteFunc(list, func(a state.Assignment) bool { return a.Node == f.OldPrimary && stopped })
 	for i := range list {
 		if old.ShutDownCleanly {
-			list[i].CatchUpTo = old.LSN
+			list[i].Duty.Replay.CatchUpTo = old.LSN
 		}
 	}
 	return NextAction{Begin: &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: list}}
@@ -98,6 +103,6 @@ func promoteDiverged(rec *state.Record, decision state.Decision) *state.BeginFai
 	f.Reason = decision.Reason
 	a := rec.Assignments[node]
 	a.Serial++
-	a.PromoteDiverged = true
+	a.Duty = state.Branch(a.Duty.Replay)
 	return &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: []state.Assignment{a}}
 }

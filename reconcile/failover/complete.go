@@ -17,35 +17,36 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	cmd := &state.CompleteFailover{Term: rec.Term, Node: node, Decision: state.DecisionRecord{Input: in, Decision: decision}}
 	primary := rec.Assignments[node]
 	primary.Serial++
-	primary.StartPermit = primary.Serial
+	primary.Grant.StartPermit = primary.Serial
 	// If a re-clone was assigned but has not happened, keep the existing data directory.
 	present := obs.Nodes[node].Report.Data.Generation
-	if present < primary.Generation && primary.MovedFrom != nil {
-		primary.Server.DataDir, primary.MovedFrom = *primary.MovedFrom, nil
+	if present < primary.Data.Generation && primary.Data.MovedFrom != nil {
+		primary.Server.DataDir, primary.Data.MovedFrom = *primary.Data.MovedFrom, nil
 	}
-	primary.Generation = present
+	// If that directory is lost, a backup must not replace it: the archive may lack acknowledged writes (S2).
+	primary.Data.Generation, primary.Data.Source = present, state.DataSource{}
 	// Likewise, a restart that was assigned to the standby must not interrupt the new primary.
 	if started := obs.Nodes[node].Report.StartedSerial; started != 0 {
 		primary.Restart = min(primary.Restart, started)
 	}
-	primary.Role, primary.Term, primary.Upstream = state.RolePrimary, rec.Term, nil
-	primary.ShutDownCleanly, primary.CatchUpTo, primary.Rewind, primary.StopReceiver = false, 0, false, false
-	primary.FinishReplay = false
-	primary.PromoteLSN = cmp.Or(obs.Nodes[node].Report.Server.ReplayLSN, primary.PromoteLSN) // a stopped server reports none
+	primary.Term, primary.StopReceiver = rec.Term, false
+	// A stopped server reports no position.
+	primary.Grant.PromoteLSN = cmp.Or(obs.Nodes[node].Report.Server.ReplayLSN, primary.Grant.PromoteLSN)
 	primary.Settings = maps.Clone(primary.Settings)
 	replaces := node != in.OldPrimary.Node
-	if !replaces {
-		primary.PromoteDiverged = primary.PromoteDiverged && slices.ContainsFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == node })
-	}
-	if replaces || primary.PromoteDiverged {
+	isCandidate := slices.ContainsFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == node })
+	branched := primary.Duty.Kind == state.DutyBranch && isCandidate
+	primary.Duty = state.Primary{Branched: branched}.Duty()
+	if replaces || branched {
 		cmd.Timeline = nextTimeline(rec, obs)
-		if chosen := candidateNamed(in, node); replaces && primary.PromoteDiverged || chosen.Damaged() || chosen.Timeline+1 != cmd.Timeline {
+		chosen := candidateNamed(in, node)
+		if replaces && branched || chosen.Damaged() || chosen.Timeline+1 != cmd.Timeline {
 			// The new timeline does not branch from the timeline whose ID precedes it. The planner checks for
 			// divergence on every standby that is more than one timeline behind, so skipping an ID makes it check all
 			// standbys.
 			cmd.Timeline++
 		}
-		primary.Timeline = cmd.Timeline
+		primary.Grant.Timeline = cmd.Timeline
 		set := firstSyncSet(rec.Spec, in, node)
 		cmd.Sync = &set
 		pgconf.SetSyncSet(primary.Settings, rec.Spec, set)
@@ -57,9 +58,12 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		}
 		a := rec.Assignments[n.Node]
 		a.Serial++
-		a.CatchUpTo, a.PromoteLSN = 0, 0
-		a.FinishReplay = a.FinishReplay && (n.Unreplayed > 0 || n.Replay != "" || obs.Nodes[n.Node].Report.Server.ReplayPaused)
-		a.Upstream = state.UpstreamOf(n.Node, node, primary.Server.Host, primary.Server.Port)
+		a.Grant.PromoteLSN = 0
+		lags := n.Unreplayed > 0 || n.Replay != "" || obs.Nodes[n.Node].Report.Server.ReplayPaused
+		a.Duty = state.Follow{
+			Upstream:     state.UpstreamOf(n.Node, node, primary.Server.Host, primary.Server.Port),
+			FinishReplay: a.FinishesReplay() && lags,
+		}.Duty()
 		cmd.Assignments = append(cmd.Assignments, a)
 	}
 	return cmd

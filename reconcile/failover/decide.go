@@ -41,16 +41,16 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 		return renewPermit(rec, obs)
 	case rec.Failover == nil:
 		return checkPrimary(rec, obs)
-	case rec.Failover.StoppingOldPrimary:
+	case rec.Failover.Phase == state.PhaseDrain:
 		return awaitShutdown(rec, obs)
 	}
 	in := GatherInput(rec, obs)
 	decision := ChoosePrimary(in)
 	previous := decision.PromoteDiverged
 	switch {
-	case previous != "" && !rec.Assignments[previous].PromoteDiverged:
+	case previous != "" && !rec.Assignments[previous].KeepsOwnHistory():
 		return NextAction{Begin: promoteDiverged(rec, decision)}
-	case decision.AwaitReplay != "" && !rec.Assignments[decision.AwaitReplay].FinishReplay:
+	case decision.AwaitReplay != "" && !rec.Assignments[decision.AwaitReplay].FinishesReplay():
 		return NextAction{Begin: requestReplay(rec, decision.AwaitReplay)}
 	case decision.Chosen == "":
 		return NextAction{WaitingFor: decision.Reason, RevokeLeases: !in.OldPrimary.Dead && !in.OldPrimary.ShutDownCleanly}
@@ -65,7 +65,7 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 // promoted, a failover begins. Otherwise a stopped primary is restarted.
 func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	assigned := rec.Assignments[rec.Primary]
-	if assigned.Role != state.RolePrimary || assigned.Release != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
+	if assigned.Role() != state.RolePrimary || assigned.Release != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
 		return NextAction{}
 	}
 	failure, dead := detectFailure(rec, obs)
@@ -116,11 +116,12 @@ func restartOrReplace(rec *state.Record, obs state.Observed, failure string) Nex
 // prefersRestart reports whether a stopped primary is restarted although a standby could replace it.
 func prefersRestart(rec *state.Record, obs state.Observed) bool {
 	// If its host is back before a failover has begun, the standbys have probably restarted too, and may have lost WAL.
-	if r := obs.Nodes[rec.Primary].Report; r.ColdStart() && rec.Assignments[rec.Primary].StartPermit <= r.ColdStartSerial {
+	if r := obs.Nodes[rec.Primary].Report; r.ColdStart() &&
+		rec.Assignments[rec.Primary].Grant.StartPermit <= r.ColdStartSerial {
 		return true
 	}
 	// Without a sync quorum a failover may lose writes.
-	return !rec.Assignments[rec.Primary].RestartedInPlace && !syncQuorumActive(rec.Sync.All())
+	return !rec.Assignments[rec.Primary].Duty.Primary.RestartedInPlace && !syncQuorumActive(rec.Sync.All())
 }
 
 const notAllReported = "; not every node has reported to this leader yet"
@@ -141,7 +142,9 @@ func replacePrimary(rec *state.Record, obs state.Observed, failure string, dead 
 }
 
 func beginFailover(rec *state.Record, reason string) NextAction {
-	return NextAction{Begin: begin(rec, state.Failover{Kind: state.KindFailover, OldPrimary: rec.Primary, Reason: reason})}
+	return NextAction{Begin: begin(rec, state.Failover{
+		Kind: state.KindFailover, Phase: state.PhaseChoose, OldPrimary: rec.Primary, Reason: reason,
+	})}
 }
 
 // renewPermit replaces a permit that an operation has issued, and that a cold start has invalidated before its use. The
@@ -151,7 +154,7 @@ func renewPermit(rec *state.Record, obs state.Observed) NextAction {
 	r := view.Report
 	idle := view.Reachable && r.Serial == assigned.Serial && r.Activity == nil && r.Server.State == pg.ServerStopped
 	invalidated := assigned.MayStart(r.UsedStartPermit) && !assigned.MayStartAfter(r.UsedStartPermit, r.ColdStartSerial)
-	if assigned.Role != state.RolePrimary || !idle || !invalidated {
+	if assigned.Role() != state.RolePrimary || !idle || !invalidated {
 		return NextAction{}
 	}
 	if reading := r.WALEnd != nil && r.WALEnd.LSN == 0; reading || checkWAL(rec, obs).State == state.WALBehind {
@@ -188,7 +191,7 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 		return nil
 	}
 	return begin(rec, state.Failover{
-		Kind: state.KindSwitchover, OldPrimary: rec.Primary, StoppingOldPrimary: true,
+		Kind: state.KindSwitchover, Phase: state.PhaseDrain, OldPrimary: rec.Primary,
 		Reason: fmt.Sprintf("node %s is no longer in the spec", rec.Primary),
 	})
 }
@@ -210,7 +213,7 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 		server, data := view.Report.Server, view.Report.Data
 		candidate := state.Candidate{
 			Node: n.Name, Priority: n.Priority, Timeline: server.Timeline, LSN: server.LSN,
-			NeedsRewind: needsRewind(rec, view), CatchingUp: rec.Assignments[n.Name].CatchingUp,
+			NeedsRewind: needsRewind(rec, view), CatchingUp: rec.Assignments[n.Name].Data.CatchingUp,
 			ManualPromotion: view.Report.ManualPromotion != nil,
 		}
 		setReplay(&candidate, rec, view.Report)
@@ -248,7 +251,7 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 func dataNodes(rec *state.Record) []spec.Node {
 	nodes := slices.DeleteFunc(spec.NodesByID(rec.Spec.Nodes), func(n spec.Node) bool { return n.Witness })
 	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
-		if _, inSpec := rec.Spec.Node(name); !inSpec && rec.Assignments[name].Role == state.RoleStandby {
+		if _, inSpec := rec.Spec.Node(name); !inSpec && rec.Assignments[name].Role() == state.RoleStandby {
 			nodes = append(nodes, spec.Node{Name: name})
 		}
 	}
@@ -266,6 +269,6 @@ func awaitingFirstReport(rec *state.Record, obs state.Observed, node string) boo
 func restartPrimary(rec *state.Record) *state.StateChange {
 	a := rec.Assignments[rec.Primary]
 	a.Serial++
-	a.StartPermit, a.RestartedInPlace = a.Serial, true
+	a.Grant.StartPermit, a.Duty.Primary.RestartedInPlace = a.Serial, true
 	return &state.StateChange{Revision: rec.Revision, Assignments: []state.Assignment{a}}
 }

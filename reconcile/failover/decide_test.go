@@ -39,7 +39,7 @@ func newCluster(t *testing.T, text, seenText string, broken ...string) *cluster 
 func (s *cluster) runAgents() {
 	for name, v := range s.obs.Nodes {
 		a, r := s.rec.Assignments[name], &v.Report
-		if a.Role == "" || !v.Reachable {
+		if a.Role() == "" || !v.Reachable {
 			continue
 		}
 		r.Serial, r.WrittenSerial, r.Problem, r.Activity = a.Serial, a.Serial, nil, nil
@@ -47,16 +47,16 @@ func (s *cluster) runAgents() {
 		case slices.Contains(s.broken, name):
 			r.Server, r.LoadedSerial, r.StartedSerial = pg.Server{State: pg.ServerStopped}, 0, 0
 			r.Data.ControlState, r.Data.Standby = "in production", false
-			if a.Role == state.RolePrimary {
+			if a.Role() == state.RolePrimary {
 				r.UsedStartPermit = a.Serial
 			}
-		case name == s.stuck && a.Role == state.RolePrimary:
+		case name == s.stuck && a.Role() == state.RolePrimary:
 			if r.Server.State == pg.ServerStopped {
 				r.LoadedSerial, r.StartedSerial = 0, 0
 			}
 			r.Problem = &state.Problem{Step: state.StepFailover, Text: "no space left on device", Attempts: 3}
 		default:
-			r.LoadedSerial, r.AppliedSerial, r.Server.Recovery = a.Serial, a.Serial, a.Role == state.RoleStandby
+			r.LoadedSerial, r.AppliedSerial, r.Server.Recovery = a.Serial, a.Serial, a.Role() == state.RoleStandby
 			r.Server.AllWALRead, r.Data.Standby = r.Server.Recovery, r.Server.Recovery
 			if a.Detached() {
 				r.Server.Receiver = nil
@@ -187,7 +187,7 @@ func TestASwitchoverContinuesAsSoonAsTheOldPrimaryHasShutDown(t *testing.T) {
 			t.Fatalf("%s: got %q, want the switchover to continue", spec, got)
 		}
 		for name, a := range s.rec.Assignments {
-			if name == "a" && a.Serial != serial || name != "a" && (!a.Detached() || a.CatchUpTo != 0x470) {
+			if name == "a" && a.Serial != serial || name != "a" && (!a.Detached() || a.Duty.Replay.CatchUpTo != 0x470) {
 				t.Errorf("%s: node %s has %+v", spec, name, a)
 			}
 		}
@@ -200,7 +200,7 @@ func TestASwitchoverContinuesAsSoonAsTheOldPrimaryHasShutDown(t *testing.T) {
 }
 
 func restartedInPlace(a state.Assignment) state.Assignment {
-	a.RestartedInPlace = true
+	a.Duty.Primary.RestartedInPlace = true
 	return a
 }
 

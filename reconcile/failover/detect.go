@@ -25,7 +25,7 @@ const maxStartAttempts = 3
 //	the agent reports that PostgreSQL has stopped                    none
 //	the running server has less WAL than the watermark               WatermarkInterval  5s
 //	PostgreSQL cannot be started or promoted                         maxStartAttempts   3
-//	the chosen standby cannot replay up to Assignment.PromoteLSN     none
+//	the chosen standby cannot replay up to Grant.PromoteLSN          none
 //	PostgreSQL recovers from the crash of one of its processes       see crashFailure
 //	new sessions get no response                                     failover.lease     5s
 //	the agent cannot determine the state of PostgreSQL               failover.lease     5s
@@ -88,7 +88,7 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 // inPlannedRestart reports whether the primary's agent is stopping or starting its server for Assignment.Restart. Every
 // other start of a primary needs a later StartPermit.
 func inPlannedRestart(a state.Assignment, r state.Report) bool {
-	return a.Restart > max(a.StartPermit, r.StartedSerial) && r.Activity != nil &&
+	return a.Restart > max(a.Grant.StartPermit, r.StartedSerial) && r.Activity != nil &&
 		(r.Activity.Step == state.StepRestart || r.Activity.Step == state.StepStart)
 }
 
@@ -100,7 +100,7 @@ func promotionUnseen(rec *state.Record, obs state.Observed) bool {
 		if name == rec.Primary || !view.Running() {
 			continue
 		}
-		if view.Report.Server.Timeline >= rec.Assignments[rec.Primary].Timeline {
+		if view.Report.Server.Timeline >= rec.Assignments[rec.Primary].Grant.Timeline {
 			return false
 		}
 		othersRun = true

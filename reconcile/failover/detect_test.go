@@ -116,7 +116,7 @@ func TestAPlannedRestartHasItsOwnTimeout(t *testing.T) {
 			assigned, view := rec.Assignments["a"], obs.Nodes["a"]
 			if rule.unplanned {
 				assigned.Serial++
-				assigned.StartPermit = assigned.Serial
+				assigned.Grant.StartPermit = assigned.Serial
 			}
 			view.Report.Serial, view.Report.Activity = assigned.Serial, &state.Activity{Step: rule.step, For: rule.elapsed}
 			if rule.step == state.StepRestart {

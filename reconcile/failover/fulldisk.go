@@ -20,7 +20,7 @@ func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 		return nil
 	}
 	return begin(rec, state.Failover{
-		Kind: state.KindSwitchover, OldPrimary: rec.Primary, StoppingOldPrimary: true,
+		Kind: state.KindSwitchover, Phase: state.PhaseDrain, OldPrimary: rec.Primary,
 		Reason: fmt.Sprintf("node %s has only %s, and node %s has enough space", rec.Primary, disk, next.To),
 	})
 }
@@ -39,7 +39,7 @@ func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool
 	standbys := 0
 	for _, n := range rec.Spec.Nodes {
 		view := obs.Nodes[n.Name]
-		if n.Promotable() && n.Name != primary && hasRoom(view) && view.StreamingFrom(rec.Assignments[n.Name].Upstream) {
+		if n.Promotable() && n.Name != primary && hasRoom(view) && view.StreamingFrom(rec.Assignments[n.Name].Upstream()) {
 			standbys++
 		}
 	}

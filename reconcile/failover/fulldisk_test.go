@@ -60,7 +60,7 @@ func (s *cluster) followPrimary() {
 	for name, v := range s.obs.Nodes {
 		v.Report.Server.Receiver = nil
 		if a := s.rec.Assignments[name]; name != s.rec.Primary {
-			a.Upstream = &state.Upstream{Node: s.rec.Primary, Host: host, Port: port}
+			a.Duty = state.Follow{Upstream: &state.Upstream{Node: s.rec.Primary, Host: host, Port: port}}.Duty()
 			s.rec.Assignments[name] = a
 			v.Report.Server.Receiver = &pg.WALReceiver{Status: "streaming", Host: host, Port: port}
 		} else {

@@ -47,7 +47,7 @@ func (m *Monitor) Health(rec *state.Record, now time.Time, sinceContact time.Dur
 		m.leasesRevokedAt, m.revokedVoters = time.Time{}, map[string]bool{}
 	}
 	h.FailoverFor = now.Sub(m.since)
-	if m.promisesRequestedSince.IsZero() && !rec.Failover.StoppingOldPrimary {
+	if m.promisesRequestedSince.IsZero() && rec.Failover.Phase != state.PhaseDrain {
 		m.promisesRequestedSince = now
 	}
 	if !m.promisesRequestedSince.IsZero() {

@@ -12,7 +12,7 @@ import (
 // switchover would choose the old primary again.
 func TestPromiseTimeoutExcludesShutdown(t *testing.T) {
 	var m failover.Monitor
-	stopping := &state.Record{Term: 2, Failover: &state.Failover{OldPrimary: "a", StoppingOldPrimary: true}}
+	stopping := &state.Record{Term: 2, Failover: &state.Failover{OldPrimary: "a", Phase: state.PhaseDrain}}
 	requested := &state.Record{Term: 2, Failover: &state.Failover{OldPrimary: "a"}}
 	begun := time.Now()
 	for _, observe := range []struct {

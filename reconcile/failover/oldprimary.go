@@ -55,13 +55,13 @@ func isLatestShutdown(rec *state.Record, obs state.Observed, wal state.WALCheck)
 // isBranching reports whether the old primary is assigned to replay its WAL as a standby, and is able to.
 func isBranching(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Failover.OldPrimary], rec.Assignments[rec.Failover.OldPrimary]
-	return assigned.Detached() && assigned.PromoteDiverged && view.Reachable && view.Report.Problem == nil
+	return assigned.Duty.Kind == state.DutyBranch && view.Reachable && view.Report.Problem == nil
 }
 
 // lastKnown returns a primary's timeline and its last known WAL position.
 func lastKnown(rec *state.Record, obs state.Observed, node string) state.OldPrimary {
 	return state.OldPrimary{
-		Node: node, Timeline: rec.Assignments[node].Timeline, SwitchPoint: switchPoint(rec, node),
+		Node: node, Timeline: rec.Assignments[node].Grant.Timeline, SwitchPoint: switchPoint(rec, node),
 		LSN: max(obs.Primary.LSN, obs.Nodes[node].Report.Server.LSN),
 	}
 }
@@ -102,7 +102,7 @@ func longestLease(rec *state.Record) time.Duration {
 // once all client sessions have exited and the last WAL record is on disk, while walsenders may still be running.
 func shutDown(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Failover.OldPrimary], rec.Assignments[rec.Failover.OldPrimary]
-	return view.Reachable && assigned.ShutDownCleanly && assigned.Term == rec.Term && view.Report.Serial == assigned.Serial &&
+	return view.Reachable && assigned.Draining() && assigned.Term == rec.Term && view.Report.Serial == assigned.Serial &&
 		view.Report.Server.State == pg.ServerStopping && !view.Report.Server.KillingOrphans
 }
 
@@ -111,7 +111,7 @@ func shutDown(rec *state.Record, obs state.Observed) bool {
 func neverPromoted(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Failover.OldPrimary], rec.Assignments[rec.Failover.OldPrimary]
 	r := view.Report
-	if rec.PrimaryWatermark().Term != 0 && !assigned.PromoteDiverged {
+	if rec.PrimaryWatermark().Term != 0 && !assigned.KeepsOwnHistory() {
 		return false // it was promoted, whatever its data directory shows
 	}
 	return view.Reachable && assigned.Detached() && assigned.Term == rec.Term && r.Serial == assigned.Serial &&
@@ -122,7 +122,8 @@ func neverPromoted(rec *state.Record, obs state.Observed) bool {
 // yet. No write was acknowledged in that term.
 func promotionNotStarted(rec *state.Record, obs state.Observed, node string) bool {
 	view, assigned := obs.Nodes[node], rec.Assignments[node]
-	return view.Reachable && view.Report.Serial == assigned.Serial && view.Report.UsedStartPermit < assigned.StartPermit &&
+	return view.Reachable && view.Report.Serial == assigned.Serial &&
+		view.Report.UsedStartPermit < assigned.Grant.StartPermit &&
 		view.Running() && view.Report.Server.Recovery && view.Report.Data.Standby && !view.Report.Data.WasPrimary()
 }
 

@@ -266,7 +266,7 @@ func (p *previewer) possibleTargets() []string {
 func (p *previewer) promiseBlocker(view state.NodeView, assigned state.Assignment) string {
 	r := view.Report
 	switch {
-	case assigned.Role == "":
+	case assigned.Role() == "":
 		return "it has no data yet"
 	case !view.Reachable:
 		return "its ramd does not respond"

@@ -189,7 +189,7 @@ func runPreviews(t *testing.T, cases []previewCase) {
 func TestAPrimaryThatContinuedWithItsOwnDataCanSwitchOver(t *testing.T) {
 	diverged := func(rec *state.Record) {
 		a := rec.Assignments["a"]
-		a.PromoteDiverged = true
+		a.Duty.Primary.Branched = true
 		rec.Assignments = maps.Clone(rec.Assignments)
 		rec.Assignments["a"] = a
 	}

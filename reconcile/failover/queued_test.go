@@ -53,3 +53,23 @@ func TestWorkQueuedForAStandbyIsCanceledByItsPromotion(t *testing.T) {
 		})
 	}
 }
+
+// The agent of a primary would otherwise restore that backup if it lost its data before the promotion.
+func TestAChosenStandbyIsNoLongerAssignedABackup(t *testing.T) {
+	s := newCluster(t, "a b c", "c lsn 0/10", "a")
+	rebuilt := s.rec.Assignments["b"]
+	rebuilt.Serial++
+	rebuilt.Data.Source = state.RestoreFrom(&state.RestoreSource{Repository: "main", Backup: "x"})
+	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginStep: &state.BeginStep{
+		Change: state.StateChange{Revision: s.rec.Revision, Assignments: []state.Assignment{rebuilt}},
+	}})
+	begin := failover.BeginRequested(s.rec, state.KindFailover, "b", failover.Consent{})
+	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: begin})
+	s.runAgents()
+	if line := s.next(); !strings.HasPrefix(line, "choose b") {
+		t.Fatal(line)
+	}
+	if source := s.rec.Assignments["b"].Restore(); source != nil {
+		t.Errorf("the new primary is assigned backup %s", source.Backup)
+	}
+}

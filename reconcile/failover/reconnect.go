@@ -50,5 +50,5 @@ func replicates(rec *state.Record, obs state.Observed, node string) bool {
 	assigned := rec.Assignments[node]
 	// An adopted standby keeps its original application_name until it reconnects.
 	sent := assigned.Adoption != nil || obs.Nodes[rec.Primary].Report.Server.SendsTo(node)
-	return sent && obs.Nodes[node].StreamingFrom(assigned.Upstream)
+	return sent && obs.Nodes[node].StreamingFrom(assigned.Upstream())
 }

@@ -31,7 +31,7 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 // the reason why that is not possible. The request is not stored, because it could otherwise start the primary after an
 // operator has promoted another server.
 func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string) (change *state.StateChange, blocker string) {
-	if assigned := rec.Assignments[rec.Primary]; assigned.Role != state.RolePrimary ||
+	if assigned := rec.Assignments[rec.Primary]; assigned.Role() != state.RolePrimary ||
 		assigned.Release != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
 		return nil, "the servers are no longer managed by ram: restart them on their hosts"
 	}

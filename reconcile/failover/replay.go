@@ -82,12 +82,12 @@ func isRestartingStuck(assigned state.Assignment, r state.Report) bool {
 	return r.StuckRestart.Detaches(assigned) && (!r.Server.AllWALRead || r.AppliedSerial < assigned.Serial)
 }
 
-// requestReplay sets FinishReplay in a node's assignment. The flag was not set when the failover began, because the
+// requestReplay sets Replay.Finish in a node's assignment. The flag was not set when the failover began, because the
 // node was not promotable then.
 func requestReplay(rec *state.Record, node string) *state.BeginFailover {
 	a := rec.Assignments[node]
 	a.Serial++
-	a.FinishReplay = true
+	a.Duty.Replay.Finish = true
 	return &state.BeginFailover{Term: rec.Term, Failover: *rec.Failover, Assignments: []state.Assignment{a}}
 }
 

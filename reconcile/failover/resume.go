@@ -47,7 +47,7 @@ func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStoppe
 func manuallyPromoted(rec *state.Record, obs state.Observed) (names []string) {
 	for _, n := range dataNodes(rec) {
 		r := obs.Nodes[n.Name].Report
-		replaced := rec.Requests[n.Name].Reinit || r.Data.Generation < rec.Assignments[n.Name].Generation
+		replaced := rec.Requests[n.Name].Reinit || r.Data.Generation < rec.Assignments[n.Name].Data.Generation
 		if r.ManualPromotion != nil && !replaced {
 			names = append(names, n.Name)
 		}

@@ -40,8 +40,8 @@ func runsAsAssignedPrimary(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
 	r := view.Report
 	writable := view.Running() && !r.Server.Recovery && r.Server.Guarded && r.Server.LSN != 0
-	hasAssignedData := r.Data.SystemID == rec.SystemID && r.Data.Generation >= assigned.Generation
-	return writable && hasAssignedData && r.Serial == assigned.Serial && r.UsedStartPermit >= assigned.StartPermit
+	hasAssignedData := r.Data.SystemID == rec.SystemID && r.Data.Generation >= assigned.Data.Generation
+	return writable && hasAssignedData && r.Serial == assigned.Serial && r.UsedStartPermit >= assigned.Grant.StartPermit
 }
 
 // confirmedLSN returns the position that as many standbys as a commit needs have replayed, or zero. Unlike their flush
@@ -92,7 +92,7 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	case unpromoted && mark.Term != 0:
 		return result(state.WALBehind, "node %s has the data directory of a standby, although it was promoted"+rolledBack, node)
 	case unpromoted:
-		check.End.Timeline = assigned.Timeline // no standby may have WAL of a timeline that it has yet to begin
+		check.End.Timeline = assigned.Grant.Timeline // no standby may have WAL of a timeline that it has yet to begin
 	case r.WALEnd == nil && !r.ColdStart():
 		return check
 	case r.WALEnd == nil, *r.WALEnd == state.Position{}:
@@ -109,7 +109,7 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 			continue
 		}
 		position, progress := standbyPosition(rec, obs, n)
-		if position.After(check.End) && position.Timeline <= max(check.End.Timeline, assigned.Timeline) {
+		if position.After(check.End) && position.Timeline <= max(check.End.Timeline, assigned.Grant.Timeline) {
 			return result(state.WALBehind, "node %s has WAL up to %s, which node %s lacks"+rolledBack, n.Name, position, node)
 		}
 		if progress != positionFinal {
@@ -149,7 +149,7 @@ func standbyPosition(rec *state.Record, obs state.Observed, n spec.Node) (state.
 	r, server := view.Report, view.Report.Server
 	hasOurData := r.Data.State == pg.DirCluster && r.Data.SystemID == rec.SystemID && !rec.PredatesRestore(r.Data)
 	switch {
-	case assigned.Role != state.RoleStandby, rec.OnOldVersion(node):
+	case assigned.Role() != state.RoleStandby, rec.OnOldVersion(node):
 		return state.Position{}, positionFinal
 	case awaitingFirstReport(rec, obs, node):
 		return state.Position{}, positionExpected
@@ -157,7 +157,7 @@ func standbyPosition(rec *state.Record, obs state.Observed, n spec.Node) (state.
 		return state.Position{}, positionUnavailable
 	case !hasOurData, r.Data.Rewinding, r.Data.WasPrimary(), isPreseeded(r):
 		return state.Position{}, positionFinal
-	case server.State == pg.ServerStopped && (assigned.Rewind || r.Data.Generation < assigned.Generation):
+	case server.State == pg.ServerStopped && (assigned.Duty.Follow.Rewind || r.Data.Generation < assigned.Data.Generation):
 		return state.Position{}, positionFinal // it starts only after the primary
 	case server.AwaitedWAL != 0:
 		return state.Position{Timeline: r.Data.Timeline, LSN: server.AwaitedWAL}, positionFinal

@@ -264,7 +264,7 @@ func TestARevertRestoresTheAssignmentsOrWaits(t *testing.T) {
 		describe := func() (text string) {
 			for _, name := range slices.Sorted(maps.Keys(s.w.Record.Assignments)) {
 				a := s.w.Record.Assignments[name]
-				text += fmt.Sprintln(name, a.Role, a.Server, a.Settings, a.HBA, a.Slots, a.DriftPolicy)
+				text += fmt.Sprintln(name, a.Role(), a.Server, a.Settings, a.HBA, a.Slots, a.DriftPolicy)
 			}
 			return text
 		}

@@ -220,7 +220,7 @@ func TestAPrimaryThatKeepsExitingIsRestartedWithBackoff(t *testing.T) {
 		time.Sleep(time.Second / 2) // between two reports
 		for range 60 {
 			time.Sleep(time.Second)
-			permits[s.Record().Assignments["a"].StartPermit] = true
+			permits[s.Record().Assignments["a"].Grant.StartPermit] = true
 		}
 		if n := len(permits); n < 12 || n > 20 {
 			t.Errorf("%d restarts in a minute, want one every five seconds after the first few", n)

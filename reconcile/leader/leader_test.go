@@ -159,7 +159,8 @@ func TestStepsWaitForFirstReports(t *testing.T) {
 			t.Error("a step began without a report of b")
 		}
 		c.report(emptyNode("b"))
-		if rec := c.store.Record(); rec.Primary != "a" || rec.Run == nil || rec.Assignments["a"].Role != state.RolePrimary {
+		if rec := c.store.Record(); rec.Primary != "a" || rec.Run == nil ||
+			rec.Assignments["a"].Role() != state.RolePrimary {
 			t.Errorf("no primary although both nodes have reported: %q, run %+v", rec.Primary, rec.Run)
 		}
 		if !slices.Equal(c.pushed, []string{"a"}) {
@@ -218,7 +219,7 @@ func TestAStepWithoutLastingEffectIsRepeatedWithBackoff(t *testing.T) {
 			a := c.store.Record().Assignments["a"]
 			r := emptyNode("a")
 			r.Serial, r.AppliedSerial, r.WrittenSerial, r.LoadedSerial, r.StartedSerial = a.Serial, a.Serial, a.Serial, a.Serial, a.Serial
-			r.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: a.Generation}
+			r.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: a.Data.Generation}
 			r.Server = pg.Server{State: pg.ServerRunning, Guarded: true, Timeline: 1, LSN: 1}
 			for _, name := range a.Slots {
 				r.Server.Slots = append(r.Server.Slots, pg.Slot{Name: name})

@@ -126,7 +126,7 @@ func NextAction(a state.Assignment, host HostState) Action {
 	if host.Failure != "" {
 		return actOnPartial(a, host)
 	}
-	switch a.Role {
+	switch a.Role() {
 	case state.RoleRetired:
 		return retire(a, host)
 	case state.RolePrimary, state.RoleStandby:
@@ -155,7 +155,8 @@ func NextAction(a state.Assignment, host HostState) Action {
 		return usePreseeded(a)
 	}
 	if action := provideData(a, host); action.Kind != ActNone {
-		if a.RestoreCanceled || a.RestoreDeferred && action.Kind == ActRestore {
+		source := a.Data.Source.Kind
+		if source == state.FromBackupCanceled || source == state.FromBackupDeferred && action.Kind == ActRestore {
 			return Action{} // wait for the next assignment
 		}
 		return action
@@ -179,7 +180,7 @@ func NextAction(a state.Assignment, host HostState) Action {
 func adjustUnavailable(a state.Assignment, host HostState) Action {
 	unresponsive := host.Server.State == pg.ServerUnresponsive
 	switch {
-	case a.Role == state.RoleStandby && host.Data.State == pg.DirCluster && !host.Data.Standby:
+	case a.Role() == state.RoleStandby && host.Data.State == pg.DirCluster && !host.Data.Standby:
 		return Action{
 			Kind: ActKill, Step: state.StepFailover,
 			Reason: "the server is starting as a primary, but this node is a standby now",
@@ -194,7 +195,7 @@ func adjustUnavailable(a state.Assignment, host HostState) Action {
 			Kind: ActFail, Step: state.StepStart,
 			Reason: "PostgreSQL accepts connections but does not respond: check its log and the host's disk",
 		}
-	case a.Role == state.RoleStandby && !a.Detached() && !a.StopReceiver && host.mustWrite(a):
+	case a.Duty.Kind == state.DutyFollow && !a.StopReceiver && host.mustWrite(a):
 		// It may need WAL from its new upstream to become consistent.
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
 	}
@@ -213,7 +214,8 @@ func foreignData(a state.Assignment, host HostState) string {
 	case host.Data.State == pg.DirCluster && a.Adoption != nil && host.Data.SystemID != a.Adoption.SystemID:
 		return fmt.Sprintf("the data directory has the system identifier %s, but the spec expects %s: "+
 			"choose another data_dir, or correct bootstrap.existing", host.Data.SystemID, a.Adoption.SystemID)
-	case host.Data.State == pg.DirCluster && a.SystemID == 0 && a.Adoption == nil && host.Data.Generation != a.Generation:
+	case host.Data.State == pg.DirCluster && a.SystemID == 0 && a.Adoption == nil &&
+		host.Data.Generation != a.Data.Generation:
 		return fmt.Sprintf("the data directory already holds a PostgreSQL cluster (system identifier %s): "+
 			"move it away, or choose another data_dir", host.Data.SystemID)
 	case host.Data.State == pg.DirCluster && a.Server.Version != 0 && host.Data.Version != a.Server.Version:
@@ -226,20 +228,23 @@ func foreignData(a state.Assignment, host HostState) string {
 // provideData returns the next action to create the assigned generation of the data directory, or ActNone if that
 // exists.
 func provideData(a state.Assignment, host HostState) Action {
-	if host.Data.State == pg.DirCluster && host.Data.Generation >= a.Generation {
+	if host.Data.State == pg.DirCluster && host.Data.Generation >= a.Data.Generation {
 		return Action{}
 	}
 	if a.Detached() {
 		return Action{}
 	}
 	// A primary is restored only before its first start. If it loses the restored data later, a standby has newer data.
-	if a.Restore != nil && (a.Role == state.RoleStandby || host.UsedStartPermit < a.StartPermit) {
+	if a.Restore() != nil && (a.Role() == state.RoleStandby || host.UsedStartPermit < a.Grant.StartPermit) {
 		if host.Server.State != pg.ServerStopped {
 			return Action{Kind: ActStop, Step: state.StepRestore, Reason: "its data is replaced from a backup"}
 		}
-		return Action{Kind: ActRestore, Step: state.StepRestore, Reason: "the node is restored from backup " + a.Restore.Backup}
+		return Action{
+			Kind: ActRestore, Step: state.StepRestore,
+			Reason: "the node is restored from backup " + a.Restore().Backup,
+		}
 	}
-	if a.Role == state.RolePrimary {
+	if a.Role() == state.RolePrimary {
 		if a.SystemID != 0 {
 			return Action{
 				Kind: ActFail,
@@ -267,41 +272,41 @@ func startServer(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActStepDown, Step: state.StepAdopt, Reason: "a standby becomes the primary"}
 	case a.StepsDown() && !host.Unarchived:
 		return Action{}
-	case a.Role == state.RolePrimary && a.IsCanceledRestore(host.Data):
+	case a.Role() == state.RolePrimary && a.IsCanceledRestore(host.Data):
 		return Action{
 			Kind: ActFail, Step: state.StepStart,
 			Reason: "the data directory was replaced by a restore that was canceled, and the previous one is kept beside it: " +
 				"move that back, make another node the primary (ramctrl failover), or run ramctrl backup restore",
 		}
-	case a.Role == state.RolePrimary && !host.mayStart(a) && a.SystemID != 0:
+	case a.Role() == state.RolePrimary && !host.mayStart(a) && a.SystemID != 0:
 		// The server may already have been started as a primary with this permit. Only the leader decides whether it may
 		// start again (S4).
 		return Action{}
-	case a.Role == state.RoleStandby && host.Data.Rewinding:
+	case a.Role() == state.RoleStandby && host.Data.Rewinding:
 		return Action{
 			Kind: ActFail, Step: state.StepRewind,
 			Reason: "pg_rewind was interrupted, which leaves the data unusable: ramd re-clones the node",
 		}
-	case a.Role == state.RoleStandby && a.Upstream != nil && host.NoSpace != "":
+	case a.Duty.Kind == state.DutyFollow && host.NoSpace != "":
 		// PostgreSQL would exit at the first WAL record that needs space, and pg_rewind would leave the data unusable.
 		// During a failover the node is started regardless.
 		return Action{
 			Kind: ActFail, Step: state.StepStart,
 			Reason: "no space is left on " + host.NoSpace + ": free some, and PostgreSQL starts automatically",
 		}
-	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data) && a.Upstream == nil:
+	case a.Detached() && state.NeedsRewind(a, host.Data):
 		return Action{} // there is no new primary yet from which it could replicate
-	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data) && host.ManuallyPromoted != nil:
+	case a.Role() == state.RoleStandby && state.NeedsRewind(a, host.Data) && host.ManuallyPromoted != nil:
 		return Action{
 			Kind: ActFail, Step: state.StepRewind,
-			Reason: state.DescribeManualPromotion(a.Node, a.Upstream.Node, *host.ManuallyPromoted, false),
+			Reason: state.DescribeManualPromotion(a.Node, a.Upstream().Node, *host.ManuallyPromoted, false),
 		}
-	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data):
+	case a.Role() == state.RoleStandby && state.NeedsRewind(a, host.Data):
 		return Action{
 			Kind: ActRewind, Step: state.StepRewind,
-			Reason: "its data may have writes that node " + a.Upstream.Node + " does not have",
+			Reason: "its data may have writes that node " + a.Upstream().Node + " does not have",
 		}
-	case host.mustWrite(a) || len(host.Drift) > 0 || a.Role == state.RoleStandby && !host.Data.Standby:
+	case host.mustWrite(a) || len(host.Drift) > 0 || a.Role() == state.RoleStandby && !host.Data.Standby:
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the server is about to start"}
 	}
 	return Action{Kind: ActStart, Step: state.StepStart, Reason: "the server is stopped and should run"}
@@ -310,11 +315,11 @@ func startServer(a state.Assignment, host HostState) Action {
 // adjustServer returns the next action for a running server.
 func adjustServer(a state.Assignment, host HostState) Action {
 	switch {
-	case a.Role == state.RoleStandby && !host.Server.Recovery && a.ShutDownCleanly:
+	case a.Draining() && !host.Server.Recovery:
 		return Action{Kind: ActShutDown, Step: state.StepFailover, Reason: "a switchover to another node has begun"}
-	case a.Role == state.RoleStandby && !host.Server.Recovery:
+	case a.Role() == state.RoleStandby && !host.Server.Recovery:
 		return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server runs as a primary, but this node is a standby now"}
-	case a.Role == state.RoleStandby && host.Promoting:
+	case a.Role() == state.RoleStandby && host.Promoting:
 		return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server is being promoted, but this node is a standby now"}
 	case !host.Server.Guarded:
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
@@ -322,8 +327,11 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		// From now on the standbys connect with ram's application names, which would make Patroni disable synchronous
 		// replication.
 		return Action{Kind: ActStopManager, Step: state.StepAdopt, Reason: "the cluster is now managed by ram"}
-	case a.Rewind && host.Data.RewoundForTerm != a.Term:
-		return Action{Kind: ActStop, Step: state.StepRewind, Reason: "it has received WAL that node " + a.Upstream.Node + " does not have"}
+	case a.Duty.Follow.Rewind && host.Data.RewoundForTerm != a.Term:
+		return Action{
+			Kind: ActStop, Step: state.StepRewind,
+			Reason: "it has received WAL that node " + a.Upstream().Node + " does not have",
+		}
 	case restartsStuck(a, host) && host.mustWrite(a): // it must not start again with its previous upstream
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
 	case restartsStuck(a, host):
@@ -334,8 +342,8 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	case awaitsPromotion(a, host) && a.MissesPromoteLSN(host.Server):
 		return Action{Kind: ActFail, Step: state.StepFailover, Reason: fmt.Sprintf(
 			"WAL replay ends at %s, but the node was chosen at %s: its WAL is damaged, so it is not promoted",
-			host.Server.ReplayLSN, a.PromoteLSN)}
-	case awaitsPromotion(a, host) && host.Server.ReplayLSN < a.PromoteLSN:
+			host.Server.ReplayLSN, a.Grant.PromoteLSN)}
+	case awaitsPromotion(a, host) && host.Server.ReplayLSN < a.Grant.PromoteLSN:
 		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the server was restarted after it was chosen"}
 	case awaitsPromotion(a, host) && host.Server.Settings[pgconf.SyncNamesSetting] == a.Settings[pgconf.SyncNamesSetting]:
 		// The server already has the synchronous_standby_names that its first commit needs. It
@@ -353,13 +361,13 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
 	case host.AppliedSerial < a.Serial:
 		return finish(a, host)
-	case a.FinishReplay && host.Server.Replaying():
+	case a.FinishesReplay() && host.Server.Replaying():
 		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the cluster needs this standby"}
-	case a.CatchingUp && a.Upstream != nil && host.Server.StuckAtDamage() && host.StartedSerial < a.Serial:
+	case a.Data.CatchingUp && a.Upstream() != nil && host.Server.StuckAtDamage() && host.StartedSerial < a.Serial:
 		// After the restart the server no longer reports how much WAL it had acknowledged, so the leader must set
 		// CatchingUp first.
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "its WAL is damaged, and is received again after a restart"}
-	case host.HasReplacedDataDir && (a.Role == state.RolePrimary || host.Server.Receiver.Streaming()):
+	case host.HasReplacedDataDir && (a.Role() == state.RolePrimary || host.Server.Receiver.Streaming()):
 		return Action{
 			Kind: ActDeleteReplaced, Step: state.StepClone,
 			Reason: "the new data directory works, so the old one is no longer needed",
@@ -382,9 +390,9 @@ func adjustServer(a state.Assignment, host HostState) Action {
 // whether the server is a primary.
 func adjustUnqueryable(a state.Assignment, host HostState) Action {
 	switch {
-	case a.Role == state.RoleStandby && host.Data.WasPrimary() && a.ShutDownCleanly:
+	case a.Draining() && host.Data.WasPrimary():
 		return Action{Kind: ActShutDown, Step: state.StepFailover, Reason: "a switchover to another node has begun"}
-	case a.Role == state.RoleStandby && host.Data.WasPrimary():
+	case a.Role() == state.RoleStandby && host.Data.WasPrimary():
 		return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server runs as a primary, but this node is a standby now"}
 	case !host.Server.Guarded:
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
@@ -407,18 +415,18 @@ func restartsStuck(a state.Assignment, host HostState) bool {
 	}
 	detaches := a.Detached() && host.AppliedSerial < a.Serial
 	restarts := host.StartedSerial < a.Restart && host.Rejected == nil && !a.Detached() // a shutdown would hang
-	return detaches || restarts || a.FinishReplay && host.Server.Replaying() || awaitsPromotion(a, host)
+	return detaches || restarts || a.FinishesReplay() && host.Server.Replaying() || awaitsPromotion(a, host)
 }
 
 // connectsToNext reports whether a standby has yet to be configured for the new primary. Commits may be waiting for
 // that standby.
 func connectsToNext(a state.Assignment, host HostState) bool {
-	return a.Role == state.RoleStandby && host.mustWrite(a) && !host.Server.Receiver.Streaming()
+	return a.Role() == state.RoleStandby && host.mustWrite(a) && !host.Server.Receiver.Streaming()
 }
 
 // awaitsPromotion reports whether the server has to be promoted.
 func awaitsPromotion(a state.Assignment, host HostState) bool {
-	return a.Role == state.RolePrimary && host.Server.Recovery && host.Data.Standby
+	return a.Role() == state.RolePrimary && host.Server.Recovery && host.Data.Standby
 }
 
 // finish returns the last actions for an assignment, which need a running server. They set up the replication slots

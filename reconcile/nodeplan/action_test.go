@@ -15,38 +15,50 @@ import (
 // describe how a host deviates from it.
 func assigned(role state.Role) state.Assignment {
 	a := state.Assignment{
-		Serial: 5, Node: "a", Role: role, Term: 2, SystemID: 7, Generation: 2, Restart: 3, StartPermit: 5,
-		Server: state.Server{Version: 15}, Slots: []string{"ram_b", "ram_c"},
+		Serial: 5, Node: "a", Term: 2, SystemID: 7, Restart: 3,
+		Duty:   state.Primary{}.Duty(),
+		Data:   state.Data{Generation: 2},
+		Grant:  state.Grant{StartPermit: 5},
+		Config: state.Config{Server: state.Server{Version: 15}, Slots: []string{"ram_b", "ram_c"}},
 	}
+	follow := state.Follow{Upstream: &state.Upstream{Node: "b"}}
+	backup := &state.RestoreSource{Repository: "main", Backup: "x"}
+	adoption := &state.Adoption{SystemID: 7, Superuser: "postgres"}
 	switch role {
+	case state.RolePrimary:
 	case state.RoleStandby:
-		a.Upstream = &state.Upstream{Node: "b"}
+		a.Duty = follow.Duty()
+	case state.RoleRetired:
+		a.Duty = state.Retire()
 	case "detached":
-		a.Role = state.RoleStandby
+		a.Duty = state.Detach(state.Replay{})
 	case "stopping":
-		a.Role, a.ShutDownCleanly = state.RoleStandby, true
+		a.Duty = state.Drain(state.Replay{})
 	case "restored-primary":
-		a.Role, a.Restore = state.RolePrimary, &state.RestoreSource{Repository: "main", Backup: "x"}
+		a.Data.Source = state.RestoreFrom(backup)
 	case "deferred-primary":
-		a.Role, a.Restore, a.RestoreDeferred = state.RolePrimary, &state.RestoreSource{Repository: "main", Backup: "x"}, true
+		a.Data.Source = state.DataSource{Kind: state.FromBackupDeferred, Restore: backup}
 	case "restored-standby":
-		a.Role, a.Upstream, a.Restore = state.RoleStandby, &state.Upstream{Node: "b"}, &state.RestoreSource{Repository: "main", Backup: "x"}
+		a.Duty, a.Data.Source = follow.Duty(), state.RestoreFrom(backup)
 	case "existing":
-		a.Role, a.SystemID, a.Adoption = state.RolePrimary, 0, &state.Adoption{SystemID: 7, Superuser: "postgres"}
+		a.SystemID, a.Adoption = 0, adoption
 	case "stepping-down":
-		a.Role, a.SystemID, a.StartPermit, a.Restart = state.RolePrimary, 0, 0, 0
-		a.Adoption = &state.Adoption{SystemID: 7, Superuser: "postgres", SwitchoverTo: "b"}
+		adoption.SwitchoverTo = "b"
+		a.SystemID, a.Grant.StartPermit, a.Restart, a.Adoption = 0, 0, 0, adoption
 	case "existing-standby":
-		a.Role, a.SystemID, a.Adoption = state.RoleStandby, 0, &state.Adoption{SystemID: 7, Superuser: "postgres", KeepUpstreamTerm: 2}
-		a.Upstream = &state.Upstream{Node: "b"}
+		adoption.KeepUpstreamTerm = 2
+		a.Duty, a.SystemID, a.Adoption = follow.Duty(), 0, adoption
 	case "adopted":
-		a.Role, a.Adoption = state.RolePrimary, &state.Adoption{SystemID: 7, Superuser: "postgres"}
+		a.Adoption = adoption
 	case "adopted-standby":
-		a.Role, a.Upstream, a.Adoption = state.RoleStandby, &state.Upstream{Node: "b"}, &state.Adoption{SystemID: 7, Superuser: "postgres"}
+		a.Duty, a.Adoption = follow.Duty(), adoption
 	case "adopted-restored":
-		a.Role, a.Restore, a.Adoption = state.RolePrimary, &state.RestoreSource{Repository: "main", Backup: "x"}, &state.Adoption{SystemID: 7, Superuser: "postgres"}
+		a.Data.Source, a.Adoption = state.RestoreFrom(backup), adoption
 	case "rewound":
-		a.Role, a.Upstream, a.Rewind = state.RoleStandby, &state.Upstream{Node: "b"}, true
+		follow.Rewind = true
+		a.Duty = follow.Duty()
+	default:
+		a.Duty = state.Duty{}
 	}
 	return a
 }
@@ -317,13 +329,13 @@ func checkActions(t *testing.T, rules []actionRule) {
 
 func TestTheFirstPrimaryIsInitializedOnce(t *testing.T) {
 	a := assigned(state.RolePrimary)
-	a.SystemID, a.Generation = 0, 1
+	a.SystemID, a.Data.Generation = 0, 1
 	for _, rule := range []struct{ host, act string }{
 		{"absent stopped", "init"},
 		{"stopped", "start"},
 		{"foreign stopped", "fail"},
 	} {
-		l := hostWith(t, a.Role, rule.host)
+		l := hostWith(t, a.Role(), rule.host)
 		if l.Data.State == pg.DirCluster {
 			l.Data.Generation = 1
 		}
@@ -331,7 +343,7 @@ func TestTheFirstPrimaryIsInitializedOnce(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", rule.host, got.Kind, rule.act)
 		}
 	}
-	l := hostWith(t, a.Role, "stopped")
+	l := hostWith(t, a.Role(), "stopped")
 	l.Data.Generation = 0
 	if got := nodeplan.NextAction(a, l); got.Kind != nodeplan.ActFail || !strings.Contains(got.Reason, "already holds") {
 		t.Errorf("a foreign data directory: got %q (%s)", got.Kind, got.Reason)
@@ -376,15 +388,15 @@ func checkConverges(t *testing.T, role state.Role, host string) {
 func after(a state.Assignment, l nodeplan.HostState, act nodeplan.Action) nodeplan.HostState {
 	switch act.Kind {
 	case nodeplan.ActClone:
-		l.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: a.SystemID, Generation: a.Generation}
+		l.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: a.SystemID, Generation: a.Data.Generation}
 		l.WrittenSerial, l.HasReplacedDataDir = 1, true
 	case nodeplan.ActWrite:
 		l.WrittenSerial, l.Drift = a.Serial, nil
-		l.Data.Standby = l.Data.Standby || a.Role == state.RoleStandby
+		l.Data.Standby = l.Data.Standby || a.Role() == state.RoleStandby
 	case nodeplan.ActStart:
 		l.Server = pg.Server{State: pg.ServerRunning, Guarded: true, Recovery: l.Data.Standby}
 		l.LoadedSerial, l.StartedSerial = l.WrittenSerial, a.Serial
-		if a.Role == state.RolePrimary {
+		if a.Role() == state.RolePrimary {
 			l.UsedStartPermit = a.Serial
 		}
 	case nodeplan.ActDetach:
@@ -394,7 +406,7 @@ func after(a state.Assignment, l nodeplan.HostState, act nodeplan.Action) nodepl
 	case nodeplan.ActRewind:
 		l.Data.RewoundForTerm, l.Data.ControlState, l.WrittenSerial = a.Term, "in archive recovery", 1
 	case nodeplan.ActStop, nodeplan.ActKill, nodeplan.ActShutDown:
-		if a.Role == state.RoleStandby && !l.Server.Recovery {
+		if a.Role() == state.RoleStandby && !l.Server.Recovery {
 			l.Data.ControlState = "in production"
 		}
 		l.Server, l.LoadedSerial, l.StartedSerial = pg.Server{State: pg.ServerStopped}, 0, 0

@@ -15,8 +15,8 @@ func isBeingAdopted(a state.Assignment) bool { return a.Adoption != nil && a.Sys
 // isLateAdoption reports whether a node of an already managed cluster has an externally created standby that ramd has yet
 // to restart. An assignment for a clone has no Adoption.
 func isLateAdoption(a state.Assignment, host HostState) bool {
-	return a.Adoption != nil && a.SystemID != 0 && a.Role == state.RoleStandby &&
-		host.Data.State == pg.DirCluster && host.Data.Generation < a.Generation && !host.Server.Guarded
+	return a.Adoption != nil && a.SystemID != 0 && a.Role() == state.RoleStandby &&
+		host.Data.State == pg.DirCluster && host.Data.Generation < a.Data.Generation && !host.Server.Guarded
 }
 
 // adopt returns the next action to adopt an externally started server. The server's data directory is never initialized
@@ -44,7 +44,7 @@ func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 		return fail(reason)
 	}
 	switch {
-	case host.Data.Generation >= a.Generation:
+	case host.Data.Generation >= a.Data.Generation:
 		return Action{}, true
 	case stopped:
 		return fail("PostgreSQL is not running: start it as you did before, because ramd must log in to adopt it")
@@ -66,11 +66,11 @@ func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 func OtherRole(a state.Assignment, host HostState) string {
 	queryable := host.Server.State == pg.ServerRunning && host.Refusal == ""
 	switch {
-	case a.Role == state.RoleStandby && (!host.Data.Standby || queryable && !host.Server.Recovery):
+	case a.Role() == state.RoleStandby && (!host.Data.Standby || queryable && !host.Server.Recovery):
 		return fmt.Sprintf("PostgreSQL is a primary now, but was to be adopted as a standby of %s: ram leaves it "+
 			"untouched. Decide which of the two has the right data, and remove the other node from the spec",
 			upstreamName(a))
-	case a.Role == state.RolePrimary && (host.Data.Standby || queryable && host.Server.Recovery):
+	case a.Role() == state.RolePrimary && (host.Data.Standby || queryable && host.Server.Recovery):
 		return "PostgreSQL is a standby now, but was to be adopted as the primary: ram leaves it untouched. " +
 			"Make it the primary again, as you did before"
 	}
@@ -78,8 +78,8 @@ func OtherRole(a state.Assignment, host HostState) string {
 }
 
 func upstreamName(a state.Assignment) string {
-	if a.Upstream == nil {
+	if a.Upstream() == nil {
 		return "another node"
 	}
-	return "node " + a.Upstream.Node
+	return "node " + a.Upstream().Node
 }

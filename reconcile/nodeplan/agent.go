@@ -21,16 +21,22 @@ func Accepts(current, received state.Assignment, pushed bool) bool {
 // Interrupts reports whether an action that is running for the current assignment is canceled when the agent accepts
 // the next one. paused is set if the agent must change nothing from now on.
 func Interrupts(current, next state.Assignment, paused bool) bool {
-	return paused || next.Role != current.Role || next.Generation != current.Generation ||
-		next.ShutDownCleanly != current.ShutDownCleanly || upstreamOf(next) != upstreamOf(current) ||
-		next.RestoreCanceled && !current.RestoreCanceled || next.Upgrade.Interrupts(current.Upgrade)
+	switch {
+	case paused:
+	case next.Role() != current.Role(), next.Draining() != current.Draining(), upstreamOf(next) != upstreamOf(current):
+	case next.Data.Generation != current.Data.Generation:
+	case next.Data.Source.Kind == state.FromBackupCanceled && current.Data.Source.Kind != state.FromBackupCanceled:
+	default:
+		return next.Upgrade.Interrupts(current.Upgrade)
+	}
+	return true
 }
 
 func upstreamOf(a state.Assignment) string {
-	if a.Upstream == nil {
+	if a.Upstream() == nil {
 		return ""
 	}
-	return a.Upstream.Node
+	return a.Upstream().Node
 }
 
 // NeedsLease reports whether an action starts or promotes a primary, so that the agent must obtain a lease first. The
@@ -38,7 +44,7 @@ func upstreamOf(a state.Assignment) string {
 func NeedsLease(a state.Assignment, action Action) bool {
 	switch action.Kind {
 	case ActStart, ActPromote, ActAdopt, ActRelease:
-		return a.Role == state.RolePrimary
+		return a.Role() == state.RolePrimary
 	}
 	return false
 }
@@ -52,7 +58,7 @@ func (h HostState) Report(a state.Assignment) state.Report {
 		Drift: h.Drift, KeptDrift: h.KeptDrift, Rejected: h.Rejected, ManualPromotion: h.ManuallyPromoted,
 		ColdStartSerial: min(h.ColdStartSerial, a.Serial), WALEnd: h.WALEnd, ReleasedTo: h.ReleasedTo, Upgrade: h.Upgrade,
 		StuckRestart: h.StuckRestart,
-		Retired:      a.Role == state.RoleRetired && h.Data.State == pg.DirAbsent && h.Server.State == pg.ServerStopped,
+		Retired:      a.Role() == state.RoleRetired && h.Data.State == pg.DirAbsent && h.Server.State == pg.ServerStopped,
 	}
 }
 
@@ -94,7 +100,7 @@ func (c *ColdStart) Observe(a state.Assignment, s pg.Server) uint64 {
 // restart.
 func (h HostState) NeedsWALEnd(a state.Assignment) bool {
 	return h.Server.State == pg.ServerStopped && h.Data.HasControlFileOfPrimary() && !h.Data.Rewinding &&
-		(a.Role == state.RolePrimary && !h.mayStart(a) || a.Detached())
+		(a.Role() == state.RolePrimary && !h.mayStart(a) || a.Detached())
 }
 
 // Failure is the latest failure of an action or, with ActFail, a state in which no action is possible. The zero Failure

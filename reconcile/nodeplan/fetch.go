@@ -17,7 +17,7 @@ const fetchDelay = time.Second
 // fetchDelay (see LacksStream). A standby whose replication was stopped, for a failover or by an operator, must not
 // receive WAL from any source. A standby that is being promoted must not wait for the repository.
 func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Duration) bool {
-	if a.Role != state.RoleStandby || a.Detached() {
+	if a.Duty.Kind != state.DutyFollow {
 		return false
 	}
 	return host.Data.Rewinding || !a.StopReceiver && LacksStream(a, host.Server) && notStreamingFor >= fetchDelay
@@ -29,7 +29,7 @@ func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Durati
 func LacksStream(a state.Assignment, s pg.Server) bool {
 	switch s.State {
 	case pg.ServerStarting:
-		return a.Role == state.RoleStandby && s.AwaitedWAL != 0
+		return a.Role() == state.RoleStandby && s.AwaitedWAL != 0
 	case pg.ServerRunning:
 		return s.Recovery && !s.Receiver.Streaming()
 	}

@@ -34,7 +34,7 @@ func TestWhenAStandbyMayFetchArchivedWAL(t *testing.T) {
 		{"a primary that recovers from a crash", assigned(state.RolePrimary), "starting awaits", time.Hour, false},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			if got := nodeplan.MayFetchWAL(rule.assignment, hostWith(t, rule.assignment.Role, rule.host), rule.notStreamingFor); got != rule.want {
+			if got := nodeplan.MayFetchWAL(rule.assignment, hostWith(t, rule.assignment.Role(), rule.host), rule.notStreamingFor); got != rule.want {
 				t.Errorf("MayFetchWAL = %v, want the opposite", got)
 			}
 		})

@@ -28,7 +28,7 @@ func (h HostState) Partial(err error) HostState {
 // replaced if its ram.json identifies it as this node's and the leader has assigned a newer generation.
 func actOnPartial(a state.Assignment, host HostState) Action {
 	server := host.Server
-	if a.Role != state.RoleStandby || a.Release != nil {
+	if a.Role() != state.RoleStandby || a.Release != nil {
 		return Action{Kind: ActFail, Reason: host.Failure}
 	}
 	if server.State == pg.ServerRunning && server.Guarded && host.Refusal == "" && !server.Recovery {
@@ -37,7 +37,7 @@ func actOnPartial(a state.Assignment, host HostState) Action {
 	if host.Data.Generation == 0 {
 		return Action{Kind: ActFail, Reason: host.Failure}
 	}
-	if host.Data.Generation < a.Generation && !a.Detached() {
+	if host.Data.Generation < a.Data.Generation && !a.Detached() {
 		return provideData(a, host)
 	}
 	return Action{Kind: ActFail, Reason: fmt.Sprintf("%s; or run ramctrl reinit %s", host.Failure, a.Node)}

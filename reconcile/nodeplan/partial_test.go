@@ -33,7 +33,7 @@ func TestActionsOnAnUnreadableDataDirectory(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			a := assigned(state.Role(rule.role))
-			a.Generation = 2
+			a.Data.Generation = 2
 			host := nodeplan.HostState{Server: rule.server, Data: pg.DataDirectory{Generation: rule.generation}}
 			if got := nodeplan.NextAction(a, host.Partial(errors.New("I/O error"))); got.Kind != rule.want {
 				t.Errorf("got %+v, want %q", got, rule.want)

@@ -22,7 +22,7 @@ func release(a state.Assignment, host HostState) Action {
 		}
 	case host.Server.State == pg.ServerStopped && !host.ReleasePrepared:
 		return startServer(a, host)
-	case host.Server.State == pg.ServerStopped && a.Role == state.RolePrimary && !host.mayStart(a):
+	case host.Server.State == pg.ServerStopped && a.Role() == state.RolePrimary && !host.mayStart(a):
 		return Action{} // an operator may have promoted another server, which only the leader can detect
 	}
 	return Action{Kind: ActRelease, Step: state.StepRelease, Reason: "the server is being released"}

@@ -25,9 +25,13 @@ func TestServerThatExitsDuringItsReleaseIsRestarted(t *testing.T) {
 		{"an interrupted release of a primary resumes with a permit", state.RolePrimary, nodeplan.HostState{ReleasePrepared: true, UsedStartPermit: 3}, 7, nodeplan.ActRelease},
 		{"a released server is left unchanged", state.RolePrimary, nodeplan.HostState{ReleasePrepared: true, ReleasedTo: "x.service"}, 7, nodeplan.ActNone},
 	} {
-		a := state.Assignment{Node: "a", Serial: 7, Role: test.role, SystemID: 1, StartPermit: test.permit, Release: &state.Release{}}
+		a := state.Assignment{
+			Node: "a", Serial: 7, SystemID: 1, Release: &state.Release{},
+			Duty:  state.Primary{}.Duty(),
+			Grant: state.Grant{StartPermit: test.permit},
+		}
 		if test.role == state.RoleStandby {
-			a.Upstream = &state.Upstream{Node: "b"}
+			a.Duty = state.Follow{Upstream: &state.Upstream{Node: "b"}}.Duty()
 		}
 		test.host.WrittenSerial = a.Serial
 		test.host.Server.State = pg.ServerStopped

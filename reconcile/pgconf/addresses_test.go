@@ -47,7 +47,9 @@ func TestServerListensOnItsHostAndTheSpecsAddresses(t *testing.T) {
 func TestAnExternalArchiverIsKept(t *testing.T) {
 	host := pgconf.HostValues{ArchiveCommand: "ramd wal push", RestoreCommand: "ramd wal fetch"}
 	files := func(c *spec.Cluster) string {
-		return pgconf.FilesFor(state.Assignment{Settings: pgconf.SettingsFor(c, spec.NewNode("a", 1))}, host).Managed
+		return pgconf.FilesFor(state.Assignment{
+			Config: state.Config{Settings: pgconf.SettingsFor(c, spec.NewNode("a", 1))},
+		}, host).Managed
 	}
 	cluster := spec.NewCluster("demo")
 	cluster.Postgres.Version = 15

@@ -12,8 +12,13 @@ import (
 
 func TestChangesToAnAdoptedServer(t *testing.T) {
 	a := state.Assignment{
-		Serial: 1, Node: "a", Role: state.RolePrimary, TLS: state.TLSRequired, Server: state.Server{Version: 15},
-		Settings: map[string]string{"shared_buffers": "256MB", "max_connections": "200", "wal_log_hints": "on", "work_mem": "8MB"},
+		Serial: 1, Node: "a",
+		Duty: state.Primary{}.Duty(),
+		Config: state.Config{
+			Server:   state.Server{Version: 15},
+			Settings: map[string]string{"shared_buffers": "256MB", "max_connections": "200", "wal_log_hints": "on", "work_mem": "8MB"},
+			TLS:      state.TLSRequired,
+		},
 	}
 	running := []pg.RunningSetting{
 		{Name: "data_directory", Value: "/srv/main", Configured: true},
@@ -38,7 +43,11 @@ func TestChangesToAnAdoptedServer(t *testing.T) {
 }
 
 func TestRulesThatAnAdoptedServerLoses(t *testing.T) {
-	a := state.Assignment{HBA: []string{"local all postgres peer map=ramd", "host  all\tapp 10.0.0.0/8 scram-sha-256", "host all all samenet md5", "local app all ident map=staff"}}
+	a := state.Assignment{
+		Config: state.Config{
+			HBA: []string{"local all postgres peer map=ramd", "host  all\tapp 10.0.0.0/8 scram-sha-256", "host all all samenet md5", "local app all ident map=staff"},
+		},
+	}
 	running := []string{
 		"local app all peer",      // PostgreSQL reports ident as peer
 		"local all postgres peer", // the assignment adds the map for ramd
@@ -52,7 +61,11 @@ func TestRulesThatAnAdoptedServerLoses(t *testing.T) {
 }
 
 func TestPlanShowsAccessRulesAndTheLogLocation(t *testing.T) {
-	a := state.Assignment{HBA: []string{"local all all peer map=x", "host all postgres 10.0.0.1/32 scram-sha-256", "host all " + pg.OwnSuperuser + " 10.0.0.1/32 scram-sha-256"}}
+	a := state.Assignment{
+		Config: state.Config{
+			HBA: []string{"local all all peer map=x", "host all postgres 10.0.0.1/32 scram-sha-256", "host all " + pg.OwnSuperuser + " 10.0.0.1/32 scram-sha-256"},
+		},
+	}
 	want := []string{
 		"pg_hba.conf gains rules for ram's roles, and the following rules for other roles: host all postgres 10.0.0.1/32 scram-sha-256",
 		"the log continues in /s/postgresql.log, which only root can read, instead of /var/log/15.log",
@@ -65,7 +78,11 @@ func TestPlanShowsAccessRulesAndTheLogLocation(t *testing.T) {
 }
 
 func TestPlanListsTheVariablesThatTheArchiveCommandLoses(t *testing.T) {
-	a := state.Assignment{Settings: map[string]string{"archive_mode": "on", "archive_command": "wal-g wal-push %p"}}
+	a := state.Assignment{
+		Config: state.Config{
+			Settings: map[string]string{"archive_mode": "on", "archive_command": "wal-g wal-push %p"},
+		},
+	}
 	found := pg.ExistingServer{
 		Settings:    []pg.RunningSetting{{Name: "archive_command", Value: "wal-g wal-push %p"}, {Name: "archive_mode", Value: "on"}},
 		Environment: []string{"HOME", "LC_ALL", "PATH", "PG_OOM_ADJUST_FILE", "WALG_S3_PREFIX"},

@@ -117,7 +117,7 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 	if archivesWAL(a) {
 		settings[archiveCommandSetting], settings["restore_command"] = host.ArchiveCommand, host.RestoreCommand
 	}
-	if a.FinishReplay || a.Role == state.RolePrimary && a.PromoteLSN != 0 {
+	if a.FinishesReplay() || a.Role() == state.RolePrimary && a.Grant.PromoteLSN != 0 {
 		delete(settings, "recovery_min_apply_delay")
 	}
 	if a.KeepsOwnHistory() {
@@ -133,12 +133,12 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 		}
 	}
 	switch {
-	case a.Upstream == nil, a.StopReceiver:
+	case a.Upstream() == nil, a.StopReceiver:
 	case a.KeepsOriginalUpstream():
 		settings["primary_conninfo"], settings["primary_slot_name"] = host.OriginalConninfo, host.OriginalSlot
 	default:
 		settings["primary_conninfo"] = upstreamConninfo(a, host)
-		settings["primary_slot_name"] = a.Upstream.Slot
+		settings["primary_slot_name"] = a.Upstream().Slot
 	}
 	hba, ident := hbaHeader, identHeader
 	peerRoles, previous := []string{pg.Superuser, pg.OwnSuperuser}, ""
@@ -150,7 +150,7 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 	}
 	// Until the first primary has created ramd's own role, only initdb's superuser exists. The spec's lines might keep
 	// ramd from logging in as that superuser.
-	isNew := a.Role == state.RolePrimary && a.SystemID == 0 && a.Adoption == nil
+	isNew := a.Role() == state.RolePrimary && a.SystemID == 0 && a.Adoption == nil
 	for _, role := range peerRoles {
 		if line := peerLine(role); len(host.PeerAuthUsers) > 0 && (isNew || role == previous || !slices.Contains(a.HBA, line)) {
 			hba += line + "\n"
@@ -165,7 +165,7 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 		Auto:    autoConf,
 		HBA:     hba + strings.Join(host.Addresses.inHBA(a.HBA), "\n") + "\n",
 		Ident:   ident + joinLines(a.Ident),
-		Standby: a.Role == state.RoleStandby || host.AwaitingPromotion,
+		Standby: a.Role() == state.RoleStandby || host.AwaitingPromotion,
 	}, host.Found)
 }
 
@@ -181,8 +181,8 @@ func peerLine(role string) string { return "local all " + role + " peer map=" + 
 
 // UpstreamConninfo returns the parameters with which a role connects from a standby to its upstream.
 func UpstreamConninfo(a state.Assignment, role, caFile string, known Addresses) pg.Conninfo {
-	info := pg.NodeConninfo(a.Upstream.Host, a.Upstream.Port, role)
-	info.SetAddresses(known[a.Upstream.Host])
+	info := pg.NodeConninfo(a.Upstream().Host, a.Upstream().Port, role)
+	info.SetAddresses(known[a.Upstream().Host])
 	if a.TLS >= state.TLSVerified {
 		info.VerifyServer(cmp.Or(a.TLSCAFile, caFile))
 	}

@@ -13,10 +13,12 @@ import (
 
 func standbyAssignment() state.Assignment {
 	return state.Assignment{
-		Serial: 4, Node: "b", Role: state.RoleStandby, Term: 1,
-		Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5433, Slot: "ram_b"},
-		Settings: map[string]string{"work_mem": "4MB", "max_connections": "100"},
-		HBA:      []string{"local all all scram-sha-256"},
+		Serial: 4, Node: "b", Term: 1,
+		Duty: state.Follow{Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5433, Slot: "ram_b"}}.Duty(),
+		Config: state.Config{
+			Settings: map[string]string{"work_mem": "4MB", "max_connections": "100"},
+			HBA:      []string{"local all all scram-sha-256"},
+		},
 	}
 }
 
@@ -44,7 +46,7 @@ func TestFilesIdentifyTheirAssignment(t *testing.T) {
 	if got["primary_slot_name"] != "ram_b" || got["work_mem"] != "4MB" || !files.Standby {
 		t.Errorf("settings %v, standby.signal %v; want slot ram_b, work_mem 4MB and standby.signal", got, files.Standby)
 	}
-	a.Role, a.Upstream = state.RolePrimary, nil
+	a.Duty = state.Primary{}.Duty()
 	files = pgconf.FilesFor(a, pgconf.HostValues{})
 	if files.Standby || strings.Contains(files.Managed, "primary_conninfo") {
 		t.Errorf("a primary is configured as a standby: %+v", files)
@@ -171,7 +173,7 @@ func TestApplyDelayIsSuspendedWhileReplayMustFinish(t *testing.T) {
 	a := standbyAssignment()
 	a.Settings["recovery_min_apply_delay"] = "1h"
 	for _, finish := range []bool{false, true} {
-		a.FinishReplay = finish
+		a.Duty.Follow.FinishReplay = finish
 		if delayed := strings.Contains(pgconf.FilesFor(a, pgconf.HostValues{}).Managed, "apply_delay"); delayed == finish {
 			t.Errorf("FinishReplay is %v, and the delay is set: %v", finish, delayed)
 		}

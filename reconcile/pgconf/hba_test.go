@@ -59,7 +59,7 @@ func TestLinesOfTheSpecCanComeBeforeTheGeneralOnes(t *testing.T) {
 	pooler := spec.NewPooler()
 	cluster.Pooler = &pooler
 	written := func() []string {
-		a := state.Assignment{HBA: pgconf.HBAFor(cluster, state.TLSOff)}
+		a := state.Assignment{Config: state.Config{HBA: pgconf.HBAFor(cluster, state.TLSOff)}}
 		text := pgconf.FilesFor(a, pgconf.HostValues{PeerAuthUsers: []string{"root"}}).HBA
 		return strings.Split(strings.TrimSpace(text), "\n")[1:]
 	}
@@ -141,8 +141,9 @@ func TestRamdCanConnectToAStandbyThatLacksItsRole(t *testing.T) {
 	cluster := spec.NewCluster("demo")
 	cluster.Postgres.Version, cluster.Postgres.HBAFirst, cluster.Postgres.HBA = 15, true, []string{"local all all peer"}
 	a := state.Assignment{
-		Role: state.RoleStandby, Term: 1, Upstream: &state.Upstream{Node: "a"}, HBA: pgconf.HBAFor(cluster, state.TLSOff),
-		Adoption: &state.Adoption{Superuser: "admin", KeepUpstreamTerm: 1},
+		Term: 1, Adoption: &state.Adoption{Superuser: "admin", KeepUpstreamTerm: 1},
+		Duty:   state.Follow{Upstream: &state.Upstream{Node: "a"}}.Duty(),
+		Config: state.Config{HBA: pgconf.HBAFor(cluster, state.TLSOff)},
 	}
 	const line = "\nlocal all admin peer map=ramd\n"
 	text := pgconf.FilesFor(a, pgconf.HostValues{PeerAuthUsers: []string{"root"}})
@@ -159,7 +160,11 @@ func TestRamdCanConnectToAStandbyThatLacksItsRole(t *testing.T) {
 func TestRamdCanConnectToANewServerWithAnySpec(t *testing.T) {
 	cluster := spec.NewCluster("demo")
 	cluster.Postgres.Version, cluster.Postgres.HBAFirst, cluster.Postgres.HBA = 15, true, []string{"local all all peer"}
-	a := state.Assignment{Role: state.RolePrimary, Term: 1, HBA: pgconf.HBAFor(cluster, state.TLSOff)}
+	a := state.Assignment{
+		Term:   1,
+		Duty:   state.Primary{}.Duty(),
+		Config: state.Config{HBA: pgconf.HBAFor(cluster, state.TLSOff)},
+	}
 	host := pgconf.HostValues{PeerAuthUsers: []string{"root", "pgsql"}}
 	peerRuleFirst := func(files pg.ConfigFiles) bool {
 		before, _, _ := strings.Cut(files.HBA, "\nlocal all all peer\n")

@@ -10,9 +10,12 @@ import (
 
 func TestFilesHaveAddressesOfHostNames(t *testing.T) {
 	a := state.Assignment{
-		Serial: 1, Node: "b", Role: state.RoleStandby, Upstream: state.UpstreamOf("b", "a", "db-a", 5432),
-		Settings: map[string]string{ListenSetting: "localhost,db-b"},
-		HBA:      []string{"host all postgres db-a scram-sha-256", "host all postgres db-c scram-sha-256"},
+		Serial: 1, Node: "b",
+		Duty: state.Follow{Upstream: state.UpstreamOf("b", "a", "db-a", 5432)}.Duty(),
+		Config: state.Config{
+			Settings: map[string]string{ListenSetting: "localhost,db-b"},
+			HBA:      []string{"host all postgres db-a scram-sha-256", "host all postgres db-c scram-sha-256"},
+		},
 	}
 	host := HostValues{
 		Addresses: Addresses{"db-a": {netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")}},

@@ -20,9 +20,13 @@ func TestConfigurationForPatroni(t *testing.T) {
 	c.Slots = []spec.Slot{{Name: "cdc", Plugin: "pgoutput", Database: "shop"}}
 	c.Nodes = []spec.Node{{Name: "a", Host: "10.0.0.1", Priority: 100, Ports: spec.Ports{Postgres: 5433}, Parameters: map[string]string{"Work_Mem": "8MB"}}, {Name: "b", Priority: 100}}
 	a := state.Assignment{
-		Node: "a", Role: state.RolePrimary, Server: state.Server{Version: 15}, Release: &state.Release{Superuser: "admin"},
-		Settings: map[string]string{pgconf.SyncNamesSetting: `ANY 1 ("b","standby_b")`},
-		HBA:      []string{"host replication ram_replication 10.0.0.2/32 scram-sha-256"},
+		Node: "a", Release: &state.Release{Superuser: "admin"},
+		Duty: state.Primary{}.Duty(),
+		Config: state.Config{
+			Server:   state.Server{Version: 15},
+			Settings: map[string]string{pgconf.SyncNamesSetting: `ANY 1 ("b","standby_b")`},
+			HBA:      []string{"host replication ram_replication 10.0.0.2/32 scram-sha-256"},
+		},
 	}
 	files := pgconf.ReleasedFilesFor(a, c, pgconf.ReleasedHost{
 		Running: []pg.RunningSetting{

@@ -59,7 +59,7 @@ const (
 func ReleasedFilesFor(a state.Assignment, c *spec.Cluster, host ReleasedHost) ReleasedFiles {
 	auto, files := map[string]string{}, ReleasedFiles{}
 	settings := releasedSettings(a, host)
-	if a.Upstream != nil {
+	if a.Upstream() != nil {
 		// With PostgreSQL's default, commits could wait for 5 s after the restart of the primary.
 		settings["wal_retrieve_retry_interval"] = "100ms"
 	}
@@ -80,8 +80,8 @@ func ReleasedFilesFor(a state.Assignment, c *spec.Cluster, host ReleasedHost) Re
 		}
 		host.Original.restoreSettings(a, auto)
 	}
-	if a.Upstream != nil {
-		info := pg.NodeConninfo(a.Upstream.Host, a.Upstream.Port, state.StandbyRole)
+	if a.Upstream() != nil {
+		info := pg.NodeConninfo(a.Upstream().Host, a.Upstream().Port, state.StandbyRole)
 		info["application_name"], auto["primary_slot_name"] = ReleasedNames(c, a.Node)
 		info["passfile"] = host.Passfile
 		authenticateUpstream(info, a)

@@ -18,11 +18,14 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 	c.Postgres.Version = 15
 	c.Postgres.HBA = []string{"local all postgres peer", `host all "app #2" 10.0.0.0/8 md5`}
 	a := state.Assignment{
-		Node: "b", Role: state.RoleStandby, Server: state.Server{Version: 15}, Release: &state.Release{Superuser: "postgres"},
-		Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "ram_b"},
-		HBA: append([]string{
-			"host replication ram_replication 10.0.0.1/32 scram-sha-256", "host all,replication ram_superuser,ram_replication all reject",
-		}, c.Postgres.HBA...),
+		Node: "b", Release: &state.Release{Superuser: "postgres"},
+		Duty: state.Follow{Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "ram_b"}}.Duty(),
+		Config: state.Config{
+			Server: state.Server{Version: 15},
+			HBA: append([]string{
+				"host replication ram_replication 10.0.0.1/32 scram-sha-256", "host all,replication ram_superuser,ram_replication all reject",
+			}, c.Postgres.HBA...),
+		},
 	}
 	host := pgconf.ReleasedHost{
 		Running: []pg.RunningSetting{
@@ -71,8 +74,9 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 // repeatedly.
 func TestStandbysOfReleasedServersKeepSynchronizingSlots(t *testing.T) {
 	a := state.Assignment{
-		Node: "b", Role: state.RoleStandby, Server: state.Server{Version: 17}, Release: &state.Release{Superuser: "postgres"},
-		Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "standby_b"},
+		Node: "b", Release: &state.Release{Superuser: "postgres"},
+		Duty:   state.Follow{Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "standby_b"}}.Duty(),
+		Config: state.Config{Server: state.Server{Version: 17}},
 	}
 	for value, want := range map[string]bool{"on": true, "off": false} {
 		files := pgconf.ReleasedFilesFor(a, spec.NewCluster("shop"), pgconf.ReleasedHost{
@@ -88,9 +92,13 @@ func TestStandbysOfReleasedServersKeepTLS(t *testing.T) {
 	c := spec.NewCluster("shop")
 	c.Postgres.Version = 15
 	a := state.Assignment{
-		Node: "b", Role: state.RoleStandby, Server: state.Server{Version: 15}, Release: &state.Release{Superuser: "postgres"}, TLS: state.TLSRequired,
-		Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "standby_b"},
-		HBA:      []string{"hostssl replication ram_replication 10.0.0.1/32 scram-sha-256"},
+		Node: "b", Release: &state.Release{Superuser: "postgres"},
+		Duty: state.Follow{Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "standby_b"}}.Duty(),
+		Config: state.Config{
+			Server: state.Server{Version: 15},
+			HBA:    []string{"hostssl replication ram_replication 10.0.0.1/32 scram-sha-256"},
+			TLS:    state.TLSRequired,
+		},
 	}
 	for caFile, want := range map[string][]string{
 		// The certificates that ramd issued are not renewed after a release.
@@ -131,7 +139,11 @@ func TestReleasedServerRegainsSettingsThatASpecCannotHave(t *testing.T) {
 		},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			a := state.Assignment{Node: "a", Role: state.RolePrimary, Settings: rule.assigned, Release: &state.Release{Superuser: "postgres"}}
+			a := state.Assignment{
+				Node: "a", Release: &state.Release{Superuser: "postgres"},
+				Duty:   state.Primary{}.Duty(),
+				Config: state.Config{Settings: rule.assigned},
+			}
 			entries, err := pg.ParseConf(pgconf.ReleasedFilesFor(a, spec.NewCluster("shop"), pgconf.ReleasedHost{Original: previous}).Auto)
 			if diff := cmp.Diff(rule.want, pg.EffectiveConf(entries)); err != nil || diff != "" {
 				t.Errorf("%v (-want +got):\n%s", err, diff)

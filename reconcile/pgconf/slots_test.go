@@ -73,7 +73,11 @@ func TestPluginsOfSlotsArePermittedWhereTheServerRestrictsThem(t *testing.T) {
 			if c.parameter != "" {
 				cluster.Postgres.Parameters = map[string]string{pg.OutputPluginsSetting: c.parameter}
 			}
-			a := state.Assignment{Role: state.RolePrimary, SystemID: 1, Settings: pgconf.SettingsFor(cluster, spec.Node{})}
+			a := state.Assignment{
+				SystemID: 1,
+				Duty:     state.Primary{}.Duty(),
+				Config:   state.Config{Settings: pgconf.SettingsFor(cluster, spec.Node{})},
+			}
 			if got := strings.Join(pg.SplitList(a.Settings[pg.OutputPluginsSetting]), " "); got != c.want {
 				t.Errorf("got the plugins %q, want %q", got, c.want)
 			}

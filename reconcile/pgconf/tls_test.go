@@ -27,7 +27,7 @@ func TestAdjacentTLSPhasesAreCompatible(t *testing.T) {
 	}
 	for server := state.TLSOff; server <= state.TLSRequired; server++ {
 		lines := pgconf.HBAFor(cluster, server)
-		offers := settings(state.Assignment{Role: state.RolePrimary, TLS: server})["ssl"] == "on"
+		offers := settings(state.Assignment{Duty: state.Primary{}.Duty(), Config: state.Config{TLS: server}})["ssl"] == "on"
 		admits := func(role string, encrypted bool) bool {
 			return slices.ContainsFunc(lines, func(line string) bool {
 				return strings.Contains(line, " "+role+" 10.0.0.2/32 ") && (strings.HasPrefix(line, "host ") || encrypted && strings.HasPrefix(line, "hostssl "))

@@ -119,10 +119,10 @@ func (m *Model) applyAssignment(a state.Assignment) {
 	r.Serial, r.AppliedSerial, r.WrittenSerial, r.LoadedSerial = a.Serial, a.Serial, a.Serial, a.Serial
 	r.Data = pg.DataDirectory{
 		State: pg.DirCluster, Version: a.Server.Version, SystemID: systemID,
-		Timeline: 1, Generation: a.Generation, Standby: a.Role == state.RoleStandby,
+		Timeline: 1, Generation: a.Data.Generation, Standby: a.Role() == state.RoleStandby,
 	}
 	r.Server = pg.Server{
-		State: pg.ServerRunning, Guarded: true, Recovery: a.Role == state.RoleStandby, Timeline: 1, LSN: lsn,
+		State: pg.ServerRunning, Guarded: true, Recovery: a.Role() == state.RoleStandby, Timeline: 1, LSN: lsn,
 		Size: r.Server.Size, Settings: map[string]string{"port": strconv.Itoa(a.Server.Port)},
 	}
 	defaults := pg.DefaultStandbyMinimum(a.Server.Version)
@@ -138,13 +138,13 @@ func (m *Model) applyAssignment(a state.Assignment) {
 		r.Server.Slots = append(r.Server.Slots, pg.Slot{Name: name, Active: true, WALStatus: "reserved"})
 	}
 	r.Server.AllWALRead = true
-	if a.Role == state.RolePrimary {
+	if a.Role() == state.RolePrimary {
 		r.UsedStartPermit, r.SyncEffectiveLSN = a.Serial, lsn
 		r.Server.Senders = m.senders(a.Node)
 	}
-	if a.Upstream != nil {
+	if a.Upstream() != nil {
 		r.Server.Receiver = &pg.WALReceiver{
-			Status: "streaming", Host: a.Upstream.Host, Port: a.Upstream.Port, Slot: a.Upstream.Slot, Timeline: 1,
+			Status: "streaming", Host: a.Upstream().Host, Port: a.Upstream().Port, Slot: a.Upstream().Slot, Timeline: 1,
 		}
 	}
 	m.Observed.Nodes[a.Node] = view
@@ -154,7 +154,7 @@ func (m *Model) applyAssignment(a state.Assignment) {
 func (m *Model) senders(upstream string) []pg.WALSender {
 	var list []pg.WALSender
 	for _, name := range slices.Sorted(maps.Keys(m.Record.Assignments)) {
-		if up := m.Record.Assignments[name].Upstream; up != nil && up.Node == upstream {
+		if up := m.Record.Assignments[name].Upstream(); up != nil && up.Node == upstream {
 			list = append(list, pg.WALSender{
 				Application: pg.ApplicationName(name), State: "streaming", SentLSN: lsn, FlushLSN: lsn, ReplayLSN: lsn,
 			})

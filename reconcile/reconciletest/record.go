@@ -36,7 +36,7 @@ func AllowDegraded(rec *state.Record) {
 // BeginFailover begins a failover from node a.
 func BeginFailover(rec *state.Record) {
 	rec.Term, rec.Primary = rec.Term+1, ""
-	rec.Failover = &state.Failover{Kind: state.KindFailover, OldPrimary: "a"}
+	rec.Failover = &state.Failover{Kind: state.KindFailover, Phase: state.PhaseChoose, OldPrimary: "a"}
 }
 
 // JSON returns the JSON form of v.

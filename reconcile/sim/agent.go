@@ -100,7 +100,7 @@ func (h *host) receiveInstructions(m message) {
 		r.running, r.lastStep = nil, r.running.action.Step
 	}
 	r.assignment, r.paused, h.lastAssignment = a, paused, a
-	if a.Role == state.RolePrimary && !pushed {
+	if a.Role() == state.RolePrimary && !pushed {
 		h.extendLease(a.Term, m.requestedAt) // in place of the request that agent.Agent sends before an action
 	}
 }

@@ -61,7 +61,7 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		h.disk.files = pgconf.FilesFor(a, h.configValues())
 	case nodeplan.ActStart:
 		h.guard = &guard{}
-		if a.Role == state.RolePrimary {
+		if a.Role() == state.RolePrimary {
 			h.usedStartPermit, h.guard.lease = a.Serial, r.lease
 		}
 		// A starting server reads and flushes all WAL in its directory, including WAL that a killed walreceiver had
@@ -92,8 +92,8 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 	case nodeplan.ActReplay:
 		s.paused = false
 	case nodeplan.ActDetach:
-		s.paused = s.paused && !a.FinishReplay
-		if lsn(h.disk.flushed) <= a.CatchUpTo && s.receiver != nil && !w.chance(2) {
+		s.paused = s.paused && !a.FinishesReplay()
+		if lsn(h.disk.flushed) <= a.Duty.Replay.CatchUpTo && s.receiver != nil && !w.chance(2) {
 			return // it has yet to receive the last WAL record
 		}
 		if s.stuckSince != 0 && s.receiver == nil && !r.stuckRestart.Detaches(a) {
@@ -106,7 +106,7 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 	case nodeplan.ActPromote:
 		h.usedStartPermit, h.guard.lease = a.Serial, r.lease
 		if s.promotedAt == 0 {
-			s.nextTimeline = a.Timeline
+			s.nextTimeline = a.Grant.Timeline
 			s.promotedAt = w.now + w.delay(1, 5)
 			if !w.sequential && w.chance(10) { // a large replay backlog
 				s.promotedAt += tick * time.Duration(w.random.IntN(100))
@@ -116,7 +116,7 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		h.disk.changeSlots(action.Drop, action.Create)
 	case nodeplan.ActFinish:
 		r.appliedSerial = a.Serial
-		h.disk.hasReplicationRole = h.disk.hasReplicationRole || a.Role == state.RolePrimary
+		h.disk.hasReplicationRole = h.disk.hasReplicationRole || a.Role() == state.RolePrimary
 	case nodeplan.ActRetireData:
 		h.disk = disk{}
 	case nodeplan.ActDeleteReplaced:
@@ -130,7 +130,7 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 	if action.Kind == nodeplan.ActInit {
 		w.initdbs++
 		*d = disk{
-			state: pg.DirCluster, systemID: pg.SystemID(7000 + w.initdbs), generation: a.Generation,
+			state: pg.DirCluster, systemID: pg.SystemID(7000 + w.initdbs), generation: a.Data.Generation,
 			history: []timelineStart{{1, 0}}, controlState: "shut down",
 		}
 		w.append(h)
@@ -164,8 +164,8 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 	if action.Kind == nodeplan.ActClone {
 		w.clones++
 		h.hasReplacedCopy = h.hasReplacedCopy || d.state == pg.DirCluster
-		*d = disk{generation: a.Generation, backupLabel: true}
-		from.slots[a.Upstream.Slot].keeps = from.flushed
+		*d = disk{generation: a.Data.Generation, backupLabel: true}
+		from.slots[a.Upstream().Slot].keeps = from.flushed
 	} else {
 		d.rewinding, d.rewoundForTerm = false, a.Term
 	}
@@ -176,15 +176,15 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 
 // copySource returns the upstream from which a host can be cloned or rewound now, or an error message.
 func (w *World) copySource(h *host, a state.Assignment) (up *host, problem string) {
-	up = w.byAddress[a.Upstream.Host]
+	up = w.byAddress[a.Upstream().Host]
 	switch {
 	case up == nil, up.server == nil, !w.connected(h.name, up.name), !up.server.writable(),
-		parseNumber(up.server.settings[pgconf.PortSetting]) != uint64(a.Upstream.Port):
+		parseNumber(up.server.settings[pgconf.PortSetting]) != uint64(a.Upstream().Port):
 		return nil, "the upstream does not respond"
 	case !up.disk.hasReplicationRole, !up.server.accepts(h.addr, a.TLS >= state.TLSVerified):
 		return nil, "the upstream does not accept the replication role"
 	}
-	if slot := up.disk.slots[a.Upstream.Slot]; slot == nil || slot.lost {
+	if slot := up.disk.slots[a.Upstream().Slot]; slot == nil || slot.lost {
 		return nil, "the slot is gone"
 	}
 	return up, ""

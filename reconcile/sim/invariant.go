@@ -48,7 +48,7 @@ func (w *World) checkClone(h *host, a state.Assignment) {
 	if w.tampered || a.Serial != w.Record.Assignments[h.name].Serial {
 		return // the slot may have been dropped since the leader decided
 	}
-	if up := w.byAddress[a.Upstream.Host]; up.disk.state == pg.DirCluster && up.disk.slots[a.Upstream.Slot] == nil {
+	if up := w.byAddress[a.Upstream().Host]; up.disk.state == pg.DirCluster && up.disk.slots[a.Upstream().Slot] == nil {
 		w.violation("%s: clone begins before its slot is on %s", h.name, up.name)
 	}
 }
@@ -119,7 +119,7 @@ func (w *World) checkStep(before, after *state.Record, step state.BeginStep) {
 		if h := w.byName[a.Node]; h.planned.term != after.Term {
 			h.planned.term, h.planned.serial = after.Term, a.Serial
 		}
-		if _, inSpec := after.Spec.Node(a.Node); a.Role == state.RoleRetired && (inSpec || a.Node == after.Primary) {
+		if _, inSpec := after.Spec.Node(a.Node); a.Role() == state.RoleRetired && (inSpec || a.Node == after.Primary) {
 			w.violation("%s: its data directory is to be archived although the node is in the spec, or is the primary", a.Node)
 		}
 	}

@@ -33,7 +33,7 @@ func (w *World) assignAll() {
 	primary := w.Record.Assignments[w.Record.Primary]
 	var model state.Assignment
 	for _, a := range w.Record.Assignments {
-		if a.Role == state.RoleStandby {
+		if a.Role() == state.RoleStandby {
 			model = a
 		}
 	}
@@ -48,9 +48,9 @@ func (w *World) assignAll() {
 }
 
 func assignmentLike(a, primary state.Assignment, n spec.Node) state.Assignment {
-	upstream := *a.Upstream
+	upstream := *a.Upstream()
 	upstream.Slot = pg.SlotName(n.Name)
-	a.Node, a.Upstream, a.Serial = n.Name, &upstream, 1
+	a.Node, a.Duty.Follow.Upstream, a.Serial = n.Name, &upstream, 1
 	a.Server.Host, a.Server.Port, a.Server.DataDir = n.Host, n.Ports.Postgres, n.DataDir
 	a.Settings = maps.Clone(a.Settings)
 	a.Settings["listen_addresses"] = n.Host

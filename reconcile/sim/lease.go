@@ -41,7 +41,8 @@ type leaseRound struct {
 // requestLease sends the primary's heartbeat, if one is due.
 func (h *host) requestLease() {
 	r, limits, now := h.ramd, h.failoverSpec(), h.clock()
-	if r.assignment.Role != state.RolePrimary || now-r.lastLeaseRequest < failover.HeartbeatInterval(limits.Detect.Std()) {
+	if r.assignment.Role() != state.RolePrimary ||
+		now-r.lastLeaseRequest < failover.HeartbeatInterval(limits.Detect.Std()) {
 		return
 	}
 	r.lastLeaseRequest = now

@@ -69,12 +69,12 @@ func (w *World) TakeBackup() { w.backup.copyFrom(&w.byName[w.Record.Primary].dis
 // restoreBackup replaces the data directory with the backup, recovered to its end on the assigned timeline.
 func (h *host) restoreBackup(a state.Assignment) {
 	d := &h.disk
-	*d = disk{generation: a.Generation}
+	*d = disk{generation: a.Data.Generation}
 	d.copyFrom(&h.w.backup)
-	d.history = append(d.history, timelineStart{a.Timeline, len(d.wal)})
+	d.history = append(d.history, timelineStart{a.Grant.Timeline, len(d.wal)})
 	d.files, d.controlState = pg.ConfigFiles{}, "shut down"
 	h.w.logf("%s: restored to %s, timeline %d", h.name, lsn(d.flushed), d.timeline())
-	if a.Role == state.RolePrimary { // the restore can no longer be canceled, so its loss of writes is final
+	if a.Role() == state.RolePrimary { // the restore can no longer be canceled, so its loss of writes is final
 		for i := range h.w.acks.all {
 			h.w.acks.all[i].guaranteed = false
 		}

@@ -228,7 +228,7 @@ func TestARestoreOnAnotherNodeWaitsForThePreviousPrimary(t *testing.T) {
 			t.Fatalf("seed %d: %+v\n%s", seed, op, w.Transcript(100))
 		}
 		for name, a := range w.Record.Assignments {
-			if a.KeepOldCopy {
+			if a.Data.KeepOldCopy {
 				t.Errorf("seed %d: node %s would still archive WAL after losing the primary role", seed, name)
 			}
 		}

@@ -80,7 +80,7 @@ func (h *host) configValues() pgconf.HostValues {
 	return pgconf.HostValues{
 		Passfile: "/etc/" + h.name, Certificate: "/etc/" + h.name, CAFile: "/etc/ca.crt", Found: h.disk.files,
 		OriginalConninfo: h.previousConninfo, OriginalSlot: h.previousSlot(),
-		AwaitingPromotion: h.ramd.assignment.Role == state.RolePrimary && h.disk.files.Standby,
+		AwaitingPromotion: h.ramd.assignment.Role() == state.RolePrimary && h.disk.files.Standby,
 	}
 }
 
@@ -117,10 +117,10 @@ func (h *host) observe() nodeplan.HostState {
 // parseFiles parses the configuration files again if they or the assignment have changed.
 func (h *host) parseFiles() {
 	a := h.ramd.assignment
-	if h.parsed.files == h.disk.files && h.parsed.serial == a.Serial && h.parsed.role == a.Role {
+	if h.parsed.files == h.disk.files && h.parsed.serial == a.Serial && h.parsed.role == a.Role() {
 		return
 	}
-	h.parsed = parsedFiles{files: h.disk.files, serial: a.Serial, role: a.Role, written: pgconf.WrittenSerial(h.disk.files)}
+	h.parsed = parsedFiles{files: h.disk.files, serial: a.Serial, role: a.Role(), written: pgconf.WrittenSerial(h.disk.files)}
 	if h.parsed.written == a.Serial {
 		h.parsed.drift, h.parsed.kept = pgconf.FindDrift(a, h.configValues(), h.disk.files)
 	}

@@ -37,24 +37,24 @@ func (h *host) previousSlot() string { return "previous_" + h.name }
 // runService starts a server that ram does not manage, as the host's service manager does.
 func (h *host) runService() {
 	if h.unmanaged && h.server == nil && h.isRunning() && h.w.soon(10) {
-		h.startServer(state.Assignment{Server: state.Server{Port: h.node.Ports.Postgres}})
+		h.startServer(state.Assignment{Config: state.Config{Server: state.Server{Port: h.node.Ports.Postgres}}})
 	}
 }
 
 // adopt marks the data directory as ram's and stops its server. The ordinary actions then configure and start it, as
 // they do when ramd is killed at this point.
 func (h *host) adopt(a state.Assignment) {
-	if !h.unmanaged || h.w.Record.SystemID != 0 && a.Role == state.RolePrimary {
+	if !h.unmanaged || h.w.Record.SystemID != 0 && a.Role() == state.RolePrimary {
 		h.w.violation("%s is adopted twice", h.name)
 	}
-	h.unmanaged, h.disk.generation = false, a.Generation
+	h.unmanaged, h.disk.generation = false, a.Data.Generation
 	h.server.stoppedAt = h.w.now + h.w.delay(1, 5)
 }
 
 // release restarts the server without a guard. Sometimes it is interrupted while the server is stopped.
 func (h *host) release(a state.Assignment) {
 	h.releasePrepared = true
-	if a.Role == state.RolePrimary {
+	if a.Role() == state.RolePrimary {
 		h.usedStartPermit = a.Serial
 	}
 	h.disk.flushed = len(h.disk.wal)
@@ -62,10 +62,10 @@ func (h *host) release(a state.Assignment) {
 	if !h.w.soon(70) {
 		return
 	}
-	if a.Upstream != nil {
-		upstream := *a.Upstream
+	if a.Upstream() != nil {
+		upstream := *a.Upstream()
 		_, upstream.Slot = pgconf.ReleasedNames(h.w.Record.Spec, h.name)
-		a.Upstream = &upstream
+		a.Duty.Follow.Upstream = &upstream
 	}
 	h.disk.files = pgconf.FilesFor(a, h.configValues())
 	h.unmanaged = true

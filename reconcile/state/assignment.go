@@ -1,6 +1,7 @@
 package state
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/ramhq/ram/pg"
@@ -22,6 +23,8 @@ const (
 
 // Assignment is the desired state of one node. The leader issues it, and the node's agent converges on it; the leader
 // never sends individual commands. The zero Assignment requests nothing.
+//
+// It has three parts that change independently: the duty of the server, the data directory, and the configuration.
 type Assignment struct {
 	// Serial is the version of this node's assignment. The leader also reissues an unchanged assignment with a new
 	// serial to revert manual changes. The agent writes the serial into the PostgreSQL configuration, so that a running
@@ -29,62 +32,21 @@ type Assignment struct {
 	Serial uint64 `json:"serial" compare:"-"`
 	// Node is the name of the node that this assignment is for.
 	Node string `json:"node" compare:"-"`
-	Role Role   `json:"role,omitempty"`
 	// Term is the term of the primary that this assignment belongs to.
 	Term uint64 `json:"term"`
 	// SystemID is the system identifier that the data directory must have. It is zero only before the
 	// first node has been initialized.
 	SystemID pg.SystemID `json:"system_id,omitempty"`
-	// Generation is the required generation of the data directory. A data directory with a lower one is replaced.
-	Generation uint64 `json:"generation,omitempty"`
-	// Upstream is the server from which a standby is cloned and replicates. A standby without an upstream is detached:
-	// it must accept no more WAL from any earlier primary.
-	Upstream *Upstream `json:"upstream,omitempty"`
-	// StopReceiver is set for a standby whose replication an operator has stopped.
-	StopReceiver bool `json:"stop_receiver,omitempty"`
-	// ShutDownCleanly is set for an old primary that shuts down with a shutdown checkpoint, so that
-	// its standbys receive everything that it wrote.
-	ShutDownCleanly bool `json:"shut_down_cleanly,omitempty"`
-	// CatchUpTo is where the last WAL record of a cleanly stopped primary begins. A detached standby
-	// receives that record before it disconnects. Zero for none.
-	CatchUpTo pg.LSN `json:"catch_up_to,omitempty"`
-	// FinishReplay is set for a standby that must replay its local WAL without delay, because it may be promoted or
-	// commits wait for it. Its agent resumes a paused replay, suspends recovery_min_apply_delay, terminates sessions
-	// that block replay, and restarts the server once if replay is stuck.
-	FinishReplay bool `json:"finish_replay,omitempty"`
-	// PromoteLSN is the position that a standby had replayed when it was chosen as the primary. The standby is not
-	// promoted until it has replayed that far, for example after a restart. The value stays until the node follows
-	// another primary. Zero for none.
-	PromoteLSN pg.LSN `json:"promote_lsn,omitempty" compare:"-"`
-	// Rewind is set for a standby that has WAL beyond the point where its upstream's timeline began.
-	Rewind bool `json:"rewind,omitempty"`
-	// PromoteDiverged is set for a previous primary that an operator has chosen, at the cost of the writes made on
-	// other nodes since. It starts as a detached standby at the end of its own WAL, and is promoted from there.
-	PromoteDiverged bool `json:"promote_diverged,omitempty"`
-	// Timeline is the timeline that a promotion must create. A timeline ID is never used twice in a cluster, even if
-	// the server that was to create it never reported again.
-	Timeline pg.Timeline `json:"timeline,omitempty" compare:"-"`
-	// StartPermit is the Serial at which the leader last permitted the server to start or be promoted as the primary.
-	// Each permit is valid for one start: an agent never restarts a primary based on remembered state.
-	StartPermit uint64 `json:"start_permit,omitempty" compare:"-"`
-	// RestartedInPlace is set for a primary that is assigned to restart its stopped server.
-	RestartedInPlace bool `json:"restarted_in_place,omitempty" compare:"-"`
-	// Restore is the backup from which the data directory is created. A primary is recovered up to a target; a standby
-	// continues from the backup by following its upstream.
-	Restore *RestoreSource `json:"restore,omitempty"`
-	// RestoreDeferred delays the restore of a primary until the previous primary has stopped and archived its last WAL.
-	RestoreDeferred bool `json:"restore_deferred,omitempty"`
-	// RestoreCanceled stops the restore of a primary. It has no effect once the restored data is in place.
-	RestoreCanceled bool `json:"restore_canceled,omitempty"`
-	// FullCopy is set if the clone or restore must not reuse blocks of the data directory that it replaces.
-	FullCopy bool `json:"full_copy,omitempty"`
-	// CatchingUp is set for a standby that was restored from a backup or had damaged WAL, until it has caught up with
-	// the primary. See Candidate.CatchingUp.
-	CatchingUp bool `json:"catching_up,omitempty"`
-	// KeepOldCopy is set if the replaced data directory is kept permanently.
-	KeepOldCopy bool `json:"keep_old_copy,omitempty"`
-	// ReplacesCopy is set if the clone may replace a pre-seeded data directory (DataDirectory.Copied).
-	ReplacesCopy bool `json:"replaces_copy,omitempty"`
+
+	Duty   Duty `json:"duty"`
+	Data   Data `json:"data"`
+	Config `json:"config"`
+
+	Grant Grant `json:"grant,omitzero" compare:"-"`
+	// Restart is the Serial at which a restart was last requested. A server that was started for a lower serial is
+	// restarted.
+	Restart uint64 `json:"restart,omitempty"`
+
 	// Adoption is set for a node with an existing server that was created outside ram. It is nil for all other nodes,
 	// and once the node has been re-cloned.
 	Adoption *Adoption `json:"adoption,omitempty"`
@@ -92,10 +54,36 @@ type Assignment struct {
 	Release *Release `json:"release,omitempty"`
 	// Upgrade is the node's part in a major upgrade; nil for none.
 	Upgrade *UpgradeTask `json:"upgrade,omitempty"`
-	// MovedFrom is the data directory that the node used before Server.DataDir; an empty string denotes the default
-	// location. It is removed once the clone in the new location works. MovedFrom is nil if the data has not moved.
-	MovedFrom *string `json:"moved_from,omitempty"`
+}
 
+// Validate returns an error if the assignment is not one of the defined states. Transition rejects such an assignment.
+func (a Assignment) Validate() error {
+	if up := a.Upstream(); up != nil && up.Node == a.Node {
+		return errors.New("the node is its own upstream")
+	}
+	if max(a.Grant.StartPermit, a.Restart) > a.Serial {
+		return errors.New("a start or restart is permitted for a later serial")
+	}
+	return errors.Join(a.Duty.validate(), a.Data.Source.validate(a.Duty.Kind))
+}
+
+// Grant is the latest grant of the primary role to a node. It outlives DutyPrimary, because the next failover must
+// determine whether it was used.
+type Grant struct {
+	// StartPermit is the Serial at which the leader last permitted the server to start or be promoted as the primary.
+	// Each permit is valid for one start: an agent never restarts a primary based on remembered state.
+	StartPermit uint64 `json:"start_permit,omitempty"`
+	// Timeline is the timeline that a promotion must create. A timeline ID is never used twice in a cluster, even if
+	// the server that was to create it never reported again.
+	Timeline pg.Timeline `json:"timeline,omitempty"`
+	// PromoteLSN is the position that a standby had replayed when it was chosen as the primary. The standby is not
+	// promoted until it has replayed that far, for example after a restart. The value stays until the node follows
+	// another primary. Zero for none.
+	PromoteLSN pg.LSN `json:"promote_lsn,omitempty"`
+}
+
+// Config is the configuration of a node's server: its location, its files and its replication slots.
+type Config struct {
 	Server Server `json:"server"`
 	// Settings are the parameters of postgresql.conf, except for host-specific paths.
 	Settings map[string]string `json:"settings,omitempty"`
@@ -122,9 +110,8 @@ type Assignment struct {
 	AbsentSlots []string `json:"absent_slots,omitempty"`
 	// DropUndeclaredSlots is set if a standby drops the slots that the spec does not declare.
 	DropUndeclaredSlots bool `json:"drop_undeclared_slots,omitempty"`
-	// Restart is the Serial at which a restart was last requested. A server that was started for a
-	// lower serial is restarted.
-	Restart uint64 `json:"restart,omitempty"`
+	// StopReceiver is set if an operator has stopped the node's replication, so that it has no primary_conninfo.
+	StopReceiver bool `json:"stop_receiver,omitempty"`
 }
 
 // Adoption identifies an existing server to adopt. The server is restarted in place, on its own data directory.
@@ -166,13 +153,13 @@ const StandbyRole = "standby_replication"
 
 // KeepsOriginalUpstream reports whether an adopted standby replicates with its original primary_conninfo and slot.
 func (a Assignment) KeepsOriginalUpstream() bool {
-	return a.Adoption != nil && a.Adoption.KeepUpstreamTerm == a.Term && a.Upstream != nil
+	return a.Adoption != nil && a.Adoption.KeepUpstreamTerm == a.Term && a.Upstream() != nil
 }
 
 // StepsDown reports whether an adopted primary must stop and stay down so that a standby can replace it. If no standby
 // can take over, the leader permits the primary to start again.
 func (a Assignment) StepsDown() bool {
-	return a.Role == RolePrimary && a.Adoption != nil && a.Adoption.SwitchoverTo != "" && a.StartPermit == 0
+	return a.Role() == RolePrimary && a.Adoption != nil && a.Adoption.SwitchoverTo != "" && a.Grant.StartPermit == 0
 }
 
 // ExistingData returns the existing cluster that the spec adopts, or nil if ram creates the data.
@@ -192,7 +179,7 @@ func ExistingData(c *spec.Cluster) *Adoption {
 func (r *Record) VerifiesServers() bool {
 	verifies := false
 	for _, a := range r.Assignments {
-		if a.Role == RolePrimary || a.Role == RoleStandby {
+		if a.HoldsData() {
 			if a.TLS < TLSVerified {
 				return false
 			}
@@ -238,43 +225,35 @@ func UpstreamOf(standby, primary, host string, port int) *Upstream {
 // directory could not be read. No other primary has a higher generation than its assignment. Such data lacks
 // acknowledged writes, so it must not be started (S2).
 func (a Assignment) IsCanceledRestore(d pg.DataDirectory) bool {
-	return d.Generation > a.Generation && d.WasPrimary() && !d.Copied
+	return d.Generation > a.Data.Generation && d.WasPrimary() && !d.Copied
 }
 
 // MayStart reports whether the server may be started as a primary, given the last permit that was used.
 func (a Assignment) MayStart(usedPermit uint64) bool {
-	return usedPermit < max(a.StartPermit, a.Restart)
+	return usedPermit < max(a.Grant.StartPermit, a.Restart)
 }
 
 // MayStartAfter is like MayStart, but also takes a Report.ColdStartSerial. After a cold start, the host's record of used
 // permits cannot be trusted and its data must be checked, so only a StartPermit that was issued since is valid (S4).
 func (a Assignment) MayStartAfter(usedPermit, coldStartSerial uint64) bool {
 	if coldStartSerial != 0 {
-		return max(usedPermit, coldStartSerial) < a.StartPermit
+		return max(usedPermit, coldStartSerial) < a.Grant.StartPermit
 	}
 	return a.MayStart(usedPermit)
 }
 
-// Detached reports whether the assignment is that of a standby without an upstream.
-func (a Assignment) Detached() bool { return a.Role == RoleStandby && a.Upstream == nil }
-
 // MissesPromoteLSN reports whether a running standby has reached the end of its valid WAL before PromoteLSN.
 func (a Assignment) MissesPromoteLSN(s pg.Server) bool {
-	return s.State == pg.ServerRunning && s.Recovery && !s.Replaying() && s.ReplayLSN < a.PromoteLSN
+	return s.State == pg.ServerRunning && s.Recovery && !s.Replaying() && s.ReplayLSN < a.Grant.PromoteLSN
 }
 
 // DamagedUpTo returns the former end of a standby's WAL if the standby can no longer replay that far, and zero
 // otherwise.
 func (a Assignment) DamagedUpTo(s pg.Server) pg.LSN {
 	if a.MissesPromoteLSN(s) {
-		return max(s.DamagedUpTo, a.PromoteLSN)
+		return max(s.DamagedUpTo, a.Grant.PromoteLSN)
 	}
 	return s.DamagedUpTo
-}
-
-// KeepsOwnHistory reports whether the node continues with the history that it wrote as a primary.
-func (a Assignment) KeepsOwnHistory() bool {
-	return a.PromoteDiverged && (a.Detached() || a.Role == RolePrimary)
 }
 
 // NeedsRewind reports whether a stopped data directory must be rewound before it can start as a standby. This is the
@@ -286,7 +265,7 @@ func (a Assignment) KeepsOwnHistory() bool {
 //
 // See https://www.postgresql.org/docs/current/app-pgrewind.html.
 func NeedsRewind(a Assignment, d pg.DataDirectory) bool {
-	return (d.WasPrimary() || a.Rewind) && d.RewoundForTerm != a.Term && !a.KeepsOwnHistory()
+	return (d.WasPrimary() || a.Duty.Follow.Rewind) && d.RewoundForTerm != a.Term && !a.KeepsOwnHistory()
 }
 
 var equalAssignments = newEqual[Assignment]()

@@ -15,17 +15,17 @@ func TestEveryFieldOfAnAssignmentIsRolledOut(t *testing.T) {
 	differ := func(a, b state.Assignment) bool { return !a.Equal(b) }
 	const decided = "changes only with a decision about the primary, which always sends a new assignment"
 	reconciletest.CheckFieldList(t, reconciletest.ComparedFields(state.Assignment{}, differ), map[string]string{
-		"Serial":           "numbers the assignments, and is not part of their content",
-		"Node":             "is the same in all assignments of a node",
-		"Timeline":         decided,
-		"PromoteLSN":       decided,
-		"StartPermit":      decided,
-		"RestartedInPlace": decided,
+		"Serial":                        "numbers the assignments, and is not part of their content",
+		"Node":                          "is the same in all assignments of a node",
+		"Grant":                         decided,
+		"Duty.Primary.RestartedInPlace": decided,
 	})
 }
 
 func TestEmptyAndMissingListsAreEqual(t *testing.T) {
-	empty := state.Assignment{Settings: map[string]string{}, HBA: []string{}, LogicalSlots: []spec.Slot{}}
+	empty := state.Assignment{
+		Config: state.Config{Settings: map[string]string{}, HBA: []string{}, LogicalSlots: []spec.Slot{}},
+	}
 	if !empty.Equal(state.Assignment{}) {
 		t.Error("an assignment differs from its own JSON round trip")
 	}

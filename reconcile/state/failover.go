@@ -20,10 +20,21 @@ const (
 	KindSwitchover FailoverKind = "switchover"
 )
 
+// FailoverPhase is the stage of a failover. It only moves forward.
+type FailoverPhase string
+
+const (
+	// PhaseDrain is the first phase of a switchover. The old primary shuts down cleanly, and its standbys stay connected.
+	PhaseDrain FailoverPhase = "drain"
+	// PhaseChoose detaches all data nodes, and ends when their promises permit the choice of a primary.
+	PhaseChoose FailoverPhase = "choose"
+)
+
 // Failover is a failover or switchover in progress. Until CompleteFailover is applied, the term has no primary and no
 // assignment permits a server to be one.
 type Failover struct {
-	Kind FailoverKind `json:"kind"`
+	Kind  FailoverKind  `json:"kind"`
+	Phase FailoverPhase `json:"phase"`
 	// OldPrimary is the primary of the previous term.
 	OldPrimary string    `json:"old_primary"`
 	Reason     string    `json:"reason"`
@@ -35,9 +46,6 @@ type Failover struct {
 	AcceptLoss bool `json:"accept_data_loss,omitempty"`
 	// OldPrimaryStopped is set if an operator confirms that PostgreSQL is stopped on the old primary.
 	OldPrimaryStopped bool `json:"old_primary_stopped,omitempty"`
-	// StoppingOldPrimary is set while a switchover waits for the old primary to shut down cleanly.
-	// Its standbys stay connected for that time.
-	StoppingOldPrimary bool `json:"stopping_old_primary,omitempty"`
 }
 
 // BeginFailover begins a failover in the next term. If one is already in progress, the command updates it, for example
@@ -101,7 +109,13 @@ func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error
 		return fmt.Errorf("%w: %w", ErrStale, r.FailoverBlocker().Conflict())
 	}
 	next, current := cmd.Failover, r.Failover
+	if next.Phase != PhaseDrain && next.Phase != PhaseChoose {
+		return fmt.Errorf("unknown phase %q of a failover", next.Phase)
+	}
 	if current != nil {
+		if current.Phase == PhaseChoose && next.Phase == PhaseDrain {
+			return fmt.Errorf("%w: the failover has left the phase %s", ErrStale, PhaseDrain)
+		}
 		if next.OldPrimary != current.OldPrimary {
 			return fmt.Errorf("%w: the failover in progress is from node %s", ErrStale, current.OldPrimary)
 		}
@@ -131,7 +145,7 @@ func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error
 // reportDiverged adds an event for each previous primary that now takes part in the failover.
 func (r *Record) reportDiverged(at time.Time, cmd BeginFailover) {
 	for _, a := range cmd.Assignments {
-		if a.PromoteDiverged && !r.Assignments[a.Node].PromoteDiverged {
+		if a.KeepsOwnHistory() && !r.Assignments[a.Node].KeepsOwnHistory() {
 			r.addEvent(at, Event{
 				Kind: EventFailover, Severity: Warning, Node: a.Node, Reason: cmd.Failover.Reason,
 				Message: fmt.Sprintf("node %s continues with the data that it wrote as a previous primary", a.Node),
@@ -195,7 +209,7 @@ func (r *Record) cancelStandbyWork(at time.Time, asStandby Assignment, requested
 	if restart && !mayRestart {
 		r.cancelStep(at, StepRestart, "restart PostgreSQL on "+node)
 	}
-	if requested.Reinit || now.Generation < asStandby.Generation {
+	if requested.Reinit || now.Data.Generation < asStandby.Data.Generation {
 		r.cancelStep(at, StepClone, "clone "+node)
 	}
 }

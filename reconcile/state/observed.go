@@ -402,7 +402,7 @@ func (v NodeView) Follows(a Assignment) bool {
 	if a.StopReceiver {
 		return v.Running() && v.Report.Server.Recovery && !v.Report.Server.Receiver.Streaming()
 	}
-	return v.StreamingFrom(a.Upstream)
+	return v.StreamingFrom(a.Upstream())
 }
 
 // NeedsRestartToStream reports whether a standby fails to stream from a working primary while it runs a program that
@@ -414,7 +414,7 @@ func (o Observed) NeedsRestartToStream(rec *Record, node string) bool {
 	switch {
 	case !view.Running(), !server.Binaries.ServerReplaced(), server.Binaries.Installed == "":
 		return false
-	case assigned.Upstream == nil, assigned.StopReceiver, view.Report.LoadedSerial < assigned.Serial, server.Replaying():
+	case assigned.Upstream() == nil, assigned.StopReceiver, view.Report.LoadedSerial < assigned.Serial, server.Replaying():
 		return false // it does not try to connect
 	}
 	return o.StreamLost(node, rec.Primary)

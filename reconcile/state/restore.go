@@ -28,7 +28,7 @@ type RestoreSource struct {
 	AcceptGap string `json:"accept_gap,omitempty"`
 	// UndoBackup becomes PastRestore.UndoBackup.
 	UndoBackup string `json:"undo_backup,omitempty"`
-	// FullCopy is Assignment.FullCopy for the node on which the cluster is restored.
+	// FullCopy is Data.FullCopy for the node on which the cluster is restored.
 	FullCopy bool `json:"full_copy,omitempty"`
 	// IfExists allows a new cluster to be initialized if the repository has no backup.
 	IfExists bool `json:"if_exists,omitempty"`

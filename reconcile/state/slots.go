@@ -82,7 +82,7 @@ func (a Assignment) UnwantedSlots(s pg.Server) []string {
 
 // MissingLogicalSlots returns the declared logical slots that a running primary lacks.
 func (a Assignment) MissingLogicalSlots(s pg.Server) []spec.Slot {
-	if len(a.LogicalSlots) == 0 || a.Role != RolePrimary || s.State != pg.ServerRunning || s.Recovery {
+	if len(a.LogicalSlots) == 0 || a.Role() != RolePrimary || s.State != pg.ServerRunning || s.Recovery {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(a.LogicalSlots), func(declared spec.Slot) bool {

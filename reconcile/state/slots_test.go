@@ -16,9 +16,18 @@ import (
 // slotsAssignment returns an assignment with a slot for node b and the declared slots "barman" and "changes". The spec
 // no longer declares the slot "old".
 func slotsAssignment(role state.Role) state.Assignment {
+	duty := state.Detach(state.Replay{})
+	if role == state.RolePrimary {
+		duty = state.Primary{}.Duty()
+	}
 	return state.Assignment{
-		Node: "a", Role: role, Slots: []string{"barman", "ram_b"}, DropSlots: []string{"old"},
-		LogicalSlots: []spec.Slot{{Name: "changes", Plugin: "pgoutput", Database: "app"}},
+		Node: "a",
+		Duty: duty,
+		Config: state.Config{
+			Slots:        []string{"barman", "ram_b"},
+			LogicalSlots: []spec.Slot{{Name: "changes", Plugin: "pgoutput", Database: "app"}},
+			DropSlots:    []string{"old"},
+		},
 	}
 }
 

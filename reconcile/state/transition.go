@@ -333,6 +333,12 @@ func (r *Record) assign(a Assignment) error {
 	if _, known := r.Members[a.Node]; !known {
 		return fmt.Errorf("%w: node %s is not a member", ErrStale, a.Node)
 	}
+	if err := a.Validate(); err != nil {
+		return fmt.Errorf("assignment %d of node %s is invalid: %w", a.Serial, a.Node, err)
+	}
+	if a.Duty.Kind == DutyPrimary && a.Node != r.Primary {
+		return fmt.Errorf("%w: node %s is not the primary", ErrStale, a.Node)
+	}
 	a.HBA = Intern(a.HBA, r.Assignments[r.Primary].HBA)
 	r.Assignments = withEntry(r.Assignments, a.Node, a)
 
@@ -340,7 +346,7 @@ func (r *Record) assign(a Assignment) error {
 	request := r.Requests[a.Node]
 	unfulfilled := Request{
 		Restart: request.Restart && a.Restart == before.Restart,
-		Reinit:  request.Reinit && a.Generation == before.Generation,
+		Reinit:  request.Reinit && a.Data.Generation == before.Data.Generation,
 	}
 	if unfulfilled.Restart {
 		unfulfilled.RestartFor = request.RestartFor

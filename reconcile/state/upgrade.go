@@ -141,7 +141,7 @@ type UpgradeTask struct {
 	// Source is set in UpgradeLink. It is the node whose ramd provides the bundle, from which a standby builds its new
 	// data directory.
 	Source string `json:"source,omitempty"`
-	// Settings are Assignment.Settings for the new version, in UpgradeConvert.
+	// Settings are Config.Settings for the new version, in UpgradeConvert.
 	Settings map[string]string `json:"settings,omitempty"`
 }
 

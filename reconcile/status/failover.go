@@ -24,8 +24,8 @@ type FailoverStatus struct {
 	// ElapsedMS is the time in milliseconds since the leader first observed it.
 	ElapsedMS  int64 `json:"elapsed_ms"`
 	AcceptLoss bool  `json:"accept_data_loss,omitempty"`
-	// StoppingOldPrimary is set while the old primary shuts down cleanly.
-	StoppingOldPrimary bool `json:"stopping_old_primary,omitempty"`
+	// Phase is "drain" while the old primary shuts down cleanly, and then "choose".
+	Phase state.FailoverPhase `json:"phase"`
 	// Disconnected lists the standbys that have disconnected from the old primary. Standbys is the total number of
 	// standbys.
 	Disconnected []string `json:"disconnected"`
@@ -43,7 +43,7 @@ func failoverStatus(rec *state.Record, obs state.Observed, raft RaftStatus) *Fai
 		Kind: current.Kind, OldPrimary: current.OldPrimary, Target: current.Target, Reason: current.Reason,
 		By: current.By, Since: current.At,
 		ElapsedMS: obs.Primary.FailoverFor.Milliseconds(), AcceptLoss: current.AcceptLoss,
-		StoppingOldPrimary: current.StoppingOldPrimary, Disconnected: []string{},
+		Phase: current.Phase, Disconnected: []string{},
 	}
 	for _, c := range failover.GatherInput(rec, obs).Nodes {
 		s.Standbys++
@@ -144,7 +144,8 @@ func syncStandbys(rec *state.Record, obs state.Observed) SyncStandbys {
 	for _, member := range set.Members {
 		view := obs.Nodes[member]
 		// If the Raft leader cannot reach a standby's ramd, use the primary's view of it.
-		if view.StreamingFrom(rec.Assignments[member].Upstream) || !view.Reachable && obs.Nodes[rec.Primary].Report.Server.SendsTo(member) {
+		if view.StreamingFrom(rec.Assignments[member].Upstream()) ||
+			!view.Reachable && obs.Nodes[rec.Primary].Report.Server.SendsTo(member) {
 			s.Replicating++
 		}
 	}

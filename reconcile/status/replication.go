@@ -88,7 +88,7 @@ func standbyStatus(n NodeStatus, rec *state.Record, server, primary pg.Server) S
 		known, _ := rec.Spec.Node(n.Name)
 		s.ID = known.ID
 	}
-	if upstream := rec.Assignments[n.Name].Upstream; upstream != nil {
+	if upstream := rec.Assignments[n.Name].Upstream(); upstream != nil {
 		s.Upstream = upstream.Node
 	}
 	if server.Receiver != nil {

@@ -292,9 +292,9 @@ func nodeStatus(n spec.Node, rec *state.Record, obs state.Observed, raft RaftSta
 	}
 	switch s.Role {
 	case state.RolePrimary:
-		s.Healthy = assigned.Role == state.RolePrimary
+		s.Healthy = assigned.Role() == state.RolePrimary
 	case state.RoleStandby:
-		s.Healthy = assigned.Role == state.RoleStandby && view.StreamingFrom(assigned.Upstream)
+		s.Healthy = assigned.Role() == state.RoleStandby && view.StreamingFrom(assigned.Upstream())
 	}
 	s.Healthy = s.Healthy && r.Data.State != pg.DirUnknown
 	if !s.Healthy && s.Reason == "" {
@@ -354,7 +354,7 @@ func position(node string, view, primary state.NodeView) (lsn string, lag int64)
 // unhealthyReason returns the reason why a node is unhealthy although its server was running at its last report.
 func unhealthyReason(role state.Role, assigned state.Assignment, sinceReport time.Duration) string {
 	switch {
-	case assigned.Role == "" && role != "":
+	case assigned.Role() == "" && role != "":
 		return "it is not managed by ram until ramctrl apply adopts it"
 	case role == state.RolePrimary && assigned.Detached():
 		return "it accepts writes until it has stopped for the failover"
@@ -362,16 +362,16 @@ func unhealthyReason(role state.Role, assigned state.Assignment, sinceReport tim
 		// The old primary's host is often lost, but is not considered unreachable until later.
 		return fmt.Sprintf("it was the primary when it last reported, %s ago, and is now assigned to be a standby",
 			spec.Duration(sinceReport.Round(100*time.Millisecond)))
-	case assigned.Upgrade != nil && assigned.Detached() && assigned.CatchUpTo != 0:
+	case assigned.Upgrade != nil && assigned.Detached() && assigned.Duty.Replay.CatchUpTo != 0:
 		return "it takes part in a major upgrade"
 	case assigned.StopReceiver:
 		return state.ReplicationStopped
 	case assigned.Detached():
 		return "it has disconnected from the old primary, and waits for the new one"
-	case assigned.Role == state.RolePrimary:
+	case assigned.Role() == state.RolePrimary:
 		return "it is becoming the primary"
-	case assigned.Upstream != nil:
-		return "it does not replicate from node " + assigned.Upstream.Node
+	case assigned.Upstream() != nil:
+		return "it does not replicate from node " + assigned.Upstream().Node
 	}
 	return "it has no role in the cluster"
 }

@@ -115,7 +115,7 @@ func failoverFromA(rec *state.Record) {
 	reconciletest.BeginFailover(rec)
 	rec.Assignments = maps.Clone(rec.Assignments)
 	for name, a := range rec.Assignments {
-		a.Role, a.Upstream, a.Term, a.Serial = state.RoleStandby, nil, rec.Term, a.Serial+1
+		a.Duty, a.Term, a.Serial = state.Detach(state.Replay{}), rec.Term, a.Serial+1
 		rec.Assignments[name] = a
 	}
 }

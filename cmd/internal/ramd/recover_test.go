@@ -35,10 +35,13 @@ func oldRecord() *state.Record {
 	}
 	for i, name := range []string{"a", "b", "c"} {
 		rec.Members[name] = state.Member{Name: name, Incarnation: "old" + name, Host: "127.9.9.9", APIPort: i + 1}
-		rec.Assignments[name] = state.Assignment{Serial: 5, Node: name, Role: state.RoleStandby, Term: 3, Upstream: &state.Upstream{Node: "a"}}
+		rec.Assignments[name] = state.Assignment{
+			Serial: 5, Node: name, Term: 3,
+			Duty: state.Follow{Upstream: &state.Upstream{Node: "a"}}.Duty(),
+		}
 	}
 	a := rec.Assignments["a"]
-	a.Role, a.Upstream = state.RolePrimary, nil
+	a.Duty = state.Primary{}.Duty()
 	rec.Assignments["a"] = a
 	return rec
 }
@@ -58,18 +61,30 @@ func TestClusterStateAfterARecovery(t *testing.T) {
 		},
 		{
 			name: "the loss of the primary begins a failover in a term that no lost node can have used", self: "b", term: 1004,
-			failover: &state.Failover{Kind: state.KindFailover, OldPrimary: "a", By: "ramd recover", At: now},
+			failover: &state.Failover{
+				Kind: state.KindFailover, Phase: state.PhaseChoose, OldPrimary: "a",
+				By: "ramd recover", At: now,
+			},
 		},
 		{
 			name: "the failover accepts data loss if the operator does", self: "b", acceptLoss: true, term: 1004,
-			failover: &state.Failover{Kind: state.KindFailover, OldPrimary: "a", By: "ramd recover", At: now, AcceptLoss: true, OldPrimaryStopped: true},
+			failover: &state.Failover{
+				Kind: state.KindFailover, Phase: state.PhaseChoose, OldPrimary: "a",
+				By: "ramd recover", At: now, AcceptLoss: true, OldPrimaryStopped: true,
+			},
 		},
 		{
 			name: "a switchover that was in progress becomes a failover", self: "b", acceptLoss: true, term: 1003,
 			change: func(r *state.Record) {
-				r.Primary, r.Failover = "", &state.Failover{Kind: state.KindSwitchover, OldPrimary: "a", By: "ann", At: now.Add(-1), StoppingOldPrimary: true}
+				r.Primary, r.Failover = "", &state.Failover{
+					Kind: state.KindSwitchover, OldPrimary: "a",
+					By: "ann", At: now.Add(-1), Phase: state.PhaseDrain,
+				}
 			},
-			failover: &state.Failover{Kind: state.KindFailover, OldPrimary: "a", By: "ann", At: now.Add(-1), AcceptLoss: true, OldPrimaryStopped: true},
+			failover: &state.Failover{
+				Kind: state.KindFailover, Phase: state.PhaseChoose, OldPrimary: "a",
+				By: "ann", At: now.Add(-1), AcceptLoss: true, OldPrimaryStopped: true,
+			},
 		},
 		{
 			name: "a paused cluster begins no failover", self: "b", term: 3,

@@ -115,7 +115,7 @@ func (p *planner) isMember(node string) bool {
 // lost. No lease applies yet, so the server on node must not start until the operator chooses between the two. certain
 // is false if the returned node is unreachable, so that its role is not confirmed.
 func OtherPrimary(rec *state.Record, obs state.Observed, node string) (other string, certain bool) {
-	if rec.Assignments[node].Role != state.RolePrimary || !Pending(rec, rec.Spec) {
+	if rec.Assignments[node].Role() != state.RolePrimary || !Pending(rec, rec.Spec) {
 		return "", false
 	}
 	existing := state.ExistingData(rec.Spec)

@@ -62,7 +62,7 @@ func (p *planner) blocker(existing state.Adoption) string {
 	if !n.Promotable() {
 		return fmt.Sprintf("node %s has the primary of the existing cluster, and priority 0 in the spec: raise its priority", n.Name)
 	}
-	if p.Record.Assignments[n.Name].Role == "" {
+	if p.Record.Assignments[n.Name].Role() == "" {
 		return cmp.Or(p.NoRoomForSlots(), p.delayedStandby())
 	}
 	return ""
@@ -95,8 +95,9 @@ func isManaged(view state.NodeView, current state.Assignment) bool {
 func (p *planner) isAdoptedStandby(n spec.Node) bool {
 	view, current := p.Observed.Nodes[n.Name], p.Record.Assignments[n.Name]
 	s := view.Report.Server
-	lostUpstream := current.Upstream != nil && current.Upstream.Node != p.Primary.Name
-	return current.Role == state.RoleStandby && isManaged(view, current) && s.Recovery && (s.Receiver.Streaming() || lostUpstream)
+	lostUpstream := current.Upstream() != nil && current.Upstream().Node != p.Primary.Name
+	return current.Role() == state.RoleStandby && isManaged(view, current) && s.Recovery &&
+		(s.Receiver.Streaming() || lostUpstream)
 }
 
 // planStandby plans to restart a standby in place. It returns the ID of the step.
@@ -122,8 +123,8 @@ func (p *planner) planStandby(n spec.Node, existing state.Adoption, before []str
 	case !p.isMember(n.Name):
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
-	case current.Role == "":
-		a.Generation, a.Serial = view.Report.Data.Generation+1, p.Planner.NextSerial(n.Name)
+	case current.Role() == "":
+		a.Data.Generation, a.Serial = view.Report.Data.Generation+1, p.Planner.NextSerial(n.Name)
 		s.Change = operation.Assign(a)
 	case !current.Equal(a):
 		s.Change = operation.Reissue(a)
@@ -153,7 +154,7 @@ func (p *planner) withPrimarysMinimums(n spec.Node, settings map[string]string) 
 // the promotion of that standby failed.
 func (p *planner) successor() string {
 	current := p.Record.Assignments[p.Primary.Name]
-	if to := p.Spec.Bootstrap.Existing.SwitchoverTo; to != p.Primary.Name && (current.Role == "" || current.StepsDown()) {
+	if to := p.Spec.Bootstrap.Existing.SwitchoverTo; to != p.Primary.Name && (current.Role() == "" || current.StepsDown()) {
 		return to
 	}
 	return ""
@@ -187,17 +188,17 @@ func (p *planner) planPrimary(existing state.Adoption, before []string) {
 	case !p.isMember(name):
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", name)
-	case current.Role == state.RolePrimary:
+	case current.Role() == state.RolePrimary:
 		s.After, s.Change = nil, p.continueAdoption(view, current, a)
 	case p.unreported() != "":
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to report whether it has a standby", p.unreported())
 	default:
-		a.Term, a.Generation, a.Serial = p.Record.Term+1, view.Report.Data.Generation+1, p.Planner.NextSerial(name)
-		if current.Role == state.RoleStandby { // it was promoted manually, and may already be adopted
-			a.Generation = current.Generation
+		a.Term, a.Data.Generation, a.Serial = p.Record.Term+1, view.Report.Data.Generation+1, p.Planner.NextSerial(name)
+		if current.Role() == state.RoleStandby { // it was promoted manually, and may already be adopted
+			a.Data.Generation = current.Data.Generation
 		}
 		if existing.SwitchoverTo == "" {
-			a.StartPermit = a.Serial
+			a.Grant.StartPermit = a.Serial
 		}
 		s.Change = &state.StateChange{
 			GrantPrimary: &state.GrantPrimary{Node: name, Term: p.Record.Term + 1},
@@ -255,9 +256,9 @@ func (p *planner) standbysToWaitFor(current state.Assignment) int {
 	switch {
 	case r.Mode != spec.ModeQuorum:
 		return 0
-	case current.Role == state.RolePrimary && current.Adoption != nil && r.OnStandbyLoss == spec.OnStandbyLossDegrade:
+	case current.Role() == state.RolePrimary && current.Adoption != nil && r.OnStandbyLoss == spec.OnStandbyLossDegrade:
 		return min(current.Adoption.SyncStandbys, r.SyncStandbys, p.standbysLeft())
-	case current.Role == state.RolePrimary && current.Adoption != nil:
+	case current.Role() == state.RolePrimary && current.Adoption != nil:
 		return min(current.Adoption.SyncStandbys, r.SyncStandbys)
 	case server.Settings[pgconf.SyncNamesSetting] == "":
 		return 0
@@ -280,7 +281,7 @@ func (p *planner) standbysToWaitFor(current state.Assignment) int {
 // standbysLeft returns the number of standbys that are streaming or are expected to reconnect soon.
 func (p *planner) standbysLeft() (n int) {
 	for name, a := range p.Record.Assignments {
-		if a.Role == state.RoleStandby && !p.Planner.StandbyLost(name) {
+		if a.Role() == state.RoleStandby && !p.Planner.StandbyLost(name) {
 			n++
 		}
 	}
@@ -304,7 +305,7 @@ func (p *planner) continueAdoption(view state.NodeView, current, target state.As
 	switch {
 	case !current.Equal(target):
 		return operation.Reissue(target)
-	case data.State == pg.DirCluster && data.Generation >= current.Generation && (isManaged(view, current) ||
+	case data.State == pg.DirCluster && data.Generation >= current.Data.Generation && (isManaged(view, current) ||
 		failover.HasSteppedDown(p.Record, p.Observed)):
 		return p.complete(data.SystemID)
 	}
@@ -332,7 +333,7 @@ func describe(obs state.Observed, a state.Assignment) ([]string, []pgconf.Change
 		lines = append(lines, fmt.Sprintf("leaves %s paused until all servers are adopted; "+
 			"then stops it, and prevents it from starting at boot", found.Manager))
 	}
-	if a.Role == state.RolePrimary {
+	if a.Role() == state.RolePrimary {
 		lines = append(lines, "adds the roles "+pg.OwnSuperuser+" and "+state.ReplicationRole)
 	}
 	return lines, pgconf.Adopted(a, found.Settings)
@@ -401,7 +402,7 @@ func (p *planner) delayedStandby() string {
 	known, _ := pg.LookupSetting(name, p.Spec.Postgres.Version)
 	for _, n := range p.nodes {
 		delay := p.Spec.Parameter(n, name)
-		pending := n.Name != p.Primary.Name && p.isExisting(n) && p.Record.Assignments[n.Name].Role == ""
+		pending := n.Name != p.Primary.Name && p.isExisting(n) && p.Record.Assignments[n.Name].Role() == ""
 		if pending && delay != "" && !known.Equal(delay, "0") {
 			return fmt.Sprintf("PostgreSQL on node %s replays WAL %s late, and would not replicate for that long "+
 				"after its restart: remove its node from the spec, which leaves it unchanged; "+
@@ -413,7 +414,9 @@ func (p *planner) delayedStandby() string {
 
 // hasExternalArchiver reports whether the spec configures an external WAL archiver for a node.
 func hasExternalArchiver(desired *spec.Cluster, n spec.Node) bool {
-	return pgconf.HasExternalArchiver(state.Assignment{Server: state.ServerOf(desired, n), Settings: pgconf.SettingsFor(desired, n)})
+	return pgconf.HasExternalArchiver(state.Assignment{
+		Config: state.Config{Server: state.ServerOf(desired, n), Settings: pgconf.SettingsFor(desired, n)},
+	})
 }
 
 // EndsArchiving returns an error text if adopting a server with this spec would leave a gap in an external WAL archive,

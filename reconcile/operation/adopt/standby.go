@@ -37,8 +37,8 @@ func Remaining(in operation.Input, n spec.Node, current state.Assignment, hasSlo
 // that the primary retains for it. Switching it to the primary now would require a re-clone.
 func (p *planner) catchesUpInCascade(name string) bool {
 	current, s := p.Record.Assignments[name], p.Observed.Nodes[name].Report.Server
-	if !current.KeepsOriginalUpstream() || !s.Receiver.Streaming() || s.Receiver.Host == current.Upstream.Host &&
-		s.Receiver.Port == current.Upstream.Port {
+	if !current.KeepsOriginalUpstream() || !s.Receiver.Streaming() || s.Receiver.Host == current.Upstream().Host &&
+		s.Receiver.Port == current.Upstream().Port {
 		return false
 	}
 	return slices.ContainsFunc(p.Observed.Nodes[p.Primary.Name].Report.Server.Slots, func(slot pg.Slot) bool {
@@ -84,22 +84,22 @@ func IsExternalStandby(desired *spec.Cluster, rec *state.Record, obs state.Obser
 // IsLate reports whether a node has an external standby that it has yet to restart; see IsExternalStandby.
 func IsLate(desired *spec.Cluster, rec *state.Record, obs state.Observed, node string) bool {
 	r, current := obs.Nodes[node].Report, rec.Assignments[node]
-	if current.Role == "" {
+	if current.Role() == "" {
 		return IsExternalStandby(desired, rec, obs, node)
 	}
-	return current.Adoption != nil && current.Role == state.RoleStandby && !rec.Requests[node].Reinit &&
-		r.Data.SystemID == rec.SystemID && r.Data.Generation < current.Generation && !r.Server.Guarded
+	return current.Adoption != nil && current.Role() == state.RoleStandby && !rec.Requests[node].Reinit &&
+		r.Data.SystemID == rec.SystemID && r.Data.Generation < current.Data.Generation && !r.Server.Guarded
 }
 
 // Late returns the step that restarts the external standby of a node in place, and the assignment for it; see IsLate.
 // The argument is the assignment that the node would get as an ordinary standby. The step has no Change.
 func Late(in operation.Input, a state.Assignment) (operation.Step, state.Assignment) {
 	r := in.Observed.Nodes[a.Node].Report
-	a.CatchingUp = true // until it runs as assigned
+	a.Data.CatchingUp = true // until it runs as assigned
 	if a.Adoption = in.Record.Assignments[a.Node].Adoption; a.Adoption == nil {
 		a.Adoption = state.ExistingData(in.Spec)
 		a.Adoption.PreviousSlot = r.Server.Receiver.Slot
-		a.Generation = max(r.Data.Generation+1, in.Record.MinGeneration)
+		a.Data.Generation = max(r.Data.Generation+1, in.Record.MinGeneration)
 	}
 	s := standbyStep(a.Node, "it already replicates from this cluster")
 	s.Details, s.Settings = describe(in.Observed, a)

@@ -14,8 +14,7 @@ import (
 // dataNodes returns the nodes in the spec that are assigned the primary or standby role, sorted by ID.
 func (p *planner) dataNodes() []spec.Node {
 	return slices.DeleteFunc(spec.NodesByID(p.Spec.Nodes), func(n spec.Node) bool {
-		role := p.Record.Assignments[n.Name].Role
-		return role != state.RolePrimary && role != state.RoleStandby
+		return !p.Record.Assignments[n.Name].HoldsData()
 	})
 }
 
@@ -111,7 +110,7 @@ func (p *planner) withTask(node string, stage state.UpgradeStage) state.Assignme
 // detached returns the assignment of a standby that replays the old system up to its last checkpoint, and no further.
 func (p *planner) detached(node string, stage state.UpgradeStage) state.Assignment {
 	a := p.withTask(node, stage)
-	a.Upstream, a.CatchUpTo, a.FinishReplay = nil, p.upgrade.Checkpoint, true
+	a.Duty = state.Detach(state.Replay{CatchUpTo: p.upgrade.Checkpoint, Finish: true})
 	if stage == state.UpgradeLink {
 		a.Upgrade.Source = p.Record.Primary
 	}
@@ -128,19 +127,18 @@ func (p *planner) settingsOn(system state.System, n spec.Node) map[string]string
 	return settings
 }
 
-// assignmentOn returns an assignment that makes a node a standby of a system, with no upstream and with the task of the
-// current upgrade stage.
+// assignmentOn returns the next assignment of a node for a system, with the task of the current upgrade stage. The
+// caller sets the duty, which is DutyNone if the system changes.
 func (p *planner) assignmentOn(system state.System, n spec.Node, term uint64) state.Assignment {
 	a := p.withTask(n.Name, p.upgrade.Stage)
 	a.Settings = maps.Clone(a.Settings)
 	if a.SystemID != system.ID {
 		a.SystemID, a.Server.Version, a.Server.BinDir = system.ID, system.Version, system.BinDir
 		a.Settings, a.HBA = p.settingsOn(system, n), pgconf.HBAFor(system.Spec(p.Written), a.TLS)
-		a.Timeline, a.PromoteLSN, a.PromoteDiverged, a.Rewind = 0, 0, false, false
-		a.Restore, a.KeepOldCopy, a.Adoption = nil, false, nil
+		a.Duty, a.Grant.Timeline, a.Grant.PromoteLSN = state.Duty{}, 0, 0
+		a.Data.Source, a.Data.KeepOldCopy, a.Adoption = state.DataSource{}, false, nil
 	}
-	a.Role, a.Term, a.Upstream = state.RoleStandby, term, nil
-	a.CatchUpTo, a.FinishReplay, a.ShutDownCleanly = 0, false, false
+	a.Term = term
 	return a
 }
 
@@ -148,7 +146,7 @@ func (p *planner) assignmentOn(system state.System, n spec.Node, term uint64) st
 func (p *planner) primaryOn(system state.System, node string, term uint64, set state.SyncSet) state.Assignment {
 	n, _ := p.Spec.Node(node)
 	a := p.assignmentOn(system, n, term)
-	a.Role, a.StartPermit, a.RestartedInPlace = state.RolePrimary, a.Serial, false
+	a.Duty, a.Grant.StartPermit = state.Primary{Branched: a.KeepsOwnHistory()}.Duty(), a.Serial
 	pgconf.SetSyncSet(a.Settings, system.Spec(p.Written), set)
 	return a
 }
@@ -157,7 +155,10 @@ func (p *planner) primaryOn(system state.System, node string, term uint64, set s
 func (p *planner) standbyOf(primary state.Assignment, n spec.Node) state.Assignment {
 	system := state.System{Version: primary.Server.Version, BinDir: primary.Server.BinDir, ID: primary.SystemID}
 	a := p.assignmentOn(system, n, primary.Term)
-	a.Upstream = state.UpstreamOf(n.Name, primary.Node, primary.Server.Host, primary.Server.Port)
+	a.Duty = state.Follow{
+		Upstream: state.UpstreamOf(n.Name, primary.Node, primary.Server.Host, primary.Server.Port),
+		Rewind:   a.Duty.Follow.Rewind,
+	}.Duty()
 	for _, name := range pgconf.HotStandbyMinimums {
 		if least := primary.Settings[name]; p.Planner.SettingValue(a.Settings[name], name) < p.Planner.SettingValue(least, name) {
 			if a.Settings[name] = least; least == "" {

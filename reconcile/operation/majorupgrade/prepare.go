@@ -267,7 +267,7 @@ func (p *planner) awaited() string {
 		case n.Witness:
 		case a.StopReceiver:
 			return fmt.Sprintf("replication to node %s to be started again", n.Name)
-		case !p.Serves(n.Name) || !view.HasApplied(a) || view.Report.Problem != nil || a.CatchingUp ||
+		case !p.Serves(n.Name) || !view.HasApplied(a) || view.Report.Problem != nil || a.Data.CatchingUp ||
 			view.Report.Upgrade.Progress != "":
 			return fmt.Sprintf("node %s to be healthy", n.Name)
 		}

@@ -89,7 +89,9 @@ func Rollback(rec *state.Record, obs state.Observed, by string) (state.StateChan
 		begin := failover.BeginRequested(rec, state.KindFailover, "", failover.Consent{})
 		begin.Failover.Reason = "the upgrade is rolled back"
 		for i, a := range begin.Assignments {
-			begin.Assignments[i].ShutDownCleanly = a.Node == rec.Primary
+			if a.Node == rec.Primary {
+				begin.Assignments[i].Duty = state.Drain(a.Duty.Replay)
+			}
 		}
 		change.BeginFailover = begin
 	}
@@ -147,11 +149,11 @@ func (p *planner) promoteFallback() *state.StateChange {
 		u.StoppedAt.UTC().Format(time.RFC3339))
 	update.Event = event(state.Warning, update.Message, update.Warning)
 	primary := p.primaryOn(u.From, node, term, state.SyncSet{})
-	primary.Timeline = change.Reset.Timeline
+	primary.Grant.Timeline = change.Reset.Timeline
 	assign(change, primary)
 	for _, n := range slices.DeleteFunc(p.dataNodes(), func(n spec.Node) bool { return n.Name == node }) {
 		a := p.standbyOf(primary, n)
-		a.Upstream = nil // until the primary accepts connections
+		a.Duty = state.Detach(state.Replay{}) // until the primary accepts connections
 		assign(change, a)
 	}
 	return change

@@ -69,7 +69,7 @@ func next(in operation.Input) operation.Result {
 
 // planRelease plans to release all servers.
 func (p *planner) planRelease() {
-	if p.Record.Assignments[p.Record.Primary].Role != state.RolePrimary {
+	if p.Record.Assignments[p.Record.Primary].Role() != state.RolePrimary {
 		p.Block("", "the cluster has no primary: see ramctrl status")
 		return
 	}
@@ -83,7 +83,7 @@ func (p *planner) planRelease() {
 			p.Warnings = append(p.Warnings, fmt.Sprintf("the release discards the manual changes that node %s keeps: %s; "+
 				"add them to the spec first", n.Name, state.DescribeDrift(kept)))
 		}
-		if p.Record.Assignments[n.Name].Role == state.RoleStandby {
+		if p.Record.Assignments[n.Name].Role() == state.RoleStandby {
 			standbys = append(standbys, n)
 		}
 	}
@@ -198,11 +198,11 @@ func (p *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	view, current := p.Observed.Nodes[n.Name], p.Record.Assignments[n.Name]
 	s := operation.Step{
 		ID: state.StepRelease.ID(n.Name), Kind: state.StepRelease, Node: n.Name,
-		Summary: fmt.Sprintf("release PostgreSQL on node %s: restart it in place, as a %s without ram", n.Name, current.Role),
+		Summary: fmt.Sprintf("release PostgreSQL on node %s: restart it in place, as a %s without ram", n.Name, current.Role()),
 		Reason:  "the spec sets release_to",
 		After:   before,
 	}
-	if current.Role == state.RolePrimary {
+	if current.Role() == state.RolePrimary {
 		s.Interrupts = "writes, for as long as PostgreSQL takes to stop and start: about a second"
 		s.Details = append(s.Details, "drops the roles "+pg.OwnSuperuser+" and "+state.ReplicationRole+", and the replication slots of ram")
 	}
@@ -218,7 +218,8 @@ func (p *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	a.Settings = maps.Clone(current.Settings)
 	a.Settings[pgconf.SyncNamesSetting] = p.syncNames(n.Name, standbys, false)
 	again := current.Release != nil && current.Release.Run < a.Release.Run && view.Report.ReleasedTo == ""
-	lost := current.Role == state.RoleStandby && p.lostDuringRelease(n.Name) // its agent releases the server when it reconnects
+	// The agent of a lost standby releases the server when it reconnects.
+	lost := current.Role() == state.RoleStandby && p.lostDuringRelease(n.Name)
 	switch {
 	case current.Release == nil && (view.Reachable || lost), again:
 		s.Change = operation.Reissue(a)

@@ -67,7 +67,7 @@ type Previous struct {
 	Generations   map[string]uint64 `json:"generations"` // by node
 	// Sync has the sync sets that acknowledged the writes in the previous data.
 	Sync state.SyncState `json:"sync,omitzero"`
-	// AssignedTimeline is the Assignment.Timeline of Primary.
+	// AssignedTimeline is the Grant.Timeline of Primary.
 	AssignedTimeline pg.Timeline `json:"assigned_timeline,omitempty"`
 }
 
@@ -105,17 +105,18 @@ func Start(rec *state.Record, obs state.Observed, source state.RestoreSource, no
 	for i := range assignments {
 		name, a := assignments[i].Node, &assignments[i]
 		if supersedes {
-			a.Restore, a.RestoreCanceled, a.Generation = nil, false, p.Previous.Generations[name]
+			a.Data.Source, a.Data.Generation = state.DataSource{}, p.Previous.Generations[name]
 		}
 		// The previous primary of an earlier restore may not have been cloned yet.
 		notCloned := obs.Nodes[name].Report.Data.Generation < rec.MinGeneration
-		a.KeepOldCopy = name == rec.Primary || a.KeepOldCopy && (supersedes || notCloned)
-		// The current primary shuts down cleanly, so that all its WAL is archived.
-		a.ShutDownCleanly = name == rec.Primary && node != rec.Primary
-		a.RestoreDeferred = name == node && source.ArchivedUpTo != 0 && p.Previous.Primary != "" && p.Previous.Primary != node
+		a.Data.KeepOldCopy = name == rec.Primary || a.Data.KeepOldCopy && (supersedes || notCloned)
+		if name == rec.Primary {
+			a.Duty = state.Drain(state.Replay{}) // so that all its WAL is archived
+		}
 		if name == node {
-			a.Role, a.Generation, a.Restore, a.KeepOldCopy = state.RolePrimary, reset.MinGeneration, &source, true
-			a.StartPermit, a.Timeline = a.Serial, reset.Timeline
+			a.Duty = state.Primary{}.Duty()
+			a.Data.Generation, a.Data.Source, a.Data.KeepOldCopy = reset.MinGeneration, p.firstSource(), true
+			a.Grant.StartPermit, a.Grant.Timeline = a.Serial, reset.Timeline
 			a.Settings = maps.Clone(a.Settings)
 			pgconf.SetSyncSet(a.Settings, rec.Spec, state.SyncSet{})
 		}
@@ -129,20 +130,28 @@ func Start(rec *state.Record, obs state.Observed, source state.RestoreSource, no
 	return state.StateChange{Operation: start, Reset: reset, Assignments: assignments}, nil
 }
 
+// firstSource returns the data source with which the node begins. It waits for the last WAL of a primary on another node.
+func (p Params) firstSource() state.DataSource {
+	if p.Source.ArchivedUpTo != 0 && p.Previous.Primary != "" && p.Previous.Primary != p.Node {
+		return state.DataSource{Kind: state.FromBackupDeferred, Restore: &p.Source}
+	}
+	return state.RestoreFrom(&p.Source)
+}
+
 func check(rec *state.Record, obs state.Observed, node string) error {
 	if rec.SystemID == 0 {
 		return errors.New("the cluster has no data yet: write bootstrap { restore { ... } } in the spec")
 	}
 	others := *rec
 	if p, restoring := InProgress(rec); restoring &&
-		(rec.Assignments[p.Node].RestoreCanceled || checkCancel(rec, obs, p) != nil) {
+		(rec.Assignments[p.Node].Data.Source.Kind == state.FromBackupCanceled || checkCancel(rec, obs, p) != nil) {
 		others.Operations = nil // only one operation forbids planning at a time
 	}
 	if err := operation.CheckStart(&others); err != nil {
 		return err
 	}
 	n, inSpec := rec.Spec.Node(node)
-	switch role := rec.Assignments[node].Role; {
+	switch role := rec.Assignments[node].Role(); {
 	case slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool { return rec.OnOldVersion(n.Name) }):
 		return errors.New("a standby still has the old major version: " +
 			"run ramctrl upgrade finalize or ramctrl upgrade rollback first")
@@ -165,10 +174,10 @@ func previousOf(rec *state.Record, obs state.Observed) Previous {
 	p := Previous{
 		Primary: rec.Primary, Timeline: cmp.Or(max(report.Server.Timeline, report.Data.Timeline), rec.Timeline),
 		MinGeneration: rec.MinGeneration, Generations: map[string]uint64{},
-		Sync: rec.Sync, AssignedTimeline: rec.Assignments[rec.Primary].Timeline,
+		Sync: rec.Sync, AssignedTimeline: rec.Assignments[rec.Primary].Grant.Timeline,
 	}
 	for name, a := range rec.Assignments {
-		p.Generations[name] = a.Generation
+		p.Generations[name] = a.Data.Generation
 	}
 	return p
 }
@@ -203,9 +212,9 @@ func planRestore(in operation.Input) (r operation.Result) {
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", p.Node)
 		blockUnreachable(&r, p.Node, view, "restore")
-	case assigned.RestoreDeferred && mayStillArchive(in, p.Previous.Primary):
+	case assigned.Data.Source.Kind == state.FromBackupDeferred && mayStillArchive(in, p.Previous.Primary):
 		s.WaitingFor = fmt.Sprintf("node %s to shut down and archive its last WAL", p.Previous.Primary)
-	case assigned.RestoreDeferred:
+	case assigned.Data.Source.Kind == state.FromBackupDeferred:
 		s.Change = begin(in, p)
 	case restored && !view.Report.Server.Recovery && view.HasApplied(assigned):
 		s.Change = complete(in, p, view.Report)
@@ -261,7 +270,7 @@ func begin(in operation.Input, p Params) *state.StateChange {
 			"its data directory is kept", p.Previous.Primary)
 	}
 	assigned := in.Record.Assignments[p.Node]
-	assigned.Restore, assigned.RestoreDeferred = &p.Source, false
+	assigned.Data.Source = state.RestoreFrom(&p.Source)
 	change := operation.Reissue(assigned)
 	change.Operation = u
 	return change
@@ -328,7 +337,7 @@ func cancel(in operation.Input, by string) (state.StateChange, error) {
 		return state.StateChange{}, err
 	}
 	assigned := in.Record.Assignments[p.Node]
-	assigned.RestoreCanceled, p.CanceledBy = true, by
+	assigned.Data.Source, p.CanceledBy = state.DataSource{Kind: state.FromBackupCanceled, Restore: &p.Source}, by
 	change := operation.Reissue(assigned)
 	change.Operation = in.Enter(stopRestore)
 	change.Operation.Params = operation.Encode(p)
@@ -377,7 +386,7 @@ func resume(in operation.Input, p Params) *state.StateChange {
 		Kind: state.EventRestore, Severity: state.Warning, Node: p.Node, Message: u.Message, Reason: u.Warning,
 	}
 	assigned := in.Record.Assignments[p.Node]
-	assigned.RestoreCanceled = false
+	assigned.Data.Source = state.RestoreFrom(&p.Source)
 	change := operation.Reissue(assigned)
 	change.Operation = u
 	return change
@@ -389,12 +398,13 @@ func returnToPrevious(in operation.Input, p Params) *state.StateChange {
 	assignments := failover.DetachAll(rec)
 	for i := range assignments {
 		name, a := assignments[i].Node, &assignments[i]
-		a.Restore, a.RestoreDeferred, a.RestoreCanceled = nil, false, false
+		a.Data.Source = state.DataSource{}
 		notCloned := in.Observed.Nodes[name].Report.Data.Generation < p.Previous.MinGeneration // after an earlier restore
-		a.KeepOldCopy = a.KeepOldCopy && name != p.Previous.Primary && notCloned
-		a.Generation = p.Previous.Generations[name]
+		a.Data.KeepOldCopy = a.Data.KeepOldCopy && name != p.Previous.Primary && notCloned
+		a.Data.Generation = p.Previous.Generations[name]
 		if name == p.Previous.Primary {
-			a.Role, a.StartPermit, a.Timeline = state.RolePrimary, a.Serial, p.Previous.AssignedTimeline
+			a.Duty = state.Primary{}.Duty()
+			a.Grant.StartPermit, a.Grant.Timeline = a.Serial, p.Previous.AssignedTimeline
 			if name == p.Node { // Start has cleared its sync set
 				a.Settings = maps.Clone(a.Settings)
 				pgconf.SetSyncSet(a.Settings, rec.Spec, p.Previous.Sync.Target())

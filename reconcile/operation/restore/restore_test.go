@@ -48,7 +48,8 @@ func TestOnlyTheRestoredNodeIsThePrimaryDuringARestore(t *testing.T) {
 		for _, name := range slices.Sorted(maps.Keys(after.Assignments)) {
 			a := after.Assignments[name]
 			switch {
-			case name == node && (a.Role != state.RolePrimary || a.Restore == nil || a.Generation != after.MinGeneration || !a.KeepOldCopy):
+			case name == node && (a.Role() != state.RolePrimary || a.Restore() == nil ||
+				a.Data.Generation != after.MinGeneration || !a.Data.KeepOldCopy):
 				t.Errorf("the restored node is assigned %+v", a)
 			case name != node && !a.Detached():
 				t.Errorf("node %s is not detached: %+v", name, a)
@@ -56,7 +57,7 @@ func TestOnlyTheRestoredNodeIsThePrimaryDuringARestore(t *testing.T) {
 				t.Errorf("node %s is in term %d", name, a.Term)
 			}
 		}
-		if a := after.Assignments["a"]; node == "b" && (!a.ShutDownCleanly || !a.KeepOldCopy) {
+		if a := after.Assignments["a"]; node == "b" && (!a.Draining() || !a.Data.KeepOldCopy) {
 			t.Errorf("the old primary does not shut down cleanly, or its data is not kept: %+v", a)
 		}
 		if len(after.Sync.All()) != 1 || after.Sync.Current.K != 0 {
@@ -134,11 +135,11 @@ func TestAnAbortedRestoreReturnsToThePreviousData(t *testing.T) {
 		t.Errorf("primary %s, term %d, lowest generation %d", back.Primary, back.Term, back.MinGeneration)
 	}
 	for name, a := range back.Assignments {
-		if a.Generation != before.Assignments[name].Generation || a.Restore != nil {
+		if a.Data.Generation != before.Assignments[name].Data.Generation || a.Restore() != nil {
 			t.Errorf("node %s is assigned %+v", name, a)
 		}
 	}
-	if a := back.Assignments["a"]; a.Role != state.RolePrimary || a.StartPermit != a.Serial {
+	if a := back.Assignments["a"]; a.Role() != state.RolePrimary || a.Grant.StartPermit != a.Serial {
 		t.Errorf("the old primary is assigned %+v", a)
 	}
 	if op := back.ActiveOperation(restore.Name); !op.PhaseAborted(0) || op.PhaseAborted(1) || op.PhaseAborted(2) {
@@ -202,7 +203,8 @@ func TestARestoreWhoseDataIsInPlaceCanBeSuperseded(t *testing.T) {
 	}
 	for _, name := range []string{"a", "b"} {
 		a := rec.Assignments[name]
-		if !a.Detached() || !a.KeepOldCopy || a.Restore != nil || a.Generation != before.Assignments[name].Generation {
+		if !a.Detached() || !a.Data.KeepOldCopy || a.Restore() != nil ||
+			a.Data.Generation != before.Assignments[name].Data.Generation {
 			t.Errorf("node %s is assigned %+v", name, a)
 		}
 	}
@@ -255,8 +257,8 @@ func TestACanceledRestoreReturnsToTheSyncSetAndTimeline(t *testing.T) {
 		if diff := cmp.Diff(was.Settings, is.Settings); diff != "" {
 			t.Errorf("restore on %s: settings of the primary (-before +after):\n%s", node, diff)
 		}
-		if is.Timeline != was.Timeline {
-			t.Errorf("restore on %s: the primary is assigned timeline %d, want %d", node, is.Timeline, was.Timeline)
+		if is.Grant.Timeline != was.Grant.Timeline {
+			t.Errorf("restore on %s: the primary is assigned timeline %d, want %d", node, is.Grant.Timeline, was.Grant.Timeline)
 		}
 	}
 }
@@ -297,7 +299,8 @@ func TestACancellationWaitsUntilTheNodeHasStopped(t *testing.T) {
 		if string(op.Phase.Name) != rule.phase || (op.Warning != "") != (rule.name == "too late") {
 			t.Errorf("%s: phase %s with the warning %q, want phase %s", rule.name, op.Phase.Name, op.Warning, rule.phase)
 		}
-		if (rec.Primary == "a") != (rule.phase == "roll-back") || rec.Assignments["b"].RestoreCanceled != stops {
+		canceled := rec.Assignments["b"].Data.Source.Kind == state.FromBackupCanceled
+		if (rec.Primary == "a") != (rule.phase == "roll-back") || canceled != stops {
 			t.Errorf("%s: the primary is %s, and b is assigned %+v", rule.name, rec.Primary, rec.Assignments["b"])
 		}
 		if _, err := restore.Start(rec, obs, state.RestoreSource{Backup: "y"}, "c", "anna"); stops && err != nil {
@@ -384,7 +387,7 @@ func restoringLatest(t *testing.T, node string) (*state.Record, state.Observed) 
 }
 
 func TestARestoreIsDeferredUntilThePreviousPrimaryHasStopped(t *testing.T) {
-	if rec, _ := restoringLatest(t, "a"); rec.Assignments["a"].RestoreDeferred {
+	if rec, _ := restoringLatest(t, "a"); rec.Assignments["a"].Data.Source.Kind == state.FromBackupDeferred {
 		t.Error("the restore of the primary itself is deferred")
 	}
 	killed := func(v *state.NodeView) { v.Report.Data.ControlState = "in production" }
@@ -414,7 +417,7 @@ func TestARestoreIsDeferredUntilThePreviousPrimaryHasStopped(t *testing.T) {
 		}
 		obs.Nodes["a"], obs.Now = old, obs.Now.Add(rule.elapsed)
 		rec = afterReport(t, rec, obs, func(*state.Report) {})
-		begins, warning := !rec.Assignments["b"].RestoreDeferred, rec.Operations[0].Warning
+		begins, warning := rec.Assignments["b"].Data.Source.Kind != state.FromBackupDeferred, rec.Operations[0].Warning
 		if begins != rule.begins || (warning != "") != rule.warning {
 			t.Errorf("%s: the restore begins: %t; warning %q", rule.name, begins, warning)
 		}
@@ -422,8 +425,8 @@ func TestARestoreIsDeferredUntilThePreviousPrimaryHasStopped(t *testing.T) {
 		if rule.name == "stopped" {
 			want = 0x2000
 		}
-		if p, _ := restore.InProgress(rec); p.Source.ArchivedUpTo != want || *rec.Assignments["b"].Restore != p.Source {
-			t.Errorf("%s: the source is %+v, and %+v is assigned; want WAL up to %s", rule.name, p.Source, rec.Assignments["b"].Restore, want)
+		if p, _ := restore.InProgress(rec); p.Source.ArchivedUpTo != want || *rec.Assignments["b"].Restore() != p.Source {
+			t.Errorf("%s: the source is %+v, and %+v is assigned; want WAL up to %s", rule.name, p.Source, rec.Assignments["b"].Restore(), want)
 		}
 	}
 }
@@ -459,10 +462,10 @@ func TestThePreviousPrimaryKeepsItsDataThroughASecondRestore(t *testing.T) {
 			t.Fatal(err)
 		}
 		second := reconciletest.Apply(t, rec, state.Command{Operate: &change})
-		if a := second.Assignments["a"]; !a.KeepOldCopy {
+		if a := second.Assignments["a"]; !a.Data.KeepOldCopy {
 			t.Errorf("during a second restore on %s, node a is assigned %+v", node, a)
 		}
-		if a := canceled(t, second, obs).Assignments["a"]; !a.KeepOldCopy {
+		if a := canceled(t, second, obs).Assignments["a"]; !a.Data.KeepOldCopy {
 			t.Errorf("after a second restore on %s is canceled, node a is assigned %+v", node, a)
 		}
 	}

@@ -227,7 +227,8 @@ func TestAScheduledSwitchoverBeginsOnce(t *testing.T) {
 	begin, _ := decide(t, rec, obs, ten)
 	begun := reconciletest.Apply(t, rec, *begin)
 	f := begun.Failover
-	if switchover.Scheduled(begun) != nil || f.Kind != state.KindSwitchover || f.Target != "c" || !f.StoppingOldPrimary || f.By != "ann" {
+	if switchover.Scheduled(begun) != nil || f.Kind != state.KindSwitchover || f.Target != "c" ||
+		f.Phase != state.PhaseDrain || f.By != "ann" {
 		t.Errorf("operations %+v, failover %+v", begun.Operations, f)
 	}
 	want := "failover info: switchover in progress (term 2): node a shuts down, then a standby is promoted; " +

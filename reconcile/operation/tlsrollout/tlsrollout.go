@@ -46,7 +46,8 @@ func nodesOf(desired *spec.Cluster, rec *state.Record, obs state.Observed) (node
 		view, a := obs.Nodes[n.Name], rec.Assignments[n.Name]
 		if !n.Witness {
 			nodes = append(nodes, node{
-				Name: n.Name, Assigned: a.TLS, HasAssignment: a.Role == state.RolePrimary || a.Role == state.RoleStandby,
+				Name: n.Name, Assigned: a.TLS, HasAssignment: a.Role() == state.RolePrimary ||
+					a.Role() == state.RoleStandby,
 				OtherCA: a.TLSCAFile != CAFile(desired),
 				Applied: view.HasApplied(a), Problem: view.Report.TLSProblem, Verified: view.Report.TLSVerified,
 			})
@@ -58,7 +59,7 @@ func nodesOf(desired *spec.Cluster, rec *state.Record, obs state.Observed) (node
 func implied(in operation.Input) string {
 	differs := func(n spec.Node) bool {
 		a := in.Record.Assignments[n.Name]
-		hasData := a.Role == state.RolePrimary || a.Role == state.RoleStandby
+		hasData := a.Role() == state.RolePrimary || a.Role() == state.RoleStandby
 		return hasData && (a.TLS != wantedPhase(in.Spec) || a.TLSCAFile != CAFile(in.Spec))
 	}
 	switch {

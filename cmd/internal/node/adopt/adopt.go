@@ -151,7 +151,7 @@ func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 	if reason != "" {
 		return fmt.Errorf("PostgreSQL was not stopped, because it would not start again: %s", reason)
 	}
-	if a.Role == state.RolePrimary {
+	if a.Role() == state.RolePrimary {
 		err := s.Host.CreateRoles(ctx)
 		if err == nil && found.Archives() {
 			err = awaitArchived(ctx, s.Instance)
@@ -166,7 +166,7 @@ func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 	if err := s.Instance.Replication.PrepareShutdown(ctx); err != nil {
 		return err
 	}
-	if a.Role == state.RolePrimary {
+	if a.Role() == state.RolePrimary {
 		if err := s.Host.CheckLease(a.Term); err != nil {
 			return err
 		}
@@ -181,7 +181,7 @@ func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 		return fmt.Errorf("PostgreSQL was not stopped, because the host would start it at boot, outside of ram: %w", err)
 	}
 	// From here on the server will be restarted, by the next ramd if necessary.
-	if err := s.Instance.Data.Adopt(original.Files, a.Generation); err != nil {
+	if err := s.Instance.Data.Adopt(original.Files, a.Data.Generation); err != nil {
 		return errors.Join(err, original.StartedBy.Enable(s.Instance.SystemUser()))
 	}
 	s.Log.Info().Int("pid", original.Server.PID).Msg("adopting PostgreSQL: stopping the server that ramd did not start")
@@ -225,7 +225,7 @@ func (s Server) start(ctx context.Context, a state.Assignment, holdsClients bool
 
 // replacesPrimary reports whether a adopts the primary of an existing cluster that ram does not manage yet.
 func replacesPrimary(a state.Assignment) bool {
-	return a.Adoption != nil && a.SystemID == 0 && a.Role == state.RolePrimary
+	return a.Adoption != nil && a.SystemID == 0 && a.Role() == state.RolePrimary
 }
 
 // checkRole returns an error if the server was promoted or demoted since the agent observed it, which may be a minute
@@ -277,7 +277,7 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (origina
 	if manager, manages := outside.FindManager(s.Instance.SystemUser(), s.Instance.DataDir()); manages {
 		original.Manager = &manager
 	}
-	if a.Role == state.RoleStandby {
+	if a.Role() == state.RoleStandby {
 		original.Conninfo = outside.ConninfoWithName(found.Setting("primary_conninfo"), found.Setting("cluster_name"))
 	}
 	original.Files, err = s.Instance.Data.ConfigNames()
@@ -344,7 +344,7 @@ func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) e
 	if err != nil || !known || original.Adopted {
 		return err
 	}
-	if manager, runs := outside.FindManager(inst.SystemUser(), inst.DataDir()); runs && a.Role == state.RoleStandby {
+	if manager, runs := outside.FindManager(inst.SystemUser(), inst.DataDir()); runs && a.Role() == state.RoleStandby {
 		if err := manager.AwaitPaused(ctx, inst.Sessions.ConnectTo); err != nil {
 			return err
 		}

@@ -136,18 +136,18 @@ func (ar *Archive) assignedSystem() pg.SystemID {
 func (ar *Archive) role() wal.Role {
 	a, stopping := ar.latest.activity()
 	// Before a restore replaces a primary, its last WAL still has to be archived.
-	restoring := a.KeepOldCopy
+	restoring := a.Data.KeepOldCopy
 	hasLease := ar.lease.holds(a.Term)
 	switch {
 	case pgconf.HasExternalArchiver(a): // another tool archives the files in pg_wal
 		return wal.NoRole
-	case stopping && !restoring, a.Role == state.RoleRetired, a.Detached() && !restoring:
+	case stopping && !restoring, a.Role() == state.RoleRetired, a.Detached() && !restoring:
 		return wal.Stopping
-	case a.Role == state.RolePrimary && !hasLease && !restoring:
+	case a.Role() == state.RolePrimary && !hasLease && !restoring:
 		return wal.NoRole
-	case a.Role == state.RolePrimary, restoring:
+	case a.Role() == state.RolePrimary, restoring:
 		return wal.Primary
-	case a.Role == state.RoleStandby:
+	case a.Role() == state.RoleStandby:
 		return wal.Standby
 	}
 	return wal.NoRole

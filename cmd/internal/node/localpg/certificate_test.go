@@ -48,7 +48,7 @@ func TestSuperusersDoNotChooseTheNamesInACertificate(t *testing.T) {
 		observed := nodeplan.HostState{Server: pg.Server{Settings: map[string]string{pgconf.ListenSetting: c.listens}}}
 		m := &certificateKeeper{environment: environment{node: "a"}, latest: &latest{lastObserved: observed}}
 		m.certificateFile.names = current.NamesSignedBy(ours, previous)
-		if diff := cmp.Diff(c.want, m.certificateNames(state.Assignment{Server: state.Server{Host: "10.0.0.1"}})); diff != "" {
+		if diff := cmp.Diff(c.want, m.certificateNames(state.Assignment{Config: state.Config{Server: state.Server{Host: "10.0.0.1"}}})); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", c.rule, diff)
 		}
 	}
@@ -61,7 +61,7 @@ func TestCertificateWarningsEndWithTLS(t *testing.T) {
 		k.certificate.expiryWarning = "server.crt expires tomorrow"
 		k.warnOfRenewal(errors.New("no space left on device"))
 		time.Sleep(time.Minute)
-		for _, a := range []state.Assignment{{TLS: state.TLSRequired}, {TLS: state.TLSOff}} {
+		for _, a := range []state.Assignment{{Config: state.Config{TLS: state.TLSRequired}}, {Config: state.Config{TLS: state.TLSOff}}} {
 			k.update(inst, &state.Record{}, a, nodeplan.HostState{})
 			var r state.Report
 			k.addToReport(&r)

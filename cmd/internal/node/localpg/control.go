@@ -49,7 +49,7 @@ func (c *controller) configPaths(inst *instance.Instance, a state.Assignment, ob
 		}
 		paths.OriginalConninfo, paths.OriginalSlot = previous.Conninfo, previous.Slot
 	}
-	paths.AwaitingPromotion = a.Role == state.RolePrimary && observed.Data.Standby && !wasPromoted
+	paths.AwaitingPromotion = a.Role() == state.RolePrimary && observed.Data.Standby && !wasPromoted
 	if _, assigned := a.Settings[pg.OutputPluginsSetting]; assigned {
 		paths.RestrictsPlugins = restrictsPlugins(inst, observed)
 	}
@@ -121,13 +121,13 @@ func (c *controller) writeConfig(ctx context.Context, inst *instance.Instance, a
 // the old primary. If replay is stuck, detach leaves the assignment unapplied, and the agent kills the server next.
 func (c *controller) detach(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	paused := c.latest.observation().Server.ReplayPaused
-	if paused && a.FinishReplay {
+	if paused && a.FinishesReplay() {
 		if err := inst.Replication.UnblockReplay(ctx, false); err != nil {
 			return err
 		}
 	}
-	if a.CatchUpTo != 0 {
-		if err := inst.Replication.CatchUpTo(ctx, a.CatchUpTo); err != nil {
+	if a.Duty.Replay.CatchUpTo != 0 {
+		if err := inst.Replication.CatchUpTo(ctx, a.Duty.Replay.CatchUpTo); err != nil {
 			return err
 		}
 	}
@@ -159,7 +159,7 @@ func (c *controller) start(ctx context.Context, inst *instance.Instance, a state
 		Watchdog: c.watchdog,
 		// The agent must observe a standby that waits for WAL: the WAL may be in the archive, or another node may
 		// become the primary.
-		ReturnOnWALWait: a.Role == state.RoleStandby,
+		ReturnOnWALWait: a.Role() == state.RoleStandby,
 	}
 	if cluster := c.repositories.Record().Spec; cluster != nil {
 		options.Timeout += cluster.Failover.RestartLimit() // the leader applies its own limit only while this action runs
@@ -171,7 +171,7 @@ func (c *controller) start(ctx context.Context, inst *instance.Instance, a state
 		if options.SocketDirs, err = c.chooseSockets(ctx, inst, a); err != nil {
 			return err
 		}
-		if a.Role == state.RolePrimary {
+		if a.Role() == state.RolePrimary {
 			if holdsClients {
 				options.Hold = c.clients.hold(ctx) // may perform a DNS lookup
 			}
@@ -183,22 +183,22 @@ func (c *controller) start(ctx context.Context, inst *instance.Instance, a state
 		}
 		return inst.Process.Start(ctx, options)
 	}
-	if a.Role == state.RolePrimary {
+	if a.Role() == state.RolePrimary {
 		if _, err = c.lease.remaining(a.Term); err != nil {
 			return err
 		}
-		if err = inst.History.RecordStart(a.Serial, a.Timeline); err != nil {
+		if err = inst.History.RecordStart(a.Serial, a.Grant.Timeline); err != nil {
 			return err
 		}
 	}
 	err = c.startOrDiscardDrift(ctx, inst, a, func() error { return c.retryStart(ctx, inst, a, start(), start) })
-	if a.Role == state.RoleStandby && errors.Is(err, instance.ErrStillStarting) && ctx.Err() == nil {
+	if a.Role() == state.RoleStandby && errors.Is(err, instance.ErrStillStarting) && ctx.Err() == nil {
 		err = nil
 	}
 	if err == nil {
 		c.settings.recordStarted(a)
 	}
-	if a.Role == state.RoleStandby && errors.Is(err, serverlog.ErrHistory) {
+	if a.Role() == state.RoleStandby && errors.Is(err, serverlog.ErrHistory) {
 		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
 	}
 	return err

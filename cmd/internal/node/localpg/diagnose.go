@@ -148,7 +148,7 @@ func (dg *diagnoser) overrides(c *spec.Cluster) []pgconf.Override {
 
 // addOverrideDrift adds the role settings that are drift to the observation of a primary.
 func (dg *diagnoser) addOverrideDrift(c *spec.Cluster, a state.Assignment, observed *nodeplan.HostState) {
-	if s := observed.Server; a.Role != state.RolePrimary || s.State != pg.ServerRunning || s.Recovery {
+	if s := observed.Server; a.Role() != state.RolePrimary || s.State != pg.ServerRunning || s.Recovery {
 		return
 	}
 	for _, o := range dg.overrides(c) {

@@ -27,7 +27,7 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 	if err != nil {
 		return err
 	}
-	if a.Role != state.RolePrimary {
+	if a.Role() != state.RolePrimary {
 		if err := inst.Clients.AdmitClients(ctx); err != nil {
 			m.log.Warn().Err(err).Msg("clients may wait for PostgreSQL on this node, although it is no longer the primary")
 		}
@@ -39,7 +39,7 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 	case nodeplan.ActClone, nodeplan.ActRestore, nodeplan.ActRewind, nodeplan.ActDeleteReplaced, nodeplan.ActSetAside:
 		defer m.keptFiles.invalidate()
 	}
-	if a.KeepOldCopy && (action.Kind == nodeplan.ActStop || action.Kind == nodeplan.ActShutDown) {
+	if a.Data.KeepOldCopy && (action.Kind == nodeplan.ActStop || action.Kind == nodeplan.ActShutDown) {
 		m.commitBeforeRestore(ctx, inst)
 	}
 	ordinary := func() error { return m.execute(ctx, inst, a, action, progress) }
@@ -54,7 +54,7 @@ func (m *Manager) execute(
 ) error {
 	switch action.Kind {
 	case nodeplan.ActInit:
-		return inst.Init(ctx, datadir.InitOptions{Generation: a.Generation, Files: m.initialConfig(inst, a)})
+		return inst.Init(ctx, datadir.InitOptions{Generation: a.Data.Generation, Files: m.initialConfig(inst, a)})
 	case nodeplan.ActStepDown:
 		return m.applied.setApplied(ctx, inst, a)
 	case nodeplan.ActRelease:
@@ -85,7 +85,7 @@ func (m *Manager) execute(
 	case nodeplan.ActKillStuck:
 		return m.control.killStuck(ctx, inst, a)
 	case nodeplan.ActShutDown:
-		if a.KeepOldCopy {
+		if a.Data.KeepOldCopy {
 			// A restore needs the last segment, which PostgreSQL completes before its shutdown checkpoint. A checkpoint in
 			// advance could outlast the lease.
 			return inst.Process.Stop(ctx, guard.Fast, stopTimeout)
@@ -164,10 +164,10 @@ func reload(ctx context.Context, inst *instance.Instance, a state.Assignment) er
 }
 
 func promote(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	if err := inst.History.RecordStart(a.Serial, a.Timeline); err != nil {
+	if err := inst.History.RecordStart(a.Serial, a.Grant.Timeline); err != nil {
 		return err
 	}
-	if err := inst.History.ReserveTimelines(a.Timeline); err != nil {
+	if err := inst.History.ReserveTimelines(a.Grant.Timeline); err != nil {
 		return err
 	}
 	return inst.Replication.Promote(ctx)
@@ -179,7 +179,7 @@ func (m *Manager) finish(ctx context.Context, inst *instance.Instance, a state.A
 	if !rec.Formed() {
 		return errNoSecrets
 	}
-	if a.Role == state.RolePrimary {
+	if a.Role() == state.RolePrimary {
 		if err := ensureNeeds(ctx, inst, rec); err != nil {
 			return err
 		}

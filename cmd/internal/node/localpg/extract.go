@@ -168,9 +168,9 @@ func (p primaryLogin) conninfo(inst *instance.Instance) (pg.Conninfo, error) {
 	}
 	var c pg.Conninfo
 	switch a := p.latest.currentAssignment(); {
-	case a.Role == state.RolePrimary:
+	case a.Role() == state.RolePrimary:
 		c = pg.NodeConninfo(inst.SocketDir(), a.Server.Port, pg.OwnSuperuser)
-	case a.Upstream == nil:
+	case a.Upstream() == nil:
 		return nil, errors.New("this node has no primary to connect to; retry when ramctrl status shows one")
 	default:
 		if c = p.primaryConninfo(a); inst.RequiresSCRAM() {

@@ -120,7 +120,7 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 		return
 	}
 	h.FreeSpace = freeSpace(path)
-	if rec := ck.repositories.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role == "" {
+	if rec := ck.repositories.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role() == "" {
 		// Not checked after the adoption, although the spec may still list the server as existing.
 		h.checkAdoption(ctx, ck, c, programs.User, dir)
 	}

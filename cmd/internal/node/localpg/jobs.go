@@ -231,7 +231,7 @@ func (r JobRunner) takeBackup(
 			Progress: progress.in("backing up"), Logger: r.log,
 		},
 	}
-	if a := r.latest.currentAssignment(); a.Role == state.RoleStandby && a.Upstream != nil {
+	if a := r.latest.currentAssignment(); a.Role() == state.RoleStandby && a.Upstream() != nil {
 		request.Primary = r.primaryConninfo(a)
 	}
 	return request.Take(ctx)

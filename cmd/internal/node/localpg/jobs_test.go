@@ -105,7 +105,10 @@ func TestARebuildDoesNotSilentlyFallBackToAnOlderBackup(t *testing.T) {
 		t.Fatal(err)
 	}
 	for named, rejected := range map[string]bool{state.BackupLatest: true, older.ID: false} {
-		a := state.Assignment{Role: state.RolePrimary, Restore: &state.RestoreSource{Backup: named}}
+		a := state.Assignment{
+			Duty: state.Primary{}.Duty(),
+			Data: state.Data{Source: state.RestoreFrom(&state.RestoreSource{Backup: named})},
+		}
 		if err := checkGaps(t.Context(), repository, older, a); (err != nil) != rejected {
 			t.Errorf("backup = %q: %v", named, err)
 		}

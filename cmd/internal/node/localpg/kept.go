@@ -124,7 +124,7 @@ func (m *Manager) Leftovers() state.Leftovers {
 // unreachable. It does not touch the data of another cluster, or data that ram has not adopted. It retries until it
 // succeeds or ctx is done.
 func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
-	a := state.Assignment{Role: state.RoleRetired, Serial: 1, SystemID: id}
+	a := state.Assignment{Serial: 1, SystemID: id, Duty: state.Retire()}
 	for ctx.Err() == nil {
 		observed, err := m.Observe(ctx, a)
 		if err == nil {

@@ -170,7 +170,7 @@ func (c Config) existing() *state.Adoption {
 func (c Config) server() state.Server {
 	rec := c.Record()
 	// The spec may name a new location to which the data has not moved yet.
-	if a := rec.Assignments[c.Node.Name]; a.Role != "" {
+	if a := rec.Assignments[c.Node.Name]; a.Role() != "" {
 		return a.Server
 	}
 	// The applied spec may have been corrected since ramd was started.

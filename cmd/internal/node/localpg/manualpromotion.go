@@ -43,7 +43,7 @@ func (pw *promotionWatcher) detect(
 	server := observed.Server
 	isStandby := server.State == pg.ServerRunning && server.Recovery
 	switch {
-	case a.Role != state.RoleStandby:
+	case a.Role() != state.RoleStandby:
 		return nil
 	case isStandby && !observed.Promoting && server.Timeline != 0:
 		if err := inst.History.RecordStandby(server.Timeline); err != nil {
@@ -92,9 +92,9 @@ func (pr *provisioner) retainReason(a state.Assignment) (reason string, diverged
 		reason = "it was promoted manually, and then replaced by a new clone"
 	case unreadable:
 		reason = "it could not be read, and was replaced by a new clone"
-	case a.ReplacesCopy && !halfRewound:
+	case a.Data.ReplacesCopy && !halfRewound:
 		reason = "it was pre-seeded, and was replaced by a new clone"
-	case a.KeepOldCopy:
+	case a.Data.KeepOldCopy:
 		reason = "the cluster was restored from a backup"
 	}
 	return reason, diverged
@@ -131,8 +131,8 @@ func (pr *provisioner) keepWALReason(ctx context.Context, a state.Assignment) st
 		return ""
 	}
 	primary := "the primary"
-	if a.Upstream != nil {
-		primary = "node " + a.Upstream.Node
+	if a.Upstream() != nil {
+		primary = "node " + a.Upstream().Node
 	}
 	return primary + " lacks these transactions"
 }

@@ -42,7 +42,10 @@ func TestKeepWALReasonUsesLatestFailover(t *testing.T) {
 					}
 					return c.then
 				}, "")}}
-				a := state.Assignment{Role: state.RoleStandby, Term: 3, Serial: 9, Upstream: &state.Upstream{Node: "b"}}
+				a := state.Assignment{
+					Term: 3, Serial: 9,
+					Duty: state.Follow{Upstream: &state.Upstream{Node: "b"}}.Duty(),
+				}
 				if got := m.keepWALReason(t.Context(), a); got != c.want {
 					t.Errorf("the reason to keep WAL is %q, want %q", got, c.want)
 				}

@@ -67,7 +67,7 @@ type needsChecker struct {
 func (nc *needsChecker) drift(
 	ctx context.Context, inst *instance.Instance, secrets state.Secrets, a state.Assignment, observed nodeplan.HostState,
 ) []state.Drift {
-	if a.Role != state.RolePrimary {
+	if a.Role() != state.RolePrimary {
 		nc.setNeeds(needs{})
 		return nil
 	}

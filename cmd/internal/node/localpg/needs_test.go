@@ -9,12 +9,12 @@ import (
 )
 
 func TestOperatorsKeepTheirRoleWhenThePrimaryMissesAProbe(t *testing.T) {
-	for role, want := range map[state.Role]string{state.RolePrimary: pg.OwnSuperuser, state.RoleStandby: ""} {
+	for duty, want := range map[state.DutyKind]string{state.DutyPrimary: pg.OwnSuperuser, state.DutyDetach: ""} {
 		nc := needsChecker{needs: needs{operatorRole: pg.OwnSuperuser}}
 		observed := nodeplan.HostState{Server: pg.Server{State: pg.ServerUnresponsive}}
-		nc.drift(t.Context(), nil, state.Secrets{}, state.Assignment{Role: role}, observed)
+		nc.drift(t.Context(), nil, state.Secrets{}, state.Assignment{Duty: state.Duty{Kind: duty}}, observed)
 		if got := nc.superuserRole(); got != want {
-			t.Errorf("a %s reports the role %q, want %q", role, got, want)
+			t.Errorf("the duty %s reports the role %q, want %q", duty, got, want)
 		}
 	}
 }

@@ -106,7 +106,7 @@ func (o *Objects) task() (objectTask, *state.Record) {
 	case rec.Spec == nil, rec.Primary != o.node, rec.SystemID == 0, rec.Revision != o.leaderRevision,
 		rec.Failover != nil, rec.PlanningBlocker() != nil, rec.Releasing(),
 		!rec.Spec.HasObjects() && !rec.Spec.HasLogicalSlots(),
-		a.Role != state.RolePrimary, !opened, server.State != pg.ServerRunning, server.Recovery:
+		a.Role() != state.RolePrimary, !opened, server.State != pg.ServerRunning, server.Recovery:
 		return objectTask{}, rec
 	}
 	task := objectTask{revision: rec.Revision, paused: rec.Pause != nil, pid: server.PID, run: rec.LastRun}

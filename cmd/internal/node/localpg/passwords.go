@@ -73,7 +73,7 @@ func (k *passwordKeeper) update(
 	if running {
 		k.restorePasswordFile(inst)
 	}
-	replacing := previous != nil && rec.SystemID != 0 && a.Role != state.RoleRetired
+	replacing := previous != nil && rec.SystemID != 0 && a.Role() != state.RoleRetired
 	if replacing && !running {
 		return // the server may start as the primary, with roles that have the previous passwords
 	}
@@ -136,7 +136,7 @@ func (k *passwordKeeper) replicatedPasswords(
 	next := passwords{version: before.version, old: true, checkedVersion: rec.Rotation.Version}
 	first, streaming := before.checkedVersion != next.checkedVersion, observed.Server.Receiver.Streaming()
 	switch {
-	case a.Upstream == nil, first && streaming:
+	case a.Upstream() == nil, first && streaming:
 		return next, nil // the change will probably be replicated soon
 	case streaming && !before.old:
 		return before, nil

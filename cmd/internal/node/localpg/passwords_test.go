@@ -12,10 +12,10 @@ import (
 func TestStoppedServerHasNotAppliedNewPasswords(t *testing.T) {
 	m, stopped := &passwordKeeper{}, nodeplan.HostState{Server: pg.Server{State: pg.ServerStopped}}
 	rec := &state.Record{SystemID: 7, Rotation: state.Rotation{Version: 2, Previous: &state.Secrets{}}}
-	for _, role := range []state.Role{state.RolePrimary, state.RoleStandby, ""} {
-		m.update(t.Context(), nil, rec, state.Assignment{Role: role}, stopped)
+	for _, duty := range []state.DutyKind{state.DutyPrimary, state.DutyDetach, state.DutyNone} {
+		m.update(t.Context(), nil, rec, state.Assignment{Duty: state.Duty{Kind: duty}}, stopped)
 		if version := m.version(); version != 0 {
-			t.Errorf("role %q: version %d is reported", role, version)
+			t.Errorf("duty %q: version %d is reported", duty, version)
 		}
 	}
 }

@@ -44,12 +44,12 @@ func (pr *provisioner) clone(
 	defer debug.FreeOSMemory() // a clone needs more memory than ramd needs otherwise
 	retain, diverged := pr.retainReason(a)
 	return inst.Clone(ctx, standby.CloneOptions{
-		Generation: a.Generation, SystemID: a.SystemID,
+		Generation: a.Data.Generation, SystemID: a.SystemID,
 		Source:   pr.upstreamConninfo(a, state.ReplicationRole),
-		Password: secrets.Replication, Slot: a.Upstream.Slot, Files: pr.initialConfig(inst, a), Progress: progress,
+		Password: secrets.Replication, Slot: a.Upstream().Slot, Files: pr.initialConfig(inst, a), Progress: progress,
 		Retain: retain, Diverged: diverged, Basis: pr.basis(inst, a),
 		Connect: func(ctx context.Context, r delta.Request) (io.ReadWriteCloser, error) {
-			return pr.requestClone(ctx, a.Upstream.Node, r)
+			return pr.requestClone(ctx, a.Upstream().Node, r)
 		},
 	})
 }
@@ -57,7 +57,7 @@ func (pr *provisioner) clone(
 // basis returns the directory whose blocks a clone or restore reuses, or an empty string.
 func (pr *provisioner) basis(inst *instance.Instance, a state.Assignment) string {
 	switch {
-	case a.FullCopy, a.Restore != nil && a.Restore.FullCopy:
+	case a.Data.FullCopy, a.Restore() != nil && a.Restore().FullCopy:
 		return ""
 	case pr.hasPreviousData(a):
 		return pr.previousDataDir(a)
@@ -116,12 +116,12 @@ func (pr *provisioner) usePreseeded(ctx context.Context, inst *instance.Instance
 }
 
 func (pr *provisioner) rewindOptions(a state.Assignment, secrets state.Secrets) standby.RewindOptions {
-	return standby.RewindOptions{Source: pr.primaryConninfo(a), Password: secrets.Superuser, Generation: a.Generation, Term: a.Term}
+	return standby.RewindOptions{Source: pr.primaryConninfo(a), Password: secrets.Superuser, Generation: a.Data.Generation, Term: a.Term}
 }
 
 // hasPreviousData reports whether the previous data directory still exists after this node's data has moved.
 func (pr *provisioner) hasPreviousData(a state.Assignment) bool {
-	if a.MovedFrom == nil {
+	if a.Data.MovedFrom == nil {
 		return false
 	}
 	as, err := pr.server.postgresUser()
@@ -133,11 +133,11 @@ func (pr *provisioner) hasPreviousData(a state.Assignment) bool {
 }
 
 func (pr *provisioner) previousDataDir(a state.Assignment) string {
-	return pr.dataDirOf(state.Server{DataDir: *a.MovedFrom})
+	return pr.dataDirOf(state.Server{DataDir: *a.Data.MovedFrom})
 }
 
 func (pr *provisioner) removePreviousData(inst *instance.Instance, a state.Assignment) error {
-	if a.MovedFrom == nil {
+	if a.Data.MovedFrom == nil {
 		return nil
 	}
 	return inst.Data.RemovePrevious(pr.previousDataDir(a))

@@ -129,7 +129,7 @@ func (rl *releaser) release(ctx context.Context, inst *instance.Instance, a stat
 	if err := removeOwn(ctx, conn, a, rl.repositories.Record().Spec); err != nil {
 		return err
 	}
-	if r.Patroni != "" && a.Role == state.RolePrimary {
+	if r.Patroni != "" && a.Role() == state.RolePrimary {
 		if _, err := conn.Exec(ctx, allowRewind); err != nil {
 			return fmt.Errorf("grant role %s the privileges for pg_rewind: %w", state.StandbyRole, err)
 		}
@@ -150,11 +150,11 @@ func (rl *releaser) startReleased(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, r *released,
 ) (conn *pgx.Conn, err error) {
 	if _, external := inst.Sessions.ExternalServer(); !external {
-		if a.Role == state.RolePrimary {
+		if a.Role() == state.RolePrimary {
 			if _, err := rl.lease.remaining(a.Term); err != nil {
 				return nil, err
 			}
-			if err := inst.History.RecordStart(a.Serial, a.Timeline); err != nil {
+			if err := inst.History.RecordStart(a.Serial, a.Grant.Timeline); err != nil {
 				return nil, err
 			}
 		}
@@ -366,7 +366,7 @@ func (rl *releaser) patroniHost(
 	for _, slot := range a.UndeclaredSlots(rl.latest.observation().Server) {
 		host.Slots = append(host.Slots, slot.Name)
 	}
-	if a.Role != state.RolePrimary {
+	if a.Role() != state.RolePrimary {
 		return host, nil
 	}
 	return host, ensureNeeds(ctx, inst, rl.repositories.Record())
@@ -383,13 +383,13 @@ func removeOwn(ctx context.Context, conn *pgx.Conn, a state.Assignment, c *spec.
 	for _, n := range c.Nodes {
 		_, slot := pgconf.ReleasedNames(c, n.Name)
 		released = append(released, slot)
-		if a.Role == state.RolePrimary {
+		if a.Role() == state.RolePrimary {
 			if err := outside.TransferSlot(ctx, conn, pg.SlotName(n.Name), slot); err != nil {
 				return err
 			}
 		}
 	}
-	if a.Role == state.RolePrimary {
+	if a.Role() == state.RolePrimary {
 		if err := outside.DropRoles(ctx, conn, pg.OwnSuperuser, state.ReplicationRole, pooling.LoginRole); err != nil {
 			return err
 		}

@@ -37,16 +37,16 @@ func (pr *provisioner) restore(
 		return err
 	}
 	defer repository.Close()
-	if a.Restore.IfExists && a.SystemID == 0 && hasNoBackup(ctx, repository) {
-		pr.log.Info().Str("repository", a.Restore.Repository).Msg("the repository has no backup; initializing an empty cluster")
-		return inst.Init(ctx, datadir.InitOptions{Generation: a.Generation, Files: pr.initialConfig(inst, a)})
+	if a.Restore().IfExists && a.SystemID == 0 && hasNoBackup(ctx, repository) {
+		pr.log.Info().Str("repository", a.Restore().Repository).Msg("the repository has no backup; initializing an empty cluster")
+		return inst.Init(ctx, datadir.InitOptions{Generation: a.Data.Generation, Files: pr.initialConfig(inst, a)})
 	}
 	entry, err := chooseBackup(ctx, repository, a)
 	if err != nil {
 		return err
 	}
-	a.Restore = new(sourceFor(a, entry))
-	if err := awaitArchivedWAL(ctx, repository, entry, *a.Restore); err != nil {
+	a.Data.Source.Restore = new(sourceFor(a, entry))
+	if err := awaitArchivedWAL(ctx, repository, entry, *a.Restore()); err != nil {
 		return err
 	}
 	if err := checkGaps(ctx, repository, entry, a); err != nil {
@@ -55,7 +55,7 @@ func (pr *provisioner) restore(
 	if warning := repositories.VerificationWarning(entry); warning != "" {
 		pr.log.Warn().Str("problem", warning).Msg("restoring a backup that failed its verification")
 	}
-	target, window, err := pr.recoveryTarget(ctx, repository, entry, *a.Restore)
+	target, window, err := pr.recoveryTarget(ctx, repository, entry, *a.Restore())
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (pr *provisioner) restore(
 	if err != nil {
 		return err
 	}
-	source, err := pr.newRecoverySource(ctx, pr.server, restoreService, a.Restore.Repository, repository.SystemID(),
+	source, err := pr.newRecoverySource(ctx, pr.server, restoreService, a.Restore().Repository, repository.SystemID(),
 		neededSegments(ctx, repository, entry, window, target))
 	if err != nil {
 		return err
@@ -79,9 +79,9 @@ func (pr *provisioner) restore(
 	defer source.close()
 	retain, diverged := pr.retainReason(a)
 	recovered, err := inst.Recovery.Restore(ctx, recovery.RestoreOptions{
-		Generation: a.Generation, SystemID: a.SystemID, Standby: a.Role == state.RoleStandby,
+		Generation: a.Data.Generation, SystemID: a.SystemID, Standby: a.Role() == state.RoleStandby,
 		Files: pr.initialConfig(inst, a), Retain: retain, Diverged: diverged, Copy: isCopy,
-		Fetch: pr.fetchBackup(inst, repository, entry, tablespacesFor(inst, a.Generation), pr.basis(inst, a), progress),
+		Fetch: pr.fetchBackup(inst, repository, entry, tablespacesFor(inst, a.Data.Generation), pr.basis(inst, a), progress),
 		RecoveryOptions: recovery.RecoveryOptions{
 			Target: target, RestoreCommand: source.restoreCommand, MinTimeline: minTimeline, BackupEnded: entry.Finished,
 			AtLeast: minRecoveredLSN(target, entry, window),
@@ -109,18 +109,18 @@ func (pr *provisioner) restore(
 // checkGaps returns an error if the restore of a primary to the end of the archive would stop at a gap that was not
 // accepted. PostgreSQL takes a missing file for the end of the WAL. A standby can stream the rest.
 func checkGaps(ctx context.Context, repository *backup.Repository, entry backup.Entry, a state.Assignment) error {
-	if a.Role == state.RoleStandby || a.Restore.Target != (state.RecoveryTarget{}) {
+	if a.Role() == state.RoleStandby || a.Restore().Target != (state.RecoveryTarget{}) {
 		return nil
 	}
 	window, err := wal.FindRecoveryWindow(ctx, repository, entry)
 	if err == nil {
-		window, err = wal.AwaitUploads(ctx, repository, entry, window, a.Restore.AcceptGap)
+		window, err = wal.AwaitUploads(ctx, repository, entry, window, a.Restore().AcceptGap)
 	}
 	if err != nil {
 		return fmt.Errorf("find the end of the WAL in the repository: %w", err)
 	}
-	switch err := window.CheckGaps(a.Restore.AcceptGap); {
-	case err == nil && len(window.Gaps) == 0 && !repositories.IsBackupID(a.Restore.Backup):
+	switch err := window.CheckGaps(a.Restore().AcceptGap); {
+	case err == nil && len(window.Gaps) == 0 && !repositories.IsBackupID(a.Restore().Backup):
 		return checkSkippedBackup(ctx, repository, entry, window)
 	case err == nil:
 		return nil
@@ -176,7 +176,7 @@ func (pr *provisioner) recentFailure(attempt restoreAttempt) error {
 // so it must not reuse the repository's timelines.
 func lowestNewTimeline(ctx context.Context, repository *backup.Repository, a state.Assignment) (pg.Timeline, error) {
 	if a.SystemID != 0 {
-		return a.Timeline, nil
+		return a.Grant.Timeline, nil
 	}
 	return wal.NextTimeline(ctx, repository)
 }
@@ -187,15 +187,15 @@ func lowestNewTimeline(ctx context.Context, repository *backup.Repository, a sta
 func (env *environment) openSource(ctx context.Context, a state.Assignment) (*backup.Repository, error) {
 	from := env.repositories
 	from.System = a.SystemID
-	repository, err := from.Open(ctx, a.Restore.Repository)
+	repository, err := from.Open(ctx, a.Restore().Repository)
 	if err != nil {
 		return nil, err
 	}
 	var source *backup.Repository
 	if a.SystemID == 0 {
-		source, err = repositories.LocateForNewCluster(ctx, repository, *a.Restore)
+		source, err = repositories.LocateForNewCluster(ctx, repository, *a.Restore())
 	} else {
-		source, err = repositories.Locate(ctx, repository, a.Restore.Backup)
+		source, err = repositories.Locate(ctx, repository, a.Restore().Backup)
 	}
 	if err != nil {
 		repository.Close()
@@ -243,18 +243,18 @@ func chooseBackup(ctx context.Context, repository *backup.Repository, a state.As
 		return backup.Entry{}, err
 	}
 	history, err := wal.ReadClusterHistory(ctx, repository, 0)
-	if err != nil && !repositories.IsBackupID(a.Restore.Backup) {
+	if err != nil && !repositories.IsBackupID(a.Restore().Backup) {
 		return backup.Entry{}, err
 	}
 	if a.SystemID == 0 {
 		entries = repositories.ContinueLatest(entries, history)
 	}
-	named, _ := repositories.FindBackup(entries, a.Restore.Backup, history)
-	entry, err := repositories.ChooseBackup(entries, a.Restore.Backup, sourceFor(a, named).Target, history)
+	named, _ := repositories.FindBackup(entries, a.Restore().Backup, history)
+	entry, err := repositories.ChooseBackup(entries, a.Restore().Backup, sourceFor(a, named).Target, history)
 	if err != nil {
 		return backup.Entry{}, err
 	}
-	if a.Role == state.RoleStandby && entry.RestoreError() != "" {
+	if a.Role() == state.RoleStandby && entry.RestoreError() != "" {
 		return backup.Entry{}, fmt.Errorf("backup %s could not be restored when it was verified (%s): "+
 			"choose another one, or clone the node from the primary", entry.ID, entry.RestoreError())
 	}
@@ -272,7 +272,7 @@ func chooseBackup(ctx context.Context, repository *backup.Repository, a state.As
 // sourceFor returns the restore source of an assignment for a backup. A new cluster without a target is restored as far
 // as possible. With a standalone backup, recovery can only reach the end of the backup.
 func sourceFor(a state.Assignment, e backup.Entry) state.RestoreSource {
-	source := *a.Restore
+	source := *a.Restore()
 	if a.SystemID == 0 && e.Retention.Standalone && source.Target == (state.RecoveryTarget{}) {
 		source.Target.Immediate = true
 	}
@@ -438,8 +438,8 @@ func (ck *Checker) checkRestore(ctx context.Context, a state.Assignment) error {
 		return fmt.Errorf("backup %s needs %s beside the present data in %s, and %s are free: free some space",
 			entry.ID, needed.Human(), dir, free.Human())
 	}
-	if a.Role == state.RoleStandby {
+	if a.Role() == state.RoleStandby {
 		return nil
 	}
-	return ck.checkTablespaces(ctx, repository, entry, *a.Restore)
+	return ck.checkTablespaces(ctx, repository, entry, *a.Restore())
 }

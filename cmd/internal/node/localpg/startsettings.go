@@ -152,7 +152,7 @@ const dryRunTimeout = 10 * time.Second
 func (c *controller) stopToRestart(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	reason := c.restartBlocker(ctx, inst, a)
 	if reason == "" {
-		if a.Role != state.RolePrimary {
+		if a.Role() != state.RolePrimary {
 			return c.stopWithoutReaders(ctx, inst)
 		}
 		c.clients.holdClients(ctx, inst)

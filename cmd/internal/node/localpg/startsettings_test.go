@@ -11,7 +11,12 @@ import (
 
 // A postmaster that is killed during startup does not show that its settings are invalid.
 func TestKilledStartIsRepeatedWithTheSameSettings(t *testing.T) {
-	a := state.Assignment{Server: state.Server{Version: 15}, Settings: map[string]string{"max_connections": "200"}}
+	a := state.Assignment{
+		Config: state.Config{
+			Server:   state.Server{Version: 15},
+			Settings: map[string]string{"max_connections": "200"},
+		},
+	}
 	killed := &instance.StartError{Exit: guard.Exit{PID: 7, Signal: "killed"}}
 	errExpired := errors.New("the lease has expired")
 	for name, second := range map[string]error{"the server starts": nil, "the server may no longer start": errExpired} {

@@ -97,7 +97,11 @@ func TestRestoreChoosesABackupOfTheRightSystem(t *testing.T) {
 		{"a new cluster uses a named backup", 0, 15, state.RestoreSource{Backup: beforeUpgrade}, beforeUpgrade},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			a := state.Assignment{SystemID: rule.system, Server: state.Server{Version: rule.major}, Restore: &rule.source}
+			a := state.Assignment{
+				SystemID: rule.system,
+				Data:     state.Data{Source: state.RestoreFrom(&rule.source)},
+				Config:   state.Config{Server: state.Server{Version: rule.major}},
+			}
 			repository, err := r.openSource(t.Context(), a)
 			if err != nil {
 				t.Fatal(err)
@@ -124,7 +128,10 @@ func TestNoWALIsArchivedOrFetchedForAnotherSystem(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			ar := &Archive{environment: upgradedRepository(t).environment, latest: &latest{}, lease: &Lease{}}
-			ar.latest.setAssignment(state.Assignment{Role: state.RoleStandby, SystemID: rule.assigned, Upstream: &state.Upstream{}})
+			ar.latest.setAssignment(state.Assignment{
+				SystemID: rule.assigned,
+				Duty:     state.Follow{Upstream: &state.Upstream{}}.Duty(),
+			})
 			ar.observedSystem.Store(uint64(rule.observed))
 			s := &walService{archive: ar, repositories: ar.repositories}
 			s.repositories.System = rule.service
@@ -156,7 +163,10 @@ func TestPruneOfStandaloneAndKeptBackups(t *testing.T) {
 	if b := result.Catalog.Backups[0]; !b.Standalone || !b.KeepUntil.Equal(now.Add(time.Hour)) || result.Segments != 1 {
 		t.Errorf("backup %+v, and %d WAL files deleted", b, result.Segments)
 	}
-	a := state.Assignment{Server: state.Server{Version: 15}, Restore: &state.RestoreSource{Backup: beforeUpgrade}}
+	a := state.Assignment{
+		Data:   state.Data{Source: state.RestoreFrom(&state.RestoreSource{Backup: beforeUpgrade})},
+		Config: state.Config{Server: state.Server{Version: 15}},
+	}
 	for system, wantOK := range map[pg.SystemID]bool{0: true, 15: false} { // a new cluster, and a standby
 		a.SystemID = system
 		repository, err := r.openSource(t.Context(), a)

@@ -235,7 +235,7 @@ func (u *Upgrades) runCheck(
 	if len(found.Problems) > 0 {
 		return found, nil
 	}
-	if u.latest.currentAssignment().Role == state.RolePrimary {
+	if u.latest.currentAssignment().Role() == state.RolePrimary {
 		if connect == nil {
 			return found, errors.New("a rehearsal needs a running primary: try again when it runs")
 		}

@@ -91,7 +91,10 @@ func newHost(t *testing.T) *host {
 	desired.Nodes, desired.Pooler = []spec.Node{spec.NewNode("a", 1)}, &h.pooler
 	rec := &state.Record{
 		ClusterID: "test", Format: state.RecordFormat, Spec: desired, Primary: "a", SystemID: 1, Secrets: state.Secrets{Superuser: pgtest.Password},
-		Assignments: map[string]state.Assignment{"a": {Role: state.RolePrimary, Server: state.Server{Host: "127.0.0.1", Port: h.server.Config.Port}}},
+		Assignments: map[string]state.Assignment{"a": {
+			Duty:   state.Primary{}.Duty(),
+			Config: state.Config{Server: state.Server{Host: "127.0.0.1", Port: h.server.Config.Port}},
+		}},
 	}
 	h.rec.Store(rec)
 	// PostgreSQL's user cannot access the directory of the test binary.

@@ -39,7 +39,7 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 		},
 	}
 	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
-		if a := rec.Assignments[name]; a.Role == state.RolePrimary || a.Role == state.RoleStandby {
+		if a := rec.Assignments[name]; a.Role() == state.RolePrimary || a.Role() == state.RoleStandby {
 			server := pooling.Server{Node: name, Host: a.Server.Host, Port: a.Server.Port}
 			// PgBouncer verifies the address to which it connects. Only ramd's own certificates are known to include it.
 			if own.TLS < state.TLSVerified || own.TLSCAFile == "" {

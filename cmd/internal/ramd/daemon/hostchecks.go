@@ -84,7 +84,7 @@ func (m *membership) commandUser(host hostfile.Host) func() (sysuser.User, error
 
 // checkRestore handles operator.Calls.CheckRestore.
 func (m *membership) checkRestore(ctx context.Context, a state.Assignment) (blocker string, err error) {
-	if m.host == nil || a.Restore == nil {
+	if m.host == nil || a.Restore() == nil {
 		return "", nil
 	}
 	return m.host.Checker.CheckRestore(ctx, a), nil

@@ -127,7 +127,7 @@ func (m *membership) instructionsFor(rec *state.Record, node string, isAssigned 
 // nodes' reports, or has waited long enough for them.
 func (m *membership) instructions(rec *state.Record, node string, a state.Assignment, isAssigned bool) agent.Instructions {
 	in := agent.Instructions{Assignment: a}
-	if rec.SystemID != 0 || rec.Assignments[node].Role != state.RolePrimary || state.ExistingData(rec.Spec) == nil {
+	if rec.SystemID != 0 || rec.Assignments[node].Role() != state.RolePrimary || state.ExistingData(rec.Spec) == nil {
 		return in
 	}
 	other, certain := adopt.OtherPrimary(rec, m.leader.Observed(), node)

@@ -107,7 +107,7 @@ func TestAdoptedPrimaryWaitsForReportsOfOtherNodes(t *testing.T) {
 	c.Nodes = []spec.Node{{Name: "a"}, {Name: "b"}}
 	c.Bootstrap = &spec.Bootstrap{Existing: &spec.Existing{SystemIdentifier: "7"}}
 	rec := &state.Record{Spec: c, Members: map[string]state.Member{"a": {Name: "a"}, "b": {Name: "b"}}}
-	rec.Assignments = map[string]state.Assignment{"a": {Role: state.RolePrimary}}
+	rec.Assignments = map[string]state.Assignment{"a": {Duty: state.Primary{}.Duty()}}
 	fsm := statestore.NewFSM()
 	fsm.Set(rec)
 	m := &membership{leader: &leading{}}

@@ -41,7 +41,7 @@ func (b *Backend) Overview(ctx context.Context, zone *time.Location) (api.Overvi
 		if m, is := rec.Members[n.Name]; is {
 			o.Nodes[i].API = transport.Address(m.Host, m.APIPort)
 		}
-		if upstream := rec.Assignments[n.Name].Upstream; upstream != nil {
+		if upstream := rec.Assignments[n.Name].Upstream(); upstream != nil {
 			o.Nodes[i].Upstream, o.Nodes[i].Streams = upstream.Node, obs.Nodes[n.Name].StreamingFrom(upstream)
 		}
 	}

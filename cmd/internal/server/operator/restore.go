@@ -121,7 +121,7 @@ const checkRestoreTimeout = 8 * time.Second
 // stopped, because the host may lack the key or access to the repository. A node that does not respond passes the
 // check; the restore reports any problem.
 func (b *Backend) checkRestore(ctx context.Context, a state.Assignment) error {
-	if a.Restore == nil {
+	if a.Restore() == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkRestoreTimeout)

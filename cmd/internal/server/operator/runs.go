@@ -219,7 +219,7 @@ func (b *Backend) checkReclone(ctx context.Context, rec *state.Record, node stri
 		return nil
 	}
 	a := rec.Assignments[node]
-	a.Restore = source
+	a.Data.Source = state.RestoreFrom(source)
 	return b.checkRestore(ctx, a)
 }
 
