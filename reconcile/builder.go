@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -61,7 +62,7 @@ func (d *builder) warn(format string, args ...any) {
 func ramdToRespond(node string) string { return fmt.Sprintf("ramd on node %s to respond", node) }
 
 func (d *builder) addStep(s Step) {
-	classify(&s)
+	s.Disruption, s.Interrupts = cmp.Or(s.effect.Disruption(), s.Disruption), s.effect.Describe(d.rec.Spec)
 	d.gate(&s)
 	if s.change != nil {
 		s.change.Revision = d.rec.Revision
@@ -108,7 +109,7 @@ func (d *builder) summary() Summary {
 		case state.StepRestart, state.StepAdopt, state.StepRelease:
 			s.Restarts++
 		}
-		s.WritesInterrupted = s.WritesInterrupted || step.Interrupts != ""
+		s.WritesInterrupted = s.WritesInterrupted || step.interruptsWrites()
 		s.Destructive = s.Destructive || step.Destroys != "" && d.protected(step.Kind == state.StepPrune)
 	}
 	return s

@@ -202,7 +202,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		d.cloneSteps = append(d.cloneSteps, s.ID)
 	}
 	if view.StreamingFrom(current.Upstream()) {
-		s.Interrupts, s.Disruption = d.interruptionBy(n), d.disruptionBy(n)
+		s.effect = d.effectOfStopping(n)
 	}
 	d.out.addStep(s)
 	if later := d.settingsNeedingRestart(a.Settings, target.Settings); len(later) > 0 {

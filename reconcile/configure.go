@@ -59,7 +59,9 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 		s.Reason = "an operator requested a reload"
 		s.change = operation.Reissue(current)
 	case !current.Equal(inWindow):
-		s.Reason, s.Disruption, s.elective = d.describeChanges(current, inWindow), d.disruptionBy(n), true
+		// The step has no effect itself, but waits for the window together with the restart that it requires.
+		s.Reason, s.elective = d.describeChanges(current, inWindow), true
+		s.Disruption = d.effectOfStopping(n).Disruption()
 	case !current.Equal(target) && current.Equal(next) && d.targets.differsInTLS(next, target):
 		s.Reason, s.WaitingFor = d.describeChanges(current, target), d.targets.tls.WaitingFor
 	case !current.Equal(target):

@@ -28,7 +28,7 @@ func fingerprint(p Plan, rec *state.Record, obs state.Observed) string {
 		}
 	}
 	for _, s := range p.Steps {
-		fmt.Fprintf(hash, "step %q %q %q %q %t\n", s.ID, s.After, s.From, s.Destroys, s.Interrupts != "")
+		fmt.Fprintf(hash, "step %q %q %q %q %t\n", s.ID, s.After, s.From, s.Destroys, s.interruptsWrites())
 		for _, c := range s.SQL {
 			fmt.Fprintf(hash, "sql %q %q\n", c.Database, c.SQL)
 		}

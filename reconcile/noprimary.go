@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -13,9 +14,9 @@ func (d *builder) planFailover() {
 	f := d.rec.Failover
 	s := Step{
 		ID: string(state.StepFailover), Kind: state.StepFailover, Node: f.Target,
-		Summary:    fmt.Sprintf("choose and promote a primary (term %d)", d.rec.Term),
-		Reason:     f.Reason,
-		Interrupts: "writes stop until there is a new primary",
+		Summary: fmt.Sprintf("choose and promote a primary (term %d)", d.rec.Term),
+		Reason:  f.Reason,
+		effect:  operation.Effect{Kind: operation.ReplacesPrimary},
 	}
 	if d.rec.Pause == nil {
 		s.WaitingFor = failover.Decide(d.rec, d.obs).WaitingFor

@@ -143,7 +143,7 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 func (d *builder) stepOf(s operation.Step) Step {
 	return Step{
 		ID: s.ID, Kind: s.Kind, Node: s.Node, From: s.From, Summary: s.Summary, Reason: s.Reason,
-		Interrupts: s.Interrupts, Details: s.Details, After: d.planned(s.After...), WaitingFor: s.WaitingFor,
-		change: s.Change,
+		Details: s.Details, After: d.planned(s.After...), WaitingFor: s.WaitingFor,
+		change: s.Change, effect: s.Effect,
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -168,6 +169,10 @@ type Step struct {
 	WaitingFor string `json:"waiting_for,omitempty"`
 
 	change *state.StateChange
+	// effect determines Interrupts and Disruption.
+	effect operation.Effect
+	// awaitsFinalize is set for a restart while a standby is kept on the old version.
+	awaitsFinalize bool
 	// elective is set if maintenance windows apply to the step. Such a step rolls out a change; it is not a repair, an
 	// operator's request or a step in progress.
 	elective bool
@@ -176,6 +181,8 @@ type Step struct {
 // Change returns the change to the cluster state with which the leader begins the step or records its completion. It
 // returns nil if the leader has nothing to do, because an agent is executing the step or the step is waiting.
 func (s Step) Change() *state.StateChange { return s.change }
+
+func (s Step) interruptsWrites() bool { return s.effect.Disruption() == state.DisruptsWrites }
 
 // Blocker is a problem that blocks a plan. Reason includes the operator's next action.
 type Blocker struct {

@@ -100,6 +100,7 @@ func (d *memberPlanner) planRetire(name string) {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	s := Step{
 		ID: state.StepRetire.ID(name), Kind: state.StepRetire, Node: name,
+		effect:  operation.Effect{Kind: operation.StopsStandby},
 		Summary: fmt.Sprintf("stop PostgreSQL on node %s and rename its data directory", name),
 		Reason:  "it is no longer in the spec",
 		After:   d.syncStepOf(name),

@@ -12,7 +12,6 @@ import (
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/pgconf"
-	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -70,7 +69,7 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	}
 	r := view.Report
 	s := restartStep(n.Name)
-	s.Interrupts = d.interruptionBy(n)
+	s.effect = d.effectOfStopping(n)
 	needing := d.settingsNeedingRestart(current.Settings, target.Settings)
 	urgent := d.rec.UrgentRestart(n.Name) || d.restartIsRepair(n)
 	if urgent && d.out.closedWindow() != nil {
@@ -122,7 +121,7 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 		s.Reason = "an operator requested it"
 		s.change = requestRestart(current)
 	case d.streamRepair(n.Name) != "":
-		s.Reason, s.Interrupts = d.streamRepair(n.Name), ""
+		s.Reason, s.effect = d.streamRepair(n.Name), operation.Effect{Kind: operation.StopsStandby}
 		s.change = requestRestart(current)
 	default:
 		return
@@ -138,6 +137,7 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 func restartStep(node string) Step {
 	return Step{
 		ID: state.StepRestart.ID(node), Kind: state.StepRestart, Node: node,
+		effect:  operation.Effect{Kind: operation.StopsStandby},
 		Summary: fmt.Sprintf("restart PostgreSQL on node %s", node),
 	}
 }
@@ -187,14 +187,10 @@ func requestRestart(a state.Assignment) *state.StateChange {
 	return operation.Assign(a)
 }
 
-// interruptionBy describes how a restart of n affects writes. The result is empty if writes are not affected.
-func (d *cluster) interruptionBy(n spec.Node) string {
+// effectOfStopping returns the effect of stopping the server of n.
+func (d *cluster) effectOfStopping(n spec.Node) operation.Effect {
 	if n.Name == d.primary.Name {
-		const others = "clients of the primary are disconnected, writes stop until it is back"
-		if notice := pooling.ClientsNotice(d.rec.Spec); notice != "" {
-			return notice + "; other " + others
-		}
-		return others
+		return operation.Effect{Kind: operation.RestartsPrimary}
 	}
 	set := d.rec.Sync.Target()
 	left := len(set.Members)
@@ -202,9 +198,9 @@ func (d *cluster) interruptionBy(n spec.Node) string {
 		left--
 	}
 	if set.K > 0 && left < set.K {
-		return fmt.Sprintf("commits wait until standby %s is back", n.Name)
+		return operation.Effect{Kind: operation.StopsSyncStandby, Node: n.Name}
 	}
-	return ""
+	return operation.Effect{Kind: operation.StopsStandby}
 }
 
 // longTransactionNote returns a note on the oldest transaction of a server if that transaction is long-running. A

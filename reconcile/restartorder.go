@@ -74,7 +74,8 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	}
 	switch {
 	case d.rec.OnOldVersion(other):
-		s.WaitingFor, s.change = waitingForFinalize, nil
+		s.WaitingFor = "the major upgrade to be finalized (ramctrl upgrade finalize)"
+		s.awaitsFinalize, s.change = true, nil
 	case other != "":
 		d.held[other] = append(d.held[other], s.ID)
 		s.WaitingFor, s.change = fmt.Sprintf("node %s to be healthy, because only one server may be down at a time", other), nil

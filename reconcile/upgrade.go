@@ -13,14 +13,11 @@ import (
 // for the running version (state.Record.RunningSpec), assignments include the upgrade stage, and nodes with data of the
 // other version are skipped.
 
-// waitingForFinalize is Step.WaitingFor of a restart while a standby is kept on the old version.
-const waitingForFinalize = "the major upgrade to be finalized (ramctrl upgrade finalize)"
-
 // AwaitsFinalize reports whether a restart waits for the major upgrade to be finalized, and no other step can proceed.
 // Each other step then waits for the finalization, for another step or for a maintenance window. The cluster is idle,
 // and not stuck.
 func (p Plan) AwaitsFinalize() bool {
-	waits := func(s Step) bool { return s.WaitingFor == waitingForFinalize }
+	waits := func(s Step) bool { return s.awaitsFinalize }
 	return slices.ContainsFunc(p.Steps, waits) &&
 		!slices.ContainsFunc(p.Steps, func(s Step) bool { return !waits(s) && !s.Deferred && len(s.After) == 0 })
 }

@@ -34,7 +34,7 @@ func (d *builder) gate(s *Step) {
 	if s.Disruption == state.DisruptsNothing || !s.elective || d.closedWindow() == nil {
 		return
 	}
-	s.Deferred, s.WaitingFor, s.change = true, d.window.String(), nil
+	s.Deferred, s.WaitingFor, s.awaitsFinalize, s.change = true, d.window.String(), false, nil
 	if d.plan.Window == nil && d.window.Window == "" {
 		d.block(state.CodeWindowTooShort, "", "no maintenance window is longer than a restart is expected to take (%s): "+
 			"lengthen a window and run ramctrl apply --now", d.window.Expected)
@@ -97,25 +97,6 @@ func (d *restartPlanner) restartIsRepair(n spec.Node) bool {
 func (d *restartPlanner) listensElsewhere(n spec.Node) bool {
 	listens := d.obs.Nodes[n.Name].Report.Server.Settings[pgconf.ListenSetting]
 	return listens != "" && pgconf.ReachableAt(listens, n.Host) != n.Host
-}
-
-// disruptionBy returns the disruption that stopping the server of n causes.
-func (d *cluster) disruptionBy(n spec.Node) state.Disruption {
-	if d.interruptionBy(n) != "" {
-		return state.DisruptsWrites
-	}
-	return state.DisruptsStandby
-}
-
-// classify sets Step.Disruption, unless the planner has set it.
-func classify(s *Step) {
-	switch {
-	case s.Disruption != state.DisruptsNothing:
-	case s.Interrupts != "":
-		s.Disruption = state.DisruptsWrites
-	case slices.Contains([]state.StepKind{state.StepRestart, state.StepAdopt, state.StepRelease, state.StepRetire}, s.Kind):
-		s.Disruption = state.DisruptsStandby
-	}
 }
 
 // trackWindow records in progress whether the current run has started or stopped waiting for a window, and whether the

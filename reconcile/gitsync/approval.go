@@ -5,17 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ramhq/ram/reconcile"
-	"github.com/ramhq/ram/reconcile/preview"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/spec"
-)
-
-// These effects do not depend on the plan's details. An approval is bound to the text of each effect, so a text must
-// not contain a value that changes over time, such as a size.
-const (
-	effectDisrupts = "restarts PostgreSQL or interrupts clients"
-	effectChanges  = "changes the spec"
 )
 
 func (u *update) rewriteEffects(c Candidate) []string {
@@ -23,69 +13,6 @@ func (u *update) rewriteEffects(c Candidate) []string {
 		return nil
 	}
 	return []string{fmt.Sprintf("is not a descendant of the applied commit %s (force-push)", u.rec.Source.Applied.Short())}
-}
-
-// planEffects returns the effects of a plan that need approval under the current revision. Each completes the sentence
-// "The commit ...".
-func planEffects(rec *state.Record, next *spec.Cluster, plan reconcile.Plan) (effects []string) {
-	if plan.Summary.Destructive {
-		for _, destroyed := range plan.Destroyed() {
-			effects = append(effects, "destroys "+destroyed)
-		}
-	}
-	for _, o := range plan.Blocked {
-		if o.AwaitsApply {
-			effects = append(effects, fmt.Sprintf("creates a server on %s where other files are: %s", o.Node, o.Reason))
-		}
-	}
-	if rec.Spec == nil {
-		return effects
-	}
-	effects = append(effects, reconcile.UnrestoredEffects(rec, next)...)
-	level := rec.Spec.Source.RequireApprovalFor
-	if level != spec.ApproveDestructive && disrupts(rec, next, plan) {
-		effects = append(effects, effectDisrupts)
-	}
-	if level == spec.ApproveAll {
-		effects = append(effects, effectChanges)
-	}
-	return effects
-}
-
-// ruleEffects returns the ways in which next weakens the approval rules. Weakening them must itself need approval;
-// otherwise one commit could lift the rules for the next commit. The argument current is nil before the first revision.
-func ruleEffects(current, next *spec.Cluster) (effects []string) {
-	if current == nil {
-		return nil
-	}
-	levels := []string{spec.ApproveDestructive, spec.ApproveDisruptive, spec.ApproveAll}
-	if level := next.Source.RequireApprovalFor; slices.Index(levels, level) < slices.Index(levels, current.Source.RequireApprovalFor) {
-		effects = append(effects, fmt.Sprintf("lowers require_approval_for to %q", level))
-	}
-	for _, what := range []string{spec.ProtectData, spec.ProtectBackups} {
-		if current.Protects(what) && !next.Protects(what) {
-			effects = append(effects, fmt.Sprintf("removes %q from protect", what))
-		}
-	}
-	return effects
-}
-
-// disrupts reports whether the plan for next has a disruptive step that is not already part of the current run, or
-// whether a healthy cluster would need one. The plan alone does not suffice, because no steps are planned during a
-// failover or for a stopped server.
-func disrupts(rec *state.Record, next *spec.Cluster, plan reconcile.Plan) bool {
-	disruptive := func(s reconcile.Step) bool { return s.Disruption != state.DisruptsNothing }
-	if healthy, err := preview.Plan(rec.Spec, next); err != nil || slices.ContainsFunc(healthy.Steps, disruptive) {
-		return true
-	}
-	return slices.ContainsFunc(plan.Steps, func(s reconcile.Step) bool {
-		if !disruptive(s) {
-			return false
-		}
-		return rec.Run == nil || !slices.ContainsFunc(rec.Run.Steps, func(known state.RunStep) bool {
-			return known.ID == s.ID && (known.State == state.StepPending || known.State == state.StepRunning)
-		})
-	})
 }
 
 // approved reports whether an operator has approved all effects of the commit. If not, it marks the commit as awaiting

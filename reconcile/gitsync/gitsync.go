@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/approval"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -255,7 +256,7 @@ func (u *update) apply(c Candidate, plan reconcile.Plan) {
 		}
 		return
 	}
-	if !u.approved(c, slices.Concat(u.rewriteEffects(c), planEffects(u.rec, c.Spec, plan), ruleEffects(u.rec.Spec, c.Spec))) {
+	if !u.approved(c, slices.Concat(u.rewriteEffects(c), approval.Effects(u.rec, c.Spec, plan))) {
 		return
 	}
 	if len(rejections) > 0 {

@@ -85,7 +85,7 @@ type Step struct {
 	Kind            state.StepKind
 	Node, From      string
 	Summary, Reason string
-	Interrupts      string
+	Effect          Effect
 	Details, After  []string
 	WaitingFor      string
 	// Settings lists the settings of Node that the step changes, unless the difference between the specs shows them.

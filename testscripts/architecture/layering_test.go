@@ -38,7 +38,7 @@ var levels = [][]string{
 	5:  {"reconcile/operation"},
 	6:  {"reconcile/operation/..."},
 	7:  {"reconcile"},
-	8:  {"reconcile/gitsync", "reconcile/preview"},
+	8:  {"reconcile/approval", "reconcile/gitsync", "reconcile/preview"},
 	9:  {"reconcile/status", "reconcile/sim"},
 	10: {"spec/hclspec", "raftstore", "pg/guard", "pg/delta", "pg/backup", "spec/ramdconf", "spec/hostfile"},
 	11: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
@@ -63,7 +63,8 @@ const (
 
 // sameLevel lists the permitted imports within one level.
 var sameLevel = map[string]string{
-	"reconcile/gitsync -> reconcile/preview":             "an approval covers the steps that a healthy cluster would need",
+	"reconcile/gitsync -> reconcile/approval":            "Git and watched files share the rule",
+	"reconcile/approval -> reconcile/preview":            "an approval covers the steps that a healthy cluster would need",
 	"pg/instance/... -> pg/instance/...":                 "recovery and cloning build on the data directory and the programs; Go forbids the cycles",
 	"pg/backup/... -> pg/backup/...":                     "taking and restoring read and write the archive; Go forbids the cycles",
 	"cmd/internal/base/... -> cmd/internal/base/...":     "the cluster key file holds the password key",

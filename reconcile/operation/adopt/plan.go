@@ -106,7 +106,7 @@ func (p *planner) planStandby(n spec.Node, existing state.Adoption, before []str
 	s := standbyStep(n.Name, "the spec has bootstrap.existing")
 	s.After = append([]string{state.StepJoin.ID(n.Name)}, before...)
 	if names := p.Observed.Nodes[p.Primary.Name].Report.Server.Settings[pgconf.SyncNamesSetting]; names != "" {
-		s.Interrupts = "commits that wait for this standby, for less than a second"
+		s.Effect = operation.Effect{Kind: operation.AdoptsSyncStandby}
 	}
 	a := p.Planner.TargetAssignment(n)
 	a.Settings = p.withPrimarysMinimums(n, a.Settings)
@@ -167,15 +167,14 @@ func (p *planner) planPrimary(existing state.Adoption, before []string) {
 	view, current := p.Observed.Nodes[name], p.Record.Assignments[name]
 	s := operation.Step{
 		ID: state.StepAdopt.ID(name), Kind: state.StepAdopt, Node: name,
-		Summary:    fmt.Sprintf("adopt PostgreSQL on node %s: restart it in place, as the primary", name),
-		Reason:     "the spec has bootstrap.existing",
-		Interrupts: "writes, for as long as PostgreSQL takes to stop and start: about a second",
-		After:      append([]string{state.StepJoin.ID(name)}, before...),
+		Summary: fmt.Sprintf("adopt PostgreSQL on node %s: restart it in place, as the primary", name),
+		Reason:  "the spec has bootstrap.existing",
+		Effect:  operation.Effect{Kind: operation.RestartsUnmanaged},
+		After:   append([]string{state.StepJoin.ID(name)}, before...),
 	}
 	if existing.SwitchoverTo = p.successor(); existing.SwitchoverTo != "" {
 		s.Summary = fmt.Sprintf("adopt PostgreSQL on node %s: stop it, and make node %s the primary", name, existing.SwitchoverTo)
-		s.Interrupts = fmt.Sprintf("writes, until node %s is the primary: "+
-			"about a second, and up to ten behind a load balancer with health checks", existing.SwitchoverTo)
+		s.Effect = operation.Effect{Kind: operation.ReplacesUnmanaged, Node: existing.SwitchoverTo}
 	}
 	a := p.Planner.TargetAssignment(p.Primary)
 	if existing.SyncStandbys = p.standbysToWaitFor(current); existing.SyncStandbys > 0 {

@@ -110,6 +110,7 @@ func Late(in operation.Input, a state.Assignment) (operation.Step, state.Assignm
 func standbyStep(node, reason string) operation.Step {
 	return operation.Step{
 		ID: state.StepAdopt.ID(node), Kind: state.StepAdopt, Node: node,
+		Effect:  operation.Effect{Kind: operation.StopsStandby},
 		Summary: fmt.Sprintf("adopt PostgreSQL on node %s: restart it in place, as a standby", node),
 		Reason:  reason,
 	}

@@ -217,9 +217,9 @@ func (p *planner) describeConversion() operation.Step {
 func (p *planner) primaryStep() operation.Step {
 	s := operation.Step{
 		ID: state.StepUpgrade.ID(p.Record.Primary), Kind: state.StepUpgrade, Node: p.Record.Primary,
-		Summary:    fmt.Sprintf("upgrade primary %s to PostgreSQL %d with pg_upgrade --link", p.Record.Primary, p.upgrade.To.Version),
-		Reason:     fmt.Sprintf("it runs PostgreSQL %d", p.upgrade.From.Version),
-		Interrupts: "writes pause until the new version runs",
+		Summary: fmt.Sprintf("upgrade primary %s to PostgreSQL %d with pg_upgrade --link", p.Record.Primary, p.upgrade.To.Version),
+		Reason:  fmt.Sprintf("it runs PostgreSQL %d", p.upgrade.From.Version),
+		Effect:  operation.Effect{Kind: operation.UpgradesPrimary},
 	}
 	if pause := max(ExpectedPause(p.Written, p.Record, p.Observed), p.upgrade.Pause); pause > 0 {
 		s.Details = []string{fmt.Sprintf("the rehearsal predicts a write pause of %s",

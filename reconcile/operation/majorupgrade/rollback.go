@@ -102,7 +102,7 @@ func Rollback(rec *state.Record, obs state.Observed, by string) (state.StateChan
 func (p *planner) planStopWrites() {
 	u := &p.upgrade
 	s := p.rollbackStep("requested by " + p.params.RollbackBy)
-	s.Interrupts = "writes stop until node " + u.Fallback + " is promoted"
+	s.Effect = operation.Effect{Kind: operation.PromotesFallback, Node: u.Fallback}
 	_, inSpec := p.Spec.Node(u.Fallback)
 	switch {
 	case p.Record.Failover == nil, !inSpec, !p.hasAllOldWAL(u.Fallback) && p.inPhaseFor() > 2*p.Spec.Failover.Lease.Std():

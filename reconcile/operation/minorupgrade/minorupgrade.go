@@ -109,7 +109,7 @@ func planSwitchover(in operation.Input, p params, ready bool, r *operation.Resul
 	s := operation.Step{
 		ID: string(state.StepSwitchover), Kind: state.StepSwitchover, Node: rec.Primary,
 		Summary: "begin a switchover from node " + rec.Primary, Reason: "it runs an old release of PostgreSQL",
-		Interrupts: "writes stop until there is a new primary",
+		Effect: operation.Effect{Kind: operation.ReplacesPrimary},
 	}
 	defer func() { r.Add(s) }()
 	if !ready {

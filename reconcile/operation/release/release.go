@@ -198,12 +198,13 @@ func (p *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	view, current := p.Observed.Nodes[n.Name], p.Record.Assignments[n.Name]
 	s := operation.Step{
 		ID: state.StepRelease.ID(n.Name), Kind: state.StepRelease, Node: n.Name,
+		Effect:  operation.Effect{Kind: operation.StopsStandby},
 		Summary: fmt.Sprintf("release PostgreSQL on node %s: restart it in place, as a %s without ram", n.Name, current.Role()),
 		Reason:  "the spec sets release_to",
 		After:   before,
 	}
 	if current.Role() == state.RolePrimary {
-		s.Interrupts = "writes, for as long as PostgreSQL takes to stop and start: about a second"
+		s.Effect = operation.Effect{Kind: operation.RestartsUnmanaged}
 		s.Details = append(s.Details, "drops the roles "+pg.OwnSuperuser+" and "+state.ReplicationRole+", and the replication slots of ram")
 	}
 	switch {

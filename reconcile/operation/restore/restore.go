@@ -204,8 +204,8 @@ func planRestore(in operation.Input) (r operation.Result) {
 		ID: state.StepRestore.ID(p.Node), Kind: state.StepRestore, Node: p.Node, From: "repository " + p.Source.Repository,
 		Summary: fmt.Sprintf("restore node %s from %s to %s and make it the primary",
 			p.Node, p.Source.Backup, p.Source.Target),
-		Reason:     "requested by " + in.Operation.By,
-		Interrupts: "writes stop until the restored server accepts them",
+		Reason: "requested by " + in.Operation.By,
+		Effect: operation.Effect{Kind: operation.RestoresPrimary},
 	}
 	restored := view.Report.Data.State == pg.DirCluster && view.Report.Data.Generation >= in.Record.MinGeneration
 	switch {

@@ -86,8 +86,8 @@ func planScheduled(in operation.Input, p params) (r operation.Result) {
 	r.Add(operation.Step{
 		ID: state.StepSwitchover.ID("scheduled"), Kind: state.StepSwitchover, Node: rec.Primary,
 		Summary: "begin a switchover from node " + rec.Primary, Reason: reason,
-		Interrupts: "writes stop until there is a new primary",
-		Change:     &state.StateChange{Operation: u, BeginFailover: begin},
+		Effect: operation.Effect{Kind: operation.ReplacesPrimary},
+		Change: &state.StateChange{Operation: u, BeginFailover: begin},
 	})
 	return r
 }

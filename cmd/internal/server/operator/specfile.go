@@ -3,7 +3,6 @@ package operator
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -12,13 +11,14 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/approval"
 	"github.com/ramhq/ram/reconcile/filechange"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 // ApplyFileChange applies an edit of a watched spec file. It fails with status 425 until a majority of the watched
-// copies have the edit. A destructive change is held in the cluster state until an operator approves it; waitsFor then
-// gives the reason.
+// copies have the edit. A change that needs approval is held in the cluster state until an operator applies it; waitsFor
+// then gives the reason.
 func (b *Backend) ApplyFileChange(ctx context.Context, change peer.SpecFileChange) (waitsFor string, err error) {
 	if !b.Leader.Leads() {
 		return "", peer.ErrStarting
@@ -53,14 +53,13 @@ func (b *Backend) withdraw(ctx context.Context, by string) error {
 func (b *Backend) applyOrHold(ctx context.Context, r api.ApplyRequest, positions map[string]string) (waitsFor string, err error) {
 	plan := b.plan(ctx, r.Spec, false)
 	plan.Locate(positions)
-	if i := slices.IndexFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.AwaitsApply }); i >= 0 {
-		return b.hold(ctx, r, plan.Blocked[i].Reason)
+	rec := b.Store.Record()
+	// An occupied data directory needs an approval, so that merely emptying it does not create a server.
+	if slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Rejected && !o.AwaitsApply }) {
+		return "", checkApply(rec, plan, r)
 	}
-	if plan.Rejected() {
-		return "", checkApply(b.Store.Record(), plan, r)
-	}
-	if plan.Summary.Destructive {
-		return b.hold(ctx, r, fmt.Sprintf("%s: it destroys %s", r.By, strings.Join(plan.Destroyed(), "; ")))
+	if effects := approval.Effects(rec, r.Spec, plan); len(effects) > 0 {
+		return b.hold(ctx, r, r.By+": it "+strings.Join(effects, "; it "))
 	}
 	_, err = b.Apply(ctx, r)
 	if errors.Is(err, state.ErrStale) {

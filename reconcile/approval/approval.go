@@ -1,0 +1,96 @@
+// Package approval decides whether a spec that arrives without an operator, from Git or from a watched file, must wait
+// for an approval.
+package approval
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/preview"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// These effects do not depend on the plan's details. An approval is bound to the text of each effect, so a text must
+// not contain a value that changes over time, such as a size.
+const (
+	effectDisrupts = "restarts PostgreSQL or interrupts clients"
+	effectChanges  = "changes the spec"
+)
+
+// Effects returns the effects of accepting next that need approval under the current revision, or nil if it may be
+// applied. plan is the plan for next. Each effect completes the sentence "The spec ...".
+func Effects(rec *state.Record, next *spec.Cluster, plan reconcile.Plan) []string {
+	return append(planEffects(rec, next, plan), ruleEffects(rec.Spec, next)...)
+}
+
+// levelOf returns require_approval_for, which has its default without a source block.
+func levelOf(c *spec.Cluster) string {
+	if c.Source == nil {
+		return spec.ApproveDestructive
+	}
+	return c.Source.RequireApprovalFor
+}
+
+// planEffects returns the effects of a plan that need approval.
+func planEffects(rec *state.Record, next *spec.Cluster, plan reconcile.Plan) (effects []string) {
+	if plan.Summary.Destructive {
+		for _, destroyed := range plan.Destroyed() {
+			effects = append(effects, "destroys "+destroyed)
+		}
+	}
+	for _, o := range plan.Blocked {
+		if o.AwaitsApply {
+			effects = append(effects, fmt.Sprintf("creates a server on %s where other files are: %s", o.Node, o.Reason))
+		}
+	}
+	if rec.Spec == nil {
+		return effects
+	}
+	effects = append(effects, reconcile.UnrestoredEffects(rec, next)...)
+	level := levelOf(rec.Spec)
+	if level != spec.ApproveDestructive && disrupts(rec, next, plan) {
+		effects = append(effects, effectDisrupts)
+	}
+	if level == spec.ApproveAll {
+		effects = append(effects, effectChanges)
+	}
+	return effects
+}
+
+// ruleEffects returns the ways in which next weakens the approval rules. Weakening them must itself need approval;
+// otherwise one change could lift the rules for the next one. The argument current is nil before the first revision.
+func ruleEffects(current, next *spec.Cluster) (effects []string) {
+	if current == nil {
+		return nil
+	}
+	levels := []string{spec.ApproveDestructive, spec.ApproveDisruptive, spec.ApproveAll}
+	if level := levelOf(next); slices.Index(levels, level) < slices.Index(levels, levelOf(current)) {
+		effects = append(effects, fmt.Sprintf("lowers require_approval_for to %q", level))
+	}
+	for _, what := range []string{spec.ProtectData, spec.ProtectBackups} {
+		if current.Protects(what) && !next.Protects(what) {
+			effects = append(effects, fmt.Sprintf("removes %q from protect", what))
+		}
+	}
+	return effects
+}
+
+// disrupts reports whether the plan for next has a disruptive step that is not already part of the current run, or
+// whether a healthy cluster would need one. The plan alone does not suffice, because no steps are planned during a
+// failover or for a stopped server.
+func disrupts(rec *state.Record, next *spec.Cluster, plan reconcile.Plan) bool {
+	disruptive := func(s reconcile.Step) bool { return s.Disruption != state.DisruptsNothing }
+	if healthy, err := preview.Plan(rec.Spec, next); err != nil || slices.ContainsFunc(healthy.Steps, disruptive) {
+		return true
+	}
+	return slices.ContainsFunc(plan.Steps, func(s reconcile.Step) bool {
+		if !disruptive(s) {
+			return false
+		}
+		return rec.Run == nil || !slices.ContainsFunc(rec.Run.Steps, func(known state.RunStep) bool {
+			return known.ID == s.ID && (known.State == state.StepPending || known.State == state.StepRunning)
+		})
+	})
+}
