@@ -86,7 +86,7 @@ func choices() string {
 
 // Run measures the selected rows, and prints its progress. It updates the files in o.Dir after each measurement, so an
 // interruption loses only the current one. A failed measurement fails t and records nothing; the remaining rows are
-// measured on a new deployment.
+// measured on a new deployment, as they are after a loss of writes.
 func Run(t *testing.T, o Options) {
 	turns, err := schedule(o)
 	if err != nil {
@@ -130,14 +130,16 @@ func (s *session) take(t *testing.T, next turn) {
 			for len(pending) > 0 {
 				r := pending[0]
 				pending = pending[1:]
-				s.measure(d, c, r)
+				if s.measure(d, c, r)[lostMetric] > 0 {
+					return // its nodes may have diverged, which must not affect the next row
+				}
 			}
 		})
 	}
 	s.started += len(pending)
 }
 
-func (s *session) measure(d *deployment, c *contender, r row) {
+func (s *session) measure(d *deployment, c *contender, r row) sample {
 	s.started++
 	s.printf("%d/%d %s %s", s.started, s.total, c.name, r.name)
 	measured := r.measure(d)
@@ -148,6 +150,7 @@ func (s *session) measure(d *deployment, c *contender, r row) {
 	s.results.add(result{Row: r.name, Contender: c.name, Begun: s.begun, Setup: d.setup}, measured)
 	d.must(s.results.write(s.options.Dir))
 	s.succeeded++
+	return measured
 }
 
 func (s *session) printf(format string, args ...any) {
