@@ -1,13 +1,12 @@
 package reconcile
 
 import (
-	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
 	"github.com/ramhq/ram/reconcile/pgconf"
@@ -83,120 +82,6 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	_, a.StopReceiver = d.rec.StoppedReplication[n.Name]
 	a.Data.CatchingUp = current.Data.CatchingUp && !d.caughtUp(n.Name) || hasDamagedWAL(d.obs.Nodes[n.Name], current)
 	return a
-}
-
-// settingsFor returns the settings of a node, apart from those that depend on its role.
-func (d *cluster) settingsFor(n spec.Node) map[string]string { return d.settingsOf(d.desired, n) }
-
-func (d *cluster) settingsOf(c *spec.Cluster, n spec.Node) map[string]string {
-	settings := pgconf.SettingsFor(c, n, d.libraries...)
-	pgconf.KeepCronDatabase(settings, d.rec.Assignments[d.rec.Primary].Settings, d.libraries)
-	pgconf.SetLoginTimeout(settings)
-	pgconf.SetForPgraft(settings, c, n)
-	return settings
-}
-
-// nextAssignment returns the part of the target assignment that the node may have now. The rest is withheld: for
-// instance, the primary gets a higher max_connections only after the standbys. A node that is cloned for the first time
-// has no earlier settings to keep.
-func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) state.Assignment {
-	current := d.rec.Assignments[n.Name]
-	if d.awaitsSlots(current, target) {
-		target.Settings = maps.Clone(target.Settings)
-		pgconf.KeepForSlots(target.Settings, current.Settings)
-	}
-	d.targets.setTLS(&target, d.targets.tls.Now)
-	if d.targets.tls.KeepsCA && current.Role() != "" {
-		tlsrollout.KeepCA(&target, current)
-	}
-	next := target
-	if n.Name == d.primary.Name {
-		if !d.primaryFirst && d.standbysNotReady(target) {
-			next.Settings = d.deferRestartSettings(current.Settings, target.Settings)
-			next.Server = current.Server
-		}
-		return next
-	}
-	next.Settings = maps.Clone(target.Settings)
-	if d.primaryFirst && current.Role() == state.RoleStandby {
-		next.Settings = d.deferRestartSettings(current.Settings, target.Settings)
-		next.Server = current.Server
-	}
-	d.raiseToMinimums(n, next.Settings)
-	next.Duty.Follow.Upstream = state.UpstreamOf(n.Name, d.primary.Name, d.primaryHost(), d.primaryPort(current.Upstream()))
-	return next
-}
-
-// nextSerial returns the serial of a node's next assignment: the current serial plus one.
-//
-// A node without an assignment may have been a member before. Its agent, files and server then still show serials from
-// that membership. The result exceeds all of those serials, because the agent would ignore an assignment with a lower
-// one. For a node with an assignment, the serial in the files is ignored: an interrupted pg_rewind may have left the
-// upstream's files there.
-func (d *cluster) nextSerial(node string) uint64 {
-	if current := d.rec.Assignments[node]; current.Serial > 0 {
-		return current.Serial + 1
-	}
-	r := d.obs.Nodes[node].Report
-	return max(r.Serial, r.WrittenSerial, r.LoadedSerial, r.StartedSerial, r.AppliedSerial) + 1
-}
-
-func (d *cluster) major() int { return d.desired.Postgres.Version }
-
-// caughtUp reports whether a standby is streaming and has all WAL that it may have acknowledged before this stream
-// began. The primary's latest position alone is a moving target: under constant writes a standby may never be seen to
-// reach it.
-func (d *cluster) caughtUp(node string) bool {
-	view, target := d.obs.Nodes[node], d.obs.Nodes[d.primary.Name].Report.Server.LSN
-	if view.CatchUpLSN != 0 && view.Report.Serial == d.rec.Assignments[node].Serial {
-		target = min(target, view.CatchUpLSN)
-	}
-	return d.primaryTakesWrites() && d.streamsOnTimeline(node) && view.Report.Server.LSN >= target
-}
-
-// diverged reports whether a standby has WAL of an older timeline from beyond the point where
-// the primary's timeline branched off. The primary does not have that WAL, so the standby must be
-// rewound.
-func (d *cluster) diverged(node string) bool {
-	view, current := d.obs.Nodes[node], d.rec.Assignments[node]
-	up, s := d.obs.Nodes[d.primary.Name].Report.Server, view.Report.Server
-	if !d.primaryTakesWrites() || !view.Running() || current.StopReceiver || !s.Recovery || s.Timeline == 0 ||
-		s.Timeline >= up.Timeline || s.Receiver.Streaming() {
-		return false
-	}
-	// If the standby is more than one timeline behind, the end of its timeline is unknown here. pg_rewind finds it.
-	unknown := s.Timeline+1 < up.Timeline && view.HasApplied(current) && view.Report.Serial == current.Serial &&
-		!d.canCatchUpFromArchive(view)
-	return s.LSN > up.SwitchPoint || unknown
-}
-
-// primaryPort returns the port on which the primary accepts connections now. A standby that switched to a new port too
-// early would stop streaming, which would block the primary's restart on that port: a restart requires all standbys to
-// be healthy. Until the primary has reported its port, standbys keep the port that they use now.
-func (d *restartPlanner) primaryPort(followed *state.Upstream) int {
-	current := d.rec.Assignments[d.primary.Name]
-	port, err := strconv.Atoi(d.obs.Nodes[d.primary.Name].Report.Server.Settings[pgconf.PortSetting])
-	switch {
-	case err == nil:
-		return port
-	case followed != nil && followed.Node == d.primary.Name:
-		return followed.Port
-	case current.Role() == state.RolePrimary:
-		return current.Server.Port
-	}
-	return d.primary.Ports.Postgres
-}
-
-// primaryHost returns the address on which the primary accepts connections now. After a change of address, that is the
-// old one until the server is restarted.
-func (d *restartPlanner) primaryHost() string {
-	if listens := d.obs.Nodes[d.primary.Name].Report.Server.Settings[pgconf.ListenSetting]; listens != "" {
-		return pgconf.ReachableAt(listens, d.primary.Host)
-	}
-	if current := d.rec.Assignments[d.primary.Name]; current.Role() == state.RolePrimary {
-		return current.Server.Host
-	}
-	return d.primary.Host
 }
 
 // memberSlot is the replication slot of a node or, if node is empty, of an external consumer.
@@ -299,15 +184,50 @@ func (d *assigner) slotsToDrop(current state.Assignment) []string {
 	})
 }
 
-// awaitsSlots reports whether a node's lower wal_level must be withheld until all logical slots have been dropped.
-func (d *cluster) awaitsSlots(current, target state.Assignment) bool {
-	if !pgconf.LowersWALLevel(current.Settings, target.Settings) {
+// setTLS sets the TLS phase of an assignment and the matching lines of pg_hba.conf.
+func (d *assigner) setTLS(a *state.Assignment, phase state.TLSPhase) {
+	if d.hba[phase] == nil {
+		d.hba[phase] = state.Intern(pgconf.HBAFor(d.hbaFor, phase), d.rec.Assignments[d.rec.Primary].HBA)
+	}
+	a.TLS, a.HBA = phase, d.hba[phase]
+}
+
+// differsInTLS reports whether next differs from target only in the TLS phase.
+func (d *assigner) differsInTLS(next, target state.Assignment) bool {
+	d.setTLS(&target, d.tls.Now)
+	if d.tls.KeepsCA {
+		tlsrollout.KeepCA(&target, next)
+	}
+	return next.Equal(target)
+}
+
+// mustFinishReplay returns Follow.FinishReplay for a standby. PostgreSQL connects to its upstream only after it has
+// replayed its local WAL, so a standby whose replay is paused, delayed, blocked or stuck never reconnects. ram does
+// not intervene as long as other standbys confirm the commits.
+func (d *assigner) mustFinishReplay(name string) bool {
+	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
+	_, stopped := d.rec.StoppedReplication[name]
+	if stopped || !view.Reachable || !view.Report.Server.Replaying() || !d.isPromotable(name) {
 		return false
 	}
-	for _, view := range d.obs.Nodes {
-		if len(view.Report.Server.LogicalSlots) > 0 {
-			return true
-		}
+	return current.FinishesReplay() || d.commitsAreStuck()
+}
+
+func (d *assigner) isPromotable(name string) bool {
+	if d.rec.Spec == nil {
+		return false
 	}
-	return false
+	n, inSpec := d.rec.Spec.Node(name)
+	return inSpec && n.Promotable()
+}
+
+// operationInput returns the input of an operation, without Operation and Busy.
+func (d *assigner) operationInput() operation.Input {
+	return operation.Input{
+		Spec: d.desired, Written: d.written, Record: d.rec, Observed: d.obs, Preview: d.preview, Primary: d.primary,
+		Planner: operation.Planner{
+			TargetAssignment: d.targetAssignment, NextSerial: d.nextSerial, StreamLost: d.streamLost,
+			StandbyLost: d.standbyLost, Settings: d.settingsOf, SettingValue: d.settingValue,
+		},
+	}
 }

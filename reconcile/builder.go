@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -113,4 +115,43 @@ func (d *builder) summary() Summary {
 		s.Destructive = s.Destructive || step.Destroys != "" && d.protected(step.Kind == state.StepPrune)
 	}
 	return s
+}
+
+// addSettingChanges adds the changed settings of a running server to the plan.
+func (d *builder) addSettingChanges(name string, changed []pgconf.ChangedSetting) {
+	c := Change{Action: ActionUpdate, Object: "PostgreSQL on " + name, Attributes: []Attribute{}}
+	marked := marks{}
+	for _, v := range d.desired.Values() {
+		if v.Marked {
+			marked[v.Name] = v.Text
+		}
+	}
+	for _, s := range changed {
+		a := Attribute{Action: ActionUpdate, Name: s.Name, Old: s.From, New: s.To}
+		a.mask(nil, marked)
+		c.Attributes = append(c.Attributes, a)
+	}
+	if len(c.Attributes) > 0 {
+		d.plan.Changes = append(d.plan.Changes, c)
+	}
+}
+
+// addDrift adds a node's manual changes to the changes of the plan.
+func (d *builder) addDrift(n spec.Node, drift []state.Drift) {
+	c := Change{Action: ActionUpdate, Object: "node " + n.Name, Drift: true}
+	for _, x := range drift {
+		c.Attributes = append(c.Attributes, Attribute{
+			Action: ActionUpdate, Name: fmt.Sprintf("%s (%s)", x.Name, x.Where), Old: x.Have, New: x.Want,
+		})
+	}
+	d.plan.Changes = append(d.plan.Changes, c)
+}
+
+// stepOf converts the step of an operation. It keeps only the dependencies that are in the plan.
+func (d *builder) stepOf(s operation.Step) Step {
+	return Step{
+		ID: s.ID, Kind: s.Kind, Node: s.Node, From: s.From, Summary: s.Summary, Reason: s.Reason,
+		Details: s.Details, After: d.planned(s.After...), WaitingFor: s.WaitingFor,
+		change: s.Change, effect: s.Effect,
+	}
 }

@@ -351,22 +351,3 @@ func flattenInto(out attributes, path string, v any) {
 		out[path] = fmt.Sprint(v)
 	}
 }
-
-// addSettingChanges adds the changed settings of a running server to the plan.
-func (d *builder) addSettingChanges(name string, changed []pgconf.ChangedSetting) {
-	c := Change{Action: ActionUpdate, Object: "PostgreSQL on " + name, Attributes: []Attribute{}}
-	marked := marks{}
-	for _, v := range d.desired.Values() {
-		if v.Marked {
-			marked[v.Name] = v.Text
-		}
-	}
-	for _, s := range changed {
-		a := Attribute{Action: ActionUpdate, Name: s.Name, Old: s.From, New: s.To}
-		a.mask(nil, marked)
-		c.Attributes = append(c.Attributes, a)
-	}
-	if len(c.Attributes) > 0 {
-		d.plan.Changes = append(d.plan.Changes, c)
-	}
-}

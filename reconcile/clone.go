@@ -3,22 +3,20 @@ package reconcile
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
+	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
 // MaxClones is the maximum number of standbys that are cloned concurrently.
 const MaxClones = 4
-
-// archiveFetchTimeout is how long a standby that cannot stream may receive no WAL from the backup repository before it
-// is re-cloned.
-const archiveFetchTimeout = time.Minute
 
 // planStandby plans a clone for a standby that has no usable data, and changes to its server otherwise.
 func (d *dataPlanner) planStandby(n spec.Node) {
@@ -104,49 +102,6 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 			"the WAL that it needs was removed, or its history has diverged", d.primary.Name)
 	}
 	return ""
-}
-
-// MissingWAL reports whether a standby is not streaming and cannot resume. Either the upstream has removed the WAL that
-// the standby needs next (which a lost slot also shows), or the standby's timeline is not in the upstream's history.
-// The timeline of a manually promoted server is not checked, because its agent stops that server.
-//
-// After a start, a standby replays its local WAL before it streams, which can take hours with recovery_min_apply_delay.
-// Only then is it known which WAL the standby needs next.
-//
-// A standby that is not yet consistent reports neither its timeline nor whether it has received more WAL than it has
-// replayed. While the primary sends WAL to such a standby, nothing is missing. Otherwise the awaited WAL also counts as
-// missing after archiveFetchTimeout.
-func MissingWAL(node string, v, upstream state.NodeView) bool {
-	if !v.Reachable || v.Report.Server.Receiver.Streaming() || !upstream.Running() {
-		return false
-	}
-	up, server := upstream.Report.Server, v.Report.Server
-	slot, _ := slotOf(up, node)
-	switch {
-	case slot.WALStatus == "lost":
-		return true
-	case server.State == pg.ServerStarting:
-		return server.AwaitedWAL != 0 && !up.SendsTo(node) && (server.AwaitedWAL < up.OldestWAL ||
-			v.Report.NotStreamingFor >= archiveFetchTimeout)
-	case !v.Running() || !server.Recovery:
-		return false
-	}
-	behind := server.AllWALRead && up.OldestWAL != 0 && server.LSN != 0 && server.LSN < up.OldestWAL
-	return behind || up.Timeline != 0 && server.Timeline > up.Timeline
-}
-
-// canCatchUpFromArchive reports whether a standby that cannot stream may still get the missing
-// WAL from the backup repository.
-func (d *cluster) canCatchUpFromArchive(v state.NodeView) bool {
-	r := v.Report
-	if d.rec.Spec == nil || d.rec.Spec.Archive == nil || !v.Running() && r.Server.State != pg.ServerStarting {
-		return false
-	}
-	up := d.obs.Nodes[d.rec.Primary].Report.Server
-	if up.Timeline != 0 && r.Server.Timeline > up.Timeline {
-		return false
-	}
-	return r.NotStreamingFor < archiveFetchTimeout || r.SinceArchiveFetch > 0 && r.SinceArchiveFetch < archiveFetchTimeout
 }
 
 // planClone plans to clone a standby, followed by a restart if some of its settings must be withheld until later.
@@ -276,26 +231,6 @@ func cloneSourceChanged(request state.Request, current state.Assignment) bool {
 	return *request.Restore != *current.Restore()
 }
 
-// readyToClone reports whether a standby can be cloned from the primary now. That requires the replication role, and
-// the slot that retains WAL on the primary until the standby streams.
-func (d *cluster) readyToClone(node string) bool {
-	view := d.obs.Nodes[d.primary.Name]
-	if d.rec.SystemID == 0 || !view.Running() || view.Report.Server.Recovery || view.Report.AppliedSerial == 0 && view.Report.Serial > 0 {
-		return false
-	}
-	slot, found := slotOf(view.Report.Server, node)
-	return found && slot.WALStatus != "lost"
-}
-
-// slotOf returns the replication slot that a server has for a node.
-func slotOf(server pg.Server, node string) (slot pg.Slot, found bool) {
-	byName := func(s pg.Slot, name string) int { return strings.Compare(s.Name, name) }
-	if i, found := slices.BinarySearchFunc(server.Slots, pg.SlotName(node), byName); found {
-		return server.Slots[i], true
-	}
-	return pg.Slot{}, false
-}
-
 // NoRoomToClone returns why a node has too little disk space for a clone of the primary, or an empty string. The
 // current data directory is kept until the clone streams.
 func NoRoomToClone(rec *state.Record, obs state.Observed, node string) string {
@@ -310,4 +245,49 @@ func NoRoomToClone(rec *state.Record, obs state.Observed, node string) string {
 	}
 	return fmt.Sprintf("node %s has no room for a clone beside its current data directory: "+
 		"it needs %s, and %s are free: free some space first", node, size.Human(), free.Human())
+}
+
+// raiseForReplay raises the HotStandbyMinimums of a standby that is restored from a backup. Each gets the highest value
+// that the cluster has had since the backup. The standby replays the WAL of that period, and would not start with lower
+// values. The settings are lowered once the standby has caught up.
+func (d *dataPlanner) raiseForReplay(a *state.Assignment, view state.NodeView, current state.Assignment) {
+	inProgress := current.Data.Generation > view.Report.Data.Generation
+	since := d.backupStarted(*a.Restore())
+	for _, name := range pgconf.HotStandbyMinimums {
+		least := d.settingValue(current.Settings[name], name)
+		if !inProgress {
+			least = d.highestSince(name, since)
+		}
+		if d.settingValue(a.Settings[name], name) < least {
+			a.Settings[name] = strconv.FormatInt(least, 10)
+		}
+	}
+}
+
+// backupStarted returns the start time of a backup, or zero if it is unknown.
+func (d *dataPlanner) backupStarted(source state.RestoreSource) time.Time {
+	var started time.Time
+	for _, b := range d.rec.Catalogs[source.Repository].Backups {
+		if b.ID == source.Backup || source.Backup == state.BackupLatest && b.Useful() && b.Started.After(started) {
+			started = b.Started
+		}
+	}
+	return started
+}
+
+// highestSince returns the highest value of a setting on any node, in any revision that was current since the given
+// time.
+func (d *dataPlanner) highestSince(name string, since time.Time) int64 {
+	var highest int64
+	for i, r := range d.rec.History {
+		if i+1 < len(d.rec.History) && d.rec.History[i+1].At.Before(since) {
+			continue
+		}
+		for j, n := range r.Spec.Nodes {
+			if j == 0 || len(n.Parameters) > 0 {
+				highest = max(highest, d.settingValue(pgconf.SettingsFor(r.Spec, n)[name], name))
+			}
+		}
+	}
+	return highest
 }

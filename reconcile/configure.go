@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/operation"
-	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -96,19 +96,87 @@ func (d *serverPlanner) coveredByAnotherStep(n spec.Node, view state.NodeView, c
 		n.Name == d.primary.Name && d.rec.Sync.Next != nil
 }
 
-// setTLS sets the TLS phase of an assignment and the matching lines of pg_hba.conf.
-func (d *assigner) setTLS(a *state.Assignment, phase state.TLSPhase) {
-	if d.hba[phase] == nil {
-		d.hba[phase] = state.Intern(pgconf.HBAFor(d.hbaFor, phase), d.rec.Assignments[d.rec.Primary].HBA)
+// describeChanges describes the differences between two assignments, as the reason of a step.
+func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
+	var parts []string
+	if names := pgconf.ChangedSettings(from.Settings, to.Settings, d.major()); len(names) > 0 {
+		parts = append(parts, strings.Join(names, ", "))
 	}
-	a.TLS, a.HBA = phase, d.hba[phase]
+	if from.TLSCAFile != to.TLSCAFile {
+		parts = append(parts, "certificates from a different CA")
+	}
+	if from.TLS != to.TLS {
+		parts = append(parts, to.TLS.DescribeChange(from.TLS))
+	}
+	if !state.EqualLists(from.HBA, to.HBA) {
+		parts = append(parts, "pg_hba.conf")
+	}
+	if !state.EqualLists(from.Ident, to.Ident) {
+		parts = append(parts, "pg_ident.conf")
+	}
+	if !from.DriftPolicy.Equal(to.DriftPolicy) {
+		parts = append(parts, "drift policy")
+	}
+	if !state.EqualLists(from.Slots, to.Slots) {
+		parts = append(parts, slotChanges(from.Slots, to.Slots))
+	}
+	if from.Upstream() != nil && to.Upstream() != nil && *from.Upstream() != *to.Upstream() {
+		parts = append(parts, "upstream node "+to.Upstream().Node)
+	}
+	if from.KeepsOriginalUpstream() && !to.KeepsOriginalUpstream() {
+		parts = append(parts, "ram's replication role and slot")
+	}
+	if to.Data.CatchingUp && !from.Data.CatchingUp {
+		parts = append(parts, "its WAL is damaged and must be received again")
+	}
+	if from.Data.CatchingUp && !to.Data.CatchingUp {
+		parts = append(parts, "it has caught up")
+	}
+	if to.FinishesReplay() && !from.FinishesReplay() {
+		parts = append(parts, "commits wait for it, so WAL replay is resumed")
+	}
+	if to.Upgrade != nil && to.Upgrade.Stage == state.UpgradeCleanUp && from.Upgrade != nil && from.Upgrade.Stage != state.UpgradeCleanUp {
+		parts = append(parts, "remove the data directory of the old version")
+	}
+	if from.Upgrade != nil && to.Upgrade == nil {
+		parts = append(parts, "the major upgrade has ended")
+	}
+	if from.Data.KeepOldCopy && !to.Data.KeepOldCopy {
+		parts = append(parts, "the restore has ended")
+	}
+	if to.Restart < from.Restart {
+		parts = append(parts, "the restart is canceled, because PostgreSQL would not start again")
+	}
+	if len(parts) == 0 {
+		return "the node's assignment changed"
+	}
+	return strings.Join(parts, "; ")
 }
 
-// differsInTLS reports whether next differs from target only in the TLS phase.
-func (d *assigner) differsInTLS(next, target state.Assignment) bool {
-	d.setTLS(&target, d.tls.Now)
-	if d.tls.KeepsCA {
-		tlsrollout.KeepCA(&target, next)
+func slotChanges(from, to []string) string {
+	var parts []string
+	for _, name := range to {
+		if _, found := slices.BinarySearch(from, name); !found {
+			parts = append(parts, "create slot "+name)
+		}
 	}
-	return next.Equal(target)
+	for _, name := range from {
+		if _, found := slices.BinarySearch(to, name); !found {
+			parts = append(parts, "drop slot "+name)
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+// awaitsReplay reports whether a standby cannot lower a setting only because it has yet to replay the WAL in which the
+// primary lowered it.
+func (d *serverPlanner) awaitsReplay(n spec.Node, target state.Assignment) bool {
+	for _, name := range pgconf.HotStandbyMinimums {
+		least := d.obs.Nodes[n.Name].Report.Data.StandbyMinimum.Of(name)
+		running, known := d.runningOnPrimary(name)
+		if n.Name != d.primary.Name && known && running < least && d.settingValue(target.Settings[name], name) < least {
+			return true
+		}
+	}
+	return false
 }

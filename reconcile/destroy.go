@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -68,31 +67,6 @@ func (d *reviewer) markMovedRetention() {
 
 // hasServers reports whether ram manages any server, so that replication slots may exist.
 func (d *reviewer) hasServers() bool { return d.rec.SystemID != 0 || d.rec.Primary != "" }
-
-// destroyedBackups describes the backups and the WAL in p that the current spec would keep. It is empty if there are
-// none.
-func (d *cluster) destroyedBackups(b spec.Backup, p backups.Pruning) string {
-	var parts []string
-	kept := d.keptByCurrentSpec(b, p)
-	if len(kept.Delete) > 0 {
-		parts = append(parts, fmt.Sprintf("%s that the current spec would keep: %s",
-			state.Count(len(kept.Delete), "backup"), strings.Join(kept.Delete, ", ")))
-	}
-	if len(kept.Standalone) > 0 {
-		parts = append(parts, "the WAL for point-in-time recovery from "+strings.Join(kept.Standalone, ", "))
-	}
-	return strings.Join(parts, "; and ")
-}
-
-// protected reports whether destroying backups (if isBackup is set) or data requires the operator's permission. A spec
-// that removes a protection is still subject to that protection: the removal takes effect with the next revision.
-func (d *cluster) protected(isBackup bool) bool {
-	what := spec.ProtectData
-	if isBackup {
-		what = spec.ProtectBackups
-	}
-	return d.desired.Protects(what) || d.rec.Spec != nil && d.rec.Spec.Protects(what)
-}
 
 // warnOfIrreversible warns of changes that delete nothing directly, but whose effect a rollback cannot undo.
 func (d *reviewer) warnOfIrreversible(before *spec.Cluster) {

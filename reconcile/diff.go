@@ -3,8 +3,7 @@ package reconcile
 import (
 	"slices"
 
-	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/operation/adopt"
+	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -96,66 +95,28 @@ func planSteps(c *cluster, out *builder) {
 	out.planPrune()
 }
 
-// cluster is the input of one call of Diff. Its methods are the queries that several passes share; none of them reads
-// or changes the plan. Only planSteps changes the input.
-type cluster struct {
-	// written is the spec as passed to Diff. desired is the spec that is planned for now: it keeps the running major
-	// version, a removed primary, and addresses that have yet to change.
-	written, desired *spec.Cluster
-	rec              *state.Record
-	obs              state.Observed
-	nodes            []spec.Node // of desired, by ID
-	// primary is the current primary or, before there is one, the node that is to become
-	// the first primary.
-	primary spec.Node
-	// libraries is the value of Record.Libraries after desired is accepted.
-	libraries []string
-
-	// These cache the results of removedNodes and defaultMinimum, and are nil until the first call.
-	removed  []string
-	defaults *pg.StandbyMinimum
-}
-
-func (d *cluster) setDesired(desired *spec.Cluster) {
-	if desired != d.desired {
-		d.desired, d.nodes = desired, spec.NodesByID(desired.Nodes)
+// releaseRejections returns the result of release.Rejection for a spec that has not been accepted yet. It plans the
+// current spec, because a cluster must have converged before it is released.
+func (d *reviewer) releaseRejections() []Blocker {
+	if !d.out.isPreview() {
+		return nil
 	}
-}
-
-// inProgress is the reason of a step that an agent is already executing.
-const inProgress = "in progress"
-
-// firstPrimary usually returns the result of primaryNode. During an adoption, while Record.Primary is unset or not in
-// the spec, it returns the node whose existing server is a primary.
-func (d *cluster) firstPrimary() spec.Node {
-	if _, stays := d.desired.Node(d.rec.Primary); stays || !adopt.Pending(d.rec, d.desired) {
-		return primaryNode(d.rec, d.desired)
-	}
-	for _, n := range d.nodes {
-		if data := d.obs.Nodes[n.Name].Report.Data; adopt.Covers(d.rec, d.desired, n, data) && !data.Standby {
-			return n
+	in := (&assigner{cluster: d.cluster, preview: true}).operationInput()
+	in.Primary = primaryNode(d.rec, d.desired)
+	reason := release.Rejection(in, func(current *spec.Cluster) (blocker, step string) {
+		rec, obs := *d.rec, d.obs
+		rec.Spec, obs.HostChecks = current, nil
+		plan := Diff(current, &rec, obs)
+		if len(plan.Blocked) > 0 {
+			blocker = plan.Blocked[0].Reason
 		}
-	}
-	return primaryNode(&state.Record{}, d.desired)
-}
-
-// primaryNode returns the current primary. For a cluster that never had one, it returns the node that will be the first
-// primary: the one with the highest priority, with ties going to the lowest ID.
-func primaryNode(rec *state.Record, desired *spec.Cluster) spec.Node {
-	if rec.Primary != "" {
-		primary, _ := desired.Node(rec.Primary)
-		return primary
-	}
-	var first spec.Node
-	for _, n := range spec.NodesByID(desired.Nodes) {
-		if n.Promotable() && (first.Name == "" || n.Priority > first.Priority) {
-			first = n
+		if len(plan.Steps) > 0 {
+			step = plan.Steps[0].Summary
 		}
+		return blocker, step
+	})
+	if reason == "" {
+		return nil
 	}
-	return first
-}
-
-func (d *cluster) isMember(node string) bool {
-	_, ok := d.rec.Members[node]
-	return ok
+	return []Blocker{{Code: state.CodeOperationBlocked, Rejected: true, Reason: reason}}
 }

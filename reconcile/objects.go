@@ -3,101 +3,15 @@ package reconcile
 import (
 	"cmp"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 
-	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
 // The primary's agent compares and changes the declared SQL objects (package objects). The planner only shows that work
 // as steps, and tracks it until the primary reports completion.
-
-// objectChanges compares the role and database blocks of two specs. before is nil for a cluster without a spec, and
-// revision is the number that after will have.
-func objectChanges(before, after *spec.Cluster, revision uint64) (changes []Change, warnings []string) {
-	old, declared := map[string]spec.Object{}, map[string]bool{}
-	for _, o := range before.Objects() {
-		old[o.Path] = o
-	}
-	for _, o := range after.Objects() {
-		was, existed := old[o.Path]
-		declared[o.Path] = true
-		c := Change{Action: ActionCreate, Object: o.Title, Attributes: []Attribute{}}
-		switch {
-		case o.Absent && before == nil:
-			continue
-		case o.NewlyAbsent(was):
-			c.Action, c.Destroys = ActionDestroy, o.Title+", if it exists"
-			if o.DatabaseRenamedFrom != "" {
-				c.Destroys += ", in the database that is renamed from " + o.DatabaseRenamedFrom
-			}
-			if after.Archive != nil {
-				c.Destroys += " (after restore point " + state.DropRestorePoint(revision) + ")"
-			}
-			changes = append(changes, c)
-			continue
-		case reflect.DeepEqual(was.Declaration, o.Declaration):
-			continue
-		case existed && was.Absent == o.Absent:
-			c.Action = ActionUpdate
-		default:
-			was = spec.Object{}
-		}
-		for _, a := range attributeChanges(flatten(was.Declaration), flatten(o.Declaration), nil, nil) {
-			a.mask(nil, nil)
-			c.Attributes = append(c.Attributes, a)
-		}
-		changes = append(changes, c)
-	}
-	for _, o := range before.Objects() {
-		if !declared[o.Path] && !o.Absent && !superseded(o, after) {
-			changes = append(changes, unmanaged(o))
-		}
-	}
-	for _, p := range unmanagedParts(before, after) {
-		warnings = append(warnings, fmt.Sprintf("%s is no longer managed, and stays as it is; %s", p.title, p.remedy))
-	}
-	return changes, warnings
-}
-
-// libraryWarnings returns warnings about the libraries of extensions that the desired spec no longer declares.
-func (d *cluster) libraryWarnings() (warnings []string) {
-	listed := pg.SplitList(d.desired.Parameter(spec.Node{}, spec.LibrariesParameter))
-	for _, library := range d.rec.Libraries {
-		switch {
-		case slices.Contains(d.desired.PreloadedLibraries(), library), pgconf.HasLibrary(listed, library):
-		case !slices.Contains(d.libraries, library):
-			warnings = append(warnings, fmt.Sprintf("library %s is no longer preloaded; if a database still uses it, "+
-				"list it in shared_preload_libraries", library))
-		case slices.Contains(d.rec.Spec.PreloadedLibraries(), library):
-			warnings = append(warnings, fmt.Sprintf("library %s stays preloaded until its extension is declared absent", library))
-		}
-	}
-	return warnings
-}
-
-// unmanaged returns the change for an object whose block is removed.
-func unmanaged(o spec.Object) Change {
-	managed := Attribute{Action: ActionUpdate, Name: "managed", Old: "true", New: "false"}
-	return Change{Action: ActionUpdate, Object: o.Title, Attributes: []Attribute{managed}}
-}
-
-// superseded reports whether an object's block was removed because the object is renamed, or its database is renamed or
-// dropped.
-func superseded(o spec.Object, after *spec.Cluster) bool {
-	within := func(path string) bool { return o.Path == path || strings.HasPrefix(o.Path, path+".") }
-	return slices.ContainsFunc(after.Roles, func(r spec.Role) bool {
-		forRole := func(kind string) bool { return strings.HasSuffix(o.Path, "."+kind+"."+r.RenamedFrom) }
-		return r.RenamedFrom != "" && (o.Path == spec.RolePath(r.RenamedFrom) || forRole("grant") || forRole("role_settings"))
-	}) || slices.ContainsFunc(after.Databases, func(db spec.Database) bool {
-		return within(spec.DatabasePath(db.RenamedFrom)) || db.Ensure == spec.Absent && within(spec.DatabasePath(db.Name)) ||
-			slices.ContainsFunc(db.Schemas, func(s spec.Schema) bool { return o.Path == db.Path("schema", s.RenamedFrom) })
-	})
-}
 
 // pendingObjects returns the value of Record.PendingObjects after the desired spec is accepted.
 func (d *builder) pendingObjects() []string {
@@ -117,22 +31,6 @@ func (d *builder) objectReport() *state.ObjectReport {
 		return nil
 	}
 	return currentObjects(d.rec, d.obs)
-}
-
-// currentObjects returns the primary's latest report of its objects, unless it predates the revision or the run.
-func currentObjects(rec *state.Record, obs state.Observed) *state.ObjectReport {
-	r := obs.Nodes[rec.Primary].Report.Objects
-	if r == nil || r.Revision != rec.Revision || awaitsObjects(rec) && r.Run < rec.Run.ID {
-		return nil
-	}
-	return r
-}
-
-// awaitsObjects reports whether the current run has a step for objects that is not done.
-func awaitsObjects(rec *state.Record) bool {
-	return rec.Run != nil && slices.ContainsFunc(rec.Run.Steps, func(s state.RunStep) bool {
-		return s.Kind == state.StepObjects && s.State != state.StepDone
-	})
 }
 
 // refusedObjects rejects a spec with a new declaration that the primary cannot apply.

@@ -73,17 +73,6 @@ func (d *cluster) activeOperations() (active []activeOperation) {
 	return active
 }
 
-// operationInput returns the input of an operation, without Operation and Busy.
-func (d *assigner) operationInput() operation.Input {
-	return operation.Input{
-		Spec: d.desired, Written: d.written, Record: d.rec, Observed: d.obs, Preview: d.preview, Primary: d.primary,
-		Planner: operation.Planner{
-			TargetAssignment: d.targetAssignment, NextSerial: d.nextSerial, StreamLost: d.streamLost,
-			StandbyLost: d.standbyLost, Settings: d.settingsOf, SettingValue: d.settingValue,
-		},
-	}
-}
-
 // planOperations plans the operations that match and have not been planned yet.
 func (d *operationPlanner) planOperations(match func(activeOperation) bool) {
 	busy := slices.ContainsFunc(d.out.plan.Steps, func(s Step) bool {
@@ -137,13 +126,4 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 		u.Kind, u.Summary = op.Kind, op.Summary
 	}
 	d.out.plan.operationChanges = append(d.out.plan.operationChanges, *r.Change)
-}
-
-// stepOf converts the step of an operation. It keeps only the dependencies that are in the plan.
-func (d *builder) stepOf(s operation.Step) Step {
-	return Step{
-		ID: s.ID, Kind: s.Kind, Node: s.Node, From: s.From, Summary: s.Summary, Reason: s.Reason,
-		Details: s.Details, After: d.planned(s.After...), WaitingFor: s.WaitingFor,
-		change: s.Change, effect: s.Effect,
-	}
 }

@@ -215,3 +215,21 @@ type Summary struct {
 	// Destructive is set when the operator has to allow the plan with --allow-destroy.
 	Destructive bool `json:"destructive"`
 }
+
+// inProgress is the reason of a step that an agent is already executing.
+const inProgress = "in progress"
+
+// AwaitsWindow reports whether the plan has steps and all of them wait for Plan.Window, directly or through other
+// steps. The cluster is then idle, and not stuck.
+func (p Plan) AwaitsWindow() bool {
+	return p.Window != nil && !slices.ContainsFunc(p.Steps, func(s Step) bool { return !s.Deferred })
+}
+
+// AwaitsFinalize reports whether a restart waits for the major upgrade to be finalized, and no other step can proceed.
+// Each other step then waits for the finalization, for another step or for a maintenance window. The cluster is idle,
+// and not stuck.
+func (p Plan) AwaitsFinalize() bool {
+	waits := func(s Step) bool { return s.awaitsFinalize }
+	return slices.ContainsFunc(p.Steps, waits) &&
+		!slices.ContainsFunc(p.Steps, func(s Step) bool { return !waits(s) && !s.Deferred && len(s.After) == 0 })
+}

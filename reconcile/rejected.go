@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/pgconf"
@@ -35,34 +34,6 @@ func startRejections(before, desired *spec.Cluster, obs state.Observed) []Blocke
 		}
 	}
 	return rejected
-}
-
-// rejectedSettings returns the settings with which PostgreSQL failed to start on a node, or nil. A report that predates
-// the latest restart request is ignored.
-func rejectedSettings(r state.Report, current state.Assignment) *state.RejectedSettings {
-	if current.Restart > r.Serial {
-		return nil
-	}
-	return r.Rejected
-}
-
-// planRejected adds the restart step and the blocker for a node that does not start with its settings. Later restarts
-// wait for this step, so that the other nodes keep their working settings.
-func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.RejectedSettings) {
-	what, kept := "its settings", "it keeps running with its current settings"
-	if len(rejected.Names) > 0 {
-		what = strings.Join(rejected.Names, ", ")
-		kept = "it keeps the last working " + what
-	}
-	s.Reason = what
-	s.WaitingFor = fmt.Sprintf("corrected settings, or ramctrl restart %s", n.Name)
-	d.out.block(state.CodeSettingsRejected, n.Name, "node %s: %s; %s: change the spec, or repair the host and then "+
-		"run ramctrl restart %s", n.Name, rejected.Reason, kept, n.Name)
-	d.out.plan.Blocked[len(d.out.plan.Blocked)-1].StartFails = true
-	d.out.addStep(s)
-	if n.Name != d.primary.Name {
-		d.standbyRestarts = append(d.standbyRestarts, s.ID)
-	}
 }
 
 // StartDryRuns returns, by node, the assignments whose settings should be tested in a dry run before a new spec is

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
-	"github.com/ramhq/ram/reconcile/operation/release"
+	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -72,17 +72,6 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 		}
 	}
 	return append(rejected, revertedRenames(rec, desired)...)
-}
-
-// nodesByName returns the nodes of a spec, which may be nil.
-func nodesByName(c *spec.Cluster) map[string]spec.Node {
-	nodes := map[string]spec.Node{}
-	if c != nil {
-		for _, n := range c.Nodes {
-			nodes[n.Name] = n
-		}
-	}
-	return nodes
 }
 
 // checkSlotChanges returns why the slots cannot change from before to after, or an empty string.
@@ -331,27 +320,32 @@ func (d *reviewer) addWarnings() {
 	}
 }
 
-// releaseRejections returns the result of release.Rejection for a spec that has not been accepted yet.
-func (d *reviewer) releaseRejections() []Blocker {
-	if !d.out.isPreview() {
-		return nil
+// warnOfOverrides warns of role and database settings that conflict with the desired spec, except those that are
+// already reported as drift.
+func (d *reviewer) warnOfOverrides() {
+	r := d.obs.Nodes[d.primary.Name].Report
+	if r.Diagnostics == nil {
+		return
 	}
-	in := (&assigner{cluster: d.cluster, preview: true}).operationInput()
-	in.Primary = primaryNode(d.rec, d.desired)
-	reason := release.Rejection(in, func(current *spec.Cluster) (blocker, step string) {
-		rec, obs := *d.rec, d.obs
-		rec.Spec, obs.HostChecks = current, nil
-		plan := Diff(current, &rec, obs)
-		if len(plan.Blocked) > 0 {
-			blocker = plan.Blocked[0].Reason
+	for _, o := range pgconf.Overrides(d.desired, r.Diagnostics.RoleSettings) {
+		if !slices.ContainsFunc(r.Drift, func(x state.Drift) bool { return x.Where == o.Scope && x.Name == o.Name }) {
+			d.out.warn("%s", o.Describe())
 		}
-		if len(plan.Steps) > 0 {
-			step = plan.Steps[0].Summary
-		}
-		return blocker, step
-	})
-	if reason == "" {
-		return nil
 	}
-	return []Blocker{{Code: state.CodeOperationBlocked, Rejected: true, Reason: reason}}
+}
+
+// warnOfIncompatibleHosts adds a warning for each node whose host does not meet the requirements of the databases.
+func (d *reviewer) warnOfIncompatibleHosts() {
+	for _, n := range d.nodes {
+		node, problem := "node "+n.Name, d.rec.Unfit[n.Name]
+		if d.rec.Unfit.Has(n.Name) {
+			node += " is unfit to be the primary"
+		}
+		if found := d.obs.Nodes[n.Name].Report.Databases; found != nil && len(found.Incompatibilities) > 0 {
+			problem = pg.DescribeIncompatibilities(found.Incompatibilities)
+		}
+		if problem != "" {
+			d.out.warn("%s: %s", node, problem)
+		}
+	}
 }

@@ -2,9 +2,7 @@ package reconcile
 
 import (
 	"fmt"
-	"slices"
 	"strconv"
-	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/operation"
@@ -12,43 +10,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
-
-// RemovalTimeout is how long a node that is no longer in the spec must be unreachable before it is removed without
-// confirmation that its PostgreSQL has stopped. If the node has never reported to this Raft leader, the time counts
-// from the start of the leadership.
-const RemovalTimeout = 30 * time.Second
-
-// removedNodes returns the sorted names of the members that are no longer in the spec, including nodes that are in
-// Raft's configuration but not in the cluster state.
-func (d *cluster) removedNodes() []string {
-	if d.removed != nil {
-		return d.removed
-	}
-	wanted := make(map[string]bool, len(d.nodes))
-	for _, n := range d.nodes {
-		wanted[n.Name] = true
-	}
-	d.removed = []string{}
-	for name := range d.rec.Members {
-		if !wanted[name] {
-			d.removed = append(d.removed, name)
-		}
-	}
-	for _, m := range d.obs.Raft {
-		if !wanted[m.Name] && !d.isMember(m.Name) {
-			d.removed = append(d.removed, m.Name)
-		}
-	}
-	slices.Sort(d.removed)
-	return d.removed
-}
-
-// RemovedNodes returns the sorted names of the nodes that are no longer in the current spec and have yet to leave the
-// cluster.
-func RemovedNodes(rec *state.Record, obs state.Observed) []string {
-	d := &cluster{rec: rec, obs: obs, nodes: rec.Spec.Nodes}
-	return d.removedNodes()
-}
 
 // addressConflict returns a hint for the operator when a member that is being removed still
 // uses the address of a new node, or an empty string.
@@ -61,26 +22,6 @@ func (d *memberPlanner) addressConflict(n spec.Node) string {
 	}
 	return ""
 }
-
-// canBeDropped reports whether the other nodes no longer need to keep anything for a removed node, such as its
-// replication slot. That is the case if it never had data, has stopped PostgreSQL permanently, has data that belongs to
-// another cluster or was not adopted, or has been unreachable for RemovalTimeout.
-func (d *cluster) canBeDropped(name string) bool {
-	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
-	data := view.Report.Data
-	foreign := data.State == pg.DirForeign || data.State == pg.DirCluster && data.SystemID != d.rec.SystemID &&
-		!d.hasOtherSystem(name)
-	return current.Role() == "" || current.Role() == state.RoleRetired && view.Report.Retired || foreign ||
-		d.notAdopted(name) || removalTimedOut(view)
-}
-
-// notAdopted reports whether a node has an externally created server, which is left unchanged when the node is removed.
-func (d *cluster) notAdopted(name string) bool {
-	r := d.obs.Nodes[name].Report
-	return r.Data.NotAdopted(r.Server)
-}
-
-func removalTimedOut(v state.NodeView) bool { return !v.Reachable && v.SinceReport >= RemovalTimeout }
 
 // planRemovals plans the removal of nodes that are no longer in the spec. Such a node leaves the sync set, then stops
 // PostgreSQL and renames its data directory, and then leaves the Raft group.

@@ -6,26 +6,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
-
-// settingsNeedingRestart returns the names of the settings that differ and that take effect
-// only when the server starts, sorted. For HotStandbyMinimums a missing setting equals
-// PostgreSQL's default.
-func (d *cluster) settingsNeedingRestart(from, to map[string]string) []string {
-	return slices.DeleteFunc(pgconf.ChangedSettings(from, to, d.major()), func(name string) bool {
-		known := slices.Contains(pgconf.HotStandbyMinimums, name)
-		return !pgconf.NeedsRestart(name, d.major()) ||
-			known && d.settingValue(from[name], name) == d.settingValue(to[name], name)
-	})
-}
 
 // deferRestartSettings returns a copy of to in which each setting that needs a restart keeps its value in from.
 func (d *restartPlanner) deferRestartSettings(from, to map[string]string) map[string]string {
@@ -38,26 +25,6 @@ func (d *restartPlanner) deferRestartSettings(from, to map[string]string) map[st
 		}
 	}
 	return settings
-}
-
-// restartInProgress reports whether the current assignment requests a restart that is not
-// complete. It is complete when the server has applied the assignment and, on a standby,
-// streams again.
-func (d *cluster) restartInProgress(n spec.Node, view state.NodeView, current state.Assignment) bool {
-	if current.Restart == 0 || current.Restart != current.Serial || !view.Reachable {
-		return false
-	}
-	step := stateInRun(d.rec, state.StepRestart.ID(n.Name))
-	if view.Report.Server.State != pg.ServerRunning && step != state.StepRunning && step != state.StepPending {
-		return false // the server was restarted and has exited since
-	}
-	complete := view.HasApplied(current) && view.Report.StartedSerial >= current.Restart
-	if n.Name != d.primary.Name && step == state.StepRunning {
-		// Streaming is required only while the run shows the restart as running. A later disconnection is not part of
-		// the restart.
-		complete = complete && view.Follows(current)
-	}
-	return !complete && view.Report.Data.State == pg.DirCluster
 }
 
 // planRestart plans a restart of a node's server, when a setting or the port needs one or when an
@@ -187,29 +154,42 @@ func requestRestart(a state.Assignment) *state.StateChange {
 	return operation.Assign(a)
 }
 
-// effectOfStopping returns the effect of stopping the server of n.
-func (d *cluster) effectOfStopping(n spec.Node) operation.Effect {
-	if n.Name == d.primary.Name {
-		return operation.Effect{Kind: operation.RestartsPrimary}
+// restartIsRepair reports whether a running server does not work until it is restarted: it does not listen on its
+// node's address, or it is a standby that cannot replay WAL because one of its HotStandbyMinimums is below the
+// primary's. The latter happens after a failover in the middle of a rolling restart.
+// A standby may also need a restart to stream.
+func (d *restartPlanner) restartIsRepair(n spec.Node) bool {
+	if d.listensElsewhere(n) || d.streamRepair(n.Name) != "" {
+		return true
 	}
-	set := d.rec.Sync.Target()
-	left := len(set.Members)
-	if slices.Contains(set.Members, n.Name) {
-		left--
-	}
-	if set.K > 0 && left < set.K {
-		return operation.Effect{Kind: operation.StopsSyncStandby, Node: n.Name}
-	}
-	return operation.Effect{Kind: operation.StopsStandby}
+	return slices.ContainsFunc(pgconf.HotStandbyMinimums, func(name string) bool {
+		least, known := d.runningOnPrimary(name)
+		have, err := strconv.ParseInt(d.obs.Nodes[n.Name].Report.Server.Settings[name], 10, 64)
+		return known && err == nil && have < least
+	})
 }
 
-// longTransactionNote returns a note on the oldest transaction of a server if that transaction is long-running. A
-// restart would roll it back.
-func (d *cluster) longTransactionNote(node string) []string {
-	t := d.obs.Nodes[node].Report.Server.Transactions
-	if t.PID == 0 || t.Age < failover.LongTransaction {
-		return nil
+// listensElsewhere reports whether a node has moved to another address, and its server still listens on the old one.
+func (d *restartPlanner) listensElsewhere(n spec.Node) bool {
+	listens := d.obs.Nodes[n.Name].Report.Server.Settings[pgconf.ListenSetting]
+	return listens != "" && pgconf.ReachableAt(listens, n.Host) != n.Host
+}
+
+// planRejected adds the restart step and the blocker for a node that does not start with its settings. Later restarts
+// wait for this step, so that the other nodes keep their working settings.
+func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.RejectedSettings) {
+	what, kept := "its settings", "it keeps running with its current settings"
+	if len(rejected.Names) > 0 {
+		what = strings.Join(rejected.Names, ", ")
+		kept = "it keeps the last working " + what
 	}
-	return []string{fmt.Sprintf("rolls back open transactions: the oldest, of user %s (pid %d), has been open for "+
-		"%s; let it finish first", t.User, t.PID, spec.Duration(t.Age.Truncate(time.Second)))}
+	s.Reason = what
+	s.WaitingFor = fmt.Sprintf("corrected settings, or ramctrl restart %s", n.Name)
+	d.out.block(state.CodeSettingsRejected, n.Name, "node %s: %s; %s: change the spec, or repair the host and then "+
+		"run ramctrl restart %s", n.Name, rejected.Reason, kept, n.Name)
+	d.out.plan.Blocked[len(d.out.plan.Blocked)-1].StartFails = true
+	d.out.addStep(s)
+	if n.Name != d.primary.Name {
+		d.standbyRestarts = append(d.standbyRestarts, s.ID)
+	}
 }

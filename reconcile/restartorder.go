@@ -163,12 +163,6 @@ func (d *restartPlanner) firstCloneFails(n spec.Node) bool {
 	return view.Reachable && view.Report.Problem != nil && view.Report.Data.State == pg.DirAbsent && !d.inSyncSet(n.Name)
 }
 
-// inSyncSet reports whether commits may wait for the node, that is, whether it is in any sync set that is still
-// relevant.
-func (d *cluster) inSyncSet(name string) bool {
-	return slices.ContainsFunc(d.rec.Sync.All(), func(s state.SyncSet) bool { return slices.Contains(s.Members, name) })
-}
-
 // anotherRestarting returns a node other than the given one whose requested restart is not complete, or an empty
 // string.
 func (d *restartPlanner) anotherRestarting(node string) string {

@@ -117,17 +117,6 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 	return progress
 }
 
-// stateInRun returns the state of a step in the current run, or an empty value if the run has no such step.
-func stateInRun(rec *state.Record, id string) state.StepState {
-	if rec.Run == nil {
-		return ""
-	}
-	if i := rec.Run.Step(id); i >= 0 {
-		return rec.Run.Steps[i].State
-	}
-	return ""
-}
-
 func requestsRestart(c state.StateChange) bool { return len(c.RequestRestart) > 0 }
 
 // includingStep returns the ID of the running step that s is a part of, or an empty string. The clone or the upgrade of
@@ -233,13 +222,6 @@ func objectsFailed(r *state.ObjectReport) bool {
 	return len(r.Unfinished) > 0 && len(r.Problems)+len(r.Conflicts) > 0
 }
 
-// isConfigured reports whether a node has written its assigned configuration and, if its server
-// runs, loaded it.
-func isConfigured(view state.NodeView, current state.Assignment) bool {
-	r := view.Report
-	return r.WrittenSerial >= current.Serial && (r.Server.State != pg.ServerRunning || view.HasApplied(current))
-}
-
 // incompleteReason returns why a step that has begun was not seen to complete, given a plan without steps. The result
 // is empty if the cluster has converged without the step, for example because a failover has replaced the step.
 func incompleteReason(s state.RunStep, obs state.Observed, p Plan) string {
@@ -250,4 +232,22 @@ func incompleteReason(s state.RunStep, obs state.Observed, p Plan) string {
 		return "the plan is blocked; the remaining work is planned again when the blocker is resolved"
 	}
 	return ""
+}
+
+// trackWindow records in progress whether the current run has started or stopped waiting for a window, and whether the
+// revision's rollout is complete.
+func trackWindow(progress *state.Progress, rec *state.Record, p Plan) {
+	var recorded *state.WindowWait
+	if rec.Run != nil {
+		recorded = rec.Run.Window
+	}
+	switch {
+	case !p.AwaitsWindow():
+		progress.Resumed = recorded != nil
+	case recorded == nil || *recorded != *p.Window:
+		progress.Window = p.Window
+	}
+	if rec.Rollout != nil && len(p.Steps) == 0 && len(p.Blocked) == 0 {
+		progress.RolledOut = rec.Revision
+	}
 }

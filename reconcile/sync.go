@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -76,21 +75,6 @@ func (d *syncPlanner) syncWaitReason(full, next state.SyncSet, after []string) s
 	return fmt.Sprintf("PostgreSQL on node %s to run", d.primary.Name)
 }
 
-// fullSyncSet returns the sync set that applies once all standbys stream. It excludes standbys whose replication was
-// stopped, and standbys that a major upgrade keeps on the old version.
-func (d *cluster) fullSyncSet() state.SyncSet {
-	set := failover.AllSyncCandidates(d.desired, d.primary.Name)
-	all := len(set.Members)
-	set.Members = slices.DeleteFunc(set.Members, func(name string) bool {
-		_, stopped := d.rec.StoppedReplication[name]
-		return stopped || d.rec.OnOldVersion(name)
-	})
-	if len(set.Members) < all && d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
-		set.K = min(set.K, len(set.Members))
-	}
-	return set
-}
-
 // nextSyncSet returns the part of the full set that can take effect now: the standbys that stream, and the members of
 // the current set that are not lost.
 //
@@ -136,22 +120,6 @@ func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready
 	return next, (!starting || memberRemoved || commitsWait) && !unreported
 }
 
-// streamsOnTimeline reports whether a standby streams on the primary's timeline, and so has no WAL that the primary
-// lacks. A diverged standby also streams for a moment, but on its own timeline.
-func (d *cluster) streamsOnTimeline(name string) bool {
-	view := d.obs.Nodes[name]
-	return view.StreamingFrom(d.rec.Assignments[name].Upstream()) &&
-		view.Report.Server.Receiver.Timeline == d.obs.Nodes[d.primary.Name].Report.Server.Timeline
-}
-
-// canJoinSyncSet reports whether a standby streams on the primary's timeline, under the application_name that sync sets
-// use. An adopted standby has another name until it reconnects. A standby whose data directory is unreadable is
-// excluded: it cannot promise, so as a member it would block a failover.
-func (d *cluster) canJoinSyncSet(name string) bool {
-	named := d.rec.Assignments[name].Adoption == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
-	return named && d.streamsOnTimeline(name) && !d.receiverHangs(name) && d.obs.Nodes[name].Report.Data.State == pg.DirCluster
-}
-
 // syncSetOnStandbyLoss returns the results of nextSyncSet while there are fewer standbys than commits must wait for.
 // connecting is set if another standby is running and may stream soon.
 func (d *syncPlanner) syncSetOnStandbyLoss(next state.SyncSet, remaining []string, connecting bool) (state.SyncSet, bool) {
@@ -167,31 +135,6 @@ func (d *syncPlanner) syncSetOnStandbyLoss(next state.SyncSet, remaining []strin
 	slices.Sort(next.Members)
 	return next, len(next.Members) >= next.K
 }
-
-// standbyLost reports whether a member of the sync set will not stream soon. That is the case if the member is
-// unreachable, reports a problem, is being cloned or rewound, or receives no WAL while it runs or waits to become
-// consistent. A standby that is restarting or changing its upstream is not lost.
-func (d *cluster) standbyLost(name string) bool {
-	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
-	r := view.Report
-	switch {
-	case !view.Reachable, r.Problem != nil, r.Data.State != pg.DirCluster,
-		r.Data.Generation < current.Data.Generation, r.Data.Rewinding:
-		return true
-	case r.Server.State == pg.ServerStopped && r.Data.WasPrimary():
-		return true // it has to be rewound
-	case r.Activity != nil && (r.Activity.Step == state.StepClone || r.Activity.Step == state.StepRewind):
-		return true
-	}
-	return d.streamLost(name) || d.receiverHangs(name)
-}
-
-// receiverHangs returns state.Observed.ReceiverHangs for a standby.
-func (d *cluster) receiverHangs(name string) bool { return d.obs.ReceiverHangs(d.rec, name) }
-
-// streamLost returns state.Observed.StreamLost for a standby. While the primary itself may be lost, the sync set must
-// stay unchanged, so that the standbys' promises (see package failover) prove that they have every commit.
-func (d *cluster) streamLost(name string) bool { return d.obs.StreamLost(name, d.primary.Name) }
 
 // standbyStepIDs returns the IDs of all steps that could bring a further standby into the sync set.
 func (d *syncPlanner) standbyStepIDs() []string {

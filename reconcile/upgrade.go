@@ -2,9 +2,7 @@ package reconcile
 
 import (
 	"fmt"
-	"slices"
 
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -12,15 +10,6 @@ import (
 // A major upgrade is an operation (package majorupgrade). It affects ordinary planning in three ways: plans are made
 // for the running version (state.Record.RunningSpec), assignments include the upgrade stage, and nodes with data of the
 // other version are skipped.
-
-// AwaitsFinalize reports whether a restart waits for the major upgrade to be finalized, and no other step can proceed.
-// Each other step then waits for the finalization, for another step or for a maintenance window. The cluster is idle,
-// and not stuck.
-func (p Plan) AwaitsFinalize() bool {
-	waits := func(s Step) bool { return s.awaitsFinalize }
-	return slices.ContainsFunc(p.Steps, waits) &&
-		!slices.ContainsFunc(p.Steps, func(s Step) bool { return !waits(s) && !s.Deferred && len(s.After) == 0 })
-}
 
 // versionRejection returns why the cluster cannot move to the major version of a spec, or an empty string.
 func versionRejection(rec *state.Record, desired *spec.Cluster) string {
@@ -48,12 +37,4 @@ func (d *builder) blockHaltedUpgrade() {
 	if u := d.rec.UpgradeFor(d.written); u != nil && u.Halted != "" {
 		d.block(state.CodeOperationBlocked, "", "%s", u.DescribeHalt())
 	}
-}
-
-// hasOtherSystem reports whether a node's data directory belongs to the inactive one of an upgrade's two systems. The
-// node's agent converts or replaces such a directory.
-func (d *cluster) hasOtherSystem(node string) bool {
-	r := d.obs.Nodes[node].Report
-	return d.rec.Upgrade != nil && r.Data.State == pg.DirCluster && r.Data.SystemID != d.rec.SystemID &&
-		(d.rec.Assignments[node].Upgrade.Involves(r.Data.SystemID) || r.Upgrade.Progress != "")
 }

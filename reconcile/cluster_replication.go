@@ -1,0 +1,213 @@
+package reconcile
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// primaryTakesWrites reports whether the primary was running and not in recovery at its last report.
+func (d *cluster) primaryTakesWrites() bool {
+	view := d.obs.Nodes[d.primary.Name]
+	return view.Running() && !view.Report.Server.Recovery
+}
+
+// caughtUp reports whether a standby is streaming and has all WAL that it may have acknowledged before this stream
+// began. The primary's latest position alone is a moving target: under constant writes a standby may never be seen to
+// reach it.
+func (d *cluster) caughtUp(node string) bool {
+	view, target := d.obs.Nodes[node], d.obs.Nodes[d.primary.Name].Report.Server.LSN
+	if view.CatchUpLSN != 0 && view.Report.Serial == d.rec.Assignments[node].Serial {
+		target = min(target, view.CatchUpLSN)
+	}
+	return d.primaryTakesWrites() && d.streamsOnTimeline(node) && view.Report.Server.LSN >= target
+}
+
+// diverged reports whether a standby has WAL of an older timeline from beyond the point where
+// the primary's timeline branched off. The primary does not have that WAL, so the standby must be
+// rewound.
+func (d *cluster) diverged(node string) bool {
+	view, current := d.obs.Nodes[node], d.rec.Assignments[node]
+	up, s := d.obs.Nodes[d.primary.Name].Report.Server, view.Report.Server
+	if !d.primaryTakesWrites() || !view.Running() || current.StopReceiver || !s.Recovery || s.Timeline == 0 ||
+		s.Timeline >= up.Timeline || s.Receiver.Streaming() {
+		return false
+	}
+	// If the standby is more than one timeline behind, the end of its timeline is unknown here. pg_rewind finds it.
+	unknown := s.Timeline+1 < up.Timeline && view.HasApplied(current) && view.Report.Serial == current.Serial &&
+		!d.canCatchUpFromArchive(view)
+	return s.LSN > up.SwitchPoint || unknown
+}
+
+// fullSyncSet returns the sync set that applies once all standbys stream. It excludes standbys whose replication was
+// stopped, and standbys that a major upgrade keeps on the old version.
+func (d *cluster) fullSyncSet() state.SyncSet {
+	set := failover.AllSyncCandidates(d.desired, d.primary.Name)
+	all := len(set.Members)
+	set.Members = slices.DeleteFunc(set.Members, func(name string) bool {
+		_, stopped := d.rec.StoppedReplication[name]
+		return stopped || d.rec.OnOldVersion(name)
+	})
+	if len(set.Members) < all && d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
+		set.K = min(set.K, len(set.Members))
+	}
+	return set
+}
+
+// streamsOnTimeline reports whether a standby streams on the primary's timeline, and so has no WAL that the primary
+// lacks. A diverged standby also streams for a moment, but on its own timeline.
+func (d *cluster) streamsOnTimeline(name string) bool {
+	view := d.obs.Nodes[name]
+	return view.StreamingFrom(d.rec.Assignments[name].Upstream()) &&
+		view.Report.Server.Receiver.Timeline == d.obs.Nodes[d.primary.Name].Report.Server.Timeline
+}
+
+// canJoinSyncSet reports whether a standby streams on the primary's timeline, under the application_name that sync sets
+// use. An adopted standby has another name until it reconnects. A standby whose data directory is unreadable is
+// excluded: it cannot promise, so as a member it would block a failover.
+func (d *cluster) canJoinSyncSet(name string) bool {
+	named := d.rec.Assignments[name].Adoption == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
+	return named && d.streamsOnTimeline(name) && !d.receiverHangs(name) && d.obs.Nodes[name].Report.Data.State == pg.DirCluster
+}
+
+// standbyLost reports whether a member of the sync set will not stream soon. That is the case if the member is
+// unreachable, reports a problem, is being cloned or rewound, or receives no WAL while it runs or waits to become
+// consistent. A standby that is restarting or changing its upstream is not lost.
+func (d *cluster) standbyLost(name string) bool {
+	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
+	r := view.Report
+	switch {
+	case !view.Reachable, r.Problem != nil, r.Data.State != pg.DirCluster,
+		r.Data.Generation < current.Data.Generation, r.Data.Rewinding:
+		return true
+	case r.Server.State == pg.ServerStopped && r.Data.WasPrimary():
+		return true // it has to be rewound
+	case r.Activity != nil && (r.Activity.Step == state.StepClone || r.Activity.Step == state.StepRewind):
+		return true
+	}
+	return d.streamLost(name) || d.receiverHangs(name)
+}
+
+// receiverHangs returns state.Observed.ReceiverHangs for a standby.
+func (d *cluster) receiverHangs(name string) bool { return d.obs.ReceiverHangs(d.rec, name) }
+
+// streamLost returns state.Observed.StreamLost for a standby. While the primary itself may be lost, the sync set must
+// stay unchanged, so that the standbys' promises (see package failover) prove that they have every commit.
+func (d *cluster) streamLost(name string) bool { return d.obs.StreamLost(name, d.primary.Name) }
+
+// inSyncSet reports whether commits may wait for the node, that is, whether it is in any sync set that is still
+// relevant.
+func (d *cluster) inSyncSet(name string) bool {
+	return slices.ContainsFunc(d.rec.Sync.All(), func(s state.SyncSet) bool { return slices.Contains(s.Members, name) })
+}
+
+// archiveFetchTimeout is how long a standby that cannot stream may receive no WAL from the backup repository before it
+// is re-cloned.
+const archiveFetchTimeout = time.Minute
+
+// MissingWAL reports whether a standby is not streaming and cannot resume. Either the upstream has removed the WAL that
+// the standby needs next (which a lost slot also shows), or the standby's timeline is not in the upstream's history.
+// The timeline of a manually promoted server is not checked, because its agent stops that server.
+//
+// After a start, a standby replays its local WAL before it streams, which can take hours with recovery_min_apply_delay.
+// Only then is it known which WAL the standby needs next.
+//
+// A standby that is not yet consistent reports neither its timeline nor whether it has received more WAL than it has
+// replayed. While the primary sends WAL to such a standby, nothing is missing. Otherwise the awaited WAL also counts as
+// missing after archiveFetchTimeout.
+func MissingWAL(node string, v, upstream state.NodeView) bool {
+	if !v.Reachable || v.Report.Server.Receiver.Streaming() || !upstream.Running() {
+		return false
+	}
+	up, server := upstream.Report.Server, v.Report.Server
+	slot, _ := slotOf(up, node)
+	switch {
+	case slot.WALStatus == "lost":
+		return true
+	case server.State == pg.ServerStarting:
+		return server.AwaitedWAL != 0 && !up.SendsTo(node) && (server.AwaitedWAL < up.OldestWAL ||
+			v.Report.NotStreamingFor >= archiveFetchTimeout)
+	case !v.Running() || !server.Recovery:
+		return false
+	}
+	behind := server.AllWALRead && up.OldestWAL != 0 && server.LSN != 0 && server.LSN < up.OldestWAL
+	return behind || up.Timeline != 0 && server.Timeline > up.Timeline
+}
+
+// canCatchUpFromArchive reports whether a standby that cannot stream may still get the missing
+// WAL from the backup repository.
+func (d *cluster) canCatchUpFromArchive(v state.NodeView) bool {
+	r := v.Report
+	if d.rec.Spec == nil || d.rec.Spec.Archive == nil || !v.Running() && r.Server.State != pg.ServerStarting {
+		return false
+	}
+	up := d.obs.Nodes[d.rec.Primary].Report.Server
+	if up.Timeline != 0 && r.Server.Timeline > up.Timeline {
+		return false
+	}
+	return r.NotStreamingFor < archiveFetchTimeout || r.SinceArchiveFetch > 0 && r.SinceArchiveFetch < archiveFetchTimeout
+}
+
+// readyToClone reports whether a standby can be cloned from the primary now. That requires the replication role, and
+// the slot that retains WAL on the primary until the standby streams.
+func (d *cluster) readyToClone(node string) bool {
+	view := d.obs.Nodes[d.primary.Name]
+	if d.rec.SystemID == 0 || !view.Running() || view.Report.Server.Recovery || view.Report.AppliedSerial == 0 && view.Report.Serial > 0 {
+		return false
+	}
+	slot, found := slotOf(view.Report.Server, node)
+	return found && slot.WALStatus != "lost"
+}
+
+// slotOf returns the replication slot that a server has for a node.
+func slotOf(server pg.Server, node string) (slot pg.Slot, found bool) {
+	byName := func(s pg.Slot, name string) int { return strings.Compare(s.Name, name) }
+	if i, found := slices.BinarySearchFunc(server.Slots, pg.SlotName(node), byName); found {
+		return server.Slots[i], true
+	}
+	return pg.Slot{}, false
+}
+
+// commitWaitLimit is how long commits wait for other standbys before a paused replay is resumed. Resuming cannot be
+// undone, so the limit is well above the time that standbys need to reconnect after a restart of the primary.
+const commitWaitLimit = 5 * time.Second
+
+// commitsAreStuck reports whether the primary has had fewer standbys than a commit needs for commitWaitLimit.
+func (d *cluster) commitsAreStuck() bool {
+	available := 0
+	for _, n := range d.rec.Spec.Nodes {
+		if n.Promotable() && n.Name != d.primary.Name && d.obs.Nodes[n.Name].NotSentWALFor <= commitWaitLimit {
+			available++
+		}
+	}
+	return d.primaryTakesWrites() && available < min(d.rec.Sync.Target().K, d.rec.Spec.Replication.SyncStandbys)
+}
+
+// streamRepair returns the reason why a standby must be restarted in order to receive WAL, or an empty string. A WAL
+// receiver that hangs may be waiting for a slow disk, so it is left alone as long as other standbys confirm the commits.
+func (d *cluster) streamRepair(name string) string {
+	view := d.obs.Nodes[name]
+	switch {
+	case d.obs.NeedsRestartToStream(d.rec, name):
+		return "it receives no WAL, and its binaries were replaced: " + view.Report.Server.Binaries.String()
+	case view.Running() && d.receiverHangs(name) && d.inSyncSet(name) && d.commitsAreStuck():
+		return "commits wait for it, and its WAL receiver hangs"
+	}
+	return ""
+}
+
+// hasDamagedWAL reports whether a standby cannot replay WAL that it may have acknowledged.
+func hasDamagedWAL(view state.NodeView, current state.Assignment) bool {
+	return view.Reachable && current.DamagedUpTo(view.Report.Server) != 0
+}
+
+// damagedAgain reports whether a standby was restarted to receive damaged WAL again, and that copy is damaged too.
+func damagedAgain(view state.NodeView, current state.Assignment) bool {
+	r := view.Report
+	return view.Reachable && current.Data.CatchingUp && r.Server.StuckAtDamage() && r.StartedSerial == current.Serial
+}

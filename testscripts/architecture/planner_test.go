@@ -1,0 +1,70 @@
+package architecture
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// plannerParts lists the files of package reconcile by part, from the bottom up. A file uses only its own part and
+// earlier ones. reconcile/DESIGN.md describes the parts.
+var plannerParts = [][]string{
+	{"doc", "plan", "fingerprint"},
+	{"changes", "revert", "objectchanges", "revisions"},
+	{"cluster", "cluster_backups", "cluster_data", "cluster_drift", "cluster_replication", "cluster_settings"},
+	{"run"},
+	{"builder", "window"},
+	{"assignment"},
+	{"upgrade"},
+	{"rejections", "rejected", "destroy"},
+	{"noprimary"},
+	{"members", "removal"},
+	{"restart", "restartorder", "withheld", "minimums", "gone"},
+	{"server", "configure"},
+	{"operations"},
+	{"data", "clone", "firstcopy"},
+	{"sync"},
+	{"objects"},
+	{"prune"},
+	{"diff"},
+}
+
+func TestLayeringPlannerPartsDependOnEarlierOnes(t *testing.T) {
+	partOf := func(path string) int {
+		name := strings.TrimSuffix(filepath.Base(path), ".go")
+		return slices.IndexFunc(plannerParts, func(files []string) bool { return slices.Contains(files, name) })
+	}
+	paths, err := filepath.Glob("../../reconcile/*.go")
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("found no files: %v", err)
+	}
+	fset := token.NewFileSet()
+	var files []*ast.File
+	for _, path := range paths {
+		if strings.HasSuffix(path, "_test.go") {
+			continue
+		}
+		if partOf(path) < 0 {
+			t.Fatalf("%s belongs to no part; add it to plannerParts", path)
+		}
+		file, err := parser.ParseFile(fset, path, nil, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files = append(files, file)
+	}
+	// Only the package's own names matter, so its imports stay unresolved, and the resulting errors are ignored.
+	config, info := types.Config{Error: func(error) {}}, types.Info{Uses: map[*ast.Ident]types.Object{}}
+	planner, _ := config.Check("reconcile", fset, files, &info)
+	for use, object := range info.Uses {
+		from, to := fset.Position(use.Pos()), fset.Position(object.Pos())
+		if object.Pkg() == planner && partOf(to.Filename) > partOf(from.Filename) {
+			t.Errorf("%s uses %s of the later part %s; move it down", from, use.Name, filepath.Base(to.Filename))
+		}
+	}
+}
