@@ -61,7 +61,7 @@ start_docker() {
     pivot_root . mnt
     cd /
     umount --lazy /mnt
-    # This shell stays as process 1, to reap Docker's orphaned processes.
+    # This shell stays as process 1, to reap the orphaned processes of Docker.
     dockerd --cgroup-parent "/$control_groups" || exit 1
   ' >"$work/dockerd.log" 2>&1 &
   docker=$!
