@@ -121,6 +121,9 @@ integration-clusters: integration-prerequisites
 	  RAM_TEST_GITEA=$$gitea RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) \
 	  -p $(words $(CLUSTER_TESTS)) -parallel 6 -run '$(RUN)' -skip '^TestMainPath' $(CLUSTER_TESTS)
 
+# Four clusters keep two cores busy. More work beside them saves little time, and stalls their processes for seconds.
+integration-race integration-stores integration-sim: | $(addprefix integration-,$(filter clusters,$(AREA)))
+
 integration-race: integration-prerequisites
 	@postgres=$$(.ci/postgres.sh); \
 	  RAM_TEST_BINDIRS=$$postgres CGO_ENABLED=1 $(RUNTESTS) -strict -- -race $(TESTFLAGS) -run '$(RUN)' \
