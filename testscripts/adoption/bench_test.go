@@ -13,7 +13,7 @@ import (
 )
 
 // BenchmarkAdoption compares a client's write pause during the adoption of a primary and a standby with that of a
-// manual restart of the same servers. Target: at most 1.2 times. It also reports the data size and the network traffic
+// manual restart of the same servers. It also reports the data size and the network traffic
 // during the adoption.
 func BenchmarkAdoption(b *testing.B) {
 	const pairs = 7

@@ -41,16 +41,15 @@ func loadAccounts() []string {
 }
 
 // BenchmarkBackupCommands measures whole commands on a single node: a full backup, a backup after 1 % of the pages have
-// changed, and a restore. On the default version of PostgreSQL, these commands alternate with pgBackRest's backups of
-// the same server. If RAM_BENCH_BASELINE names the directory of another build, they also alternate with that build's
+// changed, and a restore. If RAM_BENCH_BASELINE names the directory of another build, they alternate with that build's
 // full backups and restores. On PostgreSQL 18, which has WAL summaries, the benchmark compares the restore of the
 // thirtieth incremental backup with the restore of the full backup.
 func BenchmarkBackupCommands(b *testing.B) {
-	b.Run("default", benchBackupsWithPeers)
+	b.Run("default", benchBackupsWithBaseline)
 	b.Run("18", benchBackupsAndRestores)
 }
 
-func benchBackupsWithPeers(b *testing.B) {
+func benchBackupsWithBaseline(b *testing.B) {
 	ram := newBenchNode(b, cluster.Spec{}, "", loadAccounts())
 	fulls := []*series{{name: "full", measure: func() cost { return ram.backUp("--full") }}}
 	incrementals := []*series{{name: "incremental", measure: func() cost { return ram.backUpChanges(changePages) }}}
@@ -60,10 +59,6 @@ func benchBackupsWithPeers(b *testing.B) {
 		restores = append(restores,
 			&series{name: "restore-baseline", measure: func() cost { return baseline.restore(baseline.last) }})
 		fulls = append(fulls, &series{name: "full-baseline", measure: func() cost { return baseline.backUp() }})
-	}
-	if benchmark.FindPgBackRest(b) {
-		full, incremental := ram.pgBackRestSeries()
-		fulls, incrementals = append(fulls, full), append(incrementals, incremental)
 	}
 	alternate(benchRounds, fulls...)
 	alternate(benchRounds, incrementals...)
@@ -283,24 +278,4 @@ func (n *benchNode) restore(id string) cost {
 	n.c.AwaitConverged()
 	c.added = 0
 	return c
-}
-
-// pgBackRestSeries returns the series that measure pgBackRest's backups of the node. pgBackRest uses two processes,
-// zstd, and block incremental backups if its version has them. Unlike ram's backups, these include no WAL. The
-// incremental series changes no data itself.
-func (n *benchNode) pgBackRestSeries() (full, incremental *series) {
-	b, dir := n.b, benchmark.TempDir(n.b)
-	p := benchmark.PgBackRest{DataDir: n.c.DataDir("a"), SocketDir: filepath.Join(n.c.StateDir("a"), "run")}
-	p.Prepare(b, dir)
-	options := []string{"--repo1-bundle"}
-	if version, _ := benchmark.CommandAsPostgres(b, "pgbackrest", "version").Output(); string(version) >= "pgBackRest 2.46" {
-		options = append(options, "--repo1-block")
-	}
-	backUp := func(kind string) cost {
-		cmd := p.Backup(b, dir, options...)
-		cmd.Args[slices.Index(cmd.Args, "--type=full")] = "--type=" + kind
-		return measureCommand(dir, 0, func() { benchmark.MustRun(b, cmd) })
-	}
-	return &series{name: "full-pgbackrest", measure: func() cost { return backUp("full") }},
-		&series{name: "incremental-pgbackrest", measure: func() cost { return backUp("incr") }}
 }

@@ -76,7 +76,7 @@ func lastClone(c *cluster.Cluster, node string) (size, transferred float64) {
 
 // BenchmarkReinit measures ramctrl reinit, with and without --full, of a standby on which 1 % of the pages are
 // outdated. The ratio divides the network traffic by the size of the files, which is what pg_basebackup would send. The
-// traffic includes WAL and both directions. Target: at most 0.05.
+// traffic includes WAL and both directions.
 func BenchmarkReinit(b *testing.B) {
 	for b.Loop() {
 		c := loadedCluster(b, cluster.Spec{Nodes: []string{"a", "b"}, Cluster: "replication {\n  mode = \"async\"\n}\n"})
@@ -101,7 +101,7 @@ func BenchmarkReinit(b *testing.B) {
 
 // BenchmarkRestoreOverOldDirectory compares ramctrl backup restore of a single node, after 1 % of its pages have
 // changed, with the same command with --full. The repository is a directory beside the data. The result depends on
-// whether the file system of TMPDIR has reflinks. Target: a ratio of at most 0.3.
+// whether the file system of TMPDIR has reflinks.
 func BenchmarkRestoreOverOldDirectory(b *testing.B) {
 	for b.Loop() {
 		c := loadedCluster(b, cluster.OneNode.WithBackups(cluster.RepositoryAt("file://"+b.TempDir())))

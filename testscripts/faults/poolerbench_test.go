@@ -13,7 +13,7 @@ import (
 )
 
 // BenchmarkPooledSwitchover measures the longest transaction during a switchover, for a client that writes every 5 ms
-// through a pooler. It compares that with the same client's outage without poolers. Target: at most 1.2 times.
+// through a pooler. It compares that with the same client's outage without poolers.
 func BenchmarkPooledSwitchover(b *testing.B) {
 	c := New(b, threeNodes, Defaults)
 	c.Form()
@@ -57,7 +57,7 @@ console RESUME
 `
 
 // BenchmarkScriptedSwitchover compares the longest transaction during a switchover through ram's pooler and through an
-// external PgBouncer, which a shell script pauses and resumes. Target: ram's takes at most half as long.
+// external PgBouncer, which a shell script pauses and resumes.
 func BenchmarkScriptedSwitchover(b *testing.B) {
 	c := New(b, threeNodes, Defaults)
 	c.Form()

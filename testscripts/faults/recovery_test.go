@@ -15,7 +15,7 @@ func withoutCheckpoints(nodes ...string) cluster.Spec {
 }
 
 // BenchmarkKilledBackend measures the outage after a backend of the primary is killed, with 200 MB of WAL since the
-// last checkpoint. Target: at most 0.1 times the outage with a build that waits for crash recovery; see compareBuilds.
+// last checkpoint.
 func BenchmarkKilledBackend(b *testing.B) {
 	o := outage{name: "backend killed", inPlace: true, inject: func(c *Cluster, primary string) {
 		c.must(c.killBackend(primary))
@@ -26,9 +26,9 @@ func BenchmarkKilledBackend(b *testing.B) {
 }
 
 // BenchmarkReplayLag compares two failovers: one while a standby has 500 MB of WAL to replay, and one after the standby
-// has replayed that WAL. Target: at most 1.2 times.
+// has replayed that WAL.
 //
-// Three nodes cannot meet the target. Commits on the new primary need the lagging standby, and PostgreSQL starts a
+// With three nodes, commits on the new primary need the lagging standby, and PostgreSQL starts a
 // walreceiver for the new primary only when replay has reached the end of the local WAL.
 func BenchmarkReplayLag(b *testing.B) {
 	for _, nodes := range [][]string{{"a", "b", "c"}, {"a", "b", "c", "d"}} {

@@ -9,7 +9,7 @@ import (
 
 // BenchmarkSpuriousFailovers counts spurious failovers in a cluster without faults. For each value of failover.detect
 // in RAM_BENCH_DETECT (default 1s), it observes an idle cluster and a cluster under pgbench, which saturates all cores.
-// Each observation lasts for RAM_BENCH_DURATION (default 1m). Target: no failover.
+// Each observation lasts for RAM_BENCH_DURATION (default 1m).
 func BenchmarkSpuriousFailovers(b *testing.B) {
 	duration := time.Minute
 	if text := os.Getenv("RAM_BENCH_DURATION"); text != "" {

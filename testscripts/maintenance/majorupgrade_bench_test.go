@@ -39,8 +39,8 @@ func (u upgradeCase) statements() []string {
 
 // BenchmarkMajorUpgrade measures how long commits pause during the upgrade of three nodes from PostgreSQL 15 to 18. In
 // alternation, it measures pg_upgrade --link alone, on the data of the standby that was kept on 15. It reports:
-//   - the medians of RAM_BENCH_RUNS rounds (default 1) and their ratio, whose target is 1.25 or less;
-//   - the ratio of the pause to the rehearsal's estimate, whose target is between 1/1.5 and 1.5;
+//   - the medians of RAM_BENCH_RUNS rounds (default 1) and their ratio;
+//   - the ratio of the pause to the rehearsal's estimate;
 //   - the amount of data that a standby receives.
 func BenchmarkMajorUpgrade(b *testing.B) {
 	rounds, _ := strconv.Atoi(os.Getenv("RAM_BENCH_RUNS"))

@@ -33,7 +33,7 @@ server_tls_sslmode = prefer
 `
 
 // BenchmarkPooledReads compares "pgbench -S" through a node's pooler and through a manually configured PgBouncer on the
-// same host, in alternating order. Target: at least 0.9 times the throughput.
+// same host, in alternating order.
 func BenchmarkPooledReads(b *testing.B) {
 	const pairs = 10
 	c := cluster.New(b, cluster.Spec{Nodes: cluster.ABC, UseDefaults: true, Cluster: "  pooler {\n  }\n"}.String())

@@ -18,7 +18,7 @@ import (
 
 // BenchmarkRestartPrimary alternately measures how long commits pause during ramctrl restart of the primary and during
 // pg_ctl restart. Both primaries wait for one of two standbys, which retry every 100 ms. It reports the medians and
-// their ratio, whose target is 1.3 or less.
+// their ratio.
 //
 // During a restart the guard normally drops the SYN packets of new clients, which then retransmit after one second
 // instead of getting errors; see pg/DESIGN.md. This client is exempt, because it shares the standbys' loopback address.
