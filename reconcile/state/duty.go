@@ -13,7 +13,7 @@ type DutyKind string
 const (
 	// DutyNone is the state of a witness, and of a node that has no assignment yet.
 	DutyNone DutyKind = ""
-	// DutyPrimary accepts writes. Only Record.Primary can have it (S1).
+	// DutyPrimary accepts writes. Only Record.Primary can be assigned it (S1).
 	DutyPrimary DutyKind = "primary"
 	// DutyFollow replicates from an upstream.
 	DutyFollow DutyKind = "follow"

@@ -8,12 +8,12 @@ import (
 )
 
 // RecordFormat is the format of the cluster state and of the Raft log entries that this version of ramd reads and
-// writes. Formats 1 and 2 belong to builds that were never released, and are rejected.
+// writes. Formats 1 to 3 belong to builds that were never released, and are rejected.
 //
 // The log contains the changes that the leader computed, not commands, so members of different versions have identical
 // states. Fields can be added to a format until it is released. Adding a field later requires a new format. The leader
 // may write the new format only when every member supports it (Report.RecordFormat).
-const RecordFormat = 3
+const RecordFormat = 4
 
 // ErrUnknownFormat is wrapped by errors for a cluster state or log entry that this version of ramd cannot read.
 var ErrUnknownFormat = errors.New("unsupported cluster state format")

@@ -51,7 +51,7 @@ SPEC has the same defaults as in "ramctrl plan". PLANFILE is a plan saved by
 "ramctrl plan --out". A saved plan is applied exactly as shown, and is rejected
 if the cluster or the file has changed since it was created.
 
-If ramd watches a spec file (ramd start --watch) and a destructive change to it
+If ramd watches a spec file (ramd start --watch) and a change to it
 awaits approval, --allow-destroy without SPEC applies that change.
 
 If the spec has maintenance windows, restarts wait for the next one, and ramctrl

@@ -183,6 +183,9 @@ func planOffline(path string, p proposal) (api.PlanResponse, error) {
 	if file.Format > api.ObservedFormat || file.Record.Format > state.RecordFormat {
 		return api.PlanResponse{}, fmt.Errorf("%s was saved by a newer ramctrl: use that version", path)
 	}
+	if file.Record.Formed() && file.Record.Format < state.RecordFormat {
+		return api.PlanResponse{}, fmt.Errorf("%s was saved by an earlier build of ramctrl: save it again", path)
+	}
 	want := cmp.Or(p.spec, file.Record.Spec)
 	if want == nil {
 		return api.PlanResponse{}, cli.Usagef("%s has no applied spec: specify the spec to plan", path)
