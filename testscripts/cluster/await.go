@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
 
@@ -100,10 +101,11 @@ func (c *Cluster) AwaitFormed() {
 	})
 }
 
-// AwaitNewPrimary waits until the status shows a primary other than old, and returns it.
-func (c *Cluster) AwaitNewPrimary(old string) string {
+// AwaitChosenPrimary waits until the cluster state names a primary other than old, and returns it. Its server may be
+// stopped, or still be a standby.
+func (c *Cluster) AwaitChosenPrimary(old string) string {
 	c.t.Helper()
-	return c.Await(fmt.Sprintf("there is a primary other than %q", old), func(s status.Status) error {
+	return c.Await(fmt.Sprintf("a primary other than %q is chosen", old), func(s status.Status) error {
 		if s.Primary == "" || s.Primary == old {
 			return fmt.Errorf("the primary is %q", s.Primary)
 		}
@@ -111,15 +113,35 @@ func (c *Cluster) AwaitNewPrimary(old string) string {
 	}).Primary
 }
 
-// AwaitPrimary waits until the status shows node as the primary.
+// AwaitNewPrimary waits until a node other than old is the primary and its server has left recovery, and returns it.
+// Commits may still wait for a standby.
+func (c *Cluster) AwaitNewPrimary(old string) string {
+	c.t.Helper()
+	return c.Await(fmt.Sprintf("there is a primary other than %q", old), func(s status.Status) error {
+		if s.Primary == "" || s.Primary == old {
+			return fmt.Errorf("the primary is %q", s.Primary)
+		}
+		return primaryIsPromoted(s)
+	}).Primary
+}
+
+// AwaitPrimary is like AwaitNewPrimary, but waits for the given node.
 func (c *Cluster) AwaitPrimary(node string) {
 	c.t.Helper()
 	c.Await("node "+node+" is the primary", func(s status.Status) error {
 		if s.Primary != node {
 			return fmt.Errorf("the primary is %q", s.Primary)
 		}
-		return nil
+		return primaryIsPromoted(s)
 	})
+}
+
+// primaryIsPromoted is the Condition that the primary reports a running server that is not in recovery.
+func primaryIsPromoted(s status.Status) error {
+	if n := NodeStatus(s, s.Primary); n.Role != state.RolePrimary {
+		return fmt.Errorf("the server of primary %s is %s, with the role %q", s.Primary, n.State, n.Role)
+	}
+	return nil
 }
 
 // AwaitToken waits until a node has joined and received the cluster state, which includes the admin token.
@@ -192,11 +214,11 @@ func (c *Cluster) Dump() string {
 func (c *Cluster) tails(names ...string) string {
 	var b strings.Builder
 	for _, name := range names {
-		state := "not running"
+		process := "not running"
 		if c.nodes[name].runs() {
-			state = "running"
+			process = "running"
 		}
-		fmt.Fprintf(&b, "--- ramd of %s (%s)\n%s", name, state, Tail(c.LogFile(name), 40))
+		fmt.Fprintf(&b, "--- ramd of %s (%s)\n%s", name, process, Tail(c.LogFile(name), 40))
 		fmt.Fprintf(&b, "--- PostgreSQL of %s\n%s", name, Tail(c.StateDir(name)+"/postgresql.log", 20))
 	}
 	return b.String()

@@ -37,9 +37,8 @@ func (c *Cluster) CtlFails(parts []string, args ...string) {
 // point-in-time restore.
 func (c *Cluster) ResetExpectedRows() {
 	c.t.Helper()
-	s, _ := c.Status()
 	c.rows = 0
-	primary := c.Session(s.Primary)
+	primary := c.Session(c.Primary())
 	defer primary.Close()
 	if primary.Query("SELECT coalesce(to_regclass('ledger')::text, '')")[0] == "" {
 		return

@@ -35,8 +35,7 @@ func (c *Cluster) Exec(node, sql string, args ...any) {
 // Write commits a new row on the primary. CheckHealthy verifies that every node has all such rows.
 func (c *Cluster) Write() {
 	c.t.Helper()
-	s, _ := c.Status()
-	primary := c.Session(s.Primary)
+	primary := c.Session(c.Primary())
 	defer primary.Close()
 	c.write(primary)
 }

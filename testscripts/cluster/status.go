@@ -17,10 +17,11 @@ func NodeStatus(s status.Status, name string) status.NodeStatus {
 	return status.NodeStatus{}
 }
 
-// Primary returns the name of the primary in the current status. It is empty if there is none, or if no node responds.
+// Primary waits until the cluster state names a primary, and returns it. It does not wait for the server; after a
+// fault, use AwaitNewPrimary or AwaitPrimary.
 func (c *Cluster) Primary() string {
-	s, _ := c.Status()
-	return s.Primary
+	c.t.Helper()
+	return c.AwaitChosenPrimary("")
 }
 
 // NodeInState returns a condition that holds if a node is in the given state.

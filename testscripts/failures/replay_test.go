@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -50,12 +49,7 @@ func TestFailoverWithUnreplayedWAL(t *testing.T) {
 	failOver := func(t *testing.T, old string) string {
 		t.Helper()
 		c.KillTree(old)
-		next := c.Await("a new primary exists", func(s status.Status) error {
-			if s.Primary == old || cluster.NodeStatus(s, s.Primary).Role != state.RolePrimary {
-				return fmt.Errorf("the primary is %q", s.Primary)
-			}
-			return nil
-		}).Primary
+		next := c.AwaitNewPrimary(old)
 		if got := c.Query(next, "SELECT count(*)::text FROM backlog")[0]; got != fmt.Sprint(rows) {
 			t.Fatalf("%s has %s of %d acknowledged rows", next, got, rows)
 		}

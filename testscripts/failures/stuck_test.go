@@ -27,7 +27,6 @@ func TestFailoverWithStuckStandby(t *testing.T) {
 		t.Helper()
 		c.KillTree(old)
 		next := c.AwaitNewPrimary(old)
-		c.AwaitPrimary(next)
 		if got := c.Query(next, "SELECT count(*)::text FROM stuck")[0]; got != fmt.Sprint(rows) {
 			t.Fatalf("%s has %s of %d acknowledged rows", next, got, rows)
 		}

@@ -147,12 +147,6 @@ func (c *Cluster) Form() {
 	c.AwaitConverged()
 }
 
-// Primary waits until the status names a primary, and returns it.
-func (c *Cluster) Primary() string {
-	c.T().Helper()
-	return c.AwaitNewPrimary("")
-}
-
 func (c *Cluster) must(err error) {
 	c.T().Helper()
 	if err != nil {

@@ -54,7 +54,7 @@ func primaryDiskFills(c *Cluster) {
 	c.LeaveSpace(full, DataDisk, 450<<20)
 	c.Until("space is reserved", reserved)
 	c.LeaveSpace(full, DataDisk, 40<<20)
-	c.AwaitNewPrimary(full)
+	c.AwaitChosenPrimary(full)
 	if reserved() {
 		c.T().Errorf("the reserve was not released\n%s", c.Dump())
 	}

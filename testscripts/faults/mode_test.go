@@ -37,7 +37,7 @@ func TestFaultsAsync(t *testing.T) {
 		c.AwaitAcknowledged(watch.Writer, 20)
 		cut := time.Now()
 		c.Net.Cut(old)
-		c.AwaitNewPrimary(old)
+		c.AwaitChosenPrimary(old)
 		// The lease may have begun up to half of failover.detect before the cut.
 		if waited := time.Since(cut); waited < c.timing.Lease-c.timing.Detect/2 {
 			t.Errorf("another node was the primary %s after %s was cut off; the lease is %s", waited, old, c.timing.Lease)

@@ -67,7 +67,7 @@ func injectUnderPoolers(c *Cluster, inject func(primary string)) {
 	defer idle.Close(context.Background())
 	before, injected := c.LastEvent(), time.Now()
 	inject(old)
-	c.AwaitNewPrimary(old)
+	c.AwaitChosenPrimary(old)
 	took := time.Since(injected)
 	s.awaitWrites()
 	if err := insertSale(idle, -1, 0); err != nil {

@@ -160,7 +160,7 @@ func checkPoolers(t *testing.T, c *cluster.Cluster) {
 			busy := cluster.Except(cluster.ABC, now.Primary, killed)[0]
 			switchedOver := whileClientsWait(t, c, leader, busy, func() { c.Kill9(killed) })
 			if killed == follower { // if its ramd returned before the choice, it could be chosen
-				if c.AwaitNewPrimary(now.Primary) == killed {
+				if c.AwaitChosenPrimary(now.Primary) == killed {
 					t.Fatalf("node %s, whose ramd was killed, is the primary", killed)
 				}
 			}
