@@ -43,7 +43,7 @@ func (c *Cluster) ResetExpectedRows() {
 	if primary.Query("SELECT coalesce(to_regclass('ledger')::text, '')")[0] == "" {
 		return
 	}
-	got, err := column[int](primary, "SELECT coalesce(max(row), 0) FROM ledger")
+	got, err := column[int](primary, Timeout, "SELECT coalesce(max(row), 0) FROM ledger")
 	c.must(err)
 	c.rows = got[0]
 }

@@ -35,18 +35,21 @@ func (s *Session) Close() {
 	}
 }
 
-// Query runs a single-column query and returns the values as text.
+// Query runs a single-column query and returns the values as text. It fails the test on an error, or after Timeout.
 func (s *Session) Query(sql string, args ...any) []string {
 	s.c.t.Helper()
-	got, err := column[string](s, sql, args...)
+	got, err := column[string](s, Timeout, sql, args...)
 	if err != nil {
 		s.c.t.Fatalf("node %s: %s: %v\n%s", s.node, sql, err, s.c.Dump())
 	}
 	return got
 }
 
-// column runs a single-column query.
-func column[T any](s *Session, sql string, args ...any) ([]T, error) {
+// attemptTimeout limits a query whose error does not fail the test, so that the caller can repeat it within Timeout.
+const attemptTimeout = 30 * time.Second
+
+// column runs a single-column query. timeout does not include the time to connect.
+func column[T any](s *Session, timeout time.Duration, sql string, args ...any) ([]T, error) {
 	if s.conn == nil || s.conn.IsClosed() {
 		conn, err := s.c.connect(s.node, pg.Database)
 		if err != nil {
@@ -54,7 +57,7 @@ func column[T any](s *Session, sql string, args ...any) ([]T, error) {
 		}
 		s.conn = conn
 	}
-	ctx, cancel := s.c.context(30 * time.Second)
+	ctx, cancel := s.c.context(timeout)
 	defer cancel()
 	rows, err := s.conn.Query(ctx, sql, args...)
 	if err != nil {
@@ -67,7 +70,7 @@ func column[T any](s *Session, sql string, args ...any) ([]T, error) {
 func Column[T any](c *Cluster, node, sql string, args ...any) ([]T, error) {
 	s := &Session{c: c, node: node}
 	defer s.Close()
-	return column[T](s, sql, args...)
+	return column[T](s, attemptTimeout, sql, args...)
 }
 
 // Connect opens a superuser connection to a node's PostgreSQL. It is closed when the test ends.

@@ -19,11 +19,9 @@ import (
 // Query runs a single-column query on a node in a new session, and returns the values as text.
 func (c *Cluster) Query(node, sql string, args ...any) []string {
 	c.t.Helper()
-	got, err := Column[string](c, node, sql, args...)
-	if err != nil {
-		c.t.Fatalf("node %s: %s: %v\n%s", node, sql, err, c.Dump())
-	}
-	return got
+	s := &Session{c: c, node: node}
+	defer s.Close()
+	return s.Query(sql, args...)
 }
 
 // Exec runs a statement on a node in a new session.
@@ -100,7 +98,8 @@ func (c *Cluster) CheckHealthy() {
 	want := fmt.Sprintf("%d rows to %d", c.rows, c.rows)
 	for name, session := range sessions {
 		c.Until(fmt.Sprintf("node %s has %s", name, want), func() bool {
-			found, err := column[string](session, "SELECT count(*) || ' rows to ' || max(row) FROM ledger")
+			found, err := column[string](session, attemptTimeout,
+				"SELECT count(*) || ' rows to ' || max(row) FROM ledger")
 			return err == nil && slices.Equal(found, []string{want})
 		})
 	}
