@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
@@ -54,6 +55,7 @@ func checkShutDown(t *testing.T, c *cluster.Cluster, node string) {
 func TestHostShutdown(t *testing.T) {
 	t.Parallel()
 	s := cluster.ThreeNodes.WithFailover()
+	s.Lease = 30 * time.Second // a handover waits for an election for less than half of the lease
 	c := cluster.New(t, s.String())
 	setState := underSystemd(t, c)
 	setState("degraded")
@@ -73,7 +75,8 @@ func TestHostShutdown(t *testing.T) {
 	})
 	setState("stopping")
 	c.Part("the primary switches over before it stops", func(t *testing.T) {
-		old := c.Primary()
+		c.AwaitLeaderOffPrimary()
+		old := c.AwaitConverged().Primary // ramd requests the switchover only once
 		c.Stop(old)
 		checkShutDown(t, c, old)
 		c.AwaitNewPrimary(old)
