@@ -24,9 +24,10 @@ func awaitUnhealthy(c *cluster.Cluster, parts ...string) {
 		s, _ := c.Status()
 		return cluster.HasLine(strings.Join(s.Warnings, "\n"), parts)
 	})
-	if health := c.Ctl("health"); health.Code != 1 || !cluster.HasLine(health.Stdout+health.Stderr, parts) {
-		c.T().Errorf("ramctrl health should fail with %q: %s", parts, health)
-	}
+	c.Until("ramctrl health fails with "+strings.Join(parts, ", "), func() bool {
+		health := c.Ctl("health")
+		return health.Code == 1 && cluster.HasLine(health.Stdout+health.Stderr, parts)
+	})
 }
 
 // removeFromRepository removes the only object that matches a pattern.

@@ -89,12 +89,21 @@ func TestObjectsFromGit(t *testing.T) {
 	g.Part("drift is compared on request, and reverted at the spec's interval", func(t *testing.T) {
 		g.CtlOK("pause")
 		g.Exec("a", "ALTER ROLE app SUPERUSER")
-		cluster.CheckContains(t, g.CtlOK("drift"), `ALTER ROLE "app" NOSUPERUSER`)
+		g.Until("ramctrl drift compares the roles", func() bool {
+			r := g.Ctl("drift")
+			if r.Code != 0 || strings.Contains(r.Stderr, "no primary is running") { // a probe has timed out
+				return false
+			}
+			cluster.CheckContains(t, r.Stdout, `ALTER ROLE "app" NOSUPERUSER`)
+			return true
+		})
 		g.CtlOK("resume")
 		g.AwaitCommit(push("check for drift more often", g.Blocks+`drift { interval = "1s" }`+"\n"))
-		g.Exec("a", "ALTER ROLE app SUPERUSER")
-		g.Until("the drift is reverted", func() bool {
+		reverted := func() bool {
 			return len(g.Query("a", "SELECT rolname::text FROM pg_roles WHERE rolname = 'app' AND rolsuper")) == 0
-		})
+		}
+		g.Until("the first change is reverted", reverted) // concurrent updates of a role fail
+		g.Exec("a", "ALTER ROLE app SUPERUSER")
+		g.Until("the second change is reverted", reverted)
 	})
 }

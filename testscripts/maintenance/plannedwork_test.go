@@ -181,11 +181,12 @@ func resumesAfterManualPromotion(t *testing.T, c *cluster.Cluster) {
 	if err := errors.Join(r.FailedWith("resume --primary "+stale), r.FailedWith("resume --primary "+promoted)); err != nil {
 		t.Error(err)
 	}
+	var out string
 	c.Until("status shows the manual promotion", func() bool {
-		return strings.Contains(c.Ctl("status").Stdout, "To keep these")
+		out = strings.Join(strings.Fields(c.Ctl("status").Stdout), " ")
+		return strings.Contains(out, "To keep these")
 	})
-	if out := strings.Join(strings.Fields(c.Ctl("status").Stdout), " "); strings.Contains(out, "--accept-data-loss") ||
-		!strings.Contains(out, "ramctrl resume --primary "+promoted) {
+	if strings.Contains(out, "--accept-data-loss") || !strings.Contains(out, "ramctrl resume --primary "+promoted) {
 		t.Errorf("status does not give the advice of ramctrl resume: %s", out)
 	}
 	if s, _ := c.Status(); !s.Paused || c.Postmaster(stale) != 0 {

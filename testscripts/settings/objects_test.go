@@ -152,7 +152,9 @@ func TestDeclaredObjects(t *testing.T) {
 		checkOutput(t, c.Ctl("plan", "--undeclared"), 0, `ALTER ROLE "app" LOGIN;`, "role.app  # drift",
 			"role.unlisted is not declared")
 		c.Exec("b", "ALTER DATABASE orders ALLOW_CONNECTIONS false")
-		cluster.CheckContains(t, c.Ctl("drift").Stderr, "could not compare database.orders")
+		c.Until("ramctrl drift names the database", func() bool {
+			return strings.Contains(c.Ctl("drift").Stderr, "could not compare database.orders")
+		})
 		c.Exec("b", "ALTER DATABASE orders ALLOW_CONNECTIONS true")
 		seq := c.LastEvent()
 		c.CtlOK("resume")

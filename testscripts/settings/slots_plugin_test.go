@@ -27,7 +27,10 @@ func TestDeclaredSlotMayUseAnyPlugin(t *testing.T) {
 			c := cluster.NewHealthy(t, s)
 			release := pg.ParseRelease(c.Query("a", "SHOW server_version")[0])
 			for _, defect := range pg.DefectsOf(release) {
-				cluster.CheckContains(t, c.CtlOK("plan"), defect.Warning(release), "No changes")
+				c.Until("an empty plan warns: "+defect.Warning(release), func() bool {
+					plan := c.CtlOK("plan")
+					return strings.Contains(plan, defect.Warning(release)) && strings.Contains(plan, "No changes")
+				})
 			}
 
 			c.Apply(slotWithPlugin(s, plugin).String())
