@@ -15,6 +15,7 @@ func TestNodeStartsWithFilesDamagedByPowerLoss(t *testing.T) {
 	t.Parallel()
 	s := cluster.OneNode
 	s.Cluster += "pooler {\n}\n"
+	s.Parameters = `autovacuum = "off"` // it removes pg_internal.init when it updates the statistics of a catalog
 	c := cluster.NewHealthy(t, s)
 	workload.CreateShop(t, c)
 	socketLock := "run/.s.PGSQL.5432.lock"

@@ -21,7 +21,8 @@ func TestFailoverWithStuckStandby(t *testing.T) {
 		rows += 1000
 	}
 	stop := func(t *testing.T, name, process string) {
-		signalProcess(t, c.FindProcess(name, "postgres: ", process).PID, syscall.SIGSTOP)
+		// The title of a new backend contains "startup" too, but after the name of its user.
+		signalProcess(t, c.FindProcess(name, "postgres: "+cluster.Name+": "+process).PID, syscall.SIGSTOP)
 	}
 	failOver := func(t *testing.T, old string) {
 		t.Helper()
