@@ -31,10 +31,14 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 			o.h.handleNonMember(r.Node)
 			return errNoResponse
 		}
-		if o.ramd.leadership == nil || !o.leader.Report(r) || !o.w.hasQuorum(o.h) {
+		if o.ramd.leadership == nil || !o.leader.Report(r) {
 			return errNoResponse
 		}
-		o.ramd.leadership.reports.Add(r, o.h.now()) // for World.PendingWork
+		// The checks of the World need every report that the leader has, even if it arrived after a partition began.
+		o.ramd.leadership.reports.Add(r, o.h.now())
+		if !o.w.hasQuorum(o.h) {
+			return errNoResponse
+		}
 		reply = agent.Instructions{Assignment: rec.Assignments[r.Node], Paused: rec.Pause != nil, LatestRun: rec.LastRun}
 		return nil
 	})
