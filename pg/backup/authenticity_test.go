@@ -187,11 +187,11 @@ func TestForgedCatalogEntriesAreShownAndRejected(t *testing.T) {
 	if err != nil || len(entries) != 2 {
 		t.Fatalf("Backups() = %+v, %v; want two entries", entries, err)
 	}
-	if e := entries[0]; e.ID != authentic.ID || e.Unauthenticated || e.Rejected != "" || e.Verification != nil || len(e.Parts) == 0 {
+	if e := entries[0]; e.ID != authentic.ID || e.Unauthenticated || e.Rejected != "" || e.Verification != nil || e.PackCount == 0 {
 		t.Errorf("the authentic backup is %+v", e)
 	}
 	forged := entries[1]
-	if !forged.Unauthenticated || !strings.Contains(forged.Rejected, entryName(newer)) || len(forged.Parts)+len(forged.Tablespaces) > 0 || forged.Node != "" {
+	if !forged.Unauthenticated || !strings.Contains(forged.Rejected, entryName(newer)) || forged.PackCount+len(forged.Tablespaces) > 0 || forged.Node != "" {
 		t.Errorf("the forged backup is %+v", forged)
 	}
 	wantError(t, "CheckUsable", forged.CheckUsable(), ErrUnauthenticated)
@@ -221,7 +221,7 @@ func TestBackupWithoutMACRequiresAllowUnauthenticated(t *testing.T) {
 	}
 	c.AllowUnauthenticated = true
 	e, err := repository(t, c).Backup(t.Context(), old.ID)
-	if err != nil || !e.Unauthenticated || e.Rejected != "" || len(e.Parts) != len(old.Parts) || e.CheckUsable() != nil {
+	if err != nil || !e.Unauthenticated || e.Rejected != "" || e.PackCount != old.PackCount || e.CheckUsable() != nil {
 		t.Errorf("with AllowUnauthenticated: %+v, %v", e, err)
 	}
 }

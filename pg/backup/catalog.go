@@ -102,8 +102,10 @@ func (r *Repository) readEntryRecord(ctx context.Context, id string) (Entry, err
 	if e.Unauthenticated && r.allowUnauthenticated {
 		err = nil
 	}
-	if !e.HasMap() {
-		e.Method, e.Added = MethodFull, e.Stored
+	if err == nil && e.Format != formatVersion {
+		err = fmt.Errorf("object %s: %w: it has format %d, but this version of ram only reads %d; restore the backup "+
+			"with the version that wrote it, or delete it with ramctrl backup delete",
+			entryName(id), ErrFormat, e.Format, formatVersion)
 	}
 	if err == nil && e.ID != id {
 		err = fmt.Errorf("object %s: %w: it is the entry of backup %q", entryName(id), ErrDamaged, e.ID)
@@ -201,7 +203,10 @@ func incomplete(files map[string][]string) []string {
 // ID.
 func damagedEntry(id string, err error) Entry {
 	_, name, _ := strings.Cut(id, "-")
-	return Entry{ID: id, Name: name, Started: ident.Started(id), Damaged: err.Error()}
+	return Entry{
+		ID: id, Name: name, Started: ident.Started(id),
+		Damaged: err.Error(), UnsupportedFormat: errors.Is(err, ErrFormat),
+	}
 }
 
 // rejectedEntry keeps only the numeric fields and timestamps of an unauthenticated entry. These fields determine which
@@ -211,6 +216,6 @@ func rejectedEntry(id string, e Entry, err error) Entry {
 	return Entry{
 		ID: id, Name: name, Started: ident.Started(id), Finished: e.Finished, SystemID: e.SystemID, Version: e.Version,
 		Timeline: e.Timeline, StartLSN: e.StartLSN, StopLSN: e.StopLSN, SegmentSize: e.SegmentSize, Size: e.Size, Stored: e.Stored,
-		Added: e.Added, Unauthenticated: true, Rejected: err.Error(),
+		Added: e.Added, Unauthenticated: true, Rejected: err.Error(), UnsupportedFormat: e.Format != formatVersion,
 	}
 }

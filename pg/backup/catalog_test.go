@@ -74,8 +74,7 @@ func testCatalog(t *testing.T, c Config) {
 	first := exampleEntry(t, time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC))
 	second := exampleEntry(t, time.Date(2026, 1, 3, 3, 4, 5, 0, time.UTC))
 	for _, e := range []*Entry{&second, &first} {
-		e.Parts[0].Stored = put(t, r, PartName(e.ID, 1), []byte("part"))
-		e.Manifest = put(t, r, ManifestName(e.ID), []byte("{}"))
+		e.Map = put(t, r, MapName(e.ID), []byte("{}"))
 	}
 	remains, err := r.IncompleteBackups(ctx)
 	if diff := cmp.Diff([]string{first.ID, second.ID}, remains); err != nil || diff != "" {
@@ -143,7 +142,7 @@ func exampleEntry(t *testing.T, started time.Time) Entry {
 		ID: id, Name: "nightly", Cluster: "demo", Node: "a", Role: "standby", By: "schedule",
 		SystemID: pg.SystemID(7301234567890123456), Version: 15, ServerVersion: "15.13 <Debian & others>",
 		Started: started, Finished: started.Add(time.Minute), Timeline: 2, StartLSN: 0x2000028, StopLSN: 0x2000100, SegmentSize: 16 << 20,
-		Size: 4, Stored: 50, Added: 50, Method: MethodFull, Compression: "zstd", Parts: []Part{{Tablespace: 16400, Files: 3}},
+		Size: 4, Stored: 50, Added: 50, Method: MethodFull, Compression: "zstd", PackCount: 3,
 		Tablespaces: []Tablespace{{OID: 16400, Location: "/srv/space"}},
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 )
 
@@ -249,6 +250,38 @@ func TestNewerFormatIsRejected(t *testing.T) {
 	_, err := r.Owner(t.Context())
 	wantError(t, "Owner", err, ErrFormat)
 	wantError(t, "Claim", r.Claim(t.Context(), Owner{ClusterID: "1", SystemID: 1}), ErrFormat)
+}
+
+func TestBackupInAnotherFormatIsRejectedAndKept(t *testing.T) {
+	for _, format := range []int{1, formatVersion + 1} {
+		ctx, r := t.Context(), repository(t, inDirectory(t))
+		e := exampleEntry(t, exampleStart)
+		e.Format = format
+		put(t, r, backupObject(e.ID, "part-00001.tar"), []byte("files"))
+		noError(t, r.writeRecord(ctx, entryName(e.ID), true, e))
+
+		_, err := r.Backup(ctx, e.ID)
+		wantError(t, "Backup", err, ErrFormat)
+		entries, err := r.Backups(ctx)
+		if err != nil || len(entries) != 1 {
+			t.Fatalf("Backups() returned %d entries, %v; want one", len(entries), err)
+		}
+		listed := entries[0]
+		if !listed.UnsupportedFormat || !strings.Contains(listed.Damaged, fmt.Sprint("it has format ", format)) {
+			t.Errorf("the catalog has %+v; want an unsupported backup of format %d", listed, format)
+		}
+		wantError(t, "CheckUsable", listed.CheckUsable(), ErrFormat)
+
+		_, err = r.DeleteIncomplete(ctx)
+		noError(t, errors.Join(err, r.DeleteUnusedPacks(ctx)))
+		if left := names(t, r, backupsPrefix); len(left) != 2 {
+			t.Errorf("format %d: the cleanup left only %q", format, left)
+		}
+		noError(t, r.DeleteBackup(ctx, e.ID))
+		if left := names(t, r, backupsPrefix); len(left) > 0 {
+			t.Errorf("format %d: the deletion left %q", format, left)
+		}
+	}
 }
 
 func TestRecordWithUnknownMembersIsRead(t *testing.T) {

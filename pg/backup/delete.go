@@ -153,7 +153,7 @@ func (r *Repository) readReferences(ctx context.Context, backups map[string][]st
 		complete := slices.Contains(files, entryFile)
 		hasMap := slices.ContainsFunc(files, func(file string) bool { return file == packsFile || plainName(file) == mapFile })
 		if !slices.Contains(files, pinFile) && !(complete && hasMap) {
-			continue // the backup has format 1, or is partly deleted
+			continue // the backup refers to no packs, or is partly deleted
 		}
 		var list PackList
 		var pinned pin

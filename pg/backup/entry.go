@@ -14,7 +14,7 @@ type Entry struct {
 	Name   string `json:"name"` // set by the schedule or the operator
 
 	Cluster       string      `json:"cluster"`
-	ClusterID     string      `json:"cluster_id,omitempty"` // as in Owner; empty in format 1
+	ClusterID     string      `json:"cluster_id,omitempty"` // as in Owner
 	Node          string      `json:"node"`                 // the source node
 	Role          string      `json:"role"`                 // the source node's role: primary or standby
 	SystemID      pg.SystemID `json:"system_id"`
@@ -30,7 +30,7 @@ type Entry struct {
 	StopLSN     pg.LSN      `json:"stop_lsn"` // the earliest possible recovery target
 	SegmentSize int64       `json:"segment_size"`
 
-	Checksums bool `json:"checksums"` // the source had data checksums; always false in format 1
+	Checksums bool `json:"checksums"` // the source had data checksums
 
 	Method Method `json:"method"`
 	// Parent is the ID of the backup with which the source was compared. Restoring this backup does not require the
@@ -46,12 +46,9 @@ type Entry struct {
 	Encrypted   bool         `json:"encrypted"`
 	Tablespaces []Tablespace `json:"tablespaces,omitempty"`
 
-	// Map lists the files and the positions of their blocks in PackCount packs. Both are zero in format 1.
+	// Map lists the files and the positions of their blocks in PackCount packs.
 	Map       Stored `json:"map,omitzero"`
 	PackCount int    `json:"pack_count,omitempty"`
-	// Parts and Manifest hold a backup of format 1, which is no longer written.
-	Parts    []Part `json:"parts,omitempty"`
-	Manifest Stored `json:"manifest,omitzero"`
 
 	// Verification is the result of the last verification, or nil. It is stored as a separate object.
 	Verification *Verification `json:"proof,omitempty"`
@@ -60,12 +57,15 @@ type Entry struct {
 	// Damaged, if not empty, is the reason why the entry cannot be read. In that case only ID, Name and Started are
 	// set; the last two are derived from the ID.
 	Damaged string `json:"damaged,omitempty"`
+	// UnsupportedFormat is set, in addition to Damaged or Rejected, if the entry has a format that this version of ram
+	// cannot read. The backup may be intact, so it must be deleted only at an operator's request.
+	UnsupportedFormat bool `json:"-"`
 	// Unauthenticated is set if the repository has a key and the entry has no valid MAC. Such a backup is restored only
 	// if it is selected explicitly.
 	Unauthenticated bool `json:"-"`
 	// Rejected is the reason why an unauthenticated backup must not be restored. It is empty if
-	// Config.AllowUnauthenticated permits the restore. A rejected entry contains no strings, parts or tablespaces read
-	// from the repository.
+	// Config.AllowUnauthenticated permits the restore. A rejected entry contains no strings or tablespaces read from
+	// the repository.
 	Rejected string `json:"-"`
 }
 
@@ -79,38 +79,33 @@ const (
 	MethodSummaries Method = "summaries" // read the blocks that the server's WAL summaries list
 )
 
-// HasMap reports whether the backup consists of a map and packs, as opposed to the tar archives of format 1.
-func (e Entry) HasMap() bool { return e.Map.Object != "" }
-
-// CheckUsable returns ErrDamaged or ErrUnauthenticated if the backup must not be restored.
+// CheckUsable returns ErrUnauthenticated, ErrFormat or ErrDamaged if the backup must not be restored.
 func (e Entry) CheckUsable() error {
 	switch {
+	case e.Rejected != "":
+		return fmt.Errorf("backup %s: %w", e.ID, rejection{e.Rejected, ErrUnauthenticated})
+	case e.UnsupportedFormat:
+		return fmt.Errorf("backup %s: %w", e.ID, rejection{e.Damaged, ErrFormat})
 	case e.Damaged != "":
 		return fmt.Errorf("backup %s: %w: %s", e.ID, ErrDamaged, e.Damaged)
-	case e.Rejected != "":
-		return fmt.Errorf("backup %s: %w", e.ID, rejection(e.Rejected))
 	}
 	return nil
 }
 
-// rejection is an error message that wraps ErrUnauthenticated.
-type rejection string
-
-func (r rejection) Error() string { return string(r) }
-func (r rejection) Unwrap() error { return ErrUnauthenticated }
-
-// Part is a tar archive that contains a subset of the files of a backup of format 1.
-type Part struct {
-	Stored
-	Tablespace uint32 `json:"tablespace"` // tablespace OID; zero for the data directory
-	Files      int    `json:"files"`
+// rejection is an error whose message already includes that of the sentinel error which it wraps.
+type rejection struct {
+	message  string
+	sentinel error
 }
+
+func (r rejection) Error() string { return r.message }
+func (r rejection) Unwrap() error { return r.sentinel }
 
 // Tablespace describes a tablespace in a backup.
 type Tablespace struct {
 	OID      uint32 `json:"oid"`
 	Location string `json:"location"`       // path on the source node
-	Size     int64  `json:"size,omitempty"` // bytes of its files; zero in format 1
+	Size     int64  `json:"size,omitempty"` // bytes of its files
 }
 
 // Verification is the result of a verification, which restores the backup to a temporary server.

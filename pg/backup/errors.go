@@ -19,8 +19,8 @@ var (
 	ErrUnauthenticated = errors.New("not authenticated")
 	// ErrDamaged indicates that the object is truncated or was modified after it was written.
 	ErrDamaged = errors.New("damaged")
-	// ErrFormat indicates that a newer version of ram wrote the object.
-	ErrFormat = errors.New("written by a newer version of ram")
+	// ErrFormat indicates that the object has a format which this version of ram cannot read.
+	ErrFormat = errors.New("written by another version of ram")
 	// ErrReadOnly indicates a write to a repository that was opened with Config.AsOf.
 	ErrReadOnly = errors.New("it is read-only")
 	// ErrUnavailable indicates that the repository is unreachable or rejected the request, so the state of the object

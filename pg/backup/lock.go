@@ -60,7 +60,7 @@ func (b *bucket) writeOptions(name string, ifAbsent bool) objstore.WriteOptions 
 		if o.StorageClass = b.config.StorageClass; b.config.Lock.Days > 0 {
 			o.Lock.Until = time.Now().UTC().Add(checkLock).Truncate(time.Second)
 		}
-	case strings.HasSuffix(plain, ".pack"), strings.HasSuffix(plain, ".tar"):
+	case strings.HasSuffix(plain, ".pack"):
 		o.StorageClass = b.config.StorageClass
 	case strings.Contains(plain, "/"+walPrefix) && !strings.HasSuffix(plain, ".history"):
 		o.StorageClass = b.config.WALStorageClass

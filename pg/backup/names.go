@@ -28,14 +28,6 @@ var objectPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*(/[A-Za-z0-9]
 // of file systems and object stores.
 const maxObjectName = 400
 
-// PartName returns the object name of the n-th part of a backup of format 1, counting from 1.
-func PartName(id string, n int) string {
-	return fmt.Sprintf("%s%s/part-%05d.tar", backupsPrefix, id, n)
-}
-
-// ManifestName returns the object name of PostgreSQL's manifest in a backup of format 1.
-func ManifestName(id string) string { return backupsPrefix + id + "/manifest" }
-
 // MapName returns the object name of a backup's map.
 func MapName(id string) string { return backupObject(id, mapFile) }
 

@@ -126,13 +126,6 @@ func (r *Repository) Packs(ctx context.Context, e Entry) (PackList, error) {
 // BackupObjects returns the objects that hold a backup's content, including those that it shares with other backups.
 // The JSON records in the backup's own directory are not included. The errors are those of Packs.
 func (r *Repository) BackupObjects(ctx context.Context, e Entry) ([]Stored, error) {
-	if !e.HasMap() {
-		objects := []Stored{e.Manifest}
-		for _, p := range e.Parts {
-			objects = append(objects, p.Stored)
-		}
-		return objects, nil
-	}
 	list, err := r.Packs(ctx, e)
 	if err != nil {
 		return nil, err

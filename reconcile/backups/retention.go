@@ -37,6 +37,8 @@ type Verdict struct {
 // damaged pack fails all backups that share the pack. Yet some of them may not need the damaged part, and the pack may
 // be recoverable.
 //
+// A backup in an unsupported format never expires, because another version of ram may be able to restore it.
+//
 // An unauthenticated backup never makes another backup expire, regardless of its metadata. It may still be genuine, so
 // it is kept by the rules that would keep a usable backup in its place.
 func Retain(b spec.Backup, backups []state.CatalogBackup, now time.Time) []Verdict {
@@ -89,6 +91,9 @@ func (p *policy) verdict(c state.CatalogBackup, rolledBack bool) Verdict {
 		if selected := p.ignoringFailures.reasons(c, p.zone); !usable && len(selected) > 0 {
 			v.Reasons = append(v.Reasons, strings.Join(selected, " and ")+" if it were usable")
 		}
+	}
+	if c.UnsupportedFormat {
+		v.Reasons = append(v.Reasons, "unsupported format")
 	}
 	v.Reasons = append(v.Reasons, holdReasons(c, p.window.now)...)
 	v.Standalone = v.Standalone && len(v.Reasons) > 0

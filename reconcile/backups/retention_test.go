@@ -131,3 +131,19 @@ func TestThreeYearsOfNightlyPruning(t *testing.T) {
 		t.Error(diff)
 	}
 }
+
+func TestBackupInAnUnsupportedFormatIsDeletedOnlyOnRequest(t *testing.T) {
+	now := reconciletest.ParseTime(t, "2026-11-23 12:00:00")
+	catalog := []state.CatalogBackup{
+		{ID: "unsupported", Name: "n", Started: now.AddDate(-2, 0, 0), Invalid: "format 1", UnsupportedFormat: true},
+		{ID: "damaged", Name: "n", Started: now.AddDate(-1, 0, 0), Invalid: "truncated"},
+		{ID: "usable", Name: "n", Started: now},
+	}
+	got := kept(spec.Backup{Name: "n", Timezone: "UTC", Keep: spec.Keep{Last: 1}}, catalog, now)
+	if diff := cmp.Diff([]string{"unsupported: unsupported format (no WAL)", "usable: last 1"}, got); diff != "" {
+		t.Errorf("kept (-want +got):\n%s", diff)
+	}
+	if reason := backups.DeletionForbidden(catalog, []string{"unsupported"}, now); reason != "" {
+		t.Errorf("an operator cannot delete the backup: %s", reason)
+	}
+}

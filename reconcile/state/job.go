@@ -208,6 +208,8 @@ type CatalogBackup struct {
 	VerifiedAt time.Time `json:"verified_at,omitzero"`
 	// Invalid is why the backup cannot be restored; empty if no reason is known.
 	Invalid string `json:"invalid,omitempty"`
+	// UnsupportedFormat is set if this version of ram cannot read the backup's format. Such a backup never expires.
+	UnsupportedFormat bool `json:"unsupported_format,omitempty"`
 	// DatabaseDamage is the damage that a restore test found in the database, such as an index that does not match its
 	// table. The backup itself is intact, and can be restored.
 	DatabaseDamage string `json:"database_damage,omitempty"`

@@ -100,7 +100,7 @@ type BackupInfo struct {
 	Version     string `json:"version,omitempty"`
 	Compression string `json:"compression,omitempty"`
 	Encrypted   bool   `json:"encrypted"`
-	Parts       int    `json:"parts"` // packs, or the archives of a backup of format 1
+	Parts       int    `json:"parts"` // the number of packs
 	By          string `json:"by,omitempty"`
 	// Parent is the earlier backup whose unchanged blocks this one shares. Deleting the parent does not affect this
 	// backup.

@@ -13,9 +13,6 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// ErrNoMap is returned by Open for a backup of format 1, which consists of tar archives.
-var ErrNoMap = errors.New("the backup has format 1, whose files cannot be read selectively")
-
 // PackError is an error in reading a pack.
 type PackError struct {
 	Pack backup.Pack
@@ -50,14 +47,11 @@ type loadedIndex struct {
 	offset      int64    // the position of the slots in the spool
 }
 
-// Open reads the list of a backup's packs. The caller must call Close. Open returns ErrNoMap for a backup of format 1,
-// and otherwise the errors of backup.Entry.CheckUsable and backup.Repository.Packs.
+// Open reads the list of a backup's packs. The caller must call Close. Open returns the errors of
+// backup.Entry.CheckUsable and backup.Repository.Packs.
 func Open(ctx context.Context, r *backup.Repository, e backup.Entry) (*Backup, error) {
 	if err := e.CheckUsable(); err != nil {
 		return nil, err
-	}
-	if !e.HasMap() {
-		return nil, ErrNoMap
 	}
 	list, err := r.Packs(ctx, e)
 	if err != nil {

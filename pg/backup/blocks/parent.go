@@ -37,7 +37,7 @@ type candidate struct {
 // unusable reports whether err is permanent, as opposed to a transient failure to read the stored objects.
 func unusable(err error) bool {
 	return slices.ContainsFunc(
-		[]error{backup.ErrDamaged, backup.ErrKey, backup.ErrUnauthenticated, backup.ErrFormat, ErrNoMap},
+		[]error{backup.ErrDamaged, backup.ErrKey, backup.ErrUnauthenticated, backup.ErrFormat},
 		func(target error) bool { return errors.Is(err, target) })
 }
 

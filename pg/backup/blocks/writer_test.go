@@ -207,7 +207,7 @@ func TestBackupThatWasDeletedAsIncompleteIsNotPublished(t *testing.T) {
 func TestUnusableParentYieldsAFullBackup(t *testing.T) {
 	for rule, change := range map[string]func(r *testRepository, parent *backup.Entry){
 		"deleted":             func(r *testRepository, e *backup.Entry) { must(r.t, r.DeleteBackup(r.t.Context(), e.ID)) },
-		"format 1":            func(_ *testRepository, e *backup.Entry) { e.Map = backup.Stored{} },
+		"another format":      func(_ *testRepository, e *backup.Entry) { e.UnsupportedFormat = true },
 		"a damaged map":       func(r *testRepository, e *backup.Entry) { r.edit(e.Map.Object, flipMiddle) },
 		"a new key":           func(r *testRepository, _ *backup.Entry) { r.addKey() },
 		"another compression": func(r *testRepository, _ *backup.Entry) { r.config.Compression = "lz4" },

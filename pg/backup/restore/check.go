@@ -2,7 +2,6 @@ package restore
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 
@@ -12,17 +11,15 @@ import (
 )
 
 // Check verifies, without writing anything, that this host could restore a backup. The backup must pass authentication,
-// its map or manifest must be intact, and the host must have its key. Check does not read the backup's files. It
-// returns the same errors as Fetch.
+// its map must be intact, and the host must have its key. Check does not read the backup's files. It returns the
+// same errors as Fetch.
 func Check(ctx context.Context, r *backup.Repository, e backup.Entry) error {
 	err := e.CheckUsable()
 	if err == nil {
 		err = checkEntry(e)
 	}
-	if err == nil && e.HasMap() {
+	if err == nil {
 		err = checkMap(ctx, r, e)
-	} else if err == nil {
-		_, err = readManifest(ctx, r, e)
 	}
 	if err != nil {
 		return fmt.Errorf("backup %s: %w", e.ID, err)
@@ -43,7 +40,7 @@ func checkMap(ctx context.Context, r *backup.Repository, e backup.Entry) error {
 // CheckLayout is like Check, but also verifies that the packs agree with their indexes. That takes a few small requests
 // for each pack. It detects a backup that was written incorrectly, which CheckStored cannot.
 func CheckLayout(ctx context.Context, r *backup.Repository, e backup.Entry) error {
-	if err := Check(ctx, r, e); err != nil || !e.HasMap() {
+	if err := Check(ctx, r, e); err != nil {
 		return err
 	}
 	from, err := blocks.Open(ctx, r, e)
@@ -58,12 +55,9 @@ func CheckLayout(ctx context.Context, r *backup.Repository, e backup.Entry) erro
 }
 
 // CheckKey verifies that this host has the key of a backup and that the backup passes authentication. It reads only the
-// start of the map or manifest, and the catalog entry. It returns the same errors as Fetch.
+// start of the map, and the catalog entry. It returns the same errors as Fetch.
 func CheckKey(ctx context.Context, r *backup.Repository, id string) error {
 	list, err := r.Read(ctx, backup.MapName(id))
-	if errors.Is(err, backup.ErrNotFound) {
-		list, err = r.Read(ctx, backup.ManifestName(id))
-	}
 	if err == nil {
 		defer list.Close()
 		_, err = io.ReadFull(list, make([]byte, 1))
@@ -78,9 +72,6 @@ func CheckKey(ctx context.Context, r *backup.Repository, id string) error {
 // CheckListed verifies that the repository lists all packs of a backup with their original sizes. It reads none of
 // them. It returns backup.ErrDamaged for the first that differs, and otherwise the errors of the repository.
 func CheckListed(ctx context.Context, r *backup.Repository, e backup.Entry) error {
-	if !e.HasMap() {
-		return nil
-	}
 	list, err := r.Packs(ctx, e)
 	if err != nil {
 		return fmt.Errorf("backup %s: %w", e.ID, err)
@@ -98,17 +89,10 @@ func CheckListed(ctx context.Context, r *backup.Repository, e backup.Entry) erro
 }
 
 // DataDirSize returns the uncompressed size of a backup's data directory, excluding tablespaces.
-func DataDirSize(e backup.Entry) (size pg.Bytes) {
-	if e.HasMap() {
-		size = pg.Bytes(e.Size)
-		for _, t := range e.Tablespaces {
-			size -= pg.Bytes(t.Size)
-		}
+func DataDirSize(e backup.Entry) pg.Bytes {
+	size := e.Size
+	for _, t := range e.Tablespaces {
+		size -= t.Size
 	}
-	for _, part := range e.Parts {
-		if part.Tablespace == 0 {
-			size += pg.Bytes(part.Plain)
-		}
-	}
-	return size
+	return pg.Bytes(size)
 }

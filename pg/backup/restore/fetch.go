@@ -38,11 +38,11 @@ type Options struct {
 	MakeTablespace func(path string) error
 	// Select, if not nil, chooses the files to restore by their path relative to the data directory, such as
 	// "base/5/1259" or "pg_tblspc/16400/PG_18_202506291/5/16401". It may be called several times for a file, and
-	// concurrently. Directories are always created. A backup of format 1 is downloaded entirely in any case.
+	// concurrently. Directories are always created.
 	Select func(path string, size int64) Choice
 	// Basis is the path of an older data directory, or empty. Blocks that have the same content and position there are
 	// copied instead of downloaded. The directory is only read, and may be damaged or absent, but no server may be
-	// running on it. Basis is ignored for a backup of format 1.
+	// running on it.
 	Basis string
 	// Workers is the number of concurrent downloads. Zero means twice the number of processors, up to 4.
 	Workers int
@@ -66,7 +66,7 @@ var ErrNoSpace = errors.New("not enough free space")
 // call. The caller must remove such a directory.
 //
 // The error may wrap backup.ErrDamaged (with the name of the object or file), backup.ErrKey, backup.ErrUnauthenticated,
-// backup.ErrNotFound, backup.ErrUnavailable or ErrNoSpace.
+// backup.ErrFormat, backup.ErrNotFound, backup.ErrUnavailable or ErrNoSpace.
 func Fetch(ctx context.Context, o Options) error {
 	if err := o.Entry.CheckUsable(); err != nil {
 		return err
@@ -75,21 +75,11 @@ func Fetch(ctx context.Context, o Options) error {
 		o.Workers = min(maxDefaultWorkers, 2*runtime.GOMAXPROCS(0))
 	}
 	started := time.Now()
-	if err := fetch(ctx, o); err != nil {
+	if err := fetchFiles(ctx, o); err != nil {
 		return fmt.Errorf("backup %s: %w", o.Entry.ID, err)
 	}
 	o.Logger.Info().Str("backup", o.Entry.ID).Int64("bytes", o.Entry.Size).Dur("took", time.Since(started)).Msg("fetched a backup")
 	return nil
-}
-
-func fetch(ctx context.Context, o Options) error {
-	if err := checkEntry(o.Entry); err != nil {
-		return err
-	}
-	if o.Entry.HasMap() {
-		return fetchFiles(ctx, o)
-	}
-	return fetchArchives(ctx, o)
 }
 
 // checkEntry verifies that a catalog entry refers only to its own objects and tablespaces. An attacker with write
@@ -105,17 +95,8 @@ func checkEntry(e backup.Entry) error {
 		}
 		known[t.OID] = true
 	}
-	if name := backup.MapName(e.ID); e.HasMap() && !strings.HasPrefix(e.Map.Object, name+".") {
+	if name := backup.MapName(e.ID); !strings.HasPrefix(e.Map.Object, name+".") {
 		return fmt.Errorf("%w: the catalog lists %q instead of %s", backup.ErrDamaged, e.Map.Object, name)
-	}
-	for n, p := range e.Parts {
-		name := backup.PartName(e.ID, n+1)
-		if !strings.HasPrefix(p.Object, name+".") {
-			return fmt.Errorf("%w: the catalog lists %q instead of %s", backup.ErrDamaged, p.Object, name)
-		}
-		if !known[p.Tablespace] {
-			return fmt.Errorf("%w: the catalog does not list tablespace %d of part %s", backup.ErrDamaged, p.Tablespace, name)
-		}
 	}
 	return nil
 }

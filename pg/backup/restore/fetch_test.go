@@ -1,10 +1,8 @@
 package restore
 
 import (
-	"archive/tar"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -57,6 +55,9 @@ func TestFetchRestoresAllFiles(t *testing.T) {
 				t.Errorf("progress ended with %d of %d, want %d", last, total, e.Size)
 			}
 			if err := CheckStored(t.Context(), r, e, nil); err != nil {
+				t.Error(err)
+			}
+			if err := errors.Join(CheckLayout(t.Context(), r, e), CheckKey(t.Context(), r, e.ID)); err != nil {
 				t.Error(err)
 			}
 			wantError(t, Fetch(t.Context(), o), nil, "is not empty")
@@ -130,9 +131,7 @@ func TestTablespacesAreRestoredWithoutRootPrivileges(t *testing.T) {
 }
 
 func TestForeignPathsInTablespacesAreRejected(t *testing.T) {
-	parts := sample()
-	parts[1].items = append(parts[1].items, item{name: "10-own.conf", content: "[Service]\n"})
-	r, e, _ := store(t, backup.Config{}, parts)
+	r, e, _ := store(t, backup.Config{}, append(sample(), item{"pg_tblspc/16400/10-own.conf", "[Service]\n"}))
 	o := options(t, r, e)
 	wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, "10-own.conf", "PG_15_")
 	if _, err := os.Lstat(filepath.Join(o.Tablespace(e.Tablespaces[0]), "10-own.conf")); err == nil {
@@ -181,38 +180,26 @@ func TestInvalidTablespaceLocationsAreRejected(t *testing.T) {
 	}
 }
 
-func TestInvalidArchivesAreRejected(t *testing.T) {
+func TestForgedLinesOfAMapAreRejected(t *testing.T) {
+	const outside = "is outside the directory"
 	for name, test := range map[string]struct {
-		item    item
-		wantErr string
+		line     string
+		want     error
+		wantText string
 	}{
-		"file in a parent directory":      {item{name: "base/../../escape", content: "x"}, "is outside the directory"},
-		"absolute path":                   {item{name: "/tmp/escape", content: "x"}, "is outside the directory"},
-		"directory in a parent directory": {item{name: "../escape/"}, "is outside the directory"},
-		"link":                            {item{name: "base/link", kind: tar.TypeSymlink, link: "/etc"}, "not to a tablespace of the backup"},
-		"link to an unknown tablespace":   {item{name: "pg_tblspc/16999", kind: tar.TypeSymlink, link: "/etc"}, "not to a tablespace of the backup"},
-		"hard link":                       {item{name: "base/5/9", kind: tar.TypeLink, link: "base/5/1259"}, "which no base backup contains"},
-		"device":                          {item{name: "base/5/9", kind: tar.TypeChar}, "which no base backup contains"},
-		"pipe":                            {item{name: "base/5/9", kind: tar.TypeFifo}, "which no base backup contains"},
-		"file through a tablespace":       {item{name: "pg_tblspc/16400/PG_15_202209061/5/x", content: "x"}, "file exists"},
-		"file that is not listed":         {item{name: "base/5/9", content: "x", unlisted: true}, "is not in the manifest"},
-		"same file twice":                 {item{name: "base/5/1259", content: strings.Repeat("page", 1<<16), unlisted: true}, "twice"},
-		"wrong size":                      {item{name: "base/5/9", content: "x", listed: "xy"}, "has 1 bytes, the manifest lists 2"},
-		"wrong content":                   {item{name: "base/5/9", content: "xx", listed: "xy"}, "has CRC32C"},
-		"half a WAL segment":              {item{name: "pg_wal/000000010000000000000009", content: "x", unlisted: true}, "has 1 bytes instead of"},
-		"unlisted file in pg_wal":         {item{name: "pg_wal/xlogtemp.1", content: "x", unlisted: true}, "is not in the manifest"},
+		"file in a parent directory":      {`{"path":"base/../../escape"}`, backup.ErrDamaged, outside},
+		"absolute path":                   {`{"path":"/tmp/escape"}`, backup.ErrDamaged, outside},
+		"directory in a parent directory": {`{"path":"../escape","dir":true}`, backup.ErrDamaged, outside},
+		"same file twice":                 {`{"path":"base/5/1259"}`, fs.ErrExist, "base/5/1259"},
+		"wrong size":                      {`{"path":"x","size":1,"runs":[2,0,0]}`, backup.ErrDamaged, "its size"},
+		"wrong content":                   {`{"path":"x","size":2,"runs":[1,0,0]}`, backup.ErrDamaged, "has CRC32C"},
+		"invalid JSON":                    {`{"path":(`, backup.ErrDamaged, "invalid character"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			parts := sample()
-			parts[2].items = append(parts[2].items, test.item)
-			r, e, _ := store(t, backup.Config{}, parts)
+			r, e, _ := store(t, backup.Config{}, sample())
+			appendToMap(t, r, e.ID, test.line)
 			o := options(t, r, e)
-			o.Workers = 1 // so that the bad entry comes last
-			err := Fetch(t.Context(), o)
-			wantError(t, err, nil, test.wantErr)
-			if name != "file through a tablespace" {
-				wantError(t, err, backup.ErrDamaged, "part-00003.tar.zst")
-			}
+			wantError(t, Fetch(t.Context(), o), test.want, test.wantText)
 			wantNoDataDir(t, o.Dir)
 			if _, err := os.Lstat(filepath.Join(filepath.Dir(o.Dir), "escape")); err == nil {
 				t.Error("the file was written outside of the directory")
@@ -221,65 +208,23 @@ func TestInvalidArchivesAreRejected(t *testing.T) {
 	}
 }
 
-func TestMissingFilesAreNamed(t *testing.T) {
-	without := func(n int, name string) []part {
-		parts := sample()
-		var kept []item
-		for _, i := range parts[n].items {
-			if i.name != name {
-				kept = append(kept, i)
+func TestErrorNamesTheMissingObject(t *testing.T) {
+	for _, kind := range []string{"map", "pack", "index"} {
+		t.Run(kind, func(t *testing.T) {
+			r, e, _ := store(t, backup.Config{}, sample())
+			object := objectOf(t, r, e, kind)
+			if err := r.Delete(t.Context(), object); err != nil {
+				t.Fatal(err)
 			}
-		}
-		parts[n].items = kept
-		return parts
+			o := options(t, r, e)
+			wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, strings.TrimSuffix(object, ".zst"))
+			wantNoDataDir(t, o.Dir)
+			wantError(t, CheckStored(t.Context(), r, e, nil), backup.ErrDamaged, object)
+		})
 	}
-	t.Run("file", func(t *testing.T) {
-		r, e, _ := store(t, backup.Config{}, without(2, "base/5/2600"))
-		e.Manifest = put(t, r, backup.ManifestName(testID), manifestOf(sample()))
-		o := options(t, r, e)
-		wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, "1 files of the manifest are missing from its parts", `"base/5/2600"`)
-		wantNoDataDir(t, o.Dir)
-	})
-	t.Run("WAL", func(t *testing.T) {
-		r, e, _ := store(t, backup.Config{}, without(2, walSegment(2).name))
-		o := options(t, r, e)
-		wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, "WAL segment 000000010000000000000002")
-		wantNoDataDir(t, o.Dir)
-	})
-	t.Run("control file", func(t *testing.T) {
-		r, e, _ := store(t, backup.Config{}, without(2, "global/pg_control"))
-		o := options(t, r, e)
-		wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, "global/pg_control")
-		wantNoDataDir(t, o.Dir)
-	})
-	t.Run("part", func(t *testing.T) {
-		r, e, _ := store(t, backup.Config{}, sample())
-		if err := r.Delete(t.Context(), e.Parts[1].Object); err != nil {
-			t.Fatal(err)
-		}
-		o := options(t, r, e)
-		wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, "part-00002.tar")
-		wantNoDataDir(t, o.Dir)
-		wantError(t, CheckStored(t.Context(), r, e, nil), backup.ErrDamaged, "part-00002.tar.zst")
-	})
-	t.Run("manifest", func(t *testing.T) {
-		r, e, _ := store(t, backup.Config{}, sample())
-		if err := r.Delete(t.Context(), e.Manifest.Object); err != nil {
-			t.Fatal(err)
-		}
-		o := options(t, r, e)
-		wantError(t, Fetch(t.Context(), o), backup.ErrNotFound, "manifest")
-		wantError(t, CheckStored(t.Context(), r, e, nil), backup.ErrDamaged, "manifest.zst")
-	})
 }
 
 func TestErrorNamesTheDamagedObject(t *testing.T) {
-	object := func(e backup.Entry, n int) string {
-		if n < 0 {
-			return e.Manifest.Object
-		}
-		return e.Parts[n].Object
-	}
 	for name, damage := range map[string]func(path string) error{
 		"flipped byte in the middle": func(path string) error { return change(path, func(b []byte) []byte { b[len(b)/2] ^= 1; return b }) },
 		"flipped last byte":          func(path string) error { return change(path, func(b []byte) []byte { b[len(b)-1] ^= 1; return b }) },
@@ -287,16 +232,20 @@ func TestErrorNamesTheDamagedObject(t *testing.T) {
 		"empty":                      func(path string) error { return change(path, func([]byte) []byte { return nil }) },
 		"trailing byte":              func(path string) error { return change(path, func(b []byte) []byte { return append(b, 1) }) },
 	} {
-		for _, n := range []int{-1, 0, 2} {
-			t.Run(fmt.Sprintf("%s, object %d", name, n), func(t *testing.T) {
+		for _, kind := range []string{"map", "pack", "index"} {
+			t.Run(name+", "+kind, func(t *testing.T) {
 				r, e, dir := store(t, backup.Config{}, sample())
-				if err := damage(filepath.Join(dir, object(e, n))); err != nil {
+				object := objectOf(t, r, e, kind)
+				if err := damage(filepath.Join(dir, object)); err != nil {
 					t.Fatal(err)
 				}
+				wantError(t, CheckStored(t.Context(), r, e, nil), backup.ErrDamaged, object)
+				if kind == "pack" && (name == "flipped last byte" || name == "trailing byte") {
+					return // Fetch reads only the frames of a pack, and these are intact
+				}
 				o := options(t, r, e)
-				wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, object(e, n))
+				wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, object)
 				wantNoDataDir(t, o.Dir)
-				wantError(t, CheckStored(t.Context(), r, e, nil), backup.ErrDamaged, object(e, n))
 			})
 		}
 	}
@@ -308,27 +257,6 @@ func change(path string, f func([]byte) []byte) error {
 		return err
 	}
 	return os.WriteFile(path, f(b), 0o600)
-}
-
-func TestInvalidManifestsAreRejected(t *testing.T) {
-	for name, test := range map[string]struct {
-		from, to string
-		wantErr  string
-	}{
-		"changed line":               {`"Path": "empty"`, `"Path": "emptY"`, "does not match its own checksum"},
-		"newer version":              {`Version": 1`, `Version": 3`, "update ram"},
-		"invalid JSON":               {`"Files": [`, `"Files": (`, "invalid character"},
-		"another checksum algorithm": {`"CRC32C"`, `"SHA256"`, "instead of CRC32C"},
-		"no files":                   {`"Files"`, `"Filez"`, "lists no files"},
-		"file listed twice":          {`"Path": "empty"`, `"Path": "PG_VERSION"`, `"PG_VERSION" twice`},
-	} {
-		t.Run(name, func(t *testing.T) {
-			r, e, _ := store(t, backup.Config{}, sample())
-			text := strings.Replace(string(manifestOf(sample())), test.from, test.to, 1)
-			put(t, r, backup.ManifestName(testID), []byte(text))
-			wantError(t, Fetch(t.Context(), options(t, r, e)), backup.ErrDamaged, "manifest", test.wantErr)
-		})
-	}
 }
 
 func TestWrongKeyIsReported(t *testing.T) {
@@ -352,12 +280,17 @@ func TestWrongKeyIsReported(t *testing.T) {
 			}
 			defer r.Close()
 			o := options(t, r, e)
-			wantError(t, Fetch(t.Context(), o), backup.ErrKey, "manifest.zst.age")
+			wantError(t, CheckKey(t.Context(), r, e.ID), backup.ErrKey, "map.zst.age")
+			if key != "" { // the list of packs is read first, and has a MAC
+				wantError(t, Fetch(t.Context(), o), backup.ErrUnauthenticated, "packs.json", key)
+			} else {
+				wantError(t, Fetch(t.Context(), o), backup.ErrKey, "map.zst.age")
+				if err := CheckStored(t.Context(), r, e, nil); err != nil {
+					t.Errorf("CheckStored needs no key: %v", err)
+				}
+			}
 			if _, err := os.Lstat(o.Dir); err == nil {
 				t.Error("something was created")
-			}
-			if err := CheckStored(t.Context(), r, e, nil); err != nil {
-				t.Errorf("CheckStored needs no key: %v", err)
 			}
 		})
 	}
@@ -367,14 +300,14 @@ func TestInvalidCatalogEntriesAreRejected(t *testing.T) {
 	r, good, _ := store(t, backup.Config{}, sample())
 	for name, corrupt := range map[string]func(e *backup.Entry){
 		"identifier with a path":  func(e *backup.Entry) { e.ID = "../" + e.ID },
-		"part of another backup":  func(e *backup.Entry) { e.Parts[0].Object = "wal/history/00000002.history.zst" },
-		"unknown tablespace":      func(e *backup.Entry) { e.Parts[0].Tablespace = 5 },
+		"map of another backup":   func(e *backup.Entry) { e.Map.Object = "wal/history/00000002.history.zst" },
+		"no map":                  func(e *backup.Entry) { e.Map = backup.Stored{} },
+		"unsupported format":      func(e *backup.Entry) { e.UnsupportedFormat = true },
 		"tablespace listed twice": func(e *backup.Entry) { e.Tablespaces = append(e.Tablespaces, e.Tablespaces[0]) },
 		"damaged record":          func(e *backup.Entry) { e.Damaged = "its JSON is truncated" },
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := good
-			e.Parts = append([]backup.Part(nil), good.Parts...)
 			corrupt(&e)
 			wantError(t, Fetch(t.Context(), options(t, r, e)), nil)
 			wantError(t, CheckStored(t.Context(), r, e, nil), nil)
@@ -387,7 +320,7 @@ func TestCanceledFetchLeavesNoDataDirectory(t *testing.T) {
 	o := options(t, r, e)
 	ctx, cancel := context.WithCancel(t.Context())
 	o.Tablespace = func(t backup.Tablespace) string {
-		cancel() // after the manifest, before the parts
+		cancel() // after the map is checked, before the packs are read
 		return filepath.Join(filepath.Dir(o.Dir), "elsewhere")
 	}
 	wantError(t, Fetch(ctx, o), context.Canceled)

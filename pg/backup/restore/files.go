@@ -59,9 +59,6 @@ func (b *batch) add(r blocks.Request) (full bool) {
 // Select are used. DownloadSize downloads the map and the indexes of the packs, and returns an error if they cannot be
 // read or the backup is unusable.
 func DownloadSize(ctx context.Context, o Options) (pg.Bytes, error) {
-	if !o.Entry.HasMap() {
-		return pg.Bytes(o.Entry.Stored), o.Entry.CheckUsable()
-	}
 	from, err := blocks.Open(ctx, o.Repository, o.Entry)
 	if err != nil {
 		return 0, err
@@ -85,8 +82,11 @@ func DownloadSize(ctx context.Context, o Options) (pg.Bytes, error) {
 	return pg.Bytes(size), err
 }
 
-// fetchFiles restores a backup that has a map.
+// fetchFiles restores the files in the map of a backup.
 func fetchFiles(ctx context.Context, o Options) error {
+	if err := checkEntry(o.Entry); err != nil {
+		return err
+	}
 	from, err := blocks.Open(ctx, o.Repository, o.Entry)
 	if err != nil {
 		return err

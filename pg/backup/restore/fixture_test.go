@@ -1,16 +1,13 @@
 package restore
 
 import (
-	"archive/tar"
-	"bytes"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -18,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/blocks"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -36,60 +34,41 @@ func tempDir(t *testing.T) string {
 	return dir
 }
 
-// item is one entry of an archive. A name that ends with a slash is a directory.
-type item struct {
-	name    string
-	content string
-	kind    byte // type in the archive; zero means a file or a directory
-	link    string
-	// unlisted omits the item from the manifest. listed, if set, is the content that the manifest describes instead of
-	// the real one.
-	unlisted bool
-	listed   string
-}
+// item is a file of a backup, or a directory if its name ends with a slash.
+type item struct{ name, content string }
 
-func (i item) header() *tar.Header {
-	h := &tar.Header{Name: i.name, Typeflag: i.kind, Linkname: i.link, Mode: 0o600, Size: int64(len(i.content))}
-	if h.Typeflag == 0 {
-		h.Typeflag = tar.TypeReg
-		if strings.HasSuffix(i.name, "/") {
-			h.Typeflag = tar.TypeDir
-		}
-	}
-	return h
-}
-
-// part is one archive of a backup.
-type part struct {
-	tablespace uint32
-	items      []item
-}
-
-// walSegment returns a WAL segment. Manifests do not list those.
 func walSegment(n int) item {
-	return item{name: fmt.Sprintf("pg_wal/00000001%016X", n), content: strings.Repeat("w", testSegment), unlisted: true}
+	return item{name: fmt.Sprintf("pg_wal/00000001%016X", n), content: strings.Repeat("w", testSegment)}
 }
 
 // sample returns a small backup with a tablespace.
-func sample() []part {
-	return []part{
-		{0, []item{{name: "PG_VERSION", content: "15\n"}, {name: "base/"}, {name: "base/5/"}, {name: "base/5/1259", content: strings.Repeat("page", 1<<16)}, {name: "empty", content: ""}}},
-		{16400, []item{{name: "PG_15_202209061/5/"}, {name: "PG_15_202209061/5/16401", content: "moved"}}},
-		{0, []item{
-			{name: "pg_tblspc/"},
-			{name: "pg_tblspc/16400", kind: tar.TypeSymlink, link: "/srv/elsewhere"},
-			{name: "tablespace_map", content: "16400 /srv/elsewhere\n"},
-			{name: "base/5/2600", content: "later"},
-			{name: "global/"},
-			{name: "global/pg_control", content: "control"},
-			{name: "pg_wal/archive_status/000000010000000000000001.done"},
-			walSegment(1), walSegment(2),
-		}},
+func sample() []item {
+	return []item{
+		{name: "PG_VERSION", content: "15\n"},
+		{name: "base/"},
+		{name: "base/5/"},
+		{name: "base/5/1259", content: strings.Repeat("page", 1<<16)},
+		{name: "empty"},
+		{name: "pg_tblspc/16400/PG_15_202209061/5/"},
+		{name: "pg_tblspc/16400/PG_15_202209061/5/16401", content: "moved"},
+		{name: "pg_tblspc/"},
+		{name: "tablespace_map", content: "16400 /srv/elsewhere\n"},
+		{name: "base/5/2600", content: "later"},
+		{name: "global/"},
+		{name: "global/pg_control", content: "control"},
+		{name: "pg_wal/archive_status/000000010000000000000001.done"},
+		walSegment(1),
+		walSegment(2),
 	}
 }
 
+// sampleWithout returns the sample without one of its files.
+func sampleWithout(name string) []item {
+	return slices.DeleteFunc(sample(), func(i item) bool { return i.name == name })
+}
+
 // store stores a backup in a new repository, and returns the repository's directory too.
-func store(t *testing.T, c backup.Config, parts []part) (*backup.Repository, backup.Entry, string) {
+func store(t *testing.T, c backup.Config, items []item) (*backup.Repository, backup.Entry, string) {
 	t.Helper()
 	dir := tempDir(t)
 	c.URL = "file://" + dir
@@ -101,74 +80,66 @@ func store(t *testing.T, c backup.Config, parts []part) (*backup.Repository, bac
 	if err := r.Claim(t.Context(), backup.Owner{ClusterID: "1", SystemID: 1}); err != nil {
 		t.Fatal(err)
 	}
-	e := backup.Entry{
-		ID: testID, Timeline: 1, SegmentSize: testSegment, StartLSN: testSegment + 40, StopLSN: 2*testSegment + 80,
-		Tablespaces: []backup.Tablespace{{OID: 16400, Location: filepath.Join(tempDir(t), "original")}},
-	}
-	for n, p := range parts {
-		var text bytes.Buffer
-		archive := tar.NewWriter(&text)
-		files := 0
-		for _, i := range p.items {
-			h := i.header()
-			if err := archive.WriteHeader(h); err != nil {
-				t.Fatal(err)
-			}
-			if _, err := archive.Write([]byte(i.content)); err != nil {
-				t.Fatal(err)
-			}
-			if h.Typeflag == tar.TypeReg {
-				files++
-			}
-		}
-		if err := archive.Close(); err != nil {
-			t.Fatal(err)
-		}
-		e.Parts = append(e.Parts, backup.Part{Stored: put(t, r, backup.PartName(testID, n+1), text.Bytes()), Tablespace: p.tablespace, Files: files})
-		e.Size += int64(text.Len())
-	}
-	e.Manifest = put(t, r, backup.ManifestName(testID), manifestOf(parts))
-	return r, e, dir
+	return r, addBackup(t, r, testID, nil, items), dir
 }
 
-func put(t *testing.T, r *backup.Repository, name string, text []byte) backup.Stored {
+// addBackup stores a backup with small packs. parent may be nil.
+func addBackup(t *testing.T, r *backup.Repository, id string, parent *backup.Entry, items []item) backup.Entry {
 	t.Helper()
-	stored, err := r.Write(t.Context(), name, text, backup.CreateOptions{})
+	w, err := blocks.Begin(t.Context(), r, blocks.Options{ID: id, Parent: parent, PackSize: 16 * blocks.Size})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return stored
-}
-
-// manifestOf returns the manifest that PostgreSQL would write.
-func manifestOf(parts []part) []byte {
-	var text bytes.Buffer
-	text.WriteString("{ \"PostgreSQL-Backup-Manifest-Version\": 1,\n\"Files\": [\n")
-	first := true
-	for _, p := range parts {
-		for _, i := range p.items {
-			if i.unlisted || i.header().Typeflag != tar.TypeReg {
-				continue
-			}
-			content := i.content
-			if i.listed != "" {
-				content = i.listed
-			}
-			name := i.name
-			if p.tablespace != 0 {
-				name = fmt.Sprintf("pg_tblspc/%d/%s", p.tablespace, name)
-			}
-			if !first {
-				text.WriteString(",\n")
-			}
-			first = false
-			sum := binary.LittleEndian.AppendUint32(nil, crc32.Checksum([]byte(content), castagnoli))
-			fmt.Fprintf(&text, `{ "Path": %q, "Size": %d, "Last-Modified": "2026-01-02 02:00:00 GMT", "Checksum-Algorithm": "CRC32C", "Checksum": "%x" }`,
-				name, len(content), sum)
+	defer w.Close()
+	for _, i := range items {
+		if name, isDir := strings.CutSuffix(i.name, "/"); isDir {
+			err = w.AddDir(name)
+		} else {
+			_, err = w.AddFile(name, int64(len(i.content)), strings.NewReader(i.content))
+		}
+		if err != nil {
+			t.Fatal(err)
 		}
 	}
-	text.WriteString("\n],\n\"WAL-Ranges\": [\n{ \"Timeline\": 1, \"Start-LSN\": \"0/10028\", \"End-LSN\": \"0/20050\" }\n],\n")
-	return fmt.Appendf(text.Bytes(), "\"Manifest-Checksum\": \"%x\"}\n", sha256.Sum256(text.Bytes()))
+	if err := w.Finish(); err != nil {
+		t.Fatal(err)
+	}
+	e, err := w.Publish(backup.Entry{
+		Timeline: 1, SegmentSize: testSegment, StartLSN: testSegment + 40, StopLSN: 2*testSegment + 80,
+		Tablespaces: []backup.Tablespace{{OID: 16400, Location: filepath.Join(tempDir(t), "original")}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e
+}
+
+// appendToMap adds a line to the map of a backup, as an attacker with write access to the repository could.
+func appendToMap(t *testing.T, r *backup.Repository, id, line string) {
+	t.Helper()
+	object, err := r.Read(t.Context(), backup.MapName(id))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer object.Close()
+	text, err := io.ReadAll(object)
+	if err != nil {
+		t.Fatal(err)
+	}
+	text = fmt.Appendln(text, line)
+	if _, err := r.Write(t.Context(), backup.MapName(id), text, backup.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// objectOf returns the full name of a backup's "map", or of its first "pack" or "index".
+func objectOf(t *testing.T, r *backup.Repository, e backup.Entry, kind string) string {
+	t.Helper()
+	list, err := r.Packs(t.Context(), e)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return map[string]backup.Stored{"map": e.Map, "pack": list.Packs[0].Data, "index": list.Packs[0].Index}[kind].Object
 }
 
 // userOf returns the user with the given IDs. A negative uid selects the process's own user.

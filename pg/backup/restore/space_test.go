@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -44,9 +45,11 @@ func TestFullDiskIsReportedBeforeAnythingIsWritten(t *testing.T) {
 func TestDiskThatFillsUpDuringTheRestoreIsReported(t *testing.T) {
 	r, e, _ := store(t, backup.Config{}, sample())
 	o := options(t, r, e)
-	o.Dir = filepath.Join(smallDisk(t, 128<<10), "data")
-	for n := range o.Entry.Parts { // make the backup appear smaller than it is
-		o.Entry.Parts[n].Plain = 1
+	disk := smallDisk(t, 1<<20)
+	o.Dir = filepath.Join(disk, "data")
+	o.MakeTablespace = func(path string) error { // called after the free space was checked
+		ballast := make([]byte, 1<<20-128<<10)
+		return errors.Join(os.Mkdir(path, 0o700), os.WriteFile(filepath.Join(disk, "ballast"), ballast, 0o600))
 	}
 	err := Fetch(t.Context(), o)
 	wantError(t, err, ErrNoSpace, "no space left on device")

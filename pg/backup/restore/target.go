@@ -29,11 +29,10 @@ type target struct {
 	root *os.Root
 	// dir is the directory itself. It is opened before any writes, because syncfs reports only writeback errors that
 	// occur after the descriptor was opened.
-	dir  *os.File
-	user sysuser.User // the owner
-	// tablespaces holds the OIDs of the tablespaces that the data directory links to. It is nil for other directories.
-	tablespaces map[uint32]bool
-	needed      int64 // bytes
+	dir       *os.File
+	user      sysuser.User // the owner
+	isDataDir bool         // false for a tablespace
+	needed    int64        // bytes
 
 	mu      sync.Mutex
 	created map[string]bool       // directories below root
@@ -50,7 +49,7 @@ type targets struct {
 // empty or absent, and have enough free space for the bytes needed in each.
 func openTargets(o Options, needed map[uint32]int64) (*targets, error) {
 	t := &targets{byOID: make(map[uint32]*target)}
-	t.dataDir = &target{path: o.Dir, user: o.User, tablespaces: make(map[uint32]bool)}
+	t.dataDir = &target{path: o.Dir, user: o.User, isDataDir: true}
 	t.byOID[0] = t.dataDir
 	for _, tablespace := range o.Entry.Tablespaces {
 		location := tablespace.Location
@@ -58,7 +57,6 @@ func openTargets(o Options, needed map[uint32]int64) (*targets, error) {
 			location = o.Tablespace(tablespace)
 		}
 		t.byOID[tablespace.OID] = &target{path: location, user: o.User.WithoutRoot()}
-		t.dataDir.tablespaces[tablespace.OID] = true
 	}
 	for oid, size := range needed {
 		t.byOID[oid].needed = size
@@ -182,7 +180,7 @@ func (d *target) makeDirs(name string) error {
 		return err
 	}
 	if err := d.user.Do(func() error { return d.root.Mkdir(name, 0o700) }); err != nil {
-		return &writeError{err}
+		return err
 	}
 	d.created[name] = true
 	return nil
@@ -202,7 +200,7 @@ func (d *target) create(name string, size int64) (targetFile, error) {
 	if err := d.makeDir(filepath.Dir(name)); err != nil {
 		return nil, err
 	}
-	if d.tablespaces != nil && (isOmitted(name) || slices.Contains(writtenLast, name)) {
+	if d.isDataDir && (isOmitted(name) || slices.Contains(writtenLast, name)) {
 		if size > maxLastFile {
 			return nil, fmt.Errorf("%w: %s has %d bytes in the backup, but the limit is %d; restore another backup",
 				backup.ErrDamaged, name, size, maxLastFile)
@@ -226,20 +224,17 @@ func (d *target) create(name string, size int64) (targetFile, error) {
 
 // leaveOut handles a file whose content is not restored. For Sparse it creates an empty file of the given size.
 func (d *target) leaveOut(name string, size int64, choice Choice) error {
-	if choice == Omit || d.tablespaces != nil && isOmitted(name) {
+	if choice == Omit || d.isDataDir && isOmitted(name) {
 		return nil
 	}
 	if err := d.makeDir(filepath.Dir(name)); err != nil {
 		return err
 	}
 	f, err := d.createFile(name)
-	if err == nil {
-		err = errors.Join(f.Truncate(size), f.Close())
-	}
 	if err != nil {
-		return &writeError{err}
+		return err
 	}
-	return nil
+	return errors.Join(f.Truncate(size), f.Close())
 }
 
 func (d *target) createFile(name string) (*diskFile, error) {
@@ -324,7 +319,7 @@ func (t *targets) finish(ctx context.Context) error {
 			return fmt.Errorf("%w: the backup has no %s", backup.ErrDamaged, name)
 		}
 		if err := t.dataDir.writeDurably(name, content); err != nil {
-			return &writeError{err}
+			return err
 		}
 	}
 	return t.dataDir.dir.Sync()
@@ -378,8 +373,3 @@ var writtenLast = []string{"global/pg_control", "PG_VERSION"}
 // isOmitted reports whether a file is verified but not written. PostgreSQL would use tablespace_map to recreate links
 // to the original tablespace locations.
 func isOmitted(name string) bool { return strings.EqualFold(name, "tablespace_map") }
-
-// writeError is an error from writing to the target directory, as opposed to reading from the repository.
-type writeError struct{ error }
-
-func (e *writeError) Unwrap() error { return e.error }

@@ -35,7 +35,7 @@ type Options struct {
 	Object pg.ObjectName
 	// SystemID is the system identifier that the backup must have. Zero accepts any.
 	SystemID pg.SystemID
-	// Backup is nil if the backup can only be restored as a whole.
+	// Backup provides the catalogs from which the files are selected.
 	Backup Backup
 	// Fetch restores the selected files of the backup as recovery.VerifyOptions.Fetch does, and creates the others as
 	// sparse files. It is called again if the recovered catalog shows that files are missing.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -142,9 +143,20 @@ func testDroppedTable(t *testing.T, f *fixture, digests map[string]string) {
 	pgtest.WantError(t, err, extract.ErrExists, "table public.orders_restored", "--as")
 }
 
+// unknownCatalogs is a backup whose catalogs have no readable tuples, so that it is restored as a whole.
+type unknownCatalogs struct{ extract.Backup }
+
+func (b unknownCatalogs) Open(ctx context.Context, path string) (io.ReadCloser, error) {
+	file, err := b.Backup.Open(ctx, path)
+	if err != nil || filepath.Base(path) == "pg_filenode.map" {
+		return file, err
+	}
+	return io.NopCloser(strings.NewReader("")), file.Close()
+}
+
 func testNoCodeRuns(t *testing.T, f *fixture, digests map[string]string) {
 	o := f.options(t, "shop.public.trapped", "shop.sales.trapped", "target")
-	o.Backup = nil // backups in format 1 can only be restored as a whole
+	o.Backup = unknownCatalogs{o.Backup}
 	result := f.mustRun(t, o, 1)
 	f.want(t, "shop", digest("sales.trapped"), digests["trapped"])
 	wantWarning(t, result, "trapped.a, trapped.p, trapped.s")
@@ -246,7 +258,7 @@ func testFailures(t *testing.T, f *fixture, _ map[string]string) {
 		{
 			"disk limit, while running", "shop.public.orders", "shop.public.x", "target",
 			func(_ *testing.T, o *extract.Options, _ func()) {
-				o.Backup, o.DiskLimit = nil, pg.MB
+				o.Backup, o.DiskLimit = unknownCatalogs{o.Backup}, pg.MB
 				o.Fetch = func(ctx context.Context, dir string, _ *extract.Selection) error {
 					if err := os.WriteFile(filepath.Join(dir, "x"), []byte(strings.Repeat("x", 2<<20)), 0o600); err != nil {
 						return err

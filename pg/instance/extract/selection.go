@@ -78,12 +78,9 @@ func (s *Selection) Size() (size pg.Bytes) {
 }
 
 // Select predicts the files that an object needs, from the catalogs as they are in the backup. A dump also needs the
-// sequences. If b is nil, or its catalogs are in an unknown format, all files are selected. Select returns an error if
-// a file of the catalogs cannot be read.
+// sequences. If the catalogs are in an unknown format, all files are selected. Select returns an error if a file of the
+// catalogs cannot be read.
 func Select(ctx context.Context, b Backup, object pg.ObjectName, dump bool) (*Selection, error) {
-	if b == nil {
-		return &Selection{Found: true}, nil
-	}
 	s := &Selection{backup: b, relations: map[relation]bool{}, dirs: map[uint32]string{}}
 	for file := range b.Sizes() {
 		if r, ok := relationOf(file); ok {

@@ -117,7 +117,7 @@ func (r *Request) source(ctx context.Context) (pg.BackupSource, error) {
 func (r *Request) chooseParent(source pg.BackupSource) (backups.Parent, bool) {
 	var candidates []backups.Parent
 	for _, e := range r.Existing {
-		if e.HasMap() {
+		if e.CheckUsable() == nil {
 			v := e.Verification
 			candidates = append(candidates, backups.Parent{
 				CatalogBackup: repositories.CatalogEntry(e, wal.ClusterHistory{}), Checksums: e.Checksums,

@@ -85,7 +85,7 @@ func CatalogEntry(e backup.Entry, history wal.ClusterHistory) state.CatalogBacku
 		Invalid: cmp.Or(e.Damaged, e.RestoreError()), DatabaseDamage: e.DatabaseError(),
 		OnAbandonedTimeline: isAbandoned(e, history), Unauthenticated: e.Unauthenticated,
 		SystemID: e.SystemID, Major: e.Version, KeepUntil: e.Retention.KeepUntil, Standalone: e.Retention.Standalone,
-		Added: pg.Bytes(e.Added), Method: string(e.Method),
+		Added: pg.Bytes(e.Added), Method: string(e.Method), UnsupportedFormat: e.UnsupportedFormat,
 	}
 	if e.Verification != nil && e.Verification.OK {
 		c.VerifiedAt = e.Verification.At

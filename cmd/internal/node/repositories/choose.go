@@ -125,6 +125,8 @@ func unsuitableReason(e backup.Entry, t state.RecoveryTarget) string {
 	switch {
 	case e.Rejected != "":
 		return "is rejected: " + e.Rejected
+	case e.UnsupportedFormat:
+		return "cannot be read: " + e.Damaged
 	case e.Damaged != "":
 		return "is damaged: " + e.Damaged
 	case e.Retention.Standalone && !t.Immediate:

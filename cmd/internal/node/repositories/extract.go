@@ -15,13 +15,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// OpenFiles returns the files of a backup for an extraction, or nil for format 1, whose files cannot be read
-// individually. It returns an error if the backup is unusable or its block map cannot be read. Otherwise the caller
-// must call release.
+// OpenFiles returns the files of a backup for an extraction. It returns an error if the backup is unusable or its block
+// map cannot be read. Otherwise the caller must call release.
 func OpenFiles(ctx context.Context, r *backup.Repository, e backup.Entry) (files extract.Backup, release func(), err error) {
-	if !e.HasMap() {
-		return nil, func() {}, e.CheckUsable()
-	}
 	from, err := blocks.Open(ctx, r, e)
 	if err != nil {
 		return nil, nil, err

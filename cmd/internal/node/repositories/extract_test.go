@@ -55,7 +55,8 @@ func TestOpenFilesReadsLargeAndFragmentedFiles(t *testing.T) {
 	if _, err := files.Open(t.Context(), "missing"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a missing file: %v", err)
 	}
-	if files, _, err := OpenFiles(t.Context(), r, backup.Entry{Format: 1, ID: id}); files != nil || err != nil {
-		t.Errorf("a backup of format 1: %v, %v", files, err)
+	unsupported := backup.Entry{ID: id, Damaged: "it has format 1", UnsupportedFormat: true}
+	if _, _, err := OpenFiles(t.Context(), r, unsupported); !errors.Is(err, backup.ErrFormat) {
+		t.Errorf("a backup in an unsupported format: %v", err)
 	}
 }

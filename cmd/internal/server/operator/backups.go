@@ -172,7 +172,7 @@ func (b *Backend) backupInfo(repository string, e backup.Entry, history wal.Clus
 	info := api.BackupInfo{
 		CatalogBackup: repositories.CatalogEntry(e, history).RelativeTo(b.Store.Record()),
 		Repository:    repository, Cluster: e.Cluster, Role: e.Role, Version: e.ServerVersion,
-		Compression: e.Compression, Encrypted: e.Encrypted, Parts: len(e.Parts) + e.PackCount, By: e.By,
+		Compression: e.Compression, Encrypted: e.Encrypted, Parts: e.PackCount, By: e.By,
 		Parent: e.Parent,
 	}
 	if v := e.Verification; v != nil {

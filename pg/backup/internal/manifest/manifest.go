@@ -1,9 +1,6 @@
 // Package manifest parses the backup manifest that PostgreSQL sends with a base backup, and verifies the backup's files
 // against it.
 //
-// Use Received when taking a backup, where the files precede the manifest. Use Expected when restoring one, where the
-// manifest is read first.
-//
 // See https://www.postgresql.org/docs/current/backup-manifest-format.html.
 package manifest
 

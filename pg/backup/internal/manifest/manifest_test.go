@@ -46,6 +46,7 @@ func TestReadRejectsInvalidManifests(t *testing.T) {
 	for _, c := range []struct{ rule, text, wantErr string }{
 		{"a changed file name", strings.Replace(withChecksum(content), "backup_label", "backup_lapel", 1), "does not match its own checksum"},
 		{"a truncated manifest", withChecksum(content)[:200], "unexpected EOF"},
+		{"invalid JSON", withChecksum(strings.Replace(content, `"Files": [`, `"Files": (`, 1)), "invalid character"},
 		{"a later version", withChecksum(strings.Replace(content, "Version\": 2", "Version\": 3", 1)), "version 3"},
 		{"another checksum algorithm", withChecksum(strings.Replace(content, "CRC32C", "SHA224", 1)), "instead of CRC32C"},
 		{"an oversized line", withChecksum(strings.Replace(content, "backup_label", strings.Repeat("x", 3*maxLine), 1)), "a line of more than"},
@@ -62,32 +63,17 @@ func TestReadRejectsInvalidManifests(t *testing.T) {
 	}
 }
 
-func TestExpectedIsCompleteWithItsFilesAndWAL(t *testing.T) {
+func TestCheckWALRequiresEverySegmentOfTheRange(t *testing.T) {
 	const size = 1 << 20
 	needed := WALRange{Timeline: 2, Start: size + 40, End: 3 * size}
-	e := NewExpected(size)
-	if err := e.Add(File{"base/1", 3, 9}); err != nil {
-		t.Fatal(err)
-	}
-	receive := func(path string, size int64) {
-		t.Helper()
-		if _, _, err := e.Receive(path, size); err != nil {
-			t.Error(err)
+	var received Received
+	for _, segment := range []string{pg.SegmentName(2, 1, size), pg.SegmentName(2, 2, size)} {
+		if err := received.CheckWAL(needed, size); err == nil || !strings.Contains(err.Error(), segment) {
+			t.Errorf("%v does not name %s", err, segment)
 		}
+		received.Add(File{Path: "pg_wal/" + segment, Size: size})
 	}
-	missing := func(want string) {
-		t.Helper()
-		if err := e.Complete(needed); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v does not name %s", err, want)
-		}
-	}
-	missing("base/1")
-	receive("base/1", 3)
-	missing(pg.SegmentName(2, 1, size))
-	receive("pg_wal/"+pg.SegmentName(2, 1, size), size)
-	missing(pg.SegmentName(2, 2, size))
-	receive("pg_wal/"+pg.SegmentName(2, 2, size), size)
-	if err := e.Complete(needed); err != nil {
+	if err := received.CheckWAL(needed, size); err != nil {
 		t.Errorf("a range that ends where segment 3 begins needs no segment 3: %v", err)
 	}
 }
