@@ -283,7 +283,7 @@ type Repository struct {
 	URL string `json:"url"`
 	// Compression is the compression method for new backups and WAL.
 	//
-	// Allowed: "zstd", "lz4", "gzip", "none"
+	// Allowed: "zstd", "lz4", "none"
 	Compression string `json:"compression"`
 	// StorageClass is the object store's storage class or access tier for the data of new backups.
 	//

@@ -117,7 +117,6 @@ const (
 // The values of Repository.Compression.
 const (
 	CompressionNone = "none"
-	CompressionGzip = "gzip"
 	CompressionLZ4  = "lz4"
 	CompressionZstd = "zstd"
 )

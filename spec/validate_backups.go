@@ -40,7 +40,7 @@ func (c *Cluster) validateRepositories(p *problems) {
 }
 
 func validateCompression(p *problems, at, compression string) {
-	known := []string{CompressionNone, CompressionGzip, CompressionLZ4, CompressionZstd}
+	known := []string{CompressionNone, CompressionLZ4, CompressionZstd}
 	if !slices.Contains(known, compression) {
 		p.errorf(at, "write one of "+quotedList(known), "unknown compression %q", compression)
 	}

@@ -3,12 +3,12 @@ package backup
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"fmt"
-	"io"
 	"strings"
 	"sync"
 
-	"github.com/klauspost/compress/gzip"
+	"github.com/cespare/xxhash/v2"
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
 )
@@ -17,7 +17,6 @@ import (
 const (
 	zstdExt = ".zst"
 	lz4Ext  = ".lz4"
-	gzipExt = ".gz"
 	ageExt  = ".age"
 )
 
@@ -28,7 +27,7 @@ const defaultChunk = 1 << 20
 // plainName returns an object's name without its encoding extensions.
 func plainName(object string) string {
 	name := strings.TrimSuffix(object, ageExt)
-	for _, ext := range []string{zstdExt, lz4Ext, gzipExt} {
+	for _, ext := range []string{zstdExt, lz4Ext} {
 		if plain, found := strings.CutSuffix(name, ext); found {
 			return plain
 		}
@@ -49,7 +48,7 @@ type codec struct {
 	chunk int // uncompressed bytes in a frame
 	// compress appends one frame to a buffer.
 	compress func(c *codec, frame *bytes.Buffer, chunk []byte) error
-	encoders sync.Pool // of *zstd.Encoder, *lz4.Writer or *gzip.Writer
+	encoders sync.Pool // of *zstd.Encoder or *lz4.Writer
 	chunks   sync.Pool // of *[]byte, empty
 	frames   sync.Pool // of *bytes.Buffer
 }
@@ -62,13 +61,10 @@ func newCodec(compression string) (*codec, error) {
 		c.ext, c.compress, c.encoders.New = zstdExt, (*codec).zstdFrame, newZstdEncoder
 	case "lz4":
 		c.ext, c.compress, c.encoders.New = lz4Ext, (*codec).lz4Frame, newLZ4Encoder
-	case "gzip":
-		c.ext, c.compress, c.encoders.New = gzipExt, (*codec).gzipMember, gzipEncoders(gzip.DefaultCompression)
 	case "none":
-		// Use gzip without compression, for its checksum.
-		c.ext, c.compress, c.encoders.New = gzipExt, (*codec).gzipMember, gzipEncoders(gzip.NoCompression)
+		c.ext, c.compress = zstdExt, (*codec).rawZstdFrame
 	default:
-		return nil, fmt.Errorf(`unknown compression %q; write "zstd", "lz4", "gzip" or "none"`, compression)
+		return nil, fmt.Errorf(`unknown compression %q; write "zstd", "lz4" or "none"`, compression)
 	}
 	c.chunks.New = func() any { chunk := make([]byte, 0, c.chunk); return &chunk }
 	c.frames.New = func() any { return new(bytes.Buffer) }
@@ -86,10 +82,6 @@ func newZstdEncoder() any {
 func newLZ4Encoder() any {
 	e := lz4.NewWriter(nil)
 	return must(e, e.Apply(lz4.ConcurrencyOption(1), lz4.ChecksumOption(true), lz4.BlockSizeOption(lz4.Block1Mb)))
-}
-
-func gzipEncoders(level int) func() any {
-	return func() any { return must(gzip.NewWriterLevel(nil, level)) }
 }
 
 // must returns v, a new encoder or decoder, and panics if err is not nil. Their constructors fail only for invalid
@@ -113,26 +105,6 @@ func (c *codec) lz4Frame(frame *bytes.Buffer, chunk []byte) error {
 	e, start := c.encoders.Get().(*lz4.Writer), frame.Len()
 	frame.Write(appendSkippableHead(nil))
 	e.Reset(frame)
-	if err := c.encode(e, chunk); err != nil {
-		return err
-	}
-	setSkippableSize(frame.Bytes()[start:])
-	return nil
-}
-
-func (c *codec) gzipMember(frame *bytes.Buffer, chunk []byte) error {
-	e, start := c.encoders.Get().(*gzip.Writer), frame.Len()
-	e.Reset(frame)
-	e.Extra = []byte(memberExtra + "\x00\x00\x00\x00")
-	if err := c.encode(e, chunk); err != nil {
-		return err
-	}
-	setMemberSize(frame.Bytes()[start:])
-	return nil
-}
-
-// encode writes a chunk to a streaming encoder, completes the frame, and returns the encoder to the pool.
-func (c *codec) encode(e io.WriteCloser, chunk []byte) error {
 	if _, err := e.Write(chunk); err != nil {
 		return err
 	}
@@ -140,5 +112,42 @@ func (c *codec) encode(e io.WriteCloser, chunk []byte) error {
 		return err
 	}
 	c.encoders.Put(e)
+	setSkippableSize(frame.Bytes()[start:])
 	return nil
+}
+
+// The parts of a zstd frame. See https://www.rfc-editor.org/rfc/rfc8878#section-3.1.1.
+const (
+	zstdMagic = 0xFD2FB528
+	// rawFrameDescriptor specifies a content size of four bytes, a single segment and a checksum.
+	rawFrameDescriptor = 2<<6 | 1<<5 | 1<<2
+	maxZstdBlock       = 128 << 10 // bytes
+)
+
+// rawZstdFrame stores a chunk without compression, as a zstd frame of raw blocks. The chunk thus has a checksum, and
+// needs no decoder of its own. The zstd encoder has no such level.
+func (*codec) rawZstdFrame(frame *bytes.Buffer, chunk []byte) error {
+	start := frame.Len()
+	head := binary.LittleEndian.AppendUint32(appendSkippableHead(nil), zstdMagic)
+	head = append(head, rawFrameDescriptor)
+	frame.Write(binary.LittleEndian.AppendUint32(head, uint32(len(chunk))))
+	rest := chunk
+	for len(rest) > maxZstdBlock {
+		writeRawBlock(frame, rest[:maxZstdBlock], false)
+		rest = rest[maxZstdBlock:]
+	}
+	writeRawBlock(frame, rest, true)
+	frame.Write(binary.LittleEndian.AppendUint32(nil, uint32(xxhash.Sum64(chunk))))
+	setSkippableSize(frame.Bytes()[start:])
+	return nil
+}
+
+// writeRawBlock appends an uncompressed block to a zstd frame. last marks the final block of the frame.
+func writeRawBlock(frame *bytes.Buffer, content []byte, last bool) {
+	header := len(content) << 3 // bits 1 and 2 are the block type, which is zero
+	if last {
+		header |= 1
+	}
+	frame.Write([]byte{byte(header), byte(header >> 8), byte(header >> 16)})
+	frame.Write(content)
 }

@@ -15,7 +15,7 @@ type Config struct {
 	// azblob://container/prefix. It must not contain credentials, which come from the environment, files or the
 	// platform. README.md lists the query parameters.
 	URL string
-	// Compression is "zstd" (the default), "lz4", "gzip" or "none". It applies to writes only; objects in any of these
+	// Compression is "zstd" (the default), "lz4" or "none". It applies to writes only; objects in any of these
 	// formats can be read.
 	Compression string
 	// KeyFile is the path of a file with age identities, one per line, as written by age-keygen. The first is used for

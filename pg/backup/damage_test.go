@@ -114,7 +114,7 @@ func TestDamageInAMultiFrameObjectIsDetected(t *testing.T) {
 				damaged []byte
 			}{
 				{"an empty object", nil},
-				{"truncated before the end mark", s.good[:n-markSize(s.r.codec.ext)]},
+				{"truncated before the end mark", s.good[:n-markSize]},
 				{"truncated inside the end mark", s.good[:n-1]},
 				{"truncated in the middle", s.good[:n/2]},
 				{"first byte changed", flip(0)},
@@ -159,7 +159,7 @@ func (s storedSample) boundaries(content []byte) (ends []int) {
 		end += frame.Len()
 		ends = append(ends, end)
 	}
-	if end+markSize(s.r.codec.ext) != len(s.good) {
+	if end+markSize != len(s.good) {
 		s.t.Fatalf("frames end at %d of %d, which leaves no room for the end mark", end, len(s.good))
 	}
 	return ends

@@ -7,7 +7,6 @@ import (
 	"io"
 	"sync"
 
-	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
 )
@@ -17,7 +16,7 @@ import (
 type decoder func(dst, frame []byte) ([]byte, error)
 
 // decoders pools decoders, which are expensive to create. It is safe for concurrent use.
-type decoders struct{ zstd, lz4, gzip sync.Pool }
+type decoders struct{ zstd, lz4 sync.Pool }
 
 func (d *decoders) pool(ext string) *sync.Pool {
 	switch ext {
@@ -25,8 +24,6 @@ func (d *decoders) pool(ext string) *sync.Pool {
 		return &d.zstd
 	case lz4Ext:
 		return &d.lz4
-	case gzipExt:
-		return &d.gzip
 	}
 	return nil
 }
@@ -46,23 +43,14 @@ func (d *decoders) get(ext string) (decoder, error) {
 func (d *decoders) put(ext string, used decoder) { d.pool(ext).Put(used) }
 
 func newDecoder(ext string) decoder {
-	switch ext {
-	case zstdExt:
+	if ext == zstdExt {
 		z := must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxFrame)))
 		return func(dst, frame []byte) ([]byte, error) { return z.DecodeAll(frame[skippableHead:], dst) }
-	case lz4Ext:
-		z := lz4.NewReader(nil)
-		must(z, z.Apply(lz4.ConcurrencyOption(1)))
-		return func(dst, frame []byte) ([]byte, error) {
-			z.Reset(bytes.NewReader(frame[skippableHead:]))
-			return appendAll(dst, z)
-		}
 	}
-	z := new(gzip.Reader)
+	z := lz4.NewReader(nil)
+	must(z, z.Apply(lz4.ConcurrencyOption(1)))
 	return func(dst, frame []byte) ([]byte, error) {
-		if err := z.Reset(bytes.NewReader(frame)); err != nil {
-			return dst, err
-		}
+		z.Reset(bytes.NewReader(frame[skippableHead:]))
 		return appendAll(dst, z)
 	}
 }

@@ -86,7 +86,7 @@ func (r *Repository) ReadFrames(ctx context.Context, object Stored, frames []Fra
 		from.Reset(io.NewSectionReader(compressed, span.Offset, span.Size))
 		for at := span.Offset; n > 0; at, next, n = frames[next].end(), next+1, n-1 {
 			var plain []byte
-			err := readFrameAfter(from, frames[next].Offset-at, frames[next].Size, ext, buffer)
+			err := readFrameAfter(from, frames[next].Offset-at, frames[next].Size, buffer)
 			if err == nil {
 				plain, err = decoder((*content)[:0], buffer.Bytes())
 			}
@@ -102,8 +102,8 @@ func (r *Repository) ReadFrames(ctx context.Context, object Stored, frames []Fra
 }
 
 // readFrameAfter skips a gap and reads a frame of a known size into buffer.
-func readFrameAfter(from *bufio.Reader, gap, size int64, ext string, buffer *bytes.Buffer) error {
-	if size <= int64(headSize(ext)) || size > maxFrame {
+func readFrameAfter(from *bufio.Reader, gap, size int64, buffer *bytes.Buffer) error {
+	if size <= skippableHead || size > maxFrame {
 		return errNoFrame
 	}
 	if _, err := from.Discard(int(gap)); err != nil {
@@ -113,7 +113,7 @@ func readFrameAfter(from *bufio.Reader, gap, size int64, ext string, buffer *byt
 	if _, err := io.CopyN(buffer, from, size); err != nil {
 		return err
 	}
-	if rest, mark, err := parseHead(ext, buffer.Bytes()); err != nil || mark || int64(headSize(ext)+rest) != size {
+	if rest, mark, err := parseHead(buffer.Bytes()); err != nil || mark || int64(skippableHead+rest) != size {
 		return errNoFrame
 	}
 	return nil

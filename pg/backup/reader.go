@@ -135,10 +135,10 @@ func (r *reader) Read(p []byte) (int, error) {
 // next reads and verifies a frame. It returns io.EOF after the last one.
 func (r *reader) next() error {
 	r.frame.Reset()
-	if err := r.readFrame(headSize(r.ext)); err != nil {
+	if err := r.readFrame(skippableHead); err != nil {
 		return err
 	}
-	size, mark, err := parseHead(r.ext, r.frame.Bytes())
+	size, mark, err := parseHead(r.frame.Bytes())
 	if err != nil {
 		return r.explain(err)
 	}
@@ -174,7 +174,7 @@ func (r *reader) readFrame(n int) error {
 // checkEnd returns io.EOF if the end mark matches the content and nothing follows it.
 func (r *reader) checkEnd() error {
 	expected := endMark{plain: r.size, plainCRC: r.plainCRC.Sum32(), streamCRC: r.frameCRC.Sum32()}
-	if !bytes.Equal(r.frame.Bytes(), expected.encode(r.ext)) {
+	if !bytes.Equal(r.frame.Bytes(), expected.encode()) {
 		return r.explain(errors.New("its end mark does not match its content"))
 	}
 	var more [1]byte

@@ -201,7 +201,7 @@ func TestEveryOperationSurvivesATenMinuteOutage(t *testing.T) {
 					if got, err := get(r, "wal/x"); err != nil || !bytes.Equal(got, c.content) {
 						t.Errorf("read %d bytes, %v", len(got), err)
 					}
-					if err := r.Delete(t.Context(), "wal/x.gz"); err != nil {
+					if err := r.Delete(t.Context(), "wal/x.zst"); err != nil {
 						t.Error(err)
 					}
 					if time.Since(began) < 10*time.Minute {
@@ -257,7 +257,7 @@ func TestCommitDetectsAnObjectOfAnotherWriter(t *testing.T) {
 		time.AfterFunc(time.Minute, func() {
 			store.mu.Lock()
 			defer store.mu.Unlock()
-			store.objects["wal/x.gz"] = []byte("other")
+			store.objects["wal/x.zst"] = []byte("other")
 		})
 		wantError(t, "write", write(t.Context(), r, "wal/x", []byte("own"), true), ErrExists)
 	})

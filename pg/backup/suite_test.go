@@ -26,7 +26,7 @@ const testChunk = 64 << 10
 // exampleStart is the start time of the backups in tests.
 var exampleStart = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-var compressions = []string{"zstd", "lz4", "gzip", "none"}
+var compressions = []string{"zstd", "lz4", "none"}
 
 // repository opens a repository with small frames.
 func repository(t *testing.T, c Config) *Repository {
@@ -291,7 +291,7 @@ func testUncommitted(t *testing.T, c Config) {
 		end.with(w, cancel)
 		cancel()
 		w.Abort()
-		if diff := cmp.Diff([]string{"wal/other.gz"}, names(t, r, "wal/")); diff != "" {
+		if diff := cmp.Diff([]string{"wal/other.zst"}, names(t, r, "wal/")); diff != "" {
 			t.Errorf("after %s (-want +got):\n%s", end.name, diff)
 		}
 	}

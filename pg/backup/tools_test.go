@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"os/exec"
 	"strings"
@@ -12,7 +13,7 @@ import (
 
 // TestStandardToolsReadObjects verifies the claim in README.md that objects can be read without ram.
 func TestStandardToolsReadObjects(t *testing.T) {
-	commands := map[string]string{"zstd": "zstd -dc", "lz4": "lz4 -dc", "gzip": "gzip -dc", "none": "gzip -dc"}
+	commands := map[string]string{"zstd": "zstd -dc", "lz4": "lz4 -dc", "none": "zstd -dc"}
 	for _, c := range encodings(t) {
 		command := strings.Fields(commands[c.Compression])
 		if _, err := exec.LookPath(command[0]); err != nil {
@@ -34,6 +35,26 @@ func TestStandardToolsReadObjects(t *testing.T) {
 			if err := tool.Run(); err != nil || stderr.Len() > 0 || !bytes.Equal(stdout.Bytes(), content) {
 				t.Errorf("%s of %s with %d bytes gives %d: %v %s", command[0], c.label(), len(content), stdout.Len(), err, stderr.Bytes())
 			}
+		}
+	}
+}
+
+func TestUncompressedFramesAreValidZstd(t *testing.T) {
+	for _, size := range []int{0, 1, maxZstdBlock - 1, maxZstdBlock, maxZstdBlock + 1, defaultChunk} {
+		content := sample(defaultChunk)[:size]
+		var frame bytes.Buffer
+		noError(t, new(codec).rawZstdFrame(&frame, content))
+		if got, err := newDecoder(zstdExt)(nil, frame.Bytes()); err != nil || !bytes.Equal(got, content) {
+			t.Errorf("a frame of %d bytes is decoded as %d: %v", size, len(got), err)
+		}
+		tool := exec.Command("zstd", "-dc")
+		tool.Stdin = &frame
+		got, err := tool.Output()
+		if errors.Is(err, exec.ErrNotFound) {
+			continue
+		}
+		if err != nil || !bytes.Equal(got, content) {
+			t.Errorf("zstd decodes a frame of %d bytes as %d: %v", size, len(got), err)
 		}
 	}
 }

@@ -304,7 +304,7 @@ func (w *Writer) complete() error {
 		return w.failure()
 	}
 	w.mark.plainCRC, w.mark.streamCRC = w.crc.Sum32(), w.stream.Sum32()
-	if _, err := w.encrypted.Write(w.mark.encode(w.r.codec.ext)); err != nil {
+	if _, err := w.encrypted.Write(w.mark.encode()); err != nil {
 		return fmt.Errorf("object %s: %w", w.object, err)
 	}
 	if err := w.encrypted.Close(); err != nil {

@@ -141,7 +141,7 @@ func (b lockedBucket) testLocks(t *testing.T) {
 	commit(t, begin(t, later, "wal/x", nil, true))
 	check := func(from time.Time) {
 		t.Helper()
-		for key, class := range map[string]string{"ram.json": "", "data/x/1.pack.gz": reduced, "system-2/wal/x.gz": ""} {
+		for key, class := range map[string]string{"ram.json": "", "data/x/1.pack.zst": reduced, "system-2/wal/x.zst": ""} {
 			head := b.head(t, "locks/"+key)
 			until := aws.ToTime(head.ObjectLockRetainUntilDate)
 			if head.ObjectLockMode != "COMPLIANCE" || until.Before(from.AddDate(0, 0, days)) ||
@@ -189,7 +189,7 @@ func (b lockedBucket) testAsOf(t *testing.T) {
 	}
 	_, err := past.Read(t.Context(), "wal/later")
 	wantError(t, "Read", err, backup.ErrNotFound)
-	wantError(t, "Delete", past.Delete(t.Context(), "wal/replaced.gz"), backup.ErrReadOnly)
+	wantError(t, "Delete", past.Delete(t.Context(), "wal/replaced.zst"), backup.ErrReadOnly)
 }
 
 // testRestore follows the guide to object stores.

@@ -299,7 +299,7 @@ func testWrongSignature(t *testing.T, p location) {
 	r := p.open(t, backup.Retry{For: time.Second, Notify: func(err error) { t.Errorf("retried after %v", err) }})
 	_, readErr := r.Read(t.Context(), "wal/x")
 	for call, err := range map[string]error{
-		"Read": readErr, "TryWrite": r.CheckWritable(t.Context()), "Delete": r.Delete(t.Context(), "wal/x.gz"),
+		"Read": readErr, "TryWrite": r.CheckWritable(t.Context()), "Delete": r.Delete(t.Context(), "wal/x.zst"),
 	} {
 		wantError(t, call, err, backup.ErrUnavailable)
 		wantError(t, call, err, objstore.ErrDenied)

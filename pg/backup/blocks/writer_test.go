@@ -49,10 +49,11 @@ func mutate(random *rand.Rand, files tree) {
 // TestEveryBackupSurvivesEveryDeletion randomly interleaves backups (both methods, any parent), interruptions and
 // deletions, including that of a running backup's parent.
 func TestEveryBackupSurvivesEveryDeletion(t *testing.T) {
-	for seed, compression := range []string{"zstd", "lz4", "gzip", "none"} {
-		t.Run(compression, func(t *testing.T) {
+	for seed, compression := range []string{"zstd", "lz4", "none", "none"} {
+		encrypted := seed%2 == 0
+		t.Run(fmt.Sprintf("%s, encrypted %v", compression, encrypted), func(t *testing.T) {
 			random := newRandom(uint64(seed))
-			r, files := newRepository(t, compression, seed%2 == 0), sample(random)
+			r, files := newRepository(t, compression, encrypted), sample(random)
 			entries, contents := []backup.Entry{r.backUp(nil, files)}, []tree{files.clone()}
 			deleteOne := func(i int) {
 				r.wantFiles(entries[i], contents[i])
@@ -297,7 +298,7 @@ func TestOversizedPackListIsNotStored(t *testing.T) {
 
 // A reader can enlarge a pooled buffer. A pack must have frames of frameBlocks even if it is written through that buffer.
 func TestBackupAfterReadingALargeObjectIsRestorable(t *testing.T) {
-	for _, compression := range []string{"zstd", "lz4", "gzip", "none"} {
+	for _, compression := range []string{"zstd", "lz4", "none"} {
 		t.Run(compression, func(t *testing.T) {
 			r, files := newRepository(t, compression, false), tree{"f": pages(newRandom(1), 256)}
 			_, err := r.Write(t.Context(), "large", files["f"][:1<<20], backup.CreateOptions{})

@@ -27,7 +27,7 @@ func TestFetchRestoresAllFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, c := range map[string]backup.Config{
-		"zstd": {}, "lz4": {Compression: "lz4"}, "none": {Compression: "none"}, "gzip, encrypted": {Compression: "gzip", KeyFile: key},
+		"zstd": {}, "lz4": {Compression: "lz4"}, "none": {Compression: "none"}, "zstd, encrypted": {KeyFile: key},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, e, _ := store(t, c, sample())

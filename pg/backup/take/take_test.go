@@ -128,7 +128,7 @@ func TestBackupRestoresToItsEnd(t *testing.T) {
 	}{
 		{"primary", primary, "zstd", true},
 		{"primary", primary, "lz4", false},
-		{"standby", standby, "gzip", true},
+		{"standby", standby, "lz4", true},
 		{"standby", standby, "none", false},
 	} {
 		t.Run(fmt.Sprintf("%s, %s, encrypted %v", test.role, test.compression, test.encrypted), func(t *testing.T) {
