@@ -52,6 +52,7 @@ var direct = map[string]string{
 	"pg/instance/outside/service.go removeDropIn":        "/run/systemd",
 	"pg/instance/outside/service.go runToFile":           "its own temporary file",
 	"pg/instance/port.go":                                "/proc",
+	"pg/instance/private/config.go WriteConfig":          "within User.Do",
 	"pg/instance/program/binaries.go CheckFiles":         "PostgreSQL's programs",
 	"pg/instance/program/loaded.go IsOverdue":            "PostgreSQL's programs",
 	"pg/instance/program/loaded.go Refresh":              "PostgreSQL's programs",
@@ -74,7 +75,6 @@ var direct = map[string]string{
 	"pg/instance/upgrade/convert.go explain":             "within User.Do",
 	"pg/instance/upgrade/copy.go":                        "within User.Do",
 	"pg/instance/upgrade/link.go":                        "within User.Do",
-	"pg/instance/upgrade/server.go serverOptions":        "within User.Do",
 }
 
 // usesFiles matches the functions that read or modify a path.

@@ -129,7 +129,7 @@ func (r *Recoverer) checkIndexes(ctx context.Context, s *tempServer, progress fu
 	}
 	err := s.checkAllIndexes(ctx, progress, checked)
 	if err != nil {
-		s.kill() // its data is not needed any more
+		s.process.Kill() // its data is not needed any more
 		return err
 	}
 	stopping, cancel := context.WithTimeout(ctx, 5*time.Minute)

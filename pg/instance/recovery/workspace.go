@@ -170,7 +170,7 @@ func (w *Workspace) Reconfigure(ctx context.Context, settings map[string]string)
 
 func (w *Workspace) kill() {
 	if w.running {
-		w.server.kill()
+		w.server.process.Kill()
 		w.running = false
 	}
 }

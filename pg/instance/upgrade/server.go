@@ -19,13 +19,13 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/flock"
 	"github.com/ramhq/ram/pg/guard"
-	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/private"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// A private server is one that pg_upgrade or this package starts. Only ramd and PostgreSQL's user can reach it, and it
-// neither archives, replicates nor runs background workers.
+// The servers that pg_upgrade and this package start are private servers; see package private. They neither archive nor
+// replicate.
 
 // inherited are the parameters that a private server takes from the cluster's configuration, in addition to those of
 // extensions. The others are unnecessary and can be harmful; max_slot_wal_keep_size, for example, makes the servers of
@@ -83,28 +83,18 @@ func (h *Host) oldSettings() (map[string]string, error) {
 // serverOptions writes the configuration of a private server, and returns the settings for its command line, which
 // take precedence over postgresql.auto.conf.
 func (h *Host) serverOptions(major int, settings map[string]string) (map[string]string, error) {
-	config := h.work(fmt.Sprintf("private-%d.conf", major))
-	options := map[string]string{
-		"config_file": config, "hba_file": h.work("private_hba.conf"), "ident_file": h.work("private_ident.conf"),
-		"ssl": "off", "archive_command": "", "synchronous_standby_names": "", "autovacuum": "off",
-		"max_worker_processes": "0", "max_logical_replication_workers": "0",
-		"shared_buffers": "128MB", "huge_pages": "off", "jit": "off", "logging_collector": "off",
+	options, err := private.WriteConfig(h.dir.User, h.work(fmt.Sprintf("private-%d.conf", major)), settings)
+	if err != nil {
+		return nil, err
 	}
+	options["archive_command"], options["jit"] = "", "off"
 	if major >= 15 {
 		options["archive_library"] = ""
 	}
 	if major >= 18 {
 		options["io_method"] = "sync"
 	}
-	// The files are not flushed, because they are written again before each use.
-	return options, h.dir.User.Do(func() error {
-		return errors.Join(
-			os.WriteFile(config, []byte(pg.RenderConf("written by ramd for a major upgrade", settings)), 0o600),
-			// trust is safe, because any user who can reach the socket can also read the data files.
-			os.WriteFile(options["hba_file"], []byte("local all all trust\n"), 0o600),
-			os.WriteFile(options["ident_file"], nil, 0o600),
-		)
-	})
+	return options, nil
 }
 
 // shellOptions formats settings as pg_upgrade's options for a server, which pass through two shells.
@@ -180,51 +170,31 @@ func (h *Host) withServer(
 	if err != nil {
 		return err
 	}
-	options["port"], options["listen_addresses"] = strconv.Itoa(h.port), ""
-	options["unix_socket_directories"], options["unix_socket_permissions"] = pg.QuoteListItem(h.socketDir), "0700"
 	// -b selects binary upgrade mode, as pg_upgrade does. Without it, autovacuum would run even though it is turned off
 	// if a table is old enough, and would change files that must stay equal to those of the standbys. See
 	// https://www.postgresql.org/docs/current/routine-vacuuming.html#VACUUM-FOR-WRAPAROUND.
-	args := []string{"-b", "-D", h.dir.Path}
-	for _, name := range slices.Sorted(maps.Keys(options)) {
-		args = append(args, "-c", name+"="+options[name])
+	command := program.Command{
+		Args: []string{"-b"}, Inherit: lock, DeathSignal: syscall.SIGINT, MinStallTimeout: maxIdle,
 	}
-	running, exited := context.WithCancel(ctx)
-	result := make(chan error, 1)
-	go func() {
-		defer exited()
-		result <- programs.Run(context.WithoutCancel(ctx), program.Command{
-			Program: "postgres", Args: args, Inherit: lock, DeathSignal: syscall.SIGINT, MinStallTimeout: maxIdle,
-		})
-	}()
-	for !h.isReady() && clock.Sleep(running, pollInterval) {
-	}
-	if err = running.Err(); err == nil {
+	server := private.Start(private.Options{
+		Programs: programs, DataDir: h.dir.Path, SocketDir: h.socketDir, Port: h.port, Overrides: options,
+		Command: command, Logger: h.dir.Logger,
+	})
+	if err = server.AwaitReady(ctx); err == nil {
 		login := session.Config{
 			SocketDir: h.socketDir, Port: h.port, Major: programs.Binaries.Major, LoginCache: new(session.LoginCache),
 		}
 		err = fn(login.ConnectTo)
 	}
-	for { // a postmaster cannot be identified until it has entered its directory
-		guard.Signal(h.dir.Path, guard.Postmaster(h.dir.Path), syscall.SIGINT)
-		select {
-		case failure := <-result:
-			if failure != nil && ctx.Err() == nil {
-				return failure
-			}
-			return err
-		case <-time.After(10 * pollInterval):
-		}
+	// The server is not killed if ctx is done, because crash recovery would empty the unlogged tables.
+	if failure := server.Stop(context.WithoutCancel(ctx)); failure != nil && ctx.Err() == nil {
+		return failure
 	}
+	return err
 }
 
 // maxIdle replaces the stall timeout for programs that wait for their child processes.
 const maxIdle = 24 * time.Hour
-
-func (h *Host) isReady() bool {
-	file := datadir.ReadPostmasterPID(h.dir.User, h.dir.Path)
-	return file.Port == h.port && file.Status == "ready"
-}
 
 // inSession calls fn with a session in one database.
 func inSession(ctx context.Context, connect Connector, database string, fn func(*pgx.Conn) error) error {
