@@ -91,7 +91,7 @@ func TestDetachedStandbyAcknowledgesNoWAL(t *testing.T) {
 		"blocked replay": blockReplay,
 		"blocked replay, after the walreceiver has exited": func(t *testing.T, a, b *pgtest.Node) {
 			blockReplay(t, a, b)
-			if err := b.Data.WriteConfig(pgtest.DetachedFiles(noDelayLimit)); err != nil {
+			if err := b.Data.Conf.Write(pgtest.DetachedFiles(noDelayLimit)); err != nil {
 				t.Fatal(err)
 			}
 			if err := b.Process.Reload(); err != nil {
@@ -102,7 +102,7 @@ func TestDetachedStandbyAcknowledgesNoWAL(t *testing.T) {
 		},
 		"paused replay, after the walreceiver has exited": func(t *testing.T, a, b *pgtest.Node) {
 			b.SQL(t, "SELECT pg_wal_replay_pause()")
-			if err := b.Data.WriteConfig(pgtest.DetachedFiles(noDelayLimit)); err != nil {
+			if err := b.Data.Conf.Write(pgtest.DetachedFiles(noDelayLimit)); err != nil {
 				t.Fatal(err)
 			}
 			if err := b.Process.Reload(); err != nil {
@@ -119,7 +119,7 @@ func TestDetachedStandbyAcknowledgesNoWAL(t *testing.T) {
 			prepare(t, a, b)
 			paused := pgtest.Probe(t, b).ReplayPaused
 			startWriter(t, a)
-			if err := b.Data.WriteConfig(pgtest.DetachedFiles(noDelayLimit)); err != nil {
+			if err := b.Data.Conf.Write(pgtest.DetachedFiles(noDelayLimit)); err != nil {
 				t.Fatal(err)
 			}
 			first := pgtest.Detach(t, b)
@@ -147,14 +147,14 @@ func TestDetachedStandbyAcknowledgesNoWAL(t *testing.T) {
 
 func TestDetachedStandbyFollowsWhenReconfigured(t *testing.T) {
 	a, b := pgtest.Pair(t)
-	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
+	if err := b.Data.Conf.Write(pgtest.DetachedFiles()); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.Detach(t, b)
 	b.SetUpstream(t, a)
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
 	startWriter(t, a)
-	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
+	if err := b.Data.Conf.Write(pgtest.DetachedFiles()); err != nil {
 		t.Fatal(err)
 	}
 	first := pgtest.Detach(t, b)
@@ -192,7 +192,7 @@ func TestDetachingDoesNotWaitForThePostmaster(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	startWriter(t, a)
 	postmaster := pgtest.Probe(t, b).PID
-	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
+	if err := b.Data.Conf.Write(pgtest.DetachedFiles()); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.Kill(t, postmaster, syscall.SIGSTOP)
@@ -209,7 +209,7 @@ func TestDetachedStandbyReconnects(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	b.Write(t, pgtest.DetachedFiles())
 	pgtest.Detach(t, b)
-	if err := b.Data.WriteConfig(pgtest.StandbyFiles(a, "ram_b")); err != nil {
+	if err := b.Data.Conf.Write(pgtest.StandbyFiles(a, "ram_b")); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.Replication.ReconnectUpstream(t.Context()); err != nil {

@@ -53,7 +53,7 @@ func (i *Instance) ProbeStopped(ctx context.Context) (pg.Server, error) {
 
 func (i *Instance) PostmasterPID() pg.PostmasterPID { return i.readPostmasterPID() }
 
-func (i *Instance) ServerSocket() string { return i.dir.SocketPath(i.cfg.Port) }
+func (i *Instance) ServerSocket() string { return i.dir.State.SocketPath(i.cfg.Port) }
 
 // BlocksReplay reports whether a startup process with the given wait event waits for a client session.
 func BlocksReplay(eventType, event string) bool {

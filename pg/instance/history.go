@@ -40,7 +40,7 @@ func (hist *History) RecordStart(serial uint64, timeline pg.Timeline) error {
 	pid, _ := hist.process.postmaster()
 	mark, _, err := datadir.ReadMarker(hist.dir.User, hist.cfg.DataDir)
 	if err == nil {
-		err = hist.dir.WriteState(launchFile, launch{Serial: serial, Promoted: pid, Timeline: timeline, Generation: mark.Generation})
+		err = hist.dir.State.Write(launchFile, launch{Serial: serial, Promoted: pid, Timeline: timeline, Generation: mark.Generation})
 	}
 	if err != nil {
 		return fmt.Errorf("record the start or promotion: %w", err)
@@ -52,44 +52,44 @@ func (hist *History) RecordStart(serial uint64, timeline pg.Timeline) error {
 // later timeline indicates a manual promotion; see PromotedManually.
 func (hist *History) RecordStandby(timeline pg.Timeline) error {
 	var l launch
-	if _, err := hist.dir.ReadState(launchFile, &l); err != nil || l.StandbyTimeline == timeline {
+	if _, err := hist.dir.State.Read(launchFile, &l); err != nil || l.StandbyTimeline == timeline {
 		return err
 	}
 	l.StandbyTimeline = timeline
-	return hist.dir.WriteState(launchFile, l)
+	return hist.dir.State.Write(launchFile, l)
 }
 
 // ForgetTimelines durably discards the timelines recorded by RecordStart and RecordStandby. Call it after a major
 // upgrade, which resets the timeline to 1.
 func (hist *History) ForgetTimelines() error {
 	var l launch
-	if _, err := hist.dir.ReadState(launchFile, &l); err != nil || l.Timeline == 0 && l.StandbyTimeline == 0 {
+	if _, err := hist.dir.State.Read(launchFile, &l); err != nil || l.Timeline == 0 && l.StandbyTimeline == 0 {
 		return err
 	}
-	return hist.dir.WriteState(launchFile, launch{Serial: l.Serial})
+	return hist.dir.State.Write(launchFile, launch{Serial: l.Serial})
 }
 
 // PromotedManually reports whether the server was promoted manually rather than by ramd. If so, it also returns the
 // history of the resulting timeline.
 func (hist *History) PromotedManually(ctx context.Context) (pg.TimelineHistory, bool, error) {
 	var l launch
-	if _, err := hist.dir.ReadState(launchFile, &l); err != nil || l.StandbyTimeline == 0 {
+	if _, err := hist.dir.State.Read(launchFile, &l); err != nil || l.StandbyTimeline == 0 {
 		return pg.TimelineHistory{}, false, err
 	}
-	h, err := hist.dir.HistoryIn(ctx, hist.cfg.DataDir)
+	h, err := hist.dir.WAL.HistoryIn(ctx, hist.cfg.DataDir)
 	return h, err == nil && h.Timeline > l.StandbyTimeline, err
 }
 
-// DumpWAL reads the WAL of the data directory; see datadir.Dir.DumpWAL.
+// DumpWAL reads the WAL of the data directory; see datadir.WAL.Dump.
 func (hist *History) DumpWAL(ctx context.Context, from pg.Switchpoint, dump *pg.WALDump) error {
-	return hist.dir.DumpWAL(ctx, hist.cfg.DataDir, from, dump)
+	return hist.dir.WAL.Dump(ctx, hist.cfg.DataDir, from, dump)
 }
 
 // LastStart returns the serial last recorded by RecordStart, and the process ID of the postmaster at that time. Both
 // are zero if nothing has been recorded.
 func (hist *History) LastStart() (serial uint64, promoted int, err error) {
 	var l launch
-	if _, err := hist.dir.ReadState(launchFile, &l); err != nil {
+	if _, err := hist.dir.State.Read(launchFile, &l); err != nil {
 		return 0, 0, fmt.Errorf("read the record of the last start: %w", err)
 	}
 	return l.Serial, l.Promoted, nil
@@ -108,7 +108,7 @@ func (hist *History) ReserveTimelines(next pg.Timeline) error {
 // of other servers on that timeline.
 func (p *Process) undoPromotion(ctx context.Context) error {
 	dir := p.cfg.DataDir
-	control, err := p.dir.ReadControl(ctx)
+	control, err := p.dir.Control.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (p *Process) undoPromotion(ctx context.Context) error {
 		return err
 	}
 	var last launch
-	if _, err := p.dir.ReadState(launchFile, &last); err != nil {
+	if _, err := p.dir.State.Read(launchFile, &last); err != nil {
 		return err
 	}
 	promoted := last.Timeline != 0 && last.Generation == mark.Generation
@@ -129,7 +129,7 @@ func (p *Process) undoPromotion(ctx context.Context) error {
 				return err
 			}
 		}
-		if err := p.dir.SetSignalFile(filepath.Join(dir, datadir.StandbySignal), true); err != nil {
+		if err := p.dir.Conf.SetSignalFile(filepath.Join(dir, datadir.StandbySignal), true); err != nil {
 			return err
 		}
 	}

@@ -156,7 +156,7 @@ const maxSocketPath = 107
 
 // CheckStateDir returns an error if the path of ramd's directory is too long for the Unix sockets in it.
 func CheckStateDir(dir string, port int) error {
-	server := datadir.New(datadir.Config{StateDir: dir}).SocketPath(port)
+	server := datadir.New(datadir.Config{StateDir: dir}).State.SocketPath(port)
 	longest := max(len(server), len(filepath.Join(dir, guardSocketName)))
 	if longest <= maxSocketPath {
 		return nil
@@ -196,7 +196,7 @@ func (in *installation) DataDir() string { return in.cfg.DataDir }
 
 // SocketDir returns the directory of the server's unix socket. Only ramd and PostgreSQL's user
 // may enter it.
-func (in *installation) SocketDir() string { return in.dir.SocketDir() }
+func (in *installation) SocketDir() string { return in.dir.State.SocketDir() }
 
 // LogFile returns the file to which the output of the postmaster is appended.
 func (in *installation) LogFile() string { return LogFileIn(in.cfg.StateDir) }
@@ -214,7 +214,7 @@ func (in *installation) guardLog() string { return filepath.Join(in.cfg.StateDir
 
 // PrepareStateDir creates the directories below StateDir. Call it before creating other sockets in SocketDir. It
 // returns an error if they cannot be created, or if PostgreSQL's user cannot reach them.
-func (in *installation) PrepareStateDir() error { return in.dir.Locked(in.dir.PrepareState) }
+func (in *installation) PrepareStateDir() error { return in.dir.Locked(in.dir.State.Prepare) }
 
 // PasswordFile returns the path of the file that WritePasswordFile writes. Only ramd and
 // PostgreSQL's user can read it.
@@ -229,7 +229,7 @@ func (in *installation) WritePasswordFile(entry pg.PassfileEntry) error {
 	if err != nil {
 		return err
 	}
-	if err := in.dir.PrepareState(); err != nil {
+	if err := in.dir.State.Prepare(); err != nil {
 		return err
 	}
 	have, exists, err := in.dir.User.ReadFile(in.PasswordFile())

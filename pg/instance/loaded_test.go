@@ -22,7 +22,7 @@ func TestReplacedBinariesAndLibrariesAreDetected(t *testing.T) {
 	preloaded := filepath.Join(filepath.Dir(installed.BinDir), "auto_explain.so")
 	pgtest.Replace(t, preloaded, code)
 	a.MustStop(t)
-	if err := a.Data.WriteConfig(pgtest.Files("shared_preload_libraries = '" + preloaded + "'")); err != nil {
+	if err := a.Data.Conf.Write(pgtest.Files("shared_preload_libraries = '" + preloaded + "'")); err != nil {
 		t.Fatal(err)
 	}
 	config := a.Config

@@ -133,7 +133,7 @@ func TestProbeSeesChangedSettings(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
 	names := []string{"work_mem", "max_connections"}
 	pgtest.Probe(t, n, names...)
-	if err := n.Data.WriteConfig(pgtest.Files("work_mem = '7MB'", "max_connections = 55")); err != nil {
+	if err := n.Data.Conf.Write(pgtest.Files("work_mem = '7MB'", "max_connections = 55")); err != nil {
 		t.Fatal(err)
 	}
 	if err := n.Process.Reload(); err != nil {
@@ -347,7 +347,7 @@ func TestRamdLogsInAsPostgreSQLsSystemUser(t *testing.T) {
 	n := pgtest.NewPrimary(t)
 	files := pgtest.Files()
 	files.HBA = "local all all peer\n"
-	if err := n.Data.WriteConfig(files); err != nil {
+	if err := n.Data.Conf.Write(files); err != nil {
 		t.Fatal(err)
 	}
 	n.MustStart(t)

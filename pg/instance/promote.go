@@ -87,14 +87,14 @@ func (p *promotion) run(ctx context.Context) error {
 const sequencesTimeout = 20 * time.Second
 
 // writeSequences performs a restartpoint if the promotion would otherwise leave an unlogged sequence unusable; see
-// datadir.Dir.HasUnwrittenSequences. A restartpoint needs a new checkpoint record. A switchover always provides one, and
+// datadir.Sequences.HasUnwritten. A restartpoint needs a new checkpoint record. A switchover always provides one, and
 // after a failover the statement may do nothing. A failure does not prevent the promotion, because CheckDatabases finds
 // the affected sequences afterwards.
 func (p *promotion) writeSequences(ctx context.Context) {
 	if !pg.DefectUnloggedSequences.Affects(pg.ParseRelease(p.conn.PgConn().ParameterStatus("server_version"))) {
 		return
 	}
-	unwritten, err := p.dir.HasUnwrittenSequences()
+	unwritten, err := p.dir.Sequences.HasUnwritten()
 	if unwritten {
 		p.logger.Info().Msg("performing a restartpoint before the promotion, to keep new unlogged sequences usable")
 		ctx, cancel := context.WithTimeout(ctx, sequencesTimeout)

@@ -49,7 +49,7 @@ func TestPromotedStandbyAcceptsWritesAndReplaysAllWAL(t *testing.T) {
 			test.prepare(t, a, b)
 			received := pgtest.Probe(t, b).LSN
 			if test.detached {
-				if err := b.Data.WriteConfig(pgtest.DetachedFiles(test.settings...)); err != nil {
+				if err := b.Data.Conf.Write(pgtest.DetachedFiles(test.settings...)); err != nil {
 					t.Fatal(err)
 				}
 				if got := pgtest.Detach(t, b); got.LSN < received || !got.AllWALRead {
@@ -81,7 +81,7 @@ func TestInterruptedPromotionIsRepeated(t *testing.T) {
 	for _, after := range []time.Duration{0, 2 * time.Millisecond, 5 * time.Millisecond, 10 * time.Millisecond, 20 * time.Millisecond} {
 		t.Run(after.String(), func(t *testing.T) {
 			_, b := pgtest.Pair(t)
-			if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
+			if err := b.Data.Conf.Write(pgtest.DetachedFiles()); err != nil {
 				t.Fatal(err)
 			}
 			detached := pgtest.Detach(t, b)
@@ -147,7 +147,7 @@ func TestPromotionKilledBeforeTimelineSwitch(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			config, err := b.Data.ReadConfig()
+			config, err := b.Data.Conf.Read()
 			if err != nil {
 				t.Fatal(err)
 			}

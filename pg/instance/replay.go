@@ -32,7 +32,7 @@ func (mon *Monitor) inspectReplay(ctx context.Context, s *pg.Server, received pg
 		return nil
 	}
 	s.ReplayPending = behind
-	wal, err := mon.dir.OpenWAL(ctx, s.ReplayLSN)
+	wal, err := mon.dir.WAL.Open(ctx, s.ReplayLSN)
 	if err != nil {
 		mon.logger.Debug().Err(err).Msg("could not read the WAL that follows the replay position")
 		return nil

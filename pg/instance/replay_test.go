@@ -28,7 +28,7 @@ func pausedWithBacklog(t *testing.T) (b *pgtest.Node, middle pg.LSN) {
 	a.SQL(t, "SELECT pg_logical_emit_message(true, 'test', repeat('x', 200000))::text")
 	end := pgtest.Probe(t, a).LSN
 	pgtest.WaitFor(t, "all WAL at the standby", func() bool { return pgtest.Probe(t, b).LSN >= end })
-	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
+	if err := b.Data.Conf.Write(pgtest.DetachedFiles()); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.Detach(t, b)
@@ -116,7 +116,7 @@ func TestProbeDistinguishesDamagedWALFromEndOfWAL(t *testing.T) {
 		pgtest.Kill(t, receiver, syscall.SIGCONT)
 		pgtest.WaitFor(t, "that part to be received", func() bool { return pgtest.Probe(t, b).LSN > within })
 		pgtest.Crash(t, a)
-		if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
+		if err := b.Data.Conf.Write(pgtest.DetachedFiles()); err != nil {
 			t.Fatal(err)
 		}
 		pgtest.Detach(t, b)
@@ -190,7 +190,7 @@ func TestUnblockReplayTerminatesBlockingSessions(t *testing.T) {
 	const wait = "max_standby_streaming_delay = -1"
 	a, b := pgtest.Pair(t, wait, "max_standby_archive_delay = -1")
 	blockReplay(t, a, b)
-	if err := b.Data.WriteConfig(pgtest.DetachedFiles(wait, "max_standby_archive_delay = -1")); err != nil {
+	if err := b.Data.Conf.Write(pgtest.DetachedFiles(wait, "max_standby_archive_delay = -1")); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.Detach(t, b)
@@ -281,7 +281,7 @@ func TestKillStandbyFindsTheWALThatAStuckStandbyHasAcknowledged(t *testing.T) {
 	})
 	pgtest.Crash(t, a)
 	pgtest.WaitFor(t, "no receiver", func() bool { return readWALReaders(t, b).Receiver == 0 })
-	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
+	if err := b.Data.Conf.Write(pgtest.DetachedFiles()); err != nil {
 		t.Fatal(err)
 	}
 	_, err = b.Replication.Detach(t.Context())

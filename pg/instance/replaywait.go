@@ -102,7 +102,7 @@ func (in *installation) hasNextRecord(ctx context.Context, s startupSample) bool
 	if s.received <= s.replayed {
 		return false
 	}
-	wal, err := in.dir.OpenWAL(ctx, s.replayed)
+	wal, err := in.dir.WAL.Open(ctx, s.replayed)
 	if err != nil {
 		return false
 	}
@@ -133,7 +133,7 @@ func (repl *Replication) KillStandby(ctx context.Context, last pg.Server) (pg.Ti
 		return 0, 0, err
 	}
 	known := max(last.LSN, last.DamagedUpTo)
-	wal, err := repl.dir.OpenWAL(ctx, last.ReplayLSN)
+	wal, err := repl.dir.WAL.Open(ctx, last.ReplayLSN)
 	if err != nil {
 		return 0, 0, fmt.Errorf("find the end of the standby's WAL: %w", err)
 	}

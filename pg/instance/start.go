@@ -64,7 +64,7 @@ func (p *Process) Start(ctx context.Context, o StartOptions) error {
 	if err := p.undoPromotion(ctx); err != nil {
 		return fmt.Errorf("turn the server into a standby again after an interrupted promotion: %w", err)
 	}
-	p.dir.RestoreLog()
+	p.dir.Log.Restore()
 	logged := serverlog.Size(sysuser.User{}, p.LogFile())
 	if o.Lease > 0 {
 		o.Lease = max(1, o.Lease-time.Since(begin))
@@ -98,11 +98,11 @@ func (p *Process) checkStartable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, is, err := p.dir.Rewinding(mark); is || err != nil {
+	if _, is, err := p.dir.State.Rewinding(mark); is || err != nil {
 		return errors.Join(fmt.Errorf("PostgreSQL must not be started on %s: %w; the node must be re-cloned",
 			p.cfg.DataDir, datadir.ErrRewinding), err)
 	}
-	if err := p.dir.PrepareState(); err != nil {
+	if err := p.dir.State.Prepare(); err != nil {
 		return err
 	}
 	if err := CheckPort(p.cfg.address(), p.cfg.Port); err != nil && !KeepsPort(p.cfg.StateDir) {

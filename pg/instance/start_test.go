@@ -42,7 +42,7 @@ func TestStartErrorReportsCause(t *testing.T) {
 		"invalid pg_hba.conf": {prepare: func(t *testing.T, n *pgtest.Node) {
 			f := pgtest.Files()
 			f.HBA = "local all nonsense\n"
-			if err := n.Data.WriteConfig(f); err != nil {
+			if err := n.Data.Conf.Write(f); err != nil {
 				t.Fatal(err)
 			}
 		}, reason: serverlog.ErrConfiguration, message: "pg_hba.conf"},
@@ -56,7 +56,7 @@ func TestStartErrorReportsCause(t *testing.T) {
 			user, path := n.Programs.User, history.Path(n.DataDir(), 2)
 			// Without a segment on timeline 2, Start would remove the history file.
 			segment := filepath.Join(filepath.Dir(path), "0000000200000000000000F0")
-			if err := errors.Join(n.Data.WriteConfig(f), user.WriteFile(path, []byte("1\t0/100\tnone\n")),
+			if err := errors.Join(n.Data.Conf.Write(f), user.WriteFile(path, []byte("1\t0/100\tnone\n")),
 				user.WriteFile(segment, nil)); err != nil {
 				t.Fatal(err)
 			}
@@ -103,7 +103,7 @@ func TestStartErrorOmitsEarlierFailures(t *testing.T) {
 	if err := n.Process.Start(t.Context(), instance.StartOptions{}); err == nil {
 		t.Fatal("the server started")
 	}
-	if err := n.Data.WriteConfig(pgtest.Files("work_mem = 'much'")); err != nil {
+	if err := n.Data.Conf.Write(pgtest.Files("work_mem = 'much'")); err != nil {
 		t.Fatal(err)
 	}
 	err := n.Process.Start(t.Context(), instance.StartOptions{})

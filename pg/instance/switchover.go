@@ -24,7 +24,7 @@ func (repl *Replication) ShutDownForSwitchover(ctx context.Context, timeout time
 		return repl.process.Stop(ctx, guard.Fast, timeout)
 	}
 	for {
-		if control, err := repl.dir.ReadControl(ctx); err == nil && control.State == "shut down" {
+		if control, err := repl.dir.Control.Read(ctx); err == nil && control.State == "shut down" {
 			return nil
 		}
 		select {

@@ -86,7 +86,7 @@ func (p *Process) dryRunArgs(dir string) []string {
 
 // prepareDryRun creates a minimal data directory that is sufficient for the postmaster to read its configuration.
 func (p *Process) prepareDryRun(dir string, files pg.ConfigFiles) error {
-	if err := p.dir.PrepareState(); err != nil {
+	if err := p.dir.State.Prepare(); err != nil {
 		return err
 	}
 	if err := p.dir.User.RemoveAll(dir); err != nil {

@@ -22,7 +22,7 @@ func TestEndOfWALIsWhereCrashRecoveryEnds(t *testing.T) {
 	}
 	endOfWAL := func() pg.LSN {
 		t.Helper()
-		timeline, end, err := n.Data.EndOfWAL(t.Context())
+		timeline, end, err := n.Data.WAL.End(t.Context())
 		if err != nil || timeline != flushed.Timeline {
 			t.Fatalf("got timeline %d and error %v, want timeline %d", timeline, err, flushed.Timeline)
 		}

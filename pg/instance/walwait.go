@@ -90,7 +90,7 @@ func (mon *Monitor) awaitedWAL(ctx context.Context) pg.LSN {
 	if w.reads.pid == 0 || w.reads.pid != w.waited {
 		return 0
 	}
-	control, err := mon.dir.ReadControl(ctx)
+	control, err := mon.dir.Control.Read(ctx)
 	if err != nil {
 		return 0
 	}

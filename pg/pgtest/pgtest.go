@@ -185,7 +185,7 @@ func NewPrimary(t *testing.T, settings ...string) *Node {
 	})
 	n := New(t, "a")
 	copyDir(t, filepath.Join(template.dir, "data"), n.DataDir())
-	if err := n.Data.WriteConfig(Files(settings...)); err != nil {
+	if err := n.Data.Conf.Write(Files(settings...)); err != nil {
 		t.Fatal(err)
 	}
 	return n

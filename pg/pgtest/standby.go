@@ -58,7 +58,7 @@ func (n *Node) SetUpstream(t *testing.T, a *Node, settings ...string) {
 // Write writes configuration files, and reloads them if the server runs.
 func (n *Node) Write(t *testing.T, f pg.ConfigFiles) {
 	t.Helper()
-	if err := n.Data.WriteConfig(f); err != nil {
+	if err := n.Data.Conf.Write(f); err != nil {
 		t.Fatal(err)
 	}
 	if guard.Postmaster(n.DataDir()) != 0 {

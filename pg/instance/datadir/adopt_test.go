@@ -51,20 +51,20 @@ func existingServer(t *testing.T) *datadir.Dir {
 func TestAdoptionRollbackRestoresConfiguration(t *testing.T) {
 	d := existingServer(t)
 	before := configOf(t, d.Path)
-	names, err := d.ConfigNames()
+	names, err := d.Conf.Names()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := d.Adopt(names, 1); err != nil {
+	if err := d.Adoption.Adopt(names, 1); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.WriteConfig(pg.ConfigFiles{Main: "include 'ram.conf'", Managed: "work_mem = 4MB", HBA: "local all all peer"}); err != nil {
+	if err := d.Conf.Write(pg.ConfigFiles{Main: "include 'ram.conf'", Managed: "work_mem = 4MB", HBA: "local all all peer"}); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(before, configOf(t, d.OriginalConfigDir())); diff != "" {
+	if diff := cmp.Diff(before, configOf(t, d.Adoption.OriginalConfigDir())); diff != "" {
 		t.Errorf("kept (-before +now):\n%s", diff)
 	}
-	if err := d.RollBackAdoption(names); err != nil {
+	if err := d.Adoption.RollBack(names); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(before, configOf(t, d.Path)); diff != "" {
@@ -73,7 +73,7 @@ func TestAdoptionRollbackRestoresConfiguration(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(d.Path, "postgresql.conf"), []byte("port = 5433"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.RollBackAdoption(names); err != nil || configOf(t, d.Path)["postgresql.conf"] != "-rw-r----- port = 5433" {
+	if err := d.Adoption.RollBack(names); err != nil || configOf(t, d.Path)["postgresql.conf"] != "-rw-r----- port = 5433" {
 		t.Errorf("a second rollback overwrote a manual correction: %v", err)
 	}
 }

@@ -17,10 +17,10 @@ import (
 const asideInfix = ".ram-aside-"
 
 // asides returns the paths of the replaced data directories, and the highest sequence number in their names.
-func (d *Dir) asides() (paths []string, highest uint64, err error) {
-	all, err := d.User.PathsWithPrefix(d.Path + asideInfix)
+func (s *KeptStore) asides() (paths []string, highest uint64, err error) {
+	all, err := s.dir.User.PathsWithPrefix(s.dir.Path + asideInfix)
 	for _, path := range all {
-		if n, err := strconv.ParseUint(strings.TrimPrefix(path, d.Path+asideInfix), 10, 63); err == nil {
+		if n, err := strconv.ParseUint(strings.TrimPrefix(path, s.dir.Path+asideInfix), 10, 63); err == nil {
 			paths, highest = append(paths, path), max(highest, n)
 		}
 	}
@@ -28,110 +28,58 @@ func (d *Dir) asides() (paths []string, highest uint64, err error) {
 }
 
 // asideName returns the path to which the data directory is moved when b replaces it.
-func (d *Dir) asideName(b Build) (string, error) {
+func (s *KeptStore) asideName(b Build) (string, error) {
 	if b.Retain != "" {
-		return d.markRemoved(time.Now(), b.Retain, b.Diverged)
+		return s.markRemoved(time.Now(), b.Retain, b.Diverged)
 	}
-	_, highest, err := d.asides()
-	return fmt.Sprintf("%s%s%d", d.Path, asideInfix, highest+1), err
+	_, highest, err := s.asides()
+	return fmt.Sprintf("%s%s%d", s.dir.Path, asideInfix, highest+1), err
 }
 
-// HasReplaced reports whether a replaced data directory or an interrupted clone is awaiting RemoveReplaced.
-func (d *Dir) HasReplaced() bool {
-	paths, _, err := d.asides()
-	_, interrupted := d.interruptedClone()
-	return err == nil && len(paths) > 0 || interrupted
-}
-
-// KeepWAL controls whether the diverged WAL of a replaced data directory is preserved. Diverged WAL is WAL with
-// transactions that the cluster lacks.
-type KeepWAL struct {
-	// Reason is recorded with the WAL. If it is empty, no WAL is preserved.
-	Reason string
-	// Timeline is the cluster's current timeline.
-	Timeline pg.Timeline
-	// MinGeneration is the lowest generation whose WAL is preserved. An operator has chosen to discard the data of
-	// older generations.
-	MinGeneration uint64
-}
-
-// RemoveReplaced removes the replaced data directories, after preserving their diverged WAL as specified by keep. Call
-// it once the server on the new directory is streaming. It never removes a directory renamed by Retire. It also removes
-// the files of an interrupted clone, which remain if the node has resumed using its old directory. It returns an error
-// if the WAL cannot be preserved or a file cannot be removed.
-func (d *Dir) RemoveReplaced(ctx context.Context, keep KeepWAL) error {
-	d.changing.Lock()
-	defer d.changing.Unlock()
-	if _, interrupted := d.interruptedClone(); interrupted {
-		if err := d.DiscardFailed(); err != nil {
-			return err
-		}
-	}
-	paths, _, err := d.asides()
+// removeAsides removes the replaced data directories and their tablespaces. The caller must hold changing.
+func (s *KeptStore) removeAsides(ctx context.Context, keep KeepWAL) error {
+	paths, _, err := s.asides()
 	if err != nil {
 		return err
 	}
 	for _, path := range paths {
-		if err := d.keepWALOf(ctx, path, keep); err != nil {
+		if err := s.keepWALOf(ctx, path, keep); err != nil {
 			return err
 		}
-		if err := d.removeTablespaces(path); err != nil {
+		if err := s.tablespaces.removeAllOf(path); err != nil {
 			return err
 		}
-		if err := d.User.RemoveAll(path); err != nil {
+		if err := s.dir.User.RemoveAll(path); err != nil {
 			return fmt.Errorf("remove a replaced data directory: %w", err)
 		}
-		d.Logger.Info().Str("path", path).Msg("removed a replaced data directory")
+		s.dir.Logger.Info().Str("path", path).Msg("removed a replaced data directory")
 	}
 	return nil
 }
 
-// keepWALOf preserves the diverged WAL of a replaced data directory if that WAL contains transactions. It takes the
-// cluster's timeline from keep, because the current control file may come from an old backup.
-func (d *Dir) keepWALOf(ctx context.Context, path string, keep KeepWAL) error {
-	mark, _, err := ReadMarker(d.User, path)
-	if err != nil || keep.Reason == "" || mark.Generation < keep.MinGeneration {
-		return err
-	}
-	var wal pg.DivergedWAL
-	present, err := d.readHistory(d.Path, keep.Timeline)
-	if err == nil {
-		wal, err = d.Diverged(ctx, path, present)
-	}
-	if err != nil {
-		// An interrupted rewind, for example, may leave no control file. The rewind has already preserved the WAL.
-		d.Logger.Warn().Err(err).Str("path", path).Msg("could not check a replaced data directory for diverged WAL")
-		return ctx.Err()
-	}
-	if wal.Transactions == 0 {
-		return nil
-	}
-	return d.KeepWAL(ctx, path, wal, keep.Reason)
-}
-
 // RemovePrevious removes this node's previous data directory at path, after the data has moved to Path. It leaves a
 // directory that belongs to another node untouched, and returns ErrRunning if a server is running there.
-func (d *Dir) RemovePrevious(path string) error {
-	d.changing.Lock()
-	defer d.changing.Unlock()
-	m, marked, err := ReadMarker(d.User, path)
-	if err != nil || !marked || path == d.Path {
+func (s *KeptStore) RemovePrevious(path string) error {
+	s.dir.changing.Lock()
+	defer s.dir.changing.Unlock()
+	m, marked, err := ReadMarker(s.dir.User, path)
+	if err != nil || !marked || path == s.dir.Path {
 		return err
 	}
-	if !d.isOwn(m) {
-		d.Logger.Warn().Str("path", path).Msg("kept the previous data directory, which is marked as another node's; " +
-			"remove it manually if it is not needed")
+	if !s.dir.isOwn(m) {
+		s.dir.Logger.Warn().Str("path", path).Msg("kept the previous data directory, which is marked as " +
+			"another node's; remove it manually if it is not needed")
 		return nil
 	}
-	previous := Dir{Config: d.Config}
+	previous := Location{Config: s.dir.Config}
 	previous.Path = path
-	if err := errors.Join(previous.CheckStopped(), d.removeTablespaces(path)); err != nil {
+	if err := errors.Join(previous.CheckStopped(), s.tablespaces.removeAllOf(path)); err != nil {
 		return err
 	}
-	if err := errors.Join(d.freeReserves(path), d.User.RemoveAll(path)); err != nil {
+	if err := errors.Join(freeReserves(s.dir.User, path), s.dir.User.RemoveAll(path)); err != nil {
 		return fmt.Errorf("remove the previous data directory: %w", err)
 	}
-	d.Logger.Info().Str("path", path).Str("now", d.Path).Msg("removed the previous data directory")
+	s.dir.Logger.Info().Str("path", path).Str("now", s.dir.Path).Msg("removed the previous data directory")
 	return nil
 }
 
@@ -140,52 +88,52 @@ func (d *Dir) RemovePrevious(path string) error {
 //
 // Retire returns ErrRunning if a server is running on the directory, ErrForeign if it is not a data directory, and
 // ErrNotReplaceable if it cannot be renamed.
-func (d *Dir) Retire(ctx context.Context, at time.Time, reason string) (string, error) {
-	d.changing.Lock()
-	defer d.changing.Unlock()
-	state, err := StateOf(d.User, d.Path)
+func (s *KeptStore) Retire(ctx context.Context, at time.Time, reason string) (string, error) {
+	s.dir.changing.Lock()
+	defer s.dir.changing.Unlock()
+	state, err := StateOf(s.dir.User, s.dir.Path)
 	if err != nil || state == pg.DirAbsent {
 		return "", err
 	}
 	if state == pg.DirForeign {
-		return "", fmt.Errorf("%s %w; move it away yourself", d.Path, ErrForeign)
+		return "", fmt.Errorf("%s %w; move it away yourself", s.dir.Path, ErrForeign)
 	}
-	if err := errors.Join(d.CheckStopped(), d.checkRenamable()); err != nil {
+	if err := errors.Join(s.dir.CheckStopped(), s.dir.checkRenamable()); err != nil {
 		return "", err
 	}
-	if err := d.freeReserves(d.Path); err != nil {
+	if err := freeReserves(s.dir.User, s.dir.Path); err != nil {
 		return "", err
 	}
-	path, err := d.markRemoved(at, reason, nil)
+	path, err := s.markRemoved(at, reason, nil)
 	if err != nil {
 		return "", err
 	}
-	if err := d.User.Rename(d.Path, path); err != nil {
+	if err := s.dir.User.Rename(s.dir.Path, path); err != nil {
 		return "", fmt.Errorf("rename the data directory: %w", err)
 	}
-	d.Logger.Info().Str("path", path).Str("reason", reason).Msg("moved the data directory aside and kept it")
-	return path, errors.Join(d.User.SyncDir(filepath.Dir(path)), d.removeState(rewindFile))
+	s.dir.Logger.Info().Str("path", path).Str("reason", reason).Msg("moved the data directory aside and kept it")
+	return path, errors.Join(s.dir.User.SyncDir(filepath.Dir(path)), s.state.remove(rewindFile))
 }
 
 // markRemoved records in the marker when and why the data directory is retired, and returns the path to move it to.
-func (d *Dir) markRemoved(at time.Time, reason string, diverged *pg.DivergedWAL) (string, error) {
-	m, _, err := ReadMarker(d.User, d.Path)
+func (s *KeptStore) markRemoved(at time.Time, reason string, diverged *pg.DivergedWAL) (string, error) {
+	m, _, err := ReadMarker(s.dir.User, s.dir.Path)
 	if err != nil {
 		return "", err
 	}
 	m.Removed, m.Diverged = removedText(at, reason), diverged
-	if err := d.WriteMarker(d.Path, m); err != nil {
+	if err := s.dir.WriteMarker(s.dir.Path, m); err != nil {
 		return "", err
 	}
-	return d.freeName(d.Path+removedData, at)
+	return s.freeName(s.dir.Path+removedData, at)
 }
 
 // freeName returns an unused path that consists of prefix and a timestamp.
-func (d *Dir) freeName(prefix string, at time.Time) (string, error) {
+func (s *KeptStore) freeName(prefix string, at time.Time) (string, error) {
 	base := prefix + at.UTC().Format("20060102T150405Z")
 	path := base
 	for n := 2; ; n++ {
-		empty, err := d.User.IsEmptyOrAbsent(path)
+		empty, err := s.dir.User.IsEmptyOrAbsent(path)
 		if empty || err != nil {
 			return path, err
 		}

@@ -20,11 +20,11 @@ func TestRetiredDirectoryIsKept(t *testing.T) {
 	at := time.Date(2026, 11, 22, 1, 2, 3, 0, time.UTC)
 	t.Run("not while a server is running", func(t *testing.T) {
 		n.MustStart(t)
-		_, err := n.Data.Retire(t.Context(), at, "removed")
+		_, err := n.Data.Kept.Retire(t.Context(), at, "removed")
 		pgtest.WantError(t, err, datadir.ErrRunning)
 		n.MustStop(t)
 	})
-	path, err := n.Data.Retire(t.Context(), at, "node a left")
+	path, err := n.Data.Kept.Retire(t.Context(), at, "node a left")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func TestRetiredDirectoryIsKept(t *testing.T) {
 	if got := pgtest.Inspect(t, n).State; got != pg.DirAbsent {
 		t.Errorf("the data directory is %s, want absent", got)
 	}
-	if again, err := n.Data.Retire(t.Context(), at, "again"); again != "" || err != nil {
+	if again, err := n.Data.Kept.Retire(t.Context(), at, "again"); again != "" || err != nil {
 		t.Errorf("without a data directory: %q, %v", again, err)
 	}
 	if err := errors.Join(n.Data.RemoveReplaced(t.Context(), datadir.KeepWAL{})); err != nil || !pgtest.HasGeneration(path, 1) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,7 +16,6 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/program"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // Build describes a new data directory.
@@ -35,150 +35,160 @@ type Build struct {
 	Diverged *pg.DivergedWAL
 }
 
+// Staging builds a new data directory next to the current one, and swaps the two in a crash-safe way.
+type Staging struct {
+	dir         *Location
+	state       *StateDir
+	conf        *Configuration
+	certificate *Certificate
+	log         *ServerLog
+	tablespaces *Tablespaces
+	walLink     *walLink
+	kept        *KeptStore
+
+	// buildLock excludes builds by other processes. It is nil when no build is in progress.
+	buildLock *os.File
+}
+
 // Replace builds a new data directory next to the old one and then swaps the two. The old one is kept until
 // RemoveReplaced, or permanently if b.Retain is set. Replace must be called within Change.
 //
 // It returns ErrRunning if a server is running on the old directory, ErrNotReplaceable if that directory cannot be
 // renamed, and ErrBuilding if another process is building a new directory.
-func (d *Dir) Replace(b Build) error {
-	defer d.unlockBuild()
-	if err := d.prepareBuild(b.Marker); err != nil {
+func (s *Staging) Replace(b Build) error {
+	defer s.unlockBuild()
+	if err := s.prepareBuild(b.Marker); err != nil {
 		return err
 	}
-	d.Step("building")
-	if err := b.Fill(d.buildData()); err != nil {
+	s.dir.Step("building")
+	if err := b.Fill(s.dir.buildData()); err != nil {
 		return err
 	}
-	return d.Install(d.buildData(), *b.Marker, b.Files, func() error { return d.swapIn(b) })
+	return s.Install(s.dir.buildData(), *b.Marker, b.Files, func() error { return s.swapIn(b) })
 }
 
 // DiscardFailed removes the files written by a failed Fill, including tablespaces. The next attempt starts from
 // scratch, and the disk space may be needed in the meantime.
-func (d *Dir) DiscardFailed() error {
-	if err := d.clearTablespaces(); err != nil {
+func (s *Staging) DiscardFailed() error {
+	if err := s.clearTablespaces(); err != nil {
 		return err // keep the marker, which lists the tablespaces
 	}
-	return d.discardBuild()
+	return s.discardBuild()
 }
-
-// buildDir is the staging directory for a new data directory. It contains the marker. The data is in the subdirectory
-// buildData, because initdb needs an empty directory.
-func (d *Dir) buildDir() string { return d.Path + ".ram-new" }
-
-func (d *Dir) buildData() string { return filepath.Join(d.buildDir(), "data") }
 
 // prepareBuild checks that the data directory can be replaced. It then creates an empty buildData, unless it resumes an
 // interrupted clone. The caller must hold changing.
-func (d *Dir) prepareBuild(m *Marker) (err error) {
-	if err := d.finishSwap(); err != nil {
+func (s *Staging) prepareBuild(m *Marker) (err error) {
+	if err := s.finishSwap(); err != nil {
 		return err
 	}
-	if err := d.CheckStopped(); err != nil {
+	if err := s.dir.CheckStopped(); err != nil {
 		return err
 	}
-	if err := d.User.MakeParents(d.Path); err != nil {
+	if err := s.dir.User.MakeParents(s.dir.Path); err != nil {
 		return fmt.Errorf("create the parent of the data directory: %w; create it manually or change data_dir", err)
 	}
-	if err := d.checkRenamable(); err != nil {
+	if err := s.dir.checkRenamable(); err != nil {
 		return err
 	}
-	if err := d.PrepareState(); err != nil {
+	if err := s.state.Prepare(); err != nil {
 		return err
 	}
-	if earlier, ok := d.interruptedClone(); ok && m.Cloned && earlier.Generation == m.Generation {
+	if earlier, ok := s.interruptedClone(); ok && m.Cloned && earlier.Generation == m.Generation {
 		m.Tablespaces = earlier.Tablespaces
-		return d.resumeBuild(*m)
+		return s.resumeBuild(*m)
 	}
-	if err := d.DiscardFailed(); err != nil {
+	if err := s.DiscardFailed(); err != nil {
 		return err
 	}
-	if err := d.User.MakeDir(d.buildDir()); err != nil {
+	if err := s.dir.User.MakeDir(s.dir.buildDir()); err != nil {
 		return fmt.Errorf("create the staging directory for a new data directory: %w", err)
 	}
-	if d.buildLock, err = Lock(d.User, d.buildDir()); err != nil {
+	if s.buildLock, err = Lock(s.dir.User, s.dir.buildDir()); err != nil {
 		return err
 	}
-	d.Step("new directory made")
-	if err := d.WriteMarker(d.buildDir(), *m); err != nil {
+	s.dir.Step("new directory made")
+	if err := s.dir.WriteMarker(s.dir.buildDir(), *m); err != nil {
 		return err
 	}
-	d.Step("new directory marked")
-	return d.User.MakeDir(d.buildData())
+	s.dir.Step("new directory marked")
+	return s.dir.User.MakeDir(s.dir.buildData())
 }
 
 // interruptedClone returns the marker of buildDir, and whether that directory contains a clone for this node.
-func (d *Dir) interruptedClone() (Marker, bool) {
-	m, _, err := ReadMarker(d.User, d.buildDir())
-	return m, err == nil && m.Cloned && d.isOwn(m)
+func (s *Staging) interruptedClone() (Marker, bool) {
+	m, _, err := ReadMarker(s.dir.User, s.dir.buildDir())
+	return m, err == nil && m.Cloned && s.dir.isOwn(m)
 }
 
 // resumeBuild reuses the files of an interrupted clone. It first replaces the marker, which may show the build as
 // complete.
-func (d *Dir) resumeBuild(m Marker) (err error) {
-	if d.buildLock, err = Lock(d.User, d.buildDir()); err != nil {
+func (s *Staging) resumeBuild(m Marker) (err error) {
+	if s.buildLock, err = Lock(s.dir.User, s.dir.buildDir()); err != nil {
 		return err
 	}
-	if err := d.WriteMarker(d.buildDir(), m); err != nil {
+	if err := s.dir.WriteMarker(s.dir.buildDir(), m); err != nil {
 		return err
 	}
-	d.Logger.Info().Str("path", d.buildData()).Msg("resuming an interrupted clone")
-	// The WAL belongs to another base backup, and linkWAL may have replaced the directory with a link.
-	return errors.Join(d.User.MakeDir(d.buildData()), d.User.RemoveAll(filepath.Join(d.buildData(), walDir)))
+	s.dir.Logger.Info().Str("path", s.dir.buildData()).Msg("resuming an interrupted clone")
+	// The WAL belongs to another base backup, and walLink.create may have replaced the directory with a link.
+	data := s.dir.buildData()
+	return errors.Join(s.dir.User.MakeDir(data), s.dir.User.RemoveAll(filepath.Join(data, walDir)))
 }
 
-func (d *Dir) unlockBuild() {
-	if d.buildLock != nil {
-		d.buildLock.Close()
-		d.buildLock = nil
+func (s *Staging) unlockBuild() {
+	if s.buildLock != nil {
+		s.buildLock.Close()
+		s.buildLock = nil
 	}
 }
 
 // Install writes the configuration and the marker into the new data directory dir, and calls swap, which must move dir
 // to Path. The new directory inherits the certificate and the server log of the old one, and its WAL is on the same
 // file system as the old WAL. Install must be called within Change.
-func (d *Dir) Install(dir string, m Marker, files pg.ConfigFiles, swap func() error) error {
-	if err := d.writeConfigTo(dir, files); err != nil {
+func (s *Staging) Install(dir string, m Marker, files pg.ConfigFiles, swap func() error) error {
+	if err := s.conf.writeTo(dir, files); err != nil {
 		return err
 	}
-	if err := d.SaveCertificate(files); err != nil {
+	if err := s.certificate.Save(files); err != nil {
 		return err
 	}
-	if err := errors.Join(d.restoreCertificateTo(dir, files), d.linkWAL(dir, m.Generation)); err != nil {
+	if err := errors.Join(s.certificate.restoreTo(dir, files), s.walLink.create(dir, m.Generation)); err != nil {
 		return err
 	}
-	if err := d.WriteMarker(dir, m); err != nil {
+	if err := s.dir.WriteMarker(dir, m); err != nil {
 		return err
 	}
-	if err := d.WithLogPreserved(files, swap); err != nil {
+	if err := s.log.Preserve(files, swap); err != nil {
 		return err
 	}
-	return errors.Join(d.finishWAL(), d.removeSavedCertificate(), d.removeState(walLocationFile))
+	return errors.Join(s.walLink.finish(), s.certificate.removeSaved(), s.state.remove(walLocationFile))
 }
 
 // SaveLayout saves the certificate and the WAL location of the data directory for the next Install. Call it within
 // Change, before moving away a directory that a clone will replace.
-func (d *Dir) SaveLayout() error {
-	files, err := d.ReadConfig()
+func (s *Staging) SaveLayout() error {
+	files, err := s.conf.Read()
 	if err != nil {
 		return err
 	}
-	if wal := LinkedWAL(d.User, d.Path); wal != "" {
-		err = d.WriteState(walLocationFile, wal)
+	if wal := LinkedWAL(s.dir.User, s.dir.Path); wal != "" {
+		err = s.state.Write(walLocationFile, wal)
 	}
-	return errors.Join(err, d.SaveCertificate(files))
+	return errors.Join(err, s.certificate.Save(files))
 }
 
 // discardBuild removes buildDir. The marker is removed last, so that the remaining files can always be identified as
 // ram's. It retries for a second, because a process from a killed attempt may still be writing.
-func (d *Dir) discardBuild() error {
-	if err := d.CheckOwn(d.buildDir()); err != nil {
+func (s *Staging) discardBuild() error {
+	if err := s.dir.CheckOwn(s.dir.buildDir()); err != nil {
 		return err
 	}
-	d.Step("removing leftovers")
+	s.dir.Step("removing leftovers")
 	var err error
 	for range 20 {
-		if err = d.User.RemoveAll(d.buildData()); err == nil {
-			if err = d.User.RemoveAll(d.buildDir()); err == nil {
+		if err = s.dir.User.RemoveAll(s.dir.buildData()); err == nil {
+			if err = s.dir.User.RemoveAll(s.dir.buildDir()); err == nil {
 				return nil
 			}
 		}
@@ -187,44 +197,84 @@ func (d *Dir) discardBuild() error {
 	return fmt.Errorf("remove the files of an earlier attempt: %w", err)
 }
 
-// CheckOwn returns an error if the working directory dir exists and was not created for this node. A directory that is
-// empty or contains only a partially written marker counts as this node's.
-func (d *Dir) CheckOwn(dir string) error {
-	entries, err := d.User.ReadDir(dir)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
+// killOrphans kills processes that a previous ramd started and that are still writing to buildDir. When ramd is killed,
+// the kernel kills its direct children but not its grandchildren.
+func (s *Staging) killOrphans() {
+	processes, _ := procfs.AllProcs()
+	for _, p := range processes {
+		args, _ := p.CmdLine()
+		if !slices.Contains(args, s.dir.buildData()) || !program.IsServerProgram(filepath.Base(args[0])) {
+			continue
+		}
+		_ = syscall.Kill(p.PID, syscall.SIGKILL)
+		s.dir.Logger.Warn().Int("pid", p.PID).Str("program", filepath.Base(args[0])).
+			Msg("killed a process that a previous ramd had started")
 	}
+	// The temporary server of a restore has child processes whose command lines do not name the directory.
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	if err := guard.KillLeftovers(ctx, s.dir.buildData()); err != nil {
+		s.dir.Logger.Warn().Err(err).Msg("the temporary server of an interrupted restore did not exit")
+	}
+}
+
+// LinkTablespaces creates the tablespace directories of a clone and the symlinks to them. locations maps OIDs to the
+// directories on the source. A resumed clone keeps its existing directories. LinkTablespaces must be called by
+// Build.Fill with Build.Marker, whose Tablespaces it updates.
+func (s *Staging) LinkTablespaces(m *Marker, locations map[uint32]string) error {
+	linkDir := filepath.Join(s.dir.buildData(), "pg_tblspc")
+	earlier, err := TablespaceLinks(s.dir.User, s.dir.buildData())
 	if err != nil {
 		return err
 	}
-	if m, marked, err := ReadMarker(d.User, dir); err != nil || marked && d.isOwn(m) {
+	links, abandoned := map[string]string{}, slices.Clone(m.Tablespaces)
+	for oid := range locations {
+		if i := slices.Index(abandoned, earlier[fmt.Sprint(oid)]); i >= 0 {
+			links[fmt.Sprint(oid)] = abandoned[i]
+			abandoned = slices.Delete(abandoned, i, i+1)
+		}
+	}
+	if err := s.tablespaces.clearUnused(abandoned); err != nil {
 		return err
 	}
-	for _, entry := range entries {
-		if entry.Name() != MarkerFile+sysuser.TempSuffix {
-			return fmt.Errorf("%s already exists and was not created for node %s of cluster %s; move it away",
-				dir, d.Node, d.Cluster)
+	locate := s.tablespaces.Locator(m.Generation)
+	for _, oid := range slices.Sorted(maps.Keys(locations)) {
+		if name := fmt.Sprint(oid); links[name] == "" {
+			links[name] = locate(locations[oid])
+		}
+	}
+	m.Tablespaces = slices.Sorted(maps.Values(links))
+	if err := errors.Join(s.dir.WriteMarker(s.dir.buildDir(), *m), s.dir.User.MakeDir(linkDir)); err != nil {
+		return err
+	}
+	for name, tsDir := range links {
+		if err := s.tablespaces.Make(tsDir); err != nil {
+			return err
+		}
+		if link := filepath.Join(linkDir, name); earlier[name] != tsDir {
+			if err := errors.Join(s.dir.User.RemoveAll(link), s.dir.User.Symlink(tsDir, link)); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
-// killOrphans kills processes that a previous ramd started and that are still writing to buildDir. When ramd is killed,
-// the kernel kills its direct children but not its grandchildren.
-func (d *Dir) killOrphans() {
-	processes, _ := procfs.AllProcs()
-	for _, p := range processes {
-		args, _ := p.CmdLine()
-		if !slices.Contains(args, d.buildData()) || !program.IsServerProgram(filepath.Base(args[0])) {
-			continue
+// clearTablespaces removes the tablespace files of an interrupted clone or restore, from directories that were empty
+// beforehand.
+func (s *Staging) clearTablespaces() error {
+	m, marked, err := ReadMarker(s.dir.User, s.dir.buildDir())
+	if err != nil || !marked || m.Restored == nil && len(m.Tablespaces) == 0 || !s.dir.isOwn(m) {
+		return err
+	}
+	tsDirs := m.Tablespaces
+	if m.Restored != nil {
+		_ = AllowTablespaces(s.dir.User, s.dir.buildData(), true) // otherwise its content cannot be removed
+		links, err := TablespaceLinks(s.dir.User, s.dir.buildData())
+		if err != nil {
+			return err
 		}
-		_ = syscall.Kill(p.PID, syscall.SIGKILL)
-		d.Logger.Warn().Int("pid", p.PID).Str("program", filepath.Base(args[0])).Msg("killed a process that a previous ramd had started")
+		tsDirs = slices.Collect(maps.Values(links))
 	}
-	// The temporary server of a restore has child processes whose command lines do not name the directory.
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	if err := guard.KillLeftovers(ctx, d.buildData()); err != nil {
-		d.Logger.Warn().Err(err).Msg("the temporary server of an interrupted restore did not exit")
-	}
+	return s.tablespaces.clearUnused(tsDirs)
 }

@@ -15,48 +15,54 @@ import (
 // certificateDefaults are the settings that name these files, with PostgreSQL's defaults.
 var certificateDefaults = map[string]string{"ssl_cert_file": "server.crt", "ssl_key_file": "server.key"}
 
-func (d *Dir) savedCertificateDir() string { return filepath.Join(d.StateDir, "own-certificate") }
+// Certificate preserves the server's certificate and key while the data directory is rewound or replaced.
+type Certificate struct {
+	dir   *Location
+	state *StateDir
+}
 
-// certificateFiles returns the certificate and key files that are inside the data directory, as a map from setting name
+func (c *Certificate) savedDir() string { return filepath.Join(c.dir.StateDir, "own-certificate") }
+
+// paths returns the certificate and key files that are inside the data directory, as a map from setting name
 // to relative path.
-func (d *Dir) certificateFiles(files pg.ConfigFiles) map[string]string {
+func (c *Certificate) paths(files pg.ConfigFiles) map[string]string {
 	entries, err := pg.ParseConf(files.Managed)
 	settings, inside := pg.EffectiveConf(entries), map[string]string{}
-	if ssl, _ := pg.LookupSetting("ssl", d.Major); err != nil || ssl.Normalize(settings["ssl"]) != "on" {
+	if ssl, _ := pg.LookupSetting("ssl", c.dir.Major); err != nil || ssl.Normalize(settings["ssl"]) != "on" {
 		return nil
 	}
 	for name, byDefault := range certificateDefaults {
 		path := cmp.Or(settings[name], byDefault)
 		if !filepath.IsAbs(path) {
-			path = filepath.Join(d.Path, path)
+			path = filepath.Join(c.dir.Path, path)
 		}
-		if relative, is := d.relative(path); is {
+		if relative, is := c.dir.relative(path); is {
 			inside[name] = relative
 		}
 	}
 	return inside
 }
 
-// SaveCertificate saves copies of the certificate and key that are in the data directory, for RestoreCertificate. After
+// Save saves copies of the certificate and key that are in the data directory, for Restore. After
 // an interrupted rewind, or if there is no data directory, it keeps the copies saved earlier. It must be called within
 // Change.
-func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
-	mark, _, err := ReadMarker(d.User, d.Path)
+func (c *Certificate) Save(files pg.ConfigFiles) error {
+	mark, _, err := ReadMarker(c.dir.User, c.dir.Path)
 	if err != nil {
 		return err
 	}
-	saved := d.savedCertificateDir()
-	if _, rewinding, _ := d.Rewinding(mark); (rewinding || d.isAbsent()) && d.User.Owns(saved) {
+	saved := c.savedDir()
+	if _, rewinding, _ := c.state.Rewinding(mark); (rewinding || c.dir.isAbsent()) && c.dir.User.Owns(saved) {
 		return nil
 	}
-	err = d.removeSavedCertificate()
-	for name, relative := range d.certificateFiles(files) {
-		target := d.followInside(relative)
-		path, copied := filepath.Join(d.Path, target), filepath.Join(saved, name)
-		if err == nil && d.has(path) {
-			err = errors.Join(d.User.WithRoot().MakeDir(saved), d.copyPrivately(path, copied))
+	err = c.removeSaved()
+	for name, relative := range c.paths(files) {
+		target := c.followInside(relative)
+		path, copied := filepath.Join(c.dir.Path, target), filepath.Join(saved, name)
+		if err == nil && c.dir.has(path) {
+			err = errors.Join(c.dir.User.WithRoot().MakeDir(saved), c.copyPrivately(path, copied))
 			if target != relative {
-				err = errors.Join(err, d.User.WriteFile(copied+targetSuffix, []byte(target)))
+				err = errors.Join(err, c.dir.User.WriteFile(copied+targetSuffix, []byte(target)))
 			}
 		}
 	}
@@ -72,18 +78,18 @@ const targetSuffix = ".target"
 
 // followInside resolves symlinks as long as their targets are inside the data directory, where the targets would not
 // survive a rewind. The argument and the result are relative to that directory.
-func (d *Dir) followInside(relative string) string {
+func (c *Certificate) followInside(relative string) string {
 	const maxLinks = 40 // as in Linux
 	for range maxLinks {
-		path := filepath.Join(d.Path, relative)
-		target, err := d.User.Readlink(path)
+		path := filepath.Join(c.dir.Path, relative)
+		target, err := c.dir.User.Readlink(path)
 		if err != nil {
 			break
 		}
 		if !filepath.IsAbs(target) {
 			target = filepath.Join(filepath.Dir(path), target)
 		}
-		next, inside := d.relative(target)
+		next, inside := c.dir.relative(target)
 		if !inside {
 			break
 		}
@@ -92,48 +98,39 @@ func (d *Dir) followInside(relative string) string {
 	return relative
 }
 
-// relative returns path relative to the data directory, and whether it is inside it. Symlinks are resolved in all but
-// the last element.
-func (d *Dir) relative(path string) (relative string, inside bool) {
-	dir, err := Resolve(filepath.Dir(path))
-	if err == nil {
-		relative, err = filepath.Rel(d.Path, filepath.Join(dir, filepath.Base(path)))
-	}
-	return relative, err == nil && filepath.IsLocal(relative)
-}
-
-// RemoveCertificate removes the files saved by SaveCertificate from the data directory, because pg_rewind fails on
+// Remove removes the files saved by Save from the data directory, because pg_rewind fails on
 // read-only files and on symlinks.
-func (d *Dir) RemoveCertificate(files pg.ConfigFiles) error {
-	return d.withSavedCertificate(d.Path, files, func(_, path, target string) error {
-		return errors.Join(RemoveIfExists(d.User, path), RemoveIfExists(d.User, target))
+func (c *Certificate) Remove(files pg.ConfigFiles) error {
+	return c.withSaved(c.dir.Path, files, func(_, path, target string) error {
+		return errors.Join(RemoveIfExists(c.dir.User, path), RemoveIfExists(c.dir.User, target))
 	})
 }
 
-// RestoreCertificate copies the files saved by SaveCertificate back into the data directory.
-func (d *Dir) RestoreCertificate(files pg.ConfigFiles) error {
-	return d.restoreCertificateTo(d.Path, files)
+// Restore copies the files saved by Save back into the data directory.
+func (c *Certificate) Restore(files pg.ConfigFiles) error {
+	return c.restoreTo(c.dir.Path, files)
 }
 
-func (d *Dir) restoreCertificateTo(dir string, files pg.ConfigFiles) error {
-	return d.withSavedCertificate(dir, files, func(saved, path, target string) error {
-		if err := errors.Join(d.User.MakeParents(target), d.copyPrivately(saved, target)); err != nil || path == target {
+func (c *Certificate) restoreTo(dir string, files pg.ConfigFiles) error {
+	return c.withSaved(dir, files, func(saved, path, target string) error {
+		as := c.dir.User
+		if err := errors.Join(as.MakeParents(target), c.copyPrivately(saved, target)); err != nil || path == target {
 			return err
 		}
 		link, err := filepath.Rel(filepath.Dir(path), target)
-		return errors.Join(err, d.User.MakeParents(path), RemoveIfExists(d.User, path), d.User.Symlink(link, path))
+		return errors.Join(err, as.MakeParents(path), RemoveIfExists(as, path), as.Symlink(link, path))
 	})
 }
 
-// withSavedCertificate calls fn for each file saved by SaveCertificate. saved is the saved copy. path is the location
+// withSaved calls fn for each file saved by Save. saved is the saved copy. path is the location
 // in dir that the setting names, and target is the location of the actual file. The two differ if path is a symlink.
-func (d *Dir) withSavedCertificate(dir string, files pg.ConfigFiles, fn func(saved, path, target string) error) error {
-	for name, relative := range d.certificateFiles(files) {
-		saved, target := filepath.Join(d.savedCertificateDir(), name), relative
-		if !d.has(saved) {
+func (c *Certificate) withSaved(dir string, files pg.ConfigFiles, fn func(saved, path, target string) error) error {
+	for name, relative := range c.paths(files) {
+		saved, target := filepath.Join(c.savedDir(), name), relative
+		if !c.dir.has(saved) {
 			continue
 		}
-		text, _, err := d.User.ReadFile(saved + targetSuffix)
+		text, _, err := c.dir.User.ReadFile(saved + targetSuffix)
 		if filepath.IsLocal(string(text)) { // untrusted: PostgreSQL's user could have written it
 			target = string(text)
 		}
@@ -147,21 +144,21 @@ func (d *Dir) withSavedCertificate(dir string, files pg.ConfigFiles, fn func(sav
 	return nil
 }
 
-func (d *Dir) removeSavedCertificate() error {
-	return d.User.WithRoot().RemoveAll(d.savedCertificateDir())
+func (c *Certificate) removeSaved() error {
+	return c.dir.User.WithRoot().RemoveAll(c.savedDir())
 }
 
 // copyPrivately copies a symlink as is, or a regular file with access for PostgreSQL's user only. PostgreSQL accepts a
 // group-readable key only if it is owned by root.
 //
 // See https://www.postgresql.org/docs/current/ssl-tcp.html.
-func (d *Dir) copyPrivately(from, to string) error {
-	content, regular, err := d.User.ReadFile(from)
+func (c *Certificate) copyPrivately(from, to string) error {
+	content, regular, err := c.dir.User.ReadFile(from)
 	switch {
 	case err != nil:
 		return err
 	case regular:
-		return d.User.WriteFile(to, content)
+		return c.dir.User.WriteFile(to, content)
 	}
-	return d.User.Copy(from, to)
+	return c.dir.User.Copy(from, to)
 }

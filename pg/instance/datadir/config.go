@@ -22,18 +22,23 @@ const (
 	StandbySignal = "standby.signal"
 )
 
-// ReadConfig reads the configuration files of the data directory. A missing file, or one that is not a regular file,
+// Configuration reads and writes the configuration files and signal files of a data directory.
+type Configuration struct {
+	dir *Location
+}
+
+// Read reads the configuration files of the data directory. A missing file, or one that is not a regular file,
 // counts as empty. It returns an error if a file exists but cannot be read.
-func (d *Dir) ReadConfig() (pg.ConfigFiles, error) {
+func (c *Configuration) Read() (pg.ConfigFiles, error) {
 	var files pg.ConfigFiles
 	for _, file := range configTexts(&files) {
-		content, _, err := d.User.ReadFile(filepath.Join(d.Path, file.name))
+		content, _, err := c.dir.User.ReadFile(filepath.Join(c.dir.Path, file.name))
 		if err != nil {
 			return pg.ConfigFiles{}, fmt.Errorf("read configuration: %w", err)
 		}
 		*file.text = string(content)
 	}
-	_, err := d.User.Lstat(filepath.Join(d.Path, StandbySignal))
+	_, err := c.dir.User.Lstat(filepath.Join(c.dir.Path, StandbySignal))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return pg.ConfigFiles{}, fmt.Errorf("read configuration: %w", err)
 	}
@@ -56,21 +61,21 @@ func configTexts(files *pg.ConfigFiles) []configText {
 	}
 }
 
-// WriteConfig atomically writes each configuration file that differs from files, with PostgreSQL's user as the owner
+// Write atomically writes each configuration file that differs from files, with PostgreSQL's user as the owner
 // and mode 0600. A running server needs a reload to see the change. After an error, some of the files may have been
 // written.
-func (d *Dir) WriteConfig(files pg.ConfigFiles) error {
-	d.changing.Lock()
-	defer d.changing.Unlock()
-	return d.writeConfigTo(d.Path, files)
+func (c *Configuration) Write(files pg.ConfigFiles) error {
+	c.dir.changing.Lock()
+	defer c.dir.changing.Unlock()
+	return c.writeTo(c.dir.Path, files)
 }
 
-func (d *Dir) writeConfigTo(dir string, files pg.ConfigFiles) error {
-	if err := d.SetSignalFile(filepath.Join(dir, StandbySignal), files.Standby); err != nil {
+func (c *Configuration) writeTo(dir string, files pg.ConfigFiles) error {
+	if err := c.SetSignalFile(filepath.Join(dir, StandbySignal), files.Standby); err != nil {
 		return fmt.Errorf("write configuration: %w", err)
 	}
 	for _, file := range configTexts(&files) {
-		if err := d.writeIfChanged(filepath.Join(dir, file.name), []byte(*file.text)); err != nil {
+		if err := c.writeIfChanged(filepath.Join(dir, file.name), []byte(*file.text)); err != nil {
 			return fmt.Errorf("write configuration: %w", err)
 		}
 	}
@@ -78,19 +83,19 @@ func (d *Dir) writeConfigTo(dir string, files pg.ConfigFiles) error {
 }
 
 // writeIfChanged writes a file unless it is up to date.
-func (d *Dir) writeIfChanged(path string, content []byte) error {
-	if d.isUpToDate(path, content) {
+func (c *Configuration) writeIfChanged(path string, content []byte) error {
+	if c.isUpToDate(path, content) {
 		return nil
 	}
-	return d.User.WriteFile(path, content)
+	return c.dir.User.WriteFile(path, content)
 }
 
 // SetSignalFile creates or removes a signal file such as standby.signal, which PostgreSQL checks for at startup.
-func (d *Dir) SetSignalFile(signal string, present bool) error {
+func (c *Configuration) SetSignalFile(signal string, present bool) error {
 	if present {
-		return d.writeIfChanged(signal, nil)
+		return c.writeIfChanged(signal, nil)
 	}
-	return RemoveDurably(d.User, signal)
+	return RemoveDurably(c.dir.User, signal)
 }
 
 // RemoveIfExists removes a file. It returns an error only if the file exists and cannot be removed.
@@ -112,15 +117,30 @@ func RemoveDurably(as sysuser.User, path string) error {
 }
 
 // isUpToDate reports whether a file has the given content, PostgreSQL's user as its owner, and mode 0600.
-func (d *Dir) isUpToDate(path string, content []byte) bool {
-	have, exists, err := d.User.ReadFile(path)
+func (c *Configuration) isUpToDate(path string, content []byte) bool {
+	have, exists, err := c.dir.User.ReadFile(path)
 	if err != nil || !exists || !bytes.Equal(have, content) {
 		return false
 	}
-	info, err := d.User.Lstat(path)
+	info, err := c.dir.User.Lstat(path)
 	if err != nil || info.Mode().Perm() != 0o600 {
 		return false
 	}
 	stat, ok := info.Sys().(*syscall.Stat_t)
-	return ok && stat.Uid == d.User.UID
+	return ok && stat.Uid == c.dir.User.UID
+}
+
+// Names returns the names of the existing configuration files in the data directory that ramd would overwrite.
+func (c *Configuration) Names() (names []string, err error) {
+	for _, file := range configTexts(&pg.ConfigFiles{}) {
+		_, err := c.dir.User.Lstat(filepath.Join(c.dir.Path, file.name))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		names = append(names, file.name)
+	}
+	return names, nil
 }

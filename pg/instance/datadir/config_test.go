@@ -15,12 +15,12 @@ func TestConfigurationFiles(t *testing.T) {
 	n := pgtest.NewPrimary(t)
 	f := pgtest.Files("work_mem = '5MB'")
 	f.Auto, f.Standby = "# edited manually\nport = 1\n", true
-	if err := n.Data.WriteConfig(f); err != nil {
+	if err := n.Data.Conf.Write(f); err != nil {
 		t.Fatal(err)
 	}
 	read := func() pg.ConfigFiles {
 		t.Helper()
-		got, err := n.Data.ReadConfig()
+		got, err := n.Data.Conf.Read()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -42,7 +42,7 @@ func TestConfigurationFiles(t *testing.T) {
 
 	t.Run("a correct file is not rewritten", func(t *testing.T) {
 		before := stat()
-		if err := n.Data.WriteConfig(f); err != nil {
+		if err := n.Data.Conf.Write(f); err != nil {
 			t.Fatal(err)
 		}
 		if !os.SameFile(before, stat()) {
@@ -53,7 +53,7 @@ func TestConfigurationFiles(t *testing.T) {
 		if err := os.Chmod(path, 0o644); err != nil {
 			t.Fatal(err)
 		}
-		if err := n.Data.WriteConfig(f); err != nil {
+		if err := n.Data.Conf.Write(f); err != nil {
 			t.Fatal(err)
 		}
 		if stat().Mode().Perm() != 0o600 {
@@ -74,7 +74,7 @@ func TestConfigurationFiles(t *testing.T) {
 		if got := read().Managed; got != "" {
 			t.Errorf("read through the link: %q", got)
 		}
-		if err := n.Data.WriteConfig(f); err != nil {
+		if err := n.Data.Conf.Write(f); err != nil {
 			t.Fatal(err)
 		}
 		text, _ := os.ReadFile(victim)
@@ -84,7 +84,7 @@ func TestConfigurationFiles(t *testing.T) {
 	})
 	t.Run("standby.signal is removed", func(t *testing.T) {
 		f.Standby = false
-		if err := n.Data.WriteConfig(f); err != nil {
+		if err := n.Data.Conf.Write(f); err != nil {
 			t.Fatal(err)
 		}
 		if read().Standby {

@@ -15,18 +15,23 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// ReadControl reads the control file of the data directory; see ReadControlIn.
-func (d *Dir) ReadControl(ctx context.Context) (pg.ControlData, error) {
-	return d.ReadControlIn(ctx, d.Path)
+// ControlFile reads pg_control.
+type ControlFile struct {
+	dir *Location
 }
 
-// ReadControlIn reads the control file of the data directory dir, which must have the same major version. It retries a
+// Read reads the control file of the data directory; see ReadIn.
+func (c *ControlFile) Read(ctx context.Context) (pg.ControlData, error) {
+	return c.ReadIn(ctx, c.dir.Path)
+}
+
+// ReadIn reads the control file of the data directory dir, which must have the same major version. It retries a
 // checksum mismatch, which occurs if the server is writing the file concurrently. It returns fs.ErrNotExist if the file
 // is missing, and pg.ErrControlDamaged if the mismatch persists.
-func (d *Dir) ReadControlIn(ctx context.Context, dir string) (pg.ControlData, error) {
+func (c *ControlFile) ReadIn(ctx context.Context, dir string) (pg.ControlData, error) {
 	path := filepath.Join(dir, "global", "pg_control")
 	for tries := 1; ; tries++ {
-		file, exists, err := d.User.ReadFile(path)
+		file, exists, err := c.dir.User.ReadFile(path)
 		if err != nil { // a permission or I/O error does not imply that the data is damaged
 			return pg.ControlData{}, fmt.Errorf("could not read %s: %w; check its permissions and the storage", path, err)
 		}
@@ -35,7 +40,7 @@ func (d *Dir) ReadControlIn(ctx context.Context, dir string) (pg.ControlData, er
 			control, err = pg.ParseControlData(file)
 		}
 		if errors.Is(err, pg.ErrControlFormat) {
-			dump, dumpErr := d.dumpControl(ctx, dir)
+			dump, dumpErr := c.dump(ctx, dir)
 			if dumpErr != nil && !errors.Is(dumpErr, pg.ErrControlDamaged) {
 				return pg.ControlData{}, fmt.Errorf("%s: %w, and pg_controldata could not read it: %w", path, err, dumpErr)
 			}
@@ -66,10 +71,10 @@ func controlAdvice(dir string, exists bool) string {
 
 const controlTries = 10
 
-// dumpControl reads a control file with pg_controldata, for formats that package pg does not support.
-func (d *Dir) dumpControl(ctx context.Context, dir string) (pg.ControlData, error) {
+// dump reads a control file with pg_controldata, for formats that package pg does not support.
+func (c *ControlFile) dump(ctx context.Context, dir string) (pg.ControlData, error) {
 	var out, stderr bytes.Buffer
-	err := d.Run(ctx, program.Command{Program: "pg_controldata", Args: []string{"-D", dir}, Stdout: &out, Line: func(text string) bool {
+	err := c.dir.Run(ctx, program.Command{Program: "pg_controldata", Args: []string{"-D", dir}, Stdout: &out, Line: func(text string) bool {
 		stderr.WriteString(text + "\n")
 		return true
 	}})

@@ -48,7 +48,7 @@ func TestReadErrorIsNotReportedAsDamage(t *testing.T) {
 			if err := test.create(filepath.Join(dir, "global")); err != nil {
 				t.Fatal(err)
 			}
-			_, err := datadir.New(datadir.Config{}).ReadControlIn(t.Context(), dir)
+			_, err := datadir.New(datadir.Config{}).Control.ReadIn(t.Context(), dir)
 			if err == nil || strings.Contains(err.Error(), "move it away") != test.damaged {
 				t.Errorf("got %v, want an error that reports damage: %t", err, test.damaged)
 			}

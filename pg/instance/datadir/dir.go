@@ -7,17 +7,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
-	"sync"
-	"time"
 
-	"github.com/prometheus/procfs"
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/flock"
-	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/sysuser"
 )
@@ -44,14 +38,27 @@ type Config struct {
 	Step func(name string)
 }
 
-// Dir is one data directory. Its methods are safe for concurrent use. In addition to the documented errors, they return
+// Dir is one data directory, with a part for each of its resources. Its own methods are those that involve several
+// parts, such as Inspect.
+//
+// The methods of Dir and of its parts are safe for concurrent use. In addition to the documented errors, they return
 // any error from accessing files.
 type Dir struct {
-	Config
+	*Location
 
-	// changing is held while the data directory is written, built or renamed.
-	changing  sync.Mutex
-	buildLock *os.File // excludes builds by other processes; nil when no build is in progress
+	State       *StateDir
+	Control     *ControlFile
+	Conf        *Configuration
+	Sequences   *Sequences
+	WAL         *WAL
+	Certificate *Certificate
+	Log         *ServerLog
+	Tablespaces *Tablespaces
+	Kept        *KeptStore
+	Staging     *Staging
+	Rewind      *Rewind
+	Preseeded   *Preseeded
+	Adoption    *Adoption
 }
 
 // New returns a Dir for c. It does not access the file system.
@@ -59,21 +66,33 @@ func New(c Config) *Dir {
 	if c.Step == nil {
 		c.Step = func(string) {}
 	}
-	return &Dir{Config: c}
-}
-
-// Locked runs fn while holding the lock that serializes changes to the data directory.
-func (d *Dir) Locked(fn func() error) error {
-	d.changing.Lock()
-	defer d.changing.Unlock()
-	return fn()
+	l := &Location{Config: c}
+	d := &Dir{Location: l}
+	d.State = &StateDir{dir: l}
+	d.Control = &ControlFile{dir: l}
+	d.Conf = &Configuration{dir: l}
+	d.Sequences = &Sequences{dir: l}
+	d.WAL = &WAL{dir: l, control: d.Control}
+	d.Certificate = &Certificate{dir: l, state: d.State}
+	d.Log = &ServerLog{dir: l, conf: d.Conf}
+	d.Tablespaces = &Tablespaces{dir: l, state: d.State}
+	link := &walLink{dir: l, state: d.State, tablespaces: d.Tablespaces}
+	d.Kept = &KeptStore{dir: l, state: d.State, control: d.Control, wal: d.WAL, tablespaces: d.Tablespaces}
+	d.Staging = &Staging{
+		dir: l, state: d.State, conf: d.Conf, certificate: d.Certificate, log: d.Log,
+		tablespaces: d.Tablespaces, walLink: link, kept: d.Kept,
+	}
+	d.Rewind = &Rewind{dir: l, state: d.State, control: d.Control, conf: d.Conf, certificate: d.Certificate}
+	d.Preseeded = &Preseeded{dir: l, conf: d.Conf, tablespaces: d.Tablespaces}
+	d.Adoption = &Adoption{dir: l, state: d.State}
+	return d
 }
 
 // Change is like Locked, but first finishes an interrupted swap. It returns ErrBuilding if another process is building
 // a data directory.
 func (d *Dir) Change(fn func() error) error {
 	return d.Locked(func() error {
-		if err := d.finishSwap(); err != nil {
+		if err := d.Staging.finishSwap(); err != nil {
 			return err
 		}
 		return fn()
@@ -139,73 +158,6 @@ func Lock(as sysuser.User, path string) (*os.File, error) {
 	return dir, nil
 }
 
-// CheckStopped returns ErrRunning if any PostgreSQL process is using the data directory.
-func (d *Dir) CheckStopped() error {
-	found, err := guard.Processes(d.Path)
-	if err != nil {
-		return err
-	}
-	if len(found) > 0 {
-		return fmt.Errorf("%w %s (process %d); stop it first", ErrRunning, d.Path, found[0].PID)
-	}
-	return nil
-}
-
-// checkRenamable returns an error if the data directory cannot be renamed, or PostgreSQL's user
-// cannot reach it.
-func (d *Dir) checkRenamable() error {
-	path, parent := d.Path, filepath.Dir(d.Path)
-	mounted, err := isMountPoint(path)
-	if err != nil {
-		return err
-	}
-	if mounted {
-		return fmt.Errorf("%s %w: it is a mount point; set data_dir to a directory inside, such as %s",
-			path, ErrNotReplaceable, filepath.Join(path, "data"))
-	}
-	if err := d.User.CheckWritable(parent); err != nil {
-		return fmt.Errorf("%s %w: its parent directory is not writable: %w; make %s writable for system user %s or change data_dir",
-			path, ErrNotReplaceable, err, parent, d.User.Name)
-	}
-	return d.User.CheckTraversal(parent)
-}
-
-// CheckCreatable returns an error if a data directory cannot be created at Path. It removes the test directory that it
-// creates.
-func (d *Dir) CheckCreatable() error {
-	parent := filepath.Dir(d.Path)
-	for {
-		if _, err := os.Lstat(parent); !errors.Is(err, fs.ErrNotExist) {
-			break
-		}
-		parent = filepath.Dir(parent)
-	}
-	test := filepath.Join(parent, fmt.Sprintf(".ram-check-%d-%d", os.Getpid(), time.Now().UnixNano()))
-	err := d.User.MakeDir(test)
-	if err == nil {
-		err = d.User.Remove(test)
-	}
-	if err != nil {
-		return fmt.Errorf("data directory %s cannot be created: %w; correct that, or change data_dir", d.Path, err)
-	}
-	if parent == filepath.Dir(d.Path) {
-		return d.checkRenamable()
-	}
-	return d.User.CheckTraversal(parent)
-}
-
-// isMountPoint reads the kernel's table of mounts, which also contains bind mounts within one
-// file system.
-func isMountPoint(path string) (bool, error) {
-	mounts, err := procfs.GetMounts()
-	return slices.ContainsFunc(mounts, func(m *procfs.MountInfo) bool { return unescapeMount(m.MountPoint) == path }), err
-}
-
-// unescapeMount undoes the octal escapes of mountinfo.
-func unescapeMount(s string) string {
-	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(s)
-}
-
 // WrongSystem returns an error that wraps ErrWrongSystem and includes both system identifiers. The argument what names
 // the server or directory, and begins the message.
 func WrongSystem(what string, have, want pg.SystemID) error {
@@ -241,4 +193,26 @@ func (d *Dir) CheckReplaceable(ctx context.Context, generation uint64, system pg
 		return false, fmt.Errorf("%w; move %s away or change data_dir", WrongSystem("the data directory", current.SystemID, system), d.Path)
 	}
 	return current.SystemID != 0 && current.Generation == generation && !current.Rewinding, nil
+}
+
+// HasReplaced reports whether a replaced data directory or an interrupted clone is awaiting RemoveReplaced.
+func (d *Dir) HasReplaced() bool {
+	paths, _, err := d.Kept.asides()
+	_, interrupted := d.Staging.interruptedClone()
+	return err == nil && len(paths) > 0 || interrupted
+}
+
+// RemoveReplaced removes the replaced data directories, after preserving their diverged WAL as specified by keep. Call
+// it once the server on the new directory is streaming. It never removes a directory renamed by Retire. It also removes
+// the files of an interrupted clone, which remain if the node has resumed using its old directory. It returns an error
+// if the WAL cannot be preserved or a file cannot be removed.
+func (d *Dir) RemoveReplaced(ctx context.Context, keep KeepWAL) error {
+	d.changing.Lock()
+	defer d.changing.Unlock()
+	if _, interrupted := d.Staging.interruptedClone(); interrupted {
+		if err := d.Staging.DiscardFailed(); err != nil {
+			return err
+		}
+	}
+	return d.Kept.removeAsides(ctx, keep)
 }

@@ -32,7 +32,7 @@ func (d *Dir) Init(ctx context.Context, o InitOptions) error {
 		if done, err := d.checkFree(m); done || err != nil {
 			return err
 		}
-		return d.Replace(Build{Marker: &m, Files: o.Files, Fill: func(dir string) error {
+		return d.Staging.Replace(Build{Marker: &m, Files: o.Files, Fill: func(dir string) error {
 			err := d.initdb(ctx, dir, cmp.Or(o.Locale, "C.UTF-8"))
 			if o.Locale == "" && err != nil && strings.Contains(err.Error(), "invalid locale") {
 				return d.initdb(ctx, dir, "C")
@@ -66,7 +66,7 @@ const walSegment = 4
 
 // initdb runs initdb. It passes the password in a temporary file that only PostgreSQL's user can read.
 func (d *Dir) initdb(ctx context.Context, dir, locale string) error {
-	password := filepath.Join(d.SocketDir(), "initdb-password")
+	password := filepath.Join(d.State.SocketDir(), "initdb-password")
 	if err := d.User.WriteFile(password, []byte(d.SuperuserPassword()+"\n")); err != nil {
 		return err
 	}

@@ -60,7 +60,7 @@ func TestInit(t *testing.T) {
 	if created.SystemID == 0 || created.Checkpoint == 0 {
 		t.Errorf("system identifier %s, checkpoint %s", created.SystemID, created.Checkpoint)
 	}
-	if got, err := n.Data.ReadConfig(); err != nil || got != options.Files {
+	if got, err := n.Data.Conf.Read(); err != nil || got != options.Files {
 		t.Errorf("configuration: %v: %s", err, cmp.Diff(options.Files, got))
 	}
 	pgtest.NoLeftovers(t, n)

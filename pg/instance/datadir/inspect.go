@@ -9,11 +9,11 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/sysuser"
-
-	"golang.org/x/sys/unix"
 )
 
 // Inspect describes the data directory. It modifies nothing, except that it first finishes a swap if ramd was killed
@@ -21,7 +21,7 @@ import (
 // returns the errors of Describe.
 func (d *Dir) Inspect(ctx context.Context) (pg.DataDirectory, error) {
 	if d.changing.TryLock() {
-		err := d.finishSwap()
+		err := d.Staging.finishSwap()
 		d.changing.Unlock()
 		if err != nil && !errors.Is(err, ErrBuilding) {
 			return pg.DataDirectory{}, err
@@ -62,15 +62,6 @@ func StateOf(as sysuser.User, path string) (pg.DirState, error) {
 	return pg.DirCluster, nil
 }
 
-// Exists reports whether there is a data directory at Path. It returns ErrForeign if there is something else.
-func (d *Dir) Exists() (bool, error) {
-	state, err := StateOf(d.User, d.Path)
-	if state == pg.DirForeign {
-		err = fmt.Errorf("%s %w; move it away or change data_dir", d.Path, ErrForeign)
-	}
-	return state == pg.DirCluster, err
-}
-
 // ReadPostmasterPID reads postmaster.pid in a data directory. It returns the zero value if the file is missing,
 // unreadable or incomplete.
 func ReadPostmasterPID(as sysuser.User, dir string) pg.PostmasterPID {
@@ -87,7 +78,7 @@ func VersionOf(as sysuser.User, dir string) int {
 }
 
 // Describe reads the version, marker and control file of a data directory. For another major version, it sets only
-// State and Version. It returns an error if PG_VERSION is malformed, and the errors of ReadControlIn.
+// State and Version. It returns an error if PG_VERSION is malformed, and the errors of ControlFile.ReadIn.
 func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error) {
 	version, _, err := d.User.ReadFile(filepath.Join(dir, "PG_VERSION"))
 	if err != nil {
@@ -111,7 +102,7 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 		found.RestoreWarnings = mark.Restored.Warnings
 	}
 	if dir == d.Path {
-		state, is, err := d.Rewinding(mark)
+		state, is, err := d.State.Rewinding(mark)
 		if err != nil {
 			return pg.DataDirectory{}, err
 		}
@@ -123,7 +114,7 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	// Check the label before reading the control file, because the server updates the control file first and then
 	// removes the label. In the other order, a backup that is just starting could be mistaken for a former primary.
 	found.BackupLabel = d.has(filepath.Join(dir, "backup_label"))
-	control, err := d.ReadControlIn(ctx, dir)
+	control, err := d.Control.ReadIn(ctx, dir)
 	if err != nil && found.SystemID != 0 {
 		return found, nil // pg_rewind 13 empties the file before it writes it
 	}
@@ -140,13 +131,7 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 		found.RewoundForTerm = 0 // the server has run as a primary since the rewind
 	}
 	if found.Copied && dir == d.Path && (found.Standby || guard.Postmaster(dir) == 0) {
-		found.NextWAL, err = d.nextWAL(control, found.BackupLabel)
+		found.NextWAL, err = d.WAL.streamingStart(control, found.BackupLabel)
 	}
 	return found, err
-}
-
-// has reports whether a file is known to exist.
-func (d *Dir) has(path string) bool {
-	_, err := d.User.Lstat(path)
-	return err == nil
 }

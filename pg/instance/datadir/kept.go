@@ -26,20 +26,29 @@ func removedText(at time.Time, reason string) string {
 	return at.UTC().Format(time.RFC3339) + ": " + reason
 }
 
-// Kept lists the unused files that this node retains on disk: retired data directories, diverged WAL and leftover
-// tablespaces, oldest first, followed by the directories that await RemoveReplaced. Sizes are not set; see KeptSize.
-func (d *Dir) Kept() ([]pg.KeptFiles, error) {
+// KeptStore manages the files that the node no longer uses: replaced and retired data directories, and diverged WAL.
+type KeptStore struct {
+	dir         *Location
+	state       *StateDir
+	control     *ControlFile
+	wal         *WAL
+	tablespaces *Tablespaces
+}
+
+// List lists the unused files that this node retains on disk: retired data directories, diverged WAL and leftover
+// tablespaces, oldest first, followed by the directories that await RemoveReplaced. Sizes are not set; see Size.
+func (s *KeptStore) List() ([]pg.KeptFiles, error) {
 	var kept []pg.KeptFiles
 	for _, kind := range []string{removedData, keptWAL} {
-		paths, err := d.User.PathsWithPrefix(d.Path + kind)
+		paths, err := s.dir.User.PathsWithPrefix(s.dir.Path + kind)
 		if err != nil {
 			return nil, err
 		}
 		for _, path := range paths {
-			if path == d.unfinishedWAL() {
+			if path == s.unfinishedWAL() {
 				continue
 			}
-			mark, _, err := ReadMarker(d.User, path)
+			mark, _, err := ReadMarker(s.dir.User, path)
 			if err != nil {
 				return nil, err
 			}
@@ -51,33 +60,33 @@ func (d *Dir) Kept() ([]pg.KeptFiles, error) {
 			kept = append(kept, k)
 		}
 	}
-	left, err := d.leftoverTablespaces()
+	left, err := s.tablespaces.leftovers()
 	if err != nil {
 		return nil, err
 	}
 	for tsDir, at := range left {
 		what := "a tablespace"
-		if d.isWALDir(tsDir) {
+		if s.tablespaces.isWALDir(tsDir) {
 			what = "the WAL"
 		}
 		kept = append(kept, pg.KeptFiles{Path: tsDir, At: at, Reason: what + " of a data directory that was replaced"})
 	}
 	slices.SortFunc(kept, func(a, b pg.KeptFiles) int { return cmp.Or(a.At.Compare(b.At), strings.Compare(a.Path, b.Path)) })
-	asides, _, err := d.asides()
+	asides, _, err := s.asides()
 	for _, path := range asides {
 		kept = append(kept, pg.KeptFiles{Path: path, Reason: "it was replaced by a new clone", Temporary: true})
 	}
 	return kept, err
 }
 
-// RemoveKept removes the given entries of Kept at an operator's request, including the tablespaces of data directories.
+// Remove removes the given entries of List at an operator's request, including the tablespaces of data directories.
 // It returns an error if the node has no current data directory, and never removes files that a running server uses.
-func (d *Dir) RemoveKept(paths []string) error {
-	if state, err := StateOf(d.User, d.Path); err != nil || state != pg.DirCluster {
+func (s *KeptStore) Remove(paths []string) error {
+	if state, err := StateOf(s.dir.User, s.dir.Path); err != nil || state != pg.DirCluster {
 		return fmt.Errorf("there is no data directory at %s, so the kept files may be the only copy: "+
-			"delete them manually if they are not needed", d.Path)
+			"delete them manually if they are not needed", s.dir.Path)
 	}
-	kept, err := d.Kept()
+	kept, err := s.List()
 	if err != nil {
 		return err
 	}
@@ -85,22 +94,22 @@ func (d *Dir) RemoveKept(paths []string) error {
 		if k.Temporary || !slices.Contains(paths, k.Path) {
 			continue
 		}
-		if err := d.removeKept(k.Path); err != nil {
+		if err := s.removeEntry(k.Path); err != nil {
 			return fmt.Errorf("delete %s: %w", k.Path, err)
 		}
-		d.Logger.Info().Str("path", k.Path).Msg("deleted kept files at an operator's request")
+		s.dir.Logger.Info().Str("path", k.Path).Msg("deleted kept files at an operator's request")
 	}
 	return nil
 }
 
-func (d *Dir) removeKept(path string) error {
-	tsDirs, err := d.externalDirsOf(path)
+func (s *KeptStore) removeEntry(path string) error {
+	tsDirs, err := s.externalDirsOf(path)
 	if err != nil {
 		return err
 	}
 	var used map[string]bool
 	if len(tsDirs) > 0 {
-		if used, err = d.usedOnHost(path); err != nil {
+		if used, err = s.tablespaces.usedOnHost(path); err != nil {
 			return err
 		}
 	}
@@ -111,37 +120,38 @@ func (d *Dir) removeKept(path string) error {
 		if used[tsDir] {
 			continue
 		}
-		if err := d.RemoveTablespace(tsDir, d.majorOf(path)); err != nil {
+		if err := s.tablespaces.Remove(tsDir, s.tablespaces.majorOf(path)); err != nil {
 			return err
 		}
 	}
-	if err := d.Locked(func() error { return d.updateLeftoverTablespaces(nil, tsDirs) }); err != nil || !d.isSibling(path) {
+	err = s.dir.Locked(func() error { return s.tablespaces.updateLeftovers(nil, tsDirs) })
+	if err != nil || !s.isSibling(path) {
 		return err
 	}
-	return d.User.RemoveAll(path)
+	return s.dir.User.RemoveAll(path)
 }
 
 // isSibling reports whether path is one of the directories that ram creates next to the data directory, as opposed to a
 // tablespace.
-func (d *Dir) isSibling(path string) bool { return strings.HasPrefix(path, d.Path+".ram-") }
+func (s *KeptStore) isSibling(path string) bool { return strings.HasPrefix(path, s.dir.Path+".ram-") }
 
-// externalDirsOf returns the tablespace and WAL directories of an entry of Kept. For a leftover tablespace, it returns
+// externalDirsOf returns the tablespace and WAL directories of an entry of List. For a leftover tablespace, it returns
 // path itself.
-func (d *Dir) externalDirsOf(path string) ([]string, error) {
-	if !d.isSibling(path) {
+func (s *KeptStore) externalDirsOf(path string) ([]string, error) {
+	if !s.isSibling(path) {
 		return []string{path}, nil
 	}
-	return externalDirs(d.User, path)
+	return externalDirs(s.dir.User, path)
 }
 
-// KeptSize returns the size of an entry of Kept, including its tablespaces. It walks the directory trees, so it can be
+// Size returns the size of an entry of List, including its tablespaces. It walks the directory trees, so it can be
 // slow.
-func (d *Dir) KeptSize(ctx context.Context, path string) (pg.Bytes, error) {
-	tsDirs, err := d.externalDirsOf(path)
+func (s *KeptStore) Size(ctx context.Context, path string) (pg.Bytes, error) {
+	tsDirs, err := s.externalDirsOf(path)
 	if err != nil {
 		return 0, err
 	}
-	if d.isSibling(path) {
+	if s.isSibling(path) {
 		tsDirs = append(tsDirs, path)
 	}
 	var size pg.Bytes
@@ -158,7 +168,7 @@ func (d *Dir) KeptSize(ctx context.Context, path string) (pg.Bytes, error) {
 		return nil
 	}
 	for _, tsDir := range tsDirs {
-		if err := d.User.Do(func() error { return filepath.WalkDir(tsDir, add) }); err != nil {
+		if err := s.dir.User.Do(func() error { return filepath.WalkDir(tsDir, add) }); err != nil {
 			return 0, err
 		}
 	}

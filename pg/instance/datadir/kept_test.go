@@ -74,17 +74,17 @@ func TestTablespacesOfAReplacedDirectory(t *testing.T) {
 	if want := []string{"filled/PG_13_202007201", "other/PG_15_202209061"}; !slices.Equal(left(), want) {
 		t.Errorf("got %q, want only the files that other servers may use", left())
 	}
-	kept, err := d.Kept()
+	kept, err := d.Kept.List()
 	if err != nil || !slices.Equal(paths(kept), []string{"other"}) || time.Since(kept[0].At) > time.Minute {
 		t.Fatalf("Kept returned %+v, %v; want only the tablespace named other", kept, err)
 	}
-	if size, err := d.KeptSize(t.Context(), other); size != 8192 || err != nil {
+	if size, err := d.Kept.Size(t.Context(), other); size != 8192 || err != nil {
 		t.Errorf("KeptSize returned %s, %v; want 8kB", size, err)
 	}
-	if err := d.RemoveKept([]string{other}); err != nil {
+	if err := d.Kept.Remove([]string{other}); err != nil {
 		t.Fatal(err)
 	}
-	if kept, err := d.Kept(); len(kept) > 0 || err != nil || len(left()) != 1 {
+	if kept, err := d.Kept.List(); len(kept) > 0 || err != nil || len(left()) != 1 {
 		t.Errorf("Kept returned %+v, %v, and %q remain; want nothing kept and one directory", kept, err, left())
 	}
 }
@@ -96,17 +96,17 @@ func TestRemoveKeptRemovesOnlyKeptFiles(t *testing.T) {
 	previous, tsDir := d.Path+".ram-removed-20261223T190141Z", filepath.Join(dir, "fast")
 	fakeDataDir(t, d, previous, datadir.Marker{Generation: 1, Removed: "2026-12-23T19:01:41Z: it is old"}, tsDir)
 	all := []string{previous, d.Path, dir, d.Path + ".ram-aside-1"}
-	if err := d.RemoveKept(all); err == nil {
+	if err := d.Kept.Remove(all); err == nil {
 		t.Error("the only copy could be removed")
 	}
 	fakeDataDir(t, d, d.Path, datadir.Marker{Generation: 2})
 	fakeDataDir(t, d, d.Path+".ram-aside-1", datadir.Marker{Generation: 2})
-	kept, err := d.Kept()
+	kept, err := d.Kept.List()
 	if err != nil || !slices.Equal(paths(kept), []string{filepath.Base(previous), "data.ram-aside-1"}) ||
 		kept[0].Reason != "it is old" || !kept[1].Temporary {
 		t.Errorf("Kept returned %+v, %v; want the retired and the replaced directory", kept, err)
 	}
-	if err := d.RemoveKept(all); err != nil {
+	if err := d.Kept.Remove(all); err != nil {
 		t.Fatal(err)
 	}
 	left, _ := filepath.Glob(filepath.Join(dir, "*"))

@@ -20,18 +20,18 @@ import (
 // with a timestamp.
 const leftoverFile = "tablespaces-left.json"
 
-func (d *Dir) leftoverTablespaces() (map[string]time.Time, error) {
+func (t *Tablespaces) leftovers() (map[string]time.Time, error) {
 	left := map[string]time.Time{}
-	if _, err := d.ReadState(leftoverFile, &left); err != nil {
+	if _, err := t.state.Read(leftoverFile, &left); err != nil {
 		return nil, err
 	}
-	maps.DeleteFunc(left, func(tsDir string, _ time.Time) bool { return d.isFree(tsDir) })
+	maps.DeleteFunc(left, func(tsDir string, _ time.Time) bool { return t.isFree(tsDir) })
 	return left, nil
 }
 
-// updateLeftoverTablespaces adds and removes entries in leftoverFile. The caller must hold changing.
-func (d *Dir) updateLeftoverTablespaces(add, remove []string) error {
-	left, err := d.leftoverTablespaces()
+// updateLeftovers adds and removes entries in leftoverFile. The caller must hold changing.
+func (t *Tablespaces) updateLeftovers(add, remove []string) error {
+	left, err := t.leftovers()
 	if err != nil {
 		return err
 	}
@@ -43,61 +43,61 @@ func (d *Dir) updateLeftoverTablespaces(add, remove []string) error {
 	if maps.Equal(before, left) {
 		return nil
 	}
-	return d.WriteState(leftoverFile, left)
+	return t.state.Write(leftoverFile, left)
 }
 
-// removeTablespaces removes the tablespaces of a replaced data directory, if this node created their directories or
+// removeAllOf removes the tablespaces of a replaced data directory, if this node created their directories or
 // found them empty. Any other tablespace may be in use by another server on this host, and is recorded in leftoverFile
 // instead.
-func (d *Dir) removeTablespaces(dir string) error {
-	links, err := externalDirs(d.User, dir)
+func (t *Tablespaces) removeAllOf(dir string) error {
+	links, err := externalDirs(t.dir.User, dir)
 	if err != nil || len(links) == 0 {
 		return err
 	}
-	used, err := d.TablespacesInUse(dir)
+	used, err := t.InUse(dir)
 	if err != nil {
 		return err
 	}
-	mark, _, err := ReadMarker(d.User, dir)
+	mark, _, err := ReadMarker(t.dir.User, dir)
 	if err != nil {
 		return err
 	}
-	own := regexp.MustCompile(`[./]ram-` + regexp.QuoteMeta(d.Node) + `-[0-9.]+$`)
-	filled := d.isOwn(mark)
+	own := regexp.MustCompile(`[./]ram-` + regexp.QuoteMeta(t.dir.Node) + `-[0-9.]+$`)
+	filled := t.dir.isOwn(mark)
 	var left []string
 	for _, tsDir := range links {
 		switch {
 		case used[tsDir]:
 		case own.MatchString(tsDir), filled && slices.Contains(mark.Tablespaces, tsDir):
-			if err := d.RemoveTablespace(tsDir, d.majorOf(dir)); err != nil {
+			if err := t.Remove(tsDir, t.majorOf(dir)); err != nil {
 				return fmt.Errorf("remove a tablespace of a replaced data directory: %w", err)
 			}
 		default:
 			left = append(left, tsDir)
 		}
 	}
-	return d.updateLeftoverTablespaces(left, nil)
+	return t.updateLeftovers(left, nil)
 }
 
 // majorOf returns the major version of a data directory, or Major if it has none.
-func (d *Dir) majorOf(dir string) int { return cmp.Or(VersionOf(d.User, dir), d.Major) }
+func (t *Tablespaces) majorOf(dir string) int { return cmp.Or(VersionOf(t.dir.User, dir), t.dir.Major) }
 
-// RemoveTablespace removes the files of one major version from a tablespace or WAL directory. It also removes the
+// Remove removes the files of one major version from a tablespace or WAL directory. It also removes the
 // directory itself if the directory is then empty and is not a mount point.
-func (d *Dir) RemoveTablespace(tsDir string, major int) error {
+func (t *Tablespaces) Remove(tsDir string, major int) error {
 	version := TablespacePrefix(major)
-	wal := d.isWALDir(tsDir)
+	wal := t.isWALDir(tsDir)
 	if wal {
-		if r, taken := ReserveOf(d.User, tsDir); taken > 0 {
+		if r, taken := ReserveOf(t.dir.User, tsDir); taken > 0 {
 			_ = r.Free() // a failure only wastes space
 		}
 	}
-	if err := d.clearTablespace(tsDir, func(name string) bool {
+	if err := t.removeEntries(tsDir, func(name string) bool {
 		return strings.HasPrefix(name, version) || wal && isWAL(name)
 	}); err != nil {
 		return err
 	}
-	err := d.User.RemoveOwnDir(tsDir)
+	err := t.dir.User.RemoveOwnDir(tsDir)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, unix.EBUSY) {
 		return nil
 	}
@@ -106,8 +106,8 @@ func (d *Dir) RemoveTablespace(tsDir string, major int) error {
 
 // usedOnHost returns the tablespace and WAL directories of all servers running on this host, and of all of this node's
 // data directories. It skips this node's data directory at the path except.
-func (d *Dir) usedOnHost(except string) (map[string]bool, error) {
-	used, err := d.TablespacesInUse(except)
+func (t *Tablespaces) usedOnHost(except string) (map[string]bool, error) {
+	used, err := t.InUse(except)
 	if err != nil {
 		return nil, err
 	}
@@ -115,5 +115,5 @@ func (d *Dir) usedOnHost(except string) (map[string]bool, error) {
 	if err != nil {
 		return nil, err
 	}
-	return used, d.addExternalDirs(used, dirs)
+	return used, t.addExternalDirs(used, dirs)
 }

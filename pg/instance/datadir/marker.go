@@ -2,7 +2,9 @@ package datadir
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -45,13 +47,13 @@ type Marker struct {
 }
 
 // isOwn reports whether m marks a data directory of this node.
-func (d *Dir) isOwn(m Marker) bool { return m.Cluster == d.Cluster && m.Node == d.Node }
+func (l *Location) isOwn(m Marker) bool { return m.Cluster == l.Cluster && m.Node == l.Node }
 
 // OwnGeneration returns the generation in the marker of the data directory, or zero if the marker is unreadable or
 // belongs to another node. The generation identifies a directory even if its control file is damaged.
-func (d *Dir) OwnGeneration() uint64 {
-	m, _, err := ReadMarker(d.User, d.Path)
-	if err != nil || !d.isOwn(m) {
+func (l *Location) OwnGeneration() uint64 {
+	m, _, err := ReadMarker(l.User, l.Path)
+	if err != nil || !l.isOwn(m) {
 		return 0
 	}
 	return m.Generation
@@ -72,12 +74,12 @@ func ReadMarker(as sysuser.User, dir string) (Marker, bool, error) {
 }
 
 // WriteMarker atomically writes the marker of a directory.
-func (d *Dir) WriteMarker(dir string, m Marker) error {
+func (l *Location) WriteMarker(dir string, m Marker) error {
 	text, err := json.Marshal(m)
 	if err != nil {
 		return err
 	}
-	if err := d.User.WriteFile(filepath.Join(dir, MarkerFile), append(text, '\n')); err != nil {
+	if err := l.User.WriteFile(filepath.Join(dir, MarkerFile), append(text, '\n')); err != nil {
 		return fmt.Errorf("write the marker of %s: %w", dir, err)
 	}
 	return nil
@@ -94,4 +96,26 @@ type Recovered struct {
 	Time time.Time `json:"time,omitzero"`
 	// Warnings has one line for each property of the restored data that may need an operator's action.
 	Warnings string `json:"warnings,omitempty"`
+}
+
+// CheckOwn returns an error if the working directory dir exists and was not created for this node. A directory that is
+// empty or contains only a partially written marker counts as this node's.
+func (l *Location) CheckOwn(dir string) error {
+	entries, err := l.User.ReadDir(dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if m, marked, err := ReadMarker(l.User, dir); err != nil || marked && l.isOwn(m) {
+		return err
+	}
+	for _, entry := range entries {
+		if entry.Name() != MarkerFile+sysuser.TempSuffix {
+			return fmt.Errorf("%s already exists and was not created for node %s of cluster %s; move it away",
+				dir, l.Node, l.Cluster)
+		}
+	}
+	return nil
 }

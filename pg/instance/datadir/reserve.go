@@ -63,10 +63,10 @@ func (r Reserve) Free() error {
 }
 
 // freeReserves removes the reserves of a data directory that is no longer used.
-func (d *Dir) freeReserves(dataDir string) error {
+func freeReserves(as sysuser.User, dataDir string) error {
 	var problems []error
 	for _, dir := range []string{dataDir, filepath.Join(dataDir, "pg_wal")} {
-		if r, taken := ReserveOf(d.User, dir); taken > 0 {
+		if r, taken := ReserveOf(as, dir); taken > 0 {
 			problems = append(problems, r.Free())
 		}
 	}

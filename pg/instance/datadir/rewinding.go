@@ -22,64 +22,74 @@ type RewindState struct {
 // Rewinding returns the RewindState and reports whether a rewind of the data directory was interrupted. It reports
 // false if the state refers to an earlier directory or to a finished rewind. If the state file cannot be read, it
 // reports true along with the error.
-func (d *Dir) Rewinding(mark Marker) (state RewindState, is bool, err error) {
-	is, err = d.ReadState(rewindFile, &state)
+func (s *StateDir) Rewinding(mark Marker) (state RewindState, is bool, err error) {
+	is, err = s.Read(rewindFile, &state)
 	if err != nil {
 		return state, true, err
 	}
 	if is && state == (RewindState{}) {
 		return state, true, nil // the file is damaged, but it exists only during a rewind
 	}
-	own := d.isOwn(mark)
+	own := s.dir.isOwn(mark)
 	replaced := own && mark.Generation != state.Before && mark.Generation != state.After
 	finished := own && state.Term != 0 && mark.RewoundForTerm == state.Term
 	return state, is && !replaced && !finished, nil
 }
 
-// BeginRewind durably records that a rewind for term is starting. It also clears Marker.RewoundForTerm, so that a
+// Rewind records the beginning and the end of a run of pg_rewind, so that an interrupted run is detected.
+type Rewind struct {
+	dir         *Location
+	state       *StateDir
+	control     *ControlFile
+	conf        *Configuration
+	certificate *Certificate
+}
+
+// Begin durably records that a rewind for term is starting. It also clears Marker.RewoundForTerm, so that a
 // marker with the new term proves that the rewind has finished.
-func (d *Dir) BeginRewind(generation, term uint64, system pg.SystemID) error {
-	mark, _, err := ReadMarker(d.User, d.Path)
+func (r *Rewind) Begin(generation, term uint64, system pg.SystemID) error {
+	mark, _, err := ReadMarker(r.dir.User, r.dir.Path)
 	if err != nil {
 		return err
 	}
 	if mark.RewoundForTerm != 0 {
 		mark.RewoundForTerm = 0
-		if err := d.WriteMarker(d.Path, mark); err != nil {
+		if err := r.dir.WriteMarker(r.dir.Path, mark); err != nil {
 			return err
 		}
 	}
-	return d.WriteState(rewindFile, RewindState{Before: mark.Generation, After: generation, Term: term, SystemID: system})
+	state := RewindState{Before: mark.Generation, After: generation, Term: term, SystemID: system}
+	return r.state.Write(rewindFile, state)
 }
 
-// CancelRewind removes the RewindState of a rewind that has modified nothing.
-func (d *Dir) CancelRewind() error { return d.removeState(rewindFile) }
+// Cancel removes the RewindState of a rewind that has modified nothing.
+func (r *Rewind) Cancel() error { return r.state.remove(rewindFile) }
 
-// EndRewind turns the rewound directory into this node's standby. pg_rewind has copied the primary's configuration,
-// certificate and marker, so EndRewind replaces them with those of this node. The new marker lists the given
+// End turns the rewound directory into this node's standby. pg_rewind has copied the primary's configuration,
+// certificate and marker, so End replaces them with those of this node. The new marker lists the given
 // tablespaces. The RewindState is removed last.
-func (d *Dir) EndRewind(ctx context.Context, generation, term uint64, files pg.ConfigFiles, tablespaces []string) error {
+func (r *Rewind) End(ctx context.Context, generation, term uint64, files pg.ConfigFiles, tablespaces []string) error {
 	files.Standby = true
-	if err := errors.Join(d.writeConfigTo(d.Path, files), d.RestoreCertificate(files)); err != nil {
+	if err := errors.Join(r.conf.writeTo(r.dir.Path, files), r.certificate.Restore(files)); err != nil {
 		return err
 	}
-	control, err := d.ReadControl(ctx)
+	control, err := r.control.Read(ctx)
 	if err != nil {
 		return err
 	}
 	m := Marker{
-		Cluster: d.Cluster, Node: d.Node, Generation: generation,
+		Cluster: r.dir.Cluster, Node: r.dir.Node, Generation: generation,
 		Tablespaces: tablespaces, RewoundForTerm: term, RewoundState: control.State, RewoundCheckpoint: control.Checkpoint,
 	}
-	if err := d.WriteMarker(d.Path, m); err != nil {
+	if err := r.dir.WriteMarker(r.dir.Path, m); err != nil {
 		return err
 	}
-	d.Step("rewound")
-	if err := d.removeState(rewindFile); err != nil {
+	r.dir.Step("rewound")
+	if err := r.state.remove(rewindFile); err != nil {
 		return err
 	}
-	d.Logger.Info().Uint64("term", term).Msg("data directory rewound")
-	return d.removeSavedCertificate()
+	r.dir.Logger.Info().Uint64("term", term).Msg("data directory rewound")
+	return r.certificate.removeSaved()
 }
 
 // ErrRewinding is returned for a data directory whose rewind was interrupted.

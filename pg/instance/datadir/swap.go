@@ -11,96 +11,98 @@ import (
 
 // swapIn renames the old data directory and moves the new one into place. ramd may be killed after any step;
 // pg/DESIGN.md explains why the order is safe.
-func (d *Dir) swapIn(b Build) error {
+func (s *Staging) swapIn(b Build) error {
 	m := *b.Marker
 	m.Complete = true
-	d.Step("new directory built")
-	if err := d.WriteMarker(d.buildDir(), m); err != nil {
+	s.dir.Step("new directory built")
+	if err := s.dir.WriteMarker(s.dir.buildDir(), m); err != nil {
 		return err
 	}
-	d.Step("new directory complete")
-	if err := d.CheckStopped(); err != nil {
+	s.dir.Step("new directory complete")
+	if err := s.dir.CheckStopped(); err != nil {
 		return err
 	}
-	empty, err := d.User.IsEmptyOrAbsent(d.Path)
+	empty, err := s.dir.User.IsEmptyOrAbsent(s.dir.Path)
 	if err != nil {
 		return err
 	}
 	if !empty {
-		if err := d.moveAside(b); err != nil {
+		if err := s.moveAside(b); err != nil {
 			return err
 		}
 	}
-	return d.moveIn()
+	return s.moveIn()
 }
 
-func (d *Dir) moveAside(b Build) error {
-	aside, err := d.asideName(b)
+func (s *Staging) moveAside(b Build) error {
+	aside, err := s.kept.asideName(b)
 	if err != nil {
 		return err
 	}
-	if err := d.User.Rename(d.Path, aside); err != nil {
+	if err := s.dir.User.Rename(s.dir.Path, aside); err != nil {
 		return fmt.Errorf("rename the old data directory: %w", err)
 	}
-	if err := d.User.SyncDir(filepath.Dir(aside)); err != nil {
+	if err := s.dir.User.SyncDir(filepath.Dir(aside)); err != nil {
 		return err
 	}
-	d.Logger.Info().Str("path", aside).Msg("old data directory set aside")
-	d.Step("old directory aside")
+	s.dir.Logger.Info().Str("path", aside).Msg("old data directory set aside")
+	s.dir.Step("old directory aside")
 	return nil
 }
 
 // moveIn renames the new data directory to Path, replacing an empty directory if there is one.
-func (d *Dir) moveIn() error {
-	if err := d.User.Rename(d.buildData(), d.Path); err != nil {
+func (s *Staging) moveIn() error {
+	if err := s.dir.User.Rename(s.dir.buildData(), s.dir.Path); err != nil {
 		return fmt.Errorf("rename the new data directory: %w", err)
 	}
-	d.Step("new directory in place")
-	if err := errors.Join(d.User.SyncDir(filepath.Dir(d.Path)), d.User.SyncDir(d.buildDir())); err != nil {
+	s.dir.Step("new directory in place")
+	parent := filepath.Dir(s.dir.Path)
+	if err := errors.Join(s.dir.User.SyncDir(parent), s.dir.User.SyncDir(s.dir.buildDir())); err != nil {
 		return err
 	}
-	if err := d.removeState(rewindFile); err != nil { // it described the old directory
+	if err := s.state.remove(rewindFile); err != nil { // it described the old directory
 		return err
 	}
-	return d.discardBuild()
+	return s.discardBuild()
 }
 
 // finishSwap finishes a swap that was interrupted after the old data directory was renamed. If a build was interrupted
 // at an earlier stage, it kills the processes that are still writing. The caller must hold changing.
-func (d *Dir) finishSwap() error {
-	if _, err := d.User.Lstat(d.buildDir()); errors.Is(err, os.ErrNotExist) {
+func (s *Staging) finishSwap() error {
+	if _, err := s.dir.User.Lstat(s.dir.buildDir()); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	lock, err := Lock(d.User, d.buildDir())
+	lock, err := Lock(s.dir.User, s.dir.buildDir())
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	m, marked, err := ReadMarker(d.User, d.buildDir())
+	m, marked, err := ReadMarker(s.dir.User, s.dir.buildDir())
 	if err != nil {
 		return err
 	}
 	if !marked {
-		if d.CheckOwn(d.buildDir()) != nil {
+		if s.dir.CheckOwn(s.dir.buildDir()) != nil {
 			return nil // ram did not create it; prepareBuild reports that
 		}
-		return d.discardBuild() // ramd was killed just after creating the directory, or just before removing it
+		return s.discardBuild() // ramd was killed just after creating the directory, or just before removing it
 	}
 	if !m.Complete {
-		d.killOrphans()
+		s.killOrphans()
 		return nil
 	}
-	built, err := StateOf(d.User, d.buildData())
+	built, err := StateOf(s.dir.User, s.dir.buildData())
 	if err != nil {
 		return err
 	}
 	if built != pg.DirCluster { // it was swapped in already
-		return d.discardBuild()
+		return s.discardBuild()
 	}
-	free, err := d.User.IsEmptyOrAbsent(d.Path)
+	free, err := s.dir.User.IsEmptyOrAbsent(s.dir.Path)
 	if err != nil || !free {
 		return err
 	}
-	d.Logger.Info().Uint64("generation", m.Generation).Msg("finishing the interrupted replacement of the data directory")
-	return d.moveIn()
+	s.dir.Logger.Info().Uint64("generation", m.Generation).
+		Msg("finishing the interrupted replacement of the data directory")
+	return s.moveIn()
 }

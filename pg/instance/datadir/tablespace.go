@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -14,15 +13,22 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// TablespaceLocator returns a function that chooses the directory for each tablespace of a new data directory. The
+// Tablespaces places, creates and removes the directories outside a data directory: those of its tablespaces, and the
+// target of a linked pg_wal.
+type Tablespaces struct {
+	dir   *Location
+	state *StateDir
+}
+
+// Locator returns a function that chooses the directory for each tablespace of a new data directory. The
 // function returns the tablespace's location on the source, or a new sibling of that location if the location is in use
 // on this host.
-func (d *Dir) TablespaceLocator(generation uint64) func(location string) string {
+func (t *Tablespaces) Locator(generation uint64) func(location string) string {
 	taken := map[string]bool{}
 	return func(location string) string {
 		tsDir := location
-		for n := 1; n < 100 && (taken[tsDir] || !d.isFree(tsDir) && !d.isInaccessible(tsDir)); n++ {
-			tsDir = fmt.Sprintf("%s%s-%d", d.siblingPrefix(location), d.Node, generation)
+		for n := 1; n < 100 && (taken[tsDir] || !t.isFree(tsDir) && !t.isInaccessible(tsDir)); n++ {
+			tsDir = fmt.Sprintf("%s%s-%d", t.siblingPrefix(location), t.dir.Node, generation)
 			if n > 1 {
 				tsDir += fmt.Sprintf(".%d", n)
 			}
@@ -34,22 +40,22 @@ func (d *Dir) TablespaceLocator(generation uint64) func(location string) string 
 
 // isInaccessible reports whether PostgreSQL's user lacks permission to stat path. The error is reported later, when the
 // path is used.
-func (d *Dir) isInaccessible(path string) bool {
-	_, err := d.User.WithoutRoot().Lstat(path)
+func (t *Tablespaces) isInaccessible(path string) bool {
+	_, err := t.dir.User.WithoutRoot().Lstat(path)
 	return errors.Is(err, fs.ErrPermission)
 }
 
-func (d *Dir) isFree(path string) bool {
-	free, err := d.User.WithoutRoot().IsEmptyOrAbsent(path)
+func (t *Tablespaces) isFree(path string) bool {
+	free, err := t.dir.User.WithoutRoot().IsEmptyOrAbsent(path)
 	return free && err == nil
 }
 
-// siblingSuffix matches the end of the paths that TablespaceLocator creates.
+// siblingSuffix matches the end of the paths that Tablespaces.Locator creates.
 var siblingSuffix = regexp.MustCompile(`[./]ram-[^/.]+-[0-9.]+$`)
 
 // siblingPrefix returns the prefix for a path next to a tablespace. If the tablespace is a mount point, the path is
 // inside the tablespace instead, so that it stays on the same file system.
-func (d *Dir) siblingPrefix(location string) string {
+func (t *Tablespaces) siblingPrefix(location string) string {
 	location = siblingSuffix.ReplaceAllString(location, "")
 	if mounted, err := isMountPoint(location); mounted && err == nil {
 		return location + "/ram-"
@@ -57,72 +63,30 @@ func (d *Dir) siblingPrefix(location string) string {
 	return location + ".ram-"
 }
 
-// LinkTablespaces creates the tablespace directories of a clone and the symlinks to them. locations maps OIDs to the
-// directories on the source. A resumed clone keeps its existing directories. LinkTablespaces must be called by
-// Build.Fill with Build.Marker, whose Tablespaces it updates.
-func (d *Dir) LinkTablespaces(m *Marker, locations map[uint32]string) error {
-	linkDir := filepath.Join(d.buildData(), "pg_tblspc")
-	earlier, err := TablespaceLinks(d.User, d.buildData())
-	if err != nil {
-		return err
-	}
-	links, abandoned := map[string]string{}, slices.Clone(m.Tablespaces)
-	for oid := range locations {
-		if i := slices.Index(abandoned, earlier[fmt.Sprint(oid)]); i >= 0 {
-			links[fmt.Sprint(oid)] = abandoned[i]
-			abandoned = slices.Delete(abandoned, i, i+1)
-		}
-	}
-	if err := d.clearUnusedTablespaces(abandoned); err != nil {
-		return err
-	}
-	locate := d.TablespaceLocator(m.Generation)
-	for _, oid := range slices.Sorted(maps.Keys(locations)) {
-		if name := fmt.Sprint(oid); links[name] == "" {
-			links[name] = locate(locations[oid])
-		}
-	}
-	m.Tablespaces = slices.Sorted(maps.Values(links))
-	if err := errors.Join(d.WriteMarker(d.buildDir(), *m), d.User.MakeDir(linkDir)); err != nil {
-		return err
-	}
-	for name, tsDir := range links {
-		if err := d.MakeTablespace(tsDir); err != nil {
-			return err
-		}
-		if link := filepath.Join(linkDir, name); earlier[name] != tsDir {
-			if err := errors.Join(d.User.RemoveAll(link), d.User.Symlink(tsDir, link)); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// MakeTablespace creates a tablespace directory. The path comes from the source of the clone, where a database
+// Make creates a tablespace directory. The path comes from the source of the clone, where a database
 // superuser can choose it freely. Root privileges are therefore used only for a sibling of a tablespace that
 // PostgreSQL's user already owns.
-func (d *Dir) MakeTablespace(tsDir string) error {
-	as := d.User.WithoutRoot()
-	if d.ownsSibling(tsDir) {
-		as = d.User
+func (t *Tablespaces) Make(tsDir string) error {
+	as := t.dir.User.WithoutRoot()
+	if t.ownsSibling(tsDir) {
+		as = t.dir.User
 	}
 	if err := errors.Join(as.MakeParents(tsDir), as.MakeDir(tsDir)); err != nil {
 		return fmt.Errorf("create the directory of a tablespace: %w; create it manually (install -d -m 700 -o %s '%s')",
-			err, d.User.Name, tsDir)
+			err, t.dir.User.Name, tsDir)
 	}
 	return nil
 }
 
-// ownsSibling reports whether tsDir is a sibling path chosen by TablespaceLocator, and PostgreSQL's user owns the
+// ownsSibling reports whether tsDir is a sibling path chosen by Locator, and PostgreSQL's user owns the
 // original tablespace or another such sibling.
-func (d *Dir) ownsSibling(tsDir string) bool {
+func (t *Tablespaces) ownsSibling(tsDir string) bool {
 	original := siblingSuffix.ReplaceAllString(tsDir, "")
 	if original == tsDir {
 		return false
 	}
-	copies, _ := d.User.PathsWithPrefix(original + ".ram-")
-	return slices.ContainsFunc(append(copies, original), d.User.Owns)
+	copies, _ := t.dir.User.PathsWithPrefix(original + ".ram-")
+	return slices.ContainsFunc(append(copies, original), t.dir.User.Owns)
 }
 
 // TablespaceLinks returns the targets of the symlinks in pg_tblspc, keyed by link name. It returns nil if pg_tblspc
@@ -160,23 +124,23 @@ func AllowTablespaces(as sysuser.User, dir string, open bool) error {
 	return as.Chmod(filepath.Join(dir, "pg_tblspc"), mode)
 }
 
-// TablespacesInUse returns the tablespace directories of the current and all replaced data directories, ignoring the
+// InUse returns the tablespace directories of the current and all replaced data directories, ignoring the
 // data directory at the path except. The target of a symlinked pg_wal counts as a tablespace.
-func (d *Dir) TablespacesInUse(except string) (map[string]bool, error) {
-	dirs, err := d.User.PathsWithPrefix(d.Path + ".ram-")
+func (t *Tablespaces) InUse(except string) (map[string]bool, error) {
+	dirs, err := t.dir.User.PathsWithPrefix(t.dir.Path + ".ram-")
 	if err != nil {
 		return nil, err
 	}
 	used := make(map[string]bool)
-	return used, d.addExternalDirs(used, slices.DeleteFunc(append(dirs, d.Path), func(dir string) bool {
-		return dir == d.buildDir() || dir == d.Path+reserveSuffix || dir == except
+	return used, t.addExternalDirs(used, slices.DeleteFunc(append(dirs, t.dir.Path), func(dir string) bool {
+		return dir == t.dir.buildDir() || dir == t.dir.Path+reserveSuffix || dir == except
 	}))
 }
 
 // addExternalDirs adds the tablespace and WAL directories of the given data directories to used.
-func (d *Dir) addExternalDirs(used map[string]bool, dataDirs []string) error {
+func (t *Tablespaces) addExternalDirs(used map[string]bool, dataDirs []string) error {
 	for _, dir := range dataDirs {
-		tsDirs, err := externalDirs(d.User, dir)
+		tsDirs, err := externalDirs(t.dir.User, dir)
 		if err != nil {
 			return err
 		}
@@ -193,31 +157,12 @@ var versionDir = regexp.MustCompile(`^PG_\d+_\d+$`)
 // TablespacePrefix returns the prefix of the name of the directory that a major version creates in a tablespace.
 func TablespacePrefix(major int) string { return fmt.Sprintf("PG_%d_", major) }
 
-// clearTablespaces removes the tablespace files of an interrupted clone or restore, from directories that were empty
-// beforehand.
-func (d *Dir) clearTablespaces() error {
-	m, marked, err := ReadMarker(d.User, d.buildDir())
-	if err != nil || !marked || m.Restored == nil && len(m.Tablespaces) == 0 || !d.isOwn(m) {
-		return err
-	}
-	tsDirs := m.Tablespaces
-	if m.Restored != nil {
-		_ = AllowTablespaces(d.User, d.buildData(), true) // otherwise its content cannot be removed
-		links, err := TablespaceLinks(d.User, d.buildData())
-		if err != nil {
-			return err
-		}
-		tsDirs = slices.Collect(maps.Values(links))
-	}
-	return d.clearUnusedTablespaces(tsDirs)
-}
-
-// clearUnusedTablespaces removes the files of tablespace directories, except those that a data directory uses.
-func (d *Dir) clearUnusedTablespaces(tsDirs []string) error {
+// clearUnused removes the files of tablespace directories, except those that a data directory uses.
+func (t *Tablespaces) clearUnused(tsDirs []string) error {
 	if len(tsDirs) == 0 {
 		return nil
 	}
-	used, err := d.TablespacesInUse("")
+	used, err := t.InUse("")
 	if err != nil {
 		return err
 	}
@@ -225,16 +170,16 @@ func (d *Dir) clearUnusedTablespaces(tsDirs []string) error {
 		if used[tsDir] {
 			continue
 		}
-		if err := d.clearTablespace(tsDir, versionDir.MatchString); err != nil {
+		if err := t.removeEntries(tsDir, versionDir.MatchString); err != nil {
 			return fmt.Errorf("remove the files of an earlier attempt: %w", err)
 		}
 	}
 	return nil
 }
 
-// clearTablespace removes the entries of a tablespace directory whose names match.
-func (d *Dir) clearTablespace(tsDir string, matches func(name string) bool) error {
-	as := d.User.WithoutRoot()
+// removeEntries removes the entries of a tablespace directory whose names match.
+func (t *Tablespaces) removeEntries(tsDir string, matches func(name string) bool) error {
+	as := t.dir.User.WithoutRoot()
 	entries, err := as.ReadDir(tsDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -250,4 +195,10 @@ func (d *Dir) clearTablespace(tsDir string, matches func(name string) bool) erro
 		}
 	}
 	return nil
+}
+
+// isWALDir reports whether a directory is or was the pg_wal of a server.
+func (t *Tablespaces) isWALDir(tsDir string) bool {
+	_, err := t.dir.User.WithoutRoot().Lstat(filepath.Join(tsDir, archiveStatus))
+	return err == nil
 }

@@ -19,23 +19,28 @@ const initForkSuffix = "_init"
 // maxPageSize is the largest block size with which PostgreSQL can be built.
 const maxPageSize = 32 << 10
 
-// HasUnwrittenSequences reports whether a promotion would now leave an unlogged sequence unusable. It lists the
-// directories of all databases, as the promotion itself does, and returns an error if one cannot be read.
-func (d *Dir) HasUnwrittenSequences() (bool, error) {
-	forks, err := d.initForks(d.Path)
-	return slices.ContainsFunc(forks, d.isZeroPage), err
+// Sequences detects and repairs unlogged sequences that a recovery leaves unusable.
+type Sequences struct {
+	dir *Location
 }
 
-// ResetUnwrittenSequences completes the reset of unlogged sequences in the data directory dir. Its server must have been
-// shut down cleanly right after the end of recovery, so that the initialization forks are written and no client has used
-// a sequence. It returns an error if a file cannot be listed or copied.
-func (d *Dir) ResetUnwrittenSequences(dir string) error {
-	forks, err := d.initForks(dir)
+// HasUnwritten reports whether a promotion would now leave an unlogged sequence unusable. It lists the
+// directories of all databases, as the promotion itself does, and returns an error if one cannot be read.
+func (s *Sequences) HasUnwritten() (bool, error) {
+	forks, err := s.initForks(s.dir.Path)
+	return slices.ContainsFunc(forks, s.isZeroPage), err
+}
+
+// ResetUnwritten completes the reset of unlogged sequences in the data directory dir. Its server must have been shut
+// down cleanly right after the end of recovery, so that the initialization forks are written and no client has used a
+// sequence. It returns an error if a file cannot be listed or copied.
+func (s *Sequences) ResetUnwritten(dir string) error {
+	forks, err := s.initForks(dir)
 	for _, fork := range forks {
-		if main := strings.TrimSuffix(fork, initForkSuffix); err == nil && d.isZeroPage(main) {
+		if main := strings.TrimSuffix(fork, initForkSuffix); err == nil && s.isZeroPage(main) {
 			var page []byte
-			if page, _, err = d.User.ReadFile(fork); err == nil {
-				err = d.User.WriteFile(main, page)
+			if page, _, err = s.dir.User.ReadFile(fork); err == nil {
+				err = s.dir.User.WriteFile(main, page)
 			}
 		}
 	}
@@ -43,30 +48,31 @@ func (d *Dir) ResetUnwrittenSequences(dir string) error {
 }
 
 // initForks returns the paths of the initialization forks in all tablespaces of the data directory dir.
-func (d *Dir) initForks(dir string) (forks []string, err error) {
+func (s *Sequences) initForks(dir string) (forks []string, err error) {
 	parents := []string{filepath.Join(dir, "base")}
-	tablespaces, err := d.pathsIn([]string{filepath.Join(dir, "pg_tblspc")}, anyName)
+	tablespaces, err := s.pathsIn([]string{filepath.Join(dir, "pg_tblspc")}, anyName)
 	if err != nil {
 		return nil, err
 	}
-	versions, err := d.pathsIn(tablespaces, func(name string) bool { return strings.HasPrefix(name, TablespacePrefix(d.Major)) })
+	prefix := TablespacePrefix(s.dir.Major)
+	versions, err := s.pathsIn(tablespaces, func(name string) bool { return strings.HasPrefix(name, prefix) })
 	if err != nil {
 		return nil, err
 	}
-	databases, err := d.pathsIn(append(parents, versions...), anyName)
+	databases, err := s.pathsIn(append(parents, versions...), anyName)
 	if err != nil {
 		return nil, err
 	}
-	return d.pathsIn(databases, func(name string) bool { return strings.HasSuffix(name, initForkSuffix) })
+	return s.pathsIn(databases, func(name string) bool { return strings.HasSuffix(name, initForkSuffix) })
 }
 
 func anyName(string) bool { return true }
 
 // pathsIn returns the paths of the matching entries of dirs, in no particular order. It skips a directory that was
 // removed meanwhile, and a path that is not a directory.
-func (d *Dir) pathsIn(dirs []string, matches func(name string) bool) (paths []string, err error) {
+func (s *Sequences) pathsIn(dirs []string, matches func(name string) bool) (paths []string, err error) {
 	for _, dir := range dirs {
-		f, err := d.User.OpenDir(dir + "/.") // follows the link to a tablespace
+		f, err := s.dir.User.OpenDir(dir + "/.") // follows the link to a tablespace
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 			continue
 		}
@@ -88,10 +94,10 @@ func (d *Dir) pathsIn(dirs []string, matches func(name string) bool) (paths []st
 
 // isZeroPage reports whether a file consists of at most one page, and has only zeros. It returns false for an empty or
 // unreadable file.
-func (d *Dir) isZeroPage(path string) bool {
-	if info, err := d.User.Lstat(path); err != nil || info.Size() == 0 || info.Size() > maxPageSize {
+func (s *Sequences) isZeroPage(path string) bool {
+	if info, err := s.dir.User.Lstat(path); err != nil || info.Size() == 0 || info.Size() > maxPageSize {
 		return false
 	}
-	page, _, _ := d.User.ReadFile(path)
+	page, _, _ := s.dir.User.ReadFile(path)
 	return len(page) > 0 && !slices.ContainsFunc(page, func(b byte) bool { return b != 0 })
 }

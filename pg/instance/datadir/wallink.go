@@ -44,41 +44,42 @@ func externalDirs(as sysuser.User, dir string) (tsDirs []string, err error) {
 	return tsDirs, err
 }
 
-// linkWAL moves the WAL of the new data directory dir to the disk that has the WAL of the current data directory. If
+// walLink keeps the WAL of a new data directory on the same disk as that of the old one.
+type walLink struct {
+	dir         *Location
+	state       *StateDir
+	tablespaces *Tablespaces
+}
+
+// create moves the WAL of the new data directory dir to the disk that has the WAL of the current data directory. If
 // the copy fails, the WAL stays in dir, so that the node can still start.
-func (d *Dir) linkWAL(dir string, generation uint64) error {
-	previous := LinkedWAL(d.User, d.Path)
-	if d.isAbsent() {
-		if _, err := d.ReadState(walLocationFile, &previous); err != nil {
+func (l *walLink) create(dir string, generation uint64) error {
+	previous := LinkedWAL(l.dir.User, l.dir.Path)
+	if l.dir.isAbsent() {
+		if _, err := l.state.Read(walLocationFile, &previous); err != nil {
 			return err
 		}
 	}
 	if previous == "" {
 		return nil
 	}
-	if err := d.clearUnfinishedWAL(previous); err != nil {
+	if err := l.clearUnfinished(previous); err != nil {
 		return err
 	}
-	inside, tsDir := filepath.Join(dir, walDir), d.TablespaceLocator(generation)(previous)
-	if err := d.copyWALTo(inside, tsDir); err != nil {
-		d.Logger.Warn().Err(errors.Join(err, d.clearUnfinishedWAL(previous))).Str("path", tsDir).
+	inside, tsDir := filepath.Join(dir, walDir), l.tablespaces.Locator(generation)(previous)
+	if err := l.copyWALTo(inside, tsDir); err != nil {
+		l.dir.Logger.Warn().Err(errors.Join(err, l.clearUnfinished(previous))).Str("path", tsDir).
 			Msg("pg_wal of the new data directory is not a symbolic link: could not move its WAL next to the " +
 				"previous WAL directory")
 		return nil
 	}
-	if err := errors.Join(d.User.SyncDir(filepath.Dir(tsDir)), d.User.RemoveAll(inside)); err != nil {
+	if err := errors.Join(l.dir.User.SyncDir(filepath.Dir(tsDir)), l.dir.User.RemoveAll(inside)); err != nil {
 		return err
 	}
-	if err := d.User.Symlink(tsDir, inside); err != nil {
+	if err := l.dir.User.Symlink(tsDir, inside); err != nil {
 		return err
 	}
-	return d.User.SyncDir(dir)
-}
-
-// isAbsent reports whether there is no data directory.
-func (d *Dir) isAbsent() bool {
-	absent, err := d.User.IsEmptyOrAbsent(d.Path)
-	return absent && err == nil
+	return l.dir.User.SyncDir(dir)
 }
 
 // unfinishedMark is a file in a WAL directory that is being populated. The file contains the path of the data
@@ -87,36 +88,38 @@ func (d *Dir) isAbsent() bool {
 const unfinishedMark = "unfinished-copy"
 
 // copyWALTo copies a pg_wal directory to tsDir, which must be empty or absent.
-func (d *Dir) copyWALTo(from, tsDir string) error {
-	if err := d.MakeTablespace(tsDir); err != nil {
+func (l *walLink) copyWALTo(from, tsDir string) error {
+	if err := l.tablespaces.Make(tsDir); err != nil {
 		return err
 	}
-	if !d.isFree(tsDir) {
+	if !l.tablespaces.isFree(tsDir) {
 		return errors.New("the directory is not empty")
 	}
-	if err := d.User.WithoutRoot().WriteFile(filepath.Join(tsDir, unfinishedMark), []byte(d.Path)); err != nil {
+	if err := l.dir.User.WithoutRoot().WriteFile(filepath.Join(tsDir, unfinishedMark), []byte(l.dir.Path)); err != nil {
 		return err
 	}
-	return d.copyTree(from, tsDir)
+	return l.copyTree(from, tsDir)
 }
 
-// finishWAL removes unfinishedMark once the new data directory is in place.
-func (d *Dir) finishWAL() error {
-	return RemoveIfExists(d.User.WithoutRoot(), filepath.Join(d.Path, walDir, unfinishedMark))
+// finish removes unfinishedMark once the new data directory is in place.
+func (l *walLink) finish() error {
+	return RemoveIfExists(l.dir.User.WithoutRoot(), filepath.Join(l.dir.Path, walDir, unfinishedMark))
 }
 
-// clearUnfinishedWAL removes the partial copies that interrupted attempts have left next to a WAL directory.
-func (d *Dir) clearUnfinishedWAL(beside string) error {
-	used, err := d.TablespacesInUse("")
+// clearUnfinished removes the partial copies that interrupted attempts have left next to a WAL directory.
+func (l *walLink) clearUnfinished(beside string) error {
+	used, err := l.tablespaces.InUse("")
 	if err != nil {
 		return err
 	}
-	tsDirs, _ := d.User.PathsWithPrefix(d.siblingPrefix(beside) + d.Node + "-") // if listing fails, nothing is removed
+	// If the listing fails, nothing is removed.
+	tsDirs, _ := l.dir.User.PathsWithPrefix(l.tablespaces.siblingPrefix(beside) + l.dir.Node + "-")
 	for _, tsDir := range tsDirs {
-		if mark, _, _ := d.User.WithoutRoot().ReadFile(filepath.Join(tsDir, unfinishedMark)); string(mark) != d.Path || used[tsDir] {
+		mark, _, _ := l.dir.User.WithoutRoot().ReadFile(filepath.Join(tsDir, unfinishedMark))
+		if string(mark) != l.dir.Path || used[tsDir] {
 			continue
 		}
-		if err := d.clearTablespace(tsDir, isWAL); err != nil {
+		if err := l.tablespaces.removeEntries(tsDir, isWAL); err != nil {
 			return err
 		}
 	}
@@ -124,8 +127,8 @@ func (d *Dir) clearUnfinishedWAL(beside string) error {
 }
 
 // copyTree durably copies the contents of one directory into another.
-func (d *Dir) copyTree(from, to string) error {
-	as := d.User.WithoutRoot()
+func (l *walLink) copyTree(from, to string) error {
+	as := l.dir.User.WithoutRoot()
 	entries, err := as.ReadDir(from)
 	if err != nil {
 		return err
@@ -135,7 +138,7 @@ func (d *Dir) copyTree(from, to string) error {
 		if !entry.IsDir() {
 			err = as.CopyFile(source, target)
 		} else if err = as.MakeDir(target); err == nil {
-			err = d.copyTree(source, target)
+			err = l.copyTree(source, target)
 		}
 		if err != nil {
 			return err
@@ -147,12 +150,6 @@ func (d *Dir) copyTree(from, to string) error {
 // archiveStatus exists in every pg_wal, but not in a WAL archive. Its name sorts after the names of WAL files, so it is
 // removed last, and isWALDir still recognizes a partially removed directory.
 const archiveStatus = "archive_status"
-
-// isWALDir reports whether a directory is or was the pg_wal of a server.
-func (d *Dir) isWALDir(tsDir string) bool {
-	_, err := d.User.WithoutRoot().Lstat(filepath.Join(tsDir, archiveStatus))
-	return err == nil
-}
 
 // isWAL reports whether name is an entry that PostgreSQL or copyWALTo creates in pg_wal.
 func isWAL(name string) bool {

@@ -13,7 +13,7 @@ import (
 
 // WALReader reads the segments in pg_wal as one stream in which offsets are LSNs. It is not safe for concurrent use.
 type WALReader struct {
-	dir         *Dir
+	dir         *Location
 	segmentSize int64
 	timelines   map[uint64]pg.Timeline // by segment number
 	newest      pg.Timeline
@@ -21,18 +21,18 @@ type WALReader struct {
 	opened      uint64
 }
 
-// OpenWAL returns a reader for the WAL from the given position on. As in recovery, each segment is read from its newest
+// Open returns a reader for the WAL from the given position on. As in recovery, each segment is read from its newest
 // timeline, and the timeline never decreases. The caller closes the reader.
-func (d *Dir) OpenWAL(ctx context.Context, from pg.LSN) (*WALReader, error) {
-	control, err := d.ReadControl(ctx)
+func (w *WAL) Open(ctx context.Context, from pg.LSN) (*WALReader, error) {
+	control, err := w.control.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
-	entries, err := d.User.ReadDir(filepath.Join(d.Path, "pg_wal"))
+	entries, err := w.dir.User.ReadDir(filepath.Join(w.dir.Path, "pg_wal"))
 	if err != nil {
 		return nil, err
 	}
-	r := &WALReader{dir: d, segmentSize: int64(control.SegmentSize), timelines: map[uint64]pg.Timeline{}}
+	r := &WALReader{dir: w.dir, segmentSize: int64(control.SegmentSize), timelines: map[uint64]pg.Timeline{}}
 	var oldest pg.Timeline
 	for _, entry := range entries {
 		file, err := pg.ParseWALFile(entry.Name())
@@ -73,14 +73,14 @@ func (r *WALReader) ReadAt(p []byte, lsn int64) (int, error) {
 	return r.file.ReadAt(p, lsn%r.segmentSize)
 }
 
-// EndOfWAL returns the position up to which crash recovery can replay the WAL of a stopped primary, and its timeline.
+// End returns the position up to which crash recovery can replay the WAL of a stopped primary, and its timeline.
 // See pg.EndOfWAL for the cost. It returns an error if the control file or a segment cannot be read, or ctx is done.
-func (d *Dir) EndOfWAL(ctx context.Context) (pg.Timeline, pg.LSN, error) {
-	control, err := d.ReadControl(ctx)
+func (w *WAL) End(ctx context.Context) (pg.Timeline, pg.LSN, error) {
+	control, err := w.control.Read(ctx)
 	if err != nil {
 		return 0, 0, err
 	}
-	r, err := d.OpenWAL(ctx, control.Checkpoint)
+	r, err := w.Open(ctx, control.Checkpoint)
 	if err != nil {
 		return 0, 0, err
 	}

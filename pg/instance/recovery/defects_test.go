@@ -47,7 +47,7 @@ func TestRestoreIsNotAffectedByKnownDefects(t *testing.T) {
 		if _, err := b.Recovery.Restore(t.Context(), o); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := b.Data.ReadConfig(); err != nil || got != o.Files {
+		if got, err := b.Data.Conf.Read(); err != nil || got != o.Files {
 			t.Errorf("configuration: %v: %s", err, cmp.Diff(o.Files, got))
 		}
 		if generation := pgtest.Inspect(t, b).Generation; generation != o.Generation {

@@ -51,7 +51,7 @@ func (b *badPages) line(text string) bool {
 
 // checkPages verifies the checksums of all pages. The server must have been shut down cleanly.
 func (r *Recoverer) checkPages(ctx context.Context, dir string, progress func(RecoveryProgress), checked *Checked) error {
-	control, err := r.dir.ReadControlIn(ctx, dir)
+	control, err := r.dir.Control.ReadIn(ctx, dir)
 	if err != nil {
 		return err
 	}

@@ -75,7 +75,7 @@ func (o RecoveryOptions) check() error {
 // shuts it down cleanly. Afterwards the directory is that of an ordinary primary on a new
 // timeline. Nothing has been flushed to disk yet.
 func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOptions) (datadir.Recovered, error) {
-	control, err := r.dir.ReadControlIn(ctx, s.dir)
+	control, err := r.dir.Control.ReadIn(ctx, s.dir)
 	if err != nil {
 		return datadir.Recovered{}, err
 	}
@@ -104,7 +104,7 @@ func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOpti
 		}
 		commit = atEnd.Reached.Time
 	}
-	control, err = r.dir.ReadControlIn(ctx, s.dir)
+	control, err = r.dir.Control.ReadIn(ctx, s.dir)
 	if err != nil {
 		return datadir.Recovered{}, err
 	}
@@ -133,7 +133,7 @@ func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOpti
 // promoteAtTarget starts the server with a recovery.signal. PostgreSQL promotes itself at the
 // target, and then the server is stopped.
 func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings map[string]string, t Target) (commit time.Time, err error) {
-	if err := r.dir.SetSignalFile(filepath.Join(s.dir, datadir.StandbySignal), false); err != nil {
+	if err := r.dir.Conf.SetSignalFile(filepath.Join(s.dir, datadir.StandbySignal), false); err != nil {
 		return time.Time{}, err
 	}
 	if err := r.dir.User.WriteFile(filepath.Join(s.dir, "recovery.signal"), nil); err != nil {
@@ -157,13 +157,13 @@ func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings
 		}
 		return time.Time{}, fmt.Errorf("recover to %s: %w", t, err)
 	}
-	control, err := r.dir.ReadControlIn(ctx, s.dir)
+	control, err := r.dir.Control.ReadIn(ctx, s.dir)
 	if err == nil && control.State != "shut down" {
 		err = fmt.Errorf("recover to %s: the data directory is %q and not \"shut down\" afterwards; see %s", t,
 			control.State, run.logFile())
 	}
 	if err == nil {
-		err = r.dir.ResetUnwrittenSequences(s.dir)
+		err = r.dir.Sequences.ResetUnwritten(s.dir)
 	}
 	return run.log.reached.Time, err
 }
@@ -206,7 +206,7 @@ func (r *Recoverer) beginLaterTimeline(ctx context.Context, s *tempServer, minTi
 	if _, err := r.promoteAtEnd(ctx, s, 0); err != nil {
 		return pg.ControlData{}, err
 	}
-	control, err := r.dir.ReadControlIn(ctx, s.dir)
+	control, err := r.dir.Control.ReadIn(ctx, s.dir)
 	if err == nil && control.Timeline < minTimeline {
 		err = fmt.Errorf("the new timeline is %d, but must be %d or later", control.Timeline, minTimeline)
 	}

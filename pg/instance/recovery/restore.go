@@ -90,9 +90,9 @@ func (r *Recoverer) replace(ctx context.Context, o RestoreOptions) (datadir.Reco
 	}
 	m := datadir.Marker{Cluster: r.dir.Cluster, Node: r.dir.Node, Generation: o.Generation, Restored: &datadir.Recovered{}}
 	filled := false
-	err = r.dir.Replace(datadir.Build{Marker: &m, Files: o.Files, Retain: o.Retain, Diverged: o.Diverged, Fill: func(data string) error {
+	err = r.dir.Staging.Replace(datadir.Build{Marker: &m, Files: o.Files, Retain: o.Retain, Diverged: o.Diverged, Fill: func(data string) error {
 		if err := r.restore(ctx, data, o, current.system, m.Restored); err != nil {
-			return errors.Join(fmt.Errorf("restore: %w", err), r.dir.DiscardFailed())
+			return errors.Join(fmt.Errorf("restore: %w", err), r.dir.Staging.DiscardFailed())
 		}
 		filled = true
 		return nil
@@ -145,7 +145,7 @@ func (r *Recoverer) restore(ctx context.Context, data string, o RestoreOptions, 
 	if o.Standby {
 		return nil // Fetch has flushed the files already
 	}
-	used, err := r.dir.TablespacesInUse("")
+	used, err := r.dir.Tablespaces.InUse("")
 	if err != nil {
 		return err
 	}

@@ -89,7 +89,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 			if !atMost(restored.StandbyMinimum, pgtest.Inspect(t, w.Node).StandbyMinimum) {
 				t.Errorf("standbys would need %+v, more than those of the original primary", restored.StandbyMinimum)
 			}
-			if got, err := b.Data.ReadConfig(); err != nil || got != o.Files {
+			if got, err := b.Data.Conf.Read(); err != nil || got != o.Files {
 				t.Errorf("configuration: %v: %s", err, cmp.Diff(o.Files, got))
 			}
 			pgtest.NoLeftovers(t, b)

@@ -93,7 +93,7 @@ func (r *Recoverer) RemoveAbandonedScratch(ctx context.Context) (removed bool, e
 // openScratch creates an empty scratch directory, after removing the leftovers of a killed process. The caller must
 // call remove.
 func (r *Recoverer) openScratch(ctx context.Context, path string) (*scratchDir, error) {
-	if err := r.dir.PrepareState(); err != nil {
+	if err := r.dir.State.Prepare(); err != nil {
 		return nil, err
 	}
 	if err := r.dir.User.MakeParents(path); err != nil {
@@ -163,7 +163,7 @@ func (s *scratchDir) clear(ctx context.Context) error {
 	if err := guard.KillLeftovers(ctx, s.data()); err != nil {
 		return err
 	}
-	socket := s.r.dir.SocketPath(s.r.tempPort(verifyPort))
+	socket := s.r.dir.State.SocketPath(s.r.tempPort(verifyPort))
 	_, _ = s.r.dir.User.Remove(socket), s.r.dir.User.Remove(socket+".lock")
 	_ = datadir.AllowTablespaces(s.r.dir.User, s.data(), true) // otherwise its content cannot be removed
 	var err error

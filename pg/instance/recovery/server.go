@@ -85,9 +85,9 @@ func (s *tempServer) start(ctx context.Context) error {
 	s.loginCache.ExpectNew() // a backup may be older than pg.OwnSuperuser
 	s.log = &recoveryLog{file: file, progress: s.progress, segmentSize: s.segmentSize}
 	s.process = private.Start(private.Options{
-		Programs: s.r.dir.Runner, DataDir: s.dir, SocketDir: s.r.dir.SocketDir(), Port: s.port, Overrides: overrides,
-		Command: program.Command{Line: s.log.line, DeathSignal: syscall.SIGQUIT},
-		OnExit:  func() { file.Close() }, Logger: s.r.dir.Logger,
+		Programs: s.r.dir.Runner, DataDir: s.dir, SocketDir: s.r.dir.State.SocketDir(), Port: s.port,
+		Overrides: overrides, Command: program.Command{Line: s.log.line, DeathSignal: syscall.SIGQUIT},
+		OnExit: func() { file.Close() }, Logger: s.r.dir.Logger,
 	})
 	err = s.process.AwaitReady(ctx)
 	if errors.Is(err, private.ErrExited) {
@@ -106,7 +106,7 @@ func (s *tempServer) prepare(ctx context.Context) error {
 	if err := guard.KillLeftovers(ctx, s.dir); err != nil {
 		return err
 	}
-	socket := s.r.dir.SocketPath(s.port)
+	socket := s.r.dir.State.SocketPath(s.port)
 	for _, path := range []string{filepath.Join(s.dir, "postmaster.pid"), socket + ".lock", socket} {
 		if err := datadir.RemoveIfExists(s.r.dir.User, path); err != nil {
 			return err

@@ -68,7 +68,7 @@ func (d dir) clone(ctx context.Context, o CloneOptions) error {
 	fill := func(data string) error {
 		err := d.receive(ctx, data, &m, o)
 		if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-			err = errors.Join(err, d.DiscardFailed()) // a failover may need the space to start the old directory
+			err = errors.Join(err, d.Staging.DiscardFailed()) // a failover may need the space to start the old directory
 		}
 		if err != nil {
 			return fmt.Errorf("clone from %s: %w", o.Source.Redacted(), err)
@@ -82,7 +82,9 @@ func (d dir) clone(ctx context.Context, o CloneOptions) error {
 		}
 		return nil
 	}
-	return d.Replace(datadir.Build{Marker: &m, Files: o.Files, Retain: o.Retain, Diverged: o.Diverged, Fill: fill})
+	return d.Staging.Replace(datadir.Build{
+		Marker: &m, Files: o.Files, Retain: o.Retain, Diverged: o.Diverged, Fill: fill,
+	})
 }
 
 // receive fills the directory data with a base backup of the source.
@@ -93,7 +95,7 @@ func (d dir) receive(ctx context.Context, data string, m *datadir.Marker, o Clon
 	}
 	stats, err := delta.Receive(ctx, stream, delta.Options{
 		Dir: data, Basis: o.Basis, User: d.User, Progress: o.Progress,
-		Prepare: func(h delta.Header) error { return d.LinkTablespaces(m, h.Tablespaces) },
+		Prepare: func(h delta.Header) error { return d.Staging.LinkTablespaces(m, h.Tablespaces) },
 	})
 	if err == nil {
 		d.Logger.Info().Int64("size", int64(stats.Size)).Int64("transferred", int64(stats.Transferred)).

@@ -30,7 +30,7 @@ func TestCloneStreamsFromItsSource(t *testing.T) {
 	if cloned.SystemID != pgtest.Inspect(t, a).SystemID || cloned.Generation != 2 || !cloned.Standby {
 		t.Errorf("the clone is %+v, want a standby of generation 2 with the source's system identifier", cloned)
 	}
-	if got, err := b.Data.ReadConfig(); err != nil || got != pgtest.StandbyFiles(a, "ram_b") {
+	if got, err := b.Data.Conf.Read(); err != nil || got != pgtest.StandbyFiles(a, "ram_b") {
 		t.Errorf("configuration: %v: %s", err, cmp.Diff(pgtest.StandbyFiles(a, "ram_b"), got))
 	}
 	pgtest.NoLeftovers(t, b)

@@ -66,7 +66,7 @@ func TestNodeKeepsItsCertificate(t *testing.T) {
 			createCertificate(t, b)
 			files := pgtest.Files()
 			files.Managed += withCertificate
-			if err := a.Data.WriteConfig(files); err != nil {
+			if err := a.Data.Conf.Write(files); err != nil {
 				t.Fatal(err)
 			}
 			replace(t, a, b)
@@ -105,10 +105,10 @@ func TestCloneKeepsWALOnItsDisk(t *testing.T) {
 		b.MustStop(t)
 	}
 	clone(3, first, first+".ram-b-3") // directories that ram did not create are kept
-	if kept, err := b.Data.Kept(); err != nil || len(kept) != 1 || kept[0].Path != first {
+	if kept, err := b.Data.Kept.List(); err != nil || len(kept) != 1 || kept[0].Path != first {
 		t.Fatalf("Kept returned %+v, %v; want only the original WAL directory", kept, err)
 	}
-	if err := b.Data.RemoveKept([]string{first}); err != nil {
+	if err := b.Data.Kept.Remove([]string{first}); err != nil {
 		t.Fatal(err)
 	}
 	clone(4, first+".ram-b-4")

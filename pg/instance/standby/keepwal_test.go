@@ -35,7 +35,7 @@ func TestRewindKeepsDivergedWAL(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantFollows(t, a, b, 1)
-	kept, err := a.Data.Kept()
+	kept, err := a.Data.Kept.List()
 	if err != nil || len(kept) != 1 || kept[0].WAL == nil {
 		t.Fatalf("Kept returned %+v, %v; want one entry with WAL", kept, err)
 	}
@@ -81,7 +81,7 @@ func TestTransactionsOfReplacedDirectoryAreKept(t *testing.T) {
 	if err := a.Data.RemoveReplaced(t.Context(), keep); err != nil {
 		t.Fatal(err)
 	}
-	kept, err := a.Data.Kept()
+	kept, err := a.Data.Kept.List()
 	if err != nil || len(kept) != 1 || kept[0].WAL == nil || kept[0].WAL.Transactions != 1 {
 		t.Errorf("Kept returned %+v, %v; want one entry with 1 transaction", kept, err)
 	}

@@ -20,7 +20,7 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 	if err != nil {
 		return err
 	}
-	passfile := filepath.Join(d.SocketDir(), "rewind-password")
+	passfile := filepath.Join(d.State.SocketDir(), "rewind-password")
 	if err := d.User.WriteFile(passfile, []byte(line)); err != nil {
 		return err
 	}
@@ -58,10 +58,10 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 
 // cancelRewind restores the previous state of a directory that pg_rewind has not modified.
 func (d dir) cancelRewind(files pg.ConfigFiles) error {
-	if err := d.RestoreCertificate(files); err != nil {
+	if err := d.Certificate.Restore(files); err != nil {
 		return err
 	}
-	return d.CancelRewind()
+	return d.Rewind.Cancel()
 }
 
 // diagnosticLine matches an error, a warning or a detail in pg_rewind's output.
@@ -75,14 +75,14 @@ var cannotRewind = regexp.MustCompile(`could not find common ancestor|could not 
 // checkRecovers returns an error if the rewound server lacks WAL that it needs to become consistent. pg_rewind copies
 // the segments that the primary still has, and does not check that they suffice.
 func (d dir) checkRecovers(ctx context.Context) error {
-	begin, err := d.LabelStart()
+	begin, err := d.WAL.LabelStart()
 	if err != nil {
 		return err
 	}
 	if begin == 0 {
 		return fmt.Errorf("%w: pg_rewind left no backup_label with a start WAL location", ErrRewindImpossible)
 	}
-	control, err := d.ReadControl(ctx)
+	control, err := d.Control.Read(ctx)
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ var ErrPreseededUnusable = errors.New("the pre-seeded data directory cannot be u
 // It returns ErrPreseededUnusable if a retry would fail too. The directory is unchanged in that case.
 func UsePreseeded(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
 	return d.Change(func() error {
-		if err := errors.Join(d.CheckStopped(), d.PrepareState()); err != nil {
+		if err := errors.Join(d.CheckStopped(), d.State.Prepare()); err != nil {
 			return err
 		}
 		lock, err := datadir.Lock(d.User, d.Path) // a guard takes the same lock, so no server can start meanwhile
@@ -38,10 +38,10 @@ func UsePreseeded(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
 		if err != nil {
 			return err
 		}
-		if err := d.CheckPreseeded(); err != nil {
+		if err := d.Preseeded.Check(); err != nil {
 			return fmt.Errorf("%w: %w", ErrPreseededUnusable, err)
 		}
-		control, err := d.ReadControl(ctx)
+		control, err := d.Control.Read(ctx)
 		if err != nil {
 			return err
 		}
@@ -52,7 +52,7 @@ func UsePreseeded(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
 				return err
 			}
 		}
-		return d.UsePreseeded(o.Generation, term, control)
+		return d.Preseeded.Use(o.Generation, term, control)
 	})
 }
 
@@ -85,7 +85,7 @@ func (d dir) checkFollows(ctx context.Context, o RewindOptions, control pg.Contr
 // endOfWAL returns the end of the last valid record in the WAL that follows the latest checkpoint.
 func (d dir) endOfWAL(ctx context.Context, control pg.ControlData) (pg.LSN, error) {
 	var dump pg.WALDump
-	if err := d.DumpWAL(ctx, d.Path, pg.Switchpoint{Timeline: control.Timeline, LSN: control.Checkpoint}, &dump); err != nil {
+	if err := d.WAL.Dump(ctx, d.Path, pg.Switchpoint{Timeline: control.Timeline, LSN: control.Checkpoint}, &dump); err != nil {
 		return 0, err
 	}
 	if dump.To < control.Checkpoint {

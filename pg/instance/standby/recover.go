@@ -30,7 +30,7 @@ func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) erro
 	}
 	// Single-user mode does not support standby mode.
 	for _, name := range []string{datadir.StandbySignal, "recovery.signal"} {
-		if err := d.SetSignalFile(filepath.Join(d.Path, name), false); err != nil {
+		if err := d.Conf.SetSignalFile(filepath.Join(d.Path, name), false); err != nil {
 			return err
 		}
 	}
@@ -51,7 +51,7 @@ func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) erro
 		}
 		return fmt.Errorf("recover the data directory: %w", err)
 	}
-	after, err := d.ReadControl(ctx)
+	after, err := d.Control.Read(ctx)
 	if err == nil && after.State != "shut down" {
 		err = fmt.Errorf("recover the data directory: its state afterwards is %q and not \"shut down\"", after.State)
 	}

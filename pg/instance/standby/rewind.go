@@ -63,7 +63,7 @@ func (d dir) rewind(ctx context.Context, o RewindOptions) error {
 	}
 	o.Source = maps.Clone(o.Source)
 	o.Source["user"], o.Source["dbname"] = source.role, source.database
-	files, err := d.ReadConfig()
+	files, err := d.Conf.Read()
 	if err != nil {
 		return err
 	}
@@ -71,20 +71,20 @@ func (d dir) rewind(ctx context.Context, o RewindOptions) error {
 	if err != nil {
 		return err
 	}
-	if err := d.SaveCertificate(files); err != nil {
+	if err := d.Certificate.Save(files); err != nil {
 		return err
 	}
-	return d.WithLogPreserved(files, func() error {
+	return d.Log.Preserve(files, func() error {
 		if err := d.rewindTo(ctx, o, source, files); err != nil {
 			return fmt.Errorf("rewind to %s: %w", o.Source.Redacted(), err)
 		}
-		return d.EndRewind(ctx, o.Generation, o.Term, files, before.Tablespaces)
+		return d.Rewind.End(ctx, o.Generation, o.Term, files, before.Tablespaces)
 	})
 }
 
 // checkRewindable reports whether the directory was rewound for this term already.
 func (d dir) checkRewindable(ctx context.Context, o RewindOptions) (done bool, err error) {
-	if err := errors.Join(d.CheckStopped(), d.PrepareState()); err != nil {
+	if err := errors.Join(d.CheckStopped(), d.State.Prepare()); err != nil {
 		return false, err
 	}
 	current, err := d.Read(ctx)
@@ -101,7 +101,7 @@ func (d dir) checkRewindable(ctx context.Context, o RewindOptions) (done bool, e
 
 // rewindTo makes the directory able to follow the source, running pg_rewind only if necessary.
 func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource, files pg.ConfigFiles) error {
-	control, err := d.ReadControl(ctx)
+	control, err := d.Control.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -121,11 +121,11 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if err := d.makeRewindable(ctx, o, source, control, timeline); err != nil {
 		return err
 	}
-	if err := d.BeginRewind(o.Generation, o.Term, control.SystemID); err != nil {
+	if err := d.Rewind.Begin(o.Generation, o.Term, control.SystemID); err != nil {
 		return fmt.Errorf("record the start of the rewind: %w", err)
 	}
 	d.Step("rewind recorded")
-	if err := d.RemoveCertificate(files); err != nil {
+	if err := d.Certificate.Remove(files); err != nil {
 		return errors.Join(err, d.cancelRewind(files))
 	}
 	return d.runRewind(ctx, o, files)
@@ -149,30 +149,30 @@ func (d dir) keepDiverged(ctx context.Context, o RewindOptions, source rewindSou
 	if o.KeepWAL == "" {
 		return nil
 	}
-	wal, err := d.Diverged(ctx, d.Path, source.history)
+	wal, err := d.WAL.Diverged(ctx, d.Path, source.history)
 	if err != nil || wal.Transactions == 0 {
 		return err
 	}
-	return d.KeepWAL(ctx, d.Path, wal, o.KeepWAL)
+	return d.Kept.AddWAL(ctx, d.Path, wal, o.KeepWAL)
 }
 
 // makeRewindable recovers a directory that was not cleanly shut down as a primary. The recovery writes a checkpoint
 // that no other server has. pg_rewind undoes that checkpoint only if it lies beyond the primary's switchpoint, so a
 // standby whose WAL ends before the switchpoint must be re-cloned. For a standby, makeRewindable therefore calls
-// BeginRewind first, so that an unusable directory stays marked as Rewinding.
+// Rewind.Begin first, so that an unusable directory stays marked as Rewinding.
 func (d dir) makeRewindable(ctx context.Context, o RewindOptions, source rewindSource, control pg.ControlData, timeline pg.Timeline) error {
 	if control.State == "shut down" {
 		return nil
 	}
 	if control.InRecovery() {
-		if err := d.BeginRewind(o.Generation, o.Term, control.SystemID); err != nil {
+		if err := d.Rewind.Begin(o.Generation, o.Term, control.SystemID); err != nil {
 			return fmt.Errorf("record the start of the rewind: %w", err)
 		}
 	}
 	if err := d.recoverSingleUser(ctx, control); err != nil {
 		return err
 	}
-	after, err := d.ReadControl(ctx)
+	after, err := d.Control.Read(ctx)
 	if err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ func rewindOptions(t *testing.T, n, to *pgtest.Node) standby.RewindOptions {
 // failOver disconnects b, calls diverge, and promotes b, which therefore lacks the writes that diverge made on a.
 func failOver(t *testing.T, a, b *pgtest.Node, diverge func()) {
 	t.Helper()
-	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
+	if err := b.Data.Conf.Write(pgtest.DetachedFiles()); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.Detach(t, b)
@@ -109,14 +109,14 @@ func TestOldPrimaryIsRewound(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, b := pgtest.Pair(t)
-			before, err := a.Data.ReadConfig()
+			before, err := a.Data.Conf.Read()
 			if err != nil {
 				t.Fatal(err)
 			}
 			failOver(t, a, b, func() { end(t, a) })
 			rewind(t, a, b)
 			before.Standby = true
-			if got, err := a.Data.ReadConfig(); err != nil || got != before {
+			if got, err := a.Data.Conf.Read(); err != nil || got != before {
 				t.Errorf("the configuration has changed: %v, %+v", err, got)
 			}
 			// The rewind is already complete, so repeating it needs no connection.

@@ -145,7 +145,7 @@ func (c *checker) checkSpace() {
 
 // checkAutoConf checks the parameters that were set with ALTER SYSTEM, which the drift policy may keep.
 func (c *checker) checkAutoConf() {
-	files, err := c.dir.ReadConfig()
+	files, err := c.dir.Conf.Read()
 	c.add(err)
 	entries, _ := pg.ParseConf(files.Auto) // the drift check reports a syntax error
 	for _, entry := range entries {

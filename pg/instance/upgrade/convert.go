@@ -74,14 +74,14 @@ func (h *Host) Fail(reason error) error {
 func (h *Host) buildAndSwap(
 	ctx context.Context, r *record, to int, build func(record, pg.ControlData, *datadir.Marker) error,
 ) error {
-	old, err := h.dir.ReadControl(ctx)
+	old, err := h.dir.Control.Read(ctx)
 	if err != nil {
 		return err
 	}
 	if !endsAtCheckpoint(old) || old.Checkpoint != r.Checkpoint {
 		return errors.New("the server did not shut down cleanly, or has run since")
 	}
-	files, err := h.dir.ReadConfig()
+	files, err := h.dir.Conf.Read()
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (h *Host) buildAndSwap(
 		return err
 	}
 	h.dir.Step("upgraded directory built")
-	return h.dir.Install(h.newDir(), marker, files, h.swap)
+	return h.dir.Staging.Install(h.newDir(), marker, files, h.swap)
 }
 
 // checkUnused returns an error if a path that the upgrade creates exists already. Revert would remove that path,

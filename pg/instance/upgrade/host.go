@@ -41,7 +41,7 @@ const (
 // uses only State, OpenBundle, Revert, SetAside and CleanUp, which run no programs. New does not access the file
 // system.
 func New(dir *datadir.Dir) *Host {
-	return &Host{dir: dir, socketDir: dir.SocketDir(), port: upgradePort}
+	return &Host{dir: dir, socketDir: dir.State.SocketDir(), port: upgradePort}
 }
 
 // Target is the version to which a data directory is upgraded.
@@ -160,7 +160,7 @@ func (h *Host) RecordStop(ctx context.Context, attempt uint64) error {
 	if err := h.dir.CheckStopped(); err != nil {
 		return err
 	}
-	control, err := h.dir.ReadControl(ctx)
+	control, err := h.dir.Control.Read(ctx)
 	if err != nil {
 		return err
 	}

@@ -54,7 +54,7 @@ func (h *Host) Link(ctx context.Context, o LinkOptions) error {
 		}
 		config := h.dir.Config
 		config.Runner = h.programs(o.To)
-		control, err := datadir.New(config).ReadControlIn(ctx, h.newDir())
+		control, err := datadir.New(config).Control.ReadIn(ctx, h.newDir())
 		if err == nil && o.SystemID != 0 && control.SystemID != o.SystemID {
 			return datadir.WrongSystem("the bundle", control.SystemID, o.SystemID)
 		}

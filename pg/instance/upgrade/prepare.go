@@ -34,7 +34,7 @@ type basis struct {
 }
 
 func (h *Host) basisFor(ctx context.Context, to Target) (basis, error) {
-	control, err := h.dir.ReadControl(ctx)
+	control, err := h.dir.Control.Read(ctx)
 	return basis{control.SystemID, control.ChecksumVersion != 0, control.SegmentSize, to.Binaries}, err
 }
 

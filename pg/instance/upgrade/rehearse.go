@@ -99,7 +99,7 @@ func (h *Host) createCopy(ctx context.Context, connect Connector, clone *Host) (
 	if err := h.copySchema(ctx, connect, clone.dir.Path); err != nil {
 		return nil, err
 	}
-	err = clone.dir.WriteConfig(pg.ConfigFiles{Managed: pg.RenderConf("written by ramd for a rehearsal", settings)})
+	err = clone.dir.Conf.Write(pg.ConfigFiles{Managed: pg.RenderConf("written by ramd for a rehearsal", settings)})
 	// Without wal_log_hints, some WAL records modify a page without including its image, and the copy lacks that page.
 	settings["ignore_invalid_pages"], settings["fsync"] = "on", "off"
 	return settings, err

@@ -48,11 +48,11 @@ func (h *Host) Revert(ctx context.Context) error {
 func (h *Host) revert(ctx context.Context, r record) error {
 	as, path := h.dir.User, h.dir.Path
 	if r.Progress = state.UpgradeIncomplete; datadir.VersionOf(as, path) == r.To {
-		files, err := h.dir.ReadConfig()
+		files, err := h.dir.Conf.Read()
 		if err = errors.Join(err, h.write(r)); err != nil {
 			return err
 		}
-		if err := h.dir.WithLogPreserved(files, h.swapBack); err != nil {
+		if err := h.dir.Log.Preserve(files, h.swapBack); err != nil {
 			return err
 		}
 	} else if !h.exists(path) {
@@ -90,7 +90,7 @@ func (h *Host) removeTablespaces(dir string, major int) error {
 		if !filepath.IsAbs(location) {
 			location = filepath.Join(dir, tablespaceDir, location)
 		}
-		err = errors.Join(err, h.dir.RemoveTablespace(location, major))
+		err = errors.Join(err, h.dir.Tablespaces.Remove(location, major))
 	}
 	return err
 }
@@ -101,14 +101,14 @@ func (h *Host) removeWAL(dir string) error {
 	if wal == "" || wal == datadir.LinkedWAL(h.dir.User, h.dir.Path) {
 		return nil
 	}
-	return h.dir.RemoveTablespace(wal, 0)
+	return h.dir.Tablespaces.Remove(wal, 0)
 }
 
 // SetAside moves the data directory of the old version away, so that a standby on which Link failed can be re-cloned.
 // CleanUp removes that directory. SetAside returns datadir.ErrRunning if a server is running.
 func (h *Host) SetAside(attempt uint64) error {
 	return h.dir.Change(func() error {
-		if err := errors.Join(h.dir.CheckStopped(), h.dir.SaveLayout()); err != nil {
+		if err := errors.Join(h.dir.CheckStopped(), h.dir.Staging.SaveLayout()); err != nil {
 			return err
 		}
 		if h.exists(h.oldDir()) {
@@ -124,15 +124,15 @@ func (h *Host) SetAside(attempt uint64) error {
 }
 
 // Abandon leaves the host without a data directory, so that it can be cloned with the old major version, which is the
-// argument from. A directory of any other major version is kept permanently, as by datadir.Dir.Retire, because it may
-// have writes that exist nowhere else (S7). The directory of the old version is removed if it has been moved away.
-// Abandon returns datadir.ErrRunning if a server is running.
+// argument from. A directory of any other major version is kept permanently, as by datadir.KeptStore.Retire, because
+// it may have writes that exist nowhere else (S7). The directory of the old version is removed if it has been moved
+// away. Abandon returns datadir.ErrRunning if a server is running.
 func (h *Host) Abandon(ctx context.Context, from int, reason string) error {
 	if version := datadir.VersionOf(h.dir.User, h.dir.Path); version != 0 && version != from {
-		if err := h.dir.Change(h.dir.SaveLayout); err != nil {
+		if err := h.dir.Change(h.dir.Staging.SaveLayout); err != nil {
 			return err
 		}
-		if _, err := h.dir.Retire(ctx, time.Now().UTC(), reason); err != nil {
+		if _, err := h.dir.Kept.Retire(ctx, time.Now().UTC(), reason); err != nil {
 			return err
 		}
 		h.dir.Step("new version retired")

@@ -61,7 +61,7 @@ func (h *Host) newSettings(to Target) map[string]string {
 
 // oldSettings returns the inherited settings of the old data directory.
 func (h *Host) oldSettings() (map[string]string, error) {
-	files, err := h.dir.ReadConfig()
+	files, err := h.dir.Conf.Read()
 	if err != nil {
 		return nil, err
 	}

@@ -178,10 +178,10 @@ func (cl *cluster) convert(t *testing.T) {
 	}
 	// The private servers must neither archive WAL nor discard it.
 	archived := filepath.Join(cl.a.SocketDir(), "archived")
-	config, err := cl.a.Data.ReadConfig()
+	config, err := cl.a.Data.Conf.Read()
 	config.Managed += "archive_mode = always\n"
 	config.Auto = "archive_command = 'touch " + archived + "'\n"
-	must(t, errors.Join(err, cl.a.Data.WriteConfig(config)))
+	must(t, errors.Join(err, cl.a.Data.Conf.Write(config)))
 	ready := filepath.Join(cl.a.Dir, "wal", "archive_status", "00000009.history.ready")
 	must(t, errors.Join(cl.a.SystemUser().WriteFile(ready, nil),
 		cl.a.SystemUser().WriteFile(filepath.Join(cl.a.Dir, "wal", "00000009.history"), nil)))
@@ -208,7 +208,7 @@ func (cl *cluster) convert(t *testing.T) {
 	if got := wantProgress(t, cl.a, state.UpgradeConverted); got.Started || got.Checkpoint != checkpoint {
 		t.Errorf("the state is %+v, want not started, with the shutdown checkpoint", got)
 	}
-	control, err := onVersion(t, cl.a, cl.to).Data.ReadControl(t.Context())
+	control, err := onVersion(t, cl.a, cl.to).Data.Control.Read(t.Context())
 	if err != nil || control.ChecksumVersion == 0 || control.SegmentSize != 4*pg.MB || control.Settings["wal_level"] != "logical" {
 		t.Errorf("the control file is %+v, %v; want checksums, 4MB segments and wal_level = logical", control, err)
 	}
@@ -376,7 +376,7 @@ func (cl *cluster) abandon(t *testing.T) {
 	cl.a.MustStop(t)
 	must(t, upgrade.New(cl.a.Data).Abandon(t.Context(), pgtest.Major(t), "rolled back"))
 	wantProgress(t, cl.a, "")
-	kept, err := cl.a.Data.Kept()
+	kept, err := cl.a.Data.Kept.List()
 	if err != nil || len(kept) != 1 || pgtest.Inspect(t, cl.a).State != pg.DirAbsent {
 		t.Fatalf("Kept returned %+v, %v; want one entry, and no data directory", kept, err)
 	}

@@ -107,7 +107,7 @@ const OriginalFile = "former-server.json"
 // ReadOriginal reads OriginalFile. known is false if ram has never tried to adopt the server. It returns an error if the
 // file cannot be read or decoded.
 func ReadOriginal(inst *instance.Instance) (original Original, known bool, err error) {
-	known, err = inst.Data.ReadState(OriginalFile, &original)
+	known, err = inst.Data.State.Read(OriginalFile, &original)
 	return original, known, err
 }
 
@@ -120,7 +120,7 @@ func Observe(inst *instance.Instance, a state.Assignment, observed *nodeplan.Hos
 	observed.AdoptionFailed, observed.RolledBack = original.failureFor(*a.Adoption)
 	observed.Manager, observed.ManagerReturns = observeManager(inst)
 	if a.StepsDown() && observed.Server.State == pg.ServerStopped {
-		unarchived, err := inst.Data.Unarchived()
+		unarchived, err := inst.Data.WAL.Unarchived()
 		observed.Unarchived = unarchived > 0
 		return err
 	}
@@ -174,14 +174,14 @@ func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 	if err := s.checkRole(ctx, a); err != nil {
 		return err
 	}
-	if err := s.Instance.Data.WriteState(OriginalFile, original); err != nil {
+	if err := s.Instance.Data.State.Write(OriginalFile, original); err != nil {
 		return err
 	}
 	if err := original.StartedBy.Disable(s.Instance.SystemUser()); err != nil {
 		return fmt.Errorf("PostgreSQL was not stopped, because the host would start it at boot, outside of ram: %w", err)
 	}
 	// From here on the server will be restarted, by the next ramd if necessary.
-	if err := s.Instance.Data.Adopt(original.Files, a.Data.Generation); err != nil {
+	if err := s.Instance.Data.Adoption.Adopt(original.Files, a.Data.Generation); err != nil {
 		return errors.Join(err, original.StartedBy.Enable(s.Instance.SystemUser()))
 	}
 	s.Log.Info().Int("pid", original.Server.PID).Msg("adopting PostgreSQL: stopping the server that ramd did not start")
@@ -280,7 +280,7 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (origina
 	if a.Role() == state.RoleStandby {
 		original.Conninfo = outside.ConninfoWithName(found.Setting("primary_conninfo"), found.Setting("cluster_name"))
 	}
-	original.Files, err = s.Instance.Data.ConfigNames()
+	original.Files, err = s.Instance.Data.Conf.Names()
 	return original, found, err
 }
 
@@ -295,7 +295,7 @@ func (s Server) rollBackIfStopped(ctx context.Context, a state.Assignment, failu
 		return errors.Join(failure, err)
 	}
 	original.Failed, original.Run = strings.Join(strings.Fields(failure.Error()), " "), a.Adoption.Run
-	if err := s.Instance.Data.WriteState(OriginalFile, original); err != nil {
+	if err := s.Instance.Data.State.Write(OriginalFile, original); err != nil {
 		return errors.Join(failure, err)
 	}
 	return errors.Join(failure, s.rollBack(context.WithoutCancel(ctx)))
@@ -313,7 +313,7 @@ func (s Server) rollBack(ctx context.Context) error {
 		return err
 	}
 	if _, runs := s.Instance.Sessions.ExternalServer(); !runs { // an interrupted call may have started the server
-		if err := s.Instance.Data.RollBackAdoption(original.Files); err != nil {
+		if err := s.Instance.Data.Adoption.RollBack(original.Files); err != nil {
 			return fmt.Errorf("restore the configuration files of PostgreSQL: %w", err)
 		}
 		s.Log.Warn().Str("reason", original.Failed).
@@ -331,7 +331,7 @@ func (s Server) rollBack(ctx context.Context) error {
 		return fmt.Errorf("with its previous configuration: %w", err)
 	}
 	original.RolledBack = true
-	return s.Instance.Data.WriteState(OriginalFile, original)
+	return s.Instance.Data.State.Write(OriginalFile, original)
 }
 
 // Confirm records that a server runs as assigned, after which its adoption is never rolled back. Confirm must succeed
@@ -350,7 +350,7 @@ func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) e
 		}
 	}
 	original.Adopted = true
-	return inst.Data.WriteState(OriginalFile, original)
+	return inst.Data.State.Write(OriginalFile, original)
 }
 
 // ReadSettings reads the settings and the valid pg_hba.conf rules of a running server. It returns an error if it cannot
@@ -386,7 +386,7 @@ func awaitArchived(ctx context.Context, inst *instance.Instance) error {
 	ctx, cancel := context.WithTimeout(ctx, unarchivedTimeout)
 	defer cancel()
 	for {
-		waiting, err := inst.Data.Unarchived()
+		waiting, err := inst.Data.WAL.Unarchived()
 		if err != nil || waiting == 0 {
 			return err
 		}

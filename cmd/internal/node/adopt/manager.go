@@ -69,5 +69,5 @@ func (s Server) stopManager(ctx context.Context) error {
 		return err
 	}
 	original.ManagerStopped = true
-	return s.Instance.Data.WriteState(OriginalFile, original)
+	return s.Instance.Data.State.Write(OriginalFile, original)
 }

@@ -33,7 +33,7 @@ func TestBackupHasValidControlFile(t *testing.T) {
 	if err := restore.Fetch(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := restored.Data.ReadControl(t.Context()); err != nil {
+	if _, err := restored.Data.Control.Read(t.Context()); err != nil {
 		t.Error(err)
 	}
 }

@@ -47,7 +47,7 @@ func (h adoptionHost) WriteSecretFiles(a state.Assignment) error {
 func (h adoptionHost) WriteConfig(a state.Assignment) error {
 	observed := h.m.latest.observation()
 	observed.Server = pg.Server{State: pg.ServerStopped}
-	return h.inst.Data.WriteConfig(pgconf.FilesFor(a, h.m.control.configPaths(h.inst, a, observed)))
+	return h.inst.Data.Conf.Write(pgconf.FilesFor(a, h.m.control.configPaths(h.inst, a, observed)))
 }
 
 func (h adoptionHost) Start(ctx context.Context, a state.Assignment, holdsClients bool) error {
@@ -63,7 +63,7 @@ func (h *hostCheck) checkAdoption(ctx context.Context, ck *Checker, c *spec.Clus
 	const object, attribute = "bootstrap", "existing.system_identifier"
 	server, runs := outside.Find(as, dir.Path)
 	switch {
-	case runs && server.SocketDir == dir.SocketDir(), !runs && h.Data.Generation > 0:
+	case runs && server.SocketDir == dir.State.SocketDir(), !runs && h.Data.Generation > 0:
 		return // already adopted
 	case !runs && h.Data.BackupLabel && ck.repositories.Record().SystemID != 0:
 		return // a base backup for a new standby
@@ -87,8 +87,8 @@ func (h *hostCheck) checkAdoption(ctx context.Context, ck *Checker, c *spec.Clus
 	for _, text := range outside.Blockers(ctx, as, server, dir.Path, found) {
 		h.add(errors.New(text), object, attribute)
 	}
-	if found.Files, err = dir.ConfigNames(); err == nil && found.Archives() {
-		found.Unarchived, err = dir.Unarchived()
+	if found.Files, err = dir.Conf.Names(); err == nil && found.Archives() {
+		found.Unarchived, err = dir.WAL.Unarchived()
 	}
 	h.add(err, object, attribute)
 	if manager, manages := outside.FindManager(as, dir.Path); manages {
@@ -104,7 +104,7 @@ func (h *hostCheck) checkAdoption(ctx context.Context, ck *Checker, c *spec.Clus
 	if debian := outside.DebianClusterOf(found.Setting("config_file")); debian.StartsAtBoot(as) {
 		found.StartConf = debian.StartConf()
 	}
-	found.SavedDir = dir.OriginalConfigDir()
+	found.SavedDir = dir.Adoption.OriginalConfigDir()
 	found.Settings = slices.DeleteFunc(found.Settings,
 		func(s pg.RunningSetting) bool { return s.Name == "primary_conninfo" }) // it may contain a password
 	h.Existing = &found

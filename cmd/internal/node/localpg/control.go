@@ -96,7 +96,7 @@ func (c *controller) writeConfig(ctx context.Context, inst *instance.Instance, a
 	if err := c.writeSecretFiles(inst, a); err != nil {
 		return err
 	}
-	if err := inst.Data.WriteConfig(pgconf.FilesFor(a, c.configPaths(inst, a, observed))); err != nil {
+	if err := inst.Data.Conf.Write(pgconf.FilesFor(a, c.configPaths(inst, a, observed))); err != nil {
 		return err
 	}
 	switch {

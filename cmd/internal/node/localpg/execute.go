@@ -104,7 +104,7 @@ func (m *Manager) execute(
 	case nodeplan.ActFinish:
 		return m.finish(ctx, inst, a)
 	case nodeplan.ActRetireData:
-		keptAs, err := inst.Data.Retire(ctx, time.Now().UTC(), action.Reason)
+		keptAs, err := inst.Data.Kept.Retire(ctx, time.Now().UTC(), action.Reason)
 		if err == nil && keptAs != "" {
 			m.log.Info().Str("kept", keptAs).Msg("renamed the data directory of PostgreSQL; delete it when it is no longer needed")
 		}

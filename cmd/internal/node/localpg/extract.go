@@ -58,7 +58,7 @@ func (r JobRunner) extract(ctx context.Context, job state.Job, progress jobProgr
 	o.Fetch = func(ctx context.Context, dir string, s *extract.Selection) error {
 		fetch := repositories.FetchOptions(repository, entry, s)
 		fetch.Dir, fetch.User, fetch.Tablespace = dir, inst.SystemUser(), scratchTablespaces(dir)
-		fetch.MakeTablespace, fetch.Progress, fetch.Logger = inst.Data.MakeTablespace, progress.in("restoring"), r.log
+		fetch.MakeTablespace, fetch.Progress, fetch.Logger = inst.Data.Tablespaces.Make, progress.in("restoring"), r.log
 		return restore.Fetch(ctx, fetch)
 	}
 	done, err := extract.Run(ctx, o)

@@ -114,7 +114,7 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 		Cluster: c.Name, Node: n.Name, Path: path, StateDir: ck.stateDir,
 		Major: major, Runner: programs,
 	})
-	h.add(dir.CheckStateDirOwnership(), "postgres", "user")
+	h.add(dir.State.CheckOwnership(), "postgres", "user")
 	if h.Data, err = dir.Read(ctx); err != nil {
 		h.add(err, node, "data_dir")
 		return

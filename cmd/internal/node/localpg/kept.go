@@ -39,7 +39,7 @@ func (k *keptFiles) list(ctx context.Context, inst *instance.Instance) []pg.Kept
 	if now.Sub(k.scannedAt) < keptInterval {
 		return k.files
 	}
-	found, err := inst.Data.Kept()
+	found, err := inst.Data.Kept.List()
 	if err != nil {
 		return k.files
 	}
@@ -72,7 +72,7 @@ func (k *keptFiles) list(ctx context.Context, inst *instance.Instance) []pg.Kept
 func (k *keptFiles) measure(ctx context.Context, inst *instance.Instance, paths []string) {
 	sizes := map[string]pg.Bytes{}
 	for _, path := range paths {
-		if size, err := inst.Data.KeptSize(ctx, path); err == nil {
+		if size, err := inst.Data.Kept.Size(ctx, path); err == nil {
 			sizes[path] = size
 		}
 	}
@@ -109,7 +109,7 @@ func (m *Manager) RemoveKept(ctx context.Context, paths []string) error {
 		return err
 	}
 	defer m.keptFiles.invalidate()
-	return inst.Data.RemoveKept(paths)
+	return inst.Data.Kept.Remove(paths)
 }
 
 // Leftovers returns the directories that this node leaves on its host after its removal from the cluster.

@@ -173,7 +173,7 @@ func (m *Manager) observeFiles(
 		return 0, err
 	}
 	if observed.Data.State == pg.DirCluster {
-		if observed.Files, err = inst.Data.ReadConfig(); err != nil {
+		if observed.Files, err = inst.Data.Conf.Read(); err != nil {
 			return 0, err
 		}
 	}

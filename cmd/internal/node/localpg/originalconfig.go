@@ -26,7 +26,7 @@ func (r *released) useOriginal(inst *instance.Instance) (*adopt.Original, error)
 	if err != nil || !was || !previous.Adopted || previous.ConfigFile == "" {
 		return nil, err
 	}
-	conf, replaced := inst.Data.OriginalConfig(previous.ConfigFile)
+	conf, replaced := inst.Data.Adoption.OriginalConfig(previous.ConfigFile)
 	if _, err := inst.SystemUser().Lstat(conf); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	} else if err != nil {
@@ -47,7 +47,7 @@ func (r *released) addFiles(
 	inst *instance.Instance, files pgconf.ReleasedFiles, access accessFiles, previous *pgconf.OriginalFiles,
 ) error {
 	add := func(path, text string, replaced []byte) error {
-		had, _ := inst.Data.OriginalConfig(path)
+		had, _ := inst.Data.Adoption.OriginalConfig(path)
 		file := outside.ConfigFile{Path: path, Text: []byte(text), Mode: 0o600, Replaced: replaced}
 		info, err := inst.SystemUser().Lstat(had)
 		if err == nil && info.Mode().IsRegular() {
@@ -86,7 +86,7 @@ func (f *accessFiles) readOriginal(
 	ctx context.Context, inst *instance.Instance, previous adopt.Original, running []pg.RunningSetting,
 ) (*pgconf.OriginalFiles, error) {
 	as, found := inst.SystemUser(), &pgconf.OriginalFiles{Values: map[string]string{}}
-	conf, replaced := inst.Data.OriginalConfig(previous.ConfigFile)
+	conf, replaced := inst.Data.Adoption.OriginalConfig(previous.ConfigFile)
 	if replaced { // the file may include other files in the data directory
 		beside := filepath.Join(inst.DataDir(), "ram.former.conf")
 		if err := as.Copy(conf, beside); err != nil {
@@ -108,7 +108,7 @@ func (f *accessFiles) readOriginal(
 			}
 		}
 	}
-	auto, _ := inst.Data.OriginalConfig(filepath.Join(inst.DataDir(), "postgresql.auto.conf"))
+	auto, _ := inst.Data.Adoption.OriginalConfig(filepath.Join(inst.DataDir(), "postgresql.auto.conf"))
 	text, _, err := as.ReadFile(auto)
 	if err != nil {
 		return nil, err
@@ -124,7 +124,7 @@ func (f *accessFiles) readOriginal(
 		if err != nil {
 			return nil, fmt.Errorf("could not read the configuration from before the adoption: %w", err)
 		}
-		kept, replaced := inst.Data.OriginalConfig(path)
+		kept, replaced := inst.Data.Adoption.OriginalConfig(path)
 		if replaced {
 			*file.path = filepath.Join(inst.DataDir(), filepath.Base(path))
 		} else if err := as.Do(func() (err error) { kept, err = filepath.EvalSymlinks(path); return err }); err != nil {

@@ -140,5 +140,5 @@ func (pr *provisioner) removePreviousData(inst *instance.Instance, a state.Assig
 	if a.Data.MovedFrom == nil {
 		return nil
 	}
-	return inst.Data.RemovePrevious(pr.previousDataDir(a))
+	return inst.Data.Kept.RemovePrevious(pr.previousDataDir(a))
 }

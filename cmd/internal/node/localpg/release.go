@@ -72,7 +72,7 @@ type releaser struct {
 }
 
 func (rl *releaser) readReleased(inst *instance.Instance) (r released, known bool, err error) {
-	known, err = inst.Data.ReadState(releasedName, &r)
+	known, err = inst.Data.State.Read(releasedName, &r)
 	if r.Cluster != rl.repositories.Record().ClusterID {
 		return released{}, false, err
 	}
@@ -117,7 +117,7 @@ func (rl *releaser) release(ctx context.Context, inst *instance.Instance, a stat
 		if r, err = rl.prepareRelease(ctx, inst, a); err != nil {
 			return fmt.Errorf("PostgreSQL was not stopped: %w", err)
 		}
-		if err = inst.Data.WriteState(releasedName, r); err != nil {
+		if err = inst.Data.State.Write(releasedName, r); err != nil {
 			return err
 		}
 	}
@@ -138,7 +138,7 @@ func (rl *releaser) release(ctx context.Context, inst *instance.Instance, a stat
 		return err
 	}
 	r.Done = true
-	return inst.Data.WriteState(releasedName, r)
+	return inst.Data.State.Write(releasedName, r)
 }
 
 // releasedStartTimeout limits one wait for the server to become ready.
@@ -217,10 +217,10 @@ func (rl *releaser) rollBack(ctx context.Context, inst *instance.Instance, a sta
 		}
 	}
 	r.Failed, r.Run = strings.Join(strings.Fields(failure.Error()), " "), a.Release.Run
-	if err := inst.Data.WriteState(releasedName, r); err != nil {
+	if err := inst.Data.State.Write(releasedName, r); err != nil {
 		return err
 	}
-	if err := inst.Data.WriteConfig(pgconf.FilesFor(a, rl.fixedConfigPaths(inst))); err != nil {
+	if err := inst.Data.Conf.Write(pgconf.FilesFor(a, rl.fixedConfigPaths(inst))); err != nil {
 		return err
 	}
 	return rl.control.start(ctx, inst, a, false)
@@ -234,7 +234,7 @@ func (r released) removeOthers(inst *instance.Instance) error {
 			return err
 		}
 	}
-	names, err := inst.Data.ConfigNames()
+	names, err := inst.Data.Conf.Names()
 	if err != nil {
 		return err
 	}
@@ -244,7 +244,7 @@ func (r released) removeOthers(inst *instance.Instance) error {
 		if slices.ContainsFunc(r.Files, func(f outside.ConfigFile) bool { return f.Path == path }) {
 			continue
 		}
-		previous, _ := inst.Data.OriginalConfig(path) // the user may have left a file there without using it
+		previous, _ := inst.Data.Adoption.OriginalConfig(path) // the user may have left a file there without using it
 		if restored := as.Copy(previous, path); errors.Is(restored, fs.ErrNotExist) {
 			paths = append(paths, path)
 		} else {

@@ -46,7 +46,7 @@ func TestReleasedServerNeverUsesTheManagedConfiguration(t *testing.T) {
 			}
 			defer inst.Close()
 			previous := adopt.Original{Adopted: true, ConfigFile: filepath.Join(data, c.configFile)}
-			if err := inst.Data.WriteState(adopt.OriginalFile, previous); err != nil {
+			if err := inst.Data.State.Write(adopt.OriginalFile, previous); err != nil {
 				t.Fatal(err)
 			}
 			files := []string{filepath.Join(data, "postgresql.conf"), filepath.Join(data, "custom.conf")}

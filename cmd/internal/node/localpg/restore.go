@@ -385,7 +385,7 @@ type tablespaceMapper func(dataDir string) func(backup.Tablespace) string
 // still uses it.
 func tablespacesFor(inst *instance.Instance, generation uint64) tablespaceMapper {
 	return func(string) func(backup.Tablespace) string {
-		place := inst.Data.TablespaceLocator(generation)
+		place := inst.Data.Tablespaces.Locator(generation)
 		return func(t backup.Tablespace) string { return place(t.Location) }
 	}
 }
@@ -405,7 +405,7 @@ func (env *environment) fetchBackup(
 	return func(ctx context.Context, dir string) error {
 		return restore.Fetch(ctx, restore.Options{
 			Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir),
-			MakeTablespace: inst.Data.MakeTablespace, Basis: basis, Progress: progress, Logger: env.log,
+			MakeTablespace: inst.Data.Tablespaces.Make, Basis: basis, Progress: progress, Logger: env.log,
 		})
 	}
 }

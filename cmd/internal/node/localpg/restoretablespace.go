@@ -28,7 +28,7 @@ func (ck *Checker) checkTablespaces(ctx context.Context, r *backup.Repository, e
 		return err
 	}
 	// An unreadable data directory is a reason for a restore, not against one.
-	if used, _ := inst.Data.TablespacesInUse(""); len(used) == 0 {
+	if used, _ := inst.Data.Tablespaces.InUse(""); len(used) == 0 {
 		return nil
 	}
 	window, err := wal.FindRecoveryWindowOn(ctx, r, e, source.Timeline)

@@ -141,7 +141,7 @@ func (c *controller) chooseSockets(ctx context.Context, inst *instance.Instance,
 	if err := c.settings.setStartSettings(known); err != nil {
 		return nil, err
 	}
-	return pgconf.SocketDirs(a, host), inst.Data.WriteConfig(pgconf.FilesFor(a, host))
+	return pgconf.SocketDirs(a, host), inst.Data.Conf.Write(pgconf.FilesFor(a, host))
 }
 
 // dryRunTimeout limits the dry run of new settings. After a timeout the server is restarted with the settings unchecked.

@@ -50,7 +50,7 @@ const walReadRetry = 5 * time.Second
 // can replace the primary.
 func (w *walEndReader) read(ctx context.Context, inst *instance.Instance, r *walRead) {
 	for {
-		timeline, lsn, err := inst.Data.EndOfWAL(ctx)
+		timeline, lsn, err := inst.Data.WAL.End(ctx)
 		if ctx.Err() != nil {
 			return
 		}
