@@ -181,13 +181,6 @@ type Ports struct {
 	//
 	// Allowed: 1 to 65535
 	Metrics int `json:"metrics"`
-	// SQL is the port on which ramd accepts SQL clients such as psql, which authenticate with a token as the password.
-	// If it is not set, ramd accepts them only on a Unix socket.
-	//
-	// Allowed: 1 to 65535
-	//
-	// Default: none
-	SQL int `json:"sql,omitempty"`
 	// Health is an additional HTTP port, for load balancers that still probe Patroni's port (usually 8008) after ram
 	// has adopted the cluster. ramd listens on it as soon as Patroni exits.
 	//

@@ -128,9 +128,6 @@ func (ports Ports) Named() []NamedPort {
 		{"raft", ports.Raft},
 		{"metrics", ports.Metrics},
 	}
-	if ports.SQL != 0 {
-		all = append(all, NamedPort{"sql", ports.SQL})
-	}
 	if ports.Health != 0 {
 		all = append(all, NamedPort{"health", ports.Health})
 	}

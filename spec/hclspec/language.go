@@ -125,7 +125,6 @@ func nodeMembers(n *spec.Node) []member {
 			attr("api", &n.Ports.API),
 			attr("raft", &n.Ports.Raft),
 			attr("metrics", &n.Ports.Metrics),
-			attr("sql", &n.Ports.SQL),
 			attr("health", &n.Ports.Health),
 		),
 	}

@@ -148,7 +148,7 @@ func (d generator) node(i int) spec.Node {
 		n.ID = 100 + i
 	}
 	if d.chance() {
-		n.Ports = spec.Ports{Postgres: 5433, API: pick(d, 8080, 8081), Raft: 7401, Metrics: pick(d, 9090, 9091), SQL: pick(d, 0, 6430), Health: pick(d, 0, 8008)}
+		n.Ports = spec.Ports{Postgres: 5433, API: pick(d, 8080, 8081), Raft: 7401, Metrics: pick(d, 9090, 9091), Health: pick(d, 0, 8008)}
 	}
 	if d.chance() {
 		n.Tags = map[string]string{"rack": d.text(), "with space": d.text(), "1": "2"}

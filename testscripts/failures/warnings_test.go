@@ -14,7 +14,7 @@ import (
 func TestLastingProblemsOfANodeAreNotOnlyLogged(t *testing.T) {
 	t.Parallel()
 	s := cluster.OneNode
-	s.Node = map[string]string{"a": "ports {\n  sql = 5500\n}"}
+	s.Node = map[string]string{"a": "ports {\n  health = 5500\n}"}
 	s.Parameters = `unix_socket_directories = "/proc/missing"`
 	c := cluster.NewIdle(t, s.String())
 	taken, err := net.Listen("tcp", net.JoinHostPort(c.Host("a"), "5500"))
@@ -28,7 +28,7 @@ func TestLastingProblemsOfANodeAreNotOnlyLogged(t *testing.T) {
 		s, _ := c.Status()
 		return strings.Contains(strings.Join(s.Warnings, "\n"), "node a: "+text)
 	}
-	const port = "could not listen on the SQL port"
+	const port = "could not listen on ports.health"
 	c.Until("the status has the warnings", func() bool {
 		return warns(port) && warns("PostgreSQL has no socket") && warns("the kernel watchdog cannot be used")
 	})

@@ -28,7 +28,8 @@ func checkConsole(t *testing.T, c *cluster.Cluster) {
 			}
 			return slices.Equal(names, []string{"1 a primary running t", "2 b standby running t", "3 c standby running t"})
 		})
-		conn, err := pgx.Connect(t.Context(), "host="+filepath.Join(c.StateDir(node), "sql")+" port=5432 user=me dbname=ram")
+		conn, err := pgx.Connect(t.Context(), "host="+filepath.Join(c.StateDir(node), "sql")+
+			" port=5432 user=me dbname=ram default_query_exec_mode=simple_protocol")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -70,49 +71,6 @@ func runListedCommands(t *testing.T, conn *pgx.Conn) {
 				t.Errorf("%s: %v", query, err)
 			}
 		}
-	}
-}
-
-// checkSQLPort gives node b a port for SQL clients, and connects to it with tokens.
-func checkSQLPort(t *testing.T, c *cluster.Cluster, s cluster.Spec) {
-	s.Node = map[string]string{"b": "ports {\n sql = 6430\n }"}
-	c.Apply(s.String())
-	connect := func(token string) (*pgx.Conn, error) {
-		return pgx.Connect(t.Context(),
-			fmt.Sprintf("host=%s port=6430 user=me password=%s dbname=ram sslmode=require", c.Host("b"), token))
-	}
-	viewer := c.CreateToken("create", "dashboard", "--role", "viewer")
-	var conn *pgx.Conn
-	c.Until("ramd listens on the new port", func() bool {
-		var err error
-		conn, err = connect(viewer)
-		return err == nil
-	})
-	defer conn.Close(context.Background())
-	var primary string
-	if err := conn.QueryRow(t.Context(), "SHOW STATUS").Scan(nil, nil, nil, nil, &primary, nil, nil, nil, nil, nil, nil,
-		nil, nil, nil, nil); err != nil || primary != "a" {
-		t.Errorf("the primary is %q, %v", primary, err)
-	}
-	rejected := func(err error, code, want string) {
-		t.Helper()
-		var rejection *pgconn.PgError
-		if !errors.As(err, &rejection) || rejection.Code != code || !strings.Contains(rejection.Message, want) {
-			t.Errorf("%v, want code %s and %q", err, code, want)
-		}
-	}
-	_, err := conn.Exec(t.Context(), "REMOVE NODE 3")
-	rejected(err, "42501", "the role admin, and token dashboard has the role viewer")
-	_, err = connect("wrong")
-	rejected(err, "28P01", "invalid token")
-	c.CtlOK("token", "revoke", "dashboard")
-	c.Until("a session becomes unusable when its token is revoked", func() bool {
-		_, err = conn.Exec(t.Context(), "SHOW NODES")
-		return err != nil
-	})
-	rejected(err, "28P01", "token dashboard was revoked")
-	if lines := c.Audited("dashboard"); len(lines) == 0 || lines[0].Status != 403 {
-		t.Errorf("the audit log has %+v, want the rejection of REMOVE NODE", lines)
 	}
 }
 

@@ -27,7 +27,6 @@ func TestOneVersion(t *testing.T) {
 		responsesMatchOpenAPI(t, c)
 	})
 	c.Part("the SQL console works on every node", func(t *testing.T) { checkConsole(t, c) })
-	c.Part("remote clients log in to the SQL console with a token", func(t *testing.T) { checkSQLPort(t, c, base) })
 	c.Part("the functions of the extension pgraft work on every node", func(t *testing.T) { checkExtension(t, c) })
 	c.Part("programs written for Patroni read the cluster", func(t *testing.T) { checkPatroni(t, c) })
 	c.Part("Prometheus gets the metrics", func(t *testing.T) { checkMetrics(t, c) })

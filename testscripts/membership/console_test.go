@@ -24,7 +24,8 @@ func changesNodesInSQL(t *testing.T, c *cluster.Cluster) {
 			t.Errorf("a superuser added an unauthenticated host in SQL: %v", err)
 		}
 	}
-	console, err := pgx.Connect(t.Context(), "host="+filepath.Join(c.StateDir("b"), "sql")+" port=5432 user=me dbname=ram")
+	console, err := pgx.Connect(t.Context(), "host="+filepath.Join(c.StateDir("b"), "sql")+
+		" port=5432 user=me dbname=ram default_query_exec_mode=simple_protocol")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"strings"
 	"sync"
@@ -72,18 +71,6 @@ func (c *Credentials) forClients(i issuer) *tls.Certificate {
 		return i.forClients
 	}
 	return i.own
-}
-
-// EncryptForClient performs the server's TLS handshake on a connection whose client has requested TLS within another
-// protocol, such as PostgreSQL's. It does not authenticate the client. The caller must set a deadline.
-func (c *Credentials) EncryptForClient(conn net.Conn) (net.Conn, error) {
-	config, err := c.serverConfig(func(Member, string) {})
-	if err != nil {
-		return nil, err
-	}
-	config.ClientAuth = tls.NoClientCert
-	encrypted := tls.Server(conn, config)
-	return encrypted, encrypted.Handshake()
 }
 
 // isCAID reports whether an SNI name is the ID of a CA rather than a host name.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"time"
@@ -15,7 +14,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/server/clients"
 	"github.com/ramhq/ram/cmd/internal/server/console"
-	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -36,84 +34,24 @@ func (d *Daemon) serveConsole(ctx context.Context) error {
 			"remove the cause, and restart ramd")
 		return nil
 	}
-	cluster, err := d.clusterFor(localTransport{handler: d.requestHandler(), token: d.adminToken, from: "console"})
+	client, err := d.localClient("console")
 	if err != nil {
 		return err
 	}
 	server := console.Server{
-		Cluster: cluster, Version: buildinfo.Short(), Logger: log,
+		Cluster: consoleCluster{client, d.metricsHandler()}, Version: buildinfo.Short(), Logger: log,
 		Admins: []uint32{0, uint32(os.Geteuid())}, Postgres: postgres.UID,
 	}
 	return server.Serve(ctx, listener)
 }
 
-// clusterFor returns a console's view of the cluster through the given transport.
-func (d *Daemon) clusterFor(requests localTransport) (consoleCluster, error) {
-	client, err := api.NewClient(api.ClientConfig{
+// localClient returns a client of ramd's own API with the admin token. from identifies it in the audit log.
+func (d *Daemon) localClient(from string) (*api.Client, error) {
+	return api.NewClient(api.ClientConfig{
 		Addrs: []string{transport.Address(d.start.Node.Host, d.start.Node.Ports.API)}, AttemptTimeout: consoleTimeout,
-		RetryFor: leaderTimeout, Transport: requests,
+		RetryFor:  leaderTimeout,
+		Transport: localTransport{handler: d.requestHandler(), token: d.adminToken, from: from},
 	})
-	return consoleCluster{client, d.metricsHandler()}, err
-}
-
-// sqlPortInterval is how often ramd checks the spec for a changed SQL port, and retries listening on it.
-const sqlPortInterval = time.Second
-
-// serveSQLPort serves token-authenticated SQL clients on ports.sql, whenever the spec sets it.
-func (d *Daemon) serveSQLPort(ctx context.Context) error {
-	log := d.logs.Component(logs.Console)
-	server := console.Server{Version: buildinfo.Short(), Logger: log}
-	warn := func(err error) {
-		d.warnings.Update(log, err, "could not listen on the SQL port", "free the port, or change ports.sql")
-	}
-	for clock.Sleep(ctx, sqlPortInterval) {
-		port := d.sqlPort()
-		if port == 0 {
-			warn(nil)
-			continue
-		}
-		listener, err := transport.Listen(d.start.listenAddress(port))
-		if warn(err); err != nil {
-			continue
-		}
-		log.Info().Int("port", port).Msg("listening for SQL clients")
-		serving, stop := context.WithCancel(ctx)
-		go func() {
-			defer stop()
-			for d.sqlPort() == port && clock.Sleep(serving, sqlPortInterval) {
-			}
-		}()
-		err = server.ServeNetwork(serving, listener, console.Network{
-			Encrypt: d.credentials.EncryptForClient, Cluster: d.clusterOf, Changed: clients.NewConnections(d.clientRules).Changed,
-		})
-		stop()
-		if err != nil {
-			log.Warn().Err(err).Msg("could not accept SQL clients; reopening the listener")
-		}
-	}
-	return nil
-}
-
-// sqlPort returns the SQL port in the applied spec, or zero if there is none.
-func (d *Daemon) sqlPort() int {
-	if applied := d.record().Spec; applied != nil {
-		n, _ := applied.Node(d.start.Node.Name)
-		return n.Ports.SQL
-	}
-	return 0 // no tokens exist yet
-}
-
-// clusterOf returns the view of the cluster for the holder of a token. Each statement makes the requests that ramctrl
-// would make with this token from the same address, so the same limits apply and a revocation takes effect immediately.
-func (d *Daemon) clusterOf(ctx context.Context, conn net.Conn, token string) (console.Cluster, error) {
-	cluster, err := d.clusterFor(localTransport{
-		handler: d.limits.Handler(d.requestHandler()), token: func() string { return token },
-		from: conn.RemoteAddr().String(), to: conn.LocalAddr(),
-	})
-	if err == nil {
-		_, err = cluster.Info(ctx)
-	}
-	return cluster, err
 }
 
 // consoleCluster is the console's data source: the cluster's API, and this node's metrics.
@@ -141,18 +79,13 @@ func (d *Daemon) adminToken() string { return d.record().Secrets.AdminToken }
 type localTransport struct {
 	handler http.Handler
 	token   func() string
-	// from identifies the client in the audit log. to is the local address of its connection; nil for a Unix socket.
+	// from identifies the client in the audit log.
 	from string
-	to   net.Addr
 }
 
 // RoundTrip implements http.RoundTripper.
 func (r localTransport) RoundTrip(request *http.Request) (*http.Response, error) {
-	ctx := request.Context()
-	if r.to != nil {
-		ctx = context.WithValue(ctx, http.LocalAddrContextKey, r.to)
-	}
-	own := request.Clone(ctx)
+	own := request.Clone(request.Context())
 	own.RemoteAddr, own.RequestURI = r.from, request.URL.RequestURI()
 	own.Header.Set("Authorization", "Bearer "+r.token())
 	resp := &localResponse{header: http.Header{}, status: http.StatusOK}

@@ -182,7 +182,6 @@ func (d *Daemon) run(ctx context.Context) error {
 	})
 	group.Go(func() error { return d.serveClients(ctx, scrapes, d.metricsHandler()) })
 	group.Go(func() error { return d.serveConsole(ctx) })
-	group.Go(func() error { return d.serveSQLPort(ctx) })
 	group.Go(func() error { return d.serveHealthPort(ctx) })
 	group.Go(func() error { return d.runMemberships(ctx) })
 	group.Go(func() error { return d.awaitNewAddress(ctx, requests.Addr()) })

@@ -54,7 +54,7 @@ func (d *Daemon) handOver(ctx context.Context) error {
 	name, rec := d.start.Node.Name, d.record()
 	ctx, stop := untilLeaderless(ctx, (rec.Spec.Failover.Lease.Std()-rec.Spec.Failover.Detect.Std())/2, d.hasLeader)
 	defer stop()
-	cluster, err := d.clusterFor(localTransport{handler: d.requestHandler(), token: d.adminToken, from: "ramd"})
+	cluster, err := d.localClient("ramd")
 	if err != nil {
 		return err
 	}

@@ -142,7 +142,8 @@ func serveTo(t *testing.T, server console.Server) string {
 
 func connect(t *testing.T, dir, options string) *pgx.Conn {
 	t.Helper()
-	conn, err := pgx.Connect(t.Context(), "host="+dir+" port="+console.Port+" user=me dbname=ram "+options)
+	conn, err := pgx.Connect(t.Context(),
+		"host="+dir+" port="+console.Port+" user=me dbname=ram default_query_exec_mode=simple_protocol "+options)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,8 +153,8 @@ func connect(t *testing.T, dir, options string) *pgx.Conn {
 
 func me() uint32 { return uint32(os.Geteuid()) }
 
-func TestEveryTableWorksInEveryProtocol(t *testing.T) {
-	dir := serve(t, fakeCluster{})
+func TestEveryTable(t *testing.T) {
+	conn := connect(t, serve(t, fakeCluster{}), "")
 	want := map[string]string{
 		"SHOW STATUS":         "shop a 1 standby b 2 3 0 4 2 true true false a true",
 		"show health;":        "true <nil>",
@@ -164,22 +165,19 @@ func TestEveryTableWorksInEveryProtocol(t *testing.T) {
 		"SHOW METRICS":        `ramd_term cluster="shop",node="a b" 3|process_cpu_seconds_total <nil> 0.5`,
 		"SHOW VERSION":        "a 0.1 2026-12-24 12:00:00 +0000 UTC",
 	}
-	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeSimpleProtocol, pgx.QueryExecModeCacheStatement, pgx.QueryExecModeDescribeExec, pgx.QueryExecModeExec} {
-		conn := connect(t, dir, "")
-		for query, rows := range want {
-			if got := queryRows(t, conn, query, mode); got != rows {
-				t.Errorf("%s with %s (-want +got):\n%s", query, mode, cmp.Diff(rows, got))
-			}
+	for query, rows := range want {
+		if got := queryRows(t, conn, query); got != rows {
+			t.Errorf("%s (-want +got):\n%s", query, cmp.Diff(rows, got))
 		}
-		listed := queryRows(t, conn, "HELP", mode)
-		for query := range want {
-			if name := strings.ToUpper(strings.Trim(strings.Fields(query)[1], ";")); !strings.Contains(listed, "SHOW "+name) {
-				t.Errorf("HELP does not list %s:\n%s", name, listed)
-			}
+	}
+	listed := queryRows(t, conn, "HELP")
+	for query := range want {
+		if name := strings.ToUpper(strings.Trim(strings.Fields(query)[1], ";")); !strings.Contains(listed, "SHOW "+name) {
+			t.Errorf("HELP does not list %s:\n%s", name, listed)
 		}
-		if n := strings.Count(listed, "SHOW "); n != len(want) {
-			t.Errorf("HELP lists %d tables, and this test has %d", n, len(want))
-		}
+	}
+	if n := strings.Count(listed, "SHOW "); n != len(want) {
+		t.Errorf("HELP lists %d tables, and this test has %d", n, len(want))
 	}
 }
 
@@ -199,9 +197,9 @@ func TestTablesAsJSON(t *testing.T) {
 }
 
 // queryRows returns the rows of a query, separated by |.
-func queryRows(t *testing.T, conn *pgx.Conn, query string, mode pgx.QueryExecMode) string {
+func queryRows(t *testing.T, conn *pgx.Conn, query string) string {
 	t.Helper()
-	rows, err := conn.Query(t.Context(), query, mode)
+	rows, err := conn.Query(t.Context(), query)
 	if err != nil {
 		t.Fatalf("%s: %v", query, err)
 	}
@@ -236,14 +234,12 @@ func TestErrorMessages(t *testing.T) {
 		"'":                         "42601 ramd's console does not support '",
 		"SET client_encoding = 'ä'": "22023 invalid value for client_encoding",
 	} {
-		for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeSimpleProtocol, pgx.QueryExecModeExec} {
-			_, err := conn.Exec(t.Context(), query, mode)
-			var got *pgconn.PgError
-			if !errors.As(err, &got) || got.Code+" "+got.Message != want {
-				t.Errorf("%s with %s: %v, want %s", query, mode, err, want)
-			}
+		_, err := conn.Exec(t.Context(), query)
+		var got *pgconn.PgError
+		if !errors.As(err, &got) || got.Code+" "+got.Message != want {
+			t.Errorf("%s: %v, want %s", query, err, want)
 		}
-		if got := queryRows(t, conn, "SHOW HEALTH", pgx.QueryExecModeExec); got != "true <nil>" {
+		if got := queryRows(t, conn, "SHOW HEALTH"); got != "true <nil>" {
 			t.Fatalf("the session is unusable after %s: %s", query, got)
 		}
 	}
@@ -257,7 +253,7 @@ func TestErrorMessages(t *testing.T) {
 func TestAddAndRemoveNode(t *testing.T) {
 	var applied api.ApplyRequest
 	conn := connect(t, serve(t, fakeCluster{applied: &applied, withoutKey: true}), "")
-	if got := queryRows(t, conn, "ADD NODE 3 '10.0.0.3' 5433", pgx.QueryExecModeExec); !strings.HasPrefix(got, "5 9 ") {
+	if got := queryRows(t, conn, "ADD NODE 3 '10.0.0.3' 5433"); !strings.HasPrefix(got, "5 9 ") {
 		t.Errorf("ADD NODE returns %s", got)
 	}
 	if n, ok := applied.Spec.Node("node3"); !ok || n.Host != "10.0.0.3" || n.Ports.Postgres != 5433 || n.ID != 3 || applied.AllowDestroy || applied.Base.Revision != 4 {
@@ -268,12 +264,12 @@ func TestAddAndRemoveNode(t *testing.T) {
 	}
 	stale := false
 	busy := connect(t, serve(t, fakeCluster{applied: &applied, stale: &stale}), "")
-	queryRows(t, busy, "remove node 1", pgx.QueryExecModeSimpleProtocol)
+	queryRows(t, busy, "remove node 1")
 	if _, still := applied.Spec.Node("a"); !stale || still || len(applied.Spec.Nodes) != 1 || !applied.AllowDestroy {
 		t.Errorf("applied %+v", applied)
 	}
 	applied = api.ApplyRequest{}
-	if got := queryRows(t, conn, "ADD NODE 2 '10.0.0.2' 5432", pgx.QueryExecModeExec); got != "4 <nil> the node is already in the spec" || applied.Spec != nil {
+	if got := queryRows(t, conn, "ADD NODE 2 '10.0.0.2' 5432"); got != "4 <nil> the node is already in the spec" || applied.Spec != nil {
 		t.Errorf("adding an existing node: %s, %+v", got, applied)
 	}
 	more := connect(t, serve(t, fakeCluster{applied: &applied, destroys: "all backups"}), "")
@@ -298,7 +294,7 @@ func TestSQLAddNodeRequiresClusterKey(t *testing.T) {
 	}
 }
 
-// Java drivers use named prepared statements, fetch a few rows at a time in binary format, and begin transactions.
+// Drivers set parameters and begin transactions, and dblink requests the encoding of its database.
 func TestDriverCompatibility(t *testing.T) {
 	conn := connect(t, serve(t, fakeCluster{}), "client_encoding=LATIN1 application_name=test")
 	for _, query := range []string{"SET extra_float_digits = 3", "SET SESSION application_name TO 'x y'", "-- ping", "/* ; */ ;", "BEGIN", "DISCARD ALL"} {
@@ -312,19 +308,32 @@ func TestDriverCompatibility(t *testing.T) {
 	if tag, err := conn.Exec(t.Context(), "COMMIT"); err != nil || tag.String() != "ROLLBACK" || conn.PgConn().TxStatus() != 'I' {
 		t.Errorf("COMMIT after an error: %s, %v", tag, err)
 	}
-	raw := conn.PgConn()
-	if _, err := raw.Prepare(t.Context(), "s1", "SHOW EVENTS", nil); err != nil {
-		t.Fatal(err)
+	results, err := conn.PgConn().Exec(t.Context(), "SHOW EVENTS").ReadAll()
+	if err != nil || len(results) != 1 || len(results[0].Rows) != 3 {
+		t.Fatalf("SHOW EVENTS: %v, %v", results, err)
 	}
-	result := raw.ExecPrepared(t.Context(), "s1", nil, nil, []int16{1}).Read()
-	if result.Err != nil || len(result.Rows) != 3 || string(result.Rows[2][0]) != "\x00\x00\x00\x00\x00\x00\x00\x03" || string(result.Rows[2][5]) != "node in Z?rich" {
-		t.Errorf("in binary: %q, %v", result.Rows, result.Err)
+	if row := results[0].Rows[2]; string(row[1]) != "2026-12-24 12:00:00+00" || string(row[5]) != "node in Z?rich" {
+		t.Errorf("the row is not ASCII in PostgreSQL's text format: %q", row)
 	}
-	if result := raw.ExecPrepared(t.Context(), "s1", nil, nil, nil).Read(); result.Err != nil || string(result.Rows[0][1]) != "2026-12-24 12:00:00+00" {
-		t.Errorf("in PostgreSQL's text format: %q, %v", result.Rows, result.Err)
-	}
-	if result := raw.ExecPrepared(t.Context(), "s1", [][]byte{{'1'}}, nil, nil).Read(); result.Err == nil {
-		t.Error("a parameter was accepted although it has no effect")
+}
+
+func TestExtendedProtocolIsRejected(t *testing.T) {
+	var applied api.ApplyRequest
+	conn := connect(t, serve(t, fakeCluster{applied: &applied}), "")
+	const want = "0A000 ramd's console supports only the simple query protocol"
+	for _, mode := range []pgx.QueryExecMode{
+		pgx.QueryExecModeCacheStatement, pgx.QueryExecModeDescribeExec, pgx.QueryExecModeExec,
+	} {
+		err := conn.QueryRow(t.Context(), "REMOVE NODE 1", mode).Scan(nil, nil, nil)
+		if got, ok := errors.AsType[*pgconn.PgError](err); !ok || got.Code+" "+got.Message != want {
+			t.Errorf("%s: %v, want %s", mode, err, want)
+		}
+		if applied.Spec != nil {
+			t.Fatalf("%s: the rejected statement was executed", mode)
+		}
+		if got := queryRows(t, conn, "SHOW HEALTH"); got != "true <nil>" {
+			t.Errorf("the session is unusable after %s: %s", mode, got)
+		}
 	}
 }
 

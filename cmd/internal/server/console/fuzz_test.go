@@ -63,38 +63,6 @@ func FuzzSession(f *testing.F) {
 	})
 }
 
-// FuzzLogIn sends arbitrary bytes to the TCP port. No login may succeed without a token.
-func FuzzLogIn(f *testing.F) {
-	begin, err := (&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": "me"}}).Encode(nil)
-	if err != nil {
-		f.Fatal(err)
-	}
-	for _, next := range []pgproto3.FrontendMessage{&pgproto3.PasswordMessage{Password: "guess"}, &pgproto3.Query{String: "SHOW NODES"}} {
-		all, err := next.Encode(bytes.Clone(begin))
-		if err != nil {
-			f.Fatal(err)
-		}
-		f.Add(all)
-	}
-	f.Add([]byte{0, 0, 0, 8, 4, 210, 22, 47, 22, 3, 1})
-	n := Network{
-		Encrypt: func(net.Conn) (net.Conn, error) { return nil, errDown },
-		Cluster: func(context.Context, net.Conn, string) (Cluster, error) { return nil, errDown },
-	}
-	f.Fuzz(func(t *testing.T, sent []byte) {
-		conn := &loopback{replayConn{Reader: bytes.NewReader(sent)}}
-		(&Server{}).logIn(context.Background(), conn, n.Encrypt, n.authenticate)
-		if responses := conn.responses.Bytes(); bytes.Contains(responses, []byte("server_version")) || len(responses) > 1000 {
-			t.Fatalf("an unauthenticated client received %q", responses)
-		}
-	})
-}
-
-// loopback is a connection over the loopback interface.
-type loopback struct{ replayConn }
-
-func (*loopback) LocalAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
-
 // checkResponses parses the responses as a client would.
 func checkResponses(t *testing.T, responses []byte) {
 	responses = bytes.TrimLeft(responses, "N") // encryption was declined

@@ -1,12 +1,9 @@
-// Package console implements PostgreSQL's wire protocol, so that psql and any driver can query ramd with commands such
-// as SHOW NODES, as in PgBouncer's admin console. The functions of the pgraft extension also use the console.
+// Package console implements PostgreSQL's simple query protocol, so that psql can query ramd with commands such as
+// SHOW NODES, as in PgBouncer's admin console. The functions of the pgraft extension also use the console.
 //
 // The console listens on a Unix socket and identifies clients by their peer credentials. Only root, ramd's user and
 // PostgreSQL's user may connect. Every SQL superuser can act as PostgreSQL's user, which therefore must not gain admin
 // rights over the cluster.
-//
-// If the spec configures a port, the console also listens on TCP. Clients there log in with a token and have the
-// permissions of the token's role.
 //
 // See https://www.postgresql.org/docs/current/protocol.html.
 package console
@@ -171,7 +168,7 @@ func userOf(conn *net.UnixConn) (uid uint32, err error) {
 func rejectWith(code, message, hint string) func(context.Context, net.Conn) {
 	return func(_ context.Context, conn net.Conn) {
 		_ = conn.SetDeadline(time.Now().Add(rejectionTimeout))
-		if _, _, err := readStartup(conn, nil); !errors.Is(err, errNoSession) {
+		if _, err := readStartup(conn); !errors.Is(err, errNoSession) {
 			sendFatal(conn, code, message, hint)
 		}
 	}

@@ -14,12 +14,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 )
 
-const (
-	// maxMessage limits the size of a client message, in bytes.
-	maxMessage = 8 << 10
-	// maxPrepared limits the prepared statements of a session, and its portals.
-	maxPrepared = 64
-)
+// maxMessage limits the size of a client message, in bytes.
+const maxMessage = 8 << 10
 
 // States of a session between statements, as in ReadyForQuery. Transactions have no effect here, but some drivers begin
 // one for every statement.
@@ -40,33 +36,14 @@ type session struct {
 	// ascii is set if the client requests an encoding other than UTF-8. Output is then restricted to ASCII, which is a
 	// subset of every client encoding.
 	ascii bool
-	// skip is set after an error in the extended protocol, until the next Sync.
-	skip       bool
-	statements map[string]statement
-	portals    map[string]*portal
-}
-
-// portal is a statement that is ready to be executed.
-type portal struct {
-	statement
-	formats []int16 // one format code per column
-	// rows holds the unsent rows, once the statement has run.
-	rows [][]any
-	ran  bool
+	// awaitsSync is set after a rejected message. As in PostgreSQL, messages are then discarded until the next Sync.
+	awaitsSync bool
 }
 
 // serve serves a client until it disconnects, violates the protocol, or conn is closed.
 func (s *Server) serve(ctx context.Context, conn net.Conn, cluster Cluster) {
-	s.logIn(ctx, conn, nil, func(context.Context, *pgproto3.Backend, net.Conn) (Cluster, error) { return cluster, nil })
-}
-
-// logIn starts and serves a session. The function cluster authenticates the client; if it fails, its error is sent to
-// the client.
-func (s *Server) logIn(ctx context.Context, conn net.Conn, encrypt encrypt,
-	cluster func(context.Context, *pgproto3.Backend, net.Conn) (Cluster, error),
-) {
 	_ = conn.SetDeadline(time.Now().Add(startupTimeout))
-	begin, conn, err := readStartup(conn, encrypt)
+	begin, err := readStartup(conn)
 	if errors.Is(err, errNoSession) {
 		return
 	}
@@ -75,16 +52,9 @@ func (s *Server) logIn(ctx context.Context, conn net.Conn, encrypt encrypt,
 		return
 	}
 	c := &session{
-		conn: conn, client: pgproto3.NewBackend(conn, conn), types: pgtype.NewMap(),
-		transaction: idle, statements: map[string]statement{}, portals: map[string]*portal{},
+		cluster: cluster, conn: conn, client: pgproto3.NewBackend(conn, conn), types: pgtype.NewMap(), transaction: idle,
 	}
 	c.client.SetMaxBodyLen(maxMessage)
-	if c.cluster, err = cluster(ctx, c.client, conn); err != nil {
-		if rejection := sqlErrorOf(err); !errors.Is(err, errNoSession) {
-			sendFatal(conn, rejection.code, rejection.message, rejection.hint)
-		}
-		return
-	}
 	c.greet(begin, s.Version)
 	c.serveMessages(ctx)
 }
@@ -116,7 +86,7 @@ func (c *session) flush() error {
 	return c.client.Flush()
 }
 
-// greet completes the startup of a client that has logged in.
+// greet completes the startup phase.
 func (c *session) greet(begin startup, version string) {
 	if begin.newer || len(begin.unknown) > 0 {
 		c.client.Send(&pgproto3.NegotiateProtocolVersion{
@@ -156,50 +126,31 @@ func (c *session) setEncoding(name string) {
 	c.client.Send(&pgproto3.ParameterStatus{Name: "client_encoding", Value: name})
 }
 
-func (c *session) handle(ctx context.Context, message pgproto3.FrontendMessage) {
-	switch message := message.(type) {
-	case *pgproto3.Sync:
-		c.skip = false
-		if c.transaction == idle {
-			clear(c.portals)
-		}
-		c.client.Send(&pgproto3.ReadyForQuery{TxStatus: c.transaction})
-		return
-	case *pgproto3.Query:
-		if !c.skip {
-			if err := c.query(ctx, message.String); err != nil {
-				c.fail(err)
-			}
-			c.client.Send(&pgproto3.ReadyForQuery{TxStatus: c.transaction})
-		}
-		return
-	}
-	if c.skip {
-		return
-	}
-	if err := c.extended(ctx, message); err != nil {
-		c.fail(err)
-		c.skip = true
-	}
+var errSimpleProtocolOnly = &sqlError{
+	notSupported, "ramd's console supports only the simple query protocol",
+	"Use psql, disable the extended query protocol in the driver, or call the functions of the pgraft extension.",
 }
 
-// query runs the statements of the simple protocol.
-func (c *session) query(ctx context.Context, text string) error {
-	statements, err := parse(text)
-	if err != nil {
-		return err
+// handle responds to one message. It rejects the extended query protocol in a way that leaves the session usable.
+//
+// See https://www.postgresql.org/docs/current/protocol-flow.html.
+func (c *session) handle(ctx context.Context, message pgproto3.FrontendMessage) {
+	if _, isSync := message.(*pgproto3.Sync); c.awaitsSync && !isSync {
+		return
 	}
-	if len(statements) == 0 {
-		c.client.Send(&pgproto3.EmptyQueryResponse{})
-	}
-	for _, s := range statements {
-		p := &portal{statement: s, formats: make([]int16, len(s.columnsOf()))}
-		c.describe(p.statement, p.formats, false)
-		if err := c.execute(ctx, p, 0); err != nil {
-			return err
+	switch message := message.(type) {
+	case *pgproto3.Query:
+		if err := c.query(ctx, message.String); err != nil {
+			c.fail(err)
 		}
+		c.client.Send(&pgproto3.ReadyForQuery{TxStatus: c.transaction})
+	case *pgproto3.Sync:
+		c.awaitsSync = false
+		c.client.Send(&pgproto3.ReadyForQuery{TxStatus: c.transaction})
+	default:
+		c.fail(errSimpleProtocolOnly)
+		c.awaitsSync = true
 	}
-	return nil
 }
 
 // fail sends an error to the client.
@@ -221,10 +172,6 @@ func sqlErrorOf(err error) *sqlError {
 	switch {
 	case errors.Is(err, api.ErrUnavailable):
 		code = "57P03" // cannot_connect_now
-	case errors.Is(err, api.ErrUnauthorized):
-		code = "28P01" // invalid_password
-	case errors.Is(err, api.ErrForbidden):
-		code = "42501" // insufficient_privilege
 	case errors.Is(err, context.DeadlineExceeded):
 		code, err = "57014", errors.New("timed out waiting for the cluster: see ramctrl status")
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"slices"
 	"strings"
 
@@ -39,37 +38,22 @@ type startup struct {
 	unknown []string
 }
 
-// encrypt starts TLS on a connection after an SSLRequest.
-type encrypt func(net.Conn) (net.Conn, error)
-
-// readStartup reads the first messages of a connection and returns the connection for the session. It uses TLS if the
-// client requests it and encrypt is not nil; encrypt is nil on a Unix socket. pgproto3 is not used here because it
+// readStartup reads the first messages of a connection, and declines encryption. pgproto3 is not used here because it
 // rejects newer protocol versions, whereas PostgreSQL negotiates.
-func readStartup(conn net.Conn, encrypt encrypt) (startup, net.Conn, error) {
+func readStartup(conn io.ReadWriter) (startup, error) {
 	for range maxOffers + 1 {
 		begin, code, err := readFirst(conn)
-		switch {
-		case err != nil:
-			return begin, conn, err
-		case code == sslCode && encrypt != nil:
-			if _, err := conn.Write([]byte{'S'}); err != nil {
-				return startup{}, conn, errNoSession
-			}
-			// Nothing was read beyond the request, so all that follows is encrypted.
-			encrypted, err := encrypt(conn)
-			if err != nil {
-				return startup{}, conn, errNoSession // the client sees the TLS error
-			}
-			conn, encrypt = encrypted, nil
-		case code == sslCode || code == gssCode:
-			if _, err := conn.Write([]byte{'N'}); err != nil {
-				return startup{}, conn, errNoSession
-			}
-		default:
-			return begin, conn, nil
+		if err != nil {
+			return startup{}, err
+		}
+		if code != sslCode && code != gssCode {
+			return begin, nil
+		}
+		if _, err := conn.Write([]byte{'N'}); err != nil {
+			return startup{}, errNoSession
 		}
 	}
-	return startup{}, conn, errors.New("encryption was already declined")
+	return startup{}, errors.New("encryption was already declined")
 }
 
 // readFirst reads a startup, encryption or cancel request, and returns its code.

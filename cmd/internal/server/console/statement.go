@@ -37,12 +37,11 @@ func (e *sqlError) response() *pgproto3.ErrorResponse {
 }
 
 const (
-	syntaxError    = "42601"
-	notSupported   = "0A000"
-	invalidValue   = "22023"
-	noSuchObject   = "42704"
-	protocolError  = "08P01"
-	tooManyObjects = "54000"
+	syntaxError   = "42601"
+	notSupported  = "0A000"
+	invalidValue  = "22023"
+	noSuchObject  = "42704"
+	protocolError = "08P01"
 
 	helpHint = "HELP lists the commands."
 )
