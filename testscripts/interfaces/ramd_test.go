@@ -116,7 +116,7 @@ user = app
 		t.Errorf("%s", r)
 	}
 	c.StartWith("node1", "--config", file)
-	imported := c.Ctl("config", "import", file)
+	imported := c.Ctl("import", file)
 	if imported.Code != 0 || !strings.Contains(imported.Stderr, "[api] auth_token") ||
 		strings.Contains(imported.String(), "hidden") {
 		t.Errorf("%s", imported)

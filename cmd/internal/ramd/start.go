@@ -49,7 +49,7 @@ primary stops when its lease (failover.lease) expires if its ramd was killed, or
 stopped in async mode, and is not started again before that. When systemd shuts down the
 host, ramd first switches over to another node if it can, and then stops PostgreSQL.
 
-With --config, ramd also accepts a legacy ramd.conf, for evaluation. ramctrl config import
+With --config, ramd also accepts a legacy ramd.conf, for evaluation. ramctrl import
 converts it to a spec and reports how each key was translated. Without any file, --address
 starts a single-node cluster for evaluation, with this host as node 1.
 

@@ -14,6 +14,6 @@ func Commands(of *cli.App) []*cobra.Command {
 	a := app{of}
 	return []*cobra.Command{
 		a.validateCommand(), a.fmtCommand(), a.planCommand(), a.applyCommand(), a.driftCommand(), a.historyCommand(),
-		a.rollbackCommand(), a.releaseCommand(), a.importCommand(), a.configCommand(), a.specCommand(),
+		a.rollbackCommand(), a.releaseCommand(), a.importCommand(), a.specCommand(),
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/specimport"
 	"github.com/ramhq/ram/spec/hclspec"
-	"github.com/ramhq/ram/spec/ramdconf"
 )
 
 type importFlags struct {
@@ -36,11 +35,15 @@ the same user.
 For a Patroni cluster, pass the Patroni configuration FILE of one host; ramctrl
 queries Patroni and the servers for the rest. If they are unreachable, pass the
 files of all hosts, and the output of "patronictl show-config" with --dynamic.
-If FILE is a legacy ramd.conf, the spec describes a new cluster instead.
 
 The spec contains the current parameters and pg_hba.conf rules. Comments record
 the origin of each, and explain anything that could not be imported. Passwords
 are never included.
+
+If FILE is the ramd.conf of any one host of the legacy, pgraft-based ramd, the
+spec describes a new cluster instead, and the mapping of each key is printed to
+standard error. That file has no client authentication rules; add yours to the
+spec's hba attribute. Use - as FILE to read standard input.
 
 With --objects, ramctrl instead prints the role and database blocks of one
 server, with its schemas, extensions, grants and publications. Add them to the
@@ -49,12 +52,13 @@ cluster block. The blocks grant nothing new, and notes name what they omit.`,
   ramctrl import postgresql://postgres@10.0.0.11,10.0.0.12/ --name orders
   ramctrl import --objects "host=10.0.0.11 user=postgres"
   ramctrl import /etc/patroni/config.yml > orders.hcl
-  ramctrl import a/config.yml b/config.yml --dynamic show-config.yml`,
+  ramctrl import a/config.yml b/config.yml --dynamic show-config.yml
+  ramctrl import /etc/ramd.conf > orders.hcl`,
 		Args: func(_ *cobra.Command, args []string) error {
 			switch {
 			case len(args) == 0:
 				return cli.Usagef("import takes a connection string in quotes, such as \"host=10.0.0.11 " +
-					"user=postgres\", or Patroni configuration files")
+					"user=postgres\", Patroni configuration files, or a legacy ramd.conf")
 			case len(args) > 1 && specimport.IsConninfo(args[0]):
 				return cli.Usagef("import takes one connection string: put it in quotes, and separate hosts with commas")
 			}
@@ -116,7 +120,7 @@ func (a app) importFiles(ctx context.Context, paths []string, f importFlags) err
 		if err != nil {
 			return fmt.Errorf("%w; a connection string has the form \"host=10.0.0.11 user=postgres\"", err)
 		}
-		if len(paths) == 1 && ramdconf.Is(path, text) {
+		if len(paths) == 1 && isLegacyConfig(path, text) {
 			return a.importConfig(path, text, f.version)
 		}
 		p.Members = append(p.Members, specimport.File{Name: path, Text: text})

@@ -87,7 +87,7 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 		return err
 	}
 	if loaded.Legacy.Spec != nil {
-		return fmt.Errorf("%s is a legacy ramd.conf, so nothing was changed: convert it with ramctrl config import", path)
+		return fmt.Errorf("%s is a legacy ramd.conf, so nothing was changed: convert it with ramctrl import", path)
 	}
 	digest := loaded.Spec.PublicDigest()
 	if digest == current.Spec.PublicDigest() {
