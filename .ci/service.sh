@@ -213,7 +213,7 @@ SPEC
   boot a b c || fail "the machines do not boot"
   for name in a b c; do on "$name" systemctl enable -q --now ramd@orders || fail "the service does not start"; done
   for _ in $(seq 100); do [[ ! -e $work/a/root$data/admin.token ]] || break; sleep 0.1; done
-  on a ramctrl wait --commit "$(on a git -C /srv/databases rev-parse HEAD)" --timeout 3m >"$work/log" 2>&1 ||
+  on a ramctrl source wait --commit "$(on a git -C /srv/databases rev-parse HEAD)" --timeout 3m >"$work/log" 2>&1 ||
     { cat "$work/log" >&2; fail "the commit is not applied; does the unit let ramd run git?"; }
   responds /primary || fail "machine a is not the primary"
   on b curl -s -f -o /dev/null --cacert "${data%/a}/b/ca.crt" https://10.77.2.1:8080/primary || fail "curl does not accept the certificate of machine a"

@@ -57,8 +57,8 @@ apply() {
 commit() {
   run git commit --all --message "$1"
   run ramctrl source sync
-  show 'ramctrl wait --commit "$(git rev-parse HEAD)" --timeout 2m'
-  ramctrl wait --commit "$(git rev-parse HEAD)" --timeout 2m
+  show 'ramctrl source wait --commit "$(git rev-parse HEAD)" --timeout 2m'
+  ramctrl source wait --commit "$(git rev-parse HEAD)" --timeout 2m
 }
 
 # sql runs psql on the primary, or on the node given with --node, and strips trailing blank lines.

@@ -34,7 +34,7 @@ staging:
     - if: $CI_COMMIT_BRANCH == "main"
   script:
     - |
-      ramctrl wait --commit "$CI_COMMIT_SHA" --timeout 15m
+      ramctrl source wait --commit "$CI_COMMIT_SHA" --timeout 15m
     - git fetch origin production:refs/remotes/origin/production
     - |
       ramctrl plan --base origin/production clusters/production
@@ -50,4 +50,4 @@ production:
     # The push fails unless it is a fast-forward.
     - git push "https://ci:$PROMOTE_TOKEN@$CI_SERVER_FQDN/$CI_PROJECT_PATH.git" "$CI_COMMIT_SHA:refs/heads/production"
     - |
-      ramctrl wait --commit "$CI_COMMIT_SHA" --timeout 25h
+      ramctrl source wait --commit "$CI_COMMIT_SHA" --timeout 25h

@@ -79,7 +79,7 @@ func TestRebuildDrill(t *testing.T) {
 				"--key-file", clusterKey)
 		}
 		c.AwaitFormed()
-		c.CtlOK("wait", "--commit", head, "--timeout", cluster.Timeout.String())
+		c.CtlOK("source", "wait", "--commit", head, "--timeout", cluster.Timeout.String())
 	}
 	dsn := fmt.Sprintf("postgresql://app:secret@%s,%s,%s/postgres?sslmode=verify-full&sslrootcert=%s&target_session_attrs=read-write",
 		c.Host("a"), c.Host("b"), c.Host("c"), caFile)
@@ -154,7 +154,8 @@ func TestRebuildDrill(t *testing.T) {
 	c.Part("the rebuild reports that tokens must be created again", func(t *testing.T) {
 		cluster.CheckContains(t, c.CtlOK("events"), "ramctrl token create")
 		cluster.CheckContains(t, c.CtlAs(pipeline, "status").Stderr, "after a rebuild")
-		if r := c.CtlAs(c.CreateToken("create", "ci", "--role", "viewer"), "wait", "--commit", head); r.Code != 0 {
+		viewer := c.CreateToken("create", "ci", "--role", "viewer")
+		if r := c.CtlAs(viewer, "source", "wait", "--commit", head); r.Code != 0 {
 			t.Error(r)
 		}
 	})

@@ -172,7 +172,7 @@ func TestLivePageOfAGitSource(t *testing.T) {
 	first := repo.Commit("create the cluster")
 	c.StartWith("a", "--git-url", repo.URL())
 	c.AwaitFormed()
-	c.CtlOK("wait", "--commit", first)
+	c.CtlOK("source", "wait", "--commit", first)
 	spec.Parameters = `work_mem = "64MB"`
 	repo.Write("cluster.hcl", c.Text(spec.String()))
 	repo.Commit("raise work_mem <b>now</b>")

@@ -55,7 +55,7 @@ func (g *GitCluster) Sync(commit string) {
 // AwaitCommit waits until a commit is applied on all nodes.
 func (g *GitCluster) AwaitCommit(commit string) {
 	g.T().Helper()
-	g.CtlOK("wait", "--commit", commit, "--timeout", Timeout.String())
+	g.CtlOK("source", "wait", "--commit", commit, "--timeout", Timeout.String())
 }
 
 // AwaitSource waits until the Git source has the state want, with a reason that contains the given text.

@@ -35,9 +35,9 @@ func followOverHTTPS(b *testing.B, repo *gittest.Repo, forge *fakeForge) *cluste
 }
 
 // BenchmarkPushToApplied compares two ways to apply a commit that needs a reload. One is a webhook followed by ramctrl
-// wait; the other is git fetch followed by ramctrl apply. They alternate on one cluster of three nodes. Both begin when
-// the Git server has the commit, and fetch over HTTPS. The checkout between git fetch and ramctrl apply is not counted.
-// The benchmark reports the medians and their ratio.
+// source wait; the other is git fetch followed by ramctrl apply. They alternate on one cluster of three nodes. Both
+// begin when the Git server has the commit, and fetch over HTTPS. The checkout between git fetch and ramctrl apply is
+// not counted. The benchmark reports the medians and their ratio.
 func BenchmarkPushToApplied(b *testing.B) {
 	const rounds = 15
 	for b.Loop() {

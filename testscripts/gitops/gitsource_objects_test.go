@@ -53,7 +53,7 @@ func TestObjectsFromGit(t *testing.T) {
 	g.Part("an unknown time zone fails the commit", func(t *testing.T) {
 		bad := push("set a time zone", `role "app" { parameters = { timezone = "Europe/Berln" } }`+"\n"+orders)
 		g.AwaitSource(gitsync.Failed, "Europe/Berln")
-		g.CtlFails([]string{"Europe/Berln"}, "wait", "--commit", bad)
+		g.CtlFails([]string{"Europe/Berln"}, "source", "wait", "--commit", bad)
 		g.AwaitCommit(push("revert", app+orders))
 	})
 	g.Part("a plan rejects an unknown time zone for a role or for the server", func(t *testing.T) {
@@ -71,7 +71,7 @@ func TestObjectsFromGit(t *testing.T) {
 		for _, blocks := range []string{app + published, `role "app" { login = true }` + "\n" + published} {
 			bad := push("publish an unlogged table", blocks)
 			g.AwaitSource(gitsync.Failed, bad[:10])
-			g.CtlFails([]string{"ALTER PUBLICATION"}, "wait", "--commit", bad)
+			g.CtlFails([]string{"ALTER PUBLICATION"}, "source", "wait", "--commit", bad)
 		}
 		g.ExecIn("a", "orders", "ALTER TABLE public.scratch SET LOGGED")
 		g.AwaitSource(gitsync.Synced, "")
@@ -81,7 +81,7 @@ func TestObjectsFromGit(t *testing.T) {
 		g.Source += "branch = \"mian\"\n"
 		bad := push("follow another branch", g.Blocks)
 		g.AwaitSource(gitsync.Failed, "the new source was not found: branch mian")
-		g.CtlFails([]string{"branch mian"}, "wait", "--commit", bad)
+		g.CtlFails([]string{"branch mian"}, "source", "wait", "--commit", bad)
 		planRejects("was not found: branch mian")
 		g.Source = source
 		g.AwaitCommit(push("revert", g.Blocks))

@@ -171,12 +171,12 @@ func (g gitScenario) webhook(t *testing.T) {
 	g.Repo.Write("README.md", "not part of any spec")
 	head := g.Repo.Commit("document")
 	var waited cluster.Result
-	g.Until("the cluster responds to ramctrl wait", func() bool { // it does not during an election
-		waited = g.Ctl("wait", "--commit", commit, "--timeout", "1s")
+	g.Until("the cluster responds to ramctrl source wait", func() bool { // it does not during an election
+		waited = g.Ctl("source", "wait", "--commit", commit, "--timeout", "1s")
 		return !strings.Contains(waited.Stderr, "the cluster has not responded")
 	})
 	if waited.Code != 1 || !strings.Contains(waited.Stderr, "has not been fetched") {
-		t.Errorf("ramctrl wait before the webhook: %s", waited)
+		t.Errorf("ramctrl source wait before the webhook: %s", waited)
 	}
 	for _, c := range []struct {
 		secret string
@@ -281,7 +281,7 @@ func (g gitScenario) defects(t *testing.T) {
 		corrupt()
 		bad := g.Repo.Commit("break the spec")
 		g.SyncTo(gitsync.Failed, reason)
-		g.CtlFails([]string{reason}, "wait", "--commit", bad)
+		g.CtlFails([]string{reason}, "source", "wait", "--commit", bad)
 		g.Repo.Git("revert", "--no-edit", "HEAD")
 		g.SyncTo(gitsync.Synced, "")
 	}
@@ -316,7 +316,7 @@ func (g gitScenario) badCommit(t *testing.T) {
 	if r := g.Ctl("source", "sync"); r.Code != 0 && !strings.Contains(r.Stdout, "has failed") { // the rollout may be faster
 		t.Fatalf("source sync: %s", r)
 	}
-	g.CtlFails([]string{"node b", "shared_buffers"}, "wait", "--commit", bad)
+	g.CtlFails([]string{"node b", "shared_buffers"}, "source", "wait", "--commit", bad)
 	g.awaitCommitStatus(bad, "failure")
 	g.Await("b runs with its old settings", func(s status.Status) error {
 		if !s.Nodes[1].Healthy {
@@ -334,7 +334,7 @@ func (g gitScenario) badCommit(t *testing.T) {
 	g.Sync(g.Commit("revert"))
 	g.AwaitSource(gitsync.Synced, "")
 	g.CheckHealthy()
-	g.CtlFails([]string{"has failed"}, "wait", "--commit", bad)
+	g.CtlFails([]string{"has failed"}, "source", "wait", "--commit", bad)
 }
 
 func (g gitScenario) window(t *testing.T) {

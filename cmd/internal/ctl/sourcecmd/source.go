@@ -1,4 +1,4 @@
-// Package sourcecmd implements ramctrl source and ramctrl wait, the commands for a cluster that follows a Git source.
+// Package sourcecmd implements ramctrl source, the commands for a cluster that follows a Git source.
 package sourcecmd
 
 import (
@@ -28,12 +28,15 @@ func Commands(of *cli.App) []*cobra.Command {
 		Short: "Manage synchronization with the Git source",
 		Long: `If the spec has a source block, the cluster fetches a Git branch and applies its
 commits. These commands show the sync status, trigger a fetch, suspend and
-resume synchronization, and approve commits.`,
+resume synchronization, approve commits, and wait for a commit to be applied.`,
 		Example: `  ramctrl source status
   ramctrl source suspend --for 4h`,
 	}
-	source.AddCommand(a.statusCommand(), a.syncCommand(), a.suspendCommand(), a.resumeCommand(), a.approveCommand())
-	return []*cobra.Command{source, a.waitCommand()}
+	source.AddCommand(
+		a.statusCommand(), a.syncCommand(), a.suspendCommand(), a.resumeCommand(), a.approveCommand(),
+		a.waitCommand(),
+	)
+	return []*cobra.Command{source}
 }
 
 func (a app) statusCommand() *cobra.Command {
@@ -94,8 +97,8 @@ func (a app) syncCommand() *cobra.Command {
 		Use:   "sync",
 		Short: "Fetch the source now",
 		Long: `Fetch the source now and show the result. This does not wait for the rollout;
-use "ramctrl wait" for that. It does not end a suspension or undo a manual
-change of the spec; use "ramctrl source resume" for that.
+use "ramctrl source wait" for that. It does not end a suspension or undo a
+manual change of the spec; use "ramctrl source resume" for that.
 
 The exit code is 1 if the state is failed or unreachable.`,
 		Example: `  git push && ramctrl source sync

@@ -49,7 +49,7 @@ func TestWaitNamesAFailedCommitOnce(t *testing.T) {
 	} {
 		f := ctltest.NewCluster(t, Commands)
 		f.Always("GET /source/commits/50a5a57", gitsync.CommitStatus{State: state.CommitFailure, Reason: reason})
-		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "wait", "--commit", "50a5a57")
+		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "source", "wait", "--commit", "50a5a57")
 		if got.Code != 1 || got.Stderr != "ramctrl: "+want+"\n" {
 			t.Errorf("%+v, want %q", got, want)
 		}
@@ -59,7 +59,7 @@ func TestWaitNamesAFailedCommitOnce(t *testing.T) {
 func TestWaitReportsItsTimeout(t *testing.T) {
 	f := ctltest.NewCluster(t, Commands)
 	f.Always("GET /source/commits/50a5a57", gitsync.CommitStatus{State: state.CommitPending, Reason: "not fetched"})
-	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "wait", "--commit", "50a5a57", "--timeout", "1ms")
+	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "source", "wait", "--commit", "50a5a57", "--timeout", "1ms")
 	if got.Code != 1 || !strings.Contains(got.Stderr, "timed out after 1ms of waiting for commit 50a5a57") {
 		t.Errorf("%+v", got)
 	}

@@ -31,7 +31,7 @@ the viewer role.
 The exit code is 0 if the commit is applied, and 1 if it is rejected, it fails,
 or the timeout expires. For a rejected or failed commit, the exit code is 1 even
 after a descendant is applied; wait for the descendant instead.`,
-		Example: `  ramctrl wait --commit "$(git rev-parse HEAD)" --timeout 10m`,
+		Example: `  ramctrl source wait --commit "$(git rev-parse HEAD)" --timeout 10m`,
 		Args:    cobra.NoArgs,
 	}
 	cmd.Flags().StringVar(&commit, "commit", "", "`ID` of the commit, or at least its first seven digits")
@@ -53,7 +53,7 @@ after a descendant is applied; wait for the descendant instead.`,
 	return cmd
 }
 
-// waitOutput is the JSON output of wait.
+// waitOutput is the JSON output of source wait.
 type waitOutput struct {
 	Format int `json:"format"`
 	// Outcome is one of the outcomes of package follow.

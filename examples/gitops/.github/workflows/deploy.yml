@@ -24,7 +24,7 @@ jobs:
           RAM_ADDR: ${{ vars.RAM_ADDR }}
           RAM_TOKEN: ${{ secrets.RAM_TOKEN }}
         run: |
-          ramctrl wait --commit "$GITHUB_SHA" --timeout 15m
+          ramctrl source wait --commit "$GITHUB_SHA" --timeout 15m
       - name: Show what the promotion would do
         run: |
           ramctrl plan --base origin/production clusters/production -o markdown >> "$GITHUB_STEP_SUMMARY"
@@ -48,4 +48,4 @@ jobs:
           RAM_ADDR: ${{ vars.RAM_ADDR }}
           RAM_TOKEN: ${{ secrets.RAM_TOKEN }}
         run: |
-          ramctrl wait --commit "$GITHUB_SHA" --timeout 25h
+          ramctrl source wait --commit "$GITHUB_SHA" --timeout 25h
