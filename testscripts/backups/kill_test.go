@@ -188,7 +188,7 @@ func TestBackupsSurviveKills(t *testing.T) {
 		c.CtlOK("backup", "restore", "--to-backup-end", "--backup", first, "--auto-approve", "--detach")
 		node, _ := c.AwaitLogMatch(logs, cluster.ActionPattern("restore"))
 		c.FindProcess(node, "wal fetch --strict")
-		c.CtlOK("backup", "restore", "--abort", "--auto-approve")
+		c.CtlOK("operation", "cancel", "--auto-approve")
 		release()
 		checkContents(t, c, want)
 	})

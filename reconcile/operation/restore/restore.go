@@ -225,8 +225,8 @@ func planRestore(in operation.Input) (r operation.Result) {
 	}
 	r.Add(s)
 	if problem := view.Report.Problem; view.Reachable && problem != nil {
-		r.Block(p.Node, "node %s: %s; to go back to the data from before the restore, use ramctrl backup restore --abort",
-			p.Node, problem.Text)
+		r.Block(p.Node, "node %s: %s; to go back to the data from before the restore, use ramctrl operation cancel %d",
+			p.Node, problem.Text, in.Operation.ID)
 	}
 	for _, n := range spec.NodesByID(in.Spec.Nodes) {
 		if !n.Witness && n.Name != p.Node {

@@ -179,7 +179,6 @@ func TestBackupUsage(t *testing.T) {
 		{"backup restore --to-lsn 0/1 --to-backup-end", "--to-lsn and --to-backup-end cannot be combined"},
 		{"backup restore --to-time yesterday", `--to-time "yesterday" is not a time`},
 		{"backup restore --backup Yesterday", "is not the identifier of a backup"},
-		{"backup restore --abort --node b", "--abort takes no target"},
 	} {
 		f := newCluster(t)
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), strings.Fields(c.args)...)

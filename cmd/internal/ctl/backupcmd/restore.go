@@ -2,26 +2,21 @@ package backupcmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/follow"
 	"github.com/ramhq/ram/cmd/internal/ctl/names"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/reconcile/operation/restore"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 type restoreFlags struct {
 	follow.Flags
 	targetFlags
 	backup, repository, node, acceptGap string
-	abort, full                         bool
+	full                                bool
 }
 
 func (a app) restoreCommand() *cobra.Command {
@@ -45,17 +40,16 @@ the cluster name as confirmation. An unreachable target is rejected, and the
 recoverable time ranges are shown. In a non-interactive session, --auto-approve
 is required.
 
-Ctrl-C stops the progress display but does not cancel the restore. Use --abort
-to cancel it and return to the previous data. This is possible until the
-restored data directory is in place.
+Ctrl-C stops the progress display but does not cancel the restore. Use
+"ramctrl operation cancel" to cancel it and return to the previous data. This is
+possible until the restored data directory is in place.
 
 To create a new cluster from a backup, add bootstrap { restore { ... } } to its
 spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
 		Example: `  ramctrl backup restore --to-time "2026-11-22 14:05:00"
   ramctrl backup restore --to-time 2026-11-22T13:05:00Z --node b
   ramctrl backup restore --to-point before-migration
-  ramctrl backup restore --backup 20261122T030000Z-daily --to-backup-end
-  ramctrl backup restore --abort`,
+  ramctrl backup restore --backup 20261122T030000Z-daily --to-backup-end`,
 		Args: cobra.NoArgs,
 	}
 	f.Flags.Add(cmd)
@@ -65,17 +59,10 @@ spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
 	cmd.Flags().StringVar(&f.node, "node", "", "`NODE` to restore and promote (default: the current primary)")
 	cmd.Flags().BoolVar(&f.full, "full", false, "download all blocks, without reading the old data directory")
 	cmd.Flags().StringVar(&f.acceptGap, "accept-gap", "", "end at the missing WAL `FILE`, and lose all later commits")
-	cmd.Flags().BoolVar(&f.abort, "abort", false, "abort the running restore")
 	names.AddRepositoryFlag(a.App, cmd, &f.repository)
 	names.CompleteSpecFlag(a.App, cmd, "node", names.DataNodes)
 	names.CompleteFlag(a.App, cmd, "backup", names.BackupIDsOrLatest)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		if f.abort {
-			if f.targetFlags != (targetFlags{}) || f.backup != "" || f.node != "" || f.repository != "" {
-				return cli.Usagef("--abort takes no target, backup, node or repository: it aborts the running restore")
-			}
-			return a.abortRestore(ctx, f)
-		}
 		target, err := f.target(a.Sys.Zone)
 		if err != nil {
 			return err
@@ -123,21 +110,4 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 		return err
 	}
 	return follow.Operation{Flags: f.Flags, ID: plan.Operation, Plan: plan}.Run(ctx, a.App, client)
-}
-
-// abortRestore cancels the restore in progress.
-func (a app) abortRestore(ctx context.Context, f restoreFlags) error {
-	client, err := a.Client()
-	if err != nil {
-		return err
-	}
-	operations, err := client.Operations(ctx)
-	if err != nil {
-		return err
-	}
-	i := slices.IndexFunc(operations, func(op state.Operation) bool { return op.Kind == restore.Name && op.InProgress() })
-	if i < 0 {
-		return errors.New("no restore is in progress")
-	}
-	return follow.Operation{Flags: f.Flags, ID: operations[i].ID}.Cancel(ctx, a.App, client)
 }

@@ -105,21 +105,3 @@ func TestRestoreRejectsUnreachableTargetBeforePrompt(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
-
-func TestRestoreAbort(t *testing.T) {
-	f := restoring(t)
-	f.Always("GET /operations", []state.Operation{ctltest.Operation7("").Operation})
-	f.Always("POST /operations/cancel", ctltest.Operation7("").Operation)
-	f.Always("GET /operations/7", ctltest.Operation7(state.OutcomeCanceled))
-	got := ctltest.Typing(f, "yes\n").Run(t.Context(), "backup", "restore", "--abort")
-	var sent api.CancelOperationRequest
-	f.Sent("POST /operations/cancel", &sent)
-	if got.Code != 0 || sent.ID != 7 || sent.DryRun || !strings.Contains(got.Stdout, "Canceled after") {
-		t.Errorf("%+v after %+v", got, sent)
-	}
-	f.Always("GET /operations", []state.Operation{ctltest.Operation7(state.OutcomeDone).Operation})
-	got = ctltest.Typing(f, "yes\n").Run(t.Context(), "backup", "restore", "--abort")
-	if got.Code != 1 || got.Stdout != "" || !strings.Contains(got.Stderr, "no restore is in progress") {
-		t.Errorf("%+v", got)
-	}
-}

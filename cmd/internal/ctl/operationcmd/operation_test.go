@@ -98,6 +98,18 @@ func TestCancelNeedsConfirmation(t *testing.T) {
 	}
 }
 
+func TestCancelDefaultsToTheOperationInProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := replaying(t, ctltest.Operation7(""), ctltest.Operation7(state.OutcomeCanceled)).Cluster
+		got := ctltest.Typing(f, "yes\n").Run(t.Context(), "operation", "cancel")
+		var sent api.CancelOperationRequest
+		f.Sent("POST /operations/cancel", &sent)
+		if got.Code != 0 || sent.ID != 7 || sent.DryRun || !strings.Contains(got.Stdout, "Canceled after") {
+			t.Errorf("%+v after %+v", got, sent)
+		}
+	})
+}
+
 func TestListAndShow(t *testing.T) {
 	for command, parts := range map[string][]string{
 		"list": {"7  restore  work", "8  tls      done"},

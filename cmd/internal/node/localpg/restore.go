@@ -127,7 +127,7 @@ func checkGaps(ctx context.Context, repository *backup.Repository, entry backup.
 	case a.SystemID == 0:
 		return fmt.Errorf("%w, or accept the loss with accept_gap = %q in the restore block", err, window.Gaps[0].First)
 	default:
-		return fmt.Errorf("%w, or abort this restore and repeat it with --accept-gap %s", err, window.Gaps[0].First)
+		return fmt.Errorf("%w, or cancel this restore and repeat it with --accept-gap %s", err, window.Gaps[0].First)
 	}
 }
 
