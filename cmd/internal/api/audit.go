@@ -65,7 +65,7 @@ const (
 	maxAuditEntries     = 5000
 )
 
-func auditLog(b Backend, r *http.Request) (AuditResponse, error) {
+func auditLog(s LogService, r *http.Request) (AuditResponse, error) {
 	q := r.URL.Query()
 	since, err := queryTime(q, "since")
 	if err != nil {
@@ -92,5 +92,5 @@ func auditLog(b Backend, r *http.Request) (AuditResponse, error) {
 		}
 		request.Limit = limit
 	}
-	return b.AuditLog(r.Context(), request)
+	return s.AuditLog(r.Context(), request)
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// binding decodes a request, calls the backend and returns the response data.
+// binding decodes a request, calls one service and returns the response data.
 type binding struct {
 	// Request is the type of the JSON body, or nil if there is none.
 	Request reflect.Type
@@ -31,7 +31,7 @@ type binding struct {
 	// Idempotent is set if a POST is idempotent.
 	Idempotent bool
 
-	// Call decodes the request and calls the backend. It returns an *Error with status 4xx for a malformed request.
+	// Call decodes the request and calls the service. It returns an *Error with status 4xx for a malformed request.
 	Call func(Backend, *http.Request) (any, error)
 }
 
@@ -64,12 +64,25 @@ func (o binding) withBody(of reflect.Type) binding {
 	return o
 }
 
-// query returns a binding without a body from a function that parses the URL itself.
-func query[Out any](f func(Backend, *http.Request) (Out, error), parameters ...string) binding {
+// selector returns a function that selects the service of type S from a Backend. It panics if Backend has no field of
+// that type, so a wrong entry in Routes fails when the package is initialized.
+func selector[S any]() func(Backend) S {
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[Backend]()) {
+		if field.Type == reflect.TypeFor[S]() {
+			return func(b Backend) S { return reflect.ValueOf(b).FieldByIndex(field.Index).Interface().(S) }
+		}
+	}
+	panic("api: Backend has no field of type " + reflect.TypeFor[S]().String())
+}
+
+// query returns a binding without a body from a function that parses the URL itself. Here and in the functions below,
+// S is the type of a service in Backend.
+func query[S, Out any](f func(S, *http.Request) (Out, error), parameters ...string) binding {
+	service := selector[S]()
 	return binding{
 		Query: parameters, Response: reflect.TypeFor[Out](),
 		Call: func(b Backend, r *http.Request) (any, error) {
-			out, err := f(b, r)
+			out, err := f(service(b), r)
 			// Encode an empty list as [], not null, so that clients need no special case.
 			if list := reflect.ValueOf(&out).Elem(); list.Kind() == reflect.Slice && list.IsNil() {
 				list.Set(reflect.MakeSlice(list.Type(), 0, 0))
@@ -80,18 +93,18 @@ func query[Out any](f func(Backend, *http.Request) (Out, error), parameters ...s
 }
 
 // read returns a binding without parameters.
-func read[Out any](f func(Backend, context.Context) (Out, error)) binding {
-	return query(func(b Backend, r *http.Request) (Out, error) { return f(b, r.Context()) })
+func read[S, Out any](f func(S, context.Context) (Out, error)) binding {
+	return query(func(s S, r *http.Request) (Out, error) { return f(s, r.Context()) })
 }
 
 // numbered returns a binding whose argument is the {number} in the path.
-func numbered[Out any](f func(Backend, context.Context, uint64) (Out, error)) binding {
-	return query(func(b Backend, r *http.Request) (out Out, err error) {
+func numbered[S, Out any](f func(S, context.Context, uint64) (Out, error)) binding {
+	return query(func(s S, r *http.Request) (out Out, err error) {
 		n, err := pathNumber(r)
 		if err != nil {
 			return out, err
 		}
-		return f(b, r.Context(), n)
+		return f(s, r.Context(), n)
 	})
 }
 
@@ -134,14 +147,14 @@ const (
 )
 
 // body returns a binding with a JSON body. An empty body decodes to the zero value.
-func body[In, Out any](f func(Backend, context.Context, In) (Out, error)) binding {
-	o := query(func(b Backend, r *http.Request) (out Out, err error) {
+func body[S, In, Out any](f func(S, context.Context, In) (Out, error)) binding {
+	o := query(func(s S, r *http.Request) (out Out, err error) {
 		var in In
 		if err := decodeBody(r, &in); err != nil {
 			return out, err
 		}
 
-		return f(b, r.Context(), in)
+		return f(s, r.Context(), in)
 	})
 	o.Request = reflect.TypeFor[In]()
 	return o
@@ -175,26 +188,28 @@ func decodeBody(r *http.Request, in any) error {
 }
 
 // command returns a binding with a JSON body and no response data.
-func command[In any](f func(Backend, context.Context, In) error) binding {
-	return body(func(b Backend, ctx context.Context, in In) (struct{}, error) { return struct{}{}, f(b, ctx, in) })
+func command[S, In any](f func(S, context.Context, In) error) binding {
+	return body(func(s S, ctx context.Context, in In) (struct{}, error) { return struct{}{}, f(s, ctx, in) })
 }
 
-func onNodes(cause state.Trigger) func(Backend, context.Context, NodesRequest) (RunStarted, error) {
-	return func(b Backend, ctx context.Context, r NodesRequest) (RunStarted, error) {
-		return b.StartNodeAction(ctx, cause, r)
+func onNodes(cause state.Trigger) func(RunService, context.Context, NodesRequest) (RunStarted, error) {
+	return func(s RunService, ctx context.Context, r NodesRequest) (RunStarted, error) {
+		return s.StartNodeAction(ctx, cause, r)
 	}
 }
 
-func changePrimary(kind state.FailoverKind) func(Backend, context.Context, FailoverRequest) (FailoverResponse, error) {
-	return func(b Backend, ctx context.Context, r FailoverRequest) (FailoverResponse, error) {
+func changePrimary(
+	kind state.FailoverKind,
+) func(FailoverService, context.Context, FailoverRequest) (FailoverResponse, error) {
+	return func(s FailoverService, ctx context.Context, r FailoverRequest) (FailoverResponse, error) {
 		if err := r.check(kind); err != nil {
 			return FailoverResponse{}, err
 		}
-		return b.Failover(ctx, kind, r)
+		return s.Failover(ctx, kind, r)
 	}
 }
 
-func preflight(b Backend, r *http.Request) (failover.Preview, error) {
+func preflight(s FailoverService, r *http.Request) (failover.Preview, error) {
 	var none failover.Preview
 	q := r.URL.Query()
 	request := FailoverRequest{To: q.Get("to")}
@@ -222,30 +237,30 @@ func preflight(b Backend, r *http.Request) (failover.Preview, error) {
 	if err := request.check(kind); err != nil {
 		return none, err
 	}
-	return b.Preflight(r.Context(), kind, request)
+	return s.Preflight(r.Context(), kind, request)
 }
 
 // latestDecision can replace the event number in a path. It selects the latest choice of a primary, or the choice in
 // progress.
 const latestDecision = "latest"
 
-func decision(b Backend, r *http.Request) (DecisionResponse, error) {
+func decision(s FailoverService, r *http.Request) (DecisionResponse, error) {
 	text := r.PathValue("event")
 	if text == latestDecision {
-		return b.Decision(r.Context(), 0)
+		return s.Decision(r.Context(), 0)
 	}
 	event, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || event == 0 {
 		return DecisionResponse{}, Errorf(http.StatusBadRequest,
 			"%q is not an event number: use one from ramctrl events -o json, or latest", text)
 	}
-	return b.Decision(r.Context(), event)
+	return s.Decision(r.Context(), event)
 }
 
-func backups(b Backend, r *http.Request) ([]BackupInfo, error) {
-	return b.Backups(r.Context(), r.URL.Query().Get("repository"))
+func backups(s BackupService, r *http.Request) ([]BackupInfo, error) {
+	return s.Backups(r.Context(), r.URL.Query().Get("repository"))
 }
 
-func backup(b Backend, r *http.Request) (BackupDetail, error) {
-	return b.Backup(r.Context(), r.URL.Query().Get("repository"), r.PathValue("id"))
+func backup(s BackupService, r *http.Request) (BackupDetail, error) {
+	return s.Backup(r.Context(), r.URL.Query().Get("repository"), r.PathValue("id"))
 }

@@ -37,7 +37,7 @@ func EventRange(q url.Values) (after uint64, limit int, err error) {
 	return after, int(n), err
 }
 
-func events(b Backend, r *http.Request) (EventsResponse, error) {
+func events(s EventService, r *http.Request) (EventsResponse, error) {
 	q := r.URL.Query()
 	after, limit, err := EventRange(q)
 	if err != nil {
@@ -49,5 +49,5 @@ func events(b Backend, r *http.Request) (EventsResponse, error) {
 			return EventsResponse{}, Errorf(http.StatusBadRequest, "wait: %q is not a duration", text)
 		}
 	}
-	return b.Events(r.Context(), after, limit, min(wait, maxWait))
+	return s.Events(r.Context(), after, limit, min(wait, maxWait))
 }

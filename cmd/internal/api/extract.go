@@ -138,7 +138,7 @@ type DeleteDumpRequest struct {
 	By  string `json:"by,omitempty"`
 }
 
-func readDump(b Backend, r *http.Request) (DumpChunk, error) {
+func readDump(s ExtractService, r *http.Request) (DumpChunk, error) {
 	job, err := pathNumber(r)
 	if err != nil {
 		return DumpChunk{}, err
@@ -147,7 +147,7 @@ func readDump(b Backend, r *http.Request) (DumpChunk, error) {
 	if err != nil {
 		return DumpChunk{}, err
 	}
-	return b.ReadDump(r.Context(), DumpRequest{Job: job, Offset: int64(offset)})
+	return s.ReadDump(r.Context(), DumpRequest{Job: job, Offset: int64(offset)})
 }
 
 // Extract starts an extraction or, in a dry run, returns its plan.

@@ -30,8 +30,8 @@ type NodeHealth struct {
 }
 
 // nodeHealth returns the same data as the health checks for load balancers.
-func nodeHealth(b Backend, ctx context.Context) (NodeHealth, error) {
-	h := b.Health(ctx)
+func nodeHealth(s HealthService, ctx context.Context) (NodeHealth, error) {
+	h := s.Health(ctx)
 	return NodeHealth{Healthy: h.IsHealthy(), Health: h}, nil
 }
 
@@ -46,11 +46,11 @@ type ClusterHealth struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-func clusterHealth(b Backend, ctx context.Context) (ClusterHealth, error) {
-	s, err := b.Status(ctx)
-	problems := s.ProblemReasons()
+func clusterHealth(s StatusService, ctx context.Context) (ClusterHealth, error) {
+	current, err := s.Status(ctx)
+	problems := current.ProblemReasons()
 	return ClusterHealth{
-		Healthy: len(problems) == 0, Reasons: problems.Messages(), Problems: problems, Warnings: s.Warnings,
+		Healthy: len(problems) == 0, Reasons: problems.Messages(), Problems: problems, Warnings: current.Warnings,
 	}, err
 }
 

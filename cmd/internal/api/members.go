@@ -56,9 +56,9 @@ type ReplicationRequest struct {
 	By   string  `json:"by,omitempty"`
 }
 
-func setReplication(stopped bool) func(Backend, context.Context, ReplicationRequest) error {
-	return func(b Backend, ctx context.Context, r ReplicationRequest) error {
-		return b.SetReplication(ctx, stopped, r)
+func setReplication(stopped bool) func(NodeService, context.Context, ReplicationRequest) error {
+	return func(s NodeService, ctx context.Context, r ReplicationRequest) error {
+		return s.SetReplication(ctx, stopped, r)
 	}
 }
 
@@ -74,7 +74,7 @@ type NodesChanged struct {
 }
 
 // removeNode also accepts the node in the URL, because many clients send no body with DELETE.
-func removeNode(b Backend, r *http.Request) (NodesChanged, error) {
+func removeNode(s NodeService, r *http.Request) (NodesChanged, error) {
 	var in RemoveNodeRequest
 	if err := decodeBody(r, &in); err != nil {
 		return NodesChanged{}, err
@@ -83,5 +83,5 @@ func removeNode(b Backend, r *http.Request) (NodesChanged, error) {
 	if named := r.URL.Query().Get("node_id"); named != "" {
 		in.Node = NodeRef(named)
 	}
-	return b.RemoveNode(r.Context(), in)
+	return s.RemoveNode(r.Context(), in)
 }

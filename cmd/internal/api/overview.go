@@ -71,12 +71,12 @@ type PreviewResponse struct {
 	Term uint64 `json:"term,omitempty"`
 }
 
-func overview(b Backend, r *http.Request) (Overview, error) {
+func overview(s PageService, r *http.Request) (Overview, error) {
 	zone, err := zoneIn(r)
 	if err != nil {
 		return Overview{}, err
 	}
-	return b.Overview(r.Context(), zone)
+	return s.Overview(r.Context(), zone)
 }
 
 // zoneIn parses the client's time zone, given in minutes east of UTC.
@@ -92,6 +92,6 @@ func zoneIn(r *http.Request) (*time.Location, error) {
 	return time.FixedZone("", minutes*60), nil
 }
 
-func preview(b Backend, r *http.Request) (PreviewResponse, error) {
-	return b.Preview(r.Context(), Action(r.PathValue("action")), r.URL.Query().Get("node"))
+func preview(s PageService, r *http.Request) (PreviewResponse, error) {
+	return s.Preview(r.Context(), Action(r.PathValue("action")), r.URL.Query().Get("node"))
 }

@@ -48,31 +48,37 @@ type Route struct {
 // Routes lists the endpoints for operators. The server's handler, the client, the audit log and README.md use this
 // table. The endpoints for load balancers are in package httpapi.
 //
-// To add an endpoint, add a method to Backend, an entry to this table and a method to Client. Then run "go test
-// ./cmd/internal/server/httpapi -update".
+// To add an endpoint, add a method to a service of Backend, an entry to this table and a method to Client. Then run
+// "go test ./cmd/internal/server/httpapi -update".
 var Routes = []Route{
-	{"GET", "/status", Viewer, PreferLeader, read(Backend.Status), "Return the state of the cluster and of its nodes."},
-	{"GET", "/nodes", Viewer, Leader, read(Backend.Nodes), "List the nodes with their latest reports."},
+	{
+		"GET", "/status", Viewer, PreferLeader, read(StatusService.Status),
+		"Return the state of the cluster and of its nodes.",
+	},
+	{"GET", "/nodes", Viewer, Leader, read(StatusService.Nodes), "List the nodes with their latest reports."},
 	{"GET", "/overview", Viewer, PreferLeader, query(overview, "zone"), "Return the content of the live page."},
 	{"GET", "/preview/{action}", Viewer, Leader, query(preview, "node"), "Preview a switchover, restart, pause, resume or backup."},
 	{
 		"GET", EventsPath, Viewer, Leader, query(events, "after", "limit", "wait"),
 		"List the latest events, wait for new ones, or stream them (Accept: text/event-stream).",
 	},
-	{"GET", "/info", Viewer, ThisNode, read(Backend.Info), "Return the version, process and state of the ramd that receives the request."},
 	{
-		"POST", "/log-level", Operator, ThisNode, body(Backend.SetLogLevel).idempotent(),
+		"GET", "/info", Viewer, ThisNode, read(DaemonService.Info),
+		"Return the version, process and state of the ramd that receives the request.",
+	},
+	{
+		"POST", "/log-level", Operator, ThisNode, body(LogService.SetLogLevel).idempotent(),
 		"Set the log level of one ramd or of all, until it is restarted.",
 	},
 	{"GET", "/cluster/health", Viewer, PreferLeader, read(clusterHealth), "Check the health of the cluster and list its problems."},
-	{"POST", "/cluster/add-node", Admin, Leader, body(Backend.AddNode), "Add a node to the spec and apply it."},
+	{"POST", "/cluster/add-node", Admin, Leader, body(NodeService.AddNode), "Add a node to the spec and apply it."},
 	{
 		"POST", "/cluster/remove-node", Admin, Leader,
 		query(removeNode, "node_id").withBody(reflect.TypeFor[RemoveNodeRequest]()),
 		"Remove a node from the spec and apply it.",
 	},
 	{
-		"GET", "/replication/status", Viewer, Leader, read(Backend.Replication),
+		"GET", "/replication/status", Viewer, Leader, read(StatusService.Replication),
 		"Return the WAL positions of the standbys and the WAL retained by slots.",
 	},
 	{
@@ -80,83 +86,128 @@ var Routes = []Route{
 		"Stop replication to a standby until it is started again.",
 	},
 	{"POST", "/replication/start", Operator, Leader, command(setReplication(false)).idempotent(), "Resume replication to a standby."},
-	{"GET", "/health", Public, ThisNode, read(Backend.RamdHealth), "Check the health of the ramd that receives the request."},
+	{
+		"GET", "/health", Public, ThisNode, read(HealthService.RamdHealth),
+		"Check the health of the ramd that receives the request.",
+	},
 	{"GET", "/node/health", Public, ThisNode, read(nodeHealth), "Check the health of PostgreSQL on the node that receives the request."},
-	{"POST", "/stop", Admin, ThisNode, command(Backend.Stop), "Stop the ramd that receives the request."},
+	{"POST", "/stop", Admin, ThisNode, command(DaemonService.Stop), "Stop the ramd that receives the request."},
 
-	{"GET", "/spec", Viewer, PreferLeader, read(Backend.Spec), "Return the current spec."},
-	{"GET", "/history", Viewer, PreferLeader, read(Backend.History), "List the revisions of the spec, without their specs."},
-	{"GET", "/history/{number}", Viewer, PreferLeader, numbered(Backend.Revision), "Return one revision with its spec."},
+	{"GET", "/spec", Viewer, PreferLeader, read(SpecService.Spec), "Return the current spec."},
+	{
+		"GET", "/history", Viewer, PreferLeader, read(HistoryService.History),
+		"List the revisions of the spec, without their specs.",
+	},
+	{
+		"GET", "/history/{number}", Viewer, PreferLeader, numbered(HistoryService.Revision),
+		"Return one revision with its spec.",
+	},
 	{
 		"GET", "/history/{number}/diff", Viewer, PreferLeader, query(revisionDiff, "from"),
 		"Return the difference between a revision and another one, by default the one before it.",
 	},
-	{"POST", "/plan", Viewer, Leader, body(Backend.Plan).idempotent(), "Return the plan for a spec without applying it."},
-	{"POST", "/apply", Admin, Leader, body(Backend.Apply), "Apply a spec."},
-	{"GET", "/observed", Viewer, Leader, read(Backend.Observed), "Export the inputs of the planner, for offline planning."},
-	{"GET", "/tokens", Admin, Leader, read(Backend.Tokens), "List the tokens, without their secrets."},
-	{"POST", "/tokens/create", Admin, Leader, body(Backend.CreateToken), "Create a token with a role."},
-	{"POST", "/tokens/rotate", Admin, Leader, body(Backend.RotateToken), "Rotate a token; the old one can stay valid for a grace period."},
-	{"POST", "/tokens/revoke", Admin, Leader, command(Backend.RevokeToken), "Revoke a token."},
-	{"GET", "/audit", Admin, ThisNode, query(auditLog, "since", "latest", "limit", "node"), "Return the merged audit logs of all nodes."},
-	{"GET", "/credentials", Admin, PreferLeader, read(Backend.Credentials), "Return the name and password of PostgreSQL's superuser."},
-
-	{"GET", "/drift", Viewer, Leader, read(Backend.Drift), "List the manual changes that are in effect or were recently reverted."},
-	{"GET", "/operations", Viewer, Leader, read(Backend.Operations), "List the operations in progress and the latest finished ones."},
-	{"GET", "/operations/{number}", Viewer, Leader, numbered(Backend.Operation), "Return one operation with its progress."},
 	{
-		"POST", "/operations/cancel", Operator, Leader, body(Backend.CancelOperation),
+		"POST", "/plan", Viewer, Leader, body(SpecService.Plan).idempotent(),
+		"Return the plan for a spec without applying it.",
+	},
+	{"POST", "/apply", Admin, Leader, body(SpecService.Apply), "Apply a spec."},
+	{
+		"GET", "/observed", Viewer, Leader, read(StatusService.Observed),
+		"Export the inputs of the planner, for offline planning.",
+	},
+	{"GET", "/tokens", Admin, Leader, read(TokenService.Tokens), "List the tokens, without their secrets."},
+	{"POST", "/tokens/create", Admin, Leader, body(TokenService.CreateToken), "Create a token with a role."},
+	{
+		"POST", "/tokens/rotate", Admin, Leader, body(TokenService.RotateToken),
+		"Rotate a token; the old one can stay valid for a grace period.",
+	},
+	{"POST", "/tokens/revoke", Admin, Leader, command(TokenService.RevokeToken), "Revoke a token."},
+	{"GET", "/audit", Admin, ThisNode, query(auditLog, "since", "latest", "limit", "node"), "Return the merged audit logs of all nodes."},
+	{
+		"GET", "/credentials", Admin, PreferLeader, read(SecretService.Credentials),
+		"Return the name and password of PostgreSQL's superuser.",
+	},
+
+	{
+		"GET", "/drift", Viewer, Leader, read(StatusService.Drift),
+		"List the manual changes that are in effect or were recently reverted.",
+	},
+	{
+		"GET", "/operations", Viewer, Leader, read(OperationService.Operations),
+		"List the operations in progress and the latest finished ones.",
+	},
+	{
+		"GET", "/operations/{number}", Viewer, Leader, numbered(OperationService.Operation),
+		"Return one operation with its progress.",
+	},
+	{
+		"POST", "/operations/cancel", Operator, Leader, body(OperationService.CancelOperation),
 		"Cancel an operation; a restore requires the role admin.",
 	},
 	{
-		"POST", "/upgrade/minor", Operator, Leader, body(Backend.UpgradeMinor),
+		"POST", "/upgrade/minor", Operator, Leader, body(UpgradeService.UpgradeMinor),
 		"Start the operation that makes every server run the installed minor release.",
 	},
 	{
-		"POST", "/upgrade/rehearse", Admin, Leader, body(Backend.RehearseUpgrade),
+		"POST", "/upgrade/rehearse", Admin, Leader, body(UpgradeService.RehearseUpgrade),
 		"Start the checks and the rehearsal of a major upgrade, or return their state.",
 	},
 	{
-		"POST", "/upgrade/finalize", Admin, Leader, body(Backend.FinalizeUpgrade),
+		"POST", "/upgrade/finalize", Admin, Leader, body(UpgradeService.FinalizeUpgrade),
 		"Upgrade the standby that a major upgrade has kept on the old version.",
 	},
 	{
-		"POST", "/upgrade/rollback", Admin, Leader, body(Backend.RollBackUpgrade),
+		"POST", "/upgrade/rollback", Admin, Leader, body(UpgradeService.RollBackUpgrade),
 		"Return to the old major version, discarding the writes since the upgrade.",
 	},
 	{
-		"POST", "/upgrade/retry", Admin, Leader, body(Backend.RetryUpgrade),
+		"POST", "/upgrade/retry", Admin, Leader, body(UpgradeService.RetryUpgrade),
 		"Start a major upgrade again, after a failed check or a rollback.",
 	},
 
 	{
-		"GET", "/source", Viewer, Leader, read(Backend.Source),
+		"GET", "/source", Viewer, Leader, read(SourceService.Source),
 		"Return the state of the Git source, and the plan of a commit that is not applied.",
 	},
 	{"GET", "/source/commits/{id}", Viewer, Leader, query(commitStatus), "Return whether a commit is applied, pending or has failed."},
-	{"POST", "/source/sync", Operator, Leader, command(Backend.SyncSource).idempotent(), "Start a fetch of the Git source."},
-	{"POST", "/source/suspend", Operator, Leader, command(Backend.SuspendSource).idempotent(), "Stop applying new commits."},
 	{
-		"POST", "/source/resume", Operator, Leader, command(Backend.ResumeSource).idempotent(),
+		"POST", "/source/sync", Operator, Leader, command(SourceService.SyncSource).idempotent(),
+		"Start a fetch of the Git source.",
+	},
+	{
+		"POST", "/source/suspend", Operator, Leader, command(SourceService.SuspendSource).idempotent(),
+		"Stop applying new commits.",
+	},
+	{
+		"POST", "/source/resume", Operator, Leader, command(SourceService.ResumeSource).idempotent(),
 		"End a suspension of the Git source, and an override.",
 	},
-	{"POST", "/source/approve", Admin, Leader, command(Backend.ApproveCommit), "Approve the commit that awaits approval."},
+	{
+		"POST", "/source/approve", Admin, Leader, command(SourceService.ApproveCommit),
+		"Approve the commit that awaits approval.",
+	},
 
-	{"GET", "/runs", Viewer, Leader, read(Backend.Runs), "List the latest runs of plans."},
-	{"GET", "/runs/{number}", Viewer, Leader, numbered(Backend.Run), "Return one run with its progress."},
+	{"GET", "/runs", Viewer, Leader, read(RunService.Runs), "List the latest runs of plans."},
+	{"GET", "/runs/{number}", Viewer, Leader, numbered(RunService.Run), "Return one run with its progress."},
 	{"POST", "/restart", Operator, Leader, body(onNodes(state.TriggerRestart)), "Restart PostgreSQL on nodes, one at a time."},
 	{"POST", "/reload", Operator, Leader, body(onNodes(state.TriggerReload)), "Reload PostgreSQL's configuration on nodes."},
 	{"POST", "/reinit", Operator, Leader, body(onNodes(state.TriggerReinit)), "Re-clone a standby."},
-	{"POST", "/secrets/rotate", Admin, Leader, body(Backend.RotateSecrets), "Rotate the cluster's tokens and passwords."},
-	{"POST", "/clean", Admin, Leader, body(Backend.Clean), "Delete unused files that a node has retained."},
-	{"POST", "/pause", Operator, Leader, command(Backend.Pause).idempotent(), "Pause automatic cluster management."},
 	{
-		"POST", "/resume", Operator, Leader, command(Backend.Resume).idempotent(),
+		"POST", "/secrets/rotate", Admin, Leader, body(SecretService.RotateSecrets),
+		"Rotate the cluster's tokens and passwords.",
+	},
+	{"POST", "/clean", Admin, Leader, body(NodeService.Clean), "Delete unused files that a node has retained."},
+	{
+		"POST", "/pause", Operator, Leader, command(PauseService.Pause).idempotent(),
+		"Pause automatic cluster management.",
+	},
+	{
+		"POST", "/resume", Operator, Leader, command(PauseService.Resume).idempotent(),
 		"Resume cluster management; the request may have to specify the primary.",
 	},
 
 	{
-		"POST", "/notify/test", Operator, Leader, body(Backend.TestNotify),
+		"POST", "/notify/test", Operator, Leader, body(NotifyService.TestNotify),
 		"Send a test message to the receivers of the spec's notify blocks.",
 	},
 
@@ -169,7 +220,10 @@ var Routes = []Route{
 		"POST", "/switchover", Operator, Leader, body(changePrimary(state.KindSwitchover)),
 		"Switch over from a healthy primary to a standby, now or at a given time.",
 	},
-	{"POST", "/switchover/cancel", Operator, Leader, body(Backend.CancelSwitchover), "Cancel the scheduled switchover."},
+	{
+		"POST", "/switchover/cancel", Operator, Leader, body(FailoverService.CancelSwitchover),
+		"Cancel the scheduled switchover.",
+	},
 	{
 		"GET", "/decisions/{event}", Viewer, Leader, query(decision),
 		"Explain the choice of a primary that an event reports, or the latest one.",
@@ -177,22 +231,40 @@ var Routes = []Route{
 
 	{"GET", "/backups", Viewer, Leader, query(backups, "repository"), "List the backups in one repository or in all."},
 	{"GET", "/backups/{id}", Viewer, Leader, query(backup, "repository"), "Return one backup with its objects and its recovery range."},
-	{"POST", "/backup", Operator, Leader, body(Backend.CreateBackup), "Start a backup."},
-	{"POST", "/backup/verify", Operator, Leader, body(Backend.VerifyBackup), "Start verifying a backup, by default with a test restore."},
-	{"POST", "/backup/delete", Admin, Leader, body(Backend.DeleteBackups), "Delete backups."},
-	{"POST", "/backup/keep", Admin, Leader, body(Backend.KeepBackup), "Set or clear the time until which a backup is kept."},
+	{"POST", "/backup", Operator, Leader, body(JobService.CreateBackup), "Start a backup."},
 	{
-		"POST", "/backup/retention", Viewer, Leader, body(Backend.Retention).idempotent(),
+		"POST", "/backup/verify", Operator, Leader, body(JobService.VerifyBackup),
+		"Start verifying a backup, by default with a test restore.",
+	},
+	{"POST", "/backup/delete", Admin, Leader, body(JobService.DeleteBackups), "Delete backups."},
+	{
+		"POST", "/backup/keep", Admin, Leader, body(JobService.KeepBackup),
+		"Set or clear the time until which a backup is kept.",
+	},
+	{
+		"POST", "/backup/retention", Viewer, Leader, body(BackupService.Retention).idempotent(),
 		"Explain why each backup is kept, or preview another policy.",
 	},
-	{"POST", "/backup/point", Operator, Leader, body(Backend.RestorePoint), "Create a named restore point."},
-	{"POST", "/backup/cancel", Operator, Leader, body(Backend.CancelJob), "Cancel a job."},
-	{"POST", "/backup/restore", Admin, Leader, body(Backend.Restore), "Restore the whole cluster to a point in time."},
-	{"POST", "/backup/extract", Admin, Leader, body(Backend.Extract), "Start recovering one table, schema or database."},
-	{"POST", "/backup/dump/delete", Admin, Leader, command(Backend.DeleteDump).idempotent(), "Delete the dump of an extraction."},
-	{"POST", "/backup/takeover", Admin, Leader, body(Backend.ClaimRepository), "Claim a repository for this cluster."},
-	{"GET", "/jobs", Viewer, Leader, read(Backend.Jobs), "List the latest jobs."},
-	{"GET", "/jobs/{number}", Viewer, Leader, numbered(Backend.Job), "Return one job with its progress."},
+	{"POST", "/backup/point", Operator, Leader, body(JobService.RestorePoint), "Create a named restore point."},
+	{"POST", "/backup/cancel", Operator, Leader, body(JobService.CancelJob), "Cancel a job."},
+	{
+		"POST", "/backup/restore", Admin, Leader, body(RestoreService.Restore),
+		"Restore the whole cluster to a point in time.",
+	},
+	{
+		"POST", "/backup/extract", Admin, Leader, body(ExtractService.Extract),
+		"Start recovering one table, schema or database.",
+	},
+	{
+		"POST", "/backup/dump/delete", Admin, Leader, command(ExtractService.DeleteDump).idempotent(),
+		"Delete the dump of an extraction.",
+	},
+	{
+		"POST", "/backup/takeover", Admin, Leader, body(BackupService.ClaimRepository),
+		"Claim a repository for this cluster.",
+	},
+	{"GET", "/jobs", Viewer, Leader, read(JobService.Jobs), "List the latest jobs."},
+	{"GET", "/jobs/{number}", Viewer, Leader, numbered(JobService.Job), "Return one job with its progress."},
 	{"GET", "/jobs/{number}/dump", Admin, Leader, query(readDump, "offset"), "Return a part of the dump of an extraction."},
 }
 

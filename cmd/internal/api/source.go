@@ -67,11 +67,11 @@ type RevisionDiff struct {
 	Inputs []reconcile.Change `json:"inputs"`
 }
 
-func commitStatus(b Backend, r *http.Request) (gitsync.CommitStatus, error) {
-	return b.CommitStatus(r.Context(), r.PathValue("id"))
+func commitStatus(s SourceService, r *http.Request) (gitsync.CommitStatus, error) {
+	return s.CommitStatus(r.Context(), r.PathValue("id"))
 }
 
-func revisionDiff(b Backend, r *http.Request) (RevisionDiff, error) {
+func revisionDiff(s HistoryService, r *http.Request) (RevisionDiff, error) {
 	to, err := pathNumber(r)
 	if err != nil {
 		return RevisionDiff{}, err
@@ -80,7 +80,7 @@ func revisionDiff(b Backend, r *http.Request) (RevisionDiff, error) {
 	if err != nil {
 		return RevisionDiff{}, err
 	}
-	return b.RevisionDiff(r.Context(), from, to)
+	return s.RevisionDiff(r.Context(), from, to)
 }
 
 // Source returns the state of the Git source.

@@ -30,7 +30,7 @@ func (m *membership) proposeFileChange(ctx context.Context, change peer.SpecFile
 // audited too.
 func (m *membership) applyFileChange(ctx context.Context, change peer.SpecFileChange) (waitsFor string, err error) {
 	if err = m.mayChangeSpec(ctx, change.Node); err == nil {
-		waitsFor, err = m.operator.ApplyFileChange(ctx, change)
+		waitsFor, err = m.operator.SpecFile.ApplyFileChange(ctx, change)
 	}
 	m.auditFileChange(ctx, change, waitsFor, err)
 	return waitsFor, err

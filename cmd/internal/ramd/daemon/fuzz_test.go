@@ -26,8 +26,10 @@ func FuzzRequestsWithoutAToken(f *testing.F) {
 	}
 	d := &Daemon{log: zerolog.Nop(), audit: audit}
 	d.start = member.start
-	access := localBackend{Backend: member.operator, membership: member, daemon: d}
-	member.apiHandler = (&httpapi.Server{Backend: access, Access: access, Forward: member.link, Audit: audit, Local: access.localState}).Handler()
+	access := localBackend{membership: member, daemon: d}
+	member.apiHandler = (&httpapi.Server{
+		Backend: d.backend(member), Access: access, Forward: member.link, Audit: audit, Local: access.localState,
+	}).Handler()
 	d.membership.Store(member)
 	handler, rec := d.requestHandler(), member.store.Record()
 

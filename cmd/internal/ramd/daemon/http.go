@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/server/clients"
@@ -30,7 +31,8 @@ func (d *Daemon) requestHandler() http.Handler {
 		cluster: d.start.Spec.Name, node: d.start.Node.Name, isMember: func() bool { return d.interrupted.Load() != nil },
 	}
 	starting := (&httpapi.Server{
-		Backend: none, Access: none, Forward: none, Audit: d.audit, Local: none.localState, Metrics: d.serveMetrics,
+		Backend: api.Backend{Health: none}, Access: none, Forward: none, Audit: d.audit,
+		Local: none.localState, Metrics: d.serveMetrics,
 	}).Handler()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		peer.StripForwardingHeaders(r)

@@ -98,7 +98,8 @@ func TestWaitingForEventsEndsWithTheMembership(t *testing.T) {
 		d.membership.Store(m)
 		time.AfterFunc(time.Second, func() { d.endMembership(m, errOldTimeouts) })
 		begin := time.Now()
-		b := localBackend{Backend: &operator.Backend{Store: m.store}, membership: m, daemon: d}
+		m.operator = operator.New(operator.Config{Store: m.store})
+		b := d.backend(m).Events
 		if _, err := b.Events(t.Context(), 0, 0, time.Minute); !errors.Is(err, peer.ErrStarting) || time.Since(begin) != time.Second {
 			t.Errorf("the result after %v is %v", time.Since(begin), err)
 		}

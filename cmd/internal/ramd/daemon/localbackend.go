@@ -14,7 +14,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/clients"
 	"github.com/ramhq/ram/cmd/internal/server/hostinfo"
 	"github.com/ramhq/ram/cmd/internal/server/httpapi"
-	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/cmd/internal/server/patroni"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/access"
@@ -24,26 +23,21 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// localBackend implements api.Backend and httpapi.Access for a node with a membership. It extends operator.Backend with
-// the requests that concern only this ramd.
-type localBackend struct {
-	*operator.Backend
-	membership *membership
-	daemon     *Daemon
+// backend returns the services of a node with a membership.
+func (d *Daemon) backend(m *membership) api.Backend {
+	backend, local := m.operator.Backend(), localBackend{membership: m, daemon: d}
+	backend.Daemon, backend.Health = local, local
+	backend.Spec = lockoutWarner{backend.Spec}
+	backend.Events = membershipEvents{events: backend.Events, membership: m, daemon: d}
+	return backend
 }
 
-// HolderOf implements httpapi.Access.
-func (b localBackend) HolderOf(secret string) (access.Holder, error) {
-	rec := b.Store.Record()
-	if !rec.Formed() {
-		return access.Holder{}, state.ErrNotFormed
-	}
-	return rec.HolderOf(secret, time.Now())
-}
+// lockoutWarner adds a warning to a plan whose spec would deny access to the requesting client.
+type lockoutWarner struct{ api.SpecService }
 
-// Plan implements api.Backend.
-func (b localBackend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResponse, error) {
-	resp, err := b.Backend.Plan(ctx, r)
+// Plan implements api.SpecService.
+func (w lockoutWarner) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResponse, error) {
+	resp, err := w.SpecService.Plan(ctx, r)
 	if err == nil {
 		if warning := clients.Warning(ctx, resp.Spec); warning != "" {
 			resp.Plan.Warnings = append(resp.Plan.Warnings, warning)
@@ -52,28 +46,52 @@ func (b localBackend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResp
 	return resp, err
 }
 
-// Events implements api.Backend. It stops waiting when the membership ends.
-func (b localBackend) Events(ctx context.Context, after uint64, limit int, wait time.Duration) (api.EventsResponse, error) {
+// membershipEvents limits requests for events to the duration of a membership.
+type membershipEvents struct {
+	events     api.EventService
+	membership *membership
+	daemon     *Daemon
+}
+
+// Events implements api.EventService. It stops waiting when the membership ends.
+func (e membershipEvents) Events(
+	ctx context.Context, after uint64, limit int, wait time.Duration,
+) (api.EventsResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
 		select {
-		case <-b.membership.ended:
+		case <-e.membership.ended:
 			cancel()
 		case <-ctx.Done():
 		}
 	}()
-	resp, err := b.Backend.Events(ctx, after, limit, wait)
+	resp, err := e.events.Events(ctx, after, limit, wait)
 	switch {
-	case err != nil || len(resp.Events) > 0 || b.daemon.membership.Load() == b.membership:
+	case err != nil || len(resp.Events) > 0 || e.daemon.membership.Load() == e.membership:
 		return resp, err
-	case b.daemon.interrupted.Load() != nil:
+	case e.daemon.interrupted.Load() != nil:
 		return resp, peer.ErrStarting
 	}
 	return resp, api.Errorf(http.StatusServiceUnavailable, "this node has been removed from the cluster: use another node")
 }
 
-// Info implements api.Backend.
+// localBackend implements api.DaemonService, api.HealthService and httpapi.Access for a node with a membership.
+type localBackend struct {
+	membership *membership
+	daemon     *Daemon
+}
+
+// HolderOf implements httpapi.Access.
+func (b localBackend) HolderOf(secret string) (access.Holder, error) {
+	rec := b.membership.store.Record()
+	if !rec.Formed() {
+		return access.Holder{}, state.ErrNotFormed
+	}
+	return rec.HolderOf(secret, time.Now())
+}
+
+// Info implements api.DaemonService.
 func (b localBackend) Info(ctx context.Context) (api.Info, error) {
 	m := b.membership
 	info := api.Info{
@@ -110,7 +128,7 @@ func (m *membership) phase() string {
 	return "joining"
 }
 
-// RamdHealth implements api.Backend.
+// RamdHealth implements api.HealthService.
 func (b localBackend) RamdHealth(context.Context) (api.RamdHealth, error) {
 	m := b.membership
 	h := api.RamdHealth{Node: m.start.Node.Name, Cluster: m.start.Spec.Name, Phase: m.phase()}
@@ -125,17 +143,17 @@ func (b localBackend) RamdHealth(context.Context) (api.RamdHealth, error) {
 	return h, nil
 }
 
-// Stop implements api.Backend.
+// Stop implements api.DaemonService.
 func (b localBackend) Stop(_ context.Context, r api.StopRequest) error {
 	b.daemon.stop(r.Postgres)
 	return nil
 }
 
-// Health implements api.Backend.
+// Health implements api.HealthService.
 func (b localBackend) Health(context.Context) api.Health { return b.localState().Health }
 
 func (b localBackend) localState() httpapi.LocalState {
-	m, rec := b.membership, b.Store.Record()
+	m, rec := b.membership, b.membership.store.Record()
 	promoted := m.agent.JustPromoted() // read first, or the report could predate an unnoticed promotion
 	r := m.agent.CurrentReport().Current()
 	r.Server.Recovery = r.Server.Recovery && !promoted
@@ -183,17 +201,15 @@ func unknownHealth(node string) httpapi.LocalState {
 	}
 }
 
-// noMembership implements api.Backend, httpapi.Access and api.Forwarder while this ramd has no
-// membership. Only health checks reach the Backend then: every other request needs a token,
-// and there is none.
+// noMembership implements api.HealthService, httpapi.Access and api.Forwarder while this ramd has no membership. No
+// other service is needed then: every other request needs a token or a leader, and there is neither.
 type noMembership struct {
-	api.Backend   // nil
 	cluster, node string
 	// isMember reports whether the node nevertheless belongs to its cluster. See interruption.
 	isMember func() bool
 }
 
-// RamdHealth implements api.Backend.
+// RamdHealth implements api.HealthService.
 func (n noMembership) RamdHealth(context.Context) (api.RamdHealth, error) {
 	if n.isMember() {
 		return api.RamdHealth{Node: n.node, Cluster: n.cluster, Phase: "member", Reason: "this ramd is starting"}, nil
@@ -212,7 +228,7 @@ func (n noMembership) HolderOf(string) (access.Holder, error) {
 	return access.Holder{}, state.ErrNotFormed
 }
 
-// Health implements api.Backend.
+// Health implements api.HealthService.
 func (n noMembership) Health(context.Context) api.Health { return n.localState().Health }
 
 func (n noMembership) localState() httpapi.LocalState { return unknownHealth(n.node) }

@@ -70,7 +70,7 @@ type membership struct {
 	sender       notifier.Sender
 	gitSource    *gitsource.Loop
 
-	operator    *operator.Backend
+	operator    operator.Services
 	apiHandler  http.Handler // serves operators and load balancers
 	peerServer  *peer.Server // serves other ramds
 	balancers   clients.Balancers

@@ -42,11 +42,11 @@ func (d *Daemon) metricsPage(ctx context.Context) *metrics.Page {
 		n.Failovers = d.failovers.Count(n.Record.Decisions)
 		n.AddTo(own)
 		if m.host != nil {
-			localBackend{Backend: m.operator, membership: m, daemon: d}.localState().Facts.AddMetrics(page)
+			localBackend{membership: m, daemon: d}.localState().Facts.AddMetrics(page)
 			metrics.AddStatistics(page, own, n.Report.Server, m.host.Statistics(ctx))
 		}
 		if n.Leads {
-			if s, err := m.operator.Status(ctx); err == nil {
+			if s, err := m.operator.Status.Status(ctx); err == nil {
 				metrics.AddCluster(page.With("cluster", s.Cluster), n.Record, s)
 			}
 		}

@@ -105,7 +105,7 @@ func (m *membership) pusher(ctx context.Context) func(node string, a state.Assig
 	}
 }
 
-// openOperator creates the backend for operators' requests, the notifier and the Git source loop. The agent must exist.
+// openOperator creates the services of the API, the notifier and the Git source loop. The agent must exist.
 func (m *membership) openOperator(ctx context.Context, host hostfile.Host) {
 	name, log := m.start.Node.Name, m.logs.Component(logs.Leader)
 	repos := repositories.New(m.store.Record, m.dataDir)
@@ -115,24 +115,24 @@ func (m *membership) openOperator(ctx context.Context, host hostfile.Host) {
 	m.gitSource = gitsource.New(gitsource.Config{
 		Node: name, Reader: m.opts.gitReader(m.dataDir), Bootstrap: m.opts.bootstrapSource(), Store: m.store, Leader: m.leader,
 		Plan: func(ctx context.Context, c *spec.Cluster) reconcile.Plan {
-			return m.operator.PlanOnHosts(ctx, c, false)
+			return m.operator.Planner.PlanOnHosts(ctx, c, false)
 		},
 		Audit: m.audit.Audit, Logger: log,
 	})
-	m.operator = &operator.Backend{
+	m.operator = operator.New(operator.Config{
 		Store: m.store, Leader: m.leader, Repositories: repos, GitSource: m.gitSource,
 		StartSpec: m.start.Spec, StartSource: m.start.loaded.Text(), Notifier: m.notifier,
 		Raft: m.raftStatus, LastReport: m.agent.CurrentReport, Push: m.pusher(ctx), PushPause: m.pushPause,
 		Calls: m.operatorCalls(), DeriveCA: func() state.DerivedCA { return deriveCA(m.start.key) },
-	}
+	})
 }
 
 // newAPIHandler returns the handler for the requests of operators and load balancers.
 func (d *Daemon) newAPIHandler(m *membership) http.Handler {
-	backend := localBackend{Backend: m.operator, membership: m, daemon: d}
+	local := localBackend{membership: m, daemon: d}
 	return (&httpapi.Server{
-		Backend: backend, Access: backend, Forward: informedLink{m.link}, Audit: d.audit, Metrics: d.serveMetrics,
-		Local: backend.localState, Nodes: m.addresses, Webhook: m.gitSource.Webhook,
+		Backend: d.backend(m), Access: local, Forward: informedLink{m.link}, Audit: d.audit, Metrics: d.serveMetrics,
+		Local: local.localState, Nodes: m.addresses, Webhook: m.gitSource.Webhook,
 		OnPrimaryCheck: func(r *http.Request) { m.balancers.Add(r.RemoteAddr, time.Now()) },
 		InClearText:    func(r *http.Request) bool { return transport.InClearText(r.Context()) && !clients.IsLocal(r) },
 	}).Handler()

@@ -39,7 +39,7 @@ func TestEventStreamContinuesUntilShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		listener, served := make(pipes), make(chan error, 1)
-		server := &httpapi.Server{Backend: hourly{}, Access: hourly{}, Forward: hourly{}}
+		server := &httpapi.Server{Backend: api.Backend{Events: hourly{}}, Access: hourly{}, Forward: hourly{}}
 		go func() { served <- serve(ctx, listener, server.Handler(), nil) }()
 		connect := func() (ours io.ReadWriteCloser) {
 			near, far := net.Pipe()

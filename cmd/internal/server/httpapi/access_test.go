@@ -28,7 +28,8 @@ func sendTo(t *testing.T, server string, r api.Route, token string) (called []st
 		request.Header.Set("Authorization", "Bearer "+token+".ca")
 	}
 	w := httptest.NewRecorder()
-	(&Server{Backend: b, Access: rest, Forward: rest, Audit: rest, InClearText: inClearText}).Handler().ServeHTTP(w, request)
+	s := &Server{Backend: b.backend(), Access: rest, Forward: rest, Audit: rest, InClearText: inClearText}
+	s.Handler().ServeHTTP(w, request)
 	var envelope api.Envelope
 	if err := json.Unmarshal(w.Body.Bytes(), &envelope); err != nil {
 		t.Fatalf("%s %s: %v", r.Method, r.Path, err)
@@ -103,7 +104,8 @@ func TestRemovalIsAttributedToTheToken(t *testing.T) {
 	b, rest := &remover{}, &recorder{}
 	request := httptest.NewRequest(http.MethodDelete, api.Prefix+"/cluster/remove-node?node_id=4", strings.NewReader(`{"by": "ann"}`))
 	request.Header.Set("Authorization", "Bearer "+string(access.Admin))
-	(&Server{Backend: b, Access: rest, Forward: rest, Audit: rest}).Handler().ServeHTTP(httptest.NewRecorder(), request)
+	server := &Server{Backend: api.Backend{Nodes: b}, Access: rest, Forward: rest, Audit: rest}
+	server.Handler().ServeHTTP(httptest.NewRecorder(), request)
 	if b.by != "of-admin (ann)" || len(rest.audit) != 1 || rest.audit[0].By != "ann" {
 		t.Errorf("the author is %q, and the audit log has %+v", b.by, rest.audit)
 	}

@@ -23,7 +23,6 @@ import (
 
 // recorder is a backend that records failover requests. It also implements the other dependencies of a Server.
 type recorder struct {
-	api.Backend
 	calls []string
 	audit []api.AuditEntry
 	// follows simulates a follower that becomes the leader just as it tries to forward a request.
@@ -79,7 +78,8 @@ func (r *recorder) Forward(http.ResponseWriter, *http.Request) bool {
 func serve(t *testing.T) (*recorder, *httptest.Server, *api.Client) {
 	t.Helper()
 	r := &recorder{}
-	s := httptest.NewServer((&Server{Backend: r, Access: r, Forward: r, Audit: r}).Handler())
+	backend := api.Backend{Failover: r, Spec: &methods{}}
+	s := httptest.NewServer((&Server{Backend: backend, Access: r, Forward: r, Audit: r}).Handler())
 	t.Cleanup(s.Close)
 	client, err := api.NewClient(api.ClientConfig{Addrs: []string{s.URL}, Token: "t0ken"})
 	if err != nil {

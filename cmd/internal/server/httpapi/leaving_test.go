@@ -16,8 +16,14 @@ import (
 // leaving is a node that loses leadership during each request.
 type leaving struct {
 	*recorder
+	api.StatusService
+	api.SpecService
 	leads     bool
 	hasLeader bool // whether another node becomes the leader
+}
+
+func (l *leaving) backend() api.Backend {
+	return api.Backend{Status: l, Events: l, Spec: l, Failover: l}
 }
 
 func (l *leaving) Leads() bool { return l.leads }
@@ -76,12 +82,12 @@ func TestAPreviousLeaderReturnsNoStaleResults(t *testing.T) {
 		{"a rejection is discarded", "POST", "/apply", `{"base":{}}`, true, http.StatusMisdirectedRequest, "retry it"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			l := &leaving{&recorder{}, true, rule.hasLeader}
+			l := &leaving{recorder: &recorder{}, leads: true, hasLeader: rule.hasLeader}
 			request := httptest.NewRequestWithContext(t.Context(), rule.method, api.Prefix+rule.path, strings.NewReader(rule.body))
 			request.Header.Set("Authorization", "Bearer t0ken")
 			request.Header.Set("Content-Type", "application/json")
 			resp := httptest.NewRecorder()
-			(&Server{Backend: l, Access: l, Forward: l, Audit: l}).Handler().ServeHTTP(resp, request)
+			(&Server{Backend: l.backend(), Access: l, Forward: l, Audit: l}).Handler().ServeHTTP(resp, request)
 			if resp.Code != rule.status || !strings.Contains(resp.Body.String(), rule.wantText) {
 				t.Errorf("HTTP %d: %s", resp.Code, resp.Body)
 			}
@@ -97,7 +103,7 @@ func TestARequestForwardedToAPreviousLeaderIsRetried(t *testing.T) {
 		request.Header.Set("Content-Type", "application/json")
 		request.Header.Set(api.ClientHeader, client)
 		resp := httptest.NewRecorder()
-		(&Server{Backend: l, Access: l, Forward: l, Audit: l}).Handler().ServeHTTP(resp, request)
+		(&Server{Backend: l.backend(), Access: l, Forward: l, Audit: l}).Handler().ServeHTTP(resp, request)
 		if resp.Code != want {
 			t.Errorf("forwarded for %q: HTTP %d: %s", client, resp.Code, resp.Body)
 		}

@@ -14,6 +14,15 @@ import (
 // methods is a backend that records which of its methods are called.
 type methods struct{ called []string }
 
+// backend returns a backend with m as every service.
+func (m *methods) backend() api.Backend {
+	return api.Backend{
+		Status: m, Events: m, Page: m, Spec: m, History: m, Source: m, Nodes: m, Runs: m, Pause: m, Operations: m,
+		Failover: m, Upgrades: m, Backups: m, Jobs: m, Restore: m, Extract: m, Tokens: m, Secrets: m, Logs: m,
+		Notify: m, Daemon: m, Health: m,
+	}
+}
+
 func record[T any](m *methods, name string) (out T, err error) {
 	m.called = append(m.called, name)
 	return out, nil

@@ -15,7 +15,9 @@ import (
 func TestResponsesMatchOpenAPI(t *testing.T) {
 	r := &recorder{}
 	metrics := func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Type", "text/plain") }
-	handler := (&Server{Backend: &methods{}, Access: r, Forward: r, Audit: r, Metrics: metrics, Local: fixed(LocalState{})}).Handler()
+	handler := (&Server{
+		Backend: new(methods).backend(), Access: r, Forward: r, Audit: r, Metrics: metrics, Local: fixed(LocalState{}),
+	}).Handler()
 	document := httptest.NewRecorder()
 	handler.ServeHTTP(document, httptest.NewRequest(http.MethodGet, openAPIPath, nil))
 	requests, err := openapi.Requests(document.Body.Bytes())

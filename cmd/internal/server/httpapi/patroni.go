@@ -65,7 +65,7 @@ func describeNode(_ context.Context, s *Server) (any, error) {
 }
 
 func describeCluster(ctx context.Context, s *Server) (any, error) {
-	infos, err := s.Backend.Nodes(ctx)
+	infos, err := s.Backend.Status.Nodes(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -19,7 +19,7 @@ func TestEachBackendMethodHasARoute(t *testing.T) {
 	routed := make(map[string]bool)
 	for _, r := range api.Routes {
 		b := &methods{}
-		server := &Server{Backend: b, Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{}}
+		server := &Server{Backend: b.backend(), Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{}}
 		request := httptest.NewRequest(r.Method, api.Prefix+pathExample(r), nil)
 		request.Header.Set("Authorization", "Bearer t0ken")
 		w := httptest.NewRecorder()
@@ -30,9 +30,11 @@ func TestEachBackendMethodHasARoute(t *testing.T) {
 		}
 		routed[b.called[0]] = true
 	}
-	for i := range reflect.TypeFor[api.Backend]().NumMethod() {
-		if name := reflect.TypeFor[api.Backend]().Method(i).Name; !routed[name] {
-			t.Errorf("no route calls Backend.%s", name)
+	for _, service := range reflect.VisibleFields(reflect.TypeFor[api.Backend]()) {
+		for i := range service.Type.NumMethod() {
+			if name := service.Type.Method(i).Name; !routed[name] {
+				t.Errorf("no route calls %s.%s", service.Type, name)
+			}
 		}
 	}
 }
@@ -52,7 +54,7 @@ func TestRequestsWithoutARoute(t *testing.T) {
 		method, path, _ := strings.Cut(test.request, " ")
 		r := &recorder{}
 		w := httptest.NewRecorder()
-		server := &Server{Backend: r, Access: r, Forward: r, Audit: r}
+		server := &Server{Access: r, Forward: r, Audit: r}
 		server.Handler().ServeHTTP(w, httptest.NewRequest(method, path, nil))
 		var envelope api.Envelope
 		if err := json.Unmarshal(w.Body.Bytes(), &envelope); err != nil || envelope.Message == "" {

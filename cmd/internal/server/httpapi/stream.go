@@ -67,7 +67,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Accel-Buffering", "no") // nginx would otherwise buffer events
 	for err = send(fmt.Sprintf("retry: %d\n\n", streamRetry.Milliseconds())); err == nil; {
-		resp, failed := s.Backend.Events(r.Context(), after, limit, streamKeepAlive)
+		resp, failed := s.Backend.Events.Events(r.Context(), after, limit, streamKeepAlive)
 		if failed != nil || r.Context().Err() != nil {
 			return
 		}

@@ -61,7 +61,7 @@ func stream(t *testing.T, f *feed, header ...string) (status int, text string, s
 			r.Header.Set(header[i], header[i+1])
 		}
 		w := httptest.NewRecorder()
-		(&Server{Backend: f, Access: f, Forward: f, Audit: f}).Handler().ServeHTTP(w, r)
+		(&Server{Backend: api.Backend{Events: f}, Access: f, Forward: f, Audit: f}).Handler().ServeHTTP(w, r)
 		status, text, seconds = w.Code, w.Body.String(), int(time.Since(f.began).Seconds())
 		if kind := w.Header().Get("Content-Type"); status == http.StatusOK && kind != "text/event-stream" {
 			t.Errorf("the content type is %s", kind)
@@ -110,7 +110,7 @@ func TestCookieAuthenticatesOnlyTheStream(t *testing.T) {
 		r := httptest.NewRequestWithContext(t.Context(), method, path, nil)
 		r.Header.Set("Cookie", "ramd_token=t0ken")
 		b, w := &recorder{}, httptest.NewRecorder()
-		(&Server{Backend: b, Access: b, Forward: b, Audit: b}).Handler().ServeHTTP(w, r)
+		(&Server{Access: b, Forward: b, Audit: b}).Handler().ServeHTTP(w, r)
 		if w.Code != http.StatusUnauthorized {
 			t.Errorf("%s: HTTP %d", request, w.Code)
 		}

@@ -33,27 +33,24 @@ func (l fixedLeader) ReadyToDecide() bool                 { return true }
 func (l fixedLeader) Observed() state.Observed            { return l.obs }
 func (l fixedLeader) Plan(_ *spec.Cluster) reconcile.Plan { return reconcile.Plan{} }
 
-// roleTokens is a server's backend and dependencies. It accepts any token whose secret is the name of a role.
-type roleTokens struct{ *Backend }
+// roleTokens implements a server's other dependencies. It accepts any token whose secret is the name of a role.
+type roleTokens struct{}
 
 func (roleTokens) HolderOf(secret string) (access.Holder, error) {
 	return access.Holder{Token: "x", Role: access.Role(secret)}, nil
 }
-func (roleTokens) Leads() bool                                        { return true }
-func (roleTokens) StillLeads() bool                                   { return true }
-func (roleTokens) Forward(http.ResponseWriter, *http.Request) bool    { return false }
-func (roleTokens) Audit(api.AuditEntry)                               {}
-func (roleTokens) Info(context.Context) (api.Info, error)             { return api.Info{}, nil }
-func (roleTokens) Stop(context.Context, api.StopRequest) error        { return nil }
-func (roleTokens) Health(context.Context) api.Health                  { return api.Health{} }
-func (roleTokens) RamdHealth(context.Context) (api.RamdHealth, error) { return api.RamdHealth{}, nil }
+func (roleTokens) Leads() bool                                     { return true }
+func (roleTokens) StillLeads() bool                                { return true }
+func (roleTokens) Forward(http.ResponseWriter, *http.Request) bool { return false }
+func (roleTokens) Audit(api.AuditEntry)                            {}
 
-func (roleTokens) SetLogLevel(context.Context, api.LogLevelRequest) (api.LogLevelResponse, error) {
-	return api.LogLevelResponse{}, nil
-}
-
-func (roleTokens) AuditLog(context.Context, api.AuditRequest) (api.AuditResponse, error) {
-	return api.AuditResponse{}, nil
+// serve starts an API server with the services for cfg, which runs until the test ends.
+func serve(t *testing.T, cfg Config) *httptest.Server {
+	var tokens roleTokens
+	handler := (&httpapi.Server{Backend: New(cfg).Backend(), Access: tokens, Forward: tokens, Audit: tokens}).Handler()
+	server := httptest.NewServer(handler)
+	t.Cleanup(server.Close)
+	return server
 }
 
 // A spec can name executables and libraries. A client that may not apply it must not be able to run them through a
@@ -73,7 +70,7 @@ func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
 		defer mu.Unlock()
 		tried = append(tried, what)
 	}
-	b := roleTokens{&Backend{
+	server := serve(t, Config{
 		Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{obs},
 		Calls: Calls{
 			CheckHost: func(context.Context, string, *spec.Cluster) (state.HostCheck, error) {
@@ -86,9 +83,7 @@ func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
 			},
 			PrimaryOnly: noPrimaryOnly,
 		},
-	}}
-	server := httptest.NewServer((&httpapi.Server{Backend: b, Access: b, Forward: b, Audit: b}).Handler())
-	defer server.Close()
+	})
 	want := *w.Record.Spec
 	want.Postgres.Parameters = map[string]string{"shared_preload_libraries": "evil"}
 	for _, role := range access.Roles() {

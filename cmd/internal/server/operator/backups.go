@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -17,10 +19,19 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Backups implements api.Backend. If name is empty, it lists the backups in all repositories of the spec.
-func (b *Backend) Backups(ctx context.Context, name string) ([]api.BackupInfo, error) {
+// BackupService describes the backups in repositories, and claims repositories.
+type BackupService struct {
+	store        statestore.Store
+	repositories repositories.Set
+	catalog      *catalog
+
+	callCheckClaim peer.Func[string, string]
+}
+
+// Backups implements api.BackupService. If name is empty, it lists the backups in all repositories of the spec.
+func (s *BackupService) Backups(ctx context.Context, name string) ([]api.BackupInfo, error) {
 	names := []string{name}
-	if c := b.Store.Record().Spec; name == "" {
+	if c := s.store.Record().Spec; name == "" {
 		names = nil
 		for _, r := range cmp.Or(c, &spec.Cluster{}).Repositories {
 			names = append(names, r.Name)
@@ -28,7 +39,7 @@ func (b *Backend) Backups(ctx context.Context, name string) ([]api.BackupInfo, e
 	}
 	list := []api.BackupInfo{}
 	for _, name := range names {
-		found, err := b.backupsIn(ctx, name)
+		found, err := s.backupsIn(ctx, name)
 		if err != nil {
 			return nil, err
 		}
@@ -38,71 +49,37 @@ func (b *Backend) Backups(ctx context.Context, name string) ([]api.BackupInfo, e
 	return list, nil
 }
 
-func (b *Backend) backupsIn(ctx context.Context, name string) ([]api.BackupInfo, error) {
-	repository, err := b.openRepository(ctx, name)
+func (s *BackupService) backupsIn(ctx context.Context, name string) ([]api.BackupInfo, error) {
+	repository, err := s.catalog.openRepository(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	defer repository.Close()
-	entries, err := b.Repositories.List(ctx, repository.name, repository.Repository)
+	entries, err := s.repositories.List(ctx, repository.name, repository.Repository)
 	if err != nil {
 		return nil, err
 	}
 	list := make([]api.BackupInfo, len(entries))
 	for i, e := range entries {
-		list[i] = b.backupInfo(name, e.Entry, e.History)
+		list[i] = s.catalog.backupInfo(name, e.Entry, e.History)
 	}
 	return list, nil
 }
 
-// namedRepository is an open repository with the name of its block in the spec.
-type namedRepository struct {
-	*backup.Repository
-	name string
-}
-
-// openRepository opens a repository for reading, or returns an API error. The name may be empty if the spec has only
-// one repository.
-func (b *Backend) openRepository(ctx context.Context, name string) (namedRepository, error) {
-	block, err := b.Repositories.Find(name)
-	if err != nil {
-		return namedRepository{}, badRequest(err)
-	}
-	repository, err := b.Repositories.Open(ctx, block.Name)
-	if err != nil {
-		return namedRepository{}, unavailable(err)
-	}
-	return namedRepository{repository, block.Name}, nil
-}
-
-// openSystemOf is like openRepository, but opens the system that contains a backup; see repositories.Locate.
-func (b *Backend) openSystemOf(ctx context.Context, name, id string) (namedRepository, error) {
-	repository, err := b.openRepository(ctx, name)
-	if err != nil {
-		return namedRepository{}, err
-	}
-	system, err := repositories.Locate(ctx, repository.Repository, id)
-	if err != nil {
-		repository.Close()
-		return namedRepository{}, unavailable(err)
-	}
-	return namedRepository{system, repository.name}, nil
-}
-
-// Backup implements api.Backend.
-func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail, error) {
+// Backup implements api.BackupService.
+func (s *BackupService) Backup(ctx context.Context, name, id string) (api.BackupDetail, error) {
 	var detail api.BackupDetail
-	repository, err := b.openSystemOf(ctx, name, id)
+	repository, err := s.catalog.openSystemOf(ctx, name, id)
 	if err != nil {
 		return detail, err
 	}
 	defer repository.Close()
-	entry, err := b.findBackup(ctx, repository, id)
+	entry, err := s.catalog.findBackup(ctx, repository, id)
 	if err != nil {
 		return detail, err
 	}
 	history := repositories.HistoryOf(ctx, repository.Repository)
-	detail.BackupInfo = b.backupInfo(repository.name, entry, history)
+	detail.BackupInfo = s.catalog.backupInfo(repository.name, entry, history)
 	var objects []backup.Stored
 	if entry.CheckUsable() == nil {
 		// A damaged list of packs must not hide the backup's other details. A verification reports the damage.
@@ -119,8 +96,8 @@ func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail
 	if entry.Retention.Standalone {
 		detail.Range = recoveryRange(entry, wal.RecoveryWindow{})
 	} else if entry.Damaged == "" {
-		rec := b.Store.Record()
-		archive, archives := b.archiveOf(rec, repository.name)
+		rec := s.store.Record()
+		archive, archives := s.catalog.archiveOf(rec, repository.name)
 		window, err := wal.FindRecoveryWindow(ctx, repository.Repository, entry)
 		detail.Range = recoveryRange(entry, window)
 		detail.Range.UntilNow = err == nil && detail.Range.Gap == "" && entry.SystemID == rec.SystemID &&
@@ -128,30 +105,6 @@ func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail
 			archives && archiveProblem(archive, window, entry.SegmentSize) == ""
 	}
 	return detail, nil
-}
-
-// findBackup returns the backup with an ID or a name, or the latest one.
-func (b *Backend) findBackup(ctx context.Context, repository namedRepository, id string) (backup.Entry, error) {
-	entries, err := b.Repositories.Backups(ctx, repository.name, repository.Repository)
-	if err != nil {
-		return backup.Entry{}, err
-	}
-	history := repositories.HistoryOf(ctx, repository.Repository)
-	if !repositories.IsBackupID(id) {
-		e, err := repositories.LatestBackup(entries, history)
-		if err != nil {
-			return e, api.Errorf(http.StatusNotFound, "%s", err)
-		}
-		return e, nil
-	}
-	if e, ok := repositories.FindBackup(entries, id, history); ok {
-		return e, nil
-	}
-	return backup.Entry{}, errNoBackup(id)
-}
-
-func errNoBackup(id string) error {
-	return api.Errorf(http.StatusNotFound, "there is no backup %q: see ramctrl backup list", id)
 }
 
 // recoveryRange describes the recovery window of a backup. If found is the zero value, the range is only the backup's
@@ -168,31 +121,17 @@ func recoveryRange(e backup.Entry, found wal.RecoveryWindow) *api.RecoveryRange 
 	return window
 }
 
-func (b *Backend) backupInfo(repository string, e backup.Entry, history wal.ClusterHistory) api.BackupInfo {
-	info := api.BackupInfo{
-		CatalogBackup: repositories.CatalogEntry(e, history).RelativeTo(b.Store.Record()),
-		Repository:    repository, Cluster: e.Cluster, Role: e.Role, Version: e.ServerVersion,
-		Compression: e.Compression, Encrypted: e.Encrypted, Parts: e.PackCount, By: e.By,
-		Parent: e.Parent,
-	}
-	if v := e.Verification; v != nil {
-		info.Verification = &api.BackupVerification{
-			At: v.At, Node: v.Node, OK: v.OK, Error: v.Error, Took: v.Took, LSN: v.RestoredLSN, Timeline: v.Timeline,
-			Pages: v.Pages, Indexes: v.Indexes,
-		}
-	}
-	return info
-}
-
-// ClaimRepository implements api.Backend: it makes this cluster the owner of a repository.
-func (b *Backend) ClaimRepository(ctx context.Context, r api.ClaimRepositoryRequest) (api.ClaimRepositoryResponse, error) {
+// ClaimRepository implements api.BackupService: it makes this cluster the owner of a repository.
+func (s *BackupService) ClaimRepository(
+	ctx context.Context, r api.ClaimRepositoryRequest,
+) (api.ClaimRepositoryResponse, error) {
 	var resp api.ClaimRepositoryResponse
-	repository, err := b.openRepository(ctx, r.Repository)
+	repository, err := s.catalog.openRepository(ctx, r.Repository)
 	if err != nil {
 		return resp, err
 	}
 	defer repository.Close()
-	self := b.Repositories.Owner()
+	self := s.repositories.Owner()
 	owner, err := repository.Owner(ctx)
 	switch {
 	case errors.Is(err, backup.ErrNotFound) && r.DryRun:
@@ -217,7 +156,7 @@ func (b *Backend) ClaimRepository(ctx context.Context, r api.ClaimRepositoryRequ
 	if resp.Own {
 		return resp, nil
 	}
-	if err := b.checkClaim(ctx, repository.name); err != nil || r.DryRun {
+	if err := s.checkClaim(ctx, repository.name); err != nil || r.DryRun {
 		return resp, err
 	}
 	return resp, repository.TransferOwnership(ctx, self)
@@ -227,15 +166,15 @@ func (b *Backend) ClaimRepository(ctx context.Context, r api.ClaimRepositoryRequ
 const checkClaimTimeout = time.Minute
 
 // checkClaim returns an error unless this cluster's WAL can continue the archive in another cluster's repository.
-func (b *Backend) checkClaim(ctx context.Context, repository string) error {
-	primary := b.Store.Record().Primary
+func (s *BackupService) checkClaim(ctx context.Context, repository string) error {
+	primary := s.store.Record().Primary
 	if primary == "" {
 		return api.Conflictf(state.CodeNoPrimary, "repository %s cannot be claimed without a primary, whose WAL must be "+
 			"compared with the archive: retry when the cluster has one", repository)
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkClaimTimeout)
 	defer cancel()
-	blocker, err := b.Calls.CheckClaim(ctx, primary, repository)
+	blocker, err := s.callCheckClaim(ctx, primary, repository)
 	if err != nil {
 		return api.Errorf(http.StatusServiceUnavailable, "node %s cannot compare its WAL with repository %s: %s; "+
 			"check the node with ramctrl status, and retry", primary, repository, err)

@@ -12,8 +12,8 @@ func TestWithoutARepositoryTheListOfBackupsIsEmpty(t *testing.T) {
 	for _, c := range []*spec.Cluster{nil, spec.NewCluster("demo")} {
 		fsm := statestore.NewFSM()
 		fsm.Set(&state.Record{Spec: c})
-		b := &Backend{Store: statestore.Store{FSM: fsm}}
-		if list, err := b.Backups(t.Context(), ""); err != nil || list == nil || len(list) > 0 {
+		cfg := Config{Store: statestore.Store{FSM: fsm}}
+		if list, err := New(cfg).Backups.Backups(t.Context(), ""); err != nil || list == nil || len(list) > 0 {
 			t.Errorf("spec %v: %v, %v", c, list, err)
 		}
 	}

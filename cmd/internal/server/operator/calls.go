@@ -1,10 +1,6 @@
 package operator
 
 import (
-	"context"
-	"fmt"
-	"time"
-
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/pg"
@@ -36,35 +32,4 @@ type Calls struct {
 	// ReadAudit returns up to Limit+1 entries of the node's audit log, so that the caller can detect truncation.
 	ReadAudit   peer.Func[api.AuditRequest, []api.AuditEntry]
 	SetLogLevel peer.Func[api.LogLevelRequest, struct{}]
-}
-
-// hostChecksTimeout is how long a plan waits for the hosts to check the spec.
-const hostChecksTimeout = 6 * time.Second
-
-// checkHosts checks a spec on the hosts of all reachable members concurrently. The result is never nil.
-func (b *Backend) checkHosts(ctx context.Context, c *spec.Cluster) map[string]state.HostCheck {
-	ctx, cancel := context.WithTimeout(ctx, hostChecksTimeout)
-	defer cancel()
-	var nodes []string
-	views := b.Leader.Observed().Nodes
-	for name := range b.Store.Record().Members {
-		if _, wanted := c.Node(name); wanted && views[name].Reachable {
-			nodes = append(nodes, name)
-		}
-	}
-	results := peer.FanOut(nodes, func(node string) (state.HostCheck, error) {
-		check, err := b.Calls.CheckHost(ctx, node, c)
-		if err != nil && ctx.Err() != nil {
-			err = fmt.Errorf("no response within %s", hostChecksTimeout)
-		}
-		return check, err
-	})
-	checks := map[string]state.HostCheck{}
-	for _, result := range results {
-		if result.Err != nil {
-			result.Value.Unchecked = result.Err.Error()
-		}
-		checks[result.Node] = result.Value
-	}
-	return checks
 }

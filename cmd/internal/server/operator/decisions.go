@@ -13,12 +13,12 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Decision implements api.Backend. During a failover, it returns the decision that would be made now.
-func (b *Backend) Decision(_ context.Context, event uint64) (api.DecisionResponse, error) {
-	rec := b.Store.Record()
+// Decision implements api.FailoverService. During a failover, it returns the decision that would be made now.
+func (s *FailoverService) Decision(_ context.Context, event uint64) (api.DecisionResponse, error) {
+	rec := s.store.Record()
 	begun := failoverBefore(rec, rec.LastEvent)
 	if rec.Failover != nil && (event == 0 || begun != nil && begun.Seq == event) {
-		in := failover.GatherInput(rec, b.Leader.Observed())
+		in := failover.GatherInput(rec, s.leader.Observed())
 		d := state.DecisionRecord{At: time.Now().UTC(), Input: in, Decision: failover.ChoosePrimary(in)}
 		return api.DecisionResponse{DecisionRecord: d, Began: begun}, nil
 	}

@@ -53,9 +53,9 @@ func TestDriftNamesWhatWasNotCompared(t *testing.T) {
 			c.edit(&view)
 			obs.Nodes[c.node] = view
 		}
-		b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{obs}}
-		b.Calls.FindDrift = func(context.Context, string, state.DriftQuery) (state.ObjectDrift, error) { return c.found, c.err }
-		got, err := b.Drift(t.Context())
+		cfg := Config{Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{obs}}
+		cfg.Calls.FindDrift = func(context.Context, string, state.DriftQuery) (state.ObjectDrift, error) { return c.found, c.err }
+		got, err := New(cfg).Status.Drift(t.Context())
 		if diff := cmp.Diff(c.want, got.NotCompared); diff != "" || err != nil {
 			t.Errorf("%s: %v (-want +got):\n%s", c.rule, err, diff)
 		}

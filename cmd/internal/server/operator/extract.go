@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -15,9 +17,20 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Extract implements api.Backend.
-func (b *Backend) Extract(ctx context.Context, r api.ExtractRequest) (api.ExtractResponse, error) {
-	rec := b.Store.Record()
+// ExtractService starts extractions, and transfers their dumps.
+type ExtractService struct {
+	store   statestore.Store
+	leader  Observer
+	catalog *catalog
+	jobs    *JobService
+
+	callReadDump   peer.Func[api.DumpRequest, api.DumpChunk]
+	callDeleteDump peer.Func[uint64, struct{}]
+}
+
+// Extract implements api.ExtractService.
+func (s *ExtractService) Extract(ctx context.Context, r api.ExtractRequest) (api.ExtractResponse, error) {
+	rec := s.store.Record()
 	if err := checkJobCanStart(rec); err != nil {
 		return api.ExtractResponse{}, err
 	}
@@ -28,11 +41,11 @@ func (b *Backend) Extract(ctx context.Context, r api.ExtractRequest) (api.Extrac
 	if err != nil {
 		return api.ExtractResponse{}, badRequest(err)
 	}
-	plan, err := b.planExtraction(ctx, rec, r, e)
+	plan, err := s.planExtraction(ctx, rec, r, e)
 	if err != nil || r.DryRun {
 		return plan, err
 	}
-	started, err := b.beginJob(ctx, plan.Job)
+	started, err := s.jobs.beginJob(ctx, plan.Job)
 	plan.Job = started.Job
 	return plan, err
 }
@@ -51,20 +64,20 @@ func extractionOf(rec *state.Record, r api.ExtractRequest) (e state.Extraction, 
 
 // planExtraction chooses the backup and the node. A target outside the recovery range is rejected. The WAL files are
 // listed but not read: if one turns out to be damaged, the job fails without having changed anything.
-func (b *Backend) planExtraction(
+func (s *ExtractService) planExtraction(
 	ctx context.Context, rec *state.Record, r api.ExtractRequest, e state.Extraction,
 ) (api.ExtractResponse, error) {
-	repository, err := b.openRepository(ctx, r.Repository)
+	repository, err := s.catalog.openRepository(ctx, r.Repository)
 	if err != nil {
 		return api.ExtractResponse{}, err
 	}
 	defer repository.Close()
-	chosen, err := b.chooseBackup(ctx, rec, repository, api.RestoreRequest{Backup: r.Backup, Target: r.Target})
+	chosen, err := s.catalog.chooseBackup(ctx, rec, repository, api.RestoreRequest{Backup: r.Backup, Target: r.Target})
 	if err != nil {
 		return api.ExtractResponse{}, err
 	}
 	plan := api.ExtractResponse{
-		Backup: b.backupInfo(repository.name, chosen.entry, wal.ClusterHistory{}), Warnings: chosen.warnings,
+		Backup: s.catalog.backupInfo(repository.name, chosen.entry, wal.ClusterHistory{}), Warnings: chosen.warnings,
 		DownloadWAL: pg.Bytes(chosen.archived.StoredUpTo(chosen.goal)),
 	}
 	if r.Target == (state.RecoveryTarget{}) && !chosen.window.UntilNow {
@@ -74,7 +87,7 @@ func (b *Backend) planExtraction(
 	if r.DryRun || r.Node == "" { // otherwise nothing depends on the estimate: the job checks the disk itself
 		loaded = estimateExtraction(ctx, repository.Repository, chosen.entry, e, &plan)
 	}
-	rec, obs := b.Store.Record(), b.Leader.Observed() // reading the repository may have taken a while
+	rec, obs := s.store.Record(), s.leader.Observed() // reading the repository may have taken a while
 	primary := obs.Nodes[rec.Primary].Report
 	if !e.IsDump() && loaded > primary.FreeSpace/2 {
 		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the copy and its WAL may fill the disk of the primary, which has %s free",
@@ -133,19 +146,19 @@ func estimateExtraction(
 	return estimate.Size
 }
 
-// ReadDump implements api.Backend.
-func (b *Backend) ReadDump(ctx context.Context, r api.DumpRequest) (chunk api.DumpChunk, err error) {
-	err = b.onDumpNode(ctx, r.Job, func(ctx context.Context, node string) (err error) {
-		chunk, err = b.Calls.ReadDump(ctx, node, r)
+// ReadDump implements api.ExtractService.
+func (s *ExtractService) ReadDump(ctx context.Context, r api.DumpRequest) (chunk api.DumpChunk, err error) {
+	err = s.onDumpNode(ctx, r.Job, func(ctx context.Context, node string) (err error) {
+		chunk, err = s.callReadDump(ctx, node, r)
 		return err
 	})
 	return chunk, err
 }
 
-// DeleteDump implements api.Backend.
-func (b *Backend) DeleteDump(ctx context.Context, r api.DeleteDumpRequest) error {
-	return b.onDumpNode(ctx, r.Job, func(ctx context.Context, node string) error {
-		_, err := b.Calls.DeleteDump(ctx, node, r.Job)
+// DeleteDump implements api.ExtractService.
+func (s *ExtractService) DeleteDump(ctx context.Context, r api.DeleteDumpRequest) error {
+	return s.onDumpNode(ctx, r.Job, func(ctx context.Context, node string) error {
+		_, err := s.callDeleteDump(ctx, node, r.Job)
 		return err
 	})
 }
@@ -155,8 +168,10 @@ const dumpTimeout = 45 * time.Second
 
 // onDumpNode makes a call to the node on which a job has written a dump. The error has status 404 if there is no such
 // dump, and otherwise 409.
-func (b *Backend) onDumpNode(ctx context.Context, id uint64, call func(ctx context.Context, node string) error) error {
-	job, ok := b.Store.Record().LastJobOf(func(j state.Job) bool { return j.ID == id && j.Result.SHA256 != "" })
+func (s *ExtractService) onDumpNode(
+	ctx context.Context, id uint64, call func(ctx context.Context, node string) error,
+) error {
+	job, ok := s.store.Record().LastJobOf(func(j state.Job) bool { return j.ID == id && j.Result.SHA256 != "" })
 	if !ok {
 		return api.Errorf(http.StatusNotFound, "job %d has not written a dump: see ramctrl backup jobs", id)
 	}

@@ -28,14 +28,14 @@ func TestStatusOfADumpRequest(t *testing.T) {
 		{4, api.Errorf(http.StatusServiceUnavailable, "starting"), http.StatusConflict},
 		{4, errors.New("connection refused"), http.StatusConflict},
 	} {
-		b := &Backend{Store: statestore.Store{FSM: fsm}}
-		b.Calls.ReadDump = func(_ context.Context, node string, _ api.DumpRequest) (api.DumpChunk, error) {
+		cfg := Config{Store: statestore.Store{FSM: fsm}}
+		cfg.Calls.ReadDump = func(_ context.Context, node string, _ api.DumpRequest) (api.DumpChunk, error) {
 			if node != job.Node {
 				t.Errorf("node %s was called", node)
 			}
 			return api.DumpChunk{}, c.onNode
 		}
-		if _, err := b.ReadDump(t.Context(), api.DumpRequest{Job: c.job}); api.HTTPStatus(err) != c.want {
+		if _, err := New(cfg).Extract.ReadDump(t.Context(), api.DumpRequest{Job: c.job}); api.HTTPStatus(err) != c.want {
 			t.Errorf("job %d, %v on its node: %v, want status %d", c.job, c.onNode, err, c.want)
 		}
 	}

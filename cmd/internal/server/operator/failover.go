@@ -7,84 +7,99 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Preflight implements api.Backend. Unlike Failover, it also queries the primary for unreplicated state.
-func (b *Backend) Preflight(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) (failover.Preview, error) {
-	b.awaitReconnect(ctx, kind, r)
-	rec := b.Store.Record()
-	p, err := b.preview(rec, kind, r)
+// FailoverService changes the primary, and explains such changes.
+type FailoverService struct {
+	store      statestore.Store
+	leader     Leader
+	hosts      *hostChecker
+	operations *OperationService
+}
+
+// Preflight implements api.FailoverService. Unlike Failover, it also queries the primary for unreplicated state.
+func (s *FailoverService) Preflight(
+	ctx context.Context, kind state.FailoverKind, r api.FailoverRequest,
+) (failover.Preview, error) {
+	s.awaitReconnect(ctx, kind, r)
+	rec := s.store.Record()
+	p, err := s.preview(rec, kind, r)
 	if err == nil && !p.Rejected() {
-		p.LostState = failover.LostWithPrimary(b.primaryOnly(ctx, rec))
+		p.LostState = failover.LostWithPrimary(s.hosts.primaryOnly(ctx, rec))
 	}
 	return p, err
 }
 
 // awaitReconnect delays an immediate switchover while replication resumes after a restart. If that takes too long, the
 // preview rejects the switchover.
-func (b *Backend) awaitReconnect(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) {
+func (s *FailoverService) awaitReconnect(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) {
 	if kind == state.KindSwitchover && r.At.IsZero() {
-		b.await(ctx, failover.ReconnectTimeout, func(obs state.Observed) bool {
-			return !failover.AwaitsReconnect(b.Store.Record(), obs)
+		await(ctx, s.leader, failover.ReconnectTimeout, func(obs state.Observed) bool {
+			return !failover.AwaitsReconnect(s.store.Record(), obs)
 		})
 	}
 }
 
-func (b *Backend) preview(rec *state.Record, kind state.FailoverKind, r api.FailoverRequest) (failover.Preview, error) {
-	if !b.Leader.ReadyToDecide() { // also after losing leadership; ramctrl retries on this status
+func (s *FailoverService) preview(
+	rec *state.Record, kind state.FailoverKind, r api.FailoverRequest,
+) (failover.Preview, error) {
+	if !s.leader.ReadyToDecide() { // also after losing leadership; ramctrl retries on this status
 		return failover.Preview{}, errNewLeader
 	}
 	if err := checkNodeExists(rec, r.To); err != nil {
 		return failover.Preview{}, err
 	}
 	if !r.At.IsZero() {
-		return switchover.PreviewScheduled(rec, b.Leader.Observed(), r.To, r.At, time.Now()), nil
+		return switchover.PreviewScheduled(rec, s.leader.Observed(), r.To, r.At, time.Now()), nil
 	}
-	return failover.PreviewOf(rec, b.Leader.Observed(), kind, r.To, consentOf(r)), nil
+	return failover.PreviewOf(rec, s.leader.Observed(), kind, r.To, consentOf(r)), nil
 }
 
 func consentOf(r api.FailoverRequest) failover.Consent {
 	return failover.Consent{Loss: r.AcceptLoss, OldPrimaryStopped: r.OldPrimaryStopped, Unfit: r.Force}
 }
 
-// Failover implements api.Backend. It starts a failover or a switchover, or schedules a switchover, unless the preview
-// rejects it. The leader's loop does the rest.
-func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) (api.FailoverResponse, error) {
-	b.awaitReconnect(ctx, kind, r)
-	rec, p, err := b.permit(kind, r)
+// Failover implements api.FailoverService. It starts a failover or a switchover, or schedules a switchover, unless the
+// preview rejects it. The leader's loop does the rest.
+func (s *FailoverService) Failover(
+	ctx context.Context, kind state.FailoverKind, r api.FailoverRequest,
+) (api.FailoverResponse, error) {
+	s.awaitReconnect(ctx, kind, r)
+	rec, p, err := s.permit(kind, r)
 	if err != nil {
 		return api.FailoverResponse{}, err
 	}
 	if !r.At.IsZero() {
-		return b.scheduleSwitchover(ctx, rec, r, p)
+		return s.scheduleSwitchover(ctx, rec, r, p)
 	}
 	planned := kind == state.KindSwitchover
 	if planned {
-		defer b.Leader.PrepareChange(ctx)()
+		defer s.leader.PrepareChange(ctx)()
 		r.Term = &rec.Term
-		if rec, p, err = b.permit(kind, r); err != nil { // the cluster may have changed since
+		if rec, p, err = s.permit(kind, r); err != nil { // the cluster may have changed since
 			return api.FailoverResponse{}, err
 		}
 	}
 	change := switchover.Start(rec, kind, r.To, consentOf(r))
 	if planned {
-		if blocker := b.Leader.HoldClients(ctx); blocker != "" {
+		if blocker := s.leader.HoldClients(ctx); blocker != "" {
 			return api.FailoverResponse{}, api.Conflictf(state.CodeSwitchoverAborted,
 				"the switchover was aborted, nothing has changed, and clients have resumed: %s", blocker)
 		}
 		if ctx.Err() != nil { // the requester disconnected, and some clients have already resumed
-			b.Leader.ResumeClients(context.WithoutCancel(ctx))
+			s.leader.ResumeClients(context.WithoutCancel(ctx))
 			return api.FailoverResponse{}, ctx.Err()
 		}
 	}
-	after, err := b.operate(ctx, r.By, change)
+	after, err := s.operations.operate(ctx, r.By, change)
 	if err != nil {
 		if planned && !errors.Is(err, raftstore.ErrOutcomeUnknown) { // otherwise the switchover may have begun
-			b.Leader.ResumeClients(context.WithoutCancel(ctx))
+			s.leader.ResumeClients(context.WithoutCancel(ctx))
 		}
 		return api.FailoverResponse{}, err
 	}
@@ -94,24 +109,26 @@ func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.F
 }
 
 // permit returns the cluster state and the preview of a failover or switchover, or an error if it is rejected.
-func (b *Backend) permit(kind state.FailoverKind, r api.FailoverRequest) (*state.Record, failover.Preview, error) {
-	rec := b.Store.Record()
+func (s *FailoverService) permit(
+	kind state.FailoverKind, r api.FailoverRequest,
+) (*state.Record, failover.Preview, error) {
+	rec := s.store.Record()
 	if r.Term != nil && *r.Term != rec.Term {
 		return nil, failover.Preview{}, api.Conflictf(state.CodeStateChanged, "the primary has changed in the "+
 			"meantime (from term %d to term %d): check ramctrl status, and repeat the command if it is still needed",
 			*r.Term, rec.Term)
 	}
-	p, err := b.preview(rec, kind, r)
+	p, err := s.preview(rec, kind, r)
 	if err == nil && p.Rejected() {
 		err = api.Conflictf(p.Rejections[0].Code, "%s", p.Rejections.String())
 	}
 	return rec, p, err
 }
 
-func (b *Backend) scheduleSwitchover(
+func (s *FailoverService) scheduleSwitchover(
 	ctx context.Context, rec *state.Record, r api.FailoverRequest, p failover.Preview,
 ) (api.FailoverResponse, error) {
-	after, err := b.operate(ctx, r.By, switchover.Schedule(rec, r.To, r.At, requestedBy(ctx, r.By)))
+	after, err := s.operations.operate(ctx, r.By, switchover.Schedule(rec, r.To, r.At, requestedBy(ctx, r.By)))
 	if err != nil {
 		return api.FailoverResponse{}, err
 	}
@@ -122,14 +139,16 @@ func (b *Backend) scheduleSwitchover(
 	}, nil
 }
 
-// CancelSwitchover implements api.Backend.
-func (b *Backend) CancelSwitchover(ctx context.Context, r api.CancelSwitchoverRequest) (api.CancelSwitchoverResponse, error) {
-	scheduled := switchover.Scheduled(b.Store.Record())
+// CancelSwitchover implements api.FailoverService.
+func (s *FailoverService) CancelSwitchover(
+	ctx context.Context, r api.CancelSwitchoverRequest,
+) (api.CancelSwitchoverResponse, error) {
+	scheduled := switchover.Scheduled(s.store.Record())
 	if scheduled == nil {
 		return api.CancelSwitchoverResponse{}, api.Errorf(http.StatusConflict,
 			"no switchover is scheduled, so nothing was changed: see ramctrl events")
 	}
-	if _, err := b.CancelOperation(ctx, api.CancelOperationRequest{ID: scheduled.ID, By: r.By}); err != nil {
+	if _, err := s.operations.CancelOperation(ctx, api.CancelOperationRequest{ID: scheduled.ID, By: r.By}); err != nil {
 		return api.CancelSwitchoverResponse{}, err
 	}
 	return api.CancelSwitchoverResponse{Scheduled: *scheduled}, nil

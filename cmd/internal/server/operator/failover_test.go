@@ -36,13 +36,13 @@ func TestSwitchoverIsRejectedIfTermChanges(t *testing.T) {
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
 	prepared, held := false, false
-	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: preparingLeader{fixedLeader{w.Observed()}, func() {
+	cfg := Config{Store: statestore.Store{FSM: fsm}, Leader: preparingLeader{fixedLeader{w.Observed()}, func() {
 		prepared = true
 		next := *w.Record
 		next.Term++
 		fsm.Set(&next)
 	}, &held, ""}}
-	_, err := b.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
+	_, err := New(cfg).Failover.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
 	var rejection *api.Error
 	if !prepared || held || !errors.As(err, &rejection) || rejection.Status != http.StatusConflict {
 		t.Errorf("prepared: %t, clients held: %t, error: %v", prepared, held, err)
@@ -55,8 +55,8 @@ func TestAnAbortedSwitchoverChangesNothing(t *testing.T) {
 	fsm.Set(w.Record)
 	held := false
 	// There is no Raft group, so that proposing a change would panic.
-	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: preparingLeader{fixedLeader{w.Observed()}, func() {}, &held, "a transaction runs"}}
-	_, err := b.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
+	cfg := Config{Store: statestore.Store{FSM: fsm}, Leader: preparingLeader{fixedLeader{w.Observed()}, func() {}, &held, "a transaction runs"}}
+	_, err := New(cfg).Failover.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
 	var rejection *api.Error
 	if !held || !errors.As(err, &rejection) || rejection.Status != http.StatusConflict || !strings.Contains(rejection.Error(), "nothing has changed, and clients have resumed: a transaction runs") {
 		t.Errorf("clients held: %t, error: %v", held, err)
@@ -80,8 +80,9 @@ func TestSwitchoverIsRetriedAfterALeadershipTransfer(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
-	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: &leavingLeader{fixedLeader: fixedLeader{w.Observed()}}}
-	if _, err := b.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{}); api.HTTPStatus(err) != http.StatusMisdirectedRequest {
+	cfg := Config{Store: statestore.Store{FSM: fsm}, Leader: &leavingLeader{fixedLeader: fixedLeader{w.Observed()}}}
+	_, err := New(cfg).Failover.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
+	if api.HTTPStatus(err) != http.StatusMisdirectedRequest {
 		t.Errorf("HTTP %d, which ramctrl does not retry: %v", api.HTTPStatus(err), err)
 	}
 }
@@ -103,14 +104,14 @@ func TestASwitchoverWaitsForTheTargetToReconnect(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
-	b := &Backend{
+	cfg := Config{
 		Store: statestore.Store{FSM: fsm},
 		Leader: &changingLeader{next: []state.Observed{
 			reconciletest.Observe(t, w, "b idle"), reconciletest.Observe(t, w, "a without-sender b"), w.Observed(),
 		}},
 		Calls: Calls{PrimaryOnly: noPrimaryOnly},
 	}
-	p, err := b.Preflight(t.Context(), state.KindSwitchover, api.FailoverRequest{To: "b"})
+	p, err := New(cfg).Failover.Preflight(t.Context(), state.KindSwitchover, api.FailoverRequest{To: "b"})
 	if err != nil || p.Rejected() || p.To != "b" {
 		t.Errorf("Preflight = %+v, %v; want an accepted switchover to b", p, err)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg/backup/ident"
 	"github.com/ramhq/ram/pg/backup/wal"
@@ -16,18 +17,26 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// CreateBackup implements api.Backend.
-func (b *Backend) CreateBackup(ctx context.Context, r api.CreateBackupRequest) (api.JobResponse, error) {
-	job, err := b.newBackup(ctx, r)
+// JobService starts, lists and cancels backup jobs.
+type JobService struct {
+	store        statestore.Store
+	leader       Observer
+	repositories repositories.Set
+	catalog      *catalog
+}
+
+// CreateBackup implements api.JobService.
+func (s *JobService) CreateBackup(ctx context.Context, r api.CreateBackupRequest) (api.JobResponse, error) {
+	job, err := s.newBackup(ctx, r)
 	if err != nil {
 		return api.JobResponse{}, err
 	}
-	return b.beginJob(ctx, job)
+	return s.beginJob(ctx, job)
 }
 
 // newBackup returns the job for a request, or an error if it cannot start now.
-func (b *Backend) newBackup(ctx context.Context, r api.CreateBackupRequest) (state.Job, error) {
-	rec := b.Store.Record()
+func (s *JobService) newBackup(ctx context.Context, r api.CreateBackupRequest) (state.Job, error) {
+	rec := s.store.Record()
 	if err := checkJobCanStart(rec); err != nil {
 		return state.Job{}, err
 	}
@@ -41,23 +50,23 @@ func (b *Backend) newBackup(ctx context.Context, r api.CreateBackupRequest) (sta
 		}
 	}
 	r.Name, r.From, r.By = cmp.Or(r.Name, r.BackupName), cmp.Or(r.From, named), requestedBy(ctx, r.By)
-	job, from, err := b.backupJob(rec, r)
+	job, from, err := s.backupJob(rec, r)
 	if err != nil {
 		return state.Job{}, err
 	}
-	if job.Node, job.Note, err = backups.SourceNode(rec, b.Leader.Observed(), from); err != nil {
+	if job.Node, job.Note, err = backups.SourceNode(rec, s.leader.Observed(), from); err != nil {
 		return state.Job{}, conflict(err)
 	}
 	return job, nil
 }
 
 // backupJob fills in a request's defaults from the spec's backup block. from selects the node to back up.
-func (b *Backend) backupJob(rec *state.Record, r api.CreateBackupRequest) (job state.Job, from string, err error) {
+func (s *JobService) backupJob(rec *state.Record, r api.CreateBackupRequest) (job state.Job, from string, err error) {
 	block, err := backupBlock(rec, r.Schedule)
 	if err != nil {
 		return job, "", err
 	}
-	repository, err := b.Repositories.Find(cmp.Or(r.Repository, block.Repository))
+	repository, err := s.repositories.Find(cmp.Or(r.Repository, block.Repository))
 	if err != nil {
 		return job, "", badRequest(err)
 	}
@@ -91,21 +100,21 @@ func backupBlock(rec *state.Record, name string) (spec.Backup, error) {
 	return spec.Backup{}, api.Errorf(http.StatusNotFound, "the spec has no backup %q", name)
 }
 
-// VerifyBackup implements api.Backend.
-func (b *Backend) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (api.JobResponse, error) {
-	rec, obs := b.Store.Record(), b.Leader.Observed()
+// VerifyBackup implements api.JobService.
+func (s *JobService) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (api.JobResponse, error) {
+	rec, obs := s.store.Record(), s.leader.Observed()
 	if err := checkJobCanStart(rec); err != nil {
 		return api.JobResponse{}, err
 	}
 	if err := checkNodeExists(rec, r.Node); err != nil {
 		return api.JobResponse{}, err
 	}
-	repository, err := b.openSystemOf(ctx, r.Repository, r.Backup)
+	repository, err := s.catalog.openSystemOf(ctx, r.Repository, r.Backup)
 	if err != nil {
 		return api.JobResponse{}, err
 	}
 	defer repository.Close()
-	entry, err := b.findBackup(ctx, repository, r.Backup)
+	entry, err := s.catalog.findBackup(ctx, repository, r.Backup)
 	if err != nil {
 		return api.JobResponse{}, err
 	}
@@ -122,18 +131,18 @@ func (b *Backend) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (
 		return api.JobResponse{}, api.Conflictf(state.CodeNodeUnreachable,
 			"node %q holds no data, or its ramd is unreachable: choose another node", job.Node)
 	}
-	return b.beginJob(ctx, job)
+	return s.beginJob(ctx, job)
 }
 
-// DeleteBackups implements api.Backend. It never deletes the newest backup that passed a restore test, or the only
+// DeleteBackups implements api.JobService. It never deletes the newest backup that passed a restore test, or the only
 // remaining backup (S7 in ARCHITECTURE.md).
-func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest) (api.JobResponse, error) {
-	repository, err := b.openRepository(ctx, r.Repository)
+func (s *JobService) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest) (api.JobResponse, error) {
+	repository, err := s.catalog.openRepository(ctx, r.Repository)
 	if err != nil {
 		return api.JobResponse{}, err
 	}
 	defer repository.Close()
-	entries, err := b.Repositories.List(ctx, repository.name, repository.Repository)
+	entries, err := s.repositories.List(ctx, repository.name, repository.Repository)
 	if err != nil {
 		return api.JobResponse{}, err
 	}
@@ -142,7 +151,7 @@ func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest)
 	}
 	catalog := make([]state.CatalogBackup, len(entries))
 	for i, e := range entries {
-		catalog[i] = repositories.CatalogEntry(e.Entry, e.History).RelativeTo(b.Store.Record())
+		catalog[i] = repositories.CatalogEntry(e.Entry, e.History).RelativeTo(s.store.Record())
 	}
 	for _, id := range r.Backups {
 		if !slices.ContainsFunc(catalog, func(b state.CatalogBackup) bool { return b.ID == id }) {
@@ -152,37 +161,58 @@ func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest)
 	if reason := backups.DeletionForbidden(catalog, r.Backups, time.Now()); reason != "" {
 		return api.JobResponse{}, api.Conflictf(state.CodeBackupProtected, "%s", reason)
 	}
-	return b.beginJob(ctx, state.Job{
-		Kind: state.JobPrune, Repository: repository.name, Delete: r.Backups, Node: b.Store.Record().Primary, By: r.By, Attempt: 1,
+	return s.beginJob(ctx, state.Job{
+		Kind: state.JobPrune, Repository: repository.name, Delete: r.Backups, Node: s.store.Record().Primary, By: r.By, Attempt: 1,
 	})
 }
 
-// RestorePoint implements api.Backend.
-func (b *Backend) RestorePoint(ctx context.Context, r api.RestorePointRequest) (api.JobResponse, error) {
+// KeepBackup implements api.JobService.
+func (s *JobService) KeepBackup(ctx context.Context, r api.KeepBackupRequest) (api.JobResponse, error) {
+	if !r.Until.IsZero() && !r.Until.After(time.Now()) {
+		return api.JobResponse{}, api.Errorf(http.StatusBadRequest, "%s is in the past: specify a later time",
+			r.Until.Format(time.RFC3339))
+	}
+	repository, err := s.catalog.openSystemOf(ctx, r.Repository, r.Backup)
+	if err != nil {
+		return api.JobResponse{}, err
+	}
+	defer repository.Close()
+	entry, err := s.catalog.findBackup(ctx, repository, r.Backup)
+	if err != nil {
+		return api.JobResponse{}, err
+	}
+	return s.beginJob(ctx, state.Job{
+		Kind: state.JobKeep, Repository: repository.name, Backup: entry.ID, KeepUntil: r.Until.UTC(),
+		Node: s.store.Record().Primary, By: requestedBy(ctx, r.By), Attempt: 1,
+	})
+}
+
+// RestorePoint implements api.JobService.
+func (s *JobService) RestorePoint(ctx context.Context, r api.RestorePointRequest) (api.JobResponse, error) {
 	if err := ident.ValidName(r.Name); err != nil {
 		return api.JobResponse{}, badRequest(err)
 	}
-	rec := b.Store.Record()
+	rec := s.store.Record()
 	if rec.Spec == nil || rec.Spec.Archive == nil {
 		return api.JobResponse{}, api.Errorf(http.StatusConflict,
 			"a restore point requires archived WAL: add archive { repository = \"...\" } to the spec")
 	}
-	return b.beginJob(ctx, state.Job{
+	return s.beginJob(ctx, state.Job{
 		Kind: state.JobRestorePoint, Repository: rec.Spec.Archive.Repository, Name: r.Name, Node: rec.Primary, By: r.By, Attempt: 1,
 	})
 }
 
-// CancelJob implements api.Backend.
-func (b *Backend) CancelJob(ctx context.Context, r api.CancelJobRequest) (api.JobResponse, error) {
-	job := b.Store.Record().Job
+// CancelJob implements api.JobService.
+func (s *JobService) CancelJob(ctx context.Context, r api.CancelJobRequest) (api.JobResponse, error) {
+	job := s.store.Record().Job
 	if job == nil || r.Job != 0 && job.ID != r.Job {
 		return api.JobResponse{}, api.Errorf(http.StatusConflict, "no such job is in progress: see ramctrl backup jobs")
 	}
-	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: r.By, CancelJob: &state.CancelJob{ID: job.ID}})
+	after, err := s.store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: r.By, CancelJob: &state.CancelJob{ID: job.ID}})
 	if err != nil {
 		return api.JobResponse{}, err
 	}
-	return b.jobResponse(after, job.ID)
+	return s.jobResponse(after, job.ID)
 }
 
 // checkJobCanStart returns an error if no job can start now.
@@ -202,11 +232,11 @@ func checkJobCanStart(rec *state.Record) error {
 // writingJobs are the kinds of jobs that change a repository.
 var writingJobs = []state.JobKind{state.JobBackup, state.JobPrune, state.JobKeep}
 
-func (b *Backend) beginJob(ctx context.Context, job state.Job) (api.JobResponse, error) {
-	if err := checkJobCanStart(b.Store.Record()); err != nil {
+func (s *JobService) beginJob(ctx context.Context, job state.Job) (api.JobResponse, error) {
+	if err := checkJobCanStart(s.store.Record()); err != nil {
 		return api.JobResponse{}, err
 	}
-	if block, err := b.Repositories.Find(job.Repository); err == nil && slices.Contains(writingJobs, job.Kind) {
+	if block, err := s.repositories.Find(job.Repository); err == nil && slices.Contains(writingJobs, job.Kind) {
 		if err := repositories.CheckWritable(block); err != nil {
 			return api.JobResponse{}, badRequest(err)
 		}
@@ -215,25 +245,25 @@ func (b *Backend) beginJob(ctx context.Context, job state.Job) (api.JobResponse,
 		return api.JobResponse{}, api.Conflictf(state.CodeNoPrimary,
 			"the cluster has no primary: retry when ramctrl status shows one")
 	}
-	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: job.By, BeginJob: &state.BeginJob{Job: job}})
+	after, err := s.store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: job.By, BeginJob: &state.BeginJob{Job: job}})
 	if err != nil {
 		return api.JobResponse{}, err
 	}
-	return b.jobResponse(after, after.LastJob)
+	return s.jobResponse(after, after.LastJob)
 }
 
-// Jobs implements api.Backend.
-func (b *Backend) Jobs(context.Context) ([]api.JobResponse, error) {
-	return b.jobs(b.Store.Record()), nil
+// Jobs implements api.JobService.
+func (s *JobService) Jobs(context.Context) ([]api.JobResponse, error) {
+	return s.jobs(s.store.Record()), nil
 }
 
-// Job implements api.Backend.
-func (b *Backend) Job(_ context.Context, id uint64) (api.JobResponse, error) {
-	return b.jobResponse(b.Store.Record(), id)
+// Job implements api.JobService.
+func (s *JobService) Job(_ context.Context, id uint64) (api.JobResponse, error) {
+	return s.jobResponse(s.store.Record(), id)
 }
 
-func (b *Backend) jobResponse(rec *state.Record, id uint64) (api.JobResponse, error) {
-	for _, resp := range b.jobs(rec) {
+func (s *JobService) jobResponse(rec *state.Record, id uint64) (api.JobResponse, error) {
+	for _, resp := range s.jobs(rec) {
 		if resp.Job.ID == id {
 			return resp, nil
 		}
@@ -242,14 +272,14 @@ func (b *Backend) jobResponse(rec *state.Record, id uint64) (api.JobResponse, er
 }
 
 // jobs returns the jobs in the cluster state. A job in progress is last and includes its progress.
-func (b *Backend) jobs(rec *state.Record) []api.JobResponse {
+func (s *JobService) jobs(rec *state.Record) []api.JobResponse {
 	responses := []api.JobResponse{}
 	for _, j := range rec.Jobs {
 		responses = append(responses, api.JobResponse{Job: j, Elapsed: j.Finished.Sub(j.Started)})
 	}
 	if j := rec.Job; j != nil {
 		resp := api.JobResponse{Job: *j, Elapsed: time.Since(j.Started)}
-		if report := b.Leader.Observed().Nodes[j.Node].Report.Job; report != nil && report.ID == j.ID {
+		if report := s.leader.Observed().Nodes[j.Node].Report.Job; report != nil && report.ID == j.ID {
 			resp.Progress = report
 		}
 		responses = append(responses, resp)

@@ -13,14 +13,23 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 )
+
+// LogService reads the members' audit logs, and sets their log levels.
+type LogService struct {
+	store statestore.Store
+
+	callReadAudit   peer.Func[api.AuditRequest, []api.AuditEntry]
+	callSetLogLevel peer.Func[api.LogLevelRequest, struct{}]
+}
 
 // ramdTimeout is how long a node may take to read its audit log or to set its log level.
 const ramdTimeout = 5 * time.Second
 
-// AuditLog implements api.Backend. It collects the audit logs of the members. It does not require a leader.
-func (b *Backend) AuditLog(ctx context.Context, r api.AuditRequest) (api.AuditResponse, error) {
-	nodes, err := b.selectMembers(r.Node)
+// AuditLog implements api.LogService. It collects the audit logs of the members. It does not require a leader.
+func (s *LogService) AuditLog(ctx context.Context, r api.AuditRequest) (api.AuditResponse, error) {
+	nodes, err := s.selectMembers(r.Node)
 	if err != nil {
 		return api.AuditResponse{}, err
 	}
@@ -33,7 +42,7 @@ func (b *Backend) AuditLog(ctx context.Context, r api.AuditRequest) (api.AuditRe
 		if after, known := r.After[node]; known {
 			request.Since = after.Add(1)
 		}
-		return b.Calls.ReadAudit(ctx, node, request)
+		return s.callReadAudit(ctx, node, request)
 	})
 	for _, log := range logs {
 		if log.Err != nil {
@@ -61,19 +70,19 @@ func (b *Backend) AuditLog(ctx context.Context, r api.AuditRequest) (api.AuditRe
 	return resp, nil
 }
 
-// SetLogLevel implements api.Backend. It does not require a leader.
-func (b *Backend) SetLogLevel(ctx context.Context, r api.LogLevelRequest) (api.LogLevelResponse, error) {
+// SetLogLevel implements api.LogService. It does not require a leader.
+func (s *LogService) SetLogLevel(ctx context.Context, r api.LogLevelRequest) (api.LogLevelResponse, error) {
 	if err := logs.Check(r.Component, r.Level); err != nil {
 		return api.LogLevelResponse{}, badRequest(err)
 	}
-	nodes, err := b.selectMembers(r.Node)
+	nodes, err := s.selectMembers(r.Node)
 	if err != nil {
 		return api.LogLevelResponse{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, ramdTimeout)
 	defer cancel()
 	resp := api.LogLevelResponse{Nodes: []string{}, Missing: map[string]string{}}
-	for _, result := range b.Calls.SetLogLevel.OnEach(ctx, nodes, r) {
+	for _, result := range s.callSetLogLevel.OnEach(ctx, nodes, r) {
 		if result.Err != nil {
 			resp.Missing[result.Node] = describeCallError(result.Err)
 		} else {
@@ -84,8 +93,8 @@ func (b *Backend) SetLogLevel(ctx context.Context, r api.LogLevelRequest) (api.L
 }
 
 // selectMembers returns the sorted names of the members that a request is for: node, or all of them if node is empty.
-func (b *Backend) selectMembers(node string) ([]string, error) {
-	members := b.Store.Record().Members
+func (s *LogService) selectMembers(node string) ([]string, error) {
+	members := s.store.Record().Members
 	if node == "" {
 		return slices.Sorted(maps.Keys(members)), nil
 	}

@@ -4,31 +4,45 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/server/nodechange"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// NodeService adds, removes and maintains single nodes.
+type NodeService struct {
+	store  statestore.Store
+	leader Observer
+	specs  nodechange.Cluster
+
+	callRemoveKept peer.Func[[]string, bool]
+
+	replication sync.Mutex // held by SetReplication
+}
+
 // changeTimeout bounds the retries of adding or removing a node while the cluster is changing.
 const changeTimeout = 10 * time.Second
 
-// AddNode implements api.Backend.
-func (b *Backend) AddNode(ctx context.Context, r api.AddNodeRequest) (api.NodesChanged, error) {
+// AddNode implements api.NodeService.
+func (s *NodeService) AddNode(ctx context.Context, r api.AddNodeRequest) (api.NodesChanged, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	r.By = requestedBy(ctx, r.By)
-	return nodechange.Add(ctx, b, r)
+	return nodechange.Add(ctx, s.specs, r)
 }
 
-// RemoveNode implements api.Backend.
-func (b *Backend) RemoveNode(ctx context.Context, r api.RemoveNodeRequest) (api.NodesChanged, error) {
+// RemoveNode implements api.NodeService.
+func (s *NodeService) RemoveNode(ctx context.Context, r api.RemoveNodeRequest) (api.NodesChanged, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	r.By = requestedBy(ctx, r.By)
-	return nodechange.Remove(ctx, b, r)
+	return nodechange.Remove(ctx, s.specs, r)
 }
 
 // requestedBy returns by, or else the name of the request's token.
@@ -49,12 +63,12 @@ func nodeNamed(rec *state.Record, ref api.NodeRef) (string, error) {
 	return "", api.Errorf(http.StatusNotFound, "there is no node %s: see ramctrl nodes", ref)
 }
 
-// SetReplication implements api.Backend.
-func (b *Backend) SetReplication(ctx context.Context, stopped bool, r api.ReplicationRequest) error {
+// SetReplication implements api.NodeService.
+func (s *NodeService) SetReplication(ctx context.Context, stopped bool, r api.ReplicationRequest) error {
 	// Concurrent requests could each rely on the standby that the other one stops.
-	b.replication.Lock()
-	defer b.replication.Unlock()
-	rec := b.Store.Record()
+	s.replication.Lock()
+	defer s.replication.Unlock()
+	rec := s.store.Record()
 	if rec.Spec == nil {
 		return errNoSpec
 	}
@@ -66,11 +80,23 @@ func (b *Backend) SetReplication(ctx context.Context, stopped bool, r api.Replic
 		return err
 	}
 	if stopped {
-		if reason := reconcile.StopReplicationBlocker(rec, b.Leader.Observed(), node); reason != "" {
+		if reason := reconcile.StopReplicationBlocker(rec, s.leader.Observed(), node); reason != "" {
 			return api.Errorf(http.StatusConflict, "%s", reason)
 		}
 	}
-	return b.Store.Propose(ctx, state.Command{
+	return s.store.Propose(ctx, state.Command{
 		At: time.Now().UTC(), By: requestedBy(ctx, r.By), SetReplication: &state.SetReplication{Node: node, Stopped: stopped},
 	})
+}
+
+// Clean implements api.NodeService. The node itself checks that the paths are among its retained files.
+func (s *NodeService) Clean(ctx context.Context, r api.CleanRequest) (api.CleanResponse, error) {
+	if _, ok := s.store.Record().Members[r.Node]; !ok {
+		return api.CleanResponse{}, errNoNode(r.Node)
+	}
+	done, err := s.callRemoveKept(ctx, r.Node, r.Paths)
+	if err != nil {
+		return api.CleanResponse{}, api.Errorf(http.StatusConflict, "node %s: %s", r.Node, err)
+	}
+	return api.CleanResponse{InProgress: !done}, nil
 }

@@ -20,7 +20,7 @@ import (
 )
 
 // leading returns the backend of a Raft leader without followers. Its nodes have converged.
-func leading(t *testing.T, spec string) *Backend {
+func leading(t *testing.T, spec string) Config {
 	t.Helper()
 	w := reconciletest.ConvergedWorld(t, spec)
 	fsm := statestore.NewFSM()
@@ -42,27 +42,28 @@ func leading(t *testing.T, spec string) *Backend {
 		}
 	}
 	fsm.Set(w.Record)
-	return &Backend{Store: statestore.New(fsm, raft), Leader: fixedLeader{reconciletest.Observe(t, w, "")}}
+	return Config{Store: statestore.New(fsm, raft), Leader: fixedLeader{reconciletest.Observe(t, w, "")}}
 }
 
 func TestConcurrentRequestsDoNotStopAllReplication(t *testing.T) {
-	b := leading(t, "a b c")
+	cfg := leading(t, "a b c")
+	nodes := New(cfg).Nodes
 	for range 20 {
 		var requests sync.WaitGroup
 		for _, node := range []api.NodeRef{"b", "c"} {
 			requests.Go(func() {
-				if err := b.SetReplication(t.Context(), true, api.ReplicationRequest{Node: node}); err != nil && api.HTTPStatus(err) != http.StatusConflict {
+				if err := nodes.SetReplication(t.Context(), true, api.ReplicationRequest{Node: node}); err != nil && api.HTTPStatus(err) != http.StatusConflict {
 					t.Error(err)
 				}
 			})
 		}
 		requests.Wait()
-		stopped := b.Store.Record().StoppedReplication
+		stopped := cfg.Store.Record().StoppedReplication
 		if len(stopped) != 1 {
 			t.Fatalf("replication is stopped to %v, want exactly one standby", stopped)
 		}
 		for node := range stopped {
-			if err := b.SetReplication(t.Context(), false, api.ReplicationRequest{Node: api.NodeRef(node)}); err != nil {
+			if err := nodes.SetReplication(t.Context(), false, api.ReplicationRequest{Node: api.NodeRef(node)}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -71,19 +72,20 @@ func TestConcurrentRequestsDoNotStopAllReplication(t *testing.T) {
 
 // A standby that is not replicating never receives the new passwords, so the old ones would stay valid.
 func TestSecretsAreNotRotatedWhileReplicationIsStopped(t *testing.T) {
-	b := leading(t, "a b c")
-	if err := b.SetReplication(t.Context(), true, api.ReplicationRequest{Node: "c"}); err != nil {
+	cfg := leading(t, "a b c")
+	nodes := New(cfg).Nodes
+	if err := nodes.SetReplication(t.Context(), true, api.ReplicationRequest{Node: "c"}); err != nil {
 		t.Fatal(err)
 	}
-	b.DeriveCA = func() state.DerivedCA { return state.DerivedCA{} }
-	_, err := b.RotateSecrets(t.Context(), api.RotateSecretsRequest{By: "ann"})
+	cfg.DeriveCA = func() state.DerivedCA { return state.DerivedCA{} }
+	_, err := New(cfg).Secrets.RotateSecrets(t.Context(), api.RotateSecretsRequest{By: "ann"})
 	if api.HTTPStatus(err) != http.StatusConflict || !strings.Contains(err.Error(), `ramctrl replication start c starts it again`) {
 		t.Errorf("RotateSecrets = %v, want status 409 and the command that starts replication", err)
 	}
-	if err := b.SetReplication(t.Context(), false, api.ReplicationRequest{Node: "c"}); err != nil {
+	if err := nodes.SetReplication(t.Context(), false, api.ReplicationRequest{Node: "c"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.RotateSecrets(t.Context(), api.RotateSecretsRequest{By: "ann"}); err != nil {
+	if _, err := New(cfg).Secrets.RotateSecrets(t.Context(), api.RotateSecretsRequest{By: "ann"}); err != nil {
 		t.Error(err)
 	}
 }

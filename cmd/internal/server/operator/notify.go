@@ -7,13 +7,22 @@ import (
 	"sync"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile/notify"
+	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
 )
 
-// TestNotify implements api.Backend.
-func (b *Backend) TestNotify(ctx context.Context, r api.TestNotifyRequest) ([]api.NotifyTestResult, error) {
-	rec := b.Store.Record()
+// NotifyService tests the delivery of notifications.
+type NotifyService struct {
+	store    statestore.Store
+	notifier Notifier
+	raft     func() status.RaftStatus
+}
+
+// TestNotify implements api.NotifyService.
+func (s *NotifyService) TestNotify(ctx context.Context, r api.TestNotifyRequest) ([]api.NotifyTestResult, error) {
+	rec := s.store.Record()
 	if rec.Spec == nil {
 		return nil, errNoSpec
 	}
@@ -31,8 +40,8 @@ func (b *Backend) TestNotify(ctx context.Context, r api.TestNotifyRequest) ([]ap
 	var tests sync.WaitGroup
 	for i, n := range blocks {
 		tests.Go(func() {
-			resp, err := b.Notifier.Try(ctx, n, notify.Test(rec.Cluster, n, r.By))
-			results[i] = api.NotifyTestResult{Notify: n.Name, Node: b.Raft().Leader, Delivered: err == nil, Response: resp}
+			resp, err := s.notifier.Try(ctx, n, notify.Test(rec.Cluster, n, r.By))
+			results[i] = api.NotifyTestResult{Notify: n.Name, Node: s.raft().Leader, Delivered: err == nil, Response: resp}
 			if err != nil {
 				results[i].Error = err.Error()
 			}

@@ -8,16 +8,24 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile"
-	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// OperationService lists and cancels operations of all kinds, and commits the changes with which other services start
+// them.
+type OperationService struct {
+	store  statestore.Store
+	leader Observer
+	push   func(node string, a state.Assignment)
+}
+
 // operate commits the change that starts or cancels an operation, and pushes its assignments. It returns the new
 // cluster state.
-func (b *Backend) operate(ctx context.Context, by string, change state.StateChange) (*state.Record, error) {
-	after, err := b.Store.ProposeRecord(ctx, state.Command{
+func (s *OperationService) operate(ctx context.Context, by string, change state.StateChange) (*state.Record, error) {
+	after, err := s.store.ProposeRecord(ctx, state.Command{
 		At: time.Now().UTC(), By: requestedBy(ctx, by),
 		Operate: &change,
 	})
@@ -25,7 +33,7 @@ func (b *Backend) operate(ctx context.Context, by string, change state.StateChan
 		return nil, err
 	}
 	for _, a := range change.AllAssignments() {
-		b.Push(a.Node, a)
+		s.push(a.Node, a)
 	}
 	return after, nil
 }
@@ -39,14 +47,14 @@ func findOperation(rec *state.Record, id uint64) (state.Operation, error) {
 	return rec.Operations[i], nil
 }
 
-// Operations implements api.Backend.
-func (b *Backend) Operations(context.Context) ([]state.Operation, error) {
-	return b.Store.Record().Operations, nil
+// Operations implements api.OperationService.
+func (s *OperationService) Operations(context.Context) ([]state.Operation, error) {
+	return s.store.Record().Operations, nil
 }
 
-// Operation implements api.Backend.
-func (b *Backend) Operation(_ context.Context, id uint64) (api.OperationResponse, error) {
-	rec, now := b.Store.Record(), time.Now()
+// Operation implements api.OperationService.
+func (s *OperationService) Operation(_ context.Context, id uint64) (api.OperationResponse, error) {
+	rec, now := s.store.Record(), time.Now()
 	op, err := findOperation(rec, id)
 	if err != nil {
 		return api.OperationResponse{}, err
@@ -57,7 +65,7 @@ func (b *Backend) Operation(_ context.Context, id uint64) (api.OperationResponse
 		run.Window = rec.Run.Window
 	}
 	if op.InProgress() {
-		progress = b.progressOf(rec, run, now)
+		progress = progressOf(s.leader, rec, run, now)
 	}
 	progress.Elapsed = end.Sub(op.Started)
 	return api.OperationResponse{Operation: op, Elapsed: progress.Elapsed, Progress: progress}, nil
@@ -86,12 +94,12 @@ func stepsDuring(rec *state.Record, op state.Operation) []state.RunStep {
 	return all.Steps
 }
 
-// CancelOperation implements api.Backend.
-func (b *Backend) CancelOperation(ctx context.Context, r api.CancelOperationRequest) (state.Operation, error) {
-	if !b.Leader.ReadyToDecide() {
+// CancelOperation implements api.OperationService.
+func (s *OperationService) CancelOperation(ctx context.Context, r api.CancelOperationRequest) (state.Operation, error) {
+	if !s.leader.ReadyToDecide() {
 		return state.Operation{}, errNewLeader
 	}
-	rec := b.Store.Record()
+	rec := s.store.Record()
 	op, err := findOperation(rec, r.ID)
 	if err != nil {
 		return op, err
@@ -99,14 +107,14 @@ func (b *Backend) CancelOperation(ctx context.Context, r api.CancelOperationRequ
 	if op.Kind == restore.Name && !api.HolderIn(ctx).Role.Includes(api.Admin) {
 		return op, api.Errorf(http.StatusForbidden, "canceling a restore requires a token with the role %s", api.Admin)
 	}
-	change, err := reconcile.CancelOperation(rec, b.Leader.Observed(), op, requestedBy(ctx, r.By))
+	change, err := reconcile.CancelOperation(rec, s.leader.Observed(), op, requestedBy(ctx, r.By))
 	if err != nil {
 		return op, conflict(err)
 	}
 	if r.DryRun {
 		return op, nil
 	}
-	if rec, err = b.operate(ctx, r.By, change); err != nil {
+	if rec, err = s.operate(ctx, r.By, change); err != nil {
 		return op, err
 	}
 	return findOperation(rec, r.ID)
@@ -115,45 +123,3 @@ func (b *Backend) CancelOperation(ctx context.Context, r api.CancelOperationRequ
 // errNewLeader uses an HTTP status that makes ramctrl retry.
 var errNewLeader = api.Errorf(http.StatusMisdirectedRequest,
 	"the leader was just elected and not every node has reported yet: retry in a few seconds")
-
-// UpgradeMinor implements api.Backend.
-func (b *Backend) UpgradeMinor(ctx context.Context, r api.MinorUpgradeRequest) (out api.MinorUpgradeResponse, err error) {
-	rec, obs := b.Store.Record(), b.Leader.Observed()
-	switch {
-	case rec.Spec == nil:
-		return out, errNoSpec
-	case !b.Leader.ReadyToDecide():
-		return out, errNewLeader
-	}
-	out.Plan = minorupgrade.PlanOf(rec, obs)
-	out.Window = state.AwaitWindow(rec.Windows(rec.Spec, r.Now), obs.Now, rec.ExpectedRestart())
-	if active := rec.ActiveOperation(minorupgrade.Name); active != nil && (r.DryRun || r.Now) {
-		out.Operation = active.ID
-		if !r.DryRun {
-			_, err = b.operate(ctx, r.By, state.StateChange{Operation: active.Expedite()})
-		}
-		return out, err
-	}
-	if out.Plan.Primary != "" && !out.Plan.InPlace && len(out.Plan.Rejections) == 0 {
-		preview, err := b.Preflight(ctx, state.KindSwitchover, api.FailoverRequest{})
-		if err != nil {
-			return out, err
-		}
-		out.Preflight, out.Plan.Rejections = &preview, preview.Rejections
-	}
-	if r.DryRun {
-		return out, nil
-	}
-	change, err := minorupgrade.Start(rec, out.Plan, r.Confirmed)
-	if err != nil {
-		return out, conflict(err)
-	}
-	if out.Plan.Empty() {
-		return out, nil
-	}
-	change.Operation.Immediate = r.Now
-	if rec, err = b.operate(ctx, r.By, change); err == nil {
-		out.Operation = rec.LastOperation
-	}
-	return out, err
-}

@@ -14,18 +14,18 @@ import (
 )
 
 func TestOnlyAnAdminCancelsARestore(t *testing.T) {
-	b := leading(t, "a b c")
-	b.Push = func(string, state.Assignment) {}
-	change, err := restore.Start(b.Store.Record(), b.Leader.Observed(), state.RestoreSource{Backup: "x"}, "b", "ann")
+	cfg := leading(t, "a b c")
+	cfg.Push = func(string, state.Assignment) {}
+	change, err := restore.Start(cfg.Store.Record(), cfg.Leader.Observed(), state.RestoreSource{Backup: "x"}, "b", "ann")
 	if err != nil {
 		t.Fatal(err)
 	}
-	rec, err := b.operate(t.Context(), "ann", change)
+	rec, err := New(cfg).Operations.operate(t.Context(), "ann", change)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = b.CancelOperation(t.Context(), api.CancelOperationRequest{ID: rec.LastOperation}) // without a role
-	if _, restoring := restore.InProgress(b.Store.Record()); api.HTTPStatus(err) != http.StatusForbidden || !restoring {
+	_, err = New(cfg).Operations.CancelOperation(t.Context(), api.CancelOperationRequest{ID: rec.LastOperation}) // without a role
+	if _, restoring := restore.InProgress(cfg.Store.Record()); api.HTTPStatus(err) != http.StatusForbidden || !restoring {
 		t.Errorf("got %v, restoring: %t", err, restoring)
 	}
 }

@@ -1,5 +1,5 @@
-// Package operator handles operators' requests from ramctrl and the HTTP API. Backend implements api.Backend, except
-// for the methods that concern a single ramd, such as Info, Stop and Health.
+// Package operator handles operators' requests from ramctrl and the HTTP API. It has one type for each service of
+// api.Backend, except those that concern a single ramd. New shows how they depend on each other.
 //
 // Each request that changes something becomes one command on the replicated cluster state; the leader's loop and the
 // agents do the rest. Requests that cannot succeed are rejected before anything is changed.
@@ -8,12 +8,9 @@ package operator
 import (
 	"context"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/notify"
@@ -22,13 +19,18 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Leader is the control loop of the Raft leader. On other nodes it has no observations.
-type Leader interface {
+// Observer is the read-only view of the Raft leader's control loop. On other nodes it has no observations.
+type Observer interface {
 	Leads() bool
 	// ReadyToDecide reports whether every node has reported to this leader, or has had the time to.
 	ReadyToDecide() bool
 	Observed() state.Observed
 	Plan(want *spec.Cluster) reconcile.Plan
+}
+
+// Leader is the control loop of the Raft leader, including its part in a switchover.
+type Leader interface {
+	Observer
 	// PrepareChange prepares the primary for a switchover, which may take most of a minute if there are poolers. This
 	// node does not transfer leadership until done is called. HoldClients then pauses the poolers' clients, or returns
 	// the reason why the switchover must be aborted. ResumeClients resumes them if the switchover does not take place.
@@ -43,35 +45,6 @@ type Notifier interface {
 	Status(rec *state.Record) []status.ReceiverStatus
 	// Try sends a message to a receiver and returns its response.
 	Try(ctx context.Context, n spec.Notify, m notify.Message) (response string, err error)
-}
-
-// Backend handles requests for the duration of one cluster membership. All fields must be set.
-type Backend struct {
-	Store        statestore.Store
-	Leader       Leader
-	Repositories repositories.Set
-	Notifier     Notifier
-	GitSource    GitSource
-	Calls        Calls
-
-	// StartSpec and StartSource are the spec that ramd was started with, and its text. They are used until the first
-	// spec is applied.
-	StartSpec   *spec.Cluster
-	StartSource string
-
-	// Raft describes the Raft group as this node sees it.
-	Raft func() status.RaftStatus
-	// LastReport is the latest report of this node's agent.
-	LastReport func() state.Report
-	// Push sends a new assignment to a node immediately. It does not block.
-	Push func(node string, a state.Assignment)
-	// PushPause sends the pause state to all agents and waits for their acknowledgement.
-	PushPause func(ctx context.Context)
-	// DeriveCA returns the CA that belongs to this host's cluster key, or the zero value if it has none.
-	DeriveCA func() state.DerivedCA
-
-	unchecked   sync.Mutex // held by planUnchecked
-	replication sync.Mutex // held by SetReplication
 }
 
 // checkNodeExists returns an error if name is neither empty nor a node in the spec.
@@ -90,10 +63,10 @@ func errNoNode(name string) error {
 }
 
 // await polls the leader's observations until done returns true, the timeout expires, or ctx ends.
-func (b *Backend) await(ctx context.Context, timeout time.Duration, done func(state.Observed) bool) {
+func await(ctx context.Context, leader Observer, timeout time.Duration, done func(state.Observed) bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	for !done(b.Leader.Observed()) && clock.Sleep(ctx, 20*time.Millisecond) {
+	for !done(leader.Observed()) && clock.Sleep(ctx, 20*time.Millisecond) {
 	}
 }
 

@@ -10,27 +10,43 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/spec"
 )
 
-// Overview implements api.Backend. The live page polls Overview, so the plan skips the host checks.
-func (b *Backend) Overview(ctx context.Context, zone *time.Location) (api.Overview, error) {
-	rec, obs, raft := b.Store.Record(), b.Leader.Observed(), b.Raft()
-	s, plan := b.statusAndPlan(rec, obs, raft)
-	isPlanned := b.Leader.Leads() && raft.HasQuorum
+// PageService renders the content of the live page.
+type PageService struct {
+	store     statestore.Store
+	leader    Observer
+	gitSource GitSource
+	startSpec *spec.Cluster
+	raft      func() status.RaftStatus
+	status    *StatusService
+	specs     *SpecService
+	failover  *FailoverService
+	jobs      *JobService
+}
+
+// Overview implements api.PageService. The live page polls Overview, so the plan skips the host checks.
+func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Overview, error) {
+	rec, obs, raft := s.store.Record(), s.leader.Observed(), s.raft()
+	current, plan := s.status.statusAndPlan(rec, obs, raft)
+	isPlanned := s.leader.Leads() && raft.HasQuorum
 	if isPlanned && rec.Spec == nil {
-		plan = reconcile.Diff(b.StartSpec, rec, obs)
+		plan = reconcile.Diff(s.startSpec, rec, obs)
 	}
 	style := render.Style{Color: true, Zone: zone, Now: time.Now()}
-	o := render.Overview(s, plan, style)
+	o := render.Overview(current, plan, style)
 	o.History = render.RecentHistory(rec.History, style)
-	if s.Source != nil {
-		o.Source = render.Source(api.SourceResponse{Source: *s.Source, Pending: pendingPlan(b.GitSource.Head(), rec, obs)}, style)
+	if current.Source != nil {
+		pending := pendingPlan(s.gitSource.Head(), rec, obs)
+		o.Source = render.Source(api.SourceResponse{Source: *current.Source, Pending: pending}, style)
 	}
 	if !isPlanned {
 		o.Plan = "Not known without a leader."
@@ -48,38 +64,35 @@ func (b *Backend) Overview(ctx context.Context, zone *time.Location) (api.Overvi
 	return o, nil
 }
 
-// Preview implements api.Backend.
-func (b *Backend) Preview(ctx context.Context, action api.Action, node string) (api.PreviewResponse, error) {
-	if node != "" && !slices.ContainsFunc(b.statusNow().Nodes, func(n status.NodeStatus) bool { return n.Name == node }) {
+// Preview implements api.PageService.
+func (s *PageService) Preview(ctx context.Context, action api.Action, node string) (api.PreviewResponse, error) {
+	isNode := func(n status.NodeStatus) bool { return n.Name == node }
+	if node != "" && !slices.ContainsFunc(s.status.statusNow().Nodes, isNode) {
 		return api.PreviewResponse{}, errNoNode(node)
 	}
 	switch action {
 	case api.ActionSwitchover:
-		return b.previewSwitchover(ctx, node)
+		return s.previewSwitchover(ctx, node)
 	case api.ActionRestart:
 		var nodes []string
 		if node != "" {
 			nodes = []string{node}
 		}
-		return api.PreviewResponse{Prompt: render.RestartQuestion(b.statusNow(), nodes)}, nil
+		return api.PreviewResponse{Prompt: render.RestartQuestion(s.status.statusNow(), nodes)}, nil
 	case api.ActionPause:
 		return api.PreviewResponse{Prompt: strings.ReplaceAll(render.PauseEffects, "\n", " ")}, nil
 	case api.ActionResume:
-		return b.previewResume()
+		return s.previewResume()
 	case api.ActionBackup:
-		return b.previewBackup(ctx, node)
+		return s.previewBackup(ctx, node)
 	}
 	return api.PreviewResponse{}, api.Errorf(http.StatusNotFound, "there is no preview of %q", action)
 }
 
-func (b *Backend) statusNow() status.Status {
-	return b.statusOf(b.Store.Record(), b.Leader.Observed(), b.Raft())
-}
-
 var previewStyle = render.Style{Color: true}
 
-func (b *Backend) previewSwitchover(ctx context.Context, to string) (api.PreviewResponse, error) {
-	p, err := b.Preflight(ctx, state.KindSwitchover, api.FailoverRequest{To: to})
+func (s *PageService) previewSwitchover(ctx context.Context, to string) (api.PreviewResponse, error) {
+	p, err := s.failover.Preflight(ctx, state.KindSwitchover, api.FailoverRequest{To: to})
 	if err != nil {
 		return api.PreviewResponse{}, err
 	}
@@ -91,17 +104,17 @@ func (b *Backend) previewSwitchover(ctx context.Context, to string) (api.Preview
 }
 
 // previewResume shows the plan that takes effect when the pause ends.
-func (b *Backend) previewResume() (api.PreviewResponse, error) {
-	if _, err := failover.Resume(b.Store.Record(), b.Leader.Observed(), "", false); err != nil {
+func (s *PageService) previewResume() (api.PreviewResponse, error) {
+	if _, err := failover.Resume(s.store.Record(), s.leader.Observed(), "", false); err != nil {
 		return api.PreviewResponse{Text: render.Capital(err.Error())}, nil
 	}
-	desired, _ := b.desired(nil)
-	plan := reconcile.Diff(desired, b.Store.Record(), b.Leader.Observed())
+	desired, _ := s.specs.desired(nil)
+	plan := reconcile.Diff(desired, s.store.Record(), s.leader.Observed())
 	return api.PreviewResponse{Text: render.Plan(plan, previewStyle), Prompt: "Resume the cluster?"}, nil
 }
 
-func (b *Backend) previewBackup(ctx context.Context, from string) (api.PreviewResponse, error) {
-	job, err := b.newBackup(ctx, api.CreateBackupRequest{From: from})
+func (s *PageService) previewBackup(ctx context.Context, from string) (api.PreviewResponse, error) {
+	job, err := s.jobs.newBackup(ctx, api.CreateBackupRequest{From: from})
 	if err != nil {
 		return api.PreviewResponse{}, err
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
-	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/reconciletest"
@@ -32,15 +31,14 @@ func noPrimaryOnly(context.Context, string, struct{}) (pg.PrimaryOnly, error) {
 	return pg.PrimaryOnly{}, nil
 }
 
-// settled returns the backend and the API server of a healthy three-node cluster. It first calls change to modify the
-// cluster state.
-func settled(t *testing.T, change func(*state.Record)) (*Backend, *httptest.Server) {
+// settled returns the dependencies for a healthy three-node cluster. It first calls change to modify the cluster state.
+func settled(t *testing.T, change func(*state.Record)) Config {
 	t.Helper()
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	change(w.Record)
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
-	b := &Backend{
+	cfg := Config{
 		Repositories: repositories.New(fsm.Record, t.TempDir()),
 		Store:        statestore.Store{FSM: fsm}, Leader: fixedLeader{w.Observed()}, Notifier: noNotifier{},
 		Raft: func() status.RaftStatus {
@@ -48,10 +46,7 @@ func settled(t *testing.T, change func(*state.Record)) (*Backend, *httptest.Serv
 		},
 		Calls: Calls{PrimaryOnly: noPrimaryOnly},
 	}
-	e := roleTokens{b}
-	server := httptest.NewServer((&httpapi.Server{Backend: e, Access: e, Forward: e, Audit: e}).Handler())
-	t.Cleanup(server.Close)
-	return b, server
+	return cfg
 }
 
 func clientOf(t *testing.T, server *httptest.Server, role access.Role) *api.Client {
@@ -64,7 +59,7 @@ func clientOf(t *testing.T, server *httptest.Server, role access.Role) *api.Clie
 }
 
 func TestOverviewShowsTheTopology(t *testing.T) {
-	_, server := settled(t, func(*state.Record) {})
+	server := serve(t, settled(t, func(*state.Record) {}))
 	o, err := clientOf(t, server, access.Viewer).Overview(t.Context(), 60)
 	if err != nil {
 		t.Fatal(err)
@@ -84,7 +79,7 @@ func TestOverviewShowsTheTopology(t *testing.T) {
 }
 
 func TestOnlyOperatorsAreOfferedActions(t *testing.T) {
-	_, server := settled(t, func(*state.Record) {})
+	server := serve(t, settled(t, func(*state.Record) {}))
 	for _, role := range access.Roles() {
 		o, err := clientOf(t, server, role).Overview(t.Context(), 0)
 		if err != nil {
@@ -97,14 +92,15 @@ func TestOnlyOperatorsAreOfferedActions(t *testing.T) {
 }
 
 func TestResumeShowsEveryManuallyPromotedServer(t *testing.T) {
-	b, server := settled(t, func(rec *state.Record) { rec.Pause = &state.Pause{By: "ann"} })
-	obs := b.Leader.Observed()
+	cfg := settled(t, func(rec *state.Record) { rec.Pause = &state.Pause{By: "ann"} })
+	obs := cfg.Leader.Observed()
 	for _, name := range []string{"b", "c"} {
 		node := obs.Nodes[name]
 		node.Report.ManualPromotion = &pg.DivergedWAL{}
 		obs.Nodes[name] = node
 	}
-	b.Leader = fixedLeader{obs}
+	cfg.Leader = fixedLeader{obs}
+	server := serve(t, cfg)
 	client := clientOf(t, server, access.Operator)
 	p, err := client.Preview(t.Context(), api.ActionResume, "")
 	// There is no Raft group, so that proposing a change would panic.
@@ -145,22 +141,23 @@ func (l promotionLeader) Observed() state.Observed {
 }
 
 func TestResumeDoesNotTrustAnObservationThatWasInProgress(t *testing.T) {
-	b, _ := settled(t, func(rec *state.Record) { rec.Pause = &state.Pause{By: "ann"} })
+	cfg := settled(t, func(rec *state.Record) { rec.Pause = &state.Pause{By: "ann"} })
 	synctest.Test(t, func(t *testing.T) {
-		b.Leader = promotionLeader{fixedLeader{b.Leader.Observed()}, time.Now()}
+		cfg.Leader = promotionLeader{fixedLeader{cfg.Leader.Observed()}, time.Now()}
 		// There is no Raft group, so that proposing a change would panic.
-		if err := b.Resume(t.Context(), api.ResumeRequest{}); err == nil || !strings.Contains(err.Error(), "--primary b") {
+		err := New(cfg).Pause.Resume(t.Context(), api.ResumeRequest{})
+		if err == nil || !strings.Contains(err.Error(), "--primary b") {
 			t.Errorf("resume: %v", err)
 		}
 	})
 }
 
 func TestPreviews(t *testing.T) {
-	_, server := settled(t, func(rec *state.Record) {
+	server := serve(t, settled(t, func(rec *state.Record) {
 		rec.Pause = &state.Pause{By: "ann"}
 		nightly := reconciletest.NightlyBackup()
 		rec.Spec.Backups, rec.Spec.Repositories = []spec.Backup{nightly}, []spec.Repository{{Name: "main", URL: "file://" + t.TempDir()}}
-	})
+	}))
 	client := clientOf(t, server, access.Operator)
 	for _, test := range []struct {
 		action         api.Action

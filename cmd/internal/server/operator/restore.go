@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -17,9 +19,20 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Restore implements api.Backend. An unreachable target is rejected before anything is changed.
-func (b *Backend) Restore(ctx context.Context, r api.RestoreRequest) (api.RestoreResponse, error) {
-	rec := b.Store.Record()
+// RestoreService starts a point-in-time restore of the cluster.
+type RestoreService struct {
+	store        statestore.Store
+	leader       Observer
+	repositories repositories.Set
+	catalog      *catalog
+	operations   *OperationService
+
+	callCheckRestore peer.Func[state.Assignment, string]
+}
+
+// Restore implements api.RestoreService. An unreachable target is rejected before anything is changed.
+func (s *RestoreService) Restore(ctx context.Context, r api.RestoreRequest) (api.RestoreResponse, error) {
+	rec := s.store.Record()
 	if rec.Spec == nil {
 		return api.RestoreResponse{}, errNoSpec
 	}
@@ -31,26 +44,26 @@ func (b *Backend) Restore(ctx context.Context, r api.RestoreRequest) (api.Restor
 		return api.RestoreResponse{}, err
 	}
 	r.Backup, r.Node, r.By = cmp.Or(r.Backup, r.BackupName), cmp.Or(r.Node, named), requestedBy(ctx, r.By)
-	change, resp, err := b.prepareRestore(ctx, rec, r)
+	change, resp, err := s.prepareRestore(ctx, rec, r)
 	if err != nil || r.DryRun {
 		return resp, err
 	}
-	if rec, err = b.operate(ctx, r.By, change); err == nil {
+	if rec, err = s.operations.operate(ctx, r.By, change); err == nil {
 		resp.Operation = rec.LastOperation
 	}
 	return resp, err
 }
 
 // prepareRestore returns the change that restores the cluster, and its description.
-func (b *Backend) prepareRestore(
+func (s *RestoreService) prepareRestore(
 	ctx context.Context, rec *state.Record, r api.RestoreRequest,
 ) (change state.StateChange, resp api.RestoreResponse, err error) {
-	repository, err := b.openSystemOf(ctx, r.Repository, r.Backup)
+	repository, err := s.catalog.openSystemOf(ctx, r.Repository, r.Backup)
 	if err != nil {
 		return change, resp, err
 	}
 	defer repository.Close()
-	chosen, err := b.chooseBackup(ctx, rec, repository, r)
+	chosen, err := s.catalog.chooseBackup(ctx, rec, repository, r)
 	if err == nil {
 		err = chosen.checkComplete(r)
 	}
@@ -60,20 +73,20 @@ func (b *Backend) prepareRestore(
 	if err != nil {
 		return change, resp, err
 	}
-	undo, err := b.undoBackup(ctx, rec)
+	undo, err := s.undoBackup(ctx, rec)
 	if err != nil {
 		chosen.warnings = append(chosen.warnings, fmt.Sprintf("another restore cannot reverse this one (%s); "+
 			"only the old data directory will have the present data", err))
 	}
-	rec = b.Store.Record() // reading the WAL may have taken a while
+	rec = s.store.Record() // reading the WAL may have taken a while
 	entry := chosen.entry
 	source := state.RestoreSource{
 		Repository: repository.name, Backup: entry.ID, Target: r.Target,
 		Timeline: rec.TimelineOf(r.Target), AcceptGap: r.AcceptGap, UndoBackup: undo, FullCopy: r.FullCopy,
 	}
-	obs := b.Leader.Observed()
+	obs := s.leader.Observed()
 	// During another restore, the primary has not written any WAL yet, and archiveOf reports false.
-	if _, archives := b.archiveOf(rec, repository.name); archives && chosen.needsLatestWAL(r.Target) {
+	if _, archives := s.catalog.archiveOf(rec, repository.name); archives && chosen.needsLatestWAL(r.Target) {
 		source.ArchivedUpTo = obs.Nodes[rec.Primary].Report.Server.LSN
 	}
 	change, err = restore.Start(rec, obs, source, r.Node, r.By)
@@ -81,12 +94,13 @@ func (b *Backend) prepareRestore(
 		return change, resp, conflict(err)
 	}
 	for _, a := range change.Assignments {
-		if err := b.checkRestore(ctx, a); err != nil {
+		if err := s.checkRestore(ctx, a); err != nil {
 			return change, resp, err
 		}
 	}
 	return change, api.RestoreResponse{
-		Backup: b.backupInfo(repository.name, entry, wal.ClusterHistory{}), Target: r.Target, Range: chosen.window,
+		Backup: s.catalog.backupInfo(repository.name, entry, wal.ClusterHistory{}), Target: r.Target,
+		Range:    chosen.window,
 		Node:     change.Reset.Primary,
 		Warnings: chosen.warnings,
 		Steps:    restoreSteps(rec, restore.Params{Source: source, Node: change.Reset.Primary}),
@@ -96,16 +110,16 @@ func (b *Backend) prepareRestore(
 
 // undoBackup returns the ID of the backup from which the cluster's present data can be recovered, or the reason why
 // there is none.
-func (b *Backend) undoBackup(ctx context.Context, rec *state.Record) (string, error) {
+func (s *RestoreService) undoBackup(ctx context.Context, rec *state.Record) (string, error) {
 	if rec.Spec.Archive == nil {
 		return "", errors.New("the spec has no archive")
 	}
-	repository, err := b.openRepository(ctx, rec.Spec.Archive.Repository)
+	repository, err := s.catalog.openRepository(ctx, rec.Spec.Archive.Repository)
 	if err != nil {
 		return "", err
 	}
 	defer repository.Close()
-	entries, err := b.Repositories.Backups(ctx, repository.name, repository.Repository)
+	entries, err := s.repositories.Backups(ctx, repository.name, repository.Repository)
 	if err != nil {
 		return "", err
 	}
@@ -120,13 +134,13 @@ const checkRestoreTimeout = 8 * time.Second
 // checkRestore returns an error if a node cannot restore the assigned backup. The check runs before the server is
 // stopped, because the host may lack the key or access to the repository. A node that does not respond passes the
 // check; the restore reports any problem.
-func (b *Backend) checkRestore(ctx context.Context, a state.Assignment) error {
+func (s *RestoreService) checkRestore(ctx context.Context, a state.Assignment) error {
 	if a.Restore() == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkRestoreTimeout)
 	defer cancel()
-	if blocker, _ := b.Calls.CheckRestore(ctx, a.Node, a); blocker != "" {
+	if blocker, _ := s.callCheckRestore(ctx, a.Node, a); blocker != "" {
 		return api.Conflictf(state.CodeBackupUnusable, "node %s cannot be restored, so nothing was changed: %s", a.Node, blocker)
 	}
 	return nil
@@ -143,78 +157,6 @@ type chosenBackup struct {
 	// needed.
 	archived wal.RecoveryWindow
 	goal     wal.Target
-}
-
-// chooseBackup returns the backup for a restore or an extraction, after it has checked that the repository lists the
-// WAL from there to the target.
-func (b *Backend) chooseBackup(
-	ctx context.Context, rec *state.Record, repository namedRepository, r api.RestoreRequest,
-) (chosenBackup, error) {
-	reject := func(format string, args ...any) (chosenBackup, error) {
-		return chosenBackup{}, api.Conflictf(state.CodeBackupUnusable, format, args...)
-	}
-	entries, err := b.Repositories.Backups(ctx, repository.name, repository.Repository)
-	if err != nil {
-		return chosenBackup{}, err
-	}
-	target := r.Target
-	if target.RestorePoint != "" {
-		point, ok := rec.FindRestorePoint(target.RestorePoint)
-		if !ok {
-			return reject("no restore point %q was written by ramctrl backup point: for one that was written in SQL "+
-				"give its LSN (--to-lsn)", target.RestorePoint)
-		}
-		target = state.RecoveryTarget{LSN: point.LSN}
-	}
-	timeline := rec.TimelineOf(r.Target)
-	history, err := wal.ReadClusterHistory(ctx, repository.Repository, timeline)
-	if err != nil && !repositories.IsBackupID(r.Backup) && len(entries) > 0 {
-		return chosenBackup{}, err
-	}
-	entry, err := repositories.ChooseBackup(entries, r.Backup, target, history)
-	if err != nil {
-		return reject("%s", explainNoBackup(ctx, repository.Repository, r, err))
-	}
-	if entry.SystemID != rec.SystemID {
-		return reject("%s", repositories.OtherSystemError(entry))
-	}
-	var warnings []string
-	if warning := repositories.VerificationWarning(entry); warning != "" {
-		warnings = append(warnings, warning)
-	}
-	if entry.Retention.Standalone {
-		return chosenBackup{entry: entry, window: recoveryRange(entry, wal.RecoveryWindow{}), warnings: warnings}, nil
-	}
-	reachable := history.ReachableFrom(entry.Timeline, entry.StopLSN)
-	if timeline != 0 && !reachable {
-		return reject("backup %s cannot be recovered to %s: the cluster was on another timeline then; specify another "+
-			"backup, or omit it to let ram choose", entry.ID, r.Target)
-	}
-	archive, archives := b.archiveOf(rec, repository.name) // before listing the WAL; see archiveProblem
-	found, err := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, timeline)
-	if err == nil && archives && target == (state.RecoveryTarget{}) {
-		found, err = wal.AwaitUploads(ctx, repository.Repository, entry, found, r.AcceptGap)
-	}
-	if err != nil && !target.Immediate {
-		return reject("%s", err)
-	}
-	window := recoveryRange(entry, found)
-	if written := b.writtenLSN(ctx, r.Target.LSN); r.Target.LSN > max(written, window.To) {
-		return reject("%s cannot be reached: the primary has written WAL to LSN %s so far", r.Target, written)
-	}
-	chosen := chosenBackup{entry: entry, window: window, warnings: warnings, abandoned: timeline != 0 || !reachable}
-	problem := archiveProblem(archive, found, entry.SegmentSize)
-	if problem != "" {
-		chosen.warnings = append(chosen.warnings, problem)
-	}
-	window.UntilNow = !chosen.abandoned && window.Gap == "" && archives && problem == ""
-	if reason := unreachable(target, window, time.Now()); reason != "" {
-		return chosenBackup{}, chosen.rejection(reason)
-	}
-	if !target.Immediate {
-		chosen.archived, chosen.goal = found, wal.Target{LSN: target.LSN, Time: target.Time}
-	}
-	return chosen, nil
 }
 
 // checkComplete returns an error if objects that a restore needs are known to be missing. An extraction does not need
@@ -275,51 +217,6 @@ func (c *chosenBackup) verifyWAL(ctx context.Context, repository *backup.Reposit
 		return c.rejection(reason)
 	}
 	return nil
-}
-
-// explainNoBackup returns a more specific error if a backup with another system identifier could reach the target.
-// Otherwise it returns cause, the error of ChooseBackup.
-func explainNoBackup(ctx context.Context, own *backup.Repository, r api.RestoreRequest, cause error) error {
-	other, err := repositories.LocateForNewCluster(ctx, own, state.RestoreSource{Backup: r.Backup, Target: r.Target})
-	if err != nil || other.SystemID() == own.SystemID() || r.Target.RestorePoint != "" {
-		return cause
-	}
-	entries, err := other.Backups(ctx)
-	if err != nil {
-		return cause
-	}
-	entry, err := repositories.ChooseBackup(entries, r.Backup, r.Target, repositories.HistoryOf(ctx, other))
-	if err != nil {
-		return cause
-	}
-	return repositories.OtherSystemError(entry)
-}
-
-// writtenLSN returns the position up to which the primary has written WAL. Reports lag slightly, so writtenLSN waits
-// briefly for a report whose position has reached least. A primary that is not running may have written more than it
-// reported, so in that case the result is never below least.
-func (b *Backend) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
-	var written pg.LSN
-	b.await(ctx, 3*time.Second, func(obs state.Observed) bool {
-		v := obs.Nodes[b.Store.Record().Primary]
-		if written = v.Report.Server.LSN; !v.Running() || v.Report.Server.Recovery {
-			written = max(written, least)
-		}
-		return written >= least
-	})
-	return written
-}
-
-// archiveOf reports whether the primary is running and archives its WAL to the repository, and returns its archive
-// report, which may be nil. When such a primary is stopped for a restore, it commits a transaction and archives its
-// remaining WAL. Everything up to that moment can then be restored, unless archiveProblem reports a problem.
-func (b *Backend) archiveOf(rec *state.Record, repository string) (report *state.ArchiveReport, archives bool) {
-	primary := b.Leader.Observed().Nodes[rec.Primary]
-	if rec.Spec == nil || rec.Spec.Archive == nil || rec.Spec.Archive.Repository != repository ||
-		rec.PlanningBlocker() != nil || !primary.Running() {
-		return nil, false
-	}
-	return primary.Report.Archive, true
 }
 
 // archiveProblem returns the reason why the primary cannot extend a recovery window to the present, or an empty string.

@@ -13,30 +13,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// KeepBackup implements api.Backend.
-func (b *Backend) KeepBackup(ctx context.Context, r api.KeepBackupRequest) (api.JobResponse, error) {
-	if !r.Until.IsZero() && !r.Until.After(time.Now()) {
-		return api.JobResponse{}, api.Errorf(http.StatusBadRequest, "%s is in the past: specify a later time",
-			r.Until.Format(time.RFC3339))
-	}
-	repository, err := b.openSystemOf(ctx, r.Repository, r.Backup)
-	if err != nil {
-		return api.JobResponse{}, err
-	}
-	defer repository.Close()
-	entry, err := b.findBackup(ctx, repository, r.Backup)
-	if err != nil {
-		return api.JobResponse{}, err
-	}
-	return b.beginJob(ctx, state.Job{
-		Kind: state.JobKeep, Repository: repository.name, Backup: entry.ID, KeepUntil: r.Until.UTC(),
-		Node: b.Store.Record().Primary, By: requestedBy(ctx, r.By), Attempt: 1,
-	})
-}
-
-// Retention implements api.Backend.
-func (b *Backend) Retention(ctx context.Context, r api.RetentionRequest) ([]api.RetainedBackup, error) {
-	rec := b.Store.Record()
+// Retention implements api.BackupService.
+func (s *BackupService) Retention(ctx context.Context, r api.RetentionRequest) ([]api.RetainedBackup, error) {
+	rec := s.store.Record()
 	if _, err := backupBlock(rec, r.Schedule); err != nil {
 		return nil, err
 	}
@@ -46,7 +25,7 @@ func (b *Backend) Retention(ctx context.Context, r api.RetentionRequest) ([]api.
 			return nil, err
 		}
 	}
-	list, err := b.Backups(ctx, "")
+	list, err := s.Backups(ctx, "")
 	if err != nil {
 		return nil, err
 	}

@@ -9,15 +9,26 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Runs implements api.Backend. The newest run is the last.
-func (b *Backend) Runs(context.Context) ([]state.Run, error) {
-	rec := b.Store.Record()
+// RunService starts runs and reports their progress.
+type RunService struct {
+	store        statestore.Store
+	leader       Observer
+	repositories repositories.Set
+	push         func(node string, a state.Assignment)
+	restore      *RestoreService
+}
+
+// Runs implements api.RunService. The newest run is the last.
+func (s *RunService) Runs(context.Context) ([]state.Run, error) {
+	rec := s.store.Record()
 	runs := append([]state.Run{}, rec.Runs...)
 	if rec.Run != nil {
 		runs = append(runs, *rec.Run)
@@ -25,11 +36,11 @@ func (b *Backend) Runs(context.Context) ([]state.Run, error) {
 	return runs, nil
 }
 
-// Run implements api.Backend.
-func (b *Backend) Run(_ context.Context, id uint64) (api.RunResponse, error) {
-	rec := b.Store.Record()
+// Run implements api.RunService.
+func (s *RunService) Run(_ context.Context, id uint64) (api.RunResponse, error) {
+	rec := s.store.Record()
 	if rec.Run != nil && rec.Run.ID == id {
-		return b.progressOf(rec, *rec.Run, time.Now()), nil
+		return progressOf(s.leader, rec, *rec.Run, time.Now()), nil
 	}
 	for _, r := range rec.Runs {
 		if r.ID == id {
@@ -40,7 +51,7 @@ func (b *Backend) Run(_ context.Context, id uint64) (api.RunResponse, error) {
 			resp.Failovers = failoversDuring(rec, r)
 			if id == rec.LastRun && rec.Spec != nil {
 				// The run has no steps left, but some differences may need an operator.
-				resp.Blocked = b.Leader.Plan(rec.Spec).Blocked
+				resp.Blocked = s.leader.Plan(rec.Spec).Blocked
 			}
 			return resp, nil
 		}
@@ -76,10 +87,10 @@ func failoversDuring(rec *state.Record, run state.Run) (list []string) {
 }
 
 // progressOf returns the progress of a running run.
-func (b *Backend) progressOf(rec *state.Record, run state.Run, now time.Time) api.RunResponse {
-	obs := b.Leader.Observed()
+func progressOf(leader Observer, rec *state.Record, run state.Run, now time.Time) api.RunResponse {
+	obs := leader.Observed()
 	plan := reconcile.Diff(rec.Spec, rec, obs)
-	if !b.Leader.ReadyToDecide() {
+	if !leader.ReadyToDecide() {
 		plan.Blocked = nil // a new leader has no reports yet
 	}
 	resp := api.RunResponse{
@@ -141,9 +152,11 @@ func stepTimes(run state.Run, now time.Time) []time.Duration {
 	return times
 }
 
-// StartNodeAction implements api.Backend: it begins a run that restarts, reloads or reinitializes nodes.
-func (b *Backend) StartNodeAction(ctx context.Context, action state.Trigger, r api.NodesRequest) (api.RunStarted, error) {
-	rec := b.Store.Record()
+// StartNodeAction implements api.RunService: it begins a run that restarts, reloads or reinitializes nodes.
+func (s *RunService) StartNodeAction(
+	ctx context.Context, action state.Trigger, r api.NodesRequest,
+) (api.RunStarted, error) {
+	rec := s.store.Record()
 	if rec.Spec == nil {
 		return api.RunStarted{}, errNoSpec
 	}
@@ -155,10 +168,10 @@ func (b *Backend) StartNodeAction(ctx context.Context, action state.Trigger, r a
 		return api.RunStarted{}, err
 	}
 	if rec.Releasing() {
-		return b.restartDuringRelease(ctx, rec, action, r.By, nodes)
+		return s.restartDuringRelease(ctx, rec, action, r.By, nodes)
 	}
 	if r.Restore != nil {
-		repository, err := b.Repositories.Find(r.Restore.Repository)
+		repository, err := s.repositories.Find(r.Restore.Repository)
 		if err != nil {
 			return api.RunStarted{}, badRequest(err)
 		}
@@ -166,12 +179,12 @@ func (b *Backend) StartNodeAction(ctx context.Context, action state.Trigger, r a
 	}
 	if action == state.TriggerReinit {
 		for _, node := range nodes {
-			if err := b.checkReclone(ctx, rec, node, r.Restore); err != nil {
+			if err := s.checkReclone(ctx, rec, node, r.Restore); err != nil {
 				return api.RunStarted{}, err
 			}
 		}
 	}
-	after, err := b.Store.ProposeRecord(ctx, state.Command{
+	after, err := s.store.ProposeRecord(ctx, state.Command{
 		At: time.Now().UTC(), By: r.By,
 		RequestAction: &state.RequestAction{Trigger: action, Nodes: nodes, Restore: r.Restore, FullCopy: r.FullCopy},
 	})
@@ -182,17 +195,17 @@ func (b *Backend) StartNodeAction(ctx context.Context, action state.Trigger, r a
 }
 
 // restartDuringRelease starts a primary that has exited. All other node actions are rejected during a release.
-func (b *Backend) restartDuringRelease(
+func (s *RunService) restartDuringRelease(
 	ctx context.Context, rec *state.Record, action state.Trigger, by string, nodes []string,
 ) (api.RunStarted, error) {
 	if action != state.TriggerRestart {
 		return api.RunStarted{}, api.Conflictf(state.CodeReleased, "%s is not available while ram is releasing the servers", action)
 	}
-	change, blocker := failover.RestartDuringRelease(rec, b.Leader.Observed(), nodes)
+	change, blocker := failover.RestartDuringRelease(rec, s.leader.Observed(), nodes)
 	if blocker != "" {
 		return api.RunStarted{}, api.Errorf(http.StatusConflict, "%s", blocker)
 	}
-	after, err := b.Store.ProposeRecord(ctx, state.Command{
+	after, err := s.store.ProposeRecord(ctx, state.Command{
 		At: time.Now().UTC(), By: by,
 		BeginStep: &state.BeginStep{Change: *change},
 	})
@@ -200,27 +213,29 @@ func (b *Backend) restartDuringRelease(
 		return api.RunStarted{}, err
 	}
 	for _, a := range change.Assignments {
-		b.Push(a.Node, a)
+		s.push(a.Node, a)
 	}
 	return api.RunStarted{Run: after.LastRun}, nil
 }
 
 // checkReclone returns an error if a node cannot be re-cloned now. The clone is from a backup or, if source is nil,
 // from the primary. The check avoids stopping the node's server needlessly.
-func (b *Backend) checkReclone(ctx context.Context, rec *state.Record, node string, source *state.RestoreSource) error {
-	if r := b.Leader.Observed().Nodes[node].Report; r.Problem != nil && r.Data == (pg.DataDirectory{}) {
+func (s *RunService) checkReclone(
+	ctx context.Context, rec *state.Record, node string, source *state.RestoreSource,
+) error {
+	if r := s.leader.Observed().Nodes[node].Report; r.Problem != nil && r.Data == (pg.DataDirectory{}) {
 		return api.Conflictf(state.CodeDataDirUnusable,
 			"ramd on node %s cannot identify its data directory, so it does not replace it: %s", node, r.Problem.Text)
 	}
 	if source == nil {
-		if blocker := reconcile.NoRoomToClone(rec, b.Leader.Observed(), node); blocker != "" {
+		if blocker := reconcile.NoRoomToClone(rec, s.leader.Observed(), node); blocker != "" {
 			return api.Errorf(http.StatusConflict, "%s", blocker)
 		}
 		return nil
 	}
 	a := rec.Assignments[node]
 	a.Data.Source = state.RestoreFrom(source)
-	return b.checkRestore(ctx, a)
+	return s.restore.checkRestore(ctx, a)
 }
 
 // nodesFor validates the nodes of a request. An empty list means all data nodes.

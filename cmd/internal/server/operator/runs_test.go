@@ -57,14 +57,15 @@ func TestNodeActionsAreNotStoredDuringARelease(t *testing.T) {
 	rec.Spec = &releasing
 	fsm := statestore.NewFSM()
 	fsm.Set(&rec)
-	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{w.Observed()}}
+	cfg := Config{Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{w.Observed()}}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // there is no Raft group, and proposing a change would wait for one
 	for action, nodes := range map[state.Trigger][]string{
 		state.TriggerRestart: {"a", "b", "c"}, state.TriggerReload: {"a"}, state.TriggerReinit: {"c"},
 	} {
 		for _, node := range nodes {
-			if _, err := b.StartNodeAction(ctx, action, api.NodesRequest{Nodes: []string{node}}); api.HTTPStatus(err) != http.StatusConflict {
+			_, err := New(cfg).Runs.StartNodeAction(ctx, action, api.NodesRequest{Nodes: []string{node}})
+			if api.HTTPStatus(err) != http.StatusConflict {
 				t.Errorf("%s of %s: %v", action, node, err)
 			}
 		}

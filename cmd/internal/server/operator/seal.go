@@ -80,8 +80,8 @@ func (s sealer) open(c *spec.Cluster) (opened *spec.Cluster, err error) {
 
 // received decrypts and validates the spec of a request; nil is valid. Only an admin may send sealed values, because
 // the plan of a crafted spec could reveal something about them.
-func (b *Backend) received(ctx context.Context, c *spec.Cluster) (*spec.Cluster, error) {
-	opened, err := newSealer(b.Store.Record()).open(c)
+func received(ctx context.Context, rec *state.Record, c *spec.Cluster) (*spec.Cluster, error) {
+	opened, err := newSealer(rec).open(c)
 	switch {
 	case err != nil:
 		return nil, err

@@ -64,7 +64,7 @@ func TestASensitiveValueIsHiddenInTheWholeState(t *testing.T) {
 	rec.PendingSpec = &state.ProposedSpec{Spec: reconciletest.MustSpec(t, withMarkers)}
 	fsm := statestore.NewFSM()
 	fsm.Set(rec)
-	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{w.Observed()}}
+	services := New(Config{Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{w.Observed()}})
 	check := func(resp any, err error) {
 		t.Helper()
 		text, _ := json.Marshal(resp)
@@ -72,13 +72,13 @@ func TestASensitiveValueIsHiddenInTheWholeState(t *testing.T) {
 			t.Errorf("%v: %s", err, text)
 		}
 	}
-	check(b.Spec(t.Context()))
-	check(b.History(t.Context()))
-	check(b.Revision(t.Context(), 1))
-	check(b.Revision(t.Context(), 2))
-	check(b.RevisionDiff(t.Context(), 1, 2))
-	check(b.Observed(t.Context()))
-	check(b.Plan(t.Context(), api.PlanRequest{Spec: markedSpec(t)}))
+	check(services.Spec.Spec(t.Context()))
+	check(services.History.History(t.Context()))
+	check(services.History.Revision(t.Context(), 1))
+	check(services.History.Revision(t.Context(), 2))
+	check(services.History.RevisionDiff(t.Context(), 1, 2))
+	check(services.Status.Observed(t.Context()))
+	check(services.Spec.Plan(t.Context(), api.PlanRequest{Spec: markedSpec(t)}))
 
 	report := state.Report{
 		Problem:  &state.Problem{Text: `could not access file "MARKER-1"`},
@@ -91,8 +91,8 @@ func TestASensitiveValueIsHiddenInTheWholeState(t *testing.T) {
 	if plan := reconcile.Diff(markedSpec(t).Redacted(), rec.Redacted(), w.Observed()); !plan.Empty() {
 		t.Errorf("the offline plan of the current spec is not empty: %+v", plan)
 	}
-	active, _ := b.Spec(t.Context())
-	if _, err := b.Plan(t.Context(), api.PlanRequest{Spec: active.Spec}); api.HTTPStatus(err) != http.StatusForbidden {
+	active, _ := services.Spec.Spec(t.Context())
+	if _, err := services.Spec.Plan(t.Context(), api.PlanRequest{Spec: active.Spec}); api.HTTPStatus(err) != http.StatusForbidden {
 		t.Errorf("sealed values without an admin token: %v", err)
 	}
 }

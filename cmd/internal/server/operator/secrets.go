@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"strings"
@@ -8,28 +9,38 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/operation/secrets"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// RotateSecrets implements api.Backend. It is rejected while a node is being removed, because that node would receive
-// the new secrets.
-func (b *Backend) RotateSecrets(ctx context.Context, r api.RotateSecretsRequest) (api.RotationStarted, error) {
-	rec := b.Store.Record()
+// SecretService returns and rotates the cluster's own credentials.
+type SecretService struct {
+	store      statestore.Store
+	leader     Observer
+	deriveCA   func() state.DerivedCA
+	operations *OperationService
+}
+
+// RotateSecrets implements api.SecretService. It is rejected while a node is being removed, because that node would
+// receive the new secrets.
+func (s *SecretService) RotateSecrets(ctx context.Context, r api.RotateSecretsRequest) (api.RotationStarted, error) {
+	rec := s.store.Record()
 	if rec.Spec == nil {
 		return api.RotationStarted{}, errNoSpec
 	}
-	if leaving := reconcile.RemovedNodes(rec, b.Leader.Observed()); len(leaving) > 0 {
+	if leaving := reconcile.RemovedNodes(rec, s.leader.Observed()); len(leaving) > 0 {
 		return api.RotationStarted{}, api.Errorf(http.StatusConflict, "%s has not left the cluster yet, and would "+
 			"receive the new tokens and passwords: retry when ramctrl nodes no longer lists it",
 			strings.Join(leaving, ", "))
 	}
 	next := state.Secrets{
 		AdminToken: peer.NewSecret(), PeerToken: peer.NewSecret(), Superuser: peer.NewSecret(),
-		Replication: peer.NewSecret(), CA: b.DeriveCA(),
+		Replication: peer.NewSecret(), CA: s.deriveCA(),
 	}
-	next.PasswordKey = b.Store.Record().Secrets.PasswordKey
+	next.PasswordKey = s.store.Record().Secrets.PasswordKey
 	ca, err := transport.CAIDOf(next.PeerToken)
 	if err != nil {
 		return api.RotationStarted{}, err
@@ -38,9 +49,17 @@ func (b *Backend) RotateSecrets(ctx context.Context, r api.RotateSecretsRequest)
 	if err != nil {
 		return api.RotationStarted{}, conflict(err)
 	}
-	after, err := b.operate(ctx, r.By, change)
+	after, err := s.operations.operate(ctx, r.By, change)
 	if err != nil {
 		return api.RotationStarted{}, err
 	}
 	return api.RotationStarted{Operation: after.LastOperation, AdminToken: transport.JoinToken(next.AdminToken, ca)}, nil
+}
+
+// Credentials implements api.SecretService. The role is the one created by initdb, or ramd's own if that role's
+// password or privileges were changed.
+func (s *SecretService) Credentials(context.Context) (api.Credentials, error) {
+	rec := s.store.Record()
+	role := cmp.Or(s.leader.Observed().Nodes[rec.Primary].Report.SuperuserRole, pg.Superuser)
+	return api.Credentials{User: role, Password: rec.Secrets.Superuser}, nil
 }

@@ -5,16 +5,24 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
+
+// SourceService controls synchronization with the Git source.
+type SourceService struct {
+	store     statestore.Store
+	leader    Observer
+	gitSource GitSource
+	hosts     *hostChecker
+}
 
 // GitSource is the loop that follows the spec's Git source on the leader.
 type GitSource interface {
@@ -30,37 +38,15 @@ type GitSource interface {
 	TryFetch(ctx context.Context, s spec.Source) error
 }
 
-// tryFetchTimeout limits the fetch of a changed source for a plan. A wrong branch or credential fails much sooner than a
-// large repository is fetched.
-const tryFetchTimeout = 3 * time.Second
-
-// checkSource rejects a plan if its spec changes the source to one that cannot be fetched.
-func (b *Backend) checkSource(ctx context.Context, plan *reconcile.Plan, desired *spec.Cluster) {
-	current, next := gitsync.Rules(b.Store.Record(), nil), desired.Source
-	if b.GitSource == nil || plan.Rejected() || next == nil || current != nil && current.SameFetch(*next) {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, tryFetchTimeout)
-	defer cancel()
-	switch err := b.GitSource.TryFetch(ctx, *next); {
-	case err == nil:
-	case ctx.Err() != nil:
-		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the new source was not fetched within %s: "+
-			"check ramctrl source status after the apply", tryFetchTimeout))
-	default:
-		plan.Reject(reconcile.Blocker{Code: state.CodeHostCheckFailed, Object: "source", Reason: err.Error()})
-	}
-}
-
 var errNoSource = api.Errorf(http.StatusConflict,
 	`the cluster follows no Git source: add a source "git" block to its spec and apply it`)
 
 // sourceStatus describes the source; nil if the cluster follows none.
-func (b *Backend) sourceStatus(rec *state.Record, plan reconcile.Plan) *gitsync.Status {
-	if b.GitSource == nil {
+func sourceStatus(source GitSource, rec *state.Record, plan reconcile.Plan) *gitsync.Status {
+	if source == nil {
 		return nil
 	}
-	return b.GitSource.Status(rec, plan)
+	return source.Status(rec, plan)
 }
 
 // currentPlan returns the plan for the current revision; an empty one if there is none.
@@ -71,21 +57,21 @@ func currentPlan(rec *state.Record, obs state.Observed) reconcile.Plan {
 	return reconcile.Diff(rec.Spec, rec, obs)
 }
 
-// Source implements api.Backend.
-func (b *Backend) Source(ctx context.Context) (api.SourceResponse, error) {
-	rec, obs := b.Store.Record(), b.Leader.Observed()
-	s := b.sourceStatus(rec, currentPlan(rec, obs))
-	if s == nil {
+// Source implements api.SourceService.
+func (s *SourceService) Source(ctx context.Context) (api.SourceResponse, error) {
+	rec, obs := s.store.Record(), s.leader.Observed()
+	source := sourceStatus(s.gitSource, rec, currentPlan(rec, obs))
+	if source == nil {
 		return api.SourceResponse{}, errNoSource
 	}
-	head := b.GitSource.Head()
+	head := s.gitSource.Head()
 	// An approver must see the SQL and the objects that it affects, which only the hosts can determine. Checking is
 	// safe, because the leader has already checked this commit on the hosts.
-	awaitsApproval := head != nil && len(s.Effects) > 0 && head.Digest() == rec.Source.HeadDigest
+	awaitsApproval := head != nil && len(source.Effects) > 0 && head.Digest() == rec.Source.HeadDigest
 	if awaitsApproval && api.HolderIn(ctx).Role.Includes(access.Admin) {
-		obs.HostChecks = b.checkHosts(ctx, head)
+		obs.HostChecks = s.hosts.checkHosts(ctx, head)
 	}
-	return api.SourceResponse{Source: *s, Pending: pendingPlan(head, rec, obs)}, nil
+	return api.SourceResponse{Source: *source, Pending: pendingPlan(head, rec, obs)}, nil
 }
 
 // pendingPlan returns the plan that leads to the spec of the head commit, or nil if head is nil or the current spec.
@@ -98,34 +84,36 @@ func pendingPlan(head *spec.Cluster, rec *state.Record, obs state.Observed) *rec
 	return &plan
 }
 
-// CommitStatus implements api.Backend.
-func (b *Backend) CommitStatus(ctx context.Context, commit string) (gitsync.CommitStatus, error) {
+// CommitStatus implements api.SourceService.
+func (s *SourceService) CommitStatus(ctx context.Context, commit string) (gitsync.CommitStatus, error) {
 	if !gitsync.ValidID(commit) {
 		return gitsync.CommitStatus{}, api.Errorf(http.StatusBadRequest,
 			"%q is not a commit ID: use at least seven hexadecimal digits", commit)
 	}
-	rec := b.Store.Record()
-	plan := currentPlan(rec, b.Leader.Observed())
-	if b.sourceStatus(rec, plan) == nil {
+	rec := s.store.Record()
+	plan := currentPlan(rec, s.leader.Observed())
+	if sourceStatus(s.gitSource, rec, plan) == nil {
 		return gitsync.CommitStatus{}, errNoSource
 	}
-	return gitsync.CommitStatusOf(rec, commit, b.GitSource.Ancestry(ctx, rec.Source, commit), plan, time.Now()), nil
+	return gitsync.CommitStatusOf(rec, commit, s.gitSource.Ancestry(ctx, rec.Source, commit), plan, time.Now()), nil
 }
 
 // updateSource proposes the update that decide returns, if any, and then requests a fetch. It calls decide again if the
 // state of the source has changed in between.
-func (b *Backend) updateSource(ctx context.Context, by string, decide func(*state.Record) (*state.UpdateSource, error)) error {
+func (s *SourceService) updateSource(
+	ctx context.Context, by string, decide func(*state.Record) (*state.UpdateSource, error),
+) error {
 	for {
-		rec := b.Store.Record()
-		if b.sourceStatus(rec, reconcile.Plan{}) == nil {
+		rec := s.store.Record()
+		if sourceStatus(s.gitSource, rec, reconcile.Plan{}) == nil {
 			return errNoSource
 		}
 		update, err := decide(rec)
 		if update != nil {
-			err = b.Store.Propose(ctx, state.Command{At: time.Now().UTC(), By: by, UpdateSource: update})
+			err = s.store.Propose(ctx, state.Command{At: time.Now().UTC(), By: by, UpdateSource: update})
 		}
 		if err == nil {
-			b.GitSource.Sync()
+			s.gitSource.Sync()
 		}
 		if !errors.Is(err, state.ErrStale) {
 			return err
@@ -133,9 +121,9 @@ func (b *Backend) updateSource(ctx context.Context, by string, decide func(*stat
 	}
 }
 
-// SyncSource implements api.Backend.
-func (b *Backend) SyncSource(ctx context.Context, r api.SyncSourceRequest) error {
-	return b.updateSource(ctx, r.By, func(rec *state.Record) (*state.UpdateSource, error) {
+// SyncSource implements api.SourceService.
+func (s *SourceService) SyncSource(ctx context.Context, r api.SyncSourceRequest) error {
+	return s.updateSource(ctx, r.By, func(rec *state.Record) (*state.UpdateSource, error) {
 		if !r.Retry {
 			return nil, nil
 		}
@@ -143,8 +131,8 @@ func (b *Backend) SyncSource(ctx context.Context, r api.SyncSourceRequest) error
 	})
 }
 
-// SuspendSource implements api.Backend.
-func (b *Backend) SuspendSource(ctx context.Context, r api.SuspendSourceRequest) error {
+// SuspendSource implements api.SourceService.
+func (s *SourceService) SuspendSource(ctx context.Context, r api.SuspendSourceRequest) error {
 	if r.For < 0 {
 		return api.Errorf(http.StatusBadRequest, "for: the duration must not be negative")
 	}
@@ -152,12 +140,12 @@ func (b *Backend) SuspendSource(ctx context.Context, r api.SuspendSourceRequest)
 	if r.For > 0 {
 		suspension.Until = suspension.At.Add(r.For.Std())
 	}
-	return b.updateSource(ctx, r.By, func(rec *state.Record) (*state.UpdateSource, error) { return gitsync.Suspend(rec, suspension), nil })
+	return s.updateSource(ctx, r.By, func(rec *state.Record) (*state.UpdateSource, error) { return gitsync.Suspend(rec, suspension), nil })
 }
 
-// ResumeSource implements api.Backend.
-func (b *Backend) ResumeSource(ctx context.Context, r api.ResumeSourceRequest) error {
-	return b.updateSource(ctx, r.By, func(rec *state.Record) (*state.UpdateSource, error) {
+// ResumeSource implements api.SourceService.
+func (s *SourceService) ResumeSource(ctx context.Context, r api.ResumeSourceRequest) error {
+	return s.updateSource(ctx, r.By, func(rec *state.Record) (*state.UpdateSource, error) {
 		if o := rec.Source.Override; o != nil && !api.HolderIn(ctx).Role.Includes(access.Admin) {
 			return nil, api.Errorf(http.StatusForbidden, "this would undo revision %d of %s, which needs a token with the role %s",
 				o.Revision, o.By, access.Admin)
@@ -166,9 +154,9 @@ func (b *Backend) ResumeSource(ctx context.Context, r api.ResumeSourceRequest) e
 	})
 }
 
-// ApproveCommit implements api.Backend.
-func (b *Backend) ApproveCommit(ctx context.Context, r api.ApproveCommitRequest) error {
-	return b.updateSource(ctx, r.By, func(rec *state.Record) (*state.UpdateSource, error) {
+// ApproveCommit implements api.SourceService.
+func (s *SourceService) ApproveCommit(ctx context.Context, r api.ApproveCommitRequest) error {
+	return s.updateSource(ctx, r.By, func(rec *state.Record) (*state.UpdateSource, error) {
 		update, err := gitsync.Approve(rec, r.Commit, r.Effects, r.By)
 		if err != nil {
 			return nil, conflict(err)
@@ -192,23 +180,4 @@ func overrideWarning(rec *state.Record, desired *spec.Cluster) string {
 	return fmt.Sprintf("the cluster follows %s, and this change overrides it until ramctrl source resume or the next commit "+
 		"that changes the spec; to keep it, run ramctrl spec pull %s at the root of a checkout and commit the result",
 		rec.Spec.Source.URL, rec.Spec.Source.Path)
-}
-
-// RevisionDiff implements api.Backend.
-func (b *Backend) RevisionDiff(_ context.Context, from, to uint64) (api.RevisionDiff, error) {
-	rec := b.Store.Record()
-	sensitive := rec.SensitiveValues()
-	var stored, shown [2]state.Revision
-	for i, number := range []uint64{from, to} {
-		at := slices.IndexFunc(rec.History, func(r state.Revision) bool { return r.Number == number })
-		if at < 0 {
-			return api.RevisionDiff{}, api.Errorf(http.StatusNotFound, "there is no revision %d: see ramctrl history", number)
-		}
-		stored[i] = rec.History[at]
-		shown[i] = sensitive.Revision(stored[i], (*spec.Cluster).Redacted)
-		stored[i].Spec, stored[i].Inputs.Variables = sensitive.Mark(stored[i].Spec), shown[i].Inputs.Variables
-		shown[i].Spec, shown[i].Source, shown[i].Inputs = nil, "", state.Inputs{}
-	}
-	changes, inputs := reconcile.RevisionChanges(stored[0], stored[1])
-	return api.RevisionDiff{From: shown[0], To: shown[1], Changes: changes, Inputs: inputs}, nil
 }

@@ -2,14 +2,12 @@ package operator
 
 import (
 	"context"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/reconciletest"
@@ -37,7 +35,7 @@ func TestOnlyAnApproverSeesTheSQLOfACommit(t *testing.T) {
 	fsm := statestore.NewFSM()
 	fsm.Set(&rec)
 	drop := state.ObjectChange{Path: "database.orders", SQL: `DROP DATABASE "orders"`, Details: []string{"size 7 MB"}}
-	b := roleTokens{&Backend{
+	server := serve(t, Config{
 		Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{w.Observed()}, GitSource: heldCommit{head: &head},
 		Calls: Calls{CheckHost: func(_ context.Context, node string, _ *spec.Cluster) (check state.HostCheck, err error) {
 			if node == rec.Primary {
@@ -45,9 +43,7 @@ func TestOnlyAnApproverSeesTheSQLOfACommit(t *testing.T) {
 			}
 			return check, nil
 		}},
-	}}
-	server := httptest.NewServer((&httpapi.Server{Backend: b, Access: b, Forward: b, Audit: b}).Handler())
-	defer server.Close()
+	})
 	for role, want := range map[string]bool{"admin": true, "operator": false, "viewer": false} {
 		client, err := api.NewClient(api.ClientConfig{Addrs: []string{server.URL}, Token: role})
 		if err != nil {

@@ -10,58 +10,71 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/approval"
 	"github.com/ramhq/ram/reconcile/filechange"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// SpecFileService applies the edits of watched spec files, or holds them for approval.
+type SpecFileService struct {
+	store   statestore.Store
+	leader  Observer
+	planner *Planner
+	specs   *SpecService
+}
+
 // ApplyFileChange applies an edit of a watched spec file. It fails with status 425 until a majority of the watched
-// copies have the edit. A change that needs approval is held in the cluster state until an operator applies it; waitsFor
-// then gives the reason.
-func (b *Backend) ApplyFileChange(ctx context.Context, change peer.SpecFileChange) (waitsFor string, err error) {
-	if !b.Leader.Leads() {
+// copies have the edit. A change that needs approval is held in the cluster state until an operator applies it;
+// waitsFor then gives the reason.
+func (s *SpecFileService) ApplyFileChange(
+	ctx context.Context, change peer.SpecFileChange,
+) (waitsFor string, err error) {
+	if !s.leader.Leads() {
 		return "", peer.ErrStarting
 	}
 	if err := validate(change.Apply.Spec); err != nil {
 		return "", err
 	}
-	rec := b.Store.Record()
+	rec := s.store.Record()
 	switch decision, _ := filechange.Decide(rec, change.Baseline, change.Apply.Spec.Digest()); decision {
 	case filechange.Current:
-		return "", b.withdraw(ctx, change.Apply.By)
+		return "", s.withdraw(ctx, change.Apply.By)
 	case filechange.Stale:
 		return "", api.Conflictf(state.CodeStateChanged, "revision %d has replaced this version: run ramctrl spec pull",
 			rec.Revision)
 	}
-	if agreed, missing := filechange.Majority(rec, b.Leader.Observed(), change.Node, change.Apply.Spec.PublicDigest()); !agreed {
+	if agreed, missing := filechange.Majority(rec, s.leader.Observed(), change.Node, change.Apply.Spec.PublicDigest()); !agreed {
 		return "", api.Errorf(http.StatusTooEarly, "a majority of the watched copies must have the same edit, "+
 			"and those on %s do not: update them, or run ramctrl apply", strings.Join(missing, ", "))
 	}
-	return b.applyOrHold(ctx, change.Apply, change.Positions)
+	return s.applyOrHold(ctx, change.Apply, change.Positions)
 }
 
 // withdraw removes the spec that awaits approval, if by proposed it. It is called when the watched file of by matches
 // the current spec again.
-func (b *Backend) withdraw(ctx context.Context, by string) error {
-	if pending := b.Store.Record().PendingSpec; pending == nil || pending.By != by {
+func (s *SpecFileService) withdraw(ctx context.Context, by string) error {
+	if pending := s.store.Record().PendingSpec; pending == nil || pending.By != by {
 		return nil
 	}
-	return b.Store.Propose(ctx, state.Command{At: time.Now().UTC(), By: by, HoldSpec: &state.HoldSpec{}})
+	return s.store.Propose(ctx, state.Command{At: time.Now().UTC(), By: by, HoldSpec: &state.HoldSpec{}})
 }
 
-func (b *Backend) applyOrHold(ctx context.Context, r api.ApplyRequest, positions map[string]string) (waitsFor string, err error) {
-	plan := b.plan(ctx, r.Spec, false)
+func (s *SpecFileService) applyOrHold(
+	ctx context.Context, r api.ApplyRequest, positions map[string]string,
+) (waitsFor string, err error) {
+	plan := s.planner.plan(ctx, r.Spec, false)
 	plan.Locate(positions)
-	rec := b.Store.Record()
+	rec := s.store.Record()
 	// An occupied data directory needs an approval, so that merely emptying it does not create a server.
 	if slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Rejected && !o.AwaitsApply }) {
 		return "", checkApply(rec, plan, r)
 	}
 	if effects := approval.Effects(rec, r.Spec, plan); len(effects) > 0 {
-		return b.hold(ctx, r, r.By+": it "+strings.Join(effects, "; it "))
+		return s.hold(ctx, r, r.By+": it "+strings.Join(effects, "; it "))
 	}
-	_, err = b.Apply(ctx, r)
+	_, err = s.specs.Apply(ctx, r)
 	if errors.Is(err, state.ErrStale) {
 		// Another host's file was applied first. This host's file will be checked again.
 		return "", unavailable(err)
@@ -70,12 +83,12 @@ func (b *Backend) applyOrHold(ctx context.Context, r api.ApplyRequest, positions
 }
 
 // hold stores a spec in the cluster state until an operator approves it.
-func (b *Backend) hold(ctx context.Context, r api.ApplyRequest, reason string) (waitsFor string, err error) {
-	pending := b.Store.Record().PendingSpec
+func (s *SpecFileService) hold(ctx context.Context, r api.ApplyRequest, reason string) (waitsFor string, err error) {
+	pending := s.store.Record().PendingSpec
 	if pending == nil || pending.Spec.Digest() != r.Spec.Digest() {
 		now := time.Now().UTC()
 		proposal := state.ProposedSpec{Spec: r.Spec, Source: storedSource(r), By: r.By, At: now, Reason: reason}
-		if err := b.Store.Propose(ctx, state.Command{At: now, By: r.By, HoldSpec: &state.HoldSpec{Proposal: &proposal}}); err != nil {
+		if err := s.store.Propose(ctx, state.Command{At: now, By: r.By, HoldSpec: &state.HoldSpec{Proposal: &proposal}}); err != nil {
 			return "", err
 		}
 	}

@@ -9,14 +9,20 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Tokens implements api.Backend.
-func (b *Backend) Tokens(context.Context) ([]api.TokenInfo, error) {
+// TokenService manages API tokens.
+type TokenService struct {
+	store statestore.Store
+}
+
+// Tokens implements api.TokenService.
+func (s *TokenService) Tokens(context.Context) ([]api.TokenInfo, error) {
 	list := []api.TokenInfo{{Name: access.AdminToken, Role: access.Admin}}
-	for _, t := range b.Store.Record().Tokens {
+	for _, t := range s.store.Record().Tokens {
 		if !t.Revoked() {
 			list = append(list, infoOf(t, time.Now()))
 		}
@@ -35,35 +41,39 @@ func infoOf(t access.Token, now time.Time) api.TokenInfo {
 	return info
 }
 
-// CreateToken implements api.Backend.
-func (b *Backend) CreateToken(ctx context.Context, r api.CreateTokenRequest) (api.TokenResponse, error) {
-	return b.issueToken(ctx, r.Name, r.By, func(s access.Secret) access.Change {
-		return access.Change{Create: &access.Create{Name: r.Name, Role: r.Role, Secret: s, ValidFor: r.ValidFor.Std()}}
+// CreateToken implements api.TokenService.
+func (s *TokenService) CreateToken(ctx context.Context, r api.CreateTokenRequest) (api.TokenResponse, error) {
+	return s.issueToken(ctx, r.Name, r.By, func(secret access.Secret) access.Change {
+		return access.Change{Create: &access.Create{
+			Name: r.Name, Role: r.Role, Secret: secret, ValidFor: r.ValidFor.Std(),
+		}}
 	})
 }
 
-// RotateToken implements api.Backend.
-func (b *Backend) RotateToken(ctx context.Context, r api.RotateTokenRequest) (api.TokenResponse, error) {
-	return b.issueToken(ctx, r.Name, r.By, func(s access.Secret) access.Change {
-		return access.Change{Rotate: &access.Rotate{Name: r.Name, Secret: s, KeepOld: r.KeepOld.Std()}}
+// RotateToken implements api.TokenService.
+func (s *TokenService) RotateToken(ctx context.Context, r api.RotateTokenRequest) (api.TokenResponse, error) {
+	return s.issueToken(ctx, r.Name, r.By, func(secret access.Secret) access.Change {
+		return access.Change{Rotate: &access.Rotate{Name: r.Name, Secret: secret, KeepOld: r.KeepOld.Std()}}
 	})
 }
 
-// RevokeToken implements api.Backend.
-func (b *Backend) RevokeToken(ctx context.Context, r api.RevokeTokenRequest) error {
-	_, err := b.changeTokens(ctx, r.Name, r.By, access.Change{Revoke: r.Name})
+// RevokeToken implements api.TokenService.
+func (s *TokenService) RevokeToken(ctx context.Context, r api.RevokeTokenRequest) error {
+	_, err := s.changeTokens(ctx, r.Name, r.By, access.Change{Revoke: r.Name})
 	return err
 }
 
 // issueToken generates a secret and commits the change that assigns it to a token.
-func (b *Backend) issueToken(ctx context.Context, name, by string, change func(access.Secret) access.Change) (api.TokenResponse, error) {
+func (s *TokenService) issueToken(
+	ctx context.Context, name, by string, change func(access.Secret) access.Change,
+) (api.TokenResponse, error) {
 	secret := peer.NewSecret()
 	hash := access.HashOf(secret)
 	ca, err := transport.CAIDOf(hash)
 	if err != nil {
 		return api.TokenResponse{}, err
 	}
-	after, err := b.changeTokens(ctx, name, by, change(access.Secret{Hash: hash, CAID: ca}))
+	after, err := s.changeTokens(ctx, name, by, change(access.Secret{Hash: hash, CAID: ca}))
 	if err != nil {
 		return api.TokenResponse{}, err
 	}
@@ -76,13 +86,13 @@ func (b *Backend) issueToken(ctx context.Context, name, by string, change func(a
 
 // changeTokens commits a change and waits until the reachable nodes have it, because the next request may go to any of
 // them.
-func (b *Backend) changeTokens(ctx context.Context, name, by string, change access.Change) (access.Tokens, error) {
+func (s *TokenService) changeTokens(ctx context.Context, name, by string, change access.Change) (access.Tokens, error) {
 	now := time.Now().UTC()
 	if name == access.AdminToken {
 		return nil, api.Errorf(http.StatusConflict,
 			"%s is the built-in token that every ramd needs: use ramctrl secrets rotate to replace it", name)
 	}
-	after, err := b.Store.ProposeRecord(ctx, state.Command{At: now, By: by, ChangeTokens: &change})
+	after, err := s.store.ProposeRecord(ctx, state.Command{At: now, By: by, ChangeTokens: &change})
 	switch {
 	case errors.Is(err, access.ErrNoToken):
 		return nil, api.Errorf(http.StatusNotFound, "%s: see ramctrl token list", err)
@@ -93,6 +103,6 @@ func (b *Backend) changeTokens(ctx context.Context, name, by string, change acce
 	case err != nil:
 		return nil, err
 	}
-	_ = b.Store.Announce(ctx) // on failure, the nodes receive the change a moment later
+	_ = s.store.Announce(ctx) // on failure, the nodes receive the change a moment later
 	return after.Tokens, nil
 }

@@ -9,11 +9,23 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
+
+// UpgradeService controls minor and major upgrades of PostgreSQL.
+type UpgradeService struct {
+	store      statestore.Store
+	leader     Observer
+	operations *OperationService
+	failover   *FailoverService
+
+	callCheckUpgrade peer.Func[peer.CheckUpgradeRequest, struct{}]
+}
 
 // needsRehearsal returns the value of api.PlanResponse.Rehearse: whether desired begins a major upgrade, and the plan
 // is not rejected. A rejection by an earlier rehearsal is ignored.
@@ -24,11 +36,13 @@ func needsRehearsal(rec *state.Record, desired *spec.Cluster, plan reconcile.Pla
 	return rec.Upgrade == nil && rec.UpgradeFor(desired) != nil && !rejected
 }
 
-// RehearseUpgrade implements api.Backend. It reads the results from the nodes' reports, so a subsequent plan uses the
-// same results.
-func (b *Backend) RehearseUpgrade(ctx context.Context, r api.RehearseRequest) (out api.RehearseResponse, err error) {
-	rec, obs := b.Store.Record(), b.Leader.Observed()
-	desired, err := b.rehearsedSpec(ctx, rec, r)
+// RehearseUpgrade implements api.UpgradeService. It reads the results from the nodes' reports, so a subsequent plan
+// uses the same results.
+func (s *UpgradeService) RehearseUpgrade(
+	ctx context.Context, r api.RehearseRequest,
+) (out api.RehearseResponse, err error) {
+	rec, obs := s.store.Record(), s.leader.Observed()
+	desired, err := s.rehearsedSpec(ctx, rec, r)
 	if err != nil {
 		return out, err
 	}
@@ -43,7 +57,7 @@ func (b *Backend) RehearseUpgrade(ctx context.Context, r api.RehearseRequest) (o
 		case !view.Reachable:
 			check = &state.UpgradeCheck{Problems: []string{"its ramd is unreachable: start it, or remove the node"}}
 		case check == nil || check.ID != out.ID:
-			check = b.startUpgradeCheck(ctx, n.Name, peer.CheckUpgradeRequest{ID: out.ID, Spec: *desired})
+			check = s.startUpgradeCheck(ctx, n.Name, peer.CheckUpgradeRequest{ID: out.ID, Spec: *desired})
 		}
 		out.Findings.Add(n.Name, check.Redacted(redactor))
 	}
@@ -51,21 +65,25 @@ func (b *Backend) RehearseUpgrade(ctx context.Context, r api.RehearseRequest) (o
 }
 
 // startUpgradeCheck starts a check on a node, and returns its initial state.
-func (b *Backend) startUpgradeCheck(ctx context.Context, node string, r peer.CheckUpgradeRequest) *state.UpgradeCheck {
+func (s *UpgradeService) startUpgradeCheck(
+	ctx context.Context, node string, r peer.CheckUpgradeRequest,
+) *state.UpgradeCheck {
 	ctx, cancel := context.WithTimeout(ctx, hostChecksTimeout)
 	defer cancel()
-	if _, err := b.Calls.CheckUpgrade(ctx, node, r); err != nil {
+	if _, err := s.callCheckUpgrade(ctx, node, r); err != nil {
 		return &state.UpgradeCheck{Problems: []string{err.Error()}}
 	}
 	return &state.UpgradeCheck{Running: "starting"}
 }
 
 // rehearsedSpec returns the spec to rehearse, or an error if no rehearsal is possible.
-func (b *Backend) rehearsedSpec(ctx context.Context, rec *state.Record, r api.RehearseRequest) (*spec.Cluster, error) {
+func (s *UpgradeService) rehearsedSpec(
+	ctx context.Context, rec *state.Record, r api.RehearseRequest,
+) (*spec.Cluster, error) {
 	switch op := rec.ActiveOperation(majorupgrade.Name); {
 	case rec.SystemID == 0:
 		return nil, errNoSpec
-	case !b.Leader.ReadyToDecide():
+	case !s.leader.ReadyToDecide():
 		return nil, errNewLeader
 	case op != nil:
 		return nil, conflict(op.Conflict())
@@ -77,26 +95,26 @@ func (b *Backend) rehearsedSpec(ctx context.Context, rec *state.Record, r api.Re
 	if now := rec.System().Version; desired.Postgres.Version <= now {
 		return nil, api.Errorf(http.StatusConflict, "the cluster runs PostgreSQL %d: name a higher version", now)
 	}
-	return b.received(ctx, &desired)
+	return received(ctx, s.store.Record(), &desired)
 }
 
-// FinalizeUpgrade implements api.Backend.
-func (b *Backend) FinalizeUpgrade(ctx context.Context, r api.UpgradeRequest) (api.UpgradeResponse, error) {
-	return b.changeUpgrade(ctx, r, func(rec *state.Record) (state.StateChange, error) {
+// FinalizeUpgrade implements api.UpgradeService.
+func (s *UpgradeService) FinalizeUpgrade(ctx context.Context, r api.UpgradeRequest) (api.UpgradeResponse, error) {
+	return s.changeUpgrade(ctx, r, func(rec *state.Record) (state.StateChange, error) {
 		return majorupgrade.Finalize(rec, requestedBy(ctx, r.By))
 	})
 }
 
-// RetryUpgrade implements api.Backend.
-func (b *Backend) RetryUpgrade(ctx context.Context, r api.UpgradeRequest) (api.UpgradeResponse, error) {
-	return b.changeUpgrade(ctx, r, majorupgrade.Retry)
+// RetryUpgrade implements api.UpgradeService.
+func (s *UpgradeService) RetryUpgrade(ctx context.Context, r api.UpgradeRequest) (api.UpgradeResponse, error) {
+	return s.changeUpgrade(ctx, r, majorupgrade.Retry)
 }
 
-// RollBackUpgrade implements api.Backend.
-func (b *Backend) RollBackUpgrade(ctx context.Context, r api.UpgradeRequest) (api.UpgradeResponse, error) {
+// RollBackUpgrade implements api.UpgradeService.
+func (s *UpgradeService) RollBackUpgrade(ctx context.Context, r api.UpgradeRequest) (api.UpgradeResponse, error) {
 	var plan majorupgrade.RollbackPlan
-	out, err := b.changeUpgrade(ctx, r, func(rec *state.Record) (change state.StateChange, err error) {
-		change, plan, err = majorupgrade.Rollback(rec, b.Leader.Observed(), requestedBy(ctx, r.By))
+	out, err := s.changeUpgrade(ctx, r, func(rec *state.Record) (change state.StateChange, err error) {
+		change, plan, err = majorupgrade.Rollback(rec, s.leader.Observed(), requestedBy(ctx, r.By))
 		return change, err
 	})
 	out.Rollback = &plan
@@ -104,13 +122,13 @@ func (b *Backend) RollBackUpgrade(ctx context.Context, r api.UpgradeRequest) (ap
 }
 
 // changeUpgrade commits the change that decide returns, unless the request is a dry run.
-func (b *Backend) changeUpgrade(
+func (s *UpgradeService) changeUpgrade(
 	ctx context.Context, r api.UpgradeRequest, decide func(*state.Record) (state.StateChange, error),
 ) (api.UpgradeResponse, error) {
-	if !b.Leader.ReadyToDecide() {
+	if !s.leader.ReadyToDecide() {
 		return api.UpgradeResponse{}, errNewLeader
 	}
-	change, err := decide(b.Store.Record())
+	change, err := decide(s.store.Record())
 	if err != nil {
 		return api.UpgradeResponse{}, conflict(err)
 	}
@@ -121,9 +139,53 @@ func (b *Backend) changeUpgrade(
 	if r.DryRun {
 		return out, nil
 	}
-	after, err := b.operate(ctx, r.By, change)
+	after, err := s.operations.operate(ctx, r.By, change)
 	if err == nil {
 		out.Operation = cmp.Or(out.Operation, after.LastOperation)
+	}
+	return out, err
+}
+
+// UpgradeMinor implements api.UpgradeService.
+func (s *UpgradeService) UpgradeMinor(
+	ctx context.Context, r api.MinorUpgradeRequest,
+) (out api.MinorUpgradeResponse, err error) {
+	rec, obs := s.store.Record(), s.leader.Observed()
+	switch {
+	case rec.Spec == nil:
+		return out, errNoSpec
+	case !s.leader.ReadyToDecide():
+		return out, errNewLeader
+	}
+	out.Plan = minorupgrade.PlanOf(rec, obs)
+	out.Window = state.AwaitWindow(rec.Windows(rec.Spec, r.Now), obs.Now, rec.ExpectedRestart())
+	if active := rec.ActiveOperation(minorupgrade.Name); active != nil && (r.DryRun || r.Now) {
+		out.Operation = active.ID
+		if !r.DryRun {
+			_, err = s.operations.operate(ctx, r.By, state.StateChange{Operation: active.Expedite()})
+		}
+		return out, err
+	}
+	if out.Plan.Primary != "" && !out.Plan.InPlace && len(out.Plan.Rejections) == 0 {
+		preview, err := s.failover.Preflight(ctx, state.KindSwitchover, api.FailoverRequest{})
+		if err != nil {
+			return out, err
+		}
+		out.Preflight, out.Plan.Rejections = &preview, preview.Rejections
+	}
+	if r.DryRun {
+		return out, nil
+	}
+	change, err := minorupgrade.Start(rec, out.Plan, r.Confirmed)
+	if err != nil {
+		return out, conflict(err)
+	}
+	if out.Plan.Empty() {
+		return out, nil
+	}
+	change.Operation.Immediate = r.Now
+	if rec, err = s.operations.operate(ctx, r.By, change); err == nil {
+		out.Operation = rec.LastOperation
 	}
 	return out, err
 }

@@ -13,13 +13,14 @@ import (
 
 // A pause would interrupt pg_upgrade, and nothing would start the primary again.
 func TestPauseIsRejectedDuringUpgrade(t *testing.T) {
-	b, phases := leading(t, "a b c"), majorupgrade.Kind.Phases
+	cfg, phases := leading(t, "a b c"), majorupgrade.Kind.Phases
 	convert := phases[slices.IndexFunc(phases, func(p state.Phase) bool { return p.Name == "convert" })]
 	start := state.StateChange{Operation: operation.Start(majorupgrade.Name, convert, "upgrade", nil)}
-	if _, err := b.operate(t.Context(), "ann", start); err != nil {
+	if _, err := New(cfg).Operations.operate(t.Context(), "ann", start); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.Pause(t.Context(), api.PauseRequest{By: "ann"}); api.HTTPStatus(err) != http.StatusConflict {
+	err := New(cfg).Pause.Pause(t.Context(), api.PauseRequest{By: "ann"})
+	if api.HTTPStatus(err) != http.StatusConflict {
 		t.Errorf("Pause = %v, want status 409", err)
 	}
 }

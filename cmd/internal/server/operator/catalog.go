@@ -1,0 +1,213 @@
+package operator
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// catalog opens repositories, and finds the backups in them and the targets that those can reach. It changes nothing.
+type catalog struct {
+	store        statestore.Store
+	leader       Observer
+	repositories repositories.Set
+}
+
+// namedRepository is an open repository with the name of its block in the spec.
+type namedRepository struct {
+	*backup.Repository
+	name string
+}
+
+// openRepository opens a repository for reading, or returns an API error. The name may be empty if the spec has only
+// one repository.
+func (c *catalog) openRepository(ctx context.Context, name string) (namedRepository, error) {
+	block, err := c.repositories.Find(name)
+	if err != nil {
+		return namedRepository{}, badRequest(err)
+	}
+	repository, err := c.repositories.Open(ctx, block.Name)
+	if err != nil {
+		return namedRepository{}, unavailable(err)
+	}
+	return namedRepository{repository, block.Name}, nil
+}
+
+// openSystemOf is like openRepository, but opens the system that contains a backup; see repositories.Locate.
+func (c *catalog) openSystemOf(ctx context.Context, name, id string) (namedRepository, error) {
+	repository, err := c.openRepository(ctx, name)
+	if err != nil {
+		return namedRepository{}, err
+	}
+	system, err := repositories.Locate(ctx, repository.Repository, id)
+	if err != nil {
+		repository.Close()
+		return namedRepository{}, unavailable(err)
+	}
+	return namedRepository{system, repository.name}, nil
+}
+
+// findBackup returns the backup with an ID or a name, or the latest one.
+func (c *catalog) findBackup(ctx context.Context, repository namedRepository, id string) (backup.Entry, error) {
+	entries, err := c.repositories.Backups(ctx, repository.name, repository.Repository)
+	if err != nil {
+		return backup.Entry{}, err
+	}
+	history := repositories.HistoryOf(ctx, repository.Repository)
+	if !repositories.IsBackupID(id) {
+		e, err := repositories.LatestBackup(entries, history)
+		if err != nil {
+			return e, api.Errorf(http.StatusNotFound, "%s", err)
+		}
+		return e, nil
+	}
+	if e, ok := repositories.FindBackup(entries, id, history); ok {
+		return e, nil
+	}
+	return backup.Entry{}, errNoBackup(id)
+}
+
+func errNoBackup(id string) error {
+	return api.Errorf(http.StatusNotFound, "there is no backup %q: see ramctrl backup list", id)
+}
+
+func (c *catalog) backupInfo(repository string, e backup.Entry, history wal.ClusterHistory) api.BackupInfo {
+	info := api.BackupInfo{
+		CatalogBackup: repositories.CatalogEntry(e, history).RelativeTo(c.store.Record()),
+		Repository:    repository, Cluster: e.Cluster, Role: e.Role, Version: e.ServerVersion,
+		Compression: e.Compression, Encrypted: e.Encrypted, Parts: e.PackCount, By: e.By,
+		Parent: e.Parent,
+	}
+	if v := e.Verification; v != nil {
+		info.Verification = &api.BackupVerification{
+			At: v.At, Node: v.Node, OK: v.OK, Error: v.Error, Took: v.Took, LSN: v.RestoredLSN, Timeline: v.Timeline,
+			Pages: v.Pages, Indexes: v.Indexes,
+		}
+	}
+	return info
+}
+
+// chooseBackup returns the backup for a restore or an extraction, after it has checked that the repository lists the
+// WAL from there to the target.
+func (c *catalog) chooseBackup(
+	ctx context.Context, rec *state.Record, repository namedRepository, r api.RestoreRequest,
+) (chosenBackup, error) {
+	reject := func(format string, args ...any) (chosenBackup, error) {
+		return chosenBackup{}, api.Conflictf(state.CodeBackupUnusable, format, args...)
+	}
+	entries, err := c.repositories.Backups(ctx, repository.name, repository.Repository)
+	if err != nil {
+		return chosenBackup{}, err
+	}
+	target := r.Target
+	if target.RestorePoint != "" {
+		point, ok := rec.FindRestorePoint(target.RestorePoint)
+		if !ok {
+			return reject("no restore point %q was written by ramctrl backup point: for one that was written in SQL "+
+				"give its LSN (--to-lsn)", target.RestorePoint)
+		}
+		target = state.RecoveryTarget{LSN: point.LSN}
+	}
+	timeline := rec.TimelineOf(r.Target)
+	history, err := wal.ReadClusterHistory(ctx, repository.Repository, timeline)
+	if err != nil && !repositories.IsBackupID(r.Backup) && len(entries) > 0 {
+		return chosenBackup{}, err
+	}
+	entry, err := repositories.ChooseBackup(entries, r.Backup, target, history)
+	if err != nil {
+		return reject("%s", explainNoBackup(ctx, repository.Repository, r, err))
+	}
+	if entry.SystemID != rec.SystemID {
+		return reject("%s", repositories.OtherSystemError(entry))
+	}
+	var warnings []string
+	if warning := repositories.VerificationWarning(entry); warning != "" {
+		warnings = append(warnings, warning)
+	}
+	if entry.Retention.Standalone {
+		return chosenBackup{entry: entry, window: recoveryRange(entry, wal.RecoveryWindow{}), warnings: warnings}, nil
+	}
+	reachable := history.ReachableFrom(entry.Timeline, entry.StopLSN)
+	if timeline != 0 && !reachable {
+		return reject("backup %s cannot be recovered to %s: the cluster was on another timeline then; specify another "+
+			"backup, or omit it to let ram choose", entry.ID, r.Target)
+	}
+	archive, archives := c.archiveOf(rec, repository.name) // before listing the WAL; see archiveProblem
+	found, err := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, timeline)
+	if err == nil && archives && target == (state.RecoveryTarget{}) {
+		found, err = wal.AwaitUploads(ctx, repository.Repository, entry, found, r.AcceptGap)
+	}
+	if err != nil && !target.Immediate {
+		return reject("%s", err)
+	}
+	window := recoveryRange(entry, found)
+	if written := c.writtenLSN(ctx, r.Target.LSN); r.Target.LSN > max(written, window.To) {
+		return reject("%s cannot be reached: the primary has written WAL to LSN %s so far", r.Target, written)
+	}
+	chosen := chosenBackup{entry: entry, window: window, warnings: warnings, abandoned: timeline != 0 || !reachable}
+	problem := archiveProblem(archive, found, entry.SegmentSize)
+	if problem != "" {
+		chosen.warnings = append(chosen.warnings, problem)
+	}
+	window.UntilNow = !chosen.abandoned && window.Gap == "" && archives && problem == ""
+	if reason := unreachable(target, window, time.Now()); reason != "" {
+		return chosenBackup{}, chosen.rejection(reason)
+	}
+	if !target.Immediate {
+		chosen.archived, chosen.goal = found, wal.Target{LSN: target.LSN, Time: target.Time}
+	}
+	return chosen, nil
+}
+
+// explainNoBackup returns a more specific error if a backup with another system identifier could reach the target.
+// Otherwise it returns cause, the error of ChooseBackup.
+func explainNoBackup(ctx context.Context, own *backup.Repository, r api.RestoreRequest, cause error) error {
+	other, err := repositories.LocateForNewCluster(ctx, own, state.RestoreSource{Backup: r.Backup, Target: r.Target})
+	if err != nil || other.SystemID() == own.SystemID() || r.Target.RestorePoint != "" {
+		return cause
+	}
+	entries, err := other.Backups(ctx)
+	if err != nil {
+		return cause
+	}
+	entry, err := repositories.ChooseBackup(entries, r.Backup, r.Target, repositories.HistoryOf(ctx, other))
+	if err != nil {
+		return cause
+	}
+	return repositories.OtherSystemError(entry)
+}
+
+// writtenLSN returns the position up to which the primary has written WAL. Reports lag slightly, so writtenLSN waits
+// briefly for a report whose position has reached least. A primary that is not running may have written more than it
+// reported, so in that case the result is never below least.
+func (c *catalog) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
+	var written pg.LSN
+	await(ctx, c.leader, 3*time.Second, func(obs state.Observed) bool {
+		v := obs.Nodes[c.store.Record().Primary]
+		if written = v.Report.Server.LSN; !v.Running() || v.Report.Server.Recovery {
+			written = max(written, least)
+		}
+		return written >= least
+	})
+	return written
+}
+
+// archiveOf reports whether the primary is running and archives its WAL to the repository, and returns its archive
+// report, which may be nil. When such a primary is stopped for a restore, it commits a transaction and archives its
+// remaining WAL. Everything up to that moment can then be restored, unless archiveProblem reports a problem.
+func (c *catalog) archiveOf(rec *state.Record, repository string) (report *state.ArchiveReport, archives bool) {
+	primary := c.leader.Observed().Nodes[rec.Primary]
+	if rec.Spec == nil || rec.Spec.Archive == nil || rec.Spec.Archive.Repository != repository ||
+		rec.PlanningBlocker() != nil || !primary.Running() {
+		return nil, false
+	}
+	return primary.Report.Archive, true
+}

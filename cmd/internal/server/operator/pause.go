@@ -1,0 +1,73 @@
+package operator
+
+import (
+	"context"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// PauseService pauses and resumes automatic management.
+type PauseService struct {
+	store     statestore.Store
+	leader    Observer
+	push      func(node string, a state.Assignment)
+	pushPause func(ctx context.Context)
+}
+
+// Pause implements api.PauseService. It returns once the agents have received the pause, so that the operator can start
+// manual work.
+func (s *PauseService) Pause(ctx context.Context, r api.PauseRequest) error {
+	switch rec := s.store.Record(); { // in these cases there would be no primary until the pause ends
+	case rec.Assignments[rec.Primary].StepsDown():
+		return api.Conflictf(state.CodeFailoverInProgress, "a standby is about to replace primary %s: pause when "+
+			"ramctrl status shows the new primary, or apply the spec without switchover_to first", rec.Primary)
+	case majorupgrade.PausesWrites(rec):
+		return conflict(rec.PlanningBlocker().Conflict())
+	}
+	err := s.store.Propose(ctx, state.Command{
+		At: time.Now().UTC(), By: r.By, Pause: &state.SetPause{Paused: true, Reason: r.Reason},
+	})
+	if err == nil {
+		s.pushPause(ctx)
+	}
+	return err
+}
+
+// resumeTimeout limits the wait for new observations, so that a host whose observation hangs cannot prevent a resume.
+const resumeTimeout = 5 * time.Second
+
+// Resume implements api.PauseService. It decides from observations that begin after the request, because the operator
+// may have promoted a standby a moment ago.
+func (s *PauseService) Resume(ctx context.Context, r api.ResumeRequest) error {
+	requested := time.Now()
+	await(ctx, s.leader, resumeTimeout, func(obs state.Observed) bool {
+		for _, v := range obs.Nodes {
+			if v.Reachable && v.SinceReport+v.Report.ObservationAge > time.Since(requested) {
+				return false
+			}
+		}
+		return s.leader.ReadyToDecide()
+	})
+	if !s.leader.ReadyToDecide() {
+		return errNewLeader
+	}
+	cmd, err := failover.Resume(s.store.Record(), s.leader.Observed(), r.Primary, r.OldPrimaryStopped)
+	if err != nil {
+		return api.Conflictf(state.CodeManuallyPromoted, "%s", err)
+	}
+	if err := s.store.Propose(ctx, state.Command{At: time.Now().UTC(), By: r.By, Pause: cmd}); err != nil {
+		return err
+	}
+	if cmd.Failover != nil {
+		for _, a := range cmd.Failover.Assignments {
+			s.push(a.Node, a)
+		}
+	}
+	s.pushPause(ctx)
+	return nil
+}

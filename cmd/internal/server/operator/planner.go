@@ -1,0 +1,112 @@
+package operator
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Planner computes the plan for a proposed spec. It changes nothing.
+type Planner struct {
+	store     statestore.Store
+	leader    Observer
+	gitSource GitSource
+	hosts     *hostChecker
+
+	callTryStart peer.Func[state.Assignment, string]
+
+	unchecked sync.Mutex // held by planUnchecked
+}
+
+// maxUncheckedBytes limits the JSON size of a spec for planUnchecked, in bytes. A plan's memory use is quadratic in the
+// number of nodes, and a read-only client must not be able to crash the leader.
+const maxUncheckedBytes = 256 << 10
+
+// planUnchecked plans a spec for a client that may not apply it. Nothing is checked on the hosts, because starting
+// PostgreSQL with the client's settings would let the client run arbitrary code.
+func (p *Planner) planUnchecked(desired *spec.Cluster, now bool) reconcile.Plan {
+	p.unchecked.Lock()
+	defer p.unchecked.Unlock()
+	rec, obs := p.store.Record(), p.leader.Observed()
+	obs.HostChecks, obs.IgnoreWindows = map[string]state.HostCheck{}, now
+	for _, n := range desired.Nodes {
+		obs.HostChecks[n.Name] = state.HostCheck{Unchecked: "that needs a token with the role admin"}
+	}
+	return reconcile.Diff(desired, rec, obs)
+}
+
+// tryTimeout bounds the wait for nodes to test new settings.
+const tryTimeout = 5 * time.Second
+
+// plan returns the plan for a spec, including the host checks and the state that a restart of the primary would lose.
+func (p *Planner) plan(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
+	plan := p.PlanOnHosts(ctx, desired, now)
+	p.checkSource(ctx, &plan, desired)
+	if rec := p.store.Record(); !plan.Rejected() && plan.Restarts(rec.Primary) {
+		plan.LostState = failover.LostByRestart(p.hosts.primaryOnly(ctx, rec))
+	}
+	return plan
+}
+
+// PlanOnHosts returns the plan for a spec, including the host checks. Each server that would have to restart first
+// tests whether PostgreSQL starts with its new settings; if not, the plan is rejected. A node that times out is
+// ignored, because it repeats the test before it restarts.
+func (p *Planner) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
+	checks := p.hosts.checkHosts(ctx, desired)
+	rec, obs := p.store.Record(), p.leader.Observed()
+	obs.HostChecks, obs.IgnoreWindows = checks, now
+	plan := reconcile.Diff(desired, rec, obs)
+	if plan.Rejected() || plan.Revision == rec.Revision {
+		return plan
+	}
+	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
+	defer cancel()
+	var mu sync.Mutex // guards reasons
+	reasons := map[string]string{}
+	var trials sync.WaitGroup
+	for node, a := range reconcile.StartDryRuns(desired, rec, obs) {
+		trials.Go(func() {
+			if blocker, err := p.callTryStart(ctx, a.Node, a); err == nil && blocker != "" {
+				mu.Lock()
+				defer mu.Unlock()
+				reasons[node] = spec.NewRedactor(desired.Values()).Redact(blocker)
+			}
+		})
+	}
+	trials.Wait()
+	if len(reasons) > 0 {
+		return reconcile.Reject(plan, reasons)
+	}
+	return plan
+}
+
+// tryFetchTimeout limits the fetch of a changed source for a plan. A wrong branch or credential fails much sooner than
+// a large repository is fetched.
+const tryFetchTimeout = 3 * time.Second
+
+// checkSource rejects a plan if its spec changes the source to one that cannot be fetched.
+func (p *Planner) checkSource(ctx context.Context, plan *reconcile.Plan, desired *spec.Cluster) {
+	current, next := gitsync.Rules(p.store.Record(), nil), desired.Source
+	if p.gitSource == nil || plan.Rejected() || next == nil || current != nil && current.SameFetch(*next) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, tryFetchTimeout)
+	defer cancel()
+	switch err := p.gitSource.TryFetch(ctx, *next); {
+	case err == nil:
+	case ctx.Err() != nil:
+		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the new source was not fetched within %s: "+
+			"check ramctrl source status after the apply", tryFetchTimeout))
+	default:
+		plan.Reject(reconcile.Blocker{Code: state.CodeHostCheckFailed, Object: "source", Reason: err.Error()})
+	}
+}

@@ -1,0 +1,152 @@
+package operator
+
+import (
+	"context"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/spec"
+)
+
+// Config holds the dependencies of the services. All fields must be set.
+type Config struct {
+	Store        statestore.Store
+	Leader       Leader
+	Repositories repositories.Set
+	Notifier     Notifier
+	GitSource    GitSource
+	Calls        Calls
+
+	// StartSpec and StartSource are the spec that ramd was started with, and its text. They are used until the first
+	// spec is applied.
+	StartSpec   *spec.Cluster
+	StartSource string
+
+	// Raft describes the Raft group as this node sees it.
+	Raft func() status.RaftStatus
+	// LastReport is the latest report of this node's agent.
+	LastReport func() state.Report
+	// Push sends a new assignment to a node immediately. It does not block.
+	Push func(node string, a state.Assignment)
+	// PushPause sends the pause state to all agents and waits for their acknowledgement.
+	PushPause func(ctx context.Context)
+	// DeriveCA returns the CA that belongs to this host's cluster key, or the zero value if it has none.
+	DeriveCA func() state.DerivedCA
+}
+
+// Services handle requests for the duration of one cluster membership. They are safe for concurrent use.
+type Services struct {
+	Status     *StatusService
+	Events     *EventService
+	Page       *PageService
+	Spec       *SpecService
+	History    *HistoryService
+	Source     *SourceService
+	Nodes      *NodeService
+	Runs       *RunService
+	Pause      *PauseService
+	Operations *OperationService
+	Failover   *FailoverService
+	Upgrades   *UpgradeService
+	Backups    *BackupService
+	Jobs       *JobService
+	Restore    *RestoreService
+	Extract    *ExtractService
+	Tokens     *TokenService
+	Secrets    *SecretService
+	Logs       *LogService
+	Notify     *NotifyService
+
+	// Planner and SpecFile have no routes. They serve the Git source and the nodes that watch a spec file.
+	Planner  *Planner
+	SpecFile *SpecFileService
+}
+
+// New creates the services. Each receives only the dependencies that it uses, which may include services before it.
+func New(c Config) Services {
+	var s Services
+	hosts := &hostChecker{
+		store: c.Store, leader: c.Leader, callCheckHost: c.Calls.CheckHost, callPrimaryOnly: c.Calls.PrimaryOnly,
+	}
+	catalog := &catalog{store: c.Store, leader: c.Leader, repositories: c.Repositories}
+	s.Planner = &Planner{
+		store: c.Store, leader: c.Leader, gitSource: c.GitSource, hosts: hosts, callTryStart: c.Calls.TryStart,
+	}
+
+	s.Status = &StatusService{
+		store: c.Store, leader: c.Leader, notifier: c.Notifier, gitSource: c.GitSource, raft: c.Raft,
+		lastReport: c.LastReport, callFindDrift: c.Calls.FindDrift,
+	}
+	s.Events = &EventService{store: c.Store}
+	s.History = &HistoryService{store: c.Store}
+	s.Tokens = &TokenService{store: c.Store}
+	s.Logs = &LogService{store: c.Store, callReadAudit: c.Calls.ReadAudit, callSetLogLevel: c.Calls.SetLogLevel}
+	s.Notify = &NotifyService{store: c.Store, notifier: c.Notifier, raft: c.Raft}
+	s.Pause = &PauseService{store: c.Store, leader: c.Leader, push: c.Push, pushPause: c.PushPause}
+
+	s.Spec = &SpecService{
+		store: c.Store, leader: c.Leader, startSpec: c.StartSpec, startSource: c.StartSource, planner: s.Planner,
+	}
+	s.SpecFile = &SpecFileService{store: c.Store, leader: c.Leader, planner: s.Planner, specs: s.Spec}
+	s.Source = &SourceService{store: c.Store, leader: c.Leader, gitSource: c.GitSource, hosts: hosts}
+	s.Nodes = &NodeService{store: c.Store, leader: c.Leader, specs: s.Spec, callRemoveKept: c.Calls.RemoveKept}
+
+	s.Operations = &OperationService{store: c.Store, leader: c.Leader, push: c.Push}
+	s.Secrets = &SecretService{store: c.Store, leader: c.Leader, deriveCA: c.DeriveCA, operations: s.Operations}
+	s.Failover = &FailoverService{store: c.Store, leader: c.Leader, hosts: hosts, operations: s.Operations}
+	s.Upgrades = &UpgradeService{
+		store: c.Store, leader: c.Leader, operations: s.Operations, failover: s.Failover,
+		callCheckUpgrade: c.Calls.CheckUpgrade,
+	}
+
+	s.Backups = &BackupService{
+		store: c.Store, repositories: c.Repositories, catalog: catalog, callCheckClaim: c.Calls.CheckClaim,
+	}
+	s.Jobs = &JobService{store: c.Store, leader: c.Leader, repositories: c.Repositories, catalog: catalog}
+	s.Extract = &ExtractService{
+		store: c.Store, leader: c.Leader, catalog: catalog, jobs: s.Jobs, callReadDump: c.Calls.ReadDump,
+		callDeleteDump: c.Calls.DeleteDump,
+	}
+	s.Restore = &RestoreService{
+		store: c.Store, leader: c.Leader, repositories: c.Repositories, catalog: catalog, operations: s.Operations,
+		callCheckRestore: c.Calls.CheckRestore,
+	}
+
+	s.Runs = &RunService{
+		store: c.Store, leader: c.Leader, repositories: c.Repositories, push: c.Push, restore: s.Restore,
+	}
+	s.Page = &PageService{
+		store: c.Store, leader: c.Leader, gitSource: c.GitSource, startSpec: c.StartSpec, raft: c.Raft,
+		status: s.Status, specs: s.Spec, failover: s.Failover, jobs: s.Jobs,
+	}
+	return s
+}
+
+// Backend returns the services that have routes. The caller must set Daemon and Health, which concern a single ramd.
+func (s Services) Backend() api.Backend {
+	return api.Backend{
+		Status:     s.Status,
+		Events:     s.Events,
+		Page:       s.Page,
+		Spec:       s.Spec,
+		History:    s.History,
+		Source:     s.Source,
+		Nodes:      s.Nodes,
+		Runs:       s.Runs,
+		Pause:      s.Pause,
+		Operations: s.Operations,
+		Failover:   s.Failover,
+		Upgrades:   s.Upgrades,
+		Backups:    s.Backups,
+		Jobs:       s.Jobs,
+		Restore:    s.Restore,
+		Extract:    s.Extract,
+		Tokens:     s.Tokens,
+		Secrets:    s.Secrets,
+		Logs:       s.Logs,
+		Notify:     s.Notify,
+	}
+}

@@ -1,0 +1,127 @@
+package operator
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+)
+
+// StatusService reports the observed state of the cluster.
+type StatusService struct {
+	store      statestore.Store
+	leader     Observer
+	notifier   Notifier
+	gitSource  GitSource
+	raft       func() status.RaftStatus
+	lastReport func() state.Report
+
+	callFindDrift peer.Func[state.DriftQuery, state.ObjectDrift]
+}
+
+// Status implements api.StatusService.
+func (s *StatusService) Status(context.Context) (status.Status, error) {
+	return s.statusNow(), nil
+}
+
+func (s *StatusService) statusOf(rec *state.Record, obs state.Observed, raft status.RaftStatus) status.Status {
+	current, _ := s.statusAndPlan(rec, obs, raft)
+	return current
+}
+
+// statusAndPlan is like statusOf, but also returns the plan for the current spec. The plan is empty if there is no spec
+// or no quorum.
+func (s *StatusService) statusAndPlan(
+	rec *state.Record, obs state.Observed, raft status.RaftStatus,
+) (status.Status, reconcile.Plan) {
+	if !s.leader.Leads() {
+		obs = s.ownObserved()
+	}
+	var plan reconcile.Plan
+	if raft.HasQuorum {
+		plan = currentPlan(rec, obs)
+	}
+	current := status.Of(rec, obs, plan, raft)
+	current.Notify = s.notifier.Status(rec)
+	current.Warnings = slices.Concat(current.Warnings, status.ReceiverWarnings(current.Notify))
+	current.Source = sourceStatus(s.gitSource, rec, plan)
+	if !current.Raft.HasQuorum {
+		current.Converged = false
+		current.Warnings = append(current.Warnings, "no majority of the voters is up: this is the node's last known "+
+			"state, and nothing can be changed until quorum is restored")
+	}
+	return current, plan
+}
+
+// ownObserved returns the observations of a follower, which cover only itself.
+func (s *StatusService) ownObserved() state.Observed {
+	report := s.lastReport()
+	return state.Observed{Nodes: map[string]state.NodeView{
+		report.Node: {Report: report, Reported: true, Reachable: true},
+	}}
+}
+
+// Nodes implements api.StatusService.
+func (s *StatusService) Nodes(context.Context) ([]api.NodeInfo, error) {
+	rec, obs, raft := s.store.Record(), s.leader.Observed(), s.raft()
+	var nodes []api.NodeInfo
+	for _, node := range s.statusOf(rec, obs, raft).Nodes {
+		info := api.NodeInfo{NodeStatus: node, Report: obs.Nodes[node.Name].Report, Voter: slices.Contains(raft.Voters, node.Name)}
+		if rec.Spec != nil {
+			n, _ := rec.Spec.Node(node.Name)
+			info.ID, info.Priority, info.DataDir = n.ID, n.Priority, n.DataDir
+		}
+		m := rec.Members[node.Name]
+		info.Incarnation, info.APIPort, info.RaftPort, info.Ramd = m.Incarnation, m.APIPort, m.RaftPort, info.Report.Ramd
+		nodes = append(nodes, info)
+	}
+	return nodes, nil
+}
+
+// Observed implements api.StatusService. The returned cluster state has no secrets.
+func (s *StatusService) Observed(context.Context) (api.ObservedFile, error) {
+	return api.ObservedFile{Format: api.ObservedFormat, Record: s.store.Record().Redacted(), Observed: s.leader.Observed()}, nil
+}
+
+// Drift implements api.StatusService. A running primary compares its roles and databases with the spec for each call,
+// because its report can be as old as the spec's drift interval.
+func (s *StatusService) Drift(ctx context.Context) (api.DriftResponse, error) {
+	rec, obs := s.store.Record(), s.leader.Observed()
+	notCompared := status.UncomparedNodes(rec, obs)
+	switch primary := obs.Nodes[rec.Primary]; {
+	case !rec.Spec.HasObjects():
+	case !primary.Running():
+		notCompared = append(notCompared, "roles and databases: no primary is running")
+	default:
+		query := state.DriftQuery{Spec: rec.RunningSpec(rec.Spec), Pending: rec.PendingObjects}
+		found, err := s.callFindDrift(ctx, rec.Primary, query)
+		if err != nil {
+			notCompared = append(notCompared, fmt.Sprintf("roles and databases on node %s: %v", rec.Primary, err))
+			break
+		}
+		primary.Report, obs.Nodes = found.Into(primary.Report, rec.Revision), maps.Clone(obs.Nodes)
+		obs.Nodes[rec.Primary], notCompared = primary, append(notCompared, found.NotCompared...)
+	}
+	redactor := rec.SensitiveValues().Redactor()
+	for i, text := range notCompared {
+		notCompared[i] = redactor.Redact(text)
+	}
+	return api.DriftResponse{Drift: status.DriftOf(rec, obs), NotCompared: notCompared}, nil
+}
+
+// Replication implements api.StatusService.
+func (s *StatusService) Replication(context.Context) (status.Replication, error) {
+	rec, obs := s.store.Record(), s.leader.Observed()
+	return status.ReplicationOf(rec, obs, s.statusOf(rec, obs, s.raft())), nil
+}
+
+func (s *StatusService) statusNow() status.Status {
+	return s.statusOf(s.store.Record(), s.leader.Observed(), s.raft())
+}
