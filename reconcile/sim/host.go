@@ -73,7 +73,7 @@ type guard struct {
 // suspendedLease is the expiry time of a lease that is suspended while ramd is stopped.
 const suspendedLease = time.Duration(math.MaxInt64)
 
-// restartGrace is added to the first lease after a suspension, as in package localpg.
+// restartGrace is added to the first lease after a suspension, as in local.Lease.
 const restartGrace = 15 * time.Second
 
 // addHost returns the host of a node, creating it if necessary, and starts ramd on it.

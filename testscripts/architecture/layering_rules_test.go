@@ -40,6 +40,11 @@ func TestLayeringRulesReject(t *testing.T) {
 			"cmd/internal/api imports cmd/ramd, which is above it: imports go down only",
 		},
 		{"the daemon may import the node packages", "cmd/internal/ramd/daemon", ram + "cmd/internal/node/localpg", ""},
+		{"a node package may import a lower one", "cmd/internal/node/jobs", ram + "cmd/internal/node/local", ""},
+		{
+			"node packages of one level are independent", "cmd/internal/node/jobs", ram + "cmd/internal/node/control",
+			"cmd/internal/node/jobs imports cmd/internal/node/control, which is not below it in nodeLevels",
+		},
 		{
 			"a node does not import the server", "cmd/internal/node/localpg", ram + "cmd/internal/server/operator",
 			"cmd/internal/node/localpg imports cmd/internal/server/operator, which is above it: imports go down only",

@@ -68,15 +68,38 @@ var sameLevel = map[string]string{
 	"pg/instance/... -> pg/instance/...":                 "recovery and cloning build on the data directory and the programs; Go forbids the cycles",
 	"pg/backup/... -> pg/backup/...":                     "taking and restoring read and write the archive; Go forbids the cycles",
 	"cmd/internal/base/... -> cmd/internal/base/...":     "the cluster key file holds the password key",
-	"cmd/internal/node/... -> cmd/internal/node/...":     "the local server uses the backup repositories",
+	"cmd/internal/node/... -> cmd/internal/node/...":     "nodeLevels orders these packages",
 	"cmd/internal/server/... -> cmd/internal/server/...": "the protocols share one backend",
 	"cmd/internal/ramd/... -> cmd/internal/ramd/...":     "the daemon starts the background services",
 	"cmd/internal/ctl/... -> cmd/internal/ctl/...":       "the commands share flags, output and progress display",
 }
 
-// testOnly packages and their subpackages may import anything, and production code must not import them. The exception
-// is reconcile/sim, which is also in levels and may import only lower levels.
-var testOnly = []string{"reconcile/sim", "reconcile/reconciletest", "pg/pgtest", "spec/gitrepo/gittest", "testscripts", "examples"}
+// nodeLevels orders the packages below nodePrefix, which share one of the levels, in the same way.
+var nodeLevels = [][]string{
+	{"adopt", "pooler", "repositories"},
+	{"basebackup", "local"},
+	{"archive", "backupcheck", "certificates", "declared", "disks", "nodetest", "pitr", "roles"},
+	{"control", "jobs"},
+	{"provision", "release", "upgrades"},
+	{"hostcheck"},
+	{"localpg"},
+}
+
+const nodePrefix = "cmd/internal/node/"
+
+// nodeLevelOf returns the index of a package in nodeLevels, or -1.
+func nodeLevelOf(name string) int {
+	return slices.IndexFunc(nodeLevels, func(level []string) bool {
+		return slices.Contains(level, strings.TrimPrefix(name, nodePrefix))
+	})
+}
+
+// testOnly packages and their subpackages may import anything, and production code must not import them. The exceptions
+// are reconcile/sim and nodetest, which also have levels and may import only lower levels.
+var testOnly = []string{
+	"reconcile/sim", "reconcile/reconciletest", "pg/pgtest", "spec/gitrepo/gittest", "testscripts", "examples",
+	"cmd/internal/node/nodetest",
+}
 
 // purity reports whether a package's results must depend only on its arguments, and whether it may use seeded
 // randomness, which the simulation needs. A new package below reconcile is pure unless it is exempted here.
@@ -221,7 +244,7 @@ func importViolations(p goPackage) []string {
 	switch {
 	case !known && isTestOnly(from):
 		return nil
-	case !known:
+	case !known, strings.HasPrefix(from, nodePrefix) && nodeLevelOf(from) < 0:
 		return []string{from + " has no level: add it to the table in testscripts/architecture/layering_test.go"}
 	}
 	isPure, seeded := purity(from)
@@ -246,6 +269,8 @@ func importViolations(p goPackage) []string {
 			found = append(found, fmt.Sprintf("%s imports %s, which is above it: imports go down only", from, to))
 		case toLevel == fromLevel && sameLevel[fromRule+" -> "+toRule] == "":
 			found = append(found, fmt.Sprintf("%s imports %s beside it: let a package above join the two", from, to))
+		case toLevel == fromLevel && strings.HasPrefix(to, nodePrefix) && nodeLevelOf(to) >= nodeLevelOf(from):
+			found = append(found, fmt.Sprintf("%s imports %s, which is not below it in nodeLevels", from, to))
 		}
 	}
 	return found

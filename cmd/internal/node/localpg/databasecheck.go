@@ -7,6 +7,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 )
@@ -25,8 +26,8 @@ const (
 // sequences. It has its own goroutine, because it opens a session in every database.
 type DatabaseChecker struct {
 	log    zerolog.Logger
-	server *Server
-	latest *latest
+	server *local.Server
+	latest *local.Latest
 
 	result atomic.Pointer[checkedDatabases]
 }
@@ -49,7 +50,7 @@ func (dc *DatabaseChecker) Watch(ctx context.Context) error {
 	var due, succeededAt time.Time
 	sequences := false // they break only at the end of recovery, so one check without findings is sufficient
 	for clock.Sleep(ctx, shortInterval) {
-		inst, server := dc.server.opened(), dc.latest.observation().Server
+		inst, server := dc.server.Opened(), dc.latest.Observation().Server
 		// A standby without an upstream may be about to be promoted.
 		if inst == nil || server.State != pg.ServerRunning || !server.Guarded || server.Recovery && !server.Receiver.Streaming() {
 			continue

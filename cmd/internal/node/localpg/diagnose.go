@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/node/control"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/nodeplan"
@@ -91,7 +92,7 @@ func (d *diagnostics) readLog(inst *instance.Instance, generation uint64, now ti
 }
 
 func (d *diagnostics) check(ctx context.Context, inst *instance.Instance, c *spec.Cluster, now time.Time) error {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, control.ProbeTimeout)
 	defer cancel()
 	found, err := inst.Monitor.Diagnose(ctx, instance.RoleSettingFilter{
 		Important: pgconf.GuardedSettings(), Other: pgconf.ParameterNames(c), Roles: pgconf.OwnRoles(),

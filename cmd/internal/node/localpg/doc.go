@@ -1,6 +1,6 @@
-// Package localpg runs the PostgreSQL server of this node.
+// Package localpg observes the PostgreSQL server of this node, and executes the agent's actions.
 //
-// The agent (reconcile/agent) chooses the next action, and this package executes it with PostgreSQL's binaries and
-// files (pg/instance). It also maintains the lease of a local primary, moves WAL between the server and the repository,
-// and runs this node's backup jobs.
+// The agent (reconcile/agent) chooses the next action, and Manager executes it with PostgreSQL's binaries and files
+// (pg/instance) or passes it to the responsible package in cmd/internal/node. New connects the parts from those
+// packages, and the daemon runs their background loops.
 package localpg

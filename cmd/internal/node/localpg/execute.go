@@ -7,35 +7,38 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/adopt"
+	"github.com/ramhq/ram/cmd/internal/node/control"
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/roles"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/reconcile/nodeplan"
-	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-var errNoSecrets = errors.New("this node has not received the passwords of the cluster yet")
+// switchoverStopTimeout is short because no node accepts writes during the shutdown.
+const switchoverStopTimeout = 10 * time.Second
 
 // Execute implements agent.Host.
 func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, progress func(done, total pg.Bytes)) error {
 	m.walEnd.reset()
-	inst, err := m.Server.instance(ctx, a.Server)
+	inst, err := m.Server.InstanceFor(ctx, a.Server)
 	if err != nil {
 		return err
 	}
 	if a.Role() != state.RolePrimary {
 		if err := inst.Clients.AdmitClients(ctx); err != nil {
-			m.log.Warn().Err(err).Msg("clients may wait for PostgreSQL on this node, although it is no longer the primary")
+			m.env.Log.Warn().Err(err).
+				Msg("clients may wait for PostgreSQL on this node, although it is no longer the primary")
 		}
 	}
 	switch action.Kind {
 	case nodeplan.ActStop, nodeplan.ActShutDown, nodeplan.ActKill, nodeplan.ActKillStuck:
-		m.latest.setStopping(true)
-		defer m.latest.setStopping(false)
+		m.latest.SetStopping(true)
+		defer m.latest.SetStopping(false)
 	case nodeplan.ActClone, nodeplan.ActRestore, nodeplan.ActRewind, nodeplan.ActDeleteReplaced, nodeplan.ActSetAside:
 		defer m.keptFiles.invalidate()
 	}
@@ -44,7 +47,7 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 	}
 	ordinary := func() error { return m.execute(ctx, inst, a, action, progress) }
 	if a.Adoption != nil {
-		return adopt.Server{Instance: inst, Host: adoptionHost{m, inst}, Log: m.log}.Execute(ctx, a, action, ordinary)
+		return adopt.Server{Instance: inst, Host: adoptionHost{m, inst}, Log: m.env.Log}.Execute(ctx, a, action, ordinary)
 	}
 	return ordinary()
 }
@@ -54,66 +57,67 @@ func (m *Manager) execute(
 ) error {
 	switch action.Kind {
 	case nodeplan.ActInit:
-		return inst.Init(ctx, datadir.InitOptions{Generation: a.Data.Generation, Files: m.initialConfig(inst, a)})
+		return inst.Init(ctx, datadir.InitOptions{Generation: a.Data.Generation, Files: m.env.InitialConfig(inst, a)})
 	case nodeplan.ActStepDown:
-		return m.applied.setApplied(ctx, inst, a)
+		return m.control.Applied.SetApplied(ctx, inst, a)
 	case nodeplan.ActRelease:
-		return m.releaser.release(ctx, inst, a)
+		return m.releaser.Release(ctx, inst, a)
 	case nodeplan.ActClone:
-		return m.data.clone(ctx, inst, a, progress)
+		return m.data.Clone(ctx, inst, a, progress)
 	case nodeplan.ActUsePreseeded:
-		return m.data.usePreseeded(ctx, inst, a)
+		return m.data.UsePreseeded(ctx, inst, a)
 	case nodeplan.ActRestore:
-		defer m.data.restoreStalls.end()
-		return m.data.restore(ctx, inst, a, func(done, total pg.Bytes) {
-			m.data.restoreStalls.recordBytes(recovery.PhaseFetch, done, total)
+		defer m.data.RestoreStalls.End()
+		return m.data.Restore(ctx, inst, a, func(done, total pg.Bytes) {
+			m.data.RestoreStalls.RecordBytes(recovery.PhaseFetch, done, total)
 			progress(done, total)
 		})
 	case nodeplan.ActWrite:
-		return m.control.writeConfig(ctx, inst, a)
+		return m.control.WriteConfig(ctx, inst, a)
 	case nodeplan.ActStart:
-		return m.control.start(ctx, inst, a, true)
+		return m.control.Start(ctx, inst, a, true)
 	case nodeplan.ActStop:
 		if action.Step == state.StepRestart {
-			return m.control.stopToRestart(ctx, inst, a)
+			return m.control.StopToRestart(ctx, inst, a)
 		}
-		return m.control.stopWithoutReaders(ctx, inst)
+		return m.control.StopWithoutReaders(ctx, inst)
 	case nodeplan.ActReload:
-		return reload(ctx, inst, a)
+		return control.Reload(ctx, inst, a)
 	case nodeplan.ActKill:
 		return inst.Process.KillTree(ctx)
 	case nodeplan.ActKillStuck:
-		return m.control.killStuck(ctx, inst, a)
+		return m.control.KillStuck(ctx, inst, a)
 	case nodeplan.ActShutDown:
 		if a.Data.KeepOldCopy {
 			// A restore needs the last segment, which PostgreSQL completes before its shutdown checkpoint. A checkpoint in
 			// advance could outlast the lease.
-			return inst.Process.Stop(ctx, guard.Fast, stopTimeout)
+			return inst.Process.Stop(ctx, guard.Fast, control.StopTimeout)
 		}
 		return inst.Replication.ShutDownForSwitchover(ctx, switchoverStopTimeout)
 	case nodeplan.ActDetach:
-		return m.control.detach(ctx, inst, a)
+		return m.control.Detach(ctx, inst, a)
 	case nodeplan.ActReplay:
-		return finishReplay(ctx, inst)
+		return control.FinishReplay(ctx, inst)
 	case nodeplan.ActPromote:
 		return promote(ctx, inst, a)
 	case nodeplan.ActRewind:
-		return m.data.rewind(ctx, inst, a, progress)
+		return m.data.Rewind(ctx, inst, a, progress)
 	case nodeplan.ActSlots:
-		return changeSlots(ctx, inst, action, m.repositories.Record())
+		return changeSlots(ctx, inst, action, m.env.Record())
 	case nodeplan.ActFinish:
 		return m.finish(ctx, inst, a)
 	case nodeplan.ActRetireData:
 		keptAs, err := inst.Data.Kept.Retire(ctx, time.Now().UTC(), action.Reason)
 		if err == nil && keptAs != "" {
-			m.log.Info().Str("kept", keptAs).Msg("renamed the data directory of PostgreSQL; delete it when it is no longer needed")
+			m.env.Log.Info().Str("kept", keptAs).
+				Msg("renamed the data directory of PostgreSQL; delete it when it is no longer needed")
 		}
 		return err
 	case nodeplan.ActStopForUpgrade, nodeplan.ActUpgrade, nodeplan.ActLink, nodeplan.ActRevertUpgrade, nodeplan.ActSetAside,
 		nodeplan.ActCleanUpUpgrade:
-		return m.Upgrades.execute(ctx, inst, a, action.Kind)
+		return m.Upgrades.Execute(ctx, inst, a, action.Kind)
 	case nodeplan.ActDeleteReplaced:
-		return errors.Join(inst.Data.RemoveReplaced(ctx, m.data.walToKeep(ctx, a)), m.data.removePreviousData(inst, a))
+		return errors.Join(inst.Data.RemoveReplaced(ctx, m.data.WALToKeep(ctx, a)), m.data.RemovePreviousData(inst, a))
 	}
 	return fmt.Errorf("this version of ramd does not support the action %q: upgrade ramd on this node", action.Kind)
 }
@@ -127,39 +131,9 @@ func (m *Manager) commitBeforeRestore(ctx context.Context, inst *instance.Instan
 	ctx, cancel := context.WithTimeout(ctx, finalCommitTimeout)
 	defer cancel()
 	if err := inst.Monitor.WriteProbe(ctx); err != nil {
-		m.log.Debug().Err(err).
+		m.env.Log.Debug().Err(err).
 			Msg("could not commit a last transaction before the restore; recovery to a time shortly before now may " +
 				"not find its target")
-	}
-}
-
-func writePasswordFile(inst *instance.Instance, secrets state.Secrets) error {
-	return inst.WritePasswordFile(pg.PassfileEntry{User: state.ReplicationRole, Password: secrets.Replication})
-}
-
-// reload makes the server read its configuration files, and waits until a session shows the new
-// configuration.
-func reload(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	if err := inst.Process.Reload(); err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
-	defer cancel()
-	var rejection error
-	for {
-		server, err := inst.Monitor.Probe(ctx, pgconf.WatchedSettings())
-		if err == nil && serialIn(server, pgconf.SerialSetting) == a.Serial {
-			return nil
-		}
-		if ctx.Err() == nil {
-			rejection = err
-		}
-		if !clock.Sleep(ctx, 10*time.Millisecond) {
-			if rejection != nil {
-				return fmt.Errorf("PostgreSQL still rejects ramd's queries after a configuration reload: %w", rejection)
-			}
-			return fmt.Errorf("PostgreSQL did not load its new configuration within %s: see %s", reloadTimeout, inst.LogFile())
-		}
 	}
 }
 
@@ -175,40 +149,40 @@ func promote(ctx context.Context, inst *instance.Instance, a state.Assignment) e
 
 // finish performs the steps that need a running server, and then marks the assignment as applied.
 func (m *Manager) finish(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	rec := m.repositories.Record()
+	rec := m.env.Record()
 	if !rec.Formed() {
-		return errNoSecrets
+		return roles.ErrNoSecrets
 	}
 	if a.Role() == state.RolePrimary {
-		if err := ensureNeeds(ctx, inst, rec); err != nil {
+		if err := roles.EnsureNeeds(ctx, inst, rec); err != nil {
 			return err
 		}
 		if err := m.diagnoser.resetOverrides(ctx, inst, rec.Spec); err != nil {
 			return err
 		}
-		m.needs.invalidate()
+		m.needs.Invalidate()
 	}
-	return m.applied.setApplied(ctx, inst, a)
+	return m.control.Applied.SetApplied(ctx, inst, a)
 }
 
 // StopServer stops PostgreSQL when the operator stops the whole node. A server that has not been adopted yet, or has
 // been released, keeps running. It returns an error if the server cannot be opened or stopped.
 func (m *Manager) StopServer(ctx context.Context) error {
 	inst, err := m.Server.Instance(ctx)
-	if errors.As(err, new(notAllowedError)) {
+	if errors.As(err, new(local.NotAllowedError)) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	released, known, err := m.releaser.readReleased(inst)
+	released, known, err := m.releaser.ReadState(inst)
 	if err != nil {
 		return err
 	}
 	_, isOutside := inst.Sessions.ExternalServer()
 	if !inst.Process.IsManaged() || isOutside && known && released.Failed == "" {
-		m.log.Info().Msg("leaving PostgreSQL running, because ram does not manage it")
+		m.env.Log.Info().Msg("leaving PostgreSQL running, because ram does not manage it")
 		return nil
 	}
-	return m.control.stopWithoutReaders(ctx, inst)
+	return m.control.StopWithoutReaders(ctx, inst)
 }

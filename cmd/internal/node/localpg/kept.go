@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance"
@@ -94,11 +95,11 @@ func (k *keptFiles) invalidate() {
 
 // kept returns the unused PostgreSQL data that this host retains.
 func (m *Manager) kept() []pg.KeptFiles {
-	inst := m.Server.opened()
+	inst := m.Server.Opened()
 	if inst == nil {
 		return nil
 	}
-	return m.keptFiles.list(m.lifetime, inst)
+	return m.keptFiles.list(m.env.Lifetime, inst)
 }
 
 // RemoveKept deletes the retained files that are among paths. It returns an error if the server cannot be opened or a
@@ -114,10 +115,10 @@ func (m *Manager) RemoveKept(ctx context.Context, paths []string) error {
 
 // Leftovers returns the directories that this node leaves on its host after its removal from the cluster.
 func (m *Manager) Leftovers() state.Leftovers {
-	wal, _ := filepath.Glob(escapeGlob(m.Server.dataDir()) + ".ram-wal-*")
-	data, _ := filepath.Glob(escapeGlob(m.Server.dataDir()) + ".ram-removed-*") // their names end in a timestamp
+	wal, _ := filepath.Glob(local.EscapeGlob(m.Server.DataDir()) + ".ram-wal-*")
+	data, _ := filepath.Glob(local.EscapeGlob(m.Server.DataDir()) + ".ram-removed-*") // their names end in a timestamp
 	slices.Sort(data)
-	return state.Leftovers{RamdDir: m.stateDir, Data: append(wal, data...)}
+	return state.Leftovers{RamdDir: m.env.StateDir, Data: append(wal, data...)}
 }
 
 // Retire stops PostgreSQL and renames its data directory after this node was removed from the cluster while
@@ -129,13 +130,13 @@ func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
 		observed, err := m.Observe(ctx, a)
 		if err == nil {
 			if observed.Data.State == pg.DirCluster && (id == 0 || observed.Data.SystemID != id) {
-				m.log.Warn().Stringer("system_id", observed.Data.SystemID).
+				m.env.Log.Warn().Stringer("system_id", observed.Data.SystemID).
 					Msg("left the data directory of PostgreSQL as it is, because it may belong to another cluster; " +
 						"move it away before this node joins again")
 				return
 			}
 			if observed.Data.NotAdopted(observed.Server) {
-				m.log.Info().Msg("left PostgreSQL and its data as they are, because ram has not adopted them")
+				m.env.Log.Info().Msg("left PostgreSQL and its data as they are, because ram has not adopted them")
 				return
 			}
 			action := nodeplan.NextAction(a, observed)
@@ -145,7 +146,8 @@ func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
 			err = m.Execute(ctx, a, action, func(_, _ pg.Bytes) {})
 		}
 		if err != nil {
-			m.log.Warn().Err(err).Msg("could not stop PostgreSQL and rename its data directory after this node was removed; retrying")
+			m.env.Log.Warn().Err(err).
+				Msg("could not stop PostgreSQL and rename its data directory after this node was removed; retrying")
 			clock.Sleep(ctx, time.Second)
 		}
 	}

@@ -4,13 +4,25 @@ import (
 	"cmp"
 	"context"
 	"io"
-	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/node/archive"
+	"github.com/ramhq/ram/cmd/internal/node/backupcheck"
+	"github.com/ramhq/ram/cmd/internal/node/certificates"
+	"github.com/ramhq/ram/cmd/internal/node/control"
+	"github.com/ramhq/ram/cmd/internal/node/declared"
+	"github.com/ramhq/ram/cmd/internal/node/disks"
+	"github.com/ramhq/ram/cmd/internal/node/hostcheck"
+	"github.com/ramhq/ram/cmd/internal/node/jobs"
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/provision"
+	"github.com/ramhq/ram/cmd/internal/node/release"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/cmd/internal/node/roles"
+	"github.com/ramhq/ram/cmd/internal/node/upgrades"
 	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
@@ -18,58 +30,44 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
-// Time limits for the local server.
-const (
-	probeTimeout = 2 * time.Second
-	stopTimeout  = time.Minute
-	// switchoverStopTimeout is short because no node accepts writes during the shutdown.
-	switchoverStopTimeout = 10 * time.Second
-	startTimeout          = 10 * time.Minute
-	reloadTimeout         = 3 * time.Second
-)
-
 // Manager manages the local PostgreSQL server. It implements agent.Host, whose comments state which methods may be
 // called concurrently, and delegates the work to its parts. Each part guards its own state, and none refers back to
 // the Manager.
 type Manager struct {
-	environment
-	cancel context.CancelFunc // ends lifetime
+	env    local.Environment
+	cancel context.CancelFunc // ends the lifetime of env
 
 	// The daemon uses these parts directly. They are never nil.
-	Server     *Server
-	Lease      *Lease
-	Archive    *Archive
-	Disks      *Disks
-	Backups    *Backups
-	Summarizer *Summarizer
+	Server     *local.Server
+	Lease      *local.Lease
+	Archive    *archive.Archive
+	Disks      *disks.Monitor
+	Backups    *backupcheck.Checker
+	Summarizer *archive.Summarizer
 	Databases  *DatabaseChecker
-	Scratch    *Scratch
-	Checker    *Checker
-	Objects    *Objects
+	Jobs       jobs.Runner
+	Scratch    *jobs.Scratch
+	Checker    *hostcheck.Checker
+	Objects    *declared.Objects
 	PrimaryWAL *PrimaryWAL
-	Upgrades   *Upgrades
+	Upgrades   *upgrades.Upgrader
 
 	// These parts carry out actions.
-	control  *controller
-	data     *provisioner
-	releaser *releaser
-	clients  *clientHolder
+	control  *control.Controller
+	data     *provision.Provisioner
+	releaser *release.Releaser
 
 	// These parts are updated by each observation.
-	latest       *latest
-	applied      *appliedSerials
-	settings     *startSettingsStore
-	passwords    *passwordKeeper
-	certificates *certificateKeeper
-	needs        needsChecker
+	latest       *local.Latest
+	passwords    *roles.PasswordKeeper
+	certificates *certificates.Keeper
+	needs        *roles.NeedsChecker
 	diagnoser    diagnoser
-	promotions   promotionWatcher
+	promotions   *provision.PromotionWatcher
 	sync         syncWatcher
 	coldStart    nodeplan.ColdStart
 	walEnd       walEndReader
 	keptFiles    keptFiles
-
-	jobStalls stallWatch
 }
 
 // Config is the argument of New. All fields but Watchdog and Env are required.
@@ -106,58 +104,58 @@ type Config struct {
 // New returns the manager of the local server. It does not attach to a running server yet. The caller must close it.
 func New(c Config) *Manager {
 	lifetime, cancel := context.WithCancel(context.Background())
-	env := environment{
-		cluster: c.Spec.Name, node: c.Node.Name, stateDir: c.DataDir, guardCommand: c.GuardCommand, log: c.Logger,
-		repositories: repositories.New(c.Record, c.DataDir), resolver: c.Resolver, lifetime: lifetime, warnings: c.Warnings,
+	env := local.Environment{
+		Cluster: c.Spec.Name, Node: c.Node.Name, StateDir: c.DataDir, GuardCommand: c.GuardCommand,
+		Repositories: repositories.New(c.Record, c.DataDir), Resolver: c.Resolver, Lifetime: lifetime,
+		Log: c.Logger, Warnings: c.Warnings,
 	}
-	env.repositories.Allow = c.Host.CheckRepository
+	env.Repositories.Allow = c.Host.CheckRepository
 	m := &Manager{
-		environment: env,
-		cancel:      cancel,
-		Lease:       &Lease{log: env.log, leaseDuration: c.Spec.Failover.Lease.Std()},
-		PrimaryWAL:  &PrimaryWAL{log: env.log},
-		clients:     &clientHolder{environment: env},
-		latest:      &latest{},
-		applied:     &appliedSerials{environment: env},
-		settings:    &startSettingsStore{environment: env},
-		passwords:   &passwordKeeper{environment: env},
-		needs:       needsChecker{log: env.log},
-		diagnoser:   diagnoser{log: env.log},
-		promotions:  promotionWatcher{log: env.log},
-		sync:        syncWatcher{log: env.log},
+		env:        env,
+		cancel:     cancel,
+		Lease:      local.NewLease(env.Log, c.Spec.Failover.Lease.Std()),
+		PrimaryWAL: &PrimaryWAL{log: env.Log},
+		latest:     &local.Latest{},
+		passwords:  roles.NewPasswordKeeper(env),
+		needs:      roles.NewNeedsChecker(env.Log),
+		diagnoser:  diagnoser{log: env.Log},
+		promotions: provision.NewPromotionWatcher(env.Log),
+		sync:       syncWatcher{log: env.Log},
 	}
-	policy := &hostPolicy{environment: env, allowed: c.Host}
-	m.Server = &Server{
-		environment: env, env: c.Env, configuredServer: c.server, existing: c.existing,
-		policy: policy, passwords: m.passwords, lease: m.Lease, exited: make(chan struct{}, 1),
-	}
-	m.walEnd = walEndReader{log: env.log, done: m.Server.signalExited}
-	m.Archive = &Archive{
-		environment: env, archiveLog: c.ArchiveLogger, server: m.Server, latest: m.latest, lease: m.Lease,
-	}
-	m.Databases = &DatabaseChecker{log: env.log, server: m.Server, latest: m.latest}
-	m.Backups = &Backups{environment: env, server: m.Server, latest: m.latest}
-	m.Summarizer = &Summarizer{environment: env, server: m.Server, latest: m.latest}
-	m.Disks = &Disks{environment: env, server: m.Server}
-	m.Scratch = &Scratch{environment: env, server: m.Server, primary: primaryLogin{env, m.latest, m.passwords}}
-	m.Objects = &Objects{environment: env, server: m.Server, latest: m.latest, policy: policy}
-	m.certificates = &certificateKeeper{environment: env, latest: m.latest}
-	m.control = &controller{
-		environment: env, watchdog: c.Watchdog, latest: m.latest, lease: m.Lease, clients: m.clients,
-		passwords: m.passwords, certificates: m.certificates, settings: m.settings, applied: m.applied,
-	}
-	m.data = &provisioner{
-		environment: env, server: m.Server, latest: m.latest, passwords: m.passwords, control: m.control,
-		archive: m.Archive, requestClone: c.RequestClone,
-	}
-	m.Upgrades = &Upgrades{
-		environment: env, server: m.Server, policy: policy, latest: m.latest, control: m.control,
-		fetchBundle: c.FetchBundle, reportNow: c.ReportNow,
-	}
-	m.Checker = &Checker{environment: env, server: m.Server, policy: policy, objects: m.Objects, upgrades: m.Upgrades}
-	m.releaser = &releaser{
-		environment: env, latest: m.latest, lease: m.Lease, passwords: m.passwords, control: m.control,
-	}
+	policy := local.NewPolicy(env, c.Host)
+	m.Server = local.NewServer(env, local.ServerConfig{
+		GuardEnv: c.Env, Configured: c.server, Existing: c.existing,
+		Policy: policy, Secrets: m.passwords.Secrets, Lease: m.Lease,
+	})
+	m.walEnd = walEndReader{log: env.Log, done: m.Server.SignalExited}
+	m.Archive = archive.New(env, c.ArchiveLogger, m.Server, m.latest, m.Lease)
+	m.Databases = &DatabaseChecker{log: env.Log, server: m.Server, latest: m.latest}
+	m.Backups = backupcheck.New(env, m.Server, m.latest)
+	m.Summarizer = archive.NewSummarizer(env, m.Server, m.latest)
+	m.Disks = disks.NewMonitor(env, m.Server)
+	m.Scratch = jobs.NewScratch(env, m.Server, m.latest, m.passwords)
+	m.Objects = declared.New(env, m.Server, m.latest, policy)
+	m.certificates = certificates.NewKeeper(env, m.latest)
+	m.control = control.New(env, control.Config{
+		Watchdog: c.Watchdog, Latest: m.latest, Lease: m.Lease, Passwords: m.passwords, Certificates: m.certificates,
+	})
+	m.data = provision.New(env, provision.Config{
+		Server: m.Server, Latest: m.latest, Passwords: m.passwords, Control: m.control,
+		Archive: m.Archive, RequestClone: c.RequestClone,
+	})
+	m.Upgrades = upgrades.New(env, upgrades.Config{
+		Server: m.Server, Policy: policy, Latest: m.latest, Control: m.control,
+		FetchBundle: c.FetchBundle, ReportNow: c.ReportNow,
+	})
+	m.Checker = hostcheck.New(env, hostcheck.Config{
+		Server: m.Server, Policy: policy, Objects: m.Objects, Upgrades: m.Upgrades,
+	})
+	m.releaser = release.New(env, release.Config{
+		Latest: m.latest, Lease: m.Lease, Passwords: m.passwords, Control: m.control,
+	})
+	m.Jobs = jobs.NewRunner(env, jobs.Config{
+		Server: m.Server, Latest: m.latest, Passwords: m.passwords, Archive: m.Archive,
+	})
 	return m
 }
 
@@ -187,8 +185,8 @@ func (c Config) server() state.Server {
 // Close releases the connections to the server, which keeps running.
 func (m *Manager) Close() {
 	m.cancel()
-	m.Server.close()
+	m.Server.Close()
 }
 
 // Exited implements agent.Host.
-func (m *Manager) Exited() <-chan struct{} { return m.Server.exited }
+func (m *Manager) Exited() <-chan struct{} { return m.Server.Exited() }

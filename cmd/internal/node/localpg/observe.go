@@ -13,6 +13,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/node/adopt"
+	"github.com/ramhq/ram/cmd/internal/node/control"
+	"github.com/ramhq/ram/cmd/internal/node/disks"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/upgrade"
@@ -31,13 +33,13 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	}
 	observed.ColdStartSerial = m.coldStart.Observe(a, observed.Server)
 	if observed.NeedsWALEnd(a) {
-		observed.WALEnd = m.walEnd.end(m.lifetime, m.Server.opened(), observed.Data)
+		observed.WALEnd = m.walEnd.end(m.env.Lifetime, m.Server.Opened(), observed.Data)
 	} else {
 		m.walEnd.reset()
 	}
-	m.latest.setObservation(observed)
-	m.clients.recordSenderAddrs(observed.Server.Senders)
-	m.Server.watch(observed.Server)
+	m.latest.SetObservation(observed)
+	m.control.Clients.RecordSenderAddrs(observed.Server.Senders)
+	m.Server.Watch(observed.Server)
 	m.warnAboutServer()
 	return observed, err
 }
@@ -45,23 +47,24 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 // warnAboutServer updates the warnings about features that the server has started without.
 func (m *Manager) warnAboutServer() {
 	var sockets, watchdog error
-	if dirs := m.settings.startSettings().UnusableSocketDirs; len(dirs) > 0 {
+	if dirs := m.control.Settings.Saved().UnusableSocketDirs; len(dirs) > 0 {
 		sockets = fmt.Errorf("it cannot write to %s", strings.Join(dirs, ", "))
 	}
-	m.warnings.Update(m.log, sockets, "PostgreSQL has no socket in some of unix_socket_directories",
+	m.env.Warnings.Update(m.env.Log, sockets, "PostgreSQL has no socket in some of unix_socket_directories",
 		"create them for PostgreSQL's user or remove them from the spec, and restart the node")
-	if inst := m.Server.opened(); inst != nil {
+	if inst := m.Server.Opened(); inst != nil {
 		watchdog = inst.Process.WatchdogError()
 	}
-	m.warnings.Update(m.log, watchdog, "the kernel watchdog cannot be used, so a frozen machine will not be reset",
+	m.env.Warnings.Update(m.env.Log, watchdog,
+		"the kernel watchdog cannot be used, so a frozen machine will not be reset",
 		"load its driver or free the device, and restart the node")
 }
 
 // observe implements Observe. On error it returns a partial observation.
 func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {
 	var observed nodeplan.HostState
-	m.Server.task.Store(a.Upgrade)
-	inst, err := m.Server.instance(ctx, a.Server)
+	m.Server.SetUpgradeTask(a.Upgrade)
+	inst, err := m.Server.InstanceFor(ctx, a.Server)
 	if err != nil {
 		return observed, err
 	}
@@ -75,10 +78,10 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 		observed.UsedStartPermit, _, err = inst.History.LastStart()
 		return observed, err
 	}
-	probe, cancel := context.WithTimeout(ctx, probeTimeout)
+	probe, cancel := context.WithTimeout(ctx, control.ProbeTimeout)
 	defer cancel()
 	observed.Server, err = inst.Monitor.Probe(probe, pgconf.WatchedSettings())
-	observed.Server.Settings = m.settings.restoreListenName(observed.Server.Settings)
+	observed.Server.Settings = m.control.Settings.RestoreListenName(observed.Server.Settings)
 	switch {
 	case err == nil:
 	case observed.Server.State == pg.ServerRunning:
@@ -101,28 +104,27 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	// The PID alone proves nothing: after a reboot another server may have the same one.
 	observed.Promoting = observed.Server.Recovery && observed.Server.PID == promotedPID &&
 		observed.StartedSerial <= observed.UsedStartPermit
-	observed.ManuallyPromoted = m.promotions.detect(ctx, inst, a, observed)
-	m.applied.restoreAppliedSerial(observed)
-	m.control.stuckRestart = m.control.stuckRestart.Remaining(a, observed.Server)
-	observed.StuckRestart = m.control.stuckRestart
-	observed.HasReplacedDataDir = inst.Data.HasReplaced() || m.data.hasPreviousData(a)
-	observed.AppliedSerial, observed.NoSpace = m.applied.serial(), m.Disks.full()
+	observed.ManuallyPromoted = m.promotions.Detect(ctx, inst, a, observed)
+	m.control.Applied.RestoreAppliedSerial(observed)
+	observed.StuckRestart = m.control.UpdateStuckRestart(a, observed.Server)
+	observed.HasReplacedDataDir = inst.Data.HasReplaced() || m.data.HasPreviousData(a)
+	observed.AppliedSerial, observed.NoSpace = m.control.Applied.Serial(), m.Disks.Full()
 	m.PrimaryWAL.advanceSlots(ctx, inst, a, observed)
-	rec := m.repositories.Record()
-	m.passwords.update(ctx, inst, rec, a, observed)
-	m.certificates.update(inst, rec, a, observed)
-	observed.Drift = append(observed.Drift, m.needs.drift(ctx, inst, rec.Secrets, a, observed)...)
+	rec := m.env.Record()
+	m.passwords.Update(ctx, inst, rec, a, observed)
+	m.certificates.Update(inst, rec, a, observed)
+	observed.Drift = append(observed.Drift, m.needs.Drift(ctx, inst, rec.Secrets, a, observed)...)
 	m.diagnoser.diagnose(ctx, inst, rec.Spec, observed)
 	m.diagnoser.addOverrideDrift(rec.Spec, a, &observed)
-	m.Archive.update(a, observed)
-	m.Upgrades.update(inst, rec, a, observed)
-	m.settings.learnStartSettings(a, observed)
+	m.Archive.Update(a, observed)
+	m.Upgrades.Update(inst, rec, a, observed)
+	m.control.Settings.LearnStartSettings(a, observed)
 	return observed, nil
 }
 
 // Ping implements agent.Host.
 func (m *Manager) Ping(ctx context.Context) pg.ServerState {
-	inst := m.Server.opened()
+	inst := m.Server.Opened()
 	if inst == nil {
 		return pg.ServerUnknown
 	}
@@ -146,14 +148,14 @@ func (m *Manager) PrimaryOnly(ctx context.Context) pg.PrimaryOnly {
 // Statistics returns the local server's statistics, or nil unless it is a running primary or a streaming standby. It
 // may be called at any time.
 func (m *Manager) Statistics(ctx context.Context) []instance.Statistic {
-	inst, server := m.Server.opened(), m.latest.observation().Server
+	inst, server := m.Server.Opened(), m.latest.Observation().Server
 	// A standby without an upstream may be about to be promoted.
 	if inst == nil || server.State != pg.ServerRunning || server.Recovery && !server.Receiver.Streaming() {
 		return nil
 	}
 	statistics, err := inst.Monitor.Statistics(ctx)
 	if err != nil {
-		m.log.Debug().Err(err).Msg("could not read the statistics of PostgreSQL")
+		m.env.Log.Debug().Err(err).Msg("could not read the statistics of PostgreSQL")
 	}
 	return statistics
 }
@@ -163,8 +165,8 @@ func (m *Manager) Statistics(ctx context.Context) []instance.Statistic {
 func (m *Manager) observeFiles(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState,
 ) (promotedPID int, err error) {
-	observed.LoadedSerial = serialIn(observed.Server, pgconf.SerialSetting)
-	observed.StartedSerial = serialIn(observed.Server, pgconf.StartedSetting)
+	observed.LoadedSerial = control.SerialIn(observed.Server, pgconf.SerialSetting)
+	observed.StartedSerial = control.SerialIn(observed.Server, pgconf.StartedSetting)
 	if observed.UsedStartPermit, promotedPID, err = inst.History.LastStart(); err != nil {
 		return 0, err
 	}
@@ -184,15 +186,42 @@ func (m *Manager) observeFiles(
 	// If the server has loaded the assignment's configuration, ramd has written it. Files that then lack the
 	// assignment's serial were changed externally.
 	if a.Serial > 0 && (observed.WrittenSerial == a.Serial || observed.LoadedSerial == a.Serial) {
-		paths := m.control.configPaths(inst, a, *observed)
+		paths := m.control.ConfigPaths(inst, a, *observed)
 		observed.Drift, observed.KeptDrift = pgconf.FindDrift(a, paths, observed.Files)
 		observed.FilesOutdated = pgconf.Outdated(a, paths, observed.Files)
 	}
-	observed.Rejected = m.settings.startSettings().Rejected.Report(a)
+	observed.Rejected = m.control.Settings.Saved().Rejected.Report(a)
 	if a.Adoption != nil {
 		return promotedPID, adopt.Observe(inst, a, observed)
 	}
 	return promotedPID, nil
+}
+
+// observeReleased completes the observation of a server that is being released.
+func (m *Manager) observeReleased(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState,
+) (err error) {
+	r, known, err := m.releaser.ReadState(inst)
+	if err != nil {
+		return err
+	}
+	if r.Done {
+		observed.ReleasedTo = r.RunsAs()
+		observed.Data, err = inst.Data.Inspect(ctx)
+	} else {
+		_, err = m.observeFiles(ctx, inst, a, observed)
+		m.Archive.Update(a, *observed) // the server archives until it is restarted without ram
+		// The server may stay under the guard for days if its release has failed.
+		if observed.Server.Guarded {
+			m.PrimaryWAL.advanceSlots(ctx, inst, a, *observed)
+			m.certificates.Update(inst, m.env.Record(), a, *observed)
+		}
+	}
+	observed.ReleasePrepared = known && r.Failed == ""
+	if r.Run >= a.Release.Run {
+		observed.ReleaseFailed = r.Failed
+	}
+	return err
 }
 
 var startedOption = regexp.MustCompile(regexp.QuoteMeta(pgconf.StartedSetting) + `=(\d+)`)
@@ -206,15 +235,6 @@ func startedSerialOnDisk(inst *instance.Instance) uint64 {
 		return 0
 	}
 	n, _ := strconv.ParseUint(string(match[1]), 10, 64)
-	return n
-}
-
-// serialIn returns the assignment serial in a setting of the server, or zero.
-func serialIn(s pg.Server, setting string) uint64 {
-	n, err := strconv.ParseUint(s.Settings[setting], 10, 64)
-	if err != nil {
-		return 0
-	}
 	return n
 }
 
@@ -268,20 +288,20 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, inst *instance.Insta
 // AddToReport adds to r the state of the archive, unusable backups, disk space, retained files, the superuser role for
 // operators, and the leftovers of a removed node.
 func (m *Manager) AddToReport(r *state.Report) {
-	m.Objects.addToReport(r)
-	r.SuperuserRole, r.FileSystems = m.needs.superuserRole(), m.Disks.latest()
-	m.Backups.addToReport(r)
+	m.Objects.AddToReport(r)
+	r.SuperuserRole, r.FileSystems = m.needs.SuperuserRole(), m.Disks.Latest()
+	m.Backups.AddToReport(r)
 	r.Diagnostics = m.diagnoser.report(r.Server)
 	r.Databases = m.Databases.report(r.Server)
-	m.certificates.addToReport(r)
-	m.Archive.addToReport(r)
-	m.Upgrades.addToReport(r)
-	r.FreeSpace, r.Kept = freeSpace(m.Server.dataDir()), m.kept()
+	m.certificates.AddToReport(r)
+	m.Archive.AddToReport(r)
+	m.Upgrades.AddToReport(r)
+	r.FreeSpace, r.Kept = disks.FreeSpace(m.Server.DataDir()), m.kept()
 	if r.Activity != nil {
-		r.Activity.Stall = m.data.restoreStalls.stall()
+		r.Activity.Stall = m.data.RestoreStalls.Stall()
 	}
 	if r.Job != nil {
-		r.Job.Stall = m.jobStalls.stall()
+		r.Job.Stall = m.Jobs.Stall()
 	}
 	if r.Retired {
 		remains := m.Leftovers()
@@ -291,7 +311,7 @@ func (m *Manager) AddToReport(r *state.Report) {
 
 // Probe implements agent.Host. A server that rejects the write counts as responsive.
 func (m *Manager) Probe(ctx context.Context) error {
-	inst := m.Server.opened()
+	inst := m.Server.Opened()
 	if inst == nil {
 		return nil
 	}

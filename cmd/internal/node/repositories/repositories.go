@@ -1,6 +1,6 @@
 // Package repositories opens the backup repositories in the cluster's spec by name, and prevents writes to another
-// cluster's repository or below an empty mount point. It also chooses the backup for a restore. The daemon and localpg
-// use it; package pg/backup implements the repositories.
+// cluster's repository or below an empty mount point. It also chooses the backup for a restore. The daemon and the
+// other node packages use it; package pg/backup implements the repositories.
 package repositories
 
 import (

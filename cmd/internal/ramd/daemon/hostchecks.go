@@ -87,7 +87,7 @@ func (m *membership) checkRestore(ctx context.Context, a state.Assignment) (bloc
 	if m.host == nil || a.Restore() == nil {
 		return "", nil
 	}
-	return m.host.Checker.CheckRestore(ctx, a), nil
+	return m.host.CheckRestore(ctx, a), nil
 }
 
 // primaryOnly handles operator.Calls.PrimaryOnly.
@@ -132,6 +132,6 @@ func (m *membership) checkUpgrade(_ context.Context, r peer.CheckUpgradeRequest)
 	if m.host == nil {
 		return struct{}{}, errors.New("its ramd was started as a witness: restart it with the current spec")
 	}
-	m.host.CheckUpgrade(r.ID, &r.Spec)
+	m.host.Upgrades.Check(r.ID, &r.Spec)
 	return struct{}{}, nil
 }

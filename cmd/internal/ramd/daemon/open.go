@@ -217,7 +217,7 @@ func (m *membership) openAgent(host hostfile.Host) {
 			Record: m.store.Record, RequestClone: m.requestClone, Resolver: m.resolver,
 			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive), Warnings: m.warnings,
 		})
-		cfg.Host, cfg.JobRunner = m.host, localpg.NewJobRunner(m.host)
+		cfg.Host, cfg.JobRunner = m.host, m.host.Jobs
 		m.pooler = pooler.NewNode(pooler.Config{
 			Node: m.start.Node.Name, DataDir: m.dataDir, Command: m.opts.PoolerCommand,
 			Record: m.store.Record, Changed: m.store.Changed, Instance: m.host.Server.Instance, Resolver: m.resolver,

@@ -1,0 +1,180 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Archive runs the WAL service of the local server. It is safe for concurrent use.
+type Archive struct {
+	env        local.Environment
+	archiveLog zerolog.Logger
+	server     *local.Server
+	latest     *local.Latest
+	lease      *local.Lease
+	// observedSystem is the system identifier of the data directory at the last observation, or zero.
+	observedSystem atomic.Uint64
+
+	// service is nil until Serve has started one.
+	service atomic.Pointer[walService]
+	// lastStreaming is when the server was last observed to be streaming, or not to be a running standby. Only Update,
+	// which the agent's goroutine calls, uses it.
+	lastStreaming time.Time
+}
+
+// New returns an Archive, which moves no WAL until Serve runs. archiveLog is for the archiving and restoring of WAL.
+func New(
+	env local.Environment, archiveLog zerolog.Logger, server *local.Server, latest *local.Latest, lease *local.Lease,
+) *Archive {
+	return &Archive{env: env, archiveLog: archiveLog, server: server, latest: latest, lease: lease}
+}
+
+// Serve moves WAL between PostgreSQL and the repository until ctx is done, and then returns nil. It retries until it
+// can create the directory for its socket, which requires PostgreSQL's system user to exist.
+func (ar *Archive) Serve(ctx context.Context) error {
+	for ctx.Err() == nil {
+		err := ar.runWALService(ctx)
+		if ctx.Err() != nil {
+			return nil
+		}
+		if errors.Is(err, errRepositoryChanged) {
+			continue
+		}
+		ar.warnUnserved(err)
+		clock.Sleep(ctx, 5*time.Second)
+	}
+	return nil
+}
+
+// warnUnserved records whether the WAL service runs. Only a cluster with a repository needs it.
+func (ar *Archive) warnUnserved(err error) {
+	if c := ar.env.Record().Spec; c == nil || len(c.Repositories) == 0 {
+		err = nil
+	}
+	ar.env.Warnings.Update(ar.env.Log, err, "PostgreSQL can neither archive WAL nor restore it from the repository",
+		"remove the cause, and ramd retries")
+}
+
+func (ar *Archive) runWALService(ctx context.Context) error {
+	inst, err := ar.server.Instance(ctx)
+	if err != nil {
+		return err
+	}
+	if err := inst.PrepareStateDir(); err != nil {
+		return err
+	}
+	service, err := newWALService(ar, inst.SystemUser())
+	if err != nil {
+		return err
+	}
+	ar.service.Store(service)
+	// A service that cannot listen fails at once, which must not resolve the warning.
+	defer time.AfterFunc(time.Second, func() { ar.warnUnserved(nil) }).Stop()
+	return service.run(ctx)
+}
+
+// wakeArchiver wakes PostgreSQL's archiver in the background.
+func (ar *Archive) wakeArchiver() {
+	inst := ar.server.Opened()
+	if inst == nil {
+		return
+	}
+	go func() {
+		ctx, cancel := context.WithTimeout(ar.env.Lifetime, 10*time.Second)
+		defer cancel()
+		if err := inst.Replication.WakeArchiver(ctx); err != nil {
+			ar.archiveLog.Debug().Err(err).Msg("could not wake the archiver of PostgreSQL; it continues within a minute")
+		}
+	}()
+}
+
+// Update passes the server's state to the WAL service.
+func (ar *Archive) Update(a state.Assignment, observed nodeplan.HostState) {
+	now := time.Now()
+	ar.observedSystem.Store(uint64(observed.Data.SystemID))
+	ar.latest.SetAssignment(a)
+	if !nodeplan.LacksStream(a, observed.Server) {
+		ar.lastStreaming = now
+	}
+	if service := ar.service.Load(); service != nil {
+		service.update(a, observed, now.Sub(ar.lastStreaming))
+	}
+}
+
+// assignedSystem returns the system whose WAL this node archives and fetches. It differs from the cluster's on a standby
+// that stays on the old version after a major upgrade.
+func (ar *Archive) assignedSystem() pg.SystemID {
+	return cmp.Or(ar.latest.Assignment().SystemID, ar.env.Record().SystemID)
+}
+
+// role returns the local server's role in archiving. It is called frequently.
+func (ar *Archive) role() wal.Role {
+	a, stopping := ar.latest.Activity()
+	// Before a restore replaces a primary, its last WAL still has to be archived.
+	restoring := a.Data.KeepOldCopy
+	hasLease := ar.lease.Holds(a.Term)
+	switch {
+	case pgconf.HasExternalArchiver(a): // another tool archives the files in pg_wal
+		return wal.NoRole
+	case stopping && !restoring, a.Role() == state.RoleRetired, a.Detached() && !restoring:
+		return wal.Stopping
+	case a.Role() == state.RolePrimary && !hasLease && !restoring:
+		return wal.NoRole
+	case a.Role() == state.RolePrimary, restoring:
+		return wal.Primary
+	case a.Role() == state.RoleStandby:
+		return wal.Standby
+	}
+	return wal.NoRole
+}
+
+// AddToReport adds the state of archiving, if the WAL service has started. r must already describe the server.
+func (ar *Archive) AddToReport(r *state.Report) {
+	if service := ar.service.Load(); service != nil {
+		r.Archive, r.SinceArchiveFetch = service.report(r), service.sinceFetch()
+	}
+}
+
+// EnableRestoreCommand lets pg_rewind get WAL from the repository until disable is called. It
+// returns false if there is no archive.
+func (ar *Archive) EnableRestoreCommand() (enabled bool, disable func()) {
+	service := ar.service.Load()
+	if service == nil || service.repository() == "" {
+		return false, func() {}
+	}
+	if err := service.restore.Enable(); err != nil {
+		ar.env.Log.Warn().Err(err).
+			Msg("could not enable the restore_command of PostgreSQL; pg_rewind runs without WAL from the repository")
+		return false, func() {}
+	}
+	return true, func() {
+		if err := service.restore.Disable(); err != nil {
+			ar.env.Log.Warn().Err(err).Msg("could not disable the restore_command of PostgreSQL; retrying")
+		}
+	}
+}
+
+// AwaitBacklog waits until all currently completed WAL files have been archived. It returns an error if that takes
+// longer than timeout, or if the WAL service has not started.
+func (ar *Archive) AwaitBacklog(ctx context.Context, timeout time.Duration) error {
+	service := ar.service.Load()
+	if service == nil {
+		return errors.New("WAL archiving has not started")
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errors.New("WAL archiving is too slow"))
+	defer cancel()
+	return service.archiver.AwaitBacklog(ctx)
+}

@@ -1,0 +1,272 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// walService moves WAL between the local PostgreSQL and the repository of the spec's archive block. PostgreSQL runs
+// "ramd wal" as its archive_command and restore_command, and "ramd wal" sends each request to the walService through a
+// socket.
+type walService struct {
+	archive      *Archive
+	user         sysuser.User
+	repositories repositories.Set // for the system that was assigned when the service started
+	archiver     *wal.Archiver
+	fetcher      *wal.Fetcher
+	restore      wal.RestoreSwitch
+	// observed is signaled after each observation of the host. Its capacity is 1.
+	observed chan struct{}
+	// lastFetch is when PostgreSQL last fetched a WAL segment from the repository, in Unix nanoseconds, or zero.
+	// Timeline history files do not count as progress.
+	lastFetch atomic.Int64
+	// rewinding is set while pg_rewind may request WAL.
+	rewinding atomic.Bool
+	// histories caches a wal.ClusterHistory for each pg.Timeline.
+	histories sync.Map
+}
+
+// newWALService returns a service that the caller runs, for a server that runs as the given user. The directory for its
+// socket has to exist.
+func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
+	s := &walService{
+		archive: ar, user: user, repositories: ar.env.Repositories,
+		restore:  wal.NewRestoreSwitch(user, filepath.Join(ar.env.RunDir(), local.RestoreSwitch)),
+		observed: make(chan struct{}, 1),
+	}
+	s.repositories.System = ar.assignedSystem()
+	log := ar.archiveLog
+	var err error
+	s.archiver, err = wal.NewArchiver(wal.ArchiverConfig{
+		Open: func(ctx context.Context) (*backup.Repository, error) {
+			return s.repositories.OpenForWriting(ctx, s.repository())
+		},
+		Dir: ar.server.WALDir, Role: s.role, MarkerDir: filepath.Join(ar.env.RunDir(), local.ArchivedMarkers),
+		User: user, Logger: log, Wake: ar.wakeArchiver,
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.fetcher, err = wal.NewFetcher(wal.FetcherConfig{
+		Open:  func(ctx context.Context) (*backup.Repository, error) { return s.repositories.Open(ctx, s.repository()) },
+		Spool: filepath.Join(ar.env.StateDir, "wal-spool"), Logger: log,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return s, s.restore.Disable()
+}
+
+// servesData reports whether the service is for the system of the local data directory. If it is not, no file may be
+// archived or fetched: WAL file names repeat after a major upgrade, and a history file does not identify its system.
+func (s *walService) servesData() bool {
+	observed := pg.SystemID(s.archive.observedSystem.Load())
+	return s.repositories.System == s.archive.assignedSystem() && (observed == 0 || observed == s.repositories.System)
+}
+
+// role returns the local server's role in archiving. It is called frequently.
+func (s *walService) role() wal.Role {
+	role := s.archive.role()
+	if role != wal.Stopping && !s.servesData() {
+		return wal.NoRole
+	}
+	return role
+}
+
+// repository returns the name of the repository that WAL is archived to, or an empty string.
+func (s *walService) repository() string {
+	c := s.repositories.Record().Spec
+	if c == nil || c.Archive == nil {
+		return ""
+	}
+	return c.Archive.Repository
+}
+
+// run serves PostgreSQL's commands until ctx is done or the repository changes.
+func (s *walService) run(ctx context.Context) error {
+	service, err := wal.Listen(wal.ServiceConfig{
+		Socket: filepath.Join(s.archive.env.RunDir(), local.WALSocket), User: s.user,
+		Push: s.archiver.Push, Fetch: s.fetch, Logger: s.archive.archiveLog,
+	})
+	if err != nil {
+		return fmt.Errorf("listen for PostgreSQL's archive_command: %w", err)
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return service.Serve(ctx) })
+	group.Go(func() error { return s.archiver.Run(ctx) })
+	group.Go(func() error { return s.fetcher.Run(ctx) })
+	group.Go(func() error { return s.awaitRepositoryChange(ctx) })
+	return group.Wait()
+}
+
+// errRepositoryChanged stops a walService that must be restarted, because its repository or system has changed or its
+// socket was deleted. After such a change, files that were archived to the old destination may be missing from the new
+// one.
+var errRepositoryChanged = errors.New("the repository of the archive has changed")
+
+// specCheckInterval is how often the repository is compared with the spec while the host is not
+// observed, for example during a restore.
+const specCheckInterval = 5 * time.Second
+
+func (s *walService) awaitRepositoryChange(ctx context.Context) error {
+	name := s.repository()
+	initial, _ := s.repositories.Find(name)
+	keyVersion := repositories.KeyFileVersion(initial)
+	ticker := time.NewTicker(specCheckInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.observed:
+		case <-ticker.C:
+		}
+		currentName := s.repository()
+		if current, _ := s.repositories.Find(currentName); currentName != name ||
+			!reflect.DeepEqual(current, initial) || repositories.KeyFileVersion(current) != keyVersion {
+			return errRepositoryChanged
+		}
+		if s.repositories.System != s.archive.assignedSystem() {
+			return errRepositoryChanged
+		}
+		if _, err := os.Lstat(filepath.Join(s.archive.env.RunDir(), local.WALSocket)); errors.Is(err, fs.ErrNotExist) {
+			return errRepositoryChanged
+		}
+	}
+}
+
+func (s *walService) fetch(ctx context.Context, name string) (*os.File, error) {
+	if !s.servesData() {
+		return nil, wal.ErrNoRole
+	}
+	file, err := s.fetcher.Open(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if s.isAbandoned(ctx, name, file) {
+		file.Close()
+		return nil, fmt.Errorf("%w: %s belongs to a timeline that the cluster has abandoned", wal.ErrNotFound, name)
+	}
+	if f, err := pg.ParseWALFile(name); err == nil && f.Kind == pg.WALSegment {
+		s.lastFetch.Store(time.Now().UnixNano())
+	}
+	return file, nil
+}
+
+// isAbandoned reports whether a segment is outside the history of the current timeline. A standby may request such a
+// segment before it has received the new timeline from the primary, and would diverge from the primary by replaying it.
+// pg_rewind needs such segments, so isAbandoned returns false during a rewind.
+func (s *walService) isAbandoned(ctx context.Context, name string, file *os.File) bool {
+	info, err := file.Stat()
+	rec := s.repositories.Record()
+	if err != nil || s.rewinding.Load() || rec.SystemID != s.repositories.System {
+		return false
+	}
+	for t := rec.Timeline; t > 1; t-- {
+		if history, known := s.historyOf(ctx, t); known {
+			return history.IsAbandoned(name, info.Size())
+		}
+	}
+	return false
+}
+
+// historyOf returns the history of a timeline, if the repository has it. A history never changes, so it is cached.
+func (s *walService) historyOf(ctx context.Context, t pg.Timeline) (wal.ClusterHistory, bool) {
+	if history, ok := s.histories.Load(t); ok {
+		return history.(wal.ClusterHistory), true
+	}
+	file, err := s.fetcher.Open(ctx, fmt.Sprintf("%08X.history", uint32(t)))
+	if err != nil {
+		return wal.ClusterHistory{}, false
+	}
+	defer file.Close()
+	text, err := io.ReadAll(file)
+	if err != nil {
+		return wal.ClusterHistory{}, false
+	}
+	history, known, err := wal.ParseClusterHistory(t, string(text))
+	if err != nil || !known {
+		return wal.ClusterHistory{}, false
+	}
+	s.histories.Store(t, history)
+	return history, true
+}
+
+// sinceFetch returns the time since PostgreSQL last got a WAL segment from the repository, or zero if
+// it never has.
+func (s *walService) sinceFetch() time.Duration {
+	if at := s.lastFetch.Load(); at != 0 {
+		return max(time.Since(time.Unix(0, at)), 1)
+	}
+	return 0
+}
+
+// report returns the state of archiving on a primary, and nil on other nodes.
+func (s *walService) report(r *state.Report) *state.ArchiveReport {
+	if r.Server.State != pg.ServerRunning || r.Server.Recovery {
+		return nil
+	}
+	if s.repository() == "" {
+		return s.externalReport()
+	}
+	archived := s.archiver.State()
+	report := &state.ArchiveReport{
+		Backlog: archived.Backlog, Bytes: archived.Bytes, Oldest: archived.Oldest, Last: archived.Last, LastAt: archived.LastAt,
+		Failure: archived.Error,
+	}
+	if archived.Error != "" && !archived.ErrorSince.IsZero() {
+		report.Failing = time.Since(archived.ErrorSince)
+	}
+	return report
+}
+
+// externalReport returns the backlog of an external archiving tool, or nil if the spec configures none.
+func (s *walService) externalReport() *state.ArchiveReport {
+	if !pgconf.HasExternalArchiver(s.repositories.Record().Assignments[s.archive.env.Node]) {
+		return nil
+	}
+	waiting := s.archiver.State()
+	return state.BacklogReport(waiting.Backlog, waiting.Bytes, waiting.Oldest)
+}
+
+// update enables restore_command while the repository may have WAL that the server needs. It is
+// disabled otherwise, because each unnecessary request delays a failover by milliseconds.
+func (s *walService) update(a state.Assignment, observed nodeplan.HostState, notStreamingFor time.Duration) {
+	select {
+	case s.observed <- struct{}{}:
+	default:
+	}
+	s.rewinding.Store(observed.Data.Rewinding)
+	enable := s.repository() != "" && nodeplan.MayFetchWAL(a, observed, notStreamingFor)
+	if enable != s.restore.Disabled() {
+		return // already in the desired state
+	}
+	change, what := s.restore.Disable, "disable"
+	if enable {
+		change, what = s.restore.Enable, "enable"
+	}
+	if err := change(); err != nil {
+		s.archive.env.Log.Warn().Err(err).Msgf("could not %s the restore_command of PostgreSQL; retrying", what)
+	}
+}

@@ -1,0 +1,44 @@
+package archive
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/nodetest"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+func TestNoWALIsArchivedOrFetchedForAnotherSystem(t *testing.T) {
+	for _, rule := range []struct {
+		name                        string
+		service, assigned, observed pg.SystemID
+		want                        wal.Role
+	}{
+		{"a standby of the current system", 18, 18, 18, wal.Standby},
+		{"a standby that stays on the old version", 15, 15, 15, wal.Standby},
+		{"the data directory has not been replaced yet", 18, 18, 15, wal.NoRole},
+		{"the service has not been restarted yet", 15, 18, 18, wal.NoRole},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			ar := &Archive{env: nodetest.UpgradedRepository(t), latest: &local.Latest{}, lease: &local.Lease{}}
+			ar.latest.SetAssignment(state.Assignment{
+				SystemID: rule.assigned,
+				Duty:     state.Follow{Upstream: &state.Upstream{}}.Duty(),
+			})
+			ar.observedSystem.Store(uint64(rule.observed))
+			s := &walService{archive: ar, repositories: ar.env.Repositories}
+			s.repositories.System = rule.service
+			if got := s.role(); got != rule.want {
+				t.Errorf("the role is %d, want %d", got, rule.want)
+			}
+			if rule.want == wal.NoRole {
+				if _, err := s.fetch(t.Context(), "00000002.history"); !errors.Is(err, wal.ErrNoRole) {
+					t.Errorf("fetch returned %v", err)
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,326 @@
+package certificates
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// certificateFile caches the file with the server's certificate and key.
+type certificateFile struct {
+	// current is the cached certificate, last checked at checkedAt. purpose is the cache key: the required names and
+	// the CA's secret, or the paths of an operator-provided certificate and its CA.
+	current transport.ServerCertificate
+	// names are the host names and addresses in current. They are set only if one of the cluster's CAs signed current,
+	// because they cannot be trusted otherwise.
+	names     []string
+	purpose   string
+	checkedAt time.Time
+	// problem is the reason why other nodes reject an operator-provided certificate, or empty.
+	problem string
+	// expiryWarning is a warning if the certificate expires soon.
+	expiryWarning string
+	operatorFile  string // path of an operator-provided certificate; empty if ramd issued it
+}
+
+// certificate is the verification state of the server's certificate.
+type certificate struct {
+	// version is the state.Rotation.Version of the cluster secrets from which the signing CA is derived.
+	version uint64
+	// verifiedFor identifies the postmaster and certificate that this ramd checked. verified and problem are the
+	// result.
+	verifiedFor   presentedCertificate
+	verified      bool
+	problem       string
+	expiryWarning string // see certificateFile
+	inUse         []state.Certificate
+	checking      bool
+	failures      int // consecutive failed checks
+	checkAt       time.Time
+}
+
+// presentedCertificate is a postmaster with its certificate.
+type presentedCertificate struct {
+	pid  int
+	text string
+}
+
+const (
+	certificateInterval = time.Minute // between checks of the certificate's age
+	certificateTimeout  = 2 * time.Second
+	// certificateFailures is the number of failed checks after which a problem is reported. They take about 5 s, which
+	// gives a server time to start.
+	certificateFailures = 10
+)
+
+const withoutOpenSSL = `PostgreSQL is built without OpenSSL, so it cannot use TLS: ` +
+	`install another build, or write tls = "off" in the postgres block`
+
+// Keeper issues, renews and verifies the server's certificate. Only the agent's goroutine calls Update and Ensure; the
+// other methods are safe for concurrent use.
+type Keeper struct {
+	env             local.Environment
+	latest          *local.Latest
+	certificateFile certificateFile // used only by the agent's goroutine
+
+	mu          sync.Mutex // guards the fields below
+	certificate certificate
+}
+
+// NewKeeper returns a Keeper that has not read or verified a certificate yet.
+func NewKeeper(env local.Environment, latest *local.Latest) *Keeper {
+	return &Keeper{env: env, latest: latest}
+}
+
+// Update renews the certificate of a running server when due, and verifies that the server presents it.
+func (k *Keeper) Update(inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) {
+	running := observed.Server.State == pg.ServerRunning
+	if a.TLS == state.TLSOff || !running {
+		unable := a.TLS == state.TLSOff && !inst.SupportsTLS()
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		c := &k.certificate
+		c.version, c.verified, c.inUse = rec.Rotation.Version, false, nil
+		if a.TLS == state.TLSOff {
+			c.expiryWarning = ""
+			k.warnOfRenewal(nil)
+		}
+		if unable {
+			c.problem = withoutOpenSSL
+		} else if a.TLS == state.TLSOff || c.problem != withoutOpenSSL {
+			c.problem = ""
+		}
+		return
+	}
+	current, replaced, err := k.Ensure(inst, a, false)
+	if err == nil && replaced {
+		err = inst.Process.Reload()
+	}
+	if k.warnOfRenewal(err); err != nil {
+		return
+	}
+	if observed.LoadedSerial != a.Serial {
+		return // the server may not have loaded the TLS settings yet
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	c := &k.certificate
+	presented := presentedCertificate{observed.Server.PID, string(current.PEM)}
+	if a.TLSCAFile != "" { // the certificate does not depend on the cluster's secrets
+		c.version = rec.Rotation.Version
+	}
+	c.expiryWarning = k.certificateFile.expiryWarning
+	if ends := current.Expiry(); !ends.IsZero() {
+		c.inUse = []state.Certificate{state.NewCertificate(state.ForPostgres, k.certificateFile.operatorFile, ends, time.Now())}
+	}
+	if k.certificateFile.problem != "" { // the certificate may have expired since it was verified
+		c.problem, c.verified, c.verifiedFor = k.certificateFile.problem, false, presentedCertificate{}
+		return
+	}
+	if c.verifiedFor == presented {
+		c.version, c.verified = rec.Rotation.Version, true
+		return
+	}
+	c.verified = false
+	if !c.checking && time.Now().After(c.checkAt) {
+		c.checking = true
+		go k.checkCertificate(inst, a, current, presented)
+	}
+}
+
+func (k *Keeper) warnOfRenewal(err error) {
+	k.env.Warnings.Update(k.env.Log, err, "could not renew the certificate of PostgreSQL",
+		"remove the cause, and ramd retries")
+}
+
+// Version returns the version of the cluster secrets from which the CA of the server's certificate is derived.
+func (k *Keeper) Version() uint64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.certificate.version
+}
+
+// AddToReport adds the result of the latest verification, and the expiry of the certificate in use.
+func (k *Keeper) AddToReport(r *state.Report) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	r.TLSVerified, r.TLSProblem = k.certificate.verified, k.certificate.problem
+	r.CertificateProblem = cmp.Or(r.CertificateProblem, k.certificate.expiryWarning)
+	r.Certificates = slices.Concat(r.Certificates, k.certificate.inUse)
+}
+
+// checkCertificate connects to the local server as another node would.
+func (k *Keeper) checkCertificate(
+	inst *instance.Instance, a state.Assignment, want transport.ServerCertificate, presented presentedCertificate,
+) {
+	ctx, cancel := context.WithTimeout(k.env.Lifetime, certificateTimeout)
+	defer cancel()
+	caCerts, err := readLinked(inst.SystemUser(), cmp.Or(a.TLSCAFile, k.env.CAFile()))
+	if err == nil {
+		addr := transport.Address(k.env.Resolver.Address(a.Server.Host), a.Server.Port)
+		err = transport.VerifyPostgres(ctx, addr, a.Server.Host, want, caCerts)
+	}
+	if errors.Is(err, transport.ErrOtherCertificate) {
+		err = errors.Join(err, inst.Process.Reload())
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	c := &k.certificate
+	c.checking = false
+	if err == nil {
+		c.verifiedFor, c.verified, c.problem, c.failures = presented, true, "", 0
+		return
+	}
+	c.failures++
+	c.checkAt = time.Now().Add(min(time.Duration(c.failures)*100*time.Millisecond, 5*time.Second))
+	if c.failures >= certificateFailures {
+		c.problem = fmt.Sprintf("could not verify the certificate of PostgreSQL: %v: see %s", err, inst.LogFile())
+	}
+}
+
+// Ensure ensures that the server has a certificate for its addresses from the cluster's CA. It returns the
+// certificate and whether it was replaced. If reread is set, it reads the file even if the cache is fresh.
+func (k *Keeper) Ensure(
+	inst *instance.Instance, a state.Assignment, reread bool,
+) (current transport.ServerCertificate, replaced bool, err error) {
+	if a.TLSCAFile != "" {
+		return k.operatorCertificate(inst, a)
+	}
+	now, rec, f := time.Now(), k.env.Record(), &k.certificateFile
+	purpose := func() string { return strings.Join(append(k.certificateNames(a), rec.Secrets.CASecret()), "\n") }
+	known := f.purpose == purpose() && now.Sub(f.checkedAt) < certificateInterval
+	if known && !reread {
+		return f.current, false, nil
+	}
+	text, _, err := inst.SystemUser().ReadFile(inst.CertificateFile())
+	switch {
+	case err != nil:
+		return f.current, false, err
+	case !bytes.Equal(text, f.current.PEM):
+		f.current, _ = transport.ParseServerCertificate(text) // a damaged certificate is replaced
+	case known:
+		return f.current, false, nil
+	}
+	ca, err := transport.NewCA([]byte(rec.Secrets.CASecret()))
+	if err != nil {
+		return f.current, false, err
+	}
+	before := transport.Replaced{Certificate: f.current}
+	if previous := rec.Rotation.Previous; previous != nil && previous.CASecret() != rec.Secrets.CASecret() {
+		if before.CA, err = transport.NewCA([]byte(previous.CASecret())); err != nil {
+			return f.current, false, err
+		}
+	}
+	f.names = f.current.NamesSignedBy(ca, before.CA)
+	names := k.certificateNames(a)
+	if !f.current.Serves(ca, names, now) {
+		next, err := ca.IssueServer(names, now, before)
+		if err != nil {
+			return f.current, false, err
+		}
+		if err := inst.SystemUser().WriteFile(inst.CertificateFile(), next.PEM); err != nil {
+			return f.current, false, fmt.Errorf("write the certificate of PostgreSQL: %w", err)
+		}
+		f.current, f.names, replaced = next, names, true
+	}
+	f.purpose, f.checkedAt, f.problem, f.expiryWarning, f.operatorFile = purpose(), now, "", "", ""
+	return f.current, replaced, nil
+}
+
+// operatorCertificate returns the operator-provided certificate and whether it has changed.
+func (k *Keeper) operatorCertificate(
+	inst *instance.Instance, a state.Assignment,
+) (current transport.ServerCertificate, replaced bool, err error) {
+	path := a.Settings["ssl_cert_file"]
+	if !filepath.IsAbs(path) {
+		path = filepath.Join(inst.DataDir(), path)
+	}
+	f, purpose, now := &k.certificateFile, path+"\n"+a.TLSCAFile, time.Now()
+	if f.purpose == purpose && now.Sub(f.checkedAt) < certificateInterval {
+		return f.current, false, nil
+	}
+	current, err = ReadOperatorCertificate(inst.SystemUser(), path, a.TLSCAFile, a.Server.Host)
+	problem := ""
+	if err != nil {
+		problem = "its certificate is unusable, so other nodes cannot replicate from it: " + err.Error()
+	}
+	if problem != "" && problem != f.problem {
+		k.env.Log.Warn().Err(err).
+			Msg("the PostgreSQL certificate is unusable, so other nodes cannot replicate from this node")
+	}
+	replaced = f.purpose == purpose && !bytes.Equal(current.PEM, f.current.PEM)
+	f.current, f.purpose, f.checkedAt, f.problem, f.expiryWarning, f.operatorFile = current, purpose, now, problem, "", path
+	if err := current.CheckExpiry(now); err != nil {
+		f.expiryWarning = fmt.Sprintf("%s: %v", path, err)
+	}
+	return current, replaced, nil
+}
+
+// ReadOperatorCertificate reads an operator-provided certificate. It returns an error if other nodes could not verify
+// it for host.
+func ReadOperatorCertificate(as sysuser.User, path, caPath, host string) (transport.ServerCertificate, error) {
+	text, err := readLinked(as, path)
+	if err != nil {
+		return transport.ServerCertificate{}, err
+	}
+	caCerts, err := readLinked(as, caPath)
+	if err != nil {
+		return transport.ServerCertificate{}, err
+	}
+	own, err := transport.ParseOperatorCertificate(text, caCerts, host)
+	if err != nil {
+		err = fmt.Errorf("%s: %w", path, err)
+	}
+	return own, err
+}
+
+// readLinked reads a file as PostgreSQL's user. It follows symbolic links, which certificate renewal tools often use.
+func readLinked(as sysuser.User, path string) (text []byte, err error) {
+	real := path
+	err = as.Do(func() (err error) {
+		real, err = filepath.EvalSymlinks(path)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	text, exists, err := as.ReadFile(real)
+	if err == nil && !exists {
+		err = fmt.Errorf("%s is not a regular file", path)
+	}
+	return text, err
+}
+
+// certificateNames returns the names by which other nodes reach the server. While a node moves, the names include its
+// previous address, provided that the current certificate contains that address. The server's listen address alone is
+// not trusted: a SQL superuser could set it to another node's name and obtain a certificate to impersonate that node.
+func (k *Keeper) certificateNames(a state.Assignment) []string {
+	names := []string{a.Server.Host}
+	if k.env.Node != a.Server.Host {
+		names = append(names, k.env.Node)
+	}
+	for _, addr := range k.env.Resolver.Known()[a.Server.Host] { // poolers connect to these while DNS is down
+		names = append(names, addr.String())
+	}
+	listens := pgconf.ReachableAt(k.latest.Observation().Server.Settings[pgconf.ListenSetting], a.Server.Host)
+	if !slices.Contains(names, listens) && slices.Contains(k.certificateFile.names, listens) {
+		names = append(names, listens)
+	}
+	return names
+}

@@ -1,0 +1,295 @@
+package control
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/serverlog"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// StartSettings are saved on disk, so that invalid settings can be replaced by the last working ones even after a
+// reboot.
+type StartSettings struct {
+	// LastStarted are the settings with which the server last started (pgconf.StartSettings).
+	// It is nil if that is not known.
+	LastStarted map[string]string `json:"last_started,omitempty"`
+	// Rejected holds the settings with which the server failed, or would fail, to start.
+	Rejected *pgconf.RejectedSettings `json:"rejected,omitempty"`
+	// UnusableSocketDirs are the spec's socket directories that PostgreSQL could not use at its last start.
+	UnusableSocketDirs []string `json:"unusable_socket_dirs,omitempty"`
+	// Listen is set if the node's host name could not be resolved at the last start.
+	Listen pgconf.ListenFallback `json:"listen,omitzero"`
+}
+
+// StartSettingsStore keeps StartSettings in a file. It is safe for concurrent use.
+type StartSettingsStore struct {
+	env local.Environment
+
+	mu sync.Mutex // guards the fields below
+	// lastStartSettings is the content of the file, once startSettingsRead is set.
+	lastStartSettings StartSettings
+	startSettingsRead bool
+}
+
+func (st *StartSettingsStore) startSettingsFile() string {
+	return filepath.Join(st.env.StateDir, "start-settings.json")
+}
+
+// Saved returns the saved settings, reading the file on first use.
+func (st *StartSettingsStore) Saved() StartSettings {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if st.startSettingsRead {
+		return st.lastStartSettings
+	}
+	st.startSettingsRead = true
+	text, err := os.ReadFile(st.startSettingsFile())
+	if err == nil && json.Unmarshal(text, &st.lastStartSettings) != nil {
+		st.env.Log.Warn().Str("file", st.startSettingsFile()).
+			Msg("ignored a damaged file; it is written again when PostgreSQL starts next")
+		st.lastStartSettings = StartSettings{}
+	}
+	return st.lastStartSettings
+}
+
+func (st *StartSettingsStore) setStartSettings(s StartSettings) error {
+	err := statedir.WriteJSON(st.startSettingsFile(), s)
+	st.mu.Lock()
+	st.lastStartSettings, st.startSettingsRead = s, true
+	st.mu.Unlock()
+	return err
+}
+
+// LearnStartSettings records the settings of a running server if none are recorded, once it is certain that the server
+// runs with them. None are recorded if the file is lost or damaged, or if ramd was killed during the server's first
+// start (S9 in ARCHITECTURE.md).
+func (st *StartSettingsStore) LearnStartSettings(a state.Assignment, observed nodeplan.HostState) {
+	s := observed.Server
+	// A standby that is not streaming may be about to be promoted, so its pending settings are not queried.
+	pendingKnown := !s.Recovery || s.Receiver.Streaming()
+	if a.Serial == 0 || observed.LoadedSerial != a.Serial || observed.Rejected != nil || !pendingKnown || len(s.PendingRestart) > 0 {
+		return
+	}
+	if known := st.Saved(); known.LastStarted == nil {
+		st.recordStarted(a)
+	}
+}
+
+// RestoreListenName returns the observed settings of a server with the assigned listen_addresses, if it was started
+// with a pgconf.ListenFallback. The leader would otherwise conclude that the node has yet to move to its name.
+func (st *StartSettingsStore) RestoreListenName(settings map[string]string) map[string]string {
+	listens := settings[pgconf.ListenSetting]
+	if assigned := st.Saved().Listen.Restore(listens); assigned != listens {
+		settings = maps.Clone(settings)
+		settings[pgconf.ListenSetting] = assigned
+	}
+	return settings
+}
+
+// recordStarted records that the server has started with the settings in its files.
+func (st *StartSettingsStore) recordStarted(a state.Assignment) {
+	s := st.Saved()
+	started := pgconf.StartSettings(a)
+	if s.Rejected.AppliesTo(a) && s.Rejected.Kept != nil {
+		started = s.Rejected.Kept
+	} else {
+		s.Rejected = nil
+	}
+	if s.Rejected == nil && maps.Equal(s.LastStarted, started) {
+		return
+	}
+	s.LastStarted = started
+	if err := st.setStartSettings(s); err != nil {
+		st.env.Log.Warn().Err(err).
+			Msg("could not record the settings with which PostgreSQL has started; if later ones keep it from " +
+				"starting, ramd cannot revert to these after its own restart")
+	}
+}
+
+// chooseSockets returns the socket directories for the next start. PostgreSQL does not start if one of them is unusable,
+// and a directory in /run disappears at a reboot. Unusable directories are therefore omitted from the result and from
+// the configuration files. Likewise, the files get the node's last address if its name cannot be resolved.
+func (c *Controller) chooseSockets(ctx context.Context, inst *instance.Instance, a state.Assignment) ([]string, error) {
+	observed := c.latest.Observation()
+	observed.Server = pg.Server{State: pg.ServerStopped}
+	host := c.ConfigPaths(inst, a, observed)
+	before := host
+	host.UnusableSocketDirs, host.Listen = nil, pgconf.ListenFallback{}
+	if addrs, current := c.env.Resolver.Lookup(ctx, a.Server.Host); !current && len(addrs) > 0 {
+		host.Listen = pgconf.ListenFallback{Host: a.Server.Host, Address: pg.JoinAddresses(addrs)}
+	}
+	host.UnusableSocketDirs = inst.UnusableSocketDirs(pgconf.SocketDirs(a, host))
+	if slices.Equal(before.UnusableSocketDirs, host.UnusableSocketDirs) && before.Listen == host.Listen {
+		return pgconf.SocketDirs(a, host), nil
+	}
+	known := c.Settings.Saved()
+	known.UnusableSocketDirs, known.Listen = host.UnusableSocketDirs, host.Listen
+	if err := c.Settings.setStartSettings(known); err != nil {
+		return nil, err
+	}
+	return pgconf.SocketDirs(a, host), inst.Data.Conf.Write(pgconf.FilesFor(a, host))
+}
+
+// dryRunTimeout limits the dry run of new settings. After a timeout the server is restarted with the settings unchecked.
+const dryRunTimeout = 10 * time.Second
+
+// StopToRestart stops the server for a restart that an assignment requests, unless PostgreSQL would not start again. In
+// that case the server keeps running with its current settings.
+func (c *Controller) StopToRestart(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	reason := c.RestartBlocker(ctx, inst, a)
+	if reason == "" {
+		if a.Role() != state.RolePrimary {
+			return c.StopWithoutReaders(ctx, inst)
+		}
+		c.Clients.holdClients(ctx, inst)
+		return inst.Process.Stop(agent.Committed(ctx), guard.Fast, StopTimeout)
+	}
+	c.env.Log.Error().Str("reason", reason).
+		Msg("did not restart PostgreSQL, because it would not start again; it keeps its current settings")
+	if err := c.Settings.rejectSettings(a, reason); err != nil {
+		return err
+	}
+	return c.WriteConfig(ctx, inst, a)
+}
+
+// RestartBlocker returns the reason why the server would not start with the assigned settings,
+// or an empty string.
+func (c *Controller) RestartBlocker(ctx context.Context, inst *instance.Instance, a state.Assignment) string {
+	observed, current := c.latest.Observation(), c.latest.Assignment()
+	server := observed.Server
+	// Ignore declared logical slots: they are dropped before the server gets settings that do not support them.
+	server.LogicalSlots = slices.DeleteFunc(slices.Clone(server.LogicalSlots), func(s pg.Slot) bool { return current.Declares(s.Name) })
+	if blockers := pgconf.StartBlockers(a.Settings, server, a.Server.Version); len(blockers) > 0 {
+		return blockers[0]
+	}
+	if port, known := observed.Server.Settings[pgconf.PortSetting]; known && port != a.Settings[pgconf.PortSetting] {
+		if err := instance.CheckPort(c.env.Resolver.Address(a.Server.Host), a.Server.Port); err != nil {
+			return err.Error()
+		}
+	}
+	if a.TLSCAFile == "" && (current.TLS == state.TLSOff || current.TLSCAFile != "") {
+		a.TLS = state.TLSOff // the server gets its certificate when the settings are written
+	}
+	paths := c.ConfigPaths(inst, a, observed)
+	paths.Rejected = nil
+	paths.RestrictsPlugins = paths.RestrictsPlugins && inst.Runner().HasSetting(pg.OutputPluginsSetting)
+	ctx, cancel := context.WithTimeout(ctx, dryRunTimeout)
+	defer cancel()
+	err := inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths))
+	if errors.Is(err, instance.ErrDryRunFailed) {
+		paths.Rejected = pgconf.RejectSettings(a, c.Settings.Saved().LastStarted, "")
+		if inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths)) == nil {
+			return err.Error()
+		}
+	}
+	if errors.Is(err, instance.ErrWouldNotStart) {
+		return err.Error()
+	}
+	if err != nil {
+		c.env.Log.Warn().Err(err).
+			Msg("could not test whether PostgreSQL starts with the new settings; they are untested until its next start")
+	}
+	return ""
+}
+
+// rejectSettings records that PostgreSQL does not start with the assigned settings.
+func (st *StartSettingsStore) rejectSettings(a state.Assignment, reason string) error {
+	s := st.Saved()
+	s.Rejected = pgconf.RejectSettings(a, s.LastStarted, reason)
+	return st.setStartSettings(s)
+}
+
+// startOrDiscardDrift calls start. If the start fails and the configuration may be the cause, it retries without the
+// manual changes that the drift policy keeps. They cannot be checked beforehand, because only PostgreSQL can validate a
+// value such as a time zone. If the retry fails too, the manual changes are restored.
+func (c *Controller) startOrDiscardDrift(ctx context.Context, inst *instance.Instance, a state.Assignment, start func() error) error {
+	found, kept := c.latest.Observation().Files, c.latest.Observation().KeptDrift
+	failure := start()
+	if startErr := failedStart(failure); len(kept) > 0 && startErr != nil && startErr.Reason == nil {
+		failure = start() // the postmaster may have been killed
+	}
+	startErr := failedStart(failure)
+	if len(kept) == 0 || startErr == nil || startErr.Reason != nil && !errors.Is(startErr.Reason, serverlog.ErrConfiguration) {
+		return failure
+	}
+	writeWithDriftOf := func(files pg.ConfigFiles) error {
+		observed := c.latest.Observation()
+		observed.Files = files
+		c.latest.SetObservation(observed)
+		return c.WriteConfig(ctx, inst, a)
+	}
+	c.env.Log.Error().Err(failure).Str("drift", state.DescribeDrift(kept)).
+		Msg("PostgreSQL does not start; starting it without the manual changes that the drift policy keeps")
+	if err := writeWithDriftOf(pg.ConfigFiles{}); err != nil {
+		return errors.Join(failure, err)
+	}
+	if err := start(); failedStart(err) == nil {
+		return err
+	}
+	return errors.Join(failure, writeWithDriftOf(found))
+}
+
+// retryStart handles the result of a start. If the server exited and the assigned settings differ from those of its
+// last successful start, the server is started with the settings of that start. If that fails too, the first error is
+// returned.
+//
+// If the cause of the exit is unknown, the assigned settings are first retried once: the postmaster may have been
+// killed, for example by the OOM killer.
+func (c *Controller) retryStart(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, failure error, start func() error,
+) error {
+	before := c.Settings.Saved()
+	rejected := pgconf.RejectSettings(a, before.LastStarted, "")
+	startErr := failedStart(failure)
+	if startErr == nil || before.Rejected.AppliesTo(a) || len(rejected.Names(a.Server.Version)) == 0 {
+		return failure
+	}
+	if startErr.Reason == nil {
+		c.env.Log.Warn().Err(failure).Msg("PostgreSQL exited during startup for an unknown reason; retrying once")
+		if failure = start(); failedStart(failure) == nil {
+			return failure
+		}
+	}
+	c.env.Log.Error().Err(failure).Strs("settings", rejected.Names(a.Server.Version)).
+		Msg("PostgreSQL does not start with new settings; starting it with those that last worked")
+	err := c.Settings.rejectSettings(a, failure.Error())
+	if err == nil {
+		err = c.WriteConfig(ctx, inst, a)
+	}
+	if err == nil {
+		err = start()
+	}
+	if err == nil {
+		return nil
+	}
+	c.env.Log.Warn().Err(err).Msg("PostgreSQL does not start with its last settings either")
+	if err := errors.Join(c.Settings.setStartSettings(before), c.WriteConfig(ctx, inst, a)); err != nil {
+		return errors.Join(failure, err)
+	}
+	return failure
+}
+
+// failedStart returns the StartError in err if the server's settings may have caused it, or nil.
+func failedStart(err error) *instance.StartError {
+	var startErr *instance.StartError
+	if !errors.As(err, &startErr) || errors.Is(err, serverlog.ErrHistory) || errors.Is(err, serverlog.ErrPortInUse) {
+		return nil
+	}
+	return startErr
+}

@@ -1,0 +1,343 @@
+package declared
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/password"
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/catalog"
+	"github.com/ramhq/ram/pg/instance/session"
+	"github.com/ramhq/ram/pg/secretfile"
+	"github.com/ramhq/ram/reconcile/objects"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+const (
+	// objectPoll is how often Run evaluates its inputs, which are all in memory.
+	objectPoll = 250 * time.Millisecond
+	// objectRetry is the delay after a failure.
+	objectRetry = 5 * time.Second
+	// objectPlanTimeout limits the comparison for an operator's plan, and is below the leader's timeout for a host check.
+	objectPlanTimeout = 5 * time.Second
+
+	// Limits on the number of statements and of manual changes in a report.
+	reportedStatements, reportedChanges = 20, 20
+)
+
+// Objects reconciles the roles, databases and logical slots of the local server with the spec, while it is the primary.
+// It shares no session with the agent, and so never delays a failover. It is safe for concurrent use.
+type Objects struct {
+	env    local.Environment
+	server *local.Server
+	latest *local.Latest
+	policy *local.Policy
+
+	comparisons  session.VerifierCache
+	decrypted    sync.Map   // passwords by their ciphertext
+	findingDrift sync.Mutex // held by FindDrift
+	// restorePoint is the latest restore point that was written. Only Run uses it.
+	restorePoint restorePoint
+
+	mu sync.Mutex // guards the fields below
+	// leaderRevision is the revision in the leader's latest response.
+	leaderRevision uint64
+	report         *state.ObjectReport
+	kept           []state.Drift
+	reverted       []state.RevertedDrift
+	// unrecorded is the restore point that was written but is not yet in the cluster state, or nil.
+	unrecorded *state.RestorePoint
+}
+
+// New returns the reconciler of the declared objects, which changes nothing until Run is called.
+func New(env local.Environment, server *local.Server, latest *local.Latest, policy *local.Policy) *Objects {
+	return &Objects{env: env, server: server, latest: latest, policy: policy}
+}
+
+// AddToReport adds the result of the latest comparison, and any restore point that the leader has yet to record.
+func (o *Objects) AddToReport(r *state.Report) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	r.Objects, r.KeptDrift = o.report, slices.Concat(r.KeptDrift, o.kept)
+	if o.unrecorded != nil {
+		report := *cmp.Or(o.report, &state.ObjectReport{})
+		report.RestorePoint, r.Objects = o.unrecorded, &report
+	}
+}
+
+// SetLeaderRevision stores the leader's spec revision. The local cluster state can be older, for example while ramd
+// replays its log, and SQL is never executed for an outdated spec.
+func (o *Objects) SetLeaderRevision(revision uint64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.leaderRevision = revision
+}
+
+// objectTask holds the inputs of a comparison between the spec and the server's objects. A change to any of them
+// triggers a new comparison immediately. The zero value means that there is no work.
+type objectTask struct {
+	revision uint64
+	paused   bool
+	pid      int // of the postmaster
+	// A change to run or missingSlots does not cancel a comparison in progress.
+	run          uint64
+	missingSlots int
+}
+
+func (t objectTask) continues(other objectTask) bool {
+	return t.revision == other.revision && t.paused == other.paused && t.pid == other.pid
+}
+
+// task returns the current task and the cluster state that it is for.
+func (o *Objects) task() (objectTask, *state.Record) {
+	rec := o.env.Record()
+	a, observed, opened := o.latest.Assignment(), o.latest.Observation(), o.server.Opened() != nil
+	server := observed.Server
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	switch {
+	case rec.Spec == nil, rec.Primary != o.env.Node, rec.SystemID == 0, rec.Revision != o.leaderRevision,
+		rec.Failover != nil, rec.PlanningBlocker() != nil, rec.Releasing(),
+		!rec.Spec.HasObjects() && !rec.Spec.HasLogicalSlots(),
+		a.Role() != state.RolePrimary, !opened, server.State != pg.ServerRunning, server.Recovery:
+		return objectTask{}, rec
+	}
+	task := objectTask{revision: rec.Revision, paused: rec.Pause != nil, pid: server.PID, run: rec.LastRun}
+	if observed.AppliedSerial >= a.Serial {
+		task.missingSlots = len(a.MissingLogicalSlots(server))
+	}
+	return task, rec
+}
+
+// Run periodically reconciles the server's objects with the spec until ctx is done. It always returns nil.
+func (o *Objects) Run(ctx context.Context) error {
+	var last objectTask
+	var due, filesDue time.Time
+	var files string
+	for clock.Sleep(ctx, objectPoll) {
+		task, rec := o.task()
+		if task == (objectTask{}) {
+			last = task
+			o.setReport(nil, nil)
+			continue
+		}
+		if time.Now().After(filesDue) {
+			if now := passwordFileStamps(rec.Spec); now != files {
+				files, due = now, time.Time{}
+			}
+			filesDue = time.Now().Add(objectRetry)
+		}
+		if task != last || time.Now().After(due) {
+			delay := o.converge(ctx, task, rec)
+			last, due = task, time.Now().Add(delay)
+		}
+	}
+	return nil
+}
+
+func (o *Objects) setReport(r *state.ObjectReport, kept []state.Drift) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if r != nil {
+		r.Reverted = o.reverted
+	}
+	o.report, o.kept = r, kept
+}
+
+// passwordFileStamps returns a string that changes whenever a password file changes.
+func passwordFileStamps(c *spec.Cluster) string {
+	var stamps strings.Builder
+	for _, r := range c.Roles {
+		if info, err := os.Stat(r.PasswordFile); err == nil {
+			fmt.Fprintln(&stamps, r.Name, info.ModTime(), info.Size(), info.Mode())
+		}
+	}
+	return stamps.String()
+}
+
+// converge performs one task, and returns the delay until it should be repeated.
+func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Record) time.Duration {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		defer cancel()
+		for clock.Sleep(ctx, objectPoll) {
+			if now, _ := o.task(); !now.continues(task) {
+				return
+			}
+		}
+	}()
+	c, a, applied := *rec.RunningSpec(rec.Spec), o.latest.Assignment(), o.latest.Observation().AppliedSerial
+	// A slot that is not assigned yet could be dropped again as undeclared.
+	c.Slots = slices.DeleteFunc(slices.Clone(c.Slots), func(s spec.Slot) bool {
+		return applied < a.Serial || !slices.Contains(a.LogicalSlots, s)
+	})
+	inst := o.server.Opened()
+	server := o.catalogOf(inst)
+	if c.Archive != nil {
+		server.BeforeDrop = func(ctx context.Context) error {
+			point, err := o.writeRestorePoint(ctx, task, rec, inst.Replication.RestorePoint)
+			if err != nil {
+				return err
+			}
+			return o.awaitRecorded(ctx, point)
+		}
+	}
+	var plan objects.Plan
+	var done []objects.Statement
+	var err error
+	if task.paused {
+		plan, err = server.Plan(ctx, &c, rec.PendingObjects)
+	} else {
+		plan, done, err = server.Converge(ctx, &c, rec.PendingObjects)
+	}
+	o.recordStatements(done)
+	if ctx.Err() != nil {
+		return 0
+	}
+	if err != nil {
+		plan = objects.Plan{
+			Problems: []string{"compare roles and databases with the spec: " + err.Error()}, Unfinished: rec.PendingObjects,
+		}
+	}
+	report := plan.ShortReport(reportedStatements)
+	report.Revision, report.Run, report.Drift = task.revision, task.run, objects.ManualChanges(plan.Statements)
+	report.Drift = report.Drift[:min(len(report.Drift), reportedChanges)]
+	o.setReport(&report, plan.Kept)
+	if len(plan.Problems)+len(plan.Conflicts)+len(done) > 0 {
+		return min(objectRetry, c.Drift.CheckInterval())
+	}
+	return c.Drift.CheckInterval()
+}
+
+// FindDrift compares the local server with a spec now, and changes nothing. It returns an error if the server's
+// catalogs cannot be read. Concurrent calls run one at a time, because any viewer can make them.
+func (o *Objects) FindDrift(ctx context.Context, q state.DriftQuery) (state.ObjectDrift, error) {
+	inst := o.server.Opened()
+	if inst == nil {
+		return state.ObjectDrift{}, errors.New("PostgreSQL is not running")
+	}
+	o.findingDrift.Lock()
+	defer o.findingDrift.Unlock()
+	plan, err := o.catalogOf(inst).Plan(ctx, q.Spec, q.Pending)
+	if err == nil {
+		err = ctx.Err() // the databases that were not read in time are merely among the plan's problems
+	}
+	pending := objects.ManualChanges(plan.Statements)
+	return state.ObjectDrift{Pending: pending, Kept: plan.Kept, NotCompared: plan.NotCompared}, err
+}
+
+// recordStatements logs committed statements, and remembers the drift that they have reverted.
+func (o *Objects) recordStatements(done []objects.Statement) {
+	for _, s := range done {
+		o.env.Log.Info().Str("object", s.Path).Str("database", s.Database).Str("sql", fmt.Sprintf("%.1000s", s.SQL)).
+			Msg("executed SQL for the spec")
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, d := range objects.ManualChanges(done) {
+		list := slices.DeleteFunc(slices.Clone(o.reverted), func(e state.RevertedDrift) bool { return e.Drift.Path == d.Path })
+		list = append(list, state.RevertedDrift{Node: o.env.Node, At: time.Now().UTC(), Drift: d})
+		o.reverted = list[max(len(list)-reportedChanges, 0):]
+	}
+}
+
+func (o *Objects) catalogOf(inst *instance.Instance) catalog.Server {
+	return catalog.Server{Connect: inst.Sessions.ConnectTo, Password: o.RolePassword, Verifies: o.comparisons.Verifies}
+}
+
+// restorePoint is the restore point that a server process has written before the drops of a revision.
+type restorePoint struct {
+	state.RestorePoint
+	revision uint64
+	pid      int
+}
+
+// writeRestorePoint calls write once for a revision and server process. Each restore point switches to a new WAL
+// segment, so a drop that keeps failing must not write one for every retry.
+func (o *Objects) writeRestorePoint(ctx context.Context, task objectTask, rec *state.Record,
+	write func(context.Context, string) (pg.LSN, error),
+) (point state.RestorePoint, err error) {
+	if last := o.restorePoint; last.revision == task.revision && last.pid == task.pid {
+		return last.RestorePoint, nil
+	}
+	point = state.RestorePoint{Name: rec.NextDropRestorePoint(), SystemID: rec.SystemID}
+	if point.LSN, err = write(ctx, point.Name); err == nil {
+		o.restorePoint = restorePoint{point, task.revision, task.pid}
+	}
+	return point, err
+}
+
+// awaitRecorded includes a restore point in reports until the point appears in the cluster state. A restore looks up
+// the point in the cluster state, so it must be recorded before anything is dropped.
+func (o *Objects) awaitRecorded(ctx context.Context, point state.RestorePoint) error {
+	report := func(p *state.RestorePoint) {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.unrecorded = p
+	}
+	report(&point)
+	defer report(nil)
+	for !o.env.Record().HasRestorePoint(point) {
+		if !clock.Sleep(ctx, objectPoll) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// RolePassword returns the declared password of a role.
+func (o *Objects) RolePassword(r spec.Role) (string, error) {
+	if r.PasswordFile == "" {
+		if known, ok := o.decrypted.Load(r.Password); ok {
+			return known.(string), nil
+		}
+		plain, err := password.Decrypt(o.env.Record().Secrets.PasswordKey, r.Password)
+		if err == nil {
+			o.decrypted.Store(r.Password, plain)
+		}
+		return plain, err
+	}
+	if err := o.policy.Host.CheckKeyFile(r.PasswordFile); err != nil {
+		return "", err
+	}
+	text, err := secretfile.Read(r.PasswordFile)
+	plain := ""
+	if err == nil {
+		plain, err = password.Parse(text)
+	}
+	if err != nil {
+		return "", fmt.Errorf("password_file %s: %w", r.PasswordFile, err)
+	}
+	return plain, nil
+}
+
+// Plan compares the local server with a spec. It returns nil if the server is not a running primary.
+func (o *Objects) Plan(ctx context.Context, c *spec.Cluster) *state.ObjectReport {
+	rec := o.env.Record()
+	inst, server := o.server.Opened(), o.latest.Observation().Server
+	if inst == nil || rec.Primary != o.env.Node || rec.SystemID == 0 || rec.Releasing() ||
+		server.State != pg.ServerRunning || server.Recovery {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, objectPlanTimeout)
+	defer cancel()
+	plan, err := o.catalogOf(inst).Check(ctx, rec.RunningSpec(c), spec.PendingObjects(rec.Spec, c, rec.PendingObjects))
+	if err != nil || ctx.Err() != nil {
+		o.env.Log.Debug().Err(err).Msg("could not compare roles and databases with a planned spec")
+		return nil
+	}
+	report := plan.FullReport()
+	return &report
+}

@@ -1,0 +1,212 @@
+package disks
+
+import (
+	"context"
+	"maps"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+const (
+	// diskInterval is the time between disk space checks while less than half of a disk is free. Otherwise
+	// idleDiskInterval applies.
+	diskInterval     = time.Second
+	idleDiskInterval = 3 * time.Second
+)
+
+// Monitor measures the node's disk space and manages its reserve. It is safe for concurrent use.
+type Monitor struct {
+	env    local.Environment
+	server *local.Server
+
+	mu    sync.Mutex // guards the fields below
+	disks []state.FileSystem
+}
+
+// NewMonitor returns a Monitor, which has no measurement until Watch runs.
+func NewMonitor(env local.Environment, server *local.Server) *Monitor {
+	return &Monitor{env: env, server: server}
+}
+
+// Watch monitors the node's disk space until ctx is done, and frees the reserve when PostgreSQL needs it. It runs
+// independently of the agent's reports and actions, because a disk may hang, and because PostgreSQL needs space during
+// startup. It always returns nil.
+func (d *Monitor) Watch(ctx context.Context) error {
+	for {
+		found := d.fileSystems()
+		for i := range found {
+			d.keepReserve(&found[i])
+		}
+		interval := idleDiskInterval
+		disks := make([]state.FileSystem, len(found))
+		for i, f := range found {
+			disks[i] = f.FileSystem
+			if f.Free < f.Size/2 {
+				interval = diskInterval
+			}
+		}
+		d.mu.Lock()
+		d.disks = disks
+		d.mu.Unlock()
+		if !clock.Sleep(ctx, interval) {
+			return nil
+		}
+	}
+}
+
+// Latest returns the latest measurement, which must not be modified.
+func (d *Monitor) Latest() []state.FileSystem {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.disks
+}
+
+// Full returns the name of a file system on which PostgreSQL has no space, or an empty string.
+func (d *Monitor) Full() string {
+	for _, f := range d.Latest() {
+		if f.ForPostgres() && f.HasNoSpace() {
+			return f.Name()
+		}
+	}
+	return ""
+}
+
+// keepReserve allocates or frees the reserve of a file system.
+func (d *Monitor) keepReserve(f *fileSystem) {
+	want := f.WantedReserve()
+	log := d.env.Log.With().Str("disk", f.String()).Stringer("size", max(want, f.Reserve)).Logger()
+	switch {
+	case f.reserve.Path == "" || want == f.Reserve:
+	case want == 0:
+		if err := f.reserve.Free(); err != nil {
+			log.Error().Err(err).Msg("the disk is full, and its reserve could not be freed")
+			return
+		}
+		f.Reserve = 0
+		log.Warn().Msg("the disk is full: freed the reserved space for PostgreSQL")
+	default:
+		if err := f.reserve.Allocate(int64(want)); err != nil {
+			log.Debug().Err(err).Msg("no disk space could be reserved")
+			return
+		}
+		f.Reserve = want
+		log.Info().Msg("reserved disk space for emergencies")
+	}
+}
+
+// diskDir is a directory that the node uses.
+type diskDir struct {
+	use  state.DiskUse
+	path string
+}
+
+// diskDirs returns the directories that the node uses, in the order of state.DiskUse. They need not exist.
+func (d *Monitor) diskDirs(as sysuser.User) []diskDir {
+	data := d.server.DataDir()
+	dirs := []diskDir{{state.UseData, data}, {state.UseWAL, d.server.WALDir()}}
+	tablespaces, _ := datadir.TablespaceLinks(as, data)
+	for _, path := range slices.Sorted(maps.Values(tablespaces)) {
+		dirs = append(dirs, diskDir{state.UseTablespaces, path})
+	}
+	if c := d.env.Record().Spec; c != nil {
+		for _, r := range c.Repositories {
+			if u, err := url.Parse(r.URL); err == nil && u.Scheme == "file" {
+				dirs = append(dirs, diskDir{state.UseBackups, u.Path})
+			}
+		}
+	}
+	return append(dirs, diskDir{state.UseRamd, d.env.StateDir})
+}
+
+// fileSystem is a file system and its reserve. The reserve's path is empty if the file system has no reserve.
+type fileSystem struct {
+	state.FileSystem
+	reserve datadir.Reserve
+}
+
+// fileSystems returns the space and the uses of every file system that the node uses.
+func (d *Monitor) fileSystems() []fileSystem {
+	var list []fileSystem
+	index := map[uint64]int{} // by device
+	as, err := d.server.PostgresUser()
+	if err != nil {
+		return nil // PostgreSQL cannot have files if its user does not exist
+	}
+	for _, dir := range d.diskDirs(as) {
+		var stat unix.Stat_t
+		if unix.Stat(dir.path, &stat) != nil {
+			continue
+		}
+		i, known := index[stat.Dev]
+		if !known {
+			f, err := spaceAt(dir.path)
+			if err != nil {
+				continue
+			}
+			i = len(list)
+			index[stat.Dev], list = i, append(list, fileSystem{FileSystem: f})
+			if dir.use == state.UseData || dir.use == state.UseWAL {
+				list[i].reserve, list[i].Reserve = datadir.ReserveOf(as, dir.path)
+				list[i].Free += list[i].Reserve
+			}
+		}
+		if dir.use != state.UseBackups && dir.use != state.UseRamd && isReadOnly(dir.path) {
+			list[i].ReadOnly = true
+		}
+		if !slices.Contains(list[i].Contents, dir.use) {
+			list[i].Contents = append(list[i].Contents, dir.use)
+		}
+	}
+	var minFree pg.Bytes
+	if c := d.env.Record().Spec; c != nil {
+		n, _ := c.Node(d.env.Node)
+		minFree = n.MinFreeSpace
+	}
+	for i := range list {
+		f := &list[i]
+		f.MinFree = minFree
+		if slices.Contains(f.Contents, state.UseData) && f.Free < f.WarnBelow() {
+			f.OldDirectories, _ = filepath.Glob(local.EscapeGlob(d.server.DataDir()) + ".ram-*-*")
+		}
+	}
+	return list
+}
+
+// spaceAt returns the space available to unprivileged users on the file system of path.
+func spaceAt(path string) (state.FileSystem, error) {
+	var s unix.Statfs_t
+	if err := unix.Statfs(path, &s); err != nil {
+		return state.FileSystem{}, err
+	}
+	block := pg.Bytes(s.Bsize)
+	used := pg.Bytes(s.Blocks-s.Bfree) * block
+	free := pg.Bytes(s.Bavail) * block
+	return state.FileSystem{Size: used + free, Free: free, NoInodes: s.Files > 0 && s.Ffree == 0}, nil
+}
+
+// FreeSpace returns the free space on the file system of dir, or of its nearest existing parent.
+func FreeSpace(dir string) pg.Bytes {
+	for ; ; dir = filepath.Dir(dir) {
+		if f, err := spaceAt(dir); err == nil || dir == filepath.Dir(dir) {
+			return f.Free
+		}
+	}
+}
+
+// isReadOnly reports whether path is on a read-only mount. This may differ between mounts of one file system.
+func isReadOnly(path string) bool {
+	var s unix.Statfs_t
+	return unix.Statfs(path, &s) == nil && s.Flags&unix.ST_RDONLY != 0
+}

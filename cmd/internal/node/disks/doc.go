@@ -1,0 +1,3 @@
+// Package disks measures the file systems that a node uses, and keeps a reserve of space with which PostgreSQL can
+// recover from a full disk.
+package disks

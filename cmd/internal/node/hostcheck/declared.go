@@ -1,0 +1,72 @@
+package hostcheck
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/pgraft"
+	"github.com/ramhq/ram/spec"
+)
+
+// tryPasswords checks that this node could set the declared passwords.
+func (h *hostCheck) tryPasswords(ck *Checker, c *spec.Cluster) {
+	rec := ck.env.Record()
+	// The restore of a backup must start even if the old key file is lost. The roles keep their passwords.
+	restores := c.Bootstrap != nil && c.Bootstrap.Restore != nil && rec.SystemID == 0
+	// A node that has just joined may not have the cluster state yet. The other nodes check with the same key.
+	decrypts := !restores && rec.Secrets.PasswordKey != ""
+	for _, r := range c.Roles {
+		if !r.HasPassword() || r.PasswordFile == "" && !decrypts {
+			continue
+		}
+		if _, err := ck.objects.RolePassword(r); err != nil {
+			h.add(fmt.Errorf("role %s: %w", r.Name, err), "role "+r.Name, "password", "password_file")
+		}
+	}
+}
+
+// tryExtensions checks that the declared extensions are installed on this host. A standby that lacks an extension would
+// replicate normally, and fail only after its promotion.
+func (h *hostCheck) tryExtensions(ctx context.Context, c *spec.Cluster, n spec.Node, programs program.Runner) {
+	var dirs []string
+	for _, o := range c.Objects() {
+		e, isExtension := o.Declaration.(spec.Extension)
+		if !isExtension || o.Absent {
+			continue
+		}
+		if dirs == nil {
+			dir, err := pgraft.Directory(ctx, programs)
+			if err != nil {
+				h.add(err, o.Title)
+				return
+			}
+			dirs = []string{dir}
+			for more := range strings.SplitSeq(c.Parameter(n, "extension_control_path"), ":") {
+				dirs = append(dirs, filepath.Join(more, "extension"))
+			}
+		}
+		h.add(findExtension(dirs, e), o.Title, "version", "ensure")
+	}
+}
+
+// findExtension returns an error unless dirs contain the control file of an extension and a script for its version.
+func findExtension(dirs []string, e spec.Extension) error {
+	for _, dir := range dirs {
+		if _, err := os.Stat(filepath.Join(dir, e.Name+".control")); err != nil || !filepath.IsAbs(dir) {
+			continue
+		}
+		entries, _ := os.ReadDir(dir)
+		scripts := slices.DeleteFunc(entries, func(f os.DirEntry) bool { return !strings.HasPrefix(f.Name(), e.Name+"--") })
+		hasVersion := func(f os.DirEntry) bool { return strings.HasSuffix(f.Name(), "--"+e.Version+".sql") }
+		if e.Version != "" && len(scripts) > 0 && !slices.ContainsFunc(scripts, hasVersion) { // scripts can be elsewhere
+			return fmt.Errorf("extension %s has no version %s: upgrade its package, or correct the version", e.Name, e.Version)
+		}
+		return nil
+	}
+	return fmt.Errorf("extension %s is not installed in %s: install its package on every node", e.Name, dirs[0])
+}

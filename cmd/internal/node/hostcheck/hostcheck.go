@@ -1,0 +1,241 @@
+package hostcheck
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/certificates"
+	"github.com/ramhq/ram/cmd/internal/node/declared"
+	"github.com/ramhq/ram/cmd/internal/node/disks"
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/cmd/internal/node/upgrades"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hostfile"
+)
+
+// repositoryCheckTimeout limits the check of one repository in a host check.
+const repositoryCheckTimeout = 4 * time.Second
+
+// Checker tests whether a spec or a restore would work on this host. It is safe for concurrent use.
+type Checker struct {
+	env      local.Environment
+	server   *local.Server
+	policy   *local.Policy
+	objects  *declared.Objects
+	upgrades *upgrades.Upgrader
+}
+
+// Config is the argument of New. All fields are required.
+type Config struct {
+	Server   *local.Server
+	Policy   *local.Policy
+	Objects  *declared.Objects
+	Upgrades *upgrades.Upgrader
+}
+
+// New returns the Checker of this host.
+func New(env local.Environment, c Config) *Checker {
+	return &Checker{env: env, server: c.Server, policy: c.Policy, objects: c.Objects, upgrades: c.Upgrades}
+}
+
+// CheckHost tests the spec's requirements on this host: the system user, PostgreSQL's binaries, the location of the
+// data directory, the port, the files that the spec names, and access to the repositories. It makes no lasting changes.
+func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostCheck {
+	n, known := c.Node(ck.env.Node)
+	if !known || n.Witness {
+		return state.HostCheck{}
+	}
+	repositories, keys := make([][]state.HostFinding, len(c.Repositories)), make([][]string, len(c.Repositories))
+	var checks sync.WaitGroup
+	for i, r := range c.Repositories {
+		checks.Go(func() { repositories[i], keys[i] = ck.checkRepository(ctx, c, r) })
+	}
+	var found hostCheck
+	var objects *state.ObjectReport
+	checks.Go(func() { objects = ck.objects.Plan(ctx, c) })
+	found.checkServer(ctx, ck, c, n)
+	found.tryPasswords(ck, c)
+	checks.Wait()
+	found.Objects = objects
+	found.Findings = append(found.Findings, slices.Concat(repositories...)...)
+	found.Keys = map[string][]string{}
+	for i, r := range c.Repositories {
+		if len(keys[i]) > 0 {
+			found.Keys[r.Name] = keys[i]
+		}
+	}
+	return found.HostCheck
+}
+
+// hostCheck builds a state.HostCheck.
+type hostCheck struct{ state.HostCheck }
+
+// add records a non-nil error as a finding about attributes of an object.
+func (h *hostCheck) add(err error, object string, attributes ...string) {
+	if err != nil {
+		h.Findings = append(h.Findings, state.HostFinding{Object: object, Attributes: attributes, Text: err.Error()})
+	}
+}
+
+func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluster, n spec.Node) {
+	node := "node " + n.Name
+	var programs program.Runner
+	var err error
+	if programs.User, err = sysuser.LookUp(c.Postgres.User); err != nil {
+		h.add(err, "postgres", "user")
+		return
+	}
+	rejected := ck.policy.Check(state.ServerOf(c, n))
+	h.add(rejected.User, "postgres", "user")
+	h.add(rejected.Programs, "postgres", "bin_dir")
+	h.add(rejected.DataDir, node, "data_dir")
+	if rejected.Err() != nil {
+		return
+	}
+	programs.Binaries, err = ck.findPrograms(state.ServerOf(c, n), programs.User)
+	h.add(err, "postgres", "bin_dir", "version")
+	if err == nil {
+		h.tryExtensions(ctx, c, n, programs)
+		h.checkUpgrade(ctx, ck, c)
+	}
+	h.add(checkFiles(c, n, programs.User), "postgres", fileAttributes()...)
+	if caCerts := c.Postgres.TLSCAFile; caCerts != "" && c.ManagesTLS() {
+		_, err := certificates.ReadOperatorCertificate(programs.User, c.Parameter(n, "ssl_cert_file"), caCerts, n.Host)
+		h.add(err, "postgres", "tls_ca_file", "parameters.ssl_cert_file")
+	}
+
+	h.DataDir = ck.env.DataDirOf(state.ServerOf(c, n))
+	path, err := datadir.Resolve(h.DataDir)
+	if err != nil {
+		h.add(err, node, "data_dir")
+		return
+	}
+	major := c.Postgres.Version
+	if inst := ck.server.Opened(); inst != nil && inst.DataDir() == path && ck.env.Record().SystemID != 0 {
+		major = inst.Binaries().Major // the spec may name a later version, for an upgrade
+	}
+	dir := datadir.New(datadir.Config{
+		Cluster: c.Name, Node: n.Name, Path: path, StateDir: ck.env.StateDir,
+		Major: major, Runner: programs,
+	})
+	h.add(dir.State.CheckOwnership(), "postgres", "user")
+	if h.Data, err = dir.Read(ctx); err != nil {
+		h.add(err, node, "data_dir")
+		return
+	}
+	h.FreeSpace = disks.FreeSpace(path)
+	if rec := ck.env.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role() == "" {
+		// Not checked after the adoption, although the spec may still list the server as existing.
+		h.checkAdoption(ctx, ck, c, programs.User, dir)
+	}
+	if h.Data.State == pg.DirAbsent {
+		h.add(dir.CheckCreatable(), node, "data_dir")
+	}
+	if !instance.KeepsPort(ck.env.StateDir) {
+		address := ck.env.Resolver.Address(n.Host)
+		h.add(instance.CheckPort(address, n.Ports.Postgres, ck.server.DataDir(), path), node, "ports.postgres", "host")
+	}
+}
+
+// checkUpgrade adds the blockers of the major upgrade that a spec would begin.
+func (h *hostCheck) checkUpgrade(ctx context.Context, ck *Checker, c *spec.Cluster) {
+	rec := ck.env.Record()
+	if rec.SystemID == 0 || rec.Upgrade != nil || c.Postgres.Version <= rec.System().Version {
+		return
+	}
+	found := ck.upgrades.Preflight(ctx, c)
+	for _, text := range found.Problems {
+		h.add(errors.New(text), "postgres", "version")
+	}
+	for _, text := range found.Warnings {
+		h.Warnings = append(h.Warnings, state.HostFinding{Object: "postgres", Attributes: []string{"version"}, Text: text})
+	}
+}
+
+// findPrograms is like program.Find, but does not run binaries that are already in use, because every plan calls it.
+func (ck *Checker) findPrograms(want state.Server, as sysuser.User) (program.Binaries, error) {
+	if inst := ck.server.OpenedFor(want); inst != nil && inst.Binaries().CheckFiles() == nil {
+		return inst.Binaries(), nil
+	}
+	return program.Find(want.BinDir, want.Version, as)
+}
+
+// fileSettings are the settings that name a file that PostgreSQL needs to start with SSL.
+var fileSettings = []string{"ssl_ca_file", "ssl_cert_file", "ssl_crl_file", "ssl_dh_params_file", "ssl_key_file"}
+
+func fileAttributes() []string {
+	attributes := []string{"parameters.ssl"}
+	for _, name := range fileSettings {
+		attributes = append(attributes, "parameters."+name)
+	}
+	return attributes
+}
+
+// checkFiles checks that the files named by fileSettings exist. It skips relative paths: those files are in the data
+// directory and arrive with a clone.
+func checkFiles(c *spec.Cluster, n spec.Node, as sysuser.User) error {
+	var problems []error
+	for _, name := range fileSettings {
+		path := c.Parameter(n, name)
+		if !filepath.IsAbs(path) {
+			continue
+		}
+		if _, err := os.Stat(path); err != nil {
+			problems = append(problems, fmt.Errorf("%s: %w; put the file there, or correct the parameter", name, err))
+			continue
+		}
+		if err := as.CheckTraversal(filepath.Dir(path)); err != nil {
+			problems = append(problems, fmt.Errorf("%s: %w", name, err))
+		}
+	}
+	return errors.Join(problems...)
+}
+
+// checkRepository reads the key file of a repository, and tests writing to the repository unless it belongs to another
+// cluster. keys is the repository's entry in HostCheck.Keys.
+func (ck *Checker) checkRepository(
+	ctx context.Context, c *spec.Cluster, r spec.Repository,
+) (findings []state.HostFinding, keys []string) {
+	ctx, cancel := context.WithTimeoutCause(ctx, repositoryCheckTimeout, fmt.Errorf("timed out after %s", repositoryCheckTimeout))
+	defer cancel()
+	var h hostCheck
+	object := "repository " + r.Name
+	config := repositories.ConfigOf(r)
+	if err := hostfile.CheckRegular(config.KeyFile); err != nil {
+		h.add(err, object, "encryption.key_file")
+		return h.Findings, nil
+	}
+	repository, err := backup.Open(ctx, config)
+	if err != nil {
+		h.add(fmt.Errorf("repository %s: %w", r.Name, err), object, "url", "encryption.key_file")
+		return h.Findings, nil
+	}
+	defer repository.Close()
+	keys = repository.KeyFingerprints()
+	if !c.WritesTo(r.Name) { // a repository that is only used for restores may be read-only
+		return h.Findings, keys
+	}
+	switch owner, err := repository.Owner(ctx); {
+	case errors.Is(err, backup.ErrNotFound) && ck.policy.Host.CheckRepository(r) != nil:
+		h.add(fmt.Errorf("repository %s: %w", r.Name, ck.policy.Host.CheckRepository(r)), object, "url", "encryption.key_file")
+	case err != nil && !errors.Is(err, backup.ErrNotFound):
+		h.add(err, object, "url", "encryption.key_file")
+	case err != nil || owner.ClusterID == ck.env.Repositories.Owner().ClusterID:
+		h.add(repository.CheckWritable(ctx), object, "url", "storage_class", "object_lock")
+	}
+	return h.Findings, keys
+}

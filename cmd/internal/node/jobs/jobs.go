@@ -1,0 +1,350 @@
+package jobs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/archive"
+	"github.com/ramhq/ram/cmd/internal/node/basebackup"
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/pitr"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/cmd/internal/node/roles"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/take"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/instance/recovery"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Runner runs the backup jobs that the leader assigns to this node. It implements agent.JobRunner. Only one job runs
+// in the cluster at a time.
+type Runner struct {
+	env       local.Environment
+	server    *local.Server
+	latest    *local.Latest
+	passwords *roles.PasswordKeeper
+	archive   *archive.Archive
+	primary   primaryLogin
+	stalls    *pitr.StallWatch
+}
+
+// Config is the argument of NewRunner. All fields are required.
+type Config struct {
+	Server    *local.Server
+	Latest    *local.Latest
+	Passwords *roles.PasswordKeeper
+	Archive   *archive.Archive
+}
+
+// NewRunner returns the Runner of the local server.
+func NewRunner(env local.Environment, c Config) Runner {
+	return Runner{
+		env: env, server: c.Server, latest: c.Latest, passwords: c.Passwords, archive: c.Archive,
+		primary: primaryLogin{env, c.Latest, c.Passwords}, stalls: &pitr.StallWatch{},
+	}
+}
+
+// Stall returns nil unless a verification or extraction has stalled. It may be called while a job runs.
+func (r Runner) Stall() *state.Stall { return r.stalls.Stall() }
+
+// jobProgress reports the current phase of a job and its progress. A total of zero means unknown.
+type jobProgress func(phase string, done, total pg.Bytes)
+
+func (p jobProgress) in(phase string) func(done, total pg.Bytes) {
+	return func(done, total pg.Bytes) { p(phase, done, total) }
+}
+
+// watched returns a jobProgress that also detects stalls.
+func (r Runner) watched(progress jobProgress) jobProgress {
+	return func(phase string, done, total pg.Bytes) {
+		r.stalls.RecordBytes(phase, done, total)
+		progress(phase, done, total)
+	}
+}
+
+// ofRecovery returns a function that reports the progress of a temporary server. The fetch phase has a separate
+// callback.
+func (r Runner) ofRecovery(progress jobProgress) func(recovery.RecoveryProgress) {
+	return func(p recovery.RecoveryProgress) {
+		if p.Phase != recovery.PhaseFetch {
+			progress(p.Phase, pg.Bytes(p.Done), pg.Bytes(p.Total))
+			r.stalls.Record(p) // with the LSN
+		}
+	}
+}
+
+// outageLimit is how long a job waits for an object store that is unavailable.
+const outageLimit = 15 * time.Minute
+
+// phaseWaiting is the phase of a job during an outage of the object store.
+const phaseWaiting = "waiting for the repository"
+
+// RunJob implements agent.JobRunner.
+func (r Runner) RunJob(
+	ctx context.Context, job state.Job, progress func(phase string, done, total pg.Bytes),
+) (state.JobResult, error) {
+	// A job needs much more memory than ramd needs otherwise.
+	defer debug.FreeOSMemory()
+	r.env.Repositories.Retry = backup.Retry{For: outageLimit, Notify: func(err error) {
+		r.env.Log.Warn().Err(err).Str("repository", job.Repository).Msg("the repository is unavailable; retrying")
+		progress(phaseWaiting, 0, 0)
+	}}
+	switch job.Kind {
+	case state.JobBackup:
+		result, err := r.backUp(ctx, job, progress)
+		if err != nil && ctx.Err() != nil {
+			if published, found := r.findPublished(ctx, job, progress); found {
+				return published, nil
+			}
+		}
+		return result, err
+	case state.JobVerify:
+		defer r.stalls.End()
+		return r.verify(ctx, job, r.watched(progress))
+	case state.JobExtract:
+		defer r.stalls.End()
+		return r.extract(ctx, job, r.watched(progress))
+	case state.JobPrune:
+		return r.prune(ctx, job, progress)
+	case state.JobKeep:
+		return r.keep(ctx, job)
+	case state.JobRestorePoint:
+		return r.createRestorePoint(ctx, job)
+	}
+	return state.JobResult{}, fmt.Errorf("this version of ramd does not support the job %q: upgrade ramd on this node", job.Kind)
+}
+
+func (r Runner) backUp(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
+	var result state.JobResult
+	secrets, ok := r.passwords.Secrets()
+	if !ok {
+		return result, roles.ErrNoSecrets
+	}
+	repository, err := r.env.Repositories.OpenForWriting(ctx, job.Repository)
+	if err != nil {
+		return result, err
+	}
+	defer repository.Close()
+	backups, err := repository.Backups(ctx)
+	if err != nil {
+		return result, err
+	}
+	user, err := r.server.PostgresUser()
+	if err != nil {
+		return result, err
+	}
+	if err := wal.AuthenticateHistories(ctx, repository, user, r.server.WALDir()); err != nil {
+		return result, fmt.Errorf("timeline history files in the repository: %w", err)
+	}
+	entry, exists := backupOfJob(backups, r.env.Repositories.Owner().ClusterID, job)
+	taken := basebackup.Result{Entry: entry}
+	if !exists {
+		taken, err = r.takeBackup(ctx, repository, backups, secrets, job, progress)
+	}
+	if err == nil {
+		err = r.checkOwner(ctx, repository, taken.ID)
+	}
+	if err != nil {
+		return result, err
+	}
+	// Incomplete backups are deleted last, so that the new backup could reuse their blocks.
+	if err := r.deleteIncomplete(ctx, repository); err != nil {
+		r.env.Log.Warn().Err(err).Str("repository", job.Repository).
+			Msg("could not delete incomplete backups; the next job retries")
+	}
+	reencryptErr := wal.ReencryptHistories(ctx, repository)
+	result = r.backupResult(taken)
+	result.Warning = cmp.Or(extendLocks(ctx, repository, progress), result.Warning)
+	if reencryptErr != nil {
+		result.Warning = strings.TrimPrefix(fmt.Sprintf("%s; could not re-encrypt the timeline history files with the "+
+			"new key: %v; keep the old key file, because restores need it", result.Warning, reencryptErr), "; ")
+	}
+	result.Catalog, err = repositories.CatalogOf(ctx, repository)
+	return result, err
+}
+
+// findPublishedTimeout is short because a cancellation and the shutdown of ramd wait for findPublished.
+const findPublishedTimeout = 5 * time.Second
+
+// findPublished returns the result of a canceled backup job whose backup was already published. The repository lists
+// such a backup, so the job has succeeded. It reports false if there is no such backup, or if that is unknown.
+func (r Runner) findPublished(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, bool) {
+	ctx, cancel := context.WithTimeout(backup.WithoutRetry(context.WithoutCancel(ctx)), findPublishedTimeout)
+	defer cancel()
+	repository, err := r.env.Repositories.Open(ctx, job.Repository)
+	if err != nil {
+		return state.JobResult{}, false
+	}
+	defer repository.Close()
+	backups, err := repository.Backups(ctx)
+	entry, exists := backupOfJob(backups, r.env.Repositories.Owner().ClusterID, job)
+	if err != nil || !exists || r.checkOwner(ctx, repository, entry.ID) != nil {
+		return state.JobResult{}, false
+	}
+	result := r.backupResult(basebackup.Result{Entry: entry})
+	result.Catalog, err = repositories.CatalogOf(ctx, repository)
+	result.Warning = extendLocks(ctx, repository, progress)
+	return result, err == nil
+}
+
+// backupResult returns the result of a backup job, without the catalog.
+func (r Runner) backupResult(b basebackup.Result) state.JobResult {
+	result := state.JobResult{
+		Backup: b.ID, LSN: b.StopLSN, Timeline: b.Timeline, Method: string(b.Method),
+		Size: pg.Bytes(b.Size), Stored: pg.Bytes(b.Stored), Added: pg.Bytes(b.Added),
+	}
+	result.Text = fmt.Sprintf("%s, %s stored as %s (%s)", b.ID, result.Size.Human(), result.Added.Human(),
+		state.DescribeMethod(result.Method))
+	// A fallback is expected, and needs no warning, if the spec disables WAL summaries.
+	if b.Fallback != "" && r.latest.Assignment().Settings[pgconf.SummarizeSetting] == "on" {
+		result.Warning = "all pages were read instead of using WAL summaries: " + b.Fallback
+	}
+	return result
+}
+
+// backupOfJob returns the backup that an earlier ramd took for this job but did not report before it was killed. The
+// cluster ID and the start time must match too, because job numbers restart in a rebuilt cluster and may repeat in a
+// recovered one.
+func backupOfJob(backups []backup.Entry, clusterID string, job state.Job) (backup.Entry, bool) {
+	i := slices.IndexFunc(backups, func(e backup.Entry) bool {
+		return e.ClusterID == clusterID && e.Job == job.ID && e.Name == job.Name && e.Damaged == "" && !e.Unauthenticated &&
+			e.Started.After(job.Started.Add(-time.Minute))
+	})
+	if i < 0 {
+		return backup.Entry{}, false
+	}
+	return backups[i], true
+}
+
+func (r Runner) takeBackup(
+	ctx context.Context, repository *backup.Repository, existing []backup.Entry, secrets state.Secrets, job state.Job,
+	progress jobProgress,
+) (basebackup.Result, error) {
+	inst, err := r.server.Instance(ctx)
+	if err != nil {
+		return basebackup.Result{}, err
+	}
+	source := r.server.BackupSource(r.latest)
+	source["application_name"] = "ramd backup"
+	rec := r.env.Record()
+	node, _ := rec.Spec.Node(r.env.Node)
+	request := basebackup.Request{
+		Server: inst, Name: job.Name, Existing: existing, Full: job.Full,
+		SummariesRequested: rec.Spec.Parameter(node, pgconf.SummarizeSetting) != "",
+		Options: take.Options{
+			Repository: repository, Cluster: rec.Cluster, ClusterID: r.env.Repositories.Owner().ClusterID,
+			Node: r.env.Node, By: job.By, Job: job.ID, SystemID: rec.SystemID,
+			Conninfo: source, Password: secrets.Replication, MaxRate: job.MaxRate,
+			Progress: progress.in("backing up"), Logger: r.env.Log,
+		},
+	}
+	if a := r.latest.Assignment(); a.Role() == state.RoleStandby && a.Upstream() != nil {
+		request.Primary = r.env.PrimaryConninfo(a)
+	}
+	return request.Take(ctx)
+}
+
+// checkOwner returns an error unless a new backup is in the repository of this cluster. If the repository's file system
+// was unmounted during the backup, the backup was written below the bare mount point, and the next mount would hide it.
+func (r Runner) checkOwner(ctx context.Context, repository *backup.Repository, id string) error {
+	owner, err := repository.Owner(ctx)
+	switch {
+	case errors.Is(err, backup.ErrNotFound):
+		return errors.New("the repository disappeared while the backup was taken: check that its file system is mounted")
+	case err != nil:
+		return err
+	case owner.ClusterID != r.env.Repositories.Owner().ClusterID:
+		return errors.Join(fmt.Errorf("%w: that cluster claimed it while the backup was taken", backup.ErrForeign),
+			repository.DeleteBackup(ctx, id))
+	}
+	return nil
+}
+
+// deleteIncomplete deletes the leftovers of interrupted backups. None can still be in progress, because only one job runs
+// at a time.
+func (r Runner) deleteIncomplete(ctx context.Context, repository *backup.Repository) error {
+	deleted, err := repository.DeleteIncomplete(ctx)
+	for _, id := range deleted {
+		r.env.Log.Info().Str("backup", id).Msg("deleted an incomplete backup")
+	}
+	return err
+}
+
+// prune deletes the backups of the job, and then the WAL that no remaining backup needs.
+func (r Runner) prune(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
+	var result state.JobResult
+	repository, err := r.env.Repositories.OpenForWriting(ctx, job.Repository)
+	if err != nil {
+		return result, err
+	}
+	defer repository.Close()
+	if job.Delete, result.Warning, err = prepareDeletion(ctx, repository, job); err != nil {
+		return result, err
+	}
+	for i, id := range job.Delete {
+		progress(fmt.Sprintf("deleting %d of %d backups", i+1, len(job.Delete)), 0, 0)
+		system, err := repositories.Locate(ctx, repository, id)
+		if err != nil {
+			return result, err
+		}
+		// A missing backup was deleted manually, or by a job that was killed before it could report.
+		if err := system.RemoveBackup(ctx, id); err != nil && !errors.Is(err, backup.ErrNotFound) {
+			return result, err
+		}
+		result.Deleted = append(result.Deleted, id)
+	}
+	progress("deleting WAL", 0, 0)
+	systems, err := repository.Systems(ctx)
+	if err != nil {
+		return result, err
+	}
+	var expired wal.Expired
+	for _, system := range systems {
+		e, err := r.deleteUnneeded(ctx, system)
+		if err != nil {
+			return result, err
+		}
+		expired.Objects, expired.Unreadable = expired.Objects+e.Objects, cmp.Or(expired.Unreadable, e.Unreadable)
+	}
+	result.Segments = expired.Objects
+	result.Text = fmt.Sprintf("%s, and %s that no remaining backup needs", strings.Join(result.Deleted, ", "),
+		state.Count(expired.Objects, "WAL file"))
+	if len(result.Deleted) == 0 {
+		result.Text = state.Count(expired.Objects, "file")
+	}
+	if expired.Unreadable != "" {
+		result.Text += fmt.Sprintf("; WAL of a timeline is kept until all older backups have expired, "+
+			"because its history cannot be read (%s)", expired.Unreadable)
+	}
+	result.Catalog, err = repositories.CatalogOf(ctx, repository)
+	return result, err
+}
+
+// deleteUnneeded deletes the objects of one system that none of its backups needs. The WAL of a previous system is
+// deleted with the last backup that needs it.
+func (r Runner) deleteUnneeded(ctx context.Context, system *backup.Repository) (wal.Expired, error) {
+	if err := r.deleteIncomplete(ctx, system); err != nil {
+		return wal.Expired{}, err
+	}
+	if err := system.DeleteUnusedPacks(ctx); err != nil {
+		return wal.Expired{}, err
+	}
+	remaining, err := system.Backups(ctx)
+	if err != nil {
+		return wal.Expired{}, err
+	}
+	needsWAL := func(e backup.Entry) bool { return !e.Retention.Standalone }
+	if !slices.ContainsFunc(remaining, needsWAL) && system.SystemID() != r.env.Record().SystemID {
+		return wal.ExpireAll(ctx, system)
+	}
+	return wal.Expire(ctx, system, remaining)
+}

@@ -1,0 +1,111 @@
+package jobs
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/cmd/internal/node/nodetest"
+	"github.com/ramhq/ram/cmd/internal/node/roles"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// newJobRunner returns a Runner without a server, and its empty repository "main".
+func newJobRunner(t *testing.T) (Runner, *backup.Repository) {
+	t.Helper()
+	env, repository := nodetest.EmptyRepository(t)
+	return Runner{env: env, passwords: roles.NewPasswordKeeper(env)}, repository
+}
+
+func TestABackupThatIsCanceledAfterItWasPublishedSucceeds(t *testing.T) {
+	r, repository := newJobRunner(t)
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	job := state.Job{ID: 7, Kind: state.JobBackup, Repository: "main", Name: "nightly", Started: time.Now()}
+	if _, err := r.RunJob(canceled, job, func(string, pg.Bytes, pg.Bytes) {}); !errors.Is(err, context.Canceled) {
+		t.Errorf("before the backup is published: %v, want a cancellation", err)
+	}
+	entry := backup.Entry{
+		ID: "20261120T020000Z-nightly", Job: job.ID, Name: job.Name, Timeline: 1, StartLSN: 0x100, SegmentSize: 1 << 20,
+		ClusterID: "c1", Started: job.Started, Finished: time.Now(),
+	}
+	if err := repository.Publish(t.Context(), entry); err != nil {
+		t.Fatal(err)
+	}
+	result, err := r.RunJob(canceled, job, func(string, pg.Bytes, pg.Bytes) {})
+	if err != nil || result.Backup != entry.ID || result.Catalog == nil || len(result.Catalog.Backups) != 1 {
+		t.Errorf("got %+v, %v; want the backup and a catalog that lists it", result, err)
+	}
+}
+
+func TestPruneResumesAKilledPruneJob(t *testing.T) {
+	r, repository := newJobRunner(t)
+	const deleted, expired, kept = "20261120T020000Z-nightly", "20261121T020000Z-nightly", "20261122T020000Z-nightly"
+	for _, id := range []string{expired, kept} {
+		if err := repository.Publish(t.Context(), backup.Entry{ID: id, Timeline: 1, StartLSN: 0x100, SegmentSize: 1 << 20, Finished: time.Now()}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	job := state.Job{Kind: state.JobPrune, Repository: "main", Delete: []string{deleted, expired}}
+	result, err := r.RunJob(t.Context(), job, func(string, pg.Bytes, pg.Bytes) {})
+	if err != nil || result.Catalog == nil || len(result.Catalog.Backups) != 1 || result.Catalog.Backups[0].ID != kept {
+		t.Errorf("got %+v, %v; want a catalog with only the kept backup", result, err)
+	}
+}
+
+func TestBackupOfJobFindsUnreportedBackup(t *testing.T) {
+	begun := time.Date(2026, 12, 1, 2, 0, 0, 0, time.UTC)
+	job := state.Job{ID: 7, Kind: state.JobBackup, Name: "nightly", Started: begun}
+	whole := backup.Entry{ID: "20261201T020001Z-nightly", ClusterID: "c1", Job: 7, Name: "nightly", Started: begun.Add(time.Second)}
+	for name, test := range map[string]struct {
+		change func(*backup.Entry)
+		found  bool
+	}{
+		"the same job":                           {func(*backup.Entry) {}, true},
+		"a clock that is a little behind":        {func(e *backup.Entry) { e.Started = begun.Add(-time.Second) }, true},
+		"another job":                            {func(e *backup.Entry) { e.Job = 6 }, false},
+		"a job of the lost cluster":              {func(e *backup.Entry) { e.ClusterID = "c0" }, false},
+		"another name":                           {func(e *backup.Entry) { e.Name = "weekly" }, false},
+		"damaged":                                {func(e *backup.Entry) { e.Damaged = "truncated" }, false},
+		"a job before the cluster was recovered": {func(e *backup.Entry) { e.Started = begun.AddDate(0, -1, 0) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := whole
+			test.change(&e)
+			got, found := backupOfJob([]backup.Entry{{ID: "20261130T020000Z-nightly", Job: 5, Name: "nightly"}, e}, "c1", job)
+			if found != test.found || found && got.ID != whole.ID {
+				t.Errorf("found %q, %t; want %t", got.ID, found, test.found)
+			}
+		})
+	}
+}
+
+func TestPruneDeletesWALOfEarlierSystem(t *testing.T) {
+	r := Runner{env: nodetest.UpgradedRepository(t)}
+	for _, step := range []struct {
+		delete   []string
+		segments int
+		left     []string
+	}{
+		{nil, 0, []string{nodetest.BeforeUpgrade, nodetest.AfterUpgrade}},
+		{[]string{nodetest.BeforeUpgrade}, 1, []string{nodetest.AfterUpgrade}},
+	} {
+		job := state.Job{Kind: state.JobPrune, Repository: "main", Delete: step.delete}
+		result, err := r.RunJob(t.Context(), job, func(string, pg.Bytes, pg.Bytes) {})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var left []string
+		for _, b := range result.Catalog.Backups {
+			left = append(left, b.ID)
+		}
+		if !cmp.Equal(left, step.left) || result.Segments != step.segments {
+			t.Errorf("deleting %q left %q and deleted %d WAL files", step.delete, left, result.Segments)
+		}
+	}
+}

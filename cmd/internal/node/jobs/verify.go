@@ -1,0 +1,180 @@
+package jobs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/basebackup"
+	"github.com/ramhq/ram/cmd/internal/node/pitr"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/restore"
+	"github.com/ramhq/ram/pg/backup/take"
+	"github.com/ramhq/ram/pg/instance/recovery"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// verify restores a backup into a temporary directory and checks the result. A quick job only
+// reads the stored files.
+func (r Runner) verify(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
+	result := state.JobResult{Backup: job.Backup}
+	open := r.env.Repositories.OpenForWriting
+	if block, _ := r.env.Repositories.Find(job.Repository); block.AsOf != "" {
+		open = r.env.Repositories.Open
+	}
+	repository, err := open(ctx, job.Repository)
+	if err != nil {
+		return result, err
+	}
+	defer repository.Close()
+	if repository, err = repositories.Locate(ctx, repository, job.Backup); err != nil {
+		return result, err
+	}
+	entry, err := repository.Backup(ctx, job.Backup)
+	if err != nil {
+		return result, err
+	}
+	if job.Quick {
+		return r.checkStored(ctx, repository, entry, progress)
+	}
+	started := time.Now()
+	checked, err := r.testRestore(ctx, repository, entry, progress)
+	var fault backup.Fault
+	indexDamage := errors.Is(err, recovery.ErrCorrupt) && !errors.Is(err, recovery.ErrPageChecksums)
+	if checked.LSN != 0 && indexDamage { // found by the check that follows the recovery
+		fault = backup.FaultDatabase
+	}
+	sampled := 0
+	if err == nil || fault == backup.FaultDatabase {
+		var mismatch error
+		if sampled, mismatch = r.compareWithServer(ctx, repository, entry, progress); mismatch != nil {
+			fault, err = "", mismatch
+		}
+	}
+	if ctx.Err() != nil || err != nil && !isBackupFault(err) {
+		return result, err
+	}
+	if errors.Is(err, backup.ErrDamaged) {
+		// The restore stopped at the first damaged object. Find all of them, because other backups may share them.
+		if all := restore.CheckStored(ctx, repository, entry, progress.in("reading")); errors.Is(all, backup.ErrDamaged) {
+			err = all
+		}
+	}
+	result.LSN, result.Timeline, result.Size = checked.LSN, checked.Timeline, pg.Bytes(entry.Size)
+	result.Text = describeChecks(checked)
+	if sampled > 0 {
+		result.Text += fmt.Sprintf(", compared a sample of %d pages with node %s", sampled, r.env.Node)
+	}
+	result, err = r.saveVerification(ctx, repository, result, backup.Verification{
+		Took: time.Since(started), RestoredLSN: checked.LSN, Timeline: checked.Timeline,
+		Pages: checked.Pages, Indexes: checked.Indexes, AmcheckDatabases: checked.Databases, Fault: fault,
+	}, err)
+	if fault == backup.FaultDatabase {
+		err = fmt.Errorf("%w. The backup can be restored; %s", err, state.RepairDatabase)
+	}
+	return result, err
+}
+
+// compareWithServer compares a sample of an incremental backup with this node's data, and returns the sample's size in
+// pages. The test restore alone is not enough, because a wrong incremental backup can have valid checksums and indexes.
+func (r Runner) compareWithServer(
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
+) (int, error) {
+	inst, err := r.server.Instance(ctx)
+	// In a backup of the repository's previous owner, an LSN may denote a different WAL record than on this server.
+	if err != nil || entry.Parent == "" || entry.ClusterID != r.env.Repositories.Owner().ClusterID {
+		return 0, err
+	}
+	progress("comparing with the server", 0, 0)
+	pages, err := basebackup.Compare(ctx, inst, repository, entry)
+	if errors.Is(err, take.ErrStale) {
+		err = fmt.Errorf("%w; later backups may share that block, so run ramctrl backup create --full", err)
+	}
+	return pages, err
+}
+
+// checkStored reads the stored objects of a backup, and checks its map and indexes. Only damage is saved as a result:
+// intact objects do not prove that the backup restores.
+func (r Runner) checkStored(
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
+) (state.JobResult, error) {
+	result := state.JobResult{Backup: entry.ID}
+	started := time.Now()
+	text := fmt.Sprintf("all stored objects (%s) are as they were written", pg.Bytes(entry.Stored).Human())
+	err := restore.CheckStored(ctx, repository, entry, progress.in("reading"))
+	if err == nil {
+		progress("checking the map", 0, 0)
+		if err = restore.CheckLayout(ctx, repository, entry); errors.Is(err, backup.ErrKey) {
+			text, err = text+"; the map was not checked, because this node does not have the backup's key", nil
+		}
+	}
+	if err == nil {
+		result.Text = text
+		return result, nil
+	}
+	if ctx.Err() != nil || !isBackupFault(err) {
+		return result, err
+	}
+	return r.saveVerification(ctx, repository, result, backup.Verification{Took: time.Since(started)}, err)
+}
+
+func (r Runner) testRestore(
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
+) (recovery.Checked, error) {
+	inst, release, err := r.server.InstanceOfVersion(ctx, entry.Version)
+	if err != nil {
+		return recovery.Checked{}, fmt.Errorf("backup %s is of PostgreSQL %d: %w; or choose another node with --node, "+
+			"or check only the stored files with --quick", entry.ID, entry.Version, err)
+	}
+	defer release()
+	return inst.Recovery.Verify(ctx, recovery.VerifyOptions{
+		SystemID: entry.SystemID,
+		Fetch: pitr.FetchBackup(r.env.Log, inst, repository, entry, scratchTablespaces, "",
+			progress.in("restoring")),
+		RecoveryOptions: recovery.RecoveryOptions{Progress: r.ofRecovery(progress)},
+	})
+}
+
+// saveVerification stores the result of a verification with the backup. fault is nil if the backup is valid. If the
+// repository is read-only, the result is only returned.
+func (r Runner) saveVerification(
+	ctx context.Context, repository *backup.Repository, result state.JobResult, v backup.Verification, fault error,
+) (state.JobResult, error) {
+	if repository.ReadOnly() {
+		return result, fault
+	}
+	v.At, v.Node, v.OK = time.Now().UTC(), r.env.Node, fault == nil
+	if damage := (*restore.DamageError)(nil); errors.As(fault, &damage) {
+		if err := damage.Record(ctx, repository, backup.Verification{At: v.At, Node: v.Node}); err != nil {
+			return result, errors.Join(fault, err)
+		}
+		fault = fmt.Errorf("backup %s: %w", result.Backup, damage) // Record has added the affected backups to the message
+		v.Fault = backup.FaultObjects
+	}
+	if fault != nil {
+		v.Error = fault.Error()
+	}
+	if err := repository.SaveVerification(ctx, result.Backup, v); err != nil {
+		return result, errors.Join(fault, err)
+	}
+	catalog, err := repositories.CatalogOf(ctx, repository)
+	result.Catalog = catalog
+	return result, errors.Join(fault, err)
+}
+
+// isBackupFault reports whether an error is caused by the backup rather than by the host that restores it.
+func isBackupFault(err error) bool {
+	return errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrNotFound) ||
+		errors.Is(err, recovery.ErrCorrupt) || errors.Is(err, recovery.ErrTarget) || errors.Is(err, take.ErrStale)
+}
+
+func describeChecks(c recovery.Checked) string {
+	pages := "pages were not checked, since the cluster has no checksums"
+	if c.Checksums {
+		pages = fmt.Sprintf("%d pages", c.Pages)
+	}
+	return fmt.Sprintf("restored to LSN %s, checked %s and %d indexes", c.LSN, pages, c.Indexes)
+}

@@ -1,0 +1,343 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/pgraft"
+	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Server opens the instance.Instance of the local server, and signals the server's exit. It is safe for concurrent
+// use.
+type Server struct {
+	env              Environment
+	guardEnv         []string               // added to the environment of the guard
+	configuredServer func() state.Server    // from the spec, for the time before the first assignment
+	existing         func() *state.Adoption // the spec's description of a server that is to be adopted
+	policy           *Policy
+	secrets          func() (state.Secrets, bool)
+	lease            *Lease
+	exited           chan struct{} // capacity 1; never closed
+	// task is the major upgrade in the latest assignment, which may be newer than the cluster state.
+	task atomic.Pointer[state.UpgradeTask]
+
+	// mu guards the fields below. It is held while an instance is opened, so no other goroutine uses the instance
+	// before its lease is restored. It is the only lock of the node that is held while other locks are acquired.
+	mu sync.Mutex
+	// inst is nil until the first call of InstanceFor. It was opened for instServer.
+	inst       *instance.Instance
+	instServer state.Server
+	// watchedExit is the exit channel that a goroutine of watchExit waits for.
+	watchedExit <-chan struct{}
+	// watchedSession is the backend that a goroutine of watchCrash waits for.
+	watchedSession int
+}
+
+// ServerConfig is the argument of NewServer. All fields but GuardEnv are required. The functions may be called with the
+// Server's lock held, so they must not call the Server.
+type ServerConfig struct {
+	// GuardEnv is added to the environment of the guard.
+	GuardEnv []string
+	// Configured returns the server to open if the caller names none.
+	Configured func() state.Server
+	// Existing returns the spec's description of a server that is to be adopted, or nil.
+	Existing func() *state.Adoption
+	// Secrets returns the passwords with which this node logs in, and false until it has received them.
+	Secrets func() (state.Secrets, bool)
+	Policy  *Policy
+	Lease   *Lease
+}
+
+// NewServer returns a Server that has not opened an instance yet. The caller must close it.
+func NewServer(env Environment, c ServerConfig) *Server {
+	return &Server{
+		env: env, guardEnv: c.GuardEnv, configuredServer: c.Configured, existing: c.Existing,
+		policy: c.Policy, secrets: c.Secrets, lease: c.Lease, exited: make(chan struct{}, 1),
+	}
+}
+
+// Exited returns a channel that receives a value when the server has exited or crashed. It is never closed.
+func (s *Server) Exited() <-chan struct{} { return s.exited }
+
+// SetUpgradeTask stores the major upgrade of the latest assignment, or nil, so that InstanceFor can choose the binaries
+// that match the data directory.
+func (s *Server) SetUpgradeTask(task *state.UpgradeTask) { s.task.Store(task) }
+
+// Opened returns the instance without opening one. It is nil before the first call of InstanceFor.
+func (s *Server) Opened() *instance.Instance {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.inst
+}
+
+// OpenedFor is like Opened, but returns nil unless the instance was opened for want.
+func (s *Server) OpenedFor(want state.Server) *instance.Instance {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.instServer != want {
+		return nil
+	}
+	return s.inst
+}
+
+// Close releases the connections to the server, which keeps running.
+func (s *Server) Close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.inst != nil {
+		s.inst.Close()
+	}
+}
+
+// Watch ensures that the exit of an observed server, and the crash of a primary, are signaled.
+func (s *Server) Watch(observed pg.Server) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.inst != nil {
+		s.watchExit()
+	}
+	if observed.State == pg.ServerRunning && !observed.Recovery {
+		s.watchCrash()
+	}
+}
+
+// WALDir returns the path of pg_wal in DataDir.
+func (s *Server) WALDir() string { return filepath.Join(s.DataDir(), "pg_wal") }
+
+// PostgresUser returns the system user that runs PostgreSQL. Unlike User, it does not check the host's policy.
+func (s *Server) PostgresUser() (sysuser.User, error) {
+	if inst := s.Opened(); inst != nil {
+		return inst.SystemUser(), nil
+	}
+	return sysuser.LookUp(s.configuredServer().User)
+}
+
+// InstanceFor returns the instance for want, or for the configured server if want is zero. While a server runs, the
+// instance that started it is kept, because only that instance can stop it.
+func (s *Server) InstanceFor(ctx context.Context, want state.Server) (*instance.Instance, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if want == (state.Server{}) {
+		want = s.configuredServer()
+	}
+	want, upgrading := s.matchData(want)
+	secrets, _ := s.secrets()
+	if s.inst != nil {
+		s.inst.Sessions.SetSuperuserPassword(secrets.Superuser)
+		s.inst.Sessions.SetExternalRole(s.outsideRole())
+		if s.instServer == want {
+			return s.inst, nil
+		}
+		if server, err := s.inst.Monitor.Probe(ctx, nil); err == nil && server.State != pg.ServerStopped {
+			return s.inst, nil
+		}
+	}
+	inst, err := s.open(want)
+	if err != nil {
+		return nil, err
+	}
+	inst.Sessions.SetExternalRole(s.outsideRole())
+	if !upgrading { // a rollback needs the old programs
+		s.policy.rememberUsed(want)
+	}
+	if s.inst != nil {
+		s.inst.Close()
+	}
+	s.inst, s.instServer = inst, want
+	if err := inst.Process.Attach(ctx); err != nil {
+		s.env.Log.Warn().Err(err).Msg("could not attach to the guard of the running PostgreSQL server")
+	}
+	if err := s.lease.restoreLease(ctx, inst); err != nil && !errors.Is(err, guard.ErrNotRunning) {
+		s.env.Log.Warn().Err(err).
+			Msg("could not give the running PostgreSQL server a lease; it gets one when a majority of the voters responds")
+	}
+	s.watchExit()
+	go s.installExtension(inst)
+	return inst, nil
+}
+
+// open returns a new instance for want, if the host allows it.
+func (s *Server) open(want state.Server) (*instance.Instance, error) {
+	if err := s.policy.Check(want).Err(); err != nil {
+		return nil, err
+	}
+	secrets, _ := s.secrets()
+	return instance.Open(instance.Config{
+		Cluster: s.env.Cluster, Name: s.env.Node, Major: want.Version, BinDir: want.BinDir, User: want.User,
+		DataDir: s.env.DataDirOf(want), StateDir: s.env.StateDir, Host: want.Host, Port: want.Port,
+		AddressOf: s.env.Resolver.Address, SuperuserPassword: secrets.Superuser, GuardCommand: s.env.GuardCommand,
+		Env: s.guardEnv, Version: buildinfo.Version, Logger: s.env.Log,
+	})
+}
+
+// InstanceOfVersion returns an instance that can run a temporary server of a major version, which need not be that of
+// the local server. It uses the bin_dir of the latest revision with that version. The caller must call release.
+func (s *Server) InstanceOfVersion(
+	ctx context.Context, major int,
+) (inst *instance.Instance, release func(), err error) {
+	if inst, err = s.Instance(ctx); err != nil || s.Address().Version == major {
+		return inst, func() {}, err
+	}
+	want := s.Address()
+	want.Version, want.BinDir = major, ""
+	for _, r := range s.env.Record().History {
+		if r.Spec.Postgres.Version == major {
+			want.BinDir = r.Spec.Postgres.BinDir
+		}
+	}
+	if inst, err = s.open(want); err != nil {
+		return nil, nil, err
+	}
+	return inst, func() { inst.Close() }, nil
+}
+
+// matchData returns server with the binaries that match the current data directory. During a major upgrade the
+// directory may be of either version, regardless of the assignment. upgrading reports whether an upgrade is in
+// progress.
+func (s *Server) matchData(server state.Server) (matching state.Server, upgrading bool) {
+	var systems []state.System
+	if task := s.task.Load(); task != nil {
+		systems = append(systems, task.From, task.To)
+	}
+	if up := s.env.Record().Upgrade; up != nil {
+		systems = append(systems, up.From, up.To)
+	}
+	if len(systems) == 0 {
+		return server, false
+	}
+	version := datadir.VersionOf(sysuser.User{}, s.env.DataDirOf(server))
+	for _, system := range systems {
+		if system.Version == version && server.Version != version {
+			server.Version, server.BinDir = system.Version, system.BinDir
+		}
+	}
+	return server, true
+}
+
+// Instance returns the local server, or an error if the host does not allow it or it cannot be opened. Only the agent
+// may start, stop or configure it.
+func (s *Server) Instance(ctx context.Context) (*instance.Instance, error) {
+	return s.InstanceFor(ctx, state.Server{})
+}
+
+// User returns the system user that PostgreSQL runs as. It returns an error if the user does not exist or this host
+// does not allow it.
+func (s *Server) User() (sysuser.User, error) {
+	server := s.Address()
+	if err := s.policy.Check(server).User; err != nil {
+		return sysuser.User{}, err
+	}
+	return sysuser.LookUp(server.User)
+}
+
+// DataDir returns the data directory of the opened instance, or the configured one.
+func (s *Server) DataDir() string {
+	if inst := s.Opened(); inst != nil {
+		return inst.DataDir()
+	}
+	return s.env.DataDirOf(s.configuredServer())
+}
+
+// Address returns the address and binaries of the local server.
+func (s *Server) Address() state.Server {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.inst == nil {
+		return s.configuredServer()
+	}
+	return s.instServer
+}
+
+// BackupSource returns the connection parameters for a backup of the local server. If remote connections require TLS,
+// the replication role may use the Unix socket, which avoids the cost of encryption.
+func (s *Server) BackupSource(latest *Latest) pg.Conninfo {
+	server := s.Address()
+	server.Host = s.env.Resolver.Address(server.Host)
+	inst, a := s.Opened(), latest.Assignment()
+	if inst != nil && a.TLS >= state.TLSRequired && latest.Observation().LoadedSerial == a.Serial {
+		server.Host = inst.SocketDir()
+	}
+	return pg.NodeConninfo(server.Host, server.Port, state.ReplicationRole)
+}
+
+// watchExit signals Exited when the postmaster exits, and again when the server's last process does. The caller must
+// hold mu.
+func (s *Server) watchExit() {
+	postmasterExited, allExited := s.inst.Process.PostmasterExited(), s.inst.Process.Exited()
+	if allExited == nil || allExited == s.watchedExit {
+		return
+	}
+	s.watchedExit = allExited
+	go func() {
+		for _, event := range []<-chan struct{}{postmasterExited, allExited} {
+			select {
+			case <-event:
+				s.SignalExited()
+			case <-s.env.Lifetime.Done():
+				return
+			}
+		}
+	}()
+}
+
+// watchCrash signals Exited when the backend of the probe's session exits, which is the first effect of a crash of any
+// server process. Otherwise the agent would detect the crash only at its next interval. The caller must hold mu.
+func (s *Server) watchCrash() {
+	pid := s.inst.Monitor.SessionPID()
+	if pid == 0 || pid == s.watchedSession {
+		return
+	}
+	s.watchedSession = pid
+	go func() {
+		if guard.AwaitExit(s.env.Lifetime, pid) == nil {
+			s.SignalExited()
+		}
+	}()
+}
+
+// SignalExited signals Exited, which makes the agent observe the host. It never blocks.
+func (s *Server) SignalExited() {
+	select {
+	case s.exited <- struct{}{}:
+	default:
+	}
+}
+
+// installTimeout limits the installation of the extension's files.
+const installTimeout = 2 * time.Second
+
+// installExtension installs the files for CREATE EXTENSION pgraft. Functions that already exist in the database do not
+// need these files. installExtension runs a subprocess, so callers must not wait for it: a primary's lease could expire
+// meanwhile.
+func (s *Server) installExtension(inst *instance.Instance) {
+	ctx, cancel := context.WithTimeout(s.env.Lifetime, installTimeout)
+	defer cancel()
+	if err := pgraft.Install(ctx, inst.Runner()); err != nil {
+		s.env.Log.Info().Err(err).
+			Msg("the files of the extension pgraft could not be installed: if you need it, " +
+				"install the package of ram, or copy the files from its sources")
+	}
+}
+
+// outsideRole returns the role with which ramd logs in to a server that it adopts or releases. Otherwise it returns an
+// empty string, and ramd connects only to servers that it started.
+func (s *Server) outsideRole() string {
+	if release := s.env.Record().Assignments[s.env.Node].Release; release != nil {
+		return release.Superuser
+	}
+	if existing := s.existing(); existing != nil {
+		return existing.Superuser
+	}
+	return ""
+}

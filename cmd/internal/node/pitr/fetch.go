@@ -1,0 +1,29 @@
+package pitr
+
+import (
+	"context"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/restore"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/recovery"
+)
+
+// TablespaceMapper returns, for a new data directory, a function that maps each tablespace to its directory.
+type TablespaceMapper func(dataDir string) func(backup.Tablespace) string
+
+// FetchBackup returns a function that writes the files of a backup into a directory. basis is as in restore.Options.
+func FetchBackup(
+	log zerolog.Logger, inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces TablespaceMapper,
+	basis string, progress func(done, total pg.Bytes),
+) recovery.FetchFunc {
+	return func(ctx context.Context, dir string) error {
+		return restore.Fetch(ctx, restore.Options{
+			Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir),
+			MakeTablespace: inst.Data.Tablespaces.Make, Basis: basis, Progress: progress, Logger: log,
+		})
+	}
+}

@@ -1,0 +1,157 @@
+package provision
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"runtime/debug"
+
+	"github.com/ramhq/ram/cmd/internal/node/archive"
+	"github.com/ramhq/ram/cmd/internal/node/control"
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/pitr"
+	"github.com/ramhq/ram/cmd/internal/node/roles"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/delta"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/standby"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Provisioner fills the data directory by a clone, a rewind or a restore, and removes the directory that this replaces.
+// Except for CheckRestore and RestoreStalls, only the agent's goroutine uses it.
+type Provisioner struct {
+	env               local.Environment
+	server            *local.Server
+	latest            *local.Latest
+	passwords         *roles.PasswordKeeper
+	control           *control.Controller
+	archive           *archive.Archive
+	requestClone      func(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error)
+	lastFailedRestore failedRestore
+
+	// RestoreStalls detects a stall of Restore, whose caller records the progress of the fetch and the end.
+	RestoreStalls pitr.StallWatch
+}
+
+// Config is the argument of New. All fields are required.
+type Config struct {
+	Server    *local.Server
+	Latest    *local.Latest
+	Passwords *roles.PasswordKeeper
+	Control   *control.Controller
+	Archive   *archive.Archive
+	// RequestClone opens the stream on which another node serves a clone.
+	RequestClone func(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error)
+}
+
+// New returns the Provisioner of the local data directory.
+func New(env local.Environment, c Config) *Provisioner {
+	return &Provisioner{
+		env: env, server: c.Server, latest: c.Latest, passwords: c.Passwords, control: c.Control,
+		archive: c.Archive, requestClone: c.RequestClone,
+	}
+}
+
+// Clone replaces the data directory with a clone of the assignment's upstream.
+func (pr *Provisioner) Clone(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes),
+) error {
+	secrets, ok := pr.passwords.Secrets()
+	if !ok {
+		return roles.ErrNoSecrets
+	}
+	if err := pr.control.WriteSecretFiles(inst, a); err != nil {
+		return err
+	}
+	defer debug.FreeOSMemory() // a clone needs more memory than ramd needs otherwise
+	retain, diverged := pr.retainReason(a)
+	return inst.Clone(ctx, standby.CloneOptions{
+		Generation: a.Data.Generation, SystemID: a.SystemID,
+		Source:   pr.env.UpstreamConninfo(a, state.ReplicationRole),
+		Password: secrets.Replication, Slot: a.Upstream().Slot, Files: pr.env.InitialConfig(inst, a), Progress: progress,
+		Retain: retain, Diverged: diverged, Basis: pr.basis(inst, a),
+		Connect: func(ctx context.Context, r delta.Request) (io.ReadWriteCloser, error) {
+			return pr.requestClone(ctx, a.Upstream().Node, r)
+		},
+	})
+}
+
+// basis returns the directory whose blocks a clone or restore reuses, or an empty string.
+func (pr *Provisioner) basis(inst *instance.Instance, a state.Assignment) string {
+	switch {
+	case a.Data.FullCopy, a.Restore() != nil && a.Restore().FullCopy:
+		return ""
+	case pr.HasPreviousData(a):
+		return pr.previousDataDir(a)
+	}
+	return inst.DataDir()
+}
+
+// Rewind resynchronizes the stopped data directory with the assignment's upstream. The error matches
+// agent.ErrImpossible if the node must be cloned instead.
+func (pr *Provisioner) Rewind(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes),
+) error {
+	secrets, ok := pr.passwords.Secrets()
+	if !ok {
+		return roles.ErrNoSecrets
+	}
+	restoreWAL, disableRestore := pr.archive.EnableRestoreCommand()
+	defer disableRestore()
+	o := pr.rewindOptions(a, secrets)
+	o.KeepWAL, o.RestoreWAL, o.Progress = pr.keepWALReason(ctx, a), restoreWAL, progress
+	err := inst.Rewind(ctx, o)
+	if errors.Is(err, standby.ErrRewindImpossible) {
+		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
+	}
+	return err
+}
+
+// UsePreseeded turns a pre-seeded data directory into this node's standby.
+func (pr *Provisioner) UsePreseeded(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	secrets, ok := pr.passwords.Secrets()
+	if !ok {
+		return roles.ErrNoSecrets
+	}
+	if err := pr.control.WriteSecretFiles(inst, a); err != nil {
+		return err
+	}
+	err := inst.UsePreseeded(ctx, pr.rewindOptions(a, secrets))
+	if errors.Is(err, standby.ErrPreseededUnusable) {
+		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
+	}
+	return err
+}
+
+func (pr *Provisioner) rewindOptions(a state.Assignment, secrets state.Secrets) standby.RewindOptions {
+	return standby.RewindOptions{Source: pr.env.PrimaryConninfo(a), Password: secrets.Superuser, Generation: a.Data.Generation, Term: a.Term}
+}
+
+// HasPreviousData reports whether the previous data directory still exists after this node's data has moved.
+func (pr *Provisioner) HasPreviousData(a state.Assignment) bool {
+	if a.Data.MovedFrom == nil {
+		return false
+	}
+	as, err := pr.server.PostgresUser()
+	if err != nil {
+		return false
+	}
+	found, err := datadir.StateOf(as, pr.previousDataDir(a))
+	return err == nil && found == pg.DirCluster
+}
+
+func (pr *Provisioner) previousDataDir(a state.Assignment) string {
+	return pr.env.DataDirOf(state.Server{DataDir: *a.Data.MovedFrom})
+}
+
+// RemovePreviousData removes the directory from which this node's data has moved, if there is one.
+func (pr *Provisioner) RemovePreviousData(inst *instance.Instance, a state.Assignment) error {
+	if a.Data.MovedFrom == nil {
+		return nil
+	}
+	return inst.Data.Kept.RemovePrevious(pr.previousDataDir(a))
+}

@@ -1,0 +1,324 @@
+package provision
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/disks"
+	"github.com/ramhq/ram/cmd/internal/node/pitr"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/cmd/internal/node/roles"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/restore"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/recovery"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// restore creates the data directory from a backup and recovers it to the assignment's target.
+func (pr *Provisioner) Restore(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes),
+) error {
+	secrets, ok := pr.passwords.Secrets()
+	if !ok {
+		return roles.ErrNoSecrets
+	}
+	if err := roles.WritePasswordFile(inst, secrets); err != nil {
+		return err
+	}
+	repository, err := pr.openSource(ctx, a)
+	if err != nil {
+		return err
+	}
+	defer repository.Close()
+	if a.Restore().IfExists && a.SystemID == 0 && hasNoBackup(ctx, repository) {
+		pr.env.Log.Info().Str("repository", a.Restore().Repository).
+			Msg("the repository has no backup; initializing an empty cluster")
+		return inst.Init(ctx, datadir.InitOptions{Generation: a.Data.Generation, Files: pr.env.InitialConfig(inst, a)})
+	}
+	entry, err := chooseBackup(ctx, repository, a)
+	if err != nil {
+		return err
+	}
+	a.Data.Source.Restore = new(sourceFor(a, entry))
+	if err := pitr.AwaitArchivedWAL(ctx, repository, entry, *a.Restore()); err != nil {
+		return err
+	}
+	if err := checkGaps(ctx, repository, entry, a); err != nil {
+		return err
+	}
+	if warning := repositories.VerificationWarning(entry); warning != "" {
+		pr.env.Log.Warn().Str("problem", warning).Msg("restoring a backup that failed its verification")
+	}
+	target, window, err := pitr.ResolveTarget(ctx, &pr.env, repository, entry, *a.Restore())
+	if err != nil {
+		return err
+	}
+	attempt := restoreAttempt{serial: a.Serial, backup: entry.ID, walEnd: window.To}
+	if err := pr.recentFailure(attempt); err != nil {
+		return err
+	}
+	minTimeline, err := lowestNewTimeline(ctx, repository, a)
+	if err != nil {
+		return err
+	}
+	isCopy, err := pr.restoresCopy(ctx, repository, a)
+	if err != nil {
+		return err
+	}
+	source, err := pitr.NewSource(ctx, &pr.env, pr.server, pitr.RestoreService, a.Restore().Repository, repository.SystemID(),
+		pitr.NeededSegments(ctx, repository, entry, window, target))
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+	retain, diverged := pr.retainReason(a)
+	recovered, err := inst.Recovery.Restore(ctx, recovery.RestoreOptions{
+		Generation: a.Data.Generation, SystemID: a.SystemID, Standby: a.Role() == state.RoleStandby,
+		Files: pr.env.InitialConfig(inst, a), Retain: retain, Diverged: diverged, Copy: isCopy,
+		Fetch: pitr.FetchBackup(pr.env.Log, inst, repository, entry, tablespacesFor(inst, a.Data.Generation), pr.basis(inst, a), progress),
+		RecoveryOptions: recovery.RecoveryOptions{
+			Target: target, RestoreCommand: source.RestoreCommand, MinTimeline: minTimeline, BackupEnded: entry.Finished,
+			AtLeast: pitr.MinRecoveredLSN(target, entry, window),
+			Progress: func(p recovery.RecoveryProgress) {
+				pr.RestoreStalls.Record(p)
+				pr.env.Log.Debug().Str("phase", p.Phase).Stringer("lsn", p.LSN).
+					Msg("restoring PostgreSQL from a backup")
+			},
+		},
+	})
+	err = source.Explain(err)
+	if errors.Is(err, recovery.ErrTarget) {
+		if len(window.Gaps) > 0 {
+			err = fmt.Errorf("the archive lacks WAL file %s: %w", window.Gaps[0], err)
+		}
+		pr.lastFailedRestore = failedRestore{attempt, time.Now(), err}
+	}
+	if err != nil {
+		return err
+	}
+	pr.env.Log.Info().Str("backup", entry.ID).Stringer("lsn", recovered.LSN).Uint32("timeline", uint32(recovered.Timeline)).
+		Time("last_commit", recovered.Time).Msg("restored PostgreSQL from a backup")
+	return nil
+}
+
+// checkGaps returns an error if the restore of a primary to the end of the archive would stop at a gap that was not
+// accepted. PostgreSQL takes a missing file for the end of the WAL. A standby can stream the rest.
+func checkGaps(ctx context.Context, repository *backup.Repository, entry backup.Entry, a state.Assignment) error {
+	if a.Role() == state.RoleStandby || a.Restore().Target != (state.RecoveryTarget{}) {
+		return nil
+	}
+	window, err := wal.FindRecoveryWindow(ctx, repository, entry)
+	if err == nil {
+		window, err = wal.AwaitUploads(ctx, repository, entry, window, a.Restore().AcceptGap)
+	}
+	if err != nil {
+		return fmt.Errorf("find the end of the WAL in the repository: %w", err)
+	}
+	switch err := window.CheckGaps(a.Restore().AcceptGap); {
+	case err == nil && len(window.Gaps) == 0 && !repositories.IsBackupID(a.Restore().Backup):
+		return checkSkippedBackup(ctx, repository, entry, window)
+	case err == nil:
+		return nil
+	case a.SystemID == 0:
+		return fmt.Errorf("%w, or accept the loss with accept_gap = %q in the restore block", err, window.Gaps[0].First)
+	default:
+		return fmt.Errorf("%w, or cancel this restore and repeat it with --accept-gap %s", err, window.Gaps[0].First)
+	}
+}
+
+// checkSkippedBackup returns an error if the latest backup is unusable, and the WAL after the chosen one ends before it.
+func checkSkippedBackup(
+	ctx context.Context, repository *backup.Repository, chosen backup.Entry, window wal.RecoveryWindow,
+) error {
+	entries, err := repository.Backups(ctx)
+	if err != nil {
+		return err
+	}
+	latest, err := repositories.LatestBackup(entries, repositories.HistoryOf(ctx, repository))
+	if err != nil || latest.Damaged == "" && latest.RestoreError() == "" {
+		return err
+	}
+	// A damaged catalog entry has a time, but no position.
+	if window.To < latest.StopLSN || latest.Damaged != "" && window.Until.Before(latest.Started) {
+		return fmt.Errorf("the latest backup, %s, is damaged, and the archive ends before it; accept the loss of the "+
+			"commits after LSN %s with backup = %q in the restore block", latest.ID, window.To, chosen.ID)
+	}
+	return nil
+}
+
+// restoresCopy reports whether an assignment restores the data of another cluster. A new cluster cannot determine
+// whether that cluster is gone, so a rebuild counts too.
+func (pr *Provisioner) restoresCopy(
+	ctx context.Context, repository *backup.Repository, a state.Assignment,
+) (bool, error) {
+	if a.SystemID == 0 {
+		return true, nil
+	}
+	owner, err := repository.Owner(ctx)
+	return owner.ClusterID != pr.env.Repositories.Owner().ClusterID, err
+}
+
+// recentFailure returns the error of the last restore if attempt would only repeat it, and otherwise nil.
+func (pr *Provisioner) recentFailure(attempt restoreAttempt) error {
+	if pr.lastFailedRestore.restoreAttempt != attempt || time.Since(pr.lastFailedRestore.at) >= retryRestoreAfter {
+		return nil
+	}
+	pr.env.Log.Info().
+		Msg("did not repeat the restore: it cannot reach its target, because the repository has no more WAL than " +
+			"at the last attempt")
+	return pr.lastFailedRestore.err
+}
+
+// lowestNewTimeline returns the lowest timeline that a restore may create. A new cluster may later claim the repository,
+// so it must not reuse the repository's timelines.
+func lowestNewTimeline(ctx context.Context, repository *backup.Repository, a state.Assignment) (pg.Timeline, error) {
+	if a.SystemID != 0 {
+		return a.Grant.Timeline, nil
+	}
+	return wal.NextTimeline(ctx, repository)
+}
+
+// openSource opens the repository from which an assignment is restored. A repository keeps separate backups for each
+// PostgreSQL system identifier, and the result covers only one identifier. For a node of an existing cluster, it is the
+// cluster's own, unless the assignment names a backup with another identifier. chooseBackup rejects such a backup.
+func (pr *Provisioner) openSource(ctx context.Context, a state.Assignment) (*backup.Repository, error) {
+	from := pr.env.Repositories
+	from.System = a.SystemID
+	repository, err := from.Open(ctx, a.Restore().Repository)
+	if err != nil {
+		return nil, err
+	}
+	var source *backup.Repository
+	if a.SystemID == 0 {
+		source, err = repositories.LocateForNewCluster(ctx, repository, *a.Restore())
+	} else {
+		source, err = repositories.Locate(ctx, repository, a.Restore().Backup)
+	}
+	if err != nil {
+		repository.Close()
+	}
+	return source, err
+}
+
+// hasNoBackup reports whether a repository is known to have no backup, not even a damaged one. A directory that no
+// cluster has claimed cannot be listed, and counts as empty. On any other error hasNoBackup returns false, so that the
+// restore reports the error.
+func hasNoBackup(ctx context.Context, repository *backup.Repository) bool {
+	catalog, err := repositories.CatalogOf(ctx, repository)
+	if err == nil {
+		return len(catalog.Backups) == 0
+	}
+	_, err = repository.Owner(ctx)
+	return errors.Is(err, backup.ErrNotFound)
+}
+
+// chooseBackup returns the backup that the assignment names, or the newest one from which the
+// target can be reached.
+func chooseBackup(ctx context.Context, repository *backup.Repository, a state.Assignment) (backup.Entry, error) {
+	entries, err := repository.Backups(ctx)
+	if err != nil {
+		return backup.Entry{}, err
+	}
+	history, err := wal.ReadClusterHistory(ctx, repository, 0)
+	if err != nil && !repositories.IsBackupID(a.Restore().Backup) {
+		return backup.Entry{}, err
+	}
+	if a.SystemID == 0 {
+		entries = repositories.ContinueLatest(entries, history)
+	}
+	named, _ := repositories.FindBackup(entries, a.Restore().Backup, history)
+	entry, err := repositories.ChooseBackup(entries, a.Restore().Backup, sourceFor(a, named).Target, history)
+	if err != nil {
+		return backup.Entry{}, err
+	}
+	if a.Role() == state.RoleStandby && entry.RestoreError() != "" {
+		return backup.Entry{}, fmt.Errorf("backup %s could not be restored when it was verified (%s): "+
+			"choose another one, or clone the node from the primary", entry.ID, entry.RestoreError())
+	}
+	if a.SystemID != 0 && entry.SystemID != a.SystemID {
+		return backup.Entry{}, repositories.OtherSystemError(entry)
+	}
+	if entry.Version != a.Server.Version {
+		return backup.Entry{}, fmt.Errorf("backup %s is of PostgreSQL %d, but the spec has version %d: "+
+			"set version = %d in the spec, or choose another backup",
+			entry.ID, entry.Version, a.Server.Version, entry.Version)
+	}
+	return entry, nil
+}
+
+// sourceFor returns the restore source of an assignment for a backup. A new cluster without a target is restored as far
+// as possible. With a standalone backup, recovery can only reach the end of the backup.
+func sourceFor(a state.Assignment, e backup.Entry) state.RestoreSource {
+	source := *a.Restore()
+	if a.SystemID == 0 && e.Retention.Standalone && source.Target == (state.RecoveryTarget{}) {
+		source.Target.Immediate = true
+	}
+	return source
+}
+
+// restoreAttempt identifies a restore. If its target was not in the repository's WAL, repeating it would fetch the
+// whole backup and fail again. A new restore request by an operator has a different serial.
+type restoreAttempt struct {
+	serial uint64
+	backup string
+	walEnd pg.LSN // the end of the WAL in the repository
+}
+
+type failedRestore struct {
+	restoreAttempt
+	at  time.Time
+	err error
+}
+
+// retryRestoreAfter is the delay before a failed restore is retried even without new WAL in the repository, because a
+// damaged file may have been replaced.
+const retryRestoreAfter = 30 * time.Minute
+
+// tablespacesFor puts each tablespace in its original location, or next to that location if a retained data directory
+// still uses it.
+func tablespacesFor(inst *instance.Instance, generation uint64) pitr.TablespaceMapper {
+	return func(string) func(backup.Tablespace) string {
+		place := inst.Data.Tablespaces.Locator(generation)
+		return func(t backup.Tablespace) string { return place(t.Location) }
+	}
+}
+
+// CheckRestore returns the reason why this node could not restore the backup that an assignment names, or an empty
+// string. It changes nothing, and serves to avoid stopping a server for an unusable backup.
+func (pr *Provisioner) CheckRestore(ctx context.Context, a state.Assignment) (reason string) {
+	err := pr.checkRestore(ctx, a)
+	if err == nil || ctx.Err() != nil {
+		return "" // a canceled check does not show that the restore would fail
+	}
+	return err.Error()
+}
+
+func (pr *Provisioner) checkRestore(ctx context.Context, a state.Assignment) error {
+	repository, err := pr.openSource(ctx, a)
+	if err != nil {
+		return err
+	}
+	defer repository.Close()
+	entry, err := chooseBackup(ctx, repository, a)
+	if err != nil {
+		return err
+	}
+	if err := restore.Check(ctx, repository, entry); err != nil {
+		return err
+	}
+	needed, dir := restore.DataDirSize(entry), pr.env.DataDirOf(a.Server)
+	if free := disks.FreeSpace(dir); needed > free {
+		return fmt.Errorf("backup %s needs %s beside the present data in %s, and %s are free: free some space",
+			entry.ID, needed.Human(), dir, free.Human())
+	}
+	if a.Role() == state.RoleStandby {
+		return nil
+	}
+	return pr.checkTablespaces(ctx, repository, entry, *a.Restore())
+}

@@ -1,0 +1,20 @@
+package roles
+
+import (
+	"testing"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+func TestOperatorsKeepTheirRoleWhenThePrimaryMissesAProbe(t *testing.T) {
+	for duty, want := range map[state.DutyKind]string{state.DutyPrimary: pg.OwnSuperuser, state.DutyDetach: ""} {
+		nc := NeedsChecker{needs: needs{operatorRole: pg.OwnSuperuser}}
+		observed := nodeplan.HostState{Server: pg.Server{State: pg.ServerUnresponsive}}
+		nc.Drift(t.Context(), nil, state.Secrets{}, state.Assignment{Duty: state.Duty{Kind: duty}}, observed)
+		if got := nc.SuperuserRole(); got != want {
+			t.Errorf("the duty %s reports the role %q, want %q", duty, got, want)
+		}
+	}
+}

@@ -1,0 +1,204 @@
+package roles
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/session"
+	"github.com/ramhq/ram/pg/instance/standby"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// PostgreSQL accepts only one password per role. During a rotation, the primary changes its roles as soon as it
+// receives the new secrets. Open connections are unaffected. A standby uses the new password for its next connection
+// once the changed role has been replicated to it. The change may not arrive if the standby is disconnected or replays
+// WAL with a delay, so the standby's ramd then tests whether the upstream accepts the new password.
+
+// passwords tracks which passwords the local server uses for its upstream.
+type passwords struct {
+	// version is the version of the secrets that the server has applied.
+	version uint64
+	// old is set while the upstream still has the passwords that precede checkedVersion.
+	old            bool
+	checkedVersion uint64
+}
+
+// PasswordKeeper applies a rotation of the cluster's passwords to the local server. It is safe for concurrent use.
+type PasswordKeeper struct {
+	env local.Environment
+
+	mu        sync.Mutex // guards the fields below
+	passwords passwords
+}
+
+// NewPasswordKeeper returns a PasswordKeeper that has not applied any secrets yet.
+func NewPasswordKeeper(env local.Environment) *PasswordKeeper {
+	return &PasswordKeeper{env: env}
+}
+
+// Secrets returns the secrets with which this node authenticates to its upstream. It returns false until this node has
+// the cluster state.
+func (k *PasswordKeeper) Secrets() (state.Secrets, bool) {
+	rec := k.env.Record()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.passwords.secretsIn(rec), rec.Formed()
+}
+
+func (p passwords) secretsIn(rec *state.Record) state.Secrets {
+	if previous := rec.Rotation.Previous; previous != nil && p.old {
+		return *previous
+	}
+	return rec.Secrets
+}
+
+// Version returns the version of the cluster's secrets whose passwords the local server has applied.
+func (k *PasswordKeeper) Version() uint64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.passwords.version
+}
+
+// Update switches the local server to the cluster's latest passwords.
+func (k *PasswordKeeper) Update(
+	ctx context.Context, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState,
+) {
+	previous, running := rec.Rotation.Previous, observed.Server.State == pg.ServerRunning
+	if running {
+		k.restorePasswordFile(inst)
+	}
+	replacing := previous != nil && rec.SystemID != 0 && a.Role() != state.RoleRetired
+	if replacing && !running {
+		return // the server may start as the primary, with roles that have the previous passwords
+	}
+	isPrimary := replacing && !observed.Server.Recovery
+	if k.Version() == rec.Rotation.Version && !isPrimary {
+		return
+	}
+	next := passwords{version: rec.Rotation.Version}
+	var err error
+	switch {
+	case isPrimary: // even if this version was applied: the server may have been promoted since
+		err = replacePasswords(ctx, inst, *previous, rec.Secrets)
+	case replacing:
+		next, err = k.replicatedPasswords(ctx, inst, rec, a, observed)
+	}
+	if err != nil {
+		k.env.Log.Debug().Err(err).Msg("could not change to the new passwords of the cluster yet; retrying")
+		return
+	}
+	k.mu.Lock()
+	k.passwords = next
+	k.mu.Unlock()
+	if secrets, ok := k.Secrets(); ok && running {
+		err := WritePasswordFile(inst, secrets)
+		k.env.Warnings.Update(k.env.Log, err, "could not give PostgreSQL its new password for replication",
+			"remove the cause, and ramd retries")
+		if err != nil {
+			k.mu.Lock()
+			k.passwords.version = 0
+			k.mu.Unlock()
+		}
+	}
+}
+
+// restorePasswordFile rewrites the password file if it was deleted. PostgreSQL needs it for its next connection to the
+// upstream.
+func (k *PasswordKeeper) restorePasswordFile(inst *instance.Instance) {
+	if _, err := os.Lstat(inst.PasswordFile()); !errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	if secrets, ok := k.Secrets(); ok {
+		_ = WritePasswordFile(inst, secrets) // retried at the next observation
+	}
+}
+
+// upstreamTimeout is how long an upstream may take to accept or reject a password.
+const upstreamTimeout = time.Second
+
+// replicatedPasswords determines which passwords a running standby needs.
+func (k *PasswordKeeper) replicatedPasswords(
+	ctx context.Context, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState,
+) (passwords, error) {
+	have, err := inst.Roles.RoleState(ctx, session.Role{Name: state.ReplicationRole, Password: rec.Secrets.Replication})
+	if err != nil || have == session.RoleValid {
+		return passwords{version: rec.Rotation.Version}, err
+	}
+	k.mu.Lock()
+	before := k.passwords
+	k.mu.Unlock()
+	next := passwords{version: before.version, old: true, checkedVersion: rec.Rotation.Version}
+	first, streaming := before.checkedVersion != next.checkedVersion, observed.Server.Receiver.Streaming()
+	switch {
+	case a.Upstream() == nil, first && streaming:
+		return next, nil // the change will probably be replicated soon
+	case streaming && !before.old:
+		return before, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
+	defer cancel()
+	source := k.env.UpstreamConninfo(a, state.ReplicationRole)
+	source["application_name"] = "ramd"
+	accepted, err := standby.AcceptsPassword(ctx, source, rec.Secrets.Replication)
+	next.old = !accepted
+	return next, err
+}
+
+// replacePasswords sets the new passwords on a primary. It skips a role that does not have the previous password: such
+// a role already has the new password or was changed manually. The replication role comes last, because standbys infer
+// from its new password that all roles have changed.
+func replacePasswords(ctx context.Context, inst *instance.Instance, previous, latest state.Secrets) error {
+	next := rolesOf(latest)
+	for i, role := range rolesOf(previous) {
+		have, err := inst.Roles.RoleState(ctx, role)
+		if err == nil && have == session.RoleValid {
+			err = inst.Roles.EnsureRole(ctx, next[i])
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// replaceRetiredPassword sets the current password of pg.Superuser if it has a retired one, as after a restore of an
+// older backup. A manually set password is kept.
+func replaceRetiredPassword(ctx context.Context, inst *instance.Instance, rec *state.Record) error {
+	latest := rolesOf(rec.Secrets)[0]
+	have, err := inst.Roles.RoleState(ctx, latest)
+	for _, previous := range rec.Rotation.Retired {
+		if err != nil || have != session.RoleChanged {
+			return err
+		}
+		var retired session.RoleState
+		if retired, err = inst.Roles.RoleState(ctx, rolesOf(previous)[0]); err == nil && retired == session.RoleValid {
+			return inst.Roles.EnsureRole(ctx, latest)
+		}
+	}
+	return err
+}
+
+// rolesOf returns the roles that have the passwords of the cluster.
+func rolesOf(s state.Secrets) []session.Role {
+	return []session.Role{
+		{Name: pg.Superuser, Password: s.Superuser, Superuser: true},
+		session.OwnSuperuser(s.Superuser),
+		{Name: state.ReplicationRole, Password: s.Replication},
+	}
+}
+
+// ErrNoSecrets is the error for work that needs the cluster's passwords before this node has the cluster state.
+var ErrNoSecrets = errors.New("this node has not received the passwords of the cluster yet")
+
+// WritePasswordFile writes the file from which PostgreSQL reads the password for its upstream.
+func WritePasswordFile(inst *instance.Instance, secrets state.Secrets) error {
+	return inst.WritePasswordFile(pg.PassfileEntry{User: state.ReplicationRole, Password: secrets.Replication})
+}
