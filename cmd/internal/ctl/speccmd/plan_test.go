@@ -18,7 +18,9 @@ import (
 
 func TestPlanFromASavedState(t *testing.T) {
 	f := planning(t)
-	f.Always("GET /observed", api.ObservedFile{Format: api.ObservedFormat, Record: &state.Record{Format: 1, Cluster: "demo"}})
+	f.Always("GET /observed", api.ObservedFile{Format: api.ObservedFormat, Record: &state.Record{
+		Format: state.RecordFormat, Cluster: "demo",
+	}})
 	path := filepath.Join(t.TempDir(), "now.json")
 	if got := (ctltest.Operator{Cluster: f}).Run(t.Context(), "plan", "--save-observed", path); got.Code != 0 || got.Stdout != planText {
 		t.Fatalf("%+v", got)
