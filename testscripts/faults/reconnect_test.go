@@ -2,62 +2,66 @@ package faults
 
 import (
 	"context"
+	"os"
+	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// restartInPlace restarts the primary while clients open a new connection for each transaction. The clients have only
-// the primary's address. A client that connects before the new server has started must wait for it, instead of being
-// refused.
+// restartInPlace restarts the primary while clients connect. The clients have only the primary's address. A client that
+// connects before the new server has started must wait for it, instead of being refused.
 //
-// Not every client can wait, because the port is closed for a moment between the two servers. So the clients are
-// staggered, and at least one must have waited. If the guard did not delay new connections, none would wait.
+// A stopped backend prolongs the shutdown until all clients have begun. Not every client can wait, because the port is
+// closed for a moment between the two servers. So the clients are spread over TCP's first retransmission interval, and
+// at least one must have waited. If the guard did not delay new connections, none would wait.
 func restartInPlace(c *Cluster) {
 	c.T().Helper()
 	primary := c.awaitStablePrimary()
 	config := at(c.Superuser(), c.HostOf(primary), c.Client)
 	config.ConnectTimeout = 0
-	ctx, stop := context.WithCancel(c.T().Context())
+	backend := int(c.Connect(primary).PgConn().PID())
+	c.must(syscall.Kill(backend, syscall.SIGSTOP))
+	lockFile := filepath.Join(c.DataDir(primary), "postmaster.pid")
+	isStopping := func() bool {
+		text, _ := os.ReadFile(lockFile)
+		return strings.Contains(string(text), "\nstopping")
+	}
+
+	ctx, stop := context.WithTimeout(c.T().Context(), cluster.Timeout)
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	defer stop()
-	const count, spacing = 16, 40 * time.Millisecond
-	var served [count]atomic.Int64
+	const count = 16
 	var waited atomic.Int64
-	for i := range count {
-		clients.Go(func() {
-			for clock.Sleep(ctx, time.Duration(i)*spacing); ctx.Err() == nil; clock.Sleep(ctx, count*spacing) {
-				began := time.Now()
-				started, err := serverStartTime(ctx, config)
-				switch {
-				case err == nil:
-					if began.Before(started) {
-						waited.Add(1)
-					}
-					served[i].Add(1)
-				case ctx.Err() == nil:
-					c.T().Logf("client %d: %v", i, err)
-				}
-			}
-		})
-	}
-	awaitServed := func() {
-		c.T().Helper()
-		for i := range served {
-			served[i].Store(0)
-		}
-		for i := range served {
-			c.Until("every client is served", func() bool { return served[i].Load() > 0 })
+	connect := func() {
+		began := time.Now()
+		if started, err := serverStartTime(ctx, config); err != nil {
+			c.T().Log(err)
+		} else if began.Before(started) {
+			waited.Add(1)
 		}
 	}
-	awaitServed()
+	clients.Go(func() {
+		for !isStopping() && clock.Sleep(ctx, 10*time.Millisecond) {
+		}
+		for range count {
+			clients.Go(connect)
+			clock.Sleep(ctx, time.Second/count)
+		}
+		_ = syscall.Kill(backend, syscall.SIGCONT)
+	})
 	c.CtlOK("restart", primary, "--auto-approve")
-	awaitServed()
+	clients.Wait()
+	_, err := serverStartTime(ctx, config)
+	c.must(err)
 	c.T().Logf("%d of %d clients waited for the restart", waited.Load(), count)
 	if waited.Load() == 0 {
 		c.T().Error("new clients do not wait for the restart: all were refused")
