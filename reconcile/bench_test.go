@@ -64,3 +64,15 @@ func stored(b *testing.B, rec *state.Record) *state.Record {
 	}
 	return again
 }
+
+// Allocations stand in for work, because their number does not depend on the machine.
+func TestAnEmptyPlanIsLinearInTheNumberOfNodes(t *testing.T) {
+	allocations := func(nodes int) float64 {
+		w := sim.NewConverged(reconciletest.MustSpec(t, manyNodes(nodes, "star", "")))
+		obs := w.Observed()
+		return testing.AllocsPerRun(1, func() { reconcile.Diff(w.Record.Spec, w.Record, obs) })
+	}
+	if few, many := allocations(10), allocations(100); many > 20*few {
+		t.Errorf("a plan makes %.0f allocations for 10 nodes, and %.0f for 100", few, many)
+	}
+}

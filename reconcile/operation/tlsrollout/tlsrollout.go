@@ -35,20 +35,19 @@ func Choose(desired *spec.Cluster, rec *state.Record, obs state.Observed) Rollou
 
 // CAFile returns the file with the CAs that a spec names. It is empty if ramd issues the certificates.
 func CAFile(c *spec.Cluster) string {
-	if !c.ManagesTLS() {
+	if c.Postgres.TLSCAFile == "" || !c.ManagesTLS() { // ManagesTLS reads the parameters of all nodes
 		return ""
 	}
 	return c.Postgres.TLSCAFile
 }
 
 func nodesOf(desired *spec.Cluster, rec *state.Record, obs state.Observed) (nodes []node) {
+	caFile := CAFile(desired)
 	for _, n := range spec.NodesByID(desired.Nodes) {
 		view, a := obs.Nodes[n.Name], rec.Assignments[n.Name]
 		if !n.Witness {
 			nodes = append(nodes, node{
-				Name: n.Name, Assigned: a.TLS, HasAssignment: a.Role() == state.RolePrimary ||
-					a.Role() == state.RoleStandby,
-				OtherCA: a.TLSCAFile != CAFile(desired),
+				Name: n.Name, Assigned: a.TLS, HasAssignment: a.HoldsData(), OtherCA: a.TLSCAFile != caFile,
 				Applied: view.HasApplied(a), Problem: view.Report.TLSProblem, Verified: view.Report.TLSVerified,
 			})
 		}
@@ -57,10 +56,10 @@ func nodesOf(desired *spec.Cluster, rec *state.Record, obs state.Observed) (node
 }
 
 func implied(in operation.Input) string {
+	phase, caFile := wantedPhase(in.Spec), CAFile(in.Spec)
 	differs := func(n spec.Node) bool {
 		a := in.Record.Assignments[n.Name]
-		hasData := a.Role() == state.RolePrimary || a.Role() == state.RoleStandby
-		return hasData && (a.TLS != wantedPhase(in.Spec) || a.TLSCAFile != CAFile(in.Spec))
+		return a.HoldsData() && (a.TLS != phase || a.TLSCAFile != caFile)
 	}
 	switch {
 	case !slices.ContainsFunc(in.Spec.Nodes, differs):
