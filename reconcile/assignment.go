@@ -70,7 +70,7 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 		return a
 	}
 	if n.Promotable() {
-		pgconf.SetSyncSet(a.Settings, d.desired, failover.AllSyncCandidates(d.desired, n.Name))
+		pgconf.SetSyncSet(a.Settings, d.desired, failover.AllSyncCandidates(d.topology(), n.Name))
 	} else {
 		pgconf.SetSyncSet(a.Settings, d.desired, state.SyncSet{})
 	}
@@ -114,7 +114,7 @@ func (d *assigner) collectSlots() {
 // slotsFor returns the replication slots of a node. Every promotable node has a slot for each other member with data.
 // If the current assignment has the same slots, as is usual, its slice is returned to avoid an allocation.
 func (d *assigner) slotsFor(n spec.Node) []string {
-	if !n.Promotable() && n.Name != d.primary.Name {
+	if !d.topology().KeepsSlots(n, d.primary.Name) {
 		return nil
 	}
 	current := d.rec.Assignments[n.Name].Slots
@@ -218,7 +218,7 @@ func (d *assigner) isPromotable(name string) bool {
 		return false
 	}
 	n, inSpec := d.rec.Spec.Node(name)
-	return inSpec && n.Promotable()
+	return inSpec && d.rec.Topology().MayPromote(n)
 }
 
 // operationInput returns the input of an operation, without Operation and Busy.

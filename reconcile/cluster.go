@@ -36,6 +36,9 @@ func (d *cluster) setDesired(desired *spec.Cluster) {
 	}
 }
 
+// topology returns the topology of desired.
+func (d *cluster) topology() spec.Topology { return d.rec.TopologyOf(d.desired) }
+
 // firstPrimary usually returns the result of primaryNode. During an adoption, while Record.Primary is unset or not in
 // the spec, it returns the node whose existing server is a primary.
 func (d *cluster) firstPrimary() spec.Node {
@@ -59,7 +62,7 @@ func primaryNode(rec *state.Record, desired *spec.Cluster) spec.Node {
 	}
 	var first spec.Node
 	for _, n := range spec.NodesByID(desired.Nodes) {
-		if n.Promotable() && (first.Name == "" || n.Priority > first.Priority) {
+		if rec.TopologyOf(desired).MayPromote(n) && (first.Name == "" || n.Priority > first.Priority) {
 			first = n
 		}
 	}

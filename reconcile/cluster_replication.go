@@ -47,7 +47,7 @@ func (d *cluster) diverged(node string) bool {
 // fullSyncSet returns the sync set that applies once all standbys stream. It excludes standbys whose replication was
 // stopped, and standbys that a major upgrade keeps on the old version.
 func (d *cluster) fullSyncSet() state.SyncSet {
-	set := failover.AllSyncCandidates(d.desired, d.primary.Name)
+	set := failover.AllSyncCandidates(d.topology(), d.primary.Name)
 	all := len(set.Members)
 	set.Members = slices.DeleteFunc(set.Members, func(name string) bool {
 		_, stopped := d.rec.StoppedReplication[name]
@@ -181,7 +181,7 @@ const commitWaitLimit = 5 * time.Second
 func (d *cluster) commitsAreStuck() bool {
 	available := 0
 	for _, n := range d.rec.Spec.Nodes {
-		if n.Promotable() && n.Name != d.primary.Name && d.obs.Nodes[n.Name].NotSentWALFor <= commitWaitLimit {
+		if d.rec.Topology().MayConfirm(n, d.primary.Name) && d.obs.Nodes[n.Name].NotSentWALFor <= commitWaitLimit {
 			available++
 		}
 	}

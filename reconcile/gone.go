@@ -26,7 +26,7 @@ func (d *restartPlanner) isGone(name string) bool {
 func (d *restartPlanner) enoughStandbysWithout(node string) bool {
 	left := 0
 	for _, n := range d.nodes {
-		if n.Name != node && n.Name != d.primary.Name && n.Promotable() && d.healthy(n) {
+		if n.Name != node && d.topology().MayConfirm(n, d.primary.Name) && d.healthy(n) {
 			left++
 		}
 	}

@@ -34,9 +34,13 @@ func (d *memberPlanner) planMembers() {
 			})
 		}
 	}
-	for i, n := range d.nodes { // voters come first, because they have the lowest IDs
-		if m, known := raft[n.Name]; known && d.isMember(n.Name) && m.Voter != (i < spec.MaxVoters) {
-			d.planVote(n.Name, !m.Voter)
+	voters := d.topology().Voters()
+	for _, vote := range []bool{true, false} { // votes are added before any is removed
+		for _, n := range d.nodes {
+			m, known := raft[n.Name]
+			if known && d.isMember(n.Name) && m.Voter != vote && slices.Contains(voters, n.Name) == vote {
+				d.planVote(n.Name, vote)
+			}
 		}
 	}
 }

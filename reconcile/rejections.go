@@ -116,7 +116,7 @@ func tooFewSyncCandidates(rec *state.Record, desired *spec.Cluster) string {
 	possible := 0
 	primary := primaryNode(rec, desired)
 	for _, n := range desired.Nodes {
-		if n.Promotable() && n.Name != primary.Name {
+		if rec.TopologyOf(desired).MayConfirm(n, primary.Name) {
 			possible++
 		}
 	}

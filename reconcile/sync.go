@@ -140,7 +140,7 @@ func (d *syncPlanner) syncSetOnStandbyLoss(next state.SyncSet, remaining []strin
 func (d *syncPlanner) standbyStepIDs() []string {
 	var ids []string
 	for _, n := range d.nodes {
-		if n.Promotable() && n.Name != d.primary.Name {
+		if d.topology().MayConfirm(n, d.primary.Name) {
 			ids = append(ids, state.StepJoin.ID(n.Name), state.StepAdopt.ID(n.Name), state.StepClone.ID(n.Name),
 				state.StepStart.ID(n.Name), state.StepFollow.ID(n.Name))
 		}
@@ -197,7 +197,7 @@ func StopReplicationBlocker(rec *state.Record, obs state.Observed, node string) 
 	left := 0
 	for _, n := range rec.Spec.Nodes {
 		_, stopped := rec.StoppedReplication[n.Name] // it may still stream for a moment
-		if n.Name != node && !stopped && n.Promotable() &&
+		if n.Name != node && !stopped && rec.Topology().MayConfirm(n, rec.Primary) &&
 			obs.Nodes[n.Name].StreamingFrom(rec.Assignments[n.Name].Upstream()) {
 			left++
 		}

@@ -466,18 +466,6 @@ func (c *Cluster) Protects(kind string) bool {
 // Promotable reports whether the node can become the primary.
 func (n Node) Promotable() bool { return !n.Witness && n.Priority > 0 }
 
-// MaxVoters is the maximum number of Raft voters. Additional nodes are non-voting members.
-const MaxVoters = 5
-
-// Voters returns the names of the nodes that vote in Raft: the first MaxVoters by ID, witnesses included.
-func (c *Cluster) Voters() []string {
-	var names []string
-	for _, n := range NodesByID(c.Nodes)[:min(len(c.Nodes), MaxVoters)] {
-		names = append(names, n.Name)
-	}
-	return names
-}
-
 // NodesByID returns a copy of nodes sorted by ID, which is the order used by every plan. Unless the spec sets IDs, this
 // is their order in the file.
 func NodesByID(nodes []Node) []Node {

@@ -80,7 +80,7 @@ func validateWitness(p *problems, at string, n Node) {
 
 // validateVoters checks that some node is promotable, and warns about voters that add no fault tolerance.
 func (c *Cluster) validateVoters(p *problems, paths []string) {
-	voters := c.Voters()
+	voters := c.Topology().Voters()
 	for i, n := range c.Nodes {
 		if n.Witness && !slices.Contains(voters, n.Name) {
 			p.warnf(paths[i]+".witness", fmt.Sprintf("move it among the first %d nodes (by id, where ids are written), or remove it", MaxVoters),

@@ -47,7 +47,7 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 			cmd.Timeline++
 		}
 		primary.Grant.Timeline = cmd.Timeline
-		set := firstSyncSet(rec.Spec, in, node)
+		set := firstSyncSet(rec.Topology(), in, node)
 		cmd.Sync = &set
 		pgconf.SetSyncSet(primary.Settings, rec.Spec, set)
 	}

@@ -51,7 +51,8 @@ func recoveryIsFaster(rec *state.Record, obs state.Observed) bool {
 	checkpoint := obs.Nodes[rec.Primary].Report.Data.Checkpoint
 	for _, n := range rec.Spec.Nodes {
 		view := obs.Nodes[n.Name]
-		if n.Name != rec.Primary && n.Promotable() && view.Running() && view.Report.Server.ReplayLSN.Behind(checkpoint) <= replayMargin {
+		replayed := view.Running() && view.Report.Server.ReplayLSN.Behind(checkpoint) <= replayMargin
+		if n.Name != rec.Primary && rec.Topology().MayPromote(n) && replayed {
 			return false
 		}
 	}

@@ -184,7 +184,7 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 	}
 	promotable := func(n spec.Node) bool {
 		view := obs.Nodes[n.Name]
-		return n.Promotable() && !rec.Unfit.Has(n.Name) && replicates(rec, obs, n.Name) &&
+		return rec.Topology().MayPromote(n) && !rec.Unfit.Has(n.Name) && replicates(rec, obs, n.Name) &&
 			state.ReplayLag(n.Name, view.Report.Server, primary.Report.Server) <= maxSwitchoverLag
 	}
 	if !slices.ContainsFunc(rec.Spec.Nodes, promotable) {

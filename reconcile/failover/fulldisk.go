@@ -39,7 +39,8 @@ func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool
 	standbys := 0
 	for _, n := range rec.Spec.Nodes {
 		view := obs.Nodes[n.Name]
-		if n.Promotable() && n.Name != primary && hasRoom(view) && view.StreamingFrom(rec.Assignments[n.Name].Upstream()) {
+		streams := view.StreamingFrom(rec.Assignments[n.Name].Upstream())
+		if rec.Topology().MayConfirm(n, primary) && hasRoom(view) && streams {
 			standbys++
 		}
 	}

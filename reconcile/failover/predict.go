@@ -264,7 +264,7 @@ func (p *previewer) checkSyncStandbys(primary string) {
 	standbys := 0
 	for _, n := range p.rec.Spec.Nodes {
 		view := p.obs.Nodes[n.Name]
-		if !n.Promotable() || n.Name == primary {
+		if !p.rec.Topology().MayConfirm(n, primary) {
 			continue
 		}
 		if p.promiseBlocker(view, p.rec.Assignments[n.Name]) == "" ||

@@ -255,7 +255,7 @@ func (p *previewer) invalidTarget() string {
 func (p *previewer) possibleTargets() []string {
 	var names []string
 	for _, n := range spec.NodesByID(p.rec.Spec.Nodes) {
-		if n.Promotable() && n.Name != p.Primary {
+		if p.rec.Topology().MayPromote(n) && n.Name != p.Primary {
 			names = append(names, n.Name)
 		}
 	}

@@ -23,7 +23,7 @@ func AwaitsReconnect(rec *state.Record, obs state.Observed) bool {
 		return false
 	}
 	for _, n := range rec.Spec.Nodes {
-		if n.Name == rec.Primary || !n.Promotable() {
+		if n.Name == rec.Primary || !rec.Topology().MayPromote(n) {
 			continue
 		}
 		view := obs.Nodes[n.Name]

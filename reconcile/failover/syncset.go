@@ -11,18 +11,12 @@ import (
 // AllSyncCandidates returns the sync set of all nodes that may replace the given primary. Standbys are always
 // configured with the set that they would need as the primary, so that it applies to the first commit after a
 // promotion.
-func AllSyncCandidates(c *spec.Cluster, primary string) state.SyncSet {
-	if c.Replication.Mode != spec.ModeQuorum || c.Replication.SyncStandbys == 0 {
+func AllSyncCandidates(t spec.Topology, primary string) state.SyncSet {
+	r := t.Cluster.Replication
+	if r.Mode != spec.ModeQuorum || r.SyncStandbys == 0 {
 		return state.SyncSet{}
 	}
-	set := state.SyncSet{K: c.Replication.SyncStandbys}
-	for _, n := range c.Nodes {
-		if n.Promotable() && n.Name != primary {
-			set.Members = append(set.Members, n.Name)
-		}
-	}
-	slices.Sort(set.Members)
-	return set
+	return state.SyncSet{K: r.SyncStandbys, Members: t.SyncCandidates(primary)}
 }
 
 // firstSyncSet returns the initial sync set of a new primary: the future standbys that cannot have diverged from it.
@@ -32,8 +26,8 @@ func AllSyncCandidates(c *spec.Cluster, primary string) state.SyncSet {
 // When a standby connects, it reports all replayed WAL as flushed, even if the primary does not have that WAL. A
 // diverged standby would therefore confirm commits that it can never receive.
 // findings/diverged-standby-confirms-commits.sh demonstrates this.
-func firstSyncSet(c *spec.Cluster, in state.FailoverInput, primary string) state.SyncSet {
-	set := AllSyncCandidates(c, primary)
+func firstSyncSet(t spec.Topology, in state.FailoverInput, primary string) state.SyncSet {
+	set := AllSyncCandidates(t, primary)
 	set.Members = slices.DeleteFunc(set.Members, func(name string) bool { return mayHaveDiverged(in, primary, name) })
 	if set.K > 0 && len(set.Members) == 0 {
 		// PostgreSQL requires a name. This set blocks all commits until the first standby has joined it.
@@ -68,7 +62,7 @@ func latePromise(rec *state.Record, obs state.Observed, in state.FailoverInput, 
 	if in.WaitedFor >= promiseDelay || chosen == in.OldPrimary.Node {
 		return ""
 	}
-	candidates := AllSyncCandidates(rec.Spec, chosen)
+	candidates := AllSyncCandidates(rec.Topology(), chosen)
 	late, following := "", 0
 	for _, n := range in.Nodes {
 		s := obs.Nodes[n.Node].Report.Server

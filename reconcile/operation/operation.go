@@ -53,6 +53,9 @@ type Input struct {
 	Planner Planner
 }
 
+// Topology returns the topology of Spec.
+func (in Input) Topology() spec.Topology { return in.Record.TopologyOf(in.Spec) }
+
 // Planner exposes decisions of ordinary planning to Kind.Next. Each field is the method of that name in package
 // reconcile, and depends only on the Input.
 type Planner struct {

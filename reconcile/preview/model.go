@@ -32,7 +32,7 @@ const (
 func NewModel(c *spec.Cluster) (*Model, error) {
 	m := &Model{Record: &state.Record{}, Observed: state.Observed{Nodes: map[string]state.NodeView{}}}
 	bootstrap := state.Bootstrap{Cluster: c.Name, ClusterID: "0f1e2d3c"}
-	voters := c.Voters()
+	voters := c.Topology().Voters()
 	for _, n := range c.Nodes {
 		bootstrap.Members = append(bootstrap.Members, m.start(n, slices.Contains(voters, n.Name)))
 	}
@@ -42,7 +42,7 @@ func NewModel(c *spec.Cluster) (*Model, error) {
 // Join starts ramd on the nodes of c that are not members yet. It returns an error if state.Transition rejects one of
 // them.
 func (m *Model) Join(c *spec.Cluster) error {
-	voters := c.Voters()
+	voters := c.Topology().Voters()
 	for _, n := range c.Nodes {
 		if _, known := m.Record.Members[n.Name]; known {
 			continue

@@ -19,7 +19,7 @@ func confirmFromAllStandbys(r *state.Record) {
 	if len(r.Sync.Previous) == 0 || r.Sync.Next != nil || r.Primary == "" {
 		return
 	}
-	r.Sync.Current = failover.AllSyncCandidates(r.Spec, r.Primary)
+	r.Sync.Current = failover.AllSyncCandidates(r.Topology(), r.Primary)
 	primary := r.Assignments[r.Primary]
 	primary.Settings = maps.Clone(primary.Settings)
 	pgconf.SetSyncSet(primary.Settings, r.Spec, r.Sync.Current)

@@ -96,7 +96,7 @@ func New(seed uint64, desired *spec.Cluster) *World {
 	}
 	w.records = []*state.Record{w.Record}
 	bootstrap := state.Bootstrap{Cluster: desired.Name, ClusterID: "sim"}
-	voters := desired.Voters()
+	voters := desired.Topology().Voters()
 	for _, n := range desired.Nodes {
 		h := w.addHost(n)
 		h.ramd.started -= time.Minute

@@ -129,7 +129,7 @@ func syncQuorumReduced(rec *state.Record) string {
 // few members to confirm a commit; commits then wait for any standby that can join it.
 func awaitedStandbys(rec *state.Record, set state.SyncSet) state.SyncSet {
 	if set.K > len(set.Members) {
-		return failover.AllSyncCandidates(rec.Spec, rec.Primary)
+		return failover.AllSyncCandidates(rec.Topology(), rec.Primary)
 	}
 	return set
 }

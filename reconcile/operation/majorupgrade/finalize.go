@@ -107,7 +107,7 @@ func (p *planner) finalizeReason() string {
 	}
 	replicating := 0
 	for _, n := range p.standbys() {
-		if n.Promotable() && p.Observed.Nodes[n.Name].NotSentWALFor < standbyWaitLimit {
+		if p.mayConfirm(n) && p.Observed.Nodes[n.Name].NotSentWALFor < standbyWaitLimit {
 			replicating++
 		}
 	}

@@ -32,14 +32,16 @@ func (p *planner) neededStandbys() int {
 	if !slices.ContainsFunc(p.standbys(), spec.Node.Promotable) {
 		return 0
 	}
-	return max(1, failover.AllSyncCandidates(p.Spec, p.Record.Primary).K)
+	return max(1, failover.AllSyncCandidates(p.Topology(), p.Record.Primary).K)
 }
+
+func (p *planner) mayConfirm(n spec.Node) bool { return p.Topology().MayConfirm(n, p.Record.Primary) }
 
 // chooseFallback returns the standby that stays on the old version: the promotable standby that is least likely to be
 // promoted. It is empty if no promotable standby can be spared.
 func (p *planner) chooseFallback() string {
 	p.upgrade.Fallback = ""
-	candidates := slices.DeleteFunc(p.standbys(), func(n spec.Node) bool { return !n.Promotable() })
+	candidates := slices.DeleteFunc(p.standbys(), func(n spec.Node) bool { return !p.mayConfirm(n) })
 	if len(candidates) <= p.neededStandbys() {
 		return ""
 	}
@@ -168,7 +170,7 @@ func (p *planner) standbyOf(primary state.Assignment, n spec.Node) state.Assignm
 	}
 	var set state.SyncSet
 	if n.Promotable() {
-		set = failover.AllSyncCandidates(p.Spec, n.Name)
+		set = failover.AllSyncCandidates(p.Topology(), n.Name)
 	}
 	pgconf.SetSyncSet(a.Settings, system.Spec(p.Written), set)
 	return a

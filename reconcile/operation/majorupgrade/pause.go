@@ -79,9 +79,9 @@ func (p *planner) failure() string {
 	}
 	remaining, last := 0, ""
 	for _, n := range p.standbys() {
-		if text := reason(n.Name); n.Promotable() && text == "" {
+		if text := reason(n.Name); p.mayConfirm(n) && text == "" {
 			remaining++
-		} else if n.Promotable() {
+		} else if p.mayConfirm(n) {
 			last = text
 		}
 	}
@@ -135,7 +135,7 @@ func (p *planner) stopStandbys() *state.StateChange {
 // convertedCandidates returns the promotable standbys that have the data of the new system, sorted.
 func (p *planner) convertedCandidates() (names []string) {
 	for _, n := range p.standbys() {
-		if n.Promotable() && p.converted(n.Name) && p.Observed.Nodes[n.Name].Reachable {
+		if p.mayConfirm(n) && p.converted(n.Name) && p.Observed.Nodes[n.Name].Reachable {
 			names = append(names, n.Name)
 		}
 	}
@@ -148,7 +148,7 @@ func (p *planner) convertedCandidates() (names []string) {
 func (p *planner) switchSystem() *state.StateChange {
 	rec, u := p.Record, &p.upgrade
 	var set state.SyncSet
-	if k := failover.AllSyncCandidates(p.Spec, rec.Primary).K; k > 0 && p.neededStandbys() > 0 {
+	if k := failover.AllSyncCandidates(p.Topology(), rec.Primary).K; k > 0 && p.neededStandbys() > 0 {
 		set = state.SyncSet{K: k, Members: p.convertedCandidates()}
 	}
 	u.To.BinDir, u.Stage = p.Written.Postgres.BinDir, state.UpgradeKeep

@@ -51,7 +51,7 @@ func (f found) draft(name string) (Draft, error) {
 	if err := d.removeRejected(); err != nil {
 		return Draft{}, err
 	}
-	if len(d.Spec.Voters()) == 2 {
+	if len(d.Spec.Topology().Voters()) == 2 {
 		d.before("", "With two nodes, the loss of either host stops writes, even the standby's host. "+
 			"To prevent that, "+d.Spec.AdviceForTwoVoters()+".")
 	}

@@ -65,7 +65,7 @@ func (j *joiner) nodeInfo() peer.NodeInfo {
 	}
 	return peer.NodeInfo{
 		Cluster: j.start.Spec.Name, Node: j.start.Node.Name, Incarnation: j.raft.Incarnation(),
-		HasState: hasState, Formed: j.store.Record().Formed(), HasKey: j.joining != nil, Voters: j.start.Spec.Voters(),
+		HasState: hasState, Formed: j.store.Record().Formed(), HasKey: j.joining != nil, Voters: j.start.Spec.Topology().Voters(),
 		RecordFormat: state.RecordFormat, Replaced: replaced, CAID: ca,
 		BootstrapFingerprint: j.bootstrapFingerprint.Load(), JoinFingerprint: peer.Fingerprint(j.nonce), JoinKey: j.key.Public(),
 		WaitsFor: j.waitsFor.Load(),
@@ -141,7 +141,7 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 		}
 		return j.join(ctx, n, responses), nil
 	}
-	voters := j.start.Spec.Voters()
+	voters := j.start.Spec.Topology().Voters()
 	if reason := j.awaited(silent); reason != "" {
 		return reason, nil
 	}
@@ -194,7 +194,7 @@ func (j *joiner) bootstrap(ctx context.Context, responses map[string]peer.NodeIn
 		id = peer.Identity{ClusterID: peer.NewSecret()[:16], PeerToken: peer.NewSecret()}
 	}
 	j.bootstrapFingerprint.Store(peer.Fingerprint(id.PeerToken))
-	voters := j.start.Spec.Voters()
+	voters := j.start.Spec.Topology().Voters()
 	var members []raftstore.Member
 	for _, name := range voters {
 		n, _ := j.start.Spec.Node(name)
@@ -230,7 +230,7 @@ func (j *joiner) bootstrap(ctx context.Context, responses map[string]peer.NodeIn
 // acceptBootstrap receives the identity of a new cluster from the node that bootstraps it.
 func (j *joiner) acceptBootstrap(ctx context.Context, r peer.BootstrapRequest) (struct{}, error) {
 	var none struct{}
-	voters := j.start.Spec.Voters()
+	voters := j.start.Spec.Topology().Voters()
 	hasState, err := j.raft.HasState()
 	switch {
 	case err != nil:

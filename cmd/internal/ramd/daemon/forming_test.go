@@ -154,7 +154,7 @@ func TestOnlyTheFounderCanGiveAVoterItsPeerToken(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		r := peer.BootstrapRequest{Cluster: "demo", Founder: "a", Voters: b.start.Spec.Voters(), Sealed: given.Sealed}
+		r := peer.BootstrapRequest{Cluster: "demo", Founder: "a", Voters: b.start.Spec.Topology().Voters(), Sealed: given.Sealed}
 		return a.client.Call(t.Context(), apiAddress(b), http.MethodPost, peer.PathBootstrap, r, nil)
 	}
 	if err := offer(peer.Identity{ClusterID: id.ClusterID, PeerToken: peer.NewSecret()}); !api.HasStatus(err, http.StatusForbidden) || b.identity.Token() != "" {

@@ -25,7 +25,7 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 		check.Findings = append(check.Findings, m.checkHook(c)...)
 		check.PgBouncer = pooler.CheckHost(ctx, c)
 	}
-	if !slices.Contains(c.Voters(), m.start.Node.Name) {
+	if !slices.Contains(c.Topology().Voters(), m.start.Node.Name) {
 		return check, nil // a non-voter never leads, so it needs neither Git nor receivers
 	}
 	if c.Source != nil {

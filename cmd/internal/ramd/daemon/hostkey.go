@@ -134,7 +134,7 @@ func (j *joiner) missingKey(responses map[string]peer.NodeInfo) string {
 // awaited returns a message about the voters that must respond before the cluster can be formed, or "" if all have.
 func (j *joiner) awaited(silent map[string]error) string {
 	var missing []string
-	for _, name := range j.start.Spec.Voters() {
+	for _, name := range j.start.Spec.Topology().Voters() {
 		if silent[name] == nil {
 			continue
 		}
