@@ -140,6 +140,12 @@ type Node struct {
 	// Zone is the failure domain of the host, such as a data center. Among otherwise equal failover candidates, a
 	// standby in the zone of the failed primary is preferred.
 	Zone string `json:"zone,omitempty"`
+	// Site is the region of the host. The site of the primary is active. The other sites are passive copies for
+	// disaster recovery: their nodes do not vote, confirm no commits, and are promoted only on request. A new cluster
+	// starts in the site of the node with the lowest ID.
+	//
+	// Allowed: a name, on every node or on none
+	Site string `json:"site,omitempty"`
 	// Priority breaks ties between standbys at the same WAL position: the one with the highest priority is promoted. A
 	// node with priority 0 is never promoted and is never a synchronous standby.
 	//

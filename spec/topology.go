@@ -10,16 +10,20 @@ const MaxVoters = 5
 // concurrent use.
 type Topology struct {
 	Cluster *Cluster
+	// ActiveSite is the Node.Site of the primary; empty if the spec has no sites.
+	ActiveSite string
 }
 
 // Topology returns the topology with which a new cluster starts. That of a running cluster comes from its cluster
 // state.
-func (c *Cluster) Topology() Topology { return Topology{Cluster: c} }
+func (c *Cluster) Topology() Topology { return Topology{Cluster: c, ActiveSite: c.firstSite()} }
 
-// Voters returns the names of the nodes that vote in Raft, in order of ID: the first MaxVoters, witnesses included.
+// Voters returns the names of the nodes that vote in Raft, in order of ID: the first MaxVoters of the active site,
+// witnesses included.
 func (t Topology) Voters() []string {
 	var names []string
-	for _, n := range NodesByID(t.Cluster.Nodes)[:min(len(t.Cluster.Nodes), MaxVoters)] {
+	active := t.Cluster.SiteNodes(t.ActiveSite)
+	for _, n := range active[:min(len(active), MaxVoters)] {
 		names = append(names, n.Name)
 	}
 	return names
@@ -27,7 +31,7 @@ func (t Topology) Voters() []string {
 
 // MayPromote reports whether a failover may choose the node. Node.Promotable is the part of this rule that depends only
 // on the node.
-func (t Topology) MayPromote(n Node) bool { return n.Promotable() }
+func (t Topology) MayPromote(n Node) bool { return n.Promotable() && !t.Passive(n) }
 
 // MayConfirm reports whether the node may confirm the commits of the named primary. A commit that only nodes which are
 // never promoted have would be lost with the primary.

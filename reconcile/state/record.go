@@ -52,6 +52,8 @@ type Record struct {
 	// Primary is the primary of Term. It is empty before the first primary, and during a failover.
 	Primary string `json:"primary,omitempty"`
 	Term    uint64 `json:"term"`
+	// ActiveSite is the site of the primary, or during a failover of the old primary; empty if the spec has no sites.
+	ActiveSite string `json:"active_site,omitempty"`
 	// Timeline is the highest timeline that has been assigned to, or observed on, any server of the cluster.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	// Failover is the failover or switchover that is in progress; nil for none.

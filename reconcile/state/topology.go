@@ -6,4 +6,6 @@ import "github.com/ramhq/ram/spec"
 func (r *Record) Topology() spec.Topology { return r.TopologyOf(r.Spec) }
 
 // TopologyOf returns the topology that this cluster has with the spec c.
-func (r *Record) TopologyOf(c *spec.Cluster) spec.Topology { return c.Topology() }
+func (r *Record) TopologyOf(c *spec.Cluster) spec.Topology {
+	return c.Topology().InSite(r.activeSiteIn(c))
+}

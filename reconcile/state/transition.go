@@ -85,6 +85,7 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		return rec, err
 	}
 	next.StoppedReplication = withoutEntry(next.StoppedReplication, next.Primary) // a primary has no upstream
+	next.ActiveSite = next.activeSiteIn(next.Spec)
 	if next.SystemID != rec.SystemID || next.Upgraded() != rec.Upgraded() {
 		for repository, c := range next.Catalogs {
 			next.setCatalog(repository, c)

@@ -114,6 +114,7 @@ func nodeMembers(n *spec.Node) []member {
 		attr("id", &n.ID),
 		attr("host", &n.Host).required(`the address that the other nodes reach, such as host = "10.0.0.11"`),
 		attr("zone", &n.Zone),
+		attr("site", &n.Site),
 		attr("priority", &n.Priority),
 		attr("data_dir", &n.DataDir),
 		attr("min_free_space", &n.MinFreeSpace),

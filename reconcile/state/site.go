@@ -1,0 +1,26 @@
+package state
+
+import (
+	"slices"
+
+	"github.com/ramhq/ram/spec"
+)
+
+// activeSiteIn returns the active site under a spec, which may be nil. It is the site of the primary, so a spec can
+// introduce or rename sites, but cannot choose the active one.
+func (r *Record) activeSiteIn(c *spec.Cluster) string {
+	if c == nil || len(c.Nodes) == 0 || c.Nodes[0].Site == "" {
+		return ""
+	}
+	primary := r.Primary
+	if r.Failover != nil {
+		primary = r.Failover.OldPrimary
+	}
+	if n, inSpec := c.Node(primary); inSpec {
+		return n.Site
+	}
+	if slices.Contains(c.Sites(), r.ActiveSite) {
+		return r.ActiveSite
+	}
+	return c.Topology().ActiveSite
+}
