@@ -57,8 +57,8 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	if previous := current.Server.DataDir; current.Role() != "" && previous != a.Server.DataDir {
 		a.Data.MovedFrom = &previous
 	}
-	if r := d.obs.Nodes[n.Name].Report; rejectedSettings(r, current) != nil && r.StartedSerial != 0 {
-		a.Restart = min(a.Restart, r.StartedSerial) // the node skips this restart
+	if r := d.obs.Nodes[n.Name].Report; rejectedSettings(r, current) != nil {
+		a.Restart = r.WithdrawnRestart(a) // the node skips this restart
 	}
 	if n.Name == d.primary.Name {
 		a.Duty = state.Primary{Branched: current.KeepsOwnHistory()}.Duty()

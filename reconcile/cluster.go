@@ -84,8 +84,7 @@ func (d *cluster) nextSerial(node string) uint64 {
 	if current := d.rec.Assignments[node]; current.Serial > 0 {
 		return current.Serial + 1
 	}
-	r := d.obs.Nodes[node].Report
-	return max(r.Serial, r.WrittenSerial, r.LoadedSerial, r.StartedSerial, r.AppliedSerial) + 1
+	return d.obs.Nodes[node].Report.HighestSerial() + 1
 }
 
 func (d *cluster) major() int { return d.desired.Postgres.Version }
@@ -172,7 +171,7 @@ func stateInRun(rec *state.Record, id string) state.StepState {
 // runs, loaded it.
 func isConfigured(view state.NodeView, current state.Assignment) bool {
 	r := view.Report
-	return r.WrittenSerial >= current.Serial && (r.Server.State != pg.ServerRunning || view.HasApplied(current))
+	return r.HasWritten(current) && (r.Server.State != pg.ServerRunning || view.HasApplied(current))
 }
 
 // nodesByName returns the nodes of a spec, which may be nil.

@@ -27,7 +27,7 @@ func slotDrift(current state.Assignment, r state.Report) []state.Drift {
 
 // unusableSlots returns the assigned physical slots that were dropped or are lost.
 func unusableSlots(current state.Assignment, r state.Report) []state.Drift {
-	if r.Server.State != pg.ServerRunning || r.AppliedSerial < current.Serial || hasAllSlots(current.Slots, r.Server.Slots) {
+	if r.Server.State != pg.ServerRunning || !r.HasFinished(current) || hasAllSlots(current.Slots, r.Server.Slots) {
 		return nil
 	}
 	have := make(map[string]pg.Slot, len(r.Server.Slots))

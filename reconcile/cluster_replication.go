@@ -22,7 +22,7 @@ func (d *cluster) primaryTakesWrites() bool {
 // reach it.
 func (d *cluster) caughtUp(node string) bool {
 	view, target := d.obs.Nodes[node], d.obs.Nodes[d.primary.Name].Report.Server.LSN
-	if view.CatchUpLSN != 0 && view.Report.Serial == d.rec.Assignments[node].Serial {
+	if view.CatchUpLSN != 0 && view.Freshness(d.rec.Assignments[node]) == state.Current {
 		target = min(target, view.CatchUpLSN)
 	}
 	return d.primaryTakesWrites() && d.streamsOnTimeline(node) && view.Report.Server.LSN >= target
@@ -39,7 +39,7 @@ func (d *cluster) diverged(node string) bool {
 		return false
 	}
 	// If the standby is more than one timeline behind, the end of its timeline is unknown here. pg_rewind finds it.
-	unknown := s.Timeline+1 < up.Timeline && view.HasApplied(current) && view.Report.Serial == current.Serial &&
+	unknown := s.Timeline+1 < up.Timeline && view.HasApplied(current) && view.Freshness(current) == state.Current &&
 		!d.canCatchUpFromArchive(view)
 	return s.LSN > up.SwitchPoint || unknown
 }
@@ -157,7 +157,7 @@ func (d *cluster) canCatchUpFromArchive(v state.NodeView) bool {
 // the slot that retains WAL on the primary until the standby streams.
 func (d *cluster) readyToClone(node string) bool {
 	view := d.obs.Nodes[d.primary.Name]
-	if d.rec.SystemID == 0 || !view.Running() || view.Report.Server.Recovery || view.Report.AppliedSerial == 0 && view.Report.Serial > 0 {
+	if d.rec.SystemID == 0 || !view.Running() || view.Report.Server.Recovery || view.Report.AppliesFirst() {
 		return false
 	}
 	slot, found := slotOf(view.Report.Server, node)
@@ -209,5 +209,5 @@ func hasDamagedWAL(view state.NodeView, current state.Assignment) bool {
 // damagedAgain reports whether a standby was restarted to receive damaged WAL again, and that copy is damaged too.
 func damagedAgain(view state.NodeView, current state.Assignment) bool {
 	r := view.Report
-	return view.Reachable && current.Data.CatchingUp && r.Server.StuckAtDamage() && r.StartedSerial == current.Serial
+	return view.Reachable && current.Data.CatchingUp && r.Server.StuckAtDamage() && r.StartedFor(current)
 }

@@ -127,7 +127,7 @@ func (d *cluster) restartInProgress(n spec.Node, view state.NodeView, current st
 	if view.Report.Server.State != pg.ServerRunning && step != state.StepRunning && step != state.StepPending {
 		return false // the server was restarted and has exited since
 	}
-	complete := view.HasApplied(current) && view.Report.StartedSerial >= current.Restart
+	complete := view.HasApplied(current) && !view.Report.AwaitsRestart(current)
 	if n.Name != d.primary.Name && step == state.StepRunning {
 		// Streaming is required only while the run shows the restart as running. A later disconnection is not part of
 		// the restart.
@@ -166,7 +166,7 @@ func (d *cluster) longTransactionNote(node string) []string {
 // rejectedSettings returns the settings with which PostgreSQL failed to start on a node, or nil. A report that predates
 // the latest restart request is ignored.
 func rejectedSettings(r state.Report, current state.Assignment) *state.RejectedSettings {
-	if current.Restart > r.Serial {
+	if !r.ObservedSince(current.Restart) {
 		return nil
 	}
 	return r.Rejected

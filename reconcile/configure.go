@@ -45,7 +45,7 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 		s.Reason = d.describeChanges(current, target)
 	case !applied && d.coveredByAnotherStep(n, view, current):
 		return
-	case !applied && r.Serial == current.Serial && len(r.Drift) > 0:
+	case !applied && view.Freshness(current) == state.Current && len(r.Drift) > 0:
 		d.out.addDrift(n, r.Drift)
 		s.Reason = "changed manually: " + state.DescribeDrift(r.Drift)
 	case !applied:

@@ -28,7 +28,7 @@ func (d *restartPlanner) minimumFor(name, node string, current state.Assignment)
 	if known {
 		least = max(least, running)
 	}
-	if known && d.obs.Nodes[d.primary.Name].Report.WrittenSerial == primary.Serial || current.Role() != state.RoleStandby {
+	if known && d.obs.Nodes[d.primary.Name].Report.HasWritten(primary) || current.Role() != state.RoleStandby {
 		return least
 	}
 	return max(least, d.settingValue(current.Settings[name], name))
@@ -63,7 +63,7 @@ func (d *restartPlanner) standbysNotReady(target state.Assignment) bool {
 			continue // a lost standby receives its settings before it starts
 		}
 		view := d.obs.Nodes[n.Name]
-		if view.Running() && view.Report.LoadedSerial != current.Serial {
+		if view.Running() && !view.Report.HasLoaded(current) {
 			return true
 		}
 		for name, need := range needs {
@@ -99,12 +99,12 @@ func (d *restartPlanner) hasAtLeast(view state.NodeView, current state.Assignmen
 	case pg.ServerStarting, pg.ServerUnresponsive, pg.ServerUnknown:
 		return false // its postmaster may have started before the files were written, and crash recovery keeps its values
 	}
-	return view.Reachable && r.Rejected == nil && !filesUncertain(view, current) && r.WrittenSerial == current.Serial &&
+	return view.Reachable && r.Rejected == nil && !filesUncertain(view, current) && r.HasWritten(current) &&
 		d.settingValue(current.Settings[name], name) >= need
 }
 
 // filesUncertain reports whether the configuration files of a stopped server may differ from its assignment although
 // they have the same serial. This can happen because pg_rewind copies the primary's files.
 func filesUncertain(view state.NodeView, current state.Assignment) bool {
-	return !view.Running() && (view.Report.Serial != current.Serial || len(view.Report.Drift) > 0)
+	return !view.Running() && (view.Freshness(current) != state.Current || len(view.Report.Drift) > 0)
 }

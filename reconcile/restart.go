@@ -57,16 +57,16 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	switch {
 	case !view.Reported && len(needing) == 0:
 		return // nothing is known about this node
-	case inRestart, current.Restart > r.StartedSerial:
+	case inRestart, r.AwaitsRestart(current):
 		s.Reason, s.elective = inProgress, false
 		if !view.Reachable {
 			s.WaitingFor = ramdToRespond(n.Name)
 		}
-	case r.LoadedSerial >= current.Serial && portChanged(current, r):
+	case r.HasLoaded(current) && portChanged(current, r):
 		// The port is on the server's command line, which a reload does not change.
 		s.Reason = "port"
 		s.change = requestRestart(current)
-	case len(pending) > 0 && r.StartedSerial < current.Serial:
+	case len(pending) > 0 && !r.StartedFor(current):
 		s.Reason = strings.Join(pending, ", ")
 		s.change = requestRestart(current)
 	case len(needing) > 0 && held && n.Name != d.primary.Name:
@@ -114,7 +114,7 @@ func restartStep(node string) Step {
 // the restart to the operator. Nothing is returned as long as the server has not loaded its current
 // configuration.
 func pendingRestart(current state.Assignment, r state.Report) []string {
-	if r.LoadedSerial < current.Serial {
+	if !r.HasLoaded(current) {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(r.Server.PendingRestart), func(name string) bool {
@@ -134,7 +134,7 @@ func (d *restartPlanner) awaitEarlierConfigs(n spec.Node, s *Step) {
 			return
 		}
 		view := d.obs.Nodes[other.Name]
-		loading := view.Report.LoadedSerial < d.rec.Assignments[other.Name].Serial || slices.Contains(d.awaitingReplay, other.Name)
+		loading := !view.Report.HasLoaded(d.rec.Assignments[other.Name]) || slices.Contains(d.awaitingReplay, other.Name)
 		if view.Running() && view.Report.Problem == nil && loading {
 			s.After = append(s.After, d.out.planned(state.StepConfigure.ID(other.Name))...)
 		}

@@ -170,7 +170,7 @@ func (d *restartPlanner) anotherRestarting(node string) string {
 		d.restartingNodes = []string{}
 		for _, n := range d.nodes {
 			view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
-			if current.Restart > view.Report.StartedSerial || d.restartInProgress(n, view, current) {
+			if view.Report.AwaitsRestart(current) || d.restartInProgress(n, view, current) {
 				d.restartingNodes = append(d.restartingNodes, n.Name)
 			}
 		}

@@ -134,7 +134,7 @@ func includingStep(rec *state.Record, s Step) string {
 // hasAssignment reports whether the node that executes a step has its current assignment. If the node's latest report
 // predates that assignment, the step may not be running: the node may have failed since.
 func hasAssignment(s Step, rec *state.Record, obs state.Observed) bool {
-	return s.Kind == state.StepFailover || obs.Nodes[s.Node].Report.Serial == rec.Assignments[s.Node].Serial
+	return s.Kind == state.StepFailover || obs.Nodes[s.Node].HasReceived(rec.Assignments[s.Node])
 }
 
 // reportsAfterApply is how long after an apply the reports of an occupied data directory are ignored. An earlier report
@@ -194,7 +194,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 	case state.StepRewind:
 		return view.Running() && view.Report.Server.Recovery && !data.Rewinding
 	case state.StepRestart:
-		return view.HasApplied(assigned) && view.Report.StartedSerial >= assigned.Restart
+		return view.HasApplied(assigned) && !view.Report.AwaitsRestart(assigned)
 	case state.StepFollow:
 		return view.Follows(assigned)
 	case state.StepSlots:

@@ -69,7 +69,7 @@ func (d *serverPlanner) blockUnreachable(n spec.Node, view state.NodeView) {
 func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current state.Assignment) {
 	r := view.Report
 	serverState := r.Server.State
-	justStarted := r.Serial > 0 && r.StartedSerial == current.Serial && !view.HasApplied(current)
+	justStarted := !r.Unassigned() && r.StartedFor(current) && !view.HasApplied(current)
 	manualPromotion := current.Role() == state.RoleStandby && serverState == pg.ServerRunning && !r.Server.Recovery
 	if d.restartInProgress(n, view, current) || !view.Reachable || serverState == pg.ServerRunning &&
 		!justStarted && !manualPromotion || r.Data.State != pg.DirCluster {

@@ -55,6 +55,8 @@ type Instructions struct {
 	// Assignment is the desired state of the node. Before it replies to a report, the sender has confirmed its
 	// leadership with a majority of the voters.
 	Assignment state.Assignment `json:"assignment"`
+	// Epoch is the leader's latest epoch. For a new one, the agent observes its host and reports immediately.
+	Epoch state.Epoch `json:"epoch,omitzero"`
 	// Paused is set while the cluster is paused. The agent keeps observing the host, but changes nothing.
 	Paused bool `json:"paused,omitempty"`
 	// OtherPrimary is set if another server is a primary and no lease fences either of the two. Paused is then set too,
@@ -117,9 +119,11 @@ type Agent struct {
 	retryAt         time.Time // of the action that has failed
 	specFileProblem string    // Report.SpecFileProblem
 	lastReport      time.Time
-	// observingSince is when the running call of Host.Observe began; zero if none runs. observedAt is when the call that
-	// returned hostState began.
-	observingSince, observedAt time.Time
+	// observingSince is when the running call of Host.Observe began; zero if none runs.
+	observingSince time.Time
+	// epoch is the latest epoch received. stamp is the stamp of hostState, and reportedStamp that of the last report.
+	epoch                state.Epoch
+	stamp, reportedStamp nodeplan.Stamp
 	// lastResponse is when Host.Probe last succeeded, and lastQuery when Host.Observe last queried the server
 	// successfully.
 	lastResponse, lastQuery time.Time
@@ -148,10 +152,8 @@ type Agent struct {
 	// job is the backup job that the leader assigned last; nil when there is none.
 	job *runningJob
 
-	// Only the sync loop uses these fields: the number of consecutive early observations, and the assignment serial
-	// for which confirmStopped has sent a report.
-	requeues      int
-	confirmedStop uint64
+	// requeues is the number of consecutive early observations. Only the sync loop uses it.
+	requeues int
 
 	clock      activeClock
 	background sync.WaitGroup // requests to voters, jobs, and watchServer
@@ -234,6 +236,7 @@ func (a *Agent) follow(in Instructions, pushed bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.retryForNewRun(in.LatestRun)
+	a.enterEpoch(in.Epoch)
 	next := in.Assignment
 	if !nodeplan.Accepts(a.assignment, next, pushed) {
 		return
@@ -256,6 +259,24 @@ func (a *Agent) follow(in Instructions, pushed bool) {
 	a.assignment, a.paused = next, in.Paused
 	signal(a.syncSignal)
 	signal(a.leaseSignal)
+}
+
+// enterEpoch requests an observation if the epoch is new. The caller holds mu.
+func (a *Agent) enterEpoch(epoch state.Epoch) {
+	if a.epoch.Reaches(epoch) {
+		return
+	}
+	a.epoch = epoch
+	if a.cfg.Host == nil {
+		signal(a.reportSignal)
+	} else {
+		signal(a.syncSignal)
+	}
+}
+
+// nextStamp returns the stamp for an observation that begins now. The caller holds mu.
+func (a *Agent) nextStamp() nodeplan.Stamp {
+	return nodeplan.Stamp{Serial: a.assignment.Serial, Epoch: a.epoch}
 }
 
 // cancelGrace is how long an action may continue after a new assignment has made it unnecessary. Most actions finish

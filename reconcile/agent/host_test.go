@@ -33,6 +33,8 @@ type host struct {
 	// observeHangs makes Observe block until its context is done. probeErr is returned by Probe.
 	observeHangs bool
 	probeErr     error
+	// observeGate, unless it is nil, delays each return of Observe until it receives from it.
+	observeGate chan struct{}
 	// errs are the errors that actions return. Actions in blocking run until their context is done. durations overrides
 	// the default of 100 ms for an action.
 	errs      map[nodeplan.ActionKind]error
@@ -56,8 +58,11 @@ func (h *host) Exited() <-chan struct{} { return h.exited }
 
 func (h *host) Observe(ctx context.Context, _ state.Assignment) (nodeplan.HostState, error) {
 	h.mu.Lock()
-	observed, hangs, err := h.state, h.observeHangs, h.observeErr
+	observed, hangs, gate, err := h.state, h.observeHangs, h.observeGate, h.observeErr
 	h.mu.Unlock()
+	if gate != nil {
+		<-gate
+	}
 	if hangs {
 		<-ctx.Done()
 	}

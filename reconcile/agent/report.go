@@ -59,7 +59,7 @@ func (a *Agent) sendReport(ctx context.Context) (Instructions, error) {
 	ctx, cancel := context.WithTimeout(ctx, max(2*time.Second, a.cfg.Interval))
 	defer cancel()
 	a.mu.Lock()
-	a.lastReport = time.Now()
+	a.lastReport, a.reportedStamp = time.Now(), a.stamp
 	a.mu.Unlock()
 	return a.cfg.Leader.Report(ctx, a.CurrentReport())
 }
@@ -74,7 +74,11 @@ func (a *Agent) CurrentReport() state.Report {
 		l = nodeplan.HostState{UsedStartPermit: l.UsedStartPermit, ColdStartSerial: l.ColdStartSerial}.Partial(errOverdue)
 		l.ReleasedTo = a.hostState.ReleasedTo
 	}
-	r := l.Report(a.assignment)
+	stamp := a.stamp
+	if a.cfg.Host == nil {
+		stamp = a.nextStamp() // the report itself is the observation
+	}
+	r := l.Report(stamp, a.assignment)
 	r.Node, r.Incarnation, r.Ramd, r.RecordFormat = a.cfg.Name, a.cfg.Incarnation, a.cfg.Version, state.RecordFormat
 	r.UnresponsiveFor, r.SpecFileProblem = a.unresponsiveFor(), a.specFileProblem
 	r.NotStreamingFor = a.hostState.NotStreamingFor(a.assignment, time.Since(a.lastStreaming))
@@ -84,8 +88,6 @@ func (a *Agent) CurrentReport() state.Report {
 			Step: a.action.step, For: time.Since(a.action.started),
 			Done: p.done, Total: p.total, Rate: p.rate(time.Now()), Server: a.serverDuringAction(),
 		}
-	} else if !a.observedAt.IsZero() {
-		r.ObservationAge = time.Since(a.observedAt)
 	}
 	if r.Problem = a.failure.Report(); r.Problem != nil {
 		r.Problem.RetryIn = max(0, time.Until(a.retryAt))

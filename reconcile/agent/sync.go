@@ -20,6 +20,7 @@ func (a *Agent) syncLoop(ctx context.Context) error {
 	for {
 		for a.syncOnce(ctx) {
 		}
+		a.reportNewStamp()
 		select {
 		case <-ctx.Done():
 			return nil
@@ -34,7 +35,7 @@ func (a *Agent) syncLoop(ctx context.Context) error {
 // immediately.
 func (a *Agent) syncOnce(ctx context.Context) bool {
 	a.mu.Lock()
-	assignment := a.assignment
+	assignment, stamp := a.assignment, a.nextStamp()
 	a.observingSince = time.Now()
 	if a.hostState.Server.State != pg.ServerUnknown {
 		a.lastKnown = a.activeTime() // exclude the duration of any action since the last observation
@@ -57,12 +58,11 @@ func (a *Agent) syncOnce(ctx context.Context) bool {
 	if err != nil && (!mayAct || action.Kind == nodeplan.ActFail) {
 		a.recordFailure(nodeplan.Action{Kind: nodeplan.ActFail}, state.CodeObservationFailed,
 			cmp.Or(action.Reason, host.Failure))
-		a.recordHostState(host)
-		a.confirmStopped(assignment, host)
+		a.recordHostState(host, stamp)
 		return false
 	}
 	a.clearObserveFailure()
-	a.recordHostState(host)
+	a.recordHostState(host, stamp)
 	if !mayAct {
 		if host.Refusal != "" {
 			a.recordFailure(nodeplan.Action{Kind: nodeplan.ActFail}, state.CodeActionFailed, host.Refusal)
@@ -72,7 +72,6 @@ func (a *Agent) syncOnce(ctx context.Context) bool {
 	switch {
 	case action.Kind == nodeplan.ActNone:
 		a.clearFailure()
-		a.confirmStopped(assignment, host)
 		a.requeue(ctx, assignment, host)
 		return false
 	case action.Kind == nodeplan.ActFail:
@@ -99,11 +98,13 @@ func (a *Agent) isPaused(host nodeplan.HostState) bool {
 	return a.paused && !a.restarting
 }
 
-// confirmStopped reports immediately that the old primary's server has stopped, even if it stopped before the failover
-// began. The leader may be waiting for this report, and no other change would trigger it.
-func (a *Agent) confirmStopped(assignment state.Assignment, host nodeplan.HostState) {
-	if assignment.Detached() && host.Server.State == pg.ServerStopped && a.confirmedStop != assignment.Serial {
-		a.confirmedStop = assignment.Serial
+// reportNewStamp reports an observation with a new stamp immediately, even if the host is unchanged: the leader may be
+// waiting for a current observation, for example of an old primary that had stopped before the failover began. After an
+// action, the next observation is reported instead.
+func (a *Agent) reportNewStamp() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.action == nil && a.stamp != a.reportedStamp {
 		signal(a.reportSignal)
 	}
 }
@@ -173,7 +174,7 @@ func isTransient(a state.Assignment, l nodeplan.HostState) bool {
 }
 
 // recordHostState stores an observation, and wakes the report loop if a report is due.
-func (a *Agent) recordHostState(host nodeplan.HostState) {
+func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 	a.mu.Lock()
 	before := a.hostState
 	switch {
@@ -187,7 +188,7 @@ func (a *Agent) recordHostState(host nodeplan.HostState) {
 	if host.Failure != "" {
 		host.ReleasedTo = before.ReleasedTo // a released server must never appear to be managed again
 	}
-	a.observingSince, a.observedAt = time.Time{}, a.observingSince
+	a.observingSince, a.stamp = time.Time{}, stamp
 	due := !a.hasObserved || time.Since(a.lastReport) > a.cfg.Interval*3/4
 	a.hostState, a.hasObserved, a.promoted, a.startedPrimary = host, true, false, false
 	if a.action != nil && a.action.ended {

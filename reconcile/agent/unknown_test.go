@@ -3,6 +3,7 @@ package agent_test
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -137,7 +138,7 @@ func TestTheServerIsWatchedDuringALongAction(t *testing.T) {
 				if r.Activity == nil || r.Server.State != pg.ServerRunning {
 					t.Fatalf("activity %+v, server %q", r.Activity, r.Server.State)
 				}
-				if s := r.Current().Server; (s.State == pg.ServerRunning) != rule.running || s.Receiver.Streaming() != rule.running {
+				if s := r.Displayed().Server; (s.State == pg.ServerRunning) != rule.running || s.Receiver.Streaming() != rule.running {
 					t.Errorf("the current state is %+v", s)
 				}
 			})
@@ -209,12 +210,28 @@ func TestALeaseThatIsShortenedAfterAPauseDoesNotCountThePause(t *testing.T) {
 	})
 }
 
-func TestReportsStateTheAgeOfTheirObservation(t *testing.T) {
-	h := newHost()
-	run(t, h, &leader{}, func(a *agent.Agent) {
-		wait(3300 * time.Millisecond) // the host is observed every second
-		if got, want := a.CurrentReport().ObservationAge, 300*time.Millisecond; got != want {
-			t.Errorf("ObservationAge = %s, want %s", got, want)
+func TestAnObservationKeepsTheStampWithWhichItBegan(t *testing.T) {
+	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1), Paused: true}}
+	run(t, h, l, func(a *agent.Agent) {
+		wait(1500 * time.Millisecond)
+		gate := make(chan struct{})
+		defer close(gate)
+		h.mu.Lock()
+		h.observeGate = gate
+		h.mu.Unlock()
+		wait(time.Second) // an observation has begun
+		next := agent.Instructions{Assignment: standby(2), Paused: true, Epoch: state.Epoch{Leadership: "a", Number: 1}}
+		l.instruct(next)
+		a.Assign(next)
+		gate <- struct{}{}
+		synctest.Wait()
+		if r := a.CurrentReport(); r.Serial != 1 || r.Epoch != (state.Epoch{}) || r.PendingSerial != 2 {
+			t.Errorf("the earlier observation has serial %d, epoch %v, pending serial %d", r.Serial, r.Epoch, r.PendingSerial)
+		}
+		gate <- struct{}{}
+		synctest.Wait() // no time passes, and the host is unchanged
+		if r := l.lastReport(); r.Serial != 2 || r.Epoch != next.Epoch || r.PendingSerial != 0 {
+			t.Errorf("the leader has serial %d, epoch %v, pending serial %d", r.Serial, r.Epoch, r.PendingSerial)
 		}
 	})
 }

@@ -14,9 +14,8 @@ import (
 func HasSteppedDown(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
 	r := view.Report
-	confirmed := rec.SystemID != 0 || r.AppliedSerial >= assigned.Serial
-	return assigned.StepsDown() && view.Reachable && r.Serial == assigned.Serial && confirmed &&
-		r.Activity == nil && r.Server.State == pg.ServerStopped
+	confirmed := rec.SystemID != 0 || r.HasFinished(assigned)
+	return assigned.StepsDown() && view.Idle(assigned) && confirmed && r.Server.State == pg.ServerStopped
 }
 
 // replaceAdoptedPrimary begins the second half of a switchover, once the primary of a newly adopted cluster has stepped down.
@@ -25,7 +24,7 @@ func HasSteppedDown(rec *state.Record, obs state.Observed) bool {
 func replaceAdoptedPrimary(rec *state.Record, obs state.Observed) NextAction {
 	primary := rec.Primary
 	if assigned := rec.Assignments[primary]; assigned.StepsDown() && rec.SystemID != 0 {
-		if view := obs.Nodes[primary]; awaitingFirstReport(rec, obs, primary) || view.Reachable && view.Report.Serial != assigned.Serial {
+		if awaitingFirstReport(rec, obs, primary) || obs.Nodes[primary].Freshness(assigned) == state.Stale {
 			return NextAction{WaitingFor: fmt.Sprintf("ramd on node %s has yet to report whether PostgreSQL has stopped", primary)}
 		}
 	}

@@ -26,9 +26,7 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	// If that directory is lost, a backup must not replace it: the archive may lack acknowledged writes (S2).
 	primary.Data.Generation, primary.Data.Source = present, state.DataSource{}
 	// Likewise, a restart that was assigned to the standby must not interrupt the new primary.
-	if started := obs.Nodes[node].Report.StartedSerial; started != 0 {
-		primary.Restart = min(primary.Restart, started)
-	}
+	primary.Restart = obs.Nodes[node].Report.WithdrawnRestart(primary)
 	primary.Term, primary.StopReceiver = rec.Term, false
 	// A stopped server reports no position.
 	primary.Grant.PromoteLSN = cmp.Or(obs.Nodes[node].Report.Server.ReplayLSN, primary.Grant.PromoteLSN)

@@ -116,8 +116,7 @@ func restartOrReplace(rec *state.Record, obs state.Observed, failure string) Nex
 // prefersRestart reports whether a stopped primary is restarted although a standby could replace it.
 func prefersRestart(rec *state.Record, obs state.Observed) bool {
 	// If its host is back before a failover has begun, the standbys have probably restarted too, and may have lost WAL.
-	if r := obs.Nodes[rec.Primary].Report; r.ColdStart() &&
-		rec.Assignments[rec.Primary].Grant.StartPermit <= r.ColdStartSerial {
+	if obs.Nodes[rec.Primary].Report.ColdStartSinceGrant(rec.Assignments[rec.Primary]) {
 		return true
 	}
 	// Without a sync quorum a failover may lose writes.
@@ -152,8 +151,8 @@ func beginFailover(rec *state.Record, reason string) NextAction {
 func renewPermit(rec *state.Record, obs state.Observed) NextAction {
 	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
 	r := view.Report
-	idle := view.Reachable && r.Serial == assigned.Serial && r.Activity == nil && r.Server.State == pg.ServerStopped
-	invalidated := assigned.MayStart(r.UsedStartPermit) && !assigned.MayStartAfter(r.UsedStartPermit, r.ColdStartSerial)
+	idle := view.Idle(assigned) && r.Server.State == pg.ServerStopped
+	invalidated := assigned.MayStart(r.UsedStartPermit) && !r.HasValidPermit(assigned)
 	if assigned.Role() != state.RolePrimary || !idle || !invalidated {
 		return NextAction{}
 	}

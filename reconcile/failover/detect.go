@@ -33,20 +33,20 @@ const maxStartAttempts = 3
 //	no heartbeat, and no other node can reach the primary            failover.detect    1s
 //	no heartbeat since the primary was chosen, and no promotion      failover.lease     5s
 //
-// The agent's reports count only if it has the latest assignment. A stopped server counts only if
-// the agent has no valid permit to start it: otherwise the agent is about to start it. During a planned
-// restart, a server that is slow or unresponsive is no evidence, but a missing heartbeat is.
+// An observation counts only if it is current. The agent's timers count as soon as it has received the
+// latest assignment, because a host that hangs completes no further observation. A stopped server counts
+// only if the agent has no valid permit to start it: otherwise the agent is about to start it. During a
+// planned restart, a server that is slow or unresponsive is no evidence, but a missing heartbeat is.
 func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead bool) {
 	name, limits := rec.Primary, rec.Spec.Failover
 	view, assigned := obs.Nodes[name], rec.Assignments[name]
 	r := view.Report
-	upToDate := view.Reachable && r.Serial == assigned.Serial
-	idle := upToDate && r.Activity == nil
+	received, current, idle := view.HasReceived(assigned), view.Freshness(assigned) == state.Current, view.Idle(assigned)
 	stopped := r.Server.State == pg.ServerStopped
 	startFailed := r.Problem != nil && r.Problem.Attempts >= maxStartAttempts
-	restarting := upToDate && inPlannedRestart(assigned, r)
-	starting := upToDate && !restarting && r.Activity != nil && r.Activity.Step == state.StepStart
-	unreadable := upToDate && r.Data.State == pg.DirUnknown
+	restarting := received && inPlannedRestart(assigned, r)
+	starting := received && !restarting && r.Activity != nil && r.Activity.Step == state.StepStart
+	unreadable := current && r.Data.State == pg.DirUnknown
 	crash := crashFailure(rec, obs)
 	switch {
 	case restarting && r.Activity.For >= limits.RestartLimit():
@@ -58,15 +58,15 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 		return fmt.Sprintf("PostgreSQL on node %s has stopped, and its data directory cannot be read", name), true
 	case idle && stopped && assigned.IsCanceledRestore(r.Data):
 		return fmt.Sprintf("the data directory of node %s was replaced by a restore that was canceled", name), true
-	case upToDate && r.UnknownFor >= limits.Lease.Std():
+	case received && r.UnknownFor >= limits.Lease.Std():
 		return fmt.Sprintf("the state of PostgreSQL on node %s has been unknown for %s", name, limits.Lease), false
-	case idle && (stopped || r.Server.KillingOrphans) && !assigned.MayStartAfter(r.UsedStartPermit, r.ColdStartSerial):
+	case idle && (stopped || r.Server.KillingOrphans) && !r.HasValidPermit(assigned):
 		return fmt.Sprintf("PostgreSQL on node %s has stopped", name), true
 	case runsBehindWatermark(rec, obs):
 		return fmt.Sprintf("PostgreSQL on node %s has lost WAL that it had written up to %s", name, rec.PrimaryWatermark().Flushed), false
-	case upToDate && crash != "":
+	case current && crash != "":
 		return crash, false
-	case upToDate && !restarting && r.UnresponsiveFor >= limits.Lease.Std():
+	case received && !restarting && r.UnresponsiveFor >= limits.Lease.Std():
 		return fmt.Sprintf("PostgreSQL on node %s has not responded for %s", name, limits.Lease), false
 	case starting && r.Activity.For >= limits.Lease.Std() && syncQuorumActive(rec.Sync.All()) && !restartedInTerm(rec, rec.Term):
 		return fmt.Sprintf("PostgreSQL on node %s has been starting for more than %s", name, limits.Lease), false
@@ -88,7 +88,7 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 // inPlannedRestart reports whether the primary's agent is stopping or starting its server for Assignment.Restart. Every
 // other start of a primary needs a later StartPermit.
 func inPlannedRestart(a state.Assignment, r state.Report) bool {
-	return a.Restart > max(a.Grant.StartPermit, r.StartedSerial) && r.Activity != nil &&
+	return a.Restart > a.Grant.StartPermit && r.AwaitsRestart(a) && r.Activity != nil &&
 		(r.Activity.Step == state.StepRestart || r.Activity.Step == state.StepStart)
 }
 

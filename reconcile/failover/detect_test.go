@@ -138,3 +138,27 @@ func TestAPlannedRestartHasItsOwnTimeout(t *testing.T) {
 		})
 	}
 }
+
+func TestAStaleObservationIsNoEvidenceButTheAgentsTimersAre(t *testing.T) {
+	for _, rule := range []struct {
+		name   string
+		modify func(*state.Report)
+		fails  bool
+	}{
+		{"stopped", func(r *state.Report) { r.Server = pg.Server{State: pg.ServerStopped} }, false},
+		{"unresponsive", func(r *state.Report) { r.UnresponsiveFor = time.Minute }, true},
+		{"the observation hangs", func(r *state.Report) { r.UnknownFor = time.Minute }, true},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			w := reconciletest.ConvergedWorld(t, "a b c")
+			obs := reconciletest.Observe(t, w, "")
+			view := obs.Nodes["a"]
+			view.Report.Serial, view.Report.PendingSerial = view.Report.Serial-1, view.Report.Serial
+			rule.modify(&view.Report)
+			obs.Nodes["a"] = view
+			if next := failover.Decide(w.Record, obs); (next.Begin != nil) != rule.fails || next.Restart != nil {
+				t.Errorf("got %+v", next)
+			}
+		})
+	}
+}

@@ -57,7 +57,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		!rec.PredatesRestore(r.Data) && !isPreseeded(r) && !rec.OnOldVersion(n.Name)
 	unreported := awaitingFirstReport(rec, obs, n.Name) && !rec.OnOldVersion(n.Name)
 	c.Reachable = assigned.Detached() && (unreported || view.Reachable && usable && r.Problem == nil)
-	detached := assigned.Detached() && assigned.Term == rec.Term && r.Serial == assigned.Serial
+	detached := assigned.Detached() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current
 	if detached && needsRewind(rec, view) && r.Activity == nil {
 		c.Promised, c.NeedsRewind, c.IntactOldPrimary = true, true, !r.Data.Rewinding
 		c.ManualPromotion = r.ManualPromotion != nil
@@ -81,7 +81,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		c.NotPromisedReason = "it has no usable data directory"
 	case r.Server.State == pg.ServerRunning && !r.Server.Recovery:
 		c.NotPromisedReason = "its PostgreSQL is not running as a standby"
-	case detached && r.WrittenSerial == assigned.Serial && isRestartingStuck(assigned, r):
+	case detached && r.HasWritten(assigned) && isRestartingStuck(assigned, r):
 		// No process that had an upstream is left, and the configuration files name none.
 		c.Promised, c.Timeline, c.LSN = true, max(c.Timeline, r.StuckRestart.Timeline), max(c.LSN, r.StuckRestart.LSN)
 		c.Replay = cmp.Or(c.Replay, state.ReplayRestarting)
@@ -92,7 +92,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		c.NotPromisedReason = r.Problem.Text
 	case r.Server.State != pg.ServerRunning:
 		c.NotPromisedReason = fmt.Sprintf("its PostgreSQL is %s", r.Server.State)
-	case !detached || r.LoadedSerial != assigned.Serial || r.AppliedSerial < assigned.Serial:
+	case !detached || !r.HasLoaded(assigned) || !r.HasFinished(assigned):
 		c.NotPromisedReason = "it has not disconnected from the old primary yet"
 	case !r.Server.AllWALRead:
 		c.NotPromisedReason = "it has not read all of its WAL yet"

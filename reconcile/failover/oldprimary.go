@@ -102,7 +102,7 @@ func longestLease(rec *state.Record) time.Duration {
 // once all client sessions have exited and the last WAL record is on disk, while walsenders may still be running.
 func shutDown(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Failover.OldPrimary], rec.Assignments[rec.Failover.OldPrimary]
-	return view.Reachable && assigned.Draining() && assigned.Term == rec.Term && view.Report.Serial == assigned.Serial &&
+	return assigned.Draining() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current &&
 		view.Report.Server.State == pg.ServerStopping && !view.Report.Server.KillingOrphans
 }
 
@@ -114,7 +114,7 @@ func neverPromoted(rec *state.Record, obs state.Observed) bool {
 	if rec.PrimaryWatermark().Term != 0 && !assigned.KeepsOwnHistory() {
 		return false // it was promoted, whatever its data directory shows
 	}
-	return view.Reachable && assigned.Detached() && assigned.Term == rec.Term && r.Serial == assigned.Serial &&
+	return assigned.Detached() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current &&
 		r.Data.State == pg.DirCluster && r.Data.Standby && !r.Data.WasPrimary() && (r.Server.State == pg.ServerStopped || r.Server.Recovery)
 }
 
@@ -122,7 +122,7 @@ func neverPromoted(rec *state.Record, obs state.Observed) bool {
 // yet. No write was acknowledged in that term.
 func promotionNotStarted(rec *state.Record, obs state.Observed, node string) bool {
 	view, assigned := obs.Nodes[node], rec.Assignments[node]
-	return view.Reachable && view.Report.Serial == assigned.Serial &&
+	return view.Freshness(assigned) == state.Current &&
 		view.Report.UsedStartPermit < assigned.Grant.StartPermit &&
 		view.Running() && view.Report.Server.Recovery && view.Report.Data.Standby && !view.Report.Data.WasPrimary()
 }
@@ -150,12 +150,12 @@ func undoUnusedGrant(rec *state.Record, term uint64, in *state.FailoverInput) bo
 func confirmedDead(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Failover.OldPrimary], rec.Assignments[rec.Failover.OldPrimary]
 	r := view.Report
-	if !view.Reachable || assigned.Term != rec.Term || r.Serial != assigned.Serial || r.Activity != nil {
+	if assigned.Term != rec.Term || !view.Idle(assigned) {
 		return false
 	}
 	// A server that was never promoted is started again as a standby, and may have promised.
 	s := r.Server
 	promised := s.State == pg.ServerRunning && s.Recovery && s.AllWALRead && assigned.Detached() &&
-		r.LoadedSerial == assigned.Serial && r.AppliedSerial >= assigned.Serial
+		r.HasLoaded(assigned) && r.HasFinished(assigned)
 	return s.State == pg.ServerStopped || promised
 }

@@ -40,7 +40,7 @@ func AwaitsReconnect(rec *state.Record, obs state.Observed) bool {
 // so it counts as restarting only while the node's latest assignment is the one that requested the restart.
 func restartPending(rec *state.Record, obs state.Observed, node string) bool {
 	view, assigned := obs.Nodes[node], rec.Assignments[node]
-	return view.Reachable && view.Report.Problem == nil && view.Report.StartedSerial < assigned.Restart &&
+	return view.Reachable && view.Report.Problem == nil && view.Report.AwaitsRestart(assigned) &&
 		(view.Running() || assigned.Restart == assigned.Serial)
 }
 

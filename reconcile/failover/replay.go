@@ -79,7 +79,7 @@ func setReplay(c *state.Candidate, rec *state.Record, r state.Report) {
 // isRestartingStuck reports whether a detached standby was killed because its replay was stuck, and cannot yet report
 // the end of its WAL as other standbys do.
 func isRestartingStuck(assigned state.Assignment, r state.Report) bool {
-	return r.StuckRestart.Detaches(assigned) && (!r.Server.AllWALRead || r.AppliedSerial < assigned.Serial)
+	return r.StuckRestart.Detaches(assigned) && (!r.Server.AllWALRead || !r.HasFinished(assigned))
 }
 
 // requestReplay sets Replay.Finish in a node's assignment. The flag was not set when the failover began, because the
@@ -95,5 +95,5 @@ func requestReplay(rec *state.Record, node string) *state.BeginFailover {
 // WAL for which it was chosen.
 func cannotBePromoted(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
-	return view.Reachable && view.Report.Serial == assigned.Serial && assigned.MissesPromoteLSN(view.Report.Server)
+	return view.Freshness(assigned) == state.Current && assigned.MissesPromoteLSN(view.Report.Server)
 }

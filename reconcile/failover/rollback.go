@@ -41,7 +41,8 @@ func runsAsAssignedPrimary(rec *state.Record, obs state.Observed) bool {
 	r := view.Report
 	writable := view.Running() && !r.Server.Recovery && r.Server.Guarded && r.Server.LSN != 0
 	hasAssignedData := r.Data.SystemID == rec.SystemID && r.Data.Generation >= assigned.Data.Generation
-	return writable && hasAssignedData && r.Serial == assigned.Serial && r.UsedStartPermit >= assigned.Grant.StartPermit
+	return writable && hasAssignedData && view.Freshness(assigned) == state.Current &&
+		r.UsedStartPermit >= assigned.Grant.StartPermit
 }
 
 // confirmedLSN returns the position that as many standbys as a commit needs have replayed, or zero. Unlike their flush

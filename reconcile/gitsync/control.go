@@ -68,7 +68,7 @@ func Track(rec *state.Record, obs state.Observed, now time.Time) *state.UpdateSo
 			return true
 		}
 		// An older report concerns the settings of the previous commit.
-		return o.StartFails && obs.Nodes[o.Node].Report.WrittenSerial >= rec.Assignments[o.Node].Serial
+		return o.StartFails && obs.Nodes[o.Node].Report.HasWritten(rec.Assignments[o.Node])
 	})
 	switch {
 	case i >= 0 && s.Failed == nil:

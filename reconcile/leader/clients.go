@@ -150,7 +150,7 @@ const resumeInterval = 2 * time.Second
 func changingPrimary(rec *state.Record, obs state.Observed) bool {
 	primary := obs.Nodes[rec.Primary]
 	return rec.Failover != nil || majorupgrade.PausesWrites(rec) || !primary.Running() || primary.Report.Server.Recovery ||
-		primary.Report.StartedSerial < rec.Assignments[rec.Primary].Restart
+		primary.Report.AwaitsRestart(rec.Assignments[rec.Primary])
 }
 
 func (l *leadership) resumeClients(ctx context.Context) {

@@ -2,6 +2,7 @@ package leader
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -60,7 +61,7 @@ const leaderlessPeriod = 10 * time.Second
 func (l *Leader) Run(ctx context.Context) error {
 	began := time.Now()
 	o := &observer{
-		peers: l.cfg.Peers, changed: make(chan struct{}, 1),
+		id: rand.Text(), peers: l.cfg.Peers, changed: make(chan struct{}, 1),
 		reports: state.Reports{Since: began, UnreachableAfter: l.cfg.UnreachableAfter},
 	}
 	l.observer.Store(o)

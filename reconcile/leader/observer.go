@@ -32,6 +32,9 @@ type observer struct {
 	peers   Peers
 	changed chan struct{}  // wakes the leader's loop; holds at most one value and is never closed
 	calls   sync.WaitGroup // of peers
+	// id and epoch are the fields of the latest state.Epoch.
+	id    string
+	epoch atomic.Uint64
 
 	mu      sync.Mutex // guards the fields below
 	reports state.Reports

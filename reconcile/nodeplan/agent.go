@@ -49,10 +49,17 @@ func NeedsLease(a state.Assignment, action Action) bool {
 	return false
 }
 
-// Report returns the parts of a report that follow from the observation of a host and from its assignment.
-func (h HostState) Report(a state.Assignment) state.Report {
-	return state.Report{
-		Serial: a.Serial, AppliedSerial: h.AppliedSerial,
+// Stamp is the serial of an agent's assignment, and its latest epoch, at the beginning of an observation.
+type Stamp struct {
+	Serial uint64
+	Epoch  state.Epoch
+}
+
+// Report returns the parts of a report that follow from the observation of a host, from the stamp of that observation,
+// and from the agent's latest assignment.
+func (h HostState) Report(stamp Stamp, a state.Assignment) state.Report {
+	r := state.Report{
+		Serial: stamp.Serial, Epoch: stamp.Epoch, AppliedSerial: h.AppliedSerial,
 		WrittenSerial: h.WrittenSerial, LoadedSerial: h.LoadedSerial, StartedSerial: h.StartedSerial,
 		Data: h.Data, Server: h.Server, UsedStartPermit: h.UsedStartPermit, SyncEffectiveLSN: h.SyncEffectiveLSN,
 		Drift: h.Drift, KeptDrift: h.KeptDrift, Rejected: h.Rejected, ManualPromotion: h.ManuallyPromoted,
@@ -60,6 +67,10 @@ func (h HostState) Report(a state.Assignment) state.Report {
 		StuckRestart: h.StuckRestart,
 		Retired:      a.Role() == state.RoleRetired && h.Data.State == pg.DirAbsent && h.Server.State == pg.ServerStopped,
 	}
+	if a.Serial != stamp.Serial {
+		r.PendingSerial, r.Retired = a.Serial, false // a clone for the earlier assignment may still create the directory
+	}
+	return r
 }
 
 // NotStreamingFor returns state.Report.NotStreamingFor, given the time since LacksStream was last false.

@@ -28,6 +28,7 @@ func (w *World) runRamd(h *host) {
 func (h *host) refreshObservation() {
 	r := h.ramd
 	r.observed, r.hasObserved, r.lastStep = h.observe(), true, ""
+	r.stamp = nodeplan.Stamp{Serial: r.assignment.Serial}
 	if !nodeplan.LacksStream(r.assignment, r.observed.Server) {
 		r.lastStreaming = h.clock()
 	}
@@ -55,7 +56,7 @@ func (h *host) sendReport() {
 
 func (h *host) report() state.Report {
 	l := h.ramd.observed
-	r := l.Report(h.ramd.assignment)
+	r := l.Report(h.ramd.stamp, h.ramd.assignment)
 	r.Node, r.Incarnation, r.Problem = h.name, h.id, h.ramd.failure.Report()
 	r.NotStreamingFor = l.NotStreamingFor(h.ramd.assignment, h.clock()-h.ramd.lastStreaming)
 	r.FileSystems = []state.FileSystem{fileSystemWith(100 * pg.GB)}

@@ -30,6 +30,7 @@ type ramd struct {
 	lease           lease
 	// observed is the latest observation. lastStep is the step of the action that has completed since then.
 	observed                     nodeplan.HostState
+	stamp                        nodeplan.Stamp
 	hasObserved                  bool
 	lastStep                     state.StepKind
 	lastStreaming                time.Duration                 // as in agent.Agent

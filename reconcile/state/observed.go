@@ -34,14 +34,16 @@ type Report struct {
 	ListenAddress RamdAddress `json:"listen_address,omitzero"`
 	// SincePreviousLeader is the time since the node last observed the previous Raft leader; zero if unknown.
 	SincePreviousLeader time.Duration `json:"since_previous_leader_ns,omitempty"`
-	// Serial is the serial of the agent's current assignment. AppliedSerial is that of the last assignment that it has
-	// fully applied, including roles and replication slots.
-	Serial        uint64 `json:"serial"`
-	AppliedSerial uint64 `json:"applied_serial"`
 
-	// ObservationAge is the time since the agent began the observation of its host that this report describes. It is
-	// zero for a witness, and while the agent executes an action.
-	ObservationAge time.Duration `json:"observation_age_ns,omitempty"`
+	// Serial and Epoch are the stamp of the observation: the serial of the agent's assignment, and its latest epoch,
+	// when the observation began. Decisions read them through NodeView.Freshness.
+	Serial uint64 `json:"serial"`
+	Epoch  Epoch  `json:"epoch,omitzero" compare:"-"`
+	// PendingSerial is the serial of an assignment that the agent has received since then; zero for none.
+	PendingSerial uint64 `json:"pending_serial,omitempty"`
+	// AppliedSerial is the serial of the last assignment that the agent has fully applied, including roles and
+	// replication slots.
+	AppliedSerial uint64 `json:"applied_serial"`
 
 	Data   pg.DataDirectory `json:"data"`
 	Server pg.Server        `json:"server"`
@@ -163,9 +165,6 @@ type Report struct {
 	FileSystems []FileSystem `json:"file_systems,omitempty"`
 }
 
-// ColdStart reports whether the node's data has not been seen to work since its ramd started; see ColdStartSerial.
-func (r Report) ColdStart() bool { return r.ColdStartSerial != 0 }
-
 // UnresolvedHost is a host name that a node cannot resolve.
 type UnresolvedHost struct {
 	Name string `json:"name"`
@@ -257,10 +256,10 @@ type Activity struct {
 	Server pg.ServerState `json:"server,omitempty"`
 }
 
-// Current returns the report as health checks, status and metrics should show it. An agent does not observe its host
-// during an activity, so Report.Server predates the activity; Current discards it if the server has stopped since.
+// Displayed returns the report as health checks, status and metrics show it. An agent does not observe its host
+// during an activity, so Report.Server predates the activity; Displayed discards it if the server has stopped since.
 // Decisions use the unmodified report, because only a full observation proves that a server has stopped.
-func (r Report) Current() Report {
+func (r Report) Displayed() Report {
 	if a := r.Activity; a != nil && a.Server != "" && a.Server != pg.ServerRunning {
 		r.Server = pg.Server{State: a.Server}
 	}
@@ -289,6 +288,8 @@ type NodeView struct {
 	Reported bool `json:"reported"`
 	// Reachable is false if the node's report is overdue.
 	Reachable bool `json:"reachable"`
+	// Barrier is the epoch before which an observation is Stale; zero except in the result of a barrier.
+	Barrier Epoch `json:"barrier,omitzero"`
 	// SinceReport is the time since the last report or, before the first one, since the leader was
 	// elected.
 	SinceReport time.Duration `json:"since_report_ns"`
@@ -414,7 +415,7 @@ func (o Observed) NeedsRestartToStream(rec *Record, node string) bool {
 	switch {
 	case !view.Running(), !server.Binaries.ServerReplaced(), server.Binaries.Installed == "":
 		return false
-	case assigned.Upstream() == nil, assigned.StopReceiver, view.Report.LoadedSerial < assigned.Serial, server.Replaying():
+	case assigned.Upstream() == nil, assigned.StopReceiver, !view.Report.HasLoaded(assigned), server.Replaying():
 		return false // it does not try to connect
 	}
 	return o.StreamLost(node, rec.Primary)
@@ -458,11 +459,4 @@ func DescribeManualPromotion(node, primary string, written pg.DivergedWAL, pause
 	return fmt.Sprintf("it was promoted manually, and primary %[1]s lacks the writes made on it since: %[2]s. "+
 		"To keep these writes and discard those made on node %[1]s since: %[3]s. To continue with node %[1]s and %[4]s",
 		primary, written, keep, discard)
-}
-
-// HasApplied reports whether a node's server is running with its current assignment fully applied. An agent that has
-// just started holds no assignment yet; it is then sufficient that the server has loaded the configuration.
-func (v NodeView) HasApplied(current Assignment) bool {
-	r := v.Report
-	return v.Running() && r.LoadedSerial >= current.Serial && (r.AppliedSerial >= current.Serial || r.Serial == 0)
 }

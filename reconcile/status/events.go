@@ -139,7 +139,7 @@ func filesKept(rec *state.Record, obs state.Observed) []state.Event {
 // chosen.
 func acceptsWrites(rec *state.Record, obs state.Observed) []state.Event {
 	v := obs.Nodes[rec.Primary]
-	if !v.Running() || v.Report.Server.Recovery || v.Report.Serial != rec.Assignments[rec.Primary].Serial {
+	if !v.Running() || v.Report.Server.Recovery || v.Freshness(rec.Assignments[rec.Primary]) != state.Current {
 		return nil
 	}
 	for _, e := range slices.Backward(rec.Events) {
@@ -261,7 +261,7 @@ func (f *findings) addServer(s pg.Server) {
 // addAgent adds the problems that keep the agent from applying its assignment.
 func (f *findings) addAgent(r state.Report) {
 	node := "node " + f.node
-	settled := r.AppliedSerial >= r.Serial // until then, a resolved problem may recur
+	settled := r.Settled() // until then, a resolved problem may recur
 	if r.Problem != nil && r.Problem.Text != "" {
 		f.add(state.TopicAgent, state.EventNode, state.Failure, node+" is stuck", r.Problem.Text)
 	} else if settled {
@@ -297,7 +297,7 @@ func (f *findings) addFiles(r state.Report) {
 	if len(r.Drift) > 0 {
 		f.add(state.TopicDrift, state.EventDrift, state.Warning, node+" was changed manually",
 			state.DescribeDrift(r.Drift))
-	} else if r.AppliedSerial >= r.Serial && r.Server.State == pg.ServerRunning {
+	} else if r.Settled() && r.Server.State == pg.ServerRunning {
 		f.add(state.TopicDrift, state.EventDrift, state.Info, "the manual changes on "+node+" were reverted", "")
 	}
 	switch severity, reason := diskFinding(r); severity {
@@ -325,7 +325,7 @@ func (f *findings) addKeptDrift(rec *state.Record, v state.NodeView) {
 	if drift := rec.ReportedDrift(v.Report); len(drift) > 0 {
 		f.add(state.TopicKeptDrift, state.EventDrift, state.Warning, node+" has drift that is kept",
 			state.DescribeDrift(drift))
-	} else if v.Running() && v.Report.Serial != 0 && v.Report.AppliedSerial >= v.Report.Serial {
+	} else if v.Running() && !v.Report.Unassigned() && v.Report.Settled() {
 		f.add(state.TopicKeptDrift, state.EventDrift, state.Info, node+" no longer has drift that is kept", "")
 	}
 }

@@ -233,7 +233,7 @@ func statusNodes(rec *state.Record) []spec.Node {
 
 func nodeStatus(n spec.Node, rec *state.Record, obs state.Observed, raft RaftStatus) NodeStatus {
 	view, primary := obs.Nodes[n.Name], obs.Nodes[rec.Primary]
-	view.Report = view.Report.Current()
+	view.Report = view.Report.Displayed()
 	r := view.Report
 	s := NodeStatus{
 		Name: n.Name, Role: state.RoleUnknown, State: nodeState(view, rec.Assignments[n.Name]),

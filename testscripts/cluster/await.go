@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,35 +26,12 @@ func (c *Cluster) Await(description string, condition Condition) status.Status {
 // AwaitFor is like Await, with an explicit timeout.
 func (c *Cluster) AwaitFor(description string, timeout time.Duration, condition Condition) status.Status {
 	c.t.Helper()
-	return c.await(description, timeout, func(s status.Status, _ time.Time) error { return condition(s) })
-}
-
-// AwaitReported is like Await, but accepts only a status that is based on reports received after the call.
-func (c *Cluster) AwaitReported(description string, condition Condition) status.Status {
-	c.t.Helper()
-	begun := time.Now()
-	return c.await(description, Timeout, func(s status.Status, requested time.Time) error {
-		// The leader measured LastSeen after the request was sent, but possibly long before the response arrived.
-		for _, n := range s.Nodes {
-			if n.LastSeen < 0 || n.LastSeen >= requested.Sub(begun).Milliseconds() {
-				return fmt.Errorf("node %s was seen %d ms ago", n.Name, n.LastSeen)
-			}
-		}
-		return condition(s)
-	})
-}
-
-// await is like AwaitFor, but also tells condition when the status was requested.
-func (c *Cluster) await(
-	description string, timeout time.Duration, condition func(s status.Status, requested time.Time) error,
-) status.Status {
-	c.t.Helper()
 	deadline := time.Now().Add(timeout)
 	for {
-		missing, requested := errors.New("no ramd returns a status"), time.Now()
+		missing := errors.New("no ramd returns a status")
 		s, ok := c.Status()
 		if ok {
-			missing = condition(s, requested)
+			missing = condition(s)
 		}
 		if missing == nil {
 			return s
@@ -63,6 +41,38 @@ func (c *Cluster) await(
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
+}
+
+// Barrier waits until the given nodes, or else all members, have reported an observation that began after the call and
+// under their latest assignment. A node makes no observation during an action, such as a clone.
+func (c *Cluster) Barrier(nodes ...string) {
+	c.t.Helper()
+	c.Await("the nodes have observed their hosts", func(status.Status) error {
+		var response struct{ Nodes map[string]state.Freshness }
+		if err := c.getAny("/barrier", &response); err != nil {
+			return err
+		}
+		for name, freshness := range response.Nodes {
+			if awaited := len(nodes) == 0 || slices.Contains(nodes, name); awaited && freshness != state.Current {
+				return fmt.Errorf("the observation of node %s is %s", name, freshness)
+			}
+		}
+		return nil
+	})
+}
+
+// AwaitReported is like Await, but accepts only a status for which every node has observed its host after the call.
+func (c *Cluster) AwaitReported(description string, condition Condition) status.Status {
+	c.t.Helper()
+	c.Barrier()
+	return c.Await(description, func(s status.Status) error {
+		for _, n := range s.Nodes {
+			if n.LastSeen < 0 { // it is joining, or the leader has changed
+				return fmt.Errorf("node %s has not reported", n.Name)
+			}
+		}
+		return condition(s)
+	})
 }
 
 // Until polls condition until it returns true. After Timeout it fails the test with description and a dump of the
@@ -153,8 +163,8 @@ func (c *Cluster) AwaitToken(node string) {
 	})
 }
 
-// AwaitConverged waits until the cluster matches its spec and no work remains. The returned status is based on reports
-// received after the call.
+// AwaitConverged waits until the cluster matches its spec and no work remains. The returned status is based on
+// observations that began after the call.
 func (c *Cluster) AwaitConverged() status.Status {
 	c.t.Helper()
 	return c.AwaitReported("the cluster converges", Converged)

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -32,14 +31,14 @@ func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 	})
 	c.KillTree(newer)
 	c.WipeData(newer)
-	begun := time.Now()
 	c.Start(previous, newer)
+	c.Barrier(previous, newer)
 
 	c.Part("a failover requires the operator to accept the data loss", func(t *testing.T) {
 		c.Await("both nodes have reported their data", func(s status.Status) error {
 			for _, name := range []string{previous, newer} {
 				n := cluster.NodeStatus(s, name)
-				if n.State == status.NodeRunning || n.LastSeen < 0 || n.LastSeen >= time.Since(begun).Milliseconds() {
+				if n.State == status.NodeRunning || n.LastSeen < 0 {
 					return fmt.Errorf("node %s is %s: %s", name, n.State, n.Reason)
 				}
 			}

@@ -101,7 +101,7 @@ func TestMinorUpgrade(t *testing.T) {
 		c.Kill9(leader)
 		c.Start(leader)
 		// An election can take longer than ramctrl retries.
-		c.AwaitReported("the new leader has all reports", func(status.Status) error { return nil })
+		c.Barrier()
 		c.CtlOK("operation", "follow")
 		c.Await("every server runs the new version", runs(installed.Version))
 		c.CheckHealthy()

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -70,7 +69,7 @@ func TestSlotThatCannotBeCreatedIsNotShownAsDone(t *testing.T) {
 		c.Apply(slotWithPlugin(s, "pgoutput").String(), "--detach")
 		c.Until("the creation has begun", func() bool { return c.ReplicationSlots("a") == "cdc" })
 		for range 3 {
-			c.AwaitReported("the node reports again", func(status.Status) error { return nil })
+			c.Barrier()
 		}
 		checkNotDone(t)
 		open.Query("COMMIT")

@@ -16,8 +16,12 @@
 //		as $CLUSTER/NODE/cluster.hcl. The first node start waits until the nodes have formed a cluster.
 //	node kill NODE...
 //		Kills all processes of the nodes, as a power failure does.
+//	barrier [NODE...]
+//		Waits until the nodes, by default all, have observed their hosts again. Plans and the status then show
+//		earlier changes to their servers and configuration files.
 //	healthy
-//		Waits for convergence. It then checks that the plan is empty, that the servers have their roles and slots,
+//		Passes a barrier, and waits for convergence.
+//		It then checks that the plan is empty, that the servers have their roles and slots,
 //		and that a new row of the table ledger reaches every standby.
 //	edit FILE OLD NEW
 //		Replaces every occurrence of OLD, of which there must be at least one.
@@ -70,7 +74,7 @@
 //     single lines of them.
 //   - Disable automatic failover and set a long lease, unless the story is about a failover.
 //   - Name the node to promote or to back up. If ram is to choose it, use capture.
-//   - Standbys and reports lag. Use await or golden for a value that another node has changed.
+//   - Standbys and reports lag. Use barrier after a manual change, and await or golden for work in the background.
 //   - If the golden output takes more than a moment to appear, await a part of it first. Otherwise -update may record
 //     the earlier state.
 //   - A request that ram must reject is safe to repeat. Use await or golden, because a stall may cause another error.

@@ -35,6 +35,7 @@ func runStories(t *testing.T, dir string) {
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"node":    command("start|kill NODE...", 2, (*story).node),
 			"healthy": command("", 0, (*story).healthy),
+			"barrier": command("[NODE...]", 0, func(s *story, nodes []string) { s.cluster.Barrier(nodes...) }),
 			"edit":    command("FILE OLD NEW", 3, (*story).edit),
 			"append":  command("FILE LINE", 2, (*story).appendLine),
 			"commit":  command("SUBJECT", 1, (*story).commit),

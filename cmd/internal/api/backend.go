@@ -42,6 +42,8 @@ type Backend struct {
 type StatusService interface {
 	Status(ctx context.Context) (status.Status, error)
 	Nodes(ctx context.Context) ([]NodeInfo, error)
+	// Barrier waits up to 5 seconds until every reachable node has observed its host again.
+	Barrier(ctx context.Context) (BarrierResponse, error)
 	Replication(ctx context.Context) (status.Replication, error)
 	// Drift returns the manual changes that are in effect or were recently reverted.
 	Drift(ctx context.Context) (DriftResponse, error)

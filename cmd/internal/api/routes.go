@@ -56,6 +56,10 @@ var Routes = []Route{
 		"Return the state of the cluster and of its nodes.",
 	},
 	{"GET", "/nodes", Viewer, Leader, read(StatusService.Nodes), "List the nodes with their latest reports."},
+	{
+		"GET", "/barrier", Viewer, Leader, read(StatusService.Barrier),
+		"Wait up to 5 seconds for new observations of all nodes, so that later requests reflect a manual change.",
+	},
 	{"GET", "/overview", Viewer, PreferLeader, query(overview, "zone"), "Return the content of the live page."},
 	{"GET", "/preview/{action}", Viewer, Leader, query(preview, "node"), "Preview a switchover, restart, pause, resume or backup."},
 	{

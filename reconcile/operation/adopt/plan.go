@@ -87,7 +87,7 @@ func Mismatch(n spec.Node, data pg.DataDirectory, existing state.Adoption) strin
 // isManaged reports whether an adopted server runs as assigned, and its agent has recorded that the adoption can no
 // longer be rolled back. The agent records that shortly after the server starts.
 func isManaged(view state.NodeView, current state.Assignment) bool {
-	return view.Report.Server.Guarded && view.HasApplied(current) && view.Report.AppliedSerial >= current.Serial
+	return view.Report.Server.Guarded && view.HasApplied(current) && view.Report.HasFinished(current)
 }
 
 // isAdoptedStandby reports whether a standby was adopted and is replicating again. If its primary was lost meanwhile,

@@ -59,7 +59,7 @@ func (p *planner) lost(node string) bool {
 // action. If so, no action for an earlier assignment can run after the report.
 func (p *planner) idle(node string) (state.Report, bool) {
 	view := p.Observed.Nodes[node]
-	return view.Report, view.Reachable && view.Report.Serial == p.Record.Assignments[node].Serial && view.Report.Activity == nil
+	return view.Report, view.Idle(p.Record.Assignments[node])
 }
 
 // local returns a node's state for the current upgrade attempt, or the zero value if its report concerns another
@@ -187,7 +187,7 @@ func (p *planner) allServe() bool {
 	return !slices.ContainsFunc(p.dataNodes(), func(n spec.Node) bool {
 		a := p.Record.Assignments[n.Name]
 		return a.Upgrade == nil || a.Upgrade.Stage != p.upgrade.Stage || !p.Serves(n.Name) ||
-			p.Observed.Nodes[n.Name].Report.Serial != a.Serial
+			p.Observed.Nodes[n.Name].Freshness(a) != state.Current
 	})
 }
 

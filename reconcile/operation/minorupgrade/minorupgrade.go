@@ -139,7 +139,7 @@ func settled(in operation.Input, restarted []string) bool {
 	return !in.Busy && !slices.ContainsFunc(append(restarted, rec.Primary), func(node string) bool {
 		_, inSpec := rec.Spec.Node(node)
 		pending := rec.Requests[node].Restart ||
-			in.Observed.Nodes[node].Report.StartedSerial < rec.Assignments[node].Restart
+			in.Observed.Nodes[node].Report.AwaitsRestart(rec.Assignments[node])
 		return inSpec && (pending || !in.Serves(node))
 	})
 }

@@ -218,7 +218,7 @@ func planRestore(in operation.Input) (r operation.Result) {
 		s.Change = begin(in, p)
 	case restored && !view.Report.Server.Recovery && view.HasApplied(assigned):
 		s.Change = complete(in, p, view.Report)
-	case restored && hasExited(view.Report, assigned):
+	case restored && hasExited(view, assigned):
 		// Failure detection is off, so nothing else permits another start. The leader applies its backoff.
 		assigned.Restart = assigned.Serial + 1
 		s.Change = operation.Reissue(assigned)
@@ -253,7 +253,7 @@ func mayStillArchive(in operation.Input, node string) bool {
 // hasStopped reports whether the server of the previous primary has exited. The archiver is among its last processes.
 func hasStopped(in operation.Input, node string) bool {
 	view := in.Observed.Nodes[node]
-	return view.Reported && view.Report.Serial == in.Record.Assignments[node].Serial &&
+	return view.Reported && view.Report.ObservedSince(in.Record.Assignments[node].Serial) &&
 		view.Report.Server.State == pg.ServerStopped
 }
 
@@ -286,8 +286,8 @@ func blockUnreachable(r *operation.Result, node string, view state.NodeView, wor
 }
 
 // hasExited reports whether a primary has used its permit to start, and has stopped since.
-func hasExited(r state.Report, a state.Assignment) bool {
-	return r.Serial == a.Serial && r.Activity == nil && r.Server.State == pg.ServerStopped && !a.MayStart(r.UsedStartPermit)
+func hasExited(v state.NodeView, a state.Assignment) bool {
+	return v.Idle(a) && v.Report.Server.State == pg.ServerStopped && !a.MayStart(v.Report.UsedStartPermit)
 }
 
 // complete returns the change that records the restored primary.
@@ -366,7 +366,7 @@ func planStop(in operation.Input) (r operation.Result) {
 		blockUnreachable(&r, p.Node, view, "cancellation")
 	case report.Data.Generation >= in.Record.MinGeneration:
 		s.Change = resume(in, p)
-	case report.Serial == assigned.Serial && report.Activity == nil && observed:
+	case view.Idle(assigned) && observed:
 		s.Change = returnToPrevious(in, p)
 	case !observed && report.Problem != nil:
 		r.Block(p.Node, "node %s: %s; repair the host to complete the cancellation, or use ramctrl backup restore "+

@@ -155,7 +155,7 @@ func (b localBackend) Health(context.Context) api.Health { return b.localState()
 func (b localBackend) localState() httpapi.LocalState {
 	m, rec := b.membership, b.membership.store.Record()
 	promoted := m.agent.JustPromoted() // read first, or the report could predate an unnoticed promotion
-	r := m.agent.CurrentReport().Current()
+	r := m.agent.CurrentReport().Displayed()
 	r.Server.Recovery = r.Server.Recovery && !promoted
 	h := unknownHealth(m.start.Node.Name)
 	h.Facts = patroni.Facts{Node: h.Node, Report: r, Record: rec, LeaderSeen: m.lastLeader.lastSeen(time.Now())}

@@ -66,7 +66,7 @@ func (m *membership) metrics() metrics.Node {
 		LeaderChanges: m.lastLeader.changed(), Record: m.store.Record(), Certificates: certificatesInUse(m.credentials, time.Now()),
 	}
 	if m.host != nil {
-		report := m.agent.CurrentReport().Current()
+		report := m.agent.CurrentReport().Displayed()
 		n.Report, n.Lease, n.Certificates = &report, m.host.Lease.Remaining(), report.Certificates
 	}
 	return n

@@ -97,11 +97,13 @@ func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.In
 		return agent.Instructions{}, errNoLeader
 	}
 	rec = m.store.Record()
-	resp := m.instructionsFor(rec, r.Node, r.Serial > 0)
+	received := r.ReceivedSerial()
+	resp := m.instructionsFor(rec, r.Node, received > 0)
+	resp.Epoch = m.leader.Epoch()
 	if r.Server.Recovery {
 		resp.PrimarySlots, resp.PrimaryLSN = m.leader.PrimaryWAL()
 	}
-	if r.Serial == resp.Assignment.Serial && r.Serial > 0 {
+	if received == resp.Assignment.Serial && received > 0 {
 		return resp, nil // The agent has this assignment already.
 	}
 	// An agent acts on a new assignment only if a majority follows the leader (S4 in ARCHITECTURE.md).

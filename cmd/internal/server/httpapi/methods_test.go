@@ -32,6 +32,10 @@ func (m *methods) Status(_ context.Context) (status.Status, error) {
 	return record[status.Status](m, "Status")
 }
 
+func (m *methods) Barrier(_ context.Context) (api.BarrierResponse, error) {
+	return record[api.BarrierResponse](m, "Barrier")
+}
+
 func (m *methods) Nodes(_ context.Context) ([]api.NodeInfo, error) {
 	return record[[]api.NodeInfo](m, "Nodes")
 }

@@ -27,6 +27,8 @@ func (l fixedLeader) PrepareChange(context.Context) func() { return func() {} }
 
 func (l fixedLeader) HoldClients(context.Context) string { return "" }
 
+func (l fixedLeader) Barrier(context.Context) state.Observed { return l.obs }
+
 func (l fixedLeader) ResumeClients(context.Context) {}
 
 func (l fixedLeader) ReadyToDecide() bool                 { return true }

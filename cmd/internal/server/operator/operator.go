@@ -25,6 +25,9 @@ type Observer interface {
 	// ReadyToDecide reports whether every node has reported to this leader, or has had the time to.
 	ReadyToDecide() bool
 	Observed() state.Observed
+	// Barrier waits for observations that begin after the call. Those that take more than a few seconds are state.Stale
+	// in the result.
+	Barrier(ctx context.Context) state.Observed
 	Plan(want *spec.Cluster) reconcile.Plan
 }
 

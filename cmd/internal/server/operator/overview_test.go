@@ -7,8 +7,6 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -115,41 +113,25 @@ func TestResumeShowsEveryManuallyPromotedServer(t *testing.T) {
 	}
 }
 
-// promotionLeader receives a report from every node each second. Node b has been promoted manually. The first two
-// reports after began repeat an older observation of it, and the third shows its commits.
-type promotionLeader struct {
-	fixedLeader
+// promotionLeader shows the commits of the manually promoted node b only after a barrier.
+type promotionLeader struct{ fixedLeader }
 
-	began time.Time
-}
-
-func (l promotionLeader) Observed() state.Observed {
-	obs, sinceLast := l.obs, time.Since(l.began)+510*time.Millisecond
+func (l promotionLeader) Barrier(context.Context) state.Observed {
+	obs, b := l.obs, l.obs.Nodes["b"]
+	b.Report.Server.Recovery, b.Report.ManualPromotion = false, &pg.DivergedWAL{}
 	obs.Nodes = maps.Clone(obs.Nodes)
-	for name, v := range obs.Nodes {
-		v.SinceReport = sinceLast % time.Second
-		if name == "b" {
-			v.Report.Server.Recovery = false
-			v.Report.ObservationAge = sinceLast.Truncate(time.Second)
-			if sinceLast >= 3*time.Second {
-				v.Report.ManualPromotion, v.Report.ObservationAge = &pg.DivergedWAL{}, time.Second
-			}
-		}
-		obs.Nodes[name] = v
-	}
+	obs.Nodes["b"] = b
 	return obs
 }
 
 func TestResumeDoesNotTrustAnObservationThatWasInProgress(t *testing.T) {
 	cfg := settled(t, func(rec *state.Record) { rec.Pause = &state.Pause{By: "ann"} })
-	synctest.Test(t, func(t *testing.T) {
-		cfg.Leader = promotionLeader{fixedLeader{cfg.Leader.Observed()}, time.Now()}
-		// There is no Raft group, so that proposing a change would panic.
-		err := New(cfg).Pause.Resume(t.Context(), api.ResumeRequest{})
-		if err == nil || !strings.Contains(err.Error(), "--primary b") {
-			t.Errorf("resume: %v", err)
-		}
-	})
+	cfg.Leader = promotionLeader{fixedLeader{cfg.Leader.Observed()}}
+	// There is no Raft group, so that proposing a change would panic.
+	err := New(cfg).Pause.Resume(t.Context(), api.ResumeRequest{})
+	if err == nil || !strings.Contains(err.Error(), "--primary b") {
+		t.Errorf("resume: %v", err)
+	}
 }
 
 func TestPreviews(t *testing.T) {

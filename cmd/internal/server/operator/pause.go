@@ -38,25 +38,14 @@ func (s *PauseService) Pause(ctx context.Context, r api.PauseRequest) error {
 	return err
 }
 
-// resumeTimeout limits the wait for new observations, so that a host whose observation hangs cannot prevent a resume.
-const resumeTimeout = 5 * time.Second
-
 // Resume implements api.PauseService. It decides from observations that begin after the request, because the operator
-// may have promoted a standby a moment ago.
+// may have promoted a standby a moment ago. A host whose observation hangs does not prevent the resume.
 func (s *PauseService) Resume(ctx context.Context, r api.ResumeRequest) error {
-	requested := time.Now()
-	await(ctx, s.leader, resumeTimeout, func(obs state.Observed) bool {
-		for _, v := range obs.Nodes {
-			if v.Reachable && v.SinceReport+v.Report.ObservationAge > time.Since(requested) {
-				return false
-			}
-		}
-		return s.leader.ReadyToDecide()
-	})
-	if !s.leader.ReadyToDecide() {
+	obs := s.leader.Barrier(ctx)
+	if len(obs.Nodes) == 0 || !s.leader.ReadyToDecide() {
 		return errNewLeader
 	}
-	cmd, err := failover.Resume(s.store.Record(), s.leader.Observed(), r.Primary, r.OldPrimaryStopped)
+	cmd, err := failover.Resume(s.store.Record(), obs, r.Primary, r.OldPrimaryStopped)
 	if err != nil {
 		return api.Conflictf(state.CodeManuallyPromoted, "%s", err)
 	}

@@ -68,6 +68,16 @@ func (s *StatusService) ownObserved() state.Observed {
 	}}
 }
 
+// Barrier implements api.StatusService.
+func (s *StatusService) Barrier(ctx context.Context) (api.BarrierResponse, error) {
+	obs := s.leader.Barrier(ctx)
+	rec, nodes := s.store.Record(), map[string]state.Freshness{}
+	for name := range rec.Members {
+		nodes[name] = obs.Nodes[name].Freshness(rec.Assignments[name])
+	}
+	return api.BarrierResponse{Nodes: nodes}, nil
+}
+
 // Nodes implements api.StatusService.
 func (s *StatusService) Nodes(context.Context) ([]api.NodeInfo, error) {
 	rec, obs, raft := s.store.Record(), s.leader.Observed(), s.raft()
