@@ -20,7 +20,7 @@ func (d *reviewer) markDestructiveChanges() {
 	if d.rec.Spec == nil {
 		return
 	}
-	stepsDeferred := d.rec.Failover != nil || d.rec.PlanningBlocker() != nil
+	stepsDeferred := !d.rec.Admits(state.ToPlan)
 	for i := range d.out.plan.Changes {
 		c := &d.out.plan.Changes[i]
 		kind, name, _ := strings.Cut(c.Object, " ")

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -67,7 +68,7 @@ func (d *cluster) activeOperations() (active []activeOperation) {
 		}
 		if op != nil {
 			withdrawn := kind.Implied != nil && summary == ""
-			active = append(active, activeOperation{kind, *op, !op.Phase.Planning && !withdrawn})
+			active = append(active, activeOperation{kind, *op, op.Phase.Locks.Excludes(state.ToPlan) && !withdrawn})
 		}
 	}
 	return active
@@ -100,6 +101,7 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 		if len(s.Settings) > 0 {
 			d.out.addSettingChanges(s.Node, s.Settings)
 		}
+		s = d.awaitLocks(s)
 		step := d.out.stepOf(s)
 		begun := s.Change == nil && s.WaitingFor == "" && len(s.After) == 0
 		step.elective = op.Elective() && !begun
@@ -120,10 +122,23 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 		completed := slices.ContainsFunc(d.rec.Operations, func(o state.Operation) bool {
 			return o.Kind == op.Kind && o.Revision == d.rec.Revision && o.Outcome == state.OutcomeDone
 		})
-		if u.Outcome != "" || completed || d.rec.PlanningBlocker() != nil {
+		if u.Outcome != "" || completed {
 			return
 		}
 		u.Kind, u.Summary = op.Kind, op.Summary
 	}
-	d.out.plan.operationChanges = append(d.out.plan.operationChanges, *r.Change)
+	if d.rec.AdmitUpdate(*r.Change.Operation) == nil {
+		d.out.plan.operationChanges = append(d.out.plan.operationChanges, *r.Change)
+	}
+}
+
+// awaitLocks makes a step wait if it enters a phase whose locks are not available.
+func (d *operationPlanner) awaitLocks(s operation.Step) operation.Step {
+	if s.Change == nil || s.Change.Operation == nil {
+		return s
+	}
+	if conflict, ok := errors.AsType[*state.Conflict](d.rec.AdmitUpdate(*s.Change.Operation)); ok {
+		s.Change, s.WaitingFor = nil, conflict.Awaited
+	}
+	return s
 }

@@ -49,7 +49,7 @@ func StepsOfRun(p Plan) []state.RunStep {
 // plan may reappear, and is therefore dropped only when the plan is empty. A restart, for instance, is not in the plan
 // until the server has reported which settings need it.
 func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
-	if rec.Pause != nil { // operations do not advance, but may end: a scheduled switchover is dropped
+	if !rec.Admits(state.ToChange) { // operations do not advance, but may end: a scheduled switchover is dropped
 		advances := func(c state.StateChange) bool { return c.Operation.Outcome == "" }
 		return state.Progress{Operations: slices.DeleteFunc(slices.Clone(p.operationChanges), advances)}
 	}
@@ -186,7 +186,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 	case state.StepClone:
 		return hasCopy && assigned.Role() == state.RoleStandby
 	case state.StepRestore:
-		return hasCopy && view.Running() && assigned.Restore() != nil && rec.PlanningBlocker() == nil
+		return hasCopy && view.Running() && assigned.Restore() != nil && rec.LockedBy(state.LockServers) == nil
 	case state.StepConfigure:
 		return view.Reachable && isConfigured(view, assigned)
 	case state.StepStart:

@@ -178,10 +178,10 @@ func describeSyncSet(s state.SyncSet) string {
 // StopReplicationBlocker returns why an operator may not stop replication to a node, or an empty string. Stopping is
 // rejected if commits would wait indefinitely, unless the spec lets them wait for fewer standbys.
 func StopReplicationBlocker(rec *state.Record, obs state.Observed, node string) string {
-	if op := rec.PlanningBlocker(); op != nil {
-		return op.Conflict().Error()
+	if err := rec.Admit(state.ToPlan); err != nil {
+		return err.Error()
 	}
-	if rec.Failover != nil || rec.Primary == "" {
+	if rec.Primary == "" {
 		return "the cluster has no primary at present: retry when ramctrl status shows one"
 	}
 	if node == rec.Primary {

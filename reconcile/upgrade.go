@@ -19,7 +19,8 @@ func versionRejection(rec *state.Record, desired *spec.Cluster) string {
 	case desired.ReleaseTo != "" && rec.UpgradeFor(desired) != nil:
 		return "the servers cannot be released during a major upgrade: finalize it, or set postgres.version back first"
 	case rec.RemovedDuringUpgrade(desired) != "":
-		return fmt.Sprintf("node %s cannot be removed while %s", rec.RemovedDuringUpgrade(desired), rec.PlanningBlocker().Conflict())
+		return fmt.Sprintf("node %s cannot be removed while %s", rec.RemovedDuringUpgrade(desired),
+			rec.Admit(state.ToPlan))
 	case wanted < now && rec.Upgraded() && wanted == u.From.Version && u.Fallback != "":
 		return fmt.Sprintf("postgres.version cannot return from %d to %d by a change of the spec, because that discards "+
 			"the writes since the upgrade: run ramctrl upgrade rollback first, or keep %[1]d", now, wanted)

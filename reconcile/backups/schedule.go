@@ -34,7 +34,7 @@ func NextJob(rec *state.Record, obs state.Observed) (*state.BeginJob, *state.End
 	if rec.Job != nil {
 		return nil, jobEnd(rec, obs)
 	}
-	if rec.Pause != nil || rec.Failover != nil || rec.PlanningBlocker() != nil || rec.SystemID == 0 || rec.Releasing() {
+	if rec.SystemID == 0 || !rec.Admits(state.ToScheduleJob) {
 		return nil, nil
 	}
 	for _, b := range rec.Spec.Backups {

@@ -35,9 +35,9 @@ type NextAction struct {
 // Decide returns the next action. The leader calls it whenever it has observed something new.
 func Decide(rec *state.Record, obs state.Observed) NextAction {
 	switch {
-	case rec.Spec == nil || rec.Pause != nil || rec.SystemID == 0:
+	case rec.Spec == nil || rec.SystemID == 0 || !rec.Admits(state.ToChange):
 		return NextAction{}
-	case rec.FailoverBlocker() != nil && !rec.Releasing(): // a release still restarts its primary
+	case !rec.Admits(state.ToFailOver) && !rec.Releasing(): // a release still restarts its primary
 		return renewPermit(rec, obs)
 	case rec.Failover == nil:
 		return checkPrimary(rec, obs)

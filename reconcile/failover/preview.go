@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -136,15 +137,13 @@ func (p *previewer) warn(format string, args ...any) {
 }
 
 func (p *previewer) checkCluster() {
-	switch {
+	switch conflict, locked := errors.AsType[*state.Conflict](p.rec.Admit(state.ToFailOver)); {
 	case p.rec.Spec == nil || p.rec.SystemID == 0 || p.Primary == "":
 		p.Rejections.Add(state.CodeNoPrimary, "the cluster has no primary yet: ramctrl plan shows what it waits for")
 	case p.rec.Releasing():
 		p.Rejections.Add(state.CodeReleased, "%s", manualPromotionHint(p.rec, p.obs))
-	case p.rec.FailoverBlocker() != nil:
-		p.Rejections.Add(state.CodeOperationInProgress, "%s", p.rec.FailoverBlocker().Conflict())
-	case p.rec.Pause != nil:
-		p.Rejections.Add(state.CodePaused, "the cluster is paused by %s: run ramctrl resume first", p.rec.Pause.By)
+	case locked:
+		p.Rejections = append(p.Rejections, conflict.Reason)
 	}
 }
 

@@ -97,7 +97,7 @@ func Decide(rec *state.Record, c Candidate, plan Planner, now time.Time) *state.
 	}
 	u.setHead(c)
 	switch {
-	case Suspended(rec, now), rec.Pause != nil:
+	case Suspended(rec, now), !rec.Admits(state.ToChange):
 	case c.Applied(rec):
 		u.Source.Rejection = "" // the commit is already applied, even if this leader finds it invalid
 	case c.Invalid != "":

@@ -128,7 +128,7 @@ func (l *leadership) reconcile(ctx context.Context) {
 		l.logError(ctx, "starting or ending a backup job", err)
 		return
 	}
-	if rec.Pause == nil {
+	if rec.Admits(state.ToChange) {
 		for _, step := range reconcile.ReadySteps(plan) {
 			if err := l.beginStep(ctx, step); err != nil {
 				l.logError(ctx, "beginning step "+step.ID, err)

@@ -7,6 +7,7 @@
 package operation
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -123,18 +124,9 @@ func Start(kind state.OperationKind, phase state.Phase, summary string, params a
 	return &state.OperationUpdate{Kind: kind, Summary: summary, Phase: phase, Params: Encode(params)}
 }
 
-// CheckStart returns an error if no operation can start: the cluster is paused or released, or an operation in progress
-// forbids planning.
+// CheckStart returns a *state.Conflict if no operation can start and make progress.
 func CheckStart(rec *state.Record) error {
-	switch blocker := rec.PlanningBlocker(); {
-	case blocker != nil:
-		return blocker.Conflict()
-	case rec.Releasing():
-		return fmt.Errorf("the servers of cluster %s have been released, and ram no longer manages them", rec.Cluster)
-	case rec.Pause != nil:
-		return fmt.Errorf("the cluster is paused by %s: run ramctrl resume first", rec.Pause.By)
-	}
-	return nil
+	return cmp.Or(rec.Admit(state.ToOperate), rec.Admit(state.ToChange))
 }
 
 // Enter returns the update that moves the operation to a phase, which may be the current one.

@@ -89,7 +89,7 @@ func (w *World) IsRestored() bool {
 
 // checkOperations checks a command against the phase tables, and applies its effects on the other checks.
 func (w *World) checkOperations(before, after *state.Record, cmd state.Command) {
-	if op := before.FailoverBlocker(); op != nil && before.Failover == nil && after.Failover != nil {
+	if op := before.LockedBy(state.LockPrimary | state.LockManagement); op != nil && before.Failover == nil && after.Failover != nil {
 		w.violation("a failover began in phase %s of %s", op.Phase.Name, op.Title())
 	}
 	if after.Rotation.Version != before.Rotation.Version {

@@ -79,18 +79,12 @@ type DecisionRecord struct {
 	Decision Decision      `json:"decision"`
 }
 
-// checkRelease rejects a spec that starts a release during a failover, a rotation of the secrets or an operation that
-// forbids planning. It also rejects a spec that changes a release that has begun. Any of these may have begun after the
-// operator reviewed the plan.
+// checkRelease rejects a spec that starts a release that is not admitted, or that changes a release that has begun.
 func (r *Record) checkRelease(next *spec.Cluster) error {
 	released, starts := r.ToRelease(), next.ReleaseTo != "" && !r.Releasing()
 	switch {
-	case next.ReleaseTo != "" && r.Failover != nil:
-		return fmt.Errorf("%w: a %s is in progress", ErrStale, r.Failover.Kind)
-	case starts && r.PlanningBlocker() != nil:
-		return fmt.Errorf("%w: %w", ErrStale, r.PlanningBlocker().Conflict())
-	case starts && r.Rotation.InProgress():
-		return fmt.Errorf("%w: a rotation of the secrets is in progress", ErrStale)
+	case starts:
+		return r.Admit(ToRelease)
 	case len(released) > 0 && next.ReleaseTo != r.Spec.ReleaseTo:
 		return fmt.Errorf("%w: ram has begun to release PostgreSQL on %s", ErrStale, strings.Join(released, ", "))
 	}
@@ -98,15 +92,11 @@ func (r *Record) checkRelease(next *spec.Cluster) error {
 }
 
 func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error {
-	switch {
-	case cmd.Term != r.Term:
+	if cmd.Term != r.Term {
 		return fmt.Errorf("%w: the failover was decided in term %d, and the cluster is in term %d", ErrStale, cmd.Term, r.Term)
-	case r.Pause != nil:
-		return fmt.Errorf("%w: the cluster is paused", ErrStale)
-	case r.Releasing():
-		return fmt.Errorf("%w: the servers are no longer managed by ram", ErrStale)
-	case r.FailoverBlocker() != nil:
-		return fmt.Errorf("%w: %w", ErrStale, r.FailoverBlocker().Conflict())
+	}
+	if err := r.Admit(ToFailOver); err != nil {
+		return err
 	}
 	next, current := cmd.Failover, r.Failover
 	if next.Phase != PhaseDrain && next.Phase != PhaseChoose {
@@ -167,10 +157,11 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 	switch {
 	case r.Failover == nil || cmd.Term != r.Term:
 		return fmt.Errorf("%w: no failover is in progress in term %d", ErrStale, cmd.Term)
-	case r.Pause != nil:
-		return fmt.Errorf("%w: the cluster is paused", ErrStale)
 	case cmd.Timeline != 0 && cmd.Timeline <= r.Timeline:
 		return fmt.Errorf("%w: timeline %d has been used", ErrStale, cmd.Timeline)
+	}
+	if err := r.Admit(ToChange); err != nil {
+		return err
 	}
 	oldPrimary, decision, planned := r.Failover.OldPrimary, cmd.Decision.Decision, r.Failover.Kind == KindSwitchover
 	if cmd.Timeline == 0 && r.PrimaryWatermark().Term != 0 {

@@ -303,8 +303,12 @@ func (r *Record) beginJob(at time.Time, cmd BeginJob) error {
 	if r.Job != nil {
 		return fmt.Errorf("%w: job %d (%s) is in progress", ErrStale, r.Job.ID, r.Job.Title())
 	}
-	if r.Pause != nil && cmd.Job.Schedule != "" {
-		return fmt.Errorf("%w: the cluster is paused", ErrStale)
+	claim := ToStartJob
+	if cmd.Job.Schedule != "" {
+		claim = ToScheduleJob
+	}
+	if err := r.Admit(claim); err != nil {
+		return err
 	}
 	if _, known := r.Members[cmd.Job.Node]; !known {
 		return fmt.Errorf("%w: node %s is not a member", ErrStale, cmd.Job.Node)

@@ -38,6 +38,8 @@ type Operation struct {
 	Immediate bool `json:"immediate,omitempty"`
 	// Phase is the current phase, or the last one of a finished operation.
 	Phase Phase `json:"phase"`
+	// Scope limits the locks of the phases to one repository or node.
+	Scope Scope `json:"scope,omitzero"`
 	// History lists the phases that the operation has entered, in order. The last one is Phase.
 	History  []PhaseEntry `json:"history"`
 	Started  time.Time    `json:"started"`
@@ -55,10 +57,8 @@ type Phase struct {
 	Name string `json:"name"`
 	// Summary describes the activity, such as "restarting the standbys".
 	Summary string `json:"summary"`
-	// Failover permits failovers and switchovers.
-	Failover bool `json:"failover"`
-	// Planning permits ordinary planning, backup jobs and other operations.
-	Planning bool `json:"planning"`
+	// Locks are held during the phase, which is entered only when they are available.
+	Locks Locks `json:"locks,omitzero"`
 	// Cancel permits canceling the operation.
 	Cancel     bool       `json:"cancel"`
 	Disruption Disruption `json:"disruption,omitempty"`
@@ -89,9 +89,10 @@ type OperationUpdate struct {
 	// supersedes one of the same kind.
 	ID   uint64 `json:"id,omitempty"`
 	From string `json:"from,omitempty"`
-	// Kind and Summary are used only to start an operation.
+	// Kind, Summary and Scope are used only to start an operation.
 	Kind    OperationKind `json:"kind,omitempty"`
 	Summary string        `json:"summary,omitempty"`
+	Scope   Scope         `json:"scope,omitzero"`
 
 	Phase   Phase           `json:"phase,omitzero"`
 	Params  json.RawMessage `json:"params,omitempty"`
@@ -131,13 +132,14 @@ func (o Operation) Expedite() *OperationUpdate {
 // Title names the operation in a sentence: "operation 3 (restore)".
 func (o Operation) Title() string { return fmt.Sprintf("operation %d (%s)", o.ID, o.Kind) }
 
-// Conflict returns the error for a request that the operation prevents.
+// Conflict returns the *Conflict for a request that the operation prevents.
 func (o Operation) Conflict() error {
 	next := fmt.Sprintf("follow it with ramctrl operation follow %d", o.ID)
 	if o.Phase.Cancel {
 		next += fmt.Sprintf(", or cancel it with ramctrl operation cancel %d", o.ID)
 	}
-	return fmt.Errorf("%s is in progress, %s: %s", o.Title(), o.Phase.Summary, next)
+	message := fmt.Sprintf("%s is in progress, %s: %s", o.Title(), o.Phase.Summary, next)
+	return &Conflict{Reason{CodeOperationInProgress, message}, o.Title() + " to end"}
 }
 
 // ActiveOperations returns the operations in progress, oldest first. There is at most one of each kind.
@@ -155,16 +157,6 @@ func (r *Record) ActiveOperation(kind OperationKind) *Operation {
 	return r.findActive(func(o *Operation) bool { return o.Kind == kind })
 }
 
-// FailoverBlocker returns an operation whose phase forbids failovers, or nil.
-func (r *Record) FailoverBlocker() *Operation {
-	return r.findActive(func(o *Operation) bool { return !o.Phase.Failover })
-}
-
-// PlanningBlocker returns an operation whose phase forbids ordinary planning, or nil.
-func (r *Record) PlanningBlocker() *Operation {
-	return r.findActive(func(o *Operation) bool { return !o.Phase.Planning })
-}
-
 func (r *Record) findActive(match func(*Operation) bool) *Operation {
 	for i := range r.Operations {
 		if o := &r.Operations[i]; o.Outcome == "" && match(o) {
@@ -175,10 +167,14 @@ func (r *Record) findActive(match func(*Operation) bool) *Operation {
 }
 
 // updateOperation applies an update. It fails with ErrStale if the operation has left the phase for which the update
-// was decided, or if an operation of another kind forbids a start.
+// was decided, or if its locks are not available.
 func (r *Record) updateOperation(at time.Time, by string, u OperationUpdate) error {
+	if err := r.AdmitUpdate(u); err != nil {
+		return err
+	}
 	if u.ID == 0 {
-		return r.startOperation(at, by, u)
+		r.startOperation(at, by, u)
+		return nil
 	}
 	i := slices.IndexFunc(r.Operations, func(o Operation) bool { return o.ID == u.ID })
 	if i < 0 || !r.Operations[i].InProgress() || r.Operations[i].Phase.Name != u.From {
@@ -203,12 +199,11 @@ func (r *Record) updateOperation(at time.Time, by string, u OperationUpdate) err
 	return nil
 }
 
-func (r *Record) startOperation(at time.Time, by string, u OperationUpdate) error {
-	if blocker := r.PlanningBlocker(); blocker != nil && blocker.Kind != u.Kind {
-		return fmt.Errorf("%w: %w", ErrStale, blocker.Conflict())
-	}
+func (r *Record) startOperation(at time.Time, by string, u OperationUpdate) {
 	r.LastOperation++
-	o := Operation{ID: r.LastOperation, Kind: u.Kind, Summary: u.Summary, By: by, Revision: r.Revision, Started: at}
+	o := Operation{
+		ID: r.LastOperation, Kind: u.Kind, Summary: u.Summary, Scope: u.Scope, By: by, Revision: r.Revision, Started: at,
+	}
 	o.apply(at, u)
 	r.Operations = slices.Clone(r.Operations)
 	if old := r.ActiveOperation(u.Kind); old != nil {
@@ -230,7 +225,6 @@ func (r *Record) startOperation(at time.Time, by string, u OperationUpdate) erro
 		Kind: EventOperation, Severity: Info, Message: o.Title() + " started", Reason: o.Summary + ", by " + by,
 	}
 	r.addEvent(at, *cmp.Or(u.Event, started))
-	return nil
 }
 
 // withdrawRestarts removes the restarts that an operation has requested and that have not begun. If they outlived the

@@ -15,13 +15,13 @@ func operate(t *testing.T, rec *Record, u OperationUpdate) *Record {
 	return next
 }
 
-var openPhase = Phase{Name: "open", Failover: true, Planning: true}
+var openPhase = Phase{Name: "open"}
 
 func TestAnUpdateOfAnOperationMustMatchItsPhase(t *testing.T) {
 	started := operate(t, &Record{Format: RecordFormat}, OperationUpdate{Kind: "x", Phase: openPhase})
-	exclusive := operate(t, started, OperationUpdate{ID: 1, From: "open", Phase: Phase{Name: "exclusive"}})
+	exclusive := operate(t, started, OperationUpdate{ID: 1, From: "open", Phase: Phase{Name: "exclusive", Locks: WholeCluster}})
 	finished := operate(t, exclusive, OperationUpdate{ID: 1, From: "exclusive", Outcome: OutcomeDone})
-	if started.PlanningBlocker() != nil || exclusive.FailoverBlocker() == nil || finished.PlanningBlocker() != nil {
+	if !started.Admits(ToPlan) || exclusive.Admits(ToFailOver) || !finished.Admits(ToPlan) {
 		t.Error("only the exclusive phase may block")
 	}
 	for rule, c := range map[string]struct {

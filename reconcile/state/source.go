@@ -155,8 +155,8 @@ func (r *Record) updateSource(at time.Time, by string, cmd UpdateSource) error {
 		return fmt.Errorf("%w: the state of the source has version %d, not %d", ErrStale, r.Source.Version, cmd.Source.Version)
 	}
 	if cmd.Accept != nil {
-		if r.Pause != nil {
-			return fmt.Errorf("%w: the cluster is paused", ErrStale)
+		if err := r.Admit(ToChange); err != nil {
+			return err
 		}
 		if err := r.acceptSpec(at, by, *cmd.Accept); err != nil {
 			return err

@@ -52,8 +52,8 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 	case cmd.Progress != nil:
 		err = next.recordProgress(cmd.At, *cmd.Progress)
 	case cmd.Pause != nil:
-		next.setPause(cmd.At, cmd.By, *cmd.Pause)
-		if begin := cmd.Pause.Failover; begin != nil {
+		err = next.setPause(cmd.At, cmd.By, *cmd.Pause)
+		if begin := cmd.Pause.Failover; err == nil && begin != nil {
 			err = next.beginFailover(cmd.At, cmd.By, *begin)
 		}
 	case cmd.SetReplication != nil:
@@ -204,8 +204,8 @@ func (r *Record) beginStep(at time.Time, cmd BeginStep) error {
 		return fmt.Errorf("%w: step %s was planned for revision %d, but the current revision is %d", ErrStale, cmd.Step,
 			change.Revision, r.Revision)
 	}
-	if r.Pause != nil {
-		return fmt.Errorf("%w: the cluster is paused", ErrStale)
+	if err := r.Admit(ToChange); err != nil {
+		return err
 	}
 	if r.Run != nil {
 		p := Progress{Started: []string{cmd.Step}}
@@ -219,11 +219,8 @@ func (r *Record) beginStep(at time.Time, cmd BeginStep) error {
 
 // applyOperationChange applies the parts of a change that only operations make.
 func (r *Record) applyOperationChange(at time.Time, by string, change StateChange) error {
-	if r.Releasing() && (change.Reset != nil || change.NextSecrets != nil) {
-		return fmt.Errorf("%w: the servers are no longer managed by ram", ErrStale)
-	}
 	// If the operation enters a phase that forbids failovers, begin its failover first, while that is still permitted.
-	if u := change.Operation; change.BeginFailover != nil && u != nil && u.Phase.Name != "" && !u.Phase.Failover {
+	if u := change.Operation; change.BeginFailover != nil && u != nil && u.Phase.Locks.Excludes(ToFailOver) {
 		if err := r.beginFailover(at, by, *change.BeginFailover); err != nil {
 			return err
 		}
@@ -422,17 +419,21 @@ func (r *Record) removeMember(at time.Time, node, leftovers string) {
 	})
 }
 
-func (r *Record) setPause(at time.Time, by string, cmd SetPause) {
+func (r *Record) setPause(at time.Time, by string, cmd SetPause) error {
 	if cmd.Paused == (r.Pause != nil) {
-		return
+		return nil
 	}
 	message := "the cluster is resumed"
 	r.Pause = nil
 	if cmd.Paused {
+		if err := r.Admit(ToPause); err != nil {
+			return err
+		}
 		message = "the cluster is paused: nothing is changed and no failover happens until ramctrl resume"
 		r.Pause = &Pause{By: by, At: at, Reason: cmd.Reason}
 	}
 	r.addEvent(at, Event{Kind: EventPause, Severity: Warning, Message: message, Reason: cmd.Reason})
+	return nil
 }
 
 func (r *Record) requestAction(at time.Time, by string, cmd RequestAction) error {

@@ -277,7 +277,7 @@ func (r *Record) UpgradeTask() *UpgradeTask {
 // or an empty string. Such a spec is rejected, because commits may depend on the node and the sync set cannot change
 // until writes resume.
 func (r *Record) RemovedDuringUpgrade(next *spec.Cluster) string {
-	if r.Upgrade == nil || r.Upgrade.Attempt == 0 || r.PlanningBlocker() == nil {
+	if r.Upgrade == nil || r.Upgrade.Attempt == 0 || r.LockedBy(LockServers) == nil {
 		return ""
 	}
 	for _, n := range r.Spec.Nodes {

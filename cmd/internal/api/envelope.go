@@ -94,9 +94,12 @@ var statusCodes = map[int]state.Code{
 // its HTTP status.
 func CodeOf(err error) state.Code {
 	var e *Error
+	var conflict *state.Conflict
 	switch {
 	case errors.As(err, &e) && e.Code != "":
 		return e.Code
+	case errors.As(err, &conflict):
+		return conflict.Code
 	case errors.Is(err, state.ErrStale):
 		return state.CodeStateChanged
 	case errors.Is(err, state.ErrNotFormed):

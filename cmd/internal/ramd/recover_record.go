@@ -65,7 +65,7 @@ func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at 
 // last known primary, unless it is to continue without comparing its WAL with the lost standbys'. It is not allowed
 // while the cluster is paused, during a release, or while an operation forbids it.
 func beginsFailover(rec *state.Record, self string, acceptLoss bool) bool {
-	allowed := rec.Pause == nil && !rec.Releasing() && rec.FailoverBlocker() == nil
+	allowed := rec.Admits(state.ToFailOver)
 	needed := rec.Primary != self || acceptLoss
 	return rec.SystemID != 0 && allowed && needed && (rec.Primary != "" || rec.Failover != nil)
 }

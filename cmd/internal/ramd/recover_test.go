@@ -96,7 +96,9 @@ func TestClusterStateAfterARecovery(t *testing.T) {
 		},
 		{
 			name: "the first phase of a restore permits no failover", self: "b", term: 3,
-			change: func(r *state.Record) { r.Operations = []state.Operation{{ID: 1, Kind: "restore"}} },
+			change: func(r *state.Record) {
+				r.Operations = []state.Operation{{ID: 1, Kind: "restore", Phase: state.Phase{Locks: state.WholeCluster}}}
+			},
 		},
 		{
 			name: "a cluster without data has no primary to be replaced", self: "b", term: 0,
@@ -300,7 +302,7 @@ func TestRecoveryShowsThePossibleLoss(t *testing.T) {
 			rec.Primary, rec.Spec = "b", &spec.Cluster{ReleaseTo: spec.ReleaseToService}
 		}, []string{"No failover begins, because ram is releasing"}},
 		{"during a restore", func(rec *state.Record) {
-			rec.Primary, rec.Operations = "b", []state.Operation{{ID: 1, Kind: "restore"}}
+			rec.Primary, rec.Operations = "b", []state.Operation{{ID: 1, Kind: "restore", Phase: state.Phase{Locks: state.WholeCluster}}}
 		}, []string{"No failover begins, because operation 1 (restore)"}},
 		{"of a witness", func(rec *state.Record) {
 			rec.Spec = &spec.Cluster{Nodes: []spec.Node{{Name: "a", Witness: true}}}

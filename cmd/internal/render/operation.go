@@ -74,7 +74,7 @@ func Operation(r api.OperationResponse, style Style) string {
 
 func permits(p state.Phase) string {
 	var names []string
-	for i, permitted := range []bool{p.Failover, p.Planning, p.Cancel} {
+	for i, permitted := range []bool{!p.Locks.Excludes(state.ToFailOver), !p.Locks.Excludes(state.ToPlan), p.Cancel} {
 		if permitted {
 			names = append(names, []string{"failover", "ordinary planning", "cancel"}[i])
 		}

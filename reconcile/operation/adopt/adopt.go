@@ -17,11 +17,13 @@ import (
 const Name state.OperationKind = "adopt"
 
 var (
+	locks = state.Locks{Exclusive: state.LockPrimary}
+
 	adoptStandbys = state.Phase{
-		Name: "adopt-standbys", Summary: "adopting the standbys", Planning: true, Disruption: state.DisruptsStandby,
+		Name: "adopt-standbys", Summary: "adopting the standbys", Locks: locks, Disruption: state.DisruptsStandby,
 	}
 	adoptPrimary = state.Phase{
-		Name: "adopt-primary", Summary: "adopting the primary", Planning: true, Disruption: state.DisruptsWrites,
+		Name: "adopt-primary", Summary: "adopting the primary", Locks: locks, Disruption: state.DisruptsWrites,
 	}
 )
 

@@ -17,41 +17,46 @@ import (
 // Name is the kind of a major upgrade.
 const Name state.OperationKind = "major-upgrade"
 
+// writePause are the locks of the phases without a primary. A pause of the cluster would prolong those indefinitely.
+var writePause = state.WholeCluster.With(state.Locks{Shared: state.LockAutomation})
+
 var (
 	rehearse = state.Phase{
 		Name: "rehearse", Summary: "checking the hosts and rehearsing the upgrade",
-		Failover: true, Planning: true, Elective: true,
+		Elective: true,
 	}
 	wait = state.Phase{
-		Name: "wait", Summary: "waiting until the upgrade may begin", Failover: true, Planning: true, Elective: true,
+		Name: "wait", Summary: "waiting until the upgrade may begin", Elective: true,
 	}
 	convert = state.Phase{
 		Name: "convert", Summary: "converting the data directories", Disruption: state.DisruptsWrites,
+		Locks: writePause.With(state.Locks{Exclusive: state.LockData, Shared: state.LockSecrets}),
 	}
 	startPrimary = state.Phase{
 		Name: "start-primary", Summary: "starting the primary with the new version", Disruption: state.DisruptsWrites,
+		Locks: writePause,
 	}
 	stopPrimary = state.Phase{
 		Name: "stop-primary", Summary: "stopping a primary that fails to start", Disruption: state.DisruptsWrites,
-		Reverts: true,
+		Locks: writePause, Reverts: true,
 	}
 	trial = state.Phase{
-		Name: "trial", Summary: "keeping a standby on the old version", Failover: true, Planning: true, Settled: true,
+		Name: "trial", Summary: "keeping a standby on the old version", Settled: true,
 	}
 	finalize = state.Phase{
-		Name: "finalize", Summary: "upgrading the remaining standbys", Failover: true, Planning: true,
+		Name: "finalize", Summary: "upgrading the remaining standbys",
 		Disruption: state.DisruptsStandby,
 	}
 	cleanUp = state.Phase{
-		Name: "clean-up", Summary: "removing the old data directories", Failover: true, Planning: true,
+		Name: "clean-up", Summary: "removing the old data directories",
 		Outcome: state.OutcomeDone,
 	}
 	stopWrites = state.Phase{
 		Name: "stop-writes", Summary: "stopping writes on the new version", Disruption: state.DisruptsWrites,
-		Reverts: true,
+		Locks: writePause, Reverts: true,
 	}
 	rollBack = state.Phase{
-		Name: "roll-back", Summary: "returning to the old version", Failover: true, Planning: true,
+		Name: "roll-back", Summary: "returning to the old version",
 		Disruption: state.DisruptsWrites, Reverts: true,
 	}
 )
@@ -83,7 +88,7 @@ type Params struct {
 // PausesWrites reports whether an upgrade has stopped the primary, and writes have not resumed yet.
 func PausesWrites(rec *state.Record) bool {
 	op := rec.ActiveOperation(Name)
-	return op != nil && !op.Phase.Planning
+	return op != nil && op.Phase.Locks.Excludes(state.ToPlan)
 }
 
 func implied(in operation.Input) string {
@@ -112,8 +117,9 @@ func newPlanner(in operation.Input) *planner {
 }
 
 func next(in operation.Input) operation.Result {
-	blocker := in.Record.PlanningBlocker()
-	if in.Record.Failover != nil && !in.In(stopWrites) || blocker != nil && blocker.Kind != Name {
+	claim := state.ToPlan
+	claim.Owner = Name
+	if !in.In(stopWrites) && !in.Record.Admits(claim) { // stop-writes has begun a failover itself
 		return operation.Result{}
 	}
 	p := newPlanner(in)

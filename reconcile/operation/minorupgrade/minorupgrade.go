@@ -22,11 +22,11 @@ const Name state.OperationKind = "minor-upgrade"
 var (
 	restartStandbys = state.Phase{
 		Name: "restart-standbys", Summary: "restarting the standbys",
-		Failover: true, Planning: true, Cancel: true, Elective: true, Disruption: state.DisruptsStandby,
+		Cancel: true, Elective: true, Disruption: state.DisruptsStandby,
 	}
 	replacePrimary = state.Phase{
 		Name: "replace-primary", Summary: "upgrading the primary",
-		Failover: true, Planning: true, Cancel: true, Elective: true, Disruption: state.DisruptsWrites,
+		Cancel: true, Elective: true, Disruption: state.DisruptsWrites,
 	}
 )
 

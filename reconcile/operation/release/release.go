@@ -20,13 +20,21 @@ import (
 )
 
 // Name is the kind of a release.
-const Name state.OperationKind = "release"
+const Name = state.ReleaseOperation
 
 // Until the first server is released, a rollback of the spec cancels the operation.
 var (
-	prepare         = state.Phase{Name: "prepare", Summary: "preparing the primary for standbys without ram"}
-	releaseStandbys = state.Phase{Name: "release-standbys", Summary: "releasing the standbys", Disruption: state.DisruptsStandby}
-	releasePrimary  = state.Phase{Name: "release-primary", Summary: "releasing the primary", Disruption: state.DisruptsWrites}
+	prepare = state.Phase{
+		Name: "prepare", Summary: "preparing the primary for standbys without ram", Locks: state.Released.Locks,
+	}
+	releaseStandbys = state.Phase{
+		Name: "release-standbys", Summary: "releasing the standbys", Locks: state.Released.Locks,
+		Disruption: state.DisruptsStandby,
+	}
+	releasePrimary = state.Phase{
+		Name: "release-primary", Summary: "releasing the primary", Locks: state.Released.Locks,
+		Disruption: state.DisruptsWrites,
+	}
 )
 
 // Kind defines the release.

@@ -27,18 +27,20 @@ const Name state.OperationKind = "restore"
 var (
 	restorePrimary = state.Phase{
 		Name: "restore-primary", Summary: "restoring the primary from the backup",
+		Locks:  state.WholeCluster.With(state.Locks{Exclusive: state.LockData, Shared: state.LockBackups}),
 		Cancel: true, Disruption: state.DisruptsWrites,
 	}
 	cloneStandbys = state.Phase{
 		Name: "clone-standbys", Summary: "cloning the standbys from the restored primary",
-		Failover: true, Planning: true, Disruption: state.DisruptsStandby, Outcome: state.OutcomeDone,
+		Disruption: state.DisruptsStandby, Outcome: state.OutcomeDone,
 	}
 	stopRestore = state.Phase{
 		Name: "stop-restore", Summary: "stopping the restore", Reverts: true, Disruption: state.DisruptsWrites,
+		Locks: state.WholeCluster,
 	}
 	rollBack = state.Phase{
 		Name: "roll-back", Summary: "returning to the data from before the restore", Reverts: true,
-		Failover: true, Planning: true, Disruption: state.DisruptsWrites, Outcome: state.OutcomeCanceled,
+		Disruption: state.DisruptsWrites, Outcome: state.OutcomeCanceled,
 	}
 )
 

@@ -131,7 +131,7 @@ func TestTheOtherNodesAreClonedAfterARestore(t *testing.T) {
 func TestAnAbortedRestoreReturnsToThePreviousData(t *testing.T) {
 	before, after, obs := restoring(t, "b")
 	back := canceled(t, after, obs)
-	if back.Primary != "a" || back.Term != after.Term+1 || back.PlanningBlocker() != nil || back.MinGeneration != before.MinGeneration {
+	if back.Primary != "a" || back.Term != after.Term+1 || !back.Admits(state.ToPlan) || back.MinGeneration != before.MinGeneration {
 		t.Errorf("primary %s, term %d, lowest generation %d", back.Primary, back.Term, back.MinGeneration)
 	}
 	for name, a := range back.Assignments {

@@ -18,8 +18,9 @@ const Name state.OperationKind = "rotate-secrets"
 
 // A rotation cannot be canceled, because the operator who started it may already use the new admin token.
 var (
-	distribute = state.Phase{Name: "distribute", Summary: "distributing the new secrets", Failover: true, Planning: true}
-	activate   = state.Phase{Name: "activate", Summary: "switching to the new secrets", Failover: true, Planning: true}
+	locks      = state.Locks{Exclusive: state.LockSecrets}
+	distribute = state.Phase{Name: "distribute", Summary: "distributing the new secrets", Locks: locks}
+	activate   = state.Phase{Name: "activate", Summary: "switching to the new secrets", Locks: locks}
 )
 
 // Kind defines the rotation.

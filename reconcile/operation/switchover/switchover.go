@@ -23,17 +23,17 @@ const (
 
 var (
 	wait = state.Phase{
-		Name: "wait", Summary: "waiting for the scheduled time", Failover: true, Planning: true, Cancel: true,
+		Name: "wait", Summary: "waiting for the scheduled time", Cancel: true,
 	}
 	// replace lasts until the new primary accepts writes. It is a single phase, so that clients do not wait for an
 	// additional Raft entry.
 	replace = state.Phase{
 		Name: "replace-primary", Summary: "replacing the primary",
-		Failover: true, Planning: true, Disruption: state.DisruptsWrites,
+		Disruption: state.DisruptsWrites,
 	}
 	rejoin = state.Phase{
 		Name: "rejoin", Summary: "returning the old primary as a standby",
-		Failover: true, Planning: true, Outcome: state.OutcomeDone,
+		Outcome: state.OutcomeDone,
 	}
 )
 

@@ -17,12 +17,12 @@ const Name state.OperationKind = "tls"
 
 // phases is indexed by the state.TLSPhase that the nodes receive. A reload applies each of them.
 var phases = []state.Phase{
-	state.TLSOff:     {Name: "off", Summary: "running the servers without TLS", Failover: true, Planning: true},
-	state.TLSOffered: {Name: "offer", Summary: "making TLS optional on every server", Failover: true, Planning: true},
+	state.TLSOff:     {Name: "off", Summary: "running the servers without TLS"},
+	state.TLSOffered: {Name: "offer", Summary: "making TLS optional on every server"},
 	state.TLSVerified: {
-		Name: "verify", Summary: "connecting the standbys with verified TLS", Failover: true, Planning: true,
+		Name: "verify", Summary: "connecting the standbys with verified TLS",
 	},
-	state.TLSRequired: {Name: "require", Summary: "requiring TLS between the nodes", Failover: true, Planning: true},
+	state.TLSRequired: {Name: "require", Summary: "requiring TLS between the nodes"},
 }
 
 // Kind defines the TLS rollout.

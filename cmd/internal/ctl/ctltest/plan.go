@@ -55,7 +55,7 @@ func Status() status.Status {
 
 // Operation7 returns operation 7, which has one phase and one step. If outcome is empty, the operation is in progress.
 func Operation7(outcome state.Outcome) api.OperationResponse {
-	phase := state.Phase{Name: "work", Summary: "working", Planning: true, Cancel: true}
+	phase := state.Phase{Name: "work", Summary: "working", Locks: state.Locks{Exclusive: state.LockPrimary}, Cancel: true}
 	r := api.OperationResponse{Elapsed: 1500 * time.Millisecond, Progress: Run7("", state.StepRunning), Operation: state.Operation{
 		ID: 7, Kind: "restore", Summary: "do the work", By: "ann", Phase: phase, Outcome: outcome,
 		History: []state.PhaseEntry{{Name: phase.Name, Summary: phase.Summary}},

@@ -108,7 +108,7 @@ func (o *Objects) task() (objectTask, *state.Record) {
 	defer o.mu.Unlock()
 	switch {
 	case rec.Spec == nil, rec.Primary != o.env.Node, rec.SystemID == 0, rec.Revision != o.leaderRevision,
-		rec.Failover != nil, rec.PlanningBlocker() != nil, rec.Releasing(),
+		!rec.Admits(state.ToPlan),
 		!rec.Spec.HasObjects() && !rec.Spec.HasLogicalSlots(),
 		a.Role() != state.RolePrimary, !opened, server.State != pg.ServerRunning, server.Recovery:
 		return objectTask{}, rec

@@ -32,10 +32,6 @@ type SpecService struct {
 
 var errNoSpec = api.Conflictf(state.CodeNoSpec, "no spec has been applied yet: run ramctrl apply")
 
-func errPaused(rec *state.Record) error {
-	return api.Conflictf(state.CodePaused, "the cluster is paused by %s: run ramctrl resume first", rec.Pause.By)
-}
-
 // desired returns the spec of a request and its source text. If given is nil, it returns the current spec or, if there
 // is none, the spec that ramd was started with.
 func (s *SpecService) desired(given *spec.Cluster) (desired *spec.Cluster, source string) {
@@ -162,9 +158,10 @@ func storedSource(r api.ApplyRequest) string {
 }
 
 func checkApply(rec *state.Record, plan reconcile.Plan, r api.ApplyRequest) error {
+	if err := rec.Admit(state.ToChange); err != nil {
+		return conflict(err)
+	}
 	switch {
-	case rec.Pause != nil:
-		return errPaused(rec)
 	case plan.Rejected():
 		return api.Conflictf(plan.Blocked[0].Code, "%s", plan.Blocked[0].Reason)
 	case r.Base != nil && *r.Base != plan.Base:

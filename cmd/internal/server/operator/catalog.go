@@ -206,7 +206,7 @@ func (c *catalog) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
 func (c *catalog) archiveOf(rec *state.Record, repository string) (report *state.ArchiveReport, archives bool) {
 	primary := c.leader.Observed().Nodes[rec.Primary]
 	if rec.Spec == nil || rec.Spec.Archive == nil || rec.Spec.Archive.Repository != repository ||
-		rec.PlanningBlocker() != nil || !primary.Running() {
+		!rec.Admits(state.ToPlan) || !primary.Running() {
 		return nil, false
 	}
 	return primary.Report.Archive, true

@@ -221,8 +221,8 @@ func checkJobCanStart(rec *state.Record) error {
 	case rec.Job != nil:
 		return api.Conflictf(state.CodeJobInProgress, "job %d (%s) is in progress: wait for it to finish, or run "+
 			"ramctrl backup cancel", rec.Job.ID, rec.Job.Title())
-	case rec.PlanningBlocker() != nil && !rec.Releasing(): // a release may be stuck for days, with working servers
-		return conflict(rec.PlanningBlocker().Conflict())
+	case !rec.Admits(state.ToStartJob):
+		return conflict(rec.Admit(state.ToStartJob))
 	case rec.SystemID == 0:
 		return api.Conflictf(state.CodeNoPrimary, "the cluster has no data yet: see ramctrl status")
 	}

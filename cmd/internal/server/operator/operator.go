@@ -7,6 +7,7 @@ package operator
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"time"
 
@@ -74,6 +75,13 @@ func await(ctx context.Context, leader Observer, timeout time.Duration, done fun
 }
 
 // conflict, badRequest and unavailable return err as an API error with status 409, 400 and 503.
-func conflict(err error) error    { return api.Errorf(http.StatusConflict, "%s", err) }
+// conflict returns err with HTTP status 409, and with the code of the *state.Conflict that it wraps, if any.
+func conflict(err error) error {
+	if c, ok := errors.AsType[*state.Conflict](err); ok {
+		return api.Conflictf(c.Code, "%s", err)
+	}
+	return api.Errorf(http.StatusConflict, "%s", err)
+}
+
 func badRequest(err error) error  { return api.Errorf(http.StatusBadRequest, "%s", err) }
 func unavailable(err error) error { return api.Errorf(http.StatusServiceUnavailable, "%s", err) }

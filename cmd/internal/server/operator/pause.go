@@ -7,7 +7,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile/failover"
-	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -22,12 +21,9 @@ type PauseService struct {
 // Pause implements api.PauseService. It returns once the agents have received the pause, so that the operator can start
 // manual work.
 func (s *PauseService) Pause(ctx context.Context, r api.PauseRequest) error {
-	switch rec := s.store.Record(); { // in these cases there would be no primary until the pause ends
-	case rec.Assignments[rec.Primary].StepsDown():
+	if rec := s.store.Record(); rec.Assignments[rec.Primary].StepsDown() { // no primary until the pause would end
 		return api.Conflictf(state.CodeFailoverInProgress, "a standby is about to replace primary %s: pause when "+
 			"ramctrl status shows the new primary, or apply the spec without switchover_to first", rec.Primary)
-	case majorupgrade.PausesWrites(rec):
-		return conflict(rec.PlanningBlocker().Conflict())
 	}
 	err := s.store.Propose(ctx, state.Command{
 		At: time.Now().UTC(), By: r.By, Pause: &state.SetPause{Paused: true, Reason: r.Reason},

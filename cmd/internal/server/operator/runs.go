@@ -160,8 +160,8 @@ func (s *RunService) StartNodeAction(
 	if rec.Spec == nil {
 		return api.RunStarted{}, errNoSpec
 	}
-	if rec.Pause != nil {
-		return api.RunStarted{}, errPaused(rec)
+	if err := rec.Admit(state.ToChange); err != nil {
+		return api.RunStarted{}, conflict(err)
 	}
 	nodes, err := nodesFor(rec, action, r.Nodes)
 	if err != nil {

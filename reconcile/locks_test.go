@@ -1,0 +1,156 @@
+package reconcile_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// holder is a state of the cluster, or the phases of one kind of operation that have the same locks.
+type holder struct {
+	name  string
+	locks state.Locks
+	rec   *state.Record
+	owner state.OperationKind
+}
+
+func unlockedRecord() *state.Record {
+	return &state.Record{
+		Format: state.RecordFormat, Spec: &spec.Cluster{}, Primary: "a", Members: map[string]state.Member{"a": {}},
+	}
+}
+
+func lockHolders(t *testing.T) []holder {
+	paused, failingOver, released := unlockedRecord(), unlockedRecord(), unlockedRecord()
+	paused.Pause, failingOver.Failover, released.Spec.ReleaseTo = &state.Pause{}, &state.Failover{OldPrimary: "a"}, "plain"
+	holders := []holder{
+		{name: state.Paused.Name, locks: state.Paused.Locks, rec: paused},
+		{name: state.FailingOver.Name, locks: state.FailingOver.Locks, rec: failingOver},
+		{name: state.Released.Name, locks: state.Released.Locks, rec: released, owner: state.Released.Owner},
+	}
+	add := func(name string, owner state.OperationKind, start state.Command) {
+		rec, err := state.Transition(unlockedRecord(), start)
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		holders = append(holders, holder{name, rec.Operations[0].Phase.Locks, rec, owner})
+	}
+	for _, kind := range reconcile.OperationKinds {
+		first := len(holders)
+		for _, phase := range kind.Phases {
+			if i := slices.IndexFunc(holders[first:], func(h holder) bool { return h.locks == phase.Locks }); i >= 0 {
+				holders[first+i].name += ", " + phase.Name
+			} else if phase.Locks != (state.Locks{}) {
+				add(fmt.Sprintf("%s: %s", kind.Name, phase.Name), kind.Name, startIn(kind.Name, phase))
+			}
+		}
+	}
+	return holders
+}
+
+func startIn(kind state.OperationKind, phase state.Phase) state.Command {
+	return state.Command{Operate: &state.StateChange{Operation: &state.OperationUpdate{Kind: kind, Phase: phase}}}
+}
+
+// lockedOut reports whether Transition rejects a command because of a lock. Any other error fails the test.
+func lockedOut(t *testing.T, rec *state.Record, cmd state.Command) bool {
+	t.Helper()
+	_, err := state.Transition(rec, cmd)
+	_, conflict := errors.AsType[*state.Conflict](err)
+	if err != nil && !conflict {
+		t.Fatal(err)
+	}
+	return conflict
+}
+
+func TestTransitionEnforcesTheLocksOfEveryRequest(t *testing.T) {
+	commands := map[state.Claim]state.Command{
+		state.ToChange:      {BeginStep: &state.BeginStep{}},
+		state.ToFailOver:    {BeginFailover: &state.BeginFailover{Failover: state.Failover{OldPrimary: "a", Phase: state.PhaseChoose}}},
+		state.ToOperate:     startIn("other", state.Phase{Name: "open"}),
+		state.ToStartJob:    {BeginJob: &state.BeginJob{Job: state.Job{Node: "a"}}},
+		state.ToScheduleJob: {BeginJob: &state.BeginJob{Job: state.Job{Node: "a", Schedule: "nightly"}}},
+		state.ToPause:       {Pause: &state.SetPause{Paused: true}},
+		state.ToRelease:     {AcceptSpec: &state.AcceptSpec{Spec: &spec.Cluster{ReleaseTo: "plain"}}},
+	}
+	repeats := map[string]state.Claim{state.Paused.Name: state.ToPause, state.Released.Name: state.ToRelease}
+	for _, h := range lockHolders(t) {
+		for claim, cmd := range commands {
+			want := h.locks.Excludes(claim) && repeats[h.name] != claim // a repeated request changes nothing
+			if got := lockedOut(t, h.rec, cmd); got != want {
+				t.Errorf("%q during %q: rejected = %t, want %t", claim.Name, h.name, got, want)
+			}
+		}
+	}
+}
+
+func TestAPhaseIsEnteredOnlyWithItsLocks(t *testing.T) {
+	holders := lockHolders(t)
+	for _, h := range holders {
+		rec := *h.rec
+		rec.Operations = append(slices.Clone(rec.Operations), state.Operation{ID: 9, Kind: "other"})
+		for _, next := range holders {
+			enter := state.OperationUpdate{ID: 9, Phase: state.Phase{Name: "next", Locks: next.locks}}
+			got := lockedOut(t, &rec, state.Command{Operate: &state.StateChange{Operation: &enter}})
+			if want := h.locks.Excludes(state.Claim{Locks: next.locks}); got != want {
+				t.Errorf("the locks of %q during %q: rejected = %t, want %t", next.name, h.name, got, want)
+			}
+		}
+	}
+}
+
+// The document has the result for every pair, so a change of any rule must be reviewed there.
+func TestLockTableIsUpToDate(t *testing.T) {
+	const file, begin, end = "../ARCHITECTURE.md", "<!-- begin locks -->\n", "<!-- end locks -->"
+	page, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	before, rest, _ := strings.Cut(string(page), begin)
+	have, after, found := strings.Cut(rest, end)
+	if !found {
+		t.Fatalf("%s has no lock table", file)
+	}
+	want := lockTables(lockHolders(t))
+	if *update {
+		if err := os.WriteFile(file, []byte(before+begin+want+end+after), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if diff := cmp.Diff(have, want); diff != "" {
+		t.Errorf("run make golden (-document +code):\n%s", diff)
+	}
+}
+
+func lockTables(holders []holder) string {
+	var out strings.Builder
+	out.WriteString("| Request | Exclusive | Shared |\n|---|---|---|\n")
+	for _, c := range state.RequestClaims {
+		fmt.Fprintf(&out, "| %s | %s | %s |\n", c.Name, c.Locks.Exclusive, c.Locks.Shared)
+	}
+	out.WriteString("\n| | Holder | Exclusive | Shared | Excludes the requests | Conflicts with |\n|---|---|---|---|---|---|\n")
+	for i, h := range holders {
+		var requests, rows []string
+		for _, c := range state.RequestClaims {
+			if !h.rec.Admits(c) {
+				requests = append(requests, c.Name)
+			}
+		}
+		for j, other := range holders {
+			if !h.rec.Admits(state.Claim{Locks: other.locks, Owner: other.owner}) {
+				rows = append(rows, fmt.Sprint(j+1))
+			}
+		}
+		fmt.Fprintf(&out, "| %d | %s | %s | %s | %s | %s |\n", i+1, h.name, h.locks.Exclusive, h.locks.Shared,
+			strings.Join(requests, ", "), strings.Join(rows, ", "))
+	}
+	return out.String()
+}
