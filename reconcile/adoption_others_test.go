@@ -88,7 +88,7 @@ func TestPreviousSlotOfAReconnectingStandbyIsRecorded(t *testing.T) {
 	view.Report.Server.Receiver, view.Report.Server.Settings["primary_slot_name"] = nil, "old_b"
 	c.obs.Nodes["b"] = view
 	c.runLeader()
-	if got := c.rec.Assignments["b"].Adoption.PreviousSlot; got != "old_b" {
+	if got := c.rec.Assignments["b"].Adoption().PreviousSlot; got != "old_b" {
 		t.Errorf("the previous slot is %q", got)
 	}
 }

@@ -101,7 +101,7 @@ func (c *adopted) runAgents() {
 		r.Serial, r.AppliedSerial, r.WrittenSerial, r.LoadedSerial = a.Serial, a.Serial, a.Serial, a.Serial
 		r.Data.Generation, r.Server.Guarded = a.Data.Generation, true
 		r.Server.Settings = maps.Clone(a.Settings)
-		if a.Release != nil {
+		if a.Release() != nil {
 			r.ReleasedTo = "postgresql.service"
 		}
 		r.Server.Slots = slices.DeleteFunc(slices.Clone(r.Server.Slots), func(s pg.Slot) bool { return slices.Contains(a.DropSlots, s.Name) })
@@ -113,7 +113,7 @@ func (c *adopted) runAgents() {
 		slices.SortFunc(r.Server.Slots, func(a, b pg.Slot) int { return strings.Compare(a.Name, b.Name) })
 		if a.Role() == state.RoleStandby && !a.KeepsOriginalUpstream() {
 			r.Server.Receiver = &pg.WALReceiver{Status: "streaming", Timeline: 1, Host: a.Upstream().Host, Port: a.Upstream().Port, Slot: a.Upstream().Slot}
-			if a.Release != nil {
+			if a.Release() != nil {
 				r.Server.Receiver.Slot = pg.ReleasedName(name)
 			}
 		}
@@ -201,11 +201,11 @@ func TestRetryOfAnAdoptionUsesTheCorrectedSettings(t *testing.T) {
 		Base: c.rec.Revision, Spec: &corrected, Trigger: state.TriggerApply, Steps: []state.RunStep{{ID: "adopt/b"}},
 	}})
 	if now := c.rec.Assignments["b"]; !now.Equal(before) {
-		t.Fatalf("the agent received the run before the settings: %+v", now.Adoption)
+		t.Fatalf("the agent received the run before the settings: %+v", now.Adoption())
 	}
 	c.runLeader()
-	if now := c.rec.Assignments["b"]; now.Adoption.Run <= before.Adoption.Run || now.Settings["work_mem"] != "8MB" {
-		t.Errorf("assigned in run %d after run %d, with work_mem %q", now.Adoption.Run, before.Adoption.Run, now.Settings["work_mem"])
+	if now := c.rec.Assignments["b"]; now.Adoption().Run <= before.Adoption().Run || now.Settings["work_mem"] != "8MB" {
+		t.Errorf("assigned in run %d after run %d, with work_mem %q", now.Adoption().Run, before.Adoption().Run, now.Settings["work_mem"])
 	}
 }
 
@@ -215,17 +215,17 @@ func TestOnlyAppliedSpecsRepeatAnAdoption(t *testing.T) {
 	steps := []state.RunStep{{ID: "adopt/b"}}
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: c.rec.Spec, Trigger: state.TriggerApply, Steps: steps}})
 	c.runLeader()
-	applied := c.rec.Assignments["b"].Adoption.Run
+	applied := c.rec.Assignments["b"].Adoption().Run
 	for range 60 { // the cluster state drops the oldest runs
 		c.propose(state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReload, Nodes: []string{"b"}}})
 		c.runLeader()
 	}
-	if now := c.rec.Assignments["b"].Adoption.Run; applied == 0 || now != applied {
+	if now := c.rec.Assignments["b"].Adoption().Run; applied == 0 || now != applied {
 		t.Errorf("a reload changed the assignment's run from %d to %d", applied, now)
 	}
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: c.rec.Spec, Trigger: state.TriggerApply, Steps: steps}})
 	c.runLeader()
-	if now := c.rec.Assignments["b"].Adoption.Run; now != c.rec.LastRun {
+	if now := c.rec.Assignments["b"].Adoption().Run; now != c.rec.LastRun {
 		t.Errorf("applied in run %d, but the assignment has run %d", c.rec.LastRun, now)
 	}
 }

@@ -36,7 +36,7 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	current := d.rec.Assignments[n.Name]
 	a := state.Assignment{
 		Serial: current.Serial, Node: n.Name, Term: max(d.rec.Term, 1), SystemID: d.rec.SystemID,
-		Restart: current.Restart, Upgrade: d.rec.UpgradeTask(),
+		Restart: current.Restart, Task: d.rec.UpgradeTask(),
 		Data: state.Data{Generation: current.Data.Generation, MovedFrom: current.Data.MovedFrom},
 		Config: state.Config{
 			Server:      state.ServerOf(d.desired, n),
@@ -46,8 +46,8 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 			TLSCAFile:   tlsrollout.CAFile(d.desired),
 		},
 	}
-	if current.Adoption != nil {
-		a.Adoption = adopt.Remaining(d.operationInput(), n, current, d.readyToClone(n.Name))
+	if current.Adoption() != nil {
+		a.Data.Origin = adopt.Remaining(d.operationInput(), n, current, d.readyToClone(n.Name))
 	}
 	d.setTLS(&a, d.tls.Next)
 	d.assignSlots(&a, n, current)
@@ -64,8 +64,8 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 		a.Duty = state.Primary{Branched: current.KeepsOwnHistory()}.Duty()
 		a.Grant, a.Data.Source = current.Grant, state.RestoreFrom(current.Restore())
 		pgconf.SetSyncSet(a.Settings, d.desired, d.rec.Sync.Target())
-		if a.Adoption != nil && a.Adoption.SyncStandbys > 0 {
-			pgconf.KeepSynchronous(a.Settings, a.Adoption.SyncStandbys)
+		if a.Adoption() != nil && a.Adoption().SyncStandbys > 0 {
+			pgconf.KeepSynchronous(a.Settings, a.Adoption().SyncStandbys)
 		}
 		return a
 	}
@@ -80,7 +80,9 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 		FinishReplay: d.mustFinishReplay(n.Name),
 	}.Duty()
 	_, a.StopReceiver = d.rec.StoppedReplication[n.Name]
-	a.Data.CatchingUp = current.Data.CatchingUp && !d.caughtUp(n.Name) || hasDamagedWAL(d.obs.Nodes[n.Name], current)
+	if current.Data.CatchingUp() && !d.caughtUp(n.Name) || hasDamagedWAL(d.obs.Nodes[n.Name], current) {
+		a.Data.State = state.DataCatchingUp
+	}
 	return a
 }
 

@@ -15,7 +15,7 @@ func TestAStandbyCatchesUpWithAPrimaryThatIsAlwaysAhead(t *testing.T) {
 	rec, obs := *w.Record, w.Observed()
 	rec.Assignments = maps.Clone(rec.Assignments)
 	b := rec.Assignments["b"]
-	b.Data.CatchingUp = true
+	b.Data.State = state.DataCatchingUp
 	rec.Assignments["b"] = b
 
 	var reports state.Reports
@@ -44,7 +44,7 @@ func TestAStandbyCatchesUpWithAPrimaryThatIsAlwaysAhead(t *testing.T) {
 		if len(steps) != 1 || steps[0].Kind != round.want {
 			t.Fatalf("%s: want one step of kind %s, got %+v", round.name, round.want, steps)
 		}
-		if change := steps[0].Change(); change != nil && change.Assignments[0].Data.CatchingUp {
+		if change := steps[0].Change(); change != nil && change.Assignments[0].Data.CatchingUp() {
 			t.Errorf("%s: CatchingUp is still set", round.name)
 		}
 	}

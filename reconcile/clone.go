@@ -180,8 +180,10 @@ func (d *dataPlanner) cloneAssignments(n spec.Node, current state.Assignment) (n
 	if current.Role() == state.RoleStandby { // a new node has no earlier settings to keep
 		next = d.restarts.assignableNow(n, next)
 	}
-	next.Server.DataDir, next.Adoption = target.Server.DataDir, nil
-	next.Data.ReplacesCopy = d.obs.Nodes[n.Name].Report.Data.Copied
+	next.Server.DataDir, next.Data.Origin = target.Server.DataDir, state.DataOrigin{}
+	if d.obs.Nodes[n.Name].Report.Data.Copied {
+		next.Data.Replaces = state.ReplacesPreseeded
+	}
 	return next, target
 }
 
@@ -189,7 +191,7 @@ func (d *dataPlanner) cloneAssignments(n spec.Node, current state.Assignment) (n
 // generation, and thus resumes, unless its source has changed.
 func (d *dataPlanner) assignClone(a, current state.Assignment, data pg.DataDirectory) *state.StateChange {
 	a.Serial = d.nextSerial(a.Node)
-	complete := current.Data.Generation <= data.Generation || data.Copied && !current.Data.ReplacesCopy
+	complete := current.Data.Generation <= data.Generation || data.Copied && current.Data.Replaces == state.ReplacesOwn
 	if complete || cloneSourceChanged(d.rec.Requests[a.Node], current) {
 		a.Data.Generation = max(current.Data.Generation, data.Generation, d.rec.MinGeneration) + 1
 	}
@@ -208,9 +210,13 @@ func (d *dataPlanner) setCloneSource(n spec.Node, view state.NodeView, current s
 	case request.Reinit:
 		a.Data.Source, a.Data.FullCopy = state.RestoreFrom(request.Restore), request.FullCopy
 	}
-	// Until the clone is in place, a failover uses the old data directory, which may have lost WAL.
-	a.Data.CatchingUp = a.Data.CatchingUp && !view.Report.Data.Copied || a.Restore() != nil
+	// Until the clone is in place, a failover uses the old data directory, which keeps its state. It never uses a
+	// pre-seeded one.
+	if view.Report.Data.Copied {
+		a.Data.State = state.DataComplete
+	}
 	if a.Restore() != nil {
+		a.Data.State = state.DataCatchingUp
 		d.raiseForReplay(a, view, current)
 		s.From = "repository " + a.Restore().Repository
 		s.Summary = fmt.Sprintf("rebuild node %s from backup %s of repository %s",

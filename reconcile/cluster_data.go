@@ -98,5 +98,5 @@ func wrongData(n spec.Node, view state.NodeView, id pg.SystemID) string {
 func (d *cluster) hasOtherSystem(node string) bool {
 	r := d.obs.Nodes[node].Report
 	return d.rec.Upgrade != nil && r.Data.State == pg.DirCluster && r.Data.SystemID != d.rec.SystemID &&
-		(d.rec.Assignments[node].Upgrade.Involves(r.Data.SystemID) || r.Upgrade.Progress != "")
+		(d.rec.Assignments[node].Upgrade().Involves(r.Data.SystemID) || r.Upgrade.Progress != "")
 }

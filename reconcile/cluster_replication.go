@@ -71,7 +71,7 @@ func (d *cluster) streamsOnTimeline(name string) bool {
 // use. An adopted standby has another name until it reconnects. A standby whose data directory is unreadable is
 // excluded: it cannot promise, so as a member it would block a failover.
 func (d *cluster) canJoinSyncSet(name string) bool {
-	named := d.rec.Assignments[name].Adoption == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
+	named := d.rec.Assignments[name].Adoption() == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
 	return named && d.streamsOnTimeline(name) && !d.receiverHangs(name) && d.obs.Nodes[name].Report.Data.State == pg.DirCluster
 }
 
@@ -209,5 +209,5 @@ func hasDamagedWAL(view state.NodeView, current state.Assignment) bool {
 // damagedAgain reports whether a standby was restarted to receive damaged WAL again, and that copy is damaged too.
 func damagedAgain(view state.NodeView, current state.Assignment) bool {
 	r := view.Report
-	return view.Reachable && current.Data.CatchingUp && r.Server.StuckAtDamage() && r.StartedFor(current)
+	return view.Reachable && current.Data.CatchingUp() && r.Server.StuckAtDamage() && r.StartedFor(current)
 }

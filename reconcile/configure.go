@@ -126,19 +126,19 @@ func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 	if from.KeepsOriginalUpstream() && !to.KeepsOriginalUpstream() {
 		parts = append(parts, "ram's replication role and slot")
 	}
-	if to.Data.CatchingUp && !from.Data.CatchingUp {
+	if to.Data.CatchingUp() && !from.Data.CatchingUp() {
 		parts = append(parts, "its WAL is damaged and must be received again")
 	}
-	if from.Data.CatchingUp && !to.Data.CatchingUp {
+	if from.Data.CatchingUp() && !to.Data.CatchingUp() {
 		parts = append(parts, "it has caught up")
 	}
 	if to.FinishesReplay() && !from.FinishesReplay() {
 		parts = append(parts, "commits wait for it, so WAL replay is resumed")
 	}
-	if to.Upgrade != nil && to.Upgrade.Stage == state.UpgradeCleanUp && from.Upgrade != nil && from.Upgrade.Stage != state.UpgradeCleanUp {
+	if to.Upgrade() != nil && to.Upgrade().Stage == state.UpgradeCleanUp && from.Upgrade() != nil && from.Upgrade().Stage != state.UpgradeCleanUp {
 		parts = append(parts, "remove the data directory of the old version")
 	}
-	if from.Upgrade != nil && to.Upgrade == nil {
+	if from.Upgrade() != nil && to.Upgrade() == nil {
 		parts = append(parts, "the major upgrade has ended")
 	}
 	if from.Data.KeepOldCopy && !to.Data.KeepOldCopy {

@@ -98,7 +98,7 @@ func (d *dataPlanner) planInit() {
 // has been corrected, or the system identifier once the server runs. It returns nil while the agent is working.
 func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment, source *state.RestoreSource) *state.StateChange {
 	a := d.targets.targetAssignment(d.primary)
-	a.Data.Source, a.Adoption = state.RestoreFrom(source), nil
+	a.Data.Source, a.Data.Origin = state.RestoreFrom(source), state.DataOrigin{}
 	if a.Server.DataDir != current.Server.DataDir {
 		a.Data.Generation++ // ignore any data at the previous path
 	}

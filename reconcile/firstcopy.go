@@ -35,9 +35,9 @@ func (d *dataPlanner) awaitsApply(n spec.Node) bool {
 func (d *dataPlanner) isPreseeded(n spec.Node, view state.NodeView, current state.Assignment) bool {
 	r := view.Report
 	preseeded := !r.Server.Guarded && r.Data.Copied && !r.Data.Rewinding && r.Data.SystemID == d.rec.SystemID
-	return preseeded && current.Role() == state.RoleStandby && current.Release == nil &&
+	return preseeded && current.Role() == state.RoleStandby && current.Release() == nil &&
 		current.Server.DataDir == n.DataDir &&
-		!current.Data.ReplacesCopy && !d.rec.Requests[n.Name].Reinit
+		current.Data.Replaces == state.ReplacesOwn && !d.rec.Requests[n.Name].Reinit
 }
 
 // planLateAdoption plans to restart an external standby in place; see adopt.IsLate.
@@ -61,7 +61,7 @@ func (d *dataPlanner) planPreseeded(n spec.Node, view state.NodeView, current st
 		After:   d.out.planned(state.StepStart.ID(d.primary.Name)),
 	}
 	a := d.restarts.nextAssignment(n, d.targets.targetAssignment(n))
-	a.Data.Generation, a.Data.CatchingUp = max(1, data.Generation, current.Data.Generation), true
+	a.Data.Generation, a.Data.State = max(1, data.Generation, current.Data.Generation), state.DataCatchingUp
 	a.Duty.Follow.Rewind = false
 	d.addFirstAssignment(s, a)
 	if p := view.Report.Problem; view.Reachable && p != nil && p.Impossible {

@@ -56,7 +56,7 @@ func TestServersAreReleasedStandbysFirst(t *testing.T) {
 		names := c.rec.Assignments["a"].Settings[pgconf.SyncNamesSetting]
 		for _, name := range []string{"b", "c"} {
 			known := c.obs.Nodes[name].Report.Server.Receiver.Slot
-			if !strings.Contains(names, `"`+known+`"`) && c.rec.Assignments["a"].Release == nil {
+			if !strings.Contains(names, `"`+known+`"`) && c.rec.Assignments["a"].Release() == nil {
 				t.Errorf("after %q commits wait for %s, and node %s is %s", order, names, name, known)
 			}
 		}

@@ -113,7 +113,7 @@ func (d *serverPlanner) planFollow(n spec.Node, view state.NodeView, current sta
 // planCatchUp adds a step for a standby that streams but is not yet eligible for failover (Data.CatchingUp). The
 // cluster has not converged until the standby is eligible.
 func (d *serverPlanner) planCatchUp(n spec.Node, view state.NodeView, current state.Assignment) {
-	if !current.Data.CatchingUp || current.StopReceiver || !view.StreamingFrom(current.Upstream()) || d.caughtUp(n.Name) {
+	if !current.Data.CatchingUp() || current.StopReceiver || !view.StreamingFrom(current.Upstream()) || d.caughtUp(n.Name) {
 		return
 	}
 	d.out.addStep(Step{

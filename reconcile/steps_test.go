@@ -130,7 +130,7 @@ func TestACloneFromABackupIsMarkedUntilItHasCaughtUp(t *testing.T) {
 		}
 		return rec.Assignments["b"]
 	}
-	if a := next(); !a.Data.CatchingUp || a.Restore() == nil {
+	if a := next(); !a.Data.CatchingUp() || a.Restore() == nil {
 		t.Fatalf("during the restore: %+v", a)
 	}
 	for _, observe := range []struct {
@@ -142,7 +142,7 @@ func TestACloneFromABackupIsMarkedUntilItHasCaughtUp(t *testing.T) {
 		r.Data.Generation, r.Server.LSN = rec.Assignments["b"].Data.Generation, observe.lsn
 		r.Serial, r.WrittenSerial, r.LoadedSerial, r.AppliedSerial = serial, serial, serial, serial
 		obs.Nodes["b"] = v
-		if a := next(); a.Data.CatchingUp != observe.want || a.Restore() != nil {
+		if a := next(); a.Data.CatchingUp() != observe.want || a.Restore() != nil {
 			t.Errorf("at %s: %+v", observe.lsn, a)
 		}
 	}

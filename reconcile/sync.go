@@ -46,10 +46,10 @@ func (d *syncPlanner) planSync() {
 		current.Serial++
 		current.Settings = maps.Clone(current.Settings)
 		pgconf.SetSyncSet(current.Settings, d.desired, next)
-		if current.Adoption != nil {
-			adoption := *current.Adoption
+		if current.Adoption() != nil {
+			adoption := *current.Adoption()
 			adoption.SyncStandbys = 0
-			current.Adoption = &adoption
+			current.Data.Origin = adoption.Origin()
 		}
 		s.Summary = "make " + describeSyncSet(next)
 		s.change = &state.StateChange{Sync: &next, Assignments: []state.Assignment{current}}

@@ -97,7 +97,7 @@ func TestAPrimaryIsStartedOnlyWithAConfirmedLease(t *testing.T) {
 // is stopped.
 func TestAnInterruptedReleaseOfAPrimaryGetsALease(t *testing.T) {
 	assigned := primary(1)
-	assigned.Release = &state.Release{}
+	assigned.Task = state.Release{}.Task()
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: assigned}}
 	h.state.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: 1, ControlState: "shut down"}
 	h.state.ReleasePrepared, h.noLease = true, true

@@ -32,7 +32,7 @@ func replaceAdoptedPrimary(rec *state.Record, obs state.Observed) NextAction {
 		return NextAction{}
 	}
 	stopped := obs.Nodes[primary].Report.Data
-	successor := rec.Assignments[primary].Adoption.SwitchoverTo
+	successor := rec.Assignments[primary].Adoption().SwitchoverTo
 	if awaitingFirstReport(rec, obs, successor) {
 		return NextAction{WaitingFor: fmt.Sprintf("ramd on node %s has yet to report to this leader", successor)}
 	}

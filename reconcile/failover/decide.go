@@ -65,7 +65,7 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 // promoted, a failover begins. Otherwise a stopped primary is restarted.
 func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	assigned := rec.Assignments[rec.Primary]
-	if assigned.Role() != state.RolePrimary || assigned.Release != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
+	if assigned.Role() != state.RolePrimary || assigned.Release() != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
 		return NextAction{}
 	}
 	failure, dead := detectFailure(rec, obs)
@@ -212,7 +212,7 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 		server, data := view.Report.Server, view.Report.Data
 		candidate := state.Candidate{
 			Node: n.Name, Priority: n.Priority, Timeline: server.Timeline, LSN: server.LSN,
-			NeedsRewind: needsRewind(rec, view), CatchingUp: rec.Assignments[n.Name].Data.CatchingUp,
+			NeedsRewind: needsRewind(rec, view), CatchingUp: rec.Assignments[n.Name].Data.CatchingUp(),
 			ManualPromotion: view.Report.ManualPromotion != nil,
 		}
 		setReplay(&candidate, rec, view.Report)

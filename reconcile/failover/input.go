@@ -44,7 +44,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	r := view.Report
 	c := state.Candidate{
 		Node: n.Name, Zone: n.Zone, Priority: n.Priority, Removed: n.ID == 0, Unfit: rec.Unfit[n.Name],
-		CatchingUp: assigned.Data.CatchingUp, ColdStart: r.ColdStart(), LowDiskSpace: r.LowDiskSpace(),
+		CatchingUp: assigned.Data.CatchingUp(), ColdStart: r.ColdStart(), LowDiskSpace: r.LowDiskSpace(),
 		CertificateRejected: certificateRejected(assigned, r), Timeline: r.Server.Timeline, LSN: r.Server.LSN,
 	}
 	if fault, certain := r.StorageFault(); certain {

@@ -49,6 +49,6 @@ func restartPending(rec *state.Record, obs state.Observed, node string) bool {
 func replicates(rec *state.Record, obs state.Observed, node string) bool {
 	assigned := rec.Assignments[node]
 	// An adopted standby keeps its original application_name until it reconnects.
-	sent := assigned.Adoption != nil || obs.Nodes[rec.Primary].Report.Server.SendsTo(node)
+	sent := assigned.Adoption() != nil || obs.Nodes[rec.Primary].Report.Server.SendsTo(node)
 	return sent && obs.Nodes[node].StreamingFrom(assigned.Upstream())
 }

@@ -32,7 +32,7 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 // operator has promoted another server.
 func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string) (change *state.StateChange, blocker string) {
 	if assigned := rec.Assignments[rec.Primary]; assigned.Role() != state.RolePrimary ||
-		assigned.Release != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
+		assigned.Release() != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
 		return nil, "the servers are no longer managed by ram: restart them on their hosts"
 	}
 	if _, dead := detectFailure(rec, obs); !dead || !hasIntactData(rec, obs) || len(nodes) != 1 || nodes[0] != rec.Primary {
@@ -46,7 +46,7 @@ func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string)
 // if there is none.
 func otherPrimary(rec *state.Record, obs state.Observed) string {
 	for _, n := range dataNodes(rec) {
-		view, released := obs.Nodes[n.Name], rec.Assignments[n.Name].Release != nil
+		view, released := obs.Nodes[n.Name], rec.Assignments[n.Name].Release() != nil
 		switch {
 		case n.Name == rec.Primary:
 		case view.Reachable && view.Report.Data.State == pg.DirCluster && !view.Report.Data.Standby:
@@ -83,7 +83,7 @@ func manualPromotionHint(rec *state.Record, obs state.Observed) string {
 	better := func(a, b string) bool {
 		x, y := obs.Nodes[a].Report.Server, obs.Nodes[b].Report.Server
 		order := cmp.Or(cmp.Compare(x.Timeline, y.Timeline), cmp.Compare(x.LSN, y.LSN))
-		return order > 0 || order == 0 && rec.Assignments[a].Release != nil && rec.Assignments[b].Release == nil
+		return order > 0 || order == 0 && rec.Assignments[a].Release() != nil && rec.Assignments[b].Release() == nil
 	}
 	best := ""
 	for _, n := range dataNodes(rec) {
@@ -97,7 +97,7 @@ func manualPromotionHint(rec *state.Record, obs state.Observed) string {
 	}
 	how := fmt.Sprintf("ram is releasing the servers, so there is no failover: make sure that PostgreSQL on node %s "+
 		"has stopped, run ramctrl pause, and then pg_ctl promote on node %s, which has the most WAL", rec.Primary, best)
-	if rec.Assignments[best].Release == nil {
+	if rec.Assignments[best].Release() == nil {
 		how += "; leave the cluster paused, because ram would otherwise stop that server"
 	}
 	return how

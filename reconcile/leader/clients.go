@@ -164,7 +164,7 @@ func (l *leadership) resumeClients(ctx context.Context) {
 // stopsPrimary reports whether a step closes the primary's connections.
 func stopsPrimary(rec *state.Record, step reconcile.Step) bool {
 	converts := slices.ContainsFunc(step.Change().Assignments, func(a state.Assignment) bool {
-		return a.Upgrade != nil && a.Upgrade.Stage == state.UpgradeConvert
+		return a.Upgrade() != nil && a.Upgrade().Stage == state.UpgradeConvert
 	})
 	return converts || step.Change().BeginFailover != nil || step.Kind == state.StepRestart && step.Node == rec.Primary
 }

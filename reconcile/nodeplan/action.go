@@ -139,14 +139,14 @@ func NextAction(a state.Assignment, host HostState) Action {
 	if reason := foreignData(a, host); reason != "" {
 		return Action{Kind: ActFail, Reason: reason}
 	}
-	if a.Release != nil {
+	if a.Release() != nil {
 		return release(a, host)
 	}
 	late := isLateAdoption(a, host)
 	if late && a.Detached() {
 		return Action{} // it does not take part in a failover
 	}
-	if late || isBeingAdopted(a) {
+	if late || a.BeingAdopted() {
 		if action, begun := adopt(a, host); !begun {
 			return action
 		}
@@ -211,10 +211,10 @@ func foreignData(a state.Assignment, host HostState) string {
 	case host.Data.State == pg.DirCluster && a.SystemID != 0 && host.Data.SystemID != a.SystemID:
 		return fmt.Sprintf("the data directory belongs to another PostgreSQL cluster (system identifier %s, this "+
 			"cluster has %s): move it away", host.Data.SystemID, a.SystemID)
-	case host.Data.State == pg.DirCluster && a.Adoption != nil && host.Data.SystemID != a.Adoption.SystemID:
+	case host.Data.State == pg.DirCluster && a.Adoption() != nil && host.Data.SystemID != a.Adoption().SystemID:
 		return fmt.Sprintf("the data directory has the system identifier %s, but the spec expects %s: "+
-			"choose another data_dir, or correct bootstrap.existing", host.Data.SystemID, a.Adoption.SystemID)
-	case host.Data.State == pg.DirCluster && a.SystemID == 0 && a.Adoption == nil &&
+			"choose another data_dir, or correct bootstrap.existing", host.Data.SystemID, a.Adoption().SystemID)
+	case host.Data.State == pg.DirCluster && a.SystemID == 0 && a.Adoption() == nil &&
 		host.Data.Generation != a.Data.Generation:
 		return fmt.Sprintf("the data directory already holds a PostgreSQL cluster (system identifier %s): "+
 			"move it away, or choose another data_dir", host.Data.SystemID)
@@ -363,9 +363,9 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		return finish(a, host)
 	case a.FinishesReplay() && host.Server.Replaying():
 		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the cluster needs this standby"}
-	case a.Data.CatchingUp && a.Upstream() != nil && host.Server.StuckAtDamage() && host.StartedSerial < a.Serial:
+	case a.Data.CatchingUp() && a.Upstream() != nil && host.Server.StuckAtDamage() && host.StartedSerial < a.Serial:
 		// After the restart the server no longer reports how much WAL it had acknowledged, so the leader must set
-		// CatchingUp first.
+		// DataCatchingUp first.
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "its WAL is damaged, and is received again after a restart"}
 	case host.HasReplacedDataDir && (a.Role() == state.RolePrimary || host.Server.Receiver.Streaming()):
 		return Action{
@@ -468,7 +468,7 @@ func dropUndeclared(a state.Assignment, host HostState) Action {
 // then rename the data directory.
 func retire(a state.Assignment, host HostState) Action {
 	if host.Data.State == pg.DirForeign || host.Data.State == pg.DirCluster && host.Data.SystemID != a.SystemID &&
-		!a.Upgrade.Involves(host.Data.SystemID) {
+		!a.Upgrade().Involves(host.Data.SystemID) {
 		return Action{} // the data is not this cluster's (S6)
 	}
 	if host.Data.NotAdopted(host.Server) {

@@ -41,19 +41,19 @@ func assigned(role state.Role) state.Assignment {
 	case "restored-standby":
 		a.Duty, a.Data.Source = follow.Duty(), state.RestoreFrom(backup)
 	case "existing":
-		a.SystemID, a.Adoption = 0, adoption
+		a.SystemID, a.Data.Origin = 0, adoption.Origin()
 	case "stepping-down":
 		adoption.SwitchoverTo = "b"
-		a.SystemID, a.Grant.StartPermit, a.Restart, a.Adoption = 0, 0, 0, adoption
+		a.SystemID, a.Grant.StartPermit, a.Restart, a.Data.Origin = 0, 0, 0, adoption.Origin()
 	case "existing-standby":
 		adoption.KeepUpstreamTerm = 2
-		a.Duty, a.SystemID, a.Adoption = follow.Duty(), 0, adoption
+		a.Duty, a.SystemID, a.Data.Origin = follow.Duty(), 0, adoption.Origin()
 	case "adopted":
-		a.Adoption = adoption
+		a.Data.Origin = adoption.Origin()
 	case "adopted-standby":
-		a.Duty, a.Adoption = follow.Duty(), adoption
+		a.Duty, a.Data.Origin = follow.Duty(), adoption.Origin()
 	case "adopted-restored":
-		a.Data.Source, a.Adoption = state.RestoreFrom(backup), adoption
+		a.Data.Source, a.Data.Origin = state.RestoreFrom(backup), adoption.Origin()
 	case "rewound":
 		follow.Rewind = true
 		a.Duty = follow.Duty()

@@ -7,15 +7,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// isBeingAdopted reports whether a node has an externally created server in a cluster whose adoption is incomplete.
-// Once the cluster has a system identifier, failover is enabled and the server is managed like any other. The server is
-// then never rolled back, because with its previous configuration it would run without a lease.
-func isBeingAdopted(a state.Assignment) bool { return a.Adoption != nil && a.SystemID == 0 }
-
 // isLateAdoption reports whether a node of an already managed cluster has an externally created standby that ramd has yet
 // to restart. An assignment for a clone has no Adoption.
 func isLateAdoption(a state.Assignment, host HostState) bool {
-	return a.Adoption != nil && a.SystemID != 0 && a.Role() == state.RoleStandby &&
+	return a.Adoption() != nil && a.SystemID != 0 && a.Role() == state.RoleStandby &&
 		host.Data.State == pg.DirCluster && host.Data.Generation < a.Data.Generation && !host.Server.Guarded
 }
 

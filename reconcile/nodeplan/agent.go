@@ -27,7 +27,7 @@ func Interrupts(current, next state.Assignment, paused bool) bool {
 	case next.Data.Generation != current.Data.Generation:
 	case next.Data.Source.Kind == state.FromBackupCanceled && current.Data.Source.Kind != state.FromBackupCanceled:
 	default:
-		return next.Upgrade.Interrupts(current.Upgrade)
+		return next.Upgrade().Interrupts(current.Upgrade())
 	}
 	return true
 }
@@ -94,8 +94,7 @@ func (c *ColdStart) Observe(a state.Assignment, s pg.Server) uint64 {
 	works := s.State == pg.ServerRunning && s.LSN != 0 && (!s.Recovery || s.Receiver.Streaming())
 	// A server without a guard was started by something else, without a check of its data. It counts only until an
 	// adoption has established the cluster's data.
-	beingAdopted := a.Adoption != nil && a.SystemID == 0
-	if works && (s.Guarded || beingAdopted) {
+	if works && (s.Guarded || a.BeingAdopted()) {
 		c.ended = true
 	}
 	if c.ended {

@@ -26,7 +26,7 @@ func TestPreviousManagerStopsWhenThePrimaryIsAdopted(t *testing.T) {
 		{"no other action waits for the service to be disabled", "adopted", "manager-exited unwritten", state.Adoption{SystemID: 7}, nodeplan.ActWrite},
 	} {
 		a, host := assigned(c.role), hostWith(t, c.role, c.host)
-		a.Adoption, host.Manager = &c.adoption, !host.ManagerReturns
+		a.Data.Origin, host.Manager = c.adoption.Origin(), !host.ManagerReturns
 		if got := nodeplan.NextAction(a, host); got.Kind != c.want {
 			t.Errorf("%s: %q, want %q", c.name, got.Kind, c.want)
 		}

@@ -28,7 +28,7 @@ func (h HostState) Partial(err error) HostState {
 // replaced if its ram.json identifies it as this node's and the leader has assigned a newer generation.
 func actOnPartial(a state.Assignment, host HostState) Action {
 	server := host.Server
-	if a.Role() != state.RoleStandby || a.Release != nil {
+	if a.Role() != state.RoleStandby || a.Release() != nil {
 		return Action{Kind: ActFail, Reason: host.Failure}
 	}
 	if server.State == pg.ServerRunning && server.Guarded && host.Refusal == "" && !server.Recovery {

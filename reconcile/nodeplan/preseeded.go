@@ -8,13 +8,13 @@ import (
 // isPreseeded reports whether a standby has a pre-seeded data directory that the leader has not decided to replace.
 func isPreseeded(a state.Assignment, host HostState) bool {
 	return a.Role() == state.RoleStandby && host.Data.Copied && !host.Data.Rewinding &&
-		host.Server.State == pg.ServerStopped && a.Restore() == nil && !a.Data.ReplacesCopy
+		host.Server.State == pg.ServerStopped && a.Restore() == nil && a.Data.Replaces == state.ReplacesOwn
 }
 
 // usePreseeded returns the next action for a pre-seeded data directory. The directory may lack commits that this node has
-// acknowledged, so it is used only after the leader has set CatchingUp, and never during a failover.
+// acknowledged, so it is used only after the leader has set DataCatchingUp, and never during a failover.
 func usePreseeded(a state.Assignment) Action {
-	if !a.Data.CatchingUp || a.Detached() {
+	if !a.Data.CatchingUp() || a.Detached() {
 		return Action{}
 	}
 	return Action{Kind: ActUsePreseeded, Step: state.StepStart, Reason: "the data directory is pre-seeded with this cluster's data"}

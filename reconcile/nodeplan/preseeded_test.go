@@ -9,7 +9,7 @@ import (
 
 // The agent's actions on a pre-seeded data directory.
 func TestPreseededData(t *testing.T) {
-	catchingUp := func(a *state.Assignment) { a.Data.CatchingUp = true }
+	catchingUp := func(a *state.Assignment) { a.Data.State = state.DataCatchingUp }
 	for _, rule := range []struct {
 		name, role, host string
 		change           func(*state.Assignment)
@@ -22,7 +22,7 @@ func TestPreseededData(t *testing.T) {
 		{"stop a server that was started manually on the copy", "standby", "unguarded", catchingUp, "stop"},
 		{"no action during a failover", "detached", "stopped", catchingUp, ""},
 		{"no action on a copy of a primary during a failover", "detached", "was-primary stopped", catchingUp, ""},
-		{"replace the copy as assigned", "standby", "older-generation stopped", func(a *state.Assignment) { a.Data.ReplacesCopy = true }, "clone"},
+		{"replace the copy as assigned", "standby", "older-generation stopped", func(a *state.Assignment) { a.Data.Replaces = state.ReplacesPreseeded }, "clone"},
 		{"replace the copy from a backup", "restored-standby", "older-generation stopped", catchingUp, "restore"},
 		{"leave a copy of another cluster untouched", "standby", "other-system stopped", catchingUp, "fail: the data directory belongs to another PostgreSQL cluster (system identifier 8, this cluster has 7): move it away"},
 	} {

@@ -26,7 +26,7 @@ func TestServerThatExitsDuringItsReleaseIsRestarted(t *testing.T) {
 		{"a released server is left unchanged", state.RolePrimary, nodeplan.HostState{ReleasePrepared: true, ReleasedTo: "x.service"}, 7, nodeplan.ActNone},
 	} {
 		a := state.Assignment{
-			Node: "a", Serial: 7, SystemID: 1, Release: &state.Release{},
+			Node: "a", Serial: 7, SystemID: 1, Task: state.Release{}.Task(),
 			Duty:  state.Primary{}.Duty(),
 			Grant: state.Grant{StartPermit: test.permit},
 		}

@@ -27,7 +27,7 @@ const (
 
 // upgrade returns the next action for a node's part in a major upgrade. If decided is false, the ordinary actions apply.
 func upgrade(a state.Assignment, host HostState) (next Action, decided bool) {
-	task, data := a.Upgrade, host.Data
+	task, data := a.Upgrade(), host.Data
 	if task == nil || data.State == pg.DirForeign {
 		return Action{}, false
 	}
@@ -51,7 +51,7 @@ func upgrade(a state.Assignment, host HostState) (next Action, decided bool) {
 
 // convert returns the next action in the stages in which the server does not run.
 func convert(a state.Assignment, host HostState) (next Action, decided bool) {
-	task, local := a.Upgrade, host.Upgrade
+	task, local := a.Upgrade(), host.Upgrade
 	stopped, old := host.Server.State == pg.ServerStopped, host.Data.SystemID == task.From.ID
 	switch {
 	case local.Progress == "" && old:
@@ -77,9 +77,9 @@ func leaveOldSystem(a state.Assignment, host HostState) Action {
 	switch {
 	case host.Upgrade.Progress == state.UpgradeIncomplete:
 		return whenStopped(host, ActRevertUpgrade, "the new data directory is incomplete")
-	case host.Data.State == pg.DirCluster && host.Data.SystemID == a.Upgrade.From.ID:
+	case host.Data.State == pg.DirCluster && host.Data.SystemID == a.Upgrade().From.ID:
 		return whenStopped(host, ActSetAside, "its data could not be upgraded, so the node is cloned")
-	case a.Upgrade.Stage == state.UpgradeCleanUp && host.Upgrade.Progress != "" && host.Server.State == pg.ServerRunning:
+	case a.Upgrade().Stage == state.UpgradeCleanUp && host.Upgrade.Progress != "" && host.Server.State == pg.ServerRunning:
 		return upgradeAction(ActCleanUpUpgrade, "the upgrade has been finalized")
 	}
 	return Action{}
@@ -88,7 +88,7 @@ func leaveOldSystem(a state.Assignment, host HostState) Action {
 // leaveNewSystem returns the next action that returns a host to the old system.
 func leaveNewSystem(a state.Assignment, host HostState) Action {
 	local := host.Upgrade
-	upgraded := host.Data.State == pg.DirCluster && host.Data.SystemID != a.Upgrade.From.ID
+	upgraded := host.Data.State == pg.DirCluster && host.Data.SystemID != a.Upgrade().From.ID
 	switch {
 	case local.Started, local.Progress == state.UpgradeSetAside, upgraded && local.Progress == "":
 		return whenStopped(host, ActSetAside, "the upgrade is rolled back, so the node is cloned")

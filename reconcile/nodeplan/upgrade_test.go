@@ -12,7 +12,7 @@ import (
 func stoppedForUpgrade(stage state.UpgradeStage, data pg.SystemID, local state.LocalUpgrade) (state.Assignment, nodeplan.HostState) {
 	u := state.Upgrade{From: state.System{Version: 15, ID: 7}, To: state.System{Version: 18, ID: 8}, Attempt: 3, Checkpoint: 100}
 	a := assigned("detached")
-	a.Upgrade = u.Task(stage)
+	a.Task = u.Task(stage)
 	return a, nodeplan.HostState{
 		Data:   pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: data, Generation: 2, Checkpoint: 100},
 		Server: pg.Server{State: pg.ServerStopped}, Upgrade: local,

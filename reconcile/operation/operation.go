@@ -203,11 +203,11 @@ func Params[P any](op state.Operation) (params P) {
 // reload, must not retry a failed adoption or release.
 func LastApplied(rec *state.Record) (last uint64) {
 	for _, a := range rec.Assignments {
-		if a.Adoption != nil {
-			last = max(last, a.Adoption.Run) // the run may no longer be in the cluster state
+		if a.Adoption() != nil {
+			last = max(last, a.Adoption().Run) // the run may no longer be in the cluster state
 		}
-		if a.Release != nil {
-			last = max(last, a.Release.Run)
+		if a.Release() != nil {
+			last = max(last, a.Release().Run)
 		}
 	}
 	runs := rec.Runs

@@ -143,14 +143,14 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 	hba, ident := hbaHeader, identHeader
 	peerRoles, previous := []string{pg.Superuser, pg.OwnSuperuser}, ""
 	if a.KeepsOriginalUpstream() { // ramd's own role reaches the standby only after the primary is adopted
-		previous = a.Adoption.Superuser
+		previous = a.Adoption().Superuser
 		if !slices.Contains(peerRoles, previous) {
 			peerRoles = append(peerRoles, previous)
 		}
 	}
 	// Until the first primary has created ramd's own role, only initdb's superuser exists. The spec's lines might keep
 	// ramd from logging in as that superuser.
-	isNew := a.Role() == state.RolePrimary && a.SystemID == 0 && a.Adoption == nil
+	isNew := a.Role() == state.RolePrimary && a.SystemID == 0 && a.Adoption() == nil
 	for _, role := range peerRoles {
 		if line := peerLine(role); len(host.PeerAuthUsers) > 0 && (isNew || role == previous || !slices.Contains(a.HBA, line)) {
 			hba += line + "\n"

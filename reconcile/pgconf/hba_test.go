@@ -141,7 +141,7 @@ func TestRamdCanConnectToAStandbyThatLacksItsRole(t *testing.T) {
 	cluster := spec.NewCluster("demo")
 	cluster.Postgres.Version, cluster.Postgres.HBAFirst, cluster.Postgres.HBA = 15, true, []string{"local all all peer"}
 	a := state.Assignment{
-		Term: 1, Adoption: &state.Adoption{Superuser: "admin", KeepUpstreamTerm: 1},
+		Term: 1, Data: state.Data{Origin: state.Adoption{Superuser: "admin", KeepUpstreamTerm: 1}.Origin()},
 		Duty:   state.Follow{Upstream: &state.Upstream{Node: "a"}}.Duty(),
 		Config: state.Config{HBA: pgconf.HBAFor(cluster, state.TLSOff)},
 	}
@@ -150,7 +150,7 @@ func TestRamdCanConnectToAStandbyThatLacksItsRole(t *testing.T) {
 	if at := strings.Index(text.HBA, line); at < 0 || at > strings.Index(text.HBA, "\nlocal all all peer\n") || !strings.Contains(text.Ident, "ramd \"root\" admin\n") {
 		t.Errorf("before the primary is adopted:\n%s%s", text.HBA, text.Ident)
 	}
-	a.Adoption.KeepUpstreamTerm = 0
+	a.Data.Origin.Adoption.KeepUpstreamTerm = 0
 	if text = pgconf.FilesFor(a, pgconf.HostValues{PeerAuthUsers: []string{"root"}}); strings.Contains(text.HBA, line) {
 		t.Errorf("afterwards:\n%s", text.HBA)
 	}

@@ -105,7 +105,7 @@ func patroniConfig(a state.Assignment, c *spec.Cluster, host ReleasedHost, setti
 		"data_dir": host.Patroni.DataDir, "bin_dir": host.Patroni.BinDir, "use_unix_socket": true,
 		"use_unix_socket_repl": true, "parameters": own,
 		"authentication": map[string]any{
-			"superuser":   map[string]any{"username": a.Release.Superuser},
+			"superuser":   map[string]any{"username": a.Release().Superuser},
 			"replication": login, "rewind": login,
 		},
 	}})

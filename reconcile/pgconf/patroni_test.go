@@ -20,7 +20,7 @@ func TestConfigurationForPatroni(t *testing.T) {
 	c.Slots = []spec.Slot{{Name: "cdc", Plugin: "pgoutput", Database: "shop"}}
 	c.Nodes = []spec.Node{{Name: "a", Host: "10.0.0.1", Priority: 100, Ports: spec.Ports{Postgres: 5433}, Parameters: map[string]string{"Work_Mem": "8MB"}}, {Name: "b", Priority: 100}}
 	a := state.Assignment{
-		Node: "a", Release: &state.Release{Superuser: "admin"},
+		Node: "a", Task: state.Release{Superuser: "admin"}.Task(),
 		Duty: state.Primary{}.Duty(),
 		Config: state.Config{
 			Server:   state.Server{Version: 15},

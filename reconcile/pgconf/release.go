@@ -207,10 +207,10 @@ func releasedAccess(a state.Assignment, c *spec.Cluster, host ReleasedHost) (hba
 	if host.Original != nil && hasLines(host.Original.HBA, c.Postgres.HBA) {
 		return hba + host.Original.HBA, ident
 	}
-	peer := "local all " + a.Release.Superuser + " peer"
-	if host.SystemUser != a.Release.Superuser {
+	peer := "local all " + a.Release().Superuser + " peer"
+	if host.SystemUser != a.Release().Superuser {
 		peer += " map=" + peerMap
-		ident = peerMap + " \"" + host.SystemUser + "\" " + a.Release.Superuser + "\n" + ident
+		ident = peerMap + " \"" + host.SystemUser + "\" " + a.Release().Superuser + "\n" + ident
 	}
 	rest := slices.DeleteFunc(slices.Clone(a.HBA), func(line string) bool {
 		return strings.Contains(line, "map="+pg.IdentMap) || hbaNames(line, append(OwnRoles(), state.StandbyRole)...)

@@ -18,7 +18,7 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 	c.Postgres.Version = 15
 	c.Postgres.HBA = []string{"local all postgres peer", `host all "app #2" 10.0.0.0/8 md5`}
 	a := state.Assignment{
-		Node: "b", Release: &state.Release{Superuser: "postgres"},
+		Node: "b", Task: state.Release{Superuser: "postgres"}.Task(),
 		Duty: state.Follow{Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "ram_b"}}.Duty(),
 		Config: state.Config{
 			Server: state.Server{Version: 15},
@@ -74,7 +74,7 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 // repeatedly.
 func TestStandbysOfReleasedServersKeepSynchronizingSlots(t *testing.T) {
 	a := state.Assignment{
-		Node: "b", Release: &state.Release{Superuser: "postgres"},
+		Node: "b", Task: state.Release{Superuser: "postgres"}.Task(),
 		Duty:   state.Follow{Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "standby_b"}}.Duty(),
 		Config: state.Config{Server: state.Server{Version: 17}},
 	}
@@ -92,7 +92,7 @@ func TestStandbysOfReleasedServersKeepTLS(t *testing.T) {
 	c := spec.NewCluster("shop")
 	c.Postgres.Version = 15
 	a := state.Assignment{
-		Node: "b", Release: &state.Release{Superuser: "postgres"},
+		Node: "b", Task: state.Release{Superuser: "postgres"}.Task(),
 		Duty: state.Follow{Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "standby_b"}}.Duty(),
 		Config: state.Config{
 			Server: state.Server{Version: 15},
@@ -140,7 +140,7 @@ func TestReleasedServerRegainsSettingsThatASpecCannotHave(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			a := state.Assignment{
-				Node: "a", Release: &state.Release{Superuser: "postgres"},
+				Node: "a", Task: state.Release{Superuser: "postgres"}.Task(),
 				Duty:   state.Primary{}.Duty(),
 				Config: state.Config{Settings: rule.assigned},
 			}

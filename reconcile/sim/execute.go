@@ -70,9 +70,9 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		h.upgrade.Started = h.upgrade.Progress == state.UpgradeConverted
 		h.startServer(a)
 	case nodeplan.ActStopForUpgrade:
-		h.stopForUpgrade(a.Upgrade)
+		h.stopForUpgrade(a.Upgrade())
 	case nodeplan.ActRevertUpgrade, nodeplan.ActSetAside, nodeplan.ActCleanUpUpgrade:
-		h.undoUpgrade(a.Upgrade, action.Kind)
+		h.undoUpgrade(a.Upgrade(), action.Kind)
 	case nodeplan.ActStop:
 		s.stoppedAt = w.now + w.delay(1, 5)
 	case nodeplan.ActAdopt:

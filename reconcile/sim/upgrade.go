@@ -80,7 +80,7 @@ func (h *host) reportUpgrade(r *state.Report) {
 
 // upgrades reports whether the host is assigned to run pg_upgrade.
 func (h *host) upgrades() bool {
-	return h.lastAssignment.Upgrade != nil && h.lastAssignment.Upgrade.Stage == state.UpgradeConvert
+	return h.lastAssignment.Upgrade() != nil && h.lastAssignment.Upgrade().Stage == state.UpgradeConvert
 }
 
 // replicates reports whether the standby of a walsender will receive the WAL that it sends.
@@ -127,8 +127,8 @@ func (h *host) beginConversion(kind nodeplan.ActionKind) {
 
 // awaitsBundle reports whether a standby's link has to wait for pg_upgrade on its source.
 func (h *host) awaitsBundle(a state.Assignment, action nodeplan.Action) bool {
-	return action.Kind == nodeplan.ActLink && a.Upgrade != nil && a.Upgrade.Stage == state.UpgradeLink &&
-		a.Upgrade.To.ID == 0 && h.bundleOf(a.Upgrade) == nil
+	return action.Kind == nodeplan.ActLink && a.Upgrade() != nil && a.Upgrade().Stage == state.UpgradeLink &&
+		a.Upgrade().To.ID == 0 && h.bundleOf(a.Upgrade()) == nil
 }
 
 // bundleOf returns the upgrade state of the task's source node, or nil if that node cannot provide the bundle now.
@@ -151,16 +151,16 @@ func (h *host) convert(a state.Assignment, kind nodeplan.ActionKind) (problem st
 	case kind == nodeplan.ActUpgrade:
 		w.writes++
 		u.bundle = &disk{
-			state: pg.DirCluster, version: a.Upgrade.To.Version, systemID: pg.SystemID(8000 + w.writes),
+			state: pg.DirCluster, version: a.Upgrade().To.Version, systemID: pg.SystemID(8000 + w.writes),
 			wal: slices.Clip(append(u.bundleFrom, walRecord{1, w.writes})), flushed: len(u.bundleFrom) + 1,
 			oldest: len(u.bundleFrom), history: []timelineStart{{1, 0}}, hasReplicationRole: true,
 			controlState: "shut down", checkpoint: lsn(len(u.bundleFrom)),
 		}
-	case h.bundleOf(a.Upgrade) == nil:
+	case h.bundleOf(a.Upgrade()) == nil:
 		u.Failure = "the bundle is not available"
 		return u.Failure
 	default:
-		source := h.bundleOf(a.Upgrade)
+		source := h.bundleOf(a.Upgrade())
 		if !slices.Equal(u.bundleFrom, source.bundleFrom) {
 			w.violation("%s links data files that differ from those of the primary at its last checkpoint", h.name)
 		}
@@ -198,7 +198,7 @@ func (h *host) ownsSystem(id pg.SystemID) bool {
 	if b := h.upgrade.bundle; id == h.w.Record.SystemID || b != nil && b.systemID == id {
 		return true
 	}
-	return h.w.Record.Upgrade != nil && h.w.Record.Upgrade.Task(state.UpgradeKeep).Involves(id)
+	return h.w.Record.Upgrade != nil && h.w.Record.Upgrade.Task(state.UpgradeKeep).Upgrade.Involves(id)
 }
 
 // checkSwitch checks a command that moves the cluster to another system. Only an operator's rollback may lose writes.

@@ -362,7 +362,7 @@ func TestEachVersionGetsItsOwnSettings(t *testing.T) {
 	desired.Postgres.Parameters["io_method"] = "sync" // new in PostgreSQL 18
 	accept(t, w, desired)
 	runUntil(t, w, "the write pause", inPhase(w, "convert"))
-	if s := w.Record.Assignments["a"].Upgrade.Settings; s["wal_level"] != "logical" || s["io_method"] != "sync" {
+	if s := w.Record.Assignments["a"].Upgrade().Settings; s["wal_level"] != "logical" || s["io_method"] != "sync" {
 		t.Errorf("pg_upgrade gets the settings %v", s)
 	}
 	runUntil(t, w, "the trial", inPhase(w, "trial"))
@@ -461,7 +461,7 @@ func TestSensitiveSettingsForTheNewVersionAreRedacted(t *testing.T) {
 	if text, err := json.Marshal(w.Record.Redacted()); err != nil || strings.Contains(string(text), "hunter2") {
 		t.Errorf("the redacted state has the value: %v", err)
 	}
-	if got := w.Record.Assignments["a"].Upgrade.Settings["my.url"]; got != secret {
+	if got := w.Record.Assignments["a"].Upgrade().Settings["my.url"]; got != secret {
 		t.Errorf("pg_upgrade gets my.url = %q, want the unredacted value", got)
 	}
 }

@@ -24,7 +24,7 @@ const (
 // Assignment is the desired state of one node. The leader issues it, and the node's agent converges on it; the leader
 // never sends individual commands. The zero Assignment requests nothing.
 //
-// It has three parts that change independently: the duty of the server, the data directory, and the configuration.
+// It has four parts: the duty of the server, the data directory, the agent's task, and the configuration.
 type Assignment struct {
 	// Serial is the version of this node's assignment. The leader also reissues an unchanged assignment with a new
 	// serial to revert manual changes. The agent writes the serial into the PostgreSQL configuration, so that a running
@@ -40,20 +40,13 @@ type Assignment struct {
 
 	Duty   Duty `json:"duty"`
 	Data   Data `json:"data"`
+	Task   Task `json:"task,omitzero"`
 	Config `json:"config"`
 
 	Grant Grant `json:"grant,omitzero" compare:"-"`
 	// Restart is the Serial at which a restart was last requested. A server that was started for a lower serial is
 	// restarted.
 	Restart uint64 `json:"restart,omitempty"`
-
-	// Adoption is set for a node with an existing server that was created outside ram. It is nil for all other nodes,
-	// and once the node has been re-cloned.
-	Adoption *Adoption `json:"adoption,omitempty"`
-	// Release is set for a node whose server is being released; nil otherwise.
-	Release *Release `json:"release,omitempty"`
-	// Upgrade is the node's part in a major upgrade; nil for none.
-	Upgrade *UpgradeTask `json:"upgrade,omitempty"`
 }
 
 // Validate returns an error if the assignment is not one of the defined states. Transition rejects such an assignment.
@@ -64,7 +57,7 @@ func (a Assignment) Validate() error {
 	if max(a.Grant.StartPermit, a.Restart) > a.Serial {
 		return errors.New("a start or restart is permitted for a later serial")
 	}
-	return errors.Join(a.Duty.validate(), a.Data.Source.validate(a.Duty.Kind))
+	return errors.Join(a.Duty.validate(), a.Data.validate(a.Duty.Kind), a.Task.validate(a))
 }
 
 // Grant is the latest grant of the primary role to a node. It outlives DutyPrimary, because the next failover must
@@ -112,67 +105,6 @@ type Config struct {
 	DropUndeclaredSlots bool `json:"drop_undeclared_slots,omitempty"`
 	// StopReceiver is set if an operator has stopped the node's replication, so that it has no primary_conninfo.
 	StopReceiver bool `json:"stop_receiver,omitempty"`
-}
-
-// Adoption identifies an existing server to adopt. The server is restarted in place, on its own data directory.
-type Adoption struct {
-	SystemID pg.SystemID `json:"system_id"`
-	// Superuser is a superuser role. The operating system user that runs PostgreSQL can connect as this role without a
-	// password.
-	Superuser string `json:"superuser"`
-	// PreviousSlot is the replication slot that a standby used before the adoption, if any. The primary drops it once the
-	// standby uses its new slot.
-	PreviousSlot string `json:"previous_slot,omitempty"`
-	// KeepUpstreamTerm is the term in which a standby keeps its original primary_conninfo and slot, because the
-	// adoption of its primary is pending or recent. Zero means none.
-	KeepUpstreamTerm uint64 `json:"keep_upstream_term,omitempty"`
-	// SyncStandbys is set for a primary that used synchronous replication. That many standbys, of any name, must
-	// acknowledge each commit until the first sync set, which requires ram's application names, takes effect.
-	SyncStandbys int `json:"sync_standbys,omitempty"`
-	// SwitchoverTo is the standby that replaces a primary, which then stops instead of restarting. It is empty if the
-	// primary keeps its role.
-	SwitchoverTo string `json:"switchover_to,omitempty"`
-	// Run is the latest run that had started when the adoption was assigned. If the server fails to start, a later run
-	// retries the adoption.
-	Run uint64 `json:"run,omitempty"`
-}
-
-// Release describes the release of a server: it is restarted in place, without a guard and with a configuration that
-// does not depend on ramd. From then on ramd only observes it.
-type Release struct {
-	// Superuser is the role as which PostgreSQL's operating system user connects on the Unix socket. It is not one of
-	// ram's own roles.
-	Superuser string `json:"superuser"`
-	// Run is the latest run of ramctrl release that had started when the release was assigned. A later run retries a
-	// failed release.
-	Run uint64 `json:"run,omitempty"`
-}
-
-// StandbyRole is the database role with which released standbys replicate.
-const StandbyRole = "standby_replication"
-
-// KeepsOriginalUpstream reports whether an adopted standby replicates with its original primary_conninfo and slot.
-func (a Assignment) KeepsOriginalUpstream() bool {
-	return a.Adoption != nil && a.Adoption.KeepUpstreamTerm == a.Term && a.Upstream() != nil
-}
-
-// StepsDown reports whether an adopted primary must stop and stay down so that a standby can replace it. If no standby
-// can take over, the leader permits the primary to start again.
-func (a Assignment) StepsDown() bool {
-	return a.Role() == RolePrimary && a.Adoption != nil && a.Adoption.SwitchoverTo != "" && a.Grant.StartPermit == 0
-}
-
-// ExistingData returns the existing cluster that the spec adopts, or nil if ram creates the data.
-func ExistingData(c *spec.Cluster) *Adoption {
-	if c == nil || c.Bootstrap == nil || c.Bootstrap.Existing == nil {
-		return nil
-	}
-	existing := c.Bootstrap.Existing
-	id, err := pg.ParseSystemID(existing.SystemIdentifier)
-	if err != nil {
-		return nil // rejected by spec validation
-	}
-	return &Adoption{SystemID: id, Superuser: existing.Superuser}
 }
 
 // VerifiesServers reports whether there are data nodes, and all of them have reached TLSVerified.

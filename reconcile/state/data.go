@@ -1,15 +1,17 @@
 package state
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+)
 
 // Data is the desired state of a node's data directory.
 type Data struct {
 	// Generation is the required generation. A directory that is missing or has a lower one is created from Source.
 	Generation uint64     `json:"generation,omitempty"`
 	Source     DataSource `json:"source,omitzero"`
-	// CatchingUp is set for a standby that was restored from a backup or had damaged WAL, until it has caught up with
-	// the primary. See Candidate.CatchingUp.
-	CatchingUp bool `json:"catching_up,omitempty"`
+	Origin     DataOrigin `json:"origin,omitzero"`
+	State      DataState  `json:"state,omitempty"`
 
 	// The remaining fields concern the directory that is replaced.
 
@@ -18,11 +20,47 @@ type Data struct {
 	// KeepOldCopy is set if a restore of the cluster replaces it. It is kept permanently, and if its server is a primary,
 	// that server archives its last WAL even without a lease.
 	KeepOldCopy bool `json:"keep_old_copy,omitempty"`
-	// ReplacesCopy is set if it may be a pre-seeded directory (DataDirectory.Copied).
-	ReplacesCopy bool `json:"replaces_copy,omitempty"`
+	// Replaces is the kind of directory that may be replaced.
+	Replaces Replaced `json:"replaces,omitempty"`
 	// MovedFrom is its path, if that differs from Server.DataDir; an empty string denotes the default location. It is
 	// removed once the clone in the new location works. MovedFrom is nil if the data has not moved.
 	MovedFrom *string `json:"moved_from,omitempty"`
+}
+
+// DataState is the relation of a data directory to the commits that its node has acknowledged.
+type DataState string
+
+const (
+	// DataComplete has all of those commits.
+	DataComplete DataState = ""
+	// DataCatchingUp may lack some, so the node's promise counts towards no sync set (S2). It is the state of a standby
+	// that was restored from a backup, pre-seeded or adopted late, or had damaged WAL, until it has caught up with the
+	// primary.
+	DataCatchingUp DataState = "catching-up"
+)
+
+// CatchingUp reports whether the state is DataCatchingUp.
+func (d Data) CatchingUp() bool { return d.State == DataCatchingUp }
+
+// Replaced is the kind of directory that a new generation may replace.
+type Replaced string
+
+const (
+	// ReplacesOwn replaces only a directory that this node's ramd has used. An agent cannot determine whether a
+	// pre-seeded one (DataDirectory.Copied) is meant to be used, so it waits for the leader's decision.
+	ReplacesOwn Replaced = ""
+	// ReplacesPreseeded also replaces a pre-seeded directory.
+	ReplacesPreseeded Replaced = "pre-seeded"
+)
+
+func (d Data) validate(duty DutyKind) error {
+	if d.State != DataComplete && d.State != DataCatchingUp {
+		return fmt.Errorf("unknown data state %q", d.State)
+	}
+	if d.Replaces != ReplacesOwn && d.Replaces != ReplacesPreseeded {
+		return fmt.Errorf("unknown kind of replaced directory %q", d.Replaces)
+	}
+	return errors.Join(d.Source.validate(duty), d.Origin.validate())
 }
 
 // DataSourceKind names one of the states of a DataSource.

@@ -12,6 +12,7 @@ import (
 func TestInvalidAssignmentsAreRejected(t *testing.T) {
 	rec := reconciletest.ConvergedWorld(t, "a b c").Record
 	backup := &state.RestoreSource{Repository: "main", Backup: "x"}
+	upgrade := &state.Upgrade{From: state.System{ID: rec.SystemID}}
 	for _, rule := range []struct {
 		name, node string
 		edit       func(*state.Assignment)
@@ -28,6 +29,24 @@ func TestInvalidAssignmentsAreRejected(t *testing.T) {
 		{"a deferred restore of a standby", "b", func(a *state.Assignment) {
 			a.Data.Source = state.DataSource{Kind: state.FromBackupDeferred, Restore: backup}
 		}, "not valid with the duty"},
+		{"an adoption of nothing", "b", func(a *state.Assignment) { a.Data.Origin.Kind = state.OriginAdopted }, "describe a server"},
+		{"an adoption of any system", "b", func(a *state.Assignment) { a.Data.Origin = state.Adoption{}.Origin() }, "no system identifier"},
+		{"an unknown data state", "b", func(a *state.Assignment) { a.Data.State = "x" }, "unknown data state"},
+		{"an unknown task", "b", func(a *state.Assignment) { a.Task.Kind = "x" }, "unknown task"},
+		{"a release during an upgrade", "b", func(a *state.Assignment) {
+			a.Task = upgrade.Task(state.UpgradeKeep)
+			a.Task.Release = &state.Release{}
+		}, "its own parameters"},
+		{"a release during an adoption", "b", func(a *state.Assignment) {
+			a.SystemID, a.Data.Origin, a.Task = 0, state.Adoption{SystemID: 7}.Origin(), state.Release{}.Task()
+		}, "completely adopted"},
+		{"pg_upgrade on a standby", "b", func(a *state.Assignment) { a.Task = upgrade.Task(state.UpgradeConvert) }, "not valid with the duty"},
+		{"a fallback that accepts writes", "a", func(a *state.Assignment) { a.Task = upgrade.Task(state.UpgradeHold) }, "not valid with the duty"},
+		{"a bundle after the link", "b", func(a *state.Assignment) {
+			a.Task = upgrade.Task(state.UpgradeKeep)
+			a.Task.Upgrade.Source = "a"
+		}, "another stage"},
+		{"an upgrade of another system", "b", func(a *state.Assignment) { a.Task = new(state.Upgrade).Task(state.UpgradeKeep) }, "other systems"},
 		{"a permit from the future", "a", func(a *state.Assignment) { a.Grant.StartPermit = a.Serial + 1 }, "later serial"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

@@ -429,7 +429,7 @@ const receiverHangLimit = 15 * time.Second
 // connection does not count, because the primary's report may be older.
 func (o Observed) ReceiverHangs(rec *Record, standby string) bool {
 	s, p := o.Nodes[standby], o.Nodes[rec.Primary]
-	if a := rec.Assignments[standby]; a.KeepsOriginalUpstream() || a.Release != nil {
+	if a := rec.Assignments[standby]; a.KeepsOriginalUpstream() || a.Release() != nil {
 		return false // it may replicate under another application name
 	}
 	if !p.Running() || p.Report.Server.Recovery || s.StreamingFor <= receiverHangLimit {

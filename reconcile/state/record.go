@@ -158,7 +158,7 @@ func (r *Record) Releasing() bool { return r.Spec != nil && r.Spec.ReleaseTo != 
 
 // ToRelease returns the nodes that are assigned to release their servers, sorted by name.
 func (r *Record) ToRelease() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.Assignments)), func(name string) bool { return r.Assignments[name].Release == nil })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.Assignments)), func(name string) bool { return r.Assignments[name].Release() == nil })
 }
 
 // ReplicationRole is the database role used for replication and base backups.

@@ -126,7 +126,7 @@ func (s *SensitiveValues) assignment(a Assignment) Assignment {
 		return settings
 	}
 	a.Settings = masked(a.Settings)
-	a.Upgrade = edited(a.Upgrade, func(t *UpgradeTask) { t.Settings = masked(t.Settings) })
+	a.Task.Upgrade = edited(a.Task.Upgrade, func(t *UpgradeTask) { t.Settings = masked(t.Settings) })
 	a.HBA = mapped(a.HBA, func(line string) string { return mask(spec.HBAValue, line) })
 	a.Ident = mapped(a.Ident, func(line string) string { return mask(spec.IdentValue, line) })
 	return a

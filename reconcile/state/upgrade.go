@@ -145,12 +145,14 @@ type UpgradeTask struct {
 	Settings map[string]string `json:"settings,omitempty"`
 }
 
-// Task returns the task of a stage, without Source and Settings. It returns nil if u is nil or the stage is empty.
-func (u *Upgrade) Task(stage UpgradeStage) *UpgradeTask {
+// Task returns the task of a stage, without Source and Settings. It returns TaskManage if u is nil or
+// the stage is empty.
+func (u *Upgrade) Task(stage UpgradeStage) Task {
 	if u == nil || stage == "" {
-		return nil
+		return Task{}
 	}
-	return &UpgradeTask{Stage: stage, Attempt: u.Attempt, From: u.From, To: u.To, Checkpoint: u.Checkpoint}
+	task := UpgradeTask{Stage: stage, Attempt: u.Attempt, From: u.From, To: u.To, Checkpoint: u.Checkpoint}
+	return Task{Kind: TaskUpgrade, Upgrade: &task}
 }
 
 // Involves reports whether id identifies one of the two systems. t may be nil.
@@ -265,10 +267,10 @@ func (r *Record) UpgradeFor(next *spec.Cluster) *Upgrade {
 	return nil
 }
 
-// UpgradeTask returns the task of the nodes that are assigned to Record.SystemID; nil for none.
-func (r *Record) UpgradeTask() *UpgradeTask {
+// UpgradeTask returns the task of the nodes that are assigned to Record.SystemID.
+func (r *Record) UpgradeTask() Task {
 	if r.Upgrade == nil {
-		return nil
+		return Task{}
 	}
 	return r.Upgrade.Task(r.Upgrade.Stage)
 }

@@ -362,7 +362,7 @@ func unhealthyReason(role state.Role, assigned state.Assignment, sinceReport tim
 		// The old primary's host is often lost, but is not considered unreachable until later.
 		return fmt.Sprintf("it was the primary when it last reported, %s ago, and is now assigned to be a standby",
 			spec.Duration(sinceReport.Round(100*time.Millisecond)))
-	case assigned.Upgrade != nil && assigned.Detached() && assigned.Duty.Replay.CatchUpTo != 0:
+	case assigned.Upgrade() != nil && assigned.Detached() && assigned.Duty.Replay.CatchUpTo != 0:
 		return "it takes part in a major upgrade"
 	case assigned.StopReceiver:
 		return state.ReplicationStopped

@@ -110,12 +110,12 @@ func (p *planner) planStandby(n spec.Node, existing state.Adoption, before []str
 	}
 	a := p.Planner.TargetAssignment(n)
 	a.Settings = p.withPrimarysMinimums(n, a.Settings)
-	if existing.KeepUpstreamTerm = a.Term; current.Adoption != nil {
-		existing.PreviousSlot = current.Adoption.PreviousSlot
+	if existing.KeepUpstreamTerm = a.Term; current.Adoption() != nil {
+		existing.PreviousSlot = current.Adoption().PreviousSlot
 	} else {
 		existing.PreviousSlot = slotOf(view.Report.Server)
 	}
-	a.Adoption = &existing
+	a.Data.Origin = existing.Origin()
 	s.Details, s.Settings = describe(p.Observed, a)
 	// With PostgreSQL's default, commits would wait for 5 s after the restart of the primary.
 	a.Settings["wal_retrieve_retry_interval"] = "100ms"
@@ -180,7 +180,7 @@ func (p *planner) planPrimary(existing state.Adoption, before []string) {
 	if existing.SyncStandbys = p.standbysToWaitFor(current); existing.SyncStandbys > 0 {
 		pgconf.KeepSynchronous(a.Settings, existing.SyncStandbys)
 	}
-	a.Adoption = &existing
+	a.Data.Origin = existing.Origin()
 	s.Details, s.Settings = describe(p.Observed, a)
 	s.Details = append(p.explainMethod(existing.SwitchoverTo), s.Details...)
 	switch {
@@ -255,10 +255,10 @@ func (p *planner) standbysToWaitFor(current state.Assignment) int {
 	switch {
 	case r.Mode != spec.ModeQuorum:
 		return 0
-	case current.Role() == state.RolePrimary && current.Adoption != nil && r.OnStandbyLoss == spec.OnStandbyLossDegrade:
-		return min(current.Adoption.SyncStandbys, r.SyncStandbys, p.standbysLeft())
-	case current.Role() == state.RolePrimary && current.Adoption != nil:
-		return min(current.Adoption.SyncStandbys, r.SyncStandbys)
+	case current.Role() == state.RolePrimary && current.Adoption() != nil && r.OnStandbyLoss == spec.OnStandbyLossDegrade:
+		return min(current.Adoption().SyncStandbys, r.SyncStandbys, p.standbysLeft())
+	case current.Role() == state.RolePrimary && current.Adoption() != nil:
+		return min(current.Adoption().SyncStandbys, r.SyncStandbys)
 	case server.Settings[pgconf.SyncNamesSetting] == "":
 		return 0
 	}

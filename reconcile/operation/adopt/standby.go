@@ -13,12 +13,12 @@ import (
 // This file holds the decisions that ordinary planning needs after the operation has ended: an adopted standby changes
 // to the role and slot of ram, and an existing standby may still be added to the spec.
 
-// Remaining returns the Adoption for the next assignment of a node. The current assignment must have an Adoption. A
+// Remaining returns the origin for the next assignment of a node. The current assignment must have an Adoption. A
 // standby switches to ram's role and slot once hasSlot is set and it can replicate from that slot. On the primary, the
 // first sync set replaces Adoption.SyncStandbys.
-func Remaining(in operation.Input, n spec.Node, current state.Assignment, hasSlot bool) *state.Adoption {
+func Remaining(in operation.Input, n spec.Node, current state.Assignment, hasSlot bool) state.DataOrigin {
 	p := newPlanner(in)
-	next := *current.Adoption
+	next := *current.Adoption()
 	if !current.StepsDown() || p.Observed.Nodes[p.Primary.Name].Running() { // no switchover is pending
 		next.SwitchoverTo = ""
 	}
@@ -30,7 +30,7 @@ func Remaining(in operation.Input, n spec.Node, current state.Assignment, hasSlo
 	if n.Name == p.Primary.Name || hasSlot && !p.catchesUpInCascade(n.Name) {
 		next.KeepUpstreamTerm = 0
 	}
-	return &next
+	return next.Origin()
 }
 
 // catchesUpInCascade reports whether an adopted standby replicates from another standby and has yet to reach the WAL
@@ -50,7 +50,7 @@ func (p *planner) catchesUpInCascade(name string) bool {
 // exist on the node that was the primary before the adoption.
 func PreviousSlots(desired *spec.Cluster, rec *state.Record, obs state.Observed, primary, node string) (names []string) {
 	for _, n := range desired.Nodes {
-		adoption, r := rec.Assignments[n.Name].Adoption, obs.Nodes[n.Name].Report.Server.Receiver
+		adoption, r := rec.Assignments[n.Name].Adoption(), obs.Nodes[n.Name].Report.Server.Receiver
 		hasOwn := n.Name == primary || r.Streaming() && r.Slot == pg.SlotName(n.Name)
 		if adoption == nil || adoption.PreviousSlot == "" || !hasOwn {
 			continue
@@ -87,7 +87,7 @@ func IsLate(desired *spec.Cluster, rec *state.Record, obs state.Observed, node s
 	if current.Role() == "" {
 		return IsExternalStandby(desired, rec, obs, node)
 	}
-	return current.Adoption != nil && current.Role() == state.RoleStandby && !rec.Requests[node].Reinit &&
+	return current.Adoption() != nil && current.Role() == state.RoleStandby && !rec.Requests[node].Reinit &&
 		r.Data.SystemID == rec.SystemID && r.Data.Generation < current.Data.Generation && !r.Server.Guarded
 }
 
@@ -95,10 +95,11 @@ func IsLate(desired *spec.Cluster, rec *state.Record, obs state.Observed, node s
 // The argument is the assignment that the node would get as an ordinary standby. The step has no Change.
 func Late(in operation.Input, a state.Assignment) (operation.Step, state.Assignment) {
 	r := in.Observed.Nodes[a.Node].Report
-	a.Data.CatchingUp = true // until it runs as assigned
-	if a.Adoption = in.Record.Assignments[a.Node].Adoption; a.Adoption == nil {
-		a.Adoption = state.ExistingData(in.Spec)
-		a.Adoption.PreviousSlot = r.Server.Receiver.Slot
+	a.Data.State = state.DataCatchingUp // until it runs as assigned
+	if a.Data.Origin = in.Record.Assignments[a.Node].Data.Origin; a.Adoption() == nil {
+		existing := state.ExistingData(in.Spec)
+		existing.PreviousSlot = r.Server.Receiver.Slot
+		a.Data.Origin = existing.Origin()
 		a.Data.Generation = max(r.Data.Generation+1, in.Record.MinGeneration)
 	}
 	s := standbyStep(a.Node, "it already replicates from this cluster")

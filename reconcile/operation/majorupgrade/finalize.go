@@ -73,7 +73,7 @@ func (p *planner) planLateStandby(n spec.Node) {
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
 	case !p.Serves(p.Record.Primary):
 		s.WaitingFor = fmt.Sprintf("node %s to accept writes", p.Record.Primary)
-	case current.Upgrade == nil || current.Upgrade.Stage != state.UpgradeLink:
+	case current.Upgrade() == nil || current.Upgrade().Stage != state.UpgradeLink:
 		next = p.detached(n.Name, state.UpgradeLink)
 	case p.converted(n.Name):
 		next = p.standbyOf(p.Record.Assignments[p.Record.Primary], n)

@@ -105,7 +105,7 @@ func (p *planner) conversionFailure(node string) string {
 func (p *planner) withTask(node string, stage state.UpgradeStage) state.Assignment {
 	a := p.Record.Assignments[node]
 	a.Serial++
-	a.Upgrade = p.upgrade.Task(stage)
+	a.Task = p.upgrade.Task(stage)
 	return a
 }
 
@@ -114,7 +114,7 @@ func (p *planner) detached(node string, stage state.UpgradeStage) state.Assignme
 	a := p.withTask(node, stage)
 	a.Duty = state.Detach(state.Replay{CatchUpTo: p.upgrade.Checkpoint, Finish: true})
 	if stage == state.UpgradeLink {
-		a.Upgrade.Source = p.Record.Primary
+		a.Task.Upgrade.Source = p.Record.Primary
 	}
 	return a
 }
@@ -138,7 +138,7 @@ func (p *planner) assignmentOn(system state.System, n spec.Node, term uint64) st
 		a.SystemID, a.Server.Version, a.Server.BinDir = system.ID, system.Version, system.BinDir
 		a.Settings, a.HBA = p.settingsOn(system, n), pgconf.HBAFor(system.Spec(p.Written), a.TLS)
 		a.Duty, a.Grant.Timeline, a.Grant.PromoteLSN = state.Duty{}, 0, 0
-		a.Data.Source, a.Data.KeepOldCopy, a.Adoption = state.DataSource{}, false, nil
+		a.Data.Source, a.Data.KeepOldCopy, a.Data.Origin = state.DataSource{}, false, state.DataOrigin{}
 	}
 	a.Term = term
 	return a
@@ -186,7 +186,7 @@ func assign(change *state.StateChange, a state.Assignment) {
 func (p *planner) allServe() bool {
 	return !slices.ContainsFunc(p.dataNodes(), func(n spec.Node) bool {
 		a := p.Record.Assignments[n.Name]
-		return a.Upgrade == nil || a.Upgrade.Stage != p.upgrade.Stage || !p.Serves(n.Name) ||
+		return a.Upgrade() == nil || a.Upgrade().Stage != p.upgrade.Stage || !p.Serves(n.Name) ||
 			p.Observed.Nodes[n.Name].Freshness(a) != state.Current
 	})
 }

@@ -267,7 +267,7 @@ func (p *planner) awaited() string {
 		case n.Witness:
 		case a.StopReceiver:
 			return fmt.Sprintf("replication to node %s to be started again", n.Name)
-		case !p.Serves(n.Name) || !view.HasApplied(a) || view.Report.Problem != nil || a.Data.CatchingUp ||
+		case !p.Serves(n.Name) || !view.HasApplied(a) || view.Report.Problem != nil || a.Data.CatchingUp() ||
 			view.Report.Upgrade.Progress != "":
 			return fmt.Sprintf("node %s to be healthy", n.Name)
 		}
@@ -302,7 +302,7 @@ func (p *planner) stopForUpgrade() *state.StateChange {
 	u.Timeline = max(p.Record.Timeline, p.Observed.Nodes[primary].Report.Server.Timeline)
 	p.params.Sync = p.Record.Sync
 	change, a := p.enter(convert), p.withTask(primary, state.UpgradeConvert)
-	a.Upgrade.Settings = p.settingsOn(u.To, p.Primary)
+	a.Task.Upgrade.Settings = p.settingsOn(u.To, p.Primary)
 	assign(change, a)
 	return change
 }

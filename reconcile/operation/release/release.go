@@ -67,7 +67,7 @@ func next(in operation.Input) operation.Result {
 		p.Update(in.Finish(state.OutcomeDone, "ram no longer manages the servers"))
 	case len(p.Record.ToRelease()) == 0:
 		p.Update(in.Observe(prepare))
-	case p.Record.Assignments[p.Primary.Name].Release == nil:
+	case p.Record.Assignments[p.Primary.Name].Release() == nil:
 		p.Update(in.Observe(releaseStandbys))
 	default:
 		p.Update(in.Observe(releasePrimary))
@@ -132,7 +132,7 @@ const lostStandbyLimit = 10 * time.Minute
 func (p *planner) streamsReleased(name string) bool {
 	v := p.Observed.Nodes[name]
 	return v.Report.ReleasedTo != "" && (v.Reachable && v.Report.Server.Receiver.Streaming() ||
-		p.Record.Assignments[p.Primary.Name].Release != nil)
+		p.Record.Assignments[p.Primary.Name].Release() != nil)
 }
 
 // planPermanentReplication plans to give the primary the role and slots that released standbys need. It returns a list
@@ -154,7 +154,7 @@ func (p *planner) planPermanentReplication(standbys []spec.Node) []string {
 	a.Slots = slices.DeleteFunc(slices.Compact(a.Slots), func(slot string) bool {
 		return slices.ContainsFunc(standbys, func(n spec.Node) bool { return slot == pg.SlotName(n.Name) && p.streamsReleased(n.Name) })
 	})
-	if current.Release != nil || current.Equal(a) && view.HasApplied(current) {
+	if current.Release() != nil || current.Equal(a) && view.HasApplied(current) {
 		return nil
 	}
 	_, first := pgconf.ReleasedNames(p.Spec, standbys[0].Name)
@@ -223,14 +223,14 @@ func (p *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 			"pg_ident.conf differs from the spec, it is kept beside the new one as NAME.before-ram")
 	}
 	a := current
-	a.Release = &state.Release{Superuser: superuserOf(p.Spec), Run: operation.LastApplied(p.Record)}
+	a.Task = state.Release{Superuser: superuserOf(p.Spec), Run: operation.LastApplied(p.Record)}.Task()
 	a.Settings = maps.Clone(current.Settings)
 	a.Settings[pgconf.SyncNamesSetting] = p.syncNames(n.Name, standbys, false)
-	again := current.Release != nil && current.Release.Run < a.Release.Run && view.Report.ReleasedTo == ""
+	again := current.Release() != nil && current.Release().Run < a.Release().Run && view.Report.ReleasedTo == ""
 	// The agent of a lost standby releases the server when it reconnects.
 	lost := current.Role() == state.RoleStandby && p.lostDuringRelease(n.Name)
 	switch {
-	case current.Release == nil && (view.Reachable || lost), again:
+	case current.Release() == nil && (view.Reachable || lost), again:
 		s.Change = operation.Reissue(a)
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond; the release continues without a standby that is "+

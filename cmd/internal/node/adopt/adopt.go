@@ -117,7 +117,7 @@ func Observe(inst *instance.Instance, a state.Assignment, observed *nodeplan.Hos
 	if err != nil {
 		return err
 	}
-	observed.AdoptionFailed, observed.RolledBack = original.failureFor(*a.Adoption)
+	observed.AdoptionFailed, observed.RolledBack = original.failureFor(*a.Adoption())
 	observed.Manager, observed.ManagerReturns = observeManager(inst)
 	if a.StepsDown() && observed.Server.State == pg.ServerStopped {
 		unarchived, err := inst.Data.WAL.Unarchived()
@@ -225,7 +225,7 @@ func (s Server) start(ctx context.Context, a state.Assignment, holdsClients bool
 
 // replacesPrimary reports whether a adopts the primary of an existing cluster that ram does not manage yet.
 func replacesPrimary(a state.Assignment) bool {
-	return a.Adoption != nil && a.SystemID == 0 && a.Role() == state.RolePrimary
+	return a.BeingAdopted() && a.Role() == state.RolePrimary
 }
 
 // checkRole returns an error if the server was promoted or demoted since the agent observed it, which may be a minute
@@ -251,7 +251,7 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (origina
 	if !runs {
 		return original, found, errors.New("PostgreSQL has exited: start it as you did before")
 	}
-	if found, err = ReadSettings(ctx, server, s.Instance.SystemUser(), a.Adoption.Superuser, a.Server.Version); err != nil {
+	if found, err = ReadSettings(ctx, server, s.Instance.SystemUser(), a.Adoption().Superuser, a.Server.Version); err != nil {
 		return original, found, err
 	}
 	if err := server.ReadCommand(s.Instance.DataDir(), found.Setting("config_file")); err != nil {
@@ -287,14 +287,14 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (origina
 // rollBackIfStopped handles the result of an attempt to start a server. After any failure during the adoption, it
 // restores the previous configuration and restarts the server with it. It returns the failure.
 func (s Server) rollBackIfStopped(ctx context.Context, a state.Assignment, failure error) error {
-	if failure == nil || ctx.Err() != nil || a.Adoption == nil || a.SystemID != 0 || guard.Postmaster(s.Instance.DataDir()) != 0 {
+	if failure == nil || ctx.Err() != nil || !a.BeingAdopted() || guard.Postmaster(s.Instance.DataDir()) != 0 {
 		return failure
 	}
 	original, known, err := ReadOriginal(s.Instance)
 	if err != nil || !known || original.Adopted {
 		return errors.Join(failure, err)
 	}
-	original.Failed, original.Run = strings.Join(strings.Fields(failure.Error()), " "), a.Adoption.Run
+	original.Failed, original.Run = strings.Join(strings.Fields(failure.Error()), " "), a.Adoption().Run
 	if err := s.Instance.Data.State.Write(OriginalFile, original); err != nil {
 		return errors.Join(failure, err)
 	}
@@ -337,7 +337,7 @@ func (s Server) rollBack(ctx context.Context) error {
 // Confirm records that a server runs as assigned, after which its adoption is never rolled back. Confirm must succeed
 // before the assignment is reported to the leader as applied, because another node can then become the primary.
 func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	if a.Adoption == nil {
+	if a.Adoption() == nil {
 		return nil
 	}
 	original, known, err := ReadOriginal(inst)

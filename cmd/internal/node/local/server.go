@@ -333,7 +333,7 @@ func (s *Server) installExtension(inst *instance.Instance) {
 // outsideRole returns the role with which ramd logs in to a server that it adopts or releases. Otherwise it returns an
 // empty string, and ramd connects only to servers that it started.
 func (s *Server) outsideRole() string {
-	if release := s.env.Record().Assignments[s.env.Node].Release; release != nil {
+	if release := s.env.Record().Assignments[s.env.Node].Release(); release != nil {
 		return release.Superuser
 	}
 	if existing := s.existing(); existing != nil {

@@ -46,7 +46,7 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 		m.commitBeforeRestore(ctx, inst)
 	}
 	ordinary := func() error { return m.execute(ctx, inst, a, action, progress) }
-	if a.Adoption != nil {
+	if a.Adoption() != nil {
 		return adopt.Server{Instance: inst, Host: adoptionHost{m, inst}, Log: m.env.Log}.Execute(ctx, a, action, ordinary)
 	}
 	return ordinary()

@@ -63,7 +63,7 @@ func (m *Manager) warnAboutServer() {
 // observe implements Observe. On error it returns a partial observation.
 func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {
 	var observed nodeplan.HostState
-	m.Server.SetUpgradeTask(a.Upgrade)
+	m.Server.SetUpgradeTask(a.Upgrade())
 	inst, err := m.Server.InstanceFor(ctx, a.Server)
 	if err != nil {
 		return observed, err
@@ -92,7 +92,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	default:
 		return nodeplan.HostState{}, err
 	}
-	if a.Release != nil {
+	if a.Release() != nil {
 		err := m.observeReleased(ctx, inst, a, &observed)
 		return observed, err
 	}
@@ -191,7 +191,7 @@ func (m *Manager) observeFiles(
 		observed.FilesOutdated = pgconf.Outdated(a, paths, observed.Files)
 	}
 	observed.Rejected = m.control.Settings.Saved().Rejected.Report(a)
-	if a.Adoption != nil {
+	if a.Adoption() != nil {
 		return promotedPID, adopt.Observe(inst, a, observed)
 	}
 	return promotedPID, nil
@@ -218,7 +218,7 @@ func (m *Manager) observeReleased(
 		}
 	}
 	observed.ReleasePrepared = known && r.Failed == ""
-	if r.Run >= a.Release.Run {
+	if r.Run >= a.Release().Run {
 		observed.ReleaseFailed = r.Failed
 	}
 	return err

@@ -97,7 +97,7 @@ func (pr *Provisioner) retainReason(a state.Assignment) (reason string, diverged
 		reason = "it was promoted manually, and then replaced by a new clone"
 	case unreadable:
 		reason = "it could not be read, and was replaced by a new clone"
-	case a.Data.ReplacesCopy && !halfRewound:
+	case a.Data.Replaces == state.ReplacesPreseeded && !halfRewound:
 		reason = "it was pre-seeded, and was replaced by a new clone"
 	case a.Data.KeepOldCopy:
 		reason = "the cluster was restored from a backup"

@@ -159,7 +159,7 @@ func (rl *Releaser) startReleased(
 		server, err = r.Server.AwaitReady(ctx, inst.SystemUser(), inst.DataDir(), inst.Sessions.ExternalServer, releasedStartTimeout)
 	}
 	if err == nil {
-		conn, err = server.Login(inst.SystemUser(), a.Release.Superuser, a.Server.Version).Connect(ctx)
+		conn, err = server.Login(inst.SystemUser(), a.Release().Superuser, a.Server.Version).Connect(ctx)
 	}
 	if err == nil {
 		return conn, nil
@@ -169,7 +169,7 @@ func (rl *Releaser) startReleased(
 		return nil, errors.Join(err, rl.rollBack(ctx, inst, a, *r, err))
 	} else if errors.As(err, &rejected) && strings.HasPrefix(rejected.Code, "28") { // invalid authorization
 		return nil, fmt.Errorf("PostgreSQL runs without ram, and rejects logins of role %s on its Unix socket: %w",
-			a.Release.Superuser, err)
+			a.Release().Superuser, err)
 	}
 	return nil, fmt.Errorf("PostgreSQL runs without ram, which has yet to remove its roles, slots and files there: %w", err)
 }
@@ -207,7 +207,7 @@ func (rl *Releaser) rollBack(
 			failure = fmt.Errorf("%w; %s could not be restored (%w): check its content", failure, file.Path, err)
 		}
 	}
-	r.Failed, r.Run = strings.Join(strings.Fields(failure.Error()), " "), a.Release.Run
+	r.Failed, r.Run = strings.Join(strings.Fields(failure.Error()), " "), a.Release().Run
 	if err := inst.Data.State.Write(releasedName, r); err != nil {
 		return err
 	}
@@ -264,7 +264,7 @@ func (rl *Releaser) prepareRelease(
 	if !ok {
 		return r, roles.ErrNoSecrets
 	}
-	if err := inst.Roles.CheckSuperuser(ctx, a.Release.Superuser); err != nil {
+	if err := inst.Roles.CheckSuperuser(ctx, a.Release().Superuser); err != nil {
 		return r, err
 	}
 	host := pgconf.ReleasedHost{

@@ -59,7 +59,7 @@ func New(env local.Environment, c Config) *Upgrader {
 func (u *Upgrader) Execute(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, kind nodeplan.ActionKind,
 ) error {
-	task, host := a.Upgrade, upgrade.New(inst.Data)
+	task, host := a.Upgrade(), upgrade.New(inst.Data)
 	if kind != nodeplan.ActCleanUpUpgrade {
 		if err := u.background.stop(ctx); err != nil {
 			return err
@@ -91,7 +91,7 @@ func (u *Upgrader) Execute(
 func (u *Upgrader) convert(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, kind nodeplan.ActionKind,
 ) error {
-	task, host := a.Upgrade, upgrade.New(inst.Data)
+	task, host := a.Upgrade(), upgrade.New(inst.Data)
 	binaries, err := u.findPrograms(a.Server, task.To, inst.SystemUser())
 	if err = errors.Join(err, inst.History.ForgetTimelines()); err != nil {
 		return errors.Join(err, host.Fail(err))

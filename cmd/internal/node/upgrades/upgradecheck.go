@@ -100,7 +100,7 @@ func (u *Upgrader) Update(inst *instance.Instance, rec *state.Record, a state.As
 	switch up := rec.Upgrade; {
 	case up == nil || up.Halted != "":
 		b.required = nil
-		if !b.cleaned && a.Upgrade == nil && !b.check.isRunning() && b.finishing == b.finished {
+		if !b.cleaned && a.Upgrade() == nil && !b.check.isRunning() && b.finishing == b.finished {
 			b.cleaned = true
 			u.startLocked(func(ctx context.Context) { u.cleanUp(ctx, inst) })
 		}
