@@ -75,10 +75,13 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 		pgconf.SetSyncSet(a.Settings, d.desired, state.SyncSet{})
 	}
 	a.Duty = state.Follow{
-		Upstream:     state.UpstreamOf(n.Name, d.primary.Name, d.primary.Host, d.primary.Ports.Postgres),
 		Rewind:       current.Duty.Follow.Rewind && current.Term == a.Term || d.diverged(n.Name),
 		FinishReplay: d.mustFinishReplay(n.Name),
 	}.Duty()
+	d.setUpstream(&a, d.upstreamNow(n))
+	if n.Delay != 0 && !d.inSyncSet(n.Name) { // a failover may need the promise of a member, and so its replay
+		a.Delay = n.Delay
+	}
 	_, a.StopReceiver = d.rec.StoppedReplication[n.Name]
 	if current.Data.CatchingUp() && !d.caughtUp(n.Name) || hasDamagedWAL(d.obs.Nodes[n.Name], current) {
 		a.Data.State = state.DataCatchingUp
@@ -113,7 +116,7 @@ func (d *assigner) collectSlots() {
 	slices.SortFunc(d.slots, func(a, b memberSlot) int { return strings.Compare(a.slot, b.slot) })
 }
 
-// slotsFor returns the replication slots of a node. Every promotable node has a slot for each other member with data.
+// slotsFor returns the replication slots of a node. Every possible upstream has one for each other member with data.
 // If the current assignment has the same slots, as is usual, its slice is returned to avoid an allocation.
 func (d *assigner) slotsFor(n spec.Node) []string {
 	if !d.topology().KeepsSlots(n, d.primary.Name) {

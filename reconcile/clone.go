@@ -97,6 +97,8 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 		return "its data cannot be used: " + view.Report.Problem.Text
 	case damagedAgain(view, current):
 		return fmt.Sprintf("its WAL is damaged after %s, even after it was received again", view.Report.Server.ReplayLSN)
+	case current.Cascaded():
+		return "" // if it cannot stream, it first falls back to the primary
 	case !current.StopReceiver && MissingWAL(n.Name, view, d.obs.Nodes[d.primary.Name]) && !d.canCatchUpFromArchive(view):
 		return fmt.Sprintf("it can no longer replicate from node %s: "+
 			"the WAL that it needs was removed, or its history has diverged", d.primary.Name)
@@ -106,11 +108,13 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 
 // planClone plans to clone a standby, followed by a restart if some of its settings must be withheld until later.
 func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.Assignment, reason string) {
+	source := d.cloneUpstream(n)
+	awaitsUpstream := source != d.primary.Name && !d.canFeed(source, n.Name)
 	s := Step{
 		ID: state.StepClone.ID(n.Name), Kind: state.StepClone, Node: n.Name,
-		Summary: fmt.Sprintf("clone node %s from node %s", n.Name, d.primary.Name),
+		Summary: fmt.Sprintf("clone node %s from node %s", n.Name, source),
 		Reason:  reason,
-		From:    d.primary.Name,
+		From:    source,
 		Bytes:   d.obs.Nodes[d.primary.Name].Report.Server.Size,
 	}
 	s.After = d.out.planned(state.StepJoin.ID(n.Name), state.StepInit.ID(d.primary.Name),
@@ -127,7 +131,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	} else if len(d.cloneSteps) >= MaxClones {
 		s.After = append(s.After, d.cloneSteps[len(d.cloneSteps)-MaxClones])
 	}
-	a, target := d.cloneAssignments(n, current)
+	a, target := d.cloneAssignments(n, current, source)
 	d.setCloneSource(n, view, current, &a, &s)
 	switch {
 	case len(s.After) > 0:
@@ -142,6 +146,8 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	case !d.readyToClone(n.Name):
 		s.WaitingFor = fmt.Sprintf("replication slot %s on node %s", pg.SlotName(n.Name), d.primary.Name)
 	case current.Data.Generation > data.Generation && current.Equal(a):
+	case awaitsUpstream:
+		s.WaitingFor = fmt.Sprintf("node %s to stream", source)
 	default:
 		s.change = d.assignClone(a, current, data)
 	}
@@ -149,7 +155,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		d.restarts.scheduleRestart(n, &s)
 	}
 	switch {
-	case !view.Reachable || view.Report.Problem != nil:
+	case !view.Reachable, view.Report.Problem != nil, awaitsUpstream:
 		// A clone that cannot begin, or that fails, does not count towards MaxClones.
 	case moves && s.change == nil:
 		d.waitingMoves = append(d.waitingMoves, s.ID)
@@ -173,8 +179,11 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 }
 
 // cloneAssignments returns the next assignment of a standby that is to be cloned, and its target assignment.
-func (d *dataPlanner) cloneAssignments(n spec.Node, current state.Assignment) (next, target state.Assignment) {
+func (d *dataPlanner) cloneAssignments(
+	n spec.Node, current state.Assignment, source string,
+) (next, target state.Assignment) {
 	target = d.targets.targetAssignment(n)
+	d.setUpstream(&target, source)
 	target.Duty.Follow.Rewind = false // the data that would have to be rewound is replaced
 	next = d.restarts.nextAssignment(n, target)
 	if current.Role() == state.RoleStandby { // a new node has no earlier settings to keep

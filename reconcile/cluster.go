@@ -28,6 +28,8 @@ type cluster struct {
 	// These cache the results of removedNodes and defaultMinimum, and are nil until the first call.
 	removed  []string
 	defaults *pg.StandbyMinimum
+
+	tree tree
 }
 
 func (d *cluster) setDesired(desired *spec.Cluster) {

@@ -38,6 +38,9 @@ func (d *cluster) diverged(node string) bool {
 		s.Timeline >= up.Timeline || s.Receiver.Streaming() {
 		return false
 	}
+	if current.Delay != 0 && view.Report.NotStreamingFor <= state.StreamLossLimit {
+		return false // a rewind would end its delay, so it first replays its WAL and tries to connect
+	}
 	// If the standby is more than one timeline behind, the end of its timeline is unknown here. pg_rewind finds it.
 	unknown := s.Timeline+1 < up.Timeline && view.HasApplied(current) && view.Freshness(current) == state.Current &&
 		!d.canCatchUpFromArchive(view)
@@ -71,6 +74,9 @@ func (d *cluster) streamsOnTimeline(name string) bool {
 // use. An adopted standby has another name until it reconnects. A standby whose data directory is unreadable is
 // excluded: it cannot promise, so as a member it would block a failover.
 func (d *cluster) canJoinSyncSet(name string) bool {
+	if d.rec.Assignments[name].Data.CascadeTimeline != 0 {
+		return false // it has not been seen to stream from the primary itself
+	}
 	named := d.rec.Assignments[name].Adoption() == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
 	return named && d.streamsOnTimeline(name) && !d.receiverHangs(name) && d.obs.Nodes[name].Report.Data.State == pg.DirCluster
 }
@@ -181,7 +187,8 @@ const commitWaitLimit = 5 * time.Second
 func (d *cluster) commitsAreStuck() bool {
 	available := 0
 	for _, n := range d.rec.Spec.Nodes {
-		if d.rec.Topology().MayConfirm(n, d.primary.Name) && d.obs.Nodes[n.Name].NotSentWALFor <= commitWaitLimit {
+		if d.rec.Topology().MayConfirm(n, d.primary.Name) && d.obs.Nodes[n.Name].NotSentWALFor <= commitWaitLimit &&
+			!d.rec.Assignments[n.Name].Cascaded() {
 			available++
 		}
 	}

@@ -187,3 +187,24 @@ func (d *cluster) libraryWarnings() (warnings []string) {
 	}
 	return warnings
 }
+
+// addressNow returns the address at which the server of upstream accepts the connections of a standby now. After a
+// change, that is the old address until the server is restarted. A standby that switched too early would stop
+// streaming, which would block that restart. Until the server has reported its port, the standby keeps the port in
+// followed, which may be nil.
+func (d *cluster) addressNow(standby string, upstream spec.Node, followed *state.Upstream) *state.Upstream {
+	address := state.UpstreamOf(standby, upstream.Name, upstream.Host, upstream.Ports.Postgres)
+	if current := d.rec.Assignments[upstream.Name]; current.HoldsData() {
+		address.Host, address.Port = current.Server.Host, current.Server.Port
+	}
+	running := d.obs.Nodes[upstream.Name].Report.Server.Settings
+	if listens := running[pgconf.ListenSetting]; listens != "" {
+		address.Host = pgconf.ReachableAt(listens, upstream.Host)
+	}
+	if port, err := strconv.Atoi(running[pgconf.PortSetting]); err == nil {
+		address.Port = port
+	} else if followed != nil && followed.Node == upstream.Name {
+		address.Port = followed.Port
+	}
+	return address
+}

@@ -73,7 +73,7 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 		} else if d.awaitsSlots(current, target) {
 			s.WaitingFor = "all logical replication slots to be dropped"
 		}
-		d.restarts.holdConfigure(n.Name, replay)
+		d.restarts.holdConfigure(n.Name, replay && current.Delay == 0) // other restarts do not wait for a delay
 	default:
 		return
 	}
@@ -122,6 +122,12 @@ func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 	}
 	if from.Upstream() != nil && to.Upstream() != nil && *from.Upstream() != *to.Upstream() {
 		parts = append(parts, "upstream node "+to.Upstream().Node)
+	}
+	if from.Delay != to.Delay {
+		parts = append(parts, "delay "+to.Delay.String())
+	}
+	if from.Data.CascadeTimeline != 0 && to.Data.CascadeTimeline == 0 {
+		parts = append(parts, "it streams from the primary")
 	}
 	if from.KeepsOriginalUpstream() && !to.KeepsOriginalUpstream() {
 		parts = append(parts, "ram's replication role and slot")

@@ -48,6 +48,7 @@ func (d *serverPlanner) planExisting(n spec.Node) {
 	d.restarts.planRestart(n, view, current, target)
 	d.planFollow(n, view, current)
 	d.planCatchUp(n, view, current)
+	d.planCascade(n, view, current)
 }
 
 // blockUnreachable adds the blocker for an unreachable node. After a change of leader, nodes have
@@ -105,7 +106,7 @@ func (d *serverPlanner) planFollow(n spec.Node, view state.NodeView, current sta
 	}
 	d.out.addStep(Step{
 		ID: state.StepFollow.ID(n.Name), Kind: state.StepFollow, Node: n.Name,
-		Summary: fmt.Sprintf("connect standby %s to primary %s", n.Name, d.primary.Name),
+		Summary: fmt.Sprintf("connect standby %s to %s", n.Name, d.describeUpstream(d.upstreamNow(n))),
 		Reason:  "it receives no WAL",
 	})
 }
@@ -121,4 +122,36 @@ func (d *serverPlanner) planCatchUp(n spec.Node, view state.NodeView, current st
 		Summary: fmt.Sprintf("let standby %s catch up with primary %s", n.Name, d.primary.Name),
 		Reason:  "it may lack commits that it has acknowledged, so it is not eligible for failover yet",
 	})
+}
+
+// planCascade adds a step for a standby that streams, but cannot move to its intended upstream yet.
+func (d *serverPlanner) planCascade(n spec.Node, view state.NodeView, current state.Assignment) {
+	id := state.StepFollow.ID(n.Name)
+	if n.Name == d.primary.Name || d.out.ids[id] || !view.StreamingFrom(current.Upstream()) {
+		return
+	}
+	intended := d.intendedUpstream(n)
+	if intended == d.upstreamNow(n) {
+		return
+	}
+	s := Step{
+		ID: id, Kind: state.StepFollow, Node: n.Name,
+		Summary:    fmt.Sprintf("connect standby %s to %s", n.Name, d.describeUpstream(intended)),
+		Reason:     "it replicates from " + d.describeUpstream(current.Upstream().Node),
+		WaitingFor: fmt.Sprintf("node %s to stream and catch up", intended),
+	}
+	switch {
+	case d.bypassed(n.Name) == intended:
+		s.WaitingFor = fmt.Sprintf("the next attempt, because the connection has failed: see the server log on node %s", n.Name)
+	case d.inSyncSet(n.Name):
+		s.WaitingFor = fmt.Sprintf("node %s to leave the sync set", n.Name)
+	}
+	d.out.addStep(s)
+}
+
+func (d *serverPlanner) describeUpstream(name string) string {
+	if name == d.primary.Name {
+		return "primary " + name
+	}
+	return "standby " + name
 }

@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"maps"
-	"strconv"
 
 	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
 	"github.com/ramhq/ram/reconcile/pgconf"
@@ -37,37 +36,12 @@ func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) st
 		next.Server = current.Server
 	}
 	d.raiseToMinimums(n, next.Settings)
-	next.Duty.Follow.Upstream = state.UpstreamOf(n.Name, d.primary.Name, d.primaryHost(), d.primaryPort(current.Upstream()))
+	if primary := d.addressNow(n.Name, d.primary, current.Primary()); next.Cascaded() {
+		next.Duty.Follow.Primary = primary
+	} else {
+		next.Duty.Follow.Upstream = primary
+	}
 	return next
-}
-
-// primaryPort returns the port on which the primary accepts connections now. A standby that switched to a new port too
-// early would stop streaming, which would block the primary's restart on that port: a restart requires all standbys to
-// be healthy. Until the primary has reported its port, standbys keep the port that they use now.
-func (d *restartPlanner) primaryPort(followed *state.Upstream) int {
-	current := d.rec.Assignments[d.primary.Name]
-	port, err := strconv.Atoi(d.obs.Nodes[d.primary.Name].Report.Server.Settings[pgconf.PortSetting])
-	switch {
-	case err == nil:
-		return port
-	case followed != nil && followed.Node == d.primary.Name:
-		return followed.Port
-	case current.Role() == state.RolePrimary:
-		return current.Server.Port
-	}
-	return d.primary.Ports.Postgres
-}
-
-// primaryHost returns the address on which the primary accepts connections now. After a change of address, that is the
-// old one until the server is restarted.
-func (d *restartPlanner) primaryHost() string {
-	if listens := d.obs.Nodes[d.primary.Name].Report.Server.Settings[pgconf.ListenSetting]; listens != "" {
-		return pgconf.ReachableAt(listens, d.primary.Host)
-	}
-	if current := d.rec.Assignments[d.primary.Name]; current.Role() == state.RolePrimary {
-		return current.Server.Host
-	}
-	return d.primary.Host
 }
 
 // assignableNow returns the node's next assignment without the changes that need a restart, if that restart must wait

@@ -151,6 +151,19 @@ type Node struct {
 	//
 	// Allowed: 0 or more
 	Priority int `json:"priority"`
+	// Upstream is the node from which this node receives WAL as a cascading standby. It must be in the same site. While
+	// it is down, this node replicates as if it had no upstream. A cascading standby confirms commits only while too few
+	// other standbys are available.
+	//
+	// Default: the primary or, in a passive site, the site's relay
+	Upstream string `json:"upstream,omitempty"`
+	// Delay makes the node a delayed standby, which replays each commit this long after the primary has made it. It
+	// implies priority 0. The node serves no pooled or load-balanced reads, no backups and no other standbys.
+	//
+	// Allowed: from "1s" to 24 days
+	//
+	// Default: no delay
+	Delay Duration `json:"delay,omitempty"`
 	// DataDir is the absolute path of the PostgreSQL data directory.
 	//
 	// Default: the subdirectory postgres of ramd's --data-dir

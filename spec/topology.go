@@ -49,11 +49,11 @@ func (t Topology) SyncCandidates(primary string) []string {
 		}
 	}
 	slices.Sort(names)
-	return names
+	return t.withoutCascaded(names, primary)
 }
 
 // KeepsSlots reports whether the node keeps replication slots for other nodes, because it is or may become their
 // upstream.
 func (t Topology) KeepsSlots(n Node, primary string) bool {
-	return n.Name == primary || n.Promotable()
+	return n.Name == primary || n.Promotable() || t.feedsOthers(n)
 }

@@ -243,6 +243,8 @@ func (c *Cluster) validateBackupSource(p *problems, at, from string) {
 	switch {
 	case !found:
 		p.errorf(at, `write "standby", "primary" or the name of a node`, "there is no node %q to take the backup from", from)
+	case n.Delay != 0:
+		p.errorf(at, `write "standby", "primary" or the name of another node`, "node %q is delayed, so it serves no backups", from)
 	case n.Witness:
 		p.errorf(at, `write "standby", "primary" or the name of a node that holds data`,
 			"node %q is a witness and holds no data", from)

@@ -176,6 +176,7 @@ func (repl *Replication) reloadStartup(ctx context.Context, conn *pgx.Conn) erro
 //
 //   - It is waiting to retry. It has stopped the previous walreceiver, and reloads next.
 //   - It was streaming after the signal. It reloads before it starts the next walreceiver.
+//   - It is waiting for recovery_min_apply_delay. It reloads whenever that wait ends.
 //   - It reports that it has paused, in response to a pause request made after the signal.
 //
 // See WaitForWALToBecomeAvailable in PostgreSQL's source.
@@ -194,7 +195,7 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 				return err
 			}
 		}
-		proven = proven || r.status == "streaming" || r.event == retryWaitEvent
+		proven = proven || r.status == "streaming" || r.event == retryWaitEvent || r.event == delayWaitEvent
 		if r.slotSync != 0 {
 			// Promotion waits for this worker, which may itself be waiting for the old primary.
 			guard.Signal(f.cfg.DataDir, r.slotSync, syscall.SIGTERM)

@@ -135,6 +135,9 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 		server.ReplayWait, server.ReplayWaitFor = mon.replayWait(ctx, startup)
 	}
 	urgent := server.Recovery && !server.Receiver.Streaming()
+	if urgent && startup.event == delayWaitEvent { // this can last for hours, and no promotion is imminent
+		server.ReplayPending, urgent = true, false
+	}
 	if urgent {
 		if err := mon.inspectReplay(ctx, &server, received); err != nil {
 			return pg.Server{}, err

@@ -17,6 +17,9 @@ const retryWaitEvent = "RecoveryRetrieveRetryInterval"
 // streamWaitEvent is the wait event of a startup process that waits for the walreceiver to deliver WAL.
 const streamWaitEvent = "RecoveryWalStream"
 
+// delayWaitEvent is the wait event of a startup process that has read a commit and waits for recovery_min_apply_delay.
+const delayWaitEvent = "RecoveryApplyDelay"
+
 // minSegmentSize divides every WAL segment size.
 const minSegmentSize = 1 << 20
 

@@ -48,7 +48,7 @@ func (s startupSample) wait(state string, major int) pg.ReplayWait {
 		return ""
 	case "RecoveryPause":
 		return pg.ReplayWaitPaused
-	case "RecoveryApplyDelay":
+	case delayWaitEvent:
 		return pg.ReplayWaitDelay
 	case "RestoreCommand":
 		return pg.ReplayWaitRestore

@@ -115,3 +115,22 @@ func (sl *Slots) AdvanceSlot(ctx context.Context, name string, to pg.LSN) error 
 		return nil
 	})
 }
+
+// ClearFeedback removes the xmin that hot_standby_feedback has left in an inactive physical slot. After the standby has
+// moved to another upstream, that value would hold back VACUUM forever.
+//
+// No function resets it, so the slot is created again. A new slot retains WAL from the latest checkpoint; ClearFeedback
+// therefore does nothing while the slot retains older WAL.
+func (sl *Slots) ClearFeedback(ctx context.Context, name string) error {
+	return sl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, `WITH dropped AS MATERIALIZED (
+			SELECT slot_name, pg_drop_replication_slot(slot_name) FROM pg_replication_slots
+			WHERE slot_name = $1 AND slot_type = 'physical' AND NOT active AND coalesce(xmin, catalog_xmin) IS NOT NULL
+			AND restart_lsn >= (SELECT redo_lsn FROM pg_control_checkpoint()))
+			SELECT pg_create_physical_replication_slot(slot_name, true) FROM dropped`, name)
+		if err != nil {
+			return fmt.Errorf("clear the xmin of replication slot %s: %w", name, err)
+		}
+		return nil
+	})
+}

@@ -65,8 +65,7 @@ type Instructions struct {
 	// LatestRun is the number of the latest run. When it increases, a failed action is retried immediately: an operator
 	// may have started the run after a repair.
 	LatestRun uint64 `json:"latest_run,omitempty"`
-	// PrimarySlots has the restart_lsn of each replication slot of the primary. It is
-	// empty when that is not known.
+	// PrimarySlots is the result of state.Reports.SlotPositions. It is empty when that is not known.
 	PrimarySlots map[string]pg.LSN `json:"primary_slots,omitempty"`
 	// PrimaryLSN is the end of the primary's WAL, or zero when that is not known.
 	PrimaryLSN pg.LSN `json:"primary_lsn,omitempty"`

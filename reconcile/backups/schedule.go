@@ -239,6 +239,9 @@ func SourceNode(rec *state.Record, obs state.Observed, from string) (node, note 
 	if n, known := rec.Spec.Node(from); !known || n.Witness {
 		return "", "", fmt.Errorf("there is no node %q that holds data", from)
 	}
+	if rec.Assignments[from].Delay != 0 {
+		return "", "", fmt.Errorf("no backup can be taken from node %s, which is a delayed standby", from)
+	}
 	if stopped := rec.AwaitedReplication(from); stopped != "" {
 		return "", "", fmt.Errorf("no backup can be taken from node %s without %s", from, stopped)
 	}
@@ -254,7 +257,7 @@ func freshestStandby(rec *state.Record, obs state.Observed) string {
 	primary := obs.Nodes[rec.Primary].Report.Server
 	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
 		v := obs.Nodes[n.Name]
-		if n.Witness || n.Name == rec.Primary || !v.StreamingFrom(rec.Assignments[n.Name].Upstream()) {
+		if n.Witness || n.Delay != 0 || n.Name == rec.Primary || !v.StreamingFrom(rec.Assignments[n.Name].Upstream()) {
 			continue
 		}
 		if l := state.ReplayLag(n.Name, v.Report.Server, primary); best == "" || l < behind {

@@ -28,6 +28,7 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	// Likewise, a restart that was assigned to the standby must not interrupt the new primary.
 	primary.Restart = obs.Nodes[node].Report.WithdrawnRestart(primary)
 	primary.Term, primary.StopReceiver = rec.Term, false
+	primary.Delay, primary.Data.CascadeTimeline = 0, 0
 	// A stopped server reports no position.
 	primary.Grant.PromoteLSN = cmp.Or(obs.Nodes[node].Report.Server.ReplayLSN, primary.Grant.PromoteLSN)
 	primary.Settings = maps.Clone(primary.Settings)
@@ -37,6 +38,9 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	primary.Duty = state.Primary{Branched: branched}.Duty()
 	if replaces || branched {
 		cmd.Timeline = nextTimeline(rec, obs)
+		if mayHideTimeline(rec, obs, in) {
+			cmd.Timeline++
+		}
 		chosen := candidateNamed(in, node)
 		if replaces && branched || chosen.Damaged() || chosen.Timeline+1 != cmd.Timeline {
 			// The new timeline does not branch from the timeline whose ID precedes it. The planner checks for
@@ -56,7 +60,7 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		}
 		a := rec.Assignments[n.Node]
 		a.Serial++
-		a.Grant.PromoteLSN = 0
+		a.Grant.PromoteLSN, a.Data.CascadeTimeline = 0, 0
 		lags := n.Unreplayed > 0 || n.Replay != "" || obs.Nodes[n.Node].Report.Server.ReplayPaused
 		a.Duty = state.Follow{
 			Upstream:     state.UpstreamOf(n.Node, node, primary.Server.Host, primary.Server.Port),
@@ -81,6 +85,19 @@ func nextTimeline(rec *state.Record, obs state.Observed) pg.Timeline {
 		}
 	}
 	return last + 1
+}
+
+// mayHideTimeline reports whether a promotable cascading standby may be on a timeline that no report shows. It would
+// have followed its upstream through a manual promotion, and both nodes would be unreachable.
+func mayHideTimeline(rec *state.Record, obs state.Observed, in state.FailoverInput) bool {
+	unreachable, cascaded := 0, false
+	for _, n := range in.Nodes {
+		if !obs.Nodes[n.Node].Reachable {
+			unreachable++
+			cascaded = cascaded || n.CanBeChosen() && rec.Assignments[n.Node].Data.CascadeTimeline != 0
+		}
+	}
+	return cascaded && unreachable >= 2
 }
 
 // canFollow reports whether n can stream from the chosen node without being rewound.

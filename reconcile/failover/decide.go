@@ -217,7 +217,7 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 		}
 		setReplay(&candidate, rec, view.Report)
 		usableStandby := view.Running() && server.Recovery && data.SystemID == rec.SystemID && !rec.PredatesRestore(data)
-		candidate.Promised = candidate.NeedsRewind || usableStandby
+		candidate.Promised = candidate.NeedsRewind || usableStandby && !rec.Assignments[n.Name].HasUnverifiedTimeline(server)
 		if n.Name == rec.Primary && !neverPromoted || !candidate.Promised {
 			continue
 		}

@@ -13,6 +13,9 @@ import (
 // promiseTimeout is how long a failover waits for the promises of reachable standbys.
 const promiseTimeout = 5 * time.Second
 
+// unverifiedTimeline describes state.Assignment.HasUnverifiedTimeline.
+const unverifiedTimeline = "it has followed another standby to a timeline that may come from a manual promotion"
+
 // GatherInput collects everything that ChoosePrimary depends on. A failover must be in progress.
 func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 	f := rec.Failover
@@ -81,6 +84,10 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		c.NotPromisedReason = "it has no usable data directory"
 	case r.Server.State == pg.ServerRunning && !r.Server.Recovery:
 		c.NotPromisedReason = "its PostgreSQL is not running as a standby"
+	case assigned.HasUnverifiedTimeline(r.Server):
+		c.Reachable, c.NotPromisedReason = false, unverifiedTimeline
+	case assigned.AwaitsDelay(r.Server) && !r.Server.AllWALRead && !assigned.FinishesReplay():
+		c.Reachable, c.NotPromisedReason = false, "it is delayed, and has not read all of its WAL yet"
 	case detached && r.HasWritten(assigned) && isRestartingStuck(assigned, r):
 		// No process that had an upstream is left, and the configuration files name none.
 		c.Promised, c.Timeline, c.LSN = true, max(c.Timeline, r.StuckRestart.Timeline), max(c.LSN, r.StuckRestart.LSN)

@@ -243,6 +243,9 @@ func (p *previewer) invalidTarget() string {
 			"promoted: name another node", p.target)
 	case n.Witness:
 		return fmt.Sprintf("node %s is a witness and holds no data: name one of %s", p.target, strings.Join(p.possibleTargets(), ", "))
+	case n.Delay != 0:
+		return fmt.Sprintf("node %s is a delayed standby, so it is never promoted: remove its delay from the spec, "+
+			"which makes it replay all WAL, or name another node", p.target)
 	case n.Priority == 0:
 		return fmt.Sprintf("the priority of node %s is 0, so it is never promoted: raise it in the spec, or name another node", p.target)
 	case !member:
@@ -283,6 +286,8 @@ func (p *previewer) promiseBlocker(view state.NodeView, assigned state.Assignmen
 		return fmt.Sprintf("its PostgreSQL is %s", r.Server.State)
 	case !r.Server.Recovery:
 		return "its PostgreSQL is not running as a standby"
+	case assigned.HasUnverifiedTimeline(r.Server):
+		return unverifiedTimeline
 	case p.Kind == state.KindSwitchover && assigned.StopReceiver:
 		return state.ReplicationStopped
 	case p.Kind == state.KindSwitchover && !replicates(p.rec, p.obs, assigned.Node):

@@ -44,11 +44,14 @@ func restartPending(rec *state.Record, obs state.Observed, node string) bool {
 		(view.Running() || assigned.Restart == assigned.Serial)
 }
 
-// replicates reports whether both a standby and the primary report their replication connection. The standby's report
-// alone may predate a restart of the primary.
+// replicates reports whether both ends report each replication connection between the primary and a standby. The
+// standby's report alone may predate a restart of the primary.
 func replicates(rec *state.Record, obs state.Observed, node string) bool {
-	assigned := rec.Assignments[node]
+	assigned, sender := rec.Assignments[node], rec.SenderOf(node)
+	if assigned.Cascaded() && !replicates(rec, obs, sender) {
+		return false
+	}
 	// An adopted standby keeps its original application_name until it reconnects.
-	sent := assigned.Adoption() != nil || obs.Nodes[rec.Primary].Report.Server.SendsTo(node)
+	sent := assigned.Adoption() != nil || obs.Nodes[sender].Report.Server.SendsTo(node)
 	return sent && obs.Nodes[node].StreamingFrom(assigned.Upstream())
 }

@@ -167,6 +167,10 @@ func standbyPosition(rec *state.Record, obs state.Observed, n spec.Node) (state.
 	switch {
 	case view.Running() && server.AllWALRead && !server.Receiver.Streaming():
 		return position, positionFinal
+	case assigned.Cascaded() && view.StreamingFrom(assigned.Upstream()):
+		return position, positionFinal // it receives only WAL that its upstream has, which is checked too
+	case assigned.AwaitsDelay(server):
+		return position, positionFinal
 	case view.Running() && n.ID != 0 && !rec.Topology().MayPromote(n) && r.NotStreamingFor > promiseTimeout:
 		return position, positionFinal // it confirms no commits, and its replay may be delayed for hours
 	case r.Problem != nil, r.NotStreamingFor > promiseTimeout:

@@ -106,23 +106,16 @@ func (l *Leader) Observed() state.Observed {
 	return obs
 }
 
-// PrimaryWAL returns, from the primary's latest report, the restart_lsn of each physical replication slot and the end
-// of WAL. Slots that have never reserved WAL are left out. Both results are empty if there is no such report.
+// PrimaryWAL returns the result of state.Reports.SlotPositions, and the end of WAL in the primary's latest report. Both
+// are empty if there is no such report.
 func (l *Leader) PrimaryWAL() (slots map[string]pg.LSN, end pg.LSN) {
-	o, primary := l.observer.Load(), l.cfg.Store.Record().Primary
+	o, rec, now := l.observer.Load(), l.cfg.Store.Record(), time.Now()
 	if o == nil {
 		return nil, 0
 	}
 	o.mu.Lock()
-	server := o.reports.Latest(primary, time.Now()).Report.Server
-	o.mu.Unlock()
-	slots = map[string]pg.LSN{}
-	for _, s := range server.Slots {
-		if s.WALStatus != "" {
-			slots[s.Name] = s.RestartLSN
-		}
-	}
-	return slots, server.LSN
+	defer o.mu.Unlock()
+	return o.reports.SlotPositions(rec, now), o.reports.Latest(rec.Primary, now).Report.Server.LSN
 }
 
 // Plan returns the plan that would make the cluster match the desired spec.

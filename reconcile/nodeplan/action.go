@@ -299,12 +299,12 @@ func startServer(a state.Assignment, host HostState) Action {
 	case a.Role() == state.RoleStandby && state.NeedsRewind(a, host.Data) && host.ManuallyPromoted != nil:
 		return Action{
 			Kind: ActFail, Step: state.StepRewind,
-			Reason: state.DescribeManualPromotion(a.Node, a.Upstream().Node, *host.ManuallyPromoted, false),
+			Reason: state.DescribeManualPromotion(a.Node, a.Primary().Node, *host.ManuallyPromoted, false),
 		}
 	case a.Role() == state.RoleStandby && state.NeedsRewind(a, host.Data):
 		return Action{
 			Kind: ActRewind, Step: state.StepRewind,
-			Reason: "its data may have writes that node " + a.Upstream().Node + " does not have",
+			Reason: "its data may have writes that node " + a.Primary().Node + " does not have",
 		}
 	case host.mustWrite(a) || len(host.Drift) > 0 || a.Role() == state.RoleStandby && !host.Data.Standby:
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the server is about to start"}
@@ -330,7 +330,7 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	case a.Duty.Follow.Rewind && host.Data.RewoundForTerm != a.Term:
 		return Action{
 			Kind: ActStop, Step: state.StepRewind,
-			Reason: "it has received WAL that node " + a.Upstream().Node + " does not have",
+			Reason: "it has received WAL that node " + a.Primary().Node + " does not have",
 		}
 	case restartsStuck(a, host) && host.mustWrite(a): // it must not start again with its previous upstream
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}

@@ -26,12 +26,15 @@ func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Durati
 // LacksStream reports whether a server runs as a standby and receives no WAL. A standby that is not yet consistent
 // cannot be queried. For such a standby, the result is false while it replays local WAL, and true once it waits for
 // WAL, which its upstream may no longer have.
+//
+// The result is also false while a standby awaits its delay. If it fetched WAL then, it would always find the next
+// segment in the archive and never stream again, and its slots would retain WAL forever.
 func LacksStream(a state.Assignment, s pg.Server) bool {
 	switch s.State {
 	case pg.ServerStarting:
 		return a.Role() == state.RoleStandby && s.AwaitedWAL != 0
 	case pg.ServerRunning:
-		return s.Recovery && !s.Receiver.Streaming()
+		return s.Recovery && !s.Receiver.Streaming() && !a.AwaitsDelay(s)
 	}
 	return false
 }

@@ -58,6 +58,9 @@ func convert(a state.Assignment, host HostState) (next Action, decided bool) {
 		if stopped && a.Detached() && host.Data.Checkpoint < task.Checkpoint && !host.Data.WasPrimary() {
 			return Action{}, false // start it, so that it replays its local WAL
 		}
+		if !stopped && a.Delay != 0 && a.FinishesReplay() && host.AppliedSerial < a.Serial {
+			return Action{}, false // its configuration must suspend the delay first
+		}
 		return upgradeAction(ActStopForUpgrade, "the cluster is being upgraded"), true
 	case !stopped:
 		return upgradeAction(ActStop, "no server may run in this phase of the upgrade"), true

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // HostValues has the host-specific parts of the configuration. Agents add them when they write the files.
@@ -117,8 +118,11 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 	if archivesWAL(a) {
 		settings[archiveCommandSetting], settings["restore_command"] = host.ArchiveCommand, host.RestoreCommand
 	}
+	if a.Delay != 0 {
+		settings[spec.DelayParameter] = fmt.Sprintf("%dms", a.Delay.Std().Milliseconds())
+	}
 	if a.FinishesReplay() || a.Role() == state.RolePrimary && a.Grant.PromoteLSN != 0 {
-		delete(settings, "recovery_min_apply_delay")
+		delete(settings, spec.DelayParameter)
 	}
 	if a.KeepsOwnHistory() {
 		// The archive may have WAL and timelines that other nodes have written since. This
@@ -181,8 +185,17 @@ func peerLine(role string) string { return "local all " + role + " peer map=" + 
 
 // UpstreamConninfo returns the parameters with which a role connects from a standby to its upstream.
 func UpstreamConninfo(a state.Assignment, role, caFile string, known Addresses) pg.Conninfo {
-	info := pg.NodeConninfo(a.Upstream().Host, a.Upstream().Port, role)
-	info.SetAddresses(known[a.Upstream().Host])
+	return conninfoTo(a.Upstream(), a, role, caFile, known)
+}
+
+// PrimaryConninfo is like UpstreamConninfo, but connects to the primary even from a cascading standby.
+func PrimaryConninfo(a state.Assignment, role, caFile string, known Addresses) pg.Conninfo {
+	return conninfoTo(a.Primary(), a, role, caFile, known)
+}
+
+func conninfoTo(server *state.Upstream, a state.Assignment, role, caFile string, known Addresses) pg.Conninfo {
+	info := pg.NodeConninfo(server.Host, server.Port, role)
+	info.SetAddresses(known[server.Host])
 	if a.TLS >= state.TLSVerified {
 		info.VerifyServer(cmp.Or(a.TLSCAFile, caFile))
 	}

@@ -86,7 +86,7 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 	if len(c.Repositories) > 0 && c.Postgres.Version >= pg.WALSummaryMajor {
 		s[SummarizeSetting] = "on" // on every node, because any node may be the source of the next incremental backup
 	}
-	setForSlots(s, c)
+	setForSlots(s, c, n)
 	libraries = addedLibraries(c, n, libraries)
 	setDefaultsForLibraries(s, c, n, libraries)
 	// PostgreSQL ignores the case of names. Parameters of the node override those of the cluster.

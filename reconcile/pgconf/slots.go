@@ -21,12 +21,12 @@ const (
 )
 
 // setForSlots adds the settings that the spec's logical slots require. Slot synchronization requires
-// hot_standby_feedback.
-func setForSlots(settings map[string]string, c *spec.Cluster) {
+// hot_standby_feedback, with which a delayed standby would hold back VACUUM for the length of its delay.
+func setForSlots(settings map[string]string, c *spec.Cluster, n spec.Node) {
 	if c.HasLogicalSlots() {
 		settings[walLevelSetting] = logicalLevel
 	}
-	if c.SyncsSlots() {
+	if c.SyncsSlots() && n.Delay == 0 {
 		settings[syncSlotsSetting], settings[feedbackSetting] = "on", "on"
 	}
 }

@@ -45,7 +45,10 @@ func NewReaders(c *spec.Cluster, node string) Readers {
 
 // delayed reports whether a node is a delayed standby.
 func delayed(c *spec.Cluster, n spec.Node) bool {
-	const name = "recovery_min_apply_delay"
+	if n.Delay != 0 {
+		return true
+	}
+	const name = spec.DelayParameter
 	delay := c.Parameter(n, name)
 	setting, known := pg.LookupSetting(name, c.Postgres.Version)
 	return delay != "" && (!known || !setting.Equal(delay, "0"))

@@ -140,8 +140,8 @@ func (m *Model) applyAssignment(a state.Assignment) {
 	r.Server.AllWALRead = true
 	if a.Role() == state.RolePrimary {
 		r.UsedStartPermit, r.SyncEffectiveLSN = a.Serial, lsn
-		r.Server.Senders = m.senders(a.Node)
 	}
+	r.Server.Senders = m.senders(a.Node)
 	if a.Upstream() != nil {
 		r.Server.Receiver = &pg.WALReceiver{
 			Status: "streaming", Host: a.Upstream().Host, Port: a.Upstream().Port, Slot: a.Upstream().Slot, Timeline: 1,

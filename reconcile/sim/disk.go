@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
@@ -16,6 +17,7 @@ const major = 15
 type walRecord struct {
 	timeline pg.Timeline
 	id       uint64
+	at       time.Duration // when it was written
 }
 
 // timelineStart is a timeline and the number of records that precede it.

@@ -33,7 +33,7 @@ func (h *host) begin(a state.Assignment, action nodeplan.Action) (problem string
 	case action.Kind == nodeplan.ActUpgrade, action.Kind == nodeplan.ActLink:
 		h.beginConversion(action.Kind)
 	case action.Kind == nodeplan.ActRewind:
-		if _, problem := h.w.copySource(h, a); problem != "" {
+		if _, problem := h.w.copySource(h, a, action.Kind); problem != "" {
 			return problem
 		}
 		h.disk.rewinding = true
@@ -143,7 +143,7 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 		h.restoreBackup(a)
 		return ""
 	}
-	up, problem := w.copySource(h, a)
+	up, problem := w.copySource(h, a, action.Kind)
 	if problem != "" {
 		if action.Kind == nodeplan.ActRewind {
 			d.rewinding = false // pg_rewind had not begun to write
@@ -175,11 +175,15 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 }
 
 // copySource returns the upstream from which a host can be cloned or rewound now, or an error message.
-func (w *World) copySource(h *host, a state.Assignment) (up *host, problem string) {
-	up = w.byAddress[a.Upstream().Host]
+func (w *World) copySource(h *host, a state.Assignment, kind nodeplan.ActionKind) (up *host, problem string) {
+	source := a.Primary()
+	if kind == nodeplan.ActClone {
+		source = a.Upstream()
+	}
+	up = w.byAddress[source.Host]
 	switch {
-	case up == nil, up.server == nil, !w.connected(h.name, up.name), !up.server.writable(),
-		parseNumber(up.server.settings[pgconf.PortSetting]) != uint64(a.Upstream().Port):
+	case up == nil, up.server == nil, !w.connected(h.name, up.name), source == a.Primary() && !up.server.writable(),
+		parseNumber(up.server.settings[pgconf.PortSetting]) != uint64(source.Port):
 		return nil, "the upstream does not respond"
 	case !up.disk.hasReplicationRole, !up.server.accepts(h.addr, a.TLS >= state.TLSVerified):
 		return nil, "the upstream does not accept the replication role"

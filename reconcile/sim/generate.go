@@ -45,6 +45,9 @@ func (g *Generator) addNode(c *spec.Cluster) {
 	if g.random.IntN(8) == 0 {
 		n.Witness, n.Priority = true, 100
 	}
+	if len(c.Nodes) > 0 {
+		n.Site = c.Nodes[len(c.Nodes)-1].Site
+	}
 	c.Nodes = append(c.Nodes, n)
 }
 

@@ -73,7 +73,10 @@ func (w *World) isServing(h *host) bool {
 	if h.server == nil || !h.server.running {
 		return false
 	}
-	up := w.byName[w.Record.Primary]
+	if w.Record.Assignments[h.name].Delay != 0 {
+		return true // it streams only after its delay
+	}
+	up := w.byName[w.Record.SenderOf(h.name)]
 	return !h.server.recovery || h.server.receiver != nil || up == nil || up.server == nil
 }
 

@@ -61,6 +61,12 @@ func parseNode(word string, position int) (spec.Node, error) {
 			n.Ports.API = number
 		case "id":
 			n.ID = number
+		case "site":
+			n.Site, err = value, nil
+		case "upstream":
+			n.Upstream, err = value, nil
+		case "delay":
+			n.Priority, err = 0, n.Delay.UnmarshalText([]byte(value))
 		case "dir":
 			n.DataDir, err = value, nil
 		default:

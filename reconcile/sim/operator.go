@@ -169,6 +169,7 @@ func (w *World) changeSettings(*host) {
 // rejected.
 func (w *World) acceptFrom(h *host, next *spec.Cluster, what string) {
 	rec := h.appliedRecord()
+	repairTree(next)
 	if len(reconcile.Rejections(rec, next)) > 0 || next.Replication.Mode == spec.ModeQuorum && next.Replication.SyncStandbys < 1 {
 		return
 	}

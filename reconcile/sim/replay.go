@@ -88,6 +88,7 @@ func (h *host) replay() {
 	if h.disk.damaged > s.replayed {
 		limit = h.disk.damaged - 1
 	}
+	limit = h.dueUpTo(limit)
 	switch {
 	case s.paused, s.stuckSince != 0:
 	case !h.slowReplay:

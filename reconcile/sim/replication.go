@@ -92,6 +92,7 @@ func (w *World) connectReceiver(h *host) {
 	s.senders = append(slices.DeleteFunc(s.senders, func(o *sender) bool { return o.standby == h.name }), x)
 	r := &receiver{from: up, upstream: want, server: s, sender: x, diverged: !canFollow(&h.disk, &up.disk)}
 	h.server.receiver = r
+	w.checkTree(h)
 	if !r.diverged {
 		w.checkConnection(h, up)
 	}

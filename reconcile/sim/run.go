@@ -208,7 +208,7 @@ func (w *World) reportInOrder() {
 // Observed returns the leader's observations.
 func (w *World) Observed() state.Observed { return w.electedLeader().observed() }
 
-// converged reports whether there is a primary, all other nodes stream from it, and a leader with a
+// converged reports whether there is a primary, all other nodes stream as assigned, and a leader with a
 // quorum has nothing left to do outside of maintenance windows.
 func (w *World) converged() bool {
 	rec := w.Record
@@ -221,7 +221,7 @@ func (w *World) converged() bool {
 		if n.Witness || h == p {
 			continue
 		}
-		if h.server == nil || h.server.receiver == nil || h.server.receiver.from != p {
+		if h.server == nil || h.server.receiver == nil || h.server.receiver.from.name != rec.SenderOf(n.Name) {
 			return false
 		}
 	}

@@ -95,7 +95,8 @@ func (h *host) startServer(a state.Assignment) {
 		d.beyondDamage = len(d.wal)
 		d.cutAtDamage()
 	}
-	s.replayed = d.flushed
+	h.server = s
+	s.replayed = h.dueUpTo(d.flushed)
 	if h.replayHangsAgain && s.recovery {
 		s.stuckSince, s.replayed = s.startedAt, max(d.flushed-1, 0)
 	}
@@ -105,7 +106,6 @@ func (h *host) startServer(a state.Assignment) {
 	case d.controlState != "shut down":
 		d.controlState = "in crash recovery"
 	}
-	h.server = s
 }
 
 // reload rereads the configuration files. Settings that require a restart keep their values.
@@ -235,7 +235,7 @@ func (w *World) runOrphans(h *host) {
 // append writes and flushes one WAL record, and returns its position.
 func (w *World) append(h *host) int {
 	w.writes++
-	h.disk.wal = append(h.disk.wal, walRecord{h.disk.timeline(), w.writes})
+	h.disk.wal = append(h.disk.wal, walRecord{h.disk.timeline(), w.writes, w.now})
 	h.disk.flushed = len(h.disk.wal)
 	return h.disk.flushed
 }
@@ -329,6 +329,9 @@ func (h *host) probeServer() pg.Server {
 	out.Binaries = h.binaries()
 	if s.recovery {
 		h.probeReplay(&out)
+		for i, slot := range out.Slots {
+			out.Slots[i].Active = slices.ContainsFunc(s.senders, func(x *sender) bool { return x.slot == d.slots[slot.Name] })
+		}
 	}
 	if len(d.history) > 1 && !s.recovery {
 		out.SwitchPoint = lsn(d.history[len(d.history)-1].at)

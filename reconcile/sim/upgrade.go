@@ -152,7 +152,7 @@ func (h *host) convert(a state.Assignment, kind nodeplan.ActionKind) (problem st
 		w.writes++
 		u.bundle = &disk{
 			state: pg.DirCluster, version: a.Upgrade().To.Version, systemID: pg.SystemID(8000 + w.writes),
-			wal: slices.Clip(append(u.bundleFrom, walRecord{1, w.writes})), flushed: len(u.bundleFrom) + 1,
+			wal: slices.Clip(append(u.bundleFrom, walRecord{1, w.writes, w.now})), flushed: len(u.bundleFrom) + 1,
 			oldest: len(u.bundleFrom), history: []timelineStart{{1, 0}}, hasReplicationRole: true,
 			controlState: "shut down", checkpoint: lsn(len(u.bundleFrom)),
 		}

@@ -105,6 +105,8 @@ type Config struct {
 	DropUndeclaredSlots bool `json:"drop_undeclared_slots,omitempty"`
 	// StopReceiver is set if an operator has stopped the node's replication, so that it has no primary_conninfo.
 	StopReceiver bool `json:"stop_receiver,omitempty"`
+	// Delay is the time by which a delayed standby postpones the replay of each commit; zero for other nodes.
+	Delay spec.Duration `json:"delay,omitempty"`
 }
 
 // VerifiesServers reports whether there are data nodes, and all of them have reached TLSVerified.
@@ -147,10 +149,9 @@ type Upstream struct {
 	Slot string `json:"slot"`
 }
 
-// UpstreamOf returns the upstream of a standby, given the primary and the address at which it accepts connections. The
-// upstream is always the primary: ram has no cascading replication. CONTRIBUTING.md lists the code that relies on that.
-func UpstreamOf(standby, primary, host string, port int) *Upstream {
-	return &Upstream{Node: primary, Host: host, Port: port, Slot: pg.SlotName(standby)}
+// UpstreamOf returns the upstream of a standby, given that node and the address at which it accepts connections.
+func UpstreamOf(standby, node, host string, port int) *Upstream {
+	return &Upstream{Node: node, Host: host, Port: port, Slot: pg.SlotName(standby)}
 }
 
 // IsCanceledRestore reports whether the data directory of a primary comes from a restore that was canceled while the

@@ -3,6 +3,8 @@ package state
 import (
 	"errors"
 	"fmt"
+
+	"github.com/ramhq/ram/pg"
 )
 
 // Data is the desired state of a node's data directory.
@@ -12,6 +14,9 @@ type Data struct {
 	Source     DataSource `json:"source,omitzero"`
 	Origin     DataOrigin `json:"origin,omitzero"`
 	State      DataState  `json:"state,omitempty"`
+	// CascadeTimeline is the primary's timeline at the time when the node was assigned another standby as its upstream.
+	// It is zero once the node's WAL is known to be the primary's again. See Assignment.HasUnverifiedTimeline.
+	CascadeTimeline pg.Timeline `json:"cascade_timeline,omitempty"`
 
 	// The remaining fields concern the directory that is replaced.
 

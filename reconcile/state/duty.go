@@ -51,6 +51,10 @@ type Primary struct {
 type Follow struct {
 	// Upstream is the server from which the standby is cloned and replicates. It is required.
 	Upstream *Upstream `json:"upstream"`
+	// Primary is the primary if Upstream is another standby, and otherwise nil.
+	Primary *Upstream `json:"primary,omitempty"`
+	// Bypassed is a working standby from which this one has recently failed to stream; empty for none.
+	Bypassed string `json:"bypassed,omitempty"`
 	// Rewind is set if the standby has WAL beyond the point where its upstream's timeline began.
 	Rewind bool `json:"rewind,omitempty"`
 	// FinishReplay is set if commits wait for the standby; see Assignment.FinishesReplay.

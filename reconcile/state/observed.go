@@ -293,13 +293,16 @@ type NodeView struct {
 	// SinceReport is the time since the last report or, before the first one, since the leader was
 	// elected.
 	SinceReport time.Duration `json:"since_report_ns"`
-	// NotSentWALFor is how long the primary has run without sending WAL to the node. It distinguishes a lost
+	// NotSentWALFor is how long the primary has run while no server sent WAL to the node. It distinguishes a lost
 	// standby from one that has yet to reconnect, for example after a restart of the primary. It is zero while the
 	// primary does not run.
 	NotSentWALFor time.Duration `json:"not_sent_wal_for_ns,omitempty"`
 	// StreamingFor is the time from the first to the latest of the node's consecutive reports with a streaming WAL
 	// receiver. It is zero while the node does not stream.
 	StreamingFor time.Duration `json:"streaming_for_ns,omitempty"`
+	// BehindFor is the age of the oldest WAL that the node has not received, as of the primary's last report. It does
+	// not exceed the duration of the leadership, and is zero in a cluster without sites.
+	BehindFor time.Duration `json:"behind_for_ns,omitempty"`
 	// CatchUpLSN is a WAL position for the node to catch up to. It is the end of the primary's WAL in the primary's
 	// first report after the node began to stream with its current server and assignment. It is zero before that
 	// report, and while the node does not stream.
@@ -398,10 +401,14 @@ func (v NodeView) StreamingFrom(upstream *Upstream) bool {
 }
 
 // Follows reports whether a standby replicates as assigned: it streams from its upstream, or does not stream if an
-// operator has stopped its replication.
+// operator has stopped its replication. A delayed standby also counts while it replays the WAL that it had before its
+// upstream changed or its connection ended.
 func (v NodeView) Follows(a Assignment) bool {
 	if a.StopReceiver {
 		return v.Running() && v.Report.Server.Recovery && !v.Report.Server.Receiver.Streaming()
+	}
+	if s := v.Report.Server; a.Delay != 0 && a.Upstream() != nil {
+		return v.Running() && (s.Receiver.Streaming() || a.AwaitsDelay(s))
 	}
 	return v.StreamingFrom(a.Upstream())
 }
@@ -425,14 +432,16 @@ func (o Observed) NeedsRestartToStream(rec *Record, node string) bool {
 // connection.
 const receiverHangLimit = 15 * time.Second
 
-// ReceiverHangs reports whether a standby still shows a connection that the primary has long since closed. A new
-// connection does not count, because the primary's report may be older.
+// ReceiverHangs reports whether a standby still shows a connection that its upstream has long since closed. A new
+// connection does not count, because the upstream's report may be older.
 func (o Observed) ReceiverHangs(rec *Record, standby string) bool {
-	s, p := o.Nodes[standby], o.Nodes[rec.Primary]
+	sender := rec.SenderOf(standby)
+	s, p := o.Nodes[standby], o.Nodes[sender]
 	if a := rec.Assignments[standby]; a.KeepsOriginalUpstream() || a.Release() != nil {
 		return false // it may replicate under another application name
 	}
-	if !p.Running() || p.Report.Server.Recovery || s.StreamingFor <= receiverHangLimit {
+	promoting := sender == rec.Primary && p.Report.Server.Recovery
+	if !p.Running() || promoting || s.StreamingFor <= receiverHangLimit {
 		return false
 	}
 	return !p.Report.Server.SendsTo(standby) && s.NotSentWALFor-p.SinceReport > receiverHangLimit

@@ -16,6 +16,7 @@ type Reports struct {
 
 	nodes    map[string]*nodeReports
 	lastSent map[string]time.Time // by application name, the last report that had a walsender for a standby
+	written  walHistory
 }
 
 // nodeReports is the latest report of a node, and the history of the server in that report.
@@ -48,6 +49,9 @@ func (rs *Reports) Add(r Report, at time.Time) {
 	}
 	if !acceptsWrites(r.Server) {
 		return
+	}
+	if r.Server.LSN != 0 {
+		rs.written.add(r.Server.LSN, at)
 	}
 	for _, n := range rs.nodes {
 		if n.latest.Server.Receiver.Streaming() && n.catchUpWith != r.Node {
@@ -104,6 +108,9 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 			if n.catchUpWith == rec.Primary {
 				v.CatchUpLSN = n.catchUpLSN
 			}
+		}
+		if primary != nil && rec.ActiveSite != "" {
+			v.BehindFor = rs.written.ageAfter(ReceivedLSN(name, v, primary.latest.Server), primary.at)
 		}
 		views[name] = v
 	}

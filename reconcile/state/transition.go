@@ -337,6 +337,9 @@ func (r *Record) assign(a Assignment) error {
 	if a.Duty.Kind == DutyPrimary && a.Node != r.Primary {
 		return fmt.Errorf("%w: node %s is not the primary", ErrStale, a.Node)
 	}
+	if r.closesCycle(a) {
+		return fmt.Errorf("%w: node %s receives its WAL through node %s", ErrStale, a.Upstream().Node, a.Node)
+	}
 	a.HBA = Intern(a.HBA, r.Assignments[r.Primary].HBA)
 	r.Assignments = withEntry(r.Assignments, a.Node, a)
 

@@ -35,7 +35,7 @@ type StandbyStatus struct {
 	// Stopped is set if an operator has stopped the replication.
 	Stopped bool `json:"stopped"`
 	// LagBytes is how much of the primary's WAL the standby has not received. LagSeconds is the replay lag of recent
-	// WAL; zero if there was none. Both are -1 if unknown.
+	// WAL, relative to Upstream; zero if there was none. Both are -1 if unknown.
 	LagBytes   int64   `json:"lag_bytes"`
 	LagSeconds float64 `json:"lag_seconds"`
 	// ReplayLagBytes is how much of the primary's WAL the standby has not replayed, including LagBytes; -1 if that is not known.
@@ -66,7 +66,7 @@ func ReplicationOf(rec *state.Record, obs state.Observed, s Status) Replication 
 		case n.Name == rec.Primary:
 			r.LSN = n.LSN
 		case n.Role != state.RoleWitness:
-			r.Standbys = append(r.Standbys, standbyStatus(n, rec, obs.Nodes[n.Name].Report.Server, primary))
+			r.Standbys = append(r.Standbys, standbyStatus(n, rec, obs))
 		}
 	}
 	for _, slot := range primary.Slots {
@@ -78,7 +78,8 @@ func ReplicationOf(rec *state.Record, obs state.Observed, s Status) Replication 
 	return r
 }
 
-func standbyStatus(n NodeStatus, rec *state.Record, server, primary pg.Server) StandbyStatus {
+func standbyStatus(n NodeStatus, rec *state.Record, obs state.Observed) StandbyStatus {
+	server := obs.Nodes[n.Name].Report.Server
 	s := StandbyStatus{
 		Node: n.Name, Receiver: "stopped", LSN: n.LSN, LagBytes: -1, LagSeconds: -1, Sync: n.Sync, Healthy: n.Healthy, Reason: n.Reason,
 		ReplayPaused: server.ReplayPaused, ReplayLagBytes: -1,
@@ -100,9 +101,9 @@ func standbyStatus(n NodeStatus, rec *state.Record, server, primary pg.Server) S
 	if n.LSN != "" {
 		s.LagBytes, s.ReplayLagBytes = n.LagBytes, n.ReplayLagBytes
 	}
-	i := slices.IndexFunc(primary.Senders, func(sender pg.WALSender) bool { return sender.Application == pg.ApplicationName(n.Name) })
-	if i >= 0 {
-		s.LagSeconds = primary.Senders[i].ReplayLag.Seconds()
+	senders := obs.Nodes[rec.SenderOf(n.Name)].Report.Server.Senders
+	if i := slices.IndexFunc(senders, func(w pg.WALSender) bool { return w.Application == pg.ApplicationName(n.Name) }); i >= 0 {
+		s.LagSeconds = senders[i].ReplayLag.Seconds()
 	}
 	return s
 }

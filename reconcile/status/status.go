@@ -29,6 +29,8 @@ type Status struct {
 	Timeline  pg.Timeline  `json:"timeline"`
 	Nodes     []NodeStatus `json:"nodes"`
 
+	// Sites are the sites of the spec, sorted by name.
+	Sites []SiteStatus `json:"sites,omitempty"`
 	// Source is the state of the Git source; nil if the cluster follows none.
 	Source *gitsync.Status `json:"source,omitempty"`
 	// Scheduled is the switchover that begins at a given time; nil for none.
@@ -106,6 +108,10 @@ type NodeStatus struct {
 	LagBytes int64  `json:"lag_bytes"`
 	// ReplayLagBytes is how much of the primary's WAL a standby has not replayed, including LagBytes; -1 if unknown.
 	ReplayLagBytes int64 `json:"replay_lag_bytes"`
+	// Upstream is the node from which a standby is assigned to receive WAL; empty for none.
+	Upstream string `json:"upstream,omitempty"`
+	// DelaySeconds is the delay of a delayed standby; zero for other nodes.
+	DelaySeconds float64 `json:"delay_seconds,omitempty"`
 	// ReplayPaused is set if WAL replay is paused on a standby.
 	ReplayPaused bool `json:"replay_paused,omitempty"`
 	// ReplayWait is why replay has not advanced for at least 3 s; empty if it advances or waits for more WAL.
@@ -168,6 +174,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	for _, n := range statusNodes(rec) {
 		view := obs.Nodes[n.Name]
 		node := nodeStatus(n, rec, obs, raft)
+		node.addReplication(rec, obs)
 		if outdated := outdatedReason(node, rec, obs); outdated != "" && node.Healthy {
 			node.Healthy, node.Reason = false, outdated
 		}
@@ -192,6 +199,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	}
 	s.Failover, s.Operations = failoverStatus(rec, obs, raft), rec.ActiveOperations()
 	s.ReportedDrift = reportedDrift(rec, obs)
+	s.Sites = sitesOf(rec, obs)
 	s.Backups = backupStatus(rec, obs)
 	s.SyncStandbys = syncStandbys(rec, obs)
 	if raft.HasQuorum {
@@ -201,6 +209,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
 		backupWarnings(rec, obs, s.Backups))
 	s.Warnings = slices.Concat(s.Warnings, hostNameWarnings(obs), stallWarnings(rec, obs), reportedWarnings(obs))
+	s.Warnings = append(s.Warnings, bypassWarnings(rec, s.Nodes)...)
 	s.Warnings = slices.Concat(s.Warnings, s.ConditionWarnings(), overrideWarnings(rec, obs), s.Upgrade.warnings())
 	switch {
 	case !healthy || len(plan.Blocked) > 0:
@@ -295,6 +304,9 @@ func nodeStatus(n spec.Node, rec *state.Record, obs state.Observed, raft RaftSta
 		s.Healthy = assigned.Role() == state.RolePrimary
 	case state.RoleStandby:
 		s.Healthy = assigned.Role() == state.RoleStandby && view.StreamingFrom(assigned.Upstream())
+		if assigned.Delay != 0 && !assigned.StopReceiver {
+			s.Healthy = view.Follows(assigned)
+		}
 	}
 	s.Healthy = s.Healthy && r.Data.State != pg.DirUnknown
 	if !s.Healthy && s.Reason == "" {
@@ -321,7 +333,10 @@ const reportLimit = 3 * time.Second
 // a standby.
 func outdatedReason(node NodeStatus, rec *state.Record, obs state.Observed) string {
 	age, silence := obs.Nodes[node.Name].SinceReport, obs.Primary.SinceContact
-	primary := obs.Nodes[rec.Primary]
+	assigned, sender, name := rec.Assignments[node.Name], obs.Nodes[rec.SenderOf(node.Name)], "primary "+rec.Primary
+	if assigned.Cascaded() {
+		name = "standby " + assigned.Upstream().Node
+	}
 	switch {
 	case age > reportLimit:
 		return fmt.Sprintf("its last report is %s old", spec.Duration(age.Round(100*time.Millisecond)))
@@ -329,9 +344,12 @@ func outdatedReason(node NodeStatus, rec *state.Record, obs state.Observed) stri
 		return fmt.Sprintf("it has sent no heartbeat for %s", spec.Duration(silence.Round(10*time.Millisecond)))
 	case obs.Nodes[node.Name].Report.ReleasedTo != "": // a released standby replicates under another application name
 	case obs.ReceiverHangs(rec, node.Name):
-		return fmt.Sprintf("its WAL receiver hangs, and primary %s sends it no WAL: run ramctrl restart %s", rec.Primary, node.Name)
-	case node.Role == state.RoleStandby && primary.Running() && primary.SinceReport < age && !primary.Report.Server.SendsTo(node.Name):
-		return fmt.Sprintf("primary %s sends it no WAL", rec.Primary)
+		return fmt.Sprintf("its WAL receiver hangs, and %s sends it no WAL: run ramctrl restart %s", name, node.Name)
+	case node.Role != state.RoleStandby, assigned.Delay != 0:
+	case sender.Running() && sender.SinceReport < age && !sender.Report.Server.SendsTo(node.Name):
+		return name + " sends it no WAL"
+	case assigned.Cascaded() && obs.StreamLost(assigned.Upstream().Node, rec.Primary):
+		return fmt.Sprintf("its upstream, %s, receives no WAL", name)
 	}
 	return ""
 }

@@ -103,6 +103,11 @@ func postgresMembers(p *spec.Postgres) []member {
 }
 
 func nodeMembers(n *spec.Node) []member {
+	implyPriority := func(b *block, _ string) {
+		if n.Delay > 0 && !b.isSet("priority") {
+			n.Priority = 0
+		}
+	}
 	// spec.Cluster.Validate cannot distinguish an explicit default from an omitted attribute.
 	rejectDefaultPriority := func(b *block, _ string) {
 		if n.Witness && b.isSet("priority") && n.Priority == spec.DefaultPriority {
@@ -116,6 +121,8 @@ func nodeMembers(n *spec.Node) []member {
 		attr("zone", &n.Zone),
 		attr("site", &n.Site),
 		attr("priority", &n.Priority),
+		attr("upstream", &n.Upstream),
+		attr("delay", &n.Delay).checkedBy(implyPriority),
 		attr("data_dir", &n.DataDir),
 		attr("min_free_space", &n.MinFreeSpace),
 		attr("witness", &n.Witness).checkedBy(rejectDefaultPriority),

@@ -16,7 +16,7 @@ import (
 var plannerParts = [][]string{
 	{"doc", "plan", "fingerprint"},
 	{"changes", "revert", "objectchanges", "revisions"},
-	{"cluster", "cluster_backups", "cluster_data", "cluster_drift", "cluster_replication", "cluster_settings"},
+	{"cluster", "cluster_backups", "cluster_data", "cluster_drift", "cluster_replication", "cluster_settings", "cluster_tree"},
 	{"run"},
 	{"builder", "window"},
 	{"assignment"},

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"os"
@@ -8,6 +9,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/ramhq/ram/pg"
 )
 
 // standbyRejected matches the message that a standby logs if its primary is running but rejects the replication
@@ -28,6 +31,39 @@ func (c *Cluster) RejectedStandbys(nodes ...string) (count int) {
 		})
 	}
 	return count
+}
+
+const streamingClients = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'"
+
+// Downstream returns the sorted application names of the clients that stream from the primary, or from a standby that
+// the status shows as an upstream. It returns an error if a query fails.
+func (c *Cluster) Downstream(primary string) ([]string, error) {
+	senders := map[string]bool{primary: true}
+	s, _ := c.Status()
+	for _, n := range s.Nodes {
+		senders[cmp.Or(n.Upstream, primary)] = true
+	}
+	var all []string
+	for node := range senders {
+		names, err := Column[string](c, node, streamingClients)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, names...)
+	}
+	slices.Sort(all)
+	return all, nil
+}
+
+// AwaitUpstream waits until the server of upstream streams to each of the standbys.
+func (c *Cluster) AwaitUpstream(upstream string, standbys ...string) {
+	c.t.Helper()
+	for _, name := range standbys {
+		c.Until(fmt.Sprintf("node %s streams from node %s", name, upstream), func() bool {
+			names, _ := Column[string](c, upstream, streamingClients)
+			return slices.Contains(names, pg.ApplicationName(name))
+		})
+	}
 }
 
 // ReplicationSlots returns the names of a node's permanent slots other than ram's own, sorted and separated by spaces.

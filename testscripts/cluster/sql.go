@@ -138,9 +138,9 @@ func (c *Cluster) checkServers(s status.Status, sessions map[string]*Session) {
 			// The status is based on the standbys' reports, so check pg_stat_replication on the primary too. A standby
 			// that ram does not manage may be connected as well.
 			c.Until("the primary streams to every standby", func() bool {
-				got := session.Query(`SELECT application_name FROM pg_stat_replication
-					WHERE state = 'streaming' AND application_name LIKE 'ram\_%' ORDER BY 1`)
-				return slices.Equal(got, standbys)
+				got, err := c.Downstream(name)
+				got = slices.DeleteFunc(got, func(application string) bool { return !strings.HasPrefix(application, "ram_") })
+				return err == nil && slices.Equal(got, standbys)
 			})
 		}
 		got := session.Query(`SELECT CASE WHEN pg_is_in_recovery() THEN 'standby' ELSE 'primary' END || ':' ||

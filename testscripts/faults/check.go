@@ -119,8 +119,7 @@ func (c *Cluster) checkReplication(primary string) error {
 		}
 	}
 	slices.Sort(want)
-	got, err := cluster.Column[string](c.Cluster, primary,
-		"SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
+	got, err := c.Downstream(primary)
 	if err != nil || !slices.Equal(got, want) {
 		return fmt.Errorf("%v stream from the primary, want %v (query error: %v)", got, want, err)
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -18,6 +19,7 @@ type Net struct {
 	ports  map[netip.Addr]*port
 	faults map[string]*hostFaults
 	cut    map[link]bool
+	wans   map[link]*WAN
 
 	forwarders sync.WaitGroup
 }
@@ -47,7 +49,9 @@ type delayedPacket struct {
 
 // NewNet returns a network without hosts.
 func NewNet() *Net {
-	return &Net{ports: map[netip.Addr]*port{}, faults: map[string]*hostFaults{}, cut: map[link]bool{}}
+	return &Net{
+		ports: map[netip.Addr]*port{}, faults: map[string]*hostFaults{}, cut: map[link]bool{}, wans: map[link]*WAN{},
+	}
 }
 
 // attach connects a host and forwards its packets until its device is closed.
@@ -125,6 +129,10 @@ func (n *Net) route(p *port, packet []byte) (to *port, delay time.Duration) {
 	if lost(from.loss) || lost(at.loss) {
 		return nil, 0
 	}
+	if wan := n.wans[link{p.host, to.host}]; wan != nil {
+		wan.bytes.Add(int64(len(packet)))
+		return to, from.latency + wan.latency
+	}
 	return to, from.latency
 }
 
@@ -185,6 +193,29 @@ func (n *Net) Loss(host string, percent float64) {
 // Latency delays a host's outgoing packets, and hence each of its round trips.
 func (n *Net) Latency(host string, delay time.Duration) {
 	n.change(func() { n.of(host).latency = delay })
+}
+
+// WAN is the connection between two sites.
+type WAN struct {
+	latency time.Duration // in each direction
+	bytes   atomic.Int64
+}
+
+// Bytes returns the total size of the IP packets that have crossed the WAN in either direction.
+func (w *WAN) Bytes() int64 { return w.bytes.Load() }
+
+// AddWAN adds a round-trip time between two groups of hosts. It is not a fault, so Heal and Repair keep it. Use Split to
+// cut it.
+func (n *Net) AddWAN(one, other []string, roundTrip time.Duration) *WAN {
+	wan := &WAN{latency: roundTrip / 2}
+	n.change(func() {
+		for _, a := range one {
+			for _, b := range other {
+				n.wans[link{a, b}], n.wans[link{b, a}] = wan, wan
+			}
+		}
+	})
+	return wan
 }
 
 // Repair clears all faults of one host.

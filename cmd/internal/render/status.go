@@ -22,6 +22,8 @@ func Status(s status.Status, style Style) string {
 	var out strings.Builder
 	statusHeading(&out, s, style)
 	out.WriteString(statusNodes(s, style))
+	statusSites(&out, s.Sites, style)
+	statusTree(&out, s)
 	statusPoolers(&out, s, style)
 	statusBackups(&out, s.Backups, style)
 	statusProblems(&out, s, style)
@@ -161,6 +163,9 @@ func note(n status.NodeStatus) string {
 	if n.Activity != nil {
 		notes = append(notes, activity(*n.Activity))
 	}
+	if n.DelaySeconds > 0 {
+		notes = append(notes, "delayed by "+wholeSeconds(n.DelaySeconds))
+	}
 	if n.PendingRestart {
 		notes = append(notes, "settings need a restart")
 	}
@@ -248,6 +253,7 @@ func Overview(s status.Status, p reconcile.Plan, style Style) api.Overview {
 	var notes strings.Builder
 	statusOperations(&notes, s)
 	statusFailover(&notes, s, style)
+	statusSites(&notes, s.Sites, style)
 	statusPoolers(&notes, s, style)
 	statusProblems(&notes, s, style)
 	o.Notes, o.Plan = strings.Trim(notes.String(), "\n"), Plan(p, style)

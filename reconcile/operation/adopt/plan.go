@@ -397,11 +397,15 @@ func (p *planner) warnOfStandbysWithoutArchive() {
 // delayedStandby returns why a delayed standby would stall the adoption, or an empty string. After a restart,
 // PostgreSQL replays its local WAL before it connects to the primary, however long the delay is.
 func (p *planner) delayedStandby() string {
-	const name = "recovery_min_apply_delay"
+	const name = spec.DelayParameter
 	known, _ := pg.LookupSetting(name, p.Spec.Postgres.Version)
 	for _, n := range p.nodes {
 		delay := p.Spec.Parameter(n, name)
 		pending := n.Name != p.Primary.Name && p.isExisting(n) && p.Record.Assignments[n.Name].Role() == ""
+		if pending && n.Delay != 0 {
+			return fmt.Sprintf("node %s would not replicate for %s after its restart: add its delay after the adoption",
+				n.Name, n.Delay)
+		}
 		if pending && delay != "" && !known.Equal(delay, "0") {
 			return fmt.Sprintf("PostgreSQL on node %s replays WAL %s late, and would not replicate for that long "+
 				"after its restart: remove its node from the spec, which leaves it unchanged; "+

@@ -53,6 +53,12 @@ func Rejection(in operation.Input, remaining func(*spec.Cluster) (blocker, step 
 		return fmt.Sprintf("the cluster must match its spec first, and this step remains: %s. "+
 			"Retry when ramctrl status shows converged", step)
 	}
+	for _, n := range in.Spec.Nodes {
+		if a := in.Record.Assignments[n.Name]; a.Cascaded() || a.Delay != 0 {
+			return fmt.Sprintf("node %s is a cascading or delayed standby, which cannot be released: first apply a spec "+
+				"without upstream, delay and site", n.Name)
+		}
+	}
 	if a, b, found := sharedSocket(in.Spec); found {
 		return fmt.Sprintf("without ram, PostgreSQL on node %s and on node %s would need the same Unix socket, since "+
 			"they share a machine and a port: "+

@@ -95,7 +95,7 @@ func (env *Environment) UpstreamConninfo(a state.Assignment, role string) pg.Con
 
 // PrimaryConninfo returns the parameters with which a standby's ramd connects to the primary as superuser.
 func (env *Environment) PrimaryConninfo(a state.Assignment) pg.Conninfo {
-	c := env.UpstreamConninfo(a, pg.OwnSuperuser)
+	c := pgconf.PrimaryConninfo(a, pg.OwnSuperuser, env.CAFile(), env.Resolver.Known())
 	c["application_name"], c["connect_timeout"] = "ramd", "5"
 	return c
 }

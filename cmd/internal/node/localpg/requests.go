@@ -29,6 +29,11 @@ func (m *Manager) TryStart(ctx context.Context, a state.Assignment) (reason stri
 // too.
 func (m *Manager) ServeClone(ctx context.Context, stream io.ReadWriteCloser, node string, request delta.Request) {
 	defer debug.FreeOSMemory()
+	if inst, a := m.Server.Opened(), m.latest.Assignment(); inst != nil && a.Upstream() != nil {
+		if err := inst.Replication.AwaitRestartpoint(ctx, m.env.PrimaryConninfo(a), 0); err != nil {
+			m.env.Log.Warn().Err(err).Str("to", node).Msg("the clone may fail for lack of a recent restartpoint")
+		}
+	}
 	secrets, _ := m.passwords.Secrets() // without the secrets, the login fails
 	err := take.Relay(ctx, stream, take.RelayOptions{
 		Request: request, Source: m.Server.BackupSource(m.latest), Password: secrets.Replication,

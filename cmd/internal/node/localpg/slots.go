@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -53,7 +54,7 @@ func dropSlot(ctx context.Context, inst *instance.Instance, name string) error {
 	return inst.Slots.DropSlot(ctx, name)
 }
 
-// PrimaryWAL holds the primary's WAL positions as reported by the leader, and advances the slots of a standby to them.
+// PrimaryWAL holds the primary's WAL positions as reported by the leader, and advances the local slots to them.
 // It is safe for concurrent use.
 type PrimaryWAL struct {
 	log zerolog.Logger
@@ -90,15 +91,13 @@ func (p *PrimaryWAL) ReplayLag(replayed pg.LSN) (lag pg.Bytes, known bool) {
 	return replayed.Behind(p.primaryLSN), p.primaryLSN != 0 && time.Since(p.primaryLSNAt) < primaryLSNLimit
 }
 
-// slotAdvanceInterval is how often a standby advances its slots.
+// slotAdvanceInterval is how often a node advances its slots.
 const slotAdvanceInterval = 10 * time.Second
 
-// advanceSlots advances the slots of a standby to the positions of the same slots on the primary. Whichever standby is
-// promoted then has the WAL that the others need, and little more. The old primary has no slot on the promoted standby,
-// and gets missing WAL through pg_rewind. Unassigned slots are not advanced, because a client may still need their WAL.
+// advanceSlots applies nodeplan.SlotsToAdvance, at most once per slotAdvanceInterval.
 func (p *PrimaryWAL) advanceSlots(ctx context.Context, inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) {
 	p.mu.Lock()
-	due := observed.Server.State == pg.ServerRunning && observed.Server.Recovery && time.Since(p.slotsAdvancedAt) > slotAdvanceInterval
+	due := observed.Server.State == pg.ServerRunning && time.Since(p.slotsAdvancedAt) > slotAdvanceInterval
 	due = due && len(p.primarySlots) > 0
 	if due {
 		p.slotsAdvancedAt = time.Now()
@@ -108,16 +107,12 @@ func (p *PrimaryWAL) advanceSlots(ctx context.Context, inst *instance.Instance, 
 	if !due {
 		return
 	}
-	for _, slot := range observed.Server.Slots {
-		target := observed.Server.ReplayLSN
-		if onPrimary, ok := primarySlots[slot.Name]; ok {
-			target = min(target, onPrimary)
+	for _, slot := range nodeplan.SlotsToAdvance(a, observed.Server, primarySlots) {
+		err := inst.Slots.AdvanceSlot(ctx, slot.Name, slot.RestartLSN)
+		if err == nil && strings.HasPrefix(slot.Name, pg.SlotPrefix) {
+			err = inst.Slots.ClearFeedback(ctx, slot.Name)
 		}
-		if _, assigned := slices.BinarySearch(a.Slots, slot.Name); !assigned || slot.Active || slot.RestartLSN == 0 ||
-			slot.RestartLSN >= target {
-			continue
-		}
-		if err := inst.Slots.AdvanceSlot(ctx, slot.Name, target); err != nil {
+		if err != nil {
 			p.log.Debug().Err(err).Str("slot", slot.Name).
 				Msg("could not advance the replication slot; it keeps more WAL than necessary until the next attempt")
 		}

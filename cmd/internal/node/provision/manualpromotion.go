@@ -137,7 +137,7 @@ func (pr *Provisioner) keepWALReason(ctx context.Context, a state.Assignment) st
 	}
 	primary := "the primary"
 	if a.Upstream() != nil {
-		primary = "node " + a.Upstream().Node
+		primary = "node " + a.Primary().Node
 	}
 	return primary + " lacks these transactions"
 }

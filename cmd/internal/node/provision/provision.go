@@ -91,7 +91,7 @@ func (pr *Provisioner) basis(inst *instance.Instance, a state.Assignment) string
 	return inst.DataDir()
 }
 
-// Rewind resynchronizes the stopped data directory with the assignment's upstream. The error matches
+// Rewind resynchronizes the stopped data directory with the primary. The error matches
 // agent.ErrImpossible if the node must be cloned instead.
 func (pr *Provisioner) Rewind(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes),

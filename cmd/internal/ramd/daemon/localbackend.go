@@ -166,6 +166,9 @@ func (b localBackend) localState() httpapi.LocalState {
 	if rec.OnOldVersion(h.Node) && !majorupgrade.PausesWrites(rec) { // the node lacks all writes since the upgrade
 		h.Tags = map[string]string{"noloadbalance": "true"}
 	}
+	if rec.Assignments[h.Node].Delay != 0 {
+		h.Tags = map[string]string{"noloadbalance": "true"}
+	}
 	if rec.Unfit.Has(h.Node) { // its queries could fail or return wrong results
 		h.Tags = map[string]string{"noloadbalance": "true"}
 	}

@@ -100,7 +100,7 @@ func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.In
 	received := r.ReceivedSerial()
 	resp := m.instructionsFor(rec, r.Node, received > 0)
 	resp.Epoch = m.leader.Epoch()
-	if r.Server.Recovery {
+	if r.Server.Recovery || r.Node == rec.Primary {
 		resp.PrimarySlots, resp.PrimaryLSN = m.leader.PrimaryWAL()
 	}
 	if received == resp.Assignment.Serial && received > 0 {

@@ -64,6 +64,7 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 				"new one was seen to accept writes.", last.Took.Seconds())
 		}
 	}
+	addSites(set, s.Sites)
 	for _, r := range s.Notify {
 		of := set.With("notify", r.Name)
 		of.Flag("ramd_notify_failing", "1 if delivery to the receiver of a notify block is failing.", r.Failure != "")
@@ -74,6 +75,17 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 	}
 	if s.Backups != nil {
 		addBackups(set, *s.Backups)
+	}
+}
+
+func addSites(set Set, sites []status.SiteStatus) {
+	for _, s := range sites {
+		site := set.With("site", s.Name)
+		site.Flag("ramd_site_active", "1 for the site that has the primary.", s.Active)
+		if s.LagBytes >= 0 {
+			site.Gauge("ramd_site_lag_bytes", "WAL that a site has not yet received. Absent if unknown.", float64(s.LagBytes))
+			site.Gauge("ramd_site_lag_seconds", "Age of the oldest WAL that a site has not received. Absent if unknown.", s.LagSeconds)
+		}
 	}
 }
 

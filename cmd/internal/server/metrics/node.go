@@ -67,12 +67,22 @@ func (n Node) addServer(set Set, r state.Report) {
 	set.Gauge("ramd_postgresql_drift", "Settings and files that were changed manually.", float64(len(r.Drift)))
 	if lag, known := ReplicationLag(s, n.Now); known {
 		const help = "Age of the last transaction that a standby replayed; 0 if it is streaming and caught up."
-		set.Gauge("ramd_postgresql_replication_lag_seconds", help, lag.Seconds())
+		set.Gauge("ramd_postgresql_replication_lag_seconds", help+" The delay of a delayed standby does not count.",
+			beyondDelay(lag, n.Record.Assignments[r.Node].Delay.Std(), s).Seconds())
 		set.page.With().Gauge("pg_replication_lag_seconds", help, lag.Seconds())
 	}
 	if running && !s.Recovery && n.Lease > 0 {
 		set.Gauge("ramd_lease_remaining_seconds", "Time until the primary's lease expires unless it is renewed.", n.Lease.Seconds())
 	}
+}
+
+// beyondDelay returns the part of a standby's lag that its delay does not explain. A standby that waits for its delay is
+// on schedule, however long ago the previous transaction was.
+func beyondDelay(lag, delay time.Duration, s pg.Server) time.Duration {
+	if delay > 0 && s.ReplayWait == pg.ReplayWaitDelay {
+		return 0
+	}
+	return max(0, lag-delay)
 }
 
 // ReplicationLag returns the age of a standby's data; zero for a primary. The lag is unknown if the standby has
