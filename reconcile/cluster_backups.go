@@ -16,6 +16,19 @@ func (d *cluster) pruning(b spec.Backup) backups.Pruning {
 	return backups.Prune(b, catalog.Backups, d.obs.Now)
 }
 
+// isPruning reports whether a job is applying the retention of a backup block.
+func (d *cluster) isPruning(b spec.Backup) bool {
+	return slices.ContainsFunc(d.rec.ActiveJobs(), state.Scheduled(state.JobPrune, b.Name))
+}
+
+// pruneConflict returns an error if another operation prevents deletions in the repository of a backup block.
+func (d *cluster) pruneConflict(b spec.Backup) error {
+	if d.isPruning(b) {
+		return nil
+	}
+	return d.rec.Admit(state.Job{Kind: state.JobPrune, Repository: b.Repository}.Claim())
+}
+
 func describePruning(b spec.Backup, p backups.Pruning) string {
 	var parts []string
 	if len(p.Delete) > 0 {

@@ -32,9 +32,11 @@ func (d *reviewer) markDestructiveChanges() {
 			c.Destroys = "the inactive replication slots on standbys that no slot block declares"
 		case kind == "node" && c.Action == ActionDestroy && stepsDeferred && d.rec.Assignments[name].Data.Generation > 0:
 			c.Destroys = fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
-		case kind == "backup" && c.Action != ActionDestroy && stepsDeferred:
+		case kind == "backup" && c.Action != ActionDestroy:
 			b := d.desired.Backups[slices.IndexFunc(d.desired.Backups, func(b spec.Backup) bool { return b.Name == name })]
-			c.Destroys = d.destroyedBackups(b, d.pruning(b))
+			if stepsDeferred || d.pruneConflict(b) != nil {
+				c.Destroys = d.destroyedBackups(b, d.pruning(b))
+			}
 		}
 	}
 	d.markMovedRetention()

@@ -3,6 +3,7 @@ package reconcile_test
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -25,7 +27,7 @@ type holder struct {
 
 func unlockedRecord() *state.Record {
 	return &state.Record{
-		Format: state.RecordFormat, Spec: &spec.Cluster{}, Primary: "a", Members: map[string]state.Member{"a": {}},
+		Format: state.RecordFormat, Spec: &spec.Cluster{}, Primary: "a", Members: map[string]state.Member{"a": {}, "b": {}},
 	}
 }
 
@@ -53,6 +55,10 @@ func lockHolders(t *testing.T) []holder {
 				add(fmt.Sprintf("%s: %s", kind.Name, phase.Name), kind.Name, startIn(kind.Name, phase))
 			}
 		}
+	}
+	for _, kind := range slices.Sorted(maps.Keys(state.JobPhases)) {
+		job := state.Job{Kind: kind, Node: "a", Extraction: &state.Extraction{}}
+		add(string(kind), "", state.Command{BeginJob: &state.BeginJob{Job: job}})
 	}
 	return holders
 }
@@ -103,6 +109,44 @@ func TestAPhaseIsEnteredOnlyWithItsLocks(t *testing.T) {
 			got := lockedOut(t, &rec, state.Command{Operate: &state.StateChange{Operation: &enter}})
 			if want := h.locks.Excludes(state.Claim{Locks: next.locks}); got != want {
 				t.Errorf("the locks of %q during %q: rejected = %t, want %t", next.name, h.name, got, want)
+			}
+		}
+	}
+}
+
+func TestWhichJobsRunTogether(t *testing.T) {
+	kinds := []state.JobKind{
+		state.JobBackup, state.JobVerify, state.JobKeep, state.JobPrune, state.JobExtract, state.JobRestorePoint,
+	}
+	// Rows and columns are in the order of kinds. Two jobs conflict if they have the same repository (r), the same node
+	// (n), either of them (x), or never (-).
+	conflicts := []string{
+		"xrrr--",
+		"rxrrn-",
+		"rrrr--",
+		"rrrrr-",
+		"-n-rn-",
+		"------",
+	}
+	scopes := map[state.Scope]string{
+		{Repository: "main", Node: "a"}: "rnx", {Repository: "main", Node: "b"}: "rx",
+		{Repository: "other", Node: "a"}: "nx", {Repository: "other", Node: "b"}: "",
+	}
+	begin := func(kind state.JobKind, s state.Scope) state.Command {
+		return state.Command{BeginJob: &state.BeginJob{Job: state.Job{
+			Kind: kind, Repository: s.Repository, Node: s.Node, Extraction: &state.Extraction{},
+		}}}
+	}
+	for i, first := range kinds {
+		running := reconciletest.Apply(t, unlockedRecord(), begin(first, state.Scope{Repository: "main", Node: "a"}))
+		cancel := state.StateChange{Operation: running.Operations[0].CancelJob("ann")}
+		stopping := reconciletest.Apply(t, running, state.Command{Operate: &cancel})
+		for j, second := range kinds {
+			for scope, applies := range scopes {
+				want, cmd := strings.Contains(applies, conflicts[i][j:j+1]), begin(second, scope)
+				if lockedOut(t, running, cmd) != want || lockedOut(t, stopping, cmd) != want {
+					t.Errorf("%s in %v during %s: want rejected = %t", second, scope, first, want)
+				}
 			}
 		}
 	}

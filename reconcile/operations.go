@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// OperationKinds lists every kind of operation, in the order in which they are planned. It must not be modified.
+// OperationKinds lists every kind of operation except jobs, in planning order. It must not be modified.
 var OperationKinds = []*operation.Kind{
 	&restore.Kind, &release.Kind, &adopt.Kind, &tlsrollout.Kind, &secrets.Kind, &minorupgrade.Kind, &majorupgrade.Kind,
 	&switchover.Kind, &switchover.ScheduledKind, &switchover.FailoverKind,
@@ -30,6 +30,8 @@ func CancelOperation(rec *state.Record, obs state.Observed, op state.Operation, 
 	switch {
 	case !op.InProgress():
 		return state.StateChange{}, fmt.Errorf("%s has already ended (%s)", op.Title(), op.Outcome)
+	case op.Job != nil && op.Phase.Cancel:
+		return state.StateChange{Operation: op.CancelJob(by)}, nil
 	case i >= 0 && OperationKinds[i].Implied != nil:
 		return state.StateChange{}, fmt.Errorf("%s follows from the spec: change the spec, or use ramctrl rollback",
 			op.Title())

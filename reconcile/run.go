@@ -205,6 +205,11 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		return s.Node == rec.Primary && report != nil && !objectsFailed(report)
 	case state.StepSync:
 		return s.Node == rec.Primary && rec.Sync.Settled()
+	case state.StepPrune:
+		last, _ := rec.LastJobOf(func(o state.Operation) bool {
+			return o.Job.Kind == state.JobPrune && state.StepPrune.ID(o.Job.Schedule) == s.ID
+		})
+		return last.Outcome == state.OutcomeDone
 	case state.StepRetire:
 		return view.Reachable && view.Report.Retired
 	case state.StepUpgrade:

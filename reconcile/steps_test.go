@@ -106,7 +106,20 @@ func TestPruningIsAStepOfThePlan(t *testing.T) {
 		t.Errorf("a shorter recovery window needs approval: %+v", steps)
 	}
 	rec.Spec = keeping(1)
-	rec.Jobs = []state.Job{{Kind: state.JobPrune, Schedule: "nightly", State: state.JobFailed, Finished: obs.Now}}
+	for _, kind := range []state.JobKind{state.JobBackup, state.JobExtract} {
+		rec.Operations = []state.Operation{{ID: 1, Phase: state.JobPhases[kind], Job: &state.Job{Kind: kind}}}
+		rec.Spec = keeping(2)
+		if plan := reconcile.Diff(keeping(1), &rec, obs); !plan.Summary.Destructive {
+			t.Errorf("during a job (%s), a spec that expires a backup needs no approval", kind)
+		}
+		rec.Spec = keeping(1)
+		if steps := prunes(rec.Spec); len(steps) > 0 {
+			t.Errorf("during a job (%s), the plan has %+v", kind, steps)
+		}
+	}
+	rec.Operations = []state.Operation{{
+		Job: &state.Job{Kind: state.JobPrune, Schedule: "nightly"}, Outcome: state.OutcomeFailed, Finished: obs.Now,
+	}}
 	if steps := prunes(rec.Spec); steps[0].Change() != nil {
 		t.Errorf("a failed deletion is retried immediately: %+v", steps)
 	}

@@ -71,8 +71,8 @@ type Instructions struct {
 	PrimaryLSN pg.LSN `json:"primary_lsn,omitempty"`
 	// Revision is the revision of the spec that the leader has.
 	Revision uint64 `json:"revision,omitempty"`
-	// Job is the backup job of the node, or nil.
-	Job *state.Job `json:"job,omitempty"`
+	// Jobs are the operations in progress whose jobs the node runs, oldest first.
+	Jobs []state.Operation `json:"jobs,omitempty"`
 }
 
 // Config configures an Agent.
@@ -148,8 +148,8 @@ type Agent struct {
 	// startedPrimary is set from the end of a start as the primary until the next observation.
 	startedPrimary bool
 
-	// job is the backup job that the leader assigned last; nil when there is none.
-	job *runningJob
+	// jobs are the jobs that the leader has assigned, oldest first.
+	jobs []*runningJob
 
 	// requeues is the number of consecutive early observations. Only the sync loop uses it.
 	requeues int
@@ -198,7 +198,7 @@ func (a *Agent) Run(ctx context.Context) error {
 // of this process: a push may be stale, and its sender may no longer be the leader (rule S4).
 func (a *Agent) Assign(pushed Instructions) {
 	a.follow(pushed, true)
-	if pushed.Job != nil {
+	if len(pushed.Jobs) > 0 {
 		signal(a.reportSignal) // a job starts only from the response to a report, because pushes may arrive out of order
 	}
 }

@@ -59,7 +59,7 @@ func TestAPushedJobTriggersAReport(t *testing.T) {
 			return len(l.reports)
 		}
 		before := count()
-		a.Assign(agent.Instructions{Assignment: standby(1), Job: &state.Job{ID: 1}})
+		a.Assign(agent.Instructions{Assignment: standby(1), Jobs: []state.Operation{{ID: 1}}})
 		synctest.Wait()
 		if got := count() - before; got != 1 {
 			t.Errorf("%d reports followed the push, want 1", got)

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -12,41 +13,50 @@ import (
 // JobRunner runs the backup jobs that the leader assigns to a node.
 type JobRunner interface {
 	// RunJob runs one job to completion and may call progress any number of times. When ctx is done, it returns
-	// promptly and leaves nothing that could be mistaken for a complete backup.
+	// promptly and leaves nothing that could be mistaken for a complete backup. It is called concurrently for jobs whose
+	// locks do not conflict.
 	RunJob(ctx context.Context, job state.Job, progress func(phase string, done, total pg.Bytes)) (state.JobResult, error)
 }
 
-// runningJob is the latest job that this process started. It may have finished.
+// runningJob is a job that this process started. It may have finished.
 type runningJob struct {
 	job     state.Job
 	started time.Time
 	cancel  context.CancelFunc
-	report  state.JobReport // For is set by jobReport
+	report  state.JobReport // For is set by jobReports
 }
 
-// updateJob starts the job that the leader has assigned to this node. A running job is canceled when the leader
+// updateJobs starts the jobs that the leader has assigned to this node. A running job is canceled when the leader
 // cancels or withdraws it. A finished job stays in the reports until the leader has recorded its result.
-func (a *Agent) updateJob(ctx context.Context, job *state.Job) {
+func (a *Agent) updateJobs(ctx context.Context, assigned []state.Operation) {
+	if a.cfg.JobRunner == nil || ctx.Err() != nil {
+		return
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	switch {
-	case a.cfg.JobRunner == nil:
-		return
-	case a.job != nil && (job == nil || job.ID != a.job.job.ID):
-		a.job.cancel()
-		a.job = nil
-	case a.job != nil && job.Canceled != "":
-		a.job.cancel()
+	a.jobs = slices.DeleteFunc(a.jobs, func(r *runningJob) bool {
+		i := slices.IndexFunc(assigned, func(op state.Operation) bool { return op.ID == r.job.ID })
+		if i < 0 || assigned[i].Phase.Reverts {
+			r.cancel()
+		}
+		return i < 0
+	})
+	for _, op := range assigned {
+		if !slices.ContainsFunc(a.jobs, func(r *runningJob) bool { return r.job.ID == op.ID }) {
+			a.startJob(ctx, op)
+		}
 	}
-	if job == nil || a.job != nil || ctx.Err() != nil {
-		return
-	}
+}
+
+// startJob runs a job in the background. It does so even if the job is canceled, because an earlier process may have
+// completed it. The caller holds mu.
+func (a *Agent) startJob(ctx context.Context, op state.Operation) {
 	ctx, cancel := context.WithCancel(ctx)
-	r := &runningJob{job: *job, started: time.Now(), cancel: cancel, report: state.JobReport{ID: job.ID, State: state.JobRunning}}
-	if job.Canceled != "" {
+	r := &runningJob{job: *op.Job, started: time.Now(), cancel: cancel, report: state.JobReport{ID: op.ID}}
+	if op.Phase.Reverts {
 		cancel()
 	}
-	a.job = r
+	a.jobs = append(a.jobs, r)
 	a.background.Go(func() { a.runJob(ctx, r) })
 	signal(a.reportSignal)
 }
@@ -63,13 +73,13 @@ func (a *Agent) runJob(ctx context.Context, r *runningJob) {
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	r.report.State, r.report.Result = state.JobDone, result
+	r.report.Outcome, r.report.Result = state.OutcomeDone, result
 	switch {
 	case err != nil && (errors.Is(err, context.Canceled) || ctx.Err() != nil):
-		r.report.State = state.JobCanceled
+		r.report.Outcome = state.OutcomeCanceled
 		log.Info().Msg("job canceled")
 	case err != nil:
-		r.report.State, r.report.Error = state.JobFailed, err.Error()
+		r.report.Outcome, r.report.Error = state.OutcomeFailed, err.Error()
 		log.Warn().Err(err).Msg("job failed")
 	default:
 		log.Info().Dur("took", time.Since(r.started)).Msg("job finished")
@@ -78,15 +88,14 @@ func (a *Agent) runJob(ctx context.Context, r *runningJob) {
 	signal(a.reportSignal)
 }
 
-// jobReport returns the state of the job for a report, or nil when there is none. The caller
-// holds mu.
-func (a *Agent) jobReport(now time.Time) *state.JobReport {
-	if a.job == nil {
-		return nil
+// jobReports returns the states of the jobs for a report. The caller holds mu.
+func (a *Agent) jobReports(now time.Time) (reports []state.JobReport) {
+	for _, job := range a.jobs {
+		r := job.report
+		if r.Outcome == "" {
+			r.For = now.Sub(job.started)
+		}
+		reports = append(reports, r)
 	}
-	r := a.job.report
-	if r.State == state.JobRunning {
-		r.For = now.Sub(a.job.started)
-	}
-	return &r
+	return reports
 }

@@ -41,7 +41,7 @@ func (a *Agent) reportLoop(ctx context.Context) error {
 			}
 		default:
 			a.follow(reply, false)
-			a.updateJob(ctx, reply.Job)
+			a.updateJobs(ctx, reply.Jobs)
 		}
 		select {
 		case <-ctx.Done():
@@ -98,7 +98,7 @@ func (a *Agent) CurrentReport() state.Report {
 	if l.Server.State == pg.ServerUnknown {
 		r.UnknownFor = a.activeTime() - a.lastKnown
 	}
-	r.Job = a.jobReport(time.Now())
+	r.Jobs = a.jobReports(time.Now())
 	if a.cfg.AddToReport != nil {
 		a.cfg.AddToReport(&r)
 	}

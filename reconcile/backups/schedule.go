@@ -25,52 +25,60 @@ func retryAfter(attempt int) time.Duration {
 	return []time.Duration{time.Minute, 5 * time.Minute, 15 * time.Minute}[min(max(attempt, 1), 3)-1]
 }
 
-// NextJob returns the end of the current job or the start of a job that is due, for the leader to record. At most one
-// result is non-nil, and neither is if obs.Now is zero.
+// mayRetry reports whether an operation's job has failed, and the delay before its next attempt has elapsed.
+func mayRetry(op state.Operation, now time.Time) bool {
+	return op.Outcome == state.OutcomeFailed && now.Sub(op.Finished) >= retryAfter(op.Job.Attempt)
+}
+
+// NextJob returns the end of a job, or the start of a job that is due and admitted, for the leader to record. At most
+// one result is non-nil, and neither is if obs.Now is zero.
 func NextJob(rec *state.Record, obs state.Observed) (*state.BeginJob, *state.EndJob) {
 	if rec.Spec == nil || obs.Now.IsZero() {
 		return nil, nil
 	}
-	if rec.Job != nil {
-		return nil, jobEnd(rec, obs)
+	for _, op := range rec.ActiveJobs() {
+		if end := jobEnd(rec, obs, op); end != nil {
+			return nil, end
+		}
 	}
 	if rec.SystemID == 0 || !rec.Admits(state.ToScheduleJob) {
 		return nil, nil
 	}
+	admitted := func(begin *state.BeginJob) bool { return begin != nil && rec.Admits(begin.Job.Claim()) }
 	for _, b := range rec.Spec.Backups {
-		if begin := dueBackup(rec, obs, b); begin != nil {
+		if begin := dueBackup(rec, obs, b); admitted(begin) {
 			return begin, nil
 		}
 	}
 	for _, r := range rec.Spec.Repositories {
-		if begin := dueReplacement(rec, obs, r.Name); begin != nil {
+		if begin := dueReplacement(rec, obs, r.Name); admitted(begin) {
 			return begin, nil
 		}
 	}
 	for _, b := range rec.Spec.Backups {
-		if begin := dueVerify(rec, obs, b); begin != nil {
+		if begin := dueVerify(rec, obs, b); admitted(begin) {
 			return begin, nil
 		}
 	}
 	return nil, nil
 }
 
-// jobEnd returns the end of the current job, or nil while it is running.
-func jobEnd(rec *state.Record, obs state.Observed) *state.EndJob {
-	job := rec.Job
+// jobEnd returns the end of an operation's job, or nil while it is running.
+func jobEnd(rec *state.Record, obs state.Observed, op state.Operation) *state.EndJob {
+	job := op.Job
 	v := obs.Nodes[job.Node]
 	_, member := rec.Members[job.Node]
-	report := v.Report.Job
+	report := obs.ReportOf(job)
 	switch {
 	case !member:
-		return &state.EndJob{ID: job.ID, State: state.JobFailed, Error: fmt.Sprintf("node %s left the cluster", job.Node)}
-	case report != nil && report.ID == job.ID && report.State != state.JobRunning:
-		return &state.EndJob{ID: job.ID, State: report.State, Error: report.Error, Result: report.Result}
-	case !v.Reachable && v.SinceReport > nodeTimeout && job.Canceled != "":
-		return &state.EndJob{ID: job.ID, State: state.JobCanceled}
+		return &state.EndJob{ID: job.ID, Outcome: state.OutcomeFailed, Error: fmt.Sprintf("node %s left the cluster", job.Node)}
+	case report != nil && report.Outcome != "":
+		return &state.EndJob{ID: job.ID, Outcome: report.Outcome, Error: report.Error, Result: report.Result}
+	case !v.Reachable && v.SinceReport > nodeTimeout && op.Phase.Reverts:
+		return &state.EndJob{ID: job.ID, Outcome: state.OutcomeCanceled}
 	case !v.Reachable && v.SinceReport > nodeTimeout:
 		return &state.EndJob{
-			ID: job.ID, State: state.JobFailed,
+			ID: job.ID, Outcome: state.OutcomeFailed,
 			Error: fmt.Sprintf("node %s has been unreachable for %s", job.Node, spec.Duration(nodeTimeout)),
 		}
 	}
@@ -96,9 +104,9 @@ func due(rec *state.Record, b spec.Backup, kind state.JobKind, cron, name string
 	if next := schedule.Next(since); !next.IsZero() && !next.After(now) {
 		return 1
 	}
-	last, ok := rec.LastJobOf(func(j state.Job) bool { return j.Kind == kind && j.Schedule == b.Name })
-	if ok && last.State == state.JobFailed && last.Attempt < maxAttempts && now.Sub(last.Finished) >= retryAfter(last.Attempt) {
-		return last.Attempt + 1
+	last, _ := rec.LastJobOf(state.Scheduled(kind, b.Name))
+	if mayRetry(last, now) && last.Job.Attempt < maxAttempts {
+		return last.Job.Attempt + 1
 	}
 	return 0
 }
@@ -156,12 +164,14 @@ func dueReplacement(rec *state.Record, obs state.Observed, repository string) *s
 		return nil
 	}
 	attempt := 1
-	last, ok := rec.LastJobOf(func(j state.Job) bool { return j.Kind == state.JobBackup && j.Repository == repository })
-	if ok && last.SystemID == rec.SystemID && !last.Started.Before(since) {
-		if last.State != state.JobFailed || obs.Now.Sub(last.Finished) < retryAfter(last.Attempt) {
+	last, ok := rec.LastJobOf(func(o state.Operation) bool {
+		return o.Job.Kind == state.JobBackup && o.Job.Repository == repository
+	})
+	if ok && last.Job.SystemID == rec.SystemID && !last.Started.Before(since) {
+		if !mayRetry(last, obs.Now) {
 			return nil
 		}
-		attempt = last.Attempt + 1
+		attempt = last.Job.Attempt + 1
 	}
 	block := spec.Backup{Name: by, From: spec.FromStandby}
 	if i := slices.IndexFunc(rec.Spec.Backups, func(b spec.Backup) bool { return b.Repository == repository }); i >= 0 {
@@ -192,11 +202,7 @@ func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 	if !ok {
 		return nil // there is nothing to verify until there is a backup
 	}
-	tried := map[string]bool{}
-	for _, j := range rec.Jobs[len(rec.Jobs)-min(attempt-1, len(rec.Jobs)):] {
-		tried[j.Node] = true
-	}
-	node, err := verifyNodeExcept(rec, obs, newest, tried)
+	node, err := verifyNodeExcept(rec, obs, newest, verifyingNodes(rec, b, attempt-1))
 	if err != nil {
 		return nil
 	}
@@ -207,6 +213,18 @@ func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 		},
 		ScheduleName: name, Until: obs.Now,
 	}
+}
+
+// verifyingNodes returns the nodes of the last n scheduled verifications of a backup block.
+func verifyingNodes(rec *state.Record, b spec.Backup, n int) map[string]bool {
+	nodes, matches := map[string]bool{}, state.Scheduled(state.JobVerify, b.Name)
+	for _, op := range slices.Backward(rec.Operations) {
+		if n > 0 && matches(op) {
+			nodes[op.Job.Node] = true
+			n--
+		}
+	}
+	return nodes
 }
 
 func newestOf(backups []state.CatalogBackup, name string) (state.CatalogBackup, bool) {
@@ -267,8 +285,8 @@ func freshestStandby(rec *state.Record, obs state.Observed) string {
 	return best
 }
 
-// VerifyNode chooses the node for a restore test, preferring a standby to the primary. It returns an error if no
-// reachable node has enough free space.
+// VerifyNode chooses the node for a restore test, preferring a free scratch directory and then a standby. It returns an
+// error if no reachable node has enough free space.
 func VerifyNode(rec *state.Record, obs state.Observed, b state.CatalogBackup) (string, error) {
 	return verifyNodeExcept(rec, obs, b, nil)
 }
@@ -291,6 +309,9 @@ func verifyNodeExcept(rec *state.Record, obs state.Observed, b state.CatalogBack
 		}
 		if tried[n.Name] {
 			c.rank += 2
+		}
+		if !rec.ScratchIsFree(n.Name) {
+			c.rank += 4
 		}
 		list = append(list, c)
 	}

@@ -70,7 +70,7 @@ func (c *scheduler) step() string {
 		return fmt.Sprintf("%s %s on %s, attempt %d", begin.Job.Kind, begin.Job.Schedule, begin.Job.Node, begin.Job.Attempt)
 	case end != nil:
 		c.do(state.Command{EndJob: end})
-		return "ended: " + strings.TrimSpace(string(end.State)+" "+end.Error)
+		return "ended: " + strings.TrimSpace(string(end.Outcome)+" "+end.Error)
 	}
 	return ""
 }
@@ -81,15 +81,23 @@ func (c *scheduler) at(text string) string {
 	return c.step()
 }
 
-// report makes the job's node report how the job ended.
-func (c *scheduler) report(current state.JobState, catalog ...state.CatalogBackup) {
-	v := c.obs.Nodes[c.rec.Job.Node]
-	v.Report.Job = &state.JobReport{ID: c.rec.Job.ID, State: current, Error: "the disk is full"}
-	if current == state.JobDone {
-		v.Report.Job.Error = ""
-		v.Report.Job.Result.Catalog = &state.Catalog{Backups: catalog}
+// job returns the newest job in progress, or nil.
+func (c *scheduler) job() (job *state.Job) {
+	for _, op := range c.rec.ActiveJobs() {
+		job = op.Job
 	}
-	c.obs.Nodes[c.rec.Job.Node] = v
+	return job
+}
+
+// report makes the job's node report how the job ended.
+func (c *scheduler) report(current state.Outcome, catalog ...state.CatalogBackup) {
+	v := c.obs.Nodes[c.job().Node]
+	v.Report.Jobs = []state.JobReport{{ID: c.job().ID, Outcome: current, Error: "the disk is full"}}
+	if current == state.OutcomeDone {
+		v.Report.Jobs[0].Error = ""
+		v.Report.Jobs[0].Result.Catalog = &state.Catalog{Backups: catalog}
+	}
+	c.obs.Nodes[c.job().Node] = v
 }
 
 func (c *scheduler) want(step, got, want string) {
@@ -107,10 +115,10 @@ func TestAScheduledBackupRunsOnceAndOnTime(t *testing.T) {
 	c.want("before its time", c.at("2026-11-23 01:59:59"), "")
 	c.want("at its time", c.at("2026-11-23 02:00:00"), "backup nightly on b, attempt 1")
 	c.want("while it runs", c.at("2026-11-23 02:00:01"), "")
-	if c.rec.Job.MaxRate != b.MaxRate {
-		t.Errorf("the rate is %s, want %s", c.rec.Job.MaxRate, b.MaxRate)
+	if c.job().MaxRate != b.MaxRate {
+		t.Errorf("the rate is %s, want %s", c.job().MaxRate, b.MaxRate)
 	}
-	c.report(state.JobDone)
+	c.report(state.OutcomeDone)
 	c.want("when it has ended", c.at("2026-11-23 02:10:00"), "ended: done")
 	c.want("afterwards", c.at("2026-11-23 02:10:01"), "")
 	c.want("the day after", c.at("2026-11-24 02:00:30"), "backup nightly on b, attempt 1")
@@ -119,7 +127,7 @@ func TestAScheduledBackupRunsOnceAndOnTime(t *testing.T) {
 func TestSeveralMissedRunsCauseOneBackup(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	c.want("after five days without a leader", c.at("2026-11-27 09:00:00"), "backup nightly on b, attempt 1")
-	c.report(state.JobDone)
+	c.report(state.OutcomeDone)
 	c.want("when it has ended", c.at("2026-11-27 09:10:00"), "ended: done")
 	c.want("afterwards", c.at("2026-11-27 09:11:00"), "")
 }
@@ -127,14 +135,14 @@ func TestSeveralMissedRunsCauseOneBackup(t *testing.T) {
 func TestAFailedRunIsTriedThreeTimes(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	c.want("first", c.at("2026-11-23 02:00:00"), "backup nightly on b, attempt 1")
-	c.report(state.JobFailed)
+	c.report(state.OutcomeFailed)
 	c.want("its end", c.at("2026-11-23 02:01:00"), "ended: failed the disk is full")
 	c.want("before the retry delay", c.at("2026-11-23 02:01:30"), "")
 	c.want("a minute later", c.at("2026-11-23 02:02:00"), "backup nightly on b, attempt 2")
-	c.report(state.JobFailed)
+	c.report(state.OutcomeFailed)
 	c.want("its end", c.at("2026-11-23 02:03:00"), "ended: failed the disk is full")
 	c.want("five minutes later", c.at("2026-11-23 02:08:00"), "backup nightly on b, attempt 3")
-	c.report(state.JobFailed)
+	c.report(state.OutcomeFailed)
 	c.want("its end", c.at("2026-11-23 02:09:00"), "ended: failed the disk is full")
 	c.want("hours later", c.at("2026-11-23 12:00:00"), "")
 	c.want("the day after", c.at("2026-11-24 02:00:00"), "backup nightly on b, attempt 1")
@@ -151,15 +159,29 @@ func TestAJobOnALostNodeFailsAndIsRetriedElsewhere(t *testing.T) {
 	c.obs.Nodes["b"] = v
 	c.want("after the node timeout", c.step(), "ended: failed node b has been unreachable for 30s")
 	c.want("the next attempt", c.at("2026-11-23 02:02:00"), "backup nightly on a, attempt 2")
-	if note := c.rec.Job.Note; !strings.Contains(note, "no standby is streaming") {
+	if note := c.job().Note; !strings.Contains(note, "no standby is streaming") {
 		t.Errorf("the note is %q", note)
 	}
 }
 
-func TestNoTwoJobsAtATime(t *testing.T) {
-	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
-	c.at("2026-11-23 02:00:00")
-	reconciletest.WantRejected(t, c.rec, state.Command{BeginJob: &state.BeginJob{Job: state.Job{Kind: state.JobPrune, Node: "a"}}}, "in progress")
+func TestSchedulesAndRetriesIgnoreUnrelatedJobs(t *testing.T) {
+	b := reconciletest.NightlyBackup()
+	b.Verify = &spec.Verify{Schedule: b.Schedule}
+	c := scheduled(t, "2026-11-22 12:00:00", b)
+	begin := func(job state.Job) { c.do(state.Command{BeginJob: &state.BeginJob{Job: job}}) }
+	begin(state.Job{Kind: state.JobExtract, Repository: "main", Node: "a", Extraction: &state.Extraction{}})
+	c.want("during an extraction", c.at("2026-11-23 02:00:00"), "backup nightly on b, attempt 1")
+	c.report(state.OutcomeDone, state.CatalogBackup{ID: "new", Name: "nightly"})
+	c.want("the later job ends first", c.step(), "ended: done")
+	c.want("after the backup", c.step(), "verify nightly on b, attempt 1")
+	c.report(state.OutcomeFailed)
+	c.step()
+	c.report(state.OutcomeDone, c.rec.Catalogs["main"].Backups...)
+	c.want("the extraction", c.step(), "ended: done")
+	begin(state.Job{Kind: state.JobRestorePoint, Node: "a"})
+	c.want("the retry is on another node", c.at("2026-11-23 02:02:00"), "verify nightly on a, attempt 2")
+	c.want("the retry begins once", c.at("2026-11-23 02:30:00"), "")
+	c.want("a backup waits for the verification", c.at("2026-11-24 02:00:00"), "")
 }
 
 func TestAPausedClusterBeginsNoScheduledJob(t *testing.T) {
@@ -176,7 +198,7 @@ func TestTheNewestBackupIsVerifiedOnANodeWithSpace(t *testing.T) {
 	c := scheduled(t, "2026-11-21 12:00:00", b)
 	c.at("2026-11-22 02:00:00")
 	c.report(
-		state.JobDone, state.CatalogBackup{ID: "old", Name: "nightly"}, state.CatalogBackup{ID: "new", Name: "nightly", Size: pg.GB},
+		state.OutcomeDone, state.CatalogBackup{ID: "old", Name: "nightly"}, state.CatalogBackup{ID: "new", Name: "nightly", Size: pg.GB},
 		state.CatalogBackup{ID: "manual", Name: "before-upgrade"},
 		state.CatalogBackup{ID: "abandoned", Name: "nightly", OnAbandonedTimeline: true},
 	)
@@ -185,7 +207,7 @@ func TestTheNewestBackupIsVerifiedOnANodeWithSpace(t *testing.T) {
 	v.Report.FreeSpace = pg.GB
 	c.obs.Nodes["b"] = v
 	c.want("on Sunday at five", c.at("2026-11-22 05:00:00"), "verify nightly on a, attempt 1")
-	if got := c.rec.Job.Backup; got != "new" {
+	if got := c.job().Backup; got != "new" {
 		t.Errorf("verifies %q", got)
 	}
 }
@@ -193,11 +215,11 @@ func TestTheNewestBackupIsVerifiedOnANodeWithSpace(t *testing.T) {
 func TestScheduleRecoversFromWrongLeaderClock(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	c.want("with a clock that is a year ahead", c.at("2027-11-22 12:00:00"), "backup nightly on b, attempt 1")
-	c.report(state.JobDone)
+	c.report(state.OutcomeDone)
 	c.want("when it has ended", c.step(), "ended: done")
 	c.want("with a correct clock", c.at("2026-11-22 12:00:00"), "")
 	c.want("at its time", c.at("2026-11-23 02:00:00"), "backup nightly on b, attempt 1")
-	c.report(state.JobDone)
+	c.report(state.OutcomeDone)
 	c.want("when that has ended", c.step(), "ended: done")
 	c.want("a moment later", c.at("2026-11-23 02:00:30"), "")
 }
@@ -349,7 +371,7 @@ func TestAYearOfSchedules(t *testing.T) {
 	for hour := range 365 * 24 {
 		c.obs.Now = reconciletest.ParseTime(t, "2026-01-01 00:00:00").Add(time.Duration(hour)*time.Hour + 59*time.Minute)
 		for c.step() != "" {
-			job := c.rec.Job
+			job := c.job()
 			if job == nil {
 				break
 			}
@@ -361,7 +383,7 @@ func TestAYearOfSchedules(t *testing.T) {
 			case state.JobVerify:
 				catalog[len(catalog)-1].VerifiedAt = c.obs.Now
 			}
-			c.report(state.JobDone, catalog...)
+			c.report(state.OutcomeDone, catalog...)
 		}
 		var kept []state.CatalogBackup
 		expired := backups.Prune(b, catalog, c.obs.Now).Delete
@@ -390,7 +412,7 @@ func TestAYearOfSchedules(t *testing.T) {
 func TestARestorePointIsRecorded(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	c.do(state.Command{BeginJob: &state.BeginJob{Job: state.Job{Kind: state.JobRestorePoint, Name: "before-upgrade", Node: "a"}}})
-	c.do(state.Command{EndJob: &state.EndJob{ID: 1, State: state.JobDone, Result: state.JobResult{LSN: 0x300}}})
+	c.do(state.Command{EndJob: &state.EndJob{ID: 1, Outcome: state.OutcomeDone, Result: state.JobResult{LSN: 0x300}}})
 	if p, ok := c.rec.FindRestorePoint("before-upgrade"); !ok || p.LSN != 0x300 {
 		t.Errorf("got %v, %t", p, ok)
 	}
@@ -405,7 +427,7 @@ func (c *scheduler) becomeSystem(id pg.SystemID) {
 	changed := *c.rec
 	changed.SystemID = id
 	c.rec = &changed
-	c.report(state.JobDone, c.rec.Catalogs["main"].Backups...)
+	c.report(state.OutcomeDone, c.rec.Catalogs["main"].Backups...)
 	c.step()
 }
 
@@ -413,7 +435,7 @@ func TestABackupFollowsAMajorUpgradeAndItsRollback(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	before, after := state.CatalogBackup{ID: "before", SystemID: 7}, state.CatalogBackup{ID: "after", SystemID: 8}
 	c.at("2026-11-23 02:00:00")
-	c.report(state.JobDone, before)
+	c.report(state.OutcomeDone, before)
 	c.step()
 	c.becomeSystem(8)
 	if newest, ok := c.rec.Catalogs["main"].Newest(); ok {
@@ -421,20 +443,20 @@ func TestABackupFollowsAMajorUpgradeAndItsRollback(t *testing.T) {
 	}
 	for attempt := 1; attempt <= 4; attempt++ {
 		c.want("until it succeeds", c.at(fmt.Sprintf("2026-11-23 0%d:00:00", 2+attempt)), fmt.Sprint("backup  on b, attempt ", attempt))
-		c.report(state.JobFailed)
+		c.report(state.OutcomeFailed)
 		c.step()
 		c.want("right after a failure", c.step(), "")
 	}
 	c.at("2026-11-23 08:00:00")
-	if c.rec.Job.Name != "nightly" {
-		t.Errorf("the backup is named %q, so no retention rule applies to it", c.rec.Job.Name)
+	if c.job().Name != "nightly" {
+		t.Errorf("the backup is named %q, so no retention rule applies to it", c.job().Name)
 	}
-	c.report(state.JobDone, before, after)
+	c.report(state.OutcomeDone, before, after)
 	c.step()
 	c.want("after the backup", c.at("2026-11-23 09:00:00"), "")
 	c.becomeSystem(7)
 	c.want("after the rollback", c.step(), "backup  on b, attempt 1")
-	c.report(state.JobCanceled)
+	c.report(state.OutcomeCanceled)
 	c.step()
 	c.want("after it was canceled", c.at("2026-11-23 12:00:00"), "")
 }
@@ -459,13 +481,13 @@ func TestARestoreRemainsReversible(t *testing.T) {
 		return strings.Join(append(p.Delete, p.Standalone...), " ")
 	}
 	c.at("2026-12-01 02:00:00")
-	c.report(state.JobDone, old, undo)
+	c.report(state.OutcomeDone, old, undo)
 	c.step()
 	c.want("before the restore", c.at("2026-12-02 12:00:00"), "")
 	c.restoreTo(state.Restored{Source: state.RestoreSource{Backup: "old", UndoBackup: "undo"}, SwitchPoint: 0x100, Abandoned: 1})
 	c.want("no backup leads to the present", c.step(), "backup  on b, attempt 1")
 	undo.OnAbandonedTimeline = true
-	c.report(state.JobDone, old, undo, backup("next", "2026-12-02 12:00:00", 2, 0x200))
+	c.report(state.OutcomeDone, old, undo, backup("next", "2026-12-02 12:00:00", 2, 0x200))
 	c.step()
 	c.want("after that backup", c.step(), "")
 	c.want("pruned within a week", pruned("2026-12-09 11:00:00"), "")

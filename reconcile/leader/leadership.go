@@ -156,7 +156,7 @@ func (l *leadership) writesWaitFor(rec *state.Record, obs state.Observed) time.D
 	return time.Since(l.writesWaitSince)
 }
 
-// updateJob records the result of the running backup job, or begins a job that is due.
+// updateJob records the result of a backup job, or begins a job that is due.
 func (l *leadership) updateJob(ctx context.Context, rec *state.Record, obs state.Observed) error {
 	begin, end := backups.NextJob(rec, obs)
 	switch {

@@ -55,8 +55,6 @@ const (
 	CodeOperationBlocked Code = "operation_blocked"
 	// CodeRunInProgress: a plan is being carried out.
 	CodeRunInProgress Code = "run_in_progress"
-	// CodeJobInProgress: a backup job is running.
-	CodeJobInProgress Code = "job_in_progress"
 	// CodeNotConverged: the cluster does not match its spec.
 	CodeNotConverged Code = "not_converged"
 	// CodeWritesBlocked: commits wait for synchronous standbys.

@@ -29,9 +29,8 @@ type Command struct {
 	CompleteFailover *CompleteFailover `json:"complete_failover,omitempty"`
 	Watermark        *Watermark        `json:"watermark,omitempty"`
 
-	BeginJob  *BeginJob  `json:"begin_job,omitempty"`
-	EndJob    *EndJob    `json:"end_job,omitempty"`
-	CancelJob *CancelJob `json:"cancel_job,omitempty"`
+	BeginJob *BeginJob `json:"begin_job,omitempty"`
+	EndJob   *EndJob   `json:"end_job,omitempty"`
 
 	// Operate starts or cancels an operation on request. Unlike BeginStep, it does not depend on a revision, and is
 	// accepted while the cluster is paused.

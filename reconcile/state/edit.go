@@ -24,6 +24,8 @@ type edit struct {
 // listEdit is the difference between two lists. Most lists in the cluster state drop elements at the front and append
 // new ones at the end.
 type listEdit struct {
+	// Drop is the index of an inner element that is removed first; zero for none.
+	Drop int `json:"drop,omitempty"`
 	// The Keep elements starting at index From are retained. Items holds their changes, indexed relative to From.
 	From  int          `json:"from,omitempty"`
 	Keep  int          `json:"keep,omitempty"`
@@ -127,6 +129,10 @@ func mapDifference(before, after reflect.Value) (edit, error) {
 
 func listDifference(before, after reflect.Value) (edit, error) {
 	list := listEdit{From: firstKept(before, after), Items: map[int]edit{}}
+	if list.From == 0 {
+		list.Drop = droppedIndex(before, after)
+		before = withoutInner(before, list.Drop)
+	}
 	list.Keep = min(before.Len()-list.From, after.Len())
 	for i := range list.Keep {
 		item, err := difference(before.Index(list.From+i), after.Index(i))
@@ -145,6 +151,32 @@ func listDifference(before, after reflect.Value) (edit, error) {
 		list.Append = append(list.Append, text)
 	}
 	return edit{List: &list}, nil
+}
+
+// droppedIndex returns the index of the first difference between two lists if after lacks that element, and otherwise
+// zero. Without it, the edit would change every later element.
+func droppedIndex(before, after reflect.Value) int {
+	if after.Len() > before.Len() {
+		return 0
+	}
+	for i := range min(before.Len()-1, after.Len()) {
+		if same(before.Index(i), after.Index(i)) {
+			continue
+		}
+		if same(before.Index(i+1), after.Index(i)) {
+			return i
+		}
+		break
+	}
+	return 0
+}
+
+// withoutInner returns a copy of a list without element i, or the list itself if i is zero.
+func withoutInner(list reflect.Value, i int) reflect.Value {
+	if i == 0 {
+		return list
+	}
+	return reflect.AppendSlice(list.Slice3(0, i, i), list.Slice(i+1, list.Len()))
 }
 
 // firstKept returns the index in before of the element with which after begins; zero if there is none.
@@ -239,6 +271,10 @@ func (e edit) applyToMap(v reflect.Value) (reflect.Value, error) {
 }
 
 func (l listEdit) applyTo(v reflect.Value) (reflect.Value, error) {
+	if l.Drop < 0 || l.Drop > 0 && l.Drop >= v.Len() {
+		return v, fmt.Errorf("change drops element %d of %d", l.Drop, v.Len())
+	}
+	v = withoutInner(v, l.Drop)
 	if l.From < 0 || l.Keep < 0 || l.From+l.Keep > v.Len() {
 		return v, fmt.Errorf("change keeps %d elements from index %d of a list of length %d", l.Keep, l.From, v.Len())
 	}

@@ -91,3 +91,25 @@ func TestEntriesOfOtherFormatsAreNotApplied(t *testing.T) {
 		t.Errorf("an incomplete entry: %v", err)
 	}
 }
+
+func TestFrequentJobsDisplaceNoOtherKindAndKeepEntriesSmall(t *testing.T) {
+	rec, at := bootstrapped(t), time.Date(2026, 11, 22, 1, 2, 3, 0, time.UTC)
+	begin := func(kind state.JobKind) state.Command {
+		at = at.Add(time.Hour)
+		return state.Command{At: at, BeginJob: &state.BeginJob{Job: state.Job{Kind: kind, Node: "a"}}}
+	}
+	run := func(kind state.JobKind) {
+		rec = propose(t, rec, rec, begin(kind))
+		rec = propose(t, rec, rec, state.Command{At: at, EndJob: &state.EndJob{ID: rec.LastOperation, Outcome: state.OutcomeDone}})
+	}
+	run(state.JobBackup)
+	for range 99 {
+		run(state.JobRestorePoint)
+	}
+	if ops := rec.Operations; len(ops) != 52 || ops[0].ID != 1 || ops[1].ID != 50 || ops[51].ID != 100 {
+		t.Errorf("%d operations, beginning with %+v", len(ops), ops[:2])
+	}
+	if entry, err := state.EncodeEntry(rec, begin(state.JobRestorePoint)); err != nil || len(entry) > 2000 {
+		t.Errorf("the entry has %d bytes: %v", len(entry), err)
+	}
+}

@@ -1,12 +1,12 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
-	"maps"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/spec"
 )
 
 // JobKind is the kind of a backup job. Jobs are not part of the plan, because they are long-running.
@@ -21,19 +21,23 @@ const (
 	JobExtract      JobKind = "extract" // recover one table, schema or database in a scratch directory
 )
 
-// JobState is the state of a job.
-type JobState string
+// JobPhases has the phase in which each kind of job runs. It must not be modified.
+var JobPhases = map[JobKind]Phase{
+	JobBackup:       jobPhase("taking a backup", Locks{Exclusive: LockCatalog | LockSender, Shared: LockBackups}),
+	JobVerify:       jobPhase("verifying a backup", Locks{Exclusive: LockCatalog | LockScratch, Shared: LockBackups}),
+	JobPrune:        jobPhase("deleting backups and WAL", Locks{Exclusive: LockCatalog | LockBackups}),
+	JobRestorePoint: jobPhase("creating a restore point", Locks{}),
+	JobKeep:         jobPhase("changing the retention of a backup", Locks{Exclusive: LockCatalog}),
+	JobExtract:      jobPhase("extracting from a backup", Locks{Exclusive: LockScratch, Shared: LockBackups}),
+}
 
-const (
-	JobRunning  JobState = "running"
-	JobDone     JobState = "done"
-	JobFailed   JobState = "failed"
-	JobCanceled JobState = "canceled"
-)
+func jobPhase(summary string, locks Locks) Phase {
+	return Phase{Name: "run", Summary: summary, Locks: locks.With(Locks{Shared: LockData}), Cancel: true}
+}
 
-// Job is one backup task, carried out by one node. Only one job runs at a time, so two jobs never use a repository
-// concurrently.
+// Job is a backup task that one node carries out in the background. It belongs to an Operation, which has its state.
 type Job struct {
+	// ID, Kind, By and Started are those of the operation.
 	ID   uint64  `json:"id"`
 	Kind JobKind `json:"kind"`
 	// Schedule is the backup block whose schedule began the job; empty if an operator did.
@@ -66,13 +70,8 @@ type Job struct {
 	Attempt int       `json:"attempt,omitempty"`
 	By      string    `json:"by"`
 	Started time.Time `json:"started"`
-	// Canceled identifies the user who canceled the job.
-	Canceled string `json:"canceled,omitempty"`
-
-	State    JobState  `json:"state"`
-	Finished time.Time `json:"finished,omitzero"`
-	Error    string    `json:"error,omitempty"`
-	Result   JobResult `json:"result,omitzero"`
+	// Result is set when the operation ends.
+	Result JobResult `json:"result,omitzero"`
 }
 
 // JobResult is the result of a job. The zero JobResult is none.
@@ -102,7 +101,7 @@ type JobResult struct {
 	Catalog *Catalog `json:"catalog,omitempty"`
 }
 
-// JobReport is a node's report on its job.
+// JobReport is a node's report on one of its jobs.
 type JobReport struct {
 	ID uint64 `json:"id"`
 	// Phase names the current activity in one word.
@@ -112,152 +111,14 @@ type JobReport struct {
 	// Stall is set while a verification or extraction makes no progress.
 	Stall *Stall `json:"stall,omitempty"`
 	// For is how long the node has worked on the job.
-	For    time.Duration `json:"for_ns,omitempty"`
-	State  JobState      `json:"state"`
-	Error  string        `json:"error,omitempty"`
-	Result JobResult     `json:"result,omitzero"`
+	For time.Duration `json:"for_ns,omitempty"`
+	// Outcome is empty while the job runs.
+	Outcome Outcome   `json:"outcome,omitempty"`
+	Error   string    `json:"error,omitempty"`
+	Result  JobResult `json:"result,omitzero"`
 }
 
-// Catalog lists the contents of a repository when it was last read.
-type Catalog struct {
-	At      time.Time       `json:"at"`
-	Backups []CatalogBackup `json:"backups"`
-}
-
-// UnusableBackup is the reason why a node cannot restore a backup.
-type UnusableBackup struct {
-	Reason string `json:"reason"`
-	// Unauthenticated is set if the node has the key, but the backup is not authenticated with it. This happens after
-	// an upgrade from a version that did not authenticate backups, and when a repository gets its first key.
-	Unauthenticated bool `json:"unauthenticated,omitempty"`
-}
-
-// RebuildProblem is the reason why the present state of the cluster could not be rebuilt from the repository of its
-// archive.
-type RebuildProblem struct {
-	Reason string `json:"reason"`
-	// NoBackup is set if the cluster awaits its first backup.
-	NoBackup bool `json:"no_backup,omitempty"`
-}
-
-// Newest returns the newest backup in the catalog from which the cluster can be restored; ok is false if there is none.
-func (c Catalog) Newest() (newest CatalogBackup, ok bool) {
-	for _, b := range c.Backups {
-		if b.Useful() && (!ok || b.Finished.After(newest.Finished)) {
-			newest, ok = b, true
-		}
-	}
-	return newest, ok
-}
-
-// pruneCatalogs drops the catalogs of repositories that the next spec removes or moves to another URL.
-func (r *Record) pruneCatalogs(next *spec.Cluster) {
-	known := maps.Clone(r.Catalogs)
-	maps.DeleteFunc(known, func(name string, _ Catalog) bool {
-		return RepositoryURL(next, name) == "" || RepositoryURL(next, name) != RepositoryURL(r.Spec, name)
-	})
-	r.Catalogs = known
-}
-
-// RepositoryURL returns the URL of the named repository, or an empty string if c is nil or has none of that name.
-func RepositoryURL(c *spec.Cluster, name string) string {
-	if c == nil {
-		return ""
-	}
-	for _, r := range c.Repositories {
-		if r.Name == name {
-			return r.URL
-		}
-	}
-	return ""
-}
-
-// CatalogBackup holds the attributes of a backup on which decisions depend.
-type CatalogBackup struct {
-	ID       string      `json:"id"`
-	Name     string      `json:"name"`
-	Node     string      `json:"node,omitempty"`
-	Started  time.Time   `json:"started"`
-	Finished time.Time   `json:"finished"`
-	Timeline pg.Timeline `json:"timeline"`
-	StartLSN pg.LSN      `json:"start_lsn"`
-	StopLSN  pg.LSN      `json:"stop_lsn"`
-	Size     pg.Bytes    `json:"size"`
-	Stored   pg.Bytes    `json:"stored"`
-	// Added is the size by which the backup enlarged the repository. Stored also includes the objects that it shares.
-	Added pg.Bytes `json:"added,omitempty"`
-	// Method is how the backup found the blocks to store: "full", "pages" or "summaries".
-	Method string `json:"method,omitempty"`
-	// SystemID is the system identifier of the backup, and Major its major version of PostgreSQL.
-	SystemID pg.SystemID `json:"system_id,omitempty"`
-	Major    int         `json:"major,omitempty"`
-	// OtherSystem is set if the cluster has another system identifier: the backup was taken before a major upgrade, or
-	// after an upgrade that was later rolled back. Such a backup can only be restored into a new cluster.
-	OtherSystem bool `json:"other_system,omitempty"`
-	// RollbackPossible is set if the backup is from before a major upgrade that has not been finalized.
-	RollbackPossible bool `json:"rollback_possible,omitempty"`
-	// KeepUntil is the time before which the backup is not deleted; zero unless an operator has set one.
-	KeepUntil time.Time `json:"keep_until,omitzero"`
-	// UndoUntil is the time until which the backup and its WAL are kept, so that a restore can be reversed; zero for a
-	// backup that is not a PastRestore.UndoBackup.
-	UndoUntil time.Time `json:"undo_until,omitzero"`
-	// Standalone is set if retention no longer keeps the archived WAL after the backup, which can therefore be restored
-	// only to its end.
-	Standalone bool `json:"standalone,omitempty"`
-	// VerifiedAt is when the backup was last restored successfully as a test; zero for never.
-	VerifiedAt time.Time `json:"verified_at,omitzero"`
-	// Invalid is why the backup cannot be restored; empty if no reason is known.
-	Invalid string `json:"invalid,omitempty"`
-	// UnsupportedFormat is set if this version of ram cannot read the backup's format. Such a backup never expires.
-	UnsupportedFormat bool `json:"unsupported_format,omitempty"`
-	// DatabaseDamage is the damage that a restore test found in the database, such as an index that does not match its
-	// table. The backup itself is intact, and can be restored.
-	DatabaseDamage string `json:"database_damage,omitempty"`
-	// OnAbandonedTimeline is set if the cluster was restored to a point before this backup, which therefore belongs to
-	// the abandoned history.
-	OnAbandonedTimeline bool `json:"on_abandoned_timeline,omitempty"`
-	// Unauthenticated is set if the repository has a key, but the backup is not authenticated with it. It is restored
-	// only if the spec allows that and an operator names the backup.
-	Unauthenticated bool `json:"unauthenticated,omitempty"`
-}
-
-// RepairDatabase is the advice for a CatalogBackup.DatabaseDamage.
-const RepairDatabase = "repair the running database, an index with REINDEX, and then take and verify a new backup"
-
-// Useful reports whether the cluster can be restored from a backup: it is not known to be invalid, it is authenticated,
-// it has the cluster's system identifier, and it is not on a timeline that a restore has abandoned.
-func (b CatalogBackup) Useful() bool {
-	return b.Invalid == "" && !b.OnAbandonedTimeline && !b.Unauthenticated && !b.OtherSystem
-}
-
-// RelativeTo returns b with OtherSystem, RollbackPossible and UndoUntil set for a cluster state.
-func (b CatalogBackup) RelativeTo(r *Record) CatalogBackup {
-	b.OtherSystem = b.SystemID != 0 && r.SystemID != 0 && b.SystemID != r.SystemID
-	b.RollbackPossible = b.OtherSystem && r.Upgrade != nil && b.SystemID == r.Upgrade.From.ID
-	if past, ok := findLast(r.PastRestores, func(p PastRestore) bool { return p.UndoBackup == b.ID }); ok {
-		b.UndoUntil = past.Restored.AddDate(0, 0, UndoDays)
-	}
-	return b
-}
-
-// setCatalog stores the catalog of a repository, with the backups of other systems marked.
-func (r *Record) setCatalog(repository string, c Catalog) {
-	c.Backups = mapped(c.Backups, func(b CatalogBackup) CatalogBackup { return b.RelativeTo(r) })
-	r.Catalogs = withEntry(r.Catalogs, repository, c)
-}
-
-// DescribeMethod returns CatalogBackup.Method in words.
-func DescribeMethod(method string) string {
-	switch method {
-	case "pages":
-		return "incremental, by comparing pages"
-	case "summaries":
-		return "incremental, by WAL summaries"
-	}
-	return "full"
-}
-
-// BeginJob assigns a job to a node.
+// BeginJob starts an operation that runs a job.
 type BeginJob struct {
 	Job Job `json:"job"`
 	// ScheduleName is the schedule that started the job, or empty. The job covers its scheduled times up to Until.
@@ -265,162 +126,114 @@ type BeginJob struct {
 	Until        time.Time `json:"until,omitzero"`
 }
 
-// EndJob records the result of a job.
+// EndJob finishes the operation of a job, and records the job's result.
 type EndJob struct {
-	ID     uint64    `json:"id"`
-	State  JobState  `json:"state"`
-	Error  string    `json:"error,omitempty"`
-	Result JobResult `json:"result,omitzero"`
+	ID      uint64    `json:"id"`
+	Outcome Outcome   `json:"outcome"`
+	Error   string    `json:"error,omitempty"`
+	Result  JobResult `json:"result,omitzero"`
 }
 
-// CancelJob cancels the job in progress.
-type CancelJob struct {
-	ID uint64 `json:"id"`
+// Claim returns the locks that the job holds while it runs.
+func (j Job) Claim() Claim {
+	return Claim{Locks: JobPhases[j.Kind].Locks, Scope: Scope{Repository: j.Repository, Node: j.Node}}
 }
 
-// RestorePoint is a named point in the WAL, as written by pg_create_restore_point.
-type RestorePoint struct {
-	Name string `json:"name"`
-	LSN  pg.LSN `json:"lsn"`
-	// At is when the restore point was recorded, a moment after it was written.
-	At time.Time `json:"at"`
-	// SystemID identifies the system whose WAL has the restore point.
-	SystemID pg.SystemID `json:"system_id,omitempty"`
+// AdmitJob is Admit for the start of a job.
+func (r *Record) AdmitJob(j Job) error {
+	request := ToStartJob
+	if j.Schedule != "" {
+		request = ToScheduleJob
+	}
+	return cmp.Or(r.Admit(request), r.Admit(j.Claim()))
 }
 
-// FindRestorePoint returns the latest restore point with a name in the WAL of the cluster's current system.
-func (r *Record) FindRestorePoint(name string) (RestorePoint, bool) {
-	return findLast(r.RestorePoints, func(p RestorePoint) bool { return p.Name == name && p.SystemID == r.SystemID })
+// ScratchIsFree reports whether no operation has locked the scratch directory of a node.
+func (r *Record) ScratchIsFree(node string) bool {
+	return r.Admits(Claim{Locks: Locks{Exclusive: LockScratch}, Scope: Scope{Node: node}})
 }
-
-// Limits on the finished jobs and restore points kept in the cluster state.
-const (
-	maxJobs          = 100
-	maxRestorePoints = 200
-)
 
 func (r *Record) beginJob(at time.Time, cmd BeginJob) error {
-	if r.Job != nil {
-		return fmt.Errorf("%w: job %d (%s) is in progress", ErrStale, r.Job.ID, r.Job.Title())
-	}
-	claim := ToStartJob
-	if cmd.Job.Schedule != "" {
-		claim = ToScheduleJob
-	}
-	if err := r.Admit(claim); err != nil {
+	job := cmd.Job
+	if err := r.AdmitJob(job); err != nil {
 		return err
 	}
-	if _, known := r.Members[cmd.Job.Node]; !known {
-		return fmt.Errorf("%w: node %s is not a member", ErrStale, cmd.Job.Node)
+	if _, known := r.Members[job.Node]; !known {
+		return fmt.Errorf("%w: node %s is not a member", ErrStale, job.Node)
 	}
-	job := cmd.Job
-	r.LastJob++
-	job.ID, job.Started, job.State, job.SystemID = r.LastJob, at, JobRunning, r.SystemID
-	r.Job = &job
+	o := r.newOperation(at, job.By, OperationUpdate{
+		Kind: OperationKind(job.Kind), Summary: job.Summary(), Scope: job.Claim().Scope, Phase: JobPhases[job.Kind],
+	})
+	job.ID, job.Started, job.SystemID = o.ID, at, r.SystemID
+	o.Job = &job
+	r.addOperation(o)
 	if cmd.ScheduleName != "" {
 		r.LastScheduled = withEntry(r.LastScheduled, cmd.ScheduleName, cmd.Until)
 	}
 	r.addEvent(at, Event{
-		Kind: EventJob, Severity: Info, Node: job.Node, Message: fmt.Sprintf("job %d: %s on node %s", job.ID, job.Title(), job.Node),
-		Reason: job.eventReason(),
+		Kind: EventJob, Severity: Info, Node: job.Node, Reason: job.eventReason(),
+		Message: fmt.Sprintf("operation %d: %s on node %s", job.ID, job.Title(), job.Node),
 	})
 	return nil
 }
 
-// Title describes the job in a few words.
-func (j Job) Title() string {
-	switch j.Kind {
-	case JobBackup:
-		return "back up " + j.Name
-	case JobVerify:
-		return "verify " + j.Backup
-	case JobKeep:
-		if j.KeepUntil.IsZero() {
-			return "stop keeping " + j.Backup
-		}
-		return fmt.Sprintf("keep %s until %s", j.Backup, j.KeepUntil.UTC().Format(time.RFC3339))
-	case JobPrune:
-		if len(j.Delete) == 0 {
-			return "delete expired WAL"
-		}
-		return fmt.Sprintf("delete %s", Count(len(j.Delete), "backup"))
-	case JobRestorePoint:
-		return "restore point " + j.Name
-	case JobExtract:
-		return "extract " + j.Extraction.Object.String()
-	}
-	return string(j.Kind)
-}
-
-// UsesScratch reports whether the job restores a backup into its node's scratch directory.
-func (j Job) UsesScratch() bool { return j.Kind == JobExtract || j.Kind == JobVerify && !j.Quick }
-
-func (j Job) eventReason() string {
-	reason := "requested by " + j.By
-	if j.Schedule != "" {
-		reason = "scheduled by backup " + j.Schedule
-	}
-	if j.Attempt > 1 {
-		reason += fmt.Sprintf(", attempt %d", j.Attempt)
-	}
-	if j.Note != "" {
-		reason += "; " + j.Note
-	}
-	return reason
-}
-
 func (r *Record) endJob(at time.Time, cmd EndJob) error {
-	if r.Job == nil || r.Job.ID != cmd.ID {
-		return fmt.Errorf("%w: job %d is not in progress", ErrStale, cmd.ID)
+	r.Operations = slices.Clone(r.Operations)
+	o := r.findActive(func(o *Operation) bool { return o.ID == cmd.ID && o.Job != nil })
+	if o == nil {
+		return fmt.Errorf("%w: operation %d is not in progress", ErrStale, cmd.ID)
 	}
-	job := *r.Job
-	job.State, job.Error, job.Result, job.Finished = cmd.State, cmd.Error, cmd.Result, at
+	job := *o.Job
+	job.Result = cmd.Result
+	job.Result.Catalog = nil
 	if c := cmd.Result.Catalog; c != nil {
 		r.setCatalog(job.Repository, *c)
 	}
-	if job.Kind == JobRestorePoint && cmd.State == JobDone {
+	if job.Kind == JobRestorePoint && cmd.Outcome == OutcomeDone {
 		point := RestorePoint{Name: job.Name, LSN: cmd.Result.LSN, At: at, SystemID: job.SystemID}
 		r.RestorePoints = appendBounded(r.RestorePoints, maxRestorePoints, point)
 	}
-	job.Result.Catalog = nil
-	r.Job = nil
-	r.Jobs = appendBounded(r.Jobs, maxJobs, job)
-	r.addEvent(at, job.EndEvent())
+	end := OperationUpdate{Outcome: cmd.Outcome, Message: cmd.Error, Warning: job.Result.Warning}
+	switch cmd.Outcome {
+	case OutcomeDone:
+		end.Message = cmp.Or(job.Result.Text, job.Title())
+	case OutcomeCanceled:
+		end.Message = cmp.Or(o.Message, "ramd has stopped it")
+	}
+	o.Job = &job
+	o.apply(at, end)
+	r.addEvent(at, o.JobEndEvent())
 	return nil
 }
 
-// EndEvent returns the event that reports the job's outcome.
-func (j Job) EndEvent() Event {
-	e := Event{
-		Kind: EventJob, Node: j.Node, Subject: fmt.Sprint(j.ID),
-		Reason: fmt.Sprintf("took %s", j.Finished.Sub(j.Started).Round(10*time.Millisecond)),
-	}
-	switch j.State {
-	case JobDone:
-		e.Severity, e.Message = Info, fmt.Sprintf("job %d done: %s", j.ID, j.Title())
-		if j.Result.Text != "" {
-			e.Message += ": " + j.Result.Text
-		}
-		if j.Result.Warning != "" {
-			e.Severity, e.Reason = Warning, j.Result.Warning
-		}
-	case JobCanceled:
-		e.Severity, e.Message, e.Reason = Warning, fmt.Sprintf("job %d canceled: %s", j.ID, j.Title()), "by "+j.Canceled
-	default:
-		e.Severity, e.Message, e.Reason = Failure, fmt.Sprintf("job %d failed: %s", j.ID, j.Title()), j.Error
-	}
-	return e
+// CancelJob returns the update that instructs the node to stop the job. The operation keeps its locks until the node
+// has done so.
+func (o Operation) CancelJob(by string) *OperationUpdate {
+	stop := Phase{Name: "stop", Summary: "stopping", Locks: o.Phase.Locks, Reverts: true}
+	return &OperationUpdate{ID: o.ID, From: o.Phase.Name, Phase: stop, Message: "stopped by " + by}
 }
 
-func (r *Record) cancelJob(by string, cmd CancelJob) error {
-	if r.Job == nil || cmd.ID != 0 && r.Job.ID != cmd.ID {
-		return fmt.Errorf("%w: job %d is not in progress", ErrStale, cmd.ID)
+// ActiveJobs returns the operations in progress that run a job, oldest first.
+func (r *Record) ActiveJobs() []Operation {
+	return slices.DeleteFunc(r.ActiveOperations(), func(o Operation) bool { return o.Job == nil })
+}
+
+// LastJobOf returns the latest finished operation that has a job and matches.
+func (r *Record) LastJobOf(match func(Operation) bool) (Operation, bool) {
+	return findLast(r.Operations, func(o Operation) bool { return o.Job != nil && !o.InProgress() && match(o) })
+}
+
+// Scheduled returns a function that matches the operations whose job has a kind and was started by a backup block.
+func Scheduled(kind JobKind, block string) func(Operation) bool {
+	return func(o Operation) bool { return o.Job != nil && o.Job.Kind == kind && o.Job.Schedule == block }
+}
+
+// ReportOf returns the latest report on a job, or nil if its node has sent none.
+func (o Observed) ReportOf(job *Job) *JobReport {
+	for _, report := range o.Nodes[job.Node].Report.Jobs {
+		if report.ID == job.ID {
+			return &report
+		}
 	}
-	job := *r.Job
-	job.Canceled = by
-	r.Job = &job
 	return nil
 }
-
-// LastJobOf returns the latest finished job that matches.
-func (r *Record) LastJobOf(match func(Job) bool) (Job, bool) { return findLast(r.Jobs, match) }

@@ -26,21 +26,25 @@ const (
 	LockSecrets
 	// LockBackups is the backups and the WAL in one repository. Only an exclusive holder deletes them (S7).
 	LockBackups
-	// LockUpload is the incomplete backups in one repository. Its holder adds one, and deletes those of others.
-	LockUpload
+	// LockCatalog is the list of backups in one repository. Only its holder changes the list and reports it, so
+	// catalogs are recorded in order, and an incomplete backup of another job is a leftover.
+	LockCatalog
+	// LockSender is the capacity of one node's server to send a backup.
+	LockSender
 	// LockScratch is the scratch directory of one node.
 	LockScratch
 )
 
 // The resources of which each repository, and each node, has its own.
 const (
-	perRepository = LockBackups | LockUpload
-	perNode       = LockScratch
+	perRepository = LockBackups | LockCatalog
+	perNode       = LockSender | LockScratch
 )
 
 // resourceNames is in the order of the constants.
 var resourceNames = []string{
-	"automation", "management", "term", "primary", "servers", "data", "secrets", "backups", "upload", "scratch",
+	"automation", "management", "term", "primary", "servers", "data", "secrets", "backups", "catalog", "sender",
+	"scratch",
 }
 
 // String returns the names of the resources, or an empty string for the empty set.

@@ -149,8 +149,8 @@ type Report struct {
 	// UnresolvedHosts are the host names of nodes whose lookup fails or is slow on this node, sorted.
 	UnresolvedHosts []UnresolvedHost `json:"unresolved_hosts,omitempty"`
 
-	// Job is the state of the latest job assigned to this ramd.
-	Job *JobReport `json:"job,omitempty"`
+	// Jobs are the states of the jobs assigned to this ramd, oldest first.
+	Jobs []JobReport `json:"jobs,omitempty"`
 	// Archive is the state of WAL archiving; nil if the spec configures none.
 	Archive *ArchiveReport `json:"archive,omitempty" compare:"-"`
 	// UnusableBackups holds, by repository, the reason why this node cannot restore the newest backup.

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// OperationKind names a kind of operation. Each is implemented by a package below reconcile/operation.
+// OperationKind names a kind of operation. It is a JobKind, or is implemented by a package below reconcile/operation.
 type OperationKind string
 
 // Outcome is the result of an operation. It is empty while the operation is in progress.
@@ -31,6 +31,8 @@ type Operation struct {
 	Summary string `json:"summary"`
 	// Params is a JSON object whose form depends on Kind. It contains no secrets.
 	Params json.RawMessage `json:"params,omitempty"`
+	// Job is set instead of Params for a backup, verify, prune, point, keep or extract operation.
+	Job *Job `json:"job,omitempty"`
 	// By is the author. Revision is the revision of the spec when the operation started.
 	By       string `json:"by"`
 	Revision uint64 `json:"revision"`
@@ -105,7 +107,8 @@ type OperationUpdate struct {
 	Event *Event `json:"event,omitempty"`
 }
 
-// maxFinishedOperations is the length of the history in Record.Operations.
+// maxFinishedOperations is the length of the history in Record.Operations. It applies to each kind, so that frequent
+// backups do not displace a restore.
 const maxFinishedOperations = 50
 
 // InProgress reports whether the operation has no outcome yet.
@@ -142,7 +145,7 @@ func (o Operation) Conflict() error {
 	return &Conflict{Reason{CodeOperationInProgress, message}, o.Title() + " to end"}
 }
 
-// ActiveOperations returns the operations in progress, oldest first. There is at most one of each kind.
+// ActiveOperations returns the operations in progress, oldest first. Only jobs can be of the same kind.
 func (r *Record) ActiveOperations() (active []Operation) {
 	for i := range r.Operations {
 		if r.Operations[i].InProgress() {
@@ -200,11 +203,7 @@ func (r *Record) updateOperation(at time.Time, by string, u OperationUpdate) err
 }
 
 func (r *Record) startOperation(at time.Time, by string, u OperationUpdate) {
-	r.LastOperation++
-	o := Operation{
-		ID: r.LastOperation, Kind: u.Kind, Summary: u.Summary, Scope: u.Scope, By: by, Revision: r.Revision, Started: at,
-	}
-	o.apply(at, u)
+	o := r.newOperation(at, by, u)
 	r.Operations = slices.Clone(r.Operations)
 	if old := r.ActiveOperation(u.Kind); old != nil {
 		old.apply(at, OperationUpdate{
@@ -213,18 +212,36 @@ func (r *Record) startOperation(at time.Time, by string, u OperationUpdate) {
 		})
 		r.withdrawRestarts(old.ID)
 	}
-	excess := len(r.Operations) - len(r.ActiveOperations()) - maxFinishedOperations
-	r.Operations = append(slices.DeleteFunc(r.Operations, func(old Operation) bool {
-		if old.InProgress() || excess <= 0 {
-			return false
-		}
-		excess--
-		return true
-	}), o)
+	r.addOperation(o)
 	started := &Event{
 		Kind: EventOperation, Severity: Info, Message: o.Title() + " started", Reason: o.Summary + ", by " + by,
 	}
 	r.addEvent(at, *cmp.Or(u.Event, started))
+}
+
+// newOperation returns the operation that an update starts, with the next ID.
+func (r *Record) newOperation(at time.Time, by string, u OperationUpdate) Operation {
+	r.LastOperation++
+	o := Operation{
+		ID: r.LastOperation, Kind: u.Kind, Summary: u.Summary, Scope: u.Scope, By: by, Revision: r.Revision, Started: at,
+	}
+	o.apply(at, u)
+	return o
+}
+
+// addOperation appends an operation, and trims the history of its kind.
+func (r *Record) addOperation(o Operation) {
+	kept, finished := []Operation{o}, 0
+	for _, old := range slices.Backward(r.Operations) {
+		if old.Kind == o.Kind && !old.InProgress() {
+			if finished++; finished > maxFinishedOperations {
+				continue
+			}
+		}
+		kept = append(kept, old)
+	}
+	slices.Reverse(kept)
+	r.Operations = kept
 }
 
 // withdrawRestarts removes the restarts that an operation has requested and that have not begun. If they outlived the

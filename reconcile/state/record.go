@@ -87,10 +87,6 @@ type Record struct {
 	// the last restore of the cluster.
 	MinGeneration uint64 `json:"min_generation,omitempty"`
 
-	// Job is the backup job that is in progress, nil for none. Jobs are finished ones, oldest first.
-	Job     *Job   `json:"job,omitempty"`
-	Jobs    []Job  `json:"jobs,omitempty"`
-	LastJob uint64 `json:"last_job,omitempty"`
 	// PastRestores are the restores of the whole cluster that abandoned a part of its history, oldest
 	// first.
 	PastRestores []PastRestore `json:"past_restores,omitempty"`

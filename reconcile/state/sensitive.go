@@ -158,7 +158,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.Problem = edited(r.Problem, func(p *Problem) { p.Text = redact(p.Text) })
 	r.Upgrade.Failure, r.UpgradeCheck = redact(r.Upgrade.Failure), r.UpgradeCheck.Redacted(s.redactor)
 	r.Rejected = edited(r.Rejected, func(p *RejectedSettings) { p.Reason = redact(p.Reason) })
-	r.Job = edited(r.Job, func(j *JobReport) {
+	r.Jobs = mapped(r.Jobs, func(j JobReport) JobReport {
 		j.Error, j.Result.Text, j.Result.Warning = redact(j.Error), redact(j.Result.Text), redact(j.Result.Warning)
 		j.Result.Catalog = edited(j.Result.Catalog, func(c *Catalog) {
 			c.Backups = mapped(c.Backups, func(b CatalogBackup) CatalogBackup {
@@ -166,6 +166,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 				return b
 			})
 		})
+		return j
 	})
 	r.Rebuild = edited(r.Rebuild, func(p *RebuildProblem) { p.Reason = redact(p.Reason) })
 	r.UnusableBackups = maps.Clone(r.UnusableBackups)

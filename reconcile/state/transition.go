@@ -70,8 +70,6 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		err = next.beginJob(cmd.At, *cmd.BeginJob)
 	case cmd.EndJob != nil:
 		err = next.endJob(cmd.At, *cmd.EndJob)
-	case cmd.CancelJob != nil:
-		err = next.cancelJob(cmd.By, *cmd.CancelJob)
 	case cmd.Operate != nil:
 		err = next.applyChange(cmd.At, cmd.By, *cmd.Operate)
 	case cmd.ChangeTokens != nil:

@@ -22,11 +22,10 @@ type BackupStatus struct {
 	Count        int                  `json:"count"`
 	// Next lists the next run of each schedule, in the order of the spec.
 	Next []Upcoming `json:"next,omitempty"`
-	// Job is the job in progress, and Progress its node's report on it.
-	Job      *state.Job       `json:"job,omitempty"`
-	Progress *state.JobReport `json:"progress,omitempty"`
+	// Running lists the jobs in progress, oldest first.
+	Running []RunningJob `json:"running,omitempty"`
 	// Failed is the latest scheduled job, if it failed.
-	Failed *state.Job `json:"failed,omitempty"`
+	Failed *state.Operation `json:"failed,omitempty"`
 	// Unusable lists the repositories whose newest backup cannot be restored, with reasons. Unauthenticated backups
 	// appear only in Status.Warnings: they are expected after an upgrade of ram, and the remedy is a new backup.
 	Unusable []string `json:"unusable,omitempty"`
@@ -36,6 +35,13 @@ type BackupStatus struct {
 	// Archive describes the archiving of the primary's WAL; nil if the primary has not reported, or there is no
 	// archive.
 	Archive *state.ArchiveReport `json:"archive,omitempty"`
+}
+
+// RunningJob is the operation of a job in progress.
+type RunningJob struct {
+	Operation state.Operation `json:"operation"`
+	// Progress is nil until the job's node has reported it.
+	Progress *state.JobReport `json:"progress,omitempty"`
 }
 
 // Upcoming is the next job of a schedule.
@@ -49,7 +55,7 @@ func backupStatus(rec *state.Record, obs state.Observed) *BackupStatus {
 	if rec.Spec == nil || len(rec.Spec.Repositories) == 0 {
 		return nil
 	}
-	s := &BackupStatus{Job: rec.Job, Archive: obs.Nodes[rec.Primary].Report.Archive}
+	s := &BackupStatus{Archive: obs.Nodes[rec.Primary].Report.Archive}
 	for _, r := range rec.Spec.Repositories {
 		for _, b := range rec.Catalogs[r.Name].Backups {
 			s.Count++
@@ -61,18 +67,17 @@ func backupStatus(rec *state.Record, obs state.Observed) *BackupStatus {
 			}
 		}
 	}
-	if rec.Job != nil {
-		if r := obs.Nodes[rec.Job.Node].Report.Job; r != nil && r.ID == rec.Job.ID {
-			s.Progress = r
-		}
+	for _, op := range rec.ActiveJobs() {
+		s.Running = append(s.Running, RunningJob{op, obs.ReportOf(op.Job)})
 	}
 	s.Unusable = unusableBackups(rec, obs, false)
 	s.Rebuild = rebuildProblem(rec, obs.Nodes[rec.Primary].Report)
 	s.Next = upcoming(rec, obs.Now)
-	scheduled := func(j state.Job) bool {
+	scheduled := func(o state.Operation) bool {
+		j := o.Job
 		return j.Schedule != "" && j.Kind != state.JobPrune || j.By == backups.ByUpgrade || j.By == backups.ByRestore
 	}
-	if last, ok := rec.LastJobOf(scheduled); ok && last.State == state.JobFailed {
+	if last, ok := rec.LastJobOf(scheduled); ok && last.Outcome == state.OutcomeFailed {
 		s.Failed = &last
 	}
 	return s
@@ -168,7 +173,7 @@ func backupWarnings(rec *state.Record, obs state.Observed, s *BackupStatus) []st
 		list = append(list, s.Rebuild.Reason)
 	}
 	if s != nil && s.Failed != nil {
-		list = append(list, fmt.Sprintf("the latest scheduled job failed (%s): %s", s.Failed.Title(), s.Failed.Error))
+		list = append(list, fmt.Sprintf("the latest scheduled job failed (%s): %s", s.Failed.Job.Title(), s.Failed.Message))
 	}
 	for _, r := range rec.Spec.Repositories {
 		unauthenticated := 0

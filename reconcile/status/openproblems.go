@@ -38,11 +38,11 @@ func OpenProblems(rec *state.Record) (open []state.Event) {
 	}
 	for _, b := range rec.Spec.Backups {
 		for _, kind := range scheduledJobs(b) {
-			job, ok := rec.LastJobOf(func(j state.Job) bool {
-				return j.Kind == kind && j.Schedule == b.Name && j.State != state.JobCanceled
+			job, ok := rec.LastJobOf(func(o state.Operation) bool {
+				return state.Scheduled(kind, b.Name)(o) && o.Outcome != state.OutcomeCanceled
 			})
-			if ok && job.State == state.JobFailed {
-				end := job.EndEvent()
+			if ok && job.Outcome == state.OutcomeFailed {
+				end := job.JobEndEvent()
 				addLatest(func(e state.Event) bool { return e.Kind == end.Kind && e.Subject == end.Subject })
 			}
 		}

@@ -10,7 +10,8 @@ import (
 )
 
 func TestAProblemIsOpenUntilItEnds(t *testing.T) {
-	failed := state.Job{ID: 1, Kind: state.JobBackup, Schedule: "nightly", State: state.JobFailed}
+	job := &state.Job{Kind: state.JobBackup, Schedule: "nightly"}
+	failed := state.Operation{ID: 1, Job: job, Outcome: state.OutcomeFailed}
 	sync := func(severity state.Severity) state.Event {
 		return state.Event{Kind: state.EventSync, Topic: state.TopicSyncQuorum, Severity: severity}
 	}
@@ -40,10 +41,12 @@ func TestAProblemIsOpenUntilItEnds(t *testing.T) {
 			end:   func(r *state.Record) { r.Failover = nil },
 		},
 		"a scheduled backup succeeds": {
-			event: failed.EndEvent(),
-			begin: func(r *state.Record) { r.Spec.Backups, r.Jobs = []spec.Backup{{Name: "nightly"}}, []state.Job{failed} },
+			event: failed.JobEndEvent(),
+			begin: func(r *state.Record) {
+				r.Spec.Backups, r.Operations = []spec.Backup{{Name: "nightly"}}, []state.Operation{failed}
+			},
 			end: func(r *state.Record) {
-				r.Jobs = append(r.Jobs, state.Job{Kind: state.JobBackup, Schedule: "nightly", State: state.JobDone})
+				r.Operations = append(r.Operations, state.Operation{Job: job, Outcome: state.OutcomeDone})
 			},
 		},
 	} {

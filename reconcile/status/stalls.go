@@ -27,8 +27,10 @@ func stallWarnings(rec *state.Record, obs state.Observed) (warnings []string) {
 			}
 			warn("the restore", a.Stall, cancel)
 		}
-		if j := v.Report.Job; j != nil && j.Stall != nil && rec.Job != nil && rec.Job.ID == j.ID {
-			warn(fmt.Sprintf("job %d (%s)", j.ID, rec.Job.Kind), j.Stall, fmt.Sprintf("; or run ramctrl backup cancel %d", j.ID))
+		for _, j := range v.Report.Jobs {
+			if op, found := rec.Operation(j.ID); j.Stall != nil && found && op.InProgress() {
+				warn(op.Title(), j.Stall, fmt.Sprintf("; or run ramctrl operation cancel %d", j.ID))
+			}
 		}
 	}
 	return warnings

@@ -63,7 +63,7 @@ func TestExtraction(t *testing.T) {
 		c.Kill9(job.Node)
 		release()
 		c.Start(job.Node)
-		if job = awaitJob(c); job.State != state.JobDone {
+		if job := awaitJob(c); job.Outcome != state.OutcomeDone {
 			t.Errorf("job %+v", job)
 		}
 		c.CheckValue("SELECT count(*)::text FROM back.accounts", "9000")
@@ -77,11 +77,11 @@ func TestExtraction(t *testing.T) {
 		// The node may have been the Raft leader. If the election is slow, the job fails because its node is
 		// unreachable.
 		c.Until("the job is canceled or has failed", func() bool {
-			r := c.Ctl("backup", "cancel", "--detach")
-			return r.Code == 0 || strings.Contains(r.Stderr, "no such job is in progress")
+			r := c.Ctl("operation", "cancel", strconv.FormatUint(job.ID, 10), "--auto-approve", "--detach")
+			return r.Code == 0 || strings.Contains(r.Stderr, "has already ended") || strings.Contains(r.Stderr, "is stopping")
 		})
 		c.Start(job.Node)
-		if job = awaitJob(c); job.State == state.JobDone {
+		if job := awaitJob(c); job.Outcome == state.OutcomeDone {
 			t.Errorf("job %+v", job)
 		}
 		c.Until("the scratch directory and the incomplete database are removed", func() bool {

@@ -62,13 +62,9 @@ func TestRepositoryFailures(t *testing.T) {
 			c.CtlFails([]string{"failed on a", dir, "is its file system mounted?", "ramctrl backup create"},
 				"backup", "create")
 			c.AwaitEvent(0, "failed: back up nightly", "is its file system mounted?")
-			var listed struct {
-				Jobs []struct {
-					Job state.Job `json:"job"`
-				} `json:"jobs"`
-			}
-			c.CtlJSON(&listed, "backup", "jobs")
-			if job := listed.Jobs[len(listed.Jobs)-1].Job; job.Kind != state.JobBackup || job.State != state.JobFailed {
+			var listed struct{ Operations []state.Operation }
+			c.CtlJSON(&listed, "operation", "list", "--kind", "backup")
+			if job := listed.Operations[len(listed.Operations)-1]; job.Outcome != state.OutcomeFailed {
 				t.Errorf("the latest job is %+v", job)
 			}
 			checkPointWarns(t, c, "not-archived", "WAL archiving fails")

@@ -28,10 +28,10 @@ func jobStartPattern(kind state.JobKind) *regexp.Regexp {
 
 // awaitJob waits for the current job to finish, and returns it. It queries the leader, because a node that has just
 // lost its leader may not have received the job.
-func awaitJob(c *cluster.Cluster) (job state.Job) {
+func awaitJob(c *cluster.Cluster) (job state.Operation) {
 	c.Await("the job ends", func(status.Status) error {
 		jobs := c.Jobs()
-		if job = jobs[len(jobs)-1]; job.State == state.JobRunning {
+		if job = jobs[len(jobs)-1]; job.InProgress() {
 			return fmt.Errorf("job %+v", job)
 		}
 		return nil
@@ -51,8 +51,8 @@ func interruptJob(t *testing.T, c *cluster.Cluster, s cluster.KillFault, kind st
 	c.CheckHealthy()
 	got := len(backups(c)) - before
 	switch {
-	case job.State == state.JobDone && (kind != state.JobBackup || got == 1):
-	case job.State == state.JobFailed && job.Error != "" && got == 0:
+	case job.Outcome == state.OutcomeDone && (kind != state.JobBackup || got == 1):
+	case job.Outcome == state.OutcomeFailed && job.Message != "" && got == 0:
 	default:
 		t.Errorf("after the fault %d more backups are listed, and the job is %+v", got, job)
 	}
@@ -147,16 +147,16 @@ func TestBackupsSurviveKills(t *testing.T) {
 				fmt.Sprintf("CREATE TABLE more_%d AS SELECT a.* FROM accounts AS a, generate_series(1, 3)", n))
 			logs := c.MarkLogs()
 			before = len(backups(c))
-			c.CtlOK("backup", "create", "--detach")
+			id := fmt.Sprint(c.RunJob("create", "--detach").ID)
 			c.AwaitLogMatch(logs, jobStartPattern(state.JobBackup))
 			second := c.Ctl("backup", "create")
-			canceled = c.Ctl("backup", "cancel").Code == 0
+			canceled = c.Ctl("operation", "cancel", id, "--auto-approve").Code == 0
 			if canceled && (second.Code == 0 || !strings.Contains(second.Stderr, "is in progress") ||
-				!strings.Contains(second.Stderr, "ramctrl backup cancel")) {
+				!strings.Contains(second.Stderr, "ramctrl operation cancel "+id)) {
 				t.Errorf("a second backup: %s", second)
 			}
 		}
-		if job := awaitJob(c); job.State != state.JobCanceled || len(backups(c)) != before {
+		if job := awaitJob(c); job.Outcome != state.OutcomeCanceled || len(backups(c)) != before {
 			t.Errorf("job %+v; %d backups, want %d", job, len(backups(c)), before)
 		}
 	})

@@ -183,7 +183,7 @@ func TestARestoreCanBeReversed(t *testing.T) {
 	c.Part("a backup follows", func(*testing.T) {
 		c.Until("a new backup is done", func() bool {
 			s, _ := c.Status()
-			if b := s.Backups; b != nil && b.Job == nil && b.Last != nil && b.Last.Timeline > 1 {
+			if b := s.Backups; b != nil && len(b.Running) == 0 && b.Last != nil && b.Last.Timeline > 1 {
 				next = b.Last.ID
 			}
 			return next != ""

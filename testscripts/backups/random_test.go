@@ -19,7 +19,6 @@ import (
 	"github.com/ramhq/ram/pg/backup/take"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/sysuser"
-	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/workload"
@@ -240,13 +239,12 @@ func (h *backupHistory) backUp() {
 			}
 		}
 	}()
-	var done struct{ Job state.Job }
-	c.CtlJSON(&done, "backup", "create", "--from", from, "--name", "random") // a name that no retention applies to
+	done := c.RunJob("create", "--from", from, "--name", "random") // a name that no retention applies to
 	close(stop)
 	if err := <-stopped; err != nil {
 		h.t.Fatal(err)
 	}
-	r := done.Job.Result
+	r := done.Result
 	h.t.Logf("backup from %s (primary %s): %s %s", from, primary, r.Text, r.Warning)
 	if strings.Contains(r.Warning, take.ErrStale.Error()) {
 		h.t.Errorf("the backup was correct only because the sample check detected stale blocks: %s", r.Warning)

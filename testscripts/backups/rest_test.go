@@ -14,17 +14,18 @@ import (
 // backUpOverREST takes a named backup from a node, and waits for it.
 func backUpOverREST(t *testing.T, c *cluster.Cluster, name, from string) {
 	t.Helper()
-	var begun, now struct{ Job state.Job }
+	var begun, now struct{ Operation state.Operation }
 	err := c.RequestAs(c.Token(), c.Leader(), http.MethodPost, "/backup/create",
 		map[string]any{"backup_name": name, "node_id": from}, &begun)
 	if err != nil {
 		t.Fatal(err)
 	}
 	c.Until("the backup is done", func() bool {
-		return c.Get(c.Leader(), fmt.Sprintf("/jobs/%d", begun.Job.ID), &now) == nil && now.Job.State != state.JobRunning
+		return c.Get(c.Leader(), fmt.Sprintf("/operations/%d", begun.Operation.ID), &now) == nil &&
+			!now.Operation.InProgress()
 	})
-	if now.Job.State != state.JobDone || now.Job.Node != from || !strings.HasSuffix(now.Job.Result.Backup, "-"+name) {
-		t.Fatalf("the backup: %+v", now.Job)
+	if op := now.Operation; op.Outcome != state.OutcomeDone || op.Job.Node != from || !strings.HasSuffix(op.Job.Result.Backup, "-"+name) {
+		t.Fatalf("the backup: %+v", op.Job)
 	}
 }
 

@@ -68,7 +68,7 @@ func backUpAndRestore(t *testing.T, dir, url string) (h history) {
 		}
 		s := c.AwaitConverged()
 		b := s.Backups
-		if b == nil || b.Last == nil || b.Last.ID != h.backup || b.Count != 1 || b.Job != nil || !b.LastVerified.IsZero() {
+		if b == nil || b.Last == nil || b.Last.ID != h.backup || b.Count != 1 || len(b.Running) > 0 || !b.LastVerified.IsZero() {
 			t.Errorf("unexpected status %+v", b)
 		}
 	})

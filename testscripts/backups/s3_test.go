@@ -42,7 +42,7 @@ func TestBackupInAnObjectStore(t *testing.T) {
 // process other than ramd.
 func checkNoLeak(t *testing.T, c *cluster.Cluster, secret string) {
 	t.Helper()
-	for _, command := range []string{"status", "backup list", "backup show -v", "backup jobs", "events", "history", "plan"} {
+	for _, command := range []string{"status", "backup list", "backup show -v", "operation list", "events", "history", "plan"} {
 		for _, format := range []string{"text", "json"} {
 			if r := c.Ctl(append(strings.Fields(command), "-o", format)...); strings.Contains(r.String(), secret) {
 				t.Errorf("ramctrl %s reveals the secret:\n%s", command, r)

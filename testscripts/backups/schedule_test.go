@@ -36,19 +36,19 @@ func verifySchedule(line string) string { return fmt.Sprintf("verify {\n  schedu
 func keepLast(n int) string { return fmt.Sprintf("keep {\n  last = %d\n}", n) }
 
 // scheduledJobs returns the scheduled jobs of a kind, oldest first.
-func scheduledJobs(c *cluster.Cluster, kind state.JobKind) []state.Job {
-	return slices.DeleteFunc(c.Jobs(), func(j state.Job) bool { return j.Kind != kind || j.By != "schedule" })
+func scheduledJobs(c *cluster.Cluster, kind state.JobKind) []state.Operation {
+	return slices.DeleteFunc(c.Jobs(), func(j state.Operation) bool { return j.Job.Kind != kind || j.By != "schedule" })
 }
 
 // awaitScheduledJob waits until the nth scheduled job of a kind is done.
-func awaitScheduledJob(c *cluster.Cluster, kind state.JobKind, n int) state.Job {
-	var job state.Job
+func awaitScheduledJob(c *cluster.Cluster, kind state.JobKind, n int) state.Operation {
+	var job state.Operation
 	c.UntilFor(fmt.Sprintf("scheduled %s number %d is done", kind, n), cluster.Timeout+time.Minute, func() bool {
 		jobs := scheduledJobs(c, kind)
 		if len(jobs) >= n {
 			job = jobs[n-1]
 		}
-		return job.State == state.JobDone
+		return job.Outcome == state.OutcomeDone
 	})
 	return job
 }
@@ -82,8 +82,8 @@ func awaitBackups(c *cluster.Cluster, want ...string) {
 
 func awaitNoJob(c *cluster.Cluster) {
 	c.Await("no job is in progress", func(s status.Status) error {
-		if s.Backups.Job != nil {
-			return fmt.Errorf("job %+v", s.Backups.Job)
+		if len(s.Backups.Running) > 0 {
+			return fmt.Errorf("job %+v", s.Backups.Running)
 		}
 		return nil
 	})
@@ -109,7 +109,7 @@ func TestScheduledBackups(t *testing.T) {
 		c.Kill9(leader)
 		c.Start(leader)
 		backup, verification := awaitScheduledJob(c, state.JobBackup, 1), awaitScheduledJob(c, state.JobVerify, 1)
-		if verification.Backup != backup.Result.Backup || backupOf(c, verification.Backup).Verification == nil {
+		if verification.Job.Backup != backup.Job.Result.Backup || backupOf(c, verification.Job.Backup).Verification == nil {
 			t.Errorf("backup %+v, verification %+v", backup, verification)
 		}
 		checkOneBackupPerMinute(t, c)
@@ -160,7 +160,7 @@ func TestScheduledBackups(t *testing.T) {
 		c.Until("its WAL is deleted", func() bool {
 			jobs := c.Jobs()
 			last := jobs[len(jobs)-1]
-			return last.State == state.JobDone && slices.Equal(last.Standalone, newest[:1])
+			return last.Outcome == state.OutcomeDone && slices.Equal(last.Job.Standalone, newest[:1])
 		})
 		c.CtlFails([]string{"--to-backup-end"}, "backup", "restore", "--backup", newest[0], "--auto-approve")
 		c.CtlOK("backup", "verify", newest[0])
@@ -194,10 +194,10 @@ func TestScheduledBackups(t *testing.T) {
 		c.AwaitConverged()
 		c.UntilFor("the missed backup is done", cluster.Timeout+time.Minute, func() bool {
 			jobs := scheduledJobs(c, state.JobBackup)
-			return len(jobs) > before && jobs[len(jobs)-1].State == state.JobDone
+			return len(jobs) > before && jobs[len(jobs)-1].Outcome == state.OutcomeDone
 		})
 		c.Apply(scheduled(url, schedule(cluster.Never)))
-		isRetry := func(j state.Job) bool { return j.Attempt > 1 }
+		isRetry := func(j state.Operation) bool { return j.Job.Attempt > 1 }
 		if jobs := slices.DeleteFunc(scheduledJobs(c, state.JobBackup)[before:], isRetry); len(jobs) != 1 {
 			t.Errorf("jobs for the missed backup: %+v, want one", jobs)
 		}

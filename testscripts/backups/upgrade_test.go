@@ -14,20 +14,19 @@ import (
 
 // backupAfterUpgrade waits for the nth backup that an upgrade or its rollback has caused, and returns its ID.
 func backupAfterUpgrade(c *cluster.Cluster, n int) string {
-	var done []state.Job
+	var done []state.Operation
 	c.UntilFor("the backup after the upgrade is done", cluster.Timeout+time.Minute, func() bool {
-		done = slices.DeleteFunc(c.Jobs(), func(j state.Job) bool { return j.By != "upgrade" || j.State != state.JobDone })
+		done = slices.DeleteFunc(c.Jobs(), func(j state.Operation) bool { return j.By != "upgrade" || j.Outcome != state.OutcomeDone })
 		return len(done) >= n
 	})
-	return done[n-1].Result.Backup
+	return done[n-1].Job.Result.Backup
 }
 
 // checkRecoverable checks that the repository has a backup and all WAL written since that backup.
 func checkRecoverable(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
-	var point struct{ Job state.Job }
-	if c.CtlJSON(&point, "backup", "point", "now"); point.Job.Result.Warning != "" {
-		t.Error(point.Job.Result.Warning)
+	if warning := c.RunJob("point", "now").Result.Warning; warning != "" {
+		t.Error(warning)
 	}
 }
 

@@ -78,13 +78,17 @@ func (c *Cluster) SiblingDirs(node string) []string {
 	return names
 }
 
+// RunJob runs a subcommand of ramctrl backup that starts a job, and returns the job.
+func (c *Cluster) RunJob(args ...string) state.Job {
+	c.t.Helper()
+	var out struct{ Operation state.Operation }
+	c.CtlJSON(&out, append([]string{"backup"}, args...)...)
+	return *out.Operation.Job
+}
+
 // BackUp takes a backup and returns its ID.
 func (c *Cluster) BackUp(flags ...string) string {
-	var done struct {
-		Job state.Job `json:"job"`
-	}
-	c.CtlJSON(&done, append([]string{"backup", "create"}, flags...)...)
-	return done.Job.Result.Backup
+	return c.RunJob(append([]string{"create"}, flags...)...).Result.Backup
 }
 
 // Restore runs ramctrl backup restore with flags, and then calls CheckRestored.
@@ -113,9 +117,7 @@ func (c *Cluster) CheckRestored(before status.Status) {
 
 // Extract runs ramctrl backup extract, and returns the job.
 func (c *Cluster) Extract(flags ...string) state.Job {
-	var out struct{ Job state.Job }
-	c.CtlJSON(&out, append([]string{"backup", "extract", "--auto-approve"}, flags...)...)
-	return out.Job
+	return c.RunJob(append([]string{"extract", "--auto-approve"}, flags...)...)
 }
 
 // ArchiveWAL waits until the WAL that the primary has written so far is in the repository.

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -327,18 +328,12 @@ func (c *Cluster) Runs() []state.Run {
 	return runs
 }
 
-// Jobs returns the backups and other repository jobs, oldest first.
-func (c *Cluster) Jobs() []state.Job {
+// Jobs returns the operations that run backup jobs, oldest first.
+func (c *Cluster) Jobs() []state.Operation {
 	c.t.Helper()
-	var response []struct {
-		Job state.Job `json:"job"`
-	}
-	c.Until("a node returns the list of jobs", func() bool { return c.getAny("/jobs", &response) == nil })
-	var jobs []state.Job
-	for _, a := range response {
-		jobs = append(jobs, a.Job)
-	}
-	return jobs
+	var all []state.Operation
+	c.Until("a node returns the list of operations", func() bool { return c.getAny("/operations", &all) == nil })
+	return slices.DeleteFunc(all, func(op state.Operation) bool { return op.Job == nil })
 }
 
 // Leader waits for a Raft leader and returns its name.

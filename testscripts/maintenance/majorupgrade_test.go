@@ -205,8 +205,8 @@ func TestTwoMajorUpgradesUnderLoad(t *testing.T) {
 	u.Part("a new and an old backup can be restored", func(t *testing.T) {
 		id, system := "", u.Query("a", "SELECT system_identifier::text FROM pg_control_system()")[0]
 		u.Until("the new system has a backup", func() bool {
-			for _, job := range u.Jobs() {
-				if job.Kind == state.JobBackup && fmt.Sprint(job.SystemID) == system && job.Result.Backup != "" {
+			for _, op := range u.Jobs() {
+				if job := op.Job; job.Kind == state.JobBackup && fmt.Sprint(job.SystemID) == system && job.Result.Backup != "" {
 					id = job.Result.Backup
 				}
 			}

@@ -223,10 +223,10 @@ backup "nightly" {
 	c.Until("the first backup is pruned", func() bool {
 		jobs := c.Jobs()
 		last := jobs[len(jobs)-1]
-		if last.State == state.JobFailed || last.Result.Warning != "" {
+		if last.Outcome == state.OutcomeFailed || last.Warning != "" {
 			t.Fatalf("job %+v", last)
 		}
-		return last.Kind == state.JobPrune && last.State == state.JobDone
+		return last.Job.Kind == state.JobPrune && last.Outcome == state.OutcomeDone
 	})
 	c.Exec("a", "INSERT INTO orders VALUES (0)")
 	if text := c.CtlOK("backup", "point", "archived", "-o", "json"); strings.Contains(text, "warning") {

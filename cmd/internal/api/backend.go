@@ -149,16 +149,13 @@ type BackupService interface {
 	ClaimRepository(ctx context.Context, r ClaimRepositoryRequest) (ClaimRepositoryResponse, error)
 }
 
-// JobService starts, lists and cancels backup jobs.
+// JobService starts the operations that run backup jobs.
 type JobService interface {
-	CreateBackup(ctx context.Context, r CreateBackupRequest) (JobResponse, error)
-	VerifyBackup(ctx context.Context, r VerifyBackupRequest) (JobResponse, error)
-	DeleteBackups(ctx context.Context, r DeleteBackupsRequest) (JobResponse, error)
-	KeepBackup(ctx context.Context, r KeepBackupRequest) (JobResponse, error)
-	RestorePoint(ctx context.Context, r RestorePointRequest) (JobResponse, error)
-	CancelJob(ctx context.Context, r CancelJobRequest) (JobResponse, error)
-	Jobs(ctx context.Context) ([]JobResponse, error)
-	Job(ctx context.Context, id uint64) (JobResponse, error)
+	CreateBackup(ctx context.Context, r CreateBackupRequest) (OperationResponse, error)
+	VerifyBackup(ctx context.Context, r VerifyBackupRequest) (OperationResponse, error)
+	DeleteBackups(ctx context.Context, r DeleteBackupsRequest) (OperationResponse, error)
+	KeepBackup(ctx context.Context, r KeepBackupRequest) (OperationResponse, error)
+	RestorePoint(ctx context.Context, r RestorePointRequest) (OperationResponse, error)
 }
 
 // RestoreService starts a point-in-time restore of the cluster.

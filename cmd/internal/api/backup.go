@@ -76,21 +76,6 @@ type RestorePointRequest struct {
 	By   string `json:"by,omitempty"`
 }
 
-// CancelJobRequest cancels a job.
-type CancelJobRequest struct {
-	// Job is the ID of the job; zero means the job in progress.
-	Job uint64 `json:"job,omitempty"`
-	By  string `json:"by,omitempty"`
-}
-
-// JobResponse is a job with its progress.
-type JobResponse struct {
-	Job state.Job `json:"job"`
-	// Progress is the latest report from the job's node.
-	Progress *state.JobReport `json:"progress,omitempty"`
-	Elapsed  time.Duration    `json:"elapsed_ns"`
-}
-
 // BackupInfo is one backup in a repository.
 type BackupInfo struct {
 	state.CatalogBackup

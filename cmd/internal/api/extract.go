@@ -44,7 +44,7 @@ type ExtractRequest struct {
 
 // ExtractResponse is the plan of an extraction.
 type ExtractResponse struct {
-	// Job has no ID in a dry run.
+	// Job has the ID of the operation, or none in a dry run.
 	Job    state.Job  `json:"job"`
 	Backup BackupInfo `json:"backup"`
 	// Download estimates the bytes that are read from the backup, and DownloadWAL those from the WAL archive.
@@ -117,7 +117,7 @@ func (r ExtractRequest) rename(from pg.ObjectName, text string) (to pg.ObjectNam
 
 // DumpRequest identifies a position in the dump of an extraction.
 type DumpRequest struct {
-	Job uint64 `json:"job"`
+	Operation uint64 `json:"operation"`
 	// Offset is in bytes.
 	Offset int64 `json:"offset,omitempty"`
 }
@@ -134,8 +134,8 @@ const MaxDumpChunk = 8 << 20
 
 // DeleteDumpRequest deletes the dump of an extraction.
 type DeleteDumpRequest struct {
-	Job uint64 `json:"job"`
-	By  string `json:"by,omitempty"`
+	Operation uint64 `json:"operation"`
+	By        string `json:"by,omitempty"`
 }
 
 func readDump(s ExtractService, r *http.Request) (DumpChunk, error) {
@@ -147,7 +147,7 @@ func readDump(s ExtractService, r *http.Request) (DumpChunk, error) {
 	if err != nil {
 		return DumpChunk{}, err
 	}
-	return s.ReadDump(r.Context(), DumpRequest{Job: job, Offset: int64(offset)})
+	return s.ReadDump(r.Context(), DumpRequest{Operation: job, Offset: int64(offset)})
 }
 
 // Extract starts an extraction or, in a dry run, returns its plan.
@@ -160,7 +160,7 @@ func (c *Client) Extract(ctx context.Context, r ExtractRequest) (out ExtractResp
 // ReadDump returns the part of an extraction's dump that begins at an offset in bytes.
 func (c *Client) ReadDump(ctx context.Context, job, offset uint64) (out DumpChunk, err error) {
 	query := url.Values{"offset": {strconv.FormatUint(offset, 10)}}.Encode()
-	err = c.do(ctx, call{method: http.MethodGet, path: fmt.Sprintf("/jobs/%d/dump", job), query: query, wait: time.Minute}, &out)
+	err = c.do(ctx, call{method: http.MethodGet, path: fmt.Sprintf("/operations/%d/dump", job), query: query, wait: time.Minute}, &out)
 	return out, err
 }
 

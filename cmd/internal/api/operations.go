@@ -18,6 +18,8 @@ type OperationResponse struct {
 	// Progress contains the completed and remaining steps of the operation. The steps may belong to several runs, so
 	// only Steps is set in Progress.Run. Window is also set while the operation waits for a maintenance window.
 	Progress RunResponse `json:"progress"`
+	// JobProgress is the latest report from the node of a running job. A job has no steps.
+	JobProgress *state.JobReport `json:"job_progress,omitempty"`
 }
 
 // CancelOperationRequest cancels an operation.

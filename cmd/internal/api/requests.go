@@ -318,23 +318,23 @@ func (c *Client) Backup(ctx context.Context, repository, id string) (BackupDetai
 }
 
 // CreateBackup starts a backup.
-func (c *Client) CreateBackup(ctx context.Context, r CreateBackupRequest) (JobResponse, error) {
-	return post[JobResponse](ctx, c, "/backup", r)
+func (c *Client) CreateBackup(ctx context.Context, r CreateBackupRequest) (OperationResponse, error) {
+	return post[OperationResponse](ctx, c, "/backup", r)
 }
 
 // VerifyBackup starts the verification of a backup.
-func (c *Client) VerifyBackup(ctx context.Context, r VerifyBackupRequest) (JobResponse, error) {
-	return post[JobResponse](ctx, c, "/backup/verify", r)
+func (c *Client) VerifyBackup(ctx context.Context, r VerifyBackupRequest) (OperationResponse, error) {
+	return post[OperationResponse](ctx, c, "/backup/verify", r)
 }
 
 // DeleteBackups starts the deletion of backups.
-func (c *Client) DeleteBackups(ctx context.Context, r DeleteBackupsRequest) (JobResponse, error) {
-	return post[JobResponse](ctx, c, "/backup/delete", r)
+func (c *Client) DeleteBackups(ctx context.Context, r DeleteBackupsRequest) (OperationResponse, error) {
+	return post[OperationResponse](ctx, c, "/backup/delete", r)
 }
 
 // KeepBackup starts a job that sets or clears the time until which a backup is kept.
-func (c *Client) KeepBackup(ctx context.Context, r KeepBackupRequest) (JobResponse, error) {
-	return post[JobResponse](ctx, c, "/backup/keep", r)
+func (c *Client) KeepBackup(ctx context.Context, r KeepBackupRequest) (OperationResponse, error) {
+	return post[OperationResponse](ctx, c, "/backup/keep", r)
 }
 
 // Retention returns the decisions of the retention policy, oldest backup first.
@@ -343,13 +343,8 @@ func (c *Client) Retention(ctx context.Context, r RetentionRequest) ([]RetainedB
 }
 
 // RestorePoint starts a job that creates a named restore point.
-func (c *Client) RestorePoint(ctx context.Context, r RestorePointRequest) (JobResponse, error) {
-	return post[JobResponse](ctx, c, "/backup/point", r)
-}
-
-// CancelJob cancels a job.
-func (c *Client) CancelJob(ctx context.Context, r CancelJobRequest) (JobResponse, error) {
-	return post[JobResponse](ctx, c, "/backup/cancel", r)
+func (c *Client) RestorePoint(ctx context.Context, r RestorePointRequest) (OperationResponse, error) {
+	return post[OperationResponse](ctx, c, "/backup/point", r)
 }
 
 // Restore starts a restore of the whole cluster or, in a dry run, returns its plan.
@@ -364,16 +359,6 @@ func (c *Client) ClaimRepository(ctx context.Context, r ClaimRepositoryRequest) 
 	// The primary first compares its WAL with the archive, for up to a minute.
 	err = c.do(ctx, call{method: http.MethodPost, path: "/backup/takeover", in: r, wait: time.Minute}, &out)
 	return out, err
-}
-
-// Jobs returns the latest jobs, oldest first. A job in progress is the last one.
-func (c *Client) Jobs(ctx context.Context) ([]JobResponse, error) {
-	return get[[]JobResponse](ctx, c, "/jobs")
-}
-
-// Job returns one job.
-func (c *Client) Job(ctx context.Context, id uint64) (JobResponse, error) {
-	return get[JobResponse](ctx, c, fmt.Sprintf("/jobs/%d", id))
 }
 
 // Drift returns the manual changes that are in effect or were recently reverted.

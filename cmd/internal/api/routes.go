@@ -250,7 +250,6 @@ var Routes = []Route{
 		"Explain why each backup is kept, or preview another policy.",
 	},
 	{"POST", "/backup/point", Operator, Leader, body(JobService.RestorePoint), "Create a named restore point."},
-	{"POST", "/backup/cancel", Operator, Leader, body(JobService.CancelJob), "Cancel a job."},
 	{
 		"POST", "/backup/restore", Admin, Leader, body(RestoreService.Restore),
 		"Restore the whole cluster to a point in time.",
@@ -267,9 +266,10 @@ var Routes = []Route{
 		"POST", "/backup/takeover", Admin, Leader, body(BackupService.ClaimRepository),
 		"Claim a repository for this cluster.",
 	},
-	{"GET", "/jobs", Viewer, Leader, read(JobService.Jobs), "List the latest jobs."},
-	{"GET", "/jobs/{number}", Viewer, Leader, numbered(JobService.Job), "Return one job with its progress."},
-	{"GET", "/jobs/{number}/dump", Admin, Leader, query(readDump, "offset"), "Return a part of the dump of an extraction."},
+	{
+		"GET", "/operations/{number}/dump", Admin, Leader, query(readDump, "offset"),
+		"Return a part of the dump of an extraction.",
+	},
 }
 
 // isIdempotent reports whether a request is idempotent, so that the client can retry it when the outcome is unknown.

@@ -29,8 +29,8 @@ func statusBackupLines(s *status.BackupStatus, style Style) (lines []namedLine) 
 	if text := archiveBacklog(s.Archive); text != "" {
 		line("archive", style.Notice(text))
 	}
-	if j := s.Job; j != nil {
-		line("now", style.Notice(runningJob(*j, s.Progress)))
+	for _, j := range s.Running {
+		line("now", style.Notice(runningJob(j.Operation, j.Progress)))
 	}
 	for i, next := range s.Next {
 		name := ""
@@ -40,8 +40,7 @@ func statusBackupLines(s *status.BackupStatus, style Style) (lines []namedLine) 
 		line(name, oneLine(next.What)+" "+style.upcoming(next.At))
 	}
 	if j := s.Failed; j != nil {
-		line("failed", style.Bad(fmt.Sprintf("%s on %s, %s: %s", JobTitle(*j), dash(j.Node), style.ago(j.Finished),
-			oneLine(j.Error))))
+		line("failed", style.Bad(fmt.Sprintf("%s, %s: %s", oneLine(j.Summary), style.ago(j.Finished), oneLine(j.Message))))
 	}
 	return lines
 }
@@ -78,10 +77,10 @@ func archiveBacklog(a *state.ArchiveReport) string {
 	return text
 }
 
-func runningJob(j state.Job, r *state.JobReport) string {
-	text := fmt.Sprintf("job %d, %s on %s: ", j.ID, JobTitle(j), dash(j.Node))
-	if j.Canceled != "" {
-		return text + "is being canceled by " + oneLine(j.Canceled)
+func runningJob(op state.Operation, r *state.JobReport) string {
+	text := fmt.Sprintf("operation %d, %s: ", op.ID, oneLine(op.Summary))
+	if op.Phase.Reverts {
+		return text + op.Phase.Summary
 	}
 	return text + JobPhase(r, MeanRate(r))
 }

@@ -130,35 +130,17 @@ func TestBackupReportsMissingData(t *testing.T) {
 	}
 }
 
-func TestJobs(t *testing.T) {
-	job := func(id uint64, kind state.JobKind, current state.JobState, change func(*api.JobResponse)) api.JobResponse {
-		a := api.JobResponse{Job: state.Job{ID: id, Kind: kind, Name: "daily", Backup: "ID-7", Node: "b", By: "ann@desk", Started: noon, State: current}, Elapsed: 42 * time.Second}
-		change(&a)
-		return a
-	}
-	jobs := []api.JobResponse{
-		job(7, state.JobBackup, state.JobFailed, func(a *api.JobResponse) {
-			a.Job.Schedule, a.Job.Attempt, a.Job.Error = "daily", 2, "the repository does not respond"
-		}),
-		job(8, state.JobBackup, state.JobDone, func(a *api.JobResponse) {
-			a.Job.Result = state.JobResult{Backup: "ID-8", Size: 1200 * pg.MB, Stored: 400 * pg.MB, Text: "in short"}
-			a.Job.Note = "no standby is streaming, so the backup is taken from the primary"
-		}),
-		job(9, state.JobVerify, state.JobCanceled, func(a *api.JobResponse) { a.Job.Quick, a.Job.Canceled = true, "bob@desk" }),
-		job(10, state.JobPrune, state.JobRunning, func(a *api.JobResponse) { a.Job.Delete = []string{"x", "y"} }),
-		job(11, state.JobBackup, state.JobRunning, func(a *api.JobResponse) {
-			a.Progress = &state.JobReport{Phase: "backing up", Done: 400 * pg.MB, Total: 1200 * pg.MB, For: 8 * time.Second}
-		}),
-	}
-	want := `JOB  WHAT                 NODE  STATE     STARTED              TOOK  BY              NOTE
-  7  back up daily        b     failed    2026-11-22 12:00:00   42s  schedule daily  attempt 2; the repository does not respond
-  8  back up daily        b     done      2026-11-22 12:00:00   42s  ann@desk        ID-8, 1.2 GB, stored as 400 MB (3.0 : 1); no standby is streaming, so the backup is taken from the primary
-  9  verify ID-7 (quick)  b     canceled  2026-11-22 12:00:00   42s  ann@desk        by bob@desk
- 10  delete 2 backups     b     running   2026-11-22 12:00:00   42s  ann@desk        not started yet
- 11  back up daily        b     running   2026-11-22 12:00:00   42s  ann@desk        backing up, 400 MB of 1.2 GB, 50 MB/s, 17s left
+func TestOperationShowsItsJob(t *testing.T) {
+	text := Operation(api.OperationResponse{
+		Operation:   state.Operation{ID: 7, Kind: "backup", Job: &state.Job{Schedule: "daily", Attempt: 2, Note: "no standby"}},
+		JobProgress: &state.JobReport{Phase: "backing up", Done: 400 * pg.MB, Total: 1200 * pg.MB, For: 8 * time.Second},
+	}, atTwo)
+	want := `  schedule  daily, attempt 2
+  progress  backing up, 400 MB of 1.2 GB, 50 MB/s, 17s left
+  note      no standby
 `
-	if diff := cmp.Diff(want, Jobs(jobs, atTwo)); diff != "" {
-		t.Error(diff)
+	if !strings.Contains(text, want) {
+		t.Error(text)
 	}
 }
 
@@ -207,18 +189,20 @@ func TestStatusOfBackups(t *testing.T) {
 		"every line": {
 			&status.BackupStatus{
 				Last: &last, LastVerified: last.VerifiedAt,
-				Archive:  &state.ArchiveReport{Backlog: 3, Bytes: 48 * pg.MB, Oldest: 90 * time.Second, Failure: "connection refused", Failing: 80 * time.Second},
-				Job:      &state.Job{ID: 12, Kind: state.JobBackup, Name: "daily", Node: "b"},
-				Progress: &state.JobReport{Phase: "backing up", Done: 400 * pg.MB, Total: 1200 * pg.MB, For: 8 * time.Second},
-				Next:     []status.Upcoming{{What: "back up daily", At: noon.Add(15 * time.Hour)}, {What: "verify daily", At: noon.Add(100 * time.Hour)}},
-				Failed:   &state.Job{Kind: state.JobVerify, Backup: "ID-7", Node: "c", Finished: noon, Error: "disk full"},
+				Archive: &state.ArchiveReport{Backlog: 3, Bytes: 48 * pg.MB, Oldest: 90 * time.Second, Failure: "connection refused", Failing: 80 * time.Second},
+				Running: []status.RunningJob{{
+					Operation: state.Operation{ID: 12, Summary: "back up daily on b"},
+					Progress:  &state.JobReport{Phase: "backing up", Done: 400 * pg.MB, Total: 1200 * pg.MB, For: 8 * time.Second},
+				}},
+				Next:   []status.Upcoming{{What: "back up daily", At: noon.Add(15 * time.Hour)}, {What: "verify daily", At: noon.Add(100 * time.Hour)}},
+				Failed: &state.Operation{Summary: "verify ID-7 on c", Finished: noon, Message: "disk full"},
 			},
 			`
 Backups
   last        20261122T115930Z-daily, 2h ago, 1.2 GB, stored as 400 MB (3.0 : 1)
   verified    1h ago
   archive     3 files of WAL (48 MB) not archived yet, the oldest for 1m; failing for 1m: connection refused
-  now         job 12, back up daily on b: backing up, 400 MB of 1.2 GB, 50 MB/s, 17s left
+  now         operation 12, back up daily on b: backing up, 400 MB of 1.2 GB, 50 MB/s, 17s left
   next        back up daily in 13h (2026-11-23 03:00:00)
               verify daily in 4d (2026-11-26 16:00:00)
   failed      verify ID-7 on c, 2h ago: disk full

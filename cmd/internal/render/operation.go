@@ -21,10 +21,18 @@ func Operations(operations []state.Operation, style Style) string {
 		{title: "KIND", cell: func(o op) cell { return plain(string(o.Kind)) }},
 		{title: "STATE", cell: operationState},
 		{title: "STARTED", cell: func(o op) cell { return plain(style.stamp(o.Started)) }},
+		{title: "TOOK", right: true, cell: operationDuration},
 		{title: "BY", cell: func(o op) cell { return plain(dash(oneLine(o.By))) }},
 		{title: "SUMMARY", cell: func(o op) cell { return plain(oneLine(o.Summary)) }},
 	}}
 	return t.format(operations)
+}
+
+func operationDuration(o state.Operation) cell {
+	if o.InProgress() {
+		return plain("-")
+	}
+	return plain(Elapsed(o.Finished.Sub(o.Started)))
 }
 
 // operationState returns the outcome of a finished operation, or the phase of a running one.
@@ -55,6 +63,15 @@ func Operation(r api.OperationResponse, style Style) string {
 	if o.InProgress() {
 		line("permits", permits(o.Phase))
 		line("disrupts", string(o.Phase.Disruption))
+	}
+	if job := o.Job; job != nil {
+		if job.Schedule != "" {
+			line("schedule", fmt.Sprintf("%s, attempt %d", job.Schedule, job.Attempt))
+		}
+		if o.InProgress() {
+			line("progress", JobPhase(r.JobProgress, MeanRate(r.JobProgress)))
+		}
+		line("note", job.Note)
 	}
 	line("result", o.Message)
 	line("warning", o.Warning)
@@ -120,7 +137,8 @@ func OperationWork(r api.OperationResponse) Work {
 // statusOperations writes one line per operation in progress.
 func statusOperations(out *strings.Builder, s status.Status) {
 	for _, o := range s.Operations {
-		if s.Scheduled == nil || s.Scheduled.ID != o.ID { // statusFailover shows the scheduled switchover
+		scheduled := s.Scheduled != nil && s.Scheduled.ID == o.ID
+		if !scheduled && o.Job == nil { // other sections show those
 			fmt.Fprintf(out, "  %s: %s\n\n", o.Title(), o.Phase.Summary)
 		}
 	}

@@ -273,10 +273,8 @@ func (p *planner) awaited() string {
 		}
 	}
 	switch {
-	case p.Busy, !rec.Sync.Settled(), p.hasRemovedNodes(), rec.Rotation.InProgress():
+	case p.Busy, !rec.Sync.Settled(), p.hasRemovedNodes():
 		return "the other changes to be complete"
-	case rec.Job != nil:
-		return fmt.Sprintf("job %d (%s) to end", rec.Job.ID, rec.Job.Title())
 	case p.Observed.Postponed.Waits(p.Observed.Now):
 		return fmt.Sprintf("the retry at %s, because %s",
 			p.Observed.Postponed.Until.UTC().Format(time.RFC3339), p.Observed.Postponed.Reason)

@@ -157,9 +157,8 @@ func check(rec *state.Record, obs state.Observed, node string) error {
 	case slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool { return rec.OnOldVersion(n.Name) }):
 		return errors.New("a standby still has the old major version: " +
 			"run ramctrl upgrade finalize or ramctrl upgrade rollback first")
-	case rec.Job != nil:
-		return fmt.Errorf("job %d (%s) is in progress: wait until it has ended, or cancel it with ramctrl backup cancel",
-			rec.Job.ID, rec.Job.Title())
+	case len(rec.ActiveJobs()) > 0:
+		return rec.ActiveJobs()[0].Conflict()
 	case !inSpec || !n.Promotable():
 		return fmt.Errorf("node %q cannot be restored and become the primary: "+
 			"name a node that holds data and has a priority above 0", node)

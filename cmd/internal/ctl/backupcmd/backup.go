@@ -2,11 +2,13 @@
 package backupcmd
 
 import (
-	"fmt"
+	"context"
 
 	"github.com/spf13/cobra"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/ctl/follow"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -20,8 +22,8 @@ func Command(of *cli.App) *cobra.Command {
 its spec. It takes, verifies and prunes backups on the schedules set in the
 backup blocks. These commands perform the same tasks on demand.
 
-Long-running tasks run in the cluster as jobs, one at a time. Ctrl-C stops the
-progress display but does not cancel the job.
+Long-running tasks run in the cluster as operations. Ctrl-C stops the progress
+display only; "ramctrl operation" lists, follows and cancels them.
 
 ID is a backup ID as shown by "ramctrl backup list", the word latest, or a
 backup name, which selects the newest backup with that name. Backups can only be
@@ -35,12 +37,28 @@ deleted by ID. If the spec has several repositories, select one with
 	cmd.AddCommand(
 		a.createCommand(), a.listCommand(), a.showCommand(), a.verifyCommand(), a.restoreCommand(), a.pointCommand(),
 		a.extractCommand(), a.downloadCommand(), a.retentionCommand(), a.keepCommand(),
-		a.deleteCommand(), a.cancelCommand(), a.jobsCommand(), a.keygenCommand(), a.claimCommand(),
+		a.deleteCommand(), a.keygenCommand(), a.claimCommand(),
 	)
 	return cmd
 }
 
 type app struct{ *cli.App }
 
-// jobLabel formats a job's ID and title for use in a sentence.
-func jobLabel(j state.Job) string { return fmt.Sprintf("job %d (%s)", j.ID, j.Title()) }
+// startJob starts the operation of a job and, unless --detach is set, follows it.
+func (a app) startJob(ctx context.Context, f follow.Flags, begin func(*api.Client) (api.OperationResponse, error)) error {
+	client, err := a.Client()
+	if err != nil {
+		return err
+	}
+	started, err := begin(client)
+	if err != nil {
+		return err
+	}
+	o := follow.Operation{Flags: f, ID: started.Operation.ID, Job: started.Operation.Job}
+	last, end := o.Watch(ctx, a.App, client)
+	err = o.Report(a.App, last, end)
+	if end.Outcome == follow.Done && o.Job.Kind == state.JobRestorePoint && last.Operation.Warning == "" {
+		a.Info("Restore the cluster to it with: ramctrl backup restore --to-point %s", o.Job.Name)
+	}
+	return err
+}

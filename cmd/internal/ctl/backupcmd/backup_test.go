@@ -62,13 +62,10 @@ func TestBackupList(t *testing.T) {
 func TestWithoutARepositoryTheHintIsToAddOne(t *testing.T) {
 	f := newCluster(t)
 	f.Always("GET /backups", []api.BackupInfo{})
-	f.Always("GET /jobs", []api.JobResponse{})
 	f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: ctltest.Spec()})
-	for _, command := range []string{"list", "jobs"} {
-		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "backup", command)
-		if got.Code != 0 || !strings.Contains(got.Stdout, "add a repository") || strings.Contains(got.Stdout, "create") {
-			t.Errorf("backup %s: %+v", command, got)
-		}
+	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "backup", "list")
+	if got.Code != 0 || !strings.Contains(got.Stdout, "add a repository") || strings.Contains(got.Stdout, "create") {
+		t.Errorf("backup list: %+v", got)
 	}
 }
 
@@ -100,15 +97,15 @@ func TestDeleteNeedsConfirmation(t *testing.T) {
 		{"declined", new("n\n"), []string{dailyID}, 0, "not confirmed: nothing was changed"},
 		{"an unknown backup", new("yes\n"), []string{dailyID, "20261101T030000Z-daily"}, 0, "there is no backup 20261101T030000Z-daily, so nothing was deleted: see ramctrl backup list"},
 		{"yes", new("yes\n"), []string{dailyID, manualID, dailyID}, 1, "Delete these 2 backups, with the blocks and the WAL"},
-		{"with --auto-approve", nil, []string{dailyID, "--auto-approve"}, 1, "Done: deleted " + dailyID + ", and 7 WAL files"},
+		{"with --auto-approve", nil, []string{dailyID, "--auto-approve"}, 1, "Done after 1.0s: deleted " + dailyID + ", and 7 WAL files"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				end := job12(state.JobPrune, state.JobDone, 1, nil)
-				end.Job.Result = state.JobResult{Deleted: []string{dailyID}, Segments: 7}
+				end := job12(state.JobPrune, state.OutcomeDone, 1, nil)
+				end.Operation.Job.Result = state.JobResult{Deleted: []string{dailyID}, Segments: 7}
 				f := runningJob(t, end)
 				f.Always("GET /backups", twoBackups())
-				f.Always("POST /backup/delete", job12(state.JobPrune, state.JobRunning, 0, nil))
+				f.Always("POST /backup/delete", job12(state.JobPrune, running, 0, nil))
 				got := ctltest.Operator{Cluster: f, Input: rule.typed}.Run(context.Background(), append([]string{"backup", "delete"}, rule.args...)...)
 				if f.Made("POST /backup/delete") != rule.made || !strings.Contains(got.Stdout+got.Stderr, rule.wantText) || (got.Code == 0) != (rule.made == 1) {
 					t.Errorf("%+v", got)
@@ -123,38 +120,6 @@ func TestDeleteNeedsConfirmation(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestJobsListsByKindAndFollows(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := runningJob(t, backupDone())
-		verify := job12(state.JobVerify, state.JobDone, 3, nil)
-		verify.Job.ID = 11
-		f.Always("GET /jobs", []api.JobResponse{verify, backupDone()})
-		for _, c := range []struct {
-			args []string
-			want []uint64
-		}{{nil, []uint64{11, 12}}, {[]string{"--kind", "verify"}, []uint64{11}}, {[]string{"-n", "1"}, []uint64{12}}, {[]string{"--kind", "point"}, nil}} {
-			got := ctltest.Operator{Cluster: f}.Run(context.Background(), append([]string{"backup", "jobs", "-o", "json"}, c.args...)...)
-			var out struct{ Jobs []api.JobResponse }
-			ctltest.DecodeOnly(t, got.Stdout, &out)
-			var ids []uint64
-			for _, j := range out.Jobs {
-				ids = append(ids, j.Job.ID)
-			}
-			if diff := cmp.Diff(c.want, ids); diff != "" {
-				t.Errorf("%q: %s", c.args, diff)
-			}
-		}
-		got := ctltest.Operator{Cluster: f}.Run(context.Background(), "backup", "jobs", "--kind", "point")
-		if got.Stdout != "No matching jobs. Take a backup with: ramctrl backup create\n" {
-			t.Errorf("%+v", got)
-		}
-		got = ctltest.Operator{Cluster: f}.Run(context.Background(), "backup", "jobs", "--follow", "12")
-		if got.Code != 0 || !strings.HasPrefix(got.Stdout, "Done: backup "+dailyID) {
-			t.Errorf("%+v", got)
-		}
-	})
 }
 
 func TestBackupUsage(t *testing.T) {
@@ -172,8 +137,6 @@ func TestBackupUsage(t *testing.T) {
 		{"backup show a/../b", "is not the identifier of a backup"},
 		{"backup delete", "requires at least 1 arg"},
 		{"backup delete latest", "latest cannot be used here"},
-		{"backup cancel first", `invalid job number "first"`},
-		{"backup jobs --kind clone", "--kind clone: must be one of backup, verify, prune, point"},
 		{"backup restore --to-lsn 5", `--to-lsn "5" is not of the form`},
 		{"backup restore --to-lsn 0/0", `--to-lsn "0/0" is not of the form`},
 		{"backup restore --to-lsn 0/1 --to-backup-end", "--to-lsn and --to-backup-end cannot be combined"},
@@ -233,23 +196,17 @@ func TestCompletionOfBackupsJobsAndSpecNames(t *testing.T) {
 	f := newCluster(t)
 	f.Always("GET /backups", twoBackups())
 	f.Always("GET /spec", api.SpecResponse{Revision: 3, Spec: c})
-	f.Always("GET /jobs", []api.JobResponse{backupDone(), func() api.JobResponse {
-		j := job12(state.JobVerify, state.JobRunning, 1, nil)
-		j.Job.ID = 13
-		return j
-	}()})
+	f.Always("GET /operations", []state.Operation{{ID: 12}, {ID: 13}})
 	for args, want := range map[string][]string{
 		"backup show ":                   {"latest", manualID, dailyID},
 		"backup delete " + dailyID + " ": {manualID},
 		"backup restore --backup ":       {"latest", manualID, dailyID},
-		"backup cancel ":                 {"13"},
-		"backup jobs --follow ":          {"13", "12"},
-		"backup jobs --kind ":            {"backup", "verify", "prune", "point", "keep", "extract"},
+		"operation follow ":              {"13", "12"},
 		"backup list --repository ":      {"main", "offsite"},
 		"backup create --from ":          {"standby", "primary", "a", "b"},
 		"backup create --schedule ":      {"daily"},
 		"backup verify latest ":          nil,
-		"backup ":                        {"cancel", "claim", "create", "delete", "download", "extract", "jobs", "keep", "keygen", "list", "point", "restore", "retention", "show", "verify"},
+		"backup ":                        {"claim", "create", "delete", "download", "extract", "keep", "keygen", "list", "point", "restore", "retention", "show", "verify"},
 	} {
 		words := append([]string{"__complete"}, strings.Split(args, " ")...)
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), words...)

@@ -51,7 +51,9 @@ is 1 if the backup fails.`,
 			return err
 		}
 		r.By = a.Sys.User
-		return a.startJob(ctx, f, func(client *api.Client) (api.JobResponse, error) { return client.CreateBackup(ctx, r) })
+		return a.startJob(ctx, f, func(client *api.Client) (api.OperationResponse, error) {
+			return client.CreateBackup(ctx, r)
+		})
 	})
 	return cmd
 }
@@ -95,7 +97,9 @@ Ctrl-C stops the progress display but does not cancel the job. The exit code is
 			return err
 		}
 		r.By = a.Sys.User
-		return a.startJob(ctx, f, func(client *api.Client) (api.JobResponse, error) { return client.VerifyBackup(ctx, r) })
+		return a.startJob(ctx, f, func(client *api.Client) (api.OperationResponse, error) {
+			return client.VerifyBackup(ctx, r)
+		})
 	})
 	return cmd
 }
@@ -123,7 +127,9 @@ backup, or if any WAL since the backup is missing or corrupt.`,
 			return err
 		}
 		r := api.RestorePointRequest{Name: args[0], By: a.Sys.User}
-		return a.startJob(ctx, f, func(client *api.Client) (api.JobResponse, error) { return client.RestorePoint(ctx, r) })
+		return a.startJob(ctx, f, func(client *api.Client) (api.OperationResponse, error) {
+			return client.RestorePoint(ctx, r)
+		})
 	})
 	return cmd
 }

@@ -68,7 +68,9 @@ func (a app) deleteBackups(ctx context.Context, r api.DeleteBackupsRequest, f fo
 	if err := a.Confirm(ctx, deleteQuestion(chosen), f.AutoApprove); err != nil {
 		return err
 	}
-	return a.startJob(ctx, f, func(*api.Client) (api.JobResponse, error) { return client.DeleteBackups(ctx, r) })
+	return a.startJob(ctx, f, func(*api.Client) (api.OperationResponse, error) {
+		return client.DeleteBackups(ctx, r)
+	})
 }
 
 func deleteQuestion(chosen []api.BackupInfo) string {

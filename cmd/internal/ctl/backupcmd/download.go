@@ -25,7 +25,7 @@ import (
 
 func (a app) downloadCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "download JOB FILE",
+		Use:   "download OPERATION FILE",
 		Short: "Download the dump of an extraction",
 		Long: `Download the dump written by "ramctrl backup extract --file", if that command
 was detached or interrupted. If the job is still running, wait for it to finish.
@@ -38,7 +38,7 @@ The node deletes its copy after the download, or after 24 hours.`,
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		id, err := strconv.ParseUint(args[0], 10, 64)
 		if err != nil {
-			return cli.Usagef("invalid job number %q: see ramctrl backup jobs", args[0])
+			return cli.Usagef("%q is not the ID of an operation: see ramctrl operation list", args[0])
 		}
 		if err := checkNewFile(args[1]); err != nil {
 			return err
@@ -47,14 +47,15 @@ The node deletes its copy after the download, or after 24 hours.`,
 		if err != nil {
 			return err
 		}
-		last, end := a.followJob(ctx, client, api.JobResponse{Job: state.Job{ID: id}}, 0)
+		o := follow.Operation{ID: id}
+		last, end := o.Watch(ctx, a.App, client)
 		if end.Outcome != follow.Done {
-			return a.reportJob(last, end)
+			return o.Report(a.App, last, end)
 		}
-		if last.Job.Result.SHA256 == "" {
-			return fmt.Errorf("%s has not written a dump: see ramctrl backup jobs", jobLabel(last.Job))
+		if op := last.Operation; op.Job == nil || op.Job.Result.SHA256 == "" {
+			return fmt.Errorf("%s has not written a dump: see ramctrl operation list", op.Title())
 		}
-		return a.download(ctx, client, last, args[1])
+		return a.download(ctx, client, last, end, args[1])
 	})
 	return cmd
 }
@@ -71,15 +72,17 @@ func checkNewFile(path string) error {
 }
 
 // download saves the dump of a finished job, deletes the node's copy, and prints the outcome.
-func (a app) download(ctx context.Context, client *api.Client, done api.JobResponse, path string) error {
-	job := done.Job
+func (a app) download(
+	ctx context.Context, client *api.Client, done api.OperationResponse, end follow.Result, path string,
+) error {
+	job := *done.Operation.Job
 	if err := saveNew(path, func(w io.Writer) error { return a.copyDump(ctx, client, job, w) }); err != nil {
 		return fmt.Errorf("download the dump: %w\nTo retry, run: %s", err, downloadCommandLine(job.ID, path))
 	}
-	if err := client.DeleteDump(ctx, api.DeleteDumpRequest{Job: job.ID, By: a.Sys.User}); err != nil {
+	if err := client.DeleteDump(ctx, api.DeleteDumpRequest{Operation: job.ID, By: a.Sys.User}); err != nil {
 		a.Warn("Warning: node %s keeps its copy of the dump for up to 24 hours: %s.", job.Node, err)
 	}
-	if err := a.reportJob(done, follow.Result{Outcome: follow.Done}); err != nil {
+	if err := (follow.Operation{ID: job.ID}).Report(a.App, done, end); err != nil {
 		return err
 	}
 	a.Info("Saved it as %s. List its contents with: pg_restore --list %[1]s", path)

@@ -135,17 +135,15 @@ func (a app) extract(ctx context.Context, f extractFlags) error {
 	if plan, err = client.Extract(ctx, r); err != nil {
 		return err
 	}
-	last, end := a.watchJob(ctx, client, api.JobResponse{Job: plan.Job}, f.Flags)
+	o := follow.Operation{Flags: f.Flags, ID: plan.Job.ID, Job: &plan.Job}
+	last, end := o.Watch(ctx, a.App, client)
 	if r.Dump && end.Outcome == follow.Done {
-		return a.download(ctx, client, last, f.file)
+		return a.download(ctx, client, last, end, f.file)
 	}
 	if r.Dump && (end.Outcome == follow.Detached || end.Outcome == follow.TimedOut) {
 		a.Info("When it is done, run: %s", downloadCommandLine(plan.Job.ID, f.file))
 	}
-	if f.Detach {
-		return a.printJob(last, end)
-	}
-	return a.reportJob(last, end)
+	return o.Report(a.App, last, end)
 }
 
 func downloadCommandLine(job uint64, file string) string {

@@ -16,13 +16,16 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
 	"github.com/ramhq/ram/cmd/internal/ctl/follow"
+	"github.com/ramhq/ram/cmd/internal/ctl/operationcmd"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 func newCluster(t *testing.T) *ctltest.Cluster {
-	return ctltest.NewCluster(t, func(a *cli.App) []*cobra.Command { return []*cobra.Command{Command(a)} })
+	return ctltest.NewCluster(t, func(a *cli.App) []*cobra.Command { return []*cobra.Command{Command(a), operationcmd.Command(a)} })
 }
+
+const running state.Outcome = ""
 
 const (
 	dailyID  = "20261122T030000Z-daily"
@@ -30,13 +33,16 @@ const (
 )
 
 // job12 returns the response for job 12 on node b in the given state.
-func job12(kind state.JobKind, current state.JobState, seconds int, report *state.JobReport) api.JobResponse {
-	a := api.JobResponse{
-		Job:      state.Job{ID: 12, Kind: kind, Repository: "main", Name: "daily", Backup: dailyID, Node: "b", By: "ann@desk", State: current},
-		Progress: report, Elapsed: time.Duration(seconds) * time.Second,
+func job12(kind state.JobKind, outcome state.Outcome, seconds int, report *state.JobReport) api.OperationResponse {
+	a := api.OperationResponse{
+		Operation: state.Operation{
+			ID: 12, Kind: state.OperationKind(kind), Phase: state.JobPhases[kind], Outcome: outcome,
+			Job: &state.Job{ID: 12, Kind: kind, Repository: "main", Name: "daily", Backup: dailyID, Node: "b", By: "ann@desk"},
+		},
+		JobProgress: report, Elapsed: time.Duration(seconds) * time.Second,
 	}
 	if report != nil {
-		report.ID, report.State, report.For = 12, state.JobRunning, a.Elapsed
+		report.ID, report.For = 12, a.Elapsed
 	}
 	return a
 }
@@ -49,8 +55,8 @@ func copying(done pg.Bytes) *state.JobReport {
 // in turn, and then the last one repeatedly.
 func runningJob(t *testing.T, responses ...any) *ctltest.Cluster {
 	f := newCluster(t)
-	f.Always("POST /backup", job12(state.JobBackup, state.JobRunning, 0, nil))
-	f.On("GET /jobs/12", func(before int, _ *http.Request) (any, error) {
+	f.Always("POST /backup", job12(state.JobBackup, running, 0, nil))
+	f.On("GET /operations/12", func(before int, _ *http.Request) (any, error) {
 		response := responses[min(before, len(responses)-1)]
 		if err, failed := response.(error); failed {
 			return nil, err
@@ -60,27 +66,27 @@ func runningJob(t *testing.T, responses ...any) *ctltest.Cluster {
 	return f
 }
 
-func backupDone() api.JobResponse {
-	a := job12(state.JobBackup, state.JobDone, 24, nil)
-	a.Job.Result = state.JobResult{Backup: dailyID, Size: 1200 * pg.MB, Stored: 400 * pg.MB, Text: "in short"}
+func backupDone() api.OperationResponse {
+	a := job12(state.JobBackup, state.OutcomeDone, 24, nil)
+	a.Operation.Job.Result = state.JobResult{Backup: dailyID, Size: 1200 * pg.MB, Stored: 400 * pg.MB, Text: "in short"}
 	return a
 }
 
 func TestBackupCreateShowsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first := job12(state.JobBackup, state.JobRunning, 0, nil)
-		f := runningJob(t, first, job12(state.JobBackup, state.JobRunning, 3, nil), job12(state.JobBackup, state.JobRunning, 4, copying(0)), ctltest.ErrDown, job12(state.JobBackup, state.JobRunning, 12, copying(400*pg.MB)), backupDone())
-		first.Job.Note = "no standby is streaming, so the backup is taken from the primary"
+		first := job12(state.JobBackup, running, 0, nil)
+		f := runningJob(t, first, job12(state.JobBackup, running, 3, nil), job12(state.JobBackup, running, 4, copying(0)), ctltest.ErrDown, job12(state.JobBackup, running, 12, copying(400*pg.MB)), backupDone())
+		first.Operation.Job.Note = "no standby is streaming, so the backup is taken from the primary"
 		f.Always("POST /backup", first)
 		got := ctltest.Operator{Cluster: f}.Run(context.Background(), "backup", "create", "--name", "before-migration", "--from", "b", "--repository", "main", "--schedule", "daily")
-		want := `Job 12: back up daily on b.
+		want := `Operation 12: back up daily on b.
 Note: no standby is streaming, so the backup is taken from the primary.
   wait  node b: waiting for ramd to start the job
   start backing up, 0 B of 1.2 GB
   the cluster is not responding, retrying: could not reach ramd (127.0.0.1:8080: connection refused): check that ramd is running, or specify other nodes with --addr
   the cluster is responding again
   done  backing up, at 50 MB/s [20s]
-Done: backup 20261122T030000Z-daily, 1.2 GB, stored as 400 MB (3.0 : 1), took 24s.
+Done after 24s: backup 20261122T030000Z-daily, 1.2 GB, stored as 400 MB (3.0 : 1).
 `
 		if diff := cmp.Diff(want, got.Stdout); diff != "" || got.Code != 0 || got.Stderr != "" {
 			t.Errorf("exit code %d, %s\n%s", got.Code, got.Stderr, diff)
@@ -99,12 +105,12 @@ func TestBackupCreateShowsRateAndRemainingTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
 		f := runningJob(t)
-		f.On("GET /jobs/12", func(int, *http.Request) (any, error) {
+		f.On("GET /operations/12", func(int, *http.Request) (any, error) {
 			seconds := int(time.Since(begin).Seconds())
 			if seconds >= 24 {
 				return backupDone(), nil
 			}
-			return job12(state.JobBackup, state.JobRunning, seconds, copying(pg.Bytes(seconds)*50*pg.MB)), nil
+			return job12(state.JobBackup, running, seconds, copying(pg.Bytes(seconds)*50*pg.MB)), nil
 		})
 		got := ctltest.Operator{Cluster: f}.Run(context.Background(), "backup", "create")
 		for _, line := range []string{"  ...   backing up, 500 MB of 1.2 GB, 50 MB/s, 15s left [10s]\n", "  ...   backing up, 1000 MB of 1.2 GB, 50 MB/s, 5.0s left [20s]\n"} {
@@ -116,13 +122,13 @@ func TestBackupCreateShowsRateAndRemainingTime(t *testing.T) {
 }
 
 func TestBackupCreateOutcomes(t *testing.T) {
-	ended := func(current state.JobState, change func(*state.Job)) api.JobResponse {
+	ended := func(current state.Outcome, change func(*state.Operation)) api.OperationResponse {
 		a := job12(state.JobBackup, current, 3, nil)
-		change(&a.Job)
+		change(&a.Operation)
 		return a
 	}
-	running := job12(state.JobBackup, state.JobRunning, 1, copying(pg.MB))
-	unknown := ctltest.HTTPError{Status: http.StatusNotFound, Message: "there is no job 12"}
+	busy := job12(state.JobBackup, running, 1, copying(pg.MB))
+	unknown := ctltest.HTTPError{Status: http.StatusNotFound, Message: "there is no operation 12"}
 	for _, rule := range []struct {
 		name      string
 		responses []any
@@ -131,31 +137,31 @@ func TestBackupCreateOutcomes(t *testing.T) {
 		outcome   string
 		wantText  string // on standard error
 	}{
-		{"done", []any{running, backupDone()}, nil, 0, follow.Done, ""},
+		{"done", []any{busy, backupDone()}, nil, 0, follow.Done, ""},
 		{
 			"failed",
-			[]any{running, ended(state.JobFailed, func(j *state.Job) { j.Error = "no space left on device" })},
+			[]any{busy, ended(state.OutcomeFailed, func(j *state.Operation) { j.Message = "no space left on device" })},
 			nil, 1, follow.Failed,
-			"ramctrl: job 12 (back up daily) failed on b after 3.0s: no space left on device\nThe failed backup does not appear in ramctrl backup list. Once this is resolved, run: ramctrl backup create\n",
+			"ramctrl: operation 12 (backup) failed on b: no space left on device\nThe failed backup does not appear in ramctrl backup list. Once this is resolved, run: ramctrl backup create\n",
 		},
 		{
 			"canceled",
-			[]any{running, ended(state.JobCanceled, func(j *state.Job) { j.Canceled = "bob@desk" })},
+			[]any{busy, ended(state.OutcomeCanceled, func(j *state.Operation) { j.Message = "stopped by bob@desk" })},
 			nil, 1, follow.Canceled,
-			"was canceled by bob@desk after 3.0s: it does not appear in ramctrl backup list",
+			"canceled: stopped by bob@desk; it does not appear in ramctrl backup list",
 		},
-		{"the job is not followed", []any{running}, []string{"--detach"}, 0, follow.Detached, "Follow it with: ramctrl backup jobs --follow 12. Cancel it with: ramctrl backup cancel 12"},
-		{"the timeout expires", []any{running}, []string{"--timeout", "5s"}, 1, follow.TimedOut, "did not finish before --timeout, and continues. Follow it with: ramctrl backup jobs --follow 12"},
+		{"the job is not followed", []any{busy}, []string{"--detach"}, 0, follow.Detached, "Follow it with: ramctrl operation follow 12"},
+		{"the timeout expires", []any{busy}, []string{"--timeout", "5s"}, 1, follow.TimedOut, "did not finish before --timeout, and continues. Follow it with: ramctrl operation follow 12"},
 		{"a new leader has not loaded the job yet", []any{unknown, unknown, backupDone()}, nil, 0, follow.Done, ""},
-		{"the job stays unknown", []any{unknown}, nil, 1, follow.Unknown, "there is no job 12: see ramctrl backup jobs"},
+		{"the job stays unknown", []any{unknown}, nil, 1, follow.Unknown, "there is no operation 12"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := runningJob(t, rule.responses...)
 				got := ctltest.Operator{Cluster: f}.Run(context.Background(), append([]string{"backup", "create", "-o", "json"}, rule.args...)...)
-				var result jobResult
+				var result follow.OperationResult
 				ctltest.DecodeOnly(t, got.Stdout, &result)
-				if got.Code != rule.code || result.Outcome != rule.outcome || result.Job.ID != 12 || !strings.Contains(got.Messages(), rule.wantText) {
+				if got.Code != rule.code || result.Outcome != rule.outcome || result.Operation.ID != 12 || !strings.Contains(got.Messages(), rule.wantText) {
 					t.Errorf("exit code %d, outcome %s\n%s", got.Code, result.Outcome, got.Stderr)
 				}
 			})
@@ -167,9 +173,9 @@ func TestCtrlCLeavesAJobRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(5*time.Second, cancel)
-		f := runningJob(t, job12(state.JobBackup, state.JobRunning, 1, copying(pg.MB)))
+		f := runningJob(t, job12(state.JobBackup, running, 1, copying(pg.MB)))
 		got := ctltest.Operator{Cluster: f}.Run(ctx, "backup", "create")
-		want := "ramctrl: stopped following; job 12 (back up daily) continues. Follow it with: ramctrl backup jobs --follow 12. Cancel it with: ramctrl backup cancel 12\n"
+		want := "ramctrl: stopped following; operation 12 continues. Follow it with: ramctrl operation follow 12. Cancel it with: ramctrl operation cancel 12\n"
 		if got.Code != 1 || got.Stderr != want {
 			t.Errorf("exit code %d, %q", got.Code, got.Stderr)
 		}
@@ -180,7 +186,7 @@ func TestCtrlCLeavesAJobRunning(t *testing.T) {
 func TestJobProgressIsRedrawnOnATerminal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var stdout strings.Builder
-		f := runningJob(t, job12(state.JobBackup, state.JobRunning, 2, copying(pg.MB)), job12(state.JobBackup, state.JobRunning, 4, copying(101*pg.MB)), backupDone())
+		f := runningJob(t, job12(state.JobBackup, running, 2, copying(pg.MB)), job12(state.JobBackup, running, 4, copying(101*pg.MB)), backupDone())
 		sys := cli.System{
 			Args: []string{"backup", "create"}, Stdin: strings.NewReader(""), Stdout: &stdout, Stderr: &stdout,
 			LookupEnv: func(name string) (string, bool) {
@@ -191,8 +197,8 @@ func TestJobProgressIsRedrawnOnATerminal(t *testing.T) {
 		if code := ctltest.Run(t.Context(), f, sys); code != 0 {
 			t.Fatalf("code %d: %s", code, stdout.String())
 		}
-		want := "  ...   backing up, 1.0 MB of 1.2 GB [0.0s]\n  job 12 [2.0s]\n" +
-			"\x1b[2A\x1b[J  ...   backing up, 101 MB of 1.2 GB, 50 MB/s, 22s left [2.0s]\n  job 12 [4.0s]\n" +
+		want := "  ...   backing up, 1.0 MB of 1.2 GB [0.0s]\n  operation 12 (backup) [2.0s]\n" +
+			"\x1b[2A\x1b[J  ...   backing up, 101 MB of 1.2 GB, 50 MB/s, 22s left [2.0s]\n  operation 12 (backup) [4.0s]\n" +
 			"\x1b[2A\x1b[J  done  backing up, at 50 MB/s [22s]\n"
 		if !strings.Contains(stdout.String(), want) {
 			t.Errorf("%q", stdout.String())
@@ -212,20 +218,20 @@ func TestOutcomesOfOtherJobs(t *testing.T) {
 		wantText string
 		fails    string
 	}{
-		{"a verification", []string{"verify"}, "POST /backup/verify", state.JobVerify, false, "checked 5 pages", 0, "Done: backup 20261122T030000Z-daily was restored without an error (checked 5 pages), took 24s.\n", ""},
-		{"a quick check", []string{"verify", "latest", "--quick"}, "POST /backup/verify", state.JobVerify, true, "3 parts", 0, "Done: the stored data of backup 20261122T030000Z-daily is undamaged (3 parts), took 24s.\n", ""},
+		{"a verification", []string{"verify"}, "POST /backup/verify", state.JobVerify, false, "checked 5 pages", 0, "Done after 24s: backup 20261122T030000Z-daily was restored without an error (checked 5 pages).\n", ""},
+		{"a quick check", []string{"verify", "latest", "--quick"}, "POST /backup/verify", state.JobVerify, true, "3 parts", 0, "Done after 24s: the stored data of backup 20261122T030000Z-daily is undamaged (3 parts).\n", ""},
 		{"a failed verification", []string{"verify"}, "POST /backup/verify", state.JobVerify, false, "", 1, "See ramctrl backup show 20261122T030000Z-daily. Take a new backup with: ramctrl backup create", "page 7 is damaged"},
-		{"a restore point", []string{"point", "daily"}, "POST /backup/point", state.JobRestorePoint, false, "", 0, "Done: restore point daily is at LSN 0/5000060, took 24s.\nRestore the cluster to it with: ramctrl backup restore --to-point daily\n", ""},
+		{"a restore point", []string{"point", "daily"}, "POST /backup/point", state.JobRestorePoint, false, "", 0, "Done after 24s: restore point daily is at LSN 0/5000060.\nRestore the cluster to it with: ramctrl backup restore --to-point daily\n", ""},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				end := job12(rule.kind, state.JobDone, 24, nil)
-				end.Job.Quick, end.Job.Result.Text, end.Job.Result.LSN = rule.quick, rule.text, 0x5000060
+				end := job12(rule.kind, state.OutcomeDone, 24, nil)
+				end.Operation.Job.Quick, end.Operation.Job.Result.Text, end.Operation.Job.Result.LSN = rule.quick, rule.text, 0x5000060
 				if rule.fails != "" {
-					end.Job.State, end.Job.Error = state.JobFailed, rule.fails
+					end.Operation.Outcome, end.Operation.Message = state.OutcomeFailed, rule.fails
 				}
 				f := runningJob(t, end)
-				f.Always(rule.call, job12(rule.kind, state.JobRunning, 0, nil))
+				f.Always(rule.call, job12(rule.kind, running, 0, nil))
 				got := ctltest.Operator{Cluster: f}.Run(context.Background(), append([]string{"backup"}, rule.args...)...)
 				if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.wantText) || !strings.Contains(got.Stderr, rule.fails) {
 					t.Errorf("exit code %d\n%s%s", got.Code, got.Stdout, got.Stderr)
@@ -236,8 +242,8 @@ func TestOutcomesOfOtherJobs(t *testing.T) {
 }
 
 func TestVerifyTakesTheLatestBackupByDefault(t *testing.T) {
-	f := runningJob(t, job12(state.JobVerify, state.JobDone, 1, nil))
-	f.Always("POST /backup/verify", job12(state.JobVerify, state.JobRunning, 0, nil))
+	f := runningJob(t, job12(state.JobVerify, state.OutcomeDone, 1, nil))
+	f.Always("POST /backup/verify", job12(state.JobVerify, running, 0, nil))
 	for _, c := range []struct {
 		args []string
 		want api.VerifyBackupRequest
@@ -259,25 +265,26 @@ func TestVerifyTakesTheLatestBackupByDefault(t *testing.T) {
 func TestCancelWaitsUntilTheJobHasEnded(t *testing.T) {
 	for _, rule := range []struct {
 		name     string
-		state    state.JobState
+		state    state.Outcome
 		code     int
 		wantText string
 	}{
-		{"canceled", state.JobCanceled, 0, "Job 12 (back up daily) was canceled: it does not appear in ramctrl backup list.\n"},
-		{"already finished", state.JobDone, 1, "job 12 (back up daily) finished before it could be canceled; its state is done"},
+		{"canceled", state.OutcomeCanceled, 0, "Canceled after 2.0s: stopped by ann@desk; it does not appear in ramctrl backup list.\n"},
+		{"already finished", state.OutcomeDone, 1, "operation 12 (backup) done"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				canceling := job12(state.JobBackup, state.JobRunning, 2, copying(pg.MB))
-				canceling.Job.Canceled = "ann@desk"
+				canceling := job12(state.JobBackup, running, 2, copying(pg.MB))
+				stop := canceling.Operation.CancelJob("ann@desk")
+				canceling.Operation.Phase, canceling.Operation.Message = stop.Phase, stop.Message
 				end := canceling
-				end.Job.State = rule.state
+				end.Operation.Outcome = rule.state
 				f := runningJob(t, canceling, end)
-				f.Always("POST /backup/cancel", canceling)
-				got := ctltest.Operator{Cluster: f}.Run(context.Background(), "backup", "cancel", "12")
-				var sent api.CancelJobRequest
-				f.Sent("POST /backup/cancel", &sent)
-				if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.wantText) || sent.Job != 12 || !strings.Contains(got.Stdout, "canceling") {
+				f.Always("POST /operations/cancel", canceling.Operation)
+				got := ctltest.Operator{Cluster: f}.Run(context.Background(), "operation", "cancel", "12", "--auto-approve")
+				var sent api.CancelOperationRequest
+				f.Sent("POST /operations/cancel", &sent)
+				if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.wantText) || sent.ID != 12 || !strings.Contains(got.Stdout, "canceling") {
 					t.Errorf("%+v", got)
 				}
 			})
@@ -293,9 +300,10 @@ func TestJobJSONHasTheWholeJob(t *testing.T) {
 	if err := json.Unmarshal([]byte(got.Stdout), &out); err != nil {
 		t.Fatal(err)
 	}
-	job, _ := out["job"].(map[string]any)
+	op, _ := out["operation"].(map[string]any)
+	job, _ := op["job"].(map[string]any)
 	result, _ := job["result"].(map[string]any)
-	if out["format"] != 1.0 || out["outcome"] != "done" || out["elapsed_ms"] != 24000.0 || job["state"] != "done" || result["backup"] != dailyID {
+	if out["format"] != 1.0 || out["outcome"] != "done" || out["elapsed_ms"] != 24000.0 || op["outcome"] != "done" || result["backup"] != dailyID {
 		t.Errorf("%s", got.Stdout)
 	}
 }

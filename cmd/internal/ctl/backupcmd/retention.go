@@ -54,7 +54,9 @@ the point-in-time recovery window, it can be restored only to its end.`,
 			}
 		}
 		r.By = a.Sys.User
-		return a.startJob(ctx, f, func(client *api.Client) (api.JobResponse, error) { return client.KeepBackup(ctx, r) })
+		return a.startJob(ctx, f, func(client *api.Client) (api.OperationResponse, error) {
+			return client.KeepBackup(ctx, r)
+		})
 	})
 	return cmd
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -41,6 +42,8 @@ func (r OperationResult) Print(a *cli.App, outcome error) error {
 type Operation struct {
 	Flags
 	ID uint64
+	// Job is the job of an operation that the command has just started, if it has one.
+	Job *state.Job
 	// Plan is copied to the result.
 	Plan any
 	// Want is the outcome that counts as success. The default is state.OutcomeDone.
@@ -52,11 +55,16 @@ type Operation struct {
 // Run shows the progress of the operation until it ends or is stuck, and reports the outcome. It returns an error
 // unless the outcome is Want, the operation waits for a maintenance window, or Detach is set.
 func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) error {
+	last, end := o.Watch(ctx, a, client)
+	return o.Report(a, last, end)
+}
+
+// Watch is the first part of [Operation.Run]: it shows the progress, and returns the last response and why it stopped.
+func (o Operation) Watch(ctx context.Context, a *cli.App, client *api.Client) (api.OperationResponse, Result) {
 	if o.Detach {
-		a.Info("Operation %d is in progress. Follow it with: ramctrl operation follow %[1]d", o.ID)
-		return OperationResult{Outcome: Detached, Operation: &state.Operation{ID: o.ID}, Plan: o.Plan}.Print(a, nil)
+		return api.OperationResponse{Operation: state.Operation{ID: o.ID, Job: o.Job}}, Result{Outcome: Detached}
 	}
-	a.Info("Operation %d:", o.ID)
+	o.announce(a)
 	w := operationWatcher{timing: a.Timing, view: NewProgress(a)}
 	w.last.Operation.ID = o.ID
 	poller := Poller[api.OperationResponse]{
@@ -65,29 +73,52 @@ func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) erro
 		Read:          w.read,
 		OnUnavailable: func() { w.stuck = blockerTimer{} },
 	}
+	if o.Job != nil {
+		poller.Initially = firstJobPoll
+	}
 	end := poller.Run(ctx)
 	w.view.End()
-	op := w.last.Operation
+	return w.last, end
+}
+
+func (o Operation) announce(a *cli.App) {
+	if o.Job == nil {
+		a.Info("Operation %d:", o.ID)
+		return
+	}
+	a.Info("Operation %d: %s.", o.ID, o.Job.Summary())
+	if o.Job.Note != "" {
+		a.Info("Note: %s.", o.Job.Note)
+	}
+}
+
+// Report is the second part of [Operation.Run]: it reports the results of [Operation.Watch].
+func (o Operation) Report(a *cli.App, last api.OperationResponse, end Result) error {
+	op := last.Operation
+	if o.Detach {
+		a.Info("Operation %d is in progress. Follow it with: ramctrl operation follow %[1]d", o.ID)
+		return OperationResult{Outcome: Detached, Operation: &op, Plan: o.Plan}.Print(a, nil)
+	}
 	if op.Warning != "" {
-		a.Warn("Warning: %s.", op.Warning)
+		a.Warn("Warning: %s.", strings.TrimSuffix(op.Warning, "."))
 	}
 	if final := op.Phase.Outcome; final != "" && (end.Outcome == Blocked || end.Outcome == TimedOut) {
 		a.Warn("Not all nodes are back yet: %s. The cluster keeps retrying.", end.Reason)
 		end = Result{Outcome: string(final), Reason: op.Message}
 	}
 	result := OperationResult{
-		Outcome: end.Outcome, Reason: end.Reason, ElapsedMS: w.last.Elapsed.Milliseconds(),
-		Operation: &op, Steps: w.last.Progress.Run.Steps, Plan: o.Plan,
+		Outcome: end.Outcome, Reason: end.Reason, ElapsedMS: last.Elapsed.Milliseconds(),
+		Operation: &op, Steps: last.Progress.Run.Steps, Plan: o.Plan,
 	}
 	if end.Outcome == Waiting {
-		result.Window = w.last.Progress.Run.Window
+		result.Window = last.Progress.Run.Window
 		a.Info("Waiting: %s.\nTo continue immediately, repeat the command that started it with --now.", end.Reason)
 		return result.Print(a, nil)
 	}
 	if end.Outcome != string(cmp.Or(o.Want, state.OutcomeDone)) {
 		return result.Print(a, operationError(op, end))
 	}
-	a.Info("%s after %s: %s.", render.Capital(cmp.Or(o.Verdict, end.Outcome)), render.Elapsed(w.last.Elapsed), end.Reason)
+	a.Info("%s after %s: %s.", render.Capital(cmp.Or(o.Verdict, end.Outcome)), render.Elapsed(last.Elapsed), end.Reason)
 	return result.Print(a, nil)
 }
 
@@ -127,6 +158,9 @@ func operationError(op state.Operation, end Result) error {
 	case Blocked:
 		return fmt.Errorf("%s is stuck: %s\nThe cluster keeps retrying. %s", op.Title(), end.Reason, next)
 	}
+	if op.Job != nil && end.Outcome == Failed {
+		return fmt.Errorf("%s failed on %s: %s\n%s", op.Title(), op.Job.Node, end.Reason, afterFailure(*op.Job))
+	}
 	return fmt.Errorf("%s %s: %s", op.Title(), end.Outcome, end.Reason)
 }
 
@@ -136,10 +170,15 @@ type operationWatcher struct {
 
 	last  api.OperationResponse
 	stuck blockerTimer
+	job   jobTasks
 }
 
 func (w *operationWatcher) read(now time.Time, r api.OperationResponse) Result {
 	w.last = r
+	if r.Operation.Job != nil {
+		w.view.Update(now, w.job.work(r))
+		return jobOutcome(r.Operation)
+	}
 	w.view.Update(now, render.OperationWork(r))
 	op, progress := r.Operation, r.Progress
 	if !op.InProgress() {

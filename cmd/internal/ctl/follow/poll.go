@@ -1,6 +1,5 @@
-// Package follow displays the progress of a run, job or operation until it finishes. A run executes a plan, a job is a
-// backup task, and an operation is a workflow with several phases. The work continues in the cluster when ramctrl stops
-// following it.
+// Package follow displays the progress of a run or an operation until it finishes. The work continues in the cluster
+// when ramctrl stops following it.
 package follow
 
 import (

@@ -1,4 +1,5 @@
-// Package names provides shell completion and validation for arguments that name nodes, repositories, backups and jobs.
+// Package names provides shell completion and validation for arguments that name nodes, repositories, backups and
+// operations.
 package names
 
 import (
@@ -7,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -149,29 +149,11 @@ func BackupIDsOrLatest(ctx context.Context, client *api.Client) ([]string, error
 	return append([]string{state.BackupLatest + "\tthe newest"}, ids...), nil
 }
 
-// Jobs is a [Source] of the numbers of all jobs, newest first.
-func Jobs(ctx context.Context, client *api.Client) ([]string, error) {
-	jobs, err := client.Jobs(ctx)
-	if err != nil {
-		return nil, err
+// Operations is a [Source] of the IDs of all operations, newest first.
+func Operations(ctx context.Context, client *api.Client) (list []string, err error) {
+	operations, err := client.Operations(ctx)
+	for _, op := range slices.Backward(operations) {
+		list = append(list, fmt.Sprintf("%d\t%s", op.ID, op.Summary))
 	}
-	var list []string
-	for _, j := range slices.Backward(jobs) {
-		list = append(list, fmt.Sprintf("%d\t%s, %s", j.Job.ID, j.Job.Title(), j.Job.State))
-	}
-	return list, nil
-}
-
-// RunningJob is a [Source] of the number of the running job, if there is one.
-func RunningJob(ctx context.Context, client *api.Client) ([]string, error) {
-	jobs, err := client.Jobs(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for _, j := range jobs {
-		if j.Job.State == state.JobRunning {
-			return []string{strconv.FormatUint(j.Job.ID, 10) + "\t" + j.Job.Title()}, nil
-		}
-	}
-	return nil, nil
+	return list, err
 }

@@ -123,3 +123,20 @@ func TestListAndShow(t *testing.T) {
 		}
 	}
 }
+
+func TestABackupIsNotMistakenForAnotherOperation(t *testing.T) {
+	o := replaying(t, ctltest.Operation7(""))
+	backup := state.Operation{ID: 8, Kind: "backup", Phase: state.JobPhases[state.JobBackup], Job: &state.Job{}}
+	o.Cluster.Always("GET /operations", []state.Operation{ctltest.Operation7("").Operation, backup})
+	if got := o.Run(t.Context(), "operation", "show"); !strings.Contains(got.Stdout, "Operation 7") {
+		t.Errorf("show: %+v", got)
+	}
+	got := o.Run(t.Context(), "operation", "cancel", "--auto-approve")
+	if got.Code != 1 || !strings.Contains(got.Stderr, "specify the ID") || o.Cluster.Made("POST /operations/cancel") > 0 {
+		t.Errorf("cancel: %+v", got)
+	}
+	got = o.Run(t.Context(), "operation", "list", "--kind", "backup")
+	if !strings.Contains(got.Stdout, "8  backup") || strings.Contains(got.Stdout, "restore") {
+		t.Errorf("list: %+v", got)
+	}
+}

@@ -62,7 +62,7 @@ func (b *Checker) Watch(ctx context.Context) error {
 		b.rebuildProblem = rebuild.problem
 		b.mu.Unlock()
 		rec := b.env.Record()
-		if rec.Spec == nil || rec.Job != nil {
+		if rec.Spec == nil || rec.LockedBy(state.LockCatalog) != nil {
 			continue // a job may add or delete backups
 		}
 		problems := map[string]state.UnusableBackup{}

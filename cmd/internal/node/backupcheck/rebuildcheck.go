@@ -47,9 +47,9 @@ func (b *Checker) checkRebuild(ctx context.Context, before rebuildCheck) rebuild
 		return rebuildCheck{}
 	}
 	block, _ := b.env.Repositories.Find(rec.Spec.Archive.Repository)
-	subject := fmt.Sprint(block.URL, repositories.KeyFileVersion(block), rec.LastJob, rec.Job == nil,
+	subject := fmt.Sprint(block.URL, repositories.KeyFileVersion(block), rec.LastOperation, len(rec.ActiveJobs()),
 		rec.SystemID, host.Server.Timeline)
-	pruning := rec.Job != nil && rec.Job.Kind == state.JobPrune
+	pruning := rec.LockedBy(state.LockBackups) != nil
 	if pruning || host.Data.SegmentSize == 0 || subject == before.subject && time.Now().Before(before.next) {
 		return before
 	}
@@ -73,7 +73,7 @@ func (b *Checker) checkRebuild(ctx context.Context, before rebuildCheck) rebuild
 		unavailable: ctx.Err() != nil || errors.Is(err, backup.ErrUnavailable),
 	}
 	switch {
-	case b.env.Record().LastJob != rec.LastJob: // the job may have deleted objects during the check
+	case b.env.Record().LastOperation != rec.LastOperation: // a job may have deleted objects during the check
 		return before
 	case now.unavailable && !before.unavailable:
 		b.env.Log.Debug().Err(err).Msg("could not check whether the cluster can be rebuilt; retrying")

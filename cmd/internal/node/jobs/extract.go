@@ -143,7 +143,7 @@ func (p primaryLogin) destination(inst *instance.Instance, job state.Job) extrac
 	return extract.Destination{
 		Primary: func(ctx context.Context) (pg.Conninfo, error) { return p.await(ctx, inst) },
 		Major:   inst.Data.Major, Name: e.As, Staging: job.StagingDatabase(),
-		Comment: fmt.Sprintf("Copy of %s at %s, made by ram's job %d of %s", e.Object, e.Source.Target, job.ID,
+		Comment: fmt.Sprintf("Copy of %s at %s, made by ram's operation %d of %s", e.Object, e.Source.Target, job.ID,
 			job.Started.UTC().Format(time.RFC3339Nano)),
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/archive"
@@ -25,8 +26,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Runner runs the backup jobs that the leader assigns to this node. It implements agent.JobRunner. Only one job runs
-// in the cluster at a time.
+// Runner runs the backup jobs that the leader assigns to this node. It implements agent.JobRunner. Each job relies on
+// its locks in state.JobPhases.
 type Runner struct {
 	env       local.Environment
 	server    *local.Server
@@ -34,7 +35,10 @@ type Runner struct {
 	passwords *roles.PasswordKeeper
 	archive   *archive.Archive
 	primary   primaryLogin
-	stalls    *pitr.StallWatch
+	// watches has the *pitr.StallWatch of each running verification and extraction, by ID. stalls is that of the job
+	// which this copy of the Runner runs.
+	watches *sync.Map
+	stalls  *pitr.StallWatch
 }
 
 // Config is the argument of NewRunner. All fields are required.
@@ -49,12 +53,17 @@ type Config struct {
 func NewRunner(env local.Environment, c Config) Runner {
 	return Runner{
 		env: env, server: c.Server, latest: c.Latest, passwords: c.Passwords, archive: c.Archive,
-		primary: primaryLogin{env, c.Latest, c.Passwords}, stalls: &pitr.StallWatch{},
+		primary: primaryLogin{env, c.Latest, c.Passwords}, watches: &sync.Map{},
 	}
 }
 
-// Stall returns nil unless a verification or extraction has stalled. It may be called while a job runs.
-func (r Runner) Stall() *state.Stall { return r.stalls.Stall() }
+// Stall returns nil unless a job is a verification or extraction that has stalled. It may be called while the job runs.
+func (r Runner) Stall(job uint64) *state.Stall {
+	if watch, ok := r.watches.Load(job); ok {
+		return watch.(*pitr.StallWatch).Stall()
+	}
+	return nil
+}
 
 // jobProgress reports the current phase of a job and its progress. A total of zero means unknown.
 type jobProgress func(phase string, done, total pg.Bytes)
@@ -98,6 +107,11 @@ func (r Runner) RunJob(
 		r.env.Log.Warn().Err(err).Str("repository", job.Repository).Msg("the repository is unavailable; retrying")
 		progress(phaseWaiting, 0, 0)
 	}}
+	if job.Kind == state.JobVerify || job.Kind == state.JobExtract {
+		r.stalls = &pitr.StallWatch{}
+		r.watches.Store(job.ID, r.stalls)
+		defer r.watches.Delete(job.ID)
+	}
 	switch job.Kind {
 	case state.JobBackup:
 		result, err := r.backUp(ctx, job, progress)
@@ -108,10 +122,8 @@ func (r Runner) RunJob(
 		}
 		return result, err
 	case state.JobVerify:
-		defer r.stalls.End()
 		return r.verify(ctx, job, r.watched(progress))
 	case state.JobExtract:
-		defer r.stalls.End()
 		return r.extract(ctx, job, r.watched(progress))
 	case state.JobPrune:
 		return r.prune(ctx, job, progress)
@@ -269,8 +281,8 @@ func (r Runner) checkOwner(ctx context.Context, repository *backup.Repository, i
 	return nil
 }
 
-// deleteIncomplete deletes the leftovers of interrupted backups. None can still be in progress, because only one job runs
-// at a time.
+// deleteIncomplete deletes the leftovers of interrupted backups. None can still be in progress, because the job holds
+// state.LockCatalog.
 func (r Runner) deleteIncomplete(ctx context.Context, repository *backup.Repository) error {
 	deleted, err := repository.DeleteIncomplete(ctx)
 	for _, id := range deleted {

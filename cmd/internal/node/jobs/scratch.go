@@ -90,7 +90,7 @@ func (s *Scratch) Watch(ctx context.Context) error {
 }
 
 func (s *Scratch) removeFiles(ctx context.Context, inst *instance.Instance) error {
-	if job := s.env.Record().Job; job != nil && job.Node == s.env.Node && job.UsesScratch() {
+	if !s.env.Record().ScratchIsFree(s.env.Node) {
 		return nil // the job clears the directory itself
 	}
 	removed, err := inst.Recovery.RemoveAbandonedScratch(ctx)
@@ -117,9 +117,12 @@ func (s *Scratch) dropStagingDatabases(ctx context.Context, inst *instance.Insta
 	if rec.Primary != s.env.Node || rec.Pause != nil {
 		return nil
 	}
-	for _, job := range rec.Jobs {
-		if name := job.StagingDatabase(); name != "" && job.State != state.JobDone && !dropped[name] {
-			if err := s.primary.destination(inst, job).DropStaging(ctx); err != nil {
+	for _, op := range rec.Operations {
+		if op.Job == nil || op.InProgress() || op.Outcome == state.OutcomeDone {
+			continue
+		}
+		if name := op.Job.StagingDatabase(); name != "" && !dropped[name] {
+			if err := s.primary.destination(inst, *op.Job).DropStaging(ctx); err != nil {
 				return err
 			}
 			dropped[name] = true

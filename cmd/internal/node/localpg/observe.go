@@ -300,8 +300,8 @@ func (m *Manager) AddToReport(r *state.Report) {
 	if r.Activity != nil {
 		r.Activity.Stall = m.data.RestoreStalls.Stall()
 	}
-	if r.Job != nil {
-		r.Job.Stall = m.Jobs.Stall()
+	for i := range r.Jobs {
+		r.Jobs[i].Stall = m.Jobs.Stall(r.Jobs[i].ID)
 	}
 	if r.Retired {
 		remains := m.Leftovers()

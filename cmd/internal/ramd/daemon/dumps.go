@@ -13,11 +13,11 @@ import (
 // readDump handles operator.Calls.ReadDump.
 func (m *membership) readDump(ctx context.Context, r api.DumpRequest) (chunk api.DumpChunk, err error) {
 	if err = fs.ErrNotExist; m.host != nil {
-		chunk.Content, err = m.host.Scratch.ReadDump(ctx, r.Job, r.Offset, api.MaxDumpChunk)
+		chunk.Content, err = m.host.Scratch.ReadDump(ctx, r.Operation, r.Offset, api.MaxDumpChunk)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		err = api.Errorf(http.StatusNotFound, "the dump of job %d was deleted, after its download or after %.0f hours: "+
-			"run ramctrl backup extract again", r.Job, state.DumpLifetime.Hours())
+		err = api.Errorf(http.StatusNotFound, "the dump of operation %d was deleted, after its download or after %.0f hours: "+
+			"run ramctrl backup extract again", r.Operation, state.DumpLifetime.Hours())
 	}
 	return chunk, err
 }

@@ -251,7 +251,7 @@ func (m *membership) awaitNewTimeouts(ctx context.Context) error {
 		}
 		report := m.agent.CurrentReport()
 		if raftTimeouts(m.start.Spec, m.store.Record()) != m.raftTimeouts && report.Activity == nil &&
-			report.Job == nil && m.raft.HasQuorum() {
+			len(report.Jobs) == 0 && m.raft.HasQuorum() {
 			m.log.Info().Msg("failover.detect has changed: reopening Raft with new timeouts")
 			return errOldTimeouts
 		}

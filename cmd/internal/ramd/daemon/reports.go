@@ -118,9 +118,7 @@ func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.In
 func (m *membership) instructionsFor(rec *state.Record, node string, isAssigned bool) agent.Instructions {
 	in := m.instructions(rec, node, rec.Assignments[node], isAssigned)
 	in.Paused, in.LatestRun, in.Revision = in.Paused || rec.Pause != nil, rec.LastRun, rec.Revision
-	if rec.Job != nil && rec.Job.Node == node {
-		in.Job = rec.Job
-	}
+	in.Jobs = slices.DeleteFunc(rec.ActiveJobs(), func(op state.Operation) bool { return op.Job.Node != node })
 	return in
 }
 
@@ -150,14 +148,18 @@ func (m *membership) pushPause(ctx context.Context) {
 // pushJobs notifies the node of a job when the job begins or is canceled, until ctx is done. The node would otherwise
 // receive the job with the response to its next periodic report.
 func (m *membership) pushJobs(ctx context.Context) {
-	var pushed state.Job
+	var pushed map[uint64]string // phases, by operation
 	for {
 		changed := m.store.Changed()
 		rec := m.store.Record()
-		if job := rec.Job; job != nil && (job.ID != pushed.ID || job.Canceled != pushed.Canceled) {
-			pushed = *job
-			m.sendAssignment(ctx, job.Node, m.instructionsFor(rec, job.Node, true))
+		phases := map[uint64]string{}
+		for _, op := range rec.ActiveJobs() {
+			phases[op.ID] = op.Phase.Name
+			if pushed[op.ID] != op.Phase.Name {
+				m.sendAssignment(ctx, op.Job.Node, m.instructionsFor(rec, op.Job.Node, true))
+			}
 		}
+		pushed = phases
 		select {
 		case <-ctx.Done():
 			return

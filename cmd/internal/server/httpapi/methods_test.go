@@ -187,16 +187,16 @@ func (m *methods) Backup(_ context.Context, _, _ string) (api.BackupDetail, erro
 	return record[api.BackupDetail](m, "Backup")
 }
 
-func (m *methods) CreateBackup(_ context.Context, _ api.CreateBackupRequest) (api.JobResponse, error) {
-	return record[api.JobResponse](m, "CreateBackup")
+func (m *methods) CreateBackup(_ context.Context, _ api.CreateBackupRequest) (api.OperationResponse, error) {
+	return record[api.OperationResponse](m, "CreateBackup")
 }
 
-func (m *methods) VerifyBackup(_ context.Context, _ api.VerifyBackupRequest) (api.JobResponse, error) {
-	return record[api.JobResponse](m, "VerifyBackup")
+func (m *methods) VerifyBackup(_ context.Context, _ api.VerifyBackupRequest) (api.OperationResponse, error) {
+	return record[api.OperationResponse](m, "VerifyBackup")
 }
 
-func (m *methods) KeepBackup(_ context.Context, _ api.KeepBackupRequest) (api.JobResponse, error) {
-	return record[api.JobResponse](m, "KeepBackup")
+func (m *methods) KeepBackup(_ context.Context, _ api.KeepBackupRequest) (api.OperationResponse, error) {
+	return record[api.OperationResponse](m, "KeepBackup")
 }
 
 func (m *methods) Retention(_ context.Context, _ api.RetentionRequest) ([]api.RetainedBackup, error) {
@@ -216,16 +216,12 @@ func (m *methods) DeleteDump(_ context.Context, _ api.DeleteDumpRequest) error {
 	return err
 }
 
-func (m *methods) DeleteBackups(_ context.Context, _ api.DeleteBackupsRequest) (api.JobResponse, error) {
-	return record[api.JobResponse](m, "DeleteBackups")
+func (m *methods) DeleteBackups(_ context.Context, _ api.DeleteBackupsRequest) (api.OperationResponse, error) {
+	return record[api.OperationResponse](m, "DeleteBackups")
 }
 
-func (m *methods) RestorePoint(_ context.Context, _ api.RestorePointRequest) (api.JobResponse, error) {
-	return record[api.JobResponse](m, "RestorePoint")
-}
-
-func (m *methods) CancelJob(_ context.Context, _ api.CancelJobRequest) (api.JobResponse, error) {
-	return record[api.JobResponse](m, "CancelJob")
+func (m *methods) RestorePoint(_ context.Context, _ api.RestorePointRequest) (api.OperationResponse, error) {
+	return record[api.OperationResponse](m, "RestorePoint")
 }
 
 func (m *methods) Restore(_ context.Context, _ api.RestoreRequest) (api.RestoreResponse, error) {
@@ -234,14 +230,6 @@ func (m *methods) Restore(_ context.Context, _ api.RestoreRequest) (api.RestoreR
 
 func (m *methods) ClaimRepository(_ context.Context, _ api.ClaimRepositoryRequest) (api.ClaimRepositoryResponse, error) {
 	return record[api.ClaimRepositoryResponse](m, "ClaimRepository")
-}
-
-func (m *methods) Jobs(_ context.Context) ([]api.JobResponse, error) {
-	return record[[]api.JobResponse](m, "Jobs")
-}
-
-func (m *methods) Job(_ context.Context, _ uint64) (api.JobResponse, error) {
-	return record[api.JobResponse](m, "Job")
 }
 
 func (m *methods) Tokens(_ context.Context) ([]api.TokenInfo, error) {

@@ -40,7 +40,7 @@ var topics = []struct{ name, about, paths string }{
 	{"source", "The Git branch that the cluster follows.", "source"},
 	{"failover", "Failover and switchover.", "preflight failover switchover decisions"},
 	{"operation", "Multi-step operations, such as restores and upgrades.", "operations upgrade"},
-	{"backup", "Backups and restores.", "backup backups jobs"},
+	{"backup", "Backups and restores.", "backup backups"},
 	{"access", "Tokens, passwords and the audit log.", "tokens audit credentials secrets"},
 	{"health checks", "For load balancers and monitoring. They need no token.", ""},
 	{"patroni", "For clients written for Patroni. They need no token.", ""},
@@ -48,7 +48,7 @@ var topics = []struct{ name, about, paths string }{
 
 // parameters describes the query and path parameters.
 var parameters = map[string]object{
-	"number":              {{"description", "The number of the revision, run, operation or job."}, {"schema", object{{"type", "integer"}, {"minimum", 0}}}, {"example", 7}},
+	"number":              {{"description", "The number of the revision, run or operation."}, {"schema", object{{"type", "integer"}, {"minimum", 0}}}, {"example", 7}},
 	"event":               {{"description", "The number of an event, or latest."}, {"schema", object{{"type", "string"}}}, {"example", "latest"}},
 	"id":                  {{"description", "The ID of a backup, or latest; for a commit, its ID or at least the first seven digits."}, {"schema", object{{"type", "string"}}}, {"example", "latest"}},
 	"action":              {{"description", "The action to preview."}, {"schema", object{{"type", "string"}, {"enum", []string{"switchover", "restart", "pause", "resume", "backup"}}}}, {"example", "restart"}},

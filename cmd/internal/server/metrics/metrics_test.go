@@ -57,7 +57,7 @@ func TestBadSampleDoesNotFailTheScrape(t *testing.T) {
 
 func TestRequestsAreCountedByRoute(t *testing.T) {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /api/v1/jobs/{number}", func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("GET /api/v1/runs/{number}", func(w http.ResponseWriter, r *http.Request) {
 		if r.PathValue("number") == "9" {
 			w.WriteHeader(http.StatusNotFound)
 		}
@@ -67,7 +67,7 @@ func TestRequestsAreCountedByRoute(t *testing.T) {
 	mux.HandleFunc("GET /events", func(http.ResponseWriter, *http.Request) {})
 	var requests Instruments
 	requests.ObserveCommit(3 * time.Millisecond)
-	for _, request := range []string{"GET /api/v1/jobs/7", "GET /api/v1/jobs/8", "GET /api/v1/jobs/9", "GET /primary", "GET /events", "BREW /tea1", "BREW /tea2"} {
+	for _, request := range []string{"GET /api/v1/runs/7", "GET /api/v1/runs/8", "GET /api/v1/runs/9", "GET /primary", "GET /events", "BREW /tea1", "BREW /tea2"} {
 		method, path, _ := strings.Cut(request, " ")
 		requests.Serve(mux, httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), method, path, nil), path == "/events")
 	}
@@ -75,8 +75,8 @@ func TestRequestsAreCountedByRoute(t *testing.T) {
 	requests.AddTo(page.With("node", "a"))
 	got := text(t, page)
 	for _, want := range []string{
-		`ramd_api_requests_total{code="200",method="GET",node="a",path="/api/v1/jobs/{number}"} 2`,
-		`ramd_api_requests_total{code="404",method="GET",node="a",path="/api/v1/jobs/{number}"} 1`,
+		`ramd_api_requests_total{code="200",method="GET",node="a",path="/api/v1/runs/{number}"} 2`,
+		`ramd_api_requests_total{code="404",method="GET",node="a",path="/api/v1/runs/{number}"} 1`,
 		`ramd_api_requests_total{code="503",method="GET",node="a",path="/primary"} 1`,
 		`ramd_api_requests_total{code="404",method="other",node="a",path="other"} 2`,
 		`ramd_api_errors_total{node="a"} 1`, // a failed health check is not an API error

@@ -46,7 +46,9 @@ func (s *ExtractService) Extract(ctx context.Context, r api.ExtractRequest) (api
 		return plan, err
 	}
 	started, err := s.jobs.beginJob(ctx, plan.Job)
-	plan.Job = started.Job
+	if err == nil {
+		plan.Job = *started.Operation.Job
+	}
 	return plan, err
 }
 
@@ -106,6 +108,9 @@ func (s *ExtractService) planExtraction(
 	if plan.Job.Node, e.DiskLimit, err = backups.PlaceExtraction(rec, obs, plan.Size, r.Node, r.DiskLimit); err != nil {
 		return api.ExtractResponse{}, conflict(err)
 	}
+	if err := rec.AdmitJob(plan.Job); err != nil {
+		return api.ExtractResponse{}, conflict(err)
+	}
 	return plan, nil
 }
 
@@ -148,7 +153,7 @@ func estimateExtraction(
 
 // ReadDump implements api.ExtractService.
 func (s *ExtractService) ReadDump(ctx context.Context, r api.DumpRequest) (chunk api.DumpChunk, err error) {
-	err = s.onDumpNode(ctx, r.Job, func(ctx context.Context, node string) (err error) {
+	err = s.onDumpNode(ctx, r.Operation, func(ctx context.Context, node string) (err error) {
 		chunk, err = s.callReadDump(ctx, node, r)
 		return err
 	})
@@ -157,8 +162,8 @@ func (s *ExtractService) ReadDump(ctx context.Context, r api.DumpRequest) (chunk
 
 // DeleteDump implements api.ExtractService.
 func (s *ExtractService) DeleteDump(ctx context.Context, r api.DeleteDumpRequest) error {
-	return s.onDumpNode(ctx, r.Job, func(ctx context.Context, node string) error {
-		_, err := s.callDeleteDump(ctx, node, r.Job)
+	return s.onDumpNode(ctx, r.Operation, func(ctx context.Context, node string) error {
+		_, err := s.callDeleteDump(ctx, node, r.Operation)
 		return err
 	})
 }
@@ -171,9 +176,10 @@ const dumpTimeout = 45 * time.Second
 func (s *ExtractService) onDumpNode(
 	ctx context.Context, id uint64, call func(ctx context.Context, node string) error,
 ) error {
-	job, ok := s.store.Record().LastJobOf(func(j state.Job) bool { return j.ID == id && j.Result.SHA256 != "" })
-	if !ok {
-		return api.Errorf(http.StatusNotFound, "job %d has not written a dump: see ramctrl backup jobs", id)
+	op, _ := s.store.Record().Operation(id)
+	job := op.Job
+	if job == nil || job.Result.SHA256 == "" {
+		return api.Errorf(http.StatusNotFound, "operation %d has not written a dump: see ramctrl operation list", id)
 	}
 	ctx, cancel := context.WithTimeout(ctx, dumpTimeout)
 	defer cancel()

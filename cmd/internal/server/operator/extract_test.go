@@ -16,7 +16,7 @@ func TestStatusOfADumpRequest(t *testing.T) {
 	job := state.Job{ID: 4, Node: "b"}
 	job.Result.SHA256 = "ab"
 	fsm := statestore.NewFSM()
-	fsm.Set(&state.Record{Jobs: []state.Job{job}})
+	fsm.Set(&state.Record{Operations: []state.Operation{{ID: job.ID, Job: &job}}})
 	for _, c := range []struct {
 		job    uint64
 		onNode error
@@ -35,7 +35,7 @@ func TestStatusOfADumpRequest(t *testing.T) {
 			}
 			return api.DumpChunk{}, c.onNode
 		}
-		if _, err := New(cfg).Extract.ReadDump(t.Context(), api.DumpRequest{Job: c.job}); api.HTTPStatus(err) != c.want {
+		if _, err := New(cfg).Extract.ReadDump(t.Context(), api.DumpRequest{Operation: c.job}); api.HTTPStatus(err) != c.want {
 			t.Errorf("job %d, %v on its node: %v, want status %d", c.job, c.onNode, err, c.want)
 		}
 	}

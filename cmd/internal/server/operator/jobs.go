@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// JobService starts, lists and cancels backup jobs.
+// JobService starts the operations that run backup jobs.
 type JobService struct {
 	store        statestore.Store
 	leader       Observer
@@ -26,10 +26,10 @@ type JobService struct {
 }
 
 // CreateBackup implements api.JobService.
-func (s *JobService) CreateBackup(ctx context.Context, r api.CreateBackupRequest) (api.JobResponse, error) {
+func (s *JobService) CreateBackup(ctx context.Context, r api.CreateBackupRequest) (api.OperationResponse, error) {
 	job, err := s.newBackup(ctx, r)
 	if err != nil {
-		return api.JobResponse{}, err
+		return api.OperationResponse{}, err
 	}
 	return s.beginJob(ctx, job)
 }
@@ -55,6 +55,9 @@ func (s *JobService) newBackup(ctx context.Context, r api.CreateBackupRequest) (
 		return state.Job{}, err
 	}
 	if job.Node, job.Note, err = backups.SourceNode(rec, s.leader.Observed(), from); err != nil {
+		return state.Job{}, conflict(err)
+	}
+	if err := rec.AdmitJob(job); err != nil {
 		return state.Job{}, conflict(err)
 	}
 	return job, nil
@@ -101,22 +104,22 @@ func backupBlock(rec *state.Record, name string) (spec.Backup, error) {
 }
 
 // VerifyBackup implements api.JobService.
-func (s *JobService) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (api.JobResponse, error) {
+func (s *JobService) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (api.OperationResponse, error) {
 	rec, obs := s.store.Record(), s.leader.Observed()
 	if err := checkJobCanStart(rec); err != nil {
-		return api.JobResponse{}, err
+		return api.OperationResponse{}, err
 	}
 	if err := checkNodeExists(rec, r.Node); err != nil {
-		return api.JobResponse{}, err
+		return api.OperationResponse{}, err
 	}
 	repository, err := s.catalog.openSystemOf(ctx, r.Repository, r.Backup)
 	if err != nil {
-		return api.JobResponse{}, err
+		return api.OperationResponse{}, err
 	}
 	defer repository.Close()
 	entry, err := s.catalog.findBackup(ctx, repository, r.Backup)
 	if err != nil {
-		return api.JobResponse{}, err
+		return api.OperationResponse{}, err
 	}
 	job := state.Job{
 		Kind: state.JobVerify, Repository: repository.name, Backup: entry.ID, Name: entry.Name,
@@ -124,11 +127,11 @@ func (s *JobService) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest
 	}
 	if job.Node == "" {
 		if job.Node, err = backups.VerifyNode(rec, obs, repositories.CatalogEntry(entry, wal.ClusterHistory{})); err != nil {
-			return api.JobResponse{}, conflict(err)
+			return api.OperationResponse{}, conflict(err)
 		}
 	}
 	if n, known := rec.Spec.Node(job.Node); !known || n.Witness || !obs.Nodes[job.Node].Reachable {
-		return api.JobResponse{}, api.Conflictf(state.CodeNodeUnreachable,
+		return api.OperationResponse{}, api.Conflictf(state.CodeNodeUnreachable,
 			"node %q holds no data, or its ramd is unreachable: choose another node", job.Node)
 	}
 	return s.beginJob(ctx, job)
@@ -136,18 +139,18 @@ func (s *JobService) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest
 
 // DeleteBackups implements api.JobService. It never deletes the newest backup that passed a restore test, or the only
 // remaining backup (S7 in ARCHITECTURE.md).
-func (s *JobService) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest) (api.JobResponse, error) {
+func (s *JobService) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest) (api.OperationResponse, error) {
 	repository, err := s.catalog.openRepository(ctx, r.Repository)
 	if err != nil {
-		return api.JobResponse{}, err
+		return api.OperationResponse{}, err
 	}
 	defer repository.Close()
 	entries, err := s.repositories.List(ctx, repository.name, repository.Repository)
 	if err != nil {
-		return api.JobResponse{}, err
+		return api.OperationResponse{}, err
 	}
 	if len(r.Backups) == 0 {
-		return api.JobResponse{}, api.Errorf(http.StatusBadRequest, "specify the backups to delete: see ramctrl backup list")
+		return api.OperationResponse{}, api.Errorf(http.StatusBadRequest, "specify the backups to delete: see ramctrl backup list")
 	}
 	catalog := make([]state.CatalogBackup, len(entries))
 	for i, e := range entries {
@@ -155,11 +158,11 @@ func (s *JobService) DeleteBackups(ctx context.Context, r api.DeleteBackupsReque
 	}
 	for _, id := range r.Backups {
 		if !slices.ContainsFunc(catalog, func(b state.CatalogBackup) bool { return b.ID == id }) {
-			return api.JobResponse{}, errNoBackup(id)
+			return api.OperationResponse{}, errNoBackup(id)
 		}
 	}
 	if reason := backups.DeletionForbidden(catalog, r.Backups, time.Now()); reason != "" {
-		return api.JobResponse{}, api.Conflictf(state.CodeBackupProtected, "%s", reason)
+		return api.OperationResponse{}, api.Conflictf(state.CodeBackupProtected, "%s", reason)
 	}
 	return s.beginJob(ctx, state.Job{
 		Kind: state.JobPrune, Repository: repository.name, Delete: r.Backups, Node: s.store.Record().Primary, By: r.By, Attempt: 1,
@@ -167,19 +170,19 @@ func (s *JobService) DeleteBackups(ctx context.Context, r api.DeleteBackupsReque
 }
 
 // KeepBackup implements api.JobService.
-func (s *JobService) KeepBackup(ctx context.Context, r api.KeepBackupRequest) (api.JobResponse, error) {
+func (s *JobService) KeepBackup(ctx context.Context, r api.KeepBackupRequest) (api.OperationResponse, error) {
 	if !r.Until.IsZero() && !r.Until.After(time.Now()) {
-		return api.JobResponse{}, api.Errorf(http.StatusBadRequest, "%s is in the past: specify a later time",
+		return api.OperationResponse{}, api.Errorf(http.StatusBadRequest, "%s is in the past: specify a later time",
 			r.Until.Format(time.RFC3339))
 	}
 	repository, err := s.catalog.openSystemOf(ctx, r.Repository, r.Backup)
 	if err != nil {
-		return api.JobResponse{}, err
+		return api.OperationResponse{}, err
 	}
 	defer repository.Close()
 	entry, err := s.catalog.findBackup(ctx, repository, r.Backup)
 	if err != nil {
-		return api.JobResponse{}, err
+		return api.OperationResponse{}, err
 	}
 	return s.beginJob(ctx, state.Job{
 		Kind: state.JobKeep, Repository: repository.name, Backup: entry.ID, KeepUntil: r.Until.UTC(),
@@ -188,13 +191,13 @@ func (s *JobService) KeepBackup(ctx context.Context, r api.KeepBackupRequest) (a
 }
 
 // RestorePoint implements api.JobService.
-func (s *JobService) RestorePoint(ctx context.Context, r api.RestorePointRequest) (api.JobResponse, error) {
+func (s *JobService) RestorePoint(ctx context.Context, r api.RestorePointRequest) (api.OperationResponse, error) {
 	if err := ident.ValidName(r.Name); err != nil {
-		return api.JobResponse{}, badRequest(err)
+		return api.OperationResponse{}, badRequest(err)
 	}
 	rec := s.store.Record()
 	if rec.Spec == nil || rec.Spec.Archive == nil {
-		return api.JobResponse{}, api.Errorf(http.StatusConflict,
+		return api.OperationResponse{}, api.Errorf(http.StatusConflict,
 			"a restore point requires archived WAL: add archive { repository = \"...\" } to the spec")
 	}
 	return s.beginJob(ctx, state.Job{
@@ -202,29 +205,13 @@ func (s *JobService) RestorePoint(ctx context.Context, r api.RestorePointRequest
 	})
 }
 
-// CancelJob implements api.JobService.
-func (s *JobService) CancelJob(ctx context.Context, r api.CancelJobRequest) (api.JobResponse, error) {
-	job := s.store.Record().Job
-	if job == nil || r.Job != 0 && job.ID != r.Job {
-		return api.JobResponse{}, api.Errorf(http.StatusConflict, "no such job is in progress: see ramctrl backup jobs")
-	}
-	after, err := s.store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: r.By, CancelJob: &state.CancelJob{ID: job.ID}})
-	if err != nil {
-		return api.JobResponse{}, err
-	}
-	return s.jobResponse(after, job.ID)
-}
-
-// checkJobCanStart returns an error if no job can start now.
+// checkJobCanStart returns an error if no job can start now, whichever locks it needs.
 func checkJobCanStart(rec *state.Record) error {
-	switch {
-	case rec.Job != nil:
-		return api.Conflictf(state.CodeJobInProgress, "job %d (%s) is in progress: wait for it to finish, or run "+
-			"ramctrl backup cancel", rec.Job.ID, rec.Job.Title())
-	case !rec.Admits(state.ToStartJob):
-		return conflict(rec.Admit(state.ToStartJob))
-	case rec.SystemID == 0:
+	if rec.SystemID == 0 {
 		return api.Conflictf(state.CodeNoPrimary, "the cluster has no data yet: see ramctrl status")
+	}
+	if err := rec.Admit(state.ToStartJob); err != nil {
+		return conflict(err)
 	}
 	return nil
 }
@@ -232,57 +219,23 @@ func checkJobCanStart(rec *state.Record) error {
 // writingJobs are the kinds of jobs that change a repository.
 var writingJobs = []state.JobKind{state.JobBackup, state.JobPrune, state.JobKeep}
 
-func (s *JobService) beginJob(ctx context.Context, job state.Job) (api.JobResponse, error) {
+func (s *JobService) beginJob(ctx context.Context, job state.Job) (api.OperationResponse, error) {
 	if err := checkJobCanStart(s.store.Record()); err != nil {
-		return api.JobResponse{}, err
+		return api.OperationResponse{}, err
 	}
 	if block, err := s.repositories.Find(job.Repository); err == nil && slices.Contains(writingJobs, job.Kind) {
 		if err := repositories.CheckWritable(block); err != nil {
-			return api.JobResponse{}, badRequest(err)
+			return api.OperationResponse{}, badRequest(err)
 		}
 	}
 	if job.Node == "" {
-		return api.JobResponse{}, api.Conflictf(state.CodeNoPrimary,
+		return api.OperationResponse{}, api.Conflictf(state.CodeNoPrimary,
 			"the cluster has no primary: retry when ramctrl status shows one")
 	}
 	after, err := s.store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: job.By, BeginJob: &state.BeginJob{Job: job}})
 	if err != nil {
-		return api.JobResponse{}, err
+		return api.OperationResponse{}, err
 	}
-	return s.jobResponse(after, after.LastJob)
-}
-
-// Jobs implements api.JobService.
-func (s *JobService) Jobs(context.Context) ([]api.JobResponse, error) {
-	return s.jobs(s.store.Record()), nil
-}
-
-// Job implements api.JobService.
-func (s *JobService) Job(_ context.Context, id uint64) (api.JobResponse, error) {
-	return s.jobResponse(s.store.Record(), id)
-}
-
-func (s *JobService) jobResponse(rec *state.Record, id uint64) (api.JobResponse, error) {
-	for _, resp := range s.jobs(rec) {
-		if resp.Job.ID == id {
-			return resp, nil
-		}
-	}
-	return api.JobResponse{}, api.Errorf(http.StatusNotFound, "there is no job %d: see ramctrl backup jobs", id)
-}
-
-// jobs returns the jobs in the cluster state. A job in progress is last and includes its progress.
-func (s *JobService) jobs(rec *state.Record) []api.JobResponse {
-	responses := []api.JobResponse{}
-	for _, j := range rec.Jobs {
-		responses = append(responses, api.JobResponse{Job: j, Elapsed: j.Finished.Sub(j.Started)})
-	}
-	if j := rec.Job; j != nil {
-		resp := api.JobResponse{Job: *j, Elapsed: time.Since(j.Started)}
-		if report := s.leader.Observed().Nodes[j.Node].Report.Job; report != nil && report.ID == j.ID {
-			resp.Progress = report
-		}
-		responses = append(responses, resp)
-	}
-	return responses
+	op, err := findOperation(after, after.LastOperation)
+	return api.OperationResponse{Operation: op, Progress: noSteps()}, err
 }

@@ -39,12 +39,12 @@ func (s *OperationService) operate(ctx context.Context, by string, change state.
 }
 
 func findOperation(rec *state.Record, id uint64) (state.Operation, error) {
-	i := slices.IndexFunc(rec.Operations, func(op state.Operation) bool { return op.ID == id })
-	if i < 0 {
+	op, found := rec.Operation(id)
+	if !found {
 		return state.Operation{}, api.Errorf(http.StatusNotFound,
 			"there is no operation %d: see ramctrl operation list", id)
 	}
-	return rec.Operations[i], nil
+	return op, nil
 }
 
 // Operations implements api.OperationService.
@@ -59,7 +59,15 @@ func (s *OperationService) Operation(_ context.Context, id uint64) (api.Operatio
 	if err != nil {
 		return api.OperationResponse{}, err
 	}
-	run, end := state.Run{Steps: stepsDuring(rec, op)}, cmp.Or(op.Finished, now)
+	end := cmp.Or(op.Finished, now)
+	if op.Job != nil {
+		response := api.OperationResponse{Operation: op, Elapsed: end.Sub(op.Started), Progress: noSteps()}
+		if op.InProgress() {
+			response.JobProgress = s.leader.Observed().ReportOf(op.Job)
+		}
+		return response, nil
+	}
+	run := state.Run{Steps: stepsDuring(rec, op)}
 	progress := api.RunResponse{Run: run, StepElapsed: stepTimes(run, end)}
 	if op.Elective() && rec.Run != nil {
 		run.Window = rec.Run.Window
@@ -70,6 +78,9 @@ func (s *OperationService) Operation(_ context.Context, id uint64) (api.Operatio
 	progress.Elapsed = end.Sub(op.Started)
 	return api.OperationResponse{Operation: op, Elapsed: progress.Elapsed, Progress: progress}, nil
 }
+
+// noSteps returns the progress of an operation that runs a job.
+func noSteps() api.RunResponse { return api.RunResponse{Run: state.Run{Steps: []state.RunStep{}}} }
 
 // stepsDuring returns the steps that were completed during an operation and, while it is in progress, the remaining
 // steps of the current run. Of several steps with the same ID it returns the last.

@@ -118,7 +118,7 @@ func (s *PageService) previewBackup(ctx context.Context, from string) (api.Previ
 	if err != nil {
 		return api.PreviewResponse{}, err
 	}
-	question := fmt.Sprintf("%s, in the repository %s?", render.Capital(render.JobOnNode(job)), job.Repository)
+	question := fmt.Sprintf("%s, in the repository %s?", render.Capital(job.Summary()), job.Repository)
 	if job.Note != "" {
 		question += "\nNote: " + strings.TrimSuffix(job.Note, ".") + "."
 	}

@@ -1,0 +1,166 @@
+package state
+
+import (
+	"maps"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/spec"
+)
+
+// Catalog lists the contents of a repository when it was last read.
+type Catalog struct {
+	At      time.Time       `json:"at"`
+	Backups []CatalogBackup `json:"backups"`
+}
+
+// UnusableBackup is the reason why a node cannot restore a backup.
+type UnusableBackup struct {
+	Reason string `json:"reason"`
+	// Unauthenticated is set if the node has the key, but the backup is not authenticated with it. This happens after
+	// an upgrade from a version that did not authenticate backups, and when a repository gets its first key.
+	Unauthenticated bool `json:"unauthenticated,omitempty"`
+}
+
+// RebuildProblem is the reason why the present state of the cluster could not be rebuilt from the repository of its
+// archive.
+type RebuildProblem struct {
+	Reason string `json:"reason"`
+	// NoBackup is set if the cluster awaits its first backup.
+	NoBackup bool `json:"no_backup,omitempty"`
+}
+
+// Newest returns the newest backup in the catalog from which the cluster can be restored; ok is false if there is none.
+func (c Catalog) Newest() (newest CatalogBackup, ok bool) {
+	for _, b := range c.Backups {
+		if b.Useful() && (!ok || b.Finished.After(newest.Finished)) {
+			newest, ok = b, true
+		}
+	}
+	return newest, ok
+}
+
+// pruneCatalogs drops the catalogs of repositories that the next spec removes or moves to another URL.
+func (r *Record) pruneCatalogs(next *spec.Cluster) {
+	known := maps.Clone(r.Catalogs)
+	maps.DeleteFunc(known, func(name string, _ Catalog) bool {
+		return RepositoryURL(next, name) == "" || RepositoryURL(next, name) != RepositoryURL(r.Spec, name)
+	})
+	r.Catalogs = known
+}
+
+// RepositoryURL returns the URL of the named repository, or an empty string if c is nil or has none of that name.
+func RepositoryURL(c *spec.Cluster, name string) string {
+	if c == nil {
+		return ""
+	}
+	for _, r := range c.Repositories {
+		if r.Name == name {
+			return r.URL
+		}
+	}
+	return ""
+}
+
+// CatalogBackup holds the attributes of a backup on which decisions depend.
+type CatalogBackup struct {
+	ID       string      `json:"id"`
+	Name     string      `json:"name"`
+	Node     string      `json:"node,omitempty"`
+	Started  time.Time   `json:"started"`
+	Finished time.Time   `json:"finished"`
+	Timeline pg.Timeline `json:"timeline"`
+	StartLSN pg.LSN      `json:"start_lsn"`
+	StopLSN  pg.LSN      `json:"stop_lsn"`
+	Size     pg.Bytes    `json:"size"`
+	Stored   pg.Bytes    `json:"stored"`
+	// Added is the size by which the backup enlarged the repository. Stored also includes the objects that it shares.
+	Added pg.Bytes `json:"added,omitempty"`
+	// Method is how the backup found the blocks to store: "full", "pages" or "summaries".
+	Method string `json:"method,omitempty"`
+	// SystemID is the system identifier of the backup, and Major its major version of PostgreSQL.
+	SystemID pg.SystemID `json:"system_id,omitempty"`
+	Major    int         `json:"major,omitempty"`
+	// OtherSystem is set if the cluster has another system identifier: the backup was taken before a major upgrade, or
+	// after an upgrade that was later rolled back. Such a backup can only be restored into a new cluster.
+	OtherSystem bool `json:"other_system,omitempty"`
+	// RollbackPossible is set if the backup is from before a major upgrade that has not been finalized.
+	RollbackPossible bool `json:"rollback_possible,omitempty"`
+	// KeepUntil is the time before which the backup is not deleted; zero unless an operator has set one.
+	KeepUntil time.Time `json:"keep_until,omitzero"`
+	// UndoUntil is the time until which the backup and its WAL are kept, so that a restore can be reversed; zero for a
+	// backup that is not a PastRestore.UndoBackup.
+	UndoUntil time.Time `json:"undo_until,omitzero"`
+	// Standalone is set if retention no longer keeps the archived WAL after the backup, which can therefore be restored
+	// only to its end.
+	Standalone bool `json:"standalone,omitempty"`
+	// VerifiedAt is when the backup was last restored successfully as a test; zero for never.
+	VerifiedAt time.Time `json:"verified_at,omitzero"`
+	// Invalid is why the backup cannot be restored; empty if no reason is known.
+	Invalid string `json:"invalid,omitempty"`
+	// UnsupportedFormat is set if this version of ram cannot read the backup's format. Such a backup never expires.
+	UnsupportedFormat bool `json:"unsupported_format,omitempty"`
+	// DatabaseDamage is the damage that a restore test found in the database, such as an index that does not match its
+	// table. The backup itself is intact, and can be restored.
+	DatabaseDamage string `json:"database_damage,omitempty"`
+	// OnAbandonedTimeline is set if the cluster was restored to a point before this backup, which therefore belongs to
+	// the abandoned history.
+	OnAbandonedTimeline bool `json:"on_abandoned_timeline,omitempty"`
+	// Unauthenticated is set if the repository has a key, but the backup is not authenticated with it. It is restored
+	// only if the spec allows that and an operator names the backup.
+	Unauthenticated bool `json:"unauthenticated,omitempty"`
+}
+
+// RepairDatabase is the advice for a CatalogBackup.DatabaseDamage.
+const RepairDatabase = "repair the running database, an index with REINDEX, and then take and verify a new backup"
+
+// Useful reports whether the cluster can be restored from a backup: it is not known to be invalid, it is authenticated,
+// it has the cluster's system identifier, and it is not on a timeline that a restore has abandoned.
+func (b CatalogBackup) Useful() bool {
+	return b.Invalid == "" && !b.OnAbandonedTimeline && !b.Unauthenticated && !b.OtherSystem
+}
+
+// RelativeTo returns b with OtherSystem, RollbackPossible and UndoUntil set for a cluster state.
+func (b CatalogBackup) RelativeTo(r *Record) CatalogBackup {
+	b.OtherSystem = b.SystemID != 0 && r.SystemID != 0 && b.SystemID != r.SystemID
+	b.RollbackPossible = b.OtherSystem && r.Upgrade != nil && b.SystemID == r.Upgrade.From.ID
+	if past, ok := findLast(r.PastRestores, func(p PastRestore) bool { return p.UndoBackup == b.ID }); ok {
+		b.UndoUntil = past.Restored.AddDate(0, 0, UndoDays)
+	}
+	return b
+}
+
+// setCatalog stores the catalog of a repository, with the backups of other systems marked.
+func (r *Record) setCatalog(repository string, c Catalog) {
+	c.Backups = mapped(c.Backups, func(b CatalogBackup) CatalogBackup { return b.RelativeTo(r) })
+	r.Catalogs = withEntry(r.Catalogs, repository, c)
+}
+
+// DescribeMethod returns CatalogBackup.Method in words.
+func DescribeMethod(method string) string {
+	switch method {
+	case "pages":
+		return "incremental, by comparing pages"
+	case "summaries":
+		return "incremental, by WAL summaries"
+	}
+	return "full"
+}
+
+// RestorePoint is a named point in the WAL, as written by pg_create_restore_point.
+type RestorePoint struct {
+	Name string `json:"name"`
+	LSN  pg.LSN `json:"lsn"`
+	// At is when the restore point was recorded, a moment after it was written.
+	At time.Time `json:"at"`
+	// SystemID identifies the system whose WAL has the restore point.
+	SystemID pg.SystemID `json:"system_id,omitempty"`
+}
+
+// FindRestorePoint returns the latest restore point with a name in the WAL of the cluster's current system.
+func (r *Record) FindRestorePoint(name string) (RestorePoint, bool) {
+	return findLast(r.RestorePoints, func(p RestorePoint) bool { return p.Name == name && p.SystemID == r.SystemID })
+}
+
+// maxRestorePoints limits the restore points and past restores in the cluster state.
+const maxRestorePoints = 200
