@@ -55,6 +55,8 @@ type Instructions struct {
 	// Assignment is the desired state of the node. Before it replies to a report, the sender has confirmed its
 	// leadership with a majority of the voters.
 	Assignment state.Assignment `json:"assignment"`
+	// Timeouts are from a cluster state that is at least as recent as Assignment.
+	Timeouts state.Timeouts `json:"timeouts,omitzero"`
 	// Epoch is the leader's latest epoch. For a new one, the agent observes its host and reports immediately.
 	Epoch state.Epoch `json:"epoch,omitzero"`
 	// Paused is set while the cluster is paused. The agent keeps observing the host, but changes nothing.
@@ -88,8 +90,8 @@ type Config struct {
 	JobRunner JobRunner
 	// AddToReport adds further information about the host to a report. It may be nil.
 	AddToReport func(*state.Report)
-	// Timeouts returns the current timeouts. The result is not cached, since a new spec may change them.
-	Timeouts func() Timeouts
+	// Timeouts returns the timeouts in this node's copy of the cluster state.
+	Timeouts func() state.Timeouts
 	Logger   zerolog.Logger
 	// Interval is the time between two observations, and between two reports, when
 	// nothing changes.
@@ -154,8 +156,9 @@ type Agent struct {
 	// requeues is the number of consecutive early observations. Only the sync loop uses it.
 	requeues int
 
-	clock      activeClock
-	background sync.WaitGroup // requests to voters, jobs, and watchServer
+	latestTimeouts latestTimeouts
+	clock          activeClock
+	background     sync.WaitGroup // requests to voters, jobs, and watchServer
 }
 
 // runningAction is the progress of an action.
@@ -236,6 +239,7 @@ func (a *Agent) follow(in Instructions, pushed bool) {
 	defer a.mu.Unlock()
 	a.retryForNewRun(in.LatestRun)
 	a.enterEpoch(in.Epoch)
+	a.latestTimeouts.add(in.Timeouts)
 	next := in.Assignment
 	if !nodeplan.Accepts(a.assignment, next, pushed) {
 		return

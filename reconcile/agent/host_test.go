@@ -161,9 +161,9 @@ func (v voters) RequestLease(_ context.Context, voter string, request failover.L
 	return failover.LeaseReply{Term: request.Term, Voter: voter == "a" || !v.noLease}, nil
 }
 
-func timeouts() agent.Timeouts { return agent.Timeouts{Detect: time.Second, Lease: 5 * time.Second} }
+func timeouts() state.Timeouts { return state.Timeouts{Detect: time.Second, Lease: 5 * time.Second} }
 
-func (h *host) timeouts() agent.Timeouts {
+func (h *host) timeouts() state.Timeouts {
 	t := timeouts()
 	t.Lease += time.Duration(h.extraLease.Load())
 	return t

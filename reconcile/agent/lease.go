@@ -21,13 +21,26 @@ type Voters interface {
 	RequestLease(ctx context.Context, voter string, request failover.LeaseRequest) (failover.LeaseReply, error)
 }
 
-// Timeouts are the values of the failover block of the current spec.
-type Timeouts struct {
-	// Detect is how long a primary may send no heartbeat before a failover is considered.
-	Detect time.Duration
-	// Lease is how long a primary may run after its lease was last renewed.
-	Lease time.Duration
+// latestTimeouts is a failover.TimeoutTracker that is safe for concurrent use.
+type latestTimeouts struct {
+	mu      sync.Mutex
+	tracker failover.TimeoutTracker
 }
+
+func (t *latestTimeouts) add(seen state.Timeouts) state.Timeouts {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.tracker.Add(seen, time.Now())
+}
+
+func (t *latestTimeouts) report() state.LeaseReport {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.tracker.Report(time.Now())
+}
+
+// timeouts returns the timeouts of this node's cluster state or of the leader's instructions, whichever are later.
+func (a *Agent) timeouts() state.Timeouts { return a.latestTimeouts.add(a.cfg.Timeouts()) }
 
 // maxPendingRenewals limits the number of concurrent renewals, which accumulate if voters are slow.
 const maxPendingRenewals = 4
@@ -63,7 +76,7 @@ func (a *Agent) leaseLoop(ctx context.Context) error {
 }
 
 func (a *Agent) heartbeatInterval() time.Duration {
-	return failover.HeartbeatInterval(a.cfg.Timeouts().Detect)
+	return failover.HeartbeatInterval(a.timeouts().Detect)
 }
 
 // activeTime returns how long this process has been running, excluding the time for which it was stopped. A gap of more
@@ -86,7 +99,7 @@ func (a *Agent) renewLease(ctx context.Context) {
 	unresponsive := a.unresponsiveFor()
 	a.mu.Unlock()
 	until, err := a.requestLease(ctx, term)
-	if err != nil || !needed || unresponsive > a.cfg.Timeouts().Lease {
+	if err != nil || !needed || unresponsive > a.timeouts().Lease {
 		return
 	}
 	if err := a.cfg.Host.RenewLease(ctx, term, until); err != nil && ctx.Err() == nil {
@@ -112,8 +125,8 @@ var errNoLease = errors.New("no lease: neither the leader nor a majority of the 
 // requestLease requests a lease for a term from all voters and returns its expiry time. The lease counts from before
 // the requests were sent (rule S5).
 func (a *Agent) requestLease(ctx context.Context, term uint64) (time.Time, error) {
-	timeouts := a.cfg.Timeouts()
-	requested := time.Now()
+	requested := time.Now() // first, so that no lease begins after its duration was replaced
+	timeouts := a.timeouts()
 	ctx, cancel := context.WithTimeout(ctx, max(timeouts.Detect, 250*time.Millisecond))
 	request := failover.LeaseRequest{Node: a.cfg.Name, Incarnation: a.cfg.Incarnation, Term: term, LSN: a.primaryLSN()}
 	voters := a.cfg.Voters.Names()

@@ -15,7 +15,7 @@ import (
 func (a *Agent) probeLoop(ctx context.Context) error {
 	for {
 		if a.hasRunningPrimary() {
-			probeCtx, cancel := context.WithTimeout(ctx, max(a.cfg.Timeouts().Lease, time.Second))
+			probeCtx, cancel := context.WithTimeout(ctx, max(a.timeouts().Lease, time.Second))
 			err := a.cfg.Host.Probe(probeCtx)
 			cancel()
 			hangs := err != nil && !errors.Is(err, ErrNoConnection)
@@ -58,7 +58,7 @@ func (a *Agent) pauseProbes(ctx context.Context) bool {
 
 // probeInterval returns the time between probes. Each probe may take as long as a lease. The interval is short enough
 // that an unresponsive server has failed two probes soon after its lease expires.
-func (a *Agent) probeInterval() time.Duration { return max(a.cfg.Timeouts().Lease/2, time.Second) }
+func (a *Agent) probeInterval() time.Duration { return max(a.timeouts().Lease/2, time.Second) }
 
 // hasRunningPrimary reports whether the local server is a primary that should respond. That includes a server that was
 // started or promoted since the last observation, because the next observation may wait for a checkpoint.

@@ -82,6 +82,7 @@ func (a *Agent) CurrentReport() state.Report {
 	r.Node, r.Incarnation, r.Ramd, r.RecordFormat = a.cfg.Name, a.cfg.Incarnation, a.cfg.Version, state.RecordFormat
 	r.UnresponsiveFor, r.SpecFileProblem = a.unresponsiveFor(), a.specFileProblem
 	r.NotStreamingFor = a.hostState.NotStreamingFor(a.assignment, time.Since(a.lastStreaming))
+	r.Lease = a.latestTimeouts.report()
 	if a.action != nil {
 		p := a.action.progress
 		r.Activity = &state.Activity{
@@ -110,7 +111,7 @@ var errOverdue = errors.New("the inspection of PostgreSQL and its data directory
 // maxObservationAge returns how long an observation stays valid if no newer one succeeds. It is several times the
 // duration of an observation on an overloaded host, and longer than the interval of the write probe.
 func (a *Agent) maxObservationAge() time.Duration {
-	return max(2*a.cfg.Timeouts().Lease, 10*time.Second)
+	return max(2*a.timeouts().Lease, 10*time.Second)
 }
 
 // observationOverdue reports whether Host.Observe has run for so long that its previous result is no longer valid. On a

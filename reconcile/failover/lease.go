@@ -97,6 +97,47 @@ func CampaignDelayOf(voters []string, own, leader string, detect time.Duration) 
 // for clock drift between hosts.
 func LeaseExpiryWait(lease time.Duration) time.Duration { return lease + lease/20 }
 
+// TimeoutTracker holds the timeouts of the highest revision that an agent's process has seen. The leader sends them with
+// every assignment, so a primary does not return to a longer lease when its copy of the cluster state lags, as after a
+// restart. The zero TimeoutTracker has seen none. It is not safe for concurrent use.
+type TimeoutTracker struct {
+	latest state.Timeouts
+	since  time.Time // when latest.Lease last changed, on the monotonic clock
+}
+
+// Add records timeouts, unless they are zero or outdated, and returns those to use.
+func (t *TimeoutTracker) Add(seen state.Timeouts, now time.Time) state.Timeouts {
+	if seen.Lease == 0 || seen.Revision < t.latest.Revision {
+		return t.latest
+	}
+	if seen.Lease != t.latest.Lease {
+		t.since = now
+	}
+	t.latest = seen
+	return seen
+}
+
+// Report returns state.Report.Lease.
+func (t *TimeoutTracker) Report(now time.Time) state.LeaseReport {
+	if t.latest.Revision == 0 {
+		return state.LeaseReport{}
+	}
+	return state.LeaseReport{Revision: t.latest.Revision, UnchangedFor: now.Sub(t.since)}
+}
+
+// ConfirmedLease returns the command after which failovers wait only for a lowered lease, or nil. The primary must have
+// used that duration until every longer lease has expired, including one that an earlier ramd left with the guard.
+func ConfirmedLease(rec *state.Record, obs state.Observed) *state.ConfirmLease {
+	if rec.EarlierLease == 0 {
+		return nil
+	}
+	used := obs.Nodes[rec.Primary].Report.Lease
+	if used.Revision != rec.Revision || used.UnchangedFor <= LeaseExpiryWait(rec.EarlierLease) {
+		return nil
+	}
+	return &state.ConfirmLease{Term: rec.Term, Revision: rec.Revision}
+}
+
 // MayRunWithoutLease reports whether PostgreSQL on a node may keep running without a lease while its ramd is stopped,
 // according to that ramd's latest cluster state.
 //

@@ -58,3 +58,24 @@ func TestMayRunWithoutLease(t *testing.T) {
 		}
 	}
 }
+
+func TestAnAgentNeverReturnsToTheLeaseOfAnEarlierRevision(t *testing.T) {
+	var tracker failover.TimeoutTracker
+	for second, step := range []struct {
+		name                string
+		seen                state.Timeouts
+		lease, unchangedFor time.Duration
+	}{
+		{"the first revision", state.Timeouts{Revision: 1, Lease: time.Minute}, time.Minute, 0},
+		{"a lower lease", state.Timeouts{Revision: 2, Lease: time.Second}, time.Second, 0},
+		{"a lagging cluster state", state.Timeouts{Revision: 1, Lease: time.Minute}, time.Second, time.Second},
+		{"another change of the spec", state.Timeouts{Revision: 3, Lease: time.Second}, time.Second, 2 * time.Second},
+		{"a higher lease", state.Timeouts{Revision: 4, Lease: time.Hour}, time.Hour, 0},
+	} {
+		now := time.Unix(int64(second), 0)
+		lease := tracker.Add(step.seen, now).Lease
+		if r := tracker.Report(now); lease != step.lease || r.UnchangedFor != step.unchangedFor {
+			t.Errorf("%s: the lease is %s, unchanged for %s", step.name, lease, r.UnchangedFor)
+		}
+	}
+}

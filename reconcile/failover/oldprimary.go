@@ -3,7 +3,6 @@ package failover
 import (
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
@@ -17,7 +16,7 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	old := lastKnown(rec, obs, name)
 	old.Zone, old.Reachable = n.Zone, obs.Nodes[name].Reachable
 	old.Dead = confirmedDead(rec, obs)
-	old.LeaseExpired = obs.Primary.LeasesRevokedFor > LeaseExpiryWait(longestLease(rec))
+	old.LeaseExpired = obs.Primary.LeasesRevokedFor > LeaseExpiryWait(rec.LongestLease())
 	old.RestartedBefore = restartedInTerm(rec, rec.Term-1)
 	switch {
 	case isBranching(rec, obs):
@@ -86,16 +85,6 @@ func restartedInTerm(rec *state.Record, term uint64) bool {
 	}
 	last := rec.Decisions[len(rec.Decisions)-1]
 	return last.Input.Term == term && last.Decision.Chosen == last.Input.OldPrimary.Node
-}
-
-// longestLease returns the longest lease of all known specs. A partitioned primary may not have received a later spec
-// with a shorter lease.
-func longestLease(rec *state.Record) time.Duration {
-	longest := rec.Spec.Failover.Lease
-	for _, r := range rec.History {
-		longest = max(longest, r.Spec.Failover.Lease)
-	}
-	return longest.Std()
 }
 
 // shutDown reports whether the old primary is shutting down as assigned. PostgreSQL marks its control file as shut down

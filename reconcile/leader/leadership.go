@@ -137,6 +137,11 @@ func (l *leadership) reconcile(ctx context.Context) {
 		}
 	}
 	l.endUnusedHold(ctx)
+	if confirmed := failover.ConfirmedLease(rec, obs); confirmed != nil {
+		if err := l.propose(ctx, state.Command{ConfirmLease: confirmed}); err != nil {
+			l.logError(ctx, "recording the lease of the primary", err)
+		}
+	}
 	if mark := failover.NextWatermark(l.cfg.Store.Record(), obs); mark != nil {
 		if err := l.propose(ctx, state.Command{Watermark: mark}); err != nil {
 			l.logError(ctx, "recording the WAL position of the primary", err)

@@ -65,6 +65,7 @@ func (h *host) report() state.Report {
 	}
 	h.secretsVersion = max(h.secretsVersion, h.appliedRecord().Rotation.Version)
 	r.SecretsVersion, r.Diagnostics = h.secretsVersion, h.diagnostics()
+	r.Lease = h.ramd.timeouts.Report(h.now())
 	h.reportUpgrade(&r)
 	rec := h.appliedRecord()
 	if rec.Primary == h.name && l.Server.State == pg.ServerRunning && !l.Server.Recovery && rec.Spec.HasObjects() {
@@ -90,6 +91,7 @@ func (h *host) receiveInstructions(m message) {
 	if !pushed && m.requestedAt < r.started {
 		return // the reply is for a previous process
 	}
+	r.timeouts.Add(m.instructions.timeouts, h.now())
 	if !nodeplan.Accepts(r.assignment, a, pushed && !h.w.mutation.TrustPushes) {
 		return
 	}

@@ -64,7 +64,7 @@ func (h *host) sendInstructions(node string, requestedAt time.Duration) {
 	rec := h.appliedRecord()
 	h.w.send(message{
 		from: h.name, to: node, requestedAt: requestedAt,
-		instructions: &instructions{assignment: rec.Assignments[node], paused: rec.Pause != nil},
+		instructions: &instructions{assignment: rec.Assignments[node], timeouts: rec.Timeouts(), paused: rec.Pause != nil},
 	})
 }
 
@@ -78,6 +78,10 @@ func (w *World) runLeader(h *host) (idle bool) {
 	}
 	rec, obs := h.appliedRecord(), h.observed()
 	if l := h.ramd.leadership; l.waits && !l.reports.Complete(rec, h.now()) || !w.soon(30) {
+		return false
+	}
+	if confirmed := failover.ConfirmedLease(rec, obs); confirmed != nil {
+		w.decide(h, state.Command{ConfirmLease: confirmed}, "records the lease of the primary")
 		return false
 	}
 	if mark := failover.NextWatermark(rec, obs); mark != nil {

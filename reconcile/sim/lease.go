@@ -15,7 +15,7 @@ func (h *host) extendLease(term uint64, requestedAt time.Duration) {
 	if h.w.mutation.LeaseFromReply {
 		from = h.clock()
 	}
-	h.extendLeaseTo(term, from+h.failoverSpec().Lease.Std())
+	h.extendLeaseTo(term, from+h.ramd.timeouts.Add(h.appliedRecord().Timeouts(), h.now()).Lease)
 }
 
 // extendLeaseTo is like extendLease, but takes the expiry time.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -172,7 +173,7 @@ func (l *realLoops) assign(h *host, in instructions) {
 	if p := l.processes[h]; p != nil {
 		a := p.agent
 		l.running.Go(func() { // Assign waits for the agent, which may be waiting for the World
-			a.Assign(agent.Instructions{Assignment: in.assignment, Paused: in.paused})
+			a.Assign(agent.Instructions{Assignment: in.assignment, Timeouts: in.timeouts, Paused: in.paused})
 		})
 	}
 }
@@ -261,12 +262,9 @@ func (p *process) transmit(ctx context.Context, from, to string) error {
 
 func (p *process) record() *state.Record { return p.w.records[p.ramd.applied] }
 
-func (p *process) timeouts() agent.Timeouts {
+func (p *process) timeouts() state.Timeouts {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	spec := p.record().Spec
-	if spec == nil {
-		spec = p.w.first
-	}
-	return agent.Timeouts{Detect: spec.Failover.Detect.Std(), Lease: spec.Failover.Lease.Std()}
+	f := p.w.first.Failover
+	return cmp.Or(p.record().Timeouts(), state.Timeouts{Detect: f.Detect.Std(), Lease: f.Lease.Std()})
 }

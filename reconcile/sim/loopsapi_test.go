@@ -39,7 +39,9 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 		if !o.w.hasQuorum(o.h) {
 			return errNoResponse
 		}
-		reply = agent.Instructions{Assignment: rec.Assignments[r.Node], Paused: rec.Pause != nil, LatestRun: rec.LastRun}
+		reply = agent.Instructions{
+			Assignment: rec.Assignments[r.Node], Timeouts: rec.Timeouts(), Paused: rec.Pause != nil, LatestRun: rec.LastRun,
+		}
 		return nil
 	})
 	if err != nil {
@@ -187,7 +189,7 @@ func (p *process) RevokeLeases(ctx context.Context, voter string, term uint64) e
 func (p *process) push(node string, a state.Assignment) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.w.send(message{from: p.h.name, to: node, instructions: &instructions{assignment: a}})
+	p.w.send(message{from: p.h.name, to: node, instructions: &instructions{assignment: a, timeouts: p.record().Timeouts()}})
 }
 
 // localHost implements agent.Host.

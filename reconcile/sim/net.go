@@ -30,6 +30,7 @@ type message struct {
 // sender's leadership.
 type instructions struct {
 	assignment state.Assignment
+	timeouts   state.Timeouts
 	paused     bool
 }
 

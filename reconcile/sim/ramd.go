@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -28,6 +29,7 @@ type ramd struct {
 	walRead         bool // the end of the stopped primary's WAL is known
 	running         *runningAction
 	lease           lease
+	timeouts        failover.TimeoutTracker
 	// observed is the latest observation. lastStep is the step of the action that has completed since then.
 	observed                     nodeplan.HostState
 	stamp                        nodeplan.Stamp

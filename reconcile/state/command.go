@@ -28,6 +28,7 @@ type Command struct {
 	BeginFailover    *BeginFailover    `json:"begin_failover,omitempty"`
 	CompleteFailover *CompleteFailover `json:"complete_failover,omitempty"`
 	Watermark        *Watermark        `json:"watermark,omitempty"`
+	ConfirmLease     *ConfirmLease     `json:"confirm_lease,omitempty"`
 
 	BeginJob *BeginJob `json:"begin_job,omitempty"`
 	EndJob   *EndJob   `json:"end_job,omitempty"`

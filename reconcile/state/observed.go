@@ -54,6 +54,8 @@ type Report struct {
 	// not seen its server accept writes or stream; zero afterwards. The host's disks may have returned to an earlier
 	// state before the process started, and UsedStartPermit with them.
 	ColdStartSerial uint64 `json:"cold_start_serial,omitempty"`
+	// Lease identifies the failover.lease that the agent uses.
+	Lease LeaseReport `json:"lease,omitzero" compare:"-"`
 	// WALEnd is the end of the WAL of a stopped primary, or the zero Position while the agent reads that WAL. It is nil
 	// for any other server.
 	WALEnd *Position `json:"wal_end,omitempty"`

@@ -59,6 +59,9 @@ type Record struct {
 	// Failover is the failover or switchover that is in progress; nil for none.
 	Failover *Failover `json:"failover,omitempty"`
 	Sync     SyncState `json:"sync"`
+	// EarlierLease is the longest failover.lease of an earlier revision that the primary may still hold. It is zero
+	// unless it exceeds that of Spec; see LongestLease.
+	EarlierLease time.Duration `json:"earlier_lease_ns,omitempty"`
 	// Watermark is the latest recorded WAL position of a primary; see PrimaryWatermark.
 	Watermark Watermark `json:"watermark,omitzero"`
 	// Decisions are the latest choices of a primary, oldest first.

@@ -64,6 +64,8 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		err = next.beginFailover(cmd.At, cmd.By, *cmd.BeginFailover)
 	case cmd.CompleteFailover != nil:
 		err = next.completeFailover(cmd.At, *cmd.CompleteFailover)
+	case cmd.ConfirmLease != nil:
+		err = next.confirmLease(*cmd.ConfirmLease)
 	case cmd.Watermark != nil:
 		err = next.setWatermark(*cmd.Watermark)
 	case cmd.BeginJob != nil:
@@ -134,6 +136,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		r.Revision++
 		r.skipUnsubscribed()
 		r.pruneCatalogs(cmd.Spec)
+		r.acceptLease(cmd.Spec.Failover.Lease.Std())
 		before := r.Spec
 		r.Libraries = spec.ExtensionLibraries(before, cmd.Spec, r.Libraries, r.PendingObjects)
 		r.Spec, r.PendingObjects = cmd.Spec, spec.PendingObjects(before, cmd.Spec, r.PendingObjects)

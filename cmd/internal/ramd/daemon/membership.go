@@ -280,7 +280,7 @@ func (m *membership) addToReport(r *state.Report) {
 }
 
 // timeouts returns the failover timeouts of the applied spec, or of the startup spec until there is one.
-func (m *membership) timeouts() agent.Timeouts {
-	f := cmp.Or(m.store.Record().Spec, m.start.Spec).Failover
-	return agent.Timeouts{Detect: f.Detect.Std(), Lease: f.Lease.Std()}
+func (m *membership) timeouts() state.Timeouts {
+	f := m.start.Spec.Failover
+	return cmp.Or(m.store.Record().Timeouts(), state.Timeouts{Detect: f.Detect.Std(), Lease: f.Lease.Std()})
 }

@@ -126,7 +126,7 @@ func (m *membership) instructionsFor(rec *state.Record, node string, isAssigned 
 // node may also be running a primary. A newly started agent therefore waits until this leader has received the other
 // nodes' reports, or has waited long enough for them.
 func (m *membership) instructions(rec *state.Record, node string, a state.Assignment, isAssigned bool) agent.Instructions {
-	in := agent.Instructions{Assignment: a}
+	in := agent.Instructions{Assignment: a, Timeouts: rec.Timeouts()}
 	if rec.SystemID != 0 || rec.Assignments[node].Role() != state.RolePrimary || state.ExistingData(rec.Spec) == nil {
 		return in
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/raftstore"
-	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -27,7 +26,7 @@ import (
 // loop (leader.Peers).
 type voter struct {
 	name     string
-	timeouts func() agent.Timeouts
+	timeouts func() state.Timeouts
 	store    statestore.Store
 	raft     *raftstore.Store
 	leader   *leading
