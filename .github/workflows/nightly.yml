@@ -35,7 +35,7 @@ jobs:
           name: logs-${{ matrix.part }}
           path: /tmp/test*/**/*.log
           if-no-files-found: ignore
-      - name: Keep the failed inputs of fuzz targets, and the screenshots
+      - name: Keep the failed inputs of fuzz targets, the schedules of the simulation, and the screenshots
         if: failure()
         uses: actions/upload-artifact@v4
         with:
@@ -43,4 +43,5 @@ jobs:
           path: |
             **/testdata/fuzz
             bin/page
+            bin/schedules
           if-no-files-found: ignore

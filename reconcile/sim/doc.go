@@ -11,7 +11,7 @@
 // FilesFor and FindDrift. There are two drivers. The first simulates the agents and the leader (agent.go and leader.go)
 // and is fast: Run and Recover schedule all components in a random order determined by a seed, while Rounds and
 // Converge schedule them sequentially, without faults. The second, in loops_test.go, runs the real loops of packages
-// agent and leader in virtual time.
+// agent and leader in virtual time. It saves the schedule of a failed test, which can then be replayed step by step.
 //
 // The safety rules in reconcile's DESIGN.md are checked after every event; see check.go and invariant.go. A Mutation
 // deliberately breaks one rule, to show that the checks detect it.

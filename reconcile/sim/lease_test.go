@@ -23,7 +23,7 @@ func withLoweredLease(t *testing.T, test func(t *testing.T, w *World, primary *h
 				w := New(1, c)
 				noError(t, w.Accept(c))
 				if driver != "stepwise" {
-					t.Cleanup(runRealLoops(w).stop)
+					useRealLoops(t, w, 1)
 				}
 				noError(t, w.Recover(12000))
 				w.InjectFault(LeaderMoves, "b")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math/rand/v2"
 	"sync"
 	"testing/synctest"
 	"time"
@@ -21,10 +22,15 @@ import (
 // realLoops runs the loops of packages agent and leader in a World, within a synctest bubble. The World provides the
 // hosts, PostgreSQL, the network, Raft and the checks.
 //
-// The Go runtime schedules the goroutines, so a seed does not determine all events.
+// The Go runtime schedules the goroutines, so a seed alone does not determine all events. The loops record their
+// schedule, from which a replayer repeats them.
 type realLoops struct {
 	w  *World
 	mu sync.Mutex // guards the World; the simulation holds it except during wait
+
+	random   *rand.Rand // for delays and losses; a replay does not draw these numbers
+	schedule schedule
+	effects  []effect // of the current tick
 
 	ctx       context.Context
 	cancel    context.CancelFunc
@@ -53,13 +59,18 @@ type process struct {
 }
 
 // runRealLoops replaces the simulated agents and leaders of a World with the real ones. The caller must call stop.
-func runRealLoops(w *World) *realLoops {
-	l := &realLoops{w: w, processes: map[*host]*process{}}
+func runRealLoops(w *World, seed uint64) *realLoops {
+	l := &realLoops{w: w, random: rand.New(rand.NewPCG(seed, 4)), processes: map[*host]*process{}}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
-	w.ramds, w.unreachableAfter = l, 5*time.Second
-	w.electedLeader().ramd.leadership.reports.UnreachableAfter = w.unreachableAfter
+	w.runWith(l)
 	l.mu.Lock()
 	return l
+}
+
+// runWith replaces the simulated agents and leaders.
+func (w *World) runWith(ramds ramdRunner) {
+	w.ramds, w.unreachableAfter = ramds, 5*time.Second
+	w.electedLeader().ramd.leadership.reports.UnreachableAfter = w.unreachableAfter
 }
 
 func (l *realLoops) stop() {
@@ -74,6 +85,7 @@ func (l *realLoops) wait() {
 	time.Sleep(tick)
 	synctest.Wait()
 	l.mu.Lock()
+	l.schedule, l.effects = append(l.schedule, l.effects), nil
 	newLeader := false
 	for _, h := range l.w.hosts {
 		p := l.processes[h]
@@ -247,15 +259,15 @@ func (p *process) transmit(ctx context.Context, from, to string) error {
 	if from == to {
 		return nil
 	}
-	if !w.reaches(from, to) || w.chance(w.lossPercent) {
+	if !w.reaches(from, to) || p.random.IntN(100) < w.lossPercent {
 		p.mu.Unlock()
 		<-ctx.Done()
 		p.mu.Lock()
 		return ctx.Err()
 	}
-	delay := time.Millisecond * time.Duration(1+w.random.IntN(10))
-	if w.lossPercent > 0 && w.chance(10) {
-		delay += tick * time.Duration(w.random.IntN(100))
+	delay := time.Millisecond * time.Duration(1+p.random.IntN(10))
+	if w.lossPercent > 0 && p.random.IntN(10) == 0 {
+		delay += tick * time.Duration(p.random.IntN(100))
 	}
 	return p.pause(ctx, delay)
 }

@@ -23,19 +23,19 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 		p.mu.Unlock()
 		return reply, errNoResponse
 	}
-	to := leaders[p.w.random.IntN(len(leaders))]
+	to := leaders[p.random.IntN(len(leaders))]
 	p.mu.Unlock()
 	err = p.call(ctx, to, func(o *process) error {
 		rec := o.record()
 		if rec.Formed() && rec.Members[r.Node].Incarnation != r.Incarnation {
-			o.h.handleNonMember(r.Node)
+			o.do(effect{Kind: effectNonMember, Node: r.Node})
 			return errNoResponse
 		}
 		if o.ramd.leadership == nil || !o.leader.Report(r) {
 			return errNoResponse
 		}
 		// The checks of the World need every report that the leader has, even if it arrived after a partition began.
-		o.ramd.leadership.reports.Add(r, o.h.now())
+		o.do(effect{Kind: effectReport, Report: &r})
 		if !o.w.hasQuorum(o.h) {
 			return errNoResponse
 		}
@@ -49,7 +49,7 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.ramd.leaderContacted = true
+	p.do(effect{Kind: effectResponse})
 	return reply, nil
 }
 
@@ -67,7 +67,7 @@ func (p *process) Names() []string {
 
 func (p *process) RequestLease(ctx context.Context, voter string, r failover.LeaseRequest) (reply failover.LeaseReply, err error) {
 	err = p.call(ctx, voter, func(o *process) error {
-		reply = o.h.grantLease(r)
+		reply = o.do(effect{Kind: effectGrantLease, Request: &r}).reply
 		return nil
 	})
 	return reply, err
@@ -94,23 +94,19 @@ func (p *process) Propose(ctx context.Context, cmd state.Command) error {
 	if p.leading != p.ramd.leadership {
 		return errNotCommitted
 	}
-	if cmd.BeginStep != nil {
-		p.checkSyncMembers(cmd.BeginStep.Change)
-	}
-	err = p.w.propose(p.h, cmd)
-	p.w.checkRejection(cmd, err)
+	err = p.do(effect{Kind: effectPropose, Command: &cmd}).err
 	p.recordChanged()
 	return err
 }
 
 // checkSyncMembers is World.checkNewSyncMembers for a real leader. Committing a plan takes time, so a recent report may
 // be newer than the plan.
-func (p *process) checkSyncMembers(change state.StateChange) {
-	p.w.checkNewSyncMembers(p.record(), change, func(node string) state.Report {
-		reports := &p.ramd.leadership.reports
-		v := reports.Latest(node, p.h.now())
+func (h *host) checkSyncMembers(change state.StateChange) {
+	h.w.checkNewSyncMembers(h.appliedRecord(), change, func(node string) state.Report {
+		reports := &h.ramd.leadership.reports
+		v := reports.Latest(node, h.now())
 		if v.Reported && v.SinceReport <= 50*time.Millisecond {
-			primary := reports.Latest(p.record().Primary, p.h.now()).Report
+			primary := reports.Latest(h.appliedRecord().Primary, h.now()).Report
 			v.Report.Server.Receiver = &pg.WALReceiver{Status: "streaming", Timeline: primary.Server.Timeline}
 		}
 		return v.Report
@@ -129,7 +125,7 @@ func (p *process) SetVoter(ctx context.Context, node string, voter bool) error {
 	if err != nil {
 		return err
 	}
-	return leaderError(p.w.setVoter(p.h, node, voter))
+	return leaderError(p.do(effect{Kind: effectSetVoter, Node: node, Voter: voter}).err)
 }
 
 // leaderError translates the error of a Raft membership change, as package statestore does.
@@ -149,8 +145,7 @@ func (p *process) TransferLeadership(ctx context.Context, node string) error {
 		if !p.w.hasQuorum(p.h) || !p.w.electable(o.h) {
 			return errNoResponse
 		}
-		p.ramd.leadership = nil
-		o.h.becomeLeader()
+		p.do(effect{Kind: effectTransfer, Node: node})
 		return nil
 	})
 }
@@ -161,7 +156,7 @@ func (p *process) Remove(ctx context.Context, node string) error {
 	if err != nil {
 		return err
 	}
-	return leaderError(p.w.removeFromGroup(p.h, node))
+	return leaderError(p.do(effect{Kind: effectRemove, Node: node}).err)
 }
 
 func (p *process) LastHeartbeat(node string) (time.Duration, pg.LSN) {
@@ -180,7 +175,7 @@ func (p *process) ProbePrimary(ctx context.Context, node string, server state.Up
 
 func (p *process) RevokeLeases(ctx context.Context, voter string, term uint64) error {
 	return p.call(ctx, voter, func(o *process) error {
-		o.ramd.highestTerm = max(o.ramd.highestTerm, term)
+		o.do(effect{Kind: effectRevokeLeases, Term: term})
 		return nil
 	})
 }
@@ -189,7 +184,7 @@ func (p *process) RevokeLeases(ctx context.Context, voter string, term uint64) e
 func (p *process) push(node string, a state.Assignment) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.w.send(message{from: p.h.name, to: node, instructions: &instructions{assignment: a, timeouts: p.record().Timeouts()}})
+	p.do(effect{Kind: effectPush, Node: node, Assignment: &a, Timeouts: p.record().Timeouts()})
 }
 
 // localHost implements agent.Host.
@@ -203,8 +198,7 @@ func (l localHost) Observe(ctx context.Context, a state.Assignment) (nodeplan.Ho
 	if err != nil {
 		return nodeplan.HostState{}, err
 	}
-	l.ramd.assignment = a
-	s := l.h.observe()
+	s := l.do(effect{Kind: effectObserve, Assignment: &a}).observed
 	if l.h.server != nil && s.Server.State != pg.ServerUnknown {
 		s.Server.PID = 1
 	}
@@ -218,7 +212,7 @@ func (l localHost) RenewLease(ctx context.Context, term uint64, until time.Time)
 	err := l.lock(ctx)
 	defer l.mu.Unlock()
 	if err == nil {
-		l.h.extendLeaseTo(term, l.h.clock()+time.Until(until))
+		l.do(effect{Kind: effectRenewLease, Term: term, Lease: time.Until(until)})
 	}
 	return err
 }
@@ -243,23 +237,20 @@ func (l localHost) Execute(ctx context.Context, a state.Assignment, action nodep
 		return err
 	}
 	h, w := l.h, l.w
-	l.ramd.assignment = a
-	if next := nodeplan.NextAction(a, h.observe()); next.Kind != action.Kind {
+	do := func(kind effectKind) effectResult { return l.do(effect{Kind: kind, Assignment: &a, Action: &action}) }
+	if next := nodeplan.NextAction(a, do(effectObserve).observed); next.Kind != action.Kind {
 		return errors.New("the host has changed since it was observed")
 	}
-	if problem := h.begin(a, action); problem != "" {
-		return errors.New(problem)
+	if err := do(effectBegin).err; err != nil {
+		return err
 	}
 	if copiesData(action) {
-		if err := l.pause(ctx, w.delay(1, 50)); err != nil {
+		if err := l.pause(ctx, tick*time.Duration(1+l.random.IntN(50))); err != nil {
 			return err
 		}
-		if problem := h.copyData(a, action); problem != "" {
-			return errors.New(problem)
-		}
-		return nil
+		return do(effectCopyData).err
 	}
-	h.execute(a, action)
+	do(effectExecute)
 	for s := h.server; ; {
 		if err := l.pause(ctx, tick); err != nil {
 			return err
@@ -282,7 +273,7 @@ func (l localHost) Execute(ctx context.Context, a state.Assignment, action nodep
 			case action.Kind == nodeplan.ActDetach && pg.ReplayWaitHung.StuckAfter(s.stuckFor(w.now)):
 				return nil
 			case action.Kind == nodeplan.ActDetach:
-				h.execute(a, action)
+				do(effectExecute)
 			}
 		default:
 			return nil

@@ -9,6 +9,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// realLoopsClusters lists the specs that the seeds cycle through.
+var realLoopsClusters = []string{"a b c", "a b c; async", "a b c d; k=2", "a b w(witness)"}
+
 // realLoopsSeeds returns the number of seeds for the real loops: 100, 8 with -short, or half of RAM_SIM_SEEDS.
 func realLoopsSeeds(t *testing.T) uint64 {
 	t.Helper()
@@ -39,19 +42,17 @@ func runSpec(t *testing.T, seed uint64, c *spec.Cluster, m Mutation) *World {
 	if err := w.Accept(c); err != nil {
 		t.Fatal(err)
 	}
-	loops := runRealLoops(w)
-	t.Cleanup(loops.stop)
+	useRealLoops(t, w, seed)
 	return w
 }
 
 // The real agent and leader loops, with their delays and timeouts, obey the same rules as the simulated ones.
 func TestTheRealLoopsBreakNoRule(t *testing.T) {
-	texts := []string{"a b c", "a b c; async", "a b c d; k=2", "a b w(witness)"}
 	for seed := range Seeds(t, realLoopsSeeds(t)) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w := newRealWorld(t, seed, texts[seed%uint64(len(texts))], Mutation{})
+				w := newRealWorld(t, seed, realLoopsClusters[seed%uint64(len(realLoopsClusters))], Mutation{})
 				if err := w.Recover(12000); err != nil {
 					t.Fatalf("before any fault: %v", err)
 				}
