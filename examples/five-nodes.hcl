@@ -22,13 +22,14 @@ cluster "warehouse" {
     version = var.version
 
     parameters = {
-      max_connections      = 400
-      max_parallel_workers = 8
-      shared_buffers       = "4GB"
+      max_connections        = 400
+      max_parallel_workers   = 8
+      max_slot_wal_keep_size = "32GB"
+      shared_buffers         = "4GB"
     }
 
     hba = [
-      for database in ["stock", "orders"] : "host ${database} app ${var.network} scram-sha-256"
+      for database in ["stock", "orders"] : "hostssl ${database} app ${var.network} scram-sha-256"
     ]
   }
 
@@ -52,11 +53,11 @@ cluster "warehouse" {
     zone = "south"
   }
 
-  # Replicates and votes, but is never promoted.
+  # The last choice for promotion. With it, two standbys remain after the loss of any zone.
   node "n5" {
     host     = cidrhost(var.network, local.first + 4)
     zone     = "west"
-    priority = 0
+    priority = 10
   }
 
   replication {

@@ -1,4 +1,4 @@
-# A cluster on three hosts in two zones, with tuning and backups. See also guides/production.md.
+# A cluster on three hosts in three zones, with tuning and backups. See also guides/production.md.
 
 cluster "orders" {
   postgres {
@@ -23,7 +23,7 @@ cluster "orders" {
 
     hba = [
       "hostssl orders app 10.0.0.0/8 scram-sha-256",
-      "host    all    all 10.0.9.0/24 scram-sha-256", # operators
+      "hostssl all    all 10.0.9.0/24 scram-sha-256", # operators
     ]
   }
 
@@ -44,15 +44,16 @@ cluster "orders" {
   # Serves reports: it has more memory for sorts, and is the last choice for promotion.
   node "c" {
     host       = "10.0.0.13"
-    zone       = "north"
+    zone       = "west"
     priority   = 50
     data_dir   = "/var/lib/postgresql/15/orders"
     parameters = { work_mem = "256MB" }
-    tags       = { rack = "n2" }
+    tags       = { rack = "w1" }
   }
 
   replication {
     mode          = "quorum" # an acknowledged write survives the loss of any node
+    survive       = "zone"   # or of any zone
     sync_standbys = 1
   }
 

@@ -5,8 +5,12 @@ cluster "ledger" {
   postgres {
     version = 15
 
+    parameters = {
+      max_slot_wal_keep_size = "32GB"
+    }
+
     hba = [
-      "host all all 192.0.2.0/24 scram-sha-256",
+      "hostssl all all 192.0.2.0/24 scram-sha-256",
     ]
   }
 

@@ -50,14 +50,9 @@ func (d *cluster) diverged(node string) bool {
 // fullSyncSet returns the sync set that applies once all standbys stream. It excludes standbys whose replication was
 // stopped, and standbys that a major upgrade keeps on the old version.
 func (d *cluster) fullSyncSet() state.SyncSet {
-	set := failover.AllSyncCandidates(d.topology(), d.primary.Name)
-	all := len(set.Members)
-	set.Members = slices.DeleteFunc(set.Members, func(name string) bool {
-		_, stopped := d.rec.StoppedReplication[name]
-		return stopped || d.rec.OnOldVersion(name)
-	})
-	if len(set.Members) < all && d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
-		set.K = min(set.K, len(set.Members))
+	set, enough := failover.SyncSetAmong(d.topology(), d.primary.Name, func(name string) bool { return !d.rec.ReplicationSuspended(name) })
+	if !enough && d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
+		set.K = len(set.Members)
 	}
 	return set
 }
@@ -184,15 +179,17 @@ func slotOf(server pg.Server, node string) (slot pg.Slot, found bool) {
 const commitWaitLimit = 5 * time.Second
 
 // commitsAreStuck reports whether the primary has had fewer standbys than a commit needs for commitWaitLimit.
+// Stand-ins in the primary's zone do not count.
 func (d *cluster) commitsAreStuck() bool {
-	available := 0
+	var available []string
 	for _, n := range d.rec.Spec.Nodes {
 		if d.rec.Topology().MayConfirm(n, d.primary.Name) && d.obs.Nodes[n.Name].NotSentWALFor <= commitWaitLimit &&
 			!d.rec.Assignments[n.Name].Cascaded() {
-			available++
+			available = append(available, n.Name)
 		}
 	}
-	return d.primaryTakesWrites() && available < min(d.rec.Sync.Target().K, d.rec.Spec.Replication.SyncStandbys)
+	available = d.rec.Topology().SpanningMembers(d.primary.Name, available)
+	return d.primaryTakesWrites() && len(available) < min(d.rec.Sync.Target().K, d.rec.Spec.Replication.SyncStandbys)
 }
 
 // streamRepair returns the reason why a standby must be restarted in order to receive WAL, or an empty string. A WAL

@@ -29,7 +29,7 @@ type tree struct {
 
 // intendedUpstream returns the upstream that a standby has when the plan is complete.
 func (d *cluster) intendedUpstream(n spec.Node) string {
-	if d.isSuspended(n.Upstream) {
+	if d.rec.ReplicationSuspended(n.Upstream) {
 		n.Upstream = ""
 	}
 	upstream := d.topology().Upstream(n, d.primary.Name, d.relayOf(n))
@@ -37,12 +37,6 @@ func (d *cluster) intendedUpstream(n spec.Node) string {
 		return d.primary.Name
 	}
 	return upstream
-}
-
-// isSuspended reports whether a standby intentionally receives no WAL.
-func (d *cluster) isSuspended(name string) bool {
-	_, stopped := d.rec.StoppedReplication[name]
-	return stopped || name != "" && d.rec.OnOldVersion(name)
 }
 
 // mustConfirm reports whether commits need a node, which must then be connected to the primary.
@@ -56,7 +50,7 @@ func (d *cluster) mustConfirm(n spec.Node) bool {
 		return true
 	}
 	lost := func(name string) bool {
-		return d.isSuspended(name) || d.rec.Sync.Target().K > 0 && d.isCutOff(name)
+		return d.rec.ReplicationSuspended(name) || d.rec.Sync.Target().K > 0 && d.isCutOff(name)
 	}
 	return len(slices.DeleteFunc(preferred, lost)) < r.SyncStandbys
 }
@@ -176,7 +170,7 @@ func (d *cluster) chooseRelay(site string) string {
 		}
 		users[d.rec.SenderOf(n.Name)]++
 		users[d.rec.Assignments[n.Name].Duty.Follow.Bypassed]--
-		if d.topology().MayRelay(n) && !d.isSuspended(n.Name) {
+		if d.topology().MayRelay(n) && !d.rec.ReplicationSuspended(n.Name) {
 			candidates = append(candidates, n)
 		}
 	}

@@ -53,6 +53,9 @@ func (d *memberPlanner) planVote(node string, vote bool) {
 		Reason:  fmt.Sprintf("the %d nodes with the lowest IDs vote", spec.MaxVoters),
 		change:  &state.StateChange{Voter: node},
 	}
+	if d.topology().SpreadsVoters() {
+		s.Reason = "the nodes with the lowest IDs vote, but no zone may have half of the votes"
+	}
 	switch {
 	case !vote:
 		s.Summary = fmt.Sprintf("make node %s a non-voter of the Raft group", node)

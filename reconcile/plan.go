@@ -35,6 +35,8 @@ type Plan struct {
 	Defects []string `json:"defects,omitempty"`
 	// Undeclared lists the paths of roles, databases, and objects in declared databases that exist but have no block.
 	Undeclared []string `json:"undeclared,omitempty"`
+	// Survival is what the cluster survives with the spec. It is set for the first spec, and for one that changes it.
+	Survival failover.Survival `json:"survival,omitempty"`
 	// Window is the maintenance window for which the deferred steps wait; nil if no step is deferred.
 	Window *state.WindowWait `json:"window,omitempty"`
 	// LostState lists the state that a planned restart of the primary loses. Diff does not set it, because that

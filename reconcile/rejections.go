@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/pooling"
@@ -293,6 +294,7 @@ func (d *reviewer) addWarnings() {
 		return
 	}
 	d.out.plan.Warnings = append(d.out.plan.Warnings, pooling.Warnings(before, d.desired, d.withoutPreparedStatements())...)
+	d.compareSurvival(before)
 	if before == nil {
 		return
 	}
@@ -321,6 +323,22 @@ func (d *reviewer) addWarnings() {
 		if old, had := was[n.Name]; had && old.Ports.Metrics != n.Ports.Metrics {
 			d.out.warn("ports.metrics of node %s takes effect after ramd on that node is restarted with this spec", n.Name)
 		}
+	}
+}
+
+// compareSurvival sets Plan.Survival, and warns of the rows that become worse. before is nil for the first spec.
+func (d *reviewer) compareSurvival(before *spec.Cluster) {
+	var was failover.Survival
+	if before != nil {
+		sameRules := before.Replication == d.desired.Replication && before.Failover == d.desired.Failover
+		if sameRules && reflect.DeepEqual(before.Nodes, d.desired.Nodes) {
+			return
+		}
+		was = failover.SurvivalOf(d.rec.Topology())
+	}
+	if next := failover.SurvivalOf(d.topology()); !next.Equal(was) {
+		d.out.plan.Survival = next
+		d.out.plan.Warnings = append(d.out.plan.Warnings, next.Regressions(was, d.rec.Topology())...)
 	}
 }
 

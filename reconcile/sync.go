@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -112,12 +113,47 @@ func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready
 			remaining = append(remaining, name)
 		}
 	}
+	if standIns, needed := d.syncSetWithStandIns(); needed {
+		waits := standIns.K > d.rec.Sync.Target().K && (starting || connecting)
+		return standIns, !waits && !unreported
+	}
 	if len(next.Members) < next.K {
 		next, ready = d.syncSetOnStandbyLoss(next, remaining, connecting)
 		return next, ready && !unreported
 	}
 	memberRemoved, commitsWait := len(remaining) < len(members), confirming < d.rec.Sync.Current.K
 	return next, (!starting || memberRemoved || commitsWait) && !unreported
+}
+
+// syncSetWithStandIns returns the sync set to use while too few sync candidates confirm commits. needed is false if
+// there are enough, or if no stand-in can or may replace them. A candidate takes over again once it has caught up.
+func (d *syncPlanner) syncSetWithStandIns() (set state.SyncSet, needed bool) {
+	if !d.primaryTakesWrites() || d.rec.Spec == nil {
+		return set, false
+	}
+	t, primary := d.topology(), d.primary.Name
+	set, enough := failover.SyncSetAmong(t, primary, d.confirmsNow)
+	if !failover.UsesStandIns(t, primary, set) {
+		return set, false
+	}
+	if !enough {
+		set.K = len(set.Members)
+		return set, d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade
+	}
+	return set, !set.ConfinedToZone(t, primary) || failover.MayStayInZone(d.rec) || failover.OtherZonesLost(d.rec, d.obs)
+}
+
+// confirmsNow reports whether commits that depend on a standby would wait at most briefly.
+func (d *syncPlanner) confirmsNow(name string) bool {
+	switch {
+	case d.rec.ReplicationSuspended(name), failover.StandbyGone(d.rec, d.obs, name):
+		return false
+	case slices.Contains(d.rec.Sync.Current.Members, name) && !d.standbyLost(name):
+		return true
+	}
+	return d.canJoinSyncSet(name) && slices.ContainsFunc(d.obs.Nodes[d.primary.Name].Report.Server.Senders, func(s pg.WALSender) bool {
+		return s.Application == pg.ApplicationName(name) && s.State == "streaming"
+	})
 }
 
 // syncSetOnStandbyLoss returns the results of nextSyncSet while there are fewer standbys than commits must wait for.

@@ -129,7 +129,7 @@ func (p Postgres) RollbackLimit() time.Duration { return cmp.Or(p.RollbackWindow
 type Node struct {
 	Name string `json:"name"`
 	// ID is the node number, for clients that address nodes by number. The five nodes with the lowest IDs are Raft
-	// voters.
+	// voters, unless that would give one zone half of the votes.
 	//
 	// Allowed: 1 or more, unique in the cluster
 	//
@@ -137,8 +137,8 @@ type Node struct {
 	ID int `json:"id"`
 	// Host is the IP address or host name at which other nodes and clients reach this node.
 	Host string `json:"host"`
-	// Zone is the failure domain of the host, such as a data center. Among otherwise equal failover candidates, a
-	// standby in the zone of the failed primary is preferred.
+	// Zone is the failure domain of the host, such as a data center; see survive in the replication block. Among
+	// otherwise equal failover candidates, a standby in the zone of the failed primary is preferred.
 	Zone string `json:"zone,omitempty"`
 	// Site is the region of the host. The site of the primary is active. The other sites are passive copies for
 	// disaster recovery: their nodes do not vote, confirm no commits, and are promoted only on request. A new cluster
@@ -243,6 +243,14 @@ type Replication struct {
 	//
 	// Default: 1; 0 in async mode or if no standby is promotable
 	SyncStandbys int `json:"sync_standbys"`
+	// Survive is the failure domain whose loss costs no acknowledged write. With "zone", every commit is stored in at
+	// least two zones, and no zone has half of the votes. That needs quorum mode, a zone on every node, three zones,
+	// and promotable nodes in two of them. If only one zone with data remains, commits continue within it.
+	//
+	// Allowed: "node", "zone"
+	//
+	// Default: "zone" if the nodes allow it, otherwise "node"
+	Survive Survive `json:"survive,omitempty"`
 	// OnStandbyLoss is the behavior in quorum mode while fewer than SyncStandbys standbys are available: "wait" blocks
 	// commits; "degrade" continues with fewer standbys, in which case a failover may lose acknowledged writes.
 	//

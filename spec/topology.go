@@ -19,10 +19,13 @@ type Topology struct {
 func (c *Cluster) Topology() Topology { return Topology{Cluster: c, ActiveSite: c.firstSite()} }
 
 // Voters returns the names of the nodes that vote in Raft, in order of ID: the first MaxVoters of the active site,
-// witnesses included.
+// witnesses included. If SpreadsVoters, it skips the nodes that would give their zone half of the votes.
 func (t Topology) Voters() []string {
 	var names []string
 	active := t.Cluster.SiteNodes(t.ActiveSite)
+	if t.SpreadsVoters() {
+		active = spreadOverZones(active)
+	}
 	for _, n := range active[:min(len(active), MaxVoters)] {
 		names = append(names, n.Name)
 	}
@@ -42,6 +45,11 @@ func (t Topology) MayConfirm(n Node, primary string) bool {
 // SyncCandidates returns the sorted names of the nodes that form the sync set of the named primary while all nodes are
 // available.
 func (t Topology) SyncCandidates(primary string) []string {
+	return t.withoutCascaded(t.SpanningMembers(primary, t.Confirmers(primary)), primary)
+}
+
+// Confirmers returns the sorted names of the nodes that MayConfirm. Those that are not SyncCandidates are stand-ins.
+func (t Topology) Confirmers(primary string) []string {
 	var names []string
 	for _, n := range t.Cluster.Nodes {
 		if t.MayConfirm(n, primary) {
@@ -49,7 +57,7 @@ func (t Topology) SyncCandidates(primary string) []string {
 		}
 	}
 	slices.Sort(names)
-	return t.withoutCascaded(names, primary)
+	return names
 }
 
 // KeepsSlots reports whether the node keeps replication slots for other nodes, because it is or may become their

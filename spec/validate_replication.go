@@ -20,6 +20,7 @@ func (c *Cluster) validateReplication(p *problems) {
 		p.errorf("replication.max_lag", `write "0" to forbid loss`, "max_lag is negative")
 	}
 	c.validateSyncStandbys(p)
+	c.validateSurvive(p)
 }
 
 func (c *Cluster) validateSyncStandbys(p *problems) {

@@ -29,6 +29,14 @@ groups:
           summary: "Commits in cluster {{ $labels.cluster }} are blocked because too few standbys confirm them"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramwriteswait
 
+      - alert: RamSingleZone
+        expr: max by (cluster) (ramd_single_zone) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Commits in cluster {{ $labels.cluster }} are stored in only one zone"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramsinglezone
+
       - alert: RamdUnreachable
         expr: 'up{job="ram"} == 0'
         for: 2m

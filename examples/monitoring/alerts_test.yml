@@ -16,6 +16,7 @@ tests:
       - { series: 'ramd_raft_quorum{cluster="orders",node="a"}', values: "0x130" }
       - { series: 'ramd_raft_quorum{cluster="orders",node="b"}', values: "1x9 0x120" }
       - { series: 'ramd_writes_wait{cluster="orders"}', values: "0x9 1x120" }
+      - { series: 'ramd_single_zone{cluster="orders"}', values: "0x9 1x120" }
       - { series: 'ramd_node_healthy{cluster="orders",peer="a"}', values: "1x9 0x120" }
       - { series: 'ramd_node_healthy{cluster="orders",peer="b"}', values: "1x130" }
       - { series: 'ramd_last_failover_timestamp_seconds{cluster="orders",kind="failover"}', values: "_x10 600x120" }
@@ -58,6 +59,7 @@ tests:
           - { labels: '{alertname="RamNoPrimary"}', value: 1 }
           - { labels: '{alertname="RamNoQuorum"}', value: 1 }
           - { labels: '{alertname="RamWritesWait"}', value: 1 }
+          - { labels: '{alertname="RamSingleZone"}', value: 1 }
           - { labels: '{alertname="RamdUnreachable"}', value: 1 }
           - { labels: '{alertname="RamNodeUnhealthy"}', value: 1 }
           - { labels: '{alertname="RamReplicationLag"}', value: 1 }

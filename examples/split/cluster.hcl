@@ -10,7 +10,7 @@ cluster "billing" {
 
     # One line for each network; the file is read relative to this one.
     hba = concat(
-      [for network in var.networks : "host billing app ${network} scram-sha-256"],
+      [for network in var.networks : "hostssl billing app ${network} scram-sha-256"],
       split("\n", trimspace(file("operators.hba"))),
     )
   }
@@ -18,7 +18,8 @@ cluster "billing" {
 
 locals {
   parameters = {
-    max_connections = 200
-    log_connections = true
+    max_connections        = 200
+    max_slot_wal_keep_size = "32GB"
+    log_connections        = true
   }
 }

@@ -49,7 +49,7 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 			cmd.Timeline++
 		}
 		primary.Grant.Timeline = cmd.Timeline
-		set := firstSyncSet(rec.Topology(), in, node)
+		set := firstSyncSet(rec, obs, in, node)
 		cmd.Sync = &set
 		pgconf.SetSyncSet(primary.Settings, rec.Spec, set)
 	}

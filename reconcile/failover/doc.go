@@ -15,7 +15,7 @@
 //  5. complete.go makes it the primary, and assigns the other standbys to follow it.
 //
 // A switchover begins with a clean shutdown of the old primary (begin.go) and continues with step 3. preview.go and
-// predict.go implement dry runs.
+// predict.go implement dry runs, and whatif.go predicts the outcome of losses.
 //
 // Terminology, in addition to that of package state:
 //

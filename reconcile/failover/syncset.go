@@ -19,14 +19,47 @@ func AllSyncCandidates(t spec.Topology, primary string) state.SyncSet {
 	return state.SyncSet{K: r.SyncStandbys, Members: t.SyncCandidates(primary)}
 }
 
+// SyncSetAmong returns the sync set of a primary for which only some nodes are available, and whether it has enough
+// members. It has stand-ins only if there are too few sync candidates, and is confined to the primary's zone only if no
+// node of another zone is available.
+func SyncSetAmong(t spec.Topology, primary string, available func(node string) bool) (set state.SyncSet, enough bool) {
+	missing := func(name string) bool { return !available(name) }
+	set = AllSyncCandidates(t, primary)
+	if set.Members = slices.DeleteFunc(set.Members, missing); len(set.Members) < set.K {
+		set.Members = t.SyncMembersAmong(primary, slices.DeleteFunc(t.Confirmers(primary), missing))
+	}
+	return set, len(set.Members) >= set.K
+}
+
+// UsesStandIns reports whether a sync set has members that are not sync candidates.
+func UsesStandIns(t spec.Topology, primary string, set state.SyncSet) bool {
+	candidates := t.SyncCandidates(primary)
+	return slices.ContainsFunc(set.Members, func(name string) bool { return !slices.Contains(candidates, name) })
+}
+
+// usableSyncSet returns SyncSetAmong the nodes that will follow the chosen node without a rewind.
+func usableSyncSet(rec *state.Record, in state.FailoverInput, chosen string) (set state.SyncSet, enough bool) {
+	follows := map[string]bool{in.OldPrimary.Node: in.HasShutdownCheckpoint(candidateNamed(in, chosen))}
+	for _, n := range in.Nodes {
+		follows[n.Node] = !n.NeedsRewind && !rec.ReplicationSuspended(n.Node) && canFollow(n, in, chosen)
+	}
+	return SyncSetAmong(topologyUnder(rec, chosen), chosen, func(name string) bool { return follows[name] })
+}
+
 // firstSyncSet returns the initial sync set of a new primary: the future standbys that cannot have diverged from it.
 // The other standbys join the set once they stream on the new timeline. Until then there may be fewer members than a
-// commit needs.
+// commit needs. If too few sync candidates can follow at once, stand-ins replace them, as after the loss of a zone.
 //
 // When a standby connects, it reports all replayed WAL as flushed, even if the primary does not have that WAL. A
 // diverged standby would therefore confirm commits that it can never receive.
 // findings/diverged-standby-confirms-commits.sh demonstrates this.
-func firstSyncSet(t spec.Topology, in state.FailoverInput, primary string) state.SyncSet {
+func firstSyncSet(rec *state.Record, obs state.Observed, in state.FailoverInput, primary string) state.SyncSet {
+	t := topologyUnder(rec, primary)
+	if usable, enough := usableSyncSet(rec, in, primary); enough && UsesStandIns(t, primary, usable) {
+		if !usable.ConfinedToZone(t, primary) || expectedElsewhere(rec, obs, in, primary) == "" {
+			return usable
+		}
+	}
 	set := AllSyncCandidates(t, primary)
 	set.Members = slices.DeleteFunc(set.Members, func(name string) bool { return mayHaveDiverged(in, primary, name) })
 	if set.K > 0 && len(set.Members) == 0 {
@@ -57,9 +90,17 @@ const promiseDelay = 100 * time.Millisecond
 
 // latePromise returns a standby that will probably promise in a few milliseconds, or an empty string. If the failover
 // completed without that promise, the standby would follow the new primary later, and enter the sync set later still.
-// Commits might have to wait until then.
+// Commits might have to wait until then. A standby that decides whether commits are stored in two zones is awaited for
+// up to failover.detect.
 func latePromise(rec *state.Record, obs state.Observed, in state.FailoverInput, chosen string) string {
-	if in.WaitedFor >= promiseDelay || chosen == in.OldPrimary.Node {
+	if chosen == in.OldPrimary.Node {
+		return ""
+	}
+	usable, _ := usableSyncSet(rec, in, chosen)
+	if usable.ConfinedToZone(topologyUnder(rec, chosen), chosen) && in.WaitedFor <= rec.Spec.Failover.Detect.Std() {
+		return expectedElsewhere(rec, obs, in, chosen)
+	}
+	if in.WaitedFor >= promiseDelay {
 		return ""
 	}
 	candidates := AllSyncCandidates(rec.Topology(), chosen)

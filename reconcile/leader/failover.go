@@ -2,7 +2,6 @@ package leader
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -126,33 +125,29 @@ func (l *leadership) untilFailureCheck() time.Duration {
 	return max(minFailureCheck, detect/10)
 }
 
-// leavePrimaryHost transfers the Raft leadership to another voter if the primary runs on this
-// host. Otherwise the loss of the host would cost an election before the failover could begin.
-func (l *leadership) leavePrimaryHost(ctx context.Context) {
+// leavePrimary transfers the Raft leadership to failover.BetterLeader. It waits until the cluster is idle, unless commits
+// wait for the transfer.
+func (l *leadership) leavePrimary(ctx context.Context) {
 	rec := l.cfg.Store.Record()
 	if l.checkpoint != nil || l.holds.Load() > 0 { // a planned change is about to begin
 		return
 	}
-	if rec.Primary != l.cfg.Name || rec.Run != nil && rec.Run.Window == nil || rec.Pause != nil || !l.ReadyToDecide() {
+	if rec.Spec == nil || rec.Pause != nil {
 		return
+	}
+	if rec.Primary != l.cfg.Name && !rec.Topology().SpreadsVoters() {
+		return // no voter is better
 	}
 	obs := l.Observed()
-	candidates := slices.DeleteFunc(l.voters(), func(name string) bool {
-		return name == l.cfg.Name || !obs.Nodes[name].Reachable
-	})
-	if len(candidates) == 0 {
+	idle := (rec.Run == nil || rec.Run.Window != nil) && l.ReadyToDecide()
+	to := failover.BetterLeader(rec, obs)
+	if to == "" || !idle && !failover.MustLeaveZone(rec, obs) {
 		return
 	}
-	// Prefer a witness, because no primary will ever run on its host.
-	slices.Sort(candidates)
-	to := candidates[max(0, slices.IndexFunc(candidates, func(name string) bool {
-		n, _ := rec.Spec.Node(name)
-		return n.Witness
-	}))]
 	if !l.limiter.try("transfer leadership", time.Now()) {
 		return
 	}
-	l.cfg.Logger.Info().Str("to", to).Msg("transferring the Raft leadership, because the primary runs on this host")
+	l.cfg.Logger.Info().Str("to", to).Msg("transferring the Raft leadership to a node that is further from the primary")
 	if err := l.cfg.Group.TransferLeadership(ctx, to); err != nil && ctx.Err() == nil {
 		l.cfg.Logger.Warn().Err(err).Str("to", to).Msg("could not transfer the Raft leadership; retrying")
 	}

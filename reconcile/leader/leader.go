@@ -102,6 +102,7 @@ func (l *Leader) Observed() state.Observed {
 	}
 	rec := l.cfg.Store.Record()
 	obs := o.observed(rec)
+	obs.Leader = l.cfg.Name
 	obs.Raft, obs.Now, obs.Postponed = l.cfg.Group.Members(), time.Now().UTC(), l.postponedFor(rec)
 	return obs
 }

@@ -96,7 +96,7 @@ func (l *Leader) Run(ctx context.Context) error {
 		case <-time.After(lead.untilFailureCheck()):
 			planToo = false // without a new report, the plan is unchanged
 		case <-ticker.C:
-			lead.leavePrimaryHost(ctx)
+			lead.leavePrimary(ctx)
 		}
 	}
 }

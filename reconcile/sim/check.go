@@ -46,6 +46,7 @@ func (w *World) acknowledge(h *host, at int) {
 		w.violation("S2: during a release, %s acknowledges write %d, which no standby has", h.name, a.id)
 	}
 	w.checkUpgradedAck(h, a)
+	w.checkZones(h, a)
 	p := w.byName[rec.Primary]
 	if p != nil && p != h {
 		switch {

@@ -33,7 +33,7 @@ func (h *host) observed() state.Observed {
 		l.endProbes(false, h.now().Add(-late))
 	}
 	obs := state.Observed{
-		Nodes: l.reports.Nodes(rec, h.now()), Raft: h.w.raftMembers(), Now: h.w.time(),
+		Nodes: l.reports.Nodes(rec, h.now()), Raft: h.w.raftMembers(), Now: h.w.time(), Leader: h.name,
 		Primary: l.monitor.Health(rec, h.now(), h.clock()-r.lastHeartbeat, r.heartbeatLSN[failover.MonitoredNode(rec)]),
 	}
 	if h.w.mutation.Observed != nil {
@@ -77,6 +77,9 @@ func (w *World) runLeader(h *host) (idle bool) {
 		return false
 	}
 	rec, obs := h.appliedRecord(), h.observed()
+	if failover.MustLeaveZone(rec, obs) && w.transferLeadership(h, w.byName[failover.BetterLeader(rec, obs)]) {
+		return false
+	}
 	if l := h.ramd.leadership; l.waits && !l.reports.Complete(rec, h.now()) || !w.soon(30) {
 		return false
 	}

@@ -67,6 +67,8 @@ func parseNode(word string, position int) (spec.Node, error) {
 			n.Upstream, err = value, nil
 		case "delay":
 			n.Priority, err = 0, n.Delay.UnmarshalText([]byte(value))
+		case "zone":
+			n.Zone, err = value, nil
 		case "dir":
 			n.DataDir, err = value, nil
 		default:
@@ -114,6 +116,8 @@ func parseClause(c *spec.Cluster, clause string) error {
 		c.Postgres.Version, _ = strconv.Atoi(value)
 	case key == "on_standby_loss":
 		c.Replication.OnStandbyLoss = spec.OnStandbyLoss(value)
+	case key == "survive":
+		c.Replication.Survive = spec.Survive(value)
 	case key == "k":
 		k, err := strconv.Atoi(value)
 		c.Replication.SyncStandbys = k

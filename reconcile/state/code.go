@@ -59,6 +59,8 @@ const (
 	CodeNotConverged Code = "not_converged"
 	// CodeWritesBlocked: commits wait for synchronous standbys.
 	CodeWritesBlocked Code = "writes_blocked"
+	// CodeSingleZone: commits are stored in one zone, although the cluster is meant to survive its loss.
+	CodeSingleZone Code = "single_zone"
 	// CodeReleased: the servers are being released, or have been.
 	CodeReleased Code = "released"
 )

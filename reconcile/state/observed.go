@@ -299,6 +299,9 @@ type NodeView struct {
 	// standby from one that has yet to reconnect, for example after a restart of the primary. It is zero while the
 	// primary does not run.
 	NotSentWALFor time.Duration `json:"not_sent_wal_for_ns,omitempty"`
+	// UnconfirmedFor is how long, as of the primary's last report, the node has been disconnected from it or has flushed
+	// none of the WAL sent to it. It is zero while the primary accepts no writes.
+	UnconfirmedFor time.Duration `json:"unconfirmed_for_ns,omitempty"`
 	// StreamingFor is the time from the first to the latest of the node's consecutive reports with a streaming WAL
 	// receiver. It is zero while the node does not stream.
 	StreamingFor time.Duration `json:"streaming_for_ns,omitempty"`
@@ -325,6 +328,8 @@ type RaftMember struct {
 // Observed contains no observations.
 type Observed struct {
 	Nodes map[string]NodeView `json:"nodes"`
+	// Leader is the node that has made the observations; empty if unknown.
+	Leader string `json:"leader,omitempty"`
 	// Raft is the configuration of the Raft group, sorted by name.
 	Raft []RaftMember `json:"raft,omitempty"`
 	// Now is the leader's wall clock at the time of the observation, for schedules and retention;

@@ -14,9 +14,16 @@ type Reports struct {
 	// UnreachableAfter is the time without a report after which a node counts as unreachable.
 	UnreachableAfter time.Duration
 
-	nodes    map[string]*nodeReports
-	lastSent map[string]time.Time // by application name, the last report that had a walsender for a standby
-	written  walHistory
+	nodes     map[string]*nodeReports
+	lastSent  map[string]time.Time    // by application name, the last report that had a walsender for a standby
+	confirmed map[string]confirmation // by application name
+	written   walHistory
+}
+
+// confirmation is the last report of a primary in which a standby had flushed more WAL, or all that was sent.
+type confirmation struct {
+	lsn pg.LSN
+	at  time.Time
 }
 
 // nodeReports is the latest report of a node, and the history of the server in that report.
@@ -39,6 +46,7 @@ func acceptsWrites(s pg.Server) bool { return s.State == pg.ServerRunning && !s.
 func (rs *Reports) Add(r Report, at time.Time) {
 	if rs.nodes == nil {
 		rs.nodes, rs.lastSent = map[string]*nodeReports{}, map[string]time.Time{}
+		rs.confirmed = map[string]confirmation{}
 	}
 	if rs.nodes[r.Node] == nil {
 		rs.nodes[r.Node] = &nodeReports{}
@@ -52,6 +60,11 @@ func (rs *Reports) Add(r Report, at time.Time) {
 	}
 	if r.Server.LSN != 0 {
 		rs.written.add(r.Server.LSN, at)
+	}
+	for _, s := range r.Server.Senders {
+		if s.FlushLSN >= s.SentLSN || s.FlushLSN != rs.confirmed[s.Application].lsn {
+			rs.confirmed[s.Application] = confirmation{s.FlushLSN, at}
+		}
 	}
 	for _, n := range rs.nodes {
 		if n.latest.Server.Receiver.Streaming() && n.catchUpWith != r.Node {
@@ -99,6 +112,10 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 		}
 		if primary != nil && primary.latest.Server.State == pg.ServerRunning {
 			v.NotSentWALFor = min(now.Sub(primary.runningSince), now.Sub(rs.lastSent[pg.ApplicationName(name)]))
+		}
+		if primary != nil && acceptsWrites(primary.latest.Server) {
+			confirmedAt := rs.confirmed[pg.ApplicationName(name)].at
+			v.UnconfirmedFor = max(0, min(primary.at.Sub(primary.writableSince), primary.at.Sub(confirmedAt)))
 		}
 		if n := rs.nodes[name]; n != nil {
 			v.NewlyWritable = acceptsWrites(n.latest.Server) && n.at.Sub(n.writableSince) < StreamLossLimit

@@ -396,6 +396,10 @@ func (r *Record) syncEvent() Event {
 		e.Message = fmt.Sprintf("commits wait for %d of %s", current.K, strings.Join(current.Members, ", "))
 	}
 	if r.Spec == nil || r.Spec.Replication.Mode != spec.ModeQuorum || current.K >= r.Spec.Replication.SyncStandbys {
+		if zone := r.SingleZone(); zone != "" {
+			e.Topic, e.Severity, e.Message, e.Reason = TopicSyncQuorum, Warning, DescribeSingleZone(zone), e.Message
+			return e
+		}
 		if last, _ := r.LastEventOf(func(e Event) bool { return e.Kind == EventSync }); last.Severity == Warning {
 			e.Topic, e.Reason = TopicSyncQuorum, EnoughStandbys
 		}

@@ -83,6 +83,9 @@ func clusterWarnings(rec *state.Record, obs state.Observed, raft RaftStatus) []s
 		if stopped := replicationStopped(rec); stopped != "" {
 			text += ". An operator " + stopped
 		}
+		if t := rec.Topology(); t.SurvivesZone() && len(t.InZoneOf(rec.Primary)) > rec.Spec.Replication.SyncStandbys && rec.SingleZone() == "" {
+			text += `. If the link between the zones is down, survive = "node" lets commits continue in one zone`
+		}
 		list = append(list, text)
 	}
 	if unable := withoutTLS(rec, obs); unable != "" {
@@ -109,10 +112,12 @@ func withoutTLS(rec *state.Record, obs state.Observed) string {
 	return ""
 }
 
-// syncQuorumReduced returns a warning if commits wait for fewer standbys than sync_standbys.
+// syncQuorumReduced returns a warning if commits wait for fewer standbys than sync_standbys, or for no other zone.
 func syncQuorumReduced(rec *state.Record) string {
 	r, k := rec.Spec.Replication, rec.Sync.Current.K
-	switch {
+	switch zone := rec.SingleZone(); {
+	case zone != "" && k >= r.SyncStandbys:
+		return state.DescribeSingleZone(zone) + ". This ends when a standby in another zone has caught up"
 	case r.Mode != spec.ModeQuorum || k >= r.SyncStandbys:
 		return ""
 	case k > 0:

@@ -27,6 +27,9 @@ func (s Status) ProblemReasons() state.Reasons {
 	if s.WritesWait != "" {
 		reasons.Add(state.CodeWritesBlocked, "%s%s", writesWaitPrefix, s.WritesWait)
 	}
+	if s.SingleZone != "" {
+		reasons.Add(state.CodeSingleZone, "%s", state.DescribeSingleZone(s.SingleZone))
+	}
 	for _, n := range s.Nodes {
 		waits := s.Failover != nil && n.Role == state.RoleStandby && n.State == NodeRunning
 		switch {

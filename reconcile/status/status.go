@@ -63,6 +63,11 @@ type Status struct {
 	Notify []ReceiverStatus `json:"notify,omitempty"`
 	// WritesWait is why commits wait: too few standbys replicate, or they do not confirm. It is empty if commits succeed.
 	WritesWait string `json:"writes_wait,omitempty"`
+	// SingleZone is the primary's zone while commits may be stored only there, although the cluster is meant to survive
+	// its loss. It is empty otherwise.
+	SingleZone string `json:"single_zone,omitempty"`
+	// Survival is what the cluster survives in its current state. It is nil without a quorum or a working primary.
+	Survival failover.Survival `json:"survival,omitempty"`
 	// Warnings are other conditions that need an operator's attention.
 	Warnings []string `json:"warnings,omitempty"`
 	// SyncStandbys is for metrics.
@@ -154,7 +159,7 @@ type NodeStatus struct {
 }
 
 // Of returns the status of the cluster. The plan must have been computed from rec and obs. Before the first spec is
-// accepted, the members are listed as nodes.
+// accepted, the members are listed as nodes. It leaves Survival to the callers that display it.
 func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftStatus) Status {
 	s := Status{
 		Cluster: rec.Cluster, Revision: rec.Revision, Paused: rec.Pause != nil, Raft: raft,
@@ -201,7 +206,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	s.ReportedDrift = reportedDrift(rec, obs)
 	s.Sites = sitesOf(rec, obs)
 	s.Backups = backupStatus(rec, obs)
-	s.SyncStandbys = syncStandbys(rec, obs)
+	s.SyncStandbys, s.SingleZone = syncStandbys(rec, obs), rec.SingleZone()
 	if raft.HasQuorum {
 		s.WritesWait = blockedWritesReason(rec, obs)
 	}

@@ -142,6 +142,7 @@ func replicationMembers(r *spec.Replication) []member {
 	return []member{
 		attr("mode", &r.Mode),
 		attr("sync_standbys", &r.SyncStandbys),
+		attr("survive", &r.Survive),
 		attr("on_standby_loss", &r.OnStandbyLoss),
 		attr("max_lag", &r.MaxLag),
 		attr("drop_undeclared_slots", &r.DropUndeclaredSlots),

@@ -49,6 +49,7 @@ func (d generator) cluster() *spec.Cluster {
 		c.Replication.SyncStandbys = 1 + d.IntN(possible)
 	}
 	c.Replication.OnStandbyLoss = pick(d, spec.OnStandbyLossWait, spec.OnStandbyLossDegrade)
+	c.Replication.Survive = pick(d, "", spec.SurviveNode)
 	c.Replication.MaxLag = pick(d, 0, 1, 16*pg.MB, 3*pg.GB)
 	c.Replication.DropUndeclaredSlots = d.chance()
 	if d.chance() {

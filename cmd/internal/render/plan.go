@@ -42,6 +42,9 @@ func (r *planText) body() {
 		r.change(c)
 	}
 	r.steps()
+	if len(r.plan.Survival) > 0 {
+		r.printf("With this spec:\n%s\n", Survival(r.plan.Survival, r.style))
+	}
 	r.blocked()
 	r.list(r.style.Notice("Lost in the restart of the primary:"), lostState(r.plan.LostState))
 	r.list(r.style.Notice("Warnings:"), r.plan.Warnings)

@@ -24,6 +24,9 @@ func Status(s status.Status, style Style) string {
 	out.WriteString(statusNodes(s, style))
 	statusSites(&out, s.Sites, style)
 	statusTree(&out, s)
+	if len(s.Survival) > 0 {
+		out.WriteString("\n" + Survival(s.Survival, style))
+	}
 	statusPoolers(&out, s, style)
 	statusBackups(&out, s.Backups, style)
 	statusProblems(&out, s, style)

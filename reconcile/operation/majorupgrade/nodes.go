@@ -45,6 +45,13 @@ func (p *planner) chooseFallback() string {
 	if len(candidates) <= p.neededStandbys() {
 		return ""
 	}
+	if t := p.Topology(); t.SurvivesZone() {
+		local := t.InZoneOf(p.Record.Primary)
+		inZone := slices.DeleteFunc(slices.Clone(candidates), func(n spec.Node) bool { return !local[n.Name] })
+		if len(candidates)-len(inZone) == 1 {
+			candidates = inZone // commits need the only standby of another zone
+		}
+	}
 	slices.Reverse(candidates)
 	return slices.MinFunc(candidates, func(a, b spec.Node) int { return a.Priority - b.Priority }).Name
 }

@@ -39,7 +39,7 @@ func (p *planner) planConversion() {
 		s.Change = p.stopStandbys()
 	case u.Checkpoint != 0 && local.Progress == state.UpgradeConverted:
 		u.To.ID = p.Observed.Nodes[primary].Report.Data.SystemID
-		if p.converted(primary) && u.To.ID != u.From.ID && len(p.convertedCandidates()) >= p.neededStandbys() &&
+		if p.converted(primary) && u.To.ID != u.From.ID && p.enoughConverted() &&
 			(u.Fallback == "" || p.hasAllOldWAL(u.Fallback)) {
 			s.Change = p.switchSystem()
 		}
@@ -143,13 +143,27 @@ func (p *planner) convertedCandidates() (names []string) {
 	return names
 }
 
+// enoughConverted reports whether the converted standbys can confirm commits. If they are all in the primary's zone,
+// a standby of another zone is awaited for as long as its conversion can succeed.
+func (p *planner) enoughConverted() bool {
+	t, primary, converted := p.Topology(), p.Record.Primary, p.convertedCandidates()
+	if len(t.SpanningMembers(primary, converted)) >= p.neededStandbys() {
+		return true
+	}
+	local := t.InZoneOf(primary)
+	return len(converted) >= p.neededStandbys() && !slices.ContainsFunc(p.standbys(), func(n spec.Node) bool {
+		maySucceed := !p.lost(n.Name) && p.conversionFailure(n.Name) == ""
+		return !local[n.Name] && p.mayConfirm(n) && maySucceed
+	})
+}
+
 // switchSystem returns the change that switches the cluster to the new system, and starts its primary in a new term.
 // The primary starts with a sync set of converted standbys, which have all earlier writes (S2).
 func (p *planner) switchSystem() *state.StateChange {
 	rec, u := p.Record, &p.upgrade
 	var set state.SyncSet
 	if k := failover.AllSyncCandidates(p.Topology(), rec.Primary).K; k > 0 && p.neededStandbys() > 0 {
-		set = state.SyncSet{K: k, Members: p.convertedCandidates()}
+		set = state.SyncSet{K: k, Members: p.Topology().SyncMembersAmong(rec.Primary, p.convertedCandidates())}
 	}
 	u.To.BinDir, u.Stage = p.Written.Postgres.BinDir, state.UpgradeKeep
 	p.params.Start = p.Observed.Nodes[rec.Primary].Report.Data.Checkpoint

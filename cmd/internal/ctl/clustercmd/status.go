@@ -24,8 +24,8 @@ func (a app) statusCommand() *cobra.Command {
 and anything that prevents the cluster from matching its spec.
 
 LAST SEEN is the time since the node's last report. SYNC shows whether commits
-wait for the standby (quorum) or not (async). Use -o json for stable,
-machine-readable output.
+wait for the standby (quorum) or not (async). IF LOST shows what would happen if
+a node, zone or site failed now. Use -o json for stable, machine-readable output.
 
 With --recursive, show one line for each cluster whose spec is under the given
 directory. ramctrl connects to the hosts in each spec, using a token from

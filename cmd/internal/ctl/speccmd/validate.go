@@ -2,11 +2,14 @@ package speccmd
 
 import (
 	"context"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
+	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec/hclspec"
 )
@@ -20,6 +23,7 @@ func (a app) validateCommand() *cobra.Command {
 		Long: `Check specs for all errors that can be detected without a cluster: invalid
 syntax, unknown names, wrong types, and settings that PostgreSQL or ram would
 reject. Each diagnostic gives the file, line and column, and suggests a fix.
+For a valid spec, show the outcome of the loss of each node, zone and site.
 
 Each PATH is a separate spec: a file, a directory of *.hcl files, or - for
 standard input. It defaults to --spec, RAM_SPEC or ./cluster.hcl, in that order.
@@ -60,6 +64,8 @@ type validatedSpec struct {
 	Cluster     string              `json:"cluster,omitempty"`
 	Digest      string              `json:"digest,omitempty"`
 	Diagnostics hclspec.Diagnostics `json:"diagnostics"`
+	// Survival is what a healthy cluster with this spec survives.
+	Survival failover.Survival `json:"survival,omitempty"`
 	// Error is set when the spec could not be read at all.
 	Error string `json:"error,omitempty"`
 }
@@ -117,6 +123,7 @@ func validated(s fleet.Spec) validatedSpec {
 	}
 	if s.Cluster != nil {
 		v.Valid, v.Cluster, v.Digest = true, s.Cluster.Name, s.Cluster.PublicDigest()
+		v.Survival = failover.SurvivalOf(s.Cluster.Topology())
 	}
 	return v
 }
@@ -140,6 +147,9 @@ func (a app) showValidation(result validation, summary bool) error {
 			a.Info("%s is valid, with %s: cluster %s.", v.Path, countDiagnostics(v.Diagnostics), v.Cluster)
 		case v.Valid && !summary:
 			a.Info("%s is valid: cluster %s.", v.Path, v.Cluster)
+		}
+		if len(v.Survival) > 0 && !summary {
+			a.Info("%s", strings.TrimSuffix(render.Survival(v.Survival, a.Style()), "\n"))
 		}
 	}
 	if summary {

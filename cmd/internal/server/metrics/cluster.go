@@ -46,6 +46,8 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 	set.Gauge("ramd_sync_standbys_replicating", "Standbys in the sync set that are replicating.",
 		float64(s.SyncStandbys.Replicating))
 	set.Flag("ramd_writes_wait", "1 if commits wait because too few standbys replicate or confirm them.", s.WritesWait != "")
+	set.Flag("ramd_single_zone", "1 if commits are stored in one zone, although the cluster is meant to survive its loss.",
+		s.SingleZone != "")
 	steps := map[state.StepState]int{}
 	if rec.Run != nil {
 		for _, step := range rec.Run.Steps {

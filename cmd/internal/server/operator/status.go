@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -28,7 +29,12 @@ type StatusService struct {
 
 // Status implements api.StatusService.
 func (s *StatusService) Status(context.Context) (status.Status, error) {
-	return s.statusNow(), nil
+	rec, obs := s.store.Record(), s.leader.Observed()
+	current := s.statusOf(rec, obs, s.raft())
+	if current.Raft.HasQuorum {
+		current.Survival = failover.SurvivalNow(rec, obs)
+	}
+	return current, nil
 }
 
 func (s *StatusService) statusOf(rec *state.Record, obs state.Observed, raft status.RaftStatus) status.Status {

@@ -15,6 +15,7 @@ cluster {
     parameters = merge({
       max_connections            = 200
       shared_buffers             = "1GB"
+      max_slot_wal_keep_size     = "32GB"
       log_min_duration_statement = "500ms"
     }, var.parameters)
   }

@@ -1,0 +1,178 @@
+package failover
+
+import (
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// This file computes a Survival. It has no rules for the choice of a primary or of a sync set: it removes the lost
+// nodes from the input of the functions that make those choices.
+
+// SurvivalOf returns what a healthy cluster with a valid spec survives. Each row assumes the worst case, that the
+// primary is among the lost nodes if any of them may be promoted.
+func SurvivalOf(t spec.Topology) Survival {
+	promotable := slices.DeleteFunc(spec.NodesByID(t.Cluster.Nodes), func(n spec.Node) bool { return !t.MayPromote(n) })
+	if len(promotable) == 0 {
+		return nil
+	}
+	rows, voters := domainsOf(t.Cluster), t.Voters()
+	// Most nodes of a large cluster are promotable non-voters, and those of one zone have the same outcome.
+	byZone := map[string]LossOutcome{}
+	for i, row := range rows {
+		at := slices.IndexFunc(promotable, func(n spec.Node) bool { return slices.Contains(row.Nodes, n.Name) })
+		primary := promotable[max(at, 0)]
+		ordinary := row.Kind == DomainNode && at >= 0 && !slices.Contains(voters, row.Name)
+		outcome, known := byZone[primary.Zone]
+		if !ordinary || !known {
+			outcome = healthyCluster(t, primary.Name).without(row.Nodes)
+		}
+		if ordinary {
+			byZone[primary.Zone] = outcome
+		}
+		rows[i].Outcome = outcome
+	}
+	return rows
+}
+
+// SurvivalNow returns what a cluster survives with its current primary, sync sets and failures. It returns nil unless
+// obs is that of a leader and the primary accepts writes.
+func SurvivalNow(rec *state.Record, obs state.Observed) Survival {
+	primary := obs.Nodes[rec.Primary]
+	writable := primary.Running() && !primary.Report.Server.Recovery
+	if rec.Spec == nil || len(obs.Raft) == 0 || !writable {
+		return nil
+	}
+	rows, now := domainsOf(rec.Spec), observedCluster(rec, obs)
+	for i, row := range rows {
+		rows[i].Outcome = now.without(row.Nodes)
+	}
+	return rows
+}
+
+// scenario is a cluster immediately before a loss.
+type scenario struct {
+	rec *state.Record
+	// in is the input of a failover in which every working standby has promised.
+	in state.FailoverInput
+	// voters is the number of all voters, and voting lists those that work.
+	voters int
+	voting []string
+	// disconnected are the standbys that receive no WAL.
+	disconnected []string
+}
+
+// healthyCluster returns a converged cluster with the given primary.
+func healthyCluster(t spec.Topology, primary string) scenario {
+	const lsn = pg.LSN(1) // any position other than zero, which means unknown
+	rec := &state.Record{Spec: t.Cluster, Primary: primary, Sync: state.SyncState{Current: AllSyncCandidates(t, primary)}}
+	s := scenario{rec: rec, in: inputIfLost(rec, state.Observed{}), voting: t.Voters()}
+	s.voters, s.in.OldPrimary.LSN = len(s.voting), lsn
+	for i := range s.in.Nodes {
+		n := &s.in.Nodes[i]
+		n.Reachable, n.Promised, n.Timeline, n.LSN = true, true, 1, lsn
+	}
+	return s
+}
+
+func observedCluster(rec *state.Record, obs state.Observed) scenario {
+	s := scenario{rec: rec, in: inputIfLost(rec, obs)}
+	for _, m := range obs.Raft {
+		if m.Voter {
+			s.voters++
+		}
+		if m.Voter && obs.Nodes[m.Name].Reachable {
+			s.voting = append(s.voting, m.Name)
+		}
+	}
+	// Nodes report at different times, so their own positions cannot be compared.
+	primary := obs.Nodes[rec.Primary].Report.Server
+	s.in.OldPrimary.LSN = primary.LSN
+	for i, n := range s.in.Nodes {
+		switch view := obs.Nodes[n.Node]; {
+		case !view.StreamingFrom(rec.Assignments[n.Node].Upstream()):
+			s.disconnected = append(s.disconnected, n.Node)
+		case syncQuorumActive(rec.Sync.All()):
+			s.in.Nodes[i].LSN = primary.LSN
+		default:
+			s.in.Nodes[i].LSN = primary.LSN - pg.LSN(state.Lag(n.Node, view.Report.Server, primary))
+		}
+	}
+	return s
+}
+
+// inputIfLost returns the input that ChoosePrimary will have if the primary's host is lost now.
+func inputIfLost(rec *state.Record, obs state.Observed) state.FailoverInput {
+	p := previewer{rec: rec, obs: obs, Preview: Preview{Kind: state.KindFailover, Primary: rec.Primary}}
+	in := p.expectedInput()
+	in.OldPrimary.Reachable, in.OldPrimary.Dead, in.OldPrimary.DataIntact = false, false, false
+	return in
+}
+
+// without returns the outcome of the loss of the named nodes.
+func (s scenario) without(lost []string) LossOutcome {
+	isLost := func(name string) bool { return slices.Contains(lost, name) }
+	s.voting = slices.DeleteFunc(slices.Clone(s.voting), isLost)
+	s.in.Nodes = slices.DeleteFunc(slices.Clone(s.in.Nodes), func(n state.Candidate) bool { return isLost(n.Node) })
+	if !isLost(s.rec.Primary) {
+		return LossOutcome{TakeoverNotNeeded, s.commitsOn(s.rec.Primary), LosesNothing}
+	}
+	decision, loss := chooseIfIntact(s.in).decision, LosesRecent
+	if enoughPromises(s.in) && decision.PossibleLoss == "" {
+		loss = LosesNothing
+	}
+	switch {
+	case !s.remains(func(n spec.Node) bool { return !n.Witness }):
+		return LossOutcome{TakeoverImpossible, CommitsStop, LosesAll}
+	case !s.remains(spec.Node.Promotable):
+		return LossOutcome{TakeoverImpossible, CommitsStop, loss}
+	case decision.Chosen == "", !s.hasMajority(), !s.failsOver():
+		return LossOutcome{TakeoverManual, CommitsStop, loss}
+	}
+	s.disconnected = nil // they get a new upstream
+	return LossOutcome{TakeoverAutomatic, s.commitsOn(decision.Chosen), loss}
+}
+
+func (s scenario) hasMajority() bool { return 2*len(s.voting) > s.voters }
+
+func (s scenario) failsOver() bool {
+	return s.rec.Spec.Failover.Automatic && s.rec.Pause == nil && s.rec.Admits(state.ToFailOver)
+}
+
+// remains reports whether a working standby matches.
+func (s scenario) remains(matches func(spec.Node) bool) bool {
+	return slices.ContainsFunc(s.in.Nodes, func(c state.Candidate) bool {
+		n, _ := s.rec.Spec.Node(c.Node)
+		return c.Promised && matches(n)
+	})
+}
+
+// commitsOn returns whether a primary can commit with the remaining nodes.
+func (s scenario) commitsOn(primary string) Commits {
+	t, r := s.rec.Topology(), s.rec.Spec.Replication
+	switch {
+	case !s.hasMajority(): // its lease expires
+		return CommitsStop
+	case r.Mode != spec.ModeQuorum, r.SyncStandbys == 0:
+		return CommitsContinue
+	}
+	works := map[string]bool{}
+	for _, n := range s.in.Nodes {
+		works[n.Node] = n.Promised && !s.rec.ReplicationSuspended(n.Node)
+	}
+	set, enough := SyncSetAmong(t, primary, func(name string) bool { return works[name] && !slices.Contains(s.disconnected, name) })
+	ifConnected, _ := SyncSetAmong(t, primary, func(name string) bool { return works[name] })
+	switch {
+	case !enough && r.OnStandbyLoss == spec.OnStandbyLossDegrade:
+		return CommitsDegraded
+	case !enough:
+		return CommitsStop
+	case !set.ConfinedToZone(t, primary):
+		return CommitsContinue
+	case ifConnected.ConfinedToZone(t, primary), MayStayInZone(s.rec):
+		return CommitsInOneZone
+	}
+	return CommitsStop
+}

@@ -1,0 +1,154 @@
+package failover
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// This file distinguishes a lost zone from a stalled link to it. "Zones" in ../DESIGN.md has the argument.
+
+// confirmLimit is how long a standby may leave WAL unconfirmed before that counts as evidence of its loss.
+const confirmLimit = time.Second
+
+// StandbyGone reports whether a standby has stopped confirming the WAL of a working primary because it has failed
+// itself. A standby that runs, but cannot reach the primary, is not gone. Nor is one that replicates without its ramd.
+func StandbyGone(rec *state.Record, obs state.Observed, node string) bool {
+	view := obs.Nodes[node]
+	if view.UnconfirmedFor <= confirmLimit || obs.Nodes[rec.Primary].NewlyWritable {
+		return false
+	}
+	return view.SinceReport >= max(state.FirstReportLimit, rec.Spec.Failover.Detect.Std()) || view.Reported && isDisabled(view.Report)
+}
+
+// isDisabled reports whether a node needs more than a start and a connection in order to replicate.
+func isDisabled(r state.Report) bool {
+	switch {
+	case r.Data.State != pg.DirCluster, r.Data.Rewinding:
+		return true
+	case r.Activity != nil && (r.Activity.Step == state.StepClone || r.Activity.Step == state.StepRewind):
+		return true
+	case r.Server.State == pg.ServerRunning:
+		return !r.Server.Recovery
+	case r.Server.State == pg.ServerUnresponsive, r.Server.State == pg.ServerUnknown:
+		return true
+	}
+	return r.Problem != nil || r.Data.WasPrimary()
+}
+
+// MayStayInZone reports whether standbys in the primary's zone may stand in although other zones are not known to be
+// lost: the spec prefers availability, or commits do not wait for another zone anyway.
+func MayStayInZone(rec *state.Record) bool {
+	return rec.Spec.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade ||
+		rec.Sync.Target().ConfinedToZone(rec.Topology(), rec.Primary)
+}
+
+// OtherZonesLost reports whether only the primary's zone has nodes that can confirm commits. A leader in that zone
+// cannot determine this, so the result is false until it has transferred the leadership.
+func OtherZonesLost(rec *state.Record, obs state.Observed) bool {
+	return otherZonesGone(rec, obs) && !MustLeaveZone(rec, obs)
+}
+
+func otherZonesGone(rec *state.Record, obs state.Observed) bool {
+	t := rec.Topology()
+	local := t.InZoneOf(rec.Primary)
+	return t.SurvivesZone() && !slices.ContainsFunc(t.Confirmers(rec.Primary), func(name string) bool {
+		return !local[name] && !rec.ReplicationSuspended(name) && !StandbyGone(rec, obs, name)
+	})
+}
+
+// MustLeaveZone reports whether commits wait for the transfer of the Raft leadership to BetterLeader.
+func MustLeaveZone(rec *state.Record, obs state.Observed) bool {
+	if rec.Spec == nil || MayStayInZone(rec) {
+		return false
+	}
+	local := rec.Topology().InZoneOf(rec.Primary)
+	if !local[obs.Leader] || !otherZonesGone(rec, obs) {
+		return false
+	}
+	better := BetterLeader(rec, obs)
+	return better != "" && !local[better]
+}
+
+// leaderRank orders the voters by their fitness as the Raft leader.
+type leaderRank int
+
+const (
+	onPrimaryHost leaderRank = iota
+	inPrimaryZone
+	apartFromPrimary
+	// apartFromData is a voter in a zone without promotable nodes. It sees both sides of a stalled link between the
+	// other zones, and remains when either is lost.
+	apartFromData
+)
+
+// BetterLeader returns the voter to which the leader should transfer the Raft leadership, or an empty string. If the
+// leader is lost together with the primary, the failover must wait for an election.
+func BetterLeader(rec *state.Record, obs state.Observed) string {
+	if rec.Spec == nil || rec.Primary == "" {
+		return ""
+	}
+	own := rankAsLeader(rec, obs.Leader)
+	var better []spec.Node
+	for _, m := range obs.Raft {
+		view := obs.Nodes[m.Name]
+		responds := view.Reachable && view.SinceReport < state.FirstReportLimit
+		if m.Voter && responds && rankAsLeader(rec, m.Name) > own {
+			if n, inSpec := rec.Spec.Node(m.Name); inSpec {
+				better = append(better, n)
+			}
+		}
+	}
+	if len(better) == 0 {
+		return ""
+	}
+	return slices.MinFunc(better, func(a, b spec.Node) int {
+		return cmp.Or(
+			highestFirst(rankAsLeader(rec, a.Name), rankAsLeader(rec, b.Name)),
+			trueFirst(a.Witness, b.Witness), // no primary will ever run on its host
+			cmp.Compare(a.Name, b.Name),
+		)
+	}).Name
+}
+
+func rankAsLeader(rec *state.Record, node string) leaderRank {
+	zone := rec.Topology().InZoneOf(node)
+	switch {
+	case node == rec.Primary:
+		return onPrimaryHost
+	case zone[rec.Primary]:
+		return inPrimaryZone
+	case len(zone) == 0, slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool { return zone[n.Name] && n.Promotable() }):
+		return apartFromPrimary
+	}
+	return apartFromData
+}
+
+// expectedElsewhere returns a standby outside the zone of the chosen node that has not promised, but shows no sign of
+// failure; or an empty string. A failover pushes an assignment to every node, so a node that works reports at once.
+func expectedElsewhere(rec *state.Record, obs state.Observed, in state.FailoverInput, chosen string) string {
+	t := topologyUnder(rec, chosen)
+	local, confirmers := t.InZoneOf(chosen), t.Confirmers(chosen)
+	for _, n := range in.Nodes {
+		if local[n.Node] || rec.ReplicationSuspended(n.Node) || !slices.Contains(confirmers, n.Node) {
+			continue
+		}
+		silent := in.WaitedFor >= promiseDelay && obs.Nodes[n.Node].SinceReport > rec.Spec.Failover.Detect.Std()
+		if n.Reachable && !n.Promised && !silent {
+			return n.Node
+		}
+	}
+	return ""
+}
+
+// topologyUnder returns the topology that applies once the named node is the primary.
+func topologyUnder(rec *state.Record, primary string) spec.Topology {
+	if n, inSpec := rec.Spec.Node(primary); inSpec {
+		return rec.Topology().InSite(n.Site)
+	}
+	return rec.Topology()
+}

@@ -1,0 +1,126 @@
+package failover_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/preview"
+	"github.com/ramhq/ram/reconcile/sim"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+const twoZones = "a(zone=x) b(zone=x) c(zone=y) d(zone=y) w(witness,zone=z)"
+
+// Node a is lost, and c and d have promised. Node b has not, and its report is not overdue yet.
+func TestZoneOfTheFirstSyncSet(t *testing.T) {
+	const ms = time.Millisecond
+	for _, rule := range []struct {
+		name           string
+		silent, waited time.Duration
+		want           string
+	}{
+		{"a silent node gets a moment to respond", 1500 * ms, 50 * ms, "wait"},
+		{"then the local standby stands in", 1500 * ms, 100 * ms, "1 of [d]"},
+		{"a node that reports is awaited", 200 * ms, 500 * ms, "wait"},
+		{"and commits still wait for its zone afterwards", 200 * ms, 1100 * ms, "1 of [a]"},
+	} {
+		s := newCluster(t, twoZones, "a silent 1m; c lsn 0/9000")
+		s.obs.Primary = state.PrimaryHealth{SinceContact: time.Minute, ProbesFailed: true}
+		b := s.obs.Nodes["b"]
+		s.next()
+		b.SinceReport = rule.silent
+		s.obs.Nodes["b"], s.obs.Primary.PromisesRequestedFor = b, rule.waited
+		got := "wait"
+		if complete := failover.Decide(s.rec, s.obs).Complete; complete != nil {
+			got = fmt.Sprintf("%d of %v", complete.Sync.K, complete.Sync.Members)
+		}
+		if got != rule.want {
+			t.Errorf("%s: got %s, want %s", rule.name, got, rule.want)
+		}
+	}
+}
+
+func TestZoneOfTheRaftLeader(t *testing.T) {
+	for _, rule := range []struct{ spec, seen, leader, want string }{
+		{"a b c", "", "a", "b"},
+		{"a b w(witness)", "", "a", "w"},
+		{"a b w(witness)", "", "b", ""},
+		{twoZones, "", "b", "w"},
+		{twoZones, "", "c", "w"},
+		{twoZones, "w silent", "b", "c"},
+		{twoZones, "", "w", ""},
+	} {
+		s := newCluster(t, rule.spec, rule.seen)
+		s.obs.Leader = rule.leader
+		if got := failover.BetterLeader(s.rec, s.obs); got != rule.want {
+			t.Errorf("%+v: got %q", rule, got)
+		}
+	}
+}
+
+func TestSurvivalOfADamagedCluster(t *testing.T) {
+	for _, rule := range []struct{ spec, seen, lost, want string }{
+		{twoZones, "", "x", "{automatic continue_in_one_zone none}"},
+		{twoZones, "w silent", "x", "{manual stop none}"},
+		{twoZones, "c stopped", "x", "{manual stop recent_commits}"},
+		{twoZones, "c idle; d idle", "w", "{not_needed stop none}"},
+		{"a b c", "c stopped", "b", "{not_needed stop none}"},
+		// A node that is never promoted confirms no commits, although it is in another zone.
+		{"a(zone=x) b(zone=x) c(zone=y) d(zone=z,priority=0)", "", "y", "{not_needed continue_in_one_zone none}"},
+	} {
+		s := newCluster(t, rule.spec, rule.seen)
+		rows := failover.SurvivalNow(s.rec, s.obs)
+		row := rows[slices.IndexFunc(rows, func(r failover.SurvivalRow) bool { return r.Name == rule.lost })]
+		if got := fmt.Sprint(row.Outcome); got != rule.want {
+			t.Errorf("%+v: got %s", rule, got)
+		}
+	}
+}
+
+func layoutOf(t testing.TB, text string) *spec.Cluster {
+	t.Helper()
+	c, err := sim.ParseSpec(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func TestSurvivalRegressionsWarnInOfflinePlans(t *testing.T) {
+	strong, weak := layoutOf(t, twoZones), layoutOf(t, twoZones+"; survive=node")
+	for _, rule := range []struct {
+		before, after *spec.Cluster
+		want          []string
+	}{
+		{weak, strong, []string{}},
+		{strong, weak, []string{"the cluster survives less than before: after the loss of zone x or y, " +
+			"failover is manual, commits stop, recent commits can be lost"}},
+	} {
+		plan, err := preview.Plan(rule.before, rule.after)
+		if diff := cmp.Diff(rule.want, plan.Warnings); err != nil || diff != "" || plan.Survival == nil {
+			t.Errorf("error %v, table %v, warnings (-want +got):\n%s", err, plan.Survival, diff)
+		}
+	}
+}
+
+func BenchmarkSurvival(b *testing.B) {
+	for _, size := range []int{3, 100} {
+		var nodes strings.Builder
+		for i := range size {
+			fmt.Fprintf(&nodes, "n%d(zone=z%d) ", i, i%3)
+		}
+		topology := layoutOf(b, nodes.String()).Topology()
+		b.Run(fmt.Sprint(size), func(b *testing.B) {
+			for b.Loop() {
+				failover.SurvivalOf(topology)
+			}
+		})
+	}
+}
