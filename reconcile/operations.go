@@ -103,11 +103,13 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 		if len(s.Settings) > 0 {
 			d.out.addSettingChanges(s.Node, s.Settings)
 		}
-		s = d.awaitLocks(s)
-		step := d.out.stepOf(s)
+		step := d.out.stepOf(d.awaitLocks(s))
 		begun := s.Change == nil && s.WaitingFor == "" && len(s.After) == 0
 		step.elective = op.Elective() && !begun
 		d.out.addStep(step)
+		if s.WaitingFor == "" && len(s.After) == 0 && !d.out.isDeferred(s.ID) {
+			d.reserveLocks(s.Change)
+		}
 	}
 	for _, b := range r.Blocked {
 		d.out.plan.Blocked = append(d.out.plan.Blocked, Blocker{
@@ -129,6 +131,7 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 		}
 		u.Kind, u.Summary = op.Kind, op.Summary
 	}
+	d.reserveLocks(r.Change)
 	if d.rec.AdmitUpdate(*r.Change.Operation) == nil {
 		d.out.plan.operationChanges = append(d.out.plan.operationChanges, *r.Change)
 	}
@@ -143,4 +146,11 @@ func (d *operationPlanner) awaitLocks(s operation.Step) operation.Step {
 		s.Change, s.WaitingFor = nil, conflict.Awaited
 	}
 	return s
+}
+
+// reserveLocks records the locks of the phase that a change enters, if any. The change may be nil.
+func (d *operationPlanner) reserveLocks(c *state.StateChange) {
+	if c != nil && c.Operation != nil {
+		d.out.plan.reserved = d.out.plan.reserved.With(c.Operation.Phase.Locks)
+	}
 }

@@ -46,7 +46,13 @@ type Plan struct {
 
 	// operationChanges are the state changes that operations make outside of any step. UpdateRun records them.
 	operationChanges []state.StateChange
+	// reserved are the locks of the phases that operations enter as soon as they are admitted.
+	reserved state.Locks
 }
+
+// Reserves reports whether a claim would delay the next phase of an operation. No scheduled job starts then, because a
+// series of them could delay that phase indefinitely.
+func (p Plan) Reserves(c state.Claim) bool { return p.reserved.Excludes(c) }
 
 // Base identifies the inputs of a plan. If they have changed by the time the plan is applied, the plan is rejected
 // (S10).

@@ -124,7 +124,7 @@ func (l *leadership) reconcile(ctx context.Context) {
 			return
 		}
 	}
-	if err := l.updateJob(ctx, rec, obs); err != nil {
+	if err := l.updateJob(ctx, rec, obs, plan); err != nil {
 		l.logError(ctx, "starting or ending a backup job", err)
 		return
 	}
@@ -162,12 +162,12 @@ func (l *leadership) writesWaitFor(rec *state.Record, obs state.Observed) time.D
 }
 
 // updateJob records the result of a backup job, or begins a job that is due.
-func (l *leadership) updateJob(ctx context.Context, rec *state.Record, obs state.Observed) error {
+func (l *leadership) updateJob(ctx context.Context, rec *state.Record, obs state.Observed, plan reconcile.Plan) error {
 	begin, end := backups.NextJob(rec, obs)
 	switch {
 	case end != nil:
 		return l.propose(ctx, state.Command{EndJob: end})
-	case begin != nil:
+	case begin != nil && !plan.Reserves(begin.Job.Claim()):
 		return l.propose(ctx, state.Command{BeginJob: begin})
 	}
 	return nil

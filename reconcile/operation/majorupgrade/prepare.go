@@ -272,9 +272,11 @@ func (p *planner) awaited() string {
 			return fmt.Sprintf("node %s to be healthy", n.Name)
 		}
 	}
-	switch {
+	switch conflict, locked := errors.AsType[*state.Conflict](rec.AdmitUpdate(*p.Enter(convert))); {
 	case p.Busy, !rec.Sync.Settled(), p.hasRemovedNodes():
 		return "the other changes to be complete"
+	case locked: // a rehearsal could expire again before the locks are free
+		return conflict.Awaited
 	case p.Observed.Postponed.Waits(p.Observed.Now):
 		return fmt.Sprintf("the retry at %s, because %s",
 			p.Observed.Postponed.Until.UTC().Format(time.RFC3339), p.Observed.Postponed.Reason)
