@@ -31,15 +31,16 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 		// always has the source node's files.
 		drift = slices.Concat(r.Drift, drift)
 	}
+	hasNext, hasTarget := current.Equal(next), current.Equal(target)
 	switch {
-	case !current.Equal(next) && view.Reachable && !d.primaryTakesWrites() && changesUpstream(current, next):
+	case !hasNext && view.Reachable && !d.primaryTakesWrites() && changesUpstream(current, next):
 		s.Reason = d.describeChanges(current, next)
 		s.WaitingFor = fmt.Sprintf("node %s to accept writes", d.primary.Name)
-	case !current.Equal(next):
+	case !hasNext:
 		s.Reason = d.describeChanges(current, next)
 		next.Serial = current.Serial + 1
 		s.change = &state.StateChange{Assignments: []state.Assignment{next}, Reverts: drift}
-	case !view.Reachable && current.Equal(target):
+	case !view.Reachable && hasTarget:
 		return
 	case !view.Reachable:
 		s.Reason = d.describeChanges(current, target)
@@ -62,9 +63,9 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 		// The step has no effect itself, but waits for the window together with the restart that it requires.
 		s.Reason, s.elective = d.describeChanges(current, inWindow), true
 		s.Disruption = d.effectOfStopping(n).Disruption()
-	case !current.Equal(target) && current.Equal(next) && d.targets.differsInTLS(next, target):
+	case !hasTarget && d.targets.differsInTLS(next, target):
 		s.Reason, s.WaitingFor = d.describeChanges(current, target), d.targets.tls.WaitingFor
-	case !current.Equal(target):
+	case !hasTarget:
 		s.Reason = d.describeChanges(current, target)
 		replay := d.awaitsReplay(n, target)
 		if replay {

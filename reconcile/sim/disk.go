@@ -2,7 +2,6 @@ package sim
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -143,14 +142,15 @@ func (d *disk) changeSlots(drop, create []string) {
 
 // reportedSlots returns the replication slots as pg_replication_slots would show them.
 func (d *disk) reportedSlots() []pg.Slot {
-	var slots []pg.Slot
-	for _, name := range slices.Sorted(maps.Keys(d.slots)) {
-		if s := d.slots[name]; s.lost {
+	slots := slices.Grow([]pg.Slot(nil), len(d.slots))
+	for name, s := range d.slots {
+		if s.lost {
 			slots = append(slots, pg.Slot{Name: name, WALStatus: "lost"})
 		} else {
 			slots = append(slots, pg.Slot{Name: name, RestartLSN: lsn(s.keeps), WALStatus: "reserved"})
 		}
 	}
+	slices.SortFunc(slots, func(a, b pg.Slot) int { return cmp.Compare(a.Name, b.Name) })
 	return slots
 }
 

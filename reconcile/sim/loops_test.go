@@ -55,6 +55,7 @@ type process struct {
 	leading       *leadership   // the leadership that Leader.Run is serving
 	stopLeading   context.CancelFunc
 	stopped       chan struct{} // closed when Leader.Run has returned
+	resumed       chan struct{} // closed when a suspension ends; nil unless a loop waits for that
 	primaryFailed bool          // the leader was woken by missing heartbeats
 }
 
@@ -138,6 +139,10 @@ func (l *realLoops) start(h *host) *process {
 
 // update notifies a ramd's loops of the events of the last tick. It reports whether the ramd has become the leader.
 func (p *process) update() (newLeader bool) {
+	if p.resumed != nil {
+		close(p.resumed)
+		p.resumed = nil
+	}
 	if p.server != nil && p.h.server == nil {
 		select {
 		case p.exited <- struct{}{}:
@@ -198,34 +203,33 @@ var (
 // pause sleeps for d, and longer while the ramd is suspended. The caller must hold mu, which is released during the
 // sleep.
 func (p *process) pause(ctx context.Context, d time.Duration) error {
+	p.mu.Unlock()
+	clock.Sleep(ctx, d)
+	return p.lock(ctx)
+}
+
+// lock locks the World for an action of this ramd, once that is not suspended. It holds mu even if it returns an error.
+func (p *process) lock(ctx context.Context) error {
 	for {
-		p.mu.Unlock()
-		awake := clock.Sleep(ctx, d)
 		p.mu.Lock()
 		switch {
-		case !awake:
+		case ctx.Err() != nil:
 			return ctx.Err()
 		case p.h.ramd != p.ramd:
 			return errExited
 		case p.h.responsive():
 			return nil
 		}
-		d = tick
+		if p.resumed == nil {
+			p.resumed = make(chan struct{})
+		}
+		resumed := p.resumed
+		p.mu.Unlock()
+		select {
+		case <-resumed:
+		case <-ctx.Done(): // also when the ramd exits
+		}
 	}
-}
-
-// lock locks the World for an action of this ramd. It holds mu even if it returns an error.
-func (p *process) lock(ctx context.Context) error {
-	p.mu.Lock()
-	switch {
-	case ctx.Err() != nil:
-		return ctx.Err()
-	case p.h.ramd != p.ramd:
-		return errExited
-	case p.h.responsive():
-		return nil
-	}
-	return p.pause(ctx, tick)
 }
 
 // call sends a request to a ramd, possibly this one, and runs handle there. The caller must not hold mu.

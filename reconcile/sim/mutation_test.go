@@ -163,6 +163,7 @@ func TestNothingIsFoundWithoutAMutation(t *testing.T) {
 
 // Partial failures lose no write when they are the only faults. The other tests mix them with many more faults.
 func TestPartialFailuresLoseNoWrite(t *testing.T) {
+	t.Parallel()
 	faults := []sim.Fault{sim.BackendDies, sim.ProbesFail, sim.PageDamaged, sim.IOErrors, sim.StartsSlowly}
 	faults = append(faults, replayFaults...)
 	for seed := range seeds(t, 40, 10) {
@@ -175,6 +176,7 @@ func TestPartialFailuresLoseNoWrite(t *testing.T) {
 // TestEveryMutationIsDetected uses these faults to expose a promotion that does not wait for replay. Without that
 // mutation, they must break no rule.
 func TestReplayLagAndDamageLoseNoWrite(t *testing.T) {
+	t.Parallel()
 	for seed := range seeds(t, 40, 10) {
 		text := []string{"a b c", "a b c d; k=2", "a b w(witness)"}[seed%3]
 		if err := findViolation(t, seed, text, sim.Mutation{}, replayFaults...); err != nil {
@@ -185,6 +187,7 @@ func TestReplayLagAndDamageLoseNoWrite(t *testing.T) {
 
 // Without the mutation that these faults expose, they break no rule.
 func TestRollbackOfOneHostLosesNoWrite(t *testing.T) {
+	t.Parallel()
 	for seed := range seeds(t, 80, 4) {
 		if err := findViolation(t, seed, clusters[seed%uint64(len(clusters))], sim.Mutation{}, rollbackFaults...); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)

@@ -53,7 +53,9 @@ func (w *World) reaches(from, to string) bool {
 }
 
 // connected reports whether packets can travel between two hosts in both directions.
-func (w *World) connected(a, b string) bool { return w.reaches(a, b) && w.reaches(b, a) }
+func (w *World) connected(a, b string) bool {
+	return w.reaches(a, b) && (a == b || !w.blocked[[2]string{b, a}])
+}
 
 // send sends a message, which may be lost, delayed or duplicated. During Rounds it arrives immediately.
 func (w *World) send(m message) {

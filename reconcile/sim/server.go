@@ -324,7 +324,7 @@ func (h *host) probeServer() pg.Server {
 	out := pg.Server{
 		State: pg.ServerRunning, Guarded: h.guard != nil, Recovery: s.recovery, Timeline: d.timeline(), LSN: lsn(d.flushed),
 		AllWALRead: s.recovery && s.walComplete, OldestWAL: lsn(d.oldest), Slots: d.reportedSlots(),
-		PendingRestart: slices.Clone(s.pendingRestart), Settings: map[string]string{}, Size: 1 << 20, Crashes: s.crashes,
+		PendingRestart: slices.Clone(s.pendingRestart), Size: 1 << 20, Crashes: s.crashes,
 	}
 	out.Binaries = h.binaries()
 	if s.recovery {
@@ -336,7 +336,9 @@ func (h *host) probeServer() pg.Server {
 	if len(d.history) > 1 && !s.recovery {
 		out.SwitchPoint = lsn(d.history[len(d.history)-1].at)
 	}
-	for _, name := range pgconf.WatchedSettings() {
+	watched := pgconf.WatchedSettings()
+	out.Settings = make(map[string]string, len(watched))
+	for _, name := range watched {
 		if v, ok := s.settings[name]; ok {
 			out.Settings[name] = v
 		}

@@ -313,6 +313,7 @@ func TestRevertingTheSpecNeverDiscardsWrites(t *testing.T) {
 }
 
 func TestRollbackSurvivesTheLossOfAnyHost(t *testing.T) {
+	t.Parallel()
 	for _, node := range []string{"", "a", "b", "c"} {
 		for seed := range seeds(t, 4, 8) {
 			w := inTrial(t, seed)

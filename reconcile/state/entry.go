@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -63,18 +64,9 @@ func EncodeEntry(rec *Record, cmd Command) ([]byte, error) {
 // error that wraps ErrUnknownFormat, the caller must not apply later entries. With any other error, such as
 // ErrSuperseded, the entry has no effect on any member.
 func ApplyEntry(rec *Record, text []byte) (*Record, error) {
-	var written struct {
-		Format int `json:"format"`
-	}
-	if err := json.Unmarshal(text, &written); err != nil {
-		return rec, fmt.Errorf("could not decode log entry: %w", err)
-	}
-	if err := CheckFormat(written.Format); err != nil {
+	e, err := decodeEntry(text)
+	if err != nil {
 		return rec, err
-	}
-	var e entry
-	if err := json.Unmarshal(text, &e); err != nil {
-		return rec, fmt.Errorf("%w: %w", ErrUnknownFormat, err)
 	}
 	if e.Base != rec.Version {
 		return rec, ErrSuperseded
@@ -86,4 +78,18 @@ func ApplyEntry(rec *Record, text []byte) (*Record, error) {
 	next := changed.Interface().(Record)
 	next.internLists()
 	return &next, nil
+}
+
+func decodeEntry(text []byte) (e entry, err error) {
+	if err = json.Unmarshal(text, &e); err == nil {
+		return e, CheckFormat(e.Format)
+	}
+	// Another format is the most likely cause.
+	var written struct {
+		Format int `json:"format"`
+	}
+	if err := json.Unmarshal(text, &written); err != nil {
+		return e, fmt.Errorf("could not decode log entry: %w", err)
+	}
+	return e, cmp.Or(CheckFormat(written.Format), fmt.Errorf("%w: %w", ErrUnknownFormat, err))
 }
