@@ -68,6 +68,14 @@ groups:
           summary: "Standby {{ $labels.node }} of cluster {{ $labels.cluster }} is {{ $value | humanizeDuration }} behind"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramreplicationlag
 
+      - alert: RamSiteLag
+        expr: max by (cluster, site) (ramd_site_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Site {{ $labels.site }} of cluster {{ $labels.cluster }} is {{ $value | humanizeDuration }} behind"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramsitelag
+
       - alert: RamPaused
         expr: max by (cluster) (ramd_paused) == 1
         for: 1h

@@ -21,6 +21,7 @@ tests:
       - { series: 'ramd_node_healthy{cluster="orders",peer="b"}', values: "1x130" }
       - { series: 'ramd_last_failover_timestamp_seconds{cluster="orders",kind="failover"}', values: "_x10 600x120" }
       - { series: 'ramd_postgresql_replication_lag_seconds{cluster="orders",node="b"}', values: "59x9 61x120" }
+      - { series: 'ramd_site_lag_seconds{cluster="orders",site="west"}', values: "59x9 61x120" }
       - { series: 'ramd_node_reported_drift{cluster="orders",peer="b"}', values: "0x9 1x120" }
       - { series: 'ramd_paused{cluster="orders",node="b"}', values: "0x9 1x120" }
       - { series: 'ramd_archive_backlog_seconds{cluster="orders",node="b"}', values: "299x9 301x120" }
@@ -63,6 +64,7 @@ tests:
           - { labels: '{alertname="RamdUnreachable"}', value: 1 }
           - { labels: '{alertname="RamNodeUnhealthy"}', value: 1 }
           - { labels: '{alertname="RamReplicationLag"}', value: 1 }
+          - { labels: '{alertname="RamSiteLag"}', value: 1 }
           - { labels: '{alertname="RamPaused"}', value: 1 }
           - { labels: '{alertname="RamDrift"}', value: 1 }
           - { labels: '{alertname="RamArchiveBehind"}', value: 1 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 func TestWhenAStandbyMayFetchArchivedWAL(t *testing.T) {
@@ -42,3 +43,14 @@ func TestWhenAStandbyMayFetchArchivedWAL(t *testing.T) {
 }
 
 const fetchDelay = time.Second
+
+func TestADelayedStandbyFetchesWALOnlyWithoutABacklog(t *testing.T) {
+	a, host := assigned(state.RoleStandby), hostWith(t, state.RoleStandby, "idle")
+	a.Delay, host.Server.AllWALRead = spec.Duration(time.Hour), true
+	for _, backlog := range []bool{true, false} {
+		host.Server.ReplayPending = backlog
+		if got := nodeplan.MayFetchWAL(a, host, time.Hour); got == backlog {
+			t.Errorf("MayFetchWAL = %v with ReplayPending = %v", got, backlog)
+		}
+	}
+}

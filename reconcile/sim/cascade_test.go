@@ -66,6 +66,33 @@ func TestCascadeOutlivesTheRamdOfItsUpstream(t *testing.T) {
 	}
 }
 
+func TestCascadedStandbyConfirmsCommitsWhileNoOtherCan(t *testing.T) {
+	for _, nodes := range []string{"a b c(upstream=b)", "a b c(upstream=d) d(priority=0)"} {
+		w := newConverged(t, 1, nodes)
+		w.crashHost(w.byName["b"])
+		w.runUntil(t, "a commits", w.commitsOn("a"))
+		w.recoverWithoutClones(t)
+		if !w.Record.Assignments["c"].Cascaded() {
+			t.Errorf("%s: c has not returned to its upstream", nodes)
+		}
+	}
+}
+
+func TestCascadeBypassesAnUpstreamThatRejectsIt(t *testing.T) {
+	w := newConverged(t, 1, "a b c d(upstream=c)")
+	w.byName["c"].server.hba = ""
+	w.byName["d"].terminateReceiver()
+	w.awaitTree(t, "a>d")
+	if err := w.Run(1000, 0); err != nil {
+		t.Fatal(err)
+	}
+	if follow := w.Record.Assignments["d"].Duty.Follow; follow.Bypassed != "c" || follow.Upstream.Node != "a" {
+		t.Fatalf("d has returned at once\n%s", w.Transcript(40))
+	}
+	w.byName["c"].server.reload(w.byName["c"].disk.files)
+	w.awaitTree(t, "c>d")
+}
+
 func TestCascadeIsReversedWithoutACycle(t *testing.T) {
 	for seed := range uint64(5) {
 		w := newConverged(t, seed, "a b c d(upstream=c) e(upstream=d)")

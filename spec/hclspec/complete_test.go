@@ -28,6 +28,9 @@ func TestEveryFieldIsAnAttribute(t *testing.T) {
 	overHTTPS, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-source-tags.txtar").sources[0].Text)
 	maps.Copy(shown, overHTTPS)
 	generated := generatedAttributes(t)
+	// Logical slots exclude cascading standbys.
+	cascade, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-cascade.txtar").sources[0].Text)
+	maps.Copy(shown, cascade)
 	comments := specComments(t)
 	for _, f := range specFields() {
 		path := f.path()

@@ -175,7 +175,7 @@ func (d *deployment) primary() string {
 const streamingStandbys = `SELECT count(DISTINCT client_addr) FROM pg_stat_replication
 	WHERE state = 'streaming' AND replay_lsn IS NOT NULL AND reply_time > $1`
 
-// awaitStandbys waits until all other nodes stream from the primary, and have replied to it after since. It queries
+// awaitStandbys waits until all direct standbys stream from the primary, and have replied to it after since. It queries
 // PostgreSQL and not the manager, so that the condition is the same for all contenders.
 func (d *deployment) awaitStandbys(since time.Time) {
 	var conn *pgx.Conn // reused, because logins would take CPU time from the recovery
@@ -194,6 +194,6 @@ func (d *deployment) awaitStandbys(since time.Time) {
 		}
 		var standbys int
 		err := conn.QueryRow(ctx, streamingStandbys, since).Scan(&standbys)
-		return err == nil && standbys == len(d.Nodes())-1
+		return err == nil && standbys == len(d.Nodes())-1-d.cascaded
 	})
 }

@@ -28,6 +28,12 @@ type deployment struct {
 	// manager and backups are nil if the contender has none.
 	manager manager
 	backups backupTool
+	// nodeLines holds additional lines for the node blocks of ram's spec, by node.
+	nodeLines map[string]string
+	// wan is nil if all hosts are near each other.
+	wan *faults.WAN
+	// cascaded is the number of standbys that do not stream from the primary.
+	cascaded int
 	// changes counts the calls of changePages.
 	changes int
 }

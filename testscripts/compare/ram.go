@@ -40,7 +40,7 @@ func (r ramCluster) form(blocks string) string {
 	}
 	b.WriteString("}\n}\n")
 	for _, node := range r.Nodes() {
-		fmt.Fprintf(&b, "node %q {\nhost = %q\n}\n", node, r.Host(node))
+		fmt.Fprintf(&b, "node %q {\nhost = %q\n%s\n}\n", node, r.Host(node), r.nodeLines[node])
 	}
 	r.SetSpec(b.String() + blocks + "}\n")
 	r.Form()

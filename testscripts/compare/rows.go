@@ -90,7 +90,7 @@ var (
 )
 
 // contenders lists the contenders in the order of their turns.
-var contenders = []*contender{unmanaged, ram, patroniDefault, patroniFastest, ramBackup, pgBackRest}
+var contenders = []*contender{unmanaged, ram, patroniDefault, patroniFastest, ramSites, ramDistant, ramBackup, pgBackRest}
 
 // The keys of a sample.
 const (
@@ -113,6 +113,8 @@ var sections = []section{
 		metrics:    []metric{{name: throughputMetric, title: "Transactions per second", unit: "tps"}},
 		rows:       []row{{"throughput", "pgbench", (*deployment).measureThroughput}},
 	},
+	siteLatencySection,
+	siteTrafficSection,
 	{
 		title: "Faults",
 		method: "A client on a separate host commits every 5 ms through a connection string that lists all nodes. Its " +
@@ -152,6 +154,7 @@ var sections = []section{
 			}.rows(),
 		),
 	},
+	siteSwapSection,
 	{
 		title: "Backup and restore",
 		method: "Whole commands are timed on one server that archives its WAL. The repository is an unencrypted directory " +

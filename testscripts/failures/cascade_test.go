@@ -2,6 +2,7 @@ package failures
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -82,8 +83,13 @@ func TestDelayedStandby(t *testing.T) {
 
 	c.Part("it is not promoted, and serves no balanced reads", func(t *testing.T) {
 		checkDelayed(t)
-		c.CtlFails([]string{"node c is a delayed standby"}, "switchover", "--to", "c", "--auto-approve")
-		if b, late := c.Get("b", "/replica", nil), c.Get("c", "/replica", nil); b != nil || late == nil {
+		if r := c.Ctl("switchover", "--to", "c", "--auto-approve"); !strings.Contains(r.String(), "c is a delayed standby") {
+			t.Errorf("the switchover was not rejected for the delay: %s", r)
+		}
+		check := func(node string) error {
+			return cluster.Request(t.Context(), http.DefaultClient, "", http.MethodGet, "http://"+c.Addr(node)+"/replica", nil, nil)
+		}
+		if b, late := check("b"), check("c"); b != nil || late == nil {
 			t.Errorf("the health check returned %v on b, and %v on c", b, late)
 		}
 	})
