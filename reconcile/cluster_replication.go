@@ -38,8 +38,8 @@ func (d *cluster) diverged(node string) bool {
 		s.Timeline >= up.Timeline || s.Receiver.Streaming() {
 		return false
 	}
-	if current.Delay != 0 && view.Report.NotStreamingFor <= state.StreamLossLimit {
-		return false // a rewind would end its delay, so it first replays its WAL and tries to connect
+	if current.AwaitsDelay(s) {
+		return false // a rewind would end its delay, so it first replays its WAL
 	}
 	// If the standby is more than one timeline behind, the end of its timeline is unknown here. pg_rewind finds it.
 	unknown := s.Timeline+1 < up.Timeline && view.HasApplied(current) && view.Freshness(current) == state.Current &&

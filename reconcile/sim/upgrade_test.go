@@ -104,7 +104,7 @@ func retry(rec *state.Record, _ state.Observed) (state.StateChange, error) {
 
 var upgradeLayouts = []string{
 	"a", "a b", "a b w(witness)", "a b c", "a b c; async", "a b c d e; k=2", "a b c(priority=0)",
-	"a b c d(upstream=c,priority=0) e(delay=2s)",
+	"a b c d(upstream=c,priority=0) e(delay=200ms)",
 }
 
 func TestTwoUpgradesInARowCloneNoNode(t *testing.T) {

@@ -55,12 +55,6 @@ func (d generator) cluster() *spec.Cluster {
 	if d.chance() {
 		c.Slots = []spec.Slot{{Name: "barman"}, {Name: "debezium_1", Plugin: "pgoutput", Database: "app"}}
 	}
-	if len(c.Slots) == 0 && d.chance() {
-		late := spec.NewNode("late", 1000)
-		late.Host, late.Site, late.Upstream = "late.example.org", c.Nodes[0].Site, c.Nodes[0].Name
-		late.Priority, late.Delay = 0, spec.Duration(time.Hour)
-		c.Nodes = append(c.Nodes, late)
-	}
 	if d.chance() {
 		d.objects(c)
 	}
@@ -115,6 +109,12 @@ func (d generator) cluster() *spec.Cluster {
 	c.Protect = pick(d, []string{}, []string{"data"}, []string{"data", "backups"})
 	c.ReleaseTo = pick(d, "", spec.ReleaseToService)
 	d.backups(c)
+	if len(c.Slots) == 0 && d.chance() {
+		late := spec.NewNode("late", 1000)
+		late.Host, late.Site, late.Upstream = "late.example.org", c.Nodes[0].Site, c.Nodes[0].Name
+		late.Priority, late.Delay = 0, spec.Duration(time.Hour)
+		c.Nodes = append(c.Nodes, late)
+	}
 	return c
 }
 

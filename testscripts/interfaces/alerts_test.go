@@ -50,6 +50,7 @@ func TestAlertsAndDashboard(t *testing.T) {
 	_, repository := cluster.EmptyRepository(t)
 	s, r := cluster.ThreeNodes.WithBackups(cluster.RepositoryAt(repository)), cluster.NewReceiver(t)
 	r.Up = true
+	s.Node = map[string]string{"a": `site = "east"`, "b": `site = "east"`, "c": `site = "east"`} // for its metrics
 	s.Cluster += cluster.WithPoolers.Cluster + r.Block()
 	repo := gittest.New(t) // the metrics of a Git source exist only if the cluster has one
 	g := &cluster.GitCluster{
