@@ -127,7 +127,7 @@ func clearMarkers(as sysuser.User, dir string) error {
 
 // Push archives a file in pg_wal, given by its base name, and returns nil once the file is durable in the repository.
 // Before uploading, it verifies that the file belongs to this system and that its content matches its name. Backup
-// history files are accepted but not stored.
+// history files, and timeline history files without entries, are accepted but not stored.
 //
 // Depending on the node's role, Push may return ErrNotYetArchived, ErrNoRole or ErrStopping. It returns
 // ErrContentMismatch if the repository has a conflicting file, and ErrClosed once Run has stopped. After an error the
@@ -137,7 +137,7 @@ func (a *Archiver) Push(ctx context.Context, file string) error {
 	if err != nil {
 		return err
 	}
-	if f.Kind == pg.BackupHistoryFile {
+	if f.Kind == pg.BackupHistoryFile || a.onlyReserves(f) {
 		return nil
 	}
 	err = a.push(ctx, file)

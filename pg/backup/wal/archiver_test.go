@@ -247,6 +247,16 @@ func TestStandbyConfirmsOnlyStoredFiles(t *testing.T) {
 	}
 }
 
+func TestReservedTimelinesAreNeitherAwaitedNorStored(t *testing.T) {
+	for _, role := range []Role{Standby, Primary} {
+		b := newTestArchiver(t, role)
+		b.write(t, "00000002.history", []byte("# reserved\n"))
+		if err := b.Push(t.Context(), "00000002.history"); err != nil || len(names(t, b.repo, "wal/")) > 0 {
+			t.Errorf("role %v: %v; the repository has %v", role, err, names(t, b.repo, "wal/"))
+		}
+	}
+}
+
 func TestPromotedStandbyUploadsImmediately(t *testing.T) {
 	b := newTestArchiver(t, Standby, func(c *ArchiverConfig) { c.Wait = time.Hour })
 	b.put(t, segmentFile(3), 1)

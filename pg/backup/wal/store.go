@@ -19,7 +19,7 @@ import (
 // store verifies that the content of a file in pg_wal matches its name, and stores it durably in the repository.
 func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 	name, err := pg.ParseWALFile(file)
-	if err != nil {
+	if err != nil || a.onlyReserves(name) {
 		return err
 	}
 	object, err := backup.WALName(file)
@@ -50,6 +50,23 @@ func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 		}
 		return r.checkOwner(ctx) // confirms that the repository was still mounted when the file was written
 	})
+}
+
+// onlyReserves reports whether a file in pg_wal is a history file without entries, which reserves a skipped timeline.
+// Standbys receive such files from their upstream and try to archive them, although the primary never does. The
+// repository may have the real history of that timeline, from the server that it was left to.
+func (a *Archiver) onlyReserves(f pg.WALFile) bool {
+	if f.Kind != pg.TimelineHistoryFile {
+		return false
+	}
+	name := f.Timeline.HistoryFileName()
+	file, err := a.cfg.User.OpenRegular(filepath.Join(a.cfg.Dir(), name))
+	if err != nil {
+		return false
+	}
+	text, readErr := historyText(name, file)
+	_, known, err := ParseClusterHistory(f.Timeline, text)
+	return readErr == nil && err == nil && !known
 }
 
 // errNotAuthentic indicates that an object was stored by an earlier version of ram or by a writer without the key.
