@@ -95,7 +95,7 @@ type memberSlot struct{ node, slot string }
 // collectSlots sets slots and absentSlots.
 func (d *assigner) collectSlots() {
 	for _, n := range d.nodes {
-		if !n.Witness && d.isMember(n.Name) {
+		if !n.Witness && d.isMember(n.Name) && !d.slotFillsDisk(n.Name) {
 			d.slots = append(d.slots, memberSlot{n.Name, pg.SlotName(n.Name)})
 		}
 	}
@@ -114,6 +114,25 @@ func (d *assigner) collectSlots() {
 		}
 	}
 	slices.SortFunc(d.slots, func(a, b memberSlot) int { return strings.Compare(a.slot, b.slot) })
+}
+
+// slotFillsDisk reports whether the unused slot of a node in a passive site endangers the active site: it retains more
+// WAL than a node that is low on disk space has left. The slot is then dropped, and created again at the current
+// position. The node later catches up from the archive, or is cloned.
+func (d *assigner) slotFillsDisk(node string) bool {
+	if !d.rec.Passive(node) {
+		return false
+	}
+	primary := d.obs.Nodes[d.primary.Name].Report.Server
+	slot, found := slotOf(primary, node)
+	if !found || slot.Active || slot.RestartLSN == 0 {
+		return false
+	}
+	tooSmall := func(f state.FileSystem) bool { return f.Free < slot.RestartLSN.Behind(primary.LSN) }
+	return slices.ContainsFunc(d.desired.SiteNodes(d.primary.Site), func(n spec.Node) bool {
+		r := d.obs.Nodes[n.Name].Report
+		return r.LowDiskSpace() && slices.ContainsFunc(r.FileSystems, tooSmall)
+	})
 }
 
 // slotsFor returns the replication slots of a node. Every possible upstream has one for each other member with data.

@@ -21,6 +21,11 @@ func (d *restartPlanner) isGone(name string) bool {
 		d.obs.Nodes[d.primary.Name].Running() && view.NotSentWALFor >= goneAfter
 }
 
+// restartsWithout reports whether node may restart although the standby absent is unavailable.
+func (d *restartPlanner) restartsWithout(node, absent string) bool {
+	return d.isGone(absent) && (d.rec.Passive(absent) || d.enoughStandbysWithout(node))
+}
+
 // enoughStandbysWithout reports whether enough promotable standbys would stream while node restarts: as many as commits
 // wait for, and at least one.
 func (d *restartPlanner) enoughStandbysWithout(node string) bool {

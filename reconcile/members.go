@@ -56,6 +56,9 @@ func (d *memberPlanner) planVote(node string, vote bool) {
 	if d.topology().SpreadsVoters() {
 		s.Reason = "the nodes with the lowest IDs vote, but no zone may have half of the votes"
 	}
+	if site := d.topology().ActiveSite; site != "" {
+		s.Reason = "the voters are chosen in the active site " + site
+	}
 	switch {
 	case !vote:
 		s.Summary = fmt.Sprintf("make node %s a non-voter of the Raft group", node)

@@ -59,7 +59,7 @@ func (d *restartPlanner) standbysNotReady(target state.Assignment) bool {
 	for _, n := range d.nodes {
 		current := d.rec.Assignments[n.Name]
 		if current.Role() != state.RoleStandby || n.Name == d.primary.Name ||
-			d.isGone(n.Name) && d.enoughStandbysWithout(d.primary.Name) {
+			d.restartsWithout(d.primary.Name, n.Name) {
 			continue // a lost standby receives its settings before it starts
 		}
 		view := d.obs.Nodes[n.Name]

@@ -53,6 +53,9 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 	} else if rec.Primary != "" && primary.Witness {
 		reject(state.CodeSwitchoverRequired, rec.Primary, "node %s is the primary and cannot become a witness", rec.Primary)
 	}
+	if reason := siteRejection(rec, desired); reason != "" {
+		reject(state.CodeSwitchoverRequired, rec.Primary, "%s", reason)
+	}
 	if short := tooFewSyncCandidates(rec, desired); short != "" {
 		reject(state.CodeTooFewStandbys, "", "%s", short)
 	}
@@ -77,6 +80,22 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 		}
 	}
 	return append(rejected, revertedRenames(rec, desired)...)
+}
+
+// siteRejection returns the reason to reject a spec that swaps the sites by moving the primary into a passive one, or an
+// empty string. Sites can be introduced, renamed, merged and removed.
+func siteRejection(rec *state.Record, desired *spec.Cluster) string {
+	next := rec.TopologyOf(desired)
+	if rec.ActiveSite == "" || rec.SystemID == 0 || next.ActiveSite == rec.ActiveSite {
+		return ""
+	}
+	activates := func(n spec.Node) bool { return rec.Passive(n.Name) && !next.Passive(n) }
+	deactivates := func(n spec.Node) bool { return !rec.Passive(n.Name) && next.Passive(n) }
+	if !slices.ContainsFunc(desired.Nodes, activates) || !slices.ContainsFunc(desired.Nodes, deactivates) {
+		return ""
+	}
+	return fmt.Sprintf("the primary cannot move to the passive site %s by a change of the spec: use ramctrl switchover "+
+		"--site %[1]s, or first make another node the primary", next.ActiveSite)
 }
 
 // checkSlotChanges returns why the slots cannot change from before to after, or an empty string.
@@ -130,6 +149,10 @@ func tooFewSyncCandidates(rec *state.Record, desired *spec.Cluster) string {
 	}
 	if k <= possible {
 		return ""
+	}
+	if site := rec.TopologyOf(desired).ActiveSite; site != "" {
+		return fmt.Sprintf("replication.sync_standbys is %d, but only %s in the active site %s can confirm commits: add "+
+			`nodes to it, lower sync_standbys, or write mode = "async"`, k, state.Count(max(possible, 0), "standby"), site)
 	}
 	return fmt.Sprintf("replication.sync_standbys is %d, but only %s can become primary (nodes with priority 0 do "+
 		"not count): lower sync_standbys, raise a priority, or add nodes", k, state.Count(possible, "standby"))

@@ -182,7 +182,7 @@ func (d *restartPlanner) anotherRestarting(node string) string {
 // empty string.
 func (d *restartPlanner) firstToAwait(names []string, node string) string {
 	for _, name := range names {
-		if name != node && !(d.isGone(name) && d.enoughStandbysWithout(node)) {
+		if name != node && !d.restartsWithout(node, name) {
 			return name
 		}
 	}

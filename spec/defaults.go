@@ -89,7 +89,13 @@ func (c *Cluster) Standbys() int { return c.countStandbys(func(n Node) bool { re
 
 // MaxSyncStandbys returns the upper bound of SyncStandbys: the number of promotable standbys. Commits do not wait for
 // standbys that cannot be promoted, because a write that only such standbys had received would be lost in a failover.
-func (c *Cluster) MaxSyncStandbys() int { return c.countStandbys(Node.Promotable) }
+// With sites, it is the number in the site that has the most.
+func (c *Cluster) MaxSyncStandbys() (most int) {
+	for _, site := range append(c.Sites(), "") {
+		most = max(most, c.countStandbys(c.Topology().InSite(site).MayPromote))
+	}
+	return most
+}
 
 // countStandbys returns the number of matching nodes, less one for the primary.
 func (c *Cluster) countStandbys(matches func(Node) bool) int {

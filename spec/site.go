@@ -36,3 +36,26 @@ func (t Topology) InSite(site string) Topology {
 	t.ActiveSite = site
 	return t
 }
+
+// Under returns the topology that applies while the named node is the primary.
+func (t Topology) Under(primary string) Topology {
+	if t.ActiveSite == "" {
+		return t
+	}
+	if n, inSpec := t.Cluster.Node(primary); inSpec {
+		return t.InSite(n.Site)
+	}
+	return t
+}
+
+// LacksSyncStandbys reports whether the site of a node has too few standbys to confirm that node's commits.
+func (t Topology) LacksSyncStandbys(primary string) bool {
+	t, standbys := t.Under(primary), 0
+	for _, n := range t.Cluster.Nodes {
+		if t.MayConfirm(n, primary) {
+			standbys++
+		}
+	}
+	r := t.Cluster.Replication
+	return r.Mode == ModeQuorum && standbys < r.SyncStandbys
+}

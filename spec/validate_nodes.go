@@ -26,6 +26,7 @@ func (c *Cluster) validateNodes(p *problems) {
 		taken.claimAddresses(p, paths[i], n)
 		taken.claimDataDir(p, paths[i], n)
 	}
+	c.validateSites(p, paths)
 	c.validateVoters(p, paths)
 }
 
@@ -84,7 +85,7 @@ func validateWitness(p *problems, at string, n Node) {
 func (c *Cluster) validateVoters(p *problems, paths []string) {
 	voters := c.Topology().Voters()
 	for i, n := range c.Nodes {
-		if n.Witness && !slices.Contains(voters, n.Name) {
+		if n.Witness && !slices.Contains(c.Topology().InSite(n.Site).Voters(), n.Name) {
 			p.warnf(paths[i]+".witness", fmt.Sprintf("move it among the first %d nodes (by id, where ids are written), or remove it", MaxVoters),
 				"witness %q does not vote: only the first %d nodes do", n.Name, MaxVoters)
 		}

@@ -273,7 +273,7 @@ func SourceNode(rec *state.Record, obs state.Observed, from string) (node, note 
 func freshestStandby(rec *state.Record, obs state.Observed) string {
 	best, behind := "", pg.Bytes(0)
 	primary := obs.Nodes[rec.Primary].Report.Server
-	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
+	for _, n := range rec.Spec.SiteNodes(rec.ActiveSite) {
 		v := obs.Nodes[n.Name]
 		if n.Witness || n.Delay != 0 || n.Name == rec.Primary || !v.StreamingFrom(rec.Assignments[n.Name].Upstream()) {
 			continue
@@ -298,7 +298,7 @@ func verifyNodeExcept(rec *state.Record, obs state.Observed, b state.CatalogBack
 		free pg.Bytes
 	}
 	var list []candidate
-	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
+	for _, n := range rec.Spec.SiteNodes(rec.ActiveSite) {
 		v := obs.Nodes[n.Name]
 		if n.Witness || !v.Reachable || v.Report.FreeSpace < neededSpace(b.Size) {
 			continue

@@ -65,7 +65,7 @@ func detachAssignments(rec *state.Record, term uint64, f state.Failover) []state
 		var replay state.Replay
 		if rec.Spec != nil {
 			n, inSpec := rec.Spec.Node(name)
-			replay.Finish = inSpec && rec.Topology().MayPromote(n)
+			replay.Finish = inSpec && (rec.Topology().MayPromote(n) || rec.Topology().Under(f.Target).MayPromote(n))
 		}
 		a.Serial++
 		a.Term, a.Duty = term, state.Detach(replay)

@@ -17,7 +17,7 @@ import (
 //  2. a node whose WAL is not damaged; if writes may be lost anyway, this ranks after the LSN
 //  3. the higher timeline
 //  4. the higher LSN
-//  5. the node that the operator requested
+//  5. the node that the operator requested, and then a node in the active site
 //  6. a node that is not unfit (see state.UnfitNodes)
 //  7. a node whose replay is not stuck
 //  8. a node other than the old primary, which was chosen last time but was not promoted
@@ -47,6 +47,8 @@ func chooseIfIntact(in state.FailoverInput) *chooser {
 	c.decision = state.Decision{Format: state.FailoverFormat, Term: in.Term}
 	awaited := c.storageWaitReason()
 	switch {
+	case in.Site != "":
+		c.chooseInTakeover()
 	case c.targetIsManuallyPromoted():
 		c.chooseManuallyPromoted()
 	case awaited != "":
@@ -93,6 +95,7 @@ func (c *chooser) compare(a, b state.Candidate) int {
 		highestFirst(a.LSN, b.LSN),
 		trueFirst(!a.Damaged(), !b.Damaged()),
 		trueFirst(a.Node == c.in.Target, b.Node == c.in.Target),
+		trueFirst(!a.Passive, !b.Passive),
 		trueFirst(a.Unfit == "", b.Unfit == ""),
 		trueFirst(a.Replay == "", b.Replay == ""),
 		trueFirst(a.Node != old.Node, b.Node != old.Node),
@@ -131,7 +134,7 @@ func syncQuorumActive(sets []state.SyncSet) bool {
 // expectsPromises reports whether a reachable node may still promise before the timeout.
 func (c *chooser) expectsPromises() bool {
 	return c.in.WaitedFor < c.in.WaitLimit &&
-		slices.ContainsFunc(c.in.Nodes, func(n state.Candidate) bool { return n.Reachable && !n.Promised })
+		slices.ContainsFunc(c.in.Nodes, func(n state.Candidate) bool { return n.Reachable && !n.Promised && !isBystander(n) })
 }
 
 // promisedTarget returns the node that the operator requested, if it has promised and is eligible.

@@ -163,7 +163,9 @@ func renewPermit(rec *state.Record, obs state.Observed) NextAction {
 }
 
 func anyAwaitingFirstReport(rec *state.Record, obs state.Observed) bool {
-	return slices.ContainsFunc(dataNodes(rec), func(n spec.Node) bool { return awaitingFirstReport(rec, obs, n.Name) })
+	return slices.ContainsFunc(dataNodes(rec), func(n spec.Node) bool {
+		return !rec.Passive(n.Name) && awaitingFirstReport(rec, obs, n.Name)
+	})
 }
 
 // hasIntactData reports whether the primary has a data directory of the cluster.
@@ -211,7 +213,7 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 		view := obs.Nodes[n.Name]
 		server, data := view.Report.Server, view.Report.Data
 		candidate := state.Candidate{
-			Node: n.Name, Priority: n.Priority, Timeline: server.Timeline, LSN: server.LSN,
+			Node: n.Name, Priority: priorityOf(rec, n), Timeline: server.Timeline, LSN: server.LSN,
 			NeedsRewind: needsRewind(rec, view), CatchingUp: rec.Assignments[n.Name].Data.CatchingUp(),
 			ManualPromotion: view.Report.ManualPromotion != nil,
 		}

@@ -39,6 +39,8 @@ func (c *chooser) candidateReason(n state.Candidate) string {
 		return "it was promoted manually, and is chosen only if an operator names it and accepts data loss"
 	case n.NeedsRewind:
 		return "it is a previous primary and must be rewound first"
+	case isBystander(n):
+		return "it is in a passive site, and was not requested"
 	case n.Priority == 0:
 		return n.WhyNeverChosen() + ", so it is never promoted"
 	case n.Replay == state.ReplayStuckAgain:

@@ -39,6 +39,9 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 			in.Nodes = append(in.Nodes, candidateOf(rec, obs, n))
 		}
 	}
+	if f.Site != "" {
+		restrictToSite(rec, &in)
+	}
 	return in
 }
 
@@ -46,7 +49,8 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	view, assigned := obs.Nodes[n.Name], rec.Assignments[n.Name]
 	r := view.Report
 	c := state.Candidate{
-		Node: n.Name, Zone: n.Zone, Priority: n.Priority, Removed: n.ID == 0, Unfit: rec.Unfit[n.Name],
+		Node: n.Name, Zone: n.Zone, Priority: priorityOf(rec, n), Passive: rec.Passive(n.Name),
+		Removed: n.ID == 0, Unfit: rec.Unfit[n.Name],
 		CatchingUp: assigned.Data.CatchingUp(), ColdStart: r.ColdStart(), LowDiskSpace: r.LowDiskSpace(),
 		CertificateRejected: certificateRejected(assigned, r), Timeline: r.Server.Timeline, LSN: r.Server.LSN,
 	}

@@ -51,6 +51,10 @@ func (p *previewer) predict() {
 			"node %s would become the primary again: %s; see ramctrl status, and try again when this is resolved",
 			chosen, samePrimaryReason(in, decision))
 		return
+	case p.Site != "" && chosen != p.target:
+		p.Rejections.Add(state.CodeTargetIneligible, "node %s would be chosen instead of node %s: %s; see ramctrl status",
+			chosen, p.target, noteOf(decision, p.target))
+		return
 	case p.target != "" && chosen != p.target:
 		p.warn("node %s would be chosen instead of node %s: %s", chosen, p.target, noteOf(decision, p.target))
 	}
@@ -264,7 +268,7 @@ func (p *previewer) checkSyncStandbys(primary string) {
 	standbys := 0
 	for _, n := range p.rec.Spec.Nodes {
 		view := p.obs.Nodes[n.Name]
-		if !p.rec.Topology().MayConfirm(n, primary) {
+		if !p.rec.Topology().Under(primary).MayConfirm(n, primary) {
 			continue
 		}
 		if p.promiseBlocker(view, p.rec.Assignments[n.Name]) == "" ||

@@ -35,6 +35,8 @@ type Preview struct {
 	// primary; empty for none.
 	Primary string `json:"primary"`
 	To      string `json:"to"`
+	// Site is the site that would become active; empty if the active site stays the same.
+	Site string `json:"site,omitempty"`
 	// Reason is the reason for choosing To.
 	Reason string `json:"reason,omitempty"`
 	// Clients describes the effect on clients.
@@ -83,6 +85,8 @@ type Consent struct {
 	OldPrimaryStopped bool
 	// Unfit permits a switchover to the requested node although it is unfit.
 	Unfit bool
+	// Site is a passive site that is to become active. The requested node must be in it; see TargetIn.
+	Site string
 }
 
 // withStored adds the consent that was given earlier for the failover in progress, which may be nil. OldPrimaryStopped
@@ -104,13 +108,13 @@ func PreviewOf(rec *state.Record, obs state.Observed, kind state.FailoverKind, t
 		acceptUnfit: consent.Unfit,
 		Preview: Preview{
 			Format: PreviewFormat, Kind: kind, Term: rec.Term, InProgress: rec.Failover != nil, Primary: rec.Primary,
-			Nodes: []PreviewNode{}, Rejections: state.Reasons{}, Warnings: []string{},
+			Site: consent.Site, Nodes: []PreviewNode{}, Rejections: state.Reasons{}, Warnings: []string{},
 		},
 	}
 	if rec.Failover != nil {
 		p.Primary = rec.Failover.OldPrimary
 	}
-	for _, check := range []func(){p.checkCluster, p.checkKind, p.checkTarget} {
+	for _, check := range []func(){p.checkCluster, p.checkKind, p.checkSite, p.checkTarget} {
 		if check(); p.Rejected() {
 			return p.Preview
 		}
@@ -248,6 +252,8 @@ func (p *previewer) invalidTarget() string {
 			"which makes it replay all WAL, or name another node", p.target)
 	case n.Priority == 0:
 		return fmt.Sprintf("the priority of node %s is 0, so it is never promoted: raise it in the spec, or name another node", p.target)
+	case p.rec.Passive(p.target) && p.Site == "":
+		return fmt.Sprintf("node %s is in the passive site %s: to make that site active, add --site %[2]s", p.target, n.Site)
 	case !member:
 		return fmt.Sprintf("node %s is not a member yet: run ramd start --node %s on its host", p.target, p.target)
 	}

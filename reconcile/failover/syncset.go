@@ -16,7 +16,7 @@ func AllSyncCandidates(t spec.Topology, primary string) state.SyncSet {
 	if r.Mode != spec.ModeQuorum || r.SyncStandbys == 0 {
 		return state.SyncSet{}
 	}
-	return state.SyncSet{K: r.SyncStandbys, Members: t.SyncCandidates(primary)}
+	return state.SyncSet{K: r.SyncStandbys, Members: t.Under(primary).SyncCandidates(primary)}
 }
 
 // SyncSetAmong returns the sync set of a primary for which only some nodes are available, and whether it has enough

@@ -62,6 +62,7 @@ func Majority(rec *state.Record, obs state.Observed, proposer, edit string) (agr
 		case name == proposer:
 		case view.Reachable && view.Report.WatchesSpec && view.Report.SpecFileEdit == edit:
 			agreeing++
+		case !view.Reachable && rec.Passive(name): // the active site does not depend on the others
 		case view.Report.WatchesSpec, !view.Reported && view.SinceReport < state.FirstReportLimit:
 			missing = append(missing, name)
 		}

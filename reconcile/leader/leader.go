@@ -124,8 +124,8 @@ func (l *Leader) Plan(desired *spec.Cluster) reconcile.Plan {
 	return reconcile.Diff(desired, l.cfg.Store.Record(), l.Observed())
 }
 
-// ReadyToDecide reports whether every member has reported to this leader, or Config.UnreachableAfter has passed. No
-// step begins until then.
+// ReadyToDecide reports whether every member in the active site has reported to this leader, or
+// Config.UnreachableAfter has passed. No step begins until then.
 func (l *Leader) ReadyToDecide() bool {
 	o, rec := l.observer.Load(), l.cfg.Store.Record()
 	if o == nil {

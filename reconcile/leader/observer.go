@@ -79,8 +79,8 @@ func (o *observer) observed(rec *state.Record) (obs state.Observed) {
 	return obs
 }
 
-// probePrimary requests a probe of the primary's PostgreSQL from all other nodes. It returns immediately, and wakes the
-// leader when the results have arrived.
+// probePrimary requests a probe of the primary's PostgreSQL from the other nodes of its site. It returns immediately,
+// and wakes the leader when the results have arrived.
 func (o *observer) probePrimary(ctx context.Context, rec *state.Record) {
 	primary := failover.MonitoredNode(rec)
 	server := rec.Assignments[primary].Server
@@ -101,7 +101,7 @@ func (o *observer) probePrimary(ctx context.Context, rec *state.Record) {
 		var probes sync.WaitGroup
 		var reached atomic.Bool
 		for node := range rec.Members {
-			if node == primary {
+			if node == primary || rec.Passive(node) {
 				continue
 			}
 			probes.Go(func() {

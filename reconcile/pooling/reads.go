@@ -20,11 +20,12 @@ type Readers struct {
 // NewReaders returns the Readers for a node's pooler. The local server is preferred, so that clients depend on no
 // additional host; then come the nodes in the same zone, and then the others. Each node starts with its successor in
 // the spec, which spreads readers over the standbys. As with load balancers, delayed standbys and nodes with the tag
-// noloadbalance are excluded.
+// noloadbalance are excluded. So are the nodes of other sites.
 func NewReaders(c *spec.Cluster, node string) Readers {
 	r := Readers{MaxLag: c.Pooler.ReadLag()}
 	own := max(0, slices.IndexFunc(c.Nodes, func(n spec.Node) bool { return n.Name == node }))
 	order := slices.Concat(c.Nodes[own:], c.Nodes[:own])
+	order = slices.DeleteFunc(order, func(n spec.Node) bool { return n.Site != c.Nodes[own].Site })
 	distance := func(n spec.Node) int {
 		switch {
 		case n.Name == node:

@@ -172,7 +172,7 @@ func (w *World) noteLost() {
 		if w.now-h.noticedAt >= untilLost {
 			h.lostAt = w.now
 		}
-		if h.isSentWAL() || w.canReport(h) {
+		if h.isSentWAL() && w.isHeardOf(h.server.receiver.from) || w.canReport(h) {
 			h.noticedAt = w.now
 		}
 		if h.server != nil && h.lostAt > 0 && w.now-h.lostAt <= restartOfPrimary {
@@ -189,6 +189,12 @@ func (h *host) isSentWAL() bool {
 	}
 	from := h.server.receiver.from.server
 	return from != nil && slices.Contains(from.senders, h.server.receiver.sender)
+}
+
+// isHeardOf reports whether an upstream is the primary, or has contact with a leader or with its own upstream. The
+// relay of an isolated site has neither.
+func (w *World) isHeardOf(upstream *host) bool {
+	return !upstream.server.recovery || upstream.isSentWAL() || w.canReport(upstream)
 }
 
 // canReport reports whether a leader can receive reports from a host.

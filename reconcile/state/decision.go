@@ -20,6 +20,8 @@ type FailoverInput struct {
 	Kind FailoverKind `json:"kind"`
 	// Target is the node that an operator requested; empty to choose the best candidate.
 	Target string `json:"target,omitempty"`
+	// Site is the site that takes over; empty unless this is a takeover.
+	Site string `json:"site,omitempty"`
 	// AcceptLoss is set if an operator accepts that acknowledged writes may be lost.
 	AcceptLoss bool `json:"accept_data_loss,omitempty"`
 	// OldPrimaryStopped is set if an operator confirms that PostgreSQL is stopped on the old primary.
@@ -116,6 +118,9 @@ type Candidate struct {
 	Node     string `json:"node"`
 	Zone     string `json:"zone,omitempty"`
 	Priority int    `json:"priority"`
+	// Passive is set for a node in a passive site. Its Priority is zero, unless an operator has requested it or it may
+	// have confirmed commits.
+	Passive bool `json:"passive,omitempty"`
 	// Removed is set for a node that is no longer in the spec. Its promise counts, but it is chosen
 	// only if it may have writes that the others lack.
 	Removed bool `json:"removed,omitempty"`
@@ -186,6 +191,8 @@ func (n Candidate) WhyNeverChosen() string {
 		return "it is no longer in the spec"
 	case n.Priority > 0:
 		return "its WAL replay is stuck even after a restart (see its server log)"
+	case n.Passive:
+		return "it is in a passive site"
 	}
 	return "its priority is 0"
 }

@@ -42,6 +42,8 @@ type Failover struct {
 	At         time.Time `json:"at"`
 	// Target is the node that an operator requested; empty to choose the best candidate.
 	Target string `json:"target,omitempty"`
+	// Site is the site that takes over; empty unless this is a takeover. No other site takes part in it.
+	Site string `json:"site,omitempty"`
 	// AcceptLoss is set if an operator accepts that acknowledged writes may be lost.
 	AcceptLoss bool `json:"accept_data_loss,omitempty"`
 	// OldPrimaryStopped is set if an operator confirms that PostgreSQL is stopped on the old primary.

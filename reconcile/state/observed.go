@@ -18,6 +18,8 @@ const StreamLossLimit = 2 * time.Second
 type Report struct {
 	Node        string `json:"node"`
 	Incarnation string `json:"incarnation"`
+	// ClusterID identifies the node's Raft group. After a takeover, there can be two with the same secrets.
+	ClusterID string `json:"cluster_id,omitempty"`
 	// SecretsVersion is the version of the cluster's secrets that the node uses.
 	SecretsVersion uint64 `json:"secrets_version,omitempty"`
 	// KeyID identifies the latest cluster key of the node's host; empty if it has none.

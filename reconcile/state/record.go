@@ -22,6 +22,8 @@ type Record struct {
 	// ClusterID distinguishes clusters with the same name. It is generated at bootstrap.
 	ClusterID string  `json:"cluster_id"`
 	Secrets   Secrets `json:"secrets"`
+	// Superseded lists the Raft groups that takeovers have replaced, oldest first. Each takeover changes ClusterID.
+	Superseded []SupersededGroup `json:"superseded,omitempty"`
 	// Rotation tracks the rotation of Secrets.
 	Rotation Rotation `json:"rotation,omitzero"`
 	// Tokens are the API tokens created by operators.
@@ -53,6 +55,7 @@ type Record struct {
 	Primary string `json:"primary,omitempty"`
 	Term    uint64 `json:"term"`
 	// ActiveSite is the site of the primary, or during a failover of the old primary; empty if the spec has no sites.
+	// A takeover changes it before there is a new primary.
 	ActiveSite string `json:"active_site,omitempty"`
 	// Timeline is the highest timeline that has been assigned to, or observed on, any server of the cluster.
 	Timeline pg.Timeline `json:"timeline,omitempty"`

@@ -139,10 +139,10 @@ func (rs *Reports) hasReported(m Member) bool {
 	return n != nil && n.latest.Incarnation == m.Incarnation
 }
 
-// Complete reports whether every member has reported, or has had UnreachableAfter to do so.
+// Complete reports whether every member in the active site has reported, or has had UnreachableAfter to do so.
 func (rs *Reports) Complete(rec *Record, now time.Time) bool {
 	for _, m := range rec.Members {
-		if !rs.hasReported(m) {
+		if !rs.hasReported(m) && !rec.Passive(m.Name) {
 			return now.Sub(rs.Since) > rs.UnreachableAfter
 		}
 	}

@@ -13,8 +13,11 @@ func (r *Record) activeSiteIn(c *spec.Cluster) string {
 		return ""
 	}
 	primary := r.Primary
-	if r.Failover != nil {
-		primary = r.Failover.OldPrimary
+	switch f := r.Failover; {
+	case f != nil && f.Site != "":
+		primary = f.Target
+	case f != nil:
+		primary = f.OldPrimary
 	}
 	if n, inSpec := c.Node(primary); inSpec {
 		return n.Site
@@ -23,4 +26,13 @@ func (r *Record) activeSiteIn(c *spec.Cluster) string {
 		return r.ActiveSite
 	}
 	return c.Topology().ActiveSite
+}
+
+// Passive reports whether the current spec has the node in a passive site.
+func (r *Record) Passive(node string) bool {
+	if r.ActiveSite == "" {
+		return false
+	}
+	n, inSpec := r.Spec.Node(node)
+	return inSpec && n.Site != r.ActiveSite
 }

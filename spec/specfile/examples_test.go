@@ -16,12 +16,13 @@ const examples = "../../examples"
 // exampleSpecs returns the variable files of each spec under examples.
 func exampleSpecs() map[string][]string {
 	return map[string][]string{
-		"quickstart.hcl": {},
-		"production.hcl": {},
-		"witness.hcl":    {},
-		"five-nodes.hcl": {},
-		"docker":         {},
-		"split":          {filepath.Join(examples, "split", "staging.vars")},
+		"quickstart.hcl":  {},
+		"production.hcl":  {},
+		"witness.hcl":     {},
+		"five-nodes.hcl":  {},
+		"two-regions.hcl": {},
+		"docker":          {},
+		"split":           {filepath.Join(examples, "split", "staging.vars")},
 	}
 }
 

@@ -199,10 +199,12 @@ type NotifyService interface {
 	TestNotify(ctx context.Context, r TestNotifyRequest) ([]NotifyTestResult, error)
 }
 
-// DaemonService describes and stops the ramd that receives the request.
+// DaemonService describes and controls the ramd that receives the request.
 type DaemonService interface {
 	Info(ctx context.Context) (Info, error)
 	Stop(ctx context.Context, r StopRequest) error
+	// TakeOver makes this ramd found a new Raft group for its site.
+	TakeOver(ctx context.Context, r TakeoverRequest) (TakeoverResponse, error)
 }
 
 // HealthService checks the node that receives the request. Its routes need no token.

@@ -212,7 +212,7 @@ func changePrimary(
 func preflight(s FailoverService, r *http.Request) (failover.Preview, error) {
 	var none failover.Preview
 	q := r.URL.Query()
-	request := FailoverRequest{To: q.Get("to")}
+	request := FailoverRequest{To: q.Get("to"), Site: q.Get("site")}
 	for name, field := range map[string]*bool{
 		"accept_data_loss": &request.AcceptLoss, "old_primary_stopped": &request.OldPrimaryStopped, "force": &request.Force,
 	} {

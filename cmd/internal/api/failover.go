@@ -12,6 +12,8 @@ import (
 type FailoverRequest struct {
 	// To is the node that becomes the primary. If it is empty, ram chooses the best one.
 	To string `json:"to,omitempty"`
+	// Site is a passive site that becomes the active one. To must then be empty, or a node of that site.
+	Site string `json:"site,omitempty"`
 	// AcceptLoss permits a failover that loses acknowledged writes.
 	AcceptLoss bool `json:"accept_data_loss,omitempty"`
 	// OldPrimaryStopped confirms that PostgreSQL is not running on the old primary. It is required with AcceptLoss when
@@ -44,6 +46,28 @@ type FailoverResponse struct {
 	Scheduled *state.ScheduledSwitchover `json:"scheduled_switchover,omitempty"`
 }
 
+// TakeoverRequest makes a site active although it cannot reach a majority of the voters.
+type TakeoverRequest struct {
+	// Site is the surviving site. The node that receives the request must be in it.
+	Site string `json:"site"`
+	// OldSiteStopped confirms that no other site accepts writes, and accepts the loss of the writes that Site lacks. It is
+	// required unless DryRun is set.
+	OldSiteStopped bool `json:"old_site_stopped,omitempty"`
+	// To is the new primary in the preview that the operator reviewed. The request is rejected if that node has become
+	// unavailable, because more would be lost.
+	To string `json:"to,omitempty"`
+	// DryRun returns the preview, and changes nothing.
+	DryRun bool   `json:"dry_run,omitempty"`
+	By     string `json:"by,omitempty"`
+}
+
+// TakeoverResponse describes a takeover.
+type TakeoverResponse struct {
+	// Operation is the ID of the operation that was started; zero in a dry run.
+	Operation uint64           `json:"operation,omitempty"`
+	Preview   failover.Preview `json:"preview"`
+}
+
 // CancelSwitchoverRequest cancels the scheduled switchover.
 type CancelSwitchoverRequest struct {
 	By string `json:"by,omitempty"`
@@ -61,8 +85,8 @@ type DecisionResponse struct {
 	Began *state.Event `json:"began,omitempty"`
 }
 
-// check returns an error if At is set in a request for a failover, or together with AcceptLoss, and if Force is set in
-// anything but an immediate switchover to a named node.
+// check returns an error if At is set in a request for a failover, or together with AcceptLoss or Site, and if Force is
+// set in anything but an immediate switchover to a named node.
 func (r FailoverRequest) check(kind state.FailoverKind) error {
 	switch {
 	case r.Force && (kind != state.KindSwitchover || r.To == "" || !r.At.IsZero()):
@@ -72,6 +96,8 @@ func (r FailoverRequest) check(kind state.FailoverKind) error {
 		return nil
 	case kind != state.KindSwitchover:
 		return Errorf(http.StatusBadRequest, "only a switchover can be scheduled: omit at")
+	case r.Site != "":
+		return Errorf(http.StatusBadRequest, "a switchover to another site cannot be scheduled: omit at")
 	case r.AcceptLoss:
 		return Errorf(http.StatusBadRequest, "a switchover loses no data: omit accept_data_loss")
 	}

@@ -271,6 +271,9 @@ func (c *Client) Preflight(ctx context.Context, cause state.FailoverKind, reques
 	if request.OldPrimaryStopped {
 		query.Set("old_primary_stopped", "true")
 	}
+	if request.Site != "" {
+		query.Set("site", request.Site)
+	}
 	if request.Force {
 		query.Set("force", "true")
 	}
@@ -290,6 +293,11 @@ func (c *Client) Failover(ctx context.Context, cause state.FailoverKind, request
 	}
 	err = c.do(ctx, begin, &out)
 	return out, err
+}
+
+// TakeOver begins or previews a takeover by the site of the ramd that responds.
+func (c *Client) TakeOver(ctx context.Context, request TakeoverRequest) (TakeoverResponse, error) {
+	return post[TakeoverResponse](ctx, c, "/takeover", request)
 }
 
 // CancelSwitchover cancels the scheduled switchover.

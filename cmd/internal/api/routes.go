@@ -217,7 +217,8 @@ var Routes = []Route{
 
 	{
 		"GET", "/preflight/{cause}", Viewer, Leader,
-		query(preflight, "to", "accept_data_loss", "old_primary_stopped", "force", "at"), "Preview a failover or switchover.",
+		query(preflight, "to", "site", "accept_data_loss", "old_primary_stopped", "force", "at"),
+		"Preview a failover or switchover.",
 	},
 	{"POST", "/failover", Operator, Leader, body(changePrimary(state.KindFailover)), "Promote a standby when the primary has failed."},
 	{
@@ -227,6 +228,10 @@ var Routes = []Route{
 	{
 		"POST", "/switchover/cancel", Operator, Leader, body(FailoverService.CancelSwitchover),
 		"Cancel the scheduled switchover.",
+	},
+	{
+		"POST", "/takeover", Admin, ThisNode, body(DaemonService.TakeOver),
+		"Make the site of the receiving node active, after the active site is lost.",
 	},
 	{
 		"GET", "/decisions/{event}", Viewer, Leader, query(decision),

@@ -2,46 +2,22 @@ package ramd
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// The lost nodes may have used serials, terms and timelines that this node never saw. The new group skips this many of
-// each, so that none is reused. Each skipped timeline costs a small file on every server.
-const (
-	serialGap   = 1_000_000
-	termGap     = 1000
-	timelineGap = 32
-)
-
 // recoveredRecord returns the cluster state of the new group: the old state with a new identity and a new incarnation
 // of this node. The other nodes remain members until they rejoin as new incarnations or are removed from the spec.
 func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at time.Time, acceptLoss bool) (*state.Record, error) {
-	next := *rec
-	if s := switchover.Scheduled(rec); s != nil { // scheduled for the old cluster
-		next.Operations = slices.DeleteFunc(slices.Clone(rec.Operations), func(op state.Operation) bool { return op.ID == s.ID })
-	}
-	next.ClusterID, next.Secrets.PeerToken = id.ClusterID, id.PeerToken
+	next := switchover.WithoutScheduled(rec).ForNewGroup(id.ClusterID, self)
+	next.Secrets.PeerToken = id.PeerToken
 	// Cancel any rotation in progress, since the lost nodes cannot take part.
 	next.Rotation = state.Rotation{
 		Version: rec.Rotation.Version, Replaced: rec.Rotation.Replaced, Retired: rec.Rotation.Retired,
-	}
-	next.Members = maps.Clone(rec.Members)
-	next.Members[self.Name] = self
-	next.Assignments = maps.Clone(rec.Assignments)
-	for node, a := range next.Assignments {
-		a.Serial += serialGap
-		next.Assignments[node] = a
-	}
-	if rec.SystemID != 0 {
-		next.Timeline = max(rec.Timeline, 1) + pg.Timeline(timelineGap)
 	}
 	event := state.Event{
 		Kind: state.EventBootstrap, Severity: state.Warning, Node: self.Name,
@@ -49,14 +25,18 @@ func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at 
 		Reason:  "an operator declared the majority of the old one lost (ramd recover --force-new-cluster)",
 	}
 	by := "ramd recover"
-	withEvent, err := state.Transition(&next, state.Command{At: at, By: by, Progress: &state.Progress{Events: []state.Event{event}}})
+	withEvent, err := state.Transition(next, state.Command{At: at, By: by, Progress: &state.Progress{Events: []state.Event{event}}})
 	if err != nil || !beginsFailover(rec, self.Name, acceptLoss) {
 		return withEvent, err
 	}
 	from := *withEvent
-	from.Term += termGap
+	from.Term += state.TermGap
+	target := ""
+	if rec.Passive(self.Name) {
+		target = self.Name // it is eligible only on request
+	}
 	// For this command, --accept-data-loss also confirms that the old primary is stopped.
-	begin := failover.BeginRequested(&from, state.KindFailover, "", failover.Consent{Loss: acceptLoss, OldPrimaryStopped: acceptLoss})
+	begin := failover.BeginRequested(&from, state.KindFailover, target, failover.Consent{Loss: acceptLoss, OldPrimaryStopped: acceptLoss})
 	begin.Failover.Reason = "the majority of the Raft group was lost"
 	return state.Transition(&from, state.Command{At: at, By: by, BeginFailover: begin})
 }

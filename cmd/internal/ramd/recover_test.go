@@ -126,12 +126,12 @@ func TestClusterStateAfterARecovery(t *testing.T) {
 			if got.Term != tt.term || got.ClusterID != "new" || got.Secrets.PeerToken != "new token" || got.Secrets.AdminToken != "admin" {
 				t.Errorf("wrong term, cluster ID or secrets: term %d of cluster %s, want term %d", got.Term, got.ClusterID, tt.term)
 			}
-			if before.SystemID != 0 && got.Timeline != before.Timeline+timelineGap {
+			if before.SystemID != 0 && got.Timeline != before.Timeline+state.TimelineGap {
 				t.Errorf("timeline %d, want one that no lost node can have used", got.Timeline)
 			}
 			want := map[string]string{"a": "olda", "b": "oldb", "c": "oldc", tt.self: "new"}
 			for name, a := range got.Assignments {
-				if a.Serial <= serialGap+4 {
+				if a.Serial <= state.SerialGap+4 {
 					t.Errorf("assignment of %s has serial %d, which a lost leader may have used", name, a.Serial)
 				}
 				if got.Members[name].Incarnation != want[name] {

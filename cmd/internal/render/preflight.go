@@ -16,6 +16,9 @@ func Preflight(p failover.Preview, style Style) string {
 	if len(p.Nodes) > 0 {
 		out.WriteString("\n" + preflightNodes(p, style))
 	}
+	if p.Site != "" && !p.Rejected() {
+		fmt.Fprintf(&out, "\nSite %s becomes active. The votes, the backups and the Git source move there.\n", oneLine(p.Site))
+	}
 	if p.Clients != "" {
 		fmt.Fprintf(&out, "\nClients: %s.\n", oneLine(p.Clients))
 	}

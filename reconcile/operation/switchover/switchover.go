@@ -31,7 +31,9 @@ var (
 		Name: "replace-primary", Summary: "replacing the primary",
 		Disruption: state.DisruptsWrites,
 	}
-	rejoin = state.Phase{
+	// moveVotes follows a change of the active site, which depends on the old one until then.
+	moveVotes = state.Phase{Name: "move-votes", Summary: "moving the votes to the new site"}
+	rejoin    = state.Phase{
 		Name: "rejoin", Summary: "returning the old primary as a standby",
 		Outcome: state.OutcomeDone,
 	}
@@ -39,7 +41,7 @@ var (
 
 // Kind defines the immediate switchover, ScheduledKind the one at a given time, and FailoverKind the manual failover.
 var (
-	Kind          = operation.Kind{Name: Name, Phases: []state.Phase{replace, rejoin}, Next: next, NeverSuspended: true}
+	Kind          = operation.Kind{Name: Name, Phases: []state.Phase{replace, moveVotes, rejoin}, Next: next, NeverSuspended: true}
 	FailoverKind  = operation.Kind{Name: FailoverName, Phases: Kind.Phases, Next: next, NeverSuspended: true}
 	ScheduledKind = operation.Kind{
 		Name: ScheduledName, Phases: []state.Phase{wait, replace, rejoin}, Next: next, Cancel: cancel, NeverSuspended: true,
@@ -50,6 +52,8 @@ type params struct {
 	// From is the old primary. To is the requested new one, or empty for the best candidate.
 	From string `json:"from"`
 	To   string `json:"to,omitempty"`
+	// Site is the site that becomes active; empty if the active site stays the same.
+	Site string `json:"site,omitempty"`
 	// At is the scheduled time. Term is the term of the new primary, once the change has begun.
 	At   time.Time `json:"at,omitzero"`
 	Term uint64    `json:"term,omitempty"`
@@ -59,7 +63,7 @@ type params struct {
 // checked failover.PreviewOf.
 func Start(rec *state.Record, kind state.FailoverKind, to string, consent failover.Consent) state.StateChange {
 	begin := failover.BeginRequested(rec, kind, to, consent)
-	p := params{From: begin.Failover.OldPrimary, To: to, Term: rec.Term + 1}
+	p := params{From: begin.Failover.OldPrimary, To: to, Site: consent.Site, Term: rec.Term + 1}
 	if rec.Failover != nil {
 		p.Term = rec.Term
 	}
@@ -71,6 +75,9 @@ func Start(rec *state.Record, kind state.FailoverKind, to string, consent failov
 }
 
 func (p params) summary() string {
+	if p.Site != "" {
+		return fmt.Sprintf("make site %s active, with the primary %s", p.Site, p.To)
+	}
 	return fmt.Sprintf("replace the primary %s by %s", p.From, cmp.Or(p.To, "the best standby"))
 }
 
@@ -82,6 +89,8 @@ func next(in operation.Input) (r operation.Result) {
 	switch {
 	case in.In(wait):
 		return planScheduled(in, p)
+	case in.In(moveVotes):
+		r.Update(awaitVotes(in, p))
 	case in.In(rejoin):
 		if rec.Term != p.Term || hasRejoined(in, p) {
 			r.Update(in.Finish(state.OutcomeDone, ""))
@@ -90,7 +99,11 @@ func next(in operation.Input) (r operation.Result) {
 		r.Update(in.Finish(state.OutcomeSuperseded, fmt.Sprintf("the cluster is in term %d now: see ramctrl events",
 			rec.Term)))
 	case rec.Failover != nil:
-		stalled := in.Observed.Primary.PromisesRequestedFor > stalledAfter
+		limit := stalledAfter
+		if rec.Failover.Site != "" {
+			limit += failover.LeaseExpiryWait(rec.Spec.Failover.Lease.Std()) // every takeover waits that long
+		}
+		stalled := in.Observed.Primary.PromisesRequestedFor > limit
 		if waits := failover.Decide(rec, in.Observed).WaitingFor; stalled && waits != "" {
 			r.Block("", "there is no primary, and the %s is waiting: %s", rec.Failover.Kind, waits)
 		}
@@ -116,7 +129,7 @@ func conclude(in operation.Input, p params) *state.OperationUpdate {
 	primary, explain := in.Record.Primary, fmt.Sprintf("ramctrl explain %d", decision.Event)
 	u := in.Enter(rejoin)
 	switch {
-	case primary == p.From && decision.Input.OldPrimary.WAL.State != state.WALBranching:
+	case primary == p.From && decision.Input.OldPrimary.WAL.State != state.WALBranching && decision.Input.Site == "":
 		u = in.Finish(state.OutcomeFailed, fmt.Sprintf("node %s is the primary again: %s; see %s",
 			primary, decision.Decision.Reason, explain))
 	case p.To != "" && primary != p.To:
@@ -125,7 +138,9 @@ func conclude(in operation.Input, p params) *state.OperationUpdate {
 	default:
 		u.Message = fmt.Sprintf("node %s accepts writes as the primary of term %d; %s shows why it was chosen",
 			primary, p.Term, explain)
-		if hasRejoined(in, p) {
+		if p.Site != "" {
+			u.Phase, u.Message = moveVotes, fmt.Sprintf("site %s is active, and %s", p.Site, u.Message)
+		} else if hasRejoined(in, p) {
 			u.Outcome = state.OutcomeDone
 		}
 	}

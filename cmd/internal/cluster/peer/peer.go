@@ -68,6 +68,8 @@ type NodeInfo struct {
 	JoinKey []byte `json:"join_key,omitempty"`
 	// Replaced holds the state.ReplacedMark of each previous peer token of the cluster.
 	Replaced []string `json:"replaced,omitempty"`
+	// Superseded holds the marks of the Raft groups that takeovers have replaced; see state.Record.GroupMarks.
+	Superseded []string `json:"superseded,omitempty"`
 	// WaitsFor is the reason why the node is not yet a member; empty once it is one.
 	WaitsFor string `json:"waits_for,omitempty"`
 }

@@ -1,4 +1,4 @@
-// Package failovercmd implements the switchover, failover, upgrade and explain commands.
+// Package failovercmd implements the switchover, failover, takeover, upgrade and explain commands.
 package failovercmd
 
 import (
@@ -9,10 +9,10 @@ import (
 
 type app struct{ *cli.App }
 
-// Commands returns the switchover, failover and upgrade commands.
+// Commands returns the switchover, failover, takeover and upgrade commands.
 func Commands(of *cli.App) []*cobra.Command {
 	a := app{of}
-	return []*cobra.Command{a.switchoverCommand(), a.failoverCommand(), a.upgradeCommand()}
+	return []*cobra.Command{a.switchoverCommand(), a.failoverCommand(), a.takeoverCommand(), a.upgradeCommand()}
 }
 
 // Explain returns the command that explains how a primary was chosen.

@@ -17,7 +17,7 @@ import (
 // failoverFlags are the flags of failover and of switchover.
 type failoverFlags struct {
 	follow.Flags
-	to         string
+	to, site   string
 	acceptLoss bool
 	// oldStopped is set if the operator confirms that the old primary is stopped.
 	oldStopped bool
@@ -32,6 +32,7 @@ func (f *failoverFlags) add(cmd *cobra.Command) {
 	f.Flags.Add(cmd)
 	f.AddApprove(cmd)
 	cmd.Flags().StringVar(&f.to, "to", "", "`NODE` to promote (default: the best candidate)")
+	cmd.Flags().StringVar(&f.site, "site", "", "make the passive site `NAME` the active one")
 }
 
 func (a app) failoverCommand() *cobra.Command {
@@ -58,6 +59,9 @@ sufficient: stop PostgreSQL or power off the host, and confirm this with
 
 The node is chosen after the standbys have reported their final WAL positions,
 so it may differ from the one shown.
+
+--site promotes a node of a passive site. If the voters of the active site are
+lost too, use "ramctrl takeover".
 
 To unblock a failover that is already waiting, run this command with --to or
 --accept-data-loss.
@@ -103,6 +107,9 @@ A switchover to an unfit node, whose host has another version of a collation or
 lacks a locale or a library, is rejected. --force with --to overrides this, for
 example in an upgrade of the operating system.
 
+--site promotes a node of a passive site, and then moves the votes there. The
+old site becomes passive, and no node is cloned.
+
 --at schedules the switchover up to a week ahead. A time such as 15:04 means its
 next occurrence in local time. At that time the cluster repeats its checks. If
 they fail, it drops the switchover without retrying and records the reason in
@@ -117,6 +124,7 @@ primary resumes its role.`,
 		Example: `  ramctrl switchover
   ramctrl switchover --to b --auto-approve
   ramctrl switchover --to b --at 03:00
+  ramctrl switchover --site west
   ramctrl switchover --cancel`,
 		Args: cobra.NoArgs,
 	}
@@ -125,7 +133,8 @@ primary resumes its role.`,
 	cmd.Flags().BoolVar(&f.cancel, "cancel", false, "cancel the scheduled switchover")
 	cmd.Flags().BoolVar(&f.force, "force", false, "promote the node given with --to even if it is unfit")
 	cmd.MarkFlagsMutuallyExclusive("force", "at")
-	for _, other := range []string{"at", "to", "force", "auto-approve", "detach", "timeout"} {
+	cmd.MarkFlagsMutuallyExclusive("site", "at")
+	for _, other := range []string{"at", "to", "site", "force", "auto-approve", "detach", "timeout"} {
 		cmd.MarkFlagsMutuallyExclusive("cancel", other)
 	}
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
@@ -153,7 +162,8 @@ func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f fail
 		return err
 	}
 	request := api.FailoverRequest{
-		To: f.to, AcceptLoss: f.acceptLoss, OldPrimaryStopped: f.oldStopped, Force: f.force, At: f.when, By: a.Sys.User,
+		To: f.to, Site: f.site, AcceptLoss: f.acceptLoss, OldPrimaryStopped: f.oldStopped, Force: f.force,
+		At: f.when, By: a.Sys.User,
 	}
 	p, err := client.Preflight(ctx, cause, request)
 	if err != nil {

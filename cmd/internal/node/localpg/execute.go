@@ -186,3 +186,13 @@ func (m *Manager) StopServer(ctx context.Context) error {
 	}
 	return m.control.StopWithoutReaders(ctx, inst)
 }
+
+// KillServer kills all processes of PostgreSQL, if there are any. It returns an error if the server cannot be opened or
+// killed.
+func (m *Manager) KillServer(ctx context.Context) error {
+	inst, err := m.Server.Instance(ctx)
+	if err != nil {
+		return err
+	}
+	return inst.Process.KillTree(ctx)
+}

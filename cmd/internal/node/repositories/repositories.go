@@ -133,6 +133,9 @@ func (s Set) claim(ctx context.Context, name string, repository *backup.Reposito
 			return fmt.Errorf("repository %s: %w", name, err)
 		}
 	}
+	if err := s.inherit(ctx, repository, owner); err != nil {
+		return err
+	}
 	if err := repository.Claim(ctx, owner); err != nil {
 		return err
 	}

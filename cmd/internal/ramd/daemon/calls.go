@@ -45,6 +45,7 @@ func (m *membership) operatorCalls() operator.Calls {
 // persistent connections, and streams.
 func (m *membership) handleCalls() {
 	s := m.peerServer
+	m.surveyOn = remote(m, "survey", m.handleSurvey)
 	s.HandleNodeInfo(m.joiner.nodeInfo)
 	peer.Handle(s, peer.PathBootstrap, m.joiner.acceptBootstrap)
 	peer.HandleAtLeader(s, peer.PathJoin, m.joiner.addMember)

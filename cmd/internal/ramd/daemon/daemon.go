@@ -6,6 +6,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -234,13 +235,22 @@ func cannotListen(n spec.Node, port string, err error) error {
 	return fmt.Errorf("ramd cannot listen on ports.%s of node %s: %w", port, n.Name, err)
 }
 
-// runMemberships runs memberships one after another. After a removal, the next membership starts with an empty Raft
-// directory. After a change of the Raft timeouts, it reuses the existing directory.
+// runMemberships runs memberships one after another. After a removal or another node's takeover, the next membership
+// starts with an empty Raft directory. After a change of the Raft timeouts, it reuses the existing directory.
 func (d *Daemon) runMemberships(ctx context.Context) error {
 	for ctx.Err() == nil {
 		err := d.runMembership(ctx)
-		if errors.Is(err, errRemoved) {
-			err = d.forgetCluster(ctx)
+		var takeover *founding
+		switch {
+		case errors.Is(err, errRemoved):
+			err = d.forgetCluster("this node waits to be added to the cluster again: apply a spec that contains it",
+				filepath.Join(d.dataDir, statedir.AdminToken))
+			clock.Sleep(ctx, time.Second)
+		case errors.As(err, new(*supersession)):
+			err = d.forgetCluster("this node has left its superseded Raft group")
+		case errors.As(err, &takeover):
+			takeover.result <- d.foundGroup(takeover)
+			err = nil
 		}
 		if err != nil && !errors.Is(err, errOldTimeouts) {
 			return err
@@ -262,7 +272,11 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	if ctx.Err() == nil { // otherwise ramd is exiting, and m serves the pending requests
 		d.endMembership(m, err)
 	}
+	var superseded *supersession
 	switch {
+	case errors.As(err, &superseded):
+		return cmp.Or(m.leaveGroup(context.WithoutCancel(ctx), superseded), err)
+	case errors.As(err, new(*founding)):
 	case errors.Is(err, errRemoved):
 		remains := state.Leftovers{RamdDir: d.dataDir}
 		if m.host != nil {
@@ -291,19 +305,19 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	return err
 }
 
-// forgetCluster removes the files of a membership from ramd's data directory. The Raft directory is only renamed.
-func (d *Daemon) forgetCluster(ctx context.Context) error {
+// forgetCluster removes the files of a membership and the given ones, and logs a message. The Raft directory is only
+// renamed.
+func (d *Daemon) forgetCluster(message string, files ...string) error {
 	kept, err := raftstore.RenameRemoved(filepath.Join(d.dataDir, "raft"))
 	if err != nil {
 		return err
 	}
-	for _, name := range []string{peer.IdentityPath(d.dataDir), filepath.Join(d.dataDir, statedir.AdminToken)} {
+	for _, name := range append(files, peer.IdentityPath(d.dataDir)) {
 		if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}
-	d.log.Info().Str("kept", kept).Msg("this node waits to be added to the cluster again: apply a spec that contains it")
-	clock.Sleep(ctx, time.Second)
+	d.log.Info().Str("kept", kept).Msg(message)
 	return nil
 }
 

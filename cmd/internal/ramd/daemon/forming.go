@@ -51,6 +51,8 @@ type joiner struct {
 	bootstrapFingerprint atomicString
 	// waitsFor is the reason why this node is not yet a member; empty once it is one.
 	waitsFor atomicString
+	// superseded is zero unless this node has left its previous Raft group because of a takeover.
+	superseded supersession
 	// wasMember is set once this node has been a member. Until then it cannot have been removed.
 	wasMember atomic.Bool
 }
@@ -68,7 +70,7 @@ func (j *joiner) nodeInfo() peer.NodeInfo {
 		HasState: hasState, Formed: j.store.Record().Formed(), HasKey: j.joining != nil, Voters: j.start.Spec.Topology().Voters(),
 		RecordFormat: state.RecordFormat, Replaced: replaced, CAID: ca,
 		BootstrapFingerprint: j.bootstrapFingerprint.Load(), JoinFingerprint: peer.Fingerprint(j.nonce), JoinKey: j.key.Public(),
-		WaitsFor: j.waitsFor.Load(),
+		WaitsFor: j.waitsFor.Load(), Superseded: j.publishedMarks(),
 	}
 }
 
@@ -133,7 +135,10 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 		return reason, nil
 	}
 	members := slices.DeleteFunc(slices.Clone(j.start.Spec.Nodes), func(n spec.Node) bool { return !responses[n.Name].HasState })
-	if len(members) > 0 {
+	if len(members) > 0 || j.superseded.Mark != "" {
+		if members = j.inNewestGroup(members, responses); len(members) == 0 {
+			return "a site has taken over, and none of its nodes responds", nil
+		}
 		n := members[j.joinRequests/attemptsPerMember%len(members)]
 		j.joinRequests++
 		if cluster := responses[n.Name].Cluster; cluster != j.start.Spec.Name {

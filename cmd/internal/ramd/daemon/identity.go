@@ -70,9 +70,13 @@ func (m *membership) saveIdentity(rec *state.Record) error {
 	return nil
 }
 
-// restoreIdentity restores a missing or damaged identity file from the cluster state. Without the identity, this node
-// cannot authenticate to other members.
+// restoreIdentity restores a missing, damaged or superseded identity file from the cluster state. Without the identity,
+// this node cannot authenticate to other members.
 func (m *membership) restoreIdentity(rec *state.Record) error {
+	own := func(g state.SupersededGroup) bool { return g.ClusterID == m.identity.Get().ClusterID }
+	if slices.ContainsFunc(rec.Superseded, own) { // this node has just founded the group
+		return m.identity.Update(func(id *peer.Identity) { id.ClusterID = rec.ClusterID })
+	}
 	if m.identity.Token() != "" || !rec.Formed() {
 		return nil
 	}

@@ -78,6 +78,12 @@ type membership struct {
 	// notifying tracks the goroutines of the Notifier and the Git source loop. Only awaitNotifying waits for them.
 	notifying sync.WaitGroup
 
+	// These fields serve takeovers. searched is closed once watchForTakeover has searched for one.
+	surveyOn    peer.Func[surveyRequest, surveyResponse]
+	reservation reservation
+	foundings   chan *founding
+	searched    chan struct{}
+
 	// remove ends the membership because the node was removed; the cause is errRemoved.
 	remove context.CancelCauseFunc
 	// ended is closed when this membership stops receiving requests. See Daemon.endMembership.
@@ -104,7 +110,7 @@ var (
 )
 
 // run returns nil when ctx is done, errRemoved if the node was removed, and errOldTimeouts if Raft must be reopened.
-// Any other error is fatal.
+// A takeover ends it with a *founding or a *supersession. Any other error is fatal.
 func (m *membership) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	m.notifying.Go(func() { m.notifier.WatchLeader(ctx, m.leaderSeen) })
@@ -116,6 +122,8 @@ func (m *membership) run(ctx context.Context) error {
 	group.Go(func() error { return m.followLeader(ctx) })
 	group.Go(func() error { return m.voter.monitor(ctx) })
 	group.Go(func() error { return m.awaitNewTimeouts(ctx) })
+	group.Go(func() error { return m.watchForTakeover(ctx) })
+	group.Go(func() error { return m.awaitFounding(ctx) })
 	group.Go(func() error { return m.watchFiles(ctx) })
 	group.Go(func() error { return m.watchHostNames(ctx) })
 	if m.host != nil {
@@ -175,6 +183,11 @@ func (m *membership) awaitNotifying() {
 
 // lead runs the leader's loop while this node is the Raft leader.
 func (m *membership) lead(ctx context.Context) error {
+	select {
+	case <-m.searched: // a site that returns after a takeover must not start its primary
+	case <-ctx.Done():
+		return nil
+	}
 	if err := m.joiner.createRecord(ctx); err != nil {
 		m.log.Warn().Err(err).Msg("could not create the cluster state; retrying")
 		clock.Sleep(ctx, time.Second)

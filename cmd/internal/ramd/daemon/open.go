@@ -50,6 +50,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 		start: d.start, dataDir: d.dataDir, opts: d.opts, logs: d.logs, log: d.log, audit: d.audit,
 		credentials: d.credentials, leader: &leading{}, lastLeader: openLastLeader(d.dataDir), remove: remove,
 		resolver: d.resolver, ended: make(chan struct{}), warnings: &d.warnings,
+		foundings: make(chan *founding), searched: make(chan struct{}),
 	}
 	key, err := peer.NewJoinKey()
 	if err != nil {
@@ -73,6 +74,9 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 			return slices.ContainsFunc(slices.Collect(maps.Values(m.leader.Observed().Nodes)),
 				func(v state.NodeView) bool { return v.Report.KeyID != "" })
 		},
+	}
+	if err := m.joiner.loadSupersession(); err != nil {
+		return nil, errors.Join(err, m.raft.Close())
 	}
 	host := hostfile.New(d.opts.HostFile, d.dataDir)
 	m.openLeader(ctx)

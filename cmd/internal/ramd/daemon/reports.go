@@ -20,7 +20,7 @@ var errNoLeader = errors.New("no leader is known")
 // Report implements agent.LeaderClient. The report goes to the leader, which may be this ramd.
 func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instructions, error) {
 	n := m.start.Node
-	r.WatchesSpec = m.opts.Watch
+	r.ClusterID, r.WatchesSpec = m.identity.Get().ClusterID, m.opts.Watch
 	r.SpecFileEdit = m.specFileEdit.Load()
 	r.ListenAddress = state.RamdAddress{Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
 	resp, err := m.sendReport(ctx, r)
@@ -82,6 +82,9 @@ func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.In
 		return agent.Instructions{}, err
 	}
 	rec := m.store.Record()
+	if rec.Formed() && r.ClusterID != "" && r.ClusterID != rec.ClusterID { // not status 410, which would retire its data
+		return agent.Instructions{}, api.Errorf(http.StatusConflict, "node %s belongs to another Raft group", r.Node)
+	}
 	member, known := rec.Members[r.Node]
 	if rec.Formed() && (!known || member.Incarnation != r.Incarnation) {
 		if err := m.raft.VerifyLeader(ctx); err != nil {

@@ -265,6 +265,10 @@ func (m *methods) Info(_ context.Context) (api.Info, error) {
 	return record[api.Info](m, "Info")
 }
 
+func (m *methods) TakeOver(_ context.Context, _ api.TakeoverRequest) (api.TakeoverResponse, error) {
+	return record[api.TakeoverResponse](m, "TakeOver")
+}
+
 func (m *methods) Stop(_ context.Context, _ api.StopRequest) error {
 	_, err := record[struct{}](m, "Stop")
 	return err

@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -27,6 +28,7 @@ func (s *FailoverService) Preflight(
 	ctx context.Context, kind state.FailoverKind, r api.FailoverRequest,
 ) (failover.Preview, error) {
 	s.awaitReconnect(ctx, kind, r)
+	r.To = s.targetOf(kind, r)
 	rec := s.store.Record()
 	p, err := s.preview(rec, kind, r)
 	if err == nil && !p.Rejected() {
@@ -40,7 +42,7 @@ func (s *FailoverService) Preflight(
 func (s *FailoverService) awaitReconnect(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) {
 	if kind == state.KindSwitchover && r.At.IsZero() {
 		await(ctx, s.leader, failover.ReconnectTimeout, func(obs state.Observed) bool {
-			return !failover.AwaitsReconnect(s.store.Record(), obs)
+			return !failover.AwaitsReconnect(s.store.Record(), obs) && !failover.AwaitsSite(s.store.Record(), obs, r.Site)
 		})
 	}
 }
@@ -60,8 +62,13 @@ func (s *FailoverService) preview(
 	return failover.PreviewOf(rec, s.leader.Observed(), kind, r.To, consentOf(r)), nil
 }
 
+// targetOf returns the requested node or, if only a site is requested, its best node.
+func (s *FailoverService) targetOf(kind state.FailoverKind, r api.FailoverRequest) string {
+	return cmp.Or(r.To, failover.TargetIn(s.store.Record(), s.leader.Observed(), kind, r.Site))
+}
+
 func consentOf(r api.FailoverRequest) failover.Consent {
-	return failover.Consent{Loss: r.AcceptLoss, OldPrimaryStopped: r.OldPrimaryStopped, Unfit: r.Force}
+	return failover.Consent{Loss: r.AcceptLoss, OldPrimaryStopped: r.OldPrimaryStopped, Unfit: r.Force, Site: r.Site}
 }
 
 // Failover implements api.FailoverService. It starts a failover or a switchover, or schedules a switchover, unless the
@@ -70,6 +77,7 @@ func (s *FailoverService) Failover(
 	ctx context.Context, kind state.FailoverKind, r api.FailoverRequest,
 ) (api.FailoverResponse, error) {
 	s.awaitReconnect(ctx, kind, r)
+	r.To = s.targetOf(kind, r)
 	rec, p, err := s.permit(kind, r)
 	if err != nil {
 		return api.FailoverResponse{}, err

@@ -1,0 +1,198 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+const (
+	// surveyTimeout is how long a takeover waits for the other members, of which some are probably lost.
+	surveyTimeout = 4 * time.Second
+	// reservationPeriod is how long a node that supports one founder's takeover rejects those of other founders.
+	reservationPeriod = time.Minute
+)
+
+// surveyRequest requests a member's state for a takeover.
+type surveyRequest struct {
+	// Founder is the node that is about to found the new Raft group; empty in a dry run.
+	Founder string `json:"founder,omitempty"`
+}
+
+// surveyResponse is a member's state.
+type surveyResponse struct {
+	Report state.Report  `json:"report"`
+	Record *state.Record `json:"record"`
+	// Leads is set if the member is the Raft leader.
+	Leads bool `json:"leads,omitempty"`
+	// Founder is the node whose takeover the member supports; empty for none.
+	Founder string `json:"founder,omitempty"`
+}
+
+// reservation is a member's support for one takeover. It keeps two operators from founding two Raft groups. The zero
+// reservation supports none. It is safe for concurrent use.
+type reservation struct {
+	mu      sync.Mutex
+	founder string
+	expires time.Time
+}
+
+// offer supports founder, which may be empty, unless another is supported. It returns the supported one.
+func (r *reservation) offer(founder string, now time.Time) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.founder == "" || r.founder == founder || now.After(r.expires) {
+		r.founder, r.expires = founder, now.Add(reservationPeriod)
+	}
+	return r.founder
+}
+
+func (m *membership) handleSurvey(_ context.Context, r surveyRequest) (surveyResponse, error) {
+	return surveyResponse{
+		Report: m.agent.CurrentReport(), Record: m.store.Record(), Leads: m.leader.Leads(),
+		Founder: m.reservation.offer(r.Founder, time.Now()),
+	}, nil
+}
+
+// survey collects the input of failover.PreviewTakeover from all members that respond. It returns an error if it finds a
+// Raft leader or another takeover.
+func (m *membership) survey(ctx context.Context, r surveyRequest) (*state.Record, state.Observed, error) {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	rec := m.store.Record()
+	obs := state.Observed{Nodes: map[string]state.NodeView{}, Raft: statestore.NewGroup(m.raft).Members(), Now: time.Now().UTC()}
+	for _, result := range m.surveyOn.OnEach(ctx, slices.Sorted(maps.Keys(rec.Members)), r) {
+		member := result.Value
+		switch {
+		case result.Err != nil:
+			continue
+		case member.Founder != "" && member.Founder != m.start.Node.Name, rec.OwnMarkIn(member.Record.SupersededMarks()) != "":
+			return nil, obs, api.Conflictf(state.CodeFailoverInProgress, "node %s takes part in another takeover: see ramctrl "+
+				"status, and try again in a minute if there is no primary", result.Node)
+		case member.Record.ClusterID != rec.ClusterID:
+			continue
+		case member.Leads:
+			return nil, obs, api.Conflictf(state.CodeConflict, "node %s is the Raft leader, so no takeover is needed: use "+
+				"ramctrl switchover --site, or ramctrl failover --site", result.Node)
+		case member.Record.Version > rec.Version:
+			rec = member.Record
+		}
+		obs.Nodes[result.Node] = state.NodeView{Report: member.Report, Reported: true, Reachable: true}
+	}
+	return rec, obs, nil
+}
+
+// TakeOver implements api.DaemonService.
+func (b localBackend) TakeOver(ctx context.Context, r api.TakeoverRequest) (resp api.TakeoverResponse, err error) {
+	m, request := b.membership, surveyRequest{}
+	self, _ := m.joiner.currentSpec().Node(m.start.Node.Name)
+	switch {
+	case self.Site != r.Site && slices.Contains(m.joiner.currentSpec().Sites(), r.Site):
+		return resp, api.Errorf(http.StatusBadRequest, "node %s has received the request, but is not in site %s: name a "+
+			"node of that site with --addr", m.start.Node.Name, r.Site)
+	case !r.DryRun && !r.OldSiteStopped:
+		return resp, api.Conflictf(state.CodePrimaryNotFenced, "stop the old site, and confirm that with old_site_stopped")
+	case !r.DryRun:
+		request.Founder = self.Name
+	}
+	rec, obs, err := m.survey(ctx, request)
+	if err != nil {
+		return resp, err
+	}
+	resp.Preview = failover.PreviewTakeover(rec, obs, r.Site)
+	switch p := resp.Preview; {
+	case r.DryRun:
+		return resp, nil
+	case p.Rejected():
+		return resp, api.Conflictf(p.Rejections[0].Code, "%s", p.Rejections.String())
+	case r.To != "" && !obs.Nodes[r.To].Reachable:
+		return resp, api.Conflictf(state.CodeStateChanged, "node %s no longer responds: repeat the command", r.To)
+	}
+	f := &founding{from: rec, result: make(chan error, 1), takeover: switchover.Takeover{
+		Site: r.Site, Target: resp.Preview.To, ClusterID: peer.NewSecret()[:16], Founder: rec.Members[self.Name],
+		At: obs.Now, By: cmp.Or(r.By, "token "+api.HolderIn(ctx).Token),
+	}}
+	resp.Operation = rec.LastOperation + 1
+	return resp, m.endWith(ctx, f)
+}
+
+// founding is the error that ends a membership, so that this node founds the Raft group of a takeover.
+type founding struct {
+	takeover switchover.Takeover
+	from     *state.Record
+	result   chan error // receives the result of Daemon.foundGroup
+}
+
+func (f *founding) Error() string { return "site " + f.takeover.Site + " takes over" }
+
+// endWith ends the membership, and waits until the new Raft group is on disk.
+func (m *membership) endWith(ctx context.Context, f *founding) error {
+	select {
+	case m.foundings <- f:
+	case <-m.ended:
+		return api.Conflictf(state.CodeStateChanged, "the cluster has changed in the meantime: see ramctrl status")
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	select {
+	case err := <-f.result:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// awaitFounding returns the first *founding, or nil when ctx is done.
+func (m *membership) awaitFounding(ctx context.Context) error {
+	select {
+	case f := <-m.foundings:
+		return f
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// foundGroup replaces the closed Raft directory by that of a new group. That exchange is the only step that takes
+// effect, so a takeover that is interrupted has either begun or changed nothing (S9).
+func (d *Daemon) foundGroup(f *founding) (err error) {
+	old, err := raftstore.OpenForRecovery(filepath.Join(d.dataDir, "raft"), buildinfo.Version, statestore.NewFSM(), d.log)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, old.Close()) }()
+	t := f.takeover
+	group, err := old.CreateGroup(transport.Address(t.Founder.Host, t.Founder.RaftPort), func(self raftstore.Member) ([]byte, error) {
+		t.Founder.Incarnation, t.Founder.JoinedAt = self.Incarnation, t.At
+		rec, err := t.Record(f.from)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(rec)
+	})
+	if err != nil {
+		return fmt.Errorf("nothing was changed: %w", err)
+	}
+	kept, err := group.Activate()
+	if err == nil {
+		d.log.Warn().Str("site", t.Site).Str("kept", kept).Msg("this site takes over, and this node has founded a new Raft group")
+	}
+	return err
+}

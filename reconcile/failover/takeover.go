@@ -1,0 +1,183 @@
+package failover
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// A takeover is a failover to a site that cannot reach a majority of the voters. The site forms a new Raft group, so
+// neither a lease nor a promise fences the old primary. "Sites" in DESIGN.md has the argument.
+
+// PreviewTakeover predicts the outcome of a takeover by a site that has no Raft leader. rec is the newest cluster state
+// in the site. obs has the members of any site that respond, the last known Raft configuration, and the time.
+func PreviewTakeover(rec *state.Record, obs state.Observed, site string) Preview {
+	p := previewer{rec: rec, obs: obs, Preview: Preview{
+		Format: PreviewFormat, Kind: state.KindFailover, Term: rec.Term, Primary: MonitoredNode(rec), Site: site,
+		Nodes: []PreviewNode{}, Rejections: state.Reasons{}, Warnings: []string{},
+	}}
+	if rec.Pause != nil {
+		resumed := *rec
+		resumed.Pause, p.rec = nil, &resumed
+		p.warn("the cluster was paused by %s, and is resumed", rec.Pause.By)
+	}
+	for _, check := range []func(){p.checkCluster, p.checkSurvivors, p.checkOtherSites, p.predictTakeover} {
+		if check(); p.Rejected() {
+			break
+		}
+	}
+	return p.Preview
+}
+
+// checkSurvivors requires a majority of the site's members, so that two parts of a site cannot both take over.
+func (p *previewer) checkSurvivors() {
+	if unknown := unknownSite(p.rec.Spec, p.Site); unknown != "" {
+		p.Rejections.Add(state.CodeInvalidRequest, "%s", unknown)
+		return
+	}
+	var members, silent []string
+	for _, n := range p.rec.Spec.SiteNodes(p.Site) {
+		if _, member := p.rec.Members[n.Name]; !member {
+			continue
+		}
+		members = append(members, n.Name)
+		if !p.obs.Nodes[n.Name].Reachable {
+			silent = append(silent, n.Name)
+		}
+	}
+	// Of two equal halves, the one with the first node counts as the majority.
+	firstIsSilent := len(members) == 0 || slices.Contains(silent, members[0])
+	if 2*len(silent) > len(members) || 2*len(silent) == len(members) && firstIsSilent {
+		p.Rejections.Add(state.CodeNoQuorum, "a takeover needs a majority of site %s: start ramd on %s, or see ramd "+
+			"recover --help if those hosts are lost", p.Site, strings.Join(silent, ", "))
+	}
+}
+
+// checkOtherSites rejects a takeover if there is evidence that the cluster still works.
+func (p *previewer) checkOtherSites() {
+	voters, responding := 0, 0
+	for _, m := range p.obs.Raft {
+		if m.Voter {
+			voters++
+		}
+		if m.Voter && p.obs.Nodes[m.Name].Reachable {
+			responding++
+		}
+	}
+	if 2*responding > voters {
+		p.Rejections.Add(state.CodeConflict, "a majority of the voters responds, so no takeover is needed: use ramctrl "+
+			"switchover --site %[1]s, or ramctrl failover --site %[1]s", p.Site)
+		return
+	}
+	for _, n := range dataNodes(p.rec) {
+		if view := p.obs.Nodes[n.Name]; n.Site != p.Site && view.Running() && !view.Report.Server.Recovery {
+			p.Rejections.Add(state.CodePrimaryNotFenced, "PostgreSQL on node %s still accepts writes: run ramd stop "+
+				"--postgres there", n.Name)
+		}
+	}
+}
+
+// takeoverBlocker returns why a node cannot become the primary in a takeover, or an empty string. Its server may be
+// stopped, because no standby starts without a leader (S4).
+func (p *previewer) takeoverBlocker(n spec.Node) string {
+	view := p.obs.Nodes[n.Name]
+	switch data := view.Report.Data; {
+	case !view.Reachable:
+		return "its ramd does not respond"
+	case !n.Promotable():
+		return "it is never promoted"
+	case !p.rec.Assignments[n.Name].HoldsData(), data.State != pg.DirCluster, data.Rewinding, data.SystemID != p.rec.SystemID:
+		return "it has no usable data directory"
+	case p.rec.PredatesRestore(data):
+		return state.DataPredateRestore
+	case p.rec.Assignments[n.Name].HasUnverifiedTimeline(view.Report.Server):
+		return unverifiedTimeline
+	case n.Name != p.Primary && willNeedRewind(p.rec, view):
+		return "it is a previous primary and must be rewound first"
+	}
+	return ""
+}
+
+func (p *previewer) predictTakeover() {
+	nodes := slices.DeleteFunc(p.rec.Spec.SiteNodes(p.Site), func(n spec.Node) bool { return n.Witness })
+	eligible := slices.DeleteFunc(slices.Clone(nodes), func(n spec.Node) bool { return p.takeoverBlocker(n) != "" })
+	position := func(node string) state.Position { return positionOf(p.obs.Nodes[node].Report) }
+	if len(eligible) == 0 {
+		p.Rejections.Add(state.CodeNoCandidate, "no node of site %s can become the primary: start a missing node, or "+
+			"create a new cluster from a backup", p.Site)
+	} else {
+		p.To = slices.MinFunc(eligible, func(a, b spec.Node) int {
+			x, y := position(a.Name), position(b.Name)
+			return cmp.Or(trueFirst(a.Name == p.Primary, b.Name == p.Primary), trueFirst(x.After(y), y.After(x)),
+				highestFirst(a.Priority, b.Priority))
+		}).Name
+		p.Reason, p.Loss = "it has the most WAL in site "+p.Site, p.takeoverLoss(position(p.To))
+		p.Clients = fmt.Sprintf("writes continue when node %s accepts them", p.To)
+		if p.rec.Topology().LacksSyncStandbys(p.To) {
+			p.warn(tooFewInSite, p.Site)
+		}
+	}
+	for _, n := range nodes {
+		line := PreviewNode{Node: n.Name, LSN: position(n.Name).LSN, Chosen: n.Name == p.To, Note: p.Reason}
+		if !line.Chosen {
+			line.Note = cmp.Or(p.takeoverBlocker(n), "it becomes a standby of the new primary")
+		}
+		if line.LSN != 0 {
+			line.Lag = int64(line.LSN.Behind(p.rec.PrimaryWatermark().Flushed.LSN))
+		}
+		p.Nodes = append(p.Nodes, line)
+	}
+}
+
+// takeoverLoss describes the writes that a site lacks if its WAL ends at the given position.
+func (p *previewer) takeoverLoss(end state.Position) *Loss {
+	mark := p.rec.PrimaryWatermark()
+	loss := &Loss{Bytes: int64(end.LSN.Behind(mark.Flushed.LSN)), Unknown: mark.Term == 0}
+	loss.Text = fmt.Sprintf("everything that another site wrote after %s", end)
+	if !loss.Unknown {
+		loss.Text += fmt.Sprintf(": %s of WAL as of %s (%s ago), and an unknown amount since", pg.Bytes(loss.Bytes).Human(),
+			mark.At.UTC().Format(time.RFC3339), spec.Duration(max(0, p.obs.Now.Sub(mark.At)).Round(time.Second)))
+	}
+	return loss
+}
+
+// restrictToSite removes the other sites from the input of a takeover. If they return in the meantime, their history
+// may differ from the one in the cluster state.
+func restrictToSite(rec *state.Record, in *state.FailoverInput) {
+	in.Site = rec.Failover.Site
+	in.Nodes = slices.DeleteFunc(in.Nodes, func(n state.Candidate) bool { return n.Passive || n.Removed })
+	if old := in.OldPrimary; old.Node != in.Target {
+		in.OldPrimary = state.OldPrimary{
+			Node: old.Node, Dead: old.Dead, LeaseExpired: old.LeaseExpired, LSN: rec.Watermark.Flushed.LSN,
+		}
+	}
+}
+
+// chooseInTakeover chooses the node with the most WAL, once the node that the operator was shown has promised. If that is
+// the old primary, whose site lost the others while the votes were moving, it first prepares to begin a new timeline.
+func (c *chooser) chooseInTakeover() {
+	old := c.in.OldPrimary
+	_, ready := c.promisedTarget()
+	switch {
+	case !ready && old.Dead && old.DataIntact:
+		c.decision.PromoteDiverged = old.Node
+		c.decision.Reason = fmt.Sprintf("node %s continues on a new timeline", old.Node)
+	case !ready:
+		c.wait("node %s must rejoin the cluster and report the end of its WAL; to continue without it, name another "+
+			"node with ramctrl failover --to", c.in.Target)
+	case !c.oldPrimaryIsFenced():
+		c.wait("node %s has the duration of a lease to detect the takeover, in case it is reachable", old.Node)
+	case c.expectsPromises():
+		c.wait("the reachable standbys must disconnect from node %s first", old.Node)
+	default:
+		best := c.promised[0]
+		c.choose(best.Node, fmt.Sprintf("it has the most WAL in site %s, which takes over", c.in.Site))
+		c.decision.PossibleLoss = fmt.Sprintf("any writes of another site after %s", best.LSN)
+	}
+}

@@ -1,0 +1,78 @@
+package switchover
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Takeover is an operator's decision that a site continues without the others.
+type Takeover struct {
+	// Site and Target are Site and To of the result of failover.PreviewTakeover.
+	Site, Target string
+	// ClusterID is the random ID of the new Raft group, and Founder its only voter.
+	ClusterID string
+	Founder   state.Member
+	At        time.Time
+	By        string
+}
+
+// Record returns the cluster state from which the new Raft group starts, with a failover in progress. Its last
+// operation reports the outcome. It returns an error if old permits no failover for a reason other than a pause.
+func (t Takeover) Record(old *state.Record) (*state.Record, error) {
+	next := WithoutScheduled(old).ForNewGroup(t.ClusterID, t.Founder)
+	// Each site has its own range, in case two of them take over from the same state.
+	next.Timeline += state.TimelineGap * pg.Timeline(slices.Index(old.Spec.Sites(), t.Site))
+	next.Superseded = append(slices.Clip(old.Superseded), state.SupersededGroup{
+		ClusterID: old.ClusterID, LastTimeline: next.Timeline, Marks: old.GroupMarks(),
+	})
+	next.Term += state.TermGap
+	next.Pause, next.Sync = nil, state.SyncState{} // the writes that only the old sync sets have are abandoned
+	change := Start(next, state.KindFailover, t.Target, failover.Consent{Loss: true, OldPrimaryStopped: true, Site: t.Site})
+	f := &change.BeginFailover.Failover
+	f.Site, f.Reason = t.Site, fmt.Sprintf("site %s takes over, and an operator has confirmed that the old site is stopped", t.Site)
+	p := operation.Params[params](state.Operation{Params: change.Operation.Params})
+	p.To = "" // another node may turn out to have more WAL
+	change.Operation.Params, change.Operation.Summary = operation.Encode(p), "take over in site "+t.Site
+	return state.Transition(next, state.Command{At: t.At, By: t.By, Operate: &change})
+}
+
+// WithoutScheduled returns the cluster state without its scheduled switchover, which a new Raft group must not inherit.
+func WithoutScheduled(rec *state.Record) *state.Record {
+	next := *rec
+	if s := Scheduled(rec); s != nil {
+		next.Operations = slices.DeleteFunc(slices.Clone(rec.Operations), func(op state.Operation) bool { return op.ID == s.ID })
+	}
+	return &next
+}
+
+// siteIsIndependent reports whether the active site has all votes, and its reachable voters have theirs. Ordinary
+// planning moves them.
+func siteIsIndependent(in operation.Input) bool {
+	missing := slices.DeleteFunc(in.Topology().Voters(), func(name string) bool { return !in.Observed.Nodes[name].Reachable })
+	for _, m := range in.Observed.Raft {
+		if m.Voter && in.Record.Passive(m.Name) {
+			return false
+		}
+		missing = slices.DeleteFunc(missing, func(name string) bool { return m.Voter && name == m.Name })
+	}
+	return len(missing) == 0
+}
+
+// awaitVotes returns the update that ends the phase moveVotes, or nil. The old site of a failover may never return.
+func awaitVotes(in operation.Input, p params) *state.OperationUpdate {
+	switch {
+	case in.Record.ActiveSite != p.Site:
+		return in.Finish(state.OutcomeSuperseded, fmt.Sprintf("site %s is no longer active: see ramctrl events", p.Site))
+	case !siteIsIndependent(in):
+		return nil
+	case in.Operation.Kind == FailoverName:
+		return in.Finish(state.OutcomeDone, "")
+	}
+	return in.Enter(rejoin)
+}

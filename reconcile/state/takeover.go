@@ -1,0 +1,77 @@
+package state
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"maps"
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// A lost majority may have used serials, terms and timelines that the survivors never saw. A new Raft group skips this
+// many of each, so that none is reused. Each skipped timeline costs a small file on every server.
+const (
+	SerialGap   = 1_000_000
+	TermGap     = 1000
+	TimelineGap = 32
+)
+
+// ForNewGroup returns a copy of the cluster state from which a new Raft group starts, after the majority of the old one
+// is lost. self is the only voter, with its new incarnation. The other nodes remain members until they rejoin as new
+// incarnations or are removed from the spec. A caller that begins a failover must first add TermGap to the term.
+func (r *Record) ForNewGroup(clusterID string, self Member) *Record {
+	next := *r
+	next.ClusterID = clusterID
+	next.Members = withEntry(r.Members, self.Name, self)
+	next.Assignments = maps.Clone(r.Assignments)
+	for node, a := range next.Assignments {
+		a.Serial += SerialGap
+		next.Assignments[node] = a
+	}
+	if r.SystemID != 0 {
+		next.Timeline = max(r.Timeline, 1) + TimelineGap
+	}
+	return &next
+}
+
+// SupersededGroup is a Raft group that the takeover of a site has replaced. It may still have a majority and a primary.
+type SupersededGroup struct {
+	// ClusterID was its Record.ClusterID, under which it may still own backup repositories.
+	ClusterID string `json:"cluster_id"`
+	// LastTimeline is the highest timeline that was left to it.
+	LastTimeline pg.Timeline `json:"last_timeline"`
+	// Marks is the result of GroupMarks for it.
+	Marks []string `json:"marks"`
+}
+
+// GroupMarks returns the values that, once published, prove that this Raft group was superseded. There is one for each
+// valid peer token. Only a member can compute them, so the sender need not be authenticated, and the proof outlasts
+// later rotations of the secrets. They must stay secret until a takeover.
+func (r *Record) GroupMarks() (marks []string) {
+	for _, secrets := range r.AcceptedSecrets() {
+		mac := hmac.New(sha256.New, []byte(secrets.PeerToken))
+		mac.Write([]byte("ram: a takeover has superseded " + r.ClusterID))
+		marks = append(marks, hex.EncodeToString(mac.Sum(nil)))
+	}
+	return marks
+}
+
+// SupersededMarks returns the marks of all groups that this one has superseded, directly or not.
+func (r *Record) SupersededMarks() (marks []string) {
+	for _, g := range r.Superseded {
+		marks = append(marks, g.Marks...)
+	}
+	return marks
+}
+
+// OwnMarkIn returns the element of published that proves that this Raft group was superseded, or an empty string.
+func (r *Record) OwnMarkIn(published []string) string {
+	for _, mark := range r.GroupMarks() {
+		if r.Formed() && slices.Contains(published, mark) {
+			return mark
+		}
+	}
+	return ""
+}
