@@ -90,7 +90,9 @@ var (
 )
 
 // contenders lists the contenders in the order of their turns.
-var contenders = []*contender{unmanaged, ram, patroniDefault, patroniFastest, ramSites, ramDistant, ramBackup, pgBackRest}
+var contenders = []*contender{
+	unmanaged, ram, patroniDefault, patroniFastest, ramZones, ramSites, ramDistant, ramBackup, pgBackRest,
+}
 
 // The keys of a sample.
 const (
@@ -154,6 +156,7 @@ var sections = []section{
 			}.rows(),
 		),
 	},
+	zoneSection,
 	siteSwapSection,
 	{
 		title: "Backup and restore",
