@@ -359,9 +359,17 @@ func (d *reviewer) compareSurvival(before *spec.Cluster) {
 		}
 		was = failover.SurvivalOf(d.rec.Topology())
 	}
-	if next := failover.SurvivalOf(d.topology()); !next.Equal(was) {
+	next := failover.SurvivalOf(d.topology())
+	if !next.Equal(was) {
 		d.out.plan.Survival = next
-		d.out.plan.Warnings = append(d.out.plan.Warnings, next.Regressions(was, d.rec.Topology())...)
+	}
+	if before == nil {
+		return
+	}
+	worse := next.Regressions(was, d.rec.Topology())
+	d.out.plan.Warnings = append(d.out.plan.Warnings, worse...)
+	if len(worse) == 0 && d.rec.Topology().SurvivesZone() && !d.topology().SurvivesZone() {
+		d.out.warn("commits and votes are no longer spread over zones")
 	}
 }
 

@@ -100,6 +100,7 @@ func TestSurvivalRegressionsWarnInOfflinePlans(t *testing.T) {
 		want          []string
 	}{
 		{weak, strong, []string{}},
+		{strong, layoutOf(t, "a b c d w(witness)"), []string{"commits and votes are no longer spread over zones"}},
 		{strong, weak, []string{"the cluster survives less than before: after the loss of zone x or y, " +
 			"failover is manual, commits stop, recent commits can be lost"}},
 	} {
