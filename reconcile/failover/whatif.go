@@ -67,7 +67,10 @@ type scenario struct {
 // healthyCluster returns a converged cluster with the given primary.
 func healthyCluster(t spec.Topology, primary string) scenario {
 	const lsn = pg.LSN(1) // any position other than zero, which means unknown
-	rec := &state.Record{Spec: t.Cluster, Primary: primary, Sync: state.SyncState{Current: AllSyncCandidates(t, primary)}}
+	rec := &state.Record{
+		Spec: t.Cluster, ActiveSite: t.ActiveSite, Primary: primary,
+		Sync: state.SyncState{Current: AllSyncCandidates(t, primary)},
+	}
 	s := scenario{rec: rec, in: inputIfLost(rec, state.Observed{}), voting: t.Voters()}
 	s.voters, s.in.OldPrimary.LSN = len(s.voting), lsn
 	for i := range s.in.Nodes {

@@ -532,3 +532,18 @@ func TestTheLossOfAConvertedDataDirectoryEndsTheWritePause(t *testing.T) {
 	}
 	wantVersion(t, w, 15)
 }
+
+// Node c would be the fallback, were it not the only standby of another zone.
+func TestZonesKeepTwoCopiesInAnUpgrade(t *testing.T) {
+	const nodes = "a(zone=x) b(zone=x) d(zone=x) c(zone=y) w(witness,zone=z)"
+	for seed := range sim.Seeds(t, 4) {
+		w := runningCluster(t, seed, nodes)
+		accept(t, w, withVersion(t, nodes, 18, time.Second))
+		runUntil(t, w, "the end of the upgrade", func() bool {
+			if w.Record.SingleZone() != "" {
+				t.Fatalf("commits are confined to one zone\n%s", w.Transcript(60))
+			}
+			return inPhase(w, "clean-up")()
+		})
+	}
+}

@@ -157,12 +157,13 @@ func TestClusterMetrics(t *testing.T) {
 	AddCluster(page.With("cluster", "shop"), rec, status.Status{
 		Nodes:   []status.NodeStatus{{Name: "a", LagBytes: -1, ReplayLagBytes: -1, LastSeen: 2500}, {Name: "b", Healthy: true, ReplayLagBytes: 36, ReplayPaused: true, LastSeen: -1}},
 		Backups: &status.BackupStatus{Last: &state.CatalogBackup{Finished: at}}, SyncStandbys: status.SyncStandbys{Needed: 1, Replicating: 2},
+		SingleZone: "north",
 	})
 	got := text(t, page)
 	for _, want := range []string{
 		`ramd_cluster_nodes_total{cluster="shop"} 2`, `ramd_cluster_healthy_nodes_total{cluster="shop"} 1`, `ramd_node_last_seen_seconds{cluster="shop",peer="a"} 2.5`,
 		`ramd_node_lag_bytes{cluster="shop",peer="b"} 0`, `ramd_node_replay_lag_bytes{cluster="shop",peer="b"} 36`,
-		`ramd_node_replay_paused{cluster="shop",peer="b"} 1`,
+		`ramd_node_replay_paused{cluster="shop",peer="b"} 1`, `ramd_single_zone{cluster="shop"} 1`,
 		`ramd_sync_standbys_needed{cluster="shop"} 1`, `ramd_sync_standbys_replicating{cluster="shop"} 2`,
 		`ramd_run_steps{cluster="shop",state="done"} 2`, `ramd_last_failover_duration_seconds{cluster="shop",kind="failover"} 1.5`,
 		`ramd_backup_last_timestamp_seconds{cluster="shop"} 1.7698284e+09`, `ramd_backup_last_verification_timestamp_seconds{cluster="shop"} 0`,
