@@ -65,8 +65,8 @@ func (repl *Replication) PrepareShutdown(ctx context.Context) error {
 // shutdownPoll is the polling interval during a shutdown and while a standby catches up.
 const shutdownPoll = 2 * time.Millisecond
 
-// catchUpTimeout is how long a standby may take to receive the last WAL. It is slightly shorter than the time for which
-// the Raft leader waits for the standbys to detach.
+// catchUpTimeout is how long a standby that lacks the last WAL may receive nothing. It is slightly shorter than the time
+// for which the Raft leader waits for the standbys to detach.
 const catchUpTimeout = 4 * time.Second
 
 // CatchUpTo waits until a standby has received its primary's shutdown checkpoint, which begins at the position last. It
@@ -74,12 +74,17 @@ const catchUpTimeout = 4 * time.Second
 // queried or ctx is done.
 func (repl *Replication) CatchUpTo(ctx context.Context, last pg.LSN) error {
 	err := repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
+		var received string
 		for deadline := time.Now().Add(catchUpTimeout); time.Now().Before(deadline); {
-			var done bool
+			done, before := false, received
 			err := conn.QueryRow(ctx, `SELECT coalesce(pg_last_wal_receive_lsn() > $1::pg_lsn, false)
-				OR NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'walreceiver')`, last.String()).Scan(&done)
+				OR NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'walreceiver'),
+				coalesce(pg_last_wal_receive_lsn()::text, '')`, last.String()).Scan(&done, &received)
 			if done || err != nil {
 				return err
+			}
+			if received != before {
+				deadline = time.Now().Add(catchUpTimeout)
 			}
 			if err := sleep(ctx, shutdownPoll); err != nil {
 				return err

@@ -13,6 +13,10 @@ import (
 // promiseTimeout is how long a failover waits for the promises of reachable standbys.
 const promiseTimeout = 5 * time.Second
 
+// SwapTimeout replaces promiseTimeout in a switchover to another site. A primary that archives WAL pads its last segment
+// at shutdown, and the padding must cross the WAN. The old primary stops sending after ten seconds.
+const SwapTimeout = 12 * time.Second
+
 // unverifiedTimeline describes state.Assignment.HasUnverifiedTimeline.
 const unverifiedTimeline = "it has followed another standby to a timeline that may come from a manual promotion"
 
@@ -37,6 +41,11 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 		}
 		if n.Name != f.OldPrimary || neverPromoted(rec, obs) {
 			in.Nodes = append(in.Nodes, candidateOf(rec, obs, n))
+		}
+	}
+	for _, n := range in.Nodes {
+		if f.Kind == state.KindSwitchover && n.Node == f.Target && rec.Passive(n.Node) && !n.Promised {
+			in.WaitLimit = SwapTimeout
 		}
 	}
 	if f.Site != "" {

@@ -43,7 +43,7 @@ func usableSyncSet(rec *state.Record, in state.FailoverInput, chosen string) (se
 	for _, n := range in.Nodes {
 		follows[n.Node] = !n.NeedsRewind && !rec.ReplicationSuspended(n.Node) && canFollow(n, in, chosen)
 	}
-	return SyncSetAmong(topologyUnder(rec, chosen), chosen, func(name string) bool { return follows[name] })
+	return SyncSetAmong(rec.Topology().Under(chosen), chosen, func(name string) bool { return follows[name] })
 }
 
 // firstSyncSet returns the initial sync set of a new primary: the future standbys that cannot have diverged from it.
@@ -54,7 +54,7 @@ func usableSyncSet(rec *state.Record, in state.FailoverInput, chosen string) (se
 // diverged standby would therefore confirm commits that it can never receive.
 // findings/diverged-standby-confirms-commits.sh demonstrates this.
 func firstSyncSet(rec *state.Record, obs state.Observed, in state.FailoverInput, primary string) state.SyncSet {
-	t := topologyUnder(rec, primary)
+	t := rec.Topology().Under(primary)
 	if usable, enough := usableSyncSet(rec, in, primary); enough && UsesStandIns(t, primary, usable) {
 		if !usable.ConfinedToZone(t, primary) || expectedElsewhere(rec, obs, in, primary) == "" {
 			return usable
@@ -97,7 +97,7 @@ func latePromise(rec *state.Record, obs state.Observed, in state.FailoverInput, 
 		return ""
 	}
 	usable, _ := usableSyncSet(rec, in, chosen)
-	if usable.ConfinedToZone(topologyUnder(rec, chosen), chosen) && in.WaitedFor <= rec.Spec.Failover.Detect.Std() {
+	if usable.ConfinedToZone(rec.Topology().Under(chosen), chosen) && in.WaitedFor <= rec.Spec.Failover.Detect.Std() {
 		return expectedElsewhere(rec, obs, in, chosen)
 	}
 	if in.WaitedFor >= promiseDelay {

@@ -131,7 +131,7 @@ func rankAsLeader(rec *state.Record, node string) leaderRank {
 // expectedElsewhere returns a standby outside the zone of the chosen node that has not promised, but shows no sign of
 // failure; or an empty string. A failover pushes an assignment to every node, so a node that works reports at once.
 func expectedElsewhere(rec *state.Record, obs state.Observed, in state.FailoverInput, chosen string) string {
-	t := topologyUnder(rec, chosen)
+	t := rec.Topology().Under(chosen)
 	local, confirmers := t.InZoneOf(chosen), t.Confirmers(chosen)
 	for _, n := range in.Nodes {
 		if local[n.Node] || rec.ReplicationSuspended(n.Node) || !slices.Contains(confirmers, n.Node) {
@@ -143,12 +143,4 @@ func expectedElsewhere(rec *state.Record, obs state.Observed, in state.FailoverI
 		}
 	}
 	return ""
-}
-
-// topologyUnder returns the topology that applies once the named node is the primary.
-func topologyUnder(rec *state.Record, primary string) spec.Topology {
-	if n, inSpec := rec.Spec.Node(primary); inSpec {
-		return rec.Topology().InSite(n.Site)
-	}
-	return rec.Topology()
 }

@@ -93,7 +93,7 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		s.paused = false
 	case nodeplan.ActDetach:
 		s.paused = s.paused && !a.FinishesReplay()
-		if lsn(h.disk.flushed) <= a.Duty.Replay.CatchUpTo && s.receiver != nil && !w.chance(2) {
+		if lsn(h.disk.flushed) <= a.Duty.Replay.CatchUpTo && s.receiver != nil && (!w.chance(2) || w.alwaysCatchesUp) {
 			return // it has yet to receive the last WAL record
 		}
 		if s.stuckSince != 0 && s.receiver == nil && !r.stuckRestart.Detaches(a) {

@@ -87,6 +87,7 @@ func (w *World) awaitCommits(t *testing.T) {
 func TestSitesSwapWithoutLossOrClone(t *testing.T) {
 	forSiteSeeds(t, func(t *testing.T, w *World, _ uint64) {
 		clones := w.clones
+		w.alwaysCatchesUp = true
 		for _, site := range []string{"west", "east"} {
 			w.awaitCommits(t)
 			w.beginSwap(t, site)

@@ -68,6 +68,8 @@ type World struct {
 	tampered bool
 	// skipChecks disables the expensive checks: encoding, log replay and node order.
 	skipChecks bool
+	// alwaysCatchesUp disables the random timeout of a standby that waits for the last WAL of a switchover.
+	alwaysCatchesUp bool
 }
 
 // uncommitted is a command that has not reached a majority, and that the next leader may still

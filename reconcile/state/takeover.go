@@ -40,7 +40,8 @@ func (r *Record) ForNewGroup(clusterID string, self Member) *Record {
 type SupersededGroup struct {
 	// ClusterID was its Record.ClusterID, under which it may still own backup repositories.
 	ClusterID string `json:"cluster_id"`
-	// LastTimeline is the highest timeline that was left to it.
+	// LastTimeline is the highest timeline of the system SystemID that was left to it.
+	SystemID     pg.SystemID `json:"system_id"`
 	LastTimeline pg.Timeline `json:"last_timeline"`
 	// Marks is the result of GroupMarks for it.
 	Marks []string `json:"marks"`
@@ -74,4 +75,15 @@ func (r *Record) OwnMarkIn(published []string) string {
 		}
 	}
 	return ""
+}
+
+// LastSupersededTimeline returns the highest timeline of the current system on which a superseded group may have
+// written, or zero if there was no takeover.
+func (r *Record) LastSupersededTimeline() (last pg.Timeline) {
+	for _, g := range r.Superseded {
+		if g.SystemID == r.SystemID {
+			last = max(last, g.LastTimeline)
+		}
+	}
+	return last
 }

@@ -62,13 +62,15 @@ func (c *Cluster) checkBackupFrom(site string) {
 	}
 }
 
-// clonesSent returns the number of clones that all nodes have served.
-func (c *Cluster) clonesSent() (n int) {
-	for _, name := range c.names {
-		n += strings.Count(c.Log(name), "sent a clone")
+// timesLogged returns how often the nodes have logged a text.
+func (c *Cluster) timesLogged(text string, nodes []string) (n int) {
+	for _, name := range nodes {
+		n += strings.Count(c.Log(name), text)
 	}
 	return n
 }
+
+func (c *Cluster) clonesSent() int { return c.timesLogged("sent a clone", c.names) }
 
 // writerIn starts a writer that can reach only one site.
 func (c *Cluster) writerIn(site string) *Writer {
@@ -180,6 +182,8 @@ func takeoverFromRunningSite(c *Cluster) {
 	c.Net.Split(siteNodes["east"], siteNodes["west"])
 	c.ctlIn("east", "switchover", "--to", oldPrimary, "--auto-approve")
 	c.ArchiveWAL()
+	const diverged = "kept WAL that only this node has"
+	before := c.timesLogged(diverged, siteNodes["west"])
 	c.T().Log(c.ctlIn("west", "takeover", "--site", "west", "--old-site-stopped", "--auto-approve"))
 	c.AwaitAcknowledged(current, 20)
 	c.AwaitAcknowledged(old, 20)
@@ -205,6 +209,9 @@ func takeoverFromRunningSite(c *Cluster) {
 	c.checkAfterTakeover("west", oldPrimary, old.Stop(), current.Stop(), replicated)
 	if n := c.clonesSent() - clones; n != 0 {
 		c.T().Errorf("%d nodes were cloned instead of rewound\n%s", n, c.Dump())
+	}
+	if c.timesLogged(diverged, siteNodes["west"]) != before {
+		c.T().Errorf("a node of the new site has replayed abandoned WAL from the archive\n%s", c.Dump())
 	}
 
 	c.ArchiveWAL()

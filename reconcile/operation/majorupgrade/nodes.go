@@ -29,7 +29,7 @@ func (p *planner) standbys() []spec.Node {
 // number of synchronous standbys, but at least one, so that the primary is not the only node with the new catalogs. It
 // is zero if there is no promotable standby.
 func (p *planner) neededStandbys() int {
-	if !slices.ContainsFunc(p.standbys(), spec.Node.Promotable) {
+	if !slices.ContainsFunc(p.standbys(), p.mayConfirm) {
 		return 0
 	}
 	return max(1, failover.AllSyncCandidates(p.Topology(), p.Record.Primary).K)

@@ -29,7 +29,7 @@ func (t Takeover) Record(old *state.Record) (*state.Record, error) {
 	// Each site has its own range, in case two of them take over from the same state.
 	next.Timeline += state.TimelineGap * pg.Timeline(slices.Index(old.Spec.Sites(), t.Site))
 	next.Superseded = append(slices.Clip(old.Superseded), state.SupersededGroup{
-		ClusterID: old.ClusterID, LastTimeline: next.Timeline, Marks: old.GroupMarks(),
+		ClusterID: old.ClusterID, SystemID: old.SystemID, LastTimeline: next.Timeline, Marks: old.GroupMarks(),
 	})
 	next.Term += state.TermGap
 	next.Pause, next.Sync = nil, state.SyncState{} // the writes that only the old sync sets have are abandoned

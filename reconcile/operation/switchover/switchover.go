@@ -102,6 +102,8 @@ func next(in operation.Input) (r operation.Result) {
 		limit := stalledAfter
 		if rec.Failover.Site != "" {
 			limit += failover.LeaseExpiryWait(rec.Spec.Failover.Lease.Std()) // every takeover waits that long
+		} else if rec.Failover.Kind == state.KindSwitchover && rec.Passive(rec.Failover.Target) {
+			limit = failover.SwapTimeout
 		}
 		stalled := in.Observed.Primary.PromisesRequestedFor > limit
 		if waits := failover.Decide(rec, in.Observed).WaitingFor; stalled && waits != "" {

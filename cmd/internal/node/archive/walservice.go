@@ -183,12 +183,17 @@ func (s *walService) isAbandoned(ctx context.Context, name string, file *os.File
 	if err != nil || s.rewinding.Load() || rec.SystemID != s.repositories.System {
 		return false
 	}
-	for t := rec.Timeline; t > 1; t-- {
+	// The old site of a takeover may have archived more WAL, and timelines of its own. Only the history of a later
+	// timeline shows which of its files are ours.
+	superseded := rec.LastSupersededTimeline()
+	f, err := pg.ParseWALFile(name)
+	suspect := err == nil && f.Timeline <= superseded
+	for t := rec.Timeline; t > max(1, superseded); t-- {
 		if history, known := s.historyOf(ctx, t); known {
-			return history.IsAbandoned(name, info.Size())
+			return history.IsAbandoned(name, info.Size()) || suspect && !history.ReachableFrom(f.Timeline, 0)
 		}
 	}
-	return false
+	return suspect
 }
 
 // historyOf returns the history of a timeline, if the repository has it. A history never changes, so it is cached.
