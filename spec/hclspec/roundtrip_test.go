@@ -115,6 +115,10 @@ func (d generator) cluster() *spec.Cluster {
 		late.Priority, late.Delay = 0, spec.Duration(time.Hour)
 		c.Nodes = append(c.Nodes, late)
 	}
+	site := pick(d, "", "east")
+	for i := range c.Nodes {
+		c.Nodes[i].Site = site
+	}
 	return c
 }
 
