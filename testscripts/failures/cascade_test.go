@@ -86,11 +86,11 @@ func TestDelayedStandby(t *testing.T) {
 		if r := c.Ctl("switchover", "--to", "c", "--auto-approve"); !strings.Contains(r.String(), "c is a delayed standby") {
 			t.Errorf("the switchover was not rejected for the delay: %s", r)
 		}
-		check := func(node string) error {
-			return cluster.Request(t.Context(), http.DefaultClient, "", http.MethodGet, "http://"+c.Addr(node)+"/replica", nil, nil)
-		}
-		if b, late := check("b"), check("c"); b != nil || late == nil {
-			t.Errorf("the health check returned %v on b, and %v on c", b, late)
+		for node, want := range map[string]int{"b": http.StatusOK, "c": http.StatusServiceUnavailable} {
+			c.Until(fmt.Sprintf("the health check of node %s returns %d", node, want), func() bool {
+				response, err := http.Get("http://" + c.Addr(node) + "/replica")
+				return err == nil && response.Body.Close() == nil && response.StatusCode == want
+			})
 		}
 	})
 	c.Part("switchovers neither wait for the delay nor end it", func(t *testing.T) {

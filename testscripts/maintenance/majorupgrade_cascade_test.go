@@ -24,5 +24,7 @@ func TestMajorUpgradeOfADelayedCascadingStandby(t *testing.T) {
 	if want := "17 1h 1"; len(got) != 1 || got[0] != want {
 		t.Errorf("the version, the delay and the row on c are %q, want %q", got, want)
 	}
-	t.Log("clones", strings.Count(c.Log("c"), "received a clone"))
+	if clones := strings.Count(c.Log("c"), "received a clone"); clones != 1 {
+		t.Errorf("c was cloned %d times", clones)
+	}
 }
