@@ -8,6 +8,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/release"
+	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -186,7 +187,10 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 	case state.StepClone:
 		return hasCopy && assigned.Role() == state.RoleStandby
 	case state.StepRestore:
-		return hasCopy && view.Running() && assigned.Restore() != nil && rec.LockedBy(state.LockServers) == nil
+		if succeeded, known := restore.StepSucceeded(s, rec, obs); known {
+			return succeeded
+		}
+		return hasCopy && view.Running() && assigned.Restore() != nil
 	case state.StepConfigure:
 		return view.Reachable && isConfigured(view, assigned)
 	case state.StepStart:

@@ -10,6 +10,18 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// SwitchWAL commits a transaction on a primary and completes its WAL segment, so that the archive can soon be recovered
+// to any earlier time. It returns the end of the WAL in that segment.
+func (repl *Replication) SwitchWAL(ctx context.Context) (end pg.LSN, err error) {
+	err = repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
+		if _, err := conn.Exec(ctx, "SELECT pg_logical_emit_message(true, 'ram', '')"); err != nil {
+			return err
+		}
+		return conn.QueryRow(ctx, "SELECT pg_switch_wal()").Scan(&end)
+	})
+	return end, err
+}
+
 // RestorePoint creates a named restore point on a primary and returns its position. It also
 // switches to a new WAL segment, so that the restore point is archived soon.
 func (repl *Replication) RestorePoint(ctx context.Context, name string) (at pg.LSN, err error) {

@@ -37,7 +37,7 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	branched := primary.Duty.Kind == state.DutyBranch && isCandidate
 	primary.Duty = state.Primary{Branched: branched}.Duty()
 	if replaces || branched {
-		cmd.Timeline = nextTimeline(rec, obs)
+		cmd.Timeline = NextTimeline(rec, obs)
 		if mayHideTimeline(rec, obs, in) {
 			cmd.Timeline++
 		}
@@ -75,9 +75,9 @@ func candidateNamed(in state.FailoverInput, node string) state.Candidate {
 	return in.Nodes[slices.IndexFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == node })]
 }
 
-// nextTimeline returns a timeline that no server of the cluster has ever used. PostgreSQL avoids only the timelines
+// NextTimeline returns a timeline that no server of the cluster has ever used. PostgreSQL avoids only the timelines
 // that it has seen, and two servers that create the same timeline would each mistake the other's WAL for their own.
-func nextTimeline(rec *state.Record, obs state.Observed) pg.Timeline {
+func NextTimeline(rec *state.Record, obs state.Observed) pg.Timeline {
 	last := max(rec.Timeline, 1)
 	for _, view := range obs.Nodes {
 		if id := view.Report.Data.SystemID; id == 0 || id == rec.SystemID { // a major upgrade begins again at timeline 1

@@ -153,7 +153,8 @@ func renewPermit(rec *state.Record, obs state.Observed) NextAction {
 	r := view.Report
 	idle := view.Idle(assigned) && r.Server.State == pg.ServerStopped
 	invalidated := assigned.MayStart(r.UsedStartPermit) && !r.HasValidPermit(assigned)
-	if assigned.Role() != state.RolePrimary || !idle || !invalidated {
+	awaitsStart := assigned.Role() == state.RolePrimary && !assigned.Fenced()
+	if !awaitsStart || !idle || !invalidated {
 		return NextAction{}
 	}
 	if reading := r.WALEnd != nil && r.WALEnd.LSN == 0; reading || checkWAL(rec, obs).State == state.WALBehind {
@@ -171,8 +172,7 @@ func anyAwaitingFirstReport(rec *state.Record, obs state.Observed) bool {
 // hasIntactData reports whether the primary has a data directory of the cluster.
 func hasIntactData(rec *state.Record, obs state.Observed) bool {
 	data := obs.Nodes[rec.Primary].Report.Data
-	return data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.OfAnotherNode() &&
-		!rec.Assignments[rec.Primary].IsCanceledRestore(data)
+	return data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.OfAnotherNode()
 }
 
 // evictRemovedPrimary begins a switchover from a primary that is no longer in the spec. Such a node was promoted only

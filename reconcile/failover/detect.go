@@ -21,7 +21,7 @@ const maxStartAttempts = 3
 //	the shutdown or startup of a planned restart has not ended       restart_timeout    5m
 //	the agent reports that the data directory is gone                none
 //	PostgreSQL has stopped, and the data directory is unreadable     none
-//	the data directory is that of a canceled restore                 none
+//	the data directory predates the last restore                     none
 //	the agent reports that PostgreSQL has stopped                    none
 //	the running server has less WAL than the watermark               WatermarkInterval  5s
 //	PostgreSQL cannot be started or promoted                         maxStartAttempts   3
@@ -56,8 +56,8 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 		return fmt.Sprintf("the data directory of node %s is gone", name), true
 	case idle && stopped && unreadable:
 		return fmt.Sprintf("PostgreSQL on node %s has stopped, and its data directory cannot be read", name), true
-	case idle && stopped && assigned.IsCanceledRestore(r.Data):
-		return fmt.Sprintf("the data directory of node %s was replaced by a restore that was canceled", name), true
+	case idle && stopped && rec.PredatesRestore(r.Data):
+		return fmt.Sprintf("node %s cannot start: %s", name, state.DataPredateRestore), false
 	case received && r.UnknownFor >= limits.Lease.Std():
 		return fmt.Sprintf("the state of PostgreSQL on node %s has been unknown for %s", name, limits.Lease), false
 	case idle && (stopped || r.Server.KillingOrphans) && !r.HasValidPermit(assigned):

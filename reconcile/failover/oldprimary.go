@@ -24,7 +24,7 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 		return old
 	case neverPromoted(rec, obs):
 		return old // it is one of the candidates
-	case data.OfAnotherNode(), rec.Assignments[name].IsCanceledRestore(data):
+	case data.OfAnotherNode(), rec.PredatesRestore(data):
 		return old // the state of the old primary's data is unknown
 	}
 	old.DataIntact = old.Dead && data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.Rewinding &&

@@ -89,6 +89,9 @@ const (
 	ActClone          ActionKind = "clone"           // copy the upstream's data directory
 	ActUsePreseeded   ActionKind = "use-preseeded"   // accept a pre-seeded data directory
 	ActRestore        ActionKind = "restore"         // restore the data directory from a backup
+	ActActivate       ActionKind = "activate"        // replace the data directory with the staged copy of a restore
+	ActFence          ActionKind = "fence"           // shut a primary down for a restore, and archive its last WAL
+	ActAbandon        ActionKind = "abandon"         // stop a server whose data is discarded, without a checkpoint
 	ActWrite          ActionKind = "write"           // write the configuration files, and reload a running server
 	ActStart          ActionKind = "start"           // start PostgreSQL
 	ActStop           ActionKind = "stop"            // stop PostgreSQL
@@ -142,6 +145,9 @@ func NextAction(a state.Assignment, host HostState) Action {
 	if a.Release() != nil {
 		return release(a, host)
 	}
+	if action, decided := restoreCluster(a, host); decided {
+		return action
+	}
 	late := isLateAdoption(a, host)
 	if late && a.Detached() {
 		return Action{} // it does not take part in a failover
@@ -155,10 +161,6 @@ func NextAction(a state.Assignment, host HostState) Action {
 		return usePreseeded(a)
 	}
 	if action := provideData(a, host); action.Kind != ActNone {
-		source := a.Data.Source.Kind
-		if source == state.FromBackupCanceled || source == state.FromBackupDeferred && action.Kind == ActRestore {
-			return Action{} // wait for the next assignment
-		}
 		return action
 	}
 
@@ -245,6 +247,9 @@ func provideData(a state.Assignment, host HostState) Action {
 		}
 	}
 	if a.Role() == state.RolePrimary {
+		if a.SystemID != 0 && host.Data.State == pg.DirCluster {
+			return Action{Kind: ActFail, Reason: state.DataPredateRestore + ": run ramctrl backup restore again"}
+		}
 		if a.SystemID != 0 {
 			return Action{
 				Kind: ActFail,
@@ -272,12 +277,6 @@ func startServer(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActStepDown, Step: state.StepAdopt, Reason: "a standby becomes the primary"}
 	case a.StepsDown() && !host.Unarchived:
 		return Action{}
-	case a.Role() == state.RolePrimary && a.IsCanceledRestore(host.Data):
-		return Action{
-			Kind: ActFail, Step: state.StepStart,
-			Reason: "the data directory was replaced by a restore that was canceled, and the previous one is kept beside it: " +
-				"move that back, make another node the primary (ramctrl failover), or run ramctrl backup restore",
-		}
 	case a.Role() == state.RolePrimary && !host.mayStart(a) && a.SystemID != 0:
 		// The server may already have been started as a primary with this permit. Only the leader decides whether it may
 		// start again (S4).

@@ -36,8 +36,8 @@ func assigned(role state.Role) state.Assignment {
 		a.Duty = state.Drain(state.Replay{})
 	case "restored-primary":
 		a.Data.Source = state.RestoreFrom(backup)
-	case "deferred-primary":
-		a.Data.Source = state.DataSource{Kind: state.FromBackupDeferred, Restore: backup}
+	case "staged-primary":
+		a.Task, a.Data.Source = state.Fence(), state.DataSource{Kind: state.FromStaged, Staged: 1}
 	case "restored-standby":
 		a.Duty, a.Data.Source = follow.Duty(), state.RestoreFrom(backup)
 	case "existing":
@@ -219,8 +219,11 @@ func TestNextAction(t *testing.T) {
 		{"restore a primary from a backup", "restored-primary", "absent stopped", "restore"},
 		{"stop a primary before a backup replaces its data", "restored-primary", "older-generation", "stop"},
 		{"restore a primary over older data", "restored-primary", "older-generation stopped", "restore"},
-		{"stop the server while a restore is deferred", "deferred-primary", "older-generation", "stop"},
-		{"neither restore nor start while a restore is deferred", "deferred-primary", "older-generation stopped", ""},
+		{"stop the server before its staged copy is activated", "staged-primary", "older-generation", "abandon"},
+		{"activate the staged copy", "staged-primary", "older-generation stopped", "activate"},
+		{"complete an interrupted activation", "staged-primary", "absent stopped", "activate"},
+		{"a fenced primary is not started", "staged-primary", "stopped", ""},
+		{"a fenced primary is shut down", "staged-primary", "", "fence"},
 		{"no second restore when a primary's data is lost", "restored-primary", "absent stopped permit-used", "fail: the data directory of the primary is missing: restore it, or make another node the primary (ramctrl failover)"},
 		{"restore a standby from a backup", "restored-standby", "absent stopped", "restore"},
 		{"clone a standby that has no data", "standby", "absent stopped", "clone"},

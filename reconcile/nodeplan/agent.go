@@ -25,7 +25,7 @@ func Interrupts(current, next state.Assignment, paused bool) bool {
 	case paused:
 	case next.Role() != current.Role(), next.Draining() != current.Draining(), upstreamOf(next) != upstreamOf(current):
 	case next.Data.Generation != current.Data.Generation:
-	case next.Data.Source.Kind == state.FromBackupCanceled && current.Data.Source.Kind != state.FromBackupCanceled:
+	case next.Fenced() != current.Fenced():
 	default:
 		return next.Upgrade().Interrupts(current.Upgrade())
 	}

@@ -28,6 +28,9 @@ func (h HostState) Partial(err error) HostState {
 // replaced if its ram.json identifies it as this node's and the leader has assigned a newer generation.
 func actOnPartial(a state.Assignment, host HostState) Action {
 	server := host.Server
+	if action, _ := restoreCluster(a, host); action.Kind != ActNone && (host.Data.Generation != 0 || action.Kind == ActFence) {
+		return action
+	}
 	if a.Role() != state.RoleStandby || a.Release() != nil {
 		return Action{Kind: ActFail, Reason: host.Failure}
 	}

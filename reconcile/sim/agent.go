@@ -67,6 +67,7 @@ func (h *host) report() state.Report {
 	r.SecretsVersion, r.Diagnostics = h.secretsVersion, h.diagnostics()
 	r.Lease = h.ramd.timeouts.Report(h.now())
 	h.reportUpgrade(&r)
+	r.Staging = h.ramd.staging
 	rec := h.appliedRecord()
 	if rec.Primary == h.name && l.Server.State == pg.ServerRunning && !l.Server.Recovery && rec.Spec.HasObjects() {
 		r.Objects = &state.ObjectReport{Revision: rec.Revision, Run: rec.LastRun} // the simulation applies SQL objects instantly

@@ -13,8 +13,6 @@ type ackLog struct {
 	// chosenByLease is set if the primary was chosen after all leases of earlier terms had expired, rather than on a
 	// quorum of promises.
 	chosenByLease bool
-	// synchronousBeforeRestore is set if commits waited for a standby when the latest restore began.
-	synchronousBeforeRestore bool
 }
 
 type ack struct {

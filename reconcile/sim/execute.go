@@ -12,7 +12,8 @@ import (
 // copiesData reports whether an action is long-running and replaces the data directory on completion.
 func copiesData(action nodeplan.Action) bool {
 	switch action.Kind {
-	case nodeplan.ActInit, nodeplan.ActClone, nodeplan.ActRewind, nodeplan.ActRestore, nodeplan.ActUpgrade, nodeplan.ActLink:
+	case nodeplan.ActInit, nodeplan.ActClone, nodeplan.ActRewind, nodeplan.ActRestore, nodeplan.ActActivate,
+		nodeplan.ActUpgrade, nodeplan.ActLink:
 		return true
 	}
 	return false
@@ -75,6 +76,12 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		h.undoUpgrade(a.Upgrade(), action.Kind)
 	case nodeplan.ActStop:
 		s.stoppedAt = w.now + w.delay(1, 5)
+	case nodeplan.ActFence, nodeplan.ActAbandon:
+		if action.Kind == nodeplan.ActFence && s.listens() && !s.recovery {
+			s.shuttingDown = true
+		} else if s.stoppedAt == 0 {
+			s.stoppedAt = w.now + w.delay(1, 5)
+		}
 	case nodeplan.ActAdopt:
 		h.adopt(a)
 	case nodeplan.ActRelease:
@@ -138,6 +145,9 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 	}
 	if action.Kind == nodeplan.ActUpgrade || action.Kind == nodeplan.ActLink {
 		return h.convert(a, action.Kind)
+	}
+	if action.Kind == nodeplan.ActActivate {
+		return h.activate(a)
 	}
 	if action.Kind == nodeplan.ActRestore {
 		h.restoreBackup(a)

@@ -44,6 +44,7 @@ type host struct {
 	acked, snapshot int
 	disk            disk
 	hasReplacedCopy bool // the data directory replaced by the latest clone still exists
+	staged          stagedCopy
 	usedStartPermit uint64
 	upgrade         hostUpgrade
 	// unmanaged is set before an adoption and after a release. previousConninfo is the standby's primary_conninfo from

@@ -3,7 +3,6 @@ package sim
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
@@ -63,30 +62,6 @@ func (h *host) binaries() *pg.BinaryVersions {
 	return p
 }
 
-// TakeBackup copies the data of the primary to the repository, which holds one backup.
-func (w *World) TakeBackup() { w.backup.copyFrom(&w.byName[w.Record.Primary].disk) }
-
-// restoreBackup replaces the data directory with the backup, recovered to its end on the assigned timeline.
-func (h *host) restoreBackup(a state.Assignment) {
-	d := &h.disk
-	*d = disk{generation: a.Data.Generation}
-	d.copyFrom(&h.w.backup)
-	d.history = append(d.history, timelineStart{a.Grant.Timeline, len(d.wal)})
-	d.files, d.controlState = pg.ConfigFiles{}, "shut down"
-	h.w.logf("%s: restored to %s, timeline %d", h.name, lsn(d.flushed), d.timeline())
-	if a.Role() == state.RolePrimary { // the restore can no longer be canceled, so its loss of writes is final
-		for i := range h.w.acks.all {
-			h.w.acks.all[i].guaranteed = false
-		}
-	}
-}
-
-// IsRestored reports whether the primary's history branches off at the end of the backup.
-func (w *World) IsRestored() bool {
-	d, n := w.byName[w.Record.Primary].disk, len(w.backup.wal)
-	return len(d.wal) > n && slices.Equal(d.wal[:n], w.backup.wal) && d.wal[n].timeline > w.backup.timeline()
-}
-
 // checkOperations checks a command against the phase tables, and applies its effects on the other checks.
 func (w *World) checkOperations(before, after *state.Record, cmd state.Command) {
 	if op := before.LockedBy(state.LockPrimary | state.LockManagement); op != nil && before.Failover == nil && after.Failover != nil {
@@ -100,13 +75,7 @@ func (w *World) checkOperations(before, after *state.Record, cmd state.Command) 
 			}
 		}
 	}
-	if cmd.Operate == nil || cmd.Operate.Reset == nil {
-		return
-	}
-	w.acks.chosenByLease = false
-	if cmd.Operate.Operation.ID == 0 { // a restore begins
-		w.acks.synchronousBeforeRestore = allSynchronous(before.Sync.All())
-	} else if w.acks.synchronousBeforeRestore && !allSynchronous(after.Sync.All()) {
-		w.violation("S2: after a canceled restore, the sync sets %+v do not protect earlier writes", after.Sync.All())
+	if step := cmd.BeginStep; step != nil && step.Change.Restored != nil {
+		w.checkRestore(after, *step.Change.Restored)
 	}
 }

@@ -34,6 +34,7 @@ type ramd struct {
 	observed                     nodeplan.HostState
 	stamp                        nodeplan.Stamp
 	hasObserved                  bool
+	staging                      *state.StagingReport
 	lastStep                     state.StepKind
 	lastStreaming                time.Duration                 // as in agent.Agent
 	leaseRounds                  map[time.Duration]*leaseRound // by the time of the request

@@ -63,6 +63,7 @@ func (w *World) step() {
 			continue
 		}
 		w.runServer(h)
+		w.runBackups(h)
 		if w.ramds == nil && h.ramd != nil && !h.ramd.stopped {
 			w.runRamd(h)
 		}
@@ -94,6 +95,9 @@ func (w *World) Recover(n int) error {
 	w.RepairFaults()
 	for i := range n {
 		w.step()
+		if i%100 == 99 {
+			w.finishRestore()
+		}
 		if i >= n/2 && i%(n/8) == 0 {
 			w.forceFailover()
 		}
@@ -185,6 +189,7 @@ func (w *World) runAgentInOrder(h *host) (acted bool) {
 	if !h.responsive() {
 		return false
 	}
+	w.runBackups(h)
 	acted = h.runAgent()
 	w.runServer(h)
 	w.checkServers()

@@ -49,7 +49,8 @@ type World struct {
 	violations  []string
 	failovers   int
 	release     int // the installed minor release of PostgreSQL
-	backup      disk
+	repository  repository
+	restores    int
 	clones      int
 	initdbs     int // the number of initdb runs
 	plans       int // the number of plans computed

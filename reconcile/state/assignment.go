@@ -154,13 +154,6 @@ func UpstreamOf(standby, node, host string, port int) *Upstream {
 	return &Upstream{Node: node, Host: host, Port: port, Slot: pg.SlotName(standby)}
 }
 
-// IsCanceledRestore reports whether the data directory of a primary comes from a restore that was canceled while the
-// directory could not be read. No other primary has a higher generation than its assignment. Such data lacks
-// acknowledged writes, so it must not be started (S2).
-func (a Assignment) IsCanceledRestore(d pg.DataDirectory) bool {
-	return d.Generation > a.Data.Generation && d.WasPrimary() && !d.Copied
-}
-
 // MayStart reports whether the server may be started as a primary, given the last permit that was used.
 func (a Assignment) MayStart(usedPermit uint64) bool {
 	return usedPermit < max(a.Grant.StartPermit, a.Restart)

@@ -129,6 +129,8 @@ type StateChange struct {
 	// restore, and the point at which the cluster left its old timeline.
 	Reset    *ResetCluster `json:"reset,omitempty"`
 	Restored *Restored     `json:"restored,omitempty"`
+	// ReserveTimeline raises Record.Timeline for a staged restore; zero for none.
+	ReserveTimeline pg.Timeline `json:"reserve_timeline,omitempty"`
 	// Upgrade changes the major upgrade. It is applied before Reset.
 	Upgrade *SetUpgrade `json:"upgrade,omitempty"`
 	// NextSecrets begins a rotation of the secrets.

@@ -22,8 +22,7 @@ type Data struct {
 
 	// FullCopy is set if the new directory must not reuse its blocks.
 	FullCopy bool `json:"full_copy,omitempty"`
-	// KeepOldCopy is set if a restore of the cluster replaces it. It is kept permanently, and if its server is a primary,
-	// that server archives its last WAL even without a lease.
+	// KeepOldCopy is set if it is kept permanently.
 	KeepOldCopy bool `json:"keep_old_copy,omitempty"`
 	// Replaces is the kind of directory that may be replaced.
 	Replaces Replaced `json:"replaces,omitempty"`
@@ -75,20 +74,20 @@ const (
 	// FromCluster clones a standby from its upstream, and runs initdb for the first primary. No other primary can replace
 	// its data.
 	FromCluster DataSourceKind = ""
-	// FromBackup restores a backup. A primary is recovered up to a target; a standby continues from the backup by
-	// following its upstream.
+	// FromBackup restores a backup. The first primary of a cluster is recovered up to a target; a standby continues from
+	// the backup by following its upstream.
 	FromBackup DataSourceKind = "backup"
-	// FromBackupDeferred precedes FromBackup on a primary, until the previous primary has archived its last WAL.
-	FromBackupDeferred DataSourceKind = "backup-deferred"
-	// FromBackupCanceled stops the restore of a primary. It has no effect once the restored data is in place.
-	FromBackupCanceled DataSourceKind = "backup-canceled"
+	// FromStaged uses the copy that the node has staged for a restore of the cluster, which has been committed.
+	FromStaged DataSourceKind = "staged"
 )
 
 // DataSource determines how a data directory is created. The zero DataSource is FromCluster.
 type DataSource struct {
 	Kind DataSourceKind `json:"kind,omitempty"`
-	// Restore is nil for FromCluster, and required for the other kinds.
+	// Restore is set for FromBackup.
 	Restore *RestoreSource `json:"restore,omitempty"`
+	// Staged is the ID of the operation, for FromStaged.
+	Staged uint64 `json:"staged,omitempty"`
 }
 
 // RestoreFrom returns FromBackup with a source, or FromCluster if source is nil.
@@ -102,14 +101,17 @@ func RestoreFrom(source *RestoreSource) DataSource {
 func (s DataSource) validate(duty DutyKind) error {
 	switch s.Kind {
 	case FromCluster, FromBackup:
-	case FromBackupDeferred, FromBackupCanceled:
-		if duty != DutyPrimary {
+	case FromStaged:
+		if duty != DutyPrimary && duty != DutyDetach {
 			return fmt.Errorf("the data source %s is not valid with the duty %s", s.Kind, duty)
 		}
 	default:
 		return fmt.Errorf("unknown data source %q", s.Kind)
 	}
-	if (s.Kind == FromCluster) != (s.Restore == nil) {
+	if (s.Kind == FromStaged) != (s.Staged != 0) {
+		return fmt.Errorf("the data source %q must name an operation if and only if it uses a staged copy", s.Kind)
+	}
+	if (s.Kind == FromBackup) != (s.Restore != nil) {
 		return fmt.Errorf("the data source %q must name a backup if and only if it restores one", s.Kind)
 	}
 	return nil

@@ -53,6 +53,9 @@ func (f FileSystem) reserveSize() pg.Bytes {
 // IsFull reports whether PostgreSQL is about to run out of space. The reserve is then deleted.
 func (f FileSystem) IsFull() bool { return f.Size > 0 && f.Free < 2*f.reserveSize() }
 
+// Spare returns the space that other work may occupy while staying clear of the threshold of IsFull.
+func (f FileSystem) Spare() pg.Bytes { return max(f.Free-3*f.reserveSize(), 0) }
+
 // HasNoSpace reports whether there is less free space than PostgreSQL needs to start: one or a few WAL segments.
 func (f FileSystem) HasNoSpace() bool { return f.Size > 0 && f.Free < f.reserveSize()/4 }
 

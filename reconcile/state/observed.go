@@ -123,6 +123,8 @@ type Report struct {
 	UpgradeAnalyzed uint64 `json:"upgrade_analyzed,omitempty"`
 	// UpgradeUnfinished describes the statements of that update that failed; empty if there are none.
 	UpgradeUnfinished string `json:"upgrade_unfinished,omitempty"`
+	// Staging is the state of the copy that the node stages for a restore; nil if it has no such task.
+	Staging *StagingReport `json:"staging,omitempty"`
 	// Retired is set if a node that is being removed has stopped its server and moved its data aside.
 	Retired bool `json:"retired,omitempty"`
 	// Leftovers lists the files that a retired node leaves on its host; nil for other nodes.

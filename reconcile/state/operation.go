@@ -91,7 +91,7 @@ type OperationUpdate struct {
 	// supersedes one of the same kind.
 	ID   uint64 `json:"id,omitempty"`
 	From string `json:"from,omitempty"`
-	// Kind, Summary and Scope are used only to start an operation.
+	// Kind and Scope are used only to start an operation.
 	Kind    OperationKind `json:"kind,omitempty"`
 	Summary string        `json:"summary,omitempty"`
 	Scope   Scope         `json:"scope,omitzero"`
@@ -264,6 +264,7 @@ func (o *Operation) apply(at time.Time, u OperationUpdate) {
 	if u.Params != nil {
 		o.Params = u.Params
 	}
+	o.Summary = cmp.Or(u.Summary, o.Summary)
 	o.Immediate = o.Immediate || u.Immediate
 	o.Message, o.Warning = cmp.Or(u.Message, o.Message), cmp.Or(u.Warning, o.Warning)
 	if u.Outcome != "" {

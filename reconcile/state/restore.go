@@ -17,6 +17,9 @@ type RestoreSource struct {
 	// Backup is the ID of a backup, or BackupLatest.
 	Backup string         `json:"backup"`
 	Target RecoveryTarget `json:"target,omitzero"`
+	// PointLSN is the position that Target.RestorePoint had at the time of the request, since its name can be reused.
+	// Zero selects the latest restore point of that name.
+	PointLSN pg.LSN `json:"point_lsn,omitempty"`
 	// Timeline is the timeline to recover along, if the cluster has since abandoned it. Zero selects the newest
 	// timeline.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
@@ -28,10 +31,15 @@ type RestoreSource struct {
 	AcceptGap string `json:"accept_gap,omitempty"`
 	// UndoBackup becomes PastRestore.UndoBackup.
 	UndoBackup string `json:"undo_backup,omitempty"`
-	// FullCopy is Data.FullCopy for the node on which the cluster is restored.
+	// FullCopy is Data.FullCopy for the copies that a restore of the cluster stages.
 	FullCopy bool `json:"full_copy,omitempty"`
 	// IfExists allows a new cluster to be initialized if the repository has no backup.
 	IfExists bool `json:"if_exists,omitempty"`
+}
+
+// IncludesLatestWrites reports whether the target is the end of an archive to which the primary still adds WAL.
+func (s RestoreSource) IncludesLatestWrites() bool {
+	return s.Target == RecoveryTarget{} && s.ArchivedUpTo != 0
 }
 
 // BackupLatest selects the latest backup from which the target can be reached.
@@ -91,7 +99,7 @@ func (r *Record) reset(cmd *ResetCluster) error {
 	return nil
 }
 
-// Restored describes a restore whose primary accepts writes.
+// Restored describes a restore that is being committed.
 type Restored struct {
 	Source RestoreSource `json:"source"`
 	// SwitchPoint is where the cluster has left the timeline Abandoned; zero if the node did not report it.

@@ -15,11 +15,13 @@ const (
 	TaskUpgrade TaskKind = "upgrade"
 	// TaskRelease ends the management of the server.
 	TaskRelease TaskKind = "release"
+	// TaskFence keeps a primary stopped for a restore. The node retains its lease, and archives its last WAL.
+	TaskFence TaskKind = "fence"
 )
 
 // Task is the work of an agent that takes precedence over the duty of its server. Exactly the parameters of its Kind
-// are set. To change it, replace the whole value with the result of Upgrade.Task or Release.Task. The zero Task is
-// TaskManage.
+// are set. To change it, replace the whole value with the result of Upgrade.Task, Release.Task or Fence. The zero Task
+// is TaskManage.
 type Task struct {
 	Kind    TaskKind     `json:"kind,omitempty"`
 	Upgrade *UpgradeTask `json:"upgrade,omitempty"`
@@ -49,6 +51,12 @@ func (a Assignment) Release() *Release { return a.Task.Release }
 // Upgrade returns the parameters of TaskUpgrade, or nil. The caller must not modify them.
 func (a Assignment) Upgrade() *UpgradeTask { return a.Task.Upgrade }
 
+// Fence returns TaskFence.
+func Fence() Task { return Task{Kind: TaskFence} }
+
+// Fenced reports whether the task is TaskFence.
+func (a Assignment) Fenced() bool { return a.Task.Kind == TaskFence }
+
 func (t Task) validate(a Assignment) error {
 	if (t.Kind == TaskUpgrade) != (t.Upgrade != nil) || (t.Kind == TaskRelease) != (t.Release != nil) {
 		return fmt.Errorf("the task %q must have its own parameters, and no others", t.Kind)
@@ -58,6 +66,11 @@ func (t Task) validate(a Assignment) error {
 	}
 	switch t.Kind {
 	case TaskManage, TaskRelease:
+		return nil
+	case TaskFence:
+		if a.Duty.Kind != DutyPrimary {
+			return fmt.Errorf("the task %s is not valid with the duty %s", t.Kind, a.Duty.Kind)
+		}
 		return nil
 	case TaskUpgrade:
 		return t.Upgrade.validate(a)

@@ -249,6 +249,9 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 	if err := r.setUpgrade(change.Upgrade); err != nil {
 		return err
 	}
+	if err := r.reserveTimeline(change.ReserveTimeline); err != nil {
+		return err
+	}
 	if change.Restored != nil {
 		r.recordRestore(at, *change.Restored)
 	}

@@ -201,9 +201,12 @@ func backupWarnings(rec *state.Record, obs state.Observed, s *BackupStatus) []st
 				"backup list shows them", r.Name, unauthenticated))
 		}
 	}
-	if p, restoring := restore.InProgress(rec); restoring {
+	if p, restoring := restore.StopsWrites(rec); restoring {
 		list = append(list, fmt.Sprintf("THE CLUSTER IS BEING RESTORED to %s on node %s, and accepts no writes until "+
 			"that is done", p.Source.Target, p.Node))
+	} else if p, staged := restore.Uncommitted(rec); staged {
+		list = append(list, fmt.Sprintf("A RESTORE to %s IS IN PROGRESS: writes are accepted, but are discarded when it "+
+			"is committed; see ramctrl operation show %d", p.Source.Target, rec.ActiveOperation(restore.Name).ID))
 	}
 	return list
 }

@@ -97,7 +97,7 @@ func clusterWarnings(rec *state.Record, obs state.Observed, raft RaftStatus) []s
 // primaryIsRestoring reports whether the primary accepts no writes because it is being restored, either by the
 // operation or to bootstrap the cluster.
 func primaryIsRestoring(rec *state.Record, obs state.Observed) bool {
-	_, inProgress := restore.InProgress(rec)
+	_, inProgress := restore.StopsWrites(rec)
 	return inProgress || nodeState(obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]) == NodeRestoring
 }
 

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -21,11 +20,10 @@ func stallWarnings(rec *state.Record, obs state.Observed) (warnings []string) {
 				"check the repository, and the disks and processes of that host%s", work, node, s, s.Phase, cancel))
 		}
 		if a := v.Report.Activity; a != nil && a.Stall != nil {
-			cancel := ""
-			if op := rec.ActiveOperation(restore.Name); op != nil && op.Phase.Cancel {
-				cancel = fmt.Sprintf("; or run ramctrl operation cancel %d", op.ID)
-			}
-			warn("the restore", a.Stall, cancel)
+			warn("the restore", a.Stall, "")
+		}
+		if s := v.Report.Staging; s != nil && s.Activity != nil && s.Activity.Stall != nil {
+			warn("the restore", s.Activity.Stall, fmt.Sprintf("; or run ramctrl operation cancel %d", s.ID.Operation))
 		}
 		for _, j := range v.Report.Jobs {
 			if op, found := rec.Operation(j.ID); j.Stall != nil && found && op.InProgress() {

@@ -234,7 +234,7 @@ func TestStatusWarns(t *testing.T) {
 func TestStatusDuringARestore(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := w.Observed()
-	change, err := restore.Start(w.Record, obs, state.RestoreSource{Repository: "main", Backup: "x"}, "a", "ann")
+	change, err := restore.Start(w.Record, obs, restore.Request{StopWrites: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,9 +16,15 @@ const largeTimeout = time.Hour
 
 // loadedCluster starts a cluster, and loads RAM_BENCH_MB megabytes (default 2048) of rows that do not compress. The
 // standbys receive the rows as WAL, so the standbys' pages are not byte-identical to the primary's.
-func loadedCluster(b *testing.B, s cluster.Spec) *cluster.Cluster {
+func loadedCluster(b *testing.B, s cluster.Spec) *cluster.Cluster { return loadedClusterOf(b, s, "") }
+
+// loadedClusterOf is like loadedCluster, with the ramd and ramctrl in a directory. An empty one selects this build.
+func loadedClusterOf(b *testing.B, s cluster.Spec, programs string) *cluster.Cluster {
 	s.Parameters += "autovacuum = false\n"
 	c := cluster.New(b, s.String())
+	if programs != "" {
+		c.UsePrograms(programs)
+	}
 	c.Start(s.Nodes...)
 	c.Apply("")
 	c.AwaitConverged()

@@ -171,9 +171,9 @@ func TestBackupsSurviveKills(t *testing.T) {
 		logs, release := c.MarkLogs(), sync.OnceFunc(blockRecovery(t, c))
 		c.CtlOK("backup", "restore", "--to-time", target, "--auto-approve", "--detach")
 		c.CtlFails([]string{"(restore) is in progress", "operation cancel"}, "backup", "restore", "--auto-approve")
-		c.CtlFails([]string{"(restore) is in progress"}, "backup", "create")
+		c.CtlFails([]string{"(restore) is in progress"}, "backup", "delete", first, "--auto-approve")
 		for _, s := range []cluster.KillFault{cluster.KillFaults[0], cluster.KillFaults[2]} {
-			node, _ := c.AwaitLogMatch(logs, cluster.ActionPattern("restore"))
+			node, _ := c.AwaitLogMatch(logs, stagingPattern)
 			cluster.SleepRandomly(t, time.Second/2)
 			logs = c.MarkLogs()
 			release()
@@ -182,14 +182,15 @@ func TestBackupsSurviveKills(t *testing.T) {
 		c.CheckRestored(before)
 		checkContents(t, c, want)
 	})
-	c.Part("a canceled restore returns to the previous data", func(t *testing.T) {
+	c.Part("a canceled restore keeps the present data", func(t *testing.T) {
 		want := c.Contents(c.Primary())
 		logs, release := c.MarkLogs(), blockRecovery(t, c)
 		c.CtlOK("backup", "restore", "--to-backup-end", "--backup", first, "--auto-approve", "--detach")
-		node, _ := c.AwaitLogMatch(logs, cluster.ActionPattern("restore"))
+		node, _ := c.AwaitLogMatch(logs, stagingPattern)
 		c.FindProcess(node, "wal fetch --strict")
 		c.CtlOK("operation", "cancel", "--auto-approve")
 		release()
+		awaitDiscarded(c)
 		checkContents(t, c, want)
 	})
 }

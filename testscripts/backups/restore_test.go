@@ -184,7 +184,7 @@ func backUpAndRestore(t *testing.T, dir, url string) (h history) {
 		mark(t, c, primary, "four")
 		c.CtlOK("reinit", node, "--from", "backup", "--auto-approve")
 		c.CheckHealthy()
-		if steps := stepsSince(c, seq); !strings.Contains(steps, "restore/"+node) {
+		if steps := stepsSince(c, seq); !strings.Contains(steps, "done: rebuild node "+node+" from backup") {
 			t.Errorf("steps %s", steps)
 		}
 		if diff := cmp.Diff(c.Contents(primary), c.Contents(node)); diff != "" {

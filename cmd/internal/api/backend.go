@@ -158,9 +158,11 @@ type JobService interface {
 	RestorePoint(ctx context.Context, r RestorePointRequest) (OperationResponse, error)
 }
 
-// RestoreService starts a point-in-time restore of the cluster.
+// RestoreService starts, moves and commits a point-in-time restore of the cluster.
 type RestoreService interface {
 	Restore(ctx context.Context, r RestoreRequest) (RestoreResponse, error)
+	MoveRestore(ctx context.Context, r MoveRestoreRequest) (RestoreResponse, error)
+	CommitRestore(ctx context.Context, r CommitRestoreRequest) (RestoreResponse, error)
 }
 
 // ExtractService starts extractions, and transfers their dumps.

@@ -167,7 +167,7 @@ type RestoreRequest struct {
 	// newest backup from which the target can be reached is used.
 	Backup string               `json:"backup,omitempty"`
 	Target state.RecoveryTarget `json:"target,omitzero"`
-	// Node is the node that is restored and becomes the primary. The other nodes are cloned from it.
+	// Node is the node that becomes the primary. The default is the present primary.
 	Node string `json:"node,omitempty"`
 	// BackupName is an alias for Backup, and TargetNode for Node.
 	BackupName string  `json:"backup_name,omitempty"`
@@ -175,8 +175,28 @@ type RestoreRequest struct {
 	// AcceptGap is the first missing file of a gap in the archive. A restore without a target may end at that gap, and
 	// is rejected at any other.
 	AcceptGap string `json:"accept_gap,omitempty"`
-	// FullCopy downloads all blocks of the backup, including those that are already in the data directory of Node.
+	// FullCopy downloads all blocks of the backup, including those that are already in the data directories.
 	FullCopy bool `json:"full_copy,omitempty"`
+	// Hold opens the staged data for reading at Target, and waits for a request to commit, move or cancel the restore.
+	Hold bool `json:"hold,omitempty"`
+	// StopWrites stops the primary first. Otherwise the cluster accepts writes while the restore is staged, and discards
+	// those after Target.
+	StopWrites bool `json:"stop_writes,omitempty"`
+	// DryRun only returns the plan.
+	DryRun bool   `json:"dry_run,omitempty"`
+	By     string `json:"by,omitempty"`
+}
+
+// MoveRestoreRequest changes the target of the held restore.
+type MoveRestoreRequest struct {
+	Target state.RecoveryTarget `json:"target"`
+	By     string               `json:"by,omitempty"`
+}
+
+// CommitRestoreRequest replaces the cluster's data with that of the held restore.
+type CommitRestoreRequest struct {
+	// Target, if set, must be the present target of the restore.
+	Target state.RecoveryTarget `json:"target,omitzero"`
 	// DryRun only returns the plan.
 	DryRun bool   `json:"dry_run,omitempty"`
 	By     string `json:"by,omitempty"`

@@ -355,6 +355,18 @@ func (c *Client) RestorePoint(ctx context.Context, r RestorePointRequest) (Opera
 	return post[OperationResponse](ctx, c, "/backup/point", r)
 }
 
+// MoveRestore changes the target of the held restore.
+func (c *Client) MoveRestore(ctx context.Context, r MoveRestoreRequest) (out RestoreResponse, err error) {
+	err = c.do(ctx, call{method: http.MethodPost, path: "/backup/restore/move", in: r, wait: time.Minute}, &out)
+	return out, err
+}
+
+// CommitRestore completes the held restore or, in a dry run, returns its remaining steps.
+func (c *Client) CommitRestore(ctx context.Context, r CommitRestoreRequest) (out RestoreResponse, err error) {
+	err = c.do(ctx, call{method: http.MethodPost, path: "/backup/restore/commit", in: r, wait: time.Minute}, &out)
+	return out, err
+}
+
 // Restore starts a restore of the whole cluster or, in a dry run, returns its plan.
 func (c *Client) Restore(ctx context.Context, r RestoreRequest) (out RestoreResponse, err error) {
 	// The leader reads the archived WAL before it responds.

@@ -260,6 +260,14 @@ var Routes = []Route{
 		"Restore the whole cluster to a point in time.",
 	},
 	{
+		"POST", "/backup/restore/move", Admin, Leader, body(RestoreService.MoveRestore),
+		"Change the target of the held restore.",
+	},
+	{
+		"POST", "/backup/restore/commit", Admin, Leader, body(RestoreService.CommitRestore),
+		"Replace the cluster's data with that of the held restore.",
+	},
+	{
 		"POST", "/backup/extract", Admin, Leader, body(ExtractService.Extract),
 		"Start recovering one table, schema or database.",
 	},

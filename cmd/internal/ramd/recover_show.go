@@ -187,7 +187,7 @@ func (r *recovery) effectOnPrimary() string {
 		return "No failover begins, because ram is releasing the servers. ramctrl status shows how to obtain a primary."
 	case rec.Primary != r.oldGroup.Self.Name && rec.LockedBy(state.LockPrimary) != nil:
 		return fmt.Sprintf("No failover begins, because %s is in progress. It continues when node %s returns.\n"+
-			"A restore can be replaced by one on another node, with ramctrl backup restore --node.",
+			"A restore can be canceled or, once committed, be replaced by one on another node, with ramctrl backup restore --node.",
 			rec.LockedBy(state.LockPrimary).Title(), rec.Primary)
 	case !beginsFailover(rec, r.oldGroup.Self.Name, r.acceptLoss):
 		return "This node stays the primary. If its PostgreSQL has stopped, it is started when the standbys have rejoined.\n" +

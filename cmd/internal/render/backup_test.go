@@ -157,7 +157,7 @@ func TestRestoreShowsTheDataLoss(t *testing.T) {
   finished    2026-11-22 13:00:00 (2h ago)
   verified    never: ramctrl backup verify 20261122T115930Z-daily
   restorable  from 2026-11-22 13:00:00 (0/5000100) to about 2026-11-22 14:40:00 (0/7000000), timeline 2
-  primary     a; the other nodes are cloned from it
+  primary     a
 
 Steps:
   1. stop PostgreSQL on a

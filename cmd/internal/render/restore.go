@@ -19,7 +19,7 @@ func Restore(cluster string, r api.RestoreResponse, style Style) string {
 	for _, l := range reachLines(r.Range, style) {
 		line(l.name, l.text)
 	}
-	line("primary", fmt.Sprintf("%s; the other nodes are cloned from it", r.Node))
+	line("primary", r.Node)
 	out.WriteString("\nSteps:\n")
 	for i, step := range r.Steps {
 		fmt.Fprintf(&out, "  %d. %s\n", i+1, oneLine(step))

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"bytes"
 	"context"
 	"os"
 	"path/filepath"
@@ -100,10 +101,17 @@ func (c *countedFile) copyFrom(old *os.File, content []byte, offset int64) error
 	if disk, ok := c.targetFile.(*diskFile); ok && unix.IoctlFileCloneRange(int(disk.Fd()), &unix.FileCloneRange{
 		Src_fd: int64(old.Fd()), Src_offset: uint64(offset), Src_length: uint64(len(content)),
 		Dest_offset: uint64(offset),
-	}) == nil {
+	}) == nil && stillHas(old, content, offset) {
 		c.count(len(content))
 		return nil
 	}
 	_, err := c.WriteAt(content, offset)
 	return err
+}
+
+// stillHas reports whether a file has the content that was read from it earlier. A server may be running on the basis.
+func stillHas(f *os.File, content []byte, offset int64) bool {
+	again := make([]byte, len(content))
+	_, err := f.ReadAt(again, offset)
+	return err == nil && bytes.Equal(again, content)
 }

@@ -45,10 +45,23 @@ type Staging struct {
 	tablespaces *Tablespaces
 	walLink     *walLink
 	kept        *KeptStore
+	suffix      string
 
 	// buildLock excludes builds by other processes. It is nil when no build is in progress.
 	buildLock *os.File
 }
+
+// These suffixes turn the path of the data directory into those of Dir.Staging and Dir.Restore.
+const (
+	buildSuffix   = ".ram-new"
+	restoreSuffix = ".ram-restore"
+)
+
+// buildDir is the staging directory for a new data directory. It contains the marker. The data is in the subdirectory
+// buildData, because initdb needs an empty directory.
+func (s *Staging) buildDir() string { return s.dir.Path + s.suffix }
+
+func (s *Staging) buildData() string { return filepath.Join(s.buildDir(), "data") }
 
 // Replace builds a new data directory next to the old one and then swaps the two. The old one is kept until
 // RemoveReplaced, or permanently if b.Retain is set. Replace must be called within Change.
@@ -61,10 +74,10 @@ func (s *Staging) Replace(b Build) error {
 		return err
 	}
 	s.dir.Step("building")
-	if err := b.Fill(s.dir.buildData()); err != nil {
+	if err := b.Fill(s.buildData()); err != nil {
 		return err
 	}
-	return s.Install(s.dir.buildData(), *b.Marker, b.Files, func() error { return s.swapIn(b) })
+	return s.Install(s.buildData(), *b.Marker, b.Files, func() error { return s.swapIn(b) })
 }
 
 // DiscardFailed removes the files written by a failed Fill, including tablespaces. The next attempt starts from
@@ -101,38 +114,38 @@ func (s *Staging) prepareBuild(m *Marker) (err error) {
 	if err := s.DiscardFailed(); err != nil {
 		return err
 	}
-	if err := s.dir.User.MakeDir(s.dir.buildDir()); err != nil {
+	if err := s.dir.User.MakeDir(s.buildDir()); err != nil {
 		return fmt.Errorf("create the staging directory for a new data directory: %w", err)
 	}
-	if s.buildLock, err = Lock(s.dir.User, s.dir.buildDir()); err != nil {
+	if s.buildLock, err = Lock(s.dir.User, s.buildDir()); err != nil {
 		return err
 	}
 	s.dir.Step("new directory made")
-	if err := s.dir.WriteMarker(s.dir.buildDir(), *m); err != nil {
+	if err := s.dir.WriteMarker(s.buildDir(), *m); err != nil {
 		return err
 	}
 	s.dir.Step("new directory marked")
-	return s.dir.User.MakeDir(s.dir.buildData())
+	return s.dir.User.MakeDir(s.buildData())
 }
 
 // interruptedClone returns the marker of buildDir, and whether that directory contains a clone for this node.
 func (s *Staging) interruptedClone() (Marker, bool) {
-	m, _, err := ReadMarker(s.dir.User, s.dir.buildDir())
+	m, _, err := ReadMarker(s.dir.User, s.buildDir())
 	return m, err == nil && m.Cloned && s.dir.isOwn(m)
 }
 
 // resumeBuild reuses the files of an interrupted clone. It first replaces the marker, which may show the build as
 // complete.
 func (s *Staging) resumeBuild(m Marker) (err error) {
-	if s.buildLock, err = Lock(s.dir.User, s.dir.buildDir()); err != nil {
+	if s.buildLock, err = Lock(s.dir.User, s.buildDir()); err != nil {
 		return err
 	}
-	if err := s.dir.WriteMarker(s.dir.buildDir(), m); err != nil {
+	if err := s.dir.WriteMarker(s.buildDir(), m); err != nil {
 		return err
 	}
-	s.dir.Logger.Info().Str("path", s.dir.buildData()).Msg("resuming an interrupted clone")
+	s.dir.Logger.Info().Str("path", s.buildData()).Msg("resuming an interrupted clone")
 	// The WAL belongs to another base backup, and walLink.create may have replaced the directory with a link.
-	data := s.dir.buildData()
+	data := s.buildData()
 	return errors.Join(s.dir.User.MakeDir(data), s.dir.User.RemoveAll(filepath.Join(data, walDir)))
 }
 
@@ -153,8 +166,13 @@ func (s *Staging) Install(dir string, m Marker, files pg.ConfigFiles, swap func(
 	if err := s.certificate.Save(files); err != nil {
 		return err
 	}
-	if err := errors.Join(s.certificate.restoreTo(dir, files), s.walLink.create(dir, m.Generation)); err != nil {
+	if err := s.certificate.restoreTo(dir, files); err != nil {
 		return err
+	}
+	if s.suffix != restoreSuffix { // see RestoreDir.LinkWAL
+		if err := s.walLink.create(dir, m.Generation); err != nil {
+			return err
+		}
 	}
 	if err := s.dir.WriteMarker(dir, m); err != nil {
 		return err
@@ -181,14 +199,14 @@ func (s *Staging) SaveLayout() error {
 // discardBuild removes buildDir. The marker is removed last, so that the remaining files can always be identified as
 // ram's. It retries for a second, because a process from a killed attempt may still be writing.
 func (s *Staging) discardBuild() error {
-	if err := s.dir.CheckOwn(s.dir.buildDir()); err != nil {
+	if err := s.dir.CheckOwn(s.buildDir()); err != nil {
 		return err
 	}
 	s.dir.Step("removing leftovers")
 	var err error
 	for range 20 {
-		if err = s.dir.User.RemoveAll(s.dir.buildData()); err == nil {
-			if err = s.dir.User.RemoveAll(s.dir.buildDir()); err == nil {
+		if err = s.dir.User.RemoveAll(s.buildData()); err == nil {
+			if err = s.dir.User.RemoveAll(s.buildDir()); err == nil {
 				return nil
 			}
 		}
@@ -203,7 +221,7 @@ func (s *Staging) killOrphans() {
 	processes, _ := procfs.AllProcs()
 	for _, p := range processes {
 		args, _ := p.CmdLine()
-		if !slices.Contains(args, s.dir.buildData()) || !program.IsServerProgram(filepath.Base(args[0])) {
+		if !slices.Contains(args, s.buildData()) || !program.IsServerProgram(filepath.Base(args[0])) {
 			continue
 		}
 		_ = syscall.Kill(p.PID, syscall.SIGKILL)
@@ -213,7 +231,7 @@ func (s *Staging) killOrphans() {
 	// The temporary server of a restore has child processes whose command lines do not name the directory.
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	if err := guard.KillLeftovers(ctx, s.dir.buildData()); err != nil {
+	if err := guard.KillLeftovers(ctx, s.buildData()); err != nil {
 		s.dir.Logger.Warn().Err(err).Msg("the temporary server of an interrupted restore did not exit")
 	}
 }
@@ -222,8 +240,8 @@ func (s *Staging) killOrphans() {
 // directories on the source. A resumed clone keeps its existing directories. LinkTablespaces must be called by
 // Build.Fill with Build.Marker, whose Tablespaces it updates.
 func (s *Staging) LinkTablespaces(m *Marker, locations map[uint32]string) error {
-	linkDir := filepath.Join(s.dir.buildData(), "pg_tblspc")
-	earlier, err := TablespaceLinks(s.dir.User, s.dir.buildData())
+	linkDir := filepath.Join(s.buildData(), "pg_tblspc")
+	earlier, err := TablespaceLinks(s.dir.User, s.buildData())
 	if err != nil {
 		return err
 	}
@@ -244,7 +262,7 @@ func (s *Staging) LinkTablespaces(m *Marker, locations map[uint32]string) error 
 		}
 	}
 	m.Tablespaces = slices.Sorted(maps.Values(links))
-	if err := errors.Join(s.dir.WriteMarker(s.dir.buildDir(), *m), s.dir.User.MakeDir(linkDir)); err != nil {
+	if err := errors.Join(s.dir.WriteMarker(s.buildDir(), *m), s.dir.User.MakeDir(linkDir)); err != nil {
 		return err
 	}
 	for name, tsDir := range links {
@@ -263,14 +281,14 @@ func (s *Staging) LinkTablespaces(m *Marker, locations map[uint32]string) error 
 // clearTablespaces removes the tablespace files of an interrupted clone or restore, from directories that were empty
 // beforehand.
 func (s *Staging) clearTablespaces() error {
-	m, marked, err := ReadMarker(s.dir.User, s.dir.buildDir())
+	m, marked, err := ReadMarker(s.dir.User, s.buildDir())
 	if err != nil || !marked || m.Restored == nil && len(m.Tablespaces) == 0 || !s.dir.isOwn(m) {
 		return err
 	}
 	tsDirs := m.Tablespaces
 	if m.Restored != nil {
-		_ = AllowTablespaces(s.dir.User, s.dir.buildData(), true) // otherwise its content cannot be removed
-		links, err := TablespaceLinks(s.dir.User, s.dir.buildData())
+		_ = AllowTablespaces(s.dir.User, s.buildData(), true) // otherwise its content cannot be removed
+		links, err := TablespaceLinks(s.dir.User, s.buildData())
 		if err != nil {
 			return err
 		}

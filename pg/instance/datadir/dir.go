@@ -56,6 +56,7 @@ type Dir struct {
 	Tablespaces *Tablespaces
 	Kept        *KeptStore
 	Staging     *Staging
+	Restore     *RestoreDir
 	Rewind      *Rewind
 	Preseeded   *Preseeded
 	Adoption    *Adoption
@@ -80,8 +81,10 @@ func New(c Config) *Dir {
 	d.Kept = &KeptStore{dir: l, state: d.State, control: d.Control, wal: d.WAL, tablespaces: d.Tablespaces}
 	d.Staging = &Staging{
 		dir: l, state: d.State, conf: d.Conf, certificate: d.Certificate, log: d.Log,
-		tablespaces: d.Tablespaces, walLink: link, kept: d.Kept,
+		tablespaces: d.Tablespaces, walLink: link, kept: d.Kept, suffix: buildSuffix,
 	}
+	d.Restore = &RestoreDir{*d.Staging}
+	d.Restore.staging.suffix = restoreSuffix
 	d.Rewind = &Rewind{dir: l, state: d.State, control: d.Control, conf: d.Conf, certificate: d.Certificate}
 	d.Preseeded = &Preseeded{dir: l, conf: d.Conf, tablespaces: d.Tablespaces}
 	d.Adoption = &Adoption{dir: l, state: d.State}

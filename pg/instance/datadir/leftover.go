@@ -62,13 +62,12 @@ func (t *Tablespaces) removeAllOf(dir string) error {
 	if err != nil {
 		return err
 	}
-	own := regexp.MustCompile(`[./]ram-` + regexp.QuoteMeta(t.dir.Node) + `-[0-9.]+$`)
 	filled := t.dir.isOwn(mark)
 	var left []string
 	for _, tsDir := range links {
 		switch {
 		case used[tsDir]:
-		case own.MatchString(tsDir), filled && slices.Contains(mark.Tablespaces, tsDir):
+		case t.isOwnSibling(tsDir), filled && slices.Contains(mark.Tablespaces, tsDir):
 			if err := t.Remove(tsDir, t.majorOf(dir)); err != nil {
 				return fmt.Errorf("remove a tablespace of a replaced data directory: %w", err)
 			}
@@ -77,6 +76,11 @@ func (t *Tablespaces) removeAllOf(dir string) error {
 		}
 	}
 	return t.updateLeftovers(left, nil)
+}
+
+// isOwnSibling reports whether Locator has chosen a directory for this node, because the original location was in use.
+func (t *Tablespaces) isOwnSibling(tsDir string) bool {
+	return regexp.MustCompile(`[./]ram-` + regexp.QuoteMeta(t.dir.Node) + `-[0-9.]+$`).MatchString(tsDir)
 }
 
 // majorOf returns the major version of a data directory, or Major if it has none.

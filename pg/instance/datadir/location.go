@@ -64,12 +64,6 @@ func (l *Location) relative(path string) (relative string, inside bool) {
 	return relative, err == nil && filepath.IsLocal(relative)
 }
 
-// buildDir is the staging directory for a new data directory. It contains the marker. The data is in the subdirectory
-// buildData, because initdb needs an empty directory.
-func (l *Location) buildDir() string { return l.Path + ".ram-new" }
-
-func (l *Location) buildData() string { return filepath.Join(l.buildDir(), "data") }
-
 // CheckStopped returns ErrRunning if any PostgreSQL process is using the data directory.
 func (l *Location) CheckStopped() error {
 	found, err := guard.Processes(l.Path)

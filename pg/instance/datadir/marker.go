@@ -36,6 +36,8 @@ type Marker struct {
 	LinkedAt pg.LSN `json:"linked_at,omitempty"`
 	// Restored is the point at which the recovery of a restored directory ended.
 	Restored *Recovered `json:"restored,omitempty"`
+	// StagedFor is the restore of the cluster for which the directory was staged; zero for none.
+	StagedFor uint64 `json:"staged_for,omitempty"`
 	// Cloned is set for a clone of another server. An interrupted build of a clone is resumed.
 	Cloned bool `json:"cloned,omitempty"`
 	// Tablespaces lists the external directories that a clone populates. They were empty beforehand.

@@ -15,7 +15,7 @@ func (s *Staging) swapIn(b Build) error {
 	m := *b.Marker
 	m.Complete = true
 	s.dir.Step("new directory built")
-	if err := s.dir.WriteMarker(s.dir.buildDir(), m); err != nil {
+	if err := s.dir.WriteMarker(s.buildDir(), m); err != nil {
 		return err
 	}
 	s.dir.Step("new directory complete")
@@ -52,12 +52,12 @@ func (s *Staging) moveAside(b Build) error {
 
 // moveIn renames the new data directory to Path, replacing an empty directory if there is one.
 func (s *Staging) moveIn() error {
-	if err := s.dir.User.Rename(s.dir.buildData(), s.dir.Path); err != nil {
+	if err := s.dir.User.Rename(s.buildData(), s.dir.Path); err != nil {
 		return fmt.Errorf("rename the new data directory: %w", err)
 	}
 	s.dir.Step("new directory in place")
 	parent := filepath.Dir(s.dir.Path)
-	if err := errors.Join(s.dir.User.SyncDir(parent), s.dir.User.SyncDir(s.dir.buildDir())); err != nil {
+	if err := errors.Join(s.dir.User.SyncDir(parent), s.dir.User.SyncDir(s.buildDir())); err != nil {
 		return err
 	}
 	if err := s.state.remove(rewindFile); err != nil { // it described the old directory
@@ -69,20 +69,20 @@ func (s *Staging) moveIn() error {
 // finishSwap finishes a swap that was interrupted after the old data directory was renamed. If a build was interrupted
 // at an earlier stage, it kills the processes that are still writing. The caller must hold changing.
 func (s *Staging) finishSwap() error {
-	if _, err := s.dir.User.Lstat(s.dir.buildDir()); errors.Is(err, os.ErrNotExist) {
+	if _, err := s.dir.User.Lstat(s.buildDir()); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	lock, err := Lock(s.dir.User, s.dir.buildDir())
+	lock, err := Lock(s.dir.User, s.buildDir())
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	m, marked, err := ReadMarker(s.dir.User, s.dir.buildDir())
+	m, marked, err := ReadMarker(s.dir.User, s.buildDir())
 	if err != nil {
 		return err
 	}
 	if !marked {
-		if s.dir.CheckOwn(s.dir.buildDir()) != nil {
+		if s.dir.CheckOwn(s.buildDir()) != nil {
 			return nil // ram did not create it; prepareBuild reports that
 		}
 		return s.discardBuild() // ramd was killed just after creating the directory, or just before removing it
@@ -91,7 +91,7 @@ func (s *Staging) finishSwap() error {
 		s.killOrphans()
 		return nil
 	}
-	built, err := StateOf(s.dir.User, s.dir.buildData())
+	built, err := StateOf(s.dir.User, s.buildData())
 	if err != nil {
 		return err
 	}

@@ -133,7 +133,7 @@ func (t *Tablespaces) InUse(except string) (map[string]bool, error) {
 	}
 	used := make(map[string]bool)
 	return used, t.addExternalDirs(used, slices.DeleteFunc(append(dirs, t.dir.Path), func(dir string) bool {
-		return dir == t.dir.buildDir() || dir == t.dir.Path+reserveSuffix || dir == except
+		return dir == t.dir.Path+buildSuffix || dir == t.dir.Path+reserveSuffix || dir == except
 	}))
 }
 

@@ -35,8 +35,9 @@ var (
 )
 
 const (
-	targetMissed = "recovery ended before configured recovery target was reached"
-	targetEarly  = "requested recovery stop point is before consistent recovery point"
+	targetMissed   = "recovery ended before configured recovery target was reached"
+	targetShutdown = "shutdown at recovery target"
+	targetEarly    = "requested recovery stop point is before consistent recovery point"
 )
 
 // line processes one line of the log.

@@ -75,14 +75,12 @@ func (o RecoveryOptions) check() error {
 // shuts it down cleanly. Afterwards the directory is that of an ordinary primary on a new
 // timeline. Nothing has been flushed to disk yet.
 func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOptions) (datadir.Recovered, error) {
-	control, err := r.dir.Control.ReadIn(ctx, s.dir)
-	if err != nil {
+	if err := s.useControlFile(ctx); err != nil {
 		return datadir.Recovered{}, err
 	}
 	if err := os.Remove(s.logFile()); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return datadir.Recovered{}, err
 	}
-	s.settings, s.segmentSize = controlSettings(control), control.SegmentSize
 	promote := func() (time.Time, error) {
 		withTarget := maps.Clone(s.settings)
 		maps.Copy(withTarget, o.Target.settings())
@@ -104,7 +102,7 @@ func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOpti
 		}
 		commit = atEnd.Reached.Time
 	}
-	control, err = r.dir.Control.ReadIn(ctx, s.dir)
+	control, err := r.dir.Control.ReadIn(ctx, s.dir)
 	if err != nil {
 		return datadir.Recovered{}, err
 	}
@@ -130,13 +128,32 @@ func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOpti
 	return done, r.markForArchive(s.dir, control, first)
 }
 
+// keptSegments is the number of WAL segments that a checkpoint of a temporary server retains. Those of a new timeline
+// have yet to be archived.
+const keptSegments = 4
+
+// useControlFile replaces the server's settings with those that its control file requires.
+func (s *tempServer) useControlFile(ctx context.Context) error {
+	control, err := s.r.dir.Control.ReadIn(ctx, s.dir)
+	s.settings, s.segmentSize = controlSettings(control), control.SegmentSize
+	s.settings["wal_keep_size"] = fmt.Sprintf("%dMB", int64(keptSegments*control.SegmentSize)>>20)
+	return err
+}
+
+const recoverySignal = "recovery.signal"
+
+// signalRecovery makes the next start an archive recovery.
+func (s *tempServer) signalRecovery() error {
+	if err := s.r.dir.Conf.SetSignalFile(filepath.Join(s.dir, datadir.StandbySignal), false); err != nil {
+		return err
+	}
+	return s.r.dir.User.WriteFile(filepath.Join(s.dir, recoverySignal), nil)
+}
+
 // promoteAtTarget starts the server with a recovery.signal. PostgreSQL promotes itself at the
 // target, and then the server is stopped.
 func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings map[string]string, t Target) (commit time.Time, err error) {
-	if err := r.dir.Conf.SetSignalFile(filepath.Join(s.dir, datadir.StandbySignal), false); err != nil {
-		return time.Time{}, err
-	}
-	if err := r.dir.User.WriteFile(filepath.Join(s.dir, "recovery.signal"), nil); err != nil {
+	if err := s.signalRecovery(); err != nil {
 		return time.Time{}, err
 	}
 	run := *s
@@ -249,13 +266,17 @@ func (r *Recoverer) timelineStart(dir string, timeline pg.Timeline) (pg.LSN, err
 	return h.Begin(), err
 }
 
-// flushTree flushes the file systems of a data directory and of its tablespaces to disk.
+// flushTree flushes the file systems of a data directory, its WAL and its tablespaces to disk.
 func (r *Recoverer) flushTree(dir string) error {
 	links, err := datadir.TablespaceLinks(r.dir.User, dir)
 	if err != nil {
 		return err
 	}
-	for _, path := range slices.AppendSeq([]string{dir}, maps.Values(links)) {
+	paths := slices.AppendSeq([]string{dir}, maps.Values(links))
+	if wal := datadir.LinkedWAL(r.dir.User, dir); wal != "" {
+		paths = append(paths, wal)
+	}
+	for _, path := range paths {
 		f, err := r.dir.User.OpenDir(path)
 		if err != nil {
 			return err

@@ -145,42 +145,56 @@ func (r *Recoverer) restore(ctx context.Context, data string, o RestoreOptions, 
 	if o.Standby {
 		return nil // Fetch has flushed the files already
 	}
-	used, err := r.dir.Tablespaces.InUse("")
-	if err != nil {
-		return err
-	}
-	if len(used) > 0 {
-		if err := datadir.AllowTablespaces(r.dir.User, data, false); err != nil {
-			return err
-		}
-	}
-	report(o.Progress, RecoveryProgress{Phase: PhaseRecover})
-	var warnings []string
 	server := &tempServer{
-		r: r, dir: data, aux: filepath.Dir(data), name: "restore", port: r.tempPort(restorePort),
-		progress: o.Progress,
-		afterRecovery: func(ctx context.Context, s *tempServer) (err error) {
-			if err = s.setSuperuserPassword(ctx); err == nil {
-				warnings, err = s.review(ctx, o.Copy)
-			}
-			return err
-		},
+		r: r, dir: data, aux: filepath.Dir(data), name: "restore", port: r.tempPort(restorePort), progress: o.Progress,
 	}
-	if *done, err = r.recoverTo(ctx, server, o.RecoveryOptions); err != nil {
-		if len(used) > 0 {
-			err = r.explainTablespaces(err, data)
-		}
-		return err
-	}
-	done.Warnings = strings.Join(warnings, "\n")
-	r.dir.Step("recovered")
-	if err := datadir.AllowTablespaces(r.dir.User, data, true); err != nil {
+	var err error
+	if *done, err = r.recoverPrimary(ctx, server, o.RecoveryOptions, o.Copy); err != nil {
 		return err
 	}
 	report(o.Progress, RecoveryProgress{Phase: PhaseFlush})
+	return r.flushTree(data)
+}
+
+// recoverPrimary is recoverTo for a directory on which the node's own server will run. isCopy is RestoreOptions.Copy.
+func (r *Recoverer) recoverPrimary(
+	ctx context.Context, server *tempServer, o RecoveryOptions, isCopy bool,
+) (done datadir.Recovered, err error) {
+	report(o.Progress, RecoveryProgress{Phase: PhaseRecover})
+	var warnings []string
+	server.afterRecovery = func(ctx context.Context, s *tempServer) (err error) {
+		if err = s.setSuperuserPassword(ctx); err == nil {
+			warnings, err = s.review(ctx, isCopy)
+		}
+		return err
+	}
+	if err := r.protectTablespaces(server.dir, func() (err error) {
+		done, err = r.recoverTo(ctx, server, o)
+		return err
+	}); err != nil {
+		return done, err
+	}
+	done.Warnings = strings.Join(warnings, "\n")
+	r.dir.Step("recovered")
 	r.dir.Logger.Info().Stringer("target", o.Target).Stringer("lsn", done.LSN).Uint32("timeline", uint32(done.Timeline)).
 		Time("last_commit", done.Time).Msg("recovered a backup")
-	return r.flushTree(data)
+	return done, nil
+}
+
+// protectTablespaces calls replay, during which the directory data cannot create a tablespace if another data directory
+// of this node has any.
+func (r *Recoverer) protectTablespaces(data string, replay func() error) error {
+	used, err := r.dir.Tablespaces.InUse("")
+	if err == nil {
+		err = datadir.AllowTablespaces(r.dir.User, data, len(used) == 0)
+	}
+	if err != nil {
+		return err
+	}
+	if err := replay(); err != nil {
+		return r.explainTablespaces(err, data)
+	}
+	return datadir.AllowTablespaces(r.dir.User, data, true)
 }
 
 // report calls progress, unless it is nil.

@@ -29,10 +29,10 @@ type tempServer struct {
 	// name is the base name of the log file. port appears only in the name of the socket.
 	name string
 	port int
-	// settings replace the defaults in configuration.
-	settings    map[string]string
-	progress    func(RecoveryProgress)
-	segmentSize pg.Bytes // of WAL; set by recoverTo
+	// settings replace the defaults in configuration, and overrides those on the command line.
+	settings, overrides map[string]string
+	progress            func(RecoveryProgress)
+	segmentSize         pg.Bytes // of WAL; set by useControlFile
 	// afterRecovery, if not nil, is called with the running server after its first promotion.
 	afterRecovery func(context.Context, *tempServer) error
 
@@ -47,6 +47,7 @@ type tempServer struct {
 const (
 	restorePort = 1
 	verifyPort  = 2
+	stagePort   = 3
 )
 
 // configuration returns the settings of the server's configuration file.
@@ -77,6 +78,7 @@ func (s *tempServer) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	maps.Copy(overrides, s.overrides)
 	file, err := os.OpenFile(s.logFile(), os.O_CREATE|os.O_WRONLY|os.O_APPEND|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return err

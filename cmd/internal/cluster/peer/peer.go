@@ -30,6 +30,8 @@ const (
 	PathRevokeLeases = "/internal/v1/refuse-leases"
 	// PathUpgradeBundle takes state.UpgradeTask.Attempt, and is a stream with the files of a major upgrade.
 	PathUpgradeBundle = "/internal/v1/upgrade-bundle"
+	// PathStagedWAL takes state.StagedBranch, and is a stream with the WAL of a staged restore.
+	PathStagedWAL = "/internal/v1/staged-wal"
 	// PathClone takes delta.Request, and is a stream for delta.Receive.
 	PathClone = "/internal/v1/clone"
 

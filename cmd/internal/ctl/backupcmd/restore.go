@@ -16,7 +16,7 @@ type restoreFlags struct {
 	follow.Flags
 	targetFlags
 	backup, repository, node, acceptGap string
-	full                                bool
+	full, hold, stopWrites              bool
 }
 
 func (a app) restoreCommand() *cobra.Command {
@@ -24,11 +24,18 @@ func (a app) restoreCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore",
 		Short: "Restore the cluster to a point in time",
-		Long: `Perform a point-in-time recovery of the whole cluster. Writes stop, and one node
-is restored from a backup, recovers to the target and becomes the primary on a
-new timeline. The other nodes are cloned from it. The old data directories are
-renamed and kept. All changes after the target are discarded; a second restore
-to a later target can recover them for at least 7 days.
+		Long: `Perform a point-in-time recovery of the whole cluster. Each node stages the
+restored data beside its data directory while the cluster keeps serving. Writes
+then stop briefly, and the directories are swapped. The primary's old directory
+is kept. A restore to the end of the archive stops writes before it replays WAL.
+
+All changes after the target are discarded, INCLUDING THE WRITES MADE WHILE THE
+RESTORE IS STAGED. Use --stop-writes to stop them first. A second restore to a
+later target can recover discarded changes for at least 7 days.
+
+With --hold, the restore waits at the target, and shows a psql command with which
+you can read the staged data. Continue with "ramctrl backup restore commit", or
+try another target with "ramctrl backup restore move".
 
 Set the recovery target with one of the --to flags. The default is the end of
 the archived WAL. A time without a zone is interpreted as local time. Unless
@@ -41,14 +48,14 @@ recoverable time ranges are shown. In a non-interactive session, --auto-approve
 is required.
 
 Ctrl-C stops the progress display but does not cancel the restore. Use
-"ramctrl operation cancel" to cancel it and return to the previous data. This is
-possible until the restored data directory is in place.
+"ramctrl operation cancel" to cancel it. Until the directories are swapped, a
+cancellation or a failure only discards the staged data.
 
 To create a new cluster from a backup, add bootstrap { restore { ... } } to its
 spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
 		Example: `  ramctrl backup restore --to-time "2026-11-22 14:05:00"
   ramctrl backup restore --to-time 2026-11-22T13:05:00Z --node b
-  ramctrl backup restore --to-point before-migration
+  ramctrl backup restore --to-point before-migration --hold
   ramctrl backup restore --backup 20261122T030000Z-daily --to-backup-end`,
 		Args: cobra.NoArgs,
 	}
@@ -59,6 +66,9 @@ spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
 	cmd.Flags().StringVar(&f.node, "node", "", "`NODE` to restore and promote (default: the current primary)")
 	cmd.Flags().BoolVar(&f.full, "full", false, "download all blocks, without reading the old data directory")
 	cmd.Flags().StringVar(&f.acceptGap, "accept-gap", "", "end at the missing WAL `FILE`, and lose all later commits")
+	cmd.Flags().BoolVar(&f.hold, "hold", false, "wait at the target, so that the data can be inspected before it is committed")
+	cmd.Flags().BoolVar(&f.stopWrites, "stop-writes", false, "stop the primary before the restore is staged")
+	cmd.AddCommand(a.commitRestoreCommand(), a.moveRestoreCommand())
 	names.AddRepositoryFlag(a.App, cmd, &f.repository)
 	names.CompleteSpecFlag(a.App, cmd, "node", names.DataNodes)
 	names.CompleteFlag(a.App, cmd, "backup", names.BackupIDsOrLatest)
@@ -74,7 +84,7 @@ spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
 		}
 		return a.restore(ctx, f, api.RestoreRequest{
 			Repository: f.repository, Backup: f.backup, Target: target, Node: f.node, FullCopy: f.full,
-			AcceptGap: f.acceptGap, By: a.Sys.User,
+			AcceptGap: f.acceptGap, Hold: f.hold, StopWrites: f.stopWrites, By: a.Sys.User,
 		})
 	})
 	return cmd
@@ -86,21 +96,17 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 	if err != nil {
 		return err
 	}
-	before, err := client.Status(ctx)
-	if err != nil {
-		return err
-	}
 	dry := r
 	dry.DryRun = true
 	plan, err := client.Restore(ctx, dry)
 	if err != nil {
 		return err
 	}
-	if err := a.Print(render.Restore(before.Cluster, plan, a.Style())); err != nil {
-		return err
+	effect, verdict := replacesData, ""
+	if r.Hold {
+		effect, verdict = "This stages a restore of the whole cluster", "staged"
 	}
-	question := fmt.Sprintf("\nThis replaces the data of the whole cluster. Type its name, %s, to confirm: ", before.Cluster)
-	if err := a.ConfirmWord(ctx, question, before.Cluster, f.AutoApprove); err != nil {
+	if err := a.confirmRestore(ctx, client, plan, effect, f.AutoApprove); err != nil {
 		return err
 	}
 	// Restore the backup that was confirmed, even if a newer one has completed since.
@@ -109,5 +115,21 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 	if err != nil {
 		return err
 	}
-	return follow.Operation{Flags: f.Flags, ID: plan.Operation, Plan: plan}.Run(ctx, a.App, client)
+	return follow.Operation{Flags: f.Flags, ID: plan.Operation, Plan: plan, Verdict: verdict}.Run(ctx, a.App, client)
+}
+
+const replacesData = "This replaces the data of the whole cluster"
+
+// confirmRestore shows a plan and its effect, and prompts for the name of the cluster.
+func (a app) confirmRestore(
+	ctx context.Context, client *api.Client, plan api.RestoreResponse, effect string, approved bool,
+) error {
+	s, err := client.Status(ctx)
+	if err != nil {
+		return err
+	}
+	if err := a.Print(render.Restore(s.Cluster, plan, a.Style())); err != nil {
+		return err
+	}
+	return a.ConfirmWord(ctx, fmt.Sprintf("\n%s. Type its name, %s, to confirm: ", effect, s.Cluster), s.Cluster, approved)
 }

@@ -38,7 +38,7 @@ func TestRestoreShowsPlanAndProgress(t *testing.T) {
   finished    FINISHED
   verified    never: ramctrl backup verify 20261122T030000Z-daily
   restorable  unknown: the WAL in the repository could not be read
-  primary     a; the other nodes are cloned from it
+  primary     a
 
 Steps:
   1. stop PostgreSQL on a

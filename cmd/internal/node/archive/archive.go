@@ -123,17 +123,15 @@ func (ar *Archive) assignedSystem() pg.SystemID {
 // role returns the local server's role in archiving. It is called frequently.
 func (ar *Archive) role() wal.Role {
 	a, stopping := ar.latest.Activity()
-	// Before a restore replaces a primary, its last WAL still has to be archived.
-	restoring := a.Data.KeepOldCopy
 	hasLease := ar.lease.Holds(a.Term)
 	switch {
 	case pgconf.HasExternalArchiver(a): // another tool archives the files in pg_wal
 		return wal.NoRole
-	case stopping && !restoring, a.Role() == state.RoleRetired, a.Detached() && !restoring:
+	case stopping, a.Role() == state.RoleRetired, a.Detached():
 		return wal.Stopping
-	case a.Role() == state.RolePrimary && !hasLease && !restoring:
+	case a.Role() == state.RolePrimary && !hasLease:
 		return wal.NoRole
-	case a.Role() == state.RolePrimary, restoring:
+	case a.Role() == state.RolePrimary:
 		return wal.Primary
 	case a.Role() == state.RoleStandby:
 		return wal.Standby

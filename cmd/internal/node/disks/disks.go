@@ -197,10 +197,15 @@ func spaceAt(path string) (state.FileSystem, error) {
 }
 
 // FreeSpace returns the free space on the file system of dir, or of its nearest existing parent.
-func FreeSpace(dir string) pg.Bytes {
+func FreeSpace(dir string) pg.Bytes { return spaceNear(dir).Free }
+
+// SpareSpace is like FreeSpace, but returns state.FileSystem.Spare.
+func SpareSpace(dir string) pg.Bytes { return spaceNear(dir).Spare() }
+
+func spaceNear(dir string) state.FileSystem {
 	for ; ; dir = filepath.Dir(dir) {
 		if f, err := spaceAt(dir); err == nil || dir == filepath.Dir(dir) {
-			return f.Free
+			return f
 		}
 	}
 }

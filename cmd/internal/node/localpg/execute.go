@@ -36,14 +36,12 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 		}
 	}
 	switch action.Kind {
-	case nodeplan.ActStop, nodeplan.ActShutDown, nodeplan.ActKill, nodeplan.ActKillStuck:
+	case nodeplan.ActStop, nodeplan.ActShutDown, nodeplan.ActKill, nodeplan.ActKillStuck, nodeplan.ActAbandon:
 		m.latest.SetStopping(true)
 		defer m.latest.SetStopping(false)
-	case nodeplan.ActClone, nodeplan.ActRestore, nodeplan.ActRewind, nodeplan.ActDeleteReplaced, nodeplan.ActSetAside:
+	case nodeplan.ActClone, nodeplan.ActRestore, nodeplan.ActRewind, nodeplan.ActDeleteReplaced, nodeplan.ActSetAside,
+		nodeplan.ActActivate:
 		defer m.keptFiles.invalidate()
-	}
-	if a.Data.KeepOldCopy && (action.Kind == nodeplan.ActStop || action.Kind == nodeplan.ActShutDown) {
-		m.commitBeforeRestore(ctx, inst)
 	}
 	ordinary := func() error { return m.execute(ctx, inst, a, action, progress) }
 	if a.Adoption() != nil {
@@ -72,6 +70,12 @@ func (m *Manager) execute(
 			m.data.RestoreStalls.RecordBytes(recovery.PhaseFetch, done, total)
 			progress(done, total)
 		})
+	case nodeplan.ActFence:
+		return m.fence(ctx, inst)
+	case nodeplan.ActAbandon:
+		return abandon(ctx, inst)
+	case nodeplan.ActActivate:
+		return m.Stager.Activate(ctx, inst, a)
 	case nodeplan.ActWrite:
 		return m.control.WriteConfig(ctx, inst, a)
 	case nodeplan.ActStart:
@@ -88,11 +92,6 @@ func (m *Manager) execute(
 	case nodeplan.ActKillStuck:
 		return m.control.KillStuck(ctx, inst, a)
 	case nodeplan.ActShutDown:
-		if a.Data.KeepOldCopy {
-			// A restore needs the last segment, which PostgreSQL completes before its shutdown checkpoint. A checkpoint in
-			// advance could outlast the lease.
-			return inst.Process.Stop(ctx, guard.Fast, control.StopTimeout)
-		}
 		return inst.Replication.ShutDownForSwitchover(ctx, switchoverStopTimeout)
 	case nodeplan.ActDetach:
 		return m.control.Detach(ctx, inst, a)
@@ -122,8 +121,39 @@ func (m *Manager) execute(
 	return fmt.Errorf("this version of ramd does not support the action %q: upgrade ramd on this node", action.Kind)
 }
 
-// finalCommitTimeout is short because a primary that is to be restored may be broken.
-const finalCommitTimeout = 3 * time.Second
+// abandonTimeout limits an immediate shutdown. A startup process ignores SIGQUIT while it runs restore_command, and the
+// postmaster would kill it only after 5 s.
+const abandonTimeout = 200 * time.Millisecond
+
+// abandon stops a server whose data is discarded. It tries a shutdown first, because that frees the shared memory.
+func abandon(ctx context.Context, inst *instance.Instance) error {
+	shutdown, cancel := context.WithTimeout(ctx, abandonTimeout)
+	defer cancel()
+	if inst.Process.Stop(shutdown, guard.Immediate, switchoverStopTimeout) == nil {
+		return nil
+	}
+	return inst.Process.KillTree(ctx)
+}
+
+// These timeouts are short because a primary that is to be restored may be broken.
+const (
+	finalCheckpointTimeout = 30 * time.Second
+	finalCommitTimeout     = 3 * time.Second
+)
+
+// fence shuts a primary down for a restore. Unlike other shutdowns, it waits for the archiver, because no other server
+// will have this WAL.
+func (m *Manager) fence(ctx context.Context, inst *instance.Instance) error {
+	if m.latest.Observation().Server.State == pg.ServerRunning {
+		checkpoint, cancel := context.WithTimeout(ctx, finalCheckpointTimeout)
+		defer cancel()
+		if err := inst.Replication.PrepareShutdown(checkpoint); err != nil {
+			m.env.Log.Warn().Err(err).Msg("could not perform a checkpoint before the shutdown, which may take longer")
+		}
+		m.commitBeforeRestore(ctx, inst)
+	}
+	return inst.Process.Stop(ctx, guard.Fast, control.StopTimeout)
+}
 
 // commitBeforeRestore commits a small transaction on a primary that is about to be restored to an earlier time.
 // Recovery to a time stops at the first commit after that time, and fails if there is none.

@@ -51,6 +51,7 @@ type Manager struct {
 	Objects    *declared.Objects
 	PrimaryWAL *PrimaryWAL
 	Upgrades   *upgrades.Upgrader
+	Stager     *provision.Stager
 
 	// These parts carry out actions.
 	control  *control.Controller
@@ -95,6 +96,9 @@ type Config struct {
 	Warnings *logs.Warnings
 	// FetchBundle opens the stream on which another node calls Upgrades.ServeBundle. The stream ends when ctx is done.
 	FetchBundle func(ctx context.Context, node string, attempt uint64) (io.ReadCloser, error)
+	// RecordChanged and FetchStagedWAL are as in provision.StagerConfig.
+	RecordChanged  func() <-chan struct{}
+	FetchStagedWAL func(ctx context.Context, node string, b state.StagedBranch) (io.ReadCloser, error)
 	// ReportNow makes the agent send a report. It must not block.
 	ReportNow func()
 	// ArchiveLogger is for the archiving and restoring of WAL.
@@ -142,6 +146,9 @@ func New(c Config) *Manager {
 	m.data = provision.New(env, provision.Config{
 		Server: m.Server, Latest: m.latest, Passwords: m.passwords, Control: m.control,
 		Archive: m.Archive, RequestClone: c.RequestClone,
+	})
+	m.Stager = provision.NewStager(m.data, provision.StagerConfig{
+		RecordChanged: c.RecordChanged, FetchWAL: c.FetchStagedWAL, ReportNow: c.ReportNow,
 	})
 	m.Upgrades = upgrades.New(env, upgrades.Config{
 		Server: m.Server, Policy: policy, Latest: m.latest, Control: m.control,

@@ -296,6 +296,7 @@ func (m *Manager) AddToReport(r *state.Report) {
 	m.certificates.AddToReport(r)
 	m.Archive.AddToReport(r)
 	m.Upgrades.AddToReport(r)
+	r.Staging = m.Stager.Report()
 	r.FreeSpace, r.Kept = disks.FreeSpace(m.Server.DataDir()), m.kept()
 	if r.Activity != nil {
 		r.Activity.Stall = m.data.RestoreStalls.Stall()

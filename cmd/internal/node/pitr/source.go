@@ -22,6 +22,7 @@ import (
 // directory.
 const (
 	RestoreService = "recover"
+	StageService   = "stage"
 	ExtractService = "extract"
 )
 

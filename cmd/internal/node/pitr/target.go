@@ -1,6 +1,7 @@
 package pitr
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -62,9 +63,9 @@ func ResolveTarget(
 	if err != nil {
 		return target, window, fmt.Errorf("find the end of the WAL in the repository: %w", err)
 	}
-	if point, known := env.Record().FindRestorePoint(source.Target.RestorePoint); known {
+	if point, known := env.Record().FindRestorePoint(source.Target.RestorePoint); known || source.PointLSN != 0 {
 		// Given the name, PostgreSQL would stop at the first restore point of that name.
-		target = recovery.Target{Kind: recovery.TargetLSN, LSN: point.LSN}
+		target = recovery.Target{Kind: recovery.TargetLSN, LSN: cmp.Or(source.PointLSN, point.LSN)}
 	}
 	goal := wal.Target{LSN: source.Target.LSN, Time: source.Target.Time}
 	if target.Before, err = wal.FindStop(ctx, repository, entry, window, goal); err != nil {

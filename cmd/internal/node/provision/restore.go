@@ -17,10 +17,12 @@ import (
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/recovery"
+	staging "github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// restore creates the data directory from a backup and recovers it to the assignment's target.
+// Restore creates the data directory of a standby or of a new cluster from a backup. For the latter, it recovers the
+// backup to the assignment's target.
 func (pr *Provisioner) Restore(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes),
 ) error {
@@ -46,16 +48,7 @@ func (pr *Provisioner) Restore(
 		return err
 	}
 	a.Data.Source.Restore = new(sourceFor(a, entry))
-	if err := pitr.AwaitArchivedWAL(ctx, repository, entry, *a.Restore()); err != nil {
-		return err
-	}
-	if err := checkGaps(ctx, repository, entry, a); err != nil {
-		return err
-	}
-	if warning := repositories.VerificationWarning(entry); warning != "" {
-		pr.env.Log.Warn().Str("problem", warning).Msg("restoring a backup that failed its verification")
-	}
-	target, window, err := pitr.ResolveTarget(ctx, &pr.env, repository, entry, *a.Restore())
+	target, window, err := pr.findTarget(ctx, repository, entry, a)
 	if err != nil {
 		return err
 	}
@@ -92,11 +85,8 @@ func (pr *Provisioner) Restore(
 			},
 		},
 	})
-	err = source.Explain(err)
+	err = explainGap(source.Explain(err), window)
 	if errors.Is(err, recovery.ErrTarget) {
-		if len(window.Gaps) > 0 {
-			err = fmt.Errorf("the archive lacks WAL file %s: %w", window.Gaps[0], err)
-		}
 		pr.lastFailedRestore = failedRestore{attempt, time.Now(), err}
 	}
 	if err != nil {
@@ -105,6 +95,31 @@ func (pr *Provisioner) Restore(
 	pr.env.Log.Info().Str("backup", entry.ID).Stringer("lsn", recovered.LSN).Uint32("timeline", uint32(recovered.Timeline)).
 		Time("last_commit", recovered.Time).Msg("restored PostgreSQL from a backup")
 	return nil
+}
+
+// findTarget waits for the WAL that an assignment needs, and returns the results of pitr.ResolveTarget.
+func (pr *Provisioner) findTarget(
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, a state.Assignment,
+) (recovery.Target, wal.RecoveryWindow, error) {
+	err := pitr.AwaitArchivedWAL(ctx, repository, entry, *a.Restore())
+	if err == nil {
+		err = checkGaps(ctx, repository, entry, a)
+	}
+	if err != nil {
+		return recovery.Target{}, wal.RecoveryWindow{}, err
+	}
+	if warning := repositories.VerificationWarning(entry); warning != "" {
+		pr.env.Log.Warn().Str("problem", warning).Msg("restoring a backup that failed its verification")
+	}
+	return pitr.ResolveTarget(ctx, &pr.env, repository, entry, *a.Restore())
+}
+
+// explainGap adds the first gap in the archive to the error for a target that was not reached.
+func explainGap(err error, window wal.RecoveryWindow) error {
+	if errors.Is(err, recovery.ErrTarget) && len(window.Gaps) > 0 {
+		return fmt.Errorf("the archive lacks WAL file %s: %w", window.Gaps[0], err)
+	}
+	return err
 }
 
 // checkGaps returns an error if the restore of a primary to the end of the archive would stop at a gap that was not
@@ -128,7 +143,7 @@ func checkGaps(ctx context.Context, repository *backup.Repository, entry backup.
 	case a.SystemID == 0:
 		return fmt.Errorf("%w, or accept the loss with accept_gap = %q in the restore block", err, window.Gaps[0].First)
 	default:
-		return fmt.Errorf("%w, or cancel this restore and repeat it with --accept-gap %s", err, window.Gaps[0].First)
+		return fmt.Errorf("%w, or repeat the restore with --accept-gap %s", err, window.Gaps[0].First)
 	}
 }
 
@@ -179,7 +194,7 @@ func (pr *Provisioner) recentFailure(attempt restoreAttempt) error {
 // so it must not reuse the repository's timelines.
 func lowestNewTimeline(ctx context.Context, repository *backup.Repository, a state.Assignment) (pg.Timeline, error) {
 	if a.SystemID != 0 {
-		return a.Grant.Timeline, nil
+		return 0, nil // a standby creates none
 	}
 	return wal.NextTimeline(ctx, repository)
 }
@@ -312,13 +327,22 @@ func (pr *Provisioner) checkRestore(ctx context.Context, a state.Assignment) err
 	if err := restore.Check(ctx, repository, entry); err != nil {
 		return err
 	}
-	needed, dir := restore.DataDirSize(entry), pr.env.DataDirOf(a.Server)
-	if free := disks.FreeSpace(dir); needed > free {
-		return fmt.Errorf("backup %s needs %s beside the present data in %s, and %s are free: free some space",
-			entry.ID, needed.Human(), dir, free.Human())
+	_, staged := staging.Uncommitted(pr.env.Record())
+	movesTarget := staged && a.Role() == state.RolePrimary // the copy already occupies its space
+	if err := checkSpace(entry, pr.env.DataDirOf(a.Server)); err != nil && !movesTarget {
+		return err
 	}
 	if a.Role() == state.RoleStandby {
 		return nil
 	}
 	return pr.checkTablespaces(ctx, repository, entry, *a.Restore())
+}
+
+// checkSpace returns errNoSpace if a backup does not fit beside the data directory dir.
+func checkSpace(entry backup.Entry, dir string) error {
+	if needed, free := restore.DataDirSize(entry), disks.SpareSpace(dir); needed > free {
+		return fmt.Errorf("backup %s needs %s beside the present data in %s, and %s are available: %w",
+			entry.ID, needed.Human(), dir, free.Human(), errNoSpace)
+	}
+	return nil
 }

@@ -31,6 +31,7 @@ func (m *membership) operatorCalls() operator.Calls {
 		PrimaryOnly:  remote(m, "primary-only", m.primaryOnly),
 		FindDrift:    remote(m, "find-drift", m.findDrift),
 		CheckRestore: remote(m, "check-restore", m.checkRestore),
+		SwitchWAL:    remote(m, "switch-wal", m.switchWAL),
 		CheckClaim:   remote(m, "check-claim", m.checkClaim),
 		CheckUpgrade: remote(m, "check-upgrade", m.checkUpgrade),
 		RemoveKept:   remote(m, "remove-kept", m.removeKept),
@@ -55,6 +56,7 @@ func (m *membership) handleCalls() {
 	peer.Handle(s, peer.PathLease, m.voter.grantLease)
 	peer.Handle(s, peer.PathProbe, m.voter.probe)
 	peer.Handle(s, peer.PathRevokeLeases, m.voter.revokeLeases)
+	peer.HandleStream(s, peer.PathStagedWAL, m.acceptStagedWAL)
 	peer.HandleStream(s, peer.PathClone, m.acceptClone)
 	peer.HandleStream(s, peer.PathUpgradeBundle, m.acceptBundle)
 }

@@ -90,6 +90,18 @@ func (m *membership) checkRestore(ctx context.Context, a state.Assignment) (bloc
 	return m.host.CheckRestore(ctx, a), nil
 }
 
+// switchWAL handles operator.Calls.SwitchWAL.
+func (m *membership) switchWAL(ctx context.Context, _ struct{}) (pg.LSN, error) {
+	if m.host == nil {
+		return 0, errWitness
+	}
+	inst, err := m.host.Server.Instance(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return inst.Replication.SwitchWAL(ctx)
+}
+
 // primaryOnly handles operator.Calls.PrimaryOnly.
 func (m *membership) primaryOnly(ctx context.Context, _ struct{}) (pg.PrimaryOnly, error) {
 	if m.host == nil {

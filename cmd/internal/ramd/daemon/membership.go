@@ -132,6 +132,7 @@ func (m *membership) run(ctx context.Context) error {
 		group.Go(func() error { return m.host.Backups.Watch(ctx) })
 		group.Go(func() error { return m.host.Summarizer.Watch(ctx) })
 		group.Go(func() error { return m.host.Databases.Watch(ctx) })
+		group.Go(func() error { return m.host.Stager.Run(ctx) })
 		group.Go(func() error { return m.host.Scratch.Watch(ctx) })
 		group.Go(func() error { return m.host.Objects.Run(ctx) })
 		group.Go(func() error { return m.pooler.Run(ctx) })

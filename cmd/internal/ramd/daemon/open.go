@@ -217,6 +217,7 @@ func (m *membership) openAgent(host hostfile.Host) {
 		m.host = localpg.New(localpg.Config{
 			Spec: m.start.Spec, Node: m.start.Node, DataDir: m.dataDir,
 			GuardCommand: m.opts.GuardCommand, Env: m.opts.Env, Watchdog: m.opts.Watchdog, Host: host,
+			RecordChanged: m.store.Changed, FetchStagedWAL: m.fetchStagedWAL,
 			FetchBundle: m.fetchBundle, ReportNow: func() { m.agent.ReportNow() },
 			Record: m.store.Record, RequestClone: m.requestClone, Resolver: m.resolver,
 			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive), Warnings: m.warnings,

@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/pg/delta"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 var errWitness = api.Errorf(http.StatusConflict, "this node is a witness and has no data")
@@ -48,4 +49,21 @@ func (m *membership) acceptBundle(_ context.Context, attempt uint64) (peer.Strea
 	return func(ctx context.Context, stream io.ReadWriteCloser) {
 		m.host.Upgrades.ServeBundle(ctx, stream, attempt)
 	}, nil
+}
+
+// fetchStagedWAL opens the stream on which another node sends the WAL of its staged copy.
+func (m *membership) fetchStagedWAL(ctx context.Context, node string, b state.StagedBranch) (io.ReadCloser, error) {
+	stream, err := m.client.OpenStream(ctx, ramdOf(m.store.Record().Members[node]), peer.PathStagedWAL, b)
+	if err != nil {
+		return nil, fmt.Errorf("ramd on node %s: %w", node, err)
+	}
+	return stream, nil
+}
+
+// acceptStagedWAL handles PathStagedWAL.
+func (m *membership) acceptStagedWAL(_ context.Context, b state.StagedBranch) (peer.StreamFunc, error) {
+	if m.host == nil {
+		return nil, errWitness
+	}
+	return func(ctx context.Context, stream io.ReadWriteCloser) { m.host.Stager.ServeWAL(ctx, stream, b) }, nil
 }

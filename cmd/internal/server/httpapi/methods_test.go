@@ -228,6 +228,14 @@ func (m *methods) Restore(_ context.Context, _ api.RestoreRequest) (api.RestoreR
 	return record[api.RestoreResponse](m, "Restore")
 }
 
+func (m *methods) MoveRestore(_ context.Context, _ api.MoveRestoreRequest) (api.RestoreResponse, error) {
+	return record[api.RestoreResponse](m, "MoveRestore")
+}
+
+func (m *methods) CommitRestore(_ context.Context, _ api.CommitRestoreRequest) (api.RestoreResponse, error) {
+	return record[api.RestoreResponse](m, "CommitRestore")
+}
+
 func (m *methods) ClaimRepository(_ context.Context, _ api.ClaimRepositoryRequest) (api.ClaimRepositoryResponse, error) {
 	return record[api.ClaimRepositoryResponse](m, "ClaimRepository")
 }

@@ -21,6 +21,8 @@ type Calls struct {
 	FindDrift peer.Func[state.DriftQuery, state.ObjectDrift]
 	// CheckRestore checks that the node can restore the backup in an assignment.
 	CheckRestore peer.Func[state.Assignment, string]
+	// SwitchWAL makes the primary commit a transaction and complete its WAL segment, and returns the end of that WAL.
+	SwitchWAL peer.Func[struct{}, pg.LSN]
 	// CheckClaim checks that the history of the primary does not conflict with the named repository.
 	CheckClaim   peer.Func[string, string]
 	CheckUpgrade peer.Func[peer.CheckUpgradeRequest, struct{}]

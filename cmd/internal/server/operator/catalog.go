@@ -201,12 +201,11 @@ func (c *catalog) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
 }
 
 // archiveOf reports whether the primary is running and archives its WAL to the repository, and returns its archive
-// report, which may be nil. When such a primary is stopped for a restore, it commits a transaction and archives its
+// report, which may be nil. For a restore, such a primary commits a transaction and archives its
 // remaining WAL. Everything up to that moment can then be restored, unless archiveProblem reports a problem.
 func (c *catalog) archiveOf(rec *state.Record, repository string) (report *state.ArchiveReport, archives bool) {
 	primary := c.leader.Observed().Nodes[rec.Primary]
-	if rec.Spec == nil || rec.Spec.Archive == nil || rec.Spec.Archive.Repository != repository ||
-		!rec.Admits(state.ToPlan) || !primary.Running() {
+	if !archivesTo(rec, repository) || !rec.Admits(state.ToPlan) || !primary.Running() {
 		return nil, false
 	}
 	return primary.Report.Archive, true

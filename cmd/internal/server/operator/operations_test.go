@@ -16,7 +16,7 @@ import (
 func TestOnlyAnAdminCancelsARestore(t *testing.T) {
 	cfg := leading(t, "a b c")
 	cfg.Push = func(string, state.Assignment) {}
-	change, err := restore.Start(cfg.Store.Record(), cfg.Leader.Observed(), state.RestoreSource{Backup: "x"}, "b", "ann")
+	change, err := restore.Start(cfg.Store.Record(), cfg.Leader.Observed(), restore.Request{Node: "b"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +25,7 @@ func TestOnlyAnAdminCancelsARestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = New(cfg).Operations.CancelOperation(t.Context(), api.CancelOperationRequest{ID: rec.LastOperation}) // without a role
-	if _, restoring := restore.InProgress(cfg.Store.Record()); api.HTTPStatus(err) != http.StatusForbidden || !restoring {
+	if _, restoring := restore.Uncommitted(cfg.Store.Record()); api.HTTPStatus(err) != http.StatusForbidden || !restoring {
 		t.Errorf("got %v, restoring: %t", err, restoring)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 
@@ -19,7 +20,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// RestoreService starts a point-in-time restore of the cluster.
+// RestoreService starts, moves and commits a point-in-time restore of the cluster.
 type RestoreService struct {
 	store        statestore.Store
 	leader       Observer
@@ -28,6 +29,7 @@ type RestoreService struct {
 	operations   *OperationService
 
 	callCheckRestore peer.Func[state.Assignment, string]
+	callSwitchWAL    peer.Func[struct{}, pg.LSN]
 }
 
 // Restore implements api.RestoreService. An unreachable target is rejected before anything is changed.
@@ -44,23 +46,120 @@ func (s *RestoreService) Restore(ctx context.Context, r api.RestoreRequest) (api
 		return api.RestoreResponse{}, err
 	}
 	r.Backup, r.Node, r.By = cmp.Or(r.Backup, r.BackupName), cmp.Or(r.Node, named), requestedBy(ctx, r.By)
-	change, resp, err := s.prepareRestore(ctx, rec, r)
-	if err != nil || r.DryRun {
+	source, resp, err := s.prepareSource(ctx, rec, r)
+	if err != nil {
 		return resp, err
 	}
-	if rec, err = s.operations.operate(ctx, r.By, change); err == nil {
-		resp.Operation = rec.LastOperation
+	rec = s.store.Record() // reading the WAL may have taken a while
+	request := restore.Request{
+		Source: source, Node: cmp.Or(r.Node, rec.Primary), Hold: r.Hold, StopWrites: r.StopWrites, By: r.By,
+	}
+	change, err := restore.Start(rec, s.leader.Observed(), request)
+	if err != nil {
+		return resp, conflict(err)
+	}
+	return s.submit(ctx, change, request, resp, r.DryRun)
+}
+
+// MoveRestore implements api.RestoreService.
+func (s *RestoreService) MoveRestore(ctx context.Context, r api.MoveRestoreRequest) (api.RestoreResponse, error) {
+	rec, by := s.store.Record(), requestedBy(ctx, r.By)
+	_, held, err := restore.Held(rec)
+	if err != nil {
+		return api.RestoreResponse{}, conflict(err)
+	}
+	source, resp, err := s.prepareSource(ctx, rec, api.RestoreRequest{
+		Repository: held.Source.Repository, Backup: held.Source.Backup, FullCopy: held.Source.FullCopy, Target: r.Target,
+	})
+	if err != nil {
+		return resp, err
+	}
+	change, err := restore.Move(s.store.Record(), source, by)
+	if err != nil {
+		return resp, conflict(err)
+	}
+	_, stopped := restore.StopsWrites(rec)
+	request := restore.Request{Source: source, Node: held.Node, Hold: true, StopWrites: stopped, By: by}
+	return s.submit(ctx, change, request, resp, false)
+}
+
+// CommitRestore implements api.RestoreService.
+func (s *RestoreService) CommitRestore(ctx context.Context, r api.CommitRestoreRequest) (api.RestoreResponse, error) {
+	rec, by := s.store.Record(), requestedBy(ctx, r.By)
+	op, held, err := restore.Held(rec)
+	if err != nil {
+		return api.RestoreResponse{}, conflict(err)
+	}
+	source := held.Source
+	if r.Target != (state.RecoveryTarget{}) && r.Target.String() != source.Target.String() {
+		return api.RestoreResponse{}, api.Errorf(http.StatusConflict,
+			"the target of %s is now %s, so nothing was changed: inspect it again", op.Title(), source.Target)
+	}
+	resp, err := s.describeHeld(ctx, source)
+	if err != nil {
+		return resp, err
+	}
+	source.UndoBackup, resp.Warnings = s.undoOrWarn(ctx, rec)
+	change, err := restore.Commit(rec, source.UndoBackup, by)
+	if err != nil {
+		return resp, conflict(err)
+	}
+	_, stopped := restore.StopsWrites(rec)
+	resp.Node, resp.Steps = held.Node, commitSteps(restore.Request{Source: source, Node: held.Node, StopWrites: stopped})
+	if !r.DryRun {
+		resp.Operation = op.ID
+		_, err = s.operations.operate(ctx, by, change)
 	}
 	return resp, err
 }
 
-// prepareRestore returns the change that restores the cluster, and its description.
-func (s *RestoreService) prepareRestore(
+func (s *RestoreService) describeHeld(ctx context.Context, source state.RestoreSource) (api.RestoreResponse, error) {
+	repository, err := s.catalog.openRepository(ctx, source.Repository)
+	if err != nil {
+		return api.RestoreResponse{}, err
+	}
+	defer repository.Close()
+	entry, err := s.catalog.findBackup(ctx, repository, source.Backup)
+	if err != nil {
+		return api.RestoreResponse{}, err
+	}
+	window, _ := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, source.Timeline) // only for display
+	return api.RestoreResponse{
+		Backup: s.catalog.backupInfo(repository.name, entry, wal.ClusterHistory{}), Target: source.Target,
+		Range:    recoveryRange(entry, window),
+		DataLoss: fmt.Sprintf("everything that was written after %s, including the writes during the hold", source.Target),
+	}, nil
+}
+
+// submit completes the description of a change that starts or moves a restore and, except in a dry run, commits it.
+func (s *RestoreService) submit(
+	ctx context.Context, change state.StateChange, r restore.Request, resp api.RestoreResponse, dryRun bool,
+) (api.RestoreResponse, error) {
+	resp.Node, resp.Steps = r.Node, append(stagingSteps(r), commitSteps(r)...)
+	if !r.StopWrites && !r.Source.IncludesLatestWrites() {
+		resp.DataLoss += ", including the writes that the cluster accepts while the restore is staged; " +
+			"--stop-writes stops them first"
+	}
+	a := s.store.Record().Assignments[r.Node]
+	a.Duty, a.Data.Source = state.Primary{}.Duty(), state.RestoreFrom(&r.Source)
+	if err := s.checkRestore(ctx, a); err != nil || dryRun {
+		return resp, err
+	}
+	rec, err := s.operations.operate(ctx, r.By, change)
+	if err == nil {
+		resp.Operation = cmp.Or(change.Operation.ID, rec.LastOperation)
+	}
+	return resp, err
+}
+
+// prepareSource chooses and checks the backup for a request, and describes it. Except in a dry run, it has the primary
+// archive the WAL with the target.
+func (s *RestoreService) prepareSource(
 	ctx context.Context, rec *state.Record, r api.RestoreRequest,
-) (change state.StateChange, resp api.RestoreResponse, err error) {
+) (source state.RestoreSource, resp api.RestoreResponse, err error) {
 	repository, err := s.catalog.openSystemOf(ctx, r.Repository, r.Backup)
 	if err != nil {
-		return change, resp, err
+		return source, resp, err
 	}
 	defer repository.Close()
 	chosen, err := s.catalog.chooseBackup(ctx, rec, repository, r)
@@ -71,41 +170,50 @@ func (s *RestoreService) prepareRestore(
 		err = chosen.verifyWAL(ctx, repository.Repository, r.Target)
 	}
 	if err != nil {
-		return change, resp, err
+		return source, resp, err
 	}
-	undo, err := s.undoBackup(ctx, rec)
-	if err != nil {
-		chosen.warnings = append(chosen.warnings, fmt.Sprintf("another restore cannot reverse this one (%s); "+
-			"only the old data directory will have the present data", err))
-	}
-	rec = s.store.Record() // reading the WAL may have taken a while
-	entry := chosen.entry
-	source := state.RestoreSource{
-		Repository: repository.name, Backup: entry.ID, Target: r.Target,
+	undo, warnings := s.undoOrWarn(ctx, rec)
+	point, _ := rec.FindRestorePoint(r.Target.RestorePoint)
+	source = state.RestoreSource{
+		Repository: repository.name, Backup: chosen.entry.ID, Target: r.Target, PointLSN: point.LSN,
 		Timeline: rec.TimelineOf(r.Target), AcceptGap: r.AcceptGap, UndoBackup: undo, FullCopy: r.FullCopy,
 	}
-	obs := s.leader.Observed()
-	// During another restore, the primary has not written any WAL yet, and archiveOf reports false.
+	rec = s.store.Record()
 	if _, archives := s.catalog.archiveOf(rec, repository.name); archives && chosen.needsLatestWAL(r.Target) {
-		source.ArchivedUpTo = obs.Nodes[rec.Primary].Report.Server.LSN
+		source.ArchivedUpTo = s.endOfWAL(ctx, rec.Primary, r.DryRun)
+	} else if r.Target == (state.RecoveryTarget{}) && chosen.needsLatestWAL(r.Target) && archivesTo(rec, repository.name) {
+		source.ArchivedUpTo = chosen.window.From // a primary may be back before the restore is committed
 	}
-	change, err = restore.Start(rec, obs, source, r.Node, r.By)
-	if err != nil {
-		return change, resp, conflict(err)
-	}
-	for _, a := range change.Assignments {
-		if err := s.checkRestore(ctx, a); err != nil {
-			return change, resp, err
-		}
-	}
-	return change, api.RestoreResponse{
-		Backup: s.catalog.backupInfo(repository.name, entry, wal.ClusterHistory{}), Target: r.Target,
-		Range:    chosen.window,
-		Node:     change.Reset.Primary,
-		Warnings: chosen.warnings,
-		Steps:    restoreSteps(rec, restore.Params{Source: source, Node: change.Reset.Primary}),
-		DataLoss: chosen.dataLoss(r.Target),
+	return source, api.RestoreResponse{
+		Backup: s.catalog.backupInfo(repository.name, chosen.entry, wal.ClusterHistory{}), Target: r.Target,
+		Range: chosen.window, Warnings: append(chosen.warnings, warnings...), DataLoss: chosen.dataLoss(r.Target),
 	}, nil
+}
+
+func archivesTo(rec *state.Record, repository string) bool {
+	return rec.Spec != nil && rec.Spec.Archive != nil && rec.Spec.Archive.Repository == repository
+}
+
+// endOfWAL returns the end of the primary's WAL, and has it archived except in a dry run. If that fails, it returns the
+// last reported position, and the staging shows whether the archive reaches the target.
+func (s *RestoreService) endOfWAL(ctx context.Context, primary string, dryRun bool) pg.LSN {
+	var switched pg.LSN
+	if !dryRun {
+		ctx, cancel := context.WithTimeout(ctx, checkRestoreTimeout)
+		defer cancel()
+		switched, _ = s.callSwitchWAL(ctx, primary, struct{}{})
+	}
+	return cmp.Or(switched, s.leader.Observed().Nodes[primary].Report.Server.LSN)
+}
+
+// undoOrWarn returns the result of undoBackup, with a warning in place of an error.
+func (s *RestoreService) undoOrWarn(ctx context.Context, rec *state.Record) (id string, warnings []string) {
+	id, err := s.undoBackup(ctx, rec)
+	if err != nil {
+		warnings = append(warnings, fmt.Sprintf("another restore cannot reverse this one (%s); "+
+			"only the old data directory will have the present data", err))
+	}
+	return id, warnings
 }
 
 // undoBackup returns the ID of the backup from which the cluster's present data can be recovered, or the reason why
@@ -157,6 +265,8 @@ type chosenBackup struct {
 	// needed.
 	archived wal.RecoveryWindow
 	goal     wal.Target
+	// reached is set if verifyWAL has found the target in the archive.
+	reached bool
 }
 
 // checkComplete returns an error if objects that a restore needs are known to be missing. An extraction does not need
@@ -188,7 +298,8 @@ func (c *chosenBackup) dataLoss(target state.RecoveryTarget) string {
 // needsLatestWAL reports whether WAL that the primary has yet to archive can matter to a restore. A restore that was
 // accepted despite a gap in the archive ends before the gap.
 func (c *chosenBackup) needsLatestWAL(target state.RecoveryTarget) bool {
-	return !c.abandoned && !target.Immediate && c.window.Gap == ""
+	suffices := c.reached || target.Immediate
+	return !suffices && !c.abandoned && c.window.Gap == ""
 }
 
 // rejection returns the error for an unreachable target.
@@ -200,8 +311,7 @@ func (c *chosenBackup) rejection(reason string) error {
 const walReadLimit = 15 * time.Second
 
 // verifyWAL downloads the WAL up to the target, and returns an error if recovery could not get there. It adds a warning
-// if some of the WAL was not read. A restore needs this check because the cluster is stopped before the WAL is
-// replayed.
+// if some of the WAL was not read.
 func (c *chosenBackup) verifyWAL(ctx context.Context, repository *backup.Repository, target state.RecoveryTarget) error {
 	if c.archived.Timeline == 0 {
 		return nil
@@ -210,7 +320,7 @@ func (c *chosenBackup) verifyWAL(ctx context.Context, repository *backup.Reposit
 	if err != nil {
 		return unavailable(err)
 	}
-	if chain.Unread > 0 {
+	if c.reached = chain.Reached; chain.Unread > 0 {
 		c.warnings = append(c.warnings, unverifiedWarning(chain))
 	}
 	if reason := chainProblem(target, chain, c.window.UntilNow); reason != "" {
@@ -286,19 +396,35 @@ func unreachable(t state.RecoveryTarget, window *api.RecoveryRange, now time.Tim
 	return ""
 }
 
-// restoreSteps describes the steps of a cluster restore, in order.
-func restoreSteps(rec *state.Record, r restore.Params) []string {
-	steps := []string{
-		fmt.Sprintf("stop PostgreSQL on node %s: writes are unavailable from this point", rec.Primary),
-		fmt.Sprintf("restore backup %s on node %s and recover it to %s", r.Source.Backup, r.Node, r.Source.Target),
-		fmt.Sprintf("keep the old data directory of node %s beside the new one", r.Node),
-		fmt.Sprintf("start node %s as the primary of term %d, on a new timeline", r.Node, rec.Term+1),
+const stopStep = "stop PostgreSQL on the primary: writes are unavailable from this point"
+
+// stagingSteps describes the steps of a cluster restore that precede commitSteps, in order.
+func stagingSteps(r restore.Request) []string {
+	fetch := fmt.Sprintf("stage backup %s beside the data directory of each node", r.Source.Backup)
+	steps := []string{fetch + ", while the cluster keeps serving"}
+	if r.StopWrites {
+		steps = []string{stopStep, fetch}
 	}
-	for _, n := range rec.Spec.Nodes {
-		if n.Name != r.Node && !n.Witness {
-			steps = append(steps, fmt.Sprintf("clone node %s from node %s", n.Name, r.Node))
-		}
+	if r.Hold {
+		steps = append(steps, fmt.Sprintf("open the data as of %s for reading on node %s, and wait for "+
+			"ramctrl backup restore commit", r.Source.Target, r.Node))
 	}
+	return steps
+}
+
+// commitSteps describes the steps with which a staged backup becomes the cluster's data, in order.
+func commitSteps(r restore.Request) []string {
+	steps := []string{fmt.Sprintf("recover the staged data to %s, on a new timeline", r.Source.Target)}
+	switch {
+	case r.StopWrites:
+	case r.Source.IncludesLatestWrites():
+		steps = []string{stopStep, steps[0]}
+	default:
+		steps = append(steps, stopStep)
+	}
+	steps = append(steps,
+		"swap the data directories, and keep that of the primary: the restore can be canceled until this point",
+		fmt.Sprintf("start node %s as the primary", r.Node))
 	if undo := r.Source.UndoBackup; undo != "" {
 		steps = append(steps, fmt.Sprintf("keep backup %s and its WAL for %d days or more, to allow reversing this restore",
 			undo, state.UndoDays))

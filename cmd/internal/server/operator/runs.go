@@ -99,6 +99,9 @@ func progressOf(leader Observer, rec *state.Record, run state.Run, now time.Time
 		Blocked: plan.Blocked,
 	}
 	for name, v := range obs.Nodes {
+		if s := v.Report.Staging; s != nil && s.Activity != nil {
+			resp.Activities[name] = *s.Activity
+		}
 		if v.Report.Activity != nil {
 			resp.Activities[name] = *v.Report.Activity
 		}

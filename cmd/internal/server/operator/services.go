@@ -112,7 +112,7 @@ func New(c Config) Services {
 	}
 	s.Restore = &RestoreService{
 		store: c.Store, leader: c.Leader, repositories: c.Repositories, catalog: catalog, operations: s.Operations,
-		callCheckRestore: c.Calls.CheckRestore,
+		callCheckRestore: c.Calls.CheckRestore, callSwitchWAL: c.Calls.SwitchWAL,
 	}
 
 	s.Runs = &RunService{

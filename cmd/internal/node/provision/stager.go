@@ -1,0 +1,244 @@
+package provision
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"runtime/debug"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/disks"
+	"github.com/ramhq/ram/cmd/internal/node/pitr"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/recovery"
+	"github.com/ramhq/ram/reconcile/operation/restore"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Stager keeps the node's staged copy in the state that a restore of the cluster requires. It works beside the agent,
+// which continues to manage the server. It is safe for concurrent use.
+type Stager struct {
+	pr     *Provisioner
+	cfg    StagerConfig
+	stalls pitr.StallWatch
+
+	// using is held while the copy is changed, activated or discarded.
+	using sync.Mutex
+	// inst is the instance beside whose data directory the copy is. Only Run uses it.
+	inst *instance.Instance
+
+	mu          sync.Mutex // guards the fields below
+	report      state.StagingReport
+	started     time.Time
+	done, total pg.Bytes
+}
+
+// StagerConfig is the argument of NewStager. All fields are required.
+type StagerConfig struct {
+	// RecordChanged returns a channel that is closed at the next change of the cluster state.
+	RecordChanged func() <-chan struct{}
+	// FetchWAL opens the stream on which another node calls ServeWAL. The stream ends when ctx is done.
+	FetchWAL func(ctx context.Context, node string, b state.StagedBranch) (io.ReadCloser, error)
+	// ReportNow makes the agent send a report. It must not block.
+	ReportNow func()
+}
+
+// NewStager returns a Stager that does nothing until Run is called.
+func NewStager(pr *Provisioner, c StagerConfig) *Stager { return &Stager{pr: pr, cfg: c} }
+
+const (
+	maxStagingAttempts = 3
+	stagingRetryDelay  = 2 * time.Second
+	spaceCheckInterval = 200 * time.Millisecond
+)
+
+var errNoSpace = errors.New("free some space")
+
+// Run carries out the node's staging tasks and discards unused copies until ctx is done. It always returns nil.
+func (s *Stager) Run(ctx context.Context) error {
+	var last state.StagingID
+	for ctx.Err() == nil {
+		changed := s.cfg.RecordChanged()
+		var retry <-chan time.Time
+		if !s.discardUnused() {
+			retry = time.After(stagingRetryDelay)
+		}
+		switch task, found := s.task(); {
+		case task.ID == last:
+		case found:
+			last = task.ID
+			s.carryOut(ctx, task)
+		default:
+			last = state.StagingID{}
+			s.publish(state.StagingReport{})
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-retry:
+		}
+	}
+	return nil
+}
+
+func (s *Stager) task() (state.StagingTask, bool) {
+	return restore.TaskOf(s.pr.env.Record(), s.pr.env.Node)
+}
+
+// discardUnused removes a copy that no restore needs. It reports false if it must be called again.
+func (s *Stager) discardUnused() bool {
+	s.using.Lock()
+	defer s.using.Unlock()
+	env, current := &s.pr.env, s.pr.server.Opened()
+	if current == nil {
+		return false
+	}
+	if s.inst == nil {
+		s.inst = current
+	}
+	var err error
+	moved := s.inst.DataDir() != current.DataDir()
+	if id, exists := s.inst.Data.Restore.Operation(); exists && (moved || restore.MayDiscard(env.Record(), env.Node, id)) {
+		err = s.inst.Recovery.Staged().Discard()
+	}
+	env.Warnings.Update(env.Log, err, "could not remove the staged data of a restore", "remove the cause, and ramd retries")
+	if err == nil {
+		s.inst = current
+	}
+	return err == nil
+}
+
+// carryOut works on a task until it is done, has failed or is obsolete, and reports the result.
+func (s *Stager) carryOut(ctx context.Context, task state.StagingTask) {
+	s.using.Lock()
+	defer s.using.Unlock()
+	defer debug.FreeOSMemory()
+	defer s.stalls.End()
+	log := s.pr.env.Log.With().Uint64("operation", task.ID.Operation).Str("goal", string(task.Goal)).Logger()
+	ctx, cancel := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel()
+	watcher.Go(func() { // an interrupted recovery would have to start over, so a later version waits for this one
+		s.awaitTask(ctx, func(id state.StagingID) bool { return id.Operation != task.ID.Operation })
+		cancel()
+	})
+	for attempt := 1; ; attempt++ {
+		log.Info().Msg("staging a restore")
+		s.publish(state.StagingReport{ID: task.ID, State: state.StagingWorks})
+		err := s.attempt(ctx, task)
+		if next, _ := s.task(); err == nil || ctx.Err() != nil || next.ID != task.ID {
+			return
+		}
+		log.Warn().Err(err).Int("attempt", attempt).Msg("could not stage a restore")
+		if attempt == maxStagingAttempts || errors.Is(err, recovery.ErrTarget) || errors.Is(err, errNoSpace) {
+			s.fail(task, err)
+			return
+		}
+		clock.Sleep(ctx, stagingRetryDelay)
+	}
+}
+
+// fail reports a failure, and frees the space of an incomplete copy. A complete one may have been committed.
+func (s *Stager) fail(task state.StagingTask, err error) {
+	if s.inst != nil && !s.inst.Recovery.Staged().IsComplete(task.ID.Operation) {
+		err = errors.Join(err, s.inst.Recovery.Staged().Discard())
+	}
+	s.publish(state.StagingReport{ID: task.ID, State: state.StagingFailed, Error: err.Error()})
+}
+
+// awaitTask waits until the ID of the node's task matches, or ctx is done. The zero ID stands for no task.
+func (s *Stager) awaitTask(ctx context.Context, match func(state.StagingID) bool) {
+	for ctx.Err() == nil {
+		changed := s.cfg.RecordChanged()
+		if task, _ := s.task(); match(task.ID) {
+			return
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		}
+	}
+}
+
+// attempt makes one attempt at a task, which ends before it fills a disk that the node's server uses.
+func (s *Stager) attempt(ctx context.Context, task state.StagingTask) error {
+	inst, err := s.pr.server.Instance(ctx)
+	if err != nil || inst.Recovery.Staged().IsAhead(task.ID.Operation, task.ID.Version) {
+		return err // if there is no error, the local cluster state is outdated
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel(nil)
+	watcher.Go(func() {
+		for clock.Sleep(ctx, spaceCheckInterval) {
+			for _, dir := range inst.Data.Restore.Locations() {
+				if disks.SpareSpace(dir) == 0 {
+					cancel(fmt.Errorf("the disk of %s is nearly full: %w", dir, errNoSpace))
+				}
+			}
+		}
+	})
+	if err = s.stage(ctx, inst, task); err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+func (s *Stager) publish(r state.StagingReport) {
+	s.mu.Lock()
+	s.report, s.started, s.done, s.total = r, time.Now(), 0, 0
+	s.mu.Unlock()
+	s.cfg.ReportNow()
+}
+
+func (s *Stager) recordFetched(done, total pg.Bytes) {
+	s.stalls.RecordBytes(recovery.PhaseFetch, done, total)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.done, s.total = done, total
+}
+
+// Report returns state.Report.Staging.
+func (s *Stager) Report() *state.StagingReport {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.report
+	switch r.State {
+	case "":
+		return nil
+	case state.StagingWorks:
+		r.Activity = &state.Activity{
+			Step: state.StepRestore, Done: s.done, Total: s.total, For: time.Since(s.started), Stall: s.stalls.Stall(),
+		}
+	}
+	return &r
+}
+
+// ServeWAL writes the WAL of the promoted copy to a standby's stream. On failure the stream is incomplete.
+func (s *Stager) ServeWAL(ctx context.Context, stream io.Writer, b state.StagedBranch) {
+	inst, err := s.pr.server.Instance(ctx)
+	if err == nil {
+		err = inst.Recovery.Staged().SendWAL(ctx, stream, branchOf(b))
+	}
+	if err != nil {
+		s.pr.env.Log.Warn().Err(err).Msg("could not send the staged WAL of a restore")
+	}
+}
+
+// Activate replaces the data directory with the staged copy that an assignment names. Only the agent's goroutine may
+// call it.
+func (s *Stager) Activate(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	s.using.Lock()
+	defer s.using.Unlock()
+	retain, diverged := s.pr.retainReason(a)
+	return inst.Recovery.Staged().Activate(ctx, a.Data.Source.Staged, recovery.RestoreOptions{
+		Generation: a.Data.Generation, SystemID: a.SystemID, Files: s.pr.env.InitialConfig(inst, a),
+		Retain: retain, Diverged: diverged,
+	})
+}

@@ -1,0 +1,248 @@
+package recovery
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+	"strconv"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/history"
+)
+
+// Staged is the copy of a backup that a restore of the cluster prepares beside the node's data directory, while the
+// node's server keeps running. Only temporary servers run on it, so it neither archives nor connects to anything.
+//
+// Each method brings the copy to one state. It continues from the present state if it can, and otherwise fetches the
+// backup again. Except for SendWAL, the methods must not be called concurrently.
+type Staged struct {
+	r   *Recoverer
+	dir *datadir.RestoreDir
+}
+
+// Staged returns the node's staged copy, which need not exist.
+func (r *Recoverer) Staged() Staged { return Staged{r, r.dir.Restore} }
+
+// StageOptions describe a staged copy.
+type StageOptions struct {
+	// Operation identifies the restore. Version increases with each of its requests.
+	Operation, Version uint64
+	// SystemID, Fetch and Copy are as in RestoreOptions. If Fetch is nil, the copy must not need to start over.
+	SystemID pg.SystemID
+	Fetch    FetchFunc
+	Copy     bool
+	// MinTimeline is the exact timeline for Promote. Target.Timeline must be lower, and is required unless the target is
+	// the end of the backup.
+	RecoveryOptions
+	// Limits has the cluster's values of the settings that a hot standby needs at least as high as its primary.
+	Limits map[string]int64
+}
+
+// Branch is the WAL that Staged.Promote has written.
+type Branch struct {
+	// ID is random. It stays the same when a copy is promoted again.
+	ID string `json:"id"`
+	// Checkpoint is the start of the last record, which is on Timeline.
+	Timeline   pg.Timeline `json:"timeline"`
+	Checkpoint pg.LSN      `json:"checkpoint"`
+}
+
+// stage is the durable state of a staged copy.
+type stage string
+
+const (
+	stageNone      stage = "" // the copy is absent, or has files that were not flushed
+	stageFetched   stage = "fetched"
+	stageReplayed  stage = "replayed" // still in recovery
+	stagePromoted  stage = "promoted"
+	stageFollowing stage = "following"
+)
+
+// stageFile is the content of the file stage.json.
+type stageFile struct {
+	Stage   stage  `json:"stage"`
+	Version uint64 `json:"version"`
+	// Target is the target of stageReplayed.
+	Target Target `json:"target,omitzero"`
+	// Reached is where replay has stopped. In stagePromoted, its Timeline is that of the first promotion.
+	Reached datadir.Recovered `json:"reached,omitzero"`
+	Branch  Branch            `json:"branch,omitzero"`
+}
+
+func (s Staged) file() string { return filepath.Join(s.dir.Path(), "stage.json") }
+
+// load returns stageNone if the copy belongs to another operation, or its state cannot be read.
+func (s Staged) load(operation uint64) (f stageFile) {
+	text, _, err := s.r.dir.User.ReadFile(s.file())
+	if id, _ := s.dir.Operation(); id != operation || err != nil || json.Unmarshal(text, &f) != nil {
+		return stageFile{}
+	}
+	return f
+}
+
+func (s Staged) save(f stageFile) error {
+	text, err := json.Marshal(f)
+	if err != nil {
+		return err
+	}
+	return s.r.dir.User.WriteFile(s.file(), text)
+}
+
+// change calls modify, which runs servers without fsync, and records f once the files are durable again.
+func (s Staged) change(o StageOptions, f *stageFile, modify func() error) error {
+	if err := s.save(stageFile{Version: o.Version}); err != nil {
+		return err
+	}
+	if err := modify(); err != nil {
+		return err
+	}
+	report(o.Progress, RecoveryProgress{Phase: PhaseFlush})
+	if err := s.r.flushTree(s.dir.DataDir()); err != nil {
+		return err
+	}
+	f.Version = o.Version
+	return s.save(*f)
+}
+
+// IsAhead reports whether the copy has been changed for a later request than the given one.
+func (s Staged) IsAhead(operation, version uint64) bool {
+	id, _ := s.dir.Operation()
+	return id > operation || s.load(operation).Version > version
+}
+
+// IsComplete reports whether Promote or Follow has completed the copy, so that it can be activated.
+func (s Staged) IsComplete(operation uint64) bool { return s.load(operation).Branch.ID != "" }
+
+// Discard removes the copy, if there is one.
+func (s Staged) Discard() error {
+	if err := datadir.RemoveIfExists(s.r.dir.User, s.file()); err != nil {
+		return err
+	}
+	return s.dir.Discard()
+}
+
+// Fetch writes the files of the backup, unless the copy has them. It returns the errors of Restore for a data directory
+// that must not be replaced.
+func (s Staged) Fetch(ctx context.Context, o StageOptions) error {
+	_, err := s.resume(ctx, o, func(stageFile) bool { return true })
+	return err
+}
+
+// resume returns the state of the copy. Unless that is usable, it fetches the backup first.
+func (s Staged) resume(ctx context.Context, o StageOptions, usable func(stageFile) bool) (stageFile, error) {
+	f := s.load(o.Operation)
+	if f.Stage == stageFetched || f.Stage != stageNone && usable(f) {
+		return f, nil
+	}
+	if o.Fetch == nil {
+		return f, fmt.Errorf("the staged data is no longer in %s", s.dir.Path())
+	}
+	if _, err := s.r.dir.CheckReplaceable(ctx, math.MaxUint64, o.SystemID); err != nil {
+		return f, err
+	}
+	if err := s.Discard(); err != nil {
+		return f, err
+	}
+	if err := s.dir.Create(o.Operation); err != nil {
+		return f, err
+	}
+	report(o.Progress, RecoveryProgress{Phase: PhaseFetch})
+	if err := s.r.fetch(ctx, s.dir.DataDir(), o.Fetch, o.SystemID); err != nil {
+		return f, err
+	}
+	if err := s.dir.LinkWAL(); err != nil {
+		return f, err
+	}
+	f = stageFile{Stage: stageFetched, Version: o.Version}
+	return f, s.save(f)
+}
+
+func (s Staged) server(o StageOptions) *tempServer {
+	return &tempServer{
+		r: s.r, dir: s.dir.DataDir(), aux: s.dir.Path(), name: "restore", port: s.r.tempPort(stagePort),
+		progress: o.Progress,
+	}
+}
+
+// Promote recovers the copy to the target, and leaves a cleanly shut down primary on the timeline o.MinTimeline. A copy
+// that is already promoted only begins that timeline, and updates the superuser's password. The errors are those of
+// Restore.
+func (s Staged) Promote(ctx context.Context, o StageOptions) (datadir.Recovered, Branch, error) {
+	if err := o.check(); err != nil {
+		return datadir.Recovered{}, Branch{}, err
+	}
+	f, err := s.resume(ctx, o, func(f stageFile) bool { return f.Stage == stagePromoted || s.precedes(ctx, f, o.Target) })
+	if err == nil && f.Branch.Timeline != o.MinTimeline {
+		err = s.change(o, &f, func() error { return s.promote(ctx, o, &f) })
+	}
+	return f.Reached, f.Branch, err
+}
+
+func (s Staged) promote(ctx context.Context, o StageOptions, f *stageFile) error {
+	server := s.server(o)
+	// PostgreSQL must not choose a lower number even temporarily, because the running cluster may use it.
+	err := errors.Join(server.useControlFile(ctx), history.Reserve(s.r.dir.User, server.dir, o.MinTimeline))
+	switch {
+	case err != nil:
+	case f.Stage == stagePromoted:
+		server.afterRecovery = func(ctx context.Context, s *tempServer) error { return s.setSuperuserPassword(ctx) }
+		_, err = s.r.promoteAtEnd(ctx, server, 0)
+	default:
+		f.Stage, f.Branch.ID = stagePromoted, rand.Text()
+		f.Reached, err = s.r.recoverPrimary(ctx, server, o.RecoveryOptions, o.Copy)
+	}
+	if err == nil {
+		err = server.lowerLimits(ctx, o.Limits)
+	}
+	if err != nil {
+		return err
+	}
+	control, err := s.r.dir.Control.ReadIn(ctx, server.dir)
+	if err != nil {
+		return err
+	}
+	if control.Timeline != o.MinTimeline {
+		return fmt.Errorf("the new timeline is %d, but must be %d", control.Timeline, o.MinTimeline)
+	}
+	f.Branch.Timeline, f.Branch.Checkpoint = control.Timeline, control.Checkpoint
+	return s.r.markForArchive(server.dir, control, f.Reached.Timeline)
+}
+
+// lowerLimits runs a promoted server once more if it has used higher settings than limits. Its standbys could not start
+// otherwise.
+func (s *tempServer) lowerLimits(ctx context.Context, limits map[string]int64) error {
+	lowered := false
+	for name, limit := range limits {
+		if used, _ := strconv.ParseInt(s.settings[name], 10, 64); used > limit {
+			s.settings[name], lowered = strconv.FormatInt(limit, 10), true
+		}
+	}
+	if !lowered {
+		return nil
+	}
+	if err := s.start(ctx); err != nil {
+		return fmt.Errorf("start the restored data with the cluster's settings: %w", err)
+	}
+	return s.stop(ctx)
+}
+
+// Activate replaces the stopped data directory with the complete copy of an operation. Of o, it uses Generation,
+// SystemID, Retain, Diverged and Files. It returns an error if there is no such copy, and otherwise those of Restore.
+func (s Staged) Activate(ctx context.Context, operation uint64, o RestoreOptions) error {
+	d := s.r.dir
+	return d.Change(func() error {
+		if done, err := d.CheckReplaceable(ctx, o.Generation, o.SystemID); done || err != nil {
+			return err
+		}
+		if !s.IsComplete(operation) {
+			return fmt.Errorf("the staged data of operation %d is no longer in %s", operation, s.dir.Path())
+		}
+		m := datadir.Marker{Cluster: d.Cluster, Node: d.Node, Generation: o.Generation, Restored: new(s.load(operation).Reached)}
+		return s.dir.SwapIn(datadir.Build{Marker: &m, Files: o.Files, Retain: o.Retain, Diverged: o.Diverged})
+	})
+}

@@ -1,0 +1,25 @@
+package nodeplan
+
+import (
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// restoreCluster returns the next action of a node whose server a restore of the cluster stops, or whose data it
+// replaces. decided is false if the node acts as usual.
+func restoreCluster(a state.Assignment, host HostState) (action Action, decided bool) {
+	const replaced = "the restore of the cluster is committed"
+	swaps := a.Data.Source.Kind == state.FromStaged && host.Data.Generation < a.Data.Generation
+	stopped := host.Server.State == pg.ServerStopped
+	switch {
+	case !swaps && !a.Fenced():
+		return Action{}, false
+	case swaps && stopped:
+		return Action{Kind: ActActivate, Step: state.StepRestore, Reason: replaced}, true
+	case stopped, host.Server.State == pg.ServerUnknown:
+		return Action{}, true
+	case swaps:
+		return Action{Kind: ActAbandon, Step: state.StepRestore, Reason: replaced}, true
+	}
+	return Action{Kind: ActFence, Step: state.StepRestore, Reason: "the cluster is being restored"}, true
+}

@@ -1,0 +1,209 @@
+package restore
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+func (p *planner) activationStep() operation.Step {
+	node := p.params.Node
+	s := p.step(stepActivate, node, fmt.Sprintf("replace the cluster's data, and make node %s the primary", node))
+	s.Effect = operation.Effect{Kind: operation.RestoresPrimary}
+	return s
+}
+
+// planCommit plans the Raft entry that makes the staged copies the cluster's data. It begins a term in which no server
+// accepts writes or replicates, and discards the sync sets: the operator has agreed to lose their writes.
+func (p *planner) planCommit() {
+	rec, params := p.Record, p.params
+	if previous := failover.MonitoredNode(rec); !hasStoppedWriting(rec, p.Observed, previous) {
+		params.Unfenced = previous
+	}
+	reset := &state.ResetCluster{Term: rec.Term, Primary: params.Node, MinGeneration: rec.MinGeneration + 1}
+	for name, a := range rec.Assignments {
+		present := p.Observed.Nodes[name].Report.Data.Generation
+		reset.MinGeneration = max(reset.MinGeneration, a.Data.Generation+1, present+1)
+	}
+	assignments := failover.DetachAll(rec)
+	for i := range assignments {
+		a := &assignments[i]
+		if p.commitNode(a, reset.MinGeneration); a.Data.Source.Kind == state.FromStaged {
+			params.Staged = append(params.Staged, a.Node)
+		}
+	}
+	u := p.update(activate, params)
+	u.Message, u.Warning = "the restore is committed", p.commitWarning()
+	s := p.activationStep()
+	s.Change = &state.StateChange{Operation: u, Reset: reset, Assignments: assignments, Restored: &state.Restored{
+		Source: params.Source, SwitchPoint: params.Branch.SwitchPoint, Abandoned: p.presentTimeline(),
+	}}
+	p.Add(s)
+}
+
+// commitNode completes the detached assignment of a node. Without a staged copy the node keeps its generation, which
+// now predates the restore, so that ordinary planning clones it.
+func (p *planner) commitNode(a *state.Assignment, generation uint64) {
+	data, isPrimary := p.Observed.Nodes[a.Node].Report.Data, a.Node == p.params.Node
+	stillToKeep := a.Data.KeepOldCopy && data.Generation < p.Record.MinGeneration // since an earlier restore
+	a.Data.KeepOldCopy = isPrimary || a.Node == failover.MonitoredNode(p.Record) || stillToKeep
+	a.Data.Source = state.DataSource{}
+	if a.Fenced() {
+		a.Task = p.Record.UpgradeTask()
+	}
+	if isPrimary || p.isStaged(a.Node) && !data.Copied {
+		a.Data = state.Data{
+			Generation: generation, Source: state.DataSource{Kind: state.FromStaged, Staged: p.Operation.ID},
+			KeepOldCopy: a.Data.KeepOldCopy, MovedFrom: a.Data.MovedFrom,
+		}
+	}
+	if isPrimary {
+		a.Duty, a.Task, a.Grant = state.Primary{}.Duty(), state.Fence(), state.Grant{Timeline: p.params.Timeline}
+		a.StopReceiver, a.Delay = false, 0
+	}
+}
+
+// presentTimeline returns the timeline of the data that the commit abandons. Record.Timeline is the restore's own.
+func (p *planner) presentTimeline() pg.Timeline {
+	timeline := max(p.Record.PrimaryWatermark().Flushed.Timeline, 1)
+	for _, view := range p.Observed.Nodes {
+		if r := view.Report; r.Data.SystemID == p.Record.SystemID && r.ManualPromotion == nil {
+			timeline = max(timeline, r.Server.Timeline, r.Data.Timeline)
+		}
+	}
+	return timeline
+}
+
+func (p *planner) commitWarning() string {
+	source, end := p.params.Source, p.params.Branch.SwitchPoint
+	warnings := append([]string{p.Operation.Warning}, strings.Split(p.report(p.params.Node).Warnings, "\n")...)
+	if source.IncludesLatestWrites() && end < source.ArchivedUpTo {
+		warnings[0] = fmt.Sprintf("the archive ended at LSN %s, so the restored data lacks the later writes of node %s, "+
+			"which had reached LSN %s; its previous data directory is kept",
+			end, failover.MonitoredNode(p.Record), source.ArchivedUpTo)
+	}
+	for _, n := range p.dataNodes() {
+		if r := p.report(n.Name); r.State == state.StagingFailed {
+			warnings = append(warnings, fmt.Sprintf("node %s is cloned, because it could not stage the restored data: %s",
+				n.Name, r.Error))
+		}
+	}
+	return strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; also, ")
+}
+
+// swapTimeout is how long the start of the primary waits for a standby to replace its data directory.
+const swapTimeout = 30 * time.Second
+
+// hasSwapped reports whether a node's data directory has the restored data.
+func (p *planner) hasSwapped(node string) bool {
+	view := p.Observed.Nodes[node]
+	return view.Reachable && view.Report.Data.State == pg.DirCluster && !p.Record.PredatesRestore(view.Report.Data)
+}
+
+func (p *planner) isAboutToSwap(node string) bool {
+	view, a := p.Observed.Nodes[node], p.Record.Assignments[node]
+	fails := view.Idle(a) && view.Report.Problem != nil
+	return !p.hasSwapped(node) && !fails && !view.KnownUnreachable() && p.inPhaseFor() < swapTimeout
+}
+
+// planActivation waits until the nodes have replaced their data directories, and then lets the primary start.
+func (p *planner) planActivation() {
+	const otherwise = "or use ramctrl backup restore --node to restore another node"
+	s, node := p.activationStep(), p.params.Node
+	switch view := p.Observed.Nodes[node]; {
+	case view.KnownUnreachable():
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", node)
+		p.Block(node, "ramd on node %s is unreachable: start it to complete the restore, %s", node, otherwise)
+	case !p.hasSwapped(node):
+		if problem := view.Report.Problem; problem != nil {
+			p.Block(node, "node %s: %s; repair the host, %s", node, problem.Text, otherwise)
+		}
+	case p.previousMayWrite():
+		s.WaitingFor = fmt.Sprintf("the lease of node %s to expire", p.params.Unfenced)
+	case !slices.ContainsFunc(p.params.Staged, p.isAboutToSwap):
+		s.Change = p.start()
+	}
+	p.Add(s)
+}
+
+// previousMayWrite reports whether clients may still reach the previous primary. Its writes are discarded in any case,
+// so no safety rule depends on this reading of the wall clock.
+func (p *planner) previousMayWrite() bool {
+	previous := p.params.Unfenced
+	return previous != "" && !hasStoppedWriting(p.Record, p.Observed, previous) &&
+		p.inPhaseFor() < failover.LeaseExpiryWait(p.Record.LongestLease())
+}
+
+// start returns the change that begins the term of the restored primary.
+func (p *planner) start() *state.StateChange {
+	rec, node, set := p.Record, p.params.Node, p.firstSyncSet()
+	server, assignments := rec.Assignments[node].Server, failover.DetachAll(rec)
+	for i := range assignments {
+		a := &assignments[i]
+		a.Data.Source = state.DataSource{}
+		a.Data.KeepOldCopy = a.Data.KeepOldCopy && !p.hasSwapped(a.Node)
+		switch {
+		case a.Node == node:
+			a.Duty, a.Task, a.Grant.StartPermit = state.Primary{}.Duty(), rec.UpgradeTask(), a.Serial
+			a.Settings = maps.Clone(a.Settings)
+			pgconf.SetSyncSet(a.Settings, rec.Spec, set)
+		case p.hasSwapped(a.Node):
+			a.Duty = state.Follow{Upstream: state.UpstreamOf(a.Node, node, server.Host, server.Port)}.Duty()
+		}
+	}
+	reset := &state.ResetCluster{
+		Term: rec.Term, Primary: node, MinGeneration: rec.MinGeneration, Sync: state.SyncState{Current: set},
+	}
+	return &state.StateChange{Operation: p.Enter(startPrimary), Reset: reset, Assignments: assignments}
+}
+
+// firstSyncSet returns the sync set for the first commit. A server that still runs on its old data would confirm
+// commits that it can never receive, so only the nodes that have swapped are members (S2). If they are too few, commits
+// wait for no standby until enough are cloned, as in a new cluster.
+func (p *planner) firstSyncSet() state.SyncSet {
+	t, primary := p.Record.Topology(), p.params.Node
+	var names []string
+	for _, n := range p.dataNodes() {
+		if t.MayConfirm(n, primary) && p.hasSwapped(n.Name) && !p.Record.ReplicationSuspended(n.Name) {
+			names = append(names, n.Name)
+		}
+	}
+	k := failover.AllSyncCandidates(t, primary).K
+	if k == 0 || len(names) < k {
+		return state.SyncSet{}
+	}
+	return state.SyncSet{K: k, Members: t.SyncMembersAmong(primary, names)}
+}
+
+// awaitPrimary waits until a primary accepts writes. Failure detection restarts or replaces one that does not.
+func (p *planner) awaitPrimary() {
+	node := p.Record.Primary
+	if node == "" || !p.Serves(node) {
+		return
+	}
+	u := p.Enter(rejoin)
+	u.Message = fmt.Sprintf("the cluster is restored to %s, and node %s is its primary on timeline %d",
+		p.params.Source.Target, node, p.Observed.Nodes[node].Report.Server.Timeline)
+	u.Event = &state.Event{
+		Kind: state.EventRestore, Severity: state.Info, Node: node,
+		Message: fmt.Sprintf("node %s has been restored and accepts writes", node),
+		Reason:  "the previous data directory is kept beside the new one",
+	}
+	p.Update(u)
+}
+
+func (p *planner) awaitStandbys() {
+	lags := func(n spec.Node) bool { return !n.Witness && !p.Serves(n.Name) }
+	if !p.Busy && !slices.ContainsFunc(p.Record.Spec.Nodes, lags) {
+		p.Update(p.Finish(state.OutcomeDone, ""))
+	}
+}

@@ -1,0 +1,160 @@
+package restore
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Request is an operator's request for a restore.
+type Request struct {
+	Source state.RestoreSource
+	// Node becomes the primary. An empty name stands for the present primary.
+	Node string
+	// Hold makes the restore wait for Commit once it has reached its target.
+	Hold bool
+	// StopWrites stops the primary before anything is staged.
+	StopWrites bool
+	By         string
+}
+
+// Start returns the change that starts a restore. It supersedes a committed restore, which may never finish.
+//
+// Start returns an error if its locks are not available, another restore can still be canceled, the cluster has no
+// data, a standby still has the old major version, or the node is unreachable or cannot become the primary.
+func Start(rec *state.Record, obs state.Observed, r Request) (state.StateChange, error) {
+	p := Params{Source: r.Source, Node: cmp.Or(r.Node, rec.Primary), Hold: r.Hold}.withGoal(state.StageFetch)
+	if err := cmp.Or(checkCluster(rec), checkNode(rec, p.Node), checkHold(p)); err != nil {
+		return state.StateChange{}, err
+	}
+	if !obs.Nodes[p.Node].Reachable {
+		return state.StateChange{}, fmt.Errorf("ramd on node %s is unreachable: choose another node with --node", p.Node)
+	}
+	first := stage
+	if _, stopped := StopsWrites(rec); stopped || r.StopWrites {
+		first = stopWrites
+	}
+	start := operation.Start(Name, first, "restore "+p.describe(), p)
+	start.Event = &state.Event{
+		Kind: state.EventRestore, Severity: state.Warning, Node: p.Node, Message: "restoring " + p.describe(),
+		Reason: "requested by " + r.By,
+	}
+	return state.StateChange{Operation: start, Assignments: withdrawCopies(rec)}, rec.AdmitUpdate(*start)
+}
+
+func (p Params) describe() string {
+	return fmt.Sprintf("the cluster on node %s from %s to %s", p.Node, p.Source.Backup, p.Source.Target)
+}
+
+func checkCluster(rec *state.Record) error {
+	_, another := Uncommitted(rec)
+	switch {
+	case rec.SystemID == 0:
+		return errors.New("the cluster has no data yet: write bootstrap { restore { ... } } in the spec")
+	case another:
+		return rec.ActiveOperation(Name).Conflict()
+	case slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool { return rec.OnOldVersion(n.Name) }):
+		return errors.New("a standby still has the old major version: " +
+			"run ramctrl upgrade finalize or ramctrl upgrade rollback first")
+	}
+	return rec.Admit(state.ToChange)
+}
+
+func checkNode(rec *state.Record, node string) error {
+	switch n, inSpec := rec.Spec.Node(node); {
+	case node == "":
+		return errors.New("the cluster has no primary: name the node to restore with --node")
+	case !inSpec || !rec.Topology().MayPromote(n):
+		return fmt.Errorf("node %q cannot be restored and become the primary: "+
+			"name a node of the active site that holds data and has a priority above 0", node)
+	case !hasData(rec, node):
+		return fmt.Errorf("node %s has no assignment yet: wait until it has joined", node)
+	}
+	return nil
+}
+
+func checkHold(p Params) error {
+	if p.Hold && p.Source.Target == (state.RecoveryTarget{}) {
+		return errors.New("a restore can be held only at a fixed target: add one of the --to flags")
+	}
+	return nil
+}
+
+// withdrawCopies returns the assignments that end the activation of a superseded restore.
+func withdrawCopies(rec *state.Record) (list []state.Assignment) {
+	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
+		if a := rec.Assignments[name]; a.Data.Source.Kind == state.FromStaged {
+			a.Serial, a.Data.Source = a.Serial+1, state.DataSource{}
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+// Held returns the restore that waits for Commit or Move, or an error if there is none.
+func Held(rec *state.Record) (state.Operation, Params, error) {
+	op := rec.ActiveOperation(Name)
+	switch {
+	case op == nil:
+		return state.Operation{}, Params{}, errors.New("no restore is held: start one with ramctrl backup restore --hold")
+	case !op.Phase.Settled:
+		return state.Operation{}, Params{}, op.Conflict()
+	}
+	return *op, operation.Params[Params](*op), nil
+}
+
+// Commit returns the change that lets the held restore continue to its end. undoBackup replaces
+// state.RestoreSource.UndoBackup. Commit returns an error if no restore is held, or its locks are not available.
+func Commit(rec *state.Record, undoBackup, by string) (state.StateChange, error) {
+	return leaveHold(rec, "committing the restore of ", by, func(p *Params) {
+		p.Hold, p.Source.UndoBackup = false, undoBackup
+	})
+}
+
+// Move returns the change that gives the held restore another target, at which it is held again. The errors are those
+// of Commit. The source must name the same backup.
+func Move(rec *state.Record, source state.RestoreSource, by string) (state.StateChange, error) {
+	return leaveHold(rec, "restoring ", by, func(p *Params) { p.Source = source })
+}
+
+func leaveHold(rec *state.Record, verb, by string, modify func(*Params)) (state.StateChange, error) {
+	op, p, err := Held(rec)
+	if err != nil {
+		return state.StateChange{}, err
+	}
+	backup := p.Source.Backup
+	if modify(&p); p.Source.Backup != backup {
+		return state.StateChange{}, fmt.Errorf("%s has staged backup %s: cancel it to restore another", op.Title(), backup)
+	}
+	pl := planner{Input: operation.Input{Operation: op, Record: rec}}
+	u := pl.update(pl.stagePhase(), p.withGoal(state.StageFetch))
+	u.Summary, u.Message = "restore "+p.describe(), "the restore is being staged"
+	u.Event = &state.Event{
+		Kind: state.EventRestore, Severity: state.Warning, Node: p.Node, Message: verb + p.describe(),
+		Reason: "requested by " + by,
+	}
+	return state.StateChange{Operation: u}, cmp.Or(checkHold(p), rec.Admit(state.ToChange), rec.AdmitUpdate(*u))
+}
+
+func cancel(in operation.Input, by string) (state.StateChange, error) {
+	return discard(in, state.OutcomeCanceled, "canceled by "+by), nil
+}
+
+// discard returns the change that ends an uncommitted restore. It needs no report, because no node has changed its
+// data. A fenced primary continues in its term, as after a planned restart.
+func discard(in operation.Input, outcome state.Outcome, reason string) state.StateChange {
+	change := state.StateChange{Operation: in.Finish(outcome, reason+"; the cluster keeps its present data")}
+	if a := in.Record.Assignments[in.Record.Primary]; a.Fenced() {
+		a.Serial++
+		a.Task, a.Restart = in.Record.UpgradeTask(), a.Serial
+		change.Assignments = []state.Assignment{a}
+		change.Operation.Message += ", and its primary starts again"
+	}
+	return change
+}
