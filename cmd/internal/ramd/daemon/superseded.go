@@ -99,7 +99,9 @@ func (m *membership) watchForTakeover(ctx context.Context) error {
 // it. A follower queries none, because it loses its leader if there was a takeover.
 func (m *membership) toSearch(rec *state.Record, first bool) (names []string) {
 	self := m.start.Node.Name
-	_, _, hasLeader := m.raft.Leader()
+	// Raft can name a leader that is long gone: a candidate keeps the one whose message arrived during its election.
+	silence, heard := m.raft.LeaderContact()
+	hasLeader := m.leader.Leads() || heard && silence < takeoverInterval
 	all, views := first || !hasLeader || rec.Primary == self, m.leader.Observed().Nodes
 	for name := range rec.Members {
 		if missed := m.leader.Leads() && !views[name].Reachable; name != self && (all || missed) {
