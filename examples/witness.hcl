@@ -24,14 +24,15 @@ cluster "ledger" {
     zone = "south"
   }
 
-  # Needs no PostgreSQL and very little disk space. Place it in a third zone.
+  # Needs no PostgreSQL. Place it in a third zone. It stores recent WAL, which contains user data.
   node "w" {
     host    = "192.0.2.13"
     zone    = "west"
     witness = true
+    wal     = true
   }
 
-  # With one standby, commits wait while it is down. With mode = "async" they would not.
+  # A commit waits for the standby or the witness, so commits continue while any one node is down.
   replication {
     mode          = "quorum"
     sync_standbys = 1

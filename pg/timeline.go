@@ -8,15 +8,15 @@ import (
 
 // Switchpoint is the end of an earlier timeline: the next timeline begins at LSN.
 type Switchpoint struct {
-	Timeline Timeline
-	LSN      LSN
+	Timeline Timeline `json:"timeline"`
+	LSN      LSN      `json:"lsn"`
 }
 
 // TimelineHistory is a timeline with its ancestors, as listed in its history file. The zero TimelineHistory is unknown.
 type TimelineHistory struct {
-	Timeline Timeline
+	Timeline Timeline `json:"timeline"`
 	// Ancestors are the earlier timelines, oldest first. Timeline 1 has none.
-	Ancestors []Switchpoint
+	Ancestors []Switchpoint `json:"ancestors,omitempty"`
 }
 
 // ParseTimelineHistory parses the history file of timeline t as PostgreSQL does. Each line has an earlier timeline, its

@@ -73,6 +73,49 @@ func EndOfWAL(wal WAL, from LSN, segmentSize Bytes) LSN {
 	}
 }
 
+// CheckRecords validates consecutive records as CheckRecord does, until it has reached the position stop. It returns the
+// end of the last valid record, and RecordValid or the state of the next record. A segment switch includes the rest of
+// its segment.
+func CheckRecords(wal WAL, at, stop, end LSN, segmentSize Bytes) (LSN, RecordState) {
+	r := newRecordReader(wal, at)
+	for at < min(stop, end) {
+		state, reached := r.next(at, end)
+		if state != RecordValid {
+			return at, state
+		}
+		if reached = alignLSN(reached, recordAlignment); r.isSegmentSwitch() {
+			reached = alignLSN(reached, LSN(segmentSize))
+		}
+		if reached > end {
+			return at, RecordIncomplete
+		}
+		at = reached
+	}
+	return at, RecordValid
+}
+
+// FirstRecord returns the first position between two records at or after start, which must be the beginning of a page.
+// The WAL ends at end. Unless the state is RecordValid, it returns start.
+func FirstRecord(wal WAL, start, end LSN) (LSN, RecordState) {
+	header := make([]byte, walPageHeader)
+	for page := start; page < end; page += walPage {
+		if !readPage(wal, page, header) {
+			return start, RecordDamaged
+		}
+		flags, at := binary.NativeEndian.Uint16(header[2:]), page+walPageHeader
+		if flags&pageContinuesRecord == 0 {
+			return page, RecordValid
+		}
+		if flags&pageHasLongHeader != 0 {
+			at = page + walSegmentHeader
+		}
+		if at += alignLSN(LSN(binary.NativeEndian.Uint32(header[16:])), recordAlignment); at <= min(page+walPage, end) {
+			return at, RecordValid
+		}
+	}
+	return start, RecordIncomplete
+}
+
 func alignLSN(l, to LSN) LSN { return (l + to - 1) / to * to }
 
 // recordReader validates consecutive WAL records.

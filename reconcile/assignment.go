@@ -95,7 +95,7 @@ type memberSlot struct{ node, slot string }
 // collectSlots sets slots and absentSlots.
 func (d *assigner) collectSlots() {
 	for _, n := range d.nodes {
-		if !n.Witness && d.isMember(n.Name) && !d.slotFillsDisk(n.Name) {
+		if n.StoresWAL() && d.isMember(n.Name) && !d.slotFillsDisk(n.Name) {
 			d.slots = append(d.slots, memberSlot{n.Name, pg.SlotName(n.Name)})
 		}
 	}

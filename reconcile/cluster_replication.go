@@ -69,6 +69,9 @@ func (d *cluster) streamsOnTimeline(name string) bool {
 // use. An adopted standby has another name until it reconnects. A standby whose data directory is unreadable is
 // excluded: it cannot promise, so as a member it would block a failover.
 func (d *cluster) canJoinSyncSet(name string) bool {
+	if d.rec.Assignments[name].HasWALStore() {
+		return d.witnessConfirms(name)
+	}
 	if d.rec.Assignments[name].Data.CascadeTimeline != 0 {
 		return false // it has not been seen to stream from the primary itself
 	}
@@ -83,6 +86,8 @@ func (d *cluster) standbyLost(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	r := view.Report
 	switch {
+	case current.HasWALStore():
+		return d.witnessLost(name)
 	case !view.Reachable, r.Problem != nil, r.Data.State != pg.DirCluster,
 		r.Data.Generation < current.Data.Generation, r.Data.Rewinding:
 		return true

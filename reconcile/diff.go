@@ -88,6 +88,7 @@ func planSteps(c *cluster, out *builder) {
 	data.planData()
 	restarts.orderSteps()
 	restarts.explainHeldRestarts()
+	(&witnessPlanner{cluster: c, out: out}).planWitnesses()
 	(&syncPlanner{cluster: c, out: out}).planSync()
 	out.planObjects()
 	members.planRemovals()

@@ -56,6 +56,9 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 	if reason := siteRejection(rec, desired); reason != "" {
 		reject(state.CodeSwitchoverRequired, rec.Primary, "%s", reason)
 	}
+	if reason := witnessRejection(rec, desired); reason != "" {
+		reject(state.CodeUnsupportedChange, "", "%s", reason)
+	}
 	if short := tooFewSyncCandidates(rec, desired); short != "" {
 		reject(state.CodeTooFewStandbys, "", "%s", short)
 	}
@@ -140,7 +143,7 @@ func tooFewSyncCandidates(rec *state.Record, desired *spec.Cluster) string {
 	possible := 0
 	primary := primaryNode(rec, desired)
 	for _, n := range desired.Nodes {
-		if rec.TopologyOf(desired).MayConfirm(n, primary.Name) {
+		if n.HasData() && rec.TopologyOf(desired).MayConfirm(n, primary.Name) {
 			possible++
 		}
 	}

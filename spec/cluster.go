@@ -173,9 +173,19 @@ type Node struct {
 	//
 	// Default: 15% of the disk, but at most "20GB"
 	MinFreeSpace pg.Bytes `json:"min_free_space,omitempty"`
-	// Witness makes the node a Raft voter that runs no PostgreSQL server and stores no data.
-	Witness bool  `json:"witness,omitempty"`
-	Ports   Ports `json:"ports"`
+	// Witness makes the node a Raft voter that runs no PostgreSQL server and has no data files.
+	Witness bool `json:"witness,omitempty"`
+	// WAL makes a witness store the primary's recent WAL and confirm commits, so that they continue while a standby is
+	// down. That WAL contains user data.
+	WAL bool `json:"wal,omitempty"`
+	// WALLimit is the most WAL that a witness keeps for a standby that is down. At the limit it stops confirming
+	// commits, unless the archive or another standby has the oldest WAL.
+	//
+	// Allowed: "64MB" or more
+	//
+	// Default: "8GB"
+	WALLimit pg.Bytes `json:"wal_limit,omitempty"`
+	Ports    Ports    `json:"ports"`
 	// Parameters are settings for postgresql.conf on this node only. They override those in the postgres block.
 	Parameters map[string]string `json:"parameters,omitempty"`
 	// Tags are arbitrary key-value labels. They appear in status, and health checks can select nodes by tag.
@@ -491,7 +501,7 @@ func (c *Cluster) Protects(kind string) bool {
 }
 
 // Promotable reports whether the node can become the primary.
-func (n Node) Promotable() bool { return !n.Witness && n.Priority > 0 }
+func (n Node) Promotable() bool { return n.HasData() && n.Priority > 0 }
 
 // NodesByID returns a copy of nodes sorted by ID, which is the order used by every plan. Unless the spec sets IDs, this
 // is their order in the file.

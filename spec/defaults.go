@@ -84,12 +84,13 @@ func (c *Cluster) SetDefaultSyncStandbys() {
 	}
 }
 
-// Standbys returns the number of standbys when all nodes are up.
-func (c *Cluster) Standbys() int { return c.countStandbys(func(n Node) bool { return !n.Witness }) }
+// Standbys returns the number of standbys and WAL witnesses when all nodes are up.
+func (c *Cluster) Standbys() int { return c.countStandbys(Node.StoresWAL) }
 
 // MaxSyncStandbys returns the upper bound of SyncStandbys: the number of promotable standbys. Commits do not wait for
 // standbys that cannot be promoted, because a write that only such standbys had received would be lost in a failover.
-// With sites, it is the number in the site that has the most.
+// With sites, it is the number in the site that has the most. WAL witnesses do not count, because their copies are
+// temporary.
 func (c *Cluster) MaxSyncStandbys() (most int) {
 	for _, site := range append(c.Sites(), "") {
 		most = max(most, c.countStandbys(c.Topology().InSite(site).MayPromote))

@@ -19,6 +19,7 @@ func (c *Cluster) validateNodes(p *problems) {
 	taken := claims{map[int]string{}, map[hostPorts]string{}, map[string]string{}, map[string]string{}}
 	for i, n := range c.Nodes {
 		c.validateNode(p, paths[i], n)
+		c.validateWALWitness(p, paths[i], n)
 		c.validateUpstream(p, paths[i]+".upstream", n)
 		c.validateDelay(p, paths[i]+".delay", n)
 		names.claim(p, paths[i], "node", "nodes", n.Name)

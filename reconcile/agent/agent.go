@@ -71,6 +71,8 @@ type Instructions struct {
 	PrimarySlots map[string]pg.LSN `json:"primary_slots,omitempty"`
 	// PrimaryLSN is the end of the primary's WAL, or zero when that is not known.
 	PrimaryLSN pg.LSN `json:"primary_lsn,omitempty"`
+	// Retention tells a WAL witness which WAL of the primary of Assignment.Term it must keep.
+	Retention pg.WALRetention `json:"retention,omitzero"`
 	// Revision is the revision of the spec that the leader has.
 	Revision uint64 `json:"revision,omitempty"`
 	// Jobs are the operations in progress whose jobs the node runs, oldest first.
@@ -88,6 +90,9 @@ type Config struct {
 	Voters Voters
 	// JobRunner is nil where no backup jobs are run.
 	JobRunner JobRunner
+	// FollowWAL carries out the part of an assignment in which ramd itself receives or relays WAL. ctx is done when the
+	// assignment is replaced. It may be nil.
+	FollowWAL func(ctx context.Context, a state.Assignment)
 	// AddToReport adds further information about the host to a report. It may be nil.
 	AddToReport func(*state.Report)
 	// Timeouts returns the timeouts in this node's copy of the cluster state.
@@ -142,6 +147,8 @@ type Agent struct {
 	// cancelAction cancels the running action, except for the part that Committed protects; abortAction cancels the
 	// whole action. Both are nil if no action is running.
 	cancelAction, abortAction context.CancelFunc
+	// cancelWAL ends the latest call of Config.FollowWAL; nil if there is none.
+	cancelWAL context.CancelFunc
 	// restarting is set from the time a server is stopped for a restart until it runs again or fails to start. A pause
 	// takes effect only after that.
 	restarting bool
@@ -192,6 +199,9 @@ func (a *Agent) Run(ctx context.Context) error {
 		group.Go(func() error { return a.syncLoop(ctx) })
 		group.Go(func() error { return a.leaseLoop(ctx) })
 		group.Go(func() error { return a.probeLoop(ctx) })
+	}
+	if a.cfg.FollowWAL != nil {
+		group.Go(func() error { return a.walLoop(ctx) })
 	}
 	defer a.background.Wait()
 	return group.Wait()
@@ -257,6 +267,9 @@ func (a *Agent) follow(in Instructions, pushed bool) {
 		time.AfterFunc(cancelGrace, a.cancelAction)
 	}
 	if next.Serial != a.assignment.Serial {
+		if a.cancelWAL != nil {
+			a.cancelWAL()
+		}
 		a.failure = nodeplan.Failure{}
 	}
 	a.assignment, a.paused = next, in.Paused

@@ -165,6 +165,8 @@ func isTransient(a state.Assignment, l nodeplan.HostState) bool {
 		return true
 	case l.Server.State != pg.ServerRunning:
 		return false
+	case a.FetchesWAL():
+		return true
 	case l.Server.Recovery && a.Upstream() != nil:
 		return !l.Server.Receiver.Streaming()
 	case l.Server.Recovery:
@@ -190,6 +192,7 @@ func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 	}
 	a.observingSince, a.stamp = time.Time{}, stamp
 	due := !a.hasObserved || time.Since(a.lastReport) > a.cfg.Interval*3/4
+	due = due || a.assignment.FetchesWAL() && host.Server.LSN != before.Server.LSN // a failover waits for that position
 	a.hostState, a.hasObserved, a.promoted, a.startedPrimary = host, true, false, false
 	if a.action != nil && a.action.ended {
 		a.action, due = nil, true

@@ -44,7 +44,7 @@ func replaceAdoptedPrimary(rec *state.Record, obs state.Observed) NextAction {
 		Reason: fmt.Sprintf("the spec makes node %s the primary when the cluster is adopted", successor),
 	})
 	for i := range next.Assignments {
-		if a := &next.Assignments[i]; a.Node != rec.Primary {
+		if a := &next.Assignments[i]; a.Node != rec.Primary && a.HoldsData() {
 			a.Duty.Replay.CatchUpTo = stopped.Checkpoint
 		}
 	}

@@ -31,7 +31,10 @@ func BeginRequested(rec *state.Record, kind state.FailoverKind, target string, c
 	f := *rec.Failover
 	f.Target, f.AcceptLoss, f.OldPrimaryStopped = cmp.Or(target, f.Target), consent.Loss, consent.OldPrimaryStopped
 	if kind == state.KindFailover {
-		f.Kind, f.Phase = state.KindFailover, state.PhaseChoose
+		f.Kind = state.KindFailover
+		if f.Phase == state.PhaseDrain {
+			f.Phase = state.PhaseChoose
+		}
 	}
 	return &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: detachAssignments(rec, rec.Term, f)}
 }
@@ -44,6 +47,7 @@ func begin(rec *state.Record, f state.Failover) *state.BeginFailover {
 // the cluster abandons its current data.
 func DetachAll(rec *state.Record) []state.Assignment {
 	list := detachAssignments(rec, rec.Term+1, state.Failover{Phase: state.PhaseChoose})
+	list = slices.DeleteFunc(list, state.Assignment.HasWALStore) // state.ResetCluster seals them
 	for i := range list {
 		list[i].Duty, list[i].Grant.PromoteLSN = state.Detach(state.Replay{}), 0 // their WAL is discarded
 	}
@@ -58,6 +62,9 @@ func detachAssignments(rec *state.Record, term uint64, f state.Failover) []state
 	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
 		a := rec.Assignments[name]
 		drains := f.Phase == state.PhaseDrain
+		if a.HasWALStore() && !drains && a.Term != term {
+			list = append(list, a.Sealed(term))
+		}
 		unchanged := a.Detached() && a.Term == term && a.Draining() == drains
 		if !a.HoldsData() || unchanged || drains && name != f.OldPrimary {
 			continue
@@ -90,7 +97,7 @@ func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 	list := detachAssignments(rec, rec.Term, f)
 	list = slices.DeleteFunc(list, func(a state.Assignment) bool { return a.Node == f.OldPrimary && stopped })
 	for i := range list {
-		if old.ShutDownCleanly {
+		if old.ShutDownCleanly && list[i].HoldsData() {
 			list[i].Duty.Replay.CatchUpTo = old.LSN
 		}
 	}

@@ -33,9 +33,10 @@ import (
 // An operator can also choose a manually promoted server: see chooseManuallyPromoted.
 //
 // Whether the preferred node may be chosen at all depends on synchronous replication: see chooseByPromises and
-// chooseByLease. A standby is chosen only after it has replayed its WAL.
+// chooseByLease. A standby is chosen only after it has fetched the WAL of the witnesses, and replayed its WAL.
 func ChoosePrimary(in state.FailoverInput) state.Decision {
 	c := chooseIfIntact(in)
+	c.awaitTransfer()
 	c.awaitReplay()
 	c.explain()
 	return c.decision

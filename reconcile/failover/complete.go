@@ -53,9 +53,9 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		cmd.Sync = &set
 		pgconf.SetSyncSet(primary.Settings, rec.Spec, set)
 	}
-	cmd.Assignments = []state.Assignment{primary}
+	cmd.Assignments = append([]state.Assignment{primary}, witnessAssignments(rec, primary, cmd.Timeline)...)
 	for _, n := range in.Nodes {
-		if n.Node == node || !canFollow(n, in, node) {
+		if n.Node == node || n.Store != nil || !canFollow(n, in, node) {
 			continue
 		}
 		a := rec.Assignments[n.Node]
@@ -109,6 +109,9 @@ func mayHideTimeline(rec *state.Record, obs state.Observed, in state.FailoverInp
 // A node with damaged WAL is left to the planner, which repairs it. If the chosen node has damaged WAL, no standby
 // follows that node before its promotion, because the standby would receive the damaged WAL.
 func canFollow(n state.Candidate, in state.FailoverInput, node string) bool {
+	if n.Store != nil {
+		return n.Reachable && !n.CatchingUp // it discards any diverged WAL itself
+	}
 	old := in.OldPrimary
 	isDamagedChoice := func(c state.Candidate) bool { return c.Node == node && c.Damaged() }
 	if n.Damaged() || slices.ContainsFunc(in.Nodes, isDamagedChoice) {

@@ -43,6 +43,8 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 		return checkPrimary(rec, obs)
 	case rec.Failover.Phase == state.PhaseDrain:
 		return awaitShutdown(rec, obs)
+	case rec.Failover.Phase == state.PhaseTransfer:
+		return continueTransfer(rec, obs)
 	}
 	in := GatherInput(rec, obs)
 	decision := ChoosePrimary(in)
@@ -50,6 +52,8 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 	switch {
 	case previous != "" && !rec.Assignments[previous].KeepsOwnHistory():
 		return NextAction{Begin: promoteDiverged(rec, decision)}
+	case decision.Transfer.To != "":
+		return NextAction{Begin: beginTransfer(rec, decision.Transfer)}
 	case decision.AwaitReplay != "" && !rec.Assignments[decision.AwaitReplay].FinishesReplay():
 		return NextAction{Begin: requestReplay(rec, decision.AwaitReplay)}
 	case decision.Chosen == "":
@@ -229,6 +233,7 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 	if !found {
 		return "no standby can be promoted"
 	}
+	expectWitnesses(rec, obs, &in)
 	c := newChooser(in)
 	best := c.promised[0]
 	strict := rec.Spec.Replication.Mode == spec.ModeQuorum && rec.Spec.Replication.OnStandbyLoss != spec.OnStandbyLossDegrade

@@ -33,8 +33,14 @@ const notCaughtUp = "its data was restored or repaired and has not caught up, so
 
 func (c *chooser) candidateReason(n state.Candidate) string {
 	switch {
-	case n.Node == c.decision.PromoteDiverged, n.Node == c.decision.AwaitReplay:
+	case n.Node == c.decision.PromoteDiverged, n.Node == c.decision.AwaitReplay, n.Node == c.decision.Transfer.To:
 		return c.decision.Reason
+	case n.Store != nil && !n.Promised:
+		return n.NotPromisedReason
+	case n.Store != nil && n.CatchingUp:
+		return "its WAL store is new or damaged, so it may lack acknowledged writes"
+	case n.Store != nil:
+		return fmt.Sprintf("it is a witness, and has the WAL up to %s on timeline %d", n.LSN, n.Timeline)
 	case n.ManualPromotion:
 		return "it was promoted manually, and is chosen only if an operator names it and accepts data loss"
 	case n.NeedsRewind:

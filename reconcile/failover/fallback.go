@@ -46,7 +46,8 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 		c.decision.Reason = fmt.Sprintf("%s: node %s, a previous primary, continues with its own data", problem, previous)
 	default:
 		better := "start node " + old
-		if i := slices.IndexFunc(c.promised, func(n state.Candidate) bool { return !n.NeedsRewind && !n.Removed && !n.Passive }); i >= 0 {
+		lacksPriority := func(n state.Candidate) bool { return !n.NeedsRewind && !n.Removed && !n.Passive && n.Store == nil }
+		if i := slices.IndexFunc(c.promised, lacksPriority); i >= 0 {
 			better = fmt.Sprintf("%s, give node %s a priority above 0", better, c.promised[i].Node)
 		}
 		c.wait("%s; %s, or lose everything that was written since node %[3]s was the primary (ramctrl failover "+

@@ -40,7 +40,7 @@ func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool
 	for _, n := range rec.Spec.Nodes {
 		view := obs.Nodes[n.Name]
 		streams := view.StreamingFrom(rec.Assignments[n.Name].Upstream())
-		if rec.Topology().MayConfirm(n, primary) && hasRoom(view) && streams {
+		if rec.Topology().MayConfirm(n, primary) && (hasRoom(view) || n.IsWALWitness()) && streams {
 			standbys++
 		}
 	}

@@ -51,6 +51,7 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 	if f.Site != "" {
 		restrictToSite(rec, &in)
 	}
+	in.Nodes = append(in.Nodes, witnessCandidates(rec, obs)...)
 	return in
 }
 
@@ -101,6 +102,8 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		c.Reachable, c.NotPromisedReason = false, unverifiedTimeline
 	case assigned.AwaitsDelay(r.Server) && !r.Server.AllWALRead && !assigned.FinishesReplay():
 		c.Reachable, c.NotPromisedReason = false, "it is delayed, and has not read all of its WAL yet"
+	case assigned.FetchesWAL():
+		c.NotPromisedReason = "it fetches WAL from witness " + assigned.Duty.Replay.FetchFrom
 	case detached && r.HasWritten(assigned) && isRestartingStuck(assigned, r):
 		// No process that had an upstream is left, and the configuration files name none.
 		c.Promised, c.Timeline, c.LSN = true, max(c.Timeline, r.StuckRestart.Timeline), max(c.LSN, r.StuckRestart.LSN)

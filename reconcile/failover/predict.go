@@ -127,6 +127,7 @@ func (p *previewer) expectedInput() state.FailoverInput {
 			}
 		}
 	}
+	assumeTransfer(&in)
 	return in
 }
 
@@ -135,6 +136,9 @@ func (p *previewer) describeNodes(in state.FailoverInput, decision state.Decisio
 	primary.LSN = max(primary.LSN, p.obs.Primary.LSN)
 	for _, n := range in.Nodes {
 		server := p.obs.Nodes[n.Node].Report.Server
+		if n.Store != nil {
+			server.LSN = n.Store.End
+		}
 		line := PreviewNode{Node: n.Node, LSN: server.LSN, Chosen: n.Node == decision.Chosen, Note: noteOf(decision, n.Node)}
 		if server.LSN != 0 {
 			line.Lag = int64(state.Lag(n.Node, server, primary))

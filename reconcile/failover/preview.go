@@ -274,6 +274,8 @@ func (p *previewer) possibleTargets() []string {
 func (p *previewer) promiseBlocker(view state.NodeView, assigned state.Assignment) string {
 	r := view.Report
 	switch {
+	case assigned.HasWALStore():
+		return witnessBlocker(view, assigned)
 	case assigned.Role() == "":
 		return "it has no data yet"
 	case !view.Reachable:

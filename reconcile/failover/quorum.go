@@ -167,10 +167,9 @@ func (c *chooser) bestReason() string {
 // furthestMember returns the node with the most WAL among the sync set members that have promised. That node has every
 // acknowledged write.
 func (c *chooser) furthestMember() state.Candidate {
-	sets := slices.Concat(c.in.SyncSets, c.in.PreviousSyncSets)
 	var furthest state.Candidate
 	for _, n := range c.promised {
-		member := slices.ContainsFunc(sets, func(s state.SyncSet) bool { return slices.Contains(s.Members, n.Node) })
+		member := c.isSyncMember(n.Node)
 		if member && !n.NeedsRewind && !n.Damaged() && (furthest.Node == "" || n.IsAheadOf(furthest)) {
 			furthest = n
 		}
@@ -186,6 +185,10 @@ func (c *chooser) chooseWithoutFurthest(best, furthest state.Candidate) {
 			"the spec, so a switchover to another node follows", best.Node))
 	case c.in.AcceptLoss && !c.canRestartOldPrimary():
 		c.chooseBehind(best, furthest, c.bestReason()+", and an operator accepted data loss")
+	case furthest.Store != nil:
+		c.restartOldOrRequireLoss(fmt.Sprintf("witness %s may have acknowledged writes that node %s lacks, and has "+
+			"not transferred them (it has the WAL from %s, and that of node %[2]s ends at %[4]s on timeline %[5]d)",
+			furthest.Node, best.Node, furthest.Store.Start, best.LSN, best.Timeline))
 	default:
 		c.restartOldOrRequireLoss(fmt.Sprintf("node %s may have acknowledged writes that node %s lacks, and node %[1]s "+
 			"cannot be promoted because %[3]s", furthest.Node, best.Node, furthest.WhyNeverChosen()))

@@ -26,7 +26,7 @@ func NextWatermark(rec *state.Record, obs state.Observed) *state.Watermark {
 	}
 	next := state.Watermark{
 		Term: rec.Term, At: obs.Now, Flushed: state.Position{Timeline: server.Timeline, LSN: server.LSN},
-		Confirmed: max(last.Confirmed, confirmedLSN(rec.Sync, server)),
+		Confirmed: max(last.Confirmed, confirmedLSN(rec, server)),
 	}
 	advanced := next.Flushed.After(last.Flushed) || next.Flushed == last.Flushed && next.Confirmed > last.Confirmed
 	if !advanced {
@@ -47,11 +47,17 @@ func runsAsAssignedPrimary(rec *state.Record, obs state.Observed) bool {
 
 // confirmedLSN returns the position that as many standbys as a commit needs have replayed, or zero. Unlike their flush
 // positions, it is never within a record, so they reach it again after a restart.
-func confirmedLSN(sync state.SyncState, primary pg.Server) pg.LSN {
+// A WAL witness confirms only whole records.
+func confirmedLSN(rec *state.Record, primary pg.Server) pg.LSN {
+	sync := rec.Sync
 	var replayed []pg.LSN
 	for _, member := range sync.Current.Members {
 		isMember := func(s pg.WALSender) bool { return s.Application == pg.ApplicationName(member) }
-		if i := slices.IndexFunc(primary.Senders, isMember); i >= 0 {
+		switch i := slices.IndexFunc(primary.Senders, isMember); {
+		case i < 0:
+		case rec.Assignments[member].HasWALStore():
+			replayed = append(replayed, primary.Senders[i].FlushLSN)
+		default:
 			replayed = append(replayed, primary.Senders[i].ReplayLSN)
 		}
 	}
@@ -105,7 +111,11 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 		return result(state.WALBehind, "the WAL of node %s ends at %s, but had reached %s"+rolledBack, node, check.End, mark.Flushed)
 	}
 	var unseen, starting []string
-	for _, n := range dataNodes(rec) {
+	nodes := dataNodes(rec)
+	for _, name := range walWitnesses(rec) {
+		nodes = append(nodes, spec.Node{Name: name})
+	}
+	for _, n := range nodes {
 		if n.Name == node {
 			continue
 		}
@@ -150,6 +160,8 @@ func standbyPosition(rec *state.Record, obs state.Observed, n spec.Node) (state.
 	r, server := view.Report, view.Report.Server
 	hasOurData := r.Data.State == pg.DirCluster && r.Data.SystemID == rec.SystemID && !rec.PredatesRestore(r.Data)
 	switch {
+	case assigned.HasWALStore():
+		return witnessPosition(rec, obs, node)
 	case assigned.Role() != state.RoleStandby, rec.OnOldVersion(node):
 		return state.Position{}, positionFinal
 	case awaitingFirstReport(rec, obs, node):

@@ -28,6 +28,8 @@ func StandbyGone(rec *state.Record, obs state.Observed, node string) bool {
 // isDisabled reports whether a node needs more than a start and a connection in order to replicate.
 func isDisabled(r state.Report) bool {
 	switch {
+	case r.WALStore != nil:
+		return r.WALStore.State == state.StoreFailed
 	case r.Data.State != pg.DirCluster, r.Data.Rewinding:
 		return true
 	case r.Activity != nil && (r.Activity.Step == state.StepClone || r.Activity.Step == state.StepRewind):

@@ -109,6 +109,9 @@ func (l *leadership) untilFailureCheck() time.Duration {
 		return maxFailureCheck
 	}
 	detect := rec.Spec.Failover.Detect.Std()
+	if rec.Failover != nil && rec.Failover.Phase == state.PhaseTransfer {
+		return minFailureCheck // a report with only a new WAL position does not wake the leader
+	}
 	if rec.Failover != nil {
 		return max(minFailureCheck, detect/10)
 	}

@@ -62,6 +62,10 @@ const (
 	StartedSetting = "ram.started"
 )
 
+// RelayPort names the Unix socket through which ramd relays the WAL of a witness to the local standby. No TCP port is
+// opened.
+const RelayPort = 1
+
 // These texts are written to disk. If one changes, the files of all nodes appear as drift after an upgrade of ramd.
 const (
 	mainConf = `# Written by ramd, which owns this file: edit the cluster's spec instead.
@@ -137,6 +141,8 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 		}
 	}
 	switch {
+	case a.FetchesWAL():
+		settings["primary_conninfo"] = pg.NodeConninfo(host.SocketDir, RelayPort, state.ReplicationRole).String()
 	case a.Upstream() == nil, a.StopReceiver:
 	case a.KeepsOriginalUpstream():
 		settings["primary_conninfo"], settings["primary_slot_name"] = host.OriginalConninfo, host.OriginalSlot

@@ -141,10 +141,13 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 		// for backups and clones, which need no TLS on their own host
 		lines = append(lines, "local replication "+state.ReplicationRole+" scram-sha-256")
 	}
-	var addresses []string
+	var addresses, witnesses []string
 	for _, n := range spec.NodesByID(c.Nodes) {
-		if !n.Witness {
+		if n.HasData() {
 			addresses = append(addresses, hbaAddresses(n.Host)...)
+		}
+		if n.IsWALWitness() {
+			witnesses = append(witnesses, hbaAddresses(n.Host)...)
 		}
 	}
 	seen := map[string]bool{}
@@ -164,6 +167,12 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 		if c.Pooler != nil {
 			lines = append(lines, fmt.Sprintf("%s all %s %s scram-sha-256", host, pooling.LoginRole, address))
 		}
+	}
+	for _, address := range witnesses {
+		if !seen[address] {
+			lines = append(lines, fmt.Sprintf("%s replication %s %s scram-sha-256", host, state.ReplicationRole, address))
+		}
+		seen[address] = true
 	}
 	if c.Postgres.HBAFirst || c.Drift.Keeps(spec.HBAPath, c.Postgres.Version) || len(c.Postgres.HBA) > 0 {
 		lines = append(lines, linesForOwnRoles(tls)...)

@@ -113,6 +113,13 @@ func (m *Model) Converge(c *spec.Cluster) error {
 func (m *Model) applyAssignment(a state.Assignment) {
 	view := m.Observed.Nodes[a.Node]
 	r := &view.Report
+	if a.Duty.Kind == state.DutyReceive {
+		wal := pg.StoredWAL{SystemID: systemID, History: pg.TimelineHistory{Timeline: 1}, End: lsn}
+		r.Serial, r.AppliedSerial = a.Serial, a.Serial
+		r.WALStore = &state.WALStoreReport{WAL: wal, State: state.StoreStreaming, Upstream: *a.Upstream()}
+		m.Observed.Nodes[a.Node] = view
+		return
+	}
 	if r.StartedSerial == 0 || r.StartedSerial < a.Restart {
 		r.StartedSerial = a.Serial
 	}

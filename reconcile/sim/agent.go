@@ -68,6 +68,7 @@ func (h *host) report() state.Report {
 	r.Lease = h.ramd.timeouts.Report(h.now())
 	h.reportUpgrade(&r)
 	r.Staging = h.ramd.staging
+	h.reportWALStore(&r)
 	rec := h.appliedRecord()
 	if rec.Primary == h.name && l.Server.State == pg.ServerRunning && !l.Server.Recovery && rec.Spec.HasObjects() {
 		r.Objects = &state.ObjectReport{Revision: rec.Revision, Run: rec.LastRun} // the simulation applies SQL objects instantly
@@ -103,6 +104,7 @@ func (h *host) receiveInstructions(m message) {
 	if r.running != nil && nodeplan.Interrupts(r.assignment, a, paused) {
 		r.running, r.lastStep = nil, r.running.action.Step
 	}
+	r.wal.retention, r.wal.retentionTerm = m.instructions.retention, a.Term
 	r.assignment, r.paused, h.lastAssignment = a, paused, a
 	if a.Role() == state.RolePrimary && !pushed {
 		h.extendLease(a.Term, m.requestedAt) // in place of the request that agent.Agent sends before an action

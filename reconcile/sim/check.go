@@ -124,7 +124,7 @@ func (w *World) checkPromotion(p *host) {
 		if !a.guaranteed || p.has(a) {
 			continue
 		}
-		if i := slices.IndexFunc(w.hosts, func(h *host) bool { return h.hasIntact(a) }); i >= 0 {
+		if i := slices.IndexFunc(w.hosts, func(h *host) bool { return h.hasIntact(a) || h.store.has(a) }); i >= 0 {
 			w.violation("S2: %s is promoted without write %d at %s, which was acknowledged and which %s has",
 				p.name, a.id, lsn(a.at), w.hosts[i].name)
 			return

@@ -59,7 +59,12 @@ const faultTicks, convergeTicks = 1200, 6000
 // simulate runs a cluster with one seed, and returns the first failure.
 func simulate(t *testing.T, seed uint64) error {
 	t.Helper()
-	w := newWorld(t, seed, clusters[seed%uint64(len(clusters))], sim.Mutation{})
+	return runFaults(t, newWorld(t, seed, clusters[seed%uint64(len(clusters))], sim.Mutation{}), seed)
+}
+
+// runFaults injects the kinds of faults that the seed selects, and requires the cluster to recover from them.
+func runFaults(t *testing.T, w *sim.World, seed uint64) error {
+	t.Helper()
 	if err := w.Recover(convergeTicks); err != nil {
 		return fmt.Errorf("before any fault: %w", err)
 	}

@@ -88,7 +88,7 @@ func guardFaults() []faultKind {
 
 // OnlyFaults restricts Run to the given faults.
 func (w *World) OnlyFaults(only ...Fault) {
-	kinds := slices.Concat(faults(), replayFaults(), partialFaults(), storageFaults(), rollbackFaults())
+	kinds := slices.Concat(faults(), replayFaults(), partialFaults(), storageFaults(), rollbackFaults(), storeFaults())
 	w.enabledFaults = slices.DeleteFunc(kinds, func(f faultKind) bool { return !slices.Contains(only, f.fault) })
 }
 
@@ -114,7 +114,7 @@ func (w *World) injectFault() {
 // InjectFault injects a fault on the named host. It does nothing if the fault does not apply to that host, and panics
 // if the fault is unknown.
 func (w *World) InjectFault(f Fault, name string) {
-	kinds := slices.Concat(faults(), partialFaults(), manualChanges(), replayFaults(), storageFaults(), rollbackFaults())
+	kinds := slices.Concat(faults(), partialFaults(), manualChanges(), replayFaults(), storageFaults(), rollbackFaults(), storeFaults())
 	i := slices.IndexFunc(kinds, func(k faultKind) bool { return k.fault == f })
 	if i < 0 {
 		panic(fmt.Sprintf("sim: there is no fault %q", f))

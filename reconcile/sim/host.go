@@ -43,6 +43,7 @@ type host struct {
 	raftTerm        uint64
 	acked, snapshot int
 	disk            disk
+	store           walStore
 	hasReplacedCopy bool // the data directory replaced by the latest clone still exists
 	staged          stagedCopy
 	usedStartPermit uint64

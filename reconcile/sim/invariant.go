@@ -135,6 +135,9 @@ func (w *World) checkNewSyncMembers(rec *state.Record, change state.StateChange,
 	}
 	for _, name := range change.Sync.Members {
 		r := report(name).Server.Receiver
+		if s := report(name).WALStore; s != nil {
+			r = &pg.WALReceiver{Status: string(s.State), Timeline: s.WAL.History.Timeline}
+		}
 		if !slices.Contains(rec.Sync.Current.Members, name) && (!r.Streaming() || r.Timeline != report(rec.Primary).Server.Timeline) {
 			w.violation("%s enters the sync set although it does not stream on the primary's timeline", name)
 		}

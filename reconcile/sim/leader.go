@@ -64,7 +64,10 @@ func (h *host) sendInstructions(node string, requestedAt time.Duration) {
 	rec := h.appliedRecord()
 	h.w.send(message{
 		from: h.name, to: node, requestedAt: requestedAt,
-		instructions: &instructions{assignment: rec.Assignments[node], timeouts: rec.Timeouts(), paused: rec.Pause != nil},
+		instructions: &instructions{
+			assignment: rec.Assignments[node], timeouts: rec.Timeouts(), paused: rec.Pause != nil,
+			retention: failover.RetentionFor(rec, node, h.observed),
+		},
 	})
 }
 

@@ -28,4 +28,13 @@ type Mutation struct {
 	LeaseFromReply bool
 	// GrantAnyTerm makes voters grant leases for any term.
 	GrantAnyTerm bool
+
+	// ConfirmBeforeFlush makes a WAL witness confirm WAL that it has only written.
+	ConfirmBeforeFlush bool
+	// KeepFlushPosition makes it report its position on the previous timeline to a new primary.
+	KeepFlushPosition bool
+	// StartWithGap makes it begin each stream at the end of the primary's WAL.
+	StartWithGap bool
+	// CountTwice gives it two connections under one name.
+	CountTwice bool
 }

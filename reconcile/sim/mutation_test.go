@@ -74,6 +74,10 @@ var mutations = []struct {
 	first     uint64      // the first seed to try, which is known to detect the mutation
 	faults    []sim.Fault // the faults that expose it; all if empty
 }{
+	{"a witness confirms before its flush", sim.Mutation{ConfirmBeforeFlush: true}, "a b w(wal)", "S2", 0, witnessFaults},
+	{"a witness starts with a gap", sim.Mutation{StartWithGap: true}, "a b w(wal)", "S2", 0, witnessFaults},
+	{"a witness is counted twice", sim.Mutation{CountTwice: true}, "a b c w(wal); k=2", "S2", 0, witnessFaults},
+	{"a witness's WAL is ignored", sim.Mutation{Observed: witnessHasNoWAL}, "a b w(wal)", "S2", 0, witnessFaults},
 	{"the leader does not wait for promises", sim.Mutation{Observed: allPromised}, "a b c d e; k=2", "S2", 37, nil},
 	{"received WAL counts as replayed", sim.Mutation{Observed: receivedCountsAsReplayed}, "a b c", "is promoted without write", 3, replayFaults},
 	{"a node without data counts as a standby", sim.Mutation{Observed: lostDataCounts}, "a b c d", "S2", 33, nil},

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -29,6 +30,7 @@ type message struct {
 // instructions are sent from a leader to an agent. If they are the reply to a report, a majority has confirmed the
 // sender's leadership.
 type instructions struct {
+	retention  pg.WALRetention
 	assignment state.Assignment
 	timeouts   state.Timeouts
 	paused     bool

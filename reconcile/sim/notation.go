@@ -53,6 +53,8 @@ func parseNode(word string, position int) (spec.Node, error) {
 			err = nil
 		case "witness":
 			n.Witness, err = true, nil
+		case "wal":
+			n.Witness, n.WAL, err = true, true, nil
 		case "priority":
 			n.Priority = number
 		case "port":

@@ -108,6 +108,11 @@ func (w *World) changeReplication(h *host) {
 	if w.chance(20) {
 		r.OnStandbyLoss = spec.OnStandbyLossDegrade
 	}
+	for i, n := range next.Nodes {
+		if first, _ := w.first.Node(n.Name); first.WAL {
+			next.Nodes[i].WAL = r.Mode == spec.ModeQuorum && w.chance(90)
+		}
+	}
 	limitSyncStandbys(&next)
 	w.acceptFrom(h, &next, "new spec, mode "+string(r.Mode))
 }

@@ -20,6 +20,7 @@ type ramd struct {
 	paused          bool
 	leaderContacted bool // set once a leader has replied to this process
 	assignment      state.Assignment
+	wal             walService
 	appliedSerial   uint64
 	sync            observedSync
 	lsnBeforeDetach pg.LSN // the end of WAL before the agent detached
@@ -83,6 +84,7 @@ type parsedFiles struct {
 func (h *host) configValues() pgconf.HostValues {
 	return pgconf.HostValues{
 		Passfile: "/etc/" + h.name, Certificate: "/etc/" + h.name, CAFile: "/etc/ca.crt", Found: h.disk.files,
+		SocketDir:        socketDir,
 		OriginalConninfo: h.previousConninfo, OriginalSlot: h.previousSlot(),
 		AwaitingPromotion: h.ramd.assignment.Role() == state.RolePrimary && h.disk.files.Standby,
 	}

@@ -54,6 +54,8 @@ func (w *World) runStandby(h *host) {
 	case r == nil && (s.paused || s.replayed < h.disk.flushed): // the startup process replays local WAL first
 	case r != nil && h.atDamage():
 		h.terminateReceiver()
+	case r == nil && s.upstream.host == socketDir:
+		w.fetchFromWitness(h)
 	case r == nil:
 		w.connectReceiver(h)
 	case !w.connected(h.name, r.from.name):
@@ -135,6 +137,7 @@ func (w *World) runWALSender(h *host, x *sender) {
 	s := h.server
 	peer := w.byName[x.standby]
 	x.gone = peer.server == nil || peer.server.receiver == nil || peer.server.receiver.sender != x
+	x.gone = x.gone && !peer.storeReceivesFrom(x)
 	const senderTimeout = 10 * time.Second // ram's wal_sender_timeout; the replies of a dead host never arrive
 	if x.gone && (len(x.replies) == 0 || w.now-x.replies[0].due >= senderTimeout) && w.soon(10) {
 		s.senders = slices.DeleteFunc(s.senders, func(o *sender) bool { return o == x })
@@ -181,6 +184,7 @@ func (w *World) acknowledgeFor(h *host, x *sender) {
 		return
 	}
 	slices.Sort(flushed)
+	w.checkCopies(h, x, flushed[len(flushed)-x.syncNames.K])
 	w.acknowledgeUpTo(h, flushed[len(flushed)-x.syncNames.K])
 }
 

@@ -179,6 +179,7 @@ func (s *server) accepts(addr string, tls bool) bool {
 // runServer advances the processes of a server.
 func (w *World) runServer(h *host) {
 	w.runStorage(h)
+	w.runWALStore(h)
 	h.runService()
 	s := h.server
 	if s == nil {

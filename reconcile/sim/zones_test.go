@@ -171,6 +171,10 @@ func TestSurvivalTableEqualsTheOutcome(t *testing.T) {
 			}
 		}
 	}
+	t.Run("two nodes and a WAL witness", func(t *testing.T) { check(t, 0, "a() b() w(wal)") })
+	t.Run("two zones and a WAL witness", func(t *testing.T) {
+		check(t, 0, "a(zone=x) b(zone=x) c(zone=y) d(zone=y) w(wal,zone=z)")
+	})
 	t.Run("two zones and a witness", func(t *testing.T) { check(t, 0, twoZonesAndAWitness) })
 	for seed := range Seeds(t, layouts(t)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { check(t, seed, randomLayout(seed)) })

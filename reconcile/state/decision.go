@@ -44,8 +44,8 @@ type FailoverInput struct {
 	// for reachable nodes that have not done so.
 	WaitedFor time.Duration `json:"waited_for_ns"`
 	WaitLimit time.Duration `json:"wait_limit_ns"`
-	// Nodes are the data nodes, by ID. The old primary is among them only if it runs as a standby: it was
-	// never promoted, or is about to begin a new timeline (WALBranching).
+	// Nodes are the data nodes by ID, then the WAL witnesses. The old primary is among them only if it runs as a
+	// standby: it was never promoted, or is about to begin a new timeline (WALBranching).
 	Nodes []Candidate `json:"nodes"`
 }
 
@@ -121,6 +121,8 @@ type Candidate struct {
 	// Passive is set for a node in a passive site. Its Priority is zero, unless an operator has requested it or it may
 	// have confirmed commits.
 	Passive bool `json:"passive,omitempty"`
+	// Store is set for a WAL witness. Its promise counts, but it is never chosen.
+	Store *pg.StoredWAL `json:"store,omitempty"`
 	// Removed is set for a node that is no longer in the spec. Its promise counts, but it is chosen
 	// only if it may have writes that the others lack.
 	Removed bool `json:"removed,omitempty"`
@@ -187,6 +189,8 @@ func (n Candidate) Damaged() bool { return n.DamagedUpTo != 0 }
 // WhyNeverChosen returns the reason why a standby for which CanBeChosen is false is not chosen.
 func (n Candidate) WhyNeverChosen() string {
 	switch {
+	case n.Store != nil:
+		return "it is a witness"
 	case n.Removed:
 		return "it is no longer in the spec"
 	case n.Priority > 0:
@@ -212,6 +216,8 @@ type Decision struct {
 	// PromoteDiverged is a previous primary that should take part in the failover without being rewound. It is set if
 	// no other node remains and an operator has accepted the loss of later writes.
 	PromoteDiverged string `json:"promote_diverged,omitempty"`
+	// Transfer is set if a standby must fetch WAL from a witness first.
+	Transfer Transfer `json:"transfer,omitzero"`
 	// AwaitReplay is the standby that will be chosen if it can replay the rest of its WAL.
 	AwaitReplay string `json:"await_replay,omitempty"`
 	Reason      string `json:"reason"`
@@ -226,4 +232,10 @@ type NodeDecision struct {
 	Node   string `json:"node"`
 	Chosen bool   `json:"chosen,omitempty"`
 	Reason string `json:"reason"`
+}
+
+// Transfer names the witness and the standby of PhaseTransfer.
+type Transfer struct {
+	From string `json:"from"`
+	To   string `json:"to"`
 }

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -11,7 +12,7 @@ import (
 type DutyKind string
 
 const (
-	// DutyNone is the state of a witness, and of a node that has no assignment yet.
+	// DutyNone is the state of a witness without WAL, and of a node that has no assignment yet.
 	DutyNone DutyKind = ""
 	// DutyPrimary accepts writes. Only Record.Primary can be assigned it (S1).
 	DutyPrimary DutyKind = "primary"
@@ -27,6 +28,12 @@ const (
 	DutyBranch DutyKind = "branch"
 	// DutyRetire stops the server of a removed node, and renames its data directory.
 	DutyRetire DutyKind = "retire"
+	// DutyReceive makes a witness store the primary's WAL and confirm commits.
+	DutyReceive DutyKind = "receive"
+	// DutySeal is DutyDetach for a witness: it accepts no more WAL, and serves its WAL to standbys.
+	DutySeal DutyKind = "seal"
+	// DutyDiscard deletes the WAL of a witness.
+	DutyDiscard DutyKind = "discard"
 )
 
 // Duty is the part that a node's server has in replication. Only the parameters of its Kind are set, so those of any
@@ -37,6 +44,7 @@ type Duty struct {
 	Primary Primary  `json:"primary,omitzero"`
 	Follow  Follow   `json:"follow,omitzero"`
 	Replay  Replay   `json:"replay,omitzero"`
+	Receive Receive  `json:"receive,omitzero"`
 }
 
 // Primary holds the parameters of DutyPrimary.
@@ -68,6 +76,8 @@ type Replay struct {
 	CatchUpTo pg.LSN `json:"catch_up_to,omitempty"`
 	// Finish is set if the standby may be promoted; see Assignment.FinishesReplay.
 	Finish bool `json:"finish,omitempty"`
+	// FetchFrom is the witness from which the standby receives WAL in PhaseTransfer; empty for none.
+	FetchFrom string `json:"fetch_from,omitempty"`
 }
 
 // Duty returns DutyPrimary with these parameters.
@@ -100,7 +110,12 @@ func (d Duty) validate() error {
 		own.Follow = d.Follow
 	case DutyDetach, DutyDrain, DutyBranch:
 		own.Replay = d.Replay
-	case DutyRetire:
+	case DutyReceive:
+		if d.Receive.Upstream == nil || d.Receive.Timeline == 0 {
+			return errors.New("the duty receive has no upstream or no timeline")
+		}
+		own.Receive = d.Receive
+	case DutyRetire, DutySeal, DutyDiscard:
 	default:
 		return fmt.Errorf("unknown duty %q", d.Kind)
 	}
@@ -110,7 +125,7 @@ func (d Duty) validate() error {
 	return nil
 }
 
-// Role returns the role that the duty implies, or an empty Role for DutyNone.
+// Role returns the role that the duty implies, or an empty Role for a node without PostgreSQL.
 func (a Assignment) Role() Role {
 	switch a.Duty.Kind {
 	case DutyPrimary:
@@ -126,8 +141,10 @@ func (a Assignment) Role() Role {
 // HoldsData reports whether the node is a primary or a standby.
 func (a Assignment) HoldsData() bool { return a.Role() == RolePrimary || a.Role() == RoleStandby }
 
-// Upstream returns the upstream in DutyFollow, and otherwise nil. The caller must not modify it.
-func (a Assignment) Upstream() *Upstream { return a.Duty.Follow.Upstream }
+// Upstream returns the upstream in DutyFollow and DutyReceive, and otherwise nil. The caller must not modify it.
+func (a Assignment) Upstream() *Upstream {
+	return cmp.Or(a.Duty.Follow.Upstream, a.Duty.Receive.Upstream)
+}
 
 // Detached reports whether the node is a standby without an upstream: DutyDetach, DutyDrain or DutyBranch.
 func (a Assignment) Detached() bool { return a.Role() == RoleStandby && a.Duty.Kind != DutyFollow }

@@ -20,7 +20,7 @@ const (
 	KindSwitchover FailoverKind = "switchover"
 )
 
-// FailoverPhase is the stage of a failover. It only moves forward.
+// FailoverPhase is the stage of a failover. It never returns to PhaseDrain.
 type FailoverPhase string
 
 const (
@@ -28,6 +28,8 @@ const (
 	PhaseDrain FailoverPhase = "drain"
 	// PhaseChoose detaches all data nodes, and ends when their promises permit the choice of a primary.
 	PhaseChoose FailoverPhase = "choose"
+	// PhaseTransfer interrupts PhaseChoose while the best standby fetches the WAL that only a witness has.
+	PhaseTransfer FailoverPhase = "transfer"
 )
 
 // Failover is a failover or switchover in progress. Until CompleteFailover is applied, the term has no primary and no
@@ -101,11 +103,11 @@ func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error
 		return err
 	}
 	next, current := cmd.Failover, r.Failover
-	if next.Phase != PhaseDrain && next.Phase != PhaseChoose {
+	if next.Phase != PhaseDrain && next.Phase != PhaseChoose && next.Phase != PhaseTransfer {
 		return fmt.Errorf("unknown phase %q of a failover", next.Phase)
 	}
 	if current != nil {
-		if current.Phase == PhaseChoose && next.Phase == PhaseDrain {
+		if current.Phase != PhaseDrain && next.Phase == PhaseDrain {
 			return fmt.Errorf("%w: the failover has left the phase %s", ErrStale, PhaseDrain)
 		}
 		if next.OldPrimary != current.OldPrimary {

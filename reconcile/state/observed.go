@@ -49,6 +49,8 @@ type Report struct {
 
 	Data   pg.DataDirectory `json:"data"`
 	Server pg.Server        `json:"server"`
+	// WALStore is nil except on a witness that has opened its WAL store.
+	WALStore *WALStoreReport `json:"wal_store,omitempty"`
 	// UsedStartPermit is the last StartPermit with which the server was started, or promoted, as a
 	// primary.
 	UsedStartPermit uint64 `json:"used_start_permit,omitempty"`
@@ -404,8 +406,12 @@ func (v NodeView) KnownUnreachable() bool {
 	return !v.Reachable && (v.Reported || v.SinceReport >= FirstReportLimit)
 }
 
-// StreamingFrom reports whether the node is a standby that receives WAL from upstream.
+// StreamingFrom reports whether the node is a standby, or a WAL witness that has caught up, that receives WAL from
+// upstream.
 func (v NodeView) StreamingFrom(upstream *Upstream) bool {
+	if v.WALStoreState() == StoreStreaming {
+		return upstream != nil && v.Report.WALStore.Upstream == *upstream
+	}
 	s := v.Report.Server
 	return v.Running() && s.Recovery && s.Receiver.Streaming() &&
 		upstream != nil && s.Receiver.Host == upstream.Host && s.Receiver.Port == upstream.Port

@@ -95,6 +95,7 @@ func (r *Record) reset(cmd *ResetCluster) error {
 	}
 	r.Term, r.Primary, r.Failover = r.Term+1, cmd.Primary, nil
 	r.MinGeneration, r.Timeline = cmd.MinGeneration, max(r.Timeline, cmd.Timeline)
+	r.sealWitnesses()
 	r.Sync = cmd.Sync
 	return nil
 }

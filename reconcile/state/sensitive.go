@@ -179,6 +179,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 		k.Reason = redact(k.Reason)
 		return k
 	})
+	r.WALStore = edited(r.WALStore, func(w *WALStoreReport) { w.Problem = redact(w.Problem) })
 	r.PoolerHook = edited(r.PoolerHook, func(h *HookReport) { h.Problem = redact(h.Problem) })
 	r.Archive = edited(r.Archive, func(a *ArchiveReport) { a.Failure = redact(a.Failure) })
 	r.Pooler = edited(r.Pooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })

@@ -65,7 +65,7 @@ func ReplicationOf(rec *state.Record, obs state.Observed, s Status) Replication 
 		switch {
 		case n.Name == rec.Primary:
 			r.LSN = n.LSN
-		case n.Role != state.RoleWitness:
+		case n.Role != state.RoleWitness, rec.Assignments[n.Name].HasWALStore():
 			r.Standbys = append(r.Standbys, standbyStatus(n, rec, obs))
 		}
 	}
@@ -94,6 +94,9 @@ func standbyStatus(n NodeStatus, rec *state.Record, obs state.Observed) StandbyS
 	}
 	if server.Receiver != nil {
 		s.Receiver = server.Receiver.Status
+	}
+	if n.WALStore != nil {
+		s.Receiver = string(n.WALStore.State)
 	}
 	if server.ReplayLSN != 0 {
 		s.ReplayLSN = server.ReplayLSN.String()

@@ -154,6 +154,8 @@ type NodeStatus struct {
 	ReadPooler *state.PoolerReport `json:"read_pooler,omitempty"`
 	// Binaries compares the running PostgreSQL binaries with the installed ones; nil if unknown.
 	Binaries *pg.BinaryVersions `json:"binaries,omitempty"`
+	// WALStore is the state of a WAL witness; nil for other nodes.
+	WALStore *state.WALStoreReport `json:"wal_store,omitempty"`
 	// Activity is set during a long-running action.
 	Activity *state.Activity `json:"activity,omitempty"`
 }
@@ -214,6 +216,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
 		backupWarnings(rec, obs, s.Backups))
 	s.Warnings = slices.Concat(s.Warnings, hostNameWarnings(obs), stallWarnings(rec, obs), reportedWarnings(obs))
+	s.Warnings = append(s.Warnings, singleCopyWarnings(rec, obs)...)
 	s.Warnings = append(s.Warnings, bypassWarnings(rec, s.Nodes)...)
 	s.Warnings = slices.Concat(s.Warnings, s.ConditionWarnings(), overrideWarnings(rec, obs), s.Upgrade.warnings())
 	switch {
@@ -267,6 +270,9 @@ func nodeStatus(n spec.Node, rec *state.Record, obs state.Observed, raft RaftSta
 		s.Role = state.RoleWitness
 		s.Healthy = view.Reachable
 		s.Reason = reasonOf(view, raft)
+		if n.IsWALWitness() {
+			s.addWALStore(rec, obs)
+		}
 		return s
 	}
 	if view.Running() {

@@ -28,9 +28,11 @@ func TestEveryFieldIsAnAttribute(t *testing.T) {
 	overHTTPS, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-source-tags.txtar").sources[0].Text)
 	maps.Copy(shown, overHTTPS)
 	generated := generatedAttributes(t)
-	// Logical slots exclude cascading standbys.
+	// Logical slots exclude cascading standbys and WAL witnesses.
 	cascade, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-cascade.txtar").sources[0].Text)
 	maps.Copy(shown, cascade)
+	witness, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-wal-witness.txtar").sources[0].Text)
+	maps.Copy(shown, witness)
 	comments := specComments(t)
 	for _, f := range specFields() {
 		path := f.path()

@@ -126,6 +126,8 @@ func nodeMembers(n *spec.Node) []member {
 		attr("data_dir", &n.DataDir),
 		attr("min_free_space", &n.MinFreeSpace),
 		attr("witness", &n.Witness).checkedBy(rejectDefaultPriority),
+		attr("wal", &n.WAL),
+		attr("wal_limit", &n.WALLimit),
 		collection("parameters", &n.Parameters, `{ work_mem = "64MB" }`, (*block).rejectLiteralSecret),
 		collection("tags", &n.Tags, `{ rack = "r1" }`, (*block).rejectPublicSecret),
 		implicit("ports",

@@ -115,6 +115,11 @@ func (d generator) cluster() *spec.Cluster {
 		late.Priority, late.Delay = 0, spec.Duration(time.Hour)
 		c.Nodes = append(c.Nodes, late)
 	}
+	if len(c.Slots) == 0 && c.Replication.SyncStandbys > 0 {
+		w := spec.NewNode("store", 1001)
+		w.Host, w.Witness, w.WAL, w.WALLimit = "store.example.org", true, true, pick(d, 0, pg.GB)
+		c.Nodes = append(c.Nodes, w)
+	}
 	site := pick(d, "", "east")
 	for i := range c.Nodes {
 		c.Nodes[i].Site = site

@@ -40,7 +40,7 @@ var levels = [][]string{
 	7:  {"reconcile"},
 	8:  {"reconcile/approval", "reconcile/gitsync", "reconcile/preview"},
 	9:  {"reconcile/status", "reconcile/sim"},
-	10: {"spec/hclspec", "raftstore", "pg/guard", "pg/delta", "pg/backup", "spec/ramdconf", "spec/hostfile"},
+	10: {"spec/hclspec", "raftstore", "pg/guard", "pg/delta", "pg/walstore", "pg/backup", "spec/ramdconf", "spec/hostfile"},
 	11: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
 	12: {"pg/instance", "pg/pgraft", "pg/pgbouncer"},
 	13: {"reconcile/agent", "reconcile/leader"},
@@ -76,7 +76,7 @@ var sameLevel = map[string]string{
 
 // nodeLevels orders the packages below nodePrefix, which share one of the levels, in the same way.
 var nodeLevels = [][]string{
-	{"adopt", "pooler", "repositories"},
+	{"adopt", "pooler", "repositories", "witness"},
 	{"basebackup", "local"},
 	{"archive", "backupcheck", "certificates", "declared", "disks", "nodetest", "pitr", "roles"},
 	{"control", "jobs"},

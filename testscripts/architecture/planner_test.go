@@ -16,7 +16,7 @@ import (
 var plannerParts = [][]string{
 	{"doc", "plan", "fingerprint"},
 	{"changes", "revert", "objectchanges", "revisions"},
-	{"cluster", "cluster_backups", "cluster_data", "cluster_drift", "cluster_replication", "cluster_settings", "cluster_tree"},
+	{"cluster", "cluster_backups", "cluster_data", "cluster_drift", "cluster_replication", "cluster_settings", "cluster_tree", "cluster_witness"},
 	{"run"},
 	{"builder", "window"},
 	{"assignment"},
@@ -28,6 +28,7 @@ var plannerParts = [][]string{
 	{"server", "configure"},
 	{"operations"},
 	{"data", "clone", "firstcopy"},
+	{"witness"},
 	{"sync"},
 	{"objects"},
 	{"prune"},

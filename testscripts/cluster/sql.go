@@ -125,8 +125,8 @@ func (c *Cluster) checkServers(s status.Status, sessions map[string]*Session) {
 	for name, session := range sessions {
 		role := "standby"
 		var slots, standbys []string // expected values
-		for other := range sessions {
-			if other != name {
+		for _, n := range s.Nodes {
+			if other := n.Name; other != name && (sessions[other] != nil || n.WALStore != nil) {
 				slots = append(slots, pg.SlotName(other))
 				standbys = append(standbys, pg.ApplicationName(other))
 			}

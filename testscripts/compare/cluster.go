@@ -36,6 +36,11 @@ var reportedThroughput = regexp.MustCompile(`(?m)^tps = ([0-9.]+)`)
 
 func (d *deployment) measureThroughput() sample {
 	d.settle()
+	return sample{throughputMetric: d.throughput()}
+}
+
+// throughput returns the transactions per second of pgbench.
+func (d *deployment) throughput() float64 {
 	seconds := strconv.Itoa(int(2 * d.options.Duration.Seconds()))
 	output := d.Pgbench(slices.Concat(load, []string{"--no-vacuum", "--time", seconds})...)
 	found := reportedThroughput.FindStringSubmatch(output)
@@ -44,7 +49,7 @@ func (d *deployment) measureThroughput() sample {
 	}
 	tps, err := strconv.ParseFloat(found[1], 64)
 	d.must(err)
-	return sample{throughputMetric: tps}
+	return tps
 }
 
 // A fault is one way in which clients lose their primary.
@@ -81,7 +86,7 @@ func (d *deployment) settle() {
 	primary := d.primary()
 	d.Exec(primary, "CHECKPOINT")
 	position := d.Query(primary, "SELECT pg_current_wal_flush_lsn()::text")[0]
-	for _, node := range d.Others(primary) {
+	for _, node := range d.dataNodes(primary) {
 		standby := d.Session(node)
 		d.Until("node "+node+" has replayed the checkpoint", func() bool {
 			return standby.Query("SELECT (pg_last_wal_replay_lsn() >= $1::text::pg_lsn)::text", position)[0] == "true"
@@ -194,6 +199,6 @@ func (d *deployment) awaitStandbys(since time.Time) {
 		}
 		var standbys int
 		err := conn.QueryRow(ctx, streamingStandbys, since).Scan(&standbys)
-		return err == nil && standbys == len(d.Nodes())-1-d.cascaded
+		return err == nil && standbys == len(d.dataNodes())-1-d.cascaded
 	})
 }

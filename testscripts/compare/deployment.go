@@ -34,6 +34,8 @@ type deployment struct {
 	wan *faults.WAN
 	// cascaded is the number of standbys that do not stream from the primary.
 	cascaded int
+	// witnesses are the nodes without PostgreSQL.
+	witnesses []string
 	// changes counts the calls of changePages.
 	changes int
 }
@@ -84,7 +86,7 @@ func (d *deployment) checkSettings() {
 		"fsync": "on", "synchronous_commit": "on", "full_page_writes": "on", "ssl": "off", "data_checksums": "on",
 		"wal_segment_size": "4MB",
 	})
-	for _, node := range d.Nodes() {
+	for _, node := range d.dataNodes() {
 		session := d.Session(node)
 		for name, value := range want {
 			got := session.Query("SELECT current_setting($1)", name)[0]

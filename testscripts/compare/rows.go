@@ -91,7 +91,7 @@ var (
 
 // contenders lists the contenders in the order of their turns.
 var contenders = []*contender{
-	unmanaged, ram, patroniDefault, patroniFastest, ramZones, ramSites, ramDistant, ramBackup, pgBackRest,
+	unmanaged, ram, patroniDefault, patroniFastest, ramZones, ramSites, ramDistant, ramWitness, ramBackup, pgBackRest,
 }
 
 // The keys of a sample.
@@ -115,6 +115,7 @@ var sections = []section{
 		metrics:    []metric{{name: throughputMetric, title: "Transactions per second", unit: "tps"}},
 		rows:       []row{{"throughput", "pgbench", (*deployment).measureThroughput}},
 	},
+	witnessSection,
 	siteLatencySection,
 	siteTrafficSection,
 	{
@@ -157,6 +158,7 @@ var sections = []section{
 		),
 	},
 	zoneSection,
+	witnessFailoverSection,
 	siteSwapSection,
 	{
 		title: "Backup and restore",

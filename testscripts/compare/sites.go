@@ -94,6 +94,11 @@ func (d *deployment) swapSites(primary string) {
 
 func (d *deployment) measureCommitLatency() sample {
 	d.settle()
+	return sample{latencyMetric: d.commitLatency()}
+}
+
+// commitLatency returns the median latency of one client, in milliseconds.
+func (d *deployment) commitLatency() float64 {
 	w := d.StartWriter(faults.Pace{})
 	d.AwaitAcknowledged(w, 1)
 	time.Sleep(2 * d.options.Duration)
@@ -104,7 +109,7 @@ func (d *deployment) measureCommitLatency() sample {
 		}
 	}
 	slices.Sort(latencies)
-	return sample{latencyMetric: median(latencies)}
+	return median(latencies)
 }
 
 func (d *deployment) measureWANTraffic() sample {

@@ -3,6 +3,7 @@ package faults
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/status"
@@ -116,6 +117,11 @@ func (c *Cluster) checkReplication(primary string) error {
 		standby, err := cluster.Column[bool](c.Cluster, name, "SELECT pg_is_in_recovery()")
 		if err != nil || !standby[0] {
 			return fmt.Errorf("node %s accepts writes, but the primary is %s (query error: %v)", name, primary, err)
+		}
+	}
+	for _, name := range c.base.Witnesses {
+		if strings.Contains(c.base.Node[name], "wal = true") {
+			want = append(want, pg.ApplicationName(name))
 		}
 	}
 	slices.Sort(want)

@@ -126,6 +126,8 @@ func statusRole(role state.Role) cell {
 
 func statusState(n status.NodeStatus) cell {
 	switch {
+	case n.Healthy && n.WALStore != nil:
+		return cell{text: "storing WAL", ink: green}
 	case n.Healthy && n.Role == state.RoleWitness:
 		return cell{text: "voting", ink: green}
 	case n.Healthy:

@@ -34,6 +34,8 @@ const (
 	PathStagedWAL = "/internal/v1/staged-wal"
 	// PathClone takes delta.Request, and is a stream for delta.Receive.
 	PathClone = "/internal/v1/clone"
+	// PathStoredWAL is a stream on which a witness serves its WAL with the replication protocol.
+	PathStoredWAL = "/internal/v1/stored-wal"
 
 	pathConnect = "/internal/v1/connect"
 )

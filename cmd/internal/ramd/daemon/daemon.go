@@ -27,6 +27,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/node/witness"
 	"github.com/ramhq/ram/cmd/internal/server/clients"
 	"github.com/ramhq/ram/cmd/internal/server/metrics"
 	"github.com/ramhq/ram/pg/clock"
@@ -279,6 +280,11 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	case errors.As(err, new(*founding)):
 	case errors.Is(err, errRemoved):
 		remains := state.Leftovers{RamdDir: d.dataDir}
+		if m.witness != nil {
+			if err := witness.Remove(d.dataDir); err != nil {
+				d.log.Warn().Err(err).Msg("could not delete the stored WAL, which contains user data; delete it manually")
+			}
+		}
 		if m.host != nil {
 			m.stopPooler(ctx)
 			m.host.Retire(ctx, m.identity.Get().SystemID)

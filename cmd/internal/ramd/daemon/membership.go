@@ -20,6 +20,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/localpg"
 	"github.com/ramhq/ram/cmd/internal/node/pooler"
+	"github.com/ramhq/ram/cmd/internal/node/witness"
 	"github.com/ramhq/ram/cmd/internal/ramd/gitsource"
 	"github.com/ramhq/ram/cmd/internal/ramd/notifier"
 	"github.com/ramhq/ram/cmd/internal/ramd/specwatch"
@@ -65,6 +66,7 @@ type membership struct {
 	lastLeader   *lastLeader
 	host         *localpg.Manager // nil on a witness
 	pooler       *pooler.Node     // nil on a witness
+	witness      *witness.Service // nil on a data node
 	agent        *agent.Agent
 	notifier     *notifier.Notifier
 	sender       notifier.Sender
@@ -154,6 +156,9 @@ func (m *membership) run(ctx context.Context) error {
 func (m *membership) close() {
 	m.assignments.Wait()
 	m.client.Close()
+	if m.witness != nil {
+		m.witness.Close()
+	}
 	m.voter.close()
 	if m.host != nil {
 		m.host.Close()
@@ -286,6 +291,9 @@ func (m *membership) addToReport(r *state.Report) {
 	r.SincePreviousLeader = m.lastLeader.sincePrevious(time.Now())
 	r.SlowBalancers, r.UnresolvedHosts = m.balancers.Slow(time.Now()), m.unresolvedHosts()
 	r.Warnings = m.warnings.Lasting()
+	if m.witness != nil {
+		m.witness.AddToReport(r)
+	}
 	if m.host != nil {
 		m.host.AddToReport(r)
 		m.pooler.AddToReport(r)

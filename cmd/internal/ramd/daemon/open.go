@@ -20,6 +20,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/localpg"
 	"github.com/ramhq/ram/cmd/internal/node/pooler"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/cmd/internal/node/witness"
 	"github.com/ramhq/ram/cmd/internal/ramd/gitsource"
 	"github.com/ramhq/ram/cmd/internal/ramd/notifier"
 	"github.com/ramhq/ram/cmd/internal/ramd/specwatch"
@@ -202,7 +203,7 @@ func raftTimeouts(start *spec.Cluster, rec *state.Record) raftstore.Timeouts {
 	return raftstore.Timeouts{Heartbeat: heartbeat, Election: heartbeat, Lease: heartbeat}
 }
 
-// openAgent creates the agent and, unless this node is a witness, its PostgreSQL host.
+// openAgent creates the agent and its PostgreSQL host or, on a witness, its WAL service.
 func (m *membership) openAgent(host hostfile.Host) {
 	cfg := agent.Config{
 		Name: m.start.Node.Name, Incarnation: m.raft.Incarnation(), Version: buildinfo.Short(),
@@ -213,7 +214,13 @@ func (m *membership) openAgent(host hostfile.Host) {
 		},
 		Logger: m.logs.Component(logs.Agent),
 	}
-	if !m.start.Node.Witness {
+	if m.start.Node.Witness {
+		m.witness = witness.New(witness.Config{
+			DataDir: m.dataDir, Record: m.store.Record, Resolver: m.resolver, ReportNow: func() { m.agent.ReportNow() },
+			Logger: cfg.Logger,
+		})
+		cfg.FollowWAL = m.witness.Follow
+	} else {
 		m.host = localpg.New(localpg.Config{
 			Spec: m.start.Spec, Node: m.start.Node, DataDir: m.dataDir,
 			GuardCommand: m.opts.GuardCommand, Env: m.opts.Env, Watchdog: m.opts.Watchdog, Host: host,
@@ -223,6 +230,7 @@ func (m *membership) openAgent(host hostfile.Host) {
 			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive), Warnings: m.warnings,
 		})
 		cfg.Host, cfg.JobRunner = m.host, m.host.Jobs
+		cfg.FollowWAL = witness.Relay{Instance: m.host.Server.Instance, Dial: m.fetchWAL, Logger: cfg.Logger}.Follow
 		m.pooler = pooler.NewNode(pooler.Config{
 			Node: m.start.Node.Name, DataDir: m.dataDir, Command: m.opts.PoolerCommand,
 			Record: m.store.Record, Changed: m.store.Changed, Instance: m.host.Server.Instance, Resolver: m.resolver,

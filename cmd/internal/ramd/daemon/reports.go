@@ -11,6 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -24,6 +25,9 @@ func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instruct
 	r.SpecFileEdit = m.specFileEdit.Load()
 	r.ListenAddress = state.RamdAddress{Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
 	resp, err := m.sendReport(ctx, r)
+	if err == nil && m.witness != nil {
+		m.witness.SetRetention(resp.Assignment.Term, resp.Retention)
+	}
 	if err == nil && m.host != nil {
 		m.host.PrimaryWAL.Set(resp.PrimarySlots, resp.PrimaryLSN)
 		m.host.Objects.SetLeaderRevision(resp.Revision)
@@ -103,6 +107,7 @@ func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.In
 	received := r.ReceivedSerial()
 	resp := m.instructionsFor(rec, r.Node, received > 0)
 	resp.Epoch = m.leader.Epoch()
+	resp.Retention = failover.RetentionFor(rec, r.Node, m.leader.Observed)
 	if r.Server.Recovery || r.Node == rec.Primary {
 		resp.PrimarySlots, resp.PrimaryLSN = m.leader.PrimaryWAL()
 	}

@@ -67,3 +67,16 @@ func (m *membership) acceptStagedWAL(_ context.Context, b state.StagedBranch) (p
 	}
 	return func(ctx context.Context, stream io.ReadWriteCloser) { m.host.Stager.ServeWAL(ctx, stream, b) }, nil
 }
+
+// fetchWAL opens the stream on which a witness serves its WAL.
+func (m *membership) fetchWAL(ctx context.Context, node string) (io.ReadWriteCloser, error) {
+	return m.client.OpenStream(ctx, ramdOf(m.store.Record().Members[node]), peer.PathStoredWAL, struct{}{})
+}
+
+// acceptFetchWAL handles PathStoredWAL.
+func (m *membership) acceptFetchWAL(context.Context, struct{}) (peer.StreamFunc, error) {
+	if m.witness == nil {
+		return nil, api.Errorf(http.StatusConflict, "this node is not a witness")
+	}
+	return m.witness.Serve, nil
+}

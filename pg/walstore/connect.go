@@ -1,0 +1,178 @@
+package walstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// Source is the primary from which a store receives WAL.
+type Source struct {
+	// Conninfo includes the application_name by which synchronous_standby_names refers to the store.
+	Conninfo pg.Conninfo
+	Password string
+	// Lookup resolves the host name; nil for the system's resolver.
+	Lookup pgconn.LookupFunc
+	// Slot is required. It admits one connection at a time, so that the store is never counted twice.
+	Slot string
+	// A server with another SystemID or Timeline is rejected. Generation is as in pg.StoredWAL.
+	SystemID   pg.SystemID
+	Timeline   pg.Timeline
+	Generation uint64
+	// Limit is the maximum size of the segment files.
+	Limit pg.Bytes
+	// Retention returns the latest known positions of the other copies of this primary's WAL.
+	Retention func() pg.WALRetention
+	// OnChange is called when the stream begins to work, and when the store becomes complete.
+	OnChange func()
+}
+
+const (
+	// timeout is how long the primary may take to respond, like ram's wal_receiver_timeout.
+	timeout = 10 * time.Second
+	// promotionPoll is the interval at which a server that is being promoted is queried.
+	promotionPoll = 5 * time.Millisecond
+	// maxMessage limits protocol messages. PostgreSQL sends at most 128 kB of WAL in one.
+	maxMessage = 1 << 20
+)
+
+func (src Source) connect(ctx context.Context) (*pgconn.PgConn, error) {
+	info := pg.Conninfo{"sslmode": "prefer", "target_session_attrs": "any", "replication": "yes", "password": "unset"}
+	maps.Copy(info, src.Conninfo)
+	maps.DeleteFunc(info, func(keyword, _ string) bool { // pgconn would send libpq's own parameters to the server
+		return strings.HasPrefix(keyword, "keepalives") || keyword == "gssencmode"
+	})
+	config, err := pgconn.ParseConfig(info.String())
+	if err != nil {
+		return nil, err
+	}
+	config.Password, config.RequireAuth = src.Password, pg.SCRAM
+	if src.Lookup != nil {
+		config.LookupFunc = src.Lookup
+	}
+	conn, err := pgconn.ConnectConfig(ctx, config)
+	if err == nil {
+		conn.Frontend().SetMaxBodyLen(maxMessage)
+	}
+	return conn, err
+}
+
+func queryRow(ctx context.Context, conn *pgconn.PgConn, command string, columns int) ([][]byte, error) {
+	results, err := conn.Exec(ctx, command).ReadAll()
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", command, err)
+	}
+	if len(results) != 1 || len(results[0].Rows) != 1 || len(results[0].Rows[0]) < columns {
+		return nil, fmt.Errorf("%s: the result is not one row with %d columns", command, columns)
+	}
+	return results[0].Rows[0], nil
+}
+
+// awaitTimeline returns the end of the server's WAL once it is on the expected timeline. Streaming must not begin before
+// a promotion, because the WAL sender would keep a flush position from the previous timeline.
+func (src Source) awaitTimeline(ctx context.Context, conn *pgconn.PgConn) (pg.LSN, error) {
+	for {
+		row, err := queryRow(ctx, conn, "IDENTIFY_SYSTEM", 3)
+		if err != nil {
+			return 0, err
+		}
+		timeline, err := strconv.ParseUint(string(row[1]), 10, 32)
+		if err != nil || string(row[0]) != src.SystemID.String() || pg.Timeline(timeline) > src.Timeline {
+			return 0, fmt.Errorf("the server has system identifier %q and timeline %q instead of %s and %d",
+				row[0], row[1], src.SystemID, src.Timeline)
+		}
+		if pg.Timeline(timeline) == src.Timeline {
+			return pg.ParseLSN(string(row[2]))
+		}
+		time.Sleep(promotionPoll)
+	}
+}
+
+func (src Source) identify(ctx context.Context, conn *pgconn.PgConn) (p pg.WALSource, err error) {
+	p = pg.WALSource{SystemID: src.SystemID, Generation: src.Generation, History: pg.TimelineHistory{Timeline: 1}}
+	if p.End, err = src.awaitTimeline(ctx, conn); err != nil {
+		return p, err
+	}
+	row, err := queryRow(ctx, conn, "SHOW wal_segment_size", 1)
+	if err != nil {
+		return p, err
+	}
+	if p.SegmentSize, err = pg.ParseBytes(string(row[0])); err != nil || !pg.ValidSegmentSize(int64(p.SegmentSize)) {
+		return p, fmt.Errorf("wal_segment_size is %q, which is not a segment size", row[0])
+	}
+	if conn.ParameterStatus("in_hot_standby") == "on" { // reported since version 14
+		return p, errors.New("the server is not a primary")
+	}
+	if src.Timeline == 1 {
+		return p, nil
+	}
+	if row, err = queryRow(ctx, conn, fmt.Sprintf("TIMELINE_HISTORY %d", src.Timeline), 2); err != nil {
+		return p, err
+	}
+	p.History, err = pg.ParseTimelineHistory(src.Timeline, string(row[1]))
+	return p, err
+}
+
+// fetchHistories returns the history files that a standby within the stored WAL may request: those of all later
+// timelines, whether or not they are ancestors.
+func fetchHistories(ctx context.Context, conn *pgconn.PgConn, wal pg.StoredWAL) (map[pg.Timeline][]byte, error) {
+	const undefinedFile = "58P01"
+	files := map[pg.Timeline][]byte{}
+	wal.End = wal.Start
+	for t := max(wal.Timeline(), 2); t <= wal.History.Timeline; t++ {
+		row, err := queryRow(ctx, conn, fmt.Sprintf("TIMELINE_HISTORY %d", t), 2)
+		if failure, ok := errors.AsType[*pgconn.PgError](err); ok && failure.Code == undefinedFile {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		files[t] = row[1]
+	}
+	return files, nil
+}
+
+// begin prepares the store for the primary's history, and requests the WAL that follows. The caller closes the
+// connection.
+func (s *Store) begin(ctx context.Context, src Source) (*pgconn.HijackedConn, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	conn, err := src.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close(ctx) // no effect after Hijack
+	primary, err := src.identify(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	next := control{SegmentSize: primary.SegmentSize, Version: conn.ParameterStatus("server_version")}
+	if next.WAL, err = s.current().WAL.Resume(primary, src.Retention()); err != nil {
+		return nil, err
+	}
+	if next.Histories, err = fetchHistories(ctx, conn, next.WAL); err != nil {
+		return nil, err
+	}
+	if err := s.resume(next); err != nil {
+		return nil, err
+	}
+	if err := s.retryFull(src); err != nil {
+		return nil, err
+	}
+	from, size := next.WAL.End, int64(next.SegmentSize)
+	conn.Frontend().Send(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION SLOT %q PHYSICAL %s TIMELINE %d",
+		src.Slot, from, primary.History.SegmentTimeline(uint64(from)/uint64(size), size))})
+	if err := conn.Frontend().Flush(); err != nil {
+		return nil, err
+	}
+	return conn.Hijack()
+}

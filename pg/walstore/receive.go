@@ -1,0 +1,272 @@
+package walstore
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/ramhq/ram/pg"
+)
+
+const (
+	// The sizes of the fields before the WAL in an XLogData message, and of a keepalive message.
+	xlogDataHeader, keepaliveSize = 25, 18
+	// maxQueued limits the messages that arrive during a flush, and thereby the memory of a receiver.
+	maxQueued = 32
+	// maintenanceInterval is how often a receiver prunes, requests a keepalive, and validates scrubSize of older WAL.
+	maintenanceInterval = time.Second
+	scrubSize           = 1 << 20
+)
+
+var errEndOfTimeline = errors.New("the primary has sent all WAL of an earlier timeline")
+
+// Receive streams WAL from a primary until ctx is done or an error occurs, such as ErrFull or ErrDamaged. It confirms
+// only complete, valid records that it has flushed, and nothing while the store is incomplete. When it returns, its
+// connection is closed and State covers all that it has confirmed. The result is never nil.
+func (s *Store) Receive(ctx context.Context, src Source) error {
+	for switched := false; ; {
+		conn, err := s.begin(ctx, src)
+		if err != nil {
+			return err
+		}
+		before := s.written
+		switch err := s.stream(ctx, src, conn); {
+		case errors.Is(err, errEndOfTimeline) && s.written != before:
+			switched = true
+		case switched && slotInUse(err): // the WAL sender of the earlier timeline is about to exit
+			time.Sleep(promotionPoll)
+		default:
+			return err
+		}
+	}
+}
+
+func slotInUse(err error) bool {
+	const objectInUse = "55006"
+	failure, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && failure.Code == objectInUse
+}
+
+func (s *Store) stream(ctx context.Context, src Source, conn *pgconn.HijackedConn) error {
+	defer context.AfterFunc(ctx, func() { conn.Conn.Close() })()
+	messages := make(chan []byte, maxQueued)
+	var readErr error
+	go func() {
+		defer close(messages)
+		readErr = readStream(conn, messages)
+	}()
+	r := s.newReceiver(src, conn.Conn)
+	defer r.close()
+	err := r.run(messages)
+	conn.Conn.Close()
+	for range messages {
+	}
+	if err != nil {
+		return err
+	}
+	return readErr
+}
+
+// readStream passes on the contents of CopyData messages, preceded by nil when the stream begins.
+func readStream(conn *pgconn.HijackedConn, messages chan<- []byte) error {
+	for {
+		if err := conn.Conn.SetDeadline(time.Now().Add(timeout)); err != nil {
+			return err
+		}
+		m, err := conn.Frontend.Receive()
+		if err != nil {
+			return fmt.Errorf("receive WAL: %w", err)
+		}
+		switch m := m.(type) {
+		case *pgproto3.CopyBothResponse:
+			messages <- nil
+		case *pgproto3.CopyData:
+			messages <- bytes.Clone(m.Data)
+		case *pgproto3.CopyDone:
+			return errEndOfTimeline
+		case *pgproto3.ErrorResponse:
+			return pgconn.ErrorResponseToPgError(m)
+		case *pgproto3.CommandComplete:
+			return errors.New("the primary has shut down")
+		}
+	}
+}
+
+// receiver is the state of one stream.
+type receiver struct {
+	*Store
+	src     Source
+	primary io.Writer
+	// out writes the current segment, and in reads the written WAL back.
+	out, in *segments
+	// synced is the end of the flushed WAL, which may be within a record. scrubbed is where scrub continues.
+	synced, scrubbed pg.LSN
+}
+
+func (s *Store) newReceiver(src Source, primary io.Writer) *receiver {
+	c := s.current()
+	return &receiver{Store: s, src: src, primary: primary, out: s.segmentsOf(c), in: s.segmentsOf(c), synced: s.written}
+}
+
+func (r *receiver) close() {
+	r.out.close()
+	r.in.close()
+	r.locked(func() { r.streaming, r.busySince = false, time.Time{} })
+}
+
+// run returns nil when messages is closed.
+func (r *receiver) run(messages <-chan []byte) error {
+	if _, begun := <-messages; !begun {
+		return nil
+	}
+	ticker := time.NewTicker(maintenanceInterval)
+	defer ticker.Stop()
+	err := r.confirm(true)
+	for err == nil {
+		select {
+		case m, open := <-messages:
+			if !open {
+				return nil
+			}
+			err = r.handleBatch(m, messages)
+		case <-ticker.C:
+			err = r.maintain()
+		}
+	}
+	return err
+}
+
+// handleBatch stores a message and those that are queued, with one flush and one reply.
+func (r *receiver) handleBatch(first []byte, queued <-chan []byte) error {
+	before := r.State()
+	r.locked(func() { r.busySince = time.Now() })
+	err := r.handle(first)
+	for n := len(queued); n > 0 && err == nil; n-- {
+		err = r.handle(<-queued)
+	}
+	if err != nil {
+		return err
+	}
+	if err := r.flush(); err != nil {
+		return err
+	}
+	r.locked(func() { r.streaming, r.busySince = true, time.Time{} })
+	if !before.Streaming || before.WAL.Complete() != r.current().WAL.Complete() {
+		defer r.src.OnChange()
+	}
+	return r.confirm(false)
+}
+
+func (r *receiver) handle(m []byte) error {
+	switch {
+	case len(m) == keepaliveSize && m[0] == 'k':
+		return nil
+	case len(m) < xlogDataHeader || m[0] != 'w':
+		return errors.New("the primary sent an invalid replication message")
+	}
+	if at := pg.LSN(binary.BigEndian.Uint64(m[1:])); at != r.written {
+		return fmt.Errorf("the primary sent WAL at %s instead of %s", at, r.written)
+	}
+	for wal := m[xlogDataHeader:]; len(wal) > 0; {
+		if err := r.openSegment(); err != nil {
+			return err
+		}
+		offset := r.written % r.out.size
+		n := min(pg.LSN(len(wal)), r.out.size-offset)
+		r.written += n
+		if _, err := r.out.file.WriteAt(wal[:n], int64(offset)); err != nil {
+			return err
+		}
+		wal = wal[n:]
+	}
+	return nil
+}
+
+// openSegment opens the file for the next write. A segment is flushed before the next one is created.
+func (r *receiver) openSegment() error {
+	if r.written%r.out.size != 0 {
+		return r.out.open(r.written)
+	}
+	if err := r.flush(); err != nil {
+		return err
+	}
+	if err := r.makeRoom(r.src, r.written); err != nil {
+		return err
+	}
+	return r.out.create(r.written)
+}
+
+// flush makes the written WAL durable, and advances the end of the store over its valid records.
+func (r *receiver) flush() error {
+	if r.synced == r.written {
+		return nil
+	}
+	c := r.current()
+	if err := r.out.sync(); err != nil {
+		return errors.Join(err, r.trim(c)) // Linux keeps the lost pages in its cache, where Open would find them
+	}
+	r.synced, r.in.start = r.written, c.WAL.Start
+	end, state := r.in.check(c.WAL.End, r.written, r.written)
+	if state == pg.RecordDamaged {
+		return errors.Join(fmt.Errorf("the WAL received after %s is invalid", end), r.trim(c))
+	}
+	r.locked(func() { r.control.WAL.End = end })
+	return r.writeFlushed(end)
+}
+
+// confirm sends a standby status update. It has no replay position, and so never satisfies remote_apply.
+func (r *receiver) confirm(requestReply bool) error {
+	const size, writeOffset, flushOffset, timeOffset = 34, 1, 9, 25
+	update := make([]byte, size)
+	update[0] = 'r'
+	if wal := r.current().WAL; wal.Complete() {
+		binary.BigEndian.PutUint64(update[writeOffset:], uint64(wal.End))
+		binary.BigEndian.PutUint64(update[flushOffset:], uint64(wal.End))
+	}
+	binary.BigEndian.PutUint64(update[timeOffset:], timestamp())
+	if requestReply {
+		update[size-1] = 1
+	}
+	message, err := (&pgproto3.CopyData{Data: update}).Encode(nil)
+	if err == nil {
+		_, err = r.primary.Write(message)
+	}
+	return err
+}
+
+// timestamp returns the current time as the protocol represents it.
+func timestamp() uint64 {
+	return uint64(time.Since(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)).Microseconds())
+}
+
+func (r *receiver) maintain() error {
+	if err := r.prune(r.src.Retention().Everywhere); err != nil {
+		return err
+	}
+	if err := r.scrub(); err != nil {
+		return err
+	}
+	return r.confirm(true)
+}
+
+// scrub validates the next part of the stored WAL, so that damage is found while the primary can still repair it.
+func (r *receiver) scrub() error {
+	c := r.current()
+	files := r.segmentsOf(c)
+	defer files.close()
+	if r.scrubbed < c.WAL.Start || r.scrubbed >= c.WAL.End {
+		r.scrubbed = c.WAL.Start
+	}
+	var state pg.RecordState
+	if r.scrubbed, state = files.check(r.scrubbed, r.scrubbed+scrubSize, c.WAL.End); state != pg.RecordValid {
+		return r.markDamaged(r.scrubbed)
+	}
+	return nil
+}

@@ -1,0 +1,93 @@
+package failover
+
+import (
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// RetentionFor returns the WAL that a failover could need from a witness, for the term of its assignment. It is zero for
+// other nodes, for which observe is not called, and unless the primary of that term accepts writes.
+func RetentionFor(rec *state.Record, node string, observe func() state.Observed) pg.WALRetention {
+	if a := rec.Assignments[node]; a.Duty.Kind != state.DutyReceive || a.Term != rec.Term {
+		return pg.WALRetention{}
+	}
+	return retention(rec, observe())
+}
+
+// retention accepts only a standby's own report as evidence of a copy, because a replication slot can be dropped and
+// created again at a later position.
+func retention(rec *state.Record, obs state.Observed) pg.WALRetention {
+	view := obs.Nodes[rec.Primary]
+	current := view.Freshness(rec.Assignments[rec.Primary]) == state.Current && !rec.PredatesRestore(view.Report.Data)
+	if !current || !view.Running() || view.Report.Server.Recovery {
+		return pg.WALRetention{}
+	}
+	t, primary := rec.Topology(), view.Report
+	candidates := t.SyncCandidates(rec.Primary)
+	var needed, flushed, confirmed []pg.LSN
+	for _, n := range rec.Spec.Nodes {
+		if !n.HasData() || !t.MayConfirm(n, rec.Primary) {
+			continue
+		}
+		at := flushedOnTimeline(rec, obs, n.Name)
+		if flushed = append(flushed, at); slices.Contains(candidates, n.Name) {
+			confirmed = append(confirmed, at)
+		}
+		if at == 0 {
+			at = slotPosition(primary.Server, n.Name)
+		}
+		if at != 0 && at >= primary.Server.OldestWAL {
+			needed = append(needed, at)
+		}
+	}
+	r := pg.WALRetention{
+		Oldest: primary.Server.OldestWAL, From: reachedBy(needed, len(needed)), Everywhere: reachedBy(flushed, len(flushed)),
+	}
+	r.Elsewhere = max(r.Everywhere, reachedBy(confirmed, rec.Spec.Replication.SyncStandbys))
+	if rec.Spec.Archive != nil {
+		r.Elsewhere = max(r.Elsewhere, archivedUpTo(primary))
+	}
+	return r
+}
+
+// reachedBy returns the highest position that k of the positions have reached, or zero.
+func reachedBy(positions []pg.LSN, k int) pg.LSN {
+	if k < 1 || k > len(positions) {
+		return 0
+	}
+	return slices.Sorted(slices.Values(positions))[len(positions)-k]
+}
+
+// flushedOnTimeline returns the end of a standby's WAL if it streams on the primary's timeline, and zero otherwise.
+func flushedOnTimeline(rec *state.Record, obs state.Observed, node string) pg.LSN {
+	view := obs.Nodes[node]
+	streams := view.StreamingFrom(rec.Assignments[node].Upstream()) && !rec.PredatesRestore(view.Report.Data)
+	if !streams || view.Report.Server.Receiver.Timeline != obs.Nodes[rec.Primary].Report.Server.Timeline {
+		return 0
+	}
+	return view.Report.Server.LSN
+}
+
+func slotPosition(primary pg.Server, node string) pg.LSN {
+	if i := slices.IndexFunc(primary.Slots, func(s pg.Slot) bool { return s.Name == pg.SlotName(node) }); i >= 0 {
+		return primary.Slots[i].RestartLSN
+	}
+	return 0
+}
+
+// archivedUpTo returns a position before which the primary has archived all WAL, or zero. Segments are archived in
+// parallel, so the backlog may precede the latest archived one.
+func archivedUpTo(primary state.Report) pg.LSN {
+	archive := primary.Archive
+	if archive == nil || archive.Failure != "" || primary.Data.SegmentSize == 0 {
+		return 0
+	}
+	last, err := pg.ParseWALFile(archive.Last)
+	if err != nil || last.Kind != pg.WALSegment || last.Timeline != primary.Server.Timeline {
+		return 0
+	}
+	start := last.StartLSN(int64(primary.Data.SegmentSize))
+	return start - min(start, pg.LSN(archive.Bytes))
+}

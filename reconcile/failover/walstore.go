@@ -1,0 +1,98 @@
+package failover
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// This file has the promises of WAL witnesses. See "WAL witnesses" in reconcile/DESIGN.md.
+
+// walWitnesses returns the sorted names of the WAL witnesses, including those that commits may have waited for under an
+// earlier spec.
+func walWitnesses(rec *state.Record) []string {
+	names := rec.Spec.WALWitnesses()
+	for name, a := range rec.Assignments {
+		if a.HasWALStore() {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// witnessCandidates returns the WAL witnesses as candidates that are never chosen.
+func witnessCandidates(rec *state.Record, obs state.Observed) (list []state.Candidate) {
+	for _, name := range walWitnesses(rec) {
+		view, assigned := obs.Nodes[name], rec.Assignments[name]
+		wal, open := rec.StoredWAL(view), view.WALStoreState() != ""
+		c := state.Candidate{
+			Node: name, Store: &wal, Timeline: wal.Timeline(), LSN: wal.End,
+			CatchingUp: open && !wal.Complete(), ColdStart: view.Report.ColdStart(),
+			Reachable:         assigned.HasWALStore() && (view.Reachable || awaitingFirstReport(rec, obs, name)),
+			NotPromisedReason: witnessBlocker(view, assigned),
+		}
+		isSealed := assigned.Duty.Kind == state.DutySeal && assigned.Term == rec.Term
+		if !isSealed || view.Freshness(assigned) != state.Current || !view.Report.HasFinished(assigned) {
+			c.NotPromisedReason = cmp.Or(c.NotPromisedReason, "it has not disconnected from the old primary yet")
+		}
+		c.Promised = c.NotPromisedReason == ""
+		list = append(list, c)
+	}
+	return list
+}
+
+// witnessBlocker returns why a WAL witness could not promise now, or an empty string.
+func witnessBlocker(view state.NodeView, assigned state.Assignment) string {
+	switch {
+	case !assigned.HasWALStore():
+		return "it has no WAL yet"
+	case !view.Reachable:
+		return "its ramd does not respond"
+	case view.Report.WALStore == nil:
+		return "it has not read its WAL yet"
+	}
+	return ""
+}
+
+// expectWitnesses adds the promises that the WAL witnesses would give in a failover, and the WAL that they would
+// transfer.
+func expectWitnesses(rec *state.Record, obs state.Observed, in *state.FailoverInput) {
+	for _, n := range witnessCandidates(rec, obs) {
+		if n.Promised = witnessBlocker(obs.Nodes[n.Node], rec.Assignments[n.Node]) == ""; n.Promised {
+			in.Nodes = append(in.Nodes, n)
+		}
+	}
+	assumeTransfer(in)
+}
+
+// witnessPosition is like standbyPosition, for a WAL witness.
+func witnessPosition(rec *state.Record, obs state.Observed, node string) (state.Position, positionProgress) {
+	view := obs.Nodes[node]
+	wal := rec.StoredWAL(view)
+	position := state.Position{Timeline: wal.Timeline(), LSN: wal.End}
+	switch s := view.WALStoreState(); {
+	case awaitingFirstReport(rec, obs, node):
+		return state.Position{}, positionExpected
+	case !view.Reachable, view.Report.Problem != nil:
+		return state.Position{}, positionUnavailable
+	case s == "", s == state.StoreStreaming:
+		return position, positionExpected
+	}
+	return position, positionFinal
+}
+
+// witnessAssignments returns the assignments with which the WAL witnesses follow a new primary. None has to be rewound,
+// because each discards diverged WAL before it confirms a commit. timeline is zero for a primary that continues its own.
+func witnessAssignments(rec *state.Record, primary state.Assignment, timeline pg.Timeline) (list []state.Assignment) {
+	for _, name := range rec.Spec.WALWitnesses() {
+		if n, _ := rec.Spec.Node(name); rec.Assignments[name].HasWALStore() && timeline != 0 {
+			a := rec.ReceiveFrom(name, primary, timeline, n.MaxStoredWAL())
+			a.Serial++
+			list = append(list, a)
+		}
+	}
+	return list
+}
