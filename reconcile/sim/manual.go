@@ -40,11 +40,11 @@ func (w *World) wipeRamd(h *host) {
 }
 
 // loseData deletes a data directory and kills its server. It affects at most one host, and only while another host has
-// data, because any further loss could destroy the last complete copy.
+// data in the active site, because any further loss could destroy the last complete copy.
 func (w *World) loseData(h *host) {
 	another := slices.ContainsFunc(w.hosts, func(o *host) bool {
 		n, known := w.Record.Spec.Node(o.name)
-		return o != h && known && n.Promotable() && o.disk.state == pg.DirCluster && !o.disk.rewinding
+		return o != h && known && w.Record.Topology().MayPromote(n) && o.disk.state == pg.DirCluster && !o.disk.rewinding
 	})
 	if w.dataLost || !another || h.disk.state != pg.DirCluster {
 		return

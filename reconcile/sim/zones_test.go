@@ -103,7 +103,7 @@ func randomLayout(seed uint64) string {
 		active, passive := 2+random.IntN(6), max(0, random.IntN(8)-4)
 		for i := range active + passive {
 			upstream := fmt.Sprintf("upstream=n%d", random.IntN(max(i, 1)))
-			options := pick("", "", "", "", "", "", "witness", "priority=0", "delay=1s", upstream, upstream)
+			options := pick("", "", "", "", "", "", "witness", "wal", "priority=0", "delay=1s", upstream, upstream)
 			switch {
 			case i >= active:
 				options += ",site=far"
@@ -225,7 +225,10 @@ func (w *World) suffer(t *testing.T, lost []string) (o failover.LossOutcome) {
 		o.Commits = failover.CommitsContinue
 	}
 	isMissing := func(a ack) bool {
-		return !slices.ContainsFunc(left, func(n spec.Node) bool { return w.byName[n.Name].has(a) })
+		return !slices.ContainsFunc(left, func(n spec.Node) bool {
+			h := w.byName[n.Name]
+			return h.has(a) || h.store.has(a)
+		})
 	}
 	switch {
 	case !slices.ContainsFunc(left, func(n spec.Node) bool { return !n.Witness }):
