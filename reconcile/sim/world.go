@@ -69,7 +69,7 @@ type World struct {
 	tampered bool
 	// skipChecks disables the expensive checks: encoding, log replay and node order.
 	skipChecks bool
-	// alwaysCatchesUp disables the random timeout of a standby that waits for the last WAL of a switchover.
+	// alwaysCatchesUp disables the random timeouts while the last WAL of a switchover is sent.
 	alwaysCatchesUp bool
 }
 
