@@ -247,7 +247,7 @@ func checkCall(t *testing.T, call []string, helps map[string]string) string {
 	}
 	help, usage := "", ""
 	// The command is the longest prefix of names that has its own help text. The remaining names are arguments.
-	for n := min(2, len(names)); n >= 0; n-- {
+	for n := min(3, len(names)); n >= 0; n-- {
 		key := strings.Join(append([]string{call[0]}, names[:n]...), " ")
 		if _, known := helps[key]; !known {
 			helps[key] = helpOf(t, call[0], names[:n])

@@ -168,6 +168,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 		})
 		return j
 	})
+	r.Staging = edited(r.Staging, func(p *StagingReport) { p.Error, p.Warnings = redact(p.Error), redact(p.Warnings) })
 	r.Rebuild = edited(r.Rebuild, func(p *RebuildProblem) { p.Reason = redact(p.Reason) })
 	r.UnusableBackups = maps.Clone(r.UnusableBackups)
 	for id, b := range r.UnusableBackups {
