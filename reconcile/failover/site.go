@@ -15,11 +15,15 @@ import (
 // an acknowledged write, until the site that has just become active confirms commits itself.
 func priorityOf(rec *state.Record, n spec.Node) int {
 	requested := rec.Failover != nil && rec.Failover.Target == n.Name
-	isMember := func(s state.SyncSet) bool { return slices.Contains(s.Members, n.Name) }
-	if !rec.Passive(n.Name) || requested || slices.ContainsFunc(rec.Sync.All(), isMember) {
+	if !rec.Passive(n.Name) || requested || mayHaveConfirmed(rec, n.Name) {
 		return n.Priority
 	}
 	return 0
+}
+
+// mayHaveConfirmed reports whether a node is a member of a sync set that still applies.
+func mayHaveConfirmed(rec *state.Record, node string) bool {
+	return slices.ContainsFunc(rec.Sync.All(), func(s state.SyncSet) bool { return slices.Contains(s.Members, node) })
 }
 
 // isBystander reports whether a node is in a passive site and not eligible. No failover waits for it.

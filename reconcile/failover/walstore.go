@@ -30,6 +30,7 @@ func witnessCandidates(rec *state.Record, obs state.Observed) (list []state.Cand
 		wal, open := rec.StoredWAL(view), view.WALStoreState() != ""
 		c := state.Candidate{
 			Node: name, Store: &wal, Timeline: wal.Timeline(), LSN: wal.End,
+			Passive:    rec.Passive(name) && !mayHaveConfirmed(rec, name),
 			CatchingUp: open && !wal.Complete(), ColdStart: view.Report.ColdStart(),
 			Reachable:         assigned.HasWALStore() && (view.Reachable || awaitingFirstReport(rec, obs, name)),
 			NotPromisedReason: witnessBlocker(view, assigned),

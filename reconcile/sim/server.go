@@ -298,7 +298,7 @@ func (w *World) shutDown(h *host) {
 		s.waiting = nil // the clients get a warning, or no response
 	}
 	for _, x := range s.senders {
-		if !x.gone && x.flush < d.flushed && (!w.chance(2) || (w.alwaysCatchesUp || h.upgrades()) && w.replicates(h, x)) {
+		if !x.gone && x.flush < d.flushed && (!w.chance(2) || w.alwaysCatchesUp || h.upgrades() && w.replicates(h, x)) {
 			return
 		}
 	}

@@ -315,3 +315,17 @@ func TestSiteRequestsAreRejected(t *testing.T) {
 	w.crashHost(w.byName["e"])
 	check(takeover(), "needs a majority of site west")
 }
+
+func TestSitesWithWALWitnesses(t *testing.T) {
+	for seed := range Seeds(t, 4) {
+		w := newConverged(t, seed, "a(site=east) b(site=east) c(site=east,wal) d(site=west) e(site=west) f(site=west,wal)")
+		w.alwaysCatchesUp = true
+		w.beginSwap(t, "west")
+		w.checkActiveSite(t, "west")
+		w.awaitCommits(t)
+		w.powerOffSite(t, "west")
+		w.takeOver(t, w.byName["a"])
+		w.awaitCommits(t)
+		w.checkActiveSite(t, "east")
+	}
+}
