@@ -44,3 +44,18 @@ func witnessHasNoWAL(_ *state.Record, obs *state.Observed) {
 		}
 	}
 }
+
+func TestWALWitnessAmongRandomRestores(t *testing.T) {
+	for seed := range seeds(t, 12, 16) {
+		w := newWorld(t, seed, "a b w(wal)", sim.Mutation{})
+		converge(t, w)
+		w.AllowRestores()
+		if err := w.Run(2500, 20); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		if err := w.Recover(convergeTicks); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		t.Log(w.Restores(), "restores were committed")
+	}
+}
