@@ -27,7 +27,7 @@ func loadedClusterOf(b *testing.B, s cluster.Spec, programs string) *cluster.Clu
 	}
 	c.Start(s.Nodes...)
 	c.Apply("")
-	c.AwaitConverged()
+	c.Await("the cluster converges", cluster.Converged) // another build may have no barrier
 	conn := c.Connect("a")
 	defer conn.Close(b.Context())
 	rows := 7 * 128 * benchmark.IntFromEnv("RAM_BENCH_MB", 2048)
