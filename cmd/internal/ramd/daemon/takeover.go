@@ -104,7 +104,10 @@ func (m *membership) survey(ctx context.Context, r surveyRequest) (*state.Record
 func (b localBackend) TakeOver(ctx context.Context, r api.TakeoverRequest) (resp api.TakeoverResponse, err error) {
 	m, request := b.membership, surveyRequest{}
 	self, _ := m.joiner.currentSpec().Node(m.start.Node.Name)
+	_, knownTarget := m.joiner.currentSpec().Node(r.To)
 	switch {
+	case r.To != "" && !knownTarget:
+		return resp, api.Errorf(http.StatusNotFound, "the spec has no node %q: see ramctrl status", r.To)
 	case self.Site != r.Site && slices.Contains(m.joiner.currentSpec().Sites(), r.Site):
 		return resp, api.Errorf(http.StatusBadRequest, "node %s has received the request, but is not in site %s: name a "+
 			"node of that site with --addr", m.start.Node.Name, r.Site)
