@@ -14,7 +14,7 @@ import (
 // The log contains the changes that the leader computed, not commands, so members of different versions have identical
 // states. Fields can be added to a format until it is released. Adding a field later requires a new format. The leader
 // may write the new format only when every member supports it (Report.RecordFormat).
-const RecordFormat = 4
+const RecordFormat = 5
 
 // ErrUnknownFormat is wrapped by errors for a cluster state or log entry that this version of ramd cannot read.
 var ErrUnknownFormat = errors.New("unsupported cluster state format")
