@@ -166,7 +166,7 @@ var sections = []section{
 			"on the same file system, and the files are in the page cache. The data is pgbench's, which compresses far " +
 			"better than most real data. The growth of the repository includes the WAL that is archived during the " +
 			"backup.\n\nA restore returns to the end of a backup, after which 1 % of the pages have changed. It is timed " +
-			"from the shutdown of the server until the restored one commits a write, and its data is checked. When they " +
+			"from the start of the procedure until the restored server commits a write, and its data is checked. When they " +
 			"reuse the old files, pgBackRest overwrites them (`--delta`), whereas ram copies from them and keeps them.",
 		contenders: []*contender{ramBackup, pgBackRest},
 		metrics: []metric{
