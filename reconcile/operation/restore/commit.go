@@ -55,7 +55,9 @@ func (p *planner) planCommit() {
 func (p *planner) commitNode(a *state.Assignment, generation uint64) {
 	data, isPrimary := p.Observed.Nodes[a.Node].Report.Data, a.Node == p.params.Node
 	stillToKeep := a.Data.KeepOldCopy && data.Generation < p.Record.MinGeneration // since an earlier restore
-	a.Data.KeepOldCopy = isPrimary || a.Node == failover.MonitoredNode(p.Record) || stillToKeep
+	// If the previous primary has failed, any standby may have the only copy of its last writes (S7).
+	mayHaveLastWrites := a.Node == failover.MonitoredNode(p.Record) || !p.stoppedCleanly()
+	a.Data.KeepOldCopy = isPrimary || mayHaveLastWrites || stillToKeep
 	a.Data.Source = state.DataSource{}
 	if a.Fenced() {
 		a.Task = p.Record.UpgradeTask()
@@ -90,6 +92,10 @@ func (p *planner) commitWarning() string {
 		warnings[0] = fmt.Sprintf("the archive ended at LSN %s, so the restored data lacks the later writes of node %s, "+
 			"which had reached LSN %s; its previous data directory is kept",
 			end, failover.MonitoredNode(p.Record), source.ArchivedUpTo)
+	}
+	if !source.IncludesLatestWrites() && !p.stoppedCleanly() {
+		warnings = append(warnings, fmt.Sprintf("node %s did not confirm a clean shutdown, so a later restore may not "+
+			"recover its last writes; every node keeps its previous data directory", failover.MonitoredNode(p.Record)))
 	}
 	for _, n := range p.dataNodes() {
 		if r := p.report(n.Name); r.State == state.StagingFailed {

@@ -23,7 +23,7 @@ func (p *planner) needsFence() bool {
 
 func (p *planner) fenceStep() operation.Step {
 	node := failover.MonitoredNode(p.Record)
-	s := p.step(stepFence, node, fmt.Sprintf("stop PostgreSQL on node %s, and archive its last WAL", node))
+	s := p.step(stepFence, node, fmt.Sprintf("stop PostgreSQL on node %s", node))
 	s.Effect = operation.Effect{Kind: operation.RestoresPrimary}
 	return s
 }
@@ -54,6 +54,12 @@ func hasStoppedWriting(rec *state.Record, obs state.Observed, node string) bool 
 	return stopped || view.Report.Server.Recovery
 }
 
+// stoppedCleanly reports whether the previous primary has stopped with a shutdown checkpoint.
+func (p *planner) stoppedCleanly() bool {
+	node := failover.MonitoredNode(p.Record)
+	return hasStoppedWriting(p.Record, p.Observed, node) && p.Observed.Nodes[node].Report.Data.ControlState == "shut down"
+}
+
 // awaitFence continues when the primary has stopped, is unreachable, or has taken too long.
 func (p *planner) awaitFence() {
 	s := p.fenceStep()
@@ -70,7 +76,7 @@ func (p *planner) awaitFence() {
 	params, data, warning := p.params, view.Report.Data, ""
 	switch {
 	case !params.Source.IncludesLatestWrites():
-	case stopped && data.ControlState == "shut down":
+	case p.stoppedCleanly():
 		// PostgreSQL switches to a new segment before its shutdown checkpoint, so the earlier segments have all commits,
 		// and the last is never archived.
 		params.Source.ArchivedUpTo = data.Checkpoint - data.Checkpoint%pg.LSN(cmp.Or(data.SegmentSize, 1))

@@ -155,6 +155,10 @@ func discard(in operation.Input, outcome state.Outcome, reason string) state.Sta
 		a.Task, a.Restart = in.Record.UpgradeTask(), a.Serial
 		change.Assignments = []state.Assignment{a}
 		change.Operation.Message += ", and its primary starts again"
+		if in.Record.PredatesRestore(in.Observed.Nodes[a.Node].Report.Data) {
+			change.Operation.Message = reason + "; an earlier restore has invalidated the primary's data, so it cannot " +
+				"start: run ramctrl backup restore again"
+		}
 	}
 	return change
 }
