@@ -121,6 +121,13 @@ func (b localBackend) TakeOver(ctx context.Context, r api.TakeoverRequest) (resp
 		return resp, err
 	}
 	resp.Preview = failover.PreviewTakeover(rec, obs, r.Site)
+	for _, n := range m.joiner.currentSpec().SiteNodes(r.Site) {
+		view := obs.Nodes[n.Name]
+		if view.Reachable && n.Name != self.Name && !canRejoin(n.Host, view.Report, obs.Nodes[self.Name].Report) {
+			resp.Preview.Rejections.Add(state.CodeConflict,
+				"node %s could not join the new Raft group: give it and node %s the same cluster key", n.Name, self.Name)
+		}
+	}
 	switch p := resp.Preview; {
 	case r.DryRun:
 		return resp, nil
@@ -135,6 +142,15 @@ func (b localBackend) TakeOver(ctx context.Context, r api.TakeoverRequest) (resp
 	}}
 	resp.Operation = rec.LastOperation + 1
 	return resp, m.endWith(ctx, f)
+}
+
+// canRejoin reports whether the founder of a takeover would admit the node on host. A member runs without the cluster
+// key, but a takeover ends its membership.
+func canRejoin(host string, node, founder state.Report) bool {
+	if node.KeyID == "" || founder.KeyID == "" {
+		return node.KeyID == founder.KeyID && transport.IsLoopback(host)
+	}
+	return node.KeyID == founder.KeyID || node.KeyID == founder.PreviousKeyID || node.PreviousKeyID == founder.KeyID
 }
 
 // founding is the error that ends a membership, so that this node founds the Raft group of a takeover.
