@@ -23,6 +23,8 @@ type segments struct {
 
 	file      *os.File // the latest file, or nil
 	fileStart pg.LSN
+	// readErr is the latest error of ReadAt that does not show WAL to be missing, and so may be transient.
+	readErr error
 }
 
 func segmentPath(dir string, start pg.LSN) string {
@@ -62,15 +64,18 @@ func (s *segments) close() {
 func (s *segments) Timeline() pg.Timeline { return s.timeline }
 
 // ReadAt reads within one segment.
-func (s *segments) ReadAt(p []byte, position int64) (int, error) {
+func (s *segments) ReadAt(p []byte, position int64) (n int, err error) {
 	at := pg.LSN(position)
 	if at < s.start {
 		return 0, io.EOF
 	}
-	if err := s.open(at); err != nil {
-		return 0, err
+	if err = s.open(at); err == nil {
+		n, err = s.file.ReadAt(p, int64(at%s.size))
 	}
-	return s.file.ReadAt(p, int64(at%s.size))
+	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, os.ErrNotExist) {
+		s.readErr = err
+	}
+	return n, err
 }
 
 // check is like pg.CheckRecords, but at may also be the start of the store, which can be within a record.

@@ -166,6 +166,9 @@ func (x *sender) sendWAL(from, end pg.LSN) error {
 	for valid := files.start; from < end; {
 		to := min(from-from%sendSize+sendSize, end)
 		if valid, _ = files.check(valid, to, x.WAL.End); valid < to {
+			if files.readErr != nil {
+				return files.readErr // the standby reconnects
+			}
 			return x.store.markDamaged(valid)
 		}
 		message = message[:xlogDataHeader+to-from]

@@ -52,6 +52,8 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 	switch {
 	case previous != "" && !rec.Assignments[previous].KeepsOwnHistory():
 		return NextAction{Begin: promoteDiverged(rec, decision)}
+	case decision.Transfer.To != "" && !obs.Nodes[decision.Transfer.To].Running():
+		return NextAction{WaitingFor: decision.Reason, RevokeLeases: !in.OldPrimary.Dead}
 	case decision.Transfer.To != "":
 		return NextAction{Begin: beginTransfer(rec, decision.Transfer)}
 	case decision.AwaitReplay != "" && !rec.Assignments[decision.AwaitReplay].FinishesReplay():

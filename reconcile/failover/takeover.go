@@ -148,10 +148,10 @@ func (p *previewer) takeoverLoss(end state.Position) *Loss {
 }
 
 // restrictToSite removes the other sites from the input of a takeover. If they return in the meantime, their history
-// may differ from the one in the cluster state. It also removes WAL witnesses, which the preview does not count on.
+// may differ from the one in the cluster state.
 func restrictToSite(rec *state.Record, in *state.FailoverInput) {
 	in.Site = rec.Failover.Site
-	in.Nodes = slices.DeleteFunc(in.Nodes, func(n state.Candidate) bool { return n.Passive || n.Removed || n.Store != nil })
+	in.Nodes = slices.DeleteFunc(in.Nodes, func(n state.Candidate) bool { return n.Passive || n.Removed })
 	if old := in.OldPrimary; old.Node != in.Target {
 		in.OldPrimary = state.OldPrimary{
 			Node: old.Node, Dead: old.Dead, LeaseExpired: old.LeaseExpired, LSN: rec.Watermark.Flushed.LSN,
