@@ -135,8 +135,8 @@ var knownTags = map[string]string{
 	"nofailover": "", "failover_priority": "",
 	"noloadbalance": "all standbys respond to load balancer health checks: exclude the host in the load balancer",
 	"nosync":        "every node that can be promoted can be a synchronous standby",
-	"nostream":      "the node streams from the primary until you add upstream to its block",
-	"replicatefrom": "every standby streams from the primary",
+	"nostream":      "every standby uses streaming replication",
+	"replicatefrom": "the node streams from the primary until you add upstream to its block",
 	"clonefrom":     "ramd chooses the source of a clone",
 }
 
