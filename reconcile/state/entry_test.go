@@ -80,8 +80,8 @@ func TestEntriesOfOtherFormatsAreNotApplied(t *testing.T) {
 	for _, entry := range []string{
 		`{"format":99}`,
 		`{"format":3}`,
-		`{"format":4,"base":1,"changes":{"fields":{"invented":{"value":1}}}}`,
-		`{"format":4,"base":1,"changes":{"fields":{"pause":{"value":{"invented":true}}}}}`,
+		`{"format":5,"base":1,"changes":{"fields":{"invented":{"value":1}}}}`,
+		`{"format":5,"base":1,"changes":{"fields":{"pause":{"value":{"invented":true}}}}}`,
 	} {
 		if next, err := state.ApplyEntry(rec, []byte(entry)); !errors.Is(err, state.ErrUnknownFormat) || next != rec {
 			t.Errorf("%s: got %v, want ErrUnknownFormat and an unchanged state", entry, err)
