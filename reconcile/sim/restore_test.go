@@ -110,6 +110,20 @@ func TestARestoreToTheEndOfTheArchiveWaitsForThePrimary(t *testing.T) {
 	}
 }
 
+func TestARestoreKeepsTheDataOfAllStandbysIfThePrimaryIsLost(t *testing.T) {
+	for _, lost := range []bool{false, true} {
+		w := restoring(t, 1, restore.Request{Source: backupEnd, Node: "b"})
+		if advanceRestore(t, w, restorePhase("stop-writes")); lost {
+			w.InjectFault(sim.HostDies, "a")
+		}
+		advanceRestore(t, w, restorePhase("activate"))
+		kept, warning := w.Record.Assignments["c"].Data.KeepOldCopy, w.Record.ActiveOperation(restore.Name).Warning
+		if kept != lost || (warning != "") != lost {
+			t.Errorf("primary lost: %t; node c has KeepOldCopy = %t, and the warning is %q", lost, kept, warning)
+		}
+	}
+}
+
 func TestAClusterWithoutAPrimaryIsRestored(t *testing.T) {
 	w := restoring(t, 1, restore.Request{Source: backupEnd, Node: "b", Hold: true})
 	advanceRestore(t, w, restorePhase("hold"))

@@ -63,7 +63,7 @@ var parameters = map[string]object{
 	"since":               {{"description", "The time of the oldest entry."}, {"schema", object{{"type", "string"}, {"format", "date-time"}}}, {"example", "2026-01-31T03:00:00Z"}},
 	"node":                {{"description", "The node that the request is about; defaults to all nodes."}, {"schema", object{{"type", "string"}}}, {"example", "a"}},
 	"to":                  {{"description", "The node to promote. If it is omitted, ram chooses the best one."}, {"schema", object{{"type", "string"}}}, {"example", "b"}},
-	"site":                {{"description", "The site that is to become active."}, {"schema", object{{"type", "string"}}}, {"example", "west"}},
+	"site":                {{"description", "The site that is to become active. It must be empty if at is given."}, {"schema", object{{"type", "string"}}}, {"example", ""}},
 	"accept_data_loss":    {{"description", "Whether acknowledged writes may be lost."}, {"schema", object{{"type", "boolean"}}}, {"example", false}},
 	"old_primary_stopped": {{"description", "Confirms that PostgreSQL is not running on the old primary."}, {"schema", object{{"type", "boolean"}}}, {"example", false}},
 	"force":               {{"description", "Whether the node given in to may be unfit."}, {"schema", object{{"type", "boolean"}}}, {"example", false}},
