@@ -45,7 +45,7 @@ func TestStalledRecoveryIsReportedAndCanceled(t *testing.T) {
 	blockRecoveryAt(t, c, "a", segment)
 
 	// cancelStalled waits for the warning, and runs the command that it names.
-	cancelStalled := func(work string, flags ...string) {
+	cancelStalled := func(work string) {
 		warning := regexp.MustCompile(work + ` on node a has made no progress for \S+ at LSN 0/\w+, .* run ramctrl (.*)`)
 		var match []string
 		c.Until("status reports that "+work+" has stalled", func() bool {
@@ -53,7 +53,7 @@ func TestStalledRecoveryIsReportedAndCanceled(t *testing.T) {
 			match = warning.FindStringSubmatch(strings.Join(s.Warnings, "\n"))
 			return match != nil
 		})
-		c.CtlOK(append(strings.Fields(match[1]), flags...)...)
+		c.CtlOK(append(strings.Fields(match[1]), "--auto-approve")...)
 		c.Until("the warning is gone", func() bool {
 			s, ok := c.Status()
 			return ok && !strings.Contains(strings.Join(s.Warnings, "\n"), "no progress")
@@ -66,6 +66,6 @@ func TestStalledRecoveryIsReportedAndCanceled(t *testing.T) {
 	})
 	c.Part("a restore", func(t *testing.T) {
 		c.CtlOK("backup", "restore", "--auto-approve", "--detach")
-		cancelStalled("the restore", "--auto-approve")
+		cancelStalled("the restore")
 	})
 }
