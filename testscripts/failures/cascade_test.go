@@ -101,7 +101,12 @@ func TestDelayedStandby(t *testing.T) {
 	})
 	delayed.Parameters = "max_connections = 120"
 	c.Part("neither does a rolling restart", func(t *testing.T) {
-		c.ApplyAndCheckRestarts(delayed.String(), "b", "c", "a")
+		// CheckHealthy does not apply: PostgreSQL reconnects only after it has replayed its local WAL, in an hour.
+		before := c.StartedAt(cluster.ABC...)
+		c.Apply(delayed.String())
+		if order := strings.Join(cluster.Restarted(before, c.StartedAt(cluster.ABC...)), " "); order != "b c a" {
+			t.Errorf("the servers restarted in the order %s, want b c a", order)
+		}
 		checkDelayed(t)
 	})
 	c.Part("without the delay, it catches up across two timelines", func(t *testing.T) {
