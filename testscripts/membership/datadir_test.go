@@ -83,6 +83,8 @@ func TestPreseededStandbyIsUsed(t *testing.T) {
 		c.CtlOK("pause")
 		c.StopPostgres("d")
 		moveAway(t, c, "d")
+		// The comparison needs the WAL since the snapshot's checkpoint, so that must be within the WAL that d's slot keeps.
+		c.Exec("a", "CHECKPOINT")
 		c.Snapshot("a", "d")
 		c.Mark("d")
 		c.Start("d")
