@@ -58,11 +58,14 @@ func TestRaftUsesChangedDetectTimeout(t *testing.T) {
 }
 
 // daemonizingCommand returns a command for a notify block. The command starts a background process in a new session,
-// and that process keeps the command's output open.
+// and that process keeps the command's output open until the test's files are removed.
 func daemonizingCommand(t *testing.T) string {
 	dir := testenv.TempDir(t)
 	program := filepath.Join(dir, "page")
-	if err := testenv.WriteProgram(program, []byte("#!/bin/sh\nsetsid -f sleep 60\n")); err != nil {
+	const script = `#!/bin/sh
+setsid -f sh -c 'while [ -e "$0" ]; do sleep 0.2; done' "$0"
+`
+	if err := testenv.WriteProgram(program, []byte(script)); err != nil {
 		t.Fatal(err)
 	}
 	return program
