@@ -71,7 +71,7 @@ type Instructions struct {
 	PrimarySlots map[string]pg.LSN `json:"primary_slots,omitempty"`
 	// PrimaryLSN is the end of the primary's WAL, or zero when that is not known.
 	PrimaryLSN pg.LSN `json:"primary_lsn,omitempty"`
-	// Retention tells a WAL witness which WAL of the primary of Assignment.Term it must keep.
+	// Retention specifies which WAL of the primary of Assignment.Term a WAL witness must keep.
 	Retention pg.WALRetention `json:"retention,omitzero"`
 	// Revision is the revision of the spec that the leader has.
 	Revision uint64 `json:"revision,omitempty"`
