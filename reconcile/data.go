@@ -35,7 +35,7 @@ func (d *dataPlanner) planData() {
 		d.servers.planExisting(d.primary)
 	}
 	for _, n := range d.nodes {
-		if !n.Witness && n.Name != d.primary.Name && !adopt.Covers(d.rec, d.desired, n, d.obs.Nodes[n.Name].Report.Data) {
+		if n.HasData() && n.Name != d.primary.Name && !adopt.Covers(d.rec, d.desired, n, d.obs.Nodes[n.Name].Report.Data) {
 			d.planStandby(n)
 		}
 	}

@@ -41,7 +41,7 @@ func (d *restartPlanner) enoughStandbysWithout(node string) bool {
 // explainHeldRestarts adds a blocker for each unreachable node that delays restarts.
 func (d *restartPlanner) explainHeldRestarts() {
 	for _, n := range d.nodes {
-		if n.Witness || n.Name == d.primary.Name || d.obs.Nodes[n.Name].Reachable {
+		if !n.HasData() || n.Name == d.primary.Name || d.obs.Nodes[n.Name].Reachable {
 			continue
 		}
 		if waiting := d.restartsHeldBy(n.Name); len(waiting) > 0 {

@@ -17,7 +17,7 @@ func startRejections(before, desired *spec.Cluster, obs state.Observed) []Blocke
 	var rejected []Blocker
 	for _, n := range spec.NodesByID(desired.Nodes) {
 		view := obs.Nodes[n.Name]
-		if n.Witness || !view.Reachable {
+		if !n.HasData() || !view.Reachable {
 			continue
 		}
 		server := view.Report.Server
@@ -48,7 +48,7 @@ func StartDryRuns(desired *spec.Cluster, rec *state.Record, obs state.Observed) 
 		a := rec.Assignments[n.Name]
 		settings := d.settingsFor(n)
 		needed := len(d.settingsNeedingRestart(a.Settings, settings)) > 0 || d.changesStringParameter(n)
-		if !n.Witness && obs.Nodes[n.Name].Running() && needed {
+		if n.HasData() && obs.Nodes[n.Name].Running() && needed {
 			if a.Role() == "" { // it has yet to be adopted
 				a.Node, a.Server = n.Name, state.ServerOf(d.desired, n)
 			}

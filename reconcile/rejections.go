@@ -50,7 +50,7 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 	if primary, inSpec := keepRemovedPrimary(rec, desired).Node(rec.Primary); rec.Primary != "" && !inSpec && !adopt.Pending(rec, desired) {
 		reject(state.CodeSwitchoverRequired, rec.Primary, "node %s is the primary and cannot be removed: "+
 			"make another node the primary first (ramctrl switchover)", rec.Primary)
-	} else if rec.Primary != "" && primary.Witness {
+	} else if rec.Primary != "" && !primary.HasData() {
 		reject(state.CodeSwitchoverRequired, rec.Primary, "node %s is the primary and cannot become a witness", rec.Primary)
 	}
 	if reason := siteRejection(rec, desired); reason != "" {
@@ -77,7 +77,7 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 			reject(state.CodeUnsupportedChange, n.Name, "node %s cannot become a delayed standby, because its copies of "+
 				"the logical slots would retain WAL forever: remove the node, and add it again with the delay", n.Name)
 		}
-		if n.Witness && !was.Witness {
+		if !n.HasData() && was.HasData() {
 			reject(state.CodeUnsupportedChange, n.Name, "node %s holds data and cannot become a witness: "+
 				"remove the node, apply, then add it again", n.Name)
 		}
@@ -202,7 +202,7 @@ func (d *reviewer) hostRejections() (rejected []Blocker) {
 			add(n.Name, "host checks were skipped: "+check.Unchecked, false)
 		}
 		for _, f := range check.Findings {
-			add(n.Name, f.Text, !n.Witness && hasNoData(d.rec, n.Name) || d.changes(f))
+			add(n.Name, f.Text, n.HasData() && hasNoData(d.rec, n.Name) || d.changes(f))
 			if slices.ContainsFunc(d.desired.Objects(), func(o spec.Object) bool { return o.Title == f.Object }) {
 				objectOf[f.Text] = f.Object
 			}

@@ -148,7 +148,7 @@ func (d *restartPlanner) anotherUnhealthy(node string) string {
 	if d.unhealthyNodes == nil {
 		d.unhealthyNodes = []string{}
 		for _, n := range d.nodes {
-			if _, assigned := d.rec.Assignments[n.Name]; assigned && !n.Witness && !d.healthy(n) && !d.firstCloneFails(n) {
+			if _, assigned := d.rec.Assignments[n.Name]; assigned && n.HasData() && !d.healthy(n) && !d.firstCloneFails(n) {
 				d.unhealthyNodes = append(d.unhealthyNodes, n.Name)
 			}
 		}

@@ -223,7 +223,7 @@ func StopReplicationBlocker(rec *state.Record, obs state.Observed, node string) 
 	if node == rec.Primary {
 		return fmt.Sprintf("node %s is the primary, which has no upstream", node)
 	}
-	if n, _ := rec.Spec.Node(node); n.Witness {
+	if n, _ := rec.Spec.Node(node); !n.HasData() {
 		return fmt.Sprintf("node %s is a witness, which has no data", node)
 	}
 	r := rec.Spec.Replication

@@ -20,7 +20,7 @@ func (t Topology) Upstream(n Node, primary, relay string) string {
 // UsesRelay reports whether the node is in a site that receives WAL through a relay. PostgreSQL synchronizes logical
 // slots only to the primary's own standbys, so a cluster with such slots has no relays.
 func (t Topology) UsesRelay(n Node) bool {
-	return !n.Witness && t.Passive(n) && !t.Cluster.SyncsSlots()
+	return n.HasData() && t.Passive(n) && !t.Cluster.SyncsSlots()
 }
 
 // MayRelay reports whether the node may become the relay of its site. A delayed standby may not, because it receives no

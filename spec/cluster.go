@@ -500,9 +500,6 @@ func (c *Cluster) Protects(kind string) bool {
 	return c.Protect == nil || slices.Contains(c.Protect, kind)
 }
 
-// Promotable reports whether the node can become the primary.
-func (n Node) Promotable() bool { return n.HasData() && n.Priority > 0 }
-
 // NodesByID returns a copy of nodes sorted by ID, which is the order used by every plan. Unless the spec sets IDs, this
 // is their order in the file.
 func NodesByID(nodes []Node) []Node {

@@ -92,7 +92,7 @@ func (c *Cluster) repeatsManaged(name, value string, nodes []Node) bool {
 	case "archive_cleanup_command", "archive_library", "external_pid_file", "promote_trigger_file", "recovery_end_command":
 		return value == ""
 	case "port":
-		return !slices.ContainsFunc(nodes, func(n Node) bool { return !n.Witness && !equals(strconv.Itoa(n.Ports.Postgres)) })
+		return !slices.ContainsFunc(nodes, func(n Node) bool { return n.HasData() && !equals(strconv.Itoa(n.Ports.Postgres)) })
 	}
 	return false
 }

@@ -176,7 +176,7 @@ func (c *Cluster) validatePoolerPort(p *problems, name string, number int, hint 
 		}
 	}
 	for _, n := range c.Nodes {
-		if owner := taken[canonicalHost(n.Host)+":"+strconv.Itoa(number)]; owner != "" && !n.Witness {
+		if owner := taken[canonicalHost(n.Host)+":"+strconv.Itoa(number)]; owner != "" && n.HasData() {
 			p.errorf("pooler."+name, "choose another port", "port %d is already %s", number, owner)
 			return
 		}

@@ -77,7 +77,7 @@ func (c *Cluster) validateCustomCertificates(p *problems) {
 	}
 	for _, n := range c.Nodes {
 		for _, name := range []string{certificateParameter, keyParameter} {
-			if found, _ := c.locateParameter(n, name); !n.Witness && found == "" {
+			if found, _ := c.locateParameter(n, name); n.HasData() && found == "" {
 				p.errorf(at, "write "+name+" in the parameters of the postgres block, or of the node, "+
 					"or remove tls_ca_file so that ramd issues the certificates",
 					"node %s has no %s, which is required with tls_ca_file", n.Name, name)

@@ -245,7 +245,7 @@ func (c *Cluster) validateBackupSource(p *problems, at, from string) {
 		p.errorf(at, `write "standby", "primary" or the name of a node`, "there is no node %q to take the backup from", from)
 	case n.Delay != 0:
 		p.errorf(at, `write "standby", "primary" or the name of another node`, "node %q is delayed, so it serves no backups", from)
-	case n.Witness:
+	case !n.HasData():
 		p.errorf(at, `write "standby", "primary" or the name of a node that holds data`,
 			"node %q is a witness and holds no data", from)
 	}
@@ -329,11 +329,11 @@ func (c *Cluster) validateExisting(p *problems, existing *Existing) {
 func (c *Cluster) validateSwitchoverTo(p *problems, name string) {
 	const at = "bootstrap.existing.switchover_to"
 	const detail = "name a standby that can become primary, or remove it: then the primary is restarted in place"
-	isPrimary := func(n Node) bool { return n.Name != name && !n.Witness }
+	isPrimary := func(n Node) bool { return n.Name != name && n.HasData() }
 	switch to, found := c.Node(name); {
 	case !found:
 		p.errorf(at, detail, "there is no node %q", name)
-	case to.Witness:
+	case !to.HasData():
 		p.errorf(at, detail, "node %q is a witness and holds no data", name)
 	case !to.Promotable():
 		p.errorf(at, detail, "node %q has priority 0, so it never becomes the primary", name)

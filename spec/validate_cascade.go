@@ -16,13 +16,13 @@ func (c *Cluster) validateUpstream(p *problems, at string, n Node) {
 	const another = "name another node, or remove upstream to replicate from the primary"
 	upstream, found := c.Node(n.Upstream)
 	switch cycle := c.upstreamCycle(n); {
-	case n.Witness:
+	case !n.HasData():
 		p.errorf(at, "remove it, or remove witness = true", "witness %q runs no PostgreSQL, so it has no upstream", n.Name)
 	case !found:
 		p.errorf(at, another, "there is no node %q to replicate from", n.Upstream)
 	case cycle != nil:
 		p.errorf(at, "remove one of these upstreams", "the upstreams form a cycle: %s", strings.Join(cycle, " -> "))
-	case upstream.Witness:
+	case !upstream.HasData():
 		p.errorf(at, another, "node %q is a witness, so it cannot be an upstream", upstream.Name)
 	case upstream.Delay != 0:
 		p.errorf(at, another, "node %q is delayed, so it would pass on no WAL for %s after each restart or failover",
@@ -69,7 +69,7 @@ func (c *Cluster) warnOfUnusedUpstream(p *problems, at string, n Node) {
 func (c *Cluster) validateDelay(p *problems, at string, n Node) {
 	switch delay := n.Delay.Std(); {
 	case delay == 0:
-	case n.Witness:
+	case !n.HasData():
 		p.errorf(at, "remove it, or remove witness = true", "witness %q runs no PostgreSQL, so it has no delay", n.Name)
 	case delay < time.Second || delay > maxDelay:
 		p.errorf(at, `write a duration such as "1h"`, "delay %s is not between one second and 24 days", n.Delay)

@@ -55,7 +55,7 @@ func (c *Cluster) validateNode(p *problems, at string, n Node) {
 			p.errorf(at+".ports."+port.Name, "write a port from 1 to 65535", "%s port %d is not a TCP port", port.Name, port.Number)
 		}
 	}
-	if n.Witness {
+	if !n.HasData() {
 		validateWitness(p, at, n)
 		return
 	}
@@ -86,7 +86,7 @@ func validateWitness(p *problems, at string, n Node) {
 func (c *Cluster) validateVoters(p *problems, paths []string) {
 	voters := c.Topology().Voters()
 	for i, n := range c.Nodes {
-		if n.Witness && !slices.Contains(c.Topology().InSite(n.Site).Voters(), n.Name) {
+		if !n.StoresWAL() && !c.Topology().InSite(n.Site).Votes(n) {
 			p.warnf(paths[i]+".witness", fmt.Sprintf("move it among the first %d nodes (by id, where ids are written), or remove it", MaxVoters),
 				"witness %q does not vote: only the first %d nodes do", n.Name, MaxVoters)
 		}
@@ -110,7 +110,7 @@ func (c *Cluster) validateVoters(p *problems, paths []string) {
 func (c *Cluster) AdviceForTwoVoters() string {
 	const witness = "add a node on a third host with witness = true: it votes, and needs about 50 MB of memory and no PostgreSQL"
 	switch r := c.Replication; {
-	case slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Witness }):
+	case slices.ContainsFunc(c.Nodes, func(n Node) bool { return !n.HasData() }):
 		return "add a node that holds data, on a third host"
 	case r.Mode == ModeAsync || r.OnStandbyLoss == OnStandbyLossDegrade:
 		return witness + ". Then writes continue when one host is lost"
@@ -184,7 +184,7 @@ func (c claims) claimAddresses(p *problems, at string, n Node) {
 }
 
 func (c claims) claimDataDir(p *problems, at string, n Node) {
-	if n.DataDir == "" || n.Witness {
+	if n.DataDir == "" || !n.HasData() {
 		return
 	}
 	location := canonicalHost(n.Host) + ":" + path.Clean(n.DataDir)

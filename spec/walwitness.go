@@ -13,15 +13,6 @@ const (
 	minWALLimit     = 64 * pg.MB
 )
 
-// HasData reports whether the node has a data directory and runs PostgreSQL.
-func (n Node) HasData() bool { return !n.Witness }
-
-// StoresWAL reports whether the node receives WAL, and so needs a replication slot and access to the primary.
-func (n Node) StoresWAL() bool { return n.HasData() || n.WAL }
-
-// IsWALWitness reports whether the node stores WAL without having data.
-func (n Node) IsWALWitness() bool { return n.Witness && n.WAL }
-
 // MaxStoredWAL returns WALLimit or its default.
 func (n Node) MaxStoredWAL() pg.Bytes { return cmp.Or(n.WALLimit, defaultWALLimit) }
 

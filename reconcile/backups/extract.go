@@ -22,7 +22,7 @@ func PlaceExtraction(rec *state.Record, obs state.Observed, size pg.Bytes, node 
 		}
 	}
 	v := obs.Nodes[node]
-	if n, known := rec.Spec.Node(node); !known || n.Witness || !v.Reachable {
+	if n, known := rec.Spec.Node(node); !known || !n.HasData() || !v.Reachable {
 		return "", 0, fmt.Errorf("node %q holds no data, or its ramd is unreachable: choose another node", node)
 	}
 	limit = cmp.Or(limit, v.Report.FreeSpace/2)

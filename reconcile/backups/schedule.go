@@ -254,7 +254,7 @@ func SourceNode(rec *state.Record, obs state.Observed, from string) (node, note 
 		}
 		return rec.Primary, note, nil
 	}
-	if n, known := rec.Spec.Node(from); !known || n.Witness {
+	if n, known := rec.Spec.Node(from); !known || !n.HasData() {
 		return "", "", fmt.Errorf("there is no node %q that holds data", from)
 	}
 	if rec.Assignments[from].Delay != 0 {
@@ -275,7 +275,7 @@ func freshestStandby(rec *state.Record, obs state.Observed) string {
 	primary := obs.Nodes[rec.Primary].Report.Server
 	for _, n := range rec.Spec.SiteNodes(rec.ActiveSite) {
 		v := obs.Nodes[n.Name]
-		if n.Witness || n.Delay != 0 || n.Name == rec.Primary || !v.StreamingFrom(rec.Assignments[n.Name].Upstream()) {
+		if !n.HasData() || n.Delay != 0 || n.Name == rec.Primary || !v.StreamingFrom(rec.Assignments[n.Name].Upstream()) {
 			continue
 		}
 		if l := state.ReplayLag(n.Name, v.Report.Server, primary); best == "" || l < behind {
@@ -300,7 +300,7 @@ func verifyNodeExcept(rec *state.Record, obs state.Observed, b state.CatalogBack
 	var list []candidate
 	for _, n := range rec.Spec.SiteNodes(rec.ActiveSite) {
 		v := obs.Nodes[n.Name]
-		if n.Witness || !v.Reachable || v.Report.FreeSpace < neededSpace(b.Size) {
+		if !n.HasData() || !v.Reachable || v.Report.FreeSpace < neededSpace(b.Size) {
 			continue
 		}
 		c := candidate{n.Name, 0, v.Report.FreeSpace}

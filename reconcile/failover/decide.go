@@ -257,7 +257,7 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 // dataNodes returns the nodes that hold data: first the nodes of the spec, sorted by ID, then the standbys that are
 // being removed, sorted by name. Commits may have waited for the latter, so their promises count too.
 func dataNodes(rec *state.Record) []spec.Node {
-	nodes := slices.DeleteFunc(spec.NodesByID(rec.Spec.Nodes), func(n spec.Node) bool { return n.Witness })
+	nodes := slices.DeleteFunc(spec.NodesByID(rec.Spec.Nodes), func(n spec.Node) bool { return !n.HasData() })
 	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
 		if _, inSpec := rec.Spec.Node(name); !inSpec && rec.Assignments[name].Role() == state.RoleStandby {
 			nodes = append(nodes, spec.Node{Name: name})

@@ -47,7 +47,7 @@ func (c *chooser) candidateReason(n state.Candidate) string {
 		return "it is a previous primary and must be rewound first"
 	case isBystander(n):
 		return "it is in a passive site, and was not requested"
-	case n.Priority == 0:
+	case !n.Promotable():
 		return n.WhyNeverChosen() + ", so it is never promoted"
 	case n.Replay == state.ReplayStuckAgain:
 		return n.WhyNeverChosen()

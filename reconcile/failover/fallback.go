@@ -29,7 +29,7 @@ func (c *chooser) restartOldOrRequireLoss(problem string) {
 func (c *chooser) restartOldOrPromotePrevious(problem string) {
 	previous, old := c.intactPreviousPrimary(), c.in.OldPrimary.Node
 	stuck := slices.IndexFunc(c.promised, func(n state.Candidate) bool {
-		return n.Priority > 0 && n.Replay == state.ReplayStuckAgain
+		return n.Promotable() && n.Replay == state.ReplayStuckAgain
 	})
 	switch {
 	case c.canRestartOldPrimary():
@@ -59,7 +59,7 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 // writes made elsewhere since.
 func (c *chooser) targetIsManuallyPromoted() bool {
 	n, _ := c.promiseOf(c.in.Target)
-	return c.in.AcceptLoss && c.in.Kind == state.KindFailover && n.ManualPromotion && n.IntactOldPrimary && n.Priority > 0
+	return c.in.AcceptLoss && c.in.Kind == state.KindFailover && n.ManualPromotion && n.IntactOldPrimary && n.Promotable()
 }
 
 // chooseManuallyPromoted lets a manually promoted node take part in the failover with its own history, once the old
@@ -83,7 +83,7 @@ func (c *chooser) intactPreviousPrimary() string {
 	var latest state.Candidate
 	for _, n := range c.promised {
 		switch {
-		case !n.IntactOldPrimary || n.Priority == 0:
+		case !n.IntactOldPrimary || !n.Promotable():
 		case n.Node == c.in.Target:
 			return n.Node
 		case latest.Node == "" || n.Timeline > latest.Timeline:

@@ -245,12 +245,12 @@ func (p *previewer) invalidTarget() string {
 	case p.target == p.Primary:
 		return fmt.Sprintf("node %s was the primary until now, and is restarted automatically if no standby can be "+
 			"promoted: name another node", p.target)
-	case n.Witness:
+	case !n.HasData():
 		return fmt.Sprintf("node %s is a witness and holds no data: name one of %s", p.target, strings.Join(p.possibleTargets(), ", "))
 	case n.Delay != 0:
 		return fmt.Sprintf("node %s is a delayed standby, so it is never promoted: remove its delay from the spec, "+
 			"which makes it replay all WAL, or name another node", p.target)
-	case n.Priority == 0:
+	case !n.Promotable():
 		return fmt.Sprintf("the priority of node %s is 0, so it is never promoted: raise it in the spec, or name another node", p.target)
 	case p.rec.Passive(p.target) && p.Site == "":
 		return fmt.Sprintf("node %s is in the passive site %s: to make that site active, add --site %[2]s", p.target, n.Site)

@@ -27,7 +27,7 @@ func mayHaveConfirmed(rec *state.Record, node string) bool {
 }
 
 // isBystander reports whether a node is in a passive site and not eligible. No failover waits for it.
-func isBystander(n state.Candidate) bool { return n.Passive && n.Priority == 0 }
+func isBystander(n state.Candidate) bool { return n.Passive && !n.Promotable() }
 
 // TargetIn returns the node to request for a failover or switchover to a site, or an empty string if the site has no
 // promotable node. Among those that could be promoted now, a failover prefers the one with the most WAL.

@@ -105,7 +105,7 @@ func (p *previewer) takeoverBlocker(n spec.Node) string {
 }
 
 func (p *previewer) predictTakeover() {
-	nodes := slices.DeleteFunc(p.rec.Spec.SiteNodes(p.Site), func(n spec.Node) bool { return n.Witness })
+	nodes := slices.DeleteFunc(p.rec.Spec.SiteNodes(p.Site), func(n spec.Node) bool { return !n.HasData() })
 	eligible := slices.DeleteFunc(slices.Clone(nodes), func(n spec.Node) bool { return p.takeoverBlocker(n) != "" })
 	position := func(node string) state.Position { return positionOf(p.obs.Nodes[node].Report) }
 	if len(eligible) == 0 {

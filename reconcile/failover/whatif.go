@@ -127,7 +127,7 @@ func (s scenario) without(lost []string) LossOutcome {
 		loss = LosesNothing
 	}
 	switch {
-	case !s.remains(func(n spec.Node) bool { return !n.Witness }):
+	case !s.remains(spec.Node.HasData):
 		return LossOutcome{TakeoverImpossible, CommitsStop, LosesAll}
 	case !s.remains(spec.Node.Promotable):
 		return LossOutcome{TakeoverImpossible, CommitsStop, loss}

@@ -111,7 +111,7 @@ func BetterLeader(rec *state.Record, obs state.Observed) string {
 	return slices.MinFunc(better, func(a, b spec.Node) int {
 		return cmp.Or(
 			highestFirst(rankAsLeader(rec, a.Name), rankAsLeader(rec, b.Name)),
-			trueFirst(a.Witness, b.Witness), // no primary will ever run on its host
+			trueFirst(!a.HasData(), !b.HasData()), // no primary will ever run on its host
 			cmp.Compare(a.Name, b.Name),
 		)
 	}).Name

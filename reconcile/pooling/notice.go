@@ -83,7 +83,7 @@ func connectionLimitWarning(c *spec.Cluster) string {
 		return ""
 	}
 	for _, n := range c.Nodes {
-		if !n.Witness {
+		if n.HasData() {
 			pools++
 		}
 	}

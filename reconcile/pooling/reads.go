@@ -37,7 +37,7 @@ func NewReaders(c *spec.Cluster, node string) Readers {
 	}
 	slices.SortStableFunc(order, func(a, b spec.Node) int { return cmp.Compare(distance(a), distance(b)) })
 	for _, n := range order {
-		if !n.Witness && n.Tags["noloadbalance"] != "true" && !delayed(c, n) {
+		if n.HasData() && n.Tags["noloadbalance"] != "true" && !delayed(c, n) {
 			r.Standbys = append(r.Standbys, n.Name)
 		}
 	}

@@ -22,9 +22,9 @@ func (w *World) changeUpstream(o *host) {
 		return
 	}
 	next := copySpec(h.appliedRecord().Spec)
-	i := slices.IndexFunc(next.Nodes, func(n spec.Node) bool { return n.Name == o.name && !n.Witness })
+	i := slices.IndexFunc(next.Nodes, func(n spec.Node) bool { return n.Name == o.name && n.HasData() })
 	upstream := &next.Nodes[w.random.IntN(len(next.Nodes))]
-	if i < 0 || upstream.Witness || upstream.Delay != 0 || upstream.Site != next.Nodes[i].Site {
+	if i < 0 || !upstream.HasData() || upstream.Delay != 0 || upstream.Site != next.Nodes[i].Site {
 		return
 	}
 	next.Nodes[i].Upstream = upstream.Name

@@ -104,7 +104,7 @@ func (g *Generator) hba(c *spec.Cluster) {
 
 func (g *Generator) nodeParameter(n *spec.Node, keep string) {
 	switch {
-	case n.Witness:
+	case !n.HasData():
 	case g.random.IntN(3) == 0 && n.Name != keep:
 		n.Priority = 50 * g.random.IntN(3)
 	default:

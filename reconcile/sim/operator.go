@@ -18,7 +18,7 @@ func (w *World) runOperator(*host) {
 		return
 	}
 	rec := h.appliedRecord()
-	data := slices.DeleteFunc(slices.Clone(rec.Spec.Nodes), func(n spec.Node) bool { return n.Witness })
+	data := slices.DeleteFunc(slices.Clone(rec.Spec.Nodes), func(n spec.Node) bool { return !n.HasData() })
 	target := ""
 	if w.chance(50) {
 		target = data[w.random.IntN(len(data))].Name
@@ -92,7 +92,7 @@ func (w *World) changeReplication(h *host) {
 	r := &next.Replication
 	for i := range next.Nodes {
 		n := &next.Nodes[i]
-		if !n.Witness && n.Name != rec.Primary && rec.Failover == nil && w.chance(20) {
+		if n.HasData() && n.Name != rec.Primary && rec.Failover == nil && w.chance(20) {
 			if n.Priority = 50 * w.random.IntN(3); w.dataLost { // it may have the only complete data
 				n.Priority += 50
 			}

@@ -223,7 +223,7 @@ func (w *World) converged() bool {
 	}
 	for _, n := range rec.Spec.Nodes {
 		h := w.byName[n.Name]
-		if n.Witness || h == p {
+		if !n.HasData() || h == p {
 			continue
 		}
 		if h.server == nil || h.server.receiver == nil || h.server.receiver.from.name != rec.SenderOf(n.Name) {

@@ -73,7 +73,7 @@ func (s *walStore) has(a ack) bool {
 
 // runWALStore advances the receiver of a witness. The loops of real ramds have none.
 func (w *World) runWALStore(h *host) {
-	if !h.node.Witness || !h.responsive() {
+	if h.node.HasData() || !h.responsive() {
 		return
 	}
 	s, a := &h.ramd.wal, h.ramd.assignment
@@ -242,7 +242,7 @@ func (h *host) reportWALStore(r *state.Report) {
 // checkCopies checks that a write which a WAL witness has confirmed is flushed on as many other hosts as commits wait
 // for.
 func (w *World) checkCopies(primary *host, x *sender, upTo int) {
-	byWitness := func(o *sender) bool { return o.flush >= upTo && w.byName[o.standby].node.Witness }
+	byWitness := func(o *sender) bool { return o.flush >= upTo && !w.byName[o.standby].node.HasData() }
 	i := slices.IndexFunc(primary.server.senders, byWitness)
 	if i < 0 || w.dataLost || primary.name != w.Record.Primary {
 		return

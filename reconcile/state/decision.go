@@ -178,9 +178,12 @@ const (
 	ReplayStuckAgain ReplayState = "stuck_again"
 )
 
+// Promotable reports whether this failover may promote the node, regardless of the state of its data.
+func (n Candidate) Promotable() bool { return n.Priority > 0 }
+
 // CanBeChosen reports whether the node may become the primary at all.
 func (n Candidate) CanBeChosen() bool {
-	return n.Priority > 0 && !n.NeedsRewind && n.Replay != ReplayStuckAgain
+	return n.Promotable() && !n.NeedsRewind && n.Replay != ReplayStuckAgain
 }
 
 // Damaged reports whether the node cannot replay all WAL that it has received.
@@ -193,7 +196,7 @@ func (n Candidate) WhyNeverChosen() string {
 		return "it is a witness"
 	case n.Removed:
 		return "it is no longer in the spec"
-	case n.Priority > 0:
+	case n.Promotable():
 		return "its WAL replay is stuck even after a restart (see its server log)"
 	case n.Passive:
 		return "it is in a passive site"

@@ -457,7 +457,7 @@ func (r *Record) requestAction(at time.Time, by string, cmd RequestAction) error
 				"ramctrl switchover first", node)
 		}
 		if r.Spec != nil {
-			if n, inSpec := r.Spec.Node(node); !inSpec || n.Witness {
+			if n, inSpec := r.Spec.Node(node); !inSpec || !n.HasData() {
 				return fmt.Errorf("node %s holds no data", node)
 			}
 		}

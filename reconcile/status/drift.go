@@ -70,7 +70,7 @@ func UncomparedNodes(rec *state.Record, obs state.Observed) (list []string) {
 	}
 	for _, n := range rec.Spec.Nodes {
 		switch v := obs.Nodes[n.Name]; {
-		case n.Witness:
+		case !n.HasData():
 		case !v.Reachable:
 			list = append(list, "the configuration of node "+n.Name+": its ramd is unreachable")
 		case !v.Running():
@@ -110,7 +110,7 @@ func AcceptDrift(c *spec.Cluster, drift []NodeDrift) (accepted *spec.Cluster, no
 			reason = "its value is sensitive"
 		case isParameter && !managed && x.Where == pg.AllRolesScope: // only the primary reports it
 			for _, n := range c.Nodes {
-				if !n.Witness {
+				if n.HasData() {
 					parameters[name] = with(parameters[name], n.Name, x.Have)
 				}
 			}
@@ -163,7 +163,7 @@ func acceptLine(lines *[]string, x state.Drift) bool {
 
 func acceptParameter(c *spec.Cluster, name string, byNode map[string]string) {
 	values := slices.Compact(slices.Sorted(maps.Values(byNode)))
-	everywhere := !slices.ContainsFunc(c.Nodes, func(n spec.Node) bool { return !n.Witness && byNode[n.Name] == "" })
+	everywhere := !slices.ContainsFunc(c.Nodes, func(n spec.Node) bool { return n.HasData() && byNode[n.Name] == "" })
 	shared := len(values) == 1 && (everywhere || spec.SameOnAllNodes(name))
 	if shared {
 		c.Postgres.Parameters = with(c.Postgres.Parameters, name, values[0])

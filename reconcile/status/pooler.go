@@ -56,7 +56,7 @@ func (s Status) PoolersMissing(c *spec.Cluster) (reasons []string, starting bool
 		}
 	}
 	for _, n := range s.Nodes {
-		if wanted, ok := c.Node(n.Name); ok && !wanted.Witness && n.State != NodeUnreachable {
+		if wanted, ok := c.Node(n.Name); ok && wanted.HasData() && n.State != NodeUnreachable {
 			check(n.Name, c.Pooler.Port, n.Pooler)
 			check(n.Name, c.Pooler.ReadPort, n.ReadPooler)
 		}

@@ -266,7 +266,7 @@ func nodeStatus(n spec.Node, rec *state.Record, obs state.Observed, raft RaftSta
 		s.Reason = "not a member yet: run ramd start --node " + n.Name + " on its host"
 		return s
 	}
-	if n.Witness {
+	if !n.HasData() {
 		s.Role = state.RoleWitness
 		s.Healthy = view.Reachable
 		s.Reason = reasonOf(view, raft)

@@ -142,7 +142,7 @@ func (r *recovery) witness() bool {
 		return false
 	}
 	n, ok := r.record.Spec.Node(r.oldGroup.Self.Name)
-	return ok && n.Witness
+	return ok && !n.HasData()
 }
 
 func (r *recovery) dangers() []string {

@@ -95,7 +95,7 @@ func Existing(rec *state.Record, desired *spec.Cluster) *state.Adoption {
 
 // Covers reports whether a node has a server that the pending adoption restarts in place.
 func Covers(rec *state.Record, desired *spec.Cluster, n spec.Node, data pg.DataDirectory) bool {
-	return Pending(rec, desired) && !n.Witness && data.State == pg.DirCluster &&
+	return Pending(rec, desired) && n.HasData() && data.State == pg.DirCluster &&
 		data.SystemID == state.ExistingData(desired).SystemID
 }
 
@@ -123,7 +123,7 @@ func OtherPrimary(rec *state.Record, obs state.Observed, node string) (other str
 	existing := state.ExistingData(rec.Spec)
 	for _, n := range rec.Spec.Nodes {
 		switch view := obs.Nodes[n.Name]; {
-		case n.Name == node || n.Witness:
+		case n.Name == node || !n.HasData():
 		case isPrimaryOf(existing, view.Report.Data):
 			return n.Name, true
 		case !view.Reachable && !obs.Nodes[node].Running():

@@ -289,7 +289,7 @@ func (p *planner) standbysLeft() (n int) {
 
 // unreported returns a node with data that has not reported to this leader, or an empty string.
 func (p *planner) unreported() string {
-	i := slices.IndexFunc(p.nodes, func(n spec.Node) bool { return !n.Witness && !p.Observed.Nodes[n.Name].Reported })
+	i := slices.IndexFunc(p.nodes, func(n spec.Node) bool { return n.HasData() && !p.Observed.Nodes[n.Name].Reported })
 	if i < 0 {
 		return ""
 	}
@@ -346,7 +346,7 @@ func (p *planner) warnOfOtherStandbys() {
 	for _, n := range p.nodes {
 		found := p.Observed.HostChecks[n.Name].Existing
 		switch {
-		case n.Witness, n.Name == p.Primary.Name, p.Observed.Nodes[n.Name].Report.Data.State == pg.DirAbsent:
+		case !n.HasData(), n.Name == p.Primary.Name, p.Observed.Nodes[n.Name].Report.Data.State == pg.DirAbsent:
 		case found != nil && found.Application != "":
 			standbys = append(standbys, found.Application)
 		default:

@@ -264,7 +264,7 @@ func (p *planner) awaited() string {
 	for _, n := range spec.NodesByID(p.Spec.Nodes) {
 		a, view := rec.Assignments[n.Name], p.Observed.Nodes[n.Name]
 		switch {
-		case n.Witness:
+		case !n.HasData():
 		case a.StopReceiver:
 			return fmt.Sprintf("replication to node %s to be started again", n.Name)
 		case !p.Serves(n.Name) || !view.HasApplied(a) || view.Report.Problem != nil || a.Data.CatchingUp() ||

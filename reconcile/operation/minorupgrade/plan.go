@@ -38,7 +38,7 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 	installed := map[string][]string{} // nodes by release
 	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
 		view, assigned := obs.Nodes[n.Name], rec.Assignments[n.Name]
-		if n.Witness || assigned.Role() == "" || rec.OnOldVersion(n.Name) {
+		if !n.HasData() || assigned.Role() == "" || rec.OnOldVersion(n.Name) {
 			continue
 		}
 		p.InPlace = p.InPlace && n.Name == rec.Primary

@@ -79,7 +79,7 @@ func sharedSocket(c *spec.Cluster) (a, b string, found bool) {
 	}
 	owners := map[string]string{}
 	for _, n := range c.Nodes {
-		if address, err := netip.ParseAddr(n.Host); n.Witness || err != nil || !address.IsLoopback() {
+		if address, err := netip.ParseAddr(n.Host); !n.HasData() || err != nil || !address.IsLoopback() {
 			continue
 		}
 		socket := fmt.Sprint(n.Ports.Postgres, " ", c.Parameter(n, pgconf.SocketDirsSetting))

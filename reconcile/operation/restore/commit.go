@@ -208,7 +208,7 @@ func (p *planner) awaitPrimary() {
 }
 
 func (p *planner) awaitStandbys() {
-	lags := func(n spec.Node) bool { return !n.Witness && !p.Serves(n.Name) }
+	lags := func(n spec.Node) bool { return n.HasData() && !p.Serves(n.Name) }
 	if !p.Busy && !slices.ContainsFunc(p.Record.Spec.Nodes, lags) {
 		p.Update(p.Finish(state.OutcomeDone, ""))
 	}

@@ -131,7 +131,7 @@ func stagingID(rec *state.Record, op uint64, p Params, node string) state.Stagin
 
 func hasData(rec *state.Record, node string) bool {
 	n, inSpec := rec.Spec.Node(node)
-	return inSpec && !n.Witness && rec.Assignments[node].HoldsData()
+	return inSpec && n.HasData() && rec.Assignments[node].HoldsData()
 }
 
 // MayDiscard reports whether the copy that a node has staged for an operation will never be used. The result holds

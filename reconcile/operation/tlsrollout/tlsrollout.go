@@ -45,7 +45,7 @@ func nodesOf(desired *spec.Cluster, rec *state.Record, obs state.Observed) (node
 	caFile := CAFile(desired)
 	for _, n := range spec.NodesByID(desired.Nodes) {
 		view, a := obs.Nodes[n.Name], rec.Assignments[n.Name]
-		if !n.Witness {
+		if n.HasData() {
 			nodes = append(nodes, node{
 				Name: n.Name, Assigned: a.TLS, HasAssignment: a.HoldsData(), OtherCA: a.TLSCAFile != caFile,
 				Applied: view.HasApplied(a), Problem: view.Report.TLSProblem, Verified: view.Report.TLSVerified,

@@ -131,7 +131,7 @@ func (a app) serverCAFile(resp api.SpecResponse) string {
 }
 
 func dataNodes(c *spec.Cluster) []spec.Node {
-	return slices.DeleteFunc(slices.Clone(c.Nodes), func(n spec.Node) bool { return n.Witness })
+	return slices.DeleteFunc(slices.Clone(c.Nodes), func(n spec.Node) bool { return !n.HasData() })
 }
 
 // connectTimeout is how many seconds a client waits for one host before trying the next. libpq's minimum is 2.

@@ -86,7 +86,7 @@ func psqlConninfo(c *spec.Cluster, f psqlFlags, caFile string) (pg.Conninfo, err
 	nodes := dataNodes(c)
 	if f.node != "" {
 		n, ok := c.Node(f.node)
-		if !ok || n.Witness {
+		if !ok || !n.HasData() {
 			return nil, cli.Usagef("there is no data node %q: see ramctrl nodes", f.node)
 		}
 		nodes = []spec.Node{n}

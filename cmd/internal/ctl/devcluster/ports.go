@@ -19,7 +19,7 @@ import (
 // holds it.
 func (p *clusterDir) checkPorts(n spec.Node) error {
 	// A server left running by the node's previous ramd is not a conflict.
-	skipPostgres := n.Witness || guard.Postmaster(filepath.Join(p.data(n.Name), "postgres")) != 0
+	skipPostgres := !n.HasData() || guard.Postmaster(filepath.Join(p.data(n.Name), "postgres")) != 0
 	var taken []error
 	for _, port := range n.Ports.Named() {
 		if port.Name != "postgres" || !skipPostgres {

@@ -65,7 +65,7 @@ func checkRunnable(c *spec.Cluster, dir string) error {
 // checkPostgres verifies that the PostgreSQL binaries and system user exist. Otherwise only the first apply would
 // detect that they are missing.
 func checkPostgres(c *spec.Cluster, dir string) error {
-	i := slices.IndexFunc(c.Nodes, func(n spec.Node) bool { return !n.Witness })
+	i := slices.IndexFunc(c.Nodes, spec.Node.HasData)
 	n := c.Nodes[i] // a valid spec has a data node, and all use the same binaries and user
 	state := filepath.Join(dir, n.Name)
 	inst, err := instance.Open(instance.Config{

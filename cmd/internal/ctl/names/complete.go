@@ -112,7 +112,7 @@ func BackupBlocks(c *spec.Cluster) []string {
 func DataNodes(c *spec.Cluster) []string {
 	var names []string
 	for _, n := range c.Nodes {
-		if !n.Witness {
+		if n.HasData() {
 			names = append(names, n.Name)
 		}
 	}

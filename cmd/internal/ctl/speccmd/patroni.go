@@ -37,7 +37,7 @@ func (a app) showPatroniHandover(ctx context.Context, client *api.Client, c *spe
 // isStillManaged reports whether ram still manages the node's server.
 func isStillManaged(c *spec.Cluster, n api.NodeInfo) bool {
 	node, _ := c.Node(n.Name)
-	return !node.Witness && !strings.HasSuffix(n.Report.ReleasedTo, ".yml")
+	return node.HasData() && !strings.HasSuffix(n.Report.ReleasedTo, ".yml")
 }
 
 // releasedPrimary returns the node whose server is the primary now. That may not be the primary at the time of the
@@ -72,7 +72,7 @@ func patroniHandover(c *spec.Cluster, nodes []api.NodeInfo, primary string) stri
 		start := on(n.Name, stop+" && systemctl unmask patroni && systemctl enable --now patroni")
 		node, _ := c.Node(n.Name)
 		switch {
-		case node.Witness:
+		case !node.HasData():
 			starts = append(starts, on(n.Name, stop))
 			continue
 		case isStillManaged(c, n):

@@ -100,7 +100,7 @@ func (ch *ClientHolder) PrepareCrash(ctx context.Context, inst *instance.Instanc
 func hasOneServer(c *spec.Cluster) bool {
 	servers := 0
 	for _, n := range c.Nodes {
-		if !n.Witness {
+		if n.HasData() {
 			servers++
 		}
 	}

@@ -56,7 +56,7 @@ func New(env local.Environment, c Config) *Checker {
 // data directory, the port, the files that the spec names, and access to the repositories. It makes no lasting changes.
 func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostCheck {
 	n, known := c.Node(ck.env.Node)
-	if !known || n.Witness {
+	if !known || !n.HasData() {
 		return state.HostCheck{}
 	}
 	repositories, keys := make([][]state.HostFinding, len(c.Repositories)), make([][]string, len(c.Repositories))

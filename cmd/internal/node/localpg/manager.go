@@ -180,7 +180,7 @@ func (c Config) server() state.Server {
 	}
 	// The applied spec may have been corrected since ramd was started.
 	if applied := rec.Spec; applied != nil {
-		if n, ok := applied.Node(c.Node.Name); ok && !n.Witness {
+		if n, ok := applied.Node(c.Node.Name); ok && n.HasData() {
 			server, running := state.ServerOf(applied, n), rec.System()
 			server.Version, server.BinDir = running.Version, running.BinDir
 			return server

@@ -68,10 +68,10 @@ func (o Options) contradiction(s Start) error {
 	if cluster, err := raftstore.ClusterOf(filepath.Join(dir, "raft")); err == nil && cluster != s.Spec.Name {
 		return fmt.Errorf("it is the spec of cluster %q, and this node belongs to cluster %q", s.Spec.Name, cluster)
 	}
-	if !s.Node.Witness {
+	if s.Node.HasData() {
 		return nil
 	}
-	if applied, _, err := o.readRecord(); err == nil && !applied.Node.Witness {
+	if applied, _, err := o.readRecord(); err == nil && applied.Node.HasData() {
 		return fmt.Errorf("it makes node %s a witness, and the node holds data", s.Node.Name)
 	}
 	return nil

@@ -25,7 +25,7 @@ const consoleTimeout = 30 * time.Second
 func (d *Daemon) serveConsole(ctx context.Context) error {
 	log := d.logs.Component(logs.Console)
 	postgres, err := sysuser.LookUp(d.start.Spec.Postgres.User)
-	if err != nil && !d.start.Node.Witness {
+	if err != nil && d.start.Node.HasData() {
 		log.Warn().Err(err).Msg("only ramd's own user can use the SQL console")
 	}
 	listener, err := console.Listen(d.dataDir, postgres)

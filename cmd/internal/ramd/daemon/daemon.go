@@ -80,7 +80,7 @@ func Run(ctx context.Context, opts Options, output *logs.Log) (err error) {
 	if err != nil {
 		return err
 	}
-	if !s.Node.Witness {
+	if s.Node.HasData() {
 		if err := instance.CheckStateDir(dataDir, s.Node.Ports.Postgres); err != nil {
 			return err
 		}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
@@ -25,7 +24,7 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 		check.Findings = append(check.Findings, m.checkHook(c)...)
 		check.PgBouncer = pooler.CheckHost(ctx, c)
 	}
-	if !slices.Contains(c.Topology().Voters(), m.start.Node.Name) {
+	if !c.Topology().Votes(m.start.Node) {
 		return check, nil // a non-voter never leads, so it needs neither Git nor receivers
 	}
 	if c.Source != nil {

@@ -172,7 +172,7 @@ func (b localBackend) localState() httpapi.LocalState {
 	if rec.Unfit.Has(h.Node) { // its queries could fail or return wrong results
 		h.Tags = map[string]string{"noloadbalance": "true"}
 	}
-	if m.start.Node.Witness {
+	if !m.start.Node.HasData() {
 		h.Role = state.RoleWitness
 		return h
 	}

@@ -214,7 +214,7 @@ func (m *membership) openAgent(host hostfile.Host) {
 		},
 		Logger: m.logs.Component(logs.Agent),
 	}
-	if m.start.Node.Witness {
+	if !m.start.Node.HasData() {
 		m.witness = witness.New(witness.Config{
 			DataDir: m.dataDir, Record: m.store.Record, Resolver: m.resolver, ReportNow: func() { m.agent.ReportNow() },
 			Logger: cfg.Logger,

@@ -131,7 +131,7 @@ func (p poolers) setHold(ctx context.Context, rec *state.Record, hold bool) (ope
 	var nodes []string
 	views := p.leader.Observed().Nodes
 	for node := range rec.Members {
-		if n, ok := rec.Spec.Node(node); ok && !n.Witness && (!hold || views[node].Reachable) {
+		if n, ok := rec.Spec.Node(node); ok && n.HasData() && (!hold || views[node].Reachable) {
 			nodes = append(nodes, node)
 		}
 	}

@@ -130,7 +130,7 @@ func (s *JobService) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest
 			return api.OperationResponse{}, conflict(err)
 		}
 	}
-	if n, known := rec.Spec.Node(job.Node); !known || n.Witness || !obs.Nodes[job.Node].Reachable {
+	if n, known := rec.Spec.Node(job.Node); !known || !n.HasData() || !obs.Nodes[job.Node].Reachable {
 		return api.OperationResponse{}, api.Conflictf(state.CodeNodeUnreachable,
 			"node %q holds no data, or its ramd is unreachable: choose another node", job.Node)
 	}

@@ -248,7 +248,7 @@ func nodesFor(rec *state.Record, action state.Trigger, names []string) ([]string
 	}
 	if len(names) == 0 {
 		for _, n := range rec.Spec.Nodes {
-			if !n.Witness {
+			if n.HasData() {
 				names = append(names, n.Name)
 			}
 		}
@@ -263,7 +263,7 @@ func nodesFor(rec *state.Record, action state.Trigger, names []string) ([]string
 				known = append(known, n.Name)
 			}
 			return nil, api.Errorf(http.StatusNotFound, "the spec has no node %q; it has %s", name, strings.Join(known, ", "))
-		case n.Witness:
+		case !n.HasData():
 			return nil, api.Errorf(http.StatusConflict, "node %s is a witness and has no PostgreSQL", name)
 		case action == state.TriggerReinit && name == rec.Primary:
 			return nil, api.Conflictf(state.CodeSwitchoverRequired,

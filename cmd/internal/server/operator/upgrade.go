@@ -52,7 +52,7 @@ func (s *UpgradeService) RehearseUpgrade(
 		view := obs.Nodes[n.Name]
 		check := view.Report.UpgradeCheck
 		switch {
-		case n.Witness:
+		case !n.HasData():
 			continue
 		case !view.Reachable:
 			check = &state.UpgradeCheck{Problems: []string{"its ramd is unreachable: start it, or remove the node"}}

@@ -189,7 +189,7 @@ func tagsOf(n spec.Node) map[string]any {
 			tags[name] = value
 		}
 	}
-	if !n.Witness && n.Name != "" && n.Priority == 0 {
+	if n.HasData() && n.Name != "" && !n.Promotable() {
 		tags["nofailover"] = true
 	}
 	return tags
