@@ -61,15 +61,7 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 	case nodeplan.ActWrite:
 		h.disk.files = pgconf.FilesFor(a, h.configValues())
 	case nodeplan.ActStart:
-		h.guard = &guard{}
-		if a.Role() == state.RolePrimary {
-			h.usedStartPermit, h.guard.lease = a.Serial, r.lease
-		}
-		// A starting server reads and flushes all WAL in its directory, including WAL that a killed walreceiver had
-		// written but not flushed.
-		h.disk.flushed = len(h.disk.wal)
-		h.upgrade.Started = h.upgrade.Progress == state.UpgradeConverted
-		h.startServer(a)
+		h.executeStart(a)
 	case nodeplan.ActStopForUpgrade:
 		h.stopForUpgrade(a.Upgrade())
 	case nodeplan.ActRevertUpgrade, nodeplan.ActSetAside, nodeplan.ActCleanUpUpgrade:
@@ -99,26 +91,9 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 	case nodeplan.ActReplay:
 		s.paused = false
 	case nodeplan.ActDetach:
-		s.paused = s.paused && !a.FinishesReplay()
-		if lsn(h.disk.flushed) <= a.Duty.Replay.CatchUpTo && s.receiver != nil && (!w.chance(2) || w.alwaysCatchesUp) {
-			return // it has yet to receive the last WAL record
-		}
-		if s.stuckSince != 0 && s.receiver == nil && !r.stuckRestart.Detaches(a) {
-			return // nothing proves that the startup process cannot start another walreceiver
-		}
-		r.lsnBeforeDetach = lsn(h.disk.flushed / 2)
-		s.reload(h.disk.files)
-		h.terminateReceiver()
-		r.appliedSerial = a.Serial
+		h.executeDetach(a)
 	case nodeplan.ActPromote:
-		h.usedStartPermit, h.guard.lease = a.Serial, r.lease
-		if s.promotedAt == 0 {
-			s.nextTimeline = a.Grant.Timeline
-			s.promotedAt = w.now + w.delay(1, 5)
-			if !w.sequential && w.chance(10) { // a large replay backlog
-				s.promotedAt += tick * time.Duration(w.random.IntN(100))
-			}
-		}
+		h.executePromote(a)
 	case nodeplan.ActSlots:
 		h.disk.changeSlots(action.Drop, action.Create)
 	case nodeplan.ActFinish:
@@ -128,6 +103,46 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		h.disk = disk{}
 	case nodeplan.ActDeleteReplaced:
 		h.hasReplacedCopy = false
+	}
+}
+
+func (h *host) executeStart(a state.Assignment) {
+	h.guard = &guard{}
+	if a.Role() == state.RolePrimary {
+		h.usedStartPermit, h.guard.lease = a.Serial, h.ramd.lease
+	}
+	// A starting server reads and flushes all WAL in its directory, including WAL that a killed walreceiver had
+	// written but not flushed.
+	h.disk.flushed = len(h.disk.wal)
+	h.upgrade.Started = h.upgrade.Progress == state.UpgradeConverted
+	h.startServer(a)
+}
+
+// executeDetach makes one attempt to stop the WAL receiver.
+func (h *host) executeDetach(a state.Assignment) {
+	r, w, s := h.ramd, h.w, h.server
+	s.paused = s.paused && !a.FinishesReplay()
+	if lsn(h.disk.flushed) <= a.Duty.Replay.CatchUpTo && s.receiver != nil && (!w.chance(2) || w.alwaysCatchesUp) {
+		return // it has yet to receive the last WAL record
+	}
+	if s.stuckSince != 0 && s.receiver == nil && !r.stuckRestart.Detaches(a) {
+		return // nothing proves that the startup process cannot start another walreceiver
+	}
+	r.lsnBeforeDetach = lsn(h.disk.flushed / 2)
+	s.reload(h.disk.files)
+	h.terminateReceiver()
+	r.appliedSerial = a.Serial
+}
+
+func (h *host) executePromote(a state.Assignment) {
+	r, w, s := h.ramd, h.w, h.server
+	h.usedStartPermit, h.guard.lease = a.Serial, r.lease
+	if s.promotedAt == 0 {
+		s.nextTimeline = a.Grant.Timeline
+		s.promotedAt = w.now + w.delay(1, 5)
+		if !w.sequential && w.chance(10) { // a large replay backlog
+			s.promotedAt += tick * time.Duration(w.random.IntN(100))
+		}
 	}
 }
 

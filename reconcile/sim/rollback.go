@@ -26,6 +26,7 @@ type diskSnapshot struct {
 	raftTerm            uint64
 	acked, raftSnapshot int
 	disk                disk
+	store               walStore
 	hasReplacedCopy     bool
 	usedStartPermit     uint64
 }
@@ -37,40 +38,44 @@ func (w *World) takeSnapshot(h *host) {
 	for name, s := range h.disk.slots {
 		d.slots[name] = new(*s)
 	}
-	h.diskSnapshot = &diskSnapshot{h.id, h.raftTerm, h.acked, h.snapshot, d, h.hasReplacedCopy, h.usedStartPermit}
+	store := h.store
+	store.disk.wal = slices.Clone(store.disk.wal)
+	h.diskSnapshot = &diskSnapshot{h.id, h.raftTerm, h.acked, h.snapshot, d, store, h.hasReplacedCopy, h.usedStartPermit}
 }
 
 // rollBack reboots a host from its snapshot, often during a power failure of all hosts. A World loses data at most once.
 func (w *World) rollBack(h *host) {
 	s := h.diskSnapshot
-	if w.dataLost || s == nil || s.id != h.id || s.disk.state != pg.DirCluster {
+	if w.dataLost || s == nil || s.id != h.id || s.disk.state != pg.DirCluster && s.store.SystemID == 0 {
 		return
 	}
 	if w.chance(50) {
 		w.failPower(h)
 	}
-	w.logf("FAULT %s: its disks return to the snapshot at %s", h.name, lsn(s.disk.flushed))
+	w.logf("FAULT %s: its disks return to the snapshot at %s", h.name, max(lsn(s.disk.flushed), s.store.End))
 	h.crash()
 	w.dataLost, w.rolledBack = true, true
-	w.forgetRecentConfirmations(h, &s.disk)
+	w.forgetRecentConfirmations(h, s)
 	h.raftTerm, h.acked, h.snapshot = s.raftTerm, s.acked, s.raftSnapshot
-	h.disk, h.hasReplacedCopy, h.usedStartPermit = s.disk, s.hasReplacedCopy, s.usedStartPermit
+	h.disk, h.store, h.hasReplacedCopy, h.usedStartPermit = s.disk, s.store, s.hasReplacedCopy, s.usedStartPermit
 	if w.chance(50) {
 		w.startHost(h)
 	}
 }
 
 // forgetRecentConfirmations ends the guarantee for the writes that a host loses in a rollback, if it stored them as a
-// standby and the watermark does not cover them. Such a write may be left on one node only, and no report shows that.
-func (w *World) forgetRecentConfirmations(h *host, after *disk) {
+// standby or a witness and the watermark does not cover them. Such a write may be left on one node only, and no report
+// shows that.
+func (w *World) forgetRecentConfirmations(h *host, after *diskSnapshot) {
 	mark := w.Record.PrimaryWatermark()
 	wroteAsPrimary := func(a ack) bool {
 		return h.name == failover.MonitoredNode(w.Record) && h.disk.dataDirectory().WasPrimary() &&
 			h.disk.wal[a.at-1].timeline == h.disk.timeline()
 	}
 	for i, a := range w.acks.all {
-		lost := h.has(a) && (a.at > len(after.wal) || after.wal[a.at-1].id != a.id)
-		if lost && !wroteAsPrimary(a) && lsn(a.at) > mark.Confirmed {
+		lost := h.has(a) && (a.at > len(after.disk.wal) || after.disk.wal[a.at-1].id != a.id)
+		lostFromStore := h.store.has(a) && !after.store.has(a)
+		if (lost && !wroteAsPrimary(a) || lostFromStore) && lsn(a.at) > mark.Confirmed {
 			w.acks.all[i].guaranteed = false
 		}
 	}
