@@ -118,7 +118,7 @@ func (s *Store) newReceiver(src Source, primary io.Writer) *receiver {
 func (r *receiver) close() {
 	r.out.close()
 	r.in.close()
-	r.locked(func() { r.streaming, r.busySince = false, time.Time{} })
+	r.locked(func() { r.streaming = false })
 }
 
 // run returns nil when messages is closed.
@@ -146,7 +146,7 @@ func (r *receiver) run(messages <-chan []byte) error {
 // handleBatch stores a message and those that are queued, with one flush and one reply.
 func (r *receiver) handleBatch(first []byte, queued <-chan []byte) error {
 	before := r.State()
-	r.locked(func() { r.busySince = time.Now() })
+	defer r.useDisk()()
 	err := r.handle(first)
 	for n := len(queued); n > 0 && err == nil; n-- {
 		err = r.handle(<-queued)
@@ -157,7 +157,7 @@ func (r *receiver) handleBatch(first []byte, queued <-chan []byte) error {
 	if err := r.flush(); err != nil {
 		return err
 	}
-	r.locked(func() { r.streaming, r.busySince = true, time.Time{} })
+	r.locked(func() { r.streaming = true })
 	if !before.Streaming || before.WAL.Complete() != r.current().WAL.Complete() {
 		defer r.src.OnChange()
 	}
@@ -247,6 +247,7 @@ func timestamp() uint64 {
 }
 
 func (r *receiver) maintain() error {
+	defer r.useDisk()()
 	if err := r.prune(r.src.Retention().Everywhere); err != nil {
 		return err
 	}

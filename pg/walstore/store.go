@@ -48,6 +48,8 @@ type Store struct {
 	written pg.LSN
 	// refused is the segment for which there was no room, or zero. Only Receive uses it.
 	refused pg.LSN
+	// promised is the content of promiseFile once this process has flushed it. Only Promise uses it.
+	promised []byte
 
 	mu        sync.Mutex // guards the fields below; it is never held during I/O
 	control   control
@@ -60,7 +62,7 @@ type State struct {
 	WAL pg.StoredWAL
 	// Streaming is set while Receive has a working stream.
 	Streaming bool
-	// BusyFor is how long Receive has been waiting for the disk.
+	// BusyFor is how long Receive or Promise has been waiting for the disk.
 	BusyFor time.Duration
 }
 
@@ -99,6 +101,12 @@ func (s *Store) locked(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f()
+}
+
+// useDisk makes State.BusyFor count until done is called. Calls must not be nested.
+func (s *Store) useDisk() (done func()) {
+	s.locked(func() { s.busySince = time.Now() })
+	return func() { s.locked(func() { s.busySince = time.Time{} }) }
 }
 
 func (s *Store) current() (c control) {
@@ -173,6 +181,7 @@ func (s *Store) markDamaged(at pg.LSN) error {
 // resume changes the store to the result of pg.StoredWAL.Resume. The new history is stored last, so that abandoned WAL
 // never appears to belong to it. A crash in between leaves the store incomplete.
 func (s *Store) resume(next control) error {
+	defer s.useDisk()()
 	empty := next.WAL.End == next.WAL.Start
 	if c := s.current(); empty || next.WAL.End < c.WAL.End || !c.WAL.Complete() {
 		if c.WAL.End, c.WAL.CatchUpTo = next.WAL.End, pg.UnknownLSN; empty {

@@ -14,6 +14,8 @@ type walStore struct {
 	pg.StoredWAL
 	// disk has the primary's records from the first one. Only those from Start to End count as stored.
 	disk disk
+	// promised is the latest term of an assignment.
+	promised uint64
 }
 
 // walService is the part of a witness's ramd that receives WAL.
@@ -71,7 +73,7 @@ func (s *walStore) has(a ack) bool {
 	return s.Start < lsn(a.at) && lsn(a.at) <= s.End && s.disk.wal[a.at-1].id == a.id
 }
 
-// runWALStore advances the receiver of a witness. The loops of real ramds have none.
+// runWALStore advances the receiver of a witness.
 func (w *World) runWALStore(h *host) {
 	if h.node.HasData() || !h.responsive() {
 		return
@@ -81,6 +83,9 @@ func (w *World) runWALStore(h *host) {
 		s.assignment, s.stream, s.lastStreaming, h.ramd.appliedSerial = a, nil, w.now, a.Serial
 		if a.Duty.Kind == state.DutyDiscard {
 			h.store = walStore{}
+		}
+		if a.HasWALStore() {
+			h.promiseTerm(a.Term)
 		}
 	}
 	if s.retentionTerm != s.assignment.Term {
@@ -101,6 +106,14 @@ func (w *World) runWALStore(h *host) {
 	case w.chance(1):
 		s.stream = nil
 	}
+}
+
+// promiseTerm records the term of an assignment. A real store rejects an earlier one, so no leader may assign that.
+func (h *host) promiseTerm(term uint64) {
+	if term < h.store.promised {
+		h.w.violation("S4: the WAL store of %s is assigned term %d after term %d", h.name, term, h.store.promised)
+	}
+	h.store.promised = term
 }
 
 func (s *walStore) prune(upTo pg.LSN) {
@@ -162,7 +175,7 @@ func (w *World) connectStore(h *host) {
 		w.violation("witness %s streams from %s, but their WAL differs before %s", h.name, up.name, next.End)
 	}
 	w.logf("%s: the WAL store connects to %s with %+v", h.name, up.name, next)
-	*store = walStore{next, disk{wal: slices.Clip(kept[:n]), history: slices.Clip(up.disk.history)}}
+	store.StoredWAL, store.disk = next, disk{wal: slices.Clip(kept[:n]), history: slices.Clip(up.disk.history)}
 	up.server.senders = append(slices.DeleteFunc(up.server.senders, func(o *sender) bool { return o.standby == h.name }), x)
 	if w.mutation.CountTwice {
 		up.server.senders = append(up.server.senders, x)

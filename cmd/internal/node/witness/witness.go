@@ -34,7 +34,9 @@ func Remove(dataDir string) error {
 
 // Config configures a Service.
 type Config struct {
-	DataDir   string
+	DataDir string
+	// ClusterID identifies the Raft group that issues the assignments.
+	ClusterID func() string
 	Record    func() *state.Record
 	Resolver  *transport.Resolver
 	ReportNow func()
@@ -93,15 +95,23 @@ func (s *Service) Follow(ctx context.Context, a state.Assignment) {
 	}
 }
 
-// prepare opens or deletes the store.
+// prepare deletes the store, or opens it and records the promise for the assignment's term.
 func (s *Service) prepare(a state.Assignment) error {
 	switch {
 	case a.Duty.Kind == state.DutyDiscard:
 		s.Close()
 		return Remove(s.cfg.DataDir)
-	case s.store != nil, !a.HasWALStore():
+	case !a.HasWALStore():
 		return nil
+	case s.store == nil:
+		if err := s.open(); err != nil {
+			return err
+		}
 	}
+	return s.store.Promise(s.cfg.ClusterID(), a.Term)
+}
+
+func (s *Service) open() error {
 	store, err := walstore.Open(storeDir(s.cfg.DataDir))
 	if err != nil {
 		return err
@@ -200,6 +210,8 @@ func adviceFor(err error) string {
 		return "start the standbys, free disk space, or raise wal_limit"
 	case errors.Is(err, walstore.ErrDamaged):
 		return "it is received again from the primary; check the disk"
+	case errors.Is(err, walstore.ErrSuperseded):
+		return "check whether the disks of the other nodes have returned to an earlier state"
 	case errors.As(err, new(*os.PathError)):
 		return "check the file and its disk"
 	}

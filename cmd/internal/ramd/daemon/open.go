@@ -217,7 +217,7 @@ func (m *membership) openAgent(host hostfile.Host) {
 	if !m.start.Node.HasData() {
 		m.witness = witness.New(witness.Config{
 			DataDir: m.dataDir, Record: m.store.Record, Resolver: m.resolver, ReportNow: func() { m.agent.ReportNow() },
-			Logger: cfg.Logger,
+			ClusterID: func() string { return m.identity.Get().ClusterID }, Logger: cfg.Logger,
 		})
 		cfg.FollowWAL = m.witness.Follow
 	} else {
