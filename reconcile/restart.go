@@ -37,12 +37,8 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	r := view.Report
 	s := restartStep(n.Name)
 	s.effect = d.effectOfStopping(n)
-	needing := d.settingsNeedingRestart(current.Settings, target.Settings)
 	urgent := d.rec.UrgentRestart(n.Name) || d.restartIsRepair(n)
-	if urgent && d.out.closedWindow() != nil {
-		// The restart does not wait for settings that are withheld until the window opens.
-		needing = d.settingsNeedingRestart(current.Settings, d.assignableNow(n, d.nextAssignment(n, target)).Settings)
-	}
+	needing := d.awaitedSettings(n, current, target, urgent)
 	s.elective = !urgent
 	if rejected := rejectedSettings(r, current); rejected != nil && len(needing) == 0 && !d.rec.Requests[n.Name].Restart {
 		d.planRejected(n, s, *rejected)
@@ -93,6 +89,20 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	default:
 		return
 	}
+	d.addRestart(n, s)
+}
+
+// awaitedSettings returns the settings that a node must be assigned before its restart. An urgent restart does not wait
+// for those that are withheld until a maintenance window opens.
+func (d *restartPlanner) awaitedSettings(n spec.Node, current, target state.Assignment, urgent bool) []string {
+	if urgent && d.out.closedWindow() != nil {
+		target = d.assignableNow(n, d.nextAssignment(n, target))
+	}
+	return d.settingsNeedingRestart(current.Settings, target.Settings)
+}
+
+// addRestart adds the restart of a node at its place in the restart order.
+func (d *restartPlanner) addRestart(n spec.Node, s Step) {
 	d.scheduleRestart(n, &s)
 	d.awaitEarlierConfigs(n, &s)
 	d.out.addStep(s)

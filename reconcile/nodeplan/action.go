@@ -313,6 +313,39 @@ func startServer(a state.Assignment, host HostState) Action {
 
 // adjustServer returns the next action for a running server.
 func adjustServer(a state.Assignment, host HostState) Action {
+	if action := stopConflicting(a, host); action.Kind != ActNone {
+		return action
+	}
+	switch {
+	case awaitsPromotion(a, host) && a.MissesPromoteLSN(host.Server):
+		return Action{Kind: ActFail, Step: state.StepFailover, Reason: fmt.Sprintf(
+			"WAL replay ends at %s, but the node was chosen at %s: its WAL is damaged, so it is not promoted",
+			host.Server.ReplayLSN, a.Grant.PromoteLSN)}
+	case awaitsPromotion(a, host) && host.Server.ReplayLSN < a.Grant.PromoteLSN:
+		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the server was restarted after it was chosen"}
+	case awaitsPromotion(a, host) && host.Server.Settings[pgconf.SyncNamesSetting] == a.Settings[pgconf.SyncNamesSetting]:
+		// The server already has the synchronous_standby_names that its first commit needs. It
+		// is promoted before the configuration files are written, because clients are waiting.
+		return Action{Kind: ActPromote, Step: state.StepFailover, Reason: "this node is the new primary"}
+	case host.mustWrite(a):
+		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
+	case a.Detached() && !a.FetchesWAL() && host.AppliedSerial < a.Serial:
+		return Action{Kind: ActDetach, Step: state.StepFailover, Reason: "the cluster is choosing a new primary"}
+	case host.LoadedSerial != a.Serial:
+		return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the configuration files have changed"}
+	case awaitsPromotion(a, host):
+		return Action{Kind: ActPromote, Step: state.StepFailover, Reason: "this node is the new primary"}
+	case host.StartedSerial < a.Restart && host.Rejected == nil && !a.Detached(): // a failover may need the server
+		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
+	case host.AppliedSerial < a.Serial:
+		return finish(a, host)
+	}
+	return maintainServer(a, host)
+}
+
+// stopConflicting returns the next action to stop a server, or its previous manager, that must not keep running under an
+// assignment. It returns the zero Action if both may.
+func stopConflicting(a state.Assignment, host HostState) Action {
 	switch {
 	case a.Draining() && !host.Server.Recovery:
 		return Action{Kind: ActShutDown, Step: state.StepFailover, Reason: "a switchover to another node has begun"}
@@ -338,28 +371,13 @@ func adjustServer(a state.Assignment, host HostState) Action {
 			Kind: ActKillStuck, Step: state.StepStart,
 			Reason: "WAL replay is stuck: " + host.Server.ReplayWait.Cause(),
 		}
-	case awaitsPromotion(a, host) && a.MissesPromoteLSN(host.Server):
-		return Action{Kind: ActFail, Step: state.StepFailover, Reason: fmt.Sprintf(
-			"WAL replay ends at %s, but the node was chosen at %s: its WAL is damaged, so it is not promoted",
-			host.Server.ReplayLSN, a.Grant.PromoteLSN)}
-	case awaitsPromotion(a, host) && host.Server.ReplayLSN < a.Grant.PromoteLSN:
-		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the server was restarted after it was chosen"}
-	case awaitsPromotion(a, host) && host.Server.Settings[pgconf.SyncNamesSetting] == a.Settings[pgconf.SyncNamesSetting]:
-		// The server already has the synchronous_standby_names that its first commit needs. It
-		// is promoted before the configuration files are written, because clients are waiting.
-		return Action{Kind: ActPromote, Step: state.StepFailover, Reason: "this node is the new primary"}
-	case host.mustWrite(a):
-		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
-	case a.Detached() && !a.FetchesWAL() && host.AppliedSerial < a.Serial:
-		return Action{Kind: ActDetach, Step: state.StepFailover, Reason: "the cluster is choosing a new primary"}
-	case host.LoadedSerial != a.Serial:
-		return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the configuration files have changed"}
-	case awaitsPromotion(a, host):
-		return Action{Kind: ActPromote, Step: state.StepFailover, Reason: "this node is the new primary"}
-	case host.StartedSerial < a.Restart && host.Rejected == nil && !a.Detached(): // a failover may need the server
-		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
-	case host.AppliedSerial < a.Serial:
-		return finish(a, host)
+	}
+	return Action{}
+}
+
+// maintainServer returns the next action for a running server that has applied its assignment.
+func maintainServer(a state.Assignment, host HostState) Action {
+	switch {
 	case a.FinishesReplay() && host.Server.Replaying():
 		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the cluster needs this standby"}
 	case a.Data.CatchingUp() && a.Upstream() != nil && host.Server.StuckAtDamage() && host.StartedSerial < a.Serial:

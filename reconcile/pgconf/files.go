@@ -101,6 +101,19 @@ func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 
 // FilesFor returns the configuration files for an assignment on a host.
 func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
+	hba, ident := peerAuthLines(a, host)
+	return keepDrift(a, pg.ConfigFiles{
+		Main:    mainConf,
+		Managed: pg.RenderConf(managedHeader, managedSettings(a, host)),
+		Auto:    autoConf,
+		HBA:     hbaHeader + hba + strings.Join(host.Addresses.inHBA(a.HBA), "\n") + "\n",
+		Ident:   identHeader + ident + joinLines(a.Ident),
+		Standby: a.Role() == state.RoleStandby || host.AwaitingPromotion,
+	}, host.Found)
+}
+
+// managedSettings returns the settings of an assignment, together with those that depend on the host or the duty.
+func managedSettings(a state.Assignment, host HostValues) map[string]string {
 	settings := make(map[string]string, len(a.Settings)+5)
 	maps.Copy(settings, a.Settings)
 	if host.Rejected.AppliesTo(a) {
@@ -119,6 +132,18 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 		delete(settings, pg.OutputPluginsSetting)
 	}
 	settings[SerialSetting] = strconv.FormatUint(a.Serial, 10)
+	if a.TLS >= state.TLSOffered {
+		settings["ssl"] = "on"
+		if a.TLSCAFile == "" {
+			settings["ssl_cert_file"], settings["ssl_key_file"] = host.Certificate, host.Certificate
+		}
+	}
+	setWALSettings(settings, a, host)
+	return settings
+}
+
+// setWALSettings sets where the server archives and obtains WAL, and how it replays that WAL.
+func setWALSettings(settings map[string]string, a state.Assignment, host HostValues) {
 	if archivesWAL(a) {
 		settings[archiveCommandSetting], settings["restore_command"] = host.ArchiveCommand, host.RestoreCommand
 	}
@@ -134,12 +159,6 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 		settings["recovery_target_timeline"] = "current"
 		delete(settings, "restore_command")
 	}
-	if a.TLS >= state.TLSOffered {
-		settings["ssl"] = "on"
-		if a.TLSCAFile == "" {
-			settings["ssl_cert_file"], settings["ssl_key_file"] = host.Certificate, host.Certificate
-		}
-	}
 	switch {
 	case a.FetchesWAL():
 		settings["primary_conninfo"] = pg.NodeConninfo(host.SocketDir, RelayPort, state.ReplicationRole).String()
@@ -150,7 +169,10 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 		settings["primary_conninfo"] = upstreamConninfo(a, host)
 		settings["primary_slot_name"] = a.Upstream().Slot
 	}
-	hba, ident := hbaHeader, identHeader
+}
+
+// peerAuthLines returns the lines of pg_hba.conf and pg_ident.conf with which ramd logs in locally.
+func peerAuthLines(a state.Assignment, host HostValues) (hba, ident string) {
 	peerRoles, previous := []string{pg.Superuser, pg.OwnSuperuser}, ""
 	if a.KeepsOriginalUpstream() { // ramd's own role reaches the standby only after the primary is adopted
 		previous = a.Adoption().Superuser
@@ -169,14 +191,7 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 			ident += fmt.Sprintf("%s \"%s\" %s\n", pg.IdentMap, user, role)
 		}
 	}
-	return keepDrift(a, pg.ConfigFiles{
-		Main:    mainConf,
-		Managed: pg.RenderConf(managedHeader, settings),
-		Auto:    autoConf,
-		HBA:     hba + strings.Join(host.Addresses.inHBA(a.HBA), "\n") + "\n",
-		Ident:   ident + joinLines(a.Ident),
-		Standby: a.Role() == state.RoleStandby || host.AwaitingPromotion,
-	}, host.Found)
+	return hba, ident
 }
 
 func joinLines(lines []string) string {

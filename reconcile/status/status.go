@@ -181,19 +181,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	for _, n := range statusNodes(rec) {
 		view := obs.Nodes[n.Name]
 		node := nodeStatus(n, rec, obs, raft)
-		node.addReplication(rec, obs)
-		if outdated := outdatedReason(node, rec, obs); outdated != "" && node.Healthy {
-			node.Healthy, node.Reason = false, outdated
-		}
-		if obs.NeedsRestartToStream(rec, n.Name) {
-			node.Reason = "it receives no WAL, and needs a restart because its binaries were replaced"
-		}
-		s.Upgrade.describeFallback(&node, view)
-		if full, is := view.Report.FullDisk(); is && view.Reachable {
-			node.Healthy, node.DiskFull, node.Reason = false, true, cmp.Or(node.Reason, "only "+full.String())
-		}
-		node.addConditions(rec.Spec, view)
-		node.addDatabaseFindings(rec, view)
+		node.addFindings(rec, obs, s.Upgrade)
 		s.Disks = append(s.Disks, diskWarnings(n.Name, view)...)
 		healthy = healthy && node.Healthy
 		if problem := view.Report.CertificateProblem; problem != "" && view.Reachable {
@@ -212,13 +200,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	if raft.HasQuorum {
 		s.WritesWait = blockedWritesReason(rec, obs)
 	}
-	s.Warnings = slices.Concat(clusterWarnings(rec, obs, raft), keyWarnings(rec, obs), passwordKeyWarnings(rec, obs),
-		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
-		backupWarnings(rec, obs, s.Backups))
-	s.Warnings = slices.Concat(s.Warnings, hostNameWarnings(obs), stallWarnings(rec, obs), reportedWarnings(obs))
-	s.Warnings = append(s.Warnings, singleCopyWarnings(rec, obs)...)
-	s.Warnings = append(s.Warnings, bypassWarnings(rec, s.Nodes)...)
-	s.Warnings = slices.Concat(s.Warnings, s.ConditionWarnings(), overrideWarnings(rec, obs), s.Upgrade.warnings())
+	s.Warnings = s.collectWarnings(rec, obs)
 	switch {
 	case !healthy || len(plan.Blocked) > 0:
 	case plan.AwaitsWindow():
@@ -232,6 +214,36 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 		s.Watch = append(s.Watch, "the changed spec file needs approval (ramctrl apply --allow-destroy): "+rec.PendingSpec.Reason)
 	}
 	return s
+}
+
+// collectWarnings returns Warnings, in the order of display. Nodes, Backups and Upgrade must be set.
+func (s Status) collectWarnings(rec *state.Record, obs state.Observed) []string {
+	return slices.Concat(
+		clusterWarnings(rec, obs, s.Raft), keyWarnings(rec, obs), passwordKeyWarnings(rec, obs),
+		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
+		backupWarnings(rec, obs, s.Backups), hostNameWarnings(obs), stallWarnings(rec, obs), reportedWarnings(obs),
+		singleCopyWarnings(rec, obs), bypassWarnings(rec, s.Nodes), s.ConditionWarnings(), overrideWarnings(rec, obs),
+		s.Upgrade.warnings(),
+	)
+}
+
+// addFindings completes the result of nodeStatus with the state of the node's replication, disks and databases. upgrade
+// may be nil.
+func (s *NodeStatus) addFindings(rec *state.Record, obs state.Observed, upgrade *UpgradeStatus) {
+	view := obs.Nodes[s.Name]
+	s.addReplication(rec, obs)
+	if outdated := outdatedReason(*s, rec, obs); outdated != "" && s.Healthy {
+		s.Healthy, s.Reason = false, outdated
+	}
+	if obs.NeedsRestartToStream(rec, s.Name) {
+		s.Reason = "it receives no WAL, and needs a restart because its binaries were replaced"
+	}
+	upgrade.describeFallback(s, view)
+	if full, is := view.Report.FullDisk(); is && view.Reachable {
+		s.Healthy, s.DiskFull, s.Reason = false, true, cmp.Or(s.Reason, "only "+full.String())
+	}
+	s.addConditions(rec.Spec, view)
+	s.addDatabaseFindings(rec, view)
 }
 
 // statusNodes returns the nodes of the spec by ID, then the members that are not in the spec.
@@ -249,7 +261,7 @@ func statusNodes(rec *state.Record) []spec.Node {
 }
 
 func nodeStatus(n spec.Node, rec *state.Record, obs state.Observed, raft RaftStatus) NodeStatus {
-	view, primary := obs.Nodes[n.Name], obs.Nodes[rec.Primary]
+	view := obs.Nodes[n.Name]
 	view.Report = view.Report.Displayed()
 	r := view.Report
 	s := NodeStatus{
@@ -275,6 +287,14 @@ func nodeStatus(n spec.Node, rec *state.Record, obs state.Observed, raft RaftSta
 		}
 		return s
 	}
+	s.addServer(rec, view, obs.Nodes[rec.Primary])
+	s.addHealth(rec, obs, view, raft)
+	return s
+}
+
+// addServer sets the role and the WAL position of a data node.
+func (s *NodeStatus) addServer(rec *state.Record, view, primary state.NodeView) {
+	r := view.Report
 	if view.Running() {
 		s.Role = state.RoleStandby
 		if !r.Server.Recovery {
@@ -285,21 +305,25 @@ func nodeStatus(n spec.Node, rec *state.Record, obs state.Observed, raft RaftSta
 		if r.Server.ReplayWaitFor >= replayWaitLimit {
 			s.ReplayWait = r.Server.ReplayWait
 		}
-		s.UndeclaredSlots = rec.Assignments[n.Name].UndeclaredSlots(r.Server)
+		s.UndeclaredSlots = rec.Assignments[s.Name].UndeclaredSlots(r.Server)
 	}
 	if r.Server.LSN != 0 && r.Server.State == pg.ServerRunning {
-		s.LSN, s.LagBytes = position(n.Name, view, primary)
+		s.LSN, s.LagBytes = position(s.Name, view, primary)
 		if s.ReplayLagBytes = s.LagBytes; s.LagBytes >= 0 && r.Server.Recovery {
-			s.ReplayLagBytes = max(s.LagBytes, int64(state.ReplayLag(n.Name, r.Server, primary.Report.Server)))
+			s.ReplayLagBytes = max(s.LagBytes, int64(state.ReplayLag(s.Name, r.Server, primary.Report.Server)))
 		}
 	}
-	assigned := rec.Assignments[n.Name]
 	if s.Role == state.RoleStandby {
 		s.Sync = "async"
-		if set := rec.Sync.Current; set.K > 0 && slices.Contains(set.Members, n.Name) {
+		if set := rec.Sync.Current; set.K > 0 && slices.Contains(set.Members, s.Name) {
 			s.Sync = "quorum"
 		}
 	}
+}
+
+// addHealth sets Healthy and Reason for a data node whose Role is set.
+func (s *NodeStatus) addHealth(rec *state.Record, obs state.Observed, view state.NodeView, raft RaftStatus) {
+	r, assigned, primary := view.Report, rec.Assignments[s.Name], obs.Nodes[rec.Primary]
 	s.Reason = reasonOf(view, raft)
 	if r.ManualPromotion != nil && view.Reachable {
 		s.Reason = "it was promoted manually, and has writes that the primary lacks" // the remedy is in Status.Blocked
@@ -321,15 +345,14 @@ func nodeStatus(n spec.Node, rec *state.Record, obs state.Observed, raft RaftSta
 	}
 	s.Healthy = s.Healthy && r.Data.State != pg.DirUnknown
 	if !s.Healthy && s.Reason == "" {
-		s.Reason = missingWALReason(n.Name, rec, view, primary)
+		s.Reason = missingWALReason(s.Name, rec, view, primary)
 	}
 	if s.Reason == "" && s.Role == state.RoleStandby && assigned.Detached() {
-		s.Reason = failover.NotPromisedReason(rec, obs, n.Name)
+		s.Reason = failover.NotPromisedReason(rec, obs, s.Name)
 	}
 	if !s.Healthy && s.Reason == "" && s.State == NodeRunning {
 		s.Reason = unhealthyReason(s.Role, assigned, view.SinceReport)
 	}
-	return s
 }
 
 // replayWaitLimit is how long replay waits before NodeStatus shows the reason.

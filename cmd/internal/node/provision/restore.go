@@ -48,6 +48,14 @@ func (pr *Provisioner) Restore(
 		return err
 	}
 	a.Data.Source.Restore = new(sourceFor(a, entry))
+	return pr.restoreBackup(ctx, inst, a, repository, entry, progress)
+}
+
+// restoreBackup is Restore for the chosen backup.
+func (pr *Provisioner) restoreBackup(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, repository *backup.Repository, entry backup.Entry,
+	progress func(done, total pg.Bytes),
+) error {
 	target, window, err := pr.findTarget(ctx, repository, entry, a)
 	if err != nil {
 		return err
