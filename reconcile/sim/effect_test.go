@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
@@ -25,6 +26,7 @@ const (
 	effectRenewLease   effectKind = "renew-lease"
 	effectRevokeLeases effectKind = "revoke-leases"
 	effectObserve      effectKind = "observe"
+	effectFollowWAL    effectKind = "follow-wal"
 	effectBegin        effectKind = "begin"
 	effectCopyData     effectKind = "copy-data"
 	effectExecute      effectKind = "execute"
@@ -42,6 +44,7 @@ type effect struct {
 	Term       uint64                 `json:",omitzero"`
 	Lease      time.Duration          `json:",omitzero"`
 	Timeouts   state.Timeouts         `json:",omitzero"`
+	Retention  pg.WALRetention        `json:",omitzero"`
 	Request    *failover.LeaseRequest `json:",omitzero"`
 	Report     *state.Report          `json:",omitzero"`
 	Command    *state.Command         `json:",omitzero"`
@@ -72,6 +75,9 @@ func (w *World) apply(e effect) (r effectResult) {
 		h.ramd.leadership.reports.Add(*e.Report, h.now())
 	case effectResponse:
 		h.ramd.leaderContacted = true
+		h.ramd.wal.retention, h.ramd.wal.retentionTerm = e.Retention, e.Term
+	case effectFollowWAL:
+		h.ramd.assignment = *e.Assignment
 	case effectPush:
 		w.send(message{from: h.name, to: e.Node, instructions: &instructions{assignment: *e.Assignment, timeouts: e.Timeouts}})
 	case effectPropose:

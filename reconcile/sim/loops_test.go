@@ -49,6 +49,7 @@ type process struct {
 	leader *leader.Leader
 
 	server        *server       // as of the last tick
+	walSerial     uint64        // of the WAL store's assignment, as of the last tick
 	exited        chan struct{} // for agent.Host
 	applied       int           // the number of applied commands at the last tick
 	changed       chan struct{} // for leader.Store; closed when the cluster state changes
@@ -122,10 +123,13 @@ func (l *realLoops) start(h *host) *process {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			r.Diagnostics = h.diagnostics()
+			p.addWALStore(r)
 		},
 	}
-	if !h.node.Witness {
+	if h.node.HasData() {
 		config.Host = localHost{p}
+	} else {
+		config.FollowWAL = p.followWAL
 	}
 	p.agent = agent.New(config)
 	p.leader = leader.New(leader.Config{
@@ -150,6 +154,10 @@ func (p *process) update() (newLeader bool) {
 		}
 	}
 	p.server = p.h.server
+	if serial := p.ramd.wal.assignment.Serial; serial != p.walSerial {
+		p.walSerial = serial
+		p.agent.ReportNow()
+	}
 	p.recordChanged()
 	if p.leading != nil && p.leading != p.ramd.leadership {
 		p.stopLeading()

@@ -41,6 +41,9 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 		}
 		reply = agent.Instructions{
 			Assignment: rec.Assignments[r.Node], Timeouts: rec.Timeouts(), Paused: rec.Pause != nil, LatestRun: rec.LastRun,
+			Retention: failover.RetentionFor(rec, r.Node, func() state.Observed {
+				return state.Observed{Nodes: o.ramd.leadership.reports.Nodes(rec, o.h.now())}
+			}),
 		}
 		return nil
 	})
@@ -49,7 +52,7 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.do(effect{Kind: effectResponse})
+	p.do(effect{Kind: effectResponse, Term: reply.Assignment.Term, Retention: reply.Retention})
 	return reply, nil
 }
 
@@ -107,6 +110,7 @@ func (h *host) checkSyncMembers(change state.StateChange) {
 		v := reports.Latest(node, h.now())
 		if v.Reported && v.SinceReport <= 50*time.Millisecond {
 			primary := reports.Latest(h.appliedRecord().Primary, h.now()).Report
+			v.Report.WALStore = nil
 			v.Report.Server.Receiver = &pg.WALReceiver{Status: "streaming", Timeline: primary.Server.Timeline}
 		}
 		return v.Report
@@ -185,6 +189,26 @@ func (p *process) push(node string, a state.Assignment) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.do(effect{Kind: effectPush, Node: node, Assignment: &a, Timeouts: p.record().Timeouts()})
+}
+
+// followWAL implements the FollowWAL field of agent.Config on a witness.
+func (p *process) followWAL(ctx context.Context, a state.Assignment) {
+	err := p.lock(ctx)
+	defer p.mu.Unlock()
+	if err == nil {
+		p.do(effect{Kind: effectFollowWAL, Assignment: &a})
+	}
+}
+
+// addWALStore completes a report as witness.Service does. The caller holds mu.
+func (p *process) addWALStore(r *state.Report) {
+	if p.h.ramd != p.ramd {
+		return
+	}
+	if !p.h.node.HasData() {
+		r.AppliedSerial, r.ColdStartSerial = p.ramd.appliedSerial, r.Serial
+	}
+	p.h.reportWALStore(r)
 }
 
 // localHost implements agent.Host.

@@ -10,7 +10,11 @@ import (
 )
 
 // realLoopsClusters lists the specs that the seeds cycle through.
-var realLoopsClusters = []string{"a b c", "a b c; async", "a b c d; k=2", "a b w(witness)"}
+var realLoopsClusters = []string{
+	"a b c", "a b c; async", "a b c d; k=2", "a b w(witness)",
+	"a b c", "a b c; async", "a b c d; k=2", "a b w(wal)",
+	"a b c", "a b c; async", "a b c w(wal); k=2", "a b w(wal)",
+}
 
 // realLoopsSeeds returns the number of seeds for the real loops: 100, 8 with -short, or half of RAM_SIM_SEEDS.
 func realLoopsSeeds(t *testing.T) uint64 {

@@ -102,3 +102,46 @@ func TestPrimaryWithoutItsStandbyContinuesOnANewTimeline(t *testing.T) {
 		})
 	}
 }
+
+// The witness has lost commits that the standby never had, and they form a majority before the primary is back.
+func TestWitnessFromSnapshotPermitsNoFailoverBelowTheWatermark(t *testing.T) {
+	w := withStandbyDown(t, 1)
+	acknowledged := w.rollBackDuringPowerFailure(t, w.byName["w"], int(2*failover.WatermarkInterval/tick))
+	w.startHost(w.byName["b"])
+	w.startHost(w.byName["w"])
+	w.runFor(t, 1000)
+	if pending := w.PendingWork(); !strings.Contains(pending, "may have returned to an earlier state") {
+		t.Fatalf("the failover does not wait for the old primary: %s", pending)
+	}
+	w.checkPrimaryHas(t, acknowledged)
+}
+
+// The snapshot is newer than the watermark, and only the primary and the witness had the commits.
+func TestSnapshotLosesNoWriteThatAWitnessConfirmed(t *testing.T) {
+	for _, name := range []string{"a", "w"} {
+		for seed := range uint64(5) {
+			w := withStandbyDown(t, seed)
+			w.checkPrimaryHas(t, w.rollBackDuringPowerFailure(t, w.byName[name], 100))
+		}
+	}
+}
+
+func TestWitnessSnapshotsAmongFailovers(t *testing.T) {
+	count, isSet := NumberFromEnv(t, "RAM_SIM_SEEDS")
+	if !isSet {
+		count = 10
+	}
+	for seed := range Seeds(t, count) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			w := newConverged(t, seed, "a b w(wal)")
+			w.OnlyFaults(HostDies, HostStarts, ServerDies, Isolated, NetworkWorks)
+			for _, fault := range []func(*host){w.takeSnapshot, w.rollBack} {
+				noError(t, w.Run(w.random.IntN(1500), 15))
+				fault(w.byName["w"])
+			}
+			noError(t, w.Run(800, 15))
+			noError(t, w.Recover(12000))
+		})
+	}
+}

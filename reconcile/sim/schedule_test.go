@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -120,11 +121,12 @@ func recordAndReplay(t *testing.T, seed uint64, text string, scenario func(*Worl
 }
 
 func TestASavedScheduleRepeatsEveryEvent(t *testing.T) {
-	for seed := range Seeds(t, uint64(len(realLoopsClusters))) {
+	clusters := slices.Compact(slices.Sorted(slices.Values(realLoopsClusters)))
+	for seed := range Seeds(t, uint64(len(clusters))) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			// Other tests judge the result.
-			_ = recordAndReplay(t, seed, realLoopsClusters[seed%uint64(len(realLoopsClusters))], func(w *World) error {
+			_ = recordAndReplay(t, seed, clusters[seed%uint64(len(clusters))], func(w *World) error {
 				w.AllowChanges()
 				w.AllowPartialFaults()
 				w.AllowReplayFaults()

@@ -3,6 +3,10 @@ package sim
 import (
 	"strings"
 	"testing"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // withStandbyDown returns a World in which the witness has confirmed commits that standby b lacks.
@@ -26,6 +30,28 @@ func TestStandbyFetchesWALFromWitness(t *testing.T) {
 			t.Fatalf("seed %d: the primary is %s: %v", seed, w.Record.Primary, err)
 		}
 	}
+}
+
+// A standby that is restarted for stuck replay keeps its promise. A transfer to it would end at once, and each new
+// assignment would interrupt its start.
+func TestTransferAwaitsARestartingStandby(t *testing.T) {
+	w, checked := withStandbyDown(t, 1), false
+	w.Mutate(Mutation{Observed: func(rec *state.Record, obs *state.Observed) {
+		if begin := failover.Decide(rec, *obs).Begin; begin == nil || begin.Failover.Phase != state.PhaseTransfer {
+			return
+		}
+		running, stopped := obs.Nodes["b"], obs.Nodes["b"]
+		stopped.Report.StuckRestart = state.NewStuckRestart(rec.Assignments["b"], 1, running.Report.Server.LSN)
+		stopped.Report.Server = pg.Server{State: pg.ServerStopped}
+		obs.Nodes["b"] = stopped
+		if next := failover.Decide(rec, *obs); next.Begin != nil || !strings.Contains(next.WaitingFor, "must fetch") {
+			t.Errorf("the failover does not wait for the standby: %+v", next)
+		}
+		obs.Nodes["b"], checked = running, true
+	}})
+	w.InjectFault(HostDies, "a")
+	w.InjectFault(HostStarts, "b")
+	w.runUntil(t, "a transfer is due", func() bool { return checked })
 }
 
 func TestWitnessThatLostWALPreventsFailover(t *testing.T) {
