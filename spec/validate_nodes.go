@@ -115,7 +115,8 @@ func (c *Cluster) AdviceForTwoVoters() string {
 	case r.Mode == ModeAsync || r.OnStandbyLoss == OnStandbyLossDegrade:
 		return witness + ". Then writes continue when one host is lost"
 	}
-	return witness + `. Then writes continue when one host is lost, if the replication block has on_standby_loss = "degrade"`
+	return witness + `. Then writes continue when one host is lost, if it has wal = true or ` +
+		`the replication block has on_standby_loss = "degrade"`
 }
 
 // NamedPort is a port number and its attribute name in the ports block.
