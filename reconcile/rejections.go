@@ -201,8 +201,9 @@ func (d *reviewer) hostRejections() (rejected []Blocker) {
 		if check.Unchecked != "" {
 			add(n.Name, "host checks were skipped: "+check.Unchecked, false)
 		}
+		isNew := n.StoresWAL() && hasNoData(d.rec, n.Name) && !d.rec.Assignments[n.Name].HasWALStore()
 		for _, f := range check.Findings {
-			add(n.Name, f.Text, n.HasData() && hasNoData(d.rec, n.Name) || d.changes(f))
+			add(n.Name, f.Text, isNew || d.changes(f))
 			if slices.ContainsFunc(d.desired.Objects(), func(o spec.Object) bool { return o.Title == f.Object }) {
 				objectOf[f.Text] = f.Object
 			}

@@ -167,7 +167,7 @@ func (in Input) NoRoomForSlots() string {
 	server := in.Observed.Nodes[in.Primary.Name].Report.Server
 	have, standbys := len(server.Slots)+len(server.LogicalSlots), 0
 	for _, n := range in.Spec.Nodes {
-		if n.HasData() && n.Name != in.Primary.Name {
+		if n.StoresWAL() && n.Name != in.Primary.Name {
 			standbys++
 		}
 	}

@@ -2,6 +2,7 @@
 package witness
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -141,7 +142,7 @@ func (s *Service) receive(ctx context.Context, a state.Assignment) {
 	for {
 		src, streamed := s.source(a), false
 		src.OnChange = func() { s.update(func() { s.failure, s.streamed, streamed = nil, true, true }) }
-		err := s.prepare(a)
+		err := cmp.Or(s.prepare(a), checkCAFile(src.Conninfo["sslrootcert"]))
 		if err == nil {
 			err = s.store.Receive(ctx, src)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/node/pooler"
+	"github.com/ramhq/ram/cmd/internal/node/witness"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/sysuser"
@@ -24,6 +25,7 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 		check.Findings = append(check.Findings, m.checkHook(c)...)
 		check.PgBouncer = pooler.CheckHost(ctx, c)
 	}
+	check.Findings = append(check.Findings, witness.CheckHost(c, m.start.Node.Name)...)
 	if !c.Topology().Votes(m.start.Node) {
 		return check, nil // a non-voter never leads, so it needs neither Git nor receivers
 	}
