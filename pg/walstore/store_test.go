@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"sync"
+	"syscall"
 	"testing"
+
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest"
@@ -202,6 +206,38 @@ func TestFailuresOfAStore(t *testing.T) {
 		archived := s.State().WAL.End
 		small.Retention = func() pg.WALRetention { return pg.WALRetention{Elsewhere: archived} }
 		receive(t, s, a, small)()
+	})
+	t.Run("a read error in a transfer is not damage", func(t *testing.T) {
+		s := filled(t)
+		wal := s.State().WAL
+		send := func() error {
+			x := sender{store: s, control: s.current(), client: pgproto3.NewBackend(nil, io.Discard)}
+			return x.sendWAL(wal.Start, wal.End)
+		}
+		path := segmentPath(s.dir, wal.Start+size)
+		must(t, errors.Join(os.Rename(path, path+".away"), os.Mkdir(path, 0o700)))
+		pgtest.WantError(t, send(), syscall.EISDIR)
+		must(t, errors.Join(os.Remove(path), os.Rename(path+".away", path)))
+		must(t, send())
+		must(t, os.Remove(path))
+		pgtest.WantError(t, send(), ErrDamaged)
+	})
+	t.Run("pruning counts as waiting for the disk", func(t *testing.T) {
+		s, slow, busy := filled(t), src, false
+		slow.Retention = func() (r pg.WALRetention) {
+			busy = !s.busySince.IsZero()
+			return r
+		}
+		if must(t, s.newReceiver(slow, io.Discard).maintain()); !busy || s.State().BusyFor != 0 {
+			t.Errorf("busy while pruning: %t; afterwards for %s", busy, s.State().BusyFor)
+		}
+	})
+	t.Run("remote_apply is not confirmed", func(t *testing.T) {
+		s := open(t, t.TempDir())
+		defer receive(t, s, a, src)()
+		pgtest.WaitFor(t, "a flush position without a replay position", func() bool {
+			return a.SQL(t, "SELECT count(flush_lsn) FROM pg_stat_replication WHERE replay_lsn IS NULL") == "1"
+		})
 	})
 	t.Run("a second connection is refused", func(t *testing.T) {
 		s := open(t, t.TempDir())

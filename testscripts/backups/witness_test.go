@@ -10,8 +10,9 @@ import (
 
 func TestWALWitnessFollowsTheCluster(t *testing.T) {
 	t.Parallel()
-	_, url := cluster.EmptyRepository(t)
+	dir, url := cluster.EmptyRepository(t)
 	s := cluster.Spec{Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}}.WithBackups(cluster.RepositoryAt(url))
+	s = s.WithFailover()
 	c := cluster.NewHealthy(t, s)
 	withWAL := s
 	withWAL.Node = map[string]string{"w": "wal = true\nwal_limit = \"64MB\""}
@@ -23,9 +24,32 @@ func TestWALWitnessFollowsTheCluster(t *testing.T) {
 		c.CtlOK("switchover", "--auto-approve")
 		c.CheckHealthy()
 	})
-	c.Part("restore", func(*testing.T) {
+	c.Part("WAL that only the witness had is archived after a failover", func(t *testing.T) {
 		c.BackUp()
-		c.Restore("--backup", "latest", "--to-backup-end")
+		primary := c.Primary()
+		standby := cluster.Except([]string{"a", "b"}, primary)[0]
+		c.KillTree(standby)
+		if err := os.Rename(dir, dir+".away"); err != nil {
+			t.Fatal(err)
+		}
+		for range 3 {
+			c.Exec(primary, "SELECT pg_switch_wal()")
+			c.Write()
+		}
+		c.KillTree(primary)
+		if err := os.Rename(dir+".away", dir); err != nil {
+			t.Fatal(err)
+		}
+		c.Start(standby)
+		c.AwaitNewPrimary(primary)
+		c.Write()
+		c.Exec(standby, "SELECT pg_create_restore_point('after')")
+		c.ArchiveWAL()
+		c.WipeData(primary) // it must not supply the WAL
+		c.Start(primary)
+	})
+	c.Part("a restore replays that WAL", func(*testing.T) {
+		c.Restore("--backup", "latest", "--to-point", "after")
 		c.CheckHealthy()
 	})
 	c.Part("archived WAL makes room while the standby is down", func(*testing.T) {

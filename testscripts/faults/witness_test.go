@@ -99,6 +99,14 @@ func (d walDisk) losePower() {
 	d.run("mount", "-o", "loop", d.image, d.dir)
 }
 
+// whileFrozen calls f while all writes block.
+func (d walDisk) whileFrozen(f func()) {
+	d.run("mountpoint", d.dir) // otherwise the file system of the host would freeze
+	d.run("fsfreeze", "--freeze", d.dir)
+	defer d.run("fsfreeze", "--unfreeze", d.dir)
+	f()
+}
+
 func TestFaultsWALWitnessDisk(t *testing.T) {
 	skipUnlessAllFaults(t)
 	c := parallel(t, withWALWitness, Relaxed)
@@ -124,6 +132,22 @@ func TestFaultsWALWitnessDisk(t *testing.T) {
 		c.AwaitConverged()
 		c.KillHost(standby)
 		commits()
+	})
+	c.witnessScenario("the disk hangs", func(_, standby string, commits func()) {
+		disk.whileFrozen(func() {
+			c.awaitWitnessProblem("too slow")
+			commits()
+		})
+		c.AwaitConverged()
+		c.KillHost(standby)
+		commits()
+	})
+	c.witnessScenario("a full disk does not prevent a promise", func(primary, _ string, _ func()) {
+		file := filepath.Join(disk.dir, filler)
+		c.must(cluster.FillDisk(file))
+		c.KillHost(primary)
+		c.AwaitChosenPrimary(primary)
+		c.must(os.Remove(file))
 	})
 	c.witnessScenario("damaged WAL prevents a failover", func(primary, standby string, commits func()) {
 		c.KillHost(standby)
