@@ -103,12 +103,14 @@ func TestPrimaryWithoutItsStandbyContinuesOnANewTimeline(t *testing.T) {
 	}
 }
 
-// The witness has lost commits that the standby never had, and they form a majority before the primary is back.
+// The witness has lost commits that the standby never had, and the primary is down. Other voters have the watermark.
 func TestWitnessFromSnapshotPermitsNoFailoverBelowTheWatermark(t *testing.T) {
-	w := withStandbyDown(t, 1)
-	acknowledged := w.rollBackDuringPowerFailure(t, w.byName["w"], int(2*failover.WatermarkInterval/tick))
-	w.startHost(w.byName["b"])
-	w.startHost(w.byName["w"])
+	w := newConverged(t, 1, "a b u(witness) v(witness) w(wal)")
+	w.InjectFault(HostDies, "b")
+	acknowledged := w.rollBackDuringPowerFailure(t, w.byName["w"], int(3*failover.WatermarkInterval/tick))
+	for _, name := range []string{"b", "u", "v", "w"} {
+		w.startHost(w.byName[name])
+	}
 	w.runFor(t, 1000)
 	if pending := w.PendingWork(); !strings.Contains(pending, "may have returned to an earlier state") {
 		t.Fatalf("the failover does not wait for the old primary: %s", pending)
