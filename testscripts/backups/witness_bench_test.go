@@ -25,7 +25,7 @@ func BenchmarkWitnessMemory(b *testing.B) {
 	for b.Loop() {
 		var peak uint64
 		for range 8 {
-			c.Exec(primary, "SELECT count(pg_logical_emit_message(true, 'p', repeat('x', 8192))) FROM generate_series(1, 1024)")
+			c.Exec(primary, "SELECT count(pg_logical_emit_message(true, 'p', repeat('x', 8192)))::text FROM generate_series(1, 1024)")
 			status, err := ramd.NewStatus()
 			if err != nil {
 				b.Fatal(err)

@@ -43,8 +43,10 @@ func TestWALWitnessFollowsTheCluster(t *testing.T) {
 		c.Start(standby)
 		c.AwaitNewPrimary(primary)
 		c.Write()
-		c.Exec(standby, "SELECT pg_create_restore_point('after')")
-		c.ArchiveWAL()
+		c.CtlOK("backup", "point", "after")
+		c.Until("the new primary has archived its WAL", func() bool {
+			return len(c.Query(standby, "SELECT name FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'")) == 0
+		})
 		c.WipeData(primary) // it must not supply the WAL
 		c.Start(primary)
 	})

@@ -22,7 +22,7 @@ func TestWALWitnessReconnectsWithNewCredentials(t *testing.T) {
 			"WHERE slot_name = 'ram_c'"
 		primary := c.AwaitConverged().Primary
 		since := c.Query(primary, "SELECT now()::text")[0]
-		c.Exec(primary, "SELECT pg_terminate_backend(pid) "+sender)
+		c.Exec(primary, "SELECT pg_terminate_backend(pid)::text "+sender)
 		c.Until("the witness confirms commits on a new connection with TLS", func() bool {
 			return len(c.Query(primary, "SELECT pid::text "+sender+
 				" AND ssl AND sync_state = 'quorum' AND backend_start > $1::text::timestamptz", since)) == 1
