@@ -45,10 +45,14 @@ func (l *leadership) handleFailover(ctx context.Context) (more bool) {
 	return false
 }
 
-// beginFailover commits the start of a failover or switchover.
+// beginFailover commits the start of a failover or switchover, or a change to the one in progress.
 func (l *leadership) beginFailover(ctx context.Context, level zerolog.Level, begin *state.BeginFailover) (committed bool) {
-	l.cfg.Logger.WithLevel(level).Uint64("term", begin.Term+1).Str("old_primary", begin.Failover.OldPrimary).
-		Str("reason", begin.Failover.Reason).Msg("starting a " + string(begin.Failover.Kind))
+	if f := begin.Failover; l.cfg.Store.Record().Failover != nil {
+		l.cfg.Logger.Info().Uint64("term", begin.Term).Str("phase", string(f.Phase)).Msg("continuing the " + string(f.Kind))
+	} else {
+		l.cfg.Logger.WithLevel(level).Uint64("term", begin.Term+1).Str("old_primary", f.OldPrimary).
+			Str("reason", f.Reason).Msg("starting a " + string(f.Kind))
+	}
 	return l.commitDecision(ctx, state.Command{BeginFailover: begin}, begin.Assignments)
 }
 
