@@ -253,6 +253,13 @@ type WALSender struct {
 	ClientAddr string `json:"-"`
 }
 
+// ConfirmedBy reports whether a node has caught up with the server's WAL sender, and has confirmed WAL to it.
+func (s Server) ConfirmedBy(node string) bool {
+	return slices.ContainsFunc(s.Senders, func(x WALSender) bool {
+		return x.Application == ApplicationName(node) && x.State == "streaming" && x.FlushLSN != 0
+	})
+}
+
 // SendsTo reports whether the server has a WAL sender for the standby of the given node.
 func (s Server) SendsTo(node string) bool {
 	return slices.ContainsFunc(s.Senders, func(w WALSender) bool { return w.Application == ApplicationName(node) })

@@ -83,7 +83,12 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 		a.Delay = n.Delay
 	}
 	_, a.StopReceiver = d.rec.StoppedReplication[n.Name]
-	if current.Data.CatchingUp() && !d.caughtUp(n.Name) || hasDamagedWAL(d.obs.Nodes[n.Name], current) {
+	switch {
+	case current.Data.Spooled(): // failover.Decide ends a spool
+		if a.Data.State = state.DataSpooled; !a.StopReceiver {
+			a.Duty.Follow.Spool = current.Duty.Follow.Spool
+		}
+	case current.Data.CatchingUp() && !d.caughtUp(n.Name), hasDamagedWAL(d.obs.Nodes[n.Name], current):
 		a.Data.State = state.DataCatchingUp
 	}
 	return a
@@ -230,6 +235,9 @@ func (d *assigner) differsInTLS(next, target state.Assignment) bool {
 // not intervene as long as other standbys confirm the commits.
 func (d *assigner) mustFinishReplay(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
+	if current.Data.Spooled() {
+		return current.Duty.Follow.FinishReplay // the spool implies it
+	}
 	_, stopped := d.rec.StoppedReplication[name]
 	if stopped || !view.Reachable || !view.Report.Server.Replaying() || !d.isPromotable(name) {
 		return false

@@ -97,7 +97,7 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 		return "its data cannot be used: " + view.Report.Problem.Text
 	case damagedAgain(view, current):
 		return fmt.Sprintf("its WAL is damaged after %s, even after it was received again", view.Report.Server.ReplayLSN)
-	case current.Cascaded():
+	case current.Cascaded(), current.Data.Spooled():
 		return "" // if it cannot stream, it first falls back to the primary
 	case !current.StopReceiver && MissingWAL(n.Name, view, d.obs.Nodes[d.primary.Name]) && !d.canCatchUpFromArchive(view):
 		return fmt.Sprintf("it can no longer replicate from node %s: "+
@@ -185,6 +185,7 @@ func (d *dataPlanner) cloneAssignments(
 	target = d.targets.targetAssignment(n)
 	d.setUpstream(&target, source)
 	target.Duty.Follow.Rewind = false // the data that would have to be rewound is replaced
+	target.AbandonSpool()
 	next = d.restarts.nextAssignment(n, target)
 	if current.Role() == state.RoleStandby { // a new node has no earlier settings to keep
 		next = d.restarts.assignableNow(n, next)

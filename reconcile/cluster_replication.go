@@ -38,6 +38,9 @@ func (d *cluster) diverged(node string) bool {
 		s.Timeline >= up.Timeline || s.Receiver.Streaming() {
 		return false
 	}
+	if current.Data.Spooled() {
+		return false // the end of its WAL is not known yet
+	}
 	if current.AwaitsDelay(s) {
 		return false // a rewind would end its delay, so it first replays its WAL
 	}
@@ -95,6 +98,8 @@ func (d *cluster) standbyLost(name string) bool {
 		return true // it has to be rewound
 	case r.Activity != nil && (r.Activity.Step == state.StepClone || r.Activity.Step == state.StepRewind):
 		return true
+	case current.Data.Spooled():
+		return view.UnconfirmedFor > state.StreamLossLimit
 	}
 	return d.streamLost(name) || d.receiverHangs(name)
 }

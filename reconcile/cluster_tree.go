@@ -82,7 +82,8 @@ func (d *cluster) upstreamNow(n spec.Node) string {
 // adopted or repaired.
 func (d *cluster) needsPrimary(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
-	repaired := current.Data.CatchingUp() || hasDamagedWAL(view, current) || current.HasUnverifiedTimeline(view.Report.Server)
+	repaired := current.Data.State != state.DataComplete || hasDamagedWAL(view, current) ||
+		current.HasUnverifiedTimeline(view.Report.Server)
 	return repaired || current.KeepsOriginalUpstream() || d.inSyncSet(name)
 }
 
@@ -115,7 +116,7 @@ func (d *cluster) isSettled(name string) bool {
 	}
 	n, inSpec := d.desired.Node(name)
 	current, sender := d.rec.Assignments[name], d.rec.SenderOf(name)
-	if !inSpec || current.Data.CatchingUp() || d.isCutOff(name) {
+	if !inSpec || current.Data.State != state.DataComplete || d.isCutOff(name) {
 		return false
 	}
 	streams := d.obs.Nodes[name].HasApplied(current) && d.streamsOnTimeline(name)

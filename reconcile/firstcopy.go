@@ -61,6 +61,7 @@ func (d *dataPlanner) planPreseeded(n spec.Node, view state.NodeView, current st
 		After:   d.out.planned(state.StepStart.ID(d.primary.Name)),
 	}
 	a := d.restarts.nextAssignment(n, d.targets.targetAssignment(n))
+	a.AbandonSpool()
 	a.Data.Generation, a.Data.State = max(1, data.Generation, current.Data.Generation), state.DataCatchingUp
 	a.Duty.Follow.Rewind = false
 	d.addFirstAssignment(s, a)

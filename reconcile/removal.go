@@ -57,6 +57,7 @@ func (d *memberPlanner) planRetire(name string) {
 		}
 	case current.Role() != state.RoleRetired:
 		current.Duty = state.Retire()
+		current.AbandonSpool()
 		s.change = operation.Reissue(current)
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond; "+

@@ -104,10 +104,14 @@ func (d *serverPlanner) planFollow(n spec.Node, view state.NodeView, current sta
 	if !d.obs.Nodes[d.primary.Name].Running() || len(d.out.planned(state.StepStart.ID(n.Name), state.StepRestart.ID(n.Name))) > 0 {
 		return // it cannot stream yet
 	}
+	reason := "it receives no WAL"
+	if current.Data.Spooled() {
+		reason = "it first replays its backlog and its spool"
+	}
 	d.out.addStep(Step{
 		ID: state.StepFollow.ID(n.Name), Kind: state.StepFollow, Node: n.Name,
 		Summary: fmt.Sprintf("connect standby %s to %s", n.Name, d.describeUpstream(d.upstreamNow(n))),
-		Reason:  "it receives no WAL",
+		Reason:  reason,
 	})
 }
 

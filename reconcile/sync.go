@@ -104,6 +104,7 @@ func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready
 		switch {
 		case streams, member && !d.standbyLost(name):
 			next.Members = append(next.Members, name)
+		case d.rec.Assignments[name].Data.Spooled(): // it connects only after its replay
 		case !member && view.Reachable && view.Report.Problem == nil && view.Report.Data.State == pg.DirCluster &&
 			(view.Report.NotStreamingFor <= state.StreamLossLimit || d.obs.Nodes[d.primary.Name].NewlyWritable):
 			starting = starting || !view.Running()

@@ -209,6 +209,9 @@ func (r *receiver) flush() error {
 		return nil
 	}
 	c := r.current()
+	if c.WAL.CatchUpTo == pg.UnknownLSN { // Tail has found damage
+		return fmt.Errorf("%w after %s", ErrDamaged, c.WAL.End)
+	}
 	if err := r.out.sync(); err != nil {
 		return errors.Join(err, r.trim(c)) // Linux keeps the lost pages in its cache, where Open would find them
 	}
@@ -217,7 +220,11 @@ func (r *receiver) flush() error {
 	if state == pg.RecordDamaged {
 		return errors.Join(fmt.Errorf("the WAL received after %s is invalid", end), r.trim(c))
 	}
-	r.locked(func() { r.control.WAL.End = end })
+	r.locked(func() {
+		if r.control.WAL.End == c.WAL.End {
+			r.control.WAL.End = end
+		}
+	})
 	return r.writeFlushed(end)
 }
 
@@ -227,6 +234,7 @@ func (r *receiver) confirm(requestReply bool) error {
 	update := make([]byte, size)
 	update[0] = 'r'
 	if wal := r.current().WAL; wal.Complete() {
+		r.locked(func() { r.confirmed = true })
 		binary.BigEndian.PutUint64(update[writeOffset:], uint64(wal.End))
 		binary.BigEndian.PutUint64(update[flushOffset:], uint64(wal.End))
 	}

@@ -9,6 +9,7 @@ import (
 	"net"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
@@ -29,9 +30,19 @@ func Listen(dir string, port int, user sysuser.User) (*net.UnixListener, error) 
 // The caller must have authenticated the client. Serve validates records before it sends them, and returns ErrDamaged
 // at an invalid one.
 func (s *Store) Serve(ctx context.Context, conn io.ReadWriteCloser) error {
+	return (&sender{store: s}).serve(ctx, conn)
+}
+
+// Tail is like Serve, but also sends the WAL that Receive adds, and ends the stream when Receive has none. Receive must
+// stay on one timeline meanwhile.
+func (s *Store) Tail(ctx context.Context, conn io.ReadWriteCloser) error {
+	return (&sender{store: s, tails: true}).serve(ctx, conn)
+}
+
+func (x *sender) serve(ctx context.Context, conn io.ReadWriteCloser) error {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	x := sender{store: s, control: s.current(), client: pgproto3.NewBackend(conn, conn)}
+	x.control, x.client = x.store.current(), pgproto3.NewBackend(conn, conn)
 	x.client.SetMaxBodyLen(maxMessage)
 	err := x.run()
 	if err == nil || errors.Is(err, io.ErrUnexpectedEOF) || ctx.Err() != nil {
@@ -42,11 +53,12 @@ func (s *Store) Serve(ctx context.Context, conn io.ReadWriteCloser) error {
 	return err
 }
 
-// sender is the state of one call of Serve.
+// sender is the state of one call of Serve or Tail.
 type sender struct {
 	control
 	store  *Store
 	client *pgproto3.Backend
+	tails  bool
 }
 
 func (x *sender) run() error {
@@ -126,11 +138,17 @@ func (x *sender) replicate(timeline pg.Timeline, from pg.LSN) error {
 	x.client.Send(&pgproto3.CopyBothResponse{})
 	done := make(chan error, 1)
 	go func() { done <- x.discardReplies() }() // after an error, it ends when Serve closes the connection
-	if err := x.sendWAL(from, end); err != nil {
+	c := x.newCursor(from)
+	if err := x.sendWAL(c, end); err != nil {
 		return err
 	}
-	if earlier {
+	switch {
+	case earlier:
 		x.client.Send(&pgproto3.CopyDone{})
+	case x.tails:
+		if err := x.tail(c, timeline, done); err != nil {
+			return err
+		}
 	}
 	if err := x.client.Flush(); err != nil {
 		return err
@@ -156,33 +174,80 @@ func (x *sender) discardReplies() error {
 	}
 }
 
-// sendWAL sends a range of WAL. A standby overwrites its own last segment with it, so nothing invalid may be sent.
-func (x *sender) sendWAL(from, end pg.LSN) error {
-	files := x.store.segmentsOf(x.control)
-	defer files.close()
-	files.start = max(files.start+files.size, files.floor(from)) - files.size // the first record may begin there
-	message := make([]byte, xlogDataHeader+sendSize)
-	message[0] = 'w'
-	for valid := files.start; from < end; {
-		to := min(from-from%sendSize+sendSize, end)
-		if valid, _ = files.check(valid, to, x.WAL.End); valid < to {
-			if files.readErr != nil {
-				return files.readErr // the standby reconnects
+// tailPoll is the interval at which Tail looks for new WAL.
+const tailPoll = 5 * time.Millisecond
+
+// tail sends new WAL of a timeline for as long as the store receives it, and done is empty. The client closes the
+// connection, because a failed status update would make it discard the WAL that it has not read yet.
+func (x *sender) tail(c *cursor, timeline pg.Timeline, done chan error) error {
+	for ; len(done) == 0; time.Sleep(tailPoll) {
+		now := x.store.State()
+		if now.WAL.Timeline() == timeline {
+			if err := x.sendWAL(c, now.WAL.End); err != nil {
+				return err
 			}
-			return x.store.markDamaged(valid)
 		}
-		message = message[:xlogDataHeader+to-from]
-		if _, err := files.ReadAt(message[xlogDataHeader:], int64(from)); err != nil {
+		if !now.Streaming || now.WAL.Timeline() != timeline {
+			const adminShutdown = "57P01"
+			x.client.Send(&pgproto3.ErrorResponse{
+				Severity: "FATAL", Code: adminShutdown, Message: "ramd has sent all spooled WAL",
+			})
+			break
+		}
+	}
+	return nil
+}
+
+// cursor is the position of a stream. The records before valid have been validated.
+type cursor struct {
+	files     *segments
+	at, valid pg.LSN
+	message   []byte
+}
+
+func (x *sender) newCursor(at pg.LSN) *cursor {
+	files := x.store.segmentsOf(x.control)
+	files.start = max(files.size, files.floor(at)) - files.size // the first record may begin there
+	return &cursor{files: files, at: at, message: make([]byte, xlogDataHeader+sendSize)}
+}
+
+// sendWAL sends the WAL up to a position.
+func (x *sender) sendWAL(c *cursor, end pg.LSN) error {
+	for c.at < end {
+		to := min(c.at-c.at%sendSize+sendSize, end)
+		message := c.message[:xlogDataHeader+to-c.at]
+		if err := x.store.readValid(c, message[xlogDataHeader:]); err != nil {
 			return err
 		}
-		for i, field := range []uint64{uint64(from), uint64(end), timestamp()} {
+		message[0] = 'w'
+		for i, field := range []uint64{uint64(c.at), uint64(end), timestamp()} {
 			binary.BigEndian.PutUint64(message[1+8*i:], field)
 		}
 		x.client.Send(&pgproto3.CopyData{Data: message})
 		if err := x.client.Flush(); err != nil {
 			return err
 		}
-		from = to
+		c.at = to
 	}
 	return nil
+}
+
+// readValid reads the WAL at a cursor. A standby overwrites its own last segment with it, so nothing may be invalid.
+func (s *Store) readValid(c *cursor, p []byte) error {
+	s.files.RLock()
+	defer s.files.RUnlock()
+	defer c.files.close() // Receive may replace the file
+	wal, to := s.current().WAL, c.at+pg.LSN(len(p))
+	if c.at < wal.Start || to > wal.End {
+		return fmt.Errorf("the WAL store no longer has the WAL at %s", c.at)
+	}
+	c.files.start = max(c.files.start, wal.Start)
+	if c.valid, _ = c.files.check(max(c.valid, c.files.start), to, wal.End); c.valid < to {
+		if c.files.readErr != nil {
+			return c.files.readErr // the standby reconnects
+		}
+		return s.markDamaged(c.valid)
+	}
+	_, err := c.files.ReadAt(p, int64(c.at))
+	return err
 }

@@ -39,7 +39,7 @@ type control struct {
 	Histories map[pg.Timeline][]byte `json:"histories,omitempty"`
 }
 
-// Store is a directory with WAL. Calls of Serve may run concurrently with each other, but not with Receive. State may be
+// Store is a directory with WAL. Calls of Receive must not overlap with each other, or with Serve. Tail and State may be
 // called at any time.
 type Store struct {
 	dir     string
@@ -51,9 +51,13 @@ type Store struct {
 	// promised is the content of promiseFile once this process has flushed it. Only Promise uses it.
 	promised []byte
 
+	// files is held for reading while a sender reads WAL, and for writing while the stored range shrinks.
+	files sync.RWMutex
+
 	mu        sync.Mutex // guards the fields below; it is never held during I/O
 	control   control
 	streaming bool
+	confirmed bool
 	busySince time.Time
 }
 
@@ -62,6 +66,8 @@ type State struct {
 	WAL pg.StoredWAL
 	// Streaming is set while Receive has a working stream.
 	Streaming bool
+	// HasConfirmed is set if Receive may have confirmed WAL since Open.
+	HasConfirmed bool
 	// BusyFor is how long Receive or Promise has been waiting for the disk.
 	BusyFor time.Duration
 }
@@ -90,7 +96,7 @@ func (s *Store) Close() { _ = s.flushed.Close() }
 func (s *Store) State() State {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	state := State{WAL: s.control.WAL, Streaming: s.streaming}
+	state := State{WAL: s.control.WAL, Streaming: s.streaming, HasConfirmed: s.confirmed}
 	if !s.busySince.IsZero() {
 		state.BusyFor = time.Since(s.busySince)
 	}
@@ -181,8 +187,13 @@ func (s *Store) markDamaged(at pg.LSN) error {
 // resume changes the store to the result of pg.StoredWAL.Resume. The new history is stored last, so that abandoned WAL
 // never appears to belong to it. A crash in between leaves the store incomplete.
 func (s *Store) resume(next control) error {
+	s.files.Lock()
+	defer s.files.Unlock()
 	defer s.useDisk()()
 	empty := next.WAL.End == next.WAL.Start
+	if end := s.current().WAL.End; !empty && end < next.WAL.End { // Tail has found damage meanwhile
+		return fmt.Errorf("%w after %s", ErrDamaged, end)
+	}
 	if c := s.current(); empty || next.WAL.End < c.WAL.End || !c.WAL.Complete() {
 		if c.WAL.End, c.WAL.CatchUpTo = next.WAL.End, pg.UnknownLSN; empty {
 			c = control{}
@@ -227,6 +238,8 @@ func (s *Store) trim(c control) error {
 // prune removes the segments that a standby with all WAL up to a position does not need. Such a standby requests the
 // whole segment in which its last, possibly incomplete, record begins.
 func (s *Store) prune(upTo pg.LSN) error {
+	s.files.Lock()
+	defer s.files.Unlock()
 	c := s.current()
 	files := s.segmentsOf(c)
 	defer files.close()

@@ -212,7 +212,7 @@ func TestFailuresOfAStore(t *testing.T) {
 		wal := s.State().WAL
 		send := func() error {
 			x := sender{store: s, control: s.current(), client: pgproto3.NewBackend(nil, io.Discard)}
-			return x.sendWAL(wal.Start, wal.End)
+			return x.sendWAL(x.newCursor(wal.Start), wal.End)
 		}
 		path := segmentPath(s.dir, wal.Start+size)
 		must(t, errors.Join(os.Rename(path, path+".away"), os.Mkdir(path, 0o700)))

@@ -146,7 +146,7 @@ func (a *Agent) requeue(ctx context.Context, assignment state.Assignment, host n
 		return
 	}
 	delay := requeueDelay
-	if host.Server.Recovery && assignment.Upstream() != nil {
+	if host.Server.Recovery && assignment.Upstream() != nil && !assignment.Data.Spooled() {
 		delay = standbyRequeueDelay
 	}
 	time.AfterFunc(delay, func() {
@@ -165,8 +165,8 @@ func isTransient(a state.Assignment, l nodeplan.HostState) bool {
 		return true
 	case l.Server.State != pg.ServerRunning:
 		return false
-	case a.FetchesWAL():
-		return true
+	case a.StreamsFromRamd():
+		return !a.Spools()
 	case l.Server.Recovery && a.Upstream() != nil:
 		return !l.Server.Receiver.Streaming()
 	case l.Server.Recovery:
@@ -192,7 +192,8 @@ func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 	}
 	a.observingSince, a.stamp = time.Time{}, stamp
 	due := !a.hasObserved || time.Since(a.lastReport) > a.cfg.Interval*3/4
-	due = due || a.assignment.FetchesWAL() && host.Server.LSN != before.Server.LSN // a failover waits for that position
+	advanced := host.Server.LSN != before.Server.LSN || host.Server.ReplayLSN != before.Server.ReplayLSN
+	due = due || a.assignment.StreamsFromRamd() && advanced // commits wait for that position
 	a.hostState, a.hasObserved, a.promoted, a.startedPrimary = host, true, false, false
 	if a.action != nil && a.action.ended {
 		a.action, due = nil, true

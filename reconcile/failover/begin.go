@@ -50,6 +50,7 @@ func DetachAll(rec *state.Record) []state.Assignment {
 	list = slices.DeleteFunc(list, state.Assignment.HasWALStore) // state.ResetCluster seals them
 	for i := range list {
 		list[i].Duty, list[i].Grant.PromoteLSN = state.Detach(state.Replay{}), 0 // their WAL is discarded
+		list[i].AbandonSpool()
 	}
 	return list
 }
@@ -111,5 +112,6 @@ func promoteDiverged(rec *state.Record, decision state.Decision) *state.BeginFai
 	a := rec.Assignments[node]
 	a.Serial++
 	a.Duty = state.Branch(a.Duty.Replay)
+	a.AbandonSpool()
 	return &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: []state.Assignment{a}}
 }

@@ -68,6 +68,7 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		}.Duty()
 		cmd.Assignments = append(cmd.Assignments, a)
 	}
+	beginSpools(rec, obs, cmd)
 	return cmd
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// NextAction is the leader's next action to keep or restore a working primary. At most one of Begin, Complete, Evict
-// and Restart is set. The zero NextAction does nothing.
+// NextAction is the leader's next action to keep or restore a working primary. At most one of Begin, Complete, Evict,
+// Restart and Spools is set. The zero NextAction does nothing.
 type NextAction struct {
 	// Begin begins a failover, or changes the one that is in progress.
 	Begin *state.BeginFailover
@@ -24,6 +24,8 @@ type NextAction struct {
 	Urgent bool
 	// Restart restarts the primary's server in the same term.
 	Restart *state.StateChange
+	// Spools seals or ends the spools of standbys.
+	Spools *state.StateChange
 	// ProbePrimary is set if other nodes should probe the primary's PostgreSQL.
 	ProbePrimary bool
 	// RevokeLeases is set if the voters should stop renewing leases of earlier terms.
@@ -34,9 +36,12 @@ type NextAction struct {
 
 // Decide returns the next action. The leader calls it whenever it has observed something new.
 func Decide(rec *state.Record, obs state.Observed) NextAction {
-	switch {
-	case rec.Spec == nil || rec.SystemID == 0 || !rec.Admits(state.ToChange):
+	if rec.Spec == nil || rec.SystemID == 0 || !rec.Admits(state.ToChange) {
 		return NextAction{}
+	}
+	switch spools := advanceSpools(rec, obs); {
+	case spools != nil:
+		return NextAction{Spools: spools}
 	case !rec.Admits(state.ToFailOver) && !rec.Releasing(): // a release still restarts its primary
 		return renewPermit(rec, obs)
 	case rec.Failover == nil:
@@ -125,8 +130,9 @@ func prefersRestart(rec *state.Record, obs state.Observed) bool {
 	if obs.Nodes[rec.Primary].Report.ColdStartSinceGrant(rec.Assignments[rec.Primary]) {
 		return true
 	}
-	// Without a sync quorum a failover may lose writes.
-	return !rec.Assignments[rec.Primary].Duty.Primary.RestartedInPlace && !syncQuorumActive(rec.Sync.All())
+	// Without a sync quorum a failover may lose writes. With a spool, it waits for the replay of a backlog.
+	costly := !syncQuorumActive(rec.Sync.All()) || anySpools(rec)
+	return costly && !rec.Assignments[rec.Primary].Duty.Primary.RestartedInPlace
 }
 
 const notAllReported = "; not every node has reported to this leader yet"

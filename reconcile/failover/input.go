@@ -47,6 +47,9 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 		if f.Kind == state.KindSwitchover && n.Node == f.Target && rec.Passive(n.Node) && !n.Promised {
 			in.WaitLimit = SwapTimeout
 		}
+		if f.AcceptLoss && obs.Nodes[n.Node].Running() && rec.Assignments[n.Node].Data.Spooled() {
+			in.WaitLimit += in.WaitedFor // a choice without its promise would lose more than necessary
+		}
 	}
 	if f.Site != "" {
 		restrictToSite(rec, &in)
@@ -77,7 +80,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	detached := assigned.Detached() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current
 	if detached && needsRewind(rec, view) && r.Activity == nil {
 		c.Promised, c.NeedsRewind, c.IntactOldPrimary = true, true, !r.Data.Rewinding
-		c.ManualPromotion = r.ManualPromotion != nil
+		c.ManualPromotion, c.CatchingUp = r.ManualPromotion != nil, assigned.Data.State != state.DataComplete
 		c.Timeline, c.LSN = r.Data.Timeline, 0
 		return c
 	}
@@ -102,6 +105,8 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		c.Reachable, c.NotPromisedReason = false, unverifiedTimeline
 	case assigned.AwaitsDelay(r.Server) && !r.Server.AllWALRead && !assigned.FinishesReplay():
 		c.Reachable, c.NotPromisedReason = false, "it is delayed, and has not read all of its WAL yet"
+	case assigned.Data.Spooled():
+		c.NotPromisedReason = "it has not replayed the WAL in its spool yet"
 	case assigned.FetchesWAL():
 		c.NotPromisedReason = "it fetches WAL from witness " + assigned.Duty.Replay.FetchFrom
 	case detached && r.HasWritten(assigned) && isRestartingStuck(assigned, r):

@@ -108,6 +108,7 @@ func (p *previewer) expectedInput() state.FailoverInput {
 		if s := view.Report.Server; s.ReplayLSN != 0 && !n.Damaged() && s.ReplayLSN.Behind(s.LSN) > maxSwitchoverLag {
 			n.Unreplayed = s.ReplayLSN.Behind(s.LSN) // a smaller backlog may be gone in a moment
 		}
+		expectSpoolReplay(p.rec, view.Report, &n)
 		if willNeedRewind(p.rec, view) && p.Kind == state.KindFailover {
 			n.Promised, n.NeedsRewind, n.IntactOldPrimary = true, true, !view.Report.Data.Rewinding
 			n.ManualPromotion = view.Report.ManualPromotion != nil

@@ -47,7 +47,7 @@ func runsAsAssignedPrimary(rec *state.Record, obs state.Observed) bool {
 
 // confirmedLSN returns the position that as many standbys as a commit needs have replayed, or zero. Unlike their flush
 // positions, it is never within a record, so they reach it again after a restart.
-// A WAL witness confirms only whole records.
+// A WAL witness or a spool confirms only whole records.
 func confirmedLSN(rec *state.Record, primary pg.Server) pg.LSN {
 	sync := rec.Sync
 	var replayed []pg.LSN
@@ -55,7 +55,7 @@ func confirmedLSN(rec *state.Record, primary pg.Server) pg.LSN {
 		isMember := func(s pg.WALSender) bool { return s.Application == pg.ApplicationName(member) }
 		switch i := slices.IndexFunc(primary.Senders, isMember); {
 		case i < 0:
-		case rec.Assignments[member].HasWALStore():
+		case rec.Assignments[member].HasWALStore(), rec.Assignments[member].Spools():
 			replayed = append(replayed, primary.Senders[i].FlushLSN)
 		default:
 			replayed = append(replayed, primary.Senders[i].ReplayLSN)
@@ -168,6 +168,8 @@ func standbyPosition(rec *state.Record, obs state.Observed, n spec.Node) (state.
 		return state.Position{}, positionExpected
 	case !view.Reachable, r.Data.State == pg.DirUnknown:
 		return state.Position{}, positionUnavailable
+	case assigned.Data.Spooled():
+		return spoolPosition(view, assigned)
 	case !hasOurData, r.Data.Rewinding, r.Data.WasPrimary(), isPreseeded(r):
 		return state.Position{}, positionFinal
 	case server.State == pg.ServerStopped && (assigned.Duty.Follow.Rewind || r.Data.Generation < assigned.Data.Generation):

@@ -95,7 +95,7 @@ func observedCluster(rec *state.Record, obs state.Observed) scenario {
 	s.in.OldPrimary.LSN = primary.LSN
 	for i, n := range s.in.Nodes {
 		switch view := obs.Nodes[n.Node]; {
-		case !view.StreamingFrom(rec.Assignments[n.Node].Upstream()):
+		case !obs.ReceivesWAL(rec, n.Node):
 			s.disconnected = append(s.disconnected, n.Node)
 		case syncQuorumActive(rec.Sync.All()):
 			s.in.Nodes[i].LSN = primary.LSN

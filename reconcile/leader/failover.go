@@ -41,6 +41,8 @@ func (l *leadership) handleFailover(ctx context.Context) (more bool) {
 		}
 	case next.Restart != nil:
 		l.restartPrimary(ctx, next.Restart)
+	case next.Spools != nil:
+		return l.advanceSpools(ctx, next.Spools)
 	}
 	return false
 }
@@ -78,6 +80,17 @@ func (l *leadership) restartPrimary(ctx context.Context, change *state.StateChan
 	}
 	l.cfg.Logger.Warn().Str("node", node).Msg("PostgreSQL on the primary has exited; restarting it")
 	l.commitDecision(ctx, state.Command{BeginStep: &state.BeginStep{Step: step, Change: *change}}, change.Assignments)
+}
+
+// advanceSpools commits the next state of spools.
+func (l *leadership) advanceSpools(ctx context.Context, change *state.StateChange) (committed bool) {
+	for _, a := range change.Assignments {
+		if a.Data.CatchingUp() {
+			l.cfg.Logger.Warn().Str("node", a.Node).
+				Msg("the standby cannot replay its WAL spool, and must receive that WAL again")
+		}
+	}
+	return l.commitDecision(ctx, state.Command{BeginStep: &state.BeginStep{Step: "spool", Change: *change}}, change.Assignments)
 }
 
 // logWaitingFor logs the condition that a failover waits for, if it has changed.

@@ -91,7 +91,7 @@ type ColdStart struct {
 // Observe records an observation of the server, and returns the ColdStartSerial for it. Before the first assignment that
 // is the highest possible serial, because the observation may be reported together with that assignment.
 func (c *ColdStart) Observe(a state.Assignment, s pg.Server) uint64 {
-	works := s.State == pg.ServerRunning && s.LSN != 0 && (!s.Recovery || s.Receiver.Streaming())
+	works := s.State == pg.ServerRunning && s.LSN != 0 && (!s.Recovery || s.Receiver.Streaming() && !a.StreamsFromRamd())
 	// A server without a guard was started by something else, without a check of its data. It counts only until an
 	// adoption has established the cluster's data.
 	if works && (s.Guarded || a.BeingAdopted()) {

@@ -17,7 +17,7 @@ const fetchDelay = time.Second
 // fetchDelay (see LacksStream). A standby whose replication was stopped, for a failover or by an operator, must not
 // receive WAL from any source. A standby that is being promoted must not wait for the repository.
 func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Duration) bool {
-	if a.Duty.Kind != state.DutyFollow {
+	if a.Duty.Kind != state.DutyFollow || a.Data.Spooled() {
 		return false
 	}
 	return host.Data.Rewinding || !a.StopReceiver && LacksStream(a, host.Server) && notStreamingFor >= fetchDelay
@@ -28,13 +28,14 @@ func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Durati
 // WAL, which its upstream may no longer have.
 //
 // The result is also false while a standby awaits its delay. If it fetched WAL then, it would always find the next
-// segment in the archive and never stream again, and its slots would retain WAL forever.
+// segment in the archive and never stream again, and its slots would retain WAL forever. Nor does a standby lack a
+// stream while it replays the WAL that precedes its spool.
 func LacksStream(a state.Assignment, s pg.Server) bool {
 	switch s.State {
 	case pg.ServerStarting:
 		return a.Role() == state.RoleStandby && s.AwaitedWAL != 0
 	case pg.ServerRunning:
-		return s.Recovery && !s.Receiver.Streaming() && !a.AwaitsDelay(s)
+		return s.Recovery && !s.Receiver.Streaming() && !a.AwaitsDelay(s) && !(a.Data.Spooled() && s.Replaying())
 	}
 	return false
 }

@@ -62,8 +62,8 @@ const (
 	StartedSetting = "ram.started"
 )
 
-// RelayPort names the Unix socket through which ramd relays the WAL of a witness to the local standby. No TCP port is
-// opened.
+// RelayPort names the Unix socket through which ramd sends the WAL of a witness or a spool to the local standby. No
+// TCP port is opened.
 const RelayPort = 1
 
 // These texts are written to disk. If one changes, the files of all nodes appear as drift after an upgrade of ramd.
@@ -160,7 +160,7 @@ func setWALSettings(settings map[string]string, a state.Assignment, host HostVal
 		delete(settings, "restore_command")
 	}
 	switch {
-	case a.FetchesWAL():
+	case a.StreamsFromRamd():
 		settings["primary_conninfo"] = pg.NodeConninfo(host.SocketDir, RelayPort, state.ReplicationRole).String()
 	case a.Upstream() == nil, a.StopReceiver:
 	case a.KeepsOriginalUpstream():

@@ -163,7 +163,7 @@ func (d *disk) dataDirectory() pg.DataDirectory {
 		return pg.DataDirectory{
 			State: pg.DirCluster, Version: cmp.Or(d.version, major), SystemID: d.systemID, Generation: d.generation, Timeline: d.timeline(),
 			ControlState: d.controlState, Checkpoint: d.checkpoint, BackupLabel: d.backupLabel, Standby: d.files.Standby,
-			RewoundForTerm: d.rewoundForTerm, Rewinding: d.rewinding,
+			RewoundForTerm: d.rewoundForTerm, Rewinding: d.rewinding, SegmentSize: segmentSize,
 		}
 	}
 	return pg.DataDirectory{State: d.state}

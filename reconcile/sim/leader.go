@@ -151,6 +151,10 @@ func (w *World) decideAboutPrimary(h *host) bool {
 	case next.Restart != nil:
 		w.decide(h, state.Command{BeginStep: &state.BeginStep{Step: "revive/" + rec.Primary, Change: *next.Restart}},
 			"restarts PostgreSQL on "+rec.Primary)
+	case next.Spools != nil:
+		a := next.Spools.Assignments[0]
+		w.decide(h, state.Command{BeginStep: &state.BeginStep{Step: "spool", Change: *next.Spools}},
+			fmt.Sprintf("advances the spool of %s to %q: %+v", a.Node, a.Data.State, *obs.Nodes[a.Node].Report.Spool))
 	default:
 		return false
 	}

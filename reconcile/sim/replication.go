@@ -20,6 +20,7 @@ type sender struct {
 	flush         int
 	replies       []reply
 	gone          bool
+	toStore       bool // its client is a WAL witness or a spool
 }
 
 type reply struct {
@@ -55,7 +56,7 @@ func (w *World) runStandby(h *host) {
 	case r != nil && h.atDamage():
 		h.terminateReceiver()
 	case r == nil && s.upstream.host == socketDir:
-		w.fetchFromWitness(h)
+		w.fetchFromRamd(h)
 	case r == nil:
 		w.connectReceiver(h)
 	case !w.connected(h.name, r.from.name):

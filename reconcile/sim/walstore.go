@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// walStore is the durable state of a WAL witness.
+// walStore is the durable state of a WAL witness or a spool.
 type walStore struct {
 	pg.StoredWAL
 	// disk has the primary's records from the first one. Only those from Start to End count as stored.
@@ -18,7 +18,7 @@ type walStore struct {
 	promised uint64
 }
 
-// walService is the part of a witness's ramd that receives WAL.
+// walService is the part of a ramd that receives WAL.
 type walService struct {
 	assignment    state.Assignment
 	retention     pg.WALRetention
@@ -26,6 +26,7 @@ type walService struct {
 	stream        *receiver
 	streamed      bool
 	lastStreaming time.Duration
+	unused        bool // as in state.NewSpoolReport
 }
 
 // socketDir is the directory of the Unix sockets on every host.
@@ -73,11 +74,18 @@ func (s *walStore) has(a ack) bool {
 	return s.Start < lsn(a.at) && lsn(a.at) <= s.End && s.disk.wal[a.at-1].id == a.id
 }
 
-// runWALStore advances the receiver of a witness.
+// runWALStore advances the receiver of a witness, or the spool of a data node.
 func (w *World) runWALStore(h *host) {
-	if h.node.HasData() || !h.responsive() {
-		return
+	switch {
+	case !h.responsive():
+	case h.node.HasData():
+		w.runSpool(h)
+	default:
+		w.runWitness(h)
 	}
+}
+
+func (w *World) runWitness(h *host) {
 	s, a := &h.ramd.wal, h.ramd.assignment
 	if s.assignment.Serial != a.Serial && w.soon(50) {
 		s.assignment, s.stream, s.lastStreaming, h.ramd.appliedSerial = a, nil, w.now, a.Serial
@@ -91,8 +99,13 @@ func (w *World) runWALStore(h *host) {
 	if s.retentionTerm != s.assignment.Term {
 		s.retention = pg.WALRetention{}
 	}
+	w.receiveIntoStore(h)
+}
+
+func (w *World) receiveIntoStore(h *host) {
+	s := &h.ramd.wal
 	switch r := s.stream; {
-	case s.assignment.Duty.Kind != state.DutyReceive, h.diskFull:
+	case s.assignment.Upstream() == nil, h.diskFull:
 		s.stream = nil
 		h.store.prune(s.retention.Elsewhere)
 	case r == nil:
@@ -136,7 +149,7 @@ func (h *host) servesStore(witness *host, a state.Assignment) bool {
 	switch {
 	case !h.server.writable(), slot == nil, slot.lost:
 		return false
-	case h.disk.systemID != a.SystemID, h.disk.timeline() != a.Duty.Receive.Timeline:
+	case h.disk.systemID != a.SystemID, h.disk.timeline() != a.Receive().Timeline:
 		return false
 	}
 	return h.server.accepts(witness.addr, a.TLS >= state.TLSVerified) &&
@@ -150,7 +163,7 @@ func (w *World) connectStore(h *host) {
 		return
 	}
 	primary := pg.WALSource{
-		SystemID: a.SystemID, Generation: a.Duty.Receive.Generation, History: up.disk.timelineHistory(),
+		SystemID: a.SystemID, Generation: a.Receive().Generation, History: up.disk.timelineHistory(),
 		End: lsn(up.disk.flushed), SegmentSize: segmentSize,
 	}
 	next, err := store.Resume(primary, retention)
@@ -162,7 +175,7 @@ func (w *World) connectStore(h *host) {
 	}
 	x := &sender{
 		standby: h.name, application: pg.ApplicationName(h.name), slot: up.disk.slots[a.Upstream().Slot],
-		syncNames: up.server.syncNames(),
+		syncNames: up.server.syncNames(), toStore: true,
 	}
 	if w.mutation.KeepFlushPosition {
 		x.flush = recordsBefore(store.End)
@@ -200,6 +213,10 @@ func (w *World) storeWAL(h *host, r *receiver) {
 		confirmed = len(d.wal)
 	}
 	if s.Complete() && w.soon(80) {
+		if h.ramd.wal.unused {
+			h.ramd.wal.unused = false
+			w.spoolsUsed++
+		}
 		r.sender.replies = append(r.sender.replies, reply{confirmed, w.now + w.delay(0, 2), false})
 	}
 }
@@ -209,18 +226,29 @@ func (h *host) storeReceivesFrom(x *sender) bool {
 	return h.ramd != nil && h.ramd.wal.stream != nil && h.ramd.wal.stream.sender == x
 }
 
-// fetchFromWitness advances a standby whose upstream is the socket of its own ramd.
-func (w *World) fetchFromWitness(h *host) {
-	if !h.responsive() || !h.ramd.assignment.FetchesWAL() || !w.soon(30) {
-		return
+// servedStore returns the host whose store the ramd of h serves on its socket, or nil.
+func (w *World) servedStore(h *host) *host {
+	switch {
+	case !h.responsive():
+	case h.ramd.wal.assignment.Data.Spooled():
+		return h
+	case h.ramd.assignment.FetchesWAL():
+		from := w.byName[h.ramd.assignment.Duty.Replay.FetchFrom]
+		if from.responsive() && from.ramd.wal.assignment.Duty.Kind == state.DutySeal && w.connected(h.name, from.name) {
+			return from
+		}
 	}
-	from, d := w.byName[h.ramd.assignment.Duty.Replay.FetchFrom], &h.disk
-	serves := from.responsive() && from.ramd.wal.assignment.Duty.Kind == state.DutySeal && w.connected(h.name, from.name)
-	if !serves || !from.store.Continues(d.timeline(), lsn(len(d.wal))) {
+	return nil
+}
+
+// fetchFromRamd advances a standby whose upstream is the socket of its own ramd.
+func (w *World) fetchFromRamd(h *host) {
+	from, d := w.servedStore(h), &h.disk
+	if from == nil || !w.soon(30) || !from.store.Continues(d.timeline(), lsn(len(d.wal))) {
 		return
 	}
 	if n := len(d.wal); d.wal[n-1] != from.store.disk.wal[n-1] {
-		w.violation("%s fetches from witness %s, but their WAL differs before %s", h.name, from.name, lsn(n))
+		w.violation("%s fetches from the store of %s, but their WAL differs before %s", h.name, from.name, lsn(n))
 	}
 	d.receive(&from.store.disk, min(recordsBefore(from.store.End), len(d.wal)+1+w.random.IntN(50)))
 	d.flushed = len(d.wal)
@@ -228,7 +256,10 @@ func (w *World) fetchFromWitness(h *host) {
 }
 
 func (h *host) reportWALStore(r *state.Report) {
-	s := h.ramd.wal
+	s := &h.ramd.wal
+	if s.assignment.Data.Spooled() {
+		r.Spool = state.NewSpoolReport(s.assignment.Serial, h.store.StoredWAL, s.unused)
+	}
 	if !s.assignment.HasWALStore() {
 		return
 	}
@@ -252,10 +283,10 @@ func (h *host) reportWALStore(r *state.Report) {
 	}
 }
 
-// checkCopies checks that a write which a WAL witness has confirmed is flushed on as many other hosts as commits wait
+// checkCopies checks that a write which a WAL store has confirmed is flushed on as many other hosts as commits wait
 // for.
 func (w *World) checkCopies(primary *host, x *sender, upTo int) {
-	byWitness := func(o *sender) bool { return o.flush >= upTo && !w.byName[o.standby].node.HasData() }
+	byWitness := func(o *sender) bool { return o.flush >= upTo && o.toStore }
 	i := slices.IndexFunc(primary.server.senders, byWitness)
 	if i < 0 || w.dataLost || primary.name != w.Record.Primary {
 		return

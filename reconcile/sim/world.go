@@ -53,6 +53,7 @@ type World struct {
 	restores    int
 	clones      int
 	initdbs     int // the number of initdb runs
+	spoolsUsed  int
 	plans       int // the number of plans computed
 	restarting  map[string]state.StepKind
 	log         [][]byte // all entries, as in Raft's log

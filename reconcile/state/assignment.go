@@ -2,6 +2,7 @@ package state
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/ramhq/ram/pg"
@@ -56,6 +57,9 @@ func (a Assignment) Validate() error {
 	}
 	if max(a.Grant.StartPermit, a.Restart) > a.Serial {
 		return errors.New("a start or restart is permitted for a later serial")
+	}
+	if a.Spools() && !a.Data.Spooled() {
+		return fmt.Errorf("a spool requires the data state %s", DataSpooled)
 	}
 	return errors.Join(a.Duty.validate(), a.Data.validate(a.Duty.Kind), a.Task.validate(a))
 }

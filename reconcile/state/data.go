@@ -41,7 +41,12 @@ const (
 	// that was restored from a backup, pre-seeded or adopted late, or had damaged WAL, until it has caught up with the
 	// primary.
 	DataCatchingUp DataState = "catching-up"
+	// DataSpooled has them only together with the node's spool, from which PostgreSQL streams. The node gives no promise.
+	DataSpooled DataState = "spooled"
 )
+
+// Spooled reports whether the state is DataSpooled.
+func (d Data) Spooled() bool { return d.State == DataSpooled }
 
 // CatchingUp reports whether the state is DataCatchingUp.
 func (d Data) CatchingUp() bool { return d.State == DataCatchingUp }
@@ -58,7 +63,13 @@ const (
 )
 
 func (d Data) validate(duty DutyKind) error {
-	if d.State != DataComplete && d.State != DataCatchingUp {
+	switch d.State {
+	case DataComplete, DataCatchingUp:
+	case DataSpooled:
+		if duty != DutyFollow && duty != DutyDetach {
+			return fmt.Errorf("the data state %s is not valid with the duty %s", d.State, duty)
+		}
+	default:
 		return fmt.Errorf("unknown data state %q", d.State)
 	}
 	if d.Replaces != ReplacesOwn && d.Replaces != ReplacesPreseeded {

@@ -67,6 +67,8 @@ type Follow struct {
 	Rewind bool `json:"rewind,omitempty"`
 	// FinishReplay is set if commits wait for the standby; see Assignment.FinishesReplay.
 	FinishReplay bool `json:"finish_replay,omitempty"`
+	// Spool is set while ramd receives the WAL in place of PostgreSQL.
+	Spool Spool `json:"spool,omitzero"`
 }
 
 // Replay holds the parameters of DutyDetach, DutyDrain and DutyBranch.
@@ -155,7 +157,9 @@ func (a Assignment) Draining() bool { return a.Duty.Kind == DutyDrain }
 // FinishesReplay reports whether a standby must replay its local WAL without delay. Its agent resumes a paused replay,
 // suspends recovery_min_apply_delay, terminates sessions that block replay, and restarts the server once if replay is
 // stuck.
-func (a Assignment) FinishesReplay() bool { return a.Duty.Follow.FinishReplay || a.Duty.Replay.Finish }
+func (a Assignment) FinishesReplay() bool {
+	return a.Duty.Follow.FinishReplay || a.Duty.Replay.Finish || a.Data.Spooled()
+}
 
 // KeepsOwnHistory reports whether the node continues with the history that it wrote as a previous primary.
 func (a Assignment) KeepsOwnHistory() bool {

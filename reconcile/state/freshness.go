@@ -54,6 +54,11 @@ func (v NodeView) HasReceived(a Assignment) bool {
 	return v.Reachable && v.Report.ReceivedSerial() == a.Serial
 }
 
+// HasCurrentSpool reports whether the observation is Current, and the node's spool carries out the same assignment.
+func (v NodeView) HasCurrentSpool(a Assignment) bool {
+	return v.Freshness(a) == Current && v.Report.Spool != nil && v.Report.Spool.Serial == a.Serial
+}
+
 // HasApplied reports whether a node's server is running with its current assignment fully applied. An agent that has
 // just started holds no assignment yet; it is then sufficient that the server has loaded the configuration.
 func (v NodeView) HasApplied(a Assignment) bool {

@@ -51,6 +51,8 @@ type Report struct {
 	Server pg.Server        `json:"server"`
 	// WALStore is nil except on a witness that has opened its WAL store.
 	WALStore *WALStoreReport `json:"wal_store,omitempty"`
+	// Spool is nil except on a standby in DataSpooled.
+	Spool *SpoolReport `json:"spool,omitempty"`
 	// UsedStartPermit is the last StartPermit with which the server was started, or promoted, as a
 	// primary.
 	UsedStartPermit uint64 `json:"used_start_permit,omitempty"`
@@ -456,6 +458,9 @@ func (o Observed) ReceiverHangs(rec *Record, standby string) bool {
 	s, p := o.Nodes[standby], o.Nodes[sender]
 	if a := rec.Assignments[standby]; a.KeepsOriginalUpstream() || a.Release() != nil {
 		return false // it may replicate under another application name
+	}
+	if s.Report.Spool != nil {
+		return false // its connection is to the local ramd
 	}
 	promoting := sender == rec.Primary && p.Report.Server.Recovery
 	if !p.Running() || promoting || s.StreamingFor <= receiverHangLimit {

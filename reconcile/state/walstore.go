@@ -7,7 +7,7 @@ type Receive struct {
 	// Upstream is the primary, and Timeline its timeline. Both are required. A server on another timeline is rejected.
 	Upstream *Upstream   `json:"upstream"`
 	Timeline pg.Timeline `json:"timeline"`
-	// Generation is Record.MinGeneration. WAL of another generation predates a restore.
+	// Generation is Record.MinGeneration. WAL of another generation predates a restore. A spool uses its term.
 	Generation uint64 `json:"generation,omitempty"`
 	// Limit is the maximum size of the stored WAL.
 	Limit pg.Bytes `json:"limit"`

@@ -149,8 +149,7 @@ func syncStandbys(rec *state.Record, obs state.Observed) SyncStandbys {
 	for _, member := range set.Members {
 		view := obs.Nodes[member]
 		// If the Raft leader cannot reach a standby's ramd, use the primary's view of it.
-		if view.StreamingFrom(rec.Assignments[member].Upstream()) ||
-			!view.Reachable && obs.Nodes[rec.Primary].Report.Server.SendsTo(member) {
+		if obs.ReceivesWAL(rec, member) || !view.Reachable && obs.Nodes[rec.Primary].Report.Server.SendsTo(member) {
 			s.Replicating++
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // primary can send it.
 func missingWALReason(node string, rec *state.Record, view, primary state.NodeView) string {
 	r, assigned := view.Report, rec.Assignments[node]
-	if !view.Reachable || r.NotStreamingFor == 0 || assigned.Upstream() == nil || assigned.StopReceiver {
+	if !view.Reachable || r.NotStreamingFor == 0 || assigned.Upstream() == nil || assigned.StopReceiver || assigned.Data.Spooled() {
 		return ""
 	}
 	switch {

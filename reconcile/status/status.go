@@ -418,6 +418,10 @@ func unhealthyReason(role state.Role, assigned state.Assignment, sinceReport tim
 		return "it takes part in a major upgrade"
 	case assigned.StopReceiver:
 		return state.ReplicationStopped
+	case assigned.Spools():
+		return "it replays a backlog of WAL; meanwhile its ramd spools new WAL and confirms commits"
+	case assigned.Data.Spooled():
+		return "it replays the WAL that its ramd has spooled, and then connects to the primary"
 	case assigned.Detached():
 		return "it has disconnected from the old primary, and waits for the new one"
 	case assigned.Role() == state.RolePrimary:

@@ -157,6 +157,7 @@ var sections = []section{
 			}.rows(),
 		),
 	},
+	replayLagSection,
 	zoneSection,
 	witnessFailoverSection,
 	siteSwapSection,

@@ -267,7 +267,7 @@ func (p *planner) awaited() string {
 		case !n.HasData():
 		case a.StopReceiver:
 			return fmt.Sprintf("replication to node %s to be started again", n.Name)
-		case !p.Serves(n.Name) || !view.HasApplied(a) || view.Report.Problem != nil || a.Data.CatchingUp() ||
+		case !p.Serves(n.Name) || !view.HasApplied(a) || view.Report.Problem != nil || a.Data.State != state.DataComplete ||
 			view.Report.Upgrade.Progress != "":
 			return fmt.Sprintf("node %s to be healthy", n.Name)
 		}

@@ -223,6 +223,7 @@ func (p *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 			"pg_ident.conf differs from the spec, it is kept beside the new one as NAME.before-ram")
 	}
 	a := current
+	a.AbandonSpool()
 	a.Task = state.Release{Superuser: superuserOf(p.Spec), Run: operation.LastApplied(p.Record)}.Task()
 	a.Settings = maps.Clone(current.Settings)
 	a.Settings[pgconf.SyncNamesSetting] = p.syncNames(n.Name, standbys, false)
@@ -230,6 +231,8 @@ func (p *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	// The agent of a lost standby releases the server when it reconnects.
 	lost := current.Role() == state.RoleStandby && p.lostDuringRelease(n.Name)
 	switch {
+	case current.Data.Spooled() && view.Reachable:
+		s.WaitingFor = fmt.Sprintf("node %s to replay its spool", n.Name)
 	case current.Release() == nil && (view.Reachable || lost), again:
 		s.Change = operation.Reissue(a)
 	case !view.Reachable:

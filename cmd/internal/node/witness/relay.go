@@ -26,19 +26,26 @@ type Relay struct {
 
 // Follow relays connections until ctx is done, if the assignment fetches WAL from a witness.
 func (r Relay) Follow(ctx context.Context, a state.Assignment) {
-	for a.FetchesWAL() && ctx.Err() == nil {
-		r.pauseAfter(ctx, r.listen(ctx, a.Duty.Replay.FetchFrom))
+	if a.FetchesWAL() {
+		r.serve(ctx, func(ctx context.Context, conn net.Conn) { r.relay(ctx, conn, a.Duty.Replay.FetchFrom) })
+	}
+}
+
+// serve calls handle for each connection of PostgreSQL, until ctx is done and all calls have returned.
+func (r Relay) serve(ctx context.Context, handle func(context.Context, net.Conn)) {
+	for ctx.Err() == nil {
+		r.pauseAfter(ctx, r.listen(ctx, handle))
 	}
 }
 
 func (r Relay) pauseAfter(ctx context.Context, err error) {
 	if ctx.Err() == nil {
-		r.Logger.Warn().Err(err).Msg("could not fetch WAL from the witness; retrying")
+		r.Logger.Warn().Err(err).Msg("could not relay WAL to PostgreSQL; retrying")
 		clock.Sleep(ctx, slowRetry)
 	}
 }
 
-func (r Relay) listen(ctx context.Context, witness string) error {
+func (r Relay) listen(ctx context.Context, handle func(context.Context, net.Conn)) error {
 	inst, err := r.Instance(ctx)
 	if err != nil {
 		return err
@@ -56,7 +63,7 @@ func (r Relay) listen(ctx context.Context, witness string) error {
 		if err != nil {
 			return err
 		}
-		relays.Go(func() { r.relay(ctx, conn, witness) })
+		relays.Go(func() { handle(ctx, conn) })
 	}
 }
 

@@ -1,4 +1,4 @@
-// Package witness runs the WAL store of a witness, and relays its WAL to the PostgreSQL of a data node.
+// Package witness runs the WAL store of a witness and the spool of a data node, and passes their WAL to PostgreSQL.
 package witness
 
 import (
@@ -24,16 +24,21 @@ import (
 )
 
 func storeDir(dataDir string) string { return filepath.Join(dataDir, "wal") }
+func spoolDir(dataDir string) string { return filepath.Join(dataDir, "standby-wal") }
 
-// Remove deletes the WAL store in ramd's directory, if there is one. A mount point is emptied.
+// Remove deletes the WAL store or spool in ramd's directory, if there is one. A mount point is emptied.
 func Remove(dataDir string) error {
-	if err := os.RemoveAll(storeDir(dataDir)); !errors.Is(err, syscall.EBUSY) {
+	return errors.Join(removeDir(storeDir(dataDir)), removeDir(spoolDir(dataDir)))
+}
+
+func removeDir(dir string) error {
+	if err := os.RemoveAll(dir); !errors.Is(err, syscall.EBUSY) {
 		return err
 	}
 	return nil
 }
 
-// Config configures a Service.
+// Config configures a Service or a Spool.
 type Config struct {
 	DataDir string
 	// ClusterID identifies the Raft group that issues the assignments.
@@ -140,7 +145,8 @@ const (
 
 func (s *Service) receive(ctx context.Context, a state.Assignment) {
 	for {
-		src, streamed := s.source(a), false
+		src, streamed := s.cfg.source(a), false
+		src.Retention = func() pg.WALRetention { return s.retentionIn(a.Term) }
 		src.OnChange = func() { s.update(func() { s.failure, s.streamed, streamed = nil, true, true }) }
 		err := cmp.Or(s.prepare(a), checkCAFile(src.Conninfo["sslrootcert"]))
 		if err == nil {
@@ -156,33 +162,38 @@ func (s *Service) receive(ctx context.Context, a state.Assignment) {
 		if errors.Is(err, os.ErrNotExist) { // files were deleted
 			s.Close()
 		}
-		pause := fastRetry
-		if adviceFor(err) != "" {
-			pause = slowRetry
-		}
-		clock.Sleep(ctx, pause)
+		clock.Sleep(ctx, retryAfter(err))
 	}
 }
 
-func (s *Service) source(a state.Assignment) walstore.Source {
-	duty := a.Duty.Receive
-	info := pgconf.UpstreamConninfo(a, state.ReplicationRole, filepath.Join(s.cfg.DataDir, transport.CABundleFile), nil)
+func retryAfter(err error) time.Duration {
+	if adviceFor(err) != "" {
+		return slowRetry
+	}
+	return fastRetry
+}
+
+// source returns the primary of an assignment, without Retention and OnChange.
+func (c Config) source(a state.Assignment) walstore.Source {
+	duty := a.Receive()
+	info := pgconf.UpstreamConninfo(a, state.ReplicationRole, filepath.Join(c.DataDir, transport.CABundleFile), nil)
 	info["application_name"] = pg.ApplicationName(a.Node)
 	return walstore.Source{
-		Conninfo: info, Password: s.cfg.Record().Secrets.Replication, Slot: duty.Upstream.Slot,
+		Conninfo: info, Password: c.Record().Secrets.Replication, Slot: duty.Upstream.Slot,
 		SystemID: a.SystemID, Timeline: duty.Timeline, Generation: duty.Generation, Limit: duty.Limit,
 		Lookup: func(ctx context.Context, host string) ([]string, error) {
-			return s.cfg.Resolver.Expand(ctx, transport.Address(host, duty.Upstream.Port)), nil
-		},
-		Retention: func() pg.WALRetention {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			if s.retentionTerm != a.Term {
-				return pg.WALRetention{}
-			}
-			return s.retention
+			return c.Resolver.Expand(ctx, transport.Address(host, duty.Upstream.Port)), nil
 		},
 	}
+}
+
+func (s *Service) retentionIn(term uint64) pg.WALRetention {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.retentionTerm != term {
+		return pg.WALRetention{}
+	}
+	return s.retention
 }
 
 // SetRetention stores the positions that the leader has sent for the primary of a term.

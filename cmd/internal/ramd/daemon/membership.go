@@ -67,6 +67,7 @@ type membership struct {
 	host         *localpg.Manager // nil on a witness
 	pooler       *pooler.Node     // nil on a witness
 	witness      *witness.Service // nil on a data node
+	spool        *witness.Spool   // nil on a witness
 	agent        *agent.Agent
 	notifier     *notifier.Notifier
 	sender       notifier.Sender
@@ -161,6 +162,7 @@ func (m *membership) close() {
 	}
 	m.voter.close()
 	if m.host != nil {
+		m.spool.Close()
 		m.host.Close()
 	}
 	if err := m.raft.Close(); err != nil && !errors.Is(err, raftstore.ErrClosed) {
@@ -296,6 +298,7 @@ func (m *membership) addToReport(r *state.Report) {
 	}
 	if m.host != nil {
 		m.host.AddToReport(r)
+		m.spool.AddToReport(r)
 		m.pooler.AddToReport(r)
 		r.SecretsVersion = min(r.SecretsVersion, m.host.SecretsVersion())
 	}

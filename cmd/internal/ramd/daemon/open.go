@@ -214,11 +214,12 @@ func (m *membership) openAgent(host hostfile.Host) {
 		},
 		Logger: m.logs.Component(logs.Agent),
 	}
+	store := witness.Config{
+		DataDir: m.dataDir, Record: m.store.Record, Resolver: m.resolver, ReportNow: func() { m.agent.ReportNow() },
+		ClusterID: func() string { return m.identity.Get().ClusterID }, Logger: cfg.Logger,
+	}
 	if !m.start.Node.HasData() {
-		m.witness = witness.New(witness.Config{
-			DataDir: m.dataDir, Record: m.store.Record, Resolver: m.resolver, ReportNow: func() { m.agent.ReportNow() },
-			ClusterID: func() string { return m.identity.Get().ClusterID }, Logger: cfg.Logger,
-		})
+		m.witness = witness.New(store)
 		cfg.FollowWAL = m.witness.Follow
 	} else {
 		m.host = localpg.New(localpg.Config{
@@ -230,7 +231,8 @@ func (m *membership) openAgent(host hostfile.Host) {
 			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive), Warnings: m.warnings,
 		})
 		cfg.Host, cfg.JobRunner = m.host, m.host.Jobs
-		cfg.FollowWAL = witness.Relay{Instance: m.host.Server.Instance, Dial: m.fetchWAL, Logger: cfg.Logger}.Follow
+		m.spool = witness.NewSpool(store, witness.Relay{Instance: m.host.Server.Instance, Dial: m.fetchWAL, Logger: cfg.Logger})
+		cfg.FollowWAL = m.spool.Follow
 		m.pooler = pooler.NewNode(pooler.Config{
 			Node: m.start.Node.Name, DataDir: m.dataDir, Command: m.opts.PoolerCommand,
 			Record: m.store.Record, Changed: m.store.Changed, Instance: m.host.Server.Instance, Resolver: m.resolver,

@@ -25,6 +25,9 @@ func (s *PauseService) Pause(ctx context.Context, r api.PauseRequest) error {
 		return api.Conflictf(state.CodeFailoverInProgress, "a standby is about to replace primary %s: pause when "+
 			"ramctrl status shows the new primary, or apply the spec without switchover_to first", rec.Primary)
 	}
+	if reason := failover.PauseBlocker(s.store.Record(), s.leader.Observed()); reason != "" {
+		return api.Conflictf(state.CodeFailoverInProgress, "%s", reason)
+	}
 	err := s.store.Propose(ctx, state.Command{
 		At: time.Now().UTC(), By: r.By, Pause: &state.SetPause{Paused: true, Reason: r.Reason},
 	})

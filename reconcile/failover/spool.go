@@ -1,0 +1,182 @@
+package failover
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// This file begins, seals and ends the spools of lagging standbys. See "Spools" in reconcile/DESIGN.md.
+
+const (
+	// spoolBacklog is the replay backlog, in WAL segments, above which a spool is used. Creating one takes about as long
+	// as replaying a segment, and so does ending it.
+	spoolBacklog = 4
+	// spoolTimeout is how long PostgreSQL may fail to stream from its spool.
+	spoolTimeout = 5 * time.Second
+)
+
+func exceedsSpoolBacklog(backlog pg.Bytes, r state.Report) bool {
+	return r.Data.SegmentSize != 0 && backlog > spoolBacklog*r.Data.SegmentSize
+}
+
+// beginSpools gives the lagging followers of a new primary a spool, if too few others can confirm its commits.
+func beginSpools(rec *state.Record, obs state.Observed, cmd *state.CompleteFailover) {
+	if cmd.Sync == nil || rec.Upgrade != nil {
+		return
+	}
+	in, confirming := cmd.Decision.Input, 0
+	var lagging []*state.Assignment
+	for i := range cmd.Assignments {
+		a := &cmd.Assignments[i]
+		if a.Node == cmd.Node || a.StopReceiver || !slices.Contains(cmd.Sync.Members, a.Node) {
+			continue
+		}
+		switch n := candidateNamed(in, a.Node); {
+		case n.NeedsRewind, n.Replay != "", a.Data.Spooled():
+		case !exceedsSpoolBacklog(n.Unreplayed, obs.Nodes[a.Node].Report):
+			confirming++
+		case n.Promised && !n.CatchingUp:
+			lagging = append(lagging, a)
+		}
+	}
+	if confirming >= cmd.Sync.K {
+		return
+	}
+	for _, a := range lagging {
+		n, _ := rec.Spec.Node(a.Node)
+		from := spoolStart(obs.Nodes[a.Node].Report, obs.Nodes[cmd.Node].Report.Server)
+		a.Data.State = state.DataSpooled
+		a.Duty.Follow.Spool = state.Spool{Timeline: cmd.Timeline, From: from, Limit: n.MaxStoredWAL()}
+	}
+}
+
+// spoolStart returns state.Spool.From. PostgreSQL requests the segment in which its last, incomplete record begins. If
+// the standby has as much WAL as the chosen node, that record begins where the chosen node's replay has ended.
+// Otherwise it is assumed to be shorter than a segment; if it is not, the spool is abandoned.
+func spoolStart(standby state.Report, chosen pg.Server) pg.LSN {
+	end := standby.Server.LSN
+	if end >= chosen.ReplayLSN {
+		return chosen.ReplayLSN
+	}
+	return max(end-pg.LSN(standby.Data.SegmentSize), min(end, chosen.OldestWAL))
+}
+
+// advanceSpools returns the change that seals or ends spools, or nil.
+func advanceSpools(rec *state.Record, obs state.Observed) *state.StateChange {
+	var list []state.Assignment
+	for name := range rec.Assignments {
+		if !rec.Assignments[name].Data.Spooled() {
+			continue
+		}
+		if a := advanceSpool(rec, obs, name); !a.Equal(rec.Assignments[name]) {
+			a.Serial++
+			list = append(list, a)
+		}
+	}
+	if len(list) == 0 {
+		return nil
+	}
+	slices.SortFunc(list, func(a, b state.Assignment) int { return strings.Compare(a.Node, b.Node) })
+	return &state.StateChange{Revision: rec.Revision, Assignments: list}
+}
+
+// advanceSpool returns the assignment of a node with the next state of its spool.
+func advanceSpool(rec *state.Record, obs state.Observed, node string) state.Assignment {
+	view, a := obs.Nodes[node], rec.Assignments[node]
+	r := view.Report
+	switch {
+	case !view.HasCurrentSpool(a):
+	case a.Spools():
+		caughtUp := view.Running() && !r.Server.Replaying() && !exceedsSpoolBacklog(r.Server.ReplayLSN.Behind(r.Spool.End), r)
+		if caughtUp || cannotReplaySpool(a, r) || othersConfirm(rec, obs) {
+			a.Duty.Follow.Spool = state.Spool{}
+		}
+	case r.Spool.Confirmed == 0, r.HasReplayedSpool() && r.Spool.Confirmed <= r.Spool.End:
+		a.Data.State = state.DataComplete
+	case r.HasReplayedSpool(), cannotReplaySpool(a, r) && mayAbandonSpool(rec, obs):
+		a.AbandonSpool()
+	}
+	return a
+}
+
+// cannotReplaySpool reports whether a standby needs a repair that its spool cannot provide.
+func cannotReplaySpool(a state.Assignment, r state.Report) bool {
+	switch {
+	case r.Problem != nil && r.Server.State != pg.ServerRunning, r.NotStreamingFor > spoolTimeout:
+		return true
+	case r.Data.State != pg.DirCluster, r.Data.Generation < a.Data.Generation, r.Data.WasPrimary(), isPreseeded(r):
+		return true
+	}
+	return r.Server.StuckAtDamage() || r.Server.ReplayStuck() && r.StuckRestart != nil
+}
+
+// mayAbandonSpool reports whether the WAL in a spool is not needed: a working primary has it, or an operator has
+// accepted its loss.
+func mayAbandonSpool(rec *state.Record, obs state.Observed) bool {
+	if rec.Failover != nil {
+		return rec.Failover.AcceptLoss
+	}
+	failure, _ := detectFailure(rec, obs)
+	return failure == "" && runsAsAssignedPrimary(rec, obs)
+}
+
+// othersConfirm reports whether the primary could commit without any spool.
+func othersConfirm(rec *state.Record, obs state.Observed) bool {
+	set, confirming := rec.Sync.Current, 0
+	for _, name := range set.Members {
+		if !rec.Assignments[name].Data.Spooled() && obs.Nodes[rec.Primary].Report.Server.ConfirmedBy(name) {
+			confirming++
+		}
+	}
+	return rec.Sync.Settled() && confirming >= set.K
+}
+
+// spoolPosition is like standbyPosition, for a standby with a spool.
+func spoolPosition(view state.NodeView, a state.Assignment) (state.Position, positionProgress) {
+	spool := view.Report.Spool
+	switch {
+	case !view.HasCurrentSpool(a), a.Spools():
+		return state.Position{}, positionExpected
+	case spool.End == pg.UnknownLSN:
+		return state.Position{}, positionUnavailable
+	case spool.Confirmed == pg.UnknownLSN && !cannotReplaySpool(a, view.Report):
+		return state.Position{}, positionExpected // the server may have more
+	}
+	return state.Position{Timeline: spool.Timeline, LSN: spool.End}, positionFinal
+}
+
+// anySpools reports whether a spool receives the primary's WAL.
+func anySpools(rec *state.Record) bool {
+	return slices.ContainsFunc(rec.Sync.Current.Members, func(name string) bool { return rec.Assignments[name].Spools() })
+}
+
+// expectSpoolReplay changes a candidate in a prediction to its state after its spool has ended.
+func expectSpoolReplay(rec *state.Record, r state.Report, n *state.Candidate) {
+	switch a := rec.Assignments[n.Node]; {
+	case !a.Data.Spooled(), r.Spool == nil, r.Spool.Confirmed == 0:
+	case r.Spool.Confirmed == pg.UnknownLSN, cannotReplaySpool(a, r):
+		n.CatchingUp = true
+	default:
+		n.Timeline, n.LSN = max(n.Timeline, r.Spool.Timeline), max(n.LSN, r.Spool.End)
+	}
+}
+
+// PauseBlocker returns why the cluster should not be paused now, or an empty string. A pause would keep a standby that
+// commits need from returning from its spool to the primary.
+func PauseBlocker(rec *state.Record, obs state.Observed) string {
+	if !runsAsAssignedPrimary(rec, obs) || othersConfirm(rec, obs) {
+		return ""
+	}
+	for _, name := range rec.Sync.Current.Members {
+		if rec.Assignments[name].Data.Spooled() && obs.Nodes[name].Running() {
+			return fmt.Sprintf("commits depend on node %s, which is still replaying WAL after a failover and could not "+
+				"reconnect during a pause: pause when ramctrl status shows a healthy standby", name)
+		}
+	}
+	return ""
+}
