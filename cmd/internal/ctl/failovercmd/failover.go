@@ -83,12 +83,7 @@ error, or if the promoted node is not the one given with --to.`,
 	return cmd
 }
 
-func (a app) switchoverCommand() *cobra.Command {
-	var f failoverFlags
-	cmd := &cobra.Command{
-		Use:   "switchover",
-		Short: "Switch the primary role to a standby without data loss",
-		Long: `Perform a planned change of primary. The primary runs a checkpoint and shuts
+const switchoverHelp = `Perform a planned change of primary. The primary runs a checkpoint and shuts
 down, so that the standbys receive all of its WAL. One standby is then promoted,
 and the old primary rejoins as a standby. Sessions on the old primary are
 closed, and writes fail or wait until the switchover completes. No data is lost,
@@ -120,7 +115,14 @@ replace it, or --cancel to cancel it.
 Ctrl-C stops the progress display but does not cancel the switchover. In a
 non-interactive session, --auto-approve is required. The exit code is 1 on
 error, if the promoted node is not the one given with --to, or if the old
-primary resumes its role.`,
+primary resumes its role.`
+
+func (a app) switchoverCommand() *cobra.Command {
+	var f failoverFlags
+	cmd := &cobra.Command{
+		Use:   "switchover",
+		Short: "Switch the primary role to a standby without data loss",
+		Long:  switchoverHelp,
 		Example: `  ramctrl switchover
   ramctrl switchover --to b --auto-approve
   ramctrl switchover --to b --at 03:00
@@ -138,21 +140,26 @@ primary resumes its role.`,
 		cmd.MarkFlagsMutuallyExclusive("cancel", other)
 	}
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		if f.cancel {
-			return a.cancelSwitchover(ctx)
-		}
-		if f.force && f.to == "" {
-			return errors.New("--force applies to one node: name it with --to")
-		}
-		if f.at != "" {
-			var err error
-			if f.when, err = a.parseTime(f.at, time.Now()); err != nil {
-				return err
-			}
-		}
-		return a.changePrimary(ctx, state.KindSwitchover, f)
+		return a.switchOver(ctx, f)
 	})
 	return cmd
+}
+
+// switchOver begins, schedules or cancels a switchover.
+func (a app) switchOver(ctx context.Context, f failoverFlags) error {
+	if f.cancel {
+		return a.cancelSwitchover(ctx)
+	}
+	if f.force && f.to == "" {
+		return errors.New("--force applies to one node: name it with --to")
+	}
+	if f.at != "" {
+		var err error
+		if f.when, err = a.parseTime(f.at, time.Now()); err != nil {
+			return err
+		}
+	}
+	return a.changePrimary(ctx, state.KindSwitchover, f)
 }
 
 // changePrimary previews a failover or switchover, prompts for confirmation, and starts and follows it.
