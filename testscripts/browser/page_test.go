@@ -17,14 +17,7 @@ func TestMain(m *testing.M) { os.Exit(cluster.Main(m)) }
 // TestLivePage views ramd's web page of a real cluster during a switchover and a failover, including the loss of the
 // node that served the page. It runs if RAM_BROWSER names a directory, and saves screenshots there.
 func TestLivePage(t *testing.T) {
-	screenshotDir := os.Getenv("RAM_BROWSER")
-	if screenshotDir == "" {
-		t.Skip("optional: make browser runs it in Chromium")
-	}
-	program, found := Find()
-	if !found {
-		t.Fatal("Chromium was not found: install Debian's package chromium")
-	}
+	program, screenshotDir := requireBrowser(t)
 	spec := cluster.Spec{Nodes: []string{"a", "b", "c"}, AutoFailover: true, Cluster: fmt.Sprintf(
 		"repository \"main\" {\n  url = \"file://%s\"\n}\narchive {\n  repository = \"main\"\n}\n"+
 			"backup \"nightly\" {\n  repository = \"main\"\n  schedule = \"0 3 * * *\"\n}\n", t.TempDir(),
@@ -95,6 +88,20 @@ func TestLivePage(t *testing.T) {
 	page.Await("three nodes are healthy", "document.querySelectorAll('.node.healthy').length == 3")
 }
 
+// requireBrowser returns the path of Chromium and the directory for screenshots, or ends the test.
+func requireBrowser(t *testing.T) (program, screenshotDir string) {
+	t.Helper()
+	screenshotDir = os.Getenv("RAM_BROWSER")
+	if screenshotDir == "" {
+		t.Skip("optional: make browser runs it in Chromium")
+	}
+	program, found := Find()
+	if !found {
+		t.Fatal("Chromium was not found: install Debian's package chromium")
+	}
+	return program, screenshotDir
+}
+
 // pageUser views a cluster in a browser.
 type pageUser struct {
 	t             *testing.T
@@ -155,14 +162,7 @@ func (s pageUser) save(name string, screen Screen) {
 
 // TestLivePageOfAGitSource views a cluster whose head commit awaits approval.
 func TestLivePageOfAGitSource(t *testing.T) {
-	screenshotDir := os.Getenv("RAM_BROWSER")
-	if screenshotDir == "" {
-		t.Skip("optional: make browser runs it in Chromium")
-	}
-	program, found := Find()
-	if !found {
-		t.Fatal("Chromium was not found: install Debian's package chromium")
-	}
+	program, screenshotDir := requireBrowser(t)
 	repo, c := gittest.New(t), cluster.New(t, "")
 	spec := cluster.Spec{
 		Nodes:   []string{"a"},
@@ -191,4 +191,28 @@ func TestLivePageOfAGitSource(t *testing.T) {
 			fmt.Sprintf("document.querySelector(%q)?.textContent.includes(%q) ?? false", selector, text))
 	}
 	s.save("git", Screen{Width: 1280, Height: 1200})
+}
+
+// TestLivePageOfTwoSites views a cluster with zones, a relay and a delayed standby.
+func TestLivePageOfTwoSites(t *testing.T) {
+	program, screenshotDir := requireBrowser(t)
+	spec := cluster.Spec{Nodes: []string{"a", "b", "c", "d", "e"}, Node: map[string]string{}}
+	for i, site := range []string{"east", "east", "west", "west", "west"} {
+		spec.Node[spec.Nodes[i]] = fmt.Sprintf("site = %q\nzone = \"%[1]s-%d\"\n", site, i%2+1)
+	}
+	spec.Node["e"] += `delay = "1h"`
+	c := cluster.New(t, spec.String())
+	c.Start(spec.Nodes...)
+	c.Apply("")
+
+	page := Open(t, program)
+	s := pageUser{t, c, page, screenshotDir}
+	page.Use(Screen{Width: 1280, Height: 900})
+	page.Goto("https://" + c.Addr("a") + "/")
+	s.logIn(s.token("ann", "operator"))
+	page.Await("the passive site is below its relay",
+		"document.querySelectorAll('#picture .row')[2]?.textContent.includes('west (passive)') ?? false")
+	page.Await("a switchover is offered only within the active site",
+		`document.querySelectorAll('button[aria-label^="Switch over"]').length == 1`)
+	s.save("sites", Screen{Width: 1280, Height: 1400})
 }

@@ -121,8 +121,9 @@ function showOverview(overview) {
   setNodes(overview.nodes.map((n) => n.api));
   const operates = overview.can_operate;
   fill($("actions"), operates ? [status.paused ? "resume" : "pause", ...(overview.backups.length ? ["backup"] : [])] : []);
-  draw(overview, (place, node) => {
-    const possible = node.role === "standby" ? ["switchover", "restart"] : node.role === "primary" ? ["restart"] : [];
+  draw(overview, (place, node, site) => {
+    const promotable = node.role === "standby" && !node.delay_seconds && (site?.active ?? true);
+    const possible = promotable ? ["switchover", "restart"] : ["primary", "standby"].includes(node.role) ? ["restart"] : [];
     fill(place, operates ? possible : [], node.name);
   });
   const { raft } = status;

@@ -22,8 +22,10 @@ function newCard(name) {
 }
 
 // factsOf returns the details of a node, as label and value pairs.
-function factsOf(node, more) {
+function factsOf(node, more, site) {
   const facts = [];
+  if (site) facts.push(["Site", site.active ? site.name : `${site.name} (passive)`]);
+  if (node.zone) facts.push(["Zone", node.zone]);
   if (node.role === "standby") facts.push(["Replay lag", more.lag], ["Sync", node.sync || "-"]);
   if (node.role === "primary") facts.push(["WAL", node.lsn]);
   if (node.timeline) facts.push(["Timeline", String(node.timeline)]);
@@ -31,19 +33,19 @@ function factsOf(node, more) {
   return facts;
 }
 
-function update(card, node, more, buttons) {
+function update(card, node, more, site, buttons) {
   const health = node.healthy ? "healthy" : "unhealthy";
   card.whole.className = `node ${node.role} ${health}`;
   show(card.role, node.role === "unknown" ? "" : node.role);
   show(card.state, more.state);
   show(card.note, more.note);
-  const facts = factsOf(node, more);
+  const facts = factsOf(node, more, site);
   const text = JSON.stringify(facts);
   if (card.factsShown !== text) {
     card.factsShown = text;
     card.facts.replaceChildren(...facts.map(([name, value]) => element("div", {}, element("dt", {}, name), element("dd", {}, value))));
   }
-  buttons(card.buttons, node);
+  buttons(card.buttons, node, site);
 }
 
 // depths returns the depth of each node in the replication tree, by name.
@@ -64,7 +66,8 @@ export function draw(overview, buttons) {
   overview.status.nodes.forEach((node, i) => {
     if (!cards.has(node.name)) cards.set(node.name, newCard(node.name));
     const card = cards.get(node.name);
-    update(card, node, overview.nodes[i], buttons);
+    const site = overview.status.sites?.find((s) => s.nodes.includes(node.name));
+    update(card, node, overview.nodes[i], site, buttons);
     (rows[depth.get(node.name)] ??= []).push(card);
   });
   const wanted = rows.filter(Boolean);
