@@ -12,8 +12,13 @@ import (
 
 // This file distinguishes a lost zone from a stalled link to it. "Zones" in ../DESIGN.md has the argument.
 
-// confirmLimit is how long a standby may leave WAL unconfirmed before that counts as evidence of its loss.
-const confirmLimit = time.Second
+const (
+	// confirmLimit is how long a standby may leave WAL unconfirmed before that counts as evidence of its loss. It is
+	// less than reportDue, so that two consecutive reports of the primary suffice.
+	confirmLimit = 750 * time.Millisecond
+	// reportDue is the usual time between two reports of a node.
+	reportDue = time.Second
+)
 
 // StandbyGone reports whether a standby has stopped confirming the WAL of a working primary because it has failed
 // itself. A standby that runs, but cannot reach the primary, is not gone. Nor is one that replicates without its ramd.
@@ -22,7 +27,26 @@ func StandbyGone(rec *state.Record, obs state.Observed, node string) bool {
 	if view.UnconfirmedFor <= confirmLimit || obs.Nodes[rec.Primary].NewlyWritable {
 		return false
 	}
-	return view.SinceReport >= max(state.FirstReportLimit, rec.Spec.Failover.Detect.Std()) || view.Reported && isDisabled(view.Report)
+	detect := rec.Spec.Failover.Detect.Std()
+	if !view.Reported {
+		return view.SinceReport >= max(state.FirstReportLimit, detect)
+	}
+	return view.SinceReport >= max(2*reportDue, detect) || isDisabled(view.Report)
+}
+
+// MayNeedStandIns reports whether commits depend on standbys whose reports are late, but which are not yet unreachable.
+// No event marks the moment at which they are gone, so the leader then plans frequently.
+func MayNeedStandIns(rec *state.Record, obs state.Observed) bool {
+	set, punctual, late := rec.Sync.Target(), 0, 0
+	for _, name := range set.Members {
+		switch view := obs.Nodes[name]; {
+		case view.SinceReport <= reportDue:
+			punctual++
+		case view.Reachable:
+			late++
+		}
+	}
+	return late > 0 && punctual < set.K && rec.Topology().SurvivesZone()
 }
 
 // isDisabled reports whether a node needs more than a start and a connection in order to replicate.

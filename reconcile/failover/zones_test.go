@@ -47,6 +47,33 @@ func TestZoneOfTheFirstSyncSet(t *testing.T) {
 	}
 }
 
+func TestZoneOfTheStandbysIsLost(t *testing.T) {
+	const ms = time.Millisecond
+	for _, rule := range []struct {
+		name                string
+		silent, unconfirmed time.Duration
+		replans, lost       bool
+	}{
+		{"only the link to the primary has stalled", 900 * ms, time.Minute, false, false},
+		{"one report is late", 1500 * ms, 990 * ms, true, false},
+		{"two reports are missing", 2000 * ms, 990 * ms, true, true},
+		{"only ramd is down", 2000 * ms, 0, true, false},
+	} {
+		s := newCluster(t, twoZones, "")
+		s.obs.Leader = "w"
+		for name, view := range s.obs.Nodes {
+			if view.NewlyWritable = false; name == "c" || name == "d" {
+				view.SinceReport, view.UnconfirmedFor = rule.silent, rule.unconfirmed
+			}
+			s.obs.Nodes[name] = view
+		}
+		replans, lost := failover.MayNeedStandIns(s.rec, s.obs), failover.OtherZonesLost(s.rec, s.obs)
+		if replans != rule.replans || lost != rule.lost {
+			t.Errorf("%s: plans again %t, lost %t", rule.name, replans, lost)
+		}
+	}
+}
+
 func TestZoneOfTheRaftLeader(t *testing.T) {
 	for _, rule := range []struct{ spec, seen, leader, want string }{
 		{"a b c", "", "a", "b"},

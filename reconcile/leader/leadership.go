@@ -35,6 +35,8 @@ type leadership struct {
 	began        time.Time // of this leadership
 	// writesWaitSince is when this leader first saw that commits wait for standbys; zero while they do not.
 	writesWaitSince time.Time
+	// replan delivers a value when the plan may have changed without an event. It is nil until that first happens.
+	replan <-chan time.Time
 	// changeWanted is set if a planned change of the primary is about to begin in this round, as soon as clients are held.
 	changeWanted bool
 	// checkpoint is closed when the checkpoint for that change is complete. held is closed when all clients are held.
@@ -51,6 +53,9 @@ type leadership struct {
 // recorded. Clients are waiting for the new primary, and other work would compete with it for CPU and disk. The first
 // report after the pause continues the plan.
 const quietAfterDecision = 300 * time.Millisecond
+
+// replanDelay is the time between two plans while failover.MayNeedStandIns.
+const replanDelay = 100 * time.Millisecond
 
 // leaderlessPeriod is how long a new leader checks for a preceding period without a leader. The first reports may have
 // been created during that period, and so do not yet include the period's duration.
@@ -93,6 +98,7 @@ func (l *Leader) Run(ctx context.Context) error {
 			return nil
 		case <-o.changed:
 		case <-changed:
+		case <-lead.replan:
 		case <-time.After(lead.untilFailureCheck()):
 			planToo = false // without a new report, the plan is unchanged
 		case <-ticker.C:
@@ -109,6 +115,9 @@ func (l *leadership) reconcile(ctx context.Context) {
 		return
 	}
 	obs := l.Observed()
+	if failover.MayNeedStandIns(rec, obs) {
+		l.replan = time.After(replanDelay)
+	}
 	l.endOrphanedHold(ctx, rec, obs)
 	plan := reconcile.Diff(rec.Spec, rec, obs)
 	progress := reconcile.UpdateRun(rec, obs, plan)
