@@ -13,6 +13,8 @@ import (
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
@@ -102,9 +104,11 @@ func retry(rec *state.Record, _ state.Observed) (state.StateChange, error) {
 	return majorupgrade.Retry(rec)
 }
 
+const twoSites = "a(site=east) b(site=east) c(site=east) d(site=west) e(site=west) f(site=west)"
+
 var upgradeLayouts = []string{
 	"a", "a b", "a b w(witness)", "a b c", "a b c; async", "a b c d e; k=2", "a b c(priority=0)",
-	"a b c d(upstream=c,priority=0) e(delay=200ms)",
+	"a b c d(upstream=c,priority=0) e(delay=200ms)", twoSites,
 }
 
 func TestTwoUpgradesInARowCloneNoNode(t *testing.T) {
@@ -545,5 +549,47 @@ func TestZonesKeepTwoCopiesInAnUpgrade(t *testing.T) {
 			}
 			return inPhase(w, "clean-up")()
 		})
+	}
+}
+
+func TestMinorUpgradeKeepsTheActiveSite(t *testing.T) {
+	for _, nodes := range []string{twoSites, "a(site=east) b(site=west) c(site=west); async"} {
+		for seed := range sim.Seeds(t, 2) {
+			w := runningCluster(t, seed, nodes)
+			clones := w.Clones()
+			w.InstallRelease()
+			w.Rounds(3)
+			if err := w.Operate(func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+				return minorupgrade.Start(rec, minorupgrade.PlanOf(rec, obs), nil)
+			}); err != nil {
+				t.Fatalf("%s: %v", nodes, err)
+			}
+			upgraded := ended(t, w, &minorupgrade.Kind).Outcome == state.OutcomeDone && len(w.OutdatedServers()) == 0
+			if !upgraded || w.Record.ActiveSite != "east" || w.Clones() != clones {
+				t.Errorf("%s: %s\n%s", nodes, w.Summary(), w.Transcript(60))
+			}
+		}
+	}
+}
+
+// The fallback is in the site that was active when the upgrade began.
+func TestRollbackAfterASiteSwap(t *testing.T) {
+	w := runningCluster(t, 1, twoSites)
+	accept(t, w, withVersion(t, twoSites, 18, time.Hour))
+	runUntil(t, w, "the trial", inPhase(w, "trial"))
+	w.Rounds(30)
+	if err := w.Operate(func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
+		return switchover.Start(rec, state.KindSwitchover, "d", failover.Consent{Site: "west"}), nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+	w.Rounds(40)
+	if err := w.Operate(rollBack); err != nil || w.Record.ActiveSite != "west" {
+		t.Fatalf("%v\n%s", err, w.Transcript(60))
+	}
+	upgradeEnded(t, w)
+	wantVersion(t, w, 15)
+	if w.Record.ActiveSite != "east" {
+		t.Errorf("site %s is active with the primary %s", w.Record.ActiveSite, w.Record.Primary)
 	}
 }

@@ -16,7 +16,7 @@ type Plan struct {
 	Standbys []string `json:"standbys"`
 	// Primary is the primary if it runs old files, and empty otherwise. It is replaced by a switchover.
 	Primary string `json:"primary,omitempty"`
-	// InPlace is set if no other node has data, so that the primary is restarted instead.
+	// InPlace is set if no other node of the active site has data, so that the primary is restarted instead.
 	InPlace bool `json:"in_place,omitempty"`
 	// Warnings are the consequences of running the installed release, each with the next action.
 	Warnings []string `json:"warnings,omitempty"`
@@ -41,7 +41,7 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 		if !n.HasData() || assigned.Role() == "" || rec.OnOldVersion(n.Name) {
 			continue
 		}
-		p.InPlace = p.InPlace && n.Name == rec.Primary
+		p.InPlace = p.InPlace && (n.Name == rec.Primary || rec.Passive(n.Name))
 		if rejection := unknownRelease(n.Name, view); rejection != "" {
 			p.Rejections.Add(state.CodeNodeUnhealthy, "%s", rejection)
 			continue
