@@ -57,6 +57,8 @@ type fault struct {
 	name, label string
 	// silent is set if the client may not be notified that its connection is dead.
 	silent bool
+	// keepsPrimary is set if the fault interrupts commits without a change of primary.
+	keepsPrimary bool
 	// inject and repair are called with the node that was the primary. repair is nil if the manager needs no help.
 	inject, repair func(d *deployment, node string)
 }
@@ -139,7 +141,7 @@ func (d *deployment) measureFault(f fault) sample {
 	ledger := w.Stop()
 
 	// patronictl exits with code 0 even if it has done nothing.
-	if len(ledger.Tenures()) < 2 {
+	if len(ledger.Tenures()) < 2 && !f.keepsPrimary {
 		d.T().Fatalf("the fault had no effect: all writes were acknowledged by %s", ledger.Tenures())
 	}
 	present, err := cluster.Column[int64](d.Cluster.Cluster, d.primary(), "SELECT number FROM "+ledger.Table)

@@ -24,9 +24,14 @@ func deployRam(d *deployment) string {
 func deployRamBackup(d *deployment) string {
 	r := ramCluster{d}
 	d.backups = r
-	d.must(os.MkdirAll(r.repository(), 0o700))
-	return r.form(fmt.Sprintf("repository \"main\" {\nurl = %q\n}\narchive {\nrepository = \"main\"\n}\n",
-		"file://"+r.repository()))
+	return r.form(r.createArchive())
+}
+
+// createArchive creates the directory of a repository, and returns the blocks that archive WAL to it.
+func (r ramCluster) createArchive() string {
+	r.must(os.MkdirAll(r.repository(), 0o700))
+	return fmt.Sprintf("repository \"main\" {\nurl = %q\n}\narchive {\nrepository = \"main\"\n}\n",
+		"file://"+r.repository())
 }
 
 // form creates the cluster with additional blocks in its spec, and returns the superuser's password. The spec is not a

@@ -91,7 +91,8 @@ var (
 
 // contenders lists the contenders in the order of their turns.
 var contenders = []*contender{
-	unmanaged, ram, patroniDefault, patroniFastest, ramZones, ramSites, ramDistant, ramWitness, ramBackup, pgBackRest,
+	unmanaged, ram, patroniDefault, patroniFastest, ramZones, ramSites, ramSitesApart, ramSitesArchive, ramDistant,
+	ramWitness, ramBackup, pgBackRest,
 }
 
 // The keys of a sample.

@@ -1,9 +1,15 @@
 package compare
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/testscripts/faults"
 )
@@ -20,15 +26,23 @@ var (
 var (
 	ramSites = &contender{
 		name: "ram-sites", label: "ram, passive site", color: 0, nodes: sixNodes,
-		deploy: func(d *deployment) string {
-			d.cascaded = len(distantNodes) - 1
-			return deployAcrossWAN(d, `site = "near"`, `site = "far"`)
-		},
+		deploy:   func(d *deployment) string { return deploySites(d, "") },
 		settings: "Two sites of three nodes each. The passive site receives its WAL through a relay.",
+	}
+	ramSitesArchive = &contender{
+		name: "ram-sites-archive", label: "ram, passive site and archive", color: 4, nodes: sixNodes,
+		deploy:   func(d *deployment) string { return deploySites(d, ramCluster{d}.createArchive()) },
+		settings: "The same with a WAL archive. PostgreSQL then pads its last segment at shutdown, and sends the padding.",
+	}
+	ramSitesApart = &contender{
+		name: "ram-sites-apart", label: "ram, passive site in the background", color: 4, nodes: sixNodes,
+		deploy: deploySitesApart,
+		settings: "Two sites, of which the passive one has its data in memory and the lowest scheduling priority. That " +
+			"approximates a site with its own disks and processors.",
 	}
 	ramDistant = &contender{
 		name: "ram-distant", label: "ram, distant standbys", color: 4, nodes: sixNodes,
-		deploy:   func(d *deployment) string { return deployAcrossWAN(d, "", "priority = 0") },
+		deploy:   func(d *deployment) string { return deployAcrossWAN(d, "", "priority = 0", "") },
 		settings: "The same hosts without sites. The three distant nodes have priority 0, and each streams from the primary.",
 	}
 )
@@ -42,7 +56,7 @@ var siteLatencySection = section{
 	title: "Commits with a passive site",
 	method: "The switch adds 40 ms to each round trip between the two groups of nodes. One client commits every 5 ms, " +
 		"and the median of its latencies is taken. All servers share the processors and the disk of one machine.",
-	contenders: []*contender{ram, ramSites},
+	contenders: []*contender{ram, ramSites, ramSitesApart},
 	metrics:    []metric{{name: latencyMetric, title: "Commit latency", unit: "ms"}},
 	rows:       []row{{"site-latency", "One client", (*deployment).measureCommitLatency}},
 }
@@ -60,7 +74,7 @@ var siteSwapSection = section{
 	title: "Swapping sites",
 	method: "The outage is measured as for the faults, with 40 ms of round-trip time between the sites. The client " +
 		"reaches both sites without a delay, like an application that runs in both.",
-	contenders: []*contender{ramSites},
+	contenders: []*contender{ramSites, ramSitesArchive},
 	metrics: []metric{
 		{name: outageMetric, title: "Write outage", unit: "s"},
 		{name: lostMetric, title: "Acknowledged writes lost", total: true},
@@ -74,14 +88,46 @@ var siteSwapSection = section{
 	),
 }
 
+func deploySites(d *deployment, blocks string) string {
+	d.cascaded = len(distantNodes) - 1
+	return deployAcrossWAN(d, `site = "near"`, `site = "far"`, blocks)
+}
+
+func deploySitesApart(d *deployment) string {
+	memory, err := os.MkdirTemp("/dev/shm", "ram-compare-")
+	d.must(err)
+	d.T().Cleanup(func() {
+		d.KillTree(distantNodes...)
+		d.must(os.RemoveAll(memory))
+	})
+	d.must(os.Chmod(memory, 0o755))
+	d.nodeLines = map[string]string{}
+	for _, node := range distantNodes {
+		d.nodeLines[node] = fmt.Sprintf("data_dir = %q\n", filepath.Join(memory, node, "data"))
+	}
+	password := deploySites(d, "")
+	for _, node := range distantNodes {
+		for _, pid := range d.HostOf(node).PIDs() {
+			threads, _ := procfs.AllThreads(pid) // the process may have exited, and so may a thread
+			for _, thread := range threads {
+				_ = unix.SchedSetAttr(thread.PID, &unix.SchedAttr{Policy: unix.SCHED_IDLE}, 0)
+			}
+		}
+	}
+	return password
+}
+
 // deployAcrossWAN deploys ram with a WAN before distantNodes. near and far are lines for the node blocks on each side.
-func deployAcrossWAN(d *deployment, near, far string) string {
+// blocks is added to the spec.
+func deployAcrossWAN(d *deployment, near, far, blocks string) string {
 	d.wan = d.Net.AddWAN(threeNodes, distantNodes, wanRoundTrip)
+	lines := d.nodeLines
 	d.nodeLines = map[string]string{}
 	for i := range threeNodes {
-		d.nodeLines[threeNodes[i]], d.nodeLines[distantNodes[i]] = near, far
+		d.nodeLines[threeNodes[i]], d.nodeLines[distantNodes[i]] = near, lines[distantNodes[i]]+far
 	}
-	return deployRam(d)
+	d.manager = ramCluster{d}
+	return ramCluster{d}.form(blocks)
 }
 
 func (d *deployment) swapSites(primary string) {

@@ -40,6 +40,14 @@ var zoneSection = section{
 			},
 			repair: func(d *deployment, _ string) { d.Net.Heal() },
 		}.rows(),
+		fault{
+			name: "zone-standbys", label: "Zone of the synchronous standbys lost", keepsPrimary: true,
+			inject: func(d *deployment, node string) {
+				remains := func(other string) bool { return zones[other] == zones[node] || other == thirdZoneNode }
+				d.Net.Cut(slices.DeleteFunc(d.Nodes(), remains)...)
+			},
+			repair: func(d *deployment, _ string) { d.Net.Heal() },
+		}.rows(),
 	),
 }
 
