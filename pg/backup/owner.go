@@ -126,3 +126,26 @@ func (r *Repository) TransferOwnership(ctx context.Context, o Owner) error {
 	o.Format, o.SystemID = formatVersion, holder.SystemID
 	return r.writeRecord(ctx, ownerObject, false, o)
 }
+
+// successorsPrefix holds one record for each owner that has a successor.
+const successorsPrefix = "successors/"
+
+// successorRecord names the cluster that may replace an owner without an operator's request.
+type successorRecord struct {
+	Format    int    `json:"format"`
+	ClusterID string `json:"cluster_id"`
+}
+
+// ProposeSuccessor records candidate as the successor of a cluster, unless that has one, and returns the recorded
+// successor. All three are cluster identifiers. Concurrent calls return the same result. The owner is unchanged.
+func (r *Repository) ProposeSuccessor(ctx context.Context, of, candidate string) (string, error) {
+	name, record := successorsPrefix+of+".json", successorRecord{Format: formatVersion, ClusterID: candidate}
+	if err := validObject(name); err != nil {
+		return "", err
+	}
+	err := r.writeRecord(ctx, name, true, record)
+	if errors.Is(err, ErrExists) {
+		err = r.readRecord(ctx, name, &record)
+	}
+	return record.ClusterID, err
+}

@@ -26,10 +26,10 @@ const maxSystems = 100
 func systemRecordName(id pg.SystemID) string { return systemsPrefix + id.String() + ".json" }
 func systemPrefix(id pg.SystemID) string     { return "system-" + id.String() + "/" }
 
-// isOwnership reports whether name is ram.json or the record of a later system. These ownership records are at the top
-// level of the repository and have no MAC.
+// isOwnership reports whether name is ram.json, or the record of a later system or of a successor. These records are at
+// the top level of the repository and have no MAC.
 func isOwnership(name string) bool {
-	return name == ownerObject || strings.HasPrefix(name, systemsPrefix)
+	return name == ownerObject || strings.HasPrefix(name, systemsPrefix) || strings.HasPrefix(name, successorsPrefix)
 }
 
 // systemRecord is the record of a later system.

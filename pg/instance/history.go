@@ -95,6 +95,10 @@ func (hist *History) LastStart() (serial uint64, promoted int, err error) {
 	return l.Serial, l.Promoted, nil
 }
 
+// ForgetStarts discards what RecordStart has recorded. It is for a node that has left its Raft group and retired its data:
+// the next group may issue lower serials.
+func (hist *History) ForgetStarts() error { return hist.dir.State.Write(launchFile, launch{}) }
+
 // ReserveTimelines ensures that the next promotion creates timeline next or a later one; see history.Reserve.
 func (hist *History) ReserveTimelines(next pg.Timeline) error {
 	return history.Reserve(hist.dir.User, hist.cfg.DataDir, next)

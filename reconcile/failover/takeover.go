@@ -3,6 +3,7 @@ package failover
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -17,7 +18,8 @@ import (
 
 // PreviewTakeover predicts the outcome of a takeover by a site that has no Raft leader. rec is the newest cluster state
 // in the site. obs has the members of any site that respond, the last known Raft configuration, and the time.
-func PreviewTakeover(rec *state.Record, obs state.Observed, site string) Preview {
+// founder is the node that would found the new Raft group.
+func PreviewTakeover(rec *state.Record, obs state.Observed, site, founder string) Preview {
 	p := previewer{rec: rec, obs: obs, Preview: Preview{
 		Format: PreviewFormat, Kind: state.KindFailover, Term: rec.Term, Primary: MonitoredNode(rec), Site: site,
 		Nodes: []PreviewNode{}, Rejections: state.Reasons{}, Warnings: []string{},
@@ -27,7 +29,8 @@ func PreviewTakeover(rec *state.Record, obs state.Observed, site string) Preview
 		resumed.Pause, p.rec = nil, &resumed
 		p.warn("the cluster was paused by %s, and is resumed", rec.Pause.By)
 	}
-	for _, check := range []func(){p.checkCluster, p.checkSurvivors, p.checkOtherSites, p.predictTakeover} {
+	checkKeys := func() { p.checkKeys(founder) }
+	for _, check := range []func(){p.checkCluster, p.checkSurvivors, p.checkOtherSites, checkKeys, p.predictTakeover} {
 		if check(); p.Rejected() {
 			break
 		}
@@ -81,6 +84,33 @@ func (p *previewer) checkOtherSites() {
 				"--postgres there", n.Name)
 		}
 	}
+	responds := func(n spec.Node) bool { return p.obs.Nodes[n.Name].Reachable }
+	for _, site := range p.rec.Spec.Sites() {
+		if site != p.rec.ActiveSite && !slices.ContainsFunc(p.rec.Spec.SiteNodes(site), responds) {
+			p.warn("site %s does not respond: if it has taken over already, stop it too; this takeover abandons its writes", site)
+		}
+	}
+}
+
+// checkKeys requires that the founder would admit the other survivors. A member runs without the cluster key, but a
+// takeover ends its membership.
+func (p *previewer) checkKeys(founder string) {
+	for _, n := range p.rec.Spec.SiteNodes(p.Site) {
+		view := p.obs.Nodes[n.Name]
+		if view.Reachable && n.Name != founder && !canRejoin(n.Host, view.Report, p.obs.Nodes[founder].Report) {
+			p.Rejections.Add(state.CodeConflict,
+				"node %s could not join the new Raft group: give it and node %s the same cluster key", n.Name, founder)
+		}
+	}
+}
+
+// canRejoin reports whether two nodes share a cluster key, or need none because the first has a loopback address.
+func canRejoin(host string, node, founder state.Report) bool {
+	if node.KeyID == "" || founder.KeyID == "" {
+		addr, _ := netip.ParseAddr(host) // a name gives the zero address
+		return node.KeyID == founder.KeyID && (host == "localhost" || addr.IsLoopback())
+	}
+	return node.KeyID == founder.KeyID || node.KeyID == founder.PreviousKeyID || node.PreviousKeyID == founder.KeyID
 }
 
 // takeoverBlocker returns why a node cannot become the primary in a takeover, or an empty string. Its server may be

@@ -40,7 +40,8 @@ func (w *World) wipeRamd(h *host) {
 }
 
 // loseData deletes a data directory and kills its server. It affects at most one host, and only while another host has
-// data in the active site, because any further loss could destroy the last complete copy.
+// data in the active site, because any further loss could destroy the last complete copy. A passive site does not
+// count: its copy is asynchronous, and only an operator may promote it, as in TestFailoverToAPassiveSite.
 func (w *World) loseData(h *host) {
 	another := slices.ContainsFunc(w.hosts, func(o *host) bool {
 		n, known := w.Record.Spec.Node(o.name)

@@ -48,13 +48,18 @@ func (w *World) splitSites() {
 // beginSwap begins a switchover to a site, as soon as the preview permits it.
 func (w *World) beginSwap(t *testing.T, site string) {
 	t.Helper()
-	w.runUntil(t, "the switchover is accepted", func() bool {
+	w.moveToSite(t, state.KindSwitchover, failover.Consent{Site: site})
+}
+
+func (w *World) moveToSite(t *testing.T, kind state.FailoverKind, consent failover.Consent) {
+	t.Helper()
+	w.runUntil(t, "the request is accepted", func() bool {
 		return w.Operate(func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
-			to, consent := failover.TargetIn(rec, obs, state.KindSwitchover, site), failover.Consent{Site: site}
-			if p := failover.PreviewOf(rec, obs, state.KindSwitchover, to, consent); p.Rejected() {
+			to := failover.TargetIn(rec, obs, kind, consent.Site)
+			if p := failover.PreviewOf(rec, obs, kind, to, consent); p.Rejected() {
 				return state.StateChange{}, errors.New(p.Rejections.String())
 			}
-			return switchover.Start(rec, state.KindSwitchover, to, consent), nil
+			return switchover.Start(rec, kind, to, consent), nil
 		}) == nil
 	})
 }
@@ -87,7 +92,7 @@ func (w *World) awaitCommits(t *testing.T) {
 func TestSitesSwapWithoutLossOrClone(t *testing.T) {
 	forSiteSeeds(t, func(t *testing.T, w *World, _ uint64) {
 		clones := w.clones
-		w.alwaysCatchesUp = true
+		w.alwaysCatchesUp = true // a timeout rightly fails the swap; see TestSiteSwapWithTimeoutsLosesNothing
 		for _, site := range []string{"west", "east"} {
 			w.awaitCommits(t)
 			w.beginSwap(t, site)
@@ -195,11 +200,13 @@ func (w *World) previewTakeover(founder *host) (failover.Preview, *state.Record)
 	obs, applied := state.Observed{Nodes: map[string]state.NodeView{}, Raft: w.raftMembers(), Now: w.time()}, 0
 	for _, h := range w.hosts {
 		if h.responsive() && w.connected(founder.name, h.name) {
-			obs.Nodes[h.name] = state.NodeView{Report: h.report(), Reported: true, Reachable: true}
+			report := h.report()
+			report.KeyID = "shared"
+			obs.Nodes[h.name] = state.NodeView{Report: report, Reported: true, Reachable: true}
 			applied = max(applied, h.ramd.applied)
 		}
 	}
-	return failover.PreviewTakeover(w.records[applied], obs, founder.node.Site), w.records[applied]
+	return failover.PreviewTakeover(w.records[applied], obs, founder.node.Site, founder.name), w.records[applied]
 }
 
 // takeOver makes a host found a new Raft group. A World has only one group, so the other site must be down, and every
@@ -316,16 +323,30 @@ func TestSiteRequestsAreRejected(t *testing.T) {
 	check(takeover(), "needs a majority of site west")
 }
 
-func TestSitesWithWALWitnesses(t *testing.T) {
-	for seed := range Seeds(t, 4) {
-		w := newConverged(t, seed, "a(site=east) b(site=east) c(site=east,wal) d(site=west) e(site=west) f(site=west,wal)")
-		w.alwaysCatchesUp = true
-		w.beginSwap(t, "west")
+// The witnesses keep the majority in the old site, so no takeover is needed.
+func TestFailoverToAPassiveSite(t *testing.T) {
+	for seed := range Seeds(t, 3) {
+		w := newConverged(t, seed, strings.NewReplacer("b(", "b(witness,", "c(", "c(witness,").Replace(eastAndWest)+"; async")
+		w.awaitCommits(t)
+		replicated := slices.Clone(w.acks.all)
+		w.runFor(t, 100)
+		w.crashHosts("a")
+		w.runFor(t, 600)
+		w.moveToSite(t, state.KindFailover, failover.Consent{Site: "west", Loss: true})
+		w.awaitCommits(t)
+		w.checkPrimaryHas(t, replicated)
 		w.checkActiveSite(t, "west")
-		w.awaitCommits(t)
-		w.powerOffSite(t, "west")
-		w.takeOver(t, w.byName["a"])
-		w.awaitCommits(t)
-		w.checkActiveSite(t, "east")
 	}
+}
+
+// A swap whose last WAL does not arrive in time fails, and loses nothing.
+func TestSiteSwapWithTimeoutsLosesNothing(t *testing.T) {
+	forSiteSeeds(t, func(t *testing.T, w *World, _ uint64) {
+		w.awaitCommits(t)
+		w.beginSwap(t, "west")
+		w.runUntil(t, "the primary stops", func() bool { return w.Record.Failover.Phase == state.PhaseChoose })
+		w.checkPrimaryHas(t, slices.Clone(w.acks.all))
+		sites := map[state.Outcome]string{state.OutcomeDone: "west", state.OutcomeFailed: "east"}
+		w.checkActiveSite(t, sites[w.latestOperation().Outcome])
+	})
 }

@@ -70,7 +70,8 @@ type World struct {
 	tampered bool
 	// skipChecks disables the expensive checks: encoding, log replay and node order.
 	skipChecks bool
-	// alwaysCatchesUp disables the random timeouts while the last WAL of a switchover is sent.
+	// alwaysCatchesUp disables the random timeouts while the last WAL of a switchover is sent. It is for
+	// tests that require a switchover to succeed, and disables no check.
 	alwaysCatchesUp bool
 }
 

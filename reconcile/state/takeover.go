@@ -1,11 +1,15 @@
 package state
 
 import (
+	"cmp"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 )
@@ -43,18 +47,44 @@ type SupersededGroup struct {
 	// LastTimeline is the highest timeline of the system SystemID that was left to it.
 	SystemID     pg.SystemID `json:"system_id"`
 	LastTimeline pg.Timeline `json:"last_timeline"`
-	// Marks is the result of GroupMarks for it.
+	// Site took over at the time At, which is later than that of the preceding takeover whatever the clocks show.
+	Site string    `json:"site"`
+	At   time.Time `json:"at"`
+	// Marks are the result of GroupMarks for it, and the proofs of this takeover for RivalMarkIn.
 	Marks []string `json:"marks"`
+}
+
+// rank returns a string that sorts takeovers by time, and then by site.
+func (g SupersededGroup) rank() string { return fmt.Sprintf("%020d/%s", g.At.UnixNano(), g.Site) }
+
+// SupersededBy returns Record.Superseded for the group that replaces this one when a site takes over.
+func (r *Record) SupersededBy(site string, at time.Time, lastTimeline pg.Timeline) []SupersededGroup {
+	g := SupersededGroup{ClusterID: r.ClusterID, SystemID: r.SystemID, LastTimeline: lastTimeline, Site: site, At: at}
+	if n := len(r.Superseded); n > 0 && !at.After(r.Superseded[n-1].At) {
+		g.At = r.Superseded[n-1].At.Add(time.Nanosecond)
+	}
+	g.Marks = append(r.GroupMarks(), r.rankMarks(g.rank())...)
+	return append(slices.Clip(r.Superseded), g)
 }
 
 // GroupMarks returns the values that, once published, prove that this Raft group was superseded. There is one for each
 // valid peer token. Only a member can compute them, so the sender need not be authenticated, and the proof outlasts
 // later rotations of the secrets. They must stay secret until a takeover.
-func (r *Record) GroupMarks() (marks []string) {
+func (r *Record) GroupMarks() []string {
+	return r.sign("", "ram: a takeover has superseded "+r.ClusterID)
+}
+
+// rankMarks returns the values that prove a takeover with the given rank. Each begins with the rank and a space.
+func (r *Record) rankMarks(rank string) []string {
+	return r.sign(rank+" ", "ram: a takeover has the rank "+rank)
+}
+
+// sign returns, for each valid peer token, prefix followed by the HMAC of statement.
+func (r *Record) sign(prefix, statement string) (marks []string) {
 	for _, secrets := range r.AcceptedSecrets() {
 		mac := hmac.New(sha256.New, []byte(secrets.PeerToken))
-		mac.Write([]byte("ram: a takeover has superseded " + r.ClusterID))
-		marks = append(marks, hex.EncodeToString(mac.Sum(nil)))
+		mac.Write([]byte(statement))
+		marks = append(marks, prefix+hex.EncodeToString(mac.Sum(nil)))
 	}
 	return marks
 }
@@ -75,6 +105,26 @@ func (r *Record) OwnMarkIn(published []string) string {
 		}
 	}
 	return ""
+}
+
+// RivalMarkIn returns an element of published that proves a takeover which is later than the one that founded this
+// group, and did not start from this group; or an empty string. Of two such rivals, exactly one finds a mark.
+func (r *Record) RivalMarkIn(published []string) string {
+	if len(r.Superseded) == 0 || r.OwnMarkIn(published) != "" {
+		return ""
+	}
+	own := r.Superseded[len(r.Superseded)-1].rank()
+	for _, mark := range published {
+		if rank, _, _ := strings.Cut(mark, " "); rank > own && slices.Contains(r.rankMarks(rank), mark) {
+			return mark
+		}
+	}
+	return ""
+}
+
+// FencingMarkIn returns an element of published that ends this Raft group, or an empty string.
+func (r *Record) FencingMarkIn(published []string) string {
+	return cmp.Or(r.OwnMarkIn(published), r.RivalMarkIn(published))
 }
 
 // LastSupersededTimeline returns the highest timeline of the current system on which a superseded group may have

@@ -15,6 +15,8 @@ import (
 type Takeover struct {
 	// Site and Target are Site and To of the result of failover.PreviewTakeover.
 	Site, Target string
+	// Timeline is the highest timeline in the site, which may have followed the archive beyond its cluster state.
+	Timeline pg.Timeline
 	// ClusterID is the random ID of the new Raft group, and Founder its only voter.
 	ClusterID string
 	Founder   state.Member
@@ -26,11 +28,10 @@ type Takeover struct {
 // operation reports the outcome. It returns an error if old permits no failover for a reason other than a pause.
 func (t Takeover) Record(old *state.Record) (*state.Record, error) {
 	next := WithoutScheduled(old).ForNewGroup(t.ClusterID, t.Founder)
+	next.Timeline = max(next.Timeline, t.Timeline+state.TimelineGap)
 	// Each site has its own range, in case two of them take over from the same state.
 	next.Timeline += state.TimelineGap * pg.Timeline(slices.Index(old.Spec.Sites(), t.Site))
-	next.Superseded = append(slices.Clip(old.Superseded), state.SupersededGroup{
-		ClusterID: old.ClusterID, SystemID: old.SystemID, LastTimeline: next.Timeline, Marks: old.GroupMarks(),
-	})
+	next.Superseded = old.SupersededBy(t.Site, t.At, next.Timeline)
 	next.Term += state.TermGap
 	next.Pause, next.Sync = nil, state.SyncState{} // the writes that only the old sync sets have are abandoned
 	change := Start(next, state.KindFailover, t.Target, failover.Consent{Loss: true, OldPrimaryStopped: true, Site: t.Site})

@@ -193,7 +193,9 @@ func (s *walService) isAbandoned(ctx context.Context, name string, file *os.File
 			return history.IsAbandoned(name, info.Size()) || suspect && !history.ReachableFrom(f.Timeline, 0)
 		}
 	}
-	return suspect
+	// The repository may belong to a rival takeover, whose history files would lead a standby to its timelines.
+	mayBeRivals := superseded > 0 && f.Kind == pg.TimelineHistoryFile
+	return suspect || mayBeRivals
 }
 
 // historyOf returns the history of a timeline, if the repository has it. A history never changes, so it is cached.

@@ -2,6 +2,7 @@ package archive
 
 import (
 	"errors"
+	"os"
 	"testing"
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
@@ -40,5 +41,22 @@ func TestNoWALIsArchivedOrFetchedForAnotherSystem(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestAfterATakeoverNoHistoryOfAnotherSiteIsFetched(t *testing.T) {
+	s := &walService{repositories: nodetest.UpgradedRepository(t).Repositories}
+	rec := s.repositories.Record()
+	s.repositories.System, rec.Timeline = rec.SystemID, 33
+	rec.Superseded = []state.SupersededGroup{{SystemID: rec.SystemID, LastTimeline: 33}}
+	file, err := os.Open(os.DevNull)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	for site, name := range map[string]string{"the old site": "00000002.history", "a rival": "00000042.history"} {
+		if !s.isAbandoned(t.Context(), name, file) {
+			t.Errorf("a standby would follow %s", site)
+		}
 	}
 }

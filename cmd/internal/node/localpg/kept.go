@@ -121,6 +121,19 @@ func (m *Manager) Leftovers() state.Leftovers {
 	return state.Leftovers{RamdDir: m.env.StateDir, Data: append(wal, data...)}
 }
 
+// Abandon is like Retire, but also forgets the start permits that the node has used, because it joins an unrelated Raft
+// group. If it returns an error, it must be repeated.
+func (m *Manager) Abandon(ctx context.Context, id pg.SystemID) error {
+	if m.Retire(ctx, id); ctx.Err() != nil {
+		return ctx.Err()
+	}
+	inst, err := m.Server.Instance(ctx)
+	if err != nil {
+		return err
+	}
+	return inst.History.ForgetStarts()
+}
+
 // Retire stops PostgreSQL and renames its data directory after this node was removed from the cluster while
 // unreachable. It does not touch the data of another cluster, or data that ram has not adopted. It retries until it
 // succeeds or ctx is done.

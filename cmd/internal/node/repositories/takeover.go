@@ -35,5 +35,28 @@ func (s Set) inherit(ctx context.Context, repository *backup.Repository, heir ba
 		return fmt.Errorf("%w: the old site has archived timeline %d, although the takeover left it only those up to %d: "+
 			"configure another repository", wal.ErrDiverged, used, groups[i].LastTimeline)
 	}
+	if err := claimSuccession(ctx, repository, groups[i:], heir.ClusterID); err != nil {
+		return err
+	}
 	return repository.TransferOwnership(ctx, heir)
+}
+
+// claimSuccession records that each of the groups was succeeded by the next, and the last one by heir. It returns
+// backup.ErrForeign if another takeover came first. A transfer alone is not atomic, so both would write for a moment.
+func claimSuccession(ctx context.Context, repository *backup.Repository, groups []state.SupersededGroup, heir string) error {
+	for i, g := range groups {
+		next := heir
+		if i+1 < len(groups) {
+			next = groups[i+1].ClusterID
+		}
+		successor, err := repository.ProposeSuccessor(ctx, g.ClusterID, next)
+		if err != nil {
+			return err
+		}
+		if successor != next {
+			return fmt.Errorf("%w: another site has taken it over: run ramctrl backup claim once that site has stopped, "+
+				"or configure another repository", backup.ErrForeign)
+		}
+	}
+	return nil
 }

@@ -276,7 +276,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	var superseded *supersession
 	switch {
 	case errors.As(err, &superseded):
-		return cmp.Or(m.leaveGroup(context.WithoutCancel(ctx), superseded), err)
+		return cmp.Or(m.leaveGroup(ctx, superseded), err)
 	case errors.As(err, new(*founding)):
 	case errors.Is(err, errRemoved):
 		remains := state.Leftovers{RamdDir: d.dataDir}

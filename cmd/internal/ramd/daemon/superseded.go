@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,22 +23,39 @@ import (
 // stays on disk until the node has joined the new group, and meanwhile keeps it from joining the old group or forming a
 // cluster. The zero value means that there was no takeover.
 type supersession struct {
-	// Mark is the proof; see state.Record.GroupMarks.
+	// Mark is the proof; see state.Record.FencingMarkIn.
 	Mark string `json:"mark"`
 	// Nodes has the addresses of the members, which the spec that ramd was started with may lack.
 	Nodes []spec.Node `json:"nodes"`
+	// Started has the addresses in that spec.
+	Started []spec.Node `json:"started"`
 }
 
 func (*supersession) Error() string { return "another site has taken over" }
 
 func supersessionPath(dataDir string) string { return filepath.Join(dataDir, "superseded.json") }
 
-func newSupersession(rec *state.Record, mark string) *supersession {
-	s := &supersession{Mark: mark}
-	for _, n := range rec.Spec.Nodes {
-		s.Nodes = append(s.Nodes, spec.Node{Name: n.Name, ID: n.ID, Host: n.Host, Ports: n.Ports})
+func onlyAddresses(nodes []spec.Node) (addresses []spec.Node) {
+	for _, n := range nodes {
+		addresses = append(addresses, spec.Node{Name: n.Name, ID: n.ID, Host: n.Host, Ports: n.Ports})
 	}
-	return s
+	return addresses
+}
+
+// nodesWith returns the members and the nodes of the spec with which ramd has now been started. The spec's address of a
+// member applies only if it was changed after the supersession; otherwise it may be long out of date.
+func (s *supersession) nodesWith(started []spec.Node) []spec.Node {
+	nodes := slices.Clone(s.Nodes)
+	for _, n := range started {
+		unchanged := func(o spec.Node) bool { return o.Name == n.Name && ramdIn(o).Addr == ramdIn(n).Addr }
+		switch i := slices.IndexFunc(nodes, func(o spec.Node) bool { return o.Name == n.Name }); {
+		case i < 0:
+			nodes = append(nodes, n)
+		case !slices.ContainsFunc(s.Started, unchanged):
+			nodes[i] = n
+		}
+	}
+	return nodes
 }
 
 // loadSupersession reads the supersession of this node, if there is one, and makes the joiner query its nodes.
@@ -47,7 +65,7 @@ func (j *joiner) loadSupersession() error {
 		return nil
 	}
 	known := *j.start.Spec
-	known.Nodes, j.start.Spec = j.superseded.Nodes, &known
+	known.Nodes, j.start.Spec = j.superseded.nodesWith(known.Nodes), &known
 	return err
 }
 
@@ -84,8 +102,9 @@ func (m *membership) watchForTakeover(ctx context.Context) error {
 		}
 		if rec.ActiveSite != "" {
 			// ramd may have been killed while it was leaving the group.
-			if mark := cmp.Or(rec.OwnMarkIn([]string{left}), m.findMark(ctx, rec, m.toSearch(rec, first))); mark != "" {
-				return newSupersession(rec, mark)
+			members := m.searcher(first).toSearch(rec)
+			if mark := cmp.Or(rec.FencingMarkIn([]string{left}), m.findMark(ctx, rec, members)); mark != "" {
+				return &supersession{Mark: mark, Nodes: onlyAddresses(rec.Spec.Nodes), Started: onlyAddresses(m.start.Spec.Nodes)}
 			}
 		}
 		searched()
@@ -95,16 +114,36 @@ func (m *membership) watchForTakeover(ctx context.Context) error {
 	}
 }
 
-// toSearch returns the members that this node queries for a takeover. The primary does not rely on other nodes to stop
-// it. A follower queries none, because it loses its leader if there was a takeover.
-func (m *membership) toSearch(rec *state.Record, first bool) (names []string) {
-	self := m.start.Node.Name
-	// Raft can name a leader that is long gone: a candidate keeps the one whose message arrived during its election.
+// searcher is the state of a node that searches for a takeover.
+type searcher struct {
+	name string
+	// first is set for the first search of a membership.
+	first bool
+	// leads is set on the Raft leader, whose view of the members is views.
+	leads bool
+	views map[string]state.NodeView
+	// leaderSilence is the time since the last message of a leader. The leader's name proves nothing: a Raft candidate
+	// keeps that of a leader whose message arrived during its election, however long ago.
+	leaderSilence time.Duration
+}
+
+func (m *membership) searcher(first bool) searcher {
 	silence, heard := m.raft.LeaderContact()
-	hasLeader := m.leader.Leads() || heard && silence < takeoverInterval
-	all, views := first || !hasLeader || rec.Primary == self, m.leader.Observed().Nodes
+	if !heard {
+		silence = math.MaxInt64
+	}
+	return searcher{
+		name: m.start.Node.Name, first: first, leads: m.leader.Leads(), views: m.leader.Observed().Nodes, leaderSilence: silence,
+	}
+}
+
+// toSearch returns the members that the node queries. The primary does not rely on other nodes to stop it. A follower
+// queries none, because it loses its leader if there was a takeover.
+func (s searcher) toSearch(rec *state.Record) (names []string) {
+	hasLeader := s.leads || s.leaderSilence < takeoverInterval
+	all := s.first || !hasLeader || rec.Primary == s.name
 	for name := range rec.Members {
-		if missed := m.leader.Leads() && !views[name].Reachable; name != self && (all || missed) {
+		if missed := s.leads && !s.views[name].Reachable; name != s.name && (all || missed) {
 			names = append(names, name)
 		}
 	}
@@ -118,7 +157,7 @@ func (m *membership) findMark(ctx context.Context, rec *state.Record, members []
 	defer cancel()
 	query := func(name string) (string, error) {
 		info, err := m.client.NodeInfo(ctx, ramdOf(rec.Members[name]).Addr)
-		found := rec.OwnMarkIn(info.Superseded)
+		found := rec.FencingMarkIn(info.Superseded)
 		if found != "" {
 			cancel()
 		}
@@ -130,17 +169,23 @@ func (m *membership) findMark(ctx context.Context, rec *state.Record, members []
 	return mark
 }
 
-// leaveGroup kills a primary of a superseded group, and records the supersession. The data directory is unchanged: the
-// new group has it rewound. If an error ends ramd, the guard still enforces the lease.
+// leaveGroup kills a primary of a superseded group, and records the supersession. The new group has the data directory
+// rewound, unless it is a rival. If an error ends ramd, the guard still enforces the lease.
 func (m *membership) leaveGroup(ctx context.Context, s *supersession) error {
 	m.log.Warn().Msg("a site has taken over: this node leaves its Raft group, and joins the new one as a standby")
 	var killed error
 	// A standby keeps serving reads, unless it is being promoted.
 	if standby := m.agent.CurrentReport().Server.Recovery; m.host != nil && (!standby || m.host.Lease.Remaining() > 0) {
-		killed = m.host.KillServer(ctx)
+		killed = m.host.KillServer(context.WithoutCancel(ctx))
 	}
 	if err := errors.Join(killed, statedir.WriteJSON(supersessionPath(m.dataDir), s)); err != nil {
 		return fmt.Errorf("leave the Raft group after a takeover: %w", err)
+	}
+	if rec := m.store.Record(); m.host != nil && rec.RivalMarkIn([]string{s.Mark}) != "" {
+		// The rival has not skipped this group's timelines, so this data could win one of its failovers.
+		m.log.Warn().Msg("two sites have taken over, and the later takeover prevails: this node keeps its data directory " +
+			"under another name, and is cloned")
+		return m.host.Abandon(ctx, rec.SystemID)
 	}
 	return nil
 }

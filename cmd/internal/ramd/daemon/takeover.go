@@ -84,7 +84,7 @@ func (m *membership) survey(ctx context.Context, r surveyRequest) (*state.Record
 		switch {
 		case result.Err != nil:
 			continue
-		case member.Founder != "" && member.Founder != m.start.Node.Name, rec.OwnMarkIn(member.Record.SupersededMarks()) != "":
+		case member.Founder != "" && member.Founder != m.start.Node.Name, rec.FencingMarkIn(member.Record.SupersededMarks()) != "":
 			return nil, obs, api.Conflictf(state.CodeFailoverInProgress, "node %s takes part in another takeover: see ramctrl "+
 				"status, and try again in a minute if there is no primary", result.Node)
 		case member.Record.ClusterID != rec.ClusterID:
@@ -120,14 +120,7 @@ func (b localBackend) TakeOver(ctx context.Context, r api.TakeoverRequest) (resp
 	if err != nil {
 		return resp, err
 	}
-	resp.Preview = failover.PreviewTakeover(rec, obs, r.Site)
-	for _, n := range m.joiner.currentSpec().SiteNodes(r.Site) {
-		view := obs.Nodes[n.Name]
-		if view.Reachable && n.Name != self.Name && !canRejoin(n.Host, view.Report, obs.Nodes[self.Name].Report) {
-			resp.Preview.Rejections.Add(state.CodeConflict,
-				"node %s could not join the new Raft group: give it and node %s the same cluster key", n.Name, self.Name)
-		}
-	}
+	resp.Preview = failover.PreviewTakeover(rec, obs, r.Site, self.Name)
 	switch p := resp.Preview; {
 	case r.DryRun:
 		return resp, nil
@@ -138,19 +131,10 @@ func (b localBackend) TakeOver(ctx context.Context, r api.TakeoverRequest) (resp
 	}
 	f := &founding{from: rec, result: make(chan error, 1), takeover: switchover.Takeover{
 		Site: r.Site, Target: resp.Preview.To, ClusterID: peer.NewSecret()[:16], Founder: rec.Members[self.Name],
-		At: obs.Now, By: cmp.Or(r.By, "token "+api.HolderIn(ctx).Token),
+		Timeline: failover.NextTimeline(rec, obs) - 1, At: obs.Now, By: cmp.Or(r.By, "token "+api.HolderIn(ctx).Token),
 	}}
 	resp.Operation = rec.LastOperation + 1
 	return resp, m.endWith(ctx, f)
-}
-
-// canRejoin reports whether the founder of a takeover would admit the node on host. A member runs without the cluster
-// key, but a takeover ends its membership.
-func canRejoin(host string, node, founder state.Report) bool {
-	if node.KeyID == "" || founder.KeyID == "" {
-		return node.KeyID == founder.KeyID && transport.IsLoopback(host)
-	}
-	return node.KeyID == founder.KeyID || node.KeyID == founder.PreviousKeyID || node.PreviousKeyID == founder.KeyID
 }
 
 // founding is the error that ends a membership, so that this node founds the Raft group of a takeover.

@@ -1,14 +1,18 @@
 package daemon
 
 import (
+	"errors"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/spec"
-
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 func TestANodeSupportsOneTakeoverAtATime(t *testing.T) {
@@ -38,22 +42,38 @@ func TestNoNodeJoinsAGroupThatATakeoverHasSuperseded(t *testing.T) {
 	}
 }
 
-func TestATakeoverRequiresASharedClusterKey(t *testing.T) {
-	none, old, rotated := state.Report{}, state.Report{KeyID: "1"}, state.Report{KeyID: "2", PreviousKeyID: "1"}
-	for _, c := range []struct {
-		name, host    string
-		node, founder state.Report
-		want          bool
+func TestWhichMembersAreSearchedForATakeover(t *testing.T) {
+	rec := &state.Record{Primary: "a", Members: map[string]state.Member{"a": {}, "b": {}, "d": {}}}
+	views := map[string]state.NodeView{"a": {Reachable: true}}
+	for rule, c := range map[string]struct {
+		searcher
+		want []string
 	}{
-		{"the same key", "10.0.0.1", old, old, true},
-		{"a rotation", "10.0.0.1", old, rotated, true},
-		{"another key", "10.0.0.1", old, state.Report{KeyID: "3"}, false},
-		{"a missing key", "10.0.0.1", none, old, false},
-		{"no keys", "10.0.0.1", none, none, false},
-		{"no keys on one machine", "127.0.0.2", none, none, true},
+		"a follower":                              {searcher{name: "b"}, nil},
+		"a follower that has just started":        {searcher{name: "b", first: true}, []string{"a", "d"}},
+		"a voter whose leader has left the group": {searcher{name: "b", leaderSilence: takeoverInterval}, []string{"a", "d"}},
+		"the primary":                             {searcher{name: "a"}, []string{"b", "d"}},
+		"the leader":                              {searcher{name: "b", leads: true, views: views, leaderSilence: time.Hour}, []string{"d"}},
 	} {
-		if got := canRejoin(c.host, c.node, c.founder); got != c.want {
-			t.Errorf("%s: canRejoin = %t, want %t", c.name, got, c.want)
+		if got := slices.Sorted(slices.Values(c.toSearch(rec))); !slices.Equal(got, c.want) {
+			t.Errorf("%s queries %v, want %v", rule, got, c.want)
 		}
+	}
+}
+
+func TestASpecChangedAfterATakeoverHasTheNewestAddresses(t *testing.T) {
+	at := func(name, host string) spec.Node { return spec.Node{Name: name, Host: host} }
+	j := joiner{dataDir: t.TempDir()}
+	j.start.Spec = &spec.Cluster{Nodes: []spec.Node{at("a", "outdated"), at("b", "edited"), at("d", "added")}}
+	err := statedir.WriteJSON(supersessionPath(j.dataDir), supersession{
+		Nodes:   []spec.Node{at("a", "applied"), at("b", "applied"), at("c", "applied")},
+		Started: []spec.Node{at("a", "outdated"), at("b", "applied")},
+	})
+	if err := errors.Join(err, j.loadSupersession()); err != nil {
+		t.Fatal(err)
+	}
+	want := []spec.Node{at("a", "applied"), at("b", "edited"), at("c", "applied"), at("d", "added")}
+	if diff := cmp.Diff(want, j.start.Spec.Nodes); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
