@@ -108,7 +108,9 @@ func deploySitesApart(d *deployment) string {
 	password := deploySites(d, "")
 	for _, node := range distantNodes {
 		for _, pid := range d.HostOf(node).PIDs() {
-			threads, _ := procfs.AllThreads(pid) // the process may have exited, and so may a thread
+			// Errors mean that a process has exited, or that the kernel does not schedule by session.
+			_ = os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte("19"), 0)
+			threads, _ := procfs.AllThreads(pid)
 			for _, thread := range threads {
 				_ = unix.SchedSetAttr(thread.PID, &unix.SchedAttr{Policy: unix.SCHED_IDLE}, 0)
 			}
