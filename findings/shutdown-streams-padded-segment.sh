@@ -52,6 +52,7 @@ check() {
 port = 5501
 listen_addresses = ''
 unix_socket_directories = '$work'
+wal_keep_size = '1GB' # otherwise the shutdown checkpoint can remove the segment while it is being sent
 archive_mode = $1
 archive_command = 'true'
 END
