@@ -8,9 +8,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/prometheus/procfs"
-	"golang.org/x/sys/unix"
-
 	"github.com/ramhq/ram/testscripts/faults"
 )
 
@@ -35,10 +32,10 @@ var (
 		settings: "The same with a WAL archive. PostgreSQL then pads its last segment at shutdown, and sends the padding.",
 	}
 	ramSitesApart = &contender{
-		name: "ram-sites-apart", label: "ram, passive site in the background", color: 4, nodes: sixNodes,
+		name: "ram-sites-apart", label: "ram, passive site in memory", color: 4, nodes: sixNodes,
 		deploy: deploySitesApart,
-		settings: "Two sites, of which the passive one has its data in memory and the lowest scheduling priority. That " +
-			"approximates a site with its own disks and processors.",
+		settings: "Two sites, of which the passive one has its data in memory. It competes for the processors, but not " +
+			"for the disk.",
 	}
 	ramDistant = &contender{
 		name: "ram-distant", label: "ram, distant standbys", color: 4, nodes: sixNodes,
@@ -105,18 +102,7 @@ func deploySitesApart(d *deployment) string {
 	for _, node := range distantNodes {
 		d.nodeLines[node] = fmt.Sprintf("data_dir = %q\n", filepath.Join(memory, node, "data"))
 	}
-	password := deploySites(d, "")
-	for _, node := range distantNodes {
-		for _, pid := range d.HostOf(node).PIDs() {
-			// Errors mean that a process has exited, or that the kernel does not schedule by session.
-			_ = os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte("19"), 0)
-			threads, _ := procfs.AllThreads(pid)
-			for _, thread := range threads {
-				_ = unix.SchedSetAttr(thread.PID, &unix.SchedAttr{Policy: unix.SCHED_IDLE}, 0)
-			}
-		}
-	}
-	return password
+	return deploySites(d, "")
 }
 
 // deployAcrossWAN deploys ram with a WAN before distantNodes. near and far are lines for the node blocks on each side.
