@@ -349,3 +349,12 @@ func TestBacklogIsArchivedAfterAnOutage(t *testing.T) {
 	waitFor(t, "the error to disappear", func() bool { return b.State().Error == "" })
 	waitFor(t, "PostgreSQL's archiver to be woken", woken.Load)
 }
+
+func TestLastIgnoresTheOrderOfUploads(t *testing.T) {
+	var a Archiver
+	a.recordSuccess(segmentFile(4), false)
+	a.recordSuccess(segmentFile(3), true)
+	if a.status.Last != segmentFile(4) {
+		t.Errorf("Last = %s, want segment 4", a.status.Last)
+	}
+}

@@ -187,10 +187,21 @@ func (a *Archiver) recordFailure(file string, err error) {
 func (a *Archiver) recordSuccess(file string, requested bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.status.Last, a.status.LastAt = file, time.Now()
+	a.status.Last, a.status.LastAt = laterFile(a.status.Last, file), time.Now()
 	if a.status.Error == "" || !requested && file != a.failedFile {
 		return
 	}
 	a.cfg.Logger.Info().Str("file", file).Dur("failed_for", time.Since(a.status.ErrorSince)).Msg("WAL archiving works again")
 	a.status.Error, a.failedFile, a.status.ErrorSince = "", "", time.Time{}
+}
+
+// laterFile returns next, unless both files are segments of one timeline and parallel uploads have ended out of order.
+func laterFile(last, next string) string {
+	a, errLast := pg.ParseWALFile(last)
+	b, errNext := pg.ParseWALFile(next)
+	segments := errLast == nil && errNext == nil && a.Kind == pg.WALSegment && b.Kind == pg.WALSegment
+	if segments && a.Timeline == b.Timeline {
+		return max(last, next)
+	}
+	return next
 }
