@@ -79,6 +79,8 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	case other != "":
 		d.held[other] = append(d.held[other], s.ID)
 		s.WaitingFor, s.change = fmt.Sprintf("node %s to be healthy, because only one server may be down at a time", other), nil
+	case d.rec.Assignments[joining].HasWALStore():
+		s.WaitingFor, s.change = fmt.Sprintf("witness %s to confirm commits", joining), nil
 	case joining != "":
 		s.WaitingFor, s.change = fmt.Sprintf("standby %s to catch up and confirm commits", joining), nil
 	case n.Name == d.primary.Name && !d.out.isPreview() && d.obs.Postponed.Waits(d.obs.Now): // a new spec is attempted immediately
@@ -92,7 +94,7 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 // awaitedSyncStandby returns a standby that must catch up before the healthy standby n may stop, or an empty string.
 // The returned standby streams but cannot confirm commits yet, and commits would block without it while n is down. A
 // standby that has just been cloned, upgraded or restarted confirms commits only once it is in the sync set and its WAL
-// sender has left the catchup state.
+// sender has left the catchup state. A WAL witness that is down is awaited too.
 //
 // See https://www.postgresql.org/docs/current/warm-standby.html#SYNCHRONOUS-REPLICATION-HA.
 func (d *restartPlanner) awaitedSyncStandby(n spec.Node) (awaited string) {
@@ -104,6 +106,8 @@ func (d *restartPlanner) awaitedSyncStandby(n spec.Node) (awaited string) {
 	for _, name := range d.fullSyncSet().Members {
 		caughtUp := func(s pg.WALSender) bool { return s.Application == pg.ApplicationName(name) && s.State == "streaming" }
 		switch {
+		case d.rec.Assignments[name].HasWALStore() && !d.obs.Nodes[name].Reachable:
+			awaited = cmp.Or(awaited, name)
 		case name == n.Name || !d.canJoinSyncSet(name):
 		case !slices.Contains(set.Members, name) || !slices.ContainsFunc(senders, caughtUp):
 			awaited = cmp.Or(awaited, name)

@@ -43,6 +43,20 @@ func TestAStandbyRestartsOnlyWhenAnotherCanConfirmCommits(t *testing.T) {
 	}
 }
 
+func TestAStandbyRestartWaitsForTheWALWitness(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b w(wal)")
+	request := &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"b"}}
+	rec, obs := reconciletest.Apply(t, w.Record, state.Command{RequestAction: request}), w.Observed()
+	for reachable, want := range map[bool]string{true: "", false: "witness w to confirm commits"} {
+		witness := obs.Nodes["w"]
+		witness.Reachable = reachable
+		obs.Nodes["w"] = witness
+		if s, found := stepOf(reconcile.Diff(rec.Spec, rec, obs), "restart/b"); !found || s.WaitingFor != want {
+			t.Errorf("the restart waits for %q, want %q", s.WaitingFor, want)
+		}
+	}
+}
+
 func TestARestartThatWaitsForACloneAlsoWaitsForTheSyncSet(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	if err := w.Accept(reconciletest.MustSpec(t, "a b c")); err != nil {
