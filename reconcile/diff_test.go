@@ -3,16 +3,13 @@ package reconcile_test
 import (
 	"flag"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -36,46 +33,18 @@ var update = flag.Bool("update", false, "rewrite the expected plans in testdata"
 //	break NODE FAULT      injects a fault
 //	see TEXT              modifies the leader's observations, as in World.ObservedWith
 func TestPlans(t *testing.T) {
-	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("no cases: %v", err)
-	}
-	for _, file := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { runCases(t, file) })
-	}
-}
-
-func runCases(t *testing.T, file string) {
-	text, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var rewritten []string
-	for testCase := range strings.SplitSeq(strings.TrimSpace(string(text)), "\n\n") {
-		script, want, _ := strings.Cut(testCase, "\n----")
-		rule, commands, _ := strings.Cut(script, "\n")
-		got := "(nothing)"
-		t.Run(strings.TrimPrefix(rule, "# "), func(t *testing.T) {
-			s := &planCase{}
-			for line := range strings.SplitSeq(commands, "\n") {
-				if err := s.do(line); err != nil {
-					t.Fatalf("%s: %v", line, err)
-				}
+	reconciletest.Transcripts(t, *update, func(t *testing.T, input string) string {
+		s := &planCase{}
+		for line := range strings.SplitSeq(input, "\n") {
+			if err := s.do(line); err != nil {
+				t.Fatalf("%s: %v", line, err)
 			}
-			if lines := sim.PlanLines(s.plan()); len(lines) > 0 {
-				got = strings.Join(lines, "\n")
-			}
-			if diff := cmp.Diff(strings.TrimSpace(want), got); diff != "" && !*update {
-				t.Errorf("expected (-) and planned (+):\n%s", diff)
-			}
-		})
-		rewritten = append(rewritten, script+"\n----\n"+got)
-	}
-	if *update {
-		if err := os.WriteFile(file, []byte(strings.Join(rewritten, "\n\n")+"\n"), 0o644); err != nil {
-			t.Fatal(err)
 		}
-	}
+		if lines := sim.PlanLines(s.plan()); len(lines) > 0 {
+			return strings.Join(lines, "\n")
+		}
+		return "(nothing)"
+	})
 }
 
 // planCase is the state that the commands of a case modify.

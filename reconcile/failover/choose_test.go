@@ -4,8 +4,6 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +14,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -36,43 +35,15 @@ var update = flag.Bool("update", false, "rewrite the expected decisions in testd
 //	                                 low-disk-space, storage-fault, certificate-rejected, priority=N, zone=Z,
 //	                                 unreplayed=SIZE, damaged-up-to=L, unfit, replay=restarting or stuck_again
 func TestChoosePrimary(t *testing.T) {
-	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("no cases: %v", err)
-	}
-	for _, file := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { runCases(t, file) })
-	}
-}
-
-func runCases(t *testing.T, file string) {
-	content, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var rewritten []string
-	for text := range strings.SplitSeq(strings.TrimSpace(string(content)), "\n\n") {
-		script, want, _ := strings.Cut(text, "\n----")
-		rule, lines, _ := strings.Cut(script, "\n")
-		var got string
-		t.Run(strings.TrimPrefix(rule, "# "), func(t *testing.T) {
-			in, err := parseInput(lines)
-			if err != nil {
-				t.Fatal(err)
-			}
-			got = decisionText(failover.ChoosePrimary(in))
-			if diff := cmp.Diff(strings.TrimSpace(want), got); diff != "" && !*update {
-				t.Errorf("expected (-) and chosen (+):\n%s", diff)
-			}
-			checkInvariants(t, in)
-		})
-		rewritten = append(rewritten, script+"\n----\n"+got)
-	}
-	if *update {
-		if err := os.WriteFile(file, []byte(strings.Join(rewritten, "\n\n")+"\n"), 0o644); err != nil {
+	reconciletest.Transcripts(t, *update, func(t *testing.T, input string) string {
+		in, err := parseInput(input)
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
+		got := decisionText(failover.ChoosePrimary(in))
+		checkInvariants(t, in)
+		return got
+	})
 }
 
 // checkInvariants checks that a decision does not depend on the order of the nodes, and that the input yields the same
