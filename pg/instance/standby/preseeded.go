@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -57,9 +58,16 @@ func UsePreseeded(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
 }
 
 // checkFollows returns ErrPreseededUnusable if a directory on which a primary ran has WAL that the current primary
-// lacks.
+// lacks. Unlike a rewind it requests no checkpoint, which could remove the WAL that it compares.
 func (d dir) checkFollows(ctx context.Context, o RewindOptions, control pg.ControlData) error {
-	source, err := d.readRewindSource(ctx, o)
+	limited, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	conn, err := o.connect(limited, d.Major)
+	if err != nil {
+		return err
+	}
+	defer session.Close(conn)
+	source, _, err := queryRewindSource(limited, conn)
 	if err != nil {
 		return err
 	}
@@ -74,11 +82,6 @@ func (d dir) checkFollows(ctx context.Context, o RewindOptions, control pg.Contr
 		return fmt.Errorf("%w: it has WAL up to %s on timeline %d, which the primary left at an earlier position",
 			ErrPreseededUnusable, end, control.Timeline)
 	}
-	conn, err := o.connect(ctx, d.Major)
-	if err != nil {
-		return err
-	}
-	defer session.Close(conn)
 	return d.compareWAL(ctx, conn, control, source.history, end)
 }
 

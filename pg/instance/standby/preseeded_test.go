@@ -1,8 +1,10 @@
 package standby_test
 
 import (
+	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -34,6 +36,16 @@ func copyOf(t *testing.T, n *pgtest.Node) *pgtest.Node {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	return c
+}
+
+// requestedCheckpoints returns the number of CHECKPOINT statements that a server has logged, as it does from version 15.
+func requestedCheckpoints(t *testing.T, n *pgtest.Node) int {
+	t.Helper()
+	log, err := os.ReadFile(n.LogFile())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.Count(string(log), "force wait")
 }
 
 func TestPreseededSnapshotBecomesStandby(t *testing.T) {
@@ -76,8 +88,12 @@ func TestPreseededSnapshotBecomesStandby(t *testing.T) {
 			if primary == a {
 				b.MustStop(t) // the copy uses its slot
 			}
+			before := requestedCheckpoints(t, primary)
 			if err := c.UsePreseeded(t.Context(), rewindOptions(t, c, primary)); err != nil {
 				t.Fatal(err)
+			}
+			if requestedCheckpoints(t, primary) != before {
+				t.Error("a checkpoint was requested, which may remove the WAL of the snapshot")
 			}
 			wantFollows(t, c, primary, 1)
 			if pgtest.Inspect(t, c).Copied {

@@ -100,7 +100,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	if err != nil || observed.Refusal != "" {
 		return observed, err
 	}
-	observed.SyncEffectiveLSN = m.sync.syncEffectiveLSN(ctx, inst, observed.Server)
+	observed.SyncEffectiveLSN = m.sync.syncEffectiveLSN(ctx, inst.Replication.EffectiveSyncNames, observed.Server)
 	// The PID alone proves nothing: after a reboot another server may have the same one.
 	observed.Promoting = observed.Server.Recovery && observed.Server.PID == promotedPID &&
 		observed.StartedSerial <= observed.UsedStartPermit
@@ -248,6 +248,9 @@ type syncNames struct {
 	effectiveLSN pg.LSN
 }
 
+// syncNamesReader is instance.Replication.EffectiveSyncNames.
+type syncNamesReader func(ctx context.Context, checkpoint bool) (names string, end pg.LSN, err error)
+
 // syncWatcher detects when synchronous_standby_names takes effect. Only Observe calls it.
 type syncWatcher struct {
 	log       zerolog.Logger
@@ -257,7 +260,13 @@ type syncWatcher struct {
 // syncEffectiveLSN returns the end of WAL at the time when a new session first showed the
 // current synchronous_standby_names of a primary, or zero. By then every walsender uses that
 // value, so commits beyond that position have waited for these standbys.
-func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, inst *instance.Instance, server pg.Server) pg.LSN {
+func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, read syncNamesReader, server pg.Server) pg.LSN {
+	if server.State == pg.ServerUnresponsive {
+		// The server keeps its setting, so no checkpoint follows. One would burden a server that is already slow, and
+		// remove the WAL of the disk snapshot for which it may have been frozen.
+		w.syncNames.observed, w.syncNames.effectiveLSN = true, 0
+		return 0
+	}
 	names := server.Settings[syncNamesSetting]
 	isPrimary := server.State == pg.ServerRunning && !server.Recovery
 	last := w.syncNames
@@ -267,7 +276,7 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, inst *instance.Insta
 	var effective pg.LSN
 	if isPrimary {
 		firstNames := last.observed && last.value == "" && names != ""
-		shown, end, err := inst.Replication.EffectiveSyncNames(ctx, firstNames)
+		shown, end, err := read(ctx, firstNames)
 		if err != nil {
 			w.log.Debug().Err(err).Msg("could not check whether synchronous_standby_names has taken effect; retrying")
 		}

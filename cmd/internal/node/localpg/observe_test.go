@@ -1,0 +1,39 @@
+package localpg
+
+import (
+	"context"
+	"testing"
+
+	"github.com/ramhq/ram/pg"
+)
+
+func TestACheckpointIsRequestedOnlyWhenCommitsBeginToWait(t *testing.T) {
+	async, hung := pg.Server{State: pg.ServerRunning}, pg.Server{State: pg.ServerUnresponsive}
+	quorum := pg.Server{State: pg.ServerRunning, Settings: map[string]string{syncNamesSetting: "ANY 1 (b)"}}
+	for name, rule := range map[string]struct {
+		observations []pg.Server
+		checkpoints  int
+	}{
+		"enabled":               {[]pg.Server{async, quorum, quorum}, 1},
+		"enabled during a hang": {[]pg.Server{async, hung, quorum}, 1},
+		"restarted":             {[]pg.Server{quorum, hung, {State: pg.ServerStopped}, quorum}, 1},
+		"frozen for a snapshot": {[]pg.Server{quorum, hung, quorum}, 0},
+	} {
+		var w syncWatcher
+		checkpoints := 0
+		for _, server := range rule.observations {
+			effective := w.syncEffectiveLSN(t.Context(), func(_ context.Context, checkpoint bool) (string, pg.LSN, error) {
+				if checkpoint {
+					checkpoints++
+				}
+				return server.Settings[syncNamesSetting], 0x100, nil
+			}, server)
+			if (effective != 0) != (server.State == pg.ServerRunning) {
+				t.Errorf("%s: the position of a %s server is %s", name, server.State, effective)
+			}
+		}
+		if checkpoints != rule.checkpoints {
+			t.Errorf("%s: %d checkpoints, want %d", name, checkpoints, rule.checkpoints)
+		}
+	}
+}
