@@ -34,10 +34,13 @@ func unlockedRecord() *state.Record {
 func lockHolders(t *testing.T) []holder {
 	paused, failingOver, released := unlockedRecord(), unlockedRecord(), unlockedRecord()
 	paused.Pause, failingOver.Failover, released.Spec.ReleaseTo = &state.Pause{}, &state.Failover{OldPrimary: "a"}, "plain"
+	rebuilding := unlockedRecord()
+	rebuilding.Requests = map[string]state.Request{"b": {Reinit: true, Restore: &state.RestoreSource{}}}
 	holders := []holder{
 		{name: state.Paused.Name, locks: state.Paused.Locks, rec: paused},
 		{name: state.FailingOver.Name, locks: state.FailingOver.Locks, rec: failingOver},
 		{name: state.Released.Name, locks: state.Released.Locks, rec: released, owner: state.Released.Owner},
+		{name: state.Rebuilding.Name, locks: state.Rebuilding.Locks, rec: rebuilding},
 	}
 	add := func(name string, owner state.OperationKind, start state.Command) {
 		rec, err := state.Transition(unlockedRecord(), start)
@@ -148,6 +151,42 @@ func TestWhichJobsRunTogether(t *testing.T) {
 					t.Errorf("%s in %v during %s: want rejected = %t", second, scope, first, want)
 				}
 			}
+		}
+	}
+}
+
+func TestARebuildFromABackupAndPruningExcludeEachOther(t *testing.T) {
+	reinit := func(source *state.RestoreSource) state.Command {
+		return state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReinit, Nodes: []string{"b"}, Restore: source}}
+	}
+	prune := func(repository string) state.Command {
+		return state.Command{BeginJob: &state.BeginJob{Job: state.Job{Kind: state.JobPrune, Repository: repository, Node: "a"}}}
+	}
+	idle, source := unlockedRecord(), &state.RestoreSource{Repository: "main"}
+	idle.Spec = &spec.Cluster{Nodes: []spec.Node{spec.NewNode("b", 2)}, Archive: &spec.Archive{Repository: "wal"}}
+	assigned := func(data state.Data) *state.Record {
+		rec := *idle
+		rec.Assignments = map[string]state.Assignment{"b": {Duty: state.Follow{}.Duty(), Data: data}}
+		return &rec
+	}
+	fetching := assigned(state.Data{State: state.DataCatchingUp, Source: state.RestoreFrom(source)})
+	for _, repository := range []string{"main", "wal", "other"} {
+		for name, stage := range map[string]struct {
+			rec    *state.Record
+			locked string
+		}{
+			"requested":           {reconciletest.Apply(t, idle, reinit(source)), "main wal"},
+			"fetching":            {fetching, "main wal"},
+			"replaying":           {assigned(state.Data{State: state.DataCatchingUp}), "wal"},
+			"caught up":           {assigned(state.Data{}), ""},
+			"replaced by a clone": {reconciletest.Apply(t, fetching, reinit(nil)), ""},
+		} {
+			if got := lockedOut(t, stage.rec, prune(repository)); got != strings.Contains(stage.locked, repository) {
+				t.Errorf("%s: pruning %s is rejected = %t", name, repository, got)
+			}
+		}
+		if got := lockedOut(t, reconciletest.Apply(t, idle, prune(repository)), reinit(source)); got != (repository != "other") {
+			t.Errorf("a rebuild while %s is pruned: rejected = %t", repository, got)
 		}
 	}
 }

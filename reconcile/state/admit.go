@@ -24,6 +24,8 @@ var (
 	Paused      = Claim{Name: "paused", Locks: Locks{Exclusive: LockAutomation}}
 	FailingOver = Claim{Name: "without a primary in a failover", Locks: Locks{Exclusive: LockTerm}}
 	Released    = Claim{Name: "released", Locks: Locks{Exclusive: LockManagement}, Owner: ReleaseOperation}
+	// Rebuilding is held for each standby that needs a backup or its WAL, from the request until it has caught up.
+	Rebuilding = Claim{Name: "rebuilding a standby", Locks: Locks{Shared: LockBackups}}
 )
 
 // The claims of requests, which hold their locks only at the moment of admission.
@@ -87,6 +89,8 @@ func (r *Record) Admit(c Claim) error {
 		message := fmt.Sprintf("a %s is in progress, and the cluster has no primary at present: "+
 			"retry when ramctrl status shows one", r.Failover.Kind)
 		return &Conflict{Reason{CodeFailoverInProgress, message}, "a new primary"}
+	case c.conflictsWith(Rebuilding):
+		return r.admitBesideRebuilds(c)
 	}
 	return nil
 }

@@ -448,6 +448,9 @@ func (r *Record) setPause(at time.Time, by string, cmd SetPause) error {
 }
 
 func (r *Record) requestAction(at time.Time, by string, cmd RequestAction) error {
+	if err := r.AdmitRebuild(cmd.Restore); err != nil {
+		return err
+	}
 	for _, node := range cmd.Nodes {
 		if _, known := r.Members[node]; !known {
 			return fmt.Errorf("node %s is not a member", node)

@@ -201,12 +201,31 @@ func backupWarnings(rec *state.Record, obs state.Observed, s *BackupStatus) []st
 				"backup list shows them", r.Name, unauthenticated))
 		}
 	}
+	list = append(list, retentionWarnings(rec, obs)...)
 	if p, restoring := restore.StopsWrites(rec); restoring {
 		list = append(list, fmt.Sprintf("THE CLUSTER IS BEING RESTORED to %s on node %s, and accepts no writes until "+
 			"that is done", p.Source.Target, p.Node))
 	} else if p, staged := restore.Uncommitted(rec); staged {
 		list = append(list, fmt.Sprintf("A RESTORE to %s IS IN PROGRESS: writes are accepted, but are discarded when it "+
 			"is committed; see ramctrl operation show %d", p.Source.Target, rec.ActiveOperation(restore.Name).ID))
+	}
+	return list
+}
+
+// retentionWarnings returns a warning for each backup block whose deletions are due, but wait for a lock. The locks of
+// jobs are ignored, because jobs end by themselves.
+func retentionWarnings(rec *state.Record, obs state.Observed) (list []string) {
+	withoutJobs := *rec
+	withoutJobs.Operations = slices.DeleteFunc(rec.ActiveOperations(), func(o state.Operation) bool { return o.Job != nil })
+	for _, b := range rec.Spec.Backups {
+		conflict := withoutJobs.Admit(state.Job{Kind: state.JobPrune, Repository: b.Repository}.Claim())
+		if conflict == nil {
+			continue
+		}
+		if due := backups.Prune(b, rec.Catalogs[b.Repository].Backups, obs.Now); len(due.Delete)+len(due.Standalone) > 0 {
+			list = append(list, fmt.Sprintf("the retention of backup %s is postponed, so repository %s keeps growing; %s",
+				b.Name, b.Repository, conflict))
+		}
 	}
 	return list
 }

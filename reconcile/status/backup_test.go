@@ -7,6 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -50,5 +51,35 @@ func TestStatusReportsAnUnusableBackup(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestStatusWarnsWhileARestorePostponesRetention(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	rec, next, obs := *w.Record, *w.Record.Spec, w.Observed()
+	rec.Spec, rec.Catalogs = &next, map[string]state.Catalog{"main": {Backups: []state.CatalogBackup{
+		{ID: "old", Name: "nightly", Started: obs.Now.AddDate(0, 0, -2)},
+		{ID: "new", Name: "nightly", Started: obs.Now.AddDate(0, 0, -1)},
+	}}}
+	start, err := restore.Start(&rec, obs, restore.Request{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	backUp := state.BeginJob{Job: state.Job{Kind: state.JobBackup, Repository: "main", Node: "a"}}
+	for _, rule := range []struct {
+		name   string
+		holder state.Command
+		keep   int
+		warns  bool
+	}{
+		{"a restore", state.Command{Operate: &start}, 1, true},
+		{"nothing has expired", state.Command{Operate: &start}, 2, false},
+		{"a job", state.Command{BeginJob: &backUp}, 1, false},
+	} {
+		next.Backups = []spec.Backup{{Name: "nightly", Repository: "main", Timezone: "UTC", Keep: spec.Keep{Last: rule.keep}}}
+		got := status.Of(reconciletest.Apply(t, &rec, rule.holder), obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
+		if strings.Contains(strings.Join(got.Warnings, "\n"), "retention of backup nightly is postponed") != rule.warns {
+			t.Errorf("%s: %q", rule.name, got.Warnings)
+		}
 	}
 }

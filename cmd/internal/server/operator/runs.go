@@ -179,6 +179,9 @@ func (s *RunService) StartNodeAction(
 			return api.RunStarted{}, badRequest(err)
 		}
 		r.Restore.Repository = repository.Name
+		if err := rec.AdmitRebuild(r.Restore); err != nil {
+			return api.RunStarted{}, conflict(err)
+		}
 	}
 	if action == state.TriggerReinit {
 		for _, node := range nodes {
