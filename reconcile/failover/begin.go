@@ -113,5 +113,6 @@ func promoteDiverged(rec *state.Record, decision state.Decision) *state.BeginFai
 	a.Serial++
 	a.Duty = state.Branch(a.Duty.Replay)
 	a.AbandonSpool()
+	a.Data.Source = state.RestoreFrom(a.Restore()) // it has swapped in any staged copy
 	return &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: []state.Assignment{a}}
 }

@@ -69,7 +69,26 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		cmd.Assignments = append(cmd.Assignments, a)
 	}
 	beginSpools(rec, obs, cmd)
+	cmd.Assignments = WithdrawStaged(rec, cmd.Assignments) // a takeover may have interrupted a restore
 	return cmd
+}
+
+// WithdrawStaged completes a list of next assignments, which it may modify, so that no node is left to swap in the
+// staged copy of a restore. A node that has not swapped yet is cloned later.
+func WithdrawStaged(rec *state.Record, next []state.Assignment) []state.Assignment {
+	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
+		a := rec.Assignments[name]
+		if a.Data.Source.Kind != state.FromStaged {
+			continue
+		}
+		i := slices.IndexFunc(next, func(n state.Assignment) bool { return n.Node == name })
+		if i < 0 {
+			a.Serial++
+			i, next = len(next), append(next, a)
+		}
+		next[i].Data.Source = state.DataSource{}
+	}
+	return next
 }
 
 func candidateNamed(in state.FailoverInput, node string) state.Candidate {

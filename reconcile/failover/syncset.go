@@ -62,8 +62,13 @@ func firstSyncSet(rec *state.Record, obs state.Observed, in state.FailoverInput,
 	}
 	set := AllSyncCandidates(t, primary)
 	set.Members = slices.DeleteFunc(set.Members, func(name string) bool { return mayHaveDiverged(in, primary, name) })
+	return BlockingIfEmpty(set, primary)
+}
+
+// BlockingIfEmpty returns set, unless it needs members and has none. PostgreSQL requires a name, so the result is then
+// a set that blocks all commits until the first standby has joined it.
+func BlockingIfEmpty(set state.SyncSet, primary string) state.SyncSet {
 	if set.K > 0 && len(set.Members) == 0 {
-		// PostgreSQL requires a name. This set blocks all commits until the first standby has joined it.
 		return state.SyncSet{K: 2, Members: []string{primary}}
 	}
 	return set

@@ -29,6 +29,10 @@ func PreviewTakeover(rec *state.Record, obs state.Observed, site, founder string
 		resumed.Pause, p.rec = nil, &resumed
 		p.warn("the cluster was paused by %s, and is resumed", rec.Pause.By)
 	}
+	if without, effect := p.rec.WithoutOfflineRestore(obs.Now); effect != "" {
+		p.rec = without
+		p.warn("%s", effect)
+	}
 	checkKeys := func() { p.checkKeys(founder) }
 	for _, check := range []func(){p.checkCluster, p.checkSurvivors, p.checkOtherSites, checkKeys, p.predictTakeover} {
 		if check(); p.Rejected() {
@@ -122,6 +126,8 @@ func (p *previewer) takeoverBlocker(n spec.Node) string {
 		return "its ramd does not respond"
 	case !n.Promotable():
 		return "it is never promoted"
+	case p.awaitsSwap(n.Name):
+		return ""
 	case !p.rec.Assignments[n.Name].HoldsData(), data.State != pg.DirCluster, data.Rewinding, data.SystemID != p.rec.SystemID:
 		return "it has no usable data directory"
 	case p.rec.PredatesRestore(data):
@@ -132,6 +138,12 @@ func (p *previewer) takeoverBlocker(n spec.Node) string {
 		return "it is a previous primary and must be rewound first"
 	}
 	return ""
+}
+
+// awaitsSwap reports whether a node has yet to replace its data with the staged copy of a committed restore.
+func (p *previewer) awaitsSwap(node string) bool {
+	assigned := p.rec.Assignments[node].Data
+	return assigned.Source.Kind == state.FromStaged && p.obs.Nodes[node].Report.Data.Generation < assigned.Generation
 }
 
 func (p *previewer) predictTakeover() {
@@ -148,6 +160,9 @@ func (p *previewer) predictTakeover() {
 				highestFirst(a.Priority, b.Priority))
 		}).Name
 		p.Reason, p.Loss = "it has the most WAL in site "+p.Site, p.takeoverLoss(position(p.To))
+		if p.awaitsSwap(p.To) {
+			p.Loss.Text = "everything that was written after the target of the restore"
+		}
 		p.Clients = fmt.Sprintf("writes continue when node %s accepts them", p.To)
 		if p.rec.Topology().LacksSyncStandbys(p.To) {
 			p.warn(tooFewInSite, p.Site)

@@ -45,6 +45,7 @@ func (w *World) acknowledge(h *host, at int) {
 	}
 	w.checkUpgradedAck(h, a)
 	w.checkZones(h, a)
+	w.checkRestoredAck(h, a)
 	p := w.byName[rec.Primary]
 	if p != nil && p != h {
 		switch {

@@ -181,14 +181,23 @@ func TestAFailedRestoreChangesNoAssignment(t *testing.T) {
 }
 
 func TestRandomRestoresAmongRandomFaults(t *testing.T) {
+	layouts := []string{
+		"a b c", "a b c; async", "a b c d e",
+		"a(zone=x) b(zone=x) c(zone=y) d(zone=y) w(witness,zone=z)",
+		"a(zone=x) b(zone=x) c(zone=y) d(zone=y) w(wal,zone=z)",
+		"a(site=east) b(site=east) c(site=east) d(site=west) e(site=west) f(site=west)",
+	}
 	for seed := range seeds(t, 48, 4) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
-			desired := parse(t, []string{"a b c", "a b c; async", "a b c d e"}[seed%3])
+			desired := parse(t, layouts[seed%uint64(len(layouts))])
 			w := sim.New(seed, desired)
 			accept(t, w, desired)
 			converge(t, w)
 			w.AllowRestores()
+			if n := desired.Nodes[0]; n.Zone != "" || n.Site != "" {
+				w.AllowCorrelatedFaults()
+			}
 			if err := w.Run(2500, 20); err != nil {
 				t.Fatal(err)
 			}

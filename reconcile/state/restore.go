@@ -100,6 +100,31 @@ func (r *Record) reset(cmd *ResetCluster) error {
 	return nil
 }
 
+// RestoreOperation is the kind of the operation that restores the cluster.
+const RestoreOperation OperationKind = "restore"
+
+// WithoutOfflineRestore returns the cluster state in which a takeover has ended the restore that excludes failovers, and
+// a description of the effect. Without such a restore it returns r and an empty string. The fence is lifted without a
+// new serial, so the caller must begin a failover before any node receives the result.
+func (r *Record) WithoutOfflineRestore(at time.Time) (_ *Record, effect string) {
+	if op := r.ActiveOperation(RestoreOperation); op == nil || !op.Phase.Locks.Excludes(ToFailOver) {
+		return r, ""
+	}
+	next := *r
+	next.Operations = slices.Clone(r.Operations)
+	op := next.findActive(func(o *Operation) bool { return o.Kind == RestoreOperation })
+	outcome, effect := OutcomeSuperseded, op.Title()+" is committed, so the takeover continues with the restored data"
+	if op.Phase.Cancel {
+		outcome, effect = OutcomeCanceled, op.Title()+" is canceled by the takeover, and has changed no data"
+	}
+	op.apply(at, OperationUpdate{Outcome: outcome, Message: effect})
+	if a := r.Assignments[r.Primary]; a.Fenced() {
+		a.Task = r.UpgradeTask()
+		next.Assignments = withEntry(r.Assignments, a.Node, a)
+	}
+	return &next, effect
+}
+
 // Restored describes a restore that is being committed.
 type Restored struct {
 	Source RestoreSource `json:"source"`

@@ -16,6 +16,19 @@ func TestWALWitnessFollowsTheCluster(t *testing.T) {
 	c := cluster.NewHealthy(t, s)
 	withWAL := s
 	withWAL.Node = map[string]string{"w": "wal = true\nwal_limit = \"64MB\""}
+	c.Part("without WAL on the witness, a restore waits for the clone of a standby that could not stage", func(t *testing.T) {
+		obstacle := c.DataDir("b") + ".ram-restore"
+		if err := os.MkdirAll(filepath.Join(obstacle, "not ours"), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		c.BackUp()
+		r := c.Ctl("backup", "restore", "--to-backup-end", "--auto-approve")
+		cluster.CheckContains(t, r.Stdout+r.Stderr, "too few standbys have the restored data")
+		if err := os.RemoveAll(obstacle); err != nil {
+			t.Fatal(err)
+		}
+		c.CheckHealthy()
+	})
 	c.Part("wal = true is added", func(*testing.T) {
 		c.Apply(withWAL.String())
 		c.CheckHealthy()
@@ -52,6 +65,23 @@ func TestWALWitnessFollowsTheCluster(t *testing.T) {
 	})
 	c.Part("a restore replays that WAL", func(*testing.T) {
 		c.Restore("--backup", "latest", "--to-point", "after")
+		c.CheckHealthy()
+	})
+	c.Part("the witness confirms commits after a restore without the standby", func(t *testing.T) {
+		c.BackUp()
+		before := c.AwaitConverged()
+		standby := cluster.Except([]string{"a", "b"}, before.Primary)[0]
+		c.KillTree(standby)
+		c.Until("the restore is accepted", func() bool { // the Raft leader may have been lost
+			return c.Ctl("backup", "restore", "--to-backup-end", "--auto-approve", "--detach").Code == 0
+		})
+		c.Until("the restored primary runs", func() bool {
+			s, _ := c.Status()
+			return s.Timeline > before.Timeline
+		})
+		cluster.CheckContains(t, c.Query(before.Primary, "SHOW synchronous_standby_names")[0], "ANY 1", "w")
+		mark(t, c, before.Primary, "confirmed")
+		c.Start(standby)
 		c.CheckHealthy()
 	})
 	c.Part("archived WAL makes room while the standby is down", func(*testing.T) {

@@ -103,6 +103,11 @@ func (p *planner) commitWarning() string {
 				n.Name, r.Error))
 		}
 	}
+	return joinWarnings(warnings...)
+}
+
+// joinWarnings joins the warnings that are not empty.
+func joinWarnings(warnings ...string) string {
 	return strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; also, ")
 }
 
@@ -169,25 +174,36 @@ func (p *planner) start() *state.StateChange {
 	reset := &state.ResetCluster{
 		Term: rec.Term, Primary: node, MinGeneration: rec.MinGeneration, Sync: state.SyncState{Current: set},
 	}
-	return &state.StateChange{Operation: p.Enter(startPrimary), Reset: reset, Assignments: assignments}
+	u := p.Enter(startPrimary)
+	if len(set.Members) < set.K {
+		u.Warning = joinWarnings(p.Operation.Warning, "too few standbys have the restored data: until more are cloned, "+
+			"commits wait or are less durable, as ramctrl status shows")
+	}
+	return &state.StateChange{Operation: u, Reset: reset, Assignments: assignments}
 }
 
 // firstSyncSet returns the sync set for the first commit. A server that still runs on its old data would confirm
-// commits that it can never receive, so only the nodes that have swapped are members (S2). If they are too few, commits
-// wait for no standby until enough are cloned, as in a new cluster.
+// commits that it can never receive, so only the standbys that have swapped are members (S2). WAL witnesses are added
+// only if those are too few, because the promise of an empty store does not count in a failover.
+//
+// The set is never weaker than the spec, and so may have fewer members than a commit needs. Ordinary planning then adds
+// the clones, or applies on_standby_loss and the stand-ins of the primary's zone, and reports the reduced durability.
 func (p *planner) firstSyncSet() state.SyncSet {
-	t, primary := p.Record.Topology(), p.params.Node
-	var names []string
-	for _, n := range p.dataNodes() {
-		if t.MayConfirm(n, primary) && p.hasSwapped(n.Name) && !p.Record.ReplicationSuspended(n.Name) {
-			names = append(names, n.Name)
-		}
+	rec, primary := p.Record, p.params.Node
+	t := rec.Topology()
+	isRestored := func(node string) bool { return p.hasSwapped(node) && !rec.ReplicationSuspended(node) }
+	spanning := func(available func(string) bool) state.SyncSet {
+		set, _ := failover.SyncSetAmong(t, primary, available)
+		set.Members = t.SpanningMembers(primary, set.Members)
+		return set
 	}
-	k := failover.AllSyncCandidates(t, primary).K
-	if k == 0 || len(names) < k {
-		return state.SyncSet{}
+	set := spanning(isRestored)
+	if len(set.Members) < set.K {
+		set = spanning(func(node string) bool {
+			return isRestored(node) || rec.Assignments[node].HasWALStore() && p.Observed.Nodes[node].Reachable
+		})
 	}
-	return state.SyncSet{K: k, Members: t.SyncMembersAmong(primary, names)}
+	return failover.BlockingIfEmpty(set, primary)
 }
 
 // awaitPrimary waits until a primary accepts writes. Failure detection restarts or replaces one that does not.

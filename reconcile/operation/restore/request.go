@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -45,7 +45,7 @@ func Start(rec *state.Record, obs state.Observed, r Request) (state.StateChange,
 		Kind: state.EventRestore, Severity: state.Warning, Node: p.Node, Message: "restoring " + p.describe(),
 		Reason: "requested by " + r.By,
 	}
-	return state.StateChange{Operation: start, Assignments: withdrawCopies(rec)}, rec.AdmitUpdate(*start)
+	return state.StateChange{Operation: start, Assignments: failover.WithdrawStaged(rec, nil)}, rec.AdmitUpdate(*start)
 }
 
 func (p Params) describe() string {
@@ -66,11 +66,17 @@ func checkCluster(rec *state.Record) error {
 	return rec.Admit(state.ToChange)
 }
 
+// checkNode returns an error if a node cannot become the restored primary. Once a restore has stopped writes, it may be
+// in any site, because the active one may have been lost with the only restored data.
 func checkNode(rec *state.Record, node string) error {
+	t := rec.Topology()
+	if _, stopped := StopsWrites(rec); stopped {
+		t = t.Under(node)
+	}
 	switch n, inSpec := rec.Spec.Node(node); {
 	case node == "":
 		return errors.New("the cluster has no primary: name the node to restore with --node")
-	case !inSpec || !rec.Topology().MayPromote(n):
+	case !inSpec || !t.MayPromote(n):
 		return fmt.Errorf("node %q cannot be restored and become the primary: "+
 			"name a node of the active site that holds data and has a priority above 0", node)
 	case !hasData(rec, node):
@@ -84,17 +90,6 @@ func checkHold(p Params) error {
 		return errors.New("a restore can be held only at a fixed target: add one of the --to flags")
 	}
 	return nil
-}
-
-// withdrawCopies returns the assignments that end the activation of a superseded restore.
-func withdrawCopies(rec *state.Record) (list []state.Assignment) {
-	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
-		if a := rec.Assignments[name]; a.Data.Source.Kind == state.FromStaged {
-			a.Serial, a.Data.Source = a.Serial+1, state.DataSource{}
-			list = append(list, a)
-		}
-	}
-	return list
 }
 
 // Held returns the restore that waits for Commit or Move, or an error if there is none.

@@ -12,7 +12,7 @@ import (
 )
 
 // Name is the kind of a restore.
-const Name state.OperationKind = "restore"
+const Name = state.RestoreOperation
 
 var (
 	staging = state.Locks{Shared: state.LockManagement | state.LockData | state.LockBackups}

@@ -149,8 +149,9 @@ func (p *planner) isStaged(node string) bool {
 // awaitsStandbys reports whether another node is worth waiting for. While writes are stopped, only those count that
 // may confirm commits.
 func (p *planner) awaitsStandbys() bool {
+	t := p.Record.Topology().Under(p.params.Node)
 	return slices.ContainsFunc(p.dataNodes(), func(n spec.Node) bool {
-		if n.Name == p.params.Node || p.isOffline() && !p.Record.Topology().MayConfirm(n, p.params.Node) {
+		if n.Name == p.params.Node || p.isOffline() && !t.MayConfirm(n, p.params.Node) {
 			return false
 		}
 		return p.report(n.Name).State != state.StagingDone && !p.hasDroppedOut(n.Name)

@@ -25,8 +25,10 @@ type Takeover struct {
 }
 
 // Record returns the cluster state from which the new Raft group starts, with a failover in progress. Its last
-// operation reports the outcome. It returns an error if old permits no failover for a reason other than a pause.
+// operation reports the outcome. It returns an error if old permits no failover for a reason other than a pause or a
+// restore.
 func (t Takeover) Record(old *state.Record) (*state.Record, error) {
+	old, _ = old.WithoutOfflineRestore(t.At)
 	next := WithoutScheduled(old).ForNewGroup(t.ClusterID, t.Founder)
 	next.Timeline = max(next.Timeline, t.Timeline+state.TimelineGap)
 	// Each site has its own range, in case two of them take over from the same state.
