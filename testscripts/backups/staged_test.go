@@ -5,12 +5,15 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
+	"golang.org/x/sys/unix"
 
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -160,5 +163,60 @@ func TestAStagedRestore(t *testing.T) {
 		restore("--node", node, "--auto-approve")
 		c.CheckRestored(before)
 		checkContents(t, c, want)
+	})
+}
+
+// occupy writes a file that leaves the given number of bytes free on its file system, and returns its path.
+func occupy(t *testing.T, dir string, free int64) string {
+	t.Helper()
+	var fs unix.Statfs_t
+	if err := unix.Statfs(dir, &fs); err != nil {
+		t.Fatal(err)
+	}
+	file, err := os.CreateTemp(dir, "filler")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	if err := unix.Fallocate(int(file.Fd()), 0, 0, int64(fs.Bavail)*fs.Bsize-free); err != nil {
+		t.Fatal(err)
+	}
+	return file.Name()
+}
+
+func TestAStagedRestoreNeverFillsTheDisk(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("mounting a file system needs root")
+	}
+	t.Parallel()
+	// On the small disk, staging must leave 48 MB free, and the server is endangered below 32 MB.
+	const nearlyFull = 44 << 20
+	_, url := cluster.EmptyRepository(t)
+	c := cluster.New(t, cluster.OneNode.WithBackups(cluster.RepositoryAt(url)).String())
+	c.MountSmallDisk("a")
+	c.Start("a")
+	c.Apply("")
+	c.BackUp()
+	started := c.StartedAt("a")
+	hold := []string{"backup", "restore", "--to-backup-end", "--hold", "--auto-approve"}
+
+	c.Part("a backup that does not fit is rejected", func(t *testing.T) {
+		defer os.Remove(occupy(t, c.StateDir("a"), nearlyFull))
+		c.CtlFails([]string{"nothing was changed", "free some space"}, hold...)
+	})
+	c.Part("the copy is discarded when space runs out later", func(t *testing.T) {
+		c.CtlOK(hold...)
+		s, _ := c.Status()
+		i := slices.IndexFunc(s.Operations, func(o state.Operation) bool { return o.Kind == state.RestoreOperation })
+		occupy(t, c.StateDir("a"), nearlyFull)
+		awaitDiscarded(c)
+		c.Until("the restore has failed", func() bool {
+			shown := c.Ctl("operation", "show", strconv.FormatUint(s.Operations[i].ID, 10), "-o", "json").Stdout
+			return strings.Contains(shown, "is nearly full") && strings.Contains(shown, "keeps its present data")
+		})
+		mark(t, c, "a", "afterwards")
+		if diff := cmp.Diff(started, c.StartedAt("a")); diff != "" {
+			t.Errorf("the server was restarted (-before +after):\n%s", diff)
+		}
 	})
 }

@@ -3,6 +3,7 @@ package restore
 import (
 	"bytes"
 	"context"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -75,12 +76,12 @@ func (f *fileFetcher) reuseFile(
 			if end <= read && blocks.Sum(content[at:end]) == digests[number] {
 				continue
 			}
-			if err := to.copyFrom(old, content[run:at], offset+int64(run)); err != nil {
+			if err := to.copyFrom(reflinkFile{old}, content[run:at], offset+int64(run)); err != nil {
 				return nil, err
 			}
 			missing, run = append(missing, uint32(number)), end
 		}
-		if err := to.copyFrom(old, content[run:], offset+int64(run)); err != nil {
+		if err := to.copyFrom(reflinkFile{old}, content[run:], offset+int64(run)); err != nil {
 			return nil, err
 		}
 		if err := ctx.Err(); err != nil {
@@ -90,18 +91,31 @@ func (f *fileFetcher) reuseFile(
 	return missing, nil
 }
 
-// copyFrom writes content at offset. The file old has the same content at that offset, so file systems with reflinks,
-// such as XFS and Btrfs, can share old's blocks instead of writing new ones.
+// basisFile is a file of Options.Basis. A server may be writing to it.
+type basisFile interface {
+	io.ReaderAt
+	// shareWith gives another file the present blocks of a range, at the same offset.
+	shareWith(to *os.File, offset int64, length int) error
+}
+
+// reflinkFile is a basisFile whose blocks can be shared on file systems with reflinks, such as XFS and Btrfs.
 //
 // See https://man7.org/linux/man-pages/man2/ioctl_ficlonerange.2.html.
-func (c *countedFile) copyFrom(old *os.File, content []byte, offset int64) error {
+type reflinkFile struct{ *os.File }
+
+func (f reflinkFile) shareWith(to *os.File, offset int64, length int) error {
+	return unix.IoctlFileCloneRange(int(to.Fd()), &unix.FileCloneRange{
+		Src_fd: int64(f.Fd()), Src_offset: uint64(offset), Src_length: uint64(length), Dest_offset: uint64(offset),
+	})
+}
+
+// copyFrom writes content at offset. It was read from that offset of old, whose blocks are shared if possible.
+func (c *countedFile) copyFrom(old basisFile, content []byte, offset int64) error {
 	if len(content) == 0 {
 		return nil
 	}
-	if disk, ok := c.targetFile.(*diskFile); ok && unix.IoctlFileCloneRange(int(disk.Fd()), &unix.FileCloneRange{
-		Src_fd: int64(old.Fd()), Src_offset: uint64(offset), Src_length: uint64(len(content)),
-		Dest_offset: uint64(offset),
-	}) == nil && stillHas(old, content, offset) {
+	disk, onDisk := c.targetFile.(*diskFile)
+	if onDisk && old.shareWith(disk.File, offset, len(content)) == nil && stillHas(old, content, offset) {
 		c.count(len(content))
 		return nil
 	}
@@ -109,8 +123,8 @@ func (c *countedFile) copyFrom(old *os.File, content []byte, offset int64) error
 	return err
 }
 
-// stillHas reports whether a file has the content that was read from it earlier. A server may be running on the basis.
-func stillHas(f *os.File, content []byte, offset int64) bool {
+// stillHas reports whether a file has the content that was read from it earlier.
+func stillHas(f io.ReaderAt, content []byte, offset int64) bool {
 	again := make([]byte, len(content))
 	_, err := f.ReadAt(again, offset)
 	return err == nil && bytes.Equal(again, content)

@@ -1,15 +1,19 @@
 package restore
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"errors"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/blocks"
 )
 
 // hashFiles returns the hashes of the regular files below dir.
@@ -80,4 +84,34 @@ func testBasis(t *testing.T, r *backup.Repository, repository string, e backup.E
 			t.Error("the basis was modified")
 		}
 	})
+}
+
+// copyingFile is a basisFile that emulates reflinks, which the file system of the tests may lack.
+type copyingFile struct{ *bytes.Reader }
+
+func (f copyingFile) shareWith(to *os.File, offset int64, length int) error {
+	_, err := io.Copy(io.NewOffsetWriter(to, offset), io.NewSectionReader(f, offset, int64(length)))
+	return err
+}
+
+func TestBlocksThatChangeBeforeTheyAreSharedAreOverwritten(t *testing.T) {
+	want := append(make([]byte, blocks.Size), bytes.Repeat([]byte("ab"), blocks.Size)...)
+	for name, present := range map[string][]byte{
+		"unchanged": want, "changed": append(bytes.Clone(want[:len(want)-1]), 'x'), "truncated": want[:2*blocks.Size],
+	} {
+		file, err := os.Create(filepath.Join(t.TempDir(), name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		to, content := &countedFile{targetFile: &diskFile{File: file}, done: new(atomic.Int64)}, want[blocks.Size:]
+		if err := errors.Join(to.copyFrom(copyingFile{bytes.NewReader(present)}, content, blocks.Size), file.Close()); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := os.ReadFile(file.Name()); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s: the file differs from the backup: %v", name, err)
+		}
+		if got := to.done.Load(); got != int64(len(content)) {
+			t.Errorf("%s: %d bytes were counted, want %d", name, got, len(content))
+		}
+	}
 }
