@@ -2,6 +2,8 @@ package pitr
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 
 	"github.com/rs/zerolog"
 
@@ -23,7 +25,26 @@ func FetchBackup(
 	return func(ctx context.Context, dir string) error {
 		return restore.Fetch(ctx, restore.Options{
 			Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir),
-			MakeTablespace: inst.Data.Tablespaces.Make, Basis: basis, Progress: progress, Logger: log,
+			MakeTablespace: tablespaceMaker(inst, e.Version), Basis: basis, Progress: progress, Logger: log,
 		})
+	}
+}
+
+// tablespaceMaker returns restore.Options.MakeTablespace. If a directory cannot be created, it removes the earlier ones,
+// which are still empty. No data directory links to them yet, so nothing else would.
+func tablespaceMaker(inst *instance.Instance, major int) func(dir string) error {
+	var created []string
+	return func(dir string) error {
+		_, statErr := inst.SystemUser().WithoutRoot().Lstat(dir)
+		if err := inst.Data.Tablespaces.Make(dir); err != nil {
+			for _, earlier := range created {
+				err = errors.Join(err, inst.Data.Tablespaces.Remove(earlier, major))
+			}
+			return err
+		}
+		if errors.Is(statErr, fs.ErrNotExist) {
+			created = append(created, dir)
+		}
+		return nil
 	}
 }
