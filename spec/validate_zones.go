@@ -19,6 +19,9 @@ func (c *Cluster) validateSurvive(p *problems) {
 		first := c.Topology()
 		if obstacle, advice := first.zoneObstacle(); obstacle != "" {
 			p.errorf(at, advice, "the cluster cannot survive the loss of a zone: %s", obstacle)
+		} else if zone := first.zoneThatStopsCommits(); zone != "" {
+			p.warnf(at, "add a standby outside that zone, or set wal = true on a witness",
+				"after the loss of zone %q, too few standbys remain to confirm commits", zone)
 		}
 		for _, site := range c.Sites() {
 			if obstacle, advice := first.InSite(site).zoneObstacle(); obstacle != "" && site != first.ActiveSite {
@@ -60,6 +63,22 @@ func (t Topology) zoneObstacle() (obstacle, advice string) {
 		return fmt.Sprintf("one of the zones %s holds at least half of the voters", quotedList(l.zones)), advice
 	}
 	return "", ""
+}
+
+// zoneThatStopsCommits returns a zone of the active site without which no primary has enough standbys, or an empty
+// string.
+func (t Topology) zoneThatStopsCommits() string {
+	r, nodes := t.Cluster.Replication, t.Cluster.SiteNodes(t.ActiveSite)
+	if r.OnStandbyLoss == OnStandbyLossDegrade {
+		return ""
+	}
+	for _, zone := range t.zoneLayout().zones {
+		remaining := slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.Zone == zone || !t.MayConfirm(n, "") })
+		if len(remaining) <= r.SyncStandbys { // one of them is the primary
+			return zone
+		}
+	}
+	return ""
 }
 
 // spareNode returns the last of the nodes that shares its zone with another one.

@@ -58,6 +58,7 @@ func TestZoneProblemsNameTheNodeToAddOrMove(t *testing.T) {
 		{"xxY", spec.SurviveZone, spec.SeverityError, `can become primary in another zone, or move node "b" there`},
 		{"xy-", spec.SurviveZone, spec.SeverityError, `node "c" has no zone`},
 		{"xyz", "rack", spec.SeverityError, `"rack" is not a value of survive`},
+		{"xyZ", spec.SurviveZone, spec.SeverityWarning, `after the loss of zone "x", too few standbys remain`},
 		{"xyx", "", spec.SeverityWarning, `one of the zones "x", "y" holds at least half of the voters`},
 	} {
 		got := inZones(rule.zones, rule.survive).Validate()
@@ -65,7 +66,7 @@ func TestZoneProblemsNameTheNodeToAddOrMove(t *testing.T) {
 			t.Errorf("%s with survive = %q: got %+v, want %q", rule.zones, rule.survive, got, rule.want)
 		}
 	}
-	for _, c := range []*spec.Cluster{inZones("xyZ", spec.SurviveZone), inZones("xyx", spec.SurviveNode), inZones("xxx", "")} {
+	for _, c := range []*spec.Cluster{inZones("xxyyZ", spec.SurviveZone), inZones("xyx", spec.SurviveNode), inZones("xxx", "")} {
 		if got := c.Validate(); len(got) > 0 {
 			t.Errorf("got %+v, want no problems", got)
 		}
