@@ -17,7 +17,8 @@ import (
 
 // minimumFor returns the lowest value of a setting that a standby may have. That is the highest of three values of the
 // primary: its running value, the value that a restart would apply, and the value in the WAL that the standby replayed
-// last. Until the primary has reported the first two, the standby's current value is not lowered either.
+// last. Until the primary has reported the first two, the standby's current value is not lowered either. Nor is it
+// while the standby catches up, for example from a backup, because it may have yet to replay a higher value.
 func (d *restartPlanner) minimumFor(name, node string, current state.Assignment) int64 {
 	primary := d.rec.Assignments[d.primary.Name]
 	if primary.Role() != state.RolePrimary {
@@ -28,7 +29,8 @@ func (d *restartPlanner) minimumFor(name, node string, current state.Assignment)
 	if known {
 		least = max(least, running)
 	}
-	if known && d.obs.Nodes[d.primary.Name].Report.HasWritten(primary) || current.Role() != state.RoleStandby {
+	mayLower := known && d.obs.Nodes[d.primary.Name].Report.HasWritten(primary) && !current.Data.CatchingUp()
+	if mayLower || current.Role() != state.RoleStandby {
 		return least
 	}
 	return max(least, d.settingValue(current.Settings[name], name))

@@ -1,11 +1,13 @@
 package reconcile_test
 
 import (
+	"maps"
 	"testing"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // An unknown PostgreSQL version may have different defaults. A standby's minimum settings follow from the default that
@@ -20,5 +22,19 @@ func TestMinimumsUseTheDefaultsThatServersReport(t *testing.T) {
 	}
 	if plan := reconcile.Diff(w.Record.Spec, w.Record, obs); len(plan.Steps) != 0 {
 		t.Errorf("the plan has steps although all servers use PostgreSQL's default: %+v", plan.Steps)
+	}
+}
+
+func TestMinimumsStayWhileAStandbyCatchesUp(t *testing.T) {
+	for data, want := range map[state.DataState]bool{state.DataCatchingUp: true, state.DataComplete: false} {
+		w := reconciletest.ConvergedWorld(t, "a b")
+		a := w.Record.Assignments["b"]
+		a.Settings, a.Data.State = maps.Clone(a.Settings), data
+		a.Settings["max_connections"] = "500"
+		w.Record.Assignments["b"] = a
+		s, _ := stepOf(reconcile.Diff(w.Record.Spec, w.Record, w.Observed()), "configure/b")
+		if kept := s.Change() == nil || s.Change().Assignments[0].Settings["max_connections"] == "500"; kept != want {
+			t.Errorf("data state %q: the value is kept: %t, want %t", data, kept, want)
+		}
 	}
 }
