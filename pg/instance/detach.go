@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"syscall"
 	"time"
 
@@ -177,11 +178,13 @@ func (repl *Replication) reloadStartup(ctx context.Context, conn *pgx.Conn) erro
 //   - It is waiting to retry. It has stopped the previous walreceiver, and reloads next.
 //   - It was streaming after the signal. It reloads before it starts the next walreceiver.
 //   - It is waiting for recovery_min_apply_delay. It reloads whenever that wait ends.
+//   - Its replay position has advanced twice after the signal. It reloads before each record that it applies.
 //   - It reports that it has paused, in response to a pause request made after the signal.
 //
 // See WaitForWALToBecomeAvailable in PostgreSQL's source.
 func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 	begin, proven := time.Now(), false
+	var positions []pg.LSN // the distinct replay positions in earlier iterations
 	for forced := false; ; {
 		r, err := readWALReaders(ctx, f.conn)
 		if err != nil {
@@ -195,7 +198,8 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 				return err
 			}
 		}
-		proven = proven || r.status == "streaming" || r.event == retryWaitEvent || r.event == delayWaitEvent
+		proven = proven || r.status == "streaming" || r.event == retryWaitEvent || r.event == delayWaitEvent || len(positions) > 2
+		positions = slices.Compact(append(positions, r.replayed))
 		if r.slotSync != 0 {
 			// Promotion waits for this worker, which may itself be waiting for the old primary.
 			guard.Signal(f.cfg.DataDir, r.slotSync, syscall.SIGTERM)
