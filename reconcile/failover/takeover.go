@@ -29,7 +29,7 @@ func PreviewTakeover(rec *state.Record, obs state.Observed, site, founder string
 		resumed.Pause, p.rec = nil, &resumed
 		p.warn("the cluster was paused by %s, and is resumed", rec.Pause.By)
 	}
-	if without, effect := p.rec.WithoutOfflineRestore(obs.Now); effect != "" {
+	if without, effect := p.rec.WithoutRestore(obs.Now); effect != "" {
 		p.rec = without
 		p.warn("%s", effect)
 	}

@@ -86,6 +86,9 @@ func TestASiteTakesOverDuringARestore(t *testing.T) {
 				w.powerOffSite(t, "east")
 				kept := w.takeOver(t, founder)
 				committed := w.Record.MinGeneration > 0
+				if op, _ := w.Record.Operation(id); !committed && op.Outcome != state.OutcomeCanceled {
+					t.Errorf("the takeover has not canceled the restore: %+v", op)
+				}
 				w.awaitCommits(t)
 				w.checkPrimaryHas(t, kept)
 				w.checkActiveSite(t, "west")

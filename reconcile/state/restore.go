@@ -103,11 +103,11 @@ func (r *Record) reset(cmd *ResetCluster) error {
 // RestoreOperation is the kind of the operation that restores the cluster.
 const RestoreOperation OperationKind = "restore"
 
-// WithoutOfflineRestore returns the cluster state in which a takeover has ended the restore that excludes failovers, and
+// WithoutRestore returns the cluster state in which a takeover has ended a restore whose primary has not started, and
 // a description of the effect. Without such a restore it returns r and an empty string. The fence is lifted without a
 // new serial, so the caller must begin a failover before any node receives the result.
-func (r *Record) WithoutOfflineRestore(at time.Time) (_ *Record, effect string) {
-	if op := r.ActiveOperation(RestoreOperation); op == nil || !op.Phase.Locks.Excludes(ToFailOver) {
+func (r *Record) WithoutRestore(at time.Time) (_ *Record, effect string) {
+	if op := r.ActiveOperation(RestoreOperation); op == nil || !(op.Phase.Cancel || op.Phase.Locks.Excludes(ToFailOver)) {
 		return r, ""
 	}
 	next := *r

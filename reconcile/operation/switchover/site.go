@@ -28,7 +28,7 @@ type Takeover struct {
 // operation reports the outcome. It returns an error if old permits no failover for a reason other than a pause or a
 // restore.
 func (t Takeover) Record(old *state.Record) (*state.Record, error) {
-	old, _ = old.WithoutOfflineRestore(t.At)
+	old, _ = old.WithoutRestore(t.At)
 	next := WithoutScheduled(old).ForNewGroup(t.ClusterID, t.Founder)
 	next.Timeline = max(next.Timeline, t.Timeline+state.TimelineGap)
 	// Each site has its own range, in case two of them take over from the same state.
