@@ -91,7 +91,7 @@ var (
 
 // contenders lists the contenders in the order of their turns.
 var contenders = []*contender{
-	unmanaged, ram, patroniDefault, patroniFastest, ramZones, ramSites, ramSitesApart, ramSitesArchive, ramDistant,
+	unmanaged, ram, patroniDefault, patroniFastest, ramZones, ramSites, ramSitesArchive, ramDistant,
 	ramWitness, ramBackup, pgBackRest,
 }
 

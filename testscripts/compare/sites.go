@@ -1,9 +1,6 @@
 package compare
 
 import (
-	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"time"
@@ -31,12 +28,6 @@ var (
 		deploy:   func(d *deployment) string { return deploySites(d, ramCluster{d}.createArchive()) },
 		settings: "The same with a WAL archive. PostgreSQL then pads its last segment at shutdown, and sends the padding.",
 	}
-	ramSitesApart = &contender{
-		name: "ram-sites-apart", label: "ram, passive site in memory", color: 4, nodes: sixNodes,
-		deploy: deploySitesApart,
-		settings: "Two sites, of which the passive one has its data in memory. It competes for the processors, but not " +
-			"for the disk.",
-	}
 	ramDistant = &contender{
 		name: "ram-distant", label: "ram, distant standbys", color: 4, nodes: sixNodes,
 		deploy:   func(d *deployment) string { return deployAcrossWAN(d, "", "priority = 0", "") },
@@ -53,7 +44,7 @@ var siteLatencySection = section{
 	title: "Commits with a passive site",
 	method: "The switch adds 40 ms to each round trip between the two groups of nodes. One client commits every 5 ms, " +
 		"and the median of its latencies is taken. All servers share the processors and the disk of one machine.",
-	contenders: []*contender{ram, ramSites, ramSitesApart},
+	contenders: []*contender{ram, ramSites},
 	metrics:    []metric{{name: latencyMetric, title: "Commit latency", unit: "ms"}},
 	rows:       []row{{"site-latency", "One client", (*deployment).measureCommitLatency}},
 }
@@ -90,29 +81,13 @@ func deploySites(d *deployment, blocks string) string {
 	return deployAcrossWAN(d, `site = "near"`, `site = "far"`, blocks)
 }
 
-func deploySitesApart(d *deployment) string {
-	memory, err := os.MkdirTemp("/dev/shm", "ram-compare-")
-	d.must(err)
-	d.T().Cleanup(func() {
-		d.KillTree(distantNodes...)
-		d.must(os.RemoveAll(memory))
-	})
-	d.must(os.Chmod(memory, 0o755))
-	d.nodeLines = map[string]string{}
-	for _, node := range distantNodes {
-		d.nodeLines[node] = fmt.Sprintf("data_dir = %q\n", filepath.Join(memory, node, "data"))
-	}
-	return deploySites(d, "")
-}
-
 // deployAcrossWAN deploys ram with a WAN before distantNodes. near and far are lines for the node blocks on each side.
 // blocks is added to the spec.
 func deployAcrossWAN(d *deployment, near, far, blocks string) string {
 	d.wan = d.Net.AddWAN(threeNodes, distantNodes, wanRoundTrip)
-	lines := d.nodeLines
 	d.nodeLines = map[string]string{}
 	for i := range threeNodes {
-		d.nodeLines[threeNodes[i]], d.nodeLines[distantNodes[i]] = near, lines[distantNodes[i]]+far
+		d.nodeLines[threeNodes[i]], d.nodeLines[distantNodes[i]] = near, far
 	}
 	d.manager = ramCluster{d}
 	return ramCluster{d}.form(blocks)
