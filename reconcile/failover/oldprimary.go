@@ -54,7 +54,8 @@ func isLatestShutdown(rec *state.Record, obs state.Observed, wal state.WALCheck)
 // isBranching reports whether the old primary is assigned to replay its WAL as a standby, and is able to.
 func isBranching(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Failover.OldPrimary], rec.Assignments[rec.Failover.OldPrimary]
-	return assigned.Duty.Kind == state.DutyBranch && view.Reachable && view.Report.Problem == nil
+	isAble := view.Reachable && view.Report.Problem == nil && view.Report.Data.State != pg.DirAbsent
+	return assigned.Duty.Kind == state.DutyBranch && isAble
 }
 
 // lastKnown returns a primary's timeline and its last known WAL position.

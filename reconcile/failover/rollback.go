@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -131,13 +132,19 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 		}
 	}
 	needed := neededStandbys(rec.Sync.CurrentTerm(), unseen)
+	// A member that is not needed to show the acknowledged WAL may still have more than the primary.
+	starting = slices.DeleteFunc(starting, func(name string) bool {
+		return !slices.Contains(needed, name) && !slices.Contains(rec.Sync.Current.Members, name)
+	})
 	missing := strings.Join(needed, ", ")
 	switch {
-	case !r.ColdStart() || missing == "":
+	case !r.ColdStart():
 		return check
-	case slices.ContainsFunc(needed, func(name string) bool { return slices.Contains(starting, name) }):
+	case len(starting) > 0:
 		return result(state.WALPending, "the host of node %s has restarted, so its WAL is compared with that of %s once "+
-			"PostgreSQL has started there", node, missing)
+			"PostgreSQL has started there", node, cmp.Or(missing, strings.Join(starting, ", ")))
+	case missing == "":
+		return check
 	}
 	return result(state.WALUnproven, "the host of node %s has restarted, and its WAL cannot be compared with that of %s, "+
 		"which would show whether it has returned from a snapshot", node, missing)

@@ -103,6 +103,28 @@ func TestPrimaryWithoutItsStandbyContinuesOnANewTimeline(t *testing.T) {
 	}
 }
 
+func TestFailoverContinuesIfABranchingPrimaryLosesItsData(t *testing.T) {
+	w := newConverged(t, 1, "a b w(witness); async")
+	a := w.byName["a"]
+	w.failPower(a)
+	w.startHost(a)
+	w.startHost(w.byName["w"])
+	w.runUntil(t, "a is to begin a new timeline", func() bool { return w.Record.Assignments["a"].KeepsOwnHistory() })
+	a.crash()
+	a.disk, w.dataLost = disk{}, true
+	noError(t, w.Recover(6000))
+}
+
+// With two confirmations per commit, b and c suffice to show the acknowledged WAL, but d may have more.
+func TestPrimaryAwaitsEveryMemberThatIsStarting(t *testing.T) {
+	for seed := range uint64(10) {
+		w := newConverged(t, seed, "a b c d; k=2")
+		w.crashHost(w.byName["b"])
+		w.crashHost(w.byName["c"])
+		w.checkPrimaryHas(t, w.rollBackDuringPowerFailure(t, w.byName["a"], 30))
+	}
+}
+
 // The witness has lost commits that the standby never had, and the primary is down. Other voters have the watermark.
 func TestWitnessFromSnapshotPermitsNoFailoverBelowTheWatermark(t *testing.T) {
 	w := newConverged(t, 1, "a b u(witness) v(witness) w(wal)")
