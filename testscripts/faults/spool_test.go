@@ -30,7 +30,7 @@ func (c *Cluster) throttleReplay(standby string) (end func()) {
 			case <-time.After(500 * time.Millisecond):
 			}
 			_ = process.Signal(syscall.SIGCONT) // the next signal fails too
-			time.Sleep(time.Millisecond)
+			time.Sleep(3 * time.Millisecond)
 		}
 	})
 	return sync.OnceFunc(func() { close(done); running.Wait() })
@@ -69,16 +69,19 @@ func TestFaultsSpool(t *testing.T) {
 			})
 		})
 	}
-	scenario("the standby catches up", func(_, primary, lagging string, speedUp func()) {
-		speedUp()
-		c.Until("PostgreSQL on "+lagging+" streams from the primary", func() bool {
-			return c.Query(primary, "SELECT count(replay_lsn)::text FROM pg_stat_replication")[0] == "1"
-		})
-	})
 	scenario("the new primary is lost, and the standby's host restarts", func(old, primary, lagging string, _ func()) {
 		c.KillHost(primary)
 		c.KillHost(lagging)
 		c.Start(old, lagging)
 		c.AwaitNewPrimary(primary)
+	})
+	if !allFaults() {
+		return
+	}
+	scenario("the standby catches up", func(_, primary, lagging string, speedUp func()) {
+		speedUp()
+		c.Until("PostgreSQL on "+lagging+" streams from the primary", func() bool {
+			return c.Query(primary, "SELECT count(replay_lsn)::text FROM pg_stat_replication")[0] == "1"
+		})
 	})
 }
