@@ -94,9 +94,9 @@ func (s *Spool) open(a state.Assignment) (err error) {
 	}
 	s.locked(func() {
 		if store != s.store || !s.assignment.Data.Spooled() {
-			s.openedAt = time.Now()
+			s.store, s.openedAt = store, time.Now() // no task runs yet; the tasks read store without mu
 		}
-		s.store, s.assignment = store, a
+		s.assignment = a
 	})
 	s.cfg.ReportNow()
 	return err
