@@ -58,9 +58,9 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 	return in
 }
 
-func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candidate {
-	view, assigned := obs.Nodes[n.Name], rec.Assignments[n.Name]
-	r := view.Report
+// newCandidate returns a node's position and the properties that rank it, without its promise.
+func newCandidate(rec *state.Record, n spec.Node, r state.Report) state.Candidate {
+	assigned := rec.Assignments[n.Name]
 	c := state.Candidate{
 		Node: n.Name, Zone: n.Zone, Priority: priorityOf(rec, n), Passive: rec.Passive(n.Name),
 		Removed: n.ID == 0, Unfit: rec.Unfit[n.Name],
@@ -73,6 +73,13 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		c.SuspectedFault = fault
 	}
 	setReplay(&c, rec, r)
+	return c
+}
+
+func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candidate {
+	view, assigned := obs.Nodes[n.Name], rec.Assignments[n.Name]
+	r := view.Report
+	c := newCandidate(rec, n, r)
 	usable := r.Data.State == pg.DirCluster && r.Data.SystemID == rec.SystemID && !r.Data.Rewinding &&
 		!rec.PredatesRestore(r.Data) && !isPreseeded(r) && !rec.OnOldVersion(n.Name)
 	unreported := awaitingFirstReport(rec, obs, n.Name) && !rec.OnOldVersion(n.Name)
