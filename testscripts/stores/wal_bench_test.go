@@ -213,7 +213,7 @@ func opener(repository string) func(context.Context) (*backup.Repository, error)
 // fetch fetches and discards the segments of the backlog.
 func (w backlog) fetch(b *testing.B, repository string) {
 	b.Helper()
-	f, err := wal.NewFetcher(wal.FetcherConfig{Open: opener(repository), Spool: b.TempDir(), Logger: zerolog.Nop()})
+	f, err := wal.NewFetcher(wal.FetcherConfig{Open: opener(repository), CacheDir: b.TempDir(), Logger: zerolog.Nop()})
 	if err != nil {
 		b.Fatal(err)
 	}

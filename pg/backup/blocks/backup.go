@@ -35,7 +35,7 @@ type Backup struct {
 	list       backup.PackList
 	packs      []backup.Pack // list.Packs
 	indexes    []loadedIndex // parallel to packs
-	spool      spool
+	scratch    scratchFile
 }
 
 // loadedIndex caches the parts of a pack's index that have been loaded.
@@ -43,8 +43,8 @@ type loadedIndex struct {
 	mu          sync.Mutex
 	frameBlocks uint32
 	frames      []uint32 // nil until the index is read
-	spooled     bool     // the slots are in the spool
-	offset      int64    // the position of the slots in the spool
+	hasSlots    bool     // the slots are in the scratch file
+	offset      int64    // the position of the slots in the scratch file
 }
 
 // Open reads the list of a backup's packs. The caller must call Close. Open returns the errors of
@@ -67,7 +67,7 @@ func newBackup(r *backup.Repository, id string, list backup.PackList) *Backup {
 }
 
 // Close removes the temporary file.
-func (b *Backup) Close() { b.spool.close() }
+func (b *Backup) Close() { b.scratch.close() }
 
 // maxMapLine limits the length of a line of the map in bytes. A file of 1 GB needs at most 2 MB.
 const maxMapLine = 64 << 20
@@ -114,12 +114,13 @@ func (b *Backup) readMap(ctx context.Context, yield func(File) bool) error {
 	return lines.Err()
 }
 
-// index returns the index of a pack, which it downloads on first use. withSlots also stores the slots in the spool.
+// index returns the index of a pack, which it downloads on first use. withSlots also stores the slots in the
+// scratch file.
 func (b *Backup) index(ctx context.Context, pack uint32, withSlots bool) (*loadedIndex, error) {
 	loaded, p := &b.indexes[pack], b.packs[pack]
 	loaded.mu.Lock()
 	defer loaded.mu.Unlock()
-	if loaded.spooled || loaded.frames != nil && !withSlots {
+	if loaded.hasSlots || loaded.frames != nil && !withSlots {
 		return loaded, nil
 	}
 	x, _, err := readIndex(ctx, b.repository, p.Name())
@@ -133,8 +134,8 @@ func (b *Backup) index(ctx context.Context, pack uint32, withSlots bool) (*loade
 		loaded.frameBlocks, loaded.frames = x.FrameBlocks, x.frames
 	}
 	if withSlots {
-		loaded.offset, err = b.spool.appendSlots(b.ScratchDir, x.slots)
-		loaded.spooled = err == nil
+		loaded.offset, err = b.scratch.appendSlots(b.ScratchDir, x.slots)
+		loaded.hasSlots = err == nil
 	}
 	return loaded, err
 }
@@ -165,7 +166,7 @@ func (b *Backup) eachDigest(ctx context.Context, extents []Extent, each func(e E
 		for _, e := range extents {
 			first, end = min(first, e.Slot), max(end, e.Slot+e.Count)
 		}
-		rows, err := b.spool.readSlots(loaded.offset, first, end-first)
+		rows, err := b.scratch.readSlots(loaded.offset, first, end-first)
 		if err != nil {
 			return err
 		}

@@ -12,7 +12,7 @@ import (
 )
 
 // parent is the backup whose blocks a new backup reuses. It keeps about 100 bytes per file in memory; extents and
-// digests are in the spool.
+// digests are in the scratch file.
 type parent struct {
 	*Backup
 	entry backup.Entry
@@ -22,7 +22,7 @@ type parent struct {
 
 type parentFile struct {
 	size    int64
-	offset  int64 // of the extents in the spool
+	offset  int64 // of the extents in the scratch file
 	extents int
 }
 
@@ -87,7 +87,7 @@ func (p *parent) load(ctx context.Context, inventory backup.Inventory) (*compact
 		if f.Dir {
 			continue
 		}
-		offset, err := p.spool.appendExtents(p.ScratchDir, f.Extents)
+		offset, err := p.scratch.appendExtents(p.ScratchDir, f.Extents)
 		if err != nil {
 			return nil, err
 		}
@@ -100,7 +100,7 @@ func (p *parent) load(ctx context.Context, inventory backup.Inventory) (*compact
 // file returns a file of the parent, without its CRC.
 func (p *parent) file(path string) (f File, found bool, err error) {
 	stored, found := p.files[path]
-	extents, err := p.spool.readExtents(stored.offset, stored.extents)
+	extents, err := p.scratch.readExtents(stored.offset, stored.extents)
 	return File{Path: path, Size: stored.size, Extents: extents}, found, err
 }
 

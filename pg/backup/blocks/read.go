@@ -235,7 +235,7 @@ func (r *reading) run(ctx context.Context, j job) error {
 			blocks := content[(p.Slot-first)*Size:][:p.Count*Size]
 			if r.requests[p.request].Blocks != nil {
 				var rows slotRows
-				if rows, localErr = r.backup.spool.readSlots(j.index.offset, p.Slot, p.Count); localErr != nil {
+				if rows, localErr = r.backup.scratch.readSlots(j.index.offset, p.Slot, p.Count); localErr != nil {
 					return localErr
 				}
 				for n := range p.Count {

@@ -12,15 +12,15 @@ import (
 // leftovers are the blocks that interrupted backups have stored. A new backup reuses such a block only if the source's
 // block has the same digest, so it does not matter which server those backups came from.
 type leftovers struct {
-	spool spool
-	mu    sync.Mutex
-	runs  map[string][]leftoverRun // by path
+	scratch scratchFile
+	mu      sync.Mutex
+	runs    map[string][]leftoverRun // by path
 }
 
 // leftoverRun is a run of slots that hold blocks of one file.
 type leftoverRun struct {
 	pack         *packRef
-	offset       int64 // the position of the pack's slots in the spool
+	offset       int64 // the position of the pack's slots in the scratch file
 	first, count uint32
 }
 
@@ -55,7 +55,7 @@ func (l *leftovers) loadPack(ctx context.Context, r *backup.Repository, inventor
 	if x.Encoding != r.Encoding() || ref.Name() != backup.PackName(object) || !inventory.Intact(ref.Pack) {
 		return nil
 	}
-	offset, err := l.spool.appendSlots(dir, x.slots)
+	offset, err := l.scratch.appendSlots(dir, x.slots)
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (l *leftovers) of(path string) (map[slot]location, error) {
 	}
 	found := map[slot]location{}
 	for _, run := range l.runs[path] {
-		rows, err := l.spool.readSlots(run.offset, run.first, run.count)
+		rows, err := l.scratch.readSlots(run.offset, run.first, run.count)
 		if err != nil {
 			return nil, err
 		}

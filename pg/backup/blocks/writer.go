@@ -309,5 +309,5 @@ func (w *Writer) Close() {
 	if w.written != nil {
 		w.written.Close()
 	}
-	w.leftovers.spool.close()
+	w.leftovers.scratch.close()
 }

@@ -36,7 +36,7 @@ func keyedOpener(t *testing.T, repo string) func(context.Context) (*backup.Repos
 func TestForgedWALIsNotFetched(t *testing.T) {
 	repo := newRepository(t, systemID)
 	storeFile(t, repo, segmentFile(0), segment(t, segmentFile(0), systemID, 1))
-	f, err := NewFetcher(FetcherConfig{Open: keyedOpener(t, repo), Spool: filepath.Join(testenv.TempDir(t), "spool"), Logger: zerolog.Nop()})
+	f, err := NewFetcher(FetcherConfig{Open: keyedOpener(t, repo), CacheDir: filepath.Join(testenv.TempDir(t), "cache"), Logger: zerolog.Nop()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func TestForgedWALDoesNotStopArchiving(t *testing.T) {
 		if err := b.Push(t.Context(), file); err != nil {
 			t.Fatal(err)
 		}
-		f, err := NewFetcher(FetcherConfig{Open: open, Spool: filepath.Join(testenv.TempDir(t), "spool"), Logger: zerolog.Nop()})
+		f, err := NewFetcher(FetcherConfig{Open: open, CacheDir: filepath.Join(testenv.TempDir(t), "cache"), Logger: zerolog.Nop()})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -55,7 +55,7 @@ func TestTruncatedObjectIsQuarantinedAndUploadedAgain(t *testing.T) {
 				}
 				b := &testArchiver{}
 				b.open(t, Primary, repo, func(c *ArchiverConfig) { c.Open = open })
-				f, err := NewFetcher(FetcherConfig{Open: open, Spool: filepath.Join(testenv.TempDir(t), "spool"), Logger: zerolog.Nop()})
+				f, err := NewFetcher(FetcherConfig{Open: open, CacheDir: filepath.Join(testenv.TempDir(t), "cache"), Logger: zerolog.Nop()})
 				if err != nil {
 					t.Fatal(err)
 				}

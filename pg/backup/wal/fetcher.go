@@ -22,10 +22,10 @@ var ErrNotFound = errors.New("the archive does not have this file")
 type FetcherConfig struct {
 	// Open opens the repository. The Fetcher calls it before first use and again after errors, and closes the result.
 	Open func(context.Context) (*backup.Repository, error)
-	// Spool is the directory for fetched files, for the Fetcher's exclusive use. NewFetcher creates and empties it. Its
-	// files are readable only by ramd's user.
-	Spool  string
-	Logger zerolog.Logger
+	// CacheDir is the directory for fetched files, for the Fetcher's exclusive use. NewFetcher creates and empties it.
+	// Its files are readable only by ramd's user.
+	CacheDir string
+	Logger   zerolog.Logger
 }
 
 // Fetcher fetches WAL files from a repository. While Run is running and segments are requested in
@@ -39,33 +39,33 @@ type Fetcher struct {
 	mu         sync.Mutex
 	sequence   sequence
 	prefetches map[string]*prefetch // by file name
-	hits       int                  // requests served from the spool
+	hits       int                  // requests served from the cache
 }
 
 // prefetch is a running or finished prefetch of one segment. If err is nil when done is closed, the segment is in the
-// spool.
+// cache.
 type prefetch struct {
 	done chan struct{}
 	err  error
 }
 
-// NewFetcher returns a Fetcher without accessing the repository. It returns an error if the spool directory cannot be
+// NewFetcher returns a Fetcher without accessing the repository. It returns an error if the cache directory cannot be
 // created or emptied.
 func NewFetcher(cfg FetcherConfig) (*Fetcher, error) {
 	f := &Fetcher{cfg: cfg, repository: newRepositoryCache(cfg.Open), plans: make(chan plan, 1), prefetches: map[string]*prefetch{}}
-	if err := f.emptySpool(); err != nil {
-		return nil, fmt.Errorf("spool of fetched WAL: %w", err)
+	if err := f.emptyCache(); err != nil {
+		return nil, fmt.Errorf("cache of fetched WAL: %w", err)
 	}
 	return f, nil
 }
 
-func (f *Fetcher) emptySpool() error {
-	if err := os.Mkdir(f.cfg.Spool, 0o700); err != nil && !os.IsExist(err) {
+func (f *Fetcher) emptyCache() error {
+	if err := os.Mkdir(f.cfg.CacheDir, 0o700); err != nil && !os.IsExist(err) {
 		return err
 	}
-	entries, err := os.ReadDir(f.cfg.Spool)
+	entries, err := os.ReadDir(f.cfg.CacheDir)
 	for _, e := range entries {
-		err = errors.Join(err, os.Remove(filepath.Join(f.cfg.Spool, e.Name())))
+		err = errors.Join(err, os.Remove(filepath.Join(f.cfg.CacheDir, e.Name())))
 	}
 	return err
 }
@@ -110,7 +110,7 @@ func (f *Fetcher) openPrefetched(ctx context.Context, name string) (*os.File, er
 	}
 	delete(f.prefetches, name)
 	f.hits++
-	path := filepath.Join(f.cfg.Spool, name)
+	path := filepath.Join(f.cfg.CacheDir, name)
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, nil
@@ -121,7 +121,7 @@ func (f *Fetcher) openPrefetched(ctx context.Context, name string) (*os.File, er
 
 // openStored fetches a file that was not prefetched.
 func (f *Fetcher) openStored(ctx context.Context, name string, parsed pg.WALFile) (*os.File, error) {
-	file, err := os.CreateTemp(f.cfg.Spool, name+".*")
+	file, err := os.CreateTemp(f.cfg.CacheDir, name+".*")
 	if err != nil {
 		return nil, err
 	}

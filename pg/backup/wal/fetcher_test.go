@@ -25,7 +25,7 @@ func newTestFetcher(t *testing.T, n int) (f *Fetcher, repo string) {
 	for i := range n {
 		storeFile(t, repo, segmentFile(i), segment(t, segmentFile(i), systemID, uint64(i)))
 	}
-	cfg := FetcherConfig{Open: opener(repo), Spool: filepath.Join(testenv.TempDir(t), "spool"), Logger: zerolog.Nop()}
+	cfg := FetcherConfig{Open: opener(repo), CacheDir: filepath.Join(testenv.TempDir(t), "cache"), Logger: zerolog.Nop()}
 	f, err := NewFetcher(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -75,10 +75,10 @@ func fetch(t *testing.T, f *Fetcher, name string, want []byte) {
 	}
 }
 
-// spooled returns the number of complete segments in the spool.
-func spooled(t *testing.T, f *Fetcher) (complete int) {
+// cached returns the number of complete segments in the cache.
+func cached(t *testing.T, f *Fetcher) (complete int) {
 	t.Helper()
-	entries, err := os.ReadDir(f.cfg.Spool)
+	entries, err := os.ReadDir(f.cfg.CacheDir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,17 +95,17 @@ func TestSegmentsArePrefetchedWhenRequestedInOrder(t *testing.T) {
 		f, _ := newTestFetcher(t, 20)
 		fetch(t, f, segmentFile(0), segment(t, segmentFile(0), systemID, 0))
 		synctest.Wait()
-		if n := spooled(t, f); n > 0 {
+		if n := cached(t, f); n > 0 {
 			t.Errorf("%d segments prefetched after a single request", n)
 		}
 		fetch(t, f, segmentFile(1), segment(t, segmentFile(1), systemID, 1))
 		synctest.Wait()
-		if n := spooled(t, f); n != 8 {
+		if n := cached(t, f); n != 8 {
 			t.Errorf("%d segments in a window of 8", n)
 		}
 		for n := 2; n < 20; n++ {
 			synctest.Wait()
-			if got, want := spooled(t, f), min(8, 20-n); got != want {
+			if got, want := cached(t, f), min(8, 20-n); got != want {
 				t.Fatalf("%d segments are prefetched before segment %d, want %d", got, n, want)
 			}
 			fetch(t, f, segmentFile(n), segment(t, segmentFile(n), systemID, uint64(n)))
@@ -125,36 +125,36 @@ func TestUnusedPrefetchedSegmentsAreDeleted(t *testing.T) {
 		fetch(t, f, segmentFile(0), segment(t, segmentFile(0), systemID, 0))
 		fetch(t, f, segmentFile(1), segment(t, segmentFile(1), systemID, 1))
 		synctest.Wait()
-		if n := spooled(t, f); n != 8 {
+		if n := cached(t, f); n != 8 {
 			t.Fatalf("%d segments in a window of 8", n)
 		}
 		fetch(t, f, segmentFile(14), segment(t, segmentFile(14), systemID, 14))
 		fetch(t, f, segmentFile(15), segment(t, segmentFile(15), systemID, 15))
 		synctest.Wait()
-		if n := spooled(t, f); n != 4 {
-			t.Errorf("%d segments in the spool, want only the four next ones", n)
+		if n := cached(t, f); n != 4 {
+			t.Errorf("%d segments in the cache, want only the four next ones", n)
 		}
 	})
 }
 
-func TestSpoolIsEmptiedAtStartAndEnd(t *testing.T) {
+func TestCacheIsEmptiedAtStartAndEnd(t *testing.T) {
 	f, repo := newTestFetcher(t, 12)
 	fetch(t, f, segmentFile(0), segment(t, segmentFile(0), systemID, 0))
 	fetch(t, f, segmentFile(1), segment(t, segmentFile(1), systemID, 1))
-	waitFor(t, "a full window", func() bool { return spooled(t, f) == 8 })
-	again, err := NewFetcher(FetcherConfig{Open: opener(repo), Spool: f.cfg.Spool, Logger: zerolog.Nop()})
+	waitFor(t, "a full window", func() bool { return cached(t, f) == 8 })
+	again, err := NewFetcher(FetcherConfig{Open: opener(repo), CacheDir: f.cfg.CacheDir, Logger: zerolog.Nop()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := spooled(t, f); n != 0 {
+	if n := cached(t, f); n != 0 {
 		t.Errorf("%d segments remain from an earlier run", n)
 	}
 	stop := run(t, again.Run)
 	fetch(t, again, segmentFile(0), segment(t, segmentFile(0), systemID, 0))
 	fetch(t, again, segmentFile(1), segment(t, segmentFile(1), systemID, 1))
-	waitFor(t, "a full window", func() bool { return spooled(t, again) == 8 })
+	waitFor(t, "a full window", func() bool { return cached(t, again) == 8 })
 	stop()
-	if left, err := os.ReadDir(f.cfg.Spool); err != nil || len(left) > 0 {
+	if left, err := os.ReadDir(f.cfg.CacheDir); err != nil || len(left) > 0 {
 		t.Error(left, err)
 	}
 }

@@ -51,7 +51,7 @@ func (s *sequence) passed(name string) bool {
 	return err == nil && f.Timeline == s.last.Timeline && f.Number(s.segmentSize) <= s.last.Number(s.segmentSize)
 }
 
-// plan is the desired content of the spool: the requested segment and those that follow it.
+// plan is the desired content of the cache: the requested segment and those that follow it.
 type plan struct {
 	current string
 	next    []string
@@ -81,7 +81,7 @@ type prefetcher struct {
 	finished chan error
 }
 
-// Run prefetches segments until ctx is done. It then waits for running transfers, empties the spool and returns nil. It
+// Run prefetches segments until ctx is done. It then waits for running transfers, empties the cache and returns nil. It
 // must be called only once.
 func (f *Fetcher) Run(ctx context.Context) error {
 	p := &prefetcher{Fetcher: f, finished: make(chan error)}
@@ -142,7 +142,7 @@ func (p *prefetcher) startAll(ctx context.Context) {
 // run prefetches one segment.
 func (p *prefetcher) run(ctx context.Context, name string, started *prefetch) error {
 	defer close(started.done)
-	started.err = p.writeSpool(ctx, name)
+	started.err = p.writeCache(ctx, name)
 	if started.err != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -153,13 +153,13 @@ func (p *prefetcher) run(ctx context.Context, name string, started *prefetch) er
 	return started.err
 }
 
-// writeSpool fetches a segment to the spool. The segment appears there when it is complete.
-func (f *Fetcher) writeSpool(ctx context.Context, name string) error {
+// writeCache fetches a segment to the cache. The segment appears there when it is complete.
+func (f *Fetcher) writeCache(ctx context.Context, name string) error {
 	parsed, err := pg.ParseWALFile(name)
 	if err != nil {
 		return err
 	}
-	file, err := os.CreateTemp(f.cfg.Spool, name+".*")
+	file, err := os.CreateTemp(f.cfg.CacheDir, name+".*")
 	if err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func (f *Fetcher) writeSpool(ctx context.Context, name string) error {
 	if err := cmp.Or(f.copyStored(ctx, name, parsed, file), file.Close()); err != nil {
 		return err
 	}
-	return os.Rename(file.Name(), filepath.Join(f.cfg.Spool, name))
+	return os.Rename(file.Name(), filepath.Join(f.cfg.CacheDir, name))
 }
 
 func (f *Fetcher) idle() bool {
@@ -176,7 +176,7 @@ func (f *Fetcher) idle() bool {
 	return time.Since(f.sequence.requestedAt) > idleTimeout
 }
 
-// discardExcept deletes all spooled segments except those in keep. Segments still being fetched remain until a later
+// discardExcept deletes all cached segments except those in keep. Segments still being fetched remain until a later
 // call.
 func (f *Fetcher) discardExcept(keep []string) {
 	f.mu.Lock()
@@ -188,7 +188,7 @@ func (f *Fetcher) discardExcept(keep []string) {
 		select {
 		case <-p.done:
 			delete(f.prefetches, name)
-			_ = os.Remove(filepath.Join(f.cfg.Spool, name))
+			_ = os.Remove(filepath.Join(f.cfg.CacheDir, name))
 		default:
 		}
 	}

@@ -281,7 +281,7 @@ func (d *daemon) start(t testing.TB, s *server) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d.Fetcher, err = NewFetcher(FetcherConfig{Open: opener(d.repo), Spool: filepath.Join(d.home, "spool"), Logger: zerolog.Nop()})
+	d.Fetcher, err = NewFetcher(FetcherConfig{Open: opener(d.repo), CacheDir: filepath.Join(d.home, "cache"), Logger: zerolog.Nop()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -316,7 +316,7 @@ func (d *daemon) stored(t testing.TB) int {
 	return count
 }
 
-// prefetchHits returns the number of requests served from the spool.
+// prefetchHits returns the number of requests served from the cache.
 func (d *daemon) prefetchHits() int {
 	d.Fetcher.mu.Lock()
 	defer d.Fetcher.mu.Unlock()

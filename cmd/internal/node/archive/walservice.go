@@ -69,8 +69,8 @@ func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 		return nil, err
 	}
 	s.fetcher, err = wal.NewFetcher(wal.FetcherConfig{
-		Open:  func(ctx context.Context) (*backup.Repository, error) { return s.repositories.Open(ctx, s.repository()) },
-		Spool: filepath.Join(ar.env.StateDir, "wal-spool"), Logger: log,
+		Open:     func(ctx context.Context) (*backup.Repository, error) { return s.repositories.Open(ctx, s.repository()) },
+		CacheDir: filepath.Join(ar.env.StateDir, "wal-cache"), Logger: log,
 	})
 	if err != nil {
 		return nil, err

@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/recovery"
 )
 
-// Names of the sources, which can run concurrently. Each has a socket in the run directory, and a spool in ramd's
+// Names of the sources, which can run concurrently. Each has a socket in the run directory, and a cache in ramd's
 // directory.
 const (
 	RestoreService = "recover"
@@ -26,9 +26,9 @@ const (
 	ExtractService = "extract"
 )
 
-// SpoolDir returns the directory in which the named Source stores the WAL that it has fetched.
-func SpoolDir(env *local.Environment, name string) string {
-	return filepath.Join(env.StateDir, name+"-spool")
+// CacheDir returns the directory in which the named Source stores the WAL that it has fetched.
+func CacheDir(env *local.Environment, name string) string {
+	return filepath.Join(env.StateDir, name+"-cache")
 }
 
 // Source serves the WAL of any repository to a server that recovers from a backup.
@@ -61,8 +61,8 @@ func NewSource(
 	from.System = system
 	socket := filepath.Join(env.RunDir(), name+".sock")
 	fetcher, err := wal.NewFetcher(wal.FetcherConfig{
-		Open:  func(ctx context.Context) (*backup.Repository, error) { return from.Open(ctx, repository) },
-		Spool: SpoolDir(env, name), Logger: env.Log,
+		Open:     func(ctx context.Context) (*backup.Repository, error) { return from.Open(ctx, repository) },
+		CacheDir: CacheDir(env, name), Logger: env.Log,
 	})
 	if err != nil {
 		return nil, err

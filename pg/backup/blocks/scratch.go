@@ -9,16 +9,16 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// spool is an unlinked temporary file for tables that grow with the database and would take too much memory. The file
-// is created by the first append. The zero value is ready to use, and is safe for concurrent use.
-type spool struct {
+// scratchFile is an unlinked temporary file for tables that grow with the database and would take too much memory.
+// The file is created by the first append. The zero value is ready to use, and is safe for concurrent use.
+type scratchFile struct {
 	mu   sync.Mutex
 	file *os.File
 	size int64
 }
 
 // append stores b and returns its offset. If the file does not exist yet, it is created in dir.
-func (s *spool) append(dir string, b []byte) (offset int64, err error) {
+func (s *scratchFile) append(dir string, b []byte) (offset int64, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.file == nil {
@@ -37,7 +37,7 @@ func (s *spool) append(dir string, b []byte) (offset int64, err error) {
 }
 
 // read returns n bytes that append has stored.
-func (s *spool) read(offset int64, n int) ([]byte, error) {
+func (s *scratchFile) read(offset int64, n int) ([]byte, error) {
 	b := make([]byte, n)
 	if n == 0 {
 		return b, nil
@@ -51,13 +51,13 @@ func (s *spool) read(offset int64, n int) ([]byte, error) {
 	return b, nil
 }
 
-func (s *spool) close() {
+func (s *scratchFile) close() {
 	if s.file != nil {
 		s.file.Close()
 	}
 }
 
-func (s *spool) appendSlots(dir string, slots []slot) (offset int64, err error) {
+func (s *scratchFile) appendSlots(dir string, slots []slot) (offset int64, err error) {
 	b := make([]byte, 0, len(slots)*slotSize)
 	for _, s := range slots {
 		b = binary.LittleEndian.AppendUint32(b, s.block)
@@ -75,7 +75,7 @@ func (s *spool) appendSlots(dir string, slots []slot) (offset int64, err error) 
 type slotRows []byte
 
 // readSlots returns count slots, starting at index first, from the table that appendSlots stored at offset.
-func (s *spool) readSlots(offset int64, first, count uint32) (slotRows, error) {
+func (s *scratchFile) readSlots(offset int64, first, count uint32) (slotRows, error) {
 	return s.read(offset+int64(first)*slotSize, int(count)*slotSize)
 }
 
@@ -89,7 +89,7 @@ func (rows slotRows) at(i uint32) slot {
 
 const extentSize = 16
 
-func (s *spool) appendExtents(dir string, extents []Extent) (offset int64, err error) {
+func (s *scratchFile) appendExtents(dir string, extents []Extent) (offset int64, err error) {
 	b := make([]byte, 0, len(extents)*extentSize)
 	for _, e := range extents {
 		for _, n := range []uint32{e.Block, e.Count, e.Pack, e.Slot} {
@@ -102,7 +102,7 @@ func (s *spool) appendExtents(dir string, extents []Extent) (offset int64, err e
 	return s.append(dir, b)
 }
 
-func (s *spool) readExtents(offset int64, count int) ([]Extent, error) {
+func (s *scratchFile) readExtents(offset int64, count int) ([]Extent, error) {
 	b, err := s.read(offset, count*extentSize)
 	extents := make([]Extent, 0, count)
 	for ; len(b) > 0; b = b[extentSize:] {
