@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -156,7 +156,7 @@ func (d *cluster) effectOfStopping(n spec.Node) operation.Effect {
 // restart would roll it back.
 func (d *cluster) longTransactionNote(node string) []string {
 	t := d.obs.Nodes[node].Report.Server.Transactions
-	if t.PID == 0 || t.Age < failover.LongTransaction {
+	if t.PID == 0 || t.Age < dryrun.LongTransaction {
 		return nil
 	}
 	return []string{fmt.Sprintf("rolls back open transactions: the oldest, of user %s (pid %d), has been open for "+

@@ -5,7 +5,8 @@ import (
 	"sync"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
+	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -36,13 +37,13 @@ type Plan struct {
 	// Undeclared lists the paths of roles, databases, and objects in declared databases that exist but have no block.
 	Undeclared []string `json:"undeclared,omitempty"`
 	// Survival is what the cluster survives with the spec. It is set for the first spec, and for one that changes it.
-	Survival failover.Survival `json:"survival,omitempty"`
+	Survival survival.Table `json:"survival,omitempty"`
 	// Window is the maintenance window for which the deferred steps wait; nil if no step is deferred.
 	Window *state.WindowWait `json:"window,omitempty"`
 	// LostState lists the state that a planned restart of the primary loses. Diff does not set it, because that
 	// requires a query on the primary.
-	LostState []failover.LostState `json:"lost_state,omitempty"`
-	Summary   Summary              `json:"summary"`
+	LostState []dryrun.LostState `json:"lost_state,omitempty"`
+	Summary   Summary            `json:"summary"`
 
 	// operationChanges are the state changes that operations make outside of any step. UpdateRun records them.
 	operationChanges []state.StateChange

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/pooling"
@@ -355,15 +355,15 @@ func (d *reviewer) addWarnings() {
 
 // compareSurvival sets Plan.Survival, and warns of the rows that become worse. before is nil for the first spec.
 func (d *reviewer) compareSurvival(before *spec.Cluster) {
-	var was failover.Survival
+	var was survival.Table
 	if before != nil {
 		sameRules := before.Replication == d.desired.Replication && before.Failover == d.desired.Failover
 		if sameRules && reflect.DeepEqual(before.Nodes, d.desired.Nodes) {
 			return
 		}
-		was = failover.SurvivalOf(d.rec.Topology())
+		was = survival.Of(d.rec.Topology())
 	}
-	next := failover.SurvivalOf(d.topology())
+	next := survival.Of(d.topology())
 	if !next.Equal(was) {
 		d.out.plan.Survival = next
 	}

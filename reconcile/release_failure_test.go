@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
@@ -108,7 +109,7 @@ func TestStatusNamesTheStandbyToPromoteDuringRelease(t *testing.T) {
 		staysPaused bool
 	}{{0, "b", false}, {100, "c", true}} {
 		c.change("c", func(v *state.NodeView) { v.Report.Server.LSN += test.moreOnC })
-		preview := failover.PreviewOf(c.rec, c.obs, state.KindFailover, "", failover.Consent{})
+		preview := dryrun.PreviewOf(c.rec, c.obs, state.KindFailover, "", failover.Consent{})
 		for _, text := range []string{failover.Decide(c.rec, c.obs).WaitingFor, strings.Join(preview.Rejections.Messages(), " ")} {
 			pause, promote := strings.Index(text, "ramctrl pause"), strings.Index(text, "pg_ctl promote on node "+test.promote)
 			if pause < 0 || promote < pause || strings.Contains(text, "ramctrl failover") || strings.Contains(text, "leave the cluster paused") != test.staysPaused {

@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation/secrets"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
@@ -154,7 +155,7 @@ func TestStepsNameStoppedReplicationAsBlocker(t *testing.T) {
 		}
 	})
 	t.Run("a switchover", func(t *testing.T) {
-		p := failover.PreviewOf(stopped, reconciletest.Observe(t, w, "c idle"), state.KindSwitchover, "c", failover.Consent{})
+		p := dryrun.PreviewOf(stopped, reconciletest.Observe(t, w, "c idle"), state.KindSwitchover, "c", failover.Consent{})
 		if !strings.Contains(strings.Join(p.Rejections.Messages(), "\n"), state.ReplicationStopped) {
 			t.Errorf("got rejections %q, want one that names the stopped replication", p.Rejections)
 		}

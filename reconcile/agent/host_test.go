@@ -14,7 +14,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/agent"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -155,10 +155,10 @@ type voters struct{ *host }
 
 func (voters) Names() []string { return []string{"a", "b", "c"} }
 
-func (v voters) RequestLease(_ context.Context, voter string, request failover.LeaseRequest) (failover.LeaseReply, error) {
+func (v voters) RequestLease(_ context.Context, voter string, request liveness.LeaseRequest) (liveness.LeaseReply, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return failover.LeaseReply{Term: request.Term, Voter: voter == "a" || !v.noLease}, nil
+	return liveness.LeaseReply{Term: request.Term, Voter: voter == "a" || !v.noLease}, nil
 }
 
 func timeouts() state.Timeouts { return state.Timeouts{Detect: time.Second, Lease: 5 * time.Second} }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -18,13 +18,13 @@ type Voters interface {
 	// Names returns the names of all voters, which may include this node.
 	Names() []string
 	// RequestLease requests a renewal of the lease from one voter.
-	RequestLease(ctx context.Context, voter string, request failover.LeaseRequest) (failover.LeaseReply, error)
+	RequestLease(ctx context.Context, voter string, request liveness.LeaseRequest) (liveness.LeaseReply, error)
 }
 
-// latestTimeouts is a failover.TimeoutTracker that is safe for concurrent use.
+// latestTimeouts is a liveness.TimeoutTracker that is safe for concurrent use.
 type latestTimeouts struct {
 	mu      sync.Mutex
-	tracker failover.TimeoutTracker
+	tracker liveness.TimeoutTracker
 }
 
 func (t *latestTimeouts) add(seen state.Timeouts) state.Timeouts {
@@ -76,7 +76,7 @@ func (a *Agent) leaseLoop(ctx context.Context) error {
 }
 
 func (a *Agent) heartbeatInterval() time.Duration {
-	return failover.HeartbeatInterval(a.timeouts().Detect)
+	return liveness.HeartbeatInterval(a.timeouts().Detect)
 }
 
 // activeTime returns how long this process has been running, excluding the time for which it was stopped. A gap of more
@@ -128,15 +128,15 @@ func (a *Agent) requestLease(ctx context.Context, term uint64) (time.Time, error
 	requested := time.Now() // first, so that no lease begins after its duration was replaced
 	timeouts := a.timeouts()
 	ctx, cancel := context.WithTimeout(ctx, max(timeouts.Detect, 250*time.Millisecond))
-	request := failover.LeaseRequest{Node: a.cfg.Name, Incarnation: a.cfg.Incarnation, Term: term, LSN: a.primaryLSN()}
+	request := liveness.LeaseRequest{Node: a.cfg.Name, Incarnation: a.cfg.Incarnation, Term: term, LSN: a.primaryLSN()}
 	voters := a.cfg.Voters.Names()
-	received := make(chan failover.LeaseReply, len(voters))
+	received := make(chan liveness.LeaseReply, len(voters))
 	var calls sync.WaitGroup
 	for _, voter := range voters {
 		calls.Go(func() {
 			reply, err := a.cfg.Voters.RequestLease(ctx, voter, request)
 			if err != nil {
-				reply = failover.LeaseReply{}
+				reply = liveness.LeaseReply{}
 			}
 			received <- reply
 		})
@@ -145,12 +145,12 @@ func (a *Agent) requestLease(ctx context.Context, term uint64) (time.Time, error
 		defer cancel()
 		calls.Wait()
 	})
-	var replies []failover.LeaseReply
+	var replies []liveness.LeaseReply
 	var granted bool
 	var age time.Duration
 	for range voters {
 		replies = append(replies, <-received)
-		if granted, age = failover.LeaseGranted(replies, len(voters)); granted {
+		if granted, age = liveness.LeaseGranted(replies, len(voters)); granted {
 			break
 		}
 	}

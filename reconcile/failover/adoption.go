@@ -24,7 +24,7 @@ func HasSteppedDown(rec *state.Record, obs state.Observed) bool {
 func replaceAdoptedPrimary(rec *state.Record, obs state.Observed) NextAction {
 	primary := rec.Primary
 	if assigned := rec.Assignments[primary]; assigned.StepsDown() && rec.SystemID != 0 {
-		if awaitingFirstReport(rec, obs, primary) || obs.Nodes[primary].Freshness(assigned) == state.Stale {
+		if AwaitingFirstReport(rec, obs, primary) || obs.Nodes[primary].Freshness(assigned) == state.Stale {
 			return NextAction{WaitingFor: fmt.Sprintf("ramd on node %s has yet to report whether PostgreSQL has stopped", primary)}
 		}
 	}
@@ -33,7 +33,7 @@ func replaceAdoptedPrimary(rec *state.Record, obs state.Observed) NextAction {
 	}
 	stopped := obs.Nodes[primary].Report.Data
 	successor := rec.Assignments[primary].Adoption().SwitchoverTo
-	if awaitingFirstReport(rec, obs, successor) {
+	if AwaitingFirstReport(rec, obs, successor) {
 		return NextAction{WaitingFor: fmt.Sprintf("ramd on node %s has yet to report to this leader", successor)}
 	}
 	if view := obs.Nodes[successor]; stopped.ControlState != "shut down" || !view.Running() || !view.Report.Server.Recovery {

@@ -72,7 +72,7 @@ func (c *chooser) mayCommitWithoutLease() string {
 	if i := slices.IndexFunc(sets, func(s state.SyncSet) bool { return s.K == 0 }); i >= 0 {
 		sets = sets[:i]
 	}
-	if c.in.OldPrimary.Dead || len(c.in.PreviousSyncSets) > 0 && !syncQuorumActive(c.in.PreviousSyncSets) {
+	if c.in.OldPrimary.Dead || len(c.in.PreviousSyncSets) > 0 && !state.Synchronous(c.in.PreviousSyncSets) {
 		return ""
 	}
 	return c.missingFrom(sets, func(state.Candidate) bool { return true })

@@ -7,16 +7,39 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 // shutdownTimeout is how long a switchover waits for the old primary to shut down.
 const shutdownTimeout = 20 * time.Second
 
+// Consent lists the risks that an operator accepts for a failover.
+type Consent struct {
+	// Loss accepts that acknowledged writes may be lost.
+	Loss bool
+	// OldPrimaryStopped asserts that PostgreSQL on the old primary is stopped, for when the cluster cannot verify it.
+	OldPrimaryStopped bool
+	// Unfit permits a switchover to the requested node although it is unfit.
+	Unfit bool
+	// Site is a passive site that is to become active. The requested node must be in it; see TargetIn.
+	Site string
+}
+
+// WithStored adds the consent that was given earlier for the failover in progress, which may be nil. OldPrimaryStopped
+// counts only together with Loss.
+func (c Consent) WithStored(f *state.Failover) Consent {
+	if f != nil {
+		c.Loss, c.OldPrimaryStopped = c.Loss || f.AcceptLoss, c.OldPrimaryStopped || f.OldPrimaryStopped
+	}
+	c.OldPrimaryStopped = c.OldPrimaryStopped && c.Loss
+	return c
+}
+
 // BeginRequested returns the command for a failover or switchover that an operator requested. If one is already in
 // progress, the command updates its target and adds the operator's consent.
 func BeginRequested(rec *state.Record, kind state.FailoverKind, target string, consent Consent) *state.BeginFailover {
-	consent = consent.withStored(rec.Failover)
+	consent = consent.WithStored(rec.Failover)
 	if rec.Failover == nil {
 		phase := state.PhaseChoose
 		if kind == state.KindSwitchover {
@@ -92,7 +115,7 @@ func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 	stopped := old.Dead || old.ShutDownCleanly
 	unreachable := obs.Primary.SinceContact > rec.Spec.Failover.Detect.Std() && obs.Primary.ProbesFailed
 	if !stopped && !unreachable && obs.Primary.FailoverFor < shutdownTimeout {
-		return NextAction{WaitingFor: fmt.Sprintf("node %s is shutting down", f.OldPrimary), ProbePrimary: shouldProbe(rec, obs)}
+		return NextAction{WaitingFor: fmt.Sprintf("node %s is shutting down", f.OldPrimary), ProbePrimary: liveness.ShouldProbe(rec, obs)}
 	}
 	f.Phase = state.PhaseChoose
 	list := detachAssignments(rec, rec.Term, f)

@@ -123,15 +123,6 @@ func trueFirst(a, b bool) int {
 	return 1
 }
 
-// syncQuorumActive reports whether every acknowledged write is on members of the sync sets.
-func (c *chooser) syncQuorumActive() bool {
-	return syncQuorumActive(slices.Concat(c.in.SyncSets, c.in.PreviousSyncSets))
-}
-
-func syncQuorumActive(sets []state.SyncSet) bool {
-	return len(sets) > 0 && !slices.ContainsFunc(sets, func(s state.SyncSet) bool { return s.K == 0 })
-}
-
 // expectsPromises reports whether a reachable node may still promise before the timeout.
 func (c *chooser) expectsPromises() bool {
 	return c.in.WaitedFor < c.in.WaitLimit &&
@@ -194,3 +185,8 @@ func (c *chooser) choose(node, reason string) { c.decision.Chosen, c.decision.Re
 
 // wait records that no node is chosen yet, and why.
 func (c *chooser) wait(format string, args ...any) { c.decision.Reason = fmt.Sprintf(format, args...) }
+
+// syncQuorumActive reports whether every acknowledged write is on members of the sync sets.
+func (c *chooser) syncQuorumActive() bool {
+	return state.Synchronous(slices.Concat(c.in.SyncSets, c.in.PreviousSyncSets))
+}

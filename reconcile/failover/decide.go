@@ -2,10 +2,10 @@ package failover
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -79,7 +79,7 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	if assigned.Role() != state.RolePrimary || assigned.Release() != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
 		return NextAction{}
 	}
-	failure, dead := detectFailure(rec, obs)
+	failure, dead := liveness.PrimaryFailure(rec, obs)
 	if rec.Releasing() {
 		return whileReleasing(rec, obs, failure, dead && hasIntactData(rec, obs))
 	}
@@ -87,7 +87,7 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 		return next
 	}
 	if failure == "" {
-		next := NextAction{ProbePrimary: shouldProbe(rec, obs), Evict: leaveFullDisk(rec, obs)}
+		next := NextAction{ProbePrimary: liveness.ShouldProbe(rec, obs), Evict: leaveFullDisk(rec, obs)}
 		if next.Urgent = next.Evict != nil; !next.Urgent {
 			next.Evict = evictRemovedPrimary(rec, obs)
 		}
@@ -106,7 +106,7 @@ func restartOrReplace(rec *state.Record, obs state.Observed, failure string) Nex
 	switch {
 	case wal.State == state.WALBehind && hasSuccessor:
 		return beginFailover(rec, wal.Reason)
-	case wal.State == state.WALBehind && automatic && syncQuorumActive(rec.Sync.All()):
+	case wal.State == state.WALBehind && automatic && state.Synchronous(rec.Sync.All()):
 		return NextAction{WaitingFor: fmt.Sprintf("%s; %s; %s", wal.Reason, successorBlocker(rec, obs), startMissingNodes)}
 	case wal.State == state.WALBehind:
 		return replacePrimary(rec, obs, wal.Reason, true)
@@ -131,13 +131,13 @@ func prefersRestart(rec *state.Record, obs state.Observed) bool {
 		return true
 	}
 	// Without a sync quorum a failover may lose writes. With a spool, it waits for the replay of a backlog.
-	costly := !syncQuorumActive(rec.Sync.All()) || anySpools(rec)
+	costly := !state.Synchronous(rec.Sync.All()) || anySpools(rec)
 	return costly && !rec.Assignments[rec.Primary].Duty.Primary.RestartedInPlace
 }
 
 const notAllReported = "; not every node has reported to this leader yet"
 
-// replacePrimary decides the next action for a failed primary that cannot be restarted. dead is as in detectFailure.
+// replacePrimary decides the next action for a failed primary that cannot be restarted. dead is as in PrimaryFailure.
 func replacePrimary(rec *state.Record, obs state.Observed, failure string, dead bool) NextAction {
 	if !rec.Spec.Failover.Automatic {
 		return NextAction{WaitingFor: failure + "; failover.automatic is false: ramctrl failover makes a standby the primary"}
@@ -176,8 +176,8 @@ func renewPermit(rec *state.Record, obs state.Observed) NextAction {
 }
 
 func anyAwaitingFirstReport(rec *state.Record, obs state.Observed) bool {
-	return slices.ContainsFunc(dataNodes(rec), func(n spec.Node) bool {
-		return !rec.Passive(n.Name) && awaitingFirstReport(rec, obs, n.Name)
+	return slices.ContainsFunc(rec.DataNodes(), func(n spec.Node) bool {
+		return !rec.Passive(n.Name) && AwaitingFirstReport(rec, obs, n.Name)
 	})
 }
 
@@ -197,8 +197,8 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 	}
 	promotable := func(n spec.Node) bool {
 		view := obs.Nodes[n.Name]
-		return rec.Topology().MayPromote(n) && !rec.Unfit.Has(n.Name) && replicates(rec, obs, n.Name) &&
-			state.ReplayLag(n.Name, view.Report.Server, primary.Report.Server) <= maxSwitchoverLag
+		return rec.Topology().MayPromote(n) && !rec.Unfit.Has(n.Name) && Replicates(rec, obs, n.Name) &&
+			state.ReplayLag(n.Name, view.Report.Server, primary.Report.Server) <= MaxSwitchoverLag
 	}
 	if !slices.ContainsFunc(rec.Spec.Nodes, promotable) {
 		return nil
@@ -212,16 +212,16 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 // successorBlocker returns the reason why a failover would probably find no new primary, or an empty string. In that case
 // it is better to keep the failed primary, which may recover. Every reachable standby is expected to promise.
 func successorBlocker(rec *state.Record, obs state.Observed) string {
-	if cannotBePromoted(rec, obs) {
+	if liveness.CannotBePromoted(rec, obs) {
 		return "" // the primary will never recover, and its own promise may be needed
 	}
 	in := state.FailoverInput{
 		SyncSets: rec.Sync.CurrentTerm(), PreviousSyncSets: rec.Sync.Previous, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
 		OldPrimary: lastKnown(rec, obs, rec.Primary),
 	}
-	neverPromoted := promotionNotStarted(rec, obs, rec.Primary) && undoUnusedGrant(rec, rec.Term, &in)
+	neverPromoted := liveness.PromotionNotStarted(rec, obs, rec.Primary) && undoUnusedGrant(rec, rec.Term, &in)
 	found := false
-	for _, n := range dataNodes(rec) {
+	for _, n := range rec.DataNodes() {
 		view := obs.Nodes[n.Name]
 		server, data := view.Report.Server, view.Report.Data
 		candidate := state.Candidate{
@@ -260,20 +260,8 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 	return ""
 }
 
-// dataNodes returns the nodes that hold data: first the nodes of the spec, sorted by ID, then the standbys that are
-// being removed, sorted by name. Commits may have waited for the latter, so their promises count too.
-func dataNodes(rec *state.Record) []spec.Node {
-	nodes := slices.DeleteFunc(spec.NodesByID(rec.Spec.Nodes), func(n spec.Node) bool { return !n.HasData() })
-	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
-		if _, inSpec := rec.Spec.Node(name); !inSpec && rec.Assignments[name].Role() == state.RoleStandby {
-			nodes = append(nodes, spec.Node{Name: name})
-		}
-	}
-	return nodes
-}
-
-// awaitingFirstReport reports whether the leader is new and has not yet received a report from a member.
-func awaitingFirstReport(rec *state.Record, obs state.Observed, node string) bool {
+// AwaitingFirstReport reports whether the leader is new and has not yet received a report from a member.
+func AwaitingFirstReport(rec *state.Record, obs state.Observed, node string) bool {
 	_, member := rec.Members[node]
 	view := obs.Nodes[node]
 	return member && !view.Reported && view.SinceReport < state.FirstReportLimit

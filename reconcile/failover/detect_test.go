@@ -112,7 +112,7 @@ func TestAPlannedRestartHasItsOwnTimeout(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			w := reconciletest.ConvergedWorld(t, rule.spec)
-			rec, obs := withRestart(w.Record, "a"), reconciletest.Observe(t, w, rule.seen)
+			rec, obs := reconciletest.WithRestart(w.Record, "a"), reconciletest.Observe(t, w, rule.seen)
 			assigned, view := rec.Assignments["a"], obs.Nodes["a"]
 			if rule.unplanned {
 				assigned.Serial++

@@ -15,13 +15,19 @@ func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	if !full || disk.Reserve > 0 || !rec.Spec.Failover.Automatic { // PostgreSQL needs the reserve to shut down
 		return nil
 	}
-	next := PreviewOf(rec, obs, state.KindSwitchover, "", Consent{})
-	if next.Rejected() || !hasRoom(obs.Nodes[next.To]) || !commitsContinue(rec, obs, next.To) {
+	next := Predict(Expect(rec, obs, state.KindSwitchover, "", false)).Chosen
+	primary, standby := obs.Nodes[rec.Primary], obs.Nodes[next].Report.Server
+	if next == "" || next == rec.Primary || !primary.Running() || rec.Unfit.Has(next) || standby.ReplayStuck() {
+		return nil
+	}
+	primary.Report.Server.LSN = max(primary.Report.Server.LSN, obs.Primary.LSN)
+	lags := state.Lag(next, standby, primary.Report.Server) > MaxSwitchoverLag
+	if lags || !hasRoom(obs.Nodes[next]) || !commitsContinue(rec, obs, next) {
 		return nil
 	}
 	return begin(rec, state.Failover{
 		Kind: state.KindSwitchover, Phase: state.PhaseDrain, OldPrimary: rec.Primary,
-		Reason: fmt.Sprintf("node %s has only %s, and node %s has enough space", rec.Primary, disk, next.To),
+		Reason: fmt.Sprintf("node %s has only %s, and node %s has enough space", rec.Primary, disk, next),
 	})
 }
 

@@ -64,7 +64,7 @@ func (s *cluster) followPrimary() {
 			s.rec.Assignments[name] = a
 			v.Report.Server.Receiver = &pg.WALReceiver{Status: "streaming", Host: host, Port: port}
 		} else {
-			v.Report.Server.Senders = sendersFor(s.rec)
+			v.Report.Server.Senders = reconciletest.SendersFor(s.rec)
 		}
 		s.obs.Nodes[name] = v
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -17,8 +18,8 @@ const promiseTimeout = 5 * time.Second
 // at shutdown, and the padding must cross the WAN. The old primary stops sending after ten seconds.
 const SwapTimeout = 12 * time.Second
 
-// unverifiedTimeline describes state.Assignment.HasUnverifiedTimeline.
-const unverifiedTimeline = "it has followed another standby to a timeline that may come from a manual promotion"
+// UnverifiedTimeline describes state.Assignment.HasUnverifiedTimeline.
+const UnverifiedTimeline = "it has followed another standby to a timeline that may come from a manual promotion"
 
 // GatherInput collects everything that ChoosePrimary depends on. A failover must be in progress.
 func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
@@ -32,10 +33,10 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 	}
 	in.OldPrimary = oldPrimaryOf(rec, obs)
 	branching := in.OldPrimary.WAL.State == state.WALBranching
-	if neverPromoted(rec, obs) && !branching && in.OldPrimary.Dead && promotionNotStarted(rec, obs, f.OldPrimary) {
+	if neverPromoted(rec, obs) && !branching && in.OldPrimary.Dead && liveness.PromotionNotStarted(rec, obs, f.OldPrimary) {
 		undoUnusedGrant(rec, rec.Term-1, &in)
 	}
-	for _, n := range dataNodes(rec) {
+	for _, n := range rec.DataNodes() {
 		if n.Name == f.OldPrimary && branching {
 			n.Priority = max(n.Priority, 1) // it would have been restarted whatever its priority
 		}
@@ -65,7 +66,7 @@ func newCandidate(rec *state.Record, n spec.Node, r state.Report) state.Candidat
 		Node: n.Name, Zone: n.Zone, Priority: priorityOf(rec, n), Passive: rec.Passive(n.Name),
 		Removed: n.ID == 0, Unfit: rec.Unfit[n.Name],
 		CatchingUp: assigned.Data.CatchingUp(), ColdStart: r.ColdStart(), LowDiskSpace: r.LowDiskSpace(),
-		CertificateRejected: certificateRejected(assigned, r), Timeline: r.Server.Timeline, LSN: r.Server.LSN,
+		CertificateRejected: CertificateRejected(assigned, r), Timeline: r.Server.Timeline, LSN: r.Server.LSN,
 	}
 	if fault, certain := r.StorageFault(); certain {
 		c.StorageFault = fault
@@ -82,7 +83,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	c := newCandidate(rec, n, r)
 	usable := r.Data.State == pg.DirCluster && r.Data.SystemID == rec.SystemID && !r.Data.Rewinding &&
 		!rec.PredatesRestore(r.Data) && !isPreseeded(r) && !rec.OnOldVersion(n.Name)
-	unreported := awaitingFirstReport(rec, obs, n.Name) && !rec.OnOldVersion(n.Name)
+	unreported := AwaitingFirstReport(rec, obs, n.Name) && !rec.OnOldVersion(n.Name)
 	c.Reachable = assigned.Detached() && (unreported || view.Reachable && usable && r.Problem == nil)
 	detached := assigned.Detached() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current
 	if detached && needsRewind(rec, view) && r.Activity == nil {
@@ -109,7 +110,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	case r.Server.State == pg.ServerRunning && !r.Server.Recovery:
 		c.NotPromisedReason = "its PostgreSQL is not running as a standby"
 	case assigned.HasUnverifiedTimeline(r.Server):
-		c.Reachable, c.NotPromisedReason = false, unverifiedTimeline
+		c.Reachable, c.NotPromisedReason = false, UnverifiedTimeline
 	case assigned.AwaitsDelay(r.Server) && !r.Server.AllWALRead && !assigned.FinishesReplay():
 		c.Reachable, c.NotPromisedReason = false, "it is delayed, and has not read all of its WAL yet"
 	case assigned.Data.Spooled():
@@ -120,7 +121,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		// No process that had an upstream is left, and the configuration files name none.
 		c.Promised, c.Timeline, c.LSN = true, max(c.Timeline, r.StuckRestart.Timeline), max(c.LSN, r.StuckRestart.LSN)
 		c.Replay = cmp.Or(c.Replay, state.ReplayRestarting)
-		if p := r.Problem; p != nil && p.Step == state.StepStart && p.Attempts >= maxStartAttempts {
+		if p := r.Problem; p != nil && p.Step == state.StepStart && p.Attempts >= liveness.MaxStartAttempts {
 			c.Replay = state.ReplayStuckAgain
 		}
 	case r.Problem != nil:
@@ -150,8 +151,8 @@ func NotPromisedReason(rec *state.Record, obs state.Observed, node string) strin
 	return c.NotPromisedReason
 }
 
-// certificateRejected reports whether other nodes would reject the certificate of a node's server.
-func certificateRejected(assigned state.Assignment, r state.Report) bool {
+// CertificateRejected reports whether other nodes would reject the certificate of a node's server.
+func CertificateRejected(assigned state.Assignment, r state.Report) bool {
 	return assigned.TLS >= state.TLSVerified && r.TLSProblem != ""
 }
 

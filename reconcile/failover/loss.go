@@ -12,7 +12,7 @@ import (
 func MayHaveLost(rec *state.Record, node string) bool {
 	for _, d := range slices.Backward(rec.Decisions) {
 		switch in, decision := d.Input, d.Decision; {
-		case in.AcceptLoss, decision.PossibleLoss != "", !syncQuorumActive(slices.Concat(in.SyncSets, in.PreviousSyncSets)):
+		case in.AcceptLoss, decision.PossibleLoss != "", !state.Synchronous(slices.Concat(in.SyncSets, in.PreviousSyncSets)):
 			return true
 		case anyColdStart(in):
 			return true // a standby may have lost writes that it acknowledged

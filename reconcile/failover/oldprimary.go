@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -16,8 +17,8 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	old := lastKnown(rec, obs, name)
 	old.Zone, old.Reachable = n.Zone, obs.Nodes[name].Reachable
 	old.Dead = confirmedDead(rec, obs)
-	old.LeaseExpired = obs.Primary.LeasesRevokedFor > LeaseExpiryWait(rec.LongestLease())
-	old.RestartedBefore = restartedInTerm(rec, rec.Term-1)
+	old.LeaseExpired = obs.Primary.LeasesRevokedFor > liveness.LeaseExpiryWait(rec.LongestLease())
+	old.RestartedBefore = liveness.RestartedInTerm(rec, rec.Term-1)
 	switch {
 	case isBranching(rec, obs):
 		old.WAL = state.WALCheck{State: state.WALBranching, Reason: fmt.Sprintf("node %s replays its WAL before it begins a new timeline", name)}
@@ -78,16 +79,6 @@ func switchPoint(rec *state.Record, node string) pg.LSN {
 	return 0
 }
 
-// restartedInTerm reports whether the latest decision was made in the given term and chose the old
-// primary again.
-func restartedInTerm(rec *state.Record, term uint64) bool {
-	if len(rec.Decisions) == 0 {
-		return false
-	}
-	last := rec.Decisions[len(rec.Decisions)-1]
-	return last.Input.Term == term && last.Decision.Chosen == last.Input.OldPrimary.Node
-}
-
 // shutDown reports whether the old primary is shutting down as assigned. PostgreSQL marks its control file as shut down
 // once all client sessions have exited and the last WAL record is on disk, while walsenders may still be running.
 func shutDown(rec *state.Record, obs state.Observed) bool {
@@ -106,15 +97,6 @@ func neverPromoted(rec *state.Record, obs state.Observed) bool {
 	}
 	return assigned.Detached() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current &&
 		r.Data.State == pg.DirCluster && r.Data.Standby && !r.Data.WasPrimary() && (r.Server.State == pg.ServerStopped || r.Server.Recovery)
-}
-
-// promotionNotStarted reports whether a node was chosen as the primary, but its agent has not started the promotion
-// yet. No write was acknowledged in that term.
-func promotionNotStarted(rec *state.Record, obs state.Observed, node string) bool {
-	view, assigned := obs.Nodes[node], rec.Assignments[node]
-	return view.Freshness(assigned) == state.Current &&
-		view.Report.UsedStartPermit < assigned.Grant.StartPermit &&
-		view.Running() && view.Report.Server.Recovery && view.Report.Data.Standby && !view.Report.Data.WasPrimary()
 }
 
 // undoUnusedGrant resets the sync sets and the timeline in the input to their values before the given term. The standby

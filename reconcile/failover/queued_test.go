@@ -28,7 +28,7 @@ func TestWorkQueuedForAStandbyIsCanceledByItsPromotion(t *testing.T) {
 			s := newCluster(t, "a b c", "c lsn 0/10", "a")
 			s.rec = reconciletest.Apply(t, s.rec, state.Command{RequestAction: &state.RequestAction{Trigger: rule.trigger, Nodes: rule.nodes}})
 			if rule.assigned {
-				restart := withRestart(s.rec, "b").Assignments["b"]
+				restart := reconciletest.WithRestart(s.rec, "b").Assignments["b"]
 				s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginStep: &state.BeginStep{
 					Change: state.StateChange{Revision: s.rec.Revision, Assignments: []state.Assignment{restart}},
 				}})

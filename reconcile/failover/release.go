@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -14,9 +15,9 @@ import (
 func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRestart bool) NextAction {
 	switch {
 	case failure == "":
-		return NextAction{ProbePrimary: shouldProbe(rec, obs)}
+		return NextAction{ProbePrimary: liveness.ShouldProbe(rec, obs)}
 	case !canRestart:
-		return NextAction{WaitingFor: failure + "; " + manualPromotionHint(rec, obs)}
+		return NextAction{WaitingFor: failure + "; " + ManualPromotionHint(rec, obs)}
 	}
 	if other := cmp.Or(otherPrimary(rec, obs), checkWAL(rec, obs).Reason); other != "" {
 		return NextAction{
@@ -35,7 +36,7 @@ func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string)
 		assigned.Release() != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
 		return nil, "the servers are no longer managed by ram: restart them on their hosts"
 	}
-	if _, dead := detectFailure(rec, obs); !dead || !hasIntactData(rec, obs) || len(nodes) != 1 || nodes[0] != rec.Primary {
+	if _, dead := liveness.PrimaryFailure(rec, obs); !dead || !hasIntactData(rec, obs) || len(nodes) != 1 || nodes[0] != rec.Primary {
 		return nil, fmt.Sprintf("ram is releasing the servers, which restarts each of them: the only permitted "+
 			"restart is ramctrl restart %[1]s, if PostgreSQL on node %[1]s has stopped", rec.Primary)
 	}
@@ -45,7 +46,7 @@ func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string)
 // otherPrimary describes a server other than the primary that accepts writes, or may do so. It returns an empty string
 // if there is none.
 func otherPrimary(rec *state.Record, obs state.Observed) string {
-	for _, n := range dataNodes(rec) {
+	for _, n := range rec.DataNodes() {
 		view, released := obs.Nodes[n.Name], rec.Assignments[n.Name].Release() != nil
 		switch {
 		case n.Name == rec.Primary:
@@ -62,7 +63,7 @@ func otherPrimary(rec *state.Record, obs state.Observed) string {
 // PromotedDuringRelease returns the node that was released as a standby and has since been promoted manually, or an
 // empty string.
 func PromotedDuringRelease(rec *state.Record, obs state.Observed) string {
-	for _, n := range dataNodes(rec) {
+	for _, n := range rec.DataNodes() {
 		if r := obs.Nodes[n.Name].Report; n.Name != rec.Primary && r.ReleasedTo != "" && r.Data.State == pg.DirCluster && !r.Data.Standby {
 			return n.Name
 		}
@@ -70,8 +71,8 @@ func PromotedDuringRelease(rec *state.Record, obs state.Observed) string {
 	return ""
 }
 
-// manualPromotionHint returns instructions for obtaining a primary during a release.
-func manualPromotionHint(rec *state.Record, obs state.Observed) string {
+// ManualPromotionHint returns instructions for obtaining a primary during a release.
+func ManualPromotionHint(rec *state.Record, obs state.Observed) string {
 	if len(rec.ToRelease()) == 0 {
 		return "ram is releasing the servers, so there is no failover: to enable failover again, return to the " +
 			"previous revision with ramctrl rollback"
@@ -86,7 +87,7 @@ func manualPromotionHint(rec *state.Record, obs state.Observed) string {
 		return order > 0 || order == 0 && rec.Assignments[a].Release() != nil && rec.Assignments[b].Release() == nil
 	}
 	best := ""
-	for _, n := range dataNodes(rec) {
+	for _, n := range rec.DataNodes() {
 		if v := obs.Nodes[n.Name]; n.Name != rec.Primary && v.Running() && v.Report.Server.Recovery &&
 			(best == "" || better(n.Name, best)) {
 			best = n.Name

@@ -90,10 +90,3 @@ func requestReplay(rec *state.Record, node string) *state.BeginFailover {
 	a.Duty.Replay.Finish = true
 	return &state.BeginFailover{Term: rec.Term, Failover: *rec.Failover, Assignments: []state.Assignment{a}}
 }
-
-// cannotBePromoted reports whether the chosen primary was restarted before its promotion, and can no longer replay the
-// WAL for which it was chosen.
-func cannotBePromoted(rec *state.Record, obs state.Observed) bool {
-	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
-	return view.Freshness(assigned) == state.Current && assigned.MissesPromoteLSN(view.Report.Server)
-}

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -15,77 +15,13 @@ import (
 // This file has the rules for a host whose disks have returned to an earlier state, as after the restore of a snapshot.
 // Nothing on that host shows it, so all evidence comes from other nodes and from the cluster state.
 
-// WatermarkInterval is the time between two watermarks of a primary that writes WAL.
-const WatermarkInterval = 5 * time.Second
-
-// NextWatermark returns the watermark that the leader should record now, or nil.
-func NextWatermark(rec *state.Record, obs state.Observed) *state.Watermark {
-	view, last := obs.Nodes[rec.Primary], rec.PrimaryWatermark()
-	server := view.Report.Server
-	if rec.Failover != nil || !runsAsAssignedPrimary(rec, obs) || obs.Now.Sub(last.At).Abs() < WatermarkInterval {
-		return nil
-	}
-	next := state.Watermark{
-		Term: rec.Term, At: obs.Now, Flushed: state.Position{Timeline: server.Timeline, LSN: server.LSN},
-		Confirmed: max(last.Confirmed, confirmedLSN(rec, server)),
-	}
-	advanced := next.Flushed.After(last.Flushed) || next.Flushed == last.Flushed && next.Confirmed > last.Confirmed
-	if !advanced {
-		return nil
-	}
-	return &next
-}
-
-// runsAsAssignedPrimary reports whether the primary's latest report shows its WAL position in the current term.
-func runsAsAssignedPrimary(rec *state.Record, obs state.Observed) bool {
-	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
-	r := view.Report
-	writable := view.Running() && !r.Server.Recovery && r.Server.Guarded && r.Server.LSN != 0
-	hasAssignedData := r.Data.SystemID == rec.SystemID && r.Data.Generation >= assigned.Data.Generation
-	return writable && hasAssignedData && view.Freshness(assigned) == state.Current &&
-		r.UsedStartPermit >= assigned.Grant.StartPermit
-}
-
-// confirmedLSN returns the position that as many standbys as a commit needs have replayed, or zero. Unlike their flush
-// positions, it is never within a record, so they reach it again after a restart.
-// A WAL witness or a spool confirms only whole records.
-func confirmedLSN(rec *state.Record, primary pg.Server) pg.LSN {
-	sync := rec.Sync
-	var replayed []pg.LSN
-	for _, member := range sync.Current.Members {
-		isMember := func(s pg.WALSender) bool { return s.Application == pg.ApplicationName(member) }
-		switch i := slices.IndexFunc(primary.Senders, isMember); {
-		case i < 0:
-		case rec.Assignments[member].HasWALStore(), rec.Assignments[member].Spools():
-			replayed = append(replayed, primary.Senders[i].FlushLSN)
-		default:
-			replayed = append(replayed, primary.Senders[i].ReplayLSN)
-		}
-	}
-	k := sync.Current.K
-	if !sync.Settled() || k == 0 || len(replayed) < k {
-		return 0
-	}
-	slices.Sort(replayed)
-	return min(replayed[len(replayed)-k], primary.LSN)
-}
-
-// runsBehindWatermark reports whether the running primary has less WAL than it once had, as when a snapshot that
-// includes its memory is resumed. A delayed report must not count, so the heartbeats must agree, and have had time to
-// pass the watermark.
-func runsBehindWatermark(rec *state.Record, obs state.Observed) bool {
-	mark := rec.PrimaryWatermark()
-	reported := max(obs.Nodes[rec.Primary].Report.Server.LSN, obs.Primary.LSN)
-	return runsAsAssignedPrimary(rec, obs) && reported < mark.Flushed.LSN && obs.Now.Sub(mark.At) > WatermarkInterval
-}
-
 // checkWAL determines whether the stopped primary, or the old primary of a failover, still has all WAL that it wrote.
 //
 // The watermark and every standby on its timeline are evidence against it. After a cold start, the absence of evidence
 // is not enough. Each acknowledged write is on k of the n members of a sync set, so n - k + 1 of them must show that
 // they are not ahead, as in chooseByPromises. Without synchronous replication, every standby must.
 func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
-	node := MonitoredNode(rec)
+	node := liveness.MonitoredNode(rec)
 	r, assigned, mark := obs.Nodes[node].Report, rec.Assignments[node], rec.PrimaryWatermark()
 	check := state.WALCheck{}
 	result := func(s state.WALState, format string, args ...any) state.WALCheck {
@@ -112,7 +48,7 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 		return result(state.WALBehind, "the WAL of node %s ends at %s, but had reached %s"+rolledBack, node, check.End, mark.Flushed)
 	}
 	var unseen, starting []string
-	nodes := dataNodes(rec)
+	nodes := rec.DataNodes()
 	for _, name := range walWitnesses(rec) {
 		nodes = append(nodes, spec.Node{Name: name})
 	}
@@ -171,7 +107,7 @@ func standbyPosition(rec *state.Record, obs state.Observed, n spec.Node) (state.
 		return witnessPosition(rec, obs, node)
 	case assigned.Role() != state.RoleStandby, rec.OnOldVersion(node):
 		return state.Position{}, positionFinal
-	case awaitingFirstReport(rec, obs, node):
+	case AwaitingFirstReport(rec, obs, node):
 		return state.Position{}, positionExpected
 	case !view.Reachable, r.Data.State == pg.DirUnknown:
 		return state.Position{}, positionUnavailable
@@ -203,7 +139,7 @@ func standbyPosition(rec *state.Record, obs state.Observed, n spec.Node) (state.
 // neededStandbys returns those of the unseen standbys that prevent a conclusion: the members of a set in which k are
 // unseen, or all of them if commits did not always wait for a standby.
 func neededStandbys(sets []state.SyncSet, unseen []string) []string {
-	if !syncQuorumActive(sets) {
+	if !state.Synchronous(sets) {
 		return unseen
 	}
 	for _, set := range sets {
@@ -218,7 +154,7 @@ func neededStandbys(sets []state.SyncSet, unseen []string) []string {
 // branchingNeedsConsent reports whether only an operator may let a primary with WALUnproven continue, because the spec
 // promises that no acknowledged write is lost.
 func branchingNeedsConsent(sets []state.SyncSet, onLoss spec.OnStandbyLoss) bool {
-	return syncQuorumActive(sets) && onLoss != spec.OnStandbyLossDegrade
+	return state.Synchronous(sets) && onLoss != spec.OnStandbyLossDegrade
 }
 
 // startMissingNodes is the next action for an operator if the primary's WAL is unproven or behind.

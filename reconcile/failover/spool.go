@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -121,8 +122,8 @@ func mayAbandonSpool(rec *state.Record, obs state.Observed) bool {
 	if rec.Failover != nil {
 		return rec.Failover.AcceptLoss
 	}
-	failure, _ := detectFailure(rec, obs)
-	return failure == "" && runsAsAssignedPrimary(rec, obs)
+	failure, _ := liveness.PrimaryFailure(rec, obs)
+	return failure == "" && liveness.RunsAsAssignedPrimary(rec, obs)
 }
 
 // othersConfirm reports whether the primary could commit without any spool.
@@ -169,7 +170,7 @@ func expectSpoolReplay(rec *state.Record, r state.Report, n *state.Candidate) {
 // PauseBlocker returns why the cluster should not be paused now, or an empty string. A pause would keep a standby that
 // commits need from returning from its spool to the primary.
 func PauseBlocker(rec *state.Record, obs state.Observed) string {
-	if !runsAsAssignedPrimary(rec, obs) || othersConfirm(rec, obs) {
+	if !liveness.RunsAsAssignedPrimary(rec, obs) || othersConfirm(rec, obs) {
 		return ""
 	}
 	for _, name := range rec.Sync.Current.Members {

@@ -85,7 +85,7 @@ func mayHaveDiverged(in state.FailoverInput, primary, node string) bool {
 		if in.HasShutdownCheckpoint(candidateNamed(in, primary)) {
 			return false
 		}
-		return len(in.PreviousSyncSets) > 0 || !syncQuorumActive(in.SyncSets)
+		return len(in.PreviousSyncSets) > 0 || !state.Synchronous(in.SyncSets)
 	}
 	return !in.Nodes[i].NeedsRewind && !canFollow(in.Nodes[i], in, primary)
 }

@@ -27,24 +27,10 @@ func (c *chooser) avoidUnfit() {
 		c.wait("node %s is unfit to be the primary, and another node may still become available", n.Node)
 	case prefersOld && restartable:
 		c.decision, c.avoided = withdrawn, n.Node
-		c.choose(old.Node, describeUnfit(n.Node, n.Unfit))
+		c.choose(old.Node, DescribeUnfit(n.Node, n.Unfit))
 	}
 }
 
-func describeUnfit(node, reason string) string {
+func DescribeUnfit(node, reason string) string {
 	return fmt.Sprintf("node %s is unfit to be the primary, because %s", node, reason)
-}
-
-// checkFitness rejects a switchover to an unfit node unless it is forced, and otherwise warns of that node.
-func (p *previewer) checkFitness(node string) {
-	reason := p.rec.Unfit[node]
-	switch {
-	case reason == "":
-	case p.Kind == state.KindSwitchover && (!p.acceptUnfit || node != p.target):
-		p.Rejections.Add(state.CodeTargetUnfit, "%s: correct its host (ramctrl status), or switch over regardless with "+
-			"--to %s --force", describeUnfit(node, reason), node)
-	default:
-		p.warn("%s: queries can fail or miss rows, and unique indexes can accept duplicates, until that is corrected "+
-			"(ramctrl status)", describeUnfit(node, reason))
-	}
 }

@@ -32,7 +32,7 @@ func witnessCandidates(rec *state.Record, obs state.Observed) (list []state.Cand
 			Node: name, Store: &wal, Timeline: wal.Timeline(), LSN: wal.End,
 			Passive:    rec.Passive(name) && !mayHaveConfirmed(rec, name),
 			CatchingUp: open && !wal.Complete(), ColdStart: view.Report.ColdStart(),
-			Reachable:         assigned.HasWALStore() && (view.Reachable || awaitingFirstReport(rec, obs, name)),
+			Reachable:         assigned.HasWALStore() && (view.Reachable || AwaitingFirstReport(rec, obs, name)),
 			NotPromisedReason: witnessBlocker(view, assigned),
 		}
 		isSealed := assigned.Duty.Kind == state.DutySeal && assigned.Term == rec.Term
@@ -75,7 +75,7 @@ func witnessPosition(rec *state.Record, obs state.Observed, node string) (state.
 	wal := rec.StoredWAL(view)
 	position := state.Position{Timeline: wal.Timeline(), LSN: wal.End}
 	switch s := view.WALStoreState(); {
-	case awaitingFirstReport(rec, obs, node):
+	case AwaitingFirstReport(rec, obs, node):
 		return state.Position{}, positionExpected
 	case !view.Reachable, view.Report.Problem != nil:
 		return state.Position{}, positionUnavailable

@@ -7,6 +7,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -137,7 +138,7 @@ func (l *leadership) untilFailureCheck() time.Duration {
 	}
 	silent, _ := l.cfg.Peers.LastHeartbeat(rec.Primary)
 	switch {
-	case silent <= failover.ProbeAfter(detect):
+	case silent <= liveness.ProbeAfter(detect):
 		return maxFailureCheck // Peers calls Wake when the heartbeat is overdue
 	case silent <= detect:
 		return max(minFailureCheck, detect-silent+time.Millisecond)

@@ -14,7 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/leader"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
@@ -63,7 +63,7 @@ func (p *peers) stopHeartbeats() {
 	defer p.mu.Unlock()
 	last := time.Now()
 	p.lastHeartbeat = func() time.Time { return last }
-	time.AfterFunc(failover.ProbeAfter(time.Second)+time.Millisecond, p.wake)
+	time.AfterFunc(liveness.ProbeAfter(time.Second)+time.Millisecond, p.wake)
 }
 
 // leadConverged runs the leader of a converged cluster. Every node that is not in silent sends a report each second.

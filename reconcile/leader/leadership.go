@@ -16,6 +16,7 @@ import (
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -146,12 +147,12 @@ func (l *leadership) reconcile(ctx context.Context) {
 		}
 	}
 	l.endUnusedHold(ctx)
-	if confirmed := failover.ConfirmedLease(rec, obs); confirmed != nil {
+	if confirmed := liveness.ConfirmedLease(rec, obs); confirmed != nil {
 		if err := l.propose(ctx, state.Command{ConfirmLease: confirmed}); err != nil {
 			l.logError(ctx, "recording the lease of the primary", err)
 		}
 	}
-	if mark := failover.NextWatermark(l.cfg.Store.Record(), obs); mark != nil {
+	if mark := liveness.NextWatermark(l.cfg.Store.Record(), obs); mark != nil {
 		if err := l.propose(ctx, state.Command{Watermark: mark}); err != nil {
 			l.logError(ctx, "recording the WAL position of the primary", err)
 		}

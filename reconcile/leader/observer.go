@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 // Peers queries the voters and the other nodes about the primary. The methods are safe for concurrent use and return
 // when their context is done.
 //
-// The implementation also calls Leader.Wake when a primary has sent no heartbeat for failover.ProbeAfter. Polling for
+// The implementation also calls Leader.Wake when a primary has sent no heartbeat for liveness.ProbeAfter. Polling for
 // that would wake the leader several times a second.
 type Peers interface {
 	// LastHeartbeat returns the time since this node, as a voter or as the leader, last received a heartbeat from a
@@ -38,7 +38,7 @@ type observer struct {
 
 	mu      sync.Mutex // guards the fields below
 	reports state.Reports
-	monitor failover.Monitor
+	monitor liveness.Monitor
 	// probing and revoking are set while a round of requests is in progress. lastProbe and lastRevocation are when the
 	// last round began.
 	probing, revoking         bool
@@ -70,7 +70,7 @@ func (o *observer) observed(rec *state.Record) (obs state.Observed) {
 	o.mu.Lock()
 	obs.Nodes = o.reports.Nodes(rec, now)
 	o.mu.Unlock()
-	if node := failover.MonitoredNode(rec); node != "" && o.peers != nil {
+	if node := liveness.MonitoredNode(rec); node != "" && o.peers != nil {
 		sinceContact, lsn := o.peers.LastHeartbeat(node)
 		o.mu.Lock()
 		obs.Primary = o.monitor.Health(rec, now, sinceContact, lsn)
@@ -82,9 +82,9 @@ func (o *observer) observed(rec *state.Record) (obs state.Observed) {
 // probePrimary requests a probe of the primary's PostgreSQL from the other nodes of its site. It returns immediately,
 // and wakes the leader when the results have arrived.
 func (o *observer) probePrimary(ctx context.Context, rec *state.Record) {
-	primary := failover.MonitoredNode(rec)
+	primary := liveness.MonitoredNode(rec)
 	server := rec.Assignments[primary].Server
-	timeout := failover.ProbeTimeout(rec.Spec.Failover.Detect.Std())
+	timeout := liveness.ProbeTimeout(rec.Spec.Failover.Detect.Std())
 	now := time.Now()
 	o.mu.Lock()
 	busy := o.probing || o.peers == nil || now.Sub(o.lastProbe) < timeout/probesPerTimeout
@@ -122,7 +122,7 @@ func (o *observer) probePrimary(ctx context.Context, rec *state.Record) {
 }
 
 const (
-	// probesPerTimeout is the maximum number of probes per failover.ProbeTimeout.
+	// probesPerTimeout is the maximum number of probes per liveness.ProbeTimeout.
 	probesPerTimeout = 4
 	// revocationRetryDelay is the time between two attempts to reach the voters.
 	revocationRetryDelay = 100 * time.Millisecond

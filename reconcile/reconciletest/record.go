@@ -2,9 +2,11 @@ package reconciletest
 
 import (
 	"encoding/json"
+	"maps"
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -60,4 +62,24 @@ func WantRejected(t *testing.T, rec *state.Record, cmd state.Command, because st
 	if next != rec || JSON(t, rec) != before {
 		t.Errorf("a rejected command changed the cluster state")
 	}
+}
+
+// WithRestart returns a copy of rec in which the latest assignment of node requests a restart.
+func WithRestart(rec *state.Record, node string) *state.Record {
+	next, a := *rec, rec.Assignments[node]
+	a.Serial++
+	a.Restart = a.Serial
+	next.Assignments = maps.Clone(rec.Assignments)
+	next.Assignments[node] = a
+	return &next
+}
+
+// SendersFor returns the WAL senders of a primary to which all other nodes are connected.
+func SendersFor(rec *state.Record) (senders []pg.WALSender) {
+	for _, n := range rec.Spec.Nodes {
+		if n.Name != rec.Primary {
+			senders = append(senders, pg.WALSender{Application: pg.ApplicationName(n.Name), State: "streaming"})
+		}
+	}
+	return senders
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -45,7 +45,7 @@ type effect struct {
 	Lease      time.Duration          `json:",omitzero"`
 	Timeouts   state.Timeouts         `json:",omitzero"`
 	Retention  pg.WALRetention        `json:",omitzero"`
-	Request    *failover.LeaseRequest `json:",omitzero"`
+	Request    *liveness.LeaseRequest `json:",omitzero"`
 	Report     *state.Report          `json:",omitzero"`
 	Command    *state.Command         `json:",omitzero"`
 	Assignment *state.Assignment      `json:",omitzero"`
@@ -55,7 +55,7 @@ type effect struct {
 // effectResult is the World's response to an effect.
 type effectResult struct {
 	err      error
-	reply    failover.LeaseReply
+	reply    liveness.LeaseReply
 	observed nodeplan.HostState
 }
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 )
 
 // Fault names an injectable event: a failure, the repair of an earlier failure, or a manual intervention.
@@ -161,7 +161,7 @@ func (w *World) shutDownRamd(h *host) {
 		return
 	}
 	w.logf("FAULT %s: ramd shuts down gracefully", h.name)
-	if h.guard != nil && h.ramd.lease.term != 0 && failover.MayRunWithoutLease(h.appliedRecord(), h.name) {
+	if h.guard != nil && h.ramd.lease.term != 0 && liveness.MayRunWithoutLease(h.appliedRecord(), h.name) {
 		w.logf("%s: PostgreSQL keeps running without a lease", h.name)
 		h.guard.lease = lease{h.ramd.lease.term, suspendedLease}
 	}

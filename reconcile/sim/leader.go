@@ -7,6 +7,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -18,7 +19,7 @@ type leadership struct {
 	// depend on that.
 	waits   bool
 	reports state.Reports
-	monitor failover.Monitor
+	monitor liveness.Monitor
 	// probing is the node whose server the other nodes are probing, or empty. probingSince is on the host's clock.
 	probing      string
 	probingSince time.Duration
@@ -29,12 +30,12 @@ type leadership struct {
 // observed returns the leader's observations.
 func (h *host) observed() state.Observed {
 	r, l, rec := h.ramd, h.ramd.leadership, h.appliedRecord()
-	if late := h.clock() - l.probingSince - failover.ProbeTimeout(h.failoverSpec().Detect.Std()); l.probing != "" && late >= 0 {
+	if late := h.clock() - l.probingSince - liveness.ProbeTimeout(h.failoverSpec().Detect.Std()); l.probing != "" && late >= 0 {
 		l.endProbes(false, h.now().Add(-late))
 	}
 	obs := state.Observed{
 		Nodes: l.reports.Nodes(rec, h.now()), Raft: h.w.raftMembers(), Now: h.w.time(), Leader: h.name,
-		Primary: l.monitor.Health(rec, h.now(), h.clock()-r.lastHeartbeat, r.heartbeatLSN[failover.MonitoredNode(rec)]),
+		Primary: l.monitor.Health(rec, h.now(), h.clock()-r.lastHeartbeat, r.heartbeatLSN[liveness.MonitoredNode(rec)]),
 	}
 	if h.w.mutation.Observed != nil {
 		h.w.mutation.Observed(rec, &obs)
@@ -86,11 +87,11 @@ func (w *World) runLeader(h *host) (idle bool) {
 	if l := h.ramd.leadership; l.waits && !l.reports.Complete(rec, h.now()) || !w.soon(30) {
 		return false
 	}
-	if confirmed := failover.ConfirmedLease(rec, obs); confirmed != nil {
+	if confirmed := liveness.ConfirmedLease(rec, obs); confirmed != nil {
 		w.decide(h, state.Command{ConfirmLease: confirmed}, "records the lease of the primary")
 		return false
 	}
-	if mark := failover.NextWatermark(rec, obs); mark != nil {
+	if mark := liveness.NextWatermark(rec, obs); mark != nil {
 		if err := w.propose(h, state.Command{Watermark: mark}); err != nil {
 			w.checkRejection(state.Command{Watermark: mark}, err)
 			return false
@@ -130,7 +131,7 @@ func (w *World) decideAboutPrimary(h *host) bool {
 	}
 	next := failover.Decide(rec, obs)
 	if next.ProbePrimary {
-		h.probePrimary(failover.MonitoredNode(rec))
+		h.probePrimary(liveness.MonitoredNode(rec))
 	}
 	if next.RevokeLeases {
 		h.revokeLeases(rec.Term)

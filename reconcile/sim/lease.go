@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -35,20 +35,20 @@ func (h *host) extendLeaseTo(term uint64, until time.Duration) {
 type leaseRound struct {
 	term    uint64
 	voters  int
-	replies map[string]failover.LeaseReply // by voter, since a message may be duplicated
+	replies map[string]liveness.LeaseReply // by voter, since a message may be duplicated
 }
 
 // requestLease sends the primary's heartbeat, if one is due.
 func (h *host) requestLease() {
 	r, limits, now := h.ramd, h.failoverSpec(), h.clock()
 	if r.assignment.Role() != state.RolePrimary ||
-		now-r.lastLeaseRequest < failover.HeartbeatInterval(limits.Detect.Std()) {
+		now-r.lastLeaseRequest < liveness.HeartbeatInterval(limits.Detect.Std()) {
 		return
 	}
 	r.lastLeaseRequest = now
 	maps.DeleteFunc(r.leaseRounds, func(at time.Duration, _ *leaseRound) bool { return now-at > limits.Lease.Std() })
-	r.leaseRounds[now] = &leaseRound{r.assignment.Term, h.w.voters(), map[string]failover.LeaseReply{}}
-	request := failover.LeaseRequest{Node: h.name, Term: r.assignment.Term, LSN: r.observed.Server.LSN}
+	r.leaseRounds[now] = &leaseRound{r.assignment.Term, h.w.voters(), map[string]liveness.LeaseReply{}}
+	request := liveness.LeaseRequest{Node: h.name, Term: r.assignment.Term, LSN: r.observed.Server.LSN}
 	for _, v := range h.w.hosts {
 		if v.votes() {
 			h.w.send(message{from: h.name, to: v.name, leaseRequest: &request, requestedAt: now})
@@ -64,14 +64,14 @@ func (h *host) receiveLeaseRequest(m message) {
 }
 
 // grantLease records a heartbeat on a voter, and returns the reply.
-func (h *host) grantLease(request failover.LeaseRequest) failover.LeaseReply {
+func (h *host) grantLease(request liveness.LeaseRequest) liveness.LeaseReply {
 	r, rec, anyTerm := h.ramd, h.appliedRecord(), h.w.mutation.GrantAnyTerm
 	highest := max(rec.Term, r.highestTerm)
 	if request.Term >= highest || anyTerm {
 		r.highestTerm, r.lastHeartbeat = max(highest, request.Term), h.clock()
 		r.heartbeatLSN[request.Node] = max(r.heartbeatLSN[request.Node], request.LSN)
 	}
-	reply, asLeader := failover.ReplyToLease(rec, request, highest, h.clock()-r.started, h.failoverSpec().Lease.Std())
+	reply, asLeader := liveness.ReplyToLease(rec, request, highest, h.clock()-r.started, h.failoverSpec().Lease.Std())
 	reply.Voter, reply.Leader = reply.Voter || anyTerm, (asLeader || anyTerm) && h.w.hasQuorum(h)
 	return reply
 }
@@ -83,7 +83,7 @@ func (h *host) receiveLeaseReply(m message) {
 		return
 	}
 	round.replies[m.from] = *m.leaseReply
-	if granted, _ := failover.LeaseGranted(slices.Collect(maps.Values(round.replies)), round.voters); granted {
+	if granted, _ := liveness.LeaseGranted(slices.Collect(maps.Values(round.replies)), round.voters); granted {
 		h.extendLease(round.term, m.requestedAt)
 	}
 }

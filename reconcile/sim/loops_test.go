@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile/agent"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/leader"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -178,7 +178,7 @@ func (p *process) update() (newLeader bool) {
 		})
 		newLeader = true
 	}
-	silent := p.h.clock()-p.ramd.lastHeartbeat > failover.ProbeAfter(p.h.failoverSpec().Detect.Std())
+	silent := p.h.clock()-p.ramd.lastHeartbeat > liveness.ProbeAfter(p.h.failoverSpec().Detect.Std())
 	if silent && !p.primaryFailed {
 		p.leader.Wake()
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/leader"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
@@ -68,7 +69,7 @@ func (p *process) Names() []string {
 	return names
 }
 
-func (p *process) RequestLease(ctx context.Context, voter string, r failover.LeaseRequest) (reply failover.LeaseReply, err error) {
+func (p *process) RequestLease(ctx context.Context, voter string, r liveness.LeaseRequest) (reply liveness.LeaseReply, err error) {
 	err = p.call(ctx, voter, func(o *process) error {
 		reply = o.do(effect{Kind: effectGrantLease, Request: &r}).reply
 		return nil

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -16,8 +16,8 @@ type message struct {
 
 	report       *state.Report
 	instructions *instructions
-	leaseRequest *failover.LeaseRequest
-	leaseReply   *failover.LeaseReply
+	leaseRequest *liveness.LeaseRequest
+	leaseReply   *liveness.LeaseReply
 	revocation   *revocation
 	probe        *probe
 	removed      bool // the receiver is no longer a member

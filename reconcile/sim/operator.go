@@ -7,6 +7,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -45,7 +46,7 @@ func (w *World) runOperator(*host) {
 // confirms that the old primary has stopped, if that is true.
 func (w *World) requestFailover(h *host, kind state.FailoverKind, target string, acceptLoss bool) {
 	rec := h.appliedRecord()
-	old := w.byName[failover.MonitoredNode(rec)]
+	old := w.byName[liveness.MonitoredNode(rec)]
 	consent := failover.Consent{Loss: acceptLoss, OldPrimaryStopped: acceptLoss && old != nil && old.server == nil}
 	begin := failover.BeginRequested(rec, kind, target, consent)
 	_ = w.decide(h, state.Command{BeginFailover: begin}, fmt.Sprintf("OPERATOR %s to %q, consent: %+v", kind, target, consent))

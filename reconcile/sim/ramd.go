@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -30,7 +30,7 @@ type ramd struct {
 	walRead         bool // the end of the stopped primary's WAL is known
 	running         *runningAction
 	lease           lease
-	timeouts        failover.TimeoutTracker
+	timeouts        liveness.TimeoutTracker
 	// observed is the latest observation. lastStep is the step of the action that has completed since then.
 	observed                     nodeplan.HostState
 	stamp                        nodeplan.Stamp

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -69,7 +69,7 @@ func (w *World) rollBack(h *host) {
 func (w *World) forgetRecentConfirmations(h *host, after *diskSnapshot) {
 	mark := w.Record.PrimaryWatermark()
 	wroteAsPrimary := func(a ack) bool {
-		return h.name == failover.MonitoredNode(w.Record) && h.disk.dataDirectory().WasPrimary() &&
+		return h.name == liveness.MonitoredNode(w.Record) && h.disk.dataDirectory().WasPrimary() &&
 			h.disk.wal[a.at-1].timeline == h.disk.timeline()
 	}
 	for i, a := range w.acks.all {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 )
 
 // runFor advances the simulation by a number of ticks without injecting faults.
@@ -60,7 +60,7 @@ func TestPrimaryFromSnapshotLosesNoWriteInAnyStartOrder(t *testing.T) {
 // The only standby returns from a snapshot, and forms a majority with the witness before the primary is back.
 func TestStandbyFromSnapshotIsNotPromotedBelowTheWatermark(t *testing.T) {
 	w := newConverged(t, 1, "a b w(witness)")
-	acknowledged := w.rollBackDuringPowerFailure(t, w.byName["b"], int(2*failover.WatermarkInterval/tick))
+	acknowledged := w.rollBackDuringPowerFailure(t, w.byName["b"], int(2*liveness.WatermarkInterval/tick))
 	w.startHost(w.byName["b"])
 	w.startHost(w.byName["w"])
 	w.runFor(t, 1000)
@@ -129,7 +129,7 @@ func TestPrimaryAwaitsEveryMemberThatIsStarting(t *testing.T) {
 func TestWitnessFromSnapshotPermitsNoFailoverBelowTheWatermark(t *testing.T) {
 	w := newConverged(t, 1, "a b u(witness) v(witness) w(wal)")
 	w.InjectFault(HostDies, "b")
-	acknowledged := w.rollBackDuringPowerFailure(t, w.byName["w"], int(3*failover.WatermarkInterval/tick))
+	acknowledged := w.rollBackDuringPowerFailure(t, w.byName["w"], int(3*liveness.WatermarkInterval/tick))
 	for _, name := range []string{"b", "u", "v", "w"} {
 		w.startHost(w.byName[name])
 	}

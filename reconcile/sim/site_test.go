@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -55,8 +56,8 @@ func (w *World) moveToSite(t *testing.T, kind state.FailoverKind, consent failov
 	t.Helper()
 	w.runUntil(t, "the request is accepted", func() bool {
 		return w.Operate(func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
-			to := failover.TargetIn(rec, obs, kind, consent.Site)
-			if p := failover.PreviewOf(rec, obs, kind, to, consent); p.Rejected() {
+			to := dryrun.TargetIn(rec, obs, kind, consent.Site)
+			if p := dryrun.PreviewOf(rec, obs, kind, to, consent); p.Rejected() {
 				return state.StateChange{}, errors.New(p.Rejections.String())
 			}
 			return switchover.Start(rec, kind, to, consent), nil
@@ -196,7 +197,7 @@ func TestSpecCannotSwapSites(t *testing.T) {
 }
 
 // previewTakeover returns the preview of a takeover, and the cluster state on which it is based.
-func (w *World) previewTakeover(founder *host) (failover.Preview, *state.Record) {
+func (w *World) previewTakeover(founder *host) (dryrun.Preview, *state.Record) {
 	obs, applied := state.Observed{Nodes: map[string]state.NodeView{}, Raft: w.raftMembers(), Now: w.time()}, 0
 	for _, h := range w.hosts {
 		if h.responsive() && w.connected(founder.name, h.name) {
@@ -206,7 +207,7 @@ func (w *World) previewTakeover(founder *host) (failover.Preview, *state.Record)
 			applied = max(applied, h.ramd.applied)
 		}
 	}
-	return failover.PreviewTakeover(w.records[applied], obs, founder.node.Site, founder.name), w.records[applied]
+	return dryrun.PreviewTakeover(w.records[applied], obs, founder.node.Site, founder.name), w.records[applied]
 }
 
 // takeOver makes a host found a new Raft group. A World has only one group, so the other site must be down, and every
@@ -294,16 +295,16 @@ func TestSiteTakesOverDuringASwap(t *testing.T) {
 
 func TestSiteRequestsAreRejected(t *testing.T) {
 	w := newConverged(t, 1, eastAndWest)
-	check := func(p failover.Preview, want string) {
+	check := func(p dryrun.Preview, want string) {
 		t.Helper()
 		if !strings.Contains(p.Rejections.String(), want) {
 			t.Errorf("got the rejections %q, want %q", p.Rejections, want)
 		}
 	}
-	swap := func(rec *state.Record, to, site string) failover.Preview {
-		return failover.PreviewOf(rec, w.Observed(), state.KindSwitchover, to, failover.Consent{Site: site})
+	swap := func(rec *state.Record, to, site string) dryrun.Preview {
+		return dryrun.PreviewOf(rec, w.Observed(), state.KindSwitchover, to, failover.Consent{Site: site})
 	}
-	takeover := func() failover.Preview { p, _ := w.previewTakeover(w.byName["d"]); return p }
+	takeover := func() dryrun.Preview { p, _ := w.previewTakeover(w.byName["d"]); return p }
 	check(swap(w.Record, "d", ""), "add --site west")
 	check(swap(w.Record, "b", "west"), "is not in site west")
 	check(swap(w.Record, "b", "east"), "is already active")

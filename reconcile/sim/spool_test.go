@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -77,7 +78,7 @@ func TestPredictionsIncludeTheSpool(t *testing.T) {
 	w.runUntil(t, "a failover begins", func() bool { return w.Record.Failover != nil })
 	w.runFor(t, 50)
 	obs = w.byName[w.leaders()[0]].observed()
-	if p := failover.PreviewOf(w.Record, obs, state.KindFailover, "c", failover.Consent{}); p.Rejected() {
+	if p := dryrun.PreviewOf(w.Record, obs, state.KindFailover, "c", failover.Consent{}); p.Rejected() {
 		t.Errorf("a failover without data loss is rejected: %s", p.Rejections.String())
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -160,9 +160,9 @@ func TestSurvivalTableEqualsTheOutcome(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, row := range failover.SurvivalOf(c.Topology()) {
+		for i, row := range survival.Of(c.Topology()) {
 			w := newConverged(t, seed, withPrimaryAmong(layout, c, row.Nodes))
-			if now := failover.SurvivalNow(w.Record, w.Observed())[i].Outcome; now != row.Outcome {
+			if now := survival.Now(w.Record, w.Observed())[i].Outcome; now != row.Outcome {
 				t.Errorf("%s: for %s %s, status shows %v and validate %v", layout, row.Kind, row.Name, now, row.Outcome)
 			}
 			if got := w.suffer(t, row.Nodes); got != row.Outcome {
@@ -192,7 +192,7 @@ func withPrimaryAmong(layout string, c *spec.Cluster, names []string) string {
 }
 
 // suffer loses the named hosts at the worst moment, and returns the outcome that the clients and the disks show.
-func (w *World) suffer(t *testing.T, lost []string) (o failover.LossOutcome) {
+func (w *World) suffer(t *testing.T, lost []string) (o survival.LossOutcome) {
 	t.Helper()
 	old, c := w.Record.Primary, w.Record.Spec
 	left := slices.DeleteFunc(slices.Clone(c.Nodes), func(n spec.Node) bool { return slices.Contains(lost, n.Name) })
@@ -206,23 +206,23 @@ func (w *World) suffer(t *testing.T, lost []string) (o failover.LossOutcome) {
 
 	switch {
 	case !slices.Contains(lost, old):
-		o.Failover = failover.TakeoverNotNeeded
+		o.Failover = survival.TakeoverNotNeeded
 	case w.Record.Primary != old && w.Record.Primary != "":
-		o.Failover = failover.TakeoverAutomatic
+		o.Failover = survival.TakeoverAutomatic
 	case slices.ContainsFunc(left, spec.Node.Promotable):
-		o.Failover = failover.TakeoverManual
+		o.Failover = survival.TakeoverManual
 	default:
-		o.Failover = failover.TakeoverImpossible
+		o.Failover = survival.TakeoverImpossible
 	}
 	switch {
 	case !w.commitsDuring(t, 100):
-		o.Commits = failover.CommitsStop
+		o.Commits = survival.CommitsStop
 	case w.Record.Sync.Current.K < c.Replication.SyncStandbys:
-		o.Commits = failover.CommitsDegraded
+		o.Commits = survival.CommitsDegraded
 	case w.Record.SingleZone() != "":
-		o.Commits = failover.CommitsInOneZone
+		o.Commits = survival.CommitsInOneZone
 	default:
-		o.Commits = failover.CommitsContinue
+		o.Commits = survival.CommitsContinue
 	}
 	isMissing := func(a ack) bool {
 		return !slices.ContainsFunc(left, func(n spec.Node) bool {
@@ -232,11 +232,11 @@ func (w *World) suffer(t *testing.T, lost []string) (o failover.LossOutcome) {
 	}
 	switch {
 	case !slices.ContainsFunc(left, func(n spec.Node) bool { return !n.Witness }):
-		o.DataLoss = failover.LosesAll
+		o.DataLoss = survival.LosesAll
 	case slices.ContainsFunc(acknowledged, isMissing):
-		o.DataLoss = failover.LosesRecent
+		o.DataLoss = survival.LosesRecent
 	default:
-		o.DataLoss = failover.LosesNothing
+		o.DataLoss = survival.LosesNothing
 	}
 	return o
 }

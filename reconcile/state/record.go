@@ -258,6 +258,11 @@ type SyncSet struct {
 // EqualSyncSets reports whether two sync sets are equal. Their members must be sorted.
 func EqualSyncSets(a, b SyncSet) bool { return a.K == b.K && slices.Equal(a.Members, b.Members) }
 
+// Synchronous reports whether there are sync sets, and each makes commits wait for a standby.
+func Synchronous(sets []SyncSet) bool {
+	return len(sets) > 0 && !slices.ContainsFunc(sets, func(s SyncSet) bool { return s.K == 0 })
+}
+
 func containsSyncSet(sets []SyncSet, set SyncSet) bool {
 	return slices.ContainsFunc(sets, func(s SyncSet) bool { return EqualSyncSets(s, set) })
 }

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/ramhq/ram/spec"
@@ -40,4 +41,16 @@ func (r *Record) SingleZone() string {
 // DescribeSingleZone returns the warning for the result of SingleZone.
 func DescribeSingleZone(zone string) string {
 	return "DURABILITY IS REDUCED: commits are stored only in zone " + zone + ", and would be lost with it"
+}
+
+// DataNodes returns the nodes that hold data: first the nodes of the spec, sorted by ID, then the standbys that are
+// being removed, sorted by name. Commits may have waited for the latter, so their promises count too.
+func (r *Record) DataNodes() []spec.Node {
+	nodes := slices.DeleteFunc(spec.NodesByID(r.Spec.Nodes), func(n spec.Node) bool { return !n.HasData() })
+	for _, name := range slices.Sorted(maps.Keys(r.Assignments)) {
+		if _, inSpec := r.Spec.Node(name); !inSpec && r.Assignments[name].Role() == RoleStandby {
+			nodes = append(nodes, spec.Node{Name: name})
+		}
+	}
+	return nodes
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -127,7 +128,7 @@ func TestASwitchoverAvoidsAStandbyWithAStorageFault(t *testing.T) {
 		{readOnly, "c"},
 		{diagnosed(w.Observed(), "b", pg.Diagnostics{ChecksumFailures: 1}), "c"},
 	} {
-		preview := failover.PreviewOf(w.Record, c.obs, state.KindSwitchover, "", failover.Consent{})
+		preview := dryrun.PreviewOf(w.Record, c.obs, state.KindSwitchover, "", failover.Consent{})
 		if preview.To != c.want || (len(preview.Warnings) > 0) != (c.want == "c") {
 			t.Errorf("want %s, got %+v", c.want, preview)
 		}
@@ -139,7 +140,7 @@ func TestALoggedFaultDoesNotOverridePriority(t *testing.T) {
 	for cluster, want := range map[string]string{"a b c": "c", "a(priority=9) b(priority=5) c(priority=1)": "b"} {
 		w := reconciletest.ConvergedWorld(t, cluster)
 		obs := diagnosed(w.Observed(), "b", pg.Diagnostics{LoggedFault: "an I/O error"})
-		if preview := failover.PreviewOf(w.Record, obs, state.KindSwitchover, "", failover.Consent{}); preview.To != want {
+		if preview := dryrun.PreviewOf(w.Record, obs, state.KindSwitchover, "", failover.Consent{}); preview.To != want {
 			t.Errorf("%s: want %s, got %+v", cluster, want, preview)
 		}
 	}

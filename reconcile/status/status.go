@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
@@ -67,7 +68,7 @@ type Status struct {
 	// its loss. It is empty otherwise.
 	SingleZone string `json:"single_zone,omitempty"`
 	// Survival is what the cluster survives in its current state. It is nil without a quorum or a working primary.
-	Survival failover.Survival `json:"survival,omitempty"`
+	Survival survival.Table `json:"survival,omitempty"`
 	// Warnings are other conditions that need an operator's attention.
 	Warnings []string `json:"warnings,omitempty"`
 	// SyncStandbys is for metrics.

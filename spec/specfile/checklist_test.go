@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/specfile"
 )
@@ -44,10 +44,10 @@ func checkTopology(t *testing.T, c *spec.Cluster) {
 	if !c.Topology().SurvivesZone() {
 		t.Error("commits and voters are not spread over zones")
 	}
-	for _, row := range failover.SurvivalOf(c.Topology()) {
+	for _, row := range survival.Of(c.Topology()) {
 		o := row.Outcome
-		unattended := o.Failover == failover.TakeoverAutomatic || o.Failover == failover.TakeoverNotNeeded
-		if row.Kind != failover.DomainSite && (!unattended || o.DataLoss != failover.LosesNothing) {
+		unattended := o.Failover == survival.TakeoverAutomatic || o.Failover == survival.TakeoverNotNeeded
+		if row.Kind != survival.DomainSite && (!unattended || o.DataLoss != survival.LosesNothing) {
 			t.Errorf("the loss of %s %s gives %v", row.Kind, row.Name, o)
 		}
 	}

@@ -31,34 +31,36 @@ var levels = [][]string{
 	},
 	2: {"reconcile/state", "reconcile/pooling"},
 	3: {"reconcile/pgconf"},
-	4: {
+	4: {"reconcile/failover/liveness"},
+	5: {
 		"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify",
 		"reconcile/objects",
 	},
-	5:  {"reconcile/operation"},
-	6:  {"reconcile/operation/..."},
-	7:  {"reconcile"},
-	8:  {"reconcile/approval", "reconcile/gitsync", "reconcile/preview"},
-	9:  {"reconcile/status", "reconcile/sim"},
-	10: {"spec/hclspec", "raftstore", "pg/guard", "pg/delta", "pg/walstore", "pg/backup", "spec/ramdconf", "spec/hostfile"},
-	11: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
-	12: {"pg/instance", "pg/pgraft", "pg/pgbouncer"},
-	13: {"reconcile/agent", "reconcile/leader"},
-	14: {"cmd/internal/base/..."},
-	15: {"cmd/internal/api"},
-	16: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
-	17: {"cmd/internal/server/..."},
-	18: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
-	19: {"cmd/internal/ramd", "cmd/internal/ctl"},
-	20: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
+	6:  {"reconcile/failover/dryrun", "reconcile/failover/survival"},
+	7:  {"reconcile/operation"},
+	8:  {"reconcile/operation/..."},
+	9:  {"reconcile"},
+	10: {"reconcile/approval", "reconcile/gitsync", "reconcile/preview"},
+	11: {"reconcile/status", "reconcile/sim"},
+	12: {"spec/hclspec", "raftstore", "pg/guard", "pg/delta", "pg/walstore", "pg/backup", "spec/ramdconf", "spec/hostfile"},
+	13: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
+	14: {"pg/instance", "pg/pgraft", "pg/pgbouncer"},
+	15: {"reconcile/agent", "reconcile/leader"},
+	16: {"cmd/internal/base/..."},
+	17: {"cmd/internal/api"},
+	18: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
+	19: {"cmd/internal/server/..."},
+	20: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
+	21: {"cmd/internal/ramd", "cmd/internal/ctl"},
+	22: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
 }
 
 // Packages of the levels from firstIO to lastIO access files, processes and the network. The control loops, on the
 // level loops, must not import those packages. They declare interfaces with the methods that they need.
 const (
-	firstIO = 10
-	lastIO  = 12
-	loops   = 13
+	firstIO = 12
+	lastIO  = 14
+	loops   = 15
 )
 
 // sameLevel lists the permitted imports within one level.

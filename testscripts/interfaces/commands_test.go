@@ -14,7 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -176,7 +176,7 @@ func checkLostState(t *testing.T, c *cluster.Cluster, newSpec string) {
 	others := []string{"1 temporary object in database postgres", "LISTEN of 1 session"}
 	requested := c.Ctl("switchover") // not confirmed
 	cluster.CheckContains(t, requested.Stdout+requested.Stderr, append(others, "except those to unlogged tables", table)...)
-	var preview failover.Preview
+	var preview dryrun.Preview
 	err := c.Get("a", "/preflight/switchover", &preview)
 	if err != nil || len(preview.LostState) != 3 || preview.LostState[0].Name != "public.cache" {
 		t.Errorf("%v, the preview in JSON: %+v", err, preview.LostState)

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -124,7 +124,7 @@ type OperationService interface {
 // FailoverService changes the primary, and explains such changes.
 type FailoverService interface {
 	// Preflight is a dry run of Failover.
-	Preflight(ctx context.Context, cause state.FailoverKind, r FailoverRequest) (failover.Preview, error)
+	Preflight(ctx context.Context, cause state.FailoverKind, r FailoverRequest) (dryrun.Preview, error)
 	Failover(ctx context.Context, cause state.FailoverKind, r FailoverRequest) (FailoverResponse, error)
 	CancelSwitchover(ctx context.Context, r CancelSwitchoverRequest) (CancelSwitchoverResponse, error)
 	// Decision explains the choice of a primary in the given event. Event zero selects the latest choice, or the one in

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -209,8 +209,8 @@ func changePrimary(
 	}
 }
 
-func preflight(s FailoverService, r *http.Request) (failover.Preview, error) {
-	var none failover.Preview
+func preflight(s FailoverService, r *http.Request) (dryrun.Preview, error) {
+	var none dryrun.Preview
 	q := r.URL.Query()
 	request := FailoverRequest{To: q.Get("to"), Site: q.Get("site")}
 	for name, field := range map[string]*bool{

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -40,8 +40,8 @@ type FailoverResponse struct {
 	// Target is the node that is expected to become the primary, if that is known yet.
 	Target string `json:"target,omitempty"`
 	// Event is the number of the latest event at the time when the failover started.
-	Event   uint64           `json:"event"`
-	Preview failover.Preview `json:"preview"`
+	Event   uint64         `json:"event"`
+	Preview dryrun.Preview `json:"preview"`
 	// Scheduled is set if the switchover begins later.
 	Scheduled *state.ScheduledSwitchover `json:"scheduled_switchover,omitempty"`
 }
@@ -64,8 +64,8 @@ type TakeoverRequest struct {
 // TakeoverResponse describes a takeover.
 type TakeoverResponse struct {
 	// Operation is the ID of the operation that was started; zero in a dry run.
-	Operation uint64           `json:"operation,omitempty"`
-	Preview   failover.Preview `json:"preview"`
+	Operation uint64         `json:"operation,omitempty"`
+	Preview   dryrun.Preview `json:"preview"`
 }
 
 // CancelSwitchoverRequest cancels the scheduled switchover.

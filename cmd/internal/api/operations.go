@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -45,7 +45,7 @@ type MinorUpgradeRequest struct {
 type MinorUpgradeResponse struct {
 	Plan minorupgrade.Plan `json:"plan"`
 	// Preflight is the preview of the switchover, if the plan has one.
-	Preflight *failover.Preview `json:"preflight,omitempty"`
+	Preflight *dryrun.Preview `json:"preflight,omitempty"`
 	// Window is the maintenance window that the upgrade waits for; nil if it need not wait.
 	Window *state.WindowWait `json:"window,omitempty"`
 	// Operation is the ID of the upgrade that was started or, in a dry run, is in progress. It is zero if there is

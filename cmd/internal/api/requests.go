@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -266,7 +266,7 @@ func (c *Client) Resume(ctx context.Context, request ResumeRequest) error {
 }
 
 // Preflight is a dry run of Failover.
-func (c *Client) Preflight(ctx context.Context, cause state.FailoverKind, request FailoverRequest) (failover.Preview, error) {
+func (c *Client) Preflight(ctx context.Context, cause state.FailoverKind, request FailoverRequest) (dryrun.Preview, error) {
 	query := url.Values{"to": {request.To}, "accept_data_loss": {strconv.FormatBool(request.AcceptLoss)}}
 	if request.OldPrimaryStopped {
 		query.Set("old_primary_stopped", "true")
@@ -280,7 +280,7 @@ func (c *Client) Preflight(ctx context.Context, cause state.FailoverKind, reques
 	if !request.At.IsZero() {
 		query.Set("at", request.At.UTC().Format(time.RFC3339))
 	}
-	return getQuery[failover.Preview](ctx, c, "/preflight/"+string(cause), query)
+	return getQuery[dryrun.Preview](ctx, c, "/preflight/"+string(cause), query)
 }
 
 // Failover begins a failover or a switchover.

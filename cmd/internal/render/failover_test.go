@@ -11,6 +11,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -53,9 +54,9 @@ Warnings:
 }
 
 func TestRejectedPreflightNamesNoNewPrimary(t *testing.T) {
-	out := Preflight(failover.Preview{
+	out := Preflight(dryrun.Preview{
 		Kind: state.KindFailover, Term: 5, InProgress: true, Primary: "a",
-		Nodes:      []failover.PreviewNode{{Node: "b", LSN: 0x5000060, Lag: 4096, Note: "it has\npromised"}, {Node: "c", Note: "its ramd does not respond"}},
+		Nodes:      []dryrun.PreviewNode{{Node: "b", LSN: 0x5000060, Lag: 4096, Note: "it has\npromised"}, {Node: "c", Note: "its ramd does not respond"}},
 		Rejections: state.Reasons{{Message: "no node could be chosen now"}}, Warnings: []string{"run 7 is in progress"},
 	}, Style{})
 	want := `Failover: no primary, and a failover from a is in progress (term 5)
@@ -76,8 +77,8 @@ Rejected:
 }
 
 func TestLostStateIsListed(t *testing.T) {
-	lost := failover.LostWithPrimary(pg.PrimaryOnly{Databases: []pg.PrimaryOnlyObjects{{Database: "app", UnloggedTables: []pg.UnloggedTable{{Name: "public.cache", Size: pg.GB}}}}})
-	preview := Preflight(failover.Preview{Kind: state.KindSwitchover, Primary: "a", To: "b", LostState: lost}, Style{})
+	lost := dryrun.LostWithPrimary(pg.PrimaryOnly{Databases: []pg.PrimaryOnlyObjects{{Database: "app", UnloggedTables: []pg.UnloggedTable{{Name: "public.cache", Size: pg.GB}}}}})
+	preview := Preflight(dryrun.Preview{Kind: state.KindSwitchover, Primary: "a", To: "b", LostState: lost}, Style{})
 	want := `Switchover: primary a -> b
 No acknowledged write is lost, except those to unlogged tables.
 

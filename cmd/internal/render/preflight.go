@@ -6,11 +6,11 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 )
 
 // Preflight formats the preview of a failover or switchover.
-func Preflight(p failover.Preview, style Style) string {
+func Preflight(p dryrun.Preview, style Style) string {
 	var out strings.Builder
 	preflightHeading(&out, p, style)
 	if len(p.Nodes) > 0 {
@@ -33,7 +33,7 @@ func Preflight(p failover.Preview, style Style) string {
 	return out.String()
 }
 
-func preflightHeading(out *strings.Builder, p failover.Preview, style Style) {
+func preflightHeading(out *strings.Builder, p dryrun.Preview, style Style) {
 	what := fmt.Sprintf("primary %s", dash(p.Primary))
 	if p.InProgress {
 		what = fmt.Sprintf("no primary, and a failover from %s is in progress (term %d)", p.Primary, p.Term)
@@ -47,8 +47,8 @@ func preflightHeading(out *strings.Builder, p failover.Preview, style Style) {
 	fmt.Fprintf(out, "%s: %s\n", style.Bold(Capital(string(p.Kind))), what)
 }
 
-func preflightNodes(p failover.Preview, style Style) string {
-	type node = failover.PreviewNode
+func preflightNodes(p dryrun.Preview, style Style) string {
+	type node = dryrun.PreviewNode
 	t := table[node]{style: style, indent: "  ", columns: []column[node]{
 		{title: "NODE", cell: func(n node) cell { return chosen(n.Node, n.Chosen) }},
 		{title: "LSN", cell: func(n node) cell { return plain(lsnText(n.LSN)) }},
@@ -72,9 +72,9 @@ func chosen(node string, is bool) cell {
 }
 
 // durabilityOf describes the durability guarantee of a failover or switchover that has no Loss.
-func durabilityOf(p failover.Preview) string {
-	mayBeUnlogged := func(x failover.LostState) bool {
-		return x.Kind == failover.UnloggedTable || x.Kind == failover.NotInspected
+func durabilityOf(p dryrun.Preview) string {
+	mayBeUnlogged := func(x dryrun.LostState) bool {
+		return x.Kind == dryrun.UnloggedTable || x.Kind == dryrun.NotInspected
 	}
 	if slices.ContainsFunc(p.LostState, mayBeUnlogged) {
 		return "No acknowledged write is lost, except those to unlogged tables."
@@ -82,7 +82,7 @@ func durabilityOf(p failover.Preview) string {
 	return "No acknowledged write is lost."
 }
 
-func lostState(list []failover.LostState) []string {
+func lostState(list []dryrun.LostState) []string {
 	lines := make([]string, len(list))
 	for i, x := range list {
 		lines[i] = x.Text

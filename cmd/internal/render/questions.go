@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/status"
 )
 
@@ -16,7 +16,7 @@ running while a majority of the voting nodes is up; a primary that loses contact
 with the majority is still stopped.`
 
 // FailoverQuestion returns the confirmation prompt for a previewed failover or switchover.
-func FailoverQuestion(p failover.Preview, style Style) string {
+func FailoverQuestion(p dryrun.Preview, style Style) string {
 	switch {
 	case !p.At.IsZero():
 		return fmt.Sprintf("Schedule it for %s, in %s?", style.Moment(p.At), Elapsed(p.At.Sub(style.Now)))

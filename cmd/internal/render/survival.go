@@ -3,16 +3,16 @@ package render
 import (
 	"slices"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/survival"
 )
 
 // Survival formats the table of what a cluster survives. Domains of one kind with the same outcome share a line. The
 // result is empty for an empty table.
-func Survival(s failover.Survival, style Style) string {
+func Survival(s survival.Table, style Style) string {
 	if len(s) == 0 {
 		return ""
 	}
-	type line = failover.Survival
+	type line = survival.Table
 	var lines []line
 	for _, row := range s {
 		i := slices.IndexFunc(lines, func(l line) bool { return l[0].Kind == row.Kind && l[0].Outcome == row.Outcome })
@@ -35,11 +35,11 @@ func Survival(s failover.Survival, style Style) string {
 		}},
 		{title: "COMMITS", cell: func(l line) cell {
 			_, text, _ := l[0].Outcome.Words()
-			return marked(text, l[0].Outcome.Commits == failover.CommitsStop)
+			return marked(text, l[0].Outcome.Commits == survival.CommitsStop)
 		}},
 		{title: "DATA LOSS", cell: func(l line) cell {
 			_, _, text := l[0].Outcome.Words()
-			return marked(text, l[0].Outcome.DataLoss != failover.LosesNothing)
+			return marked(text, l[0].Outcome.DataLoss != survival.LosesNothing)
 		}},
 	}}
 	return t.format(lines)

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -28,7 +28,7 @@ func runningReleases(s status.Status) string {
 }
 
 // MinorUpgrade formats the plan of a minor upgrade. p is the preview of its switchover, or nil if there is none.
-func MinorUpgrade(s status.Status, u minorupgrade.Plan, p *failover.Preview, style Style) string {
+func MinorUpgrade(s status.Status, u minorupgrade.Plan, p *dryrun.Preview, style Style) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "%s of cluster %s:\n\n", style.Bold("Minor upgrade"), s.Cluster)
 	out.WriteString(binariesTable(s, style))
@@ -72,7 +72,7 @@ func binariesTable(s status.Status, style Style) string {
 	return t.format(servers)
 }
 
-func upgradeSteps(s status.Status, u minorupgrade.Plan, p *failover.Preview) (steps []string) {
+func upgradeSteps(s status.Status, u minorupgrade.Plan, p *dryrun.Preview) (steps []string) {
 	for _, standby := range u.Standbys {
 		steps = append(steps, "restart PostgreSQL on node "+standby)
 	}

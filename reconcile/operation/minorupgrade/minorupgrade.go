@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -116,7 +117,7 @@ func planSwitchover(in operation.Input, p params, ready bool, r *operation.Resul
 		s.WaitingFor = "the standbys to run the installed release"
 		return
 	}
-	preview := failover.PreviewOf(rec, in.Observed, state.KindSwitchover, "", failover.Consent{})
+	preview := dryrun.PreviewOf(rec, in.Observed, state.KindSwitchover, "", failover.Consent{})
 	switch postponed := in.Observed.Postponed; {
 	case preview.Rejected():
 		s.WaitingFor = "a standby that can be promoted"

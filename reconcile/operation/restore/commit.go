@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -26,7 +27,7 @@ func (p *planner) activationStep() operation.Step {
 // accepts writes or replicates, and discards the sync sets: the operator has agreed to lose their writes.
 func (p *planner) planCommit() {
 	rec, params := p.Record, p.params
-	if previous := failover.MonitoredNode(rec); !hasStoppedWriting(rec, p.Observed, previous) {
+	if previous := liveness.MonitoredNode(rec); !hasStoppedWriting(rec, p.Observed, previous) {
 		params.Unfenced = previous
 	}
 	reset := &state.ResetCluster{Term: rec.Term, Primary: params.Node, MinGeneration: rec.MinGeneration + 1}
@@ -56,7 +57,7 @@ func (p *planner) commitNode(a *state.Assignment, generation uint64) {
 	data, isPrimary := p.Observed.Nodes[a.Node].Report.Data, a.Node == p.params.Node
 	stillToKeep := a.Data.KeepOldCopy && data.Generation < p.Record.MinGeneration // since an earlier restore
 	// If the previous primary has failed, any standby may have the only copy of its last writes (S7).
-	mayHaveLastWrites := a.Node == failover.MonitoredNode(p.Record) || !p.stoppedCleanly()
+	mayHaveLastWrites := a.Node == liveness.MonitoredNode(p.Record) || !p.stoppedCleanly()
 	a.Data.KeepOldCopy = isPrimary || mayHaveLastWrites || stillToKeep
 	a.Data.Source = state.DataSource{}
 	if a.Fenced() {
@@ -91,11 +92,11 @@ func (p *planner) commitWarning() string {
 	if source.IncludesLatestWrites() && end < source.ArchivedUpTo {
 		warnings[0] = fmt.Sprintf("the archive ended at LSN %s, so the restored data lacks the later writes of node %s, "+
 			"which had reached LSN %s; its previous data directory is kept",
-			end, failover.MonitoredNode(p.Record), source.ArchivedUpTo)
+			end, liveness.MonitoredNode(p.Record), source.ArchivedUpTo)
 	}
 	if !source.IncludesLatestWrites() && !p.stoppedCleanly() {
 		warnings = append(warnings, fmt.Sprintf("node %s did not confirm a clean shutdown, so a later restore may not "+
-			"recover its last writes; every node keeps its previous data directory", failover.MonitoredNode(p.Record)))
+			"recover its last writes; every node keeps its previous data directory", liveness.MonitoredNode(p.Record)))
 	}
 	for _, n := range p.dataNodes() {
 		if r := p.report(n.Name); r.State == state.StagingFailed {
@@ -151,7 +152,7 @@ func (p *planner) planActivation() {
 func (p *planner) previousMayWrite() bool {
 	previous := p.params.Unfenced
 	return previous != "" && !hasStoppedWriting(p.Record, p.Observed, previous) &&
-		p.inPhaseFor() < failover.LeaseExpiryWait(p.Record.LongestLease())
+		p.inPhaseFor() < liveness.LeaseExpiryWait(p.Record.LongestLease())
 }
 
 // start returns the change that begins the term of the restored primary.

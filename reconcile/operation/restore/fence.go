@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -22,7 +22,7 @@ func (p *planner) needsFence() bool {
 }
 
 func (p *planner) fenceStep() operation.Step {
-	node := failover.MonitoredNode(p.Record)
+	node := liveness.MonitoredNode(p.Record)
 	s := p.step(stepFence, node, fmt.Sprintf("stop PostgreSQL on node %s", node))
 	s.Effect = operation.Effect{Kind: operation.RestoresPrimary}
 	return s
@@ -56,7 +56,7 @@ func hasStoppedWriting(rec *state.Record, obs state.Observed, node string) bool 
 
 // stoppedCleanly reports whether the previous primary has stopped with a shutdown checkpoint.
 func (p *planner) stoppedCleanly() bool {
-	node := failover.MonitoredNode(p.Record)
+	node := liveness.MonitoredNode(p.Record)
 	return hasStoppedWriting(p.Record, p.Observed, node) && p.Observed.Nodes[node].Report.Data.ControlState == "shut down"
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -70,10 +71,10 @@ func planScheduled(in operation.Input, p params) (r operation.Result) {
 		return drop(fmt.Sprintf("the cluster had no leader at that time, nor in the %s after it", spec.Duration(Grace)))
 	case p.To == "" && rec.Failover == nil && rec.Primary != p.From:
 		return drop(fmt.Sprintf("the primary has since changed from node %s to node %s", p.From, rec.Primary))
-	case late < failover.ReconnectTimeout && failover.AwaitsReconnect(rec, in.Observed):
+	case late < dryrun.ReconnectTimeout && dryrun.AwaitsReconnect(rec, in.Observed):
 		return r
 	}
-	preview := failover.PreviewOf(rec, in.Observed, state.KindSwitchover, p.To, failover.Consent{})
+	preview := dryrun.PreviewOf(rec, in.Observed, state.KindSwitchover, p.To, failover.Consent{})
 	if preview.Rejected() {
 		return drop(preview.Rejections.String())
 	}
@@ -104,7 +105,7 @@ func cancel(in operation.Input, by string) (state.StateChange, error) {
 // CheckScheduled returns an error if a switchover cannot be scheduled: the time is in the past or too far ahead, the
 // cluster has no primary, or the target can never become the primary.
 func CheckScheduled(rec *state.Record, to string, at, now time.Time) error {
-	switch rejection := failover.InvalidTarget(rec, to); {
+	switch rejection := dryrun.InvalidTarget(rec, to); {
 	case !at.After(now):
 		return fmt.Errorf("%s is in the past: specify a time in the future", at.UTC().Format(time.RFC3339))
 	case at.Sub(now) > maxAhead:
@@ -118,10 +119,10 @@ func CheckScheduled(rec *state.Record, to string, at, now time.Time) error {
 	return nil
 }
 
-// PreviewScheduled is failover.PreviewOf for a switchover at a later time. Current blockers may be resolved by then, so
+// PreviewScheduled is dryrun.PreviewOf for a switchover at a later time. Current blockers may be resolved by then, so
 // they are only warnings.
-func PreviewScheduled(rec *state.Record, obs state.Observed, to string, at, now time.Time) failover.Preview {
-	p := failover.PreviewOf(rec, obs, state.KindSwitchover, to, failover.Consent{})
+func PreviewScheduled(rec *state.Record, obs state.Observed, to string, at, now time.Time) dryrun.Preview {
+	p := dryrun.PreviewOf(rec, obs, state.KindSwitchover, to, failover.Consent{})
 	p.At = at
 	var warnings []string
 	for _, rejection := range p.Rejections {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
@@ -251,7 +251,7 @@ func TestAScheduledSwitchoverWaitsForTheTargetToReconnect(t *testing.T) {
 	if begin, next := decide(t, rec, w.Observed(), ten.Add(time.Second)); begin == nil {
 		t.Errorf("after b has reconnected: %+v", next.Operations)
 	}
-	if _, next := decide(t, rec, disconnected, ten.Add(failover.ReconnectTimeout)); switchover.Scheduled(next) != nil {
+	if _, next := decide(t, rec, disconnected, ten.Add(dryrun.ReconnectTimeout)); switchover.Scheduled(next) != nil {
 		t.Errorf("after the timeout: %+v", next.Operations)
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // Takeover is an operator's decision that a site continues without the others.
 type Takeover struct {
-	// Site and Target are Site and To of the result of failover.PreviewTakeover.
+	// Site and Target are Site and To of the result of dryrun.PreviewTakeover.
 	Site, Target string
 	// Timeline is the highest timeline in the site, which may have followed the archive beyond its cluster state.
 	Timeline pg.Timeline

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -60,7 +61,7 @@ type params struct {
 }
 
 // Start returns the change that begins a switchover or a failover, or amends the failover in progress. The caller has
-// checked failover.PreviewOf.
+// checked dryrun.PreviewOf.
 func Start(rec *state.Record, kind state.FailoverKind, to string, consent failover.Consent) state.StateChange {
 	begin := failover.BeginRequested(rec, kind, to, consent)
 	p := params{From: begin.Failover.OldPrimary, To: to, Site: consent.Site, Term: rec.Term + 1}
@@ -101,7 +102,7 @@ func next(in operation.Input) (r operation.Result) {
 	case rec.Failover != nil:
 		limit := stalledAfter
 		if rec.Failover.Site != "" {
-			limit += failover.LeaseExpiryWait(rec.Spec.Failover.Lease.Std()) // every takeover waits that long
+			limit += liveness.LeaseExpiryWait(rec.Spec.Failover.Lease.Std()) // every takeover waits that long
 		} else if rec.Failover.Kind == state.KindSwitchover && rec.Passive(rec.Failover.Target) {
 			limit = failover.SwapTimeout
 		}

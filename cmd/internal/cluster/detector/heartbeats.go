@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 )
 
-// Heartbeats holds the last heartbeat of each node. A heartbeat is a failover.LeaseRequest, with which the primary
+// Heartbeats holds the last heartbeat of each node. A heartbeat is a liveness.LeaseRequest, with which the primary
 // renews its lease. Heartbeats also detects pauses of this process, during which missing heartbeats are no evidence of
 // a failure. All times use the monotonic clock. Heartbeats is safe for concurrent use.
 type Heartbeats struct {
@@ -100,7 +100,7 @@ func (h *Heartbeats) RevokeBelow(term uint64) {
 
 // Record records a heartbeat and returns the highest term that this voter had seen before it, which is at least
 // recordTerm. A heartbeat with a lower term is ignored.
-func (h *Heartbeats) Record(request failover.LeaseRequest, recordTerm uint64) uint64 {
+func (h *Heartbeats) Record(request liveness.LeaseRequest, recordTerm uint64) uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	highest := max(recordTerm, h.lowestTerm)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 )
 
 func TestEndOfWALDecreasesOnlyInANewTerm(t *testing.T) {
@@ -15,7 +15,7 @@ func TestEndOfWALDecreasesOnlyInANewTerm(t *testing.T) {
 		term      uint64
 		lsn, want pg.LSN
 	}{{1, 0x900, 0x900}, {1, 0x800, 0x900}, {2, 0x500, 0x500}, {1, 0xa00, 0x500}} {
-		h.Record(failover.LeaseRequest{Node: "a", Term: test.term, LSN: test.lsn}, 0)
+		h.Record(liveness.LeaseRequest{Node: "a", Term: test.term, LSN: test.lsn}, 0)
 		if _, got := h.SinceLast("a"); got != test.want {
 			t.Errorf("after a heartbeat of term %d at %s: %s, want %s", test.term, test.lsn, got, test.want)
 		}
@@ -34,10 +34,10 @@ func TestOnlyHeartbeatsOfThePrimaryPostponeTheAlarm(t *testing.T) {
 		go func() { fired <- (<-h.Wake()).Sub(start) }()
 		for range 10 {
 			time.Sleep(250 * time.Millisecond)
-			h.Record(failover.LeaseRequest{Node: "a", Term: 1}, 1)
+			h.Record(liveness.LeaseRequest{Node: "a", Term: 1}, 1)
 		}
 		time.Sleep(100 * time.Millisecond)
-		h.Record(failover.LeaseRequest{Node: "b", Term: 1}, 1)
+		h.Record(liveness.LeaseRequest{Node: "b", Term: 1}, 1)
 		if after, want := <-fired, 10*250*time.Millisecond+silenceLimit; after != want {
 			t.Errorf("the alarm fired after %s, want %s", after, want)
 		}

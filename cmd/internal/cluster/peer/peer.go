@@ -25,7 +25,7 @@ const (
 	PathReport       = "/internal/v1/report" // state.Report; returns agent.Instructions
 	PathAssign       = "/internal/v1/assign" // agent.Instructions
 	PathSpecFile     = "/internal/v1/spec-file"
-	PathLease        = "/internal/v1/lease" // failover.LeaseRequest; returns failover.LeaseReply
+	PathLease        = "/internal/v1/lease" // liveness.LeaseRequest; returns liveness.LeaseReply
 	PathProbe        = "/internal/v1/probe"
 	PathRevokeLeases = "/internal/v1/refuse-leases"
 	// PathUpgradeBundle takes state.UpgradeTask.Attempt, and is a stream with the files of a major upgrade.

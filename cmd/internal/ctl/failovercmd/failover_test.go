@@ -11,7 +11,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -20,9 +20,9 @@ func newCluster(t *testing.T) *ctltest.Cluster { return ctltest.NewCluster(t, Co
 // failingOver returns a cluster in term 4 whose primary a is replaced immediately.
 func failingOver(t *testing.T, cause state.FailoverKind, to string) *ctltest.Cluster {
 	f := newCluster(t)
-	p := failover.Preview{
+	p := dryrun.Preview{
 		Format: 1, Kind: cause, Term: 4, Primary: "a", To: to, Clients: "sessions on a end",
-		Nodes: []failover.PreviewNode{{Node: to, LSN: 0x5000060, Chosen: true, Note: "it is the furthest"}},
+		Nodes: []dryrun.PreviewNode{{Node: to, LSN: 0x5000060, Chosen: true, Note: "it is the furthest"}},
 	}
 	f.Always("GET /preflight/"+string(cause), p)
 	f.Always("POST /"+string(cause), api.FailoverResponse{Operation: 7, Term: 5, OldPrimary: "a", Target: to, Event: 40, Preview: p})
@@ -87,7 +87,7 @@ func TestConfirmedSwitchoverRequestsTheNodeThatWasShown(t *testing.T) {
 
 func TestFailoverNeedsConfirmation(t *testing.T) {
 	rejected := func(f *ctltest.Cluster) {
-		f.Always("GET /preflight/switchover", failover.Preview{Kind: state.KindSwitchover, Primary: "a", Rejections: state.Reasons{{Message: "node b is 144 MB behind"}}})
+		f.Always("GET /preflight/switchover", dryrun.Preview{Kind: state.KindSwitchover, Primary: "a", Rejections: state.Reasons{{Message: "node b is 144 MB behind"}}})
 	}
 	for _, rule := range []struct {
 		name     string
@@ -120,9 +120,9 @@ func TestFailoverShowsDataLossBeforePrompt(t *testing.T) {
 		if r.URL.Query().Get("accept_data_loss") != "true" || r.URL.Query().Get("to") != "b" {
 			t.Errorf("unexpected query %s", r.URL.RawQuery)
 		}
-		return failover.Preview{
+		return dryrun.Preview{
 			Kind: state.KindFailover, Term: 4, Primary: "a", To: "b",
-			Loss: &failover.Loss{Bytes: 96, AtMost: true, Text: "at most 96 B of WAL"}, Warnings: []string{"commits wait"},
+			Loss: &dryrun.Loss{Bytes: 96, AtMost: true, Text: "at most 96 B of WAL"}, Warnings: []string{"commits wait"},
 		}, nil
 	})
 	got := ctltest.Typing(f, "no\n").Run(context.Background(), "failover", "--to", "b", "--accept-data-loss")

@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
 	"github.com/ramhq/ram/cmd/internal/ctl/follow"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -60,7 +60,7 @@ func scheduling(t *testing.T) *ctltest.Cluster {
 		if got := r.URL.Query().Get("at"); got != "2000-01-01T03:00:00Z" {
 			t.Errorf("unexpected time %s", got)
 		}
-		return failover.Preview{Kind: state.KindSwitchover, Term: 4, At: at, Primary: "a", To: "b", Clients: "sessions on a end"}, nil
+		return dryrun.Preview{Kind: state.KindSwitchover, Term: 4, At: at, Primary: "a", To: "b", Clients: "sessions on a end"}, nil
 	})
 	f.Always("POST /switchover", api.FailoverResponse{Term: 4, OldPrimary: "a", Target: "b", Scheduled: &state.ScheduledSwitchover{To: "b", From: "a", At: at, By: "ann@desk"}})
 	f.Always("POST /switchover/cancel", api.CancelSwitchoverResponse{Scheduled: state.ScheduledSwitchover{From: "a", At: at, By: "bob"}})

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
 	"github.com/ramhq/ram/cmd/internal/ctl/follow"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -22,7 +22,7 @@ import (
 
 var outdated = api.MinorUpgradeResponse{
 	Plan:      minorupgrade.Plan{Standbys: []string{"b", "c"}, Primary: "a"},
-	Preflight: &failover.Preview{Kind: state.KindSwitchover, Primary: "a", To: "b", Clients: "clients of the poolers wait"},
+	Preflight: &dryrun.Preview{Kind: state.KindSwitchover, Primary: "a", To: "b", Clients: "clients of the poolers wait"},
 }
 
 // upgradable returns a cluster that responds to dry runs with each preview in turn, and then repeats the last preview.

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec/hclspec"
 )
@@ -65,7 +65,7 @@ type validatedSpec struct {
 	Digest      string              `json:"digest,omitempty"`
 	Diagnostics hclspec.Diagnostics `json:"diagnostics"`
 	// Survival is what a healthy cluster with this spec survives.
-	Survival failover.Survival `json:"survival,omitempty"`
+	Survival survival.Table `json:"survival,omitempty"`
 	// Error is set when the spec could not be read at all.
 	Error string `json:"error,omitempty"`
 }
@@ -123,7 +123,7 @@ func validated(s fleet.Spec) validatedSpec {
 	}
 	if s.Cluster != nil {
 		v.Valid, v.Cluster, v.Digest = true, s.Cluster.Name, s.Cluster.PublicDigest()
-		v.Survival = failover.SurvivalOf(s.Cluster.Topology())
+		v.Survival = survival.Of(s.Cluster.Topology())
 	}
 	return v
 }

@@ -33,7 +33,7 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/raftstore"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -298,14 +298,14 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	case d.stopPostgres.Load():
 		stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopServerTimeout)
 		defer cancel()
-		if failover.MayRunWithoutLease(m.store.Record(), d.start.Node.Name) {
+		if liveness.MayRunWithoutLease(m.store.Record(), d.start.Node.Name) {
 			m.host.SuspendLease(stopCtx) // the lease is no longer renewed, and the shutdown checkpoint may outlast it
 		}
 		m.stopPooler(stopCtx)
 		if stopErr := m.host.StopServer(stopCtx); stopErr != nil {
 			return errors.Join(err, fmt.Errorf("stop PostgreSQL: %w", stopErr))
 		}
-	case failover.MayRunWithoutLease(m.store.Record(), d.start.Node.Name):
+	case liveness.MayRunWithoutLease(m.store.Record(), d.start.Node.Name):
 		m.host.SuspendLease(context.WithoutCancel(ctx))
 	}
 	return err

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -76,7 +76,7 @@ func TestOnlyNodesThatWatchAFileChangeTheSpec(t *testing.T) {
 func TestMembersCannotActForOtherNodes(t *testing.T) {
 	a, b := formWithTwo(t)
 	to := ramdIn(a.start.Node)
-	for path, call := range map[string]any{peer.PathReport: state.Report{Node: "c"}, peer.PathLease: failover.LeaseRequest{Node: "c"}} {
+	for path, call := range map[string]any{peer.PathReport: state.Report{Node: "c"}, peer.PathLease: liveness.LeaseRequest{Node: "c"}} {
 		if err := b.client.CallMember(t.Context(), to, path, call, nil); !api.HasStatus(err, http.StatusForbidden) {
 			t.Errorf("%s on behalf of node c: %v", path, err)
 		}

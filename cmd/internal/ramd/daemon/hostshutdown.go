@@ -9,7 +9,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -31,7 +31,7 @@ func (d *Daemon) prepareHostShutdown(ctx context.Context) {
 	d.opts.Service.ExtendTimeout(handoverTimeout + checkpointTimeout + stopServerTimeout)
 	d.stopPostgres.Store(true)
 	name := d.start.Node.Name
-	if failover.HandsOverAtShutdown(d.record(), name) {
+	if liveness.HandsOverAtShutdown(d.record(), name) {
 		if err := d.handOver(ctx); err != nil {
 			d.log.Warn().Err(err).Msg("could not switch over before the host shuts down; stopping the primary anyway")
 		}

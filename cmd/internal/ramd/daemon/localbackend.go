@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/patroni"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/access"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -111,7 +111,7 @@ func (b localBackend) Info(ctx context.Context) (api.Info, error) {
 		b.daemon.log.Debug().Err(err).Msg("could not read the load of the host")
 	}
 	isPrimary := report.Server.State == pg.ServerRunning && !report.Server.Recovery
-	if isPrimary && !failover.MayRunWithoutLease(m.store.Record(), m.start.Node.Name) {
+	if isPrimary && !liveness.MayRunWithoutLease(m.store.Record(), m.start.Node.Name) {
 		info.Lease = m.timeouts().Lease
 	}
 	return info, nil

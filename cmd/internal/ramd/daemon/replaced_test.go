@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/agent"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -20,7 +20,7 @@ import (
 // a majority while the new machine's vote gives a majority to another primary.
 func TestReplacedMachineDoesNotRepresentItsNode(t *testing.T) {
 	a, b := formWithTwo(t)
-	lease := failover.LeaseRequest{Node: "a", Incarnation: a.raft.Incarnation(), Term: 3}
+	lease := liveness.LeaseRequest{Node: "a", Incarnation: a.raft.Incarnation(), Term: 3}
 	if _, err := a.voter.RequestLease(t.Context(), "b", lease); err != nil {
 		t.Fatalf("before the replacement: %v", err)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -72,7 +73,7 @@ func (m *membership) handleSurvey(_ context.Context, r surveyRequest) (surveyRes
 	}, nil
 }
 
-// survey collects the input of failover.PreviewTakeover from all members that respond. It returns an error if it finds a
+// survey collects the input of dryrun.PreviewTakeover from all members that respond. It returns an error if it finds a
 // Raft leader or another takeover.
 func (m *membership) survey(ctx context.Context, r surveyRequest) (*state.Record, state.Observed, error) {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
@@ -120,7 +121,7 @@ func (b localBackend) TakeOver(ctx context.Context, r api.TakeoverRequest) (resp
 	if err != nil {
 		return resp, err
 	}
-	resp.Preview = failover.PreviewTakeover(rec, obs, r.Site, self.Name)
+	resp.Preview = dryrun.PreviewTakeover(rec, obs, r.Site, self.Name)
 	switch p := resp.Preview; {
 	case r.DryRun:
 		return resp, nil

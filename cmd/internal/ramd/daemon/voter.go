@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/raftstore"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -69,7 +69,7 @@ func (v *voter) monitor(ctx context.Context) error {
 		if wasSilent {
 			wait = v.probeSilentPrimary(detect, interval)
 		}
-		v.heartbeats.WakeAfter(wait, failover.ProbeAfter(detect)+time.Millisecond)
+		v.heartbeats.WakeAfter(wait, liveness.ProbeAfter(detect)+time.Millisecond)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -86,7 +86,7 @@ func (v *voter) untilSilent(detect, interval time.Duration) time.Duration {
 		return interval
 	}
 	silent, _ := v.heartbeats.SinceLast(rec.Primary)
-	return failover.ProbeAfter(detect) + time.Millisecond - silent
+	return liveness.ProbeAfter(detect) + time.Millisecond - silent
 }
 
 // probeSilentPrimary starts probing a silent primary, because the leader will soon request the result. Only voters
@@ -97,7 +97,7 @@ func (v *voter) probeSilentPrimary(detect, interval time.Duration) time.Duration
 		return interval
 	}
 	server := rec.Assignments[rec.Primary].Server
-	v.prober.StartProbe(transport.Address(server.Host, server.Port), failover.ProbeTimeout(detect))
+	v.prober.StartProbe(transport.Address(server.Host, server.Port), liveness.ProbeTimeout(detect))
 	if wait := v.campaign(rec.Primary, detect); wait > 0 {
 		return min(wait, interval)
 	}
@@ -111,7 +111,7 @@ func (v *voter) campaign(primary string, detect time.Duration) (wait time.Durati
 	if v.lastLeader.Load() != primary { // the current leader is unknown once another voter campaigns
 		return 0
 	}
-	delay, ok := failover.CampaignDelayOf(v.Names(), v.name, primary, detect)
+	delay, ok := liveness.CampaignDelayOf(v.Names(), v.name, primary, detect)
 	contact, received := v.raft.LeaderContact()
 	if !ok || !received {
 		return 0
@@ -140,19 +140,19 @@ func (v *voter) setLeader(name string) (changed bool) {
 }
 
 // grantLease handles a heartbeat, with which the primary renews its lease.
-func (v *voter) grantLease(ctx context.Context, r failover.LeaseRequest) (failover.LeaseReply, error) {
+func (v *voter) grantLease(ctx context.Context, r liveness.LeaseRequest) (liveness.LeaseReply, error) {
 	if err := checkSender(ctx, r.Node); err != nil {
-		return failover.LeaseReply{}, err
+		return liveness.LeaseReply{}, err
 	}
 	if err := peer.CheckReceiver(r.Receiver, v.raft.Incarnation()); err != nil {
-		return failover.LeaseReply{}, err
+		return liveness.LeaseReply{}, err
 	}
 	rec := v.store.Record()
 	if m, ok := rec.Members[r.Node]; rec.Formed() && (!ok || m.Incarnation != r.Incarnation) {
-		return failover.LeaseReply{}, api.Errorf(http.StatusGone, "node %s (incarnation %s) is not a member", r.Node, r.Incarnation)
+		return liveness.LeaseReply{}, api.Errorf(http.StatusGone, "node %s (incarnation %s) is not a member", r.Node, r.Incarnation)
 	}
 	highestTerm := v.heartbeats.Record(r, rec.Term)
-	reply, asLeader := failover.ReplyToLease(rec, r, highestTerm, v.heartbeats.Age(), v.timeouts().Lease)
+	reply, asLeader := liveness.ReplyToLease(rec, r, highestTerm, v.heartbeats.Age(), v.timeouts().Lease)
 	if asLeader && v.leader.Leads() {
 		reply.Leader, reply.Age = v.verifyLeadership(ctx)
 	}
@@ -187,11 +187,11 @@ func (v *voter) Names() []string {
 }
 
 // RequestLease implements agent.Voters.
-func (v *voter) RequestLease(ctx context.Context, node string, r failover.LeaseRequest) (failover.LeaseReply, error) {
+func (v *voter) RequestLease(ctx context.Context, node string, r liveness.LeaseRequest) (liveness.LeaseReply, error) {
 	if node == v.name {
 		return v.grantLease(ctx, r)
 	}
-	var reply failover.LeaseReply
+	var reply liveness.LeaseReply
 	var err error
 	if r.Receiver, err = v.incarnationOf(node); err == nil {
 		err = v.call(ctx, node, peer.PathLease, r, &reply)

@@ -17,7 +17,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/reconcile/access"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -29,9 +29,9 @@ type recorder struct {
 	follows bool
 }
 
-func (r *recorder) Preflight(_ context.Context, cause state.FailoverKind, f api.FailoverRequest) (failover.Preview, error) {
+func (r *recorder) Preflight(_ context.Context, cause state.FailoverKind, f api.FailoverRequest) (dryrun.Preview, error) {
 	r.calls = append(r.calls, fmt.Sprintf("preflight %s %s %t", cause, f.To, f.AcceptLoss))
-	return failover.Preview{Kind: cause, Term: 4, To: "b", At: f.At}, nil
+	return dryrun.Preview{Kind: cause, Term: 4, To: "b", At: f.At}, nil
 }
 
 func (r *recorder) Failover(_ context.Context, cause state.FailoverKind, f api.FailoverRequest) (api.FailoverResponse, error) {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -163,8 +163,8 @@ func (m *methods) Credentials(_ context.Context) (api.Credentials, error) {
 	return record[api.Credentials](m, "Credentials")
 }
 
-func (m *methods) Preflight(_ context.Context, _ state.FailoverKind, _ api.FailoverRequest) (failover.Preview, error) {
-	return record[failover.Preview](m, "Preflight")
+func (m *methods) Preflight(_ context.Context, _ state.FailoverKind, _ api.FailoverRequest) (dryrun.Preview, error) {
+	return record[dryrun.Preview](m, "Preflight")
 }
 
 func (m *methods) Failover(_ context.Context, _ state.FailoverKind, _ api.FailoverRequest) (api.FailoverResponse, error) {

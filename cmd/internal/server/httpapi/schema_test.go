@@ -70,7 +70,8 @@ func (w *schemaWriter) of(t reflect.Type) object {
 // package api are prefixed with their package name.
 func (w *schemaWriter) component(t reflect.Type) string {
 	name := t.Name()
-	if pkg := path.Base(t.PkgPath()); t.PkgPath() != ownPackage && !strings.EqualFold(pkg, name) {
+	pkg := path.Base(strings.TrimSuffix(t.PkgPath(), "/dryrun")) // its types describe a failover
+	if t.PkgPath() != ownPackage && !strings.EqualFold(pkg, name) {
 		name = strings.ToUpper(pkg[:1]) + pkg[1:] + name
 	}
 	if other, ok := w.known[name]; !ok {

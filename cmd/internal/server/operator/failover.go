@@ -11,6 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -26,13 +27,13 @@ type FailoverService struct {
 // Preflight implements api.FailoverService. Unlike Failover, it also queries the primary for unreplicated state.
 func (s *FailoverService) Preflight(
 	ctx context.Context, kind state.FailoverKind, r api.FailoverRequest,
-) (failover.Preview, error) {
+) (dryrun.Preview, error) {
 	s.awaitReconnect(ctx, kind, r)
 	r.To = s.targetOf(kind, r)
 	rec := s.store.Record()
 	p, err := s.preview(rec, kind, r)
 	if err == nil && !p.Rejected() {
-		p.LostState = failover.LostWithPrimary(s.hosts.primaryOnly(ctx, rec))
+		p.LostState = dryrun.LostWithPrimary(s.hosts.primaryOnly(ctx, rec))
 	}
 	return p, err
 }
@@ -41,30 +42,30 @@ func (s *FailoverService) Preflight(
 // preview rejects the switchover.
 func (s *FailoverService) awaitReconnect(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) {
 	if kind == state.KindSwitchover && r.At.IsZero() {
-		await(ctx, s.leader, failover.ReconnectTimeout, func(obs state.Observed) bool {
-			return !failover.AwaitsReconnect(s.store.Record(), obs) && !failover.AwaitsSite(s.store.Record(), obs, r.Site)
+		await(ctx, s.leader, dryrun.ReconnectTimeout, func(obs state.Observed) bool {
+			return !dryrun.AwaitsReconnect(s.store.Record(), obs) && !dryrun.AwaitsSite(s.store.Record(), obs, r.Site)
 		})
 	}
 }
 
 func (s *FailoverService) preview(
 	rec *state.Record, kind state.FailoverKind, r api.FailoverRequest,
-) (failover.Preview, error) {
+) (dryrun.Preview, error) {
 	if !s.leader.ReadyToDecide() { // also after losing leadership; ramctrl retries on this status
-		return failover.Preview{}, errNewLeader
+		return dryrun.Preview{}, errNewLeader
 	}
 	if err := checkNodeExists(rec, r.To); err != nil {
-		return failover.Preview{}, err
+		return dryrun.Preview{}, err
 	}
 	if !r.At.IsZero() {
 		return switchover.PreviewScheduled(rec, s.leader.Observed(), r.To, r.At, time.Now()), nil
 	}
-	return failover.PreviewOf(rec, s.leader.Observed(), kind, r.To, consentOf(r)), nil
+	return dryrun.PreviewOf(rec, s.leader.Observed(), kind, r.To, consentOf(r)), nil
 }
 
 // targetOf returns the requested node or, if only a site is requested, its best node.
 func (s *FailoverService) targetOf(kind state.FailoverKind, r api.FailoverRequest) string {
-	return cmp.Or(r.To, failover.TargetIn(s.store.Record(), s.leader.Observed(), kind, r.Site))
+	return cmp.Or(r.To, dryrun.TargetIn(s.store.Record(), s.leader.Observed(), kind, r.Site))
 }
 
 func consentOf(r api.FailoverRequest) failover.Consent {
@@ -119,10 +120,10 @@ func (s *FailoverService) Failover(
 // permit returns the cluster state and the preview of a failover or switchover, or an error if it is rejected.
 func (s *FailoverService) permit(
 	kind state.FailoverKind, r api.FailoverRequest,
-) (*state.Record, failover.Preview, error) {
+) (*state.Record, dryrun.Preview, error) {
 	rec := s.store.Record()
 	if r.Term != nil && *r.Term != rec.Term {
-		return nil, failover.Preview{}, api.Conflictf(state.CodeStateChanged, "the primary has changed in the "+
+		return nil, dryrun.Preview{}, api.Conflictf(state.CodeStateChanged, "the primary has changed in the "+
 			"meantime (from term %d to term %d): check ramctrl status, and repeat the command if it is still needed",
 			*r.Term, rec.Term)
 	}
@@ -134,7 +135,7 @@ func (s *FailoverService) permit(
 }
 
 func (s *FailoverService) scheduleSwitchover(
-	ctx context.Context, rec *state.Record, r api.FailoverRequest, p failover.Preview,
+	ctx context.Context, rec *state.Record, r api.FailoverRequest, p dryrun.Preview,
 ) (api.FailoverResponse, error) {
 	after, err := s.operations.operate(ctx, r.By, switchover.Schedule(rec, r.To, r.At, requestedBy(ctx, r.By)))
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/access"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
@@ -105,7 +105,7 @@ func (s *PageService) previewSwitchover(ctx context.Context, to string) (api.Pre
 
 // previewResume shows the plan that takes effect when the pause ends.
 func (s *PageService) previewResume() (api.PreviewResponse, error) {
-	if _, err := failover.Resume(s.store.Record(), s.leader.Observed(), "", false); err != nil {
+	if _, err := dryrun.Resume(s.store.Record(), s.leader.Observed(), "", false); err != nil {
 		return api.PreviewResponse{Text: render.Capital(err.Error())}, nil
 	}
 	desired, _ := s.specs.desired(nil)

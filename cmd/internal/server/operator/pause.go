@@ -7,6 +7,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -44,7 +45,7 @@ func (s *PauseService) Resume(ctx context.Context, r api.ResumeRequest) error {
 	if len(obs.Nodes) == 0 || !s.leader.ReadyToDecide() {
 		return errNewLeader
 	}
-	cmd, err := failover.Resume(s.store.Record(), obs, r.Primary, r.OldPrimaryStopped)
+	cmd, err := dryrun.Resume(s.store.Record(), obs, r.Primary, r.OldPrimaryStopped)
 	if err != nil {
 		return api.Conflictf(state.CodeManuallyPromoted, "%s", err)
 	}

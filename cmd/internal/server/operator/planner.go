@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -52,7 +52,7 @@ func (p *Planner) plan(ctx context.Context, desired *spec.Cluster, now bool) rec
 	plan := p.PlanOnHosts(ctx, desired, now)
 	p.checkSource(ctx, &plan, desired)
 	if rec := p.store.Record(); !plan.Rejected() && plan.Restarts(rec.Primary) {
-		plan.LostState = failover.LostByRestart(p.hosts.primaryOnly(ctx, rec))
+		plan.LostState = dryrun.LostByRestart(p.hosts.primaryOnly(ctx, rec))
 	}
 	return plan
 }

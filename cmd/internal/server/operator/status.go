@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -32,7 +32,7 @@ func (s *StatusService) Status(context.Context) (status.Status, error) {
 	rec, obs := s.store.Record(), s.leader.Observed()
 	current := s.statusOf(rec, obs, s.raft())
 	if current.Raft.HasQuorum {
-		current.Survival = failover.SurvivalNow(rec, obs)
+		current.Survival = survival.Now(rec, obs)
 	}
 	return current, nil
 }

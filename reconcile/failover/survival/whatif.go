@@ -1,19 +1,20 @@
-package failover
+package survival
 
 import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
-// This file computes a Survival. It has no rules for the choice of a primary or of a sync set: it removes the lost
+// This file computes a Table. It has no rules for the choice of a primary or of a sync set: it removes the lost
 // nodes from the input of the functions that make those choices.
 
-// SurvivalOf returns what a healthy cluster with a valid spec survives. Each row assumes the worst case, that the
+// Of returns what a healthy cluster with a valid spec survives. Each row assumes the worst case, that the
 // primary is among the lost nodes if any of them may be promoted.
-func SurvivalOf(t spec.Topology) Survival {
+func Of(t spec.Topology) Table {
 	promotable := slices.DeleteFunc(spec.NodesByID(t.Cluster.Nodes), func(n spec.Node) bool { return !t.MayPromote(n) })
 	if len(promotable) == 0 {
 		return nil
@@ -37,9 +38,9 @@ func SurvivalOf(t spec.Topology) Survival {
 	return rows
 }
 
-// SurvivalNow returns what a cluster survives with its current primary, sync sets and failures. It returns nil unless
+// Now returns what a cluster survives with its current primary, sync sets and failures. It returns nil unless
 // obs is that of a leader and the primary accepts writes.
-func SurvivalNow(rec *state.Record, obs state.Observed) Survival {
+func Now(rec *state.Record, obs state.Observed) Table {
 	primary := obs.Nodes[rec.Primary]
 	writable := primary.Running() && !primary.Report.Server.Recovery
 	if rec.Spec == nil || len(obs.Raft) == 0 || !writable {
@@ -69,7 +70,7 @@ func healthyCluster(t spec.Topology, primary string) scenario {
 	const lsn = pg.LSN(1) // any position other than zero, which means unknown
 	rec := &state.Record{
 		Spec: t.Cluster, ActiveSite: t.ActiveSite, Primary: primary,
-		Sync: state.SyncState{Current: AllSyncCandidates(t, primary)},
+		Sync: state.SyncState{Current: failover.AllSyncCandidates(t, primary)},
 	}
 	s := scenario{rec: rec, in: inputIfLost(rec, state.Observed{}), voting: t.Voters()}
 	s.voters, s.in.OldPrimary.LSN = len(s.voting), lsn
@@ -97,7 +98,7 @@ func observedCluster(rec *state.Record, obs state.Observed) scenario {
 		switch view := obs.Nodes[n.Node]; {
 		case !obs.ReceivesWAL(rec, n.Node):
 			s.disconnected = append(s.disconnected, n.Node)
-		case syncQuorumActive(rec.Sync.All()):
+		case state.Synchronous(rec.Sync.All()):
 			s.in.Nodes[i].LSN = primary.LSN
 		default:
 			s.in.Nodes[i].LSN = primary.LSN - pg.LSN(state.Lag(n.Node, view.Report.Server, primary))
@@ -108,8 +109,7 @@ func observedCluster(rec *state.Record, obs state.Observed) scenario {
 
 // inputIfLost returns the input that ChoosePrimary will have if the primary's host is lost now.
 func inputIfLost(rec *state.Record, obs state.Observed) state.FailoverInput {
-	p := previewer{rec: rec, obs: obs, Preview: Preview{Kind: state.KindFailover, Primary: rec.Primary}}
-	in := p.expectedInput()
+	in := failover.Expect(rec, obs, state.KindFailover, "", false)
 	in.OldPrimary.Reachable, in.OldPrimary.Dead, in.OldPrimary.DataIntact = false, false, false
 	return in
 }
@@ -122,8 +122,8 @@ func (s scenario) without(lost []string) LossOutcome {
 	if !isLost(s.rec.Primary) {
 		return LossOutcome{TakeoverNotNeeded, s.commitsOn(s.rec.Primary), LosesNothing}
 	}
-	decision, loss := chooseIfIntact(s.in).decision, LosesRecent
-	if enoughPromises(s.in) && decision.PossibleLoss == "" {
+	decision, loss := failover.Predict(s.in), LosesRecent
+	if decision.Quorum && decision.PossibleLoss == "" {
 		loss = LosesNothing
 	}
 	switch {
@@ -165,8 +165,8 @@ func (s scenario) commitsOn(primary string) Commits {
 	for _, n := range s.in.Nodes {
 		works[n.Node] = n.Promised && !s.rec.ReplicationSuspended(n.Node)
 	}
-	set, enough := SyncSetAmong(t, primary, func(name string) bool { return works[name] && !slices.Contains(s.disconnected, name) })
-	ifConnected, _ := SyncSetAmong(t, primary, func(name string) bool { return works[name] })
+	set, enough := failover.SyncSetAmong(t, primary, func(name string) bool { return works[name] && !slices.Contains(s.disconnected, name) })
+	ifConnected, _ := failover.SyncSetAmong(t, primary, func(name string) bool { return works[name] })
 	switch {
 	case !enough && r.OnStandbyLoss == spec.OnStandbyLossDegrade:
 		return CommitsDegraded
@@ -174,7 +174,7 @@ func (s scenario) commitsOn(primary string) Commits {
 		return CommitsStop
 	case !set.ConfinedToZone(t, primary):
 		return CommitsContinue
-	case ifConnected.ConfinedToZone(t, primary), MayStayInZone(s.rec):
+	case ifConnected.ConfinedToZone(t, primary), failover.MayStayInZone(s.rec):
 		return CommitsInOneZone
 	}
 	return CommitsStop

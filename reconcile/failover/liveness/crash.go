@@ -1,4 +1,4 @@
-package failover
+package liveness
 
 import (
 	"fmt"
@@ -33,7 +33,7 @@ func crashFailure(rec *state.Record, obs state.Observed) string {
 		return fmt.Sprintf("PostgreSQL on node %s has crashed %d times in a row", name, server.Crashes)
 	}
 	timeout := lossyRecoveryTimeout
-	if syncQuorumActive(rec.Sync.All()) {
+	if state.Synchronous(rec.Sync.All()) {
 		if !recoveryIsFaster(rec, obs) {
 			return fmt.Sprintf("a PostgreSQL process on node %s has crashed", name)
 		}

@@ -1,9 +1,10 @@
-package failover_test
+package dryrun_test
 
 import (
 	"testing"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
+	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -21,14 +22,15 @@ func TestATakeoverRequiresASharedClusterKey(t *testing.T) {
 		{"no keys", "10.0.0.1", none, none, false},
 		{"no keys on one machine", "127.0.0.2", none, none, true},
 	} {
-		s := newCluster(t, "a(site=east) b(site=west) c(site=west); async", "a silent")
-		s.rec.Spec.Nodes[2].Host = c.host
+		w := reconciletest.ConvergedWorld(t, "a(site=east) b(site=west) c(site=west); async")
+		rec, obs := w.Record, reconciletest.Observe(t, w, "a silent")
+		rec.Spec.Nodes[2].Host = c.host
 		for name, keys := range map[string]state.Report{"b": c.founder, "c": c.node} {
-			view := s.obs.Nodes[name]
+			view := obs.Nodes[name]
 			view.Report.KeyID, view.Report.PreviousKeyID = keys.KeyID, keys.PreviousKeyID
-			s.obs.Nodes[name] = view
+			obs.Nodes[name] = view
 		}
-		if p := failover.PreviewTakeover(s.rec, s.obs, "west", "b"); p.Rejected() == c.want {
+		if p := dryrun.PreviewTakeover(rec, obs, "west", "b"); p.Rejected() == c.want {
 			t.Errorf("%s: the rejections are %q", c.name, p.Rejections)
 		}
 	}
@@ -36,8 +38,9 @@ func TestATakeoverRequiresASharedClusterKey(t *testing.T) {
 
 func TestATakeoverWarnsOfAnotherSilentSite(t *testing.T) {
 	for seen, want := range map[string]int{"a silent": 0, "a silent; c silent": 1} {
-		s := newCluster(t, "a(site=east) b(site=west) c(site=north); async", seen)
-		if p := failover.PreviewTakeover(s.rec, s.obs, "west", "b"); p.Rejected() || len(p.Warnings) != want {
+		w := reconciletest.ConvergedWorld(t, "a(site=east) b(site=west) c(site=north); async")
+		rec, obs := w.Record, reconciletest.Observe(t, w, seen)
+		if p := dryrun.PreviewTakeover(rec, obs, "west", "b"); p.Rejected() || len(p.Warnings) != want {
 			t.Errorf("%s: %+v", seen, p)
 		}
 	}

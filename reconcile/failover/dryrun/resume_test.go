@@ -1,4 +1,4 @@
-package failover_test
+package dryrun_test
 
 import (
 	"strings"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -35,7 +36,7 @@ func TestResumeAfterAManualPromotion(t *testing.T) {
 				b.Report.ManualPromotion, b.Report.Server.Recovery = &pg.DivergedWAL{Timeline: 2, Transactions: 5}, false
 				obs.Nodes["b"] = b
 			}
-			cmd, err := failover.Resume(rec, obs, rule.keep, false)
+			cmd, err := dryrun.Resume(rec, obs, rule.keep, false)
 			if rule.wantErr != "" || err != nil {
 				if err == nil || rule.wantErr == "" || !strings.Contains(err.Error(), rule.wantErr) {
 					t.Errorf("got %v, want %q", err, rule.wantErr)
@@ -55,7 +56,7 @@ func TestARepeatedResumeConfirmsThatTheOldPrimaryIsStopped(t *testing.T) {
 	begin := failover.BeginRequested(w.Record, state.KindFailover, "b", failover.Consent{Loss: true})
 	rec := reconciletest.Apply(t, w.Record, state.Command{BeginFailover: begin})
 	for _, stopped := range []bool{false, true} {
-		cmd, err := failover.Resume(rec, reconciletest.Observe(t, w, "a silent"), "b", stopped)
+		cmd, err := dryrun.Resume(rec, reconciletest.Observe(t, w, "a silent"), "b", stopped)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,34 +1,11 @@
-package failover_test
+package dryrun_test
 
 import (
-	"maps"
 	"testing"
 
-	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/reconciletest"
-	"github.com/ramhq/ram/reconcile/state"
 )
-
-// withRestart returns a copy of rec in which the latest assignment of node requests a restart.
-func withRestart(rec *state.Record, node string) *state.Record {
-	next, a := *rec, rec.Assignments[node]
-	a.Serial++
-	a.Restart = a.Serial
-	next.Assignments = maps.Clone(rec.Assignments)
-	next.Assignments[node] = a
-	return &next
-}
-
-// sendersFor returns the WAL senders of a primary to which all other nodes are connected.
-func sendersFor(rec *state.Record) (senders []pg.WALSender) {
-	for _, n := range rec.Spec.Nodes {
-		if n.Name != rec.Primary {
-			senders = append(senders, pg.WALSender{Application: pg.ApplicationName(n.Name), State: "streaming"})
-		}
-	}
-	return senders
-}
 
 func TestASwitchoverWaitsForReplicationAfterARestart(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
@@ -49,9 +26,9 @@ func TestASwitchoverWaitsForReplicationAfterARestart(t *testing.T) {
 		t.Run(rule.name, func(t *testing.T) {
 			rec := w.Record
 			if rule.restarts != "" {
-				rec = withRestart(rec, rule.restarts)
+				rec = reconciletest.WithRestart(rec, rule.restarts)
 			}
-			if got := failover.AwaitsReconnect(rec, reconciletest.Observe(t, w, rule.seen)); got != rule.waits {
+			if got := dryrun.AwaitsReconnect(rec, reconciletest.Observe(t, w, rule.seen)); got != rule.waits {
 				t.Errorf("waits: %t", got)
 			}
 		})

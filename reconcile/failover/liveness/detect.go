@@ -1,4 +1,4 @@
-package failover
+package liveness
 
 import (
 	"fmt"
@@ -9,11 +9,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// maxStartAttempts is the number of failed attempts to start or promote the primary's server after which the primary is
+// MaxStartAttempts is the number of failed attempts to start or promote the primary's server after which the primary is
 // considered failed.
-const maxStartAttempts = 3
+const MaxStartAttempts = 3
 
-// detectFailure returns the reason to consider the primary failed, or an empty string. Dead is set
+// PrimaryFailure returns the reason to consider the primary failed, or an empty string. Dead is set
 // if the agent of the primary confirms that its server has stopped; processes that the server left
 // behind may still be running.
 //
@@ -24,7 +24,7 @@ const maxStartAttempts = 3
 //	the data directory predates the last restore                     none
 //	the agent reports that PostgreSQL has stopped                    none
 //	the running server has less WAL than the watermark               WatermarkInterval  5s
-//	PostgreSQL cannot be started or promoted                         maxStartAttempts   3
+//	PostgreSQL cannot be started or promoted                         MaxStartAttempts   3
 //	the chosen standby cannot replay up to Grant.PromoteLSN          none
 //	PostgreSQL recovers from the crash of one of its processes       see crashFailure
 //	new sessions get no response                                     failover.lease     5s
@@ -37,13 +37,13 @@ const maxStartAttempts = 3
 // latest assignment, because a host that hangs completes no further observation. A stopped server counts
 // only if the agent has no valid permit to start it: otherwise the agent is about to start it. During a
 // planned restart, a server that is slow or unresponsive is no evidence, but a missing heartbeat is.
-func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead bool) {
+func PrimaryFailure(rec *state.Record, obs state.Observed) (reason string, dead bool) {
 	name, limits := rec.Primary, rec.Spec.Failover
 	view, assigned := obs.Nodes[name], rec.Assignments[name]
 	r := view.Report
 	received, current, idle := view.HasReceived(assigned), view.Freshness(assigned) == state.Current, view.Idle(assigned)
 	stopped := r.Server.State == pg.ServerStopped
-	startFailed := r.Problem != nil && r.Problem.Attempts >= maxStartAttempts
+	startFailed := r.Problem != nil && r.Problem.Attempts >= MaxStartAttempts
 	restarting := received && inPlannedRestart(assigned, r)
 	starting := received && !restarting && r.Activity != nil && r.Activity.Step == state.StepStart
 	unreadable := current && r.Data.State == pg.DirUnknown
@@ -68,13 +68,13 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 		return crash, false
 	case received && !restarting && r.UnresponsiveFor >= limits.Lease.Std():
 		return fmt.Sprintf("PostgreSQL on node %s has not responded for %s", name, limits.Lease), false
-	case starting && r.Activity.For >= limits.Lease.Std() && syncQuorumActive(rec.Sync.All()) && !restartedInTerm(rec, rec.Term):
+	case starting && r.Activity.For >= limits.Lease.Std() && state.Synchronous(rec.Sync.All()) && !RestartedInTerm(rec, rec.Term):
 		return fmt.Sprintf("PostgreSQL on node %s has been starting for more than %s", name, limits.Lease), false
 	case idle && stopped && startFailed:
 		return fmt.Sprintf("PostgreSQL on node %s cannot be started: %s", name, r.Problem.Text), true
-	case (promotionNotStarted(rec, obs, name) || unreadable && r.Server.Recovery) && startFailed:
+	case (PromotionNotStarted(rec, obs, name) || unreadable && r.Server.Recovery) && startFailed:
 		return fmt.Sprintf("PostgreSQL on node %s cannot be promoted: %s", name, r.Problem.Text), false
-	case cannotBePromoted(rec, obs):
+	case CannotBePromoted(rec, obs):
 		return fmt.Sprintf("PostgreSQL on node %s cannot replay the WAL for which it was chosen", name), false
 	case obs.Primary.SinceContact > limits.Detect.Std() && obs.Primary.ProbesFailed:
 		return fmt.Sprintf("no heartbeat from node %s for more than %s, and no other node can reach its PostgreSQL",
@@ -108,8 +108,8 @@ func promotionUnseen(rec *state.Record, obs state.Observed) bool {
 	return othersRun
 }
 
-// shouldProbe reports whether the primary's heartbeat is overdue, so that other nodes should probe its PostgreSQL.
-func shouldProbe(rec *state.Record, obs state.Observed) bool {
+// ShouldProbe reports whether the primary's heartbeat is overdue, so that other nodes should probe its PostgreSQL.
+func ShouldProbe(rec *state.Record, obs state.Observed) bool {
 	return obs.Primary.SinceContact > ProbeAfter(rec.Spec.Failover.Detect.Std())
 }
 
@@ -120,3 +120,29 @@ func ProbeAfter(detect time.Duration) time.Duration { return detect / 3 }
 // ProbeTimeout returns the timeout of a probe. ProbeAfter plus ProbeTimeout is less than detect, so that a node may
 // start its probe slightly late.
 func ProbeTimeout(detect time.Duration) time.Duration { return detect / 2 }
+
+// PromotionNotStarted reports whether a node was chosen as the primary, but its agent has not started the promotion
+// yet. No write was acknowledged in that term.
+func PromotionNotStarted(rec *state.Record, obs state.Observed, node string) bool {
+	view, assigned := obs.Nodes[node], rec.Assignments[node]
+	return view.Freshness(assigned) == state.Current &&
+		view.Report.UsedStartPermit < assigned.Grant.StartPermit &&
+		view.Running() && view.Report.Server.Recovery && view.Report.Data.Standby && !view.Report.Data.WasPrimary()
+}
+
+// RestartedInTerm reports whether the latest decision was made in the given term and chose the old
+// primary again.
+func RestartedInTerm(rec *state.Record, term uint64) bool {
+	if len(rec.Decisions) == 0 {
+		return false
+	}
+	last := rec.Decisions[len(rec.Decisions)-1]
+	return last.Input.Term == term && last.Decision.Chosen == last.Input.OldPrimary.Node
+}
+
+// CannotBePromoted reports whether the chosen primary was restarted before its promotion, and can no longer replay the
+// WAL for which it was chosen.
+func CannotBePromoted(rec *state.Record, obs state.Observed) bool {
+	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
+	return view.Freshness(assigned) == state.Current && assigned.MissesPromoteLSN(view.Report.Server)
+}

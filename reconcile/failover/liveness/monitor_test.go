@@ -1,17 +1,17 @@
-package failover_test
+package liveness_test
 
 import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 // If the timeout included a slow shutdown of the old primary, the standbys would have no time left to promise, and the
 // switchover would choose the old primary again.
 func TestPromiseTimeoutExcludesShutdown(t *testing.T) {
-	var m failover.Monitor
+	var m liveness.Monitor
 	stopping := &state.Record{Term: 2, Failover: &state.Failover{OldPrimary: "a", Phase: state.PhaseDrain}}
 	requested := &state.Record{Term: 2, Failover: &state.Failover{OldPrimary: "a"}}
 	begun := time.Now()

@@ -1,4 +1,4 @@
-package failover_test
+package dryrun_test
 
 import (
 	"encoding/json"
@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -25,7 +26,7 @@ type previewCase struct {
 	want []string
 }
 
-func previewOf(t *testing.T, c previewCase) failover.Preview {
+func previewOf(t *testing.T, c previewCase) dryrun.Preview {
 	t.Helper()
 	w := reconciletest.ConvergedWorld(t, c.spec)
 	rec := *w.Record
@@ -41,14 +42,14 @@ func previewOf(t *testing.T, c previewCase) failover.Preview {
 	if c.modify != nil {
 		obs = c.modify(obs)
 	}
-	return failover.PreviewOf(&rec, obs, state.FailoverKind(words[0]), target, failover.Consent{
+	return dryrun.PreviewOf(&rec, obs, state.FailoverKind(words[0]), target, failover.Consent{
 		Loss: slices.Contains(words, "lossy"), OldPrimaryStopped: slices.Contains(words, "stopped"),
 		Unfit: slices.Contains(words, "forced"),
 	})
 }
 
 // previewLines returns the new primary, then the data loss, the rejections and the warnings.
-func previewLines(p failover.Preview) []string {
+func previewLines(p dryrun.Preview) []string {
 	var parts []string
 	if !p.Rejected() {
 		parts = append(parts, p.Primary+" -> "+p.To)
@@ -224,7 +225,7 @@ func TestASwitchoverPreviewDoesNotCompareCurrentPositions(t *testing.T) {
 
 // Scripts rely on empty lists being encoded as [], not as null.
 func TestAnEmptyPreviewAsJSON(t *testing.T) {
-	text, err := json.Marshal(failover.PreviewOf(&state.Record{}, state.Observed{}, state.KindFailover, "", failover.Consent{}))
+	text, err := json.Marshal(dryrun.PreviewOf(&state.Record{}, state.Observed{}, state.KindFailover, "", failover.Consent{}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package failover_test
+package dryrun_test
 
 import (
 	"fmt"
@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 )
 
 func TestLostState(t *testing.T) {
@@ -33,14 +33,14 @@ func TestLostState(t *testing.T) {
 	}
 	cases := []struct {
 		name string
-		lost []failover.LostState
+		lost []dryrun.LostState
 		want []string
 	}{
-		{"a change of primary loses all unreplicated state", failover.LostWithPrimary(full), append(append(unlogged, sessions...), "logical replication slot debezium, which no standby has")},
-		{"unlogged tables and slots survive a restart", failover.LostByRestart(full), sessions},
-		{"a primary without unreplicated state loses nothing", failover.LostWithPrimary(pg.PrimaryOnly{}), nil},
-		{"a primary that was not inspected may lose state", failover.LostByRestart(pg.PrimaryOnly{Problem: "its ramd is too old for that"}), []string{"unknown: its ramd is too old for that"}},
-		{"tables beyond the limit are summarized", failover.LostWithPrimary(many)[10:], []string{"content of 2 more unlogged tables in database app (2.0 MB)"}},
+		{"a change of primary loses all unreplicated state", dryrun.LostWithPrimary(full), append(append(unlogged, sessions...), "logical replication slot debezium, which no standby has")},
+		{"unlogged tables and slots survive a restart", dryrun.LostByRestart(full), sessions},
+		{"a primary without unreplicated state loses nothing", dryrun.LostWithPrimary(pg.PrimaryOnly{}), nil},
+		{"a primary that was not inspected may lose state", dryrun.LostByRestart(pg.PrimaryOnly{Problem: "its ramd is too old for that"}), []string{"unknown: its ramd is too old for that"}},
+		{"tables beyond the limit are summarized", dryrun.LostWithPrimary(many)[10:], []string{"content of 2 more unlogged tables in database app (2.0 MB)"}},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -60,7 +60,7 @@ func TestManyUnresponsiveDatabasesAreSummarized(t *testing.T) {
 	for _, name := range []string{"d1", "d2", "d3", "d4"} {
 		found.Databases = append(found.Databases, pg.PrimaryOnlyObjects{Database: name, Problem: "no response within 2s"})
 	}
-	if lost := failover.LostByRestart(found); len(lost) != 1 || lost[0].Text != "unknown for 4 databases, such as d1: no response within 2s" {
+	if lost := dryrun.LostByRestart(found); len(lost) != 1 || lost[0].Text != "unknown for 4 databases, such as d1: no response within 2s" {
 		t.Errorf("got %+v, want one entry for all four databases", lost)
 	}
 }

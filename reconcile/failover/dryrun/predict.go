@@ -1,4 +1,4 @@
-package failover
+package dryrun
 
 import (
 	"cmp"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -14,11 +15,9 @@ import (
 
 // predict runs the logic of ChoosePrimary on the nodes that could promise now.
 func (p *previewer) predict() {
-	in := p.expectedInput()
-	c := chooseIfIntact(in)
-	c.awaitsCatchUp = p.Kind == state.KindSwitchover // see expectedInput
-	c.explain()
-	decision := c.decision
+	in := failover.Expect(p.rec, p.obs, p.Kind, p.target, p.acceptLoss)
+	expected := failover.Predict(in)
+	decision := expected.Decision
 	chosen := decision.Chosen
 	p.To, p.Reason = chosen, decision.Reason
 	p.describeNodes(in, decision)
@@ -37,19 +36,19 @@ func (p *previewer) predict() {
 			p.Loss.Text = fmt.Sprintf("any writes that node %s has lost, which only a missing standby would have", previous)
 		}
 		p.Clients = fmt.Sprintf("writes fail or wait now, and continue when node %s accepts them", previous)
-		p.checkOldPrimary(in)
+		p.checkOldPrimary(expected)
 		return
 	case chosen == "":
 		p.Reason = ""
 		p.Rejections.Add(state.CodeNoCandidate, "the %s could not complete now: %s%s", p.Kind, decision.Reason, p.ifLossAccepted())
 		return
-	case chosen == p.Primary && c.avoided != "" && p.Kind == state.KindSwitchover:
-		p.checkFitness(c.avoided)
+	case chosen == p.Primary && expected.Avoided != "" && p.Kind == state.KindSwitchover:
+		p.checkFitness(expected.Avoided)
 		return
 	case chosen == p.Primary:
 		p.Rejections.Add(state.CodeNoCandidate,
 			"node %s would become the primary again: %s; see ramctrl status, and try again when this is resolved",
-			chosen, samePrimaryReason(in, decision))
+			chosen, cmp.Or(expected.MissingPromises, decision.Reason)) // the latter may assume that it has stopped
 		return
 	case p.Site != "" && chosen != p.target:
 		p.Rejections.Add(state.CodeTargetIneligible, "node %s would be chosen instead of node %s: %s; see ramctrl status",
@@ -58,8 +57,8 @@ func (p *previewer) predict() {
 	case p.target != "" && chosen != p.target:
 		p.warn("node %s would be chosen instead of node %s: %s", chosen, p.target, noteOf(decision, p.target))
 	}
-	p.Loss = p.possibleLoss(in, decision)
-	p.checkOldPrimary(in)
+	p.Loss = p.possibleLoss(in, expected)
+	p.checkOldPrimary(expected)
 	if p.acceptLoss && p.Loss == nil {
 		p.warn("--accept-data-loss is not needed: no data would be lost in the current state")
 	}
@@ -71,65 +70,6 @@ func (p *previewer) predict() {
 	if p.InProgress {
 		p.Clients = fmt.Sprintf("writes fail or wait now, and continue when node %s accepts them", chosen)
 	}
-}
-
-// expectedInput returns the input that ChoosePrimary will have once every reachable node has promised.
-func (p *previewer) expectedInput() state.FailoverInput {
-	next := *p.rec
-	consent := Consent{Loss: p.acceptLoss, OldPrimaryStopped: true} // see checkOldPrimary
-	next.Failover = &BeginRequested(p.rec, p.Kind, p.target, consent).Failover
-	if !p.InProgress {
-		next.Term++
-	}
-	in := GatherInput(&next, p.obs)
-	in.WaitedFor = in.WaitLimit
-	old, primary := &in.OldPrimary, p.obs.Nodes[p.Primary]
-	if primary.Running() {
-		in.Confirmed = 0 // the standbys' reports may be older than the watermark
-	}
-	old.LeaseExpired, old.ShutDownCleanly = true, old.ShutDownCleanly || p.Kind == state.KindSwitchover
-	// A reachable agent stops its server. If a failover waits despite accepted data loss, the agent has failed to do so.
-	if data := primary.Report.Data; primary.Reachable && (!p.InProgress || !p.rec.Failover.AcceptLoss) {
-		old.Dead = true
-		old.DataIntact = data.State == pg.DirCluster && data.SystemID == p.rec.SystemID && !data.Rewinding
-		if old.DataIntact && primary.Report.Server.State == pg.ServerStopped && !p.InProgress {
-			old.WAL = checkWAL(p.rec, p.obs)
-		}
-	}
-	end := old.LSN + 1
-	for i, n := range in.Nodes {
-		view := p.obs.Nodes[n.Node]
-		n.NotPromisedReason = p.promiseBlocker(view, p.rec.Assignments[n.Node])
-		if n.Promised && n.Replay != "" { // its server need not be running
-			n.NotPromisedReason = ""
-		}
-		n.Promised = n.NotPromisedReason == ""
-		n.Reachable = n.Promised
-		if s := view.Report.Server; s.ReplayLSN != 0 && !n.Damaged() && s.ReplayLSN.Behind(s.LSN) > maxSwitchoverLag {
-			n.Unreplayed = s.ReplayLSN.Behind(s.LSN) // a smaller backlog may be gone in a moment
-		}
-		expectSpoolReplay(p.rec, view.Report, &n)
-		if willNeedRewind(p.rec, view) && p.Kind == state.KindFailover {
-			n.Promised, n.NeedsRewind, n.IntactOldPrimary = true, true, !view.Report.Data.Rewinding
-			n.ManualPromotion = view.Report.ManualPromotion != nil
-			n.Timeline, n.LSN = view.Report.Data.Timeline, 0
-		}
-		if n.Promised {
-			end = max(end, n.LSN)
-		}
-		in.Nodes[i] = n
-	}
-	if p.Kind == state.KindSwitchover {
-		// The old primary stops only after its standbys have received all its WAL, including the last record, so their
-		// current lag is irrelevant.
-		for i := range in.Nodes {
-			if in.Nodes[i].Promised {
-				in.Nodes[i].LSN = end
-			}
-		}
-	}
-	assumeTransfer(&in)
-	return in
 }
 
 func (p *previewer) describeNodes(in state.FailoverInput, decision state.Decision) {
@@ -162,31 +102,15 @@ func (p *previewer) ifLossAccepted() string {
 	if p.acceptLoss || p.Kind == state.KindSwitchover {
 		return ""
 	}
-	other := PreviewOf(p.rec, p.obs, p.Kind, p.target, Consent{Loss: true, OldPrimaryStopped: true})
+	other := PreviewOf(p.rec, p.obs, p.Kind, p.target, failover.Consent{Loss: true, OldPrimaryStopped: true})
 	if other.Rejected() || other.Loss == nil {
 		return ""
 	}
 	return fmt.Sprintf("; with --accept-data-loss, node %s would become the primary, and this may be lost: %s", other.To, other.Loss.Text)
 }
 
-// samePrimaryReason returns the reason why the old primary would be chosen. The decision's own reason may assume that
-// the old primary's server has stopped, which is true only in this prediction.
-func samePrimaryReason(in state.FailoverInput, decision state.Decision) string {
-	if c := newChooser(in); c.syncQuorumActive() {
-		return cmp.Or(c.missingPromises(), decision.Reason)
-	}
-	return decision.Reason
-}
-
-// enoughPromises reports whether enough nodes have promised that no acknowledged write is lost and the old primary can
-// no longer commit.
-func enoughPromises(in state.FailoverInput) bool {
-	c := newChooser(in)
-	return c.syncQuorumActive() && c.missingPromises() == ""
-}
-
 // possibleLoss quantifies the possible data loss of a decision in bytes.
-func (p *previewer) possibleLoss(in state.FailoverInput, decision state.Decision) *Loss {
+func (p *previewer) possibleLoss(in state.FailoverInput, decision failover.Prediction) *Loss {
 	if decision.PossibleLoss == "" {
 		return nil
 	}
@@ -199,7 +123,7 @@ func (p *previewer) possibleLoss(in state.FailoverInput, decision state.Decision
 			furthest = n
 		}
 	}
-	if enoughPromises(in) {
+	if decision.Quorum {
 		missing := chosen.LSN.Behind(furthest.LSN)
 		return &Loss{
 			Bytes: int64(missing), AtMost: true,
@@ -229,8 +153,8 @@ func (p *previewer) possibleLoss(in state.FailoverInput, decision state.Decision
 
 // checkOldPrimary rejects a failover after which the old primary may still accept writes, unless the operator confirms
 // that it has stopped.
-func (p *previewer) checkOldPrimary(in state.FailoverInput) {
-	if !p.oldPrimaryStopped && p.Loss != nil && newChooser(in).oldPrimaryMayCommit() {
+func (p *previewer) checkOldPrimary(expected failover.Prediction) {
+	if !p.oldPrimaryStopped && p.Loss != nil && expected.OldPrimaryMayCommit {
 		p.Rejections.Add(state.CodePrimaryNotFenced, "PostgreSQL on node %[1]s may still run and accept writes, and "+
 			"then there would be two primaries: stop it there, or switch the host off, and then add "+
 			"--old-primary-stopped; writes made on node %[1]s until then are lost", p.Primary)
@@ -241,13 +165,13 @@ func (p *previewer) checkOldPrimary(in state.FailoverInput) {
 func (p *previewer) checkChosen(node string) {
 	p.checkFitness(node)
 	for _, n := range p.Nodes {
-		if lag := pg.Bytes(n.Lag); n.Node == node && p.Kind == state.KindSwitchover && lag > maxSwitchoverLag {
+		if lag := pg.Bytes(n.Lag); n.Node == node && p.Kind == state.KindSwitchover && lag > failover.MaxSwitchoverLag {
 			p.Rejections.Add(state.CodeReplicationLag, "node %s is %s behind, and clients would have to wait until it "+
 				"has caught up: try again when it is less than %s behind (ramctrl status)", node, lag.Human(),
-				maxSwitchoverLag.Human())
+				failover.MaxSwitchoverLag.Human())
 		}
 	}
-	if certificateRejected(p.rec.Assignments[node], p.obs.Nodes[node].Report) {
+	if failover.CertificateRejected(p.rec.Assignments[node], p.obs.Nodes[node].Report) {
 		p.warn("other nodes do not accept the certificate of node %s, so they cannot replicate from it: replace it "+
 			"first (ramctrl status)", node)
 	}
@@ -258,7 +182,7 @@ func (p *previewer) checkChosen(node string) {
 	if server.ReplayPaused {
 		p.warn("WAL replay is paused on node %s; the promotion resumes it", node)
 	}
-	if unreplayed := server.ReplayLSN.Behind(server.LSN); server.ReplayLSN != 0 && unreplayed > maxSwitchoverLag {
+	if unreplayed := server.ReplayLSN.Behind(server.LSN); server.ReplayLSN != 0 && unreplayed > failover.MaxSwitchoverLag {
 		p.warn("node %s must replay %s of WAL before it accepts writes", node, unreplayed.Human())
 	}
 	p.checkSyncStandbys(node)
@@ -276,7 +200,7 @@ func (p *previewer) checkSyncStandbys(primary string) {
 		if !p.rec.Topology().Under(primary).MayConfirm(n, primary) {
 			continue
 		}
-		if p.promiseBlocker(view, p.rec.Assignments[n.Name]) == "" ||
+		if failover.PromiseBlocker(p.rec, p.obs, p.Kind, n.Name) == "" ||
 			n.Name == p.Primary && view.Running() && p.Kind == state.KindSwitchover {
 			standbys++
 		}
@@ -331,4 +255,18 @@ const usualArchiveDelay = 5 * time.Second
 func (p *previewer) leavesGap(archive *state.ArchiveReport) bool {
 	mode := p.rec.Assignments[p.Primary].Settings["archive_mode"]
 	return archive != nil && archive.Oldest > usualArchiveDelay && mode != "" && !strings.EqualFold(mode, "always")
+}
+
+// checkFitness rejects a switchover to an unfit node unless it is forced, and otherwise warns of that node.
+func (p *previewer) checkFitness(node string) {
+	reason := p.rec.Unfit[node]
+	switch {
+	case reason == "":
+	case p.Kind == state.KindSwitchover && (!p.acceptUnfit || node != p.target):
+		p.Rejections.Add(state.CodeTargetUnfit, "%s: correct its host (ramctrl status), or switch over regardless with "+
+			"--to %s --force", failover.DescribeUnfit(node, reason), node)
+	default:
+		p.warn("%s: queries can fail or miss rows, and unique indexes can accept duplicates, until that is corrected "+
+			"(ramctrl status)", failover.DescribeUnfit(node, reason))
+	}
 }

@@ -1,4 +1,4 @@
-package failover
+package survival
 
 import (
 	"fmt"
@@ -8,11 +8,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Survival lists the outcome of the loss of each node, zone and site, in that order. It is nil if that is unknown.
-type Survival []SurvivalRow
+// Table lists the outcome of the loss of each node, zone and site, in that order. It is nil if that is unknown.
+type Table []Row
 
-// SurvivalRow is the outcome of the sudden loss of one failure domain.
-type SurvivalRow struct {
+// Row is the outcome of the sudden loss of one failure domain.
+type Row struct {
 	Kind DomainKind `json:"kind"`
 	// Name is that of the node, zone or site. In a spec with sites, a zone is named SITE/ZONE.
 	Name string `json:"name"`
@@ -100,8 +100,8 @@ func comesAfter[T comparable](a, b T, order ...T) bool {
 
 // Regressions returns warnings for the rows of s that are worse than the same rows of before, the table of the
 // topology t.
-func (s Survival) Regressions(before Survival, t spec.Topology) (warnings []string) {
-	affected := map[string]Survival{}
+func (s Table) Regressions(before Table, t spec.Topology) (warnings []string) {
+	affected := map[string]Table{}
 	var effects []string
 	for _, row := range s {
 		i := slices.IndexFunc(before, row.sameDomain)
@@ -125,20 +125,20 @@ func (s Survival) Regressions(before Survival, t spec.Topology) (warnings []stri
 	return warnings
 }
 
-func (r SurvivalRow) sameDomain(other SurvivalRow) bool {
+func (r Row) sameDomain(other Row) bool {
 	return r.Kind == other.Kind && r.Name == other.Name
 }
 
 // Equal reports whether two tables have the same outcomes for the same domains, in any order.
-func (s Survival) Equal(other Survival) bool {
-	return len(s) == len(other) && !slices.ContainsFunc(s, func(row SurvivalRow) bool {
+func (s Table) Equal(other Table) bool {
+	return len(s) == len(other) && !slices.ContainsFunc(s, func(row Row) bool {
 		i := slices.IndexFunc(other, row.sameDomain)
 		return i < 0 || other[i].Outcome != row.Outcome
 	})
 }
 
 // Domains names the domains of the rows, as in "node a, b or c". Long lists are abbreviated.
-func (s Survival) Domains() string {
+func (s Table) Domains() string {
 	const maxNames = 6
 	var lists []string
 	for _, kind := range []DomainKind{DomainNode, DomainZone, DomainSite} {
@@ -161,16 +161,16 @@ func (s Survival) Domains() string {
 	return strings.Join(lists, ", or of ")
 }
 
-// maxSurvivalNodes limits the specs that have a Survival. Its cost is cubic if no two nodes are alike, and any client
+// maxSurvivalNodes limits the specs that have a Table. Its cost is cubic if no two nodes are alike, and any client
 // may request a plan.
 const maxSurvivalNodes = 128
 
 // domainsOf returns the rows of a spec, without their outcomes.
-func domainsOf(c *spec.Cluster) Survival {
+func domainsOf(c *spec.Cluster) Table {
 	if len(c.Nodes) > maxSurvivalNodes {
 		return nil
 	}
-	var nodes, zones, sites Survival
+	var nodes, zones, sites Table
 	for _, n := range spec.NodesByID(c.Nodes) {
 		nodes = nodes.with(DomainNode, n.Name, n)
 		if n.Zone != "" {
@@ -184,8 +184,8 @@ func domainsOf(c *spec.Cluster) Survival {
 }
 
 // with adds a node to the row of a domain, and creates that row if necessary.
-func (s Survival) with(kind DomainKind, name string, n spec.Node) Survival {
-	row := SurvivalRow{Kind: kind, Name: name}
+func (s Table) with(kind DomainKind, name string, n spec.Node) Table {
+	row := Row{Kind: kind, Name: name}
 	i := slices.IndexFunc(s, row.sameDomain)
 	if i < 0 {
 		i, s = len(s), append(s, row)

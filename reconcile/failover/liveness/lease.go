@@ -1,4 +1,4 @@
-package failover
+package liveness
 
 import (
 	"slices"
@@ -151,11 +151,11 @@ func MayRunWithoutLease(rec *state.Record, node string) bool {
 	if len(rec.Members) == 1 {
 		return true
 	}
-	return rec.Spec.Replication.Mode == spec.ModeQuorum && syncQuorumActive(rec.Sync.All())
+	return rec.Spec.Replication.Mode == spec.ModeQuorum && state.Synchronous(rec.Sync.All())
 }
 
 // HandsOverAtShutdown reports whether a node requests a switchover before its host shuts down. Without automatic
 // failover, only an operator changes the primary.
 func HandsOverAtShutdown(rec *state.Record, node string) bool {
-	return rec.Spec != nil && rec.Primary == node && rec.Spec.Failover.Automatic && len(dataNodes(rec)) > 1
+	return rec.Spec != nil && rec.Primary == node && rec.Spec.Failover.Automatic && len(rec.DataNodes()) > 1
 }

@@ -1,4 +1,4 @@
-package failover
+package dryrun
 
 import (
 	"errors"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -14,9 +15,6 @@ import (
 
 // PreviewFormat is the version of Preview's JSON form.
 const PreviewFormat = 1
-
-// maxSwitchoverLag is the maximum lag of a switchover target. Clients wait until the target has caught up.
-const maxSwitchoverLag = 16 * pg.MB
 
 // LongTransaction is the age at which a transaction that would be rolled back causes a warning. Applications are
 // unlikely to simply retry such a transaction.
@@ -77,32 +75,10 @@ type Loss struct {
 	Text    string `json:"text"`
 }
 
-// Consent lists the risks that an operator accepts for a failover.
-type Consent struct {
-	// Loss accepts that acknowledged writes may be lost.
-	Loss bool
-	// OldPrimaryStopped asserts that PostgreSQL on the old primary is stopped, for when the cluster cannot verify it.
-	OldPrimaryStopped bool
-	// Unfit permits a switchover to the requested node although it is unfit.
-	Unfit bool
-	// Site is a passive site that is to become active. The requested node must be in it; see TargetIn.
-	Site string
-}
-
-// withStored adds the consent that was given earlier for the failover in progress, which may be nil. OldPrimaryStopped
-// counts only together with Loss.
-func (c Consent) withStored(f *state.Failover) Consent {
-	if f != nil {
-		c.Loss, c.OldPrimaryStopped = c.Loss || f.AcceptLoss, c.OldPrimaryStopped || f.OldPrimaryStopped
-	}
-	c.OldPrimaryStopped = c.OldPrimaryStopped && c.Loss
-	return c
-}
-
 // PreviewOf predicts the outcome of BeginRequested. It rejects requests that are invalid, or that would leave the
 // cluster with no primary or with two. An empty target selects the best candidate.
-func PreviewOf(rec *state.Record, obs state.Observed, kind state.FailoverKind, target string, consent Consent) Preview {
-	consent = consent.withStored(rec.Failover)
+func PreviewOf(rec *state.Record, obs state.Observed, kind state.FailoverKind, target string, consent failover.Consent) Preview {
+	consent = consent.WithStored(rec.Failover)
 	p := previewer{
 		rec: rec, obs: obs, target: target, acceptLoss: consent.Loss, oldPrimaryStopped: consent.OldPrimaryStopped,
 		acceptUnfit: consent.Unfit,
@@ -145,7 +121,7 @@ func (p *previewer) checkCluster() {
 	case p.rec.Spec == nil || p.rec.SystemID == 0 || p.Primary == "":
 		p.Rejections.Add(state.CodeNoPrimary, "the cluster has no primary yet: ramctrl plan shows what it waits for")
 	case p.rec.Releasing():
-		p.Rejections.Add(state.CodeReleased, "%s", manualPromotionHint(p.rec, p.obs))
+		p.Rejections.Add(state.CodeReleased, "%s", failover.ManualPromotionHint(p.rec, p.obs))
 	case locked:
 		p.Rejections = append(p.Rejections, conflict.Reason)
 	}
@@ -170,7 +146,7 @@ func (p *previewer) checkKind() {
 	case !switchover && current == nil && primary.Running() && !primary.Report.Server.Recovery:
 		p.warn("node %s is healthy and accepts writes: ramctrl switchover would shut it down cleanly first", p.Primary)
 	}
-	for _, n := range dataNodes(p.rec) {
+	for _, n := range p.rec.DataNodes() {
 		if fault, _ := p.obs.Nodes[n.Name].Report.StorageFault(); fault != "" && n.Name != p.Primary {
 			p.warn("node %s: %s", n.Name, fault)
 		}
@@ -201,7 +177,7 @@ func (p *previewer) checkTarget() {
 	view := p.obs.Nodes[p.target]
 	if rejection := p.invalidTarget(); rejection != "" {
 		p.Rejections.Add(state.CodeTargetIneligible, "%s", rejection)
-	} else if reason := p.promiseBlocker(view, p.rec.Assignments[p.target]); reason != "" && !p.isUsablePreviousPrimary(view) {
+	} else if reason := failover.PromiseBlocker(p.rec, p.obs, p.Kind, p.target); reason != "" && !p.isUsablePreviousPrimary(view) {
 		p.Rejections.Add(state.CodeTargetIneligible, "node %s cannot become the primary: %s; see ramctrl status", p.target, reason)
 	} else if view.Report.Server.ReplayStuck() && p.Kind == state.KindSwitchover {
 		p.rejectStuck(p.target)
@@ -216,12 +192,7 @@ func (p *previewer) rejectStuck(node string) {
 // isUsablePreviousPrimary reports whether a node is a previous primary that can continue with its own data, because the
 // operator accepts the loss of later writes.
 func (p *previewer) isUsablePreviousPrimary(view state.NodeView) bool {
-	return p.acceptLoss && p.Kind == state.KindFailover && willNeedRewind(p.rec, view) && !view.Report.Data.Rewinding
-}
-
-// willNeedRewind is like needsRewind, but includes a manually promoted server that may not have stopped yet.
-func willNeedRewind(rec *state.Record, view state.NodeView) bool {
-	return needsRewind(rec, view) || view.Reachable && view.Report.ManualPromotion != nil
+	return p.acceptLoss && p.Kind == state.KindFailover && failover.WillNeedRewind(p.rec, view) && !view.Report.Data.Rewinding
 }
 
 // InvalidTarget returns why a node can never be the target of a switchover from the current primary, or an empty string.
@@ -268,38 +239,4 @@ func (p *previewer) possibleTargets() []string {
 		}
 	}
 	return names
-}
-
-// promiseBlocker returns the reason why a node could not give its promise in a failover now, or an empty string.
-func (p *previewer) promiseBlocker(view state.NodeView, assigned state.Assignment) string {
-	r := view.Report
-	switch {
-	case assigned.HasWALStore():
-		return witnessBlocker(view, assigned)
-	case assigned.Role() == "":
-		return "it has no data yet"
-	case !view.Reachable:
-		return "its ramd does not respond"
-	case p.rec.PredatesRestore(r.Data):
-		return state.DataPredateRestore
-	case r.Data.State != pg.DirCluster || r.Data.Rewinding:
-		return "it has no usable data directory"
-	case p.rec.Upgraded() && assigned.Node == p.rec.Upgrade.Fallback:
-		return fmt.Sprintf("it is kept on PostgreSQL %d until the upgrade is finalized", p.rec.Upgrade.From.Version)
-	case r.Data.SystemID != p.rec.SystemID:
-		return "its data belongs to another cluster"
-	case r.Problem != nil:
-		return r.Problem.Text
-	case r.Server.State != pg.ServerRunning:
-		return fmt.Sprintf("its PostgreSQL is %s", r.Server.State)
-	case !r.Server.Recovery:
-		return "its PostgreSQL is not running as a standby"
-	case assigned.HasUnverifiedTimeline(r.Server):
-		return unverifiedTimeline
-	case p.Kind == state.KindSwitchover && assigned.StopReceiver:
-		return state.ReplicationStopped
-	case p.Kind == state.KindSwitchover && !replicates(p.rec, p.obs, assigned.Node):
-		return "it does not stream from the primary, so it would lack the last writes"
-	}
-	return ""
 }

@@ -1,4 +1,4 @@
-package failover_test
+package dryrun_test
 
 import (
 	"maps"

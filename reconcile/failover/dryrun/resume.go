@@ -1,10 +1,11 @@
-package failover
+package dryrun
 
 import (
 	"errors"
 	"fmt"
 	"strings"
 
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -20,10 +21,10 @@ func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStoppe
 		primary, target = f.OldPrimary, f.Target
 	}
 	promoted := manuallyPromoted(rec, obs)
-	consent := Consent{Loss: true, OldPrimaryStopped: oldPrimaryStopped}
+	consent := failover.Consent{Loss: true, OldPrimaryStopped: oldPrimaryStopped}
 	switch {
 	case keep != "" && keep == target && oldPrimaryStopped && rec.Failover.AcceptLoss && !rec.Failover.OldPrimaryStopped:
-		return &state.SetPause{Failover: BeginRequested(rec, state.KindFailover, keep, consent)}, nil
+		return &state.SetPause{Failover: failover.BeginRequested(rec, state.KindFailover, keep, consent)}, nil
 	case keep == "" && (len(promoted) == 0 || rec.Pause == nil), keep != "" && (keep == primary || keep == target):
 		return &state.SetPause{}, nil
 	case keep == "":
@@ -39,13 +40,13 @@ func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStoppe
 	if p.Rejected() {
 		return nil, errors.New("the cluster stays paused: " + p.Rejections.String())
 	}
-	return &state.SetPause{Failover: BeginRequested(&resumed, state.KindFailover, keep, consent)}, nil
+	return &state.SetPause{Failover: failover.BeginRequested(&resumed, state.KindFailover, keep, consent)}, nil
 }
 
 // manuallyPromoted returns the standbys with commits from a manual promotion that no operator has discarded. The last
 // report of an unreachable node counts too.
 func manuallyPromoted(rec *state.Record, obs state.Observed) (names []string) {
-	for _, n := range dataNodes(rec) {
+	for _, n := range rec.DataNodes() {
 		r := obs.Nodes[n.Name].Report
 		replaced := rec.Requests[n.Name].Reinit || r.Data.Generation < rec.Assignments[n.Name].Data.Generation
 		if r.ManualPromotion != nil && !replaced {

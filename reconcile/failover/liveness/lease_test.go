@@ -1,10 +1,10 @@
-package failover_test
+package liveness_test
 
 import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -23,7 +23,7 @@ func TestVotersStaggerTheirElections(t *testing.T) {
 		{"a leader does not replace itself", "a", "a", 0},
 		{"a nonvoter starts no election", "e", "a", 0},
 	} {
-		turn, ok := failover.CampaignDelayOf(voters, test.own, test.leader, detect)
+		turn, ok := liveness.CampaignDelayOf(voters, test.own, test.leader, detect)
 		if turn.First != test.after || ok != (test.after > 0) {
 			t.Errorf("%s: the election starts after %s (%t)", test.rule, turn.First, ok)
 		}
@@ -53,14 +53,14 @@ func TestMayRunWithoutLease(t *testing.T) {
 		if test.members > 1 {
 			rec.Members["b"] = state.Member{}
 		}
-		if got := failover.MayRunWithoutLease(rec, "a"); got != test.want {
+		if got := liveness.MayRunWithoutLease(rec, "a"); got != test.want {
 			t.Errorf("%s: MayRunWithoutLease = %t, want the opposite", test.rule, got)
 		}
 	}
 }
 
 func TestAnAgentNeverReturnsToTheLeaseOfAnEarlierRevision(t *testing.T) {
-	var tracker failover.TimeoutTracker
+	var tracker liveness.TimeoutTracker
 	for second, step := range []struct {
 		name                string
 		seen                state.Timeouts

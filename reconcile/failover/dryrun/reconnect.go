@@ -1,8 +1,9 @@
-package failover
+package dryrun
 
 import (
 	"time"
 
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -29,7 +30,7 @@ func AwaitsReconnect(rec *state.Record, obs state.Observed) bool {
 		view := obs.Nodes[n.Name]
 		mayConnect := view.Running() && view.Report.Problem == nil && !rec.Assignments[n.Name].StopReceiver
 		if restartPending(rec, obs, n.Name) ||
-			mayConnect && view.NotSentWALFor < ReconnectTimeout && !replicates(rec, obs, n.Name) {
+			mayConnect && view.NotSentWALFor < ReconnectTimeout && !failover.Replicates(rec, obs, n.Name) {
 			return true
 		}
 	}
@@ -42,16 +43,4 @@ func restartPending(rec *state.Record, obs state.Observed, node string) bool {
 	view, assigned := obs.Nodes[node], rec.Assignments[node]
 	return view.Reachable && view.Report.Problem == nil && view.Report.AwaitsRestart(assigned) &&
 		(view.Running() || assigned.Restart == assigned.Serial)
-}
-
-// replicates reports whether both ends report each replication connection between the primary and a standby. The
-// standby's report alone may predate a restart of the primary.
-func replicates(rec *state.Record, obs state.Observed, node string) bool {
-	assigned, sender := rec.Assignments[node], rec.SenderOf(node)
-	if assigned.Cascaded() && !replicates(rec, obs, sender) {
-		return false
-	}
-	// An adopted standby keeps its original application_name until it reconnects.
-	sent := assigned.Adoption() != nil || obs.Nodes[sender].Report.Server.SendsTo(node)
-	return sent && obs.Nodes[node].StreamingFrom(assigned.Upstream())
 }

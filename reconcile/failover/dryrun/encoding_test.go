@@ -1,0 +1,16 @@
+package dryrun_test
+
+import (
+	"flag"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+)
+
+var update = flag.Bool("update", false, "rewrite the files in testdata")
+
+// Scripts read previews.
+func TestEncodedNamesDoNotChange(t *testing.T) {
+	reconciletest.CheckEncoding[dryrun.Preview](t, "testdata/preview.json", *update)
+}

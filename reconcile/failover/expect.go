@@ -1,0 +1,150 @@
+package failover
+
+import (
+	"fmt"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// MaxSwitchoverLag is the maximum lag of a switchover target. Clients wait until the target has caught up.
+const MaxSwitchoverLag = 16 * pg.MB
+
+// Prediction is the expected outcome of a failover.
+type Prediction struct {
+	state.Decision
+	// Avoided is the unfit standby instead of which the old primary is chosen; empty for none.
+	Avoided string
+	// MissingPromises describes a sync set with too few promises. It is empty without synchronous replication.
+	MissingPromises string
+	// Quorum is set if enough nodes have promised that no acknowledged write is lost, and the old primary can no longer
+	// commit.
+	Quorum bool
+	// OldPrimaryMayCommit is set if the old primary may acknowledge writes even after its lease has expired.
+	OldPrimaryMayCommit bool
+}
+
+// Predict is like ChoosePrimary for the result of Expect. It assumes that all unreplayed WAL is intact.
+func Predict(in state.FailoverInput) Prediction {
+	c := chooseIfIntact(in)
+	c.awaitsCatchUp = in.Kind == state.KindSwitchover // see Expect
+	c.explain()
+	p := Prediction{Decision: c.decision, Avoided: c.avoided, OldPrimaryMayCommit: c.oldPrimaryMayCommit()}
+	if c.syncQuorumActive() {
+		p.MissingPromises = c.missingPromises()
+		p.Quorum = p.MissingPromises == ""
+	}
+	return p
+}
+
+// Expect returns the input that ChoosePrimary will have for a request once every reachable node has promised.
+func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, target string, acceptLoss bool) state.FailoverInput {
+	next := *rec
+	consent := Consent{Loss: acceptLoss, OldPrimaryStopped: true} // see Prediction.OldPrimaryMayCommit
+	next.Failover = &BeginRequested(rec, kind, target, consent).Failover
+	if rec.Failover == nil {
+		next.Term++
+	}
+	in := GatherInput(&next, obs)
+	in.WaitedFor = in.WaitLimit
+	old, primary := &in.OldPrimary, obs.Nodes[liveness.MonitoredNode(rec)]
+	if primary.Running() {
+		in.Confirmed = 0 // the standbys' reports may be older than the watermark
+	}
+	old.LeaseExpired, old.ShutDownCleanly = true, old.ShutDownCleanly || kind == state.KindSwitchover
+	// A reachable agent stops its server. If a failover waits despite accepted data loss, the agent has failed to do so.
+	if data := primary.Report.Data; primary.Reachable && (rec.Failover == nil || !rec.Failover.AcceptLoss) {
+		old.Dead = true
+		old.DataIntact = data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.Rewinding
+		if old.DataIntact && primary.Report.Server.State == pg.ServerStopped && rec.Failover == nil {
+			old.WAL = checkWAL(rec, obs)
+		}
+	}
+	end := old.LSN + 1
+	for i, n := range in.Nodes {
+		view := obs.Nodes[n.Node]
+		n.NotPromisedReason = PromiseBlocker(rec, obs, kind, n.Node)
+		if n.Promised && n.Replay != "" { // its server need not be running
+			n.NotPromisedReason = ""
+		}
+		n.Promised = n.NotPromisedReason == ""
+		n.Reachable = n.Promised
+		if s := view.Report.Server; s.ReplayLSN != 0 && !n.Damaged() && s.ReplayLSN.Behind(s.LSN) > MaxSwitchoverLag {
+			n.Unreplayed = s.ReplayLSN.Behind(s.LSN) // a smaller backlog may be gone in a moment
+		}
+		expectSpoolReplay(rec, view.Report, &n)
+		if WillNeedRewind(rec, view) && kind == state.KindFailover {
+			n.Promised, n.NeedsRewind, n.IntactOldPrimary = true, true, !view.Report.Data.Rewinding
+			n.ManualPromotion = view.Report.ManualPromotion != nil
+			n.Timeline, n.LSN = view.Report.Data.Timeline, 0
+		}
+		if n.Promised {
+			end = max(end, n.LSN)
+		}
+		in.Nodes[i] = n
+	}
+	if kind == state.KindSwitchover {
+		// The old primary stops only after its standbys have received all its WAL, including the last record, so their
+		// current lag is irrelevant.
+		for i := range in.Nodes {
+			if in.Nodes[i].Promised {
+				in.Nodes[i].LSN = end
+			}
+		}
+	}
+	assumeTransfer(&in)
+	return in
+}
+
+// PromiseBlocker returns the reason why a node could not give its promise in a failover now, or an empty string.
+func PromiseBlocker(rec *state.Record, obs state.Observed, kind state.FailoverKind, node string) string {
+	view, assigned := obs.Nodes[node], rec.Assignments[node]
+	r := view.Report
+	switch {
+	case assigned.HasWALStore():
+		return witnessBlocker(view, assigned)
+	case assigned.Role() == "":
+		return "it has no data yet"
+	case !view.Reachable:
+		return "its ramd does not respond"
+	case rec.PredatesRestore(r.Data):
+		return state.DataPredateRestore
+	case r.Data.State != pg.DirCluster || r.Data.Rewinding:
+		return "it has no usable data directory"
+	case rec.Upgraded() && assigned.Node == rec.Upgrade.Fallback:
+		return fmt.Sprintf("it is kept on PostgreSQL %d until the upgrade is finalized", rec.Upgrade.From.Version)
+	case r.Data.SystemID != rec.SystemID:
+		return "its data belongs to another cluster"
+	case r.Problem != nil:
+		return r.Problem.Text
+	case r.Server.State != pg.ServerRunning:
+		return fmt.Sprintf("its PostgreSQL is %s", r.Server.State)
+	case !r.Server.Recovery:
+		return "its PostgreSQL is not running as a standby"
+	case assigned.HasUnverifiedTimeline(r.Server):
+		return UnverifiedTimeline
+	case kind == state.KindSwitchover && assigned.StopReceiver:
+		return state.ReplicationStopped
+	case kind == state.KindSwitchover && !Replicates(rec, obs, assigned.Node):
+		return "it does not stream from the primary, so it would lack the last writes"
+	}
+	return ""
+}
+
+// WillNeedRewind is like needsRewind, but includes a manually promoted server that may not have stopped yet.
+func WillNeedRewind(rec *state.Record, view state.NodeView) bool {
+	return needsRewind(rec, view) || view.Reachable && view.Report.ManualPromotion != nil
+}
+
+// Replicates reports whether both ends report each replication connection between the primary and a standby. The
+// standby's report alone may predate a restart of the primary.
+func Replicates(rec *state.Record, obs state.Observed, node string) bool {
+	assigned, sender := rec.Assignments[node], rec.SenderOf(node)
+	if assigned.Cascaded() && !Replicates(rec, obs, sender) {
+		return false
+	}
+	// An adopted standby keeps its original application_name until it reconnects.
+	sent := assigned.Adoption() != nil || obs.Nodes[sender].Report.Server.SendsTo(node)
+	return sent && obs.Nodes[node].StreamingFrom(assigned.Upstream())
+}

@@ -1,0 +1,2 @@
+// Package survival computes what a cluster survives: the outcome of the loss of each node, zone and site.
+package survival

@@ -1,0 +1,69 @@
+package survival_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/reconcile/failover/survival"
+	"github.com/ramhq/ram/reconcile/preview"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/spec"
+)
+
+const twoZones = "a(zone=x) b(zone=x) c(zone=y) d(zone=y) w(witness,zone=z)"
+
+func TestSurvivalOfADamagedCluster(t *testing.T) {
+	for _, rule := range []struct{ spec, seen, lost, want string }{
+		{twoZones, "", "x", "{automatic continue_in_one_zone none}"},
+		{twoZones, "w silent", "x", "{manual stop none}"},
+		{twoZones, "c stopped", "x", "{manual stop recent_commits}"},
+		{twoZones, "c idle; d idle", "w", "{not_needed stop none}"},
+		{"a b c", "c stopped", "b", "{not_needed stop none}"},
+		// A node that is never promoted confirms no commits, although it is in another zone.
+		{"a(zone=x) b(zone=x) c(zone=y) d(zone=z,priority=0)", "", "y", "{not_needed continue_in_one_zone none}"},
+	} {
+		w := reconciletest.ConvergedWorld(t, rule.spec)
+		rows := survival.Now(w.Record, reconciletest.Observe(t, w, rule.seen))
+		row := rows[slices.IndexFunc(rows, func(r survival.Row) bool { return r.Name == rule.lost })]
+		if got := fmt.Sprint(row.Outcome); got != rule.want {
+			t.Errorf("%+v: got %s", rule, got)
+		}
+	}
+}
+
+func TestSurvivalRegressionsWarnInOfflinePlans(t *testing.T) {
+	strong, weak := reconciletest.MustSpec(t, twoZones), reconciletest.MustSpec(t, twoZones+"; survive=node")
+	for _, rule := range []struct {
+		before, after *spec.Cluster
+		want          []string
+	}{
+		{weak, strong, []string{}},
+		{strong, reconciletest.MustSpec(t, "a b c d w(witness)"), []string{"commits and votes are no longer spread over zones"}},
+		{strong, weak, []string{"the cluster survives less than before: after the loss of zone x or y, " +
+			"failover is manual, commits stop, recent commits can be lost"}},
+	} {
+		plan, err := preview.Plan(rule.before, rule.after)
+		if diff := cmp.Diff(rule.want, plan.Warnings); err != nil || diff != "" || plan.Survival == nil {
+			t.Errorf("error %v, table %v, warnings (-want +got):\n%s", err, plan.Survival, diff)
+		}
+	}
+}
+
+func BenchmarkSurvival(b *testing.B) {
+	for _, size := range []int{3, 100} {
+		var nodes strings.Builder
+		for i := range size {
+			fmt.Fprintf(&nodes, "n%d(zone=z%d) ", i, i%3)
+		}
+		topology := reconciletest.MustSpec(b, nodes.String()).Topology()
+		b.Run(fmt.Sprint(size), func(b *testing.B) {
+			for b.Loop() {
+				survival.Of(topology)
+			}
+		})
+	}
+}
