@@ -54,6 +54,10 @@ func TestAGapInTheArchiveMustBeAccepted(t *testing.T) {
 	}
 	c.ArchiveWAL()
 	gap := segments[1]
+	c.Exec("a", "CHECKPOINT")
+	if err := os.RemoveAll(filepath.Join(c.DataDir("a"), "pg_wal", gap)); err != nil { // or the primary archives it again
+		t.Fatal(err)
+	}
 	removeFromRepository(t, dir, "wal", gap[:8], gap[:16], gap+".*")
 	t.Run("a rebuild", func(t *testing.T) {
 		rebuilt := cluster.New(t, rebuiltFrom(url, "").String())

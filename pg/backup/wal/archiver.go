@@ -25,7 +25,7 @@ const (
 	NoRole Role = iota
 	// Primary uploads files. It is normally the role of the PostgreSQL primary.
 	Primary
-	// Standby does not upload files. It only confirms that the primary has archived them.
+	// Standby confirms that the primary has archived files. It uploads only segments that the primary has skipped.
 	Standby
 	// Stopping means that the server is shutting down, which PostgreSQL's archiver must not delay.
 	Stopping
@@ -73,12 +73,14 @@ type ArchiverConfig struct {
 //
 // See https://www.postgresql.org/docs/current/continuous-archiving.html#BACKUP-ARCHIVING-WAL.
 type Archiver struct {
-	cfg        ArchiverConfig
-	repository *repositoryCache
-	throttle   *throttle
-	requests   chan pushRequest
-	done       chan struct{} // closed by Run
-	awake      atomic.Bool   // set if the last Push succeeded, or Wake was called since
+	cfg         ArchiverConfig
+	repository  *repositoryCache
+	throttle    *throttle
+	requests    chan pushRequest
+	done        chan struct{} // closed by Run
+	newTimeline chan struct{} // capacity 1; signaled by the first Push, and by that of a history file
+	requested   atomic.Bool   // set by the first Push, which shows that archive_mode is not off
+	awake       atomic.Bool   // set if the last Push succeeded, or Wake was called since
 
 	mu sync.Mutex
 	// status contains the results of archiving; its backlog fields are unused. failedFile is the file that caused the
@@ -89,8 +91,10 @@ type Archiver struct {
 
 // pushRequest is a request from PostgreSQL to archive a file.
 type pushRequest struct {
-	file  string
-	reply chan error // capacity 1
+	file    string
+	role    Role       // Primary or Standby
+	overdue bool       // a standby has waited for ArchiverConfig.Wait
+	reply   chan error // capacity 1
 }
 
 const (
@@ -110,7 +114,7 @@ func NewArchiver(cfg ArchiverConfig) (*Archiver, error) {
 	}
 	return &Archiver{
 		cfg: cfg, repository: newRepositoryCache(cfg.Open), throttle: newThrottle(),
-		requests: make(chan pushRequest), done: make(chan struct{}),
+		requests: make(chan pushRequest), done: make(chan struct{}), newTimeline: make(chan struct{}, 1),
 	}, nil
 }
 
@@ -127,7 +131,8 @@ func clearMarkers(as sysuser.User, dir string) error {
 
 // Push archives a file in pg_wal, given by its base name, and returns nil once the file is durable in the repository.
 // Before uploading, it verifies that the file belongs to this system and that its content matches its name. Backup
-// history files, and timeline history files without entries, are accepted but not stored.
+// history files, and timeline history files without entries, are accepted but not stored. A standby also accepts files
+// that no backup needs, or that its history has superseded.
 //
 // Depending on the node's role, Push may return ErrNotYetArchived, ErrNoRole or ErrStopping. It returns
 // ErrContentMismatch if the repository has a conflicting file, and ErrClosed once Run has stopped. After an error the
@@ -139,6 +144,12 @@ func (a *Archiver) Push(ctx context.Context, file string) error {
 	}
 	if f.Kind == pg.BackupHistoryFile || a.onlyReserves(f) {
 		return nil
+	}
+	if !a.requested.Swap(true) || f.Kind == pg.TimelineHistoryFile {
+		select {
+		case a.newTimeline <- struct{}{}:
+		default:
+		}
 	}
 	err = a.push(ctx, file)
 	a.awake.Store(err == nil)
@@ -152,7 +163,7 @@ func (a *Archiver) push(ctx context.Context, file string) error {
 		var err error
 		switch a.cfg.Role() {
 		case Primary:
-			err = a.requestUpload(ctx, file)
+			err = a.request(ctx, pushRequest{file: file, role: Primary})
 		case Standby:
 			waited, err = a.confirm(ctx, file, waited)
 		case Stopping:
@@ -169,9 +180,9 @@ func (a *Archiver) push(ctx context.Context, file string) error {
 // errRoleChanged interrupts a wait when the node's role changes. Push then starts over.
 var errRoleChanged = errors.New("the node's role in the cluster has changed")
 
-// requestUpload submits a file to Run and waits for the result of the upload.
-func (a *Archiver) requestUpload(ctx context.Context, file string) error {
-	request := pushRequest{file: file, reply: make(chan error, 1)}
+// request submits a request to Run and waits for the result.
+func (a *Archiver) request(ctx context.Context, request pushRequest) error {
+	request.reply = make(chan error, 1)
 	select {
 	case a.requests <- request:
 	case <-a.done:
@@ -190,7 +201,7 @@ func (a *Archiver) requestUpload(ctx context.Context, file string) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
-			if a.cfg.Role() != Primary {
+			if a.cfg.Role() != request.role {
 				return errRoleChanged
 			}
 		}

@@ -57,14 +57,14 @@ func CheckClaim(ctx context.Context, r *backup.Repository, c Claimant) error {
 			return fmt.Errorf("%w: both clusters have created a timeline %d", ErrDiverged, t)
 		}
 	}
-	segments, size, err := c.segments()
+	local, err := readLocalWAL(c.User, c.Dir)
 	if err != nil {
 		return err
 	}
-	if err := c.checkEnd(ctx, r, size); err != nil {
+	if err := c.checkEnd(ctx, r, local.segmentSize); err != nil {
 		return err
 	}
-	return c.compareSegments(ctx, r, own, segments, size)
+	return c.compareSegments(ctx, r, own, local.segments, local.segmentSize)
 }
 
 func (c Claimant) history() (pg.TimelineHistory, error) {
@@ -95,26 +95,6 @@ func (c Claimant) checkEnd(ctx context.Context, r *backup.Repository, size int64
 		}
 		return nil
 	})
-}
-
-// segments returns the names of the segments in pg_wal in ascending order, and their size in bytes.
-func (c Claimant) segments() (names []string, size int64, err error) {
-	files, err := c.User.ReadDir(c.Dir)
-	if err != nil {
-		return nil, 0, err
-	}
-	for _, file := range files {
-		if f, err := pg.ParseWALFile(file.Name()); err == nil && f.Kind == pg.WALSegment {
-			names = append(names, file.Name())
-		}
-	}
-	slices.Sort(names)
-	for _, name := range names {
-		if info, err := c.User.Lstat(filepath.Join(c.Dir, name)); err == nil && pg.ValidSegmentSize(info.Size()) {
-			return names, info.Size(), nil
-		}
-	}
-	return nil, 0, fmt.Errorf("%s has no WAL segment", c.Dir)
 }
 
 // compareSegments compares the archive with the segments in pg_wal. Equal history files do not prove equal timelines,

@@ -1,10 +1,14 @@
 package wal
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"path/filepath"
+	"slices"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backoff"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/clock"
@@ -16,59 +20,144 @@ const (
 	maxConfirmInterval = time.Second
 )
 
-// confirm waits until the primary has stored a file in the repository. The waited argument is the time that Push has
-// already spent waiting for the file. If the wait is interrupted, confirm returns the updated total.
+// confirm waits until a standby may release a file. The waited argument is the time that Push has already spent waiting
+// for the file. If the wait is interrupted, confirm returns the updated total.
 func (a *Archiver) confirm(ctx context.Context, file string, waited time.Duration) (time.Duration, error) {
-	object, err := backup.WALName(file)
-	if err != nil {
-		return waited, err
-	}
 	started := time.Now()
 	for retry := 0; ; retry++ {
-		pause := backoff.Delay(minConfirmInterval, maxConfirmInterval, retry)
-		stored, err := a.isStored(ctx, object)
-		if err != nil || stored {
-			return 0, err
-		}
 		left := a.cfg.Wait - waited - time.Since(started)
-		if left <= 0 {
-			return 0, a.checkExpired(ctx, file)
+		err := a.request(ctx, pushRequest{file: file, role: Standby, overdue: left <= 0})
+		if errors.Is(err, ErrNotYetArchived) && left > 0 {
+			if err = a.sleepAs(ctx, Standby, min(backoff.Delay(minConfirmInterval, maxConfirmInterval, retry), left)); err == nil {
+				continue
+			}
 		}
-		if err := a.sleepAs(ctx, Standby, min(pause, left)); err != nil {
-			return waited + time.Since(started), err
+		return waited + time.Since(started), err
+	}
+}
+
+// confirmation is the result of one comparison of a standby's backlog with the repository.
+type confirmation struct {
+	requests []pushRequest // waiting for the result
+	released []string      // files that the standby need not keep
+	err      error
+}
+
+// startConfirmation compares the whole backlog with the repository in the background, if a request or a scan is due.
+// One listing thus confirms up to a directory of segments, however distant the store is.
+func (u *uploader) startConfirmation(ctx context.Context) {
+	now := time.Now()
+	if u.confirming || len(u.unconfirmed) == 0 && (now.Sub(u.lastScan) < scanInterval || u.cfg.Role() != Standby) {
+		return
+	}
+	c := confirmation{requests: u.unconfirmed}
+	u.unconfirmed = nil
+	files, overdue := u.scan(now), false
+	for _, r := range c.requests {
+		if overdue = overdue || r.overdue; !slices.Contains(files, r.file) {
+			files = append(files, r.file)
+		}
+	}
+	var newest string // the last segment that was released earlier
+	files = slices.DeleteFunc(files, func(file string) bool {
+		known := u.marked[file] || u.confirmed[file]
+		if known && isSegment(file) {
+			newest = max(newest, file)
+		}
+		return known && !slices.ContainsFunc(c.requests, func(r pushRequest) bool { return r.file == file })
+	})
+	if len(files) == 0 {
+		return
+	}
+	u.confirming = true
+	go func() {
+		ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
+		defer cancel()
+		c.released, c.err = u.release(ctx, files, overdue, newest)
+		u.confirmations <- c
+	}()
+}
+
+func (u *uploader) handleConfirmation(c confirmation) {
+	u.confirming = false
+	u.recordConfirmation(c.released, c.err)
+	for _, r := range c.requests {
+		if u.confirmed[r.file] = slices.Contains(c.released, r.file); u.confirmed[r.file] {
+			r.reply <- nil
+		} else {
+			r.reply <- cmp.Or(c.err, ErrNotYetArchived)
+		}
+	}
+	for _, file := range c.released {
+		if !u.confirmed[file] {
+			u.mark(file)
 		}
 	}
 }
 
-func (a *Archiver) isStored(ctx context.Context, object string) (stored bool, err error) {
+// release returns the files that a standby need not keep: those in the repository, and those that no recovery along its
+// history reads, which the primary may never archive. It can return files together with an error.
+//
+// If overdue is set, release also looks for files that have expired, and stores the segments that the primary has
+// skipped. A segment counts as skipped if a later one is released, by this call or, like newest, by an earlier one.
+func (a *Archiver) release(ctx context.Context, files []string, overdue bool, newest string) (released []string, err error) {
+	if local, err := readLocalWAL(a.cfg.User, a.cfg.Dir()); err == nil {
+		released, files = partition(files, local.isSuperseded)
+		if local.isSuperseded(newest) {
+			newest = ""
+		}
+	}
+	if len(files) == 0 {
+		return released, nil
+	}
+	var skipped []string
 	err = a.repository.use(ctx, func(r *cachedRepository) error {
-		_, err := r.Stat(ctx, object)
+		stored, missing, err := findStored(ctx, r, files)
+		if released = append(released, stored...); err != nil || !overdue {
+			return err
+		}
+		expired, missing, err := findExpired(ctx, r, missing)
+		released = append(released, expired...)
+		for _, file := range stored {
+			if isSegment(file) {
+				newest = max(newest, file)
+			}
+		}
+		skipped, _ = partition(missing, func(file string) bool { return isSegment(file) && file < newest })
+		if len(skipped) > 0 && !a.sharesTimeline(ctx, r, newest) {
+			skipped = nil
+		}
 		return err
 	})
-	if errors.Is(err, backup.ErrNotFound) {
-		return false, nil
+	for _, file := range skipped {
+		if err := a.store(ctx, file, compressors); err != nil {
+			return released, err
+		}
+		a.cfg.Logger.Info().Str("file", file).Msg("archived a WAL segment that the primary had skipped")
+		released = append(released, file)
 	}
-	return err == nil, err
+	return released, err
 }
 
-// checkExpired handles a file that is not in the repository. It returns nil if no backup needs the file, because the
-// primary may have archived the file long ago and Expire may have deleted it since. Otherwise it returns
-// ErrNotYetArchived.
-func (a *Archiver) checkExpired(ctx context.Context, file string) error {
-	return a.repository.use(ctx, func(r *cachedRepository) error {
-		backups, err := r.Backups(ctx)
-		if err != nil {
-			return err
-		}
-		required, err := readRequired(ctx, r.Repository, backups)
-		if err != nil {
-			return err
-		}
-		if required.Contains(file) {
-			return fileError{ErrNotYetArchived}
-		}
-		return nil
-	})
+// sharesTimeline reports whether the timeline of a segment has the same history in pg_wal and in the repository. A
+// standby that was promoted manually can have its own timeline with the number of the cluster's.
+func (a *Archiver) sharesTimeline(ctx context.Context, r *cachedRepository, segment string) bool {
+	name, _ := pg.ParseWALFile(segment)
+	if name.Timeline == 1 {
+		return true
+	}
+	f, err := a.cfg.User.OpenRegular(filepath.Join(a.cfg.Dir(), name.Timeline.HistoryFileName()))
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	object, err := backup.WALName(name.Timeline.HistoryFileName())
+	return err == nil && compare(ctx, r.Repository, object, f) == nil
+}
+
+func isSegment(file string) bool {
+	f, err := pg.ParseWALFile(file)
+	return err == nil && f.Kind == pg.WALSegment
 }
 
 // sleepAs sleeps for d. It returns errRoleChanged as soon as the node no longer has the given role.

@@ -105,6 +105,15 @@ func TestStandbyConfirmsFilesArchivedByThePrimary(t *testing.T) {
 	s.switchWAL(t, 1)
 	waitFor(t, "the standby's backlog to be empty", func() bool { return f.State().Backlog == 0 })
 
+	other := newEmptyServer(t)
+	other.run(t, "pg_basebackup", "-D", other.data(), "-h", standby.dir, "-p", "5432", "-U", "postgres", "-c", "fast", "--no-sync", "-R")
+	o := newDaemon(t, other, repo, Standby)
+	other.start(t, o.archiving(t)...)
+	written := s.sql(t, "SELECT pg_logical_emit_message(true, 'test', 'before the promotion')::text")
+	waitFor(t, "the other standby to receive the last segment", func() bool {
+		return other.sql(t, "SELECT (pg_last_wal_replay_lsn() >= '"+written+"')::text") == "true"
+	})
+
 	// After promotion, the standby archives the WAL that no other server has.
 	d.role.set(Stopping)
 	s.signal(t, syscall.SIGINT)
@@ -115,6 +124,10 @@ func TestStandbyConfirmsFilesArchivedByThePrimary(t *testing.T) {
 		all := strings.Join(names(t, repo, "wal/"), " ")
 		return strings.Contains(all, "00000002.history") && strings.Contains(all, "00000002000000") && f.State().Backlog == 0
 	})
+	waitFor(t, "the other standby to release the WAL of both timelines", func() bool {
+		return strings.HasPrefix(o.State().Last, "00000002000000") && o.State().Backlog == 0
+	})
+	other.signal(t, syscall.SIGINT)
 	standby.signal(t, syscall.SIGINT)
 }
 

@@ -80,3 +80,25 @@ func (h segmentHeader) check(name pg.WALFile, id pg.SystemID) error {
 	}
 	return nil
 }
+
+// usedBytes returns the size of a segment of the given size without the pages at its end that do not have their own
+// address. It returns size for any other file, or after a read error.
+func usedBytes(f io.ReaderAt, size int64) int64 {
+	var page [headerSize]byte
+	if _, err := f.ReadAt(page[:], 0); err != nil {
+		return size
+	}
+	h, err := parseHeader(page[:])
+	if err != nil || h.pageSize < headerSize || size%h.pageSize != 0 {
+		return size
+	}
+	for at := size - h.pageSize; at > 0; at -= h.pageSize {
+		if _, err := f.ReadAt(page[:], at); err != nil {
+			return size
+		}
+		if pg.LSN(binary.NativeEndian.Uint64(page[8:])) == h.start+pg.LSN(at) {
+			return at + h.pageSize
+		}
+	}
+	return h.pageSize
+}

@@ -112,8 +112,11 @@ func backlogBytes(as sysuser.User, dir string, ready []string) pg.Bytes {
 	return pg.Bytes(segments * size)
 }
 
-// readySuffix is the extension of the status files for WAL files that PostgreSQL has yet to archive.
-const readySuffix = ".ready"
+// The extensions of the status files for WAL files that PostgreSQL has yet to archive, and has archived.
+const (
+	readySuffix = ".ready"
+	doneSuffix  = ".done"
+)
 
 func statusDir(dir string) string { return filepath.Join(dir, "archive_status") }
 
@@ -171,6 +174,20 @@ func (a *Archiver) recordUpload(file string, err error) {
 	}
 }
 
+// recordConfirmation records the result of a standby's comparison with the repository.
+func (a *Archiver) recordConfirmation(released []string, err error) {
+	for _, file := range released {
+		a.recordSuccess(file, false)
+	}
+	if err != nil {
+		a.recordFailure("", err)
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.clearFailure()
+}
+
 func (a *Archiver) recordFailure(file string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -188,10 +205,17 @@ func (a *Archiver) recordSuccess(file string, requested bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.status.Last, a.status.LastAt = laterFile(a.status.Last, file), time.Now()
-	if a.status.Error == "" || !requested && file != a.failedFile {
+	if requested || file == a.failedFile {
+		a.clearFailure()
+	}
+}
+
+// clearFailure requires a.mu.
+func (a *Archiver) clearFailure() {
+	if a.status.Error == "" {
 		return
 	}
-	a.cfg.Logger.Info().Str("file", file).Dur("failed_for", time.Since(a.status.ErrorSince)).Msg("WAL archiving works again")
+	a.cfg.Logger.Info().Dur("failed_for", time.Since(a.status.ErrorSince)).Msg("WAL archiving works again")
 	a.status.Error, a.failedFile, a.status.ErrorSince = "", "", time.Time{}
 }
 

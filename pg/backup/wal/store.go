@@ -184,14 +184,25 @@ func (a *Archiver) create(ctx context.Context, r *cachedRepository, object strin
 	return err
 }
 
-// compare returns ErrContentMismatch if the content of an object differs from that of f.
-func compare(ctx context.Context, r *backup.Repository, object string, f io.ReaderAt) error {
+// compare returns ErrContentMismatch if the content of an object differs from that of f. It ignores the unused pages at
+// the end of a segment: after a segment switch they are zero on the primary, but a standby may not have received them.
+func compare(ctx context.Context, r *backup.Repository, object string, f *os.File) error {
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
 	stored, err := r.Read(ctx, object)
 	if err != nil {
 		return err
 	}
 	defer stored.Close()
-	same, err := equal(stored, io.NewSectionReader(f, 0, 1<<40))
+	used := usedBytes(f, info.Size())
+	same, err := equal(io.LimitReader(stored, used), io.NewSectionReader(f, 0, used))
+	if err == nil && same {
+		var unused int64
+		unused, err = io.Copy(io.Discard, stored)
+		same = used+unused == info.Size()
+	}
 	if err != nil {
 		return err
 	}

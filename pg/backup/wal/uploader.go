@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/ramhq/ram/pg/backoff"
@@ -30,6 +31,10 @@ type uploader struct {
 	queue   []pushRequest      // waiting for the throttle
 	results chan uploadResult
 
+	unconfirmed   []pushRequest // a standby's requests that wait for the next confirmation
+	confirming    bool          // a confirmation is running
+	confirmations chan confirmation
+
 	ready        []string // files to upload before PostgreSQL requests them, oldest first
 	lastScan     time.Time
 	scanSoon     bool // a request or a failed upload has occurred since the last scan
@@ -50,14 +55,17 @@ type uploadResult struct {
 }
 
 // Run uploads the files requested by Push until ctx is done. While the node's role is Primary, it also uploads all
-// other files that have a .ready file in archive_status. It returns nil once all uploads have stopped. It must be
-// called only once.
+// other files that have a .ready file in archive_status, and gives one to the complete files that the repository lacks.
+// It returns nil once all uploads have stopped. It must be called only once.
 func (a *Archiver) Run(ctx context.Context) error {
 	u := &uploader{
 		Archiver: a, running: map[string]*upload{}, results: make(chan uploadResult),
-		marked: map[string]bool{}, confirmed: map[string]bool{},
+		marked: map[string]bool{}, confirmed: map[string]bool{}, confirmations: make(chan confirmation),
 	}
 	defer a.repository.close()
+	var background sync.WaitGroup
+	defer background.Wait()
+	background.Go(func() { a.queueMissing(ctx) })
 	defer u.awaitUploads()
 	defer close(a.done)
 	for {
@@ -68,16 +76,22 @@ func (a *Archiver) Run(ctx context.Context) error {
 			u.handleRequest(request)
 		case result := <-u.results:
 			u.handleResult(result)
+		case c := <-u.confirmations:
+			u.handleConfirmation(c)
 		case <-time.After(u.idleTime(time.Now())):
 		}
+		u.startConfirmation(ctx)
 		u.startUploads(ctx)
 	}
 }
 
-// awaitUploads waits for the running uploads, which are canceled with Run's context.
+// awaitUploads waits for the running uploads and the confirmation, which are canceled with Run's context.
 func (u *uploader) awaitUploads() {
 	for range len(u.running) {
 		<-u.results
+	}
+	if u.confirming {
+		<-u.confirmations
 	}
 }
 
@@ -87,6 +101,10 @@ func (u *uploader) handleRequest(r pushRequest) {
 		u.unmark(r.file)
 		u.confirmed[r.file] = true
 		r.reply <- nil
+		return
+	}
+	if r.role == Standby {
+		u.unconfirmed = append(u.unconfirmed, r)
 		return
 	}
 	if running := u.running[r.file]; running != nil {
@@ -115,9 +133,6 @@ func (u *uploader) handleResult(r uploadResult) {
 	default:
 		u.failures, u.backoffUntil = 0, time.Time{}
 		u.mark(r.file)
-		if u.cfg.Wake != nil && !u.awake.Swap(true) {
-			u.cfg.Wake()
-		}
 	}
 }
 
@@ -147,7 +162,7 @@ func (u *uploader) startUploads(ctx context.Context) {
 		return
 	}
 	if len(u.ready) == 0 && u.scanDue(now) {
-		u.scan(now)
+		u.ready = u.scan(now)
 	}
 	for len(u.ready) > 0 && len(u.running) < limit {
 		file := u.ready[0]
@@ -163,7 +178,7 @@ func (u *uploader) idleTime(now time.Time) time.Duration {
 	switch {
 	case now.Before(u.backoffUntil):
 		return u.backoffUntil.Sub(now)
-	case u.scanSoon:
+	case u.scanSoon && u.cfg.Role() == Primary:
 		return minScanInterval
 	}
 	return scanInterval
@@ -174,14 +189,13 @@ func (u *uploader) scanDue(now time.Time) bool {
 	return since >= scanInterval || u.scanSoon && since >= minScanInterval
 }
 
-// scan lists the files to archive and drops the state of files that are no longer ready.
-func (u *uploader) scan(now time.Time) {
+// scan returns the files to archive and drops the state of files that are no longer ready.
+func (u *uploader) scan(now time.Time) []string {
 	u.lastScan, u.scanSoon = now, false
 	ready, err := readyFiles(u.cfg.User, u.cfg.Dir())
 	if err != nil {
-		return // the directory is missing while the data directory is being replaced
+		return nil // the directory is missing while the data directory is being replaced
 	}
-	u.ready = ready
 	isReady := make(map[string]bool, len(ready))
 	for _, file := range ready {
 		isReady[file] = true
@@ -192,15 +206,18 @@ func (u *uploader) scan(now time.Time) {
 		}
 	}
 	maps.DeleteFunc(u.confirmed, func(file string, _ bool) bool { return !isReady[file] })
+	return ready
 }
 
-// mark creates the marker for a file that became durable before PostgreSQL requested it.
+// mark creates the marker for a file that became durable before PostgreSQL requested it, and wakes its archiver.
 func (u *uploader) mark(file string) {
 	u.marked[file] = true
-	if u.cfg.MarkerDir == "" {
-		return
+	if u.cfg.MarkerDir != "" {
+		_ = u.cfg.User.CreateFlag(filepath.Join(u.cfg.MarkerDir, file)) // without the marker, PostgreSQL simply sends a request
 	}
-	_ = u.cfg.User.CreateFlag(filepath.Join(u.cfg.MarkerDir, file)) // without the marker, PostgreSQL simply sends a request
+	if u.cfg.Wake != nil && !u.awake.Swap(true) {
+		u.cfg.Wake()
+	}
 }
 
 func (u *uploader) unmark(file string) {

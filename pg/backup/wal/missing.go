@@ -1,0 +1,197 @@
+package wal
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"maps"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+)
+
+// queueMissing makes a primary archive the files that it has and the repository lacks, but that PostgreSQL does not
+// request. It runs until ctx is done.
+//
+// PostgreSQL does not request a file with a .done status, which clones and pg_rewind copy from other servers. Those
+// files are looked up in the repository once per timeline. It requests a file without a status only when a checkpoint is
+// about to remove it, which a replication slot can prevent indefinitely. A segment has no status after a crash, or if
+// the promotion came between its switch record and the end of its padding.
+func (a *Archiver) queueMissing(ctx context.Context) {
+	var checked pg.Timeline
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-a.newTimeline:
+		case <-time.After(scanInterval):
+		}
+		switch role := a.cfg.Role(); {
+		case role == Primary && a.requested.Load():
+			limited, cancel := context.WithTimeout(ctx, uploadTimeout)
+			if timeline, err := a.queueMissingOnce(limited, checked); err == nil {
+				checked = timeline
+			} else {
+				a.cfg.Logger.Debug().Err(err).Msg("could not compare pg_wal with the repository; retrying")
+			}
+			cancel()
+		case role == Standby:
+			checked = 0
+		}
+	}
+}
+
+// queueMissingOnce marks missing files as ready, and returns the server's timeline. If that is checked, it does not
+// access the repository.
+func (a *Archiver) queueMissingOnce(ctx context.Context, checked pg.Timeline) (pg.Timeline, error) {
+	dir := a.cfg.Dir()
+	entries, err := a.cfg.User.ReadDir(statusDir(dir))
+	if err != nil {
+		return 0, err
+	}
+	status := map[string]string{}
+	for _, e := range entries { // .ready sorts after .done
+		suffix := path.Ext(e.Name())
+		status[strings.TrimSuffix(e.Name(), suffix)] = suffix
+	}
+	local, err := readLocalWAL(a.cfg.User, dir)
+	if err != nil {
+		return 0, err
+	}
+	var done []string
+	for _, file := range local.completeFiles(status) {
+		switch {
+		case status[file] == "":
+			err = errors.Join(err, a.markReady(dir, file))
+		case status[file] == doneSuffix && local.history.Timeline != checked:
+			done = append(done, file)
+		}
+	}
+	if err != nil || len(done) == 0 {
+		return local.history.Timeline, err
+	}
+	return local.history.Timeline, a.repository.use(ctx, func(r *cachedRepository) error {
+		_, missing, err := findStored(ctx, r, done)
+		if err == nil {
+			_, missing, err = findExpired(ctx, r, missing)
+		}
+		for _, file := range missing {
+			err = errors.Join(err, a.markReady(dir, file))
+		}
+		return err
+	})
+}
+
+// completeFiles returns the files of the server's history that will not change. status has the extension of each file's
+// status file. A segment of the current timeline is known to be complete if a later one has a status.
+func (l localWAL) completeFiles(status map[string]string) (files []string) {
+	var complete bool
+	for _, file := range slices.Backward(slices.Concat(l.histories, l.segments)) {
+		f, _ := pg.ParseWALFile(file)
+		if l.isSuperseded(file) || f.Timeline > l.history.Timeline {
+			continue
+		}
+		// PostgreSQL gives the history file of a promotion its status itself.
+		if f.Timeline < l.history.Timeline || f.Kind == pg.WALSegment && complete || f.Kind != pg.WALSegment && status[file] != "" {
+			files = append(files, file)
+		}
+		complete = complete || status[file] != ""
+	}
+	slices.Reverse(files)
+	return files
+}
+
+// markReady makes PostgreSQL archive a file. It ignores a file whose content does not match its name, which would block
+// all later ones.
+func (a *Archiver) markReady(dir, file string) error {
+	name, _ := pg.ParseWALFile(file)
+	f, err := a.cfg.User.OpenRegular(filepath.Join(dir, file))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer f.Close()
+	if checkFile(f, name, 0) != nil || a.onlyReserves(name) {
+		return nil
+	}
+	status := filepath.Join(statusDir(dir), file)
+	if err := a.cfg.User.CreateFlag(status + readySuffix); err != nil {
+		return err
+	}
+	a.cfg.Logger.Info().Str("file", file).Msg("archiving a WAL file that PostgreSQL has not requested")
+	if a.cfg.Wake != nil {
+		a.cfg.Wake()
+	}
+	// A checkpoint would remove a file with both.
+	if err := a.cfg.User.Remove(status + doneSuffix); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// findStored divides WAL files into those that the repository has and those that it lacks, and keeps their order. It
+// sends one request for each directory of the repository.
+func findStored(ctx context.Context, r *cachedRepository, files []string) (stored, missing []string, err error) {
+	prefixes := map[string]string{} // the common prefix of the objects in each directory
+	for _, file := range files {
+		object, err := backup.WALName(file)
+		if err != nil {
+			return nil, nil, err
+		}
+		prefix, ok := prefixes[path.Dir(object)]
+		if !ok {
+			prefix = object
+		}
+		for !strings.HasPrefix(object, prefix) {
+			prefix = prefix[:len(prefix)-1]
+		}
+		prefixes[path.Dir(object)] = prefix
+	}
+	found := map[string]bool{}
+	err = listEach(ctx, r.Repository, slices.Collect(maps.Values(prefixes)), func(objects []backup.Object) error {
+		for _, o := range objects {
+			found[path.Base(o.Name)] = true
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	stored, missing = partition(files, func(file string) bool { return found[file] })
+	return stored, missing, nil
+}
+
+// findExpired divides WAL files into those that no backup needs and the others. The primary may have archived such a
+// file long ago, and Expire may have deleted it since.
+func findExpired(ctx context.Context, r *cachedRepository, files []string) (expired, needed []string, err error) {
+	if len(files) == 0 {
+		return nil, nil, nil
+	}
+	backups, err := r.Backups(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	required, err := readRequired(ctx, r.Repository, backups)
+	if err != nil {
+		return nil, nil, err
+	}
+	needed, expired = partition(files, required.Contains)
+	return expired, needed, nil
+}
+
+func partition(files []string, matches func(string) bool) (matching, others []string) {
+	for _, file := range files {
+		if matches(file) {
+			matching = append(matching, file)
+		} else {
+			others = append(others, file)
+		}
+	}
+	return matching, others
+}

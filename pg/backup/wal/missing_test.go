@@ -1,0 +1,89 @@
+package wal
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/pg"
+)
+
+func TestNewPrimaryArchivesWhatTheRepositoryLacks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestArchiver(t, Standby)
+		e := entries(t, "1:2-2")[0]
+		e.ID = "20260102T020000Z-nightly"
+		if err := openRepository(t, b.repo).Publish(t.Context(), e); err != nil {
+			t.Fatal(err)
+		}
+		done := func(file string) {
+			if err := os.WriteFile(filepath.Join(statusDir(b.dir), file+".done"), nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		b.write(t, "00000003.history", []byte("1\t0/380000\tno recovery target specified\n"))
+		b.write(t, "00000004.history", []byte(historyOfTimeline4))
+		done("00000004.history")
+		want := []string{}
+		for _, s := range []struct {
+			timeline     pg.Timeline
+			number       uint64
+			done, stored bool
+		}{
+			{1, 1, true, false},  // no backup needs it
+			{1, 2, true, true},   // a clone marks its segments as archived
+			{1, 3, true, false},  // it contains a switchpoint
+			{2, 3, false, false}, // its timeline was abandoned
+			{3, 3, true, true},
+			{3, 5, false, true},  // the promotion came before the end of its padding
+			{4, 6, false, true},  // its status file was lost in a crash
+			{4, 7, true, false},  // nothing shows that it is complete
+			{4, 8, false, false}, // it is being written
+		} {
+			file := pg.SegmentName(s.timeline, s.number, 1<<20)
+			b.put(t, file, 1)
+			if s.done {
+				done(file)
+			}
+			if s.stored {
+				want = append(want, file)
+			}
+		}
+		b.write(t, pg.SegmentName(3, 4, 1<<20), segment(t, segmentFile(1), systemID, 1)) // recycled, and never written
+		if err := b.Push(t.Context(), segmentFile(3)); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(time.Minute)
+		if stored := names(t, b.repo, "wal/"); len(stored) > 0 {
+			t.Error("a standby has stored", stored)
+		}
+		b.role.set(Primary)
+		time.Sleep(time.Minute)
+		if diff := cmp.Diff(append(want, "00000003.history", "00000004.history"), names(t, b.repo, "wal/")); diff != "" {
+			t.Error(diff)
+		}
+		if s := b.State(); s.Error != "" {
+			t.Error(s.Error)
+		}
+	})
+}
+
+// A standby that has not received all the padding after a segment switch has the content of a recycled file there.
+func TestPaddingOfASwitchedSegmentIsNotCompared(t *testing.T) {
+	b := newTestArchiver(t, Primary)
+	content := segment(t, segmentFile(3), systemID, 1)
+	for _, padding := range []byte{0, 7} {
+		content[len(content)-100] = padding
+		b.write(t, segmentFile(3), content)
+		if err := b.Push(t.Context(), segmentFile(3)); err != nil {
+			t.Error(err)
+		}
+	}
+	content[8000]++
+	b.write(t, segmentFile(3), content)
+	wantError(t, b.Push(t.Context(), segmentFile(3)), ErrContentMismatch)
+}
