@@ -73,25 +73,39 @@ func EndOfWAL(wal WAL, from LSN, segmentSize Bytes) LSN {
 	}
 }
 
-// CheckRecords validates consecutive records as CheckRecord does, until it has reached the position stop. It returns the
-// end of the last valid record, and RecordValid or the state of the next record. A segment switch includes the rest of
-// its segment.
-func CheckRecords(wal WAL, at, stop, end LSN, segmentSize Bytes) (LSN, RecordState) {
-	r := newRecordReader(wal, at)
-	for at < min(stop, end) {
-		state, reached := r.next(at, end)
+// RecordChecker validates consecutive records as CheckRecord does, while the WAL grows. It continues within a record
+// that was incomplete, so it reads each page of even the largest record once. It is not safe for concurrent use.
+type RecordChecker struct {
+	reader      *recordReader
+	at          LSN
+	segmentSize Bytes
+}
+
+// NewRecordChecker returns a RecordChecker that begins at the position at, which must be the end of a record.
+func NewRecordChecker(wal WAL, at LSN, segmentSize Bytes) *RecordChecker {
+	return &RecordChecker{reader: newRecordReader(wal, at), at: at, segmentSize: segmentSize}
+}
+
+// Check continues until it has reached the position stop. The WAL ends at end, and must not have changed before the end
+// of the previous call. Check returns the end of the last valid record, and RecordValid or the state of the next record.
+// A segment switch includes the rest of its segment.
+func (c *RecordChecker) Check(stop, end LSN) (LSN, RecordState) {
+	r := c.reader
+	r.pageStart = maxLSN // the latest page may have grown
+	for c.at < min(stop, end) {
+		state, reached := r.next(c.at, end)
 		if state != RecordValid {
-			return at, state
+			return c.at, state
 		}
 		if reached = alignLSN(reached, recordAlignment); r.isSegmentSwitch() {
-			reached = alignLSN(reached, LSN(segmentSize))
+			reached = alignLSN(reached, LSN(c.segmentSize))
 		}
 		if reached > end {
-			return at, RecordIncomplete
+			return c.at, RecordIncomplete
 		}
-		at = reached
+		c.at = reached
 	}
-	return at, RecordValid
+	return c.at, RecordValid
 }
 
 // FirstRecord returns the first position between two records at or after start, which must be the beginning of a page.
@@ -127,6 +141,14 @@ type recordReader struct {
 	page, previous []byte
 	pageStart      LSN
 	header         []byte // of the latest record, as far as it was read
+	incomplete     partialRecord
+}
+
+// partialRecord is the state of the validation of a record. The zero value stands for no record.
+type partialRecord struct {
+	at, nextPage LSN
+	remaining    int
+	crc          uint32
 }
 
 func newRecordReader(wal WAL, at LSN) *recordReader {
@@ -150,15 +172,15 @@ func (r *recordReader) load(start LSN) bool {
 }
 
 // next validates a record as CheckRecord does. reached is the end of a valid record. Otherwise it is the end of the last
-// page that the record fills, or at if there is none.
+// page that the record fills, or at if there is none. If the previous call found the same record incomplete, next
+// continues where that call ended.
 func (r *recordReader) next(at, end LSN) (state RecordState, reached LSN) {
-	var (
-		remaining int
-		crc       uint32
-	)
-	page := r.page
-	r.header = r.header[:0]
-	for start := at - at%walPage; max(at, start) < end; start += walPage {
+	if r.incomplete.at != at || r.incomplete.remaining == 0 {
+		r.incomplete, r.header = partialRecord{nextPage: at - at%walPage}, r.header[:0]
+	}
+	page, start, remaining, crc := r.page, r.incomplete.nextPage, r.incomplete.remaining, r.incomplete.crc
+	r.incomplete = partialRecord{}
+	for ; max(at, start) < end; start += walPage {
 		reached = max(at, start)
 		if !r.load(start) {
 			return RecordDamaged, reached
@@ -197,6 +219,7 @@ func (r *recordReader) next(at, end LSN) (state RecordState, reached LSN) {
 		}
 		return RecordValid, partEnd
 	}
+	r.incomplete = partialRecord{at, start, remaining, crc}
 	return RecordIncomplete, end
 }
 

@@ -108,11 +108,15 @@ type receiver struct {
 	out, in *segments
 	// synced is the end of the flushed WAL, which may be within a record. scrubbed is where scrub continues.
 	synced, scrubbed pg.LSN
+	// received validates new WAL. stored validates older WAL; it is nil between two passes.
+	received, stored *checker
 }
 
 func (s *Store) newReceiver(src Source, primary io.Writer) *receiver {
 	c := s.current()
-	return &receiver{Store: s, src: src, primary: primary, out: s.segmentsOf(c), in: s.segmentsOf(c), synced: s.written}
+	r := &receiver{Store: s, src: src, primary: primary, out: s.segmentsOf(c), in: s.segmentsOf(c), synced: s.written}
+	r.received = r.in.checkFrom(c.WAL.End)
+	return r
 }
 
 func (r *receiver) close() {
@@ -216,7 +220,7 @@ func (r *receiver) flush() error {
 		return errors.Join(err, r.trim(c)) // Linux keeps the lost pages in its cache, where Open would find them
 	}
 	r.synced, r.in.start = r.written, c.WAL.Start
-	end, state := r.in.check(c.WAL.End, r.written, r.written)
+	end, state := r.received.check(r.written, r.written)
 	if state == pg.RecordDamaged {
 		return errors.Join(fmt.Errorf("the WAL received after %s is invalid", end), r.trim(c))
 	}
@@ -268,14 +272,18 @@ func (r *receiver) maintain() error {
 // scrub validates the next part of the stored WAL, so that damage is found while the primary can still repair it.
 func (r *receiver) scrub() error {
 	c := r.current()
-	files := r.segmentsOf(c)
-	defer files.close()
-	if r.scrubbed < c.WAL.Start || r.scrubbed >= c.WAL.End {
-		r.scrubbed = c.WAL.Start
+	if r.stored == nil || r.stored.valid < c.WAL.Start {
+		r.stored, r.scrubbed = r.segmentsOf(c).checkFrom(c.WAL.Start), c.WAL.Start
 	}
-	var state pg.RecordState
-	if r.scrubbed, state = files.check(r.scrubbed, r.scrubbed+scrubSize, c.WAL.End); state != pg.RecordValid {
-		return r.markDamaged(r.scrubbed)
+	defer r.stored.files.close()
+	r.scrubbed = min(r.scrubbed+scrubSize, c.WAL.End)
+	valid, state := r.stored.check(r.scrubbed, r.scrubbed)
+	last := r.scrubbed == c.WAL.End
+	if last {
+		r.stored = nil
+	}
+	if state == pg.RecordDamaged || last && state != pg.RecordValid {
+		return r.markDamaged(valid)
 	}
 	return nil
 }

@@ -13,6 +13,9 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
+// pageSize is XLOG_BLCKSZ.
+const pageSize = 8 << 10
+
 // segments accesses the segment files of a store, and implements pg.WAL. A file is named after its first position, and
 // is filled with zeros beyond the end of WAL. It is not safe for concurrent use.
 type segments struct {
@@ -78,14 +81,40 @@ func (s *segments) ReadAt(p []byte, position int64) (n int, err error) {
 	return n, err
 }
 
-// check is like pg.CheckRecords, but at may also be the start of the store, which can be within a record.
-func (s *segments) check(at, stop, end pg.LSN) (_ pg.LSN, state pg.RecordState) {
-	if at == s.start && at < end {
-		if at, state = pg.FirstRecord(s, at, end); state != pg.RecordValid {
-			return at, state
+// checker validates the WAL of a store in steps, and reads each page once.
+type checker struct {
+	files *segments
+	// valid is the end of the last valid record, or where the checker began.
+	valid pg.LSN
+	// records is nil until the checker has begun. It stays nil while the WAL from the start of the store to the page
+	// searched belongs to a record that began earlier.
+	records  *pg.RecordChecker
+	searched pg.LSN
+}
+
+// checkFrom returns a checker that begins at the end of a record or at the start of the store.
+func (s *segments) checkFrom(at pg.LSN) *checker { return &checker{files: s, valid: at, searched: at} }
+
+// check is like pg.RecordChecker.Check.
+func (c *checker) check(stop, end pg.LSN) (_ pg.LSN, state pg.RecordState) {
+	if c.records == nil && c.valid == c.files.start {
+		if c.valid >= end {
+			return c.valid, pg.RecordValid
 		}
+		first, state := pg.FirstRecord(c.files, c.searched, end)
+		if state == pg.RecordIncomplete {
+			c.searched = end - end%pageSize
+		}
+		if state != pg.RecordValid {
+			return c.valid, state
+		}
+		c.valid = first
 	}
-	return pg.CheckRecords(s, at, stop, end, pg.Bytes(s.size))
+	if c.records == nil {
+		c.records = pg.NewRecordChecker(c.files, c.valid, pg.Bytes(c.files.size))
+	}
+	c.valid, state = c.records.Check(stop, end)
+	return c.valid, state
 }
 
 // create makes file a new segment. Its blocks are allocated, so that flushes need not update the file system's journal.

@@ -48,6 +48,9 @@ type Store struct {
 	written pg.LSN
 	// refused is the segment for which there was no room, or zero. Only Receive uses it.
 	refused pg.LSN
+	// unbroken is a segment up to which no segment but the first has a position between two records, or zero. Only
+	// Receive uses it.
+	unbroken pg.LSN
 	// promised is the content of promiseFile once this process has flushed it. Only Promise uses it.
 	promised []byte
 
@@ -144,7 +147,7 @@ func (s *Store) load() error {
 	files := s.segmentsOf(c)
 	defer files.close()
 	reached := max(c.WAL.End, s.readFlushed())
-	c.WAL.End, _ = files.check(c.WAL.Start, pg.UnknownLSN, pg.UnknownLSN)
+	c.WAL.End, _ = files.checkFrom(c.WAL.Start).check(pg.UnknownLSN, pg.UnknownLSN)
 	if c.WAL.End < reached || pg.WALBeyondDamage(files, c.WAL.End) != 0 {
 		c.WAL.CatchUpTo = pg.UnknownLSN
 	}
@@ -231,7 +234,7 @@ func (s *Store) trim(c control) error {
 			return err
 		}
 	}
-	s.written = end
+	s.written, s.unbroken = end, 0
 	return syncPath(s.dir)
 }
 
@@ -244,8 +247,8 @@ func (s *Store) prune(upTo pg.LSN) error {
 	files := s.segmentsOf(c)
 	defer files.close()
 	upTo = min(upTo, c.WAL.End)
-	for start := files.floor(upTo); start > files.start; start -= files.size {
-		if _, state := pg.FirstRecord(files, start, upTo); state != pg.RecordValid {
+	for start := files.floor(upTo); start > max(files.start, s.unbroken); start -= files.size {
+		if _, state := pg.FirstRecord(files, start, min(upTo, start+files.size)); state != pg.RecordValid {
 			continue
 		}
 		c.WAL.Start = start
@@ -254,6 +257,9 @@ func (s *Store) prune(upTo pg.LSN) error {
 			err = os.Remove(segmentPath(s.dir, old))
 		}
 		return err
+	}
+	if upTo > files.start {
+		s.unbroken = max(s.unbroken, files.floor(upTo)-files.size)
 	}
 	return nil
 }
