@@ -10,22 +10,17 @@ import (
 // ackLog holds the writes that were acknowledged to clients.
 type ackLog struct {
 	all []ack
-	// chosenByLease is set if the primary was chosen after all leases of earlier terms had expired, rather than on a
-	// quorum of promises.
+	// chosenByLease is set if the choice of the primary was permitted to lose writes. It then needed no quorum of
+	// promises, and S3 applies instead of S2.
 	chosenByLease bool
 }
 
 type ack struct {
 	id uint64
 	at int
-	// guaranteed is set if the write must survive any failover, because of the sync sets under which it was
-	// acknowledged or a sync set that took effect later.
+	// guaranteed is set if the write must survive any failover, because the cluster was durable when it was
+	// acknowledged, or became durable later.
 	guaranteed bool
-}
-
-// allSynchronous reports whether every sync set makes commits wait for at least one standby.
-func allSynchronous(sets []state.SyncSet) bool {
-	return len(sets) > 0 && !slices.ContainsFunc(sets, func(s state.SyncSet) bool { return s.K == 0 })
 }
 
 // has reports whether the host has a write in its WAL.
@@ -39,13 +34,10 @@ func (w *World) acknowledge(h *host, at int) {
 	if h.disk.generation < rec.MinGeneration {
 		return // a restore has abandoned the history of this server
 	}
-	a := ack{id: h.disk.wal[at-1].id, at: at, guaranteed: allSynchronous(rec.Sync.All())}
-	if rec.Releasing() && a.guaranteed && !slices.ContainsFunc(w.hosts, func(o *host) bool { return o != h && o.has(a) }) {
-		w.violation("S2: during a release, %s acknowledges write %d, which no standby has", h.name, a.id)
-	}
+	a := ack{id: h.disk.wal[at-1].id, at: at, guaranteed: w.durable(rec)}
+	w.checkConfirmed(h, a)
 	w.checkUpgradedAck(h, a)
 	w.checkZones(h, a)
-	w.checkRestoredAck(h, a)
 	p := w.byName[rec.Primary]
 	if p != nil && p != h {
 		switch {
@@ -62,12 +54,14 @@ func (w *World) acknowledge(h *host, at int) {
 
 // checkCommand checks the effect of a command on the cluster state.
 func (w *World) checkCommand(before, after *state.Record, cmd state.Command) {
+	w.updateContract(before, after)
 	w.checkOperations(before, after, cmd)
 	w.checkSwitch(before, after)
 	if cmd.BeginStep != nil {
 		w.checkStep(before, after, *cmd.BeginStep)
 	}
 	if cmd.BeginStep != nil && cmd.BeginStep.Change.SyncActivated {
+		w.logf("only sync set %+v is active", after.Sync.Current)
 		w.updateGuarantees(after)
 	}
 	if cmd.AddMember != nil {
@@ -83,24 +77,24 @@ func (w *World) checkCommand(before, after *state.Record, cmd state.Command) {
 	}
 }
 
-// updateGuarantees is called when a sync set takes effect. If the set is synchronous, every write on the primary is now
-// on enough members too, and so is guaranteed regardless of the sync set under which it was acknowledged.
+// updateGuarantees is called when a sync set or a spec takes effect. If the cluster is durable, every write on the
+// primary is now on enough standbys too, and so is guaranteed regardless of how it was acknowledged.
 func (w *World) updateGuarantees(after *state.Record) {
-	p := w.byName[after.Primary]
-	synchronous := allSynchronous(after.Sync.All())
-	for i, a := range w.acks.all {
-		w.acks.all[i].guaranteed = a.guaranteed && (synchronous || p.has(a)) || synchronous && p.has(a)
+	p, durable := w.byName[after.Primary], w.durable(after)
+	if p == nil {
+		return
 	}
-	w.logf("only sync set %+v is active", after.Sync.Current)
+	for i, a := range w.acks.all {
+		w.acks.all[i].guaranteed = a.guaranteed && (durable || p.has(a)) || durable && p.has(a)
+	}
 }
 
 // checkNewPrimary checks that the primary of a new term has every guaranteed write. Writes lost in async mode or with
 // an operator's consent are removed from w.acks.
 func (w *World) checkNewPrimary(before *state.Record, e state.CompleteFailover) {
 	p := w.byName[e.Node]
-	in, decision := e.Decision.Input, e.Decision.Decision
-	w.acks.chosenByLease = !allSynchronous(before.Sync.All()) || decision.PossibleLoss != "" && in.Target != e.Node
-	strict := !w.acks.chosenByLease && !in.AcceptLoss
+	strict := !w.lossAccepted(before) && w.durable(before)
+	w.acks.chosenByLease, w.contract.consent = !strict, false
 	if (p.disk.state != pg.DirCluster || p.disk.beyondDamage != 0) && strict {
 		return // p has lost data since its report; the next primary is checked instead
 	}

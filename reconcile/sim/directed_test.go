@@ -165,7 +165,7 @@ func TestASuspendedLeaseCreatesNoSecondPrimary(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.shutDownRamd(old)
-		w.runUntil(t, "no standby has to acknowledge", func() bool { return !allSynchronous(w.Record.Sync.All()) })
+		w.runUntil(t, "no standby has to acknowledge", func() bool { return !w.durable(w.Record) })
 		with := w.hosts[(slices.Index(w.hosts, old)+2+int(seed)%3)%len(w.hosts)]
 		for _, a := range w.hosts {
 			for _, b := range w.hosts {

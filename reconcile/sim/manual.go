@@ -39,7 +39,7 @@ func (w *World) wipeRamd(h *host) {
 	h.deleteRamdDir()
 }
 
-// loseData deletes a data directory and kills its server. It affects at most one host, and only while another host has
+// loseData deletes a data directory and kills its server. It affects one host at a time, and only while another host has
 // data in the active site, because any further loss could destroy the last complete copy. A passive site does not
 // count: its copy is asynchronous, and only an operator may promote it, as in TestFailoverToAPassiveSite.
 func (w *World) loseData(h *host) {
@@ -51,7 +51,7 @@ func (w *World) loseData(h *host) {
 		return
 	}
 	w.logf("FAULT %s: the data directory is gone", h.name)
-	w.dataLost = true
+	w.loseCopy()
 	h.terminateServer()
 	h.disk = disk{}
 }

@@ -48,6 +48,9 @@ func (w *World) requestFailover(h *host, kind state.FailoverKind, target string,
 	rec := h.appliedRecord()
 	old := w.byName[liveness.MonitoredNode(rec)]
 	consent := failover.Consent{Loss: acceptLoss, OldPrimaryStopped: acceptLoss && old != nil && old.server == nil}
+	if acceptLoss {
+		w.acceptLoss()
+	}
 	begin := failover.BeginRequested(rec, kind, target, consent)
 	_ = w.decide(h, state.Command{BeginFailover: begin}, fmt.Sprintf("OPERATOR %s to %q, consent: %+v", kind, target, consent))
 }

@@ -55,8 +55,7 @@ func (s *server) stuckFor(now time.Duration) time.Duration {
 }
 
 // damageWAL makes one record on a standby's latest timeline unreadable. Usually the record has not been replayed yet.
-// Damage to a recently replayed record is rarer, and matters only after a restart. A World loses data at most once,
-// through either damageWAL or loseData.
+// Damage to a recently replayed record is rarer, and matters only after a restart.
 func (w *World) damageWAL(h *host) {
 	s, d := h.server, &h.disk
 	if w.dataLost || s == nil || !s.running || !s.recovery || s.promotedAt != 0 {
@@ -70,7 +69,8 @@ func (w *World) damageWAL(h *host) {
 	if intact >= d.flushed {
 		return
 	}
-	w.dataLost, d.damaged = true, intact+1+w.random.IntN(d.flushed-intact)
+	w.loseCopy()
+	d.damaged = intact + 1 + w.random.IntN(d.flushed-intact)
 	w.logf("FAULT %s: the WAL record before %s is damaged; replay is at %s", h.name, lsn(d.damaged), lsn(s.replayed))
 }
 

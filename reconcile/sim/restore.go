@@ -6,7 +6,6 @@ import (
 
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/spec"
 )
 
 // stagedCopy is the data that a host has staged for a restore. The zero value means none.
@@ -117,21 +116,6 @@ func (w *World) checkRestore(after *state.Record, done state.Restored) {
 	}
 	w.acks = ackLog{}
 	w.restores++
-}
-
-// checkRestoredAck checks that a primary after a restore acknowledges a write without a standby only if a spec
-// has permitted that.
-func (w *World) checkRestoredAck(p *host, a ack) {
-	if w.restores == 0 || allSynchronous(w.Record.Sync.CurrentTerm()) || p.name != w.Record.Primary {
-		return
-	}
-	permits := func(revision state.Revision) bool {
-		r := revision.Spec.Replication
-		return r.Mode != spec.ModeQuorum || r.SyncStandbys == 0 || r.OnStandbyLoss == spec.OnStandbyLossDegrade
-	}
-	if !slices.ContainsFunc(w.Record.History, permits) {
-		w.violation("S2: after a restore, %s acknowledges write %d with the sync sets %+v", p.name, a.id, w.Record.Sync.All())
-	}
 }
 
 // Restores returns the number of committed restores.

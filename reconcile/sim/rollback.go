@@ -43,7 +43,7 @@ func (w *World) takeSnapshot(h *host) {
 	h.diskSnapshot = &diskSnapshot{h.id, h.raftTerm, h.acked, h.snapshot, d, store, h.hasReplacedCopy, h.usedStartPermit}
 }
 
-// rollBack reboots a host from its snapshot, often during a power failure of all hosts. A World loses data at most once.
+// rollBack reboots a host from its snapshot, often during a power failure of all hosts.
 func (w *World) rollBack(h *host) {
 	s := h.diskSnapshot
 	if w.dataLost || s == nil || s.id != h.id || s.disk.state != pg.DirCluster && s.store.SystemID == 0 {
@@ -54,7 +54,8 @@ func (w *World) rollBack(h *host) {
 	}
 	w.logf("FAULT %s: its disks return to the snapshot at %s", h.name, max(lsn(s.disk.flushed), s.store.End))
 	h.crash()
-	w.dataLost, w.rolledBack = true, true
+	w.loseCopy()
+	w.rolledBack = true
 	w.forgetRecentConfirmations(h, s)
 	h.raftTerm, h.acked, h.snapshot = s.raftTerm, s.acked, s.raftSnapshot
 	h.disk, h.store, h.hasReplacedCopy, h.usedStartPermit = s.disk, s.store, s.hasReplacedCopy, s.usedStartPermit

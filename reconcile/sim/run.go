@@ -106,6 +106,7 @@ func (w *World) Recover(n int) error {
 		}
 		if w.converged() {
 			w.checkAcks()
+			w.regainCopies()
 			return w.Err()
 		}
 	}
@@ -298,6 +299,6 @@ func (w *World) Summary() string {
 	for _, h := range w.hosts {
 		removed += h.memberships
 	}
-	return fmt.Sprintf("%d commands, %d failovers, %d nodes removed, %d writes, %d acknowledged",
-		len(w.records), w.failovers, removed, w.writes, len(w.acks.all))
+	return fmt.Sprintf("%d commands, %d failovers, %d nodes removed, %d copies lost and regained, %d writes, %d acknowledged",
+		len(w.records), w.failovers, removed, w.lossesSurvived, w.writes, len(w.acks.all))
 }

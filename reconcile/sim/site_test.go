@@ -54,6 +54,9 @@ func (w *World) beginSwap(t *testing.T, site string) {
 
 func (w *World) moveToSite(t *testing.T, kind state.FailoverKind, consent failover.Consent) {
 	t.Helper()
+	if consent.Loss {
+		w.acceptLoss()
+	}
 	w.runUntil(t, "the request is accepted", func() bool {
 		return w.Operate(func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
 			to := dryrun.TargetIn(rec, obs, kind, consent.Site)
@@ -229,6 +232,7 @@ func (w *World) takeOver(t *testing.T, founder *host) (kept []ack) {
 	if err != nil || w.Record.OwnMarkIn(rec.SupersededMarks()) == "" || rec.OwnMarkIn(rec.SupersededMarks()) != "" {
 		t.Fatalf("the marks must identify only the old group: %v", err)
 	}
+	w.acceptLoss()
 	w.logf("OPERATOR site %s takes over with %s", p.Site, p.To)
 	founder.acked, founder.snapshot, founder.ramd.applied = len(w.records), len(w.records), len(w.records)
 	founder.mayJoin, founder.group = false, groupMember{founder.id, true}

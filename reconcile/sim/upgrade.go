@@ -225,12 +225,7 @@ func (w *World) checkSwitch(before, after *state.Record) {
 // checkUpgradedAck checks a write that is acknowledged during a major upgrade.
 func (w *World) checkUpgradedAck(h *host, a ack) {
 	rec := w.Record
-	switch {
-	case rec.Upgrade == nil:
-	case h.disk.systemID != rec.SystemID:
+	if rec.Upgrade != nil && h.disk.systemID != rec.SystemID {
 		w.violation("S2: %s acknowledges write %d in system %s, which the cluster has left", h.name, a.id, h.disk.systemID)
-	case w.dataLost: // the standby may have lost the write after it confirmed it
-	case a.guaranteed && rec.Upgraded() && !slices.ContainsFunc(w.hosts, func(o *host) bool { return o != h && o.has(a) }):
-		w.violation("S2: after the upgrade, %s acknowledges write %d, which no standby has", h.name, a.id)
 	}
 }

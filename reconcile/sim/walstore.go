@@ -54,7 +54,8 @@ func (w *World) AllowStoreFaults() { w.enabledFaults = append(w.enabledFaults, s
 func (w *World) wipeStore(h *host) {
 	if !w.dataLost && h.store.Complete() {
 		w.logf("FAULT %s: the WAL store has a new disk", h.name)
-		w.dataLost, h.store, h.ramd = true, walStore{}, nil
+		w.loseCopy()
+		h.store, h.ramd = walStore{}, nil
 		h.startRamd()
 	}
 }
@@ -64,7 +65,8 @@ func (w *World) damageStore(h *host) {
 		first := recordsBefore(s.Start)
 		s.End, s.CatchUpTo = lsn(first+w.random.IntN(recordsBefore(s.End)-first)), pg.UnknownLSN
 		w.logf("FAULT %s: the stored WAL is damaged after %s", h.name, s.End)
-		w.dataLost, h.ramd = true, nil
+		w.loseCopy()
+		h.ramd = nil
 		h.startRamd()
 	}
 }

@@ -45,6 +45,7 @@ type World struct {
 	uncommitted *uncommitted
 	writes      uint64
 	acks        ackLog
+	contract    contract
 	events      []string
 	violations  []string
 	failovers   int
@@ -63,8 +64,11 @@ type World struct {
 	// guardFaults is set when guards may be stopped, or killed together with their postmaster. No
 	// lease is enforced then.
 	guardFaults bool
-	dataLost    bool // a data directory was deleted or rolled back, or its WAL was damaged
-	rolledBack  bool // the disks of a host were rolled back
+	// dataLost is set from the deletion, rollback or damage of one host's data until every node has a complete copy
+	// again. lostAfter is the number of writes at that loss, and rolledBack is set if it was a rollback.
+	dataLost, rolledBack bool
+	lostAfter            uint64
+	lossesSurvived       int
 	// tampered is set after a manual change to a server that the leader cannot foresee. It disables some invariant
 	// checks.
 	tampered bool
