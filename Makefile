@@ -16,8 +16,9 @@ RUN          = .
 BENCH        = .
 BENCHTIME    = 1s
 AREA         = clusters race stores sim versions faults
-PART         = vulnerabilities openapi browser service containers fuzz sim faults
+PART         = vulnerabilities openapi browser service containers fuzz integration sim faults
 REQUIRE_ALL  =
+NIGHTLY      = $(if $(filter-out .,$(RUN)),1)
 TEST_TIMEOUT = 45m
 SEEDS        = 2000
 HOURS        = 0.1
@@ -56,8 +57,10 @@ LDFLAGS = -s -w -X $(STAMP).Version=$(VERSION) -X $(STAMP).Commit=$(COMMIT) -X $
 
 # Go's test cache does not detect changes to PostgreSQL, hence -count=1. make check runs the full go vet.
 TESTFLAGS = -count=1 -vet=off -timeout $(TEST_TIMEOUT) -p 3 -parallel 4
+# Tests that call testenv.Nightly run with NIGHTLY=1, or if RUN selects them.
+export RAM_TEST_NIGHTLY = $(NIGHTLY)
 # GOGC is for the compiler and the tests; the ramd processes of clusters run without it.
-RUNTESTS  = GOGC=400 go run ./testscripts/runtests $(if $(REQUIRE_ALL),-require-all)
+RUNTESTS  = GOGC=400 go run ./testscripts/runtests -area $(patsubst integration-%,%,$@) $(if $(REQUIRE_ALL),-require-all)
 
 .PHONY: help
 help: ## list the targets
@@ -100,7 +103,7 @@ test: prerequisites ## unit tests, and the main paths on real PostgreSQL; run it
 	@$(RUNTESTS) -- -short $(TESTFLAGS) -run '$(RUN)' $(if $(filter ./...,$(PKG)),./testscripts/stories) $(PKG)
 
 .PHONY: test-integration
-test-integration: ## all other tests (root); AREA selects among clusters, race, stores, faults, versions and sim
+test-integration: ## the other tests of each commit (root); AREA selects among clusters, race, stores, faults, versions and sim
 	@$(MAKE) --keep-going --jobs 2 $(addprefix integration-,$(AREA))
 
 # Packages without goroutines do not need the race detector.
@@ -114,11 +117,14 @@ CLUSTER_TESTS   = $(filter-out %/browser %/compare %/faults %/stores, \
 .PHONY: integration-clusters integration-race integration-stores integration-faults integration-versions integration-sim
 # All packages run at once and share four slots for clusters, so the timeout of each must cover the whole area. With
 # -parallel 6, the last package still fills the slots while two of its tests run without one.
-integration-clusters: TEST_TIMEOUT = 75m
+integration-clusters: TEST_TIMEOUT = $(if $(NIGHTLY),90m,45m)
 integration-clusters: integration-prerequisites
-	@gitea=$$(.ci/gitea.sh); postgres=$$(.ci/postgres.sh); \
-	  drivers=$$(.ci/drivers.sh); cron=$$(.ci/pg_cron.sh); export RAM_TEST_DRIVERS=$$drivers RAM_TEST_PG_CRON=$$cron; \
-	  RAM_TEST_GITEA=$$gitea RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) \
+	@postgres=$$(.ci/postgres.sh); \
+	  if [ -n '$(NIGHTLY)' ]; then \
+	    gitea=$$(.ci/gitea.sh); drivers=$$(.ci/drivers.sh); cron=$$(.ci/pg_cron.sh); \
+	    export RAM_TEST_GITEA=$$gitea RAM_TEST_DRIVERS=$$drivers RAM_TEST_PG_CRON=$$cron; \
+	  fi; \
+	  RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) \
 	  -p $(words $(CLUSTER_TESTS)) -parallel 6 -run '$(RUN)' -skip '^TestMainPath' $(CLUSTER_TESTS)
 
 # Four clusters keep two cores busy. More work beside them saves little time, and stalls their processes for seconds.
@@ -139,7 +145,7 @@ integration-faults: integration-prerequisites | $(addprefix integration-,$(filte
 
 # This runs alone, because ramd does not delete a tablespace while the host has a server whose files it cannot read.
 integration-versions: integration-prerequisites | $(addprefix integration-,$(filter-out versions faults,$(AREA)))
-	@.ci/versions.sh
+	@RUN='$(filter-out .,$(RUN))' .ci/versions.sh
 
 integration-sim:
 	@$(RUNTESTS) -strict -- $(TESTFLAGS) -run '$(RUN)' $(PURE)
@@ -247,7 +253,7 @@ nightly: ## the checks that are too slow for each commit, or depend on the day (
 	@$(MAKE) --keep-going --jobs 1 $(addprefix nightly-,$(PART)) SEED=$(or $(SEED),$$((RANDOM * 32768 + RANDOM)))
 
 .PHONY: nightly-vulnerabilities nightly-openapi nightly-browser nightly-service nightly-containers nightly-fuzz
-.PHONY: nightly-sim nightly-faults
+.PHONY: nightly-integration nightly-sim nightly-faults
 nightly-vulnerabilities:
 	@go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./cmd/ramd ./cmd/ramctrl
 
@@ -263,6 +269,9 @@ nightly-containers: integration-prerequisites
 	@.ci/containers.sh
 
 nightly-fuzz: fuzz
+
+nightly-integration:
+	@$(MAKE) test-integration NIGHTLY=1 AREA='clusters race stores versions'
 
 nightly-sim:
 	@echo 'nightly: to repeat the simulation, run: make sim SEED=$(SEED) SEEDS=$(SEEDS)'

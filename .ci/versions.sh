@@ -1,6 +1,7 @@
 #!/bin/bash
 # Runs TestOneVersion on the oldest and the newest supported PostgreSQL, alongside the installed version that all other
-# tests use, and upgrades a cluster from 18 to 19. It fails if a version cannot be installed.
+# tests use. With RAM_TEST_NIGHTLY=1 it runs more tests, and upgrades a cluster from 18 to 19. It fails if a version
+# cannot be installed.
 #
 # Each version comes from the Debian release that ships it. Its packages are unpacked into a directory, which is cached
 # for a week. The tests run in a chroot of that directory, with their own network, PID and IPC namespaces.
@@ -11,7 +12,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly run=${RUN:-TestOneVersion\$|TestMajorUpgradeFrom18To19\$|TestFailoverWithStuckStandby\$|TestRestoreAroundStatements}
+readonly nightly='|TestMajorUpgradeFrom18To19$|TestFailoverWithStuckStandby$|TestRestoreAroundStatements'
+readonly run=${RUN:-TestOneVersion\$${RAM_TEST_NIGHTLY:+$nightly}}
 readonly download_timeout=600 # seconds, for one version
 readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test
 
@@ -122,6 +124,7 @@ run_in() {
     # This shell stays as process 1, to reap the processes that the tests kill. A dead
     # postmaster that has not been reaped would appear to PostgreSQL to be running.
     chroot "$root" /usr/bin/env -i PATH=/usr/sbin:/usr/bin HOME=/root CI="${CI:-}" RAM_TEST_PROGRAMS=/programs \
+      RAM_TEST_NIGHTLY="${RAM_TEST_NIGHTLY:-${RUN:+1}}" \
       sh -c "cd /src/testscripts/$2 && exec /programs/$2.test -test.timeout 20m -test.v -test.run \"\$1\"" - "$1" || exit 1
   ' - "$run" "$2"
 }
@@ -164,7 +167,8 @@ main() {
       failed+=("$version")
     fi
   done
-  say "passed: ${ran[*]:-none}; failed: ${failed[*]:-none}; $SECONDS s"
+  say "passed: ${ran[*]:-none}; failed: ${failed[*]:-none}"
+  echo "area versions took $SECONDS s"
   ((${#failed[@]} == 0))
 }
 

@@ -5,6 +5,7 @@ on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+  workflow_call:
 
 permissions:
   contents: read
@@ -17,7 +18,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [vulnerabilities, openapi, browser, service, containers, fuzz, sim, faults]
+        part: [vulnerabilities, openapi, browser, service, containers, fuzz, integration, sim, faults]
     # See ci.yml.
     container:
       image: golang:1.26-bookworm

@@ -1,5 +1,6 @@
-# Publishes the artifacts in .goreleaser.yaml for a tag such as v1.2.0, if all tests pass. The repository variable
-# REGISTRY names the container registry, which must accept the workflow's token, as GitHub's own does.
+# Publishes the artifacts in .goreleaser.yaml for a tag such as v1.2.0, if all tests and nightly checks pass. The
+# repository variable REGISTRY names the container registry, which must accept the workflow's token, as GitHub's own
+# does.
 name: Release
 
 on:
@@ -13,8 +14,11 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yml
 
+  nightly:
+    uses: ./.github/workflows/nightly.yml
+
   release:
-    needs: test
+    needs: [test, nightly]
     runs-on: ubuntu-latest
     timeout-minutes: 60
     permissions:

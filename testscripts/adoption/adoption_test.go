@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/workload"
 )
@@ -120,6 +121,7 @@ func TestExistingClusterIsAdopted(t *testing.T) {
 }
 
 func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
 	c := cluster.New(t, one.WithDefaults().String())

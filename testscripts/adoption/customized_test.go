@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/workload"
 )
@@ -15,6 +16,7 @@ import (
 // The cluster is heavily customized. Node c replicates from b, and commits wait for x, a standby that is not in the
 // spec. Other tools use slots and archive WAL. The primary came from a point-in-time recovery.
 func TestCustomizedClusterIsAdoptedAndReleased(t *testing.T) {
+	testenv.Nightly(t)
 	cluster.NeedRoot(t) // so that PostgreSQL runs as a separate user
 	t.Parallel()
 	c := cluster.New(t, cluster.ThreeNodes.With("x").WithDefaults().String())

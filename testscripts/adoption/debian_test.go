@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/workload"
 )
@@ -17,6 +18,7 @@ import (
 // account, and starts the server at boot. After the release, Debian's service manages the server again, with the files
 // in /etc/postgresql.
 func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
+	testenv.Nightly(t)
 	cluster.NeedRoot(t)
 	cluster.NeedPrograms(t, "pg_createcluster")
 	t.Parallel()

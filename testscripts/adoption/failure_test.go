@@ -131,6 +131,7 @@ func wasResumed(t *testing.T, process *exec.Cmd) bool {
 // Another process binds the node's port while PostgreSQL is stopping. The test prolongs the shutdown by blocking
 // archive_command.
 func TestAdoptionRestartsServerIfPortIsInUse(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
 	c := cluster.New(t, one.WithDefaults().String())

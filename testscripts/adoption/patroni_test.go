@@ -15,12 +15,14 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/workload"
 )
 
 func TestPatroniClusterIsAdopted(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	three := cluster.ThreeNodes
 	c := cluster.New(t, three.WithDefaults().String())

@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/workload"
 )
@@ -56,6 +57,7 @@ func checkNothingLeft(t *testing.T, c *cluster.Cluster, names ...string) {
 }
 
 func TestAdoptedServerIsReleased(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
 	c := cluster.New(t, one.WithDefaults().String())

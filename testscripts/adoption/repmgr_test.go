@@ -7,11 +7,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/workload"
 )
 
 func TestRepmgrClusterIsAdopted(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	all := cluster.Spec{Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}}
 	c := cluster.New(t, all.WithDefaults().String())

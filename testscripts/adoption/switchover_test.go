@@ -7,12 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/workload"
 )
 
 // The servers have neither checksums nor wal_log_hints, so pg_rewind cannot rewind the old primary.
 func TestAdoptionWithSwitchover(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.New(t, cluster.ThreeNodes.WithDefaults().String())
 	c.InitUnmanaged("a")

@@ -6,12 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // If a setting such as max_prepared_transactions was lowered after a backup, a standby cloned from that backup needs
 // the higher value until it has replayed the change.
 func TestStandbyFromABackupIsRestartedNoMoreThanNecessary(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	dir, url := cluster.EmptyRepository(t)
 	spec := func(parameters string) string {

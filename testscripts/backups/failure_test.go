@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -27,6 +28,7 @@ func newKey(t *testing.T, c *cluster.Cluster) string {
 }
 
 func TestRepositoryFailures(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	dir, url := cluster.EmptyRepository(t)
 	c := cluster.New(t, cluster.OneNode.String())

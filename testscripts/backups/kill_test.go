@@ -112,6 +112,7 @@ func checkRepositoryClean(t *testing.T, c *cluster.Cluster, dir string) {
 }
 
 func TestBackupsSurviveKills(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	dir, url := cluster.EmptyRepository(t)
 	spec := cluster.ThreeNodes.WithBackups(cluster.RepositoryAt(url))

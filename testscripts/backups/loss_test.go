@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -105,6 +106,7 @@ func TestARebuiltClusterTakesItsOwnFirstBackup(t *testing.T) {
 }
 
 func TestABackupOfADamagedDatabaseCanBeRestored(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	c := cluster.NewHealthy(t, cluster.OneNode.WithBackups(cluster.RepositoryAt(url)))

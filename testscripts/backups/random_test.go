@@ -18,6 +18,7 @@ import (
 	backuprestore "github.com/ramhq/ram/pg/backup/restore"
 	"github.com/ramhq/ram/pg/backup/take"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -29,6 +30,7 @@ import (
 //
 // RAM_TEST_SEED selects other histories.
 func TestRandomBackups(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	for _, major := range []int{15, 18} {
 		t.Run(strconv.Itoa(major), func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -90,6 +91,7 @@ func awaitNoJob(c *cluster.Cluster) {
 }
 
 func TestScheduledBackups(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	dir, url := cluster.EmptyRepository(t)
 	c := cluster.NewIdle(t, scheduled(url, schedule(cluster.Never)))

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sys/unix"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -185,6 +186,7 @@ func occupy(t *testing.T, dir string, free int64) string {
 }
 
 func TestAStagedRestoreNeverFillsTheDisk(t *testing.T) {
+	testenv.Nightly(t)
 	if os.Geteuid() != 0 {
 		t.Skip("mounting a file system needs root")
 	}

@@ -28,6 +28,7 @@ func blockRecoveryAt(t *testing.T, c *cluster.Cluster, node, segment string) {
 }
 
 func TestStalledRecoveryIsReportedAndCanceled(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	_, repository := cluster.EmptyRepository(t)
 	c := cluster.NewIdle(t, cluster.OneNode.WithBackups(cluster.RepositoryAt(repository)).String())

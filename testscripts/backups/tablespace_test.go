@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/workload"
 )
@@ -33,6 +34,7 @@ func checkSameContents(t *testing.T, c *cluster.Cluster) {
 }
 
 func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	one := cluster.Spec{Nodes: []string{"a"}, Cluster: "replication {\n  mode = \"async\"\n}\n"}

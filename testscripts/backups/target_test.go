@@ -4,11 +4,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // TestRestoreAroundStatementsThatDoNotRollBack restores to targets near statements that take effect before their commit.
 func TestRestoreAroundStatementsThatDoNotRollBack(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	s := cluster.OneNode.WithBackups(cluster.RepositoryAt(url))
@@ -79,6 +81,7 @@ func TestRestoreAroundStatementsThatDoNotRollBack(t *testing.T) {
 // TestCopyLeavesTheOriginalsSubscriptionAlone creates a second cluster from the repository of a running subscriber. The
 // publisher is another database of that subscriber.
 func TestCopyLeavesTheOriginalsSubscriptionAlone(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	s := cluster.OneNode.WithBackups(cluster.RepositoryAt(url))

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -38,6 +39,7 @@ type pastState struct {
 }
 
 func TestBackupsAcrossAMajorUpgrade(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	dir, url := cluster.EmptyRepository(t)
 	var states []pastState

@@ -30,10 +30,12 @@ func (s *slots) acquire(t testing.TB) {
 			return
 		}
 	}
+	began := time.Now()
 	slot, err := s.await()
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Attr("queued", time.Since(began).Round(time.Millisecond).String()) // runtests subtracts it from the test's time
 	s.holders.Store(t.Name(), nil)
 	t.Cleanup(func() {
 		s.holders.Delete(t.Name())

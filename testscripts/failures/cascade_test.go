@@ -6,10 +6,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 func TestCascadingStandby(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.Spec{
 		Nodes: []string{"a", "b", "c", "d"}, Parameters: `hot_standby_feedback = "on"`,
@@ -65,6 +67,7 @@ func TestCascadingStandby(t *testing.T) {
 }
 
 func TestDelayedStandby(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.ThreeNodes)
 	delayed := cluster.Spec{Nodes: cluster.ABC, Node: map[string]string{"c": `delay = "1h"`}}

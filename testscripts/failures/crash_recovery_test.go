@@ -8,11 +8,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // The only server crashes, and its recovery takes longer than its lease.
 func TestCrashRecoveryMayOutlastTheLease(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewIdle(t, cluster.Spec{Nodes: []string{"a"}}.String())
 	c.Start("a")

@@ -13,6 +13,7 @@ import (
 )
 
 func TestRaftUsesChangedDetectTimeout(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	s := cluster.ThreeNodes
 	notifyBlock := "notify \"page\" {\n  command = [\"" + daemonizingCommand(t) + "\"]\n  events  = [\"all\"]\n}\n"

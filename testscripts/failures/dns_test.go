@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/workload"
@@ -16,6 +17,7 @@ import (
 // The nodes resolve each other's names from a hosts file, until the test empties it. Lookups then go to a name server
 // that never responds.
 func TestDNSOutage(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")

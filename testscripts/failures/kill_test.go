@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -87,6 +88,7 @@ var changes = []interruptedChange{
 }
 
 func TestKill(t *testing.T) {
+	testenv.Nightly(t)
 	for seed := range uint64(cluster.Seeds()) {
 		for i, s := range cluster.KillFaults {
 			t.Run(fmt.Sprintf("%s, seed %d", s.Name, seed), func(t *testing.T) {
@@ -154,6 +156,7 @@ func awaitNoTemporaryDirs(t *testing.T, c *cluster.Cluster, nodes []string) {
 }
 
 func TestKillAfterTheLogWasCompacted(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithFailover())
 	floodLog(t, c, 9000)

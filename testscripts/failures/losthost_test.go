@@ -10,12 +10,14 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/notify"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 func TestRollingRestartContinuesWithoutALostHost(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	nodes := []string{"a", "b", "c", "d"}
 	s := cluster.Spec{Nodes: nodes}

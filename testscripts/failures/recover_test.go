@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -187,6 +188,7 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 }
 
 func TestStandbySurvivesLossOfMajority(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithFailover())
 	s, _ := c.Status()

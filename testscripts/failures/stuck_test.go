@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -66,6 +67,7 @@ func TestFailoverWithStuckStandby(t *testing.T) {
 
 // The test mostly waits: for the limit on a WAL receiver's silence, and then for a shutdown that needs that process.
 func TestStandbyWithHungReceiverIsRestartedWhenCommitsWait(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewIdle(t, cluster.Spec{Nodes: []string{"a", "b"}}.String())
 	c.Start("a", "b")

@@ -55,9 +55,7 @@ exec %[2]q "$@"
 }
 
 func TestUnfitHost(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration test")
-	}
+	testenv.Nightly(t)
 	t.Parallel()
 	s := cluster.WithPoolers
 	s.BinDir = upgradableHosts(t)

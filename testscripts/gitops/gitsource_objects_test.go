@@ -6,15 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 func TestObjectsFromGit(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration test")
-	}
+	testenv.Nightly(t)
 	t.Parallel()
 	g := &cluster.GitCluster{Cluster: cluster.New(t, ""), Repo: gittest.New(t), Spec: cluster.Spec{Nodes: []string{"a"}}}
 	g.Source = fmt.Sprintf("url = %q\ninterval = \"1h\"\n", g.Repo.URL())

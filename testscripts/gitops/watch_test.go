@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -194,6 +195,7 @@ func (w *watched) checkAuthor(t *testing.T, want ...string) {
 }
 
 func TestWatch(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	base := cluster.Spec{Nodes: cluster.ABC}
 	memory := func(mb int) string {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -237,6 +238,7 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 }
 
 func TestDevDownStopsAClusterDuringSetup(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	d := newDev(t, cluster.ThreeNodes)
 	d.dev("up", "--watch", d.spec)

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/lib/pq"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -97,6 +98,7 @@ func libPQClient(dsn string) (server string) {
 }
 
 func TestDriversFindTheirServer(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	s := cluster.WithPoolers
 	s.Nodes, s.Postgres = []string{"a", "b"}, "hba = [\"hostssl all app 127.0.0.0/8 scram-sha-256\"]\n"

@@ -9,10 +9,12 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 func TestWALWitnessReconnectsWithNewCredentials(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	base := cluster.Spec{Nodes: cluster.ABC, Witnesses: []string{"c"}, Node: map[string]string{"c": "wal = true"}}
 	c := cluster.NewHealthy(t, base)

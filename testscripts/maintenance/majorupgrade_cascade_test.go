@@ -4,11 +4,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 func TestMajorUpgradeOfADelayedCascadingStandby(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	on15 := cluster.Spec{Nodes: cluster.ABC, Node: map[string]string{"c": `upstream = "b"`}}.OnMajor(t, 15)
 	c := cluster.NewHealthy(t, on15)

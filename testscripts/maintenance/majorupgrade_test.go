@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/state"
@@ -156,6 +157,7 @@ func (u upgradeLoad) failOver(t *testing.T, s cluster.Spec) {
 }
 
 func TestTwoMajorUpgradesUnderLoad(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	witnesses := []string{"v", "w"}
@@ -219,6 +221,7 @@ func TestTwoMajorUpgradesUnderLoad(t *testing.T) {
 }
 
 func TestMajorUpgradeOfOneNodeDoesNotWaitForAHungArchiver(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	on15 := cluster.OneNode.OnMajor(t, 15)
 	// The command runs in the data directory, which the upgrade replaces.
@@ -260,6 +263,7 @@ func TestMajorUpgradeFrom18To19(t *testing.T) {
 }
 
 func TestMajorUpgradeSurvivesTheLossOfAHostInEachPhase(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	on15 := upgradable(t, cluster.Spec{Nodes: cluster.ABC}, 15)
 	on18 := on15.OnMajor(t, 18)

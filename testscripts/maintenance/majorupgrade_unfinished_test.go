@@ -3,11 +3,13 @@ package maintenance
 import (
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 func TestMajorUpgradeReportsTheStatementsThatFailed(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	on15 := cluster.OneNode.OnMajor(t, 15)
 	on17 := on15.OnMajor(t, 17)

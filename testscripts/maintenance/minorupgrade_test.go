@@ -7,6 +7,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -109,6 +110,7 @@ func TestMinorUpgrade(t *testing.T) {
 }
 
 func TestStandbyWithReplacedBinariesIsRestartedToStream(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	installed := pgtest.CopyInstallation(t)
 	c := cluster.NewHealthy(t, cluster.Spec{Nodes: cluster.ABC, BinDir: installed.BinDir}.WithFailover())

@@ -133,6 +133,7 @@ func awaitSale(t *testing.T, c *cluster.Cluster, node string, row int64) {
 }
 
 func TestExternalPoolers(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	cluster.NeedPrograms(t, "pgbouncer")
 	o := newExternalPoolers(t)

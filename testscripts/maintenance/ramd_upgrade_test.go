@@ -18,6 +18,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -28,6 +29,7 @@ import (
 const previousVersion = "v0.0.0-previous"
 
 func TestRollingUpgrade(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	previous := cluster.BuildRamd(t, previousVersion)
 	_, url := cluster.EmptyRepository(t)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -62,6 +63,7 @@ func injectBeforeSwitchover(t *testing.T, c *cluster.Cluster, standby int, fault
 }
 
 func TestScheduledSwitchover(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.WithPoolers)
 	c.Part("the next leader begins the switchover once", func(t *testing.T) {

@@ -4,11 +4,13 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // TestUnloggedSequences promotes standbys that have just replayed the creation of an unlogged sequence.
 func TestUnloggedSequences(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	// Without the background writer, only a restartpoint writes the sequence's page on a standby.
 	c := cluster.NewHealthy(t,

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -67,6 +68,7 @@ func TestNoInitdbWhereAnExistingServerWas(t *testing.T) {
 }
 
 func TestPreseededStandbyIsUsed(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.ThreeNodes)
 	c.Write()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -94,6 +95,7 @@ func TestClusterForms(t *testing.T) {
 
 // Other tests cover clusters of one to four nodes.
 func TestClusterOfSixNodes(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.Spec{Nodes: []string{"a", "b", "c", "d", "w", "e"}, Witnesses: []string{"w"}})
 	s := c.AwaitConverged()

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -78,6 +79,7 @@ func TestPlanDryRunsTheSpecOnTheHosts(t *testing.T) {
 }
 
 func TestNodesMove(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithFailover())
 	s := cluster.ThreeNodes
@@ -153,6 +155,7 @@ func restartMoved(c *cluster.Cluster, s cluster.Spec, names ...string) {
 // Only a Raft leader can change a member's address, and electing one requires both voters. Node a, which stays, has log
 // entries that b lacks, so only a can be elected. It must therefore find b at the new address.
 func TestOneOfTwoVotersMoves(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	s := cluster.Spec{Nodes: []string{"a", "b"}}
 	c := cluster.NewHealthy(t, s)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -25,6 +26,7 @@ func awaitPsql(t *testing.T, c *cluster.Cluster, role string) {
 
 // TestRamdRegainsAccess runs the scenarios in which ramd loses its access to PostgreSQL, on one cluster.
 func TestRamdRegainsAccess(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithFailover())
 	c.Part("a setting that locks ramd out is reverted", func(t *testing.T) { lockoutIsReverted(t, c) })

@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -96,6 +97,7 @@ func incarnations(t *testing.T, c *cluster.Cluster) map[string]string {
 }
 
 func TestTopologyWipedDisks(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.New(t, cluster.ThreeNodes.WithFailover().String())
 	key := filepath.Join(t.TempDir(), "cluster.key")

@@ -2,11 +2,12 @@
 //
 // Usage:
 //
-//	go run ./testscripts/runtests [-strict] [-require-all] [-tests] [-verbose] [-jsonfile FILE] --
+//	go run ./testscripts/runtests [-strict] [-require-all] [-tests] [-verbose] [-area NAME] [-jsonfile FILE] --
 //		[go test flags] packages
 //
-// It prints each package as it finishes, then the output of failed tests, the skipped tests by reason, the failed tests
-// with the first lines of their errors, and one line with the numbers of passed, failed and skipped tests.
+// It prints each package as it finishes, then the output of failed tests, the slowest tests and the total time, the
+// skipped tests by reason, the failed tests with the first lines of their errors, and one line with the numbers of
+// passed, failed and skipped tests.
 //
 // The tests run in a new temporary directory, and as descendants of this process even if they daemonize. When go test
 // exits or is interrupted, the remaining processes are killed and the directory is removed. After a failure the
@@ -32,6 +33,7 @@ type options struct {
 	requireAll bool
 	tests      bool
 	verbose    bool
+	area       string
 	jsonFile   string
 }
 
@@ -43,6 +45,7 @@ func main() {
 		fmt.Sprintf("fail if a test is skipped for a reason that begins with %q", missingPrefix))
 	flag.BoolVar(&o.tests, "tests", false, "print each top-level test as it finishes")
 	flag.BoolVar(&o.verbose, "verbose", false, "print the output of the tests while they run")
+	flag.StringVar(&o.area, "area", "", "print the slowest tests, and the total time under the `NAME`")
 	flag.StringVar(&o.jsonFile, "jsonfile", "", "write the events of go test -json to `FILE`")
 	flag.Parse()
 

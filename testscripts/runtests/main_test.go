@@ -6,12 +6,14 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+	"gotest.tools/gotestsum/testjson"
 )
 
 // The tests of this package must not run in parallel, because a sandbox reaps all children of the process.
@@ -78,6 +80,10 @@ func TestReport(t *testing.T) {
 			},
 			last: "0 passed, 1 failed, 0 skipped", kept: 1,
 		},
+		{
+			name: "an area has its time", options: options{area: "sample"}, args: []string{"-run=Passes"}, passed: true,
+			contains: []string{"area sample took "}, last: "1 passed, 0 failed, 0 skipped",
+		},
 		{name: "an empty selection is a failure", args: []string{"-run=Typo"}, last: "0 passed, 1 failed, 0 skipped"},
 		{name: "an error of go test is a failure", args: []string{"-count=many"}, last: "0 passed, 1 failed, 0 skipped"},
 	} {
@@ -102,6 +108,22 @@ func TestReport(t *testing.T) {
 				t.Errorf("kept %q, want %d files", kept, test.kept)
 			}
 		})
+	}
+}
+
+func TestSlowestTestsExcludeTheirWaitForASlot(t *testing.T) {
+	queued := func(d string) map[string]string { return map[string]string{"queued": d} }
+	got := slowest([]testjson.TestCase{
+		{Package: "p", Test: "TestWaits", Elapsed: 100 * time.Second, Attributes: queued("1m35s")},
+		{Package: "p", Test: "TestWaits/part", Elapsed: 4 * time.Second},
+		{Package: "p", Test: "TestWorks", Elapsed: 20 * time.Second},
+		{Package: "p", Test: "TestTable", Elapsed: 60 * time.Second},
+		{Package: "p", Test: "TestTable/row", Elapsed: 60 * time.Second, Attributes: queued("50s")},
+		{Package: "p", Test: "TestFast", Elapsed: time.Millisecond},
+	})
+	want := []timed{{"p TestWorks", 20 * time.Second}, {"p TestTable/row", 10 * time.Second}, {"p TestWaits", 5 * time.Second}}
+	if !slices.Equal(got, want) {
+		t.Errorf("slowest() = %v, want %v", got, want)
 	}
 }
 

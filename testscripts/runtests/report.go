@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"gotest.tools/gotestsum/testjson"
 )
@@ -21,12 +22,16 @@ const missingPrefix = "missing:"
 // shortReason is the skip reason of tests that -short leaves to make test-integration. They are counted, not named.
 const shortReason = "integration test"
 
+// nightlyReason is the skip reason of testenv.Nightly. These tests are counted too.
+const nightlyReason = "optional: make nightly"
+
 // A report prints the progress and the summary of one run of go test.
 type report struct {
 	out       io.Writer
 	options   options
 	formatter testjson.EventFormatter
 	execution *testjson.Execution
+	began     time.Time
 	// keptDir is the directory with the files of failed tests, or empty.
 	keptDir string
 }
@@ -40,7 +45,7 @@ func newReport(out io.Writer, o options) *report {
 		format = "standard-verbose"
 	}
 	formatter := testjson.NewEventFormatter(out, format, testjson.FormatOptions{HideEmptyPackages: true, Icons: "text"})
-	return &report{out: out, options: o, formatter: formatter}
+	return &report{out: out, options: o, formatter: formatter, began: time.Now()}
 }
 
 // scan reads the output of go test -json to its end.
@@ -51,7 +56,7 @@ func (r *report) scan(events io.Reader) (err error) {
 
 // Event implements testjson.EventHandler.
 func (r *report) Event(event testjson.TestEvent, execution *testjson.Execution) error {
-	if event.Action.IsTerminal() && testjson.TestName(event.Test).IsSubTest() {
+	if event.Action == testjson.ActionAttr || event.Action.IsTerminal() && testjson.TestName(event.Test).IsSubTest() {
 		return nil
 	}
 	return r.formatter.Format(event, execution)
@@ -67,6 +72,7 @@ func (r *report) Err(text string) error {
 // test, and so does a skipped test in strict mode.
 func (r *report) summarize(run result) bool {
 	testjson.PrintSummary(r.out, r.execution, testjson.SummarizeFailed|testjson.SummarizeErrors|testjson.SummarizeOutput)
+	r.printTimes()
 	passed := 0
 	for _, name := range r.execution.Packages() {
 		passed += len(r.execution.Package(name).Passed)
@@ -133,6 +139,9 @@ func (r *report) printSkips() (forbidden int) {
 			fmt.Fprintf(r.out, "FAIL: %d must run, but skipped: %s\n", len(tests), reason)
 		case reason == shortReason:
 			fmt.Fprintf(r.out, "%d skipped: %s (make test-integration runs them)\n", len(tests), reason)
+			continue
+		case reason == nightlyReason:
+			fmt.Fprintf(r.out, "%d skipped: %s\n", len(tests), reason)
 			continue
 		default:
 			fmt.Fprintf(r.out, "%d skipped: %s\n", len(tests), reason)

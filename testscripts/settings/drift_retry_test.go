@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -27,6 +28,7 @@ func countActivity(c *cluster.Cluster) (events, assigned int) {
 }
 
 func TestFailedRepairsBackOff(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewIdle(t, cluster.Spec{Nodes: cluster.ABC}.String())
 	c.Start(cluster.ABC...)

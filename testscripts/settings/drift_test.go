@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -65,6 +66,7 @@ func restored(node, file, added string) func(*testing.T, *cluster.Cluster) {
 }
 
 func TestServerDrift(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.Spec{Nodes: cluster.ABC}.WithFailover())
 	var postmaster int // the PID before the drift

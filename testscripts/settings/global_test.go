@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -25,6 +26,7 @@ var disruptiveSettings = []string{
 }
 
 func TestGlobalSettingsDoNotAffectRamd(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	spec := cluster.Spec{
 		Nodes: cluster.ABC, Parameters: strings.ReplaceAll(strings.Join(disruptiveSettings, "\n"), "'", `"`),

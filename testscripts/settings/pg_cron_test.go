@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -20,9 +21,7 @@ func queryIn(t *testing.T, c *cluster.Cluster, database, query string) (value st
 }
 
 func TestPgCron(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration test")
-	}
+	testenv.Nightly(t)
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	undeclared := cluster.OneNode.WithBackups(cluster.RepositoryAt(url))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -125,6 +126,7 @@ func checkPorts(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 }
 
 func TestSynchronousCommit(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	s := cluster.Spec{Nodes: cluster.ABC, Postgres: "hba = [\"host replication all 127.0.0.0/8 scram-sha-256\"]\n"}
 	replication := func(attributes string) string {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -17,6 +18,7 @@ func slotWithPlugin(s cluster.Spec, plugin string) cluster.Spec {
 
 // The spec is the same for a release that has output_plugin_libraries and for one that lacks it.
 func TestDeclaredSlotMayUseAnyPlugin(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	const plugin = "test_decoding.so" // stands for a plugin that is not in PostgreSQL's default list
 	for _, major := range []int{17, 18} {
