@@ -1,24 +1,16 @@
 package backups
 
 import (
-	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/pgtest/benchmark"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/s3server"
 	"github.com/ramhq/ram/testscripts/workload"
 )
 
@@ -130,88 +122,4 @@ func downloadsDump(t *testing.T, c *cluster.Cluster) {
 		t.Errorf("the audit log lacks the download:\n%s", audit)
 	}
 	checkNoSiblingDirs(t, c)
-}
-
-// countingWriter counts the bytes of a response.
-type countingWriter struct {
-	http.ResponseWriter
-	bytes *atomic.Int64
-}
-
-func (w countingWriter) Write(p []byte) (int, error) {
-	w.bytes.Add(int64(len(p)))
-	return w.ResponseWriter.Write(p)
-}
-
-// BenchmarkExtract compares the bytes that ramctrl backup extract downloads for a table of 50,000 rows with the bytes
-// that a full restore downloads. The single node has pgbench-like data of scale RAM_BENCH_SCALE (135 by default, or 2
-// GB). ramctrl backup verify performs the full restore, because ramctrl backup restore would reuse the node's blocks. A
-// proxy counts all bytes that the object store sends during each command, including listings, WAL, and the checks
-// before the confirmation. A second extraction, after updates of another table, shows how many times the WAL is
-// downloaded.
-func BenchmarkExtract(b *testing.B) {
-	server := s3server.Start(b)
-	target, err := url.Parse(server.Endpoint)
-	if err != nil {
-		b.Fatal(err)
-	}
-	var sent atomic.Int64
-	forward := httputil.NewSingleHostReverseProxy(target)
-	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		forward.ServeHTTP(countingWriter{w, &sent}, r)
-	}))
-	b.Cleanup(proxy.Close)
-	server.Endpoint = proxy.URL
-	for b.Loop() {
-		c := cluster.New(b,
-			cluster.OneNode.WithBackups(cluster.RepositoryAt(server.URL(strconv.FormatInt(sent.Load(), 10)))).String())
-		for name, value := range s3server.Env() {
-			c.Setenv(name, value)
-		}
-		c.Start("a")
-		c.Apply("")
-		c.Exec("a", "CREATE TABLE accounts (aid int PRIMARY KEY, bid int, abalance int, filler char(84))")
-		for unit := range benchmark.IntFromEnv("RAM_BENCH_SCALE", 135) { // each statement stays within the time limit
-			c.Exec("a", "INSERT INTO accounts SELECT $1::int * 100000 + n, $1, 0, '' FROM generate_series(1, 100000) n", unit)
-		}
-		c.Exec("a", "VACUUM (FREEZE, ANALYZE) accounts") // as pgbench does; otherwise autovacuum logs every page later
-		c.Exec("a", "CREATE TABLE orders AS SELECT n, 'order ' || n AS note FROM generate_series(1, 50000) n")
-		c.BackUp()
-		c.Exec("a", "UPDATE orders SET note = 'paid' WHERE n <= 100")
-		at := c.Query("a", "SELECT clock_timestamp()::text")[0]
-		c.Exec("a", "DROP TABLE orders")
-		c.ArchiveWAL()
-		download := func(args ...string) (megabytes float64) {
-			before := sent.Load()
-			if r := c.CtlFor(time.Hour, args...); r.Code != 0 {
-				b.Fatal(r)
-			}
-			return float64(sent.Load()-before) / 1e6
-		}
-		part := download("backup", "extract", "--table", "orders", "--to-time", at, "--auto-approve")
-		c.CheckValue("SELECT count(*) || ' ' || count(*) FILTER (WHERE note = 'paid') FROM orders_restored", "50000 100")
-		full := download("backup", "verify")
-		wal := writeWAL(c)
-		withWAL := download("backup", "extract", "--table", "orders_restored", "--auto-approve")
-		b.ReportMetric((withWAL-part)/wal, "times-WAL")
-		b.ReportMetric(wal, "WAL-MB")
-		b.ReportMetric(0, "ns/op")
-		b.ReportMetric(part, "extract-MB")
-		b.ReportMetric(full, "full-MB")
-		b.ReportMetric(part/full, "times-full")
-	}
-}
-
-// writeWAL updates 500,000 accounts, and returns the stored size of the WAL since the backup, in megabytes.
-func writeWAL(c *cluster.Cluster) float64 {
-	c.Exec("a", "ALTER TABLE accounts SET (autovacuum_enabled = off)")
-	for unit := range 5 {
-		c.Exec("a", "UPDATE accounts SET abalance = 1 WHERE aid > $1::int * 100000 AND aid <= ($1 + 1) * 100000", unit)
-	}
-	c.ArchiveWAL()
-	var plan struct {
-		WAL pg.Bytes `json:"download_wal"`
-	}
-	c.CtlJSON(&plan, "backup", "extract", "--table", "orders_restored", "--dry-run")
-	return float64(plan.WAL) / 1e6
 }

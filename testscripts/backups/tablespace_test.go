@@ -3,6 +3,8 @@ package backups
 import (
 	"os"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -100,4 +102,17 @@ func checkTablespaceDirs(t *testing.T, location string, want int) {
 	if err != nil || len(dirs) != want {
 		t.Errorf("tablespaces are in %q, want %d", dirs, want)
 	}
+}
+
+var cloneSizes = regexp.MustCompile(`"size":(\d+),"transferred":(\d+)`)
+
+// lastClone returns the total file size of a node's latest clone, and the number of bytes transferred for it.
+func lastClone(c *cluster.Cluster, node string) (size, transferred float64) {
+	all := cloneSizes.FindAllStringSubmatch(c.Log(node), -1)
+	if len(all) == 0 {
+		c.T().Fatalf("node %s has not logged a clone", node)
+	}
+	size, _ = strconv.ParseFloat(all[len(all)-1][1], 64)
+	transferred, _ = strconv.ParseFloat(all[len(all)-1][2], 64)
+	return size, transferred
 }

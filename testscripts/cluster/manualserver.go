@@ -36,18 +36,6 @@ func (h ManualServer) Start(name string) {
 	h.Run("pg_ctl", "-D", filepath.Join(h.Dir, name), "-w", "-s", "-l", filepath.Join(h.Dir, name+".log"), "start")
 }
 
-// Configure appends text to postgresql.conf in the data directory name.
-func (h ManualServer) Configure(name, text string) {
-	f, err := os.OpenFile(filepath.Join(h.Dir, name, "postgresql.conf"), os.O_APPEND|os.O_WRONLY, 0)
-	if err != nil {
-		h.b.Fatal(err)
-	}
-	defer f.Close()
-	if _, err := f.WriteString(text); err != nil {
-		h.b.Fatal(err)
-	}
-}
-
 // NewManualServer returns a ManualServer with an empty directory, which is removed when the benchmark ends.
 func NewManualServer(b *testing.B) ManualServer {
 	installed, err := pgtest.Installed()

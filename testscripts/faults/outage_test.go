@@ -87,26 +87,6 @@ func detectAfter(b *testing.B, detect string) Timing {
 	return Timing{Detect: d}
 }
 
-// BenchmarkTLS compares outages with those of the same cluster while PostgreSQL has no TLS.
-func BenchmarkTLS(b *testing.B) {
-	for _, o := range []outage{outages[0], outages[len(outages)-1]} {
-		b.Run(o.name, func(b *testing.B) {
-			c := New(b, threeNodes, Defaults)
-			c.Form()
-			reportPairs(b, func(encrypted bool) time.Duration {
-				s := threeNodes
-				if !encrypted {
-					s.Postgres = "    tls = \"off\"\n"
-				}
-				c.UseSpec(s)
-				c.Apply("")
-				c.AwaitConverged()
-				return c.measure(o)
-			})
-		})
-	}
-}
-
 // benchRuns returns the number of measurements: RAM_BENCH_RUNS, or 10.
 func benchRuns() int {
 	if runs, err := strconv.Atoi(os.Getenv("RAM_BENCH_RUNS")); err == nil && runs > 0 {

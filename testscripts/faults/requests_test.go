@@ -52,22 +52,6 @@ func BenchmarkRequests(b *testing.B) {
 	}
 }
 
-// BenchmarkScrape compares outages with and without scraping the metrics of all nodes every second.
-func BenchmarkScrape(b *testing.B) {
-	c := New(b, threeNodes, Defaults)
-	c.Form()
-	for _, o := range outages[:2] {
-		b.Run(o.name, func(b *testing.B) {
-			reportPairs(b, func(scraped bool) time.Duration {
-				if scraped {
-					defer c.startLoad(1, time.Second, "/metrics").stop()
-				}
-				return c.measure(o)
-			})
-		})
-	}
-}
-
 // load is a set of API clients on the client host.
 type load struct {
 	cancel context.CancelFunc

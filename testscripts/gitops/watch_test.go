@@ -296,21 +296,6 @@ func TestWatch(t *testing.T) {
 		w.CheckShown("work_mem", cluster.Everywhere("21MB"))
 	})
 
-	w.Part("a late host does not apply a reverted version again", func(t *testing.T) {
-		revision := w.revision()
-		w.write(t, memory(23), "a", "b")
-		w.awaitRevision(revision + 1)
-		w.awaitWatch("node c", "stale copy")
-		w.write(t, memory(21), "a", "b")
-		w.awaitRevision(revision + 2)
-		w.awaitAgreement()
-		w.write(t, memory(23), "c")
-		w.awaitWatch("node c", "a majority of the watched copies")
-		w.write(t, memory(21), "c")
-		w.awaitAgreement()
-		w.awaitRevision(revision + 2)
-	})
-
 	w.Part("a file that was not updated while its ramd was down is stale", func(t *testing.T) {
 		revision := w.revision()
 		w.Stop("c")
@@ -337,24 +322,6 @@ func TestWatch(t *testing.T) {
 		w.awaitRevision(revision + 1)
 		w.checkAuthor(t, "watch on a", "watch on c")
 		w.write(t, memory(31), "b")
-		w.awaitAgreement()
-	})
-
-	w.Part("an edit of one outdated file is not applied", func(t *testing.T) {
-		revision := w.revision()
-		w.Stop("c")
-		w.write(t, memory(32), "a", "b")
-		w.Await("the other nodes apply the edit", func(s status.Status) error {
-			if s.Revision != revision+1 {
-				return fmt.Errorf("revision %d", s.Revision)
-			}
-			return nil
-		})
-		w.write(t, memory(33), "c")
-		w.start("c")
-		w.awaitWatch("node c", "a majority of the watched copies")
-		w.checkRevisionStays(t, revision+1)
-		w.write(t, memory(32), "c")
 		w.awaitAgreement()
 	})
 

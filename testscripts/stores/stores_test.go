@@ -399,34 +399,3 @@ func testResume(t *testing.T, p location) {
 		t.Error("no range was requested")
 	}
 }
-
-// BenchmarkBucket writes and reads uncompressed objects, with an S3 server on the same machine.
-func BenchmarkBucket(b *testing.B) {
-	s3server.Setenv(b)
-	r, err := backup.Open(b.Context(), backup.Config{URL: s3server.Start(b).URL("bench"), Compression: "none"})
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer r.Close()
-	for size, content := range map[string][]byte{"1MB": sample(1 << 20), "100MB": sample(100 << 20)} {
-		b.Run("write/"+size, func(b *testing.B) {
-			b.SetBytes(int64(len(content)))
-			for b.Loop() {
-				commit(b, begin(b, r, "x", content, false))
-			}
-		})
-		b.Run("read/"+size, func(b *testing.B) {
-			b.SetBytes(int64(len(content)))
-			for b.Loop() {
-				object, err := r.Read(b.Context(), "x")
-				if err != nil {
-					b.Fatal(err)
-				}
-				if n, err := io.Copy(io.Discard, object); err != nil || n != int64(len(content)) {
-					b.Fatal(n, err)
-				}
-				object.Close()
-			}
-		})
-	}
-}

@@ -1,0 +1,10 @@
+package stores
+
+import (
+	"os"
+	"testing"
+
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+func TestMain(m *testing.M) { os.Exit(cluster.Main(m)) }
