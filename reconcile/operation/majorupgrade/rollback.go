@@ -134,21 +134,23 @@ func (p *planner) fenced() bool {
 	return p.lost(in.OldPrimary.Node) && !connected && p.Observed.Primary.FailoverFor > 2*p.Spec.Failover.Lease.Std()
 }
 
-// promoteFallback returns the change that switches the cluster back to the old system. As after a restore, replication
-// is asynchronous until a standby has been cloned.
+// promoteFallback returns the change that switches the cluster back to the old system. As after a restore, the sync
+// set is never weaker than the spec, so in quorum mode commits wait until ordinary planning has added a clone to it.
 func (p *planner) promoteFallback() *state.StateChange {
 	u, term := &p.upgrade, p.Record.Term+1
 	node := u.Fallback
 	u.Stage, u.Fallback, p.params.Outcome = state.UpgradeRevert, "", state.OutcomeCanceled
 	change := p.enter(rollBack)
-	change.Upgrade.Switch, change.Reset = u.From.ID, p.reset(node, state.SyncState{})
+	set, _ := failover.SyncSetAmong(p.Topology().Under(node), node, func(string) bool { return false })
+	set = failover.BlockingIfEmpty(set, node)
+	change.Upgrade.Switch, change.Reset = u.From.ID, p.reset(node, state.SyncState{Current: set})
 	change.Reset.Timeline = u.Timeline + 1
 	update := change.Operation
 	update.Message = fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back by %s", u.To.Version, p.params.RollbackBy)
 	update.Warning = fmt.Sprintf("the writes since %s are discarded; the upgraded data directories are kept",
 		u.StoppedAt.UTC().Format(time.RFC3339))
 	update.Event = event(state.Warning, update.Message, update.Warning)
-	primary := p.primaryOn(u.From, node, term, state.SyncSet{})
+	primary := p.primaryOn(u.From, node, term, set)
 	primary.Grant.Timeline = change.Reset.Timeline
 	assign(change, primary)
 	for _, n := range slices.DeleteFunc(p.dataNodes(), func(n spec.Node) bool { return n.Name == node }) {

@@ -146,7 +146,7 @@ they produced.
 
 The other nodes are cloned from the new primary. Their upgraded data directories
 are renamed and kept, so that you can recover the discarded writes from them.
-Replication is asynchronous until the first clone is complete.
+In quorum mode, commits wait until the first clone is complete.
 
 Afterwards, set postgres.version in the spec back to the old version.`,
 		Example: "  ramctrl upgrade rollback",
