@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -246,4 +247,18 @@ func (s *Store) stepDown(ctx context.Context) error {
 		return err
 	}
 	return &NotLeaderError{}
+}
+
+// CheckConnection opens and closes a connection to a member, with the handshake that precedes all Raft traffic. It returns
+// the error of the connection or the handshake. The deadline of ctx, if any, replaces the timeout of handshakes.
+func (s *Store) CheckConnection(ctx context.Context, to Member) error {
+	timeout := s.stream.timeout
+	if deadline, limited := ctx.Deadline(); limited {
+		timeout = time.Until(deadline)
+	}
+	conn, err := s.stream.dialMember(ctx, to.ID(), to.Address, timeout)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err
 }

@@ -123,7 +123,7 @@ func (s *stream) Dial(target raft.ServerAddress, timeout time.Duration) (net.Con
 	if !ok {
 		return nil, fmt.Errorf("raft target %q names no member", target)
 	}
-	conn, err := s.dialMember(id, addr, min(timeout, s.timeout))
+	conn, err := s.dialMember(s.done, id, addr, min(timeout, s.timeout))
 	var rejected *rejectedError
 	switch {
 	case err == nil:
@@ -134,12 +134,12 @@ func (s *stream) Dial(target raft.ServerAddress, timeout time.Duration) (net.Con
 	return conn, err
 }
 
-func (s *stream) dialMember(id, addr string, timeout time.Duration) (net.Conn, error) {
+func (s *stream) dialMember(ctx context.Context, id, addr string, timeout time.Duration) (net.Conn, error) {
 	secret := s.usableSecret()
 	if secret == nil {
 		return nil, &rejectedError{peer: id, err: errNoSecret}
 	}
-	ctx, cancel := context.WithTimeout(s.done, timeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	raw, err := s.dial(ctx, addr, nameFromID(id))
 	if err != nil {

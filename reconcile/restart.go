@@ -86,6 +86,9 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	case d.streamRepair(n.Name) != "":
 		s.Reason, s.effect = d.streamRepair(n.Name), operation.Effect{Kind: operation.StopsStandby}
 		s.change = requestRestart(current)
+	case slices.ContainsFunc(r.Unbound, func(u state.UnboundAddress) bool { return u.Available }):
+		s.Reason = "an item of listen_addresses has become available since it started"
+		s.change = requestRestart(current)
 	default:
 		return
 	}

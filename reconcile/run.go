@@ -77,7 +77,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			completing[id] = true
 			continue
 		}
-		if i < 0 {
+		if i < 0 || known[i].Predates(rec.Term) {
 			progress.AddSteps = append(progress.AddSteps, StepsOfRun(Plan{Steps: []Step{s}})...)
 		}
 		begun := len(s.After) == 0 && s.WaitingFor == "" && s.change == nil && hasAssignment(s, rec, obs)
@@ -199,8 +199,8 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		return view.Running() && view.Report.Server.Recovery && !data.Rewinding
 	case state.StepRestart:
 		return view.HasApplied(assigned) && !view.Report.AwaitsRestart(assigned)
-	case state.StepFollow:
-		return view.Follows(assigned)
+	case state.StepFollow: // the step of an earlier term names another primary
+		return view.Follows(assigned) && (!s.Predates(rec.Term) || s.State != state.StepRunning)
 	case state.StepSlots:
 		server := view.Report.Server
 		return s.Node == rec.Primary && view.Running() && !server.Recovery && len(assigned.MissingLogicalSlots(server)) == 0

@@ -213,3 +213,25 @@ func TestARunDoesNotRecordInProgressAsAReason(t *testing.T) {
 		t.Errorf("added steps = %+v, want one without a reason", added)
 	}
 }
+
+func TestStepsNameTheNewPrimaryAfterAFailover(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	rec, obs := *w.Record, w.Observed()
+	rec.Run, rec.Term = run("follow/b:running"), rec.Term+1
+	rec.Run.Steps[0].Summary = "connect standby b to primary c"
+	if got, want := progressLine(reconcile.UpdateRun(&rec, obs, reconcile.Plan{})), "dropped follow/b; finish"; got != want {
+		t.Errorf("the standby follows another primary than the step names: got %q, want %q", got, want)
+	}
+	obs = reconciletest.Observe(t, w, "b idle")
+	progress := reconcile.UpdateRun(&rec, obs, reconcile.Diff(rec.Spec, w.Record, obs))
+	next, err := state.Transition(&rec, state.Command{Progress: &progress})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if steps := next.Run.Steps; len(steps) != 1 || steps[0].Summary != "connect standby b to primary a" || steps[0].State != state.StepRunning {
+		t.Errorf("steps: %+v", steps)
+	}
+	if again := reconcile.UpdateRun(next, obs, reconcile.Diff(rec.Spec, w.Record, obs)); !again.Empty() {
+		t.Errorf("the step is described again: %+v", again)
+	}
+}

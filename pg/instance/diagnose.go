@@ -13,6 +13,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/serverlog"
+	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // These queries read only shared memory and small shared catalogs, and assign no transaction ID.
@@ -177,14 +178,7 @@ func (mon *Monitor) NewLoggedFault() string {
 	if f, err := os.Open(mon.LogFile()); err == nil {
 		files = append(files, f)
 	}
-	// With logging_collector, this file has lines such as "stderr log/postgresql.log". Every destination receives every
-	// message, so the first is sufficient.
-	list, _, _ := mon.dir.User.ReadFile(filepath.Join(mon.cfg.DataDir, "current_logfiles"))
-	first, _, _ := strings.Cut(string(list), "\n")
-	if _, path, found := strings.Cut(first, " "); found {
-		if !filepath.IsAbs(path) {
-			path = filepath.Join(mon.cfg.DataDir, path)
-		}
+	if path := mon.collectorLog(); path != "" {
 		if f, err := mon.dir.User.OpenRegular(path); err == nil {
 			files = append(files, f)
 		}
@@ -194,6 +188,40 @@ func (mon *Monitor) NewLoggedFault() string {
 		f.Close()
 	}
 	return fault
+}
+
+// collectorLog returns the current file of the logging collector, or an empty string if there is none.
+func (mon *Monitor) collectorLog() string {
+	// This file has lines such as "stderr log/postgresql.log". Every destination receives every message, so the first is
+	// sufficient.
+	list, _, _ := mon.dir.User.ReadFile(filepath.Join(mon.cfg.DataDir, "current_logfiles"))
+	first, _, _ := strings.Cut(string(list), "\n")
+	_, path, _ := strings.Cut(first, " ")
+	if path == "" || filepath.IsAbs(path) {
+		return path
+	}
+	return filepath.Join(mon.cfg.DataDir, path)
+}
+
+// currentLog returns the file to which the server logs, and the user as which it is read.
+func (mon *Monitor) currentLog() (sysuser.User, string) {
+	if path := mon.collectorLog(); path != "" {
+		return mon.dir.User, path
+	}
+	return sysuser.User{}, mon.LogFile()
+}
+
+// LogEnd returns the size of the server's current log, in bytes, or zero if it cannot be read.
+func (mon *Monitor) LogEnd() int64 { return serverlog.Size(mon.currentLog()) }
+
+// ReceiverError returns the latest error that a WAL receiver has logged after since, a result of LogEnd. It returns an
+// empty string if there is none near the end of the log.
+func (mon *Monitor) ReceiverError(since int64) string {
+	as, path := mon.currentLog()
+	if serverlog.Size(as, path) < since { // the log was rotated
+		since = 0
+	}
+	return serverlog.ReceiverError(serverlog.Read(as, path, since))
 }
 
 // diagnosis is the state that Diagnose and NewLoggedFault keep between calls.

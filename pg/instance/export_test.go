@@ -10,8 +10,6 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
-var MayListen = mayListen
-
 func (i *Instance) Horizon(ctx context.Context, minAge int64) (h *pg.Horizon, err error) {
 	err = i.Sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		h, err = horizon(ctx, conn, minAge)

@@ -24,7 +24,7 @@ import (
 // this machine does not have, for example behind NAT, is accepted.
 func CheckPort(host string, port int, dataDirs ...string) error {
 	for _, dir := range dataDirs {
-		if guard.Port(dir) == port && mayListen(guard.Postmaster(dir), host, port) {
+		if guard.Port(dir) == port && MayListen(guard.Postmaster(dir), host, port) {
 			return nil
 		}
 	}
@@ -42,10 +42,10 @@ func CheckPort(host string, port int, dataDirs ...string) error {
 	return fmt.Errorf("%w: %s; stop it or change ports.postgres", serverlog.ErrPortInUse, address)
 }
 
-// mayListen reports whether the process pid listens on the address, and returns true if the process cannot be
+// MayListen reports whether the process pid listens on the address, and returns true if the process cannot be
 // inspected. Comparing ports is not enough, because a server may listen on the same port at another address of this
 // host.
-func mayListen(pid int, host string, port int) bool {
+func MayListen(pid int, host string, port int) bool {
 	proc, err := procfs.NewProc(pid)
 	if err != nil {
 		return true

@@ -21,12 +21,12 @@ import (
 //  6. a node that is not unfit (see state.UnfitNodes)
 //  7. a node whose replay is not stuck
 //  8. a node other than the old primary, which was chosen last time but was not promoted
-//  9. a node whose certificate the others accept, so that they can replicate from it
+//  9. a node that has what a primary needs, such as ports that the others can connect to (see package readiness)
 //  10. a node without a storage fault, such as checksum failures
 //  11. a node with enough free disk space
 //  12. the node with the least WAL left to replay
 //  13. the higher priority
-//  14. a node that has logged no I/O or corruption error
+//  14. a node that has logged no I/O or corruption error, and then one whose readiness has been checked
 //  15. a node in the zone of the old primary
 //  16. the name that sorts first
 //
@@ -100,12 +100,13 @@ func (c *chooser) compare(a, b state.Candidate) int {
 		trueFirst(a.Unfit == "", b.Unfit == ""),
 		trueFirst(a.Replay == "", b.Replay == ""),
 		trueFirst(a.Node != old.Node, b.Node != old.Node),
-		trueFirst(!a.CertificateRejected, !b.CertificateRejected),
+		trueFirst(a.Unready == "", b.Unready == ""),
 		trueFirst(a.StorageFault == "", b.StorageFault == ""),
 		trueFirst(!a.LowDiskSpace, !b.LowDiskSpace),
 		cmp.Compare(c.backlog(a), c.backlog(b)),
 		highestFirst(a.Priority, b.Priority),
 		trueFirst(a.SuspectedFault == "", b.SuspectedFault == ""),
+		trueFirst(a.Unchecked == "", b.Unchecked == ""),
 		trueFirst(inOldZone(a), inOldZone(b)),
 		strings.Compare(a.Node, b.Node),
 	)

@@ -235,7 +235,7 @@ func parseCandidate(name, text string) (n state.Candidate, err error) {
 		case key == "low-disk-space":
 			n.LowDiskSpace = true
 		case key == "certificate-rejected":
-			n.CertificateRejected = true
+			n.Unready = "other nodes do not accept its certificate"
 		case key == "manually-promoted":
 			n.ManualPromotion = true
 		case key == "catching-up":

@@ -103,8 +103,8 @@ func (c *chooser) notChosenReason(n state.Candidate) string {
 		return sameWAL + ", but its WAL replay is stuck"
 	case n.Node == c.in.OldPrimary.Node:
 		return fmt.Sprintf("it was chosen last time but was not promoted, and node %s has as much WAL", chosen.Node)
-	case n.CertificateRejected && !chosen.CertificateRejected:
-		return "other nodes do not accept its certificate"
+	case n.Unready != "" && chosen.Unready == "":
+		return n.Unready
 	case n.StorageFault != "" && chosen.StorageFault == "":
 		return n.StorageFault
 	case n.LowDiskSpace && !chosen.LowDiskSpace:
@@ -115,6 +115,8 @@ func (c *chooser) notChosenReason(n state.Candidate) string {
 		return fmt.Sprintf("its priority is %d, that of node %s is %d", n.Priority, chosen.Node, chosen.Priority)
 	case n.SuspectedFault != "" && chosen.SuspectedFault == "":
 		return n.SuspectedFault
+	case n.Unchecked != "" && chosen.Unchecked == "":
+		return n.Unchecked
 	}
 	return sameWAL + ", which comes first by zone or name"
 }

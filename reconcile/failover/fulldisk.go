@@ -54,7 +54,7 @@ func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool
 }
 
 // storageWaitReason returns the reason why a switchover waits for another standby: the best standby that has promised
-// is low on disk space or has a storage fault. It returns an empty string if no better standby may still promise, or
+// is unready, low on disk space, or has a storage fault. It returns an empty string if no better standby may still promise, or
 // after the timeout.
 func (c *chooser) storageWaitReason() string {
 	if c.in.Kind != state.KindSwitchover || c.in.Target != "" || c.in.WaitedFor >= c.in.WaitLimit || len(c.promised) == 0 {
@@ -64,6 +64,8 @@ func (c *chooser) storageWaitReason() string {
 	for _, n := range c.in.Nodes {
 		switch {
 		case !n.CanBeChosen() || !n.Reachable || n.Promised || n.StorageFault != "":
+		case best.Unready != "" && n.Unready == "":
+			return fmt.Sprintf("node %s, which is ready to be the primary, must first receive all WAL that node %s has", n.Node, best.Node)
 		case best.StorageFault != "":
 			return fmt.Sprintf("node %s, which has no storage fault, must first receive all WAL that node %s has", n.Node, best.Node)
 		case best.LowDiskSpace && !n.LowDiskSpace:

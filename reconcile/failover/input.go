@@ -7,6 +7,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -44,7 +45,9 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 			in.Nodes = append(in.Nodes, candidateOf(rec, obs, n))
 		}
 	}
-	for _, n := range in.Nodes {
+	ready := readiness.During(rec, obs, f.Kind, f.OldPrimary)
+	for i, n := range in.Nodes {
+		in.Nodes[i].Unready, in.Nodes[i].Unchecked = ready.Obstacles(n.Node)
 		if f.Kind == state.KindSwitchover && n.Node == f.Target && rec.Passive(n.Node) && !n.Promised {
 			in.WaitLimit = SwapTimeout
 		}
@@ -66,7 +69,7 @@ func newCandidate(rec *state.Record, n spec.Node, r state.Report) state.Candidat
 		Node: n.Name, Zone: n.Zone, Priority: priorityOf(rec, n), Passive: rec.Passive(n.Name),
 		Removed: n.ID == 0, Unfit: rec.Unfit[n.Name],
 		CatchingUp: assigned.Data.CatchingUp(), ColdStart: r.ColdStart(), LowDiskSpace: r.LowDiskSpace(),
-		CertificateRejected: CertificateRejected(assigned, r), Timeline: r.Server.Timeline, LSN: r.Server.LSN,
+		Timeline: r.Server.Timeline, LSN: r.Server.LSN,
 	}
 	if fault, certain := r.StorageFault(); certain {
 		c.StorageFault = fault
@@ -149,11 +152,6 @@ func NotPromisedReason(rec *state.Record, obs state.Observed, node string) strin
 		return notCaughtUp
 	}
 	return c.NotPromisedReason
-}
-
-// CertificateRejected reports whether other nodes would reject the certificate of a node's server.
-func CertificateRejected(assigned state.Assignment, r state.Report) bool {
-	return assigned.TLS >= state.TLSVerified && r.TLSProblem != ""
 }
 
 // needsRewind reports whether a reachable node is a stopped previous primary. It can no longer acknowledge writes, so

@@ -25,6 +25,8 @@ type HostState struct {
 	Drift, KeptDrift []state.Drift
 	// FilesOutdated is set if the files have the serial of this assignment, but must be rewritten; see pgconf.Outdated.
 	FilesOutdated bool
+	// SlowRetry is as in pgconf.HostValues.
+	SlowRetry bool
 	// The following fields are as in state.Report.
 	Rejected *state.RejectedSettings
 

@@ -46,6 +46,9 @@ type HostValues struct {
 	// standby.signal until then: if the server crashed and started without that file, it would
 	// continue the old timeline.
 	AwaitingPromotion bool
+	// SlowRetry is set for a standby that has failed to stream for some time. It then retries at PostgreSQL's default
+	// interval instead of ram's, because each attempt is logged.
+	SlowRetry bool
 	// Rejected has the assigned settings with which the server failed to start, or is nil.
 	Rejected *RejectedSettings
 	// Found has the files that are on disk. FilesFor carries over their manual changes if the drift policy keeps them.
@@ -80,13 +83,13 @@ include 'ram.conf'
 )
 
 // Outdated reports whether ramd wrote the files for assignment a under other conditions: with another version of libpq
-// or of the server, with other addresses, or before a new cluster had its roles. Such files are not drift, but must be
-// written again.
+// or of the server, with other addresses or another retry interval, or before a new cluster had its roles. Such files
+// are not drift, but must be written again.
 func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	if have == FilesFor(a, host) {
 		return false
 	}
-	host.Addresses = writtenAddresses(have)
+	host.Addresses, host.SlowRetry = writtenAddresses(have), writtenSlowRetry(have)
 	asNew := a
 	asNew.SystemID = 0
 	for _, host.RequireSCRAM = range []bool{false, true} {
@@ -97,6 +100,11 @@ func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 		}
 	}
 	return false
+}
+
+func writtenSlowRetry(f pg.ConfigFiles) bool {
+	entries, _ := pg.ParseConf(f.Managed) // the drift check reports a syntax error
+	return confValues(entries)[retrySetting] == slowRetry
 }
 
 // FilesFor returns the configuration files for an assignment on a host.
@@ -146,6 +154,9 @@ func managedSettings(a state.Assignment, host HostValues) map[string]string {
 func setWALSettings(settings map[string]string, a state.Assignment, host HostValues) {
 	if archivesWAL(a) {
 		settings[archiveCommandSetting], settings["restore_command"] = host.ArchiveCommand, host.RestoreCommand
+	}
+	if host.SlowRetry && a.Duty.Kind == state.DutyFollow && settings[retrySetting] == fastRetry {
+		settings[retrySetting] = slowRetry
 	}
 	if a.Delay != 0 {
 		settings[spec.DelayParameter] = fmt.Sprintf("%dms", a.Delay.Std().Milliseconds())
@@ -206,15 +217,16 @@ func peerLine(role string) string { return "local all " + role + " peer map=" + 
 
 // UpstreamConninfo returns the parameters with which a role connects from a standby to its upstream.
 func UpstreamConninfo(a state.Assignment, role, caFile string, known Addresses) pg.Conninfo {
-	return conninfoTo(a.Upstream(), a, role, caFile, known)
+	return ConninfoTo(a.Upstream(), a, role, caFile, known)
 }
 
 // PrimaryConninfo is like UpstreamConninfo, but connects to the primary even from a cascading standby.
 func PrimaryConninfo(a state.Assignment, role, caFile string, known Addresses) pg.Conninfo {
-	return conninfoTo(a.Primary(), a, role, caFile, known)
+	return ConninfoTo(a.Primary(), a, role, caFile, known)
 }
 
-func conninfoTo(server *state.Upstream, a state.Assignment, role, caFile string, known Addresses) pg.Conninfo {
+// ConninfoTo returns the parameters with which a role connects from the node of a to any server of the cluster.
+func ConninfoTo(server *state.Upstream, a state.Assignment, role, caFile string, known Addresses) pg.Conninfo {
 	info := pg.NodeConninfo(server.Host, server.Port, role)
 	info.SetAddresses(known[server.Host])
 	if a.TLS >= state.TLSVerified {

@@ -43,6 +43,9 @@ const (
 	archiveAlways = "always"
 )
 
+// The interval at which a standby retries to get WAL, and its values; see HostValues.SlowRetry.
+const retrySetting, fastRetry, slowRetry = "wal_retrieve_retry_interval", "100ms", "5s"
+
 // WatchedSettings returns the names of the settings whose current values agents read from the
 // running server.
 func WatchedSettings() []string {
@@ -68,7 +71,7 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 		// PostgreSQL's default is at most one WAL segment, and ramd's segments are small.
 		"wal_buffers": "16MB",
 		// The retry interval of a standby that is waiting for WAL or being promoted. The default is 5 s.
-		"wal_retrieve_retry_interval": "100ms",
+		retrySetting: fastRetry,
 		// A connection to a partitioned node closes within seconds, which frees its slot for the next connection.
 		"wal_receiver_timeout": "10s",
 		"wal_sender_timeout":   "10s",

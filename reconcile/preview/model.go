@@ -11,6 +11,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -94,6 +95,10 @@ func (m *Model) Converge(c *spec.Cluster) error {
 		}
 		for _, a := range m.Record.Assignments {
 			m.applyAssignment(a)
+		}
+		for name, view := range m.Observed.Nodes {
+			view.Report.Links = readiness.Passed(m.Record, name)
+			m.Observed.Nodes[name] = view
 		}
 		if err := m.apply(state.Command{Progress: &state.Progress{Objects: &state.ObjectProgress{Revision: m.Record.Revision}}}); err != nil {
 			return err

@@ -67,7 +67,7 @@ func (h *host) report() state.Report {
 	r.SecretsVersion, r.Diagnostics = h.secretsVersion, h.diagnostics()
 	r.Lease = h.ramd.timeouts.Report(h.now())
 	h.reportUpgrade(&r)
-	r.Staging = h.ramd.staging
+	r.Staging, r.Links = h.ramd.staging, h.checkLinks()
 	h.reportWALStore(&r)
 	rec := h.appliedRecord()
 	if rec.Primary == h.name && l.Server.State == pg.ServerRunning && !l.Server.Recovery && rec.Spec.HasObjects() {

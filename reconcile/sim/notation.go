@@ -217,6 +217,8 @@ func applyPhrase(v *state.NodeView, phrase string) (err error) {
 		r.Server.Senders = slices.DeleteFunc(slices.Clone(r.Server.Senders), func(s pg.WALSender) bool {
 			return s.Application == pg.ApplicationName(rest)
 		})
+	case "cannot-reach", "unchecked", "rejects-logins":
+		return applyLinkPhrase(r, verb, rest)
 	case "slot-lost", "slot-dropped":
 		return applySlotPhrase(r, verb, pg.SlotName(rest))
 	default:

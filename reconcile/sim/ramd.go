@@ -36,6 +36,7 @@ type ramd struct {
 	stamp                        nodeplan.Stamp
 	hasObserved                  bool
 	staging                      *state.StagingReport
+	links                        linkChecks
 	lastStep                     state.StepKind
 	lastStreaming                time.Duration                 // as in agent.Agent
 	leaseRounds                  map[time.Duration]*leaseRound // by the time of the request

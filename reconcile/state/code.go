@@ -125,7 +125,7 @@ const (
 	CodeNoCandidate Code = "no_candidate"
 	// CodeTargetIneligible: the requested node cannot become the primary.
 	CodeTargetIneligible Code = "target_ineligible"
-	// CodeTargetUnfit: the node's host is unfit for the databases, and the switchover is not forced.
+	// CodeTargetUnfit: the node is unfit for the databases or lacks what a primary needs, and the switchover is not forced.
 	CodeTargetUnfit Code = "target_unfit"
 	// CodeReplicationLag: a standby is too far behind.
 	CodeReplicationLag Code = "replication_lag"

@@ -164,7 +164,8 @@ type GrantPrimary struct {
 type Progress struct {
 	Run uint64 `json:"run,omitempty"`
 	// BeginRun begins a new run if none is in progress.
-	BeginRun Trigger   `json:"begin_run,omitempty"`
+	BeginRun Trigger `json:"begin_run,omitempty"`
+	// AddSteps are new steps. One that the run has already only replaces the description.
 	AddSteps []RunStep `json:"add_steps,omitempty"`
 	Started  []string  `json:"started,omitempty"`
 	Done     []string  `json:"done,omitempty"`

@@ -154,9 +154,12 @@ type Candidate struct {
 	// ColdStart is set if it has not streamed since its ramd started. If its disks have returned to an earlier state, it
 	// may lack writes that it acknowledged.
 	ColdStart bool `json:"cold_start,omitempty"`
-	// CertificateRejected is set if other nodes do not accept the certificate of its server, for example because it has
-	// expired. They could not replicate from it, so another node is preferred.
-	CertificateRejected bool `json:"certificate_rejected,omitempty"`
+	// Unready describes a failed check of what it needs as the primary, such as a port that other nodes cannot connect
+	// to; empty for none. Another node is preferred.
+	Unready string `json:"unready,omitempty"`
+	// Unchecked describes such a check that has no result yet. That lasts only moments, so the node's priority takes
+	// precedence.
+	Unchecked string `json:"unchecked,omitempty"`
 	// StorageFault is the evidence that its storage or data is damaged; empty for none. Another node is preferred.
 	StorageFault string `json:"storage_fault,omitempty"`
 	// SuspectedFault is evidence of such damage that appears only in its log. Any database user can forge a log

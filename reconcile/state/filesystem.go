@@ -131,16 +131,25 @@ func (r Report) LowDiskSpace() bool {
 	return slices.ContainsFunc(r.FileSystems, func(f FileSystem) bool { return f.ForPostgres() && !f.HasRoom() })
 }
 
-// StorageFault describes the strongest evidence that the node's storage or data is damaged, or returns an empty string.
-// certain is false if the server's log is the only evidence: any database user can raise an error with any text.
-func (r Report) StorageFault() (fault string, certain bool) {
+// UnwritableDisk describes a file system on which PostgreSQL cannot create files, whatever its free space, or returns an
+// empty string.
+func (r Report) UnwritableDisk() string {
 	for _, f := range r.FileSystems {
 		switch {
 		case f.ReadOnly:
-			return f.Name() + " is mounted read-only", true
+			return f.Name() + " is mounted read-only"
 		case f.NoInodes && f.ForPostgres():
-			return f.Name() + " has no free inodes", true
+			return f.Name() + " has no free inodes"
 		}
+	}
+	return ""
+}
+
+// StorageFault describes the strongest evidence that the node's storage or data is damaged, or returns an empty string.
+// certain is false if the server's log is the only evidence: any database user can raise an error with any text.
+func (r Report) StorageFault() (fault string, certain bool) {
+	if fault := r.UnwritableDisk(); fault != "" {
+		return fault, true
 	}
 	switch d := r.Diagnostics; {
 	case d == nil:

@@ -71,6 +71,8 @@ type Report struct {
 	// NotStreamingFor is how long a standby has received no WAL, including time spent waiting for WAL during its
 	// startup. It is zero while the standby receives WAL.
 	NotStreamingFor time.Duration `json:"not_streaming_for_ns,omitempty"`
+	// ReceiverError is the latest error that the WAL receiver has logged in that time; empty if none is known.
+	ReceiverError string `json:"receiver_error,omitempty"`
 	// StuckRestart is set if the agent has restarted a standby in this term because its replay was stuck, and the
 	// standby has not streamed since.
 	StuckRestart *StuckRestart `json:"stuck_restart,omitempty"`
@@ -158,6 +160,15 @@ type Report struct {
 	SlowBalancers map[string]time.Duration `json:"slow_balancers_ns,omitempty"`
 	// UnresolvedHosts are the host names of nodes whose lookup fails or is slow on this node, sorted.
 	UnresolvedHosts []UnresolvedHost `json:"unresolved_hosts,omitempty"`
+	// Links are the node's latest checks of the connections that it needs. A link without an entry has no result yet.
+	Links []LinkResult `json:"links,omitempty"`
+	// ListenProblem is why other hosts cannot reach the address on which ramd listens, with the remedy; empty if no
+	// reason is known.
+	ListenProblem string `json:"listen_problem,omitempty"`
+	// Unbound are the items of listen_addresses on which the running server does not listen.
+	Unbound []UnboundAddress `json:"unbound,omitempty"`
+	// LoginFailure is set while the running server rejects every login.
+	LoginFailure *LoginFailure `json:"login_failure,omitempty"`
 
 	// Jobs are the states of the jobs assigned to this ramd, oldest first.
 	Jobs []JobReport `json:"jobs,omitempty"`

@@ -19,7 +19,7 @@ func (r *Record) beginRun(at time.Time, by string, trigger Trigger, steps []RunS
 	r.LastRun++
 	r.Run = &Run{
 		ID: r.LastRun, Trigger: trigger, By: by, Revision: r.Revision,
-		State: RunRunning, Started: at, Steps: asPending(steps),
+		State: RunRunning, Started: at, Steps: r.asPending(steps),
 	}
 	r.addEvent(at, Event{
 		Kind: EventRun, Severity: Info,
@@ -41,10 +41,10 @@ func (r *Record) moveMember(at time.Time, move MoveMember) {
 	})
 }
 
-func asPending(steps []RunStep) []RunStep {
+func (r *Record) asPending(steps []RunStep) []RunStep {
 	steps = slices.Clone(steps)
 	for i := range steps {
-		steps[i].State = StepPending
+		steps[i].State, steps[i].Term = StepPending, r.Term
 	}
 	return steps
 }
@@ -86,11 +86,16 @@ func (r *Record) recordProgress(at time.Time, p Progress) error {
 
 func (r *Record) updateRun(at time.Time, p Progress) {
 	run := *r.Run
-	added := asPending(p.AddSteps)
-	for i := range added {
-		added[i].Added = len(run.Steps) > 0 // a run that began without steps gets its first plan here
+	run.Steps = slices.Clone(run.Steps)
+	for _, s := range r.asPending(p.AddSteps) {
+		if i := run.Step(s.ID); i >= 0 {
+			known := &run.Steps[i]
+			known.Summary, known.Reason, known.From, known.Term = s.Summary, s.Reason, s.From, s.Term
+			continue
+		}
+		s.Added = len(r.Run.Steps) > 0 // a run that began without steps gets its first plan here
+		run.Steps = append(run.Steps, s)
 	}
-	run.Steps = append(slices.Clone(run.Steps), added...)
 	r.Run = &run
 	for _, id := range p.Started {
 		r.setStepState(at, id, StepRunning)

@@ -103,7 +103,13 @@ type RunStep struct {
 	Incomplete string `json:"incomplete,omitempty"`
 	// Added is set if the first plan of the run did not contain the step.
 	Added bool `json:"added,omitempty"`
+	// Term is the term in which Summary and Reason were written. They may name the primary.
+	Term uint64 `json:"term,omitempty"`
 }
+
+// Predates reports whether the step was described for an earlier primary than that of a term. A new cluster's run is
+// planned for the first term.
+func (s RunStep) Predates(term uint64) bool { return max(s.Term, 1) < term }
 
 // Step returns the index of a step in Steps, or -1.
 func (r *Run) Step(id string) int {

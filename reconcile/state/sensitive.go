@@ -180,6 +180,10 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 		k.Reason = redact(k.Reason)
 		return k
 	})
+	r.ReceiverError, r.ListenProblem = redact(r.ReceiverError), redact(r.ListenProblem)
+	r.LoginFailure = edited(r.LoginFailure, func(f *LoginFailure) { f.Error = redact(f.Error) })
+	r.Links = mapped(r.Links, func(l LinkResult) LinkResult { return LinkResult{l.Link, redact(l.Error)} })
+	r.Unbound = mapped(r.Unbound, func(u UnboundAddress) UnboundAddress { return UnboundAddress{redact(u.Address), u.Available} })
 	r.WALStore = edited(r.WALStore, func(w *WALStoreReport) { w.Problem = redact(w.Problem) })
 	r.PoolerHook = edited(r.PoolerHook, func(h *HookReport) { h.Problem = redact(h.Problem) })
 	r.Archive = edited(r.Archive, func(a *ArchiveReport) { a.Failure = redact(a.Failure) })

@@ -204,7 +204,7 @@ func checkChecks(_ *spec.Cluster, r state.Report) (state.Severity, string) {
 	if r.Databases != nil && r.Diagnostics.Error == "" {
 		return state.Warning, r.Databases.Error
 	}
-	return state.Warning, r.Diagnostics.Error
+	return state.Failure, r.Diagnostics.Error // a critical condition cannot be ruled out
 }
 
 // overrideWarnings describes the role and database settings that are neither drift nor a condition.

@@ -48,7 +48,7 @@ func TestDiagnosticsReachStatusAndHealth(t *testing.T) {
 		{"b", pg.Diagnostics{ChecksumFailures: 1, ChecksumDatabase: "shop"}, "ramctrl reinit b", ""},
 		{"b", pg.Diagnostics{LoggedFault: "an I/O error"}, "", "has logged an I/O error"},
 		{"a", pg.Diagnostics{Stopped: []pg.ServerProcess{{PID: 7, Type: "checkpointer"}}}, "kill -CONT 7", ""},
-		{"b", pg.Diagnostics{Error: "timeout"}, "", "node b: timeout"},
+		{"b", pg.Diagnostics{Error: "timeout"}, "node b: timeout", ""},
 		{"a", setting("", "default_transaction_read_only", "on"), "read-only", ""},
 		{"a", setting("app", "synchronous_commit", "off"), "", "can lose acknowledged writes"},
 		{"a", setting("app", "work_mem", "55MB"), "", "overrides the spec"},

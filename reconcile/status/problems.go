@@ -15,8 +15,13 @@ func (s Status) Problems() []string { return s.ProblemReasons().Messages() }
 // ProblemReasons is Problems with a code for each message.
 func (s Status) ProblemReasons() state.Reasons {
 	reasons := state.Reasons{}
-	if !s.Raft.HasQuorum {
+	if s.CutOff != nil {
+		reasons.Add(state.CodeNoQuorum, "%s", s.CutOff)
+	} else if !s.Raft.HasQuorum {
 		reasons.Add(state.CodeNoQuorum, "the Raft group has no quorum")
+	}
+	if s.NoPrimary != "" {
+		reasons.Add(state.CodeNoPrimary, "there is no primary: %s", s.NoPrimary)
 	}
 	if s.Revision == 0 {
 		reasons.Add(state.CodeNoSpec, "no spec has been applied yet")

@@ -13,6 +13,7 @@ import (
 	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
+	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -64,6 +65,10 @@ type Status struct {
 	Notify []ReceiverStatus `json:"notify,omitempty"`
 	// WritesWait is why commits wait: too few standbys replicate, or they do not confirm. It is empty if commits succeed.
 	WritesWait string `json:"writes_wait,omitempty"`
+	// NoPrimary is why no server accepts writes although no failover has begun; empty otherwise, and if that is unknown.
+	NoPrimary string `json:"no_primary,omitempty"`
+	// CutOff is set in the status of a node of a passive site that has no contact with the active site.
+	CutOff *CutOff `json:"cut_off,omitempty"`
 	// SingleZone is the primary's zone while commits may be stored only there, although the cluster is meant to survive
 	// its loss. It is empty otherwise.
 	SingleZone string `json:"single_zone,omitempty"`
@@ -126,6 +131,8 @@ type NodeStatus struct {
 	Healthy    bool          `json:"healthy"`
 	// Conditions are the problems of the node's running server.
 	Conditions []Condition `json:"conditions,omitempty"`
+	// Unmet are the needs that keep the node from voting, confirming commits or serving as the primary.
+	Unmet []readiness.Unmet `json:"unmet,omitempty"`
 	// Unfit is the reason why a standby serves no reads and is avoided as the next primary; empty if it is fit.
 	Unfit string `json:"unfit,omitempty"`
 	// Incompatibilities are the requirements of the databases that the node's host does not meet.
@@ -178,11 +185,12 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	}
 	primary := obs.Nodes[rec.Primary]
 	s.Timeline, s.Upgrade = primary.Report.Server.Timeline, upgradeStatus(rec)
-	healthy := true
+	healthy, ready := true, readiness.Of(rec, obs)
 	for _, n := range statusNodes(rec) {
 		view := obs.Nodes[n.Name]
 		node := nodeStatus(n, rec, obs, raft)
 		node.addFindings(rec, obs, s.Upgrade)
+		node.addUnmet(ready[n.Name])
 		s.Disks = append(s.Disks, diskWarnings(n.Name, view)...)
 		healthy = healthy && node.Healthy
 		if problem := view.Report.CertificateProblem; problem != "" && view.Reachable {
@@ -199,7 +207,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	s.Backups = backupStatus(rec, obs)
 	s.SyncStandbys, s.SingleZone = syncStandbys(rec, obs), rec.SingleZone()
 	if raft.HasQuorum {
-		s.WritesWait = blockedWritesReason(rec, obs)
+		s.WritesWait, s.NoPrimary = blockedWritesReason(rec, obs), noPrimaryReason(rec, obs)
 	}
 	s.Warnings = s.collectWarnings(rec, obs)
 	switch {
@@ -353,6 +361,9 @@ func (s *NodeStatus) addHealth(rec *state.Record, obs state.Observed, view state
 	}
 	if !s.Healthy && s.Reason == "" && s.State == NodeRunning {
 		s.Reason = unhealthyReason(s.Role, assigned, view.SinceReport)
+	}
+	if !s.Healthy && view.Reachable && r.ReceiverError != "" && r.Problem == nil {
+		s.Reason = cmp.Or(s.Reason, "it receives no WAL") + ": " + r.ReceiverError
 	}
 }
 

@@ -62,6 +62,9 @@ func TestStatusDescribesNodes(t *testing.T) {
 		{"a problem that the agent reports", "a b", "b problem disk full", false, "a primary running; b standby running quorum: disk full"},
 		{"a full disk on the primary", "a b", "a free 1GB", false, "a primary running unhealthy: only 1.0 GB free of 100 GB on the disk with data, WAL, ramd; b standby running quorum"},
 		{"low disk space does not affect health", "a b", "a free 3GB", true, "a primary running; b standby running quorum"},
+		{"a blocked port", "a b", "a cannot-reach b raft", false, "a primary running; b standby running quorum unhealthy: node a cannot connect to its Raft port: timeout; check the firewalls, and host and ports in the spec"},
+		{"unknown is not healthy", "a b c", "b unchecked", false, "a primary running; b standby running quorum unhealthy: its logins have not been checked yet; c standby running quorum"},
+		{"rejected logins", "a b", "b rejects-logins 2s", false, "a primary running; b standby running quorum unhealthy: PostgreSQL rejects every login: could not open shared memory segment; remove the cause, and run ramctrl restart b"},
 		{"a pending restart", "a b", "b pending shared_buffers", false, "a primary running; b standby running quorum pending-restart"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

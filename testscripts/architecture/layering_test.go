@@ -30,7 +30,7 @@ var levels = [][]string{
 		"pg/backup/objstore/...",
 	},
 	2: {"reconcile/state", "reconcile/pooling"},
-	3: {"reconcile/pgconf"},
+	3: {"reconcile/readiness", "reconcile/pgconf"},
 	4: {"reconcile/failover/liveness"},
 	5: {
 		"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify",

@@ -92,6 +92,15 @@ func (l loopback) Kill(nodes ...string) error {
 	return errors.Join(errs...)
 }
 
+// RemoveSharedMemory removes the files in /dev/shm that a node's running server uses, as systemd-logind does when the last
+// session of a user ends.
+func (c *Cluster) RemoveSharedMemory(node string) {
+	c.t.Helper()
+	for _, file := range mappedMemory(c.Processes(node)) {
+		c.must(os.Remove(file))
+	}
+}
+
 // mappedMemory lists the files of PostgreSQL's dynamic shared memory that the processes have mapped.
 func mappedMemory(processes []Process) []string {
 	files := map[string]bool{}

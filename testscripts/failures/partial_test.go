@@ -35,6 +35,8 @@ func TestPartialFailures(t *testing.T) {
 		}
 	})
 
+	c.Part("a primary that rejects every login is replaced", func(t *testing.T) { rejectedLogins(t, c) })
+
 	c.Part("a killed backend of a standby causes an event", func(t *testing.T) {
 		node, seq := "a", c.LastEvent()
 		if node == c.Primary() {

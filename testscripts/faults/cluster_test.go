@@ -42,6 +42,7 @@ func TestFaultsWithoutFailover(t *testing.T) {
 		part func(c *Cluster)
 	}{
 		{"standby cut off: writes continue", standbyCutOff},
+		{"a standby with a blocked Raft port is unhealthy, and not counted on", raftPortBlocked},
 		{"a commit without its standby is not acknowledged", commitWithoutStandby},
 		{"ramd of the primary replaced: its PostgreSQL keeps running", ramdReplaced},
 		{"ramd of the primary frozen for longer than detect: its PostgreSQL keeps running", ramdFrozen},

@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"encoding/binary"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -32,6 +33,8 @@ type hostFaults struct {
 	cut     bool
 	loss    float64       // loss probability in each direction, 0 to 1
 	latency time.Duration // added to outgoing packets
+	// blocked is the TCP port on which new connections are dropped; zero for none.
+	blocked uint16
 }
 
 // port is a host's connection to the switch.
@@ -126,7 +129,7 @@ func (n *Net) route(p *port, packet []byte) (to *port, delay time.Duration) {
 		return nil, 0
 	}
 	from, at := n.faults[p.host], n.faults[to.host]
-	if lost(from.loss) || lost(at.loss) {
+	if lost(from.loss) || lost(at.loss) || at.blocked != 0 && opensPort(packet, at.blocked) {
 		return nil, 0
 	}
 	if wan := n.wans[link{p.host, to.host}]; wan != nil {
@@ -139,6 +142,14 @@ func (n *Net) route(p *port, packet []byte) (to *port, delay time.Duration) {
 // open reports whether the link from one host to another is intact. The caller must hold mu.
 func (n *Net) open(from, to *port) bool {
 	return !n.cut[link{from.host, to.host}] && !n.faults[from.host].cut && !n.faults[to.host].cut
+}
+
+// opensPort reports whether an IPv4 packet is a TCP SYN to a port.
+func opensPort(packet []byte, port uint16) bool {
+	const protocol, tcp, destinationPort, flags, syn, ack = 9, 6, 2, 13, 0x02, 0x10
+	segment := packet[min(int(packet[0]&0x0f)*4, len(packet)):]
+	return packet[protocol] == tcp && len(segment) > flags && segment[flags]&(syn|ack) == syn &&
+		binary.BigEndian.Uint16(segment[destinationPort:]) == port
 }
 
 // lost randomly decides whether to drop a packet.
@@ -183,6 +194,12 @@ func (n *Net) Split(one, other []string) {
 			}
 		}
 	})
+}
+
+// BlockPort drops new connections to one TCP port of a host. Established connections continue, as with a stateful
+// firewall.
+func (n *Net) BlockPort(host string, port uint16) {
+	n.change(func() { n.of(host).blocked = port })
 }
 
 // Loss drops a percentage, 0 to 100, of a host's packets in each direction.

@@ -94,6 +94,7 @@ func wanIsCut(c *Cluster) {
 	c.Net.Split(siteNodes["east"], siteNodes["west"])
 	c.AwaitAcknowledged(w, 20)
 	c.checkBackupFrom("east")
+	c.checkCutOff("west")
 	c.KillPostmaster(old)
 	c.AwaitNewPrimary(old)
 	c.AwaitAcknowledged(w, 20)

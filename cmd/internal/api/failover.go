@@ -19,7 +19,8 @@ type FailoverRequest struct {
 	// OldPrimaryStopped confirms that PostgreSQL is not running on the old primary. It is required with AcceptLoss when
 	// the cluster cannot verify this.
 	OldPrimaryStopped bool `json:"old_primary_stopped,omitempty"`
-	// Force permits an immediate switchover to the node To although its host is unfit for the databases.
+	// Force permits an immediate switchover to the node To although its host is unfit for the databases, or it
+	// lacks something that a primary needs.
 	Force bool `json:"force,omitempty"`
 	// At is when a switchover begins. Zero means now.
 	At time.Time `json:"at,omitzero"`

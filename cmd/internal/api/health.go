@@ -69,8 +69,8 @@ type Health struct {
 	LagUnknown bool `json:"lag_unknown,omitempty"`
 	// Tags are the node's tags in the spec.
 	Tags map[string]string `json:"tags,omitempty"`
-	// Reason explains why the node is unhealthy although PostgreSQL is running. It reports a full disk or names a
-	// critical condition.
+	// Reason explains why the node is unhealthy although PostgreSQL is running. It reports a full disk, names a
+	// critical condition, or is "logins_rejected". In the last case, Running is false.
 	Reason string `json:"reason,omitempty"`
 }
 

@@ -52,7 +52,9 @@ func statusHeading(out *strings.Builder, s status.Status, style Style) {
 	}
 	leader := cmp.Or(s.Raft.Leader, "none")
 	quorum := "quorum"
-	if !s.Raft.HasQuorum {
+	if s.CutOff != nil {
+		quorum = "no contact"
+	} else if !s.Raft.HasQuorum {
 		quorum = style.Bad("NO QUORUM")
 	}
 	fmt.Fprintf(out, "  primary %s   raft leader %s, %s, %s   revision %d%s\n",
@@ -65,12 +67,18 @@ func statusHeading(out *strings.Builder, s status.Status, style Style) {
 
 func statusVerdict(s status.Status, style Style) string {
 	switch {
+	case s.CutOff != nil:
+		return style.Bad("CUT OFF: " + s.CutOff.String())
 	case s.Paused && s.Failover != nil:
 		return style.Bad("NO PRIMARY, and paused: no standby is promoted until ramctrl resume")
 	case s.Failover != nil:
 		return style.Bad(fmt.Sprintf("NO PRIMARY: no writes until the %s is complete", s.Failover.Kind))
 	case s.Revision > 0 && !s.Raft.HasQuorum:
 		return style.Bad("NO QUORUM: writes stop until a majority of the voters is up")
+	case s.NoPrimary != "" && s.Paused:
+		return style.Bad("NO PRIMARY, and paused until ramctrl resume: " + s.NoPrimary)
+	case s.NoPrimary != "":
+		return style.Bad("NO PRIMARY: " + s.NoPrimary)
 	case s.WritesWait != "":
 		return style.Bad("WRITES WAIT: " + s.WritesWait)
 	case s.Paused:

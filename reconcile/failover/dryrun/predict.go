@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/pooling"
+	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -171,10 +172,7 @@ func (p *previewer) checkChosen(node string) {
 				failover.MaxSwitchoverLag.Human())
 		}
 	}
-	if failover.CertificateRejected(p.rec.Assignments[node], p.obs.Nodes[node].Report) {
-		p.warn("other nodes do not accept the certificate of node %s, so they cannot replicate from it: replace it "+
-			"first (ramctrl status)", node)
-	}
+	p.checkReadiness(node)
 	server := p.obs.Nodes[node].Report.Server
 	if server.ReplayStuck() && p.Kind == state.KindSwitchover {
 		p.rejectStuck(node)
@@ -268,5 +266,19 @@ func (p *previewer) checkFitness(node string) {
 	default:
 		p.warn("%s: queries can fail or miss rows, and unique indexes can accept duplicates, until that is corrected "+
 			"(ramctrl status)", failover.DescribeUnfit(node, reason))
+	}
+}
+
+// checkReadiness rejects a switchover to a node that is not known to have what a primary needs, unless it is forced, and
+// otherwise warns of that node.
+func (p *previewer) checkReadiness(node string) {
+	unmet, lacks := readiness.During(p.rec, p.obs, p.Kind, p.Primary).Lacks(node, readiness.Serve)
+	switch {
+	case !lacks:
+	case p.Kind == state.KindSwitchover && (!p.acceptUnfit || node != p.target):
+		p.Rejections.Add(state.CodeTargetUnfit, "node %[1]s is not ready to be the primary: %[2]s; then try again, or switch "+
+			"over regardless with --to %[1]s --force", node, unmet.Message)
+	default:
+		p.warn("node %s is not ready to be the primary: %s", node, unmet.Message)
 	}
 }

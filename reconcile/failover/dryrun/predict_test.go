@@ -333,9 +333,9 @@ func TestPreviewWarnings(t *testing.T) {
 			want: []string{"a -> c"},
 		},
 		{
-			name: "such a node is chosen on an operator's request",
-			spec: "a b c", request: "switchover to b", modify: expiredCertificate,
-			want: []string{"a -> b", "warning: other nodes do not accept the certificate of node b, so they cannot replicate from it: replace it first (ramctrl status)"},
+			name: "such a node is chosen if an operator forces it",
+			spec: "a b c", request: "switchover to b forced", modify: expiredCertificate,
+			want: []string{"a -> b", "warning: node b is not ready to be the primary: other nodes do not accept its certificate: its certificate has expired"},
 		},
 		{
 			name: "certificates are ignored in a cluster without TLS",

@@ -240,3 +240,22 @@ func degradeAllowed(rec *state.Record) {
 	reconciletest.AllowDegraded(rec)
 	rec.Sync = sync
 }
+
+func TestPreviewUsesReadiness(t *testing.T) {
+	const (
+		blocked = "a cannot-reach b replication; c cannot-reach b replication"
+		unready = "node b is not ready to be the primary: node a cannot connect to its PostgreSQL port: timeout; " +
+			"check the firewalls, and host and ports in the spec"
+		force = "; then try again, or switch over regardless with --to b --force"
+	)
+	runPreviews(t, []previewCase{
+		{name: "a ready node wins over a higher priority", spec: "a b c(priority=1)", seen: blocked, request: "switchover", want: []string{"a -> c"}},
+		{name: "in a failover too", spec: "a b c(priority=1)", seen: "a silent; c cannot-reach b replication", request: "failover", want: []string{"a -> c"}},
+		{name: "an unready target is rejected", spec: "a b c", seen: blocked, request: "switchover to b", want: []string{"rejected: " + unready + force}},
+		{name: "unless it is forced", spec: "a b c", seen: blocked, request: "switchover to b forced", want: []string{"a -> b", "warning: " + unready}},
+		{
+			name: "unknown is not ready", spec: "a b c", seen: "b unchecked", request: "switchover to b",
+			want: []string{"rejected: node b is not ready to be the primary: its logins have not been checked yet" + force},
+		},
+	})
+}

@@ -2,9 +2,11 @@ package liveness
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -28,6 +30,7 @@ const MaxStartAttempts = 3
 //	the chosen standby cannot replay up to Grant.PromoteLSN          none
 //	PostgreSQL recovers from the crash of one of its processes       see crashFailure
 //	new sessions get no response                                     failover.lease     5s
+//	logins fail with a permanent error, but not on a standby         failover.lease     5s
 //	the agent cannot determine the state of PostgreSQL               failover.lease     5s
 //	PostgreSQL is still starting (only with an active sync quorum)   failover.lease     5s
 //	no heartbeat, and no other node can reach the primary            failover.detect    1s
@@ -68,6 +71,8 @@ func PrimaryFailure(rec *state.Record, obs state.Observed) (reason string, dead 
 		return crash, false
 	case received && !restarting && r.UnresponsiveFor >= limits.Lease.Std():
 		return fmt.Sprintf("PostgreSQL on node %s has not responded for %s", name, limits.Lease), false
+	case received && !restarting && rejectsLogins(rec, obs):
+		return fmt.Sprintf("PostgreSQL on node %s has rejected every login for %s: %s", name, limits.Lease, r.LoginFailure.Error), false
 	case starting && r.Activity.For >= limits.Lease.Std() && state.Synchronous(rec.Sync.All()) && !RestartedInTerm(rec, rec.Term):
 		return fmt.Sprintf("PostgreSQL on node %s has been starting for more than %s", name, limits.Lease), false
 	case idle && stopped && startFailed:
@@ -83,6 +88,19 @@ func PrimaryFailure(rec *state.Record, obs state.Observed) (reason string, dead 
 		return fmt.Sprintf("no heartbeat from node %s since it was chosen, and its PostgreSQL has not been promoted", name), false
 	}
 	return "", false
+}
+
+// rejectsLogins reports whether the primary has rejected every login for a lease, and a promotable standby accepts them.
+// Otherwise the cause is probably in the spec or has been replicated, and a failover would only end the open sessions.
+func rejectsLogins(rec *state.Record, obs state.Observed) bool {
+	if f := obs.Nodes[rec.Primary].Report.LoginFailure; f == nil || f.For < rec.Spec.Failover.Lease.Std() {
+		return false
+	}
+	ready := readiness.Of(rec, obs)
+	isLogin := func(u readiness.Unmet) bool { return u.Need == readiness.NeedLogin }
+	return slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool {
+		return rec.Topology().MayPromote(n) && obs.Nodes[n.Name].Running() && !slices.ContainsFunc(ready[n.Name], isLogin)
+	})
 }
 
 // inPlannedRestart reports whether the primary's agent is stopping or starting its server for Assignment.Restart. Every

@@ -5,6 +5,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -63,6 +64,8 @@ type scenario struct {
 	voting []string
 	// disconnected are the standbys that receive no WAL.
 	disconnected []string
+	// ready has the needs that the nodes are not known to meet.
+	ready readiness.Result
 }
 
 // healthyCluster returns a converged cluster with the given primary.
@@ -82,7 +85,7 @@ func healthyCluster(t spec.Topology, primary string) scenario {
 }
 
 func observedCluster(rec *state.Record, obs state.Observed) scenario {
-	s := scenario{rec: rec, in: inputIfLost(rec, obs)}
+	s := scenario{rec: rec, in: inputIfLost(rec, obs), ready: readiness.Of(rec, obs)}
 	for _, m := range obs.Raft {
 		if m.Voter {
 			s.voters++
@@ -117,7 +120,10 @@ func inputIfLost(rec *state.Record, obs state.Observed) state.FailoverInput {
 // without returns the outcome of the loss of the named nodes.
 func (s scenario) without(lost []string) LossOutcome {
 	isLost := func(name string) bool { return slices.Contains(lost, name) }
-	s.voting = slices.DeleteFunc(slices.Clone(s.voting), isLost)
+	s.ready = s.ready.Without(lost...)
+	s.voting = slices.DeleteFunc(slices.Clone(s.voting), func(name string) bool {
+		return isLost(name) || !s.ready.Can(name, readiness.Vote)
+	})
 	s.in.Nodes = slices.DeleteFunc(slices.Clone(s.in.Nodes), func(n state.Candidate) bool { return isLost(n.Node) })
 	if !isLost(s.rec.Primary) {
 		return LossOutcome{TakeoverNotNeeded, s.commitsOn(s.rec.Primary), LosesNothing}
@@ -134,8 +140,23 @@ func (s scenario) without(lost []string) LossOutcome {
 	case decision.Chosen == "", !s.hasMajority(), !s.failsOver():
 		return LossOutcome{TakeoverManual, CommitsStop, loss}
 	}
+	if s.mayChooseUnready(decision.Chosen) {
+		return LossOutcome{TakeoverAutomatic, CommitsStop, loss}
+	}
 	s.disconnected = nil // they get a new upstream
 	return LossOutcome{TakeoverAutomatic, s.commitsOn(decision.Chosen), loss}
+}
+
+// mayChooseUnready reports whether the next primary may be a node that cannot serve. Readiness only breaks ties, so any
+// standby that receives WAL is chosen if it happens to have the most.
+func (s scenario) mayChooseUnready(chosen string) bool {
+	return slices.ContainsFunc(s.in.Nodes, func(c state.Candidate) bool {
+		if s.ready.Can(c.Node, readiness.Serve) {
+			return false
+		}
+		n, _ := s.rec.Spec.Node(c.Node)
+		return c.Node == chosen || c.Promised && s.rec.Topology().MayPromote(n) && !slices.Contains(s.disconnected, c.Node)
+	})
 }
 
 func (s scenario) hasMajority() bool { return 2*len(s.voting) > s.voters }
@@ -163,7 +184,7 @@ func (s scenario) commitsOn(primary string) Commits {
 	}
 	works := map[string]bool{}
 	for _, n := range s.in.Nodes {
-		works[n.Node] = n.Promised && !s.rec.ReplicationSuspended(n.Node)
+		works[n.Node] = n.Promised && !s.rec.ReplicationSuspended(n.Node) && s.ready.Can(n.Node, readiness.Confirm)
 	}
 	set, enough := failover.SyncSetAmong(t, primary, func(name string) bool { return works[name] && !slices.Contains(s.disconnected, name) })
 	ifConnected, _ := failover.SyncSetAmong(t, primary, func(name string) bool { return works[name] })

@@ -11,6 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/preview"
 	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -23,6 +24,14 @@ func TestSurvivalOfADamagedCluster(t *testing.T) {
 		{twoZones, "c stopped", "x", "{manual stop recent_commits}"},
 		{twoZones, "c idle; d idle", "w", "{not_needed stop none}"},
 		{"a b c", "c stopped", "b", "{not_needed stop none}"},
+		// Established connections hide all of these.
+		{"a b c", "a cannot-reach b raft; c cannot-reach b raft", "a", "{manual stop none}"},
+		{"a b c", "a cannot-reach b api; c cannot-reach b api", "c", "{not_needed stop none}"},
+		{"a b c", "a cannot-reach b replication; c cannot-reach b replication", "a", "{automatic stop none}"},
+		{"a b c", "b rejects-logins 2s", "a", "{automatic stop none}"},
+		{"a b c", "b unchecked", "a", "{manual stop none}"},
+		{"a b c", "a cannot-reach b raft", "a", "{automatic continue none}"},
+		{"a b c", "c free 1GB", "b", "{not_needed stop none}"},
 		// A node that is never promoted confirms no commits, although it is in another zone.
 		{"a(zone=x) b(zone=x) c(zone=y) d(zone=z,priority=0)", "", "y", "{not_needed continue_in_one_zone none}"},
 	} {
@@ -32,6 +41,17 @@ func TestSurvivalOfADamagedCluster(t *testing.T) {
 		if got := fmt.Sprint(row.Outcome); got != rule.want {
 			t.Errorf("%+v: got %s", rule, got)
 		}
+	}
+}
+
+func TestSurvivalDoesNotCountOnAWitnessWithAFullDisk(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b w(witness,wal)")
+	obs := reconciletest.Observe(t, w, "")
+	view := obs.Nodes["w"]
+	view.Report.WALStore = &state.WALStoreReport{WAL: view.Report.WALStore.WAL, State: state.StoreFailed, Problem: "no space"}
+	obs.Nodes["w"] = view
+	if row := survival.Now(w.Record, obs)[0]; row.Outcome.Commits != survival.CommitsStop {
+		t.Errorf("no other node could confirm the commits of the next primary, but the table has %+v", row)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -71,7 +72,7 @@ func planScheduled(in operation.Input, p params) (r operation.Result) {
 		return drop(fmt.Sprintf("the cluster had no leader at that time, nor in the %s after it", spec.Duration(Grace)))
 	case p.To == "" && rec.Failover == nil && rec.Primary != p.From:
 		return drop(fmt.Sprintf("the primary has since changed from node %s to node %s", p.From, rec.Primary))
-	case late < dryrun.ReconnectTimeout && dryrun.AwaitsReconnect(rec, in.Observed):
+	case late < dryrun.ReconnectTimeout && (dryrun.AwaitsReconnect(rec, in.Observed) || len(readiness.Unproven(rec, in.Observed)) > 0):
 		return r
 	}
 	preview := dryrun.PreviewOf(rec, in.Observed, state.KindSwitchover, p.To, failover.Consent{})

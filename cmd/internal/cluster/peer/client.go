@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"sync"
 	"time"
 
@@ -102,6 +104,17 @@ func (c Client) CallMember(ctx context.Context, to Node, path string, in, out an
 	err := c.members.conns.call(ctx, to, path, in, out)
 	if api.HasStatus(err, http.StatusMisdirectedRequest) {
 		return c.CallNode(ctx, to, path, in, out)
+	}
+	return err
+}
+
+// Ping calls an incarnation of a member over a new connection, which it then closes. Errors are as for CallNode.
+func (c Client) Ping(ctx context.Context, to Node, incarnation string) error {
+	t := transport.NewToMember(to.Name, c.members.dial)
+	t.DisableKeepAlives = true
+	err := call(ctx, &http.Client{Transport: t}, to.url(PathPing), http.MethodPost, incarnation, nil)
+	if failed, ok := errors.AsType[*url.Error](err); ok {
+		return failed.Err
 	}
 	return err
 }

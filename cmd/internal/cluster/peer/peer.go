@@ -28,6 +28,7 @@ const (
 	PathLease        = "/internal/v1/lease" // liveness.LeaseRequest; returns liveness.LeaseReply
 	PathProbe        = "/internal/v1/probe"
 	PathRevokeLeases = "/internal/v1/refuse-leases"
+	PathPing         = "/internal/v1/ping" // the incarnation of the receiver; see CheckReceiver
 	// PathUpgradeBundle takes state.UpgradeTask.Attempt, and is a stream with the files of a major upgrade.
 	PathUpgradeBundle = "/internal/v1/upgrade-bundle"
 	// PathStagedWAL takes state.StagedBranch, and is a stream with the WAL of a staged restore.

@@ -99,8 +99,9 @@ Confirming the prompt requests the node that is shown, as --to does. With
 shutdown, and may differ from the one shown.
 
 A switchover to an unfit node, whose host has another version of a collation or
-lacks a locale or a library, is rejected. --force with --to overrides this, for
-example in an upgrade of the operating system.
+lacks a locale or a library, is rejected. So is one to a node that lacks what a
+primary needs, such as ports that the other nodes can connect to. --force with
+--to overrides this, for example in an upgrade of the operating system.
 
 --site promotes a node of a passive site, and then moves the votes there. The
 old site becomes passive, and no node is cloned.

@@ -77,7 +77,7 @@ func (c *Controller) ConfigPaths(
 	paths.Found = observed.Files
 	known := c.Settings.Saved()
 	paths.Rejected, paths.UnusableSocketDirs = known.Rejected, known.UnusableSocketDirs
-	paths.Listen = known.Listen
+	paths.Listen, paths.SlowRetry = known.Listen, observed.SlowRetry
 	if a.KeepsOriginalUpstream() {
 		previous, _, err := adopt.ReadOriginal(inst)
 		if err != nil {

@@ -69,6 +69,11 @@ type Manager struct {
 	coldStart    nodeplan.ColdStart
 	walEnd       walEndReader
 	keptFiles    keptFiles
+	listens      listenWatcher
+	stream       streamWatcher
+
+	logins                         loginHistory
+	loginRejected, serverAvailable func(context.Context)
 }
 
 // Config is the argument of New. All fields but Watchdog and Env are required.
@@ -101,6 +106,10 @@ type Config struct {
 	FetchStagedWAL func(ctx context.Context, node string, b state.StagedBranch) (io.ReadCloser, error)
 	// ReportNow makes the agent send a report. It must not block.
 	ReportNow func()
+	// LoginRejected is called in a goroutine after each probe of a primary that rejects the login for a permanent reason.
+	LoginRejected func(context.Context)
+	// ServerAvailable is called in a goroutine when a server is observed to run, and the previous observation was not.
+	ServerAvailable func(context.Context)
 	// ArchiveLogger is for the archiving and restoring of WAL.
 	ArchiveLogger zerolog.Logger
 }
@@ -125,6 +134,9 @@ func New(c Config) *Manager {
 		diagnoser:  diagnoser{log: env.Log},
 		promotions: provision.NewPromotionWatcher(env.Log),
 		sync:       syncWatcher{log: env.Log},
+		listens:    listenWatcher{resolver: transport.OpenResolver("")},
+
+		loginRejected: c.LoginRejected, serverAvailable: c.ServerAvailable,
 	}
 	policy := local.NewPolicy(env, c.Host)
 	m.Server = local.NewServer(env, local.ServerConfig{

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/rs/zerolog"
@@ -36,6 +37,9 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 		observed.WALEnd = m.walEnd.end(m.env.Lifetime, m.Server.Opened(), observed.Data)
 	} else {
 		m.walEnd.reset()
+	}
+	if observed.Server.State == pg.ServerRunning && m.latest.Observation().Server.State != pg.ServerRunning {
+		go m.serverAvailable(m.env.Lifetime)
 	}
 	m.latest.SetObservation(observed)
 	m.control.Clients.RecordSenderAddrs(observed.Server.Senders)
@@ -81,6 +85,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	probe, cancel := context.WithTimeout(ctx, control.ProbeTimeout)
 	defer cancel()
 	observed.Server, err = inst.Monitor.Probe(probe, pgconf.WatchedSettings())
+	m.listens.update(ctx, observed.Server)
 	observed.Server.Settings = m.control.Settings.RestoreListenName(observed.Server.Settings)
 	switch {
 	case err == nil:
@@ -96,6 +101,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 		err := m.observeReleased(ctx, inst, a, &observed)
 		return observed, err
 	}
+	observed.SlowRetry = m.stream.update(inst.Monitor, a, observed.Server, m.upstreamState(), time.Now())
 	promotedPID, err := m.observeFiles(ctx, inst, a, &observed)
 	if err != nil || observed.Refusal != "" {
 		return observed, err
@@ -302,6 +308,7 @@ func (m *Manager) AddToReport(r *state.Report) {
 	m.Backups.AddToReport(r)
 	r.Diagnostics = m.diagnoser.report(r.Server)
 	r.Databases = m.Databases.report(r.Server)
+	r.LoginFailure, r.Unbound, r.ReceiverError = m.logins.report(r.Server), m.listens.report(r.Server), m.stream.report()
 	m.certificates.AddToReport(r)
 	m.Archive.AddToReport(r)
 	m.Upgrades.AddToReport(r)
@@ -319,14 +326,18 @@ func (m *Manager) AddToReport(r *state.Report) {
 	}
 }
 
-// Probe implements agent.Host. A server that rejects the write counts as responsive.
+// Probe implements agent.Host. A server that rejects the login or the write counts as responsive.
 func (m *Manager) Probe(ctx context.Context) error {
 	inst := m.Server.Opened()
 	if inst == nil {
 		return nil
 	}
+	pid := m.latest.Observation().Server.PID
 	err := inst.Monitor.WriteProbe(ctx)
 	m.diagnoser.recordWriteProbe(err)
+	if m.logins.record(pid, err, time.Now()) {
+		go m.loginRejected(m.env.Lifetime) // the next probe must not wait for other nodes
+	}
 	switch {
 	case ctx.Err() != nil:
 		return err

@@ -25,6 +25,7 @@ func remote[In, Out any](m *membership, name string, handler func(context.Contex
 
 // operatorCalls registers and returns the calls that operators' requests make.
 func (m *membership) operatorCalls() operator.Calls {
+	m.checkLinksOn = remote(m, "check-links", m.checkLinks)
 	return operator.Calls{
 		CheckHost:    remote(m, "check-host", m.checkHost),
 		TryStart:     remote(m, "try-start", m.tryStart),
@@ -39,6 +40,9 @@ func (m *membership) operatorCalls() operator.Calls {
 		DeleteDump:   remote(m, "delete-dump", m.deleteDump),
 		ReadAudit:    remote(m, "audit", m.readAudit),
 		SetLogLevel:  remote(m, "log-level", m.setLogLevel),
+
+		CheckLinks:    m.checkLinksOn,
+		CurrentReport: remote(m, "current-report", m.currentReport),
 	}
 }
 
@@ -47,12 +51,14 @@ func (m *membership) operatorCalls() operator.Calls {
 func (m *membership) handleCalls() {
 	s := m.peerServer
 	m.surveyOn = remote(m, "survey", m.handleSurvey)
+	m.retryLinksOn = remote(m, "retry-links", m.retryLinks)
 	s.HandleNodeInfo(m.joiner.nodeInfo)
 	peer.Handle(s, peer.PathBootstrap, m.joiner.acceptBootstrap)
 	peer.HandleAtLeader(s, peer.PathJoin, m.joiner.addMember)
 	peer.HandleAtLeader(s, peer.PathReport, m.handleReport)
 	peer.Handle(s, peer.PathSpecFile, m.applyFileChange)
 	peer.Handle(s, peer.PathAssign, m.handleAssignment)
+	peer.Handle(s, peer.PathPing, m.handlePing)
 	peer.Handle(s, peer.PathLease, m.voter.grantLease)
 	peer.Handle(s, peer.PathProbe, m.voter.probe)
 	peer.Handle(s, peer.PathRevokeLeases, m.voter.revokeLeases)

@@ -46,6 +46,8 @@ type joiner struct {
 	joinRequests int
 	// otherHasKey reports whether another member has reported a cluster key. It is meaningful only on the leader.
 	otherHasKey func() bool
+	// listenProblem returns state.Report.ListenProblem.
+	listenProblem func() string
 	// bootstrapFingerprint is the fingerprint of the peer token with which this node bootstraps the
 	// cluster; empty if it does not.
 	bootstrapFingerprint atomicString
@@ -105,7 +107,7 @@ func (j *joiner) run(ctx context.Context) error {
 			return err
 		}
 		if !hasState { // otherwise the reason is out of date: the node has been added in the meantime
-			j.setWaitsFor(reason)
+			j.setWaitsFor(cmp.Or(j.listenProblem(), reason))
 		}
 	}
 	j.wasMember.Store(true)

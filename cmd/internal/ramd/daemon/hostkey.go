@@ -146,7 +146,7 @@ func (j *joiner) awaited(silent map[string]error) string {
 	if len(missing) == 0 {
 		return ""
 	}
-	return "waiting for ramd on " + strings.Join(missing, ", ")
+	return "waiting for ramd on " + strings.Join(missing, ", ") + "; if it runs already, check the firewall, and ramd status there"
 }
 
 // isAuthenticationError reports whether a server responded, but not as the expected ramd. A handshake that times out

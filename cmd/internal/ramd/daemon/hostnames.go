@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/netip"
 	"path/filepath"
@@ -17,18 +18,43 @@ func openResolver(dataDir string) *transport.Resolver {
 	return transport.OpenResolver(filepath.Join(dataDir, "addresses.json"))
 }
 
-// localAddress returns the address of this machine that a host name has or last had, or "" if none is known.
+// localAddress returns the address of this machine that a host name has or last had, or "" if none is known. It
+// returns a loopback address only if there is no other.
 func localAddress(ctx context.Context, resolver *transport.Resolver, host string) string {
 	addrs, _ := resolver.Lookup(ctx, host)
 	if len(addrs) == 0 {
 		return ""
 	}
 	own, _ := net.InterfaceAddrs()
-	i := slices.IndexFunc(addrs, func(addr netip.Addr) bool { return isOneOf(addr.AsSlice(), own) })
-	if i < 0 {
+	addrs = slices.DeleteFunc(slices.Clone(addrs), func(addr netip.Addr) bool { return !isOneOf(addr.AsSlice(), own) })
+	if len(addrs) == 0 {
 		return ""
 	}
-	return addrs[i].String()
+	return addrs[max(0, slices.IndexFunc(addrs, isExternal))].String()
+}
+
+func isExternal(addr netip.Addr) bool { return !addr.IsLoopback() }
+
+// listenProblem returns state.Report.ListenProblem.
+func (m *membership) listenProblem() string {
+	if !transport.IsLoopback(m.start.address) {
+		return ""
+	}
+	return loopbackProblem(m.start, hostsOf(m.start, m.store.Record()), m.resolver.Known())
+}
+
+// loopbackProblem describes a node whose host name has led ramd to a loopback address, if another host of the cluster is
+// on the network. Debian's installer maps a machine's name to 127.0.1.1. known has the addresses of names.
+func loopbackProblem(s Start, hosts []string, known map[string][]netip.Addr) string {
+	isElsewhere := func(host string) bool {
+		addr, err := netip.ParseAddr(host)
+		return err == nil && isExternal(addr) || slices.ContainsFunc(known[host], isExternal)
+	}
+	if !slices.ContainsFunc(hosts, isElsewhere) {
+		return ""
+	}
+	return fmt.Sprintf("the name %[1]s resolves to %[2]s on its own host, so no other host can connect to node %[3]s: "+
+		"give %[1]s its network address in /etc/hosts there, and the node restarts by itself", s.Node.Host, s.address, s.Node.Name)
 }
 
 // listenAddress returns the host:port on which this node listens for a port.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/links"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/localpg"
@@ -72,6 +73,9 @@ type membership struct {
 	notifier     *notifier.Notifier
 	sender       notifier.Sender
 	gitSource    *gitsource.Loop
+	links        *links.Checker
+	retryLinksOn peer.Func[string, struct{}]
+	checkLinksOn peer.Func[[]state.Link, []state.LinkResult]
 
 	operator    operator.Services
 	apiHandler  http.Handler // serves operators and load balancers
@@ -129,6 +133,7 @@ func (m *membership) run(ctx context.Context) error {
 	group.Go(func() error { return m.awaitFounding(ctx) })
 	group.Go(func() error { return m.watchFiles(ctx) })
 	group.Go(func() error { return m.watchHostNames(ctx) })
+	group.Go(func() error { return m.links.Run(ctx) })
 	if m.host != nil {
 		group.Go(func() error { return m.host.Archive.Serve(ctx) })
 		group.Go(func() error { return m.host.Disks.Watch(ctx) })
@@ -292,6 +297,7 @@ func (m *membership) addToReport(r *state.Report) {
 	m.lastLeader.update(leader, time.Now())
 	r.SincePreviousLeader = m.lastLeader.sincePrevious(time.Now())
 	r.SlowBalancers, r.UnresolvedHosts = m.balancers.Slow(time.Now()), m.unresolvedHosts()
+	r.Links, r.ListenProblem = m.links.Results(), m.listenProblem()
 	r.Warnings = m.warnings.Lasting()
 	if m.witness != nil {
 		m.witness.AddToReport(r)

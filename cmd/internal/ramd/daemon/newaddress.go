@@ -22,8 +22,9 @@ const addressInterval = 2 * time.Second
 const addressChecks = 4
 
 // awaitNewAddress returns an error when this machine has lost the address on which ramd listens, and the node's host
-// name resolves to another local address. This happens when a container is reconnected to its network. Both ramd and
-// PostgreSQL are then unreachable until they restart, so PostgreSQL is stopped too.
+// name resolves to another local address. This happens when a container is reconnected to its network. It also returns an
+// error when the name has left a loopback address. Both ramd and PostgreSQL are unreachable until they restart, so
+// PostgreSQL is stopped too.
 func (d *Daemon) awaitNewAddress(ctx context.Context, listening net.Addr) error {
 	host := d.start.Node.Host
 	at, ok := listening.(*net.TCPAddr)
@@ -55,9 +56,9 @@ func (d *Daemon) awaitNewAddress(ctx context.Context, listening net.Addr) error 
 }
 
 // newAddress returns the local address that has replaced listening; own lists this machine's addresses. It returns nil
-// if listening is still in own, or if lookup returns no address in own.
+// if listening is still in own and no loopback address, or if lookup returns no address in own.
 func newAddress(listening net.IP, own []net.Addr, lookup func() []net.IP) net.IP {
-	if isOneOf(listening, own) {
+	if isOneOf(listening, own) && !listening.IsLoopback() {
 		return nil
 	}
 	for _, ip := range lookup() {

@@ -23,7 +23,8 @@ func TestChangeOfTheHostAddressIsDetected(t *testing.T) {
 		mayResolve bool
 	}{
 		{"the address is unchanged", "172.18.0.5", has(5), "172.18.0.7", "<nil>", false},
-		{"a loopback address never changes", "127.0.0.11", has(5), "172.18.0.5", "<nil>", false},
+		{"the name still has a loopback address", "127.0.1.1", has(5), "127.0.1.1", "<nil>", true},
+		{"the name has left its loopback address", "127.0.1.1", has(5), "172.18.0.5", "172.18.0.5", true},
 		{"the host is disconnected", "172.18.0.5", []net.Addr{loopback}, "172.18.0.5", "<nil>", true},
 		{"the name resolves to the new address", "172.18.0.5", has(7), "172.18.0.7", "172.18.0.7", true},
 		{"the name resolves to another host", "172.18.0.5", has(7), "172.18.0.6", "<nil>", true},

@@ -15,6 +15,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/detector"
+	"github.com/ramhq/ram/cmd/internal/cluster/links"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/localpg"
@@ -70,7 +71,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	m.joiner = &joiner{
 		key: key, credentials: d.credentials, joining: d.joining,
 		start: d.start, raft: m.raft, store: m.store, client: m.client, identity: m.identity, log: d.log, nonce: peer.NewSecret(),
-		dataDir: d.dataDir,
+		dataDir: d.dataDir, listenProblem: m.listenProblem,
 		otherHasKey: func() bool {
 			return slices.ContainsFunc(slices.Collect(maps.Values(m.leader.Observed().Nodes)),
 				func(v state.NodeView) bool { return v.Report.KeyID != "" })
@@ -81,6 +82,10 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	}
 	host := hostfile.New(d.opts.HostFile, d.dataDir)
 	m.openLeader(ctx)
+	m.links = links.NewChecker(links.Config{
+		Node: d.start.Node.Name, Record: m.store.Record, Changed: m.store.Changed, Connect: m.connect,
+		OnChange: func() { m.agent.ReportNow() },
+	})
 	m.openAgent(host)
 	m.openOperator(ctx, host)
 	m.handleCalls()
@@ -228,6 +233,7 @@ func (m *membership) openAgent(host hostfile.Host) {
 			RecordChanged: m.store.Changed, FetchStagedWAL: m.fetchStagedWAL,
 			FetchBundle: m.fetchBundle, ReportNow: func() { m.agent.ReportNow() },
 			Record: m.store.Record, RequestClone: m.requestClone, Resolver: m.resolver,
+			LoginRejected: m.checkOtherLogins, ServerAvailable: m.announceServer,
 			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive), Warnings: m.warnings,
 		})
 		cfg.Host, cfg.JobRunner = m.host, m.host.Jobs

@@ -32,6 +32,10 @@ type Calls struct {
 	// DeleteDump deletes the dump of a job, if there is one.
 	DeleteDump peer.Func[uint64, struct{}]
 	// ReadAudit returns up to Limit+1 entries of the node's audit log, so that the caller can detect truncation.
-	ReadAudit   peer.Func[api.AuditRequest, []api.AuditEntry]
-	SetLogLevel peer.Func[api.LogLevelRequest, struct{}]
+	ReadAudit peer.Func[api.AuditRequest, []api.AuditEntry]
+	// CheckLinks checks the given connections of the node now, and returns the results of all of them.
+	CheckLinks peer.Func[[]state.Link, []state.LinkResult]
+	// CurrentReport returns the report that the node would send to a leader.
+	CurrentReport peer.Func[struct{}, state.Report]
+	SetLogLevel   peer.Func[api.LogLevelRequest, struct{}]
 }

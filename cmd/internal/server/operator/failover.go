@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
+	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -22,34 +24,38 @@ type FailoverService struct {
 	leader     Leader
 	hosts      *hostChecker
 	operations *OperationService
+
+	callCheckLinks peer.Func[[]state.Link, []state.LinkResult]
 }
 
 // Preflight implements api.FailoverService. Unlike Failover, it also queries the primary for unreplicated state.
 func (s *FailoverService) Preflight(
 	ctx context.Context, kind state.FailoverKind, r api.FailoverRequest,
 ) (dryrun.Preview, error) {
-	s.awaitReconnect(ctx, kind, r)
+	links := s.prepare(ctx, kind, r)
 	r.To = s.targetOf(kind, r)
 	rec := s.store.Record()
-	p, err := s.preview(rec, kind, r)
+	p, err := s.preview(rec, links, kind, r)
 	if err == nil && !p.Rejected() {
 		p.LostState = dryrun.LostWithPrimary(s.hosts.primaryOnly(ctx, rec))
 	}
 	return p, err
 }
 
-// awaitReconnect delays an immediate switchover while replication resumes after a restart. If that takes too long, the
-// preview rejects the switchover.
-func (s *FailoverService) awaitReconnect(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) {
-	if kind == state.KindSwitchover && r.At.IsZero() {
-		await(ctx, s.leader, dryrun.ReconnectTimeout, func(obs state.Observed) bool {
-			return !dryrun.AwaitsReconnect(s.store.Record(), obs) && !dryrun.AwaitsSite(s.store.Record(), obs, r.Site)
-		})
+// prepare delays an immediate switchover while replication resumes after a restart. If that takes too long, the preview
+// rejects the switchover. It then checks all links, because the periodic checks may predate a change of a firewall.
+func (s *FailoverService) prepare(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) linkResults {
+	if kind != state.KindSwitchover || !r.At.IsZero() {
+		return nil
 	}
+	await(ctx, s.leader, dryrun.ReconnectTimeout, func(obs state.Observed) bool {
+		return !dryrun.AwaitsReconnect(s.store.Record(), obs) && !dryrun.AwaitsSite(s.store.Record(), obs, r.Site)
+	})
+	return checkLinks(ctx, s.callCheckLinks, readiness.Checkable(s.store.Record(), s.leader.Observed()), checkAllTimeout)
 }
 
 func (s *FailoverService) preview(
-	rec *state.Record, kind state.FailoverKind, r api.FailoverRequest,
+	rec *state.Record, links linkResults, kind state.FailoverKind, r api.FailoverRequest,
 ) (dryrun.Preview, error) {
 	if !s.leader.ReadyToDecide() { // also after losing leadership; ramctrl retries on this status
 		return dryrun.Preview{}, errNewLeader
@@ -60,7 +66,7 @@ func (s *FailoverService) preview(
 	if !r.At.IsZero() {
 		return switchover.PreviewScheduled(rec, s.leader.Observed(), r.To, r.At, time.Now()), nil
 	}
-	return dryrun.PreviewOf(rec, s.leader.Observed(), kind, r.To, consentOf(r)), nil
+	return dryrun.PreviewOf(rec, links.into(s.leader.Observed()), kind, r.To, consentOf(r)), nil
 }
 
 // targetOf returns the requested node or, if only a site is requested, its best node.
@@ -77,9 +83,9 @@ func consentOf(r api.FailoverRequest) failover.Consent {
 func (s *FailoverService) Failover(
 	ctx context.Context, kind state.FailoverKind, r api.FailoverRequest,
 ) (api.FailoverResponse, error) {
-	s.awaitReconnect(ctx, kind, r)
+	links := s.prepare(ctx, kind, r)
 	r.To = s.targetOf(kind, r)
-	rec, p, err := s.permit(kind, r)
+	rec, p, err := s.permit(links, kind, r)
 	if err != nil {
 		return api.FailoverResponse{}, err
 	}
@@ -90,7 +96,7 @@ func (s *FailoverService) Failover(
 	if planned {
 		defer s.leader.PrepareChange(ctx)()
 		r.Term = &rec.Term
-		if rec, p, err = s.permit(kind, r); err != nil { // the cluster may have changed since
+		if rec, p, err = s.permit(links, kind, r); err != nil { // the cluster may have changed since
 			return api.FailoverResponse{}, err
 		}
 	}
@@ -119,7 +125,7 @@ func (s *FailoverService) Failover(
 
 // permit returns the cluster state and the preview of a failover or switchover, or an error if it is rejected.
 func (s *FailoverService) permit(
-	kind state.FailoverKind, r api.FailoverRequest,
+	links linkResults, kind state.FailoverKind, r api.FailoverRequest,
 ) (*state.Record, dryrun.Preview, error) {
 	rec := s.store.Record()
 	if r.Term != nil && *r.Term != rec.Term {
@@ -127,7 +133,7 @@ func (s *FailoverService) permit(
 			"meantime (from term %d to term %d): check ramctrl status, and repeat the command if it is still needed",
 			*r.Term, rec.Term)
 	}
-	p, err := s.preview(rec, kind, r)
+	p, err := s.preview(rec, links, kind, r)
 	if err == nil && p.Rejected() {
 		err = api.Conflictf(p.Rejections[0].Code, "%s", p.Rejections.String())
 	}

@@ -36,7 +36,7 @@ func TestSwitchoverIsRejectedIfTermChanges(t *testing.T) {
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
 	prepared, held := false, false
-	cfg := Config{Store: statestore.Store{FSM: fsm}, Leader: preparingLeader{fixedLeader{w.Observed()}, func() {
+	cfg := Config{Store: statestore.Store{FSM: fsm}, Calls: Calls{CheckLinks: noLinkChecks}, Leader: preparingLeader{fixedLeader{w.Observed()}, func() {
 		prepared = true
 		next := *w.Record
 		next.Term++
@@ -55,7 +55,7 @@ func TestAnAbortedSwitchoverChangesNothing(t *testing.T) {
 	fsm.Set(w.Record)
 	held := false
 	// There is no Raft group, so that proposing a change would panic.
-	cfg := Config{Store: statestore.Store{FSM: fsm}, Leader: preparingLeader{fixedLeader{w.Observed()}, func() {}, &held, "a transaction runs"}}
+	cfg := Config{Store: statestore.Store{FSM: fsm}, Calls: Calls{CheckLinks: noLinkChecks}, Leader: preparingLeader{fixedLeader{w.Observed()}, func() {}, &held, "a transaction runs"}}
 	_, err := New(cfg).Failover.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
 	var rejection *api.Error
 	if !held || !errors.As(err, &rejection) || rejection.Status != http.StatusConflict || !strings.Contains(rejection.Error(), "nothing has changed, and clients have resumed: a transaction runs") {
@@ -80,7 +80,7 @@ func TestSwitchoverIsRetriedAfterALeadershipTransfer(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
-	cfg := Config{Store: statestore.Store{FSM: fsm}, Leader: &leavingLeader{fixedLeader: fixedLeader{w.Observed()}}}
+	cfg := Config{Store: statestore.Store{FSM: fsm}, Calls: Calls{CheckLinks: noLinkChecks}, Leader: &leavingLeader{fixedLeader: fixedLeader{w.Observed()}}}
 	_, err := New(cfg).Failover.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
 	if api.HTTPStatus(err) != http.StatusMisdirectedRequest {
 		t.Errorf("HTTP %d, which ramctrl does not retry: %v", api.HTTPStatus(err), err)
@@ -109,7 +109,7 @@ func TestASwitchoverWaitsForTheTargetToReconnect(t *testing.T) {
 		Leader: &changingLeader{next: []state.Observed{
 			reconciletest.Observe(t, w, "b idle"), reconciletest.Observe(t, w, "a without-sender b"), w.Observed(),
 		}},
-		Calls: Calls{PrimaryOnly: noPrimaryOnly},
+		Calls: Calls{PrimaryOnly: noPrimaryOnly, CheckLinks: noLinkChecks},
 	}
 	p, err := New(cfg).Failover.Preflight(t.Context(), state.KindSwitchover, api.FailoverRequest{To: "b"})
 	if err != nil || p.Rejected() || p.To != "b" {

@@ -35,7 +35,8 @@ type PageService struct {
 
 // Overview implements api.PageService. The live page polls Overview, so the plan skips the host checks.
 func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Overview, error) {
-	rec, obs, raft := s.store.Record(), s.leader.Observed(), s.raft()
+	rec, obs := s.status.observe(ctx)
+	raft := s.raft()
 	current, plan := s.status.statusAndPlan(rec, obs, raft)
 	isPlanned := s.leader.Leads() && raft.HasQuorum
 	if isPlanned && rec.Spec == nil {
@@ -67,7 +68,7 @@ func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Ov
 // Preview implements api.PageService.
 func (s *PageService) Preview(ctx context.Context, action api.Action, node string) (api.PreviewResponse, error) {
 	isNode := func(n status.NodeStatus) bool { return n.Name == node }
-	if node != "" && !slices.ContainsFunc(s.status.statusNow().Nodes, isNode) {
+	if node != "" && !slices.ContainsFunc(s.status.statusNow(ctx).Nodes, isNode) {
 		return api.PreviewResponse{}, errNoNode(node)
 	}
 	switch action {
@@ -78,7 +79,7 @@ func (s *PageService) Preview(ctx context.Context, action api.Action, node strin
 		if node != "" {
 			nodes = []string{node}
 		}
-		return api.PreviewResponse{Prompt: render.RestartQuestion(s.status.statusNow(), nodes)}, nil
+		return api.PreviewResponse{Prompt: render.RestartQuestion(s.status.statusNow(ctx), nodes)}, nil
 	case api.ActionPause:
 		return api.PreviewResponse{Prompt: strings.ReplaceAll(render.PauseEffects, "\n", " ")}, nil
 	case api.ActionResume:

@@ -42,7 +42,7 @@ func settled(t *testing.T, change func(*state.Record)) Config {
 		Raft: func() status.RaftStatus {
 			return status.RaftStatus{Leader: "a", Voters: []string{"a", "b", "c"}, HasQuorum: true}
 		},
-		Calls: Calls{PrimaryOnly: noPrimaryOnly},
+		Calls: Calls{PrimaryOnly: noPrimaryOnly, CheckLinks: noLinkChecks},
 	}
 	return cfg
 }

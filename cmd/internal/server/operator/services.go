@@ -78,7 +78,8 @@ func New(c Config) Services {
 
 	s.Status = &StatusService{
 		store: c.Store, leader: c.Leader, notifier: c.Notifier, gitSource: c.GitSource, raft: c.Raft,
-		lastReport: c.LastReport, callFindDrift: c.Calls.FindDrift,
+		lastReport: c.LastReport, callFindDrift: c.Calls.FindDrift, callCheckLinks: c.Calls.CheckLinks,
+		callCurrentReport: c.Calls.CurrentReport,
 	}
 	s.Events = &EventService{store: c.Store}
 	s.History = &HistoryService{store: c.Store}
@@ -96,7 +97,9 @@ func New(c Config) Services {
 
 	s.Operations = &OperationService{store: c.Store, leader: c.Leader, push: c.Push}
 	s.Secrets = &SecretService{store: c.Store, leader: c.Leader, deriveCA: c.DeriveCA, operations: s.Operations}
-	s.Failover = &FailoverService{store: c.Store, leader: c.Leader, hosts: hosts, operations: s.Operations}
+	s.Failover = &FailoverService{
+		store: c.Store, leader: c.Leader, hosts: hosts, operations: s.Operations, callCheckLinks: c.Calls.CheckLinks,
+	}
 	s.Upgrades = &UpgradeService{
 		store: c.Store, leader: c.Leader, operations: s.Operations, failover: s.Failover,
 		callCheckUpgrade: c.Calls.CheckUpgrade,

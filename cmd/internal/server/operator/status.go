@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover/survival"
+	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -24,12 +26,14 @@ type StatusService struct {
 	raft       func() status.RaftStatus
 	lastReport func() state.Report
 
-	callFindDrift peer.Func[state.DriftQuery, state.ObjectDrift]
+	callFindDrift     peer.Func[state.DriftQuery, state.ObjectDrift]
+	callCheckLinks    peer.Func[[]state.Link, []state.LinkResult]
+	callCurrentReport peer.Func[struct{}, state.Report]
 }
 
 // Status implements api.StatusService.
-func (s *StatusService) Status(context.Context) (status.Status, error) {
-	rec, obs := s.store.Record(), s.leader.Observed()
+func (s *StatusService) Status(ctx context.Context) (status.Status, error) {
+	rec, obs := s.observe(ctx)
 	current := s.statusOf(rec, obs, s.raft())
 	if current.Raft.HasQuorum {
 		current.Survival = survival.Now(rec, obs)
@@ -47,9 +51,6 @@ func (s *StatusService) statusOf(rec *state.Record, obs state.Observed, raft sta
 func (s *StatusService) statusAndPlan(
 	rec *state.Record, obs state.Observed, raft status.RaftStatus,
 ) (status.Status, reconcile.Plan) {
-	if !s.leader.Leads() {
-		obs = s.ownObserved()
-	}
 	var plan reconcile.Plan
 	if raft.HasQuorum {
 		plan = currentPlan(rec, obs)
@@ -59,23 +60,47 @@ func (s *StatusService) statusAndPlan(
 	current.Warnings = slices.Concat(current.Warnings, status.ReceiverWarnings(current.Notify))
 	current.Source = sourceStatus(s.gitSource, rec, plan)
 	if !current.Raft.HasQuorum {
-		current.Converged = false
-		current.Warnings = append(current.Warnings, "no majority of the voters is up: this is the node's last known "+
-			"state, and nothing can be changed until quorum is restored")
+		current.WithoutQuorum(rec, obs, s.lastReport().Node)
 	}
 	return current, plan
 }
 
-// ownObserved returns the observations of a follower, which cover only itself.
-func (s *StatusService) ownObserved() state.Observed {
-	report := s.lastReport()
-	return state.Observed{Nodes: map[string]state.NodeView{
-		report.Node: {Report: report, Reported: true, Reachable: true},
-	}}
+// observe returns the input of a status. The leader first has the nodes repeat the checks of connections that would
+// make a node unhealthy. Any other node has no reports, and collects them.
+func (s *StatusService) observe(ctx context.Context) (*state.Record, state.Observed) {
+	if !s.leader.Leads() {
+		return s.store.Record(), s.collectReports(ctx)
+	}
+	rec, obs := s.store.Record(), s.leader.Observed()
+	unproven := readiness.Unproven(rec, obs)
+	if len(unproven) == 0 || rec.Failover != nil { // a failover needs the CPU
+		return rec, obs
+	}
+	results := checkLinks(ctx, s.callCheckLinks, unproven, recheckTimeout)
+	return s.store.Record(), results.into(s.leader.Observed())
+}
+
+// collectTimeout is how long a node without a leader waits for the reports of the others. Some of them are probably lost.
+const collectTimeout = 700 * time.Millisecond
+
+// collectReports returns the reports of this node, and of the members that respond to it.
+func (s *StatusService) collectReports(ctx context.Context) state.Observed {
+	ctx, cancel := context.WithTimeout(ctx, collectTimeout)
+	defer cancel()
+	own, members := s.lastReport(), s.store.Record().Members
+	obs := state.Observed{Nodes: map[string]state.NodeView{}}
+	for _, r := range s.callCurrentReport.OnEach(ctx, slices.Collect(maps.Keys(members)), struct{}{}) {
+		if r.Err == nil && r.Value.Incarnation == members[r.Node].Incarnation {
+			obs.Nodes[r.Node] = state.NodeView{Report: r.Value, Reported: true, Reachable: true}
+		}
+	}
+	obs.Nodes[own.Node] = state.NodeView{Report: own, Reported: true, Reachable: true}
+	return obs
 }
 
 // Barrier implements api.StatusService.
 func (s *StatusService) Barrier(ctx context.Context) (api.BarrierResponse, error) {
+	checkLinks(ctx, s.callCheckLinks, readiness.Checkable(s.store.Record(), s.leader.Observed()), recheckTimeout)
 	obs := s.leader.Barrier(ctx)
 	rec, nodes := s.store.Record(), map[string]state.Freshness{}
 	for name := range rec.Members {
@@ -85,8 +110,9 @@ func (s *StatusService) Barrier(ctx context.Context) (api.BarrierResponse, error
 }
 
 // Nodes implements api.StatusService.
-func (s *StatusService) Nodes(context.Context) ([]api.NodeInfo, error) {
-	rec, obs, raft := s.store.Record(), s.leader.Observed(), s.raft()
+func (s *StatusService) Nodes(ctx context.Context) ([]api.NodeInfo, error) {
+	rec, obs := s.observe(ctx)
+	raft := s.raft()
 	var nodes []api.NodeInfo
 	for _, node := range s.statusOf(rec, obs, raft).Nodes {
 		info := api.NodeInfo{NodeStatus: node, Report: obs.Nodes[node.Name].Report, Voter: slices.Contains(raft.Voters, node.Name)}
@@ -133,11 +159,12 @@ func (s *StatusService) Drift(ctx context.Context) (api.DriftResponse, error) {
 }
 
 // Replication implements api.StatusService.
-func (s *StatusService) Replication(context.Context) (status.Replication, error) {
-	rec, obs := s.store.Record(), s.leader.Observed()
+func (s *StatusService) Replication(ctx context.Context) (status.Replication, error) {
+	rec, obs := s.observe(ctx)
 	return status.ReplicationOf(rec, obs, s.statusOf(rec, obs, s.raft())), nil
 }
 
-func (s *StatusService) statusNow() status.Status {
-	return s.statusOf(s.store.Record(), s.leader.Observed(), s.raft())
+func (s *StatusService) statusNow(ctx context.Context) status.Status {
+	rec, obs := s.observe(ctx)
+	return s.statusOf(rec, obs, s.raft())
 }

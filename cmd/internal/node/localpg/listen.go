@@ -1,0 +1,83 @@
+package localpg
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// unboundInterval is how often the addresses that a server has not bound are checked again.
+const unboundInterval = 2 * time.Second
+
+// listenWatcher finds the items of listen_addresses that the server has not bound. Only Observe calls update; report may
+// be called at any time.
+type listenWatcher struct {
+	resolver  *transport.Resolver // not that of the nodes, whose names all appear in the configuration
+	checkedAt time.Time
+
+	mu sync.Mutex // guards the fields below, which only update changes
+	// unbound belongs to the postmaster pid. It is replaced, never modified.
+	pid     int
+	unbound []state.UnboundAddress
+}
+
+// update checks a server once after its start, and again as long as an address is missing.
+func (w *listenWatcher) update(ctx context.Context, server pg.Server) {
+	listens, known := server.Settings[pgconf.ListenSetting]
+	if !known || !server.Guarded || server.PID == w.pid && (len(w.unbound) == 0 || time.Since(w.checkedAt) < unboundInterval) {
+		return
+	}
+	var unbound []state.UnboundAddress
+	if items := pg.SplitList(listens); len(items) > 1 { // a server that binds none does not start
+		port, _ := strconv.Atoi(server.Settings[pgconf.PortSetting])
+		isBound := func(addr netip.Addr) bool { return instance.MayListen(server.PID, addr.String(), port) }
+		for _, item := range items {
+			if addrs := w.addressesOf(ctx, item); len(addrs) > 0 && !slices.ContainsFunc(addrs, isBound) {
+				unbound = append(unbound, state.UnboundAddress{Address: item, Available: canBind(addrs, port)})
+			}
+		}
+	}
+	w.checkedAt = time.Now()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.pid, w.unbound = server.PID, unbound
+}
+
+// addressesOf returns the addresses of an item of listen_addresses, of which the server needs one. It returns none for a
+// wildcard, and for a name that cannot be resolved.
+func (w *listenWatcher) addressesOf(ctx context.Context, item string) []netip.Addr {
+	switch addr, err := netip.ParseAddr(item); {
+	case item == "*", addr.IsUnspecified():
+		return nil
+	case err == nil:
+		return []netip.Addr{addr}
+	}
+	addrs, _ := w.resolver.Lookup(ctx, item)
+	return addrs
+}
+
+func canBind(addrs []netip.Addr, port int) bool {
+	return slices.ContainsFunc(addrs, func(addr netip.Addr) bool {
+		l, err := transport.Listen(transport.Address(addr.String(), port))
+		return err == nil && l.Close() == nil
+	})
+}
+
+// report returns state.Report.Unbound.
+func (w *listenWatcher) report(server pg.Server) []state.UnboundAddress {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if server.PID != w.pid {
+		return nil
+	}
+	return w.unbound
+}

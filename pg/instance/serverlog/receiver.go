@@ -1,0 +1,37 @@
+package serverlog
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// receiverError matches the start of the English messages with which a WAL receiver exits.
+var receiverError = regexp.MustCompile(`^(?:streaming replication receiver \\?"+[^"]*"+ )?could not connect to the primary server|` +
+	`^could not (?:start WAL streaming|receive data from WAL stream|send data to WAL stream|load library .*libpqwalreceiver|` +
+	`receive (?:database system identifier|timeline history file)|(?:create|write to) (?:WAL|log) segment)|` +
+	`^database system identifier differs|^highest timeline \d+ of the primary is behind|^terminating walreceiver due to timeout`)
+
+// maxReasonBytes limits the result of ReceiverError.
+const maxReasonBytes = 400
+
+// ReceiverError returns the first line of the last error of a WAL receiver in the lines of a log, or an empty string. Only
+// the severity FATAL counts, which database users cannot raise.
+func ReceiverError(lines []string) string {
+	for _, line := range slices.Backward(lines) {
+		m := messageStart.FindStringSubmatchIndex(line)
+		if m == nil || line[0] == '\t' || line[m[2]:m[3]] != "FATAL" || !receiverError.MatchString(line[m[1]:]) {
+			continue
+		}
+		text := line[m[1]:]
+		if line[m[1]-1] == '"' { // csvlog or jsonlog
+			text = quotedText.FindString(text)
+			text, _, _ = strings.Cut(strings.NewReplacer(`""`, `"`, `\"`, `"`).Replace(text), `\n`)
+		}
+		return strings.ToValidUTF8(text[:min(len(text), maxReasonBytes)], "")
+	}
+	return ""
+}
+
+// quotedText matches the content of a CSV or JSON string, after its opening quote.
+var quotedText = regexp.MustCompile(`^(?:\\.|""|[^"])*`)

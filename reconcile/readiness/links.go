@@ -1,0 +1,119 @@
+package readiness
+
+import (
+	"slices"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Links returns the connections that a node checks, in the order of the spec. It is empty unless the node is a member
+// and in the spec. The result does not depend on which node is the primary or the Raft leader, so it remains valid
+// during a failover.
+//
+// A pair of nodes is checked if one of them votes, or would vote if its site were active. That includes every pair of
+// up to six nodes, and keeps the cost linear in larger clusters.
+func Links(rec *state.Record, node string) []state.Link { return newMesh(rec).linksOf(node) }
+
+// mesh holds the nodes between which connections are checked.
+type mesh struct {
+	rec   *state.Record
+	nodes []spec.Node
+	hubs  []string
+}
+
+func newMesh(rec *state.Record) mesh {
+	m := mesh{rec: rec}
+	if rec.Spec == nil {
+		return m
+	}
+	for _, n := range rec.Spec.Nodes {
+		if _, member := rec.Members[n.Name]; member && rec.Assignments[n.Name].Role() != state.RoleRetired {
+			m.nodes = append(m.nodes, n)
+		}
+	}
+	t := rec.Topology()
+	m.hubs = t.Voters()
+	for _, site := range rec.Spec.Sites() {
+		m.hubs = append(m.hubs, t.InSite(site).Voters()...)
+	}
+	return m
+}
+
+func (m mesh) linksOf(node string) (links []state.Link) {
+	if !slices.ContainsFunc(m.nodes, func(n spec.Node) bool { return n.Name == node }) {
+		return nil
+	}
+	isHub, hasServer := slices.Contains(m.hubs, node), m.hasManagedServer(node)
+	replicates := hasServer || m.rec.Assignments[node].HasWALStore()
+	if hasServer {
+		links = append(links, state.Link{To: node, Service: state.ServiceLogin})
+	}
+	for _, n := range m.nodes {
+		if n.Name == node || !isHub && !slices.Contains(m.hubs, n.Name) {
+			continue
+		}
+		links = append(links, state.Link{To: n.Name, Service: state.ServiceRaft}, state.Link{To: n.Name, Service: state.ServiceAPI})
+		if replicates && m.hasManagedServer(n.Name) {
+			links = append(links, state.Link{To: n.Name, Service: state.ServiceReplication})
+		}
+	}
+	return links
+}
+
+// hasManagedServer reports whether a node is assigned a server with ram's roles and pg_hba.conf.
+func (m mesh) hasManagedServer(node string) bool {
+	a := m.rec.Assignments[node]
+	return m.rec.SystemID != 0 && a.HoldsData() && !a.BeingAdopted() && !m.rec.Releasing()
+}
+
+// Checkable returns, by node, the links whose result matters now: both ramds report, and the server that the link leads
+// to, if any, is running. The other links fail for a reason that is known already.
+func Checkable(rec *state.Record, obs state.Observed) map[string][]state.Link {
+	m, all := newMesh(rec), map[string][]state.Link{}
+	isDown := func(l state.Link) bool {
+		to := obs.Nodes[l.To]
+		toServer := l.Service == state.ServiceReplication || l.Service == state.ServiceLogin
+		return !to.Reachable || toServer && (!to.Running() || to.Report.Displayed().Server.State != to.Report.Server.State)
+	}
+	for _, n := range m.nodes {
+		if !obs.Nodes[n.Name].Reachable {
+			continue
+		}
+		if links := slices.DeleteFunc(m.linksOf(n.Name), isDown); len(links) > 0 {
+			all[n.Name] = links
+		}
+	}
+	return all
+}
+
+// Unproven returns the part of Checkable that has failed or has not been checked.
+func Unproven(rec *state.Record, obs state.Observed) map[string][]state.Link {
+	all := map[string][]state.Link{}
+	for node, links := range Checkable(rec, obs) {
+		results := resultsOf(obs.Nodes[node].Report)
+		for _, l := range links {
+			if failure, known := results[l]; !known || failure != "" {
+				all[node] = append(all[node], l)
+			}
+		}
+	}
+	return all
+}
+
+// resultsOf returns the error of each link that a node has checked.
+func resultsOf(r state.Report) map[state.Link]string {
+	results := make(map[state.Link]string, len(r.Links))
+	for _, l := range r.Links {
+		results[l.Link] = l.Error
+	}
+	return results
+}
+
+// Passed returns state.Report.Links for a node whose connections all work. It is for models of a cluster.
+func Passed(rec *state.Record, node string) (results []state.LinkResult) {
+	for _, l := range Links(rec, node) {
+		results = append(results, state.LinkResult{Link: l})
+	}
+	return results
+}

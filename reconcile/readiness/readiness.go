@@ -1,0 +1,258 @@
+// Package readiness lists what a node needs in order to vote, to confirm commits and to serve as the primary, and
+// derives from the reports which of these needs are not met. Health, the survival table, the preview of a switchover and
+// the ranking of candidates all use that result.
+//
+//	need                                                          vote  confirm  serve
+//	the other nodes can connect to its Raft port                  x              x
+//	it can connect to their Raft ports                            x
+//	the other nodes can call its API, and it can call theirs      x              x
+//	the other nodes can replicate from it                                        x
+//	it can replicate from the other nodes                               x
+//	its host name is not a loopback address on its own host       x              x
+//	PostgreSQL listens on all of listen_addresses                                x
+//	PostgreSQL accepts logins                                                    x
+//	the other nodes accept its certificate                                       x
+//	PostgreSQL's disks have space, and can be written                   x        x
+//	a witness can store WAL                                             x
+//
+// These needs are in addition to a node that reports, and to a server that runs and has the WAL. The result is no
+// evidence for the safety of a promotion, and never prevents an automatic failover: it only breaks ties.
+package readiness
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Ability is something that the cluster may require of a node after a failure.
+type Ability string
+
+const (
+	Vote    Ability = "vote"
+	Confirm Ability = "confirm_commits"
+	Serve   Ability = "serve_as_primary"
+)
+
+// Need is the stable code of a requirement. A connection has the code of its state.Service.
+type Need string
+
+const (
+	NeedAddress     Need = "address"
+	NeedLogin       Need = Need(state.ServiceLogin)
+	NeedCertificate Need = "certificate"
+	NeedDisk        Need = "disk"
+	NeedWALStore    Need = "wal_store"
+)
+
+// Unmet is a need of a node that is not known to be met.
+type Unmet struct {
+	Need Need `json:"need"`
+	// Lacks are the abilities that depend on it.
+	Lacks []Ability `json:"lacks"`
+	// Peer is the other end of a connection; empty for other needs.
+	Peer string `json:"peer,omitempty"`
+	// Unknown is set if the check has no result yet. Otherwise it has failed.
+	Unknown bool `json:"unknown,omitempty"`
+	// Message describes the cause and the remedy. Its subject is the node.
+	Message string `json:"message"`
+}
+
+// Result holds the unmet needs of each reachable node: its own faults, then failed connections, then unchecked ones. The
+// nil Result has none.
+type Result map[string][]Unmet
+
+// Of returns the unmet needs that the reports show. It omits nodes that do not report, and the connections to them.
+func Of(rec *state.Record, obs state.Observed) Result {
+	r := Result{}
+	for name, view := range obs.Nodes {
+		if unmet := ownFaults(rec.Assignments[name], view); len(unmet) > 0 {
+			r[name] = unmet
+		}
+	}
+	r.addLinks(rec, obs)
+	return r
+}
+
+// During is like Of, for the choice of a primary. The connections of the old primary count only in a switchover, after
+// which it is expected to follow.
+func During(rec *state.Record, obs state.Observed, kind state.FailoverKind, oldPrimary string) Result {
+	if kind == state.KindSwitchover {
+		return Of(rec, obs)
+	}
+	return Of(rec, obs).Without(oldPrimary)
+}
+
+// Lacks returns the first unmet need on which an ability of a node depends, or the zero Unmet and false.
+func (r Result) Lacks(node string, a Ability) (Unmet, bool) {
+	for _, u := range r[node] {
+		if slices.Contains(u.Lacks, a) {
+			return u, true
+		}
+	}
+	return Unmet{}, false
+}
+
+// Can reports whether a node has no unmet need on which an ability depends.
+func (r Result) Can(node string, a Ability) bool {
+	_, lacks := r.Lacks(node, a)
+	return !lacks
+}
+
+// Without returns the needs that remain unmet after the loss of some nodes, whose connections no longer matter.
+func (r Result) Without(lost ...string) Result {
+	rest := Result{}
+	for node, unmet := range r {
+		rest[node] = slices.DeleteFunc(slices.Clone(unmet), func(u Unmet) bool { return u.Peer != "" && slices.Contains(lost, u.Peer) })
+	}
+	return rest
+}
+
+// ownFaults returns the unmet needs that follow from a node's own report.
+func ownFaults(a state.Assignment, view state.NodeView) (unmet []Unmet) {
+	if !view.Reachable {
+		return nil
+	}
+	r := view.Report
+	add := func(need Need, message string, lacks ...Ability) {
+		unmet = append(unmet, Unmet{Need: need, Lacks: lacks, Message: message})
+	}
+	if r.ListenProblem != "" {
+		add(NeedAddress, r.ListenProblem, Vote, Serve)
+	}
+	for _, u := range r.Unbound {
+		add(NeedAddress, describeUnbound(r.Node, u), Serve)
+	}
+	if f := r.LoginFailure; f != nil {
+		add(NeedLogin, describeLogin(r.Node, f.Error), Serve)
+	}
+	if a.TLS >= state.TLSVerified && r.TLSProblem != "" {
+		add(NeedCertificate, "other nodes do not accept its certificate: "+r.TLSProblem, Serve)
+	}
+	if full, is := r.FullDisk(); is {
+		add(NeedDisk, "only "+full.String(), Confirm, Serve)
+	} else if fault := r.UnwritableDisk(); fault != "" {
+		add(NeedDisk, fault, Confirm, Serve)
+	}
+	if a.HasWALStore() && view.WALStoreState() == state.StoreFailed {
+		add(NeedWALStore, r.WALStore.Problem, Confirm)
+	}
+	return unmet
+}
+
+func describeUnbound(node string, u state.UnboundAddress) string {
+	text := fmt.Sprintf("PostgreSQL does not listen on %s, which it could not bind when it started: ", u.Address)
+	if u.Available {
+		return text + "wait for the planned restart, or run ramctrl restart " + node
+	}
+	return text + "add the address to the host and free its port, or remove it from listen_addresses"
+}
+
+func describeLogin(node, failure string) string {
+	return fmt.Sprintf("PostgreSQL rejects every login: %s; remove the cause, and run ramctrl restart %s", failure, node)
+}
+
+// check is the result of one link.
+type check struct {
+	from string
+	state.LinkResult
+}
+
+// end is one node's part in the links of one service.
+type end struct {
+	node    string
+	service state.Service
+}
+
+// addLinks adds the links that have failed or have no result. A failure counts against the node that could not be
+// reached, unless other nodes reach it and the connecting node reaches none.
+func (r Result) addLinks(rec *state.Record, obs state.Observed) {
+	var failed, unknown []check
+	connects, isReached := map[end]bool{}, map[end]bool{}
+	checkable := Checkable(rec, obs)
+	for _, from := range slices.Sorted(maps.Keys(checkable)) {
+		results := resultsOf(obs.Nodes[from].Report)
+		for _, l := range checkable[from] {
+			failure, known := results[l]
+			switch c := (check{from, state.LinkResult{Link: l, Error: failure}}); {
+			case !known:
+				unknown = append(unknown, c)
+			case failure != "":
+				failed = append(failed, c)
+			default:
+				connects[end{from, l.Service}], isReached[end{l.To, l.Service}] = true, true
+			}
+		}
+	}
+	for _, c := range failed {
+		port, need := ports[c.Service], Need(c.Service)
+		switch {
+		case c.Service == state.ServiceLogin:
+			if obs.Nodes[c.from].Report.LoginFailure == nil {
+				r.add(c.from, Unmet{Need: need, Lacks: port.incoming, Message: "its ramd cannot open a new session: " + c.Error})
+			}
+		case isReached[end{c.To, c.Service}] && !connects[end{c.from, c.Service}]:
+			r.add(c.from, Unmet{Need: need, Lacks: port.outgoing, Peer: c.To, Message: fmt.Sprintf(
+				"it cannot connect to the %s of node %s: %s; %s", port.name, c.To, c.Error, remedy)})
+		default:
+			r.add(c.To, Unmet{Need: need, Lacks: port.incoming, Peer: c.from, Message: fmt.Sprintf(
+				"node %s cannot connect to its %s: %s; %s", c.from, port.name, c.Error, remedy)})
+		}
+	}
+	for _, c := range unknown {
+		r.addUnknown(c, isReached[end{c.To, c.Service}])
+	}
+}
+
+// addUnknown adds a link without a result. It counts against the node that has yet to check it, and also against the
+// other end unless some node has reached that.
+func (r Result) addUnknown(c check, reached bool) {
+	port := ports[c.Service]
+	u := Unmet{Need: Need(c.Service), Lacks: port.incoming, Unknown: true, Message: "its logins have not been checked yet"}
+	if c.Service == state.ServiceLogin {
+		r.add(c.from, u)
+		return
+	}
+	if !reached {
+		u.Peer, u.Message = c.from, fmt.Sprintf("no node has checked its %s yet", port.name)
+		r.add(c.To, u)
+	}
+	u.Lacks, u.Peer = port.outgoing, c.To
+	u.Message = fmt.Sprintf("it has not checked its connection to the %s of node %s yet", port.name, c.To)
+	r.add(c.from, u)
+}
+
+func (r Result) add(node string, u Unmet) { r[node] = append(r[node], u) }
+
+const remedy = "check the firewalls, and host and ports in the spec"
+
+// ports has, for each service, the abilities that depend on accepting its connections and on making them.
+var ports = map[state.Service]struct {
+	name               string
+	incoming, outgoing []Ability
+}{
+	// A node that receives no Raft log also keeps outdated passwords, and its pooler an outdated primary.
+	state.ServiceRaft: {"Raft port", []Ability{Vote, Serve}, []Ability{Vote}},
+	// A voter renews leases through its API, a primary requests them, and load balancers find the primary there.
+	state.ServiceAPI:         {"API port", []Ability{Vote, Serve}, []Ability{Vote, Serve}},
+	state.ServiceReplication: {"PostgreSQL port", []Ability{Serve}, []Ability{Confirm}},
+	state.ServiceLogin:       {incoming: []Ability{Serve}},
+}
+
+// Obstacles returns why a node is a worse choice for the next primary: the message of a failed check, and that of a check
+// without a result. Either may be empty.
+func (r Result) Obstacles(node string) (failed, unknown string) {
+	for _, u := range r[node] {
+		switch {
+		case !slices.Contains(u.Lacks, Serve):
+		case u.Unknown:
+			unknown = cmp.Or(unknown, u.Message)
+		default:
+			failed = cmp.Or(failed, u.Message)
+		}
+	}
+	return failed, unknown
+}

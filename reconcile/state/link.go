@@ -1,0 +1,46 @@
+package state
+
+import "time"
+
+// Service is a port of a node, or its logins.
+type Service string
+
+const (
+	// ServiceRaft is a Raft connection, including its TLS and Raft handshakes.
+	ServiceRaft Service = "raft"
+	// ServiceAPI is an authenticated call to ramd's API port, which carries reports, leases and health checks.
+	ServiceAPI Service = "api"
+	// ServiceReplication is a replication connection to PostgreSQL, up to the server's request for the password.
+	ServiceReplication Service = "replication"
+	// ServiceLogin is a new session of a node's ramd with its own server.
+	ServiceLogin Service = "login"
+)
+
+// Link is a connection that a node needs now, or would need after a failover.
+type Link struct {
+	To      string  `json:"to"`
+	Service Service `json:"service"`
+}
+
+// LinkResult is the result of the latest check of a Link.
+type LinkResult struct {
+	Link
+	// Error is empty if the connection was established.
+	Error string `json:"error,omitempty"`
+}
+
+// LoginFailure is an error with which a server has rejected at least two logins in a row, and which is neither about
+// the credentials nor about a temporary lack of resources. Open sessions may still work.
+type LoginFailure struct {
+	Error string `json:"error"`
+	// For is the time from the first to the latest of these logins.
+	For time.Duration `json:"for_ns"`
+}
+
+// UnboundAddress is an item of listen_addresses on which a running server does not listen. PostgreSQL binds its
+// addresses only at startup, and starts as long as it can bind one of them.
+type UnboundAddress struct {
+	Address string `json:"address"`
+	// Available is set if a restart would bind it.
+	Available bool `json:"available,omitempty"`
+}
