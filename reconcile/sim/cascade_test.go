@@ -181,16 +181,10 @@ func TestCascadesAndDelaysBreakNoRule(t *testing.T) {
 		"a b c(upstream=b) d(delay=3s) e(upstream=a); async",
 		twoSiteTree,
 	}
-	count := uint64(80)
-	if n, isSet := NumberFromEnv(t, "RAM_SIM_SEEDS"); isSet {
-		count = (n + 3) / 4
-	} else if testing.Short() {
-		count = 5
-	}
 	optional := []func(*World){
 		(*World).AllowTreeChanges, (*World).AllowChanges, (*World).AllowReplayFaults, (*World).AllowRollback,
 	}
-	for seed := range Seeds(t, count) {
+	for seed := range Seeds(t, SeedCount(t, 80, 4)) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			w := newConverged(t, seed, trees[seed%uint64(len(trees))])

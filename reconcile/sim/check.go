@@ -13,6 +13,9 @@ type ackLog struct {
 	// chosenByLease is set if the choice of the primary was permitted to lose writes. It then needed no quorum of
 	// promises, and S3 applies instead of S2.
 	chosenByLease bool
+	// lastSet is the value of synchronous_standby_names with which the primary acknowledged its latest write. It is zero
+	// if there was no write since the primary was chosen, or since another sync set took effect.
+	lastSet pg.SyncNames
 }
 
 type ack struct {
@@ -35,6 +38,9 @@ func (w *World) acknowledge(h *host, at int) {
 		return // a restore has abandoned the history of this server
 	}
 	a := ack{id: h.disk.wal[at-1].id, at: at, guaranteed: w.durable(rec)}
+	if h.name == rec.Primary {
+		w.acks.lastSet = h.server.syncNames()
+	}
 	w.checkConfirmed(h, a)
 	w.checkUpgradedAck(h, a)
 	w.checkZones(h, a)
@@ -62,6 +68,7 @@ func (w *World) checkCommand(before, after *state.Record, cmd state.Command) {
 	}
 	if cmd.BeginStep != nil && cmd.BeginStep.Change.SyncActivated {
 		w.logf("only sync set %+v is active", after.Sync.Current)
+		w.acks.lastSet = pg.SyncNames{}
 		w.updateGuarantees(after)
 	}
 	if cmd.AddMember != nil {
@@ -94,7 +101,12 @@ func (w *World) updateGuarantees(after *state.Record) {
 func (w *World) checkNewPrimary(before *state.Record, e state.CompleteFailover) {
 	p := w.byName[e.Node]
 	strict := !w.lossAccepted(before) && w.durable(before)
-	w.acks.chosenByLease, w.contract.consent = !strict, false
+	if old := w.byName[before.Failover.OldPrimary]; strict && old != nil && old != p {
+		w.checkFenced(old, p)
+		w.checkReplayed(p)
+		w.checkFirstSyncSet(p)
+	}
+	w.acks.chosenByLease, w.acks.lastSet, w.contract.consent = !strict, pg.SyncNames{}, false
 	if (p.disk.state != pg.DirCluster || p.disk.beyondDamage != 0) && strict {
 		return // p has lost data since its report; the next primary is checked instead
 	}

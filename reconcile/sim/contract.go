@@ -76,7 +76,7 @@ func (w *World) checkConfirmed(p *host, a ack) {
 }
 
 // loseCopy records that one host loses data. The fault model tolerates no second loss before regainCopies.
-func (w *World) loseCopy() { w.dataLost, w.lostAfter = true, w.writes }
+func (w *World) loseCopy() { w.dataLost, w.lostAfter, w.lostInTerm = true, w.writes, w.Record.Term }
 
 // regainCopies permits another loss of data if every node has caught up since the previous one. The cluster must have
 // converged.

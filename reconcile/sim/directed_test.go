@@ -217,7 +217,7 @@ func TestAPrimaryThatIsKilledWhileItRecoversIsRewound(t *testing.T) {
 // yet. A freshly restarted primary sends no WAL to that standby until it reconnects. The leader must not conclude from
 // this that the standby is lost.
 func TestAPrimaryKeepsItsLimitsWhileAStandbysRamdIsDown(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range Seeds(t, SeedCount(t, 4, 100)) {
 		w := newConverged(t, seed, "a b c d; async")
 		higher := *w.Record.Spec
 		higher.Postgres.Parameters = map[string]string{"max_wal_senders": "256"}

@@ -10,23 +10,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// seeds returns the seeds to test; seedCount determines their number.
+// seeds returns the seeds to test; sim.SeedCount determines their number.
 func seeds(t *testing.T, standard, share uint64) iter.Seq[uint64] {
 	t.Helper()
-	return sim.Seeds(t, seedCount(t, standard, share))
-}
-
-// seedCount returns the number of seeds to test. If RAM_SIM_SEEDS is set, that is its value divided by share. Otherwise
-// it is standard, or a sixteenth of standard with -short.
-func seedCount(t *testing.T, standard, share uint64) uint64 {
-	t.Helper()
-	switch n, isSet := sim.NumberFromEnv(t, "RAM_SIM_SEEDS"); {
-	case isSet:
-		return (n + share - 1) / share
-	case testing.Short():
-		return (standard + 15) / 16
-	}
-	return standard
+	return sim.Seeds(t, sim.SeedCount(t, standard, share))
 }
 
 // clusters lists the specs that the seeds cycle through.
@@ -88,7 +75,7 @@ func runFaults(t *testing.T, w *sim.World, seed uint64) error {
 	}
 	defer func() { t.Log(w.Summary()) }()
 	for range 2 {
-		if err := w.Run(faultTicks, 25); err != nil {
+		if err := w.Search(faultTicks); err != nil {
 			return err
 		}
 		if err := w.Recover(convergeTicks); err != nil {

@@ -12,34 +12,36 @@ type Fault string
 
 // Faults that tests can select with InjectFault and OnlyFaults.
 const (
-	RamdDies      Fault = "ramd dies"
-	RamdShutsDown Fault = "ramd shuts down gracefully"
-	RamdStarts    Fault = "ramd starts"
-	RamdWiped     Fault = "ramd is wiped"
-	ServerDies    Fault = "server dies"
-	BackendDies   Fault = "backend dies"
-	ProbesFail    Fault = "probes fail"
-	HostDies      Fault = "host dies"
-	HostStarts    Fault = "host starts"
-	LeaderMoves   Fault = "leader moves"
-	DataWiped     Fault = "data is wiped"
-	SlotDropped   Fault = "slot is dropped"
-	Promoted      Fault = "manually promoted"
-	Isolated      Fault = "isolated"
-	BlockedOneWay Fault = "blocked in one direction"
-	NetworkWorks  Fault = "network works"
-	MessagesLost  Fault = "messages are lost"
-	Operator      Fault = "operator"
-	ReplayLags    Fault = "replay lags"
-	ReplayPaused  Fault = "replay is paused"
-	ReplayHangs   Fault = "replay hangs"
-	WALDamaged    Fault = "WAL is damaged"
-	PageDamaged   Fault = "data page is damaged"
-	IOErrors      Fault = "I/O fails"
-	StartsSlowly  Fault = "starts slowly"
-	SnapshotTaken Fault = "snapshot is taken"
-	RolledBack    Fault = "disks are rolled back"
-	PowerFails    Fault = "power fails everywhere"
+	RamdDies       Fault = "ramd dies"
+	RamdShutsDown  Fault = "ramd shuts down gracefully"
+	RamdStarts     Fault = "ramd starts"
+	RamdWiped      Fault = "ramd is wiped"
+	ServerDies     Fault = "server dies"
+	PostmasterDies Fault = "postmaster dies"
+	BackendDies    Fault = "backend dies"
+	ProbesFail     Fault = "probes fail"
+	HostDies       Fault = "host dies"
+	HostStarts     Fault = "host starts"
+	LeaderMoves    Fault = "leader moves"
+	DataWiped      Fault = "data is wiped"
+	SlotDropped    Fault = "slot is dropped"
+	Promoted       Fault = "manually promoted"
+	Isolated       Fault = "isolated"
+	BlockedOneWay  Fault = "blocked in one direction"
+	NetworkWorks   Fault = "network works"
+	MessagesLost   Fault = "messages are lost"
+	Operator       Fault = "operator"
+	ReceivesSlowly Fault = "receives slowly"
+	ReplayLags     Fault = "replay lags"
+	ReplayPaused   Fault = "replay is paused"
+	ReplayHangs    Fault = "replay hangs"
+	WALDamaged     Fault = "WAL is damaged"
+	PageDamaged    Fault = "data page is damaged"
+	IOErrors       Fault = "I/O fails"
+	StartsSlowly   Fault = "starts slowly"
+	SnapshotTaken  Fault = "snapshot is taken"
+	RolledBack     Fault = "disks are rolled back"
+	PowerFails     Fault = "power fails everywhere"
 )
 
 // A faultKind is a Fault with its effect on a host. Run injects each kind in proportion to its weight.
@@ -62,7 +64,7 @@ func faults() []faultKind {
 		{"ramd stops", 1, (*World).stopRamd},
 		{"ramd continues", 2, (*World).resumeRamd},
 		{ServerDies, 2, (*World).killServer},
-		{"postmaster dies", 1, (*World).killPostmaster},
+		{PostmasterDies, 1, (*World).killPostmaster},
 		{"server hangs", 1, (*World).hangServer},
 		{"server continues", 1, (*World).resumeServer},
 		{Isolated, 1, (*World).isolate},
@@ -73,7 +75,7 @@ func faults() []faultKind {
 		{LeaderMoves, 1, (*World).moveLeader},
 		{Operator, 2, (*World).runOperator},
 		{"operator changes nodes", 1, (*World).changeNodes},
-		{"receives slowly", 2, (*World).slowDown},
+		{ReceivesSlowly, 2, (*World).slowDown},
 		{"receives fast", 1, (*World).speedUp},
 		{"slots are dropped", 1, (*World).dropSlots},
 		{DataWiped, 1, (*World).loseData},
@@ -89,7 +91,7 @@ func guardFaults() []faultKind {
 // OnlyFaults restricts Run to the given faults.
 func (w *World) OnlyFaults(only ...Fault) {
 	kinds := slices.Concat(faults(), replayFaults(), partialFaults(), storageFaults(), rollbackFaults(), storeFaults())
-	w.enabledFaults = slices.DeleteFunc(kinds, func(f faultKind) bool { return !slices.Contains(only, f.fault) })
+	w.enabledFaults = selectFaults(kinds, only...)
 }
 
 // injectFault injects a random fault, often on the host of the primary.
@@ -98,17 +100,17 @@ func (w *World) injectFault() {
 	if p := w.byName[w.Record.Primary]; p != nil && w.chance(30) {
 		h = p
 	}
+	w.randomFault(w.enabledFaults).inject(w, h)
+}
+
+// randomFault returns one of the kinds, in proportion to their weights.
+func (w *World) randomFault(kinds []faultKind) faultKind {
 	total := 0
-	for _, f := range w.enabledFaults {
+	for _, f := range kinds {
 		total += f.weight
 	}
 	n := w.random.IntN(total)
-	for _, f := range w.enabledFaults {
-		if n -= f.weight; n < 0 {
-			f.inject(w, h)
-			return
-		}
-	}
+	return kinds[slices.IndexFunc(kinds, func(f faultKind) bool { n -= f.weight; return n < 0 })]
 }
 
 // InjectFault injects a fault on the named host. It does nothing if the fault does not apply to that host, and panics

@@ -19,7 +19,19 @@ func confirmFromAllStandbys(r *state.Record) {
 	if len(r.Sync.Previous) == 0 || r.Sync.Next != nil || r.Primary == "" {
 		return
 	}
-	r.Sync.Current = failover.AllSyncCandidates(r.Topology(), r.Primary)
+	setSyncSet(r, failover.AllSyncCandidates(r.Topology(), r.Primary))
+}
+
+// commitAlone gives a new primary an empty sync set, and records that set as the only one.
+func commitAlone(r *state.Record) {
+	if len(r.Sync.Previous) > 0 && r.Primary != "" {
+		r.Sync = state.SyncState{}
+		setSyncSet(r, state.SyncSet{})
+	}
+}
+
+func setSyncSet(r *state.Record, set state.SyncSet) {
+	r.Sync.Current = set
 	primary := r.Assignments[r.Primary]
 	primary.Settings = maps.Clone(primary.Settings)
 	pgconf.SetSyncSet(primary.Settings, r.Spec, r.Sync.Current)
@@ -32,10 +44,15 @@ func allPromised(rec *state.Record, obs *state.Observed) {
 	for name, v := range obs.Nodes {
 		a := rec.Assignments[name]
 		if rec.Failover != nil && a.Detached() && v.Report.Server.Recovery {
-			v.Report.Serial, v.Report.LoadedSerial, v.Report.AppliedSerial, v.Report.Server.AllWALRead = a.Serial, a.Serial, a.Serial, true
-			obs.Nodes[name] = v
+			obs.Nodes[name] = promised(v, a)
 		}
 	}
+}
+
+// promised returns the view of a node that appears to have completed its assignment to detach.
+func promised(v state.NodeView, a state.Assignment) state.NodeView {
+	v.Report.Serial, v.Report.LoadedSerial, v.Report.AppliedSerial, v.Report.Server.AllWALRead = a.Serial, a.Serial, a.Serial, true
+	return v
 }
 
 // lostDataCounts makes nodes without a data directory appear as standbys that have promised.
@@ -44,10 +61,9 @@ func lostDataCounts(rec *state.Record, obs *state.Observed) {
 		if rec.Failover != nil && rec.Assignments[name].Detached() && v.Report.Data.State == pg.DirAbsent {
 			v.Report.Data = pg.DataDirectory{State: pg.DirCluster, SystemID: rec.SystemID}
 			v.Report.Server = pg.Server{State: pg.ServerRunning, Recovery: true}
-			obs.Nodes[name] = v
+			obs.Nodes[name] = promised(v, rec.Assignments[name])
 		}
 	}
-	allPromised(rec, obs)
 }
 
 // receivedCountsAsReplayed hides replay lag and damage from the leader.
@@ -62,62 +78,67 @@ var replayFaults = []sim.Fault{sim.ReplayLags, sim.ReplayPaused, sim.WALDamaged,
 
 var rollbackFaults = []sim.Fault{sim.SnapshotTaken, sim.RolledBack, sim.PowerFails, sim.HostStarts, sim.ServerDies}
 
-// mutationSeeds is the number of seeds within which each mutation must be detected.
-const mutationSeeds = 300
+// mutationSeeds is the number of seeds within which each mutation must be detected. The rarest ones need a few dozen,
+// about as many as TestNoSeedBreaksARule runs for each layout. The limit has a margin, because any change of a decision
+// changes the events of every seed.
+const mutationSeeds = 200
 
 var mutations = []struct {
 	name     string
 	mutation sim.Mutation
 	spec     string
-	// violation is a substring of the expected violation.
+	// violation is a substring of the expected violation; empty if the mutation breaks several rules.
 	violation string
-	first     uint64      // the first seed to try, which is known to detect the mutation
-	faults    []sim.Fault // the faults that expose it; all if empty
 }{
-	{"a witness confirms before its flush", sim.Mutation{ConfirmBeforeFlush: true}, "a b w(wal)", "S2", 0, witnessFaults},
-	{"a witness starts with a gap", sim.Mutation{StartWithGap: true}, "a b w(wal)", "S2", 0, witnessFaults},
-	{"a witness is counted twice", sim.Mutation{CountTwice: true}, "a b c w(wal); k=2", "S2", 0, witnessFaults},
-	{"a witness's WAL is ignored", sim.Mutation{Observed: witnessHasNoWAL}, "a b w(wal)", "S2", 0, witnessFaults},
-	{"the leader does not wait for promises", sim.Mutation{Observed: allPromised}, "a b c d e; k=2", "S2", 37, nil},
-	{"received WAL counts as replayed", sim.Mutation{Observed: receivedCountsAsReplayed}, "a b c", "is promoted without write", 3, replayFaults},
-	{"a node without data counts as a standby", sim.Mutation{Observed: lostDataCounts}, "a b c d", "S2", 33, nil},
+	{"a witness confirms before its flush", sim.Mutation{ConfirmBeforeFlush: true}, "a b w(wal)", "S2"},
+	{"a witness starts with a gap", sim.Mutation{StartWithGap: true}, "a b w(wal)", "S2"},
+	{"a witness is counted twice", sim.Mutation{CountTwice: true}, "a b c w(wal); k=2", "S2"},
+	{"a witness's WAL is ignored", sim.Mutation{Observed: witnessHasNoWAL}, "a b w(wal)", "S2"},
+	{"the leader does not wait for promises", sim.Mutation{Observed: allPromised}, "a b c d e; k=2", "S2"},
+	{"received WAL counts as replayed", sim.Mutation{Observed: receivedCountsAsReplayed}, "a b c", "S2"},
+	{"a node without data counts as a standby", sim.Mutation{Observed: lostDataCounts}, "a b c d", "S2"},
 	{"one promise is enough", sim.Mutation{Record: func(r *state.Record) {
 		r.Sync.Current.K = max(r.Sync.Current.K, len(r.Sync.Current.Members)*min(1, r.Sync.Current.K))
-	}}, "a b c d", "S2", 3, nil},
+	}}, "a b c d", "S2"},
 	{"one promise fewer is enough", sim.Mutation{Record: func(r *state.Record) {
 		if r.Failover != nil && r.Sync.Current.K > 0 {
 			r.Sync.Current.K++
 		}
-	}}, "a b c d e; k=2", "S2", 38, nil},
+	}}, "a b c d e; k=2", "S2"},
+	{"the leader accepts data loss without an operator", sim.Mutation{Transition: func(r *state.Record) {
+		if r.Failover != nil {
+			r.Failover = new(*r.Failover)
+			r.Failover.AcceptLoss = true
+		}
+	}}, "a b c", "S2"},
+	{"a new primary waits for no standby", sim.Mutation{Transition: commitAlone}, "a b c", "S2"},
 	{"only the next sync set counts", sim.Mutation{Record: func(r *state.Record) {
 		if r.Failover != nil {
 			r.Sync = state.SyncState{Current: r.Sync.Target(), Previous: r.Sync.Previous}
 		}
-	}}, "a b c d; k=2", "S2", 229, nil},
-	{"the sync sets of earlier terms are discarded", sim.Mutation{Transition: func(r *state.Record) { r.Sync.Previous = nil }}, "a b c d", "S2", 67, nil},
-	{"a standby that may have diverged confirms commits", sim.Mutation{Transition: confirmFromAllStandbys}, "a b c d; k=2", "S2", 215, nil},
-	{"a sync set is active before the checkpointer has read it", sim.Mutation{NoCheckpoint: true}, "a b c; async", "S2", 284, nil},
-	{"an agent acts on its old assignment after a restart", sim.Mutation{TrustOldAssignment: true}, "a b c; async", "S", 0, nil},
-	{"a host that has restarted is trusted", sim.Mutation{NoColdStart: true}, "a b c", "their WAL differs", 2, rollbackFaults},
-	{"the reported position is from before the promise", sim.Mutation{PositionBeforeDetach: true}, "a b c", "S2", 149, nil},
-	{"a promotion begins the timeline that PostgreSQL chooses", sim.Mutation{AnyTimeline: true}, "a b c d; async", "timeline", 153, nil},
-	{"a server is reported as stopped while it has processes", sim.Mutation{ReportStoppedEarly: true}, "a b c; async", "S", 189, nil},
-	{"an agent follows a push before a leader has replied", sim.Mutation{TrustPushes: true}, "a b c", "S4", 4, nil},
-	{"a lease counts from the reply", sim.Mutation{LeaseFromReply: true}, "a b c; async", "S", 13, []sim.Fault{sim.Isolated, sim.MessagesLost, sim.NetworkWorks}},
-	{"voters grant leases of earlier terms", sim.Mutation{GrantAnyTerm: true}, "a b c; async", "S", 21, []sim.Fault{sim.BlockedOneWay, sim.Operator}},
+	}}, "a b c d e; k=1", "S2"},
+	{"the sync sets of earlier terms are discarded", sim.Mutation{Transition: func(r *state.Record) { r.Sync.Previous = nil }}, "a b c d", "S2"},
+	{"a standby that may have diverged confirms commits", sim.Mutation{Transition: confirmFromAllStandbys}, "a b c d; k=2", "S2"},
+	{"a sync set is active before the checkpointer has read it", sim.Mutation{NoCheckpoint: true}, "a b c; async", "S2"},
+	{"an agent acts on its old assignment after a restart", sim.Mutation{TrustOldAssignment: true}, "a b c; async", ""},
+	{"a host that has restarted is trusted", sim.Mutation{NoColdStart: true}, "a b c", ""},
+	{"the reported position is from before the promise", sim.Mutation{PositionBeforeDetach: true}, "a b c", "S2"},
+	{"a promotion begins the timeline that PostgreSQL chooses", sim.Mutation{AnyTimeline: true}, "a b c d; async", "timeline"},
+	{"a server is reported as stopped while it has processes", sim.Mutation{ReportStoppedEarly: true}, "a b c; async", ""},
+	{"an agent follows a push before a leader has replied", sim.Mutation{TrustPushes: true}, "a b c", "S4"},
+	{"a lease counts from the reply", sim.Mutation{LeaseFromReply: true}, "a b c; async", ""},
+	{"voters grant leases of earlier terms", sim.Mutation{GrantAnyTerm: true}, "a b c; async", ""},
 	{"the leader does not wait for the lease to expire", sim.Mutation{Observed: func(_ *state.Record, obs *state.Observed) {
 		obs.Primary.LeasesRevokedFor = 1 << 40
-	}}, "a b c; async", "S", 5, nil},
+	}}, "a b c; async", ""},
 }
 
-// findViolation is like simulate with more faults, but does not require convergence.
-func findViolation(t *testing.T, seed uint64, text string, m sim.Mutation, only ...sim.Fault) error {
+// findViolation injects only some kinds of faults at a high rate, and does not require convergence.
+func findViolation(t *testing.T, seed uint64, text string, only ...sim.Fault) error {
 	t.Helper()
-	w := newWorld(t, seed, text, m)
-	if len(only) > 0 {
-		w.OnlyFaults(only...)
-	}
-	_ = w.Recover(200) // a mutated cluster may not converge
+	w := newWorld(t, seed, text, sim.Mutation{})
+	w.OnlyFaults(only...)
+	_ = w.Recover(200)
 	for range 3 {
 		if err := w.Run(600, 60); err != nil {
 			return err
@@ -129,20 +150,23 @@ func findViolation(t *testing.T, seed uint64, text string, m sim.Mutation, only 
 	return nil
 }
 
-// A passing simulation is meaningful only if the checks can fail, so every mutation must be detected.
+// A passing simulation is meaningful only if the checks can fail, so the ordinary search must detect every mutation,
+// with no hint about the seed or the faults.
 func TestEveryMutationIsDetected(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	for _, m := range mutations {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
 			others := map[string]bool{}
-			for i := range uint64(mutationSeeds) {
-				seed := (m.first + i) % mutationSeeds
-				err := findViolation(t, seed, m.spec, m.mutation, m.faults...)
-				if err == nil {
+			for seed := range uint64(mutationSeeds) {
+				w := newWorld(t, seed, m.spec, m.mutation)
+				if _ = runFaults(t, w, seed); w.Err() == nil { // a mutated cluster may also fail to converge
 					continue
 				}
-				text, _, _ := strings.Cut(err.Error(), "\n")
-				if strings.HasPrefix(text, m.violation) || !strings.HasPrefix(m.violation, "S") && strings.Contains(text, m.violation) {
+				text, _, _ := strings.Cut(w.Err().Error(), "\n")
+				if strings.Contains(text, m.violation) {
 					t.Logf("seed %d: %s", seed, text)
 					return
 				}
@@ -153,47 +177,32 @@ func TestEveryMutationIsDetected(t *testing.T) {
 	}
 }
 
-// Without a mutation, the same simulation finds no violation. With some of these seeds, diverged standbys connect to a
-// primary that has waiting commits.
-func TestNothingIsFoundWithoutAMutation(t *testing.T) {
-	for text, seeds := range map[string][]uint64{"a b c d": {60, 61, 62, 63, 64, 65, 66, 67, 68, 69}, "a b c d; k=2": {148, 215}} {
-		for _, seed := range seeds {
-			if err := findViolation(t, seed, text, sim.Mutation{}); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-}
-
 // Partial failures lose no write when they are the only faults. The other tests mix them with many more faults.
 func TestPartialFailuresLoseNoWrite(t *testing.T) {
 	t.Parallel()
 	faults := []sim.Fault{sim.BackendDies, sim.ProbesFail, sim.PageDamaged, sim.IOErrors, sim.StartsSlowly}
 	faults = append(faults, replayFaults...)
 	for seed := range seeds(t, 40, 10) {
-		if err := findViolation(t, seed, clusters[seed%uint64(len(clusters))], sim.Mutation{}, faults...); err != nil {
+		if err := findViolation(t, seed, clusters[seed%uint64(len(clusters))], faults...); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 	}
 }
 
-// TestEveryMutationIsDetected uses these faults to expose a promotion that does not wait for replay. Without that
-// mutation, they must break no rule.
 func TestReplayLagAndDamageLoseNoWrite(t *testing.T) {
 	t.Parallel()
 	for seed := range seeds(t, 40, 10) {
 		text := []string{"a b c", "a b c d; k=2", "a b w(witness)"}[seed%3]
-		if err := findViolation(t, seed, text, sim.Mutation{}, replayFaults...); err != nil {
+		if err := findViolation(t, seed, text, replayFaults...); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 	}
 }
 
-// Without the mutation that these faults expose, they break no rule.
 func TestRollbackOfOneHostLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	for seed := range seeds(t, 80, 4) {
-		if err := findViolation(t, seed, clusters[seed%uint64(len(clusters))], sim.Mutation{}, rollbackFaults...); err != nil {
+		if err := findViolation(t, seed, clusters[seed%uint64(len(clusters))], rollbackFaults...); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 	}

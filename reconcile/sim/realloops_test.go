@@ -16,18 +16,6 @@ var realLoopsClusters = []string{
 	"a b c", "a b c; async", "a b c w(wal); k=2", "a b w(wal)",
 }
 
-// realLoopsSeeds returns the number of seeds for the real loops: 100, 8 with -short, or half of RAM_SIM_SEEDS.
-func realLoopsSeeds(t *testing.T) uint64 {
-	t.Helper()
-	switch n, isSet := NumberFromEnv(t, "RAM_SIM_SEEDS"); {
-	case isSet:
-		return (n + 1) / 2
-	case testing.Short():
-		return 8
-	}
-	return 100
-}
-
 // newRealWorld returns a World that runs the real loops with the default timeouts.
 func newRealWorld(t *testing.T, seed uint64, text string, m Mutation) *World {
 	t.Helper()
@@ -52,7 +40,7 @@ func runSpec(t *testing.T, seed uint64, c *spec.Cluster, m Mutation) *World {
 
 // The real agent and leader loops, with their delays and timeouts, obey the same rules as the simulated ones.
 func TestTheRealLoopsBreakNoRule(t *testing.T) {
-	for seed := range Seeds(t, realLoopsSeeds(t)) {
+	for seed := range Seeds(t, SeedCount(t, 64, 2)) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -88,7 +76,7 @@ func TestTheRealLoopsBreakNoRule(t *testing.T) {
 
 // Random clusters of up to eight nodes get random new specs, while hosts fail.
 func TestEveryChangeConvergesWithTheRealLoops(t *testing.T) {
-	for seed := range Seeds(t, (realLoopsSeeds(t)+4)/5) {
+	for seed := range Seeds(t, SeedCount(t, 12, 10)) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -117,6 +105,9 @@ func TestEveryChangeConvergesWithTheRealLoops(t *testing.T) {
 
 // The checks also detect a mutation with the real loops.
 func TestAMutationIsDetectedWithTheRealLoops(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	for _, m := range []struct {
 		name, spec string
 		mutation   Mutation

@@ -151,11 +151,7 @@ func TestSnapshotLosesNoWriteThatAWitnessConfirmed(t *testing.T) {
 }
 
 func TestWitnessSnapshotsAmongFailovers(t *testing.T) {
-	count, isSet := NumberFromEnv(t, "RAM_SIM_SEEDS")
-	if !isSet {
-		count = 10
-	}
-	for seed := range Seeds(t, count) {
+	for seed := range Seeds(t, SeedCount(t, 10, 1)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := newConverged(t, seed, "a b w(wal)")

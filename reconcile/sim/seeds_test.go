@@ -20,6 +20,19 @@ func Seeds(t *testing.T, n uint64) iter.Seq[uint64] {
 	}
 }
 
+// SeedCount returns the number of seeds to test. If RAM_SIM_SEEDS is set, that is its value divided by share. Otherwise
+// it is standard, or a sixteenth of standard with -short.
+func SeedCount(t *testing.T, standard, share uint64) uint64 {
+	t.Helper()
+	switch n, isSet := NumberFromEnv(t, "RAM_SIM_SEEDS"); {
+	case isSet:
+		return (n + share - 1) / share
+	case testing.Short():
+		return (standard + 15) / 16
+	}
+	return standard
+}
+
 // NumberFromEnv returns the value of an environment variable, or 0 and false if it is empty. It fails the test if the
 // value is not a number.
 func NumberFromEnv(t *testing.T, name string) (n uint64, isSet bool) {

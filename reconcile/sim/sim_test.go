@@ -167,6 +167,9 @@ func TestEveryClusterConvergesAfterFaults(t *testing.T) {
 
 // Each fault is injected on each host at different points of a rolling change that adds one node and removes another.
 func TestAFaultDuringAChangeDoesNotStopIt(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	for _, f := range []sim.Fault{sim.RamdDies, sim.ServerDies, sim.HostDies, sim.LeaderMoves, sim.DataWiped, sim.SlotDropped} {
 		t.Run(string(f), func(t *testing.T) {
 			t.Parallel()

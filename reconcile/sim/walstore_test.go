@@ -31,9 +31,6 @@ func TestWALWitnessesLoseNoWrite(t *testing.T) {
 	}
 }
 
-// witnessFaults make commits depend on a witness, and then cause failovers.
-var witnessFaults = []sim.Fault{sim.HostDies, sim.HostStarts, sim.ServerDies, sim.Isolated, sim.NetworkWorks, sim.ReplayLags}
-
 // witnessHasNoWAL makes witnesses appear to have promised with an empty store that is complete.
 func witnessHasNoWAL(_ *state.Record, obs *state.Observed) {
 	for name, v := range obs.Nodes {

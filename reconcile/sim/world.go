@@ -65,10 +65,11 @@ type World struct {
 	// lease is enforced then.
 	guardFaults bool
 	// dataLost is set from the deletion, rollback or damage of one host's data until every node has a complete copy
-	// again. lostAfter is the number of writes at that loss, and rolledBack is set if it was a rollback.
-	dataLost, rolledBack bool
-	lostAfter            uint64
-	lossesSurvived       int
+	// again. rolledBack is set if it was a rollback. lostAfter and lostInTerm are the number of writes and the term at
+	// that time.
+	dataLost, rolledBack  bool
+	lostAfter, lostInTerm uint64
+	lossesSurvived        int
 	// tampered is set after a manual change to a server that the leader cannot foresee. It disables some invariant
 	// checks.
 	tampered bool
