@@ -149,3 +149,40 @@ func (r *Repository) ProposeSuccessor(ctx context.Context, of, candidate string)
 	}
 	return record.ClusterID, err
 }
+
+// marksPrefix holds one record for each takeover that has reached the repository.
+const marksPrefix = successorsPrefix + "marks/"
+
+// maxMarkRecords limits the records that TakeoverMarks reads. Anyone with write access could create any number.
+const maxMarkRecords = 100
+
+// marksRecord has the values with which a takeover proves itself to the clusters that it has superseded.
+type marksRecord struct {
+	Format int      `json:"format"`
+	Marks  []string `json:"marks"`
+}
+
+// PublishTakeover stores the marks of the takeover that has founded a cluster. It is idempotent.
+func (r *Repository) PublishTakeover(ctx context.Context, clusterID string, marks []string) error {
+	name := marksPrefix + clusterID + ".json"
+	if err := validObject(name); err != nil {
+		return err
+	}
+	if err := r.writeRecord(ctx, name, true, marksRecord{Format: formatVersion, Marks: marks}); !errors.Is(err, ErrExists) {
+		return err
+	}
+	return nil
+}
+
+// TakeoverMarks returns the marks of all calls of PublishTakeover. They are not authenticated. After an error, it
+// returns those that it could read.
+func (r *Repository) TakeoverMarks(ctx context.Context) (marks []string, _ error) {
+	top := r.view(0, 0)
+	objects, err := top.List(ctx, marksPrefix)
+	for _, o := range objects[:min(len(objects), maxMarkRecords)] {
+		var record marksRecord
+		err = errors.Join(err, top.readRecord(ctx, o.Stored, &record))
+		marks = append(marks, record.Marks...)
+	}
+	return marks, err
+}

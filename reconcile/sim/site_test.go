@@ -351,3 +351,25 @@ func TestSiteSwapWithTimeoutsLosesNothing(t *testing.T) {
 		w.checkActiveSite(t, sites[w.latestOperation().Outcome])
 	})
 }
+
+// The passive site is removed while it is unreachable, and takes over from its old cluster state.
+func TestTakeoverOfARemovedSiteEndsTheOldGroup(t *testing.T) {
+	w := newConverged(t, 1, "a(site=east) d(site=west); async")
+	marks := w.Record.SupersededBy("west", w.time(), state.TimelineGap)[0].Marks
+	w.splitSites()
+	next := copySpec(w.Record.Spec)
+	next.Nodes = next.Nodes[:1]
+	next.Nodes[0].Site = ""
+	if err := w.Accept(&next); err != nil {
+		t.Fatal(err)
+	}
+	w.runUntil(t, "node d has left", func() bool { return len(w.Record.Members) == 1 })
+	rotated := *w.Record
+	rotated.Secrets.PeerToken = "another"
+	if !rotated.MayBeSuperseded() || rotated.FencingMarkIn(marks) == "" || rotated.FencingMarkIn([]string{"", "forged"}) != "" {
+		t.Errorf("exactly the marks of the removed site must end the group: %+v", rotated.Absent)
+	}
+	if rotated.ForNewGroup("recovered", rotated.Members["a"]).FencingMarkIn(marks) != "" {
+		t.Error("the marks also end a later group")
+	}
+}

@@ -107,6 +107,8 @@ type StateChange struct {
 	Voter        string `json:"voter,omitempty"`
 	Nonvoter     string `json:"nonvoter,omitempty"`
 	RemoveMember string `json:"remove_member,omitempty"`
+	// Unreachable is set if the member in RemoveMember has not learned of its removal.
+	Unreachable bool `json:"unreachable,omitempty"`
 	// MoveMember changes the address of a member.
 	MoveMember *MoveMember `json:"move_member,omitempty"`
 	// Leftovers describes the files that a removed member leaves on its host, and how to delete them.

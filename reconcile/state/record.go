@@ -24,6 +24,8 @@ type Record struct {
 	Secrets   Secrets `json:"secrets"`
 	// Superseded lists the Raft groups that takeovers have replaced, oldest first. Each takeover changes ClusterID.
 	Superseded []SupersededGroup `json:"superseded,omitempty"`
+	// Absent lists the removed nodes that could still take over, oldest first. A node leaves it when it joins again.
+	Absent []AbsentMember `json:"absent,omitempty"`
 	// Rotation tracks the rotation of Secrets.
 	Rotation Rotation `json:"rotation,omitzero"`
 	// Tokens are the API tokens created by operators.

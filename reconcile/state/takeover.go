@@ -28,6 +28,7 @@ const (
 func (r *Record) ForNewGroup(clusterID string, self Member) *Record {
 	next := *r
 	next.ClusterID = clusterID
+	next.Absent = mapped(r.Absent, func(m AbsentMember) AbsentMember { return AbsentMember{Member: m.Member} })
 	next.Members = withEntry(r.Members, self.Name, self)
 	next.Assignments = maps.Clone(r.Assignments)
 	for node, a := range next.Assignments {
@@ -104,8 +105,44 @@ func (r *Record) OwnMarkIn(published []string) string {
 			return mark
 		}
 	}
+	for _, mark := range published {
+		if slices.ContainsFunc(r.Absent, func(m AbsentMember) bool { return slices.Contains(m.Digests, digestOf(mark)) }) {
+			return mark
+		}
+	}
 	return ""
 }
+
+func digestOf(mark string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(mark))) }
+
+// AbsentMember is a node of a passive site that was removed while it was unreachable. Its copy of the cluster state
+// still has it as a member, so its site can take over.
+type AbsentMember struct {
+	Member
+	// Digests are the SHA-256 digests of the marks that such a takeover would publish. They outlast later rotations of the
+	// secrets. A new Raft group has none, because those marks do not end it.
+	Digests []string `json:"digests,omitempty"`
+}
+
+// maxAbsent limits Record.Absent, because the nodes in it are queried each second.
+const maxAbsent = 32
+
+// addAbsent adds a member to Record.Absent, if the latest revision that has the node has it in a passive site.
+func (r *Record) addAbsent(node string) {
+	for _, revision := range slices.Backward(r.History) {
+		n, found := revision.Spec.Node(node)
+		if !found {
+			continue
+		}
+		if m, isMember := r.Members[node]; isMember && len(revision.Spec.Sites()) > 1 && n.Site != r.ActiveSite {
+			r.Absent = appendBounded(r.Absent, maxAbsent, AbsentMember{Member: m, Digests: mapped(r.GroupMarks(), digestOf)})
+		}
+		return
+	}
+}
+
+// MayBeSuperseded reports whether there is a node whose site could take over.
+func (r *Record) MayBeSuperseded() bool { return r.ActiveSite != "" || len(r.Absent) > 0 }
 
 // RivalMarkIn returns an element of published that proves a takeover which is later than the one that founded this
 // group, and did not start from this group; or an empty string. Of two such rivals, exactly one finds a mark.

@@ -191,6 +191,7 @@ func (r *Record) addMember(at time.Time, cmd AddMember) error {
 		return nil
 	}
 	r.Members = withEntry(r.Members, m.Name, m)
+	r.Absent = slices.DeleteFunc(slices.Clone(r.Absent), func(a AbsentMember) bool { return a.Name == m.Name })
 	message := fmt.Sprintf("node %s joined the cluster", m.Name)
 	if known && before.Incarnation != m.Incarnation {
 		message = fmt.Sprintf("node %s rejoined with an empty ramd data directory", m.Name)
@@ -281,6 +282,9 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 		return err
 	}
 	if change.RemoveMember != "" {
+		if change.Unreachable {
+			r.addAbsent(change.RemoveMember)
+		}
 		r.removeMember(at, change.RemoveMember, change.Leftovers)
 	}
 	if change.MoveMember != nil {

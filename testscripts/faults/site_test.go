@@ -174,7 +174,8 @@ func (c *Cluster) checkAfterTakeover(site, oldPrimary string, old, current *Ledg
 	})
 }
 
-// The operator's confirmation is wrong. The old site archives a timeline of its own, and writes until the WAN works.
+// The operator's confirmation is wrong. The old site archives a timeline of its own, and writes until it finds
+// the takeover in the repository.
 func takeoverFromRunningSite(c *Cluster) {
 	c.T().Helper()
 	current, old, clones := c.writerIn("west"), c.writerIn("east"), c.clonesSent()
@@ -187,20 +188,11 @@ func takeoverFromRunningSite(c *Cluster) {
 	before := c.timesLogged(diverged, siteNodes["west"])
 	c.T().Log(c.ctlIn("west", "takeover", "--site", "west", "--old-site-stopped", "--auto-approve"))
 	c.AwaitAcknowledged(current, 20)
-	c.AwaitAcknowledged(old, 20)
-	c.Until("the old site can no longer archive", func() bool {
-		c.Query(oldPrimary, "SELECT pg_switch_wal()::text")
-		time.Sleep(time.Second) // limits the number of segments
-		s, err := c.StatusOf(oldPrimary)
-		return err == nil && s.Backups.Archive != nil && s.Backups.Archive.Backlog > 0 &&
-			strings.Contains(c.Log(oldPrimary), "now belongs to cluster")
-	})
-
-	c.Net.Heal()
 	for _, name := range siteNodes["east"] {
 		c.AwaitLog(name, "has left its superseded Raft group")
 	}
 	fenced := time.Now()
+	c.Net.Heal()
 	if s := c.checkActiveSite("west"); s.Timeline <= state.TimelineGap {
 		c.T().Errorf("the cluster is on timeline %d, which the old site might have used", s.Timeline)
 	}

@@ -9,11 +9,13 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // inherit makes heir the owner of a repository that belongs to a Raft group which a takeover has superseded. That group
 // can then neither write nor prune. Its WAL after the takeover remains, on timelines that the cluster has abandoned.
-// inherit returns an error that wraps wal.ErrDiverged if the group has used more timelines than were left to it.
+// inherit first publishes the takeover there, so that the group stops even if it cannot reach the new site. It
+// returns an error that wraps wal.ErrDiverged if the group has used more timelines than were left to it.
 func (s Set) inherit(ctx context.Context, repository *backup.Repository, heir backup.Owner) error {
 	groups := s.Record().Superseded
 	if len(groups) == 0 {
@@ -24,6 +26,11 @@ func (s Set) inherit(ctx context.Context, repository *backup.Repository, heir ba
 		return err
 	}
 	i := slices.IndexFunc(groups, func(g state.SupersededGroup) bool { return g.ClusterID == holder.ClusterID })
+	if err == nil && holder.ClusterID != heir.ClusterID {
+		if err := s.publish(ctx, repository, heir); err != nil {
+			return err
+		}
+	}
 	if i < 0 {
 		return nil
 	}
@@ -39,6 +46,26 @@ func (s Set) inherit(ctx context.Context, repository *backup.Repository, heir ba
 		return err
 	}
 	return repository.TransferOwnership(ctx, heir)
+}
+
+// publish leaves the marks of this group's takeovers in a repository that has its data. The owner may be a superseded
+// group or a rival.
+func (s Set) publish(ctx context.Context, repository *backup.Repository, heir backup.Owner) error {
+	if related, err := repository.HasSystem(ctx, heir.SystemID); !related {
+		return err
+	}
+	return repository.PublishTakeover(ctx, heir.ClusterID, s.Record().SupersededMarks())
+}
+
+// TakeoverMarks returns the marks that takeovers have left in a repository; see state.Record.FencingMarkIn. After an
+// error, it returns those that it could read.
+func TakeoverMarks(ctx context.Context, block spec.Repository) ([]string, error) {
+	repository, err := backup.Open(ctx, ConfigOf(block))
+	if err != nil {
+		return nil, err
+	}
+	defer repository.Close()
+	return repository.TakeoverMarks(ctx)
 }
 
 // claimSuccession records that each of the groups was succeeded by the next, and the last one by heir. It returns

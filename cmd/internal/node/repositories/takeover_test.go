@@ -3,6 +3,7 @@ package repositories
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/reconcile/state"
@@ -35,4 +36,26 @@ func TestOnlyOneTakeoverInheritsARepository(t *testing.T) {
 	open(backup.ErrForeign, "north", "east")
 	open(backup.ErrForeign, "west", "east")
 	open(backup.ErrForeign, "east")
+}
+
+func TestTheRepositoryEndsTheGroupsThatATakeoverHasSuperseded(t *testing.T) {
+	c := &spec.Cluster{Repositories: []spec.Repository{{Name: "main", URL: "file://" + t.TempDir()}}}
+	east := &state.Record{Spec: c, Cluster: "c", ClusterID: "east", SystemID: 1, Secrets: state.Secrets{PeerToken: "token"}}
+	takeover := func(site string, at int64) *state.Record {
+		next := *east
+		next.ClusterID, next.Superseded = site, east.SupersededBy(site, time.Unix(at, 0), state.TimelineGap)
+		return &next
+	}
+	groups := []*state.Record{east, takeover("west", 1), takeover("north", 2)}
+	for latest, rec := range groups {
+		if r, err := New(func() *state.Record { return rec }, t.TempDir()).OpenForWriting(t.Context(), "main"); err == nil {
+			r.Close()
+		}
+		marks, err := TakeoverMarks(t.Context(), c.Repositories[0])
+		for i, g := range groups {
+			if ended := g.FencingMarkIn(marks) != ""; ended != (i < latest) || err != nil {
+				t.Errorf("after a write of %s, %s has ended: %t (%v)", rec.ClusterID, g.ClusterID, ended, err)
+			}
+		}
+	}
 }

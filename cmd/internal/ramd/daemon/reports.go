@@ -72,12 +72,15 @@ func checkSender(ctx context.Context, node string) error {
 }
 
 // missedRotation reports whether the node at addr lists this node's peer token as replaced. A token is listed only
-// after all members have its successor, so a node whose token is listed is no longer a member.
+// after all members have its successor, so a node whose token is listed is no longer a member. The list of a
+// group that this node's has superseded proves nothing.
 func (m *membership) missedRotation(ctx context.Context, addr string) bool {
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
 	info, err := m.client.NodeInfo(ctx, addr)
-	return err == nil && slices.Contains(info.Replaced, state.ReplacedMark(m.identity.Token()))
+	lacks := func(mark string) bool { return !slices.Contains(info.Superseded, mark) }
+	superseded := slices.ContainsFunc(m.store.Record().SupersededMarks(), lacks)
+	return err == nil && !superseded && slices.Contains(info.Replaced, state.ReplacedMark(m.identity.Token()))
 }
 
 // handleReport handles an agent's report on the leader.

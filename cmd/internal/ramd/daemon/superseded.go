@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -88,23 +90,41 @@ func (j *joiner) inNewestGroup(nodes []spec.Node, responses map[string]peer.Node
 	})
 }
 
-// takeoverInterval is the pause between two searches for a takeover.
-const takeoverInterval = time.Second
+// The pauses between two searches for a takeover among the nodes, and in the repositories, where requests cost money.
+const (
+	takeoverInterval           = time.Second
+	repositoryTakeoverInterval = 10 * time.Second
+)
 
 // watchForTakeover returns a *supersession when it finds that a takeover has superseded this node's Raft group, and nil
 // when ctx is done. It closes m.searched after the first search.
 func (m *membership) watchForTakeover(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	inRepositories, firstRead := make(chan string, 1), make(chan struct{})
+	// An unmounted file system can block a read indefinitely, so nothing waits for this goroutine.
+	go m.searchRepositories(ctx, inRepositories, sync.OnceFunc(func() { close(firstRead) }))
+	limit := time.After(discoveryTimeout)
 	searched, left := sync.OnceFunc(func() { close(m.searched) }), m.joiner.superseded.Mark
 	for first := true; ; first = false {
 		rec := m.store.Record()
 		if left != "" && slices.Contains(rec.SupersededMarks(), left) && os.Remove(supersessionPath(m.dataDir)) == nil {
 			left = ""
 		}
-		if rec.ActiveSite != "" {
+		if rec.MayBeSuperseded() {
 			// ramd may have been killed while it was leaving the group.
-			members := m.searcher(first).toSearch(rec)
-			if mark := cmp.Or(rec.FencingMarkIn([]string{left}), m.findMark(ctx, rec, members)); mark != "" {
-				return &supersession{Mark: mark, Nodes: onlyAddresses(rec.Spec.Nodes), Started: onlyAddresses(m.start.Spec.Nodes)}
+			mark := cmp.Or(rec.FencingMarkIn([]string{left}), m.findMark(ctx, rec, m.searcher(first).toSearch(rec)))
+			if first && mark == "" {
+				select {
+				case <-firstRead:
+				case <-limit:
+				}
+			}
+			if mark == "" && len(inRepositories) > 0 {
+				mark = <-inRepositories
+			}
+			if mark != "" {
+				return &supersession{Mark: mark, Nodes: knownAddresses(rec), Started: onlyAddresses(m.start.Spec.Nodes)}
 			}
 		}
 		searched()
@@ -112,6 +132,53 @@ func (m *membership) watchForTakeover(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// searchRepositories sends the first proof of a takeover that it finds in a repository. Every data node searches once,
+// and the primary periodically. It calls searched after each search, and when it returns.
+func (m *membership) searchRepositories(ctx context.Context, found chan<- string, searched func()) {
+	defer searched()
+	for last := (time.Time{}); m.host != nil; {
+		rec := m.store.Record()
+		due := last.IsZero() || rec.Primary == m.start.Node.Name && time.Since(last) >= repositoryTakeoverInterval
+		if due && rec.MayBeSuperseded() {
+			if mark := m.markInRepositories(ctx, rec); mark != "" {
+				found <- mark
+				return
+			}
+			last = time.Now()
+		}
+		if searched(); !clock.Sleep(ctx, takeoverInterval) {
+			return
+		}
+	}
+}
+
+func (m *membership) markInRepositories(ctx context.Context, rec *state.Record) string {
+	for _, block := range rec.Spec.Repositories {
+		ctx, cancel := context.WithTimeout(ctx, repositoryTakeoverInterval)
+		marks, err := repositories.TakeoverMarks(ctx, block)
+		cancel()
+		if mark := rec.FencingMarkIn(marks); mark != "" {
+			m.log.Warn().Str("repository", block.Name).Msg("the repository has the proof of a takeover")
+			return mark
+		}
+		if err != nil { // the archiver and the checks of the backups report it
+			m.log.Debug().Err(err).Str("repository", block.Name).Msg("could not search the repository for a takeover")
+		}
+	}
+	return ""
+}
+
+// knownAddresses returns the addresses of the nodes in the spec, and of the absent ones.
+func knownAddresses(rec *state.Record) []spec.Node {
+	nodes := onlyAddresses(rec.Spec.Nodes)
+	for _, a := range rec.Absent {
+		if _, inSpec := rec.Spec.Node(a.Name); !inSpec {
+			nodes = append(nodes, spec.Node{Name: a.Name, Host: a.Host, Ports: spec.Ports{API: a.APIPort, Raft: a.RaftPort}})
+		}
+	}
+	return nodes
 }
 
 // searcher is the state of a node that searches for a takeover.
@@ -137,33 +204,37 @@ func (m *membership) searcher(first bool) searcher {
 	}
 }
 
-// toSearch returns the members that the node queries. The primary does not rely on other nodes to stop it. A follower
-// queries none, because it loses its leader if there was a takeover.
-func (s searcher) toSearch(rec *state.Record) (names []string) {
+// toSearch returns the members and absent nodes that the node queries, by name. The primary does not rely on other nodes
+// to stop it. A follower queries none, because it loses its leader if there was a takeover.
+func (s searcher) toSearch(rec *state.Record) map[string]state.Member {
 	hasLeader := s.leads || s.leaderSilence < takeoverInterval
 	all := s.first || !hasLeader || rec.Primary == s.name
-	for name := range rec.Members {
-		if missed := s.leads && !s.views[name].Reachable; name != s.name && (all || missed) {
-			names = append(names, name)
-		}
+	nodes := map[string]state.Member{}
+	maps.Copy(nodes, rec.Members)
+	for _, a := range rec.Absent {
+		nodes[a.Name] = a.Member
 	}
-	return names
+	maps.DeleteFunc(nodes, func(name string, _ state.Member) bool {
+		missed := s.leads && !s.views[name].Reachable
+		return name == s.name || !all && !missed
+	})
+	return nodes
 }
 
-// findMark returns the proof that the group of rec was superseded as soon as one of the members presents it, or else an
+// findMark returns the proof that the group of rec was superseded as soon as one of the nodes presents it, or else an
 // empty string.
-func (m *membership) findMark(ctx context.Context, rec *state.Record, members []string) (mark string) {
+func (m *membership) findMark(ctx context.Context, rec *state.Record, nodes map[string]state.Member) (mark string) {
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
 	query := func(name string) (string, error) {
-		info, err := m.client.NodeInfo(ctx, ramdOf(rec.Members[name]).Addr)
+		info, err := m.client.NodeInfo(ctx, ramdOf(nodes[name]).Addr)
 		found := rec.FencingMarkIn(info.Superseded)
 		if found != "" {
 			cancel()
 		}
 		return found, err
 	}
-	for _, result := range peer.FanOut(members, query) {
+	for _, result := range peer.FanOut(slices.Collect(maps.Keys(nodes)), query) {
 		mark = cmp.Or(mark, result.Value)
 	}
 	return mark

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"errors"
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -44,18 +45,19 @@ func TestNoNodeJoinsAGroupThatATakeoverHasSuperseded(t *testing.T) {
 
 func TestWhichMembersAreSearchedForATakeover(t *testing.T) {
 	rec := &state.Record{Primary: "a", Members: map[string]state.Member{"a": {}, "b": {}, "d": {}}}
+	rec.Absent = []state.AbsentMember{{Member: state.Member{Name: "e"}}}
 	views := map[string]state.NodeView{"a": {Reachable: true}}
 	for rule, c := range map[string]struct {
 		searcher
 		want []string
 	}{
 		"a follower":                              {searcher{name: "b"}, nil},
-		"a follower that has just started":        {searcher{name: "b", first: true}, []string{"a", "d"}},
-		"a voter whose leader has left the group": {searcher{name: "b", leaderSilence: takeoverInterval}, []string{"a", "d"}},
-		"the primary":                             {searcher{name: "a"}, []string{"b", "d"}},
-		"the leader":                              {searcher{name: "b", leads: true, views: views, leaderSilence: time.Hour}, []string{"d"}},
+		"a follower that has just started":        {searcher{name: "b", first: true}, []string{"a", "d", "e"}},
+		"a voter whose leader has left the group": {searcher{name: "b", leaderSilence: takeoverInterval}, []string{"a", "d", "e"}},
+		"the primary":                             {searcher{name: "a"}, []string{"b", "d", "e"}},
+		"the leader":                              {searcher{name: "b", leads: true, views: views, leaderSilence: time.Hour}, []string{"d", "e"}},
 	} {
-		if got := slices.Sorted(slices.Values(c.toSearch(rec))); !slices.Equal(got, c.want) {
+		if got := slices.Sorted(maps.Keys(c.toSearch(rec))); !slices.Equal(got, c.want) {
 			t.Errorf("%s queries %v, want %v", rule, got, c.want)
 		}
 	}
