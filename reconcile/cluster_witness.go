@@ -29,7 +29,6 @@ func (d *cluster) witnessLost(name string) bool {
 
 // witnessRejection returns why a spec cannot be applied because of a WAL witness, or an empty string.
 func witnessRejection(rec *state.Record, desired *spec.Cluster) string {
-	upgrades := rec.SystemID != 0 && rec.UpgradeFor(desired) != nil
 	for _, n := range spec.NodesByID(desired.Nodes) {
 		var change string
 		switch {
@@ -39,8 +38,6 @@ func witnessRejection(rec *state.Record, desired *spec.Cluster) string {
 			change = "it cannot become a data node"
 		case desired.ReleaseTo != "":
 			change = "the servers cannot be released, because their commits would wait for ramd"
-		case upgrades:
-			change = "a major upgrade is not possible, because only data nodes take part in it"
 		default:
 			continue
 		}

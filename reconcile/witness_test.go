@@ -27,15 +27,14 @@ func TestWALWitnessRejections(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, change := range map[string]func(*spec.Cluster){
-		"a major upgrade is not possible": func(c *spec.Cluster) { c.Postgres.Version++ },
-		"cannot be released":              func(c *spec.Cluster) { c.ReleaseTo = spec.ReleaseToService },
-		"cannot become a data node":       func(c *spec.Cluster) { c.Nodes[2].Witness, c.Nodes[2].WAL = false, false },
-		"a data node always stores WAL":   func(c *spec.Cluster) { c.Nodes[1].WAL = true },
-		"no commit waits for it":          func(c *spec.Cluster) { c.Replication.Mode = spec.ModeAsync },
-		"no standby could use its WAL":    func(c *spec.Cluster) { c.Nodes[1].Priority = 0 },
-		"with several sites":              func(c *spec.Cluster) { c.Nodes[0].Site, c.Nodes[1].Site = "x", "y" },
-		"there is 1 standby":              func(c *spec.Cluster) { c.Replication.SyncStandbys = 2 },
-		"is too small":                    func(c *spec.Cluster) { c.Nodes[2].WALLimit = 1 },
+		"cannot be released":            func(c *spec.Cluster) { c.ReleaseTo = spec.ReleaseToService },
+		"cannot become a data node":     func(c *spec.Cluster) { c.Nodes[2].Witness, c.Nodes[2].WAL = false, false },
+		"a data node always stores WAL": func(c *spec.Cluster) { c.Nodes[1].WAL = true },
+		"no commit waits for it":        func(c *spec.Cluster) { c.Replication.Mode = spec.ModeAsync },
+		"no standby could use its WAL":  func(c *spec.Cluster) { c.Nodes[1].Priority = 0 },
+		"with several sites":            func(c *spec.Cluster) { c.Nodes[0].Site, c.Nodes[1].Site = "x", "y" },
+		"there is 1 standby":            func(c *spec.Cluster) { c.Replication.SyncStandbys = 2 },
+		"is too small":                  func(c *spec.Cluster) { c.Nodes[2].WALLimit = 1 },
 		"commits with remote_apply": func(c *spec.Cluster) {
 			c.Postgres.Parameters = map[string]string{"synchronous_commit": "remote_apply"}
 		},

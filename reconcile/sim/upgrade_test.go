@@ -108,7 +108,7 @@ const twoSites = "a(site=east) b(site=east) c(site=east) d(site=west) e(site=wes
 
 var upgradeLayouts = []string{
 	"a", "a b", "a b w(witness)", "a b c", "a b c; async", "a b c d e; k=2", "a b c(priority=0)",
-	"a b c d(upstream=c,priority=0) e(delay=200ms)", twoSites,
+	"a b c d(upstream=c,priority=0) e(delay=200ms)", twoSites, "a b w(wal)", "a b c w(wal)",
 }
 
 func TestTwoUpgradesInARowCloneNoNode(t *testing.T) {
@@ -592,4 +592,41 @@ func TestRollbackAfterASiteSwap(t *testing.T) {
 	if w.Record.ActiveSite != "east" {
 		t.Errorf("site %s is active with the primary %s", w.Record.ActiveSite, w.Record.Primary)
 	}
+}
+
+// The witness begins a new store for each system, and confirms commits while the only upgraded standby is down.
+func TestWALWitnessFollowsAnUpgradeAndItsRollback(t *testing.T) {
+	const nodes = "a b c v(witness) w(wal)"
+	confirmsWithout := func(t *testing.T, w *sim.World, lost ...string) {
+		t.Helper()
+		runUntil(t, w, "the witness in the sync set", func() bool {
+			return w.Record.Sync.Settled() && slices.Contains(w.Record.Sync.Current.Members, "w")
+		})
+		for _, node := range lost {
+			w.InjectFault(sim.HostDies, node)
+		}
+		if err := w.Run(4000, 0); err != nil {
+			t.Fatal(err)
+		}
+		acknowledgesWrites(t, w)
+		w.RepairFaults()
+	}
+	t.Run("a primary that does not start", func(t *testing.T) {
+		w := runningCluster(t, 1, nodes)
+		w.FailUpgrade("a", sim.NewVersionFails)
+		accept(t, w, withVersion(t, nodes, 18, time.Hour))
+		runUntil(t, w, "the halt", func() bool { return w.Record.Upgrade.Halted != "" })
+		confirmsWithout(t, w, "b", "c")
+	})
+	t.Run("a rollback from the trial", func(t *testing.T) {
+		w := runningCluster(t, 1, nodes)
+		accept(t, w, withVersion(t, nodes, 18, time.Hour))
+		runUntil(t, w, "the trial", inPhase(w, "trial"))
+		confirmsWithout(t, w, "b")
+		runUntil(t, w, "the rollback", func() bool { return w.Operate(rollBack) == nil })
+		if op := upgradeEnded(t, w); op.Outcome != state.OutcomeCanceled {
+			t.Fatalf("%+v", op)
+		}
+		confirmsWithout(t, w, "a", "b")
+	})
 }

@@ -242,10 +242,10 @@ func (r *Record) System() System {
 // Upgraded reports whether an upgrade is in progress and the cluster has moved to its new system.
 func (r *Record) Upgraded() bool { return r.Upgrade != nil && r.Upgrade.To.ID == r.SystemID }
 
-// OnOldVersion reports whether a node is still assigned the old system, after the cluster has moved to the new one.
-// Only the upgrade plans for such a node, and it is neither synchronous nor a candidate in a failover.
+// OnOldVersion reports whether a data node is still assigned the old system, after the cluster has moved to the new
+// one. Only the upgrade plans for such a node, and it is neither synchronous nor a candidate in a failover.
 func (r *Record) OnOldVersion(node string) bool {
-	return r.Upgraded() && r.Assignments[node].SystemID == r.Upgrade.From.ID
+	return r.Upgraded() && r.Assignments[node].SystemID == r.Upgrade.From.ID && r.Assignments[node].Role() != ""
 }
 
 // RunningSpec returns c as it applies to the system that the cluster runs; see System.Spec.

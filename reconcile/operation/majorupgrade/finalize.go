@@ -3,6 +3,7 @@ package majorupgrade
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/operation"
@@ -106,7 +107,8 @@ func (p *planner) finalizeReason() string {
 		return ""
 	}
 	replicating := 0
-	for _, n := range p.standbys() {
+	witnesses := slices.DeleteFunc(slices.Clone(p.Spec.Nodes), func(n spec.Node) bool { return !n.IsWALWitness() })
+	for _, n := range slices.Concat(p.standbys(), witnesses) {
 		if p.mayConfirm(n) && p.Observed.Nodes[n.Name].NotSentWALFor < standbyWaitLimit {
 			replicating++
 		}
