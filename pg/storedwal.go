@@ -49,8 +49,10 @@ type WALRetention struct {
 	From LSN `json:"from,omitempty"`
 	// Everywhere is the position that all promotable standbys have flushed. A store removes the WAL before it.
 	Everywhere LSN `json:"everywhere,omitempty"`
-	// Elsewhere is the position that enough standbys or the archive have. A full store removes the WAL before it.
+	// Elsewhere is the position that enough other data nodes or the archive have. A full store removes the WAL before it.
 	Elsewhere LSN `json:"elsewhere,omitempty"`
+	// Confirmed is a position that as many nodes as a commit needs have confirmed. The store may be one of them.
+	Confirmed LSN `json:"confirmed,omitempty"`
 }
 
 // WALSource is a primary at the time when a store connects to it. The fields are as in StoredWAL.
@@ -82,7 +84,7 @@ func (s StoredWAL) Resume(primary WALSource, r WALRetention) (StoredWAL, error) 
 		return beginStore(primary, r)
 	case next.End >= r.Oldest:
 		return next, nil
-	case next.End <= r.Elsewhere:
+	case next.End <= r.Elsewhere, next.End < r.Confirmed:
 		return beginStore(primary, r)
 	}
 	return s, fmt.Errorf("the primary has removed the WAL after %s, and no standby has the stored WAL: start a standby",

@@ -32,6 +32,8 @@ func TestStoredWALResume(t *testing.T) {
 		{"a new store needs a standby", history(2, 250), 1, pg.WALRetention{}, result{}},
 		{"WAL that all have is skipped", history(2, 250), 0, pg.WALRetention{From: 820, Everywhere: 820}, result{800, 800, 900}},
 		{"the only copy is kept despite a gap", history(2, 250), 0, pg.WALRetention{Oldest: 600, From: 620}, result{}},
+		{"later confirmations of others permit a gap", history(2, 250), 0, pg.WALRetention{Oldest: 600, From: 620, Confirmed: 451}, result{600, 600, 900}},
+		{"its own confirmations do not", history(2, 250), 0, pg.WALRetention{Oldest: 600, From: 620, Confirmed: 450}, result{}},
 		{"another copy permits a gap", history(2, 250), 0, pg.WALRetention{Oldest: 600, From: 620, Elsewhere: 450}, result{600, 600, 900}},
 	} {
 		primary := pg.WALSource{SystemID: 7, Generation: c.generation, History: c.history, End: 900, SegmentSize: 100}

@@ -137,6 +137,8 @@ type Agent struct {
 	lastKnown time.Duration
 	// lastStreaming is when the local server was last observed in any state other than a standby that receives no WAL.
 	lastStreaming time.Time
+	// lastAdvance is when an observation last had a new WAL position, or a new serial in its stamp.
+	lastAdvance time.Time
 	// lastProbeSuccess is when the last successful probe ended, as a value of activeTime.
 	lastProbeSuccess time.Duration
 	probeSucceeded   bool

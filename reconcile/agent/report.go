@@ -82,6 +82,7 @@ func (a *Agent) CurrentReport() state.Report {
 	r.Node, r.Incarnation, r.Ramd, r.RecordFormat = a.cfg.Name, a.cfg.Incarnation, a.cfg.Version, state.RecordFormat
 	r.UnresponsiveFor, r.SpecFileProblem = a.unresponsiveFor(), a.specFileProblem
 	r.NotStreamingFor = a.hostState.NotStreamingFor(a.assignment, time.Since(a.lastStreaming))
+	r.Transfer = nodeplan.TransferReport(stamp, a.assignment, time.Since(a.lastAdvance))
 	r.Lease = a.latestTimeouts.report()
 	if a.action != nil {
 		p := a.action.progress

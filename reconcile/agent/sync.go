@@ -165,7 +165,7 @@ func isTransient(a state.Assignment, l nodeplan.HostState) bool {
 		return true
 	case l.Server.State != pg.ServerRunning:
 		return false
-	case a.StreamsFromRamd():
+	case a.Data.Spooled(), a.FetchesWAL():
 		return !a.Spools()
 	case l.Server.Recovery && a.Upstream() != nil:
 		return !l.Server.Receiver.Streaming()
@@ -174,6 +174,9 @@ func isTransient(a state.Assignment, l nodeplan.HostState) bool {
 	}
 	return l.SyncEffectiveLSN == 0 || hasStandbyBehind(l)
 }
+
+// transferReportInterval is the time between the reports of a standby that fetches WAL in a failover.
+const transferReportInterval = 50 * time.Millisecond
 
 // recordHostState stores an observation, and wakes the report loop if a report is due.
 func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
@@ -190,10 +193,14 @@ func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 	if host.Failure != "" {
 		host.ReleasedTo = before.ReleasedTo // a released server must never appear to be managed again
 	}
+	advanced := host.Server.LSN != before.Server.LSN || host.Server.ReplayLSN != before.Server.ReplayLSN
+	if advanced || stamp.Serial != a.stamp.Serial {
+		a.lastAdvance = time.Now()
+	}
 	a.observingSince, a.stamp = time.Time{}, stamp
 	due := !a.hasObserved || time.Since(a.lastReport) > a.cfg.Interval*3/4
-	advanced := host.Server.LSN != before.Server.LSN || host.Server.ReplayLSN != before.Server.ReplayLSN
 	due = due || a.assignment.StreamsFromRamd() && advanced // commits wait for that position
+	due = due || a.assignment.FetchesWAL() && time.Since(a.lastReport) > transferReportInterval
 	a.hostState, a.hasObserved, a.promoted, a.startedPrimary = host, true, false, false
 	if a.action != nil && a.action.ended {
 		a.action, due = nil, true

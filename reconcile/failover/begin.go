@@ -53,6 +53,7 @@ func BeginRequested(rec *state.Record, kind state.FailoverKind, target string, c
 	}
 	f := *rec.Failover
 	f.Target, f.AcceptLoss, f.OldPrimaryStopped = cmp.Or(target, f.Target), consent.Loss, consent.OldPrimaryStopped
+	f.Transfers = nil // their sources may have been repaired, or have received more WAL
 	if kind == state.KindFailover {
 		f.Kind = state.KindFailover
 		if f.Phase == state.PhaseDrain {

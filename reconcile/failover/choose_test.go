@@ -27,7 +27,8 @@ var update = flag.Bool("update", false, "rewrite the expected decisions in testd
 //
 //	sets K of NODE..., K of NODE...  sync sets of the current term; "0 of" requires no standby
 //	earlier K of NODE..., ...        sync sets of earlier terms
-//	request WORD...                  switchover, async, degrade, accept-loss, target=NODE, max_lag=N, waited=5s
+//	request WORD...                  switchover, async, degrade, accept-loss, target=NODE, max_lag=N, waited=5s,
+//	                                 archive, replayed=NODE (to the end of the archive), stalled=FROM>TO
 //	old NODE WORD...                 the old primary: dead, intact, clean (shut down cleanly on timeline 1),
 //	                                 lease-expired, lsn=L, timeline=N or N:L (switch point L), zone=Z
 //	NODE [T:LSN] WORD...             promised at LSN of timeline T, or reachable; needs-rewind,
@@ -145,6 +146,13 @@ func parseRequest(in *state.FailoverInput, text string) (err error) {
 			in.OldPrimaryStopped = true
 		case "target":
 			in.Target = value
+		case "archive":
+			in.Archive = true
+		case "replayed":
+			in.Transfers = append(in.Transfers, state.EndedTransfer{Transfer: state.Transfer{From: state.FromArchive, To: value}})
+		case "stalled":
+			from, to, _ := strings.Cut(value, ">")
+			in.Transfers = append(in.Transfers, state.EndedTransfer{Transfer: state.Transfer{From: from, To: to}, Failure: "it has stalled"})
 		case "max_lag":
 			var n int
 			n, err = strconv.Atoi(value)

@@ -378,12 +378,12 @@ func TestSlowStartCausesFailoverOnlyInQuorumMode(t *testing.T) {
 	}
 }
 
-// An operator chooses a standby that is behind, while another one is on a later timeline.
+// An operator chooses a standby while another one is on a later timeline.
 func TestNewTimelineSkipsIDAfterDivergence(t *testing.T) {
 	for _, rule := range []struct {
 		ahead, want pg.Timeline
 	}{{1, 2}, {5, 7}} {
-		s := newCluster(t, "a b c", "a silent 1m; b lsn 0/300; c lsn 0/200")
+		s := newCluster(t, "a b c", "a silent 1m; b lsn 0/200; c lsn 0/200")
 		b := s.obs.Nodes["b"]
 		b.Report.Server.Timeline = rule.ahead
 		s.obs.Nodes["b"] = b

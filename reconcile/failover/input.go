@@ -31,6 +31,7 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 		Mode: rec.Spec.Replication.Mode, OnStandbyLoss: rec.Spec.Replication.OnStandbyLoss, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
 		SyncSets: rec.Sync.CurrentTerm(), PreviousSyncSets: rec.Sync.Previous,
 		Confirmed: rec.PrimaryWatermark().Confirmed, WaitedFor: obs.Primary.PromisesRequestedFor, WaitLimit: promiseTimeout,
+		Archive: rec.Spec.Archive != nil, Transfers: endedTransfers(rec, obs),
 	}
 	in.OldPrimary = oldPrimaryOf(rec, obs)
 	branching := in.OldPrimary.WAL.State == state.WALBranching
@@ -119,7 +120,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	case assigned.Data.Spooled():
 		c.NotPromisedReason = "it has not replayed the WAL in its spool yet"
 	case assigned.FetchesWAL():
-		c.NotPromisedReason = "it fetches WAL from witness " + assigned.Duty.Replay.FetchFrom
+		c.NotPromisedReason = "it fetches the WAL that it lacks"
 	case detached && r.HasWritten(assigned) && isRestartingStuck(assigned, r):
 		// No process that had an upstream is left, and the configuration files name none.
 		c.Promised, c.Timeline, c.LSN = true, max(c.Timeline, r.StuckRestart.Timeline), max(c.LSN, r.StuckRestart.LSN)

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/ramhq/ram/pg"
@@ -28,7 +29,7 @@ func retention(rec *state.Record, obs state.Observed) pg.WALRetention {
 	candidates := t.SyncCandidates(rec.Primary)
 	var needed, flushed, confirmed []pg.LSN
 	for _, n := range rec.Spec.Nodes {
-		if !n.HasData() || !t.MayConfirm(n, rec.Primary) {
+		if !n.HasData() || !t.MayConfirm(n, rec.Primary) || rec.OnOldVersion(n.Name) {
 			continue
 		}
 		at := flushedOnTimeline(rec, obs, n.Name)
@@ -44,10 +45,14 @@ func retention(rec *state.Record, obs state.Observed) pg.WALRetention {
 	}
 	r := pg.WALRetention{
 		Oldest: primary.Server.OldestWAL, From: reachedBy(needed, len(needed)), Everywhere: reachedBy(flushed, len(flushed)),
+		Confirmed: rec.PrimaryWatermark().Confirmed,
 	}
 	r.Elsewhere = max(r.Everywhere, reachedBy(confirmed, rec.Spec.Replication.SyncStandbys))
-	if rec.Spec.Archive != nil {
-		r.Elsewhere = max(r.Elsewhere, archivedUpTo(primary))
+	if !rec.Assignments[rec.Primary].KeepsOwnHistory() {
+		r.Elsewhere = max(r.Elsewhere, primary.Server.SwitchPoint) // another data node has written that WAL
+	}
+	if archived := archivedUpTo(primary); rec.Spec.Archive != nil && archived != 0 {
+		r.Elsewhere, r.From = max(r.Elsewhere, archived), cmp.Or(r.From, max(archived, r.Oldest))
 	}
 	return r
 }

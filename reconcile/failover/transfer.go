@@ -1,29 +1,90 @@
 package failover
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// transferSource returns the WAL witness from which the best standby must fetch WAL, and whether there is one. An
-// operator who names a node and accepts data loss gets that node as it is.
-func (c *chooser) transferSource() (source state.Candidate, found bool) {
-	if len(c.promised) == 0 || c.in.AcceptLoss && c.in.Target != "" {
-		return source, false
+// This file lets the next primary fetch the WAL that other nodes or the archive have. See "Transfers" in
+// reconcile/DESIGN.md.
+
+// stallTimeout returns the idle time after which a transfer has stalled. An automatic failover gives up on the archive
+// sooner than an operator who is about to lose data would.
+func stallTimeout(f *state.Failover, from string) time.Duration {
+	switch {
+	case from != state.FromArchive:
+		return 10 * time.Second
+	case f.AcceptLoss:
+		return 30 * time.Second
 	}
-	best := c.promised[0]
-	if !best.CanBeChosen() || best.Damaged() {
-		return source, false
+	return 5 * time.Second
+}
+
+// recipient returns the standby that would become the primary, and whether there is one.
+func (c *chooser) recipient() (state.Candidate, bool) {
+	if n, promised := c.promiseOf(c.decision.Chosen); promised {
+		return n, true
 	}
+	if target, ready := c.promisedTarget(); ready && c.in.AcceptLoss {
+		return target, true
+	}
+	if len(c.promised) == 0 {
+		return state.Candidate{}, false
+	}
+	return c.promised[0], c.promised[0].CanBeChosen()
+}
+
+// donors returns the nodes whose WAL continues that of a standby, beginning with the one that has most. Another standby
+// must be on the same timeline, because reports do not show where a later one has branched off.
+func (c *chooser) donors(to state.Candidate) (list []state.Candidate) {
 	for _, n := range c.promised {
-		continues := n.Store != nil && n.Store.Continues(best.Timeline, best.LSN)
-		if continues && n.IsAheadOf(best) && c.isSyncMember(n.Node) {
-			return n, true
+		continues := n.Reachable && n.Timeline == to.Timeline && !n.NeedsRewind && !n.Damaged()
+		if n.Store != nil {
+			continues = n.Store.Continues(to.Timeline, to.LSN)
+		}
+		if continues && n.IsAheadOf(to) && !to.Damaged() {
+			list = append(list, n)
 		}
 	}
-	return source, false
+	slices.SortStableFunc(list, func(a, b state.Candidate) int { return trueFirst(a.IsAheadOf(b), b.IsAheadOf(a)) })
+	return list
+}
+
+// sources returns where a standby must fetch WAL, in order of preference. A witness that may have confirmed commits is
+// always a source. The others are used only if the decision would lose WAL, or is withheld because it would.
+func (c *chooser) sources(to state.Candidate) (list []string) {
+	isAhead := func(n state.Candidate) bool { return !n.NeedsRewind && n.IsAheadOf(to) }
+	lacksWAL := to.Damaged() || to.LSN < c.in.Confirmed || slices.ContainsFunc(c.promised, isAhead)
+	withheld := c.decision.Chosen == "" && lacksWAL && !c.expectsPromises()
+	useAll := to.Replay == "" && (withheld || c.decision.Chosen == to.Node && c.decision.PossibleLoss != "")
+	for _, n := range c.donors(to) {
+		if useAll || n.Store != nil && c.isSyncMember(n.Node) {
+			list = append(list, n.Node)
+		}
+	}
+	if useAll && c.in.Archive {
+		list = append(list, state.FromArchive)
+	}
+	return list
+}
+
+// nextTransfer returns the transfer that must precede the decision, or the zero value. A stalled one is repeated only
+// if no node can be chosen without it.
+func (c *chooser) nextTransfer(to state.Candidate) (retry state.Transfer) {
+	for _, from := range c.sources(to) {
+		t := state.Transfer{From: from, To: to.Node}
+		switch e, ended := c.in.Ended(t); {
+		case !ended:
+			return t
+		case e.Failure != "" && c.decision.Chosen == "":
+			retry = cmp.Or(retry, t)
+		}
+	}
+	return retry
 }
 
 func (c *chooser) isSyncMember(node string) bool {
@@ -32,35 +93,101 @@ func (c *chooser) isSyncMember(node string) bool {
 	})
 }
 
-// awaitTransfer replaces the decision if the best standby lacks WAL that a witness can provide. If that takes long and
-// the old primary can be restarted, that choice stands.
+// awaitTransfer replaces the decision if the next primary must fetch WAL first. If that takes long and the old primary
+// can be restarted, that choice stands.
 func (c *chooser) awaitTransfer() {
-	source, needed := c.transferSource()
-	restartsOld := c.decision.Chosen == c.in.OldPrimary.Node && c.canRestartOldPrimary()
-	if !needed || restartsOld && c.in.WaitedFor >= c.in.WaitLimit {
+	to, found := c.recipient()
+	restartsOld := c.decision.Chosen == c.in.OldPrimary.Node && c.decision.Chosen != to.Node
+	if !found || c.decision.PromoteDiverged != "" || restartsOld && c.in.WaitedFor >= c.in.WaitLimit {
 		return
 	}
-	best := c.promised[0]
-	c.decision = state.Decision{
-		Format: state.FailoverFormat, Term: c.in.Term, Transfer: state.Transfer{From: source.Node, To: best.Node},
+	t := c.nextTransfer(to)
+	if t.To == "" {
+		c.describeTransfers(to)
+		return
 	}
-	c.wait("node %s must fetch %s of WAL from witness %s", best.Node, best.LSN.Behind(source.LSN).Human(), source.Node)
-	if c.in.WaitedFor >= c.in.WaitLimit {
-		c.decision.Reason += fmt.Sprintf("; if it makes no progress, see its server log, start node %s, or lose that WAL "+
-			"(ramctrl failover --accept-data-loss --to %s)", c.in.OldPrimary.Node, best.Node)
+	c.decision = state.Decision{Format: state.FailoverFormat, Term: c.in.Term, Transfer: t}
+	if source, isNode := c.promiseOf(t.From); isNode {
+		c.wait("node %s must fetch %s of WAL from %s", to.Node, to.LSN.Behind(source.LSN).Human(), c.sourceName(t.From))
+		if source.Store == nil && !source.CanBeChosen() {
+			c.decision.Reason += ", which cannot be promoted because " + source.WhyNeverChosen()
+		}
+	} else {
+		c.wait("node %s must replay the WAL that the archive has after %s", to.Node, to.LSN)
+	}
+	if e, stalled := c.in.Ended(t); stalled {
+		c.decision.Reason += fmt.Sprintf(", but %s; remove the cause, start node %s, or lose that WAL (ramctrl failover "+
+			"--accept-data-loss)", e.Failure, c.in.OldPrimary.Node)
 	}
 }
 
-// assumeTransfer changes the input of a prediction to that after the transfer, if one is needed.
+// describeTransfers adds the outcomes of a standby's transfers to the description of a possible loss.
+func (c *chooser) describeTransfers(to state.Candidate) {
+	for _, e := range c.in.Transfers {
+		switch {
+		case e.To != c.decision.Chosen || c.decision.PossibleLoss == "":
+		case e.Failure == "":
+			c.decision.PossibleLoss += fmt.Sprintf(" (node %s has replayed the archive to its end)", to.Node)
+		default:
+			c.decision.PossibleLoss += fmt.Sprintf(" (%s may have more WAL, but %s)", c.sourceName(e.From), e.Failure)
+		}
+	}
+}
+
+func (c *chooser) sourceName(from string) string {
+	switch {
+	case from == state.FromArchive:
+		return "the archive"
+	case slices.ContainsFunc(c.in.Nodes, func(n state.Candidate) bool { return n.Node == from && n.Store != nil }):
+		return "witness " + from
+	}
+	return "node " + from
+}
+
+// assumeTransfer changes the input of a prediction to that after the transfers from other nodes. The end of the archive
+// is unknown. An operator who names a node and accepts data loss is shown the loss if its transfers stall.
 func assumeTransfer(in *state.FailoverInput) {
-	if !slices.ContainsFunc(in.Nodes, func(n state.Candidate) bool { return n.Store != nil }) {
+	if in.AcceptLoss && in.Target != "" {
 		return
 	}
 	c := newChooser(*in)
-	if source, needed := c.transferSource(); needed {
-		best := &in.Nodes[slices.Index(in.Nodes, c.promised[0])]
-		best.Timeline, best.LSN = source.Timeline, source.LSN
+	to, found := c.recipient()
+	for _, n := range c.donors(to) {
+		if _, stalled := in.Ended(state.Transfer{From: n.Node, To: to.Node}); found && !stalled {
+			i := slices.IndexFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == to.Node })
+			in.Nodes[i].Timeline, in.Nodes[i].LSN = n.Timeline, n.LSN
+			return
+		}
 	}
+}
+
+// runningTransfer returns the transfer that is assigned, or the zero value.
+func runningTransfer(rec *state.Record) state.Transfer {
+	for node, a := range rec.Assignments {
+		if a.FetchesWAL() {
+			return state.Transfer{From: a.Duty.Replay.FetchFrom, To: node}
+		}
+	}
+	return state.Transfer{}
+}
+
+// endedTransfers returns FailoverInput.Transfers, which include the running transfer if it has come to an end.
+func endedTransfers(rec *state.Record, obs state.Observed) []state.EndedTransfer {
+	e := state.EndedTransfer{Transfer: runningTransfer(rec)}
+	view := obs.Nodes[e.To]
+	switch r := view.Report; {
+	case r.Transfer == nil, view.Freshness(rec.Assignments[e.To]) != state.Current, r.Server.ReplayPending:
+		return rec.Failover.Transfers
+	case r.Transfer.Exhausted:
+	case r.Transfer.IdleFor < stallTimeout(rec.Failover, e.From):
+		return rec.Failover.Transfers
+	case r.Transfer.Problem != "":
+		e.Failure = "it cannot be read: " + r.Transfer.Problem
+	default:
+		e.Failure = fmt.Sprintf("no WAL arrives from it (see the server log of node %s)", e.To)
+	}
+	isSame := func(o state.EndedTransfer) bool { return o.Transfer == e.Transfer }
+	return append(slices.DeleteFunc(slices.Clone(rec.Failover.Transfers), isSame), e)
 }
 
 // beginTransfer enters state.PhaseTransfer.
@@ -69,36 +196,30 @@ func beginTransfer(rec *state.Record, t state.Transfer) *state.BeginFailover {
 	f.Phase = state.PhaseTransfer
 	a.Serial++
 	a.Duty.Replay = state.Replay{Finish: true, FetchFrom: t.From}
+	if source := rec.Assignments[t.From]; source.HoldsData() {
+		a.Duty.Replay.Standby = &state.Upstream{Node: t.From, Host: source.Server.Host, Port: source.Server.Port}
+	}
 	return &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: []state.Assignment{a}}
 }
 
 // continueTransfer waits as long as ChoosePrimary would request the same transfer. It then returns to
-// state.PhaseChoose, in which the standby promises again. No choice thus depends on the outcome of a transfer.
+// state.PhaseChoose, in which the standby promises again. The safety of a choice thus never depends on a transfer.
 func continueTransfer(rec *state.Record, obs state.Observed) NextAction {
-	var running state.Transfer
-	in := GatherInput(rec, obs)
+	in, running := GatherInput(rec, obs), runningTransfer(rec)
 	for i, n := range in.Nodes {
-		if a := rec.Assignments[n.Node]; a.FetchesWAL() {
-			running = state.Transfer{From: a.Duty.Replay.FetchFrom, To: n.Node}
+		if n.Node == running.To {
 			in.Nodes[i].Promised = n.Reachable && obs.Nodes[n.Node].Running()
 		}
 	}
 	if d := ChoosePrimary(in); running.To != "" && d.Transfer == running {
 		return NextAction{WaitingFor: d.Reason, RevokeLeases: !in.OldPrimary.Dead}
 	}
-	f := *rec.Failover
-	f.Phase = state.PhaseChoose
-	return NextAction{Begin: &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: endTransfer(rec)}}
-}
-
-// endTransfer returns the assignment that detaches the standby of a transfer from the witness.
-func endTransfer(rec *state.Record) []state.Assignment {
-	for _, a := range rec.Assignments {
-		if a.FetchesWAL() {
-			a.Serial++
-			a.Duty.Replay.FetchFrom = ""
-			return []state.Assignment{a}
-		}
+	cmd := &state.BeginFailover{Term: rec.Term, Failover: *rec.Failover}
+	cmd.Failover.Phase, cmd.Failover.Transfers = state.PhaseChoose, in.Transfers
+	if a := rec.Assignments[running.To]; running.To != "" {
+		a.Serial++
+		a.Duty.Replay.FetchFrom, a.Duty.Replay.Standby = "", nil
+		cmd.Assignments = []state.Assignment{a}
 	}
-	return nil
+	return NextAction{Begin: cmd}
 }

@@ -331,7 +331,7 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActPromote, Step: state.StepFailover, Reason: "this node is the new primary"}
 	case host.mustWrite(a):
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
-	case a.Detached() && !a.StreamsFromRamd() && host.AppliedSerial < a.Serial:
+	case a.Isolated() && host.AppliedSerial < a.Serial:
 		return Action{Kind: ActDetach, Step: state.StepFailover, Reason: "the cluster is choosing a new primary"}
 	case host.LoadedSerial != a.Serial:
 		return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the configuration files have changed"}

@@ -81,6 +81,15 @@ func (h HostState) NotStreamingFor(a state.Assignment, sinceStreaming time.Durat
 	return sinceStreaming
 }
 
+// TransferReport returns state.Report.Transfer, given the time since the server's position or the serial of the stamp
+// last changed.
+func TransferReport(stamp Stamp, a state.Assignment, unchangedFor time.Duration) *state.TransferReport {
+	if !a.FetchesWAL() || stamp.Serial != a.Serial {
+		return nil
+	}
+	return &state.TransferReport{IdleFor: unchangedFor}
+}
+
 // ColdStart derives state.Report.ColdStartSerial from the observations of one ramd process. The zero ColdStart is that of
 // a process that has just started.
 type ColdStart struct {
@@ -91,7 +100,8 @@ type ColdStart struct {
 // Observe records an observation of the server, and returns the ColdStartSerial for it. Before the first assignment that
 // is the highest possible serial, because the observation may be reported together with that assignment.
 func (c *ColdStart) Observe(a state.Assignment, s pg.Server) uint64 {
-	works := s.State == pg.ServerRunning && s.LSN != 0 && (!s.Recovery || s.Receiver.Streaming() && !a.StreamsFromRamd())
+	streams := s.Receiver.Streaming() && !a.Data.Spooled() && !a.FetchesWAL()
+	works := s.State == pg.ServerRunning && s.LSN != 0 && (!s.Recovery || streams)
 	// A server without a guard was started by something else, without a check of its data. It counts only until an
 	// adoption has established the cluster's data.
 	if works && (s.Guarded || a.BeingAdopted()) {

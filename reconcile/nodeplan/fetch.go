@@ -13,10 +13,13 @@ import (
 const fetchDelay = time.Second
 
 // MayFetchWAL reports whether PostgreSQL may fetch WAL from the backup repository (restore_command). That is allowed
-// only for a standby that has an upstream, and only while the standby is being rewound or has received nothing for
-// fetchDelay (see LacksStream). A standby whose replication was stopped, for a failover or by an operator, must not
-// receive WAL from any source. A standby that is being promoted must not wait for the repository.
+// in a transfer from the archive, and for a standby that has an upstream while it is being rewound or has received
+// nothing for fetchDelay (see LacksStream). Any other standby whose replication was stopped, for a failover or by an
+// operator, must not receive WAL. A standby that is being promoted must not wait for the repository.
 func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Duration) bool {
+	if a.FetchesFromArchive() {
+		return true
+	}
 	if a.Duty.Kind != state.DutyFollow || a.Data.Spooled() {
 		return false
 	}

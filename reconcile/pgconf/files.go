@@ -165,19 +165,19 @@ func setWALSettings(settings map[string]string, a state.Assignment, host HostVal
 		delete(settings, spec.DelayParameter)
 	}
 	if a.KeepsOwnHistory() {
-		// The archive may have WAL and timelines that other nodes have written since. This
-		// server must not follow them.
+		// The archive may have timelines that other nodes have written since. This server must not follow them.
 		settings["recovery_target_timeline"] = "current"
-		delete(settings, "restore_command")
 	}
 	switch {
 	case a.StreamsFromRamd():
 		settings["primary_conninfo"] = pg.NodeConninfo(host.SocketDir, RelayPort, state.ReplicationRole).String()
+	case a.Duty.Replay.Standby != nil:
+		settings["primary_conninfo"] = replicationConninfo(a.Duty.Replay.Standby, a, host)
 	case a.Upstream() == nil, a.StopReceiver:
 	case a.KeepsOriginalUpstream():
 		settings["primary_conninfo"], settings["primary_slot_name"] = host.OriginalConninfo, host.OriginalSlot
 	default:
-		settings["primary_conninfo"] = upstreamConninfo(a, host)
+		settings["primary_conninfo"] = replicationConninfo(a.Upstream(), a, host)
 		settings["primary_slot_name"] = a.Upstream().Slot
 	}
 }
@@ -235,10 +235,10 @@ func ConninfoTo(server *state.Upstream, a state.Assignment, role, caFile string,
 	return info
 }
 
-// upstreamConninfo returns the value of primary_conninfo. synchronous_standby_names refers to
+// replicationConninfo returns the value of primary_conninfo. synchronous_standby_names refers to
 // the standby by its application_name.
-func upstreamConninfo(a state.Assignment, host HostValues) string {
-	info := UpstreamConninfo(a, state.ReplicationRole, host.CAFile, host.Addresses)
+func replicationConninfo(from *state.Upstream, a state.Assignment, host HostValues) string {
+	info := ConninfoTo(from, a, state.ReplicationRole, host.CAFile, host.Addresses)
 	info["application_name"] = pg.ApplicationName(a.Node)
 	info["passfile"] = host.Passfile
 	if host.RequireSCRAM {

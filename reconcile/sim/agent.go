@@ -27,7 +27,11 @@ func (w *World) runRamd(h *host) {
 // refreshObservation updates the agent's observation of its host.
 func (h *host) refreshObservation() {
 	r := h.ramd
+	before := r.observed.Server
 	r.observed, r.hasObserved, r.lastStep = h.observe(), true, ""
+	if now := r.observed.Server; now.LSN != before.LSN || now.ReplayLSN != before.ReplayLSN || r.stamp.Serial != r.assignment.Serial {
+		r.lastAdvance = h.clock()
+	}
 	r.stamp = nodeplan.Stamp{Serial: r.assignment.Serial}
 	if !nodeplan.LacksStream(r.assignment, r.observed.Server) {
 		r.lastStreaming = h.clock()
@@ -69,6 +73,7 @@ func (h *host) report() state.Report {
 	h.reportUpgrade(&r)
 	r.Staging, r.Links = h.ramd.staging, h.checkLinks()
 	h.reportWALStore(&r)
+	h.reportTransfer(&r)
 	rec := h.appliedRecord()
 	if rec.Primary == h.name && l.Server.State == pg.ServerRunning && !l.Server.Recovery && rec.Spec.HasObjects() {
 		r.Objects = &state.ObjectReport{Revision: rec.Revision, Run: rec.LastRun} // the simulation applies SQL objects instantly

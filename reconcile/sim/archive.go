@@ -13,6 +13,8 @@ type repository struct {
 	backup disk
 	// timelines holds the archived WAL of each timeline, including that of its ancestors.
 	timelines map[pg.Timeline]*disk
+	// unreadable is set while standbys cannot fetch WAL.
+	unreadable bool
 }
 
 // segmentRecords is the number of records in a WAL segment. Only complete segments are archived.

@@ -95,8 +95,10 @@ func parseClause(c *spec.Cluster, clause string) error {
 		c.Postgres.HBA = append(c.Postgres.HBA, line)
 	case clause == "async":
 		c.Replication.Mode, c.Replication.SyncStandbys = spec.ModeAsync, 0
+	case clause == "archive":
+		c.Repositories, c.Archive = []spec.Repository{{Name: "main", URL: "file:///backups"}}, &spec.Archive{Repository: "main"}
 	case !assigned:
-		return fmt.Errorf("clause %q: neither hba, async nor name=value", clause)
+		return fmt.Errorf("clause %q: neither hba, async, archive nor name=value", clause)
 	case key == "name":
 		c.Name = value
 	case key == "existing":

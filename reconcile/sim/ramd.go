@@ -38,7 +38,7 @@ type ramd struct {
 	staging                      *state.StagingReport
 	links                        linkChecks
 	lastStep                     state.StepKind
-	lastStreaming                time.Duration                 // as in agent.Agent
+	lastStreaming, lastAdvance   time.Duration                 // as in agent.Agent
 	leaseRounds                  map[time.Duration]*leaseRound // by the time of the request
 	lastLeaseRequest, lastReport time.Duration
 

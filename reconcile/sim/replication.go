@@ -50,6 +50,8 @@ func (w *World) runStandby(h *host) {
 		return
 	}
 	switch {
+	case r == nil && h.replaysArchive():
+		w.fetchFromArchive(h)
 	case s.upstream.host == "" && r == nil || s.promotedAt != 0:
 	case r == nil && s.stuckSince != 0:
 	case r == nil && (s.paused || s.replayed < h.disk.flushed): // the startup process replays local WAL first
@@ -57,6 +59,8 @@ func (w *World) runStandby(h *host) {
 		h.terminateReceiver()
 	case r == nil && s.upstream.host == socketDir:
 		w.fetchFromRamd(h)
+	case r == nil && s.upstream.slot == "" && !s.upstream.previous:
+		w.fetchFromStandby(h)
 	case r == nil:
 		w.connectReceiver(h)
 	case !w.connected(h.name, r.from.name):

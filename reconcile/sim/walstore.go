@@ -234,7 +234,7 @@ func (w *World) servedStore(h *host) *host {
 	case !h.responsive():
 	case h.ramd.wal.assignment.Data.Spooled():
 		return h
-	case h.ramd.assignment.FetchesWAL():
+	case h.ramd.assignment.FetchesFromWitness():
 		from := w.byName[h.ramd.assignment.Duty.Replay.FetchFrom]
 		if from.responsive() && from.ramd.wal.assignment.Duty.Kind == state.DutySeal && w.connected(h.name, from.name) {
 			return from
@@ -249,12 +249,7 @@ func (w *World) fetchFromRamd(h *host) {
 	if from == nil || !w.soon(30) || !from.store.Continues(d.timeline(), lsn(len(d.wal))) {
 		return
 	}
-	if n := len(d.wal); d.wal[n-1] != from.store.disk.wal[n-1] {
-		w.violation("%s fetches from the store of %s, but their WAL differs before %s", h.name, from.name, lsn(n))
-	}
-	d.receive(&from.store.disk, min(recordsBefore(from.store.End), len(d.wal)+1+w.random.IntN(50)))
-	d.flushed = len(d.wal)
-	w.logf("%s: has fetched the WAL up to %s from %s", h.name, lsn(d.flushed), from.name)
+	w.fetch(h, &from.store.disk, min(recordsBefore(from.store.End), len(d.wal)+1+w.random.IntN(50)), from.name)
 }
 
 func (h *host) reportWALStore(r *state.Report) {

@@ -39,6 +39,10 @@ type FailoverInput struct {
 	// Confirmed is Watermark.Confirmed of the old primary: WAL up to it has been acknowledged. Zero if unknown.
 	Confirmed pg.LSN `json:"confirmed,omitempty"`
 
+	// Archive is set if the cluster archives WAL. Transfers is as in Failover.
+	Archive   bool            `json:"archive,omitempty"`
+	Transfers []EndedTransfer `json:"transfers,omitempty"`
+
 	OldPrimary OldPrimary `json:"old_primary"`
 	// WaitedFor is the time since nodes were assigned to disconnect from the old primary. WaitLimit is how long to wait
 	// for reachable nodes that have not done so.
@@ -222,7 +226,7 @@ type Decision struct {
 	// PromoteDiverged is a previous primary that should take part in the failover without being rewound. It is set if
 	// no other node remains and an operator has accepted the loss of later writes.
 	PromoteDiverged string `json:"promote_diverged,omitempty"`
-	// Transfer is set if a standby must fetch WAL from a witness first.
+	// Transfer is set if a standby must fetch WAL first.
 	Transfer Transfer `json:"transfer,omitzero"`
 	// AwaitReplay is the standby that will be chosen if it can replay the rest of its WAL.
 	AwaitReplay string `json:"await_replay,omitempty"`
@@ -238,10 +242,4 @@ type NodeDecision struct {
 	Node   string `json:"node"`
 	Chosen bool   `json:"chosen,omitempty"`
 	Reason string `json:"reason"`
-}
-
-// Transfer names the witness and the standby of PhaseTransfer.
-type Transfer struct {
-	From string `json:"from"`
-	To   string `json:"to"`
 }

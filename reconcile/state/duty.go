@@ -78,8 +78,10 @@ type Replay struct {
 	CatchUpTo pg.LSN `json:"catch_up_to,omitempty"`
 	// Finish is set if the standby may be promoted; see Assignment.FinishesReplay.
 	Finish bool `json:"finish,omitempty"`
-	// FetchFrom is the witness from which the standby receives WAL in PhaseTransfer; empty for none.
+	// FetchFrom is Transfer.From for the recipient of a transfer, and otherwise empty.
 	FetchFrom string `json:"fetch_from,omitempty"`
+	// Standby is the server of FetchFrom if that is a standby, and otherwise nil. It has no slot.
+	Standby *Upstream `json:"standby,omitempty"`
 }
 
 // Duty returns DutyPrimary with these parameters.

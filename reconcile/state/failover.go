@@ -28,7 +28,7 @@ const (
 	PhaseDrain FailoverPhase = "drain"
 	// PhaseChoose detaches all data nodes, and ends when their promises permit the choice of a primary.
 	PhaseChoose FailoverPhase = "choose"
-	// PhaseTransfer interrupts PhaseChoose while the best standby fetches the WAL that only a witness has.
+	// PhaseTransfer interrupts PhaseChoose while the next primary fetches WAL from another node or the archive.
 	PhaseTransfer FailoverPhase = "transfer"
 )
 
@@ -50,6 +50,9 @@ type Failover struct {
 	AcceptLoss bool `json:"accept_data_loss,omitempty"`
 	// OldPrimaryStopped is set if an operator confirms that PostgreSQL is stopped on the old primary.
 	OldPrimaryStopped bool `json:"old_primary_stopped,omitempty"`
+	// Transfers are the transfers that have stalled, or have reached the end of the archive, since the latest request of
+	// an operator.
+	Transfers []EndedTransfer `json:"transfers,omitempty"`
 }
 
 // BeginFailover begins a failover in the next term. If one is already in progress, the command updates it, for example

@@ -79,6 +79,8 @@ type Report struct {
 	// SinceArchiveFetch is the time since the server last fetched WAL from the repository; zero for
 	// never.
 	SinceArchiveFetch time.Duration `json:"since_archive_fetch_ns,omitempty"`
+	// Transfer is set if the observation began under an assignment that fetches WAL in a failover.
+	Transfer *TransferReport `json:"transfer,omitempty"`
 	// UnresponsiveFor is how long the server has not responded to new sessions; zero if it responds.
 	UnresponsiveFor time.Duration `json:"unresponsive_for_ns,omitempty"`
 	// UnknownFor is how long the state of the server has been unknown, if Server.State is pg.ServerUnknown. Time during

@@ -156,6 +156,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 		o.Drift, o.Reverted = mapped(o.Drift, s.RedactDrift), mapped(o.Reverted, s.redactReverted)
 	})
 	r.Problem = edited(r.Problem, func(p *Problem) { p.Text = redact(p.Text) })
+	r.Transfer = edited(r.Transfer, func(t *TransferReport) { t.Problem = redact(t.Problem) })
 	r.Upgrade.Failure, r.UpgradeCheck = redact(r.Upgrade.Failure), r.UpgradeCheck.Redacted(s.redactor)
 	r.Rejected = edited(r.Rejected, func(p *RejectedSettings) { p.Reason = redact(p.Reason) })
 	r.Jobs = mapped(r.Jobs, func(j JobReport) JobReport {

@@ -37,7 +37,7 @@ func (a *Assignment) AbandonSpool() {
 }
 
 // StreamsFromRamd reports whether PostgreSQL receives WAL from the local ramd: that of its spool, or of a witness.
-func (a Assignment) StreamsFromRamd() bool { return a.Data.Spooled() || a.FetchesWAL() }
+func (a Assignment) StreamsFromRamd() bool { return a.Data.Spooled() || a.FetchesFromWitness() }
 
 // SpoolReport is the state of a standby's spool.
 type SpoolReport struct {

@@ -19,9 +19,6 @@ func (r Receive) Duty() Duty { return Duty{Kind: DutyReceive, Receive: r} }
 // HasWALStore reports whether the node is a witness that keeps WAL.
 func (a Assignment) HasWALStore() bool { return a.Duty.Kind == DutyReceive || a.Duty.Kind == DutySeal }
 
-// FetchesWAL reports whether a detached standby receives WAL from a witness.
-func (a Assignment) FetchesWAL() bool { return a.Duty.Replay.FetchFrom != "" }
-
 // WALStoreReport is the state of a witness's WAL store. Report.AppliedSerial belongs to the same moment: the streams of
 // all earlier assignments had ended by then.
 type WALStoreReport struct {

@@ -3,8 +3,10 @@ package backups
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -84,7 +86,7 @@ func TestWALWitnessFollowsTheCluster(t *testing.T) {
 		c.Start(standby)
 		c.CheckHealthy()
 	})
-	c.Part("archived WAL makes room while the standby is down", func(*testing.T) {
+	c.Part("archived WAL makes room while the standby is down, and a failover fetches it", func(t *testing.T) {
 		primary := c.Primary()
 		standby := cluster.Except([]string{"a", "b"}, primary)[0]
 		c.KillTree(standby)
@@ -92,7 +94,12 @@ func TestWALWitnessFollowsTheCluster(t *testing.T) {
 			c.Exec(primary, "SELECT pg_switch_wal()")
 			c.Exec(primary, "SELECT pg_logical_emit_message(true, 'p', 'commit')")
 		}
+		c.Write()
+		c.KillTree(primary)
 		c.Start(standby)
+		c.AwaitNewPrimary(primary)
+		c.Write()
+		c.Start(primary)
 		c.CheckHealthy()
 	})
 	c.Part("wal = true is removed", func(t *testing.T) {
@@ -102,4 +109,61 @@ func TestWALWitnessFollowsTheCluster(t *testing.T) {
 			t.Errorf("the stored WAL was not deleted: %v", err)
 		}
 	})
+}
+
+func TestWALWitnessThatLostItsSlotConfirmsAfterAFailover(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	s := cluster.Spec{
+		Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}, Node: map[string]string{"w": "wal = true"},
+		Parameters: "max_slot_wal_keep_size = \"32MB\"\nwal_keep_size = \"0\"",
+	}
+	c := cluster.NewHealthy(t, s.WithFailover())
+	c.KillTree("w")
+	c.Until("commits no longer wait for the witness", func() bool {
+		names, _ := cluster.Column[string](c, "a", "SHOW synchronous_standby_names")
+		return len(names) == 1 && !strings.Contains(names[0], "ram_w")
+	})
+	stored := c.Query("a", "SELECT pg_walfile_name(pg_current_wal_lsn())")[0]
+	c.Until("the data nodes have removed the WAL that follows that of the witness", func() bool {
+		c.Exec("a", "SELECT pg_switch_wal()")
+		c.Write()
+		kept := 0
+		for _, node := range []string{"a", "b"} {
+			c.Exec(node, "CHECKPOINT")
+			kept += len(c.Query(node, "SELECT name FROM pg_ls_waldir() WHERE name <= $1", stored))
+		}
+		return kept == 0
+	})
+	c.KillTree("a")
+	c.Start("w")
+	c.AwaitNewPrimary("a")
+	c.Until("the witness confirms commits", func() bool {
+		return len(c.Query("b", "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'quorum' AND flush_lsn IS NOT NULL")) == 1
+	})
+	c.Write()
+	c.Start("a")
+	c.CheckHealthy()
+}
+
+func TestFailoverFetchesWALFromAStandbyThatIsNeverPromoted(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	s := cluster.Spec{Nodes: cluster.ABC, Node: map[string]string{"c": "priority = 0"}, Cluster: async}
+	c := cluster.NewHealthy(t, s)
+	c.KillTree("b")
+	c.Write()
+	const count = "SELECT count(*)::text FROM ledger"
+	want := c.Query("a", count)[0]
+	c.Until("node c has the row", func() bool { return c.Query("c", count)[0] == want })
+	c.KillTree("a")
+	c.Start("b")
+	c.Until("a failover is accepted", func() bool {
+		return c.Ctl("failover", "--accept-data-loss", "--old-primary-stopped", "--auto-approve", "--detach").Code == 0
+	})
+	if got := c.Query(c.AwaitNewPrimary("a"), count)[0]; got != want {
+		t.Errorf("the new primary has %s of %s rows", got, want)
+	}
+	c.Start("a")
+	c.CheckHealthy()
 }

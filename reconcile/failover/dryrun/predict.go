@@ -59,6 +59,7 @@ func (p *previewer) predict() {
 		p.warn("node %s would be chosen instead of node %s: %s", chosen, p.target, noteOf(decision, p.target))
 	}
 	p.Loss = p.possibleLoss(in, expected)
+	p.deductArchive()
 	p.checkOldPrimary(expected)
 	if p.acceptLoss && p.Loss == nil {
 		p.warn("--accept-data-loss is not needed: no data would be lost in the current state")
@@ -108,6 +109,13 @@ func (p *previewer) ifLossAccepted() string {
 		return ""
 	}
 	return fmt.Sprintf("; with --accept-data-loss, node %s would become the primary, and this may be lost: %s", other.To, other.Loss.Text)
+}
+
+// deductArchive notes that the archive reduces the loss. Its end is unknown until the node has replayed it.
+func (p *previewer) deductArchive() {
+	if p.Loss != nil && p.rec.Spec.Archive != nil {
+		p.Loss.Text += fmt.Sprintf("; except for the WAL in the archive, which node %s replays first if it is readable", p.To)
+	}
 }
 
 // possibleLoss quantifies the possible data loss of a decision in bytes.

@@ -159,6 +159,7 @@ func (p *previewer) predictTakeover() {
 				cmp.Compare(b.Priority, a.Priority))
 		}).Name
 		p.Reason, p.Loss = "it has the most WAL in site "+p.Site, p.takeoverLoss(position(p.To))
+		p.deductArchive()
 		if p.awaitsSwap(p.To) {
 			p.Loss.Text = "everything that was written after the target of the restore"
 		}

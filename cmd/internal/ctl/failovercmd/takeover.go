@@ -21,7 +21,7 @@ func (a app) takeoverCommand() *cobra.Command {
 		Short: "Make a passive site active after the active site is lost",
 		Long: `Continue in a passive site after a disaster. Send the command to a node of that
 site. ramctrl first shows which node would be promoted and what would be lost:
-every write that has not reached the site.
+every write that has reached neither the site nor the WAL archive.
 
 ram cannot distinguish a lost site from a lost connection. If the old site still
 runs, both sites accept writes until they reach each other. Power it off, or cut

@@ -143,6 +143,9 @@ func (ar *Archive) role() wal.Role {
 func (ar *Archive) AddToReport(r *state.Report) {
 	if service := ar.service.Load(); service != nil {
 		r.Archive, r.SinceArchiveFetch = service.report(r), service.sinceFetch()
+		if t := service.transfer.Load(); t != nil {
+			t.addTo(r)
+		}
 	}
 }
 

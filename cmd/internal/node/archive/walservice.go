@@ -45,6 +45,8 @@ type walService struct {
 	rewinding atomic.Bool
 	// histories caches a wal.ClusterHistory for each pg.Timeline.
 	histories sync.Map
+	// transfer is nil unless the standby replays the archive in a failover.
+	transfer atomic.Pointer[transfer]
 }
 
 // newWALService returns a service that the caller runs, for a server that runs as the given user. The directory for its
@@ -160,6 +162,9 @@ func (s *walService) fetch(ctx context.Context, name string) (*os.File, error) {
 	if !s.servesData() {
 		return nil, wal.ErrNoRole
 	}
+	if t := s.transfer.Load(); t != nil {
+		return t.fetch(name)
+	}
 	file, err := s.fetcher.Open(ctx, name)
 	if err != nil {
 		return nil, err
@@ -265,6 +270,7 @@ func (s *walService) update(a state.Assignment, observed nodeplan.HostState, not
 	default:
 	}
 	s.rewinding.Store(observed.Data.Rewinding)
+	s.followTransfer(a)
 	enable := s.repository() != "" && nodeplan.MayFetchWAL(a, observed, notStreamingFor)
 	if enable != s.restore.Disabled() {
 		return // already in the desired state

@@ -142,7 +142,7 @@ func (c *Controller) WriteConfig(ctx context.Context, inst *instance.Instance, a
 	case observed.Server.State != pg.ServerRunning:
 		return nil
 	case observed.Refusal != "":
-	case a.Detached() && !a.StreamsFromRamd():
+	case a.Isolated():
 		return c.Detach(ctx, inst, a)
 	case observed.Server.Recovery && !observed.Server.Receiver.Streaming():
 		if err := inst.Replication.ReconnectUpstream(ctx); err != nil {

@@ -26,7 +26,7 @@ type Relay struct {
 
 // Follow relays connections until ctx is done, if the assignment fetches WAL from a witness.
 func (r Relay) Follow(ctx context.Context, a state.Assignment) {
-	if a.FetchesWAL() {
+	if a.FetchesFromWitness() {
 		r.serve(ctx, func(ctx context.Context, conn net.Conn) { r.relay(ctx, conn, a.Duty.Replay.FetchFrom) })
 	}
 }

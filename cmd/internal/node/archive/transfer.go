@@ -1,0 +1,201 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+const (
+	// requestLimit is how long one restore_command of a transfer waits. After a longer wait, replay would count as stuck
+	// (pg.ReplayWait.StuckAfter). The download continues, and PostgreSQL requests the file again.
+	requestLimit = 2 * time.Second
+	// exhaustedAfter is the number of requests for one segment which shows that replay cannot continue. PostgreSQL
+	// repeats a request once when it changes to a new timeline.
+	exhaustedAfter = 3
+)
+
+var errSlowArchive = errors.New("the repository responds too slowly")
+
+// transfer serves a standby that replays the archive in a failover, and determines when it has reached the end. It is
+// safe for concurrent use.
+type transfer struct {
+	serial uint64 // of the assignment
+	// open returns a file of the archive, or wal.ErrNotFound.
+	open   func(ctx context.Context, name string) (*os.File, error)
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	mu        sync.Mutex // guards the fields below
+	downloads map[string]chan download
+	// served has the files that PostgreSQL has received, the latest at servedAt. replaying is set until its next request.
+	served    map[string]bool
+	servedAt  time.Time
+	replaying bool
+	// requests counts the requests for each segment since the latest new file or error.
+	requests  map[string]int
+	exhausted bool
+	problem   error
+}
+
+type download struct {
+	file *os.File
+	err  error
+}
+
+// newTransfer returns a transfer, whose downloads run until ctx is done or cancel is called.
+func newTransfer(ctx context.Context, serial uint64, open func(context.Context, string) (*os.File, error)) *transfer {
+	t := &transfer{
+		serial: serial, open: open, servedAt: time.Now(),
+		downloads: map[string]chan download{}, served: map[string]bool{}, requests: map[string]int{},
+	}
+	t.ctx, t.cancel = context.WithCancel(ctx)
+	return t
+}
+
+// fetch serves one request of PostgreSQL.
+func (t *transfer) fetch(name string) (*os.File, error) {
+	var d download
+	select {
+	case d = <-t.download(name):
+	case <-t.ctx.Done():
+		return nil, wal.ErrNotFound
+	case <-time.After(requestLimit):
+		d.err = errSlowArchive
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if d.err != errSlowArchive {
+		delete(t.downloads, name)
+	}
+	f, _ := pg.ParseWALFile(name)
+	switch {
+	case d.err != nil && !errors.Is(d.err, wal.ErrNotFound):
+		t.problem, t.exhausted = d.err, false
+		clear(t.requests)
+	case d.err == nil && !t.served[name]:
+		t.served[name], t.servedAt, t.replaying = true, time.Now(), f.Kind == pg.WALSegment
+		t.problem, t.exhausted = nil, false
+		clear(t.requests)
+	case f.Kind == pg.WALSegment:
+		t.requests[name]++
+		t.exhausted = t.exhausted || t.requests[name] >= exhaustedAfter
+	}
+	return d.file, d.err
+}
+
+// download returns the channel that delivers a file, and starts its download if none is pending.
+func (t *transfer) download(name string) <-chan download {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.replaying {
+		t.replaying, t.servedAt = false, time.Now()
+	}
+	if t.downloads[name] == nil {
+		done := make(chan download)
+		t.downloads[name] = done
+		go func() {
+			file, err := t.open(t.ctx, name)
+			select {
+			case done <- download{file, err}:
+			case <-t.ctx.Done():
+				_ = file.Close() // it may be nil
+			}
+		}()
+	}
+	return t.downloads[name]
+}
+
+// addTo completes the agent's report. The replay position stands still while a large record is fetched or applied.
+func (t *transfer) addTo(r *state.Report) {
+	if r.Transfer == nil || r.Serial != t.serial {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r.Transfer.Exhausted, r.Transfer.IdleFor = t.exhausted, min(r.Transfer.IdleFor, time.Since(t.servedAt))
+	if t.replaying {
+		r.Transfer.IdleFor = 0
+	}
+	if t.problem != nil && !t.exhausted {
+		r.Transfer.Problem = t.problem.Error()
+	}
+}
+
+// followTransfer begins or ends the transfer of an assignment. Calls must not overlap.
+func (s *walService) followTransfer(a state.Assignment) {
+	if t := s.transfer.Load(); t != nil && t.serial != a.Serial {
+		s.transfer.Store(nil)
+		t.cancel()
+	}
+	if a.FetchesFromArchive() && s.transfer.Load() == nil {
+		s.transfer.Store(newTransfer(s.archive.env.Lifetime, a.Serial, (&latestHistory{service: s}).open))
+	}
+}
+
+// latestHistory opens the files of the history that has been archived last. In a takeover, that may include timelines
+// of the old site which the cluster state lacks. It is safe for concurrent use.
+type latestHistory struct {
+	service *walService
+
+	mu      sync.Mutex
+	history *wal.ClusterHistory // nil until it has been read
+}
+
+// open returns wal.ErrNotFound for a segment with abandoned WAL, after which a standby could not reach the later
+// timelines.
+func (l *latestHistory) open(ctx context.Context, name string) (*os.File, error) {
+	history, err := l.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	file, err := l.service.fetcher.Open(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	info, err := file.Stat()
+	if err == nil && history.IsAbandoned(name, info.Size()) {
+		err = fmt.Errorf("%w: %s has WAL that a later timeline has abandoned", wal.ErrNotFound, name)
+	}
+	if err != nil {
+		file.Close()
+		return nil, err
+	}
+	return file, nil
+}
+
+// read returns the history, or an error if the repository belongs to another cluster or to a rival takeover.
+func (l *latestHistory) read(ctx context.Context) (none wal.ClusterHistory, _ error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.history != nil {
+		return *l.history, nil
+	}
+	repository, err := l.service.repositories.Open(ctx, l.service.repository())
+	if err != nil {
+		return none, err
+	}
+	defer repository.Close()
+	owner, err := repository.Owner(ctx)
+	if err != nil {
+		return none, fmt.Errorf("owner of the repository: %w", err)
+	}
+	rec := l.service.repositories.Record()
+	owns := func(g state.SupersededGroup) bool { return g.ClusterID == owner.ClusterID }
+	if owner.ClusterID != rec.ClusterID && !slices.ContainsFunc(rec.Superseded, owns) {
+		return none, fmt.Errorf("the repository belongs to cluster %s (%s)", owner.Cluster, owner.ClusterID)
+	}
+	history, err := wal.ReadClusterHistory(ctx, repository, 0)
+	if err == nil {
+		l.history = &history
+	}
+	return history, err
+}

@@ -1,0 +1,95 @@
+package backups
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+const async = "  replication {\n    mode = \"async\"\n  }\n"
+
+// twoSites has one node in each site, so that a stopped node stands for a lost connection.
+var twoSites = cluster.Spec{
+	Nodes: []string{"a", "d"}, Node: map[string]string{"a": `site = "east"`, "d": `site = "west"`}, Cluster: async,
+}
+
+// takeOverInWest starts node d and makes it the primary. It returns the output of ramctrl.
+func takeOverInWest(c *cluster.Cluster, token string) (output string) {
+	c.T().Helper()
+	c.Start("d")
+	c.Until("the takeover is accepted", func() bool {
+		r := c.CtlAs(token, "takeover", "--site", "west", "--old-site-stopped", "--auto-approve")
+		if output = r.Stdout + r.Stderr; r.Code != 0 {
+			c.T().Log(r)
+		}
+		return r.Code == 0
+	})
+	return output
+}
+
+// checkEastStops starts node a, and checks that it stops accepting writes.
+func checkEastStops(c *cluster.Cluster) {
+	c.T().Helper()
+	c.Start("a")
+	c.AwaitLog("a", "has left its superseded Raft group")
+	c.Until("PostgreSQL on node a is stopped or a standby", func() bool {
+		_, err := os.Stat(filepath.Join(c.DataDir("a"), "standby.signal"))
+		return err == nil || c.Postmaster("a") == 0
+	})
+}
+
+func TestTakeoverAndTheArchive(t *testing.T) {
+	t.Parallel()
+	_, url := cluster.EmptyRepository(t)
+	c := cluster.NewHealthy(t, twoSites.WithBackups(cluster.RepositoryAt(url)))
+	c.Part("the new primary has the archived commits", func(t *testing.T) {
+		c.KillTree("d")
+		for range 3 {
+			c.Write()
+			c.ArchiveWAL()
+		}
+		want := c.Query("a", "SELECT count(*)::text FROM ledger")
+		c.KillTree("a")
+		output := takeOverInWest(c, c.Token())
+		if got := c.Query("d", "SELECT count(*)::text FROM ledger"); !slices.Equal(got, want) {
+			t.Errorf("node d has %s of the %s archived rows", got, want)
+		}
+		cluster.CheckContains(t, output, "except for the WAL in the archive", "has replayed the archive to its end")
+	})
+	c.Part("the old site finds the takeover in the repository", func(*testing.T) {
+		c.Write()
+		c.ArchiveWAL()
+		c.KillTree("d")
+		checkEastStops(c)
+		c.Start("d")
+		c.CheckHealthy()
+	})
+}
+
+func TestTakeoverByARemovedSiteStopsTheOldSite(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	c := cluster.NewHealthy(t, twoSites)
+	c.KillTree("d")
+	c.Apply(cluster.Spec{Nodes: []string{"a"}, Cluster: async}.String(), "--allow-destroy")
+	c.AwaitConverged()
+	for range 2 { // the old site no longer has any token of the other one
+		c.CtlOK("secrets", "rotate", "--auto-approve")
+	}
+	c.KillTree("a")
+	token, err := os.ReadFile(c.TokenFile("d"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	takeOverInWest(c, strings.TrimSpace(string(token)))
+	checkEastStops(c)
+	c.Until("node a is a standby of node d", func() bool {
+		r := c.CtlAs(strings.TrimSpace(string(token)), "status")
+		return cluster.HasLine(r.Stdout, []string{" a ", "standby", "running"})
+	})
+}
