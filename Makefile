@@ -3,6 +3,7 @@
 #   make bench PKG=./reconcile BENCH=Diff BENCHTIME=2s
 #   make compare ROWS=switchover RUNS=1
 #   make sim SEEDS=10000                    make faults HOURS=1 SEED=7 NODES=5
+#   make soak HOURS=6 SEED=7                make soak LAYOUT=three,18 STEPS='backup switchover+loss'
 #   make nightly PART="sim fuzz" SEED=7
 #   make install PREFIX=/usr DESTDIR=/tmp/package VERSION=v1.2.0
 
@@ -16,7 +17,7 @@ RUN          = .
 BENCH        = .
 BENCHTIME    = 1s
 AREA         = clusters race stores sim versions faults
-PART         = vulnerabilities openapi browser service containers fuzz integration sim faults
+PART         = vulnerabilities openapi browser service containers fuzz integration sim faults soak
 REQUIRE_ALL  =
 NIGHTLY      = $(if $(filter-out .,$(RUN)),1)
 TEST_TIMEOUT = 45m
@@ -26,6 +27,9 @@ FUZZTIME     = 1m
 SEED         =
 NODES        = 3
 PREFIX       = /usr/local
+
+# Variables of make soak; see CONTRIBUTING.md.
+SOAK_VARIABLES = HOURS SEED ROUNDS POSTGRES LAYOUT STEPS CHECKS KEEP_GOING SHORTEN
 
 # Variables of make compare.
 ROWS         = .
@@ -247,13 +251,18 @@ FAULT_TESTS = TestFaults|TestSchedule
 faults: integration-prerequisites ## inject real faults into hosts in network namespaces for HOURS (root)
 	$(FAULTS) go test -count=1 -v -timeout 0 -run '$(FAULT_TESTS)' ./testscripts/faults
 
+.PHONY: soak
+soak: integration-prerequisites ## operate and break long-lived clusters for HOURS, and check them without trusting ram (root)
+	@postgres=$$(.ci/postgres.sh); RAM_TEST_BINDIRS=$$postgres $(foreach v,$(SOAK_VARIABLES),RAM_SOAK_$(v)='$($(v))') \
+	  $(RUNTESTS) -strict -verbose -- -count=1 -vet=off -timeout 0 -run '^TestSoak$$' ./testscripts/faults
+
 # The parts run one at a time, and a failure of one does not hide those of the others.
 .PHONY: nightly
 nightly: ## the checks that are too slow for each commit, or depend on the day (root); PART selects among them
 	@$(MAKE) --keep-going --jobs 1 $(addprefix nightly-,$(PART)) SEED=$(or $(SEED),$$((RANDOM * 32768 + RANDOM)))
 
 .PHONY: nightly-vulnerabilities nightly-openapi nightly-browser nightly-service nightly-containers nightly-fuzz
-.PHONY: nightly-integration nightly-sim nightly-faults
+.PHONY: nightly-integration nightly-sim nightly-faults nightly-soak
 nightly-vulnerabilities:
 	@go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./cmd/ramd ./cmd/ramctrl
 
@@ -281,6 +290,10 @@ nightly-sim:
 nightly-faults: integration-prerequisites
 	@echo 'nightly: to repeat the faults, run: make faults SEED=$(SEED) HOURS=$(HOURS) NODES=$(NODES)'
 	@$(FAULTS) $(RUNTESTS) -strict -tests -- -count=1 -timeout 0 -run '$(FAULT_TESTS)' ./testscripts/faults
+
+# ram does not yet protect a logical consumer in every operation; see examples/guides/slots.md.
+nightly-soak:
+	@$(MAKE) soak CHECKS=$(or $(CHECKS),-consumer)
 
 .PHONY: fmt
 fmt: build ## gofumpt for Go, ramctrl fmt for examples

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -37,6 +38,9 @@ func (c *Cluster) MountDisks() {
 			dir := filepath.Join(c.Dir(name), string(disk))
 			c.must(os.MkdirAll(dir, 0o755))
 			c.must(unix.Mount("faults", dir, "tmpfs", 0, "size=1g,mode=0755"))
+		}
+		if slices.Contains(c.base.Witnesses, name) {
+			continue
 		}
 		c.SetDataDir(name, filepath.Join(c.Dir(name), string(DataDisk), "postgres"))
 		c.base.Node[name] += fmt.Sprintf("    data_dir = %q\n", c.DataDir(name))

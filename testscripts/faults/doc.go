@@ -21,6 +21,11 @@
 // strace. Random rounds run for RAM_FAULTS_HOURS. "make faults" sets both variables. In half of the random rounds, an
 // unauthenticated client also floods all ports of all nodes.
 //
+// # The soak
+//
+// TestSoak extends the random rounds with an operator's commands, an application, backups and a logical consumer, on one
+// long-lived cluster. The files soak*.go contain it, and CONTRIBUTING.md describes it.
+//
 // # Timing
 //
 // Tests must pass on a busy machine. They wait for conditions and assert order and counts; a sleep is the duration or

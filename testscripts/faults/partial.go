@@ -31,10 +31,15 @@ const queryTimeout = 10 * time.Second
 
 // tryQuery runs statements on a node, and returns the first value of the last one. Commits wait for no standby.
 func (c *Cluster) tryQuery(node, sql string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), queryTimeout)
-	defer cancel()
 	config := at(c.Superuser(), c.HostOf(node), c.HostOf(node))
 	config.RuntimeParams["synchronous_commit"] = "local"
+	return queryValue(config, queryTimeout, sql)
+}
+
+// queryValue runs statements in a new session, and returns the first value of the last one.
+func queryValue(config *pgx.ConnConfig, timeout time.Duration, sql string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {
 		return "", err

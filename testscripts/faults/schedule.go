@@ -129,7 +129,7 @@ func (c *Cluster) find(r role, pick uint64) string {
 	case ofLeader:
 		name = s.Raft.Leader
 	case ofStandby:
-		standbys := c.Others(s.Primary)
+		standbys := c.standbys(s.Primary)
 		name = standbys[pick%uint64(len(standbys))]
 	case ofAny:
 	}

@@ -16,6 +16,7 @@ import (
 type Writer struct {
 	session
 	ledger       Ledger // owned by the writing goroutine until it exits
+	number       int64  // the latest number that was sent; owned like ledger
 	last         int64  // the latest acknowledged number; owned like ledger
 	acknowledged atomic.Int64
 	uncertain    atomic.Int64 // writes whose outcome is Maybe
@@ -53,7 +54,12 @@ func (c *Cluster) newTable(prefix string) string {
 }
 
 func (c *Cluster) startWriter(p Pace, table string, config *pgx.ConnConfig, keep bool) *Writer {
-	w := &Writer{session: session{keep: keep}, ledger: Ledger{Table: table, Begun: time.Now()}}
+	return c.startWriterAfter(0, p, table, config, keep)
+}
+
+// startWriterAfter starts a writer whose first number follows after.
+func (c *Cluster) startWriterAfter(after int64, p Pace, table string, config *pgx.ConnConfig, keep bool) *Writer {
+	w := &Writer{session: session{keep: keep}, ledger: Ledger{Table: table, Begun: time.Now()}, number: after}
 	w.start(c, p, table, config, w.run)
 	return w
 }
@@ -65,10 +71,9 @@ func (w *Writer) Stop() *Ledger {
 }
 
 func (w *Writer) run(ctx context.Context) {
-	next := int64(0)
 	w.each(ctx, func(conn *pgconn.PgConn) (reusable bool) {
-		next++
-		done, reusable := w.write(conn, next)
+		w.number++
+		done, reusable := w.write(conn, w.number)
 		w.ledger.Writes = append(w.ledger.Writes, done)
 		return reusable
 	})

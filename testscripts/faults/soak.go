@@ -1,0 +1,324 @@
+package faults
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/spec/gitrepo/gittest"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// soak is one long-lived cluster with its clients, and a model of the rows that it must have. The model is derived from
+// the responses that the clients have received and from the operator's commands, never from ram's status.
+type soak struct {
+	*Cluster
+	layout layout
+	// selected are the names of the checks that run.
+	selected []string
+	// onFailure is called for each broken check. The soak continues if it returns.
+	onFailure func(check string, err error)
+	broken    map[string]bool // the checks that have failed
+
+	hosts      []string // all nodes, including the one that is not in the spec
+	repository string   // the directory of the backups
+	git        *gittest.Repo
+
+	writer   *Writer   // nil between rounds
+	consumer *consumer // nil unless its check is selected
+	history  history
+	moments  []moment
+	// oldest is the horizon at the end of the previous round. No node needs anything older.
+	oldest horizon
+	// logged counts the errors that the nodes have logged in consecutive rounds while the cluster was idle.
+	logged map[string]int
+
+	round roundState
+}
+
+// roundState is the state of a soak that is reset before each round.
+type roundState struct {
+	random *rand.Rand // for the checks
+	step   plannedStep
+	// disturbed is set once a fault was injected, or a command was interrupted. Later commands may then fail.
+	disturbed bool
+	// forked is set if the cluster was restored, upgraded or taken over.
+	forked bool
+	// pending completes the steps whose outcome is known only after the repair.
+	pending []func()
+	// lastEvent and backups are those that preceded the round.
+	lastEvent uint64
+	backups   []string
+	// since is the start of the latest writer, and segment the WAL file with its last commit.
+	since   time.Time
+	segment string
+	// logSizes are the sizes of the log files when the cluster had settled, by path.
+	logSizes map[string]int64
+	// failed is set once a check has failed. unhealthy are the errors that ramctrl health must report.
+	failed    bool
+	unhealthy []error
+}
+
+// newSoak forms a cluster, creates the application's objects, and takes the first backup.
+func newSoak(t testing.TB, l layout, selected []string, onFailure func(check string, err error)) *soak {
+	t.Helper()
+	s := &soak{layout: l, selected: selected, onFailure: onFailure, broken: map[string]bool{}}
+	s.repository, _ = cluster.EmptyRepository(t)
+	base := l.nodes()
+	s.Cluster, s.hosts = New(t, base, Relaxed), base.Nodes
+	s.MountDisks()
+	t.Cleanup(func() { s.saveLogs(s.hosts...) })
+	s.CtlOK("backup", "keygen", "--out", s.backupKey())
+	s.configure()
+	s.form()
+	s.ExecPrimary(createApplication)
+	s.logInAsAdmin()
+	s.await("first backup", func() error { return s.run("backup", "create") })
+	s.history.backups = s.storedBackups()
+	if slices.Contains(selected, "consumer") {
+		s.consumer = &consumer{}
+		s.resetConsumer()
+	}
+	return s
+}
+
+// createApplication creates the roles and the tables of the clients.
+const createApplication = `CREATE ROLE admin SUPERUSER LOGIN PASSWORD 'secret'; CREATE ROLE app LOGIN PASSWORD 'secret';
+	CREATE SCHEMA work; CREATE TABLE ledger (number bigint PRIMARY KEY); GRANT ALL ON ledger TO app;
+	CREATE TABLE work.events (n int); CREATE UNLOGGED TABLE work.cache (n serial, value text); ` + createDamageable
+
+func (s *soak) backupKey() string { return s.clientFile("backup.key") }
+
+// form starts all nodes on empty hosts, and waits until the cluster has converged.
+func (s *soak) form() {
+	s.publishSpec()
+	s.Start(s.names...)
+	s.AwaitFormed()
+	s.await("the spec is applied", func() error { return s.run(s.applyCommand()...) })
+	s.AwaitConverged()
+}
+
+// logInAsAdmin makes Superuser a role that survives a rebuild, and makes it try every host, even if it is no member.
+func (s *soak) logInAsAdmin() {
+	members := s.names
+	s.names = cluster.Except(s.hosts, s.base.Witnesses...)
+	s.UseSuperuser(cluster.Credentials{User: "admin", Password: "secret"})
+	s.names = members
+}
+
+// play runs the steps of a round while the clients work, repairs all faults, and runs the checks.
+func (s *soak) play(steps soakRound) {
+	s.walDamaged = false
+	s.round = roundState{random: rand.New(rand.NewPCG(steps[len(steps)-1].number, 0)), lastEvent: s.LastEvent()}
+	s.round.backups = s.storedBackups()
+	s.startWriting()
+	for _, step := range steps {
+		s.round.step = step
+		f := step.fault()
+		node := s.find(f.role, f.pick)
+		s.logf("  %s (%s)", step, node)
+		step.run(s, node, f.pick)
+	}
+	s.settle()
+	s.logf("  settled")
+	s.startWriting()
+	s.stopWriting()
+	s.addMoment()
+	s.markLogs()
+	for _, c := range soakChecks {
+		if c.run != nil && slices.Contains(s.selected, c.name) {
+			s.report(c.name, s.runCheck(c))
+		}
+	}
+	s.oldest = s.currentHorizon()
+	s.addBackups()
+}
+
+func (s *soak) runCheck(c soakCheck) error {
+	began := time.Now()
+	err := c.run(s)
+	if took := time.Since(began); took > 5*time.Second {
+		s.logf("  the check %s took %s", c.name, took.Round(time.Second))
+	}
+	if err != nil && c.unhealthy {
+		s.round.unhealthy = append(s.round.unhealthy, err)
+	}
+	return err
+}
+
+// report records the result of a check, unless that check is not selected.
+func (s *soak) report(check string, err error) {
+	if err != nil && slices.Contains(s.selected, check) {
+		s.broken[check], s.round.failed = true, true
+		s.onFailure(check, err)
+	}
+}
+
+func (s *soak) logf(format string, args ...any) {
+	fmt.Printf("soak: %s %s\n", time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
+}
+
+// settle repairs all faults, ends the open transactions, completes the interrupted steps, and waits until the cluster
+// has converged and no operation is in progress.
+func (s *soak) settle() {
+	s.Repair()
+	for len(s.round.pending) > 0 {
+		next := s.round.pending[0]
+		s.round.pending = s.round.pending[1:]
+		next()
+	}
+	s.endPreparedTransactions()
+	s.AwaitReported("the cluster settles", func(now status.Status) error {
+		if len(now.Operations) > 0 {
+			return fmt.Errorf("operation %d is in progress: %s", now.Operations[0].ID, now.Operations[0].Summary)
+		}
+		return cluster.Converged(now)
+	})
+}
+
+// run runs ramctrl, and returns an error unless it succeeds within cluster.Timeout.
+func (s *soak) run(args ...string) error { return commandError(args, s.Ctl(args...)) }
+
+func commandError(args []string, r cluster.Result) error {
+	if r.Code != 0 {
+		return fmt.Errorf("ramctrl %s: %s", strings.Join(args, " "), strings.TrimSpace(r.String()))
+	}
+	return nil
+}
+
+// operate runs an operator's command, and reports whether it has succeeded. It must succeed unless the round is
+// disturbed. A quarter of the commands are interrupted, so that the next step begins while their work continues.
+func (s *soak) operate(args ...string) bool {
+	f, limit := s.round.step.fault(), cluster.Timeout
+	switch {
+	case f.pick>>32%4 == 0:
+		limit = f.delay / 2
+	case s.round.disturbed:
+		limit = 20 * time.Second
+	}
+	r := s.CtlFor(limit, args...)
+	err := commandError(args, r)
+	switch {
+	case err == nil:
+	case s.round.disturbed, r.Code == -1 && limit < cluster.Timeout:
+		s.T().Log(err)
+	default:
+		s.report("commands", err)
+	}
+	s.round.disturbed = s.round.disturbed || err != nil
+	return err == nil
+}
+
+// await retries attempt until it returns nil. After cluster.Timeout it fails the test, because the soak cannot continue.
+func (s *soak) await(description string, attempt func() error) {
+	s.T().Helper()
+	if err := retry(cluster.Timeout, attempt); err != nil {
+		s.T().Fatalf("timed out waiting until %s: %v\n%s", description, err, s.Dump())
+	}
+}
+
+// eventually retries a part of a check until it returns nil, and returns its last error. The timeout is short if the check
+// has failed before, or if the round has already waited in vain for WAL to be released.
+func (s *soak) eventually(check string, attempt func() error) error {
+	if s.broken[check] || len(s.round.unhealthy) > 0 {
+		return retry(5*time.Second, attempt)
+	}
+	return retry(checkPatience, attempt)
+}
+
+// checkPatience exceeds the minute for which PostgreSQL's archiver sleeps after an error.
+const checkPatience = 75 * time.Second
+
+func retry(timeout time.Duration, attempt func() error) error {
+	deadline := time.Now().Add(timeout)
+	for pause := 100 * time.Millisecond; ; pause = min(2*pause, 3*time.Second) {
+		if err := attempt(); err == nil || time.Now().After(deadline) {
+			return err
+		}
+		time.Sleep(pause)
+	}
+}
+
+// query runs statements on the node that accepts writes, and returns the first value of the last one. It retries them
+// after an error.
+func (s *soak) query(sql string) (value string) {
+	s.await("the primary runs "+sql, func() (err error) {
+		value, err = queryValue(s.Superuser(), cluster.Timeout, sql)
+		return err
+	})
+	return value
+}
+
+// dataNodes returns the members that run PostgreSQL.
+func (s *soak) dataNodes() []string { return s.Others(s.base.Witnesses...) }
+
+// onDataNodes calls f for each data node, and joins the errors.
+func (s *soak) onDataNodes(f func(node string) error) error {
+	var errs []error
+	for _, node := range s.dataNodes() {
+		if err := f(node); err != nil {
+			errs = append(errs, fmt.Errorf("node %s: %w", node, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// operationsAfter returns the operations of a kind that were started after a time.
+func (s *soak) operationsAfter(kind state.OperationKind, after time.Time) (found []state.Operation) {
+	s.await("the operations are listed", func() error {
+		found = nil
+		return s.Get(s.Leader(), "/operations", &found)
+	})
+	return slices.DeleteFunc(found, func(op state.Operation) bool { return op.Kind != kind || op.Started.Before(after) })
+}
+
+// applicationConfig returns the configuration of the writer, which uses the poolers if there are any.
+func (s *soak) applicationConfig() *pgx.ConnConfig {
+	config := s.Superuser()
+	config.User, config.Password = "app", "secret"
+	if s.layout.has("pooler") {
+		config.Port = 6432
+		for _, f := range config.Fallbacks {
+			f.Port = config.Port
+		}
+	}
+	return config
+}
+
+// saveLogs appends the logs on the nodes' disks to files that outlive those disks.
+func (s *soak) saveLogs(nodes ...string) {
+	for _, node := range nodes {
+		logs, _ := filepath.Glob(filepath.Join(s.StateDir(node), "*.log"))
+		for _, log := range logs {
+			saved := filepath.Join(s.Dir(node), "saved-"+filepath.Base(log))
+			earlier, _ := os.ReadFile(saved)
+			text, _ := os.ReadFile(log)
+			_ = os.WriteFile(saved, append(earlier, text...), 0o644)
+		}
+	}
+}
+
+// wipe kills hosts and empties their disks.
+func (s *soak) wipe(nodes ...string) {
+	s.KillTree(nodes...)
+	s.saveLogs(nodes...)
+	for _, node := range nodes {
+		for _, disk := range []Disk{StateDisk, DataDisk} {
+			files, _ := filepath.Glob(filepath.Join(s.Dir(node), string(disk), "*"))
+			for _, file := range files {
+				s.must(os.RemoveAll(file))
+			}
+		}
+		s.must(os.RemoveAll(s.SpecFile(node)))
+	}
+}

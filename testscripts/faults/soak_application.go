@@ -1,0 +1,119 @@
+package faults
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// applicationSteps precede the other steps of a round. Their open transactions last until the repair.
+var applicationSteps = []soakStep{
+	{"long-transaction", 3, "", (*soak).beginLongTransaction},
+	{"prepared-transaction", 3, "", (*soak).prepareTransaction},
+	{"subscriptions", 2, "", (*soak).addSubscriptions},
+	{"ddl", 2, "", (*soak).changeTables},
+	{"large-record", 1, "", func(s *soak, _ string, pick uint64) {
+		s.tryOnPrimary(fmt.Sprintf("SELECT pg_logical_emit_message(false, 'soak', repeat('x', %d))", (1+pick%12)<<20))
+	}},
+	{"unlogged", 1, "", func(s *soak, _ string, _ uint64) {
+		s.tryOnPrimary("TRUNCATE work.cache; INSERT INTO work.cache (value) SELECT generate_series(1, 1000)")
+	}},
+	{"wal-burst", 1, "", func(s *soak, _ string, pick uint64) { s.switchWAL(int(2 + pick%20)) }},
+	{"consumer-away", 2, "", func(s *soak, _ string, _ uint64) {
+		s.stopConsumer()
+		s.round.pending = append(s.round.pending, s.startConsumer)
+	}},
+}
+
+// tryOnPrimary runs statements once, and reports whether they have succeeded. They may fail in a disturbed round.
+func (s *soak) tryOnPrimary(sql string) bool {
+	if !s.round.disturbed {
+		s.query(sql)
+		return true
+	}
+	_, err := queryValue(s.Superuser(), queryTimeout, sql)
+	if err != nil {
+		s.T().Logf("%s: %v", sql, err)
+	}
+	return err == nil
+}
+
+// switchWAL completes some WAL segments, with a checkpoint after them.
+func (s *soak) switchWAL(segments int) {
+	for range segments {
+		if !s.tryOnPrimary("SELECT pg_logical_emit_message(true, 'soak', ''); SELECT pg_switch_wal()") {
+			return
+		}
+	}
+	s.tryOnPrimary("CHECKPOINT")
+}
+
+// beginLongTransaction leaves a transaction with up to 200 subtransactions open, and runs a checkpoint.
+func (s *soak) beginLongTransaction(_ string, pick uint64) {
+	ctx, cancel := context.WithTimeout(context.Background(), queryTimeout)
+	defer cancel()
+	conn, err := pgx.ConnectConfig(ctx, s.Superuser())
+	if err == nil {
+		s.repairs = append(s.repairs, func() { closeNow(conn.PgConn()) })
+		_, err = conn.Exec(ctx, fmt.Sprintf(`BEGIN; DO $$ BEGIN FOR i IN 0..%d LOOP
+			BEGIN INSERT INTO work.events VALUES (i); EXCEPTION WHEN unique_violation THEN END;
+		END LOOP; END $$`, pick%200))
+	}
+	if err != nil {
+		s.T().Logf("no long transaction: %v", err)
+	}
+	s.tryOnPrimary("CHECKPOINT")
+}
+
+// prepareTransaction prepares a transaction that has written to a table of its own, or has altered it.
+func (s *soak) prepareTransaction(_ string, pick uint64) {
+	table := fmt.Sprintf("work.prepared_%d", pick%4)
+	if s.query("SELECT count(*) FROM pg_prepared_xacts WHERE gid = '"+table+"'") != "0" {
+		return
+	}
+	s.tryOnPrimary("CREATE TABLE IF NOT EXISTS " + table + " (n serial PRIMARY KEY)")
+	statement := oneOf(pick>>8, "INSERT INTO %s DEFAULT VALUES", "ALTER TABLE %s ALTER n SET NOT NULL")
+	s.tryOnPrimary(fmt.Sprintf("BEGIN; "+statement+"; PREPARE TRANSACTION '%[1]s'", table))
+}
+
+// endPreparedTransactions commits all prepared transactions, including those that a restore has brought back.
+func (s *soak) endPreparedTransactions() {
+	s.await("the prepared transactions are committed", func() error {
+		for {
+			gid, err := queryValue(s.Superuser(), queryTimeout, "SELECT gid FROM pg_prepared_xacts")
+			if err == nil && gid != "" {
+				_, err = queryValue(s.Superuser(), queryTimeout, "COMMIT PREPARED '"+gid+"'")
+			}
+			if err != nil || gid == "" {
+				return err
+			}
+		}
+	})
+}
+
+// addSubscriptions raises the number of subscriptions to between 1 and 20. They have a position, but are disabled,
+// because there is no publisher.
+func (s *soak) addSubscriptions(_ string, pick uint64) {
+	s.tryOnPrimary(fmt.Sprintf(`DO $$ BEGIN FOR i IN (SELECT count(*) FROM pg_subscription)..%d LOOP
+		EXECUTE format('CREATE SUBSCRIPTION feed_%%s CONNECTION ''host=publisher.invalid'' PUBLICATION feed
+			WITH (connect = false, slot_name = NONE, synchronous_commit = on)', i);
+	END LOOP; END $$;
+	SELECT pg_replication_origin_advance('pg_' || oid, '0/1000') FROM pg_subscription`, pick%20))
+}
+
+const dropSubscriptions = `DO $$ DECLARE name text; BEGIN
+	FOR name IN SELECT subname FROM pg_subscription LOOP EXECUTE 'DROP SUBSCRIPTION ' || name; END LOOP;
+END $$`
+
+// changeTables creates, fills, rewrites, truncates or drops up to 20 tables.
+func (s *soak) changeTables(_ string, pick uint64) {
+	change := oneOf(pick,
+		"INSERT INTO %1$s SELECT generate_series(1, 200) ON CONFLICT DO NOTHING",
+		"ALTER TABLE %1$s ALTER n TYPE numeric; ALTER TABLE %1$s ALTER n TYPE int",
+		"TRUNCATE %1$s",
+		"DROP TABLE %1$s")
+	s.tryOnPrimary(fmt.Sprintf(`DO $$ BEGIN FOR i IN 0..%d LOOP
+		EXECUTE format('CREATE TABLE IF NOT EXISTS %%1$s (n int PRIMARY KEY); %s', 'work.table_' || i);
+	END LOOP; END $$`, pick>>8%20, change))
+}

@@ -1,0 +1,314 @@
+package faults
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover/survival"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// soakCheck is a property of a settled cluster. Its expected values come from the history, the spec and PostgreSQL.
+type soakCheck struct {
+	name string
+	// unhealthy is set if ramctrl health must fail while the check does.
+	unhealthy bool
+	// run returns an error if the property does not hold. It is nil if steps perform the check.
+	run func(s *soak) error
+}
+
+// soakChecks lists the checks in the order in which they run.
+var soakChecks = []soakCheck{
+	{"commands", false, nil}, // see operate
+	{"survival", false, nil}, // see inflictLoss
+	{"events", false, (*soak).checkEvents},
+	{"rows", false, (*soak).checkRows},
+	{"consumer", false, (*soak).checkConsumer},
+	{"restore", false, (*soak).checkRestore},
+	{"archive", true, (*soak).checkArchive},
+	{"wal", true, (*soak).checkWAL},
+	{"slots", false, (*soak).checkSlots},
+	{"processes", false, (*soak).checkProcesses},
+	{"directories", false, (*soak).checkDirectories},
+	{"logs", false, (*soak).checkLogs},
+	{"health", false, (*soak).checkHealth},
+}
+
+// checkEvents checks that an undisturbed round has raised no error event.
+func (s *soak) checkEvents() error {
+	var problems []string
+	for _, e := range s.Since(s.round.lastEvent) {
+		if e.Severity == state.Failure && !s.round.disturbed {
+			problems = append(problems, fmt.Sprintf("%s %s: %s", timeOfDay(e.At), e.Message, e.Reason))
+		}
+	}
+	return summarizeErrors("error events", problems)
+}
+
+// checkRows checks that every data node has the acknowledged rows, and no rejected or discarded ones. Afterwards, the
+// history requires the rows that are present, and does not report the same violations again.
+func (s *soak) checkRows() error {
+	present := s.numbers(s.Primary(), "ledger")
+	err := s.history.check(present)
+	for i := range s.history.writes {
+		w := &s.history.writes[i]
+		if _, found := slices.BinarySearch(present, w.Number); found && w.Outcome != Acknowledged {
+			w.Outcome, w.Ended = Acknowledged, time.Now()
+		} else if !found && w.Outcome == Acknowledged {
+			w.Outcome = Maybe
+		}
+		w.Missing = 0
+	}
+	if err != nil {
+		s.moments = s.moments[:len(s.moments)-1]
+	}
+	return errors.Join(err, s.eventually("rows", func() error {
+		return s.onDataNodes(func(node string) error {
+			rows, err := cluster.Column[int64](s.Cluster.Cluster, node, "SELECT number FROM ledger ORDER BY 1")
+			if err != nil {
+				return err
+			}
+			return s.history.check(rows)
+		})
+	}))
+}
+
+// checkArchived returns an error unless the repository has a WAL file.
+func (s *soak) checkArchived(segment string) error {
+	for _, dir := range []string{"wal", "system-*/wal"} {
+		if found, _ := filepath.Glob(filepath.Join(s.repository, dir, "*/*", segment+".zst*")); len(found) > 0 {
+			return nil
+		}
+	}
+	return fmt.Errorf("the repository lacks the WAL file %s", segment)
+}
+
+// checkArchive checks that the WAL of the round is archived, and that no node keeps a .ready file.
+func (s *soak) checkArchive() error {
+	return s.eventually("archive", func() error {
+		return errors.Join(s.checkArchived(s.round.segment), s.onDataNodes(func(node string) error {
+			ready, _ := filepath.Glob(filepath.Join(s.DataDir(node), "pg_wal/archive_status/*.ready"))
+			if len(ready) > 0 {
+				return fmt.Errorf("%d .ready files, beginning with %s", len(ready), filepath.Base(ready[0]))
+			}
+			return nil
+		}))
+	})
+}
+
+// horizon is a position in the WAL and among the transactions of the primary. The zero value precedes all others.
+type horizon struct {
+	segment string // the name of a WAL file, without its timeline
+	xid     int
+}
+
+func (s *soak) currentHorizon() (h horizon) {
+	_, err := fmt.Sscan(s.query("SELECT substr(pg_walfile_name(pg_current_wal_lsn()), 9) || ' ' || "+
+		"pg_snapshot_xmin(pg_current_snapshot())"), &h.segment, &h.xid)
+	s.must(err)
+	return h
+}
+
+// afterCheckpoints is like eventually, but runs a checkpoint on every node before it repeats the attempt. It skips a
+// round that has moved the horizon back.
+func (s *soak) afterCheckpoints(check string, attempt func() error) error {
+	if s.round.forked {
+		return nil
+	}
+	return s.eventually(check, func() error {
+		if attempt() == nil {
+			return nil
+		}
+		s.query("BEGIN; SELECT pg_logical_emit_message(true, 'soak', ''); COMMIT; CHECKPOINT")
+		for _, node := range s.dataNodes() {
+			_, _ = s.tryQuery(node, "CHECKPOINT") // the attempt shows its effect
+		}
+		return attempt()
+	})
+}
+
+var segmentName = regexp.MustCompile(`^[0-9A-F]{24}(\.partial)?$`)
+
+// checkWAL checks that no node or witness keeps WAL from before the previous round's end.
+func (s *soak) checkWAL() error {
+	return s.afterCheckpoints("wal", func() error {
+		var errs []error
+		for _, node := range s.names {
+			dirs := []string{s.DataDir(node) + "/pg_wal", s.StateDir(node) + "/wal", s.StateDir(node) + "/standby-wal"}
+			for _, dir := range dirs {
+				files, _ := os.ReadDir(dir) // a node has only some of them
+				files = slices.DeleteFunc(files, func(f os.DirEntry) bool {
+					return !segmentName.MatchString(f.Name()) || f.Name()[8:24] >= s.oldest.segment
+				})
+				if len(files) > 0 {
+					errs = append(errs, fmt.Errorf("node %s keeps %d old files in %s, beginning with %s", node, len(files),
+						filepath.Base(dir), files[0].Name()))
+				}
+			}
+		}
+		return errors.Join(errs...)
+	})
+}
+
+// checkSlots checks that each slot belongs to a member or to the consumer, and that none holds back VACUUM.
+func (s *soak) checkSlots() error {
+	owned := []string{consumerSlot}
+	for _, node := range s.names {
+		owned = append(owned, pg.SlotName(node))
+	}
+	const query = `SELECT format('%s (xmin %s, catalog_xmin %s)', slot_name, xmin, catalog_xmin) FROM pg_replication_slots
+		WHERE slot_name <> ALL ($1::text[]) OR least(xmin::text::bigint, catalog_xmin::text::bigint) < $2`
+	return s.afterCheckpoints("slots", func() error {
+		return s.onDataNodes(func(node string) error {
+			slots, err := cluster.Column[string](s.Cluster.Cluster, node, query, owned, s.oldest.xid)
+			if len(slots) > 0 {
+				return fmt.Errorf("slots without an owner, or older than transaction %d: %q", s.oldest.xid, slots)
+			}
+			return err
+		})
+	})
+}
+
+// checkProcesses checks that no host has a second ramd or server, or more sessions than ramd and its peers need.
+func (s *soak) checkProcesses() error {
+	limits := map[string]int{"ramd start": 1, "/postgres ": 1, "pgbouncer ": 2, "": 25 + len(s.names)}
+	return s.eventually("processes", func() error {
+		for _, node := range s.names {
+			all := s.Processes(node)
+			for text, limit := range limits {
+				found := slices.DeleteFunc(slices.Clone(all), func(p cluster.Process) bool { return !strings.Contains(p.Command, text) })
+				if len(found) > limit {
+					return fmt.Errorf("node %s has too many processes: %v", node, found)
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// checkDirectories checks that nothing remains beside a data directory once the operator has deleted the kept files.
+func (s *soak) checkDirectories() error {
+	return s.eventually("directories", func() error {
+		return s.onDataNodes(func(node string) error {
+			if dirs := s.SiblingDirs(node); len(dirs) > 0 {
+				return errors.Join(fmt.Errorf("%q remain", dirs), s.run("nodes", "clean", node, "--auto-approve"))
+			}
+			return nil
+		})
+	})
+}
+
+// markLogs records the sizes of all logs.
+func (s *soak) markLogs() {
+	s.round.logSizes = map[string]int64{}
+	for _, node := range s.names {
+		logs, _ := filepath.Glob(filepath.Join(s.StateDir(node), "*.log"))
+		for _, log := range append(logs, s.LogFile(node)) {
+			if info, err := os.Stat(log); err == nil {
+				s.round.logSizes[log] = info.Size()
+			}
+		}
+	}
+}
+
+var (
+	errorLine = regexp.MustCompile(`(?m)(\b(ERROR|FATAL|PANIC|WARNING):? |"level":"(error|warn)").*$`)
+	digits    = regexp.MustCompile(`[0-9][0-9A-F]*`)
+)
+
+// checkLogs checks that no log has repeated an error five times while the cluster was settled. The count continues
+// through consecutive rounds, because the checks of one round may take less time than a retry.
+func (s *soak) checkLogs() error {
+	counts := map[string]int{}
+	for log, size := range s.round.logSizes {
+		file, err := os.Open(log)
+		s.must(err)
+		text, err := io.ReadAll(io.NewSectionReader(file, size, 1<<24))
+		s.must(errors.Join(err, file.Close()))
+		for _, line := range errorLine.FindAllString(string(text), -1) {
+			counts[log+": "+digits.ReplaceAllString(line, "N")]++
+		}
+	}
+	var problems []string
+	for line := range counts {
+		if counts[line] += s.logged[line]; counts[line] >= 5 {
+			problems = append(problems, line+" ("+strconv.Itoa(counts[line])+" times)")
+		}
+	}
+	s.logged = counts
+	return summarizeErrors("repeated errors", problems)
+}
+
+// checkHealth checks that ramctrl health fails if a node accumulates WAL, and succeeds if no check has failed.
+func (s *soak) checkHealth() error {
+	if len(s.round.unhealthy) > 0 {
+		return s.awaitUnhealthy("", errors.Join(s.round.unhealthy...))
+	}
+	if s.round.failed {
+		return nil
+	}
+	return s.eventually("health", func() error { return s.run("health") })
+}
+
+// awaitUnhealthy returns an error unless ramctrl health fails with text in its output.
+func (s *soak) awaitUnhealthy(text string, cause error) error {
+	return s.eventually("health", func() error {
+		if r := s.Ctl("health"); r.Code != 1 || !strings.Contains(r.Stdout, text) {
+			return fmt.Errorf("ramctrl health does not report this: %w\n%s", cause, r)
+		}
+		return nil
+	})
+}
+
+// inflictLoss cuts the power of the nodes in a random row of the survival table, and checks that commits continue or
+// stop as the row states. The rows are checked after the round, like all others.
+func (s *soak) inflictLoss(node string, pick uint64) {
+	if s.round.disturbed {
+		time.Sleep(15 * time.Second) // the time in which ram must notice the earlier faults
+	}
+	var now status.Status
+	_ = retry(queryTimeout, func() error {
+		if now, _ = s.Status(); len(now.Survival) == 0 {
+			return errors.New("there is no table")
+		}
+		return nil
+	})
+	if len(now.Survival) == 0 || s.writer == nil {
+		return
+	}
+	row := oneOf(pick, now.Survival...)
+	if i := slices.IndexFunc(now.Survival, func(r survival.Row) bool { return r.Name == node }); i >= 0 && pick>>8%2 == 0 {
+		row = now.Survival[i]
+	}
+	disturbed, lost := s.round.disturbed, slices.DeleteFunc(row.Nodes, func(n string) bool { return !slices.Contains(s.names, n) })
+	s.logf("  losing %v: %+v", lost, row.Outcome)
+	s.round.disturbed = true
+	s.Net.Cut(lost...)
+	s.KillTree(lost...)
+	if row.Outcome.Commits == survival.CommitsStop {
+		time.Sleep(s.timing.Lease + time.Second)
+	}
+	goal := s.writer.Acknowledged() + 3
+	commits := func() error {
+		if s.writer.Acknowledged() < goal {
+			return fmt.Errorf("commits stop after the loss of %v, but the table had %+v\n%s", lost, row.Outcome, s.Ctl("status"))
+		}
+		return nil
+	}
+	if row.Outcome.Commits != survival.CommitsStop {
+		s.report("survival", retry(checkPatience, commits))
+	} else if time.Sleep(s.timing.Detect); !disturbed && s.writer.Acknowledged() >= goal {
+		s.report("survival", fmt.Errorf("commits continue after the loss of %v, but the table had %+v", lost, row.Outcome))
+	}
+}

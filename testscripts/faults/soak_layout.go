@@ -1,0 +1,213 @@
+package faults
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/spec/gitrepo/gittest"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// layout describes the cluster of a soak. Its text, such as "witness,18,pooler", lists the fields in order.
+type layout struct {
+	shape   string // a key of shapes
+	version int    // the major version of PostgreSQL
+	options []string
+}
+
+// shapes are the lines of the node blocks of each shape, by node. Node w is a witness in each, as is v. Node x is not
+// in the first spec, and can replace node b.
+var shapes = map[string]map[string]string{
+	"three":   {"a": "", "b": "", "c": "", "x": ""},
+	"witness": {"a": "", "b": "", "x": "", "w": "wal = true\n"},
+	"zones": {
+		"a": "zone = \"north\"\n", "b": "zone = \"north\"\n", "x": "zone = \"north\"\n", "c": "zone = \"south\"\n",
+		"w": "zone = \"west\"\nwal = true\n",
+	},
+	"sites": {
+		"a": inEast, "b": inEast, "x": inEast, "w": inEast, "c": inWest, "d": inWest, "v": inWest,
+	},
+}
+
+const inEast, inWest = "site = \"east\"\n", "site = \"west\"\n"
+
+// layoutOptions lists the optional parts of a layout:
+//   - cascade adds node r, which replicates from node a;
+//   - delay adds the delayed standby s;
+//   - pooler makes the writer connect through PgBouncer;
+//   - git makes the nodes fetch the spec from a Git repository;
+//   - limits restricts the WAL that slots and witnesses retain;
+//   - slot declares the consumer's slot in the spec, which the consumer otherwise creates itself.
+var layoutOptions = []string{"cascade", "delay", "pooler", "git", "limits", "slot"}
+
+// newLayout generates the layout for a seed.
+func newLayout(seed uint64) layout {
+	random := rand.New(rand.NewPCG(seed, 0x6c6179))
+	l := layout{shape: oneOf(random.Uint64(), "three", "three", "witness", "witness", "zones", "sites")}
+	l.version = oneOf(random.Uint64(), 15, 17, 18)
+	for _, option := range layoutOptions {
+		if random.IntN(3) == 0 || option == "slot" && random.IntN(2) == 0 {
+			l.options = append(l.options, option)
+		}
+	}
+	return l
+}
+
+func oneOf[T any](pick uint64, from ...T) T { return from[pick%uint64(len(from))] }
+
+// parseLayout is the inverse of String.
+func parseLayout(text string) (layout, error) {
+	words := strings.Split(text, ",")
+	if len(words) >= 2 && shapes[words[0]] != nil && len(cluster.Except(words[2:], layoutOptions...)) == 0 {
+		if version, err := strconv.Atoi(words[1]); err == nil {
+			return layout{words[0], version, words[2:]}, nil
+		}
+	}
+	return layout{}, fmt.Errorf("invalid layout %q: write three, witness, zones or sites, a version, and any of %s, "+
+		"as in three,18,pooler", text, strings.Join(layoutOptions, ", "))
+}
+
+// String returns the text of the layout.
+func (l layout) String() string {
+	return strings.Join(append([]string{l.shape, strconv.Itoa(l.version)}, l.options...), ",")
+}
+
+func (l layout) has(option string) bool { return slices.Contains(l.options, option) }
+
+// declaresSlot reports whether the spec has the consumer's slot. From PostgreSQL 17 on, ram rejects a logical slot in a
+// spec with a WAL witness or a cascade.
+func (l layout) declaresSlot() bool {
+	walWitness := strings.Contains(shapes[l.shape]["w"], "wal = true")
+	return l.has("slot") && (l.version < 17 || !walWitness && !l.has("cascade"))
+}
+
+// nodes returns a spec with only the node blocks, including that of node x.
+func (l layout) nodes() cluster.Spec {
+	s := cluster.Spec{Node: map[string]string{}}
+	for name, lines := range shapes[l.shape] {
+		if name == "w" || name == "v" {
+			s.Witnesses = append(s.Witnesses, name)
+		}
+		if l.has("limits") && strings.Contains(lines, "wal = true") {
+			lines += "wal_limit = \"64MB\"\n"
+		}
+		s.Node[name] = lines
+	}
+	if l.has("cascade") {
+		s.Node["r"] = s.Node["a"] + "upstream = \"a\"\npriority = 0\n"
+	}
+	if l.has("delay") {
+		s.Node["s"] = s.Node["a"] + "delay = \"2s\"\n"
+	}
+	for name := range s.Node {
+		s.Nodes = append(s.Nodes, name)
+	}
+	slices.Sort(s.Nodes)
+	return s
+}
+
+// site returns the hosts of a site.
+func (s *soak) site(line string) []string {
+	return slices.DeleteFunc(slices.Clone(s.hosts), func(n string) bool { return !strings.Contains(s.base.Node[n], line) })
+}
+
+// soakBackups are the blocks for backups, given the repository's directory and the key file.
+const soakBackups = `%s
+archive {
+  repository = "main"
+}
+backup "nightly" {
+  repository = "main"
+  schedule   = %q
+  keep {
+    last = 3
+  }
+}
+bootstrap {
+  restore {
+    repository = "main"
+    if_exists  = true
+  }
+}
+`
+
+// configure prepares the hosts, and sets the members of the first spec.
+func (s *soak) configure() {
+	s.names = cluster.Except(s.hosts, "x")
+	s.base.Postgres = "rollback_window = \"5s\"\n"
+	if s.layout.shape == "sites" {
+		s.Net.AddWAN(s.site(inEast), s.site(inWest), 10*time.Millisecond)
+	}
+	if s.layout.has("git") {
+		s.git = gittest.New(s.T())
+		for _, node := range s.hosts {
+			s.SetFlags(node, "--key-file", s.Dir(node)+"/"+keyFile, "--git-url", s.git.URL(), "--git-path", cluster.GitSpecDir)
+		}
+	}
+}
+
+// desiredSpec returns the spec for the current members and version. Steps add their parameters to s.base.
+func (s *soak) desiredSpec() cluster.Spec {
+	spec := s.base.OnMajor(s.T(), s.layout.version)
+	spec.Nodes = cluster.Except(s.names, s.removed...)
+	spec.Parameters += "max_wal_size = \"64MB\"\nmax_prepared_transactions = 10\nmax_replication_slots = 40\n" +
+		"wal_level = \"logical\"\n"
+	if s.layout.version >= 18 {
+		spec.Parameters += "max_active_replication_origins = 40\n"
+	}
+	if s.layout.has("limits") {
+		spec.Parameters += "max_slot_wal_keep_size = \"48MB\"\n"
+	}
+	spec.Cluster = fmt.Sprintf(soakBackups, cluster.EncryptedRepository("file://"+s.repository, s.backupKey()), cluster.Never)
+	if s.layout.has("pooler") {
+		spec.Cluster += "pooler {\n}\n"
+	}
+	if s.layout.declaresSlot() && slices.Contains(s.selected, "consumer") {
+		spec.Cluster += fmt.Sprintf("slot %q {\nplugin = \"test_decoding\"\ndatabase = \"postgres\"\n}\n", consumerSlot)
+	}
+	if s.git != nil {
+		spec.Cluster += fmt.Sprintf("source \"git\" {\nurl = %q\npath = %q\n}\n", s.git.URL(), cluster.GitSpecDir)
+	}
+	return spec
+}
+
+// publishSpec writes the desired spec to the file that applyCommand applies, or commits it.
+func (s *soak) publishSpec() {
+	superuser := s.superuser
+	s.UseSpec(s.desiredSpec())
+	s.superuser = superuser
+	if s.git != nil {
+		text, err := os.ReadFile(s.ApplyFile(""))
+		s.must(err)
+		s.git.Write(cluster.GitSpecDir+"/cluster.hcl", string(text))
+		s.git.Commit("change the cluster")
+	}
+}
+
+// applyCommand returns the arguments of the ramctrl command that rolls out the published spec.
+func (s *soak) applyCommand() []string {
+	if s.git == nil {
+		return []string{"apply", s.ApplyFile(""), "--auto-approve", "--allow-destroy"}
+	}
+	s.ctlFor(10*time.Second, "source", "sync")
+	head := s.git.Git("rev-parse", "HEAD")
+	if len(s.removed) > 0 {
+		s.ctlFor(10*time.Second, "source", "approve", head, "--auto-approve")
+	}
+	return []string{"source", "wait", "--commit", head}
+}
+
+// changeSpec rolls out the desired spec. If that fails or is interrupted, it is repeated after the repair.
+func (s *soak) changeSpec() {
+	s.publishSpec()
+	if !s.operate(s.applyCommand()...) {
+		s.round.pending = append(s.round.pending, func() {
+			s.await("the spec is applied", func() error { return s.run(s.applyCommand()...) })
+		})
+	}
+}

@@ -1,0 +1,84 @@
+package faults
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// checkRestore checks that a random earlier moment can be restored, with exactly the rows of that moment. It uses
+// ramctrl backup extract, and in a quarter of the rounds plain PostgreSQL.
+func (s *soak) checkRestore() error {
+	m, ok := s.pickMoment(s.round.random.Uint64())
+	if !ok {
+		return nil
+	}
+	if err := s.eventually("archive", func() error { return s.checkArchived(s.round.segment) }); err != nil {
+		return err
+	}
+	rows, err := oneOf(s.round.random.Uint64(), s.extract, s.extract, s.extract, s.restoreManually)(m)
+	if err == nil {
+		err = m.check(rows)
+	}
+	if err != nil {
+		return fmt.Errorf("the moment %s after the backups %v: %w", m.target(), s.remainingBackups(m.history), err)
+	}
+	return nil
+}
+
+func (s *soak) extract(m moment) ([]int64, error) {
+	const drop = "DROP TABLE IF EXISTS extracted"
+	s.query(drop) // a restore may have brought it back
+	err := s.run("backup", "extract", "--table", "ledger", "--as", "extracted", "--to-time", m.target(), "--auto-approve")
+	if err != nil {
+		return nil, err
+	}
+	defer s.query(drop)
+	return s.numbers(s.Primary(), "extracted"), nil
+}
+
+// manualSteps matches the commands of the guide from the checksums of the backup to the start of the server.
+var manualSteps = regexp.MustCompile("(?s)```sh\n((?:cd \\$repository|mkdir -p \\$work|cp -r \\$repository|cat > \\$work/data).*?)```")
+
+// restoreManually follows examples/guides/manual-restore.md on the client host, with the moment's latest backup.
+func (s *soak) restoreManually(m moment) (rows []int64, err error) {
+	guide, err := os.ReadFile("../../examples/guides/manual-restore.md")
+	s.must(err)
+	backups, work := s.remainingBackups(m.history), s.clientFile("restore")
+	defer os.RemoveAll(work)
+	id := backups[len(backups)-1]
+	script := fmt.Sprintf("key=%s work=%s id=%s timeline=$((0x%s))\nrepository=$(dirname $(find %s -path \"*/backups/$id\"))/..\n",
+		s.backupKey(), work, id, m.timeline, s.repository)
+	for _, commands := range manualSteps.FindAllStringSubmatch(string(guide), -1) {
+		script += strings.Replace(commands[1], "2026-12-20 14:05:00+00", m.target(), 1)
+	}
+	// The node's socket directory and its rules for authentication do not apply to this host.
+	script += `cd /; echo 'local all all trust' > $work/hba.conf
+		control() { runuser -u postgres -- $(which pg_ctl) -s -D $work/data "$@"; }
+		ask() { psql -XAt -h $work -p 5433 -U postgres -c "$1"; }
+		trap 'control -m immediate stop; tail $work/server.log >&2' EXIT
+		control -l $work/server.log -o "-k $work -c hba_file=$work/hba.conf" -t 170 start
+		for i in $(seq 850); do recovering=$(ask 'SELECT pg_is_in_recovery()'); [ $recovering = t ] || break; sleep 0.2; done
+		[ $recovering = f ]; ask 'SELECT number FROM ledger' > $work/rows`
+	cmd := exec.Command("sh", "-ec", script)
+	cmd.Env = cluster.Environment("PATH=" + pgtest.BinDirOf(s.T(), s.layout.version) + ":" + os.Getenv("PATH"))
+	var output strings.Builder
+	cmd.Stderr = &output
+	s.must(s.Client.Start(cmd))
+	if err := cmd.Wait(); err != nil {
+		return nil, fmt.Errorf("manual restore of backup %s on timeline %s: %w\n%s", id, m.timeline, err, &output)
+	}
+	text, err := os.ReadFile(filepath.Join(work, "rows"))
+	for field := range strings.FieldsSeq(string(text)) {
+		n, _ := strconv.ParseInt(field, 10, 64) // zero is not in the history
+		rows = append(rows, n)
+	}
+	return rows, err
+}

@@ -1,0 +1,109 @@
+package faults
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// plannedStep is a step with the number that determines its node, its variant and its duration. Its text is NAME@NUMBER.
+type plannedStep struct {
+	soakStep
+	number uint64
+}
+
+// fault returns the random choices of the step. They are those of the first fault of the Round with its number.
+func (p plannedStep) fault() Fault { return NewRound(p.number).Faults[0] }
+
+// String returns the text of the step.
+func (p plannedStep) String() string { return fmt.Sprintf("%s@%d", p.name, p.number) }
+
+// soakRound is like a Round, but has steps of all classes. Its text joins those of the steps with "+".
+type soakRound []plannedStep
+
+// String returns the text of the round.
+func (r soakRound) String() string {
+	var steps []string
+	for _, step := range r {
+		steps = append(steps, step.String())
+	}
+	return strings.Join(steps, "+")
+}
+
+// soakRounds is a sequence of rounds. Its text joins those of the rounds with spaces.
+type soakRounds []soakRound
+
+// String returns the text of the rounds.
+func (r soakRounds) String() string { return strings.Trim(fmt.Sprint([]soakRound(r)), "[]") }
+
+// newSoakRounds generates the first rounds of a seed. Each has up to three steps of the application, and then one to
+// three operations and faults.
+func newSoakRounds(seed uint64, l layout, count int) soakRounds {
+	random := rand.New(rand.NewPCG(seed, 0x736f616b))
+	choose := func(from []soakStep) plannedStep {
+		var weighted []soakStep
+		for _, step := range from {
+			if step.shape == "" || step.shape == l.shape {
+				weighted = append(weighted, slices.Repeat([]soakStep{step}, step.weight)...)
+			}
+		}
+		return plannedStep{oneOf(random.Uint64(), weighted...), random.Uint64N(10000)}
+	}
+	rounds := make(soakRounds, count)
+	for i := range rounds {
+		for range random.IntN(4) {
+			rounds[i] = append(rounds[i], choose(applicationSteps))
+		}
+		for range 1 + random.IntN(3) {
+			rounds[i] = append(rounds[i], choose(oneOf(random.Uint64(), operatorSteps, operatorSteps, faultSteps())))
+		}
+	}
+	return rounds
+}
+
+// parseSoakRounds is the inverse of String. The number of a step is 1 if it is omitted.
+func parseSoakRounds(text string) (rounds soakRounds, err error) {
+	all := slices.Concat(applicationSteps, operatorSteps, faultSteps())
+	for round := range strings.FieldsSeq(text) {
+		var steps soakRound
+		for word := range strings.SplitSeq(round, "+") {
+			name, digits, numbered := strings.Cut(word, "@")
+			number := uint64(1)
+			if numbered {
+				number, err = strconv.ParseUint(digits, 10, 64)
+			}
+			i := slices.IndexFunc(all, func(step soakStep) bool { return step.name == name })
+			if i < 0 || err != nil {
+				return nil, fmt.Errorf("invalid step %q: write NAME@NUMBER, with a name from soak_steps.go", word)
+			}
+			steps = append(steps, plannedStep{all[i], number})
+		}
+		rounds = append(rounds, steps)
+	}
+	return rounds, nil
+}
+
+// shorten returns a subsequence of rounds for which fails is still true. It removes ever smaller groups of rounds, and
+// then single steps. fails must be true for rounds.
+func shorten(rounds soakRounds, fails func(soakRounds) bool) soakRounds {
+	for size := len(rounds) - 1; size > 0; size /= 2 {
+		for i := 0; i+size <= len(rounds) && size < len(rounds); {
+			if fewer := slices.Concat(rounds[:i], rounds[i+size:]); fails(fewer) {
+				rounds = fewer
+			} else {
+				i += size
+			}
+		}
+	}
+	for i := range rounds {
+		for j := len(rounds[i]) - 1; j >= 0 && len(rounds[i]) > 1; j-- {
+			fewer := slices.Clone(rounds)
+			if fewer[i] = slices.Concat(rounds[i][:j], rounds[i][j+1:]); fails(fewer) {
+				rounds = fewer
+			}
+		}
+	}
+	return rounds
+}

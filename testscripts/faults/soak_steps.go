@@ -1,0 +1,276 @@
+package faults
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/operation/restore"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// soakStep is something that an application, an operator or a failure does to a cluster. Adding a step or changing a
+// weight changes the meaning of seeds, but not that of the text of a round.
+type soakStep struct {
+	name string
+	// weight is the frequency of the step, relative to the others in its list.
+	weight int
+	// shape restricts the step to one shape of layout. It is empty for all.
+	shape string
+	// run performs the step. node is chosen as for a Fault, and pick is a random number.
+	run func(s *soak, node string, pick uint64)
+}
+
+var operatorSteps = []soakStep{
+	{"switchover", 6, "", func(s *soak, _ string, _ uint64) { s.operate("switchover", "--auto-approve") }},
+	{"failover", 1, "", (*soak).failOver},
+	{"restart", 3, "", (*soak).restart},
+	{"reinit", 2, "", (*soak).reinit},
+	{"resize", 2, "", (*soak).resize},
+	{"parameters", 2, "", (*soak).changeParameters},
+	{"backup", 5, "", (*soak).backUp},
+	{"verify", 3, "", func(s *soak, _ string, _ uint64) { s.operate("backup", "verify") }},
+	{"prune", 1, "", (*soak).prune},
+	{"restore", 6, "", (*soak).restore},
+	{"rebuild", 1, "", (*soak).rebuild},
+	{"restart-ramd", 1, "", (*soak).restartRamd},
+	{"major-upgrade", 1, "", (*soak).upgradeMajor},
+	{"swap-sites", 4, "sites", (*soak).swapSites},
+	{"takeover", 4, "sites", (*soak).takeOver},
+}
+
+// faultSteps returns the faults of a Round, and those that need a soak.
+func faultSteps() []soakStep {
+	steps := []soakStep{
+		{"loss", 24, "", (*soak).inflictLoss},
+		{"long-outage", 8, "", (*soak).longOutage},
+		{"firewall", 6, "", (*soak).blockPort},
+		{"repository-absent", 4, "", (*soak).removeRepository},
+	}
+	for _, k := range kinds {
+		if slices.Contains([]string{"switchover", "rolling restart", "spec changed"}, k.name) {
+			continue // see operatorSteps
+		}
+		name := regexp.MustCompile(`\W+`).ReplaceAllString(strings.ToLower(k.name), "-")
+		steps = append(steps, soakStep{name, 1, "", func(s *soak, node string, pick uint64) {
+			s.round.disturbed = true
+			k.inject(s.Cluster, node, pick)
+			time.Sleep(s.round.step.fault().delay)
+		}})
+	}
+	return steps
+}
+
+func (s *soak) failOver(string, uint64) {
+	s.round.disturbed = true // ram may reject it while the primary works
+	s.operate("failover", "--auto-approve")
+}
+
+func (s *soak) restart(_ string, pick uint64) {
+	nodes := oneOf(pick, nil, []string{s.find(ofStandby, pick>>8)})
+	s.operate(append([]string{"restart", "--auto-approve"}, nodes...)...)
+}
+
+func (s *soak) reinit(_ string, pick uint64) {
+	flags := oneOf(pick, nil, []string{"--from", "backup"})
+	s.operate(append([]string{"reinit", s.find(ofStandby, pick>>8), "--auto-approve"}, flags...)...)
+}
+
+// resize adds the node that is not a member, or else removes node b or x.
+func (s *soak) resize(_ string, pick uint64) {
+	if len(s.removed) > 0 {
+		return
+	}
+	if absent := cluster.Except(s.hosts, s.names...); len(absent) > 0 {
+		s.names = s.hosts
+		s.publishSpec()
+		s.Start(absent...)
+		s.changeSpec()
+		return
+	}
+	s.removed = []string{oneOf(pick, "b", "x")}
+	s.changeSpec()
+	s.round.pending = append(s.round.pending, func() {
+		s.AwaitConverged()
+		s.wipe(s.removed...)
+		s.names, s.removed = s.Others(s.removed...), nil
+	})
+}
+
+// changeParameters changes a parameter that needs a reload, and sometimes one that needs a restart.
+func (s *soak) changeParameters(_ string, pick uint64) {
+	s.base.Parameters = fmt.Sprintf("work_mem = \"%dMB\"\nmax_connections = %d\n", 4+pick%8, 100+pick>>8%3)
+	s.changeSpec()
+}
+
+func (s *soak) backUp(_ string, pick uint64) {
+	flags := oneOf(pick, nil, nil, []string{"--full"}, []string{"--from", "primary"})
+	if s.operate(append([]string{"backup", "create"}, flags...)...) && pick>>8%2 == 0 {
+		s.operate("backup", "verify")
+	}
+}
+
+// prune deletes a backup. ram may reject that, for example if the backup is needed to reverse a restore.
+func (s *soak) prune(_ string, pick uint64) {
+	if stored := s.storedBackups(); len(stored) > 1 {
+		s.ctlFor(20*time.Second, "backup", "delete", oneOf(pick, stored...), "--auto-approve")
+	}
+}
+
+// restore returns the cluster to an earlier moment, on any branch. The writer stops for the rest of the round, because
+// its writes would be discarded only if the restore succeeds.
+func (s *soak) restore(_ string, pick uint64) {
+	m, ok := s.pickMoment(pick >> 8)
+	if !ok || s.round.forked {
+		return
+	}
+	s.stopWriting()
+	s.round.forked = true
+	began := time.Now()
+	flags := oneOf(pick, nil, nil, []string{"--hold"}, []string{"--stop-writes"})
+	s.operate(append([]string{"backup", "restore", "--to-time", m.target(), "--auto-approve"}, flags...)...)
+	finish := func() {
+		var ops []state.Operation
+		s.await("the restore has ended", func() error {
+			if ops = s.operationsAfter(restore.Name, began); len(ops) == 0 || ops[0].Outcome != "" {
+				return nil
+			}
+			return errors.Join(errors.New(ops[0].Summary), s.run("backup", "restore", "commit", "--auto-approve"))
+		})
+		if len(ops) > 0 && ops[0].Outcome == state.OutcomeDone {
+			s.history.returnTo(m)
+		}
+	}
+	s.round.pending = append(s.round.pending, finish)
+}
+
+// rebuild destroys all hosts after the WAL is archived, and creates the cluster again from the spec and the repository.
+func (s *soak) rebuild(string, uint64) {
+	s.settle()
+	s.stopWriting()
+	s.awaitArchived()
+	s.round.forked, s.round.disturbed, s.round.lastEvent = true, true, 0
+	s.stopConsumer()
+	s.wipe(s.names...)
+	s.form()
+	s.await("the repository is claimed", func() error { return s.run("backup", "claim", "--auto-approve") })
+	s.startConsumer()
+}
+
+// awaitArchived waits until the repository has the WAL that the primary has written so far.
+func (s *soak) awaitArchived() {
+	segment := s.query("SELECT pg_logical_emit_message(true, 'soak', ''); SELECT pg_walfile_name(pg_switch_wal())")
+	s.await("the WAL is archived", func() error { return s.checkArchived(segment) })
+}
+
+// restartRamd restarts ramd on one node after another, as an upgrade of ram does.
+func (s *soak) restartRamd(string, uint64) {
+	if s.round.disturbed {
+		s.settle()
+	}
+	for _, node := range s.Others(s.removed...) {
+		s.Stop(node)
+		s.Start(node)
+		s.AwaitConverged()
+	}
+	s.round.disturbed = true // a node that is down is reported
+}
+
+// upgradeMajor upgrades PostgreSQL, after the preparations that examples/guides/major-upgrade.md requires.
+func (s *soak) upgradeMajor(_ string, pick uint64) {
+	next := s.layout
+	next.version = max(oneOf(pick, 17, 18), next.version+1)
+	if next.version > 18 || next.declaresSlot() != s.layout.declaresSlot() {
+		return
+	}
+	s.settle()
+	s.query(dropSubscriptions)
+	if s.consumer != nil && !s.layout.declaresSlot() {
+		s.dropConsumer()
+		s.round.pending = append(s.round.pending, func() { s.AwaitConverged(); s.resetConsumer() })
+	}
+	s.layout, next = next, s.layout
+	s.publishSpec()
+	if err := s.run(s.applyCommand()...); err != nil {
+		s.report("commands", err)
+		s.layout, s.round.disturbed = next, true
+		s.changeSpec()
+		return
+	}
+	// The earlier backups can be restored only into a new cluster.
+	s.round.forked, s.moments, s.history.backups = true, nil, nil
+	s.settle()
+	s.stopWriting()
+}
+
+// sites returns the members of the active and of the passive site, and the name of the latter.
+func (s *soak) sites() (active, passive []string, passiveName string) {
+	east, west := s.Others(s.site(inWest)...), s.Others(s.site(inEast)...)
+	if slices.Contains(west, s.find(ofPrimary, 0)) {
+		return west, east, "east"
+	}
+	return east, west, "west"
+}
+
+func (s *soak) swapSites(string, uint64) {
+	_, _, name := s.sites()
+	s.operate("switchover", "--site", name, "--auto-approve")
+}
+
+// takeOver loses the link between the sites and then the active site, and takes over in the other. It accepts the loss
+// of the writes that neither that site nor the repository has.
+func (s *soak) takeOver(_ string, pick uint64) {
+	s.settle()
+	s.startWriting()
+	active, passive, name := s.sites()
+	safe := time.Now()
+	position := s.query("SELECT pg_current_wal_flush_lsn()")
+	for _, node := range cluster.Except(passive, s.base.Witnesses...) {
+		s.Until("node "+node+" has the WAL", func() bool {
+			replayed, _ := s.tryQuery(node, "SELECT pg_last_wal_replay_lsn() >= '"+position+"'")
+			return replayed == "t"
+		})
+	}
+	s.round.forked, s.round.disturbed = true, true
+	s.Net.Split(active, passive)
+	s.AwaitAcknowledged(s.writer, 10)
+	if pick%2 == 0 {
+		safe = time.Now()
+		s.awaitArchived()
+	}
+	s.KillTree(active...)
+	s.stopWriting()
+	s.history.acceptLoss(safe)
+	args := []string{"takeover", "--site", name, "--old-site-stopped", "--auto-approve"}
+	s.await("the site takes over", func() error { return commandError(args, s.CtlAt(passive, args...)) })
+}
+
+// longOutage stops a host for as long as the cluster needs to write more WAL than the option limits retains.
+func (s *soak) longOutage(_ string, pick uint64) {
+	s.round.disturbed = true
+	s.KillHost(oneOf(pick, s.Others(s.find(ofPrimary, pick))...))
+	s.switchWAL(20)
+	time.Sleep(s.round.step.fault().delay)
+}
+
+// blockPort drops new connections to PostgreSQL, Raft or the API on one host.
+func (s *soak) blockPort(_ string, pick uint64) {
+	s.round.disturbed = true
+	s.Net.BlockPort(oneOf(pick>>16, s.names...), oneOf[uint16](pick>>24, 5432, 7400, 8080))
+	time.Sleep(s.round.step.fault().delay)
+}
+
+// removeRepository makes the repository disappear until the repair, like a file system that is not mounted.
+func (s *soak) removeRepository(string, uint64) {
+	s.round.disturbed = true
+	if os.Rename(s.repository, s.repository+".absent") == nil {
+		s.repairs = append(s.repairs, func() { s.must(os.Rename(s.repository+".absent", s.repository)) })
+	}
+	s.switchWAL(1)
+	time.Sleep(s.round.step.fault().delay)
+}

@@ -1,0 +1,128 @@
+package faults
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// TestSoak runs one cluster after another for RAM_SOAK_HOURS, each for up to RAM_SOAK_ROUNDS rounds. CONTRIBUTING.md
+// describes the variables, which "make soak" sets.
+func TestSoak(t *testing.T) {
+	if os.Getenv("RAM_SOAK_HOURS") == "" {
+		t.Skip("optional: make soak runs it")
+	}
+	hours := fromEnv(t, "RAM_SOAK_HOURS", 0.0, func(s string) (float64, error) { return strconv.ParseFloat(s, 64) })
+	seed := fromEnv(t, "RAM_SOAK_SEED", uint64(1), func(s string) (uint64, error) { return strconv.ParseUint(s, 10, 64) })
+	count, steps := fromEnv(t, "RAM_SOAK_ROUNDS", 100, strconv.Atoi), fromEnv(t, "RAM_SOAK_STEPS", nil, parseSoakRounds)
+	run := soakRun{
+		checks: fromEnv(t, "RAM_SOAK_CHECKS", checkNames(), parseChecks), keepGoing: os.Getenv("RAM_SOAK_KEEP_GOING") != "",
+	}
+	for end := time.Now().Add(time.Duration(hours * float64(time.Hour))); time.Now().Before(end); seed++ {
+		run.name, run.layout = fmt.Sprint("seed ", seed), fromEnv(t, "RAM_SOAK_LAYOUT", newLayout(seed), parseLayout)
+		run.layout.version = fromEnv(t, "RAM_SOAK_POSTGRES", run.layout.version, strconv.Atoi)
+		rounds := steps
+		if steps == nil {
+			rounds, run.end = newSoakRounds(seed, run.layout, count), end
+		}
+		played, check := run.play(t, rounds)
+		if check != "" && os.Getenv("RAM_SOAK_SHORTEN") != "" {
+			run.name, run.end, run.keepGoing = "shortened", time.Time{}, false
+			played = shorten(played, func(fewer soakRounds) bool { _, broken := run.play(t, fewer); return broken == check })
+			fmt.Printf("soak: the shortest sequence that breaks %s: %s\n", check, run.command(played))
+		}
+		if steps != nil || check != "" && !run.keepGoing {
+			return
+		}
+	}
+}
+
+// soakRun holds the settings for one cluster of a soak.
+type soakRun struct {
+	name   string
+	layout layout
+	checks []string
+	// keepGoing makes the soak continue after a broken check.
+	keepGoing bool
+	// end is the time after which no round begins. The zero value means no limit.
+	end time.Time
+}
+
+// play runs rounds on a new cluster, in a subtest. It returns the rounds that it has begun, and the name of the first
+// broken check. That name is "progress" if the cluster did not settle or a step could not continue, and empty if the
+// subtest has passed.
+func (r soakRun) play(t *testing.T, rounds soakRounds) (played soakRounds, first string) {
+	began := time.Now()
+	announce := func(check string, err error) {
+		first = cmp.Or(first, check)
+		fmt.Printf("soak: BROKEN: %s, round %d, after %s: check %s: %v\nsoak: to replay: %s\n", r.name, len(played),
+			time.Since(began).Round(time.Second), check, err, r.command(played))
+	}
+	stopped := false // by a broken check
+	passed := t.Run(r.name, func(t *testing.T) {
+		defer func() {
+			if !stopped && t.Failed() {
+				announce("progress", fmt.Errorf("see the output of %s", t.Name()))
+			}
+			if first != "" {
+				t.Fail() // keeps the logs
+			}
+		}()
+		fmt.Printf("soak: %s: %s\n", r.name, r.layout)
+		var s *soak
+		s = newSoak(t, r.layout, r.checks, func(check string, err error) {
+			if announce(check, err); !r.keepGoing {
+				stopped = true
+				t.Fatalf("check %s: %v\nto replay: %s\n%s", check, err, r.command(played), s.Dump())
+			}
+		})
+		for _, round := range rounds {
+			if !r.end.IsZero() && time.Now().After(r.end) {
+				break
+			}
+			played = append(played, round)
+			s.logf("round %d: %s", len(played), round)
+			s.play(round)
+		}
+	})
+	if !passed && first == "" {
+		announce("progress", fmt.Errorf("the cluster did not shut down cleanly"))
+	}
+	fmt.Printf("soak: %s: %d rounds in %s, passed: %t\n", r.name, len(played), time.Since(began).Round(time.Second), passed)
+	return played, first
+}
+
+// command returns the command that replays rounds.
+func (r soakRun) command(rounds soakRounds) string {
+	checks := ""
+	if !slices.Equal(r.checks, checkNames()) {
+		checks = " CHECKS=" + strings.Join(r.checks, ",")
+	}
+	return fmt.Sprintf("make soak LAYOUT=%s%s STEPS='%s'", r.layout, checks, rounds)
+}
+
+func checkNames() (names []string) {
+	for _, c := range soakChecks {
+		names = append(names, c.name)
+	}
+	return names
+}
+
+// parseChecks parses a list of the checks to run, such as "rows,wal", or of those to omit, such as "-consumer,-logs".
+func parseChecks(text string) ([]string, error) {
+	names := strings.Split(strings.ReplaceAll(text, "-", ""), ",")
+	if unknown := cluster.Except(names, checkNames()...); len(unknown) > 0 {
+		return nil, fmt.Errorf("unknown checks %q: choose from %s", unknown, strings.Join(checkNames(), ", "))
+	}
+	if strings.HasPrefix(text, "-") {
+		return cluster.Except(checkNames(), names...), nil
+	}
+	return names, nil
+}
