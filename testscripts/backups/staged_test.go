@@ -118,6 +118,10 @@ func TestAStagedRestore(t *testing.T) {
 		c.AwaitConverged()
 		c.KillTree(primary)
 		c.AwaitNewPrimary(primary)
+		id := regexp.MustCompile(`Operation (\d+):`).FindStringSubmatch(held)[1]
+		c.Until("the hold is reported while a node is down", func() bool {
+			return c.Ctl("operation", "follow", id, "--timeout", "20s").Code == 0
+		})
 		c.Start(primary)
 		c.AwaitConverged()
 		c.ArchiveWAL()

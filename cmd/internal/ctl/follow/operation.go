@@ -184,7 +184,9 @@ func (w *operationWatcher) read(now time.Time, r api.OperationResponse) Result {
 	if !op.InProgress() {
 		return Result{Outcome: string(op.Outcome), Reason: op.Message}
 	}
-	if op.Phase.Settled && !slices.ContainsFunc(progress.Run.Steps, func(s state.RunStep) bool { return s.Finished.IsZero() }) {
+	// The run also has the steps of ordinary planning, which can wait indefinitely for a node that is down.
+	staging := func(s state.RunStep) bool { return s.Kind == state.StepRestore && s.Finished.IsZero() }
+	if op.Phase.Settled && !slices.ContainsFunc(progress.Run.Steps, staging) {
 		return Result{Outcome: string(state.OutcomeDone), Reason: op.Message + ", and is " + op.Phase.Summary}
 	}
 	if progress.Run.Window != nil && len(progress.Blocked) == 0 {
