@@ -47,20 +47,6 @@ FROM tree t JOIN pg_class c ON c.oid = t.oid JOIN pg_namespace n ON n.oid = c.re
 WHERE c.relpersistence <> 't'
 ORDER BY t.root, c.oid <> t.root, c.oid`
 
-// rollBackPrepared rolls back the prepared transactions of the recovered database. They had not committed at the
-// target, and would hold their locks forever.
-func (e *extraction) rollBackPrepared(ctx context.Context) error {
-	rows, _ := e.source.Query(ctx, "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()")
-	gids, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	for i := 0; err == nil && i < len(gids); i++ {
-		_, err = e.source.Exec(ctx, "ROLLBACK PREPARED "+literal(gids[i]))
-	}
-	if err != nil {
-		return fmt.Errorf("roll back the prepared transactions of the recovered server: %w", err)
-	}
-	return nil
-}
-
 // readTables finds the tables of the object. It returns ErrNoObject if the object does not exist.
 func (e *extraction) readTables(ctx context.Context) (err error) {
 	rows, _ := e.source.Query(ctx, tablesQuery, e.Object.Schema, e.Object.Table)

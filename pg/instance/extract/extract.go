@@ -186,9 +186,6 @@ func (e *extraction) inspect(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
-	if err := e.rollBackPrepared(ctx); err != nil {
-		return err
-	}
 	if err := e.readTables(ctx); err != nil || e.selection.IsWhole() {
 		return err
 	}

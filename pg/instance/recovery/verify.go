@@ -83,7 +83,8 @@ func (s *scratchDir) server(name string, progress func(RecoveryProgress)) *tempS
 	return &tempServer{r: s.r, dir: s.data(), aux: s.path, name: name, port: s.r.tempPort(verifyPort), progress: progress}
 }
 
-// restore fetches a backup into the empty directory, recovers it and shuts the server down.
+// restore fetches a backup into the empty directory, recovers it and shuts the server down. No prepared
+// transaction remains.
 func (s *scratchDir) restore(
 	ctx context.Context, server *tempServer, id pg.SystemID, fetch FetchFunc, o RecoveryOptions,
 ) (datadir.Recovered, error) {
@@ -100,7 +101,22 @@ func (s *scratchDir) restore(
 		return recovered, err
 	}
 	s.r.dir.Step("recovered")
-	return recovered, nil
+	return recovered, s.abortPrepared()
+}
+
+// abortPrepared aborts the prepared transactions of the cleanly stopped server. They had not committed at the target,
+// and would hold their locks forever. It removes their state files, because ROLLBACK PREPARED needs a session in each
+// one's database, which a lock on a catalog can prevent.
+func (s *scratchDir) abortPrepared() error {
+	dir := filepath.Join(s.data(), "pg_twophase")
+	files, err := s.r.dir.User.ReadDir(dir)
+	for _, file := range files {
+		err = errors.Join(err, s.r.dir.User.Remove(filepath.Join(dir, file.Name())))
+	}
+	if err != nil {
+		return fmt.Errorf("abort the prepared transactions of the recovered server: %w", err)
+	}
+	return nil
 }
 
 // checkTablespaces returns an error if the server would write outside of the scratch directory.

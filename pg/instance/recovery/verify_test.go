@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
@@ -305,5 +306,27 @@ func TestTemporaryServerIsIsolated(t *testing.T) {
 	}
 	if seen == 0 {
 		t.Error("the server was not inspected")
+	}
+}
+
+func TestVerifyIgnoresTheLocksOfPreparedTransactions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	w := pgtest.NewArchivedPrimary(t, "max_prepared_transactions = 2")
+	w.SQL(t, "CREATE TABLE public.t (n int PRIMARY KEY)")
+	conn, err := w.Session().Connect(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close(t.Context())
+	if _, err := conn.Exec(t.Context(), "BEGIN; LOCK public.t; PREPARE TRANSACTION 'forgotten'"); err != nil {
+		t.Fatal(err)
+	}
+	w.BackUp(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if got, err := w.Recovery.Verify(ctx, recovery.VerifyOptions{Fetch: w.Fetch}); err != nil || got.Databases == 0 {
+		t.Errorf("got %+v, %v", got, err)
 	}
 }
