@@ -65,6 +65,10 @@ func (p *promotion) run(ctx context.Context) error {
 	}
 	p.writeSequences(ctx)
 	begin := time.Now()
+	marked, err := p.bypassSummarizer(ctx, p.conn)
+	if err != nil {
+		p.logger.Warn().Err(err).Msg("the promotion may wait for the WAL summarizer")
+	}
 	if err := p.trigger(ctx, r); err != nil {
 		return err
 	}
@@ -75,7 +79,7 @@ func (p *promotion) run(ctx context.Context) error {
 		}
 		if done {
 			p.logger.Info().Dur("took", time.Since(begin)).Msg("promoted")
-			return nil
+			return marked.keepIfIncomplete(p.replayed)
 		}
 		if err := sleep(ctx, promotePoll); err != nil {
 			return fmt.Errorf("the server is still in recovery at %s and its startup process waits for %q: %w", p.replayed, p.event, err)
@@ -138,15 +142,14 @@ func (p *promotion) execInRecovery(ctx context.Context, statement string) error 
 // check reports whether the promotion has finished. If it has stalled, check removes possible blockers.
 func (p *promotion) check(ctx context.Context) (done bool, err error) {
 	at, err := readPromotionState(ctx, p.conn)
-	if err != nil || !at.recovery {
-		return !at.recovery, err
-	}
-	if err := p.checkNotStuck(ctx, at.startupSample); err != nil {
+	if err != nil {
 		return false, err
 	}
-	if at.event == "WalSummaryReady" { // a server that archives waits until the old timeline is summarized
+	if !at.recovery {
 		p.promotionState = at
-		_, err := p.wakeSummarizer(ctx, p.conn)
+		return true, nil
+	}
+	if err := p.checkNotStuck(ctx, at.startupSample); err != nil {
 		return false, err
 	}
 	if at.replayed != p.replayed || at.event != p.event {

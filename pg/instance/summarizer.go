@@ -15,7 +15,9 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/history"
+	"github.com/ramhq/ram/pg/sysuser"
 )
 
 const (
@@ -35,6 +37,7 @@ type summarizer struct {
 	failed     bool   // it is sleeping after an error
 
 	end         pg.LSN // end of the WAL that the server has written or replayed
+	redo        pg.LSN // of the latest checkpoint or restartpoint
 	segmentSize int64
 }
 
@@ -42,15 +45,15 @@ const summarizerQuery = `
 SELECT coalesce(s.summarizer_pid, 0), s.summarized_tli, s.summarized_lsn, s.pending_lsn,
 	coalesce((SELECT wait_event = 'WalSummarizerError' FROM pg_stat_get_activity(coalesce(s.summarizer_pid, 0))), false),
 	CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END,
-	pg_size_bytes(current_setting('wal_segment_size'))
+	(pg_control_checkpoint()).redo_lsn, pg_size_bytes(current_setting('wal_segment_size'))
 FROM pg_get_wal_summarizer_state() s`
 
 // ErrSummarizer is returned if the WAL summarizer is waiting to retry after an error.
 var ErrSummarizer = errors.New("the WAL summarizer has failed")
 
-// WakeSummarizer wakes the WAL summarizer. A failed summarizer prevents the removal of WAL, and a promotion waits for
-// it. WakeSummarizer therefore repairs the only cause of failure known to arise in a cluster: the last segment of an
-// earlier timeline is missing. Even after a repair, WakeSummarizer returns ErrSummarizer until the summarizer retries.
+// WakeSummarizer wakes the WAL summarizer. A failed summarizer prevents the removal of WAL, so WakeSummarizer repairs the
+// causes of failure known to arise in a cluster: the last segment of an earlier timeline is missing, or a segment has
+// outlasted later ones. Even after a repair, WakeSummarizer returns ErrSummarizer until the summarizer retries.
 // The server's version must be pg.WALSummaryMajor or later.
 func (repl *Replication) WakeSummarizer(ctx context.Context) error {
 	return repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
@@ -64,12 +67,12 @@ func (repl *Replication) WakeSummarizer(ctx context.Context) error {
 
 func (repl *Replication) wakeSummarizer(ctx context.Context, conn *pgx.Conn) (s summarizer, err error) {
 	err = conn.QueryRow(ctx, summarizerQuery).
-		Scan(&s.pid, &s.timeline, &s.summarized, &s.pending, &s.failed, &s.end, &s.segmentSize)
+		Scan(&s.pid, &s.timeline, &s.summarized, &s.pending, &s.failed, &s.end, &s.redo, &s.segmentSize)
 	if err != nil {
 		return s, fmt.Errorf("read the state of the WAL summarizer: %w", err)
 	}
 	if s.failed {
-		if err := repl.completeTimelines(s); err != nil {
+		if err := errors.Join(repl.removeStranded(s), repl.completeTimelines(s)); err != nil {
 			repl.logger.Warn().Err(err).Msg("could not repair the WAL summarizer")
 		}
 	}
@@ -78,6 +81,97 @@ func (repl *Replication) wakeSummarizer(ctx context.Context, conn *pgx.Conn) (s 
 		guard.Signal(repl.cfg.DataDir, s.pid, syscall.SIGUSR1)
 	}
 	return s, nil
+}
+
+// segments returns the segments in pg_wal by number, each with its timelines in ascending order.
+func (repl *Replication) segments(size int64) (map[uint64][]string, error) {
+	entries, err := repl.dir.User.ReadDir(repl.walPath())
+	byNumber := map[uint64][]string{}
+	for _, entry := range entries {
+		if f, err := pg.ParseWALFile(entry.Name()); err == nil && f.Kind == pg.WALSegment {
+			byNumber[f.Number(size)] = append(byNumber[f.Number(size)], entry.Name())
+		}
+	}
+	return byNumber, err
+}
+
+// removeStranded removes the archived segments that precede a gap in the WAL before the redo position.
+//
+// A checkpoint keeps a segment that is not yet archived, even if it removes later ones. A summarizer that starts then
+// begins on that segment's timeline, fails at the gap, and keeps PostgreSQL from ever removing the segment.
+func (repl *Replication) removeStranded(s summarizer) error {
+	segments, err := repl.segments(s.segmentSize)
+	gap := uint64(s.redo) / uint64(s.segmentSize)
+	if err != nil || segments[gap] == nil {
+		return err
+	}
+	for segments[gap] != nil && gap > 0 {
+		gap--
+	}
+	for number, names := range segments {
+		for _, name := range names {
+			done := repl.walPath("archive_status", name+".done")
+			if _, unarchived := repl.dir.User.Lstat(done); number < gap && unarchived == nil {
+				repl.logger.Info().Str("segment", name).Msg("removing an archived segment that blocks the WAL summarizer")
+				err = errors.Join(err, repl.dir.User.Remove(repl.walPath(name)), repl.dir.User.Remove(done))
+			}
+		}
+	}
+	return err
+}
+
+// markedSegment is a segment that bypassSummarizer has marked as archived. The zero value is none.
+type markedSegment struct {
+	as     sysuser.User
+	status string // path of the status file
+	end    pg.LSN
+}
+
+// bypassSummarizer keeps the next promotion from waiting for the summarizer.
+//
+// A server that archives renames the last segment of the old timeline to .partial, but only once that is summarized. It
+// terminates if the summarizer makes no progress for a minute, and the wait cannot be interrupted. It does neither if
+// the segment has a status file, so bypassSummarizer marks it as archived. Nothing is lost: recovery never reads partial
+// segments, and the first segment of the new timeline has the same WAL. See CleanupAfterArchiveRecovery in
+// https://github.com/postgres/postgres/blob/master/src/backend/access/transam/xlog.c.
+func (repl *Replication) bypassSummarizer(ctx context.Context, conn *pgx.Conn) (m markedSegment, err error) {
+	if repl.cfg.Major < pg.WALSummaryMajor {
+		return m, nil
+	}
+	var waits bool
+	var replayed pg.LSN
+	var size int64
+	err = conn.QueryRow(ctx, `SELECT current_setting('summarize_wal') = 'on' AND current_setting('archive_mode') <> 'off',
+	pg_last_wal_replay_lsn(), pg_size_bytes(current_setting('wal_segment_size'))`).Scan(&waits, &replayed, &size)
+	if err != nil || !waits {
+		return m, err
+	}
+	segments, err := repl.segments(size)
+	var last string
+	for start := replayed - replayed%pg.LSN(size); ; start += pg.LSN(size) {
+		names := segments[uint64(start)/uint64(size)]
+		if len(names) == 0 || !repl.dir.WAL.BeginsAt(names[len(names)-1], start) {
+			break
+		}
+		last, m.end = names[len(names)-1], start+pg.LSN(size)
+	}
+	status := repl.walPath("archive_status", last)
+	_, notReady := repl.dir.User.Lstat(status + ".ready")
+	_, notDone := repl.dir.User.Lstat(status + ".done")
+	if last == "" || notReady == nil || notDone == nil {
+		return markedSegment{}, err
+	}
+	m.as, m.status = repl.dir.User, status+".done"
+	return m, m.as.CreateFlag(m.status)
+}
+
+// keepIfIncomplete removes the mark if the old timeline has ended at or after the end of the segment, which must then be
+// archived. That happens if it has a segment switch whose padding was not received.
+func (m markedSegment) keepIfIncomplete(switchpoint pg.LSN) error {
+	if m.status == "" || switchpoint < m.end {
+		return nil
+	}
+	return datadir.RemoveIfExists(m.as, m.status)
 }
 
 // completeTimelines creates the missing last segment of each earlier timeline that the summarizer has yet to read.

@@ -2,6 +2,8 @@ package instance_test
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/ramhq/ram/pg/instance"
@@ -32,4 +34,57 @@ func TestSummarizerCrossesTimelinesFromArchive(t *testing.T) {
 		}
 		return c.SQL(t, "SELECT count(DISTINCT tli)::text FROM pg_available_wal_summaries() WHERE tli < 3") == "2"
 	})
+}
+
+// PostgreSQL would wait for the summarizer for a minute, and then terminate.
+func TestPromotionDoesNotWaitForAFailingSummarizer(t *testing.T) {
+	a := pgtest.StartPrimaryOf(t, 17)
+	b := a.StartStandby(t, "b", "summarize_wal = on", "archive_mode = always", "archive_command = 'true'")
+	summaries := filepath.Join(b.DataDir(), "pg_wal", "summaries")
+	if err := os.Chmod(summaries, 0o500); err != nil {
+		t.Fatal(err)
+	}
+	defer os.Chmod(summaries, 0o700)
+	a.SQL(t, "CREATE TABLE public.t AS SELECT 1 AS n")
+	b.AwaitReplay(t, a)
+	pgtest.Crash(t, a)
+	pgtest.Promote(t, b)
+	pgtest.WaitFor(t, "the summarizer to fail", func() bool {
+		return errors.Is(b.Replication.WakeSummarizer(t.Context()), instance.ErrSummarizer)
+	})
+}
+
+// A segment outlasts later ones if it was not yet archived when a checkpoint removed those. A summarizer that starts
+// again begins with the oldest timeline in pg_wal, fails at the removed segments, and retains all WAL.
+func TestSummarizerPassesASegmentThatOutlastedLaterOnes(t *testing.T) {
+	a := pgtest.StartPrimaryOf(t, 17)
+	b := a.StartStandby(t, "b", "summarize_wal = on", "wal_keep_size = 0")
+	segment := a.SQL(t, "SELECT pg_walfile_name(pg_create_restore_point('last'))")
+	a.SQL(t, "CREATE TABLE public.t AS SELECT 1 AS n")
+	b.AwaitReplay(t, a)
+	pgtest.Crash(t, a)
+	pgtest.Promote(t, b)
+	summarize := func() {
+		b.SQL(t, "SELECT pg_switch_wal()::text")
+		b.SQL(t, "CHECKPOINT")
+		redo := b.SQL(t, "SELECT redo_lsn::text FROM pg_control_checkpoint()")
+		pgtest.WaitFor(t, "the summarizer to reach the checkpoint", func() bool {
+			if err := b.Replication.WakeSummarizer(t.Context()); err != nil && !errors.Is(err, instance.ErrSummarizer) {
+				t.Fatal(err)
+			}
+			return b.SQL(t, "SELECT (summarized_lsn >= '"+redo+"')::text FROM pg_get_wal_summarizer_state()") == "true"
+		})
+	}
+	pgtest.WaitFor(t, "the first segment of the new timeline to be removed", func() bool {
+		summarize()
+		return b.SQL(t, "SELECT count(*)::text FROM pg_ls_waldir() WHERE name LIKE '%"+segment[8:]+"'") == "0"
+	})
+	b.MustStop(t)
+	wal := filepath.Join(b.DataDir(), "pg_wal")
+	if err := errors.Join(b.Programs.User.CopyFile(filepath.Join(a.DataDir(), "pg_wal", segment), filepath.Join(wal, segment)),
+		b.Programs.User.CreateFlag(filepath.Join(wal, "archive_status", segment+".done"))); err != nil {
+		t.Fatal(err)
+	}
+	b.MustStart(t)
+	summarize()
 }

@@ -144,16 +144,16 @@ func (w *WAL) streamingStart(control pg.ControlData, hasLabel bool) (pg.LSN, err
 	at -= at % pg.LSN(size)
 	for {
 		name, exists := segments[at+pg.LSN(size)]
-		if !exists || !w.beginsAt(name, at+pg.LSN(size)) {
+		if !exists || !w.BeginsAt(name, at+pg.LSN(size)) {
 			return at, nil
 		}
 		at += pg.LSN(size)
 	}
 }
 
-// beginsAt reports whether the first page of a segment has the address at. PostgreSQL recycles old segments under
+// BeginsAt reports whether the first page of a segment has the address at. PostgreSQL recycles old segments under
 // future names, so the name alone is not sufficient.
-func (w *WAL) beginsAt(name string, at pg.LSN) bool {
+func (w *WAL) BeginsAt(name string, at pg.LSN) bool {
 	file, err := w.dir.User.OpenRegular(filepath.Join(w.dir.Path, "pg_wal", name))
 	if err != nil {
 		return false
