@@ -69,6 +69,13 @@ func TestArchiveHasNoGapAfterFailovers(t *testing.T) {
 				detail.Timeline, r, s.Timeline)
 		}
 	})
+	c.Part("every node releases its WAL", func(*testing.T) {
+		for _, node := range s.Nodes {
+			c.Until("node "+node+" has no WAL waiting for the archive", func() bool {
+				return c.Query(node, "SELECT count(*)::text FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'")[0] == "0"
+			})
+		}
+	})
 	c.Part("a backup from before the failovers is restored to a time after them", func(t *testing.T) {
 		c.Restore("--to-time", target)
 		checkContents(t, c, atTarget)

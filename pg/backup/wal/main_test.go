@@ -55,16 +55,17 @@ func runClient(args []string) int {
 
 // serve archives as on a primary until it is killed.
 func serve(home, repo, wal, uid string) int {
+	number, _ := strconv.Atoi(uid)
+	user := account{number, number}.user()
 	a, err := NewArchiver(ArchiverConfig{
 		Open: opener(repo), Dir: func() string { return wal }, Role: func() Role { return Primary },
-		MarkerDir: filepath.Join(home, "markers"), Logger: zerolog.Nop(),
+		MarkerDir: filepath.Join(home, "markers"), User: user, Logger: zerolog.Nop(),
 	})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	number, _ := strconv.Atoi(uid)
-	s, err := Listen(ServiceConfig{Socket: filepath.Join(home, "sock"), User: account{number, number}.user(), Push: a.Push, Logger: zerolog.Nop()})
+	s, err := Listen(ServiceConfig{Socket: filepath.Join(home, "sock"), User: user, Push: a.Push, Logger: zerolog.Nop()})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1

@@ -2,12 +2,18 @@ package wal
 
 import (
 	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -128,6 +134,73 @@ func TestStandbyConfirmsFilesArchivedByThePrimary(t *testing.T) {
 		return strings.HasPrefix(o.State().Last, "00000002000000") && o.State().Backlog == 0
 	})
 	other.signal(t, syscall.SIGINT)
+	standby.signal(t, syscall.SIGINT)
+}
+
+// relayReplication forwards one connection from a TCP port to a server. After a call of limit, it forwards only that
+// many further bytes from the server.
+func relayReplication(t *testing.T, s *server) (port int, limit func(bytes int64)) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { listener.Close() })
+	var left atomic.Int64
+	left.Store(math.MaxInt64)
+	go func() {
+		client, err := listener.Accept()
+		if listener.Close(); err != nil {
+			return
+		}
+		defer client.Close()
+		upstream, err := net.Dial("unix", filepath.Join(s.dir, ".s.PGSQL.5432"))
+		if err != nil {
+			return
+		}
+		defer upstream.Close()
+		go io.Copy(upstream, client)
+		for buffer := make([]byte, 8192); err == nil; {
+			var n int
+			if n, err = upstream.Read(buffer); left.Add(-int64(n)) > 0 {
+				_, _ = client.Write(buffer[:n])
+			}
+		}
+	}()
+	return listener.Addr().(*net.TCPAddr).Port, left.Store
+}
+
+// The standby replays the switch record, so the new timeline begins with the next segment. PostgreSQL does not request
+// the switched segment as long as it retains it.
+func TestSegmentIsArchivedIfThePromotionPrecedesItsPadding(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	t.Parallel()
+	s := newServer(t).start(t)
+	standby := newEmptyServer(t)
+	standby.run(t, "pg_basebackup", "-D", standby.data(), "-h", s.dir, "-p", "5432", "-U", "postgres", "-c", "fast", "--no-sync")
+	if err := standby.account.user().CreateFlag(filepath.Join(standby.data(), "standby.signal")); err != nil {
+		t.Fatal(err)
+	}
+	port, limit := relayReplication(t, s)
+	d := newDaemon(t, standby, newRepository(t, s.systemID(t)), Primary)
+	standby.start(t, append(d.archiving(t), "wal_keep_size=1GB",
+		fmt.Sprintf("primary_conninfo=host=127.0.0.1 port=%d user=postgres sslmode=disable gssencmode=disable", port))...)
+	awaitReplay := func(lsn string) {
+		waitFor(t, "the standby to replay "+lsn, func() bool {
+			return standby.sql(t, "SELECT (pg_last_wal_replay_lsn() >= '"+lsn+"')::text") == "true"
+		})
+	}
+	awaitReplay(s.sql(t, "SELECT pg_logical_emit_message(true, 'test', 'in the switched segment')::text"))
+	limit(300 << 10)
+	switched := s.sql(t, "SELECT pg_walfile_name(pg_switch_wal())")
+	awaitReplay(s.sql(t, "SELECT (l - (l - '0/0') % 1048576)::text FROM pg_current_wal_lsn() l"))
+	s.signal(t, syscall.SIGQUIT)
+	if _, err := os.Stat(filepath.Join(statusDir(standby.wal()), switched+readySuffix)); err == nil || slices.Contains(names(t, d.repo, "wal/"), switched) {
+		t.Fatal("the standby has received the whole segment")
+	}
+	standby.sql(t, "SELECT pg_promote()::text")
+	waitFor(t, "the switched segment in the repository", func() bool { return slices.Contains(names(t, d.repo, "wal/"), switched) })
 	standby.signal(t, syscall.SIGINT)
 }
 

@@ -276,7 +276,7 @@ func (d *daemon) start(t testing.TB, s *server) {
 	var err error
 	d.Archiver, err = NewArchiver(ArchiverConfig{
 		Open: opener(d.repo), Dir: s.wal, Role: d.role.get, MarkerDir: filepath.Join(d.home, "markers"),
-		Wait: 300 * time.Millisecond, Logger: zerolog.Nop(),
+		User: s.account.user(), Wait: 300 * time.Millisecond, Logger: zerolog.Nop(),
 	})
 	if err != nil {
 		t.Fatal(err)

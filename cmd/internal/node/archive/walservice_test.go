@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 func TestNoWALIsArchivedOrFetchedForAnotherSystem(t *testing.T) {
@@ -25,6 +26,7 @@ func TestNoWALIsArchivedOrFetchedForAnotherSystem(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			ar := &Archive{env: nodetest.UpgradedRepository(t), latest: &local.Latest{}, lease: &local.Lease{}}
+			ar.env.Repositories.Record().Spec.Archive = &spec.Archive{Repository: "main"}
 			ar.latest.SetAssignment(state.Assignment{
 				SystemID: rule.assigned,
 				Duty:     state.Follow{Upstream: &state.Upstream{}}.Duty(),
