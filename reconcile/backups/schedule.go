@@ -45,8 +45,8 @@ func NextJob(rec *state.Record, obs state.Observed) (*state.BeginJob, *state.End
 		return nil, nil
 	}
 	admitted := func(begin *state.BeginJob) bool { return begin != nil && rec.Admits(begin.Job.Claim()) }
-	for _, b := range rec.Spec.Backups {
-		if begin := dueBackup(rec, obs, b); admitted(begin) {
+	for _, b := range dueBackups(rec, obs) {
+		if begin, _ := b.begin(rec, obs); admitted(begin) { // the job stays due until a node can run it
 			return begin, nil
 		}
 	}
@@ -85,49 +85,30 @@ func jobEnd(rec *state.Record, obs state.Observed, op state.Operation) *state.En
 	return nil
 }
 
-// due returns the number of the attempt that should begin now, or zero if there is none. A job is due when a scheduled
-// time has passed since the schedule was last handled (Record.LastScheduled), or when its last attempt failed and the
-// retry delay has elapsed. If several scheduled times have passed meanwhile, the job runs once.
-func due(rec *state.Record, b spec.Backup, kind state.JobKind, cron, name string, now time.Time) (attempt int) {
+// due returns the number of the attempt that should begin now, or zero if there is none, and the time at which it became
+// due. A job is due when a scheduled time has passed since the schedule was last handled (Record.LastScheduled), or when
+// its last attempt failed and the retry delay has elapsed. If several scheduled times have passed, the job runs once.
+func due(rec *state.Record, b spec.Backup, kind state.JobKind, cron, name string, now time.Time) (int, time.Time) {
 	location, err := spec.LoadTimezone(b.Timezone)
 	if err != nil {
-		return 0
+		return 0, time.Time{}
 	}
 	schedule, err := spec.ParseSchedule(cron, location)
 	since, known := rec.LastScheduled[name]
 	if err != nil || !known {
-		return 0
+		return 0, time.Time{}
 	}
 	if since.After(now.Add(maxClockDifference)) {
 		since = now.Add(-time.Minute) // an earlier leader's clock was ahead; otherwise no job would run until that time
 	}
 	if next := schedule.Next(since); !next.IsZero() && !next.After(now) {
-		return 1
+		return 1, next
 	}
 	last, _ := rec.LastJobOf(state.Scheduled(kind, b.Name))
 	if mayRetry(last, now) && last.Job.Attempt < maxAttempts {
-		return last.Job.Attempt + 1
+		return last.Job.Attempt + 1, last.Finished.Add(retryAfter(last.Job.Attempt))
 	}
-	return 0
-}
-
-func dueBackup(rec *state.Record, obs state.Observed, b spec.Backup) *state.BeginJob {
-	name, _ := state.ScheduleNames(b)
-	attempt := due(rec, b, state.JobBackup, b.Schedule, name, obs.Now)
-	if attempt == 0 {
-		return nil
-	}
-	node, note, err := SourceNode(rec, obs, b.From)
-	if err != nil {
-		return nil // the job stays due until a node can run it
-	}
-	return &state.BeginJob{
-		Job: state.Job{
-			Kind: state.JobBackup, Schedule: b.Name, Name: b.Name, Repository: b.Repository, MaxRate: b.MaxRate,
-			Node: node, Note: note, Attempt: attempt, By: "schedule",
-		},
-		ScheduleName: name, Until: obs.Now,
-	}
+	return 0, time.Time{}
 }
 
 // The values of Job.By for a backup that an operation has made necessary.
@@ -194,7 +175,7 @@ func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 	if name == "" {
 		return nil
 	}
-	attempt := due(rec, b, state.JobVerify, b.Verify.Schedule, name, obs.Now)
+	attempt, _ := due(rec, b, state.JobVerify, b.Verify.Schedule, name, obs.Now)
 	if attempt == 0 {
 		return nil
 	}

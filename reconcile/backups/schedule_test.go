@@ -60,11 +60,15 @@ func (c *scheduler) do(cmd state.Command) {
 	c.rec = next
 }
 
-// step applies the result of NextJob, and returns it as text.
+// step applies the result of NextJob or JobToStop, and returns it as text.
 func (c *scheduler) step() string {
 	c.t.Helper()
 	begin, end := backups.NextJob(c.rec, c.obs)
+	stop := backups.JobToStop(c.rec, c.obs)
 	switch {
+	case stop != nil && end == nil:
+		c.do(state.Command{Operate: &state.StateChange{Operation: stop}})
+		return stop.Message
 	case begin != nil:
 		c.do(state.Command{BeginJob: begin})
 		return fmt.Sprintf("%s %s on %s, attempt %d", begin.Job.Kind, begin.Job.Schedule, begin.Job.Node, begin.Job.Attempt)
@@ -497,4 +501,46 @@ func TestARestoreRemainsReversible(t *testing.T) {
 	if newest, _ := c.rec.Catalogs["main"].Newest(); newest.ID != "undo" {
 		t.Errorf("after the restore was reversed, the cluster counts on backup %q", newest.ID)
 	}
+}
+
+func TestAJobDelaysAScheduledBackupOnlyForALimitedTime(t *testing.T) {
+	const stopped = "stopped by the schedule, because backup nightly has waited for it for "
+	for _, rule := range []struct {
+		name, began string
+		stalled     time.Duration
+		at, want    string
+	}{
+		{"it makes progress", "01 23:00:00", 0, "02 23:59:00", ""},
+		{"it makes progress for a day", "01 23:00:00", 0, "03 00:00:00", stopped + spec.Duration(24*time.Hour).String()},
+		{"it has stalled briefly", "01 23:00:00", 59 * time.Minute, "02 03:00:00", ""},
+		{"it has stalled", "01 23:00:00", time.Hour, "02 03:00:00", stopped + "3h"},
+		{"it has stalled, but the backup has hardly waited", "01 20:00:00", 4 * time.Hour, "02 00:59:00", ""},
+		{"it began long after the backup was due", "09 12:00:00", 0, "09 13:00:00", ""},
+	} {
+		c := scheduled(t, "2026-01-01 12:00:00", spec.Backup{Name: "nightly", Schedule: "0 0 * * *", Timezone: "UTC", From: spec.FromStandby})
+		c.obs.Now = reconciletest.ParseTime(t, "2026-01-"+rule.began)
+		c.do(state.Command{BeginJob: &state.BeginJob{Job: state.Job{Kind: state.JobVerify, Repository: "main", Node: "a"}}})
+		if v := c.obs.Nodes["a"]; rule.stalled != 0 {
+			v.Report.Jobs = []state.JobReport{{ID: c.job().ID, Stall: &state.Stall{For: rule.stalled}}}
+			c.obs.Nodes["a"] = v
+		}
+		if c.want(rule.name, c.at("2026-01-"+rule.at), rule.want); rule.want == "" {
+			continue
+		}
+		c.want("the job keeps its locks until it has stopped", c.step(), "")
+		c.report(state.OutcomeCanceled)
+		c.step()
+		c.want("the backup begins", c.step(), "backup nightly on b, attempt 1")
+	}
+}
+
+func TestAFrequentBackupDoesNotStarveAnother(t *testing.T) {
+	c := scheduled(t, "2026-01-01 23:30:00", spec.Backup{Name: "hourly", Schedule: "0 * * * *", Timezone: "UTC", From: spec.FromStandby})
+	both := *c.rec.Spec
+	both.Backups = append(both.Backups, spec.Backup{Name: "nightly", Repository: "main", Schedule: "0 0 * * *", Timezone: "UTC", From: spec.FromStandby})
+	c.do(state.Command{AcceptSpec: &state.AcceptSpec{Spec: &both, Base: c.rec.Revision, Trigger: state.TriggerApply}})
+	c.want("the first block begins", c.at("2026-01-02 00:00:00"), "backup hourly on b, attempt 1")
+	c.report(state.OutcomeDone)
+	c.want("it takes longer than its interval", c.at("2026-01-02 01:10:00"), "ended: done")
+	c.want("the other block follows", c.step(), "backup nightly on b, attempt 1")
 }

@@ -171,7 +171,7 @@ func (l *leadership) writesWaitFor(rec *state.Record, obs state.Observed) time.D
 	return time.Since(l.writesWaitSince)
 }
 
-// updateJob records the result of a backup job, or begins a job that is due.
+// updateJob records the result of a backup job, begins a job that is due, or stops one that delays a scheduled backup.
 func (l *leadership) updateJob(ctx context.Context, rec *state.Record, obs state.Observed, plan reconcile.Plan) error {
 	begin, end := backups.NextJob(rec, obs)
 	switch {
@@ -179,6 +179,9 @@ func (l *leadership) updateJob(ctx context.Context, rec *state.Record, obs state
 		return l.propose(ctx, state.Command{EndJob: end})
 	case begin != nil && !plan.Reserves(begin.Job.Claim()):
 		return l.propose(ctx, state.Command{BeginJob: begin})
+	}
+	if stop := backups.JobToStop(rec, obs); stop != nil {
+		return l.propose(ctx, state.Command{Operate: &state.StateChange{Operation: stop}})
 	}
 	return nil
 }

@@ -287,6 +287,11 @@ func HasExternalArchiver(a state.Assignment) bool {
 		a.Settings[archiveCommandSetting]+a.Settings["archive_library"] != ""
 }
 
+// StandbyArchives reports whether a server with the assignment's settings runs its archiver during recovery.
+func StandbyArchives(a state.Assignment) bool {
+	return sameValue(archiveModeSetting, a.Settings[archiveModeSetting], "always", a.Server.Version)
+}
+
 func confValues(entries []pg.ConfEntry) map[string]string {
 	values := make(map[string]string, len(entries))
 	for _, e := range entries {

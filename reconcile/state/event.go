@@ -52,6 +52,8 @@ const (
 	TopicSpecFile        Topic = "spec_file"        // the watched spec file is applied
 	TopicWarnings        Topic = "warnings"         // the node reports no warnings
 	TopicArchive         Topic = "archive"          // WAL is archived
+	TopicSummarizer      Topic = "summarizer"       // the WAL summarizer does not fail
+	TopicBackupDelay     Topic = "backup_delay"     // the node delays no scheduled backup
 	TopicRebuild         Topic = "rebuild"          // the cluster could be rebuilt from its repository
 	TopicDrift           Topic = "drift"            // there is no drift to revert
 	TopicKeptDrift       Topic = "kept_drift"       // there is no drift that the policy reports

@@ -108,7 +108,7 @@ type JobReport struct {
 	Phase string   `json:"phase,omitempty"`
 	Done  pg.Bytes `json:"done,omitempty"`
 	Total pg.Bytes `json:"total,omitempty"`
-	// Stall is set while a verification or extraction makes no progress.
+	// Stall is set while the job makes no progress.
 	Stall *Stall `json:"stall,omitempty"`
 	// For is how long the node has worked on the job.
 	For time.Duration `json:"for_ns,omitempty"`
@@ -146,6 +146,14 @@ func (r *Record) AdmitJob(j Job) error {
 		request = ToScheduleJob
 	}
 	return cmp.Or(r.Admit(request), r.Admit(j.Claim()))
+}
+
+// JobExcluding returns the oldest operation in progress whose job prevents the start of j.
+func (r *Record) JobExcluding(j Job) (Operation, bool) {
+	if o := r.findActive(func(o *Operation) bool { return o.Job != nil && j.Claim().conflictsWith(o.claim()) }); o != nil {
+		return *o, true
+	}
+	return Operation{}, false
 }
 
 // ScratchIsFree reports whether no operation has locked the scratch directory of a node.

@@ -174,8 +174,11 @@ type Report struct {
 
 	// Jobs are the states of the jobs assigned to this ramd, oldest first.
 	Jobs []JobReport `json:"jobs,omitempty"`
-	// Archive is the state of WAL archiving; nil if the spec configures none.
+	// Archive is the state of WAL archiving; nil if the server does not archive. A standby's backlog is the WAL that it
+	// has not yet found in the repository.
 	Archive *ArchiveReport `json:"archive,omitempty" compare:"-"`
+	// SummarizerFailure is set, with the next action, once the WAL summarizer has been failing for 30 s.
+	SummarizerFailure string `json:"summarizer_failure,omitempty"`
 	// UnusableBackups holds, by repository, the reason why this node cannot restore the newest backup.
 	UnusableBackups map[string]UnusableBackup `json:"unusable_backups,omitempty"`
 	// Rebuild is the result of the primary's latest check of the repository; nil if it found no problem.

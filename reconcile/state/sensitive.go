@@ -187,6 +187,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.Unbound = mapped(r.Unbound, func(u UnboundAddress) UnboundAddress { return UnboundAddress{redact(u.Address), u.Available} })
 	r.WALStore = edited(r.WALStore, func(w *WALStoreReport) { w.Problem = redact(w.Problem) })
 	r.PoolerHook = edited(r.PoolerHook, func(h *HookReport) { h.Problem = redact(h.Problem) })
+	r.SummarizerFailure = redact(r.SummarizerFailure)
 	r.Archive = edited(r.Archive, func(a *ArchiveReport) { a.Failure = redact(a.Failure) })
 	r.Pooler = edited(r.Pooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })
 	r.ReadPooler = edited(r.ReadPooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -19,9 +20,9 @@ import (
 // twice.
 func EventsOf(rec *state.Record, obs state.Observed) []state.Event {
 	var events []state.Event
-	reported := latestByTopic(rec.Events)
+	reported, delays := latestByTopic(rec.Events), backups.Delays(rec, obs)
 	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {
-		for _, e := range findingsOf(name, rec, obs.Nodes[name]) {
+		for _, e := range findingsOf(name, rec, obs, delays) {
 			last, known := reported[topicOf{name, e.Topic}]
 			if known && isChange(last, e) || !known && isInitialChange(rec, e) {
 				events = append(events, e)
@@ -218,14 +219,16 @@ func (f *findings) add(t state.Topic, kind state.EventKind, severity state.Sever
 }
 
 // findingsOf returns the findings about a node. Only its reachability is known if it is unreachable.
-func findingsOf(name string, rec *state.Record, v state.NodeView) []state.Event {
-	f := findings{node: name}
+func findingsOf(name string, rec *state.Record, obs state.Observed, delays []backups.Delay) []state.Event {
+	f, v := findings{node: name}, obs.Nodes[name]
 	switch {
 	case v.Reachable:
 		f.add(state.TopicRamd, state.EventNode, state.Info, "node "+name+" responds again", "")
 		f.addServer(v.Report.Server)
 		f.addAgent(v.Report)
 		f.addFiles(v.Report)
+		f.addWALRetention(rec, obs)
+		f.addBackupDelay(delays)
 		f.addRebuild(rec, v.Report)
 		f.addWarnings(v.Report)
 		f.addKeptDrift(rec, v)
@@ -281,18 +284,13 @@ func (f *findings) addAgent(r state.Report) {
 	}
 }
 
-// addFiles adds the state of the watched spec file, the WAL archive, the configuration files and the disks.
+// addFiles adds the state of the watched spec file, the configuration files and the disks.
 func (f *findings) addFiles(r state.Report) {
 	node := "node " + f.node
 	if file := "the watched spec file on " + node; r.SpecFileProblem != "" {
 		f.add(state.TopicSpecFile, state.EventSpecFile, state.Warning, file+" is not applied", r.SpecFileProblem)
 	} else {
 		f.add(state.TopicSpecFile, state.EventSpecFile, state.Info, file+" no longer has a problem", "")
-	}
-	if problem := state.ArchiveProblem(r.Archive); problem != "" {
-		f.add(state.TopicArchive, state.EventArchive, state.Warning, "WAL of "+node+" is not archived", problem)
-	} else if r.Archive != nil {
-		f.add(state.TopicArchive, state.EventArchive, state.Info, "WAL of "+node+" is archived again", "")
 	}
 	if len(r.Drift) > 0 {
 		f.add(state.TopicDrift, state.EventDrift, state.Warning, node+" was changed manually",

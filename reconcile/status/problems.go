@@ -56,6 +56,7 @@ func (s Status) ProblemReasons() state.Reasons {
 	for _, problem := range s.Watch {
 		reasons.Add(state.CodeSpecFileProblem, "%s", problem)
 	}
+	reasons = append(reasons, s.WALRetention...)
 	if s.Backups != nil {
 		if problem := archiveProblem(s.Backups.Archive); problem != "" {
 			reasons.Add(state.CodeArchiveFailing, "WAL is not archived: %s", problem)

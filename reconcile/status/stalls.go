@@ -5,10 +5,11 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// stallWarnings describes the restores, verifications and extractions that make no progress.
+// stallWarnings describes the restores and jobs that make no progress, and the scheduled backups that cannot begin.
 func stallWarnings(rec *state.Record, obs state.Observed) (warnings []string) {
 	for _, node := range slices.Sorted(maps.Keys(obs.Nodes)) {
 		v := obs.Nodes[node]
@@ -31,5 +32,17 @@ func stallWarnings(rec *state.Record, obs state.Observed) (warnings []string) {
 			}
 		}
 	}
+	for _, d := range backups.Delays(rec, obs) {
+		warnings = append(warnings, d.Message+": "+d.Reason)
+	}
 	return warnings
+}
+
+// addBackupDelay adds whether the node delays a scheduled backup.
+func (f *findings) addBackupDelay(delays []backups.Delay) {
+	if i := slices.IndexFunc(delays, func(d backups.Delay) bool { return d.Node == f.node }); i >= 0 {
+		f.add(state.TopicBackupDelay, state.EventJob, state.Warning, delays[i].Message, delays[i].Reason)
+	} else {
+		f.add(state.TopicBackupDelay, state.EventJob, state.Info, "no scheduled backup waits for node "+f.node+" any longer", "")
+	}
 }

@@ -3,6 +3,7 @@ package archive
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
@@ -10,6 +11,7 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // summarizerInterval is how often the WAL summarizer is checked. PostgreSQL retries a failed summarizer every ten
@@ -18,9 +20,10 @@ const summarizerInterval = 5 * time.Second
 
 // Summarizer keeps the WAL summarizer of the local server running.
 type Summarizer struct {
-	env    local.Environment
-	server *local.Server
-	latest *local.Latest
+	env     local.Environment
+	server  *local.Server
+	latest  *local.Latest
+	failure atomic.Pointer[string] // nil for none
 }
 
 // NewSummarizer returns a Summarizer. The caller must run Watch.
@@ -30,29 +33,41 @@ func NewSummarizer(env local.Environment, server *local.Server, latest *local.La
 
 // Watch checks the summarizer until ctx is done, and always returns nil.
 func (s *Summarizer) Watch(ctx context.Context) error {
-	// Warn only after several failures, because a repaired summarizer is reported as failed until its next attempt.
-	const failuresBeforeWarning = 6
-	warn := func(err error) {
-		s.env.Warnings.Update(s.env.Log, err,
-			"PostgreSQL cannot summarize WAL, so it retains WAL and may fail to be promoted",
-			`see its log, and set summarize_wal = "off" in the spec if the cause cannot be removed`)
-	}
+	// Report only several failures, because a repaired summarizer counts as failed until its next attempt.
+	const failuresBeforeReport = 6
 	for failures := 0; clock.Sleep(ctx, summarizerInterval); {
-		inst := s.server.Opened()
-		if inst == nil || s.latest.Assignment().Settings[pgconf.SummarizeSetting] != "on" ||
-			s.latest.Observation().Server.State != pg.ServerRunning {
-			warn(nil)
-			continue
-		}
-		limited, cancel := context.WithTimeout(ctx, summarizerInterval)
-		err := inst.Replication.WakeSummarizer(limited)
-		cancel()
-		if !errors.Is(err, instance.ErrSummarizer) {
+		switch err := s.wake(ctx); {
+		case err == nil:
 			failures = 0
-			warn(nil)
-		} else if failures++; failures >= failuresBeforeWarning {
-			warn(err)
+			s.failure.Store(nil)
+		case errors.Is(err, instance.ErrSummarizer):
+			if failures++; failures < failuresBeforeReport {
+				continue
+			}
+			text := err.Error() + `; see PostgreSQL's log, and set summarize_wal = "off" in the spec if the cause cannot be removed`
+			if s.failure.Swap(&text) == nil {
+				s.env.Log.Warn().Err(err).Msg("PostgreSQL cannot summarize WAL, so it retains all WAL")
+			}
 		}
 	}
 	return nil
+}
+
+// wake returns nil if the server has no summarizer.
+func (s *Summarizer) wake(ctx context.Context) error {
+	inst := s.server.Opened()
+	if inst == nil || s.latest.Assignment().Settings[pgconf.SummarizeSetting] != "on" ||
+		s.latest.Observation().Server.State != pg.ServerRunning {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, summarizerInterval)
+	defer cancel()
+	return inst.Replication.WakeSummarizer(ctx)
+}
+
+// AddToReport adds a lasting failure of the summarizer. It may be called concurrently with Watch.
+func (s *Summarizer) AddToReport(r *state.Report) {
+	if failure := s.failure.Load(); failure != nil {
+		r.SummarizerFailure = *failure
+	}
 }

@@ -234,9 +234,9 @@ func (s *walService) sinceFetch() time.Duration {
 	return 0
 }
 
-// report returns the state of archiving on a primary, and nil on other nodes.
+// report returns the state of archiving, or nil if the server does not archive.
 func (s *walService) report(r *state.Report) *state.ArchiveReport {
-	if r.Server.State != pg.ServerRunning || r.Server.Recovery {
+	if r.Server.State != pg.ServerRunning || r.Server.Recovery && !s.standbyArchives() {
 		return nil
 	}
 	if s.repository() == "" {
@@ -251,6 +251,14 @@ func (s *walService) report(r *state.Report) *state.ArchiveReport {
 		report.Failing = time.Since(archived.ErrorSince)
 	}
 	return report
+}
+
+// standbyArchives reports whether a server in recovery keeps WAL until the primary has archived it. The standby that a
+// major upgrade leaves on the old version has no primary.
+func (s *walService) standbyArchives() bool {
+	rec := s.repositories.Record()
+	a := rec.Assignments[s.archive.env.Node]
+	return pgconf.StandbyArchives(a) && a.Role() == state.RoleStandby && a.Upstream() != nil && s.repositories.System == rec.SystemID
 }
 
 // externalReport returns the backlog of an external archiving tool, or nil if the spec configures none.

@@ -57,7 +57,7 @@ func NewRunner(env local.Environment, c Config) Runner {
 	}
 }
 
-// Stall returns nil unless a job is a verification or extraction that has stalled. It may be called while the job runs.
+// Stall returns nil unless a job has stalled. It may be called while the job runs.
 func (r Runner) Stall(job uint64) *state.Stall {
 	if watch, ok := r.watches.Load(job); ok {
 		return watch.(*pitr.StallWatch).Stall()
@@ -76,6 +76,14 @@ func (p jobProgress) in(phase string) func(done, total pg.Bytes) {
 func (r Runner) watched(progress jobProgress) jobProgress {
 	return func(phase string, done, total pg.Bytes) {
 		r.stalls.RecordBytes(phase, done, total)
+		progress(phase, done, total)
+	}
+}
+
+// watchedCoarsely is watched for work that may pause for minutes, such as a backup during its checkpoint.
+func (r Runner) watchedCoarsely(progress jobProgress) jobProgress {
+	return func(phase string, done, total pg.Bytes) {
+		r.stalls.RecordBytes(phase, done, 0)
 		progress(phase, done, total)
 	}
 }
@@ -107,14 +115,13 @@ func (r Runner) RunJob(
 		r.env.Log.Warn().Err(err).Str("repository", job.Repository).Msg("the repository is unavailable; retrying")
 		progress(phaseWaiting, 0, 0)
 	}}
-	if job.Kind == state.JobVerify || job.Kind == state.JobExtract {
-		r.stalls = &pitr.StallWatch{}
-		r.watches.Store(job.ID, r.stalls)
-		defer r.watches.Delete(job.ID)
-	}
+	r.stalls = &pitr.StallWatch{}
+	r.stalls.RecordBytes("starting", 0, 0)
+	r.watches.Store(job.ID, r.stalls)
+	defer r.watches.Delete(job.ID)
 	switch job.Kind {
 	case state.JobBackup:
-		result, err := r.backUp(ctx, job, progress)
+		result, err := r.backUp(ctx, job, r.watchedCoarsely(progress))
 		if err != nil && ctx.Err() != nil {
 			if published, found := r.findPublished(ctx, job, progress); found {
 				return published, nil
@@ -126,7 +133,7 @@ func (r Runner) RunJob(
 	case state.JobExtract:
 		return r.extract(ctx, job, r.watched(progress))
 	case state.JobPrune:
-		return r.prune(ctx, job, progress)
+		return r.prune(ctx, job, r.watchedCoarsely(progress))
 	case state.JobKeep:
 		return r.keep(ctx, job)
 	case state.JobRestorePoint:

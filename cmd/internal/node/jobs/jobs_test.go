@@ -3,6 +3,7 @@ package jobs
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"time"
 
@@ -19,7 +20,7 @@ import (
 func newJobRunner(t *testing.T) (Runner, *backup.Repository) {
 	t.Helper()
 	env, repository := nodetest.EmptyRepository(t)
-	return Runner{env: env, passwords: roles.NewPasswordKeeper(env)}, repository
+	return Runner{env: env, passwords: roles.NewPasswordKeeper(env), watches: &sync.Map{}}, repository
 }
 
 func TestABackupThatIsCanceledAfterItWasPublishedSucceeds(t *testing.T) {
@@ -86,7 +87,7 @@ func TestBackupOfJobFindsUnreportedBackup(t *testing.T) {
 }
 
 func TestPruneDeletesWALOfEarlierSystem(t *testing.T) {
-	r := Runner{env: nodetest.UpgradedRepository(t)}
+	r := Runner{env: nodetest.UpgradedRepository(t), watches: &sync.Map{}}
 	for _, step := range []struct {
 		delete   []string
 		segments int

@@ -311,6 +311,7 @@ func (m *Manager) AddToReport(r *state.Report) {
 	r.LoginFailure, r.Unbound, r.ReceiverError = m.logins.report(r.Server), m.listens.report(r.Server), m.stream.report()
 	m.certificates.AddToReport(r)
 	m.Archive.AddToReport(r)
+	m.Summarizer.AddToReport(r)
 	m.Upgrades.AddToReport(r)
 	r.Staging = m.Stager.Report()
 	r.FreeSpace, r.Kept = disks.FreeSpace(m.Server.DataDir()), m.kept()

@@ -16,7 +16,7 @@ const (
 	coarseStallAfter = 15 * time.Minute
 )
 
-// StallWatch detects that a restore, verification or extraction makes no progress. It only reports that: the cause may
+// StallWatch detects that a restore or a job makes no progress. It only reports that: the cause may
 // pass, and the operator can cancel the work. The zero value watches nothing. It is safe for concurrent use.
 type StallWatch struct {
 	mu       sync.Mutex // guards the fields below

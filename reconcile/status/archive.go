@@ -1,0 +1,66 @@
+package status
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// standbyCatchUp is how long a standby's backlog may outlast that of the primary.
+const standbyCatchUp = time.Minute
+
+// walRetention returns why nodes keep WAL that they should have released, apart from the primary's archiver.
+func walRetention(rec *state.Record, obs state.Observed) (reasons state.Reasons) {
+	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {
+		view := obs.Nodes[name]
+		if !view.Reachable {
+			continue
+		}
+		if problem := state.ArchiveProblem(view.Report.Archive); problem != "" && name != rec.Primary && !primaryExplainsBacklog(rec, obs) {
+			reasons.Add(state.CodeArchiveFailing, "%s: %s", describeStandbyBacklog(name), problem)
+		}
+		if failure := view.Report.SummarizerFailure; failure != "" {
+			reasons.Add(state.CodeSummarizerFailing, "%s: %s", describeSummarizer(name), failure)
+		}
+	}
+	return reasons
+}
+
+func describeStandbyBacklog(node string) string {
+	return "node " + node + " keeps WAL that it has not found in the archive"
+}
+
+func describeSummarizer(node string) string {
+	return "node " + node + " keeps WAL that it cannot summarize"
+}
+
+// primaryExplainsBacklog reports whether standbys are expected to have a backlog, because the primary has one or has
+// just archived it.
+func primaryExplainsBacklog(rec *state.Record, obs state.Observed) bool {
+	if state.ArchiveProblem(obs.Nodes[rec.Primary].Report.Archive) != "" {
+		return true
+	}
+	last, known := latestByTopic(rec.Events)[topicOf{rec.Primary, state.TopicArchive}]
+	return known && (last.Severity != state.Info || obs.Now.Sub(last.At) < standbyCatchUp)
+}
+
+// addWALRetention adds the state of the node's archiver and summarizer.
+func (f *findings) addWALRetention(rec *state.Record, obs state.Observed) {
+	r, node := obs.Nodes[f.node].Report, "node "+f.node
+	switch problem := state.ArchiveProblem(r.Archive); {
+	case r.Archive == nil:
+	case problem == "":
+		f.add(state.TopicArchive, state.EventArchive, state.Info, "WAL of "+node+" is archived again", "")
+	case f.node == rec.Primary:
+		f.add(state.TopicArchive, state.EventArchive, state.Warning, "WAL of "+node+" is not archived", problem)
+	case !primaryExplainsBacklog(rec, obs):
+		f.add(state.TopicArchive, state.EventArchive, state.Warning, describeStandbyBacklog(f.node), problem)
+	}
+	if r.SummarizerFailure != "" {
+		f.add(state.TopicSummarizer, state.EventArchive, state.Warning, describeSummarizer(f.node), r.SummarizerFailure)
+	} else if r.Settled() {
+		f.add(state.TopicSummarizer, state.EventArchive, state.Info, "the WAL summarizer of "+node+" no longer fails", "")
+	}
+}

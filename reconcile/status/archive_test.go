@@ -1,0 +1,132 @@
+package status_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/spec"
+)
+
+// eventsOfKind returns the new events of one kind as text, and the cluster state with all new events.
+func eventsOfKind(t *testing.T, rec *state.Record, obs state.Observed, kind state.EventKind) (string, *state.Record) {
+	t.Helper()
+	all := status.EventsOf(rec, obs)
+	var matching []state.Event
+	for _, e := range all {
+		if e.Kind == kind {
+			matching = append(matching, e)
+		}
+	}
+	rec, err := state.Transition(rec, state.Command{At: obs.Now, Progress: &state.Progress{Events: all}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return eventLines(matching), rec
+}
+
+func TestAStandbyThatKeepsArchivedWALIsUnhealthy(t *testing.T) {
+	const (
+		slow  = "archiving is too slow; waiting in pg_wal: 64 files (1.0 GB), the oldest for 4m"
+		keeps = "node b keeps WAL that it has not found in the archive"
+	)
+	w := reconciletest.ConvergedWorld(t, "a b")
+	rec, now := w.Record, time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	idle, behind := &state.ArchiveReport{}, &state.ArchiveReport{Backlog: 64, Bytes: pg.GB, Oldest: 4 * time.Minute}
+	for _, step := range []struct {
+		rule           string
+		after          time.Duration
+		a, b           *state.ArchiveReport
+		event, problem string
+	}{
+		{"a new backlog is normal", 0, idle, &state.ArchiveReport{Backlog: 64, Bytes: pg.GB, Oldest: time.Second}, "", ""},
+		{"the primary's backlog explains the standby's", time.Hour, behind, behind, "WAL of node a is not archived (" + slow + ")", ""},
+		{"the standby catches up after the primary", time.Hour, idle, behind, "WAL of node a is archived again", ""},
+		{"that takes some seconds", 5 * time.Second, idle, behind, "", ""},
+		{"but not minutes", 2 * time.Minute, idle, behind, keeps + " (" + slow + ")", keeps + ": " + slow},
+		{"the standby recovers", time.Second, idle, idle, "WAL of node b is archived again", ""},
+	} {
+		obs := reconciletest.Observe(t, w, "")
+		now = now.Add(step.after)
+		obs.Now = now
+		for name, report := range map[string]*state.ArchiveReport{"a": step.a, "b": step.b} {
+			v := obs.Nodes[name]
+			v.Report.Archive = report
+			obs.Nodes[name] = v
+		}
+		var events string
+		events, rec = eventsOfKind(t, rec, obs, state.EventArchive)
+		if diff := cmp.Diff(step.event, events); diff != "" {
+			t.Errorf("%s: %s", step.rule, diff)
+		}
+		s := status.Of(rec, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
+		for _, list := range [][]string{s.Problems(), s.Warnings} {
+			text := strings.Join(list, "\n")
+			if !strings.Contains(text, step.problem) || step.problem == "" && strings.Contains(text, keeps) {
+				t.Errorf("%s: got %q, want %q", step.rule, text, step.problem)
+			}
+		}
+	}
+}
+
+func TestAFailingSummarizerIsUnhealthy(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	obs := reconciletest.Observe(t, w, "")
+	v := obs.Nodes["b"]
+	v.Report.SummarizerFailure = "it has failed"
+	obs.Nodes["b"] = v
+	events, _ := eventsOfKind(t, w.Record, obs, state.EventArchive)
+	problems := status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Problems()
+	for _, text := range []string{events, strings.Join(problems, "\n")} {
+		if !strings.Contains(text, "node b") || !strings.Contains(text, "it has failed") {
+			t.Errorf("got %q", text)
+		}
+	}
+}
+
+func TestADelayedBackupIsReported(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	midnight := time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC)
+	withBackups, block := *w.Record.Spec, spec.Backup{Name: "nightly", Repository: "main", Schedule: "0 0 * * *", Timezone: "UTC", From: "b"}
+	withBackups.Repositories, withBackups.Backups = []spec.Repository{spec.NewRepository("main")}, []spec.Backup{block}
+	initial := *w.Record
+	schedule, _ := state.ScheduleNames(block)
+	initial.Spec, initial.LastScheduled = &withBackups, map[string]time.Time{schedule: midnight.Add(-time.Hour)}
+	verifying, err := state.Transition(&initial, state.Command{At: midnight.Add(-time.Minute), BeginJob: &state.BeginJob{
+		Job: state.Job{Kind: state.JobVerify, Repository: "main", Backup: "first", Node: "b"},
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		rule, seen string
+		rec        *state.Record
+		after      time.Duration
+		want       string
+	}{
+		{"a short delay is normal", "", verifying, time.Minute, ""},
+		{"another job", "", verifying, 10 * time.Minute, "(verify) on node b"},
+		{"no source", "b stopped", &initial, 10 * time.Minute, "no backup can be taken from node b"},
+		{"a backup that is about to begin", "", &initial, 10 * time.Minute, ""},
+	} {
+		obs := reconciletest.Observe(t, w, c.seen)
+		obs.Now = midnight.Add(c.after)
+		events, rec := eventsOfKind(t, c.rec, obs, state.EventJob)
+		warnings := strings.Join(status.Of(rec, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "\n")
+		for _, text := range []string{events, warnings} {
+			if !strings.Contains(text, c.want) || strings.Contains(text, "backup nightly has been due") != (c.want != "") {
+				t.Errorf("%s: got %q, want %q", c.rule, text, c.want)
+			}
+		}
+		if again, _ := eventsOfKind(t, rec, obs, state.EventJob); again != "" {
+			t.Errorf("%s: repeated %q", c.rule, again)
+		}
+	}
+}
