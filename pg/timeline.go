@@ -12,18 +12,32 @@ type Switchpoint struct {
 	LSN      LSN      `json:"lsn"`
 }
 
-// TimelineHistory is a timeline with its ancestors, as listed in its history file. The zero TimelineHistory is unknown.
+// TimelineHistory is a timeline with the ancestors whose WAL leads to it. The zero TimelineHistory is unknown.
 type TimelineHistory struct {
 	Timeline Timeline `json:"timeline"`
-	// Ancestors are the earlier timelines, oldest first. Timeline 1 has none.
+	// Ancestors are the earlier timelines, oldest first. Their switchpoints never decrease. Timeline 1 has none.
 	Ancestors []Switchpoint `json:"ancestors,omitempty"`
 }
 
-// ParseTimelineHistory parses the history file of timeline t as PostgreSQL does. Each line has an earlier timeline, its
-// switchpoint and the reason for the switch. It returns an error if a line is malformed, or if the timelines are not in
-// increasing order and lower than t.
-func ParseTimelineHistory(t Timeline, text string) (TimelineHistory, error) {
-	h := TimelineHistory{Timeline: t}
+// HistoryEntry is a line of a timeline history file.
+type HistoryEntry struct {
+	Switchpoint
+	// Reason is PostgreSQL's description of the end of recovery, such as ReasonPromotion.
+	Reason string
+}
+
+// ReasonPromotion is the HistoryEntry.Reason of a recovery that had no target, such as that of a standby.
+const ReasonPromotion = "no recovery target specified"
+
+// HistoryFile is the content of a timeline history file, oldest entry first.
+//
+// Its switchpoints may decrease. PostgreSQL lists the timeline that a recovery was to follow as the parent, even if the
+// recovery ended before that timeline began. See the call of writeTimeLineHistory in xlog.c.
+type HistoryFile []HistoryEntry
+
+// ParseHistoryFile parses the history file of timeline t as PostgreSQL does. It returns an error if a line is
+// malformed, or if the timelines are not in increasing order and lower than t.
+func ParseHistoryFile(t Timeline, text string) (f HistoryFile, err error) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
 		if line == "" || strings.HasPrefix(line, "#") {
@@ -31,23 +45,63 @@ func ParseTimelineHistory(t Timeline, text string) (TimelineHistory, error) {
 		}
 		fields := strings.Fields(line)
 		if len(fields) < 2 {
-			return TimelineHistory{}, fmt.Errorf("line %q has no switchpoint", line)
+			return nil, fmt.Errorf("line %q has no switchpoint", line)
 		}
 		number, err := strconv.ParseUint(fields[0], 10, 32)
 		if err != nil {
-			return TimelineHistory{}, fmt.Errorf("line %q does not begin with a timeline", line)
+			return nil, fmt.Errorf("line %q does not begin with a timeline", line)
 		}
 		lsn, err := ParseLSN(fields[1])
 		if err != nil {
-			return TimelineHistory{}, fmt.Errorf("line %q: %w", line, err)
+			return nil, fmt.Errorf("line %q: %w", line, err)
 		}
 		ancestor := Timeline(number)
-		if ancestor >= t || len(h.Ancestors) > 0 && ancestor <= h.Ancestors[len(h.Ancestors)-1].Timeline {
-			return TimelineHistory{}, fmt.Errorf("line %q: the timelines must increase and be lower than %d", line, t)
+		if ancestor >= t || len(f) > 0 && ancestor <= f[len(f)-1].Timeline {
+			return nil, fmt.Errorf("line %q: the timelines must increase and be lower than %d", line, t)
 		}
-		h.Ancestors = append(h.Ancestors, Switchpoint{Timeline: ancestor, LSN: lsn})
+		f = append(f, HistoryEntry{Switchpoint{Timeline: ancestor, LSN: lsn}, strings.Join(fields[2:], " ")})
 	}
-	return h, nil
+	return f, nil
+}
+
+// Effective returns the file that PostgreSQL would have written if each recovery had followed the timeline on which it
+// ended. Its switchpoints never decrease. Recovery reads the same WAL with both files, because it searches the entries
+// from the newest to the oldest; see tliOfPointInHistory in timeline.c.
+func (f HistoryFile) Effective() (effective HistoryFile) {
+	for _, e := range f {
+		for n := len(effective); n > 0 && e.LSN < effective[n-1].LSN; n-- {
+			e.Timeline, effective = effective[n-1].Timeline, effective[:n-1]
+		}
+		effective = append(effective, e)
+	}
+	return effective
+}
+
+// History returns the history of timeline t, to which the file belongs.
+func (f HistoryFile) History(t Timeline) TimelineHistory {
+	h := TimelineHistory{Timeline: t}
+	for _, e := range f.Effective() {
+		h.Ancestors = append(h.Ancestors, e.Switchpoint)
+	}
+	return h
+}
+
+// String returns the text of the file.
+func (f HistoryFile) String() string {
+	var text strings.Builder
+	for _, e := range f {
+		fmt.Fprintf(&text, "%d\t%s\t%s\n", e.Timeline, e.LSN, e.Reason)
+	}
+	return text.String()
+}
+
+// ParseTimelineHistory returns the history of timeline t from its file. The errors are those of ParseHistoryFile.
+func ParseTimelineHistory(t Timeline, text string) (TimelineHistory, error) {
+	f, err := ParseHistoryFile(t, text)
+	if err != nil {
+		return TimelineHistory{}, err
+	}
+	return f.History(t), nil
 }
 
 // Switchpoint returns the position at which the history leaves timeline t. It returns false if t is not an ancestor.

@@ -13,6 +13,9 @@ func TestParseTimelineHistory(t *testing.T) {
 		valid      bool
 	}{
 		{"two promotions", "1\t0/3000158\tno recovery target specified\n\n2\t1/5000000\tbefore 2026-01-02\n", []Switchpoint{{1, 0x3000158}, {2, 0x105000000}}, true},
+		{"a recovery that ended before its timeline began", "1\t0/50\tx\n2\t0/30\ty\n", []Switchpoint{{1, 0x30}}, true},
+		{"a lower switchpoint cuts several timelines", "1\t0/10\tx\n2\t0/50\tx\n3\t0/70\tx\n4\t0/30\ty\n", []Switchpoint{{1, 0x10}, {2, 0x30}}, true},
+		{"a timeline after such a recovery", "1\t0/50\tx\n2\t0/30\ty\n3\t0/90\tx\n", []Switchpoint{{1, 0x30}, {3, 0x90}}, true},
 		{"comments are skipped", "# reserved by ramd\n", nil, true},
 		{"timelines must increase", "2\t0/1\tx\n1\t0/2\ty\n", nil, false},
 		{"a timeline is not its own parent", "5\t0/1\tx\n", nil, false},

@@ -62,7 +62,7 @@ func (b *bucket) writeOptions(name string, ifAbsent bool) objstore.WriteOptions 
 		}
 	case strings.HasSuffix(plain, ".pack"):
 		o.StorageClass = b.config.StorageClass
-	case strings.Contains(plain, "/"+walPrefix) && !strings.HasSuffix(plain, ".history"):
+	case strings.Contains(plain, "/"+walPrefix) && !strings.Contains(plain, "/"+historyPrefix):
 		o.StorageClass = b.config.WALStorageClass
 	}
 	return o

@@ -35,6 +35,9 @@ func backupObject(id, file string) string { return backupsPrefix + id + "/" + fi
 func entryName(id string) string          { return backupObject(id, entryFile) }
 func verificationName(id string) string   { return backupObject(id, verificationFile) }
 
+// historyPrefix begins the names of the objects that describe timelines.
+const historyPrefix = walPrefix + "history/"
+
 // WALName returns the object name of a file that PostgreSQL archives. It returns an error if pg.ParseWALFile rejects
 // the file name.
 func WALName(file string) (string, error) {
@@ -43,7 +46,7 @@ func WALName(file string) (string, error) {
 		return "", err
 	}
 	if f.Kind == pg.TimelineHistoryFile {
-		return walPrefix + "history/" + file, nil
+		return historyPrefix + file, nil
 	}
 	return walPrefix + file[:8] + "/" + file[:16] + "/" + file, nil
 }

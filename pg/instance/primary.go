@@ -22,20 +22,21 @@ func (repl *Replication) SwitchWAL(ctx context.Context) (end pg.LSN, err error) 
 	return end, err
 }
 
-// RestorePoint creates a named restore point on a primary and returns its position. It also
+// RestorePoint creates a named restore point on a primary and returns its timeline and position. It also
 // switches to a new WAL segment, so that the restore point is archived soon.
-func (repl *Replication) RestorePoint(ctx context.Context, name string) (at pg.LSN, err error) {
+func (repl *Replication) RestorePoint(ctx context.Context, name string) (t pg.Timeline, at pg.LSN, err error) {
+	const query = "SELECT ('x' || left(pg_walfile_name(lsn), 8))::bit(32)::bigint, lsn FROM pg_create_restore_point($1) lsn"
 	err = repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
-		if err := conn.QueryRow(ctx, "SELECT pg_create_restore_point($1)", name).Scan(&at); err != nil {
+		if err := conn.QueryRow(ctx, query, name).Scan(&t, &at); err != nil {
 			return err
 		}
 		_, err := conn.Exec(ctx, "SELECT pg_switch_wal()")
 		return err
 	})
 	if err != nil {
-		return 0, fmt.Errorf("write restore point %s: %w", name, err)
+		return 0, 0, fmt.Errorf("write restore point %s: %w", name, err)
 	}
-	return at, nil
+	return t, at, nil
 }
 
 // EffectiveSyncNames returns the value of synchronous_standby_names that is in effect for all sessions, and a WAL

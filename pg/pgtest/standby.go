@@ -2,6 +2,7 @@ package pgtest
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"strconv"
@@ -16,6 +17,7 @@ import (
 	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/history"
 	"github.com/ramhq/ram/pg/instance/standby"
 )
 
@@ -146,5 +148,23 @@ func Crash(t *testing.T, n *Node) {
 	}
 	if exited := n.Process.Exited(); exited != nil { // KillTree does not wait for a guard that responds slowly
 		WaitClosed(t, "the guard to report the exit", exited)
+	}
+}
+
+// PromoteBeforeSwitchpoint promotes a standby from timeline 1 to 3. It leaves the history file of a server that was to
+// follow a timeline 2, which begins 64 MB later, so the switchpoints in that file decrease.
+func PromoteBeforeSwitchpoint(t *testing.T, n *Node) {
+	t.Helper()
+	if err := n.History.ReserveTimelines(3); err != nil {
+		t.Fatal(err)
+	}
+	Promote(t, n)
+	h, _, err := history.Read(n.SystemUser(), n.DataDir(), 3)
+	if err != nil || len(h.Ancestors) == 0 {
+		t.Fatalf("the history of timeline 3 is %+v, %v", h, err)
+	}
+	text := fmt.Sprintf("1\t%s\tpromoted\n\n2\t%s\tpromoted\n", h.Begin()+64<<20, h.Begin())
+	if err := n.SystemUser().WriteFile(history.Path(n.DataDir(), 3), []byte(text)); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -110,12 +110,20 @@ type receiver struct {
 	synced, scrubbed pg.LSN
 	// received validates new WAL. stored validates older WAL; it is nil between two passes.
 	received, stored *checker
+	// switchpoint is the end of the stream's timeline, or pg.UnknownLSN on the last one. The primary sends abandoned WAL
+	// beyond it if the switchpoints in its history file decrease; see pg.HistoryFile.
+	switchpoint pg.LSN
 }
 
 func (s *Store) newReceiver(src Source, primary io.Writer) *receiver {
 	c := s.current()
 	r := &receiver{Store: s, src: src, primary: primary, out: s.segmentsOf(c), in: s.segmentsOf(c), synced: s.written}
 	r.received = r.in.checkFrom(c.WAL.End)
+	timeline := c.WAL.History.SegmentTimeline(uint64(s.written)/uint64(c.SegmentSize), int64(c.SegmentSize))
+	r.switchpoint = pg.UnknownLSN
+	if end, earlier := c.WAL.History.Switchpoint(timeline); earlier {
+		r.switchpoint = end
+	}
 	return r
 }
 
@@ -139,7 +147,9 @@ func (r *receiver) run(messages <-chan []byte) error {
 			if !open {
 				return nil
 			}
-			err = r.handleBatch(m, messages)
+			if err = r.handleBatch(m, messages); err == nil && r.written == r.switchpoint {
+				err = errEndOfTimeline
+			}
 		case <-ticker.C:
 			err = r.maintain()
 		}
@@ -170,7 +180,7 @@ func (r *receiver) handleBatch(first []byte, queued <-chan []byte) error {
 
 func (r *receiver) handle(m []byte) error {
 	switch {
-	case len(m) == keepaliveSize && m[0] == 'k':
+	case len(m) == keepaliveSize && m[0] == 'k', r.written == r.switchpoint:
 		return nil
 	case len(m) < xlogDataHeader || m[0] != 'w':
 		return errors.New("the primary sent an invalid replication message")
@@ -178,12 +188,12 @@ func (r *receiver) handle(m []byte) error {
 	if at := pg.LSN(binary.BigEndian.Uint64(m[1:])); at != r.written {
 		return fmt.Errorf("the primary sent WAL at %s instead of %s", at, r.written)
 	}
-	for wal := m[xlogDataHeader:]; len(wal) > 0; {
+	for wal := m[xlogDataHeader:]; len(wal) > 0 && r.written < r.switchpoint; {
 		if err := r.openSegment(); err != nil {
 			return err
 		}
 		offset := r.written % r.out.size
-		n := min(pg.LSN(len(wal)), r.out.size-offset)
+		n := min(pg.LSN(len(wal)), r.out.size-offset, r.switchpoint-r.written)
 		r.written += n
 		if _, err := r.out.file.WriteAt(wal[:n], int64(offset)); err != nil {
 			return err

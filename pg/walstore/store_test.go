@@ -107,6 +107,16 @@ func fetch(t *testing.T, n *pgtest.Node, s *Store) {
 }
 
 func TestStandbyContinuesWithStoredWALAcrossTimelines(t *testing.T) {
+	t.Run("a promotion", func(t *testing.T) { continuesAcrossTimelines(t, 2, pgtest.Promote) })
+	t.Run("decreasing switchpoints", func(t *testing.T) {
+		if testing.Short() {
+			t.Skip("integration test")
+		}
+		continuesAcrossTimelines(t, 3, pgtest.PromoteBeforeSwitchpoint)
+	})
+}
+
+func continuesAcrossTimelines(t *testing.T, timeline pg.Timeline, promote func(*testing.T, *pgtest.Node)) {
 	a, b := pgtest.Pair(t)
 	c := a.StartStandby(t, "c")
 	c.AwaitReplay(t, a)
@@ -123,11 +133,11 @@ func TestStandbyContinuesWithStoredWALAcrossTimelines(t *testing.T) {
 	a.SQL(t, largeRecord)
 	stop()
 
-	pgtest.Promote(t, b)
+	promote(t, b)
 	b.SQL(t, "INSERT INTO public.t VALUES (4000)")
 	receive(t, s, b, sourceOf(t, b, behind))()
 	s = open(t, s.dir)
-	if wal := s.State().WAL; !wal.Complete() || wal.Timeline() != 2 {
+	if wal := s.State().WAL; !wal.Complete() || wal.Timeline() != timeline {
 		t.Fatalf("after a restart, the store has %+v", wal)
 	}
 	fetch(t, c, s)

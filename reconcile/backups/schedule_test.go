@@ -488,7 +488,10 @@ func TestARestoreRemainsReversible(t *testing.T) {
 	c.report(state.OutcomeDone, old, undo)
 	c.step()
 	c.want("before the restore", c.at("2026-12-02 12:00:00"), "")
-	c.restoreTo(state.Restored{Source: state.RestoreSource{Backup: "old", UndoBackup: "undo"}, SwitchPoint: 0x100, Abandoned: 1})
+	branch := func(timeline pg.Timeline, at pg.LSN) pg.TimelineHistory {
+		return pg.TimelineHistory{Timeline: timeline, Ancestors: []pg.Switchpoint{{Timeline: 1, LSN: at}}}
+	}
+	c.restoreTo(state.Restored{Source: state.RestoreSource{Backup: "old", UndoBackup: "undo"}, History: branch(2, 0x100)})
 	c.want("no backup leads to the present", c.step(), "backup  on b, attempt 1")
 	undo.OnAbandonedTimeline = true
 	c.report(state.OutcomeDone, old, undo, backup("next", "2026-12-02 12:00:00", 2, 0x200))
@@ -497,7 +500,7 @@ func TestARestoreRemainsReversible(t *testing.T) {
 	c.want("pruned within a week", pruned("2026-12-09 11:00:00"), "")
 	c.want("pruned after a week", pruned("2026-12-09 13:00:00"), "undo")
 
-	c.restoreTo(state.Restored{Source: state.RestoreSource{Backup: "undo", Timeline: 1}, SwitchPoint: 0x900, Abandoned: 2})
+	c.restoreTo(state.Restored{Source: state.RestoreSource{Backup: "undo", Timeline: 1}, History: branch(3, 0x900)})
 	if newest, _ := c.rec.Catalogs["main"].Newest(); newest.ID != "undo" {
 		t.Errorf("after the restore was reversed, the cluster counts on backup %q", newest.ID)
 	}

@@ -33,6 +33,9 @@ func (w *World) runBackups(h *host) {
 	case r.staging.State == state.StagingWorks && task.ID.Operation >= h.staged.operation && w.soon(20):
 		outcome := h.stage(task)
 		r.staging = &state.StagingReport{ID: task.ID, State: outcome, Branch: h.staged.branch}
+		if h.staged.branch.ID != "" {
+			r.staging.History = h.staged.disk.timelineHistory()
+		}
 		w.logf("%s: staging for operation %d, %s: %s", h.name, task.ID.Operation, task.Goal, outcome)
 	}
 }

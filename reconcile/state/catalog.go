@@ -149,8 +149,9 @@ func DescribeMethod(method string) string {
 
 // RestorePoint is a named point in the WAL, as written by pg_create_restore_point.
 type RestorePoint struct {
-	Name string `json:"name"`
-	LSN  pg.LSN `json:"lsn"`
+	Name     string      `json:"name"`
+	Timeline pg.Timeline `json:"timeline,omitempty"`
+	LSN      pg.LSN      `json:"lsn"`
 	// At is when the restore point was recorded, a moment after it was written.
 	At time.Time `json:"at"`
 	// SystemID identifies the system whose WAL has the restore point.

@@ -198,7 +198,9 @@ func (r *Record) endJob(at time.Time, cmd EndJob) error {
 		r.setCatalog(job.Repository, *c)
 	}
 	if job.Kind == JobRestorePoint && cmd.Outcome == OutcomeDone {
-		point := RestorePoint{Name: job.Name, LSN: cmd.Result.LSN, At: at, SystemID: job.SystemID}
+		point := RestorePoint{
+			Name: job.Name, Timeline: cmd.Result.Timeline, LSN: cmd.Result.LSN, At: at, SystemID: job.SystemID,
+		}
 		r.RestorePoints = appendBounded(r.RestorePoints, maxRestorePoints, point)
 	}
 	end := OperationUpdate{Outcome: cmd.Outcome, Message: cmd.Error, Warning: job.Result.Warning}

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -57,6 +56,9 @@ type RecoveryTarget struct {
 	// Immediate selects the end of the backup itself, which needs no archived WAL.
 	Immediate bool `json:"immediate,omitempty"`
 }
+
+// IsMoment reports whether the target refers to the data that the cluster had at a time, on whichever timeline.
+func (t RecoveryTarget) IsMoment() bool { return !t.Time.IsZero() || t.RestorePoint != "" }
 
 // String describes the target.
 func (t RecoveryTarget) String() string {
@@ -128,16 +130,12 @@ func (r *Record) WithoutRestore(at time.Time) (_ *Record, effect string) {
 // Restored describes a restore that is being committed.
 type Restored struct {
 	Source RestoreSource `json:"source"`
-	// SwitchPoint is where the cluster has left the timeline Abandoned; zero if the node did not report it.
-	SwitchPoint pg.LSN      `json:"switch_point,omitempty"`
-	Abandoned   pg.Timeline `json:"abandoned,omitempty"`
+	// History is that of the restored data.
+	History pg.TimelineHistory `json:"history,omitzero"`
 }
 
-// PastRestore is a completed restore of the cluster. The cluster was on Timeline until the time Restored, and its new
-// timeline branched off at LSN.
+// PastRestore is a restore of the cluster that was committed at the time Restored.
 type PastRestore struct {
-	LSN      pg.LSN      `json:"lsn"`
-	Timeline pg.Timeline `json:"timeline,omitempty"`
 	Restored time.Time   `json:"restored"`
 	SystemID pg.SystemID `json:"system_id,omitempty"`
 	// UndoBackup is the ID of the backup from which the data before the restore can be recovered; empty if there was
@@ -148,23 +146,11 @@ type PastRestore struct {
 // UndoDays is the number of days for which a restore can at least be reversed.
 const UndoDays = 7
 
-// TimelineOf is like TimelineAt, for the time of a target or of the restore point that it names.
-func (r *Record) TimelineOf(target RecoveryTarget) pg.Timeline {
-	if point, ok := r.FindRestorePoint(target.RestorePoint); ok {
-		return r.TimelineAt(point.At)
-	}
-	return r.TimelineAt(target.Time)
-}
-
-// TimelineAt returns the timeline that the cluster was on at a given time, if a restore has abandoned
-// it since. Zero stands for the newest timeline, and is also the result for the zero time.
-func (r *Record) TimelineAt(at time.Time) pg.Timeline {
-	for _, b := range r.PastRestores {
-		if !at.IsZero() && at.Before(b.Restored) && b.SystemID == r.SystemID {
-			return b.Timeline
-		}
-	}
-	return 0
+// RestoredSince reports whether the cluster's current system has been restored after a time.
+func (r *Record) RestoredSince(at time.Time) bool {
+	return slices.ContainsFunc(r.PastRestores, func(p PastRestore) bool {
+		return p.SystemID == r.SystemID && p.Restored.After(at)
+	})
 }
 
 // PredatesRestore reports whether a data directory predates the last restore of the cluster. Such a directory is
@@ -180,36 +166,22 @@ const DataPredateRestore = "its data is from before the last restore of the clus
 // the repository again. Later restore points remain, because another restore can reach them.
 func (r *Record) recordRestore(at time.Time, done Restored) {
 	r.PastRestores = appendBounded(r.PastRestores, maxRestorePoints, PastRestore{
-		LSN: done.SwitchPoint, Timeline: done.Abandoned, Restored: at, SystemID: r.SystemID,
-		UndoBackup: done.Source.UndoBackup,
+		Restored: at, SystemID: r.SystemID, UndoBackup: done.Source.UndoBackup,
 	})
 	for name, c := range r.Catalogs {
-		c.Backups = markAbandoned(c.Backups, done)
+		c.Backups = markAbandoned(c.Backups, done.History)
 		r.setCatalog(name, c)
 	}
 }
 
-// markAbandoned returns a copy of backups in which those that a restore has abandoned are marked. They end after its
-// switch point or, if it returned to an abandoned timeline, are on a later timeline.
-func markAbandoned(backups []CatalogBackup, done Restored) []CatalogBackup {
-	if done.SwitchPoint == 0 {
-		return backups // the restored node did not report it
-	}
-	returnedTo := done.Source.Timeline
-	if b, _ := findLast(backups, func(b CatalogBackup) bool { return b.ID == done.Source.Backup }); b.OnAbandonedTimeline {
-		returnedTo = cmp.Or(returnedTo, b.Timeline)
-	}
-	backups = slices.Clone(backups)
-	for i, b := range backups {
-		switch {
-		case b.ID == done.Source.Backup:
-			backups[i].OnAbandonedTimeline = false
-		case b.OtherSystem:
-		case b.StopLSN > done.SwitchPoint, returnedTo != 0 && b.Timeline > returnedTo:
-			backups[i].OnAbandonedTimeline = true
+// markAbandoned returns a copy of backups in which exactly those are marked that are outside the cluster's history.
+func markAbandoned(backups []CatalogBackup, history pg.TimelineHistory) []CatalogBackup {
+	return mapped(backups, func(b CatalogBackup) CatalogBackup {
+		if !b.OtherSystem && b.Timeline != 0 { // a damaged entry has no timeline
+			b.OnAbandonedTimeline = !history.Contains(b.Timeline, b.StopLSN)
 		}
-	}
-	return backups
+		return b
+	})
 }
 
 // BootstrapSource returns the backup from which the spec creates the cluster; nil for initdb.

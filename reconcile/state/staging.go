@@ -80,6 +80,8 @@ type StagingReport struct {
 	// Psql is the command with which PostgreSQL's system user connects to the copy in StageInspect.
 	Psql   string       `json:"psql,omitempty"`
 	Branch StagedBranch `json:"branch,omitzero"`
+	// History is that of a promoted copy.
+	History pg.TimelineHistory `json:"history,omitzero"`
 	// Warnings has one line for each property of the promoted data that may need an operator's action.
 	Warnings string `json:"warnings,omitempty"`
 }

@@ -28,7 +28,7 @@ func TestPushedFilesAreInTheRepository(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	want := []string{segmentFile(3), segmentFile(4) + ".partial", "00000002.history"}
+	want := []string{segmentFile(3), segmentFile(4) + ".partial", "00000002.began", "00000002.history"}
 	if diff := cmp.Diff(want, names(t, b.repo, "wal/")); diff != "" {
 		t.Error(diff)
 	}

@@ -123,8 +123,8 @@ func TestStandbyStoresASegmentThatThePrimaryHasSkipped(t *testing.T) {
 		rule, ownHistory string
 		want             []string
 	}{
-		{"on the cluster's timeline", history, []string{on2(4), on2(5), "00000002.history"}},
-		{"not after a manual promotion", "1\t0/170000\tno recovery target specified\n", []string{on2(5), "00000002.history"}},
+		{"on the cluster's timeline", history, []string{on2(4), on2(5), "00000002.began", "00000002.history"}},
+		{"not after a manual promotion", "1\t0/170000\tno recovery target specified\n", []string{on2(5), "00000002.began", "00000002.history"}},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

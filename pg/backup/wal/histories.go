@@ -13,10 +13,13 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// histories holds the timeline histories in a repository.
+// histories is the tree of a repository's timelines. ClusterHistory, RecoveryWindow, RequiredWAL and TimelineAt are all
+// derived from it.
 type histories struct {
 	// known holds the parsed histories. Timeline 1 has none.
 	known map[pg.Timeline]pg.TimelineHistory
+	// origins holds the parent of each timeline that a history file mentions, and how the timeline branched off.
+	origins map[pg.Timeline]pg.HistoryEntry
 	// unreadable holds the errors of history files that exist but cannot be read.
 	unreadable map[pg.Timeline]error
 }
@@ -50,17 +53,27 @@ func (h histories) check(t pg.Timeline, newer bool) error {
 
 // add parses a history file. A file without entries only reserves the timeline ID and is ignored.
 func (h histories) add(t pg.Timeline, text string) {
-	history, err := pg.ParseTimelineHistory(t, text)
-	switch {
-	case err != nil:
+	file, err := pg.ParseHistoryFile(t, text)
+	if err != nil {
 		h.unreadable[t] = fmt.Errorf("%s: %w", t.HistoryFileName(), err)
-	case len(history.Ancestors) > 0:
-		h.known[t] = history
+	} else if len(file) > 0 {
+		h.known[t] = file.History(t)
+	}
+	// A file begins with that of its listed parent, which the repository may lack.
+	for child := t; len(file) > 0; file = file[:len(file)-1] {
+		if _, has := h.origins[child]; child == t || !has {
+			effective := file.Effective()
+			h.origins[child] = effective[len(effective)-1]
+		}
+		child = file[len(file)-1].Timeline
 	}
 }
 
 func newHistories() histories {
-	return histories{known: map[pg.Timeline]pg.TimelineHistory{}, unreadable: map[pg.Timeline]error{}}
+	return histories{
+		known: map[pg.Timeline]pg.TimelineHistory{}, origins: map[pg.Timeline]pg.HistoryEntry{},
+		unreadable: map[pg.Timeline]error{},
+	}
 }
 
 // historyPrefix is the prefix of the history files in a repository.

@@ -63,7 +63,7 @@ func TestNewPrimaryArchivesWhatTheRepositoryLacks(t *testing.T) {
 		}
 		b.role.set(Primary)
 		time.Sleep(time.Minute)
-		if diff := cmp.Diff(append(want, "00000003.history", "00000004.history"), names(t, b.repo, "wal/")); diff != "" {
+		if diff := cmp.Diff(append(want, "00000003.began", "00000003.history", "00000004.began", "00000004.history"), names(t, b.repo, "wal/")); diff != "" {
 			t.Error(diff)
 		}
 		if s := b.State(); s.Error != "" {

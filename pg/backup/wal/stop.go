@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -31,7 +32,7 @@ func FindStop(ctx context.Context, r *backup.Repository, e backup.Entry, window 
 		return 0, err
 	}
 	var candidate, stop pg.LSN
-	err = readRecords(ctx, r, e, window.segments[first:], func(rec record) bool {
+	_, err = readRecords(ctx, r, e, window.segments[first:], func(rec record) bool {
 		switch {
 		case rec.start < target.LSN:
 		case rec.effect.isPermanent() || rec.effect == prepares && !target.includes(rec):
@@ -50,13 +51,36 @@ func FindStop(ctx context.Context, r *backup.Repository, e backup.Entry, window 
 	return stop, err
 }
 
+// FindEnd reports whether a window has no gap, and no commit or abort after a time. PostgreSQL then fails to recover to
+// that time. last is the start of the last such record, or zero if none follows the backup. ends is false if a segment
+// is unusable. An error means that the repository could not be read.
+func FindEnd(
+	ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, at time.Time,
+) (last pg.LSN, ends bool, err error) {
+	target := Target{Time: at}
+	if len(window.Gaps) > 0 {
+		return 0, false, nil
+	}
+	first, err := segmentBefore(ctx, r, e, window, target)
+	if err != nil {
+		return 0, false, err
+	}
+	ends, err = readRecords(ctx, r, e, window.segments[max(first, 0):], func(rec record) bool {
+		if rec.effect == endsTransaction {
+			last = rec.start
+		}
+		return !target.stopsAt(rec)
+	})
+	return last, ends, err
+}
+
 // CreatesTablespace returns the start of the first CREATE TABLESPACE that a recovery to target replays from the archive,
 // or zero if there is none before the end of the usable segments. An error means that the repository could not be read.
 func CreatesTablespace(
 	ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, target Target,
 ) (pg.LSN, error) {
 	var created, replayed pg.LSN
-	err := readRecords(ctx, r, e, window.segments, func(rec record) bool {
+	_, err := readRecords(ctx, r, e, window.segments, func(rec record) bool {
 		if target.stopsAt(rec) {
 			return false
 		}
@@ -97,7 +121,7 @@ func segmentBefore(ctx context.Context, r *backup.Repository, e backup.Entry, wi
 	}
 	for ; i > 0 && target.LSN == 0; i-- {
 		found := false
-		err := readRecords(ctx, r, e, window.segments[i:i+1], func(rec record) bool {
+		_, err := readRecords(ctx, r, e, window.segments[i:i+1], func(rec record) bool {
 			found = rec.effect == endsTransaction && target.includes(rec)
 			return rec.effect != endsTransaction
 		})
@@ -109,18 +133,20 @@ func segmentBefore(ctx context.Context, r *backup.Repository, e backup.Entry, wi
 }
 
 // readRecords calls visit for the records of consecutive segments that follow the end of the backup, until it returns
-// false or a segment is unusable.
-func readRecords(ctx context.Context, r *backup.Repository, e backup.Entry, segments []reachableSegment, visit func(record) bool) error {
+// false or a segment is unusable. It reports whether it has read all segments.
+func readRecords(
+	ctx context.Context, r *backup.Repository, e backup.Entry, segments []reachableSegment, visit func(record) bool,
+) (complete bool, err error) {
 	more := true
 	scanner := recordScanner{visit: func(rec record) { more = more && (rec.start < e.StopLSN || visit(rec)) }}
 	for i := 0; more && i < len(segments); i++ {
 		err := scanner.read(ctx, r, segments[i].file(), e.SystemID)
 		if isDamage(err) || errors.Is(err, backup.ErrKey) {
-			return nil
+			return false, nil
 		}
 		if err != nil {
-			return fmt.Errorf("read the WAL after backup %s: %w", e.ID, err)
+			return false, fmt.Errorf("read the WAL after backup %s: %w", e.ID, err)
 		}
 	}
-	return nil
+	return more, nil
 }

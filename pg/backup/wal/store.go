@@ -36,6 +36,11 @@ func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 			return fileError{fmt.Errorf("%s is not archived, because its content does not match its name: %w; "+
 				"find out which program wrote it", file, err)}
 		}
+		if name.Kind == pg.TimelineHistoryFile {
+			if err := storeBegan(ctx, r, name.Timeline, f); err != nil {
+				return err
+			}
+		}
 		err := a.create(ctx, r, object, f, backup.CreateOptions{IfAbsent: true, Workers: workers})
 		if errors.Is(err, backup.ErrExists) {
 			err = checkExisting(ctx, r, name, file, object, f)

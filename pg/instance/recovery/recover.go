@@ -106,10 +106,11 @@ func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOpti
 	if err != nil {
 		return datadir.Recovered{}, err
 	}
-	end, err := r.timelineStart(s.dir, control.Timeline)
+	h, err := history.RecordRestore(r.dir.User, s.dir, control.Timeline)
 	if err != nil {
 		return datadir.Recovered{}, err
 	}
+	end := h.Begin()
 	if missedTarget != nil && end < o.Target.LSN {
 		return datadir.Recovered{}, missedTarget
 	}
@@ -255,15 +256,6 @@ func controlSettings(c pg.ControlData) map[string]string {
 		set["wal_level"] = "logical"
 	}
 	return set
-}
-
-// timelineStart returns the position at which the timeline of a promoted directory begins.
-func (r *Recoverer) timelineStart(dir string, timeline pg.Timeline) (pg.LSN, error) {
-	h, exists, err := history.Read(r.dir.User, dir, timeline)
-	if err == nil && !exists {
-		err = fmt.Errorf("%s does not exist", history.Path(dir, timeline))
-	}
-	return h.Begin(), err
 }
 
 // flushTree flushes the file systems of a data directory, its WAL and its tablespaces to disk.

@@ -118,6 +118,12 @@ func (s Staged) IsAhead(operation, version uint64) bool {
 // IsComplete reports whether Promote or Follow has completed the copy, so that it can be activated.
 func (s Staged) IsComplete(operation uint64) bool { return s.load(operation).Branch.ID != "" }
 
+// History returns the timeline history of a promoted copy, or an error if it cannot be read.
+func (s Staged) History(b Branch) (pg.TimelineHistory, error) {
+	h, _, err := history.Read(s.r.dir.User, s.dir.DataDir(), b.Timeline)
+	return h, err
+}
+
 // Discard removes the copy, if there is one.
 func (s Staged) Discard() error {
 	if err := datadir.RemoveIfExists(s.r.dir.User, s.file()); err != nil {
@@ -242,7 +248,12 @@ func (s Staged) Activate(ctx context.Context, operation uint64, o RestoreOptions
 		if !s.IsComplete(operation) {
 			return fmt.Errorf("the staged data of operation %d is no longer in %s", operation, s.dir.Path())
 		}
-		m := datadir.Marker{Cluster: d.Cluster, Node: d.Node, Generation: o.Generation, Restored: new(s.load(operation).Reached)}
+		// The cluster has written on its previous timeline since the copy was promoted.
+		f := s.load(operation)
+		if err := history.MarkCurrent(d.User, s.dir.DataDir(), f.Branch.Timeline); err != nil {
+			return err
+		}
+		m := datadir.Marker{Cluster: d.Cluster, Node: d.Node, Generation: o.Generation, Restored: &f.Reached}
 		return s.dir.SwapIn(datadir.Build{Marker: &m, Files: o.Files, Retain: o.Retain, Diverged: o.Diverged})
 	})
 }

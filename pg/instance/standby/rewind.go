@@ -118,6 +118,9 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if err := d.keepDiverged(ctx, o, source); err != nil {
 		return err
 	}
+	if err := d.checkFork(source, timeline); err != nil {
+		return err
+	}
 	if err := d.makeRewindable(ctx, o, source, control, timeline); err != nil {
 		return err
 	}
@@ -141,6 +144,35 @@ func sourceHasAllWAL(source rewindSource, control pg.ControlData) bool {
 	left, isAncestor := source.history.Switchpoint(control.Timeline)
 	return control.State == "shut down" && isAncestor &&
 		left > control.Checkpoint && left < control.Checkpoint+maxCheckpointRecord
+}
+
+// checkFork returns ErrRewindImpossible if pg_rewind would keep WAL that the primary lacks. pg_rewind takes the first
+// switchpoint in which the two history files differ for the point of divergence, even if a later entry has a lower one.
+func (d dir) checkFork(source rewindSource, timeline pg.Timeline) error {
+	text, _, err := d.User.ReadFile(history.Path(d.Path, timeline))
+	if err != nil {
+		return err
+	}
+	own, ownErr := pg.ParseHistoryFile(timeline, string(text))
+	theirs, err := pg.ParseHistoryFile(source.timeline, source.historyFile)
+	if err = errors.Join(ownErr, err); err != nil {
+		return fmt.Errorf("%w: %w", ErrRewindImpossible, err)
+	}
+	listed, _ := listedHistory(own, timeline).Fork(listedHistory(theirs, source.timeline))
+	if fork, _ := own.History(timeline).Fork(source.history); fork.LSN < listed.LSN {
+		return fmt.Errorf("%w: it left the primary's history at %s, but pg_rewind would return only to %s",
+			ErrRewindImpossible, fork.LSN, listed.LSN)
+	}
+	return nil
+}
+
+// listedHistory returns the history of a timeline as pg_rewind reads it.
+func listedHistory(f pg.HistoryFile, timeline pg.Timeline) pg.TimelineHistory {
+	h := pg.TimelineHistory{Timeline: timeline}
+	for _, e := range f {
+		h.Ancestors = append(h.Ancestors, e.Switchpoint)
+	}
+	return h
 }
 
 // keepDiverged preserves the WAL that the primary lacks, if that WAL contains transactions. keepDiverged must precede

@@ -223,6 +223,20 @@ func TestStandbyThatEndsBeforeTheForkIsNotRewound(t *testing.T) {
 	}
 }
 
+// pg_rewind would find no divergence before the first switchpoint, and keep the rows that the primary lacks.
+func TestDecreasingSwitchpointsPreventARewind(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	a, b := pgtest.Pair(t)
+	b.Write(t, pgtest.DetachedFiles())
+	pgtest.Detach(t, b)
+	a.SQL(t, "INSERT INTO public.t VALUES (66)")
+	a.MustStop(t)
+	pgtest.PromoteBeforeSwitchpoint(t, b)
+	pgtest.WantError(t, a.Rewind(t.Context(), rewindOptions(t, a, b)), standby.ErrRewindImpossible, "would return only to")
+}
+
 func TestStandbyOnPrimarysTimelineIsNotModified(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	a.SQL(t, "INSERT INTO public.t VALUES (100)")

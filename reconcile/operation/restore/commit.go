@@ -46,7 +46,7 @@ func (p *planner) planCommit() {
 	u.Message, u.Warning = "the restore is committed", p.commitWarning()
 	s := p.activationStep()
 	s.Change = &state.StateChange{Operation: u, Reset: reset, Assignments: assignments, Restored: &state.Restored{
-		Source: params.Source, SwitchPoint: params.Branch.SwitchPoint, Abandoned: p.presentTimeline(),
+		Source: params.Source, History: p.report(params.Node).History,
 	}}
 	p.Add(s)
 }
@@ -73,17 +73,6 @@ func (p *planner) commitNode(a *state.Assignment, generation uint64) {
 		a.Duty, a.Task, a.Grant = state.Primary{}.Duty(), state.Fence(), state.Grant{Timeline: p.params.Timeline}
 		a.StopReceiver, a.Delay = false, 0
 	}
-}
-
-// presentTimeline returns the timeline of the data that the commit abandons. Record.Timeline is the restore's own.
-func (p *planner) presentTimeline() pg.Timeline {
-	timeline := max(p.Record.PrimaryWatermark().Flushed.Timeline, 1)
-	for _, view := range p.Observed.Nodes {
-		if r := view.Report; r.Data.SystemID == p.Record.SystemID && r.ManualPromotion == nil {
-			timeline = max(timeline, r.Server.Timeline, r.Data.Timeline)
-		}
-	}
-	return timeline
 }
 
 func (p *planner) commitWarning() string {

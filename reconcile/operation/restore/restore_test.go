@@ -114,7 +114,7 @@ func TestACommitAndACancellationExcludeEachOther(t *testing.T) {
 func TestTheCommitRecordsWhatItAbandons(t *testing.T) {
 	rec, obs := fenced(t, backupEnd)
 	rec.Catalogs = map[string]state.Catalog{"main": {Backups: []state.CatalogBackup{
-		{ID: "early", StopLSN: 0x200}, {ID: "late", StopLSN: 1 << 40},
+		{ID: "early", Timeline: 1, StopLSN: 0x200, OnAbandonedTimeline: true}, {ID: "late", Timeline: 1, StopLSN: 1 << 40},
 	}}}
 	done, err := state.Transition(rec, commitCommand(t, rec, obs))
 	if err != nil {
@@ -123,9 +123,9 @@ func TestTheCommitRecordsWhatItAbandons(t *testing.T) {
 	if b := done.Catalogs["main"].Backups; b[0].OnAbandonedTimeline || !b[1].OnAbandonedTimeline {
 		t.Errorf("only the late backup must be abandoned, but the catalog has %+v", b)
 	}
-	for offset, want := range map[time.Duration]pg.Timeline{-time.Minute: 1, time.Minute: 0} {
-		if got := done.TimelineAt(obs.Now.Add(offset)); got != want {
-			t.Errorf("the timeline at %s from the commit is %d, want %d", offset, got, want)
+	for offset, want := range map[time.Duration]bool{-time.Minute: true, time.Minute: false} {
+		if got := done.RestoredSince(obs.Now.Add(offset)); got != want {
+			t.Errorf("RestoredSince at %s from the commit is %t", offset, got)
 		}
 	}
 	for name, want := range map[string]bool{"a": true, "b": true, "c": false} {

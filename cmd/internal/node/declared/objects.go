@@ -267,13 +267,13 @@ type restorePoint struct {
 // writeRestorePoint calls write once for a revision and server process. Each restore point switches to a new WAL
 // segment, so a drop that keeps failing must not write one for every retry.
 func (o *Objects) writeRestorePoint(ctx context.Context, task objectTask, rec *state.Record,
-	write func(context.Context, string) (pg.LSN, error),
+	write func(context.Context, string) (pg.Timeline, pg.LSN, error),
 ) (point state.RestorePoint, err error) {
 	if last := o.restorePoint; last.revision == task.revision && last.pid == task.pid {
 		return last.RestorePoint, nil
 	}
 	point = state.RestorePoint{Name: rec.NextDropRestorePoint(), SystemID: rec.SystemID}
-	if point.LSN, err = write(ctx, point.Name); err == nil {
+	if point.Timeline, point.LSN, err = write(ctx, point.Name); err == nil {
 		o.restorePoint = restorePoint{point, task.revision, task.pid}
 	}
 	return point, err

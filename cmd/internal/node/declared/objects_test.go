@@ -13,11 +13,11 @@ import (
 func TestRetriedDropsWriteOneRestorePoint(t *testing.T) {
 	var o Objects
 	var calls []string
-	write := func(_ context.Context, name string) (pg.LSN, error) {
+	write := func(_ context.Context, name string) (pg.Timeline, pg.LSN, error) {
 		if calls = append(calls, name); len(calls) == 1 {
-			return 0, errors.New("no connection")
+			return 0, 0, errors.New("no connection")
 		}
-		return 1, nil
+		return 1, 1, nil
 	}
 	rec := &state.Record{}
 	for i, task := range []objectTask{

@@ -29,11 +29,11 @@ func (r Runner) createRestorePoint(ctx context.Context, job state.Job) (state.Jo
 	if err != nil {
 		return state.JobResult{}, err
 	}
-	lsn, err := inst.Replication.RestorePoint(ctx, job.Name)
+	timeline, lsn, err := inst.Replication.RestorePoint(ctx, job.Name)
 	if err != nil {
 		return state.JobResult{}, err
 	}
-	result := state.JobResult{LSN: lsn, Text: "LSN " + lsn.String()}
+	result := state.JobResult{Timeline: timeline, LSN: lsn, Text: "LSN " + lsn.String()}
 	archiveErr := r.archive.AwaitBacklog(ctx, pointArchiveTimeout)
 	if err := r.checkRecoveryTo(ctx, job.Repository, lsn); err != nil {
 		result.Warning = "the cluster cannot be restored to this point at present: " + err.Error()

@@ -67,6 +67,18 @@ func ResolveTarget(
 		// Given the name, PostgreSQL would stop at the first restore point of that name.
 		target = recovery.Target{Kind: recovery.TargetLSN, LSN: cmp.Or(source.PointLSN, point.LSN)}
 	}
+	if source.Timeline != 0 && target.Kind == recovery.TargetTime {
+		// No commit may ever follow the time, because the cluster has left this timeline.
+		last, ends, err := wal.FindEnd(ctx, repository, entry, window, target.Time)
+		if err != nil {
+			return target, window, err
+		}
+		if ends {
+			env.Log.Warn().Uint32("timeline", uint32(window.Timeline)).Stringer("lsn", last).
+				Msg("the archive of an abandoned timeline has no commit after the target time; recovering to its last commit")
+			return lastCommitTarget(last, window), window, nil
+		}
+	}
 	goal := wal.Target{LSN: source.Target.LSN, Time: source.Target.Time}
 	if target.Before, err = wal.FindStop(ctx, repository, entry, window, goal); err != nil {
 		return target, window, err
@@ -75,6 +87,14 @@ func ResolveTarget(
 	env.Log.Info().Stringer("to", window.To).Uint32("timeline", uint32(window.Timeline)).
 		Msg("found the end of the WAL in the repository")
 	return target, window, nil
+}
+
+// lastCommitTarget returns the target for a result of wal.FindEnd.
+func lastCommitTarget(last pg.LSN, window wal.RecoveryWindow) recovery.Target {
+	if last == 0 {
+		return recovery.Target{Kind: recovery.TargetImmediate}
+	}
+	return recovery.Target{Kind: recovery.TargetLSN, LSN: last, Inclusive: true, Timeline: window.Timeline}
 }
 
 // MinRecoveredLSN returns the position that recovery to the latest time must reach, or zero for

@@ -1,6 +1,7 @@
 package provision
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,11 +44,11 @@ func (pr *Provisioner) Restore(
 			Msg("the repository has no backup; initializing an empty cluster")
 		return inst.Init(ctx, datadir.InitOptions{Generation: a.Data.Generation, Files: pr.env.InitialConfig(inst, a)})
 	}
-	entry, err := chooseBackup(ctx, repository, a)
+	entry, source, err := pr.chooseBackup(ctx, repository, a)
 	if err != nil {
 		return err
 	}
-	a.Data.Source.Restore = new(sourceFor(a, entry))
+	a.Data.Source.Restore = &source
 	return pr.restoreBackup(ctx, inst, a, repository, entry, progress)
 }
 
@@ -241,38 +242,50 @@ func hasNoBackup(ctx context.Context, repository *backup.Repository) bool {
 	return errors.Is(err, backup.ErrNotFound)
 }
 
-// chooseBackup returns the backup that the assignment names, or the newest one from which the
-// target can be reached.
-func chooseBackup(ctx context.Context, repository *backup.Repository, a state.Assignment) (backup.Entry, error) {
+// chooseBackup returns the backup that the assignment names, or the newest one from which the target can be reached,
+// and the assignment's restore source for it.
+func (pr *Provisioner) chooseBackup(
+	ctx context.Context, repository *backup.Repository, a state.Assignment,
+) (entry backup.Entry, source state.RestoreSource, err error) {
 	entries, err := repository.Backups(ctx)
 	if err != nil {
-		return backup.Entry{}, err
+		return entry, source, err
 	}
-	history, err := wal.ReadClusterHistory(ctx, repository, 0)
-	if err != nil && !repositories.IsBackupID(a.Restore().Backup) {
-		return backup.Entry{}, err
+	var target state.RecoveryTarget // for an existing cluster, the leader has already chosen the branch
+	if a.SystemID == 0 {
+		target = a.Restore().Target
+	}
+	branch, err := repositories.BranchOf(ctx, repository, entries, pr.env.Record(), target)
+	if err != nil && (target.IsMoment() || !repositories.IsBackupID(a.Restore().Backup)) {
+		return entry, source, err
 	}
 	if a.SystemID == 0 {
-		entries = repositories.ContinueLatest(entries, history)
+		entries = repositories.ContinueLatest(entries, branch.ClusterHistory)
 	}
-	named, _ := repositories.FindBackup(entries, a.Restore().Backup, history)
-	entry, err := repositories.ChooseBackup(entries, a.Restore().Backup, sourceFor(a, named).Target, history)
+	named, _ := repositories.FindBackup(entries, a.Restore().Backup, branch.ClusterHistory)
+	entry, err = repositories.ChooseBackup(entries, a.Restore().Backup, sourceFor(a, named).Target, branch.ClusterHistory)
 	if err != nil {
-		return backup.Entry{}, err
+		return entry, source, err
 	}
-	if a.Role() == state.RoleStandby && entry.RestoreError() != "" {
-		return backup.Entry{}, fmt.Errorf("backup %s could not be restored when it was verified (%s): "+
+	source = sourceFor(a, entry)
+	source.Timeline = cmp.Or(source.Timeline, branch.Abandoned)
+	return entry, source, cmp.Or(branch.CheckBackup(entry, target), checkSuitable(entry, a))
+}
+
+// checkSuitable returns an error if an assignment must not be restored from a backup.
+func checkSuitable(entry backup.Entry, a state.Assignment) error {
+	switch {
+	case a.Role() == state.RoleStandby && entry.RestoreError() != "":
+		return fmt.Errorf("backup %s could not be restored when it was verified (%s): "+
 			"choose another one, or clone the node from the primary", entry.ID, entry.RestoreError())
-	}
-	if a.SystemID != 0 && entry.SystemID != a.SystemID {
-		return backup.Entry{}, repositories.OtherSystemError(entry)
-	}
-	if entry.Version != a.Server.Version {
-		return backup.Entry{}, fmt.Errorf("backup %s is of PostgreSQL %d, but the spec has version %d: "+
+	case a.SystemID != 0 && entry.SystemID != a.SystemID:
+		return repositories.OtherSystemError(entry)
+	case entry.Version != a.Server.Version:
+		return fmt.Errorf("backup %s is of PostgreSQL %d, but the spec has version %d: "+
 			"set version = %d in the spec, or choose another backup",
 			entry.ID, entry.Version, a.Server.Version, entry.Version)
 	}
-	return entry, nil
+	return nil
 }
 
 // sourceFor returns the restore source of an assignment for a backup. A new cluster without a target is restored as far
@@ -328,7 +341,7 @@ func (pr *Provisioner) checkRestore(ctx context.Context, a state.Assignment) err
 		return err
 	}
 	defer repository.Close()
-	entry, err := chooseBackup(ctx, repository, a)
+	entry, _, err := pr.chooseBackup(ctx, repository, a)
 	if err != nil {
 		return err
 	}

@@ -65,7 +65,7 @@ func TestRestoreChoosesABackupOfTheRightSystem(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer repository.Close()
-			got, err := chooseBackup(t.Context(), repository, a)
+			got, _, err := pr.chooseBackup(t.Context(), repository, a)
 			if got.ID != rule.want && (err == nil || ident.ValidID(rule.want) == nil || !strings.Contains(err.Error(), rule.want)) {
 				t.Errorf("chose %q, %v; want %q", got.ID, err, rule.want)
 			}
@@ -101,7 +101,7 @@ func TestPruneOfStandaloneAndKeptBackups(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer repository.Close()
-		if e, err := chooseBackup(t.Context(), repository, a); (err == nil) != wantOK || wantOK && !sourceFor(a, e).Target.Immediate {
+		if _, source, err := pr.chooseBackup(t.Context(), repository, a); (err == nil) != wantOK || wantOK && !source.Target.Immediate {
 			t.Errorf("restoring it in system %s: %v", system, err)
 		}
 	}

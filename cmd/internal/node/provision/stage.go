@@ -45,7 +45,7 @@ func (s *Stager) stage(ctx context.Context, inst *instance.Instance, task state.
 		return err
 	}
 	defer t.repository.Close()
-	if t.entry, err = chooseBackup(ctx, t.repository, a); err != nil {
+	if t.entry, _, err = s.pr.chooseBackup(ctx, t.repository, a); err != nil {
 		return err
 	}
 	t.options = recovery.StageOptions{
@@ -156,6 +156,9 @@ func (t *stagingAttempt) promote(ctx context.Context) (err error) {
 	t.result.Warnings = reached.Warnings
 	t.result.Branch = state.StagedBranch{
 		ID: b.ID, SwitchPoint: reached.LSN, End: state.Position{Timeline: b.Timeline, LSN: b.Checkpoint},
+	}
+	if err == nil {
+		t.result.History, err = t.inst.Recovery.Staged().History(b)
 	}
 	return err
 }

@@ -1,11 +1,13 @@
 package repositories
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/state"
@@ -75,7 +77,7 @@ func ChooseBackup(entries []backup.Entry, id string, target state.RecoveryTarget
 			reason = "is not authentic, so it is only used if you name it"
 		}
 		if reason == "" && isAbandoned(e, history) {
-			reason = "is on a timeline that the cluster has abandoned with a restore"
+			reason = "is on a timeline that the cluster has abandoned with a restore or a failover"
 		}
 		if reason == "" && e.RestoreError() != "" {
 			reason = fmt.Sprintf("could not be restored when it was verified (%s), so it is only used if you name it",
@@ -87,6 +89,44 @@ func ChooseBackup(entries []backup.Entry, id string, target state.RecoveryTarget
 		explanation = fmt.Sprintf("the oldest, %s, %s", e.ID, reason)
 	}
 	return backup.Entry{}, fmt.Errorf("no backup leads to %s: %s", target, explanation)
+}
+
+// Branch is the part of a repository's tree of timelines that contains a recovery target.
+type Branch struct {
+	wal.ClusterHistory
+	// Abandoned is its last timeline if the cluster has left that, and otherwise zero; see state.RestoreSource.Timeline.
+	Abandoned pg.Timeline
+}
+
+// BranchOf returns the branch that was current at the time of a target or its restore point. Other targets refer to the
+// newest timeline. entries are the repository's backups. BranchOf returns an error if the timelines cannot be read.
+func BranchOf(
+	ctx context.Context, r *backup.Repository, entries []backup.Entry, rec *state.Record, target state.RecoveryTarget,
+) (b Branch, err error) {
+	at := wal.Moment{Time: target.Time}
+	if point, ok := rec.FindRestorePoint(target.RestorePoint); ok {
+		at = wal.Moment{Time: point.At, Timeline: point.Timeline, LSN: point.LSN}
+	}
+	if !at.Time.IsZero() {
+		timeline, abandoned, err := wal.TimelineAt(ctx, r, entries, at)
+		if err != nil {
+			return b, err
+		}
+		if abandoned || rec.RestoredSince(at.Time) { // the history of that restore may not be archived yet
+			b.Abandoned = timeline
+		}
+	}
+	b.ClusterHistory, err = wal.ReadClusterHistory(ctx, r, b.Abandoned)
+	return b, err
+}
+
+// CheckBackup returns an error if a target is a moment on the branch, and a backup is not on it.
+func (b Branch) CheckBackup(e backup.Entry, target state.RecoveryTarget) error {
+	if target.IsMoment() && !b.ReachableFrom(e.Timeline, e.StopLSN) {
+		return fmt.Errorf("backup %s cannot be recovered to %s: the cluster was on another timeline then; specify another "+
+			"backup, or omit it to let ram choose", e.ID, target)
+	}
+	return nil
 }
 
 // ContinueLatest returns entries without the standalone mark of the latest backup, if a later timeline continues that

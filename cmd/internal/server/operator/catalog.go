@@ -116,12 +116,11 @@ func (c *catalog) chooseBackup(
 		}
 		target = state.RecoveryTarget{LSN: point.LSN}
 	}
-	timeline := rec.TimelineOf(r.Target)
-	history, err := wal.ReadClusterHistory(ctx, repository.Repository, timeline)
-	if err != nil && !repositories.IsBackupID(r.Backup) && len(entries) > 0 {
+	branch, err := repositories.BranchOf(ctx, repository.Repository, entries, rec, r.Target)
+	if err != nil && len(entries) > 0 && (r.Target.IsMoment() || !repositories.IsBackupID(r.Backup)) {
 		return chosenBackup{}, err
 	}
-	entry, err := repositories.ChooseBackup(entries, r.Backup, target, history)
+	entry, err := repositories.ChooseBackup(entries, r.Backup, target, branch.ClusterHistory)
 	if err != nil {
 		return reject("%s", explainNoBackup(ctx, repository.Repository, r, err))
 	}
@@ -135,13 +134,11 @@ func (c *catalog) chooseBackup(
 	if entry.Retention.Standalone {
 		return chosenBackup{entry: entry, window: recoveryRange(entry, wal.RecoveryWindow{}), warnings: warnings}, nil
 	}
-	reachable := history.ReachableFrom(entry.Timeline, entry.StopLSN)
-	if timeline != 0 && !reachable {
-		return reject("backup %s cannot be recovered to %s: the cluster was on another timeline then; specify another "+
-			"backup, or omit it to let ram choose", entry.ID, r.Target)
+	if err := branch.CheckBackup(entry, r.Target); err != nil {
+		return reject("%s", err)
 	}
 	archive, archives := c.archiveOf(rec, repository.name) // before listing the WAL; see archiveProblem
-	found, err := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, timeline)
+	found, err := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, branch.Abandoned)
 	if err == nil && archives && target == (state.RecoveryTarget{}) {
 		found, err = wal.AwaitUploads(ctx, repository.Repository, entry, found, r.AcceptGap)
 	}
@@ -152,14 +149,15 @@ func (c *catalog) chooseBackup(
 	if written := c.writtenLSN(ctx, r.Target.LSN); r.Target.LSN > max(written, window.To) {
 		return reject("%s cannot be reached: the primary has written WAL to LSN %s so far", r.Target, written)
 	}
-	chosen := chosenBackup{entry: entry, window: window, warnings: warnings, abandoned: timeline != 0 || !reachable}
+	chosen := chosenBackup{entry: entry, window: window, warnings: warnings, timeline: branch.Abandoned}
+	chosen.abandoned = chosen.timeline != 0 || !branch.ReachableFrom(entry.Timeline, entry.StopLSN)
 	problem := archiveProblem(archive, found, entry.SegmentSize)
 	if problem != "" {
 		chosen.warnings = append(chosen.warnings, problem)
 	}
 	window.UntilNow = !chosen.abandoned && window.Gap == "" && archives && problem == ""
-	if reason := unreachable(target, window, time.Now()); reason != "" {
-		return chosenBackup{}, chosen.rejection(reason)
+	if err := chosen.checkReachable(target); err != nil {
+		return chosenBackup{}, err
 	}
 	if !target.Immediate {
 		chosen.archived, chosen.goal = found, wal.Target{LSN: target.LSN, Time: target.Time}

@@ -96,7 +96,7 @@ func (s *ExtractService) planExtraction(
 			primary.FreeSpace.Human()))
 	}
 	e.Source = state.RestoreSource{
-		Repository: repository.name, Backup: chosen.entry.ID, Target: r.Target, Timeline: rec.TimelineOf(r.Target),
+		Repository: repository.name, Backup: chosen.entry.ID, Target: r.Target, Timeline: chosen.timeline,
 	}
 	if chosen.window.UntilNow && !r.Target.Immediate {
 		e.Source.ArchivedUpTo = primary.Server.LSN

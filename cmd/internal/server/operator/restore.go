@@ -176,7 +176,7 @@ func (s *RestoreService) prepareSource(
 	point, _ := rec.FindRestorePoint(r.Target.RestorePoint)
 	source = state.RestoreSource{
 		Repository: repository.name, Backup: chosen.entry.ID, Target: r.Target, PointLSN: point.LSN,
-		Timeline: rec.TimelineOf(r.Target), AcceptGap: r.AcceptGap, UndoBackup: undo, FullCopy: r.FullCopy,
+		Timeline: chosen.timeline, AcceptGap: r.AcceptGap, UndoBackup: undo, FullCopy: r.FullCopy,
 	}
 	rec = s.store.Record()
 	if _, archives := s.catalog.archiveOf(rec, repository.name); archives && chosen.needsLatestWAL(r.Target) {
@@ -261,12 +261,34 @@ type chosenBackup struct {
 	warnings []string
 	// abandoned is set if recovery follows a timeline that the cluster has left.
 	abandoned bool
+	// timeline is state.RestoreSource.Timeline.
+	timeline pg.Timeline
 	// archived is the WAL that follows the backup, and goal is the target in that WAL. Both are zero if no such WAL is
 	// needed.
 	archived wal.RecoveryWindow
 	goal     wal.Target
 	// reached is set if verifyWAL has found the target in the archive.
 	reached bool
+}
+
+// endsAtLastCommit reports whether a recovery to a target ends at the last archived commit if none follows the target;
+// see pitr.ResolveTarget.
+func (c *chosenBackup) endsAtLastCommit(target state.RecoveryTarget) bool {
+	return c.timeline != 0 && !target.Time.IsZero() && c.window.Gap == ""
+}
+
+// checkReachable returns an error if a target is outside the recovery range.
+func (c *chosenBackup) checkReachable(target state.RecoveryTarget) error {
+	now := time.Now()
+	if c.endsAtLastCommit(target) && target.Time.After(c.window.Until) && !target.Time.After(now) {
+		c.warnings = append(c.warnings, fmt.Sprintf("the archive of the abandoned timeline %d ends at about %s, before "+
+			"the target; the result lacks any later commits", c.timeline, c.window.Until.UTC().Format(time.RFC3339)))
+		return nil
+	}
+	if reason := unreachable(target, c.window, now); reason != "" {
+		return c.rejection(reason)
+	}
+	return nil
 }
 
 // checkComplete returns an error if objects that a restore needs are known to be missing. An extraction does not need
@@ -323,7 +345,7 @@ func (c *chosenBackup) verifyWAL(ctx context.Context, repository *backup.Reposit
 	if c.reached = chain.Reached; chain.Unread > 0 {
 		c.warnings = append(c.warnings, unverifiedWarning(chain))
 	}
-	if reason := chainProblem(target, chain, c.window.UntilNow); reason != "" {
+	if reason := chainProblem(target, chain, c.window.UntilNow || c.endsAtLastCommit(target)); reason != "" {
 		return c.rejection(reason)
 	}
 	return nil
@@ -357,9 +379,9 @@ func unverifiedWarning(chain wal.Chain) string {
 	return fmt.Sprintf("the WAL was verified only up to LSN %s; %s", chain.To, reason)
 }
 
-// chainProblem returns the reason why the WAL that was read does not lead to a target, or an empty string. untilNow
-// means that the primary will add the rest of its WAL.
-func chainProblem(t state.RecoveryTarget, chain wal.Chain, untilNow bool) string {
+// chainProblem returns the reason why the WAL that was read does not lead to a target, or an empty string. openEnded
+// means that the archive needs no commit after a target time yet.
+func chainProblem(t state.RecoveryTarget, chain wal.Chain, openEnded bool) string {
 	instead := "no transaction ends before that: restore to the end of the backup (--to-backup-end)"
 	if last := chain.LastTransaction; last.LSN != 0 {
 		instead = fmt.Sprintf("the last transaction before that ends at LSN %s, at %s: choose that LSN, or an earlier time",
@@ -369,7 +391,7 @@ func chainProblem(t state.RecoveryTarget, chain wal.Chain, untilNow bool) string
 	case chain.Damage != nil:
 		return fmt.Sprintf("%s cannot be reached, so nothing was changed: the WAL after LSN %s is unusable (%s); %s",
 			t, chain.To, chain.Damage, instead)
-	case !t.Time.IsZero() && !chain.Reached && chain.Unread == 0 && !untilNow:
+	case !t.Time.IsZero() && !chain.Reached && chain.Unread == 0 && !openEnded:
 		return fmt.Sprintf("%s cannot be reached, so nothing was changed: recovery needs a commit after that time, "+
 			"and the archive has none up to its end at LSN %s; %s", t, chain.To, instead)
 	}
