@@ -23,6 +23,50 @@ import (
 // maxStatement is how long pg_dump and pg_restore may be idle, for example while the server builds an index.
 const maxStatement = 24 * time.Hour
 
+// lockTableQuery returns max_locks_per_transaction, and a lower bound of the number by which PostgreSQL multiplies it to
+// size its table of locks.
+const lockTableQuery = `SELECT current_setting('max_locks_per_transaction')::bigint,
+  current_setting('max_connections')::bigint + current_setting('max_prepared_transactions')::bigint`
+
+// locksSetting returns the value of max_locks_per_transaction that a server needs to hold a number of locks, or zero if
+// its present value suffices.
+func locksSetting(ctx context.Context, conn *pgx.Conn, locks int64) (int64, error) {
+	var setting, sessions int64
+	if err := conn.QueryRow(ctx, lockTableQuery).Scan(&setting, &sessions); err != nil || locks <= setting*sessions {
+		return 0, err
+	}
+	return locks/sessions + 1, nil
+}
+
+// prepareDump restarts the temporary server if pg_dump will need other settings. pg_dump locks all tables in one
+// transaction, which the backed-up server may never have done.
+func (e *extraction) prepareDump(ctx context.Context) error {
+	if e.DumpFile == "" && !e.Object.IsDatabase() {
+		return nil
+	}
+	var relations int64
+	if err := e.source.QueryRow(ctx, "SELECT count(*) FROM pg_class").Scan(&relations); err != nil {
+		return fmt.Errorf("read the recovered catalog: %w", err)
+	}
+	settings := map[string]string{}
+	locks, err := locksSetting(ctx, e.source, relations)
+	if locks != 0 {
+		settings["max_locks_per_transaction"] = strconv.FormatInt(locks, 10)
+	}
+	if err == nil && e.Object.IsDatabase() {
+		err = e.addLibraries(ctx, settings)
+	}
+	if err != nil || len(settings) == 0 {
+		return err
+	}
+	e.disconnect()
+	if err := e.workspace.Reconfigure(ctx, settings); err != nil {
+		return err
+	}
+	e.source, err = e.workspace.Connect(ctx, e.Object.Database)
+	return err
+}
+
 // dump writes the object to w in pg_dump's custom format. Unlike a plain script, that format cannot contain psql
 // meta-commands.
 func (e *extraction) dump(ctx context.Context, w io.Writer, args ...string) error {

@@ -10,15 +10,14 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// preloadLibraries restarts the temporary server with those of the node's preloaded libraries that are named after an
-// extension of the recovered database. Without its library, such an extension may reject the queries of pg_dump.
-func (e *extraction) preloadLibraries(ctx context.Context) (err error) {
+// addLibraries adds to settings those of the node's preloaded libraries that are named after an extension of the
+// recovered database. Without its library, such an extension may reject the queries of pg_dump.
+func (e *extraction) addLibraries(ctx context.Context, settings map[string]string) (err error) {
 	const parameter = "shared_preload_libraries"
 	if e.extensions, err = e.list(ctx, "SELECT extname::text FROM pg_extension"); err != nil {
 		return err
 	}
 	var libraries []string
-	settings := map[string]string{}
 	for _, library := range pg.SplitList(e.Settings[parameter]) {
 		extension := strings.TrimSuffix(path.Base(library), ".so")
 		if !slices.Contains(e.extensions, extension) {
@@ -31,16 +30,10 @@ func (e *extraction) preloadLibraries(ctx context.Context) (err error) {
 			}
 		}
 	}
-	if len(libraries) == 0 {
-		return nil
+	if len(libraries) > 0 {
+		settings[parameter] = strings.Join(libraries, ",")
 	}
-	settings[parameter] = strings.Join(libraries, ",")
-	e.disconnect()
-	if err := e.workspace.Reconfigure(ctx, settings); err != nil {
-		return err
-	}
-	e.source, err = e.workspace.Connect(ctx, e.Object.Database)
-	return err
+	return nil
 }
 
 // dropCron drops pg_cron, which can exist in only one database of a cluster. Its tables become ordinary tables.

@@ -138,10 +138,8 @@ func (e *extraction) run(ctx context.Context) error {
 	if err := e.checkStorage(ctx); err != nil {
 		return err
 	}
-	if e.Object.IsDatabase() {
-		if err := e.preloadLibraries(ctx); err != nil {
-			return err
-		}
+	if err := e.prepareDump(ctx); err != nil {
+		return err
 	}
 	e.Dir.Step("extracting")
 	switch {

@@ -301,3 +301,23 @@ func cancelWhileLoading(_ *testing.T, o *extract.Options, cancel func()) {
 		}
 	}
 }
+
+func TestMoreTablesThanTheServerCanLock(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	f := &fixture{ArchivedPrimary: pgtest.NewArchivedPrimary(t, "max_locks_per_transaction = 10", "max_connections = 10")}
+	f.exec(t, "postgres", "CREATE SCHEMA many",
+		`DO $$ BEGIN FOR i IN 1..2500 LOOP EXECUTE format('CREATE TABLE many.t%s (n int)', i); COMMIT; END LOOP; END $$`)
+	f.backUp(t)
+	f.exec(t, "postgres", "SELECT pg_create_restore_point('end')")
+	f.AwaitArchive(t)
+
+	o := f.options(t, "postgres", "", "end")
+	o.DumpFile = filepath.Join(f.Dir, "dump")
+	if result := f.mustRun(t, o, 1); result.DumpSize == 0 {
+		t.Error("the dump is empty")
+	}
+	_, err := f.run(t.Context(), t, f.options(t, "postgres.many", "postgres.copy", "end"))
+	pgtest.WantError(t, err, nil, "2500 locks", "raise max_locks_per_transaction to at least 251 in the spec")
+}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -45,6 +46,9 @@ func (e *extraction) loadTables(ctx context.Context) error {
 	}
 	err = e.Destination.transaction(ctx, func(primary *pgx.Conn) error {
 		l.primary = primary
+		if err := l.checkLocks(ctx); err != nil {
+			return err
+		}
 		return l.load(ctx)
 	})
 	if err != nil {
@@ -52,6 +56,26 @@ func (e *extraction) loadTables(ctx context.Context) error {
 	}
 	e.warn("columns were loaded as text, because their types are gone, may reject the old values or can run code", l.asText)
 	return nil
+}
+
+// checkLocks returns an error if the transaction would fill the primary's table of locks, which makes other sessions
+// fail too. It locks each copy, and its TOAST table with the index.
+func (l *loader) checkLocks(ctx context.Context) error {
+	var roots []uint32
+	for _, t := range l.tables {
+		roots = append(roots, t.Root)
+	}
+	var locks int64
+	const query = "SELECT count(*) + 2 * count(*) FILTER (WHERE reltoastrelid <> 0) FROM pg_class WHERE oid = ANY ($1)"
+	if err := l.source.QueryRow(ctx, query, slices.Compact(roots)).Scan(&locks); err != nil {
+		return err
+	}
+	needed, err := locksSetting(ctx, l.primary, locks)
+	if needed != 0 {
+		err = fmt.Errorf("the primary cannot hold the %d locks of the new tables; extract the whole database, or the "+
+			"schema with --file, or raise max_locks_per_transaction to at least %d in the spec", locks, needed)
+	}
+	return err
 }
 
 func (l *loader) load(ctx context.Context) error {

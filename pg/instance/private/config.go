@@ -20,7 +20,7 @@ func WriteConfig(as sysuser.User, path string, settings map[string]string) (over
 	overrides = map[string]string{
 		"config_file": path, "hba_file": hba, "ident_file": ident,
 		"ssl": "off", "synchronous_standby_names": "", "logging_collector": "off",
-		"shared_buffers": "128MB", "huge_pages": "off",
+		"shared_buffers": "128MB", "huge_pages": "off", "superuser_reserved_connections": "0",
 		// No background activity: no jobs of extensions, no subscriptions.
 		"max_worker_processes": "0", "max_logical_replication_workers": "0", "autovacuum": "off",
 	}

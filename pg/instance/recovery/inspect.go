@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"path/filepath"
 	"strconv"
 	"time"
@@ -97,16 +96,12 @@ func (s Staged) precedes(ctx context.Context, f stageFile, t Target) bool {
 // replayTo replays WAL up to a target, and shuts the server down without ending its recovery.
 func (s *tempServer) replayTo(ctx context.Context, t Target, restoreCommand string) error {
 	report(s.progress, RecoveryProgress{Phase: PhaseRecover})
-	if err := errors.Join(s.useControlFile(ctx), s.signalRecovery()); err != nil {
+	if err := errors.Join(s.deriveSettings(ctx), s.signalRecovery()); err != nil {
 		return err
 	}
-	maps.Copy(s.settings, t.settings())
-	s.settings["restore_command"], s.settings["recovery_target_action"] = cmp.Or(restoreCommand, "false"), "shutdown"
+	s.recovery = t.settings(restoreCommand)
+	s.recovery["recovery_target_action"] = "shutdown"
 	err := s.start(ctx)
-	if errors.Is(err, errPreparedTransactions) {
-		s.settings["max_prepared_transactions"] = manyPreparedTransactions
-		err = s.start(ctx)
-	}
 	switch {
 	case err == nil:
 		s.process.Kill()

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -17,6 +18,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/history"
+	"github.com/ramhq/ram/pg/instance/private"
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
@@ -75,23 +77,13 @@ func (o RecoveryOptions) check() error {
 // shuts it down cleanly. Afterwards the directory is that of an ordinary primary on a new
 // timeline. Nothing has been flushed to disk yet.
 func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOptions) (datadir.Recovered, error) {
-	if err := s.useControlFile(ctx); err != nil {
+	if err := s.deriveSettings(ctx); err != nil {
 		return datadir.Recovered{}, err
 	}
 	if err := os.Remove(s.logFile()); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return datadir.Recovered{}, err
 	}
-	promote := func() (time.Time, error) {
-		withTarget := maps.Clone(s.settings)
-		maps.Copy(withTarget, o.Target.settings())
-		withTarget["restore_command"] = cmp.Or(o.RestoreCommand, "false")
-		return r.promoteAtTarget(ctx, s, withTarget, o.Target)
-	}
-	commit, missedTarget := promote()
-	if errors.Is(missedTarget, errPreparedTransactions) {
-		s.settings["max_prepared_transactions"] = manyPreparedTransactions
-		commit, missedTarget = promote() // resumes where replay stopped
-	}
+	commit, missedTarget := r.promoteAtTarget(ctx, s, o.Target.settings(o.RestoreCommand), o.Target)
 	if missedTarget != nil {
 		atEnd := o.Target.mayBeAtEnd(missedTarget)
 		if atEnd == nil {
@@ -133,12 +125,33 @@ func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOpti
 // have yet to be archived.
 const keptSegments = 4
 
-// useControlFile replaces the server's settings with those that its control file requires.
-func (s *tempServer) useControlFile(ctx context.Context) error {
-	control, err := s.r.dir.Control.ReadIn(ctx, s.dir)
-	s.settings, s.segmentSize = controlSettings(control), control.SegmentSize
+// deriveSettings replaces the server's settings with those that its data directory requires.
+func (s *tempServer) deriveSettings(ctx context.Context) error {
+	dir := s.r.dir
+	control, err := dir.Control.ReadIn(ctx, s.dir)
+	s.sources = private.Recovery{Major: dir.Major, Control: control, BackedUp: s.r.configuredIn(s.dir)}
+	if s.own != nil {
+		s.sources.Own, _ = private.Configured(*s.own)
+	} else {
+		s.sources.Own = s.r.configuredIn(dir.Path)
+	}
+	s.settings, s.segmentSize = s.sources.Settings(), control.SegmentSize
 	s.settings["wal_keep_size"] = fmt.Sprintf("%dMB", int64(keptSegments*control.SegmentSize)>>20)
 	return err
+}
+
+// configuredIn returns the settings of a data directory. It returns nil if the directory is of another major version,
+// or they cannot be read: a backup may have a torn copy of a file, and the node's own directory may be damaged.
+func (r *Recoverer) configuredIn(dataDir string) map[string]string {
+	read := func(name string) string {
+		text, _, _ := r.dir.User.ReadFile(filepath.Join(dataDir, name))
+		return string(text)
+	}
+	if strings.TrimSpace(read("PG_VERSION")) != strconv.Itoa(r.dir.Major) {
+		return nil
+	}
+	settings, _ := private.Configured(pg.ConfigFiles{Managed: read(datadir.ManagedConf), Auto: read(datadir.AutoConf)})
+	return settings
 }
 
 const recoverySignal = "recovery.signal"
@@ -152,13 +165,13 @@ func (s *tempServer) signalRecovery() error {
 }
 
 // promoteAtTarget starts the server with a recovery.signal. PostgreSQL promotes itself at the
-// target, and then the server is stopped.
+// target, and then the server is stopped. settings are those of the recovery, and apply only to this run.
 func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings map[string]string, t Target) (commit time.Time, err error) {
 	if err := s.signalRecovery(); err != nil {
 		return time.Time{}, err
 	}
 	run := *s
-	run.settings = settings
+	run.recovery = settings
 	err = run.start(ctx)
 	if err == nil {
 		r.dir.Step("promoted")
@@ -193,9 +206,7 @@ func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings
 // or archive may end just before that record. promoteAtEnd therefore sets no target, so that recovery simply ends at
 // the end of WAL. PostgreSQL still fails if the WAL ends before the backup does.
 func (r *Recoverer) promoteAtEnd(ctx context.Context, s *tempServer, timeline pg.Timeline) (commit time.Time, err error) {
-	settings := maps.Clone(s.settings)
-	settings["restore_command"] = "false"
-	settings["recovery_target_timeline"] = "current"
+	settings := map[string]string{"restore_command": "false", "recovery_target_timeline": "current"}
 	if timeline != 0 {
 		settings["recovery_target_timeline"] = strconv.FormatUint(uint64(timeline), 10)
 	}
@@ -229,33 +240,6 @@ func (r *Recoverer) beginLaterTimeline(ctx context.Context, s *tempServer, minTi
 		err = fmt.Errorf("the new timeline is %d, but must be %d or later", control.Timeline, minTimeline)
 	}
 	return control, err
-}
-
-// errPreparedTransactions indicates that the WAL contains more prepared transactions than the server allows, because
-// max_prepared_transactions was raised after the backup.
-var errPreparedTransactions = errors.New("max_prepared_transactions is too low")
-
-// manyPreparedTransactions is the value of max_prepared_transactions when the right one is not known.
-const manyPreparedTransactions = "256"
-
-// controlSettings returns the settings that the temporary server takes from the control file. PostgreSQL also writes
-// these settings to WAL. If the temporary server used higher values, every standby that replays this WAL would briefly
-// need them too, and would have to be restarted. Without track_commit_timestamp, PostgreSQL would delete the commit
-// timestamps.
-func controlSettings(c pg.ControlData) map[string]string {
-	set := map[string]string{"wal_level": "replica"}
-	for _, name := range []string{
-		"max_prepared_transactions", "max_locks_per_transaction", "max_connections", "max_wal_senders",
-		"track_commit_timestamp", "wal_log_hints",
-	} {
-		if value := c.Settings[name]; value != "" {
-			set[name] = value
-		}
-	}
-	if c.Settings["wal_level"] == "logical" {
-		set["wal_level"] = "logical"
-	}
-	return set
 }
 
 // flushTree flushes the file systems of a data directory, its WAL and its tablespaces to disk.

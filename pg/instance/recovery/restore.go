@@ -147,6 +147,7 @@ func (r *Recoverer) restore(ctx context.Context, data string, o RestoreOptions, 
 	}
 	server := &tempServer{
 		r: r, dir: data, aux: filepath.Dir(data), name: "restore", port: r.tempPort(restorePort), progress: o.Progress,
+		own: &o.Files,
 	}
 	var err error
 	if *done, err = r.recoverPrimary(ctx, server, o.RecoveryOptions, o.Copy); err != nil {

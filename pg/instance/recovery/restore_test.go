@@ -3,6 +3,7 @@ package recovery_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -377,5 +378,50 @@ func TestRestoreAfterMaxPreparedTransactionsWasRaised(t *testing.T) {
 	b.SQL(t, "COMMIT PREPARED 'later'")
 	if got := pgtest.Rows(t, b); got != "1" {
 		t.Errorf("got rows %q, want the row of the prepared transaction", got)
+	}
+}
+
+func TestRecoveryOfMoreReplicationOriginsThanTheDefault(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	limit := "max_replication_slots"
+	if pgtest.Major(t) >= 18 {
+		limit = "max_active_replication_origins"
+	}
+	w := pgtest.NewArchivedPrimary(t, limit+" = 11")
+	addOrigins := func(first, last int) {
+		w.SQL(t, fmt.Sprintf(`SELECT count(pg_replication_origin_advance('o' || n, '0/1')) FROM generate_series(%d, %d) n
+			WHERE pg_replication_origin_create('o' || n) IS NOT NULL`, first, last))
+	}
+	addOrigins(1, 11)
+	w.BackUp(t)
+	w.SQL(t, "ALTER SYSTEM SET "+limit+" = 12")
+	w.MustStop(t)
+	w.MustStart(t)
+	addOrigins(12, 12)
+	w.AwaitArchive(t)
+
+	b := pgtest.New(t, "b")
+	if _, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch}); err != nil {
+		t.Errorf("verify: %v", err)
+	}
+	o := recovery.StageOptions{
+		Operation: 1, Version: 1, Fetch: w.Fetch, Limits: map[string]int64{limit: 11},
+		RecoveryOptions: recovery.RecoveryOptions{
+			Target: recovery.Target{Timeline: 1}, RestoreCommand: w.RestoreCommand(), MinTimeline: 2,
+		},
+	}
+	_, _, err := b.Recovery.Staged().Promote(t.Context(), o)
+	pgtest.WantError(t, err, nil, "with the cluster's settings", limit, "raise the parameter in the spec")
+	o.Limits[limit] = 12
+	if _, _, err := b.Recovery.Staged().Promote(t.Context(), o); err != nil {
+		t.Fatal(err)
+	}
+	if err := b.Recovery.Staged().Activate(t.Context(), 1, recovery.RestoreOptions{Generation: 2, Files: pgtest.Files(limit + " = 12")}); err != nil {
+		t.Fatal(err)
+	}
+	if got := b.MustStart(t).SQL(t, "SELECT count(*) FROM pg_replication_origin_status"); got != "12" {
+		t.Errorf("the restored server has %s origins, want 12", got)
 	}
 }

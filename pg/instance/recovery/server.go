@@ -19,8 +19,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// tempServer is a private server for a restore or verification. It makes no connections. It ignores the configuration
-// in its data directory, which comes from another host and could archive, replicate or run jobs.
+// tempServer is a private server for a restore or verification. It makes no connections. It does not load the
+// configuration in its data directory, which comes from another host and could archive, replicate or run jobs.
 type tempServer struct {
 	r   *Recoverer
 	dir string // the data directory
@@ -29,10 +29,14 @@ type tempServer struct {
 	// name is the base name of the log file. port appears only in the name of the socket.
 	name string
 	port int
-	// settings replace the defaults in configuration, and overrides those on the command line.
-	settings, overrides map[string]string
-	progress            func(RecoveryProgress)
-	segmentSize         pg.Bytes // of WAL; set by useControlFile
+	// settings and recovery replace the defaults in configuration, and overrides those on the command line. recovery has
+	// the target, and the source of WAL.
+	settings, recovery, overrides map[string]string
+	// own, if not nil, is the node's configuration in place of that in its data directory.
+	own         *pg.ConfigFiles
+	sources     private.Recovery // of settings; set by deriveSettings
+	progress    func(RecoveryProgress)
+	segmentSize pg.Bytes // of WAL; set by deriveSettings
 	// afterRecovery, if not nil, is called with the running server after its first promotion.
 	afterRecovery func(context.Context, *tempServer) error
 
@@ -66,11 +70,25 @@ func (s *tempServer) configuration() map[string]string {
 		set["log_startup_progress_interval"] = "1s"
 	}
 	maps.Copy(set, s.settings)
+	maps.Copy(set, s.recovery)
 	return set
 }
 
-// start starts the server and waits until it accepts connections or exits. Recovery may take hours.
+// start starts the server and waits until it accepts connections or exits. Recovery may take hours. If a limit turns
+// out to be too low for the data, start raises it, and recovery resumes.
 func (s *tempServer) start(ctx context.Context) error {
+	for {
+		s.log = nil
+		err := s.startOnce(ctx)
+		if err == nil || ctx.Err() != nil || s.log == nil || !s.sources.Relieve(s.settings, strings.Join(s.log.lines, "\n")) {
+			return err
+		}
+		s.r.dir.Logger.Info().Err(err).Msg("starting the temporary server again with the settings that its data needs")
+	}
+}
+
+// startOnce is like start, but never changes the settings.
+func (s *tempServer) startOnce(ctx context.Context) error {
 	if err := s.prepare(ctx); err != nil {
 		return err
 	}
@@ -129,9 +147,6 @@ func (s *tempServer) failure(exit error) error {
 	err := fmt.Errorf("the temporary server exited: %s; see %s", strings.Join(messages, "; "), s.logFile())
 	if s.log.contains("invalid page in block") || s.log.contains("page verification failed") {
 		err = fmt.Errorf("%w: %w", ErrCorrupt, err)
-	}
-	if s.log.contains("maximum number of prepared transactions reached") {
-		err = fmt.Errorf("%w: %w", errPreparedTransactions, err)
 	}
 	return err
 }

@@ -39,7 +39,8 @@ type StageOptions struct {
 	// MinTimeline is the exact timeline for Promote. Target.Timeline must be lower, and is required unless the target is
 	// the end of the backup.
 	RecoveryOptions
-	// Limits has the cluster's values of the settings that a hot standby needs at least as high as its primary.
+	// Limits has the cluster's values of the settings that a hot standby needs at least as high as its primary, and
+	// of private.OriginsSetting.
 	Limits map[string]int64
 }
 
@@ -192,7 +193,7 @@ func (s Staged) Promote(ctx context.Context, o StageOptions) (datadir.Recovered,
 func (s Staged) promote(ctx context.Context, o StageOptions, f *stageFile) error {
 	server := s.server(o)
 	// PostgreSQL must not choose a lower number even temporarily, because the running cluster may use it.
-	err := errors.Join(server.useControlFile(ctx), history.Reserve(s.r.dir.User, server.dir, o.MinTimeline))
+	err := errors.Join(server.deriveSettings(ctx), history.Reserve(s.r.dir.User, server.dir, o.MinTimeline))
 	switch {
 	case err != nil:
 	case f.Stage == stagePromoted:
@@ -220,7 +221,7 @@ func (s Staged) promote(ctx context.Context, o StageOptions, f *stageFile) error
 }
 
 // lowerLimits runs a promoted server once more if it has used higher settings than limits. Its standbys could not start
-// otherwise.
+// otherwise. It returns an error if the data needs the higher settings.
 func (s *tempServer) lowerLimits(ctx context.Context, limits map[string]int64) error {
 	lowered := false
 	for name, limit := range limits {
@@ -231,8 +232,8 @@ func (s *tempServer) lowerLimits(ctx context.Context, limits map[string]int64) e
 	if !lowered {
 		return nil
 	}
-	if err := s.start(ctx); err != nil {
-		return fmt.Errorf("start the restored data with the cluster's settings: %w", err)
+	if err := s.startOnce(ctx); err != nil {
+		return fmt.Errorf("start the restored data with the cluster's settings: %w; raise the parameter in the spec", err)
 	}
 	return s.stop(ctx)
 }

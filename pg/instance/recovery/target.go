@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strconv"
@@ -96,12 +97,15 @@ func (t Target) String() string {
 	return where
 }
 
-// settings returns the target as PostgreSQL's recovery_target settings.
-func (t Target) settings() map[string]string {
+// settings returns the target and a RecoveryOptions.RestoreCommand as PostgreSQL's settings.
+func (t Target) settings(restoreCommand string) map[string]string {
 	if t.Before != 0 {
 		t = Target{Kind: TargetLSN, LSN: t.Before, Timeline: t.Timeline}
 	}
-	set := map[string]string{"recovery_target_action": "promote", "recovery_target_timeline": "latest"}
+	set := map[string]string{
+		"restore_command": cmp.Or(restoreCommand, "false"), "recovery_target_action": "promote",
+		"recovery_target_timeline": "latest",
+	}
 	switch t.Kind {
 	case TargetImmediate:
 		set["recovery_target"] = "immediate"

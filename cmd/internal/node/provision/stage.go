@@ -13,6 +13,7 @@ import (
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/private"
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -75,15 +76,16 @@ func (s *Stager) stage(ctx context.Context, inst *instance.Instance, task state.
 	return err
 }
 
-// limitsOf returns the values of pgconf.HotStandbyMinimums in an assignment.
+// limitsOf returns recovery.StageOptions.Limits for an assignment.
 func limitsOf(a state.Assignment) map[string]int64 {
-	limits := map[string]int64{}
+	limits := map[string]int64{private.OriginsSetting(a.Server.Version): private.DefaultOrigins}
 	for _, name := range pgconf.HotStandbyMinimums {
-		value, err := strconv.ParseInt(a.Settings[name], 0, 64)
-		if err != nil {
-			value = pg.DefaultStandbyMinimum(a.Server.Version).Of(name)
+		limits[name] = pg.DefaultStandbyMinimum(a.Server.Version).Of(name)
+	}
+	for name := range limits {
+		if value, err := strconv.ParseInt(a.Settings[name], 0, 64); err == nil {
+			limits[name] = value
 		}
-		limits[name] = value
 	}
 	return limits
 }
