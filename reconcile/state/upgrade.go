@@ -189,7 +189,8 @@ type LocalUpgrade struct {
 	// Checkpoint is the latest checkpoint in the old control file when the server had stopped. It is zero unless the
 	// shutdown was clean.
 	Checkpoint pg.LSN `json:"checkpoint,omitempty"`
-	// Failure is why the conversion is incomplete; empty if it was interrupted.
+	// Failure is why the conversion is incomplete, or why the converted server last failed to start. It is empty if the
+	// conversion was interrupted.
 	Failure string `json:"failure,omitempty"`
 	// Started is set if a server may have written to the converted directory. That directory shares its files with the
 	// old directory, so the old one is then unusable.

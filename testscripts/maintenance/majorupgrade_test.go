@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
@@ -252,12 +253,52 @@ func TestMajorUpgradeOfOneNodeDoesNotWaitForAHungArchiver(t *testing.T) {
 	c.CheckHealthy()
 }
 
+func TestMajorUpgradeOfOneNodeReportsItsRollback(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	on15 := cluster.OneNode.OnMajor(t, 15)
+	on18 := on15.OnMajor(t, 18)
+	c := cluster.NewHealthy(t, on15)
+	// Only the node's own server fails, with a message that names no parameter.
+	installed, failing := on18.BinDir, testenv.TempDir(t)
+	programs, _ := filepath.Glob(filepath.Join(installed, "*"))
+	for _, path := range programs {
+		if err := os.Symlink(path, filepath.Join(failing, filepath.Base(path))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	pgtest.Replace(t, filepath.Join(failing, "postgres"), fmt.Appendf(nil, `#!/bin/sh
+case "$*" in *ram.started*) echo 'bonjour = on' >>'%s/postgresql.conf' ;; esac
+exec '%s/postgres' "$@"
+`, c.DataDir("a"), installed))
+	on18.BinDir = failing
+	r := c.TryApply(on18.String())
+	if r.Code != 1 {
+		t.Errorf("apply must fail: %s", r)
+	}
+	cluster.CheckContains(t, r.Stderr, "was rolled back", "Bonjour is not supported")
+	c.Until("the upgrade has failed", func() bool { return upgradeOperation(c).Outcome == state.OutcomeFailed })
+	for _, run := range c.Runs() {
+		for _, s := range run.Steps {
+			if s.ID == state.StepUpgrade.ID("a") && s.State == state.StepDone {
+				t.Errorf("the step %q is shown as done", s.Summary)
+			}
+		}
+	}
+	checkServerVersion(t, c, "15", "a")
+}
+
 // .ci/versions.sh runs this test.
 func TestMajorUpgradeFrom18To19(t *testing.T) {
 	t.Parallel()
 	on18 := upgradable(t, cluster.Spec{Nodes: cluster.ABC}, 18)
 	on19 := on18.OnMajor(t, 19)
 	u := newUpgradeLoad(t, on18)
+	rejected := on19
+	rejected.Parameters += "standard_conforming_strings = \"off\"\n"
+	if r := u.TryApply(rejected.String()); r.Code != 1 || !strings.Contains(r.Stdout+r.Stderr, "rejects the value of standard_conforming_strings") {
+		t.Fatalf("the spec must be rejected: %s", r)
+	}
 	u.upgrade(t, on19)
 	u.failOver(t, on19)
 }

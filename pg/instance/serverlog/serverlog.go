@@ -58,10 +58,13 @@ const earlyPrefix = "postgres: "
 // maxErrorLines limits the number of lines that ErrorLines returns. The last ones are the most useful.
 const maxErrorLines = 4
 
+// explainedBefore matches the errors that only name a file. The preceding message has the reason, in any wording.
+var explainedBefore = regexp.MustCompile(`^configuration file "[^"]*" contains errors|^could not load \S*hba\.conf`)
+
 // ErrorLines returns the lines that explain a failure: errors with their hints and details, and
 // messages about configuration files, which PostgreSQL logs with a lower severity.
 func ErrorLines(lines []string) []string {
-	var picked []string
+	var picked, skipped []string // skipped is the preceding message, unless it was picked
 	follows := false
 	for _, line := range lines {
 		match := severity.FindStringSubmatch(line)
@@ -74,15 +77,24 @@ func ErrorLines(lines []string) []string {
 		level, text := match[1], match[2]
 		switch level {
 		case "PANIC", "FATAL", "ERROR":
+			if explainedBefore.MatchString(text) {
+				picked = append(picked, skipped...)
+			}
+			skipped = nil
 			// Skip errors that merely reject a client that connected too early.
 			follows = !strings.HasPrefix(text, "the database system is ")
 		case "HINT", "DETAIL":
-		default:
+		case "CONTEXT":
 			_, reason := Diagnose(text)
 			follows = reason != nil
+		default:
+			_, reason := Diagnose(text)
+			follows, skipped = reason != nil, nil
 		}
 		if follows {
 			picked = append(picked, level+": "+text)
+		} else {
+			skipped = append(skipped, level+": "+text)
 		}
 	}
 	return picked[max(0, len(picked)-maxErrorLines):]

@@ -3,6 +3,7 @@ package upgrade
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -15,7 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/private"
 	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/instance/serverlog"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -63,6 +66,9 @@ func (h *Host) Check(ctx context.Context, to Target, connect Connector) Findings
 	c.add(h.checkUnused(to.Binaries.Major))
 	c.checkPaths()
 	c.checkAutoConf()
+	if len(c.Problems) == 0 {
+		c.add(c.checkSettings(ctx))
+	}
 	c.findDirectories(ctx)
 	for _, name := range []string{"shared_preload_libraries", "session_preload_libraries"} {
 		for _, library := range pg.SplitList(to.Settings[name]) {
@@ -150,6 +156,63 @@ func (c *checker) checkAutoConf() {
 	entries, _ := pg.ParseConf(files.Auto) // the drift check reports a syntax error
 	for _, entry := range entries {
 		c.checkParameter(entry.Name, entry.Value, "ALTER SYSTEM")
+	}
+}
+
+// checkSettings has the new version read the node's settings, and adds a problem for each one that it rejects. They are
+// tried individually after a failure, because PostgreSQL's message does not always name the parameter. An error means
+// that the settings could not be tested.
+func (c *checker) checkSettings(ctx context.Context) error {
+	files, err := c.dir.Conf.Read()
+	if err = errors.Join(err, c.dir.State.Prepare()); err != nil {
+		return err
+	}
+	settings := c.supported(c.to)
+	altered, _ := private.Configured(pg.ConfigFiles{Auto: files.Auto}) // the drift check reports a syntax error
+	maps.Copy(settings, altered)
+	path := filepath.Join(c.socketDir, "upgrade-"+rand.Text()+".conf") // checks run concurrently
+	defer c.dir.User.Remove(path)
+	all, err := c.rejection(ctx, path, settings)
+	if all == "" {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		remedy := "change it in the spec"
+		if _, isAltered := altered[name]; isAltered {
+			remedy = "run ALTER SYSTEM RESET " + name
+		}
+		if reason, _ := c.rejection(ctx, path, map[string]string{name: settings[name]}); reason != "" {
+			c.problem("PostgreSQL %d rejects the value of %s (%s): %s", c.to.Binaries.Major, name, reason, remedy)
+		}
+	}
+	c.Warnings = slices.Compact(c.Warnings)
+	if len(c.Problems) == 0 {
+		c.problem("PostgreSQL %d rejects the parameters (%s): change them in the spec", c.to.Binaries.Major, all)
+	}
+	return nil
+}
+
+// rejection writes settings to the file at path, and returns why the new version rejects them, or an empty string.
+func (c *checker) rejection(ctx context.Context, path string, settings map[string]string) (string, error) {
+	if err := c.dir.User.WriteFile(path, []byte(pg.RenderConf("written by ramd for a check", settings))); err != nil {
+		return "", err
+	}
+	var lines []string
+	// With -C, the server prints a setting and exits before it checks its data directory.
+	err := c.programs(c.to).Run(ctx, program.Command{
+		Program: "postgres", Args: []string{"-C", "port", "-c", "config_file=" + path, "-c", "lc_messages=C", "-D", "/"},
+		Line: func(text string) bool { lines = append(lines, text); return true },
+	})
+	switch messages := serverlog.ErrorLines(lines); {
+	case err == nil:
+		return "", nil
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		c.Warnings = append(c.Warnings, "the parameters could not be checked in time: run ramctrl upgrade rehearse")
+		return "", nil
+	case len(messages) == 0:
+		return "", fmt.Errorf("could not check the parameters: %w; try again", err)
+	default:
+		return strings.Join(messages[:max(1, len(messages)-1)], "; "), nil // the last one only names the file
 	}
 }
 
@@ -315,6 +378,12 @@ var rules = []rule{
 		query: "SELECT roname FROM pg_replication_origin WHERE NOT starts_with(roname, 'pg_')",
 		text: "pg_upgrade discards the replication origin %s: stop the program that uses it, record the result of " +
 			"pg_replication_origin_progress, and create and advance the origin again afterwards",
+		warns: true,
+	},
+	{
+		query: "SELECT name FROM pg_settings WHERE name = 'track_commit_timestamp' AND setting = 'on'",
+		text: "pg_upgrade discards the commit timestamps that %s has recorded, so pg_xact_commit_timestamp will return " +
+			"null for existing rows: copy those that you need into a column first",
 		warns: true,
 	},
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/private"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -171,7 +172,7 @@ func (h *Host) runUpgrade(ctx context.Context, to Target) error {
 	}
 	defer lock.Close()
 	oldOptions, oldErr := h.serverOptions(h.dir.Major, settings)
-	newOptions, newErr := h.serverOptions(to.Binaries.Major, h.newSettings(to))
+	newOptions, newErr := h.serverOptions(to.Binaries.Major, private.ForUpgrade(h.supported(to)))
 	if err := errors.Join(oldErr, newErr, h.forgetPrepared()); err != nil {
 		return err
 	}

@@ -49,6 +49,8 @@ type Target struct {
 	Binaries program.Binaries
 	// Settings are the parameters with which the server will run, by lower-case name.
 	Settings map[string]string
+	// HBA has the lines of its pg_hba.conf. Only Rehearse uses them.
+	HBA []string
 	// Slots names the replication slots that ramd creates again if they are lost.
 	Slots []string
 }
@@ -169,6 +171,20 @@ func (h *Host) RecordStop(ctx context.Context, attempt uint64) error {
 		r.Checkpoint = control.Checkpoint
 	}
 	return h.write(r)
+}
+
+// RecordStart records why the server of a converted directory did not start, for the report of the rollback. It does
+// nothing if failure is nil, or the directory is not converted. It returns failure, joined with any error of its own.
+func (h *Host) RecordStart(failure error) error {
+	if failure == nil {
+		return nil
+	}
+	r, err := h.read()
+	if err != nil || r.Progress != state.UpgradeConverted {
+		return failure
+	}
+	r.Failure = failure.Error()
+	return errors.Join(failure, h.write(r))
 }
 
 // checkpointRecordSize is an upper bound on the size of a checkpoint record in bytes, including a page header.

@@ -1,11 +1,13 @@
 package upgrade
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -41,11 +43,11 @@ func (h *Host) rehearsal() *Host {
 	return &Host{dir: datadir.New(config), socketDir: h.socketDir, port: rehearsalPort}
 }
 
-// Rehearse upgrades a schema-only copy of the running primary with the same code as Convert, and starts the result. It
-// returns an error if either step fails. The rehearsal includes all checks of pg_upgrade --check, and also detects
-// schemas that pass those checks but cannot be restored. The primary performs one checkpoint and is otherwise
-// unaffected. The copy is removed afterwards. connect opens a superuser session in a database of the primary, and
-// progress is called with a description of each activity.
+// Rehearse upgrades a schema-only copy of the running primary with the same code as Convert, and starts the result with
+// the configuration of the target. It returns an error if either step fails. The rehearsal includes all checks of
+// pg_upgrade --check, and also detects schemas that pass those checks but cannot be restored. The primary performs one
+// checkpoint and is otherwise unaffected. The copy is removed afterwards. connect opens a superuser session in a
+// database of the primary, and progress is called with a description of each activity.
 //
 // Calls must not overlap.
 func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progress func(string)) (r Rehearsal, err error) {
@@ -78,7 +80,8 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 	if err := clone.Convert(ctx, to); err != nil {
 		return Rehearsal{}, err
 	}
-	err = clone.withServer(ctx, clone.programs(to), h.newSettings(to), func(connect Connector) (err error) {
+	configure := func() (map[string]string, error) { return h.configureAsReal(clone, to) }
+	err = clone.runServer(ctx, clone.programs(to), nil, configure, func(connect Connector) (err error) {
 		r.Pause = time.Since(stopping) + time.Since(clone.upgraded)
 		after, err = readEnvironment(ctx, connect, to.Binaries.Major)
 		return err
@@ -89,6 +92,41 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 	r.Warnings = before.compare(after, to.Settings)
 	return r, nil
 }
+
+// configureAsReal is serverOptions for the upgraded copy in clone, with the whole configuration of the target. The
+// server validates the settings that the options override too.
+func (h *Host) configureAsReal(clone *Host, to Target) (map[string]string, error) {
+	current, err := h.configured()
+	if err != nil {
+		return nil, err
+	}
+	settings := h.supported(to)
+	// The host determines these. A relative path refers to the real data directory.
+	for name, standard := range map[string]string{
+		"ssl": "", "ssl_cert_file": "server.crt", "ssl_key_file": "server.key", "ssl_ca_file": "", "ssl_crl_file": "",
+		"ssl_crl_dir": "", "ssl_dh_params_file": "",
+	} {
+		value := cmp.Or(settings[name], current[name], standard)
+		if name != "ssl" && value != "" && !filepath.IsAbs(value) {
+			value = filepath.Join(h.dir.Path, value)
+		}
+		if value != "" {
+			settings[name] = value
+		}
+	}
+	delete(settings, "stats_temp_directory") // the running server uses it
+	options, err := clone.serverOptions(to.Binaries.Major, settings)
+	if err != nil {
+		return nil, err
+	}
+	delete(options, "ssl")
+	options["external_pid_file"], options["log_destination"] = "", "stderr"
+	// The copy lacks the files that a line includes with @.
+	hba := slices.DeleteFunc(slices.Clone(to.HBA), includesFile.MatchString)
+	return options, h.dir.User.WriteFile(options["hba_file"], []byte("local all all trust\n"+strings.Join(hba, "\n")+"\n"))
+}
+
+var includesFile = regexp.MustCompile(`(^|[\s,])@`)
 
 // createCopy creates the data directory of clone, and returns the settings with which it can be recovered.
 func (h *Host) createCopy(ctx context.Context, connect Connector, clone *Host) (map[string]string, error) {

@@ -27,57 +27,36 @@ import (
 // The servers that pg_upgrade and this package start are private servers; see package private. They neither archive nor
 // replicate.
 
-// inherited are the parameters that a private server takes from the cluster's configuration, in addition to those of
-// extensions. The others are unnecessary and can be harmful; max_slot_wal_keep_size, for example, makes the servers of
-// 17.0 to 17.5 fail under pg_upgrade.
-var inherited = []string{
-	// The control file and the WAL record these, and a standby depends on them.
-	"max_connections", "max_locks_per_transaction", "max_prepared_transactions", "max_wal_senders", "wal_level",
-	"wal_log_hints", "track_commit_timestamp",
-	// The schema, the logical slots and the subscriptions need these.
-	"shared_preload_libraries", "dynamic_library_path", "extension_control_path", "max_stack_depth",
-	"max_replication_slots", "max_active_replication_origins", pg.OutputPluginsSetting,
-	// These depend on the host.
-	"dynamic_shared_memory_type", "shared_memory_type", "max_files_per_process", "wal_sync_method", "fsync",
-}
-
-// inheritedFrom returns the subset of a cluster's settings that its private servers inherit.
-func inheritedFrom(settings map[string]string) map[string]string {
-	kept := maps.Clone(settings)
-	maps.DeleteFunc(kept, func(name, _ string) bool {
-		return !slices.Contains(inherited, name) && !strings.Contains(name, ".")
-	})
-	return kept
-}
-
-// newSettings returns the inherited settings for a private server of the new version.
-func (h *Host) newSettings(to Target) map[string]string {
-	settings := inheritedFrom(to.Settings)
+// supported returns the settings of a target that the new version's minor release has.
+func (h *Host) supported(to Target) map[string]string {
+	settings := map[string]string{}
+	maps.Copy(settings, to.Settings)
 	if _, set := settings[pg.OutputPluginsSetting]; set && !h.programs(to).HasSetting(pg.OutputPluginsSetting) {
 		delete(settings, pg.OutputPluginsSetting)
 	}
 	return settings
 }
 
-// oldSettings returns the inherited settings of the old data directory.
-func (h *Host) oldSettings() (map[string]string, error) {
+// configured returns the settings of the old data directory.
+func (h *Host) configured() (map[string]string, error) {
 	files, err := h.dir.Conf.Read()
 	if err != nil {
 		return nil, err
 	}
-	entries, err := pg.ParseConf(files.Managed + "\n" + files.Auto)
-	if err != nil {
-		return nil, fmt.Errorf("read the configuration of PostgreSQL: %w", err)
-	}
-	all := pg.EffectiveConf(entries)
-	kept := inheritedFrom(all)
+	return private.Configured(files)
+}
+
+// oldSettings returns the settings for a private server on the old data directory.
+func (h *Host) oldSettings() (map[string]string, error) {
+	all, err := h.configured()
+	kept := private.ForUpgrade(all)
 	// Without these, a checkpoint would remove WAL that is still needed after a rollback.
 	for _, name := range []string{"archive_mode", "wal_keep_size"} {
 		if value, set := all[name]; set {
 			kept[name] = value
 		}
 	}
-	return kept, nil
+	return kept, err
 }
 
 // serverOptions writes the configuration of a private server, and returns the settings for its command line, which
@@ -161,21 +140,28 @@ type Connector = func(ctx context.Context, database string) (*pgx.Conn, error)
 func (h *Host) withServer(
 	ctx context.Context, programs program.Runner, settings map[string]string, fn func(Connector) error,
 ) error {
+	// -b selects binary upgrade mode, as pg_upgrade does. Without it, autovacuum would run even though it is turned off
+	// if a table is old enough, and would change files that must stay equal to those of the standbys. See
+	// https://www.postgresql.org/docs/current/routine-vacuuming.html#VACUUM-FOR-WRAPAROUND.
+	configure := func() (map[string]string, error) { return h.serverOptions(programs.Binaries.Major, settings) }
+	return h.runServer(ctx, programs, []string{"-b"}, configure, fn)
+}
+
+// runServer is withServer with the postmaster's arguments, and a function that does the work of serverOptions.
+func (h *Host) runServer(
+	ctx context.Context, programs program.Runner, args []string, configure func() (map[string]string, error),
+	fn func(Connector) error,
+) error {
 	lock, err := h.lock(ctx)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	options, err := h.serverOptions(programs.Binaries.Major, settings)
+	options, err := configure()
 	if err != nil {
 		return err
 	}
-	// -b selects binary upgrade mode, as pg_upgrade does. Without it, autovacuum would run even though it is turned off
-	// if a table is old enough, and would change files that must stay equal to those of the standbys. See
-	// https://www.postgresql.org/docs/current/routine-vacuuming.html#VACUUM-FOR-WRAPAROUND.
-	command := program.Command{
-		Args: []string{"-b"}, Inherit: lock, DeathSignal: syscall.SIGINT, MinStallTimeout: maxIdle,
-	}
+	command := program.Command{Args: args, Inherit: lock, DeathSignal: syscall.SIGINT, MinStallTimeout: maxIdle}
 	server := private.Start(private.Options{
 		Programs: programs, DataDir: h.dir.Path, SocketDir: h.socketDir, Port: h.port, Overrides: options,
 		Command: command, Logger: h.dir.Logger,

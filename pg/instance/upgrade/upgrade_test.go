@@ -386,6 +386,24 @@ func (cl *cluster) abandon(t *testing.T) {
 	wantSQL(t, cl.a, "SELECT count(*) FROM public.new", "1")
 }
 
+func TestAConfigurationThatTheNewVersionRejectsIsFound(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	t.Parallel()
+	n := pgtest.StartPrimary(t, "track_commit_timestamp = on")
+	h := upgrade.New(n.Data)
+	// As for standard_conforming_strings = off on version 19, PostgreSQL's message does not name the parameter.
+	to := targetFor(t, pgtest.Major(t), map[string]string{"timezone": "UTC", "bonjour": "on"})
+	found := h.Check(t.Context(), to, n.Sessions.ConnectTo)
+	wantText(t, found.Problems, "rejects the value of bonjour (LOG: Bonjour is not supported by this build)")
+	wantText(t, found.Warnings, "discards the commit timestamps")
+
+	to.Settings, to.HBA = map[string]string{"max_slot_wal_keep_size": "1GB"}, []string{"host all all all no_such"}
+	_, err := h.Rehearse(t.Context(), to, n.Sessions.ConnectTo, func(string) {})
+	pgtest.WantError(t, err, nil, "start the upgraded copy", "no_such")
+}
+
 // Prepare is not called, as if the server had been down before the upgrade.
 func TestUpgradeOfStoppedServerWithoutChecksums(t *testing.T) {
 	t.Parallel()

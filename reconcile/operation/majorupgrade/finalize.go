@@ -54,8 +54,13 @@ func (p *planner) planTrial() {
 }
 
 // StepFailure returns why the step of an upgrade with the given ID has ended without reaching its goal, or an empty
-// string. Only the update of extensions and statistics can end that way; the upgrade continues regardless.
+// string. The primary's step ends that way if the upgrade fails and is rolled back. If the update of extensions and
+// statistics does, the upgrade continues regardless.
 func StepFailure(id string, rec *state.Record, obs state.Observed) string {
+	if op := rec.ActiveOperation(Name); op != nil && id == state.StepUpgrade.ID(rec.Primary) &&
+		operation.Params[Params](*op).Outcome == state.OutcomeFailed {
+		return op.Message
+	}
 	r := obs.Nodes[rec.Primary].Report
 	if id != statisticsStepID || rec.Upgrade == nil || r.UpgradeAnalyzed != rec.Upgrade.Attempt {
 		return ""

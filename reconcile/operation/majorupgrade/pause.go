@@ -194,6 +194,8 @@ func (p *planner) planStart() {
 		s.Change.Operation.Message = fmt.Sprintf("PostgreSQL %d does not start on node %s", p.upgrade.To.Version, primary)
 		if r.Problem != nil {
 			s.Change.Operation.Message += ": " + r.Problem.Text
+		} else if failure := p.local(primary).Failure; failure != "" { // the agent has used its permit, and does not retry
+			s.Change.Operation.Message += ": " + failure
 		}
 		assign(s.Change, p.withTask(primary, state.UpgradeStop))
 	}

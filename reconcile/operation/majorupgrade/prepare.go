@@ -21,16 +21,15 @@ var checkStep = state.StepUpgrade.ID("check")
 // StepSucceeded reports whether a step of the upgrade that has left the plan has reached its goal. A step also leaves
 // the plan if the check fails, or if the upgrade or its rollback is abandoned.
 func StepSucceeded(s state.RunStep, rec *state.Record) bool {
-	switch {
+	switch op := rec.ActiveOperation(Name); {
 	case s.Node != "":
-		return rec.Upgraded() && !rec.OnOldVersion(s.Node)
+		return rec.Upgraded() && !rec.OnOldVersion(s.Node) && (op == nil || !op.Phase.Reverts)
 	case s.ID == checkStep:
-		op := rec.ActiveOperation(Name)
 		return op != nil && op.Phase.Name != rehearse.Name
 	case s.ID == rollbackStepID:
 		return !rec.Upgraded()
 	}
-	return rec.Upgrade == nil || rec.Upgraded()
+	return rec.Upgrade == nil || rec.Upgraded() && !PausesWrites(rec)
 }
 
 // Findings combines the checks of all nodes.

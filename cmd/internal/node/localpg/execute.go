@@ -15,6 +15,7 @@ import (
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/recovery"
+	"github.com/ramhq/ram/pg/instance/upgrade"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -79,7 +80,7 @@ func (m *Manager) execute(
 	case nodeplan.ActWrite:
 		return m.control.WriteConfig(ctx, inst, a)
 	case nodeplan.ActStart:
-		return m.control.Start(ctx, inst, a, true)
+		return upgrade.New(inst.Data).RecordStart(m.control.Start(ctx, inst, a, true))
 	case nodeplan.ActStop:
 		if action.Step == state.StepRestart {
 			return m.control.StopToRestart(ctx, inst, a)

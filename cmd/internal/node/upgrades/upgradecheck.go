@@ -274,7 +274,7 @@ func (u *Upgrader) target(ctx context.Context, c *spec.Cluster) (*instance.Insta
 	system := state.System{Version: c.Postgres.Version, BinDir: c.Postgres.BinDir}
 	rec := u.env.Record()
 	libraries := spec.ExtensionLibraries(rec.Spec, c, rec.Libraries, rec.PendingObjects)
-	to := upgrade.Target{Settings: pgconf.SettingsFor(c, n, libraries...)}
+	to := upgrade.Target{Settings: pgconf.SettingsFor(c, n, libraries...), HBA: pgconf.HBAFor(c, u.latest.Assignment().TLS)}
 	for _, slot := range c.Slots {
 		to.Slots = append(to.Slots, slot.Name)
 	}
