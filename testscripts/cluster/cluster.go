@@ -302,13 +302,13 @@ func (c *Cluster) Running() []string {
 // Kill9 kills the ramd of each node with SIGKILL. PostgreSQL keeps running.
 func (c *Cluster) Kill9(names ...string) {
 	c.t.Helper()
-	c.signal(syscall.SIGKILL, names...)
+	c.Signal(syscall.SIGKILL, names...)
 }
 
 // Stop stops the ramd of each node with SIGTERM. PostgreSQL keeps running.
 func (c *Cluster) Stop(names ...string) {
 	c.t.Helper()
-	c.signal(syscall.SIGTERM, names...)
+	c.Signal(syscall.SIGTERM, names...)
 	for _, name := range names {
 		if err := c.nodes[name].err; err != nil {
 			c.t.Errorf("stop ramd of node %s: %v", name, err)
@@ -316,7 +316,8 @@ func (c *Cluster) Stop(names ...string) {
 	}
 }
 
-func (c *Cluster) signal(sig syscall.Signal, names ...string) {
+// Signal sends a signal to the ramd of each node, and waits until they have exited.
+func (c *Cluster) Signal(sig syscall.Signal, names ...string) {
 	c.t.Helper()
 	for _, name := range names {
 		n := c.nodes[name]

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -52,6 +54,23 @@ func checkShutDown(t *testing.T, c *cluster.Cluster, node string) {
 	c.CheckNoProcess(node)
 }
 
+// checkSwitchesOver stops the primary's ramd with stop, checks that it switches over first, and starts it again.
+func checkSwitchesOver(t *testing.T, c *cluster.Cluster, stop func(node string)) {
+	t.Helper()
+	c.AwaitLeaderOffPrimary()
+	old := c.AwaitConverged().Primary // ramd requests the switchover only once
+	stop(old)
+	checkShutDown(t, c, old)
+	c.AwaitNewPrimary(old)
+	list := c.CtlOK("operation", "list")
+	if !regexp.MustCompile(`switchover +done .*shutdown of the host of node ` + old).MatchString(list) {
+		t.Errorf("the shutdown did not switch over:\n%s\n%s", list, c.Dump())
+	}
+	c.Write()
+	c.Start(old)
+	c.CheckHealthy()
+}
+
 func TestHostShutdown(t *testing.T) {
 	t.Parallel()
 	s := cluster.ThreeNodes.WithFailover()
@@ -73,20 +92,17 @@ func TestHostShutdown(t *testing.T) {
 		c.Start(primary)
 		c.CheckHealthy()
 	})
+	c.Part("the primary switches over before its package is removed", func(t *testing.T) {
+		script, err := os.ReadFile("../../cmd/packages/preremove.sh")
+		if err != nil {
+			t.Fatal(err)
+		}
+		signal := unix.SignalNum(string(regexp.MustCompile(`--signal=(\w+)`).FindSubmatch(script)[1]))
+		checkSwitchesOver(t, c, func(node string) { c.Signal(signal, node) })
+	})
 	setState("stopping")
 	c.Part("the primary switches over before it stops", func(t *testing.T) {
-		c.AwaitLeaderOffPrimary()
-		old := c.AwaitConverged().Primary // ramd requests the switchover only once
-		c.Stop(old)
-		checkShutDown(t, c, old)
-		c.AwaitNewPrimary(old)
-		list := c.CtlOK("operation", "list")
-		if !regexp.MustCompile(`switchover +done .*shutdown of the host`).MatchString(list) {
-			t.Errorf("the shutdown did not switch over:\n%s\n%s", list, c.Dump())
-		}
-		c.Write()
-		c.Start(old)
-		c.CheckHealthy()
+		checkSwitchesOver(t, c, func(node string) { c.Stop(node) })
 	})
 	c.Part("a cluster whose hosts shut down, the primary's last, starts again", func(t *testing.T) {
 		primary := c.Primary()

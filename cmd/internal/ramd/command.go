@@ -78,6 +78,10 @@ func Main(args []string, stdin io.Reader, stdout, stderr *os.File) int {
 // stopAllSignal stops ramd and its PostgreSQL. "ramd stop --postgres" sends it.
 const stopAllSignal = syscall.SIGUSR1
 
+// leaveSignal is like stopAllSignal, but a primary switches over first, as when its host shuts down. The removal of the
+// package sends it.
+const leaveSignal = syscall.SIGPWR
+
 // evaluateCommand evaluates a spec in a subprocess. Only ramd itself starts it.
 const evaluateCommand = "evaluate"
 

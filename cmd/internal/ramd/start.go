@@ -149,7 +149,10 @@ func runStart(cmd *cobra.Command, f startFlags) error {
 	stopAll := make(chan os.Signal, 1)
 	signal.Notify(stopAll, stopAllSignal)
 	defer signal.Stop(stopAll)
-	f.StopAll = stopAll
+	leave := make(chan os.Signal, 1)
+	signal.Notify(leave, leaveSignal)
+	defer signal.Stop(leave)
+	f.StopAll, f.Leave = stopAll, leave
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)

@@ -15,6 +15,9 @@ import (
 // AdminToken is the name of the file in ramd's directory that contains the admin token.
 const AdminToken = "admin.token"
 
+// System is the parent of the data directories of the ramds that run as root.
+const System = "/var/lib/ram"
+
 // Running describes a running ramd, so that commands can find it.
 type Running struct {
 	PID     int    `json:"pid"`
@@ -32,7 +35,7 @@ func RunningPath(dataDir string) string { return filepath.Join(dataDir, "ramd.js
 // user other than root, it fails if neither XDG_STATE_HOME nor the home directory is set.
 func Default() (string, error) {
 	if os.Geteuid() == 0 {
-		return "/var/lib/ram", nil
+		return System, nil
 	}
 	state := os.Getenv("XDG_STATE_HOME")
 	if state == "" {

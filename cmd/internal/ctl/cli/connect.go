@@ -106,7 +106,24 @@ func (a *App) addrs() []string {
 			return []string{addr}
 		}
 	}
+	// A ramd listens only on the address of its node. Any user can read that address, also from a ramd that runs as root.
+	if a.Sys.StateDir != "" {
+		if dir := cmp.Or(statedir.Only(a.Sys.StateDir), statedir.Only(statedir.System)); dir != "" {
+			return []string{cmp.Or(statedir.AddressIn(dir), defaultAddr)}
+		}
+	}
 	return []string{defaultAddr}
+}
+
+// TokenIsPending reports whether the token file is missing from the directory of a running ramd, which writes it when it
+// has joined a cluster.
+func (a *App) TokenIsPending() bool {
+	path, _ := a.tokenPath()
+	if filepath.Base(path) != statedir.AdminToken || statedir.AddressIn(filepath.Dir(path)) == "" {
+		return false
+	}
+	_, err := os.Stat(path)
+	return errors.Is(err, os.ErrNotExist)
 }
 
 // tokenPath returns either the path of the token file or the token itself. --token-file takes precedence over the

@@ -38,6 +38,15 @@ func TestLocalRamdIsDiscovered(t *testing.T) {
 	check("no ramd", "", defaultAddr)
 	run("a", `{"pid":1,"address":"10.0.0.11:8080","node":"a","cluster":"orders"}`)
 	check("one ramd", "token-a", "10.0.0.11:8080")
+	env["RAM_TOKEN_FILE"] = filepath.Join(t.TempDir(), "viewer.token")
+	if err := os.WriteFile(env["RAM_TOKEN_FILE"], []byte("viewer"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	check("one ramd and a token file elsewhere", "viewer", "10.0.0.11:8080")
+	clear(env)
+	env["RAM_TOKEN"] = "viewer"
+	check("one ramd and a token", "viewer", "10.0.0.11:8080")
+	clear(env)
 	other := run("b", " ")
 	check("a second ramd that has stopped", "token-a", "10.0.0.11:8080")
 	run("b", `{"address":"10.0.0.12:8080"}`)

@@ -1,10 +1,15 @@
 package sourcecmd
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/gitsync"
@@ -62,5 +67,38 @@ func TestWaitReportsItsTimeout(t *testing.T) {
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "source", "wait", "--commit", "50a5a57", "--timeout", "1ms")
 	if got.Code != 1 || !strings.Contains(got.Stderr, "timed out after 1ms of waiting for commit 50a5a57") {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestWaitAwaitsTheTokenOfANewCluster(t *testing.T) {
+	for _, c := range []struct {
+		name, timeout string
+		ramdRuns      bool
+		code          int
+		want          string
+	}{
+		{"the cluster forms", "10m", true, 0, "is applied on all nodes"},
+		{"the cluster does not form in time", "10s", true, 1, "ramd on this host has not joined a cluster yet"},
+		{"no ramd will write the file", "10m", false, 1, "could not read the token"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				dir := t.TempDir()
+				if c.ramdRuns {
+					if err := statedir.WriteJSON(statedir.RunningPath(dir), statedir.Running{Address: "127.0.0.1:8080"}); err != nil {
+						t.Fatal(err)
+					}
+				}
+				token := filepath.Join(dir, statedir.AdminToken)
+				defer time.AfterFunc(time.Minute, func() { _ = os.WriteFile(token, []byte(ctltest.Token), 0o600) }).Stop()
+				f := ctltest.NewCluster(t, Commands)
+				f.Always("GET /source/commits/50a5a57", gitsync.CommitStatus{State: state.CommitSuccess})
+				got := ctltest.Operator{Cluster: f}.Run(t.Context(),
+					"source", "wait", "--commit", "50a5a57", "--token-file", token, "--timeout", c.timeout)
+				if got.Code != c.code || !strings.Contains(got.Stdout+got.Stderr, c.want) {
+					t.Errorf("got %+v, want exit code %d and %q", got, c.code, c.want)
+				}
+			})
+		})
 	}
 }

@@ -44,11 +44,7 @@ after a descendant is applied; wait for the descendant instead.`,
 		if err != nil {
 			return err
 		}
-		client, err := a.Client()
-		if err != nil {
-			return err
-		}
-		return a.wait(ctx, client, id, timeout)
+		return a.wait(ctx, id, timeout)
 	})
 	return cmd
 }
@@ -61,11 +57,27 @@ type waitOutput struct {
 	gitsync.CommitStatus
 }
 
-func (a app) wait(ctx context.Context, client *api.Client, commit string, timeout time.Duration) error {
+func (a app) wait(ctx context.Context, commit string, timeout time.Duration) error {
+	var client *api.Client // nil until there is a token
+	connect := func() (err error) {
+		if client == nil && !a.TokenIsPending() {
+			client, err = a.Client()
+		}
+		return err
+	}
+	if err := connect(); err != nil {
+		return err
+	}
 	last := gitsync.CommitStatus{Commit: commit, State: state.CommitPending, Reason: "the cluster has not responded"}
 	poller := follow.Poller[gitsync.CommitStatus]{
 		View: follow.NewProgress(a.App), Every: a.Timing.Poll, Timeout: timeout,
-		Fetch: func(ctx context.Context) (gitsync.CommitStatus, error) { return client.CommitStatus(ctx, commit) },
+		Fetch: func(ctx context.Context) (gitsync.CommitStatus, error) {
+			if err := connect(); err != nil || client == nil {
+				const reason = "ramd on this host has not joined a cluster yet; see ramd status"
+				return gitsync.CommitStatus{Commit: commit, State: state.CommitPending, Reason: reason}, err
+			}
+			return client.CommitStatus(ctx, commit)
+		},
 		Read: func(_ time.Time, s gitsync.CommitStatus) follow.Result {
 			if s.State == state.CommitPending && s.Reason != last.Reason {
 				a.Info("Waiting: %s", s.Reason)

@@ -194,6 +194,9 @@ func (d *Daemon) run(ctx context.Context) error {
 		select {
 		case <-d.opts.StopAll:
 			d.stop(true)
+		case <-d.opts.Leave:
+			d.prepareHostShutdown(ctx)
+			d.stop(true)
 		case <-ctx.Done():
 		}
 		return nil

@@ -27,7 +27,7 @@ const (
 // systemd would otherwise signal PostgreSQL only after the network is down, when standbys can no longer receive its last
 // WAL. The membership must still be running, because it renews the lease and takes part in the switchover.
 func (d *Daemon) prepareHostShutdown(ctx context.Context) {
-	d.log.Info().Msg("the host is shutting down; PostgreSQL stops together with ramd")
+	d.log.Info().Msg("the host is shutting down, or ram is being removed; PostgreSQL stops together with ramd")
 	d.opts.Service.ExtendTimeout(handoverTimeout + checkpointTimeout + stopServerTimeout)
 	d.stopPostgres.Store(true)
 	name := d.start.Node.Name

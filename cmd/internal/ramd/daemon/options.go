@@ -51,6 +51,8 @@ type Options struct {
 	VarFiles []string
 	// StopAll receives the signal that stops PostgreSQL together with ramd.
 	StopAll <-chan os.Signal
+	// Leave receives the signal that has the same effect as a shutdown of the host.
+	Leave <-chan os.Signal
 	// GuardCommand is the command line that runs this binary as a guard.
 	GuardCommand []string
 	// PoolerCommand is the command line that runs this binary as the parent of PgBouncer.
