@@ -62,6 +62,7 @@ type Daemon struct {
 
 	membership  atomic.Pointer[membership]   // nil while there is none
 	interrupted atomic.Pointer[interruption] // the latest since this node joined, or nil
+	gitHead     atomic.Pointer[spec.Cluster] // see findMovedMembers; nil if it has fetched none
 
 	cancel       context.CancelFunc // shuts down the process
 	stopOnce     sync.Once
@@ -71,11 +72,24 @@ type Daemon struct {
 // Run implements ramd start. It returns when ctx is done, after ramd stop, or on a fatal error such as a locked data
 // directory or a port in use. PostgreSQL keeps running under its guard unless it was requested to stop too, or
 // the host is shutting down.
-func Run(ctx context.Context, opts Options, output *logs.Log) (err error) {
+func Run(ctx context.Context, opts Options, output *logs.Log) error {
 	s, err := opts.Begin(ctx)
 	if err != nil {
 		return err
 	}
+	err = runAs(ctx, opts, s, output)
+	if opts.Git.URL == "" || !errors.As(err, new(listenError)) {
+		return err
+	}
+	moved, moveErr := opts.moveAsInGit(ctx, s)
+	if moveErr != nil {
+		return fmt.Errorf("%w; %w", err, moveErr)
+	}
+	return runAs(ctx, opts, moved, output)
+}
+
+// runAs runs the node of s. It returns a listenError before it has opened the Raft directory or touched PostgreSQL.
+func runAs(ctx context.Context, opts Options, s Start, output *logs.Log) (err error) {
 	dataDir, err := opts.ChooseDataDir(s)
 	if err != nil {
 		return err
@@ -168,6 +182,12 @@ func (d *Daemon) logStart() {
 
 func (d *Daemon) run(ctx context.Context) error {
 	n := d.start.Node
+	// This port is tested first, because the others may be sockets that systemd has kept from an address that is gone.
+	probe, err := transport.Listen(d.start.listenAddress(n.Ports.Raft))
+	if err != nil {
+		return cannotListen(n, "raft", err)
+	}
+	probe.Close()
 	requests, err := d.opts.Service.Listen("api", d.start.listenAddress(n.Ports.API), transport.Listen)
 	if err != nil {
 		return cannotListen(n, "api", err)
@@ -187,6 +207,7 @@ func (d *Daemon) run(ctx context.Context) error {
 	group.Go(func() error { return d.serveHealthPort(ctx) })
 	group.Go(func() error { return d.runMemberships(ctx) })
 	group.Go(func() error { return d.awaitNewAddress(ctx, requests.Addr()) })
+	group.Go(func() error { return d.findMovedMembers(ctx) })
 	group.Go(func() error { d.opts.Service.KeepAlive(ctx, d.checkLocks); return nil })
 	d.opts.Service.Ready()
 	context.AfterFunc(ctx, d.opts.Service.Stopping)
@@ -229,14 +250,19 @@ func (d *Daemon) secrets() []string {
 	return nil
 }
 
-// cannotListen wraps a listen error, naming the port attribute or the host in the spec that is at fault.
+// listenError is a failure to listen on the node's address.
+type listenError struct{ error }
+
+func (e listenError) Unwrap() error { return e.error }
+
+// cannotListen returns a listenError that names the port attribute or the host in the spec that is at fault.
 func cannotListen(n spec.Node, port string, err error) error {
 	if errors.Is(err, syscall.EADDRNOTAVAIL) {
-		return fmt.Errorf("node %s has host %s in the spec, which is not an address of this host: "+
+		return listenError{fmt.Errorf("node %s has host %s in the spec, which is not an address of this host: "+
 			"start node %[1]s on the host that has this address, or name the node of this host (--node)", n.Name,
-			n.Host)
+			n.Host)}
 	}
-	return fmt.Errorf("ramd cannot listen on ports.%s of node %s: %w", port, n.Name, err)
+	return listenError{fmt.Errorf("ramd cannot listen on ports.%s of node %s: %w", port, n.Name, err)}
 }
 
 // runMemberships runs memberships one after another. After a removal or another node's takeover, the next membership

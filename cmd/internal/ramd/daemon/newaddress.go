@@ -72,10 +72,11 @@ func newAddress(listening net.IP, own []net.Addr, lookup func() []net.IP) net.IP
 // memberDialer connects to other members, even if their address has changed. Updating the addresses in the Raft
 // configuration and the cluster state requires a quorum, which may include the voters that moved. So memberDialer also
 // tries the addresses in the applied spec and in the startup spec. The startup spec is the newer of the two if nodes
-// had to move before the change could be applied.
+// had to move before the change could be applied. So is gitHead, which returns nil if there is no such spec.
 type memberDialer struct {
 	start    *spec.Cluster
 	record   func() *state.Record
+	gitHead  func() *spec.Cluster
 	resolver *transport.Resolver
 }
 
@@ -86,7 +87,7 @@ func raftPort(p spec.Ports) int { return p.Raft }
 func (d memberDialer) to(port func(spec.Ports) int, dial transport.MemberDialer) transport.MemberDialer {
 	return func(ctx context.Context, addr, node string) (net.Conn, error) {
 		var addrs []string
-		for _, addr := range addressesOf(node, addr, port, d.record().Spec, d.start) {
+		for _, addr := range addressesOf(node, addr, port, d.record().Spec, d.start, d.gitHead()) {
 			addrs = append(addrs, d.resolver.Expand(ctx, addr)...)
 		}
 		return transport.DialAny(ctx, addrs, func(ctx context.Context, addr string) (net.Conn, error) {
