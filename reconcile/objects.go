@@ -33,8 +33,23 @@ func (d *builder) objectReport() *state.ObjectReport {
 	return currentObjects(d.rec, d.obs)
 }
 
-// refusedObjects rejects a spec with a new declaration that the primary cannot apply.
+// failedComparison returns why the primary has failed to compare its catalog with a spec that declares objects, or an
+// empty string.
+func (d *builder) failedComparison() string {
+	failure := d.obs.HostChecks[d.rec.Primary].ObjectsError
+	if failure == "" || len(d.desired.Objects()) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("node %s: roles and databases were not compared with the spec: %s; see the node's log, and "+
+		"try again", d.rec.Primary, failure)
+}
+
+// refusedObjects rejects a spec with a new declaration that the primary cannot apply, or has failed to check. Other
+// changes are accepted after such a failure, because they may be its remedy.
 func (d *builder) refusedObjects() (rejected []Blocker) {
+	if reason := d.failedComparison(); reason != "" && len(spec.PendingObjects(d.rec.Spec, d.written, nil)) > 0 {
+		return []Blocker{{Code: state.CodeHostCheckFailed, Node: d.rec.Primary, Rejected: true, Reason: reason}}
+	}
 	r := d.objectReport()
 	if r == nil || !d.isPreview() {
 		return nil
@@ -65,6 +80,9 @@ func (d *builder) planObjects() {
 		ID: step.ID + "/preloaded", Kind: state.StepObjects, Node: node,
 		Summary: "create extensions on node " + node, Reason: "their libraries must be preloaded first",
 		After: d.planned(state.StepConfigure.ID(node), state.StepRestart.ID(node)),
+	}
+	if reason := d.failedComparison(); reason != "" {
+		d.block(state.CodeHostCheckFailed, node, "%s", reason)
 	}
 	if r == nil {
 		d.planUncompared(step, later)

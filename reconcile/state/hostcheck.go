@@ -1,6 +1,14 @@
 package state
 
-import "github.com/ramhq/ram/pg"
+import (
+	"time"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// ComparisonTimeout limits the comparison of the primary's SQL objects with a spec for an operator's request. It takes
+// a login to each declared database. The timeouts of the calls that wait for it are derived from this value.
+const ComparisonTimeout = 80 * time.Second
 
 // HostCheck is the result of checking a spec against one host. The zero HostCheck has no findings.
 type HostCheck struct {
@@ -21,8 +29,12 @@ type HostCheck struct {
 	PgBouncer *InstalledPooler `json:"pgbouncer,omitempty"`
 	// Objects is the comparison of the SQL objects with the spec; nil except on a running primary.
 	Objects *ObjectReport `json:"objects,omitempty"`
+	// ObjectsError is the reason why Objects is nil although the node is a primary that may be running.
+	ObjectsError string `json:"objects_error,omitempty"`
 	// Unchecked is the reason why the host was not checked; empty if it was.
 	Unchecked string `json:"unchecked,omitempty"`
+	// Unfinished is the reason why the check of a reachable host has no result. The spec is then rejected.
+	Unfinished string `json:"unfinished,omitempty"`
 }
 
 // InstalledPooler describes the PgBouncer installation on a host.

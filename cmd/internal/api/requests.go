@@ -27,6 +27,15 @@ func post[Out any](ctx context.Context, c *Client, path string, in any) (out Out
 	return out, err
 }
 
+// planTime is how long a server may need to check a spec on the hosts.
+const planTime = state.ComparisonTimeout + 25*time.Second
+
+// awaitHosts sends a request for which the server checks a spec on the hosts. in may be nil.
+func awaitHosts[Out any](ctx context.Context, c *Client, method, path string, in any) (out Out, err error) {
+	err = c.do(ctx, call{method: method, path: path, in: in, wait: planTime}, &out)
+	return out, err
+}
+
 // send is like post for a response without data.
 func (c *Client) send(ctx context.Context, path string, in any) error {
 	_, err := post[struct{}](ctx, c, path, in)
@@ -166,13 +175,13 @@ func (c *Client) Revision(ctx context.Context, number uint64) (state.Revision, e
 
 // Plan returns the plan for a spec without applying it.
 func (c *Client) Plan(ctx context.Context, request PlanRequest) (PlanResponse, error) {
-	return post[PlanResponse](ctx, c, "/plan", request)
+	return awaitHosts[PlanResponse](ctx, c, http.MethodPost, "/plan", request)
 }
 
 // Apply starts applying a spec. The error matches ErrStalePlan if the cluster has changed since request.Base, and
 // ErrConflict if the spec or its plan is rejected.
 func (c *Client) Apply(ctx context.Context, request ApplyRequest) (ApplyResponse, error) {
-	return post[ApplyResponse](ctx, c, "/apply", request)
+	return awaitHosts[ApplyResponse](ctx, c, http.MethodPost, "/apply", request)
 }
 
 // Observed returns all inputs of the planner.
@@ -383,5 +392,5 @@ func (c *Client) ClaimRepository(ctx context.Context, r ClaimRepositoryRequest) 
 
 // Drift returns the manual changes that are in effect or were recently reverted.
 func (c *Client) Drift(ctx context.Context) (DriftResponse, error) {
-	return get[DriftResponse](ctx, c, "/drift")
+	return awaitHosts[DriftResponse](ctx, c, http.MethodGet, "/drift", nil)
 }

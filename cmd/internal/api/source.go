@@ -85,7 +85,7 @@ func revisionDiff(s HistoryService, r *http.Request) (RevisionDiff, error) {
 
 // Source returns the state of the Git source.
 func (c *Client) Source(ctx context.Context) (SourceResponse, error) {
-	return get[SourceResponse](ctx, c, "/source")
+	return awaitHosts[SourceResponse](ctx, c, http.MethodGet, "/source", nil)
 }
 
 // CommitStatus returns the outcome of a commit, given by its ID or a prefix.

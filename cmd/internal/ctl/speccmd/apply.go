@@ -130,9 +130,11 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 		if err != nil || plan == nil {
 			return err
 		}
-		resp, err := client.Apply(ctx, api.ApplyRequest{
-			Spec: p.spec, Source: p.source, Inputs: p.inputs, Message: p.message, By: a.Sys.User,
-			Base: &plan.Base, AllowDestroy: f.allowDestroy, Cause: p.cause, Now: f.now,
+		resp, err := awaitHosts(a, func() (api.ApplyResponse, error) {
+			return client.Apply(ctx, api.ApplyRequest{
+				Spec: p.spec, Source: p.source, Inputs: p.inputs, Message: p.message, By: a.Sys.User,
+				Base: &plan.Base, AllowDestroy: f.allowDestroy, Cause: p.cause, Now: f.now,
+			})
 		})
 		if err == nil {
 			if err := a.followApplied(ctx, client, resp, f.Flags); err != nil || f.Detach ||

@@ -64,7 +64,7 @@ pending, 2 if one is, and 1 on error or if an incomplete comparison found none.`
 }
 
 func (a app) drift(ctx context.Context, client *api.Client, f driftFlags) error {
-	found, err := client.Drift(ctx)
+	found, err := awaitHosts(a, func() (api.DriftResponse, error) { return client.Drift(ctx) })
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -159,14 +160,32 @@ func (a app) planOf(ctx context.Context, f planFlags, p proposal) (api.PlanRespo
 // rehearsedPlan returns the plan for a request. If the plan is a major upgrade, rehearsedPlan runs the rehearsal and
 // plans again, so that the plan includes the results of the rehearsal.
 func (a app) rehearsedPlan(ctx context.Context, client *api.Client, request api.PlanRequest) (api.PlanResponse, error) {
-	planned, err := client.Plan(ctx, request)
+	plan := func() (api.PlanResponse, error) { return client.Plan(ctx, request) }
+	planned, err := awaitHosts(a, plan)
 	if err != nil || !planned.Rehearse {
 		return planned, err
 	}
 	if _, err := follow.Rehearsal(ctx, a.App, client, api.RehearseRequest{Spec: request.Spec}); err != nil {
 		return planned, err
 	}
-	return client.Plan(ctx, request)
+	return awaitHosts(a, plan)
+}
+
+// awaitHosts sends a request for which the hosts check a spec, and reports at intervals that it is still waiting.
+func awaitHosts[T any](a app, request func() (T, error)) (response T, err error) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		response, err = request()
+	}()
+	for waited := a.Timing.Report; ; waited += a.Timing.Report {
+		select {
+		case <-done:
+			return response, err
+		case <-time.After(a.Timing.Report):
+			a.Warn("Still checking the hosts and comparing the databases with the spec (%s).", waited)
+		}
+	}
 }
 
 // planOffline computes the plan in this process, from a file written by --save-observed.

@@ -29,8 +29,6 @@ const (
 	objectPoll = 250 * time.Millisecond
 	// objectRetry is the delay after a failure.
 	objectRetry = 5 * time.Second
-	// objectPlanTimeout limits the comparison for an operator's plan, and is below the leader's timeout for a host check.
-	objectPlanTimeout = 5 * time.Second
 
 	// Limits on the number of statements and of manual changes in a report.
 	reportedStatements, reportedChanges = 20, 20
@@ -323,21 +321,22 @@ func (o *Objects) RolePassword(r spec.Role) (string, error) {
 	return plain, nil
 }
 
-// Plan compares the local server with a spec. It returns nil if the server is not a running primary.
-func (o *Objects) Plan(ctx context.Context, c *spec.Cluster) *state.ObjectReport {
+// Plan compares the local server with a spec. It returns nil if the server is not a primary that may be running, and an
+// error if the comparison fails or takes longer than state.ComparisonTimeout.
+func (o *Objects) Plan(ctx context.Context, c *spec.Cluster) (*state.ObjectReport, error) {
 	rec := o.env.Record()
 	inst, server := o.server.Opened(), o.latest.Observation().Server
-	if inst == nil || rec.Primary != o.env.Node || rec.SystemID == 0 || rec.Releasing() ||
-		server.State != pg.ServerRunning || server.Recovery {
-		return nil
+	if inst == nil || rec.Primary != o.env.Node || rec.SystemID == 0 || rec.Releasing() || server.Recovery ||
+		server.State != pg.ServerRunning && server.State != pg.ServerUnresponsive {
+		return nil, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, objectPlanTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, state.ComparisonTimeout,
+		fmt.Errorf("the comparison did not finish within %s", spec.Duration(state.ComparisonTimeout)))
 	defer cancel()
 	plan, err := o.catalogOf(inst).Check(ctx, rec.RunningSpec(c), spec.PendingObjects(rec.Spec, c, rec.PendingObjects))
-	if err != nil || ctx.Err() != nil {
-		o.env.Log.Debug().Err(err).Msg("could not compare roles and databases with a planned spec")
-		return nil
+	// The databases that were not read in time are merely among the plan's problems.
+	if err = cmp.Or(context.Cause(ctx), err); err != nil {
+		return nil, err
 	}
-	report := plan.FullReport()
-	return &report
+	return new(plan.FullReport()), nil
 }

@@ -66,11 +66,14 @@ func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostChe
 	}
 	var found hostCheck
 	var objects *state.ObjectReport
-	checks.Go(func() { objects = ck.objects.Plan(ctx, c) })
+	var objectsErr error
+	checks.Go(func() { objects, objectsErr = ck.objects.Plan(ctx, c) })
 	found.checkServer(ctx, ck, c, n)
 	found.tryPasswords(ck, c)
 	checks.Wait()
-	found.Objects = objects
+	if found.Objects = objects; objectsErr != nil {
+		found.ObjectsError = objectsErr.Error()
+	}
 	found.Findings = append(found.Findings, slices.Concat(repositories...)...)
 	found.Keys = map[string][]string{}
 	for i, r := range c.Repositories {

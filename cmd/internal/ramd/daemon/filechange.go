@@ -13,7 +13,7 @@ import (
 // proposeFileChange submits an edit of the watched spec file to the leader. A rejection is returned as an
 // *api.Error.
 func (m *membership) proposeFileChange(ctx context.Context, change peer.SpecFileChange) (waitsFor string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout) // the leader checks the spec on the hosts
 	defer cancel()
 	if m.leader.Leads() {
 		return m.applyFileChange(ctx, change)
@@ -22,6 +22,8 @@ func (m *membership) proposeFileChange(ctx context.Context, change peer.SpecFile
 	if !ok {
 		return "", api.Errorf(http.StatusServiceUnavailable, "%s", errNoLeader)
 	}
+	ctx, stop := m.link.whileLeader(ctx, to.Name)
+	defer stop()
 	err = m.client.CallNode(ctx, to, peer.PathSpecFile, change, &waitsFor)
 	return waitsFor, err
 }

@@ -1,13 +1,16 @@
 package operator
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -21,35 +24,55 @@ type hostChecker struct {
 	callPrimaryOnly peer.Func[struct{}, pg.PrimaryOnly]
 }
 
-// hostChecksTimeout is how long a plan waits for the hosts to check the spec.
-const hostChecksTimeout = 6 * time.Second
+// hostChecksTimeout is how long a plan waits for a host that keeps reporting.
+const hostChecksTimeout = state.ComparisonTimeout + 5*time.Second
 
 // checkHosts checks a spec on the hosts of all reachable members concurrently. The result is never nil.
 func (h *hostChecker) checkHosts(ctx context.Context, c *spec.Cluster) map[string]state.HostCheck {
-	ctx, cancel := context.WithTimeout(ctx, hostChecksTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, hostChecksTimeout,
+		fmt.Errorf("no response within %s", spec.Duration(hostChecksTimeout)))
 	defer cancel()
 	var nodes []string
-	views := h.leader.Observed().Nodes
-	for name := range h.store.Record().Members {
+	rec, views := h.store.Record(), h.leader.Observed().Nodes
+	for name := range rec.Members {
 		if _, wanted := c.Node(name); wanted && views[name].Reachable {
 			nodes = append(nodes, name)
 		}
 	}
 	results := peer.FanOut(nodes, func(node string) (state.HostCheck, error) {
-		check, err := h.callCheckHost(ctx, node, c)
-		if err != nil && ctx.Err() != nil {
-			err = fmt.Errorf("no response within %s", hostChecksTimeout)
+		call, stop := whileReachable(ctx, h.leader, node)
+		defer stop()
+		check, err := h.callCheckHost(call, node, c)
+		switch {
+		case err == nil:
+		case ctx.Err() != nil:
+			check.Unfinished = context.Cause(ctx).Error()
+		default: // like a node that was unreachable before, which must not prevent changes
+			check.Unchecked = cmp.Or(context.Cause(call), err).Error()
+			if node == rec.Primary {
+				check.ObjectsError = check.Unchecked
+			}
 		}
-		return check, err
+		return check, nil
 	})
 	checks := map[string]state.HostCheck{}
 	for _, result := range results {
-		if result.Err != nil {
-			result.Value.Unchecked = result.Err.Error()
-		}
 		checks[result.Node] = result.Value
 	}
 	return checks
+}
+
+// whileReachable returns a context that is canceled when a node stops reporting. The caller must call stop.
+func whileReachable(ctx context.Context, leader Observer, node string) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func() {
+		for clock.Sleep(ctx, time.Second) {
+			if !leader.Observed().Nodes[node].Reachable {
+				cancel(errors.New("its ramd has stopped responding"))
+			}
+		}
+	}()
+	return ctx, func() { cancel(nil) }
 }
 
 // primaryOnlyTimeout is slightly longer than the timeout on the primary's side.

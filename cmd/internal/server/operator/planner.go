@@ -3,6 +3,8 @@ package operator
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -44,8 +46,9 @@ func (p *Planner) planUnchecked(desired *spec.Cluster, now bool) reconcile.Plan 
 	return reconcile.Diff(desired, rec, obs)
 }
 
-// tryTimeout bounds the wait for nodes to test new settings.
-const tryTimeout = 5 * time.Second
+// tryTimeout bounds the wait for nodes to test new settings. It is below their own limit, after which they report no
+// finding.
+const tryTimeout = 9 * time.Second
 
 // plan returns the plan for a spec, including the host checks and the state that a restart of the primary would lose.
 func (p *Planner) plan(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
@@ -58,8 +61,8 @@ func (p *Planner) plan(ctx context.Context, desired *spec.Cluster, now bool) rec
 }
 
 // PlanOnHosts returns the plan for a spec, including the host checks. Each server that would have to restart first
-// tests whether PostgreSQL starts with its new settings; if not, the plan is rejected. A node that times out is
-// ignored, because it repeats the test before it restarts.
+// tests whether PostgreSQL starts with its new settings; if not, the plan is rejected. A test that does not finish
+// is only a warning, because the node repeats it before it restarts, and returns to its last settings if the start fails.
 func (p *Planner) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
 	checks := p.hosts.checkHosts(ctx, desired)
 	rec, obs := p.store.Record(), p.leader.Observed()
@@ -70,19 +73,18 @@ func (p *Planner) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bo
 	}
 	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()
-	var mu sync.Mutex // guards reasons
-	reasons := map[string]string{}
-	var trials sync.WaitGroup
-	for node, a := range reconcile.StartDryRuns(desired, rec, obs) {
-		trials.Go(func() {
-			if blocker, err := p.callTryStart(ctx, a.Node, a); err == nil && blocker != "" {
-				mu.Lock()
-				defer mu.Unlock()
-				reasons[node] = spec.NewRedactor(desired.Values()).Redact(blocker)
-			}
-		})
+	dryRuns, reasons := reconcile.StartDryRuns(desired, rec, obs), map[string]string{}
+	results := peer.FanOut(slices.Sorted(maps.Keys(dryRuns)), func(node string) (string, error) {
+		return p.callTryStart(ctx, node, dryRuns[node])
+	})
+	for _, r := range results {
+		if r.Err != nil {
+			plan.Warnings = append(plan.Warnings, fmt.Sprintf("node %s has not tested whether PostgreSQL starts with "+
+				"the new settings (%v): it keeps the last working ones if not", r.Node, r.Err))
+		} else if r.Value != "" {
+			reasons[r.Node] = spec.NewRedactor(desired.Values()).Redact(r.Value)
+		}
 	}
-	trials.Wait()
 	if len(reasons) > 0 {
 		return reconcile.Reject(plan, reasons)
 	}

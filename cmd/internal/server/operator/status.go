@@ -143,6 +143,10 @@ func (s *StatusService) Drift(ctx context.Context) (api.DriftResponse, error) {
 		notCompared = append(notCompared, "roles and databases: no primary is running")
 	default:
 		query := state.DriftQuery{Spec: rec.RunningSpec(rec.Spec), Pending: rec.PendingObjects}
+		ctx, cancel := context.WithTimeout(ctx, state.ComparisonTimeout)
+		defer cancel()
+		ctx, stop := whileReachable(ctx, s.leader, rec.Primary)
+		defer stop()
 		found, err := s.callFindDrift(ctx, rec.Primary, query)
 		if err != nil {
 			notCompared = append(notCompared, fmt.Sprintf("roles and databases on node %s: %v", rec.Primary, err))

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
@@ -64,11 +65,14 @@ func (s *UpgradeService) RehearseUpgrade(
 	return out, nil
 }
 
+// startCheckTimeout limits the call that starts the check of an upgrade on a node.
+const startCheckTimeout = 6 * time.Second
+
 // startUpgradeCheck starts a check on a node, and returns its initial state.
 func (s *UpgradeService) startUpgradeCheck(
 	ctx context.Context, node string, r peer.CheckUpgradeRequest,
 ) *state.UpgradeCheck {
-	ctx, cancel := context.WithTimeout(ctx, hostChecksTimeout)
+	ctx, cancel := context.WithTimeout(ctx, startCheckTimeout)
 	defer cancel()
 	if _, err := s.callCheckUpgrade(ctx, node, r); err != nil {
 		return &state.UpgradeCheck{Problems: []string{err.Error()}}
