@@ -11,7 +11,8 @@ type Diagnostics struct {
 	// XID and MultiXact describe the database that is closest to the wraparound of each counter.
 	XID       DatabaseAge `json:"xid,omitzero"`
 	MultiXact DatabaseAge `json:"multixact,omitzero"`
-	// Horizon is the object that prevents VACUUM from freezing. It is nil if there is none, or if XID is not overdue.
+	// Horizon is the object that holds back VACUUM the most. It is nil if that object is younger than MinHorizonAge, and on
+	// a standby without hot_standby_feedback.
 	Horizon *Horizon `json:"horizon,omitempty"`
 	// CommitWait is a lower bound on the time for which the oldest pending commit has waited for synchronous standbys.
 	CommitWait time.Duration `json:"commit_wait_ns,omitempty"`
@@ -88,23 +89,18 @@ type Horizon struct {
 	Name string `json:"name"`
 	// Database is empty for physical replication.
 	Database string `json:"database,omitempty"`
-	Age      int64  `json:"age"`
+	// Age is the number of transaction IDs that have been assigned since the one that the object holds.
+	Age int64 `json:"age"`
+	// HeldFor is a lower bound on the time for which the horizon has not advanced.
+	HeldFor time.Duration `json:"held_for_ns,omitempty"`
 }
 
-// String describes the object and the action that removes it.
-func (h Horizon) String() string {
-	switch h.Kind {
-	case HorizonSession:
-		return fmt.Sprintf("the session with PID %s (terminate it with pg_terminate_backend)", h.Name)
-	case HorizonPrepared:
-		return fmt.Sprintf("prepared transaction %q in database %s (commit it or roll it back)", h.Name, h.Database)
-	case HorizonSlot:
-		return fmt.Sprintf("replication slot %s (start its consumer, or drop it)", h.Name)
-	case HorizonSlotFeedback:
-		return fmt.Sprintf("standby feedback in replication slot %s (start that standby, or end its oldest query)", h.Name)
-	}
-	return fmt.Sprintf("feedback from standby %q (end its oldest query)", h.Name)
-}
+// MinHorizonAge is the age, in transaction IDs, below which a Horizon has kept too few dead rows to matter.
+const MinHorizonAge = 10_000
+
+// Old reports whether the object has held back VACUUM for an hour, or for the default of vacuum_freeze_min_age, at which
+// VACUUM would begin to freeze rows. That is about 2% of the way to a wraparound.
+func (h Horizon) Old() bool { return h.Age >= 50_000_000 || h.HeldFor >= time.Hour }
 
 // RoleSetting is a session default from pg_db_role_setting. It takes precedence over the configuration files.
 //

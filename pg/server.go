@@ -265,6 +265,15 @@ func (s Server) SendsTo(node string) bool {
 	return slices.ContainsFunc(s.Senders, func(w WALSender) bool { return w.Application == ApplicationName(node) })
 }
 
+// ConflictSlot is the physical slot that a primary of PostgreSQL ConflictSlotVersion or later maintains while a
+// subscription has retain_dead_tuples. Nothing advances its xmin on a standby, and SQL cannot drop it.
+//
+// See https://www.postgresql.org/docs/19/sql-createsubscription.html.
+const (
+	ConflictSlot        = "pg_conflict_detection"
+	ConflictSlotVersion = 19
+)
+
 // Slot is one replication slot (pg_replication_slots).
 type Slot struct {
 	Name       string `json:"name"`
@@ -277,6 +286,14 @@ type Slot struct {
 	// Synced is set for a logical slot on a standby that PostgreSQL 17 or later synchronizes from the primary. Such a
 	// slot cannot be used or dropped. The field has no meaning once the standby is promoted.
 	Synced bool `json:"synced,omitempty"`
+}
+
+// HeldBy returns how much WAL the server retains for a slot: none for a lost slot, or for one that was never used.
+func (s Server) HeldBy(slot Slot) Bytes {
+	if slot.RestartLSN == 0 || slot.WALStatus == "lost" {
+		return 0
+	}
+	return slot.RestartLSN.Behind(s.LSN)
 }
 
 // ConfigFiles are the contents of a server's configuration files. ramd writes all of them.

@@ -212,6 +212,14 @@ groups:
           summary: "Clients of the pooler of node {{ $labels.node }}, cluster {{ $labels.cluster }}, wait {{ $value | humanizeDuration }} for a connection to PostgreSQL"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#rampoolerwait
 
+      - alert: RamRetention
+        expr: 'max by (cluster, peer) (ramd_node_condition{condition=~"vacuum_held|wal_retained"}) > 0'
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.peer }} of cluster {{ $labels.cluster }} holds back VACUUM or retains much WAL"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramretention
+
       - alert: RamTransactionIDs
         expr: 'max by (cluster) (ramd_node_condition{condition="wraparound"}) > 0'
         for: 10m

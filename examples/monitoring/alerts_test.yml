@@ -40,6 +40,7 @@ tests:
       - { series: 'ramd_postgresql_connections_total{job="ram",instance="b:9090",cluster="orders",node="b"}', values: "90x9 91x120" }
       - { series: 'pg_settings_max_connections{job="ram",instance="b:9090"}', values: "100x130" }
       - { series: 'ramd_pooler_longest_wait_seconds{cluster="orders",node="b",port="write"}', values: "2x9 4x120" }
+      - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="vacuum_held"}', values: "0x9 1x120" }
       - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="wraparound"}', values: "0x9 1x120" }
       - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="writes_rejected"}', values: "1x9 2x120" }
       - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="storage_fault"}', values: "0x9 1x120" }
@@ -80,6 +81,7 @@ tests:
           - { labels: '{alertname="RamDiskFillsUp"}', value: 1 }
           - { labels: '{alertname="RamConnections"}', value: 1 }
           - { labels: '{alertname="RamPoolerWait"}', value: 1 }
+          - { labels: '{alertname="RamRetention"}', value: 1 }
           - { labels: '{alertname="RamTransactionIDs"}', value: 1 }
           - { labels: '{alertname="RamWritesFail"}', value: 1 }
           - { labels: '{alertname="RamStorageFault"}', value: 1 }

@@ -65,18 +65,20 @@ FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 WHERE lower(subsynccommit) NOT IN ('on', 'true', 'remote_apply') ORDER BY 2, 3 LIMIT 10`
 
 	// The snapshot of a lazy VACUUM does not hold back the horizon. The xmin of a session may merely reflect an old
-	// transaction of another session, so at equal ages the holder of the transaction ID ranks first.
+	// transaction of another session, so at equal ages the holder of the transaction ID ranks first. Likewise, feedback
+	// may reflect a holder on this server. A standby holds back nothing unless it sends feedback.
 	horizonQuery = `
-SELECT kind, name, coalesce(database, ''), age FROM (
-  SELECT 'prepared_transaction' AS kind, gid AS name, database::text, age(transaction), 0 AS rank FROM pg_prepared_xacts
-  UNION ALL SELECT CASE slot_type WHEN 'physical' THEN 'slot_feedback' ELSE 'slot' END, slot_name::text, database::text,
-    greatest(age(xmin), age(catalog_xmin)), 1 FROM pg_replication_slots
-  UNION ALL SELECT 'feedback', application_name, NULL, age(backend_xmin), 1 FROM pg_stat_replication
-  UNION ALL SELECT 'session', pid::text, datname::text, greatest(age(backend_xid), age(backend_xmin)),
-    CASE WHEN age(backend_xid) >= coalesce(age(backend_xmin), 0) THEN 0 ELSE 2 END
-  FROM pg_stat_activity WHERE backend_type <> 'walsender' AND pid <> pg_backend_pid()
-    AND pid NOT IN (SELECT pid FROM pg_stat_progress_vacuum)
-) holders WHERE age >= $1 ORDER BY age DESC, rank, name LIMIT 1`
+SELECT kind, name, coalesce(database, ''), age(xid), xid::text FROM (
+  SELECT 'prepared_transaction' AS kind, gid AS name, database::text, transaction AS xid, 0 AS rank FROM pg_prepared_xacts
+  UNION ALL SELECT CASE WHEN feedback THEN 'slot_feedback' ELSE 'slot' END, slot_name::text, database::text,
+    unnest(ARRAY[xmin, catalog_xmin]), CASE WHEN feedback THEN 3 ELSE 1 END
+  FROM pg_replication_slots, LATERAL (SELECT slot_type = 'physical' AND slot_name <> '` + pg.ConflictSlot + `') f (feedback)
+  UNION ALL SELECT CASE backend_type WHEN 'walsender' THEN 'feedback' ELSE 'session' END,
+    CASE backend_type WHEN 'walsender' THEN application_name ELSE pid::text END, datname::text,
+    unnest(ARRAY[backend_xid, backend_xmin]), unnest(ARRAY[0, CASE backend_type WHEN 'walsender' THEN 3 ELSE 2 END])
+  FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND pid NOT IN (SELECT pid FROM pg_stat_progress_vacuum)
+) holders WHERE age(xid) >= $1 AND (NOT pg_is_in_recovery() OR current_setting('hot_standby_feedback')::boolean)
+ORDER BY 4 DESC, rank, name LIMIT 1`
 )
 
 // RoleSettingFilter selects the entries of pg_db_role_setting for Diagnose. The built-in settings of ALTER ROLE ALL are
@@ -119,8 +121,8 @@ func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.
 	batch.Queue(roleSettingsQuery, filter.Important, filter.Other, filter.Roles).Query(addSettings)
 	batch.Queue(subscriptionsQuery).Query(addSettings)
 	err := mon.sessions.withCachedSession(ctx, func(conn *pgx.Conn) (err error) {
-		if err = conn.SendBatch(ctx, batch).Close(); err == nil && d.XID.Overdue() {
-			d.Horizon, err = horizon(ctx, conn, d.XID.Age/2) // a younger holder would still let VACUUM halve the age
+		if err = conn.SendBatch(ctx, batch).Close(); err == nil {
+			d.Horizon, err = mon.horizon(ctx, conn, pg.MinHorizonAge)
 		}
 		return err
 	})
@@ -132,13 +134,20 @@ func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.
 }
 
 // horizon returns the holder of the oldest transaction ID, or nil if that ID is younger than minAge.
-func horizon(ctx context.Context, conn *pgx.Conn, minAge int64) (*pg.Horizon, error) {
+func (mon *Monitor) horizon(ctx context.Context, conn *pgx.Conn, minAge int64) (*pg.Horizon, error) {
 	var h pg.Horizon
-	err := conn.QueryRow(ctx, horizonQuery, minAge).Scan(&h.Kind, &h.Name, &h.Database, &h.Age)
-	if errors.Is(err, pgx.ErrNoRows) {
+	var xid string
+	switch err := conn.QueryRow(ctx, horizonQuery, minAge).Scan(&h.Kind, &h.Name, &h.Database, &h.Age, &xid); {
+	case errors.Is(err, pgx.ErrNoRows):
 		return nil, nil
+	case err != nil:
+		return nil, err
 	}
-	return &h, err
+	if xid != mon.horizonXID {
+		mon.horizonXID, mon.horizonSince = xid, time.Now()
+	}
+	h.HeldFor = time.Since(mon.horizonSince)
+	return &h, nil
 }
 
 // waitingCommits maps a transaction ID to the time at which its commit was first seen waiting for standbys. PostgreSQL
@@ -228,4 +237,7 @@ func (mon *Monitor) ReceiverError(since int64) string {
 type diagnosis struct {
 	waitingCommits waitingCommits
 	logTail        serverlog.Tail
+	// horizonXID is the transaction ID of the latest pg.Horizon, which was first seen at horizonSince.
+	horizonXID   string
+	horizonSince time.Time
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -70,8 +71,15 @@ func TestDiagnose(t *testing.T) {
 		a.SQL(t, "ROLLBACK PREPARED 'forgotten'")
 	})
 	t.Run("a query on a standby holds the horizon", func(t *testing.T) {
-		begin(t, b, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+		pid := begin(t, b, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
 		awaitHorizon(t, pg.HorizonSlotFeedback, "")
+		pgtest.WaitFor(t, "the standby names the session, and measures its time", func() bool {
+			h, err := b.Horizon(t.Context(), 3)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return h != nil && h.Kind == pg.HorizonSession && h.Name == pid && h.HeldFor > 50*time.Millisecond
+		})
 	})
 	t.Run("role settings are selected and reset", func(t *testing.T) {
 		begin(t, a, `CREATE ROLE own; CREATE ROLE "An App";

@@ -12,7 +12,7 @@ import (
 
 func (i *Instance) Horizon(ctx context.Context, minAge int64) (h *pg.Horizon, err error) {
 	err = i.Sessions.withSession(ctx, func(conn *pgx.Conn) error {
-		h, err = horizon(ctx, conn, minAge)
+		h, err = i.Monitor.horizon(ctx, conn, minAge)
 		return err
 	})
 	return h, err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -63,6 +64,9 @@ func (p *Process) Start(ctx context.Context, o StartOptions) error {
 	}
 	if err := p.undoPromotion(ctx); err != nil {
 		return fmt.Errorf("turn the server into a standby again after an interrupted promotion: %w", err)
+	}
+	if err := p.dropConflictSlot(); err != nil {
+		return fmt.Errorf("remove replication slot %s from a standby: %w", pg.ConflictSlot, err)
 	}
 	p.dir.Log.Restore()
 	logged := serverlog.Size(sysuser.User{}, p.LogFile())
@@ -209,4 +213,22 @@ func (p *Process) startError(since int64) error {
 	e.Lines = serverlog.ErrorLines(lines)
 	e.Parameter, e.Reason = serverlog.Diagnose(strings.Join(lines, "\n"))
 	return e
+}
+
+// dropConflictSlot removes pg.ConflictSlot from the directory of a stopped standby. A previous primary still has it, and
+// its frozen xmin would reach the new primary as standby feedback. PostgreSQL creates the slot again after a promotion.
+func (p *Process) dropConflictSlot() error {
+	if p.cfg.Major < pg.ConflictSlotVersion {
+		return nil
+	}
+	user, slot := p.dir.User, filepath.Join(p.cfg.DataDir, "pg_replslot", pg.ConflictSlot)
+	_, err := user.Lstat(filepath.Join(p.cfg.DataDir, datadir.StandbySignal))
+	if err == nil {
+		// A slot without its state file would prevent the start. PostgreSQL deletes a directory with this suffix itself.
+		err = errors.Join(user.RemoveAll(slot+".tmp"), user.Rename(slot, slot+".tmp"))
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
 }

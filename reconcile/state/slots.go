@@ -21,14 +21,16 @@ type UndeclaredSlot struct {
 }
 
 // UndeclaredSlots returns the slots of a running server that are not in its assignment, physical slots first. Slots
-// that PostgreSQL synchronizes from the primary to a standby are excluded.
+// that PostgreSQL synchronizes from the primary to a standby are excluded, and so is its own pg.ConflictSlot.
 func (a Assignment) UndeclaredSlots(s pg.Server) []UndeclaredSlot {
 	var list []UndeclaredSlot
 	add := func(slot pg.Slot, kind string) {
-		list = append(list, UndeclaredSlot{slot.Name, kind, slot.Active, heldBytes(slot, s)})
+		list = append(list, UndeclaredSlot{slot.Name, kind, slot.Active, s.HeldBy(slot)})
 	}
 	for _, slot := range s.Slots {
-		if _, assigned := slices.BinarySearch(a.Slots, slot.Name); !assigned && !strings.HasPrefix(slot.Name, pg.SlotPrefix) {
+		internal := strings.HasPrefix(slot.Name, pg.SlotPrefix) ||
+			slot.Name == pg.ConflictSlot && a.Server.Version >= pg.ConflictSlotVersion
+		if _, assigned := slices.BinarySearch(a.Slots, slot.Name); !assigned && !internal {
 			add(slot, "physical")
 		}
 	}
@@ -38,14 +40,6 @@ func (a Assignment) UndeclaredSlots(s pg.Server) []UndeclaredSlot {
 		}
 	}
 	return list
-}
-
-// heldBytes returns how much WAL a server retains for a slot: none for a lost slot, or for one that was never used.
-func heldBytes(slot pg.Slot, s pg.Server) pg.Bytes {
-	if slot.RestartLSN == 0 || slot.WALStatus == "lost" {
-		return 0
-	}
-	return slot.RestartLSN.Behind(s.LSN)
 }
 
 // Declares reports whether a slot is one of the assigned ones, physical or logical.

@@ -20,6 +20,10 @@ const (
 	WritesRejected ConditionType = "writes_rejected"
 	// Wraparound is a primary that is running out of transaction IDs or multixact IDs.
 	Wraparound ConditionType = "wraparound"
+	// VacuumHeld is a node on which a slot, a transaction or a standby has long kept VACUUM from removing dead rows.
+	VacuumHeld ConditionType = "vacuum_held"
+	// WALRetained is a primary on which a replication slot retains much WAL.
+	WALRetained ConditionType = "wal_retained"
 	// StorageFault is a node with damaged data, I/O errors or a disk that cannot be written.
 	StorageFault ConditionType = "storage_fault"
 	// ReplayStalled is a standby whose WAL replay makes no progress, although it is not paused, delayed or waiting for
@@ -58,6 +62,8 @@ type conditionRule struct {
 
 var conditionRules = []conditionRule{
 	{Wraparound, " is approaching wraparound", " no longer reports a risk of wraparound", true, checkWraparound},
+	{VacuumHeld, " holds back VACUUM", " no longer holds back VACUUM", false, checkHorizon},
+	{WALRetained, " retains much WAL", " no longer retains much WAL", true, checkRetainedWAL},
 	{WritesRejected, " rejects writes", " no longer reports rejected writes", true, checkWrites},
 	{StorageFault, " has a storage fault", " no longer reports a storage fault", false, checkStorage},
 	{ReplayStalled, " does not replay WAL", " replays WAL again", false, checkReplay},
@@ -94,7 +100,7 @@ func Conditions(c *spec.Cluster, r state.Report) (conditions []Condition, known 
 	return conditions, true
 }
 
-func checkWraparound(_ *spec.Cluster, r state.Report) (state.Severity, string) {
+func checkWraparound(c *spec.Cluster, r state.Report) (state.Severity, string) {
 	d, severity := r.Diagnostics, state.Warning
 	if d.XID.Critical() || d.MultiXact.Critical() {
 		severity = state.Failure
@@ -107,8 +113,8 @@ func checkWraparound(_ *spec.Cluster, r state.Report) (state.Severity, string) {
 		}
 	}
 	remedy := "run VACUUM there, and see the server log for why autovacuum has not finished"
-	if d.Horizon != nil {
-		remedy = "VACUUM is held back by " + d.Horizon.String()
+	if d.Horizon != nil && d.Horizon.Age >= d.XID.Age/2 { // a younger holder would still let VACUUM halve the age
+		remedy = "VACUUM is held back by " + describeHolder(c, r, *d.Horizon)
 	}
 	describe(d.XID, "transaction IDs", remedy)
 	describe(d.MultiXact, "multixact IDs", "end old and prepared transactions, and run VACUUM there")

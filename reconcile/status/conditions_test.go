@@ -31,6 +31,9 @@ func TestDiagnosticsReachStatusAndHealth(t *testing.T) {
 	setting := func(role, name, value string) pg.Diagnostics {
 		return pg.Diagnostics{RoleSettings: []pg.RoleSetting{{Role: role, Scope: "ALTER", Name: name, Value: value}}}
 	}
+	held := func(kind pg.HorizonKind, name string, age int64, heldFor time.Duration) pg.Diagnostics {
+		return pg.Diagnostics{Horizon: &pg.Horizon{Kind: kind, Name: name, Age: age, HeldFor: heldFor}}
+	}
 	w := reconciletest.ConvergedWorld(t, "a b c; work_mem=8MB")
 	for _, c := range []struct {
 		node             string
@@ -40,7 +43,14 @@ func TestDiagnosticsReachStatusAndHealth(t *testing.T) {
 		{"a", pg.Diagnostics{XID: aged(9e8), CommitWait: time.Second}, "", ""},
 		{"a", pg.Diagnostics{XID: pg.DatabaseAge{Age: 12e8, FreezeMaxAge: 15e8}}, "", ""},
 		{"a", pg.Diagnostics{XID: aged(11e8)}, "", "shop has used 51% of the transaction IDs"},
-		{"a", pg.Diagnostics{XID: aged(21e8), Horizon: &pg.Horizon{Kind: pg.HorizonSlot, Name: "cdc"}}, "held back by replication slot cdc", ""},
+		{"a", pg.Diagnostics{XID: aged(21e8), Horizon: &pg.Horizon{Kind: pg.HorizonSlot, Name: "cdc", Age: 2e9}}, "held back by replication slot cdc", "2000 million"},
+		{"a", pg.Diagnostics{XID: aged(21e8), Horizon: &pg.Horizon{Kind: pg.HorizonSlot, Name: "cdc", Age: 1e6}}, "run VACUUM there", ""},
+		{"a", held(pg.HorizonSession, "7", 4e7, 59*time.Minute), "", ""},
+		{"a", held(pg.HorizonSession, "7", 2e4, 2*time.Hour), "", "for 20000 transactions and at least 2h by the session with PID 7"},
+		{"b", held(pg.HorizonSession, "7", 6e7, 0), "", "node b: tables grow"},
+		{"a", held(pg.HorizonPrepared, "xa", 6e7, 0), "", `60 million transactions by prepared transaction "xa"`},
+		{"a", held(pg.HorizonSlot, pg.ConflictSlot, 6e7, 0), "", "subscriptions with retain_dead_tuples"},
+		{"b", held(pg.HorizonSlot, pg.ConflictSlot, 6e7, 0), "", "run ramctrl restart b"},
 		{"b", pg.Diagnostics{XID: aged(21e8)}, "", ""}, // the primary reports it
 		{"a", pg.Diagnostics{MultiXact: aged(21e8)}, "multixact IDs", ""},
 		{"a", pg.Diagnostics{WriteError: "test error"}, "rejects writes: test error", ""},
@@ -63,6 +73,35 @@ func TestDiagnosticsReachStatusAndHealth(t *testing.T) {
 		}
 		if len(plan.Warnings) != len(c.found.RoleSettings) {
 			t.Errorf("%+v: the plan has the warnings %q", c.found, plan.Warnings)
+		}
+	}
+}
+
+func TestSlotsAreReportedWithTheirUser(t *testing.T) {
+	const end = 100 << 30
+	c := reconciletest.ConvergedWorld(t, "a b c").Record.Spec
+	feedback := &pg.Horizon{Kind: pg.HorizonSlotFeedback, Name: "ram_b", Age: 6e7}
+	for _, test := range []struct {
+		slot    pg.Slot
+		disk    pg.Bytes
+		horizon *pg.Horizon
+		want    string
+	}{
+		{pg.Slot{Name: "ram_b", RestartLSN: end - 2<<30}, 30 << 30, nil, ""},
+		{pg.Slot{Name: "ram_b", RestartLSN: end - 900<<20}, 2 << 30, nil, ""},
+		{pg.Slot{Name: "ram_b", RestartLSN: 1, WALStatus: "lost"}, 30 << 30, nil, ""},
+		{pg.Slot{Name: "ram_b", RestartLSN: end - 4<<30}, 30 << 30, nil, "4.0 GB of WAL are retained by replication slot ram_b, which waits for node b"},
+		{pg.Slot{Name: "cdc", RestartLSN: end - 17<<30, Active: true}, 1 << 40, nil, "slot cdc, which is in use (check why its consumer lags)"},
+		{pg.Slot{Name: "ram_b", RestartLSN: end, Active: true}, 1 << 40, feedback, "see the same warning of node b"},
+		{pg.Slot{Name: "ram_b", RestartLSN: end - 1<<30}, 1 << 40, feedback, "waits for node b, and retains 1.0 GB of WAL (bring that node back"},
+	} {
+		conditions, _ := status.Conditions(c, state.Report{
+			Node: "a", Diagnostics: &pg.Diagnostics{Horizon: test.horizon},
+			Server:      pg.Server{State: pg.ServerRunning, LSN: end, Slots: []pg.Slot{test.slot}},
+			FileSystems: []state.FileSystem{{Size: test.disk, Free: test.disk, Contents: []state.DiskUse{state.UseWAL}}},
+		})
+		if (len(conditions) == 0) != (test.want == "") || test.want != "" && !strings.Contains(conditions[0].Message, test.want) {
+			t.Errorf("%+v: got %+v, want %q", test.slot, conditions, test.want)
 		}
 	}
 }

@@ -63,6 +63,7 @@ func wraparound(t *testing.T, c *cluster.Cluster) {
 		c.Start("a")
 		return seq
 	}
+	c.AwaitEvent(advance(60_000_000), "node a holds back VACUUM", "replication slot forgotten", "million transactions")
 	c.AwaitEvent(advance(1_100_000_000), "node a is approaching wraparound", "51%", "replication slot forgotten")
 	c.CheckHealthy()
 	if out := c.CtlOK("health"); !strings.Contains(out, "before wraparound") {

@@ -1,0 +1,118 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// This file has the conditions for whatever holds back VACUUM or the removal of WAL.
+
+// checkHorizon reports the oldest holder on each server. If that is a standby's feedback, the same condition of that
+// standby names the session or slot behind it.
+func checkHorizon(c *spec.Cluster, r state.Report) (state.Severity, string) {
+	h := r.Diagnostics.Horizon
+	if h == nil || !h.Old() {
+		return "", ""
+	}
+	extent := fmt.Sprintf("%d transactions", h.Age)
+	if h.Age >= 2e6 {
+		extent = fmt.Sprintf("%d million transactions", h.Age/1e6)
+	}
+	if h.HeldFor >= time.Minute {
+		extent += " and at least " + spec.Duration(h.HeldFor.Truncate(time.Minute)).String()
+	}
+	return state.Warning, fmt.Sprintf("tables grow, because VACUUM has been held back for %s by %s", extent,
+		describeHolder(c, r, *h))
+}
+
+// describeHolder describes the holder of a server's horizon, and the action that removes it.
+func describeHolder(c *spec.Cluster, r state.Report, h pg.Horizon) string {
+	switch h.Kind {
+	case pg.HorizonSession:
+		return fmt.Sprintf("the session with PID %s in database %s (end its transaction, or terminate it with "+
+			"pg_terminate_backend)", h.Name, h.Database)
+	case pg.HorizonPrepared:
+		return fmt.Sprintf("prepared transaction %q in database %s (commit it or roll it back)", h.Name, h.Database)
+	case pg.HorizonFeedback:
+		return fmt.Sprintf("replication connection %q (end its oldest query, or disconnect it)", h.Name)
+	}
+	slot, slots := pg.Slot{Name: h.Name}, slices.Concat(r.Server.Slots, r.Server.LogicalSlots)
+	if i := slices.IndexFunc(slots, func(s pg.Slot) bool { return s.Name == h.Name }); i >= 0 {
+		slot = slots[i]
+	}
+	holder, remedy := describeSlot(c, r, slot)
+	switch node := nodeOfSlot(c, slot.Name); {
+	case h.Kind != pg.HorizonSlotFeedback || !slot.Active:
+	case node != "":
+		remedy = "see the same warning of node " + node + " for the cause"
+	default:
+		remedy = "end the oldest query on the standby that uses it"
+	}
+	if held := r.Server.HeldBy(slot); held > 0 {
+		holder += ", and retains " + held.Human() + " of WAL"
+	}
+	return fmt.Sprintf("%s (%s)", holder, remedy)
+}
+
+// describeSlot describes a slot and its user, and returns the action that makes the slot advance.
+func describeSlot(c *spec.Cluster, r state.Report, s pg.Slot) (holder, remedy string) {
+	holder = "replication slot " + s.Name
+	switch node := nodeOfSlot(c, s.Name); {
+	case s.Name == pg.ConflictSlot && r.Server.Recovery:
+		return holder + ", which is left from a time as the primary", "run ramctrl restart " + r.Node
+	case s.Name == pg.ConflictSlot:
+		return holder + ", which serves the subscriptions with retain_dead_tuples",
+			"enable or repair them, or turn that option off"
+	case s.Synced && r.Server.Recovery:
+		return holder + ", which is a copy of the primary's", "start its consumer, or drop it on the primary"
+	case node != "" && s.Active:
+		return holder + ", which node " + node + " uses", "check why that node lags"
+	case node != "":
+		return holder + ", which waits for node " + node, "bring that node back, or remove it from the spec"
+	case s.Active:
+		return holder + ", which is in use", "check why its consumer lags"
+	}
+	return holder + ", which is not in use", "start its consumer, or drop it"
+}
+
+// nodeOfSlot returns the node for which ram has created a slot, or an empty string.
+func nodeOfSlot(c *spec.Cluster, slot string) string {
+	for _, n := range c.Nodes {
+		if pg.SlotName(n.Name) == slot {
+			return n.Name
+		}
+	}
+	return ""
+}
+
+// A slot is reported when it retains a tenth of the file system of pg_wal, within these limits. The lower one is the
+// default of max_wal_size.
+const minRetainedWAL, maxRetainedWAL pg.Bytes = 1 << 30, 16 << 30
+
+// checkRetainedWAL reports the slots of a primary. The slots that standbys keep for a failover retain the same WAL, and
+// slotWarnings covers their other slots.
+func checkRetainedWAL(c *spec.Cluster, r state.Report) (state.Severity, string) {
+	limit := maxRetainedWAL
+	for _, f := range r.FileSystems {
+		if slices.Contains(f.Contents, state.UseWAL) {
+			limit = min(max(f.Size/10, minRetainedWAL), maxRetainedWAL)
+		}
+	}
+	slots := slices.DeleteFunc(slices.Concat(r.Server.Slots, r.Server.LogicalSlots), func(s pg.Slot) bool {
+		return r.Server.HeldBy(s) < limit
+	})
+	slices.SortStableFunc(slots, func(a, b pg.Slot) int { return cmp.Compare(a.RestartLSN, b.RestartLSN) })
+	var parts []string
+	for _, s := range slots[:min(len(slots), 3)] {
+		holder, remedy := describeSlot(c, r, s)
+		parts = append(parts, fmt.Sprintf("%s of WAL are retained by %s (%s)", r.Server.HeldBy(s).Human(), holder, remedy))
+	}
+	return state.Warning, strings.Join(parts, "; ")
+}
