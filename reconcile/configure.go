@@ -59,6 +59,8 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 	case d.rec.Requests[n.Name].Reload:
 		s.Reason = "an operator requested a reload"
 		s.change = operation.Reissue(current)
+	case r.RejectedReload != nil:
+		d.blockRejectedReload(&s, *r.RejectedReload)
 	case !current.Equal(inWindow):
 		// The step has no effect itself, but waits for the window together with the restart that it requires.
 		s.Reason, s.elective = d.describeChanges(current, inWindow), true
@@ -83,6 +85,21 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 		s.change = nil
 	}
 	d.out.addStep(s)
+}
+
+// blockRejectedReload keeps the configure step of a node unfinished while its server rejects a part of its configuration.
+// The restarts of the rollout wait for that step.
+func (d *serverPlanner) blockRejectedReload(s *Step, rejected state.RejectedSettings) {
+	kept := ""
+	if len(rejected.Names) > 0 {
+		kept = "; it keeps the last working " + strings.Join(rejected.Names, ", ")
+	}
+	s.Reason, s.WaitingFor = "PostgreSQL has rejected it", "a corrected spec, or ramctrl reload "+s.Node
+	d.out.plan.Blocked = append(d.out.plan.Blocked, Blocker{
+		Code: state.CodeSettingsRejected, Node: s.Node, StartFails: true,
+		Reason: fmt.Sprintf("node %s: %s%s: change the spec, or repair the host and then run ramctrl reload %[1]s",
+			s.Node, rejected.Reason, kept),
+	})
 }
 
 // changesUpstream reports whether a standby is assigned a first or a different upstream.

@@ -206,7 +206,8 @@ type Blocker struct {
 	// AwaitsApply is set if the node's data directory is not created until an operator applies a spec. Its path is
 	// occupied by other files, whose removal must not start a new server.
 	AwaitsApply bool `json:"awaits_apply,omitempty"`
-	// StartFails is set if PostgreSQL on the node does not start with the settings of the spec.
+	// StartFails is set if PostgreSQL on the node does not start with the settings of the spec, or rejects them at a
+	// reload.
 	StartFails bool `json:"start_fails,omitempty"`
 }
 

@@ -46,7 +46,9 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	}
 	configure := state.StepConfigure.ID(n.Name)
 	held := slices.Contains(d.heldConfigs, configure)
-	if !held && !d.out.isDeferred(configure) {
+	// A repair or an operator's request does not wait for the correction of a rejected reload.
+	overtakes := r.RejectedReload != nil && (urgent || d.rec.Requests[n.Name].Restart) && isConfigured(view, current)
+	if !held && !d.out.isDeferred(configure) && !overtakes {
 		s.After = d.out.planned(configure)
 	}
 	pending := pendingRestart(current, r)

@@ -192,7 +192,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		}
 		return hasCopy && view.Running() && assigned.Restore() != nil
 	case state.StepConfigure:
-		return view.Reachable && isConfigured(view, assigned)
+		return view.Reachable && isConfigured(view, assigned) && view.Report.RejectedReload == nil
 	case state.StepStart:
 		return view.Running()
 	case state.StepRewind:

@@ -28,7 +28,7 @@ type HostState struct {
 	// SlowRetry is as in pgconf.HostValues.
 	SlowRetry bool
 	// The following fields are as in state.Report.
-	Rejected *state.RejectedSettings
+	Rejected, RejectedReload *state.RejectedSettings
 
 	WrittenSerial, LoadedSerial, StartedSerial, AppliedSerial uint64
 

@@ -64,8 +64,8 @@ func (h HostState) Report(stamp Stamp, a state.Assignment) state.Report {
 		Data: h.Data, Server: h.Server, UsedStartPermit: h.UsedStartPermit, SyncEffectiveLSN: h.SyncEffectiveLSN,
 		Drift: h.Drift, KeptDrift: h.KeptDrift, Rejected: h.Rejected, ManualPromotion: h.ManuallyPromoted,
 		ColdStartSerial: min(h.ColdStartSerial, a.Serial), WALEnd: h.WALEnd, ReleasedTo: h.ReleasedTo, Upgrade: h.Upgrade,
-		StuckRestart: h.StuckRestart,
-		Retired:      a.Role() == state.RoleRetired && h.Data.State == pg.DirAbsent && h.Server.State == pg.ServerStopped,
+		StuckRestart: h.StuckRestart, RejectedReload: h.RejectedReload,
+		Retired: a.Role() == state.RoleRetired && h.Data.State == pg.DirAbsent && h.Server.State == pg.ServerStopped,
 	}
 	if a.Serial != stamp.Serial {
 		r.PendingSerial, r.Retired = a.Serial, false // a clone for the earlier assignment may still create the directory

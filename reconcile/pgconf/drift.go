@@ -16,8 +16,8 @@ const (
 	inAuto    = "ALTER SYSTEM"
 	inMain    = "postgresql.conf"
 	inManaged = "ram.conf"
-	inHBA     = "pg_hba.conf"
-	inIdent   = "pg_ident.conf"
+	inHBA     = pg.HBAFile
+	inIdent   = pg.IdentFile
 )
 
 // keptLinesMarker ends ramd's part of pg_hba.conf or pg_ident.conf if the drift policy keeps manual changes. Only the

@@ -51,6 +51,8 @@ type HostValues struct {
 	SlowRetry bool
 	// Rejected has the assigned settings with which the server failed to start, or is nil.
 	Rejected *RejectedSettings
+	// RejectedReload has the assigned values that the server has rejected at a reload, or is nil.
+	RejectedReload *RejectedReload
 	// Found has the files that are on disk. FilesFor carries over their manual changes if the drift policy keeps them.
 	Found pg.ConfigFiles
 }
@@ -109,6 +111,7 @@ func writtenSlowRetry(f pg.ConfigFiles) bool {
 
 // FilesFor returns the configuration files for an assignment on a host.
 func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
+	a = host.RejectedReload.Effective(a)
 	hba, ident := peerAuthLines(a, host)
 	return keepDrift(a, pg.ConfigFiles{
 		Main:    mainConf,

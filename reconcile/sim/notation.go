@@ -188,6 +188,8 @@ func applyPhrase(v *state.NodeView, phrase string) (err error) {
 		r.Server.Settings[key] = value
 	case "rejects": // PostgreSQL does not start with a setting, and keeps the last working value
 		r.Rejected = &state.RejectedSettings{Names: strings.Fields(rest), Reason: "PostgreSQL would not start: FATAL"}
+	case "rejects-reload":
+		r.RejectedReload = &state.RejectedSettings{Names: strings.Fields(rest), Reason: "PostgreSQL rejects line 9"}
 	case "logical-slots":
 		for _, name := range strings.Fields(rest) {
 			r.Server.LogicalSlots = append(r.Server.LogicalSlots, pg.Slot{Name: name})

@@ -75,7 +75,7 @@ const (
 	CodeSpecFileProblem Code = "spec_file_problem"
 	// CodeHostCheckFailed: a host lacks something that the spec requires.
 	CodeHostCheckFailed Code = "host_check_failed"
-	// CodeSettingsRejected: PostgreSQL does not start with the settings.
+	// CodeSettingsRejected: PostgreSQL does not start with the settings, or rejects them at a reload.
 	CodeSettingsRejected Code = "settings_rejected"
 	// CodeTooFewStandbys: the change leaves too few standbys.
 	CodeTooFewStandbys Code = "too_few_standbys"

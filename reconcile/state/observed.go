@@ -115,6 +115,9 @@ type Report struct {
 	KeptDrift []Drift `json:"kept_drift,omitempty"`
 	// Rejected is set if PostgreSQL does not start with the assigned settings on this node.
 	Rejected *RejectedSettings `json:"rejected,omitempty"`
+	// RejectedReload is set if PostgreSQL rejects an assigned line of pg_hba.conf or pg_ident.conf, or a parameter that
+	// needs no restart. The assignment counts as applied nevertheless.
+	RejectedReload *RejectedSettings `json:"rejected_reload,omitempty"`
 	// ManualPromotion is the WAL that a standby has written since a manual promotion; nil for none. Such a node is not
 	// rewound: an operator decides which writes to keep.
 	ManualPromotion *pg.DivergedWAL `json:"manual_promotion,omitempty"`
@@ -254,11 +257,11 @@ type HookReport struct {
 	Held bool `json:"held,omitempty"`
 }
 
-// RejectedSettings describes assigned settings with which PostgreSQL fails to start. The node keeps the values with
-// which PostgreSQL last started.
+// RejectedSettings describes assigned settings that PostgreSQL rejects at a start or a reload. The node keeps the values
+// that last worked.
 type RejectedSettings struct {
-	// Names are the settings that differ from their assigned values, sorted. It is empty if the server was not
-	// restarted and no previous values are known.
+	// Names are the settings and files that differ from their assigned values, sorted. It is empty if no previous values
+	// are known.
 	Names []string `json:"names,omitempty"`
 	// Reason is PostgreSQL's error message.
 	Reason string `json:"reason"`

@@ -159,6 +159,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.Transfer = edited(r.Transfer, func(t *TransferReport) { t.Problem = redact(t.Problem) })
 	r.Upgrade.Failure, r.UpgradeCheck = redact(r.Upgrade.Failure), r.UpgradeCheck.Redacted(s.redactor)
 	r.Rejected = edited(r.Rejected, func(p *RejectedSettings) { p.Reason = redact(p.Reason) })
+	r.RejectedReload = edited(r.RejectedReload, func(p *RejectedSettings) { p.Reason = redact(p.Reason) })
 	r.Jobs = mapped(r.Jobs, func(j JobReport) JobReport {
 		j.Error, j.Result.Text, j.Result.Warning = redact(j.Error), redact(j.Result.Text), redact(j.Result.Warning)
 		j.Result.Catalog = edited(j.Result.Catalog, func(c *Catalog) {

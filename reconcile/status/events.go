@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -270,9 +271,9 @@ func (f *findings) addAgent(r state.Report) {
 	} else if settled {
 		f.add(state.TopicAgent, state.EventNode, state.Info, node+" is no longer stuck", "")
 	}
-	if r.Rejected != nil {
+	if rejected := cmp.Or(r.Rejected, r.RejectedReload); rejected != nil {
 		f.add(state.TopicSettings, state.EventNode, state.Failure, node+" keeps the settings that last worked",
-			r.Rejected.Reason)
+			rejected.Reason)
 	} else if settled {
 		f.add(state.TopicSettings, state.EventNode, state.Info, node+" has its assigned settings again", "")
 	}

@@ -53,6 +53,11 @@ func (s Status) ProblemReasons() state.Reasons {
 			}
 		}
 	}
+	for _, b := range s.Blocked {
+		if b.Code == state.CodeSettingsRejected {
+			reasons.Add(b.Code, "%s", b.Reason)
+		}
+	}
 	for _, problem := range s.Watch {
 		reasons.Add(state.CodeSpecFileProblem, "%s", problem)
 	}

@@ -17,8 +17,8 @@ const (
 	mainFile      = "postgresql.conf"
 	ManagedConf   = "ram.conf"
 	AutoConf      = "postgresql.auto.conf"
-	hbaFile       = "pg_hba.conf"
-	identFile     = "pg_ident.conf"
+	hbaFile       = pg.HBAFile
+	identFile     = pg.IdentFile
 	StandbySignal = "standby.signal"
 )
 

@@ -78,6 +78,7 @@ func (c *Controller) ConfigPaths(
 	known := c.Settings.Saved()
 	paths.Rejected, paths.UnusableSocketDirs = known.Rejected, known.UnusableSocketDirs
 	paths.Listen, paths.SlowRetry = known.Listen, observed.SlowRetry
+	paths.RejectedReload = known.RejectedReload
 	if a.KeepsOriginalUpstream() {
 		previous, _, err := adopt.ReadOriginal(inst)
 		if err != nil {
@@ -133,6 +134,7 @@ func (c *Controller) WriteConfig(ctx context.Context, inst *instance.Instance, a
 	if err := c.WriteSecretFiles(inst, a); err != nil {
 		return err
 	}
+	c.Settings.retryRejectedReload(a, observed.Server)
 	if err := inst.Data.Conf.Write(pgconf.FilesFor(a, c.ConfigPaths(inst, a, observed))); err != nil {
 		return err
 	}
@@ -231,7 +233,9 @@ func (c *Controller) Start(
 			return err
 		}
 	}
-	err = c.startOrDiscardDrift(ctx, inst, a, func() error { return c.retryStart(ctx, inst, a, start(), start) })
+	err = c.startOrRevertReloadable(ctx, inst, a, func() error {
+		return c.startOrDiscardDrift(ctx, inst, a, func() error { return c.retryStart(ctx, inst, a, start(), start) })
+	})
 	if a.Role() == state.RoleStandby && errors.Is(err, instance.ErrStillStarting) && ctx.Err() == nil {
 		err = nil
 	}

@@ -31,6 +31,10 @@ type StartSettings struct {
 	LastStarted map[string]string `json:"last_started,omitempty"`
 	// Rejected holds the settings with which the server failed, or would fail, to start.
 	Rejected *pgconf.RejectedSettings `json:"rejected,omitempty"`
+	// LastLoaded are the reloadable parts that the running server last accepted; nil if that is not known.
+	LastLoaded pgconf.Reloadable `json:"last_loaded,omitempty"`
+	// RejectedReload holds the reloadable parts that the server has rejected.
+	RejectedReload *pgconf.RejectedReload `json:"rejected_reload,omitempty"`
 	// UnusableSocketDirs are the spec's socket directories that PostgreSQL could not use at its last start.
 	UnusableSocketDirs []string `json:"unusable_socket_dirs,omitempty"`
 	// Listen is set if the node's host name could not be resolved at the last start.

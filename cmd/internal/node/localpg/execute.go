@@ -87,7 +87,7 @@ func (m *Manager) execute(
 		}
 		return m.control.StopWithoutReaders(ctx, inst)
 	case nodeplan.ActReload:
-		return control.Reload(ctx, inst, a)
+		return m.control.ReloadConfig(ctx, inst, a)
 	case nodeplan.ActKill:
 		return inst.Process.KillTree(ctx)
 	case nodeplan.ActKillStuck:
@@ -192,6 +192,9 @@ func (m *Manager) finish(ctx context.Context, inst *instance.Instance, a state.A
 			return err
 		}
 		m.needs.Invalidate()
+	}
+	if err := m.control.CheckConfig(ctx, inst, a); err != nil {
+		return err
 	}
 	return m.control.Applied.SetApplied(ctx, inst, a)
 }

@@ -196,7 +196,8 @@ func (m *Manager) observeFiles(
 		observed.Drift, observed.KeptDrift = pgconf.FindDrift(a, paths, observed.Files)
 		observed.FilesOutdated = pgconf.Outdated(a, paths, observed.Files)
 	}
-	observed.Rejected = m.control.Settings.Saved().Rejected.Report(a)
+	saved := m.control.Settings.Saved()
+	observed.Rejected, observed.RejectedReload = saved.Rejected.Report(a), saved.RejectedReload.Report(a)
 	if a.Adoption() != nil {
 		return promotedPID, adopt.Observe(inst, a, observed)
 	}

@@ -1,0 +1,136 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/serverlog"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// CheckConfig checks that the running server has accepted the files of an assignment, which it has reloaded. It puts the
+// last working values back in place of those that the server rejects, and records that for the report. It returns an
+// error if the check or that repair fails, and must succeed before the assignment counts as applied.
+func (c *Controller) CheckConfig(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	accepted, err := c.revertErrors(ctx, inst, a)
+	if err != nil || !accepted {
+		return err
+	}
+	s := c.Settings.Saved()
+	loaded := pgconf.ReloadableOf(s.RejectedReload.Effective(a))
+	obsolete := s.RejectedReload != nil && !s.RejectedReload.AppliesTo(a)
+	if obsolete {
+		s.RejectedReload = nil
+	}
+	if obsolete || !maps.Equal(s.LastLoaded, loaded) {
+		s.LastLoaded = loaded
+		c.Settings.save(s)
+	}
+	return nil
+}
+
+// ReloadConfig is like Reload, but reverts an error that keeps the server from loading any parameter.
+func (c *Controller) ReloadConfig(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	err := Reload(ctx, inst, a)
+	if err != nil && c.latest.Observation().Refusal == "" {
+		if _, revertErr := c.revertErrors(ctx, inst, a); revertErr != nil {
+			return errors.Join(err, revertErr)
+		}
+	}
+	return err
+}
+
+// maxReverts limits the rewrites of the files. An error in one place can hide those in another.
+const maxReverts = 4
+
+// revertErrors rewrites the files until the server accepts them, or no working value is known. Invalid lines that were
+// added manually are removed first, like those that ramd can recognize itself.
+func (c *Controller) revertErrors(ctx context.Context, inst *instance.Instance, a state.Assignment) (accepted bool, err error) {
+	for range maxReverts {
+		errs, err := configErrors(ctx, inst)
+		if err != nil || len(errs) == 0 {
+			return err == nil, err
+		}
+		files, err := inst.Data.Conf.Read()
+		if err != nil {
+			return false, err
+		}
+		host, reason := c.ConfigPaths(inst, a, c.latest.Observation()), pgconf.DescribeErrors(files, errs)
+		host.Found = pgconf.WithoutErrors(files, errs)
+		if pgconf.FilesFor(a, host) == files { // the errors are in the assigned lines
+			s := c.Settings.Saved()
+			s.RejectedReload = s.RejectedReload.With(a, s.LastLoaded, errs, reason)
+			c.Settings.save(s)
+			if host.RejectedReload = s.RejectedReload; pgconf.FilesFor(a, host) == files {
+				return false, nil
+			}
+		}
+		c.env.Log.Error().Str("reason", reason).Msg("PostgreSQL rejects a part of its configuration; reverting that part")
+		if err := inst.Data.Conf.Write(pgconf.FilesFor(a, host)); err != nil {
+			return false, err
+		}
+		if err := inst.Process.Reload(); err != nil {
+			return false, err
+		}
+	}
+	return false, fmt.Errorf("PostgreSQL keeps rejecting its configuration files: see %s", inst.LogFile())
+}
+
+// configErrors allows for more time than a probe, because PostgreSQL resolves the names of RADIUS servers.
+func configErrors(ctx context.Context, inst *instance.Instance) ([]pg.ConfigError, error) {
+	ctx, cancel := context.WithTimeout(ctx, dryRunTimeout)
+	defer cancel()
+	return inst.Monitor.ConfigErrors(ctx)
+}
+
+// retryRejectedReload makes a new assignment try the rejected values again, because the host may have been repaired. It
+// does nothing while the server is stopped or takes part in a failover.
+func (st *StartSettingsStore) retryRejectedReload(a state.Assignment, server pg.Server) {
+	works := server.State == pg.ServerRunning && !a.Detached() && (!server.Recovery || server.Receiver.Streaming())
+	if s := st.Saved(); works && s.RejectedReload != nil && s.RejectedReload.Serial != a.Serial {
+		s.RejectedReload = nil
+		st.save(s)
+	}
+}
+
+// startOrRevertReloadable calls start. If the server rejects a line that a reload would have applied, for example
+// because it was down during the rollout, start is called again with the last working values.
+func (c *Controller) startOrRevertReloadable(ctx context.Context, inst *instance.Instance, a state.Assignment, start func() error) error {
+	failure := start()
+	startErr := failedStart(failure)
+	if startErr == nil || !errors.Is(startErr.Reason, serverlog.ErrConfiguration) {
+		return failure
+	}
+	cause := pg.ConfigError{Parameter: strings.ToLower(startErr.Parameter)}
+	if slices.ContainsFunc(startErr.Lines, func(line string) bool { return strings.Contains(line, pg.HBAFile) }) {
+		cause.File = pg.HBAFile
+	}
+	s := c.Settings.Saved()
+	before := s.RejectedReload
+	s.RejectedReload = before.With(a, s.LastLoaded, []pg.ConfigError{cause}, failure.Error())
+	if s.RejectedReload == before || len(s.RejectedReload.Report(a).Names) == 0 {
+		return failure
+	}
+	c.env.Log.Error().Err(failure).Msg("PostgreSQL rejects a part of its configuration; starting it with the values that last worked")
+	c.Settings.save(s)
+	if err := c.WriteConfig(ctx, inst, a); err != nil {
+		return errors.Join(failure, err)
+	}
+	return start()
+}
+
+// save is setStartSettings for a change that must take effect even if the disk is full.
+func (st *StartSettingsStore) save(s StartSettings) {
+	if err := st.setStartSettings(s); err != nil {
+		st.env.Log.Warn().Err(err).
+			Msg("could not record which configuration PostgreSQL has accepted; after its own restart, ramd may be " +
+				"unable to revert to it")
+	}
+}

@@ -1,0 +1,107 @@
+package settings
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// PostgreSQL 18 accepts the method oauth only while oauth_validator_libraries is set. Otherwise a reload keeps the old
+// pg_hba.conf, and a start fails.
+const (
+	oauthLine     = "host all all 10.9.0.0/16 oauth issuer=https://example.org scope=openid"
+	withOAuth     = `hba = ["` + oauthLine + `"]` + "\n"
+	withValidator = `oauth_validator_libraries = "no_such"`
+)
+
+func TestRejectedReload(t *testing.T) {
+	t.Parallel()
+	base := cluster.Spec{Nodes: []string{"a", "b"}}.OnMajor(t, 18)
+	c := cluster.NewHealthy(t, base)
+	s := base
+	s.Postgres, s.Parameters = withOAuth, "work_mem = \"9MB\"\nmax_connections = 120"
+	servers := c.StartedAt(s.Nodes...)
+
+	c.Part("the rollout stops, and the last working file is put back", func(t *testing.T) {
+		c.Apply(s.String(), "--detach")
+		checkRejected(t, c, s.Nodes, "pg_hba.conf line", oauthLine, "oauth_validator_libraries")
+		for _, node := range s.Nodes {
+			if strings.Contains(c.ReadData(node, "pg_hba.conf"), "oauth") {
+				t.Errorf("node %s has the rejected pg_hba.conf", node)
+			}
+		}
+		for _, run := range c.Runs() {
+			for _, step := range run.Steps {
+				if run.Revision == 2 && step.State == state.StepDone {
+					t.Errorf("step %s is shown as done", step.ID)
+				}
+			}
+		}
+		if restarted := cluster.Restarted(servers, c.StartedAt(s.Nodes...)); len(restarted) > 0 {
+			t.Errorf("the rollout has restarted %v", restarted)
+		}
+		c.AwaitHealthFailure("pg_hba.conf line")
+	})
+	c.Part("a later revision makes the same line valid", func(t *testing.T) {
+		s.Parameters = withValidator
+		c.Apply(s.String())
+		c.CheckHealthy()
+		cluster.CheckContains(t, c.ReadData("b", "pg_hba.conf"), oauthLine)
+	})
+}
+
+func TestRejectedReloadAndRestarts(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	s := cluster.ThreeNodes.OnMajor(t, 18)
+	s.Postgres, s.Parameters = withOAuth, withValidator
+	c := cluster.NewHealthy(t, s)
+	s.Parameters = ""
+
+	c.Part("a removed parameter makes an unchanged line invalid, also for a node that is down", func(t *testing.T) {
+		c.StopPostgres("c")
+		c.Apply(s.String(), "--detach")
+		checkRejected(t, c, []string{"a", "b"}, oauthLine)
+		c.Start("c")
+		checkRejected(t, c, []string{"c"}, "pg_hba.conf", "oauth_validator_libraries")
+		c.AwaitUpstream("a", "b", "c")
+	})
+	c.Part("crashes, restarts and switchovers work meanwhile", func(t *testing.T) {
+		restarts := func(node string, cause func()) {
+			before := c.Postmaster(node)
+			cause()
+			c.Until("node "+node+" has restarted", func() bool { now := c.Postmaster(node); return now != 0 && now != before })
+			c.AwaitUpstream("a", "b", "c")
+		}
+		restarts("b", func() { _ = syscall.Kill(c.FindProcess("b", "postgres", "ram.started").PID, syscall.SIGKILL) })
+		restarts("c", func() { c.CtlOK("restart", "c", "--auto-approve", "--detach") })
+		c.Until("a switchover begins", func() bool { return c.Ctl("switchover", "--to", "b", "--auto-approve", "--detach").Code == 0 })
+		c.AwaitUpstream("b", "a", "c")
+		checkRejected(t, c, s.Nodes, "pg_hba.conf")
+	})
+	c.Part("an invalid manual line that the drift policy keeps does not hide a later change", func(t *testing.T) {
+		s.Postgres, s.Cluster = "", `drift { report = ["postgres.hba"] }`
+		c.Apply(s.String())
+		c.CheckHealthy()
+		const manual = "host all all 10.7.0.0/16 reject"
+		c.Append("a", "pg_hba.conf", oauthLine+"\n"+manual+"\n")
+		s.Postgres = `hba = ["host all all 10.8.0.0/16 reject"]` + "\n"
+		c.Apply(s.String())
+		if text := c.ReadData("a", "pg_hba.conf"); strings.Contains(text, "oauth") || !strings.Contains(text, manual) {
+			t.Errorf("pg_hba.conf should have lost only the invalid line:\n%s", text)
+		}
+	})
+}
+
+// checkRejected waits until the status shows that each of nodes has rejected its configuration, for a reason that
+// contains parts.
+func checkRejected(t *testing.T, c *cluster.Cluster, nodes []string, parts ...string) {
+	t.Helper()
+	for _, node := range nodes {
+		c.Await("node "+node+" reports the error", cluster.Blocked(append(parts, "node "+node+":")...))
+	}
+}
