@@ -102,7 +102,9 @@ func (st *StartSettingsStore) retryRejectedReload(a state.Assignment, server pg.
 
 // startOrRevertReloadable calls start. If the server rejects a line that a reload would have applied, for example
 // because it was down during the rollout, start is called again with the last working values.
-func (c *Controller) startOrRevertReloadable(ctx context.Context, inst *instance.Instance, a state.Assignment, start func() error) error {
+func (c *Controller) startOrRevertReloadable(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, start func() error,
+) error {
 	failure := start()
 	startErr := failedStart(failure)
 	if startErr == nil || !errors.Is(startErr.Reason, serverlog.ErrConfiguration) {

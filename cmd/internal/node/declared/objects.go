@@ -330,6 +330,9 @@ func (o *Objects) Plan(ctx context.Context, c *spec.Cluster) (*state.ObjectRepor
 		server.State != pg.ServerRunning && server.State != pg.ServerUnresponsive {
 		return nil, nil
 	}
+	if server.State == pg.ServerUnresponsive { // the plan may be for the remedy, and must not wait for the timeout
+		return nil, errors.New("PostgreSQL is not responding")
+	}
 	ctx, cancel := context.WithTimeoutCause(ctx, state.ComparisonTimeout,
 		fmt.Errorf("the comparison did not finish within %s", spec.Duration(state.ComparisonTimeout)))
 	defer cancel()
