@@ -103,7 +103,9 @@ func (d *memberPlanner) planLeave(name string) {
 		Summary: fmt.Sprintf("node %s leaves the cluster", name),
 		Reason:  "it is no longer in the spec",
 		After:   append(d.out.planned(state.StepRetire.ID(name)), d.syncStepOf(name)...),
-		change:  &state.StateChange{RemoveMember: name, Unreachable: !d.obs.Nodes[name].Reachable, Leftovers: d.remains(name)},
+		change: &state.StateChange{
+			RemoveMember: name, Unreachable: !d.obs.Nodes[name].Reachable, Leftovers: d.remains(name),
+		},
 	}
 	switch {
 	case d.notAdopted(name):

@@ -168,10 +168,11 @@ func (r *Repository) PublishTakeover(ctx context.Context, clusterID string, mark
 	if err := validObject(name); err != nil {
 		return err
 	}
-	if err := r.writeRecord(ctx, name, true, marksRecord{Format: formatVersion, Marks: marks}); !errors.Is(err, ErrExists) {
-		return err
+	err := r.writeRecord(ctx, name, true, marksRecord{Format: formatVersion, Marks: marks})
+	if errors.Is(err, ErrExists) {
+		return nil
 	}
-	return nil
+	return err
 }
 
 // TakeoverMarks returns the marks of all calls of PublishTakeover. They are not authenticated. After an error, it

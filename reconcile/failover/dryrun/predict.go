@@ -114,7 +114,7 @@ func (p *previewer) ifLossAccepted() string {
 // deductArchive notes that the archive reduces the loss. Its end is unknown until the node has replayed it.
 func (p *previewer) deductArchive() {
 	if p.Loss != nil && p.rec.Spec.Archive != nil {
-		p.Loss.Text += fmt.Sprintf("; except for the WAL in the archive, which node %s replays first if it is readable", p.To)
+		p.Loss.Text += "; except for the WAL in the archive, which node " + p.To + " replays first if it is readable"
 	}
 }
 

@@ -40,7 +40,9 @@ func TestOnlyOneTakeoverInheritsARepository(t *testing.T) {
 
 func TestTheRepositoryEndsTheGroupsThatATakeoverHasSuperseded(t *testing.T) {
 	c := &spec.Cluster{Repositories: []spec.Repository{{Name: "main", URL: "file://" + t.TempDir()}}}
-	east := &state.Record{Spec: c, Cluster: "c", ClusterID: "east", SystemID: 1, Secrets: state.Secrets{PeerToken: "token"}}
+	east := &state.Record{
+		Format: state.RecordFormat, Spec: c, ClusterID: "east", SystemID: 1, Secrets: state.Secrets{PeerToken: "token"},
+	}
 	takeover := func(site string, at int64) *state.Record {
 		next := *east
 		next.ClusterID, next.Superseded = site, east.SupersededBy(site, time.Unix(at, 0), state.TimelineGap)
