@@ -33,23 +33,24 @@ func Delays(rec *state.Record, obs state.Observed) (delays []Delay) {
 		if obs.Now.Sub(b.since) < delayNotice {
 			continue
 		}
-		d := Delay{Node: rec.Primary, Message: fmt.Sprintf("backup %s has been due since %s", b.Name, b.since.UTC().Format(time.RFC3339))}
+		message := fmt.Sprintf("backup %s has been due since %s", b.Name, b.since.UTC().Format(time.RFC3339))
 		if begin, err := b.begin(rec, obs); err != nil {
-			d.Reason = err.Error()
+			delays = append(delays, Delay{rec.Primary, message, err.Error()})
 		} else if blocker, found := rec.JobExcluding(begin.Job); found {
-			d.Node, d.Reason = blocker.Job.Node, fmt.Sprintf("it waits for %s on node %s, which is stopped after a wait of %s, "+
-				"or of %s without progress; to stop it now, run ramctrl operation cancel %d", blocker.Title(), blocker.Job.Node,
-				spec.Duration(maxDelay), spec.Duration(maxStalledDelay), blocker.ID)
-			if blocker.Phase.Reverts {
-				d.Reason = fmt.Sprintf("it waits for node %s to stop %s; check the disks of that host, or restart its ramd",
-					blocker.Job.Node, blocker.Title())
-			}
-		} else {
-			continue
+			delays = append(delays, Delay{blocker.Job.Node, message, describeWait(blocker)})
 		}
-		delays = append(delays, d)
 	}
 	return delays
+}
+
+func describeWait(blocker state.Operation) string {
+	if blocker.Phase.Reverts {
+		return fmt.Sprintf("it waits for node %s to stop %s; check the disks of that host, or restart its ramd",
+			blocker.Job.Node, blocker.Title())
+	}
+	return fmt.Sprintf("it waits for %s on node %s, which is stopped after a wait of %s, or of %s without progress; "+
+		"to stop it now, run ramctrl operation cancel %d",
+		blocker.Title(), blocker.Job.Node, spec.Duration(maxDelay), spec.Duration(maxStalledDelay), blocker.ID)
 }
 
 // JobToStop returns the cancellation of a job that has delayed a scheduled backup for too long, or nil.

@@ -13,6 +13,7 @@
 //	PostgreSQL accepts logins                                                    x
 //	the other nodes accept its certificate                                       x
 //	PostgreSQL's disks have space, and can be written                   x        x
+//	its WAL summarizer works, without which it keeps all WAL                     x
 //	a witness can store WAL                                             x
 //
 // These needs are in addition to a node that reports, and to a server that runs and has the WAL. The result is no
@@ -45,6 +46,7 @@ const (
 	NeedLogin       Need = Need(state.ServiceLogin)
 	NeedCertificate Need = "certificate"
 	NeedDisk        Need = "disk"
+	NeedSummarizer  Need = "wal_summarizer"
 	NeedWALStore    Need = "wal_store"
 )
 
@@ -136,6 +138,9 @@ func ownFaults(a state.Assignment, view state.NodeView) (unmet []Unmet) {
 		add(NeedDisk, "only "+full.String(), Confirm, Serve)
 	} else if fault := r.UnwritableDisk(); fault != "" {
 		add(NeedDisk, fault, Confirm, Serve)
+	}
+	if r.SummarizerFailure != "" {
+		add(NeedSummarizer, "it keeps all WAL, because "+r.SummarizerFailure, Serve)
 	}
 	if a.HasWALStore() && view.WALStoreState() == state.StoreFailed {
 		add(NeedWALStore, r.WALStore.Problem, Confirm)

@@ -143,8 +143,6 @@ const (
 const (
 	// CodeArchiveFailing: WAL is not being archived.
 	CodeArchiveFailing Code = "archive_failing"
-	// CodeSummarizerFailing: the WAL summarizer of a node fails, so the node keeps all WAL.
-	CodeSummarizerFailing Code = "summarizer_failing"
 	// CodeBackupUnusable: a backup cannot be restored, or cannot reach the recovery target.
 	CodeBackupUnusable Code = "backup_unusable"
 	// CodeBackupProtected: the deletion would remove a backup that is needed.

@@ -11,29 +11,20 @@ import (
 // standbyCatchUp is how long a standby's backlog may outlast that of the primary.
 const standbyCatchUp = time.Minute
 
-// walRetention returns why nodes keep WAL that they should have released, apart from the primary's archiver.
-func walRetention(rec *state.Record, obs state.Observed) (reasons state.Reasons) {
+// standbyBacklogs describes the standbys that keep WAL although the primary has no backlog.
+func standbyBacklogs(rec *state.Record, obs state.Observed) (list []string) {
 	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {
 		view := obs.Nodes[name]
-		if !view.Reachable {
-			continue
-		}
-		if problem := state.ArchiveProblem(view.Report.Archive); problem != "" && name != rec.Primary && !primaryExplainsBacklog(rec, obs) {
-			reasons.Add(state.CodeArchiveFailing, "%s: %s", describeStandbyBacklog(name), problem)
-		}
-		if failure := view.Report.SummarizerFailure; failure != "" {
-			reasons.Add(state.CodeSummarizerFailing, "%s: %s", describeSummarizer(name), failure)
+		problem := state.ArchiveProblem(view.Report.Archive)
+		if problem != "" && view.Reachable && name != rec.Primary && !primaryExplainsBacklog(rec, obs) {
+			list = append(list, describeStandbyBacklog(name)+": "+problem)
 		}
 	}
-	return reasons
+	return list
 }
 
 func describeStandbyBacklog(node string) string {
 	return "node " + node + " keeps WAL that it has not found in the archive"
-}
-
-func describeSummarizer(node string) string {
-	return "node " + node + " keeps WAL that it cannot summarize"
 }
 
 // primaryExplainsBacklog reports whether standbys are expected to have a backlog, because the primary has one or has
@@ -59,7 +50,8 @@ func (f *findings) addWALRetention(rec *state.Record, obs state.Observed) {
 		f.add(state.TopicArchive, state.EventArchive, state.Warning, describeStandbyBacklog(f.node), problem)
 	}
 	if r.SummarizerFailure != "" {
-		f.add(state.TopicSummarizer, state.EventArchive, state.Warning, describeSummarizer(f.node), r.SummarizerFailure)
+		f.add(state.TopicSummarizer, state.EventArchive, state.Warning, node+" keeps WAL that it cannot summarize",
+			r.SummarizerFailure)
 	} else if r.Settled() {
 		f.add(state.TopicSummarizer, state.EventArchive, state.Info, "the WAL summarizer of "+node+" no longer fails", "")
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -88,6 +89,9 @@ func TestAFailingSummarizerIsUnhealthy(t *testing.T) {
 		if !strings.Contains(text, "node b") || !strings.Contains(text, "it has failed") {
 			t.Errorf("got %q", text)
 		}
+	}
+	if failed, _ := readiness.Of(w.Record, obs).Obstacles("b"); failed == "" {
+		t.Error("a failover would not prefer another node")
 	}
 }
 

@@ -61,7 +61,9 @@ func (s Status) ProblemReasons() state.Reasons {
 	for _, problem := range s.Watch {
 		reasons.Add(state.CodeSpecFileProblem, "%s", problem)
 	}
-	reasons = append(reasons, s.WALRetention...)
+	for _, problem := range s.StandbyBacklogs {
+		reasons.Add(state.CodeArchiveFailing, "%s", problem)
+	}
 	if s.Backups != nil {
 		if problem := archiveProblem(s.Backups.Archive); problem != "" {
 			reasons.Add(state.CodeArchiveFailing, "WAL is not archived: %s", problem)

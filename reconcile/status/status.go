@@ -59,8 +59,8 @@ type Status struct {
 	ReportedDrift []NodeDrift `json:"reported_drift,omitempty"`
 	// Disks lists the disks that are low on space, and their main consumers.
 	Disks []string `json:"disks,omitempty"`
-	// WALRetention lists the standbys that do not release archived WAL, and the nodes whose WAL summarizer fails.
-	WALRetention state.Reasons `json:"wal_retention,omitempty"`
+	// StandbyBacklogs lists the standbys that keep WAL which the primary has archived, or should have.
+	StandbyBacklogs []string `json:"standby_backlogs,omitempty"`
 	// Certificates lists the certificates that must be replaced soon, with reasons.
 	Certificates []string `json:"certificates,omitempty"`
 	// Notify is the delivery status of the spec's notify blocks. Only the Raft leader reports it.
@@ -206,7 +206,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	s.Failover, s.Operations = failoverStatus(rec, obs, raft), rec.ActiveOperations()
 	s.ReportedDrift = reportedDrift(rec, obs)
 	s.Sites = sitesOf(rec, obs)
-	s.Backups, s.WALRetention = backupStatus(rec, obs), walRetention(rec, obs)
+	s.Backups, s.StandbyBacklogs = backupStatus(rec, obs), standbyBacklogs(rec, obs)
 	s.SyncStandbys, s.SingleZone = syncStandbys(rec, obs), rec.SingleZone()
 	if raft.HasQuorum {
 		s.WritesWait, s.NoPrimary = blockedWritesReason(rec, obs), noPrimaryReason(rec, obs)
@@ -234,7 +234,7 @@ func (s Status) collectWarnings(rec *state.Record, obs state.Observed) []string 
 		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
 		backupWarnings(rec, obs, s.Backups), hostNameWarnings(obs), stallWarnings(rec, obs), reportedWarnings(obs),
 		singleCopyWarnings(rec, obs), bypassWarnings(rec, s.Nodes), s.ConditionWarnings(), overrideWarnings(rec, obs),
-		s.Upgrade.warnings(), s.WALRetention.Messages(),
+		s.Upgrade.warnings(), s.StandbyBacklogs,
 	)
 }
 

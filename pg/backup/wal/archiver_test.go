@@ -357,4 +357,10 @@ func TestLastIgnoresTheOrderOfUploads(t *testing.T) {
 	if a.status.Last != segmentFile(4) {
 		t.Errorf("Last = %s, want segment 4", a.status.Last)
 	}
+	later := pg.SegmentName(2, 6, 1<<20)
+	a.recordSuccess(later, true)
+	a.recordSuccess(segmentFile(5), false) // the new primary has found it missing
+	if a.status.Last != later {
+		t.Errorf("Last = %s, want %s", a.status.Last, later)
+	}
 }

@@ -28,7 +28,8 @@ func (a *Archiver) confirm(ctx context.Context, file string, waited time.Duratio
 		left := a.cfg.Wait - waited - time.Since(started)
 		err := a.request(ctx, pushRequest{file: file, role: Standby, overdue: left <= 0})
 		if errors.Is(err, ErrNotYetArchived) && left > 0 {
-			if err = a.sleepAs(ctx, Standby, min(backoff.Delay(minConfirmInterval, maxConfirmInterval, retry), left)); err == nil {
+			pause := backoff.Delay(minConfirmInterval, maxConfirmInterval, retry)
+			if err = a.sleepAs(ctx, Standby, min(pause, left)); err == nil {
 				continue
 			}
 		}

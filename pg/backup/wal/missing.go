@@ -97,7 +97,8 @@ func (l localWAL) completeFiles(status map[string]string) (files []string) {
 			continue
 		}
 		// PostgreSQL gives the history file of a promotion its status itself.
-		if f.Timeline < l.history.Timeline || f.Kind == pg.WALSegment && complete || f.Kind != pg.WALSegment && status[file] != "" {
+		if f.Timeline < l.history.Timeline || f.Kind == pg.WALSegment && complete ||
+			f.Kind == pg.TimelineHistoryFile && status[file] != "" {
 			files = append(files, file)
 		}
 		complete = complete || status[file] != ""

@@ -219,12 +219,9 @@ func (a *Archiver) clearFailure() {
 	a.status.Error, a.failedFile, a.status.ErrorSince = "", "", time.Time{}
 }
 
-// laterFile returns next, unless both files are segments of one timeline and parallel uploads have ended out of order.
+// laterFile returns next, unless both files are segments and were archived out of order.
 func laterFile(last, next string) string {
-	a, errLast := pg.ParseWALFile(last)
-	b, errNext := pg.ParseWALFile(next)
-	segments := errLast == nil && errNext == nil && a.Kind == pg.WALSegment && b.Kind == pg.WALSegment
-	if segments && a.Timeline == b.Timeline {
+	if isSegment(last) && isSegment(next) {
 		return max(last, next)
 	}
 	return next

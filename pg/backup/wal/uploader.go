@@ -213,7 +213,8 @@ func (u *uploader) scan(now time.Time) []string {
 func (u *uploader) mark(file string) {
 	u.marked[file] = true
 	if u.cfg.MarkerDir != "" {
-		_ = u.cfg.User.CreateFlag(filepath.Join(u.cfg.MarkerDir, file)) // without the marker, PostgreSQL simply sends a request
+		// Without the marker, PostgreSQL simply sends a request.
+		_ = u.cfg.User.CreateFlag(filepath.Join(u.cfg.MarkerDir, file))
 	}
 	if u.cfg.Wake != nil && !u.awake.Swap(true) {
 		u.cfg.Wake()

@@ -44,7 +44,8 @@ func (s *Summarizer) Watch(ctx context.Context) error {
 			if failures++; failures < failuresBeforeReport {
 				continue
 			}
-			text := err.Error() + `; see PostgreSQL's log, and set summarize_wal = "off" in the spec if the cause cannot be removed`
+			text := err.Error() + "; see PostgreSQL's log, " +
+				`and set summarize_wal = "off" in the spec if the cause cannot be removed`
 			if s.failure.Swap(&text) == nil {
 				s.env.Log.Warn().Err(err).Msg("PostgreSQL cannot summarize WAL, so it retains all WAL")
 			}

@@ -258,7 +258,8 @@ func (s *walService) report(r *state.Report) *state.ArchiveReport {
 func (s *walService) standbyArchives() bool {
 	rec := s.repositories.Record()
 	a := rec.Assignments[s.archive.env.Node]
-	return pgconf.StandbyArchives(a) && a.Role() == state.RoleStandby && a.Upstream() != nil && s.repositories.System == rec.SystemID
+	return pgconf.StandbyArchives(a) && a.Role() == state.RoleStandby && a.Upstream() != nil &&
+		s.repositories.System == rec.SystemID
 }
 
 // externalReport returns the backlog of an external archiving tool, or nil if the spec configures none.
