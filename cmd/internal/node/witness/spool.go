@@ -138,7 +138,7 @@ func (s *Spool) receive(ctx context.Context, a state.Assignment) {
 			logged = err.Error()
 			s.cfg.Logger.Warn().Err(err).Msg("the WAL spool confirms no commits; retrying")
 		}
-		clock.Sleep(ctx, retryAfter(err))
+		clock.Sleep(ctx, retryAfter(err, 0)) // a spool lasts only until the standby has caught up
 	}
 }
 

@@ -143,8 +143,11 @@ const (
 	slowRetry = time.Second
 )
 
+// fastRetryPeriod is how long a store without a stream retries quickly. The primary logs each attempt that it rejects.
+const fastRetryPeriod = 20 * time.Second
+
 func (s *Service) receive(ctx context.Context, a state.Assignment) {
-	for {
+	for lostAt := time.Now(); ; {
 		src, streamed := s.cfg.source(a), false
 		src.Retention = func() pg.WALRetention { return s.retentionIn(a.Term) }
 		src.OnChange = func() { s.update(func() { s.failure, s.streamed, streamed = nil, true, true }) }
@@ -156,18 +159,19 @@ func (s *Service) receive(ctx context.Context, a state.Assignment) {
 			return
 		}
 		if streamed {
-			s.update(func() { s.lostAt = time.Now() })
+			lostAt = time.Now()
+			s.update(func() { s.lostAt = lostAt })
 		}
 		s.fail(err)
 		if errors.Is(err, os.ErrNotExist) { // files were deleted
 			s.Close()
 		}
-		clock.Sleep(ctx, retryAfter(err))
+		clock.Sleep(ctx, retryAfter(err, time.Since(lostAt)))
 	}
 }
 
-func retryAfter(err error) time.Duration {
-	if adviceFor(err) != "" {
+func retryAfter(err error, failingFor time.Duration) time.Duration {
+	if adviceFor(err) != "" || failingFor > fastRetryPeriod {
 		return slowRetry
 	}
 	return fastRetry
