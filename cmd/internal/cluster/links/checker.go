@@ -15,7 +15,7 @@ import (
 
 const (
 	// Interval is the time between two checks of a link that works.
-	Interval = 30 * time.Second
+	Interval = time.Minute
 	// A failed link is retried after retryDelay. After fastRetries failures in a row, slowRetryDelay applies, because
 	// the other end may log each attempt.
 	retryDelay     = 2 * time.Second
