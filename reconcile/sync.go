@@ -164,6 +164,9 @@ func (d *syncPlanner) syncSetOnStandbyLoss(next state.SyncSet, remaining []strin
 		next.K = len(next.Members)
 		return next, !connecting
 	}
+	if d.dependsOnRemoved() {
+		return d.rec.Sync.Current, true
+	}
 	for _, name := range remaining {
 		if !slices.Contains(next.Members, name) {
 			next.Members = append(next.Members, name)
@@ -171,6 +174,15 @@ func (d *syncPlanner) syncSetOnStandbyLoss(next state.SyncSet, remaining []strin
 	}
 	slices.Sort(next.Members)
 	return next, len(next.Members) >= next.K
+}
+
+// dependsOnRemoved reports whether the current sync set works, and has a working member that is no longer in the spec.
+// That member stays until enough others confirm commits.
+func (d *syncPlanner) dependsOnRemoved() bool {
+	set := d.rec.Sync.Current
+	working := slices.DeleteFunc(slices.Clone(set.Members), d.standbyLost)
+	works := func(name string) bool { return slices.Contains(working, name) }
+	return len(working) >= set.K && slices.ContainsFunc(d.removedNodes(), works)
 }
 
 // standbyStepIDs returns the IDs of all steps that could bring a further standby into the sync set.
