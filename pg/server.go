@@ -129,7 +129,8 @@ const (
 )
 
 // Server is the observed state of a local server. The fields after PID are known only while State is
-// ServerRunning, except Guarded, KillingOrphans, AwaitedWAL, Crashes and CrashRecoveryFor.
+// ServerRunning, except Guarded, KillingOrphans, AwaitedWAL, Crashes and CrashRecoveryFor, and those that AwaitsSnapshot
+// lists.
 type Server struct {
 	State ServerState `json:"state"`
 	PID   int         `json:"pid,omitempty"`
@@ -196,6 +197,20 @@ type Server struct {
 	Binaries *BinaryVersions `json:"binaries,omitempty"`
 	// Transactions are the oldest open transactions. They are updated periodically.
 	Transactions Transactions `json:"transactions,omitzero" compare:"-"`
+}
+
+// AwaitsSnapshot reports whether a standby is consistent, but accepts no connections. If a transaction on the primary
+// has more than 64 subtransactions when a standby starts, that lasts until the transaction ends. The standby streams,
+// confirms commits and can be promoted meanwhile. Recovery, Timeline, LSN, AllWALRead, ReplayLSN, DamagedUpTo and the
+// Status of Receiver are then derived from its files and processes. Both positions are the end of its valid WAL, all of
+// which a promotion replays.
+//
+// See https://www.postgresql.org/docs/current/hot-standby.html#HOT-STANDBY-ADMIN.
+func (s Server) AwaitsSnapshot() bool { return s.State == ServerStarting && s.Recovery }
+
+// IsStandby reports whether the server is a consistent standby, whether or not it accepts connections.
+func (s Server) IsStandby() bool {
+	return s.Recovery && (s.State == ServerRunning || s.State == ServerStarting)
 }
 
 // Replaying reports whether a running standby is not streaming and either has local WAL left to replay or has replay

@@ -34,7 +34,7 @@ func (d *cluster) caughtUp(node string) bool {
 func (d *cluster) diverged(node string) bool {
 	view, current := d.obs.Nodes[node], d.rec.Assignments[node]
 	up, s := d.obs.Nodes[d.primary.Name].Report.Server, view.Report.Server
-	if !d.primaryTakesWrites() || !view.Running() || current.StopReceiver || !s.Recovery || s.Timeline == 0 ||
+	if !d.primaryTakesWrites() || !view.RunsAsStandby() || current.StopReceiver || s.Timeline == 0 ||
 		s.Timeline >= up.Timeline || s.Receiver.Streaming() {
 		return false
 	}
@@ -98,7 +98,7 @@ func (d *cluster) standbyLost(name string) bool {
 		return true // it has to be rewound
 	case r.Activity != nil && (r.Activity.Step == state.StepClone || r.Activity.Step == state.StepRewind):
 		return true
-	case current.Data.Spooled():
+	case current.Data.Spooled(), r.Server.AwaitsSnapshot():
 		return view.UnconfirmedFor > state.StreamLossLimit
 	}
 	return d.streamLost(name) || d.receiverHangs(name)
@@ -140,10 +140,12 @@ func MissingWAL(node string, v, upstream state.NodeView) bool {
 	switch {
 	case slot.WALStatus == "lost":
 		return true
-	case server.State == pg.ServerStarting:
+	case server.AwaitsSnapshot() && up.SendsTo(node):
+		return false
+	case server.State == pg.ServerStarting && !server.AwaitsSnapshot():
 		return server.AwaitedWAL != 0 && !up.SendsTo(node) && (server.AwaitedWAL < up.OldestWAL ||
 			v.Report.NotStreamingFor >= archiveFetchTimeout)
-	case !v.Running() || !server.Recovery:
+	case !server.IsStandby():
 		return false
 	}
 	behind := server.AllWALRead && up.OldestWAL != 0 && server.LSN != 0 && server.LSN < up.OldestWAL

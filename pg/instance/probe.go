@@ -155,7 +155,7 @@ func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, e
 	if err != nil {
 		server.State, err = mon.classifyFailure(ctx, err)
 		if server.State == pg.ServerStarting {
-			server.AwaitedWAL = mon.awaitedWAL(ctx)
+			mon.describeStarting(ctx, &server)
 		}
 		mon.sessions.cached.crashes.describe(&server, time.Now())
 		return server, err

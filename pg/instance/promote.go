@@ -3,6 +3,7 @@ package instance
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"syscall"
 	"time"
 
@@ -48,6 +49,28 @@ func (repl *Replication) Promote(ctx context.Context) error {
 	}
 	repl.sessions.releaseSession(conn)
 	return nil
+}
+
+// PromoteBySignal is like Promote, for a standby that accepts no connections (see pg.Server.AwaitsSnapshot). It first
+// reloads the configuration, so that the first commit waits for the standbys that the files name. It requests the
+// promotion as pg_ctl promote does, and returns an error if the server exits or ctx is done first.
+func (repl *Replication) PromoteBySignal(ctx context.Context) error {
+	pid, _ := repl.process.postmaster()
+	if err := repl.process.Reload(); err != nil {
+		return fmt.Errorf("promote: %w", err)
+	}
+	if err := repl.dir.User.WriteFile(filepath.Join(repl.cfg.DataDir, "promote"), nil); err != nil {
+		return fmt.Errorf("promote: %w", err)
+	}
+	for signal := syscall.SIGUSR1; guard.Signal(repl.cfg.DataDir, pid, signal); signal = 0 {
+		if repl.process.readPostmasterPID().Ready() {
+			return repl.Promote(ctx) // it may have become a hot standby just before the request
+		}
+		if err := sleep(ctx, promotePoll); err != nil {
+			return fmt.Errorf("promote: the server does not accept connections yet: %w", err)
+		}
+	}
+	return fmt.Errorf("promote: the server has exited: see %s", repl.process.LogFile())
 }
 
 // promotion holds the state of one call to Promote.

@@ -36,7 +36,7 @@ type StartOptions struct {
 	Lease time.Duration
 	Term  uint64
 	// ReturnOnWALWait makes Start return ErrStillStarting as soon as the server is waiting for WAL, which may never
-	// become available.
+	// become available, or for a snapshot; see pg.Server.AwaitsSnapshot.
 	ReturnOnWALWait bool
 	// Hold makes new connections wait until the server accepts them. If it is nil, they are refused.
 	Hold *guard.Hold
@@ -157,6 +157,12 @@ func (p *Process) awaitReady(ctx context.Context, client *guard.Client, logged i
 		}
 		if returnOnWALWait && wait.isWaiting(p.cfg.DataDir) {
 			return fmt.Errorf("%w: it is waiting for WAL; see %s", ErrStillStarting, p.LogFile())
+		}
+		if wait.isReceiving() {
+			if p.hasBeenConsistent(ctx) {
+				return fmt.Errorf("%w: it is waiting for a snapshot; see %s", ErrStillStarting, p.LogFile())
+			}
+			wait.receiver = 0 // check again later
 		}
 		select {
 		case <-tick.C:

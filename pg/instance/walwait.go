@@ -2,6 +2,9 @@ package instance
 
 import (
 	"context"
+	"errors"
+	"io/fs"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"time"
@@ -10,6 +13,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
 const (
@@ -20,8 +24,8 @@ const (
 	walWaitInterval = 400 * time.Millisecond
 )
 
-// walWait detects that a standby that has not yet reached consistency is waiting for WAL. Such a server accepts no
-// connections, so the title of its startup process is the only evidence. The zero value is ready to use.
+// walWait detects that a standby that accepts no connections is waiting for WAL, or receiving it. The titles of its
+// processes are the only evidence. The zero value is ready to use.
 type walWait struct {
 	reads startupProcess
 	since time.Time // when the process was first seen sleeping at this segment; zero while it is active
@@ -32,6 +36,18 @@ type walWait struct {
 	// waited is the process ID of the last startup process that waited for WAL. Such a process may have to wait again
 	// before the server is consistent.
 	waited int
+	// receiver is the process ID of the walreceiver, or zero, and receiverSince is when it was first seen.
+	receiver      int
+	receiverSince time.Time
+	// valid describes the WAL that was last found to be valid on the disk, and validatedAt is when. Its Recovery is set
+	// if that WAL suffices for consistency.
+	valid       pg.Server
+	validatedAt time.Time
+}
+
+// isReceiving reports whether a walreceiver had lasted for walWaitTime at the last scan. One that fails exits at once.
+func (w *walWait) isReceiving() bool {
+	return w.receiver != 0 && w.scannedAt.Sub(w.receiverSince) >= walWaitTime
 }
 
 // isWaiting scans the server's processes if a scan is due, and reports whether the server is waiting for WAL.
@@ -39,7 +55,13 @@ func (w *walWait) isWaiting(dataDir string) bool {
 	now := time.Now()
 	if now.Sub(w.scannedAt) >= walWaitInterval {
 		w.scannedAt = now
-		reads, sleeping := findStartupProcess(dataDir)
+		reads, sleeping, receiver := findWALReaders(dataDir)
+		if receiver != w.receiver {
+			w.receiver, w.receiverSince = receiver, now
+		}
+		if reads.pid != w.reads.pid {
+			w.valid, w.validatedAt = pg.Server{}, time.Time{}
+		}
 		if reads != w.reads || !sleeping && w.awake {
 			w.reads, w.since = reads, time.Time{}
 		}
@@ -61,45 +83,90 @@ type startupProcess struct {
 
 var startupTitle = regexp.MustCompile(`\bstartup(?:\s+(?:waiting for|recovering)\s+[0-9A-F]{8}([0-9A-F]{16}))?$`)
 
-func findStartupProcess(dataDir string) (found startupProcess, sleeping bool) {
+var receiverTitle = regexp.MustCompile(`:\s+walreceiver(?:\s+(?:streaming|restarting at|idle).*)?$`)
+
+func findWALReaders(dataDir string) (startup startupProcess, sleeping bool, receiver int) {
 	processes, err := guard.Processes(dataDir)
 	if err != nil {
-		return startupProcess{}, false
+		return startupProcess{}, false, 0
 	}
 	for _, p := range processes {
 		proc, err := procfs.NewProc(p.PID)
 		if err != nil {
 			continue
 		}
-		title, _ := proc.CmdLine()
-		if match := startupTitle.FindStringSubmatch(strings.TrimSpace(strings.Join(title, " "))); match != nil {
-			return startupProcess{p.PID, match[1]}, p.Sleeping
+		words, _ := proc.CmdLine()
+		title := strings.TrimSpace(strings.Join(words, " "))
+		if match := startupTitle.FindStringSubmatch(title); match != nil && startup.pid == 0 {
+			startup, sleeping = startupProcess{p.PID, match[1]}, p.Sleeping
+		} else if receiverTitle.MatchString(title) {
+			receiver = p.PID
 		}
 	}
-	return startupProcess{}, false
+	return startup, sleeping, receiver
 }
 
-// awaitedWAL returns the start of the segment that a starting server is waiting for or replaying. It returns zero until
-// the server has waited for WAL at least once. If the process title names no segment, it returns a position that the
-// server has yet to reach. The caller must hold the lock of the cached session.
-func (mon *Monitor) awaitedWAL(ctx context.Context) pg.LSN {
+// hasBeenConsistent reports whether the data directory is that of a standby that needs no more WAL of a base backup or a
+// rewind. The startup process records the backup in the control file before it renames backup_label.
+func (i *installation) hasBeenConsistent(ctx context.Context) bool {
+	if _, err := i.dir.User.Lstat(filepath.Join(i.cfg.DataDir, "backup_label")); !errors.Is(err, fs.ErrNotExist) {
+		return false
+	}
+	control, err := i.dir.Control.Read(ctx)
+	return err == nil && control.State == "in archive recovery" && control.BackupStart == 0
+}
+
+// describeStarting adds what can be determined about a starting standby that has replayed its local WAL: either the
+// fields that pg.Server.AwaitsSnapshot lists, or AwaitedWAL. If the title of the startup process names no segment, the
+// latter is a position that the server has yet to reach. The caller must hold the lock of the cached session.
+func (mon *Monitor) describeStarting(ctx context.Context, s *pg.Server) {
 	w := &mon.sessions.cached.walWait
 	if w.isWaiting(mon.cfg.DataDir) {
 		w.waited = w.reads.pid
 	}
-	if w.reads.pid == 0 || w.reads.pid != w.waited {
-		return 0
+	waited := w.reads.pid == w.waited
+	if w.reads.pid == 0 || !waited && !w.isReceiving() && !w.valid.Recovery {
+		return
 	}
 	control, err := mon.dir.Control.Read(ctx)
+	switch {
+	case err != nil:
+	case mon.hasBeenConsistent(ctx) && w.validate(ctx, mon.dir, control):
+		s.Recovery, s.Timeline, s.LSN, s.ReplayLSN = true, w.valid.Timeline, w.valid.LSN, w.valid.LSN
+		s.AllWALRead, s.DamagedUpTo = w.valid.AllWALRead, w.valid.DamagedUpTo
+		if w.isReceiving() {
+			s.Receiver = &pg.WALReceiver{Status: "streaming"}
+		}
+	case waited && w.reads.segment == "":
+		s.AwaitedWAL = max(control.MinRecoveryEnd, control.Checkpoint)
+	case waited:
+		s.AwaitedWAL, _ = segmentStart(w.reads.segment, int64(control.SegmentSize)) // zero for an invalid name
+	}
+}
+
+// validationStep limits the WAL that one probe validates.
+const validationStep = 64 << 20
+
+// validate advances w.valid, beginning at the latest restartpoint. It returns false if the WAL cannot be read, or ends
+// before the server is consistent.
+func (w *walWait) validate(ctx context.Context, dir *datadir.Dir, control pg.ControlData) bool {
+	if w.valid.AllWALRead && time.Since(w.validatedAt) < walWaitInterval {
+		return w.valid.Recovery
+	}
+	from := max(w.valid.LSN, control.Checkpoint)
+	wal, err := dir.WAL.Open(ctx, from)
 	if err != nil {
-		return 0
+		return false
 	}
-	if w.reads.segment == "" {
-		return max(control.MinRecoveryEnd, control.Checkpoint)
+	defer wal.Close()
+	end, state := pg.NewRecordChecker(wal, from, control.SegmentSize).Check(from+validationStep, pg.UnknownLSN)
+	w.validatedAt, w.valid = time.Now(), pg.Server{
+		Timeline: max(wal.Timeline(), control.Timeline, control.MinRecoveryEndTimeline), LSN: end,
+		AllWALRead: state != pg.RecordValid,
 	}
-	begin, err := segmentStart(w.reads.segment, int64(control.SegmentSize))
-	if err != nil {
-		return 0
+	w.valid.Recovery = !w.valid.AllWALRead || end > control.Checkpoint && end >= control.MinRecoveryEnd
+	if w.valid.AllWALRead && w.receiver == 0 { // WAL that is being written looks like damage
+		w.valid.DamagedUpTo = pg.WALBeyondDamage(wal, end)
 	}
-	return begin
+	return w.valid.Recovery
 }

@@ -199,9 +199,28 @@ func adjustUnavailable(a state.Assignment, host HostState) Action {
 			Kind: ActFail, Step: state.StepStart,
 			Reason: "PostgreSQL accepts connections but does not respond: check its log and the host's disk",
 		}
+	case host.Server.AwaitsSnapshot():
+		return adjustWithoutSession(a, host)
 	case a.Duty.Kind == state.DutyFollow && !a.StopReceiver && host.mustWrite(a):
 		// It may need WAL from its new upstream to become consistent.
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
+	}
+	return Action{}
+}
+
+// adjustWithoutSession returns the next action for a consistent standby that accepts no connections, possibly for hours.
+// Only a session could show that it has stopped replicating, so it is detached by a restart.
+func adjustWithoutSession(a state.Assignment, host HostState) Action {
+	if action := stopConflicting(a, host); action.Kind != ActNone {
+		return action
+	}
+	switch {
+	case host.mustWrite(a):
+		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
+	case a.Isolated() && !host.StuckRestart.Detaches(a):
+		return Action{Kind: ActKillStuck, Step: state.StepStart, Reason: "the cluster is choosing a new primary"}
+	case awaitsPromotion(a, host) && host.Server.ReplayLSN >= a.Grant.PromoteLSN:
+		return Action{Kind: ActPromote, Step: state.StepFailover, Reason: "this node is the new primary"}
 	}
 	return Action{}
 }

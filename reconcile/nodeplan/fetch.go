@@ -36,7 +36,7 @@ func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Durati
 func LacksStream(a state.Assignment, s pg.Server) bool {
 	switch s.State {
 	case pg.ServerStarting:
-		return a.Role() == state.RoleStandby && s.AwaitedWAL != 0
+		return a.Role() == state.RoleStandby && (s.AwaitedWAL != 0 || s.AwaitsSnapshot() && !s.Receiver.Streaming())
 	case pg.ServerRunning:
 		return s.Recovery && !s.Receiver.Streaming() && !a.AwaitsDelay(s) && !(a.Data.Spooled() && s.Replaying())
 	}

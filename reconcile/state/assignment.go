@@ -174,7 +174,8 @@ func (a Assignment) MayStartAfter(usedPermit, coldStartSerial uint64) bool {
 
 // MissesPromoteLSN reports whether a running standby has reached the end of its valid WAL before PromoteLSN.
 func (a Assignment) MissesPromoteLSN(s pg.Server) bool {
-	return s.State == pg.ServerRunning && s.Recovery && !s.Replaying() && s.ReplayLSN < a.Grant.PromoteLSN
+	replayed := s.State == pg.ServerRunning && s.Recovery && !s.Replaying() || s.AwaitsSnapshot() && s.AllWALRead
+	return replayed && s.ReplayLSN < a.Grant.PromoteLSN
 }
 
 // DamagedUpTo returns the former end of a standby's WAL if the standby can no longer replay that far, and zero

@@ -422,6 +422,9 @@ func (v NodeView) Running() bool {
 	return v.Reachable && v.Report.Server.State == pg.ServerRunning
 }
 
+// RunsAsStandby reports whether the node is reachable and has a consistent standby, which may accept no connections.
+func (v NodeView) RunsAsStandby() bool { return v.Reachable && v.Report.Server.IsStandby() }
+
 // KnownUnreachable reports whether the node is unreachable, and has had enough time to report to a new leader.
 func (v NodeView) KnownUnreachable() bool {
 	return !v.Reachable && (v.Reported || v.SinceReport >= FirstReportLimit)

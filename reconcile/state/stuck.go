@@ -2,8 +2,9 @@ package state
 
 import "github.com/ramhq/ram/pg"
 
-// StuckRestart records that an agent has killed a standby whose WAL replay was stuck, in order to start it again. The
-// agent does not do so a second time while it has the record, which it keeps in memory only. Nil means none.
+// StuckRestart records that an agent has killed a standby in order to start it again, because its WAL replay was stuck or
+// because it had to be detached while it accepted no connections. The agent does not do so a second time while it has
+// the record, which it keeps in memory only. Nil means none.
 type StuckRestart struct {
 	// Term is the term of the assignment at that time.
 	Term uint64 `json:"term"`

@@ -12,6 +12,10 @@ import (
 // primary can send it.
 func missingWALReason(node string, rec *state.Record, view, primary state.NodeView) string {
 	r, assigned := view.Report, rec.Assignments[node]
+	if view.Reachable && r.Server.AwaitsSnapshot() && primary.Report.Server.SendsTo(node) {
+		return fmt.Sprintf("it replicates and can be promoted, but accepts no connections until the transactions with more "+
+			"than 64 subtransactions on primary %s have ended", rec.Primary)
+	}
 	if !view.Reachable || r.NotStreamingFor == 0 || assigned.Upstream() == nil || assigned.StopReceiver || assigned.Data.Spooled() {
 		return ""
 	}

@@ -44,15 +44,21 @@ func FinishReplay(ctx context.Context, inst *instance.Instance) error {
 	return nil
 }
 
-// KillStuck kills a standby whose replay is stuck, and records that. The agent's next action starts it again.
+// KillStuck kills a standby whose replay is stuck, or which cannot be detached through a session, and records that. The
+// agent's next action starts it again.
 func (c *Controller) KillStuck(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	server := c.latest.Observation().Server
 	timeline, end, err := inst.Replication.KillStandby(ctx, server)
 	if err != nil {
 		return err
 	}
-	c.env.Log.Warn().Stringer("replayed", server.ReplayLSN).Stringer("lsn", end).Str("cause", server.ReplayWait.Cause()).
-		Msg("killed PostgreSQL to restart it, because its WAL replay is stuck")
+	if server.AwaitsSnapshot() {
+		c.env.Log.Info().Stringer("lsn", end).
+			Msg("killed PostgreSQL to restart it without an upstream, because it accepts no connections")
+	} else {
+		c.env.Log.Warn().Stringer("replayed", server.ReplayLSN).Stringer("lsn", end).Str("cause", server.ReplayWait.Cause()).
+			Msg("killed PostgreSQL to restart it, because its WAL replay is stuck")
+	}
 	c.stuckRestart = state.NewStuckRestart(a, timeline, end)
 	return nil
 }

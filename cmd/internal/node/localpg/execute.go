@@ -99,7 +99,7 @@ func (m *Manager) execute(
 	case nodeplan.ActReplay:
 		return control.FinishReplay(ctx, inst)
 	case nodeplan.ActPromote:
-		return promote(ctx, inst, a)
+		return promote(ctx, inst, a, m.latest.Observation().Server)
 	case nodeplan.ActRewind:
 		return m.data.Rewind(ctx, inst, a, progress)
 	case nodeplan.ActSlots:
@@ -168,12 +168,15 @@ func (m *Manager) commitBeforeRestore(ctx context.Context, inst *instance.Instan
 	}
 }
 
-func promote(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+func promote(ctx context.Context, inst *instance.Instance, a state.Assignment, server pg.Server) error {
 	if err := inst.History.RecordStart(a.Serial, a.Grant.Timeline); err != nil {
 		return err
 	}
 	if err := inst.History.ReserveTimelines(a.Grant.Timeline); err != nil {
 		return err
+	}
+	if server.AwaitsSnapshot() {
+		return inst.Replication.PromoteBySignal(ctx)
 	}
 	return inst.Replication.Promote(ctx)
 }
