@@ -129,14 +129,27 @@ func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 	return NextAction{Begin: &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: list}}
 }
 
+// beginBranch begins a failover in which the stopped primary starts as a standby, in order to continue on a new
+// timeline. It wins ties, so it is replaced only if another node has more WAL or it fails.
+func beginBranch(rec *state.Record, reason string) *state.BeginFailover {
+	cmd := begin(rec, state.Failover{Kind: state.KindFailover, Phase: state.PhaseChoose, OldPrimary: rec.Primary, Reason: reason})
+	a := &cmd.Assignments[slices.IndexFunc(cmd.Assignments, func(a state.Assignment) bool { return a.Node == rec.Primary })]
+	keepOwnHistory(a)
+	return cmd
+}
+
+func keepOwnHistory(a *state.Assignment) {
+	a.Duty = state.Branch(a.Duty.Replay)
+	a.AbandonSpool()
+	a.Data.Source = state.RestoreFrom(a.Restore()) // it has swapped in any staged copy
+}
+
 // promoteDiverged lets a previous primary take part in the failover with its own history.
 func promoteDiverged(rec *state.Record, decision state.Decision) *state.BeginFailover {
 	f, node := *rec.Failover, decision.PromoteDiverged
 	f.Reason = decision.Reason
 	a := rec.Assignments[node]
 	a.Serial++
-	a.Duty = state.Branch(a.Duty.Replay)
-	a.AbandonSpool()
-	a.Data.Source = state.RestoreFrom(a.Restore()) // it has swapped in any staged copy
+	keepOwnHistory(&a)
 	return &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: []state.Assignment{a}}
 }

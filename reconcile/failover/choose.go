@@ -6,10 +6,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ramhq/ram/reconcile/failover/wording"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// ChoosePrimary chooses the new primary of a failover or switchover. No other function makes this choice.
+// ChoosePrimary chooses the new primary of a failover or switchover, among the nodes that promotion.Verify admits.
 //
 // Only standbys that have promised are considered, in this order of preference:
 //
@@ -20,7 +22,7 @@ import (
 //  5. the node that the operator requested, and then a node in the active site
 //  6. a node that is not unfit (see state.UnfitNodes)
 //  7. a node whose replay is not stuck
-//  8. a node other than the old primary, which was chosen last time but was not promoted
+//  8. the old primary if it is to begin a new timeline; another node if it was chosen last time but was not promoted
 //  9. a node that has what a primary needs, such as ports that the others can connect to (see package readiness)
 //  10. a node without a storage fault, such as checksum failures
 //  11. a node with enough free disk space
@@ -30,65 +32,157 @@ import (
 //  15. a node in the zone of the old primary
 //  16. the name that sorts first
 //
-// An operator can also choose a manually promoted server: see chooseManuallyPromoted.
-//
-// Whether the preferred node may be chosen at all depends on synchronous replication: see chooseByPromises and
-// chooseByLease. A standby is chosen only after it has fetched the WAL of the witnesses, and replayed its WAL.
+// chooseByPromises and chooseByLease rank the first of these against the old primary, and against waiting. A standby
+// is chosen only after it has fetched and replayed the WAL that it needs.
 func ChoosePrimary(in state.FailoverInput) state.Decision {
-	c := chooseIfIntact(in)
+	c := rank(in)
 	c.awaitTransfer()
 	c.awaitReplay()
-	c.explain()
+	c.decision.Nodes = wording.Nodes(in, &c.decision, false)
 	return c.decision
 }
 
-// chooseIfIntact chooses on the assumption that all unreplayed WAL is intact.
-func chooseIfIntact(in state.FailoverInput) *chooser {
+// rank chooses on the assumption that all unreplayed WAL is intact.
+func rank(in state.FailoverInput) *chooser {
 	c := newChooser(in)
-	c.decision = state.Decision{Format: state.FailoverFormat, Term: in.Term}
-	awaited := c.storageWaitReason()
-	switch {
+	old := in.OldPrimary
+	_, oldPromised := c.promiseOf(old.Node)
+	switch awaited := c.storageWaitReason(); {
+	case old.WAL.State == state.WALBranching && !oldPromised:
+		c.wait("%s", old.WAL.Reason)
 	case in.Site != "":
 		c.chooseInTakeover()
 	case c.targetIsManuallyPromoted():
 		c.chooseManuallyPromoted()
 	case awaited != "":
 		c.wait("%s", awaited)
-	case c.syncQuorumActive():
+	case c.rule.Synchronous():
 		c.chooseByPromises()
 	default:
 		c.chooseByLease()
 	}
-	c.avoidUnfit()
-	c.checkOldPrimaryWAL()
-	c.requireStoppedOldPrimary()
+	if d := c.decision; d.Chosen == "" && d.PromoteDiverged == "" && old.WAL.State == state.WALBehind && !c.expectsPromises() {
+		c.chooseLastResort()
+	}
 	return c
 }
 
-// chooser holds the state of one call of ChoosePrimary.
+// chooser holds the state of one call of ChoosePrimary. Only promote and restartOld choose a node.
 type chooser struct {
 	in       state.FailoverInput
+	rule     *promotion.Case
 	promised []state.Candidate // in the order of preference
 	decision state.Decision
-	// awaitsCatchUp is set if the positions in the input are those that the standbys will reach. It affects only explain.
-	awaitsCatchUp bool
 	// avoided is the unfit standby instead of which the old primary is chosen; empty for none.
 	avoided string
 }
 
 func newChooser(in state.FailoverInput) *chooser {
-	c := &chooser{in: in}
+	c := &chooser{in: in, rule: in.Case()}
 	c.promised = slices.DeleteFunc(slices.Clone(in.Nodes), func(n state.Candidate) bool { return !n.Promised })
 	slices.SortStableFunc(c.promised, c.compare)
 	return c
 }
 
+// best returns the first node in the order of preference, or the zero Candidate.
+func (c *chooser) best() state.Candidate {
+	if len(c.promised) == 0 {
+		return state.Candidate{}
+	}
+	return c.promised[0]
+}
+
+// verify is like promotion.Verify, but assumes that the node will fetch and replay the WAL that it needs.
+func (c *chooser) verify(node string, g promotion.Grounds) *promotion.Objection {
+	if o := promotion.Verify(c.rule, node, g); !o.Is(promotion.Unfinished) {
+		return o
+	}
+	return nil
+}
+
+// lossless returns the grounds on which n has every acknowledged write, or else the most specific objection. An old
+// primary that runs as a standby may be unable to promote, so its WAL counts only when the others have had time.
+func (c *chooser) lossless(n state.Candidate) (promotion.Grounds, *promotion.Objection) {
+	candidates := []promotion.Grounds{promotion.Quorum, promotion.ShutdownCheckpoint}
+	if n.Node != "" && !c.expectsPromises() {
+		candidates = append(candidates, promotion.OwnWAL)
+	}
+	var objection *promotion.Objection
+	for _, g := range candidates {
+		switch o := c.verify(n.Node, g); {
+		case o == nil:
+			return g, nil
+		case objection == nil, !o.Is(promotion.NoGrounds) && n.CanBeChosen():
+			objection = o
+		}
+	}
+	return "", objection
+}
+
+// promote chooses a standby, unless the rule objects or a fit node is preferred. loss is Decision.PossibleLoss.
+func (c *chooser) promote(n state.Candidate, g promotion.Grounds, reason, loss string) {
+	old := c.in.OldPrimary
+	if o := c.verify(n.Node, g); o != nil {
+		c.wait("%s", wording.Objection(c.in, n, o))
+		return
+	}
+	if c.avoidsUnfit(n) {
+		return
+	}
+	c.decide(state.Decision{Chosen: n.Node, Grounds: g, Reason: reason, PossibleLoss: loss})
+	switch {
+	case g == promotion.OwnWAL && (c.rule.Old.WAL == promotion.Unproven || c.in.AcceptLoss && old.WAL.State == state.WALBranching):
+		c.decision.PossibleLoss = fmt.Sprintf("any writes that node %s has lost and only a missing standby has", old.Node)
+	case g == promotion.Quorum && !old.DataIntact && !old.ShutDownCleanly && c.rule.Old.WAL < promotion.Acknowledged:
+		c.decision.Warning = wording.ColdStart(old.Node, promotion.TrustedAfterColdStart(c.rule, n.Node))
+	}
+}
+
+// restartOld continues with an old primary that is restartable: on its own timeline if the rule permits that, and
+// otherwise on a new one.
+func (c *chooser) restartOld(reason string) {
+	old := c.in.OldPrimary
+	pending := old.WAL.State == state.WALPending
+	abandonsStandbys := c.in.AcceptLoss && old.WAL.End != state.Position{} && !c.expectsPromises()
+	switch {
+	case c.verify(old.Node, promotion.OwnWAL) == nil:
+		c.decide(state.Decision{Chosen: old.Node, Grounds: promotion.OwnWAL, Reason: reason})
+	case pending && !abandonsStandbys:
+		c.wait("%s", old.WAL.Reason)
+	case c.rule.Old.WAL == promotion.Acknowledged, c.rule.PermitsUnproven():
+		c.branchOld()
+	default:
+		c.wait("%s; %s", old.WAL.Reason, startMissingNodes)
+	}
+}
+
+func (c *chooser) branchOld() {
+	old := c.in.OldPrimary
+	c.branch(old.Node, fmt.Sprintf("%s; node %s continues on a new timeline", old.WAL.Reason, old.Node))
+}
+
+// branch lets a previous primary start as a standby with its own WAL, once the old primary can no longer commit. It
+// then takes part in the choice like any standby.
+func (c *chooser) branch(node, reason string) {
+	if o := c.rule.Fence(); o != nil {
+		c.wait("%s", wording.Objection(c.in, state.Candidate{}, o))
+		return
+	}
+	c.decide(state.Decision{PromoteDiverged: node, Reason: reason})
+}
+
+func (c *chooser) decide(d state.Decision) {
+	d.Format, d.Term = state.FailoverFormat, c.in.Term
+	c.decision = d
+}
+
 // compare implements the order of preference that ChoosePrimary documents.
 func (c *chooser) compare(a, b state.Candidate) int {
 	old := c.in.OldPrimary
+	branching := old.WAL.State == state.WALBranching
 	inOldZone := func(n state.Candidate) bool { return n.Zone != "" && n.Zone == old.Zone }
 	// The intact WAL of a damaged node may end on an earlier timeline than the one that it reports.
-	unfit := func(n state.Candidate) bool { return n.Damaged() && !c.in.AcceptLoss && c.syncQuorumActive() }
+	unfit := func(n state.Candidate) bool { return n.Damaged() && !c.in.AcceptLoss && c.rule.Synchronous() }
 	return cmp.Or(
 		trueFirst(a.CanBeChosen(), b.CanBeChosen()),
 		trueFirst(!unfit(a), !unfit(b)),
@@ -99,11 +193,11 @@ func (c *chooser) compare(a, b state.Candidate) int {
 		trueFirst(!a.Passive, !b.Passive),
 		trueFirst(a.Unfit == "", b.Unfit == ""),
 		trueFirst(a.Replay == "", b.Replay == ""),
-		trueFirst(a.Node != old.Node, b.Node != old.Node),
+		trueFirst((a.Node == old.Node) == branching, (b.Node == old.Node) == branching),
 		trueFirst(a.Unready == "", b.Unready == ""),
 		trueFirst(a.StorageFault == "", b.StorageFault == ""),
 		trueFirst(!a.LowDiskSpace, !b.LowDiskSpace),
-		cmp.Compare(c.backlog(a), c.backlog(b)),
+		cmp.Compare(c.in.Backlog(a), c.in.Backlog(b)),
 		highestFirst(a.Priority, b.Priority),
 		trueFirst(a.SuspectedFault == "", b.SuspectedFault == ""),
 		trueFirst(a.Unchecked == "", b.Unchecked == ""),
@@ -127,7 +221,7 @@ func trueFirst(a, b bool) int {
 // expectsPromises reports whether a reachable node may still promise before the timeout.
 func (c *chooser) expectsPromises() bool {
 	return c.in.WaitedFor < c.in.WaitLimit &&
-		slices.ContainsFunc(c.in.Nodes, func(n state.Candidate) bool { return n.Reachable && !n.Promised && !isBystander(n) })
+		slices.ContainsFunc(c.in.Nodes, func(n state.Candidate) bool { return n.Reachable && !n.Promised && !n.IsBystander() })
 }
 
 // promisedTarget returns the node that the operator requested, if it has promised and is eligible.
@@ -148,46 +242,7 @@ func (c *chooser) isReachable(node string) bool {
 	return slices.ContainsFunc(c.in.Nodes, func(n state.Candidate) bool { return n.Node == node && (n.Reachable || n.Promised) })
 }
 
-// requireStoppedOldPrimary withdraws a choice that rests on accepted data loss if the old primary may still commit. The
-// preview checks the same condition, but a node can fail between the request and the choice.
-func (c *chooser) requireStoppedOldPrimary() {
-	chosen := c.decision.Chosen != "" || c.decision.PromoteDiverged != ""
-	if !chosen || !c.in.AcceptLoss || c.in.OldPrimaryStopped || !c.oldPrimaryMayCommit() {
-		return
-	}
-	c.decision = state.Decision{Format: state.FailoverFormat, Term: c.in.Term}
-	c.wait("PostgreSQL on node %[1]s may run without a lease, and too few standbys have disconnected from it; start a missing "+
-		"node or node %[1]s, or stop PostgreSQL there and confirm this (ramctrl failover --accept-data-loss --old-primary-stopped)",
-		c.in.OldPrimary.Node)
-}
-
-// oldPrimaryMayCommit reports whether the old primary may acknowledge writes even after its lease has expired. In
-// quorum mode, a ramd that was stopped cleanly leaves its server running without a lease (see MayRunWithoutLease), and
-// only the promises of its standbys stop that server.
-func (c *chooser) oldPrimaryMayCommit() bool {
-	if old := c.in.OldPrimary; old.Dead || old.ShutDownCleanly {
-		return false
-	}
-	return c.syncQuorumActive() && c.missingPromises() != "" || c.mayCommitWithoutLease() != ""
-}
-
-func (c *chooser) oldPrimaryIsFenced() bool {
-	return c.in.OldPrimary.Dead || c.in.OldPrimary.LeaseExpired
-}
-
-// hasAllOfUnpromoted reports whether the old primary is a standby that has promised, because it
-// was never promoted, and n has at least as much WAL.
-func (c *chooser) hasAllOfUnpromoted(n state.Candidate) bool {
-	old, promised := c.promiseOf(c.in.OldPrimary.Node)
-	return promised && covers(n, old)
-}
-
-func (c *chooser) choose(node, reason string) { c.decision.Chosen, c.decision.Reason = node, reason }
-
 // wait records that no node is chosen yet, and why.
-func (c *chooser) wait(format string, args ...any) { c.decision.Reason = fmt.Sprintf(format, args...) }
-
-// syncQuorumActive reports whether every acknowledged write is on members of the sync sets.
-func (c *chooser) syncQuorumActive() bool {
-	return state.Synchronous(slices.Concat(c.in.SyncSets, c.in.PreviousSyncSets))
+func (c *chooser) wait(format string, args ...any) {
+	c.decide(state.Decision{Transfer: c.decision.Transfer, Reason: fmt.Sprintf(format, args...)})
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -52,6 +53,9 @@ func TestChoosePrimary(t *testing.T) {
 func checkInvariants(t *testing.T, in state.FailoverInput) {
 	t.Helper()
 	want := failover.ChoosePrimary(in)
+	if o := promotion.Verify(in.Case(), want.Chosen, want.Grounds); want.Chosen != "" && o != nil {
+		t.Errorf("the rule objects to the choice: %+v", o)
+	}
 	b, err := json.Marshal(in)
 	if err != nil {
 		t.Fatal(err)

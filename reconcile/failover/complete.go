@@ -7,6 +7,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -33,15 +34,14 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	primary.Grant.PromoteLSN = cmp.Or(obs.Nodes[node].Report.Server.ReplayLSN, primary.Grant.PromoteLSN)
 	primary.Settings = maps.Clone(primary.Settings)
 	replaces := node != in.OldPrimary.Node
-	isCandidate := slices.ContainsFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == node })
+	chosen, isCandidate := in.Candidate(node)
 	branched := primary.Duty.Kind == state.DutyBranch && isCandidate
 	primary.Duty = state.Primary{Branched: branched}.Duty()
-	if replaces || branched {
+	if branched || !promotion.MayContinueTimeline(in.Case(), node) {
 		cmd.Timeline = NextTimeline(rec, obs)
 		if mayHideTimeline(rec, obs, in) {
 			cmd.Timeline++
 		}
-		chosen := candidateNamed(in, node)
 		if replaces && branched || chosen.Damaged() || chosen.Timeline+1 != cmd.Timeline {
 			// The new timeline does not branch from the timeline whose ID precedes it. The planner checks for
 			// divergence on every standby that is more than one timeline behind, so skipping an ID makes it check all
@@ -92,7 +92,8 @@ func WithdrawStaged(rec *state.Record, next []state.Assignment) []state.Assignme
 }
 
 func candidateNamed(in state.FailoverInput, node string) state.Candidate {
-	return in.Nodes[slices.IndexFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == node })]
+	n, _ := in.Candidate(node)
+	return n
 }
 
 // NextTimeline returns a timeline that no server of the cluster has ever used. PostgreSQL avoids only the timelines
@@ -133,14 +134,13 @@ func canFollow(n state.Candidate, in state.FailoverInput, node string) bool {
 		return n.Reachable && !n.CatchingUp // it discards any diverged WAL itself
 	}
 	old := in.OldPrimary
-	isDamagedChoice := func(c state.Candidate) bool { return c.Node == node && c.Damaged() }
-	if n.Damaged() || slices.ContainsFunc(in.Nodes, isDamagedChoice) {
+	chosen, isStandby := in.Candidate(node)
+	if n.Damaged() || chosen.Damaged() {
 		return false
 	}
-	if node == old.Node && old.WAL.State != state.WALBranching {
+	if node == old.Node && old.WAL.State != state.WALBranching && !(isStandby && chosen.ColdStart) {
 		return n.Promised
 	}
-	chosen := candidateNamed(in, node)
 	chosenHasAll := old.ShutDownCleanly && chosen.Timeline == old.EndTimeline && chosen.LSN > old.LSN
 	return (n.Promised || n.Reachable && chosenHasAll) && n.Timeline == chosen.Timeline && n.LSN <= chosen.LSN
 }

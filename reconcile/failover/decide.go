@@ -2,10 +2,13 @@ package failover
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/failover/wording"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -57,7 +60,7 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 	switch {
 	case previous != "" && !rec.Assignments[previous].KeepsOwnHistory():
 		return NextAction{Begin: promoteDiverged(rec, decision)}
-	case decision.Transfer.To != "" && !obs.Nodes[decision.Transfer.To].Running():
+	case decision.Transfer.To != "" && !obs.Nodes[decision.Transfer.To].RunsAsStandby():
 		return NextAction{WaitingFor: decision.Reason, RevokeLeases: !in.OldPrimary.Dead}
 	case decision.Transfer.To != "":
 		return NextAction{Begin: beginTransfer(rec, decision.Transfer)}
@@ -118,7 +121,9 @@ func restartOrReplace(rec *state.Record, obs state.Observed, failure string) Nex
 		return NextAction{Restart: restartPrimary(rec)}
 	case wal.State == state.WALPending:
 		return NextAction{WaitingFor: failure + "; " + wal.Reason}
-	case hasSuccessor, automatic && !branchingNeedsConsent(rec.Sync.CurrentTerm(), rec.Spec.Replication.OnStandbyLoss):
+	case wal.State == state.WALAcknowledged:
+		return NextAction{Begin: beginBranch(rec, wal.Reason)}
+	case hasSuccessor, automatic && Expect(rec, obs, state.KindFailover, "", false).Case().PermitsUnproven():
 		return beginFailover(rec, wal.Reason)
 	}
 	return NextAction{WaitingFor: wal.Reason + "; " + startMissingNodes}
@@ -210,52 +215,37 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 }
 
 // successorBlocker returns the reason why a failover would probably find no new primary, or an empty string. In that case
-// it is better to keep the failed primary, which may recover. Every reachable standby is expected to promise.
+// it is better to keep the failed primary, which may recover. Every reachable standby is expected to promise. Their
+// positions are not final yet, so only the number of promises and the lag count.
 func successorBlocker(rec *state.Record, obs state.Observed) string {
 	if liveness.CannotBePromoted(rec, obs) {
 		return "" // the primary will never recover, and its own promise may be needed
 	}
-	in := state.FailoverInput{
-		SyncSets: rec.Sync.CurrentTerm(), PreviousSyncSets: rec.Sync.Previous, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
-		OldPrimary: lastKnown(rec, obs, rec.Primary),
+	obs.Nodes = maps.Clone(obs.Nodes)
+	for name, view := range obs.Nodes {
+		view.Report.Problem = nil // it may end with the assignment that caused it
+		obs.Nodes[name] = view
 	}
-	neverPromoted := liveness.PromotionNotStarted(rec, obs, rec.Primary) && undoUnusedGrant(rec, rec.Term, &in)
-	found := false
-	for _, n := range rec.DataNodes() {
-		view := obs.Nodes[n.Name]
-		server, data := view.Report.Server, view.Report.Data
-		candidate := state.Candidate{
-			Node: n.Name, Priority: priorityOf(rec, n), Timeline: server.Timeline, LSN: server.LSN,
-			NeedsRewind: needsRewind(rec, view), CatchingUp: rec.Assignments[n.Name].Data.CatchingUp(),
-			ManualPromotion: view.Report.ManualPromotion != nil,
-		}
-		setReplay(&candidate, rec, view.Report)
-		usableStandby := view.Running() && server.Recovery && data.SystemID == rec.SystemID && !rec.PredatesRestore(data)
-		candidate.Promised = candidate.NeedsRewind || usableStandby && !rec.Assignments[n.Name].HasUnverifiedTimeline(server)
-		if n.Name == rec.Primary && !neverPromoted || !candidate.Promised {
-			continue
-		}
-		in.Nodes = append(in.Nodes, candidate)
-		found = found || candidate.CanBeChosen() && n.Name != rec.Primary
-	}
-	if !found {
-		return "no standby can be promoted"
-	}
-	expectWitnesses(rec, obs, &in)
-	c := newChooser(in)
-	best := c.promised[0]
-	strict := rec.Spec.Replication.Mode == spec.ModeQuorum && rec.Spec.Replication.OnStandbyLoss != spec.OnStandbyLossDegrade
+	c := newChooser(Expect(rec, obs, state.KindFailover, "", false))
+	c.rule.Confirmed = 0
+	_, _, hasRemoved := c.removedSuccessor()
+	best := c.best()
+	_, objection := c.lossless(best)
+	lease := promotion.Verify(c.rule, best.Node, promotion.ExpiredLease)
+	isSuccessor := func(n state.Candidate) bool { return n.CanBeChosen() && n.Node != rec.Primary }
 	switch {
-	case neverPromoted && best.Node == rec.Primary:
+	case hasRemoved && c.rule.Synchronous():
+	case !slices.ContainsFunc(c.promised, isSuccessor):
+		return "no standby can be promoted"
+	case best.Node == rec.Primary:
 		return "the other standbys lack WAL that it has"
-	case c.syncQuorumActive():
-		if missing := c.missingPromises(); missing != "" {
-			return "to lose no acknowledged write, " + missing
-		}
-	case strict:
+	case objection.Is(promotion.TooFewPromises):
+		return "to lose no acknowledged write, " + wording.Objection(c.in, best, objection)
+	case c.rule.Synchronous():
+	case lease.Is(promotion.NoGrounds):
 		return "synchronous replication is not active, so only this node has every acknowledged write"
-	case c.exceedsMaxLag(best) != "":
-		return c.exceedsMaxLag(best) + "; to accept data loss: ramctrl failover --accept-data-loss"
+	case lease.Is(promotion.ExceedsMaxLag):
+		return wording.Objection(c.in, best, lease) + "; to accept data loss: ramctrl failover --accept-data-loss"
 	}
 	return ""
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -414,5 +415,30 @@ func TestAFailoverNamesAStuckStandbyThatDoesNotStartAgain(t *testing.T) {
 	b.Report.Problem.Attempts = 3
 	if got := s.next(); !strings.Contains(got, "node b cannot be promoted") || !strings.Contains(got, "start node a") {
 		t.Errorf("got %q, want the cause and the next action", got)
+	}
+}
+
+// The cluster state checks the choice itself, with its own sync sets and consent.
+func TestTransitionRejectsAnInadmissiblePrimary(t *testing.T) {
+	for name, tamper := range map[string]func(*state.CompleteFailover){
+		"a node that is behind": func(c *state.CompleteFailover) { c.Decision.Input.Nodes[0].LSN = 1 },
+		"no grounds":            func(c *state.CompleteFailover) { c.Decision.Decision.Grounds = "" },
+		"the old timeline":      func(c *state.CompleteFailover) { c.Timeline = 0 },
+		"another sync set": func(c *state.CompleteFailover) {
+			c.Decision.Input.Nodes[1].Promised, c.Decision.Input.SyncSets = false, []state.SyncSet{{K: 1, Members: []string{"b"}}}
+		},
+		"consent that no operator gave": func(c *state.CompleteFailover) {
+			c.Decision.Decision.Grounds, c.Decision.Input.AcceptLoss = promotion.Consent, true
+		},
+	} {
+		s := newCluster(t, "a b c", "a silent 1m")
+		s.obs.Primary = state.PrimaryHealth{SinceContact: time.Minute, ProbesFailed: true}
+		s.next()
+		cmd := failover.Decide(s.rec, s.obs).Complete
+		reconciletest.Apply(t, s.rec, state.Command{CompleteFailover: cmd})
+		tamper(cmd)
+		if _, err := state.Transition(s.rec, state.Command{CompleteFailover: cmd}); err == nil {
+			t.Errorf("%s: the command is accepted", name)
+		}
 	}
 }

@@ -2,20 +2,20 @@
 //
 // [Decide] takes the cluster state (state.Record) and the leader's observations (state.Observed), and returns at most
 // one action: the command that the leader proposes, or the reason to wait. The decisions are pure: they read no clock
-// and keep no state, so a new leader continues where the previous one stopped. A [Monitor] collects those observations
-// that are not in reports.
+// and keep no state, so a new leader continues where the previous one stopped. Whether a node may become the primary is
+// decided by package promotion; this package only ranks the nodes that it admits.
 //
 // A failover has these steps:
 //
-//  1. detect.go determines that the primary has failed.
+//  1. Package liveness determines that the primary has failed.
 //  2. decide.go begins a failover if a standby could be promoted, or restarts the primary.
 //  3. input.go determines which standbys have disconnected from the old primary, and where their WAL ends;
 //     oldprimary.go determines the state of the old primary.
-//  4. choose.go chooses the new primary, by the rules in quorum.go or async.go.
+//  4. choose.go chooses the new primary, by the preferences in quorum.go or async.go.
 //  5. complete.go makes it the primary, and assigns the other standbys to follow it.
 //
-// A switchover begins with a clean shutdown of the old primary (begin.go) and continues with step 3. preview.go and
-// predict.go implement dry runs, and whatif.go predicts the outcome of losses.
+// A switchover begins with a clean shutdown of the old primary (begin.go) and continues with step 3. expect.go
+// predicts the input of step 4, for step 2 and for the packages dryrun and survival.
 //
 // Terminology, in addition to that of package state:
 //

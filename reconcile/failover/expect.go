@@ -5,6 +5,8 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/failover/wording"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -27,14 +29,15 @@ type Prediction struct {
 
 // Predict is like ChoosePrimary for the result of Expect. It assumes that all unreplayed WAL is intact.
 func Predict(in state.FailoverInput) Prediction {
-	c := chooseIfIntact(in)
-	c.awaitsCatchUp = in.Kind == state.KindSwitchover // see Expect
-	c.explain()
-	p := Prediction{Decision: c.decision, Avoided: c.avoided, OldPrimaryMayCommit: c.oldPrimaryMayCommit()}
-	if c.syncQuorumActive() {
-		p.MissingPromises = c.missingPromises()
-		p.Quorum = p.MissingPromises == ""
+	c := rank(in)
+	c.decision.Nodes = wording.Nodes(in, &c.decision, in.Kind == state.KindSwitchover) // see Expect
+	p := Prediction{Decision: c.decision, Avoided: c.avoided}
+	if _, objection := c.lossless(c.best()); objection.Is(promotion.TooFewPromises) {
+		p.MissingPromises = wording.Objection(in, c.best(), objection)
 	}
+	p.Quorum = c.rule.Synchronous() && p.MissingPromises == ""
+	c.rule.OldPrimaryStopped = false
+	p.OldPrimaryMayCommit = c.rule.Fence() != nil
 	return p
 }
 
@@ -48,6 +51,14 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 	}
 	in := GatherInput(&next, obs)
 	in.WaitedFor = in.WaitLimit
+	if rec.Failover == nil && liveness.PromotionNotStarted(rec, obs, rec.Primary) {
+		in.OldPrimary.PromotionNotStarted = true
+		if in = in.WithTerms(&next); in.OldPrimary.PromotionNotStarted {
+			n, _ := rec.Spec.Node(rec.Primary)
+			n.Name = rec.Primary
+			in.Nodes = append(in.Nodes, newCandidate(rec, n, obs.Nodes[n.Name].Report))
+		}
+	}
 	old, primary := &in.OldPrimary, obs.Nodes[liveness.MonitoredNode(rec)]
 	if primary.Running() {
 		in.Confirmed = 0 // the standbys' reports may be older than the watermark
@@ -118,7 +129,9 @@ func PromiseBlocker(rec *state.Record, obs state.Observed, kind state.FailoverKi
 		return "its data belongs to another cluster"
 	case r.Problem != nil:
 		return r.Problem.Text
-	case r.Server.State != pg.ServerRunning:
+	case r.Server.AwaitsSnapshot() && kind == state.KindSwitchover:
+		return "it accepts no connections until a long transaction on the primary has ended"
+	case r.Server.State != pg.ServerRunning && !r.Server.AwaitsSnapshot():
 		return fmt.Sprintf("its PostgreSQL is %s", r.Server.State)
 	case !r.Server.Recovery:
 		return "its PostgreSQL is not running as a standby"

@@ -7,18 +7,11 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// canRestartOldPrimary reports whether the old primary can be started again. Unless it has lost WAL, it is the only
-// server that is certain to have every write that it acknowledged. checkOldPrimaryWAL verifies that.
-func (c *chooser) canRestartOldPrimary() bool {
-	old := c.in.OldPrimary
-	return old.Dead && old.DataIntact && old.WAL.State != state.WALBehind
-}
-
 // restartOldOrRequireLoss restarts the old primary if possible. Otherwise it reports that promoting a standby requires
 // accepting data loss.
 func (c *chooser) restartOldOrRequireLoss(problem string) {
-	if c.canRestartOldPrimary() {
-		c.choose(c.in.OldPrimary.Node, problem)
+	if c.in.OldPrimary.Restartable() {
+		c.restartOld(problem)
 		return
 	}
 	c.wait("%s; start node %s, or accept data loss (ramctrl failover --accept-data-loss)", problem, c.in.OldPrimary.Node)
@@ -32,8 +25,8 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 		return n.Promotable() && n.Replay == state.ReplayStuckAgain
 	})
 	switch {
-	case c.canRestartOldPrimary():
-		c.choose(old, problem)
+	case c.in.OldPrimary.Restartable():
+		c.restartOld(problem)
 	case stuck >= 0 && (previous == "" || !c.in.AcceptLoss):
 		c.wait("%s; on node %s, %s; remove the cause, or start node %s", problem, c.promised[stuck].Node,
 			c.promised[stuck].WhyNeverChosen(), old)
@@ -42,8 +35,7 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 	case c.expectsPromises():
 		c.wait("the reachable nodes must disconnect from the old primary first; %s", problem)
 	case c.in.AcceptLoss && c.in.Target == previous:
-		c.decision.PromoteDiverged = previous
-		c.decision.Reason = fmt.Sprintf("%s: node %s, a previous primary, continues with its own data", problem, previous)
+		c.branch(previous, fmt.Sprintf("%s: node %s, a previous primary, continues with its own data", problem, previous))
 	default:
 		better := "start node " + old
 		lacksPriority := func(n state.Candidate) bool { return !n.NeedsRewind && !n.Removed && !n.Passive && n.Store == nil }
@@ -62,18 +54,25 @@ func (c *chooser) targetIsManuallyPromoted() bool {
 	return c.in.AcceptLoss && c.in.Kind == state.KindFailover && n.ManualPromotion && n.IntactOldPrimary && n.Promotable()
 }
 
-// chooseManuallyPromoted lets a manually promoted node take part in the failover with its own history, once the old
-// primary can no longer commit (S1).
+// chooseManuallyPromoted lets a manually promoted node take part in the failover with its own history.
 func (c *chooser) chooseManuallyPromoted() {
-	old, target := c.in.OldPrimary.Node, c.in.Target
-	switch {
-	case !c.oldPrimaryIsFenced():
-		c.wait("the lease of node %s must expire, or its PostgreSQL must be confirmed stopped", old)
-	case c.expectsPromises():
-		c.wait("the reachable standbys must disconnect from node %s first", old)
+	if c.expectsPromises() {
+		c.wait("the reachable standbys must disconnect from node %s first", c.in.OldPrimary.Node)
+		return
+	}
+	c.branch(c.in.Target,
+		fmt.Sprintf("an operator chose to keep the writes made on node %s since it was promoted manually", c.in.Target))
+}
+
+// chooseLastResort decides when no node has been chosen, and the old primary has lost WAL.
+func (c *chooser) chooseLastResort() {
+	switch old := c.in.OldPrimary; {
+	case c.in.AcceptLoss && !c.best().CanBeChosen() && old.Dead && old.DataIntact:
+		c.branchOld()
+	case c.rule.Synchronous() && !c.in.AcceptLoss:
+		c.wait("%s; no standby is known to have every acknowledged write: %s", old.WAL.Reason, startMissingNodes)
 	default:
-		c.decision.PromoteDiverged = target
-		c.decision.Reason = fmt.Sprintf("an operator chose to keep the writes made on node %s since it was promoted manually", target)
+		c.wait("%s; %s", old.WAL.Reason, c.decision.Reason)
 	}
 }
 

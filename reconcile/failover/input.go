@@ -7,6 +7,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/failover/wording"
 	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -25,19 +26,13 @@ const UnverifiedTimeline = "it has followed another standby to a timeline that m
 // GatherInput collects everything that ChoosePrimary depends on. A failover must be in progress.
 func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 	f := rec.Failover
-	in := state.FailoverInput{
-		Format: state.FailoverFormat, Term: rec.Term, Kind: f.Kind, Target: f.Target,
-		AcceptLoss: f.AcceptLoss, OldPrimaryStopped: f.OldPrimaryStopped,
-		Mode: rec.Spec.Replication.Mode, OnStandbyLoss: rec.Spec.Replication.OnStandbyLoss, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
-		SyncSets: rec.Sync.CurrentTerm(), PreviousSyncSets: rec.Sync.Previous,
-		Confirmed: rec.PrimaryWatermark().Confirmed, WaitedFor: obs.Primary.PromisesRequestedFor, WaitLimit: promiseTimeout,
-		Archive: rec.Spec.Archive != nil, Transfers: endedTransfers(rec, obs),
-	}
+	in := state.FailoverInput{WaitedFor: obs.Primary.PromisesRequestedFor, WaitLimit: promiseTimeout}
 	in.OldPrimary = oldPrimaryOf(rec, obs)
 	branching := in.OldPrimary.WAL.State == state.WALBranching
-	if neverPromoted(rec, obs) && !branching && in.OldPrimary.Dead && liveness.PromotionNotStarted(rec, obs, f.OldPrimary) {
-		undoUnusedGrant(rec, rec.Term-1, &in)
-	}
+	in.OldPrimary.PromotionNotStarted = neverPromoted(rec, obs) && !branching && in.OldPrimary.Dead &&
+		liveness.PromotionNotStarted(rec, obs, f.OldPrimary)
+	in = in.WithTerms(rec)
+	in.Transfers = endedTransfers(rec, obs)
 	for _, n := range rec.DataNodes() {
 		if n.Name == f.OldPrimary && branching {
 			n.Priority = max(n.Priority, 1) // it would have been restarted whatever its priority
@@ -60,6 +55,9 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 		restrictToSite(rec, &in)
 	}
 	in.Nodes = append(in.Nodes, witnessCandidates(rec, obs)...)
+	if branching {
+		in.OldPrimary.WAL.Missing = missingForProof(rec, obs, in)
+	}
 	return in
 }
 
@@ -68,7 +66,7 @@ func newCandidate(rec *state.Record, n spec.Node, r state.Report) state.Candidat
 	assigned := rec.Assignments[n.Name]
 	c := state.Candidate{
 		Node: n.Name, Zone: n.Zone, Priority: priorityOf(rec, n), Passive: rec.Passive(n.Name),
-		Removed: n.ID == 0, Unfit: rec.Unfit[n.Name],
+		Removed: n.ID == 0, Spooled: assigned.Data.Spooled(), Unfit: rec.Unfit[n.Name],
 		CatchingUp: assigned.Data.CatchingUp(), ColdStart: r.ColdStart(), LowDiskSpace: r.LowDiskSpace(),
 		Timeline: r.Server.Timeline, LSN: r.Server.LSN,
 	}
@@ -121,6 +119,8 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		c.NotPromisedReason = "it has not replayed the WAL in its spool yet"
 	case assigned.FetchesWAL():
 		c.NotPromisedReason = "it fetches the WAL that it lacks"
+	case detached && r.HasWritten(assigned) && hasRestartedWithoutSession(assigned, r):
+		c.Promised = true
 	case detached && r.HasWritten(assigned) && isRestartingStuck(assigned, r):
 		// No process that had an upstream is left, and the configuration files name none.
 		c.Promised, c.Timeline, c.LSN = true, max(c.Timeline, r.StuckRestart.Timeline), max(c.LSN, r.StuckRestart.LSN)
@@ -130,7 +130,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		}
 	case r.Problem != nil:
 		c.NotPromisedReason = r.Problem.Text
-	case r.Server.State != pg.ServerRunning:
+	case r.Server.State != pg.ServerRunning && !r.Server.AwaitsSnapshot():
 		c.NotPromisedReason = fmt.Sprintf("its PostgreSQL is %s", r.Server.State)
 	case !detached || !r.HasLoaded(assigned) || !r.HasFinished(assigned):
 		c.NotPromisedReason = "it has not disconnected from the old primary yet"
@@ -150,7 +150,7 @@ func NotPromisedReason(rec *state.Record, obs state.Observed, node string) strin
 	}
 	c := candidateOf(rec, obs, spec.Node{Name: node})
 	if c.Promised && c.CatchingUp {
-		return notCaughtUp
+		return wording.NotCaughtUp
 	}
 	return c.NotPromisedReason
 }

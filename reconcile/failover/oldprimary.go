@@ -14,8 +14,10 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	name := rec.Failover.OldPrimary
 	n, _ := rec.Spec.Node(name)
 	data := obs.Nodes[name].Report.Data
-	old := lastKnown(rec, obs, name)
-	old.Zone, old.Reachable = n.Zone, obs.Nodes[name].Reachable
+	old := state.OldPrimary{
+		Node: name, Zone: n.Zone, Reachable: obs.Nodes[name].Reachable, SwitchPoint: switchPoint(rec, name),
+		LSN: max(obs.Primary.LSN, obs.Nodes[name].Report.Server.LSN),
+	}
 	old.Dead = confirmedDead(rec, obs)
 	old.LeaseExpired = obs.Primary.LeasesRevokedFor > liveness.LeaseExpiryWait(rec.LongestLease())
 	old.RestartedBefore = liveness.RestartedInTerm(rec, rec.Term-1)
@@ -47,7 +49,7 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 func isLatestShutdown(rec *state.Record, obs state.Observed, wal state.WALCheck) bool {
 	r := obs.Nodes[rec.Failover.OldPrimary].Report
 	if r.ColdStart() {
-		return wal.State == state.WALComplete && wal.End != state.Position{}
+		return (wal.State == state.WALComplete || wal.State == state.WALAcknowledged) && wal.End != state.Position{}
 	}
 	return wal.State != state.WALBehind
 }
@@ -59,21 +61,12 @@ func isBranching(rec *state.Record, obs state.Observed) bool {
 	return assigned.Duty.Kind == state.DutyBranch && isAble
 }
 
-// lastKnown returns a primary's timeline and its last known WAL position.
-func lastKnown(rec *state.Record, obs state.Observed, node string) state.OldPrimary {
-	return state.OldPrimary{
-		Node: node, Timeline: rec.Assignments[node].Grant.Timeline, SwitchPoint: switchPoint(rec, node),
-		LSN: max(obs.Primary.LSN, obs.Nodes[node].Report.Server.LSN),
-	}
-}
-
 // switchPoint returns where a primary's timeline branched off: the end of the node's WAL when it was chosen. It returns
 // zero for the first primary, and if the decision is no longer stored.
 func switchPoint(rec *state.Record, node string) pg.LSN {
 	for _, d := range slices.Backward(rec.Decisions) {
-		i := slices.IndexFunc(d.Input.Nodes, func(n state.Candidate) bool { return n.Node == node })
-		if d.Decision.Chosen == node && i >= 0 {
-			return d.Input.Nodes[i].LSN
+		if n, isStandby := d.Input.Candidate(node); isStandby && d.Decision.Chosen == node {
+			return n.LSN
 		}
 	}
 	return 0
@@ -99,24 +92,6 @@ func neverPromoted(rec *state.Record, obs state.Observed) bool {
 		r.Data.State == pg.DirCluster && r.Data.Standby && !r.Data.WasPrimary() && (r.Server.State == pg.ServerStopped || r.Server.Recovery)
 }
 
-// undoUnusedGrant resets the sync sets and the timeline in the input to their values before the given term. The standby
-// chosen in that term was never promoted, so its own sync set never took effect. It returns false and changes nothing
-// if the earlier values are not stored.
-func undoUnusedGrant(rec *state.Record, term uint64, in *state.FailoverInput) bool {
-	if len(rec.Decisions) == 0 {
-		return false
-	}
-	last := rec.Decisions[len(rec.Decisions)-1]
-	before := last.Input.OldPrimary
-	if last.Input.Term != term || last.Decision.Chosen != in.OldPrimary.Node || before.Node == in.OldPrimary.Node {
-		return false
-	}
-	in.SyncSets, in.PreviousSyncSets = last.Input.SyncSets, last.Input.PreviousSyncSets
-	in.OldPrimary.Timeline, in.OldPrimary.SwitchPoint, in.OldPrimary.PromotionNotStarted = before.Timeline, before.SwitchPoint, true
-	in.OldPrimary.LSN = max(in.OldPrimary.LSN, before.LSN)
-	return true
-}
-
 // confirmedDead reports whether the old primary's agent, which holds an assignment of the new term,
 // has confirmed that no process of the old server is left.
 func confirmedDead(rec *state.Record, obs state.Observed) bool {
@@ -129,5 +104,5 @@ func confirmedDead(rec *state.Record, obs state.Observed) bool {
 	s := r.Server
 	promised := s.State == pg.ServerRunning && s.Recovery && s.AllWALRead && assigned.Detached() &&
 		r.HasLoaded(assigned) && r.HasFinished(assigned)
-	return s.State == pg.ServerStopped || promised
+	return s.State == pg.ServerStopped || promised || hasRestartedWithoutSession(assigned, r)
 }

@@ -1,25 +1,21 @@
 package failover
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/spec"
 )
 
 // This file has the rules for a host whose disks have returned to an earlier state, as after the restore of a snapshot.
 // Nothing on that host shows it, so all evidence comes from other nodes and from the cluster state.
 
-// checkWAL determines whether the stopped primary, or the old primary of a failover, still has all WAL that it wrote.
-//
-// The watermark and every standby on its timeline are evidence against it. After a cold start, the absence of evidence
-// is not enough. Each acknowledged write is on k of the n members of a sync set, so n - k + 1 of them must show that
-// they are not ahead, as in chooseByPromises. Without synchronous replication, every standby must.
+// checkWAL determines whether the stopped primary, or the old primary of a failover, still has all WAL that it wrote. It
+// applies promotion.CheckWAL, but first waits for the positions that will be reported shortly.
 func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	node := liveness.MonitoredNode(rec)
 	r, assigned, mark := obs.Nodes[node].Report, rec.Assignments[node], rec.PrimaryWatermark()
@@ -44,46 +40,92 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	default:
 		check.End = *r.WALEnd
 	}
-	if mark.Flushed.After(check.End) {
-		return result(state.WALBehind, "the WAL of node %s ends at %s, but had reached %s"+rolledBack, node, check.End, mark.Flushed)
+	c, starting := otherHolders(rec, obs)
+	own := promotion.Evidence{End: check.End, ColdStart: r.ColdStart()}
+	completeness, holders := promotion.CheckWAL(c, own, assigned.Grant.Timeline, mark.Flushed)
+	var names []string
+	for _, e := range holders {
+		names = append(names, e.Node)
 	}
-	var unseen, starting []string
-	nodes := rec.DataNodes()
-	for _, name := range walWitnesses(rec) {
-		nodes = append(nodes, spec.Node{Name: name})
-	}
-	for _, n := range nodes {
-		if n.Name == node {
-			continue
-		}
-		position, progress := standbyPosition(rec, obs, n)
-		if position.After(check.End) && position.Timeline <= max(check.End.Timeline, assigned.Grant.Timeline) {
-			return result(state.WALBehind, "node %s has WAL up to %s, which node %s lacks"+rolledBack, n.Name, position, node)
-		}
-		if progress != positionFinal {
-			unseen = append(unseen, n.Name)
-		}
-		if progress == positionExpected {
-			starting = append(starting, n.Name)
-		}
-	}
-	needed := neededStandbys(rec.Sync.CurrentTerm(), unseen)
-	// A member that is not needed to show the acknowledged WAL may still have more than the primary.
+	// A node that cannot have confirmed a commit is awaited only briefly, because a new timeline makes it irrelevant.
 	starting = slices.DeleteFunc(starting, func(name string) bool {
-		return !slices.Contains(needed, name) && !slices.Contains(rec.Sync.Current.Members, name)
+		needed := c.IsMember(name) || completeness == promotion.Unproven && slices.Contains(names, name)
+		return !needed && !startsShortly(rec, obs, name)
 	})
-	missing := strings.Join(needed, ", ")
-	switch {
-	case !r.ColdStart():
+	switch list := strings.Join(names, ", "); {
+	case completeness == promotion.Complete:
 		return check
+	case completeness == promotion.Lost && list == "":
+		return result(state.WALBehind, "the WAL of node %s ends at %s, but had reached %s"+rolledBack, node, check.End, mark.Flushed)
+	case completeness == promotion.Lost:
+		return result(state.WALBehind, "node %s has WAL up to %s, which node %s lacks"+rolledBack, list, holders[0].End, node)
 	case len(starting) > 0:
 		return result(state.WALPending, "the host of node %s has restarted, so its WAL is compared with that of %s once "+
-			"PostgreSQL has started there", node, cmp.Or(missing, strings.Join(starting, ", ")))
-	case missing == "":
-		return check
+			"PostgreSQL has started there", node, list)
+	case completeness == promotion.Acknowledged:
+		return result(state.WALAcknowledged, "the host of node %s has restarted, and it has every acknowledged write, but "+
+			"%s may have other WAL on its timeline", node, list)
+	default:
+		return result(state.WALUnproven, "the host of node %s has restarted, and its WAL cannot be compared with that of %s, "+
+			"which would show whether it has returned from a snapshot", node, list)
 	}
-	return result(state.WALUnproven, "the host of node %s has restarted, and its WAL cannot be compared with that of %s, "+
-		"which would show whether it has returned from a snapshot", node, missing)
+}
+
+// startsShortly reports whether a node that has not shown the end of its WAL is in a state that lasts for seconds at most.
+func startsShortly(rec *state.Record, obs state.Observed, node string) bool {
+	switch view := obs.Nodes[node]; {
+	case AwaitingFirstReport(rec, obs, node):
+		return true
+	case view.Report.Activity != nil:
+		return view.Report.Activity.For <= promiseTimeout
+	case view.Running():
+		return !view.Report.Server.Receiver.Streaming() // see standbyPosition for the limit
+	default:
+		return view.Report.Server.State == pg.ServerStopped && rec.Assignments[node].Task.Kind == state.TaskManage
+	}
+}
+
+// otherHolders returns the evidence about all nodes but the stopped primary, and the names of those that are starting.
+func otherHolders(rec *state.Record, obs state.Observed) (c *promotion.Case, starting []string) {
+	c = &promotion.Case{Sets: state.RuleSets(rec.Sync.CurrentTerm())}
+	var names []string
+	for _, n := range rec.DataNodes() {
+		names = append(names, n.Name)
+	}
+	for _, name := range append(names, walWitnesses(rec)...) {
+		if name == liveness.MonitoredNode(rec) {
+			continue
+		}
+		position, progress := standbyPosition(rec, obs, name)
+		e := promotion.Evidence{Node: name, End: position}
+		switch progress {
+		case positionExpected:
+			starting = append(starting, name)
+		case positionUninvolved:
+			e.Standing = promotion.Uninvolved
+		case positionFinal:
+			e.Standing = promotion.Seen
+		}
+		c.Holders = append(c.Holders, e)
+	}
+	return c, starting
+}
+
+// missingForProof returns WALCheck.Missing for an old primary that has become a standby. The choice compares it only
+// with the nodes that have promised, so any other member counts as seen only if it has no WAL.
+func missingForProof(rec *state.Record, obs state.Observed, in state.FailoverInput) (names []string) {
+	c, _ := otherHolders(rec, obs)
+	for i, e := range c.Holders {
+		if n, _ := in.Candidate(e.Node); n.Promised {
+			c.Holders[i].Standing = promotion.Promised
+		} else if e.End != (state.Position{}) && e.Standing == promotion.Seen && c.IsMember(e.Node) {
+			c.Holders[i].Standing = promotion.Unseen
+		}
+	}
+	for _, e := range c.NeededForProof() {
+		names = append(names, e.Node)
+	}
+	return names
 }
 
 // positionProgress is how much is known about the end of a standby's WAL.
@@ -92,13 +134,13 @@ type positionProgress int
 const (
 	positionUnavailable positionProgress = iota // the node is down or has a problem
 	positionExpected                            // the node is starting
+	positionUninvolved                          // see promotion.Uninvolved
 	positionFinal
 )
 
 // standbyPosition returns how much WAL a standby is known to have while the primary is stopped. The position is zero
 // and final for a node that has no usable WAL of the primary's timeline.
-func standbyPosition(rec *state.Record, obs state.Observed, n spec.Node) (state.Position, positionProgress) {
-	node := n.Name
+func standbyPosition(rec *state.Record, obs state.Observed, node string) (state.Position, positionProgress) {
 	view, assigned := obs.Nodes[node], rec.Assignments[node]
 	r, server := view.Report, view.Report.Server
 	hasOurData := r.Data.State == pg.DirCluster && r.Data.SystemID == rec.SystemID && !rec.PredatesRestore(r.Data)
@@ -118,105 +160,30 @@ func standbyPosition(rec *state.Record, obs state.Observed, n spec.Node) (state.
 	case server.State == pg.ServerStopped && (assigned.Duty.Follow.Rewind || r.Data.Generation < assigned.Data.Generation):
 		return state.Position{}, positionFinal // it starts only after the primary
 	case server.AwaitedWAL != 0:
-		return state.Position{Timeline: r.Data.Timeline, LSN: server.AwaitedWAL}, positionFinal
+		return state.Position{Timeline: r.Data.Timeline, LSN: server.AwaitedWAL}, positionUninvolved // it is not consistent
 	}
 	position := state.Position{Timeline: server.Timeline, LSN: max(server.LSN, server.DamagedUpTo)}
 	switch {
-	case view.Running() && server.AllWALRead && !server.Receiver.Streaming():
+	case server.IsStandby() && server.AllWALRead && !server.Receiver.Streaming():
 		return position, positionFinal
 	case assigned.Cascaded() && view.StreamingFrom(assigned.Upstream()):
 		return position, positionFinal // it receives only WAL that its upstream has, which is checked too
-	case assigned.AwaitsDelay(server):
-		return position, positionFinal
-	case view.Running() && n.ID != 0 && !rec.Topology().MayPromote(n) && r.NotStreamingFor > promiseTimeout:
-		return position, positionFinal // it confirms no commits, and its replay may be delayed for hours
+	case assigned.AwaitsDelay(server), view.Running() && !mayHaveConfirmed(rec, node) && r.NotStreamingFor > promiseTimeout:
+		return position, positionUninvolved // its replay may take hours
 	case r.Problem != nil, r.NotStreamingFor > promiseTimeout:
 		return position, positionUnavailable
 	}
 	return position, positionExpected
 }
 
-// neededStandbys returns those of the unseen standbys that prevent a conclusion: the members of a set in which k are
-// unseen, or all of them if commits did not always wait for a standby.
-func neededStandbys(sets []state.SyncSet, unseen []string) []string {
-	if !state.Synchronous(sets) {
-		return unseen
-	}
-	for _, set := range sets {
-		members := slices.DeleteFunc(slices.Clone(set.Members), func(name string) bool { return !slices.Contains(unseen, name) })
-		if len(members) >= set.K {
-			return members
-		}
-	}
-	return nil
-}
-
-// branchingNeedsConsent reports whether only an operator may let a primary with WALUnproven continue, because the spec
-// promises that no acknowledged write is lost.
-func branchingNeedsConsent(sets []state.SyncSet, onLoss spec.OnStandbyLoss) bool {
-	return state.Synchronous(sets) && onLoss != spec.OnStandbyLossDegrade
-}
-
 // startMissingNodes is the next action for an operator if the primary's WAL is unproven or behind.
 const startMissingNodes = "start the missing standbys, or continue without them (ramctrl failover --accept-data-loss)"
-
-// checkOldPrimaryWAL amends the decision by the state of the old primary's WAL. An old primary that may lack WAL never
-// continues its timeline: it first becomes a standby without an upstream, and then takes part like the others.
-func (c *chooser) checkOldPrimaryWAL() {
-	old, d := c.in.OldPrimary, &c.decision
-	_, promised := c.promiseOf(old.Node)
-	withdraw := func() { *d = state.Decision{Format: d.Format, Term: d.Term} }
-	branch := func() {
-		withdraw()
-		d.PromoteDiverged, d.Reason = old.Node, fmt.Sprintf("%s; node %s continues on a new timeline", old.WAL.Reason, old.Node)
-	}
-	switch old.WAL.State {
-	case state.WALPending:
-		awaitsStandbys := old.WAL.End != state.Position{}
-		switch {
-		case d.Chosen != old.Node:
-		case awaitsStandbys && c.in.AcceptLoss && !c.expectsPromises():
-			branch()
-		default:
-			withdraw()
-			c.wait("%s", old.WAL.Reason)
-		}
-	case state.WALUnproven:
-		switch {
-		case d.Chosen != old.Node:
-		case c.in.AcceptLoss, !branchingNeedsConsent(c.in.SyncSets, c.in.OnStandbyLoss):
-			branch()
-		default:
-			withdraw()
-			c.wait("%s; %s", old.WAL.Reason, startMissingNodes)
-		}
-	case state.WALBehind:
-		noStandby := len(c.promised) == 0 || !c.promised[0].CanBeChosen()
-		switch {
-		case d.Chosen != "", d.PromoteDiverged != "", c.expectsPromises():
-		case c.in.AcceptLoss && noStandby && old.Dead && old.DataIntact:
-			branch()
-		case c.syncQuorumActive() && !c.in.AcceptLoss:
-			c.wait("%s; no standby is known to have every acknowledged write: %s", old.WAL.Reason, startMissingNodes)
-		default:
-			c.wait("%s; %s", old.WAL.Reason, d.Reason)
-		}
-	case state.WALBranching:
-		switch {
-		case !promised:
-			withdraw()
-			c.wait("%s", old.WAL.Reason)
-		case d.Chosen != "" && d.PossibleLoss == "":
-			d.PossibleLoss = fmt.Sprintf("any writes that node %s has lost and only a missing standby has", old.Node)
-		}
-	}
-}
 
 // oldPrimaryMayHaveMore reports whether the old primary should be restarted instead of promoting best, because a standby
 // may have lost acknowledged writes that the old primary still has.
 func (c *chooser) oldPrimaryMayHaveMore(best state.Candidate) bool {
 	old := c.in.OldPrimary
-	if !c.canRestartOldPrimary() || old.RestartedBefore || c.in.Target != "" || !anyColdStart(c.in) {
+	if !c.in.OldPrimary.Restartable() || old.RestartedBefore || c.in.Target != "" || !anyColdStart(c.in) {
 		return false
 	}
 	return old.WAL.End == state.Position{} || old.WAL.End.After(state.Position{Timeline: best.Timeline, LSN: best.LSN})

@@ -22,6 +22,3 @@ func priorityOf(rec *state.Record, n spec.Node) int {
 func mayHaveConfirmed(rec *state.Record, node string) bool {
 	return slices.ContainsFunc(rec.Sync.All(), func(s state.SyncSet) bool { return slices.Contains(s.Members, node) })
 }
-
-// isBystander reports whether a node is in a passive site and not eligible. No failover waits for it.
-func isBystander(n state.Candidate) bool { return n.Passive && !n.Promotable() }

@@ -158,6 +158,7 @@ func anySpools(rec *state.Record) bool {
 
 // expectSpoolReplay changes a candidate in a prediction to its state after its spool has ended.
 func expectSpoolReplay(rec *state.Record, r state.Report, n *state.Candidate) {
+	n.Spooled = false
 	switch a := rec.Assignments[n.Node]; {
 	case !a.Data.Spooled(), r.Spool == nil, r.Spool.Confirmed == 0:
 	case r.Spool.Confirmed == pg.UnknownLSN, cannotReplaySpool(a, r):

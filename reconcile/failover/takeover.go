@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -13,7 +14,6 @@ import (
 // restrictToSite removes the other sites from the input of a takeover. If they return in the meantime, their history
 // may differ from the one in the cluster state.
 func restrictToSite(rec *state.Record, in *state.FailoverInput) {
-	in.Site = rec.Failover.Site
 	in.Nodes = slices.DeleteFunc(in.Nodes, func(n state.Candidate) bool { return n.Passive || n.Removed })
 	if old := in.OldPrimary; old.Node != in.Target {
 		in.OldPrimary = state.OldPrimary{
@@ -29,18 +29,17 @@ func (c *chooser) chooseInTakeover() {
 	_, ready := c.promisedTarget()
 	switch {
 	case !ready && old.Dead && old.DataIntact:
-		c.decision.PromoteDiverged = old.Node
-		c.decision.Reason = fmt.Sprintf("node %s continues on a new timeline", old.Node)
+		c.branch(old.Node, fmt.Sprintf("node %s continues on a new timeline", old.Node))
 	case !ready:
 		c.wait("node %s must rejoin the cluster and report the end of its WAL; to continue without it, name another "+
 			"node with ramctrl failover --to", c.in.Target)
-	case !c.oldPrimaryIsFenced():
+	case c.rule.Fence() != nil:
 		c.wait("node %s has the duration of a lease to detect the takeover, in case it is reachable", old.Node)
 	case c.expectsPromises():
 		c.wait("the reachable standbys must disconnect from node %s first", old.Node)
 	default:
 		best := c.promised[0]
-		c.choose(best.Node, fmt.Sprintf("it has the most WAL in site %s, which takes over", c.in.Site))
-		c.decision.PossibleLoss = fmt.Sprintf("any writes of another site after %s", best.LSN)
+		c.promote(best, promotion.Consent, fmt.Sprintf("it has the most WAL in site %s, which takes over", c.in.Site),
+			fmt.Sprintf("any writes of another site after %s", best.LSN))
 	}
 }

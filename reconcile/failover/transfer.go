@@ -32,10 +32,10 @@ func (c *chooser) recipient() (state.Candidate, bool) {
 	if target, ready := c.promisedTarget(); ready && c.in.AcceptLoss {
 		return target, true
 	}
-	if len(c.promised) == 0 {
-		return state.Candidate{}, false
+	if i := slices.IndexFunc(c.promised, c.isRemovedMember); i >= 0 && !c.best().CanBeChosen() && c.rule.Synchronous() {
+		return c.promised[i], true
 	}
-	return c.promised[0], c.promised[0].CanBeChosen()
+	return c.best(), c.best().CanBeChosen()
 }
 
 // donors returns the nodes whose WAL continues that of a standby, beginning with the one that has most. Another standby
@@ -62,7 +62,7 @@ func (c *chooser) sources(to state.Candidate) (list []string) {
 	withheld := c.decision.Chosen == "" && lacksWAL && !c.expectsPromises()
 	useAll := to.Replay == "" && (withheld || c.decision.Chosen == to.Node && c.decision.PossibleLoss != "")
 	for _, n := range c.donors(to) {
-		if useAll || n.Store != nil && c.isSyncMember(n.Node) {
+		if useAll || n.Store != nil && c.rule.IsMember(n.Node) {
 			list = append(list, n.Node)
 		}
 	}
@@ -85,12 +85,6 @@ func (c *chooser) nextTransfer(to state.Candidate) (retry state.Transfer) {
 		}
 	}
 	return retry
-}
-
-func (c *chooser) isSyncMember(node string) bool {
-	return slices.ContainsFunc(slices.Concat(c.in.SyncSets, c.in.PreviousSyncSets), func(s state.SyncSet) bool {
-		return slices.Contains(s.Members, node)
-	})
 }
 
 // awaitTransfer replaces the decision if the next primary must fetch WAL first. If that takes long and the old primary
@@ -208,7 +202,7 @@ func continueTransfer(rec *state.Record, obs state.Observed) NextAction {
 	in, running := GatherInput(rec, obs), runningTransfer(rec)
 	for i, n := range in.Nodes {
 		if n.Node == running.To {
-			in.Nodes[i].Promised = n.Reachable && obs.Nodes[n.Node].Running()
+			in.Nodes[i].Promised = n.Reachable && obs.Nodes[n.Node].RunsAsStandby()
 		}
 	}
 	if d := ChoosePrimary(in); running.To != "" && d.Transfer == running {

@@ -58,17 +58,6 @@ func witnessBlocker(view state.NodeView, assigned state.Assignment) string {
 	return ""
 }
 
-// expectWitnesses adds the promises that the WAL witnesses would give in a failover, and the WAL that they would
-// transfer.
-func expectWitnesses(rec *state.Record, obs state.Observed, in *state.FailoverInput) {
-	for _, n := range witnessCandidates(rec, obs) {
-		if n.Promised = witnessBlocker(obs.Nodes[n.Node], rec.Assignments[n.Node]) == ""; n.Promised {
-			in.Nodes = append(in.Nodes, n)
-		}
-	}
-	assumeTransfer(in)
-}
-
 // witnessPosition is like standbyPosition, for a WAL witness.
 func witnessPosition(rec *state.Record, obs state.Observed, node string) (state.Position, positionProgress) {
 	view := obs.Nodes[node]

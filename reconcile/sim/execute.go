@@ -59,7 +59,9 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 	r, w, s := h.ramd, h.w, h.server
 	switch action.Kind {
 	case nodeplan.ActWrite:
-		h.disk.files = pgconf.FilesFor(a, h.configValues())
+		if h.disk.files = pgconf.FilesFor(a, h.configValues()); h.awaitsSnapshot() {
+			s.reload(h.disk.files)
+		}
 	case nodeplan.ActStart:
 		h.executeStart(a)
 	case nodeplan.ActStopForUpgrade:

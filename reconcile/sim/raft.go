@@ -102,7 +102,12 @@ func (w *World) time() time.Time {
 // commit applies a command to the cluster state.
 func (w *World) commit(cmd state.Command) error {
 	before := w.Record
-	next, err := w.transition(before, cmd)
+	checked := before
+	if w.mutation.Record != nil && cmd.CompleteFailover != nil { // the real sync sets would reject the choice
+		checked = new(*before)
+		w.mutation.Record(checked)
+	}
+	next, err := w.transition(checked, cmd)
 	if err != nil {
 		return err
 	}

@@ -126,3 +126,22 @@ func (h *host) probeReplay(out *pg.Server) {
 		out.DamagedUpTo = lsn(d.beyondDamage)
 	}
 }
+
+// awaitsSnapshot reports whether the host has a standby that works, but accepts no connections.
+func (h *host) awaitsSnapshot() bool {
+	s := h.server
+	return s != nil && s.recovery && s.overflowed != 0 && s.overflowed == h.w.overflowed && s.overflowed == h.disk.timeline()
+}
+
+// probeWithoutSession returns what the files and processes of such a standby show.
+func (h *host) probeWithoutSession() pg.Server {
+	end := lsn(h.disk.flushed)
+	out := pg.Server{
+		State: pg.ServerStarting, Guarded: h.guard != nil, Recovery: true, Timeline: h.disk.timeline(),
+		LSN: end, ReplayLSN: end, AllWALRead: true,
+	}
+	if h.server.receiver != nil {
+		out.Receiver = &pg.WALReceiver{Status: "streaming"}
+	}
+	return out
+}

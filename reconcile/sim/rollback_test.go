@@ -2,10 +2,13 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // runFor advances the simulation by a number of ticks without injecting faults.
@@ -163,5 +166,71 @@ func TestWitnessSnapshotsAmongFailovers(t *testing.T) {
 			noError(t, w.Run(800, 15))
 			noError(t, w.Recover(12000))
 		})
+	}
+}
+
+// Only b has the last WAL of the primary, which returns from a snapshot while b is still down. No write in that WAL was
+// acknowledged, but on one timeline it would later count as more than the writes that were.
+func TestTimelineIsNotContinuedWhileAnUnseenNodeMayHaveOtherWAL(t *testing.T) {
+	for text, others := range map[string]string{
+		"a(zone=x) b(zone=x) c(zone=y) w(wal,zone=z)": "cw",
+		"a b c d w(witness); k=2":                     "cd",
+		"a b(priority=0) c":                           "c",
+	} {
+		t.Run(text, func(t *testing.T) {
+			w := newConverged(t, 1, text)
+			a, b := w.byName["a"], w.byName["b"]
+			if others == "c" {
+				manual := *w.Record.Spec
+				manual.Failover.Automatic = false
+				noError(t, w.Accept(&manual))
+				w.runFor(t, 50)
+			}
+			for _, name := range others {
+				w.crashHost(w.byName[string(name)])
+			}
+			timeline, acknowledged := a.disk.timeline(), w.rollBackDuringPowerFailure(t, a, 30)
+			if len(b.disk.wal) <= len(a.disk.wal) {
+				t.Fatalf("b has no WAL that a has lost\n%s", w.Transcript(50))
+			}
+			for _, h := range w.hosts {
+				if h != b {
+					w.startHost(h)
+				}
+			}
+			w.runUntil(t, "commits continue", func() bool { return len(w.acks.all) > len(acknowledged) })
+			if w.Record.Primary != "a" || a.disk.timeline() == timeline {
+				t.Fatalf("%s is the primary, and a is on timeline %d\n%s", w.Record.Primary, a.disk.timeline(), w.Transcript(50))
+			}
+			if loss := w.Record.Decisions[0].Decision.PossibleLoss; loss != "" {
+				t.Errorf("the decision may lose %s", loss)
+			}
+			w.InjectFault(HostDies, "a")
+			w.startHost(b)
+			w.runFor(t, 1000)
+			w.checkPrimaryHas(t, slices.Clone(w.acks.all))
+		})
+	}
+}
+
+// With three voters, no remaining host has a watermark from after the snapshot. The standby and the witness are then in
+// the same state as after a power failure at the time of the snapshot, which must lead to a failover. The operator gets
+// a warning, and the old primary's WAL is kept when it returns. The Raft of the simulation cannot lose an entry, so the
+// snapshot follows the last watermark; TestWitnessReturnsFromSnapshot in testscripts/failures has an earlier one.
+func TestWitnessFromSnapshotWithoutTheWatermarkIsReported(t *testing.T) {
+	w := withStandbyDown(t, 1)
+	before := w.Record.Watermark
+	w.runUntil(t, "a watermark is recorded", func() bool { return w.Record.Watermark != before })
+	w.runFor(t, 20)
+	w.rollBackDuringPowerFailure(t, w.byName["w"], 50)
+	w.startHost(w.byName["b"])
+	w.startHost(w.byName["w"])
+	w.runUntil(t, "b is chosen", func() bool { return w.Record.Primary == "b" })
+	e, _ := w.Record.LastEventOf(func(e state.Event) bool { return e.Kind == state.EventPrimary })
+	if e.Severity != state.Warning || !strings.Contains(e.Reason, "restored from a snapshot, commits may be missing that only node a has") {
+		t.Errorf("the event has no warning: %+v", e)
+	}
+	if !failover.MayHaveLost(w.Record, "a") {
+		t.Error("the WAL of a would not be saved")
 	}
 }

@@ -26,6 +26,7 @@ type server struct {
 	replayed     int           // the number of records that a standby has replayed
 	paused       bool          // replay is paused
 	stuckSince   time.Duration // when the startup process began to hang; zero if it works
+	overflowed   pg.Timeline   // World.overflowed when it started
 	promotedAt   time.Duration
 	nextTimeline pg.Timeline   // for the promotion
 	stoppedAt    time.Duration // when its last process exits; zero unless it is stopping
@@ -95,7 +96,7 @@ func (h *host) startServer(a state.Assignment) {
 		d.beyondDamage = len(d.wal)
 		d.cutAtDamage()
 	}
-	h.server = s
+	h.server, s.overflowed = s, h.w.overflowed
 	s.replayed = h.dueUpTo(d.flushed)
 	if h.replayHangsAgain && s.recovery {
 		s.stuckSince, s.replayed = s.startedAt, max(d.flushed-1, 0)
@@ -321,6 +322,8 @@ func (h *host) probeServer() pg.Server {
 			State: pg.ServerStarting, Guarded: h.guard != nil,
 			Crashes: s.crashes, CrashRecoveryFor: s.crashRecoveryFor(h.w.now),
 		}
+	case h.awaitsSnapshot():
+		return h.probeWithoutSession()
 	}
 	out := pg.Server{
 		State: pg.ServerRunning, Guarded: h.guard != nil, Recovery: s.recovery, Timeline: d.timeline(), LSN: lsn(d.flushed),

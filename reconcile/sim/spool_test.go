@@ -2,12 +2,14 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // failOverWithLag makes the replay of standby c fall behind, and fails the primary a. It returns after the choice.
@@ -148,5 +150,34 @@ func TestFaultsDuringASpoolLoseNoWrite(t *testing.T) {
 			noError(t, w.Recover(6000))
 			t.Log(w.spoolsUsed, "spools have confirmed WAL")
 		})
+	}
+}
+
+// Commits depend on c, because a is down. The witnesses keep a majority.
+func TestRemovedStandbyStaysWhileCommitsDependOnIt(t *testing.T) {
+	const others = " u(witness) v(witness) w(witness)"
+	for _, lags := range []bool{true, false} {
+		var w *World
+		if lags {
+			w = failOverWithLag(t, 1, "a b c"+others)
+		} else {
+			w = newConverged(t, 1, "a b c"+others)
+			w.InjectFault(HostDies, "a")
+			w.runUntil(t, "there is a new primary", func() bool { return w.Record.Primary != "" && w.Record.Primary != "a" })
+		}
+		w.runUntil(t, "the sync set is effective", func() bool { return w.Record.Sync.Settled() })
+		primary := w.Record.Primary
+		removed, next := strings.Trim("bc", primary), *w.Record.Spec
+		next.Nodes = slices.DeleteFunc(slices.Clone(next.Nodes), func(n spec.Node) bool { return n.Name == removed })
+		noError(t, w.Accept(&next))
+		w.runFor(t, 100)
+		before := len(w.acks.all)
+		if w.runFor(t, 100); len(w.acks.all) == before {
+			t.Errorf("lags %t: commits wait for the dead node: %+v", lags, w.Record.Sync)
+		}
+		w.InjectFault(HostDies, primary)
+		w.InjectFault(HostStarts, "a")
+		w.runUntil(t, "the removed node is promoted", func() bool { return w.byName[removed].server.writable() })
+		w.checkPrimaryHas(t, slices.Clone(w.acks.all))
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -16,6 +17,9 @@ const tick = 10 * time.Millisecond
 
 // World is a simulated cluster with its hosts, the network between them, and clients.
 type World struct {
+	// overflowed is the timeline on which a transaction with more than 64 subtransactions is open; zero for none.
+	overflowed pg.Timeline
+
 	// Record is the cluster state after all committed commands.
 	Record *state.Record
 	// SeenSteps lists the steps planned since the last Accept, in the order in which they first became ready.

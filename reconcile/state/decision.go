@@ -1,10 +1,10 @@
 package state
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -53,11 +53,23 @@ type FailoverInput struct {
 	Nodes []Candidate `json:"nodes"`
 }
 
-// HasShutdownCheckpoint reports whether n has the old primary's shutdown checkpoint. That is the last record that the
-// old primary wrote, so n has all of its WAL.
-func (in FailoverInput) HasShutdownCheckpoint(n Candidate) bool {
-	old := in.OldPrimary
-	return old.Dead && old.ShutDownCleanly && n.CanBeChosen() && n.Timeline == old.EndTimeline && n.LSN > old.LSN
+// Candidate returns the named node, and whether it is among Nodes.
+func (in FailoverInput) Candidate(node string) (Candidate, bool) {
+	for i := range in.Nodes {
+		if in.Nodes[i].Node == node {
+			return in.Nodes[i], true
+		}
+	}
+	return Candidate{}, false
+}
+
+// Backlog returns the unreplayed WAL of n that counts in the order of preference. Until WaitLimit has passed, an amount
+// that takes milliseconds to replay does not. Otherwise the timing of two reports would override the priorities.
+func (in FailoverInput) Backlog(n Candidate) pg.Bytes {
+	if n.Unreplayed <= pg.MB && in.WaitedFor < in.WaitLimit {
+		return 0
+	}
+	return n.Unreplayed
 }
 
 // OldPrimary describes the primary of the previous term.
@@ -91,11 +103,16 @@ type OldPrimary struct {
 	RestartedBefore bool `json:"restarted_before,omitempty"`
 }
 
+// Restartable reports whether its server can be started again, on its own timeline or on a new one.
+func (p OldPrimary) Restartable() bool { return p.Dead && p.DataIntact && p.WAL.State != WALBehind }
+
 // WALCheck is the result of checking whether a stopped primary still has all the WAL that it wrote.
 type WALCheck struct {
 	State WALState `json:"state,omitempty"`
 	// End is the end of its WAL; zero if unknown.
 	End Position `json:"end,omitzero"`
+	// Missing is set in WALBranching if it could lack an acknowledged write, and names the nodes that would show that.
+	Missing []string `json:"missing,omitempty"`
 	// Reason explains any state but WALComplete.
 	Reason string `json:"reason,omitempty"`
 }
@@ -108,8 +125,10 @@ const (
 	WALComplete WALState = ""
 	// WALPending means that a position which the check needs will be reported shortly.
 	WALPending WALState = "pending"
-	// WALUnproven means that its host has restarted, and too few standbys are available for the comparison. It may
-	// continue only on a new timeline, so that a standby with more WAL is recognized as diverged.
+	// WALAcknowledged means that its host has restarted and it has every acknowledged write, but that some node is not
+	// available for the comparison. It may continue only on a new timeline, so that more WAL there counts as diverged.
+	WALAcknowledged WALState = "acknowledged"
+	// WALUnproven is like WALAcknowledged, but the unavailable nodes could have acknowledged writes that it lacks.
 	WALUnproven WALState = "unproven"
 	// WALBehind means that it has lost WAL. It continues only as a last resort, on a new timeline.
 	WALBehind WALState = "behind"
@@ -127,6 +146,8 @@ type Candidate struct {
 	Passive bool `json:"passive,omitempty"`
 	// Store is set for a WAL witness. Its promise counts, but it is never chosen.
 	Store *pg.StoredWAL `json:"store,omitempty"`
+	// Spooled is set while it has yet to replay the WAL in its spool.
+	Spooled bool `json:"spooled,omitempty"`
 	// Removed is set for a node that is no longer in the spec. Its promise counts, but it is chosen
 	// only if it may have writes that the others lack.
 	Removed bool `json:"removed,omitempty"`
@@ -211,11 +232,14 @@ func (n Candidate) WhyNeverChosen() string {
 	return "its priority is 0"
 }
 
-// IsAheadOf reports whether n has WAL that other lacks: a higher timeline or, on the same one, a higher
-// LSN.
-func (n Candidate) IsAheadOf(other Candidate) bool {
-	return cmp.Or(cmp.Compare(n.Timeline, other.Timeline), cmp.Compare(n.LSN, other.LSN)) > 0
-}
+// IsBystander reports whether the node is in a passive site and not eligible. No failover waits for it.
+func (n Candidate) IsBystander() bool { return n.Passive && !n.Promotable() }
+
+// End returns the end of the node's intact WAL.
+func (n Candidate) End() Position { return Position{Timeline: n.Timeline, LSN: n.LSN} }
+
+// IsAheadOf reports whether n has a higher timeline than other or, on the same one, a higher LSN.
+func (n Candidate) IsAheadOf(other Candidate) bool { return n.End().After(other.End()) }
 
 // Decision is the result of choosing a primary.
 type Decision struct {
@@ -223,6 +247,8 @@ type Decision struct {
 	Term   uint64 `json:"term"`
 	// Chosen is the new primary; empty if none can be chosen yet.
 	Chosen string `json:"chosen,omitempty"`
+	// Grounds are those on which promotion.Verify admits Chosen.
+	Grounds promotion.Grounds `json:"grounds,omitempty"`
 	// PromoteDiverged is a previous primary that should take part in the failover without being rewound. It is set if
 	// no other node remains and an operator has accepted the loss of later writes.
 	PromoteDiverged string `json:"promote_diverged,omitempty"`
@@ -233,6 +259,8 @@ type Decision struct {
 	Reason      string `json:"reason"`
 	// PossibleLoss describes the acknowledged writes that may be lost; empty for none.
 	PossibleLoss string `json:"possible_loss,omitempty"`
+	// Warning describes a loss that no evidence shows or excludes, and the operator's next action; empty for none.
+	Warning string `json:"warning,omitempty"`
 	// Nodes explains the outcome for each node.
 	Nodes []NodeDecision `json:"nodes"`
 }

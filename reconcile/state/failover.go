@@ -64,7 +64,8 @@ type BeginFailover struct {
 	Assignments []Assignment `json:"assignments,omitempty"`
 }
 
-// CompleteFailover completes a failover: Node becomes the primary of Term.
+// CompleteFailover completes a failover: Node becomes the primary of Term. It is rejected unless promotion.Verify admits
+// Node on the grounds in Decision.
 type CompleteFailover struct {
 	Term        uint64       `json:"term"`
 	Node        string       `json:"node"`
@@ -170,6 +171,10 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 	if err := r.Admit(ToChange); err != nil {
 		return err
 	}
+	cmd.Decision.Input = cmd.Decision.Input.WithTerms(r)
+	if err := admitPrimary(cmd); err != nil {
+		return err
+	}
 	oldPrimary, decision, planned := r.Failover.OldPrimary, cmd.Decision.Decision, r.Failover.Kind == KindSwitchover
 	if cmd.Timeline == 0 && r.PrimaryWatermark().Term != 0 {
 		r.Watermark.Term = r.Term // the old primary continues its timeline
@@ -190,6 +195,10 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 	if decision.PossibleLoss != "" {
 		e.Severity = Warning
 		e.Reason += "; possible data loss: " + decision.PossibleLoss
+	}
+	if decision.Warning != "" {
+		e.Severity = Warning
+		e.Reason += "; " + decision.Warning
 	}
 	r.addEvent(at, e)
 	cmd.Decision.Event, cmd.Decision.At = r.LastEvent, at
@@ -231,10 +240,7 @@ func (r *Record) replaceSyncSets(cmd CompleteFailover) {
 	if cmd.Sync == nil {
 		return // the primary and its sync set stay the same
 	}
-	previous := r.Sync.All()
-	if in := cmd.Decision.Input; in.OldPrimary.PromotionNotStarted {
-		previous = slices.Concat(in.PreviousSyncSets, in.SyncSets)
-	}
+	previous := slices.Concat(cmd.Decision.Input.PreviousSyncSets, cmd.Decision.Input.SyncSets)
 	r.Sync = SyncState{Current: *cmd.Sync}
 	for _, s := range previous {
 		if cmd.Sync.K > 0 && !containsSyncSet(r.Sync.Previous, s) {

@@ -306,6 +306,9 @@ func (r *Record) grantPrimary(at time.Time, g *GrantPrimary) error {
 	if r.Failover != nil {
 		return fmt.Errorf("%w: a failover is in progress in term %d, and chooses the primary", ErrStale, r.Term)
 	}
+	if r.SystemID != 0 && g.Node != r.Primary {
+		return fmt.Errorf("%w: the cluster has data, so only a failover makes node %s the primary", ErrStale, g.Node)
+	}
 	if g.Term != r.Term+1 {
 		return fmt.Errorf("%w: term %d does not follow term %d", ErrStale, g.Term, r.Term)
 	}

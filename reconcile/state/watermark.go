@@ -1,26 +1,14 @@
 package state
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
 	"github.com/ramhq/ram/pg"
 )
 
-// Position is a position in the WAL of one system. The zero Position precedes all others.
-type Position struct {
-	Timeline pg.Timeline `json:"timeline"`
-	LSN      pg.LSN      `json:"lsn"`
-}
-
-// After reports whether p has a higher timeline than other or, on the same one, a higher LSN.
-func (p Position) After(other Position) bool {
-	return cmp.Or(cmp.Compare(p.Timeline, other.Timeline), cmp.Compare(p.LSN, other.LSN)) > 0
-}
-
-// String returns text such as "0/3000060 on timeline 2".
-func (p Position) String() string { return fmt.Sprintf("%s on timeline %d", p.LSN, p.Timeline) }
+// Position is a position in the WAL of one system.
+type Position = pg.Position
 
 // Watermark records how far the primary of a term has written. A majority stores it, so it survives when the disks of
 // one host return to an earlier state, and reveals that they did. The zero Watermark belongs to no term.

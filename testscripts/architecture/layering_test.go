@@ -26,12 +26,12 @@ const modulePath = "github.com/ramhq/ram"
 var levels = [][]string{
 	0: {"pg", "pg/backoff", "pg/flock", "pg/sysuser", "pg/secretfile", "pg/backup/objstore"},
 	1: {
-		"spec", "reconcile/access", "pg/clock", "pg/internal/...", "pg/backup/ident", "pg/backup/internal/manifest",
-		"pg/backup/objstore/...",
+		"spec", "reconcile/access", "reconcile/promotion", "pg/clock", "pg/internal/...", "pg/backup/ident",
+		"pg/backup/internal/manifest", "pg/backup/objstore/...",
 	},
 	2: {"reconcile/state", "reconcile/pooling"},
 	3: {"reconcile/readiness", "reconcile/pgconf"},
-	4: {"reconcile/failover/liveness"},
+	4: {"reconcile/failover/liveness", "reconcile/failover/wording"},
 	5: {
 		"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify",
 		"reconcile/objects",

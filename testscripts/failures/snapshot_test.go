@@ -6,7 +6,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -123,5 +125,59 @@ func TestPrimaryReturnsFromSnapshotWithoutItsStandby(t *testing.T) {
 			kept, _ := filepath.Glob(c.DataDir(standby) + ".ram-wal-2*/0000*")
 			return len(kept) > 0
 		})
+	})
+}
+
+// Only b, which confirms no commits, has the last WAL of the primary. It stays down while the primary returns without it.
+func TestPrimaryBeginsATimelineWhileANodeIsUnseen(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	c := cluster.NewHealthy(t, cluster.Spec{
+		Nodes: []string{"a", "b", "c", "w"}, Witnesses: []string{"w"}, AutoFailover: true, Lease: 30 * time.Second,
+		Node: map[string]string{"a": `zone = "x"`, "b": `zone = "x"`, "c": `zone = "y"`, "w": "zone = \"z\"\nwal = true"},
+	})
+	c.AwaitPrimary("a")
+	c.KillTree("c", "w") // without a majority, no watermark shows the loss
+	snapshot := c.TakeSnapshot("a")
+	c.Exec("a", "SELECT pg_logical_emit_message(false, 'abandoned', repeat('x', 10000000))::text")
+	c.Exec("a", "CHECKPOINT")
+	end := c.Query("a", "SELECT pg_current_wal_flush_lsn()::text")[0]
+	c.Until("b has the WAL that is abandoned", func() bool {
+		return c.Query("b", "SELECT (pg_last_wal_receive_lsn() >= $1::text::pg_lsn)::text", end)[0] == "true"
+	})
+	c.KillTree("a", "b")
+	snapshot.Restore()
+	c.Start("a", "c", "w")
+	primary := c.AwaitNewPrimary("")
+	commitRows(c, primary, "acknowledged")
+	c.KillTree(primary)
+	c.Start("b")
+	c.AwaitNewPrimary(primary)
+	checkRowsOnPrimary(t, c, "acknowledged")
+	c.Start(primary)
+	c.CheckHealthy()
+}
+
+// The witness returns from a snapshot, the standby has been down since then, and the primary is lost. The watermark was
+// only on the witness and the primary, so nothing shows the loss. It is reported as a possibility, and can be recovered.
+func TestWitnessReturnsFromSnapshot(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	c := cluster.NewHealthy(t, cluster.Spec{
+		Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}, AutoFailover: true, Node: map[string]string{"w": "wal = true"},
+	})
+	primary, snapshot := c.Primary(), c.TakeSnapshot("w")
+	standby := cluster.Except([]string{"a", "b"}, primary)[0]
+	c.KillTree(standby)
+	commitRows(c, primary, "acknowledged")
+	c.KillTree(primary, "w")
+	snapshot.Restore()
+	c.Start(standby, "w")
+	c.AwaitEvent(0, "restored from a snapshot, commits may be missing that only node "+primary+" has")
+	c.ResetExpectedRows()
+	c.Start(primary)
+	c.Until("the old primary has saved the WAL with these rows", func() bool {
+		kept, _ := filepath.Glob(c.DataDir(primary) + ".ram-wal-2*/0000*")
+		return len(kept) > 0
 	})
 }

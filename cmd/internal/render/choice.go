@@ -34,6 +34,8 @@ func choiceHeading(out *strings.Builder, c state.DecisionRecord, style Style) {
 	fmt.Fprintf(out, "  because   %s\n", oneLine(v.Reason))
 	if v.PossibleLoss != "" {
 		fmt.Fprintf(out, "  may lose  %s\n", style.Bad(oneLine(v.PossibleLoss)))
+	} else if v.Warning != "" {
+		fmt.Fprintf(out, "  warning   %s\n", style.Notice(oneLine(v.Warning)))
 	} else if v.Chosen != "" {
 		fmt.Fprintf(out, "  may lose  nothing\n")
 	}

@@ -1,37 +1,43 @@
-package failover
+package wording
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// explain records in the decision why each node was or was not chosen.
-func (c *chooser) explain() {
-	if _, standby := c.promiseOf(c.decision.Chosen); standby && c.awaitsCatchUp {
-		c.decision.Reason = "it is the preferred standby, and will receive all WAL of the primary"
+// Nodes explains why each node was or was not chosen. awaitsCatchUp is set if the positions in the input are those that
+// the standbys will reach in a switchover; the reason in the decision is then adjusted.
+func Nodes(in state.FailoverInput, decision *state.Decision, awaitsCatchUp bool) (list []state.NodeDecision) {
+	if _, standby := in.Candidate(decision.Chosen); standby && awaitsCatchUp {
+		decision.Reason = "it is the preferred standby, and will receive all WAL of the primary"
 	}
-	isOld := func(n state.Candidate) bool { return n.Node == c.in.OldPrimary.Node }
-	for _, n := range c.in.Nodes {
-		c.explainNode(n.Node, c.candidateReason(n))
+	c := &explainer{in, decision, awaitsCatchUp}
+	add := func(node, reason string) {
+		if node == decision.Chosen {
+			reason = decision.Reason
+		}
+		list = append(list, state.NodeDecision{Node: node, Chosen: node == decision.Chosen, Reason: reason})
 	}
-	if !slices.ContainsFunc(c.in.Nodes, isOld) {
-		c.explainNode(c.in.OldPrimary.Node, c.oldPrimaryReason())
+	for _, n := range in.Nodes {
+		add(n.Node, c.candidateReason(n))
 	}
+	if _, standby := in.Candidate(in.OldPrimary.Node); !standby {
+		add(in.OldPrimary.Node, c.oldPrimaryReason())
+	}
+	return list
 }
 
-func (c *chooser) explainNode(node, reason string) {
-	chosen := node == c.decision.Chosen
-	if chosen {
-		reason = c.decision.Reason
-	}
-	c.decision.Nodes = append(c.decision.Nodes, state.NodeDecision{Node: node, Chosen: chosen, Reason: reason})
+type explainer struct {
+	in            state.FailoverInput
+	decision      *state.Decision
+	awaitsCatchUp bool
 }
 
-const notCaughtUp = "its data was restored or repaired and has not caught up, so it may lack acknowledged writes"
+// NotCaughtUp describes state.Candidate.CatchingUp.
+const NotCaughtUp = "its data was restored or repaired and has not caught up, so it may lack acknowledged writes"
 
-func (c *chooser) candidateReason(n state.Candidate) string {
+func (c *explainer) candidateReason(n state.Candidate) string {
 	switch {
 	case n.Node == c.decision.PromoteDiverged, n.Node == c.decision.AwaitReplay, n.Node == c.decision.Transfer.To:
 		return c.decision.Reason
@@ -45,7 +51,7 @@ func (c *chooser) candidateReason(n state.Candidate) string {
 		return "it was promoted manually, and is chosen only if an operator names it and accepts data loss"
 	case n.NeedsRewind:
 		return "it is a previous primary and must be rewound first"
-	case isBystander(n):
+	case n.IsBystander():
 		return "it is in a passive site, and was not requested"
 	case !n.Promotable():
 		return n.WhyNeverChosen() + ", so it is never promoted"
@@ -58,20 +64,20 @@ func (c *chooser) candidateReason(n state.Candidate) string {
 	case n.Damaged():
 		return fmt.Sprintf("its WAL is damaged: it can replay up to %s, but had received up to %s", n.LSN, n.DamagedUpTo)
 	case c.decision.Chosen == "" && n.CatchingUp:
-		return notCaughtUp
+		return NotCaughtUp
 	case c.decision.Chosen == "":
 		return fmt.Sprintf("it has disconnected from the old primary, at %s on timeline %d", n.LSN, n.Timeline)
 	}
 	return c.notChosenReason(n)
 }
 
-func (c *chooser) oldPrimaryReason() string {
+func (c *explainer) oldPrimaryReason() string {
 	switch wal := c.in.OldPrimary.WAL; {
 	case wal.State == state.WALBehind, wal.State != state.WALComplete && c.decision.Chosen == "":
 		return "it was the primary; " + wal.Reason
-	case c.canRestartOldPrimary() && c.decision.Chosen == "":
+	case c.in.OldPrimary.Restartable() && c.decision.Chosen == "":
 		return "it was the primary; it has stopped and can be restarted"
-	case c.canRestartOldPrimary():
+	case c.in.OldPrimary.Restartable():
 		return fmt.Sprintf("it was the primary; node %s replaces it", c.decision.Chosen)
 	case c.in.OldPrimary.Dead:
 		return "it was the primary; its data directory is not usable"
@@ -82,8 +88,8 @@ func (c *chooser) oldPrimaryReason() string {
 }
 
 // notChosenReason compares n with the chosen node, in the order of preference.
-func (c *chooser) notChosenReason(n state.Candidate) string {
-	chosen, promised := c.promiseOf(c.decision.Chosen)
+func (c *explainer) notChosenReason(n state.Candidate) string {
+	chosen, promised := c.in.Candidate(c.decision.Chosen)
 	sameWAL := "it has as much WAL as node " + chosen.Node
 	if c.awaitsCatchUp {
 		sameWAL = "it will receive the same WAL as node " + chosen.Node
@@ -101,7 +107,9 @@ func (c *chooser) notChosenReason(n state.Candidate) string {
 		return "it is unfit, because " + n.Unfit
 	case n.Replay != "" && chosen.Replay == "":
 		return sameWAL + ", but its WAL replay is stuck"
-	case n.Node == c.in.OldPrimary.Node:
+	case chosen.Node == c.in.OldPrimary.Node && c.in.OldPrimary.WAL.State == state.WALBranching:
+		return sameWAL + ", which was the primary"
+	case n.Node == c.in.OldPrimary.Node && c.in.OldPrimary.WAL.State != state.WALBranching:
 		return fmt.Sprintf("it was chosen last time but was not promoted, and node %s has as much WAL", chosen.Node)
 	case n.Unready != "" && chosen.Unready == "":
 		return n.Unready
@@ -109,7 +117,7 @@ func (c *chooser) notChosenReason(n state.Candidate) string {
 		return n.StorageFault
 	case n.LowDiskSpace && !chosen.LowDiskSpace:
 		return "one of its disks is almost full"
-	case c.backlog(n) > c.backlog(chosen):
+	case c.in.Backlog(n) > c.in.Backlog(chosen):
 		return fmt.Sprintf("%s, but has yet to replay %s of it", sameWAL, n.Unreplayed.Human())
 	case n.Priority != chosen.Priority:
 		return fmt.Sprintf("its priority is %d, that of node %s is %d", n.Priority, chosen.Node, chosen.Priority)

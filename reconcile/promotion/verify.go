@@ -1,0 +1,210 @@
+package promotion
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// Grounds name the argument by which a node may become the primary.
+type Grounds string
+
+const (
+	// Quorum requires that in each sync set of n members, of which k confirm a commit, n - k + 1 have promised, and that
+	// the node has all their WAL. Fewer than k members remain, so the old primary can commit nothing more. Any k members
+	// include one that has promised, so the node has every acknowledged write (S2). No clock is involved.
+	//
+	// See https://www.postgresql.org/docs/current/warm-standby.html#SYNCHRONOUS-REPLICATION.
+	Quorum Grounds = "quorum"
+	// ShutdownCheckpoint requires that the old primary is dead, and that the node has the last record that it wrote.
+	ShutdownCheckpoint Grounds = "shutdown_checkpoint"
+	// OwnWAL requires that the old primary still has every write that it has acknowledged or inherited. Either it is dead
+	// and is itself the node, or it has promised as a standby and the node has all of its WAL.
+	OwnWAL Grounds = "own_wal"
+	// ExpiredLease requires that commits waited for no standby and the spec permits that, that the old primary can no
+	// longer commit, and that the node is at most max_lag behind it (S3).
+	ExpiredLease Grounds = "expired_lease"
+	// Consent requires that an operator accepts the loss, and that the old primary can no longer commit.
+	Consent Grounds = "consent"
+)
+
+// Defect is the reason for an Objection.
+type Defect string
+
+const (
+	NoGrounds        Defect = "no_grounds"         // the premise of the grounds does not hold
+	NotAStandby      Defect = "not_a_standby"      // the node is not a standby that has promised
+	TooFewPromises   Defect = "too_few_promises"   // see Objection.Set
+	DamagedWAL       Defect = "damaged_wal"        // the node cannot replay WAL that it has received
+	BelowWatermark   Defect = "below_watermark"    // the node lacks WAL up to Case.Confirmed
+	MemberAhead      Defect = "member_ahead"       // Objection.Holder may have confirmed WAL that the node lacks
+	LeaseValid       Defect = "lease_valid"        // the old primary may still hold its lease
+	RunsWithoutLease Defect = "runs_without_lease" // the old primary may commit without a lease, with Objection.Set
+	ExceedsMaxLag    Defect = "exceeds_max_lag"    // or the position of the old primary is unknown
+	// Unfinished means that the node is admissible once it has fetched the archive and replayed its WAL.
+	Unfinished Defect = "unfinished"
+)
+
+// Objection is the reason why a node is not admitted.
+type Objection struct {
+	Defect Defect
+	// Set is a sync set with too few promises, and Absent are its members whose promises do not count.
+	Set    SyncSet
+	Absent []string
+	// Holder is a member that is ahead, or one in Absent whose damaged WAL the node lacks; otherwise it is zero.
+	Holder Evidence
+}
+
+// Is reports whether o, which may be nil, has the given defect.
+func (o *Objection) Is(d Defect) bool { return o != nil && o.Defect == d }
+
+func require(condition bool, otherwise Defect) *Objection {
+	if condition {
+		return nil
+	}
+	return &Objection{Defect: otherwise}
+}
+
+// Verify returns nil if a node may become the primary on the given grounds, and otherwise the first objection.
+func Verify(c *Case, node string, g Grounds) *Objection {
+	n, old := c.holder(node), c.holder(c.Old.Node)
+	ownWAL := c.Old.WAL >= Acknowledged || c.Old.WAL == Unproven && c.PermitsUnproven()
+	standby := require(n.Holder == Standby && n.Standing == Promised, NotAStandby)
+	var o *Objection
+	switch {
+	case g == OwnWAL && node == c.Old.Node && n.Node == "": // it is started again as a primary
+		return require(c.Old.Dead && c.Old.WAL == Complete, NoGrounds)
+	case g == OwnWAL:
+		o = cmp.Or(require(ownWAL && old.Standing == Promised && n.covers(old), NoGrounds), standby, c.lacksNothing(n))
+	case g == Quorum:
+		o = cmp.Or(c.quorum(n), standby, require(n.DamagedUpTo == 0, DamagedWAL), c.lacksNothing(n))
+	case g == ShutdownCheckpoint:
+		o = cmp.Or(require(c.Old.PrecedesEnd(n.End), NoGrounds), standby, c.lacksNothing(n))
+	case g == ExpiredLease:
+		withinLag := c.Old.LSN != 0 && c.Old.Lag(n.End) <= c.MaxLag
+		o = cmp.Or(require(!c.Synchronous() && (c.Async || c.Degrade), NoGrounds), standby,
+			require(withinLag, ExceedsMaxLag), c.Fence(), c.hasFetchedArchive(node))
+	case g == Consent:
+		o = cmp.Or(require(c.AcceptLoss, NoGrounds), standby, c.Fence(), c.hasFetchedArchive(node))
+	default:
+		return &Objection{Defect: NoGrounds}
+	}
+	return cmp.Or(o, require(!n.Replaying, Unfinished))
+}
+
+// quorum requires enough promises for n in every sync set that applies.
+func (c *Case) quorum(n Evidence) *Objection {
+	if !c.Synchronous() {
+		return &Objection{Defect: NoGrounds}
+	}
+	// A promise shows nothing about WAL that its holder has lost, unless n has that WAL. lacksNothing covers the rest.
+	counts := func(e Evidence) bool { return !e.Incomplete && (e.DamagedUpTo == 0 || n.covers(e)) }
+	if o := c.promises(c.Sets, TooFewPromises, counts); o != nil {
+		return o
+	}
+	// The old primary began its timeline with every write of earlier terms, so a standby on that timeline has them.
+	if n.Holder == Standby && n.DamagedUpTo == 0 && c.Old.Timeline != 0 && n.End.Timeline >= c.Old.Timeline {
+		return nil
+	}
+	// A former primary may be the only member with a write that it confirmed before its own term.
+	return c.promises(c.EarlierSets, TooFewPromises, func(e Evidence) bool { return e.Holder != FormerPrimary && counts(e) })
+}
+
+// promises requires that in each set, fewer than k members lack a promise that counts.
+func (c *Case) promises(sets []SyncSet, d Defect, counts func(Evidence) bool) *Objection {
+	for _, s := range sets {
+		o := Objection{Defect: d, Set: s}
+		for _, member := range s.Members {
+			e := c.holder(member)
+			promised := e.Standing == Promised && e.Holder != Spool
+			if promised && counts(e) {
+				continue
+			}
+			if o.Absent = append(o.Absent, member); promised && e.DamagedUpTo != 0 && !e.Incomplete {
+				o.Holder = e
+			}
+		}
+		if len(o.Absent) >= s.K {
+			return new(o)
+		}
+	}
+	return nil
+}
+
+// lacksNothing requires that n has all intact WAL of the members that have promised, and the WAL that the cluster state
+// shows to be confirmed. The latter exposes a member whose disks have returned to an earlier state.
+func (c *Case) lacksNothing(n Evidence) *Objection {
+	if n.End.LSN < c.Confirmed {
+		return &Objection{Defect: BelowWatermark}
+	}
+	if furthest := c.FurthestMember(); furthest.End.After(n.End) {
+		return &Objection{Defect: MemberAhead, Holder: furthest}
+	}
+	return nil
+}
+
+// FurthestMember returns the member with the most WAL among those that have promised and whose WAL can be used, or the
+// zero Evidence.
+func (c *Case) FurthestMember() Evidence {
+	return c.furthest(func(e Evidence) bool { return e.Holder != FormerPrimary && c.IsMember(e.Node) })
+}
+
+func (c *Case) furthest(matches func(Evidence) bool) (furthest Evidence) {
+	for _, e := range c.Holders {
+		if e.Standing == Promised && e.DamagedUpTo == 0 && e.End.After(furthest.End) && matches(e) {
+			furthest = e
+		}
+	}
+	return furthest
+}
+
+// hasFetchedArchive requires that a promotion which may lose writes first uses the WAL in the archive.
+func (c *Case) hasFetchedArchive(node string) *Objection {
+	pending := slices.ContainsFunc(c.Holders, func(e Evidence) bool { return e.Holder == Archive && e.Node == node })
+	return require(!pending, Unfinished)
+}
+
+// Fence returns nil if the old primary can acknowledge no more writes (S1).
+//
+// An expired lease does not always suffice. While every commit waits for standbys, a ramd that is stopped cleanly leaves
+// its server running without a lease. Only a running ramd can apply a later set without standbys, so the sets that
+// precede it need their promises, or an operator must confirm that the server is stopped.
+func (c *Case) Fence() *Objection {
+	quorum := c.quorum(c.furthest(func(e Evidence) bool { return e.Holder == Standby }))
+	switch {
+	case c.Old.Dead, quorum == nil:
+		return nil
+	case !c.Old.LeaseExpired:
+		return &Objection{Defect: LeaseValid}
+	case c.AcceptLoss && (c.OldPrimaryStopped || c.Old.Shutdown != pg.Position{}):
+		return nil
+	case quorum.Is(TooFewPromises):
+		quorum.Defect = RunsWithoutLease
+		return quorum
+	case len(c.EarlierSets) > 0 && !synchronous(c.EarlierSets):
+		return nil // it has never been permitted to run without a lease
+	}
+	sets := c.Sets
+	if i := slices.IndexFunc(sets, func(s SyncSet) bool { return s.K == 0 }); i >= 0 {
+		sets = sets[:i]
+	}
+	return c.promises(sets, RunsWithoutLease, func(e Evidence) bool { return !e.Incomplete })
+}
+
+// TrustedAfterColdStart returns the members with a cold start on whose promises the quorum for a node depends. If the
+// disks of one have returned to a state after Case.Confirmed, the writes that only it and the old primary had are lost.
+// No evidence distinguishes that from a power failure in which the old primary was destroyed.
+func TrustedAfterColdStart(c *Case, node string) (names []string) {
+	warm := *c
+	warm.Holders = slices.Clone(c.Holders)
+	for i, e := range warm.Holders {
+		if e.ColdStart && e.Standing == Promised && c.IsMember(e.Node) {
+			warm.Holders[i].Incomplete, names = true, append(names, e.Node)
+		}
+	}
+	if warm.quorum(c.holder(node)) == nil {
+		return nil
+	}
+	return names
+}

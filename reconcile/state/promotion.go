@@ -1,0 +1,131 @@
+package state
+
+import (
+	"fmt"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/promotion"
+	"github.com/ramhq/ram/spec"
+)
+
+// This file connects the cluster state and the input of a failover with the rule in package promotion.
+
+// WithTerms returns in with the fields that the cluster state determines: the request, the spec, the sync sets and the
+// watermark. A failover must be in progress. Only the remaining fields, which are observations, depend on the leader.
+func (in FailoverInput) WithTerms(r *Record) FailoverInput {
+	f, replication, old := r.Failover, r.Spec.Replication, &in.OldPrimary
+	in.Format, in.Term, in.Kind, in.Target, in.Site = FailoverFormat, r.Term, f.Kind, f.Target, f.Site
+	in.AcceptLoss, in.OldPrimaryStopped = f.AcceptLoss, f.OldPrimaryStopped
+	in.Mode, in.OnStandbyLoss, in.MaxLag = replication.Mode, replication.OnStandbyLoss, pg.Bytes(replication.MaxLag)
+	in.SyncSets, in.PreviousSyncSets, in.Confirmed = r.Sync.CurrentTerm(), r.Sync.Previous, r.PrimaryWatermark().Confirmed
+	in.Archive, in.Transfers = r.Spec.Archive != nil, f.Transfers
+	old.Node, old.Timeline = f.OldPrimary, r.Assignments[f.OldPrimary].Grant.Timeline
+
+	// The sync set of a standby that was chosen but never promoted has not taken effect, so the terms on which it was
+	// chosen still apply. completeFailover has stored them.
+	last, _ := findLast(r.Decisions, func(d DecisionRecord) bool { return d.Input.Term == r.Term-1 })
+	before := last.Input.OldPrimary
+	old.PromotionNotStarted = old.PromotionNotStarted && last.Decision.Chosen == old.Node && before.Node != old.Node
+	if old.PromotionNotStarted {
+		in.SyncSets, in.PreviousSyncSets = last.Input.SyncSets, last.Input.PreviousSyncSets
+		old.Timeline, old.SwitchPoint, old.LSN = before.Timeline, before.SwitchPoint, max(old.LSN, before.LSN)
+	}
+	return in
+}
+
+// Case returns the part of the input on which the safety of a promotion depends.
+func (in FailoverInput) Case() *promotion.Case {
+	c := &promotion.Case{
+		Sets: RuleSets(in.SyncSets), EarlierSets: RuleSets(in.PreviousSyncSets), Confirmed: in.Confirmed,
+		Async: in.Mode != spec.ModeQuorum, Degrade: in.OnStandbyLoss == spec.OnStandbyLossDegrade, MaxLag: in.MaxLag,
+		AcceptLoss: in.AcceptLoss, OldPrimaryStopped: in.OldPrimaryStopped,
+		Old: in.OldPrimary.Evidence(), Holders: make([]promotion.Evidence, len(in.Nodes)),
+	}
+	c.Old.WAL = in.oldPrimaryWAL()
+	for i, n := range in.Nodes {
+		c.Holders[i] = n.evidence()
+		// The archive cannot have more than the old primary wrote before a clean shutdown.
+		hasAll := in.OldPrimary.ShutDownCleanly && c.Old.Lag(n.End()) == 0
+		if in.ArchivePending(n.Node) && !hasAll {
+			c.Holders = append(c.Holders, promotion.Evidence{Node: n.Node, Holder: promotion.Archive})
+		}
+	}
+	return c
+}
+
+// RuleSets converts sync sets for promotion.Case.
+func RuleSets(sets []SyncSet) (list []promotion.SyncSet) {
+	for _, s := range sets {
+		list = append(list, promotion.SyncSet(s))
+	}
+	return list
+}
+
+func (n Candidate) evidence() promotion.Evidence {
+	e := promotion.Evidence{
+		Node: n.Node, End: n.End(), DamagedUpTo: n.DamagedUpTo, ColdStart: n.ColdStart,
+		// A manually promoted standby may be the only one with a write that it confirmed earlier.
+		Incomplete: n.CatchingUp || n.ManualPromotion, Replaying: n.Unreplayed != 0 || n.Replay != "",
+	}
+	switch {
+	case n.Store != nil:
+		e.Holder = promotion.Witness
+	case n.NeedsRewind:
+		e.Holder = promotion.FormerPrimary
+	case n.Spooled:
+		e.Holder = promotion.Spool
+	}
+	if n.Promised {
+		e.Standing = promotion.Promised
+	}
+	return e
+}
+
+// Evidence returns the evidence about the old primary, without the completeness of its WAL.
+func (p OldPrimary) Evidence() promotion.Primary {
+	e := promotion.Primary{
+		Node: p.Node, Dead: p.Dead, LeaseExpired: p.LeaseExpired, Timeline: p.Timeline, SwitchPoint: p.SwitchPoint, LSN: p.LSN,
+	}
+	if p.ShutDownCleanly {
+		e.Shutdown = Position{Timeline: p.EndTimeline, LSN: p.LSN}
+	}
+	return e
+}
+
+func (in FailoverInput) oldPrimaryWAL() promotion.Completeness {
+	wal := in.OldPrimary.WAL
+	standby, isStandby := in.Candidate(in.OldPrimary.Node)
+	switch {
+	case wal.State == WALBranching && len(wal.Missing) == 0:
+		return promotion.Acknowledged
+	case wal.State == WALBranching, isStandby && (standby.ColdStart || in.Site != ""):
+		return promotion.Unproven // it may only appear not to have been promoted
+	case isStandby:
+		return promotion.Complete
+	case !in.OldPrimary.DataIntact, wal.State == WALBehind:
+		return promotion.Lost
+	case wal.State == WALComplete:
+		return promotion.Complete
+	case wal.State == WALAcknowledged:
+		return promotion.Acknowledged
+	}
+	return promotion.Unproven
+}
+
+// HasShutdownCheckpoint reports whether n can be chosen and has the last record that the old primary wrote.
+func (in FailoverInput) HasShutdownCheckpoint(n Candidate) bool {
+	return n.CanBeChosen() && in.OldPrimary.Evidence().PrecedesEnd(n.End())
+}
+
+// admitPrimary returns an error unless the rule admits the new primary of a failover, and its timeline. The error wraps
+// ErrStale, because the request or the spec may have changed since the decision.
+func admitPrimary(cmd CompleteFailover) error {
+	c, grounds := cmd.Decision.Input.Case(), cmd.Decision.Decision.Grounds
+	if o := promotion.Verify(c, cmd.Node, grounds); o != nil {
+		return fmt.Errorf("%w: node %s may not become the primary on the grounds %q: %s", ErrStale, cmd.Node, grounds, o.Defect)
+	}
+	if cmd.Timeline == 0 && !promotion.MayContinueTimeline(c, cmd.Node) {
+		return fmt.Errorf("%w: node %s may become the primary only on a new timeline", ErrStale, cmd.Node)
+	}
+	return nil
+}
