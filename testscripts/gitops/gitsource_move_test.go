@@ -24,8 +24,8 @@ func TestHostsMoveWithAGitSource(t *testing.T) {
 	g.AwaitCommit(first)
 	g.CheckHealthy()
 
-	// move gives stopped nodes new addresses, commits them, and starts the nodes. A loopback address cannot be taken from
-	// a host, so the ports of the old one are occupied instead.
+	// move gives stopped nodes new addresses, commits them, and starts the nodes. A loopback address cannot be taken
+	// from a host, so the ports of the old one are occupied instead.
 	parent := t
 	move := func(t *testing.T, nodes ...string) (commit string) {
 		for _, node := range nodes {
