@@ -244,7 +244,7 @@ fuzz: ## run each fuzz target for FUZZTIME; PKG='./raftstore ./cmd/...' selects 
 	  ((count > 0)) || { echo 'fuzz: the packages have no fuzz target; change PKG' >&2; exit 1; }; \
 	  [ -z "$$failed" ] || { echo "fuzz: failed:$$failed" >&2; exit 1; }
 
-FAULTS      = RAM_FAULTS_ALL=1 RAM_FAULTS_HOURS=$(HOURS) RAM_FAULTS_SEED=$(SEED) RAM_FAULTS_NODES=$(NODES)
+FAULTS      = RAM_TEST_NIGHTLY=1 RAM_FAULTS_HOURS=$(HOURS) RAM_FAULTS_SEED=$(SEED) RAM_FAULTS_NODES=$(NODES)
 FAULT_TESTS = TestFaults|TestSchedule
 
 .PHONY: faults

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// seeds returns the seeds to test; sim.SeedCount determines their number.
+// seeds returns the seeds to test; SeedCount determines their number.
 func seeds(t *testing.T, standard, share uint64) iter.Seq[uint64] {
 	t.Helper()
 	return sim.Seeds(t, sim.SeedCount(t, standard, share))

@@ -15,7 +15,7 @@
 // # Test selection
 //
 // By default, go test runs the most common failures on parallel clusters: the usual ways to lose a primary, two
-// consecutive failovers, events that must not cause a failover, and a few rounds of random faults. RAM_FAULTS_ALL=1
+// consecutive failovers, events that must not cause a failover, and a few rounds of random faults. RAM_TEST_NIGHTLY=1
 // adds the rest: every way to lose the primary; standbys that lag, do not replay or have lost their WAL; failover
 // during changes; hosts that return in every order; async mode and witnesses; and partial failures, which require
 // strace. Random rounds run for RAM_FAULTS_HOURS. "make faults" sets both variables. In half of the random rounds, an

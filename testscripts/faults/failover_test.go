@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 )
 
@@ -16,7 +17,7 @@ func TestFaultsFailover(t *testing.T) {
 	c := formed(t, threeNodes, Relaxed)
 	for _, f := range []struct {
 		rule   string
-		short  bool // it runs without RAM_FAULTS_ALL
+		short  bool // it runs for each commit
 		inject func(primary string)
 	}{
 		{"postmaster killed", true, c.KillPostmaster},
@@ -39,7 +40,7 @@ func TestFaultsFailover(t *testing.T) {
 	} {
 		c.Part(f.rule, func(t *testing.T) {
 			if !f.short {
-				skipUnlessAllFaults(t)
+				testenv.Nightly(t)
 			}
 			old := c.awaitStablePrimary()
 			watch := c.Watch(Pace{})
@@ -51,7 +52,7 @@ func TestFaultsFailover(t *testing.T) {
 			watch.Check()
 		})
 	}
-	c.Part("PostgreSQL hangs, and its ramd and guard do not", func(t *testing.T) { skipUnlessAllFaults(t); postgresHangs(c) })
+	c.Part("PostgreSQL hangs, and its ramd and guard do not", func(t *testing.T) { testenv.Nightly(t); postgresHangs(c) })
 	c.Part("two failovers in a row", func(*testing.T) { twoFailovers(c) })
 	c.Part("Raft leader and primary cut off together", func(*testing.T) { leaderAndPrimaryCutOff(c) })
 }

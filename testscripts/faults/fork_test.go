@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -18,7 +19,7 @@ import (
 // TestFaultsFork covers servers that diverged from the cluster's history without ramd's involvement, or that ramd did
 // not create.
 func TestFaultsFork(t *testing.T) {
-	skipUnlessAllFaults(t)
+	testenv.Nightly(t)
 	c := formed(t, threeNodes, Relaxed)
 	for _, p := range []struct {
 		rule string

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -12,7 +13,7 @@ import (
 // TestFaultsFailoverWhileANewNodeClones kills the primary while a new node is cloning from it. After the
 // failover, the node is cloned from the new primary.
 func TestFaultsFailoverWhileANewNodeClones(t *testing.T) {
-	skipUnlessAllFaults(t)
+	testenv.Nightly(t)
 	t.Parallel()
 	withNewNode := threeNodes.With("d")
 	for _, f := range []struct {

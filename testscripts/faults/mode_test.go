@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -14,7 +15,7 @@ import (
 
 // TestFaultsAsync covers a cluster that acknowledges writes before a standby has them.
 func TestFaultsAsync(t *testing.T) {
-	skipUnlessAllFaults(t)
+	testenv.Nightly(t)
 	s := threeNodes
 	s.Cluster = "  replication { mode = \"async\" }\n"
 	c := formed(t, s, Relaxed)
@@ -73,7 +74,7 @@ func TestFaultsAsync(t *testing.T) {
 
 // TestFaultsWitnesses covers a cluster in which some hosts hold no data.
 func TestFaultsWitnesses(t *testing.T) {
-	skipUnlessAllFaults(t)
+	testenv.Nightly(t)
 	s := cluster.Spec{Nodes: []string{"a", "b", "c", "w", "x"}, Witnesses: []string{"w", "x"}}
 	c := formed(t, s, Relaxed)
 	c.Part("witness lost, then the primary", func(*testing.T) {

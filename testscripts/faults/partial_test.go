@@ -8,13 +8,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 )
 
 // TestFaultsPartial injects each fault of partial.go once. A Round ignores a fault that cannot be injected, so this
 // test checks that each has an effect.
 func TestFaultsPartial(t *testing.T) {
-	skipUnlessAllFaults(t)
+	testenv.Nightly(t)
 	c := formed(t, threeNodes, Relaxed)
 	c.ExecPrimary(createDamageable)
 	for _, p := range []struct {

@@ -12,13 +12,14 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // TestFaultsRepeatedPlannedChangesUnderPoolers writes with pgx through each node's pooler, and with psql through one of
 // them.
 func TestFaultsRepeatedPlannedChangesUnderPoolers(t *testing.T) {
-	skipUnlessAllFaults(t)
+	testenv.Nightly(t)
 	s := threeNodes
 	s.Cluster = "  pooler {\n    hold_timeout = \"30s\"\n  }\n" // longer than a switchover on a busy machine
 	c := formed(t, s, Relaxed)

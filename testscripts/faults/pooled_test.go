@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -32,7 +33,7 @@ func primaryLostUnderPoolers(c *Cluster) {
 	c.ExecPrimary("CREATE ROLE clerk LOGIN PASSWORD 'secret'; CREATE TABLE sales (client int, row int); GRANT INSERT ON sales TO clerk")
 	for _, f := range []struct {
 		rule   string
-		short  bool // it runs without RAM_FAULTS_ALL
+		short  bool // it runs for each commit
 		inject func(primary string)
 	}{
 		{"postmaster killed", true, c.KillPostmaster},
@@ -41,7 +42,7 @@ func primaryLostUnderPoolers(c *Cluster) {
 	} {
 		c.Part(f.rule, func(t *testing.T) {
 			if !f.short {
-				skipUnlessAllFaults(t)
+				testenv.Nightly(t)
 			}
 			for range repetitions() {
 				injectUnderPoolers(c, f.inject)
@@ -52,7 +53,7 @@ func primaryLostUnderPoolers(c *Cluster) {
 
 // repetitions returns how often to repeat a timing-dependent fault.
 func repetitions() int {
-	if allFaults() {
+	if testenv.IsNightly() {
 		return 10
 	}
 	return 1

@@ -28,17 +28,6 @@ func skipIfShort(t testing.TB) {
 	}
 }
 
-// skipUnlessAllFaults skips the test unless RAM_FAULTS_ALL=1, which "make faults" sets.
-func skipUnlessAllFaults(t testing.TB) {
-	t.Helper()
-	skipIfShort(t)
-	if !allFaults() {
-		t.Skip("optional: make faults runs it")
-	}
-}
-
-func allFaults() bool { return os.Getenv("RAM_FAULTS_ALL") == "1" }
-
 // checkPrerequisites returns an error if hosts cannot be created.
 func checkPrerequisites() error {
 	if os.Geteuid() != 0 {

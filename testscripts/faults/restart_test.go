@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -14,7 +15,7 @@ import (
 // TestFaultsHostsRestartInEveryOrder kills all hosts simultaneously and restarts them one by one. A server with every
 // write must become the primary, not simply the first to return.
 func TestFaultsHostsRestartInEveryOrder(t *testing.T) {
-	skipUnlessAllFaults(t)
+	testenv.Nightly(t)
 	c := formed(t, threeNodes, Defaults)
 	for _, order := range [][]string{
 		{"a", "b", "c"},
@@ -49,7 +50,7 @@ func TestFaultsHostsRestartInEveryOrder(t *testing.T) {
 // TestFaultsTwoOfThreeHosts loses two of three hosts. Writes stop until one of them returns, and then resume without
 // the other. A primary that has restarted needs consent for that.
 func TestFaultsTwoOfThreeHosts(t *testing.T) {
-	skipUnlessAllFaults(t)
+	testenv.Nightly(t)
 	c := formed(t, threeNodes, Relaxed)
 	for _, f := range []struct {
 		rule string
@@ -105,7 +106,7 @@ func TestFaultsTwoOfThreeHosts(t *testing.T) {
 
 // TestFaultsFailoverDuringChange injects a fault on the primary during a cluster change.
 func TestFaultsFailoverDuringChange(t *testing.T) {
-	skipUnlessAllFaults(t)
+	testenv.Nightly(t)
 	base := threeNodes.With("d")
 	c := formed(t, base, Relaxed)
 	replication := func(lines string) func() {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -18,7 +19,7 @@ var siteNodes = map[string][]string{"east": {"a", "b", "c"}, "west": {"d", "e", 
 
 // TestFaultsSites runs two sites with 40 ms between them, and a repository that both can always reach.
 func TestFaultsSites(t *testing.T) {
-	skipUnlessAllFaults(t)
+	testenv.Nightly(t)
 	s := cluster.Spec{Nodes: slices.Concat(siteNodes["east"], siteNodes["west"]), Node: map[string]string{}}
 	for site, nodes := range siteNodes {
 		for _, name := range nodes {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -75,7 +76,7 @@ func TestFaultsSpool(t *testing.T) {
 		c.Start(old, lagging)
 		c.AwaitNewPrimary(primary)
 	})
-	if !allFaults() {
+	if !testenv.IsNightly() {
 		return
 	}
 	scenario("the standby catches up", func(_, primary, lagging string, speedUp func()) {

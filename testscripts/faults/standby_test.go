@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -22,7 +23,7 @@ import (
 // TestFaultsStandbys covers standbys that lag, do not replay, or cannot continue, with and without a loss of the
 // primary.
 func TestFaultsStandbys(t *testing.T) {
-	skipUnlessAllFaults(t)
+	testenv.Nightly(t)
 	s := threeNodes
 	s.Parameters = "      max_standby_streaming_delay = -1\n      max_slot_wal_keep_size = \"32MB\"\n"
 	c := formed(t, s, Relaxed)

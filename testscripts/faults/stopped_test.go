@@ -5,13 +5,14 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 )
 
 // TestFaultsStoppedProcess stops one process of PostgreSQL while its postmaster accepts connections. That must be
 // reported, and block neither commits nor a later failover.
 func TestFaultsStoppedProcess(t *testing.T) {
-	skipUnlessAllFaults(t)
+	testenv.Nightly(t)
 	s := threeNodes
 	s.Parameters += "      archive_mode = \"always\"\n      archive_command = \"test -f %p\"\n"
 	c := formed(t, s, Relaxed)

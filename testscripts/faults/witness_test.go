@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -108,7 +109,7 @@ func (d walDisk) whileFrozen(f func()) {
 }
 
 func TestFaultsWALWitnessDisk(t *testing.T) {
-	skipUnlessAllFaults(t)
+	testenv.Nightly(t)
 	c := parallel(t, withWALWitness, Relaxed)
 	disk := c.mountWALDisk()
 	c.Form()
@@ -168,7 +169,7 @@ func TestFaultsWALWitnessDisk(t *testing.T) {
 
 // TestFaultsWALWitnessRandomKills kills random nodes for RAM_FAULTS_HOURS, or for one round.
 func TestFaultsWALWitnessRandomKills(t *testing.T) {
-	skipUnlessAllFaults(t)
+	testenv.Nightly(t)
 	c := formed(t, withWALWitness, Relaxed)
 	seed := fromEnv(t, "RAM_FAULTS_SEED", uint64(1), func(s string) (uint64, error) { return strconv.ParseUint(s, 10, 64) })
 	hours := fromEnv(t, "RAM_FAULTS_HOURS", 0.0, func(s string) (float64, error) { return strconv.ParseFloat(s, 64) })

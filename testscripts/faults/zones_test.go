@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -24,7 +25,7 @@ func TestFaultsZones(t *testing.T) {
 	c := formed(t, twoZonesAndAWitness, Relaxed)
 	for _, f := range []struct {
 		rule   string
-		short  bool // it runs without RAM_FAULTS_ALL
+		short  bool // it runs for each commit
 		inject func(w *Writer, primaryZone, otherZone []string)
 	}{
 		{"the link between the zones stalls, and then the primary's zone is lost", true, func(w *Writer, own, other []string) {
@@ -36,7 +37,7 @@ func TestFaultsZones(t *testing.T) {
 	} {
 		c.Part(f.rule, func(t *testing.T) {
 			if !f.short {
-				skipUnlessAllFaults(t)
+				testenv.Nightly(t)
 			}
 			own, other := c.awaitTwoZones()
 			watch := c.Watch(Pace{})
