@@ -8,7 +8,7 @@
 # the lower switchpoint. Set recovery_target_timeline to the timeline of the target.
 #
 # Seen:
-#   history of timeline 3: 1 ends at 0/30000A0, 2 ends at 0/...
+#   history of timeline 3: 1 ends at 0/20000A0, 2 ends at 0/17868F0
 #   pg_rewind: no rewind required
 #   rows: 0 on the recovered server, 1 on the rewound one
 #

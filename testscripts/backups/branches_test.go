@@ -23,7 +23,8 @@ func TestEveryBranchCanBeRestored(t *testing.T) {
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	s := cluster.Spec{Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}, Node: map[string]string{"w": "wal = true"}}
-	c := cluster.NewHealthy(t, s.WithBackups(cluster.RepositoryAt(url)))
+	// On this version, the WAL summarizer also reads the history files.
+	c := cluster.NewHealthy(t, s.WithBackups(cluster.RepositoryAt(url)).OnMajor(t, 18))
 	restore := func(at, want string) {
 		c.Restore("--to-time", at)
 		c.ResetExpectedRows()
@@ -40,7 +41,8 @@ func TestEveryBranchCanBeRestored(t *testing.T) {
 	c.Part("a restore to before a switchover branches off the earlier timeline", func(t *testing.T) {
 		restore(a, "A")
 		name := c.AwaitConverged().Timeline.HistoryFileName()
-		if text := c.Query(c.Primary(), "SELECT pg_read_file($1)", "pg_wal/"+name)[0]; len(strings.Split(strings.TrimSpace(text), "\n")) != 1 {
+		text := c.Query(c.Primary(), "SELECT pg_read_file($1)", "pg_wal/"+name)[0]
+		if strings.Contains(strings.TrimSpace(text), "\n") {
 			t.Errorf("%s must have only timeline 1, but is:\n%s", name, text)
 		}
 		c.ArchiveWAL()
@@ -64,7 +66,7 @@ func TestEveryBranchCanBeRestored(t *testing.T) {
 		c.CheckHealthy()
 	})
 	t.Run("a rebuild to a time uses the branch of that time", func(t *testing.T) {
-		rebuilt := newEmptyCluster(t, rebuiltFrom(url, fmt.Sprintf("target_time = %q", b)))
+		rebuilt := newEmptyCluster(t, rebuiltFrom(url, fmt.Sprintf("target_time = %q", b)).OnMajor(t, 18))
 		rebuilt.CheckValue(sortedMarks, "A B mistake")
 	})
 }
