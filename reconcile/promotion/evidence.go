@@ -21,8 +21,8 @@ type Holder int
 const (
 	// Standby is a server in recovery. No other holder can be promoted.
 	Standby Holder = iota
-	// Witness is the WAL store of a witness.
-	Witness
+	// WALWitness is the WAL store of a witness.
+	WALWitness
 	// Spool is a standby whose ramd has confirmed WAL that its server has yet to replay. It gives no promise.
 	Spool
 	// FormerPrimary is a stopped primary of an earlier term that has not been rewound. It has confirmed nothing since

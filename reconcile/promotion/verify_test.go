@@ -59,7 +59,7 @@ func (n node) evidence(name string) Evidence {
 	case repaired:
 		e.End.LSN, e.Incomplete = 0, true
 	case witness:
-		e.Holder = Witness
+		e.Holder = WALWitness
 	case spooled:
 		e.Holder, e.End.LSN = Spool, 0
 	}

@@ -69,7 +69,7 @@ func (n Candidate) evidence() promotion.Evidence {
 	}
 	switch {
 	case n.Store != nil:
-		e.Holder = promotion.Witness
+		e.Holder = promotion.WALWitness
 	case n.NeedsRewind:
 		e.Holder = promotion.FormerPrimary
 	case n.Spooled:
