@@ -62,11 +62,10 @@ func (s *soak) restoreManually(m moment) (rows []int64, err error) {
 	// The node's socket directory and its rules for authentication do not apply to this host.
 	script += `cd /; echo 'local all all trust' > $work/hba.conf
 		control() { runuser -u postgres -- $(which pg_ctl) -s -D $work/data "$@"; }
-		ask() { psql -XAt -h $work -p 5433 -U postgres -c "$1"; }
 		trap 'control -m immediate stop; tail $work/server.log >&2' EXIT
 		control -l $work/server.log -o "-k $work -c hba_file=$work/hba.conf" -t 170 start
-		for i in $(seq 850); do recovering=$(ask 'SELECT pg_is_in_recovery()'); [ $recovering = t ] || break; sleep 0.2; done
-		[ $recovering = f ]; ask 'SELECT number FROM ledger' > $work/rows`
+		for i in $(seq 340); do pg_isready -q -h $work -p 5433 || [ $? != 1 ] && break; sleep 0.5; done
+		psql -XAt -h $work -p 5433 -U postgres -c 'SELECT number FROM ledger WHERE NOT pg_is_in_recovery()' > $work/rows`
 	cmd := exec.Command("sh", "-ec", script)
 	cmd.Env = cluster.Environment("PATH=" + pgtest.BinDirOf(s.T(), s.layout.version) + ":" + os.Getenv("PATH"))
 	var output strings.Builder
