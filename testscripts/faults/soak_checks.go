@@ -261,9 +261,9 @@ func (s *soak) checkHealth() error {
 	return s.eventually("health", func() error { return s.run("health") })
 }
 
-// awaitUnhealthy returns an error unless ramctrl health fails with text in its output.
+// awaitUnhealthy returns an error unless ramctrl health fails with text in its output, within 20 s.
 func (s *soak) awaitUnhealthy(text string, cause error) error {
-	return s.eventually("health", func() error {
+	return retry(20*time.Second, func() error {
 		if r := s.Ctl("health"); r.Code != 1 || !strings.Contains(r.Stdout, text) {
 			return fmt.Errorf("ramctrl health does not report this: %w\n%s", cause, r)
 		}

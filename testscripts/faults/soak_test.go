@@ -44,6 +44,19 @@ func TestSoak(t *testing.T) {
 	}
 }
 
+// TestShortSoak plays fixed rounds with all checks but that of the consumer, which ram does not pass yet. Like
+// TestSchedule, it does not run in parallel with other clusters.
+func TestShortSoak(t *testing.T) {
+	Need(t)
+	rounds, err := parseSoakRounds("ddl@2+subscriptions@19+prepared-transaction@2+backup@5 " +
+		"long-transaction@5+switchover@5 unlogged+loss@3 restore@10")
+	if err != nil {
+		t.Fatal(err)
+	}
+	checks := cluster.Except(checkNames(), "consumer")
+	soakRun{name: "fixed", layout: layout{shape: "three", version: 18}, checks: checks}.play(t, rounds)
+}
+
 // soakRun holds the settings for one cluster of a soak.
 type soakRun struct {
 	name   string
