@@ -59,8 +59,10 @@ type roundState struct {
 	// lastEvent and backups are those that preceded the round.
 	lastEvent uint64
 	backups   []string
-	// since is the start of the latest writer, and segment the WAL file with its last commit.
-	since   time.Time
+	// repaired is when the last step had ended.
+	repaired time.Time
+	// ledger is that of the latest writer, and segment the WAL file with its last commit.
+	ledger  *Ledger
 	segment string
 	// logSizes are the sizes of the log files when the cluster had settled, by path.
 	logSizes map[string]int64
@@ -129,6 +131,7 @@ func (s *soak) play(steps soakRound) {
 		s.logf("  %s (%s)", step, node)
 		step.run(s, node, f.pick)
 	}
+	s.round.repaired = time.Now()
 	s.settle()
 	s.logf("  settled")
 	s.startWriting()

@@ -33,6 +33,7 @@ var soakChecks = []soakCheck{
 	{"commands", false, nil}, // see operate
 	{"survival", false, nil}, // see inflictLoss
 	{"events", false, (*soak).checkEvents},
+	{"outage", false, (*soak).checkOutage},
 	{"rows", false, (*soak).checkRows},
 	{"consumer", false, (*soak).checkConsumer},
 	{"restore", false, (*soak).checkRestore},
@@ -54,6 +55,19 @@ func (s *soak) checkEvents() error {
 		}
 	}
 	return summarizeErrors("error events", problems)
+}
+
+// maxOutage is five times the lease. It is no performance target: it detects a wait for a timeout.
+const maxOutage = 45 * time.Second
+
+// checkOutage checks that commits have not paused for maxOutage after the last step.
+func (s *soak) checkOutage() error {
+	o := s.round.ledger.LongestOutageSince(s.round.repaired)
+	if o.Length() > maxOutage && o.To.Sub(s.round.repaired) > maxOutage {
+		return fmt.Errorf("no commit was acknowledged from %s to %s, although the last step ended at %s", timeOfDay(o.From),
+			timeOfDay(o.To), timeOfDay(s.round.repaired))
+	}
+	return nil
 }
 
 // checkRows checks that every data node has the acknowledged rows, and no rejected or discarded ones. Afterwards, the

@@ -79,8 +79,8 @@ func (s *soak) startWriting() {
 // stopWriting stops the writer if it is running, and adds its writes to the history.
 func (s *soak) stopWriting() {
 	if s.writer != nil {
-		s.history.writes = append(s.history.writes, s.writer.Stop().Writes...)
-		s.round.since, s.writer = s.writer.ledger.Begun, nil
+		s.round.ledger, s.writer = s.writer.Stop(), nil
+		s.history.writes = append(s.history.writes, s.round.ledger.Writes...)
 	}
 }
 
@@ -116,9 +116,7 @@ const maxMoments = 20
 
 // addMoment records a random moment between the first and the last commit of the latest writer, and archives the WAL.
 func (s *soak) addMoment() {
-	commits := slices.DeleteFunc(slices.Clone(s.history.writes), func(w Write) bool {
-		return w.Outcome != Acknowledged || w.Sent.Before(s.round.since)
-	})
+	commits := slices.DeleteFunc(slices.Clone(s.round.ledger.Writes), func(w Write) bool { return w.Outcome != Acknowledged })
 	at := commits[s.round.random.IntN(len(commits)-1)].Ended
 	segment := s.query("SELECT pg_walfile_name(pg_switch_wal())")
 	if len(s.moments) == maxMoments {
