@@ -222,7 +222,7 @@ func (s *soak) operate(args ...string) bool {
 	return err == nil
 }
 
-// await retries attempt until it returns nil. After cluster.Timeout it fails the test, because the soak cannot continue.
+// await retries attempt until it returns nil. After cluster.Timeout it fails the test.
 func (s *soak) await(description string, attempt func() error) {
 	s.T().Helper()
 	if err := retry(cluster.Timeout, attempt); err != nil {
@@ -230,8 +230,8 @@ func (s *soak) await(description string, attempt func() error) {
 	}
 }
 
-// eventually retries a part of a check until it returns nil, and returns its last error. The timeout is short if the check
-// has failed before, or if the round has already waited in vain for WAL to be released.
+// eventually retries a part of a check until it returns nil, and returns its last error. The timeout is short if the
+// check has failed before, or if the round has already waited in vain for WAL to be released.
 func (s *soak) eventually(check string, attempt func() error) error {
 	if s.broken[check] || len(s.round.unhealthy) > 0 {
 		return retry(5*time.Second, attempt)

@@ -201,7 +201,8 @@ func (s *soak) checkProcesses() error {
 		for _, node := range s.names {
 			all := s.Processes(node)
 			for text, limit := range limits {
-				found := slices.DeleteFunc(slices.Clone(all), func(p cluster.Process) bool { return !strings.Contains(p.Command, text) })
+				found := slices.DeleteFunc(slices.Clone(all),
+					func(p cluster.Process) bool { return !strings.Contains(p.Command, text) })
 				if len(found) > limit {
 					return fmt.Errorf("node %s has too many processes: %v", node, found)
 				}
@@ -302,10 +303,12 @@ func (s *soak) inflictLoss(node string, pick uint64) {
 		return
 	}
 	row := oneOf(pick, now.Survival...)
-	if i := slices.IndexFunc(now.Survival, func(r survival.Row) bool { return r.Name == node }); i >= 0 && pick>>8%2 == 0 {
+	i := slices.IndexFunc(now.Survival, func(r survival.Row) bool { return r.Name == node })
+	if i >= 0 && pick>>8%2 == 0 {
 		row = now.Survival[i]
 	}
-	disturbed, lost := s.round.disturbed, slices.DeleteFunc(row.Nodes, func(n string) bool { return !slices.Contains(s.names, n) })
+	disturbed := s.round.disturbed
+	lost := slices.DeleteFunc(row.Nodes, func(n string) bool { return !slices.Contains(s.names, n) })
 	s.logf("  losing %v: %+v", lost, row.Outcome)
 	s.round.disturbed = true
 	s.Net.Cut(lost...)

@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // history is one branch of the past of a soak's cluster. A restore replaces it with that of an earlier moment.
@@ -116,7 +118,8 @@ const maxMoments = 20
 
 // addMoment records a random moment between the first and the last commit of the latest writer, and archives the WAL.
 func (s *soak) addMoment() {
-	commits := slices.DeleteFunc(slices.Clone(s.round.ledger.Writes), func(w Write) bool { return w.Outcome != Acknowledged })
+	commits := slices.DeleteFunc(slices.Clone(s.round.ledger.Writes),
+		func(w Write) bool { return w.Outcome != Acknowledged })
 	at := commits[s.round.random.IntN(len(commits)-1)].Ended
 	segment := s.query("SELECT pg_walfile_name(pg_switch_wal())")
 	if len(s.moments) == maxMoments {
@@ -127,8 +130,8 @@ func (s *soak) addMoment() {
 	s.round.segment = segment
 }
 
-// addBackups adds the backups of a round to the history. After a fork, the branch of such a backup is unknown; a new one
-// is taken if the history has none.
+// addBackups adds the backups of a round to the history. After a fork, the branch of such a backup is unknown; a new
+// one is taken if the history has none.
 func (s *soak) addBackups() {
 	if s.round.forked || s.round.disturbed {
 		s.round.backups = s.storedBackups()
@@ -137,5 +140,5 @@ func (s *soak) addBackups() {
 	if len(s.remainingBackups(s.history)) == 0 && !slices.ContainsFunc(s.storedBackups(), isNew) {
 		s.await("a backup is taken", func() error { return s.run("backup", "create") })
 	}
-	s.history.backups = append(s.history.backups, slices.DeleteFunc(s.storedBackups(), func(id string) bool { return !isNew(id) })...)
+	s.history.backups = append(s.history.backups, cluster.Except(s.storedBackups(), s.round.backups...)...)
 }

@@ -163,7 +163,8 @@ func (s *soak) desiredSpec() cluster.Spec {
 	if s.layout.has("limits") {
 		spec.Parameters += "max_slot_wal_keep_size = \"48MB\"\n"
 	}
-	spec.Cluster = fmt.Sprintf(soakBackups, cluster.EncryptedRepository("file://"+s.repository, s.backupKey()), cluster.Never)
+	spec.Cluster = fmt.Sprintf(soakBackups,
+		cluster.EncryptedRepository("file://"+s.repository, s.backupKey()), cluster.Never)
 	if s.layout.has("pooler") {
 		spec.Cluster += "pooler {\n}\n"
 	}

@@ -45,7 +45,8 @@ func (s *soak) extract(m moment) ([]int64, error) {
 }
 
 // manualSteps matches the commands of the guide from the checksums of the backup to the start of the server.
-var manualSteps = regexp.MustCompile("(?s)```sh\n((?:cd \\$repository|mkdir -p \\$work|cp -r \\$repository|cat > \\$work/data).*?)```")
+var manualSteps = regexp.MustCompile(
+	"(?s)```sh\n((?:cd \\$repository|mkdir -p \\$work|cp -r \\$repository|cat > \\$work/data).*?)```")
 
 // restoreManually follows examples/guides/manual-restore.md on the client host, with the moment's latest backup.
 func (s *soak) restoreManually(m moment) (rows []int64, err error) {
@@ -54,7 +55,8 @@ func (s *soak) restoreManually(m moment) (rows []int64, err error) {
 	backups, work := s.remainingBackups(m.history), s.clientFile("restore")
 	defer os.RemoveAll(work)
 	id := backups[len(backups)-1]
-	script := fmt.Sprintf("key=%s work=%s id=%s timeline=$((0x%s))\nrepository=$(dirname $(find %s -path \"*/backups/$id\"))/..\n",
+	script := fmt.Sprintf("key=%s work=%s id=%s timeline=$((0x%s))\n"+
+		"repository=$(dirname $(find %s -path \"*/backups/$id\"))/..\n",
 		s.backupKey(), work, id, m.timeline, s.repository)
 	for _, commands := range manualSteps.FindAllStringSubmatch(string(guide), -1) {
 		script += strings.Replace(commands[1], "2026-12-20 14:05:00+00", m.target(), 1)

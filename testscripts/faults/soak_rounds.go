@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// plannedStep is a step with the number that determines its node, its variant and its duration. Its text is NAME@NUMBER.
+// plannedStep is a step with the number that determines its node, variant and duration. Its text is NAME@NUMBER.
 type plannedStep struct {
 	soakStep
 	number uint64
