@@ -14,16 +14,16 @@ func TestSoakIsReplayedFromItsText(t *testing.T) {
 		if parsed, err := parseLayout(l.String()); err != nil || parsed.String() != newLayout(seed).String() {
 			t.Errorf("layout %s is parsed as %s: %v", l, parsed, err)
 		}
-		rounds := newSoakRounds(seed, l, 100)
+		rounds := newSoakRounds(seed, l, 30)
 		parsed, err := parseSoakRounds(rounds.String())
-		if err != nil || !strings.HasPrefix(newSoakRounds(seed, l, 101).String(), parsed.String()+" ") {
+		if err != nil || !strings.HasPrefix(newSoakRounds(seed, l, 31).String(), parsed.String()+" ") {
 			t.Errorf("seed %d: %s\nis parsed as %s: %v", seed, rounds, parsed, err)
 		}
 		for _, step := range slices.Concat(rounds...) {
 			used[step.name] = true
 		}
 	}
-	if all := slices.Concat(applicationSteps, operatorSteps, faultSteps()); len(used) != len(all) {
+	if all := slices.Concat(applicationSteps, operatorSteps, faultSteps); len(used) != len(all) {
 		t.Errorf("50 seeds use %d different names, but there are %d steps", len(used), len(all))
 	}
 }

@@ -57,7 +57,7 @@ func newSoakRounds(seed uint64, l layout, count int) soakRounds {
 			rounds[i] = append(rounds[i], choose(applicationSteps))
 		}
 		for range 1 + random.IntN(3) {
-			rounds[i] = append(rounds[i], choose(oneOf(random.Uint64(), operatorSteps, operatorSteps, faultSteps())))
+			rounds[i] = append(rounds[i], choose(oneOf(random.Uint64(), operatorSteps, operatorSteps, faultSteps)))
 		}
 	}
 	return rounds
@@ -65,7 +65,7 @@ func newSoakRounds(seed uint64, l layout, count int) soakRounds {
 
 // parseSoakRounds is the inverse of String. The number of a step is 1 if it is omitted.
 func parseSoakRounds(text string) (rounds soakRounds, err error) {
-	all := slices.Concat(applicationSteps, operatorSteps, faultSteps())
+	all := slices.Concat(applicationSteps, operatorSteps, faultSteps)
 	for round := range strings.FieldsSeq(text) {
 		var steps soakRound
 		for word := range strings.SplitSeq(round, "+") {

@@ -44,14 +44,16 @@ var operatorSteps = []soakStep{
 	{"takeover", 4, "sites", (*soak).takeOver},
 }
 
-// faultSteps returns the faults of a Round, and those that need a soak.
-func faultSteps() []soakStep {
-	steps := []soakStep{
-		{"loss", 24, "", (*soak).inflictLoss},
-		{"long-outage", 8, "", (*soak).longOutage},
-		{"firewall", 6, "", (*soak).blockPort},
-		{"repository-absent", 4, "", (*soak).removeRepository},
-	}
+// faultSteps are the faults that need a soak, and those of a Round.
+var faultSteps = append([]soakStep{
+	{"loss", 24, "", (*soak).inflictLoss},
+	{"long-outage", 8, "", (*soak).longOutage},
+	{"firewall", 6, "", (*soak).blockPort},
+	{"repository-absent", 4, "", (*soak).removeRepository},
+}, stepsOfKinds()...)
+
+// stepsOfKinds returns a step for each kind of fault.
+func stepsOfKinds() (steps []soakStep) {
 	for _, k := range kinds {
 		if slices.Contains([]string{"switchover", "rolling restart", "spec changed"}, k.name) {
 			continue // see operatorSteps
