@@ -60,7 +60,7 @@ var direct = map[string]string{
 	"pg/instance/program/loaded.go loadedBy":             "/proc",
 	"pg/instance/recovery/pages.go checkPages":           "PostgreSQL's programs",
 	"pg/instance/recovery/recover.go recoverTo":          "ramd's directory",
-	"pg/instance/recovery/server.go start":               "ramd's directory",
+	"pg/instance/recovery/server.go startOnce":           "ramd's directory",
 	"pg/instance/recovery/verify.go checkTablespaces":    "only resolves links",
 	"pg/instance/recovery/workspace.go CheckDisk":        "within User.Do",
 	"pg/instance/trystart.go kernelHugePages":            "/proc",

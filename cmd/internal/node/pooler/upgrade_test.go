@@ -29,7 +29,7 @@ func testPauseOfAnUpgrade(t *testing.T) {
 	} {
 		rec := &state.Record{
 			SystemID: 8, Upgrade: &state.Upgrade{From: state.System{ID: 7}, To: state.System{ID: 8}, Attempt: 1, Pause: time.Hour},
-			Assignments: map[string]state.Assignment{"a": {SystemID: 8}, "c": {SystemID: 7}},
+			Assignments: map[string]state.Assignment{"a": {SystemID: 8}, "c": {SystemID: 7, Duty: state.Detach(state.Replay{})}},
 			Operations: []state.Operation{{
 				Kind: majorupgrade.Name, Phase: state.Phase{Locks: map[bool]state.Locks{true: state.WholeCluster}[c.paused]},
 				History: []state.PhaseEntry{{At: time.Now().Add(-c.since)}},
