@@ -27,6 +27,9 @@ func TestStandbyWithoutSessionsConfirmsCommitsAndIsPromoted(t *testing.T) {
 			if w.runFor(t, 500); fmt.Sprint(w.Record.Sync) != sync || w.clones != clones {
 				t.Fatalf("the standby counts as lost\n%s", w.Transcript(50))
 			}
+			if !w.byName[w.leaders()[0]].observed().ReceivesWAL(w.Record, "b") {
+				t.Error("the status would show that commits wait")
+			}
 			if layout == "a b w(wal)" { // it must fetch WAL from the witness
 				w.InjectFault(HostDies, "b")
 				w.runFor(t, 100)

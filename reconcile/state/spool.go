@@ -69,8 +69,9 @@ func (r Report) HasReplayedSpool() bool {
 }
 
 // ReceivesWAL reports whether a node receives WAL from its assigned upstream: as a standby or a witness, or into a spool
-// that confirms commits.
+// that confirms commits. For a spool, and a standby that accepts no connections, only the primary shows that.
 func (o Observed) ReceivesWAL(rec *Record, node string) bool {
 	a := rec.Assignments[node]
-	return o.Nodes[node].StreamingFrom(a.Upstream()) || a.Data.Spooled() && o.Nodes[rec.Primary].Report.Server.ConfirmedBy(node)
+	unqueried := a.Data.Spooled() || o.Nodes[node].Report.Server.AwaitsSnapshot()
+	return o.Nodes[node].StreamingFrom(a.Upstream()) || unqueried && o.Nodes[rec.Primary].Report.Server.ConfirmedBy(node)
 }
