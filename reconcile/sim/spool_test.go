@@ -170,7 +170,7 @@ func TestRemovedStandbyStaysWhileCommitsDependOnIt(t *testing.T) {
 		removed, next := strings.Trim("bc", primary), *w.Record.Spec
 		next.Nodes = slices.DeleteFunc(slices.Clone(next.Nodes), func(n spec.Node) bool { return n.Name == removed })
 		noError(t, w.Accept(&next))
-		w.runFor(t, 100)
+		w.runFor(t, 800) // a new leader first waits for the report of the dead node
 		before := len(w.acks.all)
 		if w.runFor(t, 100); len(w.acks.all) == before {
 			t.Errorf("lags %t: commits wait for the dead node: %+v", lags, w.Record.Sync)
