@@ -364,3 +364,15 @@ func TestLastIgnoresTheOrderOfUploads(t *testing.T) {
 		t.Errorf("Last = %s, want %s", a.status.Last, later)
 	}
 }
+
+func TestFlushArchivesWithoutARequestOfPostgreSQL(t *testing.T) {
+	b := newTestArchiver(t, Primary)
+	b.put(t, segmentFile(3), 1)
+	b.ready(t, segmentFile(3))
+	if err := b.Flush(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff([]string{segmentFile(3)}, names(t, b.repo, "wal/")); diff != "" {
+		t.Error(diff)
+	}
+}

@@ -76,6 +76,15 @@ func (a *Archiver) AwaitBacklog(ctx context.Context) error {
 	return nil
 }
 
+// Flush archives the pending files in place of PostgreSQL's archiver, oldest first. It returns the first error of Push.
+func (a *Archiver) Flush(ctx context.Context) error {
+	ready, err := readyFiles(a.cfg.User, a.cfg.Dir())
+	for i := 0; err == nil && i < len(ready); i++ {
+		err = a.Push(ctx, ready[i])
+	}
+	return err
+}
+
 // ArchivedUpTo returns the position up to which a primary considers its WAL archived. dir is its pg_wal, written a
 // position that it had reached before the call, and size its segment size in bytes. The result is zero while a history
 // file is waiting, because recovery cannot find that timeline. It returns an error if dir cannot be read.

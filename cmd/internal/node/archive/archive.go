@@ -179,3 +179,15 @@ func (ar *Archive) AwaitBacklog(ctx context.Context, timeout time.Duration) erro
 	defer cancel()
 	return service.archiver.AwaitBacklog(ctx)
 }
+
+// Flush archives the files that a stopped primary has left. It returns an error if that fails or takes longer than
+// timeout. It does nothing if ramd does not archive the server's WAL.
+func (ar *Archive) Flush(ctx context.Context, timeout time.Duration) error {
+	service := ar.service.Load()
+	if service == nil || service.repository() == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return service.archiver.Flush(ctx)
+}

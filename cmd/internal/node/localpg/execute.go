@@ -140,6 +140,7 @@ func abandon(ctx context.Context, inst *instance.Instance) error {
 const (
 	finalCheckpointTimeout = 30 * time.Second
 	finalCommitTimeout     = 3 * time.Second
+	finalFlushTimeout      = 10 * time.Second
 )
 
 // fence shuts a primary down for a restore. Unlike other shutdowns, it waits for the archiver, because no other server
@@ -153,7 +154,14 @@ func (m *Manager) fence(ctx context.Context, inst *instance.Instance) error {
 		}
 		m.commitBeforeRestore(ctx, inst)
 	}
-	return inst.Process.Stop(ctx, guard.Fast, control.StopTimeout)
+	if err := inst.Process.Stop(ctx, guard.Fast, control.StopTimeout); err != nil {
+		return err
+	}
+	// PostgreSQL restarts its archiver at most every ten seconds, so it may have had none, as just after a promotion.
+	if err := m.Archive.Flush(ctx, finalFlushTimeout); err != nil {
+		m.env.Log.Warn().Err(err).Msg("could not archive the last WAL before the restore; only the old data directory has it")
+	}
+	return nil
 }
 
 // commitBeforeRestore commits a small transaction on a primary that is about to be restored to an earlier time.

@@ -67,15 +67,15 @@ func ResolveTarget(
 		// Given the name, PostgreSQL would stop at the first restore point of that name.
 		target = recovery.Target{Kind: recovery.TargetLSN, LSN: cmp.Or(source.PointLSN, point.LSN)}
 	}
-	if source.Timeline != 0 && target.Kind == recovery.TargetTime {
-		// No commit may ever follow the time, because the cluster has left this timeline.
+	if source.Timeline != 0 && target.Kind == recovery.TargetTime && !target.Time.After(window.Until) {
+		// The timeline was still archived after that time, but the cluster has left it, so no commit may ever follow.
 		last, ends, err := wal.FindEnd(ctx, repository, entry, window, target.Time)
 		if err != nil {
 			return target, window, err
 		}
 		if ends {
-			env.Log.Warn().Uint32("timeline", uint32(window.Timeline)).Stringer("lsn", last).
-				Msg("the archive of an abandoned timeline has no commit after the target time; recovering to its last commit")
+			env.Log.Info().Uint32("timeline", uint32(window.Timeline)).Stringer("lsn", last).
+				Msg("no commit follows the target time on this abandoned timeline; recovering to its last commit")
 			return lastCommitTarget(last, window), window, nil
 		}
 	}

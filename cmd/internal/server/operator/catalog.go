@@ -156,8 +156,8 @@ func (c *catalog) chooseBackup(
 		chosen.warnings = append(chosen.warnings, problem)
 	}
 	window.UntilNow = !chosen.abandoned && window.Gap == "" && archives && problem == ""
-	if err := chosen.checkReachable(target); err != nil {
-		return chosenBackup{}, err
+	if reason := unreachable(target, window, time.Now()); reason != "" {
+		return chosenBackup{}, chosen.rejection(reason)
 	}
 	if !target.Immediate {
 		chosen.archived, chosen.goal = found, wal.Target{LSN: target.LSN, Time: target.Time}

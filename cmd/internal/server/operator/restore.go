@@ -271,26 +271,6 @@ type chosenBackup struct {
 	reached bool
 }
 
-// endsAtLastCommit reports whether a recovery to a target ends at the last archived commit if none follows the target;
-// see pitr.ResolveTarget.
-func (c *chosenBackup) endsAtLastCommit(target state.RecoveryTarget) bool {
-	return c.timeline != 0 && !target.Time.IsZero() && c.window.Gap == ""
-}
-
-// checkReachable returns an error if a target is outside the recovery range.
-func (c *chosenBackup) checkReachable(target state.RecoveryTarget) error {
-	now := time.Now()
-	if c.endsAtLastCommit(target) && target.Time.After(c.window.Until) && !target.Time.After(now) {
-		c.warnings = append(c.warnings, fmt.Sprintf("the archive of the abandoned timeline %d ends at about %s, before "+
-			"the target; the result lacks any later commits", c.timeline, c.window.Until.UTC().Format(time.RFC3339)))
-		return nil
-	}
-	if reason := unreachable(target, c.window, now); reason != "" {
-		return c.rejection(reason)
-	}
-	return nil
-}
-
 // checkComplete returns an error if objects that a restore needs are known to be missing. An extraction does not need
 // this check, because it may not read them, and stops no server.
 func (c *chosenBackup) checkComplete(r api.RestoreRequest) error {
@@ -345,7 +325,9 @@ func (c *chosenBackup) verifyWAL(ctx context.Context, repository *backup.Reposit
 	if c.reached = chain.Reached; chain.Unread > 0 {
 		c.warnings = append(c.warnings, unverifiedWarning(chain))
 	}
-	if reason := chainProblem(target, chain, c.window.UntilNow || c.endsAtLastCommit(target)); reason != "" {
+	// On an abandoned timeline, recovery may end at the last commit; see pitr.ResolveTarget.
+	needsNoCommit := c.window.UntilNow || c.timeline != 0 && c.window.Gap == ""
+	if reason := chainProblem(target, chain, needsNoCommit); reason != "" {
 		return c.rejection(reason)
 	}
 	return nil
