@@ -45,7 +45,7 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 			}
 			return nil
 		})
-		if r := c.Ctl("status"); !strings.Contains(r.Stdout, "no majority") {
+		if r := c.Ctl("status"); !strings.Contains(r.Stdout, "no contact with a majority") {
 			t.Errorf("status: %s", r)
 		}
 		r := c.Ctl("apply", writeTempSpec(t, c, with(`work_mem = "9MB"`)), "--auto-approve")
