@@ -74,7 +74,7 @@ func TestEveryBranchCanBeRestored(t *testing.T) {
 func TestAMomentBeforeATakeoverBelongsToTheOldSite(t *testing.T) {
 	testenv.Nightly(t)
 	t.Parallel()
-	_, url := cluster.EmptyRepository(t)
+	dir, url := cluster.EmptyRepository(t)
 	s := cluster.Spec{Nodes: []string{"a", "b"}, Node: map[string]string{"a": `site = "east"`, "b": `site = "west"`}}
 	c := cluster.NewHealthy(t, s.WithBackups(cluster.RepositoryAt(url)))
 	mark(t, c, "a", "both")
@@ -84,9 +84,12 @@ func TestAMomentBeforeATakeoverBelongsToTheOldSite(t *testing.T) {
 	east := markMoment(t, c, "east")
 	c.ArchiveWAL()
 	c.KillTree("a")
-	c.Start("b")
-	c.Until("site west has taken over", func() bool {
-		return c.Ctl("takeover", "--site", "west", "--old-site-stopped", "--auto-approve").Code == 0
+	withoutRepository(t, dir, func() { // otherwise the new primary would replay the archived WAL
+		c.Start("b")
+		c.Until("the takeover is accepted", func() bool {
+			return c.Ctl("takeover", "--site", "west", "--old-site-stopped", "--auto-approve", "--detach").Code == 0
+		})
+		c.AwaitNewPrimary("a")
 	})
 	c.Start("a")
 	c.AwaitConverged()
