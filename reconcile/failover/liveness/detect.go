@@ -90,8 +90,9 @@ func PrimaryFailure(rec *state.Record, obs state.Observed) (reason string, dead 
 	return "", false
 }
 
-// rejectsLogins reports whether the primary has rejected every login for a lease, and a promotable standby accepts them.
-// Otherwise the cause is probably in the spec or has been replicated, and a failover would only end the open sessions.
+// rejectsLogins reports whether the primary has rejected every login for a lease, and a promotable standby with current
+// data accepts them. Otherwise the cause may be in the spec or in the WAL, and a failover would only end the open
+// sessions.
 func rejectsLogins(rec *state.Record, obs state.Observed) bool {
 	if f := obs.Nodes[rec.Primary].Report.LoginFailure; f == nil || f.For < rec.Spec.Failover.Lease.Std() {
 		return false
@@ -99,8 +100,23 @@ func rejectsLogins(rec *state.Record, obs state.Observed) bool {
 	ready := readiness.Of(rec, obs)
 	isLogin := func(u readiness.Unmet) bool { return u.Need == readiness.NeedLogin }
 	return slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool {
-		return rec.Topology().MayPromote(n) && obs.Nodes[n.Name].Running() && !slices.ContainsFunc(ready[n.Name], isLogin)
+		return rec.Topology().MayPromote(n) && replaysPromptly(rec, obs, n.Name) && !slices.ContainsFunc(ready[n.Name], isLogin)
 	})
+}
+
+// replaysPromptly reports whether a standby streams, and has replayed all of the primary's WAL or is at most a quarter of
+// a lease behind. Logins are checked every half lease, so its last check then followed the replay of any cause that is a
+// lease old. Under write load the lag in bytes is never zero.
+func replaysPromptly(rec *state.Record, obs state.Observed, node string) bool {
+	view, primary := obs.Nodes[node], obs.Nodes[rec.Primary].Report.Server
+	if !view.StreamingFrom(rec.Assignments[node].Upstream()) {
+		return false
+	}
+	isRecent := func(s pg.WALSender) bool {
+		return s.Application == pg.ApplicationName(node) && s.ReplayLag > 0 && s.ReplayLag <= rec.Spec.Failover.Lease.Std()/4
+	}
+	standby := view.Report.Server
+	return state.ReplayLag(node, standby, primary) == 0 || !standby.ReplayPaused && slices.ContainsFunc(primary.Senders, isRecent)
 }
 
 // inPlannedRestart reports whether the primary's agent is stopping or starting its server for Assignment.Restart. Every
