@@ -82,6 +82,7 @@ func TestAMomentBeforeATakeoverBelongsToTheOldSite(t *testing.T) {
 	c.CheckHealthy()
 	c.KillTree("b")
 	east := markMoment(t, c, "east")
+	afterLastCommit := markMoment(t, c, "last")
 	c.ArchiveWAL()
 	c.KillTree("a")
 	withoutRepository(t, dir, func() { // otherwise the new primary would replay the archived WAL
@@ -95,6 +96,8 @@ func TestAMomentBeforeATakeoverBelongsToTheOldSite(t *testing.T) {
 	c.AwaitConverged()
 	west := markMoment(t, c, "west")
 	c.ArchiveWAL()
+	c.CtlFails([]string{"cannot be reached", "choose an earlier time"},
+		"backup", "restore", "--auto-approve", "--to-time", afterLastCommit)
 	for _, moment := range []struct{ at, want string }{{east, "both east"}, {west, "both west"}} {
 		c.Restore("--to-time", moment.at)
 		c.CheckValue(sortedMarks, moment.want)

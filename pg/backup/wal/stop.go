@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -32,7 +31,7 @@ func FindStop(ctx context.Context, r *backup.Repository, e backup.Entry, window 
 		return 0, err
 	}
 	var candidate, stop pg.LSN
-	_, err = readRecords(ctx, r, e, window.segments[first:], func(rec record) bool {
+	err = readRecords(ctx, r, e, window.segments[first:], func(rec record) bool {
 		switch {
 		case rec.start < target.LSN:
 		case rec.effect.isPermanent() || rec.effect == prepares && !target.includes(rec):
@@ -51,36 +50,13 @@ func FindStop(ctx context.Context, r *backup.Repository, e backup.Entry, window 
 	return stop, err
 }
 
-// FindEnd reports whether a window has no gap, and no commit or abort after a time. PostgreSQL then fails to recover to
-// that time. last is the start of the last such record, or zero if none follows the backup. ends is false if a segment
-// is unusable. An error means that the repository could not be read.
-func FindEnd(
-	ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, at time.Time,
-) (last pg.LSN, ends bool, err error) {
-	target := Target{Time: at}
-	if len(window.Gaps) > 0 {
-		return 0, false, nil
-	}
-	first, err := segmentBefore(ctx, r, e, window, target)
-	if err != nil {
-		return 0, false, err
-	}
-	ends, err = readRecords(ctx, r, e, window.segments[max(first, 0):], func(rec record) bool {
-		if rec.effect == endsTransaction {
-			last = rec.start
-		}
-		return !target.stopsAt(rec)
-	})
-	return last, ends, err
-}
-
 // CreatesTablespace returns the start of the first CREATE TABLESPACE that a recovery to target replays from the archive,
 // or zero if there is none before the end of the usable segments. An error means that the repository could not be read.
 func CreatesTablespace(
 	ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, target Target,
 ) (pg.LSN, error) {
 	var created, replayed pg.LSN
-	_, err := readRecords(ctx, r, e, window.segments, func(rec record) bool {
+	err := readRecords(ctx, r, e, window.segments, func(rec record) bool {
 		if target.stopsAt(rec) {
 			return false
 		}
@@ -121,7 +97,7 @@ func segmentBefore(ctx context.Context, r *backup.Repository, e backup.Entry, wi
 	}
 	for ; i > 0 && target.LSN == 0; i-- {
 		found := false
-		_, err := readRecords(ctx, r, e, window.segments[i:i+1], func(rec record) bool {
+		err := readRecords(ctx, r, e, window.segments[i:i+1], func(rec record) bool {
 			found = rec.effect == endsTransaction && target.includes(rec)
 			return rec.effect != endsTransaction
 		})
@@ -133,20 +109,18 @@ func segmentBefore(ctx context.Context, r *backup.Repository, e backup.Entry, wi
 }
 
 // readRecords calls visit for the records of consecutive segments that follow the end of the backup, until it returns
-// false or a segment is unusable. It reports whether it has read all segments.
-func readRecords(
-	ctx context.Context, r *backup.Repository, e backup.Entry, segments []reachableSegment, visit func(record) bool,
-) (complete bool, err error) {
+// false or a segment is unusable.
+func readRecords(ctx context.Context, r *backup.Repository, e backup.Entry, segments []reachableSegment, visit func(record) bool) error {
 	more := true
 	scanner := recordScanner{visit: func(rec record) { more = more && (rec.start < e.StopLSN || visit(rec)) }}
 	for i := 0; more && i < len(segments); i++ {
 		err := scanner.read(ctx, r, segments[i].file(), e.SystemID)
 		if isDamage(err) || errors.Is(err, backup.ErrKey) {
-			return false, nil
+			return nil
 		}
 		if err != nil {
-			return false, fmt.Errorf("read the WAL after backup %s: %w", e.ID, err)
+			return fmt.Errorf("read the WAL after backup %s: %w", e.ID, err)
 		}
 	}
-	return more, nil
+	return nil
 }

@@ -67,18 +67,6 @@ func ResolveTarget(
 		// Given the name, PostgreSQL would stop at the first restore point of that name.
 		target = recovery.Target{Kind: recovery.TargetLSN, LSN: cmp.Or(source.PointLSN, point.LSN)}
 	}
-	if source.Timeline != 0 && target.Kind == recovery.TargetTime && !target.Time.After(window.Until) {
-		// The timeline was still archived after that time, but the cluster has left it, so no commit may ever follow.
-		last, ends, err := wal.FindEnd(ctx, repository, entry, window, target.Time)
-		if err != nil {
-			return target, window, err
-		}
-		if ends {
-			env.Log.Info().Uint32("timeline", uint32(window.Timeline)).Stringer("lsn", last).
-				Msg("no commit follows the target time on this abandoned timeline; recovering to its last commit")
-			return lastCommitTarget(last, window), window, nil
-		}
-	}
 	goal := wal.Target{LSN: source.Target.LSN, Time: source.Target.Time}
 	if target.Before, err = wal.FindStop(ctx, repository, entry, window, goal); err != nil {
 		return target, window, err
@@ -87,14 +75,6 @@ func ResolveTarget(
 	env.Log.Info().Stringer("to", window.To).Uint32("timeline", uint32(window.Timeline)).
 		Msg("found the end of the WAL in the repository")
 	return target, window, nil
-}
-
-// lastCommitTarget returns the target for a result of wal.FindEnd.
-func lastCommitTarget(last pg.LSN, window wal.RecoveryWindow) recovery.Target {
-	if last == 0 {
-		return recovery.Target{Kind: recovery.TargetImmediate}
-	}
-	return recovery.Target{Kind: recovery.TargetLSN, LSN: last, Inclusive: true, Timeline: window.Timeline}
 }
 
 // MinRecoveredLSN returns the position that recovery to the latest time must reach, or zero for

@@ -325,9 +325,7 @@ func (c *chosenBackup) verifyWAL(ctx context.Context, repository *backup.Reposit
 	if c.reached = chain.Reached; chain.Unread > 0 {
 		c.warnings = append(c.warnings, unverifiedWarning(chain))
 	}
-	// On an abandoned timeline, recovery may end at the last commit; see pitr.ResolveTarget.
-	needsNoCommit := c.window.UntilNow || c.timeline != 0 && c.window.Gap == ""
-	if reason := chainProblem(target, chain, needsNoCommit); reason != "" {
+	if reason := chainProblem(target, chain, c.window.UntilNow, c.timeline != 0); reason != "" {
 		return c.rejection(reason)
 	}
 	return nil
@@ -361,11 +359,14 @@ func unverifiedWarning(chain wal.Chain) string {
 	return fmt.Sprintf("the WAL was verified only up to LSN %s; %s", chain.To, reason)
 }
 
-// chainProblem returns the reason why the WAL that was read does not lead to a target, or an empty string. openEnded
-// means that the archive needs no commit after a target time yet.
-func chainProblem(t state.RecoveryTarget, chain wal.Chain, openEnded bool) string {
+// chainProblem returns the reason why the WAL that was read does not lead to a target, or an empty string. untilNow
+// means that the primary will add the rest of its WAL. abandoned means that an LSN would refer to another timeline.
+func chainProblem(t state.RecoveryTarget, chain wal.Chain, untilNow, abandoned bool) string {
 	instead := "no transaction ends before that: restore to the end of the backup (--to-backup-end)"
-	if last := chain.LastTransaction; last.LSN != 0 {
+	if last := chain.LastTransaction; last.LSN != 0 && abandoned {
+		instead = fmt.Sprintf("the last transaction before that ends at %s, on an abandoned timeline: choose an earlier time",
+			last.Time.Format(time.RFC3339Nano))
+	} else if last.LSN != 0 {
 		instead = fmt.Sprintf("the last transaction before that ends at LSN %s, at %s: choose that LSN, or an earlier time",
 			last.LSN, last.Time.Format(time.RFC3339Nano))
 	}
@@ -373,7 +374,7 @@ func chainProblem(t state.RecoveryTarget, chain wal.Chain, openEnded bool) strin
 	case chain.Damage != nil:
 		return fmt.Sprintf("%s cannot be reached, so nothing was changed: the WAL after LSN %s is unusable (%s); %s",
 			t, chain.To, chain.Damage, instead)
-	case !t.Time.IsZero() && !chain.Reached && chain.Unread == 0 && !openEnded:
+	case !t.Time.IsZero() && !chain.Reached && chain.Unread == 0 && !untilNow:
 		return fmt.Sprintf("%s cannot be reached, so nothing was changed: recovery needs a commit after that time, "+
 			"and the archive has none up to its end at LSN %s; %s", t, chain.To, instead)
 	}

@@ -60,7 +60,7 @@ func TestRestoreIsRejectedUnlessTheWALLeadsToItsTarget(t *testing.T) {
 		{"an LSN after damage", state.RecoveryTarget{LSN: 0x400}, damaged, true, "--to-backup-end"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
-			got := chainProblem(c.target, c.chain, c.untilNow)
+			got := chainProblem(c.target, c.chain, c.untilNow, false)
 			if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
