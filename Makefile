@@ -16,7 +16,7 @@ PKG          = ./...
 RUN          = .
 BENCH        = .
 BENCHTIME    = 1s
-AREA         = clusters race stores sim versions faults
+AREA         = clusters sim packages race stores versions faults
 PART         = vulnerabilities openapi browser service containers fuzz integration sim faults soak
 REQUIRE_ALL  =
 NIGHTLY      = $(if $(filter-out .,$(RUN)),1)
@@ -107,7 +107,7 @@ test: prerequisites ## unit tests, and the main paths on real PostgreSQL; run it
 	@$(RUNTESTS) -- -short $(TESTFLAGS) -run '$(RUN)' $(if $(filter ./...,$(PKG)),./testscripts/stories) $(PKG)
 
 .PHONY: test-integration
-test-integration: ## the other tests of each commit (root); AREA selects among clusters, race, stores, faults, versions and sim
+test-integration: ## the other tests of each commit (root); AREA selects among clusters, sim, packages, race, stores, versions and faults
 	@$(MAKE) --keep-going --jobs 2 $(addprefix integration-,$(AREA))
 
 # Packages without goroutines do not need the race detector.
@@ -119,6 +119,7 @@ CLUSTER_TESTS   = $(filter-out %/browser %/compare %/faults %/stores, \
                     $(shell go list -f '$(IMPORTS_CLUSTER)' ./testscripts/...))
 
 .PHONY: integration-clusters integration-race integration-stores integration-faults integration-versions integration-sim
+.PHONY: integration-packages
 # All packages run at once and share four slots for clusters, so the timeout of each must cover the whole area. With
 # -parallel 6, the last package still fills the slots while two of its tests run without one.
 integration-clusters: TEST_TIMEOUT = $(if $(NIGHTLY),90m,45m)
@@ -132,13 +133,23 @@ integration-clusters: integration-prerequisites
 	  -p $(words $(CLUSTER_TESTS)) -parallel 6 -run '$(RUN)' -skip '^TestMainPath' $(CLUSTER_TESTS)
 
 # Four clusters keep two cores busy. More work beside them saves little time, and stalls their processes for seconds.
-integration-race integration-stores integration-sim: | $(addprefix integration-,$(filter clusters,$(AREA)))
+integration-packages integration-race integration-stores integration-sim: | $(addprefix integration-,$(filter clusters,$(AREA)))
+
+# The race detector makes compression and checksums several times slower. Each commit therefore uses it only for the
+# packages whose goroutines share the most state. The nightly run uses it for all, and so does a run with PKG.
+PACKAGES   = $(filter-out $(CLUSTER_TESTS) $(shell go list $(PURE) $(addprefix ./testscripts/,architecture faults stores)), \
+               $(shell go list $(PKG)))
+CONCURRENT = ./raftstore ./reconcile/agent ./reconcile/leader ./pg/guard ./pg/walstore ./pg/backup/wal \
+             ./cmd/internal/base/transport ./cmd/internal/cluster/... ./cmd/internal/ramd/...
+RACE       = $(if $(NIGHTLY)$(filter-out ./...,$(PKG)),$(PACKAGES),$(shell go list $(CONCURRENT)))
+
+integration-packages: integration-prerequisites
+	@postgres=$$(.ci/postgres.sh); packages='$(filter-out $(RACE),$(PACKAGES))'; \
+	  [ -z "$$packages" ] || RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -- $(TESTFLAGS) -run '$(RUN)' $$packages
 
 integration-race: integration-prerequisites
 	@postgres=$$(.ci/postgres.sh); \
-	  RAM_TEST_BINDIRS=$$postgres CGO_ENABLED=1 $(RUNTESTS) -strict -- -race $(TESTFLAGS) -run '$(RUN)' \
-	  $(filter-out $(CLUSTER_TESTS) $(shell go list $(PURE) ./testscripts/architecture ./testscripts/faults ./testscripts/stores), \
-	    $(shell go list $(PKG)))
+	  RAM_TEST_BINDIRS=$$postgres CGO_ENABLED=1 $(RUNTESTS) -strict -- -race $(TESTFLAGS) -run '$(RUN)' $(RACE)
 
 integration-stores:
 	@path=$$(.ci/stores.sh); PATH=$$path $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 6 -run '$(RUN)' ./testscripts/stores

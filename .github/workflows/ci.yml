@@ -26,6 +26,7 @@ jobs:
           - check
           - test
           - test-integration AREA=clusters
+          - test-integration AREA=packages
           - test-integration AREA=race
           - test-integration AREA=stores
           - test-integration AREA=faults
