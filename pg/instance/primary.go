@@ -39,6 +39,20 @@ func (repl *Replication) RestorePoint(ctx context.Context, name string) (t pg.Ti
 	return t, at, nil
 }
 
+// Checkpoint requests a checkpoint, or a restartpoint on a standby, and waits for it. The checkpointer has then reloaded
+// its configuration.
+func (repl *Replication) Checkpoint(ctx context.Context) error {
+	conn, err := repl.sessions.login().Connect(ctx)
+	if err != nil {
+		return fmt.Errorf("open a session: %w", err)
+	}
+	defer session.Close(conn)
+	if _, err := conn.Exec(ctx, "CHECKPOINT"); err != nil {
+		return fmt.Errorf("checkpoint: %w", err)
+	}
+	return nil
+}
+
 // EffectiveSyncNames returns the value of synchronous_standby_names that is in effect for all sessions, and a WAL
 // position from which the value applies.
 //

@@ -61,7 +61,11 @@ func firstSyncSet(rec *state.Record, obs state.Observed, in state.FailoverInput,
 		}
 	}
 	set := AllSyncCandidates(t, primary)
-	set.Members = slices.DeleteFunc(set.Members, func(name string) bool { return mayHaveDiverged(in, primary, name) })
+	set.Members = slices.DeleteFunc(set.Members, func(name string) bool {
+		// An old primary that was to begin a new timeline may already run as a standby, and is then not rewound first.
+		unseenBranch := rec.Assignments[name].KeepsOwnHistory() && !candidateNamed(in, name).Promised
+		return unseenBranch || mayHaveDiverged(in, primary, name)
+	})
 	return BlockingIfEmpty(set, primary)
 }
 

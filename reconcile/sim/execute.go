@@ -139,6 +139,8 @@ func (h *host) executeDetach(a state.Assignment) {
 func (h *host) executePromote(a state.Assignment) {
 	r, w, s := h.ramd, h.w, h.server
 	h.usedStartPermit, h.guard.lease = a.Serial, r.lease
+	// ramd first requests a checkpoint if the standby has run without synchronous_standby_names.
+	s.syncDefined = s.syncDefined || s.syncNames().K > 0
 	if s.promotedAt == 0 {
 		s.nextTimeline = a.Grant.Timeline
 		s.promotedAt = w.now + w.delay(1, 5)

@@ -99,6 +99,9 @@ func (m *Manager) execute(
 	case nodeplan.ActReplay:
 		return control.FinishReplay(ctx, inst)
 	case nodeplan.ActPromote:
+		if err := m.sync.prepareStandby(ctx, inst.Replication.Checkpoint, a); err != nil {
+			return err
+		}
 		return promote(ctx, inst, a, m.latest.Observation().Server)
 	case nodeplan.ActRewind:
 		return m.data.Rewind(ctx, inst, a, progress)
@@ -203,6 +206,9 @@ func (m *Manager) finish(ctx context.Context, inst *instance.Instance, a state.A
 			return err
 		}
 		m.needs.Invalidate()
+	}
+	if err := m.sync.prepareStandby(ctx, inst.Replication.Checkpoint, a); err != nil {
+		return err
 	}
 	if err := m.control.CheckConfig(ctx, inst, a); err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -258,10 +259,24 @@ type syncNames struct {
 // syncNamesReader is instance.Replication.EffectiveSyncNames.
 type syncNamesReader func(ctx context.Context, checkpoint bool) (names string, end pg.LSN, err error)
 
-// syncWatcher detects when synchronous_standby_names takes effect. Only Observe calls it.
+// syncWatcher detects when synchronous_standby_names takes effect. Only Observe and Execute call it.
 type syncWatcher struct {
 	log       zerolog.Logger
 	syncNames syncNames
+	// asyncStandby is set from the observation of a standby without that setting until prepareStandby has run.
+	asyncStandby atomic.Bool
+}
+
+// prepareStandby makes the first commit after a promotion wait for standbys, if the assignment has
+// synchronous_standby_names and the standby has run without it. The checkpointer determines whether commits wait, and a
+// busy one reloads its configuration late. It does so before it serves a request for a checkpoint.
+func (w *syncWatcher) prepareStandby(ctx context.Context, checkpoint func(context.Context) error, a state.Assignment) error {
+	if !w.asyncStandby.Load() || a.Settings[syncNamesSetting] == "" {
+		return nil
+	}
+	err := checkpoint(ctx)
+	w.asyncStandby.Store(err != nil)
+	return err
 }
 
 // syncEffectiveLSN returns the end of WAL at the time when a new session first showed the
@@ -276,6 +291,9 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, read syncNamesReader
 	}
 	names := server.Settings[syncNamesSetting]
 	isPrimary := server.State == pg.ServerRunning && !server.Recovery
+	if isStandby := server.State == pg.ServerRunning && server.Recovery; !isStandby || names == "" {
+		w.asyncStandby.Store(isStandby)
+	}
 	last := w.syncNames
 	if isPrimary && last.value == names && last.effectiveLSN != 0 {
 		return last.effectiveLSN

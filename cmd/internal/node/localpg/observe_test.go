@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 func TestACheckpointIsRequestedOnlyWhenCommitsBeginToWait(t *testing.T) {
@@ -34,6 +35,29 @@ func TestACheckpointIsRequestedOnlyWhenCommitsBeginToWait(t *testing.T) {
 		}
 		if checkpoints != rule.checkpoints {
 			t.Errorf("%s: %d checkpoints, want %d", name, checkpoints, rule.checkpoints)
+		}
+	}
+}
+
+func TestAStandbyThatWasAsynchronousIsPreparedOnce(t *testing.T) {
+	var w syncWatcher
+	synchronous := state.Assignment{Config: state.Config{Settings: map[string]string{syncNamesSetting: "ANY 1 (a)"}}}
+	for i, step := range []struct {
+		observed    string
+		assigned    state.Assignment
+		checkpoints int
+	}{
+		{"ANY 1 (a)", synchronous, 0},
+		{"", state.Assignment{}, 0},
+		{"ANY 1 (a)", synchronous, 1},
+		{"ANY 1 (a)", synchronous, 0},
+	} {
+		settings := map[string]string{syncNamesSetting: step.observed}
+		w.syncEffectiveLSN(t.Context(), nil, pg.Server{State: pg.ServerRunning, Recovery: true, Settings: settings})
+		checkpoints := 0
+		err := w.prepareStandby(t.Context(), func(context.Context) error { checkpoints++; return nil }, step.assigned)
+		if err != nil || checkpoints != step.checkpoints {
+			t.Errorf("step %d: %d checkpoints and error %v, want %d", i, checkpoints, err, step.checkpoints)
 		}
 	}
 }
