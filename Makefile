@@ -156,7 +156,8 @@ integration-stores:
 
 # This runs alone, because its random faults use the default timeouts, which a busy machine exceeds.
 integration-faults: integration-prerequisites | $(addprefix integration-,$(filter-out faults,$(AREA)))
-	@CGO_ENABLED=1 $(RUNTESTS) -strict -tests -- -race $(TESTFLAGS) -run '$(RUN)' ./testscripts/faults
+	@postgres=$$(.ci/postgres.sh); \
+	  RAM_TEST_BINDIRS=$$postgres CGO_ENABLED=1 $(RUNTESTS) -strict -tests -- -race $(TESTFLAGS) -run '$(RUN)' ./testscripts/faults
 
 # This runs alone, because ramd does not delete a tablespace while the host has a server whose files it cannot read.
 integration-versions: integration-prerequisites | $(addprefix integration-,$(filter-out versions faults,$(AREA)))
@@ -304,6 +305,7 @@ nightly-faults: integration-prerequisites
 
 # ram does not yet protect a logical consumer in every operation; see examples/guides/slots.md.
 nightly-soak:
+	@$(MAKE) test-integration AREA=faults RUN=TestShortSoak
 	@$(MAKE) soak CHECKS=$(or $(CHECKS),-consumer)
 
 .PHONY: fmt

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -47,6 +48,7 @@ func TestSoak(t *testing.T) {
 // TestShortSoak plays fixed rounds with all checks but that of the consumer, which ram does not pass yet. Like
 // TestSchedule, it does not run in parallel with other clusters.
 func TestShortSoak(t *testing.T) {
+	testenv.Nightly(t)
 	Need(t)
 	rounds, err := parseSoakRounds("ddl@2+subscriptions@19+prepared-transaction@2+backup@5 " +
 		"long-transaction@5+switchover@5 unlogged+loss@3 restore@10")
