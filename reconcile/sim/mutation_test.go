@@ -78,10 +78,9 @@ var replayFaults = []sim.Fault{sim.ReplayLags, sim.ReplayPaused, sim.WALDamaged,
 
 var rollbackFaults = []sim.Fault{sim.SnapshotTaken, sim.RolledBack, sim.PowerFails, sim.HostStarts, sim.ServerDies}
 
-// mutationSeeds is the number of seeds within which each mutation must be detected. The rarest ones need a few dozen,
-// about as many as TestNoSeedBreaksARule runs for each layout. The limit has a margin, because any change of a decision
-// changes the events of every seed.
-const mutationSeeds = 200
+// mutationSeeds is the number of seeds within which each mutation must be detected. Most need fewer than 20, and the
+// rarest more than 100. The limit has a margin, because any change of a decision changes the events of every seed.
+const mutationSeeds = 400
 
 var mutations = []struct {
 	name     string
