@@ -31,9 +31,9 @@ func TestUnmetNeeds(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	for _, rule := range []struct{ name, seen, want string }{
 		{"a healthy cluster has none", "", ""},
-		{"a port that nobody reaches counts against its node", "a cannot-reach b raft; c cannot-reach b raft", "b: vote serve_as_primary"},
+		{"a port that no node reaches counts against its node", "a cannot-reach b raft; c cannot-reach b raft", "b: vote serve_as_primary"},
 		{"so does one that some node does not reach", "c cannot-reach b replication", "b: serve_as_primary"},
-		{"a node that reaches nobody is at fault itself", "b cannot-reach a replication, cannot-reach c replication", "b: confirm_commits"},
+		{"a node that reaches no other is at fault itself", "b cannot-reach a replication, cannot-reach c replication", "b: confirm_commits"},
 		{"a lost node adds nothing to the others", "b silent; a cannot-reach b raft; c cannot-reach b api", ""},
 		{"the results of a lost node do not count", "b silent, cannot-reach c raft", ""},
 		{"a stopped server adds nothing", "b stopped; a cannot-reach b replication", ""},
