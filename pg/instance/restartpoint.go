@@ -28,8 +28,18 @@ const (
 //
 // The restartpoint must also begin at or after earliest, which may be zero. A restartpoint exactly at earliest
 // suffices, because the next checkpoint of an idle primary begins exactly where the standby's previous backup ended.
+//
+// With tablespaces, it must also follow the WAL that the standby has replayed so far. Otherwise the copy could replay
+// CREATE TABLESPACE for a tablespace that it already contains, which links it to the original directory.
 func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conninfo, earliest pg.LSN) error {
 	return repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
+		var replayed int64
+		err := conn.QueryRow(ctx, `SELECT coalesce((SELECT pg_last_wal_replay_lsn() - '0/0' FROM pg_ls_dir('pg_tblspc')
+			LIMIT 1), 0)::bigint`).Scan(&replayed)
+		if err != nil {
+			return fmt.Errorf("list the tablespaces: %w", err)
+		}
+		earliest = max(earliest, pg.LSN(replayed))
 		isBehind, err := restartpointIsBehind(ctx, conn, earliest)
 		if err != nil || !isBehind {
 			return err

@@ -66,4 +66,19 @@ func TestAwaitRestartpoint(t *testing.T) {
 	if err := c.Replication.AwaitRestartpoint(t.Context(), unreachable, source.Redo+1); err == nil {
 		t.Error("a restartpoint before the earliest position was accepted")
 	}
+
+	// A copy must not replay the creation of a tablespace. The servers share a host, so it is in their data directories.
+	if pgtest.Major(t) < 15 {
+		return
+	}
+	b.SQL(t, "ALTER ROLE CURRENT_USER SET allow_in_place_tablespaces = on")
+	b.SQL(t, "CREATE TABLESPACE fast LOCATION ''")
+	end = pgtest.Probe(t, b).LSN
+	pgtest.WaitFor(t, "the tablespace", func() bool { return pgtest.Probe(t, c).ReplayLSN >= end })
+	if err := c.Replication.AwaitRestartpoint(t.Context(), primary, 0); err != nil {
+		t.Fatal(err)
+	}
+	if source, err = c.Replication.BackupSource(t.Context()); err != nil || source.Redo < end {
+		t.Errorf("the last restartpoint begins at %s, before the tablespace's creation ended at %s: %v", source.Redo, end, err)
+	}
 }
