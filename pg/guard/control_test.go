@@ -2,6 +2,7 @@ package guard
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -151,6 +152,26 @@ func TestOneGuardPerDataDirectory(t *testing.T) {
 	if _, err := Spawn(t.Context(), helperCommand("guard"), other); !errors.Is(err, ErrBusy) {
 		t.Errorf("second guard: %v, want ErrBusy", err)
 	}
+}
+
+// A caller that returned earlier would find no server, and start a second guard or replace the data directory.
+func TestCanceledSpawnAwaitsTheGuard(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	w := newTestServer(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	slow := append([]string{"/bin/sh", "-c", `sleep 0.3; exec "$@"`, "sh"}, helperCommand("guard")...)
+	if c, err := Spawn(ctx, slow, w.cfg); err == nil {
+		c.Close()
+	}
+	c, err := Connect(t.Context(), w.cfg.Socket)
+	if err != nil {
+		t.Fatalf("the guard cannot be reached after Spawn has returned: %v", err)
+	}
+	c.Close()
+	w.connect(t).Close(context.Background())
 }
 
 func reachable(t *testing.T, w *testServer) bool {

@@ -19,7 +19,8 @@ import (
 // runs Main. The guard runs in its own session and survives the caller.
 //
 // Spawn returns when the postmaster has been started, not when it accepts connections. It returns ErrBusy if another
-// guard has locked the data directory.
+// guard has locked the data directory. If ctx is canceled, it still waits for up to startupGrace for that outcome, so that
+// no server appears after the caller has found the data directory unused.
 func Spawn(ctx context.Context, command []string, cfg Config) (*Client, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
@@ -40,6 +41,9 @@ func Spawn(ctx context.Context, command []string, cfg Config) (*Client, error) {
 	}
 	return Connect(ctx, cfg.Socket)
 }
+
+// startupGrace exceeds the time for which a guard waits for the previous guard and its postmaster.
+const startupGrace = lockTimeout + orphanExitTimeout + 5*time.Second
 
 // launch runs the command in a new session and returns the first line of its output.
 func launch(ctx context.Context, command []string, cfg Config) (report, error) {
@@ -72,7 +76,7 @@ func launch(ctx context.Context, command []string, cfg Config) (report, error) {
 	}
 	// Reap the guard if it exits before the caller.
 	go func() { _ = cmd.Wait() }()
-	stop := context.AfterFunc(ctx, func() { _ = out.SetReadDeadline(time.Unix(1, 0)) })
+	stop := context.AfterFunc(ctx, func() { _ = out.SetReadDeadline(time.Now().Add(startupGrace)) })
 	defer stop()
 	line, err := bufio.NewReader(out).ReadBytes('\n')
 	if err != nil {
