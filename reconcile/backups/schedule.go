@@ -145,9 +145,7 @@ func dueReplacement(rec *state.Record, obs state.Observed, repository string) *s
 		return nil
 	}
 	attempt := 1
-	last, ok := rec.LastJobOf(func(o state.Operation) bool {
-		return o.Job.Kind == state.JobBackup && o.Job.Repository == repository
-	})
+	last, ok := lastBackupJob(rec, repository)
 	if ok && last.Job.SystemID == rec.SystemID && !last.Started.Before(since) {
 		if !mayRetry(last, obs.Now) {
 			return nil
@@ -168,6 +166,20 @@ func dueReplacement(rec *state.Record, obs state.Observed, repository string) *s
 		Kind: state.JobBackup, Name: block.Name, Repository: repository, MaxRate: block.MaxRate,
 		Node: node, Note: note, Attempt: attempt, By: by,
 	}}
+}
+
+// AwaitsFirstBackup reports whether no backup job for a repository has ended since the cluster got its present system
+// identifier. After a major upgrade or its rollback, that job is then due or in progress; see dueReplacement.
+func AwaitsFirstBackup(rec *state.Record, repository string) bool {
+	last, ok := lastBackupJob(rec, repository)
+	return !ok || last.Job.SystemID != rec.SystemID
+}
+
+// lastBackupJob returns the latest backup job for a repository that has ended.
+func lastBackupJob(rec *state.Record, repository string) (state.Operation, bool) {
+	return rec.LastJobOf(func(o state.Operation) bool {
+		return o.Job.Kind == state.JobBackup && o.Job.Repository == repository
+	})
 }
 
 func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.BeginJob {

@@ -447,6 +447,9 @@ func TestABackupFollowsAMajorUpgradeAndItsRollback(t *testing.T) {
 	}
 	for attempt := 1; attempt <= 4; attempt++ {
 		c.want("until it succeeds", c.at(fmt.Sprintf("2026-11-23 0%d:00:00", 2+attempt)), fmt.Sprint("backup  on b, attempt ", attempt))
+		if awaits := backups.AwaitsFirstBackup(c.rec, "main"); awaits != (attempt == 1) {
+			t.Errorf("during attempt %d, the cluster awaits its first backup: %t", attempt, awaits)
+		}
 		c.report(state.OutcomeFailed)
 		c.step()
 		c.want("right after a failure", c.step(), "")

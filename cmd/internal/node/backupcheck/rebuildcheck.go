@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/restore"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -78,13 +79,18 @@ func (b *Checker) checkRebuild(ctx context.Context, before rebuildCheck) rebuild
 	case now.unavailable && !before.unavailable:
 		b.env.Log.Debug().Err(err).Msg("could not check whether the cluster can be rebuilt; retrying")
 		now.problem = before.problem
+	case errors.Is(err, errOtherSystem) && backups.AwaitsFirstBackup(rec, block.Name):
+		now.problem = &state.RebuildProblem{Reason: errOtherSystem.Error() + "; ram takes a new one", NoBackup: true}
 	default:
 		now.problem = &state.RebuildProblem{Reason: err.Error(), NoBackup: errors.Is(err, errNoBackup)}
 	}
 	return now
 }
 
-var errNoBackup = errors.New("it has no backup yet; take one with ramctrl backup create")
+var (
+	errNoBackup    = errors.New("it has no backup yet; take one with ramctrl backup create")
+	errOtherSystem = errors.New("its newest backup is from before a major upgrade or its rollback")
+)
 
 // checkRepository returns an error unless the backup that a new cluster would choose can be recovered to a position on a
 // timeline. It lists the objects of the backup and the WAL, but does not read them.
@@ -104,7 +110,7 @@ func (b *Checker) checkRepository(ctx context.Context, name string, timeline pg.
 	case err != nil && len(entries) > 0:
 		return err
 	case err == nil && newest.SystemID() != repository.SystemID():
-		return fmt.Errorf("its newest backup is from before a major upgrade or its rollback; %s", advice)
+		return fmt.Errorf("%w; %s", errOtherSystem, advice)
 	case len(entries) == 0:
 		return errNoBackup
 	}
