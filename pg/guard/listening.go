@@ -2,57 +2,16 @@ package guard
 
 import (
 	"encoding/binary"
-	"errors"
-	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
-	"strconv"
-	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/pg/internal/socket"
 )
 
 // copyListeners duplicates the TCP sockets on which a process listens. While a duplicate is open, the port stays open
 // even after the process exits. The caller must close the duplicates.
-//
-// copyListeners needs Linux 5.6 and permission to trace the process, which root often lacks in a container. See
-// https://man7.org/linux/man-pages/man2/pidfd_getfd.2.html.
-func copyListeners(pid int) (sockets []int, err error) {
-	process, err := unix.PidfdOpen(pid, 0)
-	if err != nil {
-		return nil, fmt.Errorf("open process %d: %w", pid, err)
-	}
-	defer unix.Close(process)
-	dir := "/proc/" + strconv.Itoa(pid) + "/fd"
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return nil, err
-	}
-	var numbers []int // listed up front: if pid is this process, each duplicate adds an entry
-	for _, entry := range entries {
-		target, err := os.Readlink(filepath.Join(dir, entry.Name()))
-		if number, _ := strconv.Atoi(entry.Name()); err == nil && strings.HasPrefix(target, "socket:") {
-			numbers = append(numbers, number)
-		}
-	}
-	for _, number := range numbers {
-		socket, err := unix.PidfdGetfd(process, number, 0)
-		if errors.Is(err, unix.EBADF) {
-			continue // the socket of a client, which the postmaster closes after it has forked the backend
-		}
-		if err != nil {
-			closeAll(sockets)
-			return nil, fmt.Errorf("copy a socket of process %d: %w", pid, err)
-		}
-		if !listensForTCP(socket) {
-			unix.Close(socket)
-			continue
-		}
-		sockets = append(sockets, socket)
-	}
-	return sockets, nil
-}
+func copyListeners(pid int) ([]int, error) { return socket.Copy(pid, listensForTCP) }
 
 func listensForTCP(socket int) bool {
 	listens, err := unix.GetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_ACCEPTCONN)
@@ -60,11 +19,7 @@ func listensForTCP(socket int) bool {
 	return err == nil && protocolErr == nil && listens == 1 && protocol == unix.IPPROTO_TCP
 }
 
-func closeAll(sockets []int) {
-	for _, socket := range sockets {
-		unix.Close(socket)
-	}
-}
+func closeAll(sockets []int) { socket.CloseAll(sockets) }
 
 // dropNewClients makes the kernel drop the SYN of each new connection to a socket, unless it comes from one of the
 // given addresses. Clients retransmit the SYN with backoff, starting after a second, and so wait without an error until

@@ -300,8 +300,16 @@ func (p *process) retarget(ctx context.Context, to pooling.Server) error {
 		p.target = before
 		return err
 	}
-	if before != to {
-		p.log.Info().Str("server", to.Node).Msg("routing clients to another server")
+	if before == to {
+		return nil
+	}
+	p.log.Info().Str("server", to.Node).Msg("routing clients to another server")
+	if p.settings.Config.Reads { // their previous server may still work
+		return nil
+	}
+	if err := p.dropReplaced(ctx); err != nil {
+		p.log.Warn().Err(err).Msg("could not close the connections to the old primary; if its host is lost, " +
+			"their transactions fail after 20 s")
 	}
 	return nil
 }

@@ -2,7 +2,10 @@ package faults
 
 import (
 	"context"
+	"fmt"
+	"math/rand/v2"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -13,6 +16,7 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -31,6 +35,7 @@ func primaryLostUnderPoolers(c *Cluster) {
 	c.usePoolers(true)
 	defer c.usePoolers(false)
 	c.ExecPrimary("CREATE ROLE clerk LOGIN PASSWORD 'secret'; CREATE TABLE sales (client int, row int); GRANT INSERT ON sales TO clerk")
+	c.Part("a transaction on a lost host fails when there is a new primary", func(*testing.T) { dropsLostPrimary(c) })
 	for _, f := range []struct {
 		rule   string
 		short  bool // it runs for each commit
@@ -49,6 +54,57 @@ func primaryLostUnderPoolers(c *Cluster) {
 			}
 		})
 	}
+}
+
+// dropsLostPrimary cuts off the primary's host while a pooled client waits for a result. A pooler routes to the new
+// primary only after it has dropped the old connections, so the order of events shows that no TCP timeout was needed.
+func dropsLostPrimary(c *Cluster) {
+	c.T().Helper()
+	old := c.awaitStablePrimary()
+	pooler := c.Others(old)[0]
+	s := c.startPooledClients(pooler)
+	s.stop()
+	s.clients.Wait()
+	waiting, idle := s.connect(pooler), s.connect(pooler)
+	defer closeNow(idle.PgConn())
+	failed := c.startSleep(old, waiting)
+	c.Net.Cut(old)
+	c.AwaitChosenPrimary(old)
+	c.Until("the pooler routes to the new primary", func() bool {
+		now, _ := c.Status()
+		return slices.ContainsFunc(now.Nodes, func(n status.NodeStatus) bool {
+			return n.Name == pooler && n.Pooler != nil && n.Pooler.Server != old
+		})
+	})
+	if err := insertSale(idle, -1, 0); err != nil {
+		c.T().Errorf("a client that was idle during the failover: %v", err)
+	}
+	select {
+	case <-failed:
+	case <-time.After(5 * time.Second): // only for the delivery of the error; the TCP timeout is 20 s
+		c.T().Error("the client still waits for the old primary")
+	}
+	c.Repair()
+	c.AwaitConverged()
+}
+
+// startSleep begins a statement that returns nothing for a day, and waits until it runs on a node. The channel is
+// closed when the statement has failed. The connection is closed then, or when the test ends.
+func (c *Cluster) startSleep(node string, conn *pgx.Conn) (failed <-chan struct{}) {
+	c.T().Helper()
+	statement := fmt.Sprintf("SELECT pg_sleep(86400), %d", rand.Int64())
+	ended, socket := make(chan struct{}), conn.PgConn().Conn()
+	go func() {
+		defer close(ended)
+		_, _ = conn.PgConn().Exec(context.Background(), statement).ReadAll()
+		socket.Close()
+	}()
+	c.T().Cleanup(func() { socket.Close(); <-ended })
+	c.Until("the statement runs on node "+node, func() bool {
+		return len(c.Query(node, "SELECT pid::text FROM pg_stat_activity WHERE query = '"+statement+"'")) > 0
+	})
+	time.Sleep(300 * time.Millisecond) // the offset of the fault: the server has acknowledged the statement
+	return ended
 }
 
 // repetitions returns how often to repeat a timing-dependent fault.

@@ -1,4 +1,5 @@
-// Package socket opens the Unix sockets through which the processes of a host communicate.
+// Package socket opens the Unix sockets through which the processes of a host communicate, and duplicates the
+// sockets of other processes.
 package socket
 
 import (
