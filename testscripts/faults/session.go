@@ -161,7 +161,7 @@ func (c *Cluster) Superuser() *pgx.ConnConfig {
 	}
 	role, err := c.Credentials()
 	c.must(err)
-	config, err := pgx.ParseConfig(strings.TrimSpace(c.CtlOK("dsn", "--user", role.User)))
+	config, err := pgx.ParseConfig(strings.TrimSpace(c.CtlOK("dsn", "--driver", "pgx", "--user", role.User)))
 	c.must(err)
 	config.Password = role.Password
 	// TLS is optional for clients. Without it, measurements do not include the handshake.

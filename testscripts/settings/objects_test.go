@@ -104,7 +104,7 @@ func TestDeclaredObjects(t *testing.T) {
 	c.Apply(version("", first).String())
 	c.CheckHealthy()
 	canLogIn := func(role, text string) bool {
-		config, err := pgx.ParseConfig(strings.TrimSpace(c.CtlOK("dsn", "--role", role, "--database", "orders")))
+		config, err := pgx.ParseConfig(strings.TrimSpace(c.CtlOK("dsn", "--driver", "pgx", "--role", role, "--database", "orders")))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -23,11 +23,11 @@ func TestDSNListsAllDataNodes(t *testing.T) {
 		version int
 		want    string
 	}{
-		"read-write":                 {nil, 15, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&target_session_attrs=read-write&tcp_user_timeout=5000\n"},
-		"read-only":                  {[]string{"--read-only"}, 15, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&target_session_attrs=prefer-standby&tcp_user_timeout=5000\n"},
-		"read-only on PostgreSQL 13": {[]string{"--read-only"}, 13, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&target_session_attrs=any&tcp_user_timeout=5000\n"},
-		"through poolers":            {[]string{"--pooled"}, 15, "postgresql://10.0.0.11:6432,10.0.0.12:6432/postgres?connect_timeout=2&tcp_user_timeout=5000\n"},
-		"read-only through poolers":  {[]string{"--pooled", "--read-only"}, 15, "postgresql://10.0.0.11:6433,10.0.0.12:6433/postgres?connect_timeout=2&tcp_user_timeout=5000\n"},
+		"read-write":                 {nil, 15, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&target_session_attrs=read-write&tcp_user_timeout=4000\n"},
+		"read-only":                  {[]string{"--read-only"}, 15, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&target_session_attrs=prefer-standby&tcp_user_timeout=4000\n"},
+		"read-only on PostgreSQL 13": {[]string{"--read-only"}, 13, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&target_session_attrs=any&tcp_user_timeout=4000\n"},
+		"through poolers":            {[]string{"--pooled"}, 15, "postgresql://10.0.0.12:6432,10.0.0.11:6432/postgres?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&tcp_user_timeout=4000\n"},
+		"read-only through poolers":  {[]string{"--pooled", "--read-only"}, 15, "postgresql://10.0.0.12:6433,10.0.0.11:6433/postgres?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&tcp_user_timeout=4000\n"},
 		"for JDBC": {
 			[]string{"--driver", "JDBC", "--user", "a&b"},
 			15,
@@ -36,17 +36,27 @@ func TestDSNListsAllDataNodes(t *testing.T) {
 		"for lib/pq through poolers": {
 			[]string{"--driver", "lib/pq", "--pooled"},
 			15,
-			"host=10.0.0.11,10.0.0.12 port=6432,6432 dbname=postgres binary_parameters=yes connect_timeout=2 sslmode=prefer\n",
+			"host=10.0.0.12,10.0.0.11 port=6432,6432 dbname=postgres binary_parameters=yes connect_timeout=2 load_balance_hosts=random sslmode=prefer\n",
 		},
 		"for postgres.js, read-only on PostgreSQL 13": {
 			[]string{"--driver", "postgres.js", "--read-only"},
 			13,
-			"postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2\n",
+			"postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&keep_alive=1\n",
+		},
+		"through poolers with libpq 16": {
+			[]string{"--pooled"},
+			16,
+			"postgresql://10.0.0.12:6432,10.0.0.11:6432/postgres?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&load_balance_hosts=random&tcp_user_timeout=4000\n",
+		},
+		"for JDBC through poolers": {
+			[]string{"--driver", "jdbc", "--pooled"},
+			15,
+			"jdbc:postgresql://10.0.0.12:6432,10.0.0.11:6432/postgres?connectTimeout=2&loadBalanceHosts=true&prepareThreshold=0&tcpKeepAlive=true\n",
 		},
 		"as a given user": {
 			[]string{"--user", "a b", "--dbname", "orders"},
 			15,
-			"postgresql://a%20b@10.0.0.11:5432,10.0.0.12:5432/orders?connect_timeout=2&target_session_attrs=read-write&tcp_user_timeout=5000\n",
+			"postgresql://a%20b@10.0.0.11:5432,10.0.0.12:5432/orders?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&target_session_attrs=read-write&tcp_user_timeout=4000\n",
 		},
 	}
 	for name, c := range cases {
@@ -64,6 +74,29 @@ func TestDSNListsAllDataNodes(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestApplicationsAreSpreadOverThePoolers(t *testing.T) {
+	first := map[string]bool{}
+	for _, application := range []string{"app@orders", "app@billing", "report@orders", "shop@shop", "wiki@wiki"} {
+		hosts := spreadHosts([]string{"a", "b", "c"}, application)
+		if first[hosts[0]] = true; !slices.Equal(slices.Sorted(slices.Values(hosts)), []string{"a", "b", "c"}) {
+			t.Errorf("%s gets the hosts %q", application, hosts)
+		}
+	}
+	if diff := cmp.Diff(map[string]bool{"b": true, "c": true}, first); diff != "" {
+		t.Errorf("first hosts (-want +got):\n%s", diff)
+	}
+}
+
+func TestDSNLimitsTheWaitForALostHostOrNamesTheSetting(t *testing.T) {
+	for name, format := range drivers {
+		s, err := format(endpoint{hosts: []string{"a"}, ports: []int{5432}})
+		limited := strings.Contains(s.text, "tcp_user_timeout") && strings.Contains(s.text, "keepalives_idle")
+		if err != nil || limited == strings.Contains(strings.Join(s.notes, ""), "If a host is lost") {
+			t.Errorf("%s: %+v, %v", name, s, err)
+		}
 	}
 }
 

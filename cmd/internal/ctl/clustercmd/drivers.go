@@ -77,7 +77,20 @@ func (e endpoint) conninfo() pg.Conninfo {
 func (e endpoint) libpq() pg.Conninfo {
 	info := e.conninfo()
 	info["tcp_user_timeout"] = tcpUserTimeout
+	info["keepalives_idle"], info["keepalives_interval"], info["keepalives_count"] = keepaliveInterval, keepaliveInterval, "3"
+	if e.spreads() && e.version >= 16 { // as in sessionAttrs, clients are assumed to have the cluster's version
+		info["load_balance_hosts"] = "random"
+	}
 	return info
+}
+
+// spreads reports whether there are several hosts that serve a client equally well.
+func (e endpoint) spreads() bool { return e.pool != "" && len(e.hosts) > 1 }
+
+// timeoutNotes returns the note for a driver whose string cannot limit the wait for a lost host. advice is what the
+// application's code must do instead.
+func (e endpoint) timeoutNotes(advice string) []string {
+	return []string{"If a host is lost, this driver can wait for it for 15 minutes or longer. " + advice}
 }
 
 func forLibpq(e endpoint) (connectionString, error) {
@@ -98,7 +111,7 @@ func forPsycopg(e endpoint) (connectionString, error) {
 func forAsyncpg(e endpoint) (connectionString, error) {
 	info := e.conninfo()
 	delete(info, "connect_timeout")
-	s := connectionString{text: info.URI()}
+	s := connectionString{text: info.URI(), notes: e.timeoutNotes("Pass command_timeout to asyncpg.")}
 	if e.sharesSessions() {
 		s.notes = append(s.notes, "With PgBouncer before 1.21, pass statement_cache_size=0 to asyncpg.")
 	}
@@ -110,7 +123,7 @@ func forPgx(e endpoint) (connectionString, error) {
 	if e.sharesSessions() {
 		info["default_query_exec_mode"] = "exec"
 	}
-	return connectionString{text: info.URI()}, nil
+	return connectionString{text: info.URI(), notes: e.timeoutNotes("Give the context of each query a deadline.")}, nil
 }
 
 // forLibPQ returns keywords, because lib/pq takes the hosts of a URI for one name.
@@ -122,7 +135,11 @@ func forLibPQ(e endpoint) (connectionString, error) {
 	if e.caFile == "" {
 		info["sslmode"] = "prefer" // lib/pq's default is require
 	}
-	return connectionString{text: info.String()}, nil
+	if e.spreads() {
+		info["load_balance_hosts"] = "random"
+	}
+	notes := e.timeoutNotes("Give its Connector a Dialer that sets KeepAliveConfig and TCP_USER_TIMEOUT.")
+	return connectionString{text: info.String(), notes: notes}, nil
 }
 
 // forJDBC returns a URL with the parameters of https://jdbc.postgresql.org/documentation/use/.
@@ -141,6 +158,9 @@ func forJDBC(e endpoint) (connectionString, error) {
 	default:
 		query.Set("targetServerType", "primary")
 	}
+	if e.spreads() {
+		query.Set("loadBalanceHosts", "true")
+	}
 	info := e.conninfo()
 	for _, name := range []string{"user", "sslmode", "sslrootcert"} {
 		if info[name] != "" {
@@ -149,7 +169,8 @@ func forJDBC(e endpoint) (connectionString, error) {
 	}
 	parameters := strings.ReplaceAll(query.Encode(), "%2F", "/")
 	text := "jdbc:postgresql://" + strings.Join(addresses, ",") + "/" + url.QueryEscape(e.dbname) + "?" + parameters
-	return connectionString{text: text}, nil
+	notes := e.timeoutNotes("Add socketTimeout, in seconds, with a value above the duration of your longest statement.")
+	return connectionString{text: text, notes: notes}, nil
 }
 
 func forPostgresJS(e endpoint) (connectionString, error) {
@@ -163,7 +184,8 @@ func forPostgresJS(e endpoint) (connectionString, error) {
 	if e.sharesSessions() {
 		info["prepare"] = "false"
 	}
-	var notes []string
+	info["keep_alive"] = keepaliveInterval // covers only a client that waits for a result
+	notes := e.timeoutNotes("Give each query a timeout in the application.")
 	if e.caFile != "" {
 		delete(info, "sslrootcert") // version 3 would send it to the server
 		notes = append(notes, "Start Node.js with NODE_EXTRA_CA_CERTS="+e.caFile+", so that it trusts the servers.")
@@ -194,5 +216,7 @@ func forNodePostgres(e endpoint) (s connectionString, err error) {
 	delete(info, "target_session_attrs")
 	delete(info, "connect_timeout")
 	s.text = info.URI()
+	s.notes = append(s.notes, e.timeoutNotes("Pass connectionTimeoutMillis and query_timeout to node-postgres; "+
+		"statement_timeout does not end the wait.")...)
 	return s, nil
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"hash/crc32"
 	"os"
 	"slices"
 	"strings"
@@ -33,9 +34,9 @@ in turn until it finds the primary or, with --read-only, a standby if one is
 available. The string contains no password.
 
 By default it is a URI for libpq, which psql uses. Name any other driver with
---driver: some accept libpq's URI, and then connect to a standby. Settings that
-the string cannot contain are printed to standard error. The drivers are libpq,
-psycopg, asyncpg, pgx, lib/pq, jdbc, postgres.js and node-postgres.
+--driver: most reject libpq's URI, or connect to a standby with it. Settings
+that the string cannot contain are printed to standard error. The drivers are
+libpq, psycopg, asyncpg, pgx, lib/pq, jdbc, postgres.js and node-postgres.
 
 If the servers use certificates issued by the cluster, the client verifies them
 against the ca.crt next to admin.token. Copy that file to clients on other
@@ -47,9 +48,8 @@ to the primary and keeps client connections open during a switchover. With both
 standby if one is available.
 
 The string remains valid after a failover. Clients detect a clean shutdown
-immediately, but detect an unresponsive host only by a timeout. libpq's URI sets
-tcp_user_timeout, which applies while a client sends. For clients that wait for
-a result, also set keepalives_idle, keepalives_interval and keepalives_count.`,
+immediately, but detect an unresponsive host only by a timeout. The string sets
+the keepalives and timeouts that the driver has.`,
 		Example: `  psql "$(ramctrl dsn --user app --dbname orders)"
   ramctrl dsn --driver jdbc --user app --dbname orders
   ramctrl dsn --pooled --user app --dbname orders
@@ -104,6 +104,7 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 			return errors.New("the poolers have no read port: add read_port to the pooler block of the spec and apply it, or omit --pooled")
 		}
 		e.pool, e.ports = resp.Spec.Pooler.Mode, slices.Repeat([]int{port}, len(e.hosts))
+		e.hosts = spreadHosts(e.hosts, f.user+"@"+f.dbname)
 	}
 	e.user, e.dbname, e.caFile = f.user, f.dbname, a.serverCAFile(resp)
 	s, err := format(e)
@@ -139,7 +140,22 @@ const connectTimeout = "2"
 
 // tcpUserTimeout is how many milliseconds sent data may remain unacknowledged. Without this timeout, a client waits
 // about 15 minutes for a host that has failed. Only libpq implements it.
-const tcpUserTimeout = "5000"
+const tcpUserTimeout = "4000"
+
+// keepaliveInterval is the number of seconds before and between keepalives. A client that waits for a result sends
+// nothing else, and by default sends the first one after two hours.
+const keepaliveInterval = "1"
+
+// spreadHosts orders the hosts of poolers for drivers that try them in turn. The first node, which begins as the
+// primary, comes last. The order of the others depends on the application's name, and is otherwise stable.
+func spreadHosts(hosts []string, application string) []string {
+	if len(hosts) < 2 {
+		return hosts
+	}
+	others := hosts[1:]
+	first := int(crc32.ChecksumIEEE([]byte(application)) % uint32(len(others)))
+	return slices.Concat(others[first:], others[:first], hosts[:1])
+}
 
 // directEndpoint returns the endpoint for the primary among nodes or, if readOnly, preferably for a standby.
 func directEndpoint(c *spec.Cluster, nodes []spec.Node, readOnly bool) endpoint {

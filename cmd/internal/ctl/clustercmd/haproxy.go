@@ -70,14 +70,21 @@ var haproxyConfig = template.Must(template.New("").Parse(`# PostgreSQL cluster {
 defaults
     mode tcp
     timeout connect 5s
-    timeout client 30m
-    timeout server 30m
+    # These also end a statement that runs silently for so long, and are therefore at their maximum. Keepalives detect
+    # a lost client instead, and the checks a lost server.
+    timeout client 24d
+    timeout server 24d
+    option clitcpka
+    clitcpka-idle 10s
+    clitcpka-intvl 5s
+    clitcpka-cnt 3
     # A check can take 2 s while ramd restarts. Without this line it would time out after 250 ms.
     timeout check 3s
     # Retries would go to the old primary, once a second. It is faster to let the client reconnect.
     retries 0
-    # HAProxy's default of three consecutive checks would add seconds to a failover.
-    default-server check inter 250ms fastinter 50ms downinter 50ms fall 1 rise 1 observe layer4 error-limit 1 ` +
+    # One lost packet fails a check, so only three in a row close the sessions. HAProxy's default intervals would add
+    # seconds to a failover.
+    default-server check inter 250ms fastinter 50ms downinter 50ms fall 3 rise 1 observe layer4 error-limit 1 ` +
 	`on-error mark-down on-marked-down shutdown-sessions init-addr last,libc,none
 
 frontend {{.Cluster}}_write

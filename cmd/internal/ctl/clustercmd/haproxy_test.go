@@ -78,7 +78,7 @@ func TestDockerHAProxyHasTheSameHealthChecks(t *testing.T) {
 		t.Fatal(err)
 	}
 	example := exampleHAProxy(t, ctltest.Spec())
-	for _, setting := range []string{"timeout check 3s\n", "retries 0\n", " inter 250ms fastinter 50ms downinter 50ms fall 1 rise 1 observe layer4 error-limit 1 on-error mark-down on-marked-down shutdown-sessions "} {
+	for _, setting := range []string{"timeout client 24d\n", "timeout server 24d\n", "option clitcpka\n", "timeout check 3s\n", "retries 0\n", " inter 250ms fastinter 50ms downinter 50ms fall 3 rise 1 observe layer4 error-limit 1 on-error mark-down on-marked-down shutdown-sessions "} {
 		if !strings.Contains(example, setting) || !strings.Contains(string(text), setting) {
 			t.Errorf("%q is not in both files", setting)
 		}
@@ -104,6 +104,8 @@ func TestExampleHAProxyKeepsSessionsWhileRamdRestarts(t *testing.T) {
 		}
 	}()
 	slow := make(chan struct{}) // a health check that receives from this channel takes a second
+	// A health check that receives from this channel gets no response, and the following one succeeds.
+	lost := make(chan struct{})
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/primary" {
 			w.WriteHeader(http.StatusServiceUnavailable)
@@ -112,6 +114,8 @@ func TestExampleHAProxyKeepsSessionsWhileRamdRestarts(t *testing.T) {
 		select {
 		case <-slow:
 			time.Sleep(time.Second)
+		case <-lost:
+			panic(http.ErrAbortHandler)
 		default:
 		}
 	})}
@@ -160,6 +164,11 @@ func TestExampleHAProxyKeepsSessionsWhileRamdRestarts(t *testing.T) {
 	slow <- struct{}{} // HAProxy has received the first response, or has timed out
 	if !echoes(session, deadline) {
 		t.Error("the session was closed because a health check took a second")
+	}
+	lost <- struct{}{}
+	slow <- struct{}{} // HAProxy has counted the failure
+	if !echoes(session, deadline) {
+		t.Error("the session was closed because one health check failed")
 	}
 	server.Close()
 	if _, err := session.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
