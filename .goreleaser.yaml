@@ -57,6 +57,7 @@ nfpms:
       postremove: cmd/packages/postremove.sh
     contents:
       - { src: "cmd/packages/ramd@.service", dst: "/usr/lib/systemd/system/ramd@.service" }
+      - { src: cmd/packages/endpoint.conf, dst: /usr/share/ram/endpoint.conf }
       - { dst: /etc/ram, type: dir, file_info: { mode: 0755 } }
       - { src: "bin/manuals/man/*.1.gz", dst: /usr/share/man/man1/ }
       - { src: "bin/manuals/completions/ramctrl", dst: /usr/share/bash-completion/completions/ramctrl }

@@ -184,6 +184,9 @@ func specObjects(c *spec.Cluster) map[string]any {
 	if c.Pooler != nil {
 		objects["pooler"] = *c.Pooler
 	}
+	if c.Endpoint != nil {
+		objects["endpoint"] = *c.Endpoint
+	}
 	if c.Archive != nil {
 		objects["archive"] = *c.Archive
 	}

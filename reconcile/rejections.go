@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/survival"
+	"github.com/ramhq/ram/reconcile/holding"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/pooling"
@@ -329,6 +330,7 @@ func (d *reviewer) addWarnings() {
 		return
 	}
 	d.warnOfIrreversible(before)
+	d.out.plan.Warnings = append(d.out.plan.Warnings, holding.Warnings(before, d.desired)...)
 	for _, title := range redeclared(d.rec, d.written) {
 		d.out.warn("%s was declared absent, and declaring it again does not undo its drop: "+
 			"to recover data, see ramctrl backup restore and ramctrl backup extract", title)

@@ -39,6 +39,7 @@ type Cluster struct {
 	Failover    Failover    `json:"failover"`
 	API         *API        `json:"api,omitempty"`
 	Pooler      *Pooler     `json:"pooler,omitempty"`
+	Endpoint    *Endpoint   `json:"endpoint,omitempty"`
 
 	Slots        []Slot       `json:"slots,omitempty"`
 	Repositories []Repository `json:"repositories,omitempty"`

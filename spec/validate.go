@@ -33,6 +33,7 @@ func (c *Cluster) Validate() []Problem {
 	c.validateFailover(&p)
 	c.validateAPI(&p)
 	c.validatePooler(&p)
+	c.validateEndpoint(&p)
 	c.validateSlots(&p)
 	c.validateObjects(&p)
 	c.validateRepositories(&p)

@@ -25,7 +25,6 @@ var direct = map[string]string{
 	"pg/guard/watchdog.go open":                          "a device that root has configured",
 	"pg/guard/leftover.go runsOn":                        "compares inode numbers",
 	"pg/guard/leftover.go workingDir":                    "/proc",
-	"pg/internal/socket/copy.go Copy":                    "/proc",
 	"pg/guard/main.go protectFromOOM":                    "/proc",
 	"pg/guard/server.go start":                           "ramd's directory, /dev/null",
 	"pg/guard/sharedmemory.go readBlock":                 "compares inode numbers",

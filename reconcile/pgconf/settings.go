@@ -105,6 +105,9 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 	if _, archives := s[archiveModeSetting]; archives && c.Archive == nil && s[archiveCommandSetting] == "" {
 		s[archiveCommandSetting] = "" // PostgreSQL's default; see archivesWAL
 	}
+	if c.Endpoint.HasAddress() && !c.EndpointIsPooled() {
+		s[ListenSetting] = "*" // PostgreSQL cannot bind an address that its host does not have yet
+	}
 	s[ListenSetting] = listenAddresses(n.Host, s[ListenSetting])
 	s[PortSetting] = strconv.Itoa(n.Ports.Postgres)
 	s["cluster_name"] = c.Name

@@ -44,9 +44,11 @@ type Config struct {
 	LongWait time.Duration `json:"long_wait_ns,omitempty"`
 	// Host is the name or address that PgBouncer listens on. Addresses are the last IP addresses of such a name,
 	// separated by commas. With them, PgBouncer does not wait for the resolver when it starts.
-	Host      string      `json:"host"`
-	Addresses string      `json:"addresses,omitempty"`
-	Pooler    spec.Pooler `json:"pooler"`
+	Host      string `json:"host"`
+	Addresses string `json:"addresses,omitempty"`
+	// AllAddresses makes PgBouncer listen on every address of the host, including a virtual one that it gets later.
+	AllAddresses bool        `json:"all_addresses,omitempty"`
+	Pooler       spec.Pooler `json:"pooler"`
 	// Reads is set for the PgBouncer that serves read_port. Pooler.Port is then that port.
 	Reads bool `json:"reads,omitempty"`
 	// Dir is the directory for PgBouncer's files and its Unix socket. Only PgBouncer's system user can access it.
@@ -97,7 +99,11 @@ func (c Config) Text(to Server, v Version) string {
 	fmt.Fprintf(&text, "; Written by ramd from the cluster's spec.\n[databases]\n* = host=%s port=%d\n[pgbouncer]\n",
 		to.Reachable(), to.Port)
 	set := func(name string, value any) { fmt.Fprintf(&text, "%s = %v\n", name, value) }
-	set("listen_addr", cmp.Or(c.Addresses, c.Host))
+	listens := cmp.Or(c.Addresses, c.Host)
+	if c.AllAddresses {
+		listens = "*"
+	}
+	set("listen_addr", listens)
 	set("listen_port", c.Pooler.Port)
 	set("unix_socket_dir", c.Dir)
 	set("unix_socket_mode", "0700")
@@ -195,5 +201,6 @@ func Users(password string) string {
 // NeedsRestart reports whether a change of configuration requires a restart of PgBouncer, which disconnects its
 // clients.
 func NeedsRestart(from, to Config) bool {
-	return from.Host != to.Host || from.Pooler.Port != to.Pooler.Port || from.Dir != to.Dir
+	return from.Host != to.Host || from.AllAddresses != to.AllAddresses || from.Pooler.Port != to.Pooler.Port ||
+		from.Dir != to.Dir
 }

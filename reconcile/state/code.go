@@ -61,6 +61,8 @@ const (
 	CodeWritesBlocked Code = "writes_blocked"
 	// CodeSingleZone: commits are stored in one zone, although the cluster is meant to survive its loss.
 	CodeSingleZone Code = "single_zone"
+	// CodeEndpointUnavailable: no host or several hosts serve the endpoint, or its command has not succeeded.
+	CodeEndpointUnavailable Code = "endpoint_unavailable"
 	// CodeReleased: the servers are being released, or have been.
 	CodeReleased Code = "released"
 )

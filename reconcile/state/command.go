@@ -29,6 +29,7 @@ type Command struct {
 	CompleteFailover *CompleteFailover `json:"complete_failover,omitempty"`
 	Watermark        *Watermark        `json:"watermark,omitempty"`
 	ConfirmLease     *ConfirmLease     `json:"confirm_lease,omitempty"`
+	MoveEndpoint     *MoveEndpoint     `json:"move_endpoint,omitempty"`
 
 	BeginJob *BeginJob `json:"begin_job,omitempty"`
 	EndJob   *EndJob   `json:"end_job,omitempty"`

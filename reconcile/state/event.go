@@ -33,6 +33,7 @@ const (
 	EventHealth    EventKind = "health"
 	EventSecrets   EventKind = "secrets"
 	EventOperation EventKind = "operation"
+	EventEndpoint  EventKind = "endpoint"
 	EventLeader    EventKind = "leader"
 )
 
@@ -145,6 +146,10 @@ func (e Event) notifyName() string {
 	case EventSync:
 		if e.Topic == TopicSyncQuorum {
 			return spec.NotifySync
+		}
+	case EventEndpoint:
+		if e.Severity != Info {
+			return spec.NotifyNode
 		}
 	case EventJob:
 		if e.Severity != Info {

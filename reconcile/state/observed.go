@@ -160,6 +160,8 @@ type Report struct {
 	// PoolerHook is the state of the hook commands that pause the clients of external poolers; nil on a witness, or if
 	// the spec has no hook.
 	PoolerHook *HookReport `json:"pooler_hook,omitempty"`
+	// Endpoint is nil on a witness, and if the spec's endpoint has no address or command.
+	Endpoint *EndpointReport `json:"endpoint,omitempty"`
 	// SlowBalancers holds, by IP address, the health check interval of each load balancer that checks too infrequently
 	// whether this node is the primary.
 	SlowBalancers map[string]time.Duration `json:"slow_balancers_ns,omitempty"`

@@ -69,6 +69,8 @@ type Record struct {
 	EarlierLease time.Duration `json:"earlier_lease_ns,omitempty"`
 	// Watermark is the latest recorded WAL position of a primary; see PrimaryWatermark.
 	Watermark Watermark `json:"watermark,omitzero"`
+	// Endpoint is the node that serves the spec's endpoint.
+	Endpoint EndpointHolder `json:"endpoint,omitzero"`
 	// Decisions are the latest choices of a primary, oldest first.
 	Decisions []DecisionRecord `json:"decisions,omitempty"`
 

@@ -187,6 +187,9 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.Links = mapped(r.Links, func(l LinkResult) LinkResult { return LinkResult{l.Link, redact(l.Error)} })
 	r.Unbound = mapped(r.Unbound, func(u UnboundAddress) UnboundAddress { return UnboundAddress{redact(u.Address), u.Available} })
 	r.WALStore = edited(r.WALStore, func(w *WALStoreReport) { w.Problem = redact(w.Problem) })
+	r.Endpoint = edited(r.Endpoint, func(e *EndpointReport) {
+		e.Waiting, e.CommandError, e.Problem = redact(e.Waiting), redact(e.CommandError), redact(e.Problem)
+	})
 	r.PoolerHook = edited(r.PoolerHook, func(h *HookReport) { h.Problem = redact(h.Problem) })
 	r.SummarizerFailure = redact(r.SummarizerFailure)
 	r.Archive = edited(r.Archive, func(a *ArchiveReport) { a.Failure = redact(a.Failure) })

@@ -66,6 +66,8 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		err = next.completeFailover(cmd.At, *cmd.CompleteFailover)
 	case cmd.ConfirmLease != nil:
 		err = next.confirmLease(*cmd.ConfirmLease)
+	case cmd.MoveEndpoint != nil:
+		err = next.moveEndpoint(cmd.At, *cmd.MoveEndpoint)
 	case cmd.Watermark != nil:
 		err = next.setWatermark(*cmd.Watermark)
 	case cmd.BeginJob != nil:
@@ -86,6 +88,7 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 	}
 	next.StoppedReplication = withoutEntry(next.StoppedReplication, next.Primary) // a primary has no upstream
 	next.ActiveSite = next.activeSiteIn(next.Spec)
+	next.placeEndpoint(cmd.At)
 	if next.SystemID != rec.SystemID || next.Upgraded() != rec.Upgraded() {
 		for repository, c := range next.Catalogs {
 			next.setCatalog(repository, c)

@@ -35,24 +35,10 @@ func (s Status) ProblemReasons() state.Reasons {
 	if s.SingleZone != "" {
 		reasons.Add(state.CodeSingleZone, "%s", state.DescribeSingleZone(s.SingleZone))
 	}
-	for _, n := range s.Nodes {
-		waits := s.Failover != nil && n.Role == state.RoleStandby && n.State == NodeRunning
-		switch {
-		case n.Healthy, waits: // a standby is not at fault while there is no primary to follow
-		case n.Reason != "":
-			reasons.Add(state.CodeNodeUnhealthy, "node %s: %s", n.Name, n.Reason)
-		default:
-			reasons.Add(state.CodeNodeUnhealthy, "node %s is %s", n.Name, n.State)
-		}
+	if e := s.Endpoint; e != nil && e.Problem != "" {
+		reasons.Add(state.CodeEndpointUnavailable, "endpoint: %s", e.Problem)
 	}
-	for _, n := range s.Nodes {
-		for _, c := range n.Certificates {
-			if c.Expired {
-				reasons.Add(state.CodeCertificateExpired, "node %s: the certificate %s expired on %s", n.Name,
-					cmp.Or(c.File, "for "+string(c.Use)), c.NotAfter.Format(time.DateTime))
-			}
-		}
-	}
+	s.addNodeProblems(&reasons)
 	for _, b := range s.Blocked {
 		if b.Code == state.CodeSettingsRejected {
 			reasons.Add(b.Code, "%s", b.Reason)
@@ -85,6 +71,27 @@ func (s Status) ProblemReasons() state.Reasons {
 		reasons.Add(state.CodeNotConverged, "the cluster does not match its spec: see ramctrl plan")
 	}
 	return reasons
+}
+
+func (s Status) addNodeProblems(reasons *state.Reasons) {
+	for _, n := range s.Nodes {
+		waits := s.Failover != nil && n.Role == state.RoleStandby && n.State == NodeRunning
+		switch {
+		case n.Healthy, waits: // a standby is not at fault while there is no primary to follow
+		case n.Reason != "":
+			reasons.Add(state.CodeNodeUnhealthy, "node %s: %s", n.Name, n.Reason)
+		default:
+			reasons.Add(state.CodeNodeUnhealthy, "node %s is %s", n.Name, n.State)
+		}
+	}
+	for _, n := range s.Nodes {
+		for _, c := range n.Certificates {
+			if c.Expired {
+				reasons.Add(state.CodeCertificateExpired, "node %s: the certificate %s expired on %s", n.Name,
+					cmp.Or(c.File, "for "+string(c.Use)), c.NotAfter.Format(time.DateTime))
+			}
+		}
+	}
 }
 
 // archiveProblem returns why WAL is not being archived, or an empty string. Unlike state.ArchiveProblem, it reports a

@@ -33,6 +33,8 @@ type Status struct {
 
 	// Sites are the sites of the spec, sorted by name.
 	Sites []SiteStatus `json:"sites,omitempty"`
+	// Endpoint is nil if the spec has no endpoint.
+	Endpoint *EndpointStatus `json:"endpoint,omitempty"`
 	// Source is the state of the Git source; nil if the cluster follows none.
 	Source *gitsync.Status `json:"source,omitempty"`
 	// Scheduled is the switchover that begins at a given time; nil for none.
@@ -205,7 +207,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	}
 	s.Failover, s.Operations = failoverStatus(rec, obs, raft), rec.ActiveOperations()
 	s.ReportedDrift = reportedDrift(rec, obs)
-	s.Sites = sitesOf(rec, obs)
+	s.Sites, s.Endpoint = sitesOf(rec, obs), endpointStatus(rec, obs)
 	s.Backups, s.StandbyBacklogs = backupStatus(rec, obs), standbyBacklogs(rec, obs)
 	s.SyncStandbys, s.SingleZone = syncStandbys(rec, obs), rec.SingleZone()
 	if raft.HasQuorum {
@@ -234,7 +236,7 @@ func (s Status) collectWarnings(rec *state.Record, obs state.Observed) []string 
 		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
 		backupWarnings(rec, obs, s.Backups), hostNameWarnings(obs), stallWarnings(rec, obs), reportedWarnings(obs),
 		singleCopyWarnings(rec, obs), bypassWarnings(rec, s.Nodes), s.ConditionWarnings(), overrideWarnings(rec, obs),
-		s.Upgrade.warnings(), s.StandbyBacklogs,
+		endpointWarnings(obs, s.Nodes), s.Upgrade.warnings(), s.StandbyBacklogs,
 	)
 }
 

@@ -29,6 +29,7 @@ func clusterMembers(c *spec.Cluster) []member {
 		implicit("failover", failoverMembers(&c.Failover)...),
 		optional("api", &c.API, spec.NewAPI(), apiMembers),
 		optional("pooler", &c.Pooler, spec.NewPooler(), poolerMembers),
+		optional("endpoint", &c.Endpoint, spec.Endpoint{}, endpointMembers),
 		labeled("slot", &c.Slots, spec.Slot{}, slotMembers),
 	}, objectMembers(c), []member{
 		labeled("repository", &c.Repositories, spec.NewRepository(""), repositoryMembers),
@@ -202,6 +203,15 @@ func hookMembers(h *spec.PoolerHook) []member {
 		return a.required("a command, such as " + a.example)
 	}
 	return []member{command("hold", &h.Hold), command("resume", &h.Resume)}
+}
+
+func endpointMembers(e *spec.Endpoint) []member {
+	return []member{
+		collection("names", &e.Names, `["db.example.org"]`, nil),
+		attr("address", &e.Address),
+		collection("site_addresses", &e.SiteAddresses, `{ west = "10.1.0.10" }`, nil),
+		collection("command", &e.Command, `["/usr/local/bin/move-address"]`, (*block).rejectSecretArgument),
+	}
 }
 
 func slotMembers(s *spec.Slot) []member {

@@ -124,6 +124,14 @@ func (d generator) cluster() *spec.Cluster {
 	for i := range c.Nodes {
 		c.Nodes[i].Site = site
 	}
+	if len(c.Nodes) == 1 || c.EndpointIsPooled() { // all nodes have the same port
+		c.Endpoint = &spec.Endpoint{
+			Names: pick(d, nil, []string{"db.example.org"}), Address: "192.0.2.10", Command: pick(d, nil, []string{"/bin/move"}),
+		}
+		if site != "" {
+			c.Endpoint.SiteAddresses = map[string]string{site: "2001:db8:1::10"}
+		}
+	}
 	return c
 }
 

@@ -63,8 +63,23 @@ func (t Timing) block() string {
 // New creates a client host and a host for each node of a spec. All nodes have the cluster key; none runs yet.
 func New(t testing.TB, s cluster.Spec, timing Timing) *Cluster {
 	t.Helper()
+	return newCluster(t, s, timing, false)
+}
+
+// VirtualAddress is an unused address in the subnet of the hosts.
+const VirtualAddress = "10.77.1.200"
+
+// NewBridged is like New, but the switch is an Ethernet bridge. The hosts use ARP and NDP, so that a virtual address can
+// move between them. A host then also detects a silent neighbor, after some seconds.
+func NewBridged(t testing.TB, s cluster.Spec, timing Timing) *Cluster {
+	t.Helper()
+	return newCluster(t, s, timing, true)
+}
+
+func newCluster(t testing.TB, s cluster.Spec, timing Timing, bridged bool) *Cluster {
+	t.Helper()
 	Need(t)
-	n := newNetwork(t, s.Nodes)
+	n := newNetwork(t, s.Nodes, bridged)
 	c := &Cluster{Cluster: cluster.NewOn(t, n, ""), Net: n.net, Client: n.client, network: n}
 	c.base, c.timing, c.names = s, timing, s.Nodes
 	t.Cleanup(c.endFaults) // runs before the nodes are stopped
@@ -93,7 +108,11 @@ func (c *Cluster) generateKey() {
 func (c *Cluster) UseSpec(s cluster.Spec) {
 	c.superuser = nil
 	s.UseDefaults, s.Cluster = true, c.timing.block()+s.Cluster
-	s.Postgres += "    hba = [\"host all all 10.77.0.0/16 scram-sha-256\"]\n"
+	hba := `"host all all 10.77.0.0/16 scram-sha-256"`
+	if c.Net.bridged {
+		hba += `, "host all all fd77::/64 scram-sha-256"`
+	}
+	s.Postgres += "    hba = [" + hba + "]\n"
 	c.SetSpec(s.String())
 }
 

@@ -39,5 +39,7 @@
 // to local senders and a link that is down is visible to its host. There is no ARP, so a host cannot detect a silent
 // neighbor. The namespaces are anonymous and disappear with their last process, so none remains after a killed test.
 //
+// NewBridged uses TAP devices instead, between which the switch forwards Ethernet frames, including those of ARP and NDP.
+//
 // A round trip through the switch takes about 0.1 ms longer than through a veth pair.
 package faults

@@ -36,7 +36,7 @@ func NewHost(n *Net, name string, addr netip.Addr) (*Host, error) {
 	}
 	h := &Host{Name: name, Addr: addr, space: space}
 	err = space.do(func() error {
-		h.tun, err = openTUN(addr)
+		h.tun, err = openTUN(addr, n.bridged)
 		return err
 	})
 	if err != nil {

@@ -16,6 +16,9 @@ import (
 // Net is the network between hosts. It starts without faults, and each fault lasts until Heal or Repair. It is safe for
 // concurrent use, and must be closed with Close.
 type Net struct {
+	// bridged is set if the hosts have Ethernet devices; see NewBridged.
+	bridged bool
+
 	mu     sync.RWMutex // guards the following fields
 	ports  map[netip.Addr]*port
 	faults map[string]*hostFaults
@@ -35,6 +38,8 @@ type hostFaults struct {
 	latency time.Duration // added to outgoing packets
 	// blocked is the TCP port on which new connections are dropped; zero for none.
 	blocked uint16
+	// muted drops the host's broadcast and multicast frames.
+	muted bool
 }
 
 // port is a host's connection to the switch.
@@ -88,16 +93,18 @@ func (n *Net) read(p *port) {
 		if err != nil {
 			return
 		}
-		to, delay := n.route(p, packet[:size])
-		switch {
-		case to == nil:
-		case delay > 0:
-			select {
-			case p.delayed <- delayedPacket{time.Now().Add(delay), to, slices.Clone(packet[:size])}:
-			default: // the queue is full; drop the packet
+		receivers, payload := n.receivers(p, packet[:size])
+		for _, to := range receivers {
+			switch delay, passes := n.route(p, to, payload); {
+			case !passes:
+			case delay > 0:
+				select {
+				case p.delayed <- delayedPacket{time.Now().Add(delay), to, slices.Clone(packet[:size])}:
+				default: // the queue is full; drop the packet
+				}
+			default:
+				_, _ = to.tun.Write(packet[:size])
 			}
-		default:
-			_, _ = to.tun.Write(packet[:size])
 		}
 	}
 }
@@ -115,28 +122,45 @@ func (n *Net) deliverDelayed(p *port) {
 	}
 }
 
-// route returns the destination and delay of a packet. The destination is nil if the packet is dropped.
-func (n *Net) route(p *port, packet []byte) (to *port, delay time.Duration) {
-	const version, destination, header = 4, 16, 20
-	if len(packet) < header || packet[0]>>4 != version {
-		return nil, 0
-	}
-	addr := netip.AddrFrom4([4]byte(packet[destination:header]))
+// receivers returns the ports to which a packet or Ethernet frame is addressed, and the packet in it.
+func (n *Net) receivers(from *port, data []byte) (receivers []*port, packet []byte) {
+	const version, destination, ipHeader, ethernetHeader = 4, 16, 20, 14
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	to = n.ports[addr]
-	if to == nil || !n.open(p, to) {
-		return nil, 0
+	var addr netip.Addr
+	switch {
+	case len(data) < ipHeader:
+	case n.bridged && data[0]&1 == 0:
+		addr, packet = netip.AddrFrom4([4]byte(data[2:6])), data[ethernetHeader:] // see hardwareAddress
+	case n.bridged:
+		for _, to := range n.ports {
+			if to != from && !n.faults[from.host].muted {
+				receivers = append(receivers, to)
+			}
+		}
+		return receivers, data[ethernetHeader:]
+	case data[0]>>4 == version:
+		addr, packet = netip.AddrFrom4([4]byte(data[destination:ipHeader])), data
 	}
+	if to := n.ports[addr]; to != nil {
+		receivers = append(receivers, to)
+	}
+	return receivers, packet
+}
+
+// route returns the delay of a packet, and false if it is dropped.
+func (n *Net) route(p, to *port, packet []byte) (delay time.Duration, passes bool) {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
 	from, at := n.faults[p.host], n.faults[to.host]
-	if lost(from.loss) || lost(at.loss) || at.blocked != 0 && opensPort(packet, at.blocked) {
-		return nil, 0
+	if !n.open(p, to) || lost(from.loss) || lost(at.loss) || at.blocked != 0 && opensPort(packet, at.blocked) {
+		return 0, false
 	}
 	if wan := n.wans[link{p.host, to.host}]; wan != nil {
 		wan.bytes.Add(int64(len(packet)))
-		return to, from.latency + wan.latency
+		return from.latency + wan.latency, true
 	}
-	return to, from.latency
+	return from.latency, true
 }
 
 // open reports whether the link from one host to another is intact. The caller must hold mu.
@@ -144,11 +168,11 @@ func (n *Net) open(from, to *port) bool {
 	return !n.cut[link{from.host, to.host}] && !n.faults[from.host].cut && !n.faults[to.host].cut
 }
 
-// opensPort reports whether an IPv4 packet is a TCP SYN to a port.
+// opensPort reports whether a packet is an IPv4 TCP SYN to a port.
 func opensPort(packet []byte, port uint16) bool {
 	const protocol, tcp, destinationPort, flags, syn, ack = 9, 6, 2, 13, 0x02, 0x10
 	segment := packet[min(int(packet[0]&0x0f)*4, len(packet)):]
-	return packet[protocol] == tcp && len(segment) > flags && segment[flags]&(syn|ack) == syn &&
+	return packet[0]>>4 == 4 && len(segment) > flags && packet[protocol] == tcp && segment[flags]&(syn|ack) == syn &&
 		binary.BigEndian.Uint16(segment[destinationPort:]) == port
 }
 
@@ -200,6 +224,12 @@ func (n *Net) Split(one, other []string) {
 // firewall.
 func (n *Net) BlockPort(host string, port uint16) {
 	n.change(func() { n.of(host).blocked = port })
+}
+
+// DropBroadcasts drops the broadcast and multicast frames that a host of a bridged network sends, such as the
+// announcements of a virtual address.
+func (n *Net) DropBroadcasts(host string) {
+	n.change(func() { n.of(host).muted = true })
 }
 
 // Loss drops a percentage, 0 to 100, of a host's packets in each direction.

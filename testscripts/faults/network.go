@@ -34,7 +34,7 @@ type network struct {
 var leftovers sync.Once
 
 // newNetwork creates the hosts. Their processes are killed and the hosts are removed when the test ends.
-func newNetwork(t testing.TB, nodes []string) *network {
+func newNetwork(t testing.TB, nodes []string, bridged bool) *network {
 	t.Helper()
 	leftovers.Do(clearLeftovers)
 	dir, release, err := cluster.MakeDir(dirPrefix)
@@ -42,6 +42,7 @@ func newNetwork(t testing.TB, nodes []string) *network {
 		t.Fatal(err)
 	}
 	n := &network{net: NewNet(), hosts: map[string]*Host{}, dir: dir}
+	n.net.bridged = bridged
 	t.Cleanup(func() {
 		n.net.Close()
 		_ = os.RemoveAll(dir)

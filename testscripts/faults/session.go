@@ -161,7 +161,11 @@ func (c *Cluster) Superuser() *pgx.ConnConfig {
 	}
 	role, err := c.Credentials()
 	c.must(err)
-	config, err := pgx.ParseConfig(strings.TrimSpace(c.CtlOK("dsn", "--driver", "pgx", "--user", role.User)))
+	args := []string{"dsn", "--driver", "pgx", "--user", role.User}
+	if c.Net.bridged { // the spec may have an endpoint
+		args = append(args, "--nodes")
+	}
+	config, err := pgx.ParseConfig(strings.TrimSpace(c.CtlOK(args...)))
 	c.must(err)
 	config.Password = role.Password
 	// TLS is optional for clients. Without it, measurements do not include the handshake.

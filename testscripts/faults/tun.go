@@ -3,9 +3,11 @@ package faults
 import (
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
@@ -16,27 +18,36 @@ const (
 )
 
 // openTUN creates a TUN device with a /24 address in the calling thread's namespace. Each read from the file returns
-// one IP packet sent by the host, and each write delivers one to it.
-func openTUN(addr netip.Addr) (*os.File, error) {
+// one IP packet sent by the host, and each write delivers one to it. If ethernet is set, it is a TAP device, which has
+// Ethernet frames instead, and also an IPv6 address in fd77::/64.
+func openTUN(addr netip.Addr, ethernet bool) (*os.File, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("open /dev/net/tun: %w", err)
 	}
-	if err := setUp(fd, addr); err != nil {
+	if err := setUp(fd, addr, ethernet); err != nil {
 		unix.Close(fd)
 		return nil, err
 	}
 	return os.NewFile(uintptr(fd), "/dev/net/tun"), nil
 }
 
-func setUp(fd int, addr netip.Addr) error {
+func setUp(fd int, addr netip.Addr, ethernet bool) error {
 	device, err := unix.NewIfreq(deviceName)
 	if err != nil {
 		return err
 	}
 	device.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
+	if ethernet {
+		device.SetUint16(unix.IFF_TAP | unix.IFF_NO_PI)
+	}
 	if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, device); err != nil {
 		return fmt.Errorf("create the device: %w", err)
+	}
+	if ethernet {
+		if err := setUpEthernet(addr); err != nil {
+			return err
+		}
 	}
 	address := func(r *unix.Ifreq) error { return r.SetInet4Addr(addr.AsSlice()) }
 	netmask := func(r *unix.Ifreq) error { return r.SetInet4Addr([]byte{255, 255, 255, 0}) }
@@ -46,6 +57,23 @@ func setUp(fd int, addr netip.Addr) error {
 		configure(deviceName, unix.SIOCSIFNETMASK, netmask),
 		configure(deviceName, unix.SIOCSIFMTU, size),
 		bringUp(deviceName),
+	)
+}
+
+// hardwareAddress returns the Ethernet address of a host, which ends with its IPv4 address.
+func hardwareAddress(addr netip.Addr) net.HardwareAddr {
+	return append([]byte{2, 0}, addr.AsSlice()...)
+}
+
+func setUpEthernet(addr netip.Addr) error {
+	device, err := netlink.LinkByName(deviceName)
+	if err != nil {
+		return err
+	}
+	ip := net.ParseIP(fmt.Sprintf("fd77::%d", addr.As4()[3]))
+	return errors.Join(
+		netlink.LinkSetHardwareAddr(device, hardwareAddress(addr)),
+		netlink.AddrAdd(device, &netlink.Addr{IPNet: &net.IPNet{IP: ip, Mask: net.CIDRMask(64, 128)}, Flags: unix.IFA_F_NODAD}),
 	)
 }
 

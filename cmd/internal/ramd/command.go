@@ -18,6 +18,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/cmd/internal/cluster/detector"
+	"github.com/ramhq/ram/cmd/internal/node/endpoint"
 	"github.com/ramhq/ram/cmd/internal/ramd/daemon"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/pgbouncer"
@@ -45,6 +47,12 @@ func Main(args []string, stdin io.Reader, stdout, stderr *os.File) int {
 	}
 	if len(args) > 0 && args[0] == poolerCommand {
 		return pgbouncer.Main(stdin, stdout, stderr)
+	}
+	if len(args) == 2 && args[0] == keeperCommand {
+		if endpoint.KeeperMain(args[1], detector.PostgresResponds) != nil {
+			return exitError
+		}
+		return exitDone
 	}
 	if len(args) == 1 && args[0] == evaluateCommand {
 		return specfile.ServeEvaluation(stdin, stdout)
@@ -90,6 +98,9 @@ const guardCommand = "guard"
 
 // poolerCommand runs PgBouncer. Only ramd itself starts it. Its arguments only identify it in process listings.
 const poolerCommand = "pooler"
+
+// keeperCommand keeps the virtual IP address while ramd is stopped. Only ramd itself starts it.
+const keeperCommand = "keep-address"
 
 // Command returns ramd with all its commands, for manual pages and completions.
 func Command() *cobra.Command {

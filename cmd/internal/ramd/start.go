@@ -139,6 +139,7 @@ func runStart(cmd *cobra.Command, f startFlags) error {
 		return err
 	}
 	f.GuardCommand, f.PoolerCommand, f.Env = []string{program, guardCommand}, []string{program, poolerCommand}, runtimeEnvironment()
+	f.KeeperCommand = []string{program, keeperCommand}
 	// Use the running binary: a version installed since may encode specs differently.
 	f.Evaluator = &specfile.Evaluator{Command: []string{"/proc/self/exe", evaluateCommand}}
 	if f.daemonize && !f.foreground { // --foreground takes precedence over RAMD_DAEMONIZE

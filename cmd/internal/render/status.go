@@ -59,6 +59,7 @@ func statusHeading(out *strings.Builder, s status.Status, style Style) {
 	}
 	fmt.Fprintf(out, "  primary %s   raft leader %s, %s, %s   revision %d%s\n",
 		primary, leader, state.Count(len(s.Raft.Voters), "voter"), quorum, s.Revision, runningReleases(s))
+	statusEndpoint(out, s.Endpoint, style)
 	statusSource(out, s.Source, style)
 	out.WriteString("\n")
 	statusOperations(out, s)
@@ -264,6 +265,7 @@ func Overview(s status.Status, p reconcile.Plan, style Style) api.Overview {
 		}
 	}
 	var notes strings.Builder
+	statusEndpoint(&notes, s.Endpoint, style)
 	statusOperations(&notes, s)
 	statusFailover(&notes, s, style)
 	statusSites(&notes, s.Sites, style)

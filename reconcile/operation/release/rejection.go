@@ -32,6 +32,10 @@ func Rejection(in operation.Input, remaining func(*spec.Cluster) (blocker, step 
 	if in.Spec.ReleaseTo == "" {
 		return ""
 	}
+	if in.Spec.Endpoint.HasHolder() {
+		return "only ram moves the endpoint: give applications another way to the primary, and first apply a spec " +
+			"without the endpoint's address and command"
+	}
 	if in.Record.SystemID == 0 && state.ExistingData(in.Spec) != nil {
 		return "ram has not adopted the primary yet: " +
 			"complete the adoption with ramctrl apply (ramctrl status shows any blocker), and then release the servers"

@@ -77,6 +77,33 @@ func TestDSNListsAllDataNodes(t *testing.T) {
 	}
 }
 
+func TestDSNUsesTheEndpoint(t *testing.T) {
+	address, named := &spec.Endpoint{Address: "fd00::10"}, &spec.Endpoint{Names: []string{"db.example.org", "db"}, Address: "10.0.0.10"}
+	for _, c := range []struct {
+		endpoint *spec.Endpoint
+		pooler   *spec.Pooler
+		args     []string
+		want     string
+	}{
+		{address, nil, nil, "//[fd00::10]:5432/"},
+		{address, nil, []string{"--driver", "jdbc"}, "//[fd00::10]:5432/"},
+		{named, nil, []string{"--driver", "node-postgres"}, "//db.example.org:5432/"},
+		{named, nil, []string{"--driver", "lib/pq"}, "host=db.example.org port=5432 "},
+		{named, nil, []string{"--nodes"}, "//10.0.0.11:5432,10.0.0.12:5432/"},
+		{named, nil, []string{"--read-only"}, "//10.0.0.11:5432,10.0.0.12:5432/"},
+		{named, new(spec.NewPooler()), []string{"--pooled"}, "//db.example.org:6432/"},
+		{named, new(spec.NewPooler()), nil, "//10.0.0.11:5432,10.0.0.12:5432/"}, // the holder may be a standby
+	} {
+		f, s := newCluster(t), ctltest.Spec()
+		s.Endpoint, s.Pooler = c.endpoint, c.pooler
+		f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: s})
+		got := ctltest.Operator{Cluster: f}.Run(t.Context(), append([]string{"dsn"}, c.args...)...)
+		if got.Code != 0 || !strings.Contains(got.Stdout, c.want) {
+			t.Errorf("%q: %+v\nwant %s", c.args, got, c.want)
+		}
+	}
+}
+
 func TestApplicationsAreSpreadOverThePoolers(t *testing.T) {
 	first := map[string]bool{}
 	for _, application := range []string{"app@orders", "app@billing", "report@orders", "shop@shop", "wiki@wiki"} {
@@ -92,7 +119,7 @@ func TestApplicationsAreSpreadOverThePoolers(t *testing.T) {
 
 func TestDSNLimitsTheWaitForALostHostOrNamesTheSetting(t *testing.T) {
 	for name, format := range drivers {
-		s, err := format(endpoint{hosts: []string{"a"}, ports: []int{5432}})
+		s, err := format(destination{hosts: []string{"a"}, ports: []int{5432}})
 		limited := strings.Contains(s.text, "tcp_user_timeout") && strings.Contains(s.text, "keepalives_idle")
 		if err != nil || limited == strings.Contains(strings.Join(s.notes, ""), "If a host is lost") {
 			t.Errorf("%s: %+v, %v", name, s, err)

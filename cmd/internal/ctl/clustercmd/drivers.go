@@ -14,8 +14,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// endpoint is the destination of a connection string.
-type endpoint struct {
+// destination is the servers to which a connection string leads.
+type destination struct {
 	hosts []string
 	ports []int // one for each host
 	// version is the major version of the servers.
@@ -24,13 +24,15 @@ type endpoint struct {
 	readOnly bool
 	// pool is the mode of the poolers, which choose the server themselves. It is empty for direct connections.
 	pool spec.PoolMode
+	// resets is set if the host is a virtual address, whose next holder resets the connections to a lost one.
+	resets bool
 	// caFile is the file with which the client verifies the server; empty for no verification.
 	caFile string
 	// user is empty for the client's default.
 	user, dbname string
 }
 
-// connectionString is a driver's form of an endpoint.
+// connectionString is a driver's form of a destination.
 type connectionString struct {
 	text string
 	// notes describe the settings that the driver needs, but that the string cannot contain.
@@ -38,9 +40,9 @@ type connectionString struct {
 }
 
 // drivers holds the function that returns the connection string for each value of --driver. An error means that the
-// driver cannot reach the endpoint. Most drivers send a parameter that they do not know to the server, which rejects
+// driver cannot reach the destination. Most drivers send a parameter that they do not know to the server, which rejects
 // it, and some ignore it and then stay on a standby.
-var drivers = map[string]func(endpoint) (connectionString, error){
+var drivers = map[string]func(destination) (connectionString, error){
 	"libpq": forLibpq, "psycopg": forPsycopg, "asyncpg": forAsyncpg, "pgx": forPgx, "lib/pq": forLibPQ,
 	"jdbc": forJDBC, "postgres.js": forPostgresJS, "node-postgres": forNodePostgres,
 }
@@ -49,10 +51,10 @@ func driverNames() []string { return slices.Sorted(maps.Keys(drivers)) }
 
 // sharesSessions reports whether successive transactions of a client may use different server sessions. PgBouncer
 // before 1.21 then supports no prepared statements.
-func (e endpoint) sharesSessions() bool { return e.pool == spec.PoolTransactions }
+func (e destination) sharesSessions() bool { return e.pool == spec.PoolTransactions }
 
 // conninfo returns the libpq parameters that all drivers with libpq's keywords accept.
-func (e endpoint) conninfo() pg.Conninfo {
+func (e destination) conninfo() pg.Conninfo {
 	var ports []string
 	for _, port := range e.ports {
 		ports = append(ports, strconv.Itoa(port))
@@ -74,7 +76,7 @@ func (e endpoint) conninfo() pg.Conninfo {
 }
 
 // libpq returns the parameters for libpq itself.
-func (e endpoint) libpq() pg.Conninfo {
+func (e destination) libpq() pg.Conninfo {
 	info := e.conninfo()
 	info["tcp_user_timeout"] = tcpUserTimeout
 	info["keepalives_idle"], info["keepalives_interval"], info["keepalives_count"] = keepaliveInterval, keepaliveInterval, "3"
@@ -85,19 +87,22 @@ func (e endpoint) libpq() pg.Conninfo {
 }
 
 // spreads reports whether there are several hosts that serve a client equally well.
-func (e endpoint) spreads() bool { return e.pool != "" && len(e.hosts) > 1 }
+func (e destination) spreads() bool { return e.pool != "" && len(e.hosts) > 1 }
 
 // timeoutNotes returns the note for a driver whose string cannot limit the wait for a lost host. advice is what the
 // application's code must do instead.
-func (e endpoint) timeoutNotes(advice string) []string {
+func (e destination) timeoutNotes(advice string) []string {
+	if e.resets {
+		return nil
+	}
 	return []string{"If a host is lost, this driver can wait for it for 15 minutes or longer. " + advice}
 }
 
-func forLibpq(e endpoint) (connectionString, error) {
+func forLibpq(e destination) (connectionString, error) {
 	return connectionString{text: e.libpq().URI()}, nil
 }
 
-func forPsycopg(e endpoint) (connectionString, error) {
+func forPsycopg(e destination) (connectionString, error) {
 	s := connectionString{text: e.libpq().URI()}
 	if e.readOnly && e.pool == "" {
 		s.notes = append(s.notes, "psycopg 3 before 3.2.6 may connect to the primary although a standby is available.")
@@ -108,7 +113,7 @@ func forPsycopg(e endpoint) (connectionString, error) {
 	return s, nil
 }
 
-func forAsyncpg(e endpoint) (connectionString, error) {
+func forAsyncpg(e destination) (connectionString, error) {
 	info := e.conninfo()
 	delete(info, "connect_timeout")
 	s := connectionString{text: info.URI(), notes: e.timeoutNotes("Pass command_timeout to asyncpg.")}
@@ -118,7 +123,7 @@ func forAsyncpg(e endpoint) (connectionString, error) {
 	return s, nil
 }
 
-func forPgx(e endpoint) (connectionString, error) {
+func forPgx(e destination) (connectionString, error) {
 	info := e.conninfo()
 	if e.sharesSessions() {
 		info["default_query_exec_mode"] = "exec"
@@ -127,7 +132,7 @@ func forPgx(e endpoint) (connectionString, error) {
 }
 
 // forLibPQ returns keywords, because lib/pq takes the hosts of a URI for one name.
-func forLibPQ(e endpoint) (connectionString, error) {
+func forLibPQ(e destination) (connectionString, error) {
 	info := e.conninfo()
 	if e.sharesSessions() {
 		info["binary_parameters"] = "yes" // prepares and executes a statement in one round trip
@@ -143,7 +148,7 @@ func forLibPQ(e endpoint) (connectionString, error) {
 }
 
 // forJDBC returns a URL with the parameters of https://jdbc.postgresql.org/documentation/use/.
-func forJDBC(e endpoint) (connectionString, error) {
+func forJDBC(e destination) (connectionString, error) {
 	var addresses []string
 	for i, host := range e.hosts {
 		addresses = append(addresses, net.JoinHostPort(host, strconv.Itoa(e.ports[i])))
@@ -173,7 +178,7 @@ func forJDBC(e endpoint) (connectionString, error) {
 	return connectionString{text: text, notes: notes}, nil
 }
 
-func forPostgresJS(e endpoint) (connectionString, error) {
+func forPostgresJS(e destination) (connectionString, error) {
 	info := e.conninfo()
 	switch info["target_session_attrs"] {
 	case "read-write": // postgres.js would check only default_transaction_read_only, which is off on a standby
@@ -202,11 +207,11 @@ func isIPAddress(host string) bool {
 }
 
 // forNodePostgres returns a URI with one host, because node-postgres accepts no more.
-func forNodePostgres(e endpoint) (s connectionString, err error) {
+func forNodePostgres(e destination) (s connectionString, err error) {
 	if len(e.hosts) > 1 {
 		if e.pool == "" {
-			return s, errors.New("node-postgres accepts only one host, so it cannot find the primary: add --pooled " +
-				"to connect through a pooler, or use a load balancer (see ramctrl example haproxy)")
+			return s, errors.New("node-postgres accepts only one host, so it cannot find the primary: give the spec " +
+				"an endpoint block with a name or one address, or add --pooled to connect through a pooler")
 		}
 		s.notes = append(s.notes, "node-postgres accepts only one host. This pooler follows a change of the primary, but "+
 			"if its own host fails, the application must change to another: "+strings.Join(e.hosts[1:], ", ")+".")

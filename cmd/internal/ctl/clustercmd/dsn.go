@@ -18,10 +18,10 @@ import (
 )
 
 type dsnFlags struct {
-	readOnly     bool
-	pooled       bool
-	user, dbname string
-	driver       string
+	readOnly      bool
+	pooled, nodes bool
+	user, dbname  string
+	driver        string
 }
 
 func (a app) dsnCommand() *cobra.Command {
@@ -29,9 +29,10 @@ func (a app) dsnCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dsn",
 		Short: "Print a connection string for the cluster",
-		Long: `Print a connection string that lists all data nodes. The client tries each host
-in turn until it finds the primary or, with --read-only, a standby if one is
-available. The string contains no password.
+		Long: `Print a connection string for the spec's endpoint, or else one that lists all
+data nodes. The client then tries each host in turn until it finds the primary
+or, with --read-only, a standby if one is available. If the spec has poolers,
+the endpoint leads to them and needs --pooled. The string contains no password.
 
 By default it is a URI for libpq, which psql uses. Name any other driver with
 --driver: most reject libpq's URI, or connect to a standby with it. Settings
@@ -59,6 +60,7 @@ the keepalives and timeouts that the driver has.`,
 	}
 	cmd.Flags().BoolVar(&f.readOnly, "read-only", false, "connect to a standby if there is one")
 	cmd.Flags().BoolVar(&f.pooled, "pooled", false, "connect through the connection poolers")
+	cmd.Flags().BoolVar(&f.nodes, "nodes", false, "list the nodes even if the spec has an endpoint")
 	cmd.Flags().StringVar(&f.user, "user", "", "`ROLE` to connect as (default: the client's default)")
 	cmd.Flags().StringVar(&f.dbname, "dbname", "postgres", "`NAME` of the database")
 	cmd.Flags().StringVar(&f.user, "role", "", "`ROLE` to connect as; the same as --user")
@@ -91,7 +93,7 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 	if err != nil {
 		return err
 	}
-	e := directEndpoint(resp.Spec, dataNodes(resp.Spec), f.readOnly)
+	e := directTo(resp.Spec, dataNodes(resp.Spec), f.readOnly)
 	if f.pooled {
 		if resp.Spec.Pooler == nil {
 			return errors.New("the spec has no poolers: add the block pooler {} and apply it, or omit --pooled")
@@ -105,6 +107,13 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 		}
 		e.pool, e.ports = resp.Spec.Pooler.Mode, slices.Repeat([]int{port}, len(e.hosts))
 		e.hosts = spreadHosts(e.hosts, f.user+"@"+f.dbname)
+	}
+	if c := resp.Spec; c.Endpoint != nil && !f.nodes {
+		if f.pooled == c.EndpointIsPooled() && (f.pooled || !f.readOnly) {
+			e.useEndpoint(c)
+		} else if !f.pooled && c.EndpointIsPooled() {
+			a.Warn("This string lists the nodes, because the endpoint leads to the poolers. Add --pooled to use it.")
+		}
 	}
 	e.user, e.dbname, e.caFile = f.user, f.dbname, a.serverCAFile(resp)
 	s, err := format(e)
@@ -157,13 +166,22 @@ func spreadHosts(hosts []string, application string) []string {
 	return slices.Concat(others[first:], others[:first], hosts[:1])
 }
 
-// directEndpoint returns the endpoint for the primary among nodes or, if readOnly, preferably for a standby.
-func directEndpoint(c *spec.Cluster, nodes []spec.Node, readOnly bool) endpoint {
-	e := endpoint{version: c.Postgres.Version, readOnly: readOnly}
+// directTo returns the destination for the primary among nodes or, if readOnly, preferably for a standby.
+func directTo(c *spec.Cluster, nodes []spec.Node, readOnly bool) destination {
+	e := destination{version: c.Postgres.Version, readOnly: readOnly}
 	for _, n := range nodes {
 		e.hosts, e.ports = append(e.hosts, n.Host), append(e.ports, n.Ports.Postgres)
 	}
 	return e
+}
+
+// useEndpoint replaces the nodes with the first name of the spec's endpoint, or else with its addresses.
+func (e *destination) useEndpoint(c *spec.Cluster) {
+	if e.hosts = c.EndpointHosts(); len(c.Endpoint.Names) > 0 {
+		e.hosts = e.hosts[:1]
+	}
+	e.ports = slices.Repeat(e.ports[:1], len(e.hosts))
+	e.resets = c.Endpoint.HasAddress() && len(c.Endpoint.SiteAddresses) == 0
 }
 
 // sessionAttrs returns the value of target_session_attrs. It assumes that clients have the cluster's version: libpq

@@ -91,7 +91,7 @@ func psqlConninfo(c *spec.Cluster, f psqlFlags, caFile string) (pg.Conninfo, err
 		}
 		nodes = []spec.Node{n}
 	}
-	e := directEndpoint(c, nodes, f.readOnly)
+	e := directTo(c, nodes, f.readOnly)
 	e.dbname, e.caFile = f.dbname, caFile
 	info := e.conninfo()
 	if f.node != "" {

@@ -307,7 +307,7 @@ func readLinked(as sysuser.User, path string) (text []byte, err error) {
 	return text, err
 }
 
-// certificateNames returns the names by which other nodes reach the server. While a node moves, the names include its
+// certificateNames returns the names by which nodes and clients reach the server. While a node moves, they include its
 // previous address, provided that the current certificate contains that address. The server's listen address alone is
 // not trusted: a SQL superuser could set it to another node's name and obtain a certificate to impersonate that node.
 func (k *Keeper) certificateNames(a state.Assignment) []string {
@@ -318,6 +318,7 @@ func (k *Keeper) certificateNames(a state.Assignment) []string {
 	for _, addr := range k.env.Resolver.Known()[a.Server.Host] { // poolers connect to these while DNS is down
 		names = append(names, addr.String())
 	}
+	names = append(names, k.env.Record().Spec.EndpointHosts()...)
 	listens := pgconf.ReachableAt(k.latest.Observation().Server.Settings[pgconf.ListenSetting], a.Server.Host)
 	if !slices.Contains(names, listens) && slices.Contains(k.certificateFile.names, listens) {
 		names = append(names, listens)

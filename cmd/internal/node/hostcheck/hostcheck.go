@@ -119,6 +119,9 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 	if caCerts := c.Postgres.TLSCAFile; caCerts != "" && c.ManagesTLS() {
 		_, err := certificates.ReadOperatorCertificate(programs.User, c.Parameter(n, "ssl_cert_file"), caCerts, n.Host)
 		h.add(err, "postgres", "tls_ca_file", "parameters.ssl_cert_file")
+		if err == nil {
+			h.checkEndpointCertificate(c, n, programs.User)
+		}
 	}
 
 	h.DataDir = ck.env.DataDirOf(state.ServerOf(c, n))
@@ -151,6 +154,23 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 	if !instance.KeepsPort(ck.env.StateDir) {
 		address := ck.env.Resolver.Address(n.Host)
 		h.add(instance.CheckPort(address, n.Ports.Postgres, ck.server.DataDir(), path), node, "ports.postgres", "host")
+	}
+}
+
+// checkEndpointCertificate warns if clients of ramctrl dsn would reject an operator-provided certificate.
+func (h *hostCheck) checkEndpointCertificate(c *spec.Cluster, n spec.Node, as sysuser.User) {
+	hosts := c.EndpointHosts()
+	if len(hosts) == 0 {
+		return
+	}
+	host := hosts[0]
+	if len(c.Endpoint.Names) == 0 {
+		host = c.Endpoint.AddressIn(n.Site).String()
+	}
+	if _, err := certificates.ReadOperatorCertificate(as, c.Parameter(n, "ssl_cert_file"), c.Postgres.TLSCAFile, host); err != nil {
+		h.Warnings = append(h.Warnings, state.HostFinding{
+			Object: "endpoint", Text: fmt.Sprintf("clients cannot verify the endpoint: %v; add %s to the certificate", err, host),
+		})
 	}
 }
 

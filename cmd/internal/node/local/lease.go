@@ -77,6 +77,16 @@ func (l *Lease) Holds(term uint64) bool {
 	return l.confirmedLease.term == term && time.Now().Before(l.confirmedLease.expires)
 }
 
+// Expiry returns when the confirmed lease expires, or the zero time if it is not for term.
+func (l *Lease) Expiry(term uint64) time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.confirmedLease.term != term {
+		return time.Time{}
+	}
+	return l.confirmedLease.expires
+}
+
 // RemainingFor returns the remaining time of the confirmed lease, or an error if it has
 // expired or is of another term.
 func (l *Lease) RemainingFor(term uint64) (time.Duration, error) {

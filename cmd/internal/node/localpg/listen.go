@@ -2,6 +2,7 @@ package localpg
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -80,4 +81,16 @@ func (w *listenWatcher) report(server pg.Server) []state.UnboundAddress {
 		return nil
 	}
 	return w.unbound
+}
+
+// CheckPrimary returns an error unless the latest observation shows a server that accepts writes and, if allAddresses is
+// set, listens on every address of the host.
+func (m *Manager) CheckPrimary(allAddresses bool) error {
+	switch server := m.latest.Observation().Server; {
+	case server.State != pg.ServerRunning || server.Recovery:
+		return errors.New("its server does not accept writes yet")
+	case allAddresses && server.Settings[pgconf.ListenSetting] != "*":
+		return errors.New("its server must be restarted to listen on the address")
+	}
+	return nil
 }

@@ -35,7 +35,7 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 		Binary: program, Hook: hook, Node: n.cfg.Node, Primary: rec.Primary, Password: n.password(ctx, rec, inst),
 		Config: pooling.Config{
 			Host: own.Server.Host, Addresses: pg.JoinAddresses(n.cfg.Resolver.Known()[own.Server.Host]),
-			Pooler: poolerSpec, Dir: n.writes.dir,
+			Pooler: poolerSpec, Dir: n.writes.dir, AllAddresses: rec.Spec.Endpoint.HasAddress(),
 		},
 	}
 	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {

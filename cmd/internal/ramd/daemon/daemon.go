@@ -303,8 +303,13 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 		d.endMembership(m, err)
 	}
 	var superseded *supersession
+	if errors.As(err, &superseded) || errors.Is(err, errRemoved) || d.stopPostgres.Load() {
+		defer m.endpoint.Release() // after the server has closed its connections
+	} else {
+		m.endpoint.HandOver()
+	}
 	switch {
-	case errors.As(err, &superseded):
+	case superseded != nil:
 		return cmp.Or(m.leaveGroup(ctx, superseded), err)
 	case errors.As(err, new(*founding)):
 	case errors.Is(err, errRemoved):

@@ -23,6 +23,7 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 	if m.host != nil {
 		check = m.host.Checker.CheckHost(ctx, c)
 		check.Findings = append(check.Findings, m.checkHook(c)...)
+		check.Findings = append(check.Findings, m.endpoint.CheckSpec(c)...)
 		check.PgBouncer = pooler.CheckHost(ctx, c)
 	}
 	check.Findings = append(check.Findings, witness.CheckHost(c, m.start.Node.Name)...)

@@ -19,6 +19,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/links"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/cmd/internal/node/endpoint"
 	"github.com/ramhq/ram/cmd/internal/node/localpg"
 	"github.com/ramhq/ram/cmd/internal/node/pooler"
 	"github.com/ramhq/ram/cmd/internal/node/witness"
@@ -69,6 +70,7 @@ type membership struct {
 	pooler       *pooler.Node     // nil on a witness
 	witness      *witness.Service // nil on a data node
 	spool        *witness.Spool   // nil on a witness
+	endpoint     *endpoint.Node
 	agent        *agent.Agent
 	notifier     *notifier.Notifier
 	sender       notifier.Sender
@@ -144,6 +146,7 @@ func (m *membership) run(ctx context.Context) error {
 		group.Go(func() error { return m.host.Scratch.Watch(ctx) })
 		group.Go(func() error { return m.host.Objects.Run(ctx) })
 		group.Go(func() error { return m.pooler.Run(ctx) })
+		group.Go(func() error { return m.endpoint.Run(ctx) })
 	}
 	switch {
 	case m.opts.Watch:
@@ -211,6 +214,7 @@ func (m *membership) lead(ctx context.Context) error {
 	m.notifying.Go(func() { m.notifier.Run(ctx) }) // stepping down does not wait for the notifier
 	m.notifying.Go(func() { m.gitSource.Run(ctx) })
 	m.assignments.Go(func() { m.pushJobs(ctx) })
+	m.assignments.Go(func() { m.leadEndpoint(ctx) })
 	return m.leader.Run(ctx)
 }
 
@@ -306,6 +310,7 @@ func (m *membership) addToReport(r *state.Report) {
 		m.host.AddToReport(r)
 		m.spool.AddToReport(r)
 		m.pooler.AddToReport(r)
+		m.endpoint.AddToReport(r)
 		r.SecretsVersion = min(r.SecretsVersion, m.host.SecretsVersion())
 	}
 }

@@ -87,6 +87,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 		OnChange: func() { m.agent.ReportNow() },
 	})
 	m.openAgent(host)
+	m.openEndpoint(host)
 	m.openOperator(ctx, host)
 	m.handleCalls()
 	m.apiHandler = d.newAPIHandler(m)

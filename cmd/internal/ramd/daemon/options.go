@@ -57,6 +57,8 @@ type Options struct {
 	GuardCommand []string
 	// PoolerCommand is the command line that runs this binary as the parent of PgBouncer.
 	PoolerCommand []string
+	// KeeperCommand is the command line that runs this binary as the keeper of the endpoint's address.
+	KeeperCommand []string
 	// Service is the connection to systemd; nil if systemd did not start this process.
 	Service *systemd.Service
 	// Evaluator evaluates the spec in a subprocess. It may be nil in a short-lived process.

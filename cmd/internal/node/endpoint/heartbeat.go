@@ -1,0 +1,208 @@
+package endpoint
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/reconcile/holding"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Heartbeat is sent to the other members by a node that is, or may be, the holder.
+type Heartbeat struct {
+	// Holder is the sender, with the term in its cluster state. Serving is set if clients can use it.
+	Holder  state.EndpointHolder `json:"holder"`
+	Serving bool                 `json:"serving,omitempty"`
+	// Version identifies Connections, which are all connections to the sender's virtual address. Both are zero if the
+	// receiver has that version, or does not need it.
+	Version     int64        `json:"version,omitempty"`
+	Connections []Connection `json:"connections,omitempty"`
+}
+
+// Reply is the response to a Heartbeat.
+type Reply struct {
+	// Version is that of the sender's connections which the receiver has.
+	Version int64 `json:"version,omitempty"`
+	// Grant is zero unless the receiver is the leader.
+	Grant holding.Grant `json:"grant,omitzero"`
+}
+
+// peerState is the exchange of heartbeats with one member. Node.mu guards it.
+type peerState struct {
+	// pending is set while a heartbeat to the member awaits its reply. confirmed is the Version of its latest reply.
+	pending   bool
+	confirmed int64
+	// version and connections are from the member's own heartbeats.
+	version     int64
+	connections []Connection
+}
+
+// sentHeartbeat is the latest heartbeat of this node.
+type sentHeartbeat struct {
+	Heartbeat
+	at time.Time
+}
+
+// peer returns the state of a member. The caller holds mu.
+func (n *Node) peer(name string) *peerState {
+	if n.peers[name] == nil {
+		n.peers[name] = &peerState{}
+	}
+	return n.peers[name]
+}
+
+// sendHeartbeats sends a heartbeat to each member if one is due, and returns the time until the next one.
+func (n *Node) sendHeartbeats(ctx context.Context, rec *state.Record, serving bool) time.Duration {
+	timeouts, holder := rec.Timeouts(), state.EndpointHolder{Node: n.cfg.Node, Term: rec.Endpoint.Term}
+	interval := holding.HeartbeatInterval(timeouts.Detect)
+	if left := interval - time.Since(n.sent.at); left > 0 && n.sent.Holder == holder {
+		return left
+	}
+	n.sent.at, n.sent.Holder, n.sent.Serving = time.Now(), holder, serving
+	if n.tenure != nil && n.held.IsValid() {
+		connections, err := connectionsTo(n.held)
+		n.cfg.Warnings.Update(n.cfg.Logger, err, "could not list the connections to the endpoint, which may hang if this host is lost",
+			"load the kernel module tcp_diag")
+		if err == nil && (n.sent.Version == 0 || !slices.Equal(connections, n.sent.Connections)) {
+			n.sent.Version, n.sent.Connections = n.sent.at.UnixNano(), connections
+		}
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, member := range rec.Spec.Nodes {
+		mayHold := member.HasData() && n.held.IsValid() && rec.Spec.Endpoint.AddressIn(member.Site) == n.held
+		p, h := n.peer(member.Name), n.sent
+		if _, joined := rec.Members[member.Name]; p.pending || !joined || rec.Passive(member.Name) && !mayHold {
+			continue
+		}
+		if !mayHold || member.Name == n.cfg.Node || p.confirmed == h.Version {
+			h.Version, h.Connections = 0, nil
+		}
+		p.pending = true
+		n.calls.Go(func() { n.send(ctx, member.Name, h, timeouts) })
+	}
+	return interval
+}
+
+func (n *Node) send(ctx context.Context, to string, h sentHeartbeat, timeouts state.Timeouts) {
+	ctx, cancel := context.WithTimeout(ctx, max(timeouts.Detect, time.Second))
+	defer cancel()
+	reply, err := n.cfg.Send(ctx, to, h.Heartbeat)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	p := n.peer(to)
+	if p.pending = false; err != nil {
+		return
+	}
+	p.confirmed = reply.Version
+	if g, before := reply.Grant, n.grant; g.Holder.Term > 0 && g.Holder.Term >= before.Holder.Term {
+		g.Until = h.at.Add(timeouts.Lease)
+		if n.grant = g; g.Holder != before.Holder || time.Now().After(before.Until) {
+			n.decideAgain()
+		}
+	}
+}
+
+// Receive handles a Heartbeat. It never returns an error.
+func (n *Node) Receive(_ context.Context, h Heartbeat) (reply Reply, _ error) {
+	if n.cfg.Leads() {
+		rec := n.cfg.Record()
+		reply.Grant = holding.Grant{Holder: rec.Endpoint, Revision: rec.Revision}
+	}
+	if h.Serving {
+		n.setAlive(h.Holder)
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	p := n.peer(h.Holder.Node)
+	if h.Version != 0 {
+		p.version, p.connections = h.Version, h.Connections
+	}
+	reply.Version = p.version
+	return reply, nil
+}
+
+// connectionsOfOthers returns the connections that the other members had when they last held the address.
+func (n *Node) connectionsOfOthers() (all []Connection) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, p := range n.peers {
+		all = append(all, p.connections...)
+	}
+	return all
+}
+
+func (n *Node) setAlive(holder state.EndpointHolder) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if holder.Term >= n.alive.Term {
+		n.alive, n.aliveAt = holder, time.Now()
+	}
+}
+
+// silence returns how long ago a holder was last known to serve the endpoint. For a holder that never was, the time
+// counts from the first call.
+func (n *Node) silence(holder state.EndpointHolder) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.alive != holder {
+		n.alive, n.aliveAt = holder, time.Now()
+	}
+	return time.Since(n.aliveAt)
+}
+
+// Leader is the access of Node.Lead to the cluster.
+type Leader struct {
+	Observed func() state.Observed
+	Propose  func(context.Context, state.Command) error
+	// Responds reports whether a server or pooler responds at host:port.
+	Responds func(ctx context.Context, addr string) bool
+}
+
+// Lead moves a pooled endpoint whose holder has not served it for failover.detect, until ctx is done. Only the Raft
+// leader calls it.
+func (n *Node) Lead(ctx context.Context, l Leader) {
+	for ctx.Err() == nil {
+		changed := n.cfg.Changed()
+		rec := n.cfg.Record()
+		if !holding.MayMove(rec) {
+			select {
+			case <-ctx.Done():
+			case <-changed:
+			}
+			continue
+		}
+		detect := rec.Timeouts().Detect
+		if left := detect/2 - n.silence(rec.Endpoint); left > 0 {
+			clock.Sleep(ctx, left)
+			continue
+		}
+		if n.probeHolder(ctx, rec, l) || n.silence(rec.Endpoint) < detect {
+			clock.Sleep(ctx, detect/10)
+			continue
+		}
+		move := state.MoveEndpoint{From: rec.Endpoint, To: holding.Successor(n.cfg.Record(), l.Observed())}
+		if move.To == "" || l.Propose(ctx, state.Command{At: time.Now().UTC(), MoveEndpoint: &move}) != nil {
+			clock.Sleep(ctx, detect/10)
+		}
+	}
+}
+
+// probeHolder reports whether the holder's pooler responds, as it does while only its ramd is down.
+func (n *Node) probeHolder(ctx context.Context, rec *state.Record, l Leader) bool {
+	ctx, cancel := context.WithTimeout(ctx, rec.Timeouts().Detect/2)
+	defer cancel()
+	holder, _ := rec.Spec.Node(rec.Endpoint.Node)
+	host := holder.Host
+	if ip := rec.Spec.Endpoint.AddressIn(holder.Site); ip.IsValid() {
+		host = ip.String()
+	}
+	responds := l.Responds(ctx, transport.Address(host, rec.Spec.EndpointPort(holder)))
+	if responds {
+		n.setAlive(rec.Endpoint)
+	}
+	return responds
+}

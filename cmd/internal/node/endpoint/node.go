@@ -1,0 +1,295 @@
+// Package endpoint serves the cluster's endpoint on this host: it holds and announces the virtual IP address, resets the
+// connections of earlier holders, and runs the spec's command. reconcile/holding makes the decisions. See "Endpoint" in
+// cmd/DESIGN.md.
+package endpoint
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/base/logs"
+	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/reconcile/holding"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Config configures a Node. All fields are required.
+type Config struct {
+	Node string
+	// DataDir is ramd's own directory.
+	DataDir string
+	// KeeperCommand starts the process that calls KeeperMain.
+	KeeperCommand []string
+	// Record returns the cluster state. Changed returns a channel that is closed when it changes.
+	Record  func() *state.Record
+	Changed func() <-chan struct{}
+	// Send calls Receive on a member, which may be this node.
+	Send func(ctx context.Context, node string, h Heartbeat) (Reply, error)
+	// Leads reports whether this node is the Raft leader and has applied all earlier decisions.
+	Leads func() bool
+	// PrimaryLease returns when this node's lease as the primary of a term expires, or the zero time if it has none.
+	PrimaryLease func(term uint64) time.Time
+	// CheckService returns an error unless the pooler or primary of this node could serve the endpoint of a spec.
+	CheckService func(*spec.Cluster) error
+	// CheckCommand returns an error if the host does not allow a command, and User returns the user that runs it.
+	CheckCommand func(program string) error
+	User         func() (sysuser.User, error)
+	// ReportNow makes the agent send a report. It must not block.
+	ReportNow func()
+	Logger    zerolog.Logger
+	Warnings  *logs.Warnings
+}
+
+// Node is one member's part in serving the endpoint. Its methods are safe for concurrent use, unless they state
+// otherwise.
+type Node struct {
+	cfg Config
+	// wake makes Run decide again. It has a buffer of one.
+	wake chan struct{}
+
+	// Only the goroutine of Run uses the following fields.
+	calls   sync.WaitGroup
+	tenure  *tenure // nil while this node does not serve the endpoint
+	served  uint64  // see holding.Host
+	held    netip.Addr
+	expires time.Time // when the kernel removes held
+	sent    sentHeartbeat
+	// assigned is the latest holder in the cluster state, and assignedAt is when Run first saw it.
+	assigned   state.EndpointHolder
+	assignedAt time.Time
+
+	mu     sync.Mutex // guards the following fields
+	report *state.EndpointReport
+	grant  holding.Grant
+	peers  map[string]*peerState
+	// alive is the latest holder that was known to serve the endpoint, and aliveAt is when.
+	alive   state.EndpointHolder
+	aliveAt time.Time
+}
+
+// NewNode returns a Node that does nothing until Run is called.
+func NewNode(cfg Config) *Node {
+	return &Node{cfg: cfg, wake: make(chan struct{}, 1), peers: map[string]*peerState{}}
+}
+
+const (
+	// idleInterval is how often a node that is not the holder checks its host.
+	idleInterval = 2 * time.Second
+	// A new holder checks every promotionPoll, for up to promotionWait, whether its server has been promoted.
+	promotionPoll, promotionWait = 10 * time.Millisecond, 5 * time.Second
+)
+
+// Run serves the endpoint whenever this node is its holder, until ctx is done, and then returns nil. The caller must
+// then call Release or HandOver, or the address expires with the lease. Only a data node calls Run.
+func (n *Node) Run(ctx context.Context) error {
+	n.dismissKeeper()
+	defer n.calls.Wait()
+	for {
+		changed := n.cfg.Changed()
+		var again <-chan time.Time
+		if pause := n.update(ctx, n.cfg.Record()); pause > 0 {
+			again = time.After(pause)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-n.wake:
+		case <-again:
+		}
+	}
+}
+
+// update reconciles the host with the cluster state, and returns the time until the next call; zero for no limit.
+func (n *Node) update(ctx context.Context, rec *state.Record) time.Duration {
+	if rec.Spec == nil {
+		return 0
+	}
+	own, inSpec := rec.Spec.Node(n.cfg.Node)
+	if !inSpec || !rec.Spec.Endpoint.HasHolder() {
+		n.Release()
+		n.setReport(nil)
+		return 0
+	}
+	if n.assigned != rec.Endpoint {
+		n.assigned, n.assignedAt = rec.Endpoint, time.Now()
+	}
+	var report state.EndpointReport
+	a, err := n.checkHost(rec.Spec.Endpoint, own.Site)
+	if n.held.IsValid() && n.held != rec.Spec.Endpoint.AddressIn(own.Site) {
+		n.Release()
+	}
+	service := n.cfg.CheckService(rec.Spec)
+	action, until := holding.Decide(rec, n.host(rec), time.Now())
+	switch {
+	case action == holding.Release:
+		if a.added {
+			n.held, a.added = a.ip, false
+		}
+		n.Release()
+	case action == holding.Expire:
+		n.endTenure()
+		report.Waiting = "the Raft leader has not confirmed it"
+	case err != nil:
+		n.endTenure()
+	case service != nil && n.served != rec.Endpoint.Term:
+		report.Waiting = service.Error()
+	default:
+		if err = n.hold(ctx, rec, &a, until); err == nil {
+			report = n.tenure.report()
+		}
+	}
+	if report.HasAddress = a.added; err != nil {
+		report.Problem = err.Error()
+	}
+	if rec.Endpoint.Node != n.cfg.Node {
+		report.Waiting = ""
+	}
+	n.setReport(&report)
+	if rec.Endpoint.Node != n.cfg.Node && !a.added {
+		return idleInterval
+	}
+	pause := n.sendHeartbeats(ctx, rec, report.Term != 0 && service == nil)
+	if report.Waiting != "" && time.Since(n.assignedAt) < promotionWait {
+		return min(pause, promotionPoll)
+	}
+	return pause
+}
+
+func (n *Node) host(rec *state.Record) holding.Host {
+	lease := n.cfg.PrimaryLease(rec.Term)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return holding.Host{Node: n.cfg.Node, Grant: n.grant, PrimaryLease: lease, Served: n.served}
+}
+
+// hold serves the endpoint until the given time. a is the zero address if the endpoint has none.
+func (n *Node) hold(ctx context.Context, rec *state.Record, a *address, until time.Time) error {
+	// Other programs are notified of each renewal, so the lifetime is replaced only after a noticeable change.
+	if a.ip.IsValid() && (!a.added || until.Sub(n.expires).Abs() > min(time.Second, rec.Timeouts().Lease/5)) {
+		if err := a.renew(time.Until(until)); err != nil {
+			return err
+		}
+		if !a.added {
+			n.endTenure() // the address must be announced again
+		}
+		n.held, n.expires, a.added = a.ip, until, true
+	}
+	if n.tenure != nil && !n.tenure.isFor(rec, a.ip) {
+		n.endTenure()
+	}
+	if n.tenure == nil {
+		n.cfg.Logger.Info().Uint64("endpoint_term", rec.Endpoint.Term).Msg("serving the endpoint")
+		n.tenure, n.served = n.beginTenure(ctx, rec, *a), rec.Endpoint.Term
+	}
+	return nil
+}
+
+func (n *Node) endTenure() {
+	if n.tenure != nil {
+		n.cfg.Logger.Info().Uint64("endpoint_term", n.tenure.holder.Term).Msg("no longer serving the endpoint")
+		n.tenure.cancel()
+		n.tenure = nil
+	}
+}
+
+// Release stops serving the endpoint, and removes the address. It must not be called while Run runs.
+func (n *Node) Release() {
+	n.endTenure()
+	if !n.held.IsValid() {
+		return
+	}
+	if err := removeAddress(n.held); err != nil {
+		n.cfg.Logger.Warn().Err(err).Msg("could not remove the address of the endpoint; it expires by itself")
+	}
+	n.held = netip.Addr{}
+}
+
+// checkHost returns an error if this host cannot serve an endpoint in a site. It also returns the virtual address, if
+// the endpoint has one.
+func (n *Node) checkHost(e *spec.Endpoint, site string) (a address, err error) {
+	if ip := e.AddressIn(site); ip.IsValid() {
+		if a, err = locate(ip); a.configured {
+			err = fmt.Errorf("this host already has the address %s: remove it, and stop the program that adds it", ip)
+		}
+		if err == nil {
+			err = checkPrivileges()
+		}
+	}
+	return a, err
+}
+
+// checkCommand returns an error if this host lacks a command or does not allow it.
+func (n *Node) checkCommand(command []string) error {
+	if err := n.cfg.CheckCommand(command[0]); err != nil {
+		return err
+	}
+	if _, err := os.Stat(command[0]); err != nil {
+		return fmt.Errorf("%w; install the command on every data node", err)
+	}
+	return nil
+}
+
+// CheckSpec returns the reasons why this host could not serve the endpoint of a spec.
+func (n *Node) CheckSpec(c *spec.Cluster) (findings []state.HostFinding) {
+	own, inSpec := c.Node(n.cfg.Node)
+	if !inSpec || !own.HasData() || !c.Endpoint.HasHolder() {
+		return nil
+	}
+	add := func(err error, attributes ...string) {
+		if err != nil {
+			findings = append(findings, state.HostFinding{Object: "endpoint", Attributes: attributes, Text: "endpoint: " + err.Error()})
+		}
+	}
+	a, err := n.checkHost(c.Endpoint, own.Site)
+	current := n.cfg.Record().Spec
+	isNew := a.ip.IsValid() && (current == nil || current.Endpoint.AddressIn(own.Site) != a.ip)
+	if err == nil && isNew && probes(c.Endpoint.Command) {
+		var other string
+		if other, err = a.probe(); other != "" || a.added {
+			err = errors.New("the address " + a.ip.String() + " is in use: choose another, or remove it from the host that has it")
+		}
+	}
+	add(err, "address", "site_addresses."+own.Site)
+	if command := c.Endpoint.Command; len(command) > 0 {
+		add(n.checkCommand(command), "command[0]")
+	}
+	return findings
+}
+
+// probes reports whether a response to ARP or NDP shows that another host has the address. With a command, the network
+// may be a cloud's, which responds on behalf of the hosts.
+func probes(command []string) bool { return len(command) == 0 }
+
+func (n *Node) setReport(r *state.EndpointReport) {
+	n.mu.Lock()
+	before := n.report
+	n.report = r
+	n.mu.Unlock()
+	if r != nil && (before == nil || *before != *r) {
+		n.cfg.ReportNow()
+	}
+}
+
+// AddToReport adds the state of the endpoint on this host.
+func (n *Node) AddToReport(r *state.Report) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	r.Endpoint = n.report
+}
+
+// decideAgain wakes Run.
+func (n *Node) decideAgain() {
+	select {
+	case n.wake <- struct{}{}:
+	default:
+	}
+}

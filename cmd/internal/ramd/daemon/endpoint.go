@@ -1,0 +1,45 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/logs"
+	"github.com/ramhq/ram/cmd/internal/node/endpoint"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hostfile"
+)
+
+// openEndpoint creates this node's part of the endpoint. A witness only receives heartbeats, because it may lead.
+func (m *membership) openEndpoint(host hostfile.Host) {
+	receive := func(ctx context.Context, h endpoint.Heartbeat) (endpoint.Reply, error) {
+		return m.endpoint.Receive(ctx, h)
+	}
+	m.endpoint = endpoint.NewNode(endpoint.Config{
+		Node: m.start.Node.Name, DataDir: m.dataDir, KeeperCommand: m.opts.KeeperCommand,
+		Record: m.store.Record, Changed: m.store.Changed, Send: remote(m, "endpoint", receive), Leads: m.link.StillLeads,
+		PrimaryLease: func(term uint64) time.Time { return m.host.Lease.Expiry(term) },
+		CheckService: m.checkEndpointService, User: m.commandUser(host),
+		CheckCommand: func(program string) error { return host.CheckCommand(program, false) },
+		ReportNow:    m.agent.ReportNow, Logger: m.logs.Component(logs.Agent), Warnings: m.warnings,
+	})
+}
+
+// checkEndpointService implements endpoint.Config.CheckService.
+func (m *membership) checkEndpointService(c *spec.Cluster) error {
+	if !c.EndpointIsPooled() {
+		return m.host.CheckPrimary(c.Endpoint.HasAddress())
+	}
+	var r state.Report
+	if m.pooler.AddToReport(&r); r.Pooler == nil || r.Pooler.Problem != "" {
+		return errors.New("its pooler is not usable")
+	}
+	return nil
+}
+
+// leadEndpoint moves a pooled endpoint away from a failed holder while this node is the Raft leader.
+func (m *membership) leadEndpoint(ctx context.Context) {
+	m.endpoint.Lead(ctx, endpoint.Leader{Observed: m.leader.Observed, Propose: m.store.Propose, Responds: m.postgresResponds})
+}

@@ -1,0 +1,123 @@
+// Package holding decides when a node holds and announces the cluster's endpoint, and when a pooled endpoint moves.
+// state.Transition makes the endpoint follow the primary. See "Endpoint" in cmd/DESIGN.md.
+package holding
+
+import (
+	"time"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Grant is the leader's response to a heartbeat. The zero Grant is no response.
+type Grant struct {
+	// Holder and Revision are from the leader's cluster state.
+	Holder   state.EndpointHolder `json:"holder"`
+	Revision uint64               `json:"revision"`
+	// Until is failover.lease after the heartbeat was sent, on the sender's clock (rule S5).
+	Until time.Time `json:"-"`
+}
+
+// Host is what a node has observed about itself.
+type Host struct {
+	Node string
+	// Grant is the response to the latest heartbeat that a leader has received.
+	Grant Grant
+	// PrimaryLease is when the node's lease as the primary of the current term expires; zero if it has none.
+	PrimaryLease time.Time
+	// Served is the latest term in which this process has served the endpoint.
+	Served uint64
+}
+
+// Action is what a node does with the endpoint.
+type Action string
+
+const (
+	// Hold serves the endpoint, and renews the address.
+	Hold Action = "hold"
+	// Release removes the address, because another node holds it.
+	Release Action = "release"
+	// Expire leaves the address to its lifetime, because the holder is not confirmed.
+	Expire Action = "expire"
+)
+
+// Decide returns a node's action and, for Hold, the end of its lease. rec may be outdated, as it is while a new process
+// replays its log, so it never suffices to take the address, nor to remove one that an earlier process has added.
+func Decide(rec *state.Record, h Host, now time.Time) (action Action, until time.Time) {
+	granted := h.Grant.Holder
+	switch {
+	case granted.Term > 0 && granted.Term >= rec.Endpoint.Term && granted.Node != h.Node:
+		return Release, until
+	case rec.Endpoint.Node != h.Node && h.Served > 0:
+		return Release, until
+	case rec.Endpoint.Node != h.Node:
+		return Expire, until
+	}
+	if granted == rec.Endpoint && (h.Served == granted.Term || h.Grant.Revision == rec.Revision) {
+		until = h.Grant.Until
+	}
+	if rec.Primary == h.Node && h.PrimaryLease.After(until) { // the voters renew it even while they have no leader
+		until = h.PrimaryLease
+	}
+	if !until.After(now) {
+		return Expire, time.Time{}
+	}
+	return Hold, until
+}
+
+// HeartbeatInterval returns the time between the holder's heartbeats. Each lists its connections, so a connection that
+// is younger than this when the host is lost is not reset by the next holder.
+func HeartbeatInterval(detect time.Duration) time.Duration {
+	return min(detect/4, 200*time.Millisecond)
+}
+
+// Round is one announcement of the address.
+type Round struct {
+	// Tickle is set if the connections of earlier holders are reset, and Probe if duplicates are searched for.
+	Tickle, Probe bool
+	// Pause is the time until the next round.
+	Pause time.Duration
+}
+
+// RoundAt returns the announcement for a node that has held the address for the given time. Rounds are frequent while a
+// frozen or partitioned holder may still have the address. They never end, so that a client that was cut off also
+// learns of the move.
+func RoundAt(held, lease time.Duration) Round {
+	if held < lease+2*time.Second {
+		return Round{Tickle: true, Pause: min(max(held, 100*time.Millisecond), time.Second)}
+	}
+	return Round{Tickle: held < lease+5*time.Minute, Probe: true, Pause: 5 * time.Second}
+}
+
+// MayMove reports whether the leader moves the endpoint when its holder fails. An endpoint without poolers moves only
+// with the primary.
+func MayMove(rec *state.Record) bool {
+	return rec.Endpoint.Node != "" && rec.Spec.EndpointIsPooled() && rec.Pause == nil
+}
+
+// Successor returns the node that replaces a failed holder, or "" if no other node has a working pooler. It prefers the
+// primary: applications then depend on one host instead of two.
+func Successor(rec *state.Record, obs state.Observed) (successor string) {
+	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
+		view := obs.Nodes[n.Name]
+		pooler, host := view.Report.Pooler, view.Report.Endpoint
+		usable := view.Reachable && pooler != nil && pooler.Problem == "" && host != nil && host.Problem == ""
+		if usable && n.Name != rec.Endpoint.Node && rec.MayHoldEndpoint(n.Name) && (successor == "" || n.Name == rec.Primary) {
+			successor = n.Name
+		}
+	}
+	return successor
+}
+
+// Warnings returns the effects that a change of the spec has on the clients of the endpoint and the poolers.
+func Warnings(before, after *spec.Cluster) (warnings []string) {
+	if before.Endpoint.HasHolder() && after.Endpoint.HasHolder() && before.EndpointIsPooled() != after.EndpointIsPooled() {
+		warnings = append(warnings, "the endpoint leads to a pooler only while ramd runs poolers, so its port changes: "+
+			"give its applications the new string from ramctrl dsn")
+	}
+	if before.EndpointIsPooled() && after.EndpointIsPooled() && before.Endpoint.HasAddress() != after.Endpoint.HasAddress() {
+		warnings = append(warnings, "the poolers restart to change the addresses on which they listen, "+
+			"which closes their connections")
+	}
+	return warnings
+}

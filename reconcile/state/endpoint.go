@@ -1,0 +1,81 @@
+package state
+
+import (
+	"fmt"
+	"time"
+)
+
+// EndpointHolder is the node that serves the spec's endpoint.
+type EndpointHolder struct {
+	// Node is empty if the endpoint has no address or command, and before the first primary.
+	Node string `json:"node,omitempty"`
+	// Term increases with each change of the holder. It is at least Record.Term at the time of that change.
+	Term uint64 `json:"term"`
+}
+
+// MoveEndpoint gives a pooled endpoint to another node.
+type MoveEndpoint struct {
+	// From must be the current holder.
+	From EndpointHolder `json:"from"`
+	To   string         `json:"to"`
+}
+
+// EndpointReport is the state of the endpoint on a data node.
+type EndpointReport struct {
+	// Term is the EndpointHolder.Term in which the node serves the endpoint; zero if it does not.
+	Term uint64 `json:"term,omitempty"`
+	// Waiting is why the holder does not serve the endpoint yet.
+	Waiting string `json:"waiting,omitempty"`
+	// HasAddress is set while the host has the virtual address.
+	HasAddress bool `json:"has_address,omitempty"`
+	// Duplicate is the hardware address of another host that has responded for the virtual address; empty for none.
+	Duplicate string `json:"duplicate,omitempty"`
+	// Command is the state of the spec's command in Term, and CommandError is the error of its latest attempt.
+	Command      CommandState `json:"command,omitempty"`
+	CommandError string       `json:"command_error,omitempty"`
+	// Problem is why the host cannot serve the endpoint, with the remedy; empty if it can.
+	Problem string `json:"problem,omitempty"`
+}
+
+// CommandState is the state of the endpoint's command. It is empty if there is no command to run.
+type CommandState string
+
+// The states of the command. A failing command is retried.
+const (
+	CommandRunning   CommandState = "running"
+	CommandFailing   CommandState = "failing"
+	CommandSucceeded CommandState = "succeeded"
+)
+
+// MayHoldEndpoint reports whether a node is a data node of the active site that is not being removed.
+func (r *Record) MayHoldEndpoint(node string) bool {
+	n, inSpec := r.Spec.Node(node)
+	return inSpec && n.HasData() && !r.Passive(node)
+}
+
+// placeEndpoint makes the endpoint follow the primary. A pooled endpoint stays on its node as long as that may hold it.
+// While there is no primary, the old one remains the holder, so that it can close its connections.
+func (r *Record) placeEndpoint(at time.Time) {
+	switch {
+	case r.Spec == nil || !r.Spec.Endpoint.HasHolder():
+		r.Endpoint.Node = ""
+	case r.Primary == "" || r.Primary == r.Endpoint.Node:
+	case !r.Spec.EndpointIsPooled() || !r.MayHoldEndpoint(r.Endpoint.Node):
+		r.setEndpoint(at, r.Primary, Info, "it is the primary")
+	}
+}
+
+func (r *Record) moveEndpoint(at time.Time, cmd MoveEndpoint) error {
+	if cmd.From != r.Endpoint || cmd.From.Node == "" || !r.Spec.EndpointIsPooled() || !r.MayHoldEndpoint(cmd.To) {
+		return fmt.Errorf("%w: the endpoint cannot move from node %s to node %s", ErrStale, cmd.From.Node, cmd.To)
+	}
+	r.setEndpoint(at, cmd.To, Warning, "node "+cmd.From.Node+" does not serve it")
+	return nil
+}
+
+func (r *Record) setEndpoint(at time.Time, node string, severity Severity, reason string) {
+	r.Endpoint = EndpointHolder{Node: node, Term: max(r.Endpoint.Term+1, r.Term)}
+	r.addEvent(at, Event{
+		Kind: EventEndpoint, Severity: severity, Node: node, Message: "the endpoint moves to node " + node, Reason: reason,
+	})
+}
