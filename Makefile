@@ -263,10 +263,16 @@ FAULT_TESTS = TestFaults|TestSchedule
 faults: integration-prerequisites ## inject real faults into hosts in network namespaces for HOURS (root)
 	$(FAULTS) go test -count=1 -v -timeout 0 -run '$(FAULT_TESTS)' ./testscripts/faults
 
+SOAK = $(foreach v,$(SOAK_VARIABLES),RAM_SOAK_$(v)='$($(v))')
+
 .PHONY: soak
 soak: integration-prerequisites ## operate and break long-lived clusters for HOURS, and check them without trusting ram (root)
-	@postgres=$$(.ci/postgres.sh); RAM_TEST_BINDIRS=$$postgres $(foreach v,$(SOAK_VARIABLES),RAM_SOAK_$(v)='$($(v))') \
+	@postgres=$$(.ci/postgres.sh); RAM_TEST_BINDIRS=$$postgres $(SOAK) \
 	  $(RUNTESTS) -strict -verbose -- -count=1 -vet=off -timeout 0 -run '^TestSoak$$' ./testscripts/faults
+
+.PHONY: soak-versions
+soak-versions: integration-prerequisites ## the soak on PostgreSQL 13 and 19 side by side, or on POSTGRES (root)
+	@$(SOAK) RUN='^TestSoak$$' .ci/versions.sh $(POSTGRES)
 
 # The parts run one at a time, and a failure of one does not hide those of the others.
 .PHONY: nightly
@@ -305,8 +311,7 @@ nightly-faults: integration-prerequisites
 
 # ram does not yet protect a logical consumer in every operation; see examples/guides/slots.md.
 nightly-soak:
-	@$(MAKE) test-integration AREA=faults RUN=TestShortSoak
-	@$(MAKE) soak CHECKS=$(or $(CHECKS),-consumer)
+	@$(MAKE) --keep-going --jobs 1 soak soak-versions CHECKS=$(or $(CHECKS),-consumer)
 
 .PHONY: fmt
 fmt: build ## gofumpt for Go, ramctrl fmt for examples

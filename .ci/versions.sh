@@ -9,13 +9,15 @@
 #   .ci/versions.sh            both
 #   .ci/versions.sh 19         one
 #   RUN='TestSettings$' .ci/versions.sh 19
+#
+# With RAM_SOAK_HOURS, which make soak-versions sets, the directories also have the tools that the soak needs.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly nightly='|TestMajorUpgradeFrom18To19$|TestFailoverWithStuckStandby$|TestRestoreAroundStatements|RetainedDeadTuples'
 readonly run=${RUN:-TestOneVersion\$${RAM_TEST_NIGHTLY:+$nightly}}
 readonly download_timeout=600 # seconds, for one version
-readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test
+readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test${RAM_SOAK_HOURS:+/soak}
 
 say() { echo "versions: $*"; }
 
@@ -38,10 +40,11 @@ release_of() {
   esac
 }
 
-# packages_of VERSION: prints the servers in the version's root directory.
+# packages_of VERSION: prints the servers and tools in the version's root directory.
 packages_of() {
   echo "postgresql-$1"
   (($1 != 19)) || echo postgresql-18 # for the major upgrade
+  [[ ! ${RAM_SOAK_HOURS:-} ]] || echo age findutils git jq mount pgbouncer python3 strace util-linux zstd
 }
 
 # download VERSION DIRECTORY RELEASE...: downloads the packages and all their dependencies.
@@ -113,19 +116,23 @@ test_packages() {
 
 # run_in VERSION PACKAGE: runs the tests of a package with the version's root directory.
 run_in() {
-  root=$cache/postgresql-$1 programs=$work/programs source=$PWD unshare --mount --pid --fork --kill-child --net --ipc bash -euc '
+  RAM_SOAK_POSTGRES=$1 root=$cache/postgresql-$1 programs=$work/programs source=$PWD unshare --mount --pid --fork --kill-child --net --ipc bash -euc '
     ip link set lo up
+    mount --bind "$root" "$root" # a mount namespace inside the chroot needs a mount point as its root
     mount -t proc proc "$root/proc"
     mount --rbind /dev "$root/dev"
     mount -t tmpfs tmpfs "$root/dev/shm"
     mount -t tmpfs tmpfs "$root/tmp"
     mount --bind "$source" "$root/src"
     mount --bind "$programs" "$root/programs"
+    mapfile -t soak < <(env | grep ^RAM_SOAK_)
+    timeout=20m
+    [[ ! ${RAM_SOAK_HOURS:-} ]] || timeout=0
     # This shell stays as process 1, to reap the processes that the tests kill. A dead
     # postmaster that has not been reaped would appear to PostgreSQL to be running.
     chroot "$root" /usr/bin/env -i PATH=/usr/sbin:/usr/bin HOME=/root CI="${CI:-}" RAM_TEST_PROGRAMS=/programs \
-      RAM_TEST_NIGHTLY="${RAM_TEST_NIGHTLY:-${RUN:+1}}" \
-      sh -c "cd /src/testscripts/$2 && exec /programs/$2.test -test.timeout 20m -test.v -test.run \"\$1\"" - "$1" || exit 1
+      RAM_TEST_NIGHTLY="${RAM_TEST_NIGHTLY:-${RUN:+1}}" "${soak[@]}" \
+      sh -c "cd /src/testscripts/$2 && exec /programs/$2.test -test.timeout $timeout -test.v -test.run \"\$1\"" - "$1" || exit 1
   ' - "$run" "$2"
 }
 
@@ -150,7 +157,7 @@ main() {
   for version in "$@"; do fetch "$version"; done
   mkdir "$work/programs"
   CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags=-w -o "$work/programs/" ./cmd/ramd ./cmd/ramctrl
-  CGO_ENABLED=0 go test -trimpath -ldflags=-w -c -o "$work/programs/" "${packages[@]/#/./testscripts/}"
+  CGO_ENABLED=0 go test -trimpath -vet=off -ldflags=-w -c -o "$work/programs/" "${packages[@]/#/./testscripts/}"
   for version in "$@"; do
     for package in "${packages[@]}"; do
       run_in "$version" "$package" >"$work/$version-$package.log" 2>&1 &
@@ -162,6 +169,7 @@ main() {
     for package in "${packages[@]}"; do wait "${running[$version-$package]}" || passed=false; done
     if $passed && grep -q '^--- PASS' "$work/$version"-*.log; then
       ran+=("$version")
+      grep -h '^soak: seed' "$work/$version"-*.log || true
     else
       cat "$work/$version"-*.log
       failed+=("$version")

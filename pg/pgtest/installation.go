@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -29,9 +30,28 @@ func CopyInstallation(t *testing.T) *Installation {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return copyInstallation(t, from)
+}
+
+// CopyInstallationOf is like CopyInstallation for the programs that BinDirOf returns.
+func CopyInstallationOf(t testing.TB, major int) *Installation {
+	t.Helper()
+	from, err := program.Find(BinDirOf(t, major), major, sysuser.User{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return copyInstallation(t, from)
+}
+
+func copyInstallation(t testing.TB, from program.Binaries) *Installation {
+	t.Helper()
 	dir := testenv.TempDir(t)
 	i := &Installation{BinDir: filepath.Join(dir, "bin"), Version: from.ServerVersion}
 	copyDir(t, from.Dir, i.BinDir)
+	// ramd rejects programs that a group can write, as it can those of conda's packages.
+	if out, err := exec.Command("chmod", "-R", "go-w", i.BinDir).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
 	// A relocatable installation finds its other files relative to its binaries.
 	for _, name := range []string{"lib", "share"} {
 		if err := os.Symlink(filepath.Join(filepath.Dir(from.Dir), name), filepath.Join(dir, name)); err != nil {
@@ -105,7 +125,7 @@ func (i *Installation) UpgradeIncompatibly(t *testing.T) {
 }
 
 // Replace replaces a binary or library as a package manager does: running processes keep the old file.
-func Replace(t *testing.T, path string, content []byte) {
+func Replace(t testing.TB, path string, content []byte) {
 	t.Helper()
 	next := path + ".dpkg-new"
 	if err := testenv.WriteProgram(next, content); err != nil {

@@ -191,7 +191,7 @@ func NewPrimary(t *testing.T, settings ...string) *Node {
 	return n
 }
 
-func copyDir(t *testing.T, from, to string) {
+func copyDir(t testing.TB, from, to string) {
 	t.Helper()
 	if out, err := exec.Command("cp", "-a", from, to).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

@@ -39,9 +39,12 @@ func (c *Cluster) AwaitFor(description string, timeout time.Duration, condition 
 		if time.Now().After(deadline) {
 			c.t.Fatalf("timed out after %s waiting until %s: %v\n%s", timeout, description, missing, c.Dump())
 		}
-		time.Sleep(100 * time.Millisecond)
+		time.Sleep(c.pollInterval)
 	}
 }
+
+// SetPollInterval sets the interval at which Await and its variants request the status. The default is 100 ms.
+func (c *Cluster) SetPollInterval(interval time.Duration) { c.pollInterval = interval }
 
 // Barrier waits until the given nodes, or else all members, have reported an observation that began after the call and
 // under their latest assignment. A node makes no observation during an action, such as a clone.

@@ -41,6 +41,8 @@ type Cluster struct {
 	programs string
 	// release unlocks dir.
 	release func()
+	// pollInterval is the time between the status requests of Await.
+	pollInterval time.Duration
 
 	network     Network
 	remote      bool                // created by NewOn
@@ -110,7 +112,7 @@ func prepareOrSkip(t testing.TB) {
 func start(t testing.TB, spec string) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, nodes: map[string]*node{}, http: &http.Client{Transport: &http.Transport{}}}
-	c.inherited, c.programs = inherit(spec), shared.dir
+	c.inherited, c.programs, c.pollInterval = inherit(spec), shared.dir, 100*time.Millisecond
 	t.Cleanup(c.http.CloseIdleConnections)
 	var err error
 	if c.block, err = claimBlock(); err != nil {

@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,8 @@ type Host struct {
 
 	space *namespace
 	tun   *os.File
+	// prelude are shell commands that precede each command, in a mount namespace of its own; see Bind.
+	prelude string
 }
 
 // NewHost creates a host attached to n. It returns an error if the namespace or its TUN device cannot be created.
@@ -57,7 +60,20 @@ func (h *Host) Close() error {
 
 // Start starts a command on the host. It returns an error if the namespace cannot be entered or the command cannot
 // start.
-func (h *Host) Start(cmd *exec.Cmd) error { return h.space.do(cmd.Start) }
+func (h *Host) Start(cmd *exec.Cmd) error {
+	if h.prelude != "" {
+		cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-ec", h.prelude + `exec "$@"`, "sh", cmd.Path}, cmd.Args[1:]...)
+		cmd.SysProcAttr = cmp.Or(cmd.SysProcAttr, &syscall.SysProcAttr{})
+		cmd.SysProcAttr.Unshareflags |= unix.CLONE_NEWNS
+	}
+	return h.space.do(cmd.Start)
+}
+
+// Bind makes the directory source appear at target, for the processes of this host only. If source is missing when a
+// process starts, it is created with the owner of target. Bind must be called before the first process starts.
+func (h *Host) Bind(source, target string) {
+	h.prelude += fmt.Sprintf("mkdir -p %q; chown --reference %q %[1]q; mount --bind %[1]q %[2]q\n", source, target)
+}
 
 // Dial connects from the host. addr must be numeric, because names are resolved outside the namespace.
 func (h *Host) Dial(ctx context.Context, network, addr string) (net.Conn, error) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
@@ -33,12 +34,15 @@ type soak struct {
 	hosts      []string // all nodes, including the one that is not in the spec
 	repository string   // the directory of the backups
 	git        *gittest.Repo
+	// installations are the programs of PostgreSQL, by major version.
+	installations map[int]*pgtest.Installation
 
 	writer   *Writer   // nil between rounds
 	consumer *consumer // nil unless its check is selected
+	feed     *Writer   // the client of the publisher; nil without the option feed
 	history  history
 	moments  []moment
-	// oldest is the horizon at the end of the previous round. No node needs anything older.
+	// oldest is the horizon at the end of the previous round, or after a fork. No node needs anything older.
 	oldest horizon
 	// logged counts the errors that the nodes have logged in consecutive rounds while the cluster was idle.
 	logged map[string]int
@@ -54,6 +58,8 @@ type roundState struct {
 	disturbed bool
 	// forked is set if the cluster was restored, upgraded or taken over.
 	forked bool
+	// discarded is set if the cluster may have lost commits with the operator's consent.
+	discarded bool
 	// pending completes the steps whose outcome is known only after the repair.
 	pending []func()
 	// lastEvent and backups are those that preceded the round.
@@ -75,6 +81,7 @@ type roundState struct {
 func newSoak(t testing.TB, l layout, selected []string, onFailure func(check string, err error)) *soak {
 	t.Helper()
 	s := &soak{layout: l, selected: selected, onFailure: onFailure, broken: map[string]bool{}}
+	s.installations = map[int]*pgtest.Installation{}
 	s.repository, _ = cluster.EmptyRepository(t)
 	base := l.nodes()
 	s.Cluster, s.hosts = New(t, base, Relaxed), base.Nodes
@@ -85,6 +92,13 @@ func newSoak(t testing.TB, l layout, selected []string, onFailure func(check str
 	s.form()
 	s.ExecPrimary(createApplication)
 	s.logInAsAdmin()
+	if l.has("tablespace") {
+		s.createTablespace()
+	}
+	if l.has("feed") {
+		s.startPublisher()
+		s.subscribe()
+	}
 	s.await("first backup", func() error { return s.run("backup", "create") })
 	s.history.backups = s.storedBackups()
 	if slices.Contains(selected, "consumer") {
@@ -134,6 +148,9 @@ func (s *soak) play(steps soakRound) {
 	s.round.repaired = time.Now()
 	s.settle()
 	s.logf("  settled")
+	if s.round.forked {
+		s.oldest = s.currentHorizon() // the earlier one is on another branch
+	}
 	s.startWriting()
 	s.stopWriting()
 	s.addMoment()

@@ -3,6 +3,7 @@ package faults
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -19,7 +20,7 @@ var applicationSteps = []soakStep{
 	{"unlogged", 1, "", func(s *soak, _ string, _ uint64) {
 		s.tryOnPrimary("TRUNCATE work.cache; INSERT INTO work.cache (value) SELECT generate_series(1, 1000)")
 	}},
-	{"wal-burst", 1, "", func(s *soak, _ string, pick uint64) { s.switchWAL(int(2 + pick%20)) }},
+	{"wal-burst", 1, "", func(s *soak, _ string, pick uint64) { s.switchWAL(int(8 + pick%80)) }},
 	{"consumer-away", 2, "", func(s *soak, _ string, _ uint64) {
 		s.stopConsumer()
 		s.round.pending = append(s.round.pending, s.startConsumer)
@@ -39,9 +40,9 @@ func (s *soak) tryOnPrimary(sql string) bool {
 	return err == nil
 }
 
-// switchWAL completes some WAL segments, with a checkpoint after them.
-func (s *soak) switchWAL(segments int) {
-	for range segments {
+// switchWAL completes WAL segments with a total size in MB, and runs a checkpoint after them.
+func (s *soak) switchWAL(size int) {
+	for range max(1, size/s.layout.segmentSize()) {
 		if !s.tryOnPrimary("SELECT pg_logical_emit_message(true, 'soak', ''); SELECT pg_switch_wal()") {
 			return
 		}
@@ -92,27 +93,43 @@ func (s *soak) endPreparedTransactions() {
 	})
 }
 
-// addSubscriptions raises the number of subscriptions to between 1 and 20. They have a position, but are disabled,
-// because there is no publisher.
+// addSubscriptions raises the number of subscriptions to between 1 and 20. They have a position, but are disabled;
+// see subscribe for one with a publisher.
 func (s *soak) addSubscriptions(_ string, pick uint64) {
-	s.tryOnPrimary(fmt.Sprintf(`DO $$ BEGIN FOR i IN (SELECT count(*) FROM pg_subscription)..%d LOOP
+	s.tryOnPrimary(fmt.Sprintf(`DO $$ BEGIN FOR i IN (SELECT count(*) FROM pg_subscription
+		WHERE subname <> 'feed')..%d LOOP
 		EXECUTE format('CREATE SUBSCRIPTION feed_%%s CONNECTION ''host=publisher.invalid'' PUBLICATION feed
 			WITH (connect = false, slot_name = NONE, synchronous_commit = on)', i);
 	END LOOP; END $$;
-	SELECT pg_replication_origin_advance('pg_' || oid, '0/1000') FROM pg_subscription`, pick%20))
+	SELECT pg_replication_origin_advance('pg_' || oid, '0/1000') FROM pg_subscription WHERE subname <> 'feed'`, pick%20))
 }
 
-const dropSubscriptions = `DO $$ DECLARE name text; BEGIN
-	FOR name IN SELECT subname FROM pg_subscription LOOP EXECUTE 'DROP SUBSCRIPTION ' || name; END LOOP;
-END $$`
+// dropSubscriptions drops the subscriptions whose names match a LIKE pattern. It leaves their slots on the publisher.
+func (s *soak) dropSubscriptions(pattern string) {
+	s.query(`DO $$ DECLARE name text; BEGIN FOR name IN SELECT subname FROM pg_subscription WHERE subname LIKE '` + pattern +
+		`' LOOP EXECUTE format('ALTER SUBSCRIPTION %1$s DISABLE; ALTER SUBSCRIPTION %1$s SET (slot_name = NONE);
+		DROP SUBSCRIPTION %1$s', name); END LOOP; END $$`)
+}
 
-// changeTables creates, fills, rewrites, truncates or drops up to 20 tables.
+// createTablespace creates the tablespace fast, and moves the ledger and the unlogged table into it.
+func (s *soak) createTablespace() {
+	for _, node := range s.dataNodes() {
+		s.makeServerDir(filepath.Join(s.Dir(node), string(DataDisk), "tablespaces", "fast"))
+	}
+	s.ExecPrimary("CREATE TABLESPACE fast LOCATION '" + s.tablespaces() + "/fast'")
+	s.query("ALTER TABLE ledger SET TABLESPACE fast; ALTER TABLE work.cache SET TABLESPACE fast")
+}
+
+// changeTables creates, fills, rewrites, truncates or drops up to 20 tables, and may move them between tablespaces.
 func (s *soak) changeTables(_ string, pick uint64) {
 	change := oneOf(pick,
 		"INSERT INTO %1$s SELECT generate_series(1, 200) ON CONFLICT DO NOTHING",
 		"ALTER TABLE %1$s ALTER n TYPE numeric; ALTER TABLE %1$s ALTER n TYPE int",
 		"TRUNCATE %1$s",
 		"DROP TABLE %1$s")
+	if s.layout.has("tablespace") {
+		change = "ALTER TABLE %1$s SET TABLESPACE " + oneOf(pick>>16, "fast", "pg_default") + "; " + change
+	}
 	s.tryOnPrimary(fmt.Sprintf(`DO $$ BEGIN FOR i IN 0..%d LOOP
 		EXECUTE format('CREATE TABLE IF NOT EXISTS %%1$s (n int PRIMARY KEY); %s', 'work.table_' || i);
 	END LOOP; END $$`, pick>>8%20, change))

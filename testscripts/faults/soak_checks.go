@@ -13,9 +13,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -36,6 +34,7 @@ var soakChecks = []soakCheck{
 	{"outage", false, (*soak).checkOutage},
 	{"rows", false, (*soak).checkRows},
 	{"consumer", false, (*soak).checkConsumer},
+	{"subscription", false, (*soak).checkSubscription},
 	{"restore", false, (*soak).checkRestore},
 	{"archive", true, (*soak).checkArchive},
 	{"wal", true, (*soak).checkWAL},
@@ -134,12 +133,8 @@ func (s *soak) currentHorizon() (h horizon) {
 	return h
 }
 
-// afterCheckpoints is like eventually, but runs a checkpoint on every node before it repeats the attempt. It skips a
-// round that has moved the horizon back.
+// afterCheckpoints is like eventually, but runs a checkpoint on every node before it repeats the attempt.
 func (s *soak) afterCheckpoints(check string, attempt func() error) error {
-	if s.round.forked {
-		return nil
-	}
 	return s.eventually(check, func() error {
 		if attempt() == nil {
 			return nil
@@ -212,11 +207,16 @@ func (s *soak) checkProcesses() error {
 	})
 }
 
-// checkDirectories checks that nothing remains beside a data directory once the operator has deleted the kept files.
+// checkDirectories checks that nothing remains beside a data directory and its tablespace once the operator has deleted
+// the kept files.
 func (s *soak) checkDirectories() error {
 	return s.eventually("directories", func() error {
 		return s.onDataNodes(func(node string) error {
-			if dirs := s.SiblingDirs(node); len(dirs) > 0 {
+			dirs := s.SiblingDirs(node)
+			if spaces, _ := filepath.Glob(filepath.Join(s.Dir(node), string(DataDisk), "tablespaces/*/PG_*")); len(spaces) > 1 {
+				dirs = append(dirs, spaces...)
+			}
+			if len(dirs) > 0 {
 				return errors.Join(fmt.Errorf("%q remain", dirs), s.run("nodes", "clean", node, "--auto-approve"))
 			}
 			return nil
@@ -273,7 +273,13 @@ func (s *soak) checkHealth() error {
 	if s.round.failed {
 		return nil
 	}
-	return s.eventually("health", func() error { return s.run("health") })
+	return s.eventually("health", func() error {
+		err := s.run("health")
+		if err != nil {
+			s.logf("  not yet healthy: %s", strings.Join(strings.Fields(err.Error()), " "))
+		}
+		return err
+	})
 }
 
 // awaitUnhealthy returns an error unless ramctrl health fails with text in its output, within 20 s.
@@ -284,48 +290,4 @@ func (s *soak) awaitUnhealthy(text string, cause error) error {
 		}
 		return nil
 	})
-}
-
-// inflictLoss cuts the power of the nodes in a random row of the survival table, and checks that commits continue or
-// stop as the row states. The rows are checked after the round, like all others.
-func (s *soak) inflictLoss(node string, pick uint64) {
-	if s.round.disturbed {
-		time.Sleep(15 * time.Second) // the time in which ram must notice the earlier faults
-	}
-	var now status.Status
-	_ = retry(queryTimeout, func() error {
-		if now, _ = s.Status(); len(now.Survival) == 0 {
-			return errors.New("there is no table")
-		}
-		return nil
-	})
-	if len(now.Survival) == 0 || s.writer == nil {
-		return
-	}
-	row := oneOf(pick, now.Survival...)
-	i := slices.IndexFunc(now.Survival, func(r survival.Row) bool { return r.Name == node })
-	if i >= 0 && pick>>8%2 == 0 {
-		row = now.Survival[i]
-	}
-	disturbed := s.round.disturbed
-	lost := slices.DeleteFunc(row.Nodes, func(n string) bool { return !slices.Contains(s.names, n) })
-	s.logf("  losing %v: %+v", lost, row.Outcome)
-	s.round.disturbed = true
-	s.Net.Cut(lost...)
-	s.KillTree(lost...)
-	if row.Outcome.Commits == survival.CommitsStop {
-		time.Sleep(s.timing.Lease + time.Second)
-	}
-	goal := s.writer.Acknowledged() + 3
-	commits := func() error {
-		if s.writer.Acknowledged() < goal {
-			return fmt.Errorf("commits stop after the loss of %v, but the table had %+v\n%s", lost, row.Outcome, s.Ctl("status"))
-		}
-		return nil
-	}
-	if row.Outcome.Commits != survival.CommitsStop {
-		s.report("survival", retry(checkPatience, commits))
-	} else if time.Sleep(s.timing.Detect); !disturbed && s.writer.Acknowledged() >= goal {
-		s.report("survival", fmt.Errorf("commits continue after the loss of %v, but the table had %+v", lost, row.Outcome))
-	}
 }

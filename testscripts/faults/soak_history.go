@@ -72,7 +72,7 @@ func (m moment) target() string { return m.at.UTC().Format("2006-01-02 15:04:05.
 // startWriting starts the writer unless it is running, and waits until it has committed.
 func (s *soak) startWriting() {
 	if s.writer == nil {
-		pace := Pace{Every: 50 * time.Millisecond, Timeout: 3 * time.Second}
+		pace := Pace{Every: 100 * time.Millisecond, Timeout: 3 * time.Second}
 		s.writer = s.startWriterAfter(s.history.lastNumber(), pace, "ledger", s.applicationConfig(), false)
 	}
 	s.AwaitAcknowledged(s.writer, 5)

@@ -4,11 +4,15 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -42,8 +46,11 @@ const inEast, inWest = "site = \"east\"\n", "site = \"west\"\n"
 //   - pooler makes the writer connect through PgBouncer;
 //   - git makes the nodes fetch the spec from a Git repository;
 //   - limits restricts the WAL that slots and witnesses retain;
-//   - slot declares the consumer's slot in the spec, which the consumer otherwise creates itself.
-var layoutOptions = []string{"cascade", "delay", "pooler", "git", "limits", "slot"}
+//   - slot declares the consumer's slot in the spec, which the consumer otherwise creates itself;
+//   - tablespace puts the ledger and some other tables into a tablespace;
+//   - feed subscribes to a publisher outside the cluster;
+//   - 1MB and 16MB are WAL segment sizes other than ram's 4 MB, as in an adopted cluster. 16MB takes precedence.
+var layoutOptions = []string{"cascade", "delay", "pooler", "git", "limits", "slot", "tablespace", "feed", "1MB", "16MB"}
 
 // newLayout generates the layout for a seed.
 func newLayout(seed uint64) layout {
@@ -54,6 +61,9 @@ func newLayout(seed uint64) layout {
 		if random.IntN(3) == 0 || option == "slot" && random.IntN(2) == 0 {
 			l.options = append(l.options, option)
 		}
+	}
+	if l.has("1MB") {
+		l.options = cluster.Except(l.options, "16MB")
 	}
 	return l
 }
@@ -78,6 +88,17 @@ func (l layout) String() string {
 }
 
 func (l layout) has(option string) bool { return slices.Contains(l.options, option) }
+
+// segmentSize returns the size of a WAL segment in MB.
+func (l layout) segmentSize() int {
+	switch {
+	case l.has("16MB"):
+		return 16
+	case l.has("1MB"):
+		return 1
+	}
+	return 4
+}
 
 // declaresSlot reports whether the spec has the consumer's slot. From PostgreSQL 17 on, ram rejects a logical slot in a
 // spec with a WAL witness or a cascade.
@@ -140,6 +161,11 @@ bootstrap {
 func (s *soak) configure() {
 	s.names = cluster.Except(s.hosts, "x")
 	s.base.Postgres = "rollback_window = \"5s\"\n"
+	s.SetPollInterval(400 * time.Millisecond)
+	s.setSegmentSize()
+	if s.layout.has("tablespace") {
+		s.mountTablespaces()
+	}
 	if s.layout.shape == "sites" {
 		s.Net.AddWAN(s.site(inEast), s.site(inWest), 10*time.Millisecond)
 	}
@@ -151,9 +177,46 @@ func (s *soak) configure() {
 	}
 }
 
+// installed returns the soak's own copy of the programs of the layout's version.
+func (s *soak) installed() *pgtest.Installation {
+	if s.installations[s.layout.version] == nil {
+		s.installations[s.layout.version] = pgtest.CopyInstallationOf(s.T(), s.layout.version)
+	}
+	return s.installations[s.layout.version]
+}
+
+// setSegmentSize makes the first version's initdb override ram's choice of the WAL segment size.
+func (s *soak) setSegmentSize() {
+	initdb := filepath.Join(s.installed().BinDir, "initdb")
+	s.must(os.Rename(initdb, initdb+".original"))
+	script := fmt.Sprintf("#!/bin/sh\nexec \"$0.original\" \"$@\" --wal-segsize=%d\n", s.layout.segmentSize())
+	s.must(testenv.WriteProgram(initdb, []byte(script)))
+}
+
+// tablespaces returns the directory in which every host has its tablespaces.
+func (s *soak) tablespaces() string { return s.clientFile("tablespaces") }
+
+// mountTablespaces gives each host its own directory at the path s.tablespaces, on its data disk. It hides the data
+// disks of the other hosts, because ram does not delete a path at which another visible server has a tablespace.
+func (s *soak) mountTablespaces() {
+	s.makeServerDir(s.tablespaces())
+	for _, node := range s.hosts {
+		s.HostOf(node).Bind(filepath.Join(s.Dir(node), string(DataDisk), "tablespaces"), s.tablespaces())
+		for _, other := range cluster.Except(s.hosts, node) {
+			s.HostOf(node).Bind(s.clientFile("empty"), filepath.Join(s.Dir(other), string(DataDisk)))
+		}
+	}
+}
+
+// makeServerDir creates a directory that belongs to PostgreSQL's user.
+func (s *soak) makeServerDir(path string) {
+	s.must(exec.Command("install", "-d", "-m", "700", "-o", "postgres", path).Run())
+}
+
 // desiredSpec returns the spec for the current members and version. Steps add their parameters to s.base.
 func (s *soak) desiredSpec() cluster.Spec {
-	spec := s.base.OnMajor(s.T(), s.layout.version)
+	spec := s.base
+	spec.Version, spec.BinDir = s.layout.version, s.installed().BinDir
 	spec.Nodes = cluster.Except(s.names, s.removed...)
 	spec.Parameters += "max_wal_size = \"64MB\"\nmax_prepared_transactions = 10\nmax_replication_slots = 40\n" +
 		"wal_level = \"logical\"\n"
@@ -208,7 +271,12 @@ func (s *soak) changeSpec() {
 	s.publishSpec()
 	if !s.operate(s.applyCommand()...) {
 		s.round.pending = append(s.round.pending, func() {
-			s.await("the spec is applied", func() error { return s.run(s.applyCommand()...) })
+			s.await("the spec is applied", func() error {
+				if slices.Contains(s.removed, s.Primary()) { // ram rejects its removal
+					s.ctlFor(cluster.Timeout, "switchover", "--auto-approve")
+				}
+				return s.run(s.applyCommand()...)
+			})
 		})
 	}
 }

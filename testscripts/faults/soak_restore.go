@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -44,6 +43,9 @@ func (s *soak) extract(m moment) ([]int64, error) {
 	return s.numbers(s.Primary(), "extracted"), nil
 }
 
+// asPostgres is the prefix of a command that runs as PostgreSQL's user. Unlike runuser, it does not need PAM.
+const asPostgres = "setpriv --reuid postgres --regid postgres --clear-groups"
+
 // manualSteps matches the commands of the guide from the checksums of the backup to the start of the server.
 var manualSteps = regexp.MustCompile(
 	"(?s)```sh\n((?:cd \\$repository|mkdir -p \\$work|cp -r \\$repository|cat > \\$work/data).*?)```")
@@ -63,13 +65,13 @@ func (s *soak) restoreManually(m moment) (rows []int64, err error) {
 	}
 	// The node's socket directory and its rules for authentication do not apply to this host.
 	script += `cd /; echo 'local all all trust' > $work/hba.conf
-		control() { runuser -u postgres -- $(which pg_ctl) -s -D $work/data "$@"; }
+		control() { ` + asPostgres + ` pg_ctl -s -D $work/data "$@"; }
 		trap 'control -m immediate stop; tail $work/server.log >&2' EXIT
 		control -l $work/server.log -o "-k $work -c hba_file=$work/hba.conf" -t 170 start
 		for i in $(seq 340); do pg_isready -q -h $work -p 5433 || [ $? != 1 ] && break; sleep 0.5; done
 		psql -XAt -h $work -p 5433 -U postgres -c 'SELECT number FROM ledger WHERE NOT pg_is_in_recovery()' > $work/rows`
 	cmd := exec.Command("sh", "-ec", script)
-	cmd.Env = cluster.Environment("PATH=" + pgtest.BinDirOf(s.T(), s.layout.version) + ":" + os.Getenv("PATH"))
+	cmd.Env = cluster.Environment("PATH=" + s.installed().BinDir + ":" + os.Getenv("PATH"))
 	var output strings.Builder
 	cmd.Stderr = &output
 	s.must(s.Client.Start(cmd))

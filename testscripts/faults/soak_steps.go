@@ -4,13 +4,16 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -39,6 +42,7 @@ var operatorSteps = []soakStep{
 	{"restore", 6, "", (*soak).restore},
 	{"rebuild", 1, "", (*soak).rebuild},
 	{"restart-ramd", 1, "", (*soak).restartRamd},
+	{"minor-upgrade", 1, "", (*soak).upgradeMinor},
 	{"major-upgrade", 1, "", (*soak).upgradeMajor},
 	{"swap-sites", 4, "sites", (*soak).swapSites},
 	{"takeover", 4, "sites", (*soak).takeOver},
@@ -83,7 +87,7 @@ func (s *soak) reinit(_ string, pick uint64) {
 	s.operate(append([]string{"reinit", s.find(ofStandby, pick>>8), "--auto-approve"}, flags...)...)
 }
 
-// resize adds the node that is not a member, or else removes node b or x.
+// resize adds the node that is not a member, or else removes node b or x, unless it is the primary.
 func (s *soak) resize(_ string, pick uint64) {
 	if len(s.removed) > 0 {
 		return
@@ -95,7 +99,7 @@ func (s *soak) resize(_ string, pick uint64) {
 		s.changeSpec()
 		return
 	}
-	s.removed = []string{oneOf(pick, "b", "x")}
+	s.removed = []string{oneOf(pick, cluster.Except([]string{"b", "x"}, s.find(ofPrimary, pick))...)}
 	s.changeSpec()
 	s.round.pending = append(s.round.pending, func() {
 		s.AwaitConverged()
@@ -132,7 +136,7 @@ func (s *soak) restore(_ string, pick uint64) {
 		return
 	}
 	s.stopWriting()
-	s.round.forked = true
+	s.round.forked, s.round.discarded = true, true
 	began := time.Now()
 	flags := oneOf(pick, nil, nil, []string{"--hold"}, []string{"--stop-writes"})
 	s.operate(append([]string{"backup", "restore", "--to-time", m.target(), "--auto-approve"}, flags...)...)
@@ -156,7 +160,7 @@ func (s *soak) rebuild(string, uint64) {
 	s.settle()
 	s.stopWriting()
 	s.awaitArchived()
-	s.round.forked, s.round.disturbed, s.round.lastEvent = true, true, 0
+	s.round.forked, s.round.discarded, s.round.disturbed, s.round.lastEvent = true, true, true, 0
 	s.stopConsumer()
 	s.wipe(s.names...)
 	s.form()
@@ -183,15 +187,48 @@ func (s *soak) restartRamd(string, uint64) {
 	s.round.disturbed = true // a node that is down is reported
 }
 
-// upgradeMajor upgrades PostgreSQL, after the preparations that examples/guides/major-upgrade.md requires.
+// upgradeMinor replaces the server's program as a package manager does, and restarts the servers. The release stays the
+// same, because only one of each major version is available.
+func (s *soak) upgradeMinor(string, uint64) {
+	postgres := filepath.Join(s.installed().BinDir, "postgres")
+	text, err := os.ReadFile(postgres)
+	s.must(err)
+	pgtest.Replace(s.T(), postgres, text)
+	// A server that runs the replaced program is identified by the link /proc/PID/exe.
+	upgraded := func(node string) error {
+		program, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", s.Postmaster(node)))
+		if strings.HasSuffix(program, " (deleted)") {
+			return errors.New("the server runs the replaced program")
+		}
+		return err
+	}
+	if !s.round.disturbed {
+		s.Await("the status shows the installed programs", func(now status.Status) error {
+			return s.onDataNodes(func(node string) error {
+				if b := cluster.NodeStatus(now, node).Binaries; upgraded(node) != nil && (b == nil || len(b.Replaced) == 0) {
+					return errors.New("no program is reported as replaced")
+				}
+				return nil
+			})
+		})
+	}
+	if s.operate("upgrade", "--minor", "--auto-approve") && !s.round.disturbed && len(s.removed) == 0 {
+		s.report("commands", s.onDataNodes(upgraded))
+	}
+}
+
+// upgradeMajor upgrades PostgreSQL, after the preparations that examples/guides/major-upgrade.md requires. It
+// applies only to the versions of .ci/postgres.sh, which are installed side by side.
 func (s *soak) upgradeMajor(_ string, pick uint64) {
 	next := s.layout
 	next.version = max(oneOf(pick, 17, 18), next.version+1)
-	if next.version > 18 || next.declaresSlot() != s.layout.declaresSlot() {
+	if s.layout.version < 15 || next.version > 18 || next.declaresSlot() != s.layout.declaresSlot() {
 		return
 	}
 	s.settle()
-	s.query(dropSubscriptions)
+	if s.layout.version < 17 {
+		s.dropSubscriptions("%")
+	}
 	if s.consumer != nil && !s.layout.declaresSlot() {
 		s.dropConsumer()
 		s.round.pending = append(s.round.pending, func() { s.AwaitConverged(); s.resetConsumer() })
@@ -238,7 +275,7 @@ func (s *soak) takeOver(_ string, pick uint64) {
 			return replayed == "t"
 		})
 	}
-	s.round.forked, s.round.disturbed = true, true
+	s.round.forked, s.round.discarded, s.round.disturbed = true, true, true
 	s.Net.Split(active, passive)
 	s.AwaitAcknowledged(s.writer, 10)
 	if pick%2 == 0 {
@@ -256,7 +293,7 @@ func (s *soak) takeOver(_ string, pick uint64) {
 func (s *soak) longOutage(_ string, pick uint64) {
 	s.round.disturbed = true
 	s.KillHost(oneOf(pick, s.Others(s.find(ofPrimary, pick))...))
-	s.switchWAL(20)
+	s.switchWAL(80)
 	time.Sleep(s.round.step.fault().delay)
 }
 

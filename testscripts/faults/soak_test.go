@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -48,7 +47,6 @@ func TestSoak(t *testing.T) {
 // TestShortSoak plays fixed rounds with all checks but that of the consumer, which ram does not pass yet. Like
 // TestSchedule, it does not run in parallel with other clusters.
 func TestShortSoak(t *testing.T) {
-	testenv.Nightly(t)
 	Need(t)
 	rounds, err := parseSoakRounds("ddl@2+subscriptions@19+prepared-transaction@2+backup@5 " +
 		"long-transaction@5+switchover@5 unlogged+loss@3 restore@10")
@@ -56,7 +54,8 @@ func TestShortSoak(t *testing.T) {
 		t.Fatal(err)
 	}
 	checks := cluster.Except(checkNames(), "consumer")
-	soakRun{name: "fixed", layout: layout{shape: "three", version: 18}, checks: checks}.play(t, rounds)
+	l := layout{shape: "three", version: 18, options: []string{"tablespace", "feed"}}
+	soakRun{name: "fixed", layout: l, checks: checks}.play(t, rounds)
 }
 
 // soakRun holds the settings for one cluster of a soak.

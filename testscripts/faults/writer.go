@@ -15,9 +15,9 @@ import (
 // Stop is called.
 type Writer struct {
 	session
-	ledger       Ledger // owned by the writing goroutine until it exits
-	number       int64  // the latest number that was sent; owned like ledger
-	last         int64  // the latest acknowledged number; owned like ledger
+	ledger       Ledger       // owned by the writing goroutine until it exits
+	number       int64        // the latest number that was sent; owned like ledger
+	last         atomic.Int64 // the latest acknowledged number
 	acknowledged atomic.Int64
 	uncertain    atomic.Int64 // writes whose outcome is Maybe
 }
@@ -87,7 +87,7 @@ const insert = `INSERT INTO %s VALUES (%d) RETURNING EXISTS (SELECT FROM %[1]s W
 	', timeline ' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)`
 
 func (w *Writer) write(conn *pgconn.PgConn, number int64) (done Write, reusable bool) {
-	a := w.do(conn, fmt.Sprintf(insert, w.table, number, w.last))
+	a := w.do(conn, fmt.Sprintf(insert, w.table, number, w.last.Load()))
 	done = Write{Number: number, Sent: a.sent, Ended: a.ended, Reason: a.reason}
 	switch {
 	case a.rejected:
@@ -98,9 +98,9 @@ func (w *Writer) write(conn *pgconn.PgConn, number int64) (done Write, reusable 
 		hasLast, tenure, _ := strings.Cut(a.value, " ")
 		done.Tenure = conn.Conn().RemoteAddr().String() + " " + tenure
 		if hasLast != "true" {
-			done.Missing = w.last
+			done.Missing = w.last.Load()
 		}
-		w.last = number
+		w.last.Store(number)
 	default:
 		w.uncertain.Add(1)
 	}
