@@ -37,7 +37,6 @@ type summarizer struct {
 	failed     bool   // it is sleeping after an error
 
 	end         pg.LSN // end of the WAL that the server has written or replayed
-	redo        pg.LSN // of the latest checkpoint or restartpoint
 	segmentSize int64
 }
 
@@ -45,16 +44,16 @@ const summarizerQuery = `
 SELECT coalesce(s.summarizer_pid, 0), s.summarized_tli, s.summarized_lsn, s.pending_lsn,
 	coalesce((SELECT wait_event = 'WalSummarizerError' FROM pg_stat_get_activity(coalesce(s.summarizer_pid, 0))), false),
 	CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END,
-	(pg_control_checkpoint()).redo_lsn, pg_size_bytes(current_setting('wal_segment_size'))
+	pg_size_bytes(current_setting('wal_segment_size'))
 FROM pg_get_wal_summarizer_state() s`
 
 // ErrSummarizer is returned if the WAL summarizer is waiting to retry after an error.
 var ErrSummarizer = errors.New("the WAL summarizer has failed")
 
 // WakeSummarizer wakes the WAL summarizer. A failed summarizer prevents the removal of WAL, so WakeSummarizer repairs the
-// causes of failure known to arise in a cluster: the last segment of an earlier timeline is missing, or a segment has
-// outlasted later ones. Even after a repair, WakeSummarizer returns ErrSummarizer until the summarizer retries.
-// The server's version must be pg.WALSummaryMajor or later.
+// causes of failure known to arise in a cluster: the last segment of an earlier timeline is missing, a segment has
+// outlasted later ones, or the switchpoints of the history decrease. Even after a repair, WakeSummarizer returns
+// ErrSummarizer until the summarizer retries. The server's version must be pg.WALSummaryMajor or later.
 func (repl *Replication) WakeSummarizer(ctx context.Context) error {
 	return repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		s, err := repl.wakeSummarizer(ctx, conn)
@@ -67,12 +66,12 @@ func (repl *Replication) WakeSummarizer(ctx context.Context) error {
 
 func (repl *Replication) wakeSummarizer(ctx context.Context, conn *pgx.Conn) (s summarizer, err error) {
 	err = conn.QueryRow(ctx, summarizerQuery).
-		Scan(&s.pid, &s.timeline, &s.summarized, &s.pending, &s.failed, &s.end, &s.redo, &s.segmentSize)
+		Scan(&s.pid, &s.timeline, &s.summarized, &s.pending, &s.failed, &s.end, &s.segmentSize)
 	if err != nil {
 		return s, fmt.Errorf("read the state of the WAL summarizer: %w", err)
 	}
 	if s.failed {
-		if err := errors.Join(repl.removeStranded(s), repl.completeTimelines(s)); err != nil {
+		if err := errors.Join(repl.removeObstacles(ctx, conn, s), repl.completeTimelines(s)); err != nil {
 			repl.logger.Warn().Err(err).Msg("could not repair the WAL summarizer")
 		}
 	}
@@ -95,25 +94,53 @@ func (repl *Replication) segments(size int64) (map[uint64][]string, error) {
 	return byNumber, err
 }
 
-// removeStranded removes the archived segments that precede a gap in the WAL before the redo position.
+const requiredWALQuery = `
+SELECT timeline_id, redo_lsn, least(redo_lsn, (SELECT min(restart_lsn) FROM pg_replication_slots)),
+	current_setting('archive_mode') <> 'off'
+FROM pg_control_checkpoint()`
+
+// removeObstacles removes the segments from which the summarizer cannot reach the latest checkpoint, unless they have
+// yet to be archived. The summarizer begins each attempt on the oldest timeline that has a segment, and keeps PostgreSQL
+// from ever removing that segment.
 //
-// A checkpoint keeps a segment that is not yet archived, even if it removes later ones. A summarizer that starts then
-// begins on that segment's timeline, fails at the gap, and keeps PostgreSQL from ever removing the segment.
-func (repl *Replication) removeStranded(s summarizer) error {
-	segments, err := repl.segments(s.segmentSize)
-	gap := uint64(s.redo) / uint64(s.segmentSize)
-	if err != nil || segments[gap] == nil {
+// Such a segment precedes a gap: a checkpoint keeps a segment that is not yet archived, even if it removes later ones.
+// Or its timeline precedes a decreasing switchpoint (see pg.HistoryFile), so that the summarizer looks for WAL beyond the
+// true end of that timeline.
+func (repl *Replication) removeObstacles(ctx context.Context, conn *pgx.Conn, s summarizer) error {
+	var timeline pg.Timeline
+	var redo, required pg.LSN // required includes the WAL of slots
+	var archives bool
+	if err := conn.QueryRow(ctx, requiredWALQuery).Scan(&timeline, &redo, &required, &archives); err != nil {
 		return err
 	}
-	for segments[gap] != nil && gap > 0 {
-		gap--
+	text, _, err := repl.dir.User.ReadFile(history.Path(repl.cfg.DataDir, timeline))
+	if err != nil {
+		return err
+	}
+	file, err := pg.ParseHistoryFile(timeline, string(text))
+	if err != nil {
+		return err
+	}
+	segments, err := repl.segments(s.segmentSize)
+	h, first := file.History(timeline), uint64(redo)/uint64(s.segmentSize)
+	for first > 0 && slices.Contains(segments[first-1],
+		pg.SegmentName(h.SegmentTimeline(first-1, s.segmentSize), first-1, s.segmentSize)) {
+		first--
+	}
+	var misread pg.Timeline // this timeline and all earlier ones
+	for i := 1; i < len(file); i++ {
+		if file[i].LSN < file[i-1].LSN && file[i].LSN <= required {
+			misread = file[i].Timeline
+		}
 	}
 	for number, names := range segments {
 		for _, name := range names {
+			f, _ := pg.ParseWALFile(name)
 			done := repl.walPath("archive_status", name+".done")
-			if _, unarchived := repl.dir.User.Lstat(done); number < gap && unarchived == nil {
-				repl.logger.Info().Str("segment", name).Msg("removing an archived segment that blocks the WAL summarizer")
-				err = errors.Join(err, repl.dir.User.Remove(repl.walPath(name)), repl.dir.User.Remove(done))
+			_, notDone := repl.dir.User.Lstat(done)
+			if (number < first || f.Timeline <= misread) && (notDone == nil || !archives) {
+				repl.logger.Info().Str("segment", name).Msg("removing an old segment that blocks the WAL summarizer")
+				err = errors.Join(err, repl.dir.User.Remove(repl.walPath(name)), datadir.RemoveIfExists(repl.dir.User, done))
 			}
 		}
 	}

@@ -64,19 +64,9 @@ func TestSummarizerPassesASegmentThatOutlastedLaterOnes(t *testing.T) {
 	b.AwaitReplay(t, a)
 	pgtest.Crash(t, a)
 	pgtest.Promote(t, b)
-	summarize := func() {
-		b.SQL(t, "SELECT pg_switch_wal()::text")
-		b.SQL(t, "CHECKPOINT")
-		redo := b.SQL(t, "SELECT redo_lsn::text FROM pg_control_checkpoint()")
-		pgtest.WaitFor(t, "the summarizer to reach the checkpoint", func() bool {
-			if err := b.Replication.WakeSummarizer(t.Context()); err != nil && !errors.Is(err, instance.ErrSummarizer) {
-				t.Fatal(err)
-			}
-			return b.SQL(t, "SELECT (summarized_lsn >= '"+redo+"')::text FROM pg_get_wal_summarizer_state()") == "true"
-		})
-	}
+	// Only the segment with the switchpoint is missing afterwards, so the numbers of the segments have no gap.
 	pgtest.WaitFor(t, "the first segment of the new timeline to be removed", func() bool {
-		summarize()
+		summarizeNewSegment(t, b)
 		return b.SQL(t, "SELECT count(*)::text FROM pg_ls_waldir() WHERE name LIKE '%"+segment[8:]+"'") == "0"
 	})
 	b.MustStop(t)
@@ -86,5 +76,40 @@ func TestSummarizerPassesASegmentThatOutlastedLaterOnes(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.MustStart(t)
-	summarize()
+	summarizeNewSegment(t, b)
+}
+
+// An adopted cluster has such a history after a recovery to before a switchover.
+func TestSummarizerPassesADecreasingSwitchpoint(t *testing.T) {
+	a := pgtest.StartPrimaryOf(t, 18)
+	b := a.StartStandby(t, "b")
+	a.SQL(t, "CREATE TABLE public.t AS SELECT 1 AS n")
+	b.AwaitReplay(t, a)
+	b.SQL(t, "SELECT pg_create_physical_replication_slot('behind', true)::text")
+	pgtest.Crash(t, a)
+	pgtest.PromoteBeforeSwitchpoint(t, b)
+	b.SQL(t, "CHECKPOINT")
+	b.Write(t, pgtest.Files("summarize_wal = on"))
+	pgtest.WaitFor(t, "the summarizer to fail", func() bool {
+		return errors.Is(b.Replication.WakeSummarizer(t.Context()), instance.ErrSummarizer)
+	})
+	if b.SQL(t, "SELECT count(*) FROM pg_ls_waldir() WHERE name LIKE '00000001%'") == "0" {
+		t.Error("WAL that a slot retains was removed")
+	}
+	b.SQL(t, "SELECT pg_drop_replication_slot('behind')::text")
+	summarizeNewSegment(t, b)
+}
+
+// summarizeNewSegment performs a checkpoint in a new segment, and waits until the WAL before it is summarized.
+func summarizeNewSegment(t *testing.T, n *pgtest.Node) {
+	t.Helper()
+	n.SQL(t, "SELECT pg_switch_wal()::text")
+	n.SQL(t, "CHECKPOINT")
+	redo := n.SQL(t, "SELECT redo_lsn::text FROM pg_control_checkpoint()")
+	pgtest.WaitFor(t, "the summarizer to reach the checkpoint", func() bool {
+		if err := n.Replication.WakeSummarizer(t.Context()); err != nil && !errors.Is(err, instance.ErrSummarizer) {
+			t.Fatal(err)
+		}
+		return n.SQL(t, "SELECT (summarized_lsn >= '"+redo+"')::text FROM pg_get_wal_summarizer_state()") == "true"
+	})
 }
