@@ -360,6 +360,8 @@ func TestLastIgnoresTheOrderOfUploads(t *testing.T) {
 	later := pg.SegmentName(2, 6, 1<<20)
 	a.recordSuccess(later, true)
 	a.recordSuccess(segmentFile(5), false) // the new primary has found it missing
+	a.recordSuccess("00000002.history", true)
+	a.recordSuccess(segmentFile(5)+".partial", true)
 	if a.status.Last != later {
 		t.Errorf("Last = %s, want %s", a.status.Last, later)
 	}

@@ -98,7 +98,12 @@ func TestStandbyConfirmsFilesArchivedByThePrimary(t *testing.T) {
 	d.role.set(NoRole) // the primary does not archive for a while
 	before := d.stored(t)
 	s.switchWAL(t, 2)
-	waitFor(t, "the standby to run archive_command", func() bool { return strings.Contains(standby.log(), ErrNotYetArchived.Error()) })
+	// An earlier failure of the command may concern the last segment of the base backup.
+	waitFor(t, "the standby to receive both segments", func() bool { return f.State().Backlog >= 2 })
+	logged := len(standby.log())
+	waitFor(t, "the standby to run archive_command", func() bool {
+		return strings.Contains(standby.log()[logged:], ErrNotYetArchived.Error())
+	})
 	if n := f.stored(t); n != before {
 		t.Errorf("%d segments were archived", n-before)
 	}

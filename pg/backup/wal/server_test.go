@@ -201,7 +201,7 @@ func (s *server) kill(t testing.TB) {
 		}
 	}
 	if t.Failed() {
-		t.Log(s.log())
+		fmt.Fprint(t.Output(), s.log()) // as a message, it would hide the error in a summary of the failures
 	}
 }
 

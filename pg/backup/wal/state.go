@@ -21,8 +21,8 @@ type State struct {
 	Bytes   pg.Bytes
 	// Oldest is how long the oldest file in the backlog has been waiting, or zero if there is no backlog.
 	Oldest time.Duration
-	// Last is the last file archived since ramd started, and LastAt is when that happened. On a standby, Last is the
-	// last file found in the archive. Both are zero until the first file.
+	// Last is the newest file archived since ramd started, and LastAt is when a file was last archived. A standby
+	// counts the files that it has released. Both are zero until the first file.
 	Last   string
 	LastAt time.Time
 	// Error is the reason why archiving is failing, and ErrorSince is the time of the first failure. Error is empty
@@ -213,7 +213,8 @@ func (a *Archiver) recordFailure(file string, err error) {
 func (a *Archiver) recordSuccess(file string, requested bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.status.Last, a.status.LastAt = laterFile(a.status.Last, file), time.Now()
+	// Files are archived out of order. Their names sort by timeline, and a history file precedes its segments.
+	a.status.Last, a.status.LastAt = max(a.status.Last, file), time.Now()
 	if requested || file == a.failedFile {
 		a.clearFailure()
 	}
@@ -226,12 +227,4 @@ func (a *Archiver) clearFailure() {
 	}
 	a.cfg.Logger.Info().Dur("failed_for", time.Since(a.status.ErrorSince)).Msg("WAL archiving works again")
 	a.status.Error, a.failedFile, a.status.ErrorSince = "", "", time.Time{}
-}
-
-// laterFile returns next, unless both files are segments and were archived out of order.
-func laterFile(last, next string) string {
-	if isSegment(last) && isSegment(next) {
-		return max(last, next)
-	}
-	return next
 }
