@@ -29,6 +29,9 @@ const (
 	Standby
 	// Stopping means that the server is shutting down, which PostgreSQL's archiver must not delay.
 	Stopping
+	// ExternalPrimary is a primary whose files another tool archives. The Archiver only marks complete files that have
+	// no status as ready, which PostgreSQL would do before it removes them.
+	ExternalPrimary
 )
 
 // Errors returned by Push. Each message describes what happens next.

@@ -32,9 +32,9 @@ func (a *Archiver) queueMissing(ctx context.Context) {
 		case <-time.After(scanInterval):
 		}
 		switch role := a.cfg.Role(); {
-		case role == Primary && a.requested.Load():
+		case role == Primary && a.requested.Load(), role == ExternalPrimary:
 			limited, cancel := context.WithTimeout(ctx, uploadTimeout)
-			if timeline, err := a.queueMissingOnce(limited, checked); err == nil {
+			if timeline, err := a.queueMissingOnce(limited, role, checked); err == nil {
 				checked = timeline
 			} else {
 				a.cfg.Logger.Debug().Err(err).Msg("could not compare pg_wal with the repository; retrying")
@@ -46,9 +46,9 @@ func (a *Archiver) queueMissing(ctx context.Context) {
 	}
 }
 
-// queueMissingOnce marks missing files as ready, and returns the server's timeline. If that is checked, it does not
-// access the repository.
-func (a *Archiver) queueMissingOnce(ctx context.Context, checked pg.Timeline) (pg.Timeline, error) {
+// queueMissingOnce marks missing files as ready, and returns the server's timeline. It accesses the repository only
+// for the role Primary, and not if that timeline is checked.
+func (a *Archiver) queueMissingOnce(ctx context.Context, role Role, checked pg.Timeline) (pg.Timeline, error) {
 	dir := a.cfg.Dir()
 	entries, err := a.cfg.User.ReadDir(statusDir(dir))
 	if err != nil {
@@ -68,7 +68,7 @@ func (a *Archiver) queueMissingOnce(ctx context.Context, checked pg.Timeline) (p
 		switch {
 		case status[file] == "":
 			err = errors.Join(err, a.markReady(dir, file))
-		case status[file] == doneSuffix && local.history.Timeline != checked:
+		case status[file] == doneSuffix && role == Primary && local.history.Timeline != checked:
 			done = append(done, file)
 		}
 	}

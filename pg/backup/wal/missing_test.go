@@ -72,6 +72,27 @@ func TestNewPrimaryArchivesWhatTheRepositoryLacks(t *testing.T) {
 	})
 }
 
+func TestExternalArchiverGetsACompleteSegmentWithoutAStatus(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestArchiver(t, ExternalPrimary)
+		b.write(t, "00000002.history", []byte("1\t0/400000\tno recovery target specified\n"))
+		for _, file := range []string{segmentFile(2), segmentFile(3), pg.SegmentName(2, 4, 1<<20)} {
+			b.put(t, file, 1)
+		}
+		if err := os.WriteFile(filepath.Join(statusDir(b.dir), segmentFile(2)+doneSuffix), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		ready, err := readyFiles(b.cfg.User, b.dir)
+		if diff := cmp.Diff([]string{segmentFile(3)}, ready); diff != "" || err != nil {
+			t.Error(diff, err)
+		}
+		if stored := names(t, b.repo, "wal/"); len(stored) > 0 {
+			t.Error("the repository has", stored)
+		}
+	})
+}
+
 // A standby that has not received all the padding after a segment switch has the content of a recycled file there.
 func TestPaddingOfASwitchedSegmentIsNotCompared(t *testing.T) {
 	b := newTestArchiver(t, Primary)

@@ -125,6 +125,8 @@ func (ar *Archive) role() wal.Role {
 	a, stopping := ar.latest.Activity()
 	hasLease := ar.lease.Holds(a.Term)
 	switch {
+	case pgconf.HasExternalArchiver(a) && a.Role() == state.RolePrimary && hasLease && !stopping:
+		return wal.ExternalPrimary
 	case pgconf.HasExternalArchiver(a): // another tool archives the files in pg_wal
 		return wal.NoRole
 	case stopping, a.Role() == state.RoleRetired, a.Detached():

@@ -90,7 +90,7 @@ func (s *walService) servesData() bool {
 // role returns the local server's role in archiving. It is called frequently.
 func (s *walService) role() wal.Role {
 	role := s.archive.role()
-	if role != wal.Stopping && (s.repository() == "" || !s.servesData()) {
+	if role != wal.Stopping && role != wal.ExternalPrimary && (s.repository() == "" || !s.servesData()) {
 		return wal.NoRole
 	}
 	return role
