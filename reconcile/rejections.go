@@ -203,7 +203,7 @@ func (d *reviewer) hostRejections() (rejected []Blocker) {
 			add(n.Name, "host checks were skipped: "+check.Unchecked, false)
 		}
 		if check.Unfinished != "" {
-			add(n.Name, "host checks did not finish: "+check.Unfinished+"; check the host's disks and load, and try again", true)
+			add(n.Name, "host checks did not finish: "+check.Unfinished+"; check the host's disks, load and API port, and try again", true)
 		}
 		isNew := n.StoresWAL() && hasNoData(d.rec, n.Name) && !d.rec.Assignments[n.Name].HasWALStore()
 		for _, f := range check.Findings {

@@ -28,7 +28,7 @@ func post[Out any](ctx context.Context, c *Client, path string, in any) (out Out
 }
 
 // planTime is how long a server may need to check a spec on the hosts.
-const planTime = state.ComparisonTimeout + 25*time.Second
+const planTime = state.ComparisonTimeout + 35*time.Second
 
 // awaitHosts sends a request for which the server checks a spec on the hosts. in may be nil.
 func awaitHosts[Out any](ctx context.Context, c *Client, method, path string, in any) (out Out, err error) {

@@ -31,7 +31,7 @@ const (
 	reloadTimeout = 3 * time.Second
 )
 
-// Controller writes the server's configuration, and starts and stops it. Except for RestartBlocker, only the agent's
+// Controller writes the server's configuration, and starts and stops it. Except for TryStart, only the agent's
 // goroutine calls it.
 type Controller struct {
 	// Observations update these parts directly. They are never nil.

@@ -150,7 +150,7 @@ func (c *Controller) chooseSockets(ctx context.Context, inst *instance.Instance,
 	return pgconf.SocketDirs(a, host), inst.Data.Conf.Write(pgconf.FilesFor(a, host))
 }
 
-// dryRunTimeout limits the dry run of new settings. After a timeout the server is restarted with the settings unchecked.
+// dryRunTimeout limits the dry run before a restart. After a timeout the restart itself tests the settings.
 const dryRunTimeout = 10 * time.Second
 
 // StopToRestart stops the server for a restart that an assignment requests, unless PostgreSQL would not start again. In
@@ -173,18 +173,30 @@ func (c *Controller) StopToRestart(ctx context.Context, inst *instance.Instance,
 }
 
 // RestartBlocker returns the reason why the server would not start with the assigned settings,
-// or an empty string.
+// or an empty string. If that cannot be determined, it logs a warning.
 func (c *Controller) RestartBlocker(ctx context.Context, inst *instance.Instance, a state.Assignment) string {
+	ctx, cancel := context.WithTimeout(ctx, dryRunTimeout)
+	defer cancel()
+	reason, err := c.TryStart(ctx, inst, a)
+	if err != nil {
+		c.env.Log.Warn().Err(err).
+			Msg("could not test whether PostgreSQL starts with the new settings; they are untested until its next start")
+	}
+	return reason
+}
+
+// TryStart is like RestartBlocker, but has no timeout, and returns an error if the test has no result.
+func (c *Controller) TryStart(ctx context.Context, inst *instance.Instance, a state.Assignment) (reason string, err error) {
 	observed, current := c.latest.Observation(), c.latest.Assignment()
 	server := observed.Server
 	// Ignore declared logical slots: they are dropped before the server gets settings that do not support them.
 	server.LogicalSlots = slices.DeleteFunc(slices.Clone(server.LogicalSlots), func(s pg.Slot) bool { return current.Declares(s.Name) })
 	if blockers := pgconf.StartBlockers(a.Settings, server, a.Server.Version); len(blockers) > 0 {
-		return blockers[0]
+		return blockers[0], nil
 	}
 	if port, known := observed.Server.Settings[pgconf.PortSetting]; known && port != a.Settings[pgconf.PortSetting] {
 		if err := instance.CheckPort(c.env.Resolver.Address(a.Server.Host), a.Server.Port); err != nil {
-			return err.Error()
+			return err.Error(), nil
 		}
 	}
 	if a.TLSCAFile == "" && (current.TLS == state.TLSOff || current.TLSCAFile != "") {
@@ -193,23 +205,24 @@ func (c *Controller) RestartBlocker(ctx context.Context, inst *instance.Instance
 	paths := c.ConfigPaths(inst, a, observed)
 	paths.Rejected = nil
 	paths.RestrictsPlugins = paths.RestrictsPlugins && inst.Runner().HasSetting(pg.OutputPluginsSetting)
-	ctx, cancel := context.WithTimeout(ctx, dryRunTimeout)
-	defer cancel()
-	err := inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths))
-	if errors.Is(err, instance.ErrDryRunFailed) {
-		paths.Rejected = pgconf.RejectSettings(a, c.Settings.Saved().LastStarted, "")
-		if inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths)) == nil {
-			return err.Error()
-		}
+	err = inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths))
+	switch {
+	case errors.Is(err, instance.ErrWouldNotStart):
+		return err.Error(), nil
+	case !errors.Is(err, instance.ErrDryRunFailed):
+		return "", err
 	}
-	if errors.Is(err, instance.ErrWouldNotStart) {
-		return err.Error()
+	paths.Rejected = pgconf.RejectSettings(a, c.Settings.Saved().LastStarted, "")
+	switch before := inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths)); {
+	case before == nil:
+		return err.Error(), nil
+	case errors.Is(before, instance.ErrDryRunFailed), errors.Is(before, instance.ErrWouldNotStart):
+		// The settings are not the cause, and a repetition would not help. The change may even be the remedy.
+		c.env.Log.Warn().Err(err).Msg("a dry run of PostgreSQL fails with the new settings and with the present ones")
+		return "", nil
+	default:
+		return "", before
 	}
-	if err != nil {
-		c.env.Log.Warn().Err(err).
-			Msg("could not test whether PostgreSQL starts with the new settings; they are untested until its next start")
-	}
-	return ""
 }
 
 // rejectSettings records that PostgreSQL does not start with the assigned settings.

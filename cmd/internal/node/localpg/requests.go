@@ -2,6 +2,7 @@ package localpg
 
 import (
 	"context"
+	"errors"
 	"io"
 	"runtime/debug"
 
@@ -16,13 +17,14 @@ func (m *Manager) SecretsVersion() uint64 {
 }
 
 // TryStart returns the reason why the server, which may be running, would not start with the
-// settings of an assignment, or an empty string. It may be called at any time.
-func (m *Manager) TryStart(ctx context.Context, a state.Assignment) (reason string) {
+// settings of an assignment, or an empty string. It returns an error if the test has no result. It may be called at any
+// time.
+func (m *Manager) TryStart(ctx context.Context, a state.Assignment) (reason string, err error) {
 	inst := m.Server.Opened()
 	if inst == nil {
-		return ""
+		return "", errors.New("PostgreSQL has not been observed yet")
 	}
-	return m.control.RestartBlocker(ctx, inst, a)
+	return m.control.TryStart(ctx, inst, a)
 }
 
 // ServeClone sends a clone of the local server to another node, and closes the stream. Any error is sent to that node

@@ -125,7 +125,7 @@ func (m *membership) tryStart(ctx context.Context, a state.Assignment) (blocker 
 	if m.host == nil {
 		return "", nil
 	}
-	return m.host.TryStart(ctx, a), nil
+	return m.host.TryStart(ctx, a)
 }
 
 // checkClaim handles operator.Calls.CheckClaim.

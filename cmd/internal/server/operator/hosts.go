@@ -1,7 +1,6 @@
 package operator
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,18 +39,16 @@ func (h *hostChecker) checkHosts(ctx context.Context, c *spec.Cluster) map[strin
 		}
 	}
 	results := peer.FanOut(nodes, func(node string) (state.HostCheck, error) {
-		call, stop := whileReachable(ctx, h.leader, node)
-		defer stop()
-		check, err := h.callCheckHost(call, node, c)
-		switch {
-		case err == nil:
-		case ctx.Err() != nil:
-			check.Unfinished = context.Cause(ctx).Error()
-		default: // like a node that was unreachable before, which must not prevent changes
-			check.Unchecked = cmp.Or(context.Cause(call), err).Error()
+		n, _ := c.Node(node)
+		call := func(ctx context.Context) (state.HostCheck, error) { return h.callCheckHost(ctx, node, c) }
+		check, err := awaitCheck(ctx, h.leader, n, rec.Members[node], call)
+		if errors.Is(err, errUnreachable) {
+			check.Unchecked = err.Error()
 			if node == rec.Primary {
 				check.ObjectsError = check.Unchecked
 			}
+		} else if err != nil {
+			check.Unfinished = err.Error()
 		}
 		return check, nil
 	})
@@ -62,13 +59,50 @@ func (h *hostChecker) checkHosts(ctx context.Context, c *spec.Cluster) map[strin
 	return checks
 }
 
-// whileReachable returns a context that is canceled when a node stops reporting. The caller must call stop.
+// errUnreachable ends a check on a node that is lost. Such a node must not prevent changes.
+var errUnreachable = errors.New("its ramd does not respond")
+
+// checkRetry is the pause after a failed call of a check.
+const checkRetry = 500 * time.Millisecond
+
+// awaitCheck repeats a call until it succeeds or ctx is done. n is the node in the proposed spec. The error matches
+// errUnreachable if the node stops reporting, or fails at an address that the spec replaces. Any other error means that
+// the check has not finished.
+func awaitCheck[T any](
+	ctx context.Context, leader Observer, n spec.Node, m state.Member, call func(context.Context) (T, error),
+) (none T, _ error) {
+	ctx, stop := whileReachable(ctx, leader, n.Name)
+	defer stop()
+	var failure error
+	for {
+		result, err := call(ctx)
+		switch {
+		case err == nil:
+			return result, nil
+		case ctx.Err() != nil:
+		case n.Host != m.Host || n.Ports.API != m.APIPort:
+			return none, fmt.Errorf("%w at its present address: %w", errUnreachable, err)
+		default:
+			failure = err
+		}
+		if clock.Sleep(ctx, checkRetry) {
+			continue
+		}
+		if cause := context.Cause(ctx); failure == nil || errors.Is(cause, errUnreachable) {
+			return none, cause
+		}
+		return none, failure
+	}
+}
+
+// whileReachable returns a context that is canceled with errUnreachable when a node stops reporting. The caller must
+// call stop.
 func whileReachable(ctx context.Context, leader Observer, node string) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
 		for clock.Sleep(ctx, time.Second) {
 			if !leader.Observed().Nodes[node].Reachable {
-				cancel(errors.New("its ramd has stopped responding"))
+				cancel(errUnreachable)
 			}
 		}
 	}()

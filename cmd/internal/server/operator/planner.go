@@ -2,6 +2,7 @@ package operator
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -46,14 +47,15 @@ func (p *Planner) planUnchecked(desired *spec.Cluster, now bool) reconcile.Plan 
 	return reconcile.Diff(desired, rec, obs)
 }
 
-// tryTimeout bounds the wait for nodes to test new settings. It is below their own limit, after which they report no
-// finding.
-const tryTimeout = 9 * time.Second
+// tryTimeout bounds the wait for nodes to test new settings.
+const tryTimeout = 20 * time.Second
 
 // plan returns the plan for a spec, including the host checks and the state that a restart of the primary would lose.
 func (p *Planner) plan(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
+	checks, cancel := context.WithTimeout(ctx, hostChecksTimeout+tryTimeout)
+	defer cancel()
 	plan := p.PlanOnHosts(ctx, desired, now)
-	p.checkSource(ctx, &plan, desired)
+	p.checkSource(checks, &plan, desired)
 	if rec := p.store.Record(); !plan.Rejected() && plan.Restarts(rec.Primary) {
 		plan.LostState = dryrun.LostByRestart(p.hosts.primaryOnly(ctx, rec))
 	}
@@ -61,8 +63,8 @@ func (p *Planner) plan(ctx context.Context, desired *spec.Cluster, now bool) rec
 }
 
 // PlanOnHosts returns the plan for a spec, including the host checks. Each server that would have to restart first
-// tests whether PostgreSQL starts with its new settings; if not, the plan is rejected. A test that does not finish
-// is only a warning, because the node repeats it before it restarts, and returns to its last settings if the start fails.
+// tests whether PostgreSQL starts with its new settings; if not, the plan is rejected. So it is if a check does
+// not finish on a node that keeps reporting.
 func (p *Planner) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
 	checks := p.hosts.checkHosts(ctx, desired)
 	rec, obs := p.store.Record(), p.leader.Observed()
@@ -71,44 +73,39 @@ func (p *Planner) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bo
 	if plan.Rejected() || plan.Revision == rec.Revision {
 		return plan
 	}
-	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, tryTimeout, fmt.Errorf("no result within %s", spec.Duration(tryTimeout)))
 	defer cancel()
 	dryRuns, reasons := reconcile.StartDryRuns(desired, rec, obs), map[string]string{}
 	results := peer.FanOut(slices.Sorted(maps.Keys(dryRuns)), func(node string) (string, error) {
-		return p.callTryStart(ctx, node, dryRuns[node])
+		n, _ := desired.Node(node)
+		call := func(ctx context.Context) (string, error) { return p.callTryStart(ctx, node, dryRuns[node]) }
+		return awaitCheck(ctx, p.leader, n, rec.Members[node], call)
 	})
+	redactor := spec.NewRedactor(desired.Values())
 	for _, r := range results {
-		if r.Err != nil {
-			plan.Warnings = append(plan.Warnings, fmt.Sprintf("node %s has not tested whether PostgreSQL starts with "+
-				"the new settings (%v): it keeps the last working ones if not", r.Node, r.Err))
-		} else if r.Value != "" {
-			reasons[r.Node] = spec.NewRedactor(desired.Values()).Redact(r.Value)
+		untested := redactor.Redact(fmt.Sprintf("node %s has not tested whether PostgreSQL starts with the new settings: %v",
+			r.Node, r.Err))
+		switch {
+		case errors.Is(r.Err, errUnreachable):
+			plan.Warnings = append(plan.Warnings, untested)
+		case r.Err != nil:
+			plan.Reject(reconcile.Blocker{
+				Code: state.CodeHostCheckFailed, Node: r.Node, Reason: untested + "; see the node's log, and try again",
+			})
+		case r.Value != "":
+			reasons[r.Node] = redactor.Redact(r.Value)
 		}
 	}
-	if len(reasons) > 0 {
-		return reconcile.Reject(plan, reasons)
-	}
-	return plan
+	return reconcile.Reject(plan, reasons)
 }
 
-// tryFetchTimeout limits the fetch of a changed source for a plan. A wrong branch or credential fails much sooner than
-// a large repository is fetched.
-const tryFetchTimeout = 3 * time.Second
-
-// checkSource rejects a plan if its spec changes the source to one that cannot be fetched.
+// checkSource rejects a plan if its spec changes the source to one that cannot be fetched before ctx is done.
 func (p *Planner) checkSource(ctx context.Context, plan *reconcile.Plan, desired *spec.Cluster) {
 	current, next := gitsync.Rules(p.store.Record(), nil), desired.Source
 	if p.gitSource == nil || plan.Rejected() || next == nil || current != nil && current.SameFetch(*next) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, tryFetchTimeout)
-	defer cancel()
-	switch err := p.gitSource.TryFetch(ctx, *next); {
-	case err == nil:
-	case ctx.Err() != nil:
-		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the new source was not fetched within %s: "+
-			"check ramctrl source status after the apply", tryFetchTimeout))
-	default:
+	if err := p.gitSource.TryFetch(ctx, *next); err != nil {
 		plan.Reject(reconcile.Blocker{Code: state.CodeHostCheckFailed, Object: "source", Reason: err.Error()})
 	}
 }
