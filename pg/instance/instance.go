@@ -229,12 +229,15 @@ func (in *installation) WritePasswordFile(entry pg.PassfileEntry) error {
 	if err != nil {
 		return err
 	}
-	if err := in.dir.State.Prepare(); err != nil {
-		return err
-	}
 	have, exists, err := in.dir.User.ReadFile(in.PasswordFile())
 	if err == nil && exists && string(have) == line {
-		return nil
+		// libpq ignores a file to which other users have access.
+		if info, err := in.dir.User.Lstat(in.PasswordFile()); err == nil && info.Mode().Perm()&0o077 == 0 {
+			return nil
+		}
+	}
+	if err := in.dir.State.Prepare(); err != nil {
+		return err
 	}
 	if err := in.dir.User.WriteFile(in.PasswordFile(), []byte(line)); err != nil {
 		return fmt.Errorf("write the replication password file: %w", err)

@@ -3,7 +3,6 @@ package roles
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"os"
 	"sync"
 	"time"
@@ -73,7 +72,7 @@ func (k *PasswordKeeper) Update(
 ) {
 	previous, running := rec.Rotation.Previous, observed.Server.State == pg.ServerRunning
 	if running {
-		k.restorePasswordFile(inst)
+		k.restorePasswordFile(inst, rec)
 	}
 	replacing := previous != nil && rec.SystemID != 0 && a.Role() != state.RoleRetired
 	if replacing && !running {
@@ -99,10 +98,7 @@ func (k *PasswordKeeper) Update(
 	k.passwords = next
 	k.mu.Unlock()
 	if secrets, ok := k.Secrets(); ok && running {
-		err := WritePasswordFile(inst, secrets)
-		k.env.Warnings.Update(k.env.Log, err, "could not give PostgreSQL its new password for replication",
-			"remove the cause, and ramd retries")
-		if err != nil {
+		if err := k.writePasswordFile(inst, secrets); err != nil {
 			k.mu.Lock()
 			k.passwords.version = 0
 			k.mu.Unlock()
@@ -110,15 +106,23 @@ func (k *PasswordKeeper) Update(
 	}
 }
 
-// restorePasswordFile rewrites the password file if it was deleted. PostgreSQL needs it for its next connection to the
-// upstream.
-func (k *PasswordKeeper) restorePasswordFile(inst *instance.Instance) {
-	if _, err := os.Lstat(inst.PasswordFile()); !errors.Is(err, fs.ErrNotExist) {
-		return
+// restorePasswordFile rewrites the password file if it was deleted or changed. PostgreSQL reads it only for its next
+// connection to an upstream, so nothing else would show the fault before a failover.
+func (k *PasswordKeeper) restorePasswordFile(inst *instance.Instance, rec *state.Record) {
+	if _, err := os.Lstat(inst.PasswordFile()); err == nil && k.Version() != rec.Rotation.Version {
+		return // Update has yet to choose the password
 	}
 	if secrets, ok := k.Secrets(); ok {
-		_ = WritePasswordFile(inst, secrets) // retried at the next observation
+		_ = k.writePasswordFile(inst, secrets) // retried at the next observation
 	}
+}
+
+// writePasswordFile is like WritePasswordFile, but also reports a failure as a warning of the node.
+func (k *PasswordKeeper) writePasswordFile(inst *instance.Instance, secrets state.Secrets) error {
+	err := WritePasswordFile(inst, secrets)
+	k.env.Warnings.Update(k.env.Log, err, "could not give PostgreSQL its password for replication",
+		"remove the cause, and ramd retries")
+	return err
 }
 
 // upstreamTimeout is how long an upstream may take to accept or reject a password.
