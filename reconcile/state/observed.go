@@ -107,6 +107,8 @@ type Report struct {
 	TLSProblem string `json:"tls_problem,omitempty"`
 	// Diagnostics are the latest results of the checks of the running server; nil if there are none yet.
 	Diagnostics *pg.Diagnostics `json:"diagnostics,omitempty" compare:"-"`
+	// Undiagnosed is set while the first of these checks is due, but has no result.
+	Undiagnosed bool `json:"undiagnosed,omitempty"`
 	// Databases is the latest check of the running server's databases; nil if there is none yet.
 	Databases *pg.DatabaseCheck `json:"databases,omitempty" compare:"-"`
 	// Drift lists the manual changes to the assigned configuration that are to be reverted, and KeptDrift those that

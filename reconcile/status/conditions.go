@@ -237,10 +237,14 @@ func firstOverrides(list []string) []string {
 	return append(list[:limit], "ramctrl plan lists more such settings")
 }
 
-// addConditions sets the conditions of a node. Those with severity state.Failure make it unhealthy.
+// addConditions sets the conditions of a node. Those with severity state.Failure make it unhealthy, and so do
+// conditions that are not known yet.
 func (n *NodeStatus) addConditions(c *spec.Cluster, view state.NodeView) {
 	if !view.Reachable {
 		return
+	}
+	if view.Report.Undiagnosed && n.Healthy {
+		n.Healthy, n.Reason = false, "PostgreSQL has not been checked since its start"
 	}
 	n.Conditions, _ = Conditions(c, view.Report)
 	for _, condition := range n.Conditions {

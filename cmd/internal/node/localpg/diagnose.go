@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// diagnoseInterval is the time between two checks of a server. shortInterval applies instead after a start, and
-	// while commits wait.
+	// diagnoseInterval is the time between two checks of a server. shortInterval applies instead until the first
+	// result, and while commits wait.
 	diagnoseInterval = 10 * time.Second
 	shortInterval    = time.Second
 	// diagnoseGrace is how long the checks may fail before that is reported.
@@ -56,8 +56,11 @@ type diagnoser struct {
 }
 
 // diagnose checks a running server if a check is due. It skips a standby that does not stream, which may be about to be
-// promoted, and keeps the previous results in that case. A standby whose replay is stuck is checked regardless.
-func (dg *diagnoser) diagnose(ctx context.Context, inst *instance.Instance, c *spec.Cluster, observed nodeplan.HostState) {
+// promoted, and keeps the previous results in that case. A standby whose replay is stuck is checked regardless. The first
+// check is due at once, but briefly yields to the actions of the assignment, for which clients may be waiting.
+func (dg *diagnoser) diagnose(
+	ctx context.Context, inst *instance.Instance, c *spec.Cluster, a state.Assignment, observed nodeplan.HostState,
+) {
 	server, now := observed.Server, time.Now()
 	mayBePromoted := server.Recovery && !server.Receiver.Streaming() && !server.ReplayStuck()
 	if c == nil || server.State != pg.ServerRunning || mayBePromoted {
@@ -67,8 +70,10 @@ func (dg *diagnoser) diagnose(ctx context.Context, inst *instance.Instance, c *s
 	d := dg.diagnostics
 	dg.mu.Unlock()
 	if d.pid != server.PID {
-		d.pid, d.latest, d.due, d.succeededAt = server.PID, nil, now.Add(shortInterval), now
-	} else if !now.Before(d.due) {
+		d.pid, d.latest, d.due, d.succeededAt = server.PID, nil, now, now
+	}
+	yields := d.latest == nil && observed.AppliedSerial < a.Serial && now.Sub(d.succeededAt) < shortInterval
+	if !yields && !now.Before(d.due) {
 		d.readLog(inst, observed.Data.Generation, now)
 		if err := d.check(ctx, inst, c, now); err != nil {
 			dg.log.Debug().Err(err).Msg("could not check the local PostgreSQL; retrying")
@@ -102,6 +107,9 @@ func (d *diagnostics) check(ctx context.Context, inst *instance.Instance, c *spe
 	case err == nil:
 		d.succeededAt = now
 	case now.Sub(d.succeededAt) < diagnoseGrace:
+		if d.latest == nil {
+			d.due = now.Add(shortInterval)
+		}
 		return err
 	case d.latest != nil:
 		found = *d.latest
@@ -116,12 +124,12 @@ func (d *diagnostics) check(ctx context.Context, inst *instance.Instance, c *spe
 	return err
 }
 
-// report returns Report.Diagnostics for a server, with secrets masked.
-func (dg *diagnoser) report(server pg.Server) *pg.Diagnostics {
+// report returns Report.Diagnostics for a server, with secrets masked, and Report.Undiagnosed.
+func (dg *diagnoser) report(server pg.Server) (_ *pg.Diagnostics, pending bool) {
 	dg.mu.Lock()
 	defer dg.mu.Unlock()
 	if dg.diagnostics.latest == nil || dg.diagnostics.pid != server.PID {
-		return nil
+		return nil, server.State == pg.ServerRunning && dg.diagnostics.pid == server.PID
 	}
 	d := *dg.diagnostics.latest
 	if !server.Recovery {
@@ -133,7 +141,7 @@ func (dg *diagnoser) report(server pg.Server) *pg.Diagnostics {
 			d.RoleSettings[i].Value = spec.Mask
 		}
 	}
-	return &d
+	return &d, false
 }
 
 // overrides returns the role settings from the latest check that are relevant to the spec c.
