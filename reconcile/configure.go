@@ -69,14 +69,7 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 		s.Reason, s.WaitingFor = d.describeChanges(current, target), d.targets.tls.WaitingFor
 	case !hasTarget:
 		s.Reason = d.describeChanges(current, target)
-		replay := d.awaitsReplay(n, target)
-		if replay {
-			s.WaitingFor = cmp.Or(d.rec.AwaitedReplication(n.Name), fmt.Sprintf("standby %s to replay the WAL in "+
-				"which primary %s lowered these settings", n.Name, d.primary.Name))
-		} else if d.awaitsSlots(current, target) {
-			s.WaitingFor = "all logical replication slots to be dropped"
-		}
-		d.restarts.holdConfigure(n.Name, replay && current.Delay == 0) // other restarts do not wait for a delay
+		s.WaitingFor = d.holdForTarget(n, current, target)
 	default:
 		return
 	}
@@ -85,6 +78,21 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 		s.change = nil
 	}
 	d.out.addStep(s)
+}
+
+// holdForTarget records that a node cannot be assigned its target settings yet. It returns what the node waits for,
+// which is empty if that is another step.
+func (d *serverPlanner) holdForTarget(n spec.Node, current, target state.Assignment) (waitingFor string) {
+	replay := d.awaitsReplay(n, target)
+	d.restarts.holdConfigure(n.Name, replay && current.Delay == 0) // other restarts do not wait for a delay
+	switch {
+	case replay:
+		return cmp.Or(d.rec.AwaitedReplication(n.Name), fmt.Sprintf("standby %s to replay the WAL in "+
+			"which primary %s lowered these settings", n.Name, d.primary.Name))
+	case d.awaitsSlots(current, target):
+		return "all logical replication slots to be dropped"
+	}
+	return ""
 }
 
 // blockRejectedReload keeps the configure step of a node unfinished while its server rejects a part of its configuration.

@@ -66,11 +66,7 @@ func (m *Manager) execute(
 	case nodeplan.ActUsePreseeded:
 		return m.data.UsePreseeded(ctx, inst, a)
 	case nodeplan.ActRestore:
-		defer m.data.RestoreStalls.End()
-		return m.data.Restore(ctx, inst, a, func(done, total pg.Bytes) {
-			m.data.RestoreStalls.RecordBytes(recovery.PhaseFetch, done, total)
-			progress(done, total)
-		})
+		return m.restore(ctx, inst, a, progress)
 	case nodeplan.ActFence:
 		return m.fence(ctx, inst)
 	case nodeplan.ActAbandon:
@@ -110,12 +106,7 @@ func (m *Manager) execute(
 	case nodeplan.ActFinish:
 		return m.finish(ctx, inst, a)
 	case nodeplan.ActRetireData:
-		keptAs, err := inst.Data.Kept.Retire(ctx, time.Now().UTC(), action.Reason)
-		if err == nil && keptAs != "" {
-			m.env.Log.Info().Str("kept", keptAs).
-				Msg("renamed the data directory of PostgreSQL; delete it when it is no longer needed")
-		}
-		return err
+		return m.retireData(ctx, inst, action.Reason)
 	case nodeplan.ActStopForUpgrade, nodeplan.ActUpgrade, nodeplan.ActLink, nodeplan.ActRevertUpgrade, nodeplan.ActSetAside,
 		nodeplan.ActCleanUpUpgrade:
 		return m.Upgrades.Execute(ctx, inst, a, action.Kind)
@@ -123,6 +114,27 @@ func (m *Manager) execute(
 		return errors.Join(inst.Data.RemoveReplaced(ctx, m.data.WALToKeep(ctx, a)), m.data.RemovePreviousData(inst, a))
 	}
 	return fmt.Errorf("this version of ramd does not support the action %q: upgrade ramd on this node", action.Kind)
+}
+
+// restore restores the data directory from a backup, and tracks whether that stalls.
+func (m *Manager) restore(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes),
+) error {
+	defer m.data.RestoreStalls.End()
+	return m.data.Restore(ctx, inst, a, func(done, total pg.Bytes) {
+		m.data.RestoreStalls.RecordBytes(recovery.PhaseFetch, done, total)
+		progress(done, total)
+	})
+}
+
+// retireData renames the data directory, and logs its new path.
+func (m *Manager) retireData(ctx context.Context, inst *instance.Instance, reason string) error {
+	keptAs, err := inst.Data.Kept.Retire(ctx, time.Now().UTC(), reason)
+	if err == nil && keptAs != "" {
+		m.env.Log.Info().Str("kept", keptAs).
+			Msg("renamed the data directory of PostgreSQL; delete it when it is no longer needed")
+	}
+	return err
 }
 
 // abandonTimeout limits an immediate shutdown. A startup process ignores SIGQUIT while it runs restore_command, and the
