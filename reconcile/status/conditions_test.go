@@ -27,6 +27,18 @@ func aged(age int64) pg.DatabaseAge {
 	return pg.DatabaseAge{Database: "shop", Age: age, FreezeMaxAge: 2e8}
 }
 
+func TestAServerIsUnhealthyUntilItsFirstCheck(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	obs := w.Observed()
+	b := obs.Nodes["b"]
+	b.Report.Undiagnosed = true
+	obs.Nodes["b"] = b
+	s := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
+	if want := []string{"node b: PostgreSQL has not been checked since its start"}; !slices.Equal(s.Problems(), want) {
+		t.Errorf("the problems are %q, want %q", s.Problems(), want)
+	}
+}
+
 func TestDiagnosticsReachStatusAndHealth(t *testing.T) {
 	setting := func(role, name, value string) pg.Diagnostics {
 		return pg.Diagnostics{RoleSettings: []pg.RoleSetting{{Role: role, Scope: "ALTER", Name: name, Value: value}}}

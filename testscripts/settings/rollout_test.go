@@ -3,6 +3,8 @@ package settings
 import (
 	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -24,6 +26,41 @@ func TestWindowsAndDriftPolicy(t *testing.T) {
 	c := cluster.NewHealthy(t, s)
 	const line = "host app app 10.0.0.0/8 scram-sha-256"
 
+	c.Part("a healthy server has been checked", func(t *testing.T) {
+		var nodes []struct {
+			Name    string
+			Healthy bool
+			Report  struct{ Diagnostics any }
+		}
+		if err := c.Get("a", "/nodes", &nodes); err != nil || len(nodes) != len(s.Nodes) {
+			t.Fatalf("got %d nodes, %v", len(nodes), err)
+		}
+		for _, n := range nodes {
+			if n.Healthy && n.Report.Diagnostics == nil {
+				t.Errorf("node %s is healthy, although its conditions are unknown", n.Name)
+			}
+		}
+	})
+	c.Part("a password file that PostgreSQL could not use is repaired", func(t *testing.T) {
+		path := filepath.Join(c.StateDir("b"), "run", "password")
+		want, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, damage := range []func() error{
+			func() error { return os.WriteFile(path, []byte("*:*:*:*:wrong\n"), 0o600) },
+			func() error { return os.Chmod(path, 0o644) },
+		} {
+			if err := damage(); err != nil {
+				t.Fatal(err)
+			}
+			c.Until("the file is repaired", func() bool {
+				have, _ := os.ReadFile(path)
+				info, err := os.Stat(path)
+				return err == nil && info.Mode().Perm() == 0o600 && string(have) == string(want)
+			})
+		}
+	})
 	c.Part("drift is reverted, reported or ignored", func(t *testing.T) {
 		seq := c.LastEvent()
 		for _, set := range []string{"work_mem = '9MB'", "log_min_duration_statement = 5000", "random_page_cost = 2"} {
