@@ -74,6 +74,7 @@ func TestDiagnose(t *testing.T) {
 		pid := begin(t, b, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
 		awaitHorizon(t, pg.HorizonSlotFeedback, "")
 		pgtest.WaitFor(t, "the standby names the session, and measures its time", func() bool {
+			a.SQL(t, "SELECT pg_current_xact_id()::text") // the feedback may have had an older xmin than this session
 			h, err := b.Horizon(t.Context(), 3)
 			if err != nil {
 				t.Fatal(err)
