@@ -24,6 +24,9 @@ type DataDirectory struct {
 	// Timeline and Checkpoint are those of the latest checkpoint.
 	Timeline   Timeline `json:"timeline,omitempty"`
 	Checkpoint LSN      `json:"checkpoint,omitempty"`
+	// RecoveryTimeline is ControlData.MinRecoveryEndTimeline. After a promotion it is the new timeline, until the first
+	// checkpoint resets it to zero.
+	RecoveryTimeline Timeline `json:"recovery_timeline,omitempty"`
 	// SegmentSize is the size of a WAL segment; zero if the control file is unreadable.
 	SegmentSize Bytes `json:"segment_size,omitempty"`
 	// ControlState is ControlData.State, such as "shut down", "in production" or "in archive recovery".

@@ -88,7 +88,7 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 		if WillNeedRewind(rec, view) && kind == state.KindFailover {
 			n.Promised, n.NeedsRewind, n.IntactOldPrimary = true, true, !view.Report.Data.Rewinding
 			n.ManualPromotion = view.Report.ManualPromotion != nil
-			n.Timeline, n.LSN = view.Report.Data.Timeline, 0
+			n.Timeline, n.LSN = max(view.Report.Data.Timeline, view.Report.Data.RecoveryTimeline), 0
 		}
 		if n.Promised {
 			end = max(end, n.LSN)

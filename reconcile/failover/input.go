@@ -91,7 +91,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	if detached && needsRewind(rec, view) && r.Activity == nil {
 		c.Promised, c.NeedsRewind, c.IntactOldPrimary = true, true, !r.Data.Rewinding
 		c.ManualPromotion, c.CatchingUp = r.ManualPromotion != nil, assigned.Data.State != state.DataComplete
-		c.Timeline, c.LSN = r.Data.Timeline, 0
+		c.Timeline, c.LSN = max(r.Data.Timeline, r.Data.RecoveryTimeline), 0
 		return c
 	}
 	switch {

@@ -26,7 +26,7 @@ const (
 	// Spool is a standby whose ramd has confirmed WAL that its server has yet to replay. It gives no promise.
 	Spool
 	// FormerPrimary is a stopped primary of an earlier term that has not been rewound. It has confirmed nothing since
-	// that term, and its WAL cannot be used.
+	// that term, and its WAL cannot be used. Evidence.End has only the timeline that it began, or is zero.
 	FormerPrimary
 	// Archive is the WAL archive, while it may have WAL that the holder named by Evidence.Node has yet to fetch. It
 	// confirms no commits.
@@ -74,6 +74,12 @@ func (e Evidence) covers(other Evidence) bool {
 		other.End = pg.Position{Timeline: max(other.End.Timeline, e.End.Timeline), LSN: max(other.End.LSN, other.DamagedUpTo)}
 	}
 	return e.DamagedUpTo == 0 && !other.End.After(e.End)
+}
+
+// hasReached reports whether e is a standby on the given timeline or a later one; false for zero. Each primary begins its
+// timeline with every write that was acknowledged on an earlier one, so such a standby has them too.
+func (e Evidence) hasReached(t pg.Timeline) bool {
+	return e.Holder == Standby && e.DamagedUpTo == 0 && t != 0 && e.End.Timeline >= t
 }
 
 // Primary is the evidence about the old primary, that of the previous term. If it runs as a standby, because it was

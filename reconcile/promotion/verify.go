@@ -103,12 +103,13 @@ func (c *Case) quorum(n Evidence) *Objection {
 	if o := c.promises(c.Sets, TooFewPromises, counts); o != nil {
 		return o
 	}
-	// The old primary began its timeline with every write of earlier terms, so a standby on that timeline has them.
-	if n.Holder == Standby && n.DamagedUpTo == 0 && c.Old.Timeline != 0 && n.End.Timeline >= c.Old.Timeline {
+	if n.hasReached(c.Old.Timeline) {
 		return nil
 	}
 	// A former primary may be the only member with a write that it confirmed before its own term.
-	return c.promises(c.EarlierSets, TooFewPromises, func(e Evidence) bool { return e.Holder != FormerPrimary && counts(e) })
+	return c.promises(c.EarlierSets, TooFewPromises, func(e Evidence) bool {
+		return counts(e) && (e.Holder != FormerPrimary || n.hasReached(e.End.Timeline))
+	})
 }
 
 // promises requires that in each set, fewer than k members lack a promise that counts.

@@ -176,10 +176,10 @@ func TestQuorumKeepsTheWritesOfEarlierTerms(t *testing.T) {
 	for size := 1; size <= maxHolders(); size++ {
 		eachCluster(1, size, all, func(c cluster) {
 			rule := c.evidence()
-			rule.Sets, rule.EarlierSets, rule.Old.Timeline = []SyncSet{{K: 2, Members: []string{"a"}}}, c.sets, 2
+			rule.Sets, rule.EarlierSets, rule.Old.Timeline = []SyncSet{{K: 2, Members: []string{"a"}}}, c.sets, 3
 			for i, n := range c.nodes {
 				if n.condition == repaired { // it has been the primary since
-					rule.Holders[i].Holder, rule.Holders[i].Incomplete = FormerPrimary, false
+					rule.Holders[i] = Evidence{Node: names[i], Holder: FormerPrimary, Standing: Promised, End: pg.Position{Timeline: 2}}
 				}
 			}
 			for i, n := range c.nodes {
@@ -188,6 +188,26 @@ func TestQuorumKeepsTheWritesOfEarlierTerms(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// Several primaries have failed in a row, and the last was never promoted.
+func TestFormerPrimaryCountsForAStandbyOnItsTimelineOrALaterOne(t *testing.T) {
+	for _, c := range []struct {
+		former, standby pg.Timeline
+		admitted        bool
+	}{{5, 6, true}, {6, 6, true}, {6, 5, false}, {0, 6, false}} {
+		rule := &Case{
+			Sets: []SyncSet{{K: 1, Members: []string{"c"}}}, EarlierSets: []SyncSet{{K: 1, Members: []string{"a", "c"}}},
+			Old: Primary{Node: "b", Timeline: 7},
+			Holders: []Evidence{
+				{Node: "a", Holder: FormerPrimary, Standing: Promised, End: pg.Position{Timeline: c.former}},
+				{Node: "c", Standing: Promised, End: pg.Position{Timeline: c.standby, LSN: 1}},
+			},
+		}
+		if o := Verify(rule, "c", Quorum); (o == nil) != c.admitted {
+			t.Errorf("%+v: the objection is %+v", c, o)
+		}
 	}
 }
 

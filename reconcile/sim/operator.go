@@ -71,10 +71,6 @@ func (w *World) forceFailover() {
 	rec := w.Record
 	p := w.byName[rec.Primary]
 	unusable := p != nil && (p.disk.state != pg.DirCluster || w.rolledBack && p.server == nil)
-	if w.awaitsFormerPrimary() {
-		w.requestFailover(w.quorumLeader(), state.KindFailover, "", true)
-		return
-	}
 	if !w.dataLost || rec.Failover == nil && !unusable {
 		return
 	}
@@ -90,20 +86,6 @@ func (w *World) forceFailover() {
 			w.requestFailover(h, state.KindFailover, target, true)
 		}
 	}
-}
-
-// awaitsFormerPrimary reports whether several failovers in a row have left the cluster in a state that needs an
-// operator although no data is lost: the old primary was never promoted, the primaries of two earlier terms are not
-// rewound, and one of them belongs to an earlier sync set, for which its promise does not count.
-func (w *World) awaitsFormerPrimary() bool {
-	rec := w.Record
-	if w.dataLost || rec.Failover == nil || w.quorumLeader() == nil || !w.byName[rec.Failover.OldPrimary].disk.files.Standby {
-		return false
-	}
-	former := slices.DeleteFunc(slices.Clone(w.hosts), func(h *host) bool { return !h.disk.dataDirectory().WasPrimary() })
-	return len(former) >= 2 && slices.ContainsFunc(former, func(h *host) bool {
-		return slices.ContainsFunc(rec.Sync.Previous, func(s state.SyncSet) bool { return slices.Contains(s.Members, h.name) })
-	})
 }
 
 // changeReplication changes the replication mode, the number of synchronous standbys, or

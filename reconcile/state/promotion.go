@@ -72,6 +72,9 @@ func (n Candidate) evidence() promotion.Evidence {
 		e.Holder = promotion.WALWitness
 	case n.NeedsRewind:
 		e.Holder = promotion.FormerPrimary
+		if !n.IntactOldPrimary {
+			e.End = Position{} // pg_rewind has changed its control file
+		}
 	case n.Spooled:
 		e.Holder = promotion.Spool
 	}

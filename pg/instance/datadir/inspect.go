@@ -121,7 +121,7 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	if err != nil {
 		return pg.DataDirectory{}, err
 	}
-	found.SystemID, found.Timeline = control.SystemID, control.Timeline
+	found.SystemID, found.Timeline, found.RecoveryTimeline = control.SystemID, control.Timeline, control.MinRecoveryEndTimeline
 	found.Checkpoint, found.SegmentSize, found.ControlState = control.Checkpoint, control.SegmentSize, control.State
 	found.StandbyMinimum = control.StandbyMinimum()
 	if control.State == "shut down" && control.Checkpoint == mark.LinkedAt {
