@@ -224,6 +224,11 @@ func (r *Record) beginStep(at time.Time, cmd BeginStep) error {
 
 // applyOperationChange applies the parts of a change that only operations make.
 func (r *Record) applyOperationChange(at time.Time, by string, change StateChange) error {
+	// Any other new term must pass promotion.Verify.
+	switchesSystem := change.Upgrade != nil && change.Upgrade.Switch != 0
+	if change.Reset != nil && !switchesSystem && r.ActiveOperation(RestoreOperation) == nil {
+		return fmt.Errorf("%w: only a restore or a major upgrade names a primary without a failover", ErrStale)
+	}
 	// If the operation enters a phase that forbids failovers, begin its failover first, while that is still permitted.
 	if u := change.Operation; change.BeginFailover != nil && u != nil && u.Phase.Locks.Excludes(ToFailOver) {
 		if err := r.beginFailover(at, by, *change.BeginFailover); err != nil {

@@ -39,6 +39,7 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 		{"an assignment that repeats a serial", change(state.StateChange{Revision: 1, Assignments: next(serial)}), "has changed"},
 		{"an assignment for an unknown node", change(state.StateChange{Revision: 1, Assignments: []state.Assignment{{Node: "z", Serial: 1}}}), "not a member"},
 		{"a term that is not the next one", change(state.StateChange{Revision: 1, GrantPrimary: &state.GrantPrimary{Node: "b", Term: 9}}), "has changed"},
+		{"a new primary without a failover", change(state.StateChange{Revision: 1, Reset: &state.ResetCluster{Term: rec.Term, Primary: "b"}}), "only a restore"},
 		{"another system identifier", change(state.StateChange{Revision: 1, SystemID: 9}), "system identifier"},
 		{"activating a sync set that was never the next one", change(state.StateChange{Revision: 1, SyncActivated: true}), "has changed"},
 		{"restarting an unknown node", state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"z"}}}, "not a member"},
