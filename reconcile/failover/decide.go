@@ -35,6 +35,8 @@ type NextAction struct {
 	RevokeLeases bool
 	// WaitingFor is the reason why there is no working primary and no action is possible yet.
 	WaitingFor string
+	// Recovering is set if the next primary is fetching or replaying WAL. That may take long, but needs no operator.
+	Recovering bool
 }
 
 // Decide returns the next action. The leader calls it whenever it has observed something new.
@@ -67,7 +69,10 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 	case decision.AwaitReplay != "" && !rec.Assignments[decision.AwaitReplay].FinishesReplay():
 		return NextAction{Begin: requestReplay(rec, decision.AwaitReplay)}
 	case decision.Chosen == "":
-		return NextAction{WaitingFor: decision.Reason, RevokeLeases: !in.OldPrimary.Dead && !in.OldPrimary.ShutDownCleanly}
+		return NextAction{
+			WaitingFor: decision.Reason, RevokeLeases: !in.OldPrimary.Dead && !in.OldPrimary.ShutDownCleanly,
+			Recovering: decision.AwaitReplay != "" && candidateNamed(in, decision.AwaitReplay).Replay == "",
+		}
 	}
 	if late := latePromise(rec, obs, in, decision.Chosen); late != "" {
 		return NextAction{WaitingFor: "node " + late + " is about to disconnect from the old primary"}

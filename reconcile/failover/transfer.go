@@ -206,7 +206,8 @@ func continueTransfer(rec *state.Record, obs state.Observed) NextAction {
 		}
 	}
 	if d := ChoosePrimary(in); running.To != "" && d.Transfer == running {
-		return NextAction{WaitingFor: d.Reason, RevokeLeases: !in.OldPrimary.Dead}
+		_, stalled := in.Ended(running)
+		return NextAction{WaitingFor: d.Reason, RevokeLeases: !in.OldPrimary.Dead, Recovering: !stalled}
 	}
 	cmd := &state.BeginFailover{Term: rec.Term, Failover: *rec.Failover}
 	cmd.Failover.Phase, cmd.Failover.Transfers = state.PhaseChoose, in.Transfers

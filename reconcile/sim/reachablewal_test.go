@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -65,12 +66,17 @@ func TestFailoverWaitsForAnUnreadableArchiveUnlessLossIsAccepted(t *testing.T) {
 		if w.runFor(t, 500); w.Record.Primary != "" {
 			t.Fatalf("node %s was chosen", w.Record.Primary)
 		}
+		recovering := func() bool { return failover.Decide(w.Record, w.Observed()).Recovering }
+		if recovering() {
+			t.Error("a stalled transfer counts as progress")
+		}
 		if repaired {
 			w.repository.unreadable = false
 			w.replacedBy(t, "b", acknowledged)
 			continue
 		}
 		w.requestFailover(w.quorumLeader(), state.KindFailover, "", true)
+		w.runUntil(t, "the last attempt counts as progress", recovering)
 		if d := w.replacedBy(t, "b", nil); !strings.Contains(d.PossibleLoss, "the archive may have more WAL, but it cannot be read") {
 			t.Errorf("the decision does not mention the archive: %+v", d)
 		}

@@ -107,8 +107,8 @@ func next(in operation.Input) (r operation.Result) {
 			limit = failover.SwapTimeout
 		}
 		stalled := in.Observed.Primary.PromisesRequestedFor > limit
-		if waits := failover.Decide(rec, in.Observed).WaitingFor; stalled && waits != "" {
-			r.Block("", "there is no primary, and the %s is waiting: %s", rec.Failover.Kind, waits)
+		if next := failover.Decide(rec, in.Observed); stalled && next.WaitingFor != "" && !next.Recovering {
+			r.Block("", "there is no primary, and the %s is waiting: %s", rec.Failover.Kind, next.WaitingFor)
 		}
 	case in.Serves(rec.Primary):
 		r.Update(conclude(in, p))
