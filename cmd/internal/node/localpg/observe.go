@@ -107,12 +107,13 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	if err != nil || observed.Refusal != "" {
 		return observed, err
 	}
-	observed.SyncEffectiveLSN = m.sync.syncEffectiveLSN(ctx, inst.Replication.EffectiveSyncNames, observed.Server)
 	// The PID alone proves nothing: after a reboot another server may have the same one.
 	observed.Promoting = observed.Server.Recovery && observed.Server.PID == promotedPID &&
 		observed.StartedSerial <= observed.UsedStartPermit
 	observed.ManuallyPromoted = m.promotions.Detect(ctx, inst, a, observed)
 	m.control.Applied.RestoreAppliedSerial(observed)
+	m.sync.resume(m.control.Applied.Serial())
+	observed.SyncEffectiveLSN = m.sync.syncEffectiveLSN(ctx, inst.Replication.EffectiveSyncNames, observed.Server)
 	observed.StuckRestart = m.control.UpdateStuckRestart(a, observed.Server)
 	observed.HasReplacedDataDir = inst.Data.HasReplaced() || m.data.HasPreviousData(a)
 	observed.AppliedSerial, observed.NoSpace = m.control.Applied.Serial(), m.Disks.Full()
@@ -265,6 +266,15 @@ type syncWatcher struct {
 	syncNames syncNames
 	// asyncStandby is set from the observation of a standby without that setting until prepareStandby has run.
 	asyncStandby atomic.Bool
+}
+
+// resume must precede each observation. If the previous ramd left no assignment applied, it may have stopped between a
+// reload and the checkpoint, so the server counts as having run without the setting.
+func (w *syncWatcher) resume(appliedSerial uint64) {
+	if !w.syncNames.observed && appliedSerial == 0 {
+		w.syncNames.observed = true
+		w.asyncStandby.Store(true)
+	}
 }
 
 // prepareStandby makes the first commit after a promotion wait for standbys, if the assignment has

@@ -61,3 +61,30 @@ func TestAStandbyThatWasAsynchronousIsPreparedOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestANewRamdRequestsTheCheckpointThatItsPredecessorMayHaveOmitted(t *testing.T) {
+	settings := map[string]string{syncNamesSetting: "ANY 1 (a)"}
+	for applied, want := range []int{1, 0} {
+		for _, recovery := range []bool{false, true} {
+			var w syncWatcher
+			checkpoints := 0
+			for range 2 {
+				w.resume(uint64(applied))
+				w.syncEffectiveLSN(t.Context(), func(_ context.Context, checkpoint bool) (string, pg.LSN, error) {
+					if checkpoint {
+						checkpoints++
+					}
+					return settings[syncNamesSetting], 0x100, nil
+				}, pg.Server{State: pg.ServerRunning, Recovery: recovery, Settings: settings})
+				err := w.prepareStandby(t.Context(), func(context.Context) error { checkpoints++; return nil },
+					state.Assignment{Config: state.Config{Settings: settings}})
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			if checkpoints != want {
+				t.Errorf("applied serial %d, in recovery %v: %d checkpoints, want %d", applied, recovery, checkpoints, want)
+			}
+		}
+	}
+}
