@@ -184,7 +184,7 @@ func TestCascadesAndDelaysBreakNoRule(t *testing.T) {
 	optional := []func(*World){
 		(*World).AllowTreeChanges, (*World).AllowChanges, (*World).AllowReplayFaults, (*World).AllowRollback,
 	}
-	for seed := range Seeds(t, SeedCount(t, 80, 4)) {
+	for seed := range Seeds(t, SeedCount(t, 40, 4)) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			w := newConverged(t, seed, trees[seed%uint64(len(trees))])

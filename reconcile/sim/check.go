@@ -2,6 +2,7 @@ package sim
 
 import (
 	"slices"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
@@ -61,6 +62,7 @@ func (w *World) acknowledge(h *host, at int) {
 // checkCommand checks the effect of a command on the cluster state.
 func (w *World) checkCommand(before, after *state.Record, cmd state.Command) {
 	w.updateContract(before, after)
+	w.longestLease = max(w.longestLease, after.Timeouts().Lease)
 	w.checkOperations(before, after, cmd)
 	w.checkSwitch(before, after)
 	if cmd.BeginStep != nil {
@@ -171,6 +173,14 @@ func (w *World) checkLeases(rec *state.Record) {
 			g.lease.until > h.clock() && g.lease.term < rec.Term {
 			w.violation("S1: %s holds a lease of term %d, and %s was granted term %d", h.name, g.lease.term, rec.Primary, rec.Term)
 		}
+	}
+}
+
+// checkLeaseEnd checks that a lease ends no later than the voters assume: its duration after their latest grant. The
+// margin covers the rate of the host's clock, and the tick in which the request was sent.
+func (w *World) checkLeaseEnd(h *host, until time.Duration) {
+	if late := until - h.grantedAt - w.longestLease; late > w.longestLease/50+2*tick {
+		w.violation("S5: the lease of %s ends %s later than its latest grant permits", h.name, late)
 	}
 }
 

@@ -38,6 +38,8 @@ type host struct {
 	// noticedAt is when a leader or the primary last had contact with the host, and lostAt is when the host was last
 	// considered lost; see noteLost.
 	noticedAt, lostAt time.Duration
+	// grantedAt is when a voter last granted it a lease, on its own clock.
+	grantedAt time.Duration
 
 	// The following fields are the durable state of Raft, PostgreSQL and the agent.
 	raftTerm        uint64

@@ -27,6 +27,9 @@ func (w *World) checkAction(h *host, a state.Assignment, action nodeplan.Action)
 	if d.state == pg.DirCluster && rec.SystemID != 0 && !h.ownsSystem(d.systemID) {
 		w.violation("S6: %s: %s on data of another cluster", h.name, action.Kind)
 	}
+	if h.server != nil && (action.Kind == nodeplan.ActStart || action.Kind == nodeplan.ActRewind) {
+		w.violation("%s: %s while processes of its previous server remain", h.name, action.Kind)
+	}
 	switch action.Kind {
 	case nodeplan.ActInit:
 		if w.initdbs > 0 || rec.SystemID != 0 || rec.Primary != h.name {

@@ -55,6 +55,8 @@ func (h *host) receiveReport(m message) {
 	}
 	l.reports.Add(*m.report, h.now())
 	if h.w.hasQuorum(h) { // a majority confirms its leadership
+		from := h.w.byName[m.from]
+		from.grantedAt = from.clock() // the reply also grants a lease; see receiveInstructions
 		h.sendInstructions(m.from, m.requestedAt)
 	}
 }

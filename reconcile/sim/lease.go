@@ -20,6 +20,7 @@ func (h *host) extendLease(term uint64, requestedAt time.Duration) {
 
 // extendLeaseTo is like extendLease, but takes the expiry time.
 func (h *host) extendLeaseTo(term uint64, until time.Duration) {
+	h.w.checkLeaseEnd(h, until)
 	l := &h.ramd.lease
 	if term > l.term {
 		*l = lease{term, until}
@@ -73,6 +74,9 @@ func (h *host) grantLease(request liveness.LeaseRequest) liveness.LeaseReply {
 	}
 	reply, asLeader := liveness.ReplyToLease(rec, request, highest, h.clock()-r.started, h.failoverSpec().Lease.Std())
 	reply.Voter, reply.Leader = reply.Voter || anyTerm, (asLeader || anyTerm) && h.w.hasQuorum(h)
+	if requester := h.w.byName[request.Node]; reply.Voter || reply.Leader {
+		requester.grantedAt = requester.clock()
+	}
 	return reply
 }
 

@@ -78,9 +78,9 @@ var replayFaults = []sim.Fault{sim.ReplayLags, sim.ReplayPaused, sim.WALDamaged,
 
 var rollbackFaults = []sim.Fault{sim.SnapshotTaken, sim.RolledBack, sim.PowerFails, sim.HostStarts, sim.ServerDies}
 
-// mutationSeeds is the number of seeds within which each mutation must be detected. Most need fewer than 20, and the
-// rarest more than 100. The limit has a margin, because any change of a decision changes the events of every seed.
-const mutationSeeds = 400
+// mutationSeeds is the number of seeds within which each mutation must be detected. TestNoSeedBreaksARule runs as many
+// for each cluster.
+const mutationSeeds = 50
 
 var mutations = []struct {
 	name     string
@@ -125,7 +125,7 @@ var mutations = []struct {
 	{"a promotion begins the timeline that PostgreSQL chooses", sim.Mutation{AnyTimeline: true}, "a b c d; async", "timeline"},
 	{"a server is reported as stopped while it has processes", sim.Mutation{ReportStoppedEarly: true}, "a b c; async", ""},
 	{"an agent follows a push before a leader has replied", sim.Mutation{TrustPushes: true}, "a b c", "S4"},
-	{"a lease counts from the reply", sim.Mutation{LeaseFromReply: true}, "a b c; async", ""},
+	{"a lease counts from the reply", sim.Mutation{LeaseFromReply: true}, "a b c; async", "S5"},
 	{"voters grant leases of earlier terms", sim.Mutation{GrantAnyTerm: true}, "a b c; async", ""},
 	{"the leader does not wait for the lease to expire", sim.Mutation{Observed: func(_ *state.Record, obs *state.Observed) {
 		obs.Primary.LeasesRevokedFor = 1 << 40

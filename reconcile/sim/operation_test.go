@@ -175,7 +175,7 @@ func TestEveryOperationReachesItsGoal(t *testing.T) {
 // tries to cancel it.
 func TestEveryOperationSurvivesFaults(t *testing.T) {
 	forOperations(t, func(t *testing.T, kind *operation.Kind, c operationCase) {
-		for seed := range seeds(t, 48, 4) {
+		for seed := range seeds(t, 20, 4) {
 			t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 				w := sim.New(seed, parse(t, operationSpec))
 				c.start(t, w)

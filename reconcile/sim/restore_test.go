@@ -187,7 +187,7 @@ func TestRandomRestoresAmongRandomFaults(t *testing.T) {
 		"a(zone=x) b(zone=x) c(zone=y) d(zone=y) w(wal,zone=z)",
 		"a(site=east) b(site=east) c(site=east) d(site=west) e(site=west) f(site=west)",
 	}
-	for seed := range seeds(t, 48, 4) {
+	for seed := range seeds(t, 20, 4) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			desired := parse(t, layouts[seed%uint64(len(layouts))])

@@ -86,7 +86,8 @@ func (h *host) upgrades() bool {
 // replicates reports whether the standby of a walsender will receive the WAL that it sends.
 func (w *World) replicates(h *host, x *sender) bool {
 	standby := w.byName[x.standby]
-	return standby.isRunning() && w.connected(h.name, x.standby) && standby.server.listens()
+	receives := standby.storeReceivesFrom(x) && standby.responsive() || standby.server != nil && standby.server.listens()
+	return standby.isRunning() && w.connected(h.name, x.standby) && receives
 }
 
 // stopForUpgrade executes a part of ActStopForUpgrade. The agent repeats it until the result is recorded.

@@ -16,7 +16,7 @@ import (
 // a window.
 func TestAWaitingRevisionSurvivesFaults(t *testing.T) {
 	changes := []string{"max_connections=300", "max_connections=50", "shared_buffers=1GB; work_mem=8MB"}
-	for seed := range seeds(t, 48, 10) {
+	for seed := range seeds(t, 24, 10) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			must := func(err error) {

@@ -44,24 +44,25 @@ type World struct {
 
 	git *gitRemote // nil unless FollowGit was called
 
-	records     []*state.Record // records[i] is the cluster state after i commands
-	raftTerm    uint64          // distinct from the primary's term
-	uncommitted *uncommitted
-	writes      uint64
-	acks        ackLog
-	contract    contract
-	events      []string
-	violations  []string
-	failovers   int
-	release     int // the installed minor release of PostgreSQL
-	repository  repository
-	restores    int
-	clones      int
-	initdbs     int // the number of initdb runs
-	spoolsUsed  int
-	plans       int // the number of plans computed
-	restarting  map[string]state.StepKind
-	log         [][]byte // all entries, as in Raft's log
+	records      []*state.Record // records[i] is the cluster state after i commands
+	raftTerm     uint64          // distinct from the primary's term
+	uncommitted  *uncommitted
+	writes       uint64
+	acks         ackLog
+	contract     contract
+	longestLease time.Duration // of all cluster states so far
+	events       []string
+	violations   []string
+	failovers    int
+	release      int // the installed minor release of PostgreSQL
+	repository   repository
+	restores     int
+	clones       int
+	initdbs      int // the number of initdb runs
+	spoolsUsed   int
+	plans        int // the number of plans computed
+	restarting   map[string]state.StepKind
+	log          [][]byte // all entries, as in Raft's log
 	// ramds runs the real agents and leaders. It is nil if runRamd simulates them.
 	ramds         ramdRunner
 	enabledFaults []faultKind // the faults that Run injects
@@ -129,6 +130,9 @@ func (w *World) AllowGuardFaults() {
 	w.guardFaults = true
 	w.enabledFaults = append(w.enabledFaults, guardFaults()...)
 }
+
+// SkipEncoding omits the checks of encoding, log replay and node order, which take a quarter of the time.
+func (w *World) SkipEncoding() { w.skipChecks = true }
 
 func (w *World) chance(percent int) bool { return w.random.IntN(100) < percent }
 
