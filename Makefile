@@ -106,9 +106,17 @@ demo: prerequisites build ## run a local cluster that follows a Git repository (
 test: prerequisites ## unit tests, and the main paths on real PostgreSQL; run it before each commit
 	@$(RUNTESTS) -- -short $(TESTFLAGS) -run '$(RUN)' $(if $(filter ./...,$(PKG)),./testscripts/stories) $(PKG)
 
+# The stages run one after the other, and a failure of one does not hide those of the others. Three areas run alone:
+#   - clusters, because four clusters keep two cores busy, and more work beside them stalls their processes for seconds
+#   - versions, because ramd does not delete a tablespace while the host has a server whose files it cannot read
+#   - faults, because a busy machine exceeds its timeouts
+STAGES = $(filter clusters,$(AREA)) '$(filter-out clusters versions faults,$(AREA))' $(filter versions faults,$(AREA))
+
 .PHONY: test-integration
 test-integration: ## the other tests of each commit (root); AREA selects among clusters, sim, packages, race, stores, versions and faults
-	@$(MAKE) --keep-going --jobs 2 $(addprefix integration-,$(AREA))
+	@failed=0; for stage in $(STAGES); do \
+	  [ -z "$$stage" ] || $(MAKE) --keep-going --jobs 2 $$(printf 'integration-%s ' $$stage) || failed=1; \
+	done; exit $$failed
 
 # Packages without goroutines do not need the race detector.
 PURE = $(addprefix ./reconcile,/. /backups /failover /sim /state /status)
@@ -132,9 +140,6 @@ integration-clusters: integration-prerequisites
 	  RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) \
 	  -p $(words $(CLUSTER_TESTS)) -parallel 6 -run '$(RUN)' -skip '^TestMainPath' $(CLUSTER_TESTS)
 
-# Four clusters keep two cores busy. More work beside them saves little time, and stalls their processes for seconds.
-integration-packages integration-race integration-stores integration-sim: | $(addprefix integration-,$(filter clusters,$(AREA)))
-
 # The race detector makes compression and checksums several times slower. Each commit therefore uses it only for the
 # packages whose goroutines share the most state. The nightly run uses it for all, and so does a run with PKG.
 PACKAGES   = $(filter-out $(CLUSTER_TESTS) $(shell go list $(PURE) $(addprefix ./testscripts/,architecture faults stores)), \
@@ -154,13 +159,11 @@ integration-race: integration-prerequisites
 integration-stores:
 	@path=$$(.ci/stores.sh); PATH=$$path $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 6 -run '$(RUN)' ./testscripts/stores
 
-# This runs alone, because its random faults use the default timeouts, which a busy machine exceeds.
-integration-faults: integration-prerequisites | $(addprefix integration-,$(filter-out faults,$(AREA)))
+integration-faults: integration-prerequisites
 	@postgres=$$(.ci/postgres.sh); \
-	  RAM_TEST_BINDIRS=$$postgres CGO_ENABLED=1 $(RUNTESTS) -strict -tests -- -race $(TESTFLAGS) -run '$(RUN)' ./testscripts/faults
+	  RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -run '$(RUN)' ./testscripts/faults
 
-# This runs alone, because ramd does not delete a tablespace while the host has a server whose files it cannot read.
-integration-versions: integration-prerequisites | $(addprefix integration-,$(filter-out versions faults,$(AREA)))
+integration-versions: integration-prerequisites
 	@RUN='$(filter-out .,$(RUN))' .ci/versions.sh
 
 integration-sim:
@@ -304,10 +307,10 @@ nightly-sim:
 	@echo 'nightly: to repeat the simulation, run: make sim SEED=$(SEED) SEEDS=$(SEEDS)'
 	@$(MAKE) sim
 
-# Unlike make faults, this fails if a scenario is skipped.
+# Unlike make faults, this fails if a scenario is skipped, and ramd runs with the race detector.
 nightly-faults: integration-prerequisites
 	@echo 'nightly: to repeat the faults, run: make faults SEED=$(SEED) HOURS=$(HOURS) NODES=$(NODES)'
-	@$(FAULTS) $(RUNTESTS) -strict -tests -- -count=1 -timeout 0 -run '$(FAULT_TESTS)' ./testscripts/faults
+	@$(FAULTS) CGO_ENABLED=1 $(RUNTESTS) -strict -tests -- -race -count=1 -timeout 0 -run '$(FAULT_TESTS)' ./testscripts/faults
 
 # ram does not yet protect a logical consumer in every operation; see examples/guides/slots.md.
 nightly-soak:

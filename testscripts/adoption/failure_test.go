@@ -34,6 +34,7 @@ func checkRunsWithoutRamd(t *testing.T, c *cluster.Cluster, node string) {
 }
 
 func TestAdoptionRestoresOriginalConfigurationIfStartFails(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
 	c := cluster.New(t, one.WithDefaults().String())

@@ -92,6 +92,7 @@ func TestAGapInTheArchiveMustBeAccepted(t *testing.T) {
 }
 
 func TestARebuiltClusterTakesItsOwnFirstBackup(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	spec := rebuiltFrom(url, "if_exists = true")
@@ -155,6 +156,7 @@ func TestABackupOfADamagedDatabaseCanBeRestored(t *testing.T) {
 }
 
 func TestARestoreCanBeReversed(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	dir, url := cluster.EmptyRepository(t)
 	spec := cluster.OneNode.WithBackups(cluster.RepositoryAt(url))

@@ -6,12 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/workload"
 )
 
 // A power loss can leave a file that was not flushed empty, cut off, or with zeros instead of its content.
 func TestNodeStartsWithFilesDamagedByPowerLoss(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	s := cluster.OneNode
 	s.Cluster += "pooler {\n}\n"

@@ -96,6 +96,7 @@ func TestPrimaryReturnsFromSnapshot(t *testing.T) {
 }
 
 func TestPrimaryReturnsFromSnapshotWithoutItsStandby(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	nodes := []string{"a", "b", "w"}
 	c := cluster.NewHealthy(t, cluster.Spec{Nodes: nodes, Witnesses: []string{"w"}, AutoFailover: true})

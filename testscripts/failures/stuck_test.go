@@ -13,6 +13,7 @@ import (
 
 // The old primary stays down until the new one has committed, so that each failover needs both standbys.
 func TestFailoverWithStuckStandby(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithFailover())
 	c.Exec(c.Primary(), "CREATE TABLE stuck (n int)")

@@ -8,12 +8,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // TestSchedule runs rounds of random faults on RAM_FAULTS_NODES nodes (default 3): three rounds, or as many as fit into
 // RAM_FAULTS_HOURS. Seeds count up from RAM_FAULTS_SEED (default 1). A failure reports the seed that reproduces it.
 func TestSchedule(t *testing.T) {
+	testenv.Nightly(t)
 	nodes := fromEnv(t, "RAM_FAULTS_NODES", 3, strconv.Atoi)
 	// Not in parallel with other clusters: with the default timeouts, starved nodes keep electing Raft leaders.
 	c := New(t, cluster.Spec{Nodes: strings.Split("abcdefg", "")[:nodes]}, Defaults)

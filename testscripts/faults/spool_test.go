@@ -38,6 +38,7 @@ func (c *Cluster) throttleReplay(standby string) (end func()) {
 }
 
 func TestFaultsSpool(t *testing.T) {
+	testenv.Nightly(t)
 	c := formed(t, cluster.ThreeNodes, Relaxed)
 	// scenario fails over while a standby lags. It calls then when only that standby's spool confirms the commits.
 	scenario := func(rule string, then func(old, primary, lagging string, speedUp func())) {

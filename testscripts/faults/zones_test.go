@@ -22,6 +22,7 @@ var twoZonesAndAWitness = cluster.Spec{
 
 // TestFaultsZones loses whole zones under load. Commits continue in the remaining zone, and none is lost.
 func TestFaultsZones(t *testing.T) {
+	testenv.Nightly(t)
 	c := formed(t, twoZonesAndAWitness, Relaxed)
 	for _, f := range []struct {
 		rule   string

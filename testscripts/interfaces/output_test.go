@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -16,6 +17,7 @@ import (
 
 // Each part compares ram's output with the actual state of the servers.
 func TestOutputMatchesTheServers(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	base := cluster.Spec{Nodes: cluster.ABC}
 	c := cluster.NewHealthy(t, base.WithFailover())

@@ -15,6 +15,7 @@ import (
 )
 
 func TestMinorUpgrade(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	cluster.NeedPrograms(t, "pgbouncer")
 	installed := pgtest.CopyInstallation(t)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -81,6 +82,7 @@ func followRun(c *cluster.Cluster, trigger state.Trigger) cluster.Result {
 }
 
 func TestPlannedWork(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, plannedSpec(cluster.ABC, 30, time.Hour))
 	for _, part := range []struct {

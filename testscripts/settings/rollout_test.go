@@ -9,10 +9,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 func TestWindowsAndDriftPolicy(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	s := cluster.Spec{Nodes: []string{"a", "b"}, Cluster: fmt.Sprintf(`
   maintenance_window "far" {
