@@ -29,6 +29,9 @@ type Options struct {
 	// Prepare is called before any file is received. It must create a symbolic link in Dir for each tablespace. It may
 	// be nil.
 	Prepare func(Header) error
+	// Flush is called after the last change to Dir, and reports whether it has made everything durable. If not, or if
+	// Flush is nil, Receive flushes each file.
+	Flush func() (bool, error)
 	// Progress is called about every second with the written bytes and the estimated total, without WAL. It may be nil.
 	Progress func(done, total pg.Bytes)
 }
@@ -49,7 +52,14 @@ func Receive(ctx context.Context, stream io.ReadWriteCloser, o Options) (Stats, 
 	err := r.receive()
 	r.link.close()
 	if err == nil {
-		err = o.User.Do(func() error { return r.tree.finish(ctx) })
+		err = o.User.Do(r.tree.pruneAll)
+	}
+	flushed := false
+	if err == nil && o.Flush != nil {
+		flushed, err = o.Flush()
+	}
+	if err == nil && !flushed {
+		err = o.User.Do(func() error { return r.tree.flush(ctx) })
 	}
 	return Stats{Size: r.done, Transferred: pg.Bytes(r.link.bytes.Load())}, err
 }

@@ -74,22 +74,28 @@ func (t *tree) write(e extent, content []byte) error {
 	if _, err = f.WriteAt(content, e.Offset); err == nil && e.Offset+e.Length == e.Size {
 		err = f.Truncate(e.Size)
 	}
-	// Begin the writeback now, so that little remains for finish.
+	// Begin the writeback now, so that little remains to be flushed.
 	_ = unix.SyncFileRange(int(f.Fd()), e.Offset, e.Length, unix.SYNC_FILE_RANGE_WRITE)
 	return errors.Join(err, f.Close())
 }
 
-// finish removes everything that was not received, and flushes the rest, including files that were kept from an
-// interrupted transfer.
-func (t *tree) finish(ctx context.Context) error {
+// pruneAll removes everything that was not received.
+func (t *tree) pruneAll() error {
 	for name, kind := range t.received {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
 		if kind.IsDir() {
 			if err := t.prune(name); err != nil {
 				return err
 			}
+		}
+	}
+	return nil
+}
+
+// flush flushes everything that was received, including files that were kept from an interrupted transfer.
+func (t *tree) flush(ctx context.Context) error {
+	for name := range t.received {
+		if err := ctx.Err(); err != nil {
+			return err
 		}
 		f, err := os.Open(filepath.Join(t.dir, name))
 		if err != nil {

@@ -117,6 +117,9 @@ func (p *Process) checkStartable(ctx context.Context) error {
 
 func (p *Process) guardConfig(o StartOptions) guard.Config {
 	settings := map[string]string{}
+	if o.Lease == 0 { // the choice lists all files, which must not delay a primary
+		maps.Copy(settings, p.dir.RecoverySettings())
+	}
 	maps.Copy(settings, o.Args)
 	settings["port"] = strconv.Itoa(p.cfg.Port)
 	socketDirs := append([]string{p.SocketDir()}, o.SocketDirs...)

@@ -5,15 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
@@ -244,24 +240,10 @@ func (r *Recoverer) beginLaterTimeline(ctx context.Context, s *tempServer, minTi
 
 // flushTree flushes the file systems of a data directory, its WAL and its tablespaces to disk.
 func (r *Recoverer) flushTree(dir string) error {
-	links, err := datadir.TablespaceLinks(r.dir.User, dir)
+	systems, err := datadir.OpenFileSystems(r.dir.User, dir)
 	if err != nil {
 		return err
 	}
-	paths := slices.AppendSeq([]string{dir}, maps.Values(links))
-	if wal := datadir.LinkedWAL(r.dir.User, dir); wal != "" {
-		paths = append(paths, wal)
-	}
-	for _, path := range paths {
-		f, err := r.dir.User.OpenDir(path)
-		if err != nil {
-			return err
-		}
-		err = unix.Syncfs(int(f.Fd()))
-		f.Close()
-		if err != nil {
-			return fmt.Errorf("flush %s to disk: %w", path, err)
-		}
-	}
-	return nil
+	defer systems.Close()
+	return systems.Flush()
 }

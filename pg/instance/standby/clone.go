@@ -93,9 +93,26 @@ func (d dir) receive(ctx context.Context, data string, m *datadir.Marker, o Clon
 	if err != nil {
 		return err
 	}
+	var systems *datadir.FileSystems
+	defer func() {
+		if systems != nil {
+			systems.Close()
+		}
+	}()
 	stats, err := delta.Receive(ctx, stream, delta.Options{
 		Dir: data, Basis: o.Basis, User: d.User, Progress: o.Progress,
-		Prepare: func(h delta.Header) error { return d.Staging.LinkTablespaces(m, h.Tablespaces) },
+		Prepare: func(h delta.Header) (err error) {
+			if err = d.Staging.LinkTablespaces(m, h.Tablespaces); err == nil {
+				systems, err = datadir.OpenFileSystems(d.User, data)
+			}
+			return err
+		},
+		Flush: func() (bool, error) {
+			if !systems.PreferSyncfs(o.Files) {
+				return false, nil
+			}
+			return true, systems.Flush()
+		},
 	})
 	if err == nil {
 		d.Logger.Info().Int64("size", int64(stats.Size)).Int64("transferred", int64(stats.Transferred)).

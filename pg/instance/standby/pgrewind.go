@@ -30,6 +30,15 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 	if o.RestoreWAL && strings.Contains(files.Managed, "\nrestore_command") {
 		args = append(args, "--restore-target-wal")
 	}
+	// If a directory cannot be opened, pg_rewind reports whether that matters.
+	systems, err := datadir.OpenFileSystems(d.User, d.Path)
+	if err == nil {
+		defer systems.Close()
+	}
+	syncfs := err == nil && systems.PreferSyncfs(files)
+	if syncfs {
+		args = append(args, "--no-sync")
+	}
 	begun := false
 	err = d.Run(ctx, program.Command{
 		Program: "pg_rewind", Env: []string{"PGPASSFILE=" + passfile, pg.RequireSCRAMVariable}, Args: args,
@@ -42,6 +51,9 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 			return !copied && (!strings.HasPrefix(text, "pg_rewind: ") || diagnosticLine.MatchString(text))
 		},
 	})
+	if err == nil && syncfs {
+		err = d.flushRewound(systems)
+	}
 	switch {
 	case err != nil && begun:
 		return fmt.Errorf("%w: %w: %w", ErrRewindImpossible, datadir.ErrRewinding, err)
@@ -54,6 +66,17 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 		return d.checkRecovers(ctx)
 	}
 	return nil
+}
+
+// flushRewound flushes the file systems that were opened before pg_rewind ran, and those of the tablespaces that it has
+// added.
+func (d dir) flushRewound(before *datadir.FileSystems) error {
+	after, err := datadir.OpenFileSystems(d.User, d.Path)
+	if err != nil {
+		return err
+	}
+	defer after.Close()
+	return errors.Join(before.Flush(), after.Flush())
 }
 
 // cancelRewind restores the previous state of a directory that pg_rewind has not modified.

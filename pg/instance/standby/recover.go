@@ -39,12 +39,16 @@ func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) erro
 	}
 	d.Step("recovering")
 	d.Logger.Info().Str("state", control.State).Msg("recovering the data directory before pg_rewind")
-	err = d.Run(ctx, program.Command{Program: "postgres", Args: []string{
+	args := []string{
 		"--single", "-D", d.Path,
 		// Override the settings that would disturb the recovery.
 		"-c", "synchronous_standby_names=", "-c", "archive_cleanup_command=", "-c", "recovery_end_command=",
-		"-c", "log_destination=stderr", "-c", "log_min_messages=warning", "template1",
-	}})
+		"-c", "log_destination=stderr", "-c", "log_min_messages=warning",
+	}
+	for name, value := range d.RecoverySettings() {
+		args = append(args, "-c", name+"="+value)
+	}
+	err = d.Run(ctx, program.Command{Program: "postgres", Args: append(args, "template1")})
 	if err != nil {
 		if serverlog.CannotRecover.MatchString(err.Error()) {
 			err = fmt.Errorf("%w: %w", ErrRewindImpossible, err)
