@@ -1,6 +1,7 @@
 package instance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,6 +66,18 @@ ORDER BY 1`
 	librariesQuery = `
 SELECT DISTINCT probin FROM pg_proc WHERE prolang = (SELECT oid FROM pg_language WHERE lanname = 'c') ORDER BY 1`
 
+	// requirementsQuery returns the same digest in databases for which the other queries would examine the same locales
+	// and libraries. The columns of locale providers differ between versions, so they are read from JSON.
+	requirementsQuery = `
+SELECT sha256(textsend(concat_ws(' ',
+  to_jsonb(d) - '{oid,datname,datdba,datacl,datfrozenxid,datminmxid,dattablespace,datconnlimit,datistemplate}'::text[],
+  (SELECT jsonb_agg(to_jsonb(c) - '{oid,collnamespace,collowner}'::text[] ORDER BY collname, oid) FROM pg_collation c
+    WHERE oid IN (SELECT oid FROM (` + usedCollationsQuery + `) used)
+      OR lower(replace(collname::text, '-', '')) = lower(replace(datcollate::text COLLATE "C", '-', ''))),
+  (SELECT jsonb_agg(setconfig ORDER BY setrole) FROM pg_db_role_setting WHERE setdatabase = d.oid),
+  to_jsonb(ARRAY(` + librariesQuery + `)))))::text
+FROM pg_database d WHERE datname = current_database()`
+
 	unloggedSequencesQuery = `SELECT oid::regclass::text FROM pg_class WHERE relkind = 'S' AND relpersistence = 'u' ORDER BY 1`
 )
 
@@ -75,19 +88,43 @@ const defaultCollationOID = 100
 // set, it also reads every unlogged sequence, which only a primary can do. It opens one session at a time. The first
 // failure is returned in the Error field, and does not keep other databases from being checked. CheckDatabases is safe
 // for concurrent use.
+//
+// The host can change at any time. Of the unchanged databases that had the same requirements in the previous call, one
+// is therefore checked. The others are skipped if it has no findings.
 func (mon *Monitor) CheckDatabases(ctx context.Context, sequences bool) pg.DatabaseCheck {
 	c := databaseChecker{Monitor: mon, sequences: sequences}
 	databases, err := c.begin(ctx)
 	if err != nil {
 		return pg.DatabaseCheck{Error: fmt.Sprintf("check the databases: %v", err)}
 	}
+	earlier := *cmp.Or(mon.requirements.Load(), new(requirementsByDatabase))
+	known, met := requirementsByDatabase{}, map[string]bool{}
 	for _, database := range databases {
-		if err := c.check(ctx, database); err != nil && c.found.Error == "" {
+		if r := earlier[database]; !sequences && met[r.digest] && c.stamps[database].Unchanged(r.stamp) {
+			known[database] = r
+			continue
+		}
+		findings := c.findings
+		digest, err := c.check(ctx, database)
+		if err != nil && c.found.Error == "" {
 			c.found.Error = fmt.Sprintf("check database %s: %v", database, err)
 		}
+		if err == nil && digest != "" && c.findings == findings {
+			known[database], met[digest] = requirements{c.stamps[database], digest}, true
+		}
 	}
+	mon.requirements.Store(&known)
 	c.found.CollationVersions = slices.Compact(slices.Sorted(slices.Values(c.found.CollationVersions)))
 	return c.found
+}
+
+// requirementsByDatabase has the databases in which a check had no findings. It is never modified once it is stored.
+type requirementsByDatabase map[string]requirements
+
+// requirements is the result of requirementsQuery, with a stamp from before the query ran.
+type requirements struct {
+	stamp  session.CatalogStamp
+	digest string
 }
 
 // databaseChecker holds the state of one call of CheckDatabases.
@@ -98,6 +135,8 @@ type databaseChecker struct {
 	role, libDir string
 	found        pg.DatabaseCheck
 	indexNames   int // in found
+	findings     int // including those that found omits
+	stamps       map[string]session.CatalogStamp
 }
 
 func (c *databaseChecker) begin(ctx context.Context) (databases []string, err error) {
@@ -108,35 +147,41 @@ func (c *databaseChecker) begin(ctx context.Context) (databases []string, err er
 		if err := conn.QueryRow(ctx, "SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'").Scan(&c.libDir); err != nil {
 			return err
 		}
+		if c.stamps, err = session.ReadCatalogStamps(ctx, conn); err != nil {
+			return err
+		}
 		databases, err = session.Databases(ctx, conn)
 		return err
 	})
 	return databases, err
 }
 
-func (c *databaseChecker) check(ctx context.Context, database string) error {
+// check checks one database, and returns the digest of its requirements, or an empty string if it admits no session.
+func (c *databaseChecker) check(ctx context.Context, database string) (digest string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseCheckTimeout)
 	defer cancel()
 	config, err := c.sessions.login().ConnConfig(c.role, database)
 	if err != nil {
-		return err
+		return "", err
 	}
 	config.RuntimeParams["lock_timeout"] = "1s"
 	conn, err := pgx.ConnectConfig(ctx, config)
 	switch {
 	case session.HasCode(err, sqlStateNoDatabase): // it was dropped or renamed meanwhile
-		return nil
+		return "", nil
 	case lacksDatabaseLocale(err):
 		c.add(pg.Incompatibility{Kind: pg.LocaleMissing, Database: database})
-		return nil
+		return "", nil
 	case err != nil:
-		return err
+		return "", err
 	}
 	defer session.Close(conn)
-	if err := errors.Join(c.checkCollations(ctx, conn, database), c.checkLibraries(ctx, conn, database)); err != nil || !c.sequences {
-		return err
+	err = errors.Join(conn.QueryRow(ctx, requirementsQuery).Scan(&digest),
+		c.checkCollations(ctx, conn, database), c.checkLibraries(ctx, conn, database))
+	if err != nil || !c.sequences {
+		return digest, err
 	}
-	return c.checkSequences(ctx, conn, database)
+	return digest, c.checkSequences(ctx, conn, database)
 }
 
 // lacksDatabaseLocale reports whether a login failed because the host lacks the locale of the database. The error has no
@@ -148,7 +193,7 @@ func lacksDatabaseLocale(err error) bool {
 }
 
 func (c *databaseChecker) add(x pg.Incompatibility) {
-	if len(c.found.Incompatibilities) < maxFindings {
+	if c.findings++; c.findings <= maxFindings {
 		x.Indexes = x.Indexes[:min(len(x.Indexes), maxIndexNames-c.indexNames)]
 		c.indexNames += len(x.Indexes)
 		c.found.Incompatibilities = append(c.found.Incompatibilities, x)

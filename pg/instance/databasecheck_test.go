@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -77,6 +78,57 @@ func TestCheckDatabases(t *testing.T) {
 				t.Error(diff)
 			}
 		})
+	}
+}
+
+func TestCheckDatabasesSkipsUnchangedDatabasesButNotTheHost(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	n := pgtest.StartPrimary(t, "autovacuum = off", "log_connections = on")
+	library := filepath.Join(filepath.Dir(n.DataDir()), "library.so")
+	if err := n.SystemUser().WriteFile(library, nil); err != nil {
+		t.Fatal(err)
+	}
+	for _, statement := range []string{
+		"CREATE FUNCTION public.f() RETURNS language_handler LANGUAGE c AS 'plpgsql', 'plpgsql_call_handler'",
+		"UPDATE pg_proc SET probin = '" + library + "' WHERE proname = 'f'",
+		"CREATE DATABASE x TEMPLATE postgres", "CREATE DATABASE y", "CREATE DATABASE z",
+	} {
+		n.SQL(t, statement)
+	}
+	check := func() (databases []string) {
+		found := n.Monitor.CheckDatabases(t.Context(), false)
+		if found.Error != "" {
+			t.Fatal(found.Error)
+		}
+		for _, x := range found.Incompatibilities {
+			databases = append(databases, x.Database)
+		}
+		return databases
+	}
+	logins := func() int {
+		log, _ := os.ReadFile(n.Process.LogFile())
+		return strings.Count(string(log), "database=x ") + strings.Count(string(log), "database=z ")
+	}
+	check()
+	before := logins()
+	if found := check(); before == 0 || logins() != before || found != nil {
+		t.Errorf("%d logins, and then %d more with the findings %q", before, logins()-before, found)
+	}
+	if err := os.Remove(library); err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff([]string{"postgres", "x"}, check()); diff != "" {
+		t.Errorf("after the library was removed:\n%s", diff)
+	}
+	conn, err := n.Sessions.ConnectTo(t.Context(), "z")
+	if err == nil {
+		defer conn.Close(t.Context())
+		_, err = conn.Exec(t.Context(), "UPDATE pg_proc SET probin = 'absent' WHERE proname = 'plpgsql_validator'")
+	}
+	if diff := cmp.Diff([]string{"postgres", "x", "z"}, check()); diff != "" || err != nil {
+		t.Errorf("after a change of a catalog: %v\n%s", err, diff)
 	}
 }
 

@@ -27,6 +27,8 @@ type Monitor struct {
 
 	diagnosis
 	statistics statistics
+	// requirements is from the latest call of CheckDatabases.
+	requirements atomic.Pointer[requirementsByDatabase]
 }
 
 // cachedSession caches one session with the server and the results of slow queries. Its fields are guarded by busy.

@@ -51,13 +51,21 @@ func (extensions) observe(s *scope) []Query {
 			names, versions = append(names, e.Name), append(versions, e.Version)
 		}
 	}
+	available := observeAvailable(&s.have.Available, s.db.Extensions, "ARRAY(SELECT extname FROM pg_extension)")
+	// The files of an extension are read only while it is missing or has another version.
+	available.Volatile = func() bool {
+		return slices.ContainsFunc(s.db.Extensions, func(want spec.Extension) bool {
+			have, installed := find(s.have.Extensions, want.Name, "")
+			return want.Ensure != spec.Absent && (!installed || want.Version != "" && want.Version != have.Version)
+		})
+	}
 	return []Query{
 		{Into: &s.have.Extensions, Args: []any{names, versions}, SQL: `SELECT extname AS name, extversion AS version, nspname AS schema,
 				NOT extrelocatable AS fixed, CASE WHEN wanted <> extversion THEN NOT EXISTS (SELECT FROM pg_extension_update_paths(extname)
 					WHERE source = extversion AND target = wanted AND path IS NOT NULL) END AS noupdate
 			FROM pg_extension e JOIN pg_namespace n ON n.oid = extnamespace
 			LEFT JOIN unnest($1::text[], $2::text[]) d(declared, wanted) ON declared = extname ORDER BY e.oid`},
-		observeAvailable(&s.have.Available, s.db.Extensions, "ARRAY(SELECT extname FROM pg_extension)"),
+		available,
 	}
 }
 

@@ -38,6 +38,9 @@ type Query struct {
 	Args []any
 	// Into points to a slice of structs. It receives the rows as JSON objects, whose keys are the column names.
 	Into any
+	// Volatile, if not nil, reports after the queries of a call have run whether the result depends on more than the
+	// catalogs, such as on files. Such a result must not be cached.
+	Volatile func() bool
 }
 
 // Reader runs queries in a database. An empty name stands for any database.

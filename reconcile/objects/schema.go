@@ -63,7 +63,10 @@ func (schemas) observe(s *scope) []Query {
 		}
 	}
 	if len(absentSchemas)+len(absentExtensions) > 0 {
-		queries = append(queries, Query{Into: &s.have.Dependents, SQL: dependentsQuery, Args: []any{absentSchemas, absentExtensions}})
+		queries = append(queries, Query{
+			Into: &s.have.Dependents, SQL: dependentsQuery, Args: []any{absentSchemas, absentExtensions},
+			Volatile: func() bool { return len(s.have.Dependents) > 0 }, // their sizes
+		})
 	}
 	return queries
 }

@@ -40,6 +40,8 @@ type Server struct {
 	BeforeDrop func(context.Context) error
 	// LockTimeout is how long a statement in a transaction may wait for a lock. Zero means 2 seconds.
 	LockTimeout time.Duration
+	// Cache, if not nil, saves the logins to unchanged databases. Calls must then not be concurrent.
+	Cache *Cache
 }
 
 // prepareSession makes the bootstrap superuser the owner of new extensions and publications, instead of ramd's own
@@ -68,24 +70,41 @@ func (c Connect) with(ctx context.Context, database string, use func(*pgx.Conn) 
 func (c Connect) Reader(ctx context.Context) objects.Reader {
 	return func(database string, queries []objects.Query) error {
 		return c.with(ctx, database, func(conn *pgx.Conn) error {
-			for _, q := range queries {
-				var rows []byte
-				if err := conn.QueryRow(ctx, "SELECT coalesce(json_agg(q), '[]') FROM ("+q.SQL+") q", q.Args...).Scan(&rows); err != nil {
-					return fmt.Errorf("read the catalog: %w", err)
-				}
-				if err := json.Unmarshal(rows, q.Into); err != nil {
-					return fmt.Errorf("decode the catalog: %w", err)
-				}
-			}
-			return nil
+			_, err := read(ctx, conn, queries)
+			return err
 		})
 	}
+}
+
+// read runs queries and decodes their results, which it also returns as JSON arrays.
+func read(ctx context.Context, conn *pgx.Conn, queries []objects.Query) ([][]byte, error) {
+	rows := make([][]byte, len(queries))
+	for i, q := range queries {
+		err := conn.QueryRow(ctx, "SELECT coalesce(json_agg(q), '[]') FROM ("+q.SQL+") q", q.Args...).Scan(&rows[i])
+		if err != nil {
+			return nil, fmt.Errorf("read the catalog: %w", err)
+		}
+	}
+	return rows, decode(rows, queries)
+}
+
+func decode(rows [][]byte, queries []objects.Query) error {
+	for i, q := range queries {
+		if err := json.Unmarshal(rows[i], q.Into); err != nil {
+			return fmt.Errorf("decode the catalog: %w", err)
+		}
+	}
+	return nil
 }
 
 // Plan returns the plan for a spec, and changes nothing. pending is as in objects.Input. Plan returns an error if the
 // server's catalogs cannot be read.
 func (s Server) Plan(ctx context.Context, c *spec.Cluster, pending []string) (objects.Plan, error) {
-	catalog, err := objects.Observe(c, s.Connect.Reader(ctx))
+	reader := s.Connect.Reader(ctx)
+	if s.Cache != nil {
+		reader = s.Cache.reader(ctx, s.Connect)
+	}
+	catalog, err := objects.Observe(c, reader)
 	if err != nil {
 		return objects.Plan{}, err
 	}

@@ -47,6 +47,8 @@ type Objects struct {
 	findingDrift sync.Mutex // held by FindDrift
 	// restorePoint is the latest restore point that was written. Only Run uses it.
 	restorePoint restorePoint
+	// catalogs is used only by Run. An operator's request always reads every database.
+	catalogs catalog.Cache
 
 	mu sync.Mutex // guards the fields below
 	// leaderRevision is the revision in the leader's latest response.
@@ -126,7 +128,7 @@ func (o *Objects) Run(ctx context.Context) error {
 	for clock.Sleep(ctx, objectPoll) {
 		task, rec := o.task()
 		if task == (objectTask{}) {
-			last = task
+			last, o.catalogs = task, catalog.Cache{}
 			o.setReport(nil, nil)
 			continue
 		}
@@ -183,6 +185,7 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	})
 	inst := o.server.Opened()
 	server := o.catalogOf(inst)
+	server.Cache = &o.catalogs
 	if c.Archive != nil {
 		server.BeforeDrop = func(ctx context.Context) error {
 			point, err := o.writeRestorePoint(ctx, task, rec, inst.Replication.RestorePoint)

@@ -23,7 +23,7 @@ const (
 )
 
 // DatabaseChecker checks the databases of the local server for requirements that this host does not meet, and for broken
-// sequences. It has its own goroutine, because it opens a session in every database.
+// sequences. It has its own goroutine, because it may open a session in every database.
 type DatabaseChecker struct {
 	log    zerolog.Logger
 	server *local.Server
