@@ -105,26 +105,29 @@ func (r *bucketReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (b *bucket) list(ctx context.Context, prefix string) ([]objstore.Object, error) {
-	var objects []objstore.Object
+func (b *bucket) walk(ctx context.Context, prefix string, visit func(objstore.Object)) error {
 	for page := ""; ; {
 		found, next, err := b.client.List(ctx, b.prefix+prefix, page)
 		if err != nil {
 			if err = b.failure(ctx, prefix+"*", err); errors.Is(err, ErrNotFound) {
-				return nil, b.noBucket()
+				return b.noBucket()
 			}
-			return nil, err
+			return err
 		}
 		for _, o := range found {
 			if name, ours := strings.CutPrefix(o.Key, b.prefix); ours {
-				objects = append(objects, objstore.Object{Key: name, Size: o.Size, At: o.At})
+				visit(objstore.Object{Key: name, Size: o.Size, At: o.At})
 			}
 		}
 		if next == "" {
-			return objects, nil
+			return nil
 		}
 		page = next
 	}
+}
+
+func (*bucket) versions(context.Context, string) (map[string]directoryVersion, error) {
+	return nil, nil
 }
 
 func (b *bucket) remove(ctx context.Context, name string) error {
@@ -140,6 +143,6 @@ func (b *bucket) remove(ctx context.Context, name string) error {
 
 // exists reports whether an object exists. It is used for servers without conditional requests.
 func (b *bucket) exists(ctx context.Context, name string) (bool, error) {
-	objects, err := b.list(ctx, name)
+	objects, err := listStored(ctx, b, name)
 	return slices.ContainsFunc(objects, func(o objstore.Object) bool { return o.Key == name }), err
 }

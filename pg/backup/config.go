@@ -34,6 +34,8 @@ type Config struct {
 	// AsOf, if not zero, makes the repository read-only and shows it as it was at that time, which must be in the past. It
 	// requires a versioned S3 bucket.
 	AsOf time.Time
+	// Segments, if not nil, keeps the listings of Repository.Segments beyond Close.
+	Segments *SegmentCache
 }
 
 // location is a parsed Config.URL.

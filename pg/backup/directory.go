@@ -126,17 +126,16 @@ func (r *fileReader) Read(p []byte) (int, error) {
 
 func (r *fileReader) Close() error { return r.f.Close() }
 
-func (d *directory) list(ctx context.Context, prefix string) ([]objstore.Object, error) {
+func (d *directory) walk(ctx context.Context, prefix string, visit func(objstore.Object)) error {
 	root, err := d.root()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer root.Close()
 	top := "."
 	if end := strings.LastIndexByte(prefix, '/'); end >= 0 {
 		top = prefix[:end]
 	}
-	var objects []objstore.Object
 	err = fs.WalkDir(root.FS(), top, func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
@@ -162,13 +161,13 @@ func (d *directory) list(ctx context.Context, prefix string) ([]objstore.Object,
 		if err != nil {
 			return err
 		}
-		objects = append(objects, objstore.Object{Key: name, Size: info.Size(), At: info.ModTime()})
+		visit(objstore.Object{Key: name, Size: info.Size(), At: info.ModTime()})
 		return nil
 	})
 	if err != nil {
-		return nil, d.failure(prefix+"*", err)
+		return d.failure(prefix+"*", err)
 	}
-	return objects, nil
+	return nil
 }
 
 func hidden(name string) bool { return strings.HasPrefix(name, ".") }

@@ -47,7 +47,7 @@ func (r *Repository) readOwner(ctx context.Context) (Owner, error) {
 		err = fmt.Errorf("%w: owner: %w", err, ErrNotFound)
 	} else if errors.Is(err, ErrNotFound) {
 		// Some stores report a missing bucket like a missing object. Only a listing distinguishes the two.
-		if _, listErr := r.store.list(ctx, ownerObject); listErr != nil {
+		if _, listErr := listStored(ctx, r.store, ownerObject); listErr != nil {
 			err = listErr
 		}
 	}

@@ -202,6 +202,6 @@ func (s *rangeReader) explain(err error) error {
 // truncated reports whether the object is shorter than its recorded size. That would explain a failed request, because
 // stores reject a range that begins after the end of the object.
 func (s *rangeReader) truncated() bool {
-	listed, err := s.r.store.list(WithoutRetry(s.ctx), s.object.Object)
+	listed, err := listStored(WithoutRetry(s.ctx), s.r.store, s.object.Object)
 	return err == nil && len(listed) == 1 && listed[0].Size < s.object.Size
 }

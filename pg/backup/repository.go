@@ -40,6 +40,7 @@ type Repository struct {
 	// large is held while a large record is in memory.
 	large sync.Mutex
 
+	segments *SegmentCache
 	decoders decoders
 }
 
@@ -72,6 +73,7 @@ func Open(_ context.Context, c Config) (*Repository, error) {
 		return nil, err
 	}
 	r := &Repository{location: l.String(), store: s, codec: codec, ext: codec.ext, key: key, allowUnauthenticated: c.AllowUnauthenticated}
+	r.segments = cmp.Or(c.Segments, new(SegmentCache))
 	if key.recipient != nil {
 		r.ext += ageExt
 	}
@@ -160,18 +162,23 @@ func (r *Repository) versions(ctx context.Context, name string) ([]Object, error
 // List returns the objects whose full names begin with a prefix, sorted by Name.
 // It does not return objects that are still being written.
 func (r *Repository) List(ctx context.Context, prefix string) ([]Object, error) {
+	return r.ListFunc(ctx, prefix, func(Object) bool { return true })
+}
+
+// ListFunc is like List, but returns, and holds in memory, only the objects for which keep returns true.
+func (r *Repository) ListFunc(ctx context.Context, prefix string, keep func(Object) bool) ([]Object, error) {
 	if err := validPrefix(prefix); err != nil {
 		return nil, err
 	}
-	stored, err := r.store.list(ctx, prefix)
+	objects := []Object{}
+	err := r.store.walk(ctx, prefix, func(o objstore.Object) {
+		object := Object{Name: plainName(o.Key), Stored: o.Key, Size: o.Size, At: o.At}
+		if keep(object) && validObject(o.Key) == nil {
+			objects = append(objects, object)
+		}
+	})
 	if err != nil {
 		return nil, err
-	}
-	objects := make([]Object, 0, len(stored))
-	for _, o := range stored {
-		if validObject(o.Key) == nil {
-			objects = append(objects, Object{Name: plainName(o.Key), Stored: o.Key, Size: o.Size, At: o.At})
-		}
 	}
 	slices.SortFunc(objects, func(a, b Object) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stored, b.Stored))

@@ -110,6 +110,7 @@ func (r *Repository) view(id, first pg.SystemID) *Repository {
 	v := &Repository{
 		location: strings.TrimSuffix(r.location, "/"+strings.TrimSuffix(r.prefix, "/")), store: r.store,
 		codec: r.codec, ext: r.ext, key: r.key, allowUnauthenticated: r.allowUnauthenticated, systemID: id,
+		segments: r.segments,
 	}
 	if p, later := r.store.(prefixedStore); later {
 		v.store = p.whole
@@ -157,12 +158,23 @@ func (s prefixedStore) open(ctx context.Context, name string, part objstore.Rang
 	return s.whole.open(ctx, s.path(name), part)
 }
 
-func (s prefixedStore) list(ctx context.Context, prefix string) ([]objstore.Object, error) {
-	objects, err := s.whole.list(ctx, s.path(prefix))
-	for i := range objects {
-		objects[i].Key = strings.TrimPrefix(objects[i].Key, s.prefix)
+func (s prefixedStore) walk(ctx context.Context, prefix string, visit func(objstore.Object)) error {
+	return s.whole.walk(ctx, s.path(prefix), func(o objstore.Object) {
+		o.Key = strings.TrimPrefix(o.Key, s.prefix)
+		visit(o)
+	})
+}
+
+func (s prefixedStore) versions(ctx context.Context, prefix string) (map[string]directoryVersion, error) {
+	whole, err := s.whole.versions(ctx, s.path(prefix))
+	if whole == nil {
+		return nil, err
 	}
-	return objects, err
+	versions := make(map[string]directoryVersion, len(whole))
+	for name, version := range whole {
+		versions[strings.TrimPrefix(name, s.prefix)] = version
+	}
+	return versions, nil
 }
 
 func (s prefixedStore) remove(ctx context.Context, name string) error {

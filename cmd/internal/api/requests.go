@@ -330,8 +330,12 @@ func (c *Client) Backups(ctx context.Context, repository string) ([]BackupInfo, 
 }
 
 // Backup returns one backup in detail. The id may be "latest".
-func (c *Client) Backup(ctx context.Context, repository, id string) (BackupDetail, error) {
-	return getQuery[BackupDetail](ctx, c, "/backups/"+url.PathEscape(id), url.Values{"repository": {repository}})
+func (c *Client) Backup(ctx context.Context, repository, id string) (out BackupDetail, err error) {
+	// The server lists the WAL since the backup, as for a restore.
+	show := call{method: http.MethodGet, path: "/backups/" + url.PathEscape(id), wait: time.Minute}
+	show.query = url.Values{"repository": {repository}}.Encode()
+	err = c.do(ctx, show, &out)
+	return out, err
 }
 
 // CreateBackup starts a backup.

@@ -55,11 +55,10 @@ func ExpireAll(ctx context.Context, r *backup.Repository) (Expired, error) {
 // deleteAll deletes the archived files for which unneeded is true. It deletes them in batches, oldest first, so that an
 // interruption leaves a gap of at most one batch.
 func deleteAll(ctx context.Context, r *backup.Repository, unneeded func(file string) bool) (expired Expired, err error) {
-	objects, err := r.List(ctx, "wal/")
+	objects, err := r.ListFunc(ctx, "wal/", func(o backup.Object) bool { return unneeded(path.Base(o.Name)) })
 	if err != nil {
 		return expired, fmt.Errorf("expire WAL: %w", err)
 	}
-	objects = slices.DeleteFunc(objects, func(o backup.Object) bool { return !unneeded(path.Base(o.Name)) })
 	for batch := range slices.Chunk(objects, concurrentDeletions) {
 		g, ctx := errgroup.WithContext(ctx)
 		for _, o := range batch {

@@ -1,8 +1,12 @@
 package wal
 
 import (
+	"cmp"
 	"context"
+	"iter"
+	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -10,28 +14,86 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-const (
-	// concurrentListings is the number of prefixes that are listed concurrently.
-	concurrentListings = 16
-	// minSkipped is the number of older segments from which it is faster to list all of backup.WALPrefixesFrom than the
-	// whole archive. Object stores return 1,000 names per request.
-	minSkipped = 16_000
-)
+// minSkipped is the number of older segments from which it is faster to list all of backup.WALPrefixesFrom than the
+// whole archive. Object stores return 1,000 names per request.
+const minSkipped = 16_000
 
-// listFrom returns, in no particular order, at least the archived segments of a history from the given number on. size
-// is the segment size in bytes.
+// listing is the complete segments of an archive, as seen along a timeline history. It is immutable.
+type listing struct {
+	directories []backup.SegmentDirectory
+	history     pg.TimelineHistory
+	size        int64 // of a segment, in bytes
+}
+
+// listFrom returns at least the archived segments of a history from the given number on. size is the segment size in
+// bytes.
 func listFrom(
 	ctx context.Context, r *backup.Repository, history pg.TimelineHistory, number uint64, size int64,
-) (all []backup.Object, err error) {
-	if number < minSkipped {
-		return r.List(ctx, "wal/")
+) (listing, error) {
+	from := ""
+	if number >= minSkipped {
+		from = segmentOf(history, number, size)
 	}
-	err = listEach(ctx, r, backup.WALPrefixesFrom(segmentOf(history, number, size)), func(objects []backup.Object) error {
-		all = append(all, objects...)
-		return nil
-	})
-	return all, err
+	directories, err := r.Segments(ctx, from)
+	return listing{directories, history, size}, err
 }
+
+// perDirectory returns the number of segments in a full directory.
+func (l listing) perDirectory() uint64 { return 1 << 32 / uint64(l.size) }
+
+// runs yields the numbers first to end-1 of consecutive segments that recovery along the history reads, in order. A
+// run may continue the previous one.
+func (l listing) runs() iter.Seq2[uint64, uint64] {
+	return func(yield func(first, end uint64) bool) {
+		for _, d := range l.directories {
+			base := uint64(d.High) * l.perDirectory()
+			reads := func(s backup.Segment) bool {
+				return uint64(s.Low) < l.perDirectory() && l.history.SegmentTimeline(base+uint64(s.Low), l.size) == d.Timeline
+			}
+			first, last := d.Segments[0], d.Segments[len(d.Segments)-1]
+			if int(last.Low-first.Low) == len(d.Segments)-1 && reads(first) && reads(last) {
+				if !yield(base+uint64(first.Low), base+uint64(last.Low)+1) {
+					return
+				}
+				continue
+			}
+			for _, s := range d.Segments {
+				if reads(s) && !yield(base+uint64(s.Low), base+uint64(s.Low)+1) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// segment returns a segment that runs has yielded.
+func (l listing) segment(number uint64) reachableSegment {
+	key := backup.SegmentDirectory{Timeline: l.history.SegmentTimeline(number, l.size), High: uint32(number / l.perDirectory())}
+	i, _ := slices.BinarySearchFunc(l.directories, key, backup.SegmentDirectory.Compare)
+	j, _ := slices.BinarySearchFunc(l.directories[i].Segments, uint32(number%l.perDirectory()),
+		func(s backup.Segment, low uint32) int { return cmp.Compare(s.Low, low) })
+	s := l.directories[i].Segments[j]
+	return reachableSegment{size: int64(s.Size), at: time.UnixMicro(s.At), end: pg.LSN((number + 1) * uint64(l.size))}
+}
+
+// file returns the name of a segment along the history.
+func (l listing) file(number uint64) string { return segmentOf(l.history, number, l.size) }
+
+// without returns the listing without one of its segments.
+func (l listing) without(file string) listing {
+	l.directories = slices.Clone(l.directories)
+	for i, d := range l.directories {
+		if d.File(d.Segments[0])[:16] == file[:16] {
+			l.directories[i].Segments = slices.DeleteFunc(slices.Clone(d.Segments),
+				func(s backup.Segment) bool { return d.File(s) == file })
+		}
+	}
+	l.directories = slices.DeleteFunc(l.directories, func(d backup.SegmentDirectory) bool { return len(d.Segments) == 0 })
+	return l
+}
+
+// concurrentListings is the number of prefixes that are listed concurrently.
+const concurrentListings = 16
 
 // listEach lists prefixes concurrently, and calls visit with one listing at a time. It stops at the first error.
 func listEach(ctx context.Context, r *backup.Repository, prefixes []string, visit func([]backup.Object) error) error {

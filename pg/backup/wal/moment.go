@@ -91,11 +91,11 @@ func TimelineAt(
 	if t >= known.latest() {
 		return t, false, nil
 	}
-	objects, err := r.List(ctx, "wal/")
+	directories, err := r.Segments(ctx, "")
 	if err != nil {
 		return fail(err)
 	}
-	s.addSegments(objects)
+	s.addSegments(directories)
 	t = s.follow(t, at.LSN)
 	return t, t < known.latest(), nil
 }
@@ -118,14 +118,17 @@ func newSearch(known histories, backups []backup.Entry) search {
 	return s
 }
 
-func (s search) addSegments(objects []backup.Object) {
+func (s search) addSegments(directories []backup.SegmentDirectory) {
 	if len(s.backups) == 0 {
 		return // nothing can be recovered
 	}
 	size := s.backups[0].SegmentSize
-	for _, o := range objects {
-		if f, err := pg.ParseWALFile(path.Base(o.Name)); err == nil && f.Kind == pg.WALSegment && f.Fits(size) {
-			s.ends[f.Timeline] = max(s.ends[f.Timeline], f.StartLSN(size)+pg.LSN(size))
+	for _, d := range directories {
+		for _, segment := range slices.Backward(d.Segments) {
+			if f, err := pg.ParseWALFile(d.File(segment)); err == nil && f.Fits(size) {
+				s.ends[f.Timeline] = max(s.ends[f.Timeline], f.StartLSN(size)+pg.LSN(size))
+				break
+			}
 		}
 	}
 }

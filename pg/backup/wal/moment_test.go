@@ -153,11 +153,8 @@ func newModelCluster(seed uint64) *modelCluster {
 	return c
 }
 
-func (c *modelCluster) objects() (objects []backup.Object) {
-	for file := range c.segments {
-		objects = append(objects, backup.Object{Name: file})
-	}
-	return objects
+func (c *modelCluster) objects() []backup.SegmentDirectory {
+	return directoriesOf(slices.Collect(maps.Keys(c.segments)))
 }
 
 // leadsTo reports whether a backup's WAL is the beginning of a server's, including the timeline of its last record.
@@ -169,8 +166,9 @@ func (c *modelCluster) leadsTo(e backup.Entry, s modelServer) bool {
 // recoverTo returns the data that a recovery of a backup along a history has at a second.
 func (c *modelCluster) recoverTo(e backup.Entry, history pg.TimelineHistory, at int) []int {
 	wal := slices.Clone(c.contents[e.ID])
-	for _, segment := range recoveryWindow(e, history, c.objects()).segments {
-		wal = append(wal, c.segments[segment.file()][len(wal)%4:]...)
+	window := recoveryWindow(e, listing{c.objects(), history, e.SegmentSize})
+	for number := window.first; number < window.end; number++ {
+		wal = append(wal, c.segments[window.listing.file(number)][len(wal)%4:]...)
 	}
 	if later := slices.IndexFunc(wal, func(r int) bool { return r > at }); later >= 0 {
 		wal = wal[:later]

@@ -4,9 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
-	"path"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -30,29 +27,31 @@ type RecoveryWindow struct {
 	// Timeline, and the history file of a later timeline that has segments.
 	Gaps []Gap
 
-	segments []reachableSegment // in order
-	// afterGaps is the object name of the last segment that follows a gap, or empty.
+	// The segments with the numbers first to end-1 are reachable.
+	listing    listing
+	first, end uint64
+	// afterGaps is the file name of the last segment that follows a gap, or empty.
 	afterGaps string
 }
 
 // reachableSegment is an archived segment in a recovery window.
 type reachableSegment struct {
-	backup.Object
-	end pg.LSN
+	size int64     // bytes as stored
+	at   time.Time // when it was stored
+	end  pg.LSN
 }
-
-func (s reachableSegment) file() string { return path.Base(s.Name) }
 
 // reaches estimates from the listing whether a target is in or before the segment.
 func (s reachableSegment) reaches(target Target) bool {
-	return target.LSN != 0 && s.end > target.LSN || !target.Time.IsZero() && s.At.After(target.Time)
+	return target.LSN != 0 && s.end > target.LSN || !target.Time.IsZero() && s.at.After(target.Time)
 }
 
 // StoredUpTo estimates the stored bytes of the segments that a recovery to target reads. For a target time, it counts
 // the segments up to and including the first one stored after that time.
 func (w RecoveryWindow) StoredUpTo(target Target) (size int64) {
-	for _, s := range w.segments {
-		size += s.Size
+	for number := w.first; number < w.end; number++ {
+		s := w.listing.segment(number)
+		size += s.size
 		if s.reaches(target) {
 			break
 		}
@@ -62,8 +61,8 @@ func (w RecoveryWindow) StoredUpTo(target Target) (size int64) {
 
 // StoredSince returns the window without the leading segments that were stored before t.
 func (w RecoveryWindow) StoredSince(t time.Time) RecoveryWindow {
-	for len(w.segments) > 0 && w.segments[0].At.Before(t) {
-		w.From, w.segments = w.segments[0].end, w.segments[1:]
+	for w.first < w.end && w.listing.segment(w.first).at.Before(t) {
+		w.From, w.first = w.listing.segment(w.first).end, w.first+1
 	}
 	return w
 }
@@ -157,39 +156,43 @@ func readRecoveryWindow(ctx context.Context, r *backup.Repository, e backup.Entr
 	if err := known.check(history.Timeline, t == 0); err != nil {
 		return RecoveryWindow{}, err
 	}
-	objects, err := listFrom(ctx, r, history, uint64(e.StopLSN)/uint64(e.SegmentSize), e.SegmentSize)
+	listed, err := listFrom(ctx, r, history, uint64(e.StopLSN)/uint64(e.SegmentSize), e.SegmentSize)
 	if err != nil {
 		return RecoveryWindow{}, err
 	}
 	for range maxForged {
-		window := recoveryWindow(e, history, objects)
+		window := recoveryWindow(e, listed)
 		if t == 0 {
-			window.addMissingHistory(known, objects)
+			window.addMissingHistory(known)
 		}
 		forged, err := window.forgedEnd(ctx, r)
 		if forged == "" || err != nil {
 			return window, err
 		}
-		objects = slices.DeleteFunc(objects, func(o backup.Object) bool { return o.Name == forged })
+		listed = listed.without(forged)
 	}
 	return RecoveryWindow{}, fmt.Errorf("%w: more than %d segments at the end of the archive; "+
 		"set allow_unauthenticated = true if they are from before the repository had a key, "+
 		"and delete them otherwise", backup.ErrUnauthenticated, maxForged)
 }
 
-// forgedEnd returns the object name of the last segment after the gaps or in the window if it is forged, or an empty
+// forgedEnd returns the file name of the last segment after the gaps or in the window if it is forged, or an empty
 // string.
 func (w RecoveryWindow) forgedEnd(ctx context.Context, r *backup.Repository) (string, error) {
 	var ends []string
 	if w.afterGaps != "" {
 		ends = append(ends, w.afterGaps)
 	}
-	if len(w.segments) > 0 {
-		ends = append(ends, w.segments[len(w.segments)-1].Name)
+	if w.first < w.end {
+		ends = append(ends, w.listing.file(w.end-1))
 	}
-	for _, name := range ends {
+	for _, file := range ends {
+		name, err := backup.WALName(file)
+		if err != nil {
+			return "", err
+		}
 		if forged, err := r.IsForged(ctx, name); forged || err != nil {
-			return name, err
+			return file, err
 		}
 	}
 	return "", nil
@@ -197,12 +200,11 @@ func (w RecoveryWindow) forgedEnd(ctx context.Context, r *backup.Repository) (st
 
 // addMissingHistory adds a gap for the newest timeline that follows the window's and has segments, but no history file.
 // Recovery cannot find that timeline, although the cluster may have continued on it.
-func (w *RecoveryWindow) addMissingHistory(known histories, objects []backup.Object) {
+func (w *RecoveryWindow) addMissingHistory(known histories) {
 	newest := w.Timeline
-	for _, o := range objects {
-		f, err := pg.ParseWALFile(path.Base(o.Name))
-		if _, has := known.known[f.Timeline]; err == nil && f.Kind == pg.WALSegment && f.Timeline > newest && !has {
-			newest, w.afterGaps = f.Timeline, o.Name
+	for _, d := range w.listing.directories {
+		if _, has := known.known[d.Timeline]; d.Timeline > newest && !has {
+			newest, w.afterGaps = d.Timeline, d.File(d.Segments[0])
 		}
 	}
 	if newest > w.Timeline {
@@ -210,31 +212,30 @@ func (w *RecoveryWindow) addMissingHistory(known histories, objects []backup.Obj
 	}
 }
 
-// recoveryWindow computes the recovery window of a backup along a timeline history, from a listing of the repository.
-func recoveryWindow(e backup.Entry, history pg.TimelineHistory, objects []backup.Object) RecoveryWindow {
-	window := RecoveryWindow{Timeline: history.Timeline, From: e.StopLSN, To: e.StopLSN}
-	stored := storedSegments(history, e.SegmentSize, objects)
+// recoveryWindow computes the recovery window of a backup from a listing of the repository.
+func recoveryWindow(e backup.Entry, l listing) RecoveryWindow {
 	next := uint64(e.StopLSN) / uint64(e.SegmentSize)
-	addGap := func(end uint64) {
-		gap := Gap{segmentOf(history, next, e.SegmentSize), segmentOf(history, end-1, e.SegmentSize)}
-		window.Gaps = append(window.Gaps, gap)
-	}
-	for _, number := range slices.Sorted(maps.Keys(stored)) {
+	window := RecoveryWindow{Timeline: l.history.Timeline, From: e.StopLSN, To: e.StopLSN, listing: l, first: next, end: next}
+	addGap := func(end uint64) { window.Gaps = append(window.Gaps, Gap{l.file(next), l.file(end - 1)}) }
+	for first, end := range l.runs() {
 		switch {
-		case number < next:
+		case end <= next:
 			continue
-		case number > next:
-			addGap(number)
+		case first > next:
+			addGap(first)
 		case len(window.Gaps) == 0:
-			window.To, window.Until = pg.LSN((number+1)*uint64(e.SegmentSize)), stored[number].At
-			window.segments = append(window.segments, reachableSegment{stored[number], window.To})
+			window.end = end
 		}
-		if len(window.Gaps) > 0 {
-			window.afterGaps = stored[number].Name
-		}
-		next = number + 1
+		next = end
 	}
-	if begin := uint64(history.Begin()) / uint64(e.SegmentSize); begin > next {
+	if window.first < window.end {
+		last := l.segment(window.end - 1)
+		window.To, window.Until = last.end, last.at
+	}
+	if len(window.Gaps) > 0 {
+		window.afterGaps = l.file(next - 1)
+	}
+	if begin := uint64(l.history.Begin()) / uint64(e.SegmentSize); begin > next {
 		addGap(begin)
 	}
 	return window
@@ -254,19 +255,4 @@ func newestDescendant(e backup.Entry, known histories) pg.Timeline {
 // segmentOf returns the name of the segment that recovery along a history reads.
 func segmentOf(history pg.TimelineHistory, number uint64, segmentSize int64) string {
 	return pg.SegmentName(history.SegmentTimeline(number, segmentSize), number, segmentSize)
-}
-
-// storedSegments returns the archived segments that belong to a history, keyed by segment number.
-func storedSegments(history pg.TimelineHistory, segmentSize int64, objects []backup.Object) map[uint64]backup.Object {
-	stored := map[uint64]backup.Object{}
-	for _, o := range objects {
-		f, err := pg.ParseWALFile(path.Base(o.Name))
-		if err != nil || f.Kind != pg.WALSegment || !f.Fits(segmentSize) {
-			continue
-		}
-		if number := f.Number(segmentSize); f.Timeline == history.SegmentTimeline(number, segmentSize) {
-			stored[number] = o
-		}
-	}
-	return stored
 }

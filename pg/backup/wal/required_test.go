@@ -268,13 +268,9 @@ func TestRecoveryWindowOfABackup(t *testing.T) {
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			known := parseHistories(historyTexts(t, c.histories))
-			var objects []backup.Object
-			for _, name := range segments(t, c.stored) {
-				f, _ := pg.ParseWALFile(name)
-				objects = append(objects, backup.Object{Name: "wal/" + name, At: time.Unix(int64(f.Number(1<<20)), 0)})
-			}
 			e := entries(t, c.backup)[0]
-			if diff := cmp.Diff(c.want, windowNotation(recoveryWindow(e, known.of(newestDescendant(e, known)), objects))); diff != "" {
+			listed := listing{directoriesOf(segments(t, c.stored)), known.of(newestDescendant(e, known)), e.SegmentSize}
+			if diff := cmp.Diff(c.want, windowNotation(recoveryWindow(e, listed))); diff != "" {
 				t.Error(diff)
 			}
 		})
@@ -316,7 +312,7 @@ func TestFindRecoveryWindowReadsTheRepository(t *testing.T) {
 	if got.Until.Before(before) {
 		t.Error(got.Until)
 	}
-	segment := got.segments[0].Size // all five have the same content
+	segment := got.listing.segment(got.first).size // all five have the same content
 	for target, want := range map[Target]int64{
 		{}: 5, {LSN: 6 << 20}: 3, {LSN: 20 << 20}: 5, {Time: before}: 1, {Time: got.Until.Add(time.Hour)}: 5,
 	} {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -23,15 +22,15 @@ import (
 //
 // See recoveryStopsBefore and recoveryStopsAfter in PostgreSQL's xlogrecovery.c.
 func FindStop(ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, target Target) (pg.LSN, error) {
-	if target == (Target{}) || len(window.segments) == 0 {
+	if target == (Target{}) || window.first == window.end {
 		return 0, nil
 	}
-	first, err := segmentBefore(ctx, r, e, window, target)
-	if err != nil {
+	var err error
+	if window.first, err = segmentBefore(ctx, r, e, window, target); err != nil {
 		return 0, err
 	}
 	var candidate, stop pg.LSN
-	err = readRecords(ctx, r, e, window.segments[first:], func(rec record) bool {
+	err = readRecords(ctx, r, e, window, func(rec record) bool {
 		switch {
 		case rec.start < target.LSN:
 		case rec.effect.isPermanent() || rec.effect == prepares && !target.includes(rec):
@@ -56,7 +55,7 @@ func CreatesTablespace(
 	ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, target Target,
 ) (pg.LSN, error) {
 	var created, replayed pg.LSN
-	err := readRecords(ctx, r, e, window.segments, func(rec record) bool {
+	err := readRecords(ctx, r, e, window, func(rec record) bool {
 		if target.stopsAt(rec) {
 			return false
 		}
@@ -87,17 +86,18 @@ func (t Target) includes(rec record) bool {
 	return !rec.time.After(t.Time)
 }
 
-// segmentBefore returns the index of a segment in the window from which FindStop can start. For a time, that is a
+// segmentBefore returns the number of a segment in the window from which FindStop can start. For a time, that is a
 // segment with an earlier transaction, or the first one. The times at which the segments were stored are only a hint,
 // because they come from another clock.
-func segmentBefore(ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, target Target) (int, error) {
-	i := slices.IndexFunc(window.segments, func(s reachableSegment) bool { return s.reaches(target) })
-	if i < 0 {
-		i = len(window.segments) - 1
+func segmentBefore(ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, target Target) (uint64, error) {
+	i := window.first
+	for i < window.end-1 && !window.listing.segment(i).reaches(target) {
+		i++
 	}
-	for ; i > 0 && target.LSN == 0; i-- {
-		found := false
-		err := readRecords(ctx, r, e, window.segments[i:i+1], func(rec record) bool {
+	for ; i > window.first && target.LSN == 0; i-- {
+		found, one := false, window
+		one.first, one.end = i, i+1
+		err := readRecords(ctx, r, e, one, func(rec record) bool {
 			found = rec.effect == endsTransaction && target.includes(rec)
 			return rec.effect != endsTransaction
 		})
@@ -108,13 +108,13 @@ func segmentBefore(ctx context.Context, r *backup.Repository, e backup.Entry, wi
 	return i, nil
 }
 
-// readRecords calls visit for the records of consecutive segments that follow the end of the backup, until it returns
+// readRecords calls visit for the records of a window's segments that follow the end of the backup, until it returns
 // false or a segment is unusable.
-func readRecords(ctx context.Context, r *backup.Repository, e backup.Entry, segments []reachableSegment, visit func(record) bool) error {
+func readRecords(ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, visit func(record) bool) error {
 	more := true
 	scanner := recordScanner{visit: func(rec record) { more = more && (rec.start < e.StopLSN || visit(rec)) }}
-	for i := 0; more && i < len(segments); i++ {
-		err := scanner.read(ctx, r, segments[i].file(), e.SystemID)
+	for i := window.first; more && i < window.end; i++ {
+		err := scanner.read(ctx, r, window.listing.file(i), e.SystemID)
 		if isDamage(err) || errors.Is(err, backup.ErrKey) {
 			return nil
 		}

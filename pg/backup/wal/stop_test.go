@@ -3,6 +3,7 @@ package wal
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -105,10 +106,12 @@ func TestRecoveryStopsBeforeChangesThatDoNotRollBack(t *testing.T) {
 	}
 	// The segments were stored after all targets. With the other window, they appear to be older than all targets.
 	early := window
-	early.segments = nil
-	for _, segment := range window.segments {
-		segment.At = time.Unix(1, 0)
-		early.segments = append(early.segments, segment)
+	early.listing.directories = slices.Clone(window.listing.directories)
+	for i, d := range window.listing.directories {
+		early.listing.directories[i].Segments = slices.Clone(d.Segments)
+		for j := range d.Segments {
+			early.listing.directories[i].Segments[j].At = 1
+		}
 	}
 	for _, c := range cases {
 		for _, window := range []RecoveryWindow{window, early} {

@@ -33,12 +33,13 @@ type Set struct {
 	System pg.SystemID
 	// stateDir is a local directory with a marker file for each repository that the cluster has written to.
 	stateDir string
+	segments *backup.SegmentCache
 }
 
 // New returns the repositories of the spec in the cluster state. stateDir is a local directory in which the Set records
 // the repositories that the cluster has written to. It may be empty if the caller only uses Find.
 func New(record func() *state.Record, stateDir string) Set {
-	return Set{Record: record, stateDir: stateDir}
+	return Set{Record: record, stateDir: stateDir, segments: new(backup.SegmentCache)}
 }
 
 // Find returns the spec's block for a repository, or an error if there is none. The name may be empty if the spec has
@@ -72,7 +73,7 @@ func (s Set) Open(ctx context.Context, name string) (*backup.Repository, error) 
 		return nil, err
 	}
 	config := ConfigOf(r)
-	config.Retry = s.Retry
+	config.Retry, config.Segments = s.Retry, s.segments
 	repository, err := backup.Open(ctx, config)
 	if err != nil {
 		return nil, fmt.Errorf("repository %s: %w", r.Name, err)
