@@ -174,6 +174,15 @@ type Node struct {
 	//
 	// Default: 15% of the disk, but at most "20GB"
 	MinFreeSpace pg.Bytes `json:"min_free_space,omitempty"`
+	// Workers is the number of chunks that the node compresses concurrently for a backup or a clone, and the number of
+	// concurrent downloads for a restore or a verification. Raise it for a distant object store. Each worker needs a few
+	// megabytes of memory.
+	//
+	// Allowed: 1 to 128
+	//
+	// Default: for compression, all processors up to 4, or half of them up to 16; for downloads, twice the number of
+	// processors, from 4 to 32
+	Workers int `json:"workers,omitempty"`
 	// Witness makes the node a Raft voter that runs no PostgreSQL server and has no data files.
 	Witness bool `json:"witness,omitempty"`
 	// WAL makes a witness store the primary's recent WAL and confirm commits, so that they continue while a standby is

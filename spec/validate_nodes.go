@@ -63,8 +63,14 @@ func (c *Cluster) validateNode(p *problems, at string, n Node) {
 		p.errorf(at+".data_dir", `write the absolute path of a directory, such as "/var/lib/postgresql/15/orders"`,
 			"data_dir %q is not the absolute path of a directory", n.DataDir)
 	}
+	if n.Workers < 0 || n.Workers > maxWorkers {
+		p.errorf(at+".workers", "leave it out to derive it from the host", "workers must be from 1 to %d", maxWorkers)
+	}
 	c.validateParameters(p, at+".parameters", n.Parameters, &n)
 }
+
+// maxWorkers limits Node.Workers.
+const maxWorkers = 128
 
 func validateWitness(p *problems, at string, n Node) {
 	const detail = "remove it, or remove witness = true"
@@ -73,6 +79,9 @@ func validateWitness(p *problems, at string, n Node) {
 	}
 	if n.MinFreeSpace != 0 {
 		p.errorf(at+".min_free_space", detail, "the disks of witness %q are not monitored, so it has no min_free_space", n.Name)
+	}
+	if n.Workers != 0 {
+		p.errorf(at+".workers", detail, "witness %q takes no backups, so it has no workers", n.Name)
 	}
 	if len(n.Parameters) > 0 {
 		p.errorf(at+".parameters", detail, "witness %q runs no PostgreSQL, so it has no parameters", n.Name)

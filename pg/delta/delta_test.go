@@ -103,7 +103,7 @@ func transfer(
 ) (Stats, error) {
 	near, far := net.Pipe()
 	sent := make(chan error)
-	go func() { sent <- Send(t.Context(), far, produce) }()
+	go func() { sent <- Send(t.Context(), far, 4, produce) }()
 	var stream io.ReadWriteCloser = near
 	if wrap != nil {
 		stream = wrap(near)
@@ -221,7 +221,7 @@ func TestLostHostTimesOutButASlowOneDoesNot(t *testing.T) {
 		if _, err := Receive(t.Context(), silent(), Options{}); !errors.Is(err, errIdle) {
 			t.Error("a lost sender:", err)
 		}
-		if err := Send(t.Context(), silent(), files{"f": nil}.produce(nil)); !errors.Is(err, errIdle) {
+		if err := Send(t.Context(), silent(), 1, files{"f": nil}.produce(nil)); !errors.Is(err, errIdle) {
 			t.Error("a lost receiver:", err)
 		}
 		o := Options{Dir: t.TempDir(), Progress: func(_, _ pg.Bytes) { time.Sleep(10 * idleTimeout) }}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"runtime"
 	"sync"
 
 	"github.com/klauspost/compress/zstd"
@@ -34,16 +33,13 @@ type outgoing struct {
 	patch chan *patch // receives one patch after the digests have arrived
 }
 
-// maxWorkers limits the number of CPUs that a transfer uses on the sender's host.
-const maxWorkers = 4
-
 // Send serves one transfer to Receive, and closes the stream. produce must call Sender.Begin, and then write the files.
 // The context passed to produce is done when the transfer fails. Send returns the error of the stream or of produce; an
-// error of produce is also sent to the receiver.
-func Send(ctx context.Context, stream io.ReadWriteCloser, produce func(context.Context, *Sender) error) error {
+// error of produce is also sent to the receiver. workers limits the number of processors that the transfer uses.
+func Send(ctx context.Context, stream io.ReadWriteCloser, workers int, produce func(context.Context, *Sender) error) error {
 	l := newLink(ctx, stream)
 	defer l.close()
-	s, err := newSender(l)
+	s, err := newSender(l, min(max(workers, 1), window))
 	if err != nil {
 		return err
 	}
@@ -69,8 +65,7 @@ func Send(ctx context.Context, stream io.ReadWriteCloser, produce func(context.C
 	return err
 }
 
-func newSender(l *link) (*Sender, error) {
-	workers := min(runtime.GOMAXPROCS(0), maxWorkers)
+func newSender(l *link, workers int) (*Sender, error) {
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(workers),
 		zstd.WithEncoderCRC(false), zstd.WithWindowSize(batchSize), zstd.WithAllLitEntropyCompression(true))
 	if err != nil {

@@ -126,6 +126,7 @@ func nodeMembers(n *spec.Node) []member {
 		attr("delay", &n.Delay).checkedBy(implyPriority),
 		attr("data_dir", &n.DataDir),
 		attr("min_free_space", &n.MinFreeSpace),
+		attr("workers", &n.Workers),
 		attr("witness", &n.Witness).checkedBy(rejectDefaultPriority),
 		attr("wal", &n.WAL),
 		attr("wal_limit", &n.WALLimit),

@@ -38,9 +38,6 @@ pg1-socket-path=%[1]s
 pg1-user=postgres
 `
 
-// maxWorkers is the limit of ram's default numbers of workers.
-const maxWorkers = 4
-
 func deployPgBackRest(d *deployment) string {
 	var major, minor int
 	_, err := fmt.Sscanf(d.noteVersion("pgBackRest", "pgbackrest", "version"), "%d.%d", &major, &minor)
@@ -51,7 +48,7 @@ func deployPgBackRest(d *deployment) string {
 	}
 	home, cores := d.home(backupNode), runtime.GOMAXPROCS(0)
 	p := pgBackRestTool{d, d.writeFile(backupNode, "pgbackrest.conf", fmt.Sprintf(pgBackRestConfig,
-		home, d.DataDir(backupNode), options, min(cores, maxWorkers), min(2*cores, maxWorkers)))}
+		home, d.DataDir(backupNode), options, min(cores, max(cores/2, 4), 16), min(max(2*cores, 4), 32)))}
 	d.backups = p
 	d.initdb(backupNode, map[string]string{
 		"archive_mode": "on", "archive_timeout": "60s", // the timeout that ram sets

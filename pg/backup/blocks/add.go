@@ -37,7 +37,7 @@ func (w *Writer) beginFile(path string, size int64) (f *fileWriter, found bool, 
 	for i := range f.blocks {
 		f.blocks[i] = candidate{digest: zeroDigest}
 	}
-	if f.resumable, err = w.leftovers.of(path); err != nil || w.parent == nil {
+	if f.resumable, err = w.leftovers.of(w.ctx, path); err != nil || w.parent == nil {
 		return f, false, err
 	}
 	if f.old, found, err = w.parent.file(path); err != nil {

@@ -9,6 +9,9 @@ import (
 	"io"
 	"iter"
 	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg/backup"
 )
@@ -25,17 +28,39 @@ func (e *PackError) Unwrap() error { return e.Err }
 // Backup reads the files of a backup. It treats the repository as untrusted, and is safe for concurrent use. Errors may
 // wrap backup.ErrDamaged, backup.ErrKey, backup.ErrUnauthenticated or backup.ErrUnavailable.
 type Backup struct {
-	// ScratchDir is the directory for a temporary file of up to 0.3 % of the backup's size. Only Digests and requests
-	// for single blocks need that file. If ScratchDir is empty, os.TempDir is used. It must be set before any method is
-	// called.
+	// ScratchDir is the directory for a temporary file of 0.3 % of the backup's size, up to about 1 GB. Only Digests and
+	// requests for single blocks need that file. If ScratchDir is empty, os.TempDir is used. It must be set before any
+	// method is called.
 	ScratchDir string
 
 	repository *backup.Repository
 	id         string
 	list       backup.PackList
 	packs      []backup.Pack // list.Packs
-	indexes    []loadedIndex // parallel to packs
-	scratch    scratchFile
+
+	// inUse is held for reading while indexes are used, and for writing while they are discarded.
+	inUse   sync.RWMutex
+	indexes []loadedIndex // parallel to packs
+	scratch scratchFile
+	loaded  atomic.Int64 // the blocks that indexes describe
+	limit   int64        // for loaded
+}
+
+// maxLoadedBlocks limits the blocks whose index entries are cached, to those of about 330 GB.
+const maxLoadedBlocks = 1 << 30 / slotSize
+
+// useIndexes keeps the results of index valid until done is called. It first discards all cached indexes if they exceed
+// the limit. Packs are written in the order of the files, so few have to be downloaded again. Calls must not be nested.
+func (b *Backup) useIndexes() (done func()) {
+	if b.loaded.Load() > b.limit {
+		b.inUse.Lock()
+		clear(b.indexes)
+		b.scratch.close()
+		b.loaded.Store(0)
+		b.inUse.Unlock()
+	}
+	b.inUse.RLock()
+	return b.inUse.RUnlock
 }
 
 // loadedIndex caches the parts of a pack's index that have been loaded.
@@ -63,6 +88,7 @@ func Open(ctx context.Context, r *backup.Repository, e backup.Entry) (*Backup, e
 func newBackup(r *backup.Repository, id string, list backup.PackList) *Backup {
 	return &Backup{
 		repository: r, id: id, list: list, packs: list.Packs, indexes: make([]loadedIndex, len(list.Packs)),
+		limit: maxLoadedBlocks,
 	}
 }
 
@@ -115,7 +141,7 @@ func (b *Backup) readMap(ctx context.Context, yield func(File) bool) error {
 }
 
 // index returns the index of a pack, which it downloads on first use. withSlots also stores the slots in the
-// scratch file.
+// scratch file. The caller must have called useIndexes.
 func (b *Backup) index(ctx context.Context, pack uint32, withSlots bool) (*loadedIndex, error) {
 	loaded, p := &b.indexes[pack], b.packs[pack]
 	loaded.mu.Lock()
@@ -132,6 +158,7 @@ func (b *Backup) index(ctx context.Context, pack uint32, withSlots bool) (*loade
 	}
 	if loaded.frames == nil {
 		loaded.frameBlocks, loaded.frames = x.FrameBlocks, x.frames
+		b.loaded.Add(int64(p.Blocks))
 	}
 	if withSlots {
 		loaded.offset, err = b.scratch.appendSlots(b.ScratchDir, x.slots)
@@ -140,7 +167,7 @@ func (b *Backup) index(ctx context.Context, pack uint32, withSlots bool) (*loade
 	return loaded, err
 }
 
-// Digests returns the digest of each block of one of the backup's files. It downloads each index at most once, and no
+// Digests returns the digest of each block of one of the backup's files. It downloads indexes, which it caches, but no
 // blocks. It returns an error if an index cannot be read or stored in the temporary file.
 func (b *Backup) Digests(ctx context.Context, f File) ([]Digest, error) {
 	digests := make([]Digest, f.Blocks())
@@ -157,11 +184,20 @@ func (b *Backup) eachDigest(ctx context.Context, extents []Extent, each func(e E
 	for _, e := range extents {
 		byPack[e.Pack] = append(byPack[e.Pack], e)
 	}
-	for pack, extents := range byPack {
-		loaded, err := b.index(ctx, pack, true)
-		if err != nil {
+	defer b.useIndexes()()
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(concurrentIndexes)
+	for pack := range byPack {
+		group.Go(func() error {
+			_, err := b.index(ctx, pack, true)
 			return err
-		}
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	for pack, extents := range byPack {
+		loaded := &b.indexes[pack]
 		first, end := extents[0].Slot, uint32(0)
 		for _, e := range extents {
 			first, end = min(first, e.Slot), max(end, e.Slot+e.Count)

@@ -87,11 +87,14 @@ func (s *survey) add(f File) {
 		if i > 0 && f.Extents[i-1].Block+f.Extents[i-1].Count == e.Block {
 			regions[e.Block/regionBlocks].breaks++
 		}
-		for n := range e.Count {
-			cost := s.parent.cost(e.Pack, e.Slot+n)
+		for n := uint32(0); n < e.Count; {
+			cost, alike := s.parent.cost(e.Pack, e.Slot+n)
+			alike = min(alike, e.Count-n, regionBlocks-(e.Block+n)%regionBlocks)
+			cost *= int64(alike)
 			regions[(e.Block+n)/regionBlocks].cost += cost
 			s.packs[e.Pack].cost += cost
 			s.total += cost
+			n += alike
 		}
 		s.packs[e.Pack].blocks += int64(e.Count)
 	}
@@ -150,15 +153,19 @@ func (s *survey) retire(limit int64) (cost int64) {
 	return cost
 }
 
-// cost estimates the stored bytes of a block, with its entry in the index. It is zero if the pack is lost.
-func (p *parent) cost(pack, slot uint32) int64 {
-	index, digest := &p.indexes[pack], p.packs[pack].Index.Size/int64(p.packs[pack].Blocks)
-	if p.refs[pack] == nil {
-		return 0
+// cost estimates the stored bytes of a block, with its entry in the index. It is zero if the pack is lost. alike is the
+// number of slots from this one on that have the same cost.
+func (p *parent) cost(pack, slot uint32) (cost int64, alike uint32) {
+	whole, index := p.packs[pack], &p.indexes[pack]
+	switch {
+	case p.refs[pack] == nil:
+		return 0, whole.Blocks - slot
+	case !p.preloaded:
+		return (whole.Data.Size + whole.Index.Size) / int64(whole.Blocks), whole.Blocks - slot
 	}
 	frame := slot / index.frameBlocks
-	blocks := min(index.frameBlocks, p.packs[pack].Blocks-frame*index.frameBlocks)
-	return int64(index.frames[frame]/blocks) + digest
+	blocks := min(index.frameBlocks, whole.Blocks-frame*index.frameBlocks)
+	return int64(index.frames[frame]/blocks) + whole.Index.Size/int64(whole.Blocks), blocks - slot%index.frameBlocks
 }
 
 // compaction holds the unchanged blocks that a backup stores again.
@@ -184,6 +191,7 @@ func (c *compaction) rewrites(block candidate) bool {
 		return block.rewrite
 	}
 	allowed := c.forPacks > 0
-	c.forPacks -= c.parent.cost(block.pack.inherited-1, block.slot)
+	cost, _ := c.parent.cost(block.pack.inherited-1, block.slot)
+	c.forPacks -= cost
 	return allowed
 }

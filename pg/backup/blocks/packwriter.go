@@ -38,7 +38,8 @@ type location struct {
 type packWriter struct {
 	repository *backup.Repository
 	id         string
-	limit      int // blocks in a pack
+	limit      int // blocks in each of the first packs
+	inherited  int // the packs of other backups that may be reused
 	workers    int
 
 	ctx     context.Context // canceled by the first failed commit, with its error as the cause
@@ -68,6 +69,10 @@ func newPackWriter(ctx context.Context, r *backup.Repository, o Options) *packWr
 	}
 }
 
+// packBlocks returns the number of blocks in the n-th pack of a backup. It doubles three times, after 2, 6 and 14 TB
+// with DefaultPackSize, because the list of packs is held in memory and has a limit.
+func packBlocks(initial, n int) int { return initial << min(n/16384, 3) }
+
 // add stores a block of a file. The content must have Size bytes.
 func (p *packWriter) add(path string, s slot, content []byte) (location, error) {
 	if p.current == nil {
@@ -84,7 +89,7 @@ func (p *packWriter) add(path string, s slot, content []byte) (location, error) 
 	}
 	c.index.Files[len(c.index.Files)-1].Blocks++
 	at := location{c.ref, uint32(len(c.index.slots))}
-	if c.index.slots = append(c.index.slots, s); len(c.index.slots) == p.limit {
+	if c.index.slots = append(c.index.slots, s); len(c.index.slots) == packBlocks(p.limit, p.inherited+p.count) {
 		p.flush()
 	}
 	return at, nil

@@ -12,17 +12,27 @@ import (
 )
 
 // parent is the backup whose blocks a new backup reuses. It keeps about 100 bytes per file in memory; extents and
-// digests are in the scratch file.
+// digests are in temporary files.
 type parent struct {
 	*Backup
 	entry backup.Entry
 	refs  []*packRef // parallel to the packs; nil for one that is damaged or missing
 	files map[string]parentFile
+	// extents has those of all files.
+	extents scratchFile
+	// preloaded is set if the cache holds the indexes of all intact packs. Otherwise they are loaded on demand.
+	preloaded bool
+}
+
+// Close removes the temporary files.
+func (p *parent) Close() {
+	p.Backup.Close()
+	p.extents.close()
 }
 
 type parentFile struct {
 	size    int64
-	offset  int64 // of the extents in the scratch file
+	offset  int64 // in parent.extents
 	extents int
 }
 
@@ -58,20 +68,26 @@ func openParent(ctx context.Context, r *backup.Repository, e backup.Entry, scrat
 	return &parent{Backup: b, entry: e, refs: make([]*packRef, len(b.packs)), files: map[string]parentFile{}}, nil
 }
 
-// load reads the map and the indexes of the intact packs, and plans the compaction.
+// load reads the map and, if they fit in the cache, the indexes of the intact packs. It plans the compaction.
 func (p *parent) load(ctx context.Context, inventory backup.Inventory) (*compaction, error) {
+	blocks := int64(0)
+	for _, pack := range p.packs {
+		blocks += int64(pack.Blocks)
+	}
+	p.preloaded = blocks <= p.limit // then useIndexes never discards anything
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(concurrentIndexes)
 	for i, pack := range p.packs {
 		if !inventory.Intact(pack) {
 			continue
 		}
+		if p.refs[i] = (&packRef{Pack: pack, inherited: uint32(i) + 1}); !p.preloaded {
+			continue
+		}
 		group.Go(func() error {
 			_, err := p.index(groupCtx, uint32(i), true)
-			if err == nil {
-				p.refs[i] = &packRef{Pack: pack, inherited: uint32(i) + 1}
-			} else if unusable(err) {
-				return nil
+			if unusable(err) {
+				p.refs[i], err = nil, nil
 			}
 			return err
 		})
@@ -87,7 +103,7 @@ func (p *parent) load(ctx context.Context, inventory backup.Inventory) (*compact
 		if f.Dir {
 			continue
 		}
-		offset, err := p.scratch.appendExtents(p.ScratchDir, f.Extents)
+		offset, err := p.extents.appendExtents(p.ScratchDir, f.Extents)
 		if err != nil {
 			return nil, err
 		}
@@ -100,12 +116,32 @@ func (p *parent) load(ctx context.Context, inventory backup.Inventory) (*compact
 // file returns a file of the parent, without its CRC.
 func (p *parent) file(path string) (f File, found bool, err error) {
 	stored, found := p.files[path]
-	extents, err := p.scratch.readExtents(stored.offset, stored.extents)
+	extents, err := p.extents.readExtents(stored.offset, stored.extents)
 	return File{Path: path, Size: stored.size, Extents: extents}, found, err
 }
 
-// fill sets the candidates for the blocks of one of the parent's files. Blocks of zeros are left unchanged.
+// fill sets the candidates for the blocks of one of the parent's files. Blocks of zeros are left unchanged. A pack
+// whose index turns out to be unusable is lost from then on, and is marked, so that the next backup
+// requests all pages.
 func (p *parent) fill(ctx context.Context, f File, candidates []candidate) error {
+	for {
+		err := p.fillFromIntact(ctx, f, candidates)
+		failed, ok := errors.AsType[*PackError](err)
+		if !ok || !unusable(err) {
+			return err
+		}
+		for i, pack := range p.packs {
+			if pack == failed.Pack {
+				p.refs[i] = nil
+			}
+		}
+		if err := p.repository.MarkDamaged(ctx, failed.Pack.Index.Object, err); err != nil {
+			return err
+		}
+	}
+}
+
+func (p *parent) fillFromIntact(ctx context.Context, f File, candidates []candidate) error {
 	var intact []Extent
 	for _, e := range f.Extents {
 		if p.refs[e.Pack] != nil {

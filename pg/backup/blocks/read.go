@@ -60,6 +60,7 @@ func (b *Backup) CheckPacks(ctx context.Context) error {
 	group.SetLimit(concurrentIndexes)
 	for n, pack := range b.packs {
 		group.Go(func() error {
+			defer b.useIndexes()()
 			index, err := b.index(ctx, uint32(n), false)
 			if err != nil || pack.Blocks == 0 {
 				return err
@@ -80,6 +81,7 @@ func (b *Backup) CheckPacks(ctx context.Context) error {
 // Each call reads each pack once, so files should be requested in large batches. Memory use is proportional to the
 // number of extents and frames.
 func (b *Backup) Read(ctx context.Context, requests []Request, workers int) error {
+	defer b.useIndexes()()
 	jobs, err := b.plan(ctx, requests)
 	if err != nil {
 		return err
@@ -105,6 +107,7 @@ func (b *Backup) Read(ctx context.Context, requests []Request, workers int) erro
 // Request.To may be nil. DownloadSize downloads those indexes, and returns an error if one cannot be read or a request
 // is invalid.
 func (b *Backup) DownloadSize(ctx context.Context, requests []Request) (size int64, err error) {
+	defer b.useIndexes()()
 	jobs, err := b.plan(ctx, requests)
 	for i, j := range jobs {
 		size += b.packs[j.pack].Data.DownloadSize(j.frames)

@@ -12,27 +12,29 @@ import (
 // leftovers are the blocks that interrupted backups have stored. A new backup reuses such a block only if the source's
 // block has the same digest, so it does not matter which server those backups came from.
 type leftovers struct {
-	scratch scratchFile
-	mu      sync.Mutex
-	runs    map[string][]leftoverRun // by path
+	// packs lists their packs and caches the indexes. It is nil until load is called.
+	packs *Backup
+	mu    sync.Mutex
+	runs  map[string][]leftoverRun // by path
 }
 
 // leftoverRun is a run of slots that hold blocks of one file.
 type leftoverRun struct {
 	pack         *packRef
-	offset       int64 // the position of the pack's slots in the scratch file
+	number       uint32 // the position of the pack in leftovers.packs
 	first, count uint32
 }
 
 // load reads the indexes that the backups in ids have written, and skips unusable packs.
 func (l *leftovers) load(ctx context.Context, r *backup.Repository, inventory backup.Inventory, ids []string, dir string) error {
-	l.runs = map[string][]leftoverRun{}
+	l.runs, l.packs = map[string][]leftoverRun{}, newBackup(r, "", backup.PackList{})
+	l.packs.ScratchDir = dir
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(concurrentIndexes)
 	for _, id := range ids {
 		for _, object := range inventory.IndexesOf(id) {
 			group.Go(func() error {
-				if err := l.loadPack(ctx, r, inventory, object, dir); !unusable(err) {
+				if err := l.loadPack(ctx, r, inventory, object); !unusable(err) {
 					return err
 				}
 				return nil
@@ -42,7 +44,7 @@ func (l *leftovers) load(ctx context.Context, r *backup.Repository, inventory ba
 	return group.Wait()
 }
 
-func (l *leftovers) loadPack(ctx context.Context, r *backup.Repository, inventory backup.Inventory, object, dir string) error {
+func (l *leftovers) loadPack(ctx context.Context, r *backup.Repository, inventory backup.Inventory, object string) error {
 	x, plain, err := readIndex(ctx, r, backup.PackName(object))
 	if err != nil {
 		return err
@@ -55,28 +57,32 @@ func (l *leftovers) loadPack(ctx context.Context, r *backup.Repository, inventor
 	if x.Encoding != r.Encoding() || ref.Name() != backup.PackName(object) || !inventory.Intact(ref.Pack) {
 		return nil
 	}
-	offset, err := l.scratch.appendSlots(dir, x.slots)
-	if err != nil {
-		return err
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	first := uint32(0)
+	number, first := uint32(len(l.packs.packs)), uint32(0)
+	l.packs.packs, l.packs.indexes = append(l.packs.packs, ref.Pack), append(l.packs.indexes, loadedIndex{})
 	for _, f := range x.Files {
-		l.runs[f.Path] = append(l.runs[f.Path], leftoverRun{pack: ref, offset: offset, first: first, count: f.Blocks})
+		l.runs[f.Path] = append(l.runs[f.Path], leftoverRun{pack: ref, number: number, first: first, count: f.Blocks})
 		first += f.Blocks
 	}
 	return nil
 }
 
 // of returns the locations of the stored versions of a file's blocks.
-func (l *leftovers) of(path string) (map[slot]location, error) {
+func (l *leftovers) of(ctx context.Context, path string) (map[slot]location, error) {
 	if len(l.runs[path]) == 0 {
 		return nil, nil
 	}
+	defer l.packs.useIndexes()()
 	found := map[slot]location{}
 	for _, run := range l.runs[path] {
-		rows, err := l.scratch.readSlots(run.offset, run.first, run.count)
+		index, err := l.packs.index(ctx, run.number, true)
+		if unusable(err) {
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		rows, err := l.packs.scratch.readSlots(index.offset, run.first, run.count)
 		if err != nil {
 			return nil, err
 		}

@@ -51,10 +51,12 @@ func (s *scratchFile) read(offset int64, n int) ([]byte, error) {
 	return b, nil
 }
 
+// close removes the file, and makes s empty. It must not run concurrently with other methods.
 func (s *scratchFile) close() {
 	if s.file != nil {
 		s.file.Close()
 	}
+	s.file, s.size = nil, 0
 }
 
 func (s *scratchFile) appendSlots(dir string, slots []slot) (offset int64, err error) {

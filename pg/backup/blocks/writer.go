@@ -18,6 +18,10 @@ import (
 // DefaultPackSize is the default for Options.PackSize.
 const DefaultPackSize = 128 * pg.MB
 
+// MaxSize is the size of the largest database whose packs fit in a backup.PackList, with room for those
+// that incremental backups leave partly used.
+const MaxSize = 64 << 10 * pg.GB
+
 // Options configures Begin.
 type Options struct {
 	// ID is the new backup's identifier.
@@ -25,14 +29,18 @@ type Options struct {
 	// Parent is the backup whose blocks are reused, or nil for a full backup. With AddFile, any backup is a valid
 	// parent.
 	Parent *backup.Entry
-	// PackSize is the uncompressed size of a pack. Zero means DefaultPackSize.
+	// PackSize is the uncompressed size of a pack. Zero means DefaultPackSize. A backup with very many packs uses up to
+	// eight times this size.
 	PackSize pg.Bytes
 	// Workers is the number of chunks that are compressed concurrently. Zero means one.
 	Workers int
-	// ScratchDir is the directory for temporary files of about 0.4 % of the parent's size. If it is empty, os.TempDir is
-	// used.
+	// ScratchDir is the directory for temporary files of 0.3 % of the parent's size, up to about 1 GB, and 16 bytes
+	// for each of its extents. If it is empty, os.TempDir is used.
 	ScratchDir string
 	Logger     zerolog.Logger
+
+	// maxLoaded replaces maxLoadedBlocks for the parent, unless it is zero. Tests set it.
+	maxLoaded int64
 }
 
 // Writer stores one backup. Call Begin, the Add methods, Finish and Publish in that order, and always call Close. After
@@ -89,7 +97,9 @@ func (w *Writer) begin() (err error) {
 	}
 	parentID, parentPacks := "", []backup.Pack(nil)
 	if w.parent != nil {
+		w.parent.limit = cmp.Or(o.maxLoaded, w.parent.limit)
 		parentID, parentPacks = w.parent.id, w.parent.packs
+		w.packs.inherited = len(parentPacks)
 	}
 	pinned, err := r.BeginBackup(ctx, o.ID, parentID, parentPacks)
 	if err != nil {
@@ -116,6 +126,7 @@ func (w *Writer) begin() (err error) {
 	if err := w.leftovers.load(ctx, r, inventory, pinned.Interrupted, o.ScratchDir); err != nil {
 		return err
 	}
+	w.packs.inherited += len(w.leftovers.packs.packs)
 	if w.mapObject, err = r.Create(ctx, backup.MapName(o.ID), backup.CreateOptions{}); err != nil {
 		return fmt.Errorf("begin the map: %w", err)
 	}
@@ -309,5 +320,7 @@ func (w *Writer) Close() {
 	if w.written != nil {
 		w.written.Close()
 	}
-	w.leftovers.scratch.close()
+	if w.leftovers.packs != nil {
+		w.leftovers.packs.Close()
+	}
 }

@@ -14,8 +14,8 @@ const (
 	// responseTimeout limits the wait for a response after a request was sent.
 	responseTimeout = time.Minute
 	// connections is the number of idle connections kept per host. It covers the maximum number of concurrent WAL
-	// uploads.
-	connections = 40
+	// uploads, and of downloads for a restore.
+	connections = 160
 	// bufferSize saves system calls for objects of many megabytes.
 	bufferSize = 64 << 10
 )

@@ -44,7 +44,7 @@ type Options struct {
 	// copied instead of downloaded. The directory is only read, and may be damaged or absent, but no server may be
 	// running on it.
 	Basis string
-	// Workers is the number of concurrent downloads. Zero means twice the number of processors, up to 4.
+	// Workers is the number of concurrent downloads. Zero means twice the number of processors, from 4 to 32.
 	Workers int
 	// Progress, if not nil, is called with the bytes written so far and the total, every 200 ms and once at the end. It
 	// is never called concurrently.
@@ -52,8 +52,8 @@ type Options struct {
 	Logger   zerolog.Logger
 }
 
-// maxDefaultWorkers caps the default number of workers.
-const maxDefaultWorkers = 4
+// defaultWorkers exceeds the number of processors, because downloads also wait for the store.
+func defaultWorkers() int { return min(max(2*runtime.GOMAXPROCS(0), 4), 32) }
 
 // ErrNoSpace is returned when a file system has too little free space, usually before Fetch has written anything. The
 // message includes the required and available bytes, if known.
@@ -72,7 +72,7 @@ func Fetch(ctx context.Context, o Options) error {
 		return err
 	}
 	if o.Workers <= 0 {
-		o.Workers = min(maxDefaultWorkers, 2*runtime.GOMAXPROCS(0))
+		o.Workers = defaultWorkers()
 	}
 	started := time.Now()
 	if err := fetchFiles(ctx, o); err != nil {

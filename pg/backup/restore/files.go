@@ -40,6 +40,8 @@ const (
 	batchFiles   = 500
 	batchExtents = 1 << 17
 	batchBytes   = 2 << 30
+	// workerBytes raises batchBytes for many workers, so that each gets several ranges before it waits for the others.
+	workerBytes = 128 << 20
 )
 
 // batch collects the requests of consecutive files.
@@ -50,9 +52,10 @@ type batch struct {
 }
 
 // add adds a request and reports whether the batch is full.
-func (b *batch) add(r blocks.Request) (full bool) {
+func (b *batch) add(r blocks.Request, workers int) (full bool) {
 	b.requests, b.extents, b.bytes = append(b.requests, r), b.extents+len(r.File.Extents), b.bytes+r.File.Size
-	return len(b.requests) >= batchFiles || b.extents >= batchExtents || b.bytes >= batchBytes
+	return len(b.requests) >= batchFiles || b.extents >= batchExtents ||
+		b.bytes >= max(batchBytes, int64(workers)*workerBytes)
 }
 
 // DownloadSize returns the number of stored bytes that Fetch reads with the given options. Only Repository, Entry and
@@ -71,7 +74,7 @@ func DownloadSize(ctx context.Context, o Options) (pg.Bytes, error) {
 		return err
 	}
 	for f, err := range from.Files(ctx) {
-		if err == nil && !f.Dir && o.choose(f.Path, f.Size) == Whole && pending.add(blocks.Request{File: f}) {
+		if err == nil && !f.Dir && o.choose(f.Path, f.Size) == Whole && pending.add(blocks.Request{File: f}, o.Workers) {
 			err = flush()
 		}
 		if err != nil {
@@ -211,7 +214,7 @@ func (f *fileFetcher) add(ctx context.Context, file blocks.File) error {
 	}
 	counted := &countedFile{targetFile: to, size: file.Size, done: &f.done}
 	f.open = append(f.open, counted)
-	if f.batch.add(blocks.Request{File: file, To: counted}) {
+	if f.batch.add(blocks.Request{File: file, To: counted}, f.options.Workers) {
 		return f.flush(ctx)
 	}
 	return nil

@@ -79,7 +79,7 @@ func TestDamageIsRecordedForAllBackupsThatShareAnObject(t *testing.T) {
 	if err := errors.Join(err, r.Delete(t.Context(), missing)); err != nil {
 		t.Fatal(err)
 	}
-	damage, found := errors.AsType[*DamageError](CheckStored(t.Context(), r, second, nil))
+	damage, found := errors.AsType[*DamageError](CheckStored(t.Context(), r, second, 0, nil))
 	if !found || !slices.Equal(damage.Objects, []string{changed, missing}) {
 		t.Fatalf("got %+v, want the changed pack and the missing index", damage)
 	}
@@ -91,7 +91,7 @@ func TestDamageIsRecordedForAllBackupsThatShareAnObject(t *testing.T) {
 		}
 	}
 	next := addBackup(t, r, "20260106T020000Z-nightly", &second, sample())
-	if err := CheckStored(t.Context(), r, next, nil); err != nil || next.Parent != second.ID {
+	if err := CheckStored(t.Context(), r, next, 0, nil); err != nil || next.Parent != second.ID {
 		t.Errorf("the next backup has the parent %q: %v", next.Parent, err)
 	}
 }

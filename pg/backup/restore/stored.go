@@ -61,17 +61,22 @@ func (e *DamageError) Record(ctx context.Context, r *backup.Repository, v backup
 // CheckStored verifies the size and SHA-256 of all objects that a backup needs, including those that it shares. It is
 // faster than a restore and needs no key. The progress function, if not nil, receives stored byte counts and is never
 // called concurrently. If objects are missing or modified, the error wraps a *DamageError that lists all of them.
-func CheckStored(ctx context.Context, r *backup.Repository, e backup.Entry, progress func(done, total pg.Bytes)) error {
+// workers is as in Options.
+func CheckStored(
+	ctx context.Context, r *backup.Repository, e backup.Entry, workers int, progress func(done, total pg.Bytes),
+) error {
 	if err := e.CheckUsable(); err != nil {
 		return err
 	}
-	if err := checkStored(ctx, r, e, progress); err != nil {
+	if err := checkStored(ctx, r, e, cmp.Or(workers, defaultWorkers()), progress); err != nil {
 		return fmt.Errorf("backup %s: %w", e.ID, err)
 	}
 	return nil
 }
 
-func checkStored(ctx context.Context, r *backup.Repository, e backup.Entry, progress func(done, total pg.Bytes)) error {
+func checkStored(
+	ctx context.Context, r *backup.Repository, e backup.Entry, workers int, progress func(done, total pg.Bytes),
+) error {
 	if err := checkEntry(e); err != nil {
 		return err
 	}
@@ -88,7 +93,7 @@ func checkStored(ctx context.Context, r *backup.Repository, e backup.Entry, prog
 	defer stop()
 	faults := make([]error, len(objects))
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(maxDefaultWorkers)
+	group.SetLimit(workers)
 	for i, object := range objects {
 		group.Go(func() error {
 			err := checkObject(ctx, r, object, &done)

@@ -107,6 +107,10 @@ func (r *receiver) receiveAll() error {
 	for _, t := range r.stream.tablespaces {
 		r.progress.total += t.size
 	}
+	if r.progress.total > blocks.MaxSize {
+		return fmt.Errorf("the server has %s of data, but a backup holds at most %s; move some databases to another cluster",
+			r.progress.total.Human(), blocks.MaxSize.Human())
+	}
 	if err := r.receiveContents(); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package take
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,7 +25,9 @@ type RelayOptions struct {
 	// Source contains the server's host, port and user, and any other libpq options except the password.
 	Source   pg.Conninfo
 	Password string
-	Logger   zerolog.Logger
+	// Workers is as in Options.
+	Workers int
+	Logger  zerolog.Logger
 }
 
 // Relay takes a base backup of a server, and sends it with its WAL to a node that runs delta.Receive. Like
@@ -38,7 +41,7 @@ func Relay(ctx context.Context, stream io.ReadWriteCloser, o RelayOptions) error
 	o.Source = maps.Clone(o.Source)
 	o.Source["application_name"] = "ramd clone"
 	o.Source["wal_sender_timeout"] = "0" // a slow receiver delays the replies; package delta detects a lost receiver
-	return delta.Send(ctx, stream, func(ctx context.Context, to *delta.Sender) error {
+	return delta.Send(ctx, stream, cmp.Or(o.Workers, defaultWorkers()), func(ctx context.Context, to *delta.Sender) error {
 		err := o.relay(ctx, to)
 		if hasSQLState(err, dataCorrupted) {
 			return fmt.Errorf("%w; the source has damaged pages: see its log, and switch over to another node", err)

@@ -17,8 +17,12 @@ import (
 	"github.com/ramhq/ram/pg/backup/ident"
 )
 
-// maxDefaultWorkers caps the default number of workers, because a backup shares its host with the server.
-const maxDefaultWorkers = 4
+// defaultWorkers leaves half of a large host's processors to the server. More than 16 cannot be kept busy, because the
+// server sends the files in one stream.
+func defaultWorkers() int {
+	processors := runtime.GOMAXPROCS(0)
+	return min(processors, max(processors/2, 4), 16)
+}
 
 // The valid range of the MAX_RATE option of BASE_BACKUP.
 const (
@@ -57,8 +61,8 @@ type Options struct {
 	// ScratchDir is the directory for temporary files of about 0.4 % of the parent's size. If it is empty, os.TempDir is
 	// used.
 	ScratchDir string
-	// Workers is the number of chunks that are compressed concurrently. Memory use grows with it. Zero means one per
-	// processor, up to 4.
+	// Workers is the number of chunks that are compressed concurrently. Memory use grows with it. Zero derives it
+	// from the number of processors.
 	Workers int
 	// Progress, if not nil, is called at most every 200 ms with the bytes received so far and the total. The total is
 	// the server's estimate, and grows if the server sends more.
@@ -104,7 +108,7 @@ func (o Options) withDefaults() (Options, error) {
 		return o, fmt.Errorf("max_rate %s is out of range; PostgreSQL accepts %s to %s", o.MaxRate, minMaxRate, maxMaxRate)
 	}
 	if o.Workers <= 0 {
-		o.Workers = min(runtime.GOMAXPROCS(0), maxDefaultWorkers)
+		o.Workers = defaultWorkers()
 	}
 	if o.Now == nil {
 		o.Now = time.Now

@@ -262,7 +262,7 @@ func (r Runner) takeBackup(
 		Options: take.Options{
 			Repository: repository, Cluster: rec.Cluster, ClusterID: r.env.Repositories.Owner().ClusterID,
 			Node: r.env.Node, By: job.By, Job: job.ID, SystemID: rec.SystemID,
-			Conninfo: source, Password: secrets.Replication, MaxRate: job.MaxRate,
+			Conninfo: source, Password: secrets.Replication, MaxRate: job.MaxRate, Workers: r.env.Workers(),
 			Progress: progress.in("backing up"), Logger: r.env.Log,
 		},
 	}

@@ -59,7 +59,7 @@ func (r Runner) verify(ctx context.Context, job state.Job, progress jobProgress)
 	}
 	if errors.Is(err, backup.ErrDamaged) {
 		// The restore stopped at the first damaged object. Find all of them, because other backups may share them.
-		if all := restore.CheckStored(ctx, repository, entry, progress.in("reading")); errors.Is(all, backup.ErrDamaged) {
+		if all := restore.CheckStored(ctx, repository, entry, r.env.Workers(), progress.in("reading")); errors.Is(all, backup.ErrDamaged) {
 			err = all
 		}
 	}
@@ -104,7 +104,7 @@ func (r Runner) checkStored(
 	result := state.JobResult{Backup: entry.ID}
 	started := time.Now()
 	text := fmt.Sprintf("all stored objects (%s) are as they were written", pg.Bytes(entry.Stored).Human())
-	err := restore.CheckStored(ctx, repository, entry, progress.in("reading"))
+	err := restore.CheckStored(ctx, repository, entry, r.env.Workers(), progress.in("reading"))
 	if err == nil {
 		progress("checking the map", 0, 0)
 		if err = restore.CheckLayout(ctx, repository, entry); errors.Is(err, backup.ErrKey) {
@@ -132,7 +132,7 @@ func (r Runner) testRestore(
 	defer release()
 	return inst.Recovery.Verify(ctx, recovery.VerifyOptions{
 		SystemID: entry.SystemID,
-		Fetch: pitr.FetchBackup(r.env.Log, inst, repository, entry, scratchTablespaces, "",
+		Fetch: pitr.FetchBackup(r.env, inst, repository, entry, scratchTablespaces, "",
 			progress.in("restoring")),
 		RecoveryOptions: recovery.RecoveryOptions{Progress: r.ofRecovery(progress)},
 	})

@@ -41,6 +41,15 @@ type Environment struct {
 // Record returns this node's copy of the cluster state, which must not be modified.
 func (env *Environment) Record() *state.Record { return env.Repositories.Record() }
 
+// Workers returns spec.Node.Workers of this node, or zero for the default.
+func (env *Environment) Workers() int {
+	if c := env.Record().Spec; c != nil {
+		node, _ := c.Node(env.Node)
+		return node.Workers
+	}
+	return 0
+}
+
 // DataDirOf returns the data directory of a server. By default it is inside ramd's own directory.
 func (env *Environment) DataDirOf(server state.Server) string {
 	return cmp.Or(server.DataDir, filepath.Join(env.StateDir, "postgres"))

@@ -39,7 +39,7 @@ func (m *Manager) ServeClone(ctx context.Context, stream io.ReadWriteCloser, nod
 	secrets, _ := m.passwords.Secrets() // without the secrets, the login fails
 	err := take.Relay(ctx, stream, take.RelayOptions{
 		Request: request, Source: m.Server.BackupSource(m.latest), Password: secrets.Replication,
-		Logger: m.env.Log,
+		Workers: m.env.Workers(), Logger: m.env.Log,
 	})
 	if err != nil {
 		m.env.Log.Warn().Err(err).Str("to", node).Msg("could not send a clone")

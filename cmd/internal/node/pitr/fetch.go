@@ -5,8 +5,7 @@ import (
 	"errors"
 	"io/fs"
 
-	"github.com/rs/zerolog"
-
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/restore"
@@ -19,13 +18,14 @@ type TablespaceMapper func(dataDir string) func(backup.Tablespace) string
 
 // FetchBackup returns a function that writes the files of a backup into a directory. basis is as in restore.Options.
 func FetchBackup(
-	log zerolog.Logger, inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces TablespaceMapper,
+	env local.Environment, inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces TablespaceMapper,
 	basis string, progress func(done, total pg.Bytes),
 ) recovery.FetchFunc {
 	return func(ctx context.Context, dir string) error {
 		return restore.Fetch(ctx, restore.Options{
 			Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir),
-			MakeTablespace: tablespaceMaker(inst, e.Version), Basis: basis, Progress: progress, Logger: log,
+			MakeTablespace: tablespaceMaker(inst, e.Version), Basis: basis, Progress: progress, Logger: env.Log,
+			Workers: env.Workers(),
 		})
 	}
 }

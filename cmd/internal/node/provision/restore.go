@@ -83,7 +83,7 @@ func (pr *Provisioner) restoreBackup(
 	recovered, err := inst.Recovery.Restore(ctx, recovery.RestoreOptions{
 		Generation: a.Data.Generation, SystemID: a.SystemID, Standby: a.Role() == state.RoleStandby,
 		Files: pr.env.InitialConfig(inst, a), Retain: retain, Diverged: diverged, Copy: isCopy,
-		Fetch: pitr.FetchBackup(pr.env.Log, inst, repository, entry, tablespacesFor(inst, a.Data.Generation), pr.basis(inst, a), progress),
+		Fetch: pitr.FetchBackup(pr.env, inst, repository, entry, tablespacesFor(inst, a.Data.Generation), pr.basis(inst, a), progress),
 		RecoveryOptions: recovery.RecoveryOptions{
 			Target: target, RestoreCommand: source.RestoreCommand, MinTimeline: minTimeline, BackupEnded: entry.Finished,
 			AtLeast: pitr.MinRecoveredLSN(target, entry, window),

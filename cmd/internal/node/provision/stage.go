@@ -96,7 +96,7 @@ func (t *stagingAttempt) fetch(ctx context.Context, dir string) error {
 		return err
 	}
 	basis := pr.basis(t.inst, t.assignment)
-	return pitr.FetchBackup(pr.env.Log, t.inst, t.repository, t.entry, t.tablespaces, basis, t.stager.recordFetched)(ctx, dir)
+	return pitr.FetchBackup(pr.env, t.inst, t.repository, t.entry, t.tablespaces, basis, t.stager.recordFetched)(ctx, dir)
 }
 
 // tablespaces implements pitr.TablespaceMapper. A future standby never uses an original location, even a free one,
