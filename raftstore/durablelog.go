@@ -14,8 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cachedEntries is the number of recent log entries cached in memory for replication.
-const cachedEntries = 512
+// cachedEntries is the number of recent log entries cached in memory for replication. An entry can contain a whole spec,
+// and only a member that lags needs older ones.
+const cachedEntries = 16
 
 // durableLog is Raft's persistent state apart from snapshots: the log, the current term, the vote and the last applied
 // index.

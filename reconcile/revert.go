@@ -3,6 +3,7 @@ package reconcile
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 
@@ -182,7 +183,7 @@ func redeclared(rec *state.Record, desired *spec.Cluster) (titles []string) {
 		}
 	}
 	maps.DeleteFunc(undecided, func(_ string, is bool) bool { return !is })
-	for _, c := range revisionsBackward(rec) {
+	for c := range revisionsBackward(rec) {
 		if len(undecided) == 0 {
 			break
 		}
@@ -196,15 +197,18 @@ func redeclared(rec *state.Record, desired *spec.Cluster) (titles []string) {
 	return titles
 }
 
-// revisionsBackward returns the current spec, which must exist, and then the earlier ones from the newest.
-func revisionsBackward(rec *state.Record) []*spec.Cluster {
-	specs := []*spec.Cluster{rec.Spec}
-	for _, r := range slices.Backward(rec.History) {
-		if r.Number != rec.Revision && r.Spec != nil {
-			specs = append(specs, r.Spec)
+// revisionsBackward yields the current spec, which must exist, and then the earlier ones from the newest.
+func revisionsBackward(rec *state.Record) iter.Seq[*spec.Cluster] {
+	return func(yield func(*spec.Cluster) bool) {
+		if !yield(rec.Spec) {
+			return
+		}
+		for r := range rec.RevisionsBackward() {
+			if r.Number != rec.Revision && r.Spec != nil && !yield(r.Spec) {
+				return
+			}
 		}
 	}
-	return specs
 }
 
 // renameKind is a set of blocks that can have renamed_from and share a namespace.
@@ -283,7 +287,7 @@ func revertedRenames(rec *state.Record, desired *spec.Cluster) (rejected []Block
 
 // earlierNames returns the names that an object has had in the retained revisions, from the newest.
 func (k renameKind) earlierNames(rec *state.Record, name string) (names []string) {
-	for _, c := range revisionsBackward(rec) {
+	for c := range revisionsBackward(rec) {
 		blocks := k.blocks(c)
 		if i := slices.IndexFunc(blocks, func(b renameBlock) bool { return b.name == name }); i >= 0 && blocks[i].from != "" {
 			name = blocks[i].from

@@ -34,7 +34,8 @@ type Record struct {
 	// Spec is the current spec; nil while Revision is zero.
 	Spec     *spec.Cluster `json:"spec,omitempty"`
 	Revision uint64        `json:"revision"`
-	// History holds the latest accepted revisions, oldest first. The last one is the current revision.
+	// History holds the latest accepted revisions, oldest first. The last one is the current revision. The specs
+	// of the others may lack their roles and databases; see RevisionsBackward.
 	History []Revision `json:"history,omitempty"`
 	// Rollout is set while maintenance windows other than those of Spec apply.
 	Rollout *Rollout `json:"rollout,omitempty"`
@@ -184,6 +185,8 @@ type Revision struct {
 	// Origin is the commit from which the spec was read; nil if it did not come from the Git source.
 	Origin *Origin `json:"origin,omitempty"`
 	Inputs Inputs  `json:"inputs,omitzero"`
+	// Objects, if not nil, replaces the roles and databases of Spec. It is set only within the cluster state.
+	Objects *ObjectsDelta `json:"objects,omitempty"`
 }
 
 // pruneSources clears the oldest source texts in place, so that their total size stays within maxSources.

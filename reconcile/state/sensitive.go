@@ -230,7 +230,11 @@ func (r *Record) Redacted() *Record {
 	out.Secrets, out.Rotation, out.Tokens = Secrets{}, r.Rotation.Masked(), nil
 	out.Spec, out.PendingSpec = r.Spec.Redacted(), s.Proposal(r.PendingSpec, (*spec.Cluster).Redacted)
 	out.Source = r.Source.redacted()
-	out.History = mapped(r.History, func(old Revision) Revision { return s.Revision(old, (*spec.Cluster).Redacted) })
+	out.History = nil
+	for old := range r.RevisionsBackward() { // a digest covers the complete spec
+		out.History = append(out.History, s.Revision(old, (*spec.Cluster).Redacted))
+	}
+	slices.Reverse(out.History)
 	out.Reverted, out.Assignments = mapped(r.Reverted, s.redactReverted), maps.Clone(r.Assignments)
 	for node, a := range out.Assignments {
 		out.Assignments[node] = s.assignment(a)

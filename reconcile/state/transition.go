@@ -143,10 +143,10 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		before := r.Spec
 		r.Libraries = spec.ExtensionLibraries(before, cmd.Spec, r.Libraries, r.PendingObjects)
 		r.Spec, r.PendingObjects = cmd.Spec, spec.PendingObjects(before, cmd.Spec, r.PendingObjects)
-		r.History = pruneSources(appendBounded(r.History, maxHistory, Revision{
+		r.History = appendRevision(r.History, Revision{
 			Number: r.Revision, Digest: digest, Spec: cmd.Spec, Source: cmd.Source,
 			By: by, At: at, Message: cmd.Message, Origin: cmd.Origin, Inputs: cmd.Inputs,
-		}))
+		})
 		r.addEvent(at, Event{
 			Kind: EventSpec, Severity: Info,
 			Message: fmt.Sprintf("revision %d accepted", r.Revision),

@@ -1,9 +1,13 @@
 package maintenance
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -11,6 +15,8 @@ import (
 
 	"github.com/prometheus/procfs"
 
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/pgtest/benchmark"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -144,4 +150,105 @@ func nodeCPU(c *cluster.Cluster, node string) (used time.Duration) {
 		}
 	}
 	return used
+}
+
+// BenchmarkManyRevisions measures the memory of ramd with 2,000 roles, after one revision and after 77 that each add a
+// role. The figures are the lowest of 15 s, so that they depend little on the garbage collector's cycle.
+func BenchmarkManyRevisions(b *testing.B) {
+	forEachBuild(b, cluster.OneNode, func(b *testing.B, c *cluster.Cluster) map[string]float64 {
+		c.Start("a")
+		c.Apply("")
+		s, figures := cluster.OneNode, map[string]float64{}
+		for i := range 2000 + 77 {
+			s.Cluster += fmt.Sprintf("role \"role_%04d\" {\n  login = true\n  connection_limit = 10\n}\n", i)
+			if i < 2000 {
+				continue
+			}
+			if r := c.CtlFor(scaleTimeout, "apply", c.ApplyFile(s.String()), "--auto-approve"); r.Code != 0 {
+				b.Fatal(r)
+			}
+			if revisions := i - 1999; revisions == 1 || revisions == 77 {
+				anonymous, resident := math.Inf(1), math.Inf(1)
+				for range 15 {
+					time.Sleep(time.Second)
+					status := ramdStatus(b, c)
+					anonymous, resident = min(anonymous, float64(status.RssAnon)/1e6), min(resident, float64(status.VmRSS)/1e6)
+				}
+				figures[fmt.Sprint("anon-MB-", revisions)], figures[fmt.Sprint("rss-MB-", revisions)] = anonymous, resident
+			}
+		}
+		return figures
+	})
+}
+
+func ramdStatus(b *testing.B, c *cluster.Cluster) procfs.ProcStatus {
+	process, err := procfs.NewProc(c.FindProcess("a", "ramd", "start").PID)
+	if err != nil {
+		b.Fatal(err)
+	}
+	status, err := process.NewStatus()
+	if err != nil {
+		b.Fatal(err)
+	}
+	return status
+}
+
+// BenchmarkManySegments measures ramctrl backup show with 1,000 archived segments after the backup and with
+// RAM_BENCH_SEGMENTS (a million by default), and ramd's peak memory for the plan of a restore. The segments are hard
+// links to empty files, in a repository on a file system.
+func BenchmarkManySegments(b *testing.B) {
+	dir, url := cluster.EmptyRepository(b)
+	forEachBuild(b, cluster.OneNode, func(b *testing.B, c *cluster.Cluster) map[string]float64 {
+		c.Start("a")
+		c.Apply(cluster.OneNode.WithBackups(cluster.RepositoryAt(url)).String())
+		c.AwaitConverged()
+		id := c.BackUp()
+		c.ArchiveWAL()
+		size, _ := strconv.ParseInt(c.Query("a", "SELECT setting FROM pg_settings WHERE name = 'wal_segment_size'")[0], 10, 64)
+		figures, added := map[string]float64{}, 0
+		show := func() float64 {
+			began := time.Now()
+			if r := c.CtlFor(scaleTimeout, "backup", "show", id); r.Code != 0 {
+				b.Log(r)
+			}
+			return time.Since(began).Seconds()
+		}
+		for i, count := range []int{1000, benchmark.IntFromEnv("RAM_BENCH_SEGMENTS", 1_000_000)} {
+			c.Stop("a")
+			for ; added < count; added++ {
+				addSegment(b, dir, uint64(added+1), size)
+			}
+			c.Start("a")
+			c.AwaitConverged()
+			suffix := []string{"-few", "-many"}[i]
+			b.Log(c.CtlFor(scaleTimeout, "backup", "restore", "--to-backup-end")) // it ends for lack of an approval
+			figures["peak-MB"+suffix] = float64(ramdStatus(b, c).VmHWM) / 1e6
+			c.Stop("a") // to discard cached listings
+			c.Start("a")
+			c.AwaitConverged()
+			first := show()
+			figures["s-first-show"+suffix], figures["s-show"+suffix] = first, first
+			for n := 0; n < 5 && figures["s-show"+suffix] < 5; n++ {
+				figures["s-show"+suffix] = min(figures["s-show"+suffix], show())
+			}
+		}
+		c.KillTree("a")
+		if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
+			b.Fatal(err)
+		}
+		return figures
+	})
+}
+
+// addSegment puts an empty object for a segment of timeline 1 into a repository, unless it exists.
+func addSegment(b *testing.B, repository string, number uint64, size int64) {
+	name, _ := backup.WALName(pg.SegmentName(1, number, size))
+	path, empty := filepath.Join(repository, name+".zst"), filepath.Join(repository, fmt.Sprint(".empty", number/50_000))
+	err := os.Link(empty, path)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(empty, nil, 0o600), os.Link(empty, path))
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		b.Fatal(err)
+	}
 }

@@ -3,7 +3,6 @@ package operator
 import (
 	"context"
 	"net/http"
-	"slices"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
@@ -29,10 +28,8 @@ func (s *HistoryService) History(context.Context) ([]state.Revision, error) {
 // Revision implements api.HistoryService.
 func (s *HistoryService) Revision(_ context.Context, number uint64) (state.Revision, error) {
 	rec := s.store.Record()
-	for _, r := range rec.History {
-		if r.Number == number {
-			return rec.SensitiveValues().Revision(r, newSealer(rec).seal), nil
-		}
+	if r, found := rec.FindRevision(number); found {
+		return rec.SensitiveValues().Revision(r, newSealer(rec).seal), nil
 	}
 	return state.Revision{}, api.Errorf(http.StatusNotFound, "there is no revision %d: see ramctrl history", number)
 }
@@ -43,11 +40,10 @@ func (s *HistoryService) RevisionDiff(_ context.Context, from, to uint64) (api.R
 	sensitive := rec.SensitiveValues()
 	var stored, shown [2]state.Revision
 	for i, number := range []uint64{from, to} {
-		at := slices.IndexFunc(rec.History, func(r state.Revision) bool { return r.Number == number })
-		if at < 0 {
+		var found bool
+		if stored[i], found = rec.FindRevision(number); !found {
 			return api.RevisionDiff{}, api.Errorf(http.StatusNotFound, "there is no revision %d: see ramctrl history", number)
 		}
-		stored[i] = rec.History[at]
 		shown[i] = sensitive.Revision(stored[i], (*spec.Cluster).Redacted)
 		stored[i].Spec, stored[i].Inputs.Variables = sensitive.Mark(stored[i].Spec), shown[i].Inputs.Variables
 		shown[i].Spec, shown[i].Source, shown[i].Inputs = nil, "", state.Inputs{}
