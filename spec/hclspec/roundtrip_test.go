@@ -184,6 +184,7 @@ func (d generator) node(i int) spec.Node {
 	n.Priority = 1 + d.IntN(200)
 	n.DataDir = pick(d, "", "/srv/pg")
 	n.MinFreeSpace = pick(d, 0, 50*pg.GB)
+	n.Workers = pick(d, 0, 16)
 	n.Parameters = d.parameters()
 	return n
 }
