@@ -147,3 +147,12 @@ func TestLostWritesAreCounted(t *testing.T) {
 		t.Errorf("%d writes are missing, want 2", got)
 	}
 }
+
+func TestThroughputHasMoreRuns(t *testing.T) {
+	for runs, want := range map[int]int{1: 1, 3: throughputRuns, 20: 20} {
+		o := Options{Rows: "^throughput$", Contenders: "^ram$", Runs: runs, Scale: 1, BackupScale: 1, Duration: time.Second}
+		if turns, err := schedule(o); err != nil || len(turns) != want {
+			t.Errorf("with RUNS=%d: got %d turns and %v, want %d", runs, len(turns), err, want)
+		}
+	}
+}

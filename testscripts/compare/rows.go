@@ -105,6 +105,9 @@ const (
 	storedMetric     = "stored_mb"
 )
 
+// throughputRow is the name of the row of commit throughput.
+const throughputRow = "throughput"
+
 // sections lists the rows in the order in which they are measured and shown. Throughput is first, because faults leave
 // the contenders with different caches and amounts of dead rows.
 var sections = []section{
@@ -114,7 +117,7 @@ var sections = []section{
 			"switch in user space, so the ratio means more than the absolute figures.",
 		contenders: []*contender{ram, unmanaged},
 		metrics:    []metric{{name: throughputMetric, title: "Transactions per second", unit: "tps"}},
-		rows:       []row{{"throughput", "pgbench", (*deployment).measureThroughput}},
+		rows:       []row{{throughputRow, "pgbench", (*deployment).measureThroughput}},
 	},
 	witnessSection,
 	siteLatencySection,

@@ -18,12 +18,24 @@ type Options struct {
 	Dir string
 	// Rows and Contenders are regular expressions for the names of the rows and contenders to measure.
 	Rows, Contenders string
-	// Runs is the number of samples of each row and contender.
+	// Runs is the number of samples of each row and contender. Unless it is 1, throughput has at least throughputRuns.
 	Runs int
 	// Scale is pgbench's scale factor for clusters, and BackupScale that for backups. One unit is about 15 MB.
 	Scale, BackupScale int
 	// Duration is the time for which pgbench runs before a fault. Throughput is measured for twice as long.
 	Duration time.Duration
+}
+
+// throughputRuns is the least number of samples of commit throughput. Single runs vary by a third, which is far more
+// than the difference between the contenders.
+const throughputRuns = 16
+
+// runsOf returns the number of samples of a row.
+func (o Options) runsOf(r row) int {
+	if r.name == throughputRow && o.Runs > 1 {
+		return max(o.Runs, throughputRuns)
+	}
+	return o.Runs
 }
 
 // A turn is the rows that are measured on one deployment of a contender.
@@ -46,9 +58,9 @@ func schedule(o Options) ([]turn, error) {
 	}
 	var turns []turn
 	order := slices.Clone(contenders)
-	for run := 1; run <= o.Runs; run++ {
+	for run := 1; run <= max(o.Runs, throughputRuns); run++ {
 		for _, c := range order {
-			rows := slices.DeleteFunc(rowsOf(c), func(r row) bool { return !rowNames.MatchString(r.name) })
+			rows := slices.DeleteFunc(rowsOf(c), func(r row) bool { return !rowNames.MatchString(r.name) || run > o.runsOf(r) })
 			if len(rows) > 0 && contenderNames.MatchString(c.name) {
 				turns = append(turns, turn{run, c, rows})
 			}
@@ -124,7 +136,7 @@ func (s *session) take(t *testing.T, next turn) {
 	for deployed := true; deployed && len(pending) > 0; {
 		deployed = false
 		t.Run(c.name, func(t *testing.T) {
-			s.printf("run %d of %d: deploying %s", next.run, s.options.Runs, c.name)
+			s.printf("run %d: deploying %s", next.run, c.name)
 			d := deploy(t, c, s.options)
 			deployed = true
 			for len(pending) > 0 {
