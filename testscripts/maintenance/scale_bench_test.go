@@ -95,10 +95,11 @@ func BenchmarkManyFiles(b *testing.B) {
 	})
 }
 
-// BenchmarkManyDatabases measures an idle node with RAM_BENCH_DATABASES databases (200 by default) for a minute, first
+// BenchmarkManyDatabases measures an idle node with RAM_BENCH_DATABASES databases (200 by default), first
 // while they are undeclared and then while they are declared. It reports the CPU time of ramd and PostgreSQL without
 // autovacuum, the logins, and the duration of a plan.
 func BenchmarkManyDatabases(b *testing.B) {
+	const period = 75 * time.Second // includes one check of all databases, with its duration
 	s := cluster.OneNode
 	s.Parameters = "autovacuum = false\nlog_connections = true"
 	forEachBuild(b, s, func(b *testing.B, c *cluster.Cluster) map[string]float64 {
@@ -111,17 +112,22 @@ func BenchmarkManyDatabases(b *testing.B) {
 			declared.Cluster += fmt.Sprintf("database \"d%d\" {}\n", i)
 		}
 		figures := map[string]float64{}
-		idle := func(suffix string) {
-			logins := func() int {
-				log, _ := os.ReadFile(instance.LogFileIn(c.StateDir("a")))
-				return strings.Count(string(log), "connection authorized")
-			}
-			cpu, before := nodeCPU(c, "a"), logins()
-			time.Sleep(time.Minute)
-			figures["%cpu-"+suffix] = (nodeCPU(c, "a") - cpu).Seconds() / 60 * 100
-			figures["logins/min-"+suffix] = float64(logins() - before)
+		logins := func() int {
+			log, _ := os.ReadFile(instance.LogFileIn(c.StateDir("a")))
+			return strings.Count(string(log), "connection authorized")
 		}
-		time.Sleep(75 * time.Second) // for the first check of the new databases
+		idle := func(suffix string) {
+			cpu, before := nodeCPU(c, "a"), logins()
+			time.Sleep(period)
+			figures["%cpu-"+suffix] = (nodeCPU(c, "a") - cpu).Seconds() / period.Seconds() * 100
+			figures["logins/min-"+suffix] = float64(logins()-before) / period.Minutes()
+		}
+		c.Stop("a")
+		c.Start("a") // it checks all databases once
+		c.AwaitFor("the databases are checked", scaleTimeout, cluster.Converged)
+		for before := -1; before != logins(); time.Sleep(3 * time.Second) {
+			before = logins()
+		}
 		idle("undeclared")
 		began := time.Now()
 		if r := c.CtlFor(scaleTimeout, "plan", c.ApplyFile(declared.String())); r.Code != 0 {
@@ -131,7 +137,7 @@ func BenchmarkManyDatabases(b *testing.B) {
 		if r := c.CtlFor(scaleTimeout, "apply", c.ApplyFile(declared.String()), "--auto-approve"); r.Code != 0 {
 			b.Fatal(r)
 		}
-		time.Sleep(15 * time.Second)
+		time.Sleep(3 * time.Second)
 		idle("declared")
 		return figures
 	})
