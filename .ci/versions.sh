@@ -116,7 +116,8 @@ test_packages() {
 
 # run_in VERSION PACKAGE: runs the tests of a package with the version's root directory.
 run_in() {
-  RAM_SOAK_POSTGRES=$1 root=$cache/postgresql-$1 programs=$work/programs source=$PWD unshare --mount --pid --fork --kill-child --net --ipc bash -euc '
+  RAM_SOAK_POSTGRES=$1 root=$cache/postgresql-$1 programs=$work/programs source=$PWD \
+    unshare --mount --pid --fork --kill-child --net --ipc bash -euc '
     ip link set lo up
     mount --bind "$root" "$root" # a mount namespace inside the chroot needs a mount point as its root
     mount -t proc proc "$root/proc"

@@ -62,7 +62,8 @@ func (h *Host) Close() error {
 // start.
 func (h *Host) Start(cmd *exec.Cmd) error {
 	if h.prelude != "" {
-		cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-ec", h.prelude + `exec "$@"`, "sh", cmd.Path}, cmd.Args[1:]...)
+		cmd.Args = append([]string{"sh", "-ec", h.prelude + `exec "$@"`, "sh", cmd.Path}, cmd.Args[1:]...)
+		cmd.Path = "/bin/sh"
 		cmd.SysProcAttr = cmp.Or(cmd.SysProcAttr, &syscall.SysProcAttr{})
 		cmd.SysProcAttr.Unshareflags |= unix.CLONE_NEWNS
 	}

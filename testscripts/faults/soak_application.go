@@ -106,9 +106,11 @@ func (s *soak) addSubscriptions(_ string, pick uint64) {
 
 // dropSubscriptions drops the subscriptions whose names match a LIKE pattern. It leaves their slots on the publisher.
 func (s *soak) dropSubscriptions(pattern string) {
-	s.query(`DO $$ DECLARE name text; BEGIN FOR name IN SELECT subname FROM pg_subscription WHERE subname LIKE '` + pattern +
-		`' LOOP EXECUTE format('ALTER SUBSCRIPTION %1$s DISABLE; ALTER SUBSCRIPTION %1$s SET (slot_name = NONE);
-		DROP SUBSCRIPTION %1$s', name); END LOOP; END $$`)
+	s.query(`DO $$ DECLARE name text; BEGIN
+	FOR name IN SELECT subname FROM pg_subscription WHERE subname LIKE '` + pattern + `' LOOP
+		EXECUTE format('ALTER SUBSCRIPTION %1$s DISABLE; ALTER SUBSCRIPTION %1$s SET (slot_name = NONE);
+			DROP SUBSCRIPTION %1$s', name);
+	END LOOP; END $$`)
 }
 
 // createTablespace creates the tablespace fast, and moves the ledger and the unlogged table into it.

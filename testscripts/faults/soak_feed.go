@@ -44,7 +44,8 @@ func (s *soak) subscribe() {
 	s.await("the subscription is created", func() error {
 		s.dropSubscriptions("feed")
 		s.query("TRUNCATE feed")
-		_, err := queryValue(s.publisher(), queryTimeout, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
+		_, err := queryValue(s.publisher(), queryTimeout,
+			"SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
 		if err == nil {
 			_, err = queryValue(s.Superuser(), time.Minute, fmt.Sprintf("CREATE SUBSCRIPTION feed CONNECTION "+
 				"'host=%s user=postgres' PUBLICATION feed WITH (synchronous_commit = on)", s.Client.Addr))

@@ -111,7 +111,7 @@ func (s *soak) writableNodes(nodes []string) []string {
 
 // checkFailover checks the column FAILOVER, after checkCommits has waited for the outcome.
 func (s *soak) checkFailover(l loss) error {
-	if primaryLost := slices.Contains(l.Nodes, l.primary); primaryLost == (l.Outcome.Failover == survival.TakeoverNotNeeded) {
+	if slices.Contains(l.Nodes, l.primary) == (l.Outcome.Failover == survival.TakeoverNotNeeded) {
 		return fmt.Errorf("the primary was %s", l.primary)
 	}
 	if !l.exact {
