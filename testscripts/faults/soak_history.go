@@ -64,6 +64,8 @@ type moment struct {
 	at time.Time
 	// timeline is that of the primary at the end of the round. The moment is on it or on one of its ancestors.
 	timeline string
+	// version is the major version of PostgreSQL at that time.
+	version int
 }
 
 // target returns the time in the format of ramctrl and PostgreSQL.
@@ -126,7 +128,7 @@ func (s *soak) addMoment() {
 		i := s.round.random.IntN(maxMoments)
 		s.moments = slices.Delete(s.moments, i, i+1)
 	}
-	s.moments = append(s.moments, moment{s.history.until(at), at, segment[:8]})
+	s.moments = append(s.moments, moment{s.history.until(at), at, segment[:8], s.layout.version})
 	s.round.segment = segment
 }
 

@@ -13,7 +13,7 @@ import (
 )
 
 // checkRestore checks that a random earlier moment can be restored, with exactly the rows of that moment. It uses
-// ramctrl backup extract, and in a quarter of the rounds plain PostgreSQL.
+// ramctrl backup extract, and plain PostgreSQL in a quarter of the rounds and for a moment before a major upgrade.
 func (s *soak) checkRestore() error {
 	m, ok := s.pickMoment(s.round.random.Uint64())
 	if !ok {
@@ -22,7 +22,11 @@ func (s *soak) checkRestore() error {
 	if err := s.eventually("archive", func() error { return s.checkArchived(s.round.segment) }); err != nil {
 		return err
 	}
-	rows, err := oneOf(s.round.random.Uint64(), s.extract, s.extract, s.extract, s.restoreManually)(m)
+	restore := s.extract
+	if s.round.random.IntN(4) == 0 || m.version != s.layout.version {
+		restore = s.restoreManually
+	}
+	rows, err := restore(m)
 	if err == nil {
 		err = m.check(rows)
 	}
@@ -71,7 +75,7 @@ func (s *soak) restoreManually(m moment) (rows []int64, err error) {
 		for i in $(seq 340); do pg_isready -q -h $work -p 5433 || [ $? != 1 ] && break; sleep 0.5; done
 		psql -XAt -h $work -p 5433 -U postgres -c 'SELECT number FROM ledger WHERE NOT pg_is_in_recovery()' > $work/rows`
 	cmd := exec.Command("sh", "-ec", script)
-	cmd.Env = cluster.Environment("PATH=" + s.installed().BinDir + ":" + os.Getenv("PATH"))
+	cmd.Env = cluster.Environment("PATH=" + s.installations[m.version].BinDir + ":" + os.Getenv("PATH"))
 	var output strings.Builder
 	cmd.Stderr = &output
 	s.must(s.Client.Start(cmd))

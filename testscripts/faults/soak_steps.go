@@ -132,7 +132,7 @@ func (s *soak) prune(_ string, pick uint64) {
 // its writes would be discarded only if the restore succeeds.
 func (s *soak) restore(_ string, pick uint64) {
 	m, ok := s.pickMoment(pick >> 8)
-	if !ok || s.round.forked {
+	if !ok || s.round.forked || m.version != s.layout.version { // see "After a major upgrade" in backups.md
 		return
 	}
 	s.stopWriting()
@@ -241,8 +241,7 @@ func (s *soak) upgradeMajor(_ string, pick uint64) {
 		s.changeSpec()
 		return
 	}
-	// The earlier backups can be restored only into a new cluster.
-	s.round.forked, s.moments, s.history.backups = true, nil, nil
+	s.round.forked, s.history.backups = true, nil // the earlier backups do not lead to later moments
 	s.settle()
 	s.stopWriting()
 }
