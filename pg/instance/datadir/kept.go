@@ -124,8 +124,7 @@ func (s *KeptStore) removeEntry(path string) error {
 			return err
 		}
 	}
-	err = s.dir.Locked(func() error { return s.tablespaces.updateLeftovers(nil, tsDirs) })
-	if err != nil || !s.isSibling(path) {
+	if err := s.tablespaces.updateLeftovers(nil, tsDirs); err != nil || !s.isSibling(path) {
 		return err
 	}
 	return s.dir.User.RemoveAll(path)

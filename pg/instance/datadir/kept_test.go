@@ -1,6 +1,7 @@
 package datadir_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -86,6 +87,39 @@ func TestTablespacesOfAReplacedDirectory(t *testing.T) {
 	}
 	if kept, err := d.Kept.List(); len(kept) > 0 || err != nil || len(left()) != 1 {
 		t.Errorf("Kept returned %+v, %v, and %q remain; want nothing kept and one directory", kept, err, left())
+	}
+}
+
+func TestLeftoverTablespaceIsNotListedWhenItsPathIsUsedAgain(t *testing.T) {
+	needReadableServers(t)
+	manually := func(_ *datadir.Dir, path string) error { return os.RemoveAll(path) }
+	for name, test := range map[string]struct {
+		free func(d *datadir.Dir, path string) error
+		user string // the suffix of the data directory that uses the path next
+	}{
+		"deleted by ram, and used by any server":   {func(d *datadir.Dir, p string) error { return d.Kept.Remove([]string{p}) }, "-other"},
+		"deleted manually, and used by the server": {manually, ""},
+		"deleted manually, and used by a clone": {func(d *datadir.Dir, p string) error {
+			return errors.Join(manually(d, p), d.Tablespaces.Make(p))
+		}, ".ram-new"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			d := datadir.New(datadir.Config{
+				Cluster: "x", Node: "b", Path: filepath.Join(dir, "data"), StateDir: filepath.Join(dir, "state"), Major: 15,
+				Logger: zerolog.Nop(),
+			})
+			fast := filepath.Join(dir, "fast")
+			fakeDataDir(t, d, d.Path, datadir.Marker{Generation: 2})
+			fakeDataDir(t, d, d.Path+".ram-aside-1", datadir.Marker{Generation: 1}, fast)
+			if err := errors.Join(d.RemoveReplaced(t.Context(), datadir.KeepWAL{}), test.free(d, fast)); err != nil {
+				t.Fatal(err)
+			}
+			fakeDataDir(t, d, d.Path+test.user, datadir.Marker{Generation: 2}, fast)
+			if kept, err := d.Kept.List(); len(kept) > 0 || err != nil {
+				t.Errorf("Kept returned %+v, %v; want nothing", kept, err)
+			}
+		})
 	}
 }
 

@@ -20,19 +20,26 @@ import (
 // with a timestamp.
 const leftoverFile = "tablespaces-left.json"
 
+// leftovers returns the entries of leftoverFile, except those that an operator has emptied or put to use again.
 func (t *Tablespaces) leftovers() (map[string]time.Time, error) {
 	left := map[string]time.Time{}
-	if _, err := t.state.Read(leftoverFile, &left); err != nil {
+	if _, err := t.state.Read(leftoverFile, &left); err != nil || len(left) == 0 {
 		return nil, err
 	}
-	maps.DeleteFunc(left, func(tsDir string, _ time.Time) bool { return t.isFree(tsDir) })
+	used, err := t.InUse("")
+	if err != nil {
+		return nil, err
+	}
+	maps.DeleteFunc(left, func(tsDir string, _ time.Time) bool { return used[tsDir] || t.isFree(tsDir) })
 	return left, nil
 }
 
-// updateLeftovers adds and removes entries in leftoverFile. The caller must hold changing.
+// updateLeftovers adds and removes entries in leftoverFile.
 func (t *Tablespaces) updateLeftovers(add, remove []string) error {
-	left, err := t.leftovers()
-	if err != nil {
+	t.updating.Lock()
+	defer t.updating.Unlock()
+	left := map[string]time.Time{}
+	if _, err := t.state.Read(leftoverFile, &left); err != nil {
 		return err
 	}
 	before := maps.Clone(left)

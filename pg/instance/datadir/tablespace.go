@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/ramhq/ram/pg/sysuser"
 )
@@ -18,6 +19,8 @@ import (
 type Tablespaces struct {
 	dir   *Location
 	state *StateDir
+	// updating is held while leftoverFile is changed.
+	updating sync.Mutex
 }
 
 // Locator returns a function that chooses the directory for each tablespace of a new data directory. The
@@ -75,7 +78,7 @@ func (t *Tablespaces) Make(tsDir string) error {
 		return fmt.Errorf("create the directory of a tablespace: %w; create it manually (install -d -m 700 -o %s '%s')",
 			err, t.dir.User.Name, tsDir)
 	}
-	return nil
+	return t.updateLeftovers(nil, []string{tsDir}) // an operator may have emptied a leftover
 }
 
 // ownsSibling reports whether tsDir is a sibling path chosen by Locator, and PostgreSQL's user owns the
