@@ -118,6 +118,9 @@ func validateRepositoryURL(p *problems, at, text string) {
 		p.secretf(at, "remove them; ramd takes them from its environment, from files or from the platform (an instance role)",
 			"a repository URL must not hold credentials")
 	}
+	if strings.Contains(text, "#") {
+		p.errorf(at, `write "%23" if the name contains that character`, `the part of this URL after "#" would be ignored`)
+	}
 	switch u.Scheme {
 	case "file":
 		if u.Host != "" || !path.IsAbs(u.Path) || path.Clean(u.Path) == "/" {
