@@ -100,7 +100,9 @@ func newSoak(t testing.TB, l layout, selected []string, onFailure func(check str
 		s.subscribe()
 	}
 	s.await("first backup", func() error { return s.run("backup", "create") })
-	s.history.backups = s.storedBackups()
+	if s.history.backups = s.storedBackups(); len(s.history.backups) == 0 {
+		t.Fatalf("there is no backup in %s", s.repository)
+	}
 	if slices.Contains(selected, "consumer") {
 		s.consumer = &consumer{}
 		s.resetConsumer()

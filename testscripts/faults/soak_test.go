@@ -80,7 +80,8 @@ func (r soakRun) play(t *testing.T, rounds soakRounds) (played soakRounds, first
 			time.Since(began).Round(time.Second), check, err, r.command(played))
 	}
 	stopped := false // by a broken check
-	passed := t.Run(r.name, func(t *testing.T) {
+	// A repeated name would get a "#", which cannot be part of the repository's URL.
+	passed := t.Run(fmt.Sprint(r.name, began.Format(" 15:04:05")), func(t *testing.T) {
 		defer func() {
 			if !stopped && t.Failed() {
 				announce("progress", fmt.Errorf("see the output of %s", t.Name()))
