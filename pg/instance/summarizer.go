@@ -52,8 +52,9 @@ var ErrSummarizer = errors.New("the WAL summarizer has failed")
 
 // WakeSummarizer wakes the WAL summarizer. A failed summarizer prevents the removal of WAL, so WakeSummarizer repairs the
 // causes of failure known to arise in a cluster: the last segment of an earlier timeline is missing, a segment has
-// outlasted later ones, or the switchpoints of the history decrease. Even after a repair, WakeSummarizer returns
-// ErrSummarizer until the summarizer retries. The server's version must be pg.WALSummaryMajor or later.
+// outlasted later ones, or the switchpoints of the history decrease. It also has the process replaced. Even after a
+// repair, WakeSummarizer returns ErrSummarizer until that happens, for up to ten seconds. The server's version must be
+// pg.WALSummaryMajor or later.
 func (repl *Replication) WakeSummarizer(ctx context.Context) error {
 	return repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		s, err := repl.wakeSummarizer(ctx, conn)
@@ -70,14 +71,18 @@ func (repl *Replication) wakeSummarizer(ctx context.Context, conn *pgx.Conn) (s 
 	if err != nil {
 		return s, fmt.Errorf("read the state of the WAL summarizer: %w", err)
 	}
+	// An idle summarizer sleeps for up to 30 seconds, and on a standby nothing wakes it. SIGUSR1 only sets its latch.
+	signal := syscall.SIGUSR1
 	if s.failed {
+		// A retry begins on the oldest timeline, but with the switchpoint of the timeline that has failed (seen on 17.10),
+		// and then fails forever. After SIGTERM the summarizer exits instead of retrying, and the postmaster starts another.
+		signal = syscall.SIGTERM
 		if err := errors.Join(repl.removeObstacles(ctx, conn, s), repl.completeTimelines(s)); err != nil {
 			repl.logger.Warn().Err(err).Msg("could not repair the WAL summarizer")
 		}
 	}
-	// An idle summarizer sleeps for up to 30 seconds, and on a standby nothing wakes it. SIGUSR1 only sets its latch.
 	if s.pid != 0 {
-		guard.Signal(repl.cfg.DataDir, s.pid, syscall.SIGUSR1)
+		guard.Signal(repl.cfg.DataDir, s.pid, signal)
 	}
 	return s, nil
 }
