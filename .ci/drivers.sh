@@ -2,14 +2,14 @@
 # Installs PostgreSQL's client drivers in the user's cache directory if necessary, and prints the directory: the value
 # of RAM_TEST_DRIVERS. It has these links:
 #
-#   node, node_modules   node-postgres and two major versions of postgres.js, from npm
+#   node, node_modules   node-postgres, two major versions of postgres.js, and pg-logical-replication, from npm
 #   java, jdbc.jar       Debian's JDBC driver
 #   python               psycopg and asyncpg from conda-forge; missing without micromamba, mamba or conda
 #
 # Debian 12's asyncpg cannot choose among hosts. The drivers for Go are in go.mod.
 set -euo pipefail
 
-readonly node_drivers=(pg@8.23.1 postgres@3.4.7 postgres4@npm:postgres@4.3.0)
+readonly node_drivers=(pg@8.23.1 postgres@3.4.7 postgres4@npm:postgres@4.3.0 pg-logical-replication@2.7.0)
 readonly python_drivers=(python=3.11 psycopg=3.3.3 asyncpg=0.31.0)
 
 source "$(dirname "${BASH_SOURCE[0]}")/provide.sh" drivers

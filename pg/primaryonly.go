@@ -10,8 +10,6 @@ type PrimaryOnly struct {
 	ListeningSessions int `json:"listening_sessions,omitempty"`
 	// LockingSessions is the number of sessions that hold advisory locks.
 	LockingSessions int `json:"locking_sessions,omitempty"`
-	// LogicalSlots are the sorted names of the logical replication slots that do not fail over to a standby.
-	LogicalSlots []string `json:"logical_slots,omitempty"`
 	// Problem is the error that prevented the check; empty on success.
 	Problem string `json:"problem,omitempty"`
 }

@@ -301,9 +301,12 @@ type Slot struct {
 	Plugin string `json:"plugin,omitempty"`
 	// WALStatus is "reserved", "extended", "unreserved" or "lost". It is empty if the slot has never reserved WAL.
 	WALStatus string `json:"wal_status,omitempty"`
-	// Synced is set for a logical slot on a standby that PostgreSQL 17 or later synchronizes from the primary. Such a
-	// slot cannot be used or dropped. The field has no meaning once the standby is promoted.
-	Synced bool `json:"synced,omitempty"`
+	// The remaining fields are zero for a physical slot. ConfirmedLSN is the position up to which the consumer has
+	// confirmed the changes. The others are as in SlotDefinition.
+	ConfirmedLSN LSN    `json:"confirmed_lsn,omitempty"`
+	Database     string `json:"database,omitempty"`
+	TwoPhase     bool   `json:"two_phase,omitempty"`
+	Failover     bool   `json:"failover,omitempty"`
 }
 
 // HeldBy returns how much WAL the server retains for a slot: none for a lost slot, or for one that was never used.

@@ -63,16 +63,16 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	if n.Name == d.primary.Name {
 		a.Duty = state.Primary{Branched: current.KeepsOwnHistory()}.Duty()
 		a.Grant, a.Data.Source = current.Grant, state.RestoreFrom(current.Restore())
-		pgconf.SetSyncSet(a.Settings, d.desired, d.rec.Sync.Target())
+		pgconf.SetSyncSet(a.Settings, d.rec.Sync.Target())
 		if a.Adoption() != nil && a.Adoption().SyncStandbys > 0 {
 			pgconf.KeepSynchronous(a.Settings, a.Adoption().SyncStandbys)
 		}
 		return a
 	}
 	if n.Promotable() {
-		pgconf.SetSyncSet(a.Settings, d.desired, failover.AllSyncCandidates(d.topology(), n.Name))
+		pgconf.SetSyncSet(a.Settings, failover.AllSyncCandidates(d.topology(), n.Name))
 	} else {
-		pgconf.SetSyncSet(a.Settings, d.desired, state.SyncSet{})
+		pgconf.SetSyncSet(a.Settings, state.SyncSet{})
 	}
 	a.Duty = state.Follow{
 		Rewind:       current.Duty.Follow.Rewind && current.Term == a.Term || d.diverged(n.Name),
@@ -180,7 +180,31 @@ func (d *assigner) assignSlots(a *state.Assignment, n spec.Node, current state.A
 		}
 	}
 	a.AbsentSlots = d.absentSlots
-	a.DropSlots = d.noLongerDeclared(*a, current)
+	if n.Name == d.primary.Name || n.Promotable() {
+		a.ProtectedSlots = d.rec.Slots.Protected()
+	}
+	a.DropSlots = slices.Concat(d.noLongerDeclared(*a, current), d.logicalSlotsToDrop(*a, current))
+	slices.Sort(a.DropSlots)
+	a.DropSlots = slices.Compact(a.DropSlots)
+}
+
+// logicalSlotsToDrop returns the logical slots that a node drops because of their state in the cluster.
+func (d *assigner) logicalSlotsToDrop(a, current state.Assignment) (names []string) {
+	server := d.obs.Nodes[a.Node].Report.Server
+	if a.Node == d.primary.Name {
+		return d.rec.Slots.ToDrop(server)
+	}
+	for _, s := range current.ProtectedSlots {
+		names = append(names, s.Name)
+	}
+	for _, s := range d.rec.Slots { // a previous primary has slots that it was not assigned
+		if _, found := server.LogicalSlot(s.Name); found && s.State != state.SlotProtected {
+			names = append(names, s.Name)
+		}
+	}
+	return slices.DeleteFunc(append(names, d.slotsToDrop(current)...), func(name string) bool {
+		return a.Protects(name) || slices.Contains(a.Slots, name) || strings.HasPrefix(name, pg.SlotPrefix)
+	})
 }
 
 // noLongerDeclared returns the slots that the spec no longer declares and that may still exist on the node.
@@ -190,15 +214,19 @@ func (d *assigner) noLongerDeclared(a, current state.Assignment) []string {
 		logical = append(logical, s.Name)
 	}
 	beforeAdoption := adopt.PreviousSlots(d.desired, d.rec, d.obs, d.primary.Name, current.Node)
-	for _, list := range [][]string{current.Slots, logical, d.slotsToDrop(current), beforeAdoption} {
+	// Once the primary has dropped a slot, a client may create another with that name.
+	earlier := slices.DeleteFunc(slices.Clone(d.slotsToDrop(current)), func(name string) bool {
+		s, known := d.rec.Slots.Named(name)
+		return known && (!s.Declared || d.obs.Nodes[current.Node].HasApplied(current))
+	})
+	for _, list := range [][]string{current.Slots, logical, earlier, beforeAdoption} {
 		for _, name := range list {
 			if !strings.HasPrefix(name, pg.SlotPrefix) && !a.Declares(name) {
 				names = append(names, name)
 			}
 		}
 	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return names
 }
 
 // slotsToDrop returns the DropSlots of an assignment that may still exist.

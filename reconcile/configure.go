@@ -146,6 +146,9 @@ func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 	if !state.EqualLists(from.Slots, to.Slots) {
 		parts = append(parts, slotChanges(from.Slots, to.Slots))
 	}
+	if !slices.Equal(from.ProtectedSlots, to.ProtectedSlots) {
+		parts = append(parts, "logical slots")
+	}
 	if from.Upstream() != nil && to.Upstream() != nil && *from.Upstream() != *to.Upstream() {
 		parts = append(parts, "upstream node "+to.Upstream().Node)
 	}

@@ -91,6 +91,7 @@ func planSteps(c *cluster, out *builder) {
 	(&witnessPlanner{cluster: c, out: out}).planWitnesses()
 	(&syncPlanner{cluster: c, out: out}).planSync()
 	out.planObjects()
+	out.planSlotCopies()
 	members.planRemovals()
 	operations.planOperations(func(activeOperation) bool { return true })
 	out.planPrune()

@@ -161,7 +161,7 @@ func (d *builder) planLogicalSlots(sql []state.ObjectChange) {
 	node := d.primary.Name
 	view, target := d.obs.Nodes[node], state.Assignment{Duty: state.Primary{}.Duty()}
 	target.LogicalSlots = slices.DeleteFunc(slices.Clone(d.desired.Slots), func(s spec.Slot) bool { return !s.Logical() })
-	missing := target.MissingLogicalSlots(view.Report.Server)
+	missing := target.SlotsToCreate(view.Report.Server, d.rec.Slots)
 	if !view.Reachable || len(missing) == 0 || d.rec.Assignments[node].Role() != state.RolePrimary {
 		return
 	}
@@ -169,8 +169,12 @@ func (d *builder) planLogicalSlots(sql []state.ObjectChange) {
 	for i, s := range missing {
 		names[i] = s.Name
 	}
+	var details []string
+	if slices.ContainsFunc(d.desired.Nodes, func(n spec.Node) bool { return n.Promotable() && n.Name != node }) {
+		details = []string{"afterwards, each standby that can be promoted is restarted once to load its copy"}
+	}
 	d.addStep(Step{
-		ID: state.StepSlots.ID(node), Kind: state.StepSlots, Node: node, SQL: sql,
+		ID: state.StepSlots.ID(node), Kind: state.StepSlots, Node: node, SQL: sql, Details: details,
 		Summary: fmt.Sprintf("create %s on node %s: %s", state.Count(len(names), "logical slot"), node, strings.Join(names, ", ")),
 		Reason:  "they are declared in the spec and missing on the primary",
 		After:   d.planned(state.StepConfigure.ID(node), state.StepRestart.ID(node), state.StepObjects.ID(node)),

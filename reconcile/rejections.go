@@ -74,10 +74,6 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 			reject(state.CodeUnsupportedChange, n.Name, "data_dir of node %s cannot change, because no other node can "+
 				"become primary in the meantime: add one first", n.Name)
 		}
-		if n.Delay != 0 && was.Delay == 0 && rec.Spec.SyncsSlots() {
-			reject(state.CodeUnsupportedChange, n.Name, "node %s cannot become a delayed standby, because its copies of "+
-				"the logical slots would retain WAL forever: remove the node, and add it again with the delay", n.Name)
-		}
 		if !n.HasData() && was.HasData() {
 			reject(state.CodeUnsupportedChange, n.Name, "node %s holds data and cannot become a witness: "+
 				"remove the node, apply, then add it again", n.Name)

@@ -91,6 +91,9 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	case slices.ContainsFunc(r.Unbound, func(u state.UnboundAddress) bool { return u.Available }):
 		s.Reason = "an item of listen_addresses has become available since it started"
 		s.change = requestRestart(current)
+	case len(loadableSlots(current, r)) > 0:
+		s.Reason, s.elective = "it loads its copy of "+state.DescribeSlots(loadableSlots(current, r)), false
+		s.change = requestRestart(current)
 	default:
 		return
 	}

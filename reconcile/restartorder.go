@@ -68,6 +68,9 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		}
 		s.After = append(s.After, d.restartsNow...)
 	}
+	if d.rec.OnOldVersion(other) && len(loadableSlots(d.rec.Assignments[n.Name], d.obs.Nodes[n.Name].Report)) > 0 {
+		other = "" // until then, a failover would lose the slots
+	}
 	joining := ""
 	if len(s.After) == 0 {
 		joining = d.awaitedSyncStandby(n)

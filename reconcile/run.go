@@ -203,7 +203,8 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		return view.Follows(assigned) && (!s.Predates(rec.Term) || s.State != state.StepRunning)
 	case state.StepSlots:
 		server := view.Report.Server
-		return s.Node == rec.Primary && view.Running() && !server.Recovery && len(assigned.MissingLogicalSlots(server)) == 0
+		needsSlots := s.Node == rec.Primary && !server.Recovery || len(rec.Slots) > 0
+		return needsSlots && view.Running() && len(assigned.SlotsToCreate(server, rec.Slots))+len(rec.Slots.MissingOn(server)) == 0
 	case state.StepObjects:
 		report := currentObjects(rec, obs)
 		return s.Node == rec.Primary && report != nil && !objectsFailed(report)

@@ -148,14 +148,14 @@ func TestTheWALLevelStaysUntilTheLastLogicalSlotIsGone(t *testing.T) {
 		var list []string
 		for _, node := range []string{"a", "b"} {
 			s := w.Record.Assignments[node].Settings
-			list = append(list, s["wal_level"]+s["sync_replication_slots"]+s["hot_standby_feedback"])
+			list = append(list, s["wal_level"])
 		}
 		return strings.Join(list, " ")
 	}
 	for _, s := range reconcile.ReadySteps(plan) {
 		w.Record.Assignments[s.Node] = s.Change().Assignments[0]
 	}
-	if got := settings(); got != "logicalonon logicalonon" {
+	if got := settings(); got != "logical logical" {
 		t.Errorf("while the slot is dropped: %s", got)
 	}
 	w.Record.Spec = &without

@@ -46,7 +46,7 @@ func (d *syncPlanner) planSync() {
 	case ready && !state.EqualSyncSets(newest, next) && d.primaryTakesWrites() && current.Role() == state.RolePrimary:
 		current.Serial++
 		current.Settings = maps.Clone(current.Settings)
-		pgconf.SetSyncSet(current.Settings, d.desired, next)
+		pgconf.SetSyncSet(current.Settings, next)
 		if current.Adoption() != nil {
 			adoption := *current.Adoption()
 			adoption.SyncStandbys = 0

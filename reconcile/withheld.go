@@ -16,7 +16,7 @@ func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) st
 	current := d.rec.Assignments[n.Name]
 	if d.awaitsSlots(current, target) {
 		target.Settings = maps.Clone(target.Settings)
-		pgconf.KeepForSlots(target.Settings, current.Settings)
+		pgconf.KeepWALLevel(target.Settings)
 	}
 	d.targets.setTLS(&target, d.targets.tls.Now)
 	if d.targets.tls.KeepsCA && current.Role() != "" {

@@ -38,9 +38,6 @@ func TestWALWitnessRejections(t *testing.T) {
 		"commits with remote_apply": func(c *spec.Cluster) {
 			c.Postgres.Parameters = map[string]string{"synchronous_commit": "remote_apply"}
 		},
-		"their consumers could get ahead": func(c *spec.Cluster) {
-			c.Postgres.Version, c.Slots = 17, []spec.Slot{{Name: "cdc", Plugin: "pgoutput", Database: "postgres"}}
-		},
 	} {
 		c := newSpec()
 		change(c)

@@ -17,11 +17,8 @@ func (t Topology) Upstream(n Node, primary, relay string) string {
 	return primary
 }
 
-// UsesRelay reports whether the node is in a site that receives WAL through a relay. PostgreSQL synchronizes logical
-// slots only to the primary's own standbys, so a cluster with such slots has no relays.
-func (t Topology) UsesRelay(n Node) bool {
-	return n.HasData() && t.Passive(n) && !t.Cluster.SyncsSlots()
-}
+// UsesRelay reports whether the node is in a site that receives WAL through a relay.
+func (t Topology) UsesRelay(n Node) bool { return n.HasData() && t.Passive(n) }
 
 // MayRelay reports whether the node may become the relay of its site. A delayed standby may not, because it receives no
 // WAL for the length of its delay after each interruption.

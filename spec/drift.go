@@ -117,10 +117,7 @@ var criticalParameters = []struct {
 	{[]string{"wal_sync_method"}, "durability depends on it"},
 	{[]string{"ssl", "ssl_*"}, "the connections between the nodes depend on it"},
 	{[]string{"session_preload_libraries", "local_preload_libraries", "pgraft.*"}, "the sessions of ram depend on it"},
-	{
-		[]string{"hot_standby_feedback", "sync_replication_slots", "synchronized_standby_slots"},
-		"the failover of logical slots depends on it",
-	},
+	{[]string{"hot_standby_feedback"}, "the copies of logical slots depend on it"},
 	{
 		[]string{"recovery_min_apply_delay", "restart_after_crash", "wal_receiver_timeout", "wal_retrieve_retry_interval", "wal_sender_timeout"},
 		"failover depends on it",
@@ -204,7 +201,7 @@ func (c *Cluster) validateDriftPattern(p *problems, at, pattern string, attribut
 	major := c.Postgres.Version
 	switch {
 	case len(matched) == 0 && strings.HasPrefix(pattern, SlotsPath):
-		p.errorf(at, "logical slots and the slots of ram are always created again", "%q matches no physical slot block", pattern)
+		p.errorf(at, "the policy does not apply to logical slots, or to the slots of ram", "%q matches no physical slot block", pattern)
 	case len(matched) == 0:
 		detail := example
 		if nearest := pg.NearestSetting(name, major); nearest != "" {

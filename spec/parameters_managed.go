@@ -32,6 +32,9 @@ var managedParameters = map[string]Managed{
 	"wal_log_hints":             {"pg_rewind needs it, so it is always on", "remove it"},
 	"promote_trigger_file":      {"ramd decides when a standby is promoted", "use ramctrl switchover or ramctrl failover"},
 
+	"sync_replication_slots":     {"ramd copies the logical slots to the standbys itself", "remove it"},
+	"synchronized_standby_slots": {"ramd sets it to the standbys for which commits wait", "remove it"},
+
 	"restore_command": {
 		"ramd sets it according to the archive block; without one, standbys get all WAL from the primary",
 		"write an archive block",
@@ -83,13 +86,16 @@ func (c *Cluster) repeatsManaged(name, value string, nodes []Node) bool {
 	switch strings.ToLower(name) {
 	case "hot_standby", "wal_log_hints":
 		return equals("on")
+	case "sync_replication_slots":
+		return equals("off")
 	case "archive_mode":
 		return equals("always")
 	case "recovery_target_timeline":
 		return equals("latest")
 	case "cluster_name":
 		return value == c.Name
-	case "archive_cleanup_command", "archive_library", "external_pid_file", "promote_trigger_file", "recovery_end_command":
+	case "archive_cleanup_command", "archive_library", "external_pid_file", "promote_trigger_file", "recovery_end_command",
+		"synchronized_standby_slots":
 		return value == ""
 	case "port":
 		return !slices.ContainsFunc(nodes, func(n Node) bool { return n.HasData() && !equals(strconv.Itoa(n.Ports.Postgres)) })

@@ -1,7 +1,6 @@
 package spec
 
 import (
-	"fmt"
 	"maps"
 	"regexp"
 	"slices"
@@ -28,19 +27,8 @@ type Slot struct {
 // Logical reports whether s is a logical slot.
 func (s Slot) Logical() bool { return s.Plugin != "" || s.Database != "" }
 
-// SlotSyncVersion is the first major version that can synchronize logical slots to standbys.
-//
-// See https://www.postgresql.org/docs/current/logical-replication-failover.html.
-const SlotSyncVersion = 17
-
 // HasLogicalSlots reports whether the spec declares a logical slot.
 func (c *Cluster) HasLogicalSlots() bool { return slices.ContainsFunc(c.Slots, Slot.Logical) }
-
-// SyncsSlots reports whether the declared logical slots are synchronized to standbys, so that consumers miss no changes
-// after a failover.
-func (c *Cluster) SyncsSlots() bool {
-	return c.HasLogicalSlots() && c.Postgres.Version >= SlotSyncVersion
-}
 
 var slotPattern = regexp.MustCompile(`^[a-z0-9_]{1,63}$`)
 
@@ -69,11 +57,6 @@ func (c *Cluster) validateSlots(p *problems) {
 		case s.Plugin != "" && s.Database == "":
 			p.errorf(at+".plugin", `add database = "...", or remove plugin for a physical slot`,
 				"slot %q has a plugin and no database", s.Name)
-		case s.Logical() && c.versionUsable() && !c.SyncsSlots():
-			p.warnf(at, fmt.Sprintf("have its consumer take a new snapshot after each switchover and failover, "+
-				"or use PostgreSQL %d or later", SlotSyncVersion),
-				"PostgreSQL %d cannot preserve a logical slot across a failover: %q is recreated on the new "+
-					"primary, and its consumer misses any changes not yet received", c.Postgres.Version, s.Name)
 		}
 	}
 	if c.HasLogicalSlots() && c.versionUsable() {
@@ -84,29 +67,16 @@ func (c *Cluster) validateSlots(p *problems) {
 	}
 }
 
-// slotParameters are the values that parameters must have if the spec declares logical slots. An empty value means that
-// ramd manages the parameter.
-var slotParameters = []struct {
-	name, value string
-	synced      bool // applies only if SyncsSlots is true
-}{
-	{"wal_level", "logical", false},
-	{"hot_standby_feedback", "on", true},
-	{"sync_replication_slots", "on", true},
-	{"synchronized_standby_slots", "", true},
-}
+// slotParameters are the values that parameters must have if the spec declares logical slots.
+var slotParameters = map[string]string{"wal_level": "logical", "hot_standby_feedback": "on"}
 
 func (c *Cluster) validateSlotParameters(p *problems, at string, parameters map[string]string) {
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
-		for _, rule := range slotParameters {
-			setting, known := pg.LookupSetting(name, c.Postgres.Version)
-			if !known || rule.name != strings.ToLower(name) || rule.synced && !c.SyncsSlots() {
-				continue
-			}
-			if rule.value == "" || setting.Check(parameters[name]) == nil && setting.Normalize(parameters[name]) != rule.value {
-				p.errorf(at+"."+name, "remove it: ramd sets it for the slots",
-					"%s cannot be %q with the logical slots of this spec", name, parameters[name])
-			}
+		setting, _ := pg.LookupSetting(name, c.Postgres.Version)
+		value, required := parameters[name], slotParameters[strings.ToLower(name)]
+		if required != "" && setting.Check(value) == nil && setting.Normalize(value) != required {
+			p.errorf(at+"."+name, "remove it: ramd sets it for the slots",
+				"%s cannot be %q with the logical slots of this spec", name, value)
 		}
 	}
 }

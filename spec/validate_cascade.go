@@ -29,9 +29,6 @@ func (c *Cluster) validateUpstream(p *problems, at string, n Node) {
 			upstream.Name, upstream.Delay)
 	case upstream.Site != n.Site:
 		p.errorf(at, "name a node of the same site, or remove upstream", "node %q is in another site", upstream.Name)
-	case c.SyncsSlots():
-		p.errorf(at, "remove upstream, or the logical slots",
-			"PostgreSQL cannot synchronize logical slots to a cascading standby")
 	default:
 		c.warnOfUnusedUpstream(p, at, n)
 	}

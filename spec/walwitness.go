@@ -49,8 +49,6 @@ func (c *Cluster) validateWALWitness(p *problems, at string, n Node) {
 		reject("add a node that can become the primary", "no standby could use its WAL in a failover")
 	case len(c.Sites()) > 1:
 		reject("make it a data node", "WAL witnesses are not supported in a cluster with several sites")
-	case c.SyncsSlots():
-		reject("remove the logical slots", "their consumers could get ahead of the slots' copies on the standbys")
 	case slices.ContainsFunc(c.Nodes, c.waitsForReplay):
 		reject(`write synchronous_commit = "on"`, "it replays no WAL, so it cannot confirm commits with remote_apply")
 	}

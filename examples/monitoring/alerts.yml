@@ -37,6 +37,38 @@ groups:
           summary: "Commits in cluster {{ $labels.cluster }} are stored in only one zone"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramsinglezone
 
+      - alert: RamSlotLost
+        expr: max by (cluster, slot) (ramd_slot_lost) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Logical slot {{ $labels.slot }} of cluster {{ $labels.cluster }} is lost"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramslotlost
+
+      - alert: RamSlotNotCopied
+        expr: max by (cluster, slot) (ramd_slot_missing_copies) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A standby of cluster {{ $labels.cluster }} has no copy of logical slot {{ $labels.slot }}"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramslotnotcopied
+
+      - alert: RamSlotLag
+        expr: max by (cluster, slot) (ramd_slot_lag_bytes) > 2^30
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The consumer of logical slot {{ $labels.slot }} in cluster {{ $labels.cluster }} is more than 1 GB behind"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramslotlag
+
+      - alert: RamSubscriptionFailing
+        expr: max by (cluster) (ramd_node_condition{condition="subscription_failing"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A subscription of cluster {{ $labels.cluster }} keeps failing"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramsubscriptionfailing
+
       - alert: RamdUnreachable
         expr: 'up{job="ram"} == 0'
         for: 2m

@@ -17,6 +17,10 @@ tests:
       - { series: 'ramd_raft_quorum{cluster="orders",node="b"}', values: "1x9 0x120" }
       - { series: 'ramd_writes_wait{cluster="orders"}', values: "0x9 1x120" }
       - { series: 'ramd_single_zone{cluster="orders"}', values: "0x9 1x120" }
+      - { series: 'ramd_slot_lost{cluster="orders",slot="cdc"}', values: "0x9 1x120" }
+      - { series: 'ramd_slot_missing_copies{cluster="orders",slot="cdc"}', values: "0x9 1x120" }
+      - { series: 'ramd_slot_lag_bytes{cluster="orders",slot="cdc"}', values: "1e9x9 2e9x120" }
+      - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="subscription_failing"}', values: "0x9 1x120" }
       - { series: 'ramd_node_healthy{cluster="orders",peer="a"}', values: "1x9 0x120" }
       - { series: 'ramd_node_healthy{cluster="orders",peer="b"}', values: "1x130" }
       - { series: 'ramd_last_failover_timestamp_seconds{cluster="orders",kind="failover"}', values: "_x10 600x120" }
@@ -62,6 +66,10 @@ tests:
           - { labels: '{alertname="RamNoQuorum"}', value: 1 }
           - { labels: '{alertname="RamWritesWait"}', value: 1 }
           - { labels: '{alertname="RamSingleZone"}', value: 1 }
+          - { labels: '{alertname="RamSlotLost"}', value: 1 }
+          - { labels: '{alertname="RamSlotNotCopied"}', value: 1 }
+          - { labels: '{alertname="RamSlotLag"}', value: 1 }
+          - { labels: '{alertname="RamSubscriptionFailing"}', value: 1 }
           - { labels: '{alertname="RamdUnreachable"}', value: 1 }
           - { labels: '{alertname="RamNodeUnhealthy"}', value: 1 }
           - { labels: '{alertname="RamReplicationLag"}', value: 1 }

@@ -64,6 +64,12 @@ SELECT '', datname, 'ALTER SUBSCRIPTION ' || quote_ident(subname), 'synchronous_
 FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 WHERE lower(subsynccommit) NOT IN ('on', 'true', 'remote_apply') ORDER BY 2, 3 LIMIT 10`
 
+	// Only a primary runs apply workers. A parallel apply worker is younger than its leader.
+	applyWorkersQuery = `
+SELECT format('%I in database %I', s.subname, datname), coalesce((SELECT pid FROM pg_stat_subscription w
+  JOIN pg_stat_activity USING (pid) WHERE w.subid = s.oid AND relid IS NULL ORDER BY backend_start LIMIT 1), 0)
+FROM pg_subscription s JOIN pg_database d ON d.oid = subdbid WHERE subenabled AND NOT pg_is_in_recovery() ORDER BY 1`
+
 	// The snapshot of a lazy VACUUM does not hold back the horizon. The xmin of a session may merely reflect an old
 	// transaction of another session, so at equal ages the holder of the transaction ID ranks first. Likewise, feedback
 	// may reflect a holder on this server. A standby holds back nothing unless it sends feedback.
@@ -120,6 +126,11 @@ func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.
 	}
 	batch.Queue(roleSettingsQuery, filter.Important, filter.Other, filter.Roles).Query(addSettings)
 	batch.Queue(subscriptionsQuery).Query(addSettings)
+	batch.Queue(applyWorkersQuery).Query(func(rows pgx.Rows) error {
+		workers, err := pgx.CollectRows(rows, pgx.RowToStructByPos[applyWorker])
+		d.FailingSubscriptions = mon.applyWorkers.update(workers, time.Now())
+		return err
+	})
 	err := mon.sessions.withCachedSession(ctx, func(conn *pgx.Conn) (err error) {
 		if err = conn.SendBatch(ctx, batch).Close(); err == nil {
 			d.Horizon, err = mon.horizon(ctx, conn, pg.MinHorizonAge)
@@ -148,6 +159,40 @@ func (mon *Monitor) horizon(ctx context.Context, conn *pgx.Conn, minAge int64) (
 	}
 	h.HeldFor = time.Since(mon.horizonSince)
 	return &h, nil
+}
+
+// applyWorker is the process of a subscription. PID is zero if it has none.
+type applyWorker struct {
+	Subscription string
+	PID          int
+}
+
+// failingAfter is how long an apply worker must keep failing before that is reported. PostgreSQL restarts it every 5 s.
+const failingAfter = 30 * time.Second
+
+// applyWorkers holds, by subscription, the latest worker and the last time at which a worker had outlived a check.
+// PostgreSQL counts the errors of subscriptions only from version 15 on, and not all of them.
+type applyWorkers map[string]struct {
+	pid    int
+	worked time.Time
+}
+
+// update records the current workers, and returns pg.Diagnostics.FailingSubscriptions.
+func (w *applyWorkers) update(workers []applyWorker, now time.Time) (failing []string) {
+	next := make(applyWorkers, len(workers))
+	for _, worker := range workers {
+		last, known := (*w)[worker.Subscription]
+		if !known || worker.PID != 0 && worker.PID == last.pid {
+			last.worked = now
+		}
+		last.pid = worker.PID
+		next[worker.Subscription] = last
+		if now.Sub(last.worked) >= failingAfter && len(failing) < 10 {
+			failing = append(failing, worker.Subscription)
+		}
+	}
+	*w = next
+	return failing
 }
 
 // waitingCommits maps a transaction ID to the time at which its commit was first seen waiting for standbys. PostgreSQL
@@ -236,6 +281,7 @@ func (mon *Monitor) ReceiverError(since int64) string {
 // diagnosis is the state that Diagnose and NewLoggedFault keep between calls.
 type diagnosis struct {
 	waitingCommits waitingCommits
+	applyWorkers   applyWorkers
 	logTail        serverlog.Tail
 	// horizonXID is the transaction ID of the latest pg.Horizon, which was first seen at horizonSince.
 	horizonXID   string

@@ -22,15 +22,10 @@ const (
 	primaryOnlySessions = 4
 )
 
-// Since PostgreSQL 17, logical slots with the failover option are synchronized to standbys.
 const (
 	sessionsQuery = `
 SELECT (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND query ~* '^\s*listen\s'),
   (SELECT count(DISTINCT pid) FROM pg_locks WHERE locktype = 'advisory' AND granted)`
-
-	logicalSlotsQuery = `
-SELECT coalesce(array_agg(slot_name::text ORDER BY slot_name), '{}') FROM pg_replication_slots
-WHERE slot_type = 'logical' AND NOT temporary`
 
 	// pg_table_size would block on an exclusive lock.
 	unloggedTablesQuery = `
@@ -56,16 +51,7 @@ func (mon *Monitor) PrimaryOnly(ctx context.Context) (found pg.PrimaryOnly, err 
 		if databases, err = session.Databases(ctx, conn); err != nil {
 			return err
 		}
-		slots := logicalSlotsQuery
-		if mon.cfg.Major >= 17 {
-			slots += " AND NOT failover"
-		}
-		batch := &pgx.Batch{}
-		batch.Queue(sessionsQuery).QueryRow(func(row pgx.Row) error {
-			return row.Scan(&found.ListeningSessions, &found.LockingSessions)
-		})
-		batch.Queue(slots).QueryRow(func(row pgx.Row) error { return row.Scan(&found.LogicalSlots) })
-		return conn.SendBatch(ctx, batch).Close()
+		return conn.QueryRow(ctx, sessionsQuery).Scan(&found.ListeningSessions, &found.LockingSessions)
 	})
 	if err != nil {
 		return pg.PrimaryOnly{}, describeTimeout(ctx, err)

@@ -16,7 +16,7 @@ func TestPrimaryOnly(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
-	n := pgtest.StartPrimary(t, "wal_level = logical")
+	n := pgtest.StartPrimary(t)
 	session := func(database string, statements ...string) *pgx.Conn {
 		t.Helper()
 		config, err := n.Session().ConnConfig(pg.Superuser, database)
@@ -61,8 +61,7 @@ func TestPrimaryOnly(t *testing.T) {
 		t.Errorf("a new server (-want +got):\n%s", diff)
 	}
 
-	session(pg.Database, "CREATE DATABASE app", "CREATE DATABASE closed ALLOW_CONNECTIONS false", "CREATE DATABASE stuck",
-		"SELECT pg_create_logical_replication_slot('consumer', 'test_decoding')")
+	session(pg.Database, "CREATE DATABASE app", "CREATE DATABASE closed ALLOW_CONNECTIONS false", "CREATE DATABASE stuck")
 	session("app", "CREATE TABLE public.logged (x int)", `CREATE UNLOGGED TABLE public."Cache" AS SELECT generate_series(1, 1000) AS x`,
 		"CREATE UNLOGGED TABLE public.locked AS SELECT 1 AS x", "CREATE TEMPORARY TABLE mine (x int)", "LISTEN news")
 	session("app", "SELECT pg_advisory_lock(1), pg_advisory_lock(2)")
@@ -72,7 +71,7 @@ func TestPrimaryOnly(t *testing.T) {
 			Database: "app", TemporaryObjects: 1,
 			UnloggedTables: []pg.UnloggedTable{{Name: `public."Cache"`, Size: 5 * 8 * pg.KB}, {Name: "public.locked"}},
 		}},
-		ListeningSessions: 1, LockingSessions: 1, LogicalSlots: []string{"consumer"},
+		ListeningSessions: 1, LockingSessions: 1,
 	}
 	sizes := cmp.Comparer(func(a, b pg.Bytes) bool { return (a == 0) == (b == 0) })
 	if diff := cmp.Diff(want, find(0), sizes); diff != "" {

@@ -62,11 +62,12 @@ SELECT application_name, coalesce(state, ''), coalesce(sync_state, ''), sent_lsn
   coalesce(extract(epoch FROM replay_lag), 0)::float8, coalesce(host(client_addr), '')
 FROM pg_stat_replication ORDER BY application_name, pid`
 
-	// The column synced was added in PostgreSQL 17. A logical slot is listed as soon as its creation begins, but has no
-	// confirmed position until that has succeeded.
+	// The columns two_phase and failover were added in PostgreSQL 14 and 17. A logical slot is listed as soon as its
+	// creation begins, but has no confirmed position until that has succeeded.
 	slotsQuery = `
 SELECT slot_name, active, restart_lsn, coalesce(wal_status, ''), slot_type = 'logical', coalesce(plugin, ''),
-  coalesce((to_jsonb(s) ->> 'synced')::boolean, false)
+  confirmed_flush_lsn, coalesce(database, ''),
+  plugin IS NOT NULL AND to_jsonb(s) @> '{"two_phase": true}', plugin IS NOT NULL AND to_jsonb(s) @> '{"failover": true}'
 FROM pg_replication_slots s WHERE NOT temporary AND (slot_type = 'physical' OR confirmed_flush_lsn IS NOT NULL)
 ORDER BY slot_name`
 
@@ -198,7 +199,9 @@ func scanSlots(rows pgx.Rows) (physical, logical []pg.Slot, err error) {
 	var s pg.Slot
 	var isLogical bool
 	physical = []pg.Slot{}
-	columns := []any{&s.Name, &s.Active, &s.RestartLSN, &s.WALStatus, &isLogical, &s.Plugin, &s.Synced}
+	columns := []any{
+		&s.Name, &s.Active, &s.RestartLSN, &s.WALStatus, &isLogical, &s.Plugin, &s.ConfirmedLSN, &s.Database, &s.TwoPhase, &s.Failover,
+	}
 	_, err = pgx.ForEachRow(rows, columns, func() error {
 		if isLogical {
 			logical = append(logical, s)

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/session"
 )
 
 // Slots manages replication slots.
@@ -133,4 +134,59 @@ func (sl *Slots) ClearFeedback(ctx context.Context, name string) error {
 		}
 		return nil
 	})
+}
+
+// AdvanceLogicalSlot advances an inactive logical slot of a standby to the given position, at most as far as it has
+// replayed. That works in every version. It reads all WAL from the slot's restart position, which can take long.
+func (sl *Slots) AdvanceLogicalSlot(ctx context.Context, slot pg.Slot, to pg.LSN) error {
+	conn, err := sl.sessions.ConnectTo(ctx, slot.Database)
+	if err == nil {
+		defer session.Close(conn)
+		_, err = conn.Exec(ctx, `SELECT pg_replication_slot_advance(slot_name, $2::text::pg_lsn) FROM pg_replication_slots
+			WHERE slot_name = $1 AND NOT active AND confirmed_flush_lsn < $2::text::pg_lsn AND pg_is_in_recovery()`,
+			slot.Name, to.String())
+	}
+	if err != nil {
+		return fmt.Errorf("advance replication slot %s to %s: %w", slot.Name, to, err)
+	}
+	return nil
+}
+
+// SkipWAL makes a primary begin new WAL segments until its WAL ends at or after the given position.
+func (sl *Slots) SkipWAL(ctx context.Context, to pg.LSN) error {
+	return sl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
+		for end := pg.LSN(0); end < to; {
+			// A segment without any record is not switched.
+			err := conn.QueryRow(ctx, "SELECT pg_logical_emit_message(false, 'ram', ''), pg_switch_wal(), pg_current_wal_flush_lsn()").
+				Scan(nil, nil, &end)
+			if err != nil {
+				return fmt.Errorf("skip the WAL up to %s: %w", to, err)
+			}
+		}
+		sl.logger.Info().Stringer("to", to).Msg("skipped the WAL positions that logical consumers may have reached")
+		return nil
+	})
+}
+
+// CreateLogicalSlots creates logical slots at the current position of a primary. Each waits for the transactions that
+// are writing, and gets the option failover if the version has it. It returns an error if one of the slots exists.
+func (sl *Slots) CreateLogicalSlots(ctx context.Context, slots []pg.SlotDefinition) error {
+	for _, slot := range slots {
+		options := ""
+		if slot.TwoPhase {
+			options = ", twophase => true"
+		}
+		if sl.cfg.Major >= pg.FailoverSlotVersion {
+			options += ", failover => true"
+		}
+		conn, err := sl.sessions.ConnectTo(ctx, slot.Database)
+		if err == nil {
+			_, err = conn.Exec(ctx, "SELECT pg_create_logical_replication_slot($1, $2"+options+")", slot.Name, slot.Plugin)
+			session.Close(conn)
+		}
+		if err != nil {
+			return fmt.Errorf("create replication slot %s: %w", slot.Name, err)
+		}
+	}
+	return nil
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/serverlog"
+	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -67,6 +68,9 @@ func (p *Process) Start(ctx context.Context, o StartOptions) error {
 	}
 	if err := p.dropConflictSlot(); err != nil {
 		return fmt.Errorf("remove replication slot %s from a standby: %w", pg.ConflictSlot, err)
+	}
+	if err := standby.UnsyncSlots(p.dir); err != nil {
+		return fmt.Errorf("take over the logical slots that PostgreSQL has synchronized: %w", err)
 	}
 	p.dir.Log.Restore()
 	logged := serverlog.Size(sysuser.User{}, p.LogFile())

@@ -2,7 +2,10 @@ package instance
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -15,15 +18,21 @@ import (
 // clients are connected by then, but WAL senders may keep running until all standbys have received all WAL. A shutdown
 // that exceeds timeout is escalated as in Stop, even after the call has returned. It does nothing if the server is not
 // running.
-func (repl *Replication) ShutDownForSwitchover(ctx context.Context, timeout time.Duration) error {
+//
+// The shutdown checkpoint waits until every logical consumer has confirmed all WAL. The consumers of the slots in
+// disconnect are disconnected instead.
+func (repl *Replication) ShutDownForSwitchover(ctx context.Context, timeout time.Duration, disconnect ...string) error {
 	if err := repl.clients.checkpointFirst(ctx); err != nil {
 		repl.logger.Warn().Err(err).Msg("could not perform a checkpoint before the shutdown, which may take longer")
 	}
+	senders := repl.sendersOf(ctx, disconnect)
 	client := repl.process.runningGuard()
 	if client == nil || client.Stop(ctx, guard.Fast, timeout) != nil {
 		return repl.process.Stop(ctx, guard.Fast, timeout)
 	}
 	for {
+		// A sender whose client reads nothing blocks while it reports the first signal, so the signal is repeated.
+		senders = slices.DeleteFunc(senders, func(pid int) bool { return !guard.Signal(repl.cfg.DataDir, pid, syscall.SIGTERM) })
 		if control, err := repl.dir.Control.Read(ctx); err == nil && control.State == "shut down" {
 			return nil
 		}
@@ -35,6 +44,23 @@ func (repl *Replication) ShutDownForSwitchover(ctx context.Context, timeout time
 		case <-time.After(shutdownPoll):
 		}
 	}
+}
+
+// sendersOf returns the processes that use the given slots. A failure is only logged.
+func (repl *Replication) sendersOf(ctx context.Context, slots []string) (pids []int) {
+	if len(slots) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	err := repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, `SELECT array(SELECT active_pid FROM pg_replication_slots
+			WHERE slot_name::text = ANY ($1) AND active_pid IS NOT NULL)`, slots).Scan(&pids)
+	})
+	if err != nil {
+		repl.logger.Warn().Err(err).Msg("could not find the logical consumers, for which the shutdown may wait")
+	}
+	return pids
 }
 
 const (
@@ -96,4 +122,55 @@ func (repl *Replication) CatchUpTo(ctx context.Context, last pg.LSN) error {
 		return fmt.Errorf("wait for the last WAL of the old primary: %w", err)
 	}
 	return nil
+}
+
+// DrainConsumers begins the shutdown of a primary: it rejects new sessions, and terminates the existing ones. It then
+// waits for up to timeout until the consumers of all logical slots have confirmed every commit, and returns the names
+// of the slots for which they have. The caller must complete the shutdown, also after an error.
+func (repl *Replication) DrainConsumers(ctx context.Context, timeout time.Duration) (drained []string, err error) {
+	if err := repl.clients.checkpointFirst(ctx); err != nil {
+		repl.logger.Warn().Err(err).Msg("could not perform a checkpoint before the shutdown, which may take longer")
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*timeout)
+	defer cancel()
+	err = repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
+		// A smart shutdown waits for this session.
+		if pid, _ := repl.process.postmaster(); !guard.Signal(repl.cfg.DataDir, pid, syscall.SIGTERM) {
+			return errors.New("could not signal the postmaster")
+		}
+		drained, err = awaitConsumers(ctx, conn, time.Now().Add(timeout))
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("wait for the logical consumers: %w", err)
+	}
+	return drained, nil
+}
+
+// awaitConsumers implements DrainConsumers for a server that accepts no new sessions.
+func awaitConsumers(ctx context.Context, conn *pgx.Conn, deadline time.Time) (drained []string, err error) {
+	var end pg.LSN // follows the last commit of a client; zero while there are clients
+	for done := false; !done && time.Now().Before(deadline); {
+		if err := sleep(ctx, 10*shutdownPoll); err != nil {
+			return nil, err
+		}
+		var sessions int
+		err := conn.QueryRow(ctx, `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
+			WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()`).Scan(&sessions)
+		switch {
+		case err != nil:
+		case sessions > 0:
+			end, drained = 0, nil
+		case end == 0: // this commit also flushes the asynchronous ones
+			err = conn.QueryRow(ctx, "SELECT pg_logical_emit_message(true, 'ram', '')").Scan(&end)
+		default:
+			err = conn.QueryRow(ctx, `SELECT array_agg(slot_name::text) FILTER (WHERE confirmed), bool_and(confirmed) IS NOT FALSE
+				FROM pg_replication_slots, LATERAL (SELECT confirmed_flush_lsn >= $1::text::pg_lsn) c (confirmed)
+				WHERE slot_type = 'logical' AND NOT temporary`, end.String()).Scan(&drained, &done)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return drained, nil
 }

@@ -74,6 +74,7 @@ func DetachAll(rec *state.Record) []state.Assignment {
 	list = slices.DeleteFunc(list, state.Assignment.HasWALStore) // state.ResetCluster seals them
 	for i := range list {
 		list[i].Duty, list[i].Grant.PromoteLSN = state.Detach(state.Replay{}), 0 // their WAL is discarded
+		list[i].Grant.ResumeLSN = 0
 		list[i].AbandonSpool()
 	}
 	return list

@@ -21,7 +21,7 @@ import (
 //  4. the higher LSN
 //  5. the node that the operator requested, and then a node in the active site
 //  6. a node that is not unfit (see state.UnfitNodes)
-//  7. a node whose replay is not stuck
+//  7. a node whose replay is not stuck, and then the one that lacks the fewest logical slots
 //  8. the old primary if it is to begin a new timeline; another node if it was chosen last time but was not promoted
 //  9. a node that has what a primary needs, such as ports that the others can connect to (see package readiness)
 //  10. a node without a storage fault, such as checksum failures
@@ -193,6 +193,7 @@ func (c *chooser) compare(a, b state.Candidate) int {
 		trueFirst(!a.Passive, !b.Passive),
 		trueFirst(a.Unfit == "", b.Unfit == ""),
 		trueFirst(a.Replay == "", b.Replay == ""),
+		cmp.Compare(len(a.MissingSlots), len(b.MissingSlots)),
 		trueFirst((a.Node == old.Node) == branching, (b.Node == old.Node) == branching),
 		trueFirst(a.Unready == "", b.Unready == ""),
 		trueFirst(a.StorageFault == "", b.StorageFault == ""),

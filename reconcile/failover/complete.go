@@ -51,7 +51,10 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		primary.Grant.Timeline = cmd.Timeline
 		set := firstSyncSet(rec, obs, in, node)
 		cmd.Sync = &set
-		pgconf.SetSyncSet(primary.Settings, rec.Spec, set)
+		pgconf.SetSyncSet(primary.Settings, set)
+	}
+	if cmd.Timeline != 0 {
+		cmd.Slots = handOverSlots(rec, obs, in, decision, &primary)
 	}
 	cmd.Assignments = append([]state.Assignment{primary}, witnessAssignments(rec, primary, cmd.Timeline)...)
 	for _, n := range in.Nodes {

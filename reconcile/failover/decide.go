@@ -208,6 +208,7 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 	promotable := func(n spec.Node) bool {
 		view := obs.Nodes[n.Name]
 		return rec.Topology().MayPromote(n) && !rec.Unfit.Has(n.Name) && Replicates(rec, obs, n.Name) &&
+			len(rec.Slots.MissingOn(view.Report.Server)) == 0 &&
 			state.ReplayLag(n.Name, view.Report.Server, primary.Report.Server) <= MaxSwitchoverLag
 	}
 	if !slices.ContainsFunc(rec.Spec.Nodes, promotable) {

@@ -68,7 +68,7 @@ func newCandidate(rec *state.Record, n spec.Node, r state.Report) state.Candidat
 		Node: n.Name, Zone: n.Zone, Priority: priorityOf(rec, n), Passive: rec.Passive(n.Name),
 		Removed: n.ID == 0, Spooled: assigned.Data.Spooled(), Unfit: rec.Unfit[n.Name],
 		CatchingUp: assigned.Data.CatchingUp(), ColdStart: r.ColdStart(), LowDiskSpace: r.LowDiskSpace(),
-		Timeline: r.Server.Timeline, LSN: r.Server.LSN,
+		Timeline: r.Server.Timeline, LSN: r.Server.LSN, MissingSlots: rec.Slots.MissingOn(r.Server),
 	}
 	if fault, certain := r.StorageFault(); certain {
 		c.StorageFault = fault

@@ -122,7 +122,7 @@ func (l *leadership) reconcile(ctx context.Context) {
 	l.endOrphanedHold(ctx, rec, obs)
 	plan := reconcile.Diff(rec.Spec, rec, obs)
 	progress := reconcile.UpdateRun(rec, obs, plan)
-	progress.Unfit = state.UnfitChange(rec, obs)
+	progress.Unfit, progress.Slots = state.UnfitChange(rec, obs), state.ObservedSlotChange(rec, obs)
 	progress.Events = append(progress.Events, status.EventsOf(rec, obs)...)
 	progress.Events = append(progress.Events, status.WaitingWrites(rec, obs, l.writesWaitFor(rec, obs))...)
 	if led := time.Since(l.began); led < leaderlessPeriod {

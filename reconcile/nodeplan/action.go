@@ -108,6 +108,7 @@ const (
 	ActDetach         ActionKind = "detach"          // stop replicating from the old primary
 	ActReplay         ActionKind = "replay"          // unblock WAL replay, and wait briefly for it
 	ActPromote        ActionKind = "promote"         // promote the standby
+	ActSkipWAL        ActionKind = "skip-wal"        // switch WAL segments up to state.Grant.ResumeLSN
 	ActRewind         ActionKind = "rewind"          // run pg_rewind, so that the server can replicate from the upstream
 	ActFail           ActionKind = "fail"            // no action is possible; see Reason
 )
@@ -344,7 +345,13 @@ func adjustServer(a state.Assignment, host HostState) Action {
 			host.Server.ReplayLSN, a.Grant.PromoteLSN)}
 	case awaitsPromotion(a, host) && host.Server.ReplayLSN < a.Grant.PromoteLSN:
 		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the server was restarted after it was chosen"}
-	case awaitsPromotion(a, host) && host.Server.Settings[pgconf.SyncNamesSetting] == a.Settings[pgconf.SyncNamesSetting]:
+	case awaitsPromotion(a, host) && len(a.UnwantedLogicalSlots(host.Server)) > 0:
+		return Action{
+			Kind: ActSlots, Step: state.StepFailover, Reason: "their consumers must not continue",
+			Drop: a.UnwantedLogicalSlots(host.Server),
+		}
+	case awaitsPromotion(a, host) && !DefersWrites(a, host) &&
+		host.Server.Settings[pgconf.SyncNamesSetting] == a.Settings[pgconf.SyncNamesSetting]:
 		// The server already has the synchronous_standby_names that its first commit needs. It
 		// is promoted before the configuration files are written, because clients are waiting.
 		return Action{Kind: ActPromote, Step: state.StepFailover, Reason: "this node is the new primary"}
@@ -356,6 +363,8 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the configuration files have changed"}
 	case awaitsPromotion(a, host):
 		return Action{Kind: ActPromote, Step: state.StepFailover, Reason: "this node is the new primary"}
+	case DefersWrites(a, host) && !host.Server.Recovery:
+		return prepareWrites(a, host)
 	case host.StartedSerial < a.Restart && host.Rejected == nil && !a.Detached(): // a failover may need the server
 		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
 	case host.AppliedSerial < a.Serial:

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -31,4 +32,49 @@ func SlotsToAdvance(a state.Assignment, s pg.Server, needed map[string]pg.LSN) (
 		}
 	}
 	return slots
+}
+
+// DefersWrites reports whether a primary must stay read-only, because a logical consumer could miss its commits: its WAL
+// is not known to have reached state.Grant.ResumeLSN, or it has yet to create the slots of a major upgrade.
+func DefersWrites(a state.Assignment, host HostState) bool {
+	return a.Role() == state.RolePrimary && host.Refusal == "" &&
+		(max(host.Server.LSN, host.Data.Checkpoint) < a.Grant.ResumeLSN || len(a.Upgrade().MissingSlots(host.Server)) > 0)
+}
+
+// prepareWrites returns the next action for a running primary for which DefersWrites is true.
+func prepareWrites(a state.Assignment, host HostState) Action {
+	if len(a.Upgrade().MissingSlots(host.Server)) > 0 {
+		return Action{Kind: ActCarrySlots, Step: state.StepUpgrade, Reason: "pg_upgrade has discarded the logical slots"}
+	}
+	return Action{Kind: ActSkipWAL, Step: state.StepFailover, Reason: "a logical consumer may be ahead of this node"}
+}
+
+// CopiesSlots reports whether a standby can make and advance copies of logical slots now: it streams the history of
+// the assigned primary.
+func CopiesSlots(a state.Assignment, host HostState) bool {
+	return len(a.ProtectedSlots) > 0 && a.Duty.Kind == state.DutyFollow && a.Release() == nil && !a.KeepsOriginalUpstream() &&
+		host.LoadedSerial == a.Serial && host.Server.State == pg.ServerRunning && host.Server.Receiver.Streaming()
+}
+
+// SlotsToCopy returns the logical slots that a standby must load from new copies.
+func SlotsToCopy(a state.Assignment, s pg.Server) []pg.SlotDefinition {
+	return slices.DeleteFunc(slices.Clone(a.ProtectedSlots), func(want pg.SlotDefinition) bool {
+		_, valid := s.ValidSlot(want)
+		return valid
+	})
+}
+
+// CopyBlocker returns why a running standby would not start if it had all ProtectedSlots, or an empty string. It must be
+// able to start with its current settings too, to which it returns if it rejects the assigned ones.
+func CopyBlocker(a state.Assignment, s pg.Server) string {
+	s.LogicalSlots = slices.DeleteFunc(slices.Clone(s.LogicalSlots), func(have pg.Slot) bool { return a.Protects(have.Name) })
+	for _, want := range a.ProtectedSlots {
+		s.LogicalSlots = append(s.LogicalSlots, pg.Slot{Name: want.Name})
+	}
+	for _, settings := range []map[string]string{a.Settings, s.Settings} {
+		if blockers := pgconf.StartBlockers(settings, s, a.Server.Version); len(blockers) > 0 {
+			return blockers[0]
+		}
+	}
+	return ""
 }

@@ -13,6 +13,8 @@ const (
 	// ActUpgrade runs pg_upgrade --link, and creates the bundle: the files of the new system that standbys cannot link
 	// from their own data directories.
 	ActUpgrade ActionKind = "upgrade"
+	// ActCarrySlots creates UpgradeTask.Slots on the new primary.
+	ActCarrySlots ActionKind = "carry-slots"
 	// ActLink builds a standby's new data directory from its own files and the bundle.
 	ActLink ActionKind = "link"
 	// ActRevertUpgrade puts the old data directory back in place, and removes the new one, which no server has used.

@@ -3,6 +3,7 @@ package objects
 import (
 	"slices"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -16,7 +17,7 @@ func (slots) observe(s *scope) []Query {
 
 func (slots) diff(s *scope) {
 	options := ""
-	if s.major() >= spec.SlotSyncVersion {
+	if s.major() >= pg.FailoverSlotVersion {
 		options = ", failover => true"
 	}
 	for _, want := range s.Spec.Slots {

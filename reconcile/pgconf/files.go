@@ -46,6 +46,8 @@ type HostValues struct {
 	// standby.signal until then: if the server crashed and started without that file, it would
 	// continue the old timeline.
 	AwaitingPromotion bool
+	// ReadOnly is set for a primary that must not accept writes yet; see nodeplan.DefersWrites.
+	ReadOnly bool
 	// SlowRetry is set for a standby that has failed to stream for some time. It then retries at PostgreSQL's default
 	// interval instead of ram's, because each attempt is logged.
 	SlowRetry bool
@@ -85,8 +87,8 @@ include 'ram.conf'
 )
 
 // Outdated reports whether ramd wrote the files for assignment a under other conditions: with another version of libpq
-// or of the server, with other addresses or another retry interval, or before a new cluster had its roles. Such files
-// are not drift, but must be written again.
+// or of the server, with other addresses or another retry interval, before a new cluster had its roles, or before a
+// primary could accept writes. Such files are not drift, but must be written again.
 func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	if have == FilesFor(a, host) {
 		return false
@@ -96,8 +98,10 @@ func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	asNew.SystemID = 0
 	for _, host.RequireSCRAM = range []bool{false, true} {
 		for _, host.RestrictsPlugins = range []bool{false, true} {
-			if have == FilesFor(a, host) || have == FilesFor(asNew, host) {
-				return true
+			for _, host.ReadOnly = range []bool{false, true} {
+				if have == FilesFor(a, host) || have == FilesFor(asNew, host) {
+					return true
+				}
 			}
 		}
 	}
@@ -141,6 +145,9 @@ func managedSettings(a state.Assignment, host HostValues) map[string]string {
 	}
 	if !host.RestrictsPlugins {
 		delete(settings, pg.OutputPluginsSetting)
+	}
+	if host.ReadOnly {
+		settings[ReadOnlySetting] = "on"
 	}
 	settings[SerialSetting] = strconv.FormatUint(a.Serial, 10)
 	if a.TLS >= state.TLSOffered {
@@ -250,9 +257,6 @@ func replicationConninfo(from *state.Upstream, a state.Assignment, host HostValu
 	}
 	// These timeouts detect a lost upstream within seconds. With the defaults of TCP, that can take two hours.
 	info["connect_timeout"], info["tcp_user_timeout"] = "5", "10000"
-	if a.Settings[syncSlotsSetting] == "on" {
-		info["dbname"] = pg.Database // the database in which the standby queries the primary's slots
-	}
 	return info.String()
 }
 

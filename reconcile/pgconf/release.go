@@ -85,9 +85,6 @@ func ReleasedFilesFor(a state.Assignment, c *spec.Cluster, host ReleasedHost) Re
 		info["application_name"], auto["primary_slot_name"] = ReleasedNames(c, a.Node)
 		info["passfile"] = host.Passfile
 		authenticateUpstream(info, a)
-		if settings[syncSlotsSetting] == "on" {
-			info["dbname"] = pg.Database
-		}
 		auto["primary_conninfo"] = info.String()
 	}
 	files.Auto = autoConf + pg.RenderConf("", auto)

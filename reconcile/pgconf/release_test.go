@@ -70,24 +70,6 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 	}
 }
 
-// Since PostgreSQL 17, a standby needs a database name to synchronize logical slots. Without one it logs errors
-// repeatedly.
-func TestStandbysOfReleasedServersKeepSynchronizingSlots(t *testing.T) {
-	a := state.Assignment{
-		Node: "b", Task: state.Release{Superuser: "postgres"}.Task(),
-		Duty:   state.Follow{Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "standby_b"}}.Duty(),
-		Config: state.Config{Server: state.Server{Version: 17}},
-	}
-	for value, want := range map[string]bool{"on": true, "off": false} {
-		files := pgconf.ReleasedFilesFor(a, spec.NewCluster("shop"), pgconf.ReleasedHost{
-			Running: []pg.RunningSetting{{Name: "sync_replication_slots", Value: value, Configured: true}}, Passfile: "/data/standby.pgpass", SystemUser: "postgres",
-		})
-		if got := strings.Contains(files.Auto, "dbname=postgres"); got != want {
-			t.Errorf("sync_replication_slots = %s: %s", value, files.Auto)
-		}
-	}
-}
-
 func TestStandbysOfReleasedServersKeepTLS(t *testing.T) {
 	c := spec.NewCluster("shop")
 	c.Postgres.Version = 15

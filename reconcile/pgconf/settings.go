@@ -89,7 +89,9 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 	if len(c.Repositories) > 0 && c.Postgres.Version >= pg.WALSummaryMajor {
 		s[SummarizeSetting] = "on" // on every node, because any node may be the source of the next incremental backup
 	}
-	setForSlots(s, c, n)
+	if c.HasLogicalSlots() {
+		s[walLevelSetting] = logicalLevel
+	}
 	libraries = addedLibraries(c, n, libraries)
 	setDefaultsForLibraries(s, c, n, libraries)
 	// PostgreSQL ignores the case of names. Parameters of the node override those of the cluster.
@@ -167,9 +169,6 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 			*general = append(*general, fmt.Sprintf("host all %s %s scram-sha-256", pg.Superuser, address))
 		}
 		lines = append(lines, fmt.Sprintf("%s all %s %s scram-sha-256", host, pg.OwnSuperuser, address))
-		if c.Postgres.Version >= spec.SlotSyncVersion {
-			lines = append(lines, fmt.Sprintf("%s %s %s %s scram-sha-256", host, pg.Database, state.ReplicationRole, address))
-		}
 		if c.Pooler != nil {
 			lines = append(lines, fmt.Sprintf("%s all %s %s scram-sha-256", host, pooling.LoginRole, address))
 		}

@@ -12,24 +12,27 @@ const (
 	walLevelSetting = "wal_level"
 	logicalLevel    = "logical"
 
-	// syncSlotsSetting makes standbys copy the primary's logical slots, from PostgreSQL 17 on.
-	syncSlotsSetting = "sync_replication_slots"
-	feedbackSetting  = "hot_standby_feedback"
+	feedbackSetting = "hot_standby_feedback"
 	// standbySlotsSetting lists the slots of the standbys that must receive WAL before it is sent to the consumer of a
 	// logical slot.
 	standbySlotsSetting = "synchronized_standby_slots"
 )
 
-// setForSlots adds the settings that the spec's logical slots require. Slot synchronization requires
-// hot_standby_feedback, with which a delayed standby would hold back VACUUM for the length of its delay.
-func setForSlots(settings map[string]string, c *spec.Cluster, n spec.Node) {
-	if c.HasLogicalSlots() {
-		settings[walLevelSetting] = logicalLevel
+// SetForConsumers adds the settings of a cluster that has logical slots, declared or not. None of them needs a restart.
+//
+// hot_standby_feedback makes the primary keep the catalog rows that the copies of the slots need. A delayed standby has
+// no copies, and would hold back VACUUM for the length of its delay.
+func SetForConsumers(settings map[string]string, major int, n spec.Node) {
+	if n.Delay == 0 {
+		settings[feedbackSetting] = "on"
 	}
-	if c.SyncsSlots() && n.Delay == 0 {
-		settings[syncSlotsSetting], settings[feedbackSetting] = "on", "on"
+	if major >= pg.FailoverSlotVersion {
+		settings[standbySlotsSetting] = "" // see SetSyncSet
 	}
 }
+
+// ConsumersWait reports whether the consumers of slots with the option failover wait for standbys.
+func ConsumersWait(settings map[string]string) bool { return settings[standbySlotsSetting] != "" }
 
 // permitPlugins adds the plugins of the spec's logical slots to those that settings permit. FilesFor omits the
 // parameter for a server that lacks it.
@@ -41,11 +44,11 @@ func permitPlugins(settings map[string]string, c *spec.Cluster) {
 	}
 }
 
-// SetSyncSet sets the standbys that commits wait for. Consumers of the spec's logical slots wait for the same standbys.
-// Otherwise a consumer could receive changes that a failover loses, and then miss later changes.
-func SetSyncSet(settings map[string]string, c *spec.Cluster, set state.SyncSet) {
+// SetSyncSet sets the standbys that commits wait for. After SetForConsumers, logical consumers wait for the same
+// standbys, so that they receive no changes that a failover loses.
+func SetSyncSet(settings map[string]string, set state.SyncSet) {
 	settings[SyncNamesSetting] = SyncNames(set)
-	if !c.SyncsSlots() {
+	if _, hasConsumers := settings[standbySlotsSetting]; !hasConsumers {
 		return
 	}
 	slots := make([]string, len(set.Members))
@@ -60,12 +63,5 @@ func LowersWALLevel(from, to map[string]string) bool {
 	return from[walLevelSetting] == logicalLevel && to[walLevelSetting] != logicalLevel
 }
 
-// KeepForSlots copies the current settings that logical slots need into settings. Without these settings, a server that
-// still has logical slots does not start, and standbys do not drop their synchronized slots.
-func KeepForSlots(settings, current map[string]string) {
-	for _, name := range []string{walLevelSetting, syncSlotsSetting, feedbackSetting} {
-		if v, ok := current[name]; ok {
-			settings[name] = v
-		}
-	}
-}
+// KeepWALLevel undoes LowersWALLevel. A server that still has logical slots would not start.
+func KeepWALLevel(settings map[string]string) { settings[walLevelSetting] = logicalLevel }

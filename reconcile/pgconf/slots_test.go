@@ -1,7 +1,6 @@
 package pgconf_test
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -14,48 +13,33 @@ import (
 )
 
 func TestLogicalSlotsImplyTheirSettings(t *testing.T) {
-	logical := []spec.Slot{{Name: "changes", Plugin: "pgoutput", Database: "app"}}
 	for _, c := range []struct {
 		rule    string
 		version int
-		slots   []spec.Slot
-		want    string // the values of the settings that the test reads
+		logical bool
+		delay   spec.Duration
+		want    string // wal_level, hot_standby_feedback and synchronized_standby_slots
 	}{
-		{"without slots", 17, nil, "replica|-|-|-|-"},
-		{"with a physical slot", 17, []spec.Slot{{Name: "barman"}}, "replica|-|-|-|-"},
-		{"with a logical slot, before PostgreSQL 17", 16, logical, "logical|-|-|-|-"},
-		{"with a logical slot that standbys synchronize", 17, logical, "logical|on|on|ram_b, ram_c|postgres"},
-		{"with a logical slot, although replica would suffice", 19, logical, "logical|on|on|ram_b, ram_c|postgres"},
+		{"without logical slots", 17, false, 0, "replica||"},
+		{"before PostgreSQL 17", 16, true, 0, "logical|on|"},
+		{"consumers wait for the sync set", 17, true, 0, "logical|on|ram_b, ram_c"},
+		{"although replica would suffice", 19, true, 0, "logical|on|ram_b, ram_c"},
+		{"a delayed standby sends no feedback", 16, true, 1, "logical||"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
-			cluster := spec.NewCluster("demo")
-			cluster.Postgres.Version, cluster.Slots = c.version, c.slots
-			cluster.Nodes = []spec.Node{spec.NewNode("a", 1)}
-			settings := pgconf.SettingsFor(cluster, cluster.Nodes[0])
-			pgconf.SetSyncSet(settings, cluster, state.SyncSet{K: 1, Members: []string{"b", "c"}})
-			a := standbyAssignment()
-			a.Settings = settings
-			entries, err := pg.ParseConf(pgconf.FilesFor(a, pgconf.HostValues{}).Managed)
-			if err != nil {
-				t.Fatal(err)
+			cluster, node := spec.NewCluster("demo"), spec.NewNode("a", 1)
+			cluster.Postgres.Version, cluster.Slots, node.Delay = c.version, []spec.Slot{{Name: "barman"}}, c.delay
+			if c.logical {
+				cluster.Slots = []spec.Slot{{Name: "changes", Plugin: "pgoutput", Database: "app"}}
 			}
-			written := pg.EffectiveConf(entries)
-			upstream, err := pg.ParseConninfo(written["primary_conninfo"])
-			if err != nil {
-				t.Fatal(err)
+			s := pgconf.SettingsFor(cluster, node)
+			if c.logical {
+				pgconf.SetForConsumers(s, c.version, node)
 			}
-			got := []string{written["wal_level"], written["sync_replication_slots"], written["hot_standby_feedback"], written["synchronized_standby_slots"], upstream["dbname"]}
-			for i := range got {
-				if got[i] == "" {
-					got[i] = "-"
-				}
-			}
+			pgconf.SetSyncSet(s, state.SyncSet{K: 1, Members: []string{"b", "c"}})
+			got := []string{s["wal_level"], s["hot_standby_feedback"], s["synchronized_standby_slots"]}
 			if diff := cmp.Diff(c.want, strings.Join(got, "|")); diff != "" {
 				t.Error(diff)
-			}
-			syncsSlots := slices.ContainsFunc(pgconf.HBAFor(cluster, state.TLSOff), func(line string) bool { return strings.HasPrefix(line, "host postgres ram_replication ") })
-			if syncsSlots != (c.version >= 17) {
-				t.Errorf("standbys synchronize slots from the primary: %v", syncsSlots)
 			}
 		})
 	}

@@ -74,6 +74,7 @@ func (h *host) report() state.Report {
 	r.Staging, r.Links = h.ramd.staging, h.checkLinks()
 	h.reportWALStore(&r)
 	h.reportTransfer(&r)
+	h.keepSlotCopy(&r)
 	rec := h.appliedRecord()
 	if rec.Primary == h.name && l.Server.State == pg.ServerRunning && !l.Server.Recovery && rec.Spec.HasObjects() {
 		r.Objects = &state.ObjectReport{Revision: rec.Revision, Run: rec.LastRun} // the simulation applies SQL objects instantly

@@ -37,6 +37,7 @@ type disk struct {
 	history    []timelineStart
 	files      pg.ConfigFiles
 	slots      map[string]*slot
+	logical    logicalSlot
 	// hasReplicationRole is set once the role that standbys connect as exists.
 	hasReplicationRole bool
 
@@ -112,7 +113,7 @@ func (d *disk) receive(up *disk, upTo int) {
 func (d *disk) copyFrom(up *disk) {
 	d.state, d.systemID, d.controlState = pg.DirCluster, up.systemID, "in archive recovery"
 	d.wal, d.flushed, d.oldest, d.history = slices.Clip(up.wal[:up.flushed]), up.flushed, up.oldest, slices.Clip(up.history)
-	d.version, d.damaged, d.beyondDamage = up.version, 0, 0
+	d.version, d.damaged, d.beyondDamage, d.logical = up.version, 0, 0, logicalSlot{}
 	d.files, d.hasReplicationRole = up.files, up.hasReplicationRole
 }
 
@@ -133,7 +134,9 @@ func (d *disk) changeSlots(drop, create []string) {
 		d.slots = map[string]*slot{}
 	}
 	for _, name := range drop {
-		delete(d.slots, name)
+		if delete(d.slots, name); name == consumerSlot.Name {
+			d.logical = logicalSlot{}
+		}
 	}
 	for _, name := range create {
 		d.slots[name] = &slot{keeps: d.flushed}

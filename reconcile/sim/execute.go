@@ -96,6 +96,8 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		h.executeDetach(a)
 	case nodeplan.ActPromote:
 		h.executePromote(a)
+	case nodeplan.ActSkipWAL:
+		h.skipWAL(a)
 	case nodeplan.ActSlots:
 		h.disk.changeSlots(action.Drop, action.Create)
 	case nodeplan.ActFinish:
@@ -117,6 +119,7 @@ func (h *host) executeStart(a state.Assignment) {
 	// written but not flushed.
 	h.disk.flushed = len(h.disk.wal)
 	h.upgrade.Started = h.upgrade.Progress == state.UpgradeConverted
+	h.installSlotCopy(a)
 	h.startServer(a)
 }
 

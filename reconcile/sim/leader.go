@@ -106,7 +106,8 @@ func (w *World) runLeader(h *host) (idle bool) {
 			w.SeenSteps = append(w.SeenSteps, s.ID)
 		}
 	}
-	if p := reconcile.UpdateRun(rec, obs, plan); !p.Empty() {
+	p := reconcile.UpdateRun(rec, obs, plan)
+	if p.Slots = state.ObservedSlotChange(rec, obs); !p.Empty() {
 		what := fmt.Sprintf("run %d: began %v, ended %v, all done: %v", p.Run, p.Started, p.Done, p.Finish)
 		if w.decide(h, state.Command{Progress: &p}, what) != nil {
 			return false

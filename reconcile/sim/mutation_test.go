@@ -34,7 +34,7 @@ func setSyncSet(r *state.Record, set state.SyncSet) {
 	r.Sync.Current = set
 	primary := r.Assignments[r.Primary]
 	primary.Settings = maps.Clone(primary.Settings)
-	pgconf.SetSyncSet(primary.Settings, r.Spec, r.Sync.Current)
+	pgconf.SetSyncSet(primary.Settings, r.Sync.Current)
 	r.Assignments = maps.Clone(r.Assignments)
 	r.Assignments[r.Primary] = primary
 }

@@ -217,6 +217,7 @@ func (w *World) runServer(h *host) {
 	if !w.sequential { // see round
 		w.runClient(h)
 	}
+	w.runConsumer(h)
 	w.runCheckpointer(h)
 	for _, x := range slices.Clone(s.senders) {
 		w.runWALSender(h, x)
@@ -245,7 +246,7 @@ func (w *World) append(h *host) int {
 // runClient randomly commits a write. The commit waits for standbys if syncDefined is set.
 func (w *World) runClient(h *host) {
 	s := h.server
-	if !s.writable() || !w.soon(40) {
+	if !s.writable() || s.isReadOnly() || !w.soon(40) {
 		return
 	}
 	at := w.append(h)
@@ -328,7 +329,7 @@ func (h *host) probeServer() pg.Server {
 	out := pg.Server{
 		State: pg.ServerRunning, Guarded: h.guard != nil, Recovery: s.recovery, Timeline: d.timeline(), LSN: lsn(d.flushed),
 		AllWALRead: s.recovery && s.walComplete, OldestWAL: lsn(d.oldest), Slots: d.reportedSlots(),
-		PendingRestart: slices.Clone(s.pendingRestart), Size: 1 << 20, Crashes: s.crashes,
+		PendingRestart: slices.Clone(s.pendingRestart), Size: 1 << 20, Crashes: s.crashes, LogicalSlots: d.reportedLogicalSlots(),
 	}
 	out.Binaries = h.binaries()
 	if s.recovery {

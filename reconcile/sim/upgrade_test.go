@@ -261,24 +261,6 @@ func TestUpgradeWaitsForAWindowThatFitsTheRehearsedPause(t *testing.T) {
 	wantVersion(t, w, 18)
 }
 
-func TestALogicalSlotCreatedAfterTheCheckBlocksTheUpgrade(t *testing.T) {
-	for from, lost := range map[int]bool{15: true, 17: false} {
-		w := runningCluster(t, 1, operationSpec)
-		if from != 15 {
-			accept(t, w, withVersion(t, operationSpec, from, time.Second))
-			upgradeEnded(t, w)
-		}
-		accept(t, w, withVersion(t, operationSpec, 18, time.Second))
-		runUntil(t, w, "the end of the rehearsal", inPhase(w, "wait"))
-		plan := reconcile.Diff(w.Record.Spec, w.Record, reconciletest.Observe(t, w, "a logical-slots cdc"))
-		lines := strings.Join(sim.PlanLines(plan), "\n")
-		if strings.Contains(lines, "node a: the logical replication slot cdc would be lost") != lost ||
-			strings.Contains(lines, "upgrade/a") == lost {
-			t.Errorf("from PostgreSQL %d:\n%s", from, lines)
-		}
-	}
-}
-
 func TestAFailoverNeverPromotesTheFallback(t *testing.T) {
 	w := inTrial(t, 1)
 	w.InjectFault(sim.HostDies, "a")

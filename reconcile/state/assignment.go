@@ -77,6 +77,9 @@ type Grant struct {
 	// promoted until it has replayed that far, for example after a restart. The value stays until the node follows
 	// another primary. Zero for none.
 	PromoteLSN pg.LSN `json:"promote_lsn,omitempty"`
+	// ResumeLSN is the position before which the primary commits nothing; zero for none. A logical consumer may have
+	// received the old primary's WAL up to there, and would skip the commits that precede its position.
+	ResumeLSN pg.LSN `json:"resume_lsn,omitempty"`
 }
 
 // Config is the configuration of a node's server: its location, its files and its replication slots.
@@ -96,10 +99,11 @@ type Config struct {
 	// Slots are the physical replication slots that the node keeps, sorted: one for each other node, and
 	// those that the spec declares.
 	Slots []string `json:"slots,omitempty"`
-	// LogicalSlots are the logical replication slots that the spec declares. They are created on the primary;
-	// PostgreSQL 17 and later synchronize them to the standbys.
+	// LogicalSlots are the logical replication slots that the spec declares. The primary creates each of them once.
 	LogicalSlots []spec.Slot `json:"logical_slots,omitempty"`
-	// DropSlots are slots that the spec no longer declares, sorted. Each stays in the list until the node has dropped
+	// ProtectedSlots are the logical slots that the node keeps, sorted by name. On a standby they are copies.
+	ProtectedSlots []pg.SlotDefinition `json:"protected_slots,omitempty"`
+	// DropSlots are slots that the node must no longer have, sorted. Each stays in the list until the node has dropped
 	// it.
 	DropSlots []string `json:"drop_slots,omitempty"`
 	// AbsentSlots are physical slots of the spec that were dropped on the primary, and that the drift policy does not

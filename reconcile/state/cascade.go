@@ -44,7 +44,7 @@ func (r *Record) closesCycle(a Assignment) bool {
 	return false
 }
 
-// SlotPositions returns, for each physical slot of the primary, the position from which its consumer needs WAL. Slots
+// SlotPositions returns, for each slot of the primary, the position from which its consumer needs WAL or changes. Slots
 // that have never reserved WAL are omitted. Every node advances its inactive slots to these positions.
 //
 // A cascading standby does not use its slot on the primary. Its position comes from its own report or from that of its
@@ -55,6 +55,9 @@ func (rs *Reports) SlotPositions(rec *Record, now time.Time) map[string]pg.LSN {
 		if s.WALStatus != "" {
 			positions[s.Name] = s.RestartLSN
 		}
+	}
+	for _, s := range primary.Server.LogicalSlots {
+		positions[s.Name] = s.ConfirmedLSN
 	}
 	advance := func(slot string, to pg.LSN) {
 		if from, found := positions[slot]; found && strings.HasPrefix(slot, pg.SlotPrefix) {

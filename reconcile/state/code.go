@@ -129,6 +129,8 @@ const (
 	CodeTargetIneligible Code = "target_ineligible"
 	// CodeTargetUnfit: the node is unfit for the databases or lacks what a primary needs, and the switchover is not forced.
 	CodeTargetUnfit Code = "target_unfit"
+	// CodeSlotLost: the consumer of a logical slot has missed changes, or cannot continue.
+	CodeSlotLost Code = "slot_lost"
 	// CodeReplicationLag: a standby is too far behind.
 	CodeReplicationLag Code = "replication_lag"
 	// CodeReplicationStopped: an operator has stopped a standby's replication.

@@ -39,6 +39,7 @@ type Command struct {
 	Operate *StateChange `json:"operate,omitempty"`
 
 	SetReplication *SetReplication `json:"set_replication,omitempty"`
+	ResetSlot      *ResetSlot      `json:"reset_slot,omitempty"`
 
 	ChangeTokens *access.Change `json:"change_tokens,omitempty"`
 	Notified     *SetNotified   `json:"notified,omitempty"`
@@ -183,6 +184,8 @@ type Progress struct {
 	AwaitApply []string `json:"await_apply,omitempty"`
 	// Unfit replaces Record.Unfit; nil if unchanged.
 	Unfit *UnfitNodes `json:"unfit,omitempty"`
+	// Slots changes Record.Slots; nil if unchanged.
+	Slots *SlotChange `json:"slots,omitempty"`
 	// Window sets Run.Window, and Resumed clears it.
 	Window  *WindowWait `json:"window,omitempty"`
 	Resumed bool        `json:"resumed,omitempty"`
@@ -222,5 +225,5 @@ type RequestAction struct {
 func (p Progress) Empty() bool {
 	return p.BeginRun == "" && p.Objects == nil && len(p.AddSteps) == 0 && len(p.Started) == 0 && len(p.Done) == 0 &&
 		len(p.Dropped) == 0 && !p.Finish && len(p.Events) == 0 && len(p.AwaitApply) == 0 &&
-		p.Unfit == nil && p.Window == nil && !p.Resumed && p.RolledOut == 0 && len(p.Operations) == 0
+		p.Unfit == nil && p.Slots == nil && p.Window == nil && !p.Resumed && p.RolledOut == 0 && len(p.Operations) == 0
 }

@@ -176,6 +176,8 @@ type Candidate struct {
 	CatchingUp bool `json:"catching_up,omitempty"`
 	// Unfit is its entry in Record.Unfit; empty if it is fit. Another node is preferred.
 	Unfit string `json:"unfit,omitempty"`
+	// MissingSlots are the logical slots of which it has no usable copy. Another node is preferred.
+	MissingSlots []string `json:"missing_slots,omitempty"`
 	// ColdStart is set if it has not streamed since its ramd started. If its disks have returned to an earlier state, it
 	// may lack writes that it acknowledged.
 	ColdStart bool `json:"cold_start,omitempty"`

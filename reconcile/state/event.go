@@ -35,6 +35,7 @@ const (
 	EventOperation EventKind = "operation"
 	EventEndpoint  EventKind = "endpoint"
 	EventLeader    EventKind = "leader"
+	EventSlot      EventKind = "slot"
 )
 
 // Topic is the stable code of a state whose changes are reported by events. The latest event about a topic gives its

@@ -76,6 +76,8 @@ type CompleteFailover struct {
 	// Timeline is the timeline that the new primary begins; zero if it continues its own.
 	Timeline pg.Timeline    `json:"timeline,omitempty"`
 	Decision DecisionRecord `json:"decision"`
+	// Slots is the effect on the logical slots; nil for none.
+	Slots *SlotChange `json:"slots,omitempty"`
 }
 
 // DecisionRecord is a decision together with its input.
@@ -203,7 +205,7 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 	r.addEvent(at, e)
 	cmd.Decision.Event, cmd.Decision.At = r.LastEvent, at
 	r.Decisions = appendBounded(r.Decisions, maxDecisions, cmd.Decision)
-	return nil
+	return r.changeSlots(at, cmd.Slots)
 }
 
 // cancelStandbyWork cancels the restart and the clone that were queued for the new primary while it was a standby. The

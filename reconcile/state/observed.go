@@ -174,6 +174,8 @@ type Report struct {
 	// ListenProblem is why other hosts cannot reach the address on which ramd listens, with the remedy; empty if no
 	// reason is known.
 	ListenProblem string `json:"listen_problem,omitempty"`
+	// SlotCopies is the progress of a standby with the copies of logical slots.
+	SlotCopies SlotCopies `json:"slot_copies,omitzero"`
 	// Unbound are the items of listen_addresses on which the running server does not listen.
 	Unbound []UnboundAddress `json:"unbound,omitempty"`
 	// LoginFailure is set while the running server rejects every login.

@@ -60,6 +60,9 @@ func (r *Record) recordProgress(at time.Time, p Progress) error {
 		}
 		r.updateRun(at, p)
 	}
+	if err := r.changeSlots(at, p.Slots); err != nil {
+		return err
+	}
 	for _, change := range p.Operations {
 		if err := r.applyChange(at, "ramd", change); err != nil {
 			return err

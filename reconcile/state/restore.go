@@ -86,9 +86,11 @@ type ResetCluster struct {
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	// Sync replaces Record.Sync. It is zero if the writes that the current sets acknowledged are abandoned.
 	Sync SyncState `json:"sync,omitzero"`
+	// DiscardSlots is the reason why the logical slots are discarded; empty if they stay.
+	DiscardSlots string `json:"discard_slots,omitempty"`
 }
 
-func (r *Record) reset(cmd *ResetCluster) error {
+func (r *Record) reset(at time.Time, cmd *ResetCluster) error {
 	if cmd == nil {
 		return nil
 	}
@@ -99,6 +101,9 @@ func (r *Record) reset(cmd *ResetCluster) error {
 	r.MinGeneration, r.Timeline = cmd.MinGeneration, max(r.Timeline, cmd.Timeline)
 	r.sealWitnesses()
 	r.Sync = cmd.Sync
+	if cmd.DiscardSlots != "" {
+		r.discardSlots(at, cmd.DiscardSlots)
+	}
 	return nil
 }
 

@@ -19,7 +19,7 @@ const (
 	StepStart      StepKind = "start"      // PostgreSQL is started
 	StepRestart    StepKind = "restart"    // PostgreSQL is restarted
 	StepFollow     StepKind = "follow"     // a standby streams again
-	StepSlots      StepKind = "slots"      // the spec's logical slots are created on the primary
+	StepSlots      StepKind = "slots"      // logical slots are created on the primary, or copied to a standby
 	StepObjects    StepKind = "objects"    // the spec's roles and databases are applied on the primary
 	StepSync       StepKind = "sync"       // synchronous_standby_names changes
 	StepRetire     StepKind = "retire"     // PostgreSQL is stopped, and its data moved aside

@@ -20,8 +20,8 @@ type UndeclaredSlot struct {
 	HeldBytes pg.Bytes `json:"held_bytes"`
 }
 
-// UndeclaredSlots returns the slots of a running server that are not in its assignment, physical slots first. Slots
-// that PostgreSQL synchronizes from the primary to a standby are excluded, and so is its own pg.ConflictSlot.
+// UndeclaredSlots returns the slots of a running server that are not in its assignment, physical slots first.
+// PostgreSQL's own pg.ConflictSlot is excluded.
 func (a Assignment) UndeclaredSlots(s pg.Server) []UndeclaredSlot {
 	var list []UndeclaredSlot
 	add := func(slot pg.Slot, kind string) {
@@ -35,7 +35,7 @@ func (a Assignment) UndeclaredSlots(s pg.Server) []UndeclaredSlot {
 		}
 	}
 	for _, slot := range s.LogicalSlots {
-		if !a.declaresLogical(slot.Name) && !(s.Recovery && slot.Synced) {
+		if !a.declaresLogical(slot.Name) && !a.Protects(slot.Name) {
 			add(slot, "logical")
 		}
 	}
@@ -48,13 +48,17 @@ func (a Assignment) Declares(slot string) bool {
 	return physical || a.declaresLogical(slot)
 }
 
+// Protects reports whether a slot is in ProtectedSlots.
+func (a Assignment) Protects(slot string) bool {
+	return slices.ContainsFunc(a.ProtectedSlots, func(s pg.SlotDefinition) bool { return s.Name == slot })
+}
+
 func (a Assignment) declaresLogical(slot string) bool {
 	return slices.ContainsFunc(a.LogicalSlots, func(s spec.Slot) bool { return s.Name == slot })
 }
 
 // UnwantedSlots returns the names of the slots that are dropped when the assignment is applied: slots of removed nodes,
-// slots that have lost their WAL, and slots that the spec no longer declares. On a standby they include the logical
-// slots that it had as the primary.
+// physical slots that have lost their WAL, and those in DropSlots.
 func (a Assignment) UnwantedSlots(s pg.Server) []string {
 	var names []string
 	for _, slot := range s.Slots {
@@ -65,22 +69,29 @@ func (a Assignment) UnwantedSlots(s pg.Server) []string {
 			names = append(names, slot.Name)
 		}
 	}
+	return append(names, a.UnwantedLogicalSlots(s)...)
+}
+
+// UnwantedLogicalSlots returns the logical slots among UnwantedSlots.
+func (a Assignment) UnwantedLogicalSlots(s pg.Server) (names []string) {
 	for _, slot := range s.LogicalSlots {
-		unwanted := slices.Contains(a.DropSlots, slot.Name) || s.Recovery && a.declaresLogical(slot.Name)
-		if unwanted && !(s.Recovery && slot.Synced) {
+		if slices.Contains(a.DropSlots, slot.Name) {
 			names = append(names, slot.Name)
 		}
 	}
 	return names
 }
 
-// MissingLogicalSlots returns the declared logical slots that a running primary lacks.
-func (a Assignment) MissingLogicalSlots(s pg.Server) []spec.Slot {
+// SlotsToCreate returns the declared logical slots that a running primary lacks, and that are not among those that the
+// cluster has had.
+func (a Assignment) SlotsToCreate(s pg.Server, had LogicalSlots) []spec.Slot {
 	if len(a.LogicalSlots) == 0 || a.Role() != RolePrimary || s.State != pg.ServerRunning || s.Recovery {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(a.LogicalSlots), func(declared spec.Slot) bool {
-		return slices.ContainsFunc(s.LogicalSlots, func(have pg.Slot) bool { return have.Name == declared.Name })
+		_, exists := s.LogicalSlot(declared.Name)
+		_, existed := had.Named(declared.Name)
+		return exists || existed
 	})
 }
 

@@ -24,9 +24,10 @@ func slotsAssignment(role state.Role) state.Assignment {
 		Node: "a",
 		Duty: duty,
 		Config: state.Config{
-			Slots:        []string{"barman", "ram_b"},
-			LogicalSlots: []spec.Slot{{Name: "changes", Plugin: "pgoutput", Database: "app"}},
-			DropSlots:    []string{"old"},
+			Slots:          []string{"barman", "ram_b"},
+			LogicalSlots:   []spec.Slot{{Name: "changes", Plugin: "pgoutput", Database: "app"}},
+			ProtectedSlots: []pg.SlotDefinition{{Name: "own"}},
+			DropSlots:      []string{"old"},
 		},
 	}
 }
@@ -42,17 +43,15 @@ func TestSlotClassification(t *testing.T) {
 		{"a slot that has lost its WAL is re-created", "barman lost", "unwanted", "unwanted"},
 		{"a slot that is no longer declared is dropped", "old", "unwanted", "unwanted"},
 		{"an undeclared slot is not dropped", "external", "undeclared", "undeclared"},
-		{"a declared logical slot stays only on the primary", "changes logical", "", "unwanted"},
-		{"a synchronized declared slot stays", "changes logical synced", "", ""},
+		{"a declared logical slot stays", "changes logical", "", ""},
+		{"a protected logical slot stays", "own logical", "", ""},
 		{"a logical slot that is no longer declared is dropped", "old logical", "unwanted", "unwanted"},
-		{"PostgreSQL itself drops a synchronized slot on a standby", "old logical synced", "unwanted", ""},
-		{"an undeclared logical slot is not dropped", "external logical", "undeclared", "undeclared"},
-		{"a synchronized undeclared slot is reported only on the primary", "external logical synced", "undeclared", ""},
+		{"another logical slot is not dropped", "external logical", "undeclared", "undeclared"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			for role, want := range map[state.Role]string{state.RolePrimary: c.onPrimary, state.RoleStandby: c.onStandby} {
 				words := strings.Fields(c.slot)
-				slot := pg.Slot{Name: words[0], RestartLSN: 100, WALStatus: "reserved", Synced: slices.Contains(words, "synced")}
+				slot := pg.Slot{Name: words[0], RestartLSN: 100, WALStatus: "reserved"}
 				if slices.Contains(words, "lost") {
 					slot.WALStatus = "lost"
 				}
@@ -96,7 +95,7 @@ func TestAnUndeclaredSlotIsShownWithTheWALThatItRetains(t *testing.T) {
 func TestOnlyAPrimaryLacksLogicalSlots(t *testing.T) {
 	server := pg.Server{State: pg.ServerRunning}
 	missing := func(role state.Role, s pg.Server) string {
-		return fmt.Sprint(len(slotsAssignment(role).MissingLogicalSlots(s)))
+		return fmt.Sprint(len(slotsAssignment(role).SlotsToCreate(s, nil)))
 	}
 	inRecovery, complete := server, server
 	inRecovery.Recovery, complete.LogicalSlots = true, []pg.Slot{{Name: "changes"}}

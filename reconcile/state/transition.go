@@ -58,6 +58,8 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		}
 	case cmd.SetReplication != nil:
 		err = next.setReplication(cmd.At, cmd.By, *cmd.SetReplication)
+	case cmd.ResetSlot != nil:
+		err = next.resetSlot(cmd.At, cmd.By, *cmd.ResetSlot)
 	case cmd.RequestAction != nil:
 		err = next.requestAction(cmd.At, cmd.By, *cmd.RequestAction)
 	case cmd.BeginFailover != nil:
@@ -264,7 +266,7 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 	if change.Restored != nil {
 		r.recordRestore(at, *change.Restored)
 	}
-	return errors.Join(r.reset(change.Reset), r.beginRotation(change.NextSecrets), r.advanceRotation(change.SecretsVersion))
+	return errors.Join(r.reset(at, change.Reset), r.beginRotation(change.NextSecrets), r.advanceRotation(change.SecretsVersion))
 }
 
 func (r *Record) applyChange(at time.Time, by string, change StateChange) error {

@@ -104,10 +104,6 @@ func (u Upgrade) DescribeHalt() string {
 // See https://www.postgresql.org/docs/current/logical-replication-upgrade.html.
 const SlotUpgradeVersion = 17
 
-// LostSlotFormat formats the problem of an undeclared logical slot before SlotUpgradeVersion, given the slot's name.
-const LostSlotFormat = "the logical replication slot %s would be lost, because pg_upgrade keeps such slots only from " +
-	"PostgreSQL 17 on: drop it, and initialize its consumer again after the upgrade"
-
 // UpgradeStage is the part of a major upgrade that a node is assigned.
 type UpgradeStage string
 
@@ -143,6 +139,20 @@ type UpgradeTask struct {
 	Source string `json:"source,omitempty"`
 	// Settings are Config.Settings for the new version, in UpgradeConvert.
 	Settings map[string]string `json:"settings,omitempty"`
+	// Slots are the logical slots that pg_upgrade has discarded. They are set only for the first start of the new
+	// primary, which creates them before it accepts writes.
+	Slots []pg.SlotDefinition `json:"slots,omitempty"`
+}
+
+// MissingSlots returns those of Slots that a server is not known to have. t may be nil.
+func (t *UpgradeTask) MissingSlots(s pg.Server) []pg.SlotDefinition {
+	if t == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(t.Slots), func(want pg.SlotDefinition) bool {
+		_, found := s.LogicalSlot(want.Name)
+		return found
+	})
 }
 
 // Task returns the task of a stage, without Source and Settings. It returns TaskManage if u is nil or

@@ -37,6 +37,8 @@ const (
 	IncompatibleHost ConditionType = "incompatible_host"
 	// BrokenSequences is a primary with unlogged sequences that cannot be used.
 	BrokenSequences ConditionType = "broken_sequences"
+	// SubscriptionFailing is a primary with a subscription whose apply worker keeps exiting.
+	SubscriptionFailing ConditionType = "subscription_failing"
 	// ChecksFailing is a node whose other conditions are unknown.
 	ChecksFailing ConditionType = "checks_failing"
 )
@@ -71,6 +73,7 @@ var conditionRules = []conditionRule{
 	{UnsafeSetting, " has an unsafe role or database setting", " no longer reports an unsafe setting", true, checkSettings},
 	{IncompatibleHost, " does not meet the requirements of its databases", " meets the requirements of its databases", false, checkHost},
 	{BrokenSequences, " has broken unlogged sequences", " no longer reports broken sequences", true, checkSequences},
+	{SubscriptionFailing, " has a failing subscription", " no longer reports a failing subscription", true, checkSubscriptions},
 	{ChecksFailing, " cannot check its server", " checks its server again", false, checkChecks},
 }
 
@@ -119,6 +122,14 @@ func checkWraparound(c *spec.Cluster, r state.Report) (state.Severity, string) {
 	describe(d.XID, "transaction IDs", remedy)
 	describe(d.MultiXact, "multixact IDs", "end old and prepared transactions, and run VACUUM there")
 	return severity, strings.Join(parts, "; ")
+}
+
+func checkSubscriptions(_ *spec.Cluster, r state.Report) (state.Severity, string) {
+	if len(r.Diagnostics.FailingSubscriptions) == 0 {
+		return "", ""
+	}
+	return state.Warning, fmt.Sprintf("the apply worker of subscription %s keeps failing: correct the error in the server "+
+		"log, or disable the subscription", strings.Join(r.Diagnostics.FailingSubscriptions, ", "))
 }
 
 func checkWrites(c *spec.Cluster, r state.Report) (state.Severity, string) {

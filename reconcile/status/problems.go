@@ -44,6 +44,11 @@ func (s Status) ProblemReasons() state.Reasons {
 			reasons.Add(b.Code, "%s", b.Reason)
 		}
 	}
+	for _, slot := range s.Slots {
+		if slot.Problem != "" {
+			reasons.Add(state.CodeSlotLost, "%s", slot.Problem)
+		}
+	}
 	for _, problem := range s.Watch {
 		reasons.Add(state.CodeSpecFileProblem, "%s", problem)
 	}

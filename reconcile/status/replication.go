@@ -46,14 +46,6 @@ type StandbyStatus struct {
 	Reason  string `json:"reason"`
 }
 
-// SlotStatus is a replication slot of the primary.
-type SlotStatus struct {
-	pg.Slot
-	Logical bool `json:"logical"`
-	// RetainedBytes is how much WAL the primary keeps for the slot.
-	RetainedBytes int64 `json:"retained_bytes"`
-}
-
 // ReplicationOf returns the state of replication. The status must have been computed from rec and obs.
 func ReplicationOf(rec *state.Record, obs state.Observed, s Status) Replication {
 	primary, sync := obs.Nodes[rec.Primary].Report.Server, awaitedStandbys(rec, rec.Sync.Current)
@@ -70,11 +62,9 @@ func ReplicationOf(rec *state.Record, obs state.Observed, s Status) Replication 
 		}
 	}
 	for _, slot := range primary.Slots {
-		r.Slots = append(r.Slots, slotStatus(slot, false, primary))
+		r.Slots = append(r.Slots, SlotStatus{Slot: slot, RetainedBytes: int64(primary.HeldBy(slot))})
 	}
-	for _, slot := range primary.LogicalSlots {
-		r.Slots = append(r.Slots, slotStatus(slot, true, primary))
-	}
+	r.Slots = append(r.Slots, s.Slots...)
 	return r
 }
 
@@ -107,14 +97,6 @@ func standbyStatus(n NodeStatus, rec *state.Record, obs state.Observed) StandbyS
 	senders := obs.Nodes[rec.SenderOf(n.Name)].Report.Server.Senders
 	if i := slices.IndexFunc(senders, func(w pg.WALSender) bool { return w.Application == pg.ApplicationName(n.Name) }); i >= 0 {
 		s.LagSeconds = senders[i].ReplayLag.Seconds()
-	}
-	return s
-}
-
-func slotStatus(slot pg.Slot, logical bool, primary pg.Server) SlotStatus {
-	s := SlotStatus{Slot: slot, Logical: logical}
-	if slot.RestartLSN != 0 {
-		s.RetainedBytes = int64(slot.RestartLSN.Behind(primary.LSN))
 	}
 	return s
 }

@@ -70,8 +70,8 @@ func describeSlot(c *spec.Cluster, r state.Report, s pg.Slot) (holder, remedy st
 	case s.Name == pg.ConflictSlot:
 		return holder + ", which serves the subscriptions with retain_dead_tuples",
 			"enable or repair them, or turn that option off"
-	case s.Synced && r.Server.Recovery:
-		return holder + ", which is a copy of the primary's", "start its consumer, or drop it on the primary"
+	case s.Plugin != "" && !s.Active && r.Server.Recovery:
+		return holder + ", which may be a copy of the primary's", "start its consumer, or drop it on the primary"
 	case node != "" && s.Active:
 		return holder + ", which node " + node + " uses", "check why that node lags"
 	case node != "":

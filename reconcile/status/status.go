@@ -45,6 +45,8 @@ type Status struct {
 	Operations []state.Operation `json:"operations,omitempty"`
 	// Upgrade is set while a major upgrade keeps a standby on the old version.
 	Upgrade *UpgradeStatus `json:"upgrade,omitempty"`
+	// Slots are the logical replication slots.
+	Slots []SlotStatus `json:"logical_slots,omitempty"`
 	// Backups is nil if the spec has no repository.
 	Backups *BackupStatus `json:"backups,omitempty"`
 	// Run is the ID of the run in progress; zero for none.
@@ -207,7 +209,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	}
 	s.Failover, s.Operations = failoverStatus(rec, obs, raft), rec.ActiveOperations()
 	s.ReportedDrift = reportedDrift(rec, obs)
-	s.Sites, s.Endpoint = sitesOf(rec, obs), endpointStatus(rec, obs)
+	s.Sites, s.Endpoint, s.Slots = sitesOf(rec, obs), endpointStatus(rec, obs), logicalSlots(rec, obs)
 	s.Backups, s.StandbyBacklogs = backupStatus(rec, obs), standbyBacklogs(rec, obs)
 	s.SyncStandbys, s.SingleZone = syncStandbys(rec, obs), rec.SingleZone()
 	if raft.HasQuorum {
@@ -236,7 +238,7 @@ func (s Status) collectWarnings(rec *state.Record, obs state.Observed) []string 
 		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
 		backupWarnings(rec, obs, s.Backups), hostNameWarnings(obs), stallWarnings(rec, obs), reportedWarnings(obs),
 		singleCopyWarnings(rec, obs), bypassWarnings(rec, s.Nodes), s.ConditionWarnings(), overrideWarnings(rec, obs),
-		endpointWarnings(obs, s.Nodes), s.Upgrade.warnings(), s.StandbyBacklogs,
+		endpointWarnings(obs, s.Nodes), s.Upgrade.warnings(), s.StandbyBacklogs, lostSlots(rec),
 	)
 }
 

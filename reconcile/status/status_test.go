@@ -16,7 +16,6 @@ import (
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
-	"github.com/ramhq/ram/spec"
 )
 
 // describe returns the name, role, state and sync of a node, followed by any anomalies.
@@ -281,14 +280,12 @@ func TestStatusReportsUnusedSlots(t *testing.T) {
 
 func TestStatusNamesLogicalSlotsThatAFailoverWouldLose(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c(priority=0)")
-	declared := *w.Record.Spec
-	declared.Postgres.Version, declared.Slots = 17, []spec.Slot{{Name: "barman"}, {Name: "changes", Plugin: "pgoutput", Database: "app"}}
-	w.Record.Spec = &declared
+	w.Record.Slots = state.LogicalSlots{{SlotDefinition: pg.SlotDefinition{Name: "changes"}, State: state.SlotProtected}}
 	warnings := func(copied bool) string {
 		obs := reconciletest.Observe(t, w, "")
 		b := obs.Nodes["b"]
 		if copied {
-			b.Report.Server.LogicalSlots = []pg.Slot{{Name: "changes", Synced: true}}
+			b.Report.Server.LogicalSlots = []pg.Slot{{Name: "changes", RestartLSN: b.Report.Server.LSN}}
 		}
 		obs.Nodes["b"] = b
 		return strings.Join(status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true}).Warnings, "\n")

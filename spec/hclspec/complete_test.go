@@ -28,7 +28,6 @@ func TestEveryFieldIsAnAttribute(t *testing.T) {
 	overHTTPS, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-source-tags.txtar").sources[0].Text)
 	maps.Copy(shown, overHTTPS)
 	generated := generatedAttributes(t)
-	// Logical slots exclude cascading standbys and WAL witnesses.
 	cascade, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-cascade.txtar").sources[0].Text)
 	maps.Copy(shown, cascade)
 	witness, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-wal-witness.txtar").sources[0].Text)

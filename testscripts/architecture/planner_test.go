@@ -24,7 +24,7 @@ var plannerParts = [][]string{
 	{"rejections", "rejected", "destroy"},
 	{"noprimary"},
 	{"members", "removal"},
-	{"restart", "restartorder", "withheld", "minimums", "gone"},
+	{"restart", "restartorder", "slotcopies", "withheld", "minimums", "gone"},
 	{"server", "configure"},
 	{"operations"},
 	{"data", "clone", "firstcopy"},

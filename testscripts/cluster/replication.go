@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/status"
 )
 
 // standbyRejected matches the message that a standby logs if its primary is running but rejects the replication
@@ -70,6 +71,19 @@ func (c *Cluster) AwaitUpstream(upstream string, standbys ...string) {
 func (c *Cluster) ReplicationSlots(node string) string {
 	return strings.Join(c.Query(node,
 		`SELECT slot_name::text FROM pg_replication_slots WHERE slot_name NOT LIKE 'ram\_%' AND NOT temporary ORDER BY 1`), " ")
+}
+
+// AwaitSlotCopies waits until the cluster has converged, and each logical slot has the given number of copies.
+func (c *Cluster) AwaitSlotCopies(copies int, slots ...string) {
+	c.t.Helper()
+	c.Await(fmt.Sprintf("the slots %q have %d copies", slots, copies), func(s status.Status) error {
+		for _, slot := range slots {
+			if !slices.ContainsFunc(s.Slots, func(x status.SlotStatus) bool { return x.Name == slot && len(x.Copies) == copies }) {
+				return fmt.Errorf("%+v", s.Slots)
+			}
+		}
+		return Converged(s)
+	})
 }
 
 // CheckTLS checks whether the standbys replicate with TLS and, if they do, that their primary cannot be impersonated.

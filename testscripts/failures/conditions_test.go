@@ -55,7 +55,8 @@ func roleSettings(t *testing.T, c *cluster.Cluster) {
 }
 
 func wraparound(t *testing.T, c *cluster.Cluster) {
-	c.Exec("a", "SELECT pg_create_logical_replication_slot('forgotten', 'pgoutput')::text")
+	// The initial copy of a table has left this slot. Any other would be lost with the WAL that pg_resetwal removes.
+	c.Exec("a", "SELECT pg_create_logical_replication_slot('pg_1_sync_2_3', 'pgoutput')::text")
 	advance := func(next uint32) (seq uint64) {
 		seq = c.LastEvent()
 		c.StopPostgres("a")
@@ -63,8 +64,8 @@ func wraparound(t *testing.T, c *cluster.Cluster) {
 		c.Start("a")
 		return seq
 	}
-	c.AwaitEvent(advance(60_000_000), "node a holds back VACUUM", "replication slot forgotten", "million transactions")
-	c.AwaitEvent(advance(1_100_000_000), "node a is approaching wraparound", "51%", "replication slot forgotten")
+	c.AwaitEvent(advance(60_000_000), "node a holds back VACUUM", "replication slot pg_1_sync_2_3", "million transactions")
+	c.AwaitEvent(advance(1_100_000_000), "node a is approaching wraparound", "51%", "replication slot pg_1_sync_2_3")
 	c.CheckHealthy()
 	if out := c.CtlOK("health"); !strings.Contains(out, "before wraparound") {
 		t.Errorf("health has no warning:\n%s", out)
@@ -73,14 +74,14 @@ func wraparound(t *testing.T, c *cluster.Cluster) {
 	seq := advance(pg.WraparoundAge - 500_000) // PostgreSQL stops assigning XIDs a million or more before the wraparound
 	c.AwaitEvent(seq, "node a rejects writes", "wraparound")
 	c.AwaitEvent(seq, "node a is approaching wraparound", "99%")
-	c.AwaitHealthFailure("replication slot forgotten")
+	c.AwaitHealthFailure("replication slot pg_1_sync_2_3")
 	for path, want := range map[string]int{"/health": http.StatusServiceUnavailable, "/primary": http.StatusOK} {
 		if code := healthCheckStatus(t, c, "a", path); code != want {
 			t.Errorf("%s returns %d", path, code)
 		}
 	}
 
-	c.Exec("a", "SELECT pg_drop_replication_slot('forgotten')::text")
+	c.Exec("a", "SELECT pg_drop_replication_slot('pg_1_sync_2_3')::text")
 	c.Await("autovacuum has frozen all databases", func(s status.Status) error {
 		if conditions := s.Nodes[0].Conditions; len(conditions) > 0 {
 			return fmt.Errorf("%+v", conditions)

@@ -51,7 +51,7 @@ func TestAlertsAndDashboard(t *testing.T) {
 	s, r := cluster.ThreeNodes.WithBackups(cluster.RepositoryAt(repository)), cluster.NewReceiver(t)
 	r.Up = true
 	s.Node = map[string]string{"a": `site = "east"`, "b": `site = "east"`, "c": `site = "east"`} // for its metrics
-	s.Cluster += cluster.WithPoolers.Cluster + r.Block()
+	s.Cluster += cluster.WithPoolers.Cluster + r.Block() + declaredSlots
 	repo := gittest.New(t) // the metrics of a Git source exist only if the cluster has one
 	g := &cluster.GitCluster{
 		Cluster: cluster.New(t, ""), Repo: repo, Spec: s.WithFailover(),

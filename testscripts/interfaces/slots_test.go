@@ -3,7 +3,6 @@ package interfaces
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -26,22 +25,9 @@ func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
 	if got := c.ReplicationSlots("a"); got != "barman changes" {
 		t.Errorf("the first primary has the slots %q, want barman and changes", got)
 	}
-	major, err := strconv.Atoi(c.Query("a", "SELECT (current_setting('server_version_num')::int / 10000)::text")[0])
-	if err != nil {
-		t.Fatal(err)
-	}
 	c.Exec("a", "SELECT pg_create_physical_replication_slot('forgotten', true)::text")
 	c.Exec("a", "CREATE TABLE changed (what text)")
-	if major >= 17 {
-		// PostgreSQL persists the standby's copy only after the consumer has advanced.
-		c.Until("standby b has a copy of the logical slot", func() bool {
-			c.Exec("a", "INSERT INTO changed VALUES ('consumed')")
-			c.Exec("a", "SELECT pg_log_standby_snapshot()::text")
-			c.Exec("a", "SELECT data FROM pg_logical_slot_get_changes('changes', NULL, NULL)")
-			return c.ReplicationSlots("b") == "barman changes" &&
-				!strings.Contains(c.CtlOK("status"), "has no copy of logical slot changes")
-		})
-	}
+	c.AwaitSlotCopies(2, "changes")
 	c.Exec("a", "INSERT INTO changed VALUES ('not yet consumed')")
 
 	c.CtlOK("switchover", "--to", "b", "--auto-approve")
@@ -51,10 +37,7 @@ func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
 	}
 	c.Exec("b", "INSERT INTO changed VALUES ('written later')")
 	changes := strings.Join(c.Query("b", "SELECT data FROM pg_logical_slot_get_changes('changes', NULL, NULL)"), "\n")
-	kept := strings.Contains(changes, "not yet consumed")
-	if kept != (major >= 17) || !strings.Contains(changes, "written later") {
-		t.Errorf("PostgreSQL %d: the consumer gets:\n%s", major, changes)
-	}
+	cluster.CheckContains(t, changes, "not yet consumed", "written later")
 
 	c.Await("the slot that remains on a is shown with the WAL that it retains", func(s status.Status) error {
 		i := slices.IndexFunc(s.Nodes, func(n status.NodeStatus) bool { return n.Name == "a" })

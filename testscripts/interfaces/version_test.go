@@ -59,8 +59,10 @@ func TestOneVersion(t *testing.T) {
 	})
 	c.Part("limits that standbys must match are raised on them first", func(*testing.T) {
 		s := base
-		s.Parameters, s.Cluster = "max_locks_per_transaction = 200", declaredSlots
+		s.Parameters = "max_locks_per_transaction = 200\nwal_level = \"logical\""
 		c.ApplyAndCheckRestarts(s.String(), "b", "c", "a")
+		s.Parameters, s.Cluster = "max_locks_per_transaction = 200", declaredSlots
+		c.Apply(s.String())
 	})
 	c.Part("switchover", func(t *testing.T) {
 		switchoverWithSlots(t, c)

@@ -61,7 +61,12 @@ func TestSettingsThatPreventStartup(t *testing.T) {
 		c.Exec("a", "SELECT slot_name::text FROM pg_create_logical_replication_slot('warehouse', 'pgoutput')")
 		c.Until("the leader has observed the slot", func() bool { return c.Plan(with("")).Rejected() })
 		rejected(t, with(""), "wal_level = replica", "pg_drop_replication_slot('warehouse')")
+		c.AwaitSlotCopies(2, "warehouse")
 		c.Exec("a", "SELECT pg_drop_replication_slot('warehouse')::text")
+		for _, node := range cluster.ABC {
+			c.Until("node "+node+" has dropped the slot", func() bool { return c.ReplicationSlots(node) == "" })
+		}
+		c.AwaitConverged()
 	})
 
 	c.Part("a plan reports a library that is not installed", func(t *testing.T) {

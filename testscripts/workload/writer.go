@@ -52,12 +52,18 @@ func (w *Writer) recordLineage(ctx context.Context, conn *pgx.Conn) error {
 // log in without a password.
 func StartWriter(t testing.TB, c *cluster.Cluster, names ...string) *Writer {
 	t.Helper()
+	return StartWriterWith(t, c, "CREATE TABLE acknowledged (id int PRIMARY KEY)", names...)
+}
+
+// StartWriterWith is like StartWriter, but executes the statement first instead of creating the table acknowledged.
+func StartWriterWith(t testing.TB, c *cluster.Cluster, first string, names ...string) *Writer {
+	t.Helper()
 	hosts := make([]string, len(names))
 	for i, name := range names {
 		hosts[i] = c.Host(name)
 	}
 	w := &Writer{cluster: c, nodes: names, Conninfo: Conninfo(strings.Join(hosts, ","), "5432")}
-	w.Start(t, "CREATE TABLE acknowledged (id int PRIMARY KEY)")
+	w.Start(t, first)
 	return w
 }
 

@@ -96,6 +96,7 @@ type NodeService interface {
 	AddNode(ctx context.Context, r AddNodeRequest) (NodesChanged, error)
 	RemoveNode(ctx context.Context, r RemoveNodeRequest) (NodesChanged, error)
 	SetReplication(ctx context.Context, stopped bool, r ReplicationRequest) error
+	ResetSlot(ctx context.Context, r ResetSlotRequest) error
 	// Clean deletes unused files that a node has retained.
 	Clean(ctx context.Context, r CleanRequest) (CleanResponse, error)
 }

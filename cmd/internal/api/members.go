@@ -62,6 +62,12 @@ func setReplication(stopped bool) func(NodeService, context.Context, Replication
 	}
 }
 
+// ResetSlotRequest resets a logical slot that is lost.
+type ResetSlotRequest struct {
+	Slot string `json:"slot"`
+	By   string `json:"by,omitempty"`
+}
+
 // NodesChanged identifies the revision that added or removed a node.
 type NodesChanged struct {
 	Revision uint64 `json:"revision"`

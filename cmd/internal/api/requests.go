@@ -120,6 +120,11 @@ func (c *Client) StartReplication(ctx context.Context, request ReplicationReques
 	return c.send(ctx, "/replication/start", request)
 }
 
+// ResetSlot resets a logical slot that is lost. It returns before a declared slot has been created again.
+func (c *Client) ResetSlot(ctx context.Context, request ResetSlotRequest) error {
+	return c.send(ctx, "/replication/reset", request)
+}
+
 // AddNode adds a node to the spec and applies it.
 func (c *Client) AddNode(ctx context.Context, request AddNodeRequest) (NodesChanged, error) {
 	return post[NodesChanged](ctx, c, "/cluster/add-node", request)

@@ -90,6 +90,7 @@ var Routes = []Route{
 		"Stop replication to a standby until it is started again.",
 	},
 	{"POST", "/replication/start", Operator, Leader, command(setReplication(false)).idempotent(), "Resume replication to a standby."},
+	{"POST", "/replication/reset", Operator, Leader, command(NodeService.ResetSlot), "Reset a logical slot that is lost."},
 	{
 		"GET", "/health", Public, ThisNode, read(HealthService.RamdHealth),
 		"Check the health of the ramd that receives the request.",

@@ -2,6 +2,7 @@ package render
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
@@ -33,8 +34,15 @@ func Replication(r status.Replication, style Style) string {
 		{title: "SLOT", cell: func(s slot) cell { return plain(s.Name) }},
 		{title: "KIND", cell: func(s slot) cell { return plain(map[bool]string{true: "logical", false: "physical"}[s.Logical]) }},
 		{title: "IN USE", cell: func(s slot) cell { return plain(yesNo(s.Active)) }},
-		{title: "KEEPS", right: true, cell: func(s slot) cell { return plain(pg.Bytes(s.RetainedBytes).Human()) }},
+		{title: "KEEPS", right: true, cell: retained},
 	}}
+	if slices.ContainsFunc(r.Slots, func(s slot) bool { return s.Logical }) {
+		slots.columns = append(slots.columns,
+			column[slot]{title: "LAG", right: true, cell: func(s slot) cell {
+				return plain(unlessUnknown(s.ConfirmedLSN != 0, pg.Bytes(s.LagBytes).Human()))
+			}},
+			column[slot]{title: "COPIES", cell: copies})
+	}
 	text := commitsWaitFor(r) + "\n"
 	if len(r.Standbys) > 0 {
 		text += "\n" + standbys.format(r.Standbys)
@@ -43,6 +51,21 @@ func Replication(r status.Replication, style Style) string {
 		text += "\n" + slots.format(r.Slots)
 	}
 	return text
+}
+
+func retained(s status.SlotStatus) cell {
+	if s.Problem != "" || s.Invalidated() {
+		return cell{"lost", red}
+	}
+	return plain(pg.Bytes(s.RetainedBytes).Human())
+}
+
+func copies(s status.SlotStatus) cell {
+	text := dash(strings.Join(s.Copies, ", "))
+	if len(s.MissingOn) > 0 {
+		return cell{text + " (missing on " + strings.Join(s.MissingOn, ", ") + ")", yellow}
+	}
+	return plain(text)
 }
 
 func commitsWaitFor(r status.Replication) string {

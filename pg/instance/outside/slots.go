@@ -27,11 +27,11 @@ func TransferSlot(ctx context.Context, conn *pgx.Conn, from, to string) error {
 	return nil
 }
 
-// DropIdleSlots drops the named physical replication slots that are inactive. It returns an error if the statement
+// DropIdleSlots drops the named replication slots that are inactive. It returns an error if the statement
 // fails.
 func DropIdleSlots(ctx context.Context, conn *pgx.Conn, names []string) error {
-	const drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_type = 'physical' " +
-		"AND NOT active AND slot_name::text = ANY ($1::text[])"
+	const drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active " +
+		"AND slot_name::text = ANY ($1::text[])"
 	if _, err := conn.Exec(ctx, drop, names); err != nil {
 		return fmt.Errorf("drop the copies of the primary's replication slots: %w", err)
 	}

@@ -322,8 +322,8 @@ func (c *checker) checkDatabase(ctx context.Context, database string, conn *pgx.
 type rule struct {
 	// query returns the names of the objects. text is the format of the message for each of them.
 	query, text string
-	// from and before limit the rule to these versions of the old server. Zero means no limit.
-	from, before int
+	// before limits the rule to earlier versions of the old server. Zero means no limit.
+	before int
 	// onStandby is set if the objects are not replicated, so that standbys are checked too. warns is set if the objects
 	// do not prevent the upgrade.
 	onStandby, warns bool
@@ -350,15 +350,17 @@ var rules = []rule{
 	},
 	{
 		query: "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary",
-		text:  state.LostSlotFormat, before: state.SlotUpgradeVersion,
-		declared: "the logical replication slot %s is created again, without the changes that its consumer has not " +
-			"received: let the consumer catch up first",
+		text: "the logical replication slot %s would be lost, because pg_upgrade keeps such slots only from PostgreSQL 17 " +
+			"on, and no consumer has confirmed all its changes on the primary: let its consumer catch up, or drop the slot",
+		before: state.SlotUpgradeVersion,
+		declared: "the logical replication slot %s is created again; the upgrade is rolled back unless its consumer " +
+			"confirms all changes during the write pause",
 		onStandby: true,
 	},
 	{
-		query: "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary AND NOT active",
-		from:  17, needsClients: true,
-		text: "the logical replication slot %s has no consumer, and pg_upgrade fails unless all its changes have been " +
+		query:        "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary AND NOT active",
+		needsClients: true,
+		text: "the logical replication slot %s has no consumer, and the upgrade fails unless all its changes have been " +
 			"received: start the consumer, or drop the slot",
 	},
 	{
@@ -395,7 +397,7 @@ func (c *checker) checkCluster(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	for _, r := range rules {
-		otherVersion := c.dir.Major < r.from || r.before != 0 && c.dir.Major >= r.before
+		otherVersion := r.before != 0 && c.dir.Major >= r.before
 		if otherVersion || isStandby && !r.onStandby || c.private && r.needsClients {
 			continue
 		}

@@ -73,7 +73,7 @@ func TestProblemsAreFoundBeforeTheUpgrade(t *testing.T) {
 		want := []string{
 			"already has the directory PG_18_1", "ALTER SYSTEM RESET old_snapshot_threshold",
 			"shared_preload_libraries needs the library absent", "database closed does not accept connections",
-			"prepared transaction 'payment'", "slot events would be lost", "subscription orders would lose",
+			"prepared transaction 'payment'", "slot events would be lost", "slot events has no consumer", "subscription orders would lose",
 			"ALTER DATABASE closed RESET force_parallel_mode", "has the extension adminpack", "needs the library adminpack",
 		}
 		for _, text := range want {

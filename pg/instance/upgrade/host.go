@@ -51,7 +51,8 @@ type Target struct {
 	Settings map[string]string
 	// HBA has the lines of its pg_hba.conf. Only Rehearse uses them.
 	HBA []string
-	// Slots names the replication slots that ramd creates again if they are lost.
+	// Slots names the logical slots that ramd creates again if pg_upgrade discards them. For Convert, their consumers
+	// must have confirmed all changes.
 	Slots []string
 }
 

@@ -14,7 +14,7 @@ type LostState struct {
 	Kind LostStateKind `json:"kind"`
 	// Database is empty for server-wide state.
 	Database string `json:"database,omitempty"`
-	// Name is the name of a table or slot. If it is empty, Count is the number of objects or sessions.
+	// Name is the name of a table. If it is empty, Count is the number of objects or sessions.
 	Name  string `json:"name,omitempty"`
 	Count int    `json:"count,omitempty"`
 	// Size is the size of the tables, excluding indexes; zero if unknown.
@@ -30,7 +30,6 @@ const (
 	TemporaryObjects  LostStateKind = "temporary_objects"
 	ListeningSessions LostStateKind = "listening_sessions"
 	AdvisoryLocks     LostStateKind = "advisory_locks"
-	LogicalSlot       LostStateKind = "logical_slot"
 	// NotInspected indicates that a database, or the whole server, could not be inspected.
 	NotInspected LostStateKind = "not_inspected"
 )
@@ -44,14 +43,7 @@ func LostWithPrimary(found pg.PrimaryOnly) []LostState {
 	for _, d := range found.Databases {
 		lost = append(lost, lostTables(d)...)
 	}
-	lost = append(lost, LostByRestart(found)...)
-	for _, slot := range found.LogicalSlots {
-		lost = append(lost, LostState{
-			Kind: LogicalSlot, Name: slot,
-			Text: fmt.Sprintf("logical replication slot %s, which no standby has", slot),
-		})
-	}
-	return lost
+	return append(lost, LostByRestart(found)...)
 }
 
 // lostTables returns one entry for each of the largest unlogged tables of a database, and one for all the others.

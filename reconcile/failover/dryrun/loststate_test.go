@@ -16,7 +16,7 @@ func TestLostState(t *testing.T) {
 			{Database: "app", UnloggedTables: []pg.UnloggedTable{{Name: "public.cache", Size: 12 * pg.MB}, {Name: `public."Locked"`}}, TemporaryObjects: 3},
 			{Database: "slow", Problem: "no response within 2s"},
 		},
-		ListeningSessions: 1, LockingSessions: 2, LogicalSlots: []string{"debezium"},
+		ListeningSessions: 1, LockingSessions: 2,
 	}
 	var many pg.PrimaryOnly
 	tables := make([]pg.UnloggedTable, 12)
@@ -36,8 +36,8 @@ func TestLostState(t *testing.T) {
 		lost []dryrun.LostState
 		want []string
 	}{
-		{"a change of primary loses all unreplicated state", dryrun.LostWithPrimary(full), append(append(unlogged, sessions...), "logical replication slot debezium, which no standby has")},
-		{"unlogged tables and slots survive a restart", dryrun.LostByRestart(full), sessions},
+		{"a change of primary loses all unreplicated state", dryrun.LostWithPrimary(full), append(unlogged, sessions...)},
+		{"unlogged tables survive a restart", dryrun.LostByRestart(full), sessions},
 		{"a primary without unreplicated state loses nothing", dryrun.LostWithPrimary(pg.PrimaryOnly{}), nil},
 		{"a primary that was not inspected may lose state", dryrun.LostByRestart(pg.PrimaryOnly{Problem: "its ramd is too old for that"}), []string{"unknown: its ramd is too old for that"}},
 		{"tables beyond the limit are summarized", dryrun.LostWithPrimary(many)[10:], []string{"content of 2 more unlogged tables in database app (2.0 MB)"}},

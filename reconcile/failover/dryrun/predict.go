@@ -3,6 +3,7 @@ package dryrun
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -65,6 +66,7 @@ func (p *previewer) predict() {
 		p.warn("--accept-data-loss is not needed: no data would be lost in the current state")
 	}
 	p.checkChosen(chosen)
+	p.checkSlots(in, expected.Decision)
 	p.Clients = fmt.Sprintf("sessions on node %s are closed, and writes fail or wait until node %s accepts them", p.Primary, chosen)
 	if notice := pooling.ClientsNotice(p.rec.Spec); notice != "" && p.Kind == state.KindSwitchover {
 		p.Clients = fmt.Sprintf("%s; other %s", notice, p.Clients)
@@ -274,6 +276,37 @@ func (p *previewer) checkFitness(node string) {
 	default:
 		p.warn("%s: queries can fail or miss rows, and unique indexes can accept duplicates, until that is corrected "+
 			"(ramctrl status)", failover.DescribeUnfit(node, reason))
+	}
+}
+
+// checkSlots rejects a switchover to a node that lacks a logical slot unless it is forced, and warns of each slot that
+// would be lost, or whose consumer may be ahead of that node.
+func (p *previewer) checkSlots(in state.FailoverInput, decision state.Decision) {
+	node := decision.Chosen
+	if node == p.Primary {
+		return
+	}
+	missing := p.rec.Slots.MissingOn(p.obs.Nodes[node].Report.Server)
+	switch {
+	case len(missing) == 0:
+	case p.Kind == state.KindSwitchover && (!p.acceptUnfit || node != p.target):
+		p.Rejections.Add(state.CodeTargetUnfit, "node %[1]s has no copy of %[2]s yet: try again when it has one (ramctrl "+
+			"replication status), or switch over regardless with --to %[1]s --force", node, state.DescribeSlots(missing))
+	default:
+		p.warn("%s would be lost, because node %s has no copy", state.DescribeSlots(missing), node)
+	}
+	if p.Kind == state.KindSwitchover {
+		return
+	}
+	for i, s := range failover.SlotsAfter(p.rec, p.obs, in, decision) {
+		switch before := p.rec.Slots[i]; {
+		case slices.Contains(missing, s.Name):
+		case s.State != before.State:
+			p.warn("logical slot %s would be dropped: its consumer may have received commits after %s, which node %s lacks",
+				s.Name, p.obs.Nodes[node].Report.Server.LSN, node)
+		case s.Fork != before.Fork:
+			p.warn("%s", state.DescribeFork([]string{s.Name}, s.Fork.LSN))
+		}
 	}
 }
 

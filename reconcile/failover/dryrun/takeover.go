@@ -163,6 +163,10 @@ func (p *previewer) predictTakeover() {
 		if p.awaitsSwap(p.To) {
 			p.Loss.Text = "everything that was written after the target of the restore"
 		}
+		for _, slot := range p.rec.Slots.Protected() {
+			p.warn("logical slot %s is lost, because its consumer may have received commits after %s, where the WAL of node %s ends",
+				slot.Name, position(p.To).LSN, p.To)
+		}
 		p.Clients = fmt.Sprintf("writes continue when node %s accepts them", p.To)
 		if p.rec.Topology().LacksSyncStandbys(p.To) {
 			p.warn(tooFewInSite, p.Site)

@@ -107,6 +107,8 @@ func (c *explainer) notChosenReason(n state.Candidate) string {
 		return "it is unfit, because " + n.Unfit
 	case n.Replay != "" && chosen.Replay == "":
 		return sameWAL + ", but its WAL replay is stuck"
+	case len(n.MissingSlots) > len(chosen.MissingSlots):
+		return sameWAL + ", but it has no copy of " + state.DescribeSlots(n.MissingSlots)
 	case chosen.Node == c.in.OldPrimary.Node && c.in.OldPrimary.WAL.State == state.WALBranching:
 		return sameWAL + ", which was the primary"
 	case n.Node == c.in.OldPrimary.Node && c.in.OldPrimary.WAL.State != state.WALBranching:

@@ -156,7 +156,7 @@ func (p *planner) primaryOn(system state.System, node string, term uint64, set s
 	n, _ := p.Spec.Node(node)
 	a := p.assignmentOn(system, n, term)
 	a.Duty, a.Grant.StartPermit = state.Primary{Branched: a.KeepsOwnHistory()}.Duty(), a.Serial
-	pgconf.SetSyncSet(a.Settings, system.Spec(p.Written), set)
+	pgconf.SetSyncSet(a.Settings, set)
 	return a
 }
 
@@ -179,7 +179,7 @@ func (p *planner) standbyOf(primary state.Assignment, n spec.Node) state.Assignm
 	if n.Promotable() {
 		set = failover.AllSyncCandidates(p.Topology(), n.Name)
 	}
-	pgconf.SetSyncSet(a.Settings, system.Spec(p.Written), set)
+	pgconf.SetSyncSet(a.Settings, set)
 	return a
 }
 

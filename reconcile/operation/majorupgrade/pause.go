@@ -170,7 +170,11 @@ func (p *planner) switchSystem() *state.StateChange {
 	change := p.enter(startPrimary)
 	change.Upgrade.Switch = u.To.ID
 	change.Reset = p.reset(rec.Primary, state.SyncState{Current: set})
-	assign(change, p.primaryOn(u.To, rec.Primary, rec.Term+1, set))
+	primary := p.primaryOn(u.To, rec.Primary, rec.Term+1, set)
+	if u.From.Version < state.SlotUpgradeVersion {
+		primary.Upgrade().Slots = rec.Slots.Protected()
+	}
+	assign(change, primary)
 	return change
 }
 
@@ -185,8 +189,9 @@ func (p *planner) planStart() {
 	s, a := p.primaryStep(), p.Record.Assignments[primary]
 	r, idle := p.idle(primary)
 	exited := idle && r.Server.State == pg.ServerStopped && !a.MayStart(r.UsedStartPermit)
+	writable := a.Upgrade() == nil || len(a.Upgrade().Slots) == 0 || r.HasFinished(a)
 	switch {
-	case p.Serves(primary) && r.Data.SystemID == p.upgrade.To.ID, p.lost(primary):
+	case p.Serves(primary) && r.Data.SystemID == p.upgrade.To.ID && writable, p.lost(primary):
 		s.Change = p.resume(a)
 	case exited, idle && r.Problem != nil && r.Problem.Attempts >= maxStartAttempts, idle && r.Data.State == pg.DirAbsent,
 		p.inPhaseFor() > PauseLimit(&p.upgrade):

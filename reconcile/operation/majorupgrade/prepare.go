@@ -111,8 +111,6 @@ func (p *planner) planPreparation() {
 	expired := p.Observed.Now.Sub(p.upgrade.CheckedAt) > checkLifetime
 	if p.In(rehearse) || p.Preview {
 		p.planCheck(f)
-	} else if !outdated && p.blockLostSlots() {
-		return
 	}
 	stop := p.describeConversion()
 	switch {
@@ -171,23 +169,6 @@ func (p *planner) planCheck(f Findings) {
 		}
 		p.Blocked = append(p.Blocked, operation.Blocker{Reason: text, Rejected: p.Preview})
 	}
-}
-
-// blockLostSlots adds a blocker for each undeclared logical slot that the upgrade would discard, and reports whether
-// there is one. The check rejects such slots too, but a client may have created them since.
-func (p *planner) blockLostSlots() (blocked bool) {
-	if p.upgrade.From.Version >= state.SlotUpgradeVersion {
-		return false
-	}
-	for _, n := range p.dataNodes() {
-		for _, slot := range p.Observed.Nodes[n.Name].Report.Server.LogicalSlots {
-			if !p.Record.Assignments[n.Name].Declares(slot.Name) {
-				p.Block(n.Name, "node %s: "+state.LostSlotFormat, n.Name, slot.Name)
-				blocked = true
-			}
-		}
-	}
-	return blocked
 }
 
 func (p *planner) requestCheck() *state.StateChange {

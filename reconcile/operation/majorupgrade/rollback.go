@@ -145,6 +145,7 @@ func (p *planner) promoteFallback() *state.StateChange {
 	set = failover.BlockingIfEmpty(set, node)
 	change.Upgrade.Switch, change.Reset = u.From.ID, p.reset(node, state.SyncState{Current: set})
 	change.Reset.Timeline = u.Timeline + 1
+	change.Reset.DiscardSlots = fmt.Sprintf("the rollback of the upgrade has returned to %s", u.Checkpoint)
 	update := change.Operation
 	update.Message = fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back by %s", u.To.Version, p.params.RollbackBy)
 	update.Warning = fmt.Sprintf("the writes since %s are discarded; the upgraded data directories are kept",

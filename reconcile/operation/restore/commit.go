@@ -31,6 +31,7 @@ func (p *planner) planCommit() {
 		params.Unfenced = previous
 	}
 	reset := &state.ResetCluster{Term: rec.Term, Primary: params.Node, MinGeneration: rec.MinGeneration + 1}
+	reset.DiscardSlots = fmt.Sprintf("the cluster was restored to %s", p.report(params.Node).History.Begin())
 	for name, a := range rec.Assignments {
 		present := p.Observed.Nodes[name].Report.Data.Generation
 		reset.MinGeneration = max(reset.MinGeneration, a.Data.Generation+1, present+1)
@@ -156,7 +157,7 @@ func (p *planner) start() *state.StateChange {
 		case a.Node == node:
 			a.Duty, a.Task, a.Grant.StartPermit = state.Primary{}.Duty(), rec.UpgradeTask(), a.Serial
 			a.Settings = maps.Clone(a.Settings)
-			pgconf.SetSyncSet(a.Settings, rec.Spec, set)
+			pgconf.SetSyncSet(a.Settings, set)
 		case p.hasSwapped(a.Node):
 			a.Duty = state.Follow{Upstream: state.UpstreamOf(a.Node, node, server.Host, server.Port)}.Duty()
 		}

@@ -16,7 +16,7 @@ import (
 func (a app) replicationCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "replication",
-		Short: "Show, stop and start replication to standbys",
+		Short: "Manage replication to standbys and logical consumers",
 	}
 	stop := a.setReplicationCommand(replicationChange{
 		stopped: true, request: (*api.Client).StopReplication,
@@ -34,7 +34,7 @@ disk.`
 		done:    "Replication to standby %s is starting.",
 	})
 	start.Use, start.Short, start.Example = "start NODE", "Restart replication to a standby", "  ramctrl replication start c"
-	cmd.AddCommand(a.replicationStatusCommand(), stop, start)
+	cmd.AddCommand(a.replicationStatusCommand(), stop, start, a.resetSlotCommand())
 	return cmd
 }
 
@@ -47,7 +47,10 @@ replayed, and how much WAL the primary retains for each replication slot.
 
 RECEIVE LAG is the amount of WAL that a standby has not yet received, and REPLAY
 LAG the amount that it has not yet replayed. REPLAY DELAY is the time that
-recent WAL took to become visible to queries on the standby.`,
+recent WAL took to become visible to queries on the standby.
+
+For a logical slot, LAG is the amount of WAL that its consumer has not confirmed,
+and COPIES are the standbys on which it would survive a failover.`,
 		Example: `  ramctrl replication status
   ramctrl replication status -o json | jq '.standbys[] | {node, lag_bytes}'`,
 		Args: cobra.NoArgs,
@@ -98,4 +101,32 @@ type replicationChanged struct {
 	Format  int    `json:"format"`
 	Node    string `json:"node"`
 	Stopped bool   `json:"stopped"`
+}
+
+func (a app) resetSlotCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "reset SLOT",
+		Short: "Reset a logical slot that is lost",
+		Long: `Reset a logical slot whose consumer has missed changes, so that the cluster is
+healthy again. An unusable slot is dropped. If the spec declares the slot, it is
+created again at the current position; otherwise its consumer must create it.
+A slot that the consumer has created again already is kept.
+
+Stop the consumer first, and have it copy the data again afterwards.`,
+		Example: "  ramctrl replication reset debezium",
+		Args:    cli.OneArg,
+		RunE: a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
+			if err := client.ResetSlot(ctx, api.ResetSlotRequest{Slot: args[0], By: a.Sys.User}); err != nil {
+				return err
+			}
+			return a.Show(slotReset{cli.OutputFormat, args[0]}, fmt.Sprintf("Logical slot %s is being reset. Have its "+
+				"consumer copy the data again when ramctrl replication status no longer shows the slot as lost.\n", args[0]))
+		}),
+	}
+}
+
+// slotReset is the JSON output of replication reset.
+type slotReset struct {
+	Format int    `json:"format"`
+	Slot   string `json:"slot"`
 }

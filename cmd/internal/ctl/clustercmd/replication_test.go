@@ -20,7 +20,10 @@ func TestReplicationStatus(t *testing.T) {
 			{ID: 3, Node: "c", Receiver: "stopped", Upstream: "a", Sync: "async", LSN: "0/4000060", ReplayLSN: "0/4000060", LagBytes: 16 << 20, ReplayLagBytes: 16 << 20, LagSeconds: -1, Stopped: true},
 			{ID: 4, Node: "d", Receiver: "stopped", LagBytes: -1, ReplayLagBytes: -1, LagSeconds: -1},
 		},
-		Slots: []status.SlotStatus{{Slot: pg.Slot{Name: "ram_b", Active: true}}, {Slot: pg.Slot{Name: "orders"}, Logical: true, RetainedBytes: 3 << 20}},
+		Slots: []status.SlotStatus{{Slot: pg.Slot{Name: "ram_b", Active: true}}, {
+			Slot: pg.Slot{Name: "orders", ConfirmedLSN: 1}, Logical: true, RetainedBytes: 3 << 20, LagBytes: 1 << 20,
+			Copies: []string{"b"}, MissingOn: []string{"c"},
+		}, {Slot: pg.Slot{Name: "search"}, Logical: true, Problem: "it is lost"}},
 	})
 	want := `Primary a: commits wait for 1 of b.
 
@@ -29,9 +32,10 @@ b        streaming               a     quorum  0/5000060  0/5000000          0 B
 c        stopped by an operator  a     async   0/4000060  0/4000060        16 MB       16 MB             -
 d        stopped                 -     -       -          -                    -           -             -
 
-SLOT    KIND      IN USE   KEEPS
-ram_b   physical  yes        0 B
-orders  logical   no      3.0 MB
+SLOT    KIND      IN USE   KEEPS     LAG  COPIES
+ram_b   physical  yes        0 B       -  -
+orders  logical   no      3.0 MB  1.0 MB  b (missing on c)
+search  logical   no        lost       -  -
 `
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "replication", "status")
 	if diff := cmp.Diff(want, got.Stdout); diff != "" || got.Code != 0 {

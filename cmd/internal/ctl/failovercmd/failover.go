@@ -93,7 +93,7 @@ primary is started again.
 ramctrl first shows the plan and its risks, such as a lagging or disconnected
 standby, an unreachable primary, or too few standbys. It also lists the state
 that is not replicated and will be lost: unlogged table contents, temporary
-objects, LISTEN registrations, advisory locks and logical replication slots.
+objects, LISTEN registrations and advisory locks.
 Confirming the prompt requests the node that is shown, as --to does. With
 --auto-approve or --at, and without --to, the best standby is chosen after the
 shutdown, and may differ from the one shown.

@@ -88,6 +88,7 @@ func (c *Controller) ConfigPaths(
 		paths.OriginalConninfo, paths.OriginalSlot = previous.Conninfo, previous.Slot
 	}
 	paths.AwaitingPromotion = a.Role() == state.RolePrimary && observed.Data.Standby && !wasPromoted
+	paths.ReadOnly = nodeplan.DefersWrites(a, observed)
 	if _, assigned := a.Settings[pg.OutputPluginsSetting]; assigned {
 		paths.RestrictsPlugins = restrictsPlugins(inst, observed)
 	}

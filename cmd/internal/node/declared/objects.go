@@ -115,7 +115,7 @@ func (o *Objects) task() (objectTask, *state.Record) {
 	}
 	task := objectTask{revision: rec.Revision, paused: rec.Pause != nil, pid: server.PID, run: rec.LastRun}
 	if observed.AppliedSerial >= a.Serial {
-		task.missingSlots = len(a.MissingLogicalSlots(server))
+		task.missingSlots = len(a.SlotsToCreate(server, rec.Slots))
 	}
 	return task, rec
 }
@@ -181,7 +181,8 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	c, a, applied := *rec.RunningSpec(rec.Spec), o.latest.Assignment(), o.latest.Observation().AppliedSerial
 	// A slot that is not assigned yet could be dropped again as undeclared.
 	c.Slots = slices.DeleteFunc(slices.Clone(c.Slots), func(s spec.Slot) bool {
-		return applied < a.Serial || !slices.Contains(a.LogicalSlots, s)
+		_, existed := rec.Slots.Named(s.Name)
+		return existed || applied < a.Serial || !slices.Contains(a.LogicalSlots, s)
 	})
 	inst := o.server.Opened()
 	server := o.catalogOf(inst)

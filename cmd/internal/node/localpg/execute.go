@@ -76,6 +76,7 @@ func (m *Manager) execute(
 	case nodeplan.ActWrite:
 		return m.control.WriteConfig(ctx, inst, a)
 	case nodeplan.ActStart:
+		m.SlotCopies.Install(inst, a)
 		return upgrade.New(inst.Data).RecordStart(m.control.Start(ctx, inst, a, true))
 	case nodeplan.ActStop:
 		if action.Step == state.StepRestart {
@@ -89,7 +90,7 @@ func (m *Manager) execute(
 	case nodeplan.ActKillStuck:
 		return m.control.KillStuck(ctx, inst, a)
 	case nodeplan.ActShutDown:
-		return inst.Replication.ShutDownForSwitchover(ctx, switchoverStopTimeout)
+		return inst.Replication.ShutDownForSwitchover(ctx, switchoverStopTimeout, logicalSlotNames(m.latest.Observation().Server)...)
 	case nodeplan.ActDetach:
 		return m.control.Detach(ctx, inst, a)
 	case nodeplan.ActReplay:
@@ -99,6 +100,10 @@ func (m *Manager) execute(
 			return err
 		}
 		return promote(ctx, inst, a, m.latest.Observation().Server)
+	case nodeplan.ActCarrySlots:
+		return inst.Slots.CreateLogicalSlots(ctx, a.Upgrade().MissingSlots(m.latest.Observation().Server))
+	case nodeplan.ActSkipWAL:
+		return inst.Slots.SkipWAL(ctx, a.Grant.ResumeLSN)
 	case nodeplan.ActRewind:
 		return m.data.Rewind(ctx, inst, a, progress)
 	case nodeplan.ActSlots:

@@ -22,6 +22,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/release"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/cmd/internal/node/roles"
+	"github.com/ramhq/ram/cmd/internal/node/slotcopy"
 	"github.com/ramhq/ram/cmd/internal/node/upgrades"
 	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/reconcile/nodeplan"
@@ -50,6 +51,7 @@ type Manager struct {
 	Checker    *hostcheck.Checker
 	Objects    *declared.Objects
 	PrimaryWAL *PrimaryWAL
+	SlotCopies *slotcopy.Keeper
 	Upgrades   *upgrades.Upgrader
 	Stager     *provision.Stager
 
@@ -151,6 +153,7 @@ func New(c Config) *Manager {
 	m.Disks = disks.NewMonitor(env, m.Server)
 	m.Scratch = jobs.NewScratch(env, m.Server, m.latest, m.passwords)
 	m.Objects = declared.New(env, m.Server, m.latest, policy)
+	m.SlotCopies = slotcopy.New(env, m.Server, m.latest, m.passwords, m.PrimaryWAL.slotPosition)
 	m.certificates = certificates.NewKeeper(env, m.latest)
 	m.control = control.New(env, control.Config{
 		Watchdog: c.Watchdog, Latest: m.latest, Lease: m.Lease, Passwords: m.passwords, Certificates: m.certificates,

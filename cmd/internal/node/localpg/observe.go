@@ -342,7 +342,7 @@ func (m *Manager) AddToReport(r *state.Report) {
 	m.Archive.AddToReport(r)
 	m.Summarizer.AddToReport(r)
 	m.Upgrades.AddToReport(r)
-	r.Staging = m.Stager.Report()
+	r.Staging, r.SlotCopies = m.Stager.Report(), m.SlotCopies.Report(r.Server)
 	r.FreeSpace, r.Kept = disks.FreeSpace(m.Server.DataDir()), m.kept()
 	if r.Activity != nil {
 		r.Activity.Stall = m.data.RestoreStalls.Stall()

@@ -38,6 +38,13 @@ func changeSlots(ctx context.Context, inst *instance.Instance, action nodeplan.A
 	return nil
 }
 
+func logicalSlotNames(s pg.Server) (names []string) {
+	for _, slot := range s.LogicalSlots {
+		names = append(names, slot.Name)
+	}
+	return names
+}
+
 // dropSlot drops a slot that no member uses any more. A node that was removed while its ramd was down may still stream
 // through the slot, and reconnects whenever it is disconnected. dropSlot therefore terminates the walsender and
 // retries, up to 20 times.
@@ -77,6 +84,13 @@ func (p *PrimaryWAL) Set(slots map[string]pg.LSN, end pg.LSN) {
 	if end != 0 {
 		p.primaryLSN, p.primaryLSNAt = end, time.Now()
 	}
+}
+
+// slotPosition returns the position of a slot on the primary, or zero if it is unknown.
+func (p *PrimaryWAL) slotPosition(name string) pg.LSN {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.primarySlots[name]
 }
 
 // primaryLSNLimit is how long primaryLSN remains valid. The leader sends it every second, except during a failover or

@@ -356,6 +356,7 @@ func (rl *Releaser) patroniHost(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, password string,
 ) (pgconf.PatroniHost, error) {
 	host := pgconf.PatroniHost{DataDir: inst.DataDir(), BinDir: inst.Runner().Binaries.Dir, Password: password}
+	host.Slots = slices.DeleteFunc(protectedSlots(a), a.Declares)
 	for _, slot := range a.UndeclaredSlots(rl.latest.Observation().Server) {
 		host.Slots = append(host.Slots, slot.Name)
 	}
@@ -386,8 +387,15 @@ func removeOwn(ctx context.Context, conn *pgx.Conn, a state.Assignment, c *spec.
 		if err := outside.DropRoles(ctx, conn, pg.OwnSuperuser, state.ReplicationRole, pooling.LoginRole); err != nil {
 			return err
 		}
-	} else if err := outside.DropIdleSlots(ctx, conn, a.Slots); err != nil { // they are no longer advanced, so they would retain all WAL
-		return err
+	} else if err := outside.DropIdleSlots(ctx, conn, slices.Concat(a.Slots, protectedSlots(a))); err != nil {
+		return err // they are no longer advanced, so they would retain all WAL
 	}
 	return outside.DropSlots(ctx, conn, pg.SlotPrefix, released...)
+}
+
+func protectedSlots(a state.Assignment) (names []string) {
+	for _, slot := range a.ProtectedSlots {
+		names = append(names, slot.Name)
+	}
+	return names
 }

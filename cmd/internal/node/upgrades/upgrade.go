@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/control"
@@ -33,6 +34,9 @@ type Upgrader struct {
 	fetchBundle func(ctx context.Context, node string, attempt uint64) (io.ReadCloser, error)
 	reportNow   func()
 	background  upgradeBackground
+	// drained are the logical slots whose consumers had confirmed all changes when this process last stopped the primary
+	// for an upgrade. Only Execute uses it.
+	drained []string
 }
 
 // Config is the argument of New. All fields are required.
@@ -97,9 +101,7 @@ func (u *Upgrader) convert(
 		return errors.Join(err, host.Fail(err))
 	}
 	to, began := upgrade.Target{Binaries: binaries, Settings: task.Settings}, time.Now()
-	for _, slot := range a.LogicalSlots {
-		to.Slots = append(to.Slots, slot.Name)
-	}
+	to.Slots, u.drained = slices.DeleteFunc(u.drained, func(slot string) bool { return !a.Protects(slot) }), nil
 	if kind == nodeplan.ActUpgrade {
 		err = host.Convert(ctx, to)
 	} else {
@@ -128,6 +130,8 @@ const (
 	// longer it may send WAL to a standby that does not respond. No node accepts writes in the meantime.
 	finalArchiveTimeout = 2 * time.Second
 	finalSendTimeout    = 5 * time.Second
+	// drainTimeout is how long logical consumers may take to confirm the last commit. Many confirm every ten seconds.
+	drainTimeout = 15 * time.Second
 	// replayStallTimeout is how long a standby's replay may stall before the last checkpoint.
 	replayStallTimeout = 10 * time.Second
 )
@@ -135,12 +139,20 @@ const (
 // stopServer shuts the server down cleanly. A standby first replays the record at checkpoint, unless that is zero.
 func (u *Upgrader) stopServer(ctx context.Context, inst *instance.Instance, checkpoint pg.LSN) error {
 	defer u.latest.SetStopping(false)
-	if server := u.latest.Observation().Server; server.State != pg.ServerRunning || server.Recovery {
+	server := u.latest.Observation().Server
+	u.drained = nil
+	if server.State != pg.ServerRunning || server.Recovery {
 		awaitReplay(ctx, inst, checkpoint)
 		u.latest.SetStopping(true)
 		return u.control.StopWithoutReaders(ctx, inst)
 	}
 	ctx = agent.Committed(ctx)
+	if len(server.LogicalSlots) > 0 && inst.Data.Major < state.SlotUpgradeVersion {
+		var err error
+		if u.drained, err = inst.Replication.DrainConsumers(ctx, drainTimeout); err != nil {
+			u.env.Log.Warn().Err(err).Msg("the logical consumers may lack changes, so the upgrade will be rolled back")
+		}
+	}
 	if err := inst.Replication.ShutDownForSwitchover(ctx, control.StopTimeout); err != nil {
 		return err
 	}

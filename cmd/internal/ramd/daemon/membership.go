@@ -145,6 +145,7 @@ func (m *membership) run(ctx context.Context) error {
 		group.Go(func() error { return m.host.Stager.Run(ctx) })
 		group.Go(func() error { return m.host.Scratch.Watch(ctx) })
 		group.Go(func() error { return m.host.Objects.Run(ctx) })
+		group.Go(func() error { return m.host.SlotCopies.Run(ctx) })
 		group.Go(func() error { return m.pooler.Run(ctx) })
 		group.Go(func() error { return m.endpoint.Run(ctx) })
 	}

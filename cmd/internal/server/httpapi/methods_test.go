@@ -57,6 +57,11 @@ func (m *methods) SetReplication(_ context.Context, _ bool, _ api.ReplicationReq
 	return err
 }
 
+func (m *methods) ResetSlot(_ context.Context, _ api.ResetSlotRequest) error {
+	_, err := record[struct{}](m, "ResetSlot")
+	return err
+}
+
 func (m *methods) AddNode(_ context.Context, _ api.AddNodeRequest) (api.NodesChanged, error) {
 	return record[api.NodesChanged](m, "AddNode")
 }

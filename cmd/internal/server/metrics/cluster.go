@@ -67,6 +67,7 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 		}
 	}
 	addSites(set, s.Sites)
+	addSlots(set, s.Slots)
 	for _, r := range s.Notify {
 		of := set.With("notify", r.Name)
 		of.Flag("ramd_notify_failing", "1 if delivery to the receiver of a notify block is failing.", r.Failure != "")
@@ -88,6 +89,19 @@ func addSites(set Set, sites []status.SiteStatus) {
 			site.Gauge("ramd_site_lag_bytes", "WAL that a site has not yet received. Absent if unknown.", float64(s.LagBytes))
 			site.Gauge("ramd_site_lag_seconds", "Age of the oldest WAL that a site has not received. Absent if unknown.", s.LagSeconds)
 		}
+	}
+}
+
+func addSlots(set Set, slots []status.SlotStatus) {
+	for _, s := range slots {
+		slot := set.With("slot", s.Name)
+		slot.Flag("ramd_slot_lost", "1 if a logical slot is lost, until it is reset.", s.Problem != "")
+		slot.Flag("ramd_slot_active", "1 if a consumer is connected to a logical slot.", s.Active)
+		slot.Gauge("ramd_slot_lag_bytes", "WAL that the consumer of a logical slot has not confirmed.", float64(s.LagBytes))
+		slot.Gauge("ramd_slot_retained_bytes", "WAL that the primary retains for a logical slot.", float64(s.RetainedBytes))
+		slot.Gauge("ramd_slot_copies", "Standbys on which a logical slot would survive a failover.", float64(len(s.Copies)))
+		slot.Gauge("ramd_slot_missing_copies", "Running, promotable standbys without a usable copy of a logical slot.",
+			float64(len(s.MissingOn)))
 	}
 }
 

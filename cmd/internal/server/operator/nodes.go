@@ -89,6 +89,14 @@ func (s *NodeService) SetReplication(ctx context.Context, stopped bool, r api.Re
 	})
 }
 
+// ResetSlot implements api.NodeService.
+func (s *NodeService) ResetSlot(ctx context.Context, r api.ResetSlotRequest) error {
+	if reason := s.store.Record().ResetSlotBlocker(r.Slot); reason != "" {
+		return api.Errorf(http.StatusConflict, "%s", reason)
+	}
+	return s.store.Propose(ctx, state.Command{At: time.Now().UTC(), By: requestedBy(ctx, r.By), ResetSlot: &state.ResetSlot{Name: r.Slot}})
+}
+
 // Clean implements api.NodeService. The node itself checks that the paths are among its retained files.
 func (s *NodeService) Clean(ctx context.Context, r api.CleanRequest) (api.CleanResponse, error) {
 	if _, ok := s.store.Record().Members[r.Node]; !ok {

@@ -173,6 +173,10 @@ func (s *RestoreService) prepareSource(
 		return source, resp, err
 	}
 	undo, warnings := s.undoOrWarn(ctx, rec)
+	for _, slot := range rec.Slots.Protected() {
+		warnings = append(warnings, fmt.Sprintf("logical slot %s is lost, because its consumer may have received commits "+
+			"after the target: run ramctrl replication reset %[1]s afterwards, and have it copy the data again", slot.Name))
+	}
 	point, _ := rec.FindRestorePoint(r.Target.RestorePoint)
 	source = state.RestoreSource{
 		Repository: repository.name, Backup: chosen.entry.ID, Target: r.Target, PointLSN: point.LSN,

@@ -1,0 +1,260 @@
+// Package slotcopy keeps a standby's copies of the primary's logical slots.
+//
+// It reads the files of a missing slot from the primary, and holds them in memory until the standby has replayed up to
+// the slot's position. The leader then restarts the standby, which loads them. Afterwards the package fetches the older
+// WAL that the copy needs, and advances the copy behind the original.
+package slotcopy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/roles"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/standby"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+const (
+	poll = 200 * time.Millisecond
+	// interval is the least time between two rounds for the same slots and server. A consumer without a position of its
+	// own receives about this many seconds of changes again after a failover.
+	interval = 5 * time.Second
+	// idleFactor limits the share of its time that a standby spends on the copies. Each advance reads the WAL since the
+	// beginning of the oldest transaction.
+	idleFactor = 4
+	// sourceTimeout limits each request to the primary.
+	sourceTimeout = time.Minute
+)
+
+// Keeper keeps the copies of the local server. It is safe for concurrent use.
+type Keeper struct {
+	env       local.Environment
+	server    *local.Server
+	latest    *local.Latest
+	passwords *roles.PasswordKeeper
+	position  func(slot string) pg.LSN
+
+	mu      sync.Mutex // guards the fields below
+	staged  staged
+	problem string
+}
+
+// staged holds the copies that one run of a standby could load. Their positions are in WAL that it has replayed.
+type staged struct {
+	term, generation uint64
+	server           pg.Server
+	copies           map[pg.SlotDefinition]*standby.SlotCopy
+}
+
+// New returns a Keeper that does nothing until Run is called. position returns the confirmed position of a slot on the
+// primary, or zero.
+func New(
+	env local.Environment, server *local.Server, latest *local.Latest, passwords *roles.PasswordKeeper, position func(string) pg.LSN,
+) *Keeper {
+	return &Keeper{env: env, server: server, latest: latest, passwords: passwords, position: position}
+}
+
+// Report returns the state of the copies for a report about the given server.
+func (k *Keeper) Report(server pg.Server) (r state.SlotCopies) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for slot := range k.staged.copies {
+		if server.PID == k.staged.server.PID {
+			r.Loadable = append(r.Loadable, slot.Name)
+		}
+	}
+	slices.Sort(r.Loadable)
+	r.Problem = k.problem
+	return r
+}
+
+// Install writes the staged copies into the data directory of a server that is about to start. A failure does not prevent
+// the start; the slot is copied again.
+func (k *Keeper) Install(inst *instance.Instance, a state.Assignment) {
+	k.mu.Lock()
+	s := k.staged
+	k.staged = staged{}
+	k.mu.Unlock()
+	if len(s.copies) == 0 || a.Duty.Kind != state.DutyFollow || a.Duty.Follow.Rewind || a.Term != s.term ||
+		a.Data.Generation != s.generation || nodeplan.CopyBlocker(a, s.server) != "" {
+		return
+	}
+	for slot, c := range s.copies {
+		if !slices.Contains(a.ProtectedSlots, slot) {
+			continue
+		}
+		err := c.Install(inst.Data)
+		k.env.Log.Err(err).Str("slot", slot.Name).Stringer("lsn", c.State.ConfirmedLSN()).Msg("installing the copy of a logical slot")
+	}
+}
+
+// task identifies the conditions of a round. The zero task means that there is no work.
+type task struct {
+	serial uint64
+	pid    int
+}
+
+func (k *Keeper) task() (task, state.Assignment, pg.Server) {
+	a, host := k.latest.Assignment(), k.latest.Observation()
+	if !nodeplan.CopiesSlots(a, host) || k.server.Opened() == nil {
+		return task{}, a, host.Server
+	}
+	return task{a.Serial, host.Server.PID}, a, host.Server
+}
+
+// Run keeps the copies until ctx is done. It always returns nil.
+func (k *Keeper) Run(ctx context.Context) error {
+	var last task
+	var due time.Time
+	for failures := 0; clock.Sleep(ctx, poll); {
+		t, a, server := k.task()
+		if t != last {
+			last, due, failures = t, time.Time{}, 0
+			k.setProblem(nil)
+		}
+		if t == (task{}) || time.Now().Before(due) {
+			continue
+		}
+		began := time.Now()
+		err := k.round(ctx, t, a, server)
+		due = time.Now().Add(max(interval, min(idleFactor*time.Since(began), time.Minute)))
+		if err == nil {
+			failures = 0
+		} else if failures++; failures == 1 { // the primary may just have been promoted, or have dropped the slot
+			k.env.Log.Debug().Err(err).Msg("could not update the copies of the logical slots; retrying")
+			due = time.Now().Add(time.Second)
+			continue
+		}
+		k.setProblem(err)
+	}
+	return nil
+}
+
+func (k *Keeper) setProblem(err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.problem = ""; err != nil {
+		k.problem = err.Error()
+	}
+}
+
+// round stages the missing copies and updates the others. It ends when the task does, because an advance must not
+// occupy a slot after a promotion.
+func (k *Keeper) round(ctx context.Context, t task, a state.Assignment, server pg.Server) (err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		defer cancel()
+		for clock.Sleep(ctx, poll/4) {
+			if now, _, _ := k.task(); now != t {
+				return
+			}
+		}
+	}()
+	r := round{Keeper: k, inst: k.server.Opened(), a: a, standby: server}
+	defer r.close()
+	err = r.stage(ctx)
+	for _, want := range a.ProtectedSlots {
+		if slot, valid := server.ValidSlot(want); valid {
+			if failure := r.update(ctx, slot); failure != nil && err == nil {
+				err = fmt.Errorf("update the copy of logical slot %s: %w", slot.Name, failure)
+			}
+		}
+	}
+	return err
+}
+
+// round holds the state of one call of Keeper.round.
+type round struct {
+	*Keeper
+	inst    *instance.Instance
+	a       state.Assignment
+	standby pg.Server
+	source  *standby.SlotSource // nil until it is needed
+}
+
+// request calls f with the session on the primary.
+func (r *round) request(ctx context.Context, f func(context.Context, *standby.SlotSource) error) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	defer cancel()
+	if r.source == nil {
+		secrets, ok := r.passwords.Secrets()
+		if !ok {
+			return roles.ErrNoSecrets
+		}
+		r.source, err = standby.OpenSlotSource(ctx, r.inst.Data, r.env.PrimaryConninfo(r.a), secrets.Superuser, r.a.SystemID, r.standby.Timeline)
+		if err != nil {
+			return err
+		}
+	}
+	return f(ctx, r.source)
+}
+
+func (r *round) close() {
+	if r.source != nil {
+		r.source.Close()
+	}
+}
+
+// stage replaces the staged copies with those of the slots that the standby lacks.
+func (r *round) stage(ctx context.Context) (err error) {
+	next := staged{r.a.Term, r.a.Data.Generation, r.standby, map[pg.SlotDefinition]*standby.SlotCopy{}}
+	for _, slot := range nodeplan.SlotsToCopy(r.a, r.standby) {
+		failure := r.request(ctx, func(ctx context.Context, source *standby.SlotSource) error {
+			if blocker := nodeplan.CopyBlocker(r.a, r.standby); blocker != "" {
+				return errors.New(blocker)
+			}
+			c, err := source.Copy(ctx, slot.Name)
+			if err == nil {
+				next.copies[slot] = c
+			}
+			return err
+		})
+		if failure != nil && err == nil {
+			err = fmt.Errorf("copy logical slot %s: %w", slot.Name, failure)
+		}
+	}
+	// A failover could abandon WAL that the standby has not replayed yet, and the copy would then refer to other records.
+	for c := range maps.Values(next.copies) {
+		for r.latest.Observation().Server.ReplayLSN < c.State.ConfirmedLSN() && clock.Sleep(ctx, poll) {
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	r.staged = next
+	return err
+}
+
+// update fetches the WAL that a copy needs, and advances the copy.
+func (r *round) update(ctx context.Context, slot pg.Slot) error {
+	missing, size, err := standby.MissingWAL(ctx, r.inst.Data, slot.RestartLSN, r.standby.ReplayLSN)
+	for i := 0; i < len(missing) && err == nil; i++ {
+		err = r.request(ctx, func(ctx context.Context, source *standby.SlotSource) error {
+			return source.FetchWAL(ctx, missing[i], size)
+		})
+		if errors.Is(err, fs.ErrNotExist) { // the original has advanced, so a new copy needs less
+			return errors.Join(err, r.inst.Slots.DropSlot(ctx, slot.Name))
+		}
+	}
+	if err == nil && len(missing) > 0 {
+		err = r.inst.Process.Reload() // pg.Server.OldestWAL is read again after a reload
+	}
+	if to := min(r.position(slot.Name), r.standby.ReplayLSN); err == nil && to > slot.ConfirmedLSN {
+		err = r.inst.Slots.AdvanceLogicalSlot(ctx, slot, to)
+	}
+	return err
+}

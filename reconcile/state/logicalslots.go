@@ -1,0 +1,282 @@
+package state
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/spec"
+)
+
+// LogicalSlot is a permanent logical slot that a primary has had, whether or not the spec declares it.
+type LogicalSlot struct {
+	pg.SlotDefinition
+	State SlotState `json:"state"`
+	// Reason is why the slot was lost; empty in SlotProtected.
+	Reason string `json:"reason,omitempty"`
+	// Term is the latest term whose primary was observed to have the slot.
+	Term uint64 `json:"term"`
+	// Declared is set if a spec has declared the slot.
+	Declared bool `json:"declared,omitempty"`
+	// Fork is the latest failover at which the consumer may have been ahead of the new primary; zero for none.
+	Fork SlotFork `json:"fork,omitzero"`
+}
+
+// SlotFork is the position at which the WAL of a new primary has left that of the old one.
+type SlotFork struct {
+	Position
+	// ResumeLSN is as in Grant.
+	ResumeLSN pg.LSN `json:"resume_lsn"`
+}
+
+// SlotState is the state of a LogicalSlot.
+type SlotState string
+
+const (
+	// SlotProtected means that the consumer has missed no change. Every promotable standby keeps a copy of the slot.
+	SlotProtected SlotState = "protected"
+	// SlotDiscarded means that the consumer must not continue. The primary drops the slot, which is then SlotLost.
+	SlotDiscarded SlotState = "discarded"
+	// SlotLost lasts until an operator resets the slot, even if a client creates it again. ram does not create it.
+	SlotLost SlotState = "lost"
+	// SlotResetting follows the operator's request. The primary drops the slot if it is unusable. It then leaves the
+	// cluster state, so that a declared slot is created again.
+	SlotResetting SlotState = "resetting"
+)
+
+// Lose returns the slot in the state to, which is SlotDiscarded or SlotLost.
+func (s LogicalSlot) Lose(to SlotState, format string, args ...any) LogicalSlot {
+	s.State, s.Reason, s.Fork = to, fmt.Sprintf(format, args...), SlotFork{}
+	return s
+}
+
+// Problem describes a slot that is lost, with the remedy. It is empty if the slot is protected or being reset.
+func (s LogicalSlot) Problem() string {
+	if s.State != SlotDiscarded && s.State != SlotLost {
+		return ""
+	}
+	return fmt.Sprintf("logical slot %s is lost, because %s: run ramctrl replication reset %[1]s, and have its consumer "+
+		"copy the data again", s.Name, s.Reason)
+}
+
+// LogicalSlots is a list of slots, sorted by name.
+type LogicalSlots []LogicalSlot
+
+// Named returns a slot, and whether the list has it.
+func (l LogicalSlots) Named(name string) (LogicalSlot, bool) {
+	return findLast(l, func(s LogicalSlot) bool { return s.Name == name })
+}
+
+// Protected returns the slots in SlotProtected.
+func (l LogicalSlots) Protected() (slots []pg.SlotDefinition) {
+	for _, s := range l {
+		if s.State == SlotProtected {
+			slots = append(slots, s.SlotDefinition)
+		}
+	}
+	return slots
+}
+
+// MissingOn returns the names of the protected slots of which a server is not known to have a usable copy.
+func (l LogicalSlots) MissingOn(server pg.Server) (names []string) {
+	for _, want := range l.Protected() {
+		if slot, valid := server.ValidSlot(want); !valid || server.LacksWALOf(slot) {
+			names = append(names, want.Name)
+		}
+	}
+	return names
+}
+
+// ToDrop returns the names of the slots that the primary must drop.
+func (l LogicalSlots) ToDrop(primary pg.Server) (names []string) {
+	for _, s := range l {
+		slot, found := primary.LogicalSlot(s.Name)
+		if s.State == SlotDiscarded || s.State == SlotResetting && found && slotDefect(primary, slot) != "" {
+			names = append(names, s.Name)
+		}
+	}
+	return names
+}
+
+// DescribeSlots returns a phrase such as "logical slots a, b".
+func DescribeSlots(names []string) string {
+	if len(names) == 1 {
+		return "logical slot " + names[0]
+	}
+	return "logical slots " + strings.Join(names, ", ")
+}
+
+// slotDefect returns why a consumer cannot use a slot, or an empty string.
+func slotDefect(server pg.Server, slot pg.Slot) string {
+	switch {
+	case slot.Invalidated():
+		return "PostgreSQL has invalidated it (see max_slot_wal_keep_size and the server log)"
+	case server.LacksWALOf(slot):
+		return "the primary lacks the WAL from " + slot.RestartLSN.String()
+	}
+	return ""
+}
+
+// SlotCopies is a standby's progress with the copies of logical slots.
+type SlotCopies struct {
+	// Loadable are the names of the slots whose copies the server loads when it is restarted, sorted.
+	Loadable []string `json:"loadable,omitempty"`
+	// Problem is why a copy cannot be made or advanced; empty for none.
+	Problem string `json:"problem,omitempty"`
+}
+
+// SlotChange replaces Record.Slots. It is rejected unless their current value is Before.
+type SlotChange struct {
+	Before LogicalSlots `json:"before,omitempty"`
+	After  LogicalSlots `json:"after,omitempty"`
+}
+
+// ObservedSlotChange returns the change that brings Record.Slots up to date with the reports, or nil if there is none.
+func ObservedSlotChange(rec *Record, obs Observed) *SlotChange {
+	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
+	server := view.Report.Server
+	if len(rec.Slots)+len(server.LogicalSlots) == 0 || rec.Spec == nil || !view.Running() || server.Recovery || server.LSN == 0 ||
+		view.Freshness(assigned) != Current || assigned.Term != rec.Term || view.Report.Data.SystemID != rec.SystemID ||
+		len(assigned.Upgrade().MissingSlots(server)) > 0 && !view.HasApplied(assigned) {
+		return nil
+	}
+	slots := slices.Clone(rec.Slots)
+	for _, slot := range server.LogicalSlots {
+		dropping := slices.Contains(assigned.DropSlots, slot.Name) && !view.HasApplied(assigned)
+		if _, known := slots.Named(slot.Name); !known && !slot.SyncsTable() && !dropping {
+			slots = append(slots, LogicalSlot{SlotDefinition: slot.Definition(), State: SlotProtected})
+		}
+	}
+	var next LogicalSlots
+	for _, s := range slots {
+		if s, stays := s.observe(rec, obs); stays {
+			next = append(next, s)
+		}
+	}
+	slices.SortFunc(next, func(a, b LogicalSlot) int { return strings.Compare(a.Name, b.Name) })
+	if slices.Equal(next, rec.Slots) {
+		return nil
+	}
+	return &SlotChange{rec.Slots, next}
+}
+
+// observe returns the next state of a slot, given a current report of the primary, and whether it stays in the list.
+func (s LogicalSlot) observe(rec *Record, obs Observed) (next LogicalSlot, stays bool) {
+	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
+	slot, found := view.Report.Server.LogicalSlot(s.Name)
+	defect := slotDefect(view.Report.Server, slot)
+	declared := slices.ContainsFunc(rec.Spec.Slots, func(d spec.Slot) bool { return d.Name == s.Name })
+	s.Declared = s.Declared || declared
+	switch {
+	case !found && (s.State == SlotResetting || s.Declared && !declared):
+		return s, false
+	case s.State == SlotResetting && defect == "":
+		s.State, s.Reason = SlotProtected, "" // a client has created it again
+	case s.State == SlotDiscarded && (!found || view.HasApplied(assigned) && slices.Contains(assigned.DropSlots, s.Name)):
+		s.State = SlotLost
+	}
+	switch {
+	case s.State != SlotProtected:
+		return s, true
+	case !found && s.Term != rec.Term:
+		return s.Lose(SlotLost, "node %s became the primary without it", rec.Primary), true
+	case !found:
+		return s.Lose(SlotLost, "it was dropped on node %s", rec.Primary), declared // a client may drop its own slot
+	case defect != "":
+		return s.Lose(SlotLost, "%s", defect), true
+	case s.Fork.exceededBy(obs):
+		return s.Lose(SlotDiscarded, "a previous primary has written beyond %s, so its consumer may have skipped commits",
+			s.Fork.ResumeLSN), true
+	}
+	s.SlotDefinition, s.Term = slot.Definition(), rec.Term
+	return s, true
+}
+
+// exceededBy reports whether a node has saved diverged WAL of the old primary that reaches ResumeLSN.
+func (f SlotFork) exceededBy(obs Observed) bool {
+	for _, view := range obs.Nodes {
+		for _, kept := range view.Report.Kept {
+			if w := kept.WAL; w != nil && f.ResumeLSN != 0 && w.Timeline == f.Timeline && w.From <= f.LSN && w.To >= f.ResumeLSN {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// changeSlots applies a change, which may be nil.
+func (r *Record) changeSlots(at time.Time, c *SlotChange) error {
+	if c == nil {
+		return nil
+	}
+	if !slices.Equal(c.Before, r.Slots) {
+		return fmt.Errorf("%w: the logical slots have changed", ErrStale)
+	}
+	r.setSlots(at, c.After)
+	return nil
+}
+
+// setSlots replaces Slots, and adds the events for their changes.
+func (r *Record) setSlots(at time.Time, next LogicalSlots) {
+	for _, s := range next {
+		switch before, _ := r.Slots.Named(s.Name); {
+		case s.Problem() != "" && before.Problem() == "":
+			r.addEvent(at, Event{Kind: EventSlot, Severity: Failure, Message: s.Problem()})
+		case s.Fork != before.Fork && s.Fork != (SlotFork{}):
+			r.addEvent(at, Event{
+				Kind: EventSlot, Severity: Warning, Message: DescribeFork([]string{s.Name}, s.Fork.LSN),
+				Reason: fmt.Sprintf("commits resume at %s, so that the consumer skips none; if it has stored a higher "+
+					"position from before the failover, have it copy the data again", s.Fork.ResumeLSN),
+			})
+		}
+	}
+	r.Slots = next
+}
+
+// DescribeFork describes slots whose consumers may be ahead of a new primary, whose own WAL begins at fork.
+func DescribeFork(names []string, fork pg.LSN) string {
+	return fmt.Sprintf("%s may have sent unacknowledged commits after %s, which the new primary lacks", DescribeSlots(names), fork)
+}
+
+// discardSlots discards all protected slots, because the cluster returns to older data.
+func (r *Record) discardSlots(at time.Time, reason string) {
+	next := slices.Clone(r.Slots)
+	for i, s := range next {
+		if s.State == SlotProtected {
+			next[i] = s.Lose(SlotDiscarded, "%s", reason)
+		}
+	}
+	r.setSlots(at, next)
+}
+
+// ResetSlot is an operator's request to reset a lost logical slot; see SlotResetting.
+type ResetSlot struct {
+	Name string `json:"name"`
+}
+
+// ResetSlotBlocker returns why a slot cannot be reset, or an empty string.
+func (r *Record) ResetSlotBlocker(name string) string {
+	switch s, known := r.Slots.Named(name); {
+	case !known:
+		return fmt.Sprintf("there is no logical slot %s: ramctrl replication status lists the slots", name)
+	case s.State == SlotProtected:
+		return fmt.Sprintf("logical slot %s is not lost, so its consumer can continue", name)
+	case s.State == SlotDiscarded:
+		return fmt.Sprintf("the primary has yet to drop logical slot %s: try again when it accepts writes", name)
+	}
+	return ""
+}
+
+func (r *Record) resetSlot(at time.Time, by string, cmd ResetSlot) error {
+	if reason := r.ResetSlotBlocker(cmd.Name); reason != "" {
+		return fmt.Errorf("%w: %s", ErrStale, reason)
+	}
+	r.Slots = slices.Clone(r.Slots)
+	r.Slots[slices.IndexFunc(r.Slots, func(s LogicalSlot) bool { return s.Name == cmd.Name })].State = SlotResetting
+	r.addEvent(at, Event{
+		Kind: EventSlot, Severity: Info, Message: fmt.Sprintf("logical slot %s is reset", cmd.Name), Reason: "requested by " + by,
+	})
+	return nil
+}
