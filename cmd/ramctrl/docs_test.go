@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -152,10 +153,13 @@ func TestSpecsInPagesAreValid(t *testing.T) {
 					text += "\npostgres {\n  version = 15\n}\n"
 				}
 				if !strings.Contains(text, `node "`) && !strings.Contains(text, "node {") {
-					text += `node "a" { host = "10.0.0.11" }
-node "b" { host = "10.0.0.12" }
-node "c" { host = "10.0.0.13" }
-`
+					site := ""
+					if strings.Contains(text, "east = ") {
+						site = `site = "east"`
+					}
+					for n, name := range []string{"a", "b", "c"} {
+						text += fmt.Sprintf("node %q {\n  host = \"10.0.0.1%d\"\n  %s\n}\n", name, n+1, site)
+					}
 				}
 				if strings.Contains(text, `= "main"`) && !strings.Contains(text, `repository "main"`) {
 					text += "\nrepository \"main\" {\n  url = \"file:///srv/backups\"\n}\n"
