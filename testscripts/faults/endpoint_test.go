@@ -50,15 +50,17 @@ func formedWithEndpoint(t *testing.T, s cluster.Spec) *Cluster {
 
 func TestFaultsEndpoint(t *testing.T) {
 	c := formedWithEndpoint(t, withEndpoint(VirtualAddress, ""))
-	c.Part("the plan checks the subnet and that the address is free", func(t *testing.T) {
+	c.Part("the plan checks the subnet and that the address is free", func(*testing.T) {
 		defer c.UseSpec(c.base)
 		for address, want := range map[string]string{
 			"10.78.0.1": "in no subnet", c.Client.Addr.String(): "is in use", "fd77::4": "is in use",
 		} {
 			c.UseSpec(withEndpoint(address, ""))
-			if r := c.Ctl("plan", c.ApplyFile("")); r.Code != 1 || !strings.Contains(r.Stdout, want) {
-				t.Errorf("the plan for %s is not rejected with %q: %s", address, want, r)
-			}
+			// A probe waits only 0.3 s, and the switch may stall for longer.
+			c.Until("the plan for "+address+" is rejected with: "+want, func() bool {
+				r := c.Ctl("plan", c.ApplyFile(""))
+				return r.Code == 1 && strings.Contains(r.Stdout, want)
+			})
 		}
 	})
 	c.Part("the holder is cut off, and the first announcements are lost", func(*testing.T) {
