@@ -150,20 +150,23 @@ func (r *Repository) changedSegments(
 			group.Go(func() error {
 				var list SegmentList
 				err := r.store.walk(ctx, name, list.Add)
-				listed[i] = listedDirectory{version, list.Directories()}
+				if err == nil {
+					listed[i] = listedDirectory{version, list.Directories()}
+				}
 				return err
 			})
 		}
 	}
-	if err := group.Wait(); err != nil {
-		return nil, err
-	}
+	err = group.Wait()
 	known := make(map[string]listedDirectory, len(names))
 	for i, name := range names {
 		if known[name] = listed[i]; name >= from {
 			all = append(all, listed[i].found...)
 		}
 	}
-	r.segments.listings.Store(r.location, known)
+	r.segments.listings.Store(r.location, known) // also after a timeout, so that the next call continues
+	if err != nil {
+		return nil, err
+	}
 	return all, nil
 }

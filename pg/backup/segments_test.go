@@ -27,6 +27,11 @@ func (s countingStore) walk(ctx context.Context, prefix string, visit func(objst
 	return s.store.walk(ctx, prefix, visit)
 }
 
+// failingStore fails all listings.
+type failingStore struct{ store }
+
+func (failingStore) walk(context.Context, string, func(objstore.Object)) error { return ErrUnavailable }
+
 func TestSegmentsListsOnlyChangedDirectories(t *testing.T) {
 	check := func(err error) {
 		t.Helper()
@@ -82,6 +87,11 @@ func TestSegmentsListsOnlyChangedDirectories(t *testing.T) {
 		}
 	}
 	check(os.Remove(files[1]))
+	failing := r.view(0, 0)
+	failing.store = failingStore{r.store}
+	if _, err := failing.Segments(t.Context(), ""); err == nil {
+		t.Error("a failed listing is not reported")
+	}
 	check(os.RemoveAll(filepath.Dir(files[8])))
 	write(pg.SegmentName(1, 5, 1<<30))
 	write(pg.SegmentName(2, 20, 1<<30))

@@ -139,6 +139,10 @@ func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 		_, inOriginal := host.originalValue(name)
 		ofRam := slices.Contains(notReleased, name) || strings.HasPrefix(name, "ram.") || archivesWAL(a) &&
 			strings.HasPrefix(name, "archive_")
+		if name == "recovery_init_sync_method" { // ramd may have chosen the running value for one start
+			s.Value = a.Settings[name]
+			ofRam = s.Value == ""
+		}
 		unset := s.Value == "" && strings.HasPrefix(name, "lc_") // the default, which is not valid in a file
 		if !ofRam && !unset && (s.Configured || inOriginal) {
 			settings[name] = s.Value

@@ -33,6 +33,7 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 			{Name: "work_mem", Value: "8MB", Configured: true},
 			{Name: "jit", Value: "on"},
 			{Name: "ram.serial", Value: "7", Configured: true},
+			{Name: "recovery_init_sync_method", Value: "syncfs", Configured: true}, // from ramd's command line
 			{Name: "cluster_name", Value: "shop", Configured: true},
 			{Name: "synchronized_standby_slots", Value: "ram_b", Configured: true}, // consumers of logical slots would wait for it forever
 		},

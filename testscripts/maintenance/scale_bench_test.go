@@ -214,10 +214,14 @@ func BenchmarkManySegments(b *testing.B) {
 		figures, added := map[string]float64{}, 0
 		show := func() float64 {
 			began := time.Now()
-			if r := c.CtlFor(scaleTimeout, "backup", "show", id); r.Code != 0 {
+			for range 3 { // the first listing may exceed the client's timeout
+				r := c.CtlFor(scaleTimeout, "backup", "show", id)
+				if r.Code == 0 {
+					return time.Since(began).Seconds()
+				}
 				b.Log(r)
 			}
-			return time.Since(began).Seconds()
+			return math.Inf(1)
 		}
 		for i, count := range []int{1000, benchmark.IntFromEnv("RAM_BENCH_SEGMENTS", 1_000_000)} {
 			c.Stop("a")
@@ -234,7 +238,7 @@ func BenchmarkManySegments(b *testing.B) {
 			c.AwaitConverged()
 			first := show()
 			figures["s-first-show"+suffix], figures["s-show"+suffix] = first, first
-			for n := 0; n < 5 && figures["s-show"+suffix] < 5; n++ {
+			for n := 0; n < 5 && !math.IsInf(first, 1); n++ {
 				figures["s-show"+suffix] = min(figures["s-show"+suffix], show())
 			}
 		}
