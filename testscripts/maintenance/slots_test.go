@@ -260,8 +260,8 @@ func TestLogicalSlotsThatAreLost(t *testing.T) {
 	})
 	c.Part("a restore", func(t *testing.T) {
 		id := c.BackUp()
-		cluster.CheckContains(t, c.Ctl("backup", "restore", "--backup", id, "--to-backup-end", "--dry-run").String(), "logical slot declared is lost")
-		c.Restore("--backup", id, "--to-backup-end")
+		r := c.Ctl("backup", "restore", "--backup", id, "--to-backup-end", "--auto-approve")
+		cluster.CheckContains(t, r.String(), "exit code 0", "logical slot declared is lost, because its consumer may have received")
 		c.AwaitHealthFailure("logical slot declared is lost, because the cluster was restored to")
 		if got := c.ReplicationSlots(c.Primary()); got != "" {
 			t.Errorf("got the slots %q, want none", got)

@@ -59,9 +59,9 @@ func TestSettingsThatPreventStartup(t *testing.T) {
 
 	c.Part("a plan that lowers wal_level names the logical slots", func(t *testing.T) {
 		c.Exec("a", "SELECT slot_name::text FROM pg_create_logical_replication_slot('warehouse', 'pgoutput')")
-		c.Until("the leader has observed the slot", func() bool { return c.Plan(with("")).Rejected() })
-		rejected(t, with(""), "wal_level = replica", "pg_drop_replication_slot('warehouse')")
 		c.AwaitSlotCopies(2, "warehouse")
+		started = c.StartedAt(cluster.ABC...) // the standbys have loaded their copies
+		rejected(t, with(""), "wal_level = replica", "pg_drop_replication_slot('warehouse')")
 		c.Exec("a", "SELECT pg_drop_replication_slot('warehouse')::text")
 		for _, node := range cluster.ABC {
 			c.Until("node "+node+" has dropped the slot", func() bool { return c.ReplicationSlots(node) == "" })

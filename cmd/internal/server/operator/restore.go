@@ -173,10 +173,6 @@ func (s *RestoreService) prepareSource(
 		return source, resp, err
 	}
 	undo, warnings := s.undoOrWarn(ctx, rec)
-	for _, slot := range rec.Slots.Protected() {
-		warnings = append(warnings, fmt.Sprintf("logical slot %s is lost, because its consumer may have received commits "+
-			"after the target: run ramctrl replication reset %[1]s afterwards, and have it copy the data again", slot.Name))
-	}
 	point, _ := rec.FindRestorePoint(r.Target.RestorePoint)
 	source = state.RestoreSource{
 		Repository: repository.name, Backup: chosen.entry.ID, Target: r.Target, PointLSN: point.LSN,
@@ -210,12 +206,17 @@ func (s *RestoreService) endOfWAL(ctx context.Context, primary string, dryRun bo
 	return cmp.Or(switched, s.leader.Observed().Nodes[primary].Report.Server.LSN)
 }
 
-// undoOrWarn returns the result of undoBackup, with a warning in place of an error.
+// undoOrWarn returns the result of undoBackup, with a warning in place of an error. It also warns of the logical slots,
+// whose loss no later restore undoes.
 func (s *RestoreService) undoOrWarn(ctx context.Context, rec *state.Record) (id string, warnings []string) {
 	id, err := s.undoBackup(ctx, rec)
 	if err != nil {
 		warnings = append(warnings, fmt.Sprintf("another restore cannot reverse this one (%s); "+
 			"only the old data directory will have the present data", err))
+	}
+	for _, slot := range rec.Slots.Protected() {
+		warnings = append(warnings, fmt.Sprintf("logical slot %s is lost, because its consumer may have received commits "+
+			"after the target: run ramctrl replication reset %[1]s afterwards, and have it copy the data again", slot.Name))
 	}
 	return id, warnings
 }
