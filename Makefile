@@ -312,9 +312,8 @@ nightly-faults: integration-prerequisites
 	@echo 'nightly: to repeat the faults, run: make faults SEED=$(SEED) HOURS=$(HOURS) NODES=$(NODES)'
 	@$(FAULTS) CGO_ENABLED=1 $(RUNTESTS) -strict -tests -- -race -count=1 -timeout 0 -run '$(FAULT_TESTS)' ./testscripts/faults
 
-# ram does not yet protect a logical consumer in every operation; see examples/guides/slots.md.
 nightly-soak:
-	@$(MAKE) --keep-going --jobs 1 soak soak-versions CHECKS=$(or $(CHECKS),-consumer)
+	@$(MAKE) --keep-going --jobs 1 soak soak-versions
 
 .PHONY: fmt
 fmt: build ## gofumpt for Go, ramctrl fmt for examples

@@ -45,11 +45,11 @@ var soakChecks = []soakCheck{
 	{"health", false, (*soak).checkHealth},
 }
 
-// checkEvents checks that an undisturbed round has raised no error event.
+// checkEvents checks that an undisturbed round has raised no error event, except for an expected loss of the slot.
 func (s *soak) checkEvents() error {
 	var problems []string
 	for _, e := range s.Since(s.round.lastEvent) {
-		if e.Severity == state.Failure && !s.round.disturbed {
+		if e.Severity == state.Failure && !s.round.disturbed && (e.Kind != state.EventSlot || !s.mayLoseSlot()) {
 			problems = append(problems, fmt.Sprintf("%s %s: %s", timeOfDay(e.At), e.Message, e.Reason))
 		}
 	}

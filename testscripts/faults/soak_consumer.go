@@ -17,6 +17,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // consumerSlot is the name of the consumer's logical slot.
@@ -64,22 +65,27 @@ func (s *soak) stopConsumer() {
 	}
 }
 
-// dropConsumer stops the consumer, and drops its slot on the primary.
-func (s *soak) dropConsumer() {
-	s.stopConsumer()
-	s.query("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '" + consumerSlot + "'")
-}
-
-// resetConsumer does what an operator does after a consumer's error: it creates a new slot, and copies the table.
+// resetConsumer follows "When a slot is lost" in examples/guides/slots.md: it resets the slot, creates it unless it is
+// declared, and copies the table. It returns when the standbys have their copies of the slot.
 func (s *soak) resetConsumer() {
 	s.stopWriting()
-	s.dropConsumer()
+	s.stopConsumer()
+	s.await("the slot is not lost", func() error {
+		if r := s.Ctl("health"); strings.Contains(r.Stdout, "replication reset "+consumerSlot) {
+			return errors.Join(errors.New(r.Stdout), s.run("replication", "reset", consumerSlot))
+		}
+		return nil
+	})
+	s.AwaitReports()
 	failover := ""
 	if s.layout.version >= 17 {
 		failover = ", failover => true"
 	}
-	s.query(fmt.Sprintf("SELECT pg_create_logical_replication_slot('%s', 'test_decoding'%s) "+
-		"WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '%[1]s')", consumerSlot, failover))
+	if !s.layout.has("slot") {
+		s.query(fmt.Sprintf("SELECT pg_create_logical_replication_slot('%s', 'test_decoding'%s) "+
+			"WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '%[1]s')", consumerSlot, failover))
+		s.AwaitReports()
+	}
 	s.consumer = &consumer{rows: map[int64]bool{}}
 	for _, n := range s.numbers(s.Primary(), "ledger") {
 		s.consumer.rows[n] = true
@@ -166,6 +172,7 @@ func (s *soak) checkConsumer() error {
 	want := s.numbers(s.Primary(), "ledger")
 	end, err := pg.ParseLSN(s.query("SELECT pg_current_wal_flush_lsn()"))
 	s.must(err)
+	s.forgetUnacknowledged(want)
 	var rejection error
 	rejections := 0
 	err = retry(checkPatience, func() error {
@@ -188,8 +195,10 @@ func (s *soak) checkConsumer() error {
 	case err == nil && slices.Equal(got, want):
 		return nil
 	case rejection != nil:
-		err = nil
 		s.logf("  the consumer has an error: %v", rejection)
+		if err = rejection; s.mayLoseSlot() {
+			err = nil
+		}
 		s.report("health", s.awaitUnhealthy(consumerSlot, fmt.Errorf("the consumer's slot is unusable: %w", rejection)))
 	default:
 		missed, extra := without(want, got), without(got, want)
@@ -199,6 +208,29 @@ func (s *soak) checkConsumer() error {
 	s.resetConsumer()
 	s.markLogs()
 	return err
+}
+
+// mayLoseSlot reports whether the consumer may get an error: after a fault, a loss of data, or with limits on WAL.
+func (s *soak) mayLoseSlot() bool {
+	return s.round.disturbed || s.round.discarded || s.layout.has("limits")
+}
+
+// forgetUnacknowledged removes the rows from the consumer that the cluster lacks and that no client saw committed, if an
+// event has warned of them. Only before PostgreSQL 17 can a consumer receive such rows.
+func (s *soak) forgetUnacknowledged(present []int64) {
+	warns := func(e state.Event) bool {
+		return strings.Contains(e.Message+e.Reason, "slot "+consumerSlot+" may have sent unacknowledged commits")
+	}
+	if s.layout.version >= 17 || !slices.ContainsFunc(s.Since(s.round.lastEvent), warns) {
+		return
+	}
+	s.consumer.mu.Lock()
+	defer s.consumer.mu.Unlock()
+	for _, w := range s.history.writes {
+		if _, found := slices.BinarySearch(present, w.Number); !found && w.Outcome == Maybe && !s.round.discarded {
+			delete(s.consumer.rows, w.Number)
+		}
+	}
 }
 
 // without returns the numbers that are not in the sorted list others.

@@ -100,13 +100,6 @@ func (l layout) segmentSize() int {
 	return 4
 }
 
-// declaresSlot reports whether the spec has the consumer's slot. From PostgreSQL 17 on, ram rejects a logical slot in a
-// spec with a WAL witness or a cascade.
-func (l layout) declaresSlot() bool {
-	walWitness := strings.Contains(shapes[l.shape]["w"], "wal = true")
-	return l.has("slot") && (l.version < 17 || !walWitness && !l.has("cascade"))
-}
-
 // nodes returns a spec with only the node blocks, including that of node x.
 func (l layout) nodes() cluster.Spec {
 	s := cluster.Spec{Node: map[string]string{}}
@@ -231,7 +224,7 @@ func (s *soak) desiredSpec() cluster.Spec {
 	if s.layout.has("pooler") {
 		spec.Cluster += "pooler {\n}\n"
 	}
-	if s.layout.declaresSlot() && slices.Contains(s.selected, "consumer") {
+	if s.layout.has("slot") && slices.Contains(s.selected, "consumer") {
 		spec.Cluster += fmt.Sprintf("slot %q {\nplugin = \"test_decoding\"\ndatabase = \"postgres\"\n}\n", consumerSlot)
 	}
 	if s.git != nil {

@@ -165,7 +165,9 @@ func (s *soak) rebuild(string, uint64) {
 	s.wipe(s.names...)
 	s.form()
 	s.await("the repository is claimed", func() error { return s.run("backup", "claim", "--auto-approve") })
-	s.startConsumer()
+	if s.consumer != nil { // a new cluster has no record of the slot
+		s.resetConsumer()
+	}
 }
 
 // awaitArchived waits until the repository has the WAL that the primary has written so far.
@@ -222,16 +224,12 @@ func (s *soak) upgradeMinor(string, uint64) {
 func (s *soak) upgradeMajor(_ string, pick uint64) {
 	next := s.layout
 	next.version = max(oneOf(pick, 17, 18), next.version+1)
-	if s.layout.version < 15 || next.version > 18 || next.declaresSlot() != s.layout.declaresSlot() {
+	if s.layout.version < 15 || next.version > 18 {
 		return
 	}
 	s.settle()
 	if s.layout.version < 17 {
 		s.dropSubscriptions("%")
-	}
-	if s.consumer != nil && !s.layout.declaresSlot() {
-		s.dropConsumer()
-		s.round.pending = append(s.round.pending, func() { s.AwaitConverged(); s.resetConsumer() })
 	}
 	s.layout, next = next, s.layout
 	s.publishSpec()
