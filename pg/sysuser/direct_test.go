@@ -36,6 +36,8 @@ var direct = map[string]string{
 	"pg/instance/databasecheck.go mayExist":              "within User.Do",
 	"pg/instance/datadir/dir.go Resolve":                 "only resolves links",
 	"pg/instance/datadir/location.go CheckCreatable":     "only checks whether a file exists",
+	"pg/instance/datadir/flush.go OpenFileSystems":       "within User.Do",
+	"pg/instance/datadir/flush.go countFiles":            "within User.Do",
 	"pg/instance/datadir/kept.go Size":                   "within User.Do",
 	"pg/instance/datadir/reserve.go ReserveOf":           "only resolves links",
 	"pg/instance/datadir/state.go Prepare":               "ramd's directory",

@@ -48,6 +48,7 @@ func TestSuperusersDoNotChooseTheNamesInACertificate(t *testing.T) {
 		}
 		observed := nodeplan.HostState{Server: pg.Server{Settings: map[string]string{pgconf.ListenSetting: c.listens}}}
 		m := &Keeper{env: local.Environment{Node: "a"}, latest: &local.Latest{}}
+		m.env.Repositories.Record = func() *state.Record { return &state.Record{} }
 		m.latest.SetObservation(observed)
 		m.certificateFile.names = current.NamesSignedBy(ours, previous)
 		if diff := cmp.Diff(c.want, m.certificateNames(state.Assignment{Config: state.Config{Server: state.Server{Host: "10.0.0.1"}}})); diff != "" {
