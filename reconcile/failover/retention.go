@@ -29,7 +29,9 @@ func retention(rec *state.Record, obs state.Observed) pg.WALRetention {
 	candidates := t.SyncCandidates(rec.Primary)
 	var needed, flushed, confirmed []pg.LSN
 	for _, n := range rec.Spec.Nodes {
-		if !n.HasData() || !t.MayConfirm(n, rec.Primary) || rec.OnOldVersion(n.Name) {
+		// Commits wait for the previous sync set until that of a new spec has taken effect.
+		counts := t.MayConfirm(n, rec.Primary) || slices.Contains(rec.Sync.Current.Members, n.Name)
+		if !n.HasData() || !counts || rec.OnOldVersion(n.Name) {
 			continue
 		}
 		at := flushedOnTimeline(rec, obs, n.Name)
