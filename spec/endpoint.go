@@ -132,7 +132,7 @@ func (c *Cluster) validateVirtualAddress(p *problems, at, text string) {
 func (c *Cluster) rejectNodeHost(p *problems, at, host string) {
 	for _, n := range c.Nodes {
 		if canonicalHost(host) == canonicalHost(n.Host) || canonicalHost(host) == canonicalHost(n.Name) {
-			p.errorf(at, "give the endpoint its own", "%q already denotes node %s", host, n.Name)
+			p.errorf(at, "use a name or address that no node has", "%q already denotes node %s", host, n.Name)
 			return
 		}
 	}

@@ -78,8 +78,8 @@ var (
 	}
 	ramBackup = &contender{
 		name: "ram-backup", label: "ram, one node", color: 0, nodes: oneNode, archives: true, deploy: deployRamBackup,
-		settings: "A `repository` and an `archive` block with their defaults: zstd at its fastest level, and one worker " +
-			"per core for a backup and two for a restore, up to four.",
+		settings: "A `repository` and an `archive` block with their defaults: zstd at its fastest level, and the default " +
+			"number of workers. On two cores, that is two for a backup and four for a restore.",
 	}
 	pgBackRest = &contender{
 		name: "pgbackrest", label: "pgBackRest", color: 2, nodes: oneNode, archives: true, deploy: deployPgBackRest,
