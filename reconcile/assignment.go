@@ -62,6 +62,9 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	}
 	if n.Name == d.primary.Name {
 		a.Duty = state.Primary{Branched: current.KeepsOwnHistory()}.Duty()
+		if was, task := current.Upgrade(), a.Upgrade(); was != nil && task != nil && !d.obs.Nodes[n.Name].Report.HasFinished(current) {
+			task.Slots = was.Slots // it may not have created them yet
+		}
 		a.Grant, a.Data.Source = current.Grant, state.RestoreFrom(current.Restore())
 		pgconf.SetSyncSet(a.Settings, d.rec.Sync.Target())
 		if a.Adoption() != nil && a.Adoption().SyncStandbys > 0 {

@@ -78,3 +78,17 @@ func CopyBlocker(a state.Assignment, s pg.Server) string {
 	}
 	return ""
 }
+
+// CopyHistory identifies the WAL history for which a standby has staged copies of logical slots. It changes with a
+// failover, a clone and a rewind, after which the standby may lack the WAL to which the copies refer.
+type CopyHistory struct{ term, generation, rewoundForTerm uint64 }
+
+// CopyHistoryOf returns the history of a data directory under an assignment.
+func CopyHistoryOf(a state.Assignment, d pg.DataDirectory) CopyHistory {
+	return CopyHistory{a.Term, d.Generation, d.RewoundForTerm}
+}
+
+// InstallsCopy reports whether a server that is about to start loads a copy that was staged for the given history.
+func InstallsCopy(a state.Assignment, d pg.DataDirectory, slot pg.SlotDefinition, staged CopyHistory) bool {
+	return a.Duty.Kind == state.DutyFollow && CopyHistoryOf(a, d) == staged && slices.Contains(a.ProtectedSlots, slot)
+}

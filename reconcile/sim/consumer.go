@@ -73,13 +73,13 @@ func (h *host) keepSlotCopy(r *state.Report) {
 	if !nodeplan.CopiesSlots(a, h.ramd.observed) || h.server == nil || !h.server.recovery {
 		return
 	}
-	primary := &h.w.byName[a.Primary().Node].disk
+	primary, history := &h.w.byName[a.Primary().Node].disk, nodeplan.CopyHistoryOf(a, h.disk.dataDirectory())
 	switch original := primary.logical; {
 	case !original.exists || primary.timeline() != h.disk.timeline():
 	case h.disk.logical.exists:
 		h.disk.logical.confirmed = max(h.disk.logical.confirmed, min(original.confirmed, h.server.replayed))
-	case staged.term != a.Term || !staged.exists:
-		*staged = stagedSlot{original, a.Term}
+	case staged.history != history || !staged.exists:
+		*staged = stagedSlot{original, history}
 	case staged.confirmed <= h.server.replayed:
 		r.SlotCopies.Loadable = []string{consumerSlot.Name}
 	}
@@ -88,13 +88,13 @@ func (h *host) keepSlotCopy(r *state.Report) {
 // stagedSlot is a copy in the memory of ramd.
 type stagedSlot struct {
 	logicalSlot
-	term uint64
+	history nodeplan.CopyHistory
 }
 
 // installSlotCopy is called before a server starts.
 func (h *host) installSlotCopy(a state.Assignment) {
 	s := h.ramd.stagedSlot
-	if s.exists && s.term == a.Term && s.confirmed <= len(h.disk.wal) && a.Duty.Kind == state.DutyFollow && a.Protects(consumerSlot.Name) {
+	if s.exists && s.confirmed <= len(h.disk.wal) && nodeplan.InstallsCopy(a, h.disk.dataDirectory(), consumerSlot, s.history) {
 		h.disk.logical = s.logicalSlot
 	}
 	h.ramd.stagedSlot = stagedSlot{}

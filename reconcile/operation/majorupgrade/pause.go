@@ -171,11 +171,16 @@ func (p *planner) switchSystem() *state.StateChange {
 	change.Upgrade.Switch = u.To.ID
 	change.Reset = p.reset(rec.Primary, state.SyncState{Current: set})
 	primary := p.primaryOn(u.To, rec.Primary, rec.Term+1, set)
-	if u.From.Version < state.SlotUpgradeVersion {
-		primary.Upgrade().Slots = rec.Slots.Protected()
-	}
+	p.carrySlots(primary.Upgrade())
 	assign(change, primary)
 	return change
+}
+
+// carrySlots has a new primary that has not accepted writes yet create the logical slots that pg_upgrade has discarded.
+func (p *planner) carrySlots(task *state.UpgradeTask) {
+	if p.upgrade.From.Version < state.SlotUpgradeVersion {
+		task.Slots = p.Record.Slots.Protected()
+	}
 }
 
 func (p *planner) reset(primary string, sync state.SyncState) *state.ResetCluster {
@@ -225,6 +230,7 @@ func (p *planner) planFailedStart() {
 		return
 	case stopped, p.lost(primary):
 		a := p.primaryOn(p.upgrade.To, primary, p.Record.Term, p.Record.Sync.Current)
+		p.carrySlots(a.Upgrade())
 		s.Change = p.resume(a)
 		assign(s.Change, a)
 	}

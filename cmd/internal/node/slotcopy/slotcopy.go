@@ -35,6 +35,8 @@ const (
 	idleFactor = 4
 	// sourceTimeout limits each request to the primary.
 	sourceTimeout = time.Minute
+	// A slot is not staged again while it has caused maxRestarts restarts within restartPeriod.
+	maxRestarts, restartPeriod = 3, time.Hour
 )
 
 // Keeper keeps the copies of the local server. It is safe for concurrent use.
@@ -45,16 +47,41 @@ type Keeper struct {
 	passwords *roles.PasswordKeeper
 	position  func(slot string) pg.LSN
 
-	mu      sync.Mutex // guards the fields below
-	staged  staged
-	problem string
+	mu       sync.Mutex // guards the fields below
+	staged   staged
+	problem  string
+	restarts restarts
+}
+
+// restarts are the recent starts of the server for which a copy was staged.
+type restarts []restart
+
+type restart struct {
+	history nodeplan.CopyHistory
+	slot    pg.SlotDefinition
+	at      time.Time
+}
+
+// check returns an error if another restart for a slot is unlikely to help.
+func (l restarts) check(history nodeplan.CopyHistory, slot pg.SlotDefinition, now time.Time) error {
+	n := 0
+	for _, r := range l {
+		if r.history == history && r.slot == slot && now.Sub(r.at) < restartPeriod {
+			n++
+		}
+	}
+	if n < maxRestarts {
+		return nil
+	}
+	return fmt.Errorf("the standby was restarted for it %d times within an hour, and has no valid copy: correct the "+
+		"cause in the logs of ramd and PostgreSQL, and restart ramd to retry sooner", n)
 }
 
 // staged holds the copies that one run of a standby could load. Their positions are in WAL that it has replayed.
 type staged struct {
-	term, generation uint64
-	server           pg.Server
-	copies           map[pg.SlotDefinition]*standby.SlotCopy
+	history nodeplan.CopyHistory
+	server  pg.Server
+	copies  map[pg.SlotDefinition]*standby.SlotCopy
 }
 
 // New returns a Keeper that does nothing until Run is called. position returns the confirmed position of a slot on the
@@ -85,13 +112,15 @@ func (k *Keeper) Install(inst *instance.Instance, a state.Assignment) {
 	k.mu.Lock()
 	s := k.staged
 	k.staged = staged{}
+	for slot := range s.copies {
+		k.restarts = append(k.restarts, restart{s.history, slot, time.Now()})
+	}
 	k.mu.Unlock()
-	if len(s.copies) == 0 || a.Duty.Kind != state.DutyFollow || a.Duty.Follow.Rewind || a.Term != s.term ||
-		a.Data.Generation != s.generation || nodeplan.CopyBlocker(a, s.server) != "" {
+	if len(s.copies) == 0 || nodeplan.CopyBlocker(a, s.server) != "" {
 		return
 	}
 	for slot, c := range s.copies {
-		if !slices.Contains(a.ProtectedSlots, slot) {
+		if !nodeplan.InstallsCopy(a, k.latest.Observation().Data, slot, s.history) {
 			continue
 		}
 		err := c.Install(inst.Data)
@@ -122,6 +151,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		if t != last {
 			last, due, failures = t, time.Time{}, 0
 			k.setProblem(nil)
+			k.forgetRestarts(a)
 		}
 		if t == (task{}) || time.Now().Before(due) {
 			continue
@@ -139,6 +169,15 @@ func (k *Keeper) Run(ctx context.Context) error {
 		k.setProblem(err)
 	}
 	return nil
+}
+
+// forgetRestarts removes the old restarts, and those for slots that have been dropped.
+func (k *Keeper) forgetRestarts(a state.Assignment) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.restarts = slices.DeleteFunc(k.restarts, func(r restart) bool {
+		return !a.Protects(r.slot.Name) || time.Since(r.at) >= restartPeriod
+	})
 }
 
 func (k *Keeper) setProblem(err error) {
@@ -209,11 +248,17 @@ func (r *round) close() {
 
 // stage replaces the staged copies with those of the slots that the standby lacks.
 func (r *round) stage(ctx context.Context) (err error) {
-	next := staged{r.a.Term, r.a.Data.Generation, r.standby, map[pg.SlotDefinition]*standby.SlotCopy{}}
+	r.mu.Lock()
+	earlier := slices.Clone(r.restarts)
+	r.mu.Unlock()
+	next := staged{nodeplan.CopyHistoryOf(r.a, r.latest.Observation().Data), r.standby, map[pg.SlotDefinition]*standby.SlotCopy{}}
 	for _, slot := range nodeplan.SlotsToCopy(r.a, r.standby) {
 		failure := r.request(ctx, func(ctx context.Context, source *standby.SlotSource) error {
 			if blocker := nodeplan.CopyBlocker(r.a, r.standby); blocker != "" {
 				return errors.New(blocker)
+			}
+			if err := earlier.check(next.history, slot, time.Now()); err != nil {
+				return err
 			}
 			c, err := source.Copy(ctx, slot.Name)
 			if err == nil {
