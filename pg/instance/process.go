@@ -217,7 +217,24 @@ func (p *Process) awaitExit(ctx context.Context, client *guard.Client) error {
 
 // Reload signals the server to reload its configuration files, without waiting. It returns guard.ErrNotRunning if the
 // server is not running.
-func (p *Process) Reload() error { return guard.Reload(p.cfg.DataDir) }
+//
+// A postmaster reads those files before it creates postmaster.pid, so Reload waits for one that has just been started.
+func (p *Process) Reload() error {
+	const lockFileTimeout = 10 * time.Second
+	for deadline := time.Now().Add(lockFileTimeout); ; {
+		err, client := guard.Reload(p.cfg.DataDir), p.runningGuard()
+		if !errors.Is(err, guard.ErrNotRunning) || client == nil || time.Now().After(deadline) {
+			return err
+		}
+		select {
+		case <-client.PostmasterExited():
+			return err
+		case <-client.Done():
+			return err
+		case <-time.After(startPollInterval):
+		}
+	}
+}
 
 // Renew extends the server's lease, allowing it to run as the primary of term for ttl from the time of the call. It
 // returns guard.ErrNotRunning if the server has no guard; see guard.Client.Renew for other errors.
