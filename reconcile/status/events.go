@@ -266,8 +266,12 @@ func (f *findings) addServer(s pg.Server) {
 func (f *findings) addAgent(r state.Report) {
 	node := "node " + f.node
 	settled := r.Settled() // until then, a resolved problem may recur
-	if r.Problem != nil && r.Problem.Text != "" {
-		f.add(state.TopicAgent, state.EventNode, state.Failure, node+" is stuck", r.Problem.Text)
+	if p := r.Problem; p != nil && p.Text != "" {
+		severity := state.Failure
+		if p.Attempts == 1 && !p.Impossible {
+			severity = state.Warning // the server may have changed since it was observed, and a retry follows
+		}
+		f.add(state.TopicAgent, state.EventNode, severity, node+" is stuck", p.Text)
 	} else if settled {
 		f.add(state.TopicAgent, state.EventNode, state.Info, node+" is no longer stuck", "")
 	}

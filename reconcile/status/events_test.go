@@ -199,3 +199,26 @@ func TestATimeWithoutALeaderIsReportedByTheNextOne(t *testing.T) {
 		})
 	}
 }
+
+func TestAFailedActionIsAnErrorOnlyIfItsRetryFailsToo(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	for problem, want := range map[state.Problem]state.Severity{
+		{Text: "failed", Attempts: 1}:                   state.Warning,
+		{Text: "failed", Attempts: 2}:                   state.Failure,
+		{Text: "failed", Attempts: 1, Impossible: true}: state.Failure,
+	} {
+		obs := reconciletest.Observe(t, w, "")
+		view := obs.Nodes["b"]
+		view.Report.Problem = &problem
+		obs.Nodes["b"] = view
+		var got state.Severity
+		for _, e := range status.EventsOf(w.Record, obs) {
+			if e.Topic == state.TopicAgent {
+				got = e.Severity
+			}
+		}
+		if got != want {
+			t.Errorf("%+v has the severity %q, want %q", problem, got, want)
+		}
+	}
+}
