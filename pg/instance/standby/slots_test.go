@@ -81,8 +81,8 @@ func TestASlotThatPostgreSQLHasSynchronizedBecomesAnOrdinaryOne(t *testing.T) {
 	t.Parallel()
 	a := pgtest.StartPrimaryOf(t, 18, "wal_level = logical", "autovacuum = off")
 	b := a.StartStandby(t, "b", "wal_level = logical", "hot_standby_feedback = on")
-	b.SQL(t, "ALTER SYSTEM SET primary_conninfo = '"+strings.ReplaceAll(b.SQL(t, "SHOW primary_conninfo"), "'", "''")+
-		" dbname=postgres user="+pg.Superuser+" password="+pgtest.Password+"'")
+	login := pg.Conninfo{"dbname": "postgres", "user": pg.Superuser, "password": pgtest.Password}
+	b.SQL(t, "ALTER SYSTEM SET primary_conninfo = $$"+b.SQL(t, "SHOW primary_conninfo")+" "+login.String()+"$$")
 	b.MustStop(t)
 	b.MustStart(t)
 	a.SQL(t, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput', failover => true)::text")
