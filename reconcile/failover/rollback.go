@@ -157,7 +157,7 @@ func standbyPosition(rec *state.Record, obs state.Observed, node string) (state.
 		return spoolPosition(view, assigned)
 	case !hasOurData, r.Data.Rewinding, r.Data.WasPrimary(), isPreseeded(r):
 		return state.Position{}, positionFinal
-	case server.State == pg.ServerStopped && (assigned.Duty.Follow.Rewind || r.Data.Generation < assigned.Data.Generation):
+	case server.State == pg.ServerStopped && (state.NeedsRewind(assigned, r.Data) || r.Data.Generation < assigned.Data.Generation):
 		return state.Position{}, positionFinal // it starts only after the primary
 	case server.AwaitedWAL != 0:
 		return state.Position{Timeline: r.Data.Timeline, LSN: server.AwaitedWAL}, positionUninvolved // it is not consistent
