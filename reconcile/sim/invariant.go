@@ -48,8 +48,8 @@ func (w *World) checkClone(h *host, a state.Assignment) {
 	if h.name == w.Record.Primary {
 		w.violation("S7: %s: the primary's data is about to be replaced", h.name)
 	}
-	if w.tampered || a.Serial != w.Record.Assignments[h.name].Serial {
-		return // the slot may have been dropped since the leader decided
+	if w.tampered || w.rolledBack || a.Serial != w.Record.Assignments[h.name].Serial {
+		return // the slot may have been dropped or lost since the leader decided
 	}
 	if up := w.byAddress[a.Upstream().Host]; up.disk.state == pg.DirCluster && up.disk.slots[a.Upstream().Slot] == nil {
 		w.violation("%s: clone begins before its slot is on %s", h.name, up.name)
@@ -309,7 +309,7 @@ func (w *World) CheckReplay() error {
 		}
 		rec = next
 	}
-	if string(encode(rec)) != string(encode(w.Record)) {
+	if !w.skipChecks && string(encode(rec)) != string(encode(w.Record)) {
 		w.violation("replay gave a different cluster state:\n%s\n%s", encode(w.Record), encode(rec))
 	}
 	restored := &state.Record{}

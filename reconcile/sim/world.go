@@ -132,7 +132,8 @@ func (w *World) AllowGuardFaults() {
 	w.enabledFaults = append(w.enabledFaults, guardFaults()...)
 }
 
-// SkipEncoding omits the checks of encoding, log replay and node order, which take a quarter of the time.
+// SkipEncoding omits the checks of encoding and node order, which take a quarter of the time. CheckReplay then checks
+// only that the last cluster state survives encoding.
 func (w *World) SkipEncoding() { w.skipChecks = true }
 
 func (w *World) chance(percent int) bool { return w.random.IntN(100) < percent }
