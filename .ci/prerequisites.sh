@@ -20,7 +20,10 @@ if [[ ${1:-} == --integration ]]; then
     [javac]=default-jdk-headless
   )
 elif [[ ${1:-} == --compare ]]; then
-  others=([patroni]=patroni [etcd]=etcd-server [pgbackrest]=pgbackrest)
+  others=(
+    [patroni]=patroni [etcd]=etcd-server [pgbackrest]=pgbackrest [keepalived]=keepalived [curl]=curl
+    [pgbouncer]=pgbouncer [javac]=default-jdk-headless
+  )
   keep_postgres=1
 fi
 readonly no_cluster=/etc/postgresql-common/createcluster.d/ram-no-main-cluster.conf

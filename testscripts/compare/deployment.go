@@ -36,6 +36,8 @@ type deployment struct {
 	cascaded int
 	// witnesses are the nodes without PostgreSQL.
 	witnesses []string
+	// route is how applications connect; nil if they are not measured.
+	route route
 	// changes counts the calls of changePages.
 	changes int
 }
@@ -58,7 +60,11 @@ func serverSettings() map[string]string {
 
 // deploy starts a contender on new hosts, and loads pgbench's tables. All processes are killed when t ends.
 func deploy(t *testing.T, c *contender, o Options) *deployment {
-	d := &deployment{Cluster: faults.New(t, cluster.Spec{Nodes: c.nodes}, faults.Defaults), options: o}
+	create := faults.New
+	if c.bridged {
+		create = faults.NewBridged
+	}
+	d := &deployment{Cluster: create(t, cluster.Spec{Nodes: c.nodes}, faults.Defaults), options: o}
 	t.Cleanup(func() { d.KillTree(c.nodes...) })
 	d.UseSuperuser(cluster.Credentials{User: pg.Superuser, Password: c.deploy(d)})
 	d.checkSettings()

@@ -99,7 +99,7 @@ func (p patroni) config(node string) string {
 			},
 		}},
 		"postgresql": object{
-			"listen": server, "connect_address": server,
+			"listen": "0.0.0.0:5432", "connect_address": server,
 			"data_dir": p.DataDir(node), "bin_dir": filepath.Dir(p.program("postgres")),
 			"pgpass": filepath.Join(p.home(node), "pgpass"), "pg_hba": peerHBA,
 			"parameters": object{"unix_socket_directories": p.home(node)},

@@ -18,6 +18,7 @@ func (all results) report() map[string]string {
 		"several runs, their range is in parentheses. Lost writes are the total of all runs.")
 	for _, s := range sections {
 		var tables document
+		all, s := all.summarized(s)
 		for _, m := range s.metrics {
 			if chart := all.chart(s, m); chart != "" {
 				files[m.chart] = chart
@@ -40,6 +41,26 @@ func (all results) report() map[string]string {
 	page.table(all.setups())
 	files[tablesFile] = strings.TrimSuffix(page.String(), "\n")
 	return files
+}
+
+// summarized returns the results and the section to show. If the section has a summary, that is the only metric, and
+// each original metric is a row.
+func (all results) summarized(s section) (results, section) {
+	if s.summary == nil {
+		return all, s
+	}
+	var lines results
+	only, metrics := s.rows[0], s.metrics
+	s.rows, s.metrics = nil, []metric{*s.summary}
+	for _, m := range metrics {
+		s.rows = append(s.rows, row{name: m.name, label: m.title})
+		for _, c := range s.contenders {
+			for _, value := range all.values(only, c, m) {
+				lines.add(result{Row: m.name, Contender: c.name}, sample{s.summary.name: value})
+			}
+		}
+	}
+	return lines, s
 }
 
 // table returns the cells of a metric's table, beginning with the header.

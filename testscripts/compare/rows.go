@@ -12,6 +12,8 @@ type contender struct {
 	nodes    []string
 	// archives is set if the contender has a backup repository, and the data size is Options.BackupScale.
 	archives bool
+	// bridged is set if the hosts use ARP; see faults.NewBridged.
+	bridged bool
 	// deploy starts the servers with an empty database, and returns the superuser's password.
 	deploy func(d *deployment) (password string)
 }
@@ -42,6 +44,8 @@ type section struct {
 	contenders []*contender
 	metrics    []metric
 	rows       []row
+	// summary is set if the section has one row, and one table with a line for each metric. It describes that table.
+	summary *metric
 }
 
 var (
@@ -92,7 +96,7 @@ var (
 // contenders lists the contenders in the order of their turns.
 var contenders = []*contender{
 	unmanaged, ram, patroniDefault, patroniFastest, ramZones, ramSites, ramSitesArchive, ramDistant,
-	ramWitness, ramBackup, pgBackRest,
+	ramWitness, ramEndpoint, ramPooler, ramDSN, patroniKeepalived, ramBackup, pgBackRest,
 }
 
 // The keys of a sample.
@@ -161,6 +165,7 @@ var sections = []section{
 			}.rows(),
 		),
 	},
+	applicationSection,
 	replayLagSection,
 	zoneSection,
 	witnessFailoverSection,

@@ -23,7 +23,7 @@ var versionNumber = regexp.MustCompile(`\d+(\.\d+)+`)
 
 // noteVersion adds the version that a command prints to the setup, and returns it.
 func (d *deployment) noteVersion(product, program, argument string) string {
-	out, err := exec.Command(program, argument).Output()
+	out, err := exec.Command(program, argument).CombinedOutput()
 	version := versionNumber.FindString(string(out))
 	if version == "" {
 		d.T().Fatalf("%s %s printed no version (error: %v); run .ci/prerequisites.sh --compare", program, argument, err)
