@@ -27,6 +27,8 @@ type Host struct {
 	PrimaryLease time.Time
 	// Served is the latest term in which this process has served the endpoint.
 	Served uint64
+	// Replaced is the latest term in which another node is known to have served it.
+	Replaced uint64
 }
 
 // Action is what a node does with the endpoint.
@@ -37,7 +39,7 @@ const (
 	Hold Action = "hold"
 	// Release removes the address, because another node holds it.
 	Release Action = "release"
-	// Expire leaves the address to its lifetime, because the holder is not confirmed.
+	// Expire leaves the address to its lifetime, because no holder is confirmed.
 	Expire Action = "expire"
 )
 
@@ -45,12 +47,15 @@ const (
 // replays its log, so it never suffices to take the address, nor to remove one that an earlier process has added.
 func Decide(rec *state.Record, h Host, now time.Time) (action Action, until time.Time) {
 	granted := h.Grant.Holder
+	denied := granted.Term > 0 && granted.Term >= rec.Endpoint.Term && granted.Node != h.Node
 	switch {
-	case granted.Term > 0 && granted.Term >= rec.Endpoint.Term && granted.Node != h.Node:
+	case h.Served == 0 && denied:
 		return Release, until
-	case rec.Endpoint.Node != h.Node && h.Served > 0:
+	case h.Served > 0 && h.Replaced > h.Served && (denied || rec.Endpoint.Node != h.Node):
 		return Release, until
-	case rec.Endpoint.Node != h.Node:
+	case denied || rec.Endpoint.Node != h.Node:
+		// Until the next holder serves, this host refuses connections. If no host had the address, they would be
+		// dropped, and clients would retry them only after a second.
 		return Expire, until
 	}
 	if granted == rec.Endpoint && (h.Served == granted.Term || h.Grant.Revision == rec.Revision) {

@@ -40,7 +40,9 @@ func TestDecide(t *testing.T) {
 		{"a new revision does not interrupt", Host{Node: "a", Grant: grant("a", 5, 1, soon), Served: 5}, Hold, soon},
 		{"a later holder overrides the lease", Host{Node: "a", Grant: grant("b", 6, 2, soon), PrimaryLease: soon}, Release, time.Time{}},
 		{"an earlier holder does not", Host{Node: "a", Grant: grant("b", 4, 2, soon), PrimaryLease: soon}, Hold, soon},
-		{"a replaced holder releases at once", Host{Node: "b", Grant: grant("b", 4, 2, soon), Served: 4}, Release, time.Time{}},
+		{"an old holder awaits its successor", Host{Node: "b", Grant: grant("a", 5, 2, soon), Served: 4, Replaced: 3}, Expire, time.Time{}},
+		{"and releases when that serves", Host{Node: "b", Grant: grant("b", 4, 2, soon), Served: 4, Replaced: 5}, Release, time.Time{}},
+		{"a holder that returns holds again", Host{Node: "a", Grant: grant("a", 5, 2, soon), Served: 3, Replaced: 4}, Hold, soon},
 		{"a new process may replay an earlier holder", Host{Node: "b"}, Expire, time.Time{}},
 		{"and releases when the leader agrees", Host{Node: "b", Grant: grant("a", 5, 2, soon)}, Release, time.Time{}},
 	} {

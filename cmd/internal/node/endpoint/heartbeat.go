@@ -58,7 +58,7 @@ func (n *Node) peer(name string) *peerState {
 func (n *Node) sendHeartbeats(ctx context.Context, rec *state.Record, serving bool) time.Duration {
 	timeouts, holder := rec.Timeouts(), state.EndpointHolder{Node: n.cfg.Node, Term: rec.Endpoint.Term}
 	interval := holding.HeartbeatInterval(timeouts.Detect)
-	if left := interval - time.Since(n.sent.at); left > 0 && n.sent.Holder == holder {
+	if left := interval - time.Since(n.sent.at); left > 0 && n.sent.Holder == holder && n.sent.Serving == serving {
 		return left
 	}
 	n.sent.at, n.sent.Holder, n.sent.Serving = time.Now(), holder, serving
@@ -117,6 +117,10 @@ func (n *Node) Receive(_ context.Context, h Heartbeat) (reply Reply, _ error) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if h.Serving && h.Holder.Node != n.cfg.Node && h.Holder.Term > n.replaced {
+		n.replaced = h.Holder.Term
+		n.decideAgain()
+	}
 	p := n.peer(h.Holder.Node)
 	if h.Version != 0 {
 		p.version, p.connections = h.Version, h.Connections

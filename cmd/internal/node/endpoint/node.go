@@ -66,10 +66,11 @@ type Node struct {
 	assigned   state.EndpointHolder
 	assignedAt time.Time
 
-	mu     sync.Mutex // guards the following fields
-	report *state.EndpointReport
-	grant  holding.Grant
-	peers  map[string]*peerState
+	mu       sync.Mutex // guards the following fields
+	report   *state.EndpointReport
+	grant    holding.Grant
+	replaced uint64 // see holding.Host
+	peers    map[string]*peerState
 	// alive is the latest holder that was known to serve the endpoint, and aliveAt is when.
 	alive   state.EndpointHolder
 	aliveAt time.Time
@@ -168,7 +169,7 @@ func (n *Node) host(rec *state.Record) holding.Host {
 	lease := n.cfg.PrimaryLease(rec.Term)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return holding.Host{Node: n.cfg.Node, Grant: n.grant, PrimaryLease: lease, Served: n.served}
+	return holding.Host{Node: n.cfg.Node, Grant: n.grant, PrimaryLease: lease, Served: n.served, Replaced: n.replaced}
 }
 
 // hold serves the endpoint until the given time. a is the zero address if the endpoint has none.
