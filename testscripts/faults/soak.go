@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/state"
@@ -84,7 +85,7 @@ func newSoak(t testing.TB, l layout, selected []string, onFailure func(check str
 	s.installations = map[int]*pgtest.Installation{}
 	s.repository, _ = cluster.EmptyRepository(t)
 	base := l.nodes()
-	s.Cluster, s.hosts = New(t, base, Relaxed), base.Nodes
+	s.Cluster, s.hosts = newCluster(t, base, Relaxed, l.has("endpoint")), base.Nodes
 	s.MountDisks()
 	t.Cleanup(func() { s.saveLogs(s.hosts...) })
 	s.CtlOK("backup", "keygen", "--out", s.backupKey())
@@ -304,10 +305,16 @@ func (s *soak) operationsAfter(kind state.OperationKind, after time.Time) (found
 	return slices.DeleteFunc(found, func(op state.Operation) bool { return op.Kind != kind || op.Started.Before(after) })
 }
 
-// applicationConfig returns the configuration of the writer, which uses the poolers if there are any.
+// applicationConfig returns the configuration of the writer, which uses the endpoint and the poolers, if any.
 func (s *soak) applicationConfig() *pgx.ConnConfig {
 	config := s.Superuser()
 	config.User, config.Password = "app", "secret"
+	if s.layout.has("endpoint") {
+		config.Host, config.Fallbacks = VirtualAddress, nil
+		if s.layout.shape == "sites" {
+			config.Fallbacks = []*pgconn.FallbackConfig{{Host: westAddress, Port: config.Port}}
+		}
+	}
 	if s.layout.has("pooler") {
 		config.Port = 6432
 		for _, f := range config.Fallbacks {

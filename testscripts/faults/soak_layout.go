@@ -40,6 +40,9 @@ var shapes = map[string]map[string]string{
 
 const inEast, inWest = "site = \"east\"\n", "site = \"west\"\n"
 
+// westAddress is the virtual address of the site west.
+const westAddress = "10.77.1.201"
+
 // layoutOptions lists the optional parts of a layout:
 //   - cascade adds node r, which replicates from node a;
 //   - delay adds the delayed standby s;
@@ -49,8 +52,11 @@ const inEast, inWest = "site = \"east\"\n", "site = \"west\"\n"
 //   - slot declares the consumer's slot in the spec, which the consumer otherwise creates itself;
 //   - tablespace puts the ledger and some other tables into a tablespace;
 //   - feed subscribes to a publisher outside the cluster;
+//   - endpoint makes the writer connect to a virtual address, of which each site has one;
 //   - 1MB and 16MB are WAL segment sizes other than ram's 4 MB, as in an adopted cluster. 16MB takes precedence.
-var layoutOptions = []string{"cascade", "delay", "pooler", "git", "limits", "slot", "tablespace", "feed", "1MB", "16MB"}
+var layoutOptions = []string{
+	"cascade", "delay", "pooler", "git", "limits", "slot", "tablespace", "feed", "1MB", "16MB", "endpoint",
+}
 
 // newLayout generates the layout for a seed.
 func newLayout(seed uint64) layout {
@@ -223,6 +229,13 @@ func (s *soak) desiredSpec() cluster.Spec {
 		cluster.EncryptedRepository("file://"+s.repository, s.backupKey()), cluster.Never)
 	if s.layout.has("pooler") {
 		spec.Cluster += "pooler {\n}\n"
+	}
+	if s.layout.has("endpoint") {
+		spec.Cluster += fmt.Sprintf("endpoint {\naddress = %q\n", VirtualAddress)
+		if slices.ContainsFunc(spec.Nodes, func(n string) bool { return strings.Contains(spec.Node[n], inWest) }) {
+			spec.Cluster += fmt.Sprintf("site_addresses = { west = %q }\n", westAddress)
+		}
+		spec.Cluster += "}\n"
 	}
 	if s.layout.has("slot") && slices.Contains(s.selected, "consumer") {
 		spec.Cluster += fmt.Sprintf("slot %q {\nplugin = \"test_decoding\"\ndatabase = \"postgres\"\n}\n", consumerSlot)
