@@ -143,4 +143,6 @@ require (
 	mvdan.cc/gofumpt v0.12.0 // indirect
 )
 
+require github.com/jackc/puddle/v2 v2.2.3 // indirect
+
 replace github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1
