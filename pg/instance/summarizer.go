@@ -77,7 +77,8 @@ func (repl *Replication) wakeSummarizer(ctx context.Context, conn *pgx.Conn) (s 
 		// A retry begins on the oldest timeline, but with the switchpoint of the timeline that has failed (seen on 17.10),
 		// and then fails forever. After SIGTERM the summarizer exits instead of retrying, and the postmaster starts another.
 		signal = syscall.SIGTERM
-		if err := errors.Join(repl.removeObstacles(ctx, conn, s), repl.completeTimelines(s)); err != nil {
+		skipped, err := repl.removeObstacles(ctx, conn, s)
+		if err = errors.Join(err, repl.completeTimelines(s, skipped)); err != nil {
 			repl.logger.Warn().Err(err).Msg("could not repair the WAL summarizer")
 		}
 	}
@@ -110,21 +111,21 @@ FROM pg_control_checkpoint()`
 //
 // Such a segment precedes a gap: a checkpoint keeps a segment that is not yet archived, even if it removes later ones.
 // Or its timeline precedes a decreasing switchpoint (see pg.HistoryFile), so that the summarizer looks for WAL beyond the
-// true end of that timeline.
-func (repl *Replication) removeObstacles(ctx context.Context, conn *pgx.Conn, s summarizer) error {
+// true end of that timeline. misread is the latest such timeline, or zero.
+func (repl *Replication) removeObstacles(ctx context.Context, conn *pgx.Conn, s summarizer) (misread pg.Timeline, _ error) {
 	var timeline pg.Timeline
 	var redo, required pg.LSN // required includes the WAL of slots
 	var archives bool
 	if err := conn.QueryRow(ctx, requiredWALQuery).Scan(&timeline, &redo, &required, &archives); err != nil {
-		return err
+		return 0, err
 	}
 	text, _, err := repl.dir.User.ReadFile(history.Path(repl.cfg.DataDir, timeline))
 	if err != nil {
-		return err
+		return 0, err
 	}
 	file, err := pg.ParseHistoryFile(timeline, string(text))
 	if err != nil {
-		return err
+		return 0, err
 	}
 	segments, err := repl.segments(s.segmentSize)
 	h, first := file.History(timeline), uint64(redo)/uint64(s.segmentSize)
@@ -132,7 +133,6 @@ func (repl *Replication) removeObstacles(ctx context.Context, conn *pgx.Conn, s 
 		pg.SegmentName(h.SegmentTimeline(first-1, s.segmentSize), first-1, s.segmentSize)) {
 		first--
 	}
-	var misread pg.Timeline // this timeline and all earlier ones
 	for i := 1; i < len(file); i++ {
 		if file[i].LSN < file[i-1].LSN && file[i].LSN <= required {
 			misread = file[i].Timeline
@@ -149,7 +149,7 @@ func (repl *Replication) removeObstacles(ctx context.Context, conn *pgx.Conn, s 
 			}
 		}
 	}
-	return err
+	return misread, err
 }
 
 // markedSegment is a segment that bypassSummarizer has marked as archived. The zero value is none.
@@ -207,16 +207,17 @@ func (m markedSegment) keepIfIncomplete(switchpoint pg.LSN) error {
 }
 
 // completeTimelines creates the missing last segment of each earlier timeline that the summarizer has yet to read.
+// It omits the timelines up to skipped, on which the summarizer must not begin.
 //
 // Recovery reads a segment that contains a switchpoint from the later timeline, so a standby that catches up from the
 // archive never fetches the earlier timeline's segment. The summarizer of PostgreSQL 17.10 needs that segment, and
 // retries forever without it.
-func (repl *Replication) completeTimelines(s summarizer) error {
+func (repl *Replication) completeTimelines(s summarizer, skipped pg.Timeline) error {
 	h, err := repl.newestHistory()
 	for _, end := range h.Ancestors {
 		// The later timeline's segment is certain to be complete up to the switchpoint only once replay has passed the
 		// switchpoint.
-		if end.Timeline >= s.timeline && end.LSN >= s.summarized && end.LSN < s.end {
+		if end.Timeline >= max(s.timeline, skipped+1) && end.LSN >= s.summarized && end.LSN < s.end {
 			err = errors.Join(err, repl.completeSegment(h, end, s.segmentSize))
 		}
 	}

@@ -97,6 +97,14 @@ func TestSummarizerPassesADecreasingSwitchpoint(t *testing.T) {
 		t.Error("WAL that a slot retains was removed")
 	}
 	b.SQL(t, "SELECT pg_drop_replication_slot('behind')::text")
+	b.SQL(t, "CHECKPOINT")
+	// One repair must not create the segment that another has removed.
+	pgtest.WaitFor(t, "the removal of timeline 1", func() bool {
+		if err := b.Replication.WakeSummarizer(t.Context()); err != nil && !errors.Is(err, instance.ErrSummarizer) {
+			t.Fatal(err)
+		}
+		return b.SQL(t, "SELECT count(*) FROM pg_ls_waldir() WHERE name LIKE '00000001%'") == "0"
+	})
 	summarizeNewSegment(t, b)
 }
 
