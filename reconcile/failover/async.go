@@ -39,7 +39,7 @@ func (c *chooser) chooseByLease() {
 			"start node %[1]s, or accept data loss (ramctrl failover --accept-data-loss)", old.Node)
 	case !best.CanBeChosen():
 		c.restartOldOrPromotePrevious("no standby can be promoted")
-	case c.in.Kind == state.KindSwitchover && old.Restartable() && c.mayLackLastWAL(best):
+	case c.in.Kind == state.KindSwitchover && old.Restartable() && !old.EndsWithin(best):
 		c.restartOld(fmt.Sprintf("a switchover must lose nothing, and node %s, the standby with the most WAL, may lack the "+
 			"last writes", best.Node))
 	case !c.in.AcceptLoss && lease != nil:
@@ -60,13 +60,6 @@ func (c *chooser) awaitsSuccessor() bool {
 	}
 	isAwaited := func(n state.Candidate) bool { return n.Node == c.in.Target && n.Reachable && !n.Promised }
 	return !slices.ContainsFunc(c.promised, c.in.HasShutdownCheckpoint) || slices.ContainsFunc(c.in.Nodes, isAwaited)
-}
-
-// mayLackLastWAL reports whether n may lack WAL that the old primary wrote before it stopped. Without synchronous
-// replication, that WAL may contain acknowledged writes.
-func (c *chooser) mayLackLastWAL(n state.Candidate) bool {
-	old := c.in.OldPrimary
-	return !old.ShutDownCleanly || n.LSN <= old.LSN || old.EndTimeline != 0 && n.Timeline != old.EndTimeline
 }
 
 // chooseDespiteLoss chooses the best standby, or the operator's target if data loss was accepted.

@@ -144,6 +144,5 @@ func canFollow(n state.Candidate, in state.FailoverInput, node string) bool {
 	if node == old.Node && old.WAL.State != state.WALBranching && !(isStandby && chosen.ColdStart) {
 		return n.Promised
 	}
-	chosenHasAll := old.ShutDownCleanly && chosen.Timeline == old.EndTimeline && chosen.LSN > old.LSN
-	return (n.Promised || n.Reachable && chosenHasAll) && n.Timeline == chosen.Timeline && n.LSN <= chosen.LSN
+	return (n.Promised || n.Reachable && old.EndsWithin(chosen)) && n.Timeline == chosen.Timeline && n.LSN <= chosen.LSN
 }

@@ -169,6 +169,10 @@ func TestAFailoverBeginsAsSoonAsThePostmasterHasExited(t *testing.T) {
 func TestASwitchoverContinuesAsSoonAsTheOldPrimaryHasShutDown(t *testing.T) {
 	for spec, want := range map[string]string{"a b c": "choose b: ", "a b c; async": "wait: the lease of node a must expire"} {
 		s := newCluster(t, spec, "b lsn 0/500; c lsn 0/480")
+		slot, b := pg.Slot{Name: "cdc", RestartLSN: 0x400}, s.obs.Nodes["b"]
+		slots := state.LogicalSlots{{SlotDefinition: slot.Definition(), State: state.SlotProtected, Term: s.rec.Term}}
+		b.Report.Server.LogicalSlots = []pg.Slot{slot}
+		s.obs.Nodes["b"], s.rec.Slots = b, slots
 		s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindSwitchover, "", failover.Consent{})})
 		s.runAgents()
 		s.obs.Primary = state.PrimaryHealth{}
@@ -196,6 +200,9 @@ func TestASwitchoverContinuesAsSoonAsTheOldPrimaryHasShutDown(t *testing.T) {
 		s.obs.Primary = state.PrimaryHealth{}
 		if got := s.next(); !strings.HasPrefix(got, want) {
 			t.Errorf("%s: %s, want %s", spec, got, want)
+		}
+		if diff := cmp.Diff(slots, s.rec.Slots); diff != "" {
+			t.Errorf("%s: no consumer can be ahead of the last record, but the slots have changed:\n%s", spec, diff)
 		}
 	}
 }

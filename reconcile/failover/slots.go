@@ -38,7 +38,7 @@ func SlotsAfter(rec *state.Record, obs state.Observed, in state.FailoverInput, d
 	}
 	unseen := min(unseenWAL, cmp.Or(unseenSegments*obs.Nodes[node].Report.Data.SegmentSize, unseenWAL))
 	fork.ResumeLSN = max(fork.ResumeLSN, fork.LSN, old.LSN, old.WAL.End.LSN) + pg.LSN(unseen)
-	hasAllWAL := promotion.Verify(in.Case(), node, promotion.ShutdownCheckpoint) == nil
+	hasAllWAL := old.EndsWithin(candidateNamed(in, node))
 	consumersWait := decision.Grounds == promotion.Quorum && pgconf.ConsumersWait(rec.Assignments[old.Node].Settings)
 	slots := slices.Clone(rec.Slots)
 	for i, s := range slots {

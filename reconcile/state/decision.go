@@ -106,6 +106,12 @@ type OldPrimary struct {
 // Restartable reports whether its server can be started again, on its own timeline or on a new one.
 func (p OldPrimary) Restartable() bool { return p.Dead && p.DataIntact && p.WAL.State != WALBehind }
 
+// EndsWithin reports whether n has the last record of a clean shutdown. The last processes of the old server may still
+// be running, but they write no WAL.
+func (p OldPrimary) EndsWithin(n Candidate) bool {
+	return p.ShutDownCleanly && n.LSN > p.LSN && (p.EndTimeline == 0 || n.Timeline == p.EndTimeline)
+}
+
 // WALCheck is the result of checking whether a stopped primary still has all the WAL that it wrote.
 type WALCheck struct {
 	State WALState `json:"state,omitempty"`
