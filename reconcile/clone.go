@@ -145,7 +145,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 			"witness: restart ramd there with this spec", n.Name)
 	case !d.readyToClone(n.Name):
 		s.WaitingFor = fmt.Sprintf("replication slot %s on node %s", pg.SlotName(n.Name), d.primary.Name)
-	case current.Data.Generation > data.Generation && current.Equal(a):
+	case current.Data.Generation > data.Generation && current.Data.Generation >= d.rec.MinGeneration && current.Equal(a):
 	case awaitsUpstream:
 		s.WaitingFor = fmt.Sprintf("node %s to stream", source)
 	default:
@@ -198,11 +198,11 @@ func (d *dataPlanner) cloneAssignments(
 }
 
 // assignClone returns the change that gives a standby the assignment a for a clone. A clone in progress keeps its
-// generation, and thus resumes, unless its source has changed.
+// generation, and thus resumes, unless its source has changed or a restore has made that generation obsolete.
 func (d *dataPlanner) assignClone(a, current state.Assignment, data pg.DataDirectory) *state.StateChange {
 	a.Serial = d.nextSerial(a.Node)
 	complete := current.Data.Generation <= data.Generation || data.Copied && current.Data.Replaces == state.ReplacesOwn
-	if complete || cloneSourceChanged(d.rec.Requests[a.Node], current) {
+	if complete || cloneSourceChanged(d.rec.Requests[a.Node], current) || current.Data.Generation < d.rec.MinGeneration {
 		a.Data.Generation = max(current.Data.Generation, data.Generation, d.rec.MinGeneration) + 1
 	}
 	if complete && a.Server.DataDir == current.Server.DataDir {

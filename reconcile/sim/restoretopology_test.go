@@ -128,5 +128,8 @@ func TestTheSiteOfTheRestoredPrimaryTakesOver(t *testing.T) {
 		w.takeOver(t, w.byName["d"])
 		w.awaitCommits(t)
 		w.checkActiveSite(t, "west")
+		if log := w.Transcript(10_000); strings.Count(log[strings.Index(log, "the host dies"):], " a: clone has completed") > 1 {
+			t.Errorf("node a was cloned with the generation of the first restore, and then again:\n%s", log)
+		}
 	})
 }
