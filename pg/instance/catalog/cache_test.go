@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg/instance/catalog"
+	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
@@ -98,6 +99,21 @@ database "shop" {
 		{"a privilege, from another database", func() { s.exec("", "REVOKE CONNECT ON DATABASE shop FROM app") }},
 		{"roles that swap names", func() {
 			s.exec("", "ALTER ROLE app RENAME TO x; ALTER ROLE other RENAME TO app; ALTER ROLE x RENAME TO other")
+		}},
+		{"a session without statistics", func() {
+			login, watcher := s.node.Session(), s.session("")
+			login.LoginCache = new(session.LoginCache) // as another program
+			conn, err := login.ConnectTo(t.Context(), "shop")
+			if err != nil {
+				t.Fatal(err)
+			}
+			in(conn, "SET track_counts = off")
+			in(conn, change)
+			session.Close(conn)
+			pgtest.WaitFor(t, "the session to end", func() (ended bool) {
+				const query = "SELECT count(*) = 0 FROM pg_stat_get_activity($1)"
+				return watcher.QueryRow(t.Context(), query, conn.PgConn().PID()).Scan(&ended) == nil && ended
+			})
 		}},
 		{"a database without statistics", func() {
 			s.exec("", "ALTER DATABASE shop SET track_counts = off")

@@ -20,8 +20,8 @@ type CatalogStamp struct {
 	activity string
 }
 
-// activityLifetime limits the time for which a stamp relies on statistics, from which a superuser can exempt a session
-// with SET track_counts.
+// activityLifetime limits the time for which a stamp relies on statistics. They do not count background workers as
+// sessions, and such a worker can exempt its changes with SET track_counts.
 const activityLifetime = 10 * time.Minute
 
 // Unchanged reports whether everything that was read from the catalogs after the stamp earlier was taken is still valid
@@ -56,10 +56,11 @@ FROM pg_stat_activity WHERE datname IS NOT NULL AND pid <> pg_backend_pid()
   AND backend_type IS DISTINCT FROM 'autovacuum worker' GROUP BY 1`
 
 // databaseStampQuery describes each database's rows in the shared catalogs, which other databases can change, and counts
-// the changes to its own tables and catalogs.
+// the changes to its own tables and catalogs. It also counts its sessions, whose changes SET track_counts would hide.
 const databaseStampQuery = `
 SELECT datname, concat_ws(' ', d.oid, d.xmin, settings, pg_stat_get_db_stat_reset_time(d.oid),
-  pg_stat_get_db_tuples_inserted(d.oid), pg_stat_get_db_tuples_updated(d.oid), pg_stat_get_db_tuples_deleted(d.oid))
+  pg_stat_get_db_tuples_inserted(d.oid), pg_stat_get_db_tuples_updated(d.oid), pg_stat_get_db_tuples_deleted(d.oid)),
+  pg_stat_get_db_sessions(d.oid)
 FROM pg_database d LEFT JOIN (SELECT setdatabase, string_agg(setrole || ':' || xmin, ',' ORDER BY setrole) AS settings
   FROM pg_db_role_setting GROUP BY 1) s ON setdatabase = d.oid`
 
@@ -72,6 +73,8 @@ FROM pg_database d LEFT JOIN (SELECT setdatabase, string_agg(setrole || ':' || x
 func ReadCatalogStamps(ctx context.Context, conn *pgx.Conn) (map[string]CatalogStamp, error) {
 	var run, snapshot, roles, name string
 	var text *string
+	var logins int64
+	own := ownLogins(conn)
 	at, sessions, stamps := time.Now(), map[string]*string{}, map[string]CatalogStamp{}
 	err := conn.QueryRow(ctx, serverStampQuery).Scan(&run, &snapshot, &roles)
 	if err == nil {
@@ -82,14 +85,18 @@ func ReadCatalogStamps(ctx context.Context, conn *pgx.Conn) (map[string]CatalogS
 		})
 	}
 	if err == nil {
-		rows, _ := conn.Query(ctx, databaseStampQuery)
-		_, err = pgx.ForEachRow(rows, []any{&name, &text}, func() error {
+		query := databaseStampQuery
+		if roles == "" {
+			query = "SELECT datname, '', 0::int8 FROM pg_database"
+		}
+		rows, _ := conn.Query(ctx, query)
+		_, err = pgx.ForEachRow(rows, []any{&name, &text, &logins}, func() error {
 			stamp := CatalogStamp{at: at}
 			if snapshot != "" {
 				stamp.snapshot = run + " " + snapshot
 			}
 			if idle, inUse := sessions[name]; roles != "" && (!inUse || idle != nil) {
-				stamp.activity = fmt.Sprint(run, roles, *text, " ", *cmp.Or(idle, new("")))
+				stamp.activity = fmt.Sprint(run, roles, *text, " ", logins-own[name], " ", *cmp.Or(idle, new("")))
 			}
 			stamps[name] = stamp
 			return nil

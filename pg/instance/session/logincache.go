@@ -3,11 +3,13 @@ package session
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
 )
@@ -32,7 +34,33 @@ type LoginCache struct {
 	mu             sync.Mutex
 	role, database int // indexes in roles and databases
 	since          time.Time
-	externalRole   string // the role on an externally created server; empty otherwise
+	externalRole   string           // the role on an externally created server; empty otherwise
+	logins         map[string]int64 // the number of ramd's sessions so far, by database
+}
+
+// loginCacheKey is the key of a session's LoginCache in its custom data.
+const loginCacheKey = "ram.logins"
+
+// count records a new session, so that ramd's own sessions do not change a CatalogStamp.
+func (e *LoginCache) count(conn *pgconn.PgConn, database string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.logins == nil {
+		e.logins = map[string]int64{}
+	}
+	e.logins[database]++
+	conn.CustomData()[loginCacheKey] = e
+}
+
+// ownLogins returns the number of ramd's sessions so far in each database of a session's server, or nil if unknown.
+func ownLogins(conn *pgx.Conn) map[string]int64 {
+	e, ok := conn.PgConn().CustomData()[loginCacheKey].(*LoginCache)
+	if !ok {
+		return nil
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return maps.Clone(e.logins)
 }
 
 // Connect calls connect with each candidate role and database in turn until the server accepts both. If all are

@@ -60,6 +60,12 @@ func (c Config) connConfig(host, sslmode, role, database, requireAuth string) (*
 	config.User, config.Database, config.Password, config.RequireAuth = role, database, c.Password, requireAuth
 	config.RuntimeParams = pg.SessionSettings(c.Major)
 	config.RuntimeParams["application_name"] = "ramd"
+	if c.LoginCache != nil {
+		config.AfterConnect = func(_ context.Context, conn *pgconn.PgConn) error {
+			c.LoginCache.count(conn, database)
+			return nil
+		}
+	}
 	return config, nil
 }
 
