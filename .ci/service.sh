@@ -1,7 +1,7 @@
 #!/bin/bash
 # Installs a cluster from the deb package, as described in the README, on three machines with systemd and a private
 # network. It then restarts, upgrades, reboots and removes ram on the primary's machine. PostgreSQL must keep running
-# except during the reboot and the removal, and a load balancer's connections must never be refused. The reboot must
+# except during the reboot and the removal, and a load balancer's connections must never be refused. Both must
 # begin with a switchover.
 #
 #   .ci/service.sh             needs root on Debian with PostgreSQL; gets systemd-container from Debian's packages
@@ -278,10 +278,19 @@ SPEC
   sleep 1
   [[ $(on a systemctl is-active ramd@orders) == inactive ]] || fail "ramd runs again after ramd stop"
   on a systemctl start ramd@orders
+  responds /replica || fail "the node does not come back after ramd stop"
+  for _ in $(seq 30); do
+    on b ramctrl switchover --to a --auto-approve >"$work/log" 2>&1 && break
+    sleep 1
+  done
+  responds /primary || { cat "$work/log" >&2; fail "machine a does not become the primary before the removal"; }
+  switchovers() { on b ramctrl operation list | grep -c 'switchover.*done.*shutdown of the host'; }
+  before=$(switchovers)
   on a dpkg --purge ram >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the package cannot be removed"; }
   [[ ! -e $work/a/root$data/postgres/postmaster.pid ]] || fail "PostgreSQL runs without ram after the removal"
   [[ -e $work/a/root$data/postgres/PG_VERSION && -e $work/a/root/etc/ram/orders.env ]] || fail "the removal has deleted data"
-  say "the removal shut PostgreSQL down and left the data"
+  (($(switchovers) > before)) || fail "the removal did not switch over: $(on b ramctrl operation list)"
+  say "the removal switched over, shut PostgreSQL down and left the data"
 }
 
 main "$@"

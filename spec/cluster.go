@@ -175,8 +175,8 @@ type Node struct {
 	// Default: 15% of the disk, but at most "20GB"
 	MinFreeSpace pg.Bytes `json:"min_free_space,omitempty"`
 	// Workers is the number of chunks that the node compresses concurrently for a backup or a clone, and the number of
-	// concurrent downloads for a restore or a verification. Raise it for a distant object store. Each worker needs a few
-	// megabytes of memory.
+	// concurrent uploads for a backup and downloads for a restore or a verification. Raise it for a distant object
+	// store. Each worker needs up to 20 MB of memory.
 	//
 	// Allowed: 1 to 128
 	//

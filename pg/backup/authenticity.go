@@ -152,7 +152,7 @@ func (r *Repository) Quarantine(ctx context.Context, name string) error {
 		return err
 	}
 	defer from.Close()
-	to, err := r.store.create(ctx, quarantinePrefix+object.Stored, false)
+	to, err := r.store.create(ctx, quarantinePrefix+object.Stored, CreateOptions{})
 	if err != nil {
 		return err
 	}

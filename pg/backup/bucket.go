@@ -21,8 +21,8 @@ type bucket struct {
 	client   retryingClient
 	// versioned is the driver without the retry layer. It is nil if the driver does not support object versions.
 	versioned objstore.Versioned
-	// concurrency is the number of parts of one object that are uploaded concurrently.
-	concurrency int
+	// sequential is set if the parts of an object must be uploaded in order, as Google Cloud Storage requires.
+	sequential bool
 	// unconditional is set once the server has rejected a conditional create as unsupported. From then on, an existence
 	// check replaces the condition.
 	unconditional atomic.Bool
@@ -33,7 +33,7 @@ func openBucket(l location, c Config) (*bucket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("repository %s: %w", l, err)
 	}
-	b := &bucket{location: l.String(), prefix: l.path, config: c, client: retryingClient{client, c.Retry}, concurrency: concurrentParts}
+	b := &bucket{location: l.String(), prefix: l.path, config: c, client: retryingClient{client, c.Retry}, sequential: l.scheme == "gs"}
 	b.versioned, _ = client.(objstore.Versioned)
 	if !c.AsOf.IsZero() {
 		b.client.Bucket = objstore.AsOf(b.versioned, c.AsOf)
@@ -41,9 +41,6 @@ func openBucket(l location, c Config) (*bucket, error) {
 	}
 	if b.prefix != "" {
 		b.prefix += "/"
-	}
-	if l.scheme == "gs" {
-		b.concurrency = 1 // Google Cloud Storage requires the parts in order
 	}
 	return b, nil
 }

@@ -15,8 +15,8 @@ const (
 	uploadPart = 8 << 20
 	// firstBuffer is the initial buffer size in bytes. Most objects are small.
 	firstBuffer = 64 << 10
-	// concurrentParts is the number of concurrent requests per object. Each holds one part in memory, in addition to the
-	// part being filled.
+	// concurrentParts is the minimum number of concurrent requests per object. Each holds one part in memory, in addition
+	// to the part being filled.
 	concurrentParts = 2
 	// cancelTimeout limits the cleanup of a failed upload.
 	cancelTimeout = 10 * time.Second
@@ -37,11 +37,15 @@ type parts struct {
 	free    chan []byte     // buffers available for reuse
 }
 
-func (b *bucket) parts(ctx context.Context, key string, o objstore.WriteOptions) *parts {
+func (b *bucket) parts(ctx context.Context, key string, o objstore.WriteOptions, workers int) *parts {
+	concurrency := max(workers, concurrentParts)
+	if b.sequential {
+		concurrency = 1
+	}
 	// free has room for the buffers in flight and the buffer being filled, so that returning a buffer never blocks.
-	p := &parts{ctx: ctx, client: b.client, key: key, options: o, free: make(chan []byte, b.concurrency+1)}
+	p := &parts{ctx: ctx, client: b.client, key: key, options: o, free: make(chan []byte, concurrency+1)}
 	p.sending, p.sendCtx = errgroup.WithContext(ctx)
-	p.sending.SetLimit(b.concurrency)
+	p.sending.SetLimit(concurrency)
 	return p
 }
 

@@ -29,8 +29,8 @@ func TestCanceledUploadReturnsAllBuffers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		b := &bucket{client: retryingClient{Bucket: &fakeStore{}}, concurrency: 1}
-		p := b.parts(ctx, "x", objstore.WriteOptions{})
+		b := &bucket{client: retryingClient{Bucket: &fakeStore{}}, sequential: true}
+		p := b.parts(ctx, "x", objstore.WriteOptions{}, 0)
 		ended := &slowContext{Context: p.sendCtx}
 		p.sendCtx = ended
 		if err := p.send(); err != nil {

@@ -26,14 +26,14 @@ type bucketUpload struct {
 	done     bool
 }
 
-func (b *bucket) create(ctx context.Context, name string, ifAbsent bool) (upload, error) {
+func (b *bucket) create(ctx context.Context, name string, o CreateOptions) (upload, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	u := &bucketUpload{ctx: ctx, cancel: cancel, b: b, name: name, ifAbsent: ifAbsent}
+	u := &bucketUpload{ctx: ctx, cancel: cancel, b: b, name: name, ifAbsent: o.IfAbsent}
 	if err := u.checkAbsent(); err != nil {
 		cancel(nil)
 		return nil, err
 	}
-	u.parts = b.parts(ctx, b.prefix+name, b.writeOptions(name, ifAbsent && !b.unconditional.Load()))
+	u.parts = b.parts(ctx, b.prefix+name, b.writeOptions(name, o.IfAbsent && !b.unconditional.Load()), o.Workers)
 	return u, nil
 }
 

@@ -28,9 +28,9 @@ func (s *hookedStore) open(ctx context.Context, name string, part objstore.Range
 	return s.store.open(ctx, name, part)
 }
 
-func (s *hookedStore) create(ctx context.Context, name string, ifAbsent bool) (upload, error) {
+func (s *hookedStore) create(ctx context.Context, name string, o CreateOptions) (upload, error) {
 	s.reach(name)
-	return s.store.create(ctx, name, ifAbsent)
+	return s.store.create(ctx, name, o)
 }
 
 func (s *hookedStore) remove(ctx context.Context, name string) error {

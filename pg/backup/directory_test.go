@@ -60,7 +60,7 @@ func TestDirectoryWithoutAnOwnerIsUnavailable(t *testing.T) {
 			wantError(t, "Backups", err, ErrUnavailable)
 			_, err = r.Create(t.Context(), "wal/y", CreateOptions{})
 			wantError(t, "Create", err, ErrUnavailable)
-			_, err = r.store.create(t.Context(), "wal/y", false)
+			_, err = r.store.create(t.Context(), "wal/y", CreateOptions{})
 			wantError(t, "store.create", err, ErrUnavailable)
 			wantError(t, "Delete", r.Delete(t.Context(), "wal/x"), ErrUnavailable)
 			_, err = r.Owner(t.Context())

@@ -29,7 +29,7 @@ type fileUpload struct {
 	ifAbsent bool
 }
 
-func (d *directory) create(ctx context.Context, name string, ifAbsent bool) (upload, error) {
+func (d *directory) create(ctx context.Context, name string, o CreateOptions) (upload, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func (d *directory) create(ctx context.Context, name string, ifAbsent bool) (upl
 		return nil, err
 	}
 	d.sweep.Do(func() { removeStaleTempFiles(root) })
-	u := &fileUpload{ctx: ctx, d: d, root: root, name: name, ifAbsent: ifAbsent, temp: path.Join(tempDir, rand.Text())}
+	u := &fileUpload{ctx: ctx, d: d, root: root, name: name, ifAbsent: o.IfAbsent, temp: path.Join(tempDir, rand.Text())}
 	if u.f, err = u.openTemp(); err != nil {
 		root.Close()
 		return nil, d.failure(name, err)

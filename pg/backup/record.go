@@ -109,7 +109,7 @@ func (r *Repository) writeRecord(ctx context.Context, name string, ifAbsent bool
 
 // putRaw stores text without compression or encryption.
 func (r *Repository) putRaw(ctx context.Context, name string, ifAbsent bool, text []byte) error {
-	u, err := r.store.create(ctx, name, ifAbsent)
+	u, err := r.store.create(ctx, name, CreateOptions{IfAbsent: ifAbsent})
 	if err != nil {
 		return err
 	}

@@ -160,7 +160,7 @@ const testRetryFor = 15 * time.Minute
 func withOutage(t *testing.T, o outage) (*Repository, *fakeStore) {
 	t.Helper()
 	store := &fakeStore{outage: o, objects: map[string][]byte{}}
-	b := &bucket{location: "s3://fake", client: retryingClient{store, Retry{For: testRetryFor}}, concurrency: concurrentParts}
+	b := &bucket{location: "s3://fake", client: retryingClient{store, Retry{For: testRetryFor}}}
 	r := repository(t, Config{URL: "file:///unused", Compression: "none"})
 	r.store, r.codec.chunk = b, 1<<20
 	return r, store
@@ -279,5 +279,41 @@ func TestDownloadDoesNotContinueInAReplacedObject(t *testing.T) {
 		defer stored.Close()
 		_, err = io.Copy(io.Discard, stored)
 		wantError(t, "Read", err, errReplaced)
+	})
+}
+
+// gatheringStore accepts parts only once a number of them are in flight.
+type gatheringStore struct {
+	*fakeStore
+	gathered *sync.WaitGroup
+}
+
+func (s gatheringStore) Begin(ctx context.Context, key string, o objstore.WriteOptions) (objstore.Upload, error) {
+	u, err := s.fakeStore.Begin(ctx, key, o)
+	return gatheringUpload{u, s.gathered}, err
+}
+
+type gatheringUpload struct {
+	objstore.Upload
+	gathered *sync.WaitGroup
+}
+
+func (u gatheringUpload) Send(ctx context.Context, number int, part []byte) error {
+	u.gathered.Done()
+	u.gathered.Wait()
+	return u.Upload.Send(ctx, number, part)
+}
+
+// With fewer concurrent uploads, synctest reports a deadlock.
+func TestEachWorkerUploadsAPart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const workers = 4
+		r, store := withOutage(t, outage{})
+		var gathered sync.WaitGroup
+		gathered.Add(workers)
+		r.store = &bucket{location: "s3://fake", client: retryingClient{Bucket: gatheringStore{store, &gathered}}}
+		if _, err := r.Write(t.Context(), "wal/x", make([]byte, workers*uploadPart+1), CreateOptions{Workers: workers}); err != nil {
+			t.Fatal(err)
+		}
 	})
 }

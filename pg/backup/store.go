@@ -10,9 +10,9 @@ import (
 // store stores named objects in a directory or a bucket. Names must have passed validObject. Errors include the object
 // name and wrap ErrNotFound, ErrExists or ErrUnavailable where applicable. A store is safe for concurrent use.
 type store interface {
-	// create starts an upload. The object becomes visible on commit. With ifAbsent, commit returns ErrExists if the
-	// object exists by then. Canceling ctx cancels the upload.
-	create(ctx context.Context, name string, ifAbsent bool) (upload, error)
+	// create starts an upload. The object becomes visible on commit. With IfAbsent, commit returns ErrExists if the
+	// object exists by then. Of the other options, only Workers applies. Canceling ctx cancels the upload.
+	create(ctx context.Context, name string, o CreateOptions) (upload, error)
 	// open reads a range that lies within an object. The zero Range is the whole object.
 	open(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error)
 	// walk calls visit for the objects whose names begin with the prefix, in any order.

@@ -150,8 +150,8 @@ func (s prefixedStore) path(name string) string {
 	return s.prefix + name
 }
 
-func (s prefixedStore) create(ctx context.Context, name string, ifAbsent bool) (upload, error) {
-	return s.whole.create(ctx, s.path(name), ifAbsent)
+func (s prefixedStore) create(ctx context.Context, name string, o CreateOptions) (upload, error) {
+	return s.whole.create(ctx, s.path(name), o)
 }
 
 func (s prefixedStore) open(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error) {

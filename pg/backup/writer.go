@@ -22,7 +22,8 @@ type CreateOptions struct {
 	// IfAbsent makes Create or Commit return ErrExists if the object already exists in any encoding. Without it, the
 	// new object replaces the existing one.
 	IfAbsent bool
-	// Workers is the number of chunks that are compressed concurrently. Zero means one.
+	// Workers is the number of chunks that are compressed concurrently. Zero means one. An object store receives
+	// as many parts concurrently, and at least two.
 	Workers int
 	// BeforeCommit, if not nil, is called by Commit with the stored size in bytes, after all content has been encoded
 	// and before the object becomes visible. If BeforeCommit returns an error, Commit aborts the upload and returns
@@ -97,7 +98,7 @@ func (nopCloser) Close() error { return nil }
 
 func newWriter(ctx context.Context, r *Repository, object string, others []Object, o CreateOptions) (*Writer, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	upload, err := r.store.create(ctx, object, o.IfAbsent)
+	upload, err := r.store.create(ctx, object, o)
 	if err != nil {
 		cancel(nil)
 		return nil, err
