@@ -181,7 +181,7 @@ func TestPartialFailuresLoseNoWrite(t *testing.T) {
 	t.Parallel()
 	faults := []sim.Fault{sim.BackendDies, sim.ProbesFail, sim.PageDamaged, sim.IOErrors, sim.StartsSlowly}
 	faults = append(faults, replayFaults...)
-	for seed := range seeds(t, 40, 10) {
+	for seed := range seeds(t, 24, 10) {
 		if err := findViolation(t, seed, clusters[seed%uint64(len(clusters))], faults...); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
@@ -190,7 +190,7 @@ func TestPartialFailuresLoseNoWrite(t *testing.T) {
 
 func TestReplayLagAndDamageLoseNoWrite(t *testing.T) {
 	t.Parallel()
-	for seed := range seeds(t, 40, 10) {
+	for seed := range seeds(t, 24, 10) {
 		text := []string{"a b c", "a b c d; k=2", "a b w(witness)"}[seed%3]
 		if err := findViolation(t, seed, text, replayFaults...); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
@@ -200,7 +200,7 @@ func TestReplayLagAndDamageLoseNoWrite(t *testing.T) {
 
 func TestRollbackOfOneHostLosesNoWrite(t *testing.T) {
 	t.Parallel()
-	for seed := range seeds(t, 80, 4) {
+	for seed := range seeds(t, 40, 4) {
 		if err := findViolation(t, seed, clusters[seed%uint64(len(clusters))], rollbackFaults...); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}

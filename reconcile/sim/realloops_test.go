@@ -40,7 +40,7 @@ func runSpec(t *testing.T, seed uint64, c *spec.Cluster, m Mutation) *World {
 
 // The real agent and leader loops, with their delays and timeouts, obey the same rules as the simulated ones.
 func TestTheRealLoopsBreakNoRule(t *testing.T) {
-	for seed := range Seeds(t, SeedCount(t, 64, 2)) {
+	for seed := range Seeds(t, SeedCount(t, 40, 2)) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {

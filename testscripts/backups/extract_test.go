@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/workload"
@@ -30,6 +31,7 @@ func blockedExtraction(c *cluster.Cluster, statement string, flags ...string) (j
 }
 
 func TestExtraction(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	_, repository := cluster.EmptyRepository(t)
 	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithBackups(cluster.RepositoryAt(repository)))

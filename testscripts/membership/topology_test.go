@@ -20,6 +20,7 @@ import (
 )
 
 func TestTopologyNodesAreAddedAndRemoved(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithFailover())
 	four := cluster.ThreeNodes.With("d")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
 // The model in this file has four records in a segment of 1 MB. A record is the second at which it was committed, which
@@ -208,7 +209,11 @@ func (c *modelCluster) check(backups []backup.Entry) error {
 }
 
 func TestEveryMomentOfARandomTreeIsRecovered(t *testing.T) {
-	for seed := range uint64(500) {
+	seeds := uint64(100)
+	if testenv.IsNightly() {
+		seeds = 500
+	}
+	for seed := range seeds {
 		c := newModelCluster(seed)
 		if err := c.check(c.backups); err != nil {
 			t.Fatalf("seed %d: %v\n%s", seed, err, strings.Join(c.log, "\n"))

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -149,9 +150,9 @@ func TestRandomSpecsAndManualChanges(t *testing.T) {
 			CREATE TABLE t (); CREATE TABLE u (); CREATE VIEW v AS SELECT; CREATE SEQUENCE q;
 			CREATE FUNCTION f(int) RETURNS int LANGUAGE sql AS 'SELECT 1'; CREATE PROCEDURE p() LANGUAGE sql AS 'SELECT'`)
 	}
-	rounds := uint64(60)
-	if testing.Short() {
-		rounds = 15
+	rounds := uint64(15)
+	if testenv.IsNightly() {
+		rounds = 60
 	}
 	manual := s.session("p")
 	for seed := range rounds {
