@@ -1,7 +1,9 @@
 package nodeplan
 
 import (
+	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/pgconf"
@@ -91,4 +93,39 @@ func CopyHistoryOf(a state.Assignment, d pg.DataDirectory) CopyHistory {
 // InstallsCopy reports whether a server that is about to start loads a copy that was staged for the given history.
 func InstallsCopy(a state.Assignment, d pg.DataDirectory, slot pg.SlotDefinition, staged CopyHistory) bool {
 	return a.Duty.Kind == state.DutyFollow && CopyHistoryOf(a, d) == staged && slices.Contains(a.ProtectedSlots, slot)
+}
+
+// A slot is not staged again while it has caused maxCopyRestarts restarts within copyRestartPeriod.
+const maxCopyRestarts, copyRestartPeriod = 3, time.Hour
+
+// CopyRestart is a start of a standby for which the copy of a slot was staged.
+type CopyRestart struct {
+	History CopyHistory
+	Slot    pg.SlotDefinition
+	At      time.Time
+}
+
+// CopyRestarts is a list of restarts. Its methods do not modify it.
+type CopyRestarts []CopyRestart
+
+// Recent returns the restarts that still count, for the slots that an assignment protects.
+func (l CopyRestarts) Recent(a state.Assignment, now time.Time) CopyRestarts {
+	return slices.DeleteFunc(slices.Clone(l), func(r CopyRestart) bool {
+		return !a.Protects(r.Slot.Name) || now.Sub(r.At) >= copyRestartPeriod
+	})
+}
+
+// Blocker returns why another restart for a slot is unlikely to help, or an empty string.
+func (l CopyRestarts) Blocker(history CopyHistory, slot pg.SlotDefinition, now time.Time) string {
+	n := 0
+	for _, r := range l {
+		if r.History == history && r.Slot == slot && now.Sub(r.At) < copyRestartPeriod {
+			n++
+		}
+	}
+	if n < maxCopyRestarts {
+		return ""
+	}
+	return fmt.Sprintf("the standby was restarted for it %d times within an hour, and has no valid copy: correct the "+
+		"cause in the logs of ramd and PostgreSQL, and restart ramd to retry sooner", n)
 }

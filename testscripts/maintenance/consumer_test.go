@@ -45,14 +45,14 @@ type program struct {
 
 var insertedRow = regexp.MustCompile(`^table public.acknowledged: INSERT: id\[integer\]:(\d+)$`)
 
-func newProgram(t *testing.T, command func() *exec.Cmd) *program {
+func newProgram(t testing.TB, command func() *exec.Cmd) *program {
 	p := &program{command: command, rows: map[int]bool{}}
 	t.Cleanup(p.stop)
 	return p
 }
 
 // newRecvlogical returns pg_recvlogical, which stores no position of its own.
-func newRecvlogical(t *testing.T, c *cluster.Cluster, slot string) *program {
+func newRecvlogical(t testing.TB, c *cluster.Cluster, slot string) *program {
 	installed, err := pgtest.Installed()
 	if err != nil {
 		t.Fatal(err)

@@ -23,14 +23,7 @@ func BenchmarkRestartAgainstSwitchover(b *testing.B) {
 		c.Start(cluster.ABC...)
 		c.Apply("")
 		c.AwaitConverged()
-		config := c.Connect(cluster.ABC[0]).Config()
-		config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsPrimary
-		config.Fallbacks = nil
-		for _, name := range cluster.ABC[1:] {
-			other := c.Connect(name).Config()
-			config.Fallbacks = append(config.Fallbacks,
-				&pgconn.FallbackConfig{Host: other.Host, Port: other.Port, TLSConfig: other.TLSConfig})
-		}
+		config := toPrimary(c)
 		var restarts, switchovers []time.Duration
 		for range rounds {
 			primary := c.AwaitConverged().Primary
@@ -46,6 +39,55 @@ func BenchmarkRestartAgainstSwitchover(b *testing.B) {
 		b.ReportMetric(restarts[rounds/2].Seconds()/switchovers[rounds/2].Seconds(), "ratio")
 		b.ReportMetric(0, "ns/op")
 	}
+}
+
+// BenchmarkSwitchoverWithConsumer alternately measures how long commits pause during a switchover without a logical
+// consumer, and with one that is connected but unresponsive. It reports the medians and their ratio.
+func BenchmarkSwitchoverWithConsumer(b *testing.B) {
+	const rounds = 7
+	for b.Loop() {
+		c := cluster.New(b, withConsumers.String())
+		c.Start(cluster.ABC...)
+		c.Apply("")
+		c.AwaitSlotCopies(2, "declared")
+		c.Exec("a", "CREATE ROLE app LOGIN SUPERUSER")
+		config, consumer := toPrimary(c), newRecvlogical(b, c, "declared")
+		pause := func() time.Duration {
+			defer c.AwaitSlotCopies(2, "declared")
+			return commitGap(b, config, func() { c.CtlOK("switchover", "--auto-approve") })
+		}
+		var without, with []time.Duration
+		for range rounds {
+			without = append(without, pause())
+			consumer.start()
+			c.Until("the consumer streams", func() bool {
+				return len(c.Query(c.Primary(), "SELECT state FROM pg_stat_replication WHERE usename = 'app' AND state = 'streaming'")) > 0
+			})
+			consumer.stall()
+			with = append(with, pause())
+			consumer.stop()
+		}
+		b.Logf("without: %v\nwith: %v", without, with)
+		slices.Sort(without)
+		slices.Sort(with)
+		b.ReportMetric(without[rounds/2].Seconds(), "s-without")
+		b.ReportMetric(with[rounds/2].Seconds(), "s-unresponsive")
+		b.ReportMetric(with[rounds/2].Seconds()/without[rounds/2].Seconds(), "ratio")
+		b.ReportMetric(0, "ns/op")
+	}
+}
+
+// toPrimary returns the configuration of a client that finds the primary among three nodes.
+func toPrimary(c *cluster.Cluster) *pgx.ConnConfig {
+	config := c.Connect(cluster.ABC[0]).Config()
+	config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsPrimary
+	config.Fallbacks = nil
+	for _, name := range cluster.ABC[1:] {
+		other := c.Connect(name).Config()
+		config.Fallbacks = append(config.Fallbacks,
+			&pgconn.FallbackConfig{Host: other.Host, Port: other.Port, TLSConfig: other.TLSConfig})
+	}
+	return config
 }
 
 // commitGap returns the longest time between two commits of a client that writes every 5 ms while restart runs.

@@ -137,7 +137,7 @@ func BenchmarkManyDatabases(b *testing.B) {
 		if r := c.CtlFor(scaleTimeout, "apply", c.ApplyFile(declared.String()), "--auto-approve"); r.Code != 0 {
 			b.Fatal(r)
 		}
-		time.Sleep(3 * time.Second)
+		time.Sleep(period) // both checks read every database once
 		idle("declared")
 		return figures
 	})

@@ -6,6 +6,7 @@
 package slotcopy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,8 +36,6 @@ const (
 	idleFactor = 4
 	// sourceTimeout limits each request to the primary.
 	sourceTimeout = time.Minute
-	// A slot is not staged again while it has caused maxRestarts restarts within restartPeriod.
-	maxRestarts, restartPeriod = 3, time.Hour
 )
 
 // Keeper keeps the copies of the local server. It is safe for concurrent use.
@@ -50,31 +49,7 @@ type Keeper struct {
 	mu       sync.Mutex // guards the fields below
 	staged   staged
 	problem  string
-	restarts restarts
-}
-
-// restarts are the recent starts of the server for which a copy was staged.
-type restarts []restart
-
-type restart struct {
-	history nodeplan.CopyHistory
-	slot    pg.SlotDefinition
-	at      time.Time
-}
-
-// check returns an error if another restart for a slot is unlikely to help.
-func (l restarts) check(history nodeplan.CopyHistory, slot pg.SlotDefinition, now time.Time) error {
-	n := 0
-	for _, r := range l {
-		if r.history == history && r.slot == slot && now.Sub(r.at) < restartPeriod {
-			n++
-		}
-	}
-	if n < maxRestarts {
-		return nil
-	}
-	return fmt.Errorf("the standby was restarted for it %d times within an hour, and has no valid copy: correct the "+
-		"cause in the logs of ramd and PostgreSQL, and restart ramd to retry sooner", n)
+	restarts nodeplan.CopyRestarts
 }
 
 // staged holds the copies that one run of a standby could load. Their positions are in WAL that it has replayed.
@@ -113,7 +88,7 @@ func (k *Keeper) Install(inst *instance.Instance, a state.Assignment) {
 	s := k.staged
 	k.staged = staged{}
 	for slot := range s.copies {
-		k.restarts = append(k.restarts, restart{s.history, slot, time.Now()})
+		k.restarts = append(k.restarts, nodeplan.CopyRestart{History: s.history, Slot: slot, At: time.Now()})
 	}
 	k.mu.Unlock()
 	if len(s.copies) == 0 || nodeplan.CopyBlocker(a, s.server) != "" {
@@ -175,9 +150,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 func (k *Keeper) forgetRestarts(a state.Assignment) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.restarts = slices.DeleteFunc(k.restarts, func(r restart) bool {
-		return !a.Protects(r.slot.Name) || time.Since(r.at) >= restartPeriod
-	})
+	k.restarts = k.restarts.Recent(a, time.Now())
 }
 
 func (k *Keeper) setProblem(err error) {
@@ -249,16 +222,13 @@ func (r *round) close() {
 // stage replaces the staged copies with those of the slots that the standby lacks.
 func (r *round) stage(ctx context.Context) (err error) {
 	r.mu.Lock()
-	earlier := slices.Clone(r.restarts)
+	earlier := r.restarts
 	r.mu.Unlock()
 	next := staged{nodeplan.CopyHistoryOf(r.a, r.latest.Observation().Data), r.standby, map[pg.SlotDefinition]*standby.SlotCopy{}}
 	for _, slot := range nodeplan.SlotsToCopy(r.a, r.standby) {
 		failure := r.request(ctx, func(ctx context.Context, source *standby.SlotSource) error {
-			if blocker := nodeplan.CopyBlocker(r.a, r.standby); blocker != "" {
+			if blocker := cmp.Or(nodeplan.CopyBlocker(r.a, r.standby), earlier.Blocker(next.history, slot, time.Now())); blocker != "" {
 				return errors.New(blocker)
-			}
-			if err := earlier.check(next.history, slot, time.Now()); err != nil {
-				return err
 			}
 			c, err := source.Copy(ctx, slot.Name)
 			if err == nil {

@@ -62,18 +62,20 @@ func (h *hostChecker) checkHosts(ctx context.Context, c *spec.Cluster) map[strin
 // errUnreachable ends a check on a node that is lost. Such a node must not prevent changes.
 var errUnreachable = errors.New("its ramd does not respond")
 
-// checkRetry is the pause after a failed call of a check.
-const checkRetry = 500 * time.Millisecond
+// checkRetry is the pause after a failed call of a check, and checkPatience the time after the first failure in which
+// another call may begin.
+const checkRetry, checkPatience = 500 * time.Millisecond, 15 * time.Second
 
-// awaitCheck repeats a call until it succeeds or ctx is done. n is the node in the proposed spec. The error matches
-// errUnreachable if the node stops reporting, or fails at an address that the spec replaces. Any other error means that
-// the check has not finished.
+// awaitCheck repeats a call until it succeeds, it keeps failing or ctx is done. n is the node in the proposed spec. The
+// error matches errUnreachable if the node stops reporting, or fails at an address that the spec replaces. Any other
+// error means that the check has not finished.
 func awaitCheck[T any](
 	ctx context.Context, leader Observer, n spec.Node, m state.Member, call func(context.Context) (T, error),
 ) (none T, _ error) {
 	ctx, stop := whileReachable(ctx, leader, n.Name)
 	defer stop()
 	var failure error
+	var firstFailed time.Time
 	for {
 		result, err := call(ctx)
 		switch {
@@ -82,6 +84,10 @@ func awaitCheck[T any](
 		case ctx.Err() != nil:
 		case n.Host != m.Host || n.Ports.API != m.APIPort:
 			return none, fmt.Errorf("%w at its present address: %w", errUnreachable, err)
+		case failure == nil:
+			failure, firstFailed = err, time.Now()
+		case time.Since(firstFailed) > checkPatience:
+			return none, err
 		default:
 			failure = err
 		}
