@@ -64,6 +64,15 @@ func (h *host) receiveLeaseRequest(m message) {
 	}
 }
 
+// silence returns the time since the primary's last heartbeat. As in ramd, that of a new primary begins when it is
+// chosen: a node that is not a voter yet receives no heartbeats.
+func (h *host) silence() time.Duration {
+	if r, rec := h.ramd, h.appliedRecord(); rec != nil && rec.Primary != "" && rec.Term != r.primaryTerm {
+		r.primaryTerm, r.lastHeartbeat = rec.Term, h.clock()
+	}
+	return h.clock() - h.ramd.lastHeartbeat
+}
+
 // grantLease records a heartbeat on a voter, and returns the reply.
 func (h *host) grantLease(request liveness.LeaseRequest) liveness.LeaseReply {
 	r, rec, anyTerm := h.ramd, h.appliedRecord(), h.w.mutation.GrantAnyTerm

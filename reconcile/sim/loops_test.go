@@ -178,7 +178,7 @@ func (p *process) update() (newLeader bool) {
 		})
 		newLeader = true
 	}
-	silent := p.h.clock()-p.ramd.lastHeartbeat > liveness.ProbeAfter(p.h.failoverSpec().Detect.Std())
+	silent := p.h.silence() > liveness.ProbeAfter(p.h.failoverSpec().Detect.Std())
 	if silent && !p.primaryFailed {
 		p.leader.Wake()
 	}

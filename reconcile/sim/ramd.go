@@ -49,6 +49,8 @@ type ramd struct {
 	highestTerm   uint64
 	lastHeartbeat time.Duration
 	heartbeatLSN  map[string]pg.LSN
+	// primaryTerm is the latest term in which the applied record had a primary.
+	primaryTerm uint64
 
 	leadership *leadership
 }
