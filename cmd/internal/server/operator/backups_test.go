@@ -1,8 +1,12 @@
 package operator
 
 import (
+	"context"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -16,5 +20,28 @@ func TestWithoutARepositoryTheListOfBackupsIsEmpty(t *testing.T) {
 		if list, err := New(cfg).Backups.Backups(t.Context(), ""); err != nil || list == nil || len(list) > 0 {
 			t.Errorf("spec %v: %v, %v", c, list, err)
 		}
+	}
+}
+
+func TestARequestWaitsOnlyForAShortDeletionOfBackups(t *testing.T) {
+	for _, c := range []struct {
+		holder   state.JobKind
+		takes    time.Duration
+		admitted bool
+	}{{state.JobPrune, time.Second, true}, {state.JobPrune, time.Minute, false}, {state.JobBackup, time.Second, false}} {
+		synctest.Test(t, func(t *testing.T) {
+			fsm, ends := statestore.NewFSM(), time.Now().Add(c.takes)
+			holder := state.Operation{ID: 1, Kind: state.OperationKind(c.holder)}
+			fsm.Set(&state.Record{Operations: []state.Operation{holder}})
+			_, err := afterPruning(t.Context(), statestore.Store{FSM: fsm}, 0, func(context.Context, int) (r api.OperationResponse, _ error) {
+				if time.Now().Before(ends) {
+					return r, holder.Conflict()
+				}
+				return r, nil
+			})
+			if (err == nil) != c.admitted {
+				t.Errorf("during a %s of %s: got %v", c.holder, c.takes, err)
+			}
+		})
 	}
 }

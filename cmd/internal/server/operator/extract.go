@@ -30,6 +30,10 @@ type ExtractService struct {
 
 // Extract implements api.ExtractService.
 func (s *ExtractService) Extract(ctx context.Context, r api.ExtractRequest) (api.ExtractResponse, error) {
+	return afterPruning(ctx, s.store, r, s.start)
+}
+
+func (s *ExtractService) start(ctx context.Context, r api.ExtractRequest) (api.ExtractResponse, error) {
 	rec := s.store.Record()
 	if err := checkJobCanStart(rec); err != nil {
 		return api.ExtractResponse{}, err

@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg/backup/ident"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -25,8 +26,31 @@ type JobService struct {
 	catalog      *catalog
 }
 
+// pruneWait is how long a request waits for a deletion of backups. It is less than the timeout of clients.
+const pruneWait = 10 * time.Second
+
+// afterPruning handles a request, and repeats it while a deletion of backups excludes it. Retention follows each backup,
+// so the next command of a script would otherwise be rejected at random.
+func afterPruning[Request, Response any](
+	ctx context.Context, store statestore.Store, r Request, handle func(context.Context, Request) (Response, error),
+) (Response, error) {
+	pruning := func() bool { return store.Record().ActiveOperation(state.OperationKind(state.JobPrune)) != nil }
+	for deadline := time.Now().Add(pruneWait); ; {
+		wasPruning := pruning()
+		response, err := handle(ctx, r)
+		excluded := err != nil && api.CodeOf(err) == state.CodeOperationInProgress && (wasPruning || pruning())
+		if !excluded || time.Now().After(deadline) || !clock.Sleep(ctx, 250*time.Millisecond) {
+			return response, err
+		}
+	}
+}
+
 // CreateBackup implements api.JobService.
 func (s *JobService) CreateBackup(ctx context.Context, r api.CreateBackupRequest) (api.OperationResponse, error) {
+	return afterPruning(ctx, s.store, r, s.createBackup)
+}
+
+func (s *JobService) createBackup(ctx context.Context, r api.CreateBackupRequest) (api.OperationResponse, error) {
 	job, err := s.newBackup(ctx, r)
 	if err != nil {
 		return api.OperationResponse{}, err
@@ -105,6 +129,10 @@ func backupBlock(rec *state.Record, name string) (spec.Backup, error) {
 
 // VerifyBackup implements api.JobService.
 func (s *JobService) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (api.OperationResponse, error) {
+	return afterPruning(ctx, s.store, r, s.verifyBackup)
+}
+
+func (s *JobService) verifyBackup(ctx context.Context, r api.VerifyBackupRequest) (api.OperationResponse, error) {
 	rec, obs := s.store.Record(), s.leader.Observed()
 	if err := checkJobCanStart(rec); err != nil {
 		return api.OperationResponse{}, err
@@ -140,6 +168,10 @@ func (s *JobService) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest
 // DeleteBackups implements api.JobService. It never deletes the newest backup that passed a restore test, or the only
 // remaining backup (S7 in ARCHITECTURE.md).
 func (s *JobService) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest) (api.OperationResponse, error) {
+	return afterPruning(ctx, s.store, r, s.deleteBackups)
+}
+
+func (s *JobService) deleteBackups(ctx context.Context, r api.DeleteBackupsRequest) (api.OperationResponse, error) {
 	repository, err := s.catalog.openRepository(ctx, r.Repository)
 	if err != nil {
 		return api.OperationResponse{}, err
@@ -171,6 +203,10 @@ func (s *JobService) DeleteBackups(ctx context.Context, r api.DeleteBackupsReque
 
 // KeepBackup implements api.JobService.
 func (s *JobService) KeepBackup(ctx context.Context, r api.KeepBackupRequest) (api.OperationResponse, error) {
+	return afterPruning(ctx, s.store, r, s.keepBackup)
+}
+
+func (s *JobService) keepBackup(ctx context.Context, r api.KeepBackupRequest) (api.OperationResponse, error) {
 	if !r.Until.IsZero() && !r.Until.After(time.Now()) {
 		return api.OperationResponse{}, api.Errorf(http.StatusBadRequest, "%s is in the past: specify a later time",
 			r.Until.Format(time.RFC3339))

@@ -34,6 +34,10 @@ type RestoreService struct {
 
 // Restore implements api.RestoreService. An unreachable target is rejected before anything is changed.
 func (s *RestoreService) Restore(ctx context.Context, r api.RestoreRequest) (api.RestoreResponse, error) {
+	return afterPruning(ctx, s.store, r, s.start)
+}
+
+func (s *RestoreService) start(ctx context.Context, r api.RestoreRequest) (api.RestoreResponse, error) {
 	rec := s.store.Record()
 	if rec.Spec == nil {
 		return api.RestoreResponse{}, errNoSpec
