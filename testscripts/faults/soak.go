@@ -57,6 +57,9 @@ type roundState struct {
 	step   plannedStep
 	// disturbed is set once a fault was injected, or a command was interrupted. Later commands may then fail.
 	disturbed bool
+	// overflowed is set while a transaction has many subtransactions. A standby that starts then accepts no connections,
+	// so an operation that restarts one waits for that transaction.
+	overflowed bool
 	// forked is set if the cluster was restored, upgraded or taken over.
 	forked bool
 	// discarded is set if the cluster may have lost commits with the operator's consent.
@@ -226,7 +229,7 @@ func (s *soak) operate(args ...string) bool {
 	switch {
 	case f.pick>>32%4 == 0:
 		limit = f.delay / 2
-	case s.round.disturbed:
+	case s.round.disturbed, s.round.overflowed:
 		limit = 20 * time.Second
 	}
 	r := s.CtlFor(limit, args...)

@@ -57,6 +57,7 @@ func (s *soak) beginLongTransaction(_ string, pick uint64) {
 	conn, err := pgx.ConnectConfig(ctx, s.Superuser())
 	if err == nil {
 		s.repairs = append(s.repairs, func() { closeNow(conn.PgConn()) })
+		s.round.overflowed = s.round.overflowed || pick%200 >= 64
 		_, err = conn.Exec(ctx, fmt.Sprintf(`BEGIN; DO $$ BEGIN FOR i IN 0..%d LOOP
 			BEGIN INSERT INTO work.events VALUES (i); EXCEPTION WHEN unique_violation THEN END;
 		END LOOP; END $$`, pick%200))
