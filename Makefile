@@ -17,7 +17,7 @@ RUN          = .
 BENCH        = .
 BENCHTIME    = 1s
 AREA         = clusters sim packages race stores versions faults
-PART         = vulnerabilities openapi browser service containers fuzz integration sim faults soak
+PART         = vulnerabilities docs openapi browser service containers fuzz integration sim faults soak
 REQUIRE_ALL  =
 NIGHTLY      = $(if $(filter-out .,$(RUN)),1)
 TEST_TIMEOUT = 45m
@@ -96,6 +96,12 @@ manuals:
 	@rm -rf bin/manuals
 	@go run ./cmd/packages bin/manuals '$(VERSION)' '$(DATE)'
 	@gzip -9n bin/manuals/man/*.1
+
+.PHONY: docs
+docs: ## a searchable site of the Markdown files, in bin/docs; fails on a broken link or anchor
+	@.ci/prerequisites.sh --docs
+	@PYTHONDONTWRITEBYTECODE=1 mkdocs build --strict --config-file .ci/mkdocs.yml
+	@echo 'built bin/docs; to read it, run: python3 -m http.server --bind 127.0.0.1 --directory bin/docs'
 
 .PHONY: demo
 demo: prerequisites build ## run a local cluster that follows a Git repository (KEEP=1 leaves it running)
@@ -282,10 +288,12 @@ soak-versions: integration-prerequisites ## the soak on PostgreSQL 13 and 19 sid
 nightly: ## the checks that are too slow for each commit, or depend on the day (root); PART selects among them
 	@$(MAKE) --keep-going --jobs 1 $(addprefix nightly-,$(PART)) SEED=$(or $(SEED),$$((RANDOM * 32768 + RANDOM)))
 
-.PHONY: nightly-vulnerabilities nightly-openapi nightly-browser nightly-service nightly-containers nightly-fuzz
+.PHONY: nightly-vulnerabilities nightly-docs nightly-openapi nightly-browser nightly-service nightly-containers nightly-fuzz
 .PHONY: nightly-integration nightly-sim nightly-faults nightly-soak
 nightly-vulnerabilities:
 	@go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./cmd/ramd ./cmd/ramctrl
+
+nightly-docs: docs
 
 nightly-openapi: prerequisites build
 	@.ci/openapi.sh

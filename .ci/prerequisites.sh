@@ -1,7 +1,7 @@
 #!/bin/bash
 # Installs git and PostgreSQL from Debian's packages, unless a supported version (13 to 19) is present. With
 # --integration it also installs the tools that make test-integration needs, and with --compare the peers of make
-# compare. It prints nothing if nothing is missing.
+# compare. With --docs it installs only git and the site generator. It prints nothing if nothing is missing.
 # Without root privileges, it prints the command to run as root and fails.
 #
 # ram creates its own data directories, so two temporary files prevent Debian from creating its "main" cluster and from
@@ -9,9 +9,10 @@
 set -euo pipefail
 
 readonly oldest=13 newest=19
-# The other executables that tests run, and their packages.
+# The other executables that tests run, and their packages. An absolute path stands for a package without executables.
 declare -A others=([git]=git)
 keep_postgres=
+skip_postgres=
 if [[ ${1:-} == --integration ]]; then
   others=(
     [pgbouncer]=pgbouncer [haproxy]=haproxy [patroni]=patroni [etcd]=etcd-server [repmgr]=repmgr
@@ -25,6 +26,9 @@ elif [[ ${1:-} == --compare ]]; then
     [pgbouncer]=pgbouncer [javac]=default-jdk-headless
   )
   keep_postgres=1
+elif [[ ${1:-} == --docs ]]; then
+  others=([git]=git [mkdocs]=mkdocs [/usr/share/mkdocs/themes/material]=mkdocs-material)
+  skip_postgres=1
 fi
 readonly no_cluster=/etc/postgresql-common/createcluster.d/ram-no-main-cluster.conf
 readonly no_start=/usr/sbin/policy-rc.d
@@ -55,16 +59,18 @@ have_postgres() {
   return 1
 }
 
+lacks_postgres() { [[ -z $skip_postgres ]] && ! have_postgres; }
+
 # missing_others prints the other executables that are not installed.
 missing_others() {
   local program
   for program in "${!others[@]}"; do
-    [[ -x /usr/sbin/$program ]] || type -P "$program" >/dev/null || echo "$program"
+    [[ -x /usr/sbin/$program || ($program == /* && -e $program) ]] || type -P "$program" >/dev/null || echo "$program"
   done
 }
 
 # missing prints everything that is not installed, on one line.
-missing() { { have_postgres || echo "PostgreSQL ($oldest to $newest)"; missing_others; } | paste -sd, | sed 's/,/, /g'; }
+missing() { { ! lacks_postgres || echo "PostgreSQL ($oldest to $newest)"; missing_others; } | paste -sd, | sed 's/,/, /g'; }
 
 # offered PACKAGE: succeeds if the package is available.
 offered() { [[ $(apt-cache policy "$1" 2>/dev/null) =~ Candidate:\ [^\(] ]]; }
@@ -130,7 +136,7 @@ install_missing() {
   trap 'exit 130' INT
   trap 'exit 143' TERM HUP
   hold_debian_back
-  if ! have_postgres; then install_postgres; fi
+  if lacks_postgres; then install_postgres; fi
   for program in $(missing_others); do
     if [[ $keep_postgres ]] && upgrades_postgres "${others[$program]}"; then
       fail "installing ${others[$program]} would upgrade PostgreSQL; upgrade it yourself, then run this again"

@@ -1,0 +1,92 @@
+# The site that make docs builds. Paths in nav are relative to the root of the repository.
+site_name: ram
+site_description: PostgreSQL clusters on your own hosts, managed from Git
+repo_url: https://github.com/ramhq/ram
+edit_uri: ""
+
+# MkDocs requires a docs_dir that does not contain site_dir. The hook replaces its files with those of the repository.
+docs_dir: ../examples
+site_dir: ../bin/docs
+hooks: [mkdocs_hook.py]
+use_directory_urls: false
+
+theme:
+  name: material
+  font: false
+  features: [navigation.tabs, search.highlight]
+
+plugins: [search]
+
+markdown_extensions:
+  - toc:
+      permalink: true
+  - pymdownx.highlight
+  - pymdownx.superfences:
+      custom_fences:
+        - { name: mermaid, class: mermaid, format: !!python/name:pymdownx.superfences.fence_code_format "" }
+
+nav:
+  - Home: README.md
+  - Guides:
+      - examples/guides/README.md
+      - examples/guides/tutorial.md
+      - Set up:
+          - examples/guides/install.md
+          - examples/guides/adopt.md
+          - examples/guides/configure.md
+          - examples/guides/roles-and-databases.md
+          - examples/guides/applications.md
+          - examples/guides/authentication.md
+          - examples/guides/access.md
+          - examples/guides/production.md
+      - Git:
+          - examples/guides/gitops.md
+          - examples/guides/pull-requests.md
+          - examples/guides/drift.md
+      - Topology:
+          - examples/guides/nodes.md
+          - examples/guides/witness.md
+          - examples/guides/zones.md
+          - examples/guides/sites.md
+          - examples/guides/slots.md
+      - Backups:
+          - examples/guides/backups.md
+          - examples/guides/extract.md
+          - examples/guides/object-stores.md
+          - examples/guides/manual-restore.md
+      - Operate:
+          - examples/guides/monitor.md
+          - examples/monitoring/README.md
+          - examples/guides/maintenance.md
+          - examples/guides/upgrade.md
+          - examples/guides/major-upgrade.md
+          - examples/guides/troubleshoot.md
+          - examples/guides/release.md
+  - Examples:
+      - examples/README.md
+      - examples/gitops/README.md
+      - examples/docker/README.md
+  - Reference:
+      - examples/guides/reference.md
+      - examples/guides/commands.md
+      - examples/guides/metrics.md
+      - examples/guides/sql.md
+      - cmd/internal/api/README.md
+      - pg/backup/README.md
+      - examples/guides/glossary.md
+      - CHANGELOG.md
+  - Background:
+      - examples/guides/safety.md
+      - SECURITY.md
+      - BENCHMARKS.md
+      - examples/images/compare.md
+      - findings/README.md
+  - Development:
+      - CONTRIBUTING.md
+      - ARCHITECTURE.md
+      - cmd/DESIGN.md
+      - pg/DESIGN.md
+      - pg/backup/DESIGN.md
+      - raftstore/DESIGN.md
+      - reconcile/DESIGN.md
+      - spec/DESIGN.md
