@@ -29,8 +29,8 @@ const (
 )
 
 // Inspect replays the copy up to the target, and serves read-only sessions there. It calls serving, and stops the
-// server when that returns. The context of serving ends with ctx, or when the server exits. The copy stays in recovery,
-// so that a later target needs only the additional WAL. The errors are those of Restore.
+// server when that returns. The context of serving ends with ctx, or when the server exits. The copy usually stays in
+// recovery, so that a later target needs only the additional WAL. The errors are those of Restore.
 func (s Staged) Inspect(ctx context.Context, o StageOptions, serving func(context.Context, Endpoint)) error {
 	if err := o.check(); err != nil {
 		return err
@@ -122,6 +122,7 @@ func (s *tempServer) startPaused(ctx context.Context, o StageOptions) error {
 	}
 	s.overrides = map[string]string{
 		"hot_standby": "on", "recovery_target_action": "pause", "fsync": "on", "max_parallel_workers": "0",
+		"default_transaction_read_only": "on", // see awaitPause
 	}
 	for name, limit := range o.Limits {
 		before, _ := strconv.ParseInt(s.settings[name], 10, 64)
@@ -135,6 +136,10 @@ func (s *tempServer) startPaused(ctx context.Context, o StageOptions) error {
 }
 
 // awaitPause waits until a hot standby has paused or, if atEnd is not nil, has replayed the last record.
+//
+// A server that accepts no connections at the target ends its recovery instead of pausing; see recoveryPausesHere in
+// PostgreSQL's xlogrecovery.c. That happens during a transaction with more than 64 subtransactions. It has the data of the
+// target nevertheless.
 func (s *tempServer) awaitPause(ctx context.Context, atEnd *TargetError) (e Endpoint, at datadir.Recovered, err error) {
 	conn, err := s.session(ctx, "")
 	if err != nil {
@@ -142,8 +147,8 @@ func (s *tempServer) awaitPause(ctx context.Context, atEnd *TargetError) (e Endp
 	}
 	defer session.Close(conn)
 	e = Endpoint{SocketDir: s.r.dir.State.SocketDir(), Port: s.port, Role: conn.Config().User, Database: conn.Config().Database}
-	const query = `SELECT pg_catalog.pg_is_wal_replay_paused(), pg_catalog.pg_last_wal_replay_lsn(),
-		pg_catalog.pg_last_xact_replay_timestamp()`
+	const query = `SELECT CASE WHEN pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_is_wal_replay_paused() ELSE true END,
+		pg_catalog.pg_last_wal_replay_lsn(), pg_catalog.pg_last_xact_replay_timestamp()`
 	for clock.Sleep(ctx, pausePoll) {
 		var paused bool
 		var position pg.LSN
