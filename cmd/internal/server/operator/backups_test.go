@@ -30,11 +30,13 @@ func TestARequestWaitsOnlyForAShortDeletionOfBackups(t *testing.T) {
 		admitted bool
 	}{{state.JobPrune, time.Second, true}, {state.JobPrune, time.Minute, false}, {state.JobBackup, time.Second, false}} {
 		synctest.Test(t, func(t *testing.T) {
-			fsm, ends := statestore.NewFSM(), time.Now().Add(c.takes)
+			fsm := statestore.NewFSM()
 			holder := state.Operation{ID: 1, Kind: state.OperationKind(c.holder)}
 			fsm.Set(&state.Record{Operations: []state.Operation{holder}})
-			_, err := afterPruning(t.Context(), statestore.Store{FSM: fsm}, 0, func(context.Context, int) (r api.OperationResponse, _ error) {
-				if time.Now().Before(ends) {
+			defer time.AfterFunc(c.takes, func() { fsm.Set(&state.Record{}) }).Stop()
+			store := statestore.Store{FSM: fsm}
+			_, err := afterPruning(t.Context(), store, 0, func(context.Context, int) (r api.OperationResponse, _ error) {
+				if len(store.Record().Operations) > 0 {
 					return r, holder.Conflict()
 				}
 				return r, nil

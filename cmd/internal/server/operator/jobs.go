@@ -29,17 +29,20 @@ type JobService struct {
 // pruneWait is how long a request waits for a deletion of backups. It is less than the timeout of clients.
 const pruneWait = 10 * time.Second
 
-// afterPruning handles a request, and repeats it while a deletion of backups excludes it. Retention follows each backup,
-// so the next command of a script would otherwise be rejected at random.
+// afterPruning handles a request once no backups are being deleted, or pruneWait has passed. Retention follows each
+// backup, so the next command of a script would otherwise be rejected at random.
 func afterPruning[Request, Response any](
 	ctx context.Context, store statestore.Store, r Request, handle func(context.Context, Request) (Response, error),
 ) (Response, error) {
-	pruning := func() bool { return store.Record().ActiveOperation(state.OperationKind(state.JobPrune)) != nil }
-	for deadline := time.Now().Add(pruneWait); ; {
-		wasPruning := pruning()
+	deadline := time.Now().Add(pruneWait)
+	waits := func() bool {
+		return store.Record().ActiveOperation(state.OperationKind(state.JobPrune)) != nil && time.Now().Before(deadline)
+	}
+	for {
+		for waits() && clock.Sleep(ctx, 50*time.Millisecond) {
+		}
 		response, err := handle(ctx, r)
-		excluded := err != nil && api.CodeOf(err) == state.CodeOperationInProgress && (wasPruning || pruning())
-		if !excluded || time.Now().After(deadline) || !clock.Sleep(ctx, 250*time.Millisecond) {
+		if err == nil || api.CodeOf(err) != state.CodeOperationInProgress || ctx.Err() != nil || !waits() {
 			return response, err
 		}
 	}
