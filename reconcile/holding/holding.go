@@ -3,6 +3,7 @@
 package holding
 
 import (
+	"net/netip"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
@@ -53,6 +54,8 @@ func Decide(rec *state.Record, h Host, now time.Time) (action Action, until time
 		return Release, until
 	case h.Served > 0 && h.Replaced > h.Served && (denied || rec.Endpoint.Node != h.Node):
 		return Release, until
+	case h.Served > 0 && rec.Endpoint.Node != "" && addressOf(rec, rec.Endpoint.Node) != addressOf(rec, h.Node):
+		return Release, until // no successor would reset the connections that it accepts meanwhile
 	case denied || rec.Endpoint.Node != h.Node:
 		// Until the next holder serves, this host refuses connections. If no host had the address, they would be
 		// dropped, and clients would retry them only after a second.
@@ -68,6 +71,12 @@ func Decide(rec *state.Record, h Host, now time.Time) (action Action, until time
 		return Expire, time.Time{}
 	}
 	return Hold, until
+}
+
+// addressOf returns the virtual address of a node's site, or the zero Addr.
+func addressOf(rec *state.Record, node string) netip.Addr {
+	n, _ := rec.Spec.Node(node)
+	return rec.Spec.Endpoint.AddressIn(n.Site)
 }
 
 // HeartbeatInterval returns the time between the holder's heartbeats. Each lists its connections, so a connection that

@@ -52,6 +52,16 @@ func TestDecide(t *testing.T) {
 	}
 }
 
+func TestAnAddressThatNoSuccessorTakesIsReleasedAtOnce(t *testing.T) {
+	rec := record()
+	rec.Spec.Nodes[1].Site, rec.Spec.Endpoint.SiteAddresses = "west", map[string]string{"west": "10.1.0.10"}
+	for node, want := range map[string]Action{"b": Release, "c": Expire} {
+		if action, _ := Decide(rec, Host{Node: node, Served: 4}, time.Time{}); action != want {
+			t.Errorf("node %s: got %s, want %s", node, action, want)
+		}
+	}
+}
+
 func TestSuccessorHasAWorkingPooler(t *testing.T) {
 	for _, c := range []struct {
 		rule, want string
