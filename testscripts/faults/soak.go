@@ -117,7 +117,9 @@ func newSoak(t testing.TB, l layout, selected []string, onFailure func(check str
 // createApplication creates the roles and the tables of the clients.
 const createApplication = `CREATE ROLE admin SUPERUSER LOGIN PASSWORD 'secret'; CREATE ROLE app LOGIN PASSWORD 'secret';
 	CREATE SCHEMA work; CREATE TABLE ledger (number bigint PRIMARY KEY); GRANT ALL ON ledger TO app;
-	CREATE TABLE work.events (n int); CREATE UNLOGGED TABLE work.cache (n serial, value text); ` + createDamageable
+	CREATE TABLE work.events (n int); ` + createCache + createDamageable
+
+const createCache = "CREATE UNLOGGED TABLE work.cache (n serial, value text); "
 
 func (s *soak) backupKey() string { return s.clientFile("backup.key") }
 
@@ -205,6 +207,7 @@ func (s *soak) settle() {
 	}
 	s.endPreparedTransactions()
 	s.AwaitReported("the cluster settles", func(now status.Status) error {
+		s.repairCache(now)
 		if len(now.Operations) > 0 {
 			return fmt.Errorf("operation %d is in progress: %s", now.Operations[0].ID, now.Operations[0].Summary)
 		}

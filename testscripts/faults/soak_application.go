@@ -2,10 +2,16 @@ package faults
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // applicationSteps precede the other steps of a round. Their open transactions last until the repair.
@@ -136,4 +142,17 @@ func (s *soak) changeTables(_ string, pick uint64) {
 	s.tryOnPrimary(fmt.Sprintf(`DO $$ BEGIN FOR i IN 0..%d LOOP
 		EXECUTE format('CREATE TABLE IF NOT EXISTS %%1$s (n int PRIMARY KEY); %s', 'work.table_' || i);
 	END LOOP; END $$`, pick>>8%20, change))
+}
+
+// repairCache follows the advice in the status, if a defect of PostgreSQL has broken the unlogged sequence in a promotion.
+func (s *soak) repairCache(now status.Status) {
+	if !strings.Contains(fmt.Sprint(cluster.NodeStatus(now, now.Primary)), "left unlogged sequences unusable") {
+		return
+	}
+	const broken = "XX" // the class of internal errors
+	_, err := queryValue(s.Superuser(), queryTimeout, "SELECT nextval('work.cache_n_seq')")
+	if failure, ok := errors.AsType[*pgconn.PgError](err); ok && strings.HasPrefix(failure.Code, broken) {
+		_, err = queryValue(s.Superuser(), queryTimeout, "DROP TABLE work.cache; "+createCache)
+		s.logf("  recreating the unlogged table after %v: %v", failure, err)
+	}
 }
