@@ -95,6 +95,9 @@ vrrp_instance postgres {
   interface ram0
   virtual_router_id 1
   advert_int 1
+  unicast_peer {
+    %s
+  }
   virtual_ipaddress {
     %s
   }
@@ -107,7 +110,12 @@ vrrp_instance postgres {
 func (d *deployment) startKeepalived() {
 	d.noteVersion("keepalived", "keepalived", "--version")
 	for _, node := range d.Nodes() {
-		file := d.writeFile(node, "keepalived.conf", fmt.Sprintf(keepalivedConfig, d.Host(node), faults.VirtualAddress))
+		var peers []string
+		for _, other := range d.Others(node) {
+			peers = append(peers, d.Host(other))
+		}
+		text := fmt.Sprintf(keepalivedConfig, d.Host(node), strings.Join(peers, "\n    "), faults.VirtualAddress)
+		file := d.writeFile(node, "keepalived.conf", text)
 		cmd := exec.Command("keepalived", "--dont-fork", "--log-console", "--no-syslog", "--vrrp", "--use-file", file,
 			"--pid", file+".pid", "--vrrp_pid", file+".vrrp.pid")
 		cmd.Dir, cmd.SysProcAttr = d.Dir(node), &syscall.SysProcAttr{}
