@@ -172,7 +172,7 @@ type Server struct {
 	// Slots are the persistent physical replication slots, and LogicalSlots the logical ones. Both are sorted by name.
 	Slots        []Slot `json:"slots,omitempty"`
 	LogicalSlots []Slot `json:"logical_slots,omitempty"`
-	// OldestWAL is the beginning of the oldest WAL that the server still has; zero if it is not known.
+	// OldestWAL is the position from which the server has all WAL of its history; zero if it is not known.
 	OldestWAL LSN `json:"oldest_wal,omitempty"`
 	// AwaitedWAL is set while State is ServerStarting and the server waits for WAL that it needs to reach consistency.
 	// It is the beginning of the segment that the server needs next.

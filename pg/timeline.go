@@ -2,6 +2,7 @@ package pg
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -130,6 +131,33 @@ func (h TimelineHistory) Contains(t Timeline, lsn LSN) bool {
 	}
 	end, ok := h.Switchpoint(t)
 	return ok && lsn <= end
+}
+
+// OldestWAL returns the position from which the files of a WAL directory have the history's WAL without a gap, up to
+// their last segment that begins at or before end. It returns zero if they have no such segment. segmentSize is in bytes.
+//
+// The lowest number does not show that: a segment that has yet to be archived outlasts later ones, and a segment with a
+// switchpoint is read only from the newer timeline.
+func (h TimelineHistory) OldestWAL(files []string, end LSN, segmentSize int64) LSN {
+	var numbers []uint64
+	for _, name := range files {
+		f, err := ParseWALFile(name)
+		if err != nil || f.Kind != WALSegment || f.StartLSN(segmentSize) > end {
+			continue
+		}
+		if n := f.Number(segmentSize); f.Timeline == h.SegmentTimeline(n, segmentSize) {
+			numbers = append(numbers, n)
+		}
+	}
+	if len(numbers) == 0 {
+		return 0
+	}
+	slices.Sort(numbers)
+	first := len(numbers) - 1
+	for first > 0 && numbers[first-1] == numbers[first]-1 {
+		first--
+	}
+	return LSN(numbers[first] * uint64(segmentSize))
 }
 
 // SegmentTimeline returns the timeline from which recovery reads the WAL segment with the given number. If the segment

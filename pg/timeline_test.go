@@ -94,3 +94,28 @@ func TestWALFileNames(t *testing.T) {
 		t.Errorf("the history of timeline 18 is %s", got)
 	}
 }
+
+func TestOldestWALHasNoGap(t *testing.T) {
+	const size = 1 << 20
+	h := TimelineHistory{Timeline: 2, Ancestors: []Switchpoint{{Timeline: 1, LSN: 6*size + 100}}}
+	for _, c := range []struct {
+		rule     string
+		segments [][2]uint64 // timeline and number
+		want     LSN
+	}{
+		{"it crosses a switchpoint", [][2]uint64{{1, 5}, {1, 6}, {2, 6}, {2, 7}, {2, 8}}, 5 * size},
+		{"the older timeline is no substitute", [][2]uint64{{1, 5}, {1, 6}, {2, 7}, {2, 8}}, 7 * size},
+		{"a segment has outlasted later ones", [][2]uint64{{1, 3}, {2, 8}}, 8 * size},
+		{"recycled files do not count", [][2]uint64{{2, 7}, {2, 8}, {2, 10}}, 7 * size},
+		{"a standby has yet to cross the switchpoint", [][2]uint64{{1, 4}, {1, 5}, {1, 6}}, 4 * size},
+		{"there is no segment", nil, 0},
+	} {
+		var files []string
+		for _, s := range c.segments {
+			files = append(files, SegmentName(Timeline(s[0]), s[1], size))
+		}
+		if got := h.OldestWAL(files, 8*size+1, size); got != c.want {
+			t.Errorf("%s: got %s, want %s", c.rule, got, c.want)
+		}
+	}
+}

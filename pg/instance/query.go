@@ -87,9 +87,8 @@ SELECT max(boot_val::bigint) FILTER (WHERE name = 'max_connections'), max(boot_v
 FROM pg_settings
 WHERE name IN ('max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders', 'max_worker_processes')`
 
-	// The name of a segment consists of the timeline and two halves of its number.
-	oldestQuery = `
-SELECT coalesce(min(substr(name, 9)), ''), (SELECT setting::bigint FROM pg_settings WHERE name = 'wal_segment_size')
+	segmentsQuery = `
+SELECT array_agg(name), (SELECT setting::bigint FROM pg_settings WHERE name = 'wal_segment_size')
 FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'`
 
 	// Only client sessions are considered, because the WAL sender of a base backup also has an open transaction.
@@ -144,7 +143,7 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 			return pg.Server{}, err
 		}
 	}
-	err := m.refreshSettings(ctx, names, loadedAt, urgent)
+	err := m.refreshSettings(ctx, names, loadedAt, urgent, mon.oldestWALOf(server))
 	if err != nil {
 		return pg.Server{}, err
 	}
@@ -215,7 +214,9 @@ func scanSlots(rows pgx.Rows) (physical, logical []pg.Slot, err error) {
 
 // refreshSettings rereads the settings and other cached facts if they are due or the configuration has been reloaded.
 // If urgent is set, it postpones the slowest queries.
-func (m *cachedSession) refreshSettings(ctx context.Context, names []string, loadedAt time.Time, urgent bool) error {
+func (m *cachedSession) refreshSettings(
+	ctx context.Context, names []string, loadedAt time.Time, urgent bool, oldest oldestWALFunc,
+) error {
 	s := &m.slow
 	due := s.settings == nil || !slices.Equal(names, s.names) || !time.Now().Before(s.settingsDue)
 	if due || !loadedAt.Equal(s.loadedAt) {
@@ -225,7 +226,7 @@ func (m *cachedSession) refreshSettings(ctx context.Context, names []string, loa
 		s.names, s.loadedAt = slices.Clone(names), loadedAt
 	}
 	if due || !urgent && !loadedAt.Equal(s.pendingOf) {
-		if err := m.readPending(ctx); err != nil {
+		if err := m.readPending(ctx, oldest); err != nil {
 			return err
 		}
 		s.pendingOf, s.settingsDue = loadedAt, time.Now().Add(settingsInterval)
@@ -250,9 +251,9 @@ func (m *cachedSession) readSettings(ctx context.Context, names []string) error 
 	return err
 }
 
-func (m *cachedSession) readPending(ctx context.Context) error {
+func (m *cachedSession) readPending(ctx context.Context, oldest oldestWALFunc) error {
 	var pending []string
-	var segment string
+	var segments []string
 	var segmentSize int64
 	var transactions pg.Transactions
 	batch := &pgx.Batch{}
@@ -264,7 +265,7 @@ func (m *cachedSession) readPending(ctx context.Context) error {
 				&defaults.MaxWALSenders, &defaults.MaxWorkerProcesses)
 		})
 	}
-	batch.Queue(oldestQuery).QueryRow(func(row pgx.Row) error { return row.Scan(&segment, &segmentSize) })
+	batch.Queue(segmentsQuery).QueryRow(func(row pgx.Row) error { return row.Scan(&segments, &segmentSize) })
 	batch.Queue(transactionsQuery).QueryRow(func(row pgx.Row) (err error) {
 		transactions, err = scanTransactions(row)
 		return err
@@ -272,11 +273,22 @@ func (m *cachedSession) readPending(ctx context.Context) error {
 	if err := m.conn.SendBatch(ctx, batch).Close(); err != nil {
 		return err
 	}
-	oldest, err := segmentStart(segment, segmentSize)
-	if err == nil {
-		m.slow.pending, m.slow.defaults, m.slow.oldestWAL, m.slow.transactions = pending, defaults, oldest, transactions
+	m.slow.pending, m.slow.defaults, m.slow.transactions = pending, defaults, transactions
+	m.slow.oldestWAL = oldest(segments, segmentSize)
+	return nil
+}
+
+// oldestWALFunc returns pg.Server.OldestWAL, given the names of the segments in pg_wal and their size.
+type oldestWALFunc func(segments []string, size int64) pg.LSN
+
+func (mon *Monitor) oldestWALOf(server pg.Server) oldestWALFunc {
+	return func(segments []string, size int64) pg.LSN {
+		h, _, err := history.Read(mon.dir.User, mon.cfg.DataDir, server.Timeline)
+		if err != nil {
+			return 0
+		}
+		return h.OldestWAL(segments, server.LSN, size)
 	}
-	return err
 }
 
 func scanTransactions(row pgx.Row) (t pg.Transactions, err error) {

@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/history"
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
@@ -142,8 +142,12 @@ func (c *SlotCopy) Install(d *datadir.Dir) error {
 }
 
 // MissingWAL returns the numbers of the segments that a standby lacks from the position from up to the segment that it
-// is replaying, newest first, and the size of a segment.
-func MissingWAL(ctx context.Context, d *datadir.Dir, from, replayed pg.LSN) (numbers []uint64, size int64, err error) {
+// is replaying, newest first, and the size of a segment. A segment of another timeline is no substitute.
+func MissingWAL(ctx context.Context, d *datadir.Dir, from pg.LSN, standby pg.Server) (numbers []uint64, size int64, err error) {
+	h, _, err := history.Read(d.User, d.Path, standby.Timeline)
+	if err != nil {
+		return nil, 0, err
+	}
 	control, err := d.Control.Read(ctx)
 	if err != nil {
 		return nil, 0, err
@@ -152,14 +156,12 @@ func MissingWAL(ctx context.Context, d *datadir.Dir, from, replayed pg.LSN) (num
 	if err != nil {
 		return nil, 0, err
 	}
-	size, present := int64(control.SegmentSize), map[uint64]bool{}
+	size, present := int64(control.SegmentSize), map[string]bool{}
 	for _, e := range entries {
-		if file, err := pg.ParseWALFile(e.Name()); err == nil && !strings.Contains(e.Name(), ".") {
-			present[file.Number(size)] = true
-		}
+		present[e.Name()] = true
 	}
-	for n := uint64(replayed) / uint64(size); n > uint64(from)/uint64(size); n-- {
-		if !present[n-1] {
+	for n := uint64(standby.ReplayLSN) / uint64(size); n > uint64(from)/uint64(size); n-- {
+		if !present[pg.SegmentName(h.SegmentTimeline(n-1, size), n-1, size)] {
 			numbers = append(numbers, n-1)
 		}
 	}

@@ -1,6 +1,8 @@
 package standby_test
 
 import (
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -57,13 +59,22 @@ func TestACopyOfALogicalSlotDeliversTheOutstandingChanges(t *testing.T) {
 	b.MustStop(t)
 	must(c.Install(b.Data))
 	b.MustStart(t).AwaitReplay(t, a)
-	missing, size, err := standby.MissingWAL(ctx, b.Data, c.State.RestartLSN(), pgtest.Probe(t, b).ReplayLSN)
+	pgtest.WaitFor(t, "the standby to stream", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
+	const size = 4 << 20
+	other := filepath.Join(b.DataDir(), "pg_wal", pg.SegmentName(7, uint64(c.State.RestartLSN())/size, size))
+	must(b.Data.User.WriteFile(other, nil)) // like the last segment of an earlier timeline
+	server := pgtest.Probe(t, b)
+	if copied, _ := server.LogicalSlot("cdc"); !server.LacksWALOf(copied) {
+		t.Errorf("the copy at %s counts as usable, with WAL from %s", copied.RestartLSN, server.OldestWAL)
+	}
+	missing, _, err := standby.MissingWAL(ctx, b.Data, c.State.RestartLSN(), server)
 	if must(err); len(missing) == 0 {
 		t.Error("the standby has the slot's WAL already")
 	}
 	for _, number := range missing {
 		must(source.FetchWAL(ctx, number, size))
 	}
+	must(os.Remove(other))
 	original, _ := pgtest.Probe(t, a).LogicalSlot("cdc")
 	must(b.Slots.AdvanceLogicalSlot(ctx, original, original.ConfirmedLSN))
 

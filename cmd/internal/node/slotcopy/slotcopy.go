@@ -256,7 +256,7 @@ func (r *round) stage(ctx context.Context) (err error) {
 
 // update fetches the WAL that a copy needs, and advances the copy.
 func (r *round) update(ctx context.Context, slot pg.Slot) error {
-	missing, size, err := standby.MissingWAL(ctx, r.inst.Data, slot.RestartLSN, r.standby.ReplayLSN)
+	missing, size, err := standby.MissingWAL(ctx, r.inst.Data, slot.RestartLSN, r.standby)
 	for i := 0; i < len(missing) && err == nil; i++ {
 		err = r.request(ctx, func(ctx context.Context, source *standby.SlotSource) error {
 			return source.FetchWAL(ctx, missing[i], size)
