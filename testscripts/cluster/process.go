@@ -198,3 +198,18 @@ func CPUTime(b *testing.B, pid int) time.Duration {
 func (c *Cluster) Postmasters() string {
 	return fmt.Sprint(c.Postmaster("a"), c.Postmaster("b"), c.Postmaster("c"))
 }
+
+// NodeCPU returns the CPU time of a node's processes and of their children that have exited.
+func (c *Cluster) NodeCPU(node string) (used time.Duration) {
+	const tick = 10 * time.Millisecond
+	for _, p := range c.Processes(node) {
+		process, err := procfs.NewProc(p.PID)
+		if err != nil {
+			continue
+		}
+		if stat, err := process.Stat(); err == nil {
+			used += time.Duration(int(stat.UTime+stat.STime)+stat.CUTime+stat.CSTime) * tick
+		}
+	}
+	return used
+}

@@ -117,9 +117,9 @@ func BenchmarkManyDatabases(b *testing.B) {
 			return strings.Count(string(log), "connection authorized")
 		}
 		idle := func(suffix string) {
-			cpu, before := nodeCPU(c, "a"), logins()
+			cpu, before := c.NodeCPU("a"), logins()
 			time.Sleep(period)
-			figures["%cpu-"+suffix] = (nodeCPU(c, "a") - cpu).Seconds() / period.Seconds() * 100
+			figures["%cpu-"+suffix] = (c.NodeCPU("a") - cpu).Seconds() / period.Seconds() * 100
 			figures["logins/min-"+suffix] = float64(logins()-before) / period.Minutes()
 		}
 		c.Stop("a")
@@ -141,21 +141,6 @@ func BenchmarkManyDatabases(b *testing.B) {
 		idle("declared")
 		return figures
 	})
-}
-
-// nodeCPU returns the CPU time of a node's processes and of their children that have exited.
-func nodeCPU(c *cluster.Cluster, node string) (used time.Duration) {
-	const tick = 10 * time.Millisecond
-	for _, p := range c.Processes(node) {
-		process, err := procfs.NewProc(p.PID)
-		if err != nil {
-			continue
-		}
-		if stat, err := process.Stat(); err == nil {
-			used += time.Duration(int(stat.UTime+stat.STime)+stat.CUTime+stat.CSTime) * tick
-		}
-	}
-	return used
 }
 
 // BenchmarkManyRevisions measures the memory of ramd with 2,000 roles, after one revision and after 77 that each add a

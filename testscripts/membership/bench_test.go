@@ -19,7 +19,7 @@ import (
 // BenchmarkIdle measures the cost per node of an idle three-node cluster: CPU time over 30 s, in percent of a core, and
 // anonymous memory, PSS and RSS. A ram node consists of ramd and its guard, and is reported by role. PostgreSQL is not
 // counted. If Patroni and etcd are installed, the benchmark also reports the mean of three nodes that run both. For
-// reference, it reports one guard alone, and the CPU time of a bare Raft store.
+// reference, it reports one guard alone, the CPU time of a bare Raft store, and that of all nodes with PostgreSQL.
 //
 // The nodes share one machine, so the PSS of each node includes a third of the binaries' pages.
 func BenchmarkIdle(b *testing.B) {
@@ -48,8 +48,11 @@ func BenchmarkIdle(b *testing.B) {
 		for name, s := range subjects {
 			before[name] = sum(b, s.pids, cluster.CPUTime)
 		}
+		clusterCPU := func() time.Duration { return c.NodeCPU("a") + c.NodeCPU("b") + c.NodeCPU("c") }
+		clusterBefore := clusterCPU()
 		time.Sleep(interval)
 		percent := func(used time.Duration) float64 { return used.Seconds() / interval.Seconds() * 100 }
+		b.ReportMetric(percent(clusterCPU()-clusterBefore), "%cpu-cluster-with-postgresql")
 		b.ReportMetric(percent(raftUsed())/3, "%cpu-raft-alone")
 		for name, s := range subjects {
 			b.ReportMetric(percent(sum(b, s.pids, cluster.CPUTime)-before[name])/s.nodes, "%cpu-"+name)
