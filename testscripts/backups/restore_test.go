@@ -127,7 +127,7 @@ func backUpAndRestore(t *testing.T, dir, url string) (h history) {
 		c.CtlOK("backup", "point", "after-all") // the latest restore point with this name wins
 		mark(t, c, primary, "three")
 		atPoint := c.Contents(primary)
-		c.CtlOK("backup", "point", "after-all")
+		cluster.CheckContains(t, c.Ctl("backup", "point", "after-all").String(), "exit code 0", "the name no longer refers to")
 		c.Exec(primary, "DELETE FROM marks WHERE name = 'one'")
 		c.Exec(primary, "DELETE FROM accounts")
 		to := cluster.Except(cluster.ThreeNodes.Nodes, primary)[0]

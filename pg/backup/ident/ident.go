@@ -29,7 +29,7 @@ func NewID(at time.Time, name string) (string, error) {
 // with a hyphen.
 func ValidName(name string) error {
 	if !namePattern.MatchString(name) {
-		return fmt.Errorf("backup name %q cannot be used: use 1 to 41 characters of a-z, 0-9 and -, "+
+		return fmt.Errorf("the name %q cannot be used: use 1 to 41 characters of a-z, 0-9 and -, "+
 			"beginning with a letter or a digit", name)
 	}
 	return nil

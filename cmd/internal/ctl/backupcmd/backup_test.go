@@ -128,8 +128,8 @@ func TestBackupUsage(t *testing.T) {
 		wantText string
 	}{
 		{"backup bogus", `unknown command "bogus" for "ramctrl backup"`},
-		{"backup create --name Daily", `backup name "Daily" cannot be used`},
-		{"backup create --name ../x", `backup name "../x" cannot be used`},
+		{"backup create --name Daily", `the name "Daily" cannot be used`},
+		{"backup create --name ../x", `the name "../x" cannot be used`},
 		{"backup create now", "unknown command"},
 		{"backup point", "expected one argument"},
 		{"backup point Before", `"Before" cannot be used`},

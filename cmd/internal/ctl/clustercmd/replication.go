@@ -120,7 +120,8 @@ Stop the consumer first, and have it copy the data again afterwards.`,
 				return err
 			}
 			return a.Show(slotReset{cli.OutputFormat, args[0]}, fmt.Sprintf("Logical slot %s is being reset. Have its "+
-				"consumer copy the data again when ramctrl replication status no longer shows the slot as lost.\n", args[0]))
+				"consumer copy the data again. If the spec declares the slot, first wait until ramctrl replication status "+
+				"lists it again.\n", args[0]))
 		}),
 	}
 }

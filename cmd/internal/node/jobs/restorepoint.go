@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
@@ -40,6 +41,10 @@ func (r Runner) createRestorePoint(ctx context.Context, job state.Job) (state.Jo
 		if archiveErr != nil {
 			result.Warning += "; " + archiveErr.Error()
 		}
+	}
+	if earlier, found := r.env.Record().FindRestorePoint(job.Name); found {
+		result.Warning = strings.TrimPrefix(result.Warning+"; ", "; ") + fmt.Sprintf("the name no longer refers to the "+
+			"restore point of %s: to restore to that one, use --to-lsn %s", earlier.At.Format(time.RFC3339), earlier.LSN)
 	}
 	return result, nil
 }
