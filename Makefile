@@ -235,13 +235,8 @@ compare: build ## measure ram, Patroni and pgBackRest, and write tables and char
 	  -scale $(SCALE) -backup-scale $(BACKUP_SCALE) -duration $(DURATION)
 
 .PHONY: images
-images: ## generate the charts of README.md and BENCHMARKS.md from the results in examples/images
-	@go run ./testscripts/plot -out examples/images examples/images/measured.txt examples/images/failover.json
-
-.PHONY: picture
-picture: prerequisites ## record real failovers and generate the chart in README.md (root)
-	@RAM_PICTURE='$(CURDIR)/examples/images/failover.json' go test -count=1 -v -timeout $(TEST_TIMEOUT) -run TestRecordFailover ./testscripts/faults
-	@$(MAKE) images
+images: ## generate the charts of idle cost and plans from examples/images/measured.txt
+	@go run ./testscripts/plot -out examples/images examples/images/measured.txt
 
 .PHONY: sim
 sim: ## simulate failover and reconciliation with SEEDS random fault schedules, beginning with SEED

@@ -146,7 +146,7 @@ func describeSettings() string {
 		list = append(list, fmt.Sprintf("`%s=%s`", name, settings[name]))
 	}
 	return "All hosts are network namespaces of one machine, and share its cores and its disk. The contenders take " +
-		"turns, and only one runs at a time. All servers have data checksums, `fsync`, SCRAM authentication and no TLS, " +
+		"turns. All servers have data checksums, `fsync`, SCRAM authentication and no TLS, " +
 		"which ram would enable by default. The peers are given the settings that ram chooses by default, including " +
 		"WAL segments of 4 MB, so every server has " + strings.Join(list, ", ") + "."
 }

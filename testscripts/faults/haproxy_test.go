@@ -27,7 +27,7 @@ func BenchmarkHAProxy(b *testing.B) {
 				}
 				w := c.startWriter(pace, c.newTable("proxied"), proxied, false)
 				c.AwaitAcknowledged(w, 100)
-				l, _, begin := c.recordOutage(o, 0)
+				l, begin := c.recordOutage(o)
 				c.AwaitAcknowledged(w, 100)
 				proxiedOutage = w.Stop().LongestOutageSince(begin).Length()
 				c.CheckLedger(c.Primary(), w.Stop())

@@ -130,31 +130,30 @@ func reportOutages(b *testing.B, measure func() time.Duration) {
 // measure returns a client's outage when the fault is injected on the primary.
 func (c *Cluster) measure(o outage) time.Duration {
 	c.T().Helper()
-	l, _, begin := c.recordOutage(o, 0)
+	l, begin := c.recordOutage(o)
 	return l.LongestOutageSince(begin).Length()
 }
 
-// recordOutage injects a fault on the primary while a client writes. It returns the client's ledger, that primary, and
-// the time of the fault. The client keeps writing for at least minDuration after the fault.
-func (c *Cluster) recordOutage(o outage, minDuration time.Duration) (l *Ledger, primary string, begin time.Time) {
+// recordOutage injects a fault on the primary while a client writes. It returns the client's ledger and the time of the
+// fault.
+func (c *Cluster) recordOutage(o outage) (l *Ledger, begin time.Time) {
 	c.T().Helper()
 	w := c.StartWriter(o.pace())
 	c.AwaitAcknowledged(w, 100)
-	primary = c.AwaitConverged().Primary
+	primary := c.AwaitConverged().Primary
 	if o.withLeader {
 		primary = c.MoveLeaderToPrimary()
 	}
 	begin = time.Now()
 	o.inject(c, primary)
 	c.AwaitAcknowledged(w, 100)
-	time.Sleep(time.Until(begin.Add(minDuration)))
 	l = w.Stop()
 	if !o.inPlace {
 		c.AwaitNewPrimary(primary) // only now, because status requests take CPU time from the failover
 	}
 	c.Repair()
 	c.CheckLedger(c.CheckRecovered().Primary, l)
-	return l, primary, begin
+	return l, begin
 }
 
 // quantile returns the nearest-rank quantile of the sorted values. share is between 0 and 1.

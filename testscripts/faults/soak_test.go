@@ -44,8 +44,8 @@ func TestSoak(t *testing.T) {
 	}
 }
 
-// TestShortSoak plays fixed rounds with all checks but that of the consumer, which ram does not pass yet. Like
-// TestSchedule, it does not run in parallel with other clusters.
+// TestShortSoak plays fixed rounds with all checks but that of the consumer, which TestLogicalConsumers covers for each
+// commit. Like TestSchedule, it does not run in parallel with other clusters.
 func TestShortSoak(t *testing.T) {
 	Need(t)
 	rounds, err := parseSoakRounds("ddl@2+subscriptions@19+prepared-transaction@2+backup@5 " +

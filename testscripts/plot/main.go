@@ -1,11 +1,11 @@
-// Plot generates the SVG charts of README.md and BENCHMARKS.md from test and benchmark results.
+// Plot generates the SVG charts of BENCHMARKS.md from benchmark results.
 //
 // Usage:
 //
 //	go run ./testscripts/plot -out DIR FILE...
 //
-// A FILE that ends in .json is a failover recording from "make picture"; any other is the output of go test -bench.
-// Charts without results are omitted. "make bench" and "make images" run this command.
+// Each FILE is the output of go test -bench. Charts without results are omitted. "make bench" and "make images" run this
+// command.
 package main
 
 import (
@@ -13,7 +13,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 )
 
 func main() {
@@ -58,15 +57,7 @@ func draw(files []string) ([]picture, error) {
 		if err != nil {
 			return nil, err
 		}
-		if filepath.Ext(file) != ".json" {
-			measured.add(string(text))
-			continue
-		}
-		svg, err := drawFailover(text)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", file, err)
-		}
-		pictures = append(pictures, picture{strings.TrimSuffix(filepath.Base(file), ".json") + ".svg", svg})
+		measured.add(string(text))
 	}
 	for _, c := range charts {
 		if svg := c.draw(measured); svg != "" {

@@ -16,7 +16,7 @@ const images = "../../examples/images"
 
 // The committed charts match the committed measurements.
 func TestPicturesAreCurrent(t *testing.T) {
-	pictures, err := draw([]string{filepath.Join(images, "measured.txt"), filepath.Join(images, "failover.json")})
+	pictures, err := draw([]string{filepath.Join(images, "measured.txt")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,8 +36,8 @@ func TestPicturesAreCurrent(t *testing.T) {
 			t.Errorf("%s does not match its data; run make images (-kept +drawn):\n%s", p.name, diff)
 		}
 	}
-	if len(pictures) != len(charts)+1 {
-		t.Errorf("%d pictures, want every chart and the failover", len(pictures))
+	if len(pictures) != len(charts) {
+		t.Errorf("%d pictures, want every chart", len(pictures))
 	}
 }
 
@@ -64,15 +64,5 @@ func TestChartsOmitMissingMeasurements(t *testing.T) {
 	if !strings.Contains(svg, "CPU") || !strings.Contains(svg, "0.24 %") || strings.Contains(svg, "Patroni") ||
 		strings.Contains(svg, "memory") {
 		t.Errorf("want one bar for the CPU time, got:\n%s", svg)
-	}
-}
-
-func TestFailoverShowsTheLongestGapAfterTheFault(t *testing.T) {
-	r := recordedRun{Writes: map[string][]float64{"a": {-900, -10, -5, 3}, "b": {253, 258}}}
-	if begin, end := r.gap(); begin != 3 || end != 253 {
-		t.Errorf("from %v to %v, want from 3 to 253", begin, end)
-	}
-	if _, err := drawFailover([]byte(`{"runs":[{"event":"x","writes":{"a":[-5]}}]}`)); err == nil {
-		t.Error("a run without a write after the fault was drawn")
 	}
 }

@@ -20,14 +20,12 @@ const style = `<style>
 text { font: 13px system-ui, -apple-system, "Segoe UI", sans-serif; fill: #1f2328 }
 .title { font-weight: 600; font-size: 15px }
 .quiet { fill: #59636e } .strong { font-weight: 600 }
-.page { fill: #ffffff; stroke: #d1d9e0 } .line { stroke: #d1d9e0 }
+.page { fill: #ffffff; stroke: #d1d9e0 }
 .c0 { fill: #0969da } .c1 { fill: #1a7f37 } .c2 { fill: #8250df } .c3 { fill: #9a6700 } .c4 { fill: #818b98 }
-.bad { fill: #d1242f } .badline { stroke: #d1242f } .gap { fill: #d1242f; opacity: 0.12 }
 @media (prefers-color-scheme: dark) {
 text { fill: #f0f6fc } .quiet { fill: #9198a1 }
-.page { fill: #0d1117; stroke: #3d444d } .line { stroke: #3d444d }
+.page { fill: #0d1117; stroke: #3d444d }
 .c0 { fill: #4493f8 } .c1 { fill: #3fb950 } .c2 { fill: #ab7df8 } .c3 { fill: #d29922 } .c4 { fill: #656c76 }
-.bad { fill: #f85149 } .badline { stroke: #f85149 } .gap { fill: #f85149; opacity: 0.2 }
 }
 </style>
 `
@@ -35,11 +33,6 @@ text { fill: #f0f6fc } .quiet { fill: #9198a1 }
 // Rect draws a rectangle whose top left corner is at x, y.
 func (c *Canvas) Rect(class string, x, y, width, height float64) {
 	fmt.Fprintf(c, `<rect class="%s" x="%.1f" y="%.1f" width="%.1f" height="%.1f"/>`+"\n", class, x, y, width, height)
-}
-
-// Line draws a straight line.
-func (c *Canvas) Line(class string, x1, y1, x2, y2 float64) {
-	fmt.Fprintf(c, `<line class="%s" x1="%.1f" y1="%.1f" x2="%.1f" y2="%.1f"/>`+"\n", class, x1, y1, x2, y2)
 }
 
 // Text draws text at x. anchor is "start", "middle" or "end".
