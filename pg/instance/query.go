@@ -1,6 +1,7 @@
 package instance
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -274,7 +275,7 @@ func (m *cachedSession) readPending(ctx context.Context, oldest oldestWALFunc) e
 		return err
 	}
 	m.slow.pending, m.slow.defaults, m.slow.transactions = pending, defaults, transactions
-	m.slow.oldestWAL = oldest(segments, segmentSize)
+	m.slow.oldestWAL = cmp.Or(oldest(segments, segmentSize), m.slow.oldestWAL)
 	return nil
 }
 

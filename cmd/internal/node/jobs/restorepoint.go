@@ -44,7 +44,8 @@ func (r Runner) createRestorePoint(ctx context.Context, job state.Job) (state.Jo
 	}
 	if earlier, found := r.env.Record().FindRestorePoint(job.Name); found {
 		result.Warning = strings.TrimPrefix(result.Warning+"; ", "; ") + fmt.Sprintf("the name no longer refers to the "+
-			"restore point of %s: to restore to that one, use --to-lsn %s", earlier.At.Format(time.RFC3339), earlier.LSN)
+			"restore point of %s, which ends at LSN %s on timeline %d; only a time or an LSN selects that moment now",
+			earlier.At.Format(time.RFC3339), earlier.LSN, earlier.Timeline)
 	}
 	return result, nil
 }
