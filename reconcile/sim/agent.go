@@ -15,7 +15,7 @@ func (w *World) runRamd(h *host) {
 		r.lastReport = now
 		h.sendReport()
 	}
-	h.silence() // notices a new primary
+	h.silence(r) // notices a new primary
 	h.requestLease()
 	if w.chance(50) {
 		h.runAgent()

@@ -35,7 +35,7 @@ func (h *host) observed() state.Observed {
 	}
 	obs := state.Observed{
 		Nodes: l.reports.Nodes(rec, h.now()), Raft: h.w.raftMembers(), Now: h.w.time(), Leader: h.name,
-		Primary: l.monitor.Health(rec, h.now(), h.silence(), r.heartbeatLSN[liveness.MonitoredNode(rec)]),
+		Primary: l.monitor.Health(rec, h.now(), h.silence(r), r.heartbeatLSN[liveness.MonitoredNode(rec)]),
 	}
 	if h.w.mutation.Observed != nil {
 		h.w.mutation.Observed(rec, &obs)

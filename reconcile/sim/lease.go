@@ -64,13 +64,13 @@ func (h *host) receiveLeaseRequest(m message) {
 	}
 }
 
-// silence returns the time since the primary's last heartbeat. As in ramd, that of a new primary begins when it is
-// chosen: a node that is not a voter yet receives no heartbeats.
-func (h *host) silence() time.Duration {
-	if r, rec := h.ramd, h.appliedRecord(); rec != nil && rec.Primary != "" && rec.Term != r.primaryTerm {
+// silence returns the time since r received the primary's last heartbeat. That of a new primary begins when it is
+// chosen, as in ramd: a node that is not a voter yet receives no heartbeats.
+func (h *host) silence(r *ramd) time.Duration {
+	if rec := h.w.records[r.applied]; rec.Primary != "" && rec.Term != r.primaryTerm {
 		r.primaryTerm, r.lastHeartbeat = rec.Term, h.clock()
 	}
-	return h.clock() - h.ramd.lastHeartbeat
+	return h.clock() - r.lastHeartbeat
 }
 
 // grantLease records a heartbeat on a voter, and returns the reply.

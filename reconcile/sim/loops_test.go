@@ -178,7 +178,7 @@ func (p *process) update() (newLeader bool) {
 		})
 		newLeader = true
 	}
-	silent := p.h.silence() > liveness.ProbeAfter(p.h.failoverSpec().Detect.Std())
+	silent := p.h.silence(p.ramd) > liveness.ProbeAfter(p.h.failoverSpec().Detect.Std())
 	if silent && !p.primaryFailed {
 		p.leader.Wake()
 	}

@@ -167,7 +167,7 @@ func (p *process) Remove(ctx context.Context, node string) error {
 func (p *process) LastHeartbeat(node string) (time.Duration, pg.LSN) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.h.silence(), p.ramd.heartbeatLSN[node]
+	return p.h.silence(p.ramd), p.ramd.heartbeatLSN[node]
 }
 
 func (p *process) ProbePrimary(ctx context.Context, node string, server state.Upstream) (responds bool, err error) {
