@@ -90,7 +90,11 @@ func TestWaitAwaitsTheTokenOfANewCluster(t *testing.T) {
 					}
 				}
 				token := filepath.Join(dir, statedir.AdminToken)
-				defer time.AfterFunc(time.Minute, func() { _ = os.WriteFile(token, []byte(ctltest.Token), 0o600) }).Stop()
+				if err := os.WriteFile(token+".new", []byte(ctltest.Token), 0o600); err != nil {
+					t.Fatal(err)
+				}
+				// As in ramd, the file appears with its content.
+				defer time.AfterFunc(time.Minute, func() { _ = os.Rename(token+".new", token) }).Stop()
 				f := ctltest.NewCluster(t, Commands)
 				f.Always("GET /source/commits/50a5a57", gitsync.CommitStatus{State: state.CommitSuccess})
 				got := ctltest.Operator{Cluster: f}.Run(t.Context(),
