@@ -55,7 +55,7 @@ func (repl *Replication) Detach(ctx context.Context) (end DetachedEnd, err error
 		if err := f.detach(ctx); err != nil {
 			return err
 		}
-		end, err = readEnd(ctx, conn)
+		end, err = repl.readEnd(ctx, conn)
 		return err
 	})
 	if err != nil {
@@ -284,7 +284,8 @@ func (f *detacher) restorePause(ctx context.Context) {
 // endQuery must check whether all WAL has been read before it reads the position. Otherwise an earlier position could
 // be reported as final.
 const endQuery = `
-SELECT c.complete, pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(), c.timeline
+SELECT c.complete, pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(), c.timeline,
+  coalesce((SELECT min(pid) FROM pg_stat_activity WHERE backend_type = 'startup'), 0)
 FROM (SELECT ` + completeExpression + ` AS complete, ` + standbyTimelineExpression + ` AS timeline OFFSET 0) c`
 
 // completeExpression is true once a standby has read all WAL on its disk, which it does before it starts streaming. The
@@ -298,12 +299,16 @@ const standbyTimelineExpression = `greatest((SELECT received_tli FROM pg_stat_wa
   (SELECT timeline_id FROM pg_control_checkpoint()), (SELECT min_recovery_end_timeline FROM pg_control_recovery()),
   (SELECT ('x' || max(substr(name, 1, 8)))::bit(32)::int FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'))`
 
-func readEnd(ctx context.Context, conn *pgx.Conn) (end DetachedEnd, err error) {
+func (in *installation) readEnd(ctx context.Context, conn *pgx.Conn) (end DetachedEnd, err error) {
 	var received, replayed pg.LSN
-	if err := conn.QueryRow(ctx, endQuery).Scan(&end.AllWALRead, &received, &replayed, &end.Timeline); err != nil {
+	var startup int
+	if err := conn.QueryRow(ctx, endQuery).Scan(&end.AllWALRead, &received, &replayed, &end.Timeline, &startup); err != nil {
 		return DetachedEnd{}, fmt.Errorf("read the position of the standby: %w", err)
 	}
 	end.LSN = max(received, replayed)
+	if timeline := in.divergedOn(ctx, conn, standbyPosition{startup: startup, timeline: end.Timeline, replayed: replayed}); timeline != 0 {
+		end.Timeline, end.LSN = timeline, replayed
+	}
 	return end, nil
 }
 

@@ -94,6 +94,7 @@ type installation struct {
 	requiresSCRAM func() bool
 	supportsTLS   func() bool // the first call runs a subprocess
 	replay        replayWatch
+	divergence    divergenceWatch
 }
 
 // Open locates PostgreSQL's binaries and system user, and validates the configuration. It modifies nothing. It returns

@@ -132,6 +132,11 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 		return pg.Server{}, err
 	}
 	if server.Recovery {
+		position := standbyPosition{startup.pid, server.Timeline, server.ReplayLSN, server.Receiver.Streaming()}
+		if timeline := mon.divergedOn(ctx, m.conn, position); timeline != 0 {
+			// The WAL that it receives does not continue its data.
+			server.Timeline, server.LSN, server.Receiver, received = timeline, server.ReplayLSN, nil, server.ReplayLSN
+		}
 		startup.received, startup.replayed = received, server.ReplayLSN
 		server.ReplayWait, server.ReplayWaitFor = mon.replayWait(ctx, startup)
 	}
@@ -341,7 +346,7 @@ func (mon *Monitor) warmUp(ctx context.Context) {
 		_, err = readWALReaders(ctx, m.conn)
 	}
 	if err == nil {
-		_, err = readEnd(ctx, m.conn)
+		_, err = mon.readEnd(ctx, m.conn)
 	}
 	if err == nil {
 		_, err = readPromotionState(ctx, m.conn)

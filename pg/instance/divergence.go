@@ -1,0 +1,116 @@
+package instance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/history"
+)
+
+// divergenceWatch detects a standby that has replayed WAL beyond a switchpoint and receives the later timeline all the
+// same. That happens when PostgreSQL restarts itself after a crash, so that history.RemoveUnfollowed does not run. SQL
+// then shows only the later timeline. A divergenceWatch is safe for concurrent use, and the zero value is ready to use.
+type divergenceWatch struct {
+	mu      sync.Mutex // guards the fields below, which describe one startup process
+	startup int
+	// replaying is a timeline that replay has reached.
+	replaying pg.Timeline
+	verdict   divergenceVerdict
+}
+
+type divergenceVerdict int
+
+const (
+	divergenceUnknown divergenceVerdict = iota
+	// divergenceExcluded is final, because a process that has streamed checks each later switchpoint itself.
+	divergenceExcluded
+	divergenceFound
+)
+
+// standbyPosition is a standby's state, as SQL shows it.
+type standbyPosition struct {
+	startup   int         // process ID
+	timeline  pg.Timeline // of the newest WAL
+	replayed  pg.LSN
+	streaming bool
+}
+
+// divergedOn returns the timeline on which a standby has replayed WAL that is outside the history of s.timeline, or
+// zero if it has not. conn is a session on the standby. A check that fails is logged, and repeated by the next call.
+func (in *installation) divergedOn(ctx context.Context, conn *pgx.Conn, s standbyPosition) pg.Timeline {
+	w := &in.divergence
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.startup != s.startup {
+		w.startup, w.replaying, w.verdict = s.startup, 1, divergenceUnknown
+	}
+	if w.verdict == divergenceUnknown && s.startup != 0 {
+		switch diverged, err := in.hasDiverged(ctx, conn, s); {
+		case err != nil:
+			in.logger.Debug().Err(err).Msg("could not check on which timeline the standby replays")
+		case diverged:
+			w.verdict = divergenceFound
+			in.logger.Warn().Uint32("timeline", uint32(w.replaying)).Stringer("replayed", s.replayed).
+				Msg("the standby has replayed WAL beyond the end of its timeline, and needs a rewind")
+		case s.streaming:
+			w.verdict = divergenceExcluded
+		}
+	}
+	if w.verdict != divergenceFound || w.replaying >= s.timeline {
+		return 0
+	}
+	return w.replaying
+}
+
+// hasDiverged consults the control file first, which lags behind replay, and needs no further connection.
+func (in *installation) hasDiverged(ctx context.Context, conn *pgx.Conn, s standbyPosition) (bool, error) {
+	w := &in.divergence
+	if w.replaying >= s.timeline {
+		return false, nil
+	}
+	h, _, err := history.Read(in.dir.User, in.cfg.DataDir, s.timeline)
+	if err != nil || len(h.Ancestors) == 0 {
+		return false, err
+	}
+	for _, read := range []func(context.Context, *pgx.Conn) (pg.Timeline, error){controlTimeline, replayTimeline} {
+		t, err := read(ctx, conn)
+		if w.replaying = max(w.replaying, t); err != nil || w.replaying > s.timeline || h.Contains(w.replaying, s.replayed) {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+func controlTimeline(ctx context.Context, conn *pgx.Conn) (t pg.Timeline, err error) {
+	err = conn.QueryRow(ctx, `SELECT greatest(c.timeline_id, r.min_recovery_end_timeline)
+		FROM pg_control_checkpoint() c, pg_control_recovery() r`).Scan(&t)
+	return t, err
+}
+
+// replayTimeline returns the timeline of the last record that a standby has replayed. Only the replication protocol
+// provides it. See https://www.postgresql.org/docs/current/protocol-replication.html.
+func replayTimeline(ctx context.Context, session *pgx.Conn) (pg.Timeline, error) {
+	config := session.Config().Config
+	config.RuntimeParams["replication"], config.AfterConnect = "database", nil
+	conn, err := pgconn.ConnectConfig(ctx, &config)
+	if err != nil {
+		return 0, err
+	}
+	defer conn.Close(context.WithoutCancel(ctx))
+	results, err := conn.Exec(ctx, "IDENTIFY_SYSTEM").ReadAll()
+	if err == nil && (len(results) == 0 || len(results[0].Rows) == 0 || len(results[0].Rows[0]) < 2) {
+		err = errors.New("no timeline in the result")
+	}
+	if err != nil {
+		return 0, fmt.Errorf("IDENTIFY_SYSTEM: %w", err)
+	}
+	t, err := strconv.ParseUint(string(results[0].Rows[0][1]), 10, 32)
+	return pg.Timeline(t), err
+}
