@@ -1,11 +1,9 @@
 package instance
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"path/filepath"
 	"slices"
 	"syscall"
@@ -17,6 +15,7 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/history"
+	"github.com/ramhq/ram/pg/internal/lastsegment"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -209,9 +208,8 @@ func (m markedSegment) keepIfIncomplete(switchpoint pg.LSN) error {
 // completeTimelines creates the missing last segment of each earlier timeline that the summarizer has yet to read.
 // It omits the timelines up to skipped, on which the summarizer must not begin.
 //
-// Recovery reads a segment that contains a switchpoint from the later timeline, so a standby that catches up from the
-// archive never fetches the earlier timeline's segment. The summarizer of PostgreSQL 17.10 needs that segment, and
-// retries forever without it.
+// The summarizer of PostgreSQL 17.10 retries forever without that segment. ram's restore_command creates it, but a
+// standby may have received the WAL in another way, such as from a clone or before its adoption.
 func (repl *Replication) completeTimelines(s summarizer, skipped pg.Timeline) error {
 	h, err := repl.newestHistory()
 	for _, end := range h.Ancestors {
@@ -224,41 +222,20 @@ func (repl *Replication) completeTimelines(s summarizer, skipped pg.Timeline) er
 	return err
 }
 
-// completeSegment creates the last segment of the timeline that ends at the switchpoint end. It copies the WAL before
-// the switchpoint from the later timeline's segment, which recovery has read. It does nothing if the target segment
-// already contains this WAL.
+// completeSegment creates the last segment of the timeline that ends at end from the segment that recovery has read.
 func (repl *Replication) completeSegment(h pg.TimelineHistory, end pg.Switchpoint, size int64) error {
-	number, length := uint64(end.LSN)/uint64(size), int64(uint64(end.LSN)%uint64(size))
-	name := pg.SegmentName(end.Timeline, number, size)
-	want, ok := repl.readSegment(pg.SegmentName(h.SegmentTimeline(number, size), number, size), length)
-	if have, _ := repl.readSegment(name, length); !ok || bytes.Equal(have, want) {
-		return nil
+	number := uint64(end.LSN) / uint64(size)
+	from := repl.walPath(pg.SegmentName(h.SegmentTimeline(number, size), number, size))
+	written, err := lastsegment.Complete(repl.dir.User, repl.walPath(), from, end, size)
+	if written {
+		repl.logger.Info().Str("segment", pg.SegmentName(end.Timeline, number, size)).
+			Msg("restored the end of an earlier timeline for the WAL summarizer")
 	}
-	// The copy must not be archived, and PostgreSQL archives every segment that has no status file.
-	if err := repl.dir.User.WriteFile(repl.walPath("archive_status", name+".done"), nil); err != nil {
-		return err
-	}
-	if err := repl.dir.User.WriteFile(repl.walPath(name), slices.Concat(want, make([]byte, size-length))); err != nil {
-		return err
-	}
-	repl.logger.Info().Str("segment", name).Msg("restored the end of an earlier timeline for the WAL summarizer")
-	return nil
+	return err
 }
 
 func (repl *Replication) walPath(elements ...string) string {
 	return filepath.Join(repl.cfg.DataDir, "pg_wal", filepath.Join(elements...))
-}
-
-// readSegment returns the first bytes of a segment in pg_wal, or false if they cannot be read.
-func (repl *Replication) readSegment(name string, length int64) ([]byte, bool) {
-	f, err := repl.dir.User.OpenRegular(repl.walPath(name))
-	if err != nil {
-		return nil, false
-	}
-	defer f.Close()
-	content := make([]byte, length)
-	_, err = io.ReadFull(f, content)
-	return content, err == nil
 }
 
 // newestHistory returns the history of the highest timeline in pg_wal. It skips the timelines that history.Reserve has

@@ -49,7 +49,7 @@ func PushVia(socket, file string, stderr io.Writer) int {
 
 // FetchVia implements restore_command. It fetches an archived file through the ramd listening on socket, writes it to
 // the path to, and returns the exit code. If the archive does not contain the file, which is normal, it returns 1 and
-// prints nothing.
+// prints nothing. A segment with a switchpoint is also stored beside to, under the earlier timeline's name.
 //
 // Any other failure is printed to stderr. If strict is false, FetchVia then returns 1, as for a missing file. If strict
 // is true, it retries for a minute and then returns 255, which stops the server.
@@ -65,6 +65,9 @@ func FetchVia(socket, file, to string, strict bool, stderr io.Writer) int {
 		case err != nil:
 			reason = err.Error()
 		case resp.Code == codeOK:
+			if err := completeEarlierTimelines(file, to); err != nil {
+				printError(stderr, "fetch", file, "could not store the segment for the timelines that end in it: "+err.Error())
+			}
 			return exitOK
 		case resp.Code == codeMissing:
 			return exitFailed

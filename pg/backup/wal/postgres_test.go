@@ -273,6 +273,56 @@ func TestRecoveryUsesPrefetchedWAL(t *testing.T) {
 	copied.signal(t, syscall.SIGINT)
 }
 
+// PostgreSQL rereads a prepared transaction from the segment of the timeline that it is replaying, but fetches only the
+// later timeline's segment.
+func TestRecoveryCrossesATimelineSwitchWithAPreparedTransaction(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	t.Parallel()
+	const prepared = "max_prepared_transactions=2"
+	s := newServer(t)
+	repo := newRepository(t, s.systemID(t))
+	d := newDaemon(t, s, repo, Primary)
+	s.start(t, append(d.archiving(t), prepared)...)
+	base := newEmptyServer(t)
+	base.run(t, "pg_basebackup", "-D", base.data(), "-h", s.dir, "-p", "5432", "-U", "postgres", "-c", "fast", "--no-sync", "--no-manifest")
+	for _, statement := range []string{
+		"BEGIN", "CREATE TABLE t ()", "PREPARE TRANSACTION 'pending'",
+		"SELECT pg_create_restore_point('before the switch')::text", "CREATE TABLE flushes_the_restore_point ()",
+	} {
+		s.sql(t, statement)
+	}
+	s.signal(t, syscall.SIGQUIT)
+	// The end of crash recovery writes a shutdown checkpoint. Unlike a shutdown, it does not switch to the next segment.
+	s.start(t, prepared).signal(t, syscall.SIGQUIT)
+	if err := s.account.user().CreateFlag(filepath.Join(s.data(), "standby.signal")); err != nil {
+		t.Fatal(err)
+	}
+	s.start(t, append(d.archiving(t), prepared)...)
+	s.sql(t, "SELECT pg_promote()::text")
+	s.sql(t, "SELECT pg_create_restore_point('after the switch')::text")
+	last := s.sql(t, "SELECT pg_walfile_name(pg_switch_wal())")
+	waitFor(t, "the new timeline in the repository", func() bool { return slices.Contains(names(t, repo, "wal/"), last) })
+	s.signal(t, syscall.SIGINT)
+
+	for _, target := range []string{"before the switch", "after the switch"} {
+		copied := newEmptyServer(t)
+		copyDir(t, base.data(), copied.data())
+		if err := copied.account.user().CreateFlag(filepath.Join(copied.data(), "recovery.signal")); err != nil {
+			t.Fatal(err)
+		}
+		f := newDaemon(t, copied, repo, NoRole)
+		copied.start(t, "restore_command="+RecoveryCommand(testBinary(t), f.socket), prepared,
+			"recovery_target_name="+target, "recovery_target_action=promote")
+		waitFor(t, "the end of recovery", func() bool { return copied.sql(t, "SELECT pg_is_in_recovery()::text") == "false" })
+		if got := copied.sql(t, "SELECT gid FROM pg_prepared_xacts"); got != "pending" {
+			t.Errorf("%s: the prepared transaction is %q", target, got)
+		}
+		copied.signal(t, syscall.SIGINT)
+	}
+}
+
 func TestRecoveryWaitsForAnUnavailableArchive(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")

@@ -1,0 +1,57 @@
+package wal
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/internal/lastsegment"
+	"github.com/ramhq/ram/pg/sysuser"
+)
+
+// recoverySegment is the file in pg_wal to which a recovering server restores each segment. pg_rewind uses other names.
+const recoverySegment = "RECOVERYXLOG"
+
+// completeEarlierTimelines creates the last segment of each timeline that ends within a fetched segment, which is at
+// path in a recovering server's pg_wal. It does nothing for other files. It must run as PostgreSQL's user.
+func completeEarlierTimelines(file, path string) error {
+	name, err := pg.ParseWALFile(file)
+	if err != nil || name.Kind != pg.WALSegment || filepath.Base(path) != recoverySegment {
+		return nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	header, err := readHeader(f, name, 0)
+	if err != nil || header.timeline == name.Timeline {
+		return err
+	}
+	dir := filepath.Dir(path)
+	history, err := historyThrough(dir, name.Timeline)
+	for _, end := range history.Ancestors {
+		if end.Timeline < name.Timeline && end.LSN > header.start && end.LSN < header.start+pg.LSN(header.segmentSize) {
+			_, failed := lastsegment.Complete(sysuser.User{}, dir, path, end, header.segmentSize)
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
+}
+
+// historyThrough returns the history of timeline t from a server's pg_wal. For its first segment, a recovery has fetched
+// only the history of its target timeline, which is then returned instead.
+func historyThrough(dir string, t pg.Timeline) (pg.TimelineHistory, error) {
+	files, err := os.ReadDir(dir)
+	for _, file := range files {
+		f, err := pg.ParseWALFile(file.Name())
+		if err != nil || f.Kind != pg.TimelineHistoryFile || f.Timeline < t {
+			continue
+		}
+		if h, err := localHistory(sysuser.User{}, dir, f.Timeline); err == nil && h.Contains(t, 0) {
+			return h, nil
+		}
+	}
+	return pg.TimelineHistory{}, err
+}
