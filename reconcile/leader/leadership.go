@@ -108,9 +108,23 @@ func (l *Leader) Run(ctx context.Context) error {
 	}
 }
 
+// raiseFormat commits the newest format that all members support.
+func (l *leadership) raiseFormat(ctx context.Context) {
+	rec := l.cfg.Store.Record()
+	if !rec.Formed() || rec.Format == state.RecordFormat {
+		return
+	}
+	if format := state.SupportedFormat(rec, l.Observed()); format != 0 {
+		if err := l.propose(ctx, state.Command{RaiseFormat: &state.RaiseFormat{Format: format, Members: rec.Members}}); err != nil {
+			l.logError(ctx, "raising the cluster version", err)
+		}
+	}
+}
+
 // reconcile computes a plan and begins the steps that are ready. An error ends the round; the next round plans again
 // from the latest cluster state and reports.
 func (l *leadership) reconcile(ctx context.Context) {
+	l.raiseFormat(ctx)
 	rec := l.cfg.Store.Record()
 	if !rec.Formed() || rec.Spec == nil {
 		return

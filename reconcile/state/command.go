@@ -20,6 +20,7 @@ type Command struct {
 	HoldSpec      *HoldSpec      `json:"hold_spec,omitempty"`
 	UpdateSource  *UpdateSource  `json:"update_source,omitempty"`
 	AddMember     *AddMember     `json:"add_member,omitempty"`
+	RaiseFormat   *RaiseFormat   `json:"raise_format,omitempty"`
 	BeginStep     *BeginStep     `json:"begin_step,omitempty"`
 	Progress      *Progress      `json:"progress,omitempty"`
 	Pause         *SetPause      `json:"pause,omitempty"`
@@ -51,6 +52,13 @@ type Bootstrap struct {
 	ClusterID string   `json:"cluster_id"`
 	Secrets   Secrets  `json:"secrets"`
 	Members   []Member `json:"members"`
+}
+
+// RaiseFormat commits a newer format; see SupportedFormat.
+type RaiseFormat struct {
+	Format int `json:"format"`
+	// Members are those that support the format. The command is rejected if the cluster has other members by now.
+	Members map[string]Member `json:"members"`
 }
 
 // AcceptSpec makes a spec current and begins a run.

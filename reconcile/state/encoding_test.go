@@ -10,8 +10,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected JSON in testdata")
 
-// The cluster state and commands are stored on disk, in the Raft log and in snapshots, and reports are exchanged
-// between different versions of ramd. A field whose encoded name changes is silently lost.
+// Every field must survive encoding. TestFormatsOnlyGrow, in package daemon, has the fields of each released format.
 func TestEncodedNamesDoNotChange(t *testing.T) {
 	reconciletest.CheckEncoding[state.Record](t, "testdata/record.json", *update)
 	reconciletest.CheckEncoding[state.Command](t, "testdata/command.json", *update)

@@ -8,30 +8,8 @@ import (
 	"reflect"
 )
 
-// RecordFormat is the format of the cluster state and of the Raft log entries that this version of ramd reads and
-// writes. Formats 1 to 3 belong to builds that were never released, and are rejected.
-//
-// The log contains the changes that the leader computed, not commands, so members of different versions have identical
-// states. Fields can be added to a format until it is released. Adding a field later requires a new format. The leader
-// may write the new format only when every member supports it (Report.RecordFormat).
-const RecordFormat = 5
-
-// ErrUnknownFormat is wrapped by errors for a cluster state or log entry that this version of ramd cannot read.
-var ErrUnknownFormat = errors.New("unsupported cluster state format")
-
-// CheckFormat returns an error that wraps ErrUnknownFormat unless this version of ramd reads the format.
-func CheckFormat(format int) error {
-	switch {
-	case format > RecordFormat:
-		return fmt.Errorf("%w: format %d is newer than format %d of this version", ErrUnknownFormat, format, RecordFormat)
-	case format < RecordFormat:
-		return fmt.Errorf("%w: format %d was written by an unreleased build; restore a backup into a new cluster",
-			ErrUnknownFormat, format)
-	}
-	return nil
-}
-
-// entry is one entry of the Raft log.
+// entry is one entry of the Raft log. It has the change that the leader computed, not the command, so members of
+// different versions have identical states.
 type entry struct {
 	// Format is the format of the cluster state after the entry.
 	Format int `json:"format"`
@@ -53,7 +31,7 @@ func EncodeEntry(rec *Record, cmd Command) ([]byte, error) {
 	}
 	changed := *next
 	changed.Version = rec.Version + 1
-	e := entry{Format: RecordFormat, Base: rec.Version}
+	e := entry{Format: next.Format, Base: rec.Version}
 	if e.Changes, err = difference(reflect.ValueOf(*rec), reflect.ValueOf(changed)); err != nil {
 		return nil, err
 	}

@@ -79,9 +79,9 @@ func TestEntriesOfOtherFormatsAreNotApplied(t *testing.T) {
 	rec := bootstrapped(t)
 	for _, entry := range []string{
 		`{"format":99}`,
-		`{"format":3}`,
-		`{"format":5,"base":1,"changes":{"fields":{"invented":{"value":1}}}}`,
-		`{"format":5,"base":1,"changes":{"fields":{"pause":{"value":{"invented":true}}}}}`,
+		`{"format":5}`,
+		`{"format":6,"base":1,"changes":{"fields":{"invented":{"value":1}}}}`,
+		`{"format":6,"base":1,"changes":{"fields":{"pause":{"value":{"invented":true}}}}}`,
 	} {
 		if next, err := state.ApplyEntry(rec, []byte(entry)); !errors.Is(err, state.ErrUnknownFormat) || next != rec {
 			t.Errorf("%s: got %v, want ErrUnknownFormat and an unchanged state", entry, err)

@@ -1,8 +1,9 @@
 package state
 
 import (
-	"encoding/json"
+	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -15,7 +16,7 @@ import (
 // unchanged parts, so any number of goroutines can read a *Record without locking. The zero Record is a cluster that
 // has not been bootstrapped.
 type Record struct {
-	// Format is the RecordFormat in which the state is stored. Version is incremented by each change.
+	// Format is the committed format, between OldestFormat and RecordFormat. Version is incremented by each change.
 	Format  int    `json:"format"`
 	Version uint64 `json:"version,omitempty"`
 	Cluster string `json:"cluster"`
@@ -138,12 +139,15 @@ const (
 	maxDecisions = 20
 )
 
-// UnmarshalJSON decodes the default JSON form, and deduplicates the lists that assignments have in common.
+// UnmarshalJSON decodes the default JSON form, and deduplicates the lists that assignments have in common. The
+// error for a field that this version lacks wraps ErrUnknownFormat.
 func (r *Record) UnmarshalJSON(text []byte) error {
 	type plain Record
-	if err := json.Unmarshal(text, (*plain)(r)); err != nil {
-		return err
+	decoded, err := decodeStrictly(text, reflect.TypeFor[plain]())
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrUnknownFormat, err)
 	}
+	*r = Record(decoded.Interface().(plain))
 	r.internLists()
 	return nil
 }

@@ -47,6 +47,8 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		err = next.updateSource(cmd.At, cmd.By, *cmd.UpdateSource)
 	case cmd.AddMember != nil:
 		err = next.addMember(cmd.At, *cmd.AddMember)
+	case cmd.RaiseFormat != nil:
+		err = next.raiseFormat(cmd.At, *cmd.RaiseFormat)
 	case cmd.BeginStep != nil:
 		err = next.beginStep(cmd.At, *cmd.BeginStep)
 	case cmd.Progress != nil:
@@ -88,15 +90,23 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 	if err != nil {
 		return rec, err
 	}
-	next.StoppedReplication = withoutEntry(next.StoppedReplication, next.Primary) // a primary has no upstream
-	next.ActiveSite = next.activeSiteIn(next.Spec)
-	next.placeEndpoint(cmd.At)
-	if next.SystemID != rec.SystemID || next.Upgraded() != rec.Upgraded() {
-		for repository, c := range next.Catalogs {
-			next.setCatalog(repository, c)
-		}
+	if err := next.derive(rec, cmd.At); err != nil {
+		return rec, err
 	}
 	return &next, nil
+}
+
+// derive updates the fields that follow from the others, after a command has changed the state before.
+func (r *Record) derive(before *Record, at time.Time) error {
+	r.StoppedReplication = withoutEntry(r.StoppedReplication, r.Primary) // a primary has no upstream
+	r.ActiveSite = r.activeSiteIn(r.Spec)
+	r.placeEndpoint(at)
+	if r.SystemID != before.SystemID || r.Upgraded() != before.Upgraded() {
+		for repository, c := range r.Catalogs {
+			r.setCatalog(repository, c)
+		}
+	}
+	return r.checkFields()
 }
 
 func (r *Record) bootstrap(at time.Time, cmd Bootstrap) error {
@@ -203,6 +213,18 @@ func (r *Record) addMember(at time.Time, cmd AddMember) error {
 	}
 	r.addEvent(at, Event{Kind: EventMember, Severity: Info, Node: m.Name, Message: message})
 	return nil
+}
+
+func (r *Record) raiseFormat(at time.Time, cmd RaiseFormat) error {
+	if cmd.Format <= r.Format || !maps.Equal(cmd.Members, r.Members) {
+		return fmt.Errorf("%w: the cluster has version %d, or other members", ErrStale, r.Format)
+	}
+	r.addEvent(at, Event{
+		Kind: EventMember, Severity: Info, Message: fmt.Sprintf("the cluster version has risen from %d to %d", r.Format, cmd.Format),
+		Reason: "every node supports it; no node can return to a ramd that does not",
+	})
+	r.Format = cmd.Format
+	return CheckFormat(r.Format)
 }
 
 func (r *Record) beginStep(at time.Time, cmd BeginStep) error {

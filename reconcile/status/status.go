@@ -31,6 +31,8 @@ type Status struct {
 	Timeline  pg.Timeline  `json:"timeline"`
 	Nodes     []NodeStatus `json:"nodes"`
 
+	// ClusterVersion is the version of the formats that all nodes write. It rises when every node supports a higher one.
+	ClusterVersion int `json:"cluster_version,omitempty"`
 	// Sites are the sites of the spec, sorted by name.
 	Sites []SiteStatus `json:"sites,omitempty"`
 	// Endpoint is nil if the spec has no endpoint.
@@ -125,6 +127,10 @@ type NodeStatus struct {
 	LagBytes int64  `json:"lag_bytes"`
 	// ReplayLagBytes is how much of the primary's WAL a standby has not replayed, including LagBytes; -1 if unknown.
 	ReplayLagBytes int64 `json:"replay_lag_bytes"`
+	// Ramd is the version of the node's ramd, and SupportedVersion the highest cluster version that it supports. Both are
+	// omitted until the node has reported.
+	Ramd             string `json:"ramd,omitempty"`
+	SupportedVersion int    `json:"supported_cluster_version,omitempty"`
 	// Upstream is the node from which a standby is assigned to receive WAL; empty for none.
 	Upstream string `json:"upstream,omitempty"`
 	// DelaySeconds is the delay of a delayed standby; zero for other nodes.
@@ -180,6 +186,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	s := Status{
 		Cluster: rec.Cluster, Revision: rec.Revision, Paused: rec.Pause != nil, Raft: raft,
 		Primary: rec.Primary, Term: rec.Term, Nodes: []NodeStatus{}, Blocked: plan.Blocked, Scheduled: switchover.Scheduled(rec),
+		ClusterVersion: rec.Format,
 	}
 	if rec.Run != nil {
 		s.Run = rec.Run.ID
@@ -195,6 +202,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	for _, n := range statusNodes(rec) {
 		view := obs.Nodes[n.Name]
 		node := nodeStatus(n, rec, obs, raft)
+		node.Ramd, node.SupportedVersion = view.Report.Ramd, view.Report.RecordFormat
 		node.addFindings(rec, obs, s.Upgrade)
 		node.addUnmet(ready[n.Name])
 		s.Disks = append(s.Disks, diskWarnings(n.Name, view)...)

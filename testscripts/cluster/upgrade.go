@@ -1,25 +1,79 @@
 package cluster
 
 import (
+	"encoding/json"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
-// BuildRamd builds ramd from the current source, stamped with a version, and returns its path.
-func BuildRamd(t testing.TB, version string) string {
+// An Edit replaces the only occurrence of Old in a source file, whose path is relative to the module's root.
+type Edit struct{ File, Old, New string }
+
+// BuildEdited builds ramd and ramctrl from the working tree with edits, which it does not change on disk. It returns
+// their directory. The programs are stamped with version.
+func BuildEdited(t testing.TB, version string, edits ...Edit) string {
+	t.Helper()
+	root, scratch, replaced := moduleRoot(t), t.TempDir(), map[string]string{}
+	for _, e := range edits {
+		path, edited := filepath.Join(root, e.File), filepath.Join(scratch, strings.ReplaceAll(e.File, "/", "_"))
+		text, err := os.ReadFile(path)
+		if n := strings.Count(string(text), e.Old); err != nil || n != 1 || replaced[path] != "" {
+			t.Fatalf("%s needs exactly one edit and one occurrence of %q, but has %d: %v", e.File, e.Old, n, err)
+		}
+		if err := os.WriteFile(edited, []byte(strings.Replace(string(text), e.Old, e.New, 1)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		replaced[path] = edited
+	}
+	overlay, _ := json.Marshal(map[string]any{"Replace": replaced})
+	if err := os.WriteFile(filepath.Join(scratch, "overlay.json"), overlay, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return buildVersion(t, root, version, "-overlay", filepath.Join(scratch, "overlay.json"))
+}
+
+// BuildRelease builds ramd and ramctrl from a Git tag or commit of this repository, and returns their directory. The
+// programs are stamped with that name.
+func BuildRelease(t testing.TB, tag string) string {
+	t.Helper()
+	source := t.TempDir()
+	export := exec.Command("bash", "-o", "pipefail", "-c", `git -c safe.directory='*' archive "$0" | tar -x -C "$1"`, tag, source)
+	export.Dir = moduleRoot(t)
+	if out, err := export.CombinedOutput(); err != nil {
+		t.Fatalf("export %s; git fetch --tags may be needed: %v\n%s", tag, err, out)
+	}
+	return buildVersion(t, source, tag)
+}
+
+func moduleRoot(t testing.TB) string {
+	t.Helper()
+	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
+	if err != nil {
+		t.Fatalf("find the module: %v", err)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+func buildVersion(t testing.TB, source, version string, flags ...string) string {
 	t.Helper()
 	prepareOrSkip(t)
-	program := filepath.Join(shared.dir, "ramd-"+version)
-	stamp := "-ldflags=-w -X " + modulePath + "/cmd/internal/base/buildinfo.Version=" + version
-	build := exec.Command("go", "build", "-buildvcs=false", stamp, "-o", program, modulePath+"/cmd/ramd")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build ramd %s: %v\n%s", version, err, out)
+	dir, err := os.MkdirTemp(shared.dir, "version-") // nodes get hard links, which need the same file system
+	if err != nil {
+		t.Fatal(err)
 	}
-	return program
+	stamp := "-ldflags=-w -X " + modulePath + "/cmd/internal/base/buildinfo.Version=" + version
+	args := append([]string{"build", "-trimpath", "-buildvcs=false", stamp, "-o", dir + "/"}, flags...)
+	build := exec.Command("go", append(args, "./cmd/ramd", "./cmd/ramctrl")...)
+	build.Dir = source
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build ram %s: %v\n%s", version, err, out)
+	}
+	return dir
 }
 
 // UsePrograms makes the cluster use the ramd and ramctrl in a directory. It must be called before a node starts.
@@ -42,11 +96,11 @@ func (c *Cluster) Install(node, program string) {
 	c.must(os.Rename(target+".new", target))
 }
 
-// Upgrade restarts a node's ramd with the cluster's default binary while PostgreSQL keeps running.
-func (c *Cluster) Upgrade(node string) {
+// Upgrade restarts a node's ramd with another binary, as in Install, while PostgreSQL keeps running.
+func (c *Cluster) Upgrade(node, program string) {
 	c.t.Helper()
 	c.Stop(node)
-	c.Install(node, "")
+	c.Install(node, program)
 	c.Start(node)
 	c.Until("ramctrl health succeeds at node "+node, func() bool {
 		return c.CtlAt([]string{node}, "health").Code == 0

@@ -1,155 +1,256 @@
 package maintenance
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"math"
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
-	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/workload"
 )
 
-// previousVersion is the version of the ramd that the cluster starts with. No release exists yet, so it is built from
-// the current source; after the first release, use that release's binary.
-const previousVersion = "v0.0.0-previous"
+// nextFormat turns the working tree into a later version of ram, which has a higher format and new fields in the spec and
+// in its reports.
+var nextFormat = []cluster.Edit{
+	{File: "reconcile/state/format.go", Old: fmt.Sprint("RecordFormat = ", state.RecordFormat), New: fmt.Sprint("RecordFormat = ", state.RecordFormat+1)},
+	{File: "spec/cluster.go", Old: "type Cluster struct {", New: "type Cluster struct {\n" + newField("Team", "team")},
+	{File: "spec/hclspec/language.go", Old: `attr("release_to", &c.ReleaseTo),`, New: `attr("release_to", &c.ReleaseTo), attr("team", &c.Team),`},
+	{File: "reconcile/state/observed.go", Old: "type Report struct {", New: "type Report struct {\n" + newField("Rack", "rack")},
+	{File: "reconcile/agent/report.go", Old: "r.Node, r.Incarnation,", New: `r.Rack = "r1"; r.Node, r.Incarnation,`},
+}
+
+func newField(name, key string) string {
+	return fmt.Sprintf("%s string `json:\"%s,omitempty\" since:\"%d\"`", name, key, state.RecordFormat+1)
+}
+
+// previousRelease returns the tag of the latest release, or an empty string if there is none. RAM_TEST_PREVIOUS
+// overrides it with any Git revision.
+func previousRelease(t *testing.T) string {
+	text, err := os.ReadFile("../compatibility/previous-release")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, tag, _ := strings.Cut(string(text), "\n") // the first line is a comment
+	if other := os.Getenv("RAM_TEST_PREVIOUS"); other != "" {
+		return other
+	}
+	return strings.TrimSpace(tag)
+}
 
 func TestRollingUpgrade(t *testing.T) {
 	testenv.Nightly(t)
 	t.Parallel()
-	previous := cluster.BuildRamd(t, previousVersion)
+	current := build{"current", cluster.BuildEdited(t, "current")}
+	t.Run("from the previous release", func(t *testing.T) {
+		tag := previousRelease(t)
+		if tag == "" {
+			t.Skip("optional: there is no release yet; RAM_TEST_PREVIOUS selects a commit")
+		}
+		testRollingUpgrade(t, build{tag, cluster.BuildRelease(t, tag)}, current, "")
+	})
+	t.Run("to the next format", func(t *testing.T) {
+		testRollingUpgrade(t, current, build{"next", cluster.BuildEdited(t, "next", nextFormat...)}, "team")
+	})
+}
+
+// build is a directory with ramd and ramctrl, and their version.
+type build struct{ version, dir string }
+
+// rollingUpgrade is a cluster under load, whose nodes run either of two builds.
+type rollingUpgrade struct {
+	*cluster.Cluster
+	older, newer build
+	installed    map[string]build // by node
+	spec         string
+}
+
+// testRollingUpgrade upgrades a cluster host by host. attribute is a top-level string attribute of the spec that only the
+// newer build has, or empty.
+func testRollingUpgrade(t *testing.T, older, newer build, attribute string) {
 	_, url := cluster.EmptyRepository(t)
 	key := filepath.Join(t.TempDir(), "backup.key")
-	c := cluster.New(t, cluster.ThreeNodes.WithDefaults().String())
-	spec := func(workMem int) string {
-		s := cluster.ThreeNodes
-		s.Lease = time.Minute // the primary keeps running while its ramd is replaced
-		s.Parameters = fmt.Sprintf("work_mem = \"%dMB\"\n", workMem)
-		s.Postgres = "    hba = [\"host all,replication all all trust\"]\n"
-		s.Node = map[string]string{"b": fmt.Sprintf("data_dir = %q", filepath.Join(c.Dir("b"), "unusual"))}
-		return s.WithBackups(cluster.EncryptedRepository(url, key)).String()
-	}
-	c.SetSpec(spec(4))
-	c.CtlOK("backup", "keygen", "--out", key)
-	for _, node := range cluster.ThreeNodes.Nodes {
-		c.Install(node, previous)
-	}
-	c.Start(cluster.ThreeNodes.Nodes...)
-	c.Apply("")
-	c.CheckHealthy()
+	u := newRollingUpgrade(t, older, newer, url, key)
+	c, first := u.Cluster, u.AwaitConverged()
+	c.Exec(first.Primary, "CREATE TABLE before_upgrade AS SELECT 'kept' AS row")
 	oldBackup := c.BackUp()
-	c.Setenv("RAMD_HOST_FILE", "/nowhere/host.hcl") // paths already in use need no permission
-	primary := c.Primary()
-	started := c.StartedAt(cluster.ThreeNodes.Nodes...)
-	stop := writeContinuously(t, c, primary)
-	checkOutdated := func(t *testing.T, want ...string) {
-		t.Helper()
-		slices.Sort(want)
-		c.Until(fmt.Sprintf("exactly the nodes %v report the previous version", want), func() bool {
-			versions := c.CtlOK("version")
-			got := slices.DeleteFunc(slices.Clone(cluster.ThreeNodes.Nodes), func(node string) bool {
-				return !strings.Contains(versions, "ramd on "+node+": "+previousVersion)
-			})
-			return slices.Equal(got, want)
-		})
+	c.CtlOK("backup", "point", "before-upgrade")
+	c.ArchiveWAL()
+	writer := workload.StartWriter(t, c, cluster.ABC...)
+	standbys := cluster.Except(cluster.ABC, first.Primary)
+	withAttribute := strings.Replace(u.spec, "{\n", "{\n  "+attribute+" = \"payments\"\n", 1)
+	rejectsAttribute := func(t *testing.T, leader, lacking string) {
+		u.moveLeader(leader)
+		if attribute == "" {
+			return
+		}
+		if r := c.TryApply(withAttribute); r.Code != 1 || !cluster.HasLine(r.Stdout+r.Stderr, []string{attribute, "node " + lacking}) {
+			t.Errorf("the attribute is not rejected with the name of node %s: %s", lacking, r)
+		}
 	}
 
-	leader := c.Leader()
-	followers := cluster.Except(cluster.ThreeNodes.Nodes, leader)
-	c.Part("a new ramd follows an old leader", func(t *testing.T) {
-		c.Upgrade(followers[0])
-		c.Apply(spec(5))
-		checkOutdated(t, leader, followers[1])
-	})
-	c.Part("an old ramd follows a new leader", func(t *testing.T) {
-		c.Upgrade(leader)
-		// Either new ramd will do. MoveLeader cannot keep the leadership on the primary's host.
-		c.AwaitConverged()
-		if old := followers[1]; c.AwaitLeaderOffPrimary().Raft.Leader == old {
-			c.Kill9(old)
-			c.Until("a new ramd leads", func() bool { return c.Leader() != primary })
-			c.Start(old)
-			c.AwaitConverged()
+	var second string
+	c.Part("two hosts are upgraded, and the cluster keeps its version", func(t *testing.T) {
+		u.install(t, standbys[0], newer)
+		u.install(t, standbys[1], newer)
+		u.awaitVersions(first.ClusterVersion)
+		if text := c.CtlOK("status"); !cluster.HasLine(text, []string{"cluster version", older.version, newer.version}) {
+			t.Errorf("the status does not show both versions:\n%s", text)
 		}
-		c.Apply(spec(6))
-		checkOutdated(t, followers[1])
+		rejectsAttribute(t, standbys[0], first.Primary)
 	})
-	c.Part("the last node is upgraded", func(t *testing.T) {
-		c.Upgrade(followers[1])
-		checkOutdated(t)
-		c.Apply(spec(7))
-		c.CtlOK("backup", "verify", oldBackup)
-		c.AwaitConverged()
-		if r := c.CtlAs(c.CreateToken("create", "ci", "--role", "viewer"), "status"); r.Code != 0 {
-			t.Errorf("a token after the upgrade: %s", r)
-		}
+	c.Part("failover from the older version to the newer", func(*testing.T) { second = u.failOver(first.Primary) })
+	returned := cluster.Except(standbys, second)[0]
+	c.Part("a host returns to the older version", func(t *testing.T) {
+		u.install(t, returned, older)
+		u.awaitVersions(first.ClusterVersion)
+		rejectsAttribute(t, returned, returned)
 	})
-	c.Part("the hba lines of the spec do not apply to ram's own roles", func(t *testing.T) {
-		const first = "SELECT (array_agg(auth_method ORDER BY line_number))[1] FROM pg_hba_file_rules " +
-			"WHERE type <> 'local' AND address = 'all' AND user_name && '{all,ram_superuser}'"
-		for _, node := range cluster.ThreeNodes.Nodes {
-			c.Until("node "+node+" requires their password", func() bool {
-				return c.Query(node, first)[0] == "scram-sha-256"
-			})
-		}
-	})
-	c.Part("replication uses TLS, and no server is restarted", func(t *testing.T) {
-		c.CheckTLS(primary, true)
-		c.AwaitRenewal(primary, 0)
-		if diff := cmp.Diff(started, c.StartedAt(cluster.ThreeNodes.Nodes...)); diff != "" {
-			t.Errorf("PostgreSQL was restarted (-before +now):\n%s", diff)
-		}
-	})
-	c.Part("no write was lost, and none failed", func(t *testing.T) {
-		acknowledged := stop()
-		if now := c.Primary(); now != primary {
-			t.Errorf("the primary was %s and is %s", primary, now)
-		}
-		for _, node := range cluster.ThreeNodes.Nodes {
-			want := fmt.Sprint(acknowledged)
-			c.Until("node "+node+" has all "+want+" writes", func() bool {
-				return c.Query(node, "SELECT count(*)::text FROM upgrade")[0] == want
-			})
-		}
-		c.CheckHealthy()
-	})
-	c.Part("the peer token is rejected in clear text", func(*testing.T) {
-		c.Until("all nodes reject the request", func() bool {
-			return !slices.ContainsFunc(cluster.ThreeNodes.Nodes, func(node string) bool {
-				return callInClearText(t, c, node) != http.StatusUnauthorized
-			})
-		})
-	})
-	c.Part("unauthenticated backups need permission", unauthenticatedBackups(c, url, key, oldBackup, spec(7)))
-	c.Part("a node can return to the previous build, which has the same format", func(t *testing.T) {
-		standby := cluster.Except(cluster.ThreeNodes.Nodes, primary)[0]
-		c.Stop(standby)
-		c.Install(standby, previous)
-		c.Start(standby)
-		checkOutdated(t, standby)
-		c.CheckHealthy()
-	})
+	c.Part("failover from the newer version to the older", func(*testing.T) { u.failOver(second) })
 	c.Part("all nodes have the same cluster state", func(t *testing.T) {
 		revision := c.AwaitConverged().Revision
-		c.Stop(cluster.ThreeNodes.Nodes...)
-		checkSameState(t, c, revision, cluster.ThreeNodes.Nodes)
-		c.Start(cluster.ThreeNodes.Nodes...)
+		c.Stop(cluster.ABC...)
+		checkSameState(t, c, revision, cluster.ABC)
+		c.Start(cluster.ABC...)
 		c.AwaitConverged()
 	})
+	c.Part("the cluster version rises with the last host", func(t *testing.T) { u.finish(t, withAttribute, attribute != "") })
+	c.Part("no acknowledged write was lost", func(t *testing.T) {
+		writer.End()
+		writer.CheckLedger(t, c, cluster.ABC...)
+		c.CheckHealthy()
+	})
+	c.Part("a backup of the older version is restored", func(*testing.T) {
+		c.CtlOK("backup", "verify", oldBackup)
+		c.Restore("--backup", oldBackup, "--to-point", "before-upgrade")
+		c.CheckValue("SELECT row || coalesce(to_regclass('acknowledged')::text, '') FROM before_upgrade", "kept")
+	})
+	c.Part("ram's own roles and calls need authentication", func(t *testing.T) { checkAuthentication(t, c) })
+	c.Part("unauthenticated backups need permission", unauthenticatedBackups(c, url, key, oldBackup, u.spec))
+}
+
+// newRollingUpgrade starts a cluster with the older ramd. ramctrl is the newer one.
+func newRollingUpgrade(t *testing.T, older, newer build, url, key string) *rollingUpgrade {
+	s := cluster.ThreeNodes
+	s.AutoFailover = true
+	s.Lease = time.Minute // the primary keeps running while all ramds are stopped
+	s.Postgres = "    hba = [\"host all,replication all all trust\"]\n"
+	u := &rollingUpgrade{older: older, newer: newer, installed: map[string]build{}}
+	u.spec = s.WithBackups(cluster.EncryptedRepository(url, key)).String()
+	u.Cluster = cluster.New(t, u.spec)
+	u.UsePrograms(newer.dir)
+	u.CtlOK("backup", "keygen", "--out", key)
+	for _, node := range cluster.ABC {
+		u.Install(node, filepath.Join(older.dir, "ramd"))
+		u.installed[node] = older
+	}
+	u.Start(cluster.ABC...)
+	u.Apply("")
+	u.CheckHealthy()
+	u.Exec(u.Primary(), "CREATE ROLE app LOGIN")
+	u.Exec(u.Primary(), "GRANT CREATE ON SCHEMA public TO app")
+	return u
+}
+
+// install replaces the ramd of a node, and checks that no server restarts and that the primary stays.
+func (u *rollingUpgrade) install(t *testing.T, node string, b build) {
+	t.Helper()
+	primary, started := u.Primary(), u.StartedAt(cluster.ABC...)
+	u.Upgrade(node, filepath.Join(b.dir, "ramd"))
+	u.installed[node] = b
+	u.AwaitConverged()
+	if diff := cmp.Diff(started, u.StartedAt(cluster.ABC...)); diff != "" || u.Primary() != primary {
+		t.Errorf("the primary was %s and is %s; starts of PostgreSQL (-before +now):\n%s", primary, u.Primary(), diff)
+	}
+}
+
+// awaitVersions waits until the status has the cluster version and the installed versions of ramd.
+func (u *rollingUpgrade) awaitVersions(clusterVersion int) {
+	u.Await("the status has the installed versions", func(s status.Status) error {
+		for _, n := range s.Nodes {
+			if n.Ramd != u.installed[n.Name].version || s.ClusterVersion != clusterVersion {
+				return fmt.Errorf("node %s has %q, and the cluster version is %d instead of %d", n.Name, n.Ramd, s.ClusterVersion, clusterVersion)
+			}
+		}
+		return nil
+	})
+}
+
+// moveLeader makes a node the Raft leader, and has it roll out a change.
+func (u *rollingUpgrade) moveLeader(to string) {
+	u.AwaitLeaderOffPrimary()
+	u.MoveLeader(to)
+	u.CtlOK("restart", cluster.Except(cluster.ABC, u.Primary())[0], "--auto-approve")
+	u.AwaitConverged()
+}
+
+// failOver kills the primary's host, and starts it again after the failover. It returns the new primary.
+func (u *rollingUpgrade) failOver(primary string) string {
+	u.KillTree(primary)
+	next := u.AwaitNewPrimary(primary)
+	u.Write()
+	u.Start(primary)
+	u.CheckHealthy()
+	return next
+}
+
+// finish upgrades the remaining hosts. If newFormat is set, it then applies spec, which needs that format.
+func (u *rollingUpgrade) finish(t *testing.T, spec string, newFormat bool) {
+	for _, node := range cluster.ABC {
+		if u.installed[node] != u.newer {
+			u.install(t, node, u.newer)
+		}
+	}
+	u.awaitVersions(u.AwaitConverged().Nodes[0].SupportedVersion)
+	if !newFormat {
+		return
+	}
+	u.awaitVersions(state.RecordFormat + 1)
+	u.spec = spec
+	u.Apply(spec)
+
+	standby := cluster.Except(cluster.ABC, u.Primary())[0]
+	postmaster := u.Postmaster(standby)
+	u.Stop(standby)
+	u.Install(standby, filepath.Join(u.older.dir, "ramd"))
+	u.Start(standby)
+	if code := u.AwaitExit(standby); code == 0 || !strings.Contains(u.Log(standby), "upgrade ramd on this node") {
+		t.Errorf("the older ramd exits with code %d:\n%s", code, cluster.Tail(u.LogFile(standby), 5))
+	}
+	u.Install(standby, "")
+	u.Start(standby)
+	u.AwaitConverged()
+	if now := u.Postmaster(standby); now != postmaster {
+		t.Errorf("the postmaster was process %d, and is %d", postmaster, now)
+	}
+}
+
+// checkAuthentication checks that the trust line of the spec does not apply to ram's superuser, and that the peer token
+// is rejected in clear text.
+func checkAuthentication(t *testing.T, c *cluster.Cluster) {
+	const first = "SELECT (array_agg(auth_method ORDER BY line_number))[1] FROM pg_hba_file_rules " +
+		"WHERE type <> 'local' AND address = 'all' AND user_name && '{all,ram_superuser}'"
+	for _, node := range cluster.ABC {
+		if method := c.Query(node, first)[0]; method != "scram-sha-256" {
+			t.Errorf("node %s authenticates ram's superuser with %s", node, method)
+		}
+		if status := callInClearText(t, c, node); status != http.StatusUnauthorized {
+			t.Errorf("node %s responds to a call in clear text with status %d", node, status)
+		}
+	}
+	c.CheckTLS(c.Primary(), true)
 }
 
 // callInClearText calls a ramd in clear text with the peer token, and returns the HTTP status.
@@ -177,34 +278,6 @@ func callInClearText(t *testing.T, c *cluster.Cluster, node string) int {
 	}
 	response.Body.Close()
 	return response.StatusCode
-}
-
-// writeContinuously inserts rows on a node until stop is called, which returns the number of acknowledged rows. A failed
-// write fails the test.
-func writeContinuously(t *testing.T, c *cluster.Cluster, node string) (stop func() int64) {
-	t.Helper()
-	c.Exec(node, "CREATE TABLE upgrade (row int PRIMARY KEY)")
-	conn := c.Connect(node)
-	var acknowledged atomic.Int64
-	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() {
-		for clock.Sleep(ctx, 10*time.Millisecond) {
-			if _, err := conn.Exec(context.Background(), "INSERT INTO upgrade VALUES ($1)", acknowledged.Load()); err != nil {
-				ended <- err
-				return
-			}
-			acknowledged.Add(1)
-		}
-		ended <- nil
-	}()
-	return func() int64 {
-		cancel()
-		if err := <-ended; err != nil {
-			t.Errorf("write %d: %v", acknowledged.Load(), err)
-		}
-		return acknowledged.Load()
-	}
 }
 
 // checkSameState checks that the stopped nodes have the same cluster state, with the given revision. It compares the

@@ -59,11 +59,35 @@ func statusHeading(out *strings.Builder, s status.Status, style Style) {
 	}
 	fmt.Fprintf(out, "  primary %s   raft leader %s, %s, %s   revision %d%s\n",
 		primary, leader, state.Count(len(s.Raft.Voters), "voter"), quorum, s.Revision, runningReleases(s))
+	statusVersions(out, s)
 	statusEndpoint(out, s.Endpoint, style)
 	statusSource(out, s.Source, style)
 	out.WriteString("\n")
 	statusOperations(out, s)
 	statusFailover(out, s, style)
+}
+
+// statusVersions prints the cluster version and the versions of ramd, unless they all agree.
+func statusVersions(out *strings.Builder, s status.Status) {
+	var versions []string
+	nodes, pending := map[string][]string{}, false
+	for _, n := range s.Nodes {
+		if n.SupportedVersion == 0 {
+			continue
+		}
+		version := fmt.Sprintf("%s (supports %d)", n.Ramd, n.SupportedVersion)
+		if nodes[version] = append(nodes[version], n.Name); len(nodes[version]) == 1 {
+			versions = append(versions, version)
+		}
+		pending = pending || n.SupportedVersion > s.ClusterVersion
+	}
+	if len(versions) < 2 && !pending {
+		return
+	}
+	for i, version := range versions {
+		versions[i] = version + " on " + strings.Join(nodes[version], ", ")
+	}
+	fmt.Fprintf(out, "  cluster version %d   ramd %s\n", s.ClusterVersion, strings.Join(versions, "; "))
 }
 
 func statusVerdict(s status.Status, style Style) string {

@@ -76,7 +76,7 @@ func call(ctx context.Context, client *http.Client, url, method string, in, out 
 	if err != nil || out == nil {
 		return err
 	}
-	return json.Unmarshal(envelope.Data, out)
+	return decode(envelope.Data, out)
 }
 
 // readEnvelope decodes the response of a ramd. A rejection is returned as an *api.Error.

@@ -76,16 +76,16 @@ func (c *conn) exchange(path string, in, out any) error {
 	if err := c.in.Decode(&r); err != nil {
 		return err
 	}
-	if out == nil || r.Status != http.StatusOK {
-		out = new(json.RawMessage)
-	}
-	if err := c.in.Decode(out); err != nil {
+	var data json.RawMessage
+	switch err := c.in.Decode(&data); {
+	case err != nil:
 		return err
-	}
-	if r.Status != http.StatusOK {
+	case r.Status != http.StatusOK:
 		return &api.Error{Status: r.Status, Message: r.Message}
+	case out == nil:
+		return nil
 	}
-	return nil
+	return decode(data, out)
 }
 
 // pool holds this ramd's persistent connections to other members. It is safe for concurrent use.

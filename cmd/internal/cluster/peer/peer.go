@@ -6,6 +6,8 @@
 package peer
 
 import (
+	"encoding/json"
+
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/reconcile/filechange"
 	"github.com/ramhq/ram/spec"
@@ -77,6 +79,13 @@ type NodeInfo struct {
 	Superseded []string `json:"superseded,omitempty"`
 	// WaitsFor is the reason why the node is not yet a member; empty once it is one.
 	WaitsFor string `json:"waits_for,omitempty"`
+}
+
+// UnmarshalJSON ignores unknown fields, unlike the decoding of other messages, because two ramds exchange NodeInfo before
+// they have a common format.
+func (n *NodeInfo) UnmarshalJSON(text []byte) error {
+	type plain NodeInfo
+	return json.Unmarshal(text, (*plain)(n))
 }
 
 // BootstrapRequest sends the cluster's identity to another initial voter before the Raft group is created.

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"io"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // ErrStarting is returned by a ramd that is not ready to handle a call.
@@ -28,19 +30,34 @@ func CheckReceiver(intended, own string) error {
 // handlerFunc handles a call with a JSON body, and returns the response data.
 type handlerFunc func(ctx context.Context, body []byte) (any, error)
 
-// decoded returns a handlerFunc that decodes the body and calls f. An invalid body results in HTTP status 400.
-func decoded[In, Out any](f func(context.Context, In) (Out, error)) handlerFunc {
+// decoded returns a handlerFunc that decodes the body and calls f. An invalid body results in HTTP status 400. The
+// response has the cluster's format, because the caller may be older than this ramd.
+func decoded[In, Out any](s *Server, f func(context.Context, In) (Out, error)) handlerFunc {
 	return func(ctx context.Context, body []byte) (any, error) {
 		var in In
-		if err := json.Unmarshal(body, &in); err != nil {
+		if err := decode(body, &in); err != nil {
 			return nil, api.Errorf(http.StatusBadRequest, "request body: %s", err)
 		}
-		return f(ctx, in)
+		out, err := f(ctx, in)
+		if s.Format != nil {
+			out, _ = state.InFormat(out, s.Format())
+		}
+		return out, err
 	}
+}
+
+// decode decodes a request or a response of another ramd. An unknown field is an error.
+func decode(text []byte, v any) error {
+	in := json.NewDecoder(bytes.NewReader(text))
+	in.DisallowUnknownFields()
+	return in.Decode(v)
 }
 
 // Server handles the calls of other ramds for one membership. All handlers must be added before the first call.
 type Server struct {
+	// Format returns the cluster's committed format (state.Record.Format). If it is nil, responses have all fields.
+	Format func() int
+
 	leader api.Forwarder
 	http   *http.ServeMux
 	calls  map[string]memberCall // by path
@@ -59,12 +76,12 @@ func NewServer(leader api.Forwarder) *Server {
 
 // Handle registers a call that is handled by the receiving ramd. Only members may make it, unless the path IsPublic.
 func Handle[In, Out any](s *Server, path string, handler func(context.Context, In) (Out, error)) {
-	s.add(path, memberCall{handler: decoded(handler)})
+	s.add(path, memberCall{handler: decoded(s, handler)})
 }
 
 // HandleAtLeader is like Handle for a call that is handled by the Raft leader. Other ramds forward it.
 func HandleAtLeader[In, Out any](s *Server, path string, handler func(context.Context, In) (Out, error)) {
-	s.add(path, memberCall{handler: decoded(handler), atLeader: true})
+	s.add(path, memberCall{handler: decoded(s, handler), atLeader: true})
 }
 
 func (s *Server) add(path string, call memberCall) {

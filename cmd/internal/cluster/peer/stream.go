@@ -28,7 +28,7 @@ func HandleStream[In any](s *Server, path string, accept func(context.Context, I
 		var in In
 		body, err := io.ReadAll(r.Body)
 		if err == nil {
-			err = json.Unmarshal(body, &in)
+			err = decode(body, &in)
 		}
 		if err != nil {
 			api.WriteError(w, api.Errorf(http.StatusBadRequest, "request body: %s", err))

@@ -69,11 +69,15 @@ func (m *FSM) Snapshot() ([]byte, error) { return json.Marshal(m.Record()) }
 // Restore implements raftstore.Machine. The error wraps raftstore.ErrIncompatible if the format is unsupported.
 func (m *FSM) Restore(snapshot []byte) error {
 	var rec state.Record
-	if err := json.Unmarshal(snapshot, &rec); err != nil {
-		return fmt.Errorf("decode the cluster state in a Raft snapshot: %w", err)
+	err := json.Unmarshal(snapshot, &rec)
+	if err == nil && rec.Formed() {
+		err = state.CheckFormat(rec.Format)
 	}
-	if err := state.CheckFormat(rec.Format); err != nil && rec.Formed() {
+	if errors.Is(err, state.ErrUnknownFormat) {
 		return fmt.Errorf("%w: %w", raftstore.ErrIncompatible, err)
+	}
+	if err != nil {
+		return fmt.Errorf("decode the cluster state in a Raft snapshot: %w", err)
 	}
 	m.Set(&rec)
 	return nil

@@ -56,6 +56,9 @@ func TestNewerFormatStopsTheMachine(t *testing.T) {
 	if err := m.Restore(newer); !errors.Is(err, raftstore.ErrIncompatible) {
 		t.Errorf("a snapshot: %v", err)
 	}
+	if err := m.Restore(fmt.Appendf(nil, `{"format":%d,"invented":1}`, state.RecordFormat)); !errors.Is(err, raftstore.ErrIncompatible) {
+		t.Errorf("a snapshot with an unknown field: %v", err)
+	}
 	if m.Record().Formed() {
 		t.Errorf("the cluster state has changed: %+v", m.Record())
 	}

@@ -195,14 +195,18 @@ func planOffline(path string, p proposal) (api.PlanResponse, error) {
 	if err != nil {
 		return api.PlanResponse{}, fmt.Errorf("read the saved state of the cluster: %w", err)
 	}
-	if err := json.Unmarshal(text, &file); err != nil || file.Format == 0 || file.Record == nil {
+	err = json.Unmarshal(text, &file)
+	if errors.Is(err, state.ErrUnknownFormat) {
+		return api.PlanResponse{}, fmt.Errorf("%s was saved by another version of ramctrl: use that version (%w)", path, err)
+	}
+	if err != nil || file.Format == 0 || file.Record == nil {
 		return api.PlanResponse{}, fmt.Errorf("%s was not written by ramctrl plan --save-observed: "+
 			"specify a file written by that command", path)
 	}
 	if file.Format > api.ObservedFormat || file.Record.Format > state.RecordFormat {
 		return api.PlanResponse{}, fmt.Errorf("%s was saved by a newer ramctrl: use that version", path)
 	}
-	if file.Record.Formed() && file.Record.Format < state.RecordFormat {
+	if file.Record.Formed() && file.Record.Format < state.OldestFormat {
 		return api.PlanResponse{}, fmt.Errorf("%s was saved by an earlier build of ramctrl: save it again", path)
 	}
 	want := cmp.Or(p.spec, file.Record.Spec)

@@ -99,6 +99,7 @@ func (m *membership) openLeader(ctx context.Context) {
 	name := m.start.Node.Name
 	m.link = &leaderLink{start: m.start, store: m.store, raft: m.raft, leader: m.leader, client: m.client, identity: m.identity}
 	m.peerServer = peer.NewServer(m.link)
+	m.peerServer.Format = func() int { return m.store.Record().Format }
 	m.voter = &voter{
 		name: name, timeouts: m.timeouts, store: m.store, raft: m.raft, leader: m.leader, client: m.client, log: m.log,
 		heartbeats: detector.NewHeartbeats(), prober: detector.NewProber(m.postgresResponds),

@@ -36,6 +36,7 @@ func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instruct
 }
 
 func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Instructions, error) {
+	r, _ = state.InFormat(r, m.store.Record().Format) // the leader may be older, and copies from reports to the cluster state
 	if m.leader.Leads() {
 		return m.handleReport(ctx, r)
 	}

@@ -13,6 +13,8 @@ import (
 
 // Server serves operators and load balancers.
 type Server struct {
+	// Node is the name of this node. It may be empty.
+	Node    string
 	Backend api.Backend
 	Access  Access
 	Forward api.Forwarder
