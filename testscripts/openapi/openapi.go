@@ -2,6 +2,7 @@
 package openapi
 
 import (
+	_ "embed"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -18,9 +19,25 @@ type Request struct {
 	*openapi3.Operation
 }
 
-// Requests returns all operations in document, sorted by path and method. It returns an error if the document is
-// invalid.
-func Requests(document []byte) ([]Request, error) {
+// Internal describes the requests of the routes that the published document omits, so that tests of all routes include
+// them. A test of package httpapi generates it.
+//
+//go:embed internal.json
+var Internal []byte
+
+// Requests returns the operations in ramd's published document, followed by those in Internal. It returns an error if
+// either is invalid.
+func Requests(published []byte) ([]Request, error) {
+	stable, err := requestsIn(published)
+	if err != nil {
+		return nil, err
+	}
+	internal, err := requestsIn(Internal)
+	return append(stable, internal...), err
+}
+
+// requestsIn returns the operations in document, sorted by path and method.
+func requestsIn(document []byte) ([]Request, error) {
 	loader := openapi3.NewLoader()
 	loaded, err := loader.LoadFromData(document)
 	if err != nil {

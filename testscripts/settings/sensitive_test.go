@@ -1,7 +1,6 @@
 package settings
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -12,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/openapi"
 )
 
 const plantedVariables = `variable "planted" {
@@ -165,18 +165,15 @@ func searchRoutes(t *testing.T, c *cluster.Cluster, token, method string) {
 		}
 		return string(body)
 	}
-	var document struct {
-		Paths map[string]map[string]json.RawMessage
-	}
-	if err := json.Unmarshal([]byte(request(http.MethodGet, "/api/v1/openapi.json")), &document); err != nil ||
-		document.Paths["/api/v1/spec"] == nil {
+	routes, err := openapi.Requests([]byte(request(http.MethodGet, "/api/v1/openapi.json")))
+	if err != nil || !slices.ContainsFunc(routes, func(r openapi.Request) bool { return r.Path == "/api/v1/spec" }) {
 		t.Fatalf("the OpenAPI document has no routes: %v", err)
 	}
 	examples := strings.NewReplacer("{number}", "2", "{action}", "restart", "{cause}", "switchover", "{event}", "latest",
 		"{id}", "latest")
-	for path, methods := range document.Paths {
-		if methods[strings.ToLower(method)] != nil {
-			checkNoMarker(t, method+" "+path, request(method, examples.Replace(path)))
+	for _, r := range routes {
+		if r.Method == method {
+			checkNoMarker(t, method+" "+r.Path, request(method, examples.Replace(r.Path)))
 		}
 	}
 }

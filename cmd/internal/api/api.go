@@ -34,7 +34,7 @@ type PlanResponse struct {
 	Override string `json:"override,omitempty"`
 	// Rehearse is set if the spec implies a major upgrade that the client may rehearse. A plan that is requested after
 	// the rehearsal includes its results.
-	Rehearse bool `json:"rehearse,omitempty"`
+	Rehearse bool `json:"rehearse,omitempty" api:"internal"`
 }
 
 // ApplyRequest applies a spec.
@@ -46,7 +46,7 @@ type ApplyRequest struct {
 	Message string `json:"message,omitempty"`
 	By      string `json:"by,omitempty"`
 	// Inputs are the variables and files from which the spec was evaluated. They are kept with the revision.
-	Inputs state.Inputs `json:"inputs,omitzero"`
+	Inputs state.Inputs `json:"inputs,omitzero" api:"internal"`
 	// Base is the base of the plan that the operator reviewed. The request is rejected if the cluster has changed
 	// since. If it is omitted, the current plan is applied.
 	Base *reconcile.Base `json:"base,omitempty"`
@@ -54,7 +54,7 @@ type ApplyRequest struct {
 	Now bool `json:"now,omitempty"`
 	// AllowDestroy permits steps that delete data.
 	AllowDestroy bool          `json:"allow_destroy,omitempty"`
-	Cause        state.Trigger `json:"cause,omitempty"`
+	Cause        state.Trigger `json:"cause,omitempty" api:"internal"`
 }
 
 // ApplyResponse identifies the revision and the run that an apply started.
@@ -73,12 +73,12 @@ type RunResponse struct {
 	// Elapsed is the duration of the run so far, by the leader's clock.
 	Elapsed time.Duration `json:"elapsed_ns"`
 	// StepElapsed is the duration of each step so far, in the order of Run.Steps.
-	StepElapsed []time.Duration `json:"step_elapsed_ns"`
+	StepElapsed []time.Duration `json:"step_elapsed_ns" api:"internal"`
 	// Activities and Problems are keyed by node name.
-	Activities map[string]state.Activity `json:"activities,omitempty"`
-	Problems   map[string]state.Problem  `json:"problems,omitempty"`
+	Activities map[string]state.Activity `json:"activities,omitempty" api:"internal"`
+	Problems   map[string]state.Problem  `json:"problems,omitempty" api:"internal"`
 	// Waits describes the condition that each step is waiting for, keyed by step ID.
-	Waits   map[string]string   `json:"waits,omitempty"`
+	Waits   map[string]string   `json:"waits,omitempty" api:"internal"`
 	Blocked []reconcile.Blocker `json:"blocked,omitempty"`
 	// Leftovers describes the files that remain on the hosts of removed nodes, and the commands that delete them.
 	Leftovers []string `json:"leftovers,omitempty"`
@@ -105,7 +105,7 @@ type SpecResponse struct {
 	Source   string        `json:"source,omitempty"`
 	Spec     *spec.Cluster `json:"spec"`
 	// Waiting is a change to a watched spec file that awaits approval, if there is one.
-	Waiting *state.ProposedSpec `json:"waiting,omitempty"`
+	Waiting *state.ProposedSpec `json:"waiting,omitempty" api:"internal"`
 	// TLS is set if every PostgreSQL server has a certificate signed by a CA in ca.crt.
 	TLS bool `json:"tls,omitempty"`
 	// PublicKey is the age recipient for which the passwords of roles are encrypted.
@@ -133,7 +133,7 @@ type NodesRequest struct {
 	// Nodes defaults to all nodes. It is required for a reinit.
 	Nodes []string `json:"nodes,omitempty"`
 	// Restore makes a reinit restore a backup instead of cloning the primary.
-	Restore *state.RestoreSource `json:"restore,omitempty"`
+	Restore *state.RestoreSource `json:"restore,omitempty" api:"internal"`
 	// FullCopy makes a reinit transfer all blocks, including those that are already in the node's data directory.
 	FullCopy bool   `json:"full_copy,omitempty"`
 	By       string `json:"by,omitempty"`
@@ -195,11 +195,11 @@ type NodeInfo struct {
 	Voter    bool `json:"voter"`
 	// Ramd is the version of ramd on the node.
 	Ramd        string       `json:"ramd,omitempty"`
-	Incarnation string       `json:"incarnation,omitempty"`
+	Incarnation string       `json:"incarnation,omitempty" api:"internal"`
 	APIPort     int          `json:"api_port"`
 	RaftPort    int          `json:"raft_port"`
 	DataDir     string       `json:"data_dir,omitempty"`
-	Report      state.Report `json:"report"`
+	Report      state.Report `json:"report" api:"internal"`
 }
 
 // Credentials are the name and password of PostgreSQL's superuser.
@@ -219,7 +219,7 @@ type Info struct {
 	// Spec is the path of the spec file. Watch is set if ramd watches it for changes.
 	Spec        string `json:"spec"`
 	Watch       bool   `json:"watch"`
-	Incarnation string `json:"incarnation"`
+	Incarnation string `json:"incarnation" api:"internal"`
 	// Phase is "forming", "joining", "member" or "removed".
 	Phase string `json:"phase"`
 	// Role is the current role of PostgreSQL on the node.
@@ -230,9 +230,9 @@ type Info struct {
 	Host *HostInfo `json:"host,omitempty"`
 	// Reason explains why ramd is not a member yet.
 	Reason    string        `json:"reason,omitempty"`
-	RaftState string        `json:"raft_state"`
+	RaftState string        `json:"raft_state" api:"internal"`
 	Leader    string        `json:"leader"`
-	Report    *state.Report `json:"report,omitempty"`
+	Report    *state.Report `json:"report,omitempty" api:"internal"`
 	// Lease is how long the primary on this node keeps running after ramd was stopped. It is zero
 	// if there is no limit, and if the node is not the primary.
 	Lease time.Duration `json:"lease_ns,omitempty"`

@@ -85,7 +85,7 @@ type BackupInfo struct {
 	Version     string `json:"version,omitempty"`
 	Compression string `json:"compression,omitempty"`
 	Encrypted   bool   `json:"encrypted"`
-	Parts       int    `json:"parts"` // the number of packs
+	Parts       int    `json:"parts" api:"internal"` // the number of packs
 	By          string `json:"by,omitempty"`
 	// Parent is the earlier backup whose unchanged blocks this one shares. Deleting the parent does not affect this
 	// backup.
@@ -109,10 +109,10 @@ type BackupVerification struct {
 	Indexes int64 `json:"indexes,omitempty"`
 }
 
-// BackupDetail is one backup with its objects.
+// BackupDetail is one backup with its recovery range.
 type BackupDetail struct {
 	BackupInfo
-	Objects []BackupObject `json:"objects"`
+	Objects []BackupObject `json:"objects" api:"internal"`
 	// Range is the recovery range of this backup. It is omitted if it could not be read.
 	Range *RecoveryRange `json:"range,omitempty"`
 }
@@ -178,7 +178,7 @@ type RestoreRequest struct {
 	// FullCopy downloads all blocks of the backup, including those that are already in the data directories.
 	FullCopy bool `json:"full_copy,omitempty"`
 	// Hold opens the staged data for reading at Target, and waits for a request to commit, move or cancel the restore.
-	Hold bool `json:"hold,omitempty"`
+	Hold bool `json:"hold,omitempty" api:"internal"`
 	// StopWrites stops the primary first. Otherwise the cluster accepts writes while the restore is staged, and discards
 	// those after Target.
 	StopWrites bool `json:"stop_writes,omitempty"`

@@ -30,6 +30,9 @@ type binding struct {
 	Response reflect.Type
 	// Idempotent is set if a POST is idempotent.
 	Idempotent bool
+	// Internal is set if only ram's own programs may use the route. It may change in any release, and the published
+	// OpenAPI document omits it.
+	Internal bool
 
 	// Call decodes the request and calls the service. It returns an *Error with status 4xx for a malformed request.
 	Call func(Backend, *http.Request) (any, error)
@@ -37,6 +40,11 @@ type binding struct {
 
 func (o binding) idempotent() binding {
 	o.Idempotent = true
+	return o
+}
+
+func (o binding) internal() binding {
+	o.Internal = true
 	return o
 }
 

@@ -48,20 +48,26 @@ type Route struct {
 // Routes lists the endpoints for operators. The server's handler, the client, the audit log and README.md use this
 // table. The endpoints for load balancers are in package httpapi.
 //
-// To add an endpoint, add a method to a service of Backend, an entry to this table and a method to Client. Then run
-// "go test ./cmd/internal/server/httpapi -update".
+// A route that is not internal is stable: see examples/guides/stability.md. So are the fields of its types in this
+// package, unless they have the tag api:"internal". CONTRIBUTING.md has the checklist for a new route.
 var Routes = []Route{
 	{
 		"GET", "/status", Viewer, PreferLeader, read(StatusService.Status),
 		"Return the state of the cluster and of its nodes.",
 	},
-	{"GET", "/nodes", Viewer, Leader, read(StatusService.Nodes), "List the nodes with their latest reports."},
+	{"GET", "/nodes", Viewer, Leader, read(StatusService.Nodes), "List the nodes."},
 	{
-		"GET", "/barrier", Viewer, Leader, read(StatusService.Barrier),
+		"GET", "/barrier", Viewer, Leader, read(StatusService.Barrier).internal(),
 		"Wait up to 5 seconds for new observations of all nodes, so that later requests reflect a manual change.",
 	},
-	{"GET", "/overview", Viewer, PreferLeader, query(overview, "zone"), "Return the content of the live page."},
-	{"GET", "/preview/{action}", Viewer, Leader, query(preview, "node"), "Preview a switchover, restart, pause, resume or backup."},
+	{
+		"GET", "/overview", Viewer, PreferLeader, query(overview, "zone").internal(),
+		"Return the content of the live page.",
+	},
+	{
+		"GET", "/preview/{action}", Viewer, Leader, query(preview, "node").internal(),
+		"Preview a switchover, restart, pause, resume or backup.",
+	},
 	{
 		"GET", EventsPath, Viewer, Leader, query(events, "after", "limit", "wait"),
 		"List the latest events, wait for new ones, or stream them (Accept: text/event-stream).",
@@ -71,7 +77,7 @@ var Routes = []Route{
 		"Return the version, process and state of the ramd that receives the request.",
 	},
 	{
-		"POST", "/log-level", Operator, ThisNode, body(LogService.SetLogLevel).idempotent(),
+		"POST", "/log-level", Operator, ThisNode, body(LogService.SetLogLevel).idempotent().internal(),
 		"Set the log level of one ramd or of all, until it is restarted.",
 	},
 	{"GET", "/cluster/health", Viewer, PreferLeader, read(clusterHealth), "Check the health of the cluster and list its problems."},
@@ -108,7 +114,7 @@ var Routes = []Route{
 		"Return one revision with its spec.",
 	},
 	{
-		"GET", "/history/{number}/diff", Viewer, PreferLeader, query(revisionDiff, "from"),
+		"GET", "/history/{number}/diff", Viewer, PreferLeader, query(revisionDiff, "from").internal(),
 		"Return the difference between a revision and another one, by default the one before it.",
 	},
 	{
@@ -117,7 +123,7 @@ var Routes = []Route{
 	},
 	{"POST", "/apply", Admin, Leader, body(SpecService.Apply), "Apply a spec."},
 	{
-		"GET", "/observed", Viewer, Leader, read(StatusService.Observed),
+		"GET", "/observed", Viewer, Leader, read(StatusService.Observed).internal(),
 		"Export the inputs of the planner, for offline planning.",
 	},
 	{"GET", "/tokens", Admin, Leader, read(TokenService.Tokens), "List the tokens, without their secrets."},
@@ -134,7 +140,7 @@ var Routes = []Route{
 	},
 
 	{
-		"GET", "/drift", Viewer, Leader, read(StatusService.Drift),
+		"GET", "/drift", Viewer, Leader, read(StatusService.Drift).internal(),
 		"List the manual changes that are in effect or were recently reverted.",
 	},
 	{
@@ -150,23 +156,23 @@ var Routes = []Route{
 		"Cancel an operation; a restore requires the role admin.",
 	},
 	{
-		"POST", "/upgrade/minor", Operator, Leader, body(UpgradeService.UpgradeMinor),
+		"POST", "/upgrade/minor", Operator, Leader, body(UpgradeService.UpgradeMinor).internal(),
 		"Start the operation that makes every server run the installed minor release.",
 	},
 	{
-		"POST", "/upgrade/rehearse", Admin, Leader, body(UpgradeService.RehearseUpgrade),
+		"POST", "/upgrade/rehearse", Admin, Leader, body(UpgradeService.RehearseUpgrade).internal(),
 		"Start the checks and the rehearsal of a major upgrade, or return their state.",
 	},
 	{
-		"POST", "/upgrade/finalize", Admin, Leader, body(UpgradeService.FinalizeUpgrade),
+		"POST", "/upgrade/finalize", Admin, Leader, body(UpgradeService.FinalizeUpgrade).internal(),
 		"Upgrade the standby that a major upgrade has kept on the old version.",
 	},
 	{
-		"POST", "/upgrade/rollback", Admin, Leader, body(UpgradeService.RollBackUpgrade),
+		"POST", "/upgrade/rollback", Admin, Leader, body(UpgradeService.RollBackUpgrade).internal(),
 		"Return to the old major version, discarding the writes since the upgrade.",
 	},
 	{
-		"POST", "/upgrade/retry", Admin, Leader, body(UpgradeService.RetryUpgrade),
+		"POST", "/upgrade/retry", Admin, Leader, body(UpgradeService.RetryUpgrade).internal(),
 		"Start a major upgrade again, after a failed check or a rollback.",
 	},
 
@@ -198,10 +204,13 @@ var Routes = []Route{
 	{"POST", "/reload", Operator, Leader, body(onNodes(state.TriggerReload)), "Reload PostgreSQL's configuration on nodes."},
 	{"POST", "/reinit", Operator, Leader, body(onNodes(state.TriggerReinit)), "Re-clone a standby."},
 	{
-		"POST", "/secrets/rotate", Admin, Leader, body(SecretService.RotateSecrets),
+		"POST", "/secrets/rotate", Admin, Leader, body(SecretService.RotateSecrets).internal(),
 		"Rotate the cluster's tokens and passwords.",
 	},
-	{"POST", "/clean", Admin, Leader, body(NodeService.Clean), "Delete unused files that a node has retained."},
+	{
+		"POST", "/clean", Admin, Leader, body(NodeService.Clean).internal(),
+		"Delete unused files that a node has retained.",
+	},
 	{
 		"POST", "/pause", Operator, Leader, command(PauseService.Pause).idempotent(),
 		"Pause automatic cluster management.",
@@ -212,7 +221,7 @@ var Routes = []Route{
 	},
 
 	{
-		"POST", "/notify/test", Operator, Leader, body(NotifyService.TestNotify),
+		"POST", "/notify/test", Operator, Leader, body(NotifyService.TestNotify).internal(),
 		"Send a test message to the receivers of the spec's notify blocks.",
 	},
 
@@ -231,16 +240,16 @@ var Routes = []Route{
 		"Cancel the scheduled switchover.",
 	},
 	{
-		"POST", "/takeover", Admin, ThisNode, body(DaemonService.TakeOver),
+		"POST", "/takeover", Admin, ThisNode, body(DaemonService.TakeOver).internal(),
 		"Make the site of the receiving node active, after the active site is lost.",
 	},
 	{
-		"GET", "/decisions/{event}", Viewer, Leader, query(decision),
+		"GET", "/decisions/{event}", Viewer, Leader, query(decision).internal(),
 		"Explain the choice of a primary that an event reports, or the latest one.",
 	},
 
 	{"GET", "/backups", Viewer, Leader, query(backups, "repository"), "List the backups in one repository or in all."},
-	{"GET", "/backups/{id}", Viewer, Leader, query(backup, "repository"), "Return one backup with its objects and its recovery range."},
+	{"GET", "/backups/{id}", Viewer, Leader, query(backup, "repository"), "Return one backup with its recovery range."},
 	{"POST", "/backup", Operator, Leader, body(JobService.CreateBackup), "Start a backup."},
 	{
 		"POST", "/backup/verify", Operator, Leader, body(JobService.VerifyBackup),
@@ -252,7 +261,7 @@ var Routes = []Route{
 		"Set or clear the time until which a backup is kept.",
 	},
 	{
-		"POST", "/backup/retention", Viewer, Leader, body(BackupService.Retention).idempotent(),
+		"POST", "/backup/retention", Viewer, Leader, body(BackupService.Retention).idempotent().internal(),
 		"Explain why each backup is kept, or preview another policy.",
 	},
 	{"POST", "/backup/point", Operator, Leader, body(JobService.RestorePoint), "Create a named restore point."},
@@ -261,27 +270,27 @@ var Routes = []Route{
 		"Restore the whole cluster to a point in time.",
 	},
 	{
-		"POST", "/backup/restore/move", Admin, Leader, body(RestoreService.MoveRestore),
+		"POST", "/backup/restore/move", Admin, Leader, body(RestoreService.MoveRestore).internal(),
 		"Change the target of the held restore.",
 	},
 	{
-		"POST", "/backup/restore/commit", Admin, Leader, body(RestoreService.CommitRestore),
+		"POST", "/backup/restore/commit", Admin, Leader, body(RestoreService.CommitRestore).internal(),
 		"Replace the cluster's data with that of the held restore.",
 	},
 	{
-		"POST", "/backup/extract", Admin, Leader, body(ExtractService.Extract),
+		"POST", "/backup/extract", Admin, Leader, body(ExtractService.Extract).internal(),
 		"Start recovering one table, schema or database.",
 	},
 	{
-		"POST", "/backup/dump/delete", Admin, Leader, command(ExtractService.DeleteDump).idempotent(),
+		"POST", "/backup/dump/delete", Admin, Leader, command(ExtractService.DeleteDump).idempotent().internal(),
 		"Delete the dump of an extraction.",
 	},
 	{
-		"POST", "/backup/takeover", Admin, Leader, body(BackupService.ClaimRepository),
+		"POST", "/backup/takeover", Admin, Leader, body(BackupService.ClaimRepository).internal(),
 		"Claim a repository for this cluster.",
 	},
 	{
-		"GET", "/operations/{number}/dump", Admin, Leader, query(readDump, "offset"),
+		"GET", "/operations/{number}/dump", Admin, Leader, query(readDump, "offset").internal(),
 		"Return a part of the dump of an extraction.",
 	},
 }

@@ -10,7 +10,7 @@ import (
 // openAPIPath serves the OpenAPI document. It needs no token, because it is the same in every cluster.
 const openAPIPath = api.Prefix + "/openapi.json"
 
-// openAPI is the OpenAPI 3.1 document of this API. A test generates it from the routes and types.
+// openAPI is the OpenAPI 3.1 document of the stable part of this API. A test generates it from the routes and types.
 //
 //go:embed openapi.json
 var openAPI []byte

@@ -17,18 +17,28 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/server/patroni"
+	"github.com/ramhq/ram/testscripts/openapi"
 )
 
 func TestOpenAPIIsUpToDate(t *testing.T) {
-	want := layOut(openAPIDocument(t), "") + "\n"
-	if *update {
-		if err := os.WriteFile("openapi.json", []byte(want), 0o644); err != nil {
-			t.Fatal(err)
+	for _, file := range []struct {
+		path     string
+		embedded *[]byte
+		document object
+	}{
+		{"openapi.json", &openAPI, openAPIDocument(t, false)},
+		{"../../../../testscripts/openapi/internal.json", &openapi.Internal, openAPIDocument(t, true)},
+	} {
+		want := layOut(file.document, "") + "\n"
+		if *update {
+			if err := os.WriteFile(file.path, []byte(want), 0o644); err != nil {
+				t.Fatal(err)
+			}
+			*file.embedded = []byte(want)
 		}
-		openAPI = []byte(want)
-	}
-	if diff := cmp.Diff(strings.Split(want, "\n"), strings.Split(string(openAPI), "\n")); diff != "" {
-		t.Errorf("openapi.json is out of date; run go test ./cmd/internal/server/httpapi -update (-want +got):\n%s", diff)
+		if diff := cmp.Diff(strings.Split(want, "\n"), strings.Split(string(*file.embedded), "\n")); diff != "" {
+			t.Errorf("%s is out of date; run go test ./cmd/internal/server/httpapi -update (-want +got):\n%s", file.path, diff)
+		}
 	}
 }
 
@@ -72,9 +82,9 @@ var parameters = map[string]object{
 	"repository":          {{"description", "The name of a repository in the spec. It may be omitted if there is only one."}, {"schema", object{{"type", "string"}}}, {"example", "main"}},
 }
 
-// openAPIDocument describes every endpoint on ramd's API port.
-func openAPIDocument(t *testing.T) object {
-	w := &schemaWriter{t: t, comments: map[string]map[string]string{}, known: map[string]reflect.Type{}}
+// openAPIDocument describes the stable endpoints on ramd's API port, or else the requests of the internal ones.
+func openAPIDocument(t *testing.T, internal bool) object {
+	w := &schemaWriter{t: t, internal: internal, comments: map[string]map[string]string{}, known: map[string]reflect.Type{}}
 	var paths, tags, responses object
 	for _, topic := range topics {
 		tags = append(tags, object{{"name", topic.name}, {"description", topic.about}}.member(""))
@@ -87,6 +97,9 @@ func openAPIDocument(t *testing.T) object {
 		operations[path] = append(operations[path], member{strings.ToLower(method), operation})
 	}
 	for _, r := range api.Routes {
+		if r.Internal != internal {
+			continue
+		}
 		add(r.Method, api.Prefix+r.Path, w.operation(r, r.Method, api.Prefix+r.Path))
 		for _, a := range aliases {
 			if a.routeMethod == r.Method && a.routePath == api.Prefix+r.Path {
@@ -94,16 +107,8 @@ func openAPIDocument(t *testing.T) object {
 			}
 		}
 	}
-	add("GET", openAPIPath, withoutToken("getOpenapi", "node", "Return this document.", "application/json", object{{"type", "object"}}))
-	add("GET", metricsPath, withoutToken("getMetrics", "health checks", "Return the metrics of this node in Prometheus format.", "text/plain", object{{"type", "string"}}))
-	for _, check := range healthChecks {
-		for pattern := range strings.FieldsSeq(check.paths) {
-			path := strings.TrimSuffix(pattern, "{$}")
-			add("GET", path, w.healthCheck(path, check))
-		}
-	}
-	for _, p := range patroniPaths {
-		add("GET", p.path, withoutToken(operationID("read", p.path), "patroni", p.summary, "application/json", w.of(reflect.TypeOf(p.response)), http.StatusServiceUnavailable))
+	if !internal {
+		w.addPlainPaths(add)
 	}
 	for i := range paths {
 		paths[i].value = operations[paths[i].name]
@@ -122,7 +127,7 @@ func openAPIDocument(t *testing.T) object {
 			{"title", "ram"},
 			{"version", strings.TrimPrefix(api.Prefix, "/api/")},
 			{"summary", "Manages PostgreSQL clusters"},
-			{"description", "Every node serves this API. Responses are wrapped in an envelope that reports success or an error. Unknown fields and parameters in a request are errors; responses may gain fields."},
+			{"description", "Every node serves this API. Responses are wrapped in an envelope that reports success or an error. Unknown fields and parameters in a request are errors; responses may gain fields. Paths and fields that this document does not list are internal, and may change in any release."},
 			{"license", object{{"name", "Apache 2.0"}, {"identifier", "Apache-2.0"}}},
 		}},
 		{"servers", []object{{{"url", "/"}, {"description", "The ramd that this document comes from."}}}},
@@ -134,6 +139,21 @@ func openAPIDocument(t *testing.T) object {
 			{"responses", responses},
 			{"schemas", w.components},
 		}},
+	}
+}
+
+// addPlainPaths adds the endpoints that are not in api.Routes. They need no token, and have no envelope.
+func (w *schemaWriter) addPlainPaths(add func(method, path string, operation object)) {
+	add("GET", openAPIPath, withoutToken("getOpenapi", "node", "Return this document.", "application/json", object{{"type", "object"}}))
+	add("GET", metricsPath, withoutToken("getMetrics", "health checks", "Return the metrics of this node in Prometheus format.", "text/plain", object{{"type", "string"}}))
+	for _, check := range healthChecks {
+		for pattern := range strings.FieldsSeq(check.paths) {
+			path := strings.TrimSuffix(pattern, "{$}")
+			add("GET", path, w.healthCheck(path, check))
+		}
+	}
+	for _, p := range patroniPaths {
+		add("GET", p.path, withoutToken(operationID("read", p.path), "patroni", p.summary, "application/json", w.of(reflect.TypeOf(p.response)), http.StatusServiceUnavailable))
 	}
 }
 
@@ -231,9 +251,13 @@ func (w *schemaWriter) operation(r api.Route, method, path string) object {
 	if hasBody {
 		o = append(o, member{"requestBody", object{{"content", object{{"application/json", object{{"schema", w.of(r.Request)}}}}}}})
 	}
+	data := object{}
+	if !r.Internal {
+		data = w.of(r.Response)
+	}
 	resp := object{{"allOf", []object{
 		{{"$ref", "#/components/schemas/Success"}},
-		{{"type", "object"}, {"required", []string{"data"}}, {"properties", object{{"data", w.of(r.Response)}}}},
+		{{"type", "object"}, {"required", []string{"data"}}, {"properties", object{{"data", data}}}},
 	}}}
 	responses := object{{"200", content("The request succeeded.", resp)}}
 	return append(o, member{"responses", append(responses, errorResponses(errorStatuses(r, hasBody, len(list) > 0))...)})

@@ -5,7 +5,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"path"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -35,6 +34,7 @@ Every response is a JSON object: ` + "`success`, `data`, `code`, `message`" + ` 
 The types below are those of ` + "`data`" + `. The body of a POST is JSON too; unknown fields and query parameters are errors, except that endpoints without authentication ignore unknown parameters.
 
 Every ramd serves an OpenAPI 3.1 document, from which clients can be generated, at ` + "`" + openAPIPath + "`" + `.
+The routes and fields in that document are [stable](../../../examples/guides/stability.md#http-api). Responses may have further fields, which are internal.
 
 `
 
@@ -97,7 +97,12 @@ func reference(t *testing.T) string {
 	b.WriteString(afterStatuses)
 	w := &typeWriter{comments: readComments(t, filepath.Dir(referenceFile))}
 	fmt.Fprintf(&b, "| below `%s` | role | served by | request | response | |\n|---|---|---|---|---|---|\n", api.Prefix)
+	var internal strings.Builder
 	for _, r := range api.Routes {
+		if r.Internal {
+			fmt.Fprintf(&internal, "| `%s %s` | %s | %s |\n", r.Method, r.Path, r.Role, r.Summary)
+			continue
+		}
 		request := strings.Join(r.Query, ", ")
 		if r.Request != nil {
 			request = w.name(r.Request)
@@ -116,6 +121,8 @@ func reference(t *testing.T) string {
 	for _, a := range aliases {
 		fmt.Fprintf(&b, "| `%s %s` | `%s %s` |\n", a.method, a.path, a.routeMethod, a.routePath)
 	}
+	fmt.Fprintf(&b, "\n### Internal routes\n\nramctrl and the live page use these routes, which may change in any release. "+
+		"In scripts, run ramctrl instead.\n\n| below `%s` | role | |\n|---|---|---|\n%s", api.Prefix, &internal)
 	b.WriteString("\n## Health checks\n\nFor load balancers, without a token, with GET, HEAD or OPTIONS. The status is 200 or 503. The response is a " + w.name(reflect.TypeFor[patroni.Node]()) + ", without an envelope.\n" +
 		"Browsers get the [live page](../../../examples/guides/monitor.md#web-interface) at `/` instead.\n" +
 		"Conditions are `lag=16MB`, the largest allowed lag, `tag_NAME=VALUE`, a tag of the node, and for standbys `replication_state=streaming`.\n\n| path | 200 when | conditions |\n|---|---|---|\n")
@@ -127,9 +134,9 @@ func reference(t *testing.T) string {
 	for _, p := range patroniPaths {
 		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", p.path, p.servedBy, p.summary)
 	}
-	b.WriteString("\n## Types\n\nQualified types are documented in their Go packages. Fields marked with * may be omitted.\n")
+	b.WriteString("\n## Types\n\nThe [OpenAPI document](../server/httpapi/openapi.json) describes the types without a link. Fields marked with * may be omitted.\n")
 	for i := 0; i < len(w.types); i++ { // describe adds types
-		b.WriteString(w.describe(w.types[i]))
+		b.WriteString(w.describe(t, w.types[i]))
 	}
 	return b.String()
 }
@@ -151,6 +158,8 @@ func (w *typeWriter) name(t reflect.Type) string {
 		return w.name(t.Elem())
 	case t == reflect.TypeFor[api.NodeRef]():
 		return "number or string"
+	case slices.Contains(opaqueTypes, t):
+		return "opaque object"
 	case t.Implements(text) || t.Kind() == reflect.String:
 		return "string"
 	case t.Kind() == reflect.Slice || t.Kind() == reflect.Array:
@@ -164,10 +173,8 @@ func (w *typeWriter) name(t reflect.Type) string {
 	case t.Name() == "":
 		return ""
 	}
-	own := reflect.TypeFor[api.Envelope]().PkgPath()
-	if t.PkgPath() != own {
-		module := strings.TrimSuffix(own, "cmd/internal/api")
-		return fmt.Sprintf("[%s.%s](../../../%s)", path.Base(t.PkgPath()), t.Name(), strings.TrimPrefix(t.PkgPath(), module))
+	if t.PkgPath() != ownPackage {
+		return componentName(t)
 	}
 	if !slices.Contains(w.types, t) {
 		w.types = append(w.types, t)
@@ -175,11 +182,10 @@ func (w *typeWriter) name(t reflect.Type) string {
 	return fmt.Sprintf("[%s](#%s)", t.Name(), strings.ToLower(t.Name()))
 }
 
-func (w *typeWriter) describe(t reflect.Type) string {
+func (w *typeWriter) describe(test *testing.T, t reflect.Type) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "\n### %s\n\n%s\n\n| field | type | |\n|---|---|---|\n", t.Name(), w.comments[t.Name()])
-	for i := range t.NumField() {
-		f := t.Field(i)
+	for _, f := range stableFieldsOf(test, t) {
 		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 		name = "`" + name + "`"
 		if f.Anonymous {

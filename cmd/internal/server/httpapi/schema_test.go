@@ -6,18 +6,20 @@ import (
 	"path"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 // schemaWriter converts Go types to OpenAPI's JSON Schema. Named structs become components, which other schemas refer
 // to.
 type schemaWriter struct {
-	t          *testing.T
+	t *testing.T
+	// internal selects the internal routes instead of the stable ones. Types that are not stable are then opaque.
+	internal   bool
 	comments   map[string]map[string]string // by import path
 	components object
 	known      map[string]reflect.Type
@@ -30,8 +32,8 @@ func (w *schemaWriter) of(t reflect.Type) object {
 		return object{{"type", "string"}, {"format", "date-time"}}
 	case t == reflect.TypeFor[time.Duration]():
 		return object{{"type", "integer"}, {"format", "int64"}, {"description", "In nanoseconds."}}
-	case t == reflect.TypeFor[state.Record]() || t == reflect.TypeFor[state.Observed]():
-		return object{{"type", "object"}, {"description", "Its content differs between versions of ram."}}
+	case slices.Contains(opaqueTypes, t):
+		return opaque
 	case t == reflect.TypeFor[api.NodeRef]():
 		return object{{"oneOf", []object{{{"type", "integer"}, {"minimum", 1}}, {{"type", "string"}}}}}
 	case t == reflect.TypeFor[json.RawMessage]() || t.Kind() == reflect.Interface:
@@ -56,6 +58,9 @@ func (w *schemaWriter) of(t reflect.Type) object {
 		if t.Name() == "" {
 			return w.structure(t)
 		}
+		if w.internal && !isStableType(t) {
+			return opaque
+		}
 		return object{{"$ref", "#/components/schemas/" + w.component(t)}}
 	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
 		return object{{"type", "integer"}, {"format", "int64"}}
@@ -66,14 +71,20 @@ func (w *schemaWriter) of(t reflect.Type) object {
 	return nil
 }
 
-// component returns the name of a type's component, and adds the component if it is new. The names of types outside
-// package api are prefixed with their package name.
-func (w *schemaWriter) component(t reflect.Type) string {
+// componentName returns the name of a type in the document. The names of types outside package api are prefixed with
+// their package name.
+func componentName(t reflect.Type) string {
 	name := t.Name()
 	pkg := path.Base(strings.TrimSuffix(t.PkgPath(), "/dryrun")) // its types describe a failover
 	if t.PkgPath() != ownPackage && !strings.EqualFold(pkg, name) {
 		name = strings.ToUpper(pkg[:1]) + pkg[1:] + name
 	}
+	return name
+}
+
+// component returns the name of a type's component, and adds the component if it is new.
+func (w *schemaWriter) component(t reflect.Type) string {
+	name := componentName(t)
 	if other, ok := w.known[name]; !ok {
 		w.known[name] = t // before its fields, which may have the same type
 		w.components = append(w.components, member{name, w.structure(t)})
@@ -96,11 +107,10 @@ func (w *schemaWriter) structure(t reflect.Type) object {
 	return append(schema, member{"properties", properties})
 }
 
-// fields returns the properties of a struct, including the properties of embedded structs. The properties of a struct
+// fields returns the stable properties of a struct, including those of embedded structs. The properties of a struct
 // that is embedded as a pointer are optional.
 func (w *schemaWriter) fields(t reflect.Type) (properties object, required []string) {
-	for i := range t.NumField() {
-		f := t.Field(i)
+	for _, f := range stableFieldsOf(w.t, t) {
 		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 		if f.Anonymous && name == "" {
 			embedded, canBeMissing := f.Type, f.Type.Kind() == reflect.Pointer
@@ -112,9 +122,6 @@ func (w *schemaWriter) fields(t reflect.Type) (properties object, required []str
 			if !canBeMissing {
 				required = append(required, alsoRequired...)
 			}
-			continue
-		}
-		if name == "-" || !f.IsExported() {
 			continue
 		}
 		if name == "" {
