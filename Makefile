@@ -177,9 +177,9 @@ integration-sim:
 
 .PHONY: check
 check: export GOGC := 400
-check: check-format check-vet check-static check-layering check-mod check-workflows ## gofumpt, go vet, staticcheck, layering, go.mod tidy, actionlint
+check: check-format check-vet check-static check-layering check-mod check-workflows check-stable ## gofumpt, go vet, staticcheck, layering, go.mod tidy, actionlint, oasdiff
 
-.PHONY: check-format check-vet check-static check-layering check-mod check-workflows
+.PHONY: check-format check-vet check-static check-layering check-mod check-workflows check-stable
 check-format:
 	@echo 'check: gofumpt'
 	@unformatted=$$(go tool gofumpt -l .); \
@@ -201,6 +201,10 @@ check-workflows:
 	@echo 'check: actionlint'
 	@go tool -modfile=.ci/tools.mod actionlint
 
+check-stable:
+	@echo 'check: compatibility with the latest release'
+	@.ci/stable.sh check
+
 # go mod tidy also fetches the test dependencies of dependencies. A network failure does not mean that go.mod is wrong.
 check-mod:
 	@echo 'check: go.mod'
@@ -216,6 +220,10 @@ golden: prerequisites ## rewrite golden files; commit only differences that you 
 	@packages=$$({ grep -rlE --include='*_test.go' 'flag\.Bool(Var)?\(.*"update"' . || true; } | xargs -r -n1 dirname | sort -u); \
 	  [ -n "$$packages" ] || { echo 'golden: no package has golden files'; exit 0; }; \
 	  go test $(TESTFLAGS) $$packages -update
+
+.PHONY: freeze
+freeze: ## for a release: record the API and the names that make check then protects
+	@.ci/stable.sh freeze
 
 .PHONY: bench
 bench: prerequisites ## benchmarks, including clusters; results in bin/bench.txt, charts in bin/images
