@@ -169,7 +169,8 @@ func body[S, In, Out any](f func(S, context.Context, In) (Out, error)) binding {
 }
 
 // decodeBody decodes a JSON request body into the struct that in points to, and adds the name of the token to the
-// struct's By field. If the body is empty, only By is set.
+// struct's By field. If the body is empty, only By is set. An unknown field at any depth is an error, so that a ramd
+// never executes a part of a newer client's request. A node that forwards a request does not decode it.
 func decodeBody(r *http.Request, in any) error {
 	if sent := r.Header.Get("Content-Type"); sent != "" {
 		if kind, _, err := mime.ParseMediaType(sent); err != nil || kind != "application/json" {
@@ -191,6 +192,10 @@ func decodeBody(r *http.Request, in any) error {
 	_, _ = io.CopyN(io.Discard, r.Body, maxDiscarded)
 	if tooLarge, ok := errors.AsType[*http.MaxBytesError](err); ok {
 		return Errorf(http.StatusRequestEntityTooLarge, "request body: exceeds the limit of %s", pg.Bytes(tooLarge.Limit).Human())
+	}
+	if strings.HasPrefix(err.Error(), "json: unknown field") { // encoding/json has no type for this error
+		return Errorf(http.StatusBadRequest, "request body: %s: check its name, or upgrade ramd on all hosts if the "+
+			"client is newer", err)
 	}
 	return Errorf(http.StatusBadRequest, "request body: %s", err)
 }

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // DefaultPort is used for addresses without a port.
@@ -257,6 +259,33 @@ func decodeResponse(addr string, status int, text []byte, out any) error {
 	}
 	if err := json.Unmarshal(envelope.Data, out); err != nil {
 		return fmt.Errorf("could not decode the response from %s (use the same version of ramctrl as of ramd): %w", addr, err)
+	}
+	switch out.(type) {
+	case *SpecResponse, *PlanResponse, *state.Revision:
+		if err := checkSpecs(envelope.Data); err != nil {
+			return fmt.Errorf("the spec from %s requires a newer version of this program (%w): use the same version "+
+				"of ramctrl as of ramd", addr, err)
+		}
+	}
+	return nil
+}
+
+// checkSpecs returns an error if a spec in the data of a response has an unknown attribute. Unlike other unknown
+// fields, it cannot be ignored: commands such as rollback send the spec back, and would remove the attribute.
+func checkSpecs(data json.RawMessage) error {
+	var in struct {
+		Spec    json.RawMessage
+		Waiting struct{ Spec json.RawMessage }
+	}
+	if err := json.Unmarshal(data, &in); err != nil {
+		return err
+	}
+	for _, text := range []json.RawMessage{in.Spec, in.Waiting.Spec} {
+		decoder := json.NewDecoder(bytes.NewReader(text))
+		decoder.DisallowUnknownFields()
+		if err := decoder.Decode(new(spec.Cluster)); len(text) > 0 && err != nil {
+			return err
+		}
 	}
 	return nil
 }

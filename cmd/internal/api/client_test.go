@@ -301,3 +301,34 @@ func TestClientSkipsAHostThatHangs(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A client that is older than ramd ignores new fields, except in a spec, which it may send back.
+func TestClientRejectsOnlyUnknownAttributesOfASpec(t *testing.T) {
+	getSpec := func(c *Client) error { _, err := c.Spec(t.Context()); return err }
+	getRevision := func(c *Client) error { _, err := c.Revision(t.Context(), 1); return err }
+	getPlan := func(c *Client) error { _, err := c.Plan(t.Context(), PlanRequest{}); return err }
+	const newer = `{"name": "orders", "nodes": [{"name": "a", "future": 1}]}`
+	for _, test := range []struct {
+		request  func(*Client) error
+		data     string
+		rejected bool
+	}{
+		{getSpec, `{"spec": ` + newer + `}`, true},
+		{getSpec, `{"spec": null, "waiting": {"spec": ` + newer + `}}`, true},
+		{getRevision, `{"spec": ` + newer + `}`, true},
+		{getPlan, `{"spec": ` + newer + `}`, true},
+		{getSpec, `{"spec": {"name": "orders"}, "future": 1}`, false},
+		{getPlan, `{"spec": null, "plan": {"future": 1}}`, false},
+	} {
+		network := &hosts{responses: map[string]func() (*http.Response, error){
+			hostA: respond(http.StatusOK, json.RawMessage(test.data), ""),
+		}}
+		c, err := NewClient(ClientConfig{Addrs: []string{hostA}, Transport: network})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := test.request(c); (err != nil) != test.rejected || err != nil && !strings.Contains(err.Error(), `"future"`) {
+			t.Errorf("%s: %v", test.data, err)
+		}
+	}
+}

@@ -143,6 +143,15 @@ func TestDecodeBodyLimitsUnknownLength(t *testing.T) {
 	}
 }
 
+// A ramd that is older than its client must not apply the part of a spec that it knows.
+func TestDecodeBodyRejectsNestedUnknownFields(t *testing.T) {
+	body := strings.NewReader(`{"spec": {"name": "orders", "nodes": [{"name": "a", "future": 1}]}}`)
+	err := decodeBody(httptest.NewRequest(http.MethodPost, Prefix+"/apply", body), &ApplyRequest{})
+	if HTTPStatus(err) != http.StatusBadRequest || !strings.Contains(err.Error(), `"future": check its name, or upgrade ramd`) {
+		t.Error(err)
+	}
+}
+
 func TestNodeRefUnmarshalJSON(t *testing.T) {
 	for text, want := range map[string]NodeRef{`{"node_id": 4}`: "4", `{"node_id": "4"}`: "4", `{"node_id": "db-4"}`: "db-4", `{}`: "", `{"node_id": 1.5}`: "!", `{"node_id": []}`: "!"} {
 		var in RemoveNodeRequest
