@@ -105,23 +105,24 @@ func TestConfigValidateReportsTheStartupConfiguration(t *testing.T) {
 	}
 }
 
+// The codes are literals, because they are promised to scripts.
 func TestExitCodes(t *testing.T) {
 	nowhere := t.TempDir()
 	for _, test := range []struct {
 		args string
 		want int
 	}{
-		{"status --data-dir " + nowhere, exitNotRunning},
-		{"health --data-dir " + nowhere, exitNotRunning},
-		{"info -o json --data-dir " + nowhere, exitNotRunning},
-		{"stop --force --data-dir " + nowhere, exitNotRunning},
-		{"restart --data-dir " + nowhere, exitNotRunning},
-		{"log-level debug --data-dir " + nowhere, exitNotRunning},
-		{"status -o yaml --data-dir " + nowhere, exitUsage},
-		{"log-level", exitUsage},
-		{"stop --force --postgres", exitError},
-		{"config validate --spec /nowhere.hcl", exitError},
-		{"version", exitDone},
+		{"status --data-dir " + nowhere, 3},
+		{"health --data-dir " + nowhere, 3},
+		{"info -o json --data-dir " + nowhere, 3},
+		{"stop --force --data-dir " + nowhere, 3},
+		{"restart --data-dir " + nowhere, 3},
+		{"log-level debug --data-dir " + nowhere, 3},
+		{"status -o yaml --data-dir " + nowhere, 2},
+		{"log-level", 2},
+		{"stop --force --postgres", 1},
+		{"config validate --spec /nowhere.hcl", 1},
+		{"version", 0},
 	} {
 		if code, _, stderr := run(t, strings.Fields(test.args)...); code != test.want {
 			t.Errorf("ramd %s: exit code %d, want %d: %s", test.args, code, test.want, stderr)
