@@ -73,6 +73,7 @@ nav:
       - examples/guides/sql.md
       - cmd/internal/api/README.md
       - pg/backup/README.md
+      - examples/guides/stability.md
       - examples/guides/glossary.md
       - CHANGELOG.md
   - Background:
