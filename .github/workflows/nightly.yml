@@ -25,6 +25,8 @@ jobs:
       options: --privileged --init --shm-size 2g
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # TestRollingUpgrade builds the previous release
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -193,8 +193,7 @@ type NodeInfo struct {
 	ID       int  `json:"id"`
 	Priority int  `json:"priority"`
 	Voter    bool `json:"voter"`
-	// Ramd is the version of ramd on the node.
-	Ramd        string       `json:"ramd,omitempty"`
+
 	Incarnation string       `json:"incarnation,omitempty" api:"internal"`
 	APIPort     int          `json:"api_port"`
 	RaftPort    int          `json:"raft_port"`

@@ -168,6 +168,12 @@ func body[S, In, Out any](f func(S, context.Context, In) (Out, error)) binding {
 	return o
 }
 
+// UnknownFieldError wraps the *Error for a request with a field that this version of ramd lacks.
+type UnknownFieldError struct{ error }
+
+// Unwrap returns the *Error.
+func (e UnknownFieldError) Unwrap() error { return e.error }
+
 // decodeBody decodes a JSON request body into the struct that in points to, and adds the name of the token to the
 // struct's By field. If the body is empty, only By is set. An unknown field at any depth is an error, so that a ramd
 // never executes a part of a newer client's request. A node that forwards a request does not decode it.
@@ -194,8 +200,7 @@ func decodeBody(r *http.Request, in any) error {
 		return Errorf(http.StatusRequestEntityTooLarge, "request body: exceeds the limit of %s", pg.Bytes(tooLarge.Limit).Human())
 	}
 	if strings.HasPrefix(err.Error(), "json: unknown field") { // encoding/json has no type for this error
-		return Errorf(http.StatusBadRequest, "request body: %s: check its name, or upgrade ramd on all hosts if the "+
-			"client is newer", err)
+		return UnknownFieldError{Errorf(http.StatusBadRequest, "request body: %s", err)}
 	}
 	return Errorf(http.StatusBadRequest, "request body: %s", err)
 }

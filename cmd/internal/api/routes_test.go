@@ -1,6 +1,7 @@
 package api
 
 import (
+	"errors"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -147,7 +148,8 @@ func TestDecodeBodyLimitsUnknownLength(t *testing.T) {
 func TestDecodeBodyRejectsNestedUnknownFields(t *testing.T) {
 	body := strings.NewReader(`{"spec": {"name": "orders", "nodes": [{"name": "a", "future": 1}]}}`)
 	err := decodeBody(httptest.NewRequest(http.MethodPost, Prefix+"/apply", body), &ApplyRequest{})
-	if HTTPStatus(err) != http.StatusBadRequest || !strings.Contains(err.Error(), `"future": check its name, or upgrade ramd`) {
+	_, unknown := errors.AsType[UnknownFieldError](err)
+	if HTTPStatus(err) != http.StatusBadRequest || !unknown || !strings.Contains(err.Error(), `"future"`) {
 		t.Error(err)
 	}
 }

@@ -25,7 +25,7 @@ func newCluster(t *testing.T) *ctltest.Cluster {
 func TestVersionNamesEveryRamd(t *testing.T) {
 	f := newCluster(t)
 	f.Always("GET /nodes", []api.NodeInfo{
-		{NodeStatus: status.NodeStatus{Name: "a"}, Ramd: "v1.0.0"},
+		{NodeStatus: status.NodeStatus{Name: "a", Ramd: "v1.0.0"}},
 		{NodeStatus: status.NodeStatus{Name: "b"}},
 	})
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "version")

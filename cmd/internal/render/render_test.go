@@ -141,7 +141,7 @@ func TestStatusVerdicts(t *testing.T) {
 
 func TestNodes(t *testing.T) {
 	nodes := []api.NodeInfo{
-		{NodeStatus: status.NodeStatus{Name: "a", Role: state.RolePrimary, Host: "10.0.0.11", Port: 5432, Zone: "north"}, ID: 1, Priority: 100, Voter: true, Ramd: "v1.0.0", APIPort: 8080, RaftPort: 7400, DataDir: "/srv/pg"},
+		{NodeStatus: status.NodeStatus{Name: "a", Role: state.RolePrimary, Host: "10.0.0.11", Port: 5432, Zone: "north", Ramd: "v1.0.0"}, ID: 1, Priority: 100, Voter: true, APIPort: 8080, RaftPort: 7400, DataDir: "/srv/pg"},
 		{NodeStatus: status.NodeStatus{Name: "w", Role: state.RoleWitness, Host: "10.0.0.13", Port: 5432}, ID: 3, Priority: 100, APIPort: 8080, RaftPort: 7400},
 	}
 	want := `NODE  ID  ROLE     HOST       POSTGRES   API  RAFT  VOTES  PRIORITY  ZONE   RAMD    DATA

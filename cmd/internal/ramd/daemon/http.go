@@ -31,6 +31,7 @@ func (d *Daemon) requestHandler() http.Handler {
 		cluster: d.start.Spec.Name, node: d.start.Node.Name, isMember: func() bool { return d.interrupted.Load() != nil },
 	}
 	starting := (&httpapi.Server{
+		Node:    d.start.Node.Name,
 		Backend: api.Backend{Health: none}, Access: none, Forward: none, Audit: d.audit,
 		Local: none.localState, Metrics: d.serveMetrics,
 	}).Handler()

@@ -143,6 +143,7 @@ func (m *membership) openOperator(ctx context.Context, host hostfile.Host) {
 func (d *Daemon) newAPIHandler(m *membership) http.Handler {
 	local := localBackend{membership: m, daemon: d}
 	return (&httpapi.Server{
+		Node:    d.start.Node.Name,
 		Backend: d.backend(m), Access: local, Forward: informedLink{m.link}, Audit: d.audit, Metrics: d.serveMetrics,
 		Local: local.localState, Nodes: m.addresses, Webhook: m.gitSource.Webhook,
 		OnPrimaryCheck: func(r *http.Request) { m.balancers.Add(r.RemoteAddr, time.Now()) },

@@ -3,6 +3,7 @@
 package httpapi
 
 import (
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -13,7 +14,7 @@ import (
 
 // Server serves operators and load balancers.
 type Server struct {
-	// Node is the name of this node. It may be empty.
+	// Node is the name of this node, for error messages.
 	Node    string
 	Backend api.Backend
 	Access  Access
@@ -124,6 +125,9 @@ func (s *Server) execute(route api.Route) http.Handler {
 		led := route.ServedBy == api.Leader && route.Path != api.EventsPath || route.ServedBy == api.PreferLeader && s.Forward.StillLeads()
 		if err == nil {
 			data, err = route.Call(s.Backend, r)
+		}
+		if _, unknown := errors.AsType[api.UnknownFieldError](err); unknown {
+			err = api.Errorf(http.StatusBadRequest, "%s: check its name, or upgrade the ramd of node %s, which does not support it", err, s.Node)
 		}
 		if led && !s.Forward.StillLeads() {
 			if r.Method == http.MethodGet && s.Forward.Forward(w, r) {

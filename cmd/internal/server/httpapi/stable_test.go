@@ -19,11 +19,11 @@ import (
 var stableFields = map[string]string{
 	"status.Status": `cluster revision converged paused raft primary term timeline nodes sites endpoint source
 		scheduled_switchover failover operations upgrade logical_slots backups run awaiting_window blocked writes_wait
-		no_primary survival warnings`,
+		no_primary survival warnings cluster_version`,
 	"status.RaftStatus": "leader voters has_quorum",
 	"status.NodeStatus": `name role state host port timeline lsn lag_bytes replay_lag_bytes upstream delay_seconds
 		replay_paused sync healthy conditions unmet unfit incompatibilities disk_full pending_restart last_seen_ms reason
-		zone tags`,
+		zone tags ramd supported_cluster_version`,
 	"status.Condition":      "type severity message",
 	"readiness.Unmet":       "need peer message",
 	"pg.Incompatibility":    "kind database name recorded_version actual_version index_count indexes",

@@ -121,7 +121,7 @@ func (s *StatusService) Nodes(ctx context.Context) ([]api.NodeInfo, error) {
 			info.ID, info.Priority, info.DataDir = n.ID, n.Priority, n.DataDir
 		}
 		m := rec.Members[node.Name]
-		info.Incarnation, info.APIPort, info.RaftPort, info.Ramd = m.Incarnation, m.APIPort, m.RaftPort, info.Report.Ramd
+		info.Incarnation, info.APIPort, info.RaftPort = m.Incarnation, m.APIPort, m.RaftPort
 		nodes = append(nodes, info)
 	}
 	return nodes, nil
