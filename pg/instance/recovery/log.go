@@ -19,6 +19,7 @@ type recoveryLog struct {
 
 	lines   []string // the last lines of the log
 	reached datadir.Recovered
+	at      RecoveryProgress // as last reported
 	early   bool
 	missed  bool
 }
@@ -31,7 +32,7 @@ var (
 	redoDone     = regexp.MustCompile(`redo done at ([0-9A-F]+/[0-9A-F]+)`)
 	lastCommit   = regexp.MustCompile(`last completed transaction was at log time (\S+ \S+)`)
 	redoProgress = regexp.MustCompile(`redo (?:starts at|in progress, .*current LSN:) ([0-9A-F]+/[0-9A-F]+)`)
-	restoredFile = regexp.MustCompile(`restored log file "([0-9A-F]{24})" from archive`)
+	restoredFile = regexp.MustCompile(`restored log file "([0-9A-F]{24}|[0-9A-F]{8}\.history)" from archive`)
 )
 
 const (
@@ -47,14 +48,17 @@ func (l *recoveryLog) line(text string) bool {
 	if len(l.lines) > 2*keptLog {
 		l.lines = append([]string(nil), l.lines[keptLog:]...)
 	}
-	var at pg.LSN
+	at := l.at
 	if match := redoDone.FindStringSubmatch(text); match != nil {
 		l.reached.LSN, _ = pg.ParseLSN(match[1])
 	} else if match := redoProgress.FindStringSubmatch(text); match != nil {
-		at, _ = pg.ParseLSN(match[1])
-	} else if match := restoredFile.FindStringSubmatch(text); match != nil && l.segmentSize > 0 {
-		segment, _ := pg.ParseWALFile(match[1])
-		at = segment.StartLSN(int64(l.segmentSize))
+		at.LSN, _ = pg.ParseLSN(match[1])
+	} else if match := restoredFile.FindStringSubmatch(text); match != nil {
+		if file, _ := pg.ParseWALFile(match[1]); file.Kind == pg.TimelineHistoryFile {
+			at.History = file.Timeline
+		} else if l.segmentSize > 0 {
+			at.LSN = file.StartLSN(int64(l.segmentSize))
+		}
 	} else if match := lastCommit.FindStringSubmatch(text); match != nil {
 		if t, err := time.Parse(TimeLayout, match[1]); err == nil {
 			l.reached.Time = t.UTC()
@@ -62,8 +66,10 @@ func (l *recoveryLog) line(text string) bool {
 	}
 	l.missed = l.missed || strings.Contains(text, targetMissed)
 	l.early = l.early || strings.Contains(text, targetEarly)
-	if at != 0 {
-		report(l.progress, RecoveryProgress{Phase: PhaseRecover, LSN: at})
+	if at != l.at {
+		at.Phase = PhaseRecover
+		l.at = at
+		report(l.progress, at)
 	}
 	return true
 }

@@ -35,6 +35,9 @@ type RecoveryProgress struct {
 	// Done and Total count bytes in PhasePages and indexes in PhaseIndexes.
 	Done  int64 `json:"done,omitempty"`
 	Total int64 `json:"total,omitempty"`
+	// History is the timeline whose history file the recovery has fetched last. An old cluster has hundreds of them, and
+	// PostgreSQL fetches each before it replays.
+	History pg.Timeline
 }
 
 // RecoveryOptions control the recovery of a base backup.
