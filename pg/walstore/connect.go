@@ -4,15 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/internal/replication"
 )
 
 // Source is the primary from which a store receives WAL.
@@ -46,16 +44,11 @@ const (
 )
 
 func (src Source) connect(ctx context.Context) (*pgconn.PgConn, error) {
-	info := pg.Conninfo{"sslmode": "prefer", "target_session_attrs": "any", "replication": "yes", "password": "unset"}
-	maps.Copy(info, src.Conninfo)
-	maps.DeleteFunc(info, func(keyword, _ string) bool { // pgconn would send libpq's own parameters to the server
-		return strings.HasPrefix(keyword, "keepalives") || keyword == "gssencmode"
-	})
-	config, err := pgconn.ParseConfig(info.String())
+	config, err := replication.Config(src.Conninfo, src.Password)
 	if err != nil {
 		return nil, err
 	}
-	config.Password, config.RequireAuth = src.Password, pg.SCRAM
+	config.RequireAuth = pg.SCRAM // even without a password
 	if src.Lookup != nil {
 		config.LookupFunc = src.Lookup
 	}
@@ -66,32 +59,21 @@ func (src Source) connect(ctx context.Context) (*pgconn.PgConn, error) {
 	return conn, err
 }
 
-func queryRow(ctx context.Context, conn *pgconn.PgConn, command string, columns int) ([][]byte, error) {
-	results, err := conn.Exec(ctx, command).ReadAll()
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", command, err)
-	}
-	if len(results) != 1 || len(results[0].Rows) != 1 || len(results[0].Rows[0]) < columns {
-		return nil, fmt.Errorf("%s: the result is not one row with %d columns", command, columns)
-	}
-	return results[0].Rows[0], nil
-}
-
 // awaitTimeline returns the end of the server's WAL once it is on the expected timeline. Streaming must not begin before
 // a promotion, because the WAL sender would keep a flush position from the previous timeline.
 func (src Source) awaitTimeline(ctx context.Context, conn *pgconn.PgConn) (pg.LSN, error) {
 	for {
-		row, err := queryRow(ctx, conn, "IDENTIFY_SYSTEM", 3)
+		row, err := replication.QueryRow(ctx, conn, "IDENTIFY_SYSTEM", 3)
 		if err != nil {
 			return 0, err
 		}
-		timeline, err := strconv.ParseUint(string(row[1]), 10, 32)
-		if err != nil || string(row[0]) != src.SystemID.String() || pg.Timeline(timeline) > src.Timeline {
+		timeline, err := strconv.ParseUint(row[1], 10, 32)
+		if err != nil || row[0] != src.SystemID.String() || pg.Timeline(timeline) > src.Timeline {
 			return 0, fmt.Errorf("the server has system identifier %q and timeline %q instead of %s and %d",
 				row[0], row[1], src.SystemID, src.Timeline)
 		}
 		if pg.Timeline(timeline) == src.Timeline {
-			return pg.ParseLSN(string(row[2]))
+			return pg.ParseLSN(row[2])
 		}
 		time.Sleep(promotionPoll)
 	}
@@ -102,12 +84,8 @@ func (src Source) identify(ctx context.Context, conn *pgconn.PgConn) (p pg.WALSo
 	if p.End, err = src.awaitTimeline(ctx, conn); err != nil {
 		return p, err
 	}
-	row, err := queryRow(ctx, conn, "SHOW wal_segment_size", 1)
-	if err != nil {
+	if p.SegmentSize, err = replication.SegmentSize(ctx, conn); err != nil {
 		return p, err
-	}
-	if p.SegmentSize, err = pg.ParseBytes(string(row[0])); err != nil || !pg.ValidSegmentSize(int64(p.SegmentSize)) {
-		return p, fmt.Errorf("wal_segment_size is %q, which is not a segment size", row[0])
 	}
 	if conn.ParameterStatus("in_hot_standby") == "on" { // reported since version 14
 		return p, errors.New("the server is not a primary")
@@ -115,10 +93,11 @@ func (src Source) identify(ctx context.Context, conn *pgconn.PgConn) (p pg.WALSo
 	if src.Timeline == 1 {
 		return p, nil
 	}
-	if row, err = queryRow(ctx, conn, fmt.Sprintf("TIMELINE_HISTORY %d", src.Timeline), 2); err != nil {
+	history, err := replication.History(ctx, conn, src.Timeline)
+	if err != nil {
 		return p, err
 	}
-	p.History, err = pg.ParseTimelineHistory(src.Timeline, string(row[1]))
+	p.History, err = pg.ParseTimelineHistory(src.Timeline, history)
 	return p, err
 }
 
@@ -129,14 +108,14 @@ func fetchHistories(ctx context.Context, conn *pgconn.PgConn, wal pg.StoredWAL) 
 	files := map[pg.Timeline][]byte{}
 	wal.End = wal.Start
 	for t := max(wal.Timeline(), 2); t <= wal.History.Timeline; t++ {
-		row, err := queryRow(ctx, conn, fmt.Sprintf("TIMELINE_HISTORY %d", t), 2)
+		history, err := replication.History(ctx, conn, t)
 		if failure, ok := errors.AsType[*pgconn.PgError](err); ok && failure.Code == undefinedFile {
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		files[t] = row[1]
+		files[t] = []byte(history)
 	}
 	return files, nil
 }
@@ -169,9 +148,8 @@ func (s *Store) begin(ctx context.Context, src Source) (*pgconn.HijackedConn, er
 		return nil, err
 	}
 	from, size := next.WAL.End, int64(next.SegmentSize)
-	conn.Frontend().Send(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION SLOT %q PHYSICAL %s TIMELINE %d",
-		src.Slot, from, primary.History.SegmentTimeline(uint64(from)/uint64(size), size))})
-	if err := conn.Frontend().Flush(); err != nil {
+	timeline := primary.History.SegmentTimeline(uint64(from)/uint64(size), size)
+	if err := replication.Start(conn, src.Slot, from, timeline); err != nil {
 		return nil, err
 	}
 	return conn.Hijack()

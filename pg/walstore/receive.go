@@ -3,7 +3,6 @@ package walstore
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -13,11 +12,12 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/internal/replication"
 )
 
 const (
-	// The sizes of the fields before the WAL in an XLogData message, and of a keepalive message.
-	xlogDataHeader, keepaliveSize = 25, 18
+	// keepaliveSize is the size of a keepalive message.
+	keepaliveSize = 18
 	// maxQueued limits the messages that arrive during a flush, and thereby the memory of a receiver.
 	maxQueued = 32
 	// maintenanceInterval is how often a receiver prunes, requests a keepalive, and validates scrubSize of older WAL.
@@ -40,18 +40,12 @@ func (s *Store) Receive(ctx context.Context, src Source) error {
 		switch err := s.stream(ctx, src, conn); {
 		case errors.Is(err, errEndOfTimeline) && s.written != before:
 			switched = true
-		case switched && slotInUse(err): // the WAL sender of the earlier timeline is about to exit
+		case switched && replication.SlotInUse(err): // the WAL sender of the earlier timeline is about to exit
 			time.Sleep(promotionPoll)
 		default:
 			return err
 		}
 	}
-}
-
-func slotInUse(err error) bool {
-	const objectInUse = "55006"
-	failure, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && failure.Code == objectInUse
 }
 
 func (s *Store) stream(ctx context.Context, src Source, conn *pgconn.HijackedConn) error {
@@ -179,16 +173,16 @@ func (r *receiver) handleBatch(first []byte, queued <-chan []byte) error {
 }
 
 func (r *receiver) handle(m []byte) error {
+	wal, at, ok := replication.ParseXLogData(m)
 	switch {
 	case len(m) == keepaliveSize && m[0] == 'k', r.written == r.switchpoint:
 		return nil
-	case len(m) < xlogDataHeader || m[0] != 'w':
+	case !ok:
 		return errors.New("the primary sent an invalid replication message")
-	}
-	if at := pg.LSN(binary.BigEndian.Uint64(m[1:])); at != r.written {
+	case at != r.written:
 		return fmt.Errorf("the primary sent WAL at %s instead of %s", at, r.written)
 	}
-	for wal := m[xlogDataHeader:]; len(wal) > 0 && r.written < r.switchpoint; {
+	for len(wal) > 0 && r.written < r.switchpoint {
 		if err := r.openSegment(); err != nil {
 			return err
 		}
@@ -242,30 +236,18 @@ func (r *receiver) flush() error {
 	return r.writeFlushed(end)
 }
 
-// confirm sends a standby status update. It has no replay position, and so never satisfies remote_apply.
+// confirm sends a standby status update, which confirms nothing while the store is incomplete.
 func (r *receiver) confirm(requestReply bool) error {
-	const size, writeOffset, flushOffset, timeOffset = 34, 1, 9, 25
-	update := make([]byte, size)
-	update[0] = 'r'
+	var flushed pg.LSN
 	if wal := r.current().WAL; wal.Complete() {
 		r.locked(func() { r.confirmed = true })
-		binary.BigEndian.PutUint64(update[writeOffset:], uint64(wal.End))
-		binary.BigEndian.PutUint64(update[flushOffset:], uint64(wal.End))
+		flushed = wal.End
 	}
-	binary.BigEndian.PutUint64(update[timeOffset:], timestamp())
-	if requestReply {
-		update[size-1] = 1
-	}
-	message, err := (&pgproto3.CopyData{Data: update}).Encode(nil)
+	message, err := replication.StatusUpdate(flushed, requestReply).Encode(nil)
 	if err == nil {
 		_, err = r.primary.Write(message)
 	}
 	return err
-}
-
-// timestamp returns the current time as the protocol represents it.
-func timestamp() uint64 {
-	return uint64(time.Since(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)).Microseconds())
 }
 
 func (r *receiver) maintain() error {

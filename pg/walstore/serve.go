@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/internal/replication"
 	"github.com/ramhq/ram/pg/internal/socket"
 	"github.com/ramhq/ram/pg/sysuser"
 )
@@ -208,19 +209,19 @@ type cursor struct {
 func (x *sender) newCursor(at pg.LSN) *cursor {
 	files := x.store.segmentsOf(x.control)
 	files.start = max(files.size, files.floor(at)) - files.size // the first record may begin there
-	return &cursor{files: files, at: at, message: make([]byte, xlogDataHeader+sendSize)}
+	return &cursor{files: files, at: at, message: make([]byte, replication.XLogDataHeader+sendSize)}
 }
 
 // sendWAL sends the WAL up to a position.
 func (x *sender) sendWAL(c *cursor, end pg.LSN) error {
 	for c.at < end {
 		to := min(c.at-c.at%sendSize+sendSize, end)
-		message := c.message[:xlogDataHeader+to-c.at]
-		if err := x.store.readValid(c, message[xlogDataHeader:]); err != nil {
+		message := c.message[:replication.XLogDataHeader+to-c.at]
+		if err := x.store.readValid(c, message[replication.XLogDataHeader:]); err != nil {
 			return err
 		}
 		message[0] = 'w'
-		for i, field := range []uint64{uint64(c.at), uint64(end), timestamp()} {
+		for i, field := range []uint64{uint64(c.at), uint64(end), replication.Now()} {
 			binary.BigEndian.PutUint64(message[1+8*i:], field)
 		}
 		x.client.Send(&pgproto3.CopyData{Data: message})

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/internal/replication"
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
@@ -253,7 +254,7 @@ func TestFailuresOfAStore(t *testing.T) {
 		s := open(t, t.TempDir())
 		defer receive(t, s, a, src)()
 		pgtest.WaitFor(t, "the stream", func() bool { return s.State().Streaming })
-		if err := open(t, t.TempDir()).Receive(t.Context(), src); !slotInUse(err) {
+		if err := open(t, t.TempDir()).Receive(t.Context(), src); !replication.SlotInUse(err) {
 			t.Errorf("got %v, want an error for an active slot", err)
 		}
 	})

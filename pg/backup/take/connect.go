@@ -9,7 +9,6 @@ import (
 	"io"
 	"maps"
 	"net"
-	"slices"
 	"strings"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/internal/replication"
 )
 
 // The base backup protocol differs between PostgreSQL versions. Unknown future versions are assumed to use the newest
@@ -58,32 +58,19 @@ func connect(ctx context.Context, c pg.Conninfo, password string) (*source, erro
 	return s, nil
 }
 
-// connConfig returns the pgconn configuration. It omits libpq-only parameters, which pgconn would send to the server as
-// run-time settings. It explicitly sets the parameters that libpq environment variables could otherwise change.
+// connConfig returns the configuration of a connection that transfers a base backup.
 func connConfig(c pg.Conninfo, password string) (*pgconn.Config, error) {
-	all := pg.Conninfo{
-		"application_name": "ramd backup", "sslmode": "prefer", "target_session_attrs": "any", "connect_timeout": "10",
-	}
+	all := pg.Conninfo{"application_name": "ramd backup", "connect_timeout": "10"}
 	maps.Copy(all, c)
-	for keyword := range all {
-		if strings.HasPrefix(keyword, "keepalives") || slices.Contains([]string{"tcp_user_timeout", "gssencmode", "dbname"}, keyword) {
-			delete(all, keyword)
-		}
-	}
-	all["password"] = "unset"
-	all["replication"] = "yes"
-	config, err := pgconn.ParseConfig(all.String())
+	delete(all, "dbname")
+	config, err := replication.Config(all, password)
 	if err != nil {
 		return nil, err
 	}
-	config.Password = password
 	// Nothing is read from the connection while the repository is unavailable. Linux counts time with a zero receive
 	// window against the server's tcp_user_timeout and would close the connection. See TCP_USER_TIMEOUT in
 	// https://man7.org/linux/man-pages/man7/tcp.7.html.
 	config.RuntimeParams["tcp_user_timeout"] = "0"
-	if password != "" {
-		config.RequireAuth = pg.SCRAM // do not reveal the password to an impostor on a stopped server's port
-	}
 	// The server sends files in 8 kB messages. A large buffer reads many of them with one system call.
 	config.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 		return pgproto3.NewFrontend(bufio.NewReaderSize(r, 256<<10), w)
@@ -101,23 +88,19 @@ func (s *source) identify(ctx context.Context) error {
 	if s.major, s.version, err = serverVersion(s.conn.ParameterStatus("server_version")); err != nil {
 		return err
 	}
-	row, err := s.queryRow(ctx, "IDENTIFY_SYSTEM", 4)
+	row, err := replication.QueryRow(ctx, s.conn, "IDENTIFY_SYSTEM", 4)
 	if err != nil {
 		return err
 	}
 	if s.systemID, err = pg.ParseSystemID(row[0]); err != nil {
 		return fmt.Errorf("IDENTIFY_SYSTEM: %w", err)
 	}
-	row, err = s.queryRow(ctx, "SHOW wal_segment_size", 1)
+	size, err := replication.SegmentSize(ctx, s.conn)
 	if err != nil {
 		return err
 	}
-	size, err := pg.ParseBytes(row[0])
-	if err != nil || size <= 0 {
-		return fmt.Errorf("wal_segment_size is %q, which is not a size", row[0])
-	}
 	s.segmentSize = int64(size)
-	if row, err = s.queryRow(ctx, "SHOW data_checksums", 1); err != nil {
+	if row, err = replication.QueryRow(ctx, s.conn, "SHOW data_checksums", 1); err != nil {
 		return err
 	}
 	s.checksums = row[0] == "on"
@@ -137,22 +120,6 @@ func serverVersion(text string) (major int, version string, err error) {
 	return v.Major, v.Text, nil
 }
 
-// queryRow runs a replication protocol command and returns its single result row.
-func (s *source) queryRow(ctx context.Context, command string, columns int) ([]string, error) {
-	results, err := s.conn.Exec(ctx, command).ReadAll()
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", command, err)
-	}
-	if len(results) != 1 || len(results[0].Rows) != 1 || len(results[0].Rows[0]) < columns {
-		return nil, fmt.Errorf("%s: the result is not one row with %d columns; is this a PostgreSQL server?", command, columns)
-	}
-	var row []string
-	for _, value := range results[0].Rows[0] {
-		row = append(row, string(value))
-	}
-	return row, nil
-}
-
 // createSlot creates a temporary replication slot, which retains WAL from the last checkpoint until the connection
 // closes. The slot's name must not begin with ram_, because ramd drops slots with that prefix unless they belong to a
 // cluster member.
@@ -165,7 +132,7 @@ func (s *source) createSlot(ctx context.Context) error {
 	} else {
 		command += "RESERVE_WAL"
 	}
-	_, err := s.queryRow(ctx, command, 2)
+	_, err := replication.QueryRow(ctx, s.conn, command, 2)
 	return advise(err, s.role)
 }
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/internal/replication"
 )
 
 // With a tcp_user_timeout, the server's kernel closes the connection while the backup waits for its repository.
@@ -19,7 +20,7 @@ func TestBackupConnectionDisablesTCPUserTimeout(t *testing.T) {
 	}
 	defer src.close()
 	// SHOW returns the value of the connection's socket.
-	if row, err := src.queryRow(t.Context(), "SHOW tcp_user_timeout", 1); err != nil || row[0] != "0" {
+	if row, err := replication.QueryRow(t.Context(), src.conn, "SHOW tcp_user_timeout", 1); err != nil || row[0] != "0" {
 		t.Errorf("tcp_user_timeout is %q, %v", row, err)
 	}
 }

@@ -50,11 +50,8 @@ func Relay(ctx context.Context, stream io.ReadWriteCloser, o RelayOptions) error
 	})
 }
 
-// SQLSTATEs; see https://www.postgresql.org/docs/current/errcodes-appendix.html.
-const (
-	dataCorrupted = "XX001"
-	objectInUse   = "55006"
-)
+// dataCorrupted is an SQLSTATE; see https://www.postgresql.org/docs/current/errcodes-appendix.html.
+const dataCorrupted = "XX001"
 
 func hasSQLState(err error, code string) bool {
 	serverError, ok := errors.AsType[*pgconn.PgError](err)

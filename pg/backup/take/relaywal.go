@@ -2,7 +2,6 @@ package take
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/delta"
+	"github.com/ramhq/ram/pg/internal/replication"
 )
 
 // walRelay streams the WAL of a base backup while the backup's files are copied, so that the server need not retain WAL
@@ -99,12 +99,12 @@ func (r *walRelay) writeHistory(src *source, w *delta.Writer) error {
 	if r.timeline == 1 {
 		return nil
 	}
-	row, err := src.queryRow(r.ctx, fmt.Sprintf("TIMELINE_HISTORY %d", r.timeline), 2)
+	history, err := replication.History(r.ctx, src.conn, r.timeline)
 	if err != nil {
 		return err
 	}
 	name := r.timeline.HistoryFileName()
-	if err := w.File("pg_wal/"+name, 0o600, int64(len(row[1])), strings.NewReader(row[1])); err != nil {
+	if err := w.File("pg_wal/"+name, 0o600, int64(len(history)), strings.NewReader(history)); err != nil {
 		return err
 	}
 	return markArchived(w, name)
@@ -115,22 +115,17 @@ const slotTimeout = time.Minute
 
 // start begins streaming. slot may be empty.
 func (r *walRelay) start(slot string) error {
-	if slot != "" {
-		slot = `SLOT "` + strings.ReplaceAll(slot, `"`, `""`) + `" `
-	}
-	command := fmt.Sprintf("START_REPLICATION %sPHYSICAL %s TIMELINE %d", slot, r.next, r.timeline)
 	for deadline := time.Now().Add(slotTimeout); ; {
-		err := r.beginCopy(command)
-		if !hasSQLState(err, objectInUse) || time.Now().After(deadline) || !clock.Sleep(r.ctx, 250*time.Millisecond) {
+		err := r.beginCopy(slot)
+		if !replication.SlotInUse(err) || time.Now().After(deadline) || !clock.Sleep(r.ctx, 250*time.Millisecond) {
 			return err
 		}
 	}
 }
 
-// beginCopy sends a command that begins a COPY. If the server rejects it, the connection remains usable.
-func (r *walRelay) beginCopy(command string) error {
-	r.conn.Frontend().Send(&pgproto3.Query{String: command})
-	if err := r.conn.Frontend().Flush(); err != nil {
+// beginCopy requests the stream once. If the server rejects that, the connection remains usable.
+func (r *walRelay) beginCopy(slot string) error {
+	if err := replication.Start(r.conn, slot, r.next, r.timeline); err != nil {
 		return err
 	}
 	for failure := errTimelineChanged; ; {
@@ -151,9 +146,7 @@ func (r *walRelay) beginCopy(command string) error {
 
 // advanceSlot sends a standby status update with a write and flush position.
 func (r *walRelay) advanceSlot(to pg.LSN) error {
-	update := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64([]byte{'r'}, uint64(to)), uint64(to))
-	update = append(update, make([]byte, 17)...) // no replay position, time, or request for a reply
-	r.conn.Frontend().Send(&pgproto3.CopyData{Data: update})
+	r.conn.Frontend().Send(replication.StatusUpdate(to, false))
 	return r.conn.Frontend().Flush()
 }
 
@@ -171,9 +164,6 @@ func (r *walRelay) Read(p []byte) (int, error) {
 	r.data, r.next = r.data[n:], r.next+pg.LSN(n)
 	return n, nil
 }
-
-// xlogDataHeader is the size of the fields that precede the WAL in an XLogData message.
-const xlogDataHeader = 25
 
 // fill waits for WAL to read. It returns false after the end of the backup.
 func (r *walRelay) fill() (more bool, err error) {
@@ -193,13 +183,14 @@ func (r *walRelay) fill() (more bool, err error) {
 		}
 		switch m := m.(type) {
 		case *pgproto3.CopyData:
-			if len(m.Data) < xlogDataHeader || m.Data[0] != 'w' {
+			wal, at, ok := replication.ParseXLogData(m.Data)
+			if !ok {
 				continue // a keepalive message
 			}
-			if at := pg.LSN(binary.BigEndian.Uint64(m.Data[1:])); at != r.next {
+			if at != r.next {
 				return false, fmt.Errorf("the server sent WAL at %s instead of %s", at, r.next)
 			}
-			r.data = m.Data[xlogDataHeader:]
+			r.data = wal
 		case *pgproto3.ErrorResponse:
 			return false, fmt.Errorf("stream WAL: %w", pgconn.ErrorResponseToPgError(m))
 		case *pgproto3.CopyDone, *pgproto3.CommandComplete:
