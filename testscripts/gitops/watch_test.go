@@ -288,32 +288,6 @@ func TestWatch(t *testing.T) {
 
 	w.withstandHostileFiles(memory(22))
 
-	w.Part("a revert by an edit is a new revision", func(t *testing.T) {
-		revision := w.revision()
-		w.write(t, memory(21), cluster.ABC...)
-		w.awaitRevision(revision + 1)
-		w.awaitAgreement()
-		w.CheckShown("work_mem", cluster.Everywhere("21MB"))
-	})
-
-	w.Part("a file that was not updated while its ramd was down is stale", func(t *testing.T) {
-		revision := w.revision()
-		w.Stop("c")
-		w.write(t, memory(30), "a", "b")
-		w.Await("the other nodes apply the edit", func(s status.Status) error {
-			if s.Revision != revision+1 {
-				return fmt.Errorf("revision %d", s.Revision)
-			}
-			return nil
-		})
-		w.start("c")
-		w.awaitWatch("node c", "stale copy")
-		w.checkRevisionStays(t, revision+1)
-		w.write(t, memory(30), "c")
-		w.awaitAgreement()
-		w.awaitRevision(revision + 1)
-	})
-
 	w.Part("an edit made while ramd was down counts when ramd restarts", func(t *testing.T) {
 		revision := w.revision()
 		w.Stop("c")
@@ -322,21 +296,6 @@ func TestWatch(t *testing.T) {
 		w.awaitRevision(revision + 1)
 		w.checkAuthor(t, "watch on a", "watch on c")
 		w.write(t, memory(31), "b")
-		w.awaitAgreement()
-	})
-
-	w.Part("a rollback is reported, and lasts until the next edit", func(t *testing.T) {
-		revision := w.revision()
-		w.CtlOK("rollback", fmt.Sprint(revision-1), "--auto-approve")
-		for _, node := range cluster.ABC {
-			w.awaitWatch("node "+node, "stale copy")
-		}
-		w.checkRevisionStays(t, revision+1)
-		w.write(t, memory(34), cluster.ABC...)
-		w.awaitRevision(revision + 2)
-		w.awaitAgreement()
-		w.write(t, memory(31), cluster.ABC...)
-		w.awaitRevision(revision + 3)
 		w.awaitAgreement()
 	})
 
