@@ -7,6 +7,8 @@
 //	healthy
 //	golden status ramctrl status
 //
+// TestTutorial runs the commands of examples/guides/tutorial.md, and compares their output with the same placeholders.
+//
 // # Commands
 //
 // These commands change the hosts, or wait for them:

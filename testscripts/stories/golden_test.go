@@ -62,11 +62,21 @@ func (s *story) transcript(r cluster.Result) string {
 	return text
 }
 
+// replacement replaces the matches of a pattern, as in regexp.Regexp.ReplaceAllString.
+type replacement struct {
+	pattern *regexp.Regexp
+	text    string
+}
+
+func replaceAll(text string, replacements []replacement) string {
+	for _, r := range replacements {
+		text = r.pattern.ReplaceAllString(text, r.text)
+	}
+	return text
+}
+
 // variableText lists the text that differs between runs, in the order in which it is replaced.
-var variableText = []struct {
-	pattern     *regexp.Regexp
-	replacement string
-}{
+var variableText = []replacement{
 	{regexp.MustCompile(`(?m)^Warnings about known defects:\n\n(  ! .*\n)+\n`), ""}, // depends on the minor release
 	{regexp.MustCompile(`(?m)^\nDisks:\n(  ! .*\n)+`), ""},                          // other tests may fill the disk
 	{regexp.MustCompile(`raft leader [a-d],`), "raft leader NODE,"},
@@ -91,10 +101,7 @@ func normalize(text string, variable func(name string) string) string {
 		names = append(names, variable(name), "$"+name)
 	}
 	text = strings.NewReplacer(append(names, variable("TEMPLATE_BINDIR"), "$BINDIR")...).Replace(text)
-	for _, v := range variableText {
-		text = v.pattern.ReplaceAllString(text, v.replacement)
-	}
-	return table.ReplaceAllStringFunc(text, align)
+	return table.ReplaceAllStringFunc(replaceAll(text, variableText), align)
 }
 
 var (
