@@ -2,8 +2,6 @@ package instance
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"strconv"
 	"sync"
 
@@ -12,6 +10,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/history"
+	"github.com/ramhq/ram/pg/internal/replication"
 )
 
 // divergenceWatch detects a standby that has replayed WAL beyond a switchpoint and receives the later timeline all the
@@ -104,13 +103,10 @@ func replayTimeline(ctx context.Context, session *pgx.Conn) (pg.Timeline, error)
 		return 0, err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	results, err := conn.Exec(ctx, "IDENTIFY_SYSTEM").ReadAll()
-	if err == nil && (len(results) == 0 || len(results[0].Rows) == 0 || len(results[0].Rows[0]) < 2) {
-		err = errors.New("no timeline in the result")
-	}
+	row, err := replication.QueryRow(ctx, conn, "IDENTIFY_SYSTEM", 2)
 	if err != nil {
-		return 0, fmt.Errorf("IDENTIFY_SYSTEM: %w", err)
+		return 0, err
 	}
-	t, err := strconv.ParseUint(string(results[0].Rows[0][1]), 10, 32)
+	t, err := strconv.ParseUint(row[1], 10, 32)
 	return pg.Timeline(t), err
 }
