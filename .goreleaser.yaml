@@ -89,8 +89,9 @@ nfpms:
       - { src: "pg/pgraft/pgraft*", dst: /usr/pgsql-18/share/extension/, packager: rpm }
       - { src: "pg/pgraft/pgraft*", dst: /usr/pgsql-19/share/extension/, packager: rpm }
       - { src: "pg/pgraft/pgraft*", dst: /usr/share/pgsql/extension/, packager: rpm }
-      # By default, Debian creates a cluster on port 5432 whenever a version of PostgreSQL is installed.
-      - { src: cmd/packages/createcluster.conf, dst: /etc/postgresql-common/createcluster.d/ram.conf, type: config, packager: deb }
+      # By default, Debian creates a cluster on port 5432 whenever a version of PostgreSQL is installed. This is not a
+      # conffile, which dpkg would put in place only after it has configured a PostgreSQL from the same apt command.
+      - { src: cmd/packages/createcluster.conf, dst: /etc/postgresql-common/createcluster.d/ram.conf, packager: deb }
       - { src: cmd/packages/needrestart.conf, dst: /etc/needrestart/conf.d/ram.conf, type: config, packager: deb }
     overrides:
       rpm:
