@@ -64,6 +64,7 @@ nav:
           - examples/guides/release.md
   - Examples:
       - examples/README.md
+      - examples/ansible/README.md
       - examples/gitops/README.md
       - examples/docker/README.md
   - Reference:

@@ -1,16 +1,16 @@
 #!/bin/bash
-# Installs a cluster from the deb package, as described in the README, on three machines with systemd and a private
-# network. It then restarts, upgrades, reboots and removes ram on the primary's machine. PostgreSQL must keep running
-# except during the reboot and the removal, and a load balancer's connections must never be refused. Both must
-# begin with a switchover.
+# Tests the deb package and examples/ansible on three machines with systemd, SSH and a private network. The playbook
+# installs the example's cluster, replaces it with one that follows Git, and upgrades that. The script then restarts,
+# upgrades, reboots and removes ram on the primary's machine. PostgreSQL must keep running except during the reboot and
+# the removal, and a load balancer's connections must never be refused. Both must begin with a switchover.
 #
-#   .ci/service.sh             needs root on Debian with PostgreSQL; gets systemd-container from Debian's packages
+#   .ci/service.sh       needs root on Debian with PostgreSQL; gets systemd-container and ansible-core from Debian
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly data=/var/lib/ram/orders/a
 readonly network=ram-service-$$
-declare -A address=([a]=10.77.2.1 [b]=10.77.2.2 [c]=10.77.2.3) machine=() init=()
+declare -A address=([a]=10.0.0.11 [b]=10.0.0.12 [c]=10.0.0.13) machine=() init=()
 
 say() { echo "service: $SECONDS s: $*"; }
 
@@ -31,26 +31,51 @@ make_root() {
   mkdir -p "$root"/etc/systemd/system "$root/tmp"
 }
 
-# install_package installs ram as a user would.
-install_package() {
-  cp bin/packages/ram_*.deb "$root/root/ram.deb"
+# prepare_root installs an SSH server, and a user with sudo for Ansible. The machines cannot reach Debian's mirror, so
+# they get a local source with the package that the playbook adds to the host's.
+prepare_root() {
   printf '#!/bin/sh\nexit 101\n' >"$root/usr/sbin/policy-rc.d" # nothing starts before the machine has booted
   chmod +x "$root/usr/sbin/policy-rc.d"
-  DEBIAN_FRONTEND=noninteractive chroot "$root" apt-get -q install -y --no-install-recommends /root/ram.deb needrestart
-  chroot "$root" sh -c 'cd /root && apt-get -q download postgresql-15'
-  rm "$root/usr/sbin/policy-rc.d"
+  DEBIAN_FRONTEND=noninteractive chroot "$root" sh -euc '
+    apt-get -q install -y --no-install-recommends needrestart openssh-server python3-apt sudo
+    dpkg --purge --force-depends logrotate
+    mkdir -p /srv/packages/partial
+    apt-get -q install -y --no-install-recommends --download-only -o Dir::Cache::archives=/srv/packages logrotate
+    cd /root && apt-get -q download postgresql-15
+    cd /srv/packages && dpkg-scanpackages . >Packages
+    rm -rf /etc/apt/sources.list.d/* /var/lib/apt/lists/* /usr/sbin/policy-rc.d
+    echo "deb [trusted=yes] file:/srv/packages ./" >/etc/apt/sources.list
+    useradd --create-home --password "*" deploy
+    echo "deploy ALL=(ALL) NOPASSWD: ALL" >/etc/sudoers.d/deploy
+    mkdir /home/deploy/.ssh
+  ' || return
+  ssh-keygen -q -t ed25519 -N '' -f "$work/ssh-key"
+  install -m 644 "$work/ssh-key.pub" "$root/home/deploy/.ssh/authorized_keys"
+  echo "* $(cat "$root/etc/ssh/ssh_host_ed25519_key.pub")" >"$work/known_hosts"
+  cp "$work"/9002/ram_*.deb "$root/root/ram.deb"
 }
 
-# commit_spec moves the spec into a repository, of which each machine gets a copy, and points the service to it.
+# commit_spec commits the example's spec with a source block to a repository, of which each machine gets a copy.
 commit_spec() {
   local git=(git -C "$root/srv/databases" -c user.name=ram -c user.email=ram@example.org -c commit.gpgSign=false)
+  local source='source "git" {\nurl = "file:///srv/databases"\nbranch = "main"\npath = "orders.hcl"\n}'
   mkdir -p "$root/srv/databases"
-  mv "$root/etc/ram/orders.hcl" "$root/srv/databases/"
+  sed "/^cluster /a $source" examples/ansible/orders.hcl >"$root/srv/databases/orders.hcl"
   "${git[@]}" init --quiet --initial-branch=main
   "${git[@]}" add orders.hcl
   "${git[@]}" commit --quiet --message 'Create the cluster'
   chmod -R a+rX "$root/srv/databases"
-  printf 'RAMD_GIT_URL=file:///srv/databases\nRAMD_GIT_PATH=orders.hcl\n' >"$root/etc/ram/orders.env"
+}
+
+# repackage VERSION writes a copy of the package with that version and the programs in $work/programs to $work/VERSION.
+repackage() {
+  local version=$1
+  mkdir "$work/$version"
+  dpkg-deb --raw-extract bin/packages/ram_*.deb "$work/package"
+  sed -i "s/^Version: .*/Version: $version/" "$work/package/DEBIAN/control"
+  cp "$work"/programs/* "$work/package/usr/bin/"
+  dpkg-deb -Znone --build "$work/package" "$work/$version/ram_${version}_$(dpkg --print-architecture).deb" >/dev/null
+  rm -r "$work/package"
 }
 
 # make_machines gives each machine a copy-on-write root directory, and creates their network.
@@ -59,6 +84,7 @@ make_machines() {
   ip netns add "$network"
   ip -n "$network" link set lo up
   ip -n "$network" link add bridge type bridge
+  ip -n "$network" address add 10.0.0.1/24 dev bridge # for Ansible
   ip -n "$network" link set bridge up
   for name in a b c; do
     mkdir -p "$work/$name"/{root,changed,overlay}
@@ -121,15 +147,16 @@ sql() { on a runuser -u postgres -- psql -qXAt -h "$data/run" -U postgres -c "$1
 postmaster() { head -n1 "$work/a/root$data/postgres/postmaster.pid"; }
 
 # undisturbed WHAT COMMAND...: checks that PostgreSQL keeps running during the command, and that every health check
-# returns 200. If ramd is killed, one in-flight check may fail.
+# returns 200. If ramd is killed, one in-flight check may fail. $pause is the time between the checks, if any.
 undisturbed() {
   local what=$1 before responses
   before=$(postmaster)
   shift
   rm -f "$work/a/root/root/done"
   on a sh -c 'until [ -e /root/done ]; do
-    curl -s -o /dev/null -w "%{http_code} %{errormsg}\n" --max-time 5 http://10.77.2.1:8080/primary || true
-  done' >"$work/responses" &
+    curl -s -o /dev/null -w "%{http_code} %{errormsg}\n" --max-time 5 http://10.0.0.11:8080/primary || true
+    [ -z "$1" ] || sleep "$1"
+  done' - "${pause:-}" >"$work/responses" &
   sleep 0.5
   "$@" >"$work/command" 2>&1 || { cat "$work/command" >&2; fail "$what failed"; }
   sleep 2
@@ -142,7 +169,7 @@ undisturbed() {
 }
 
 # responds PATH waits until the health check of machine a succeeds.
-responds() { on a curl -s --retry 30 --retry-all-errors --retry-delay 1 -f -o /dev/null "http://10.77.2.1:8080$1"; }
+responds() { on a curl -s --retry 30 --retry-all-errors --retry-delay 1 -f -o /dev/null "http://10.0.0.11:8080$1"; }
 
 # upgrade_postgres reinstalls Debian's PostgreSQL package, and runs needrestart to restart the services that use
 # replaced files.
@@ -168,72 +195,160 @@ hang_ramd() {
   return 1
 }
 
+# playbook ARGUMENT... runs the example's playbook, with as much output as a user might request. The output of the last
+# run is in $work/play, and that of all runs in $work/plays.
+playbook() {
+  local status=0
+  LC_ALL=C.UTF-8 ANSIBLE_HOME=$work/ansible ANSIBLE_PIPELINING=1 ANSIBLE_NOCOLOR=1 ANSIBLE_PYTHON_INTERPRETER=/usr/bin/python3 \
+    nsenter --net="/run/netns/$network" ansible-playbook -vvv --diff --user deploy --private-key "$work/ssh-key" \
+    --ssh-common-args "-F none -o UserKnownHostsFile=$work/known_hosts" "${variables[@]}" "$@" \
+    -i examples/ansible/inventory.yml examples/ansible/playbook.yml </dev/null >"$work/play" 2>&1 || status=$?
+  cat "$work/play" >>"$work/plays"
+  return "$status"
+}
+
+show_play() { grep -v '^<' "$work/play" | tail -n 80 >&2; }
+
+# play ARGUMENT... runs the playbook, which must succeed.
+play() { playbook "$@" || { show_play; fail "the playbook failed"; }; }
+
+# play_fails TASK ARGUMENT... runs the playbook, which must end with a failure of the task.
+play_fails() {
+  local task=$1
+  shift
+  if playbook "$@" || [[ $(grep '^TASK' "$work/play" | tail -n1) != *"$task"* ]]; then
+    show_play
+    fail "the playbook did not stop at the task: $task"
+  fi
+}
+
+# each COMMAND... prints the output of the command on a, b and c, in one line.
+each() { for name in a b c; do on "$name" "$@"; done | paste -sd' '; }
+
+package_versions() { each dpkg-query --show --showformat '${Version}\n' ram; }
+
+postmasters() { each sh -c 'head -n1 /var/lib/ram/orders/*/postgres/postmaster.pid'; }
+
+check_installation() {
+  play
+  responds /primary || fail "machine a is not the primary"
+  [[ $(each stat -c %a /etc/ram/{orders,backup}.key) == '600 600 600 600 600 600' ]] || fail "the keys are not private"
+  on c test -x /usr/sbin/logrotate || fail "the other packages are not installed"
+  say "the playbook has installed three machines"
+
+  play
+  [[ $(grep -c ' changed=0 ' "$work/play") == 3 ]] || { show_play; fail "the second run has changed something"; }
+  say "a second run changed nothing"
+
+  # The control node has lost one key, of which only the last host has a copy, and has a wrong version of the other.
+  mv "$work/secrets" "$work/keys"
+  mkdir "$work/secrets"
+  on a ramctrl keygen /root/other.key >/dev/null
+  cp "$work/a/root/root/other.key" "$work/secrets/orders.key"
+  for name in a b; do on "$name" rm /etc/ram/backup.key; done
+  play_fails 'Require the same secrets'
+  cp "$work/keys/orders.key" "$work/secrets/"
+  for key in orders.key backup.key; do
+    for dir in "$work/secrets" "$work"/{a,b,c}/root/etc/ram; do
+      cmp -s "$work/keys/$key" "$dir/$key" || fail "$dir/$key is not the original key"
+    done
+  done
+  say "the playbook neither replaced nor regenerated a key"
+}
+
+upgrade() { playbook -i "$work/c-first.yml" -e "ram_package_dir=$work/9002" || { show_play; return 1; }; }
+
+# check_upgrade begins with machine c, a standby, so that the primary does not depend on the ramd that cannot start.
+check_upgrade() {
+  local old servers
+  old=$(dpkg-deb --field bin/packages/ram_*.deb Version)
+  servers=$(postmasters)
+  echo 'ram: { hosts: { 10.0.0.13: null } }' >"$work/c-first.yml"
+  local broken=(-i "$work/c-first.yml" -e "ram_package_dir=$work/9001" -e ram_timeout=10)
+  play_fails 'Query the new ramd' "${broken[@]}"
+  play_fails 'Wait until the cluster is healthy' "${broken[@]}"
+  [[ $(package_versions) == "$old $old 9001" ]] || fail "the upgrade went on after a failure: $(package_versions)"
+  say "an upgrade to a ramd that cannot start stopped at the first machine, also when it was repeated"
+
+  pause=0.2 undisturbed 'an upgrade by the playbook' upgrade
+  [[ $(on a ramctrl version | grep -c '^ramd on .*: v9002$') == 3 ]] || fail "not upgraded: $(on a ramctrl version)"
+  [[ $(postmasters) == "$servers" ]] || fail "an upgrade has restarted PostgreSQL"
+}
+
+# check_logs searches the output of Ansible and the journals for the keys, and for the start of their files in Base64.
+check_logs() {
+  for key in "$work"/keys/* "$work/a/root/root/other.key"; do
+    grep -v '^#' "$key" | grep .
+    head -c 45 "$key" | base64
+  done >"$work/patterns"
+  each journalctl --no-pager --all -o export >"$work/journals"
+  ! grep -lF -f "$work/patterns" "$work/plays" "$work/journals" || fail "a key was logged"
+  say "no key was logged"
+}
+
+# install_from_git replaces the cluster with one that follows Git. Its keys come from Ansible Vault.
+install_from_git() {
+  for name in c b a; do
+    on "$name" sh -c 'systemctl disable ramd@orders && dpkg --purge ram && rm -r /var/lib/ram /etc/ram' >"$work/log" 2>&1 ||
+      { cat "$work/log" >&2; fail "the package cannot be removed"; }
+  done
+  echo password >"$work/vault"
+  LC_ALL=C.UTF-8 ANSIBLE_HOME=$work/ansible ansible-vault encrypt --vault-password-file "$work/vault" "$work"/secrets/* \
+    </dev/null >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the keys cannot be encrypted"; }
+  export ANSIBLE_VAULT_PASSWORD_FILE=$work/vault
+  variables+=(-e '{ram_environment: {RAMD_GIT_URL: "file:///srv/databases", RAMD_GIT_PATH: orders.hcl}}')
+  play
+}
+
 main() {
   ((EUID == 0)) || fail "only root can boot a machine"
   work=$(mktemp -d)
   root=$work/debian
+  variables=(-e "ram_secrets_dir=$work/secrets")
   trap clean_up EXIT
-  type -P systemd systemctl systemd-nspawn >/dev/null ||
-    DEBIAN_FRONTEND=noninteractive apt-get -q install -y --no-install-recommends systemd systemd-container dbus >"$work/log" 2>&1 ||
-    fail "cannot install systemd: $(tail -n1 "$work/log")"
+  type -P systemd systemctl systemd-nspawn ansible-playbook >/dev/null ||
+    DEBIAN_FRONTEND=noninteractive apt-get -q install -y --no-install-recommends systemd systemd-container dbus ansible-core >"$work/log" 2>&1 ||
+    fail "cannot install systemd and Ansible: $(tail -n1 "$work/log")"
   make --no-print-directory packages ARCHITECTURES="$(dpkg --print-architecture)"
   make_root
-  install_package >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the package cannot be installed"; }
-  cat >"$root/etc/ram/orders.hcl" <<'SPEC'
-cluster "orders" {
-  source "git" {
-    url    = "file:///srv/databases"
-    branch = "main"
-    path   = "orders.hcl"
-  }
-
-  postgres {
-    version    = 15
-    parameters = { shared_buffers = "16MB" }
-  }
-
-  node "a" {
-    host = "10.77.2.1"
-  }
-
-  node "b" {
-    host = "10.77.2.2"
-  }
-
-  node "c" {
-    host = "10.77.2.3"
-  }
-}
-SPEC
+  CGO_ENABLED=0 go build -trimpath -buildvcs=false -o "$work/programs/" \
+    -ldflags '-s -w -X github.com/ramhq/ram/cmd/internal/base/buildinfo.Version=v9002' ./cmd/ramd ./cmd/ramctrl
+  repackage 9002
+  cp /bin/false "$work/programs/ramd"
+  repackage 9001
+  prepare_root >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the machines cannot be prepared"; }
   commit_spec
-  chroot "$root" ramctrl keygen /etc/ram/orders.key
-  mkdir -p "$root/etc/systemd/system/ramd@.service.d"
-  printf '[Service]\nWatchdogSec=2s\n' >"$root/etc/systemd/system/ramd@.service.d/soon.conf"
   make_machines
   boot a b c || fail "the machines do not boot"
-  for name in a b c; do on "$name" systemctl enable -q --now ramd@orders || fail "the service does not start"; done
-  for _ in $(seq 100); do [[ ! -e $work/a/root$data/admin.token ]] || break; sleep 0.1; done
+  for name in a b c; do on "$name" systemctl start ssh || fail "the SSH server does not start"; done
+  check_installation
+  install_from_git
   on a ramctrl source wait --commit "$(on a git -C /srv/databases rev-parse HEAD)" --timeout 3m >"$work/log" 2>&1 ||
     { cat "$work/log" >&2; fail "the commit is not applied; does the unit let ramd run git?"; }
   responds /primary || fail "machine a is not the primary"
-  on b curl -s -f -o /dev/null --cacert "${data%/a}/b/ca.crt" https://10.77.2.1:8080/primary || fail "curl does not accept the certificate of machine a"
+  on b curl -s -f -o /dev/null --cacert "${data%/a}/b/ca.crt" https://10.0.0.11:8080/primary || fail "curl does not accept the certificate of machine a"
   # Pass the token in a curl configuration file, to keep it off the command line.
   on b sh -c "printf 'header = \"Authorization: Bearer %s\"' \"\$(cat ${data%/a}/b/admin.token)\" >/root/curlrc"
-  on b curl -s -f -o /dev/null -K /root/curlrc --cacert "${data%/a}/b/ca.crt" https://10.77.2.1:8080/api/v1/status || fail "curl is refused with a token and TLS"
-  [[ $(on b curl -s -K /root/curlrc http://10.77.2.1:8080/api/v1/status) == *'in clear text'* ]] || fail "a token is accepted without TLS"
-  say "three machines have formed a cluster"
+  on b curl -s -f -o /dev/null -K /root/curlrc --cacert "${data%/a}/b/ca.crt" https://10.0.0.11:8080/api/v1/status || fail "curl is refused with a token and TLS"
+  [[ $(on b curl -s -K /root/curlrc http://10.0.0.11:8080/api/v1/status) == *'in clear text'* ]] || fail "a token is accepted without TLS"
+  say "three machines have formed a cluster from Git"
+  check_upgrade
+  check_logs
 
   # The unit cannot write below /usr, so the package installs the extension's files. Adding a node in SQL requires the
   # cluster key, which the hosts have.
   sql 'CREATE EXTENSION pgraft' >/dev/null || fail "the extension cannot be installed"
   for _ in $(seq 10); do # on a busy machine, there may be no Raft leader for a moment
-    worked=$(sql "SELECT pgraft_is_leader(), pgraft_add_node(4, '10.77.2.4', 5432), pgraft_remove_node(4)") && break
+    worked=$(sql "SELECT pgraft_is_leader(), pgraft_add_node(4, '10.0.0.14', 5432), pgraft_remove_node(4)") && break
     sleep 1
     sql 'SELECT pgraft_remove_node(4)' >/dev/null || true
   done 2>"$work/log"
   [[ $worked == 't|t|t' ]] || { cat "$work/log" >&2; fail "the functions of the extension do not work"; }
   say "the functions of the extension pgraft work"
 
+  on a mkdir /etc/systemd/system/ramd@.service.d
+  printf '[Service]\nWatchdogSec=2s\n' >"$work/a/root/etc/systemd/system/ramd@.service.d/soon.conf"
+  on a systemctl daemon-reload
   undisturbed 'systemctl restart' on a systemctl restart ramd@orders
   dies=1 undisturbed 'kill -9 of ramd' kill_ramd KILL
   dies=1 undisturbed 'a ramd that hangs' hang_ramd
@@ -267,7 +382,7 @@ SPEC
 
   # This many consecutive failures would exceed systemd's default start limit.
   on a systemctl stop ramd@orders
-  on a timeout 5 systemd-socket-activate -l 10.77.2.1:8080 true >/dev/null 2>&1 &
+  on a timeout 5 systemd-socket-activate -l 10.0.0.11:8080 true >/dev/null 2>&1 &
   sleep 0.5
   on a systemctl start --no-block ramd@orders
   wait "$!" || true

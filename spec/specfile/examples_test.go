@@ -21,6 +21,7 @@ func exampleSpecs() map[string][]string {
 		"witness.hcl":     {},
 		"five-nodes.hcl":  {},
 		"two-regions.hcl": {},
+		"ansible":         {},
 		"docker":          {},
 		"split":           {filepath.Join(examples, "split", "staging.vars")},
 	}

@@ -1,0 +1,24 @@
+# Installs a cluster, or upgrades its ramds:
+#
+#   ansible-playbook -i inventory.yml playbook.yml
+
+# A majority of the voters must keep running, so this play takes one host at a time. It skips hosts without ram.
+- name: Upgrade ramd
+  hosts: ram
+  become: true
+  gather_facts: false
+  serial: 1
+  any_errors_fatal: true
+  tasks:
+    - name: Upgrade the package
+      ansible.builtin.import_role:
+        name: ram
+        tasks_from: upgrade
+
+# A new cluster forms when all voters are running, so this play takes all hosts together.
+- name: Install the cluster
+  hosts: ram
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  roles: [ram]

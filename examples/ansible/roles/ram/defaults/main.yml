@@ -1,0 +1,28 @@
+# ram_cluster has no default. It is the name of the cluster in the spec.
+
+# The directory on the control node with one package, ram_VERSION_ARCHITECTURE.deb, for each architecture.
+ram_package_dir: "{{ playbook_dir }}"
+
+# Further Debian packages, such as postgresql-17 and pgbouncer. They are installed if missing, and never upgraded.
+ram_other_packages: []
+
+# The spec on the control node, as a single file. It is empty if the cluster is installed from Git.
+ram_spec: "{{ '' if 'RAMD_GIT_URL' in ram_environment else playbook_dir ~ '/' ~ ram_cluster ~ '.hcl' }}"
+
+# Whether to apply the spec to a cluster that has no revision yet. Later changes are never applied.
+ram_apply: true
+
+# The variables in /etc/ram/CLUSTER.env, such as RAMD_GIT_URL. A change takes effect at the next start of ramd.
+ram_environment: {}
+
+# The directory on the control node with the cluster's keys. Its files may be encrypted with Ansible Vault.
+ram_secrets_dir: "{{ playbook_dir }}/secrets/{{ ram_cluster }}"
+
+# The files to install in /etc/ram with mode 0600.
+ram_secrets: "{{ query('ansible.builtin.fileglob', ram_secrets_dir ~ '/*') }}"
+
+# Whether to replace a secret that differs on a host. The host's file may be the only copy of a key.
+ram_replace_secrets: false
+
+# The approximate time to wait for the cluster to form or to become healthy, in seconds.
+ram_timeout: 300

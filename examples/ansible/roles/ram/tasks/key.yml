@@ -1,0 +1,45 @@
+# Saves the key ram_key.file on the control node. It comes from a host that has it, and is generated only if none has.
+
+- name: Look for the key on the hosts
+  ansible.builtin.stat:
+    path: /etc/ram/{{ ram_key.file }}
+    get_checksum: false
+  register: ram_key_file
+
+- name: Obtain the key
+  run_once: true
+  vars:
+    ram_holders: "{{ ansible_play_hosts | map('extract', hostvars) | selectattr('ram_key_file.stat.exists') }}"
+    ram_holder: "{{ ram_holders | map(attribute='inventory_hostname') | first | default(ansible_play_hosts[0]) }}"
+  block:
+    - name: Generate the key
+      ansible.builtin.command:
+        cmd: "{{ ram_key.command }} /etc/ram/{{ ram_key.file }}"
+        creates: /etc/ram/{{ ram_key.file }}
+      delegate_to: "{{ ram_holder }}"
+
+    - name: Read the key
+      ansible.builtin.slurp:
+        src: /etc/ram/{{ ram_key.file }}
+      delegate_to: "{{ ram_holder }}"
+      register: ram_key_content
+      no_log: true
+
+    - name: Create the directory of the secrets
+      ansible.builtin.file:
+        path: "{{ ram_secrets_dir }}"
+        state: directory
+        mode: "0700"
+      delegate_to: localhost
+      become: false
+
+    - name: Save the key on the control node
+      ansible.builtin.copy:
+        content: "{{ ram_key_content.content | b64decode }}"
+        dest: "{{ ram_secrets_dir }}/{{ ram_key.file }}"
+        mode: "0600"
+        force: false
+      delegate_to: localhost
+      become: false
+      no_log: true
+      diff: false

@@ -1,0 +1,109 @@
+# Installs what is missing on the hosts of a cluster. It never upgrades or restarts anything; see upgrade.yml.
+
+- name: Inspect the host
+  ansible.builtin.import_tasks: inspect.yml
+
+# This precedes PostgreSQL, because the package keeps Debian from creating a default cluster on port 5432.
+- name: Install ram
+  when: ram_installed_version | length == 0
+  block:
+    - name: Copy the package
+      ansible.builtin.import_tasks: package.yml
+
+    - name: Install the package
+      ansible.builtin.apt:
+        deb: /var/cache/ram.deb
+        update_cache: true
+
+- name: Install the other packages
+  ansible.builtin.apt:
+    name: "{{ ['logrotate'] + ram_other_packages }}"
+    cache_valid_time: 86400
+
+- name: Create the keys that the control node lacks
+  ansible.builtin.include_tasks: key.yml
+  loop:
+    - { file: "{{ ram_cluster }}.key", command: ramctrl keygen }
+    - { file: backup.key, command: ramctrl backup keygen --out }
+  loop_control:
+    loop_var: ram_key
+    label: "{{ ram_key.file }}"
+  when: (ram_secrets_dir ~ '/' ~ ram_key.file) is not exists
+
+- name: Install the secrets
+  ansible.builtin.copy:
+    src: "{{ item }}"
+    dest: /etc/ram/{{ item | basename }}
+    mode: "0600"
+    force: "{{ ram_replace_secrets }}"
+  loop: "{{ ram_secrets }}"
+  no_log: true
+  diff: false
+
+- name: Compare the secrets
+  ansible.builtin.copy:
+    src: "{{ item }}"
+    dest: /etc/ram/{{ item | basename }}
+  loop: "{{ ram_secrets }}"
+  check_mode: true
+  register: ram_compared
+  no_log: true
+  diff: false
+
+- name: Require the same secrets as on the control node
+  ansible.builtin.assert:
+    that: ram_different | length == 0
+    quiet: true
+    fail_msg: >-
+      These files differ in /etc/ram of the host: {{ ram_different | join(', ') }}. Copy the host's files to the control
+      node, or replace them with -e ram_replace_secrets=true.
+  vars:
+    ram_different: "{{ ram_compared.results | select('changed') | map(attribute='item') | list }}"
+
+- name: Install the spec
+  ansible.builtin.copy:
+    src: "{{ ram_spec }}"
+    dest: /etc/ram/{{ ram_cluster }}.hcl
+    mode: "0644"
+    validate: ramctrl validate %s
+  when: ram_spec | length > 0
+  diff: false
+
+- name: Install the environment of the service
+  ansible.builtin.copy:
+    content: |
+      # Written by Ansible from ram_environment.
+      {% for name, value in ram_environment | dictsort %}
+      {{ name }}={{ value | quote }}
+      {% endfor %}
+    dest: /etc/ram/{{ ram_cluster }}.env
+    mode: "0600"
+  when: ram_environment | length > 0
+  no_log: true
+  diff: false
+
+- name: Enable and start the service
+  ansible.builtin.systemd:
+    name: ramd@{{ ram_cluster }}
+    enabled: true
+    state: started
+
+- name: Initialize the cluster
+  run_once: true
+  block:
+    - name: Wait until the cluster has formed, which needs ports 7400 and 8080 between the hosts
+      ansible.builtin.command: ramctrl status -o json
+      register: ram_status
+      until: ram_status.rc == 0
+      retries: "{{ ram_timeout | int // 2 }}"
+      delay: 2
+      changed_when: false
+
+    - name: Apply the first revision
+      ansible.builtin.command: ramctrl apply /etc/ram/{{ ram_cluster }}.hcl --auto-approve
+      when: ram_apply | bool and ram_spec | length > 0 and (ram_status.stdout | from_json).revision == 0
+      changed_when: true
+
+    - name: Wait until the cluster is healthy
+      ansible.builtin.import_tasks: health.yml
+      when: ram_apply | bool
