@@ -17,7 +17,7 @@ RUN          = .
 BENCH        = .
 BENCHTIME    = 1s
 AREA         = clusters sim packages race stores versions faults
-PART         = vulnerabilities docs openapi browser service containers fuzz integration sim faults soak
+PART         = vulnerabilities docs openapi browser service platforms containers fuzz integration sim faults soak
 REQUIRE_ALL  =
 NIGHTLY      = $(if $(filter-out .,$(RUN)),1)
 TEST_TIMEOUT = 45m
@@ -86,7 +86,8 @@ GORELEASER      = ARCHITECTURES='$(ARCHITECTURES)' PACKAGE_VERSION='$(PACKAGE_VE
 packages: manuals ## deb and rpm packages and archives for $(ARCHITECTURES), in bin/packages
 	@$(GORELEASER) release --clean --snapshot --skip=sbom,docker
 
-# The release workflow runs this for a tag. It needs Docker, micromamba, GITHUB_TOKEN, and the image's name in IMAGE.
+# The release workflow runs this for a tag. It needs Docker, micromamba, GITHUB_TOKEN, the image's name in IMAGE, and the
+# workflow's identity token for the signature.
 .PHONY: release
 release: manuals
 	@$(GORELEASER) release --clean
@@ -292,7 +293,7 @@ nightly: ## the checks that are too slow for each commit, or depend on the day (
 	@$(MAKE) --keep-going --jobs 1 $(addprefix nightly-,$(PART)) SEED=$(or $(SEED),$$((RANDOM * 32768 + RANDOM)))
 
 .PHONY: nightly-vulnerabilities nightly-docs nightly-openapi nightly-browser nightly-service nightly-containers nightly-fuzz
-.PHONY: nightly-integration nightly-sim nightly-faults nightly-soak
+.PHONY: nightly-platforms nightly-integration nightly-sim nightly-faults nightly-soak
 nightly-vulnerabilities:
 	@go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./cmd/ramd ./cmd/ramctrl
 
@@ -305,6 +306,9 @@ nightly-browser: browser
 
 nightly-service: integration-prerequisites
 	@.ci/service.sh
+
+nightly-platforms:
+	@.ci/platforms.sh
 
 nightly-containers: integration-prerequisites
 	@.ci/containers.sh
