@@ -122,6 +122,13 @@ sboms:
 checksum:
   name_template: checksums.txt
 
+# There is no signing key to keep: Sigstore certifies that the release workflow of this tag made the signature.
+signs:
+  - artifacts: checksum
+    cmd: cosign
+    signature: "${artifact}.sigstore.json"
+    args: [sign-blob, --yes, "--bundle=${signature}", "${artifact}"]
+
 # The image is that of the Docker example. The binaries in the build context replace its stage "build".
 dockers:
   - &image

@@ -84,7 +84,7 @@ GORELEASER      = ARCHITECTURES='$(ARCHITECTURES)' PACKAGE_VERSION='$(PACKAGE_VE
 
 .PHONY: packages
 packages: manuals ## deb and rpm packages and archives for $(ARCHITECTURES), in bin/packages
-	@$(GORELEASER) release --clean --snapshot --skip=sbom,docker
+	@$(GORELEASER) release --clean --snapshot --skip=sbom,sign,docker
 
 # The release workflow runs this for a tag. It needs Docker, micromamba, GITHUB_TOKEN, the image's name in IMAGE, and the
 # workflow's identity token for the signature.

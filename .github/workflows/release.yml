@@ -24,6 +24,7 @@ jobs:
     permissions:
       contents: write
       packages: write
+      id-token: write # for the signature of the checksums
     steps:
       - if: vars.REGISTRY == ''
         run: echo 'set the repository variable REGISTRY to the host of the container registry' >&2 && exit 1
