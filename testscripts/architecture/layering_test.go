@@ -24,7 +24,7 @@ const modulePath = "github.com/ramhq/ram"
 // levels lists the packages from the bottom up: a package imports only packages of levels before its own.
 // A name that ends in "/..." stands for everything below it.
 var levels = [][]string{
-	0: {"pg", "pg/backoff", "pg/flock", "pg/sysuser", "pg/secretfile", "pg/backup/objstore"},
+	0: {"pg", "pg/backoff", "pg/flock", "pg/sysuser", "pg/secretfile", "pg/strictjson", "pg/backup/objstore"},
 	1: {
 		"spec", "reconcile/access", "reconcile/promotion", "pg/clock", "pg/internal/...", "pg/backup/ident",
 		"pg/backup/internal/manifest", "pg/backup/objstore/...",
@@ -109,7 +109,7 @@ func purity(name string) (pure, seeded bool) {
 	switch name {
 	case "reconcile/agent", "reconcile/leader", "reconcile/reconciletest":
 		return false, false
-	case "spec", "pg", "pg/backoff", "reconcile":
+	case "spec", "pg", "pg/backoff", "pg/strictjson", "reconcile":
 		return true, false
 	}
 	return strings.HasPrefix(name, "reconcile/"), name == "reconcile/sim"
