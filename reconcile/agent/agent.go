@@ -115,7 +115,11 @@ type Agent struct {
 
 	mu sync.Mutex // guards the fields below
 	// assignment is zero until a live leader has sent one. Until then the agent changes nothing on the host (rule S4).
-	assignment      state.Assignment
+	assignment state.Assignment
+	// rejected is a later assignment that this version cannot carry out, and rejection is the reason. Both are zero if
+	// there is none; otherwise paused is set.
+	rejected        state.Assignment
+	rejection       *state.Problem
 	paused          bool
 	latestRun       uint64
 	hasObserved     bool
@@ -253,7 +257,7 @@ func (a *Agent) follow(in Instructions, pushed bool) {
 	a.enterEpoch(in.Epoch)
 	a.latestTimeouts.add(in.Timeouts)
 	next := in.Assignment
-	if !nodeplan.Accepts(a.assignment, next, pushed) {
+	if !nodeplan.Accepts(a.latestAssignment(), next, pushed) {
 		return
 	}
 	if in.OtherPrimary {
@@ -262,6 +266,11 @@ func (a *Agent) follow(in Instructions, pushed bool) {
 			a.abortAction()
 		}
 	}
+	if problem := nodeplan.Rejection(next); problem != nil {
+		a.reject(next, problem)
+		return
+	}
+	a.rejected, a.rejection = state.Assignment{}, nil
 	if next.Serial == a.assignment.Serial && next.SystemID == a.assignment.SystemID && a.paused == in.Paused {
 		return
 	}
@@ -276,6 +285,28 @@ func (a *Agent) follow(in Instructions, pushed bool) {
 	}
 	a.assignment, a.paused = next, in.Paused
 	signal(a.syncSignal)
+	signal(a.leaseSignal)
+}
+
+// latestAssignment returns the leader's latest assignment, even if it was rejected. The caller holds mu.
+func (a *Agent) latestAssignment() state.Assignment {
+	if a.rejection != nil {
+		return a.rejected
+	}
+	return a.assignment
+}
+
+// reject pauses the agent until it receives a valid assignment. It must not continue with the previous one, which the
+// leader has replaced (S4). The caller holds mu.
+func (a *Agent) reject(next state.Assignment, problem *state.Problem) {
+	if next.Serial != a.rejected.Serial {
+		a.cfg.Logger.Error().Uint64("serial", next.Serial).Str("reason", problem.Text).Msg("rejected an assignment")
+		if a.cancelAction != nil {
+			a.cancelAction()
+		}
+		signal(a.reportSignal)
+	}
+	a.rejected, a.rejection, a.paused = next, problem, true
 	signal(a.leaseSignal)
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -85,19 +86,25 @@ func (a *Agent) activeTime() time.Duration {
 	return a.clock.elapsed(time.Now(), 3*a.heartbeatInterval())
 }
 
+// isPrimary reports whether the node sends heartbeats. After rejecting an assignment it cannot start its server, so it
+// sends them only while the server runs, and the leader then detects a failure.
 func (a *Agent) isPrimary() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.assignment.Role() == state.RolePrimary
+	_, granted := nodeplan.LeaseTerm(a.assignment, a.rejected)
+	return granted && (a.rejection == nil || a.needsLease())
 }
 
 // renewLease sends one heartbeat and passes the new expiry time to the Host. It withholds the renewal while PostgreSQL
 // is unresponsive, so that the lease of such a primary expires.
 func (a *Agent) renewLease(ctx context.Context) {
 	a.mu.Lock()
-	term, needed := a.assignment.Term, a.needsLease()
-	unresponsive := a.unresponsiveFor()
+	term, granted := nodeplan.LeaseTerm(a.assignment, a.rejected)
+	needed, unresponsive := a.needsLease(), a.unresponsiveFor()
 	a.mu.Unlock()
+	if !granted {
+		return // the assignment has just changed
+	}
 	until, err := a.requestLease(ctx, term)
 	if err != nil || !needed || unresponsive > a.timeouts().Lease {
 		return

@@ -94,6 +94,9 @@ func (a *Agent) CurrentReport() state.Report {
 	if r.Problem = a.failure.Report(); r.Problem != nil {
 		r.Problem.RetryIn = max(0, time.Until(a.retryAt))
 	}
+	if a.rejection != nil {
+		r.Problem = new(*a.rejection)
+	}
 	if overdue {
 		r.Problem = &state.Problem{Code: state.CodeObservationFailed, Text: l.Failure, Attempts: 1}
 	}

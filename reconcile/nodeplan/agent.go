@@ -2,7 +2,9 @@ package nodeplan
 
 import (
 	"cmp"
+	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -16,6 +18,29 @@ import (
 // assignment: the push may be stale, and its sender may no longer be the leader (S4).
 func Accepts(current, received state.Assignment, pushed bool) bool {
 	return received.Serial >= current.Serial && (current.Serial > 0 || !pushed)
+}
+
+// Rejection returns the problem for which an agent does not carry out an assignment, or nil if the assignment is valid
+// or absent. The agent then changes nothing, as in a pause, and does not report the assignment as received. No promise is
+// therefore attributed to it (S2).
+func Rejection(received state.Assignment) *state.Problem {
+	err := received.Validate()
+	if received.Serial == 0 || err == nil {
+		return nil
+	}
+	return &state.Problem{Code: state.CodeActionFailed, Attempts: 1, Text: fmt.Sprintf(
+		"this version of ramd cannot carry out its assignment (%s), and leaves PostgreSQL unchanged: upgrade ramd on this host",
+		strings.ReplaceAll(err.Error(), "\n", "; "))}
+}
+
+// LeaseTerm returns the term for which an agent renews its lease. It reports false unless the node was granted that term:
+// a voter that has yet to apply a term renews the lease of any node (S1). rejected is a later assignment that the agent
+// has rejected, or the zero Assignment. It does not end a grant unless it has another term.
+func LeaseTerm(current, rejected state.Assignment) (term uint64, granted bool) {
+	if rejected.Serial != 0 && (rejected.Term != current.Term || rejected.Role() == state.RolePrimary) {
+		current = rejected
+	}
+	return current.Term, current.Role() == state.RolePrimary
 }
 
 // Interrupts reports whether an action that is running for the current assignment is canceled when the agent accepts

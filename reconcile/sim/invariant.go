@@ -294,8 +294,16 @@ func (w *World) transition(rec *state.Record, cmd state.Command) (*state.Record,
 	if check && string(before) != string(encode(rec)) {
 		w.violation("the command modified the previous cluster state: %s", entry)
 	}
+	for node, a := range next.Assignments {
+		if problem := nodeplan.Rejection(a); problem != nil {
+			w.violation("node %s: %s", node, problem.Text)
+		}
+	}
 	return next, err
 }
+
+// Log returns the entries of the Raft log, which must not be modified.
+func (w *World) Log() [][]byte { return w.log }
 
 // CheckReplay checks that replaying the whole log from an empty cluster state gives a byte-identical result, and that
 // the state survives encoding and decoding, as in a snapshot. It returns an error if an entry is rejected or any rule

@@ -50,13 +50,17 @@ type Assignment struct {
 	Restart uint64 `json:"restart,omitempty"`
 }
 
-// Validate returns an error if the assignment is not one of the defined states. Transition rejects such an assignment.
+// Validate returns an error if the assignment is not one of the defined states. Transition rejects such an assignment,
+// and so does an agent, to which a newer leader may send one.
 func (a Assignment) Validate() error {
 	if up := a.Upstream(); up != nil && up.Node == a.Node {
 		return errors.New("the node is its own upstream")
 	}
 	if max(a.Grant.StartPermit, a.Restart) > a.Serial {
 		return errors.New("a start or restart is permitted for a later serial")
+	}
+	if a.TLS < TLSOff || a.TLS > TLSRequired {
+		return fmt.Errorf("unknown TLS phase %d", a.TLS)
 	}
 	if a.Spools() && !a.Data.Spooled() {
 		return fmt.Errorf("a spool requires the data state %s", DataSpooled)
