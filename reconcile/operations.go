@@ -38,6 +38,9 @@ func CancelOperation(rec *state.Record, obs state.Observed, op state.Operation, 
 	case i < 0 || !op.Phase.Cancel:
 		return state.StateChange{}, fmt.Errorf("%s cannot be canceled while it is %s", op.Title(), op.Phase.Summary)
 	}
+	if err := OperationKinds[i].Check(op); err != nil {
+		return state.StateChange{}, err
+	}
 	return OperationKinds[i].Cancel(operation.Input{Operation: op, Spec: rec.Spec, Record: rec, Observed: obs}, by)
 }
 
@@ -59,8 +62,20 @@ type operationPlanner struct {
 
 // activeOperations returns the operations in progress, and those that the desired spec implies.
 func (d *cluster) activeOperations() (active []activeOperation) {
+	for _, op := range d.rec.Operations {
+		known := slices.ContainsFunc(OperationKinds, func(k *operation.Kind) bool { return k.Name == op.Kind })
+		if op.InProgress() && op.Job == nil && !known { // the node of a job rejects an unknown kind
+			active = append(active, unsupported(op, operation.Unsupported(op, "its kind is unknown")))
+		}
+	}
 	for _, kind := range OperationKinds {
 		op, summary := d.rec.ActiveOperation(kind.Name), ""
+		if op != nil {
+			if err := kind.Check(*op); err != nil {
+				active = append(active, unsupported(*op, err))
+				continue
+			}
+		}
 		if kind.Implied != nil {
 			summary = kind.Implied(operation.Input{Spec: d.desired, Written: d.written, Record: d.rec, Observed: d.obs})
 		}
@@ -74,6 +89,15 @@ func (d *cluster) activeOperations() (active []activeOperation) {
 		}
 	}
 	return active
+}
+
+// unsupported returns an operation that only reports why it does not advance. Its locks remain in effect.
+func unsupported(op state.Operation, err error) activeOperation {
+	kind := &operation.Kind{Name: op.Kind, NeverSuspended: true, Next: func(operation.Input) (r operation.Result) {
+		r.Block("", "%s", err)
+		return r
+	}}
+	return activeOperation{kind, op, op.Phase.Locks.Excludes(state.ToPlan)}
 }
 
 // planOperations plans the operations that match and have not been planned yet.

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/ramhq/ram/pg/strictjson"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -22,7 +23,9 @@ type Kind struct {
 	Name state.OperationKind
 	// Phases is the phase table, in the usual order.
 	Phases []state.Phase
-	// Next returns the steps of an operation in progress, and its next phase.
+	// CheckParams is the function CheckParams for the type of the kind's parameters, or nil if the kind has none.
+	CheckParams func(state.Operation) error
+	// Next returns the steps of an operation in progress, and its next phase. The operation has passed Check.
 	Next func(Input) Result
 	// Cancel returns the change that cancels the operation, or an error if it is too late. It is called only in phases
 	// that permit canceling, and may be nil if there are none.
@@ -32,6 +35,22 @@ type Kind struct {
 	Implied func(Input) (summary string)
 	// NeverSuspended is set if Next is also called during a failover, and while another operation forbids planning.
 	NeverSuspended bool
+}
+
+// Check returns an error if an operation of this kind has an unknown phase or parameter. It must then be left unchanged.
+func (k *Kind) Check(op state.Operation) error {
+	switch {
+	case !slices.ContainsFunc(k.Phases, func(p state.Phase) bool { return p.Name == op.Phase.Name }):
+		return Unsupported(op, fmt.Sprintf("its phase %q is unknown", op.Phase.Name))
+	case k.CheckParams == nil:
+		return CheckParams[struct{}](op)
+	}
+	return k.CheckParams(op)
+}
+
+// Unsupported returns the error for an operation that only a newer version of ramd can carry out.
+func Unsupported(op state.Operation, reason string) error {
+	return fmt.Errorf("this version of ramd cannot carry out %s, because %s: upgrade ramd on all hosts", op.Title(), reason)
 }
 
 // Input is everything that the decisions of an operation depend on. None of it may be modified.
@@ -193,9 +212,21 @@ func Encode(params any) json.RawMessage {
 	return text
 }
 
-// Params decodes the parameters of an operation. P must be the type that the kind has encoded.
+// CheckParams returns an error unless P represents all parameters of an operation.
+func CheckParams[P any](op state.Operation) error {
+	if len(op.Params) == 0 {
+		return nil
+	}
+	if err := strictjson.Decode(op.Params, new(P)); err != nil {
+		return Unsupported(op, "its parameters are "+err.Error())
+	}
+	return nil
+}
+
+// Params returns the known parameters of an operation; absent ones are zero. P must be the type that the kind has
+// encoded. A caller that changes the operation, or carries it out, must have called CheckParams.
 func Params[P any](op state.Operation) (params P) {
-	_ = json.Unmarshal(op.Params, &params) // fails only for absent parameters, which stand for the zero value
+	_ = json.Unmarshal(op.Params, &params) // CheckParams returns the error
 	return params
 }
 

@@ -43,6 +43,8 @@ type StagingTask struct {
 	// Timeline is set for StagePromote, and Branch for StageFollow.
 	Timeline pg.Timeline
 	Branch   StagedBranch
+	// Rejection is set, with only ID, if this version of ramd cannot carry out the task. It is the reason.
+	Rejection string
 }
 
 // StagedBranch is the WAL that the promotion of a staged copy has written. The zero StagedBranch means none.

@@ -1,6 +1,7 @@
 package majorupgrade
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -159,7 +160,7 @@ func inTrial(rec *state.Record, obs state.Observed) (*planner, error) {
 		return nil, op.Conflict()
 	default:
 		in := operation.Input{Operation: *op, Spec: rec.Spec, Written: rec.Spec, Record: rec, Observed: obs}
-		return newPlanner(in), operation.CheckStart(rec)
+		return newPlanner(in), cmp.Or(operation.CheckParams[Params](*op), operation.CheckStart(rec))
 	}
 }
 

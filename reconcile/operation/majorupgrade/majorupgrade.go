@@ -63,7 +63,7 @@ var (
 
 // Kind defines the major upgrade.
 var Kind = operation.Kind{
-	Name: Name, Next: next, Implied: implied, NeverSuspended: true,
+	Name: Name, Next: next, Implied: implied, NeverSuspended: true, CheckParams: operation.CheckParams[Params],
 	Phases: []state.Phase{
 		rehearse, wait, convert, startPrimary, stopPrimary, trial, finalize, cleanUp, stopWrites, rollBack,
 	},

@@ -32,7 +32,10 @@ var (
 )
 
 // Kind defines the minor upgrade.
-var Kind = operation.Kind{Name: Name, Phases: []state.Phase{restartStandbys, replacePrimary}, Next: next, Cancel: cancel}
+var Kind = operation.Kind{
+	Name: Name, Phases: []state.Phase{restartStandbys, replacePrimary}, Next: next, Cancel: cancel,
+	CheckParams: operation.CheckParams[params],
+}
 
 // params lists the servers that the upgrade has stopped or requested to restart. No server is stopped twice in the same
 // role.

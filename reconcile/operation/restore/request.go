@@ -101,7 +101,7 @@ func Held(rec *state.Record) (state.Operation, Params, error) {
 	case !op.Phase.Settled:
 		return state.Operation{}, Params{}, op.Conflict()
 	}
-	return *op, operation.Params[Params](*op), nil
+	return *op, operation.Params[Params](*op), checkParams(*op)
 }
 
 // Commit returns the change that lets the held restore continue to its end. undoBackup replaces

@@ -6,6 +6,8 @@
 package restore
 
 import (
+	"fmt"
+
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/state"
@@ -52,7 +54,7 @@ var (
 
 // Kind defines the restore. It is never suspended, because it is the remedy for a failover that cannot complete.
 var Kind = operation.Kind{
-	Name: Name, Next: next, Cancel: cancel, NeverSuspended: true,
+	Name: Name, Next: next, Cancel: cancel, NeverSuspended: true, CheckParams: checkParams,
 	Phases: []state.Phase{stage, hold, stopWrites, stageOffline, holdOffline, activate, startPrimary, rejoin},
 }
 
@@ -78,6 +80,19 @@ type Params struct {
 	Staged []string `json:"staged,omitempty"`
 	// Unfenced is the previous primary if it was not seen to stop before the commit, and otherwise empty.
 	Unfenced string `json:"unfenced,omitempty"`
+}
+
+// checkParams implements operation.Kind.CheckParams.
+func checkParams(op state.Operation) error {
+	if err := operation.CheckParams[Params](op); err != nil {
+		return err
+	}
+	switch goal := operation.Params[Params](op).Goal; goal {
+	case state.StageFetch, state.StageInspect, state.StagePromote, state.StageFollow:
+		return nil
+	default:
+		return operation.Unsupported(op, fmt.Sprintf("its stage %q is unknown", goal))
+	}
 }
 
 // withGoal returns the parameters for the next stage.
@@ -110,11 +125,14 @@ func TaskOf(rec *state.Record, node string) (state.StagingTask, bool) {
 	if !found || !hasData(rec, node) {
 		return state.StagingTask{}, false
 	}
+	op := rec.ActiveOperation(Name)
 	task := state.StagingTask{
-		ID: stagingID(rec, rec.ActiveOperation(Name).ID, p, node), Goal: p.Goal, Source: p.Source, Primary: p.Node,
+		ID: stagingID(rec, op.ID, p, node), Goal: p.Goal, Source: p.Source, Primary: p.Node,
 		Timeline: p.Timeline, Branch: p.Branch,
 	}
-	switch {
+	switch err := checkParams(*op); {
+	case err != nil:
+		task = state.StagingTask{ID: task.ID, Rejection: err.Error()}
 	case node == p.Node && p.Goal == state.StageFollow:
 		task.Goal = state.StagePromote
 	case node != p.Node && p.Goal == state.StagePromote:

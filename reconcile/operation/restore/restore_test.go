@@ -244,3 +244,31 @@ func TestThePreviousPrimaryKeepsItsDataThroughASecondRestore(t *testing.T) {
 		t.Errorf("node c is assigned %+v", done.Assignments["c"].Data)
 	}
 }
+
+func TestARestoreOfANewerVersionIsReportedAndLeftUnchanged(t *testing.T) {
+	for want, change := range map[string]func(*state.Operation){
+		"its kind is unknown":       func(op *state.Operation) { op.Kind = "later" },
+		`phase "later" is unknown`:  func(op *state.Operation) { op.Phase.Name = "later" },
+		`stage "later" is unknown`:  func(op *state.Operation) { op.Params = []byte(`{"node":"a","goal":"later"}`) },
+		`unknown field "new_field"`: func(op *state.Operation) { op.Params = append([]byte(`{"new_field":1,`), op.Params[1:]...) },
+	} {
+		t.Run(want, func(t *testing.T) {
+			w := inPhase(t, "stage", restore.Request{Source: backupEnd})
+			rec := *w.Record
+			rec.Operations = slices.Clone(rec.Operations)
+			op := &rec.Operations[len(rec.Operations)-1]
+			change(op)
+			plan := reconcile.Diff(rec.Spec, &rec, w.Observed())
+			if len(plan.Steps) > 0 || len(plan.Blocked) != 1 || !strings.Contains(plan.Blocked[0].Reason, want) {
+				t.Errorf("the plan has the steps %+v and the blockers %+v", plan.Steps, plan.Blocked)
+			}
+			if _, err := reconcile.CancelOperation(&rec, w.Observed(), *op, "ann"); err == nil {
+				t.Error("the operation can be canceled")
+			}
+			task, _ := restore.TaskOf(&rec, "a")
+			if inParams := op.Kind == restore.Name && op.Phase.Name == "stage"; inParams && !strings.Contains(task.Rejection, want) {
+				t.Errorf("the node carries out %+v", task)
+			}
+		})
+	}
+}

@@ -42,10 +42,16 @@ var (
 
 // Kind defines the immediate switchover, ScheduledKind the one at a given time, and FailoverKind the manual failover.
 var (
-	Kind          = operation.Kind{Name: Name, Phases: []state.Phase{replace, moveVotes, rejoin}, Next: next, NeverSuspended: true}
-	FailoverKind  = operation.Kind{Name: FailoverName, Phases: Kind.Phases, Next: next, NeverSuspended: true}
+	Kind = operation.Kind{
+		Name: Name, Phases: []state.Phase{replace, moveVotes, rejoin}, Next: next, NeverSuspended: true,
+		CheckParams: operation.CheckParams[params],
+	}
+	FailoverKind = operation.Kind{
+		Name: FailoverName, Phases: Kind.Phases, Next: next, NeverSuspended: true, CheckParams: Kind.CheckParams,
+	}
 	ScheduledKind = operation.Kind{
 		Name: ScheduledName, Phases: []state.Phase{wait, replace, rejoin}, Next: next, Cancel: cancel, NeverSuspended: true,
+		CheckParams: Kind.CheckParams,
 	}
 )
 

@@ -2,6 +2,7 @@ package provision
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -35,6 +36,9 @@ type stagingAttempt struct {
 
 // stage brings the copy to the goal of a task, and reports that.
 func (s *Stager) stage(ctx context.Context, inst *instance.Instance, task state.StagingTask) (err error) {
+	if task.Rejection != "" {
+		return errors.New(task.Rejection)
+	}
 	a := s.pr.env.Record().Assignments[s.pr.env.Node]
 	a.Duty, a.Data.Source = state.Primary{}.Duty(), state.RestoreFrom(&task.Source)
 	if dir, _ := datadir.Resolve(s.pr.env.DataDirOf(a.Server)); dir != inst.DataDir() {
