@@ -55,8 +55,14 @@ func TablespacePath(oid uint32) string {
 	return path.Join("pg_tblspc", strconv.FormatUint(uint64(oid), 10))
 }
 
-// message is sent in both directions. One group of its fields is set; an empty message is a heartbeat.
+// format is the newest message.Format that this version reads. encoding/gob drops unknown fields, so a message with a new
+// field needs a new format.
+const format = 1
+
+// message is sent in both directions. Besides Format, one group of its fields is set; a message with none is a heartbeat.
 type message struct {
+	Format int // set by link.send
+
 	Header *Header
 	Key    []byte // the key for computing digests
 

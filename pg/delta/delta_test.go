@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"encoding/gob"
 	"errors"
 	"fmt"
 	"io"
@@ -251,5 +252,15 @@ func TestJoinUndoesSplit(t *testing.T) {
 		if !ok || len(rest) != 0 || !bytes.Equal(got, page) {
 			t.Fatalf("page %d differs; %d bytes are left", i, len(rest))
 		}
+	}
+}
+
+func TestNewerFormatIsRejected(t *testing.T) {
+	own, other := net.Pipe()
+	l := newLink(t.Context(), own)
+	defer l.close()
+	go func() { _ = gob.NewEncoder(other).Encode(message{Format: format + 1, End: true}) }()
+	if _, err := l.receive(); err == nil || !strings.HasSuffix(err.Error(), "upgrade ramd on all hosts") {
+		t.Errorf("receive() = %v", err)
 	}
 }

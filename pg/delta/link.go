@@ -77,6 +77,7 @@ func (l *link) Write(p []byte) (int, error) {
 func (l *link) send(m message) error {
 	l.sending.Lock()
 	defer l.sending.Unlock()
+	m.Format = format
 	return l.explain(l.out.Encode(m))
 }
 
@@ -85,6 +86,10 @@ func (l *link) send(m message) error {
 func (l *link) receive() (m message, err error) {
 	if err := l.in.Decode(&m); err != nil {
 		return m, l.explain(err)
+	}
+	if m.Format > format {
+		return message{}, fmt.Errorf("the other node sends clones in format %d, but this version of ramd reads formats "+
+			"up to %d: upgrade ramd on all hosts", m.Format, format)
 	}
 	if m.Error != "" {
 		return m, errors.New(m.Error)

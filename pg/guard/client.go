@@ -2,6 +2,7 @@ package guard
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/strictjson"
 )
 
 // ErrLost is returned when the connection to a guard closes before the guard has reported that all server processes
@@ -62,11 +64,11 @@ func Connect(ctx context.Context, socket string) (*Client, error) {
 func readHello(ctx context.Context, conn net.Conn, lines *bufio.Scanner) (message, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
-	var m message
 	if !lines.Scan() {
-		return m, errors.Join(ctx.Err(), errors.New("it closed the connection"))
+		return message{}, errors.Join(ctx.Err(), errors.New("it closed the connection"))
 	}
-	if err := json.Unmarshal(lines.Bytes(), &m); err != nil {
+	m, err := decodeMessage(lines.Bytes())
+	if err != nil {
 		return m, err
 	}
 	if m.Event != eventHello || m.Status == nil {
@@ -75,12 +77,20 @@ func readHello(ctx context.Context, conn net.Conn, lines *bufio.Scanner) (messag
 	return m, nil
 }
 
+func decodeMessage(line []byte) (m message, err error) {
+	ignored, err := strictjson.DecodeMessage(line, &m)
+	if m.Status != nil {
+		m.Status.Ignored = cmp.Or(m.Status.Ignored, ignored)
+	}
+	return m, err
+}
+
 // read processes the guard's messages until the exit event arrives or the connection closes.
 func (c *Client) read(lines *bufio.Scanner) {
 	end := ErrLost
 	for lines.Scan() {
-		var m message
-		if json.Unmarshal(lines.Bytes(), &m) != nil {
+		m, err := decodeMessage(lines.Bytes())
+		if err != nil {
 			continue
 		}
 		if c.record(m) {

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/ramhq/ram/pg/strictjson"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -55,13 +56,21 @@ type Config struct {
 	Hold *Hold `json:"hold,omitempty"`
 	// SpawnedNS is the time of the call of Spawn, on CLOCK_BOOTTIME. Spawn sets it.
 	SpawnedNS int64 `json:"spawned_ns,omitempty"`
+
+	// ignored is Status.Ignored. The guard is the installed program, which may be older than the running ramd.
+	ignored string
 }
 
 const defaultStopTimeout = time.Minute
 
 func readConfig(r io.Reader) (Config, error) {
 	var cfg Config
-	if err := json.NewDecoder(r).Decode(&cfg); err != nil {
+	var text json.RawMessage
+	err := json.NewDecoder(r).Decode(&text)
+	if err == nil {
+		cfg.ignored, err = strictjson.DecodeMessage(text, &cfg)
+	}
+	if err != nil {
 		return Config{}, fmt.Errorf("read the guard's configuration from standard input: %w; a guard is started by ramd, not manually", err)
 	}
 	cfg.StopTimeout = cmp.Or(cfg.StopTimeout, defaultStopTimeout)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/internal/socket"
+	"github.com/ramhq/ram/pg/strictjson"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -90,9 +91,11 @@ func (s *controlServer) handle(client *clientConn) {
 	lines := bufio.NewScanner(client.conn)
 	for lines.Scan() {
 		var r request
-		if json.Unmarshal(lines.Bytes(), &r) != nil {
+		ignored, err := strictjson.DecodeMessage(lines.Bytes(), &r)
+		if err != nil {
 			return
 		}
+		r.ignored = ignored
 		response, ok := s.submit(call{request: r})
 		if !ok {
 			return

@@ -56,8 +56,16 @@ func TestGuardToleratesOtherProtocolVersions(t *testing.T) {
 		t.Errorf("unknown mode: %+v", m)
 	}
 	fmt.Fprintln(conn, `{"v":9,"id":3,"op":"status","new_field":true}`)
-	if m := next(); m.ID != 3 || m.Error != nil || m.Status.State != Running {
+	if m := next(); m.ID != 3 || m.Error != nil || m.Status.State != Running ||
+		!strings.Contains(m.Status.Ignored, "new_field") {
 		t.Errorf("unknown field: %+v", m)
+	}
+}
+
+func TestUnknownFieldOfANewerGuardIsReported(t *testing.T) {
+	m, err := decodeMessage([]byte(`{"v":2,"status":{"pid":7,"new_field":true}}`))
+	if err != nil || m.Status.PID != 7 || !strings.Contains(m.Status.Ignored, "new_field") {
+		t.Errorf("decoded %+v, %v", m.Status, err)
 	}
 }
 

@@ -1,6 +1,7 @@
 package guard
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -169,6 +170,7 @@ func (g *guard) feedWatchdog() {
 
 // execute runs a request and returns the response.
 func (g *guard) execute(r request) message {
+	g.cfg.ignored = cmp.Or(r.ignored, g.cfg.ignored)
 	var err *Error
 	switch r.Op {
 	case opStatus:
@@ -277,7 +279,7 @@ func (g *guard) snapshot() *Status {
 	s := &Status{
 		Protocol: Protocol, Version: g.cfg.Version, GuardPID: os.Getpid(),
 		DataDir: g.cfg.DataDir, PID: g.pid, Started: g.started, State: g.state,
-		Lease: g.lease.left(clock.SinceBoot()), WatchdogError: g.watchdog.failure,
+		Lease: g.lease.left(clock.SinceBoot()), WatchdogError: g.watchdog.failure, Ignored: g.cfg.ignored,
 	}
 	if e := g.server.exit(); e != nil {
 		e.PID, e.Requested = g.pid, g.requested
@@ -333,7 +335,7 @@ func ReadExit(path string) (Exit, error) {
 	if err != nil {
 		return Exit{}, err
 	}
-	var e Exit
+	var e Exit // the record only explains an exit, so it is useful even if a newer guard has added fields
 	if err := json.Unmarshal(text, &e); err != nil {
 		return Exit{}, fmt.Errorf("exit record %s: %w", path, err)
 	}

@@ -7,8 +7,9 @@ import (
 )
 
 // Protocol is the version of the protocol between ramd and the guard. A guard outlives the ramd that started it, so
-// either side may be the older one. Fields and operations may be added without a new version: unknown fields are
-// ignored, and an unknown operation is rejected with CodeUnknownOp.
+// either side may be the older one. Fields and operations may be added without a new version: an unknown operation
+// is rejected with CodeUnknownOp. An unknown field must not prevent the renewal of a lease, so it is ignored and reported
+// in Status.Ignored. An argument that must not be ignored therefore needs a new operation.
 const Protocol = 1
 
 // Mode is a shutdown mode of PostgreSQL.
@@ -45,6 +46,8 @@ type Status struct {
 	Lease *Lease `json:"lease,omitempty"`
 	// WatchdogError is why Config.Watchdog could not be opened; empty otherwise.
 	WatchdogError string `json:"watchdog_error,omitempty"`
+	// Ignored describes a field that the guard or the Client has received and does not support; empty if there is none.
+	Ignored string `json:"ignored,omitempty"`
 	// Exit is set if State is KillingOrphans or Ended.
 	Exit *Exit `json:"exit,omitempty"`
 }
@@ -115,6 +118,8 @@ type request struct {
 	SentNS int64  `json:"sent_ns,omitempty"`
 	// Hold is the argument of opHold and opCrash.
 	Hold *Hold `json:"hold,omitempty"`
+
+	ignored string // the result of strictjson.DecodeMessage
 }
 
 // Events that a guard sends to every connection.

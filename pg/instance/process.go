@@ -255,6 +255,15 @@ func (p *Process) WatchdogError() error {
 	return nil
 }
 
+// GuardVersionError returns an error if the guard and this process are of different versions, and one has ignored a field
+// of the other.
+func (p *Process) GuardVersionError() error {
+	if client := p.runningGuard(); client != nil && client.Last().Ignored != "" {
+		return errors.New(client.Last().Ignored)
+	}
+	return nil
+}
+
 // Lease returns the lease that the guard reported last. It returns false if the server runs without a lease or has no
 // guard.
 func (p *Process) Lease() (lease guard.Lease, is bool) {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ramhq/ram/pg/flock"
 	"github.com/ramhq/ram/pg/internal/socket"
+	"github.com/ramhq/ram/pg/strictjson"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -36,7 +37,7 @@ func Main(in io.Reader, out, logs io.Writer) int {
 }
 
 func run(in io.Reader, out, logs io.Writer, log zerolog.Logger) error {
-	var s Settings
+	var s Settings // ramd soon sends them again, and the response reports unknown fields
 	if err := json.NewDecoder(in).Decode(&s); err != nil {
 		return fmt.Errorf("read the settings: %w", err)
 	}
@@ -123,11 +124,14 @@ func serve(ctx context.Context, listener net.Listener, handle func(request) Resp
 				return
 			}
 			var r request
-			if err := json.Unmarshal(line, &r); err != nil {
+			ignored, err := strictjson.DecodeMessage(line, &r)
+			if err != nil {
 				writeLine(conn, Response{Error: err.Error()})
 				return
 			}
-			writeLine(conn, handle(r))
+			resp := handle(r)
+			resp.Status.Ignored = ignored
+			writeLine(conn, resp)
 		}()
 	}
 }

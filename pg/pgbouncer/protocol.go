@@ -1,6 +1,7 @@
 package pgbouncer
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/ramhq/ram/pg/strictjson"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/spec"
 )
@@ -62,6 +64,8 @@ type Status struct {
 	Server string `json:"server,omitempty"`
 	// Held is set while clients wait for a planned change of the primary.
 	Held bool `json:"held,omitempty"`
+	// Ignored describes a field of the request or the response that its receiver does not support; empty if there is none.
+	Ignored string `json:"ignored,omitempty"`
 	Load
 }
 
@@ -79,7 +83,8 @@ type Load struct {
 }
 
 // request is one line that ramd writes to the socket. The supervisor responds with one line and closes the connection.
-// ramd may be newer than the supervisor: an unknown operation is an error, and unknown fields are ignored.
+// ramd may be newer than the supervisor: an unknown operation is an error. An unknown field must not keep the
+// supervisor from following a new primary, so it is ignored and reported in Status.Ignored.
 type request struct {
 	Op       string    `json:"op"`
 	Settings *Settings `json:"settings,omitempty"`
@@ -120,9 +125,15 @@ func call(ctx context.Context, dir string, r request) (resp Response, err error)
 	if err := json.NewEncoder(conn).Encode(r); err != nil {
 		return resp, err
 	}
-	if err := json.NewDecoder(io.LimitReader(conn, MaxResponse)).Decode(&resp); err != nil {
+	var text json.RawMessage
+	if err := json.NewDecoder(io.LimitReader(conn, MaxResponse)).Decode(&text); err != nil {
 		return resp, err
 	}
+	ignored, err := strictjson.DecodeMessage(text, &resp)
+	if err != nil {
+		return resp, err
+	}
+	resp.Status.Ignored = cmp.Or(resp.Status.Ignored, ignored)
 	if resp.Error != "" {
 		return resp, errors.New(resp.Error)
 	}

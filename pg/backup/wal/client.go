@@ -3,12 +3,14 @@ package wal
 import (
 	"bufio"
 	"cmp"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"os"
 	"time"
+
+	"github.com/ramhq/ram/pg/strictjson"
 )
 
 // Exit codes of the client. PostgreSQL treats a code above 128 like termination by a signal: the PostgreSQL process
@@ -112,6 +114,9 @@ func (c client) exchange(r request, content func(io.Reader) error) (response, er
 	lines := bufio.NewReader(conn)
 	for {
 		resp, err := c.receive(conn, lines)
+		if errors.Is(err, strictjson.ErrNewer) {
+			return response{}, fmt.Errorf("the response was %w: restart ramd, so that it runs the installed version", err)
+		}
 		if err != nil {
 			return response{}, fmt.Errorf("no response from ramd, which was stopped or is unresponsive: %w", err)
 		}
@@ -137,7 +142,7 @@ func (c client) receive(conn net.Conn, lines *bufio.Reader) (response, error) {
 		return response{}, err
 	}
 	var resp response
-	return resp, json.Unmarshal(line, &resp)
+	return resp, strictjson.Decode(line, &resp)
 }
 
 // exactReader reads a fixed number of bytes. It returns io.ErrUnexpectedEOF if the input is shorter.

@@ -42,6 +42,8 @@ const (
 )
 
 const (
+	// protocolVersion is the version of the client's requests. The client is the installed program, which may be older
+	// than the running ramd, so the service also accepts all earlier versions.
 	protocolVersion = 1
 	// requestLimit is the maximum length of a request in bytes, and requestTimeout the maximum
 	// time to receive it.

@@ -3,7 +3,6 @@ package wal
 import (
 	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/internal/socket"
+	"github.com/ramhq/ram/pg/strictjson"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -102,9 +102,9 @@ func (s *Service) serve(ctx context.Context, conn *net.UnixConn) {
 	_ = conn.SetReadDeadline(time.Now().Add(requestTimeout))
 	line, err := lines.ReadBytes('\n')
 	var r request
-	if err != nil || json.Unmarshal(line, &r) != nil || r.V != protocolVersion {
-		_ = send(conn, response{Code: codeRejected, Error: "invalid request; make sure that archive_command and " +
-			"restore_command start the same version of ramd"})
+	if err != nil || strictjson.Decode(line, &r) != nil || r.V < 1 || r.V > protocolVersion {
+		_ = send(conn, response{Code: codeRejected, Error: "invalid request; if a newer version of ramd was " +
+			"installed, restart ramd"})
 		return
 	}
 	_ = conn.SetReadDeadline(time.Time{})

@@ -142,7 +142,10 @@ func TestClientDisconnectCancelsPush(t *testing.T) {
 
 func TestInvalidRequestsAreRejected(t *testing.T) {
 	socket := newTestService(t, func(context.Context, string) error { return nil }, nil)
-	for _, text := range []string{"\n", "GET / HTTP/1.1\n", `{"v":2,"op":"push"}` + "\n", `{"v":1,"op":"delete"}` + "\n", strings.Repeat("x", 5000)} {
+	for _, text := range []string{
+		"\n", "GET / HTTP/1.1\n", `{"v":2,"op":"push"}` + "\n", `{"v":1,"op":"delete"}` + "\n", strings.Repeat("x", 5000),
+		`{"v":1,"op":"push","file":"` + segmentFile(1) + `","new_field":1}` + "\n",
+	} {
 		conn, err := net.Dial("unix", socket)
 		if err != nil {
 			t.Fatal(err)

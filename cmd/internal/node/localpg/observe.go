@@ -51,15 +51,17 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 
 // warnAboutServer updates the warnings about features that the server has started without.
 func (m *Manager) warnAboutServer() {
-	var sockets, watchdog error
+	var sockets, watchdog, version error
 	if dirs := m.control.Settings.Saved().UnusableSocketDirs; len(dirs) > 0 {
 		sockets = fmt.Errorf("it cannot write to %s", strings.Join(dirs, ", "))
 	}
 	m.env.Warnings.Update(m.env.Log, sockets, "PostgreSQL has no socket in some of unix_socket_directories",
 		"create them for PostgreSQL's user or remove them from the spec, and restart the node")
 	if inst := m.Server.Opened(); inst != nil {
-		watchdog = inst.Process.WatchdogError()
+		watchdog, version = inst.Process.WatchdogError(), inst.Process.GuardVersionError()
 	}
+	m.env.Warnings.Update(m.env.Log, version, "ramd and the guard of PostgreSQL have different versions",
+		"restart the node, which replaces the guard")
 	m.env.Warnings.Update(m.env.Log, watchdog,
 		"the kernel watchdog cannot be used, so a frozen machine will not be reset",
 		"load its driver or free the device, and restart the node")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/pgbouncer"
@@ -34,6 +35,7 @@ type Config struct {
 	// CheckCommand returns an error if the host does not allow a command that the spec names.
 	CheckCommand func(program string) error
 	Logger       zerolog.Logger
+	Warnings     *logs.Warnings
 }
 
 // Node keeps PgBouncer running on this node according to the cluster state. Failures are reported, and do not affect

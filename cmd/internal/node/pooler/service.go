@@ -56,7 +56,18 @@ func (s *service) recordStatus(p *spec.Pooler, status pgbouncer.Status, err erro
 		s.cfg.Logger.Warn().Str("reason", report.Problem).Bool("read_port", s.reads).Msg("the pooler of this node is unhealthy")
 	}
 	s.logged = report.Problem
+	var version error
+	if status.Ignored != "" {
+		version = errors.New(status.Ignored)
+	}
+	s.warnOfVersion(version)
 	s.report.Store(&report)
+}
+
+// warnOfVersion opens or resolves the warning about a supervisor of another version.
+func (s *service) warnOfVersion(err error) {
+	s.cfg.Warnings.Update(s.cfg.Logger, err, "ramd and the pooler supervisor in "+s.dir+" have different versions",
+		"send the supervisor SIGTERM, which disconnects its clients, and ramd starts a new one")
 }
 
 // keepRunning starts the process if necessary, and sends it the settings.
@@ -139,6 +150,7 @@ func (s *service) spawn(ctx context.Context, settings pgbouncer.Settings, as sys
 
 // stop stops PgBouncer and its supervisor.
 func (s *service) stop(ctx context.Context) error {
+	s.warnOfVersion(nil)
 	_, err := (pgbouncer.Client{Dir: s.dir}).Stop(ctx)
 	// A supervisor that is already exiting closes the connection, possibly without reading the request.
 	if isDialError(err) || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
