@@ -35,9 +35,8 @@ func (r *Repository) Backups(ctx context.Context) ([]Entry, error) {
 	group.SetLimit(concurrentRecords)
 	for i, id := range ids {
 		group.Go(func() (err error) {
-			entries[i], err = r.readEntry(ctx, id, slices.Contains(files[id], verificationFile))
-			if err == nil && entries[i].ID != "" && slices.Contains(files[id], retentionFile) {
-				err = r.readRetention(ctx, &entries[i])
+			if entries[i], err = r.readEntry(ctx, id); err == nil && entries[i].ID != "" {
+				err = r.readAnnotations(ctx, &entries[i], files[id])
 			}
 			return err
 		})
@@ -73,9 +72,9 @@ func (r *Repository) listFiles(ctx context.Context, id string) (map[string][]str
 	return files, nil
 }
 
-// readEntry reads the records of a backup. It sets Damaged in the result if the catalog entry cannot be read, and
+// readEntry reads the catalog entry of a backup. It sets Damaged in the result if the entry cannot be read, and
 // Unauthenticated if the entry fails authentication. It returns the zero Entry if the entry is missing.
-func (r *Repository) readEntry(ctx context.Context, id string, hasVerification bool) (Entry, error) {
+func (r *Repository) readEntry(ctx context.Context, id string) (Entry, error) {
 	e, err := r.readEntryRecord(ctx, id)
 	switch {
 	case errors.Is(err, ErrNotFound):
@@ -87,11 +86,21 @@ func (r *Repository) readEntry(ctx context.Context, id string, hasVerification b
 	case err != nil:
 		return Entry{}, err
 	}
-	if hasVerification {
-		e.Verification, err = r.readVerification(ctx, e)
-		return e, err
-	}
 	return e, nil
+}
+
+// readAnnotations sets e.Retention and e.Verification from the records among files. A backup whose verification a newer
+// version has written is kept forever, because it may be the newest verified one (S7).
+func (r *Repository) readAnnotations(ctx context.Context, e *Entry, files []string) (err error) {
+	if slices.Contains(files, retentionFile) {
+		err = r.readRetention(ctx, e)
+	}
+	if err == nil && slices.Contains(files, verificationFile) {
+		if e.Verification, err = r.readVerification(ctx, *e); errors.Is(err, ErrFormat) {
+			e.Retention.KeepUntil, err = forever, nil
+		}
+	}
+	return err
 }
 
 // readEntryRecord reads the catalog entry of a backup. If the error is ErrUnauthenticated, it still returns the entry.
@@ -102,10 +111,9 @@ func (r *Repository) readEntryRecord(ctx context.Context, id string) (Entry, err
 	if e.Unauthenticated && r.allowUnauthenticated {
 		err = nil
 	}
-	if err == nil && e.Format != formatVersion {
-		err = fmt.Errorf("object %s: %w: it has format %d, but this version of ram only reads %d; restore the backup "+
-			"with the version that wrote it, or delete it with ramctrl backup delete",
-			entryName(id), ErrFormat, e.Format, formatVersion)
+	if err == nil && e.Format < oldestFormat {
+		err = fmt.Errorf("object %s: %w: it has format %d, which no release of ram has written; delete the backup with "+
+			"ramctrl backup delete", entryName(id), ErrFormat, e.Format)
 	}
 	if err == nil && e.ID != id {
 		err = fmt.Errorf("object %s: %w: it is the entry of backup %q", entryName(id), ErrDamaged, e.ID)
@@ -125,7 +133,7 @@ func (r *Repository) readVerification(ctx context.Context, e Entry) (*Verificati
 		return p, nil
 	case errors.Is(err, ErrNotFound), errors.Is(err, ErrUnauthenticated), errors.Is(err, ErrDamaged) && r.key.recipient != nil:
 		return nil, nil
-	case unreadable(err):
+	case errors.Is(err, ErrDamaged):
 		return &Verification{Error: err.Error()}, nil
 	case err != nil:
 		return nil, err
@@ -143,9 +151,7 @@ func (r *Repository) Backup(ctx context.Context, id string) (Entry, error) {
 	if err != nil {
 		return Entry{}, fmt.Errorf("backup %s: %w", id, err)
 	}
-	if e.Verification, err = r.readVerification(ctx, e); err == nil {
-		err = r.readRetention(ctx, &e)
-	}
+	err = r.readAnnotations(ctx, &e, []string{retentionFile, verificationFile})
 	return e, err
 }
 
@@ -169,9 +175,12 @@ func (r *Repository) Publish(ctx context.Context, e Entry) error {
 }
 
 // SaveVerification stores the result of a backup's verification, replacing any previous result. It returns ErrNotFound
-// if there is no such backup.
+// if there is no such backup, and ErrFormat if a newer version has written the backup or the previous result.
 func (r *Repository) SaveVerification(ctx context.Context, id string, p Verification) error {
-	if _, err := r.Backup(ctx, id); err != nil && !unreadable(err) {
+	if _, err := r.Backup(ctx, id); err != nil && !errors.Is(err, ErrDamaged) {
+		return err
+	}
+	if err := r.checkReplaceable(ctx, verificationName(id), &Verification{}); err != nil {
 		return err
 	}
 	p.Format = formatVersion
@@ -210,12 +219,12 @@ func damagedEntry(id string, err error) Entry {
 }
 
 // rejectedEntry keeps only the numeric fields and timestamps of an unauthenticated entry. These fields determine which
-// WAL the backup needs. That WAL must be retained, because the backup may be genuine and predate authentication in ram.
+// WAL the backup needs. That WAL must be retained, because the backup may be genuine and predate the key.
 func rejectedEntry(id string, e Entry, err error) Entry {
 	_, name, _ := strings.Cut(id, "-")
 	return Entry{
 		ID: id, Name: name, Started: ident.Started(id), Finished: e.Finished, SystemID: e.SystemID, Version: e.Version,
 		Timeline: e.Timeline, StartLSN: e.StartLSN, StopLSN: e.StopLSN, SegmentSize: e.SegmentSize, Size: e.Size, Stored: e.Stored,
-		Added: e.Added, Unauthenticated: true, Rejected: err.Error(), UnsupportedFormat: e.Format != formatVersion,
+		Added: e.Added, Unauthenticated: true, Rejected: err.Error(), UnsupportedFormat: e.Format < oldestFormat,
 	}
 }

@@ -284,17 +284,48 @@ func TestBackupInAnotherFormatIsRejectedAndKept(t *testing.T) {
 	}
 }
 
-func TestRecordWithUnknownMembersIsRead(t *testing.T) {
-	type newer struct {
-		Owner
-		Added string `json:"added"`
+// newerRecords are records that a later version might write.
+var newerRecords = map[string]map[string]any{
+	"a newer format":    {"format": formatVersion + 1},
+	"an unknown member": {"format": formatVersion, "added_later": "x"},
+}
+
+func TestNewerRecordOfABackupIsNotReplaced(t *testing.T) {
+	for name, record := range newerRecords {
+		for _, file := range []string{entryFile, verificationFile, retentionFile} {
+			t.Run(name+" in "+file, func(t *testing.T) {
+				ctx, r, e := t.Context(), repository(t, inDirectory(t)), exampleEntry(t, exampleStart)
+				noError(t, r.Publish(ctx, e))
+				noError(t, r.writeRecord(ctx, backupObject(e.ID, file), false, record))
+				if file != retentionFile {
+					wantError(t, "SaveVerification", r.SaveVerification(ctx, e.ID, Verification{}), ErrFormat)
+				}
+				if file != verificationFile {
+					wantError(t, "UpdateRetention", r.UpdateRetention(ctx, e.ID, func(*Retention) {}), ErrFormat)
+				}
+				entries, err := r.Backups(ctx)
+				noError(t, err)
+				if got := entries[0]; got.Verification != nil || !got.UnsupportedFormat && got.Retention.KeepUntil != forever {
+					t.Errorf("the backup may expire: %+v", got)
+				}
+			})
+		}
 	}
-	text, err := encodeRecord(newer{Owner{Format: formatVersion, ClusterID: "1"}, "x"}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var o Owner
-	if err := decodeRecord(text, &o); err != nil || o.ClusterID != "1" {
-		t.Errorf("decoded %+v, %v; want cluster ID 1", o, err)
+}
+
+func TestCleanupKeepsThePacksOfANewerVersion(t *testing.T) {
+	for name, record := range newerRecords {
+		for _, file := range []string{entryFile, pinFile} {
+			t.Run(name+" in "+file, func(t *testing.T) {
+				ctx, r, e := t.Context(), repository(t, inDirectory(t)), exampleEntry(t, exampleStart)
+				put(t, r, NewPackName(e.ID, 1)+PackSuffix, []byte("blocks"))
+				noError(t, r.writeRecord(ctx, backupObject(e.ID, file), true, record))
+				_, err := r.DeleteIncomplete(ctx)
+				noError(t, errors.Join(err, r.DeleteUnusedPacks(ctx)))
+				if left := append(names(t, r, backupsPrefix), names(t, r, dataPrefix)...); len(left) != 2 {
+					t.Errorf("the cleanup left only %q", left)
+				}
+			})
+		}
 	}
 }

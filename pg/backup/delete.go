@@ -63,7 +63,8 @@ func (r *Repository) deleteAll(ctx context.Context, objects []string) error {
 }
 
 // DeleteIncomplete deletes all incomplete backups and the packs that no other backup needs, and returns the IDs of the
-// deleted backups. A backup that is still running fails, unless it completes first; in that case it is kept.
+// deleted backups. A backup that is still running fails, unless it completes first; in that case it is kept. So is
+// a backup that a newer version has begun, which may be complete in its format.
 func (r *Repository) DeleteIncomplete(ctx context.Context) ([]string, error) {
 	ids, err := r.IncompleteBackups(ctx)
 	if err != nil || len(ids) == 0 {
@@ -71,6 +72,11 @@ func (r *Repository) DeleteIncomplete(ctx context.Context) ([]string, error) {
 	}
 	var deleted []string
 	for _, id := range ids {
+		if err := r.checkReplaceable(ctx, backupObject(id, pinFile), &pin{}); errors.Is(err, ErrFormat) {
+			continue
+		} else if err != nil {
+			return deleted, err
+		}
 		// A running backup writes its catalog entry and then checks its pin. This loop deletes the pin and then checks
 		// for the entry, so at least one side detects a race.
 		if err := r.Delete(ctx, backupObject(id, pinFile)); err != nil {
@@ -153,7 +159,13 @@ func (r *Repository) readReferences(ctx context.Context, backups map[string][]st
 		complete := slices.Contains(files, entryFile)
 		hasMap := slices.ContainsFunc(files, func(file string) bool { return file == packsFile || plainName(file) == mapFile })
 		if !slices.Contains(files, pinFile) && !(complete && hasMap) {
-			continue // the backup refers to no packs, or is partly deleted
+			// The backup refers to no packs or is partly deleted, unless a newer version stores the references elsewhere.
+			if err := r.checkReplaceable(ctx, entryName(id), &Entry{}); errors.Is(err, ErrFormat) {
+				used.all = true
+			} else if err != nil {
+				return references{}, err
+			}
+			continue
 		}
 		var list PackList
 		var pinned pin

@@ -105,7 +105,8 @@ func (r *Repository) ExtendLocks(ctx context.Context, now time.Time, progress fu
 	l := b.config.Lock.at(now)
 	// A record that cannot be read or authenticated only causes the work to be repeated.
 	var last lockRecord
-	if err := top.readRecord(ctx, lockObject, &last); err == nil && last.Until.Equal(l.Until) {
+	lastErr := top.readRecord(ctx, lockObject, &last)
+	if lastErr == nil && last.Until.Equal(l.Until) {
 		return 0, nil
 	}
 	objects, err := top.List(ctx, "")
@@ -128,6 +129,9 @@ func (r *Repository) ExtendLocks(ctx context.Context, now time.Time, progress fu
 	}
 	if err := errors.Join(group.Wait(), ctx.Err()); err != nil {
 		return 0, err
+	}
+	if errors.Is(lastErr, ErrFormat) {
+		return len(objects), nil // a newer version's record is never replaced
 	}
 	return len(objects), top.writeRecord(ctx, lockObject, false, lockRecord{Format: formatVersion, Until: l.Until})
 }

@@ -10,12 +10,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/ramhq/ram/pg/backup/objstore"
+	"github.com/ramhq/ram/pg/strictjson"
 )
 
-// formatVersion is the format version of the records that this package writes.
-const formatVersion = 2
+// formatVersion is the format version of the records that this package writes. It reads all formats from oldestFormat,
+// which is that of the first release and never changes, up to formatVersion.
+const (
+	formatVersion = 2
+	oldestFormat  = 2
+)
 
 // maxRecord limits the size of a record in bytes. The largest record is a PackList, with about 550 bytes per pack.
 const maxRecord = 64 << 20
@@ -65,18 +71,23 @@ func checkRecord(text []byte) (covered, code []byte, err error) {
 	return text[:begin], code, nil
 }
 
-// decodeRecord decodes a record that checkRecord has accepted. It returns ErrFormat if a newer version wrote the
-// record, and ErrDamaged if it is malformed.
-func decodeRecord(text []byte, v any) error {
+// decodeRecord decodes the text that checkRecord has returned. It returns ErrFormat if the record has a newer format or
+// an unknown member, and ErrDamaged if it is malformed.
+func decodeRecord(covered []byte, v any) error {
+	text := slices.Concat(bytes.TrimSuffix(covered, []byte(",\n")), []byte("}"))
 	var head struct{ Format int }
 	if err := json.Unmarshal(text, &head); err != nil {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	if head.Format > formatVersion {
-		return fmt.Errorf("%w: it has format %d, but this version of ram only reads %d; update ram", ErrFormat, head.Format, formatVersion)
+		return fmt.Errorf("%w: it has format %d, but this version of ram reads formats up to %d; upgrade ram",
+			ErrFormat, head.Format, formatVersion)
 	}
-	if err := json.Unmarshal(text, v); err != nil {
-		return fmt.Errorf("%w: %w", ErrDamaged, err)
+	switch err := strictjson.Decode(text, v); {
+	case errors.Is(err, strictjson.ErrNewer):
+		return fmt.Errorf("%w; upgrade ram", rejection{err.Error(), ErrFormat})
+	case err != nil:
+		return rejection{err.Error(), ErrDamaged}
 	}
 	return nil
 }
@@ -156,7 +167,7 @@ func (r *Repository) readRecord(ctx context.Context, name string, v any) error {
 	}
 	covered, code, err := checkRecord(text)
 	if err == nil {
-		err = decodeRecord(text, v)
+		err = decodeRecord(covered, v)
 	}
 	if err == nil {
 		err = r.authenticateRecord(ctx, name, covered, code)
@@ -187,6 +198,16 @@ func (r *Repository) authenticateRecord(ctx context.Context, name string, covere
 	return fmt.Errorf("%w: none of the keys in %s matches its authentication code: compare that file with your copy of the key. "+
 		"If it is the right key, the object was written or changed without it: review write access to the "+
 		"repository", ErrUnauthenticated, r.key.file)
+}
+
+// checkReplaceable returns ErrFormat if a newer version of ram has written a record, which must then be left unchanged.
+// It returns nil if the record is missing or damaged. v must point to the record's type.
+func (r *Repository) checkReplaceable(ctx context.Context, name string, v any) error {
+	err := r.readRecord(ctx, name, v)
+	if errors.Is(err, ErrNotFound) || errors.Is(err, ErrDamaged) || errors.Is(err, ErrUnauthenticated) {
+		return nil
+	}
+	return err
 }
 
 // unreadable reports whether an error means that a record exists but cannot be read.

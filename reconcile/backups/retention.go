@@ -37,7 +37,7 @@ type Verdict struct {
 // damaged pack fails all backups that share the pack. Yet some of them may not need the damaged part, and the pack may
 // be recoverable.
 //
-// A backup in an unsupported format never expires, because another version of ram may be able to restore it.
+// A backup in an unsupported format never expires, nor does its WAL, because a newer version of ram may restore it.
 //
 // An unauthenticated backup never makes another backup expire, regardless of its metadata. It may still be genuine, so
 // it is kept by the rules that would keep a usable backup in its place.
@@ -93,7 +93,7 @@ func (p *policy) verdict(c state.CatalogBackup, rolledBack bool) Verdict {
 		}
 	}
 	if c.UnsupportedFormat {
-		v.Reasons = append(v.Reasons, "unsupported format")
+		v.Reasons, v.Standalone = append(v.Reasons, "unsupported format"), c.Standalone
 	}
 	v.Reasons = append(v.Reasons, holdReasons(c, p.window.now)...)
 	v.Standalone = v.Standalone && len(v.Reasons) > 0

@@ -140,7 +140,7 @@ func TestBackupInAnUnsupportedFormatIsDeletedOnlyOnRequest(t *testing.T) {
 		{ID: "usable", Name: "n", Started: now},
 	}
 	got := kept(spec.Backup{Name: "n", Timezone: "UTC", Keep: spec.Keep{Last: 1}}, catalog, now)
-	if diff := cmp.Diff([]string{"unsupported: unsupported format (no WAL)", "usable: last 1"}, got); diff != "" {
+	if diff := cmp.Diff([]string{"unsupported: unsupported format", "usable: last 1"}, got); diff != "" {
 		t.Errorf("kept (-want +got):\n%s", diff)
 	}
 	if reason := backups.DeletionForbidden(catalog, []string{"unsupported"}, now); reason != "" {

@@ -12,9 +12,10 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// AuthenticateHistories adds a MAC to the timeline history files that an earlier version of ram stored without one. A
-// file is rewritten only if it is consistent with the history files in dir. dir is the pg_wal of a server in this
-// cluster, and is read as the given user. Inconsistent and unreadable files are skipped without an error.
+// AuthenticateHistories adds a MAC to the timeline history files that were stored before the repository had a key.
+// They never expire, and no later backup could be restored without them. A file is rewritten only if it is consistent
+// with the history files in dir. dir is the pg_wal of a server in this cluster, and is read as the given user.
+// Inconsistent and unreadable files are skipped without an error.
 func AuthenticateHistories(ctx context.Context, r *backup.Repository, as sysuser.User, dir string) error {
 	objects, err := r.List(ctx, historyPrefix)
 	if err != nil {

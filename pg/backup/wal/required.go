@@ -48,6 +48,8 @@ func requiredBy(kept []backup.Entry, known histories) (RequiredWAL, error) {
 			continue
 		}
 		switch {
+		case e.UnsupportedFormat:
+			return RequiredWAL{}, fmt.Errorf("cannot determine which WAL backup %s needs: %s", e.ID, e.Damaged)
 		case e.Damaged != "":
 			return RequiredWAL{}, fmt.Errorf("cannot determine which WAL backup %s needs, because its catalog entry "+
 				"is damaged (%s); delete that backup", e.ID, e.Damaged)
