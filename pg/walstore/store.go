@@ -16,6 +16,7 @@ import (
 	"github.com/google/renameio/v2"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/strictjson"
 )
 
 const (
@@ -75,7 +76,8 @@ type State struct {
 	BusyFor time.Duration
 }
 
-// Open opens or creates a store, and validates all of its WAL. Damage is not an error, but leaves the store incomplete.
+// Open opens or creates a store, and validates all of its WAL. Damaged WAL is not an error, but leaves the store
+// incomplete. Open returns the errors of strictjson.DecodeFile for the control file, and then changes nothing.
 func Open(dir string) (*Store, error) {
 	if err := errors.Join(os.MkdirAll(dir, 0o700), syncPath(filepath.Dir(dir))); err != nil {
 		return nil, err
@@ -127,15 +129,23 @@ func (s *Store) segmentsOf(c control) *segments {
 	return &segments{dir: s.dir, size: pg.LSN(c.SegmentSize), start: c.WAL.Start, timeline: c.WAL.History.Timeline}
 }
 
-// load reads the control file, and finds the end of WAL. Without a valid control file the store is empty.
+// load reads the control file, and finds the end of WAL. Without a control file the store is empty.
 func (s *Store) load() error {
-	text, err := os.ReadFile(filepath.Join(s.dir, controlFile))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+	const remedy = "check the disk, and delete the file when the cluster has a primary; the WAL is then received again"
+	path := filepath.Join(s.dir, controlFile)
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
 	}
 	var c control
-	if json.Unmarshal(text, &c) != nil || !pg.ValidSegmentSize(int64(c.SegmentSize)) {
-		return nil
+	if err == nil {
+		err = strictjson.DecodeFile(path, text, &c, remedy)
+	}
+	if err != nil || reflect.DeepEqual(c, control{}) { // resume saves the zero value
+		return err
+	}
+	if !pg.ValidSegmentSize(int64(c.SegmentSize)) {
+		return fmt.Errorf("%s is %w (invalid segment size): %s", path, strictjson.ErrDamaged, remedy)
 	}
 	starts, err := listSegments(s.dir)
 	for _, start := range starts { // a killed process may have written WAL without flushing it

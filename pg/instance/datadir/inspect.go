@@ -13,6 +13,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/strictjson"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -78,7 +79,8 @@ func VersionOf(as sysuser.User, dir string) int {
 }
 
 // Describe reads the version, marker and control file of a data directory. For another major version, it sets only
-// State and Version. It returns an error if PG_VERSION is malformed, and the errors of ControlFile.ReadIn.
+// State and Version. It returns an error if PG_VERSION is malformed, if the marker of the node's data directory is
+// damaged and no rewind was interrupted, and the errors of ReadMarker and ControlFile.ReadIn.
 func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error) {
 	version, _, err := d.User.ReadFile(filepath.Join(dir, "PG_VERSION"))
 	if err != nil {
@@ -93,9 +95,9 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 		// error message.
 		return found, nil
 	}
-	mark, _, err := ReadMarker(d.User, dir)
-	if err != nil {
-		return pg.DataDirectory{}, err
+	mark, _, markErr := readIntactMarker(d.User, dir)
+	if markErr != nil && !errors.Is(markErr, strictjson.ErrDamaged) {
+		return pg.DataDirectory{}, markErr
 	}
 	found.Generation, found.RewoundForTerm, found.Copied = mark.Generation, mark.RewoundForTerm, !d.isOwn(mark)
 	if mark.Restored != nil {
@@ -105,6 +107,9 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 		state, is, err := d.State.Rewinding(mark)
 		if err != nil {
 			return pg.DataDirectory{}, err
+		}
+		if markErr != nil && !is {
+			return pg.DataDirectory{}, markErr
 		}
 		if is { // pg_rewind may have overwritten the marker with the primary's
 			found.Rewinding, found.Generation, found.RewoundForTerm, found.SystemID = true, state.Before, 0, state.SystemID

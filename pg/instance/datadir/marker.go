@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/strictjson"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -61,16 +62,28 @@ func (l *Location) OwnGeneration() uint64 {
 	return m.Generation
 }
 
-// ReadMarker reads the marker of a directory. It returns false if the marker is missing or malformed. The generation is
-// then unknown, so the directory does not count as up to date. ReadMarker returns an error if the file cannot be read.
+// ReadMarker reads the marker of a directory. It returns an error if the file cannot be read, or a newer version of ram
+// wrote it. It returns false if the marker is missing or damaged: pg_rewind overwrites the file in place, and the
+// directory must remain replaceable after an interruption. Dir.Describe reports damage that has any other cause.
 func ReadMarker(as sysuser.User, dir string) (Marker, bool, error) {
-	text, exists, err := as.ReadFile(filepath.Join(dir, MarkerFile))
+	m, marked, err := readIntactMarker(as, dir)
+	if errors.Is(err, strictjson.ErrDamaged) {
+		err = nil
+	}
+	return m, marked, err
+}
+
+// readIntactMarker is like ReadMarker, but returns strictjson.ErrDamaged for a damaged marker.
+func readIntactMarker(as sysuser.User, dir string) (Marker, bool, error) {
+	path := filepath.Join(dir, MarkerFile)
+	text, exists, err := as.ReadFile(path)
 	if err != nil || !exists {
 		return Marker{}, false, err
 	}
 	var m Marker
-	if json.Unmarshal(text, &m) != nil {
-		return Marker{}, false, nil
+	const remedy = "check the disk, and restore the file; or, if other nodes have the data, move the directory away"
+	if err := strictjson.DecodeFile(path, text, &m, remedy); err != nil {
+		return Marker{}, false, err
 	}
 	return m, true, nil
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/strictjson"
 )
 
 const rewindFile = "rewinding.json"
@@ -24,11 +25,11 @@ type RewindState struct {
 // reports true along with the error.
 func (s *StateDir) Rewinding(mark Marker) (state RewindState, is bool, err error) {
 	is, err = s.Read(rewindFile, &state)
+	if errors.Is(err, strictjson.ErrDamaged) {
+		return RewindState{}, true, nil // the file exists only during a rewind, and the clone that follows removes it
+	}
 	if err != nil {
 		return state, true, err
-	}
-	if is && state == (RewindState{}) {
-		return state, true, nil // the file is damaged, but it exists only during a rewind
 	}
 	own := s.dir.isOwn(mark)
 	replaced := own && mark.Generation != state.Before && mark.Generation != state.After

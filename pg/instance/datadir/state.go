@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strconv"
 
+	"github.com/ramhq/ram/pg/strictjson"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -68,8 +69,8 @@ func (s *StateDir) Write(name string, value any) error {
 	return ramd.WriteFile(filepath.Join(s.dir.StateDir, name), append(text, '\n'))
 }
 
-// Read decodes a state file into value, and reports whether the file exists. Malformed JSON is not an error and
-// leaves value unchanged: the file will be rewritten, and must not keep the node down.
+// Read decodes a state file into value, and reports whether the file exists. It returns the errors of
+// strictjson.DecodeFile. Neither a crash nor a full disk causes those, because Write is atomic.
 func (s *StateDir) Read(name string, value any) (bool, error) {
 	path := filepath.Join(s.dir.StateDir, name)
 	text, err := os.ReadFile(path)
@@ -79,10 +80,7 @@ func (s *StateDir) Read(name string, value any) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if json.Valid(text) {
-		err = json.Unmarshal(text, value)
-	}
-	return true, err
+	return true, strictjson.DecodeFile(path, text, value, "check the disk, and restore or delete the file")
 }
 
 // remove removes a state file durably.

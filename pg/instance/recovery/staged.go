@@ -13,6 +13,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/history"
+	"github.com/ramhq/ram/pg/strictjson"
 )
 
 // Staged is the copy of a backup that a restore of the cluster prepares beside the node's data directory, while the
@@ -77,10 +78,19 @@ type stageFile struct {
 
 func (s Staged) file() string { return filepath.Join(s.dir.Path(), "stage.json") }
 
-// load returns stageNone if the copy belongs to another operation, or its state cannot be read.
+// load returns stageNone if the copy belongs to another operation, or its state cannot be read. Such a copy is never
+// activated, and is fetched again.
 func (s Staged) load(operation uint64) (f stageFile) {
-	text, _, err := s.r.dir.User.ReadFile(s.file())
-	if id, _ := s.dir.Operation(); id != operation || err != nil || json.Unmarshal(text, &f) != nil {
+	if id, _ := s.dir.Operation(); id != operation {
+		return stageFile{}
+	}
+	text, exists, err := s.r.dir.User.ReadFile(s.file())
+	if err == nil && exists {
+		err = strictjson.Decode(text, &f)
+	}
+	if err != nil {
+		s.r.dir.Logger.Warn().Err(err).Str("file", s.file()).
+			Msg("could not read the state of the staged data of a restore; that data is not used")
 		return stageFile{}
 	}
 	return f

@@ -14,6 +14,7 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/strictjson"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -97,7 +98,7 @@ type record struct {
 func (h *Host) read() (r record, err error) {
 	text, exists, err := h.dir.User.ReadFile(h.work(recordFile))
 	if err == nil && exists {
-		err = json.Unmarshal(text, &r)
+		err = strictjson.DecodeFile(recordFile, text, &r, "check the disk, and restore the file")
 	}
 	if err != nil {
 		return record{}, fmt.Errorf("read the state of the major upgrade in %s: %w", h.workDir(), err)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/strictjson"
 )
 
 // LinkOptions are the arguments of Link.
@@ -105,9 +106,13 @@ func (h *Host) unpack(bundle io.Reader, want header) error {
 
 func checkHeader(in *tar.Reader, want header) error {
 	var have header
+	var text json.RawMessage
 	_, err := in.Next()
 	if err == nil {
-		err = json.NewDecoder(in).Decode(&have)
+		err = json.NewDecoder(in).Decode(&text)
+	}
+	if err == nil {
+		err = strictjson.DecodeFile(headerName, text, &have, "check the disk of the node that sent it")
 	}
 	switch {
 	case err != nil:

@@ -13,6 +13,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/strictjson"
 )
 
 // preparedFile exists only while newDir has been initialized and not yet used by pg_upgrade.
@@ -50,10 +51,17 @@ func (h *Host) Prepare(ctx context.Context, to Target, connect Connector) error 
 
 // readPrepared returns false unless newDir is ready for an upgrade to the target.
 func (h *Host) readPrepared(ctx context.Context, to Target) (p prepared, ok bool) {
-	text, _, _ := h.dir.User.ReadFile(h.work(preparedFile))
+	text, exists, err := h.dir.User.ReadFile(h.work(preparedFile))
+	if err == nil && exists {
+		err = strictjson.Decode(text, &p)
+	}
+	if err != nil {
+		h.dir.Logger.Warn().Err(err).Str("file", h.work(preparedFile)).
+			Msg("could not read the state of the new version's empty data directory; creating it again")
+		return prepared{}, false
+	}
 	want, err := h.basisFor(ctx, to)
-	ok = err == nil && json.Unmarshal(text, &p) == nil && p.Basis == want
-	return p, ok
+	return p, exists && err == nil && p.Basis == want
 }
 
 // forgetPrepared durably removes preparedFile, so that newDir is not used for a second pg_upgrade. Each pg_upgrade thus

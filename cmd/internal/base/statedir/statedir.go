@@ -4,12 +4,17 @@ package statedir
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/google/renameio/v2"
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/pg/strictjson"
 )
 
 // AdminToken is the name of the file in ramd's directory that contains the admin token.
@@ -52,7 +57,8 @@ func Default() (string, error) {
 // still returned.
 func AddressIn(dataDir string) string {
 	var r Running
-	if ReadJSON(RunningPath(dataDir), &r) != nil {
+	// The file is blank after a clean shutdown. A command of any version must find a ramd of any other.
+	if err := ReadJSON(RunningPath(dataDir), &r); err != nil && !errors.Is(err, strictjson.ErrNewer) {
 		return ""
 	}
 	return r.Address
@@ -75,13 +81,28 @@ func Only(parent string) string {
 	return found
 }
 
-// ReadJSON decodes a file into v. The error wraps fs.ErrNotExist if the file is missing.
+// ReadJSON decodes a file into v. The error wraps fs.ErrNotExist if the file is missing, and is that of
+// strictjson.DecodeFile if it cannot be decoded.
 func ReadJSON(path string, v any) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	return json.Unmarshal(text, v)
+	return strictjson.DecodeFile(path, text, v, "check the disk, and restore or delete the file")
+}
+
+// ReadCache returns the content of a file without which ramd works correctly, and that it will write again. It returns
+// the zero value if the file is missing. If the file cannot be read or decoded, ReadCache also logs that.
+func ReadCache[T any](log zerolog.Logger, path string) T {
+	var v, none T
+	err := ReadJSON(path, &v)
+	if err == nil {
+		return v
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
+		log.Warn().Err(err).Msg("ignored a cache file, which ramd writes again; no action is needed unless this recurs")
+	}
+	return none
 }
 
 // WriteJSON atomically replaces a file with the JSON encoding of v. Only the owner can read the file.

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/pg/clock"
 )
@@ -47,16 +49,14 @@ type pendingLookup struct {
 	done  chan struct{}
 }
 
-// OpenResolver returns a Resolver that starts with the addresses in file, to which Watch saves them. A missing or
-// damaged file counts as empty.
-func OpenResolver(file string) *Resolver {
+// OpenResolver returns a Resolver that starts with the addresses in file, to which Watch saves them. The file is a
+// cache; see statedir.ReadCache.
+func OpenResolver(log zerolog.Logger, file string) *Resolver {
 	r := &Resolver{file: file, pending: map[string]pendingLookup{}, failed: map[string]bool{}}
 	r.lookup = func(ctx context.Context, host string) ([]netip.Addr, error) {
 		return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	}
-	if statedir.ReadJSON(file, &r.known) != nil {
-		r.known = nil
-	}
+	r.known = statedir.ReadCache[map[string][]netip.Addr](log, file)
 	return r
 }
 

@@ -10,12 +10,13 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/rs/zerolog"
 )
 
 func TestResolverKeepsLastAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "addresses.json")
-		r := OpenResolver(file)
+		r := OpenResolver(zerolog.Nop(), file)
 		respond := func(texts ...string) {
 			r.lookup = func(context.Context, string) (addrs []netip.Addr, _ error) {
 				for _, text := range texts {
@@ -47,7 +48,7 @@ func TestResolverKeepsLastAddresses(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		r.Watch(ctx, func() []string { return []string{"db"} }, func(err error) { t.Error(err) })
-		r = OpenResolver(file)
+		r = OpenResolver(zerolog.Nop(), file)
 		r.lookup = func(ctx context.Context, _ string) ([]netip.Addr, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()

@@ -77,8 +77,8 @@ func (s *AppliedSerials) RestoreAppliedSerial(observed nodeplan.HostState) {
 		return
 	}
 	s.appliedSerialRead = true
-	var saved savedAppliedSerial
-	if statedir.ReadJSON(s.appliedSerialFile(), &saved) != nil || saved.Needs < needsVersion && !observed.Server.Recovery {
+	saved := statedir.ReadCache[savedAppliedSerial](s.env.Log, s.appliedSerialFile())
+	if saved.Needs < needsVersion && !observed.Server.Recovery {
 		return
 	}
 	if s.appliedSerial == 0 && saved.PID == observed.Server.PID && saved.PID != 0 && saved.Serial == observed.LoadedSerial {

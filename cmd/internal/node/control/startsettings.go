@@ -2,10 +2,8 @@ package control
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -63,12 +61,7 @@ func (st *StartSettingsStore) Saved() StartSettings {
 		return st.lastStartSettings
 	}
 	st.startSettingsRead = true
-	text, err := os.ReadFile(st.startSettingsFile())
-	if err == nil && json.Unmarshal(text, &st.lastStartSettings) != nil {
-		st.env.Log.Warn().Str("file", st.startSettingsFile()).
-			Msg("ignored a damaged file; it is written again when PostgreSQL starts next")
-		st.lastStartSettings = StartSettings{}
-	}
+	st.lastStartSettings = statedir.ReadCache[StartSettings](st.env.Log, st.startSettingsFile())
 	return st.lastStartSettings
 }
 

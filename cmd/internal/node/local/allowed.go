@@ -2,6 +2,7 @@ package local
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -44,9 +45,18 @@ func NewPolicy(env Environment, host hostfile.Host) *Policy {
 // if the data disk is lost. Only ramd can write the file.
 func (p *Policy) usedFile() string { return filepath.Join(p.env.StateDir, "allowed.json") }
 
-// used returns the most recently allowed binaries, user and data directory.
+// used returns the most recently allowed binaries, user and data directory. An unreadable file allows nothing, and is
+// a warning until rememberUsed replaces it.
 func (p *Policy) used() (server state.Server) {
-	_ = statedir.ReadJSON(p.usedFile(), &server)
+	err := statedir.ReadJSON(p.usedFile(), &server)
+	if err != nil {
+		server = state.Server{}
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	p.env.Warnings.Update(p.env.Log, err, "could not read the user and paths of PostgreSQL that were allowed before",
+		"allow them in the host file if they are rejected")
 	return server
 }
 

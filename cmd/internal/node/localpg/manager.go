@@ -136,7 +136,7 @@ func New(c Config) *Manager {
 		diagnoser:  diagnoser{log: env.Log},
 		promotions: provision.NewPromotionWatcher(env.Log),
 		sync:       syncWatcher{log: env.Log},
-		listens:    listenWatcher{resolver: transport.OpenResolver("")},
+		listens:    listenWatcher{resolver: transport.OpenResolver(c.Logger, "")},
 
 		loginRejected: c.LoginRejected, serverAvailable: c.ServerAvailable,
 	}

@@ -100,7 +100,7 @@ func runAs(ctx context.Context, opts Options, s Start, output *logs.Log) (err er
 		}
 	}
 	output = output.OfNode(s.Node.Name)
-	resolver := openResolver(dataDir)
+	resolver := openResolver(output.Component(logs.Daemon), dataDir)
 	s.address = localAddress(ctx, resolver, s.Node.Host)
 	release, err := LockDataDir(dataDir, s)
 	if err != nil {

@@ -8,14 +8,16 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/rs/zerolog"
+
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/detector"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 // openResolver returns a resolver with the addresses that were saved in ramd's directory.
-func openResolver(dataDir string) *transport.Resolver {
-	return transport.OpenResolver(filepath.Join(dataDir, "addresses.json"))
+func openResolver(log zerolog.Logger, dataDir string) *transport.Resolver {
+	return transport.OpenResolver(log, filepath.Join(dataDir, "addresses.json"))
 }
 
 // localAddress returns the address of this machine that a host name has or last had, or "" if none is known. It

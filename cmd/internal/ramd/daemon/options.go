@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
@@ -159,9 +161,9 @@ func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
 		return spec.Node{}, fmt.Errorf("could not determine the local node: use --node with one of %s, or RAMD_NODE: %w",
 			NodeNames(c), err)
 	}
-	resolver := transport.OpenResolver("")
+	resolver := transport.OpenResolver(zerolog.Nop(), "")
 	if dir, err := o.existingDataDir(); err == nil {
-		resolver = openResolver(dir)
+		resolver = openResolver(zerolog.Nop(), dir) // the daemon logs a problem with the file
 	}
 	return localNode(context.Background(), c, resolver, addresses)
 }

@@ -66,9 +66,12 @@ func (j *joiner) loadSupersession() error {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
+	if err != nil {
+		return fmt.Errorf("another site has taken over, so make sure that the other nodes of this site are stopped; %w", err)
+	}
 	known := *j.start.Spec
 	known.Nodes, j.start.Spec = j.superseded.nodesWith(known.Nodes), &known
-	return err
+	return nil
 }
 
 // publishedMarks returns peer.NodeInfo.Superseded. A node that has left a superseded group passes the proof on.

@@ -85,7 +85,7 @@ func Run(ctx context.Context, cfg Config) error {
 
 // run reads the file whenever events has an event, and periodically. The zero Watcher has no events.
 func run(ctx context.Context, cfg Config, events *fsnotify.Watcher) error {
-	w := watcher{Config: cfg, baseline: loadBaseline(cfg.DataDir)}
+	w := watcher{Config: cfg, baseline: loadBaseline(cfg.Logger, cfg.DataDir)}
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	next := time.NewTimer(0)
@@ -318,9 +318,9 @@ func (w *watcher) problem(format string, args ...any) {
 func baselinePath(dataDir string) string { return filepath.Join(dataDir, "watched.json") }
 
 // loadBaseline returns the zero value if no valid baseline is stored.
-func loadBaseline(dataDir string) filechange.Baseline {
-	var last filechange.Baseline
-	if statedir.ReadJSON(baselinePath(dataDir), &last) != nil || !strings.HasPrefix(last.Digest, "sha256:") {
+func loadBaseline(log zerolog.Logger, dataDir string) filechange.Baseline {
+	last := statedir.ReadCache[filechange.Baseline](log, baselinePath(dataDir))
+	if !strings.HasPrefix(last.Digest, "sha256:") {
 		return filechange.Baseline{}
 	}
 	return last
