@@ -159,7 +159,8 @@ func (r *Repository) readReferences(ctx context.Context, backups map[string][]st
 		complete := slices.Contains(files, entryFile)
 		hasMap := slices.ContainsFunc(files, func(file string) bool { return file == packsFile || plainName(file) == mapFile })
 		if !slices.Contains(files, pinFile) && !(complete && hasMap) {
-			// The backup refers to no packs or is partly deleted, unless a newer version stores the references elsewhere.
+			// The backup refers to no packs or is partly deleted, unless a newer version stores the references
+			// elsewhere.
 			if err := r.checkReplaceable(ctx, entryName(id), &Entry{}); errors.Is(err, ErrFormat) {
 				used.all = true
 			} else if err != nil {

@@ -42,8 +42,8 @@ func (r *Repository) readRetention(ctx context.Context, e *Entry) error {
 }
 
 // UpdateRetention calls change with the Retention of a backup, and stores the result. It returns ErrNotFound if there is
-// no such backup, and ErrFormat if a newer version has written the backup or its Retention. Calls for one backup must not
-// be concurrent.
+// no such backup, and ErrFormat if a newer version has written the backup or its Retention. Calls for one backup must
+// not be concurrent.
 func (r *Repository) UpdateRetention(ctx context.Context, id string, change func(*Retention)) error {
 	if _, err := r.Backup(ctx, id); err != nil && !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrUnauthenticated) {
 		return err

@@ -55,11 +55,12 @@ func TablespacePath(oid uint32) string {
 	return path.Join("pg_tblspc", strconv.FormatUint(uint64(oid), 10))
 }
 
-// format is the newest message.Format that this version reads. encoding/gob drops unknown fields, so a message with a new
-// field needs a new format.
+// format is the newest message.Format that this version reads. encoding/gob drops unknown fields, so a message with a
+// new field needs a new format.
 const format = 1
 
-// message is sent in both directions. Besides Format, one group of its fields is set; a message with none is a heartbeat.
+// message is sent in both directions. Besides Format, one group of its fields is set; a message with none is a
+// heartbeat.
 type message struct {
 	Format int // set by link.send
 

@@ -8,8 +8,8 @@ import (
 
 // Protocol is the version of the protocol between ramd and the guard. A guard outlives the ramd that started it, so
 // either side may be the older one. Fields and operations may be added without a new version: an unknown operation
-// is rejected with CodeUnknownOp. An unknown field must not prevent the renewal of a lease, so it is ignored and reported
-// in Status.Ignored. An argument that must not be ignored therefore needs a new operation.
+// is rejected with CodeUnknownOp. An unknown field must not prevent the renewal of a lease, so it is ignored and
+// reported in Status.Ignored. An argument that must not be ignored therefore needs a new operation.
 const Protocol = 1
 
 // Mode is a shutdown mode of PostgreSQL.

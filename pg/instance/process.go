@@ -255,8 +255,8 @@ func (p *Process) WatchdogError() error {
 	return nil
 }
 
-// GuardVersionError returns an error if the guard and this process are of different versions, and one has ignored a field
-// of the other.
+// GuardVersionError returns an error if the guard and this process are of different versions, and one has ignored a
+// field of the other.
 func (p *Process) GuardVersionError() error {
 	if client := p.runningGuard(); client != nil && client.Last().Ignored != "" {
 		return errors.New(client.Last().Ignored)

@@ -64,7 +64,8 @@ type Status struct {
 	Server string `json:"server,omitempty"`
 	// Held is set while clients wait for a planned change of the primary.
 	Held bool `json:"held,omitempty"`
-	// Ignored describes a field of the request or the response that its receiver does not support; empty if there is none.
+	// Ignored describes a field of the request or the response that its receiver does not support; empty if there is
+	// none.
 	Ignored string `json:"ignored,omitempty"`
 	Load
 }

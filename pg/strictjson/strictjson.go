@@ -1,5 +1,5 @@
-// Package strictjson decodes the JSON that ram itself has written, possibly in another version. Unlike encoding/json, it
-// reports unknown fields, and distinguishes them from damage.
+// Package strictjson decodes the JSON that ram itself has written, possibly in another version. Unlike encoding/json,
+// it reports unknown fields, and distinguishes them from damage.
 //
 // A type that is decoded with this package never loses a field, and its fields never change their types. An unknown
 // field therefore means that a newer version wrote the text.

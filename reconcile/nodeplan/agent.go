@@ -21,8 +21,8 @@ func Accepts(current, received state.Assignment, pushed bool) bool {
 }
 
 // Rejection returns the problem for which an agent does not carry out an assignment, or nil if the assignment is valid
-// or absent. The agent then changes nothing, as in a pause, and does not report the assignment as received. No promise is
-// therefore attributed to it (S2).
+// or absent. The agent then changes nothing, as in a pause, and does not report the assignment as received. No promise
+// is therefore attributed to it (S2).
 func Rejection(received state.Assignment) *state.Problem {
 	err := received.Validate()
 	if received.Serial == 0 || err == nil {
@@ -33,9 +33,9 @@ func Rejection(received state.Assignment) *state.Problem {
 		strings.ReplaceAll(err.Error(), "\n", "; "))}
 }
 
-// LeaseTerm returns the term for which an agent renews its lease. It reports false unless the node was granted that term:
-// a voter that has yet to apply a term renews the lease of any node (S1). rejected is a later assignment that the agent
-// has rejected, or the zero Assignment. It does not end a grant unless it has another term.
+// LeaseTerm returns the term for which an agent renews its lease. It reports false unless the node was granted that
+// term: a voter that has yet to apply a term renews the lease of any node (S1). rejected is a later assignment that the
+// agent has rejected, or the zero Assignment. It does not end a grant unless it has another term.
 func LeaseTerm(current, rejected state.Assignment) (term uint64, granted bool) {
 	if rejected.Serial != 0 && (rejected.Term != current.Term || rejected.Role() == state.RolePrimary) {
 		current = rejected

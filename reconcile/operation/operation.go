@@ -37,7 +37,8 @@ type Kind struct {
 	NeverSuspended bool
 }
 
-// Check returns an error if an operation of this kind has an unknown phase or parameter. It must then be left unchanged.
+// Check returns an error if an operation of this kind has an unknown phase or parameter. It must then be left
+// unchanged.
 func (k *Kind) Check(op state.Operation) error {
 	switch {
 	case !slices.ContainsFunc(k.Phases, func(p state.Phase) bool { return p.Name == op.Phase.Name }):
