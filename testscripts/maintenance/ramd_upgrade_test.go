@@ -39,7 +39,7 @@ func newField(name, key string) string {
 // previousRelease returns the tag of the latest release, or an empty string if there is none. RAM_TEST_PREVIOUS
 // overrides it with any Git revision.
 func previousRelease(t *testing.T) string {
-	text, err := os.ReadFile("../compatibility/previous-release")
+	text, err := os.ReadFile("../../.ci/released/tag")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -34,12 +34,12 @@ var (
 // Kind defines the minor upgrade.
 var Kind = operation.Kind{
 	Name: Name, Phases: []state.Phase{restartStandbys, replacePrimary}, Next: next, Cancel: cancel,
-	CheckParams: operation.CheckParams[params],
+	CheckParams: operation.CheckParams[Params],
 }
 
-// params lists the servers that the upgrade has stopped or requested to restart. No server is stopped twice in the same
+// Params lists the servers that the upgrade has stopped or requested to restart. No server is stopped twice in the same
 // role.
-type params struct {
+type Params struct {
 	Standbys  []string `json:"standbys,omitempty"`
 	Primaries []string `json:"primaries,omitempty"`
 }
@@ -73,7 +73,7 @@ func Start(rec *state.Record, plan Plan, confirmed *Plan) (state.StateChange, er
 // next requests restarts, which ordinary planning carries out one at a time. The remaining work always follows from
 // the reports, so a failover between two steps needs no special case.
 func next(in operation.Input) (r operation.Result) {
-	p, plan := operation.Params[params](in.Operation), PlanOf(in.Record, in.Observed)
+	p, plan := operation.Params[Params](in.Operation), PlanOf(in.Record, in.Observed)
 	for _, rejection := range plan.Rejections {
 		r.Block("", "%s", rejection.Message)
 	}
@@ -108,7 +108,7 @@ func next(in operation.Input) (r operation.Result) {
 }
 
 // planSwitchover adds the step that replaces the primary.
-func planSwitchover(in operation.Input, p params, ready bool, r *operation.Result) {
+func planSwitchover(in operation.Input, p Params, ready bool, r *operation.Result) {
 	rec := in.Record
 	s := operation.Step{
 		ID: string(state.StepSwitchover), Kind: state.StepSwitchover, Node: rec.Primary,
@@ -148,7 +148,7 @@ func settled(in operation.Input, restarted []string) bool {
 	})
 }
 
-func enter(in operation.Input, phase state.Phase, p params) *state.OperationUpdate {
+func enter(in operation.Input, phase state.Phase, p Params) *state.OperationUpdate {
 	u := in.Enter(phase)
 	u.Params = operation.Encode(p)
 	return u

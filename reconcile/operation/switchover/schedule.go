@@ -28,14 +28,14 @@ func Scheduled(rec *state.Record) *state.ScheduledSwitchover {
 	if op == nil || op.Phase.Name != wait.Name {
 		return nil
 	}
-	p := operation.Params[params](*op)
+	p := operation.Params[Params](*op)
 	return &state.ScheduledSwitchover{To: p.To, From: p.From, At: p.At, By: op.By, ID: op.ID}
 }
 
 // Schedule returns the change that schedules a switchover, replacing any that is already scheduled. The caller must
 // have checked PreviewScheduled.
 func Schedule(rec *state.Record, to string, at time.Time, by string) state.StateChange {
-	p, when := params{From: rec.Primary, To: to, At: at.UTC()}, at.UTC().Format(time.RFC3339)
+	p, when := Params{From: rec.Primary, To: to, At: at.UTC()}, at.UTC().Format(time.RFC3339)
 	u := operation.Start(ScheduledName, wait, p.summary()+" at "+when, p)
 	u.Event = &state.Event{
 		Kind: state.EventScheduled, Severity: state.Info, Node: to, Message: "a switchover is scheduled for " + when,
@@ -50,7 +50,7 @@ func Schedule(rec *state.Record, to string, at time.Time, by string) state.State
 // planScheduled begins the switchover when it is due. If the switchover cannot begin, it is dropped permanently,
 // because no operator would be present to supervise a later attempt. planScheduled reads the leader's wall clock, on
 // which no safety rule depends.
-func planScheduled(in operation.Input, p params) (r operation.Result) {
+func planScheduled(in operation.Input, p Params) (r operation.Result) {
 	rec, s := in.Record, Scheduled(in.Record)
 	late, postponed := in.Observed.Now.Sub(p.At), in.Observed.Postponed
 	attempted := postponed != nil && !postponed.At.Before(p.At)

@@ -39,7 +39,7 @@ func (t Takeover) Record(old *state.Record) (*state.Record, error) {
 	change := Start(next, state.KindFailover, t.Target, failover.Consent{Loss: true, OldPrimaryStopped: true, Site: t.Site})
 	f := &change.BeginFailover.Failover
 	f.Site, f.Reason = t.Site, fmt.Sprintf("site %s takes over, and an operator has confirmed that the old site is stopped", t.Site)
-	p := operation.Params[params](state.Operation{Params: change.Operation.Params})
+	p := operation.Params[Params](state.Operation{Params: change.Operation.Params})
 	p.To = "" // another node may turn out to have more WAL
 	change.Operation.Params, change.Operation.Summary = operation.Encode(p), "take over in site "+t.Site
 	return state.Transition(next, state.Command{At: t.At, By: t.By, Operate: &change})
@@ -68,7 +68,7 @@ func siteIsIndependent(in operation.Input) bool {
 }
 
 // awaitVotes returns the update that ends the phase moveVotes, or nil. The old site of a failover may never return.
-func awaitVotes(in operation.Input, p params) *state.OperationUpdate {
+func awaitVotes(in operation.Input, p Params) *state.OperationUpdate {
 	switch {
 	case in.Record.ActiveSite != p.Site:
 		return in.Finish(state.OutcomeSuperseded, fmt.Sprintf("site %s is no longer active: see ramctrl events", p.Site))

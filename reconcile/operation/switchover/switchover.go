@@ -44,7 +44,7 @@ var (
 var (
 	Kind = operation.Kind{
 		Name: Name, Phases: []state.Phase{replace, moveVotes, rejoin}, Next: next, NeverSuspended: true,
-		CheckParams: operation.CheckParams[params],
+		CheckParams: operation.CheckParams[Params],
 	}
 	FailoverKind = operation.Kind{
 		Name: FailoverName, Phases: Kind.Phases, Next: next, NeverSuspended: true, CheckParams: Kind.CheckParams,
@@ -55,7 +55,8 @@ var (
 	}
 )
 
-type params struct {
+// Params are the parameters of a switchover or a manual failover.
+type Params struct {
 	// From is the old primary. To is the requested new one, or empty for the best candidate.
 	From string `json:"from"`
 	To   string `json:"to,omitempty"`
@@ -70,7 +71,7 @@ type params struct {
 // checked dryrun.PreviewOf.
 func Start(rec *state.Record, kind state.FailoverKind, to string, consent failover.Consent) state.StateChange {
 	begin := failover.BeginRequested(rec, kind, to, consent)
-	p := params{From: begin.Failover.OldPrimary, To: to, Site: consent.Site, Term: rec.Term + 1}
+	p := Params{From: begin.Failover.OldPrimary, To: to, Site: consent.Site, Term: rec.Term + 1}
 	if rec.Failover != nil {
 		p.Term = rec.Term
 	}
@@ -81,7 +82,7 @@ func Start(rec *state.Record, kind state.FailoverKind, to string, consent failov
 	return state.StateChange{Operation: operation.Start(name, replace, p.summary(), p), BeginFailover: begin}
 }
 
-func (p params) summary() string {
+func (p Params) summary() string {
 	if p.Site != "" {
 		return fmt.Sprintf("make site %s active, with the primary %s", p.Site, p.To)
 	}
@@ -92,7 +93,7 @@ func (p params) summary() string {
 const stalledAfter = 3 * time.Second
 
 func next(in operation.Input) (r operation.Result) {
-	rec, p := in.Record, operation.Params[params](in.Operation)
+	rec, p := in.Record, operation.Params[Params](in.Operation)
 	switch {
 	case in.In(wait):
 		return planScheduled(in, p)
@@ -122,13 +123,13 @@ func next(in operation.Input) (r operation.Result) {
 	return r
 }
 
-func hasRejoined(in operation.Input, p params) bool {
+func hasRejoined(in operation.Input, p Params) bool {
 	_, inSpec := in.Record.Spec.Node(p.From)
 	return !inSpec || in.Serves(p.From)
 }
 
 // conclude returns the update for a primary that accepts writes.
-func conclude(in operation.Input, p params) *state.OperationUpdate {
+func conclude(in operation.Input, p Params) *state.OperationUpdate {
 	var decision state.DecisionRecord
 	for _, d := range in.Record.Decisions {
 		if d.Decision.Term == p.Term {

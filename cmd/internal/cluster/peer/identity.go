@@ -16,6 +16,7 @@ import (
 	"github.com/google/renameio/v2"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/strictjson"
 )
 
 // Identity identifies a ramd's cluster independently of the cluster state. The peer token authenticates the ramd to
@@ -36,7 +37,7 @@ type Identity struct {
 func IdentityPath(dataDir string) string { return filepath.Join(dataDir, "identity.json") }
 
 // LoadIdentity reads the identity from ramd's data directory. If the file is missing or damaged, it returns the zero
-// Identity and no error; a member then restores it from the cluster state.
+// Identity and no error; a member then restores it from the cluster state. A file of a newer version is an error.
 func LoadIdentity(dataDir string) (Identity, error) {
 	var id Identity
 	b, err := os.ReadFile(IdentityPath(dataDir))
@@ -46,10 +47,10 @@ func LoadIdentity(dataDir string) (Identity, error) {
 	if err != nil {
 		return id, err
 	}
-	if json.Unmarshal(b, &id) != nil {
+	if err = strictjson.DecodeFile(IdentityPath(dataDir), b, &id, ""); errors.Is(err, strictjson.ErrDamaged) {
 		return Identity{}, nil
 	}
-	return id, nil
+	return id, err
 }
 
 // Save writes the identity durably. The Raft directory, which is created afterwards, is useless without it.

@@ -58,5 +58,5 @@ func (k JoinKey) Open(a JoinResponse) (Identity, error) {
 		return Identity{}, errors.New("the identity of the cluster was sealed for another ramd")
 	}
 	var id Identity
-	return id, json.Unmarshal(text, &id)
+	return id, decode(text, &id)
 }

@@ -131,6 +131,8 @@ func runAs(ctx context.Context, opts Options, s Start, output *logs.Log) (err er
 	}
 	if identity.PeerToken != "" {
 		d.interrupted.Store(&interruption{began: d.started})
+	} else if _, err := os.Stat(peer.IdentityPath(dataDir)); err == nil {
+		d.log.Warn().Str("file", peer.IdentityPath(dataDir)).Msg("ignored a damaged file, which ramd restores from the cluster state")
 	}
 	d.setUpCredentials()
 	d.limits = clients.NewLimits(d.requestRules)

@@ -19,7 +19,9 @@ import (
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/restore"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -31,9 +33,12 @@ type formatTypes struct {
 	Record state.Record `json:"cluster-state"`
 	Params struct {
 		MajorUpgrade majorupgrade.Params `json:"major-upgrade"`
+		MinorUpgrade minorupgrade.Params `json:"minor-upgrade"`
+		Switchover   switchover.Params   `json:"switchover"`
 		Restore      restore.Params      `json:"restore"`
 	} `json:"params"`
 
+	Identity  peer.Identity                                         `json:"identity"`
 	Report    peer.Func[state.Report, agent.Instructions]           `json:"report"`
 	Bootstrap peer.Func[peer.BootstrapRequest, struct{}]            `json:"bootstrap"`
 	Join      peer.Func[peer.JoinRequest, peer.JoinResponse]        `json:"join"`
