@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -66,6 +67,8 @@ type ArchiverConfig struct {
 	// Wake, if not nil, wakes PostgreSQL's archiver, which sleeps for a minute after three failures. It is called when a
 	// file has become durable that PostgreSQL has not requested, unless its last request succeeded. It must not block.
 	Wake func()
+	// Forwarder, if not nil, sends the files that a primary has stored to further destinations.
+	Forwarder *Forwarder
 	// Wait is how long a standby waits for the primary before Push returns ErrNotYetArchived. Zero means five seconds.
 	Wait   time.Duration
 	Logger zerolog.Logger
@@ -112,17 +115,22 @@ func NewArchiver(cfg ArchiverConfig) (*Archiver, error) {
 	if cfg.Wait == 0 {
 		cfg.Wait = 5 * time.Second
 	}
-	if err := clearMarkers(cfg.User, cfg.MarkerDir); err != nil {
+	// Markers from a previous run may refer to another server or repository.
+	if err := recreateDir(cfg.User, cfg.MarkerDir); err != nil {
 		return nil, fmt.Errorf("marker files of archived WAL: %w", err)
 	}
+	return newArchiver(cfg), nil
+}
+
+func newArchiver(cfg ArchiverConfig) *Archiver {
 	return &Archiver{
 		cfg: cfg, repository: newRepositoryCache(cfg.Open), throttle: newThrottle(),
 		requests: make(chan pushRequest), done: make(chan struct{}), newTimeline: make(chan struct{}, 1),
-	}, nil
+	}
 }
 
-// clearMarkers recreates the marker directory. Markers from a previous run may refer to another server or repository.
-func clearMarkers(as sysuser.User, dir string) error {
+// recreateDir replaces a directory with an empty one. It does nothing if dir is empty.
+func recreateDir(as sysuser.User, dir string) error {
 	if dir == "" {
 		return nil
 	}
@@ -166,7 +174,9 @@ func (a *Archiver) push(ctx context.Context, file string) error {
 		var err error
 		switch a.cfg.Role() {
 		case Primary:
-			err = a.request(ctx, pushRequest{file: file, role: Primary})
+			if err = a.beginForwarding(ctx, file); err == nil {
+				err = a.request(ctx, pushRequest{file: file, role: Primary})
+			}
 		case Standby:
 			waited, err = a.confirm(ctx, file, waited)
 		case Stopping:
@@ -178,6 +188,21 @@ func (a *Archiver) push(ctx context.Context, file string) error {
 			return err
 		}
 	}
+}
+
+// beginForwarding makes new destinations begin with the oldest file that PostgreSQL has yet to archive. If it has run
+// the command of a destination until now, that command has received exactly the earlier ones.
+func (a *Archiver) beginForwarding(ctx context.Context, requested string) error {
+	if a.cfg.Forwarder.begun() {
+		return nil
+	}
+	ready, err := readyFiles(a.cfg.User, a.cfg.Dir())
+	if err != nil {
+		return err
+	}
+	return a.repository.use(ctx, func(r *cachedRepository) error {
+		return a.cfg.Forwarder.begin(ctx, r.Repository, slices.Min(append(ready, requested)))
+	})
 }
 
 // errRoleChanged interrupts a wait when the node's role changes. Push then starts over.

@@ -16,6 +16,8 @@ import (
 type Expired struct {
 	Objects int
 	Bytes   pg.Bytes // as stored
+	// Awaited is the number of objects that no backup needs, but that are kept for a destination.
+	Awaited int
 	// Unreadable, if not empty, is the reason why a timeline history file cannot be read. WAL that may belong to that
 	// timeline is retained longer than necessary.
 	Unreadable string
@@ -24,10 +26,11 @@ type Expired struct {
 // concurrentDeletions is the number of objects that are deleted concurrently.
 const concurrentDeletions = 8
 
-// Expire deletes the WAL that none of the kept backups needs, oldest first. It never deletes history files, and deletes
-// nothing if kept is empty. It returns an error if the repository is unavailable or the WAL needed by a backup cannot
-// be determined; the result then counts the objects deleted so far.
-func Expire(ctx context.Context, r *backup.Repository, kept []backup.Entry) (Expired, error) {
+// Expire deletes the WAL that none of the kept backups needs and that all destinations have received, oldest first. It
+// never deletes history files, and deletes nothing if kept is empty. It returns an error if the repository is
+// unavailable or the WAL needed by a backup or a destination cannot be determined; the result then counts the objects
+// deleted so far.
+func Expire(ctx context.Context, r *backup.Repository, kept []backup.Entry, destinations ...Destination) (Expired, error) {
 	if len(kept) == 0 {
 		return Expired{}, nil
 	}
@@ -35,7 +38,22 @@ func Expire(ctx context.Context, r *backup.Repository, kept []backup.Entry) (Exp
 	if err != nil {
 		return Expired{}, fmt.Errorf("expire WAL: %w", err)
 	}
-	expired, err := deleteAll(ctx, r, func(file string) bool { return !required.Contains(file) })
+	isAwaited, err := awaitedBy(ctx, r, destinations)
+	if err != nil {
+		return Expired{}, fmt.Errorf("expire WAL: %w", err)
+	}
+	awaited := 0
+	expired, err := deleteAll(ctx, r, func(file string) bool {
+		if required.Contains(file) {
+			return false
+		}
+		if isAwaited(file) {
+			awaited++
+			return false
+		}
+		return true
+	})
+	expired.Awaited = awaited
 	if problem := required.histories.check(0, true); problem != nil {
 		expired.Unreadable = problem.Error()
 	}

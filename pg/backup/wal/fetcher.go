@@ -136,33 +136,38 @@ func (f *Fetcher) openStored(ctx context.Context, name string, parsed pg.WALFile
 
 // copyStored copies a file from the repository into to, and checks that its content matches its name.
 func (f *Fetcher) copyStored(ctx context.Context, name string, parsed pg.WALFile, to *os.File) error {
+	return f.repository.use(ctx, func(r *cachedRepository) error {
+		if err := copyFromArchive(ctx, r, name, parsed, to); err != nil || parsed.Kind != pg.WALSegment {
+			return err
+		}
+		return f.rememberSegmentSize(to)
+	})
+}
+
+// copyFromArchive is like Fetcher.copyStored for an open repository. It returns ErrNotFound if that lacks the file.
+func copyFromArchive(ctx context.Context, r *cachedRepository, name string, parsed pg.WALFile, to *os.File) error {
 	object, err := backup.WALName(name)
 	if err != nil {
 		return err
 	}
-	return f.repository.use(ctx, func(r *cachedRepository) error {
-		in, err := r.Read(ctx, object)
-		if errors.Is(err, backup.ErrNotFound) {
-			if err := r.checkOwner(ctx); err != nil {
-				return err
-			}
-			return ErrNotFound
-		}
-		if err != nil {
+	in, err := r.Read(ctx, object)
+	if errors.Is(err, backup.ErrNotFound) {
+		if err := r.checkOwner(ctx); err != nil {
 			return err
 		}
-		defer in.Close()
-		if _, err := io.Copy(to, io.LimitReader(in, maxSize(parsed)+1)); err != nil {
-			return fmt.Errorf("fetch %s: %w", name, err)
-		}
-		if err := checkFile(to, parsed, r.owner.SystemID); err != nil {
-			return fileError{fmt.Errorf("the content of %s in the repository does not match its name: %w", object, err)}
-		}
-		if parsed.Kind == pg.WALSegment {
-			return f.rememberSegmentSize(to)
-		}
-		return nil
-	})
+		return ErrNotFound
+	}
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	if _, err := io.Copy(to, io.LimitReader(in, maxSize(parsed)+1)); err != nil {
+		return fmt.Errorf("fetch %s: %w", name, err)
+	}
+	if err := checkFile(to, parsed, r.owner.SystemID); err != nil {
+		return fileError{fmt.Errorf("the content of %s in the repository does not match its name: %w", object, err)}
+	}
+	return nil
 }
 
 // maxSize returns the maximum size in bytes of this kind of file.

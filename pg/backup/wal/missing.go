@@ -32,7 +32,7 @@ func (a *Archiver) queueMissing(ctx context.Context) {
 		case <-time.After(scanInterval):
 		}
 		switch role := a.cfg.Role(); {
-		case role == Primary && a.requested.Load(), role == ExternalPrimary:
+		case role == Primary && a.requested.Load() && a.cfg.Forwarder.begun(), role == ExternalPrimary:
 			limited, cancel := context.WithTimeout(ctx, uploadTimeout)
 			if timeline, err := a.queueMissingOnce(limited, role, checked); err == nil {
 				checked = timeline

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backoff"
 	"github.com/ramhq/ram/pg/backup"
 )
@@ -117,6 +118,9 @@ func (u *uploader) handleRequest(r pushRequest) {
 func (u *uploader) handleResult(r uploadResult) {
 	finished := u.running[r.file]
 	delete(u.running, r.file)
+	if r.err == nil && !u.reserves(r.file) {
+		u.cfg.Forwarder.stored(r.file)
+	}
 	for _, reply := range finished.waiters {
 		reply <- r.err
 	}
@@ -134,6 +138,12 @@ func (u *uploader) handleResult(r uploadResult) {
 		u.failures, u.backoffUntil = 0, time.Time{}
 		u.mark(r.file)
 	}
+}
+
+// reserves reports whether store has accepted a file without storing it.
+func (u *uploader) reserves(file string) bool {
+	f, err := pg.ParseWALFile(file)
+	return err == nil && u.onlyReserves(f)
 }
 
 // retryDelay returns how long uploads of unrequested files pause after a failure. Another cluster's repository is
@@ -158,7 +168,7 @@ func (u *uploader) startUploads(ctx context.Context) {
 		u.start(ctx, request.file, request.reply)
 	}
 	now := time.Now()
-	if len(u.running) >= limit || now.Before(u.backoffUntil) || u.cfg.Role() != Primary {
+	if len(u.running) >= limit || now.Before(u.backoffUntil) || u.cfg.Role() != Primary || !u.cfg.Forwarder.begun() {
 		return
 	}
 	if len(u.ready) == 0 && u.scanDue(now) {
@@ -178,7 +188,7 @@ func (u *uploader) idleTime(now time.Time) time.Duration {
 	switch {
 	case now.Before(u.backoffUntil):
 		return u.backoffUntil.Sub(now)
-	case u.scanSoon && u.cfg.Role() == Primary:
+	case u.scanSoon && u.cfg.Role() == Primary && u.cfg.Forwarder.begun():
 		return minScanInterval
 	}
 	return scanInterval

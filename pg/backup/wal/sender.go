@@ -1,0 +1,322 @@
+package wal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backoff"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/clock"
+)
+
+// sender sends files to one destination, one at a time and in the order of their names.
+type sender struct {
+	cfg         ForwarderConfig
+	destination Destination
+	source      *repositoryCache
+	target      *Archiver     // stores files in a repository; nil for a command
+	woken       chan struct{} // capacity 1
+	begun       atomic.Bool   // set once the destination is known to have a position
+
+	// Only run uses these fields.
+	listAt  time.Time // of the next listing
+	unsaved bool      // the stored position is outdated
+
+	mu         sync.Mutex
+	position   *position // nil until this primary has read it
+	backlog    []waitingFile
+	failure    string
+	failedFrom time.Time
+}
+
+// waitingFile is a file that a destination lacks. A backlog is sorted by name.
+type waitingFile struct {
+	name     string
+	archived time.Time
+}
+
+// idleInterval is how often an idle sender checks the node's role.
+const idleInterval = time.Second
+
+func newSender(cfg ForwarderConfig, d Destination) *sender {
+	s := &sender{cfg: cfg, destination: d, source: newRepositoryCache(cfg.Open), woken: make(chan struct{}, 1)}
+	s.cfg.Logger = cfg.Logger.With().Str("destination", d.Name).Logger()
+	if d.URL != "" {
+		s.target = newArchiver(ArchiverConfig{
+			Open: func(ctx context.Context) (*backup.Repository, error) {
+				return cfg.OpenDestination(ctx, d.Name, s.state().Last != "")
+			},
+			Dir: s.dir, User: cfg.User, Logger: s.cfg.Logger,
+		})
+	}
+	return s
+}
+
+// tempDir is PostgreSQL's directory for temporary files, relative to the data directory. Backup tools and pg_rewind
+// skip it, and the server empties it when it starts.
+const tempDir = "base/pgsql_tmp"
+
+// relativeDir returns the directory for the file that is being sent, which is laid out like pg_wal. It is inside the
+// data directory, because pgBackRest's asynchronous mode reads nothing else.
+func (s *sender) relativeDir() string { return tempDir + "/pgsql_tmp.ram-" + s.destination.Name }
+
+func (s *sender) dir() string { return filepath.Join(s.cfg.DataDir(), s.relativeDir()) }
+
+func (s *sender) run(ctx context.Context) {
+	defer s.source.close()
+	if s.target != nil {
+		defer s.target.repository.close()
+	}
+	for failures := 0; ; {
+		sent, err := s.step(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		s.record(err)
+		if err != nil {
+			clock.Sleep(ctx, backoff.Delay(minBackoff, maxBackoff, failures))
+			failures++
+			continue
+		}
+		if failures = 0; sent {
+			continue
+		}
+		select {
+		case <-ctx.Done():
+		case <-s.woken:
+		case <-time.After(idleInterval):
+		}
+	}
+}
+
+func (s *sender) wake() {
+	select {
+	case s.woken <- struct{}{}:
+	default:
+	}
+}
+
+// step sends the first file of the backlog, and reports whether there was one.
+func (s *sender) step(ctx context.Context) (sent bool, err error) {
+	if s.cfg.Role() != Primary {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.position, s.backlog, s.unsaved = nil, nil, false // another primary may advance the position
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
+	defer cancel()
+	if err := s.save(ctx); err != nil {
+		return false, err
+	}
+	if err := s.refresh(ctx); err != nil {
+		return false, err
+	}
+	s.mu.Lock()
+	if len(s.backlog) == 0 {
+		s.mu.Unlock()
+		return false, nil
+	}
+	next := s.backlog[0]
+	s.mu.Unlock()
+
+	defer s.cfg.User.RemoveAll(s.dir())
+	size, err := s.fetch(ctx, next)
+	if errors.Is(err, ErrNotFound) {
+		s.dequeue(next.name, func(p position) position { return p })
+		return false, fmt.Errorf("%s was deleted from the archive before it was sent: take a new backup for this "+
+			"destination", next.name)
+	} else if err != nil {
+		return false, fmt.Errorf("read %s from the archive: %w", next.name, err)
+	}
+	if err := s.deliver(ctx, next.name); err != nil {
+		return false, fmt.Errorf("send %s: %w", next.name, err)
+	}
+	s.dequeue(next.name, func(p position) position { return p.with(next.name, size) })
+	s.unsaved = true
+	// Some commands reject a file that they have, so the position is stored even if ramd is stopping.
+	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+	defer cancel()
+	return true, s.save(ctx)
+}
+
+// save stores the position if it has changed.
+func (s *sender) save(ctx context.Context) error {
+	if !s.unsaved {
+		return nil
+	}
+	err := s.source.use(ctx, func(r *cachedRepository) error {
+		return writePosition(ctx, r.Repository, s.destination, *s.position, backup.CreateOptions{})
+	})
+	if s.unsaved = err != nil; s.unsaved {
+		return fmt.Errorf("store the position in the archive: %w", err)
+	}
+	return nil
+}
+
+// refresh reads the position if it is unknown, and adds the files of the archive to the backlog if a listing is due.
+func (s *sender) refresh(ctx context.Context) error {
+	// Only run assigns s.position, so it can read it without the mutex.
+	if (s.position != nil || !s.begun.Load()) && time.Now().Before(s.listAt) {
+		return nil
+	}
+	err := s.source.use(ctx, func(r *cachedRepository) error {
+		if s.position == nil {
+			p, err := readPosition(ctx, r.Repository, s.destination)
+			if errors.Is(err, backup.ErrNotFound) {
+				s.begun.Store(false) // the next request of PostgreSQL creates it
+				return nil
+			} else if err != nil {
+				return err
+			}
+			s.mu.Lock()
+			s.position = &p // before the listing, so that no announced file is missed
+			s.mu.Unlock()
+			s.begun.Store(true)
+		}
+		return s.list(ctx, r.Repository)
+	})
+	if err != nil {
+		s.listAt = time.Time{}
+		return fmt.Errorf("read the archive: %w", err)
+	}
+	if s.listAt = time.Now().Add(s.cfg.ListInterval); s.position == nil {
+		s.listAt = time.Now().Add(min(s.cfg.ListInterval, scanInterval))
+	}
+	return nil
+}
+
+func (s *sender) list(ctx context.Context, r *backup.Repository) error {
+	histories, err := r.List(ctx, historyPrefix)
+	if err != nil {
+		return err
+	}
+	directories, err := r.Segments(ctx, "")
+	for _, d := range directories {
+		for _, segment := range d.Segments {
+			s.enqueue(d.File(segment), time.UnixMicro(segment.At))
+		}
+	}
+	for _, o := range histories {
+		s.enqueue(path.Base(o.Name), o.At)
+	}
+	return err
+}
+
+func (s *sender) findWaiting(file string) (int, bool) {
+	return slices.BinarySearchFunc(s.backlog, file, func(w waitingFile, file string) int { return strings.Compare(w.name, file) })
+}
+
+// enqueue adds a file of the archive to the backlog, if the destination is known to lack it.
+func (s *sender) enqueue(file string, archived time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if i, found := s.findWaiting(file); !found && s.position != nil && s.position.lacks(s.destination, file) {
+		s.backlog = slices.Insert(s.backlog, i, waitingFile{file, archived})
+	}
+}
+
+// dequeue removes a file from the backlog, and changes the position at the same time.
+func (s *sender) dequeue(file string, change func(position) position) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i, _ := s.findWaiting(file)
+	s.backlog, s.position = slices.Delete(s.backlog, i, i+1), new(change(*s.position))
+}
+
+// fetch copies a file from the archive to s.dir, and returns its size. It returns ErrNotFound if the archive lacks it.
+func (s *sender) fetch(ctx context.Context, w waitingFile) (size int64, err error) {
+	as, dir := s.cfg.User, s.dir()
+	to := filepath.Join(dir, w.name)
+	if _, err = as.Lstat(filepath.Dir(dir)); err != nil { // PostgreSQL creates it on demand
+		err = as.MakeDir(filepath.Dir(dir))
+	}
+	if err := cmp.Or(err, recreateDir(as, dir), as.MakeDir(statusDir(dir))); err != nil {
+		return 0, err
+	}
+	var file *os.File
+	if err := as.At(to, func(to string) (err error) {
+		file, err = os.OpenFile(to, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+		return err
+	}); err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	parsed, _ := pg.ParseWALFile(w.name)
+	err = s.source.use(ctx, func(r *cachedRepository) error {
+		// A cluster that has lost the repository to another one must not send that cluster's WAL.
+		if err := r.checkOwner(ctx); err != nil {
+			return err
+		}
+		if err := copyFromArchive(ctx, r, w.name, parsed, file); err != nil || parsed.Kind != pg.TimelineHistoryFile {
+			return err
+		}
+		began, err := readBegan(ctx, r.Repository, parsed.Timeline)
+		if began.IsZero() {
+			began = w.archived
+		}
+		return cmp.Or(err, as.At(to, func(to string) error { return os.Chtimes(to, began, began) })) // for storeBegan
+	})
+	if err != nil {
+		return 0, err
+	}
+	info, err := file.Stat()
+	if err != nil {
+		return 0, err
+	}
+	return info.Size(), nil
+}
+
+// deliver passes a file in s.dir to the destination.
+func (s *sender) deliver(ctx context.Context, name string) error {
+	if s.target != nil {
+		return s.target.store(ctx, name, compressors)
+	}
+	// Asynchronous archivers ignore their argument, and send the files that have this status beside it.
+	if err := s.cfg.User.CreateFlag(filepath.Join(statusDir(s.dir()), name+readySuffix)); err != nil {
+		return err
+	}
+	return s.cfg.RunCommand(ctx, filepath.Join(s.relativeDir(), name))
+}
+
+// record records the result of a step, and logs a change.
+func (s *sender) record(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case err != nil && s.failure == "":
+		s.failure, s.failedFrom = err.Error(), time.Now()
+		s.cfg.Logger.Warn().Err(err).Msg("sending WAL to a further destination is failing; retrying")
+	case err != nil:
+		s.failure = err.Error()
+	case s.failure != "":
+		if s.position != nil {
+			s.cfg.Logger.Info().Dur("failed_for", time.Since(s.failedFrom)).Msg("sending WAL to a further destination works again")
+		}
+		s.failure, s.failedFrom = "", time.Time{}
+	}
+}
+
+func (s *sender) state() DestinationState {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	state := DestinationState{Name: s.destination.Name, Backlog: len(s.backlog), Error: s.failure, ErrorSince: s.failedFrom}
+	if s.position != nil {
+		state.Last = s.position.last()
+	}
+	if len(s.backlog) > 0 {
+		state.Oldest = max(0, time.Since(s.backlog[0].archived))
+	}
+	return state
+}
