@@ -75,7 +75,8 @@ func (d *reviewer) warnOfIrreversible(before *spec.Cluster) {
 	if d.rec.SystemID == 0 {
 		return
 	}
-	if before.Archive != nil && (d.desired.Archive == nil || *d.desired.Archive != *before.Archive) {
+	if before.Archive != nil && (d.desired.Archive == nil || d.desired.Archive.Repository != before.Archive.Repository &&
+		!slices.Contains(d.desired.Archive.CopyTo, before.Archive.Repository)) {
 		d.out.warn("repository %s gets no more WAL: "+
 			"its backups can never be recovered to a later time, even if archiving is resumed", before.Archive.Repository)
 	}

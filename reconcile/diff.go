@@ -32,7 +32,8 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 		out.plan.Changes, out.plan.Blocked = []Change{}, rejected[:1]
 	case len(rejected) > 0:
 		out.plan.Blocked = rejected
-	case desired.ReleaseTo != "": // the warnings apply only to a cluster that ram continues to manage
+	case desired.ReleaseTo != "": // the other warnings apply only to a cluster that ram continues to manage
+		review.warnOfDestinations()
 		planSteps(c, out)
 	default:
 		review.addWarnings()

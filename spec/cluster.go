@@ -381,8 +381,13 @@ type Encryption struct {
 
 // Archive enables continuous WAL archiving, which point-in-time recovery requires.
 type Archive struct {
-	// Repository is the name of the repository that receives the WAL.
+	// Repository is the name of the repository that receives the WAL. A server keeps its WAL until it is there.
 	Repository string `json:"repository"`
+	// CopyTo are the names of further repositories, which receive the WAL from the first one. So does an
+	// `archive_command` in parameters. A server does not keep WAL for either.
+	//
+	// Default: none
+	CopyTo []string `json:"copy_to,omitempty"`
 }
 
 // Backup is a scheduled base backup. The label is its name.

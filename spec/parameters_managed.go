@@ -55,7 +55,8 @@ var managedInclude = Managed{
 	"write the parameters in the spec; file() and several spec files can share them",
 }
 
-// archiveParameters configure WAL archiving. ramd manages them if the spec has an archive block.
+// archiveParameters configure WAL archiving. ramd manages them if the spec has an archive block. The spec's
+// archive_command is then a Destination, and is not passed to PostgreSQL.
 var archiveParameters = []string{"archive_mode", "archive_command", "archive_library"}
 
 // ManagedParameter reports whether ramd manages a parameter, in which case the spec must not change it. The name is
@@ -89,7 +90,7 @@ func (c *Cluster) repeatsManaged(name, value string, nodes []Node) bool {
 	case "sync_replication_slots":
 		return equals("off")
 	case "archive_mode":
-		return equals("always")
+		return equals("always") || equals("on") && c.ForwardsToCommand() // an imported spec keeps both parameters
 	case "recovery_target_timeline":
 		return equals("latest")
 	case "cluster_name":

@@ -101,8 +101,8 @@ func (c *Cluster) validateAsOf(p *problems, at string, r Repository) {
 
 // WritesTo reports whether the archive or a backup block uses a repository.
 func (c *Cluster) WritesTo(repository string) bool {
-	return c.Archive != nil && c.Archive.Repository == repository ||
-		slices.ContainsFunc(c.Backups, func(b Backup) bool { return b.Repository == repository })
+	return c.Archive != nil && (c.Archive.Repository == repository || slices.Contains(c.Archive.CopyTo, repository)) ||
+		c.backsUpTo(repository)
 }
 
 const urlForms = `write "file:///srv/backups", "s3://bucket/prefix?region=eu-north-1", "gs://bucket/prefix" or "azblob://container/prefix"`
@@ -172,11 +172,12 @@ func (c *Cluster) validateArchive(p *problems) {
 		c.validateExternalArchive(p)
 		return
 	}
+	c.validateDestinations(p)
 	at, repository := "archive.repository", c.Archive.Repository
 	if !c.validateReference(p, at, repository) {
 		return
 	}
-	if len(c.Backups) > 0 && !slices.ContainsFunc(c.Backups, func(b Backup) bool { return b.Repository == repository }) {
+	if len(c.Backups) > 0 && !c.backsUpTo(repository) {
 		p.warnf(at, "use the same repository for the archive and for a backup",
 			"no backup is stored in repository %q: its WAL is never used or deleted, and backups can be restored "+
 				"only to the moment at which they were taken", repository)

@@ -28,7 +28,7 @@ func (c *Cluster) validateParameters(p *problems, at string, parameters map[stri
 
 func (c *Cluster) validateParameter(p *problems, at, name, value string, node *Node) {
 	lower := strings.ToLower(name)
-	if managed, ok := c.ManagedParameter(name); ok {
+	if managed, ok := c.ManagedParameter(name); ok && lower != ArchiveCommand { // see ForwardsToCommand
 		nodes := c.Nodes
 		if node != nil {
 			nodes = []Node{*node}

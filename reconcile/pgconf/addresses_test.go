@@ -57,6 +57,11 @@ func TestAnExternalArchiverIsKept(t *testing.T) {
 	if text := files(cluster); !strings.Contains(text, "archive_command = 'pgbackrest archive-push %p'") || strings.Contains(text, "ramd wal") {
 		t.Errorf("the command of the spec is replaced:\n%s", text)
 	}
+	cluster.Nodes, cluster.Archive = []spec.Node{spec.NewNode("a", 1)}, &spec.Archive{Repository: "main"}
+	if text := files(cluster); !strings.Contains(text, "archive_command = 'ramd wal push # ramd forwards to a tool such as pgbackrest'") {
+		t.Errorf("with an archive block, PostgreSQL must run ramd, and pgBackRest must find its name:\n%s", text)
+	}
+	cluster.Archive = nil
 	delete(cluster.Postgres.Parameters, "archive_command")
 	if text := files(cluster); strings.Contains(text, "ramd wal") {
 		t.Errorf("ramd archives without an archive block:\n%s", text)

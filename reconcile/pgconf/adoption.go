@@ -60,8 +60,8 @@ func KeepSynchronous(settings map[string]string, standbys int) {
 }
 
 // AdoptionEffects describes the effects of an adoption other than on settings, such as on authentication rules and the log
-// location.
-func AdoptionEffects(a state.Assignment, found pg.ExistingServer) (lines []string) {
+// location. forwards is the result of spec.Cluster.ForwardsToCommand.
+func AdoptionEffects(a state.Assignment, found pg.ExistingServer, forwards bool) (lines []string) {
 	if lost := LostRules(a, found.HBA); len(lost) > 0 {
 		lines = append(lines, "pg_hba.conf loses rules that the spec does not have in hba: "+strings.Join(lost, "; "))
 	}
@@ -76,7 +76,11 @@ func AdoptionEffects(a state.Assignment, found pg.ExistingServer) (lines []strin
 		}
 		lines = append(lines, line)
 	}
-	if lost := lostVariables(found.Environment); len(lost) > 0 && found.Archives() && a.Settings[archiveCommandSetting] != "" {
+	if forwards && found.Archives() {
+		lines = append(lines, "the spec's archive_command keeps receiving all WAL: ramd runs it for each file in the archive")
+	}
+	keepsCommand := found.Archives() && (forwards || a.Settings[archiveCommandSetting] != "")
+	if lost := lostVariables(found.Environment); len(lost) > 0 && keepsCommand {
 		lines = append(lines, "archive_command loses the environment variables "+strings.Join(lost, ", ")+
 			": if the command needs any of them, set them in the command")
 	}

@@ -72,7 +72,7 @@ func TestPlanShowsAccessRulesAndTheLogLocation(t *testing.T) {
 		"adds a Unix socket for ramd to the existing ones",
 	}
 	found := pg.ExistingServer{HBA: []string{"local all all peer"}, Log: "/var/log/15.log", NextLog: "/s/postgresql.log"}
-	if diff := cmp.Diff(want, pgconf.AdoptionEffects(a, found)); diff != "" {
+	if diff := cmp.Diff(want, pgconf.AdoptionEffects(a, found, false)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
@@ -88,7 +88,7 @@ func TestPlanListsTheVariablesThatTheArchiveCommandLoses(t *testing.T) {
 		Environment: []string{"HOME", "LC_ALL", "PATH", "PG_OOM_ADJUST_FILE", "WALG_S3_PREFIX"},
 	}
 	want := "archive_command loses the environment variables HOME, WALG_S3_PREFIX: if the command needs any of them, set them in the command"
-	if got := pgconf.AdoptionEffects(a, found); got[0] != want {
+	if got := pgconf.AdoptionEffects(a, found, false); got[0] != want {
 		t.Errorf("effects = %q, want the lost variables first", got)
 	}
 }

@@ -164,6 +164,9 @@ func managedSettings(a state.Assignment, host HostValues) map[string]string {
 func setWALSettings(settings map[string]string, a state.Assignment, host HostValues) {
 	if archivesWAL(a) {
 		settings[archiveCommandSetting], settings["restore_command"] = host.ArchiveCommand, host.RestoreCommand
+		if settings[forwardsSetting] != "" {
+			settings[archiveCommandSetting] += forwardsComment
+		}
 	}
 	if host.SlowRetry && a.Duty.Kind == state.DutyFollow && settings[retrySetting] == fastRetry {
 		settings[retrySetting] = slowRetry

@@ -41,6 +41,11 @@ const (
 	// archiveAlways makes standbys archive as well. They keep WAL until it is in the repository, so that the archive
 	// has no gap if the primary is lost with unarchived WAL.
 	archiveAlways = "always"
+	// forwardsSetting is set if ramd runs the spec's archive_command. PostgreSQL ignores it.
+	forwardsSetting = "ram.forwards_wal"
+	// forwardsComment then ends PostgreSQL's archive_command, in which pgBackRest looks for its name. It does not depend
+	// on the spec's command, which may be sensitive.
+	forwardsComment = " # ramd forwards to a tool such as pgbackrest"
 )
 
 // The interval at which a standby retries to get WAL, and its values; see HostValues.SlowRetry.
@@ -85,6 +90,9 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 		s[archiveModeSetting] = archiveAlways
 		// WAL reaches the repository within a minute, even on a primary with few writes.
 		s["archive_timeout"] = "60s"
+	}
+	if c.ForwardsToCommand() {
+		s[forwardsSetting] = "on"
 	}
 	if len(c.Repositories) > 0 && c.Postgres.Version >= pg.WALSummaryMajor {
 		s[SummarizeSetting] = "on" // on every node, because any node may be the source of the next incremental backup

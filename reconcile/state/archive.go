@@ -28,6 +28,53 @@ type ArchiveReport struct {
 	// Both are zero if the latest attempt succeeded.
 	Failure string        `json:"failure,omitempty"`
 	Failing time.Duration `json:"failing_ns,omitempty"`
+	// Destinations are the further destinations of the WAL. Only the primary reports them.
+	Destinations []DestinationReport `json:"destinations,omitempty"`
+}
+
+// DestinationReport is the state of a destination that receives WAL from the archive's repository.
+type DestinationReport struct {
+	// Name is the name of a repository, or "archive_command".
+	Name string `json:"name"`
+	// Backlog is the number of archived files that the destination lacks, and Oldest the age of the first.
+	Backlog int           `json:"backlog"`
+	Oldest  time.Duration `json:"oldest_ns"`
+	// Last is the newest file that the destination has received.
+	Last string `json:"last,omitempty"`
+	// Failure is why the latest attempt failed, and Failing the time since the first failure in a row. Both are zero if
+	// the latest attempt succeeded.
+	Failure string        `json:"failure,omitempty"`
+	Failing time.Duration `json:"failing_ns,omitempty"`
+}
+
+// DescribeDestination returns the name of a spec.Destination as the subject of a sentence.
+func DescribeDestination(name string) string {
+	if name == spec.ArchiveCommand {
+		return name
+	}
+	return "repository " + name
+}
+
+// DestinationProblems describes each destination that has been failing or behind for minutes. a may be nil.
+func DestinationProblems(a *ArchiveReport) (problems []string) {
+	if a == nil {
+		return nil
+	}
+	for _, d := range a.Destinations {
+		waiting := fmt.Sprintf("%s lacks %s, the oldest for %s", DescribeDestination(d.Name), Count(d.Backlog, "WAL file"),
+			spec.Duration(d.Oldest.Round(time.Second)))
+		if d.Backlog == 0 {
+			waiting = DescribeDestination(d.Name) + " cannot get WAL"
+		}
+		switch behind := d.Oldest > archiveDelayLimit+time.Minute; {
+		case d.Failing > archiveDelayLimit, behind && d.Failure != "":
+			problems = append(problems, fmt.Sprintf("%s: %s; the archive keeps that WAL until you correct or remove the "+
+				"destination", waiting, d.Failure))
+		case behind:
+			problems = append(problems, waiting+": it is catching up, or too slow; the archive keeps that WAL meanwhile")
+		}
+	}
+	return problems
 }
 
 // BacklogReport returns the report for WAL that an external archiver handles. ramd can observe only its backlog.

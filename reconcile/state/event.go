@@ -54,6 +54,7 @@ const (
 	TopicSpecFile        Topic = "spec_file"        // the watched spec file is applied
 	TopicWarnings        Topic = "warnings"         // the node reports no warnings
 	TopicArchive         Topic = "archive"          // WAL is archived
+	TopicDestinations    Topic = "destinations"     // the further destinations of the WAL keep up
 	TopicSummarizer      Topic = "summarizer"       // the WAL summarizer does not fail
 	TopicBackupDelay     Topic = "backup_delay"     // the node delays no scheduled backup
 	TopicRebuild         Topic = "rebuild"          // the cluster could be rebuilt from its repository

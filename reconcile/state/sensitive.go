@@ -193,7 +193,13 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	})
 	r.PoolerHook = edited(r.PoolerHook, func(h *HookReport) { h.Problem = redact(h.Problem) })
 	r.SummarizerFailure = redact(r.SummarizerFailure)
-	r.Archive = edited(r.Archive, func(a *ArchiveReport) { a.Failure = redact(a.Failure) })
+	r.Archive = edited(r.Archive, func(a *ArchiveReport) {
+		a.Failure = redact(a.Failure)
+		a.Destinations = mapped(a.Destinations, func(d DestinationReport) DestinationReport {
+			d.Failure = redact(d.Failure)
+			return d
+		})
+	})
 	r.Pooler = edited(r.Pooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })
 	r.ReadPooler = edited(r.ReadPooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })
 	r.Diagnostics = edited(r.Diagnostics, func(d *pg.Diagnostics) {

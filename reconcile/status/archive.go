@@ -3,6 +3,7 @@ package status
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
@@ -37,7 +38,7 @@ func primaryExplainsBacklog(rec *state.Record, obs state.Observed) bool {
 	return known && (last.Severity != state.Info || obs.Now.Sub(last.At) < standbyCatchUp)
 }
 
-// addWALRetention adds the state of the node's archiver and summarizer.
+// addWALRetention adds the state of the node's archiver, further destinations and summarizer.
 func (f *findings) addWALRetention(rec *state.Record, obs state.Observed) {
 	r, node := obs.Nodes[f.node].Report, "node "+f.node
 	switch problem := state.ArchiveProblem(r.Archive); {
@@ -48,6 +49,12 @@ func (f *findings) addWALRetention(rec *state.Record, obs state.Observed) {
 		f.add(state.TopicArchive, state.EventArchive, state.Warning, "WAL of "+node+" is not archived", problem)
 	case !primaryExplainsBacklog(rec, obs):
 		f.add(state.TopicArchive, state.EventArchive, state.Warning, describeStandbyBacklog(f.node), problem)
+	}
+	if problems := state.DestinationProblems(r.Archive); len(problems) > 0 {
+		f.add(state.TopicDestinations, state.EventArchive, state.Warning, node+" cannot send WAL to every destination",
+			strings.Join(problems, "; "))
+	} else {
+		f.add(state.TopicDestinations, state.EventArchive, state.Info, node+" no longer reports a destination that lacks WAL", "")
 	}
 	if r.SummarizerFailure != "" {
 		f.add(state.TopicSummarizer, state.EventArchive, state.Warning, node+" keeps WAL that it cannot summarize",

@@ -134,3 +134,44 @@ func TestADelayedBackupIsReported(t *testing.T) {
 		}
 	}
 }
+
+func TestADestinationThatLacksWALIsUnhealthy(t *testing.T) {
+	const (
+		warns   = "node a cannot send WAL to every destination"
+		fails   = "repository offsite lacks 9 WAL files, the oldest for 2m30s: no route"
+		resolve = "node a no longer reports a destination that lacks WAL"
+	)
+	w := reconciletest.ConvergedWorld(t, "a b")
+	rec := *w.Record
+	desired := *rec.Spec
+	desired.Repositories, rec.Spec = []spec.Repository{{Name: "main"}}, &desired
+	current := &rec
+	for _, step := range []struct {
+		rule           string
+		report         state.DestinationReport
+		event, problem string
+	}{
+		{"a short outage is normal", state.DestinationReport{Backlog: 2, Oldest: time.Minute, Failure: "no route", Failing: time.Minute}, "", ""},
+		{"a longer one is not", state.DestinationReport{Backlog: 9, Oldest: 150 * time.Second, Failure: "no route", Failing: 150 * time.Second}, warns, fails},
+		{"the problem lasts while it catches up", state.DestinationReport{Backlog: 5, Oldest: time.Hour}, "", "it is catching up"},
+		{"it has caught up", state.DestinationReport{}, resolve, ""},
+	} {
+		obs := reconciletest.Observe(t, w, "")
+		v := obs.Nodes["a"]
+		step.report.Name = "offsite"
+		v.Report.Archive = &state.ArchiveReport{Destinations: []state.DestinationReport{{Name: spec.ArchiveCommand}, step.report}}
+		obs.Nodes["a"] = v
+		var events string
+		if events, current = eventsOfKind(t, current, obs, state.EventArchive); !strings.HasPrefix(events, step.event) ||
+			step.event == "" && events != "" {
+			t.Errorf("%s: got the events %q, want %q", step.rule, events, step.event)
+		}
+		s := status.Of(current, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
+		for _, list := range [][]string{s.Problems(), s.Warnings} {
+			text := strings.Join(list, "\n")
+			if !strings.Contains(text, step.problem) || step.problem == "" && strings.Contains(text, "offsite") {
+				t.Errorf("%s: got %q, want %q", step.rule, text, step.problem)
+			}
+		}
+	}
+}

@@ -35,6 +35,9 @@ type BackupStatus struct {
 	// Archive describes the archiving of the primary's WAL; nil if the primary has not reported, or there is no
 	// archive.
 	Archive *state.ArchiveReport `json:"archive,omitempty"`
+	// Coverage shows whether ram's own backups could replace those of the tool behind archive_command; nil unless the
+	// spec has both that command and an archive block.
+	Coverage *backups.Coverage `json:"coverage,omitempty"`
 }
 
 // RunningJob is the operation of a job in progress.
@@ -72,6 +75,12 @@ func backupStatus(rec *state.Record, obs state.Observed) *BackupStatus {
 	}
 	s.Unusable = unusableBackups(rec, obs, false)
 	s.Rebuild = rebuildProblem(rec, obs.Nodes[rec.Primary].Report)
+	if rec.Spec.ForwardsToCommand() {
+		s.Coverage = new(backups.CoverageOf(rec.Spec, rec.Catalogs[rec.Spec.Archive.Repository].Backups, obs.Now))
+		if s.Coverage.Missing == "" && (s.Rebuild != nil || len(s.Unusable) > 0 || state.ArchiveProblem(s.Archive) != "") {
+			s.Coverage.Missing = "the backups or the archive have a problem: see ramctrl health"
+		}
+	}
 	s.Next = upcoming(rec, obs.Now)
 	scheduled := func(o state.Operation) bool {
 		j := o.Job
@@ -166,6 +175,7 @@ func backupWarnings(rec *state.Record, obs state.Observed, s *BackupStatus) []st
 	if problem := state.ArchiveProblem(obs.Nodes[rec.Primary].Report.Archive); problem != "" {
 		list = append(list, "WAL is not archived: "+problem)
 	}
+	list = append(list, state.DestinationProblems(obs.Nodes[rec.Primary].Report.Archive)...)
 	if s != nil {
 		list = append(list, slices.Concat(s.Unusable, unusableBackups(rec, obs, true))...)
 	}

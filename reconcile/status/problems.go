@@ -59,6 +59,9 @@ func (s Status) ProblemReasons() state.Reasons {
 		if problem := archiveProblem(s.Backups.Archive); problem != "" {
 			reasons.Add(state.CodeArchiveFailing, "WAL is not archived: %s", problem)
 		}
+		for _, problem := range state.DestinationProblems(s.Backups.Archive) {
+			reasons.Add(state.CodeArchiveFailing, "%s", problem)
+		}
 		for _, problem := range s.Backups.Unusable {
 			reasons.Add(state.CodeBackupUnusable, "%s", problem)
 		}

@@ -246,7 +246,9 @@ func schedule(field *string, example string) member {
 	return attr("schedule", field).required(`a cron line, such as schedule = "` + example + `"`)
 }
 
-func archiveMembers(a *spec.Archive) []member { return []member{repositoryName(&a.Repository)} }
+func archiveMembers(a *spec.Archive) []member {
+	return []member{repositoryName(&a.Repository), collection("copy_to", &a.CopyTo, `["offsite"]`, nil)}
+}
 
 func backupMembers(b *spec.Backup) []member {
 	var keep []member

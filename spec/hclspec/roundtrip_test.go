@@ -209,6 +209,9 @@ func (d generator) backups(c *spec.Cluster) {
 	}
 	if d.chance() {
 		c.Archive = &spec.Archive{Repository: "main"}
+		if last := len(c.Repositories) - 1; c.Repositories[last].Name == "earlier" {
+			c.Archive.CopyTo = []string{"locked"}
+		}
 	}
 	b := spec.NewBackup("nightly")
 	b.Repository, b.Schedule = "main", "*/5 2-4 * * mon"

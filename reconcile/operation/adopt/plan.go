@@ -116,7 +116,7 @@ func (p *planner) planStandby(n spec.Node, existing state.Adoption, before []str
 		existing.PreviousSlot = slotOf(view.Report.Server)
 	}
 	a.Data.Origin = existing.Origin()
-	s.Details, s.Settings = describe(p.Observed, a)
+	s.Details, s.Settings = describe(p.Spec, p.Observed, a)
 	// With PostgreSQL's default, commits would wait for 5 s after the restart of the primary.
 	a.Settings["wal_retrieve_retry_interval"] = "100ms"
 	switch {
@@ -181,7 +181,7 @@ func (p *planner) planPrimary(existing state.Adoption, before []string) {
 		pgconf.KeepSynchronous(a.Settings, existing.SyncStandbys)
 	}
 	a.Data.Origin = existing.Origin()
-	s.Details, s.Settings = describe(p.Observed, a)
+	s.Details, s.Settings = describe(p.Spec, p.Observed, a)
 	s.Details = append(p.explainMethod(existing.SwitchoverTo), s.Details...)
 	switch {
 	case !p.isMember(name):
@@ -313,7 +313,7 @@ func (p *planner) continueAdoption(view state.NodeView, current, target state.As
 
 // describe returns the effects of an adoption on a server: details for the step, and the changed settings. Both are nil
 // without a host check.
-func describe(obs state.Observed, a state.Assignment) ([]string, []pgconf.ChangedSetting) {
+func describe(c *spec.Cluster, obs state.Observed, a state.Assignment) ([]string, []pgconf.ChangedSetting) {
 	found := obs.HostChecks[a.Node].Existing
 	if found == nil {
 		return nil, nil
@@ -323,7 +323,7 @@ func describe(obs state.Observed, a state.Assignment) ([]string, []pgconf.Change
 		lines = append(lines, fmt.Sprintf("replaces in the data directory: %s; the originals are kept in %s",
 			strings.Join(found.Files, ", "), found.SavedDir))
 	}
-	lines = append(lines, pgconf.AdoptionEffects(a, *found)...)
+	lines = append(lines, pgconf.AdoptionEffects(a, *found, c.ForwardsToCommand())...)
 	if found.Unarchived > 0 {
 		lines = append(lines, fmt.Sprintf("first waits until archive_command has archived %s",
 			state.Count(found.Unarchived, "WAL segment")))
@@ -426,13 +426,21 @@ func hasExternalArchiver(desired *spec.Cluster, n spec.Node) bool {
 // or an empty string.
 func EndsArchiving(desired *spec.Cluster, rec *state.Record, obs state.Observed, n spec.Node) string {
 	found := obs.HostChecks[n.Name].Existing
-	if !Pending(rec, desired) || found == nil || !found.Archives() || desired.Archive != nil {
+	if !Pending(rec, desired) || found == nil || !found.Archives() {
 		return ""
+	}
+	if desired.Archive != nil {
+		// ramd cannot run an archive_library.
+		if found.Setting("archive_library") != "" || desired.ForwardsToCommand() || desired.DisablesArchiveCommand(n) {
+			return ""
+		}
+		return "this spec would stop the current archive_command and leave a gap in the archive that it writes: add it " +
+			"to parameters, and it receives the WAL after ram's repository; or set archive_command = \"\" to stop it"
 	}
 	known, _ := pg.LookupSetting("archive_mode", desired.Postgres.Version)
 	if known.Normalize(desired.Parameter(n, "archive_mode")) == "off" || hasExternalArchiver(desired, n) {
 		return ""
 	}
 	return "this spec would stop WAL archiving and leave a gap in the archive: add the current archive_mode and " +
-		"archive_command to parameters, add an archive block, or set archive_mode = \"off\" to stop archiving"
+		"archive_command to parameters, or set archive_mode = \"off\" to stop archiving"
 }

@@ -103,7 +103,7 @@ func Late(in operation.Input, a state.Assignment) (operation.Step, state.Assignm
 		a.Data.Generation = max(r.Data.Generation+1, in.Record.MinGeneration)
 	}
 	s := standbyStep(a.Node, "it already replicates from this cluster")
-	s.Details, s.Settings = describe(in.Observed, a)
+	s.Details, s.Settings = describe(in.Spec, in.Observed, a)
 	return s, a
 }
 

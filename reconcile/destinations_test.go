@@ -1,0 +1,89 @@
+package reconcile_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+const pgBackRestCommand = "pgbackrest --stanza=demo archive-push %p"
+
+func TestPlanWarnsOfDestinations(t *testing.T) {
+	unchanged := func(*spec.Cluster) {}
+	noArchive := func(c *spec.Cluster) { c.Archive = nil }
+	for _, rule := range []struct {
+		name         string
+		before, next func(*spec.Cluster)
+		want         string // empty if no warning may mention WAL or pgBackRest
+	}{
+		{"pgBackRest needs an option", noArchive, unchanged, "add archive-mode-check=n"},
+		{"a corrected command continues", unchanged, func(c *spec.Cluster) { c.Postgres.Parameters["archive_command"] += " " }, ""},
+		{"a new repository takes nothing away", func(c *spec.Cluster) { c.Archive.CopyTo = nil }, unchanged, ""},
+		{"a repository is removed", unchanged, func(c *spec.Cluster) { c.Archive.CopyTo = nil }, "repository offsite gets no more WAL"},
+		{"the command is removed", unchanged, func(c *spec.Cluster) { c.Postgres.Parameters = nil }, "archive_command gets no more WAL"},
+		{"PostgreSQL runs the command again", unchanged, noArchive, "archive_command never gets the WAL that it has not received"},
+		{"a major upgrade", unchanged, func(c *spec.Cluster) { c.Postgres.Version++ }, "pgbackrest stanza-upgrade"},
+		{"the archive moves", unchanged, func(c *spec.Cluster) { c.Repositories[0].URL += "2" }, "before the archive moves"},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			newSpec := func(change func(*spec.Cluster)) *spec.Cluster {
+				c := reconciletest.MustSpec(t, "a b c")
+				c.Repositories = []spec.Repository{{Name: "main", URL: "file:///main"}, {Name: "offsite", URL: "file:///offsite"}}
+				c.Archive = &spec.Archive{Repository: "main", CopyTo: []string{"offsite"}}
+				c.Postgres.Parameters = map[string]string{"archive_mode": "on", "archive_command": pgBackRestCommand}
+				change(c)
+				return c
+			}
+			w := reconciletest.ConvergedWorld(t, "a b c")
+			rec := *w.Record
+			rec.Spec = newSpec(rule.before)
+			got := strings.Join(reconcile.Diff(newSpec(rule.next), &rec, w.Observed()).Warnings, "\n")
+			if !strings.Contains(got, rule.want) || rule.want == "" && (strings.Contains(got, "WAL") || strings.Contains(got, "pgBackRest")) {
+				t.Errorf("got %q, want %q", got, rule.want)
+			}
+		})
+	}
+}
+
+func TestAReleaseWarnsOfTheBacklogOfADestination(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c; archive; archive_command=true")
+	next := *w.Record.Spec
+	next.ReleaseTo = spec.ReleaseToService
+	plan := reconcile.Diff(&next, w.Record, w.Observed())
+	if !strings.Contains(strings.Join(plan.Warnings, "\n"), "has not received before the release") {
+		t.Errorf("warnings: %q; blocked: %+v", plan.Warnings, plan.Blocked)
+	}
+}
+
+func TestAdoptionWithAnArchiveBlockKeepsTheCommand(t *testing.T) {
+	for _, rule := range []struct {
+		name       string
+		parameters map[string]string
+		rejected   bool
+	}{
+		{"a spec without the command is rejected", nil, true},
+		{"the imported parameters keep it", map[string]string{"archive_mode": "on", "archive_command": pgBackRestCommand}, false},
+		{"an operator may stop it", map[string]string{"archive_command": ""}, false},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			c := newAdoption(t)
+			desired := *c.rec.Spec
+			desired.Repositories = []spec.Repository{{Name: "main", URL: "file:///main"}}
+			desired.Archive, desired.Postgres.Parameters = &spec.Archive{Repository: "main"}, rule.parameters
+			c.obs.HostChecks = map[string]state.HostCheck{"a": {Existing: &pg.ExistingServer{
+				Settings: []pg.RunningSetting{{Name: "archive_command", Value: pgBackRestCommand}, {Name: "archive_mode", Value: "on"}},
+			}}}
+			plan := reconcile.Diff(&desired, c.rec, c.obs)
+			leavesGap := func(b reconcile.Blocker) bool { return b.Rejected && strings.Contains(b.Reason, "leave a gap") }
+			if got := slices.ContainsFunc(plan.Blocked, leavesGap); got != rule.rejected {
+				t.Errorf("rejected: %t, %+v", got, plan.Blocked)
+			}
+		})
+	}
+}
