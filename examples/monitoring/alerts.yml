@@ -132,6 +132,16 @@ groups:
           summary: "WAL of node {{ $labels.node }}, cluster {{ $labels.cluster }}, has waited for {{ $value | humanizeDuration }} to be archived"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramarchivebehind
 
+      - alert: RamDestinationBehind
+        expr: >-
+          max by (cluster, destination) (ramd_destination_backlog_seconds) > 300
+          or max by (cluster, destination) (ramd_destination_failing_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Destination {{ $labels.destination }} of cluster {{ $labels.cluster }} has lacked WAL for {{ $value | humanizeDuration }}"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramdestinationbehind
+
       - alert: RamBackupFailed
         expr: max by (cluster) (ramd_backup_failed) == 1
         for: 1m

@@ -29,6 +29,8 @@ tests:
       - { series: 'ramd_node_reported_drift{cluster="orders",peer="b"}', values: "0x9 1x120" }
       - { series: 'ramd_paused{cluster="orders",node="b"}', values: "0x9 1x120" }
       - { series: 'ramd_archive_backlog_seconds{cluster="orders",node="b"}', values: "299x9 301x120" }
+      - { series: 'ramd_destination_backlog_seconds{cluster="orders",node="b",destination="offsite"}', values: "299x9 301x120" }
+      - { series: 'ramd_destination_failing_seconds{cluster="orders",node="b",destination="archive_command"}', values: "299x9 301x120" }
       - { series: 'ramd_backup_failed{cluster="orders"}', values: "0x9 1x120" }
       - { series: 'ramd_backup_incomplete{cluster="orders"}', values: "0x9 1x120" }
       - { series: 'ramd_backup_last_timestamp_seconds{cluster="orders"}', values: "-129000x130" }
@@ -77,6 +79,7 @@ tests:
           - { labels: '{alertname="RamPaused"}', value: 1 }
           - { labels: '{alertname="RamDrift"}', value: 1 }
           - { labels: '{alertname="RamArchiveBehind"}', value: 1 }
+          - { labels: '{alertname="RamDestinationBehind"}', value: 2 }
           - { labels: '{alertname="RamBackupFailed"}', value: 1 }
           - { labels: '{alertname="RamBackupIncomplete"}', value: 1 }
           - { labels: '{alertname="RamBackupOld"}', value: 1 }

@@ -51,6 +51,8 @@ func TestAlertsAndDashboard(t *testing.T) {
 	s, r := cluster.ThreeNodes.WithBackups(cluster.RepositoryAt(repository)), cluster.NewReceiver(t)
 	r.Up = true
 	s.Node = map[string]string{"a": `site = "east"`, "b": `site = "east"`, "c": `site = "east"`} // for its metrics
+	// The metrics of a further destination exist only if the cluster has one.
+	s.Parameters += "archive_command = \"true\"\n"
 	s.Cluster += cluster.WithPoolers.Cluster + r.Block() + declaredSlots
 	repo := gittest.New(t) // the metrics of a Git source exist only if the cluster has one
 	g := &cluster.GitCluster{

@@ -29,6 +29,16 @@ func statusBackupLines(s *status.BackupStatus, style Style) (lines []namedLine) 
 	if text := archiveBacklog(s.Archive); text != "" {
 		line("archive", style.Notice(text))
 	}
+	if s.Archive != nil {
+		for _, d := range s.Archive.Destinations {
+			line("WAL copy", d.Name+": "+destinationState(d, style))
+		}
+	}
+	if c := s.Coverage; c != nil && c.Missing != "" {
+		line("coverage", "ram's backups do not cover the retention period yet: "+oneLine(c.Missing))
+	} else if c != nil {
+		line("coverage", "ram's verified backups cover the retention period, back to "+style.stamp(c.Since))
+	}
 	for _, j := range s.Running {
 		line("now", style.Notice(runningJob(j.Operation, j.Progress)))
 	}
@@ -73,6 +83,21 @@ func archiveBacklog(a *state.ArchiveReport) string {
 	}
 	if a.Failure != "" {
 		text += fmt.Sprintf("; failing for %s: %s", Age(a.Failing), oneLine(a.Failure))
+	}
+	return text
+}
+
+// destinationState describes the position of a further destination, its backlog and any failure.
+func destinationState(d state.DestinationReport, style Style) string {
+	text := "nothing sent yet"
+	if d.Last != "" {
+		text = "up to " + oneLine(d.Last)
+	}
+	if d.Backlog > 0 {
+		text += style.Notice(fmt.Sprintf("; %s waiting, the oldest for %s", state.Count(d.Backlog, "file"), Age(d.Oldest)))
+	}
+	if d.Failure != "" {
+		text += style.Notice(fmt.Sprintf("; failing for %s: %s", Age(d.Failing), oneLine(d.Failure)))
 	}
 	return text
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // walService moves WAL between the local PostgreSQL and the repository of the spec's archive block. PostgreSQL runs
@@ -33,7 +34,9 @@ type walService struct {
 	archive      *Archive
 	user         sysuser.User
 	repositories repositories.Set // for the system that was assigned when the service started
+	spec         *spec.Cluster    // at the start of the service; may be nil
 	archiver     *wal.Archiver
+	forwarder    *wal.Forwarder // nil without further destinations
 	fetcher      *wal.Fetcher
 	restore      wal.RestoreSwitch
 	// observed is signaled after each observation of the host. Its capacity is 1.
@@ -53,17 +56,16 @@ type walService struct {
 // socket has to exist.
 func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 	s := &walService{
-		archive: ar, user: user, repositories: ar.env.Repositories,
+		archive: ar, user: user, repositories: ar.env.Repositories, spec: ar.env.Record().Spec,
 		restore:  wal.NewRestoreSwitch(user, filepath.Join(ar.env.RunDir(), local.RestoreSwitch)),
 		observed: make(chan struct{}, 1),
 	}
 	s.repositories.System = ar.assignedSystem()
+	s.forwarder = s.newForwarder()
 	log := ar.archiveLog
 	var err error
 	s.archiver, err = wal.NewArchiver(wal.ArchiverConfig{
-		Open: func(ctx context.Context) (*backup.Repository, error) {
-			return s.repositories.OpenForWriting(ctx, s.repository())
-		},
+		Open: s.openForWriting, Forwarder: s.forwarder,
 		Dir: ar.server.WALDir, Role: s.role, MarkerDir: filepath.Join(ar.env.RunDir(), local.ArchivedMarkers),
 		User: user, Logger: log, Wake: ar.wakeArchiver,
 	})
@@ -80,6 +82,10 @@ func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 	return s, s.restore.Disable()
 }
 
+func (s *walService) openForWriting(ctx context.Context) (*backup.Repository, error) {
+	return s.repositories.OpenForWriting(ctx, s.repository())
+}
+
 // servesData reports whether the service is for the system of the local data directory. If it is not, no file may be
 // archived or fetched: WAL file names repeat after a major upgrade, and a history file does not identify its system.
 func (s *walService) servesData() bool {
@@ -90,7 +96,9 @@ func (s *walService) servesData() bool {
 // role returns the local server's role in archiving. It is called frequently.
 func (s *walService) role() wal.Role {
 	role := s.archive.role()
-	if role != wal.Stopping && role != wal.ExternalPrimary && (s.repository() == "" || !s.servesData()) {
+	// The service is about to be restarted. A file that it archived meanwhile would never reach the command.
+	skipsCommand := s.repositories.Record().Spec.ForwardsToCommand() && !s.spec.ForwardsToCommand()
+	if role != wal.Stopping && role != wal.ExternalPrimary && (s.repository() == "" || !s.servesData() || skipsCommand) {
 		return wal.NoRole
 	}
 	return role
@@ -117,24 +125,46 @@ func (s *walService) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return service.Serve(ctx) })
 	group.Go(func() error { return s.archiver.Run(ctx) })
+	group.Go(func() error { return s.forwarder.Run(ctx) })
 	group.Go(func() error { return s.fetcher.Run(ctx) })
 	group.Go(func() error { return s.awaitRepositoryChange(ctx) })
 	return group.Wait()
 }
 
-// errRepositoryChanged stops a walService that must be restarted, because its repository or system has changed or its
-// socket was deleted. After such a change, files that were archived to the old destination may be missing from the new
-// one.
+// errRepositoryChanged stops a walService that must be restarted, because its repository, destinations or system have
+// changed or its socket was deleted. After such a change, files that were archived to the old repository may be missing
+// from the new one.
 var errRepositoryChanged = errors.New("the repository of the archive has changed")
 
 // specCheckInterval is how often the repository is compared with the spec while the host is not
 // observed, for example during a restore.
 const specCheckInterval = 5 * time.Second
 
+// targets describes the places to which a spec sends WAL.
+type targets struct {
+	command      bool
+	repositories []spec.Repository // that of the archive first
+	keyVersions  []string
+}
+
+// targetsOf returns the targets of a spec, which may be nil.
+func targetsOf(c *spec.Cluster) (t targets) {
+	if c == nil || c.Archive == nil {
+		return t
+	}
+	t.command = c.ForwardsToCommand()
+	for _, name := range append([]string{c.Archive.Repository}, c.Archive.CopyTo...) {
+		for _, r := range c.Repositories {
+			if r.Name == name {
+				t.repositories, t.keyVersions = append(t.repositories, r), append(t.keyVersions, repositories.KeyFileVersion(r))
+			}
+		}
+	}
+	return t
+}
+
 func (s *walService) awaitRepositoryChange(ctx context.Context) error {
-	name := s.repository()
-	initial, _ := s.repositories.Find(name)
-	keyVersion := repositories.KeyFileVersion(initial)
+	initial := targetsOf(s.spec)
 	ticker := time.NewTicker(specCheckInterval)
 	defer ticker.Stop()
 	for {
@@ -144,9 +174,7 @@ func (s *walService) awaitRepositoryChange(ctx context.Context) error {
 		case <-s.observed:
 		case <-ticker.C:
 		}
-		currentName := s.repository()
-		if current, _ := s.repositories.Find(currentName); currentName != name ||
-			!reflect.DeepEqual(current, initial) || repositories.KeyFileVersion(current) != keyVersion {
+		if !reflect.DeepEqual(targetsOf(s.repositories.Record().Spec), initial) {
 			return errRepositoryChanged
 		}
 		if s.repositories.System != s.archive.assignedSystem() {
@@ -249,6 +277,9 @@ func (s *walService) report(r *state.Report) *state.ArchiveReport {
 	}
 	if archived.Error != "" && !archived.ErrorSince.IsZero() {
 		report.Failing = time.Since(archived.ErrorSince)
+	}
+	if !r.Server.Recovery {
+		report.Destinations = s.destinationReports()
 	}
 	return report
 }

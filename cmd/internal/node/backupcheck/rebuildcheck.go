@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
@@ -14,20 +13,10 @@ import (
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/spec"
 )
 
 // rebuildCheckTimeout limits one check.
 const rebuildCheckTimeout = 5 * time.Minute
-
-// rebuildCheckInterval returns the time between two checks of a repository in which nothing is known to have changed.
-// Object stores charge for listings.
-func rebuildCheckInterval(r spec.Repository) time.Duration {
-	if strings.HasPrefix(r.URL, "file:") {
-		return 30 * time.Second
-	}
-	return 10 * time.Minute
-}
 
 // rebuildCheck is the result of checkRebuild.
 type rebuildCheck struct {
@@ -65,7 +54,7 @@ func (b *Checker) checkRebuild(ctx context.Context, before rebuildCheck) rebuild
 	ctx, cancel := context.WithTimeout(ctx, rebuildCheckTimeout)
 	defer cancel()
 	err = b.checkRepository(ctx, block.Name, host.Server.Timeline, archived)
-	interval := rebuildCheckInterval(block)
+	interval := repositories.ListInterval(block)
 	if err == nil {
 		return rebuildCheck{subject: subject, next: time.Now().Add(interval)}
 	}

@@ -328,11 +328,16 @@ func (r Runner) prune(ctx context.Context, job state.Job, progress jobProgress) 
 	}
 	var expired wal.Expired
 	for _, system := range systems {
-		e, err := r.deleteUnneeded(ctx, system)
+		e, err := r.deleteUnneeded(ctx, job.Repository, system)
 		if err != nil {
 			return result, err
 		}
-		expired.Objects, expired.Unreadable = expired.Objects+e.Objects, cmp.Or(expired.Unreadable, e.Unreadable)
+		expired.Objects, expired.Awaited = expired.Objects+e.Objects, expired.Awaited+e.Awaited
+		expired.Unreadable = cmp.Or(expired.Unreadable, e.Unreadable)
+	}
+	if expired.Awaited > 0 {
+		result.Warning = strings.TrimPrefix(fmt.Sprintf("%s; the repository keeps %s that no backup needs, because a "+
+			"further destination lacks that WAL: see ramctrl status", result.Warning, state.Count(expired.Awaited, "file")), "; ")
 	}
 	result.Segments = expired.Objects
 	result.Text = fmt.Sprintf("%s, and %s that no remaining backup needs", strings.Join(result.Deleted, ", "),
@@ -349,8 +354,8 @@ func (r Runner) prune(ctx context.Context, job state.Job, progress jobProgress) 
 }
 
 // deleteUnneeded deletes the objects of one system that none of its backups needs. The WAL of a previous system is
-// deleted with the last backup that needs it.
-func (r Runner) deleteUnneeded(ctx context.Context, system *backup.Repository) (wal.Expired, error) {
+// deleted with the last backup that needs it. Otherwise the archive's repository keeps the WAL that a destination lacks.
+func (r Runner) deleteUnneeded(ctx context.Context, repository string, system *backup.Repository) (wal.Expired, error) {
 	if err := r.deleteIncomplete(ctx, system); err != nil {
 		return wal.Expired{}, err
 	}
@@ -365,5 +370,9 @@ func (r Runner) deleteUnneeded(ctx context.Context, system *backup.Repository) (
 	if !slices.ContainsFunc(remaining, needsWAL) && system.SystemID() != r.env.Record().SystemID {
 		return wal.ExpireAll(ctx, system)
 	}
-	return wal.Expire(ctx, system, remaining)
+	var destinations []wal.Destination
+	if c := r.env.Record().Spec; c.Archive != nil && c.Archive.Repository == repository {
+		destinations = repositories.Destinations(c)
+	}
+	return wal.Expire(ctx, system, remaining, destinations...)
 }

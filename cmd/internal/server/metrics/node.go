@@ -130,5 +130,14 @@ func addHost(set Set, r state.Report) {
 		set.Gauge("ramd_archive_backlog_bytes", "Size of the WAL waiting to be archived.", float64(a.Bytes))
 		set.Gauge("ramd_archive_backlog_seconds", "Age of the oldest WAL file waiting to be archived.", a.Oldest.Seconds())
 		set.Gauge("ramd_archive_failing_seconds", "How long archiving has been failing; 0 if it is working.", a.Failing.Seconds())
+		for _, d := range a.Destinations {
+			destination := set.With("destination", d.Name)
+			destination.Gauge("ramd_destination_backlog_files", "Archived WAL files that a further destination lacks.",
+				float64(d.Backlog))
+			destination.Gauge("ramd_destination_backlog_seconds", "Age of the oldest WAL file that a further destination lacks.",
+				d.Oldest.Seconds())
+			destination.Gauge("ramd_destination_failing_seconds",
+				"How long sending WAL to a further destination has been failing; 0 if it is working.", d.Failing.Seconds())
+		}
 	}
 }
