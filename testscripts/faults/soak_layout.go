@@ -58,6 +58,9 @@ var layoutOptions = []string{
 	"cascade", "delay", "pooler", "git", "limits", "slot", "tablespace", "feed", "1MB", "16MB", "endpoint",
 }
 
+// forwardOption adds an archive_command as a further destination of the WAL. No seed chooses it.
+const forwardOption = "forward"
+
 // newLayout generates the layout for a seed.
 func newLayout(seed uint64) layout {
 	random := rand.New(rand.NewPCG(seed, 0x6c6179))
@@ -79,13 +82,14 @@ func oneOf[T any](pick uint64, from ...T) T { return from[pick%uint64(len(from))
 // parseLayout is the inverse of String.
 func parseLayout(text string) (layout, error) {
 	words := strings.Split(text, ",")
-	if len(words) >= 2 && shapes[words[0]] != nil && len(cluster.Except(words[2:], layoutOptions...)) == 0 {
+	options := append(slices.Clone(layoutOptions), forwardOption)
+	if len(words) >= 2 && shapes[words[0]] != nil && len(cluster.Except(words[2:], options...)) == 0 {
 		if version, err := strconv.Atoi(words[1]); err == nil {
 			return layout{words[0], version, words[2:]}, nil
 		}
 	}
 	return layout{}, fmt.Errorf("invalid layout %q: write three, witness, zones or sites, a version, and any of %s, "+
-		"as in three,18,pooler", text, strings.Join(layoutOptions, ", "))
+		"as in three,18,pooler", text, strings.Join(options, ", "))
 }
 
 // String returns the text of the layout.
@@ -165,6 +169,9 @@ func (s *soak) configure() {
 	if s.layout.has("tablespace") {
 		s.mountTablespaces()
 	}
+	if s.layout.has(forwardOption) {
+		s.makeServerDir(s.forwarded())
+	}
 	if s.layout.shape == "sites" {
 		s.Net.AddWAN(s.site(inEast), s.site(inWest), 10*time.Millisecond)
 	}
@@ -191,6 +198,9 @@ func (s *soak) setSegmentSize() {
 	script := fmt.Sprintf("#!/bin/sh\nexec \"$0.original\" \"$@\" --wal-segsize=%d\n", s.layout.segmentSize())
 	s.must(testenv.WriteProgram(initdb, []byte(script)))
 }
+
+// forwarded returns the directory in which archive_command creates an empty file, VERSION-NAME, for each WAL file.
+func (s *soak) forwarded() string { return s.clientFile("forwarded") }
 
 // tablespaces returns the directory in which every host has its tablespaces.
 func (s *soak) tablespaces() string { return s.clientFile("tablespaces") }
@@ -224,6 +234,9 @@ func (s *soak) desiredSpec() cluster.Spec {
 	}
 	if s.layout.has("limits") {
 		spec.Parameters += "max_slot_wal_keep_size = \"48MB\"\n"
+	}
+	if s.layout.has(forwardOption) {
+		spec.Parameters += fmt.Sprintf("archive_command = \"test -s %%p && touch %s/$(cat PG_VERSION)-%%f\"\n", s.forwarded())
 	}
 	spec.Cluster = fmt.Sprintf(soakBackups,
 		cluster.EncryptedRepository("file://"+s.repository, s.backupKey()), cluster.Never)
