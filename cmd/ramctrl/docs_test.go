@@ -161,8 +161,10 @@ func TestSpecsInPagesAreValid(t *testing.T) {
 						text += fmt.Sprintf("node %q {\n  host = \"10.0.0.1%d\"\n  %s\n}\n", name, n+1, site)
 					}
 				}
-				if strings.Contains(text, `= "main"`) && !strings.Contains(text, `repository "main"`) {
-					text += "\nrepository \"main\" {\n  url = \"file:///srv/backups\"\n}\n"
+				for _, name := range []string{"main", "offsite"} {
+					if strings.Contains(text, `= "`+name+`"`) && !strings.Contains(text, `repository "`+name+`"`) {
+						text += fmt.Sprintf("\nrepository %q {\n  url = \"file:///srv/%[1]s\"\n}\n", name)
+					}
 				}
 				text = outside + "cluster \"page\" {\n" + text + "}\n"
 			}

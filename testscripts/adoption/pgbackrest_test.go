@@ -158,9 +158,6 @@ func TestPgBackRestKeepsWorkingAfterAnAdoption(t *testing.T) {
 		c.AwaitEvent(seq, "a further destination lacks that WAL")
 	})
 
-	role, err := c.Credentials() // its name is unknown until a new primary has reported it
-	must(err)
-	c.SetCredentials(role)
 	c.KillTree("a")
 	primary := c.AwaitNewPrimary("a")
 	finishSegment(primary)

@@ -21,7 +21,7 @@ var plannerParts = [][]string{
 	{"builder", "window"},
 	{"assignment"},
 	{"upgrade"},
-	{"rejections", "rejected", "destroy", "destinations"},
+	{"rejections", "rejected", "destroy", "destinations", "format"},
 	{"noprimary"},
 	{"members", "removal"},
 	{"restart", "restartorder", "slotcopies", "withheld", "minimums", "gone"},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -87,5 +88,32 @@ func forgedBackupIsNotRoot(c *cluster.Cluster, url string) func(t *testing.T) {
 		c.CheckHealthy()
 		c.CtlOK("backup", "delete", forged, "--auto-approve")
 		c.CheckHealthy()
+	}
+}
+
+// An encrypted repository may have backups from before it had a key.
+func TestUnauthenticatedBackupsNeedPermission(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	_, url := cluster.EmptyRepository(t)
+	key := filepath.Join(t.TempDir(), "backup.key")
+	spec := cluster.Spec{Nodes: []string{"a"}}.WithBackups(cluster.EncryptedRepository(url, key)).String()
+	c := cluster.New(t, spec)
+	c.CtlOK("backup", "keygen", "--out", key)
+	c.Start("a")
+	c.Apply("")
+	c.CheckHealthy()
+	original := c.BackUp()
+	old := cluster.NewForger(t, url, key).Publish(original, "old", "", "")
+	c.CtlFails([]string{old, "not authenticated", "allow_unauthenticated"}, "backup", "verify", old)
+	current := c.BackUp()
+	c.CtlOK("backup", "verify", current)
+	c.CtlOK("backup", "delete", original, "--auto-approve")
+	c.Apply(strings.Replace(spec, "    key_file", "    allow_unauthenticated = true\n    key_file", 1))
+	c.CtlOK("backup", "verify", old)
+	c.CtlFails([]string{"no backup would be left"}, "backup", "delete", current, "--auto-approve")
+	c.Apply(spec)
+	if text := c.CtlOK("backup", "list"); !cluster.HasLine(text, []string{old, "NOT AUTHENTIC"}) {
+		t.Errorf("ramctrl backup list:\n%s", text)
 	}
 }

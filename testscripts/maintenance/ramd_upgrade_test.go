@@ -138,7 +138,6 @@ func testRollingUpgrade(t *testing.T, older, newer build, attribute string) {
 		c.CheckValue("SELECT row || coalesce(to_regclass('acknowledged')::text, '') FROM before_upgrade", "kept")
 	})
 	c.Part("ram's own roles and calls need authentication", func(t *testing.T) { checkAuthentication(t, c) })
-	c.Part("unauthenticated backups need permission", unauthenticatedBackups(c, url, key, oldBackup, u.spec))
 }
 
 // newRollingUpgrade starts a cluster with the older ramd. ramctrl is the newer one.
@@ -337,24 +336,4 @@ func (m *replay) Restore(snapshot []byte) error {
 	rec := &state.Record{}
 	*m = replay{{rec: rec}}
 	return json.Unmarshal(snapshot, rec)
-}
-
-// unauthenticatedBackups checks how an encrypted repository treats a backup without an authentication code. It replaces
-// the backup whose ID is original with an unauthenticated copy. The repository must have no other backup. spec is the
-// current spec.
-func unauthenticatedBackups(c *cluster.Cluster, url, key, original, spec string) func(t *testing.T) {
-	return func(t *testing.T) {
-		old := cluster.NewForger(t, url, key).Publish(original, "old", "", "")
-		c.CtlFails([]string{old, "not authenticated", "allow_unauthenticated"}, "backup", "verify", old)
-		current := c.BackUp()
-		c.CtlOK("backup", "verify", current)
-		c.CtlOK("backup", "delete", original, "--auto-approve")
-		c.Apply(strings.Replace(spec, "    key_file", "    allow_unauthenticated = true\n    key_file", 1))
-		c.CtlOK("backup", "verify", old)
-		c.CtlFails([]string{"no backup would be left"}, "backup", "delete", current, "--auto-approve")
-		c.Apply(spec)
-		if text := c.CtlOK("backup", "list"); !cluster.HasLine(text, []string{old, "NOT AUTHENTIC"}) {
-			t.Errorf("ramctrl backup list:\n%s", text)
-		}
-	}
 }

@@ -60,6 +60,10 @@ func (s *SecretService) RotateSecrets(ctx context.Context, r api.RotateSecretsRe
 // password or privileges were changed.
 func (s *SecretService) Credentials(context.Context) (api.Credentials, error) {
 	rec := s.store.Record()
-	role := cmp.Or(s.leader.Observed().Nodes[rec.Primary].Report.SuperuserRole, pg.Superuser)
+	unreported := pg.Superuser // a new primary reports the role only after a check
+	if c := rec.Spec; c != nil && c.Bootstrap != nil && c.Bootstrap.Existing != nil {
+		unreported = pg.OwnSuperuser // an adopted superuser keeps its password
+	}
+	role := cmp.Or(s.leader.Observed().Nodes[rec.Primary].Report.SuperuserRole, unreported)
 	return api.Credentials{User: role, Password: rec.Secrets.Superuser}, nil
 }
