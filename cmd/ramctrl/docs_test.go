@@ -162,7 +162,7 @@ func TestSpecsInPagesAreValid(t *testing.T) {
 					}
 				}
 				for _, name := range []string{"main", "offsite"} {
-					if strings.Contains(text, `= "`+name+`"`) && !strings.Contains(text, `repository "`+name+`"`) {
+					if strings.Contains(text, `"`+name+`"`) && !strings.Contains(text, `repository "`+name+`"`) {
 						text += fmt.Sprintf("\nrepository %q {\n  url = \"file:///srv/%[1]s\"\n}\n", name)
 					}
 				}
