@@ -17,6 +17,7 @@ func (c *chooser) chooseByLease() {
 	strict := lease.Is(promotion.NoGrounds) && !c.in.AcceptLoss
 	grounds, objection := c.lossless(best)
 	lossless := objection == nil && best.CanBeChosen()
+	unpromoted, _ := c.promiseOf(old.Node)
 	switch {
 	case fence.Is(promotion.LeaseValid), fence != nil && !c.in.AcceptLoss && c.expectsPromises():
 		c.wait("%s", wording.Objection(c.in, best, fence))
@@ -34,6 +35,9 @@ func (c *chooser) chooseByLease() {
 			fmt.Sprintf("nothing was written since node %s was chosen, because it was never promoted", old.Node), "")
 	case strict && old.Restartable():
 		c.restartOld("synchronous replication was not active, so only this node is sure to have every acknowledged write")
+	case strict && unpromoted.ColdStart:
+		c.wait("synchronous replication was not active, and the ramd of node %s has restarted since it was chosen, so its "+
+			"disks may have returned to an earlier state; to continue, run ramctrl failover --accept-data-loss", old.Node)
 	case strict:
 		c.wait("synchronous replication was not active, so only node %[1]s is sure to have every acknowledged write; "+
 			"start node %[1]s, or accept data loss (ramctrl failover --accept-data-loss)", old.Node)

@@ -47,10 +47,12 @@ func (w *World) acknowledge(h *host, at int) {
 	w.checkZones(h, a)
 	p := w.byName[rec.Primary]
 	if p != nil && p != h {
+		// A node that has lost data since it was chosen must not be promoted, which checkPromotion checks.
+		unusable := p.disk.state != pg.DirCluster || w.dataLost && w.lostInTerm == rec.Term && p.disk.timeline() <= h.disk.timeline()
 		switch {
 		case w.acks.chosenByLease && p.server.writable() && !w.guardFaults:
 			w.violation("S3: %s acknowledges a write while %s is the primary and accepts writes", h.name, p.name)
-		case !w.acks.chosenByLease && a.guaranteed && !p.has(a) && p.disk.state == pg.DirCluster:
+		case !w.acks.chosenByLease && a.guaranteed && !p.has(a) && !unusable:
 			w.violation("S2: %s acknowledges write %d at %s, which the primary %s does not have", h.name, a.id, lsn(at), p.name)
 		case w.acks.chosenByLease:
 			a.guaranteed = false

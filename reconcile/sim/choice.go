@@ -33,6 +33,9 @@ func (h *host) hasLeft(old *host) bool {
 	if !h.node.HasData() {
 		return h.store.promised >= h.w.Record.Term
 	}
+	if h.disk.rewinding && h.disk.timeline() < old.disk.timeline() {
+		return true // it has confirmed no write of the old primary, and its server cannot start
+	}
 	info, _ := pg.ParseConninfo(configured(h.disk.files)["primary_conninfo"])
 	connected := h.server != nil && h.server.receiver != nil && h.server.receiver.from == old
 	return h.disk.state == pg.DirCluster && info["host"] != old.addr && !connected

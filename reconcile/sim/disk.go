@@ -75,6 +75,15 @@ func (d *disk) timeline() pg.Timeline {
 	return d.history[len(d.history)-1].timeline
 }
 
+// loseUnflushed removes the WAL that a crash loses. A walreceiver flushes a timeline before it requests the next one, so
+// no standby is left on a timeline without the WAL that precedes it.
+func (d *disk) loseUnflushed() {
+	d.wal = slices.Clip(d.wal[:d.flushed])
+	for n := len(d.history); n > 1 && d.history[n-1].at > d.flushed; n-- {
+		d.history = slices.Clip(d.history[:n-1])
+	}
+}
+
 // canConnect reports whether a walsender on up would serve a standby on d, even a diverged one.
 func canConnect(d, up *disk) bool {
 	hasTimeline := slices.ContainsFunc(up.history, func(b timelineStart) bool { return b.timeline == d.timeline() })

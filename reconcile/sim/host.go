@@ -3,7 +3,6 @@ package sim
 import (
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -158,6 +157,5 @@ func (h *host) terminateServer() {
 func (h *host) crash() {
 	h.ramd, h.up, h.stopped = nil, false, false
 	h.terminateServer()
-	d := &h.disk
-	d.wal = slices.Clip(d.wal[:d.flushed])
+	h.disk.loseUnflushed()
 }

@@ -65,13 +65,13 @@ func (w *World) anyLeader() *host {
 	return nil
 }
 
-// forceFailover simulates an operator's response to a lost data directory: if no other node is known to have every
-// acknowledged write, the failover waits until an operator accepts data loss.
+// forceFailover simulates an operator's response to a lost data directory, or to lost evidence: if no node is known to
+// have every acknowledged write, the failover waits until an operator accepts data loss.
 func (w *World) forceFailover() {
 	rec := w.Record
 	p := w.byName[rec.Primary]
 	unusable := p != nil && (p.disk.state != pg.DirCluster || w.rolledBack && p.server == nil)
-	if !w.dataLost || rec.Failover == nil && !unusable {
+	if (!w.dataLost || rec.Failover == nil && !unusable) && !w.evidenceIsLost() {
 		return
 	}
 	target := ""
@@ -86,6 +86,20 @@ func (w *World) forceFailover() {
 			w.requestFailover(h, state.KindFailover, target, true)
 		}
 	}
+}
+
+// evidenceIsLost reports whether the old primary of a failover has had a cold start, and no quorum can show that its
+// disks are current: commits have not waited for standbys, or a removed member of a sync set will never report again.
+func (w *World) evidenceIsLost() bool {
+	rec, leader := w.Record, w.quorumLeader()
+	if rec.Failover == nil || leader == nil || !leader.observed().Nodes[rec.Failover.OldPrimary].Report.ColdStart() {
+		return false
+	}
+	isGone := func(name string) bool {
+		_, inSpec := rec.Spec.Node(name)
+		return !inSpec && !w.byName[name].isMember(rec)
+	}
+	return slices.ContainsFunc(rec.Sync.All(), func(s state.SyncSet) bool { return s.K == 0 || slices.ContainsFunc(s.Members, isGone) })
 }
 
 // changeReplication changes the replication mode, the number of synchronous standbys, or

@@ -34,7 +34,8 @@ type diskSnapshot struct {
 func (w *World) takeSnapshot(h *host) {
 	w.logf("%s: a snapshot of its disks is taken at %s", h.name, lsn(h.disk.flushed))
 	d := h.disk
-	d.wal, d.history, d.slots = slices.Clone(d.wal[:d.flushed]), slices.Clone(d.history), map[string]*slot{}
+	d.loseUnflushed()
+	d.wal, d.history, d.slots = slices.Clone(d.wal), slices.Clone(d.history), map[string]*slot{}
 	for name, s := range h.disk.slots {
 		d.slots[name] = new(*s)
 	}

@@ -72,7 +72,8 @@ func (w *World) runStorage(h *host) {
 	case h.ioErrors && w.chance(10):
 		// A failed fsync is a PANIC, and the kernel drops the pages that it could not write.
 		// See https://www.postgresql.org/docs/current/runtime-config-error-handling.html#GUC-DATA-SYNC-RETRY.
-		d.wal, h.loggedFault = slices.Clip(d.wal[:d.flushed]), "an I/O error"
+		d.loseUnflushed()
+		h.loggedFault = "an I/O error"
 		w.logf("%s: PostgreSQL panics after an I/O error", h.name)
 		if w.killBackend(h); s.crashedAt != w.now {
 			h.terminateServer() // it was starting, stopping or being promoted
