@@ -306,10 +306,11 @@ func (in *installation) readEnd(ctx context.Context, conn *pgx.Conn) (end Detach
 		return DetachedEnd{}, fmt.Errorf("read the position of the standby: %w", err)
 	}
 	end.LSN = max(received, replayed)
-	if timeline := in.divergedOn(ctx, conn, standbyPosition{startup: startup, timeline: end.Timeline, replayed: replayed}); timeline != 0 {
+	timeline, err := in.divergedOn(ctx, conn, standbyPosition{startup: startup, timeline: end.Timeline, replayed: replayed})
+	if timeline != 0 {
 		end.Timeline, end.LSN = timeline, replayed
 	}
-	return end, nil
+	return end, err
 }
 
 // terminateClients terminates all client sessions except ramd's. reason is logged.

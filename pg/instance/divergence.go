@@ -22,6 +22,7 @@ type divergenceWatch struct {
 	// replaying is a timeline that replay has reached.
 	replaying pg.Timeline
 	verdict   divergenceVerdict
+	warned    bool // of a check that the server has prevented
 }
 
 type divergenceVerdict int
@@ -42,18 +43,25 @@ type standbyPosition struct {
 }
 
 // divergedOn returns the timeline on which a standby has replayed WAL that is outside the history of s.timeline, or
-// zero if it has not. conn is a session on the standby. A check that fails is logged, and repeated by the next call.
-func (in *installation) divergedOn(ctx context.Context, conn *pgx.Conn, s standbyPosition) pg.Timeline {
+// zero if it has not. conn is a session on the standby. It returns an error only if ctx is done. A check that fails
+// otherwise, as on a standby without a free WAL sender, must not disable the standby: it is logged, and repeated by the
+// next call.
+func (in *installation) divergedOn(ctx context.Context, conn *pgx.Conn, s standbyPosition) (pg.Timeline, error) {
 	w := &in.divergence
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.startup != s.startup {
-		w.startup, w.replaying, w.verdict = s.startup, 1, divergenceUnknown
+		w.startup, w.replaying, w.verdict, w.warned = s.startup, 1, divergenceUnknown, false
 	}
 	if w.verdict == divergenceUnknown && s.startup != 0 {
 		switch diverged, err := in.hasDiverged(ctx, conn, s); {
+		case err != nil && ctx.Err() != nil:
+			return 0, err
 		case err != nil:
-			in.logger.Debug().Err(err).Msg("could not check on which timeline the standby replays")
+			if !w.warned {
+				in.logger.Warn().Err(err).Msg("could not check that the standby has not diverged from its primary; retrying")
+			}
+			w.warned = true
 		case diverged:
 			w.verdict = divergenceFound
 			in.logger.Warn().Uint32("timeline", uint32(w.replaying)).Stringer("replayed", s.replayed).
@@ -63,9 +71,9 @@ func (in *installation) divergedOn(ctx context.Context, conn *pgx.Conn, s standb
 		}
 	}
 	if w.verdict != divergenceFound || w.replaying >= s.timeline {
-		return 0
+		return 0, nil
 	}
-	return w.replaying
+	return w.replaying, nil
 }
 
 // hasDiverged consults the control file first, which lags behind replay, and needs no further connection.

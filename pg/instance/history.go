@@ -2,12 +2,14 @@ package instance
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/history"
+	"github.com/ramhq/ram/pg/strictjson"
 )
 
 // History records starts and promotions in ramd's directory, and inspects the timelines and WAL of the data directory.
@@ -48,11 +50,23 @@ func (hist *History) RecordStart(serial uint64, timeline pg.Timeline) error {
 	return nil
 }
 
+// readLaunch reads launchFile, and leaves l unchanged if that is missing. It replaces a damaged file with an empty record,
+// which is as safe as its loss: after a cold start, no earlier permit is valid.
+func (in *installation) readLaunch(l *launch) error {
+	_, err := in.dir.State.Read(launchFile, l)
+	if !errors.Is(err, strictjson.ErrDamaged) {
+		return err
+	}
+	in.logger.Warn().Str("file", launchFile).Msg("replacing a damaged state file; check the disk")
+	*l = launch{}
+	return in.dir.State.Write(launchFile, *l)
+}
+
 // RecordStandby durably records that the server is running as a standby on timeline. Until the next RecordStart, a
 // later timeline indicates a manual promotion; see PromotedManually.
 func (hist *History) RecordStandby(timeline pg.Timeline) error {
 	var l launch
-	if _, err := hist.dir.State.Read(launchFile, &l); err != nil || l.StandbyTimeline == timeline {
+	if err := hist.readLaunch(&l); err != nil || l.StandbyTimeline == timeline {
 		return err
 	}
 	l.StandbyTimeline = timeline
@@ -63,7 +77,7 @@ func (hist *History) RecordStandby(timeline pg.Timeline) error {
 // upgrade, which resets the timeline to 1.
 func (hist *History) ForgetTimelines() error {
 	var l launch
-	if _, err := hist.dir.State.Read(launchFile, &l); err != nil || l.Timeline == 0 && l.StandbyTimeline == 0 {
+	if err := hist.readLaunch(&l); err != nil || l.Timeline == 0 && l.StandbyTimeline == 0 {
 		return err
 	}
 	return hist.dir.State.Write(launchFile, launch{Serial: l.Serial})
@@ -73,7 +87,7 @@ func (hist *History) ForgetTimelines() error {
 // history of the resulting timeline.
 func (hist *History) PromotedManually(ctx context.Context) (pg.TimelineHistory, bool, error) {
 	var l launch
-	if _, err := hist.dir.State.Read(launchFile, &l); err != nil || l.StandbyTimeline == 0 {
+	if err := hist.readLaunch(&l); err != nil || l.StandbyTimeline == 0 {
 		return pg.TimelineHistory{}, false, err
 	}
 	h, err := hist.dir.WAL.HistoryIn(ctx, hist.cfg.DataDir)
@@ -89,7 +103,7 @@ func (hist *History) DumpWAL(ctx context.Context, from pg.Switchpoint, dump *pg.
 // are zero if nothing has been recorded.
 func (hist *History) LastStart() (serial uint64, promoted int, err error) {
 	var l launch
-	if _, err := hist.dir.State.Read(launchFile, &l); err != nil {
+	if err := hist.readLaunch(&l); err != nil {
 		return 0, 0, fmt.Errorf("read the record of the last start: %w", err)
 	}
 	return l.Serial, l.Promoted, nil
@@ -121,7 +135,7 @@ func (p *Process) undoPromotion(ctx context.Context) error {
 		return err
 	}
 	var last launch
-	if _, err := p.dir.State.Read(launchFile, &last); err != nil {
+	if err := p.readLaunch(&last); err != nil {
 		return err
 	}
 	promoted := last.Timeline != 0 && last.Generation == mark.Generation

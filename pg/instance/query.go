@@ -133,7 +133,9 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 	}
 	if server.Recovery {
 		position := standbyPosition{startup.pid, server.Timeline, server.ReplayLSN, server.Receiver.Streaming()}
-		if timeline := mon.divergedOn(ctx, m.conn, position); timeline != 0 {
+		if timeline, err := mon.divergedOn(ctx, m.conn, position); err != nil {
+			return pg.Server{}, err
+		} else if timeline != 0 {
 			// The WAL that it receives does not continue its data.
 			server.Timeline, server.LSN, server.Receiver, received = timeline, server.ReplayLSN, nil, server.ReplayLSN
 		}

@@ -157,6 +157,10 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 			return fmt.Sprintf("node %s was started with a spec whose voters are %s, here they are %s: "+
 				"start all nodes with the same spec", name, strings.Join(info.Voters, ", "), strings.Join(voters, ", ")), nil
 		}
+		if slices.Contains(voters, name) && info.RecordFormat != state.RecordFormat {
+			return fmt.Sprintf("node %s supports cluster version %d, and this node version %d: install the same version of "+
+				"ram on all nodes", name, info.RecordFormat, state.RecordFormat), nil
+		}
 	}
 	if founder := voters[0]; founder != j.start.Node.Name {
 		return fmt.Sprintf("waiting for node %s to form the cluster", founder), nil
