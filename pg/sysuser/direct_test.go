@@ -16,6 +16,8 @@ var direct = map[string]string{
 	"pg/backup/wal/fetcher.go":                           "ramd's directory",
 	"pg/backup/wal/client.go writeFile":                  "runs as the user",
 	"pg/backup/wal/prefetch.go":                          "ramd's directory",
+	"pg/backup/wal/sender.go fetch":                      "within User.At",
+	"pg/backup/wal/switchpoints.go":                      "runs as the user",
 	"pg/guard/control.go stopListening":                  "ramd's directory",
 	"pg/guard/guard.go ReadExit":                         "ramd's directory",
 	"pg/guard/guard.go start":                            "ramd's directory",

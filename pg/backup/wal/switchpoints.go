@@ -26,8 +26,8 @@ func completeEarlierTimelines(file, path string) error {
 	}
 	defer f.Close()
 	header, err := readHeader(f, name, 0)
-	if err != nil || header.timeline == name.Timeline {
-		return err
+	if err != nil || header.timeline == name.Timeline { // PostgreSQL reports an invalid header itself
+		return nil
 	}
 	dir := filepath.Dir(path)
 	history, err := historyThrough(dir, name.Timeline)
