@@ -154,7 +154,7 @@ func TestSnapshotLosesNoWriteThatAWitnessConfirmed(t *testing.T) {
 }
 
 func TestWitnessSnapshotsAmongFailovers(t *testing.T) {
-	for seed := range Seeds(t, SeedCount(t, 10, 1)) {
+	for seed := range Seeds(t, SeedCount(t, 10, 4)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := newConverged(t, seed, "a b w(wal)")

@@ -20,7 +20,7 @@ const eastAndWest = "a(site=east) b(site=east) c(site=east) d(site=west) e(site=
 
 // forSiteSeeds runs a test on converged clusters of two sites. Every third one is in async mode.
 func forSiteSeeds(t *testing.T, test func(t *testing.T, w *World, seed uint64)) {
-	for seed := range Seeds(t, SeedCount(t, 6, 1)) {
+	for seed := range Seeds(t, SeedCount(t, 6, 10)) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			w := newConverged(t, seed, eastAndWest+[]string{"", "", "; async"}[seed%3])

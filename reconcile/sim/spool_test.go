@@ -138,7 +138,7 @@ func TestIgnoredSpoolIsDetected(t *testing.T) {
 // Random faults rarely meet a spool, so each seed begins with one.
 func TestFaultsDuringASpoolLoseNoWrite(t *testing.T) {
 	layouts := []string{"a b c", "a b c d; k=2", "a b c", "a b c w(wal); k=2", "a b c d(priority=0)"}
-	for seed := range Seeds(t, SeedCount(t, 30, 1)) {
+	for seed := range Seeds(t, SeedCount(t, 30, 4)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := failOverWithLag(t, seed, layouts[seed%uint64(len(layouts))])

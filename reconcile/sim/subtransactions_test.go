@@ -46,11 +46,7 @@ func TestStandbyWithoutSessionsConfirmsCommitsAndIsPromoted(t *testing.T) {
 
 func TestFaultsOfStandbysWithoutSessionsLoseNoWrite(t *testing.T) {
 	layouts := []string{"a b c", "a b c d; k=2", "a b w(wal)", "a b c; async"}
-	count, isSet := NumberFromEnv(t, "RAM_SIM_SEEDS")
-	if !isSet {
-		count = 12
-	}
-	for seed := range Seeds(t, count) {
+	for seed := range Seeds(t, SeedCount(t, 12, 4)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := withoutSessions(t, seed, layouts[seed%uint64(len(layouts))])
