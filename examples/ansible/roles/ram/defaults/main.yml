@@ -1,5 +1,8 @@
 # ram_cluster has no default. It is the name of the cluster in the spec.
 
+# The inventory's group with all hosts of the cluster. A key is generated only by a play that includes all of them.
+ram_group: ram
+
 # The directory on the control node with one package, ram_VERSION_ARCHITECTURE.deb, for each architecture.
 ram_package_dir: "{{ playbook_dir }}"
 
@@ -21,7 +24,7 @@ ram_secrets_dir: "{{ playbook_dir }}/secrets/{{ ram_cluster }}"
 # The files to install in /etc/ram with mode 0600.
 ram_secrets: "{{ query('ansible.builtin.fileglob', ram_secrets_dir ~ '/*') }}"
 
-# Whether to replace a secret that differs on a host. The host's file may be the only copy of a key.
+# Whether to replace a secret that differs on a host. The host keeps the old file as NAME.PID.TIME~.
 ram_replace_secrets: false
 
 # The approximate time to wait for the cluster to form or to become healthy, in seconds.

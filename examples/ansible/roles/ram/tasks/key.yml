@@ -11,7 +11,16 @@
   vars:
     ram_holders: "{{ ansible_play_hosts | map('extract', hostvars) | selectattr('ram_key_file.stat.exists') }}"
     ram_holder: "{{ ram_holders | map(attribute='inventory_hostname') | first | default(ansible_play_hosts[0]) }}"
+    ram_unsearched: "{{ groups[ram_group] | difference(ansible_play_hosts) }}"
   block:
+    - name: Require that no other host can have the key
+      ansible.builtin.assert:
+        that: ram_holders | length > 0 or ram_unsearched | length == 0
+        quiet: true
+        fail_msg: >-
+          {{ ram_secrets_dir }} lacks {{ ram_key.file }}, and these hosts may have it:
+          {{ ram_unsearched | join(', ') }}. Copy the key to that directory, or run the playbook without --limit.
+
     - name: Generate the key
       ansible.builtin.command:
         cmd: "{{ ram_key.command }} /etc/ram/{{ ram_key.file }}"

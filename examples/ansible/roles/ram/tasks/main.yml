@@ -36,6 +36,7 @@
     dest: /etc/ram/{{ item | basename }}
     mode: "0600"
     force: "{{ ram_replace_secrets }}"
+    backup: true # a replaced key may be the only one that decrypts a backup
   loop: "{{ ram_secrets }}"
   no_log: true
   diff: false
@@ -56,7 +57,7 @@
     quiet: true
     fail_msg: >-
       These files differ in /etc/ram of the host: {{ ram_different | join(', ') }}. Copy the host's files to the control
-      node, or replace them with -e ram_replace_secrets=true.
+      node. Only if you have changed them there on purpose, replace them with -e ram_replace_secrets=true.
   vars:
     ram_different: "{{ ram_compared.results | select('changed') | map(attribute='item') | list }}"
 
