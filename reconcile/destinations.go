@@ -3,6 +3,7 @@ package reconcile
 import (
 	"slices"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -23,11 +24,20 @@ func (d *reviewer) warnOfDestinations() {
 		return
 	}
 	for _, old := range before.Destinations() {
+		isCommand := old.Name == spec.ArchiveCommand
 		// PostgreSQL runs the command itself once there is no archive block.
-		continues := slices.Contains(next.Destinations(), old) ||
-			old.Name == spec.ArchiveCommand && next.Archive == nil && hasArchiveCommand(next)
+		handedBack := isCommand && next.Archive == nil && hasArchiveCommand(next)
+		released := next.ReleaseTo != "" && before.ReleaseTo == "" && !handedBack
 		switch cause := interruptsForwarding(before, next); {
-		case !continues:
+		case handedBack && !enablesArchiver(next):
+			d.out.warn("archive_command gets no more WAL, not even its present backlog, because archive_mode is off " +
+				"without the archive block: to keep it, set archive_mode = \"on\" in parameters, and take a new " +
+				"backup for it afterwards")
+		case released && isCommand:
+			d.out.warn("archive_command gets no more WAL after the release, not even its present backlog, because a " +
+				"released server archives only as it did before an adoption: check archive_mode and archive_command " +
+				"on every server afterwards, and then take a new backup for it")
+		case released, !handedBack && !slices.Contains(next.Destinations(), old):
 			d.out.warn("%s gets no more WAL, not even its present backlog: its backups can never be recovered to a "+
 				"later time", state.DescribeDestination(old.Name))
 		case cause != "":
@@ -43,6 +53,15 @@ func (d *reviewer) warnOfDestinations() {
 
 func hasArchiveCommand(c *spec.Cluster) bool {
 	return slices.ContainsFunc(c.Nodes, func(n spec.Node) bool { return c.Parameter(n, spec.ArchiveCommand) != "" })
+}
+
+// enablesArchiver reports whether the parameters turn archive_mode on for every node that can become the primary.
+func enablesArchiver(c *spec.Cluster) bool {
+	setting, _ := pg.LookupSetting("archive_mode", c.Postgres.Version)
+	return !slices.ContainsFunc(c.Nodes, func(n spec.Node) bool {
+		mode := setting.Normalize(c.Parameter(n, "archive_mode"))
+		return n.HasData() && n.Promotable() && mode != "on" && mode != "always"
+	})
 }
 
 // interruptsForwarding returns the change after which the backlog of a destination is no longer sent, or an empty

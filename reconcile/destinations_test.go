@@ -28,6 +28,10 @@ func TestPlanWarnsOfDestinations(t *testing.T) {
 		{"a repository is removed", unchanged, func(c *spec.Cluster) { c.Archive.CopyTo = nil }, "repository offsite gets no more WAL"},
 		{"the command is removed", unchanged, func(c *spec.Cluster) { c.Postgres.Parameters = nil }, "archive_command gets no more WAL"},
 		{"PostgreSQL runs the command again", unchanged, noArchive, "archive_command never gets the WAL that it has not received"},
+		{"PostgreSQL does not run it without archive_mode", unchanged, func(c *spec.Cluster) {
+			c.Archive = nil
+			delete(c.Postgres.Parameters, "archive_mode")
+		}, "because archive_mode is off"},
 		{"a major upgrade", unchanged, func(c *spec.Cluster) { c.Postgres.Version++ }, "pgbackrest stanza-upgrade"},
 		{"the archive moves", unchanged, func(c *spec.Cluster) { c.Repositories[0].URL += "2" }, "before the archive moves"},
 	} {
@@ -51,13 +55,19 @@ func TestPlanWarnsOfDestinations(t *testing.T) {
 	}
 }
 
-func TestAReleaseWarnsOfTheBacklogOfADestination(t *testing.T) {
+func TestAReleaseWarnsThatADestinationGetsNoMoreWAL(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c; archive; archive_command=true")
-	next := *w.Record.Spec
+	rec, before, archive := *w.Record, *w.Record.Spec, *w.Record.Spec.Archive
+	before.Repositories = append(slices.Clone(before.Repositories), spec.Repository{Name: "offsite", URL: "file:///offsite"})
+	archive.CopyTo = []string{"offsite"}
+	before.Archive, rec.Spec = &archive, &before
+	next := before
 	next.ReleaseTo = spec.ReleaseToService
-	plan := reconcile.Diff(&next, w.Record, w.Observed())
-	if !strings.Contains(strings.Join(plan.Warnings, "\n"), "has not received before the release") {
-		t.Errorf("warnings: %q; blocked: %+v", plan.Warnings, plan.Blocked)
+	plan := reconcile.Diff(&next, &rec, w.Observed())
+	for _, want := range []string{"archive_command gets no more WAL after the release", "repository offsite gets no more WAL"} {
+		if !strings.Contains(strings.Join(plan.Warnings, "\n"), want) {
+			t.Errorf("want %q; warnings: %q; blocked: %+v", want, plan.Warnings, plan.Blocked)
+		}
 	}
 }
 
