@@ -30,6 +30,8 @@ const concurrentDeletions = 8
 // never deletes history files, and deletes nothing if kept is empty. It returns an error if the repository is
 // unavailable or the WAL needed by a backup or a destination cannot be determined; the result then counts the objects
 // deleted so far.
+//
+// Expire first deletes the positions of all other destinations, so that none can later continue across deleted WAL.
 func Expire(ctx context.Context, r *backup.Repository, kept []backup.Entry, destinations ...Destination) (Expired, error) {
 	if len(kept) == 0 {
 		return Expired{}, nil
@@ -40,6 +42,9 @@ func Expire(ctx context.Context, r *backup.Repository, kept []backup.Entry, dest
 	}
 	isAwaited, err := awaitedBy(ctx, r, destinations)
 	if err != nil {
+		return Expired{}, fmt.Errorf("expire WAL: %w", err)
+	}
+	if err := deleteOtherPositions(ctx, r, destinations); err != nil {
 		return Expired{}, fmt.Errorf("expire WAL: %w", err)
 	}
 	awaited := 0

@@ -55,6 +55,9 @@ type DestinationState struct {
 	// Error is the reason why the latest attempt failed, and ErrorSince the time of the first failure in a row.
 	Error      string
 	ErrorSince time.Time
+	// Gap is a file that the destination has not received, because the archive lacked it. Jump is a history file that a
+	// command has received after a skipped timeline number. Each is the latest of the past week, or empty.
+	Gap, Jump string
 }
 
 // NewForwarder returns a Forwarder without accessing any repository, or nil if there are no destinations.

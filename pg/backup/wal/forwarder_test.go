@@ -181,6 +181,94 @@ func TestANewDestinationBeginsWhereTheArchiverOfPostgreSQLIs(t *testing.T) {
 	}
 }
 
+// newSteppedSender returns a sender to a command, which only the test advances.
+func newSteppedSender(t *testing.T, repo string, command *testCommand) *sender {
+	t.Helper()
+	dataDir := testenv.TempDir(t)
+	if err := os.Mkdir(filepath.Join(dataDir, "base"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	s := newSender(ForwarderConfig{
+		Open: opener(repo), Role: func() Role { return Primary }, DataDir: func() string { return dataDir },
+		RunCommand:   func(_ context.Context, path string) error { return command.run(filepath.Join(dataDir, path)) },
+		ListInterval: time.Hour, Logger: zerolog.Nop(),
+	}, toCommand)
+	t.Cleanup(s.source.close)
+	if err := s.refresh(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func sendBacklog(t *testing.T, s *sender) {
+	t.Helper()
+	for sent := true; sent; {
+		var err error
+		if sent, err = s.step(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestAGapInADestinationIsReportedByLaterPrimaries(t *testing.T) {
+	files := segments(t, "1:1-3")
+	for _, rule := range []struct {
+		name   string
+		listed bool // the missing file was in the backlog
+		age    time.Duration
+		want   string
+	}{
+		{"a file of the backlog was deleted", true, 0, files[1]},
+		{"a file was deleted before the listing", false, 2 * maxDisorder, files[1]},
+		{"a file may still be uploading", false, 0, ""},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			repo, command := newRepository(t, systemID), &testCommand{}
+			err := writePosition(t.Context(), openRepository(t, repo), toCommand, position{From: files[0]}, backup.CreateOptions{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			s := newSteppedSender(t, repo, command)
+			for _, file := range []string{files[0], files[2]} {
+				storeFile(t, repo, file, segment(t, file, systemID, 1))
+				s.enqueue(file, time.Now().Add(-rule.age))
+			}
+			if rule.listed {
+				s.enqueue(files[1], time.Now())
+			}
+			sendBacklog(t, s)
+			command.check(t, files[0], files[2])
+			if got := newSteppedSender(t, repo, command).state().Gap; got != rule.want {
+				t.Errorf("the gap is %q, want %q", got, rule.want)
+			}
+		})
+	}
+	if got := (incident{files[1], time.Now().Add(-incidentPeriod - time.Hour)}).recent(); got != "" {
+		t.Errorf("an old gap is still reported: %s", got)
+	}
+}
+
+func TestASkippedTimelineIsReportedForACommand(t *testing.T) {
+	for histories, want := range map[string]string{
+		"2<1:5 3<2:7": "",
+		"2<1:5 3<1:3": "", // a restore
+		"2<1:5 4<2:7": "00000004.history",
+	} {
+		repo := newRepository(t, systemID)
+		for timeline, text := range historyTexts(t, histories) {
+			storeFile(t, repo, timeline.HistoryFileName(), []byte(text))
+		}
+		err := writePosition(t.Context(), openRepository(t, repo), toCommand, position{From: segmentFile(1)}, backup.CreateOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		sendBacklog(t, newSteppedSender(t, repo, &testCommand{}))
+		if got := newSteppedSender(t, repo, &testCommand{}).state(); got.Jump != want || got.Last == "" {
+			t.Errorf("%s: %+v, want the jump %q", histories, got, want)
+		}
+	}
+}
+
 func TestAPositionMergesConsecutiveSegments(t *testing.T) {
 	p := position{From: segmentFile(4094)}
 	for _, n := range []int{4097, 4094, 4099, 4096, 4095} { // 4096 begins another directory
@@ -214,6 +302,9 @@ func TestExpireKeepsTheWALThatADestinationLacks(t *testing.T) {
 	if diff := cmp.Diff(segments(t, "1:6-6 1:10-14"), names(t, repo, "wal/")); diff != "" || err != nil || expired.Awaited != 3 {
 		t.Errorf("%+v, %v: %s", expired, err, diff)
 	}
+	if _, err := readPosition(t.Context(), r, toCommand); err != nil {
+		t.Errorf("the position of a remaining destination: %v", err)
+	}
 
 	if _, err := r.Write(t.Context(), toCommand.positionName(), []byte(`{"later": 1}`), backup.CreateOptions{}); err != nil {
 		t.Fatal(err)
@@ -225,5 +316,8 @@ func TestExpireKeepsTheWALThatADestinationLacks(t *testing.T) {
 
 	if expired, err := Expire(t.Context(), r, kept); err != nil || expired.Objects != 3 {
 		t.Errorf("after the removal of the destination: %+v, %v", expired, err)
+	}
+	if left := names(t, repo, positionPrefix); len(left) > 0 {
+		t.Errorf("a destination that is added again would continue across the deleted WAL: %q", left)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -22,14 +23,17 @@ type Destination struct {
 	URL string
 }
 
+// positionPrefix is the prefix of the positions in a repository.
+const positionPrefix = "destinations/"
+
 // positionName returns the name of the object that has the destination's position. A repository at another URL has
 // received nothing yet, whereas a command keeps its position when it is corrected.
 func (d Destination) positionName() string {
 	if d.URL == "" {
-		return "destinations/" + d.Name
+		return positionPrefix + d.Name
 	}
 	sum := sha256.Sum256([]byte(d.URL))
-	return fmt.Sprintf("destinations/%s-%x", d.Name, sum[:4])
+	return fmt.Sprintf("%s%s-%x", positionPrefix, d.Name, sum[:4])
 }
 
 // position records the files that a destination has received. It is a set, because files reach the archive out of
@@ -41,6 +45,27 @@ type position struct {
 	From string `json:"from"`
 	// Received is sorted, and no range continues the previous one.
 	Received []fileRange `json:"received,omitempty"`
+	// Gap is the latest file that the archive lacked when the destination was to receive it.
+	Gap incident `json:"gap,omitzero"`
+	// Jump is the latest history file that a command has received without one for the preceding timeline number.
+	Jump incident `json:"jump,omitzero"`
+}
+
+// incident is a file after which the earlier backups of a destination no longer recover to the present.
+type incident struct {
+	File string    `json:"file"`
+	At   time.Time `json:"at"`
+}
+
+// incidentPeriod is how long an incident is reported. ram cannot see the backup of another tool that settles it.
+const incidentPeriod = 7 * 24 * time.Hour
+
+// recent returns the file of an incident that is still reported, or an empty string.
+func (i incident) recent() string {
+	if time.Since(i.At) > incidentPeriod {
+		return ""
+	}
+	return i.File
 }
 
 // fileRange is one history file, or consecutive segments of one timeline.
@@ -87,6 +112,24 @@ func (p position) with(file string, size int64) position {
 	return p
 }
 
+// missingBefore returns the segment before a file if the destination lacks it although it has begun that timeline, and
+// otherwise an empty string. size is the size of the file in bytes.
+func (p position) missingBefore(d Destination, file string, size int64) string {
+	earlier := p.From
+	if i := p.search(file); i > 0 {
+		earlier = max(earlier, p.Received[i-1].Last)
+	}
+	e, _ := pg.ParseWALFile(earlier)
+	f, _ := pg.ParseWALFile(file)
+	if e.Kind != pg.WALSegment || f.Kind != pg.WALSegment || e.Timeline != f.Timeline || !pg.ValidSegmentSize(size) {
+		return ""
+	}
+	if before := pg.SegmentName(f.Timeline, f.Number(size)-1, size); p.lacks(d, before) {
+		return before
+	}
+	return ""
+}
+
 // last returns the newest file that the destination has received, or an empty string.
 func (p position) last() string {
 	if len(p.Received) == 0 {
@@ -122,6 +165,17 @@ func writePosition(ctx context.Context, r *backup.Repository, d Destination, p p
 	text, err := json.Marshal(p)
 	if err == nil {
 		_, err = r.Write(ctx, d.positionName(), text, o)
+	}
+	return err
+}
+
+// deleteOtherPositions deletes all positions except those of the destinations.
+func deleteOtherPositions(ctx context.Context, r *backup.Repository, destinations []Destination) error {
+	others, err := r.ListFunc(ctx, positionPrefix, func(o backup.Object) bool {
+		return !slices.ContainsFunc(destinations, func(d Destination) bool { return d.positionName() == o.Name })
+	})
+	for _, o := range others {
+		err = errors.Join(err, r.Delete(ctx, o.Stored))
 	}
 	return err
 }

@@ -134,21 +134,58 @@ func (s *sender) step(ctx context.Context) (sent bool, err error) {
 	defer s.cfg.User.RemoveAll(s.dir())
 	size, err := s.fetch(ctx, next)
 	if errors.Is(err, ErrNotFound) {
-		s.dequeue(next.name, func(p position) position { return p })
-		return false, fmt.Errorf("%s was deleted from the archive before it was sent: take a new backup for this "+
-			"destination", next.name)
+		s.dequeue(next.name, func(p position) position { return s.withGap(p, next.name) })
+		return true, s.save(ctx)
 	} else if err != nil {
 		return false, fmt.Errorf("read %s from the archive: %w", next.name, err)
+	}
+	jumps, err := s.jumps(ctx, next.name)
+	if err != nil {
+		return false, fmt.Errorf("read the archive: %w", err)
 	}
 	if err := s.deliver(ctx, next.name); err != nil {
 		return false, fmt.Errorf("send %s: %w", next.name, err)
 	}
-	s.dequeue(next.name, func(p position) position { return p.with(next.name, size) })
-	s.unsaved = true
+	s.dequeue(next.name, func(p position) position {
+		if missing := p.missingBefore(s.destination, next.name, size); missing != "" && time.Since(next.archived) > maxDisorder {
+			p = s.withGap(p, missing) // it was deleted before this primary listed the archive
+		}
+		if jumps {
+			p.Jump = incident{next.name, time.Now()}
+		}
+		return p.with(next.name, size)
+	})
 	// Some commands reject a file that they have, so the position is stored even if ramd is stopping.
 	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	return true, s.save(ctx)
+}
+
+// maxDisorder is how much later than its successor a segment is expected to reach the archive at most.
+const maxDisorder = time.Hour
+
+// withGap logs that the destination does not receive a file, and returns the position that records this.
+func (s *sender) withGap(p position, file string) position {
+	s.cfg.Logger.Warn().Str("file", file).
+		Msg("a WAL file is missing from the archive and cannot be sent; take a new backup for this destination")
+	p.Gap = incident{file, time.Now()}
+	return p
+}
+
+// jumps reports whether the destination is a command, and a file is the history of a timeline that follows a skipped
+// number. PostgreSQL's search for the latest timeline ends at that number. ram's own restores list the history files.
+func (s *sender) jumps(ctx context.Context, file string) (jumps bool, err error) {
+	f, _ := pg.ParseWALFile(file)
+	if s.target != nil || f.Kind != pg.TimelineHistoryFile {
+		return false, nil
+	}
+	err = s.source.use(ctx, func(r *cachedRepository) error {
+		all, err := readHistories(ctx, r.Repository)
+		_, archived := all.known[f.Timeline-1]
+		jumps = !archived && all.origins[f.Timeline].Timeline != f.Timeline-1
+		return err
+	})
+	return jumps, err
 }
 
 // save stores the position if it has changed.
@@ -233,6 +270,7 @@ func (s *sender) dequeue(file string, change func(position) position) {
 	defer s.mu.Unlock()
 	i, _ := s.findWaiting(file)
 	s.backlog, s.position = slices.Delete(s.backlog, i, i+1), new(change(*s.position))
+	s.unsaved = true
 }
 
 // fetch copies a file from the archive to s.dir, and returns its size. It returns ErrNotFound if the archive lacks it.
@@ -313,7 +351,7 @@ func (s *sender) state() DestinationState {
 	defer s.mu.Unlock()
 	state := DestinationState{Name: s.destination.Name, Backlog: len(s.backlog), Error: s.failure, ErrorSince: s.failedFrom}
 	if s.position != nil {
-		state.Last = s.position.last()
+		state.Last, state.Gap, state.Jump = s.position.last(), s.position.Gap.recent(), s.position.Jump.recent()
 	}
 	if len(s.backlog) > 0 {
 		state.Oldest = max(0, time.Since(s.backlog[0].archived))
