@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -49,27 +52,59 @@ const errorLines = 4
 // runCommand runs the spec's archive_command for a file, with the user, directory and environment that PostgreSQL would
 // give it. The host policy does not apply, as it does not when PostgreSQL runs the command.
 func (s *walService) runCommand(ctx context.Context, path string) error {
-	c := s.repositories.Record().Spec
-	node, _ := c.Node(s.archive.env.Node)
-	command := c.Parameter(node, spec.ArchiveCommand)
-	if command == "" {
-		return fmt.Errorf("node %s has no archive_command: add it to the node's parameters", s.archive.env.Node)
-	}
 	inst, err := s.archive.server.Instance(ctx)
 	if err != nil {
 		return err
 	}
-	dataDir, lines := s.archive.server.DataDir(), 0
-	err = program.Runner{Binaries: program.Binaries{Dir: "/bin"}, User: s.user}.Run(ctx, program.Command{
-		// Some tools print their errors to standard output.
-		Program: "sh", Args: []string{"-c", "exec >&2; " + expandCommand(command, path)},
-		Dir: dataDir, Env: inst.Data.Environment("PGDATA=" + dataDir), LeavesProcesses: true,
-		Line: func(string) bool { lines++; return lines <= errorLines },
-	})
-	if err != nil { // it has a part of the output, and is logged
-		return errors.New(spec.NewRedactor(c.Values()).Redact(err.Error()))
+	dataDir := s.archive.server.DataDir()
+	shell := commandShell{user: s.user, dataDir: dataDir, env: inst.Data.Environment("PGDATA=" + dataDir)}
+	return shell.run(ctx, s.repositories.Record().Spec, s.archive.env.Node, path)
+}
+
+// commandShell is the setting in which an archive_command runs.
+type commandShell struct {
+	user    sysuser.User
+	dataDir string
+	env     []string
+}
+
+// run runs a node's archive_command for a path in the data directory. The error has the first lines of the output,
+// unless the command is sensitive: a tool may print any part of its arguments, which no Redactor would recognize (S8).
+func (sh commandShell) run(ctx context.Context, c *spec.Cluster, name, path string) error {
+	node, _ := c.Node(name)
+	command := c.Parameter(node, spec.ArchiveCommand)
+	if command == "" {
+		return fmt.Errorf("node %s has no archive_command: add it to the node's parameters", name)
 	}
-	return nil
+	umask, err := sh.applyGroupAccess(path)
+	if err != nil {
+		return err
+	}
+	sensitive := slices.ContainsFunc(c.Values(), func(v spec.Value) bool { return v.Text == command && v.Sensitive() })
+	lines := 0
+	err = program.Runner{Binaries: program.Binaries{Dir: "/bin"}, User: sh.user}.Run(ctx, program.Command{
+		// Some tools print their errors to standard output.
+		Program: "sh", Args: []string{"-c", "umask " + umask + "; exec >&2; " + expandCommand(command, path)},
+		Dir: sh.dataDir, Env: sh.env, LeavesProcesses: true,
+		Line: func(string) bool { lines++; return !sensitive && lines <= errorLines },
+	})
+	switch {
+	case err == nil:
+		return nil
+	case sensitive:
+		return fmt.Errorf("%w (the command is sensitive, so run it by hand to see its output)", err)
+	}
+	return errors.New(spec.NewRedactor(c.Values()).Redact(err.Error()))
+}
+
+// applyGroupAccess returns the umask that PostgreSQL derives from the mode of the data directory. If that allows group
+// access, it also gives the file at path the mode of those in pg_wal, which cp passes on.
+func (sh commandShell) applyGroupAccess(path string) (umask string, err error) {
+	info, err := os.Stat(sh.dataDir)
+	if err != nil || info.Mode()&0o750 != 0o750 {
+		return "077", err
+	}
+	return "027", sh.user.Chmod(filepath.Join(sh.dataDir, path), 0o640)
 }
 
 // expandCommand replaces the placeholders of an archive_command. Like PostgreSQL, it does not quote the path.
@@ -88,4 +123,25 @@ func (s *walService) destinationReports() (reports []state.DestinationReport) {
 		reports = append(reports, report)
 	}
 	return reports
+}
+
+// warnOfDestinations reports the destinations whose earlier backups no longer recover to the present.
+func (s *walService) warnOfDestinations() {
+	var gaps []string
+	var gap, jump error
+	for _, d := range s.forwarder.State() {
+		if d.Gap != "" {
+			gaps = append(gaps, state.DescribeDestination(d.Name)+" lacks "+d.Gap)
+			gap = errors.New(strings.Join(gaps, ", "))
+		}
+		if d.Jump != "" {
+			jump = fmt.Errorf("%s follows a skipped timeline number", d.Jump)
+		}
+	}
+	warnings, log := s.archive.env.Warnings, s.archive.archiveLog
+	warnings.Update(log, gap, "WAL was missing from the archive, so a destination's earlier backups recover only up to it",
+		"take a new backup for that destination, unless you have (this warning lasts a week)")
+	warnings.Update(log, jump, "by default, earlier backups of archive_command's tool recover only to the end of an old timeline",
+		"take a new backup with that tool, and restore earlier ones with the current timeline as "+
+			"recovery_target_timeline, or pgBackRest's --target-timeline (this warning lasts a week)")
 }

@@ -311,6 +311,7 @@ func (s *walService) update(a state.Assignment, observed nodeplan.HostState, not
 	}
 	s.rewinding.Store(observed.Data.Rewinding)
 	s.followTransfer(a)
+	s.warnOfDestinations()
 	enable := s.repository() != "" && nodeplan.MayFetchWAL(a, observed, notStreamingFor)
 	if enable != s.restore.Disabled() {
 		return // already in the desired state
