@@ -138,6 +138,12 @@ func (c *catalog) chooseBackup(
 		return reject("%s", err)
 	}
 	archive, archives := c.archiveOf(rec, repository.name) // before listing the WAL; see archiveProblem
+	if target == (state.RecoveryTarget{}) {
+		primary := c.leader.Observed().Nodes[rec.Primary].Report
+		if warning := copyWarning(rec.Spec, primary.Archive, repository.name); warning != "" {
+			warnings = append(warnings, warning)
+		}
+	}
 	found, err := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, branch.Abandoned)
 	if err == nil && archives && target == (state.RecoveryTarget{}) {
 		found, err = wal.AwaitUploads(ctx, repository.Repository, entry, found, r.AcceptGap)

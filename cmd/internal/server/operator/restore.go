@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // RestoreService starts, moves and commits a point-in-time restore of the cluster.
@@ -338,6 +340,25 @@ func (c *chosenBackup) verifyWAL(ctx context.Context, repository *backup.Reposit
 		return c.rejection(reason)
 	}
 	return nil
+}
+
+// copyWarning returns the warning for a recovery to the end of the WAL in a repository of copy_to, and an empty string
+// for any other repository. a is the primary's report. c and a may be nil.
+func copyWarning(c *spec.Cluster, a *state.ArchiveReport, repository string) string {
+	if c == nil || c.Archive == nil || !slices.Contains(c.Archive.CopyTo, repository) {
+		return ""
+	}
+	lacks := "may lack the latest files"
+	if a != nil {
+		for _, d := range a.Destinations {
+			if d.Name == repository && d.Backlog > 0 {
+				lacks = fmt.Sprintf("lacks %s, the oldest for %s", state.Count(d.Backlog, "file"),
+					spec.Duration(d.Oldest.Round(time.Second)))
+			}
+		}
+	}
+	return fmt.Sprintf("recovery ends with the copy of the WAL in repository %s, which %s: to recover everything, use "+
+		"repository %s", repository, lacks, c.Archive.Repository)
 }
 
 // archiveProblem returns the reason why the primary cannot extend a recovery window to the present, or an empty string.

@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 func TestARestoreAcceptsItsReportedRange(t *testing.T) {
@@ -86,6 +87,25 @@ func TestArchiveProblem(t *testing.T) {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})
+	}
+}
+
+func TestARestoreFromACopyOfTheWALWarnsOfItsBacklog(t *testing.T) {
+	c := &spec.Cluster{Archive: &spec.Archive{Repository: "main", CopyTo: []string{"near", "far"}}}
+	report := &state.ArchiveReport{Destinations: []state.DestinationReport{{Name: "near"}, {Name: "far", Backlog: 4, Oldest: time.Hour}}}
+	for _, rule := range []struct {
+		name, repository string
+		report           *state.ArchiveReport
+		want             string
+	}{
+		{"the first repository is no copy", "main", report, ""},
+		{"a copy that is behind", "far", report, "lacks 4 files, the oldest for 1h"},
+		{"a restore does not wait for a copy", "near", report, "may lack"},
+		{"the primary does not report", "far", nil, "may lack"},
+	} {
+		if got := copyWarning(c, rule.report, rule.repository); (got == "") != (rule.want == "") || !strings.Contains(got, rule.want) {
+			t.Errorf("%s: got %q, want %q", rule.name, got, rule.want)
+		}
 	}
 }
 
