@@ -1,6 +1,7 @@
 package standby_test
 
 import (
+	"path/filepath"
 	"strconv"
 	"syscall"
 	"testing"
@@ -55,16 +56,10 @@ func TestDivergenceIsDetectedAfterAChildCrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	pgtest.Kill(t, writer, syscall.SIGKILL)
-	pgtest.WaitFor(t, "the standby to stream on the new timeline", func() bool {
-		conn, err := c.Sessions.ConnectTo(t.Context(), "")
-		if err != nil {
-			return false
-		}
-		defer conn.Close(t.Context())
-		var streams bool
-		err = conn.QueryRow(t.Context(), `SELECT status = 'streaming' AND received_tli = 2
-			AND EXISTS (SELECT FROM pg_ls_waldir() WHERE name ~ '^00000002[0-9A-F]{16}$') FROM pg_stat_wal_receiver`).Scan(&streams)
-		return err == nil && streams
+	// Whether it keeps streaming depends on what it reads at its position in the new segment.
+	pgtest.WaitFor(t, "the standby to receive WAL of the new timeline", func() bool {
+		segments, _ := filepath.Glob(filepath.Join(c.DataDir(), "pg_wal", "0000000200000000*"))
+		return len(segments) > 0
 	})
 	pgtest.WaitFor(t, "a probe in a new session", func() bool { return pgtest.Probe(t, c).State == pg.ServerRunning })
 	if s := pgtest.Probe(t, c); s.Timeline != 1 || s.LSN != diverged || s.Receiver.Streaming() {
