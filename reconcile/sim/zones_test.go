@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -93,7 +94,7 @@ func TestZoneLinkStallsAndAnOperatorPrefersAvailability(t *testing.T) {
 	}
 }
 
-// randomLayout returns a valid spec in the notation of ParseSpec.
+// randomLayout returns a spec that a new cluster accepts, in the notation of ParseSpec.
 func randomLayout(seed uint64) string {
 	random := rand.New(rand.NewPCG(seed, 5))
 	pick := func(choices ...string) string { return choices[random.IntN(len(choices))] }
@@ -118,7 +119,8 @@ func randomLayout(seed uint64) string {
 		if err != nil {
 			panic(err)
 		}
-		if !slices.ContainsFunc(c.Validate(), func(p spec.Problem) bool { return p.Severity == spec.SeverityError }) {
+		invalid := slices.ContainsFunc(c.Validate(), func(p spec.Problem) bool { return p.Severity == spec.SeverityError })
+		if !invalid && len(reconcile.Rejections(&state.Record{}, c)) == 0 {
 			return text
 		}
 	}

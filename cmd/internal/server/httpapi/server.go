@@ -127,7 +127,8 @@ func (s *Server) execute(route api.Route) http.Handler {
 			data, err = route.Call(s.Backend, r)
 		}
 		if _, unknown := errors.AsType[api.UnknownFieldError](err); unknown {
-			err = api.Errorf(http.StatusBadRequest, "%s: check its name, or upgrade the ramd of node %s, which does not support it", err, s.Node)
+			err = api.Errorf(http.StatusBadRequest,
+				"%s: check its name, or upgrade the ramd of node %s, which does not support it", err, s.Node)
 		}
 		if led && !s.Forward.StillLeads() {
 			if r.Method == http.MethodGet && s.Forward.Forward(w, r) {
