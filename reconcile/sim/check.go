@@ -111,7 +111,9 @@ func (w *World) checkNewPrimary(before *state.Record, e state.CompleteFailover) 
 		w.checkFirstSyncSet(p)
 	}
 	w.acks.chosenByLease, w.acks.lastSet, w.contract.consent = !strict, pg.SyncNames{}, false
-	if (p.disk.state != pg.DirCluster || p.disk.beyondDamage != 0) && strict {
+	reported, _ := e.Decision.Input.Candidate(e.Node)
+	rolledBack := w.rolledBack && w.lostInTerm == before.Term && lsn(len(p.disk.wal)) < reported.LSN
+	if (p.disk.state != pg.DirCluster || p.disk.beyondDamage != 0 || rolledBack) && strict {
 		return // p has lost data since its report; the next primary is checked instead
 	}
 	w.acks.all = slices.DeleteFunc(w.acks.all, func(a ack) bool {
