@@ -45,13 +45,18 @@ func (w *World) checkAction(h *host, a state.Assignment, action nodeplan.Action)
 }
 
 func (w *World) checkClone(h *host, a state.Assignment) {
-	if h.name == w.Record.Primary {
+	// The data of a restored primary is its staged copy, until the node has received its assignment.
+	if h.name == w.Record.Primary && w.Record.Assignments[h.name].Data.Source.Kind != state.FromStaged {
 		w.violation("S7: %s: the primary's data is about to be replaced", h.name)
 	}
 	if w.tampered || w.rolledBack || a.Serial != w.Record.Assignments[h.name].Serial {
 		return // the slot may have been dropped or lost since the leader decided
 	}
-	if up := w.byAddress[a.Upstream().Host]; up.disk.state == pg.DirCluster && up.disk.slots[a.Upstream().Slot] == nil {
+	up := w.byAddress[a.Upstream().Host]
+	if w.Record.Assignments[up.name].Fenced() {
+		return // a restore has stopped the server, perhaps before it created any slot
+	}
+	if up.disk.state == pg.DirCluster && up.disk.slots[a.Upstream().Slot] == nil {
 		w.violation("%s: clone begins before its slot is on %s", h.name, up.name)
 	}
 }

@@ -133,3 +133,17 @@ func TestTheSiteOfTheRestoredPrimaryTakesOver(t *testing.T) {
 		}
 	})
 }
+
+// A restore that supersedes a committed one can be canceled, after which the primary of the first one starts.
+func TestCommitsWaitForAStandbyAfterASupersedingRestoreIsCanceled(t *testing.T) {
+	w := newConverged(t, 1, "a b c")
+	w.TakeBackup()
+	w.restoreUntil(t, "a", "activate")
+	w.runUntil(t, "the primary has the restored data", func() bool { return w.byName["a"].disk.generation >= w.Record.MinGeneration })
+	noError(t, w.Operate(func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+		return restore.Start(rec, obs, restore.Request{Node: "a"})
+	}))
+	noError(t, w.Operate(Cancel(restore.Name)))
+	noError(t, w.Recover(6000))
+	w.awaitCommits(t)
+}

@@ -84,7 +84,7 @@ type ResetCluster struct {
 	MinGeneration uint64 `json:"min_generation,omitempty"`
 	// Timeline is the timeline that the primary begins; zero if it continues its own.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
-	// Sync replaces Record.Sync. It is zero if the writes that the current sets acknowledged are abandoned.
+	// Sync replaces Record.Sync.
 	Sync SyncState `json:"sync,omitzero"`
 	// DiscardSlots is the reason why the logical slots are discarded; empty if they stay.
 	DiscardSlots string `json:"discard_slots,omitempty"`

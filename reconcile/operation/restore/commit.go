@@ -24,13 +24,17 @@ func (p *planner) activationStep() operation.Step {
 }
 
 // planCommit plans the Raft entry that makes the staged copies the cluster's data. It begins a term in which no server
-// accepts writes or replicates, and discards the sync sets: the operator has agreed to lose their writes.
+// accepts writes or replicates, and discards the sync sets: the operator has agreed to lose their writes. Until start,
+// the sync set blocks all commits, because the primary also starts if a later restore supersedes this one and fails.
 func (p *planner) planCommit() {
 	rec, params := p.Record, p.params
 	if previous := liveness.MonitoredNode(rec); !hasStoppedWriting(rec, p.Observed, previous) {
 		params.Unfenced = previous
 	}
-	reset := &state.ResetCluster{Term: rec.Term, Primary: params.Node, MinGeneration: rec.MinGeneration + 1}
+	set := failover.BlockingIfEmpty(state.SyncSet{K: failover.AllSyncCandidates(rec.Topology(), params.Node).K}, params.Node)
+	reset := &state.ResetCluster{
+		Term: rec.Term, Primary: params.Node, MinGeneration: rec.MinGeneration + 1, Sync: state.SyncState{Current: set},
+	}
 	reset.DiscardSlots = fmt.Sprintf("the cluster was restored to %s", p.report(params.Node).History.Begin())
 	for name, a := range rec.Assignments {
 		present := p.Observed.Nodes[name].Report.Data.Generation
@@ -41,6 +45,10 @@ func (p *planner) planCommit() {
 		a := &assignments[i]
 		if p.commitNode(a, reset.MinGeneration); a.Data.Source.Kind == state.FromStaged {
 			params.Staged = append(params.Staged, a.Node)
+		}
+		if a.Node == params.Node {
+			a.Settings = maps.Clone(a.Settings)
+			pgconf.SetSyncSet(a.Settings, set)
 		}
 	}
 	u := p.update(activate, params)
