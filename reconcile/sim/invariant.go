@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -55,6 +56,9 @@ func (w *World) checkClone(h *host, a state.Assignment) {
 	up := w.byAddress[a.Upstream().Host]
 	if w.Record.Assignments[up.name].Fenced() {
 		return // a restore has stopped the server, perhaps before it created any slot
+	}
+	if op := w.Record.ActiveOperation(restore.Name); w.dataLost && op != nil && op.Phase.Name == "start-primary" {
+		return // the agent replaces a lost directory without a new assignment, and retries until the slot exists
 	}
 	if up.disk.state == pg.DirCluster && up.disk.slots[a.Upstream().Slot] == nil {
 		w.violation("%s: clone begins before its slot is on %s", h.name, up.name)
