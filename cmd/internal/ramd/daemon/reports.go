@@ -52,12 +52,13 @@ func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Inst
 	ctx, cancel := m.link.whileLeader(ctx, name)
 	defer cancel()
 	var resp agent.Instructions
+	wasMember := m.joiner.wasMember.Load() // the response to an earlier request may arrive after this node has joined
 	err := m.client.CallMember(ctx, to, peer.PathReport, r, &resp)
-	if api.HasStatus(err, http.StatusGone) && m.joiner.wasMember.Load() {
+	if api.HasStatus(err, http.StatusGone) && wasMember {
 		m.log.Warn().Str("reason", err.Error()).Msg("this node was removed from the cluster")
 		m.remove(errRemoved)
 	}
-	if err != nil && !known && m.joiner.wasMember.Load() && m.missedRotation(ctx, to.Addr) {
+	if err != nil && !known && wasMember && m.missedRotation(ctx, to.Addr) {
 		m.log.Warn().Msg("this node was removed from the cluster, which has since rotated its tokens")
 		m.remove(errRemoved)
 	}
