@@ -13,6 +13,15 @@ var (
 	// from Apply or Restore. The store then stops without applying further entries.
 	ErrIncompatible = errors.New("a newer ramd wrote the cluster's raft log; upgrade ramd on this node")
 
+	// ErrOverwritten indicates that the leader has overwritten entries that the Machine has applied. The store then
+	// stops. If it is opened again with an empty Machine, it follows the leader.
+	ErrOverwritten = errors.New("the Raft leader lacks changes that this node has applied, " +
+		"as happens if a host returns from a snapshot while another is down; they are discarded")
+
+	// ErrDiverged indicates that the leader lacks entries that this node cannot discard. The store then stops.
+	ErrDiverged = errors.New("this node and the Raft leader have different histories, " +
+		"as happens if a host returns from a snapshot while another is down")
+
 	// ErrNotLeader matches every *NotLeaderError.
 	ErrNotLeader = errors.New("this node is not the leader")
 

@@ -2,6 +2,7 @@ package raftstore
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -12,6 +13,8 @@ import (
 type snapshotStore struct {
 	*raft.FileSnapshotStore
 	writing sync.WaitGroup
+	// latest is the position of the snapshot that was restored at startup or last created. It is never nil.
+	latest atomic.Pointer[position]
 
 	mu     sync.Mutex
 	closed bool // guarded by mu
@@ -31,6 +34,7 @@ func (s *snapshotStore) Create(
 	if err != nil {
 		return nil, err
 	}
+	s.latest.Store(&position{index, term})
 	s.writing.Add(1)
 	return &pendingSnapshot{SnapshotSink: sink, done: sync.OnceFunc(s.writing.Done)}, nil
 }

@@ -59,6 +59,7 @@ func (s *storage) restore(cfg Config) error {
 		return err
 	}
 	committed = max(committed, s.log.knownCommitted())
+	s.snapshots.latest.Store(&position{snapshot.index, snapshot.term})
 	if snapshot.name != "" {
 		_, source, err := s.snapshots.Open(snapshot.name)
 		if err != nil {

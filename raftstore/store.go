@@ -88,7 +88,7 @@ func (s *Store) start(cfg Config) error {
 	}
 	s.stream = newStream(listener, endpoint{cluster: cfg.Cluster, id: s.ID(), secret: cfg.Secret, otherSecret: cfg.OtherSecret}, cfg)
 	s.transport = newTransport(s.stream, cfg, s.raftLog)
-	s.raft, err = raft.NewRaft(s.raftConfig(cfg), s.fsm, s.log, s.log.stable, s.snapshots, s.transport)
+	s.raft, err = raft.NewRaft(s.raftConfig(cfg), s.fsm, guardedLog{s.log, s.fsm}, s.log.stable, s.snapshots, s.transport)
 	if err != nil {
 		return errors.Join(fmt.Errorf("raft: %w", err), s.transport.Close())
 	}
@@ -98,6 +98,7 @@ func (s *Store) start(cfg Config) error {
 		return ok
 	}))
 	s.background.Go(s.watchRaft)
+	s.background.Go(s.screenRequests)
 	if cfg.Timeouts.Commit > commitAnnounceDelay {
 		s.background.Go(s.announceCommits)
 	}
@@ -154,7 +155,7 @@ func (s *Store) Run(ctx context.Context) error {
 }
 
 // Err returns nil while the store is running, ErrClosed after Close, and otherwise the error that stopped the store,
-// such as ErrIncompatible.
+// such as ErrIncompatible, ErrOverwritten or ErrDiverged.
 func (s *Store) Err() error {
 	select {
 	case <-s.stopped:

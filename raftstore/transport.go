@@ -26,6 +26,7 @@ type transport struct {
 	*raft.NetworkTransport
 	gate     *heartbeatGate
 	contacts *followerContacts
+	screened chan raft.RPC // see Store.screenRequests
 }
 
 // heartbeatGate stops heartbeat handling before the log is closed. Heartbeats are handled on their connections'
@@ -60,8 +61,13 @@ func newTransport(stream *stream, cfg Config, logger *raftLogger) transport {
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: stream, MaxPool: maxPool, Timeout: cfg.Timeouts.rpcTimeout(), Logger: logger,
 	})
-	return transport{NetworkTransport: network, gate: &heartbeatGate{}, contacts: &followerContacts{}}
+	return transport{
+		NetworkTransport: network, gate: &heartbeatGate{}, contacts: &followerContacts{}, screened: make(chan raft.RPC),
+	}
 }
+
+// Consumer implements raft.Transport.
+func (t transport) Consumer() <-chan raft.RPC { return t.screened }
 
 // SetHeartbeatHandler implements raft.Transport.
 func (t transport) SetHeartbeatHandler(handle func(raft.RPC)) {

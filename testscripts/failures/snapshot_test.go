@@ -2,6 +2,7 @@ package failures
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -164,21 +165,51 @@ func TestPrimaryBeginsATimelineWhileANodeIsUnseen(t *testing.T) {
 func TestWitnessReturnsFromSnapshot(t *testing.T) {
 	testenv.Nightly(t)
 	t.Parallel()
-	c := cluster.NewHealthy(t, cluster.Spec{
+	t.Run("the Raft directory is renamed", func(t *testing.T) {
+		t.Parallel()
+		c, old := failOverToSnapshotOfWitness(t)
+		c.AwaitEvent(0, "rename the raft directory of node "+old)
+		raft := filepath.Join(c.StateDir(old), "raft")
+		if err := os.Rename(raft, raft+".old"); err != nil {
+			t.Fatal(err)
+		}
+		c.Start(old)
+		awaitSavedWAL(c, old)
+	})
+	t.Run("the Raft log is overwritten", func(t *testing.T) {
+		t.Parallel()
+		c, old := failOverToSnapshotOfWitness(t)
+		c.Start(old)
+		c.AwaitLog(old, "the Raft leader lacks changes that this node has applied")
+		awaitSavedWAL(c, old)
+	})
+}
+
+// failOverToSnapshotOfWitness returns a cluster and its old primary, which is down. Only that node has the last commits
+// and the last Raft entries of its term.
+func failOverToSnapshotOfWitness(t *testing.T) (c *cluster.Cluster, old string) {
+	c = cluster.NewHealthy(t, cluster.Spec{
 		Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}, AutoFailover: true, Node: map[string]string{"w": "wal = true"},
 	})
-	primary, snapshot := c.Primary(), c.TakeSnapshot("w")
-	standby := cluster.Except([]string{"a", "b"}, primary)[0]
+	snapshot := c.TakeSnapshot("w")
+	c.AwaitLeaderOffPrimary()
+	c.MoveLeader("w") // the standby sees the last election, so the two histories have different Raft terms
+	old, seq := c.Primary(), c.LastEvent()
+	standby := cluster.Except([]string{"a", "b"}, old)[0]
 	c.KillTree(standby)
-	commitRows(c, primary, "acknowledged")
-	c.KillTree(primary, "w")
+	commitRows(c, old, "acknowledged")
+	c.AwaitEvent(seq, "node "+standby+" does not respond") // the change of the sync set precedes this by seconds
+	c.KillTree(old, "w")
 	snapshot.Restore()
 	c.Start(standby, "w")
-	c.AwaitEvent(0, "restored from a snapshot, commits may be missing that only node "+primary+" has")
+	c.AwaitEvent(0, "restored from a snapshot, commits may be missing that only node "+old+" has")
 	c.ResetExpectedRows()
-	c.Start(primary)
+	return c, old
+}
+
+func awaitSavedWAL(c *cluster.Cluster, node string) {
 	c.Until("the old primary has saved the WAL with these rows", func() bool {
-		kept, _ := filepath.Glob(c.DataDir(primary) + ".ram-wal-2*/0000*")
+		kept, _ := filepath.Glob(c.DataDir(node) + ".ram-wal-2*/0000*")
 		return len(kept) > 0
 	})
 }

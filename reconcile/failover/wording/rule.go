@@ -85,6 +85,7 @@ func ColdStart(old string, trusted []string) string {
 		return ""
 	}
 	return fmt.Sprintf("ramd had restarted on %s: if a host there was restored from a snapshot, commits may be missing "+
-		"that only node %s has; in that case start node %[2]s with its data, so that their WAL is saved",
+		"that only node %s has; in that case rename the raft directory of node %[2]s and start it with its data, "+
+		"so that their WAL is saved",
 		strings.Join(trusted, ", "), old)
 }

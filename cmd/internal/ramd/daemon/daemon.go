@@ -268,7 +268,8 @@ func cannotListen(n spec.Node, port string, err error) error {
 }
 
 // runMemberships runs memberships one after another. After a removal or another node's takeover, the next membership
-// starts with an empty Raft directory. After a change of the Raft timeouts, it reuses the existing directory.
+// starts with an empty Raft directory. After a change of the Raft timeouts or raftstore.ErrOverwritten, it reuses the
+// existing directory.
 func (d *Daemon) runMemberships(ctx context.Context) error {
 	for ctx.Err() == nil {
 		err := d.runMembership(ctx)
@@ -284,7 +285,7 @@ func (d *Daemon) runMemberships(ctx context.Context) error {
 			takeover.result <- d.foundGroup(takeover)
 			err = nil
 		}
-		if err != nil && !errors.Is(err, errOldTimeouts) {
+		if err != nil && !errors.Is(err, errOldTimeouts) && !errors.Is(err, raftstore.ErrOverwritten) {
 			return err
 		}
 	}

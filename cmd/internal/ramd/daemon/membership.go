@@ -118,8 +118,9 @@ var (
 	errOldTimeouts = errors.New("the Raft timeouts no longer match failover.detect")
 )
 
-// run returns nil when ctx is done, errRemoved if the node was removed, and errOldTimeouts if Raft must be reopened.
-// A takeover ends it with a *founding or a *supersession. Any other error is fatal.
+// run returns nil when ctx is done, errRemoved if the node was removed, and errOldTimeouts or
+// raftstore.ErrOverwritten if Raft must be reopened. A takeover ends it with a *founding or a *supersession. Any other
+// error is fatal.
 func (m *membership) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	m.notifying.Go(func() { m.notifier.WatchLeader(ctx, m.leaderSeen) })
