@@ -169,3 +169,27 @@ func TestNodeRestartsFromASnapshot(t *testing.T) {
 
 // snapshot writes a snapshot and compacts the log, which otherwise happens only at Compaction.Threshold.
 func (n *node) snapshot() error { return n.raft.Snapshot().Error() }
+
+func TestInterruptedReplayDoesNotShortenTheNextOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a", "b", "c")
+		for _, n := range c.nodes {
+			n.machine.newVersion = true
+		}
+		all := []string{"first", "newer", "last"}
+		c.propose(all...)
+		c.converge(all...)
+		for _, n := range c.nodes {
+			must(t, n.Close())
+		}
+		a := c.nodes["a"]
+		wantError(t, a.open(), ErrIncompatible)
+
+		machine := &commandLog{newVersion: true}
+		a.config.Machine = machine
+		store, err := Open(a.config)
+		must(t, err)
+		defer store.Close()
+		want(t, machine, all...)
+	})
+}

@@ -53,7 +53,8 @@ func (s *storage) restore(cfg Config) error {
 	}
 	s.snapshots = &snapshotStore{FileSnapshotStore: files}
 	codec := snapshotCodec{cluster: cfg.Cluster, writer: cfg.Version}
-	s.fsm = newFSM(cfg.Machine, codec, s.recordApplied)
+	// The replay saves no index, because a process that is killed meanwhile would leave a lower one.
+	s.fsm = newFSM(cfg.Machine, codec, func(uint64) {})
 	snapshot, committed, err := checkDirectory(s.directory, files, s.log, codec, s.logger)
 	if err != nil {
 		return err
@@ -70,10 +71,15 @@ func (s *storage) restore(cfg Config) error {
 			return err
 		}
 	}
-	return s.fsm.replay(s.log, max(snapshot.index, s.Applied())+1, committed)
+	if err := s.fsm.replay(s.log, max(snapshot.index, s.Applied())+1, committed); err != nil {
+		return err
+	}
+	s.fsm.onApplied = s.recordApplied
+	s.recordApplied(s.Applied())
+	return nil
 }
 
-// recordApplied is called after each applied entry, on goroutines of hashicorp/raft and before Open returns.
+// recordApplied is called after the replay, and then after each applied entry, on a goroutine of hashicorp/raft.
 func (s *storage) recordApplied(index uint64) {
 	if err := s.log.saveApplied(index); err != nil {
 		s.logger.Debug().Err(err).
