@@ -139,7 +139,8 @@ func (s *Server) InstanceFor(ctx context.Context, want state.Server) (*instance.
 		if s.instServer == want {
 			return s.inst, nil
 		}
-		if server, err := s.inst.Monitor.Probe(ctx, nil); err == nil && server.State != pg.ServerStopped {
+		if server, err := s.inst.Monitor.Probe(ctx, nil); err == nil && server.State != pg.ServerStopped &&
+			!s.predatesUpgrade(want) {
 			return s.inst, nil
 		}
 	}
@@ -165,6 +166,13 @@ func (s *Server) InstanceFor(ctx context.Context, want state.Server) (*instance.
 	s.watchExit()
 	go s.installExtension(inst)
 	return inst, nil
+}
+
+// predatesUpgrade reports whether the data directory has the major version of want, and the opened instance does not.
+// The first instance is opened from the startup spec or the local cluster state, and either may be out of date. The
+// caller must hold mu.
+func (s *Server) predatesUpgrade(want state.Server) bool {
+	return s.instServer.Version != want.Version && datadir.VersionOf(sysuser.User{}, s.inst.DataDir()) == want.Version
 }
 
 // open returns a new instance for want, if the host allows it.
