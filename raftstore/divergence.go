@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file handles a leader that lacks committed entries. Raft excludes that, unless a voter has lost entries or votes;
-// see the Leader Completeness Property in figure 3 of https://raft.github.io/raft.pdf.
+// This file handles a leader that lacks committed entries. Raft excludes that, unless a voter has lost entries or
+// votes; see the Leader Completeness Property in figure 3 of https://raft.github.io/raft.pdf.
 
 // guardedLog is the log that hashicorp/raft uses. It fails the fsm if an applied entry is overwritten.
 type guardedLog struct {
@@ -75,7 +75,8 @@ func (s *Store) hasDiverged(request any) bool {
 	differs := func(entry *raft.Log) bool {
 		var stored raft.Log
 		return snapshot.conflicts(position{entry.Index, entry.Term}) ||
-			s.log.GetLog(entry.Index, &stored) == nil && stored.Term == entry.Term && !bytes.Equal(stored.Data, entry.Data)
+			s.log.GetLog(entry.Index, &stored) == nil &&
+				stored.Term == entry.Term && !bytes.Equal(stored.Data, entry.Data)
 	}
 	switch r := request.(type) {
 	case *raft.AppendEntriesRequest:

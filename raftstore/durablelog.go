@@ -102,8 +102,8 @@ func (j *durableLog) saveApplied(index uint64) error {
 // knownCommitted returns the index that saveApplied stored before this process started, or 0 if there is no valid one.
 // The log is committed up to that index.
 //
-// The index is valid only if the log has an entry with the saved index and term. Two logs that agree on one entry agree on
-// all preceding entries, so the result is correct regardless of what happened to the disk. This is the Log Matching
+// The index is valid only if the log has an entry with the saved index and term. Two logs that agree on one entry agree
+// on all preceding entries, so the result is correct regardless of what happened to the disk. This is the Log Matching
 // Property; see section 5.3 of https://raft.github.io/raft.pdf.
 func (j *durableLog) knownCommitted() uint64 {
 	var record [appliedRecordSize]byte

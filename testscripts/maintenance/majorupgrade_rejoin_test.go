@@ -29,7 +29,7 @@ func TestNodeRejoinsWithAStartupSpecFromBeforeAMajorUpgrade(t *testing.T) {
 	}
 	mark := c.MarkLogs()
 	c.Start(standby)
-	c.AwaitLogMatch(mark, regexp.MustCompile("this node is a member of the cluster now"))
+	c.AwaitLogMatch(mark, regexp.MustCompile("admitted to the cluster"))
 	c.Write()
 	c.CheckHealthy()
 	checkServerVersion(t, c, "18", "a", "b")

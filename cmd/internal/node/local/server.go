@@ -124,7 +124,7 @@ func (s *Server) PostgresUser() (sysuser.User, error) {
 }
 
 // InstanceFor returns the instance for want, or for the configured server if want is zero. While a server runs, the
-// instance that started it is kept, because only that instance can stop it.
+// instance that started it is kept, because only that instance can stop it. One of the wrong major version is replaced.
 func (s *Server) InstanceFor(ctx context.Context, want state.Server) (*instance.Instance, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
