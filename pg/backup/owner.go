@@ -87,6 +87,24 @@ func (r *Repository) Claim(ctx context.Context, o Owner) error {
 	if err != nil {
 		return err
 	}
+	return r.confirm(ctx, holder, o)
+}
+
+// ConfirmClaim is like Claim, but returns ErrNotFound if the repository has no owner.
+func (r *Repository) ConfirmClaim(ctx context.Context, o Owner) error {
+	holder, err := r.readOwner(ctx)
+	if err != nil {
+		return err
+	}
+	return r.confirm(ctx, holder, o)
+}
+
+// confirm completes the claim of o, given the content of ram.json.
+func (r *Repository) confirm(ctx context.Context, holder, o Owner) error {
+	record, err := r.ownerRecord(o)
+	if err != nil {
+		return err
+	}
 	if holder.SystemID != record.SystemID || holder.ClusterID != o.ClusterID {
 		return r.foreignError(ctx, holder, o)
 	}

@@ -129,24 +129,26 @@ func (s Set) claim(ctx context.Context, name string, repository *backup.Reposito
 	if err != nil {
 		return err
 	}
-	if !owned && s.Allow != nil {
-		if err := s.Allow(block); err != nil {
-			return fmt.Errorf("repository %s: %w", name, err)
-		}
+	claim := repository.Claim
+	if owned {
+		// An empty mount point must not be claimed, neither below nor while a rebuilt cluster awaits ramctrl backup claim.
+		claim, err = repository.ConfirmClaim, s.rememberUsed(block)
+	} else if s.Allow != nil {
+		err = s.Allow(block)
+	}
+	if err != nil {
+		return fmt.Errorf("repository %s: %w", name, err)
 	}
 	if err := s.inherit(ctx, repository, owner); err != nil {
 		return err
 	}
-	if err := repository.Claim(ctx, owner); err != nil {
+	if err := claim(ctx, owner); err != nil {
 		return err
 	}
 	if err := repository.VerifyKey(ctx); err != nil {
 		return err
 	}
-	if used, err := s.usedBefore(block); used || err != nil {
-		return err
-	}
-	return renameio.WriteFile(s.usedFile(block), []byte(owner.ClusterID), 0o600)
+	return s.rememberUsed(block)
 }
 
 // CheckWritable returns an error if a repository block is read-only.
@@ -158,7 +160,7 @@ func CheckWritable(r spec.Repository) error {
 }
 
 // hasOwner reports whether a repository has an owner. It returns an error if the repository has no owner although this
-// cluster has written to it.
+// cluster has written to it, or has tried to while it had one.
 func (s Set) hasOwner(ctx context.Context, block spec.Repository, repository *backup.Repository) (bool, error) {
 	// A concurrent first claim writes the owner and then the local file, so they are read in the opposite order.
 	used, err := s.usedBefore(block)
@@ -180,7 +182,15 @@ func (s Set) hasOwner(ctx context.Context, block spec.Repository, repository *ba
 	return false, nil
 }
 
-// usedBefore reports whether this host has recorded that the cluster wrote to a repository.
+// rememberUsed records on this host that the cluster writes to a repository that has an owner.
+func (s Set) rememberUsed(block spec.Repository) error {
+	if used, err := s.usedBefore(block); used || err != nil {
+		return err
+	}
+	return renameio.WriteFile(s.usedFile(block), []byte(s.Record().ClusterID), 0o600)
+}
+
+// usedBefore reports whether rememberUsed has recorded a repository.
 func (s Set) usedBefore(block spec.Repository) (bool, error) {
 	id, err := os.ReadFile(s.usedFile(block))
 	if errors.Is(err, os.ErrNotExist) {

@@ -1,6 +1,7 @@
 package repositories
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -132,6 +133,39 @@ func TestBackupsBeforeTheFirstWriteAndAfterAnUnmount(t *testing.T) {
 	}
 	if _, err := repositories.Backups(t.Context(), "main", repository); err == nil || !strings.Contains(err.Error(), "is its file system mounted?") {
 		t.Errorf("a repository that was unmounted: %v", err)
+	}
+}
+
+// A rebuilt cluster has no catalog, and its hosts have not yet written to the repository.
+func TestRebuiltClusterDoesNotClaimAnEmptyMountPoint(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "main")
+	setOf := func(clusterID string) Set {
+		c := &spec.Cluster{Repositories: []spec.Repository{{Name: "main", URL: "file://" + dir}}}
+		rec := &state.Record{Cluster: "orders", ClusterID: clusterID, SystemID: 7, Spec: c}
+		return New(func() *state.Record { return rec }, t.TempDir())
+	}
+	lost, rebuilt := setOf("1"), setOf("2")
+	repository, err := lost.OpenForWriting(t.Context(), "main")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer repository.Close()
+	if _, err := rebuilt.OpenForWriting(t.Context(), "main"); !errors.Is(err, backup.ErrForeign) {
+		t.Fatalf("OpenForWriting() = %v, want ErrForeign", err)
+	}
+
+	if err := os.Rename(dir, dir+".away"); err != nil {
+		t.Fatal(err)
+	}
+	_, err = rebuilt.OpenForWriting(t.Context(), "main")
+	if err == nil || !strings.Contains(err.Error(), "is its file system mounted?") {
+		t.Errorf("OpenForWriting() = %v, want an error about the file system", err)
+	}
+	if err := repository.ConfirmClaim(t.Context(), lost.Owner()); !errors.Is(err, backup.ErrNotFound) {
+		t.Errorf("ConfirmClaim() = %v, want ErrNotFound", err)
+	}
+	if _, err := os.Lstat(dir); err == nil {
+		t.Error("the repository was created again")
 	}
 }
 
