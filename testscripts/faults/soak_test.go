@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -61,6 +62,17 @@ func TestShortSoak(t *testing.T) {
 	checks := cluster.Except(checkNames(), "consumer")
 	l := layout{shape: "three", version: 18, options: []string{"tablespace", "feed"}}
 	soakRun{name: "fixed", layout: l, checks: checks}.play(t, rounds)
+}
+
+// A standby of the rebuilt cluster has never seen the repository. The repair fails if a node has created it again.
+func TestFaultsRepositoryIsAbsentAfterARebuild(t *testing.T) {
+	testenv.Nightly(t)
+	Need(t)
+	rounds, err := parseSoakRounds("backup rebuild+repository-absent@7255")
+	if err != nil {
+		t.Fatal(err)
+	}
+	soakRun{name: "fixed", layout: layout{shape: "three", version: 15}, checks: checkNames()}.play(t, rounds)
 }
 
 // soakRun holds the settings for one cluster of a soak.

@@ -82,8 +82,18 @@ func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 	return s, s.restore.Disable()
 }
 
+// openForWriting opens the archive's repository. A standby does not initialize one from which the cluster may have been
+// created: it has no record of that repository, and would take an empty mount point for a new one.
 func (s *walService) openForWriting(ctx context.Context) (*backup.Repository, error) {
-	return s.repositories.OpenForWriting(ctx, s.repository())
+	set, name := s.repositories, s.repository()
+	if c := set.Record().Spec; c != nil {
+		if source := state.BootstrapSource(c); source != nil && source.Repository == name && s.role() != wal.Primary {
+			set.Allow = func(spec.Repository) error {
+				return errors.New("it is empty, and only the primary initializes it: is its file system mounted?")
+			}
+		}
+	}
+	return set.OpenForWriting(ctx, name)
 }
 
 // servesData reports whether the service is for the system of the local data directory. If it is not, no file may be

@@ -31,13 +31,13 @@ type Set struct {
 	Retry backup.Retry
 	// System selects the database system whose backups and WAL the Set opens. Zero is the cluster's current one.
 	System pg.SystemID
-	// stateDir is a local directory with a marker file for each repository that the cluster has written to.
+	// stateDir is a local directory with a marker file for each repository that the cluster uses.
 	stateDir string
 	segments *backup.SegmentCache
 }
 
 // New returns the repositories of the spec in the cluster state. stateDir is a local directory in which the Set records
-// the repositories that the cluster has written to. It may be empty if the caller only uses Find.
+// the repositories that the cluster uses. It may be empty if the caller only uses Find.
 func New(record func() *state.Record, stateDir string) Set {
 	return Set{Record: record, stateDir: stateDir, segments: new(backup.SegmentCache)}
 }
@@ -132,12 +132,12 @@ func (s Set) claim(ctx context.Context, name string, repository *backup.Reposito
 	claim := repository.Claim
 	if owned {
 		// An empty mount point must not be claimed, neither below nor while a rebuilt cluster awaits ramctrl backup claim.
-		claim, err = repository.ConfirmClaim, s.rememberUsed(block)
+		claim = repository.ConfirmClaim
+		_ = s.rememberUsed(block) // repeated below; a full disk must not prevent the fencing in inherit
 	} else if s.Allow != nil {
-		err = s.Allow(block)
-	}
-	if err != nil {
-		return fmt.Errorf("repository %s: %w", name, err)
+		if err := s.Allow(block); err != nil {
+			return fmt.Errorf("repository %s: %w", name, err)
+		}
 	}
 	if err := s.inherit(ctx, repository, owner); err != nil {
 		return err
