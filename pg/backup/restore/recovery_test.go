@@ -133,8 +133,9 @@ func takeBackup(t *testing.T) (a *server, r *backup.Repository, dir string, e ba
 	}
 	a.start(t)
 	space := filepath.Join(a.dir, "state", "run", "space") // PostgreSQL's user can create it there
+	// COPY must send no row: the write would fail if mkdir had already exited.
 	a.sql(
-		t, "COPY (SELECT 1) TO PROGRAM 'mkdir "+space+"'", "CREATE TABLESPACE elsewhere LOCATION '"+space+"'",
+		t, "COPY (SELECT WHERE false) TO PROGRAM 'mkdir "+space+"'", "CREATE TABLESPACE elsewhere LOCATION '"+space+"'",
 		"CREATE TABLE here AS SELECT n, md5(n::text) FROM generate_series(1, 20000) n", "CREATE INDEX ON here (n)",
 		"CREATE TABLE away TABLESPACE elsewhere AS SELECT n, md5(n::text) FROM generate_series(1, 20000) n", "CREATE INDEX ON away (n) TABLESPACE elsewhere",
 	)
