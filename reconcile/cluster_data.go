@@ -75,6 +75,10 @@ func foreignData(n spec.Node, r state.Report) string {
 		return fmt.Sprintf("%s on node %s is not empty and is not a PostgreSQL data directory: "+
 			"empty it, or choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name)
 	}
+	if r.Data.SystemID == 0 { // it is unknown for another major version
+		return fmt.Sprintf("%s on node %s was created by PostgreSQL %d, which is not the version in the spec: move it away, "+
+			"or correct postgres.version, and run ramctrl apply", state.DataDirName(n), n.Name, r.Data.Version)
+	}
 	return fmt.Sprintf("%s on node %s already holds a PostgreSQL cluster (system identifier %s): move it away, or "+
 		"choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name, r.Data.SystemID)
 }
@@ -84,7 +88,7 @@ func foreignData(n spec.Node, r state.Report) string {
 func wrongData(n spec.Node, view state.NodeView, id pg.SystemID) string {
 	data := view.Report.Data
 	switch {
-	case data.State == pg.DirForeign, data.State == pg.DirCluster && id == 0:
+	case data.State == pg.DirForeign, data.State == pg.DirCluster && (id == 0 || data.SystemID == 0):
 		return foreignData(n, view.Report)
 	case data.State == pg.DirCluster && data.SystemID != id:
 		return fmt.Sprintf("node %s holds data of another PostgreSQL cluster (system identifier %s, this cluster "+

@@ -61,6 +61,14 @@ func blocks(p reconcile.Plan, text string) bool {
 	return slices.ContainsFunc(p.Blocked, func(o reconcile.Blocker) bool { return o.Node == "d" && strings.Contains(o.Reason, text) })
 }
 
+// Only the version of such a directory can be read.
+func TestDataOfAnotherMajorVersionIsReportedByItsVersion(t *testing.T) {
+	p := addNode(t).plan(pg.DataDirectory{State: pg.DirCluster, Version: 14})
+	if got := stepsOf(p); got != "" || !blocks(p, "was created by PostgreSQL 14") {
+		t.Errorf("steps %q, blocked %v", got, p.Blocked)
+	}
+}
+
 func TestAnOccupiedDirectoryGetsNoDataUntilTheNextApply(t *testing.T) {
 	c := addNode(t)
 	free := pg.DataDirectory{State: pg.DirAbsent}

@@ -237,6 +237,9 @@ func foreignData(a state.Assignment, host HostState) string {
 	switch {
 	case host.Data.State == pg.DirForeign:
 		return "the data directory is not empty and is not a PostgreSQL data directory: empty it, or choose another data_dir"
+	case host.Data.State == pg.DirCluster && a.Server.Version != 0 && host.Data.Version != a.Server.Version:
+		return fmt.Sprintf("the data directory was created by PostgreSQL %d, but the spec has version %d: "+
+			"move it away, or correct postgres.version", host.Data.Version, a.Server.Version)
 	case host.Data.State == pg.DirCluster && a.SystemID != 0 && host.Data.SystemID != a.SystemID:
 		return fmt.Sprintf("the data directory belongs to another PostgreSQL cluster (system identifier %s, this "+
 			"cluster has %s): move it away", host.Data.SystemID, a.SystemID)
@@ -247,9 +250,6 @@ func foreignData(a state.Assignment, host HostState) string {
 		host.Data.Generation != a.Data.Generation:
 		return fmt.Sprintf("the data directory already holds a PostgreSQL cluster (system identifier %s): "+
 			"move it away, or choose another data_dir", host.Data.SystemID)
-	case host.Data.State == pg.DirCluster && a.Server.Version != 0 && host.Data.Version != a.Server.Version:
-		return fmt.Sprintf("the data directory was created by PostgreSQL %d, but the spec has version %d: "+
-			"move it away, or correct postgres.version", host.Data.Version, a.Server.Version)
 	}
 	return ""
 }

@@ -99,7 +99,7 @@ func change(t *testing.T, l *nodeplan.HostState, word string) {
 	case "other-system":
 		l.Data.SystemID = 8
 	case "other-version":
-		l.Data.Version = 14
+		l.Data = pg.DataDirectory{State: pg.DirCluster, Version: 14} // nothing else can be read
 	case "external":
 		l.Data.Generation, l.Server.Guarded = 0, false
 	case "did-not-start":
