@@ -175,6 +175,20 @@ func AwaitsFirstBackup(rec *state.Record, repository string) bool {
 	return !ok || last.Job.SystemID != rec.SystemID
 }
 
+// MayInitialize reports whether a node may initialize an empty repository in order to archive WAL. The repository of
+// bootstrap.restore may appear empty because it is not mounted, and only the first primary is certain to have seen its
+// contents. A later primary may initialize it only if the oldest known revision of the spec did not have its URL.
+func MayInitialize(rec *state.Record, repository string, isPrimary bool) bool {
+	if len(rec.History) == 0 {
+		return true
+	}
+	if source := state.BootstrapSource(rec.Spec); source == nil || source.Repository != repository {
+		return true
+	}
+	isNew := state.RepositoryURL(rec.History[0].Spec, repository) != state.RepositoryURL(rec.Spec, repository)
+	return isPrimary && (rec.Term == 1 || isNew)
+}
+
 // lastBackupJob returns the latest backup job for a repository that has ended.
 func lastBackupJob(rec *state.Record, repository string) (state.Operation, bool) {
 	return rec.LastJobOf(func(o state.Operation) bool {

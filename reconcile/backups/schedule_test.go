@@ -550,3 +550,36 @@ func TestAFrequentBackupDoesNotStarveAnother(t *testing.T) {
 	c.want("it takes longer than its interval", c.at("2026-01-02 01:10:00"), "ended: done")
 	c.want("the other block follows", c.step(), "backup nightly on b, attempt 1")
 }
+
+func TestMayInitialize(t *testing.T) {
+	specWith := func(url string) *spec.Cluster {
+		return &spec.Cluster{
+			Bootstrap:    &spec.Bootstrap{Restore: &spec.Restore{Repository: "main"}},
+			Repositories: []spec.Repository{{Name: "main", URL: url}},
+		}
+	}
+	const origin, moved = "file:///mnt/origin", "file:///mnt/moved"
+	for _, test := range []struct {
+		name       string
+		repository string
+		isPrimary  bool
+		term       uint64
+		url        string // in the second revision
+		want       bool
+	}{
+		{"a standby, another repository", "offsite", false, 2, origin, true},
+		{"the first primary", "main", true, 1, origin, true},
+		{"a standby", "main", false, 1, origin, false},
+		{"a standby, a new URL", "main", false, 1, moved, false},
+		{"a later primary", "main", true, 2, origin, false},
+		{"a later primary, a new URL", "main", true, 2, moved, true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			rec := &state.Record{Term: test.term, Spec: specWith(test.url)}
+			rec.History = []state.Revision{{Number: 1, Spec: specWith(origin)}, {Number: 2, Spec: rec.Spec}}
+			if got := backups.MayInitialize(rec, test.repository, test.isPrimary); got != test.want {
+				t.Errorf("MayInitialize = %t, want %t", got, test.want)
+			}
+		})
+	}
+}
