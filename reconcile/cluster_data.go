@@ -76,8 +76,8 @@ func foreignData(n spec.Node, r state.Report) string {
 			"empty it, or choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name)
 	}
 	if r.Data.SystemID == 0 { // it is unknown for another major version
-		return fmt.Sprintf("%s on node %s was created by PostgreSQL %d, which is not the version in the spec: move it away, "+
-			"or correct postgres.version, and run ramctrl apply", state.DataDirName(n), n.Name, r.Data.Version)
+		return fmt.Sprintf("%s on node %s was created by PostgreSQL %d, which is not the cluster's version: move it away, "+
+			"or choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name, r.Data.Version)
 	}
 	return fmt.Sprintf("%s on node %s already holds a PostgreSQL cluster (system identifier %s): move it away, or "+
 		"choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name, r.Data.SystemID)

@@ -238,8 +238,8 @@ func foreignData(a state.Assignment, host HostState) string {
 	case host.Data.State == pg.DirForeign:
 		return "the data directory is not empty and is not a PostgreSQL data directory: empty it, or choose another data_dir"
 	case host.Data.State == pg.DirCluster && a.Server.Version != 0 && host.Data.Version != a.Server.Version:
-		return fmt.Sprintf("the data directory was created by PostgreSQL %d, but the spec has version %d: "+
-			"move it away, or correct postgres.version", host.Data.Version, a.Server.Version)
+		return fmt.Sprintf("the data directory was created by PostgreSQL %d, but this node runs version %d: "+
+			"move it away, or choose another data_dir", host.Data.Version, a.Server.Version)
 	case host.Data.State == pg.DirCluster && a.SystemID != 0 && host.Data.SystemID != a.SystemID:
 		return fmt.Sprintf("the data directory belongs to another PostgreSQL cluster (system identifier %s, this "+
 			"cluster has %s): move it away", host.Data.SystemID, a.SystemID)

@@ -236,7 +236,7 @@ func TestNextAction(t *testing.T) {
 		{"never touch a directory that is not a data directory", "standby", "foreign stopped", "fail: the data directory is not empty and is not a PostgreSQL data directory: empty it, or choose another data_dir"},
 		{"never touch another cluster's data", "standby", "other-system stopped", "fail: the data directory belongs to another PostgreSQL cluster (system identifier 8, this cluster has 7): move it away"},
 		{"never touch another cluster's server", "primary", "other-system", "fail: the data directory belongs to another PostgreSQL cluster (system identifier 8, this cluster has 7): move it away"},
-		{"never start another major version", "primary", "other-version stopped", "fail: the data directory was created by PostgreSQL 14, but the spec has version 15: move it away, or correct postgres.version"},
+		{"never start another major version", "primary", "other-version stopped", "fail: the data directory was created by PostgreSQL 14, but this node runs version 15: move it away, or choose another data_dir"},
 
 		{"write the configuration before the start", "primary", "unwritten stopped", "write"},
 		{"revert drift before the start", "standby", "drift stopped", "write"},
