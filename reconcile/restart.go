@@ -97,7 +97,25 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	default:
 		return
 	}
+	if backup, ok := d.backupOn(n); ok && s.change != nil && !urgent {
+		s.WaitingFor, s.change = fmt.Sprintf("%s to end, because the restart would abort it "+
+			"(ramctrl operation cancel %d ends it now)", backup.Title(), backup.ID), nil
+		if !s.elective { // the other standbys load their copies of the slots in the meantime
+			d.out.addStep(s)
+			return
+		}
+	}
 	d.addRestart(n, s)
+}
+
+// backupOn returns the operation that is taking a backup from a node.
+func (d *restartPlanner) backupOn(n spec.Node) (state.Operation, bool) {
+	for _, op := range d.rec.ActiveJobs() {
+		if op.Job.Kind == state.JobBackup && op.Job.Node == n.Name {
+			return op, true
+		}
+	}
+	return state.Operation{}, false
 }
 
 // awaitedSettings returns the settings that a node must be assigned before its restart. An urgent restart does not wait

@@ -2,6 +2,7 @@ package reconcile_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/ramhq/ram/pg"
@@ -38,6 +39,58 @@ func TestAStandbyRestartsOnlyWhenAnotherCanConfirmCommits(t *testing.T) {
 			s, _ := stepOf(reconcile.Diff(rec.Spec, rec, obs), "restart/b")
 			if s.WaitingFor != rule.want || (s.Change() != nil) != (rule.want == "") {
 				t.Errorf("the restart waits for %q, want %q: %+v", s.WaitingFor, rule.want, s)
+			}
+		})
+	}
+}
+
+func TestARestartDoesNotAbortABackup(t *testing.T) {
+	pending := func(_ *state.Record, r *state.Report) {
+		r.Server.PendingRestart, r.StartedSerial = []string{"shared_buffers"}, 0
+	}
+	slotCopy := func(rec *state.Record, r *state.Report) {
+		a := rec.Assignments[r.Node]
+		a.ProtectedSlots, r.SlotCopies.Loadable = []pg.SlotDefinition{{Name: "changes"}}, []string{"changes"}
+		rec.Assignments[r.Node] = a
+	}
+	requested := func(rec *state.Record, r *state.Report) {
+		request := &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{r.Node}}
+		*rec = *reconciletest.Apply(t, rec, state.Command{RequestAction: request})
+	}
+	for _, rule := range []struct {
+		name  string
+		cause func(*state.Record, *state.Report) // of a restart of each standby
+		job   state.Job
+		want  string // the restart that comes first
+	}{
+		{"settings, a backup from b", pending, state.Job{Kind: state.JobBackup, Node: "b"}, ""},
+		{"settings, a backup from c", pending, state.Job{Kind: state.JobBackup, Node: "c"}, "restart/b"},
+		{"settings, a verification on b", pending, state.Job{Kind: state.JobVerify, Node: "b"}, "restart/b"},
+		{"slot copies, a backup from b", slotCopy, state.Job{Kind: state.JobBackup, Node: "b"}, "restart/c"},
+		{"an operator's request, a backup from b", requested, state.Job{Kind: state.JobBackup, Node: "b"}, "restart/b"},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			w := reconciletest.ConvergedWorld(t, "a b c")
+			rec, obs := w.Record, w.Observed()
+			for _, node := range []string{"b", "c"} {
+				view := obs.Nodes[node]
+				rule.cause(rec, &view.Report)
+				obs.Nodes[node] = view
+			}
+			rec.Operations = append(rec.Operations, state.Operation{
+				ID: 99, Kind: state.OperationKind(rule.job.Kind), Phase: state.JobPhases[rule.job.Kind], Job: &rule.job,
+			})
+			p, got := reconcile.Diff(rec.Spec, rec, obs), ""
+			for _, s := range p.Steps {
+				if s.Kind == state.StepRestart && s.Change() != nil && !slices.Contains(s.After, "restart/b") {
+					got += s.ID
+				}
+			}
+			if got != rule.want {
+				t.Errorf("the first restart is %q, want %q: %+v", got, rule.want, p.Steps)
+			}
+			if s, _ := stepOf(p, "restart/b"); got != s.ID && !strings.Contains(s.WaitingFor, "operation 99 (backup) to end") {
+				t.Errorf("the restart of b waits for %q", s.WaitingFor)
 			}
 		})
 	}

@@ -281,8 +281,8 @@ func freshestStandby(rec *state.Record, obs state.Observed) string {
 	best, behind := "", pg.Bytes(0)
 	primary := obs.Nodes[rec.Primary].Report.Server
 	for _, n := range rec.Spec.SiteNodes(rec.ActiveSite) {
-		v := obs.Nodes[n.Name]
-		if !n.HasData() || n.Delay != 0 || n.Name == rec.Primary || !v.StreamingFrom(rec.Assignments[n.Name].Upstream()) {
+		v, a := obs.Nodes[n.Name], rec.Assignments[n.Name]
+		if !n.HasData() || n.Delay != 0 || n.Name == rec.Primary || !v.StreamingFrom(a.Upstream()) || v.Report.AwaitsRestart(a) {
 			continue
 		}
 		if l := state.ReplayLag(n.Name, v.Report.Server, primary); best == "" || l < behind {

@@ -128,6 +128,14 @@ func TestAScheduledBackupRunsOnceAndOnTime(t *testing.T) {
 	c.want("the day after", c.at("2026-11-24 02:00:30"), "backup nightly on b, attempt 1")
 }
 
+func TestAStandbyThatIsAboutToRestartTakesNoBackup(t *testing.T) {
+	c := scheduled(t, "2026-11-22 01:00:00", reconciletest.NightlyBackup())
+	c.rec = reconciletest.WithRestart(c.rec, "b")
+	if node, _, err := backups.SourceNode(c.rec, c.obs, spec.FromStandby); node != "a" || err != nil {
+		t.Errorf("SourceNode = %q, %v; want the primary", node, err)
+	}
+}
+
 func TestSeveralMissedRunsCauseOneBackup(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	c.want("after five days without a leader", c.at("2026-11-27 09:00:00"), "backup nightly on b, attempt 1")
