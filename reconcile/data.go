@@ -107,7 +107,11 @@ func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment
 	case !current.Equal(a):
 		return operation.Reissue(a)
 	case data.State == pg.DirCluster && data.Generation >= current.Data.Generation && view.HasApplied(current):
-		return &state.StateChange{SystemID: data.SystemID, Events: d.bootstrapEvents(data)}
+		change := &state.StateChange{SystemID: data.SystemID}
+		if source != nil && data.Timeline > 1 { // with if_exists, initdb may have created the data
+			change.SourceRepository, change.Events = source.Repository, d.bootstrapEvents(data)
+		}
+		return change
 	}
 	return nil
 }
@@ -115,9 +119,6 @@ func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment
 // bootstrapEvents returns a warning for each way in which a cluster that was created from a backup differs from the
 // original one.
 func (d *dataPlanner) bootstrapEvents(data pg.DataDirectory) (events []state.Event) {
-	if data.Timeline <= 1 { // created by initdb
-		return nil
-	}
 	warnings := []string{"a backup contains no API tokens; copy the new admin.token, and create the tokens of " +
 		"pipelines and other clients again with ramctrl token create"}
 	if d.rec.Secrets.CA == (state.DerivedCA{}) {

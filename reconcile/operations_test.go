@@ -27,13 +27,13 @@ func TestAPhaseWaitsForARunningJobAndPrecedesTheNextOne(t *testing.T) {
 	} {
 		for ofBackup, want := range map[state.Outcome]int{"": 0, state.OutcomeDone: 1} {
 			p := plan(ofBackup, r)
-			if got := len(ReadySteps(p)) + len(p.operationChanges); got != want || !p.Reserves(backup.Claim()) {
+			if got := len(ReadySteps(p)) + len(p.operationChanges); got != want || !p.Postpones(backup) {
 				t.Errorf("%s, with a backup whose outcome is %q: %+v", name, ofBackup, p)
 			}
 		}
 	}
 	later := operation.Result{Steps: []operation.Step{{ID: "x", Change: enter, WaitingFor: "an operator"}}}
-	if plan("", later).Reserves(backup.Claim()) {
+	if plan("", later).Postpones(backup) {
 		t.Error("a step that waits for something else prevents backups")
 	}
 }

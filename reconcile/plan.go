@@ -51,10 +51,6 @@ type Plan struct {
 	reserved state.Locks
 }
 
-// Reserves reports whether a claim would delay the next phase of an operation. No scheduled job starts then, because a
-// series of them could delay that phase indefinitely.
-func (p Plan) Reserves(c state.Claim) bool { return p.reserved.Excludes(c) }
-
 // Base identifies the inputs of a plan. If they have changed by the time the plan is applied, the plan is rejected
 // (S10).
 type Base struct {

@@ -93,19 +93,22 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 		s.change = requestRestart(current)
 	case len(loadableSlots(current, r)) > 0:
 		s.Reason, s.elective = "it loads its copy of "+state.DescribeSlots(loadableSlots(current, r)), false
+		if backup, ok := d.backupOn(n); ok && !urgent {
+			s.WaitingFor = fmt.Sprintf("%s to end, because the restart would abort it "+
+				"(ramctrl operation cancel %d ends it now)", backup.Title(), backup.ID)
+			d.out.addStep(s) // no other restart waits for this one
+			return
+		}
 		s.change = requestRestart(current)
 	default:
 		return
 	}
-	if backup, ok := d.backupOn(n); ok && s.change != nil && !urgent {
-		s.WaitingFor, s.change = fmt.Sprintf("%s to end, because the restart would abort it "+
-			"(ramctrl operation cancel %d ends it now)", backup.Title(), backup.ID), nil
-		if !s.elective { // the other standbys load their copies of the slots in the meantime
-			d.out.addStep(s)
-			return
-		}
-	}
 	d.addRestart(n, s)
+	// Other restarts do not wait. A backup that runs in every maintenance window would delay them indefinitely.
+	if backup, ok := d.backupOn(n); ok && !d.out.isDeferred(s.ID) {
+		d.out.warn("the restart of node %s aborts %s if that is still running; a scheduled backup is retried, and reuses "+
+			"what it has stored", n.Name, backup.Title())
+	}
 }
 
 // backupOn returns the operation that is taking a backup from a node.

@@ -44,7 +44,7 @@ func TestAStandbyRestartsOnlyWhenAnotherCanConfirmCommits(t *testing.T) {
 	}
 }
 
-func TestARestartDoesNotAbortABackup(t *testing.T) {
+func TestOnlyTheRestartForASlotCopyWaitsForABackup(t *testing.T) {
 	pending := func(_ *state.Record, r *state.Report) {
 		r.Server.PendingRestart, r.StartedSerial = []string{"shared_buffers"}, 0
 	}
@@ -62,12 +62,14 @@ func TestARestartDoesNotAbortABackup(t *testing.T) {
 		cause func(*state.Record, *state.Report) // of a restart of each standby
 		job   state.Job
 		want  string // the restart that comes first
+		warns bool
 	}{
-		{"settings, a backup from b", pending, state.Job{Kind: state.JobBackup, Node: "b"}, ""},
-		{"settings, a backup from c", pending, state.Job{Kind: state.JobBackup, Node: "c"}, "restart/b"},
-		{"settings, a verification on b", pending, state.Job{Kind: state.JobVerify, Node: "b"}, "restart/b"},
-		{"slot copies, a backup from b", slotCopy, state.Job{Kind: state.JobBackup, Node: "b"}, "restart/c"},
-		{"an operator's request, a backup from b", requested, state.Job{Kind: state.JobBackup, Node: "b"}, "restart/b"},
+		{"settings, a backup from b", pending, state.Job{Kind: state.JobBackup, Node: "b"}, "restart/b", true},
+		{"settings, a backup from c", pending, state.Job{Kind: state.JobBackup, Node: "c"}, "restart/b", true},
+		{"settings, a backup from the primary", pending, state.Job{Kind: state.JobBackup, Node: "a"}, "restart/b", false},
+		{"settings, a verification on b", pending, state.Job{Kind: state.JobVerify, Node: "b"}, "restart/b", false},
+		{"slot copies, a backup from b", slotCopy, state.Job{Kind: state.JobBackup, Node: "b"}, "restart/c", false},
+		{"an operator's request, a backup from b", requested, state.Job{Kind: state.JobBackup, Node: "b"}, "restart/b", true},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			w := reconciletest.ConvergedWorld(t, "a b c")
@@ -91,6 +93,16 @@ func TestARestartDoesNotAbortABackup(t *testing.T) {
 			}
 			if s, _ := stepOf(p, "restart/b"); got != s.ID && !strings.Contains(s.WaitingFor, "operation 99 (backup) to end") {
 				t.Errorf("the restart of b waits for %q", s.WaitingFor)
+			}
+			if warns := strings.Contains(strings.Join(p.Warnings, "\n"), "aborts operation 99 (backup)"); warns != rule.warns {
+				t.Errorf("the warnings are %q", p.Warnings)
+			}
+			for _, node := range []string{"a", "b", "c"} {
+				s, _ := stepOf(p, "restart/"+node)
+				begins := s.ID == rule.want && len(s.After) == 0 // slotCopy also causes a reload, which comes first
+				if got := p.Postpones(state.Job{Kind: state.JobBackup, Node: node}); got != begins {
+					t.Errorf("Postpones = %t for a backup from %s, whose restart is %+v", got, node, s)
+				}
 			}
 		})
 	}

@@ -27,6 +27,13 @@ func ReadySteps(p Plan) []Step {
 	return steps
 }
 
+// Postpones reports whether a scheduled job must not start yet. That is the case if it would delay the next phase of an
+// operation, which a series of jobs could do indefinitely, and for a backup from a server whose restart begins now.
+func (p Plan) Postpones(job state.Job) bool {
+	restarts := func(s Step) bool { return s.Kind == state.StepRestart && s.Node == job.Node }
+	return p.reserved.Excludes(job.Claim()) || job.Kind == state.JobBackup && slices.ContainsFunc(ReadySteps(p), restarts)
+}
+
 // StepsOfRun returns the steps of a plan in the form in which a run records them.
 func StepsOfRun(p Plan) []state.RunStep {
 	steps := make([]state.RunStep, len(p.Steps))

@@ -175,20 +175,6 @@ func AwaitsFirstBackup(rec *state.Record, repository string) bool {
 	return !ok || last.Job.SystemID != rec.SystemID
 }
 
-// MayInitialize reports whether a node may initialize an empty repository in order to archive WAL. The repository of
-// bootstrap.restore may appear empty because it is not mounted, and only the first primary is certain to have seen its
-// contents. A later primary may initialize it only if the oldest known revision of the spec did not have its URL.
-func MayInitialize(rec *state.Record, repository string, isPrimary bool) bool {
-	if len(rec.History) == 0 {
-		return true
-	}
-	if source := state.BootstrapSource(rec.Spec); source == nil || source.Repository != repository {
-		return true
-	}
-	isNew := state.RepositoryURL(rec.History[0].Spec, repository) != state.RepositoryURL(rec.Spec, repository)
-	return isPrimary && (rec.Term == 1 || isNew)
-}
-
 // lastBackupJob returns the latest backup job for a repository that has ended.
 func lastBackupJob(rec *state.Record, repository string) (state.Operation, bool) {
 	return rec.LastJobOf(func(o state.Operation) bool {
@@ -244,20 +230,29 @@ func newestOf(backups []state.CatalogBackup, name string) (state.CatalogBackup, 
 }
 
 // SourceNode chooses the node from which a backup is taken. from is spec.FromStandby for the standby with the least
-// lag, spec.FromPrimary, or a node name. If no standby streams, it falls back to the primary and explains that in note.
-// It returns an error if the chosen node holds no data, is not running, or is a standby that does not stream.
+// lag, spec.FromPrimary, or a node name. If no standby is available, it falls back to the primary and explains that in
+// note. It returns an error if the chosen node holds no data, is not running, awaits a restart, or is a standby that
+// does not stream.
 func SourceNode(rec *state.Record, obs state.Observed, from string) (node, note string, err error) {
+	node, note, err = runningSource(rec, obs, from)
+	if err == nil && obs.Nodes[node].Report.AwaitsRestart(rec.Assignments[node]) {
+		return "", "", fmt.Errorf("no backup can be taken from node %s until it has been restarted", node)
+	}
+	return node, note, err
+}
+
+func runningSource(rec *state.Record, obs state.Observed, from string) (node, note string, err error) {
 	primary := obs.Nodes[rec.Primary]
 	switch from {
 	case spec.FromStandby:
 		if name := freshestStandby(rec, obs); name != "" {
 			return name, "", nil
 		}
-		note = "no standby is streaming, so the backup is taken from the primary"
+		note = "no standby is available, so the backup is taken from the primary"
 		fallthrough
 	case spec.FromPrimary:
 		if !primary.Running() || primary.Report.Server.Recovery {
-			return "", "", fmt.Errorf("no backup can be taken: no standby is streaming, and the primary is not running")
+			return "", "", fmt.Errorf("no backup can be taken: no standby is available, and the primary is not running")
 		}
 		return rec.Primary, note, nil
 	}

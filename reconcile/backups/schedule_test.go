@@ -128,11 +128,17 @@ func TestAScheduledBackupRunsOnceAndOnTime(t *testing.T) {
 	c.want("the day after", c.at("2026-11-24 02:00:30"), "backup nightly on b, attempt 1")
 }
 
-func TestAStandbyThatIsAboutToRestartTakesNoBackup(t *testing.T) {
+func TestAServerThatIsAboutToRestartTakesNoBackup(t *testing.T) {
 	c := scheduled(t, "2026-11-22 01:00:00", reconciletest.NightlyBackup())
 	c.rec = reconciletest.WithRestart(c.rec, "b")
 	if node, _, err := backups.SourceNode(c.rec, c.obs, spec.FromStandby); node != "a" || err != nil {
 		t.Errorf("SourceNode = %q, %v; want the primary", node, err)
+	}
+	c.rec = reconciletest.WithRestart(c.rec, "a")
+	for _, from := range []string{spec.FromStandby, spec.FromPrimary, "a", "b"} {
+		if node, _, err := backups.SourceNode(c.rec, c.obs, from); err == nil {
+			t.Errorf("SourceNode(%q) = %q while both servers await a restart", from, node)
+		}
 	}
 }
 
@@ -171,7 +177,7 @@ func TestAJobOnALostNodeFailsAndIsRetriedElsewhere(t *testing.T) {
 	c.obs.Nodes["b"] = v
 	c.want("after the node timeout", c.step(), "ended: failed node b has been unreachable for 30s")
 	c.want("the next attempt", c.at("2026-11-23 02:02:00"), "backup nightly on a, attempt 2")
-	if note := c.job().Note; !strings.Contains(note, "no standby is streaming") {
+	if note := c.job().Note; !strings.Contains(note, "no standby is available") {
 		t.Errorf("the note is %q", note)
 	}
 }
@@ -557,37 +563,4 @@ func TestAFrequentBackupDoesNotStarveAnother(t *testing.T) {
 	c.report(state.OutcomeDone)
 	c.want("it takes longer than its interval", c.at("2026-01-02 01:10:00"), "ended: done")
 	c.want("the other block follows", c.step(), "backup nightly on b, attempt 1")
-}
-
-func TestMayInitialize(t *testing.T) {
-	specWith := func(url string) *spec.Cluster {
-		return &spec.Cluster{
-			Bootstrap:    &spec.Bootstrap{Restore: &spec.Restore{Repository: "main"}},
-			Repositories: []spec.Repository{{Name: "main", URL: url}},
-		}
-	}
-	const origin, moved = "file:///mnt/origin", "file:///mnt/moved"
-	for _, test := range []struct {
-		name       string
-		repository string
-		isPrimary  bool
-		term       uint64
-		url        string // in the second revision
-		want       bool
-	}{
-		{"a standby, another repository", "offsite", false, 2, origin, true},
-		{"the first primary", "main", true, 1, origin, true},
-		{"a standby", "main", false, 1, origin, false},
-		{"a standby, a new URL", "main", false, 1, moved, false},
-		{"a later primary", "main", true, 2, origin, false},
-		{"a later primary, a new URL", "main", true, 2, moved, true},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			rec := &state.Record{Term: test.term, Spec: specWith(test.url)}
-			rec.History = []state.Revision{{Number: 1, Spec: specWith(origin)}, {Number: 2, Spec: rec.Spec}}
-			if got := backups.MayInitialize(rec, test.repository, test.isPrimary); got != test.want {
-				t.Errorf("MayInitialize = %t, want %t", got, test.want)
-			}
-		})
-	}
 }

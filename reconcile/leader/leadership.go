@@ -191,7 +191,7 @@ func (l *leadership) updateJob(ctx context.Context, rec *state.Record, obs state
 	switch {
 	case end != nil:
 		return l.propose(ctx, state.Command{EndJob: end})
-	case begin != nil && !plan.Reserves(begin.Job.Claim()):
+	case begin != nil && !plan.Postpones(begin.Job):
 		return l.propose(ctx, state.Command{BeginJob: begin})
 	}
 	if stop := backups.JobToStop(rec, obs); stop != nil {

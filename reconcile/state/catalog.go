@@ -40,13 +40,16 @@ func (c Catalog) Newest() (newest CatalogBackup, ok bool) {
 	return newest, ok
 }
 
-// pruneCatalogs drops the catalogs of repositories that the next spec removes or moves to another URL.
-func (r *Record) pruneCatalogs(next *spec.Cluster) {
-	known := maps.Clone(r.Catalogs)
-	maps.DeleteFunc(known, func(name string, _ Catalog) bool {
+// forgetRepositories drops what is known about the repositories that the next spec removes or moves to another URL.
+func (r *Record) forgetRepositories(next *spec.Cluster) {
+	gone := func(name string) bool {
 		return RepositoryURL(next, name) == "" || RepositoryURL(next, name) != RepositoryURL(r.Spec, name)
-	})
-	r.Catalogs = known
+	}
+	r.Catalogs = maps.Clone(r.Catalogs)
+	maps.DeleteFunc(r.Catalogs, func(name string, _ Catalog) bool { return gone(name) })
+	if gone(r.SourceRepository) {
+		r.SourceRepository = ""
+	}
 }
 
 // RepositoryURL returns the URL of the named repository, or an empty string if c is nil or has none of that name.

@@ -108,8 +108,10 @@ type StateChange struct {
 	Reverts []Drift `json:"reverts,omitempty"`
 	// GrantPrimary names the primary of the next term.
 	GrantPrimary *GrantPrimary `json:"grant_primary,omitempty"`
-	// SystemID records the system identifier of the new cluster.
-	SystemID pg.SystemID `json:"system_id,omitempty"`
+	// SystemID records the system identifier of the new cluster, and SourceRepository the repository from which its data
+	// was restored, if any.
+	SystemID         pg.SystemID `json:"system_id,omitempty"`
+	SourceRepository string      `json:"source_repository,omitempty"`
 	// Sync is the next sync set. SyncActivated records that the next sync set has been observed to be active; Sync must
 	// then be that set.
 	Sync          *SyncSet `json:"sync,omitempty"`

@@ -108,6 +108,9 @@ type Record struct {
 	RestorePoints []RestorePoint `json:"restore_points,omitempty"`
 	// LastScheduled holds, for each schedule, the time up to which its jobs have been started.
 	LastScheduled map[string]time.Time `json:"last_scheduled,omitempty"`
+	// SourceRepository names the repository from which the cluster was created. It is empty if there is none, or if its
+	// URL has changed since. No node takes that repository for a new one when its file system is not mounted.
+	SourceRepository string `json:"source_repository,omitempty"`
 	// Catalogs lists the contents of each repository, by repository name.
 	Catalogs map[string]Catalog `json:"catalogs,omitempty"`
 

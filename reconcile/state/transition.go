@@ -150,7 +150,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	if r.Spec == nil || r.Spec.Digest() != digest {
 		r.Revision++
 		r.skipUnsubscribed()
-		r.pruneCatalogs(cmd.Spec)
+		r.forgetRepositories(cmd.Spec)
 		r.acceptLease(cmd.Spec.Failover.Lease.Std())
 		before := r.Spec
 		r.Libraries = spec.ExtensionLibraries(before, cmd.Spec, r.Libraries, r.PendingObjects)
@@ -307,6 +307,7 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 	}
 	if change.SystemID != 0 {
 		r.setSystemID(change.SystemID)
+		r.SourceRepository = change.SourceRepository
 	}
 	for _, a := range change.Assignments {
 		if err := r.assign(a); err != nil {

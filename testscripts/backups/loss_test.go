@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -41,6 +42,25 @@ func removeFromRepository(t *testing.T, pattern ...string) {
 	if err := os.Remove(found[0]); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// No host of the new cluster has tried to write to the source repository, and no job has listed it.
+func TestTheSourceOfARebuildIsNotInitializedWhileItIsUnmounted(t *testing.T) {
+	t.Parallel()
+	dir, url := cluster.EmptyRepository(t)
+	lost := cluster.NewHealthy(t, cluster.OneNode.WithBackups(cluster.RepositoryAt(url)))
+	lost.BackUp()
+	lost.ArchiveWAL()
+	lost.Stop("a")
+	_, own := cluster.EmptyRepository(t)
+	c := newEmptyCluster(t, cluster.OneNode.WithBackups(cluster.RepositoryAt(own)+
+		fmt.Sprintf("repository \"theirs\" {\nurl = %q\n}\nbootstrap {\nrestore {\nrepository = \"theirs\"\n}\n}\n", url)))
+	withoutRepository(t, dir, func() {
+		c.CtlFails([]string{"is its file system mounted?"}, "backup", "create", "--repository", "theirs")
+		if _, err := os.Lstat(dir); err == nil {
+			t.Error("the repository was created again")
+		}
+	})
 }
 
 func TestAGapInTheArchiveMustBeAccepted(t *testing.T) {

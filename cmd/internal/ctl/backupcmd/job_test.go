@@ -76,11 +76,11 @@ func TestBackupCreateShowsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first := job12(state.JobBackup, running, 0, nil)
 		f := runningJob(t, first, job12(state.JobBackup, running, 3, nil), job12(state.JobBackup, running, 4, copying(0)), ctltest.ErrDown, job12(state.JobBackup, running, 12, copying(400*pg.MB)), backupDone())
-		first.Operation.Job.Note = "no standby is streaming, so the backup is taken from the primary"
+		first.Operation.Job.Note = "no standby is available, so the backup is taken from the primary"
 		f.Always("POST /backup", first)
 		got := ctltest.Operator{Cluster: f}.Run(context.Background(), "backup", "create", "--name", "before-migration", "--from", "b", "--repository", "main", "--schedule", "daily")
 		want := `Operation 12: back up daily on b.
-Note: no standby is streaming, so the backup is taken from the primary.
+Note: no standby is available, so the backup is taken from the primary.
   wait  node b: waiting for ramd to start the job
   start backing up, 0 B of 1.2 GB
   the cluster is not responding, retrying: could not reach ramd (127.0.0.1:8080: connection refused): check that ramd is running, or specify other nodes with --addr

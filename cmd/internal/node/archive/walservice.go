@@ -21,7 +21,6 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/sysuser"
-	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -83,20 +82,9 @@ func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 	return s, s.restore.Disable()
 }
 
-// openForWriting opens the archive's repository. An empty one is also subject to backups.MayInitialize.
+// openForWriting opens the archive's repository.
 func (s *walService) openForWriting(ctx context.Context) (*backup.Repository, error) {
-	set := s.repositories
-	set.Allow = func(r spec.Repository) error {
-		if !backups.MayInitialize(set.Record(), r.Name, s.role() == wal.Primary) {
-			return errors.New("it is empty, although the cluster may have been restored from it: " +
-				"is its file system mounted? If it is new and the primary reports this too, run ramctrl backup claim")
-		}
-		if s.repositories.Allow == nil {
-			return nil
-		}
-		return s.repositories.Allow(r)
-	}
-	return set.OpenForWriting(ctx, s.repository())
+	return s.repositories.OpenForWriting(ctx, s.repository())
 }
 
 // servesData reports whether the service is for the system of the local data directory. If it is not, no file may be

@@ -99,8 +99,8 @@ func ConfigOf(r spec.Repository) backup.Config {
 }
 
 // OpenForWriting opens a repository for writing, and claims it if it has no owner. The caller must close it. It returns
-// backup.ErrForeign for another cluster's repository. It also rejects an empty repository that this cluster has written
-// to before, because its file system is probably not mounted.
+// backup.ErrForeign for another cluster's repository. It also rejects an empty repository that this cluster has used
+// before, because its file system is probably not mounted.
 func (s Set) OpenForWriting(ctx context.Context, name string) (*backup.Repository, error) {
 	owner := s.Owner()
 	if s.System = owner.SystemID; s.System == 0 {
@@ -160,14 +160,15 @@ func CheckWritable(r spec.Repository) error {
 }
 
 // hasOwner reports whether a repository has an owner. It returns an error if the repository has no owner although this
-// cluster has written to it, or has tried to while it had one.
+// cluster was restored from it, has written to it, or has tried to while it had one.
 func (s Set) hasOwner(ctx context.Context, block spec.Repository, repository *backup.Repository) (bool, error) {
 	// A concurrent first claim writes the owner and then the local file, so they are read in the opposite order.
 	used, err := s.usedBefore(block)
 	if err != nil {
 		return false, err
 	}
-	used = used || len(s.Record().Catalogs[block.Name].Backups) > 0
+	rec := s.Record()
+	used = used || len(rec.Catalogs[block.Name].Backups) > 0 || rec.SourceRepository == block.Name
 	if _, err := repository.Owner(ctx); !errors.Is(err, backup.ErrNotFound) {
 		return err == nil, err
 	}
