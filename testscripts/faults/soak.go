@@ -173,6 +173,7 @@ func (s *soak) play(steps soakRound) {
 	s.startWriting()
 	s.stopWriting()
 	s.addMoment()
+	s.awaitStaleSenders()
 	s.markLogs()
 	for _, c := range soakChecks {
 		if c.run != nil && slices.Contains(s.selected, c.name) {

@@ -248,6 +248,26 @@ func (s *soak) awaitVersion(want int) error {
 	})
 }
 
+// awaitStaleSenders waits until the WAL senders of connections that a fault has cut are gone. A host that lost power
+// has not closed its connection, so its slot remains in use for up to wal_sender_timeout, and every attempt to
+// reconnect logs an error. If a sender remains for longer, the checks report the consequences.
+func (s *soak) awaitStaleSenders() {
+	query := fmt.Sprintf(`SELECT slot_name::text FROM pg_stat_replication JOIN pg_replication_slots ON active_pid = pid
+		WHERE slot_type = 'physical' AND reply_time < '%s'`, s.round.repaired.Format(time.RFC3339Nano))
+	err := retry(15*time.Second, func() error {
+		return s.onDataNodes(func(node string) error {
+			slots, err := cluster.Column[string](s.Cluster.Cluster, node, query)
+			if len(slots) > 0 {
+				return fmt.Errorf("the slots %q have had no reply since the last step", slots)
+			}
+			return err
+		})
+	})
+	if err != nil {
+		s.logf("  %v", err)
+	}
+}
+
 // markLogs records the sizes of all logs.
 func (s *soak) markLogs() {
 	s.round.logSizes = map[string]int64{}
