@@ -63,7 +63,9 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 	}
 	progress := state.Progress{AwaitApply: newlyAwaitingApply(rec, obs, p), Operations: p.operationChanges}
 	progress.Objects = rec.NewObjectProgress(obs.Nodes[rec.Primary].Report.Objects)
-	trackWindow(&progress, rec, p)
+	suspended := suspendedByRestore(rec)
+	finished := len(p.Steps) == 0 && !suspended
+	trackWindow(&progress, rec, p, finished)
 	known := []state.RunStep{}
 	switch {
 	case rec.Run != nil:
@@ -97,7 +99,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		// A running step that is now deferred has completed the part that needs no window.
 		begun := k.State == state.StepRunning
 		planned := slices.ContainsFunc(p.Steps, func(s Step) bool { return s.ID == k.ID && !(s.Deferred && begun) })
-		if planned || completing[k.ID] {
+		if planned || completing[k.ID] || suspended && k.Kind != state.StepRestore {
 			continue
 		}
 		switch failure := majorupgrade.StepFailure(k.ID, rec, obs); {
@@ -118,11 +120,18 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			}
 		}
 	}
-	progress.Finish = len(p.Steps) == 0
+	progress.Finish = finished
 	if progress.Empty() {
 		return state.Progress{}
 	}
 	return progress
+}
+
+// suspendedByRestore reports whether a restore suspends ordinary planning. The plan then has only the restore's steps,
+// and shows nothing about the others of the run.
+func suspendedByRestore(rec *state.Record) bool {
+	op := rec.ActiveOperation(restore.Name)
+	return op != nil && op.Phase.Locks.Excludes(state.ToPlan)
 }
 
 func requestsRestart(c state.StateChange) bool { return len(c.RequestRestart) > 0 }
@@ -253,7 +262,7 @@ func incompleteReason(s state.RunStep, obs state.Observed, p Plan) string {
 
 // trackWindow records in progress whether the current run has started or stopped waiting for a window, and whether the
 // revision's rollout is complete.
-func trackWindow(progress *state.Progress, rec *state.Record, p Plan) {
+func trackWindow(progress *state.Progress, rec *state.Record, p Plan, finished bool) {
 	var recorded *state.WindowWait
 	if rec.Run != nil {
 		recorded = rec.Run.Window
@@ -264,7 +273,7 @@ func trackWindow(progress *state.Progress, rec *state.Record, p Plan) {
 	case recorded == nil || *recorded != *p.Window:
 		progress.Window = p.Window
 	}
-	if rec.Rollout != nil && len(p.Steps) == 0 && len(p.Blocked) == 0 {
+	if rec.Rollout != nil && finished && len(p.Blocked) == 0 {
 		progress.RolledOut = rec.Revision
 	}
 }

@@ -165,6 +165,17 @@ func TestAFailedStepIsNotDone(t *testing.T) {
 	}
 }
 
+func TestARunDoesNotEndWhileARestoreSuspendsPlanning(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	rec := *w.Record
+	rec.Run, rec.Rollout = run("sync/a:running restart/b:pending"), &state.Rollout{}
+	stopWrites := state.Phase{Name: "stop-writes", Locks: state.WholeCluster}
+	rec.Operations = []state.Operation{{ID: 1, Kind: state.RestoreOperation, Phase: stopWrites}}
+	if got := reconcile.UpdateRun(&rec, w.Observed(), reconcile.Plan{}); !got.Empty() {
+		t.Errorf("got %+v, want no progress", got)
+	}
+}
+
 func TestAFinishedRunListsItsIncompleteSteps(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec := *w.Record
