@@ -84,7 +84,8 @@ func (d *dataPlanner) planInit() {
 	default:
 		a := d.targets.targetAssignment(d.primary)
 		a.Term, a.Data.Generation, a.Serial = d.rec.Term+1, 1, d.nextSerial(name)
-		a.Grant.StartPermit, a.Data.Source = a.Serial, state.RestoreFrom(source)
+		a.Data.Source = state.RestoreFrom(source)
+		a.PermitStart(view.Report)
 		s.change = &state.StateChange{
 			GrantPrimary: &state.GrantPrimary{Node: name, Term: d.rec.Term + 1},
 			Assignments:  []state.Assignment{a},

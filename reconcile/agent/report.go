@@ -71,7 +71,7 @@ func (a *Agent) CurrentReport() state.Report {
 	l := a.hostState
 	overdue := a.observationOverdue()
 	if overdue {
-		l = nodeplan.HostState{UsedStartPermit: l.UsedStartPermit, ColdStartSerial: l.ColdStartSerial}.Partial(errOverdue)
+		l = nodeplan.HostState{UsedStartPermit: l.UsedStartPermit, ColdStartID: l.ColdStartID}.Partial(errOverdue)
 		l.ReleasedTo = a.hostState.ReleasedTo
 	}
 	stamp := a.stamp

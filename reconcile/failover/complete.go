@@ -18,7 +18,7 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	cmd := &state.CompleteFailover{Term: rec.Term, Node: node, Decision: state.DecisionRecord{Input: in, Decision: decision}}
 	primary := rec.Assignments[node]
 	primary.Serial++
-	primary.Grant.StartPermit = primary.Serial
+	primary.PermitStart(obs.Nodes[node].Report)
 	// If a re-clone was assigned but has not happened, keep the existing data directory.
 	present := obs.Nodes[node].Report.Data.Generation
 	if present < primary.Data.Generation && primary.Data.MovedFrom != nil {

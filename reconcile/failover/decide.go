@@ -124,7 +124,7 @@ func restartOrReplace(rec *state.Record, obs state.Observed, failure string) Nex
 	case automatic && !hasSuccessor && anyAwaitingFirstReport(rec, obs):
 		return NextAction{WaitingFor: failure + notAllReported}
 	case wal.State == state.WALComplete:
-		return NextAction{Restart: restartPrimary(rec)}
+		return NextAction{Restart: restartPrimary(rec, obs)}
 	case wal.State == state.WALPending:
 		return NextAction{WaitingFor: failure + "; " + wal.Reason}
 	case wal.State == state.WALAcknowledged:
@@ -204,7 +204,7 @@ func renewPermit(rec *state.Record, obs state.Observed) NextAction {
 	if reading := r.WALEnd != nil && r.WALEnd.LSN == 0; reading || checkWAL(rec, obs).State == state.WALBehind {
 		return NextAction{}
 	}
-	return NextAction{Restart: restartPrimary(rec)}
+	return NextAction{Restart: restartPrimary(rec, obs)}
 }
 
 func anyAwaitingFirstReport(rec *state.Record, obs state.Observed) bool {
@@ -286,9 +286,10 @@ func AwaitingFirstReport(rec *state.Record, obs state.Observed, node string) boo
 }
 
 // restartPrimary issues a new start permit to the primary.
-func restartPrimary(rec *state.Record) *state.StateChange {
+func restartPrimary(rec *state.Record, obs state.Observed) *state.StateChange {
 	a := rec.Assignments[rec.Primary]
 	a.Serial++
-	a.Grant.StartPermit, a.Duty.Primary.RestartedInPlace = a.Serial, true
+	a.PermitStart(obs.Nodes[rec.Primary].Report)
+	a.Duty.Primary.RestartedInPlace = true
 	return &state.StateChange{Revision: rec.Revision, Assignments: []state.Assignment{a}}
 }

@@ -25,7 +25,7 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 				rec.Primary),
 		}
 	}
-	return NextAction{Restart: restartPrimary(rec)}
+	return NextAction{Restart: restartPrimary(rec, obs)}
 }
 
 // RestartDuringRelease returns the change that restarts a stopped primary on an operator's request during a release, or
@@ -40,7 +40,7 @@ func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string)
 		return nil, fmt.Sprintf("ram is releasing the servers, which restarts each of them: the only permitted "+
 			"restart is ramctrl restart %[1]s, if PostgreSQL on node %[1]s has stopped", rec.Primary)
 	}
-	return restartPrimary(rec), ""
+	return restartPrimary(rec, obs), ""
 }
 
 // otherPrimary describes a server other than the primary that accepts writes, or may do so. It returns an empty string

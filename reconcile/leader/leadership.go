@@ -236,7 +236,7 @@ func changeKey(step string, c state.StateChange) string {
 	c.Assignments = slices.Clone(c.Assignments)
 	for i := range c.Assignments {
 		a := &c.Assignments[i]
-		a.Serial, a.Restart, a.Grant.StartPermit = 0, 0, 0
+		a.Serial, a.Restart, a.Grant.StartPermit, a.Grant.ColdStartID = 0, 0, 0, ""
 	}
 	c.Reverts = nil // drift with another value is still a repetition
 	text, err := json.Marshal(c)

@@ -33,7 +33,7 @@ type HostState struct {
 	WrittenSerial, LoadedSerial, StartedSerial, AppliedSerial uint64
 
 	UsedStartPermit  uint64
-	ColdStartSerial  uint64
+	ColdStartID      string
 	WALEnd           *state.Position
 	SyncEffectiveLSN pg.LSN
 	// Promoting is set if promotion was requested and the server is still in recovery.
@@ -74,7 +74,7 @@ func (h HostState) mustWrite(a state.Assignment) bool {
 }
 
 func (h HostState) mayStart(a state.Assignment) bool {
-	return a.MayStartAfter(h.UsedStartPermit, h.ColdStartSerial)
+	return a.MayStartAfter(h.UsedStartPermit, h.ColdStartID)
 }
 
 // ActionKind is a kind of action that an agent takes on its host. The values appear in logs.

@@ -1,9 +1,7 @@
 package nodeplan
 
 import (
-	"cmp"
 	"fmt"
-	"math"
 	"strings"
 	"time"
 
@@ -88,9 +86,12 @@ func (h HostState) Report(stamp Stamp, a state.Assignment) state.Report {
 		WrittenSerial: h.WrittenSerial, LoadedSerial: h.LoadedSerial, StartedSerial: h.StartedSerial,
 		Data: h.Data, Server: h.Server, UsedStartPermit: h.UsedStartPermit, SyncEffectiveLSN: h.SyncEffectiveLSN,
 		Drift: h.Drift, KeptDrift: h.KeptDrift, Rejected: h.Rejected, ManualPromotion: h.ManuallyPromoted,
-		ColdStartSerial: min(h.ColdStartSerial, a.Serial), WALEnd: h.WALEnd, ReleasedTo: h.ReleasedTo, Upgrade: h.Upgrade,
+		WALEnd: h.WALEnd, ReleasedTo: h.ReleasedTo, Upgrade: h.Upgrade,
 		StuckRestart: h.StuckRestart, RejectedReload: h.RejectedReload,
 		Retired: a.Role() == state.RoleRetired && h.Data.State == pg.DirAbsent && h.Server.State == pg.ServerStopped,
+	}
+	if a.Serial != 0 {
+		r.ColdStartID = h.ColdStartID
 	}
 	if a.Serial != stamp.Serial {
 		r.PendingSerial, r.Retired = a.Serial, false // a clone for the earlier assignment may still create the directory
@@ -115,30 +116,23 @@ func TransferReport(stamp Stamp, a state.Assignment, unchangedFor time.Duration)
 	return &state.TransferReport{IdleFor: unchangedFor}
 }
 
-// ColdStart derives state.Report.ColdStartSerial from the observations of one ramd process. The zero ColdStart is that of
-// a process that has just started.
-type ColdStart struct {
-	firstSerial uint64
-	ended       bool
-}
+// ColdStart derives state.Report.ColdStartID from the observations of one ramd process.
+type ColdStart struct{ id string }
 
-// Observe records an observation of the server, and returns the ColdStartSerial for it. Before the first assignment that
-// is the highest possible serial, because the observation may be reported together with that assignment.
-func (c *ColdStart) Observe(a state.Assignment, s pg.Server) uint64 {
+// NewColdStart returns the ColdStart of a process that has just started. id must not be empty, and must differ from that
+// of every earlier process of the node.
+func NewColdStart(id string) *ColdStart { return &ColdStart{id} }
+
+// Observe records an observation of the server, and returns the HostState.ColdStartID for it.
+func (c *ColdStart) Observe(a state.Assignment, s pg.Server) string {
 	streams := s.Receiver.Streaming() && !a.Data.Spooled() && !a.FetchesWAL()
 	works := s.State == pg.ServerRunning && s.LSN != 0 && (!s.Recovery || streams)
 	// A server without a guard was started by something else, without a check of its data. It counts only until an
 	// adoption has established the cluster's data.
 	if works && (s.Guarded || a.BeingAdopted()) {
-		c.ended = true
+		c.id = ""
 	}
-	if c.ended {
-		return 0
-	}
-	if c.firstSerial == 0 {
-		c.firstSerial = a.Serial
-	}
-	return cmp.Or(c.firstSerial, math.MaxUint64)
+	return c.id
 }
 
 // NeedsWALEnd reports whether an observation must include WALEnd: the host has a stopped primary that the leader may

@@ -14,7 +14,7 @@ import (
 func (h HostState) Partial(err error) HostState {
 	partial := HostState{
 		Failure: err.Error(), Server: h.Server, Refusal: h.Refusal, UsedStartPermit: h.UsedStartPermit,
-		ColdStartSerial: h.ColdStartSerial, LoadedSerial: h.LoadedSerial, StartedSerial: h.StartedSerial,
+		ColdStartID: h.ColdStartID, LoadedSerial: h.LoadedSerial, StartedSerial: h.StartedSerial,
 	}
 	partial.Server.State = cmp.Or(h.Server.State, pg.ServerUnknown)
 	if h.Data.State == pg.DirUnknown {

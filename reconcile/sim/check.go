@@ -17,6 +17,8 @@ type ackLog struct {
 	// lastSet is the value of synchronous_standby_names with which the primary acknowledged its latest write. It is zero
 	// if there was no write since the primary was chosen, or since another sync set took effect.
 	lastSet pg.SyncNames
+	// forgotten has the IDs of waiting commits whose confirmation a rollback has voided; see forgetRecentConfirmations.
+	forgotten map[uint64]bool
 }
 
 type ack struct {
@@ -39,6 +41,9 @@ func (w *World) acknowledge(h *host, at int) {
 		return // a restore has abandoned the history of this server
 	}
 	a := ack{id: h.disk.wal[at-1].id, at: at, guaranteed: w.durable(rec)}
+	if h.server.outlivesLease && !h.server.syncDefined || w.acks.forgotten[a.id] {
+		a.guaranteed = false
+	}
 	if h.name == rec.Primary {
 		w.acks.lastSet = h.server.syncNames()
 	}
@@ -111,6 +116,12 @@ func (w *World) checkNewPrimary(before *state.Record, e state.CompleteFailover) 
 		w.checkReplayed(p)
 		w.checkFirstSyncSet(p)
 	}
+	for _, h := range w.hosts {
+		if !strict && w.guardFaults && h != p && h.server.writable() {
+			h.server.outlivesLease = true
+		}
+	}
+	w.contract.lossPending = w.contract.lossPending || before.Failover.AcceptLoss
 	w.acks.chosenByLease, w.acks.lastSet, w.contract.consent = !strict, pg.SyncNames{}, false
 	reported, _ := e.Decision.Input.Candidate(e.Node)
 	rolledBack := w.rolledBack && w.lostInTerm == before.Term && lsn(len(p.disk.wal)) < reported.LSN

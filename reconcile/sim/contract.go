@@ -15,6 +15,9 @@ type contract struct {
 	standbys int
 	// consent is set from an operator's request that accepts data loss until the next failover is complete.
 	consent bool
+	// lossPending is set from the completion of such a failover until a primary accepts writes. If another failover begins
+	// meanwhile, ram may need the consent again.
+	lossPending bool
 }
 
 // requiredStandbys returns the number of other nodes that must confirm each write according to a spec.

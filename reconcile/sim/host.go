@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -49,6 +50,7 @@ type host struct {
 	hasReplacedCopy bool // the data directory replaced by the latest clone still exists
 	staged          stagedCopy
 	usedStartPermit uint64
+	ramdStarts      int
 	upgrade         hostUpgrade
 	// unmanaged is set before an adoption and after a release. previousConninfo is the standby's primary_conninfo from
 	// before the adoption.
@@ -108,8 +110,10 @@ func (h *host) startRamd() {
 	if h.ramd != nil || !h.up {
 		return
 	}
+	h.ramdStarts++
 	h.ramd = &ramd{
-		started: h.clock(), applied: h.snapshot, lastHeartbeat: h.clock(),
+		coldStart: nodeplan.NewColdStart(fmt.Sprint(h.ramdStarts)),
+		started:   h.clock(), applied: h.snapshot, lastHeartbeat: h.clock(),
 		leaseRounds: map[time.Duration]*leaseRound{}, heartbeatLSN: map[string]pg.LSN{},
 	}
 	if g := h.guard; g != nil && g.lease.until == suspendedLease {

@@ -231,6 +231,7 @@ func (w *World) checkServers() {
 	if p == nil || !p.server.writable() {
 		return
 	}
+	w.contract.lossPending = false
 	for _, h := range w.hosts {
 		switch s := h.server; {
 		case h == p, s == nil, !s.running, h.disk.systemID != p.disk.systemID:

@@ -207,7 +207,9 @@ func (p *process) addWALStore(r *state.Report) {
 		return
 	}
 	if !p.h.node.HasData() {
-		r.AppliedSerial, r.ColdStartSerial = p.ramd.appliedSerial, r.Serial
+		if r.AppliedSerial = p.ramd.appliedSerial; r.Serial != 0 {
+			r.ColdStartID = p.ramd.coldStart.Observe(p.ramd.assignment, pg.Server{})
+		}
 	}
 	p.h.reportWALStore(r)
 }

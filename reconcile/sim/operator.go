@@ -66,12 +66,14 @@ func (w *World) anyLeader() *host {
 }
 
 // forceFailover simulates an operator's response to a lost data directory, or to lost evidence: if no node is known to
-// have every acknowledged write, the failover waits until an operator accepts data loss.
+// have every acknowledged write, the failover waits until an operator accepts data loss. The operator also repeats a
+// consent whose failover was interrupted before the promotion.
 func (w *World) forceFailover() {
 	rec := w.Record
 	p := w.byName[rec.Primary]
 	unusable := p != nil && (p.disk.state != pg.DirCluster || w.rolledBack && p.server == nil)
-	if (!w.dataLost || rec.Failover == nil && !unusable) && !w.evidenceIsLost() {
+	interrupted := w.contract.lossPending && rec.Failover != nil
+	if (!w.dataLost || rec.Failover == nil && !unusable) && !interrupted && !w.evidenceIsLost() {
 		return
 	}
 	target := ""

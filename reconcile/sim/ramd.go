@@ -28,7 +28,7 @@ type ramd struct {
 	lsnBeforeDetach pg.LSN // the end of WAL before the agent detached
 	stuckRestart    *state.StuckRestart
 	failure         nodeplan.Failure
-	coldStart       nodeplan.ColdStart
+	coldStart       *nodeplan.ColdStart
 	walRead         bool // the end of the stopped primary's WAL is known
 	running         *runningAction
 	lease           lease
@@ -121,7 +121,7 @@ func (h *host) observe() nodeplan.HostState {
 	l.StuckRestart = h.ramd.stuckRestart
 	l = h.withProbeFault(l)
 	if !h.w.mutation.NoColdStart {
-		l.ColdStartSerial = h.ramd.coldStart.Observe(h.ramd.assignment, l.Server)
+		l.ColdStartID = h.ramd.coldStart.Observe(h.ramd.assignment, l.Server)
 	}
 	if l.NeedsWALEnd(h.ramd.assignment) {
 		l.WALEnd = h.walEnd()

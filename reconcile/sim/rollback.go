@@ -67,18 +67,29 @@ func (w *World) rollBack(h *host) {
 
 // forgetRecentConfirmations ends the guarantee for the writes that a host loses in a rollback, if it stored them as a
 // standby or a witness and the watermark does not cover them. Such a write may be left on one node only, and no report
-// shows that.
+// shows that. This includes the commits for which its confirmation is still on the way.
 func (w *World) forgetRecentConfirmations(h *host, after *diskSnapshot) {
 	mark := w.Record.PrimaryWatermark()
 	wroteAsPrimary := func(a ack) bool {
 		return h.name == liveness.MonitoredNode(w.Record) && h.disk.dataDirectory().WasPrimary() &&
 			h.disk.wal[a.at-1].timeline == h.disk.timeline()
 	}
-	for i, a := range w.acks.all {
+	isForgotten := func(a ack) bool {
 		lost := h.has(a) && (a.at > len(after.disk.wal) || after.disk.wal[a.at-1].id != a.id)
 		lostFromStore := h.store.has(a) && !after.store.has(a)
-		if (lost && !wroteAsPrimary(a) || lostFromStore) && lsn(a.at) > mark.Confirmed {
-			w.acks.all[i].guaranteed = false
+		return (lost && !wroteAsPrimary(a) || lostFromStore) && lsn(a.at) > mark.Confirmed
+	}
+	for i, a := range w.acks.all {
+		w.acks.all[i].guaranteed = a.guaranteed && !isForgotten(a)
+	}
+	w.acks.forgotten = map[uint64]bool{}
+	for _, p := range w.hosts {
+		if p.server == nil {
+			continue
+		}
+		for _, at := range p.server.waiting {
+			a := ack{id: p.disk.wal[at-1].id, at: at}
+			w.acks.forgotten[a.id] = isForgotten(a)
 		}
 	}
 }

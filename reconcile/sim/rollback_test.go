@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
@@ -58,6 +59,38 @@ func TestPrimaryFromSnapshotLosesNoWriteInAnyStartOrder(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The leader decides on the last report from before the reboot, and its permit reaches the new ramd.
+func TestPermitFromBeforeARebootIsNotUsed(t *testing.T) {
+	w := newConverged(t, 1, "a b c")
+	manual := *w.Record.Spec
+	manual.Failover.Automatic = false
+	noError(t, w.Accept(&manual))
+	w.runUntil(t, "b can lead", func() bool { return w.electable(w.byName["b"]) })
+	w.moveLeader(w.byName["b"])
+	a := w.byName["a"]
+	w.runFor(t, 100)
+	w.takeSnapshot(a)
+	w.runFor(t, 50)
+	acknowledged, outdated := slices.Clone(w.acks.all), w.Observed().Nodes["a"]
+	outdated.Report.Server = pg.Server{State: pg.ServerStopped}
+	permit := w.Record.Assignments["a"].Grant.StartPermit
+	w.Mutate(Mutation{Observed: func(_ *state.Record, obs *state.Observed) {
+		if obs.Nodes["a"].Report.ColdStart() {
+			obs.Nodes["a"] = outdated
+		}
+	}})
+	w.rollBack(a)
+	for _, h := range w.hosts {
+		w.startHost(h)
+	}
+	w.runUntil(t, "a permit is issued", func() bool { return w.Record.Assignments["a"].Grant.StartPermit > permit })
+	w.Mutate(Mutation{})
+	if w.runFor(t, 100); a.server != nil && !a.server.recovery {
+		t.Fatalf("a has started without a check of its WAL\n%s", w.Transcript(50))
+	}
+	w.checkPrimaryHas(t, acknowledged)
 }
 
 // The only standby returns from a snapshot, and forms a majority with the witness before the primary is back.

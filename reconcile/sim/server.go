@@ -33,6 +33,9 @@ type server struct {
 	shuttingDown bool
 	crashes      int // the number of backend crashes
 	crashedAt    time.Duration
+	// outlivesLease is set if it still accepted writes when a failover relied on the end of its lease, because its guard
+	// had failed. Nothing can protect the writes that it acknowledges without a standby.
+	outlivesLease bool
 	// checksumFailures counts the reads of a damaged page since the latest crash.
 	checksumFailures int64
 

@@ -262,7 +262,7 @@ func (h *host) reportWALStore(r *state.Report) {
 	}
 	store := &state.WALStoreReport{WAL: h.store.StoredWAL}
 	if r.WALStore, r.AppliedSerial = store, s.assignment.Serial; s.streamed {
-		r.ColdStartSerial = 0
+		r.ColdStartID = ""
 	}
 	switch {
 	case s.assignment.Duty.Kind == state.DutySeal:

@@ -74,6 +74,8 @@ type Grant struct {
 	// StartPermit is the Serial at which the leader last permitted the server to start or be promoted as the primary.
 	// Each permit is valid for one start: an agent never restarts a primary based on remembered state.
 	StartPermit uint64 `json:"start_permit,omitempty"`
+	// ColdStartID is that of the report on which StartPermit is based.
+	ColdStartID string `json:"cold_start_id,omitempty"`
 	// Timeline is the timeline that a promotion must create. A timeline ID is never used twice in a cluster, even if
 	// the server that was to create it never reported again.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
@@ -166,16 +168,22 @@ func UpstreamOf(standby, node, host string, port int) *Upstream {
 	return &Upstream{Node: node, Host: host, Port: port, Slot: pg.SlotName(standby)}
 }
 
+// PermitStart issues a StartPermit for the assignment's Serial, based on a report of its node.
+func (a *Assignment) PermitStart(r Report) {
+	a.Grant.StartPermit, a.Grant.ColdStartID = a.Serial, r.ColdStartID
+}
+
 // MayStart reports whether the server may be started as a primary, given the last permit that was used.
 func (a Assignment) MayStart(usedPermit uint64) bool {
 	return usedPermit < max(a.Grant.StartPermit, a.Restart)
 }
 
-// MayStartAfter is like MayStart, but also takes a Report.ColdStartSerial. After a cold start, the host's record of used
-// permits cannot be trusted and its data must be checked, so only a StartPermit that was issued since is valid (S4).
-func (a Assignment) MayStartAfter(usedPermit, coldStartSerial uint64) bool {
-	if coldStartSerial != 0 {
-		return max(usedPermit, coldStartSerial) < a.Grant.StartPermit
+// MayStartAfter is like MayStart, but also takes a Report.ColdStartID. After a cold start, the host's record of used
+// permits cannot be trusted and its data must be checked. Only a StartPermit that is based on a report of the same ramd
+// process is then valid (S4).
+func (a Assignment) MayStartAfter(usedPermit uint64, coldStartID string) bool {
+	if coldStartID != "" {
+		return coldStartID == a.Grant.ColdStartID && usedPermit < a.Grant.StartPermit
 	}
 	return a.MayStart(usedPermit)
 }

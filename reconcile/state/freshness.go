@@ -114,15 +114,15 @@ func (r Report) WithdrawnRestart(a Assignment) uint64 {
 	return min(a.Restart, r.StartedSerial)
 }
 
-// ColdStart reports whether the node's data has not been seen to work since its ramd started; see ColdStartSerial.
-func (r Report) ColdStart() bool { return r.ColdStartSerial != 0 }
+// ColdStart reports whether the node's data has not been seen to work since its ramd started; see ColdStartID.
+func (r Report) ColdStart() bool { return r.ColdStartID != "" }
 
-// ColdStartSinceGrant reports whether the node has had a cold start after the assignment's StartPermit was issued.
+// ColdStartSinceGrant reports whether the node has had a cold start on which the assignment's StartPermit is not based.
 func (r Report) ColdStartSinceGrant(a Assignment) bool {
-	return r.ColdStart() && a.Grant.StartPermit <= r.ColdStartSerial
+	return r.ColdStart() && a.Grant.ColdStartID != r.ColdStartID
 }
 
 // HasValidPermit reports whether the agent may still start its server as the primary; see Assignment.MayStartAfter.
 func (r Report) HasValidPermit(a Assignment) bool {
-	return a.MayStartAfter(r.UsedStartPermit, r.ColdStartSerial)
+	return a.MayStartAfter(r.UsedStartPermit, r.ColdStartID)
 }

@@ -56,10 +56,10 @@ type Report struct {
 	// UsedStartPermit is the last StartPermit with which the server was started, or promoted, as a
 	// primary.
 	UsedStartPermit uint64 `json:"used_start_permit,omitempty"`
-	// ColdStartSerial is the serial of the first assignment that this ramd process received, as long as the process has
-	// not seen its server accept writes or stream; zero afterwards. The host's disks may have returned to an earlier
-	// state before the process started, and UsedStartPermit with them.
-	ColdStartSerial uint64 `json:"cold_start_serial,omitempty"`
+	// ColdStartID identifies this ramd process, from its first assignment until it has seen its server accept writes or
+	// stream; it is empty otherwise. The host's disks may have returned to an earlier state before the process started,
+	// and UsedStartPermit with them.
+	ColdStartID string `json:"cold_start_id,omitempty"`
 	// Lease identifies the failover.lease that the agent uses.
 	Lease LeaseReport `json:"lease,omitzero" compare:"-"`
 	// WALEnd is the end of the WAL of a stopped primary, or the zero Position while the agent reads that WAL. It is nil

@@ -415,10 +415,12 @@ func TestRecoveryOfMoreReplicationOriginsThanTheDefault(t *testing.T) {
 	_, _, err := b.Recovery.Staged().Promote(t.Context(), o)
 	pgtest.WantError(t, err, nil, "with the cluster's settings", limit, "raise the parameter in the spec")
 	o.Limits[limit] = 12
-	if _, _, err := b.Recovery.Staged().Promote(t.Context(), o); err != nil {
+	_, branch, err := b.Recovery.Staged().Promote(t.Context(), o)
+	if err != nil {
 		t.Fatal(err)
 	}
-	if err := b.Recovery.Staged().Activate(t.Context(), 1, recovery.RestoreOptions{Generation: 2, Files: pgtest.Files(limit + " = 12")}); err != nil {
+	options := recovery.RestoreOptions{Generation: 2, Files: pgtest.Files(limit + " = 12")}
+	if err := b.Recovery.Staged().Activate(t.Context(), 1, branch.ID, options); err != nil {
 		t.Fatal(err)
 	}
 	if got := b.MustStart(t).SQL(t, "SELECT count(*) FROM pg_replication_origin_status"); got != "12" {

@@ -248,19 +248,20 @@ func (s *tempServer) lowerLimits(ctx context.Context, limits map[string]int64) e
 	return s.stop(ctx)
 }
 
-// Activate replaces the stopped data directory with the complete copy of an operation. Of o, it uses Generation,
-// SystemID, Retain, Diverged and Files. It returns an error if there is no such copy, and otherwise those of Restore.
-func (s Staged) Activate(ctx context.Context, operation uint64, o RestoreOptions) error {
+// Activate replaces the stopped data directory with the complete copy of an operation, whose Branch has the given ID. Of
+// o, it uses Generation, SystemID, Retain, Diverged and Files. It returns an error if there is no such copy, and otherwise
+// those of Restore.
+func (s Staged) Activate(ctx context.Context, operation uint64, branch string, o RestoreOptions) error {
 	d := s.r.dir
 	return d.Change(func() error {
 		if done, err := d.CheckReplaceable(ctx, o.Generation, o.SystemID); done || err != nil {
 			return err
 		}
-		if !s.IsComplete(operation) {
+		f := s.load(operation)
+		if f.Branch.ID == "" || f.Branch.ID != branch {
 			return fmt.Errorf("the staged data of operation %d is no longer in %s", operation, s.dir.Path())
 		}
 		// The cluster has written on its previous timeline since the copy was promoted.
-		f := s.load(operation)
 		if err := history.MarkCurrent(d.User, s.dir.DataDir(), f.Branch.Timeline); err != nil {
 			return err
 		}

@@ -49,16 +49,19 @@ func stagingFixture(t *testing.T, pending ...string) (*pgtest.ArchivedPrimary, r
 }
 
 // checkActivated activates the copy of stagingFixture, starts the server, and checks its rows.
-func checkActivated(t *testing.T, n *pgtest.Node, o recovery.StageOptions, standby bool) {
+func checkActivated(t *testing.T, n *pgtest.Node, o recovery.StageOptions, b recovery.Branch, standby bool) {
 	t.Helper()
 	options := recovery.RestoreOptions{Generation: 5, SystemID: o.SystemID, Files: pgtest.Files()}
 	if standby {
 		options.Files = pgtest.DetachedFiles()
 	}
-	if err := n.Recovery.Staged().Activate(t.Context(), o.Operation+1, options); err == nil {
+	if err := n.Recovery.Staged().Activate(t.Context(), o.Operation+1, b.ID, options); err == nil {
 		t.Fatal("the copy of another operation was activated")
 	}
-	if err := n.Recovery.Staged().Activate(t.Context(), o.Operation, options); err != nil {
+	if err := n.Recovery.Staged().Activate(t.Context(), o.Operation, "other", options); err == nil {
+		t.Fatal("the copy of another promotion was activated")
+	}
+	if err := n.Recovery.Staged().Activate(t.Context(), o.Operation, b.ID, options); err != nil {
 		t.Fatal(err)
 	}
 	if got := pgtest.Inspect(t, n).Timeline; got != o.MinTimeline {
@@ -76,10 +79,11 @@ func TestAStagedStandbyFollowsEachPromotion(t *testing.T) {
 	if err := b.Recovery.Staged().Replay(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
+	var branch recovery.Branch
 	for range 2 {
 		o.MinTimeline += 2
-		_, branch, err := primary.Promote(t.Context(), o)
-		if err == nil {
+		var err error
+		if _, branch, err = primary.Promote(t.Context(), o); err == nil {
 			err = follow(t, b, primary, o, branch)
 		}
 		if err != nil {
@@ -90,12 +94,12 @@ func TestAStagedStandbyFollowsEachPromotion(t *testing.T) {
 	if histories, _ := filepath.Glob(filepath.Join(w.Archive, "*.history")); len(histories) > 0 || pgtest.Rows(t, w.Node) != "1 2 3" {
 		t.Errorf("the staged copy has changed the running primary, or has archived %q", histories)
 	}
-	checkActivated(t, b, o, true)
+	checkActivated(t, b, o, branch, true)
 	w.MustStop(t)
 	if err := os.Rename(w.DataDir(), w.DataDir()+".old"); err != nil { // as if killed between the two renames
 		t.Fatal(err)
 	}
-	checkActivated(t, w.Node, o, false)
+	checkActivated(t, w.Node, o, branch, false)
 }
 
 func TestAStagedCopyThatASessionHasPromotedIsNotUsed(t *testing.T) {
@@ -112,12 +116,12 @@ func TestAStagedCopyThatASessionHasPromotedIsNotUsed(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	_, _, promoteErr := staged.Promote(t.Context(), o)
+	_, branch, promoteErr := staged.Promote(t.Context(), o)
 	if err := errors.Join(err, promoteErr); err != nil {
 		t.Fatal(err)
 	}
 	w.MustStop(t)
-	checkActivated(t, w.Node, o, false)
+	checkActivated(t, w.Node, o, branch, false)
 }
 
 // PostgreSQL accepts no connections during such a transaction, and so does not pause at the target.
@@ -138,11 +142,12 @@ func TestAStagedCopyIsInspectedDuringManySubtransactions(t *testing.T) {
 	if err != nil || rows != "1 2" {
 		t.Fatalf("got rows %q and %v, want 1 and 2", rows, err)
 	}
-	if _, _, err := staged.Promote(t.Context(), o); err != nil {
+	_, branch, err := staged.Promote(t.Context(), o)
+	if err != nil {
 		t.Fatal(err)
 	}
 	w.MustStop(t)
-	checkActivated(t, w.Node, o, false)
+	checkActivated(t, w.Node, o, branch, false)
 }
 
 func TestAStagedCopyKeepsItsWALOnTheWALDisk(t *testing.T) {
@@ -157,9 +162,9 @@ func TestAStagedCopyKeepsItsWALOnTheWALDisk(t *testing.T) {
 	}
 	checkDirs(errors.Join(os.Rename(inside, outside), os.Symlink(outside, inside), staged.Fetch(t.Context(), o)), 2)
 	checkDirs(staged.Discard(), 1)
-	_, _, err := staged.Promote(t.Context(), o)
+	_, branch, err := staged.Promote(t.Context(), o)
 	checkDirs(err, 2)
-	checkActivated(t, w.Node, o, false)
+	checkActivated(t, w.Node, o, branch, false)
 	checkDirs(staged.Discard(), 2)
 }
 
@@ -178,7 +183,7 @@ func TestAStagedStandbyBeyondTheTargetStartsOver(t *testing.T) {
 			t.Fatalf("Follow returned %v; want success: %t", err, succeeds)
 		}
 	}
-	checkActivated(t, b, o, true)
+	checkActivated(t, b, o, branch, true)
 }
 
 func follow(t *testing.T, n *pgtest.Node, primary recovery.Staged, o recovery.StageOptions, b recovery.Branch) error {

@@ -197,7 +197,7 @@ func (p *planner) planPrimary(existing state.Adoption, before []string) {
 			a.Data.Generation = current.Data.Generation
 		}
 		if existing.SwitchoverTo == "" {
-			a.Grant.StartPermit = a.Serial
+			a.PermitStart(view.Report)
 		}
 		s.Change = &state.StateChange{
 			GrantPrimary: &state.GrantPrimary{Node: name, Term: p.Record.Term + 1},

@@ -155,7 +155,8 @@ func (p *planner) assignmentOn(system state.System, n spec.Node, term uint64) st
 func (p *planner) primaryOn(system state.System, node string, term uint64, set state.SyncSet) state.Assignment {
 	n, _ := p.Spec.Node(node)
 	a := p.assignmentOn(system, n, term)
-	a.Duty, a.Grant.StartPermit = state.Primary{Branched: a.KeepsOwnHistory()}.Duty(), a.Serial
+	a.Duty = state.Primary{Branched: a.KeepsOwnHistory()}.Duty()
+	a.PermitStart(p.Observed.Nodes[node].Report)
 	pgconf.SetSyncSet(a.Settings, set)
 	return a
 }

@@ -73,10 +73,8 @@ func (p *planner) commitNode(a *state.Assignment, generation uint64) {
 		a.Task = p.Record.UpgradeTask()
 	}
 	if isPrimary || p.isStaged(a.Node) && !data.Copied {
-		a.Data = state.Data{
-			Generation: generation, Source: state.DataSource{Kind: state.FromStaged, Staged: p.Operation.ID},
-			KeepOldCopy: a.Data.KeepOldCopy, MovedFrom: a.Data.MovedFrom,
-		}
+		source := state.DataSource{Kind: state.FromStaged, Staged: p.Operation.ID, Branch: p.params.Branch.ID}
+		a.Data = state.Data{Generation: generation, Source: source, KeepOldCopy: a.Data.KeepOldCopy, MovedFrom: a.Data.MovedFrom}
 	}
 	if isPrimary {
 		a.Duty, a.Task, a.Grant = state.Primary{}.Duty(), state.Fence(), state.Grant{Timeline: p.params.Timeline}
@@ -163,7 +161,8 @@ func (p *planner) start() *state.StateChange {
 		a.Data.KeepOldCopy = a.Data.KeepOldCopy && !p.hasSwapped(a.Node)
 		switch {
 		case a.Node == node:
-			a.Duty, a.Task, a.Grant.StartPermit = state.Primary{}.Duty(), rec.UpgradeTask(), a.Serial
+			a.Duty, a.Task = state.Primary{}.Duty(), rec.UpgradeTask()
+			a.PermitStart(p.Observed.Nodes[node].Report)
 			a.Settings = maps.Clone(a.Settings)
 			pgconf.SetSyncSet(a.Settings, set)
 		case p.hasSwapped(a.Node):

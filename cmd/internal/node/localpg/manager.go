@@ -3,6 +3,7 @@ package localpg
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"io"
 
 	"github.com/rs/zerolog"
@@ -68,7 +69,7 @@ type Manager struct {
 	diagnoser    diagnoser
 	promotions   *provision.PromotionWatcher
 	sync         syncWatcher
-	coldStart    nodeplan.ColdStart
+	coldStart    *nodeplan.ColdStart
 	walEnd       walEndReader
 	keptFiles    keptFiles
 	listens      listenWatcher
@@ -131,6 +132,7 @@ func New(c Config) *Manager {
 		Lease:      local.NewLease(env.Log, c.Spec.Failover.Lease.Std()),
 		PrimaryWAL: &PrimaryWAL{log: env.Log},
 		latest:     &local.Latest{},
+		coldStart:  nodeplan.NewColdStart(rand.Text()),
 		passwords:  roles.NewPasswordKeeper(env),
 		needs:      roles.NewNeedsChecker(env.Log),
 		diagnoser:  diagnoser{log: env.Log},

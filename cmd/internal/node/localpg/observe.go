@@ -33,7 +33,7 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	if err != nil {
 		observed = observed.Partial(err)
 	}
-	observed.ColdStartSerial = m.coldStart.Observe(a, observed.Server)
+	observed.ColdStartID = m.coldStart.Observe(a, observed.Server)
 	if observed.NeedsWALEnd(a) {
 		observed.WALEnd = m.walEnd.end(m.env.Lifetime, m.Server.Opened(), observed.Data)
 	} else {

@@ -4,6 +4,7 @@ package witness
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -52,8 +53,9 @@ type Config struct {
 // Service carries out the assignments of a WAL witness. Calls of Follow and Close must not overlap; the other methods
 // may be called at any time.
 type Service struct {
-	cfg      Config
-	requests chan request // received only in state.DutySeal
+	cfg         Config
+	coldStartID string
+	requests    chan request // received only in state.DutySeal
 
 	mu sync.Mutex // guards the fields below; only Follow changes store
 	// store is nil until it is open. assignment is the latest one that has taken effect.
@@ -75,7 +77,9 @@ type request struct {
 }
 
 // New returns a Service, which touches neither the disk nor the network until Follow is called.
-func New(cfg Config) *Service { return &Service{cfg: cfg, requests: make(chan request)} }
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, coldStartID: rand.Text(), requests: make(chan request)}
+}
 
 // update changes the state, and has it reported.
 func (s *Service) update(change func()) {
@@ -270,8 +274,8 @@ func (s *Service) AddToReport(r *state.Report) {
 	r.AppliedSerial = s.assignment.Serial
 	switch {
 	case s.store != nil:
-		if r.WALStore = s.report(); !s.streamed {
-			r.ColdStartSerial = r.Serial
+		if r.WALStore = s.report(); !s.streamed && r.Serial != 0 {
+			r.ColdStartID = s.coldStartID
 		}
 	case s.failure != nil:
 		r.Problem = &state.Problem{Code: state.CodeActionFailed, Text: "WAL store: " + s.failure.Error(), Attempts: 1}
