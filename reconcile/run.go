@@ -63,7 +63,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 	}
 	progress := state.Progress{AwaitApply: newlyAwaitingApply(rec, obs, p), Operations: p.operationChanges}
 	progress.Objects = rec.NewObjectProgress(obs.Nodes[rec.Primary].Report.Objects)
-	suspended := suspendedByRestore(rec)
+	suspended := restore.SuspendsPlanning(rec)
 	finished := len(p.Steps) == 0 && !suspended
 	trackWindow(&progress, rec, p, finished)
 	known := []state.RunStep{}
@@ -125,13 +125,6 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		return state.Progress{}
 	}
 	return progress
-}
-
-// suspendedByRestore reports whether a restore suspends ordinary planning. The plan then has only the restore's steps,
-// and shows nothing about the others of the run.
-func suspendedByRestore(rec *state.Record) bool {
-	op := rec.ActiveOperation(restore.Name)
-	return op != nil && op.Phase.Locks.Excludes(state.ToPlan)
 }
 
 func requestsRestart(c state.StateChange) bool { return len(c.RequestRestart) > 0 }

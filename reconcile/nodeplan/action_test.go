@@ -37,7 +37,7 @@ func assigned(role state.Role) state.Assignment {
 	case "restored-primary":
 		a.Data.Source = state.RestoreFrom(backup)
 	case "staged-primary":
-		a.Task, a.Data.Source = state.Fence(), state.DataSource{Kind: state.FromStaged, Staged: 1, Branch: "x"}
+		a.Task, a.Data.Source = state.Fence(), state.DataSource{Kind: state.FromStaged, Staged: 1, Branch: state.StagedBranch{ID: "x"}}
 	case "restored-standby":
 		a.Duty, a.Data.Source = follow.Duty(), state.RestoreFrom(backup)
 	case "existing":

@@ -18,7 +18,7 @@ type ackLog struct {
 	// if there was no write since the primary was chosen, or since another sync set took effect.
 	lastSet pg.SyncNames
 	// forgotten has the IDs of waiting commits whose confirmation a rollback has voided; see forgetRecentConfirmations.
-	forgotten map[uint64]bool
+	forgotten []uint64
 }
 
 type ack struct {
@@ -41,7 +41,7 @@ func (w *World) acknowledge(h *host, at int) {
 		return // a restore has abandoned the history of this server
 	}
 	a := ack{id: h.disk.wal[at-1].id, at: at, guaranteed: w.durable(rec)}
-	if h.server.outlivesLease && !h.server.syncDefined || w.acks.forgotten[a.id] {
+	if h.server.outlivesLease && !h.server.syncDefined || slices.Contains(w.acks.forgotten, a.id) {
 		a.guaranteed = false
 	}
 	if h.name == rec.Primary {

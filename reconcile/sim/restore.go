@@ -85,7 +85,7 @@ func (h *host) promoteCopy(task state.StagingTask) {
 
 // activate replaces the data directory with the staged copy. It returns an error message if there is none.
 func (h *host) activate(a state.Assignment) (problem string) {
-	if h.staged.operation != a.Data.Source.Staged || h.staged.branch.ID != a.Data.Source.Branch {
+	if h.staged.operation != a.Data.Source.Staged || h.staged.branch != a.Data.Source.Branch {
 		return "the staged copy is gone"
 	}
 	if op, _ := h.w.Record.Operation(h.staged.operation); op.Phase.Cancel {
@@ -183,6 +183,6 @@ func (w *World) finishRestore() {
 
 func (h *host) lacksRestoredData(rec *state.Record) bool {
 	source := rec.Assignments[h.name].Data.Source
-	hasOtherCopy := source.Kind == state.FromStaged && h.staged.branch.ID != source.Branch
+	hasOtherCopy := source.Kind == state.FromStaged && h.staged.branch != source.Branch
 	return h.disk.generation < rec.MinGeneration && (h.staged.operation == 0 || hasOtherCopy)
 }

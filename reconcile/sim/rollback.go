@@ -82,14 +82,14 @@ func (w *World) forgetRecentConfirmations(h *host, after *diskSnapshot) {
 	for i, a := range w.acks.all {
 		w.acks.all[i].guaranteed = a.guaranteed && !isForgotten(a)
 	}
-	w.acks.forgotten = map[uint64]bool{}
 	for _, p := range w.hosts {
 		if p.server == nil {
 			continue
 		}
 		for _, at := range p.server.waiting {
-			a := ack{id: p.disk.wal[at-1].id, at: at}
-			w.acks.forgotten[a.id] = isForgotten(a)
+			if a := (ack{id: p.disk.wal[at-1].id, at: at}); isForgotten(a) {
+				w.acks.forgotten = append(w.acks.forgotten, a.id)
+			}
 		}
 	}
 }

@@ -97,9 +97,9 @@ type DataSource struct {
 	Kind DataSourceKind `json:"kind,omitempty"`
 	// Restore is set for FromBackup.
 	Restore *RestoreSource `json:"restore,omitempty"`
-	// Staged is the ID of the operation, and Branch the StagedBranch.ID of the committed copy, for FromStaged.
-	Staged uint64 `json:"staged,omitempty"`
-	Branch string `json:"branch,omitempty"`
+	// Staged is the ID of the operation, and Branch the promotion of the committed copy, for FromStaged.
+	Staged uint64       `json:"staged,omitempty"`
+	Branch StagedBranch `json:"branch,omitzero"`
 }
 
 // RestoreFrom returns FromBackup with a source, or FromCluster if source is nil.
@@ -120,7 +120,7 @@ func (s DataSource) validate(duty DutyKind) error {
 	default:
 		return fmt.Errorf("unknown data source %q", s.Kind)
 	}
-	if staged := s.Kind == FromStaged; staged != (s.Staged != 0) || staged != (s.Branch != "") {
+	if staged := s.Kind == FromStaged; staged != (s.Staged != 0) || staged != (s.Branch.ID != "") {
 		return fmt.Errorf("the data source %q must name an operation and a branch if and only if it uses a staged copy", s.Kind)
 	}
 	if (s.Kind == FromBackup) != (s.Restore != nil) {

@@ -27,7 +27,7 @@ func TestInvalidAssignmentsAreRejected(t *testing.T) {
 		{"a restore of nothing", "b", func(a *state.Assignment) { a.Data.Source.Kind = state.FromBackup }, "name a backup"},
 		{"a clone with a backup", "b", func(a *state.Assignment) { a.Data.Source.Restore = backup }, "name a backup"},
 		{"a deferred restore of a standby", "b", func(a *state.Assignment) {
-			a.Data.Source = state.DataSource{Kind: state.FromStaged, Staged: 1, Branch: "x"}
+			a.Data.Source = state.DataSource{Kind: state.FromStaged, Staged: 1, Branch: state.StagedBranch{ID: "x"}}
 		}, "not valid with the duty"},
 		{"an adoption of nothing", "b", func(a *state.Assignment) { a.Data.Origin.Kind = state.OriginAdopted }, "describe a server"},
 		{"an adoption of any system", "b", func(a *state.Assignment) { a.Data.Origin = state.Adoption{}.Origin() }, "no system identifier"},

@@ -420,7 +420,7 @@ func TestRecoveryOfMoreReplicationOriginsThanTheDefault(t *testing.T) {
 		t.Fatal(err)
 	}
 	options := recovery.RestoreOptions{Generation: 2, Files: pgtest.Files(limit + " = 12")}
-	if err := b.Recovery.Staged().Activate(t.Context(), 1, branch.ID, options); err != nil {
+	if err := b.Recovery.Staged().Activate(t.Context(), 1, branch, options); err != nil {
 		t.Fatal(err)
 	}
 	if got := b.MustStart(t).SQL(t, "SELECT count(*) FROM pg_replication_origin_status"); got != "12" {

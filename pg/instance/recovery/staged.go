@@ -248,17 +248,16 @@ func (s *tempServer) lowerLimits(ctx context.Context, limits map[string]int64) e
 	return s.stop(ctx)
 }
 
-// Activate replaces the stopped data directory with the complete copy of an operation, whose Branch has the given ID. Of
-// o, it uses Generation, SystemID, Retain, Diverged and Files. It returns an error if there is no such copy, and otherwise
-// those of Restore.
-func (s Staged) Activate(ctx context.Context, operation uint64, branch string, o RestoreOptions) error {
+// Activate replaces the stopped data directory with the copy of an operation that ends with b. Of o, it uses Generation,
+// SystemID, Retain, Diverged and Files. It returns an error if there is no such copy, and otherwise those of Restore.
+func (s Staged) Activate(ctx context.Context, operation uint64, b Branch, o RestoreOptions) error {
 	d := s.r.dir
 	return d.Change(func() error {
 		if done, err := d.CheckReplaceable(ctx, o.Generation, o.SystemID); done || err != nil {
 			return err
 		}
 		f := s.load(operation)
-		if f.Branch.ID == "" || f.Branch.ID != branch {
+		if f.Branch.ID == "" || f.Branch != b {
 			return fmt.Errorf("the staged data of operation %d is no longer in %s", operation, s.dir.Path())
 		}
 		// The cluster has written on its previous timeline since the copy was promoted.

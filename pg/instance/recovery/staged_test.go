@@ -55,13 +55,17 @@ func checkActivated(t *testing.T, n *pgtest.Node, o recovery.StageOptions, b rec
 	if standby {
 		options.Files = pgtest.DetachedFiles()
 	}
-	if err := n.Recovery.Staged().Activate(t.Context(), o.Operation+1, b.ID, options); err == nil {
+	if err := n.Recovery.Staged().Activate(t.Context(), o.Operation+1, b, options); err == nil {
 		t.Fatal("the copy of another operation was activated")
 	}
-	if err := n.Recovery.Staged().Activate(t.Context(), o.Operation, "other", options); err == nil {
-		t.Fatal("the copy of another promotion was activated")
+	otherCopy, laterPromotion := b, b
+	otherCopy.ID, laterPromotion.Timeline = "other", b.Timeline+1
+	for _, other := range []recovery.Branch{otherCopy, laterPromotion} {
+		if err := n.Recovery.Staged().Activate(t.Context(), o.Operation, other, options); err == nil {
+			t.Fatalf("the copy was activated for %+v", other)
+		}
 	}
-	if err := n.Recovery.Staged().Activate(t.Context(), o.Operation, b.ID, options); err != nil {
+	if err := n.Recovery.Staged().Activate(t.Context(), o.Operation, b, options); err != nil {
 		t.Fatal(err)
 	}
 	if got := pgtest.Inspect(t, n).Timeline; got != o.MinTimeline {

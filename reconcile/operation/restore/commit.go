@@ -73,7 +73,7 @@ func (p *planner) commitNode(a *state.Assignment, generation uint64) {
 		a.Task = p.Record.UpgradeTask()
 	}
 	if isPrimary || p.isStaged(a.Node) && !data.Copied {
-		source := state.DataSource{Kind: state.FromStaged, Staged: p.Operation.ID, Branch: p.params.Branch.ID}
+		source := state.DataSource{Kind: state.FromStaged, Staged: p.Operation.ID, Branch: p.params.Branch}
 		a.Data = state.Data{Generation: generation, Source: source, KeepOldCopy: a.Data.KeepOldCopy, MovedFrom: a.Data.MovedFrom}
 	}
 	if isPrimary {

@@ -111,6 +111,13 @@ func StopsWrites(rec *state.Record) (Params, bool) {
 	return find(rec, func(p state.Phase) bool { return p.Disruption == state.DisruptsWrites })
 }
 
+// SuspendsPlanning reports whether a restore suspends ordinary planning. Plans then have only the restore's steps, and
+// show nothing about the other steps of the current run.
+func SuspendsPlanning(rec *state.Record) bool {
+	_, found := find(rec, func(p state.Phase) bool { return p.Locks.Excludes(state.ToPlan) })
+	return found
+}
+
 func find(rec *state.Record, match func(state.Phase) bool) (Params, bool) {
 	op := rec.ActiveOperation(Name)
 	if op == nil || !match(op.Phase) {

@@ -237,7 +237,7 @@ func (s *Stager) Activate(ctx context.Context, inst *instance.Instance, a state.
 	s.using.Lock()
 	defer s.using.Unlock()
 	retain, diverged := s.pr.retainReason(a)
-	return inst.Recovery.Staged().Activate(ctx, a.Data.Source.Staged, a.Data.Source.Branch, recovery.RestoreOptions{
+	return inst.Recovery.Staged().Activate(ctx, a.Data.Source.Staged, branchOf(a.Data.Source.Branch), recovery.RestoreOptions{
 		Generation: a.Data.Generation, SystemID: a.SystemID, Files: s.pr.env.InitialConfig(inst, a),
 		Retain: retain, Diverged: diverged,
 	})

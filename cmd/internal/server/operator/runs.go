@@ -14,6 +14,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -95,7 +96,7 @@ func progressOf(leader Observer, rec *state.Record, run state.Run, now time.Time
 	}
 	resp := api.RunResponse{
 		Run: run, Elapsed: now.Sub(run.Started), StepElapsed: stepTimes(run, now),
-		Activities: map[string]state.Activity{}, Problems: map[string]state.Problem{}, Waits: waitsOf(run, plan, obs),
+		Activities: map[string]state.Activity{}, Problems: map[string]state.Problem{}, Waits: waitsOf(rec, run, plan, obs),
 		Blocked: plan.Blocked,
 	}
 	for name, v := range obs.Nodes {
@@ -114,12 +115,15 @@ func progressOf(leader Observer, rec *state.Record, run state.Run, now time.Time
 
 // waitsOf returns the wait reason of each step, by ID. A step that has started may have to wait again: for its node, or
 // for other steps after the plan has changed.
-func waitsOf(run state.Run, plan reconcile.Plan, obs state.Observed) map[string]string {
+func waitsOf(rec *state.Record, run state.Run, plan reconcile.Plan, obs state.Observed) map[string]string {
 	waits, running, summaries := map[string]string{}, map[string]bool{}, map[string]string{}
 	for _, s := range run.Steps {
 		running[s.ID] = s.State == state.StepRunning
 		if v, member := obs.Nodes[s.Node]; running[s.ID] && member && !v.Reachable {
 			waits[s.ID] = fmt.Sprintf("ramd on node %s to respond", s.Node)
+		}
+		if s.Finished.IsZero() && s.Kind != state.StepRestore && restore.SuspendsPlanning(rec) {
+			waits[s.ID] = "the restore of the cluster"
 		}
 	}
 	for _, s := range plan.Steps {

@@ -32,7 +32,7 @@ func TestStepsOfARunWaitAgainWhenThePlanHasChanged(t *testing.T) {
 	reachable := state.NodeView{Reachable: true}
 	obs := state.Observed{Nodes: map[string]state.NodeView{"a": reachable, "b": reachable, "c": reachable, "d": {}, "e": reachable}}
 	want := map[string]string{"configure/a": "another step: restart PostgreSQL on b; restart PostgreSQL on c", "restart/b": "other settings", "configure/d": "ramd on node d to respond"}
-	if difference := cmp.Diff(want, waitsOf(run, plan, obs)); difference != "" {
+	if difference := cmp.Diff(want, waitsOf(&state.Record{}, run, plan, obs)); difference != "" {
 		t.Error(difference)
 	}
 }
@@ -69,5 +69,17 @@ func TestNodeActionsAreNotStoredDuringARelease(t *testing.T) {
 				t.Errorf("%s of %s: %v", action, node, err)
 			}
 		}
+	}
+}
+
+func TestStepsWaitForARestoreThatSuspendsPlanning(t *testing.T) {
+	rec := &state.Record{Operations: []state.Operation{{Kind: state.RestoreOperation, Phase: state.Phase{Locks: state.WholeCluster}}}}
+	run := state.Run{Steps: []state.RunStep{
+		{ID: "sync/a", Kind: state.StepSync, State: state.StepRunning},
+		{ID: "restore-fence/1/a", Kind: state.StepRestore, State: state.StepRunning},
+	}}
+	want := map[string]string{"sync/a": "the restore of the cluster"}
+	if difference := cmp.Diff(want, waitsOf(rec, run, reconcile.Plan{}, state.Observed{})); difference != "" {
+		t.Error(difference)
 	}
 }
