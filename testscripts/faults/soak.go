@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -248,6 +249,11 @@ func (s *soak) operate(args ...string) bool {
 		limit = 20 * time.Second
 	}
 	r := s.CtlFor(limit, args...)
+	// The retention policy begins a prune after a backup. A command that needs the backups tells the operator to wait.
+	if m := pruneInProgress.FindStringSubmatch(r.String()); m != nil && r.Code > 0 {
+		s.CtlFor(limit, "operation", "follow", m[1])
+		r = s.CtlFor(limit, args...)
+	}
 	err := commandError(args, r)
 	switch {
 	case err == nil:
@@ -259,6 +265,8 @@ func (s *soak) operate(args ...string) bool {
 	s.round.disturbed = s.round.disturbed || err != nil
 	return err == nil
 }
+
+var pruneInProgress = regexp.MustCompile(`operation (\d+) \(prune\) is in progress`)
 
 // await retries attempt until it returns nil. After cluster.Timeout it fails the test.
 func (s *soak) await(description string, attempt func() error) {

@@ -247,6 +247,9 @@ func (s *soak) upgradeMinor(string, uint64) {
 	if !s.round.disturbed {
 		s.Await("the status shows the installed programs", func(now status.Status) error {
 			return s.onDataNodes(func(node string) error {
+				if slices.Contains(s.removed, node) {
+					return nil
+				}
 				if b := cluster.NodeStatus(now, node).Binaries; upgraded(node) != nil && (b == nil || len(b.Replaced) == 0) {
 					return errors.New("no program is reported as replaced")
 				}
