@@ -34,6 +34,8 @@ func assigned(role state.Role) state.Assignment {
 		a.Duty = state.Detach(state.Replay{})
 	case "stopping":
 		a.Duty = state.Drain(state.Replay{})
+	case "restoring-primary":
+		a.SystemID, a.Data.Source = 0, state.RestoreFrom(backup)
 	case "restored-primary":
 		a.Data.Source = state.RestoreFrom(backup)
 	case "staged-primary":
@@ -54,8 +56,6 @@ func assigned(role state.Role) state.Assignment {
 		a.Duty, a.Data.Origin = follow.Duty(), adoption.Origin()
 	case "late-standby":
 		a.Duty, a.Data.Origin, a.Data.State = follow.Duty(), adoption.Origin(), state.DataCatchingUp
-	case "adopted-restored":
-		a.Data.Source, a.Data.Origin = state.RestoreFrom(backup), adoption.Origin()
 	case "rewound":
 		follow.Rewind = true
 		a.Duty = follow.Duty()
@@ -68,7 +68,7 @@ func assigned(role state.Role) state.Assignment {
 // hostWith returns a host that matches its assignment, except for the deviations that the keywords describe.
 func hostWith(t *testing.T, role state.Role, words string) nodeplan.HostState {
 	t.Helper()
-	primary := role == state.RolePrimary || role == state.RoleRetired || role == "existing" || role == "stepping-down" || role == "adopted" || role == "adopted-restored"
+	primary := role == state.RolePrimary || role == state.RoleRetired || role == "existing" || role == "stepping-down" || role == "adopted"
 	l := nodeplan.HostState{
 		Data:          pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: 2, Standby: !primary},
 		Server:        pg.Server{State: pg.ServerRunning, Guarded: true, Recovery: !primary},
@@ -220,9 +220,8 @@ func TestNextAction(t *testing.T) {
 		{"keep the old upstream of a starting standby until there is a new one", "detached", "unwritten starting", ""},
 
 		{"never run initdb once the cluster has data", "primary", "absent stopped", "fail: the data directory of the primary is missing: restore it, or make another node the primary (ramctrl failover)"},
-		{"restore a primary from a backup", "restored-primary", "absent stopped", "restore"},
-		{"stop a primary before a backup replaces its data", "restored-primary", "older-generation", "stop"},
-		{"restore a primary over older data", "restored-primary", "older-generation stopped", "restore"},
+		{"restore a primary from a backup", "restoring-primary", "absent stopped", "restore"},
+		{"no second restore with the permit of a restart", "restored-primary", "absent stopped", "fail: the data directory of the primary is missing: restore it, or make another node the primary (ramctrl failover)"},
 		{"stop the server before its staged copy is activated", "staged-primary", "older-generation", "abandon"},
 		{"activate the staged copy", "staged-primary", "older-generation stopped", "activate"},
 		{"complete an interrupted activation", "staged-primary", "absent stopped", "activate"},

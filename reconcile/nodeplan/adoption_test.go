@@ -35,7 +35,6 @@ func TestNextActionDuringAnAdoption(t *testing.T) {
 		{"report that the replaced primary has stopped", "stepping-down", "unapplied stopped", "step-down"},
 		{"leave the replaced primary stopped", "stepping-down", "stopped", ""},
 		{"restart the replaced primary if no other server would archive its last WAL", "stepping-down", "unarchived unwritten stopped", "write"},
-		{"restore an adopted cluster", "adopted-restored", "older-generation stopped", "restore"},
 		{"never roll back an adoption once failovers are possible", "adopted", "did-not-start stopped", "start"},
 		{"kill an adopted writable server when another node is the primary", "adopted-standby", "did-not-start writable", "kill"},
 	})

@@ -77,6 +77,9 @@ func (w *World) forgetRecentConfirmations(h *host, after *diskSnapshot) {
 	isForgotten := func(a ack) bool {
 		lost := h.has(a) && (a.at > len(after.disk.wal) || after.disk.wal[a.at-1].id != a.id)
 		lostFromStore := h.store.has(a) && !after.store.has(a)
+		if lost && !w.durable(w.Record) && !slices.ContainsFunc(w.hosts, func(o *host) bool { return o != h && o.has(a) }) {
+			return true // since the write, a spec in async mode may have removed the WAL witness that had its other copy
+		}
 		return (lost && !wroteAsPrimary(a) || lostFromStore) && lsn(a.at) > mark.Confirmed
 	}
 	for i, a := range w.acks.all {

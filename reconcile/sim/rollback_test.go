@@ -93,6 +93,21 @@ func TestPermitFromBeforeARebootIsNotUsed(t *testing.T) {
 	w.checkPrimaryHas(t, acknowledged)
 }
 
+// The leader issues a second permit while the server is starting with the first.
+func TestWatermarkAdvancesAfterAnUnusedPermit(t *testing.T) {
+	w := newConverged(t, 1, "a b c")
+	a := w.Record.Assignments["a"]
+	a.Serial++
+	a.PermitStart(state.Report{})
+	change := state.StateChange{Revision: w.Record.Revision, Assignments: []state.Assignment{a}}
+	noError(t, w.Propose(state.Command{BeginStep: &state.BeginStep{Step: "revive/a", Change: change}}))
+	w.runFor(t, 100)
+	before := w.Record.Watermark
+	if w.runFor(t, int(2*liveness.WatermarkInterval/tick)); w.Record.Watermark == before {
+		t.Errorf("the watermark stays at %+v", before)
+	}
+}
+
 // The only standby returns from a snapshot, and forms a majority with the witness before the primary is back.
 func TestStandbyFromSnapshotIsNotPromotedBelowTheWatermark(t *testing.T) {
 	w := newConverged(t, 1, "a b w(witness)")

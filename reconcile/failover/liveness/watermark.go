@@ -35,8 +35,9 @@ func RunsAsAssignedPrimary(rec *state.Record, obs state.Observed) bool {
 	r := view.Report
 	writable := view.Running() && !r.Server.Recovery && r.Server.Guarded && r.Server.LSN != 0
 	hasAssignedData := r.Data.SystemID == rec.SystemID && r.Data.Generation >= assigned.Data.Generation
-	return writable && hasAssignedData && view.Freshness(assigned) == state.Current &&
-		r.UsedStartPermit >= assigned.Grant.StartPermit
+	// A permit stays unused if it arrives during a start, and its use is forgotten if ramd loses its directory.
+	permitted := max(r.UsedStartPermit, r.AppliedSerial) >= assigned.Grant.StartPermit
+	return writable && hasAssignedData && view.Freshness(assigned) == state.Current && permitted
 }
 
 // confirmedLSN returns the position that as many standbys as a commit needs have replayed, or zero. Unlike their flush
