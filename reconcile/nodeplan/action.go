@@ -263,10 +263,8 @@ func provideData(a state.Assignment, host HostState) Action {
 	if a.Detached() {
 		return Action{}
 	}
-	// A primary is restored only before its first start. If it loses the restored data later, a standby has newer data.
-	// An unused permit alone does not show a first start, because each restart has its own.
-	neverStarted := a.SystemID == 0 && host.UsedStartPermit < a.Grant.StartPermit
-	if a.Restore() != nil && (a.Role() == state.RoleStandby || neverStarted) {
+	// A primary is restored only until the cluster has data. If it loses that data later, a standby has newer data.
+	if a.Restore() != nil && (a.Role() == state.RoleStandby || a.SystemID == 0) {
 		if host.Server.State != pg.ServerStopped {
 			return Action{Kind: ActStop, Step: state.StepRestore, Reason: "its data is replaced from a backup"}
 		}

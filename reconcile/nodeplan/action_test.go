@@ -221,6 +221,7 @@ func TestNextAction(t *testing.T) {
 
 		{"never run initdb once the cluster has data", "primary", "absent stopped", "fail: the data directory of the primary is missing: restore it, or make another node the primary (ramctrl failover)"},
 		{"restore a primary from a backup", "restoring-primary", "absent stopped", "restore"},
+		{"restore again after a failed first start", "restoring-primary", "absent stopped permit-used", "restore"},
 		{"no second restore with the permit of a restart", "restored-primary", "absent stopped", "fail: the data directory of the primary is missing: restore it, or make another node the primary (ramctrl failover)"},
 		{"stop the server before its staged copy is activated", "staged-primary", "older-generation", "abandon"},
 		{"activate the staged copy", "staged-primary", "older-generation stopped", "activate"},
