@@ -93,6 +93,9 @@ func (r Report) HasLoaded(a Assignment) bool { return r.LoadedSerial == a.Serial
 // HasFinished reports whether the agent has completed the last stage of the assignment.
 func (r Report) HasFinished(a Assignment) bool { return r.AppliedSerial >= a.Serial }
 
+// FinishedSince reports whether the agent has completed the assignment with the given serial, or a later one.
+func (r Report) FinishedSince(serial uint64) bool { return r.AppliedSerial >= serial }
+
 // Settled reports whether the agent has finished every assignment that it has received.
 func (r Report) Settled() bool { return r.AppliedSerial >= r.ReceivedSerial() }
 

@@ -36,7 +36,7 @@ func RunsAsAssignedPrimary(rec *state.Record, obs state.Observed) bool {
 	writable := view.Running() && !r.Server.Recovery && r.Server.Guarded && r.Server.LSN != 0
 	hasAssignedData := r.Data.SystemID == rec.SystemID && r.Data.Generation >= assigned.Data.Generation
 	// A permit stays unused if it arrives during a start, and its use is forgotten if ramd loses its directory.
-	applied := r.AppliedSerial >= assigned.Grant.StartPermit && r.Server.Timeline >= assigned.Grant.Timeline
+	applied := r.FinishedSince(assigned.Grant.StartPermit) && r.Server.Timeline >= assigned.Grant.Timeline
 	permitted := r.UsedStartPermit >= assigned.Grant.StartPermit || applied
 	return writable && hasAssignedData && view.Freshness(assigned) == state.Current && permitted
 }
