@@ -184,6 +184,11 @@ func TestGuardClearsLeftoversOfPreviousServer(t *testing.T) {
 	c := w.spawn(t)
 	w.keepBusy(t)
 	memory := sharedMemory(t, w.cfg.DataDir, c.Last().PID)
+	var session int
+	if err := w.connect(t).QueryRow(t.Context(), "SELECT pg_backend_pid()").Scan(&session); err != nil {
+		t.Fatal(err)
+	}
+	kill(t, session, syscall.SIGSTOP)      // even a busy session may notice the exit of the postmaster
 	kill(t, c.Last().PID, syscall.SIGSTOP) // so that it does not stop its children when the guard dies
 	kill(t, c.Last().GuardPID, syscall.SIGKILL)
 	kill(t, c.Last().PID, syscall.SIGKILL)
