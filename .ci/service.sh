@@ -27,7 +27,7 @@ make_root() {
   mkdir -p "$root" "$work"/base/{changed,overlay}
   mount -t overlay overlay -o "lowerdir=/,upperdir=$work/base/changed,workdir=$work/base/overlay" "$root"
   find "$root/etc/systemd/system" -mindepth 1 -delete
-  rm -rf "$root"/etc/{fstab,ram} "$root"/var/{lib/ram,log/journal}
+  rm -rf "$root"/etc/{fstab,ram} "$root"/var/{lib/ram,log/journal} "$root"/{etc,var/lib}/postgresql/*
   mkdir -p "$root"/etc/systemd/system "$root/tmp"
 }
 
@@ -230,6 +230,12 @@ package_versions() { each dpkg-query --show --showformat '${Version}\n' ram; }
 postmasters() { each sh -c 'head -n1 /var/lib/ram/orders/*/postgres/postmaster.pid'; }
 
 check_installation() {
+  on c pg_createcluster 15 main >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "Debian's cluster cannot be created"; }
+  play_fails 'Require that none starts on the port'
+  grep -q 'Debian starts the cluster 15/main on port 5432' "$work/play" || { show_play; fail "the cluster is not named"; }
+  on c sh -c 'echo manual >/etc/postgresql/15/main/start.conf'
+  say "the playbook rejected a stopped cluster of Debian that would take the port at the next boot"
+
   play
   responds /primary || fail "machine a is not the primary"
   [[ $(each stat -c %a /etc/ram/{orders,backup}.key) == '600 600 600 600 600 600' ]] || fail "the keys are not private"

@@ -25,4 +25,31 @@ cluster "orders" {
     host = "10.0.0.13"
     zone = "west"
   }
+
+  # For backups, enable these blocks, and set the URL to a directory that all hosts mount, or to a bucket.
+  #
+  # repository "main" {
+  #   url = "file:///mnt/backups/orders"
+  #
+  #   encryption {
+  #     key_file = "/etc/ram/backup.key" # the playbook generates it
+  #   }
+  # }
+  #
+  # archive {
+  #   repository = "main"
+  # }
+  #
+  # backup "nightly" {
+  #   repository = "main"
+  #   schedule   = "0 2 * * *"
+  #
+  #   keep {
+  #     last = 7
+  #   }
+  #
+  #   verify {
+  #     schedule = "0 5 * * 0"
+  #   }
+  # }
 }

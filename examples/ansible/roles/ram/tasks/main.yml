@@ -3,6 +3,28 @@
 - name: Inspect the host
   ansible.builtin.import_tasks: inspect.yml
 
+# A cluster that is stopped now would otherwise take the port at the next boot. An adoption disables its cluster itself.
+- name: Check Debian's clusters
+  when: ram_installed_version | length == 0 and ram_apply | bool
+  block:
+    - name: List Debian's clusters
+      ansible.builtin.shell: if command -v pg_lsclusters >/dev/null; then pg_lsclusters --no-header --start-conf; fi
+      register: ram_debian
+      changed_when: false
+
+    - name: Require that none starts on the port of PostgreSQL
+      ansible.builtin.assert:
+        that: ram_conflicts | length == 0
+        quiet: true
+        fail_msg: >-
+          Debian starts the cluster {{ ram_conflicts | join(', ') }} on port {{ ram_postgres_port }} at boot. To keep its
+          data in use, adopt it (ram_apply: false). Otherwise stop it, and write "manual" to its start.conf in
+          /etc/postgresql. If the spec has another port, set ram_postgres_port.
+      vars:
+        ram_line: '^(\S+) +(\S+) +{{ ram_postgres_port }} +\S*,auto\b.*'
+        ram_conflicts: "{{ ram_debian.stdout_lines | select('match', ram_line) | map('regex_replace', ram_line, ram_name) | list }}"
+        ram_name: '\1/\2'
+
 # This precedes PostgreSQL, because the package keeps Debian from creating a default cluster on port 5432.
 - name: Install ram
   when: ram_installed_version | length == 0
