@@ -2,12 +2,16 @@ package hclspec
 
 import (
 	"bytes"
+	"regexp"
 
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/hashicorp/hcl/v2/hclwrite"
 
 	"github.com/hashicorp/hcl/v2"
 )
+
+// crlf matches CRLF, and any further carriage returns before it, which a comment may contain.
+var crlf = regexp.MustCompile(`\r+\n`)
 
 // Format returns a spec in the canonical layout: two-space indentation, aligned equals signs, no trailing white space,
 // no consecutive blank lines, no blank lines at the start or end of a block, and one final newline. It is idempotent.
@@ -17,7 +21,7 @@ func Format(name string, text []byte) ([]byte, error) {
 	if !r.parseSyntax([]Source{{Name: name, Text: text}}) {
 		return nil, r.diagnostics()
 	}
-	text = bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
+	text = crlf.ReplaceAllLiteral(text, []byte("\n"))
 	return tidyLines(hclwrite.Format(text)), nil
 }
 
@@ -31,7 +35,7 @@ func tidyLines(text []byte) []byte {
 			out = append(out, line)
 			continue
 		}
-		line = bytes.TrimRight(line, " \t")
+		line = bytes.TrimRight(line, " \t\r")
 		if len(line) == 0 && (len(out) == 0 || opens(out[len(out)-1]) || len(out[len(out)-1]) == 0) {
 			continue
 		}
