@@ -54,8 +54,10 @@ func (w *World) acknowledge(h *host, at int) {
 	if p != nil && p != h {
 		// A node that has lost data since it was chosen must not be promoted, which checkPromotion checks.
 		unusable := p.disk.state != pg.DirCluster || w.dataLost && w.lostInTerm == rec.Term && p.disk.timeline() <= h.disk.timeline()
+		// A host that resumes after a suspension still reads the confirmations that its standbys had sent before.
+		replicated := h.server.syncDefined && p.has(a)
 		switch {
-		case w.acks.chosenByLease && p.server.writable() && !w.guardFaults:
+		case w.acks.chosenByLease && p.server.writable() && !w.guardFaults && !replicated:
 			w.violation("S3: %s acknowledges a write while %s is the primary and accepts writes", h.name, p.name)
 		case !w.acks.chosenByLease && a.guaranteed && !p.has(a) && !unusable:
 			w.violation("S2: %s acknowledges write %d at %s, which the primary %s does not have", h.name, a.id, lsn(at), p.name)
