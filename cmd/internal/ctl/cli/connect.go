@@ -169,7 +169,8 @@ func (a *App) token() (string, error) {
 		return token, nil
 	}
 	if path == "" {
-		return "", errors.New("no token: set --token-file or RAM_TOKEN_FILE to the admin.token in a ramd data directory, or set RAM_TOKEN")
+		return "", errors.New("no token: set --token-file or RAM_TOKEN_FILE to the admin.token in a ramd data directory, " +
+			"or set RAM_TOKEN; on a node, run ramctrl as the ramd user, normally root")
 	}
 	text, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrPermission) {
