@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/hcl/v2"
 )
 
-// crlf matches CRLF, and any further carriage returns before it, which a comment may contain.
-var crlf = regexp.MustCompile(`\r+\n`)
+// crlf matches the carriage returns at the end of a line. A comment may end with several.
+var crlf = regexp.MustCompile(`\r+(\n|$)`)
 
 // Format returns a spec in the canonical layout: two-space indentation, aligned equals signs, no trailing white space,
 // no consecutive blank lines, no blank lines at the start or end of a block, and one final newline. It is idempotent.
@@ -53,8 +53,11 @@ func tidyLines(text []byte) []byte {
 	return append(bytes.Join(out, []byte("\n")), '\n')
 }
 
+// opens reports whether a line ends with an opening brace or bracket that is not part of a comment.
 func opens(line []byte) bool {
-	return len(line) > 0 && bytes.ContainsAny(line[len(line)-1:], "{[") && !bytes.HasPrefix(bytes.TrimSpace(line), []byte("#"))
+	tokens, _ := hclsyntax.LexConfig(line, "", hcl.InitialPos)
+	last := len(tokens) - 2 // before the end of the input
+	return last >= 0 && (tokens[last].Type == hclsyntax.TokenOBrace || tokens[last].Type == hclsyntax.TokenOBrack)
 }
 
 func closes(line []byte) bool {

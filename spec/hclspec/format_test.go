@@ -20,7 +20,8 @@ func TestFormat(t *testing.T) {
 		{"preserves multi-line comments", "/* a\n\n\n b  \n*/\na = 1\n", "/* a\n\n\n b  \n*/\na = 1\n"},
 		{"converts CRLF to LF", "a = 1\r\nb = 2\r\n", "a = 1\nb = 2\n"},
 		{"removes carriage returns at the end of a comment", "# a\r \n# b\r", "# a\n# b\n"},
-		{"removes repeated carriage returns in a multi-line comment", "/* a\n b\r\r\n*/\n", "/* a\n b\n*/\n"},
+		{"removes repeated carriage returns in a multi-line comment", "/* a\n b\r\r\n*/ # c\r", "/* a\n b\n*/ # c\n"},
+		{"ignores a brace at the end of a comment", "a = 1 # {\n\nbb = 2 // [\n\nc = 3\n", "a = 1 # {\n\nbb = 2 // [\n\nc = 3\n"},
 		{"returns no text for a blank file", "\n\n", ""},
 	} {
 		t.Run(tt.rule, func(t *testing.T) {
