@@ -232,7 +232,7 @@ postmasters() { each sh -c 'head -n1 /var/lib/ram/orders/*/postgres/postmaster.p
 check_installation() {
   on c pg_createcluster 15 main >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "Debian's cluster cannot be created"; }
   play_fails 'Require that none starts on the port'
-  grep -q 'Debian starts the cluster 15/main on port 5432' "$work/play" || { show_play; fail "the cluster is not named"; }
+  grep -q 'cluster 15/main uses port 5432' "$work/play" || { show_play; fail "the cluster is not named"; }
   on c sh -c 'echo manual >/etc/postgresql/15/main/start.conf'
   say "the playbook rejected a stopped cluster of Debian that would take the port at the next boot"
 

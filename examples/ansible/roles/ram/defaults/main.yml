@@ -12,7 +12,7 @@ ram_other_packages: []
 # The spec on the control node, as a single file. It is empty if the cluster is installed from Git.
 ram_spec: "{{ '' if 'RAMD_GIT_URL' in ram_environment else playbook_dir ~ '/' ~ ram_cluster ~ '.hcl' }}"
 
-# The port of PostgreSQL in the spec. The installation fails if Debian starts a cluster of its own on this port.
+# The node's PostgreSQL port in the spec, or 0 for a witness. The installation fails if a cluster of Debian uses it.
 ram_postgres_port: 5432
 
 # Whether to apply the spec to a cluster that has no revision yet. Later changes are never applied.

@@ -17,11 +17,11 @@
         that: ram_conflicts | length == 0
         quiet: true
         fail_msg: >-
-          Debian starts the cluster {{ ram_conflicts | join(', ') }} on port {{ ram_postgres_port }} at boot. To keep its
-          data in use, adopt it (ram_apply: false). Otherwise stop it, and write "manual" to its start.conf in
-          /etc/postgresql. If the spec has another port, set ram_postgres_port.
+          Debian's cluster {{ ram_conflicts | join(', ') }} uses port {{ ram_postgres_port }}, now or after the next boot. To
+          keep its data in use, adopt it (ram_apply: false). Otherwise stop it, and write "manual" to its start.conf in
+          /etc/postgresql. If this node has another port, set ram_postgres_port for the host; use 0 for a witness.
       vars:
-        ram_line: '^(\S+) +(\S+) +{{ ram_postgres_port }} +\S*,auto\b.*'
+        ram_line: '^(\S+) +(\S+) +{{ ram_postgres_port }} +(online|\S*,auto\b).*'
         ram_conflicts: "{{ ram_debian.stdout_lines | select('match', ram_line) | map('regex_replace', ram_line, ram_name) | list }}"
         ram_name: '\1/\2'
 
