@@ -271,6 +271,12 @@ func (s *soak) upgradeMajor(_ string, pick uint64) {
 		return
 	}
 	s.settle()
+	if s.consumer != nil && s.awaitSlotWithinLimit() { // ram rejects an upgrade while a slot is lost
+		s.logf("  the consumer's slot has exceeded its limit")
+		s.report("health", s.awaitUnhealthy(consumerSlot, errors.New("the consumer's slot is lost")))
+		s.resetConsumer()
+		s.startWriting()
+	}
 	if s.layout.version < 17 {
 		s.dropSubscriptions("%")
 	}
