@@ -284,6 +284,8 @@ func (s *soak) markLogs() {
 var (
 	errorLine = regexp.MustCompile(`(?m)(\b(ERROR|FATAL|PANIC|WARNING):? |"level":"(error|warn)").*$`)
 	digits    = regexp.MustCompile(`[0-9][0-9A-F]*`)
+	// copyLost matches the message with which PostgreSQL invalidates the consumer's slot.
+	copyLost = regexp.MustCompile(`invalidating (obsolete replication )?slot "` + consumerSlot + `"`)
 )
 
 // checkLogs checks that no log has repeated an error five times while the cluster was settled. The count continues
@@ -295,8 +297,12 @@ func (s *soak) checkLogs() error {
 		s.must(err)
 		text, err := io.ReadAll(io.NewSectionReader(file, size, 1<<24))
 		s.must(errors.Join(err, file.Close()))
+		// Before PostgreSQL 17, a standby is restarted to replace a copy that has exceeded the limit on WAL.
+		restarts := s.layout.has("limits") && s.layout.version < 17 && copyLost.Match(text)
 		for _, line := range errorLine.FindAllString(string(text), -1) {
-			counts[log+": "+digits.ReplaceAllString(line, "N")]++
+			if !restarts || !strings.HasSuffix(line, "due to administrator command") {
+				counts[log+": "+digits.ReplaceAllString(line, "N")]++
+			}
 		}
 	}
 	var problems []string
