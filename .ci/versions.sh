@@ -13,6 +13,7 @@
 # With RAM_SOAK_HOURS, which make soak-versions sets, the directories also have the tools that the soak needs.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+source .ci/debian.sh
 
 readonly nightly='|TestMajorUpgradeFrom18To19$|TestFailoverWithStuckStandby$|TestRestoreAroundStatements|RetainedDeadTuples|ForTwentyRounds'
 readonly run=${RUN:-TestOneVersion\$${RAM_TEST_NIGHTLY:+$nightly}}
@@ -25,9 +26,6 @@ fail() {
   say "$*" >&2
   exit 1
 }
-
-# find_mirror prints the URL of the configured Debian mirror.
-find_mirror() { apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | sort -u | head -n1; }
 
 # release_of VERSION: prints the Debian releases that provide the version.
 release_of() {
@@ -49,23 +47,14 @@ packages_of() {
 
 # download VERSION DIRECTORY RELEASE...: downloads the packages and all their dependencies.
 download() {
-  local version=$1 dir=$2 options
+  local version=$1 dir=$2
   shift 2
-  mkdir -p "$dir"/{lists,archives}/partial
-  : >"$dir/status"
+  mkdir -p "$dir"
   printf "deb $mirror %s main\n" "$@" >"$dir/sources.list"
   # Nothing else comes from experimental.
   printf '%s\n' "Package: src:postgresql-$version" 'Pin: release a=experimental' 'Pin-Priority: 990' >"$dir/preferences"
-  options=(
-    -o Dir::State="$dir" -o Dir::State::status="$dir/status" -o Dir::Cache="$dir"
-    -o Dir::Etc::sourcelist="$dir/sources.list" -o Dir::Etc::sourceparts=/dev/null
-    -o Dir::Etc::preferences="$dir/preferences" -o Dir::Etc::preferencesparts=/dev/null
-    -o Acquire::Check-Valid-Until=false -o Acquire::Languages=none -o Acquire::IndexTargets::deb::DEP-11::DefaultEnabled=false
-    -o APT::Install-Recommends=false -o APT::Sandbox::User=root
-  )
   # shellcheck disable=SC2046 # word splitting is intended
-  apt-get -q "${options[@]}" update &&
-    apt-get -q -y "${options[@]}" install --download-only $(packages_of "$version") dash coreutils
+  download_packages "$dir" $(packages_of "$version") dash coreutils
 }
 
 # unpack DIRECTORY ROOT: unpacks the downloaded packages without running their scripts.
@@ -145,8 +134,6 @@ main() {
   mapfile -t packages < <(test_packages)
   ((${#packages[@]} > 0)) || fail "no test in testscripts matches $run"
   mirror=$(find_mirror)
-  # apt reports a source's origin only after it has read the package lists.
-  if [[ ! $mirror ]] && apt-get -q update >/dev/null; then mirror=$(find_mirror); fi
   [[ $mirror ]] || fail "apt has no source of Debian's packages"
   shopt -s extglob
   mkdir -p "$cache"
@@ -154,7 +141,7 @@ main() {
   trap 'rm -rf --one-file-system "$work"' EXIT
   chmod 755 "$work"
   export mirror
-  export -f download packages_of
+  export -f download download_packages packages_of
   for version in "$@"; do fetch "$version"; done
   mkdir "$work/programs"
   CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags=-w -o "$work/programs/" ./cmd/ramd ./cmd/ramctrl
