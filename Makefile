@@ -29,7 +29,7 @@ NODES        = 3
 PREFIX       = /usr/local
 
 # Variables of make soak; see CONTRIBUTING.md.
-SOAK_VARIABLES = HOURS SEED ROUNDS POSTGRES LAYOUT STEPS CHECKS KEEP_GOING SHORTEN
+SOAK_VARIABLES = HOURS SEED ROUNDS POSTGRES LAYOUT WITHOUT STEPS CHECKS KEEP_GOING SHORTEN
 
 # Variables of make compare.
 ROWS         = .
@@ -282,12 +282,13 @@ SOAK = $(foreach v,$(SOAK_VARIABLES),RAM_SOAK_$(v)='$($(v))')
 
 .PHONY: soak
 soak: integration-prerequisites ## operate and break long-lived clusters for HOURS, and check them without trusting ram (root)
-	@postgres=$$(.ci/postgres.sh); RAM_TEST_BINDIRS=$$postgres $(SOAK) \
+	@postgres=$$(.ci/postgres.sh); pgbouncer=$$(.ci/pgbouncer.sh); \
+	  RAM_TEST_BINDIRS=$$postgres RAM_TEST_PGBOUNCER=$$pgbouncer $(SOAK) \
 	  $(RUNTESTS) -strict -verbose -- -count=1 -vet=off -timeout 0 -run '^TestSoak$$' ./testscripts/faults
 
 .PHONY: soak-versions
 soak-versions: integration-prerequisites ## the soak on PostgreSQL 13 and 19 side by side, or on POSTGRES (root)
-	@$(SOAK) RUN='^TestSoak$$' .ci/versions.sh $(POSTGRES)
+	@$(SOAK) RAM_SOAK_WITHOUT='busy,new-pooler,$(WITHOUT)' RUN='^TestSoak$$' .ci/versions.sh $(POSTGRES)
 
 # The parts run one at a time, and a failure of one does not hide those of the others.
 .PHONY: nightly

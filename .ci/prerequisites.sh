@@ -18,12 +18,12 @@ if [[ ${1:-} == --integration ]]; then
     [pgbouncer]=pgbouncer [haproxy]=haproxy [patroni]=patroni [etcd]=etcd-server [repmgr]=repmgr
     [prometheus]=prometheus [jq]=jq [zstd]=zstd [lz4]=lz4 [ip]=iproute2 [git]=git [gcc]=build-essential
     [gpg]=gnupg [ssh-keygen]=openssh-client [strace]=strace [age]=age [python3]=python3
-    [javac]=default-jdk-headless [pgbackrest]=pgbackrest
+    [javac]=default-jdk-headless [pgbackrest]=pgbackrest [mkfs.ext4]=e2fsprogs
   )
 elif [[ ${1:-} == --compare ]]; then
   others=(
     [patroni]=patroni [etcd]=etcd-server [pgbackrest]=pgbackrest [keepalived]=keepalived [curl]=curl
-    [pgbouncer]=pgbouncer [javac]=default-jdk-headless
+    [pgbouncer]=pgbouncer [javac]=default-jdk-headless [mkfs.ext4]=e2fsprogs
   )
   keep_postgres=1
 elif [[ ${1:-} == --docs ]]; then

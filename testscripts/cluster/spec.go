@@ -37,6 +37,8 @@ type Spec struct {
 	// UseDefaults omits the failover block, so that ram's defaults apply, and implies Initdb. It is for benchmarks, and
 	// for tests that write their own failover block.
 	UseDefaults bool
+	// FullSize omits the parameters that reduce the buffers and the WAL of a server.
+	FullSize bool
 }
 
 // Placeholders for lines of a spec, which Cluster.Text replaces.
@@ -102,9 +104,12 @@ func (s Spec) String() string {
 	} else {
 		b.WriteString(inheritedBinDir)
 	}
-	// Several clusters share the machine, and a server fills its WAL buffers when it starts.
-	fmt.Fprintf(&b, "    parameters = {\n      shared_buffers = \"16MB\"\n"+
-		"      wal_buffers = \"256kB\"\n      min_wal_size = \"32MB\"\n%s    }\n  }\n", lines(s.Parameters))
+	b.WriteString("    parameters = {\n")
+	if !s.FullSize {
+		// Several clusters share the machine, and a server fills its WAL buffers when it starts.
+		b.WriteString("      shared_buffers = \"16MB\"\n      wal_buffers = \"256kB\"\n      min_wal_size = \"32MB\"\n")
+	}
+	b.WriteString(lines(s.Parameters) + "    }\n  }\n")
 	for _, name := range s.Nodes {
 		fmt.Fprintf(&b, "  node %q {\n    host = \"@%[1]s\"\n", name)
 		if slices.Contains(s.Witnesses, name) {

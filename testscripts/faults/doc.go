@@ -26,6 +26,11 @@
 // TestSoak extends the random rounds with an operator's commands, an application, backups and a logical consumer, on one
 // long-lived cluster. The files soak*.go contain it, and CONTRIBUTING.md describes it.
 //
+// # Busy hosts
+//
+// MountVolumes gives each host a throttled disk with a page cache of its own, whose power CutPower can cut.
+// BusyParameters and StartUpdates are the matching settings and load. The soak and package compare use them.
+//
 // # Timing
 //
 // Tests must pass on a busy machine. They wait for conditions and assert order and counts; a sleep is the duration or

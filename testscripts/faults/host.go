@@ -29,6 +29,8 @@ type Host struct {
 	tun   *os.File
 	// prelude are shell commands that precede each command, in a mount namespace of its own; see Bind.
 	prelude string
+	// volume is nil unless the host is busy; see MountVolumes.
+	volume *volume
 }
 
 // NewHost creates a host attached to n. It returns an error if the namespace or its TUN device cannot be created.
@@ -50,11 +52,15 @@ func NewHost(n *Net, name string, addr netip.Addr) (*Host, error) {
 	return h, nil
 }
 
-// Close kills all processes on the host and releases its namespace. It returns the error of KillAll.
+// Close kills all processes on the host and releases its namespace and its volume. It returns an error if a
+// process or a limit of the volume remains.
 func (h *Host) Close() error {
 	err := h.KillAll()
 	h.tun.Close()
 	h.space.close()
+	if h.volume != nil {
+		err = errors.Join(err, h.volume.close())
+	}
 	return err
 }
 
@@ -66,6 +72,9 @@ func (h *Host) Start(cmd *exec.Cmd) error {
 		cmd.Path = "/bin/sh"
 		cmd.SysProcAttr = cmp.Or(cmd.SysProcAttr, &syscall.SysProcAttr{})
 		cmd.SysProcAttr.Unshareflags |= unix.CLONE_NEWNS
+	}
+	if h.volume != nil {
+		h.volume.throttle.include(cmd)
 	}
 	return h.space.do(cmd.Start)
 }

@@ -39,6 +39,7 @@ func (c *Cluster) rollBackPrimary(_ string, pick uint64) {
 	time.Sleep(time.Duration(100+pick%6000) * time.Millisecond)
 	c.KillTree(c.names...)
 	snapshot.Restore()
+	c.SyncVolumes()
 	c.walDamaged = true
 	others := c.Others(primary)
 	c.Start(primary, others[pick%uint64(len(others))])

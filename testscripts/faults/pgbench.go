@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -19,7 +21,7 @@ import (
 func (c *Cluster) Pgbench(args ...string) string {
 	c.T().Helper()
 	var output bytes.Buffer
-	cmd := c.pgbench(nil, args)(context.Background())
+	cmd := c.pgbench(c.Superuser(), nil, args)(context.Background())
 	cmd.Stdout, cmd.Stderr = &output, &output
 	c.must(c.Client.Start(cmd))
 	if err := cmd.Wait(); err != nil {
@@ -32,9 +34,15 @@ func (c *Cluster) Pgbench(args ...string) string {
 // primary, and is started again after a second. stop is idempotent.
 func (c *Cluster) StartPgbench(args ...string) (stop func()) {
 	c.T().Helper()
+	return c.startPgbench(c.Superuser(), args...)
+}
+
+// startPgbench is like StartPgbench, but connects to the hosts of config as its user.
+func (c *Cluster) startPgbench(config *pgx.ConnConfig, args ...string) (stop func()) {
+	c.T().Helper()
 	// Without these options, pgbench would wait indefinitely for a partitioned server.
 	timeouts := pg.Conninfo{"keepalives_idle": "1", "keepalives_interval": "1", "tcp_user_timeout": "2000"}
-	command := c.pgbench(timeouts, slices.Concat([]string{"-n", "-T", "86400"}, args))
+	command := c.pgbench(config, timeouts, slices.Concat([]string{"-n", "-T", "86400"}, args))
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -53,18 +61,22 @@ func (c *Cluster) StartPgbench(args ...string) (stop func()) {
 	return stop
 }
 
-// pgbench returns a function that creates commands which run pgbench against the primary, with additional connection
-// options. The function may be called from any goroutine. A command is killed when its context is done.
-func (c *Cluster) pgbench(options pg.Conninfo, args []string) func(context.Context) *exec.Cmd {
-	c.T().Helper()
-	path, err := cluster.Program("pgbench")
-	c.must(err)
-	config := c.Superuser()
+// hostList returns the hosts of config, separated by commas.
+func hostList(config *pgx.ConnConfig) string {
 	hosts := []string{config.Host}
 	for _, f := range config.Fallbacks {
 		hosts = append(hosts, f.Host)
 	}
-	env := cluster.Environment("PGHOST="+strings.Join(hosts, ","), "PGPORT="+strconv.Itoa(int(config.Port)),
+	return strings.Join(hosts, ",")
+}
+
+// pgbench returns a function that creates commands which run pgbench against the primary, with additional connection
+// options. The function may be called from any goroutine. A command is killed when its context is done.
+func (c *Cluster) pgbench(config *pgx.ConnConfig, options pg.Conninfo, args []string) func(context.Context) *exec.Cmd {
+	c.T().Helper()
+	path, err := cluster.Program("pgbench")
+	c.must(err)
+	env := cluster.Environment("PGHOST="+hostList(config), "PGPORT="+strconv.Itoa(int(config.Port)),
 		"PGUSER="+config.User, "PGPASSWORD="+config.Password, "PGTARGETSESSIONATTRS=read-write", "PGCONNECT_TIMEOUT=2")
 	args = append(slices.Clone(args), pg.Conninfo{"dbname": config.Database}.String()+" "+options.String())
 	return func(ctx context.Context) *exec.Cmd {

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -49,6 +50,8 @@ type soak struct {
 	feed     *Writer   // the client of the publisher; nil without the option feed
 	history  history
 	moments  []moment
+	// orders is the latest number that a loadClient has used.
+	orders atomic.Int64
 	// oldest is the horizon at the end of the previous round, or after a fork. No node needs anything older.
 	oldest horizon
 	// logged counts the errors that the nodes have logged in consecutive rounds while the cluster was idle.
@@ -70,6 +73,8 @@ type roundState struct {
 	forked bool
 	// discarded is set if the cluster may have lost commits with the operator's consent.
 	discarded bool
+	// planned has the nodes that must neither crash nor be cloned, with the start of the round in their logs.
+	planned map[string]logPosition
 	// pending completes the steps whose outcome is known only after the repair.
 	pending []func()
 	// lastEvent and backups are those that preceded the round.
@@ -96,9 +101,13 @@ func newSoak(t testing.TB, l layout, selected []string, onFailure func(check str
 	s.installations = map[int]*pgtest.Installation{}
 	s.repository, _ = cluster.EmptyRepository(t)
 	base := l.nodes()
-	s.Cluster, s.hosts = newCluster(t, base, Relaxed, l.has("endpoint")), base.Nodes
-	s.MountDisks()
-	t.Cleanup(func() { s.saveLogs(s.hosts...) })
+	s.Cluster, s.hosts = newCluster(t, base, l.timing(), l.has("endpoint")), base.Nodes
+	if l.has("busy") {
+		s.MountVolumes()
+		s.useDataDisks()
+	} else {
+		s.MountDisks()
+	}
 	s.CtlOK("backup", "keygen", "--out", s.backupKey())
 	s.configure()
 	if l.has("adopted") {
@@ -108,6 +117,9 @@ func newSoak(t testing.TB, l layout, selected []string, onFailure func(check str
 	}
 	s.ExecPrimary(createApplication)
 	s.logInAsAdmin()
+	if l.has("busy") {
+		s.createLoadTables()
+	}
 	if l.has("tablespace") {
 		s.createTablespace()
 	}
@@ -157,8 +169,13 @@ func (s *soak) play(steps soakRound) {
 	s.walDamaged = false
 	s.round = roundState{random: rand.New(rand.NewPCG(steps[len(steps)-1].number, 0)), lastEvent: s.LastEvent()}
 	s.round.backups = s.storedBackups()
+	s.beginPlanned()
 	s.startWriting()
+	finishLoad := s.startLoad()
 	for _, step := range steps {
+		if !step.isPlanned() {
+			s.report("planned", s.endPlanned())
+		}
 		s.round.step = step
 		f := step.fault()
 		node := s.find(f.role, f.pick)
@@ -168,6 +185,7 @@ func (s *soak) play(steps soakRound) {
 	s.round.repaired = time.Now()
 	s.settle()
 	s.logf("  settled")
+	finishLoad()
 	if s.round.forked {
 		s.oldest = s.currentHorizon() // the earlier one is on another branch
 	}
@@ -348,19 +366,6 @@ func (s *soak) applicationConfig() *pgx.ConnConfig {
 		}
 	}
 	return config
-}
-
-// saveLogs appends the logs on the nodes' disks to files that outlive those disks.
-func (s *soak) saveLogs(nodes ...string) {
-	for _, node := range nodes {
-		logs, _ := filepath.Glob(filepath.Join(s.StateDir(node), "*.log"))
-		for _, log := range logs {
-			saved := filepath.Join(s.Dir(node), "saved-"+filepath.Base(log))
-			earlier, _ := os.ReadFile(saved)
-			text, _ := os.ReadFile(log)
-			_ = os.WriteFile(saved, append(earlier, text...), 0o644)
-		}
-	}
 }
 
 // wipe kills hosts and empties their disks.

@@ -30,6 +30,8 @@ type soakCheck struct {
 var soakChecks = []soakCheck{
 	{"commands", false, nil}, // see operate
 	{"survival", false, nil}, // see inflictLoss
+	{"load", false, nil},     // see startLoad
+	{"planned", false, (*soak).endPlanned},
 	{"events", false, (*soak).checkEvents},
 	{"outage", false, (*soak).checkOutage},
 	{"rows", false, (*soak).checkRows},

@@ -2,6 +2,7 @@ package faults
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -56,12 +57,24 @@ const westAddress = "10.77.1.201"
 //   - forward adds an archive_command as a further destination of the WAL;
 //   - adopted starts the first servers without ram, which then adopts them;
 //   - 1MB and 16MB are WAL segment sizes other than ram's 4 MB, as in an adopted cluster. 16MB takes precedence.
+//
+// newLayout chooses among those at random. It adds the productionOptions by a rule of its own.
 var layoutOptions = []string{
 	"cascade", "delay", "pooler", "git", "limits", "slot", "tablespace", "feed", "1MB", "16MB", "endpoint", "forward",
 	"adopted",
 }
 
-// newLayout generates the layout for a seed.
+// productionOptions lists the options that need more than the packages of one Debian release:
+//   - busy gives the hosts throttled volumes, a large database, a load from real drivers, and the default failover
+//     timing;
+//   - new-pooler makes the option pooler use the newest PgBouncer.
+var productionOptions = []string{"busy", "new-pooler"}
+
+// recommendedOptions are the parts that the guides recommend. Every layout also has an archive and a consumer.
+var recommendedOptions = []string{"endpoint", "pooler", "git", "slot"}
+
+// newLayout generates the layout for a seed. Of three consecutive seeds, one has only the recommended layout, on busy
+// hosts; one adds the recommended options to a random layout; and one is entirely random.
 func newLayout(seed uint64) layout {
 	random := rand.New(rand.NewPCG(seed, 0x6c6179))
 	l := layout{shape: oneOf(random.Uint64(), "three", "three", "witness", "witness", "zones", "sites")}
@@ -74,6 +87,18 @@ func newLayout(seed uint64) layout {
 	if l.has("1MB") {
 		l.options = cluster.Except(l.options, "16MB")
 	}
+	switch seed % 3 {
+	case 1:
+		l.shape = "three"
+		l.options = slices.Concat(recommendedOptions, []string{"busy"})
+	case 2:
+		l.options = slices.Concat(recommendedOptions, cluster.Except(l.options, recommendedOptions...))
+	default:
+		return l
+	}
+	if seed%2 == 1 {
+		l.options = append(l.options, "new-pooler")
+	}
 	return l
 }
 
@@ -82,13 +107,14 @@ func oneOf[T any](pick uint64, from ...T) T { return from[pick%uint64(len(from))
 // parseLayout is the inverse of String.
 func parseLayout(text string) (layout, error) {
 	words := strings.Split(text, ",")
-	if len(words) >= 2 && shapes[words[0]] != nil && len(cluster.Except(words[2:], layoutOptions...)) == 0 {
+	known := slices.Concat(layoutOptions, productionOptions)
+	if len(words) >= 2 && shapes[words[0]] != nil && len(cluster.Except(words[2:], known...)) == 0 {
 		if version, err := strconv.Atoi(words[1]); err == nil {
 			return layout{words[0], version, words[2:]}, nil
 		}
 	}
 	return layout{}, fmt.Errorf("invalid layout %q: write three, witness, zones or sites, a version, and any of %s, "+
-		"as in three,18,pooler", text, strings.Join(layoutOptions, ", "))
+		"as in three,18,pooler", text, strings.Join(known, ", "))
 }
 
 // String returns the text of the layout.
@@ -97,6 +123,18 @@ func (l layout) String() string {
 }
 
 func (l layout) has(option string) bool { return slices.Contains(l.options, option) }
+
+// permits reports whether a step can run on the layout.
+func (l layout) permits(step soakStep) bool {
+	return step.needs == "" || step.needs == l.shape || l.has(step.needs)
+}
+
+func (l layout) timing() Timing {
+	if l.has("busy") {
+		return Defaults
+	}
+	return Relaxed
+}
 
 // segmentSize returns the size of a WAL segment in MB.
 func (l layout) segmentSize() int {
@@ -159,6 +197,9 @@ func (s *soak) configure() {
 	s.base.Postgres = "rollback_window = \"5s\"\n"
 	s.SetPollInterval(400 * time.Millisecond)
 	s.setSegmentSize()
+	if s.layout.has("new-pooler") {
+		s.UseNewestPgBouncer()
+	}
 	if s.layout.has("tablespace") {
 		s.mountTablespaces()
 	}
@@ -217,8 +258,16 @@ func (s *soak) desiredSpec() cluster.Spec {
 	spec := s.base
 	spec.Version, spec.BinDir = s.layout.version, s.installed().BinDir
 	spec.Nodes = cluster.Except(s.names, s.removed...)
-	spec.Parameters += "max_wal_size = \"64MB\"\nmax_prepared_transactions = 10\nmax_replication_slots = 40\n" +
-		"wal_level = \"logical\"\n"
+	spec.Parameters += "max_prepared_transactions = 10\nmax_replication_slots = 40\nwal_level = \"logical\"\n"
+	if s.layout.has("busy") {
+		spec.FullSize = true
+		parameters := BusyParameters()
+		for _, name := range slices.Sorted(maps.Keys(parameters)) {
+			spec.Parameters += fmt.Sprintf("%s = %q\n", name, parameters[name])
+		}
+	} else {
+		spec.Parameters += "max_wal_size = \"64MB\"\n"
+	}
 	if s.layout.version >= 18 {
 		spec.Parameters += "max_active_replication_origins = 40\n"
 	}

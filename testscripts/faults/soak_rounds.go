@@ -45,7 +45,7 @@ func newSoakRounds(seed uint64, l layout, count int) soakRounds {
 	choose := func(from []soakStep) plannedStep {
 		var weighted []soakStep
 		for _, step := range from {
-			if step.shape == "" || step.shape == l.shape {
+			if l.permits(step) {
 				weighted = append(weighted, slices.Repeat([]soakStep{step}, step.weight)...)
 			}
 		}

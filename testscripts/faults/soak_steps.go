@@ -23,8 +23,8 @@ type soakStep struct {
 	name string
 	// weight is the frequency of the step, relative to the others in its list.
 	weight int
-	// shape restricts the step to one shape of layout. It is empty for all.
-	shape string
+	// needs is the shape or the option that a layout must have for the step. It is empty if any layout will do.
+	needs string
 	// run performs the step. node is chosen as for a Fault, and pick is a random number.
 	run func(s *soak, node string, pick uint64)
 }
@@ -52,6 +52,7 @@ var operatorSteps = []soakStep{
 // faultSteps are the faults that need a soak, and those of a Round.
 var faultSteps = append([]soakStep{
 	{"loss", 24, "", (*soak).inflictLoss},
+	{"power-cut", 24, "busy", (*soak).powerCut},
 	{"long-outage", 8, "", (*soak).longOutage},
 	{"firewall", 6, "", (*soak).blockPort},
 	{"repository-absent", 4, "", (*soak).removeRepository},
@@ -85,7 +86,9 @@ func (s *soak) restart(_ string, pick uint64) {
 
 func (s *soak) reinit(_ string, pick uint64) {
 	flags := oneOf(pick, nil, []string{"--from", "backup"})
-	s.operate(append([]string{"reinit", s.find(ofStandby, pick>>8), "--auto-approve"}, flags...)...)
+	standby := s.find(ofStandby, pick>>8)
+	delete(s.round.planned, standby)
+	s.operate(append([]string{"reinit", standby, "--auto-approve"}, flags...)...)
 }
 
 // resize adds the node that is not a member, or else removes node b or x, unless it is the primary.

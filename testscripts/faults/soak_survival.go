@@ -65,9 +65,9 @@ func (s *soak) inflictLoss(node string, pick uint64) {
 // checkCommits checks the column COMMITS.
 func (s *soak) checkCommits(l loss) error {
 	if l.Outcome.Commits == survival.CommitsStop {
-		time.Sleep(s.timing.Lease + time.Second)
+		time.Sleep(Relaxed.Lease + time.Second) // no layout has a longer lease
 		before := s.writer.Acknowledged()
-		if time.Sleep(s.timing.Detect); l.exact && s.writer.Acknowledged() > before {
+		if time.Sleep(Relaxed.Detect); l.exact && s.writer.Acknowledged() > before {
 			return errors.New("commits continue")
 		}
 		return nil

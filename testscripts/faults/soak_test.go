@@ -34,6 +34,12 @@ func TestSoak(t *testing.T) {
 	for end := time.Now().Add(time.Duration(hours * float64(time.Hour))); time.Now().Before(end); seed++ {
 		run.name, run.layout = fmt.Sprint("seed ", seed), fromEnv(t, "RAM_SOAK_LAYOUT", newLayout(seed), parseLayout)
 		run.layout.version = fromEnv(t, "RAM_SOAK_POSTGRES", run.layout.version, strconv.Atoi)
+		run.layout.options = cluster.Except(run.layout.options, strings.Split(os.Getenv("RAM_SOAK_WITHOUT"), ",")...)
+		for _, step := range slices.Concat(steps...) {
+			if !run.layout.permits(step.soakStep) {
+				t.Fatalf("the step %s needs a LAYOUT with %s", step.name, step.needs)
+			}
+		}
 		rounds := steps
 		if steps == nil {
 			rounds, run.end = newSoakRounds(seed, run.layout, count), end
