@@ -37,6 +37,8 @@ CONTENDERS   = .
 RUNS         = 3
 SCALE        = 10
 BACKUP_SCALE = 70
+BUSY_SCALE   = 40
+EARLIER      =
 DURATION     = 10s
 OUT          = examples/images
 
@@ -241,7 +243,8 @@ compare: build ## measure ram, Patroni and pgBackRest, and write tables and char
 	@TMPDIR=$${TMPDIR:-/var/tmp} RAM_TEST_PROGRAMS='$(CURDIR)/bin' RAM_TEST_DRIVERS=$$(.ci/drivers.sh || true) \
 	  $(RUNTESTS) -strict -verbose -- -count=1 -vet=off -timeout 0 -run '^TestCompare$$' ./testscripts/compare -args \
 	  -out '$(abspath $(OUT))' -rows '$(value ROWS)' -contenders '$(value CONTENDERS)' -runs $(RUNS) \
-	  -scale $(SCALE) -backup-scale $(BACKUP_SCALE) -duration $(DURATION)
+	  -scale $(SCALE) -backup-scale $(BACKUP_SCALE) -busy-scale $(BUSY_SCALE) -duration $(DURATION) \
+	  -earlier '$(abspath $(EARLIER))'
 
 .PHONY: images
 images: ## generate the charts of idle cost and plans from examples/images/measured.txt

@@ -27,6 +27,8 @@ type manager interface {
 	start(node string)
 	// switchOver runs the command that moves the primary role to a standby.
 	switchOver(primary string)
+	// clones returns how often a data directory has been copied from another node.
+	clones() int
 }
 
 // load is pgbench's options for throughput and for faults under load.
@@ -42,7 +44,11 @@ func (d *deployment) measureThroughput() sample {
 // throughput returns the transactions per second of pgbench.
 func (d *deployment) throughput() float64 {
 	seconds := strconv.Itoa(int(2 * d.options.Duration.Seconds()))
-	output := d.Pgbench(slices.Concat(load, []string{"--no-vacuum", "--time", seconds})...)
+	return d.parseThroughput(d.Pgbench(slices.Concat(load, []string{"--no-vacuum", "--time", seconds})...))
+}
+
+// parseThroughput returns the transactions per second in pgbench's output.
+func (d *deployment) parseThroughput(output string) float64 {
 	found := reportedThroughput.FindStringSubmatch(output)
 	if found == nil {
 		d.T().Fatalf("pgbench reported no throughput:\n%s", output)
@@ -61,6 +67,10 @@ type fault struct {
 	keepsPrimary bool
 	// inject and repair are called with the node that was the primary. repair is nil if the manager needs no help.
 	inject, repair func(d *deployment, node string)
+}
+
+var switchover = fault{
+	name: "switchover", label: "Switchover", inject: func(d *deployment, node string) { d.manager.switchOver(node) },
 }
 
 // rows returns the rows for an idle cluster and for one under load.
@@ -96,7 +106,11 @@ func (d *deployment) settle() {
 		standby.Query("CHECKPOINT")
 		standby.Close()
 	}
-	syscall.Sync()
+	if d.contender.busy {
+		d.SyncVolumes() // their images need not reach the machine's disk
+	} else {
+		syscall.Sync()
+	}
 }
 
 // settleAtRandomPhase is like settle, but returns at a random point of the manager's cycle. A manager becomes ready at
@@ -136,7 +150,7 @@ func (d *deployment) measureFault(f fault) sample {
 		f.repair(d, old)
 	}
 	d.awaitStandbys(time.Now())
-	rejoined := time.Since(begun)
+	rejoined := time.Now()
 	d.AwaitAcknowledged(w, 1) // a stall that is still in progress must be measured to its end
 	ledger := w.Stop()
 
@@ -146,11 +160,16 @@ func (d *deployment) measureFault(f fault) sample {
 	}
 	present, err := cluster.Column[int64](d.Cluster.Cluster, d.primary(), "SELECT number FROM "+ledger.Table)
 	d.must(err)
-	return sample{
+	result := sample{
 		outageMetric: ledger.LongestOutageSince(begun).Length().Seconds(),
-		rejoinMetric: rejoined.Seconds(),
+		rejoinMetric: rejoined.Sub(begun).Seconds(),
 		lostMetric:   float64(countMissing(ledger.Acknowledged(), present)),
 	}
+	if tenures := ledger.Tenures(); len(tenures) > 1 {
+		first := slices.IndexFunc(ledger.Writes, func(w faults.Write) bool { return w.Tenure == tenures[1] })
+		result[followMetric] = rejoined.Sub(ledger.Writes[first].Ended).Seconds()
+	}
+	return result
 }
 
 // countMissing returns the number of acknowledged writes that are not present.
@@ -165,10 +184,13 @@ func countMissing(acknowledged, present []int64) (missing int) {
 }
 
 // primary waits until exactly one server is not in recovery, and returns its node.
-func (d *deployment) primary() string {
+func (d *deployment) primary() string { return d.primaryAmong(d.Nodes()) }
+
+// primaryAmong is like primary, but connects only to the given nodes.
+func (d *deployment) primaryAmong(nodes []string) string {
 	var primaries []string
 	d.Until("there is one primary", func() bool {
-		primaries = slices.DeleteFunc(d.Nodes(), func(node string) bool {
+		primaries = slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
 			standby, err := cluster.Column[bool](d.Cluster.Cluster, node, "SELECT pg_is_in_recovery()")
 			return err != nil || standby[0]
 		})

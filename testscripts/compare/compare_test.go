@@ -26,6 +26,8 @@ func TestMain(m *testing.M) {
 	flag.IntVar(&options.Runs, "runs", 1, "number of runs")
 	flag.IntVar(&options.Scale, "scale", 1, "pgbench's scale factor for clusters")
 	flag.IntVar(&options.BackupScale, "backup-scale", 1, "pgbench's scale factor for backups")
+	flag.IntVar(&options.BusyScale, "busy-scale", 1, "pgbench's scale factor on busy hosts")
+	flag.StringVar(&options.Earlier, "earlier", "", "directory of an earlier build of ramd and ramctrl")
 	flag.DurationVar(&options.Duration, "duration", time.Second, "duration of the load before a fault")
 	os.Exit(cluster.Main(m))
 }
@@ -64,7 +66,10 @@ func TestPublishedReportIsCurrent(t *testing.T) {
 }
 
 func TestScheduleAlternatesTheSelectedContenders(t *testing.T) {
-	o := Options{Rows: "^host|backup-full", Contenders: "ram|fastest", Runs: 2, Scale: 1, BackupScale: 1, Duration: time.Second}
+	o := Options{
+		Rows: "^host|backup-full", Contenders: "ram|fastest", Runs: 2, Scale: 1, BackupScale: 1, BusyScale: 1,
+		Duration: time.Second,
+	}
 	turns, err := schedule(o)
 	if err != nil {
 		t.Fatal(err)
@@ -150,7 +155,10 @@ func TestLostWritesAreCounted(t *testing.T) {
 
 func TestThroughputHasMoreRuns(t *testing.T) {
 	for runs, want := range map[int]int{1: 1, 3: throughputRuns, 20: 20} {
-		o := Options{Rows: "^throughput$", Contenders: "^ram$", Runs: runs, Scale: 1, BackupScale: 1, Duration: time.Second}
+		o := Options{
+			Rows: "^throughput$", Contenders: "^ram$", Runs: runs, Scale: 1, BackupScale: 1, BusyScale: 1,
+			Duration: time.Second,
+		}
 		if turns, err := schedule(o); err != nil || len(turns) != want {
 			t.Errorf("with RUNS=%d: got %d turns and %v, want %d", runs, len(turns), err, want)
 		}

@@ -23,8 +23,11 @@ import (
 type deployment struct {
 	// Cluster provides the hosts, the directories and the clients. Its ramds run only if the contender is ram.
 	*faults.Cluster
-	options Options
-	setup   setup
+	contender *contender
+	options   Options
+	setup     setup
+	// parameters are the settings of the servers, without those that ram adds.
+	parameters map[string]string
 	// manager and backups are nil if the contender has none.
 	manager manager
 	backups backupTool
@@ -40,6 +43,8 @@ type deployment struct {
 	route route
 	// changes counts the calls of changePages.
 	changes int
+	// hot is set by prepareHotSet, and cleared by the rows that change the caches.
+	hot hotSet
 }
 
 // parameters are the settings that are chosen for the comparison. Patroni creates the slot of an old primary only after
@@ -50,7 +55,7 @@ var parameters = map[string]string{"shared_buffers": "1GB", "wal_keep_size": "1G
 var initdbOptions = []string{"data-checksums", "wal-segsize=4", "encoding=UTF8", "locale=C.UTF-8"}
 
 // serverSettings returns the settings of every server: parameters, and those that ram adds.
-func serverSettings() map[string]string {
+func serverSettings(parameters map[string]string) map[string]string {
 	settings := pgconf.SettingsFor(&spec.Cluster{}, spec.Node{Parameters: parameters})
 	for _, name := range []string{pgconf.ListenSetting, pgconf.PortSetting, "cluster_name"} {
 		delete(settings, name)
@@ -64,14 +69,25 @@ func deploy(t *testing.T, c *contender, o Options) *deployment {
 	if c.bridged {
 		create = faults.NewBridged
 	}
-	d := &deployment{Cluster: create(t, cluster.Spec{Nodes: c.nodes}, faults.Defaults), options: o}
+	d := &deployment{Cluster: create(t, cluster.Spec{Nodes: c.nodes}, faults.Defaults), contender: c, options: o}
+	d.parameters = parameters
+	if c.busy {
+		d.parameters = faults.BusyParameters()
+		d.MountVolumes()
+	}
+	if c.earlier {
+		d.UsePrograms(o.Earlier)
+	}
 	t.Cleanup(func() { d.KillTree(c.nodes...) })
 	d.UseSuperuser(cluster.Credentials{User: pg.Superuser, Password: c.deploy(d)})
 	d.checkSettings()
 
 	scale := o.Scale
-	if c.archives {
+	switch {
+	case c.archives:
 		scale = o.BackupScale
+	case c.busy:
+		scale = o.BusyScale
 	}
 	d.Pgbench("--initialize", "--quiet", "--scale", strconv.Itoa(scale))
 	d.setup.Data = fmt.Sprintf("scale %d (about %d MB)", scale, 15*scale)
@@ -87,7 +103,7 @@ func deploy(t *testing.T, c *contender, o Options) *deployment {
 
 // checkSettings fails the test unless every server has the settings that the report states.
 func (d *deployment) checkSettings() {
-	want := serverSettings()
+	want := serverSettings(d.parameters)
 	maps.Copy(want, map[string]string{
 		"fsync": "on", "synchronous_commit": "on", "full_page_writes": "on", "ssl": "off", "data_checksums": "on",
 		"wal_segment_size": "4MB",

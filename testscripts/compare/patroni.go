@@ -3,6 +3,7 @@ package compare
 import (
 	"encoding/json"
 	"net/http"
+	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -95,7 +96,7 @@ func (p patroni) config(node string) string {
 			"primary_start_timeout": p.timing.primaryStartTimeout,
 			"synchronous_mode":      true, "synchronous_mode_strict": true,
 			"postgresql": object{
-				"use_pg_rewind": true, "remove_data_directory_on_rewind_failure": true, "parameters": serverSettings(),
+				"use_pg_rewind": true, "remove_data_directory_on_rewind_failure": true, "parameters": serverSettings(p.parameters),
 			},
 		}},
 		"postgresql": object{
@@ -156,6 +157,15 @@ func (p patroni) awaitReady() {
 }
 
 func (p patroni) cycle() time.Duration { return time.Duration(p.timing.loopWait) * time.Second }
+
+func (p patroni) clones() (count int) {
+	for _, node := range p.Nodes() {
+		log, err := os.ReadFile(filepath.Join(p.Dir(node), "patroni.log"))
+		p.must(err)
+		count += strings.Count(string(log), "replica has been created using")
+	}
+	return count
+}
 
 // switchOver lets Patroni choose the candidate, which is the synchronous standby.
 func (p patroni) switchOver(primary string) {

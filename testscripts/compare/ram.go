@@ -34,20 +34,24 @@ func (r ramCluster) createArchive() string {
 		"file://"+r.repository())
 }
 
-// form creates the cluster with additional blocks in its spec, and returns the superuser's password. The spec is not a
-// cluster.Spec, whose servers have small buffers.
-func (r ramCluster) form(blocks string) string {
+// spec returns the cluster's spec with additional blocks.
+func (r ramCluster) spec(blocks string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster %q {\npostgres {\nversion = %d\nbin_dir = %q\ntls = \"off\"\nhba = [%q]\nparameters = {\n",
 		cluster.Name, pgtest.Major(r.T()), filepath.Dir(r.program("postgres")), clientHBA)
-	for _, name := range slices.Sorted(maps.Keys(parameters)) {
-		fmt.Fprintf(&b, "%s = %q\n", name, parameters[name])
+	for _, name := range slices.Sorted(maps.Keys(r.parameters)) {
+		fmt.Fprintf(&b, "%s = %q\n", name, r.parameters[name])
 	}
 	b.WriteString("}\n}\n")
 	for _, node := range r.Nodes() {
 		fmt.Fprintf(&b, "node %q {\nhost = %q\n%s\n}\n", node, r.Host(node), r.nodeLines[node])
 	}
-	r.SetSpec(b.String() + blocks + "}\n")
+	return b.String() + blocks + "}\n"
+}
+
+// form creates the cluster with additional blocks in its spec, and returns the superuser's password.
+func (r ramCluster) form(blocks string) string {
+	r.SetSpec(r.spec(blocks))
 	r.Form()
 	version, _, _ := strings.Cut(r.CtlOK("version"), "\n")
 	r.noteProduct("ram " + strings.Fields(version)[1])
@@ -64,6 +68,13 @@ func (ramCluster) cycle() time.Duration { return time.Second }
 func (r ramCluster) start(node string) { r.Start(node) }
 
 func (r ramCluster) switchOver(string) { r.CtlOK("switchover", "--auto-approve") }
+
+func (r ramCluster) clones() (count int) {
+	for _, node := range r.Nodes() {
+		count += len(cluster.ActionPattern("clone").FindAllString(r.Log(node), -1))
+	}
+	return count
+}
 
 func (r ramCluster) repository() string { return filepath.Join(r.Dir(backupNode), "repository") }
 

@@ -141,14 +141,14 @@ func (all results) setups() [][]string {
 // describeSettings describes the settings that all contenders share.
 func describeSettings() string {
 	var list []string
-	settings := serverSettings()
+	settings := serverSettings(parameters)
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		list = append(list, fmt.Sprintf("`%s=%s`", name, settings[name]))
 	}
 	return "All hosts are network namespaces of one machine, and share its cores and its disk. The contenders take " +
 		"turns. All servers have data checksums, `fsync`, SCRAM authentication and no TLS, " +
 		"which ram would enable by default. The peers are given the settings that ram chooses by default, including " +
-		"WAL segments of 4 MB, so every server has " + strings.Join(list, ", ") + "."
+		"WAL segments of 4 MB, so every server has " + strings.Join(list, ", ") + ", unless stated otherwise."
 }
 
 // document builds a Markdown page.

@@ -14,6 +14,10 @@ type contender struct {
 	archives bool
 	// bridged is set if the hosts use ARP; see faults.NewBridged.
 	bridged bool
+	// busy is set if the hosts have throttled volumes and faults.BusyParameters, and the data size is Options.BusyScale.
+	busy bool
+	// earlier is set if ram's programs are those in Options.Earlier.
+	earlier bool
 	// deploy starts the servers with an empty database, and returns the superuser's password.
 	deploy func(d *deployment) (password string)
 }
@@ -97,6 +101,7 @@ var (
 var contenders = []*contender{
 	unmanaged, ram, patroniDefault, patroniFastest, ramZones, ramSites, ramSitesArchive, ramDistant,
 	ramWitness, ramEndpoint, ramPooler, ramDSN, patroniKeepalived, ramBackup, pgBackRest,
+	ramBusy, earlierBusy, patroniBusy,
 }
 
 // The keys of a sample.
@@ -159,13 +164,13 @@ var sections = []section{
 				inject: func(d *deployment, node string) { d.Net.Cut(node) },
 				repair: func(d *deployment, node string) { d.Net.Repair(node) },
 			}.rows(),
-			fault{
-				name: "switchover", label: "Switchover",
-				inject: func(d *deployment, node string) { d.manager.switchOver(node) },
-			}.rows(),
+			switchover.rows(),
 		),
 	},
 	applicationSection,
+	warmingCostSection,
+	busyReadSection,
+	busyWriteSection,
 	replayLagSection,
 	zoneSection,
 	witnessFailoverSection,

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/testscripts/faults"
 )
 
-// Options selects and sizes the measurements. All fields are required.
+// Options selects and sizes the measurements. All fields but Earlier are required.
 type Options struct {
 	// Dir is the directory of the results, tables and charts.
 	Dir string
@@ -22,6 +22,10 @@ type Options struct {
 	Runs int
 	// Scale is pgbench's scale factor for clusters, and BackupScale that for backups. One unit is about 15 MB.
 	Scale, BackupScale int
+	// BusyScale is the scale factor on busy hosts.
+	BusyScale int
+	// Earlier is the directory of an earlier build of ramd and ramctrl. If it is empty, that contender is omitted.
+	Earlier string
 	// Duration is the time for which pgbench runs before a fault. Throughput is measured for twice as long.
 	Duration time.Duration
 }
@@ -48,8 +52,8 @@ type turn struct {
 // schedule returns the turns of all runs. Every second run has the reverse order, so that a gradual change in the
 // machine's speed favors no contender. It returns an error if the options are invalid or select nothing.
 func schedule(o Options) ([]turn, error) {
-	if min(o.Runs, o.Scale, o.BackupScale) < 1 || o.Duration < time.Second {
-		return nil, errors.New("set RUNS, SCALE and BACKUP_SCALE to 1 or more, and DURATION to 1s or more")
+	if min(o.Runs, o.Scale, o.BackupScale, o.BusyScale) < 1 || o.Duration < time.Second {
+		return nil, errors.New("set RUNS, SCALE, BACKUP_SCALE and BUSY_SCALE to 1 or more, and DURATION to 1s or more")
 	}
 	rowNames, rowsErr := regexp.Compile(o.Rows)
 	contenderNames, contendersErr := regexp.Compile(o.Contenders)
@@ -57,7 +61,7 @@ func schedule(o Options) ([]turn, error) {
 		return nil, fmt.Errorf("%w; correct ROWS or CONTENDERS", err)
 	}
 	var turns []turn
-	order := slices.Clone(contenders)
+	order := slices.DeleteFunc(slices.Clone(contenders), func(c *contender) bool { return c.earlier && o.Earlier == "" })
 	for run := 1; run <= max(o.Runs, throughputRuns); run++ {
 		for _, c := range order {
 			rows := slices.DeleteFunc(rowsOf(c), func(r row) bool { return !rowNames.MatchString(r.name) || run > o.runsOf(r) })

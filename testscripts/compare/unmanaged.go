@@ -35,7 +35,7 @@ func (d *deployment) initdb(node string, additional map[string]string) {
 	}
 	d.run(node, d.program("initdb"), append(args, d.DataDir(node))...)
 	d.Prepend(node, "pg_hba.conf", strings.Join(peerHBA, "\n")+"\n")
-	settings := serverSettings()
+	settings := serverSettings(d.parameters)
 	maps.Copy(settings, additional)
 	for name, value := range settings {
 		d.Append(node, "postgresql.conf", fmt.Sprintf("%s = '%s'\n", name, value))

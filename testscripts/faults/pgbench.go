@@ -61,6 +61,17 @@ func (c *Cluster) startPgbench(config *pgx.ConnConfig, args ...string) (stop fun
 	return stop
 }
 
+// PgbenchOn returns a function that creates commands for the client host. They run pgbench against the primary, and fail
+// unless that is one of the nodes. The function is safe for concurrent use.
+func (c *Cluster) PgbenchOn(nodes []string, args ...string) func(context.Context) *exec.Cmd {
+	c.T().Helper()
+	var hosts []string
+	for _, node := range nodes {
+		hosts = append(hosts, c.Host(node))
+	}
+	return c.pgbench(c.Superuser(), pg.Conninfo{"host": strings.Join(hosts, ",")}, args)
+}
+
 // hostList returns the hosts of config, separated by commas.
 func hostList(config *pgx.ConnConfig) string {
 	hosts := []string{config.Host}
