@@ -133,6 +133,11 @@ func newSoak(t testing.TB, l layout, selected []string, onFailure func(check str
 	}
 	if slices.Contains(selected, "consumer") {
 		s.consumer = &consumer{}
+		if l.has("busy") && l.has("slot") {
+			s.publishSpec()
+			s.await("the slot is declared", func() error { return s.run(s.applyCommand()...) })
+			s.AwaitConverged()
+		}
 		s.resetConsumer()
 	}
 	return s

@@ -32,7 +32,7 @@ const loadLead = 25 * time.Second
 
 // createLoadTables creates the tables of pgbench and of the loadClients.
 func (s *soak) createLoadTables() {
-	s.Pgbench("--initialize", "--init-steps", "dtGvp", "--scale", strconv.Itoa(BusyScale))
+	s.Pgbench("--initialize", "--quiet", "--scale", strconv.Itoa(BusyScale))
 	s.query("CREATE TABLE orders (number bigint PRIMARY KEY); GRANT ALL ON orders, pgbench_accounts TO app")
 	s.SyncVolumes() // the servers of the option adopted were created without fsync
 }

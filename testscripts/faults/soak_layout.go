@@ -290,7 +290,8 @@ func (s *soak) desiredSpec() cluster.Spec {
 		}
 		spec.Cluster += "}\n"
 	}
-	if s.layout.has("slot") && slices.Contains(s.selected, "consumer") {
+	loading := s.layout.has("busy") && s.consumer == nil // the consumer would need minutes to decode pgbench's tables
+	if s.layout.has("slot") && slices.Contains(s.selected, "consumer") && !loading {
 		spec.Cluster += fmt.Sprintf("slot %q {\nplugin = \"test_decoding\"\ndatabase = \"postgres\"\n}\n", consumerSlot)
 	}
 	if s.git != nil {

@@ -22,8 +22,9 @@ func (step soakStep) isPlanned() bool {
 var uncleanStop = regexp.MustCompile(`(?m)^.*(database system (shutdown )?was (interrupted|not properly shut down)|` +
 	`received immediate shutdown request|abnormal database system shutdown|all server processes terminated).*$`)
 
-// repairAction matches ramd's messages about the replacement or the rewind of a data directory.
-var repairAction = regexp.MustCompile(`(?m)^.*` + cluster.ActionPattern("(clone|restore|rewind)").String() + `.*$`)
+// cloneAction matches ramd's messages about the replacement of a data directory. The action rewind is not among them,
+// because it may find nothing to do.
+var cloneAction = regexp.MustCompile(`(?m)^.*` + cluster.ActionPattern("(clone|restore)").String() + `.*$`)
 
 // logPosition is the sizes of the logs of a node's PostgreSQL and ramd, in bytes.
 type logPosition struct{ server, ramd int }
@@ -55,7 +56,7 @@ func (s *soak) endPlanned() error {
 	}
 	for node, from := range s.round.planned {
 		search(node, s.serverLog(node), from.server, uncleanStop)
-		search(node, s.Log(node), from.ramd, repairAction)
+		search(node, s.Log(node), from.ramd, cloneAction)
 	}
 	s.round.planned = nil
 	return summarizeErrors("crashes and clones without a fault", problems)
