@@ -15,7 +15,7 @@ import (
 )
 
 // runRewind runs pg_rewind. If it fails before modifying anything, the datadir.RewindState is removed.
-func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFiles) error {
+func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFiles, wal *rewindWAL) error {
 	line, err := pg.PassfileEntry{Password: o.Password}.Line()
 	if err != nil {
 		return err
@@ -27,7 +27,8 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 	defer d.User.Remove(passfile)
 	args := []string{"-D", d.Path, "--source-server=" + o.conninfo(d.Major).String(), "--progress", "--no-ensure-shutdown"}
 	// pg_rewind rejects this option if the configuration has no restore_command.
-	if o.RestoreWAL && strings.Contains(files.Managed, "\nrestore_command") {
+	hasArchive := o.RestoreWAL && strings.Contains(files.Managed, "\nrestore_command")
+	if hasArchive {
 		args = append(args, "--restore-target-wal")
 	}
 	// If a directory cannot be opened, pg_rewind reports whether that matters.
@@ -63,7 +64,7 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 		}
 		return errors.Join(err, d.cancelRewind(files))
 	case begun:
-		return d.checkRecovers(ctx)
+		return wal.prepareRecovery(ctx, hasArchive)
 	}
 	return nil
 }
@@ -94,50 +95,6 @@ var diagnosticLine = regexp.MustCompile(`^pg_rewind: (?:error|fatal|detail|hint|
 var cannotRewind = regexp.MustCompile(`could not find common ancestor|could not find previous WAL record|` +
 	`could not read WAL record|could not open file ".*pg_wal/|data checksums|clusters are from different systems|` +
 	`clusters are not compatible|is of different type in source and target|is not a (?:regular file|directory|symbolic link)$`)
-
-// checkRecovers returns an error if the rewound server lacks WAL that it needs to become consistent. pg_rewind copies
-// the segments that the primary still has, and does not check that they suffice.
-func (d dir) checkRecovers(ctx context.Context) error {
-	begin, err := d.WAL.LabelStart()
-	if err != nil {
-		return err
-	}
-	if begin == 0 {
-		return fmt.Errorf("%w: pg_rewind left no backup_label with a start WAL location", ErrRewindImpossible)
-	}
-	control, err := d.Control.Read(ctx)
-	if err != nil {
-		return err
-	}
-	have, err := d.walSegments()
-	if err != nil {
-		return err
-	}
-	size := pg.LSN(control.SegmentSize)
-	for at := begin - begin%size; at < control.MinRecoveryEnd; at += size {
-		if name := fmt.Sprintf("%08X%08X", uint64(at)>>32, uint64(at)&(1<<32-1)/uint64(size)); !have[name] {
-			return fmt.Errorf("%w: the primary no longer has the WAL from %s on, "+
-				"which the rewound server would need to recover", ErrRewindImpossible, at)
-		}
-	}
-	return nil
-}
-
-// walSegments returns the names of the segments in pg_wal without the timeline.
-func (d dir) walSegments() (map[string]bool, error) {
-	entries, err := d.User.ReadDir(filepath.Join(d.Path, "pg_wal"))
-	if err != nil {
-		return nil, err
-	}
-	const timeline, whole = 8, 24
-	have := map[string]bool{}
-	for _, entry := range entries {
-		if name := entry.Name(); len(name) == whole {
-			have[name[timeline:]] = true
-		}
-	}
-	return have, nil
-}
 
 // progressLine matches the progress lines that pg_rewind prints about once a second:
 //

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"path/filepath"
+	"strconv"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
@@ -44,6 +46,8 @@ func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) erro
 		// Override the settings that would disturb the recovery.
 		"-c", "synchronous_standby_names=", "-c", "archive_cleanup_command=", "-c", "recovery_end_command=",
 		"-c", "log_destination=stderr", "-c", "log_min_messages=warning",
+		// The checkpoints at the end would otherwise recycle the WAL since the last common checkpoint, which pg_rewind reads.
+		"-c", "wal_keep_size=" + strconv.Itoa(math.MaxInt32),
 	}
 	for name, value := range d.RecoverySettings() {
 		args = append(args, "-c", name+"="+value)

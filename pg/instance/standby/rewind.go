@@ -118,12 +118,22 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if err := d.keepDiverged(ctx, o, source); err != nil {
 		return err
 	}
-	if err := d.checkFork(source, timeline); err != nil {
+	fork, err := d.findFork(source, timeline)
+	if err != nil {
+		return err
+	}
+	// This precedes the recovery, after which a failure would cost a standby its data directory.
+	if err := d.prepareRewindSource(ctx, o); err != nil {
 		return err
 	}
 	if err := d.makeRewindable(ctx, o, source, control, timeline); err != nil {
 		return err
 	}
+	wal, err := d.openRewindWAL(source.history, fork, control.SegmentSize)
+	if err != nil {
+		return err
+	}
+	defer wal.close()
 	if err := d.Rewind.Begin(o.Generation, o.Term, control.SystemID); err != nil {
 		return fmt.Errorf("record the start of the rewind: %w", err)
 	}
@@ -131,7 +141,7 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if err := d.Certificate.Remove(files); err != nil {
 		return errors.Join(err, d.cancelRewind(files))
 	}
-	return d.runRewind(ctx, o, files)
+	return d.runRewind(ctx, o, files, wal)
 }
 
 // maxCheckpointRecord is an upper bound on the length of a checkpoint record in bytes, including all headers.
@@ -146,24 +156,26 @@ func sourceHasAllWAL(source rewindSource, control pg.ControlData) bool {
 		left > control.Checkpoint && left < control.Checkpoint+maxCheckpointRecord
 }
 
-// checkFork returns ErrRewindImpossible if pg_rewind would keep WAL that the primary lacks. pg_rewind takes the first
-// switchpoint in which the two history files differ for the point of divergence, even if a later entry has a lower one.
-func (d dir) checkFork(source rewindSource, timeline pg.Timeline) error {
+// findFork returns the position at which the directory left the primary's history. It returns ErrRewindImpossible if
+// pg_rewind would keep WAL that the primary lacks. pg_rewind takes the first switchpoint in which the two history files
+// differ for the point of divergence, even if a later entry has a lower one.
+func (d dir) findFork(source rewindSource, timeline pg.Timeline) (pg.LSN, error) {
 	text, _, err := d.User.ReadFile(history.Path(d.Path, timeline))
 	if err != nil {
-		return err
+		return 0, err
 	}
 	own, ownErr := pg.ParseHistoryFile(timeline, string(text))
 	theirs, err := pg.ParseHistoryFile(source.timeline, source.historyFile)
 	if err = errors.Join(ownErr, err); err != nil {
-		return fmt.Errorf("%w: %w", ErrRewindImpossible, err)
+		return 0, fmt.Errorf("%w: %w", ErrRewindImpossible, err)
 	}
 	listed, _ := listedHistory(own, timeline).Fork(listedHistory(theirs, source.timeline))
-	if fork, _ := own.History(timeline).Fork(source.history); fork.LSN < listed.LSN {
-		return fmt.Errorf("%w: it left the primary's history at %s, but pg_rewind would return only to %s",
+	fork, _ := own.History(timeline).Fork(source.history)
+	if fork.LSN < listed.LSN {
+		return 0, fmt.Errorf("%w: it left the primary's history at %s, but pg_rewind would return only to %s",
 			ErrRewindImpossible, fork.LSN, listed.LSN)
 	}
-	return nil
+	return fork.LSN, nil
 }
 
 // listedHistory returns the history of a timeline as pg_rewind reads it.

@@ -37,9 +37,7 @@ func (o RewindOptions) conninfo(major int) pg.Conninfo {
 // errSourceStandby is returned if the source is not a primary.
 var errSourceStandby = errors.New("the source is in recovery; the source of a rewind must be a primary")
 
-// readRewindSource reads the primary's system identifier, timeline and history, after requesting a checkpoint if
-// necessary. After a promotion, the control file has the old timeline until the next checkpoint, and pg_rewind before
-// version 16 would wrongly conclude that no rewind is needed.
+// readRewindSource reads the primary's system identifier, timeline and history.
 func (d dir) readRewindSource(ctx context.Context, o RewindOptions) (rewindSource, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -48,17 +46,31 @@ func (d dir) readRewindSource(ctx context.Context, o RewindOptions) (rewindSourc
 		return rewindSource{}, err
 	}
 	defer session.Close(conn)
-	source, upToDate, err := queryRewindSource(ctx, conn)
-	if err == nil && !upToDate {
-		if err := checkpoint(ctx, conn); err != nil {
-			return rewindSource{}, err
-		}
-		source, upToDate, err = queryRewindSource(ctx, conn)
-		if err == nil && !upToDate {
-			err = errors.New("the timeline in the primary's control file still differs from that of its WAL after a checkpoint")
-		}
-	}
+	source, _, err := queryRewindSource(ctx, conn)
 	return source, err
+}
+
+// prepareRewindSource requests a checkpoint if the primary has had none since its promotion. Its control file has the
+// old timeline until then, and pg_rewind before version 16 would wrongly conclude that no rewind is needed. There is no
+// timeout, because that checkpoint may have to write all of shared_buffers.
+func (d dir) prepareRewindSource(ctx context.Context, o RewindOptions) error {
+	conn, err := o.connect(ctx, d.Major)
+	if err != nil {
+		return err
+	}
+	defer session.Close(conn)
+	_, upToDate, err := queryRewindSource(ctx, conn)
+	if err != nil || upToDate {
+		return err
+	}
+	if err := checkpoint(ctx, conn); err != nil {
+		return err
+	}
+	_, upToDate, err = queryRewindSource(ctx, conn)
+	if err != nil || upToDate {
+		return err
+	}
+	return errors.New("the timeline in the primary's control file still differs from that of its WAL after a checkpoint")
 }
 
 // connect opens a superuser session. It omits libpq-specific options, which pgx would send to the server as settings.

@@ -1,0 +1,142 @@
+package standby
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// rewindWAL corrects the contents of pg_wal after pg_rewind. A rewound server replays from the redo position of the
+// last common checkpoint. pg_rewind removes segments that it needs for that if the primary no longer has them, and
+// leaves others that it must not read.
+type rewindWAL struct {
+	dir         dir
+	history     pg.TimelineHistory // of the primary
+	segmentSize int64
+	// common holds the segments before the point of divergence, by number. An open file stays readable after its
+	// removal, needs no second directory on the WAL's file system, and leaves nothing behind if ramd is killed.
+	common map[uint64]*os.File
+}
+
+// openRewindWAL opens the segments that end at or before fork. It must precede pg_rewind. The caller must call close.
+func (d dir) openRewindWAL(history pg.TimelineHistory, fork pg.LSN, segmentSize pg.Bytes) (*rewindWAL, error) {
+	w := &rewindWAL{dir: d, history: history, segmentSize: int64(segmentSize), common: map[uint64]*os.File{}}
+	var descriptors syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &descriptors); err != nil {
+		return nil, fmt.Errorf("read the limit of open files: %w", err)
+	}
+	limit := int(descriptors.Cur / 2) // the rest of ramd needs descriptors too
+	for next := w.numberAt(fork); next > 0 && len(w.common) < limit; next-- {
+		file, err := d.User.OpenRegular(w.segmentPath(next - 1))
+		if errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+		if err != nil {
+			w.close()
+			return nil, err
+		}
+		w.common[next-1] = file
+	}
+	return w, nil
+}
+
+func (w *rewindWAL) close() {
+	for _, file := range w.common {
+		file.Close()
+	}
+}
+
+func (w *rewindWAL) path(name string) string { return filepath.Join(w.dir.Path, "pg_wal", name) }
+
+func (w *rewindWAL) numberAt(lsn pg.LSN) uint64 { return uint64(lsn) / uint64(w.segmentSize) }
+
+// segmentPath returns the file that holds a segment of the primary's history.
+func (w *rewindWAL) segmentPath(number uint64) string {
+	return w.path(pg.SegmentName(w.history.SegmentTimeline(number, w.segmentSize), number, w.segmentSize))
+}
+
+// prepareRecovery provides the WAL that the rewound server needs to become consistent. It returns ErrRewindImpossible
+// if a segment is missing, and there is no archive from which the server could fetch it.
+func (w *rewindWAL) prepareRecovery(ctx context.Context, hasArchive bool) error {
+	begin, err := w.dir.WAL.LabelStart()
+	if err != nil {
+		return err
+	}
+	if begin == 0 {
+		return fmt.Errorf("%w: pg_rewind left no backup_label with a start WAL location", ErrRewindImpossible)
+	}
+	control, err := w.dir.Control.Read(ctx)
+	if err != nil {
+		return err
+	}
+	if err := w.removeSuperseded(begin); err != nil {
+		return err
+	}
+	for number := w.numberAt(begin); number <= w.numberAt(control.MinRecoveryEnd-1); number++ {
+		provided, err := w.provide(number)
+		if err != nil {
+			return err
+		}
+		if !provided && !hasArchive {
+			return fmt.Errorf("%w: the primary no longer has the WAL from %s on, which the rewound server would "+
+				"need to recover", ErrRewindImpossible, pg.LSN(number)*pg.LSN(w.segmentSize))
+		}
+	}
+	return w.dir.User.SyncDir(w.path(""))
+}
+
+// removeSuperseded removes the segments from begin on whose timeline the history leaves before their end. Recovery
+// falls back to such a file if that of the later timeline is missing, and then replays the very records that the
+// rewind has discarded; see XLogFileReadAnyTLI in xlogrecovery.c.
+func (w *rewindWAL) removeSuperseded(begin pg.LSN) error {
+	entries, err := w.dir.User.ReadDir(w.path(""))
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		file, err := pg.ParseWALFile(entry.Name())
+		if err != nil || file.Kind != pg.WALSegment {
+			continue
+		}
+		number := w.numberAt(file.StartLSN(w.segmentSize))
+		superseded := file.Timeline < w.history.SegmentTimeline(number, w.segmentSize)
+		if !superseded || number < w.numberAt(begin) {
+			continue
+		}
+		status := filepath.Join("archive_status", entry.Name())
+		for _, name := range []string{status + ".ready", status + ".done", entry.Name()} {
+			if err := w.dir.User.Remove(w.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// provide writes a common segment back if pg_rewind has removed it, and reports whether the segment now exists. An
+// incomplete file is harmless, because the directory is marked as Rewinding until the end.
+func (w *rewindWAL) provide(number uint64) (bool, error) {
+	path := w.segmentPath(number)
+	if _, err := w.dir.User.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+		return err == nil, err
+	}
+	removed, isOpen := w.common[number]
+	if !isOpen {
+		return false, nil
+	}
+	delete(w.common, number)
+	defer removed.Close() // frees its disk space before the next copy
+	restored, err := w.dir.User.OpenOrCreate(path)
+	if err != nil {
+		return false, err
+	}
+	_, err = io.Copy(restored, removed)
+	return true, errors.Join(err, restored.Sync(), restored.Close())
+}
