@@ -18,13 +18,18 @@ func ReadySteps(p Plan) []Step {
 	var steps []Step
 	for _, s := range p.Steps {
 		if s.change != nil && len(s.After) == 0 && s.WaitingFor == "" {
-			if s.change.BeginFailover != nil {
-				return []Step{s} // no other step may begin while client connections are paused for the switchover
-			}
 			steps = append(steps, s)
 		}
 	}
-	return steps
+	switchover := slices.IndexFunc(steps, func(s Step) bool { return s.change.BeginFailover != nil })
+	if switchover < 0 {
+		return steps
+	}
+	// Preparing a switchover can take minutes, and commits may be waiting for a new sync set.
+	if sync := slices.IndexFunc(steps, func(s Step) bool { return s.Kind == state.StepSync }); sync >= 0 {
+		return []Step{steps[sync]}
+	}
+	return []Step{steps[switchover]} // no other step may begin while clients are held
 }
 
 // Postpones reports whether a scheduled job must not start yet. That is the case if it would delay the next phase of an

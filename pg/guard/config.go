@@ -40,8 +40,8 @@ type Config struct {
 	ServerLog string `json:"server_log"`
 	// GuardLog is the guard's own log.
 	GuardLog string `json:"guard_log"`
-	// StopTimeout applies when the guard itself receives SIGTERM or SIGINT. It limits the fast shutdown, after which
-	// the guard escalates to an immediate one. The default is one minute.
+	// StopTimeout applies when the guard itself receives SIGTERM or SIGINT. It is how long the fast shutdown may make
+	// no progress before the guard escalates to an immediate one. The default is one minute.
 	StopTimeout time.Duration `json:"stop_timeout,omitempty"`
 	// Lease is how long the server may run without a renewal, counted from the call of Spawn. Zero starts the server
 	// without a lease, as a standby. Term is the term of the lease.

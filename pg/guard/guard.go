@@ -50,6 +50,11 @@ type guard struct {
 	requested string
 	// escalate fires when the current shutdown times out. It is nil if there is no timeout.
 	escalate <-chan time.Time
+	// stallTimeout is how long the current shutdown may make no progress, or zero if progress does not extend it.
+	stallTimeout time.Duration
+	shutdown     shutdownWatch
+	// commitsEnded is set once the server can never commit again, so that it needs no lease.
+	commitsEnded bool
 	// killRetry fires when the server has to be killed again. It is nil unless state is Killing.
 	killRetry <-chan time.Time
 	// killFailed is set if the latest attempt to kill the server failed.
@@ -135,6 +140,13 @@ func (g *guard) loop(signals <-chan os.Signal) {
 		case <-g.escalate:
 			g.fence()
 			g.escalateStop()
+		case <-g.shutdown.advanced:
+			if g.stallTimeout > 0 {
+				g.escalate = time.After(g.stallTimeout)
+			}
+		case <-g.shutdown.commitsEnded:
+			g.commitsEnded = true
+			g.logger.Info().Msg("the shutdown checkpoint has begun")
 		case <-g.killRetry:
 			_ = g.tryKill()
 		}
@@ -143,6 +155,10 @@ func (g *guard) loop(signals <-chan os.Signal) {
 
 // fence kills the server if its lease has expired.
 func (g *guard) fence() {
+	if g.commitsEnded {
+		// A kill would prevent no write (S3), and would turn a clean shutdown into a crash.
+		return
+	}
 	if g.state == Killing || !g.lease.expiredAt(clock.SinceBoot()) || g.server.exit() != nil {
 		return
 	}
@@ -163,7 +179,8 @@ func (g *guard) renew(r request) *Error {
 }
 
 func (g *guard) feedWatchdog() {
-	if g.state != Killing && g.lease.heldAt(clock.SinceBoot()) {
+	mayRun := g.commitsEnded || g.lease.heldAt(clock.SinceBoot())
+	if g.state != Killing && mayRun {
 		g.watchdog.feed()
 	}
 }
@@ -196,7 +213,8 @@ var stopSignals = map[Mode]syscall.Signal{
 }
 
 // stop sends PostgreSQL the signal for a shutdown mode. A stronger mode may follow a weaker one. After timeout the
-// guard escalates to an immediate shutdown; zero means no timeout.
+// guard escalates to an immediate shutdown; zero means no timeout. In a fast shutdown, the timeout begins again
+// whenever the checkpointer makes progress.
 //
 // See https://www.postgresql.org/docs/current/server-shutdown.html.
 func (g *guard) stop(mode Mode, timeout time.Duration) *Error {
@@ -213,8 +231,13 @@ func (g *guard) stop(mode Mode, timeout time.Duration) *Error {
 	switch {
 	case mode == Immediate:
 		g.escalate = time.After(killAfterImmediate)
+		g.stallTimeout = 0
 	case timeout > 0:
 		g.escalate = time.After(timeout)
+		g.stallTimeout = timeout
+	}
+	if mode == Fast && g.shutdown == (shutdownWatch{}) {
+		g.shutdown = watchShutdown(g.cfg, g.pid)
 	}
 	g.logger.Info().Str("mode", string(mode)).Dur("timeout", timeout).Msg("stopping PostgreSQL")
 	return nil
@@ -227,7 +250,7 @@ func (g *guard) escalateStop() {
 		_ = g.kill(opKill)
 		return
 	}
-	g.logger.Warn().Str("mode", g.requested).Msg("shutdown took too long; changing to an immediate shutdown")
+	g.logger.Warn().Str("mode", g.requested).Msg("the shutdown makes no progress; changing to an immediate shutdown")
 	if g.stop(Immediate, 0) != nil {
 		_ = g.kill(opKill)
 	}

@@ -87,12 +87,14 @@ func readStat(pid int) (procStat, bool) {
 // isLogCollector recognizes PostgreSQL's logging collector by its process title: "postgres: logger" or "postgres:
 // CLUSTER_NAME: logger". The titles of sessions have more words.
 func isLogCollector(pid int) bool {
-	title, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")
-	if err != nil {
-		return false
-	}
-	rest, found := strings.CutPrefix(strings.TrimRight(string(title), "\x00 "), "postgres: ")
+	rest, found := strings.CutPrefix(titleOf(pid), "postgres: ")
 	return found && (rest == "logger" || strings.HasSuffix(rest, ": logger"))
+}
+
+// titleOf returns the title of a process, or an empty string if it has exited.
+func titleOf(pid int) string {
+	title, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")
+	return strings.TrimRight(string(title), "\x00 ")
 }
 
 func killAll(pids []int) {

@@ -13,8 +13,8 @@ import (
 var ErrNotRunning = errors.New("no postmaster runs on the data directory")
 
 // StopUnguarded stops a postmaster that was started without a guard. It returns when all server processes have exited,
-// or with an error when ctx is done. After timeout it escalates to an immediate shutdown and then to a kill; zero means
-// no timeout. It also kills the orphans of a dead postmaster.
+// or with an error when ctx is done. After timeout without progress of the checkpointer, it escalates to an immediate
+// shutdown and then to a kill; zero means no timeout. It also kills the orphans of a dead postmaster.
 func StopUnguarded(ctx context.Context, dataDir string, mode Mode, timeout time.Duration) error {
 	sig, known := stopSignals[mode]
 	if !known {
@@ -39,16 +39,17 @@ func StopUnguarded(ctx context.Context, dataDir string, mode Mode, timeout time.
 	return KillLeftovers(ctx, dataDir)
 }
 
-// awaitPostmaster waits until a postmaster has exited or timeout has passed. It returns an error only if ctx is done.
-// It checks the process rather than the lock file, because the lock file disappears before the postmaster exits.
+// awaitPostmaster waits until a postmaster has exited or has made no progress for timeout. It returns an error only if
+// ctx is done. It checks the process, because the lock file disappears before the postmaster exits.
 func awaitPostmaster(ctx context.Context, dataDir string, pid int, timeout time.Duration) error {
-	limit := time.After(timeout)
+	progressing, stop := UntilStalled(context.WithoutCancel(ctx), pid, timeout)
+	defer stop()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for runsOn(dataDir, pid) {
 		select {
 		case <-tick.C:
-		case <-limit:
+		case <-progressing.Done():
 			return nil
 		case <-ctx.Done():
 			return fmt.Errorf("postmaster %d has not exited yet: %w", pid, ctx.Err())

@@ -26,24 +26,14 @@ const (
 	// respond within poolerQueryTimeout is assumed to have no poolers.
 	readersGrace       = 2 * time.Second
 	poolerQueryTimeout = time.Second
-	// restartCheckpointTimeout bounds the wait for the checkpoint that precedes a restart. A server with a hung disk
-	// may never complete the checkpoint, and the hang may be the very reason for the restart.
-	restartCheckpointTimeout = time.Minute
 )
 
 // HoldClients prepares for an imminent restart: it makes new connections wait and gives short transactions time to
-// finish. It first performs a checkpoint to shorten the shutdown. Set StartOptions.Hold to keep clients waiting until
-// the server accepts connections again.
+// finish. Set StartOptions.Hold to keep clients waiting until the server accepts connections again.
 //
 // It returns guard.ErrNoGuard if the server has no guard. After any error, new connections are refused during the
 // restart.
 func (c *Clients) HoldClients(ctx context.Context, h guard.Hold) error {
-	limited, stop := context.WithTimeout(ctx, restartCheckpointTimeout)
-	err := c.checkpointFirst(limited)
-	stop()
-	if err != nil {
-		c.logger.Warn().Err(err).Msg("could not perform a checkpoint before the restart, which may take longer")
-	}
 	client := c.process.runningGuard()
 	if client == nil {
 		return guard.ErrNoGuard
@@ -145,16 +135,4 @@ func (c *Clients) AdmitClients(ctx context.Context) error {
 // KeepsPort reports whether a guard is keeping the port of a restarting server open. stateDir is Config.StateDir.
 func KeepsPort(stateDir string) bool {
 	return guard.KeepsPort(filepath.Join(stateDir, guardSocketName))
-}
-
-// checkpointFirst performs a checkpoint while clients can still write, to shorten the shutdown checkpoint. It also
-// closes ramd's cached session.
-func (c *Clients) checkpointFirst(ctx context.Context) error {
-	conn, err := c.sessions.acquireSession(ctx)
-	if err != nil {
-		return err
-	}
-	defer conn.Close(context.WithoutCancel(ctx))
-	_, err = conn.Exec(ctx, "CHECKPOINT")
-	return err
 }

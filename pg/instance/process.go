@@ -130,9 +130,10 @@ func (p *Process) Exit() (guard.Exit, error) {
 	return guard.ReadExit(p.exitFile())
 }
 
-// Stop stops the server and waits until all its processes have exited. After timeout, the shutdown escalates to
-// immediate mode and then to a kill, even if ctx is done and Stop has returned. A zero timeout means no limit. Stop
-// does nothing if the server is not running, and returns ErrNotAdopted if ram does not manage it.
+// Stop stops the server and waits until all its processes have exited. After timeout without progress of the
+// checkpointer, the shutdown escalates to immediate mode and then to a kill, even if ctx is done and Stop has returned.
+// A zero timeout means no limit. Stop does nothing if the server is not running, and returns ErrNotAdopted if ram does
+// not manage it.
 func (p *Process) Stop(ctx context.Context, mode guard.Mode, timeout time.Duration) error {
 	if err := p.Attach(ctx); err != nil {
 		return err

@@ -118,6 +118,19 @@ func (ss *Sessions) releaseSession(conn *pgx.Conn) {
 	m.conn = conn
 }
 
+// closeCachedSession closes the cached session, for whose exit a shutdown would otherwise wait.
+func (ss *Sessions) closeCachedSession(ctx context.Context) {
+	m := &ss.cached
+	if m.lock(ctx) != nil {
+		return
+	}
+	defer m.unlock()
+	if m.conn != nil {
+		session.Close(m.conn)
+		m.conn = nil
+	}
+}
+
 // withCachedSession runs fn in the cached session. fn should be quick, because a probe in the
 // meantime opens another session.
 func (ss *Sessions) withCachedSession(ctx context.Context, fn func(*pgx.Conn) error) error {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
@@ -16,16 +17,14 @@ import (
 
 // ShutDownForSwitchover shuts down a primary cleanly and returns as soon as the shutdown checkpoint is on disk. No
 // clients are connected by then, but WAL senders may keep running until all standbys have received all WAL. A shutdown
-// that exceeds timeout is escalated as in Stop, even after the call has returned. It does nothing if the server is not
-// running.
+// that stalls for timeout is escalated as in Stop, even after the call has returned. It does nothing if the server is
+// not running. Call PrepareShutdown first, while the server still has its clients and its lease.
 //
 // The shutdown checkpoint waits until every logical consumer has confirmed all WAL. The consumers of the slots in
 // disconnect are disconnected instead.
 func (repl *Replication) ShutDownForSwitchover(ctx context.Context, timeout time.Duration, disconnect ...string) error {
-	if err := repl.clients.checkpointFirst(ctx); err != nil {
-		repl.logger.Warn().Err(err).Msg("could not perform a checkpoint before the shutdown, which may take longer")
-	}
 	senders := repl.sendersOf(ctx, disconnect)
+	repl.sessions.closeCachedSession(ctx)
 	client := repl.process.runningGuard()
 	if client == nil || client.Stop(ctx, guard.Fast, timeout) != nil {
 		return repl.process.Stop(ctx, guard.Fast, timeout)
@@ -62,29 +61,51 @@ func (repl *Replication) sendersOf(ctx context.Context, slots []string) (pids []
 	return pids
 }
 
-const (
-	// shortCheckpoint is a checkpoint duration that clients do not notice. The next checkpoint is unlikely to take
-	// longer.
-	shortCheckpoint = 500 * time.Millisecond
-	// maxCheckpoints limits the attempts on a server whose checkpoints are never short.
-	maxCheckpoints = 3
-)
+// shortCheckpoint is a checkpoint duration that clients do not notice.
+const shortCheckpoint = 100 * time.Millisecond
 
-// PrepareShutdown performs a checkpoint while clients are still active, so that a subsequent shutdown has little to
-// write. A slow checkpoint is repeated, because clients will have dirtied many buffers in the meantime.
-func (repl *Replication) PrepareShutdown(ctx context.Context) error {
+// ErrCheckpoint is returned if the server has accepted a checkpoint, but could not complete it. Its shutdown would
+// then not be clean either.
+var ErrCheckpoint = errors.New("PostgreSQL cannot complete a checkpoint")
+
+// PrepareShutdown performs checkpoints while clients are still active, so that a subsequent shutdown has little to
+// write. Each one writes the buffers that were modified during the previous one, so it is repeated for as long as that
+// makes it shorter.
+//
+// It returns ErrCheckpoint if a checkpoint fails, or makes no progress for stallTimeout. Any other error means that
+// the server cannot be queried, or that ctx is done.
+func (repl *Replication) PrepareShutdown(ctx context.Context, stallTimeout time.Duration) error {
+	postmaster, _ := repl.process.postmaster()
+	ctx, stop := guard.UntilStalled(ctx, postmaster, stallTimeout)
+	defer stop()
 	return repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
-		for range maxCheckpoints {
+		var previous time.Duration
+		for {
 			began := time.Now()
 			if _, err := conn.Exec(ctx, "CHECKPOINT"); err != nil {
-				return fmt.Errorf("checkpoint: %w", err)
+				return checkpointError(ctx, err)
 			}
-			if time.Since(began) < shortCheckpoint {
-				break
+			took := time.Since(began)
+			// Requiring a gain of a fifth limits the total time to about six times that of the first checkpoint.
+			shortened := previous == 0 || took < previous*4/5
+			if took < shortCheckpoint || !shortened {
+				return nil
 			}
+			previous = took
 		}
-		return nil
 	})
+}
+
+// checkpointError classifies the error of a CHECKPOINT statement.
+func checkpointError(ctx context.Context, err error) error {
+	if cause := context.Cause(ctx); errors.Is(cause, guard.ErrStalled) {
+		return fmt.Errorf("%w: %w", ErrCheckpoint, cause)
+	}
+	// A higher severity means that the session was terminated.
+	if reported, ok := errors.AsType[*pgconn.PgError](err); ok && reported.SeverityUnlocalized == "ERROR" {
+		return fmt.Errorf("%w: %s", ErrCheckpoint, reported.Message)
+	}
+	return fmt.Errorf("checkpoint: %w", err)
 }
 
 // shutdownPoll is the polling interval during a shutdown and while a standby catches up.
@@ -127,9 +148,6 @@ func (repl *Replication) CatchUpTo(ctx context.Context, last pg.LSN) error {
 // waits for up to timeout until the consumers of all logical slots have confirmed every commit, and returns the names
 // of the slots for which they have. The caller must complete the shutdown, also after an error.
 func (repl *Replication) DrainConsumers(ctx context.Context, timeout time.Duration) (drained []string, err error) {
-	if err := repl.clients.checkpointFirst(ctx); err != nil {
-		repl.logger.Warn().Err(err).Msg("could not perform a checkpoint before the shutdown, which may take longer")
-	}
 	ctx, cancel := context.WithTimeout(ctx, 2*timeout)
 	defer cancel()
 	err = repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {

@@ -2,6 +2,7 @@ package instance_test
 
 import (
 	"context"
+	"errors"
 	"os"
 	"strconv"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
@@ -66,15 +68,10 @@ func TestPrepareShutdownRepeatsSlowCheckpoint(t *testing.T) {
 		}
 		return strings.Count(string(text), "checkpoint complete")
 	}
-	checkpointer, err := strconv.Atoi(a.SQL(t, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"))
-	if err != nil {
-		t.Fatal(err)
-	}
 	before := checkpoints()
-	pgtest.Kill(t, checkpointer, syscall.SIGSTOP)
-	t.Cleanup(func() { guard.Signal(a.DataDir(), checkpointer, syscall.SIGCONT) })
+	checkpointer := stopCheckpointer(t, a)
 	prepared := make(chan error, 1)
-	go func() { prepared <- a.Replication.PrepareShutdown(t.Context()) }()
+	go func() { prepared <- a.Replication.PrepareShutdown(t.Context(), time.Minute) }()
 	pgtest.WaitFor(t, "the first checkpoint", func() bool {
 		return a.SQL(t, "SELECT count(*) FROM pg_stat_activity WHERE query = 'CHECKPOINT' AND state = 'active'") == "1"
 	})
@@ -84,4 +81,55 @@ func TestPrepareShutdownRepeatsSlowCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	pgtest.WaitFor(t, "two checkpoints in the log", func() bool { return checkpoints() >= before+2 })
+}
+
+// stopCheckpointer suspends the checkpointer until the test ends, and returns its process ID.
+func stopCheckpointer(t *testing.T, n *pgtest.Node) int {
+	t.Helper()
+	pid, err := strconv.Atoi(n.SQL(t, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	pgtest.Kill(t, pid, syscall.SIGSTOP)
+	t.Cleanup(func() { guard.Signal(n.DataDir(), pid, syscall.SIGCONT) })
+	return pid
+}
+
+func TestPrepareShutdownReportsAStalledCheckpoint(t *testing.T) {
+	a := pgtest.StartPrimary(t)
+	stopCheckpointer(t, a)
+	pgtest.WaitFor(t, "a login that ends within the timeout", func() bool {
+		return errors.Is(a.Replication.PrepareShutdown(t.Context(), time.Second), instance.ErrCheckpoint)
+	})
+	a.SQL(t, "CREATE TABLE public.still_writable ()")
+}
+
+func TestSlowShutdownCheckpointOutlastsItsTimeoutAndTheLease(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	const limit = 5 * time.Second
+	a := pgtest.StartPrimary(t, "shared_buffers = '512MB'", "bgwriter_lru_maxpages = 0")
+	a.SQL(t, "CREATE TABLE public.wide (filler char(900)) WITH (fillfactor = 10, autovacuum_enabled = off)")
+	a.SQL(t, "INSERT INTO public.wide SELECT '' FROM generate_series(1, 50000)")
+	checkpointer := stopCheckpointer(t, a)
+	if err := a.Process.Renew(t.Context(), 1, limit); err != nil {
+		t.Fatal(err)
+	}
+	stopped := make(chan error, 1)
+	go func() { stopped <- a.Process.Stop(t.Context(), guard.Fast, limit) }()
+
+	// Imitate a slow disk: the checkpointer runs for about a millisecond at a time.
+	for began := time.Now(); time.Since(began) < limit*3/2; time.Sleep(200 * time.Millisecond) {
+		guard.Signal(a.DataDir(), checkpointer, syscall.SIGCONT)
+		time.Sleep(time.Millisecond)
+		guard.Signal(a.DataDir(), checkpointer, syscall.SIGSTOP)
+	}
+	guard.Signal(a.DataDir(), checkpointer, syscall.SIGCONT)
+	if err := <-stopped; err != nil {
+		t.Fatal(err)
+	}
+	if state := pgtest.Inspect(t, a).ControlState; state != "shut down" {
+		t.Errorf("the control file shows %q, want a clean shutdown", state)
+	}
 }

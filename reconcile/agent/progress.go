@@ -12,6 +12,7 @@ const rateSpan = 10 * time.Second
 // progress is the number of bytes that an action has processed. The zero value means that it has reported none.
 type progress struct {
 	done, total pg.Bytes
+	recordedAt  time.Time
 	// The rate is measured since the sample older. When the sample newer is rateSpan old, it replaces older.
 	older, newer sample
 }
@@ -29,6 +30,15 @@ func (p *progress) record(now time.Time, done, total pg.Bytes) {
 		p.older, p.newer = p.newer, s
 	}
 	p.done, p.total = done, total
+	p.recordedAt = now
+}
+
+// age returns the time since progress was last recorded, or zero if none was.
+func (p progress) age(now time.Time) time.Duration {
+	if p.recordedAt.IsZero() {
+		return 0
+	}
+	return max(now.Sub(p.recordedAt), 1)
 }
 
 // rate returns the recent rate in bytes per second, or zero if it is unknown. The rate decreases while no progress is

@@ -87,7 +87,7 @@ func (a *Agent) CurrentReport() state.Report {
 	if a.action != nil {
 		p := a.action.progress
 		r.Activity = &state.Activity{
-			Step: a.action.step, For: time.Since(a.action.started),
+			Step: a.action.step, For: time.Since(a.action.started), SinceProgress: p.age(time.Now()),
 			Done: p.done, Total: p.total, Rate: p.rate(time.Now()), Server: a.serverDuringAction(),
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// shutdownTimeout is how long a switchover waits for the old primary to shut down.
+// shutdownTimeout is how long a switchover waits for a shutdown of the old primary that makes no progress.
 const shutdownTimeout = 20 * time.Second
 
 // Consent lists the risks that an operator accepts for a failover.
@@ -111,14 +111,15 @@ func detachAssignments(rec *state.Record, term uint64, f state.Failover) []state
 }
 
 // awaitShutdown continues a switchover when the old primary has shut down, cannot be reached, or has
-// taken longer than shutdownTimeout. It does not wait for the last processes of the old server.
+// made no progress for shutdownTimeout. It does not wait for the last processes of the old server.
 func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 	f, old := *rec.Failover, oldPrimaryOf(rec, obs)
 	stopped := old.Dead || old.ShutDownCleanly
 	// It sends no heartbeats while it shuts down, and probes fail as soon as its postmaster has exited.
 	silence := min(obs.Primary.SinceContact, obs.Nodes[f.OldPrimary].SinceReport)
 	unreachable := silence > rec.Spec.Failover.Detect.Std() && obs.Primary.ProbesFailed
-	if !stopped && !unreachable && obs.Primary.FailoverFor < shutdownTimeout {
+	stalled := obs.Primary.FailoverFor >= shutdownTimeout && !obs.Nodes[f.OldPrimary].ProgressedWithin(shutdownTimeout)
+	if !stopped && !unreachable && !stalled {
 		return NextAction{WaitingFor: fmt.Sprintf("node %s is shutting down", f.OldPrimary), ProbePrimary: liveness.ShouldProbe(rec, obs)}
 	}
 	f.Phase = state.PhaseChoose

@@ -17,18 +17,22 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// slowPoolers simulates poolers that take time to drain their transactions, and a primary with a slow checkpoint.
+// slowPoolers simulates poolers that take time to drain their transactions.
 type slowPoolers struct {
-	checkpoint    time.Duration
 	drain         time.Duration
 	held, resumed atomic.Int32
 	busy          atomic.Bool // whether a transaction is still open after drain
 }
 
-func (p *slowPoolers) CheckpointPrimary(ctx context.Context) {
-	select {
-	case <-time.After(p.checkpoint):
-	case <-ctx.Done():
+// slowCheckpoint returns a leader.Config.PrepareShutdown that ends with err after the given time.
+func slowCheckpoint(takes time.Duration, err error) func(context.Context, string) error {
+	return func(ctx context.Context, _ string) error {
+		select {
+		case <-time.After(takes):
+			return err
+		case <-ctx.Done():
+			return nil
+		}
 	}
 }
 
@@ -73,8 +77,8 @@ func TestClientsWaitBeforeASwitchoverBegins(t *testing.T) {
 }
 
 func TestClientsDoNotWaitForTheCheckpointOfThePrimary(t *testing.T) {
-	p := &slowPoolers{checkpoint: 30 * time.Second}
-	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
+	p := &slowPoolers{}
+	leadConverged(t, &peers{poolers: p, pooler: true, checkpoint: slowCheckpoint(30*time.Second, nil)}, nil, func(s *store) {
 		schedule(t, s, "b", 10*time.Second)
 		time.Sleep(39 * time.Second)
 		synctest.Wait()
@@ -117,8 +121,8 @@ func pause(t *testing.T, s *store, paused bool) {
 }
 
 func TestPauseDuringCheckpointHoldsNoClients(t *testing.T) {
-	p := &slowPoolers{checkpoint: 30 * time.Second}
-	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
+	p := &slowPoolers{}
+	leadConverged(t, &peers{poolers: p, pooler: true, checkpoint: slowCheckpoint(30*time.Second, nil)}, nil, func(s *store) {
 		schedule(t, s, "b", 10*time.Second)
 		time.Sleep(20 * time.Second)
 		pause(t, s, true)

@@ -37,7 +37,11 @@ func (l *leadership) handleFailover(ctx context.Context) (more bool) {
 		// An automatic switchover may fail, and is retried with backoff.
 		key, now := "evict/"+next.Evict.Failover.OldPrimary, time.Now()
 		mayTry := l.limiter.allows(key, now) && (next.Urgent || !l.postponedFor(rec).Waits(now))
-		if mayTry && l.clientsHeld(ctx, rec, next.Urgent) && l.limiter.try(key, time.Now()) {
+		need := optional
+		if next.Urgent {
+			need = urgent
+		}
+		if mayTry && l.readyToStop(ctx, rec, need) && l.limiter.try(key, time.Now()) {
 			return l.beginFailover(ctx, zerolog.InfoLevel, next.Evict)
 		}
 	case next.Restart != nil:
@@ -150,7 +154,7 @@ func (l *leadership) untilFailureCheck() time.Duration {
 // wait for the transfer.
 func (l *leadership) leavePrimary(ctx context.Context) {
 	rec := l.cfg.Store.Record()
-	if l.checkpoint != nil || l.holds.Load() > 0 { // a planned change is about to begin
+	if l.preparing != nil { // a planned change is about to begin
 		return
 	}
 	if rec.Spec == nil || rec.Pause != nil {

@@ -25,6 +25,8 @@ type peers struct {
 	poolers leader.Poolers // may be nil
 	pooler  bool           // whether the initial spec has a pooler
 	held    func() bool    // whether the pooler of node c holds its clients; may be nil
+	// checkpoint is leader.Config.PrepareShutdown.
+	checkpoint func(context.Context, string) error
 	// edit, if not nil, modifies each report before it is sent.
 	edit          func(*state.Record, *state.Report)
 	mu            sync.Mutex
@@ -88,7 +90,8 @@ func leadConverged(t *testing.T, p *peers, silent []string, test func(s *store))
 			withPooler(s)
 		}
 		l := leader.New(leader.Config{
-			Name: "b", Store: s, Group: group{[]string{"a", "b", "c"}}, Peers: p, Poolers: p.poolers, Logger: zerolog.Nop(),
+			PrepareShutdown: p.checkpoint,
+			Name:            "b", Store: s, Group: group{[]string{"a", "b", "c"}}, Peers: p, Poolers: p.poolers, Logger: zerolog.Nop(),
 			UnreachableAfter: 5 * time.Second, Interval: time.Second,
 		})
 		p.wake = l.Wake

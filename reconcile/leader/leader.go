@@ -41,7 +41,7 @@ type Group interface {
 // soon.
 var ErrLeadershipTransferred = errors.New("the Raft leadership was transferred to another node")
 
-// Config configures a Leader. All fields except Push, Peers and Poolers are required.
+// Config configures a Leader. All fields except Push, Peers, PrepareShutdown and Poolers are required.
 type Config struct {
 	Name   string // of this node; it is recorded as the author of its commands
 	Store  Store
@@ -53,6 +53,9 @@ type Config struct {
 	// Peers monitors the primary through the other nodes. If it is nil, a failure is detected only from the primary's
 	// reports.
 	Peers Peers
+	// PrepareShutdown runs checkpoints on the primary before a planned stop, for as long as they make progress. It
+	// returns an error only if the server is known to be unable to shut down cleanly. It may be nil.
+	PrepareShutdown func(ctx context.Context, primary string) error
 	// Poolers hold their clients during a planned change of the primary. It may be nil.
 	Poolers Poolers
 	// UnreachableAfter is the time without a report after which a node counts as
@@ -67,7 +70,6 @@ type Config struct {
 type Leader struct {
 	cfg      Config
 	observer atomic.Pointer[observer] // nil while this node is not the leader
-	holds    atomic.Int32             // calls of PrepareChange that are not done
 	// postponed is the latest aborted planned change, or nil if another change has begun since. See postponedFor.
 	postponed atomic.Pointer[postponement]
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
-	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -38,15 +37,12 @@ type leadership struct {
 	writesWaitSince time.Time
 	// replan delivers a value when the plan may have changed without an event. It is nil until that first happens.
 	replan <-chan time.Time
-	// changeWanted is set if a planned change of the primary is about to begin in this round, as soon as clients are held.
+	// changeWanted is set if a planned change of the primary is about to begin in this round, as soon as it is prepared.
 	changeWanted bool
-	// checkpoint is closed when the checkpoint for that change is complete. held is closed when all clients are held.
-	// Each channel is nil until the corresponding call of Poolers is started.
-	checkpoint, held <-chan struct{}
-	// open lists the transactions that were still open when held was closed.
-	open      []pooling.OpenTransaction
+	// preparing is the preparation of that change, or nil.
+	preparing *preparation
 	resumedAt time.Time      // when the clients of an orphaned hold were last resumed
-	calls     sync.WaitGroup // of Poolers
+	calls     sync.WaitGroup // of Poolers and PrepareShutdown
 	holdMu    sync.Mutex     // orders the calls that hold and resume clients
 }
 
@@ -160,7 +156,7 @@ func (l *leadership) reconcile(ctx context.Context) {
 			}
 		}
 	}
-	l.endUnusedHold(ctx)
+	l.endUnusedPreparation(ctx)
 	if confirmed := liveness.ConfirmedLease(rec, obs); confirmed != nil {
 		if err := l.propose(ctx, state.Command{ConfirmLease: confirmed}); err != nil {
 			l.logError(ctx, "recording the lease of the primary", err)
@@ -210,7 +206,10 @@ func (l *leadership) beginStep(ctx context.Context, step reconcile.Step) error {
 	if !recordsOnly {
 		level = zerolog.InfoLevel
 		key, rec := changeKey(step.ID, *change), l.cfg.Store.Record()
-		if !l.limiter.allows(key, time.Now()) || stopsPrimary(rec, step) && !l.clientsHeld(ctx, rec, false) {
+		if !l.limiter.allows(key, time.Now()) {
+			return nil
+		}
+		if need, stops := stopsPrimary(rec, step); stops && !l.readyToStop(ctx, rec, need) {
 			return nil
 		}
 		l.limiter.try(key, time.Now())

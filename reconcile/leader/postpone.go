@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/backoff"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -15,10 +16,19 @@ const (
 	maxPostponement   = 10 * time.Minute
 )
 
+// obstacle is the cause of a postponement.
+type obstacle int
+
+const (
+	openTransactions obstacle = iota
+	failedCheckpoint
+)
+
 // postponement records why a planned change was aborted, and the revision and term to which that applies.
 type postponement struct {
 	state.Postponed
 	revision, term uint64
+	cause          obstacle
 }
 
 // postponedFor returns why planned changes of the primary must wait, or nil. Changes that an operator requests are
@@ -28,7 +38,11 @@ func (l *Leader) postponedFor(rec *state.Record) *state.Postponed {
 	if p == nil || p.revision != rec.Revision || p.term != rec.Term || time.Since(p.Until) > maxPostponement {
 		return nil
 	}
-	if !l.hasPoolers(rec) || rec.Spec.Pooler.HoldTimeoutAction != spec.HoldFail {
+	protectsTransactions := l.hasPoolers(rec) && rec.Spec.Pooler.HoldTimeoutAction == spec.HoldFail
+	if p.cause == openTransactions && !protectsTransactions {
+		return nil
+	}
+	if p.cause == failedCheckpoint && operatorRestarts(rec) {
 		return nil
 	}
 	return &p.Postponed
@@ -36,17 +50,24 @@ func (l *Leader) postponedFor(rec *state.Record) *state.Postponed {
 
 // postpone delays planned changes of the primary, with a backoff that grows until such a change begins. Only the first
 // postponement records an event.
-func (l *leadership) postpone(ctx context.Context, rec *state.Record, reason string) {
+func (l *leadership) postpone(ctx context.Context, rec *state.Record, cause obstacle, reason string) {
 	now, pause := time.Now(), firstPostponement
 	before := l.postponedFor(rec)
-	if before != nil {
+	reported := before != nil && before.Until.After(before.At)
+	retried := !switchover.Preparing(rec)
+	switch {
+	case !retried:
+		// An immediate switchover ends with the reason as its outcome, and delays no other change.
+		pause = 0
+	case reported:
 		pause = backoff.Delay(before.Until.Sub(before.At), maxPostponement, 1)
 	}
-	next := &postponement{state.Postponed{At: now, Until: now.Add(pause), Reason: reason}, rec.Revision, rec.Term}
+	next := &postponement{state.Postponed{At: now, Until: now.Add(pause), Reason: reason}, rec.Revision, rec.Term, cause}
 	l.postponed.Store(next)
 	l.cfg.Logger.Warn().Str("primary", rec.Primary).Str("reason", reason).Time("again",
-		next.Until).Msg("a planned change of the primary was aborted; resuming clients")
-	if before != nil {
+		next.Until).Msg("a planned change of the primary was aborted")
+	l.Wake()
+	if reported || !retried {
 		return
 	}
 	err := l.propose(ctx, state.Command{Progress: &state.Progress{Events: []state.Event{{

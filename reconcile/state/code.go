@@ -139,8 +139,6 @@ const (
 	CodePrimaryUnreachable Code = "primary_unreachable"
 	// CodePrimaryNotFenced: the old primary may still accept writes.
 	CodePrimaryNotFenced Code = "primary_not_fenced"
-	// CodeSwitchoverAborted: the switchover was abandoned without effect.
-	CodeSwitchoverAborted Code = "switchover_aborted"
 )
 
 // Codes of backups.

@@ -76,7 +76,7 @@ type Report struct {
 	// StuckRestart is set if the agent has restarted a standby in this term because its replay was stuck, and the
 	// standby has not streamed since.
 	StuckRestart *StuckRestart `json:"stuck_restart,omitempty"`
-	// SinceArchiveFetch is the time since the server last fetched WAL from the repository; zero for
+	// SinceArchiveFetch is the time since the server last fetched new WAL from the repository; zero for
 	// never.
 	SinceArchiveFetch time.Duration `json:"since_archive_fetch_ns,omitempty"`
 	// Transfer is set if the observation began under an assignment that fetches WAL in a failover.
@@ -286,9 +286,20 @@ type Activity struct {
 	Stall *Stall `json:"stall,omitempty"`
 	// For is how long the activity has taken.
 	For time.Duration `json:"for_ns"`
+	// SinceProgress is the time since the activity last made progress; zero if it has reported none.
+	SinceProgress time.Duration `json:"since_progress_ns,omitempty"`
 	// Server is the current state of a server that was running when the activity began. It is empty until the activity
 	// has taken long enough for a probe, and for any other server.
 	Server pg.ServerState `json:"server,omitempty"`
+}
+
+// ProgressedWithin reports whether the node's agent runs an action that has made progress within the given time.
+func (v NodeView) ProgressedWithin(limit time.Duration) bool {
+	activity := v.Report.Activity
+	if activity == nil || activity.SinceProgress == 0 {
+		return false
+	}
+	return activity.SinceProgress+v.SinceReport < limit
 }
 
 // Displayed returns the report as health checks, status and metrics show it. An agent does not observe its host

@@ -2,11 +2,15 @@ package status
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/state"
 )
+
+// fetchPause is how long a standby may get no new WAL from the archive and still be shown as getting it.
+const fetchPause = 15 * time.Second
 
 // missingWALReason describes the WAL that a standby lacks, and how it will be obtained. It returns an empty string if the
 // primary can send it.
@@ -35,8 +39,9 @@ func missingWALReason(node string, rec *state.Record, view, primary state.NodeVi
 	if r.Server.AwaitedWAL != 0 && r.Server.AwaitedWAL >= primary.Report.Server.OldestWAL {
 		needs = fmt.Sprintf("it needs WAL that primary %s does not send", rec.Primary)
 	}
+	fetching := r.SinceArchiveFetch > 0 && r.SinceArchiveFetch < min(r.NotStreamingFor, fetchPause)
 	switch missing := reconcile.MissingWAL(node, view, primary); {
-	case starting && r.SinceArchiveFetch > 0 && r.SinceArchiveFetch < r.NotStreamingFor:
+	case starting && fetching:
 		return needs + ", and gets it from the archive"
 	case !missing && r.Server.AwaitedWAL != 0:
 		return fmt.Sprintf("it waits for WAL from primary %s, and accepts no connections until it arrives", rec.Primary)

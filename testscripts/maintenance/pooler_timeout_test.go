@@ -32,7 +32,7 @@ func openTransactionAbortsChange(c *cluster.Cluster) func(t *testing.T) {
 			return r.Code == 0 || strings.Contains(r.Stdout+r.Stderr, ") since 20")
 		})
 		for _, part := range []string{
-			"nothing has changed, and clients have resumed",
+			"nothing has changed, and node " + before.Primary + " is still the primary",
 			"user app in database shop on node " + before.Primary + " (pid ", ") since 20",
 			"through the pooler of node b",
 		} {

@@ -307,9 +307,7 @@ func (c *Client) Preflight(ctx context.Context, cause state.FailoverKind, reques
 func (c *Client) Failover(ctx context.Context, cause state.FailoverKind, request FailoverRequest) (out FailoverResponse, err error) {
 	begin := call{method: http.MethodPost, path: "/" + string(cause), in: request}
 	if cause == state.KindSwitchover {
-		// With poolers, the primary first runs a checkpoint, for up to 45 seconds, and clients then get up to a minute
-		// to finish their transactions.
-		begin.wait = 105 * time.Second
+		begin.wait = preflightTime // the leader repeats those checks
 	}
 	err = c.do(ctx, begin, &out)
 	return out, err

@@ -371,7 +371,7 @@ func TestFlushArchivesWithoutARequestOfPostgreSQL(t *testing.T) {
 	b := newTestArchiver(t, Primary)
 	b.put(t, segmentFile(3), 1)
 	b.ready(t, segmentFile(3))
-	if err := b.Flush(t.Context()); err != nil {
+	if err := b.Flush(t.Context(), time.Minute, func() {}); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff([]string{segmentFile(3)}, names(t, b.repo, "wal/")); diff != "" {

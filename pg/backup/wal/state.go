@@ -76,13 +76,23 @@ func (a *Archiver) AwaitBacklog(ctx context.Context) error {
 	return nil
 }
 
-// Flush archives the pending files in place of PostgreSQL's archiver, oldest first. It returns the first error of Push.
-func (a *Archiver) Flush(ctx context.Context) error {
+// Flush archives the pending files in place of PostgreSQL's archiver, oldest first, and calls archived after each. The
+// timeout applies to each file. It returns the first error of Push.
+func (a *Archiver) Flush(ctx context.Context, timeout time.Duration, archived func()) error {
 	ready, err := readyFiles(a.cfg.User, a.cfg.Dir())
-	for i := 0; err == nil && i < len(ready); i++ {
-		err = a.Push(ctx, ready[i])
+	if err != nil {
+		return err
 	}
-	return err
+	for _, name := range ready {
+		limited, cancel := context.WithTimeout(ctx, timeout)
+		err := a.Push(limited, name)
+		cancel()
+		if err != nil {
+			return err
+		}
+		archived()
+	}
+	return nil
 }
 
 // ArchivedUpTo returns the position up to which a primary considers its WAL archived. dir is its pg_wal, written a

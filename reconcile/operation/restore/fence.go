@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// shutdownTimeout is how long a restore waits for the primary to stop. Its agent escalates the shutdown earlier, unless
-// the host hangs.
+// shutdownTimeout is how long a restore waits for a shutdown of the primary that makes no progress. The guard escalates
+// the shutdown earlier, unless the host hangs.
 const shutdownTimeout = 2 * time.Minute
 
 // needsFence reports whether a node may accept writes. In a failover none may.
@@ -60,11 +60,12 @@ func (p *planner) stoppedCleanly() bool {
 	return hasStoppedWriting(p.Record, p.Observed, node) && p.Observed.Nodes[node].Report.Data.ControlState == "shut down"
 }
 
-// awaitFence continues when the primary has stopped, is unreachable, or has taken too long.
+// awaitFence continues when the primary has stopped, is unreachable, or makes no progress.
 func (p *planner) awaitFence() {
 	s := p.fenceStep()
 	view, stopped := p.Observed.Nodes[s.Node], hasStoppedWriting(p.Record, p.Observed, s.Node)
-	if !stopped && !view.KnownUnreachable() && p.inPhaseFor() < shutdownTimeout {
+	stalled := p.inPhaseFor() >= shutdownTimeout && !view.ProgressedWithin(shutdownTimeout)
+	if !stopped && !view.KnownUnreachable() && !stalled {
 		p.Add(s)
 		return
 	}

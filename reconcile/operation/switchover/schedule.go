@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/failover"
@@ -25,7 +24,7 @@ const (
 // Scheduled returns the scheduled switchover that has not begun yet, or nil.
 func Scheduled(rec *state.Record) *state.ScheduledSwitchover {
 	op := rec.ActiveOperation(ScheduledName)
-	if op == nil || op.Phase.Name != wait.Name {
+	if op == nil || !op.Phase.Cancel {
 		return nil
 	}
 	p := operation.Params[Params](*op)
@@ -47,58 +46,55 @@ func Schedule(rec *state.Record, to string, at time.Time, by string) state.State
 	return state.StateChange{Operation: u}
 }
 
-// planScheduled begins the switchover when it is due. If the switchover cannot begin, it is dropped permanently,
+// planScheduled prepares the switchover when it is due. If the switchover cannot begin, it is dropped permanently,
 // because no operator would be present to supervise a later attempt. planScheduled reads the leader's wall clock, on
 // which no safety rule depends.
 func planScheduled(in operation.Input, p Params) (r operation.Result) {
-	rec, s := in.Record, Scheduled(in.Record)
+	rec := in.Record
 	late, postponed := in.Observed.Now.Sub(p.At), in.Observed.Postponed
 	attempted := postponed != nil && !postponed.At.Before(p.At)
-	drop := func(reason string) operation.Result {
-		u := in.Finish(state.OutcomeFailed, reason)
-		u.Event = &state.Event{
-			Kind: state.EventScheduled, Severity: state.Warning, Node: p.To, Message: s.Describe() + " is dropped",
-			Reason: reason,
-		}
-		r.Update(u)
-		return r
-	}
 	switch {
 	case late < 0, attempted && late <= Grace && postponed.Waits(in.Observed.Now):
 		return r
 	case attempted && late > Grace:
-		return drop(postponed.Reason)
+		return drop(in, postponed.Reason)
 	case late > Grace:
-		return drop(fmt.Sprintf("the cluster had no leader at that time, nor in the %s after it", spec.Duration(Grace)))
+		return drop(in, fmt.Sprintf("the cluster had no leader at that time, nor in the %s after it", spec.Duration(Grace)))
 	case p.To == "" && rec.Failover == nil && rec.Primary != p.From:
-		return drop(fmt.Sprintf("the primary has since changed from node %s to node %s", p.From, rec.Primary))
+		return drop(in, fmt.Sprintf("the primary has since changed from node %s to node %s", p.From, rec.Primary))
 	case late < dryrun.ReconnectTimeout && (dryrun.AwaitsReconnect(rec, in.Observed) || len(readiness.Unproven(rec, in.Observed)) > 0):
 		return r
 	}
 	preview := dryrun.PreviewOf(rec, in.Observed, state.KindSwitchover, p.To, failover.Consent{})
 	if preview.Rejected() {
-		return drop(preview.Rejections.String())
+		return drop(in, preview.Rejections.String())
 	}
-	reason := "it was scheduled for " + s.TimeText()
-	begin := failover.BeginRequested(rec, state.KindSwitchover, p.To, failover.Consent{})
-	begin.Failover.Reason, begin.Failover.By = strings.Join(append([]string{reason}, preview.Warnings...), "; "), s.By
 	p.From, p.Term = rec.Primary, rec.Term+1
-	u := in.Enter(replace)
+	u := in.Enter(prepare)
 	u.Params = operation.Encode(p)
-	r.Add(operation.Step{
-		ID: state.StepSwitchover.ID("scheduled"), Kind: state.StepSwitchover, Node: rec.Primary,
-		Summary: "begin a switchover from node " + rec.Primary, Reason: reason,
-		Effect: operation.Effect{Kind: operation.ReplacesPrimary},
-		Change: &state.StateChange{Operation: u, BeginFailover: begin},
-	})
+	r.Update(u)
+	return r
+}
+
+// drop ends a scheduled switchover that cannot begin.
+func drop(in operation.Input, reason string) (r operation.Result) {
+	s, u := Scheduled(in.Record), in.Finish(state.OutcomeFailed, reason)
+	u.Event = &state.Event{
+		Kind: state.EventScheduled, Severity: state.Warning, Node: s.To, Message: s.Describe() + " is dropped",
+		Reason: reason,
+	}
+	r.Update(u)
 	return r
 }
 
 func cancel(in operation.Input, by string) (state.StateChange, error) {
-	s, u := Scheduled(in.Record), in.Finish(state.OutcomeCanceled, "canceled by "+by)
-	u.Event = &state.Event{
-		Kind: state.EventScheduled, Severity: state.Info, Node: s.To, Message: s.Describe() + " is canceled",
-		Reason: "by " + by,
+	u := in.Finish(state.OutcomeCanceled, "canceled by "+by)
+	if in.Operation.Kind == ScheduledName {
+		s := Scheduled(in.Record)
+		u.Event = &state.Event{
+			Kind: state.EventScheduled, Severity: state.Info, Node: s.To, Message: s.Describe() + " is canceled",
+			Reason: "by " + by,
+		}
 	}
 	return state.StateChange{Operation: u}, nil
 }

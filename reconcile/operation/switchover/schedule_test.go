@@ -46,7 +46,11 @@ func decide(t *testing.T, rec *state.Record, obs state.Observed, now time.Time) 
 			begin = &state.Command{At: now, By: "b", BeginStep: &state.BeginStep{Step: s.ID, Change: *s.Change()}}
 		}
 	}
-	return begin, reconciletest.Apply(t, rec, state.Command{At: now, Progress: new(reconcile.UpdateRun(rec, obs, plan))})
+	next = reconciletest.Apply(t, rec, state.Command{At: now, Progress: new(reconcile.UpdateRun(rec, obs, plan))})
+	if last := len(rec.Operations) - 1; last >= 0 && rec.Operations[last].Phase.Name != next.Operations[last].Phase.Name {
+		return decide(t, next, obs, now) // the leader plans again after each change
+	}
+	return begin, next
 }
 
 func cancel(t *testing.T, rec *state.Record) *state.Record {
@@ -204,7 +208,7 @@ func TestAnAbortedScheduledSwitchoverIsRetried(t *testing.T) {
 
 func TestAScheduledSwitchoverIsReplacedOrCanceled(t *testing.T) {
 	rec, obs := scheduled(t, "b")
-	begin, _ := decide(t, rec, obs, ten)
+	begin, rec := decide(t, rec, obs, ten)
 	later := schedule(t, rec, "c", ten.Add(time.Hour))
 	if switchover.Scheduled(later).To != "c" ||
 		!strings.Contains(lastEvent(later), "replaces the switchover to node b scheduled for 2026-01-31T10:00:00Z") {
@@ -224,7 +228,7 @@ func TestAScheduledSwitchoverBeginsOnce(t *testing.T) {
 	if begin, _ := decide(t, rec, obs, ten.Add(-time.Nanosecond)); begin != nil {
 		t.Fatal("the switchover begins early")
 	}
-	begin, _ := decide(t, rec, obs, ten)
+	begin, rec := decide(t, rec, obs, ten)
 	begun := reconciletest.Apply(t, rec, *begin)
 	f := begun.Failover
 	if switchover.Scheduled(begun) != nil || f.Kind != state.KindSwitchover || f.Target != "c" ||

@@ -26,6 +26,10 @@ var (
 	wait = state.Phase{
 		Name: "wait", Summary: "waiting for the scheduled time", Cancel: true,
 	}
+	// prepare changes neither the term nor an assignment, so the primary keeps its lease however long it takes.
+	prepare = state.Phase{Name: "prepare", Summary: "writing checkpoints while the primary accepts writes", Cancel: true}
+	// awaitSuccessor interrupts prepare while the successor lags or reconnects.
+	awaitSuccessor = state.Phase{Name: "await-successor", Summary: "waiting for the standby to catch up", Cancel: true}
 	// replace lasts until the new primary accepts writes. It is a single phase, so that clients do not wait for an
 	// additional Raft entry.
 	replace = state.Phase{
@@ -43,15 +47,16 @@ var (
 // Kind defines the immediate switchover, ScheduledKind the one at a given time, and FailoverKind the manual failover.
 var (
 	Kind = operation.Kind{
-		Name: Name, Phases: []state.Phase{replace, moveVotes, rejoin}, Next: next, NeverSuspended: true,
-		CheckParams: operation.CheckParams[Params],
+		Name: Name, Phases: []state.Phase{prepare, awaitSuccessor, replace, moveVotes, rejoin},
+		Next: next, Cancel: cancel, NeverSuspended: true, CheckParams: operation.CheckParams[Params],
 	}
 	FailoverKind = operation.Kind{
-		Name: FailoverName, Phases: Kind.Phases, Next: next, NeverSuspended: true, CheckParams: Kind.CheckParams,
+		Name: FailoverName, Phases: []state.Phase{replace, moveVotes, rejoin},
+		Next: next, NeverSuspended: true, CheckParams: Kind.CheckParams,
 	}
 	ScheduledKind = operation.Kind{
-		Name: ScheduledName, Phases: []state.Phase{wait, replace, rejoin}, Next: next, Cancel: cancel, NeverSuspended: true,
-		CheckParams: Kind.CheckParams,
+		Name: ScheduledName, Phases: []state.Phase{wait, prepare, awaitSuccessor, replace, rejoin},
+		Next: next, Cancel: cancel, NeverSuspended: true, CheckParams: Kind.CheckParams,
 	}
 )
 
@@ -62,24 +67,26 @@ type Params struct {
 	To   string `json:"to,omitempty"`
 	// Site is the site that becomes active; empty if the active site stays the same.
 	Site string `json:"site,omitempty"`
-	// At is the scheduled time. Term is the term of the new primary, once the change has begun.
+	// Force is failover.Consent.Unfit.
+	Force bool `json:"force,omitempty"`
+	// At is the scheduled time. Term is the term of the new primary; zero until that time.
 	At   time.Time `json:"at,omitzero"`
 	Term uint64    `json:"term,omitempty"`
 }
 
-// Start returns the change that begins a switchover or a failover, or amends the failover in progress. The caller has
-// checked dryrun.PreviewOf.
+// Start returns the change that prepares a switchover, begins a failover, or amends the failover in progress. The
+// caller has checked dryrun.PreviewOf.
 func Start(rec *state.Record, kind state.FailoverKind, to string, consent failover.Consent) state.StateChange {
+	if kind == state.KindSwitchover {
+		p := Params{From: rec.Primary, To: to, Site: consent.Site, Force: consent.Unfit, Term: rec.Term + 1}
+		return state.StateChange{Operation: operation.Start(Name, prepare, p.summary(), p)}
+	}
 	begin := failover.BeginRequested(rec, kind, to, consent)
 	p := Params{From: begin.Failover.OldPrimary, To: to, Site: consent.Site, Term: rec.Term + 1}
 	if rec.Failover != nil {
 		p.Term = rec.Term
 	}
-	name := FailoverName
-	if kind == state.KindSwitchover {
-		name = Name
-	}
-	return state.StateChange{Operation: operation.Start(name, replace, p.summary(), p), BeginFailover: begin}
+	return state.StateChange{Operation: operation.Start(FailoverName, replace, p.summary(), p), BeginFailover: begin}
 }
 
 func (p Params) summary() string {
@@ -97,6 +104,8 @@ func next(in operation.Input) (r operation.Result) {
 	switch {
 	case in.In(wait):
 		return planScheduled(in, p)
+	case isPreparing(in.Operation):
+		return planPreparation(in, p)
 	case in.In(moveVotes):
 		r.Update(awaitVotes(in, p))
 	case in.In(rejoin):
@@ -153,6 +162,9 @@ func conclude(in operation.Input, p Params) *state.OperationUpdate {
 		} else if hasRejoined(in, p) {
 			u.Outcome = state.OutcomeDone
 		}
+	}
+	if decision.Input.Kind == state.KindSwitchover && !decision.Input.OldPrimary.ShutDownCleanly {
+		u.Warning = fmt.Sprintf("node %s did not shut down cleanly, and may need crash recovery: see its log", p.From)
 	}
 	if loss := decision.Decision.PossibleLoss; loss != "" {
 		u.Warning = "acknowledged writes may have been lost: " + loss

@@ -18,7 +18,7 @@ func TestOutcomes(t *testing.T) {
 	for _, c := range []struct {
 		rule string
 		kind state.FailoverKind
-		// stopped are the hosts that fail when the operation has started.
+		// stopped are the hosts that fail when the term has changed.
 		stopped        string
 		outcome        state.Outcome
 		phase, message string
@@ -32,6 +32,9 @@ func TestOutcomes(t *testing.T) {
 		err := w.Operate(func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
 			return switchover.Start(rec, c.kind, "c", failover.Consent{}), nil
 		})
+		for i := 0; i < 1000 && err == nil && w.Record.Failover == nil; i++ {
+			err = w.Run(1, 0)
+		}
 		for _, host := range strings.Fields(c.stopped) {
 			w.InjectFault(sim.HostDies, host)
 		}
@@ -62,6 +65,44 @@ func TestAFailoverThatWaitsIsReportedAsBlocked(t *testing.T) {
 		obs.Primary.PromisesRequestedFor = waited
 		if blocked := reconcile.Diff(rec.Spec, rec, obs).Blocked; len(blocked) != problems {
 			t.Errorf("after %s: %+v", waited, blocked)
+		}
+	}
+}
+
+func TestAPreparedSwitchoverWaitsForALaggingSuccessor(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	start := switchover.Start(w.Record, state.KindSwitchover, "b", failover.Consent{})
+	rec := reconciletest.Apply(t, w.Record, state.Command{At: ten, Operate: &start})
+	lagging := w.Observed()
+	primary := lagging.Nodes["a"]
+	primary.Report.Server.LSN += 1 << 30
+	lagging.Nodes["a"] = primary
+
+	begin, rec := decide(t, rec, lagging, ten)
+	if begin != nil || !rec.Operations[0].InProgress() {
+		t.Fatalf("with lag: began %t, operation %+v", begin != nil, rec.Operations[0])
+	}
+	if begin, _ := decide(t, rec, w.Observed(), ten.Add(time.Second)); begin == nil {
+		t.Error("the switchover does not begin when the successor has caught up")
+	}
+	_, rec = decide(t, rec, lagging, ten.Add(time.Hour))
+	if op := rec.Operations[0]; op.Outcome != state.OutcomeFailed || !strings.Contains(op.Message, "behind") {
+		t.Errorf("with lasting lag: %+v", op)
+	}
+}
+
+func TestASwitchoverWaitsForAShutdownThatMakesProgress(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	begin := failover.BeginRequested(w.Record, state.KindSwitchover, "b", failover.Consent{})
+	rec := reconciletest.Apply(t, w.Record, state.Command{BeginFailover: begin})
+	for sinceProgress, wantWait := range map[time.Duration]bool{0: false, time.Second: true, time.Minute: false} {
+		obs := w.Observed()
+		obs.Primary.FailoverFor = time.Hour
+		old := obs.Nodes["a"]
+		old.Report.Activity = &state.Activity{Step: state.StepFailover, For: time.Hour, SinceProgress: sinceProgress}
+		obs.Nodes["a"] = old
+		if waits := failover.Decide(rec, obs).Begin == nil; waits != wantWait {
+			t.Errorf("%s after the last progress: waits = %t", sinceProgress, waits)
 		}
 	}
 }

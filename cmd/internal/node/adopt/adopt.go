@@ -163,7 +163,7 @@ func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 	if err := s.Host.WriteSecretFiles(a); err != nil {
 		return err
 	}
-	if err := s.Instance.Replication.PrepareShutdown(ctx); err != nil {
+	if err := s.Instance.Replication.PrepareShutdown(ctx, stopTimeout); err != nil {
 		return err
 	}
 	if a.Role() == state.RolePrimary {
@@ -188,7 +188,7 @@ func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 	return s.restart(agent.Committed(ctx), a)
 }
 
-// stopTimeout limits the fast shutdown of the server.
+// stopTimeout is how long a checkpoint or the fast shutdown of the server may make no progress.
 const stopTimeout = time.Minute
 
 // restart restarts a server with ramd's configuration for the first time.

@@ -144,7 +144,8 @@ func (ar *Archive) role() wal.Role {
 // AddToReport adds the state of archiving, if the WAL service has started. r must already describe the server.
 func (ar *Archive) AddToReport(r *state.Report) {
 	if service := ar.service.Load(); service != nil {
-		r.Archive, r.SinceArchiveFetch = service.report(r), service.sinceFetch()
+		r.Archive = service.report(r)
+		r.SinceArchiveFetch = service.fetches.since(time.Now())
 		if t := service.transfer.Load(); t != nil {
 			t.addTo(r)
 		}
@@ -163,7 +164,9 @@ func (ar *Archive) EnableRestoreCommand() (enabled bool, disable func()) {
 			Msg("could not enable the restore_command of PostgreSQL; pg_rewind runs without WAL from the repository")
 		return false, func() {}
 	}
+	service.rewinding.Store(true)
 	return true, func() {
+		service.rewinding.Store(false)
 		if err := service.restore.Disable(); err != nil {
 			ar.env.Log.Warn().Err(err).Msg("could not disable the restore_command of PostgreSQL; retrying")
 		}
@@ -182,14 +185,12 @@ func (ar *Archive) AwaitBacklog(ctx context.Context, timeout time.Duration) erro
 	return service.archiver.AwaitBacklog(ctx)
 }
 
-// Flush archives the files that a stopped primary has left. It returns an error if that fails or takes longer than
-// timeout. It does nothing if ramd does not archive the server's WAL.
-func (ar *Archive) Flush(ctx context.Context, timeout time.Duration) error {
+// Flush archives the files that a stopped primary has left, and calls archived after each. It returns an error if a
+// file fails or takes longer than timeout. It does nothing if ramd does not archive the server's WAL.
+func (ar *Archive) Flush(ctx context.Context, timeout time.Duration, archived func()) error {
 	service := ar.service.Load()
 	if service == nil || service.repository() == "" {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	return service.archiver.Flush(ctx)
+	return service.archiver.Flush(ctx, timeout, archived)
 }

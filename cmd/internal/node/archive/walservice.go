@@ -41,9 +41,7 @@ type walService struct {
 	restore      wal.RestoreSwitch
 	// observed is signaled after each observation of the host. Its capacity is 1.
 	observed chan struct{}
-	// lastFetch is when PostgreSQL last fetched a WAL segment from the repository, in Unix nanoseconds, or zero.
-	// Timeline history files do not count as progress.
-	lastFetch atomic.Int64
+	fetches  fetchProgress
 	// rewinding is set while pg_rewind may request WAL.
 	rewinding atomic.Bool
 	// histories caches a wal.ClusterHistory for each pg.Timeline.
@@ -203,7 +201,7 @@ func (s *walService) fetch(ctx context.Context, name string) (*os.File, error) {
 		return nil, fmt.Errorf("%w: %s belongs to a timeline that the cluster has abandoned", wal.ErrNotFound, name)
 	}
 	if f, err := pg.ParseWALFile(name); err == nil && f.Kind == pg.WALSegment {
-		s.lastFetch.Store(time.Now().UnixNano())
+		s.fetches.record(name, time.Now())
 	}
 	return file, nil
 }
@@ -254,15 +252,6 @@ func (s *walService) historyOf(ctx context.Context, t pg.Timeline) (wal.ClusterH
 	return history, true
 }
 
-// sinceFetch returns the time since PostgreSQL last got a WAL segment from the repository, or zero if
-// it never has.
-func (s *walService) sinceFetch() time.Duration {
-	if at := s.lastFetch.Load(); at != 0 {
-		return max(time.Since(time.Unix(0, at)), 1)
-	}
-	return 0
-}
-
 // report returns the state of archiving, or nil if the server does not archive.
 func (s *walService) report(r *state.Report) *state.ArchiveReport {
 	if r.Server.State != pg.ServerRunning || r.Server.Recovery && !s.standbyArchives() {
@@ -310,7 +299,7 @@ func (s *walService) update(a state.Assignment, observed nodeplan.HostState, not
 	case s.observed <- struct{}{}:
 	default:
 	}
-	s.rewinding.Store(observed.Data.Rewinding)
+	s.fetches.observe(observed.Server.PID)
 	s.followTransfer(a)
 	s.warnOfDestinations()
 	enable := s.repository() != "" && nodeplan.MayFetchWAL(a, observed, notStreamingFor)

@@ -26,7 +26,7 @@ import (
 // Time limits for the local server.
 const (
 	ProbeTimeout  = 2 * time.Second
-	StopTimeout   = time.Minute
+	StopTimeout   = time.Minute // without progress of a checkpoint or a shutdown
 	startTimeout  = 10 * time.Minute
 	reloadTimeout = 3 * time.Second
 )

@@ -20,7 +20,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// switchoverStopTimeout is short because no node accepts writes during the shutdown.
+// switchoverStopTimeout is how long the shutdown may make no progress. It is short because no node accepts writes.
 const switchoverStopTimeout = 10 * time.Second
 
 // Execute implements agent.Host.
@@ -68,7 +68,8 @@ func (m *Manager) execute(
 	case nodeplan.ActRestore:
 		return m.restore(ctx, inst, a, progress)
 	case nodeplan.ActFence:
-		return m.fence(ctx, inst)
+		defer reportCheckpoints(ctx, inst, progress)()
+		return m.fence(ctx, inst, progress)
 	case nodeplan.ActAbandon:
 		return abandon(ctx, inst)
 	case nodeplan.ActActivate:
@@ -89,6 +90,7 @@ func (m *Manager) execute(
 	case nodeplan.ActKillStuck:
 		return m.control.KillStuck(ctx, inst, a)
 	case nodeplan.ActShutDown:
+		defer reportCheckpoints(ctx, inst, progress)()
 		return inst.Replication.ShutDownForSwitchover(ctx, switchoverStopTimeout, logicalSlotNames(m.latest.Observation().Server)...)
 	case nodeplan.ActDetach:
 		return m.control.Detach(ctx, inst, a)
@@ -118,6 +120,14 @@ func (m *Manager) execute(
 		return errors.Join(inst.Data.RemoveReplaced(ctx, m.data.WALToKeep(ctx, a)), m.data.RemovePreviousData(inst, a))
 	}
 	return fmt.Errorf("this version of ramd does not support the action %q: upgrade ramd on this node", action.Kind)
+}
+
+// reportCheckpoints reports progress whenever the checkpointer advances, so that the leader keeps waiting for a slow
+// shutdown. The caller must call stop.
+func reportCheckpoints(ctx context.Context, inst *instance.Instance, progress func(done, total pg.Bytes)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	go guard.WatchCheckpointer(ctx, guard.Postmaster(inst.DataDir()), func() { progress(0, 0) })
+	return cancel
 }
 
 // start starts the server for its assignment, whatever the origin of its data directory.
@@ -161,7 +171,7 @@ func abandon(ctx context.Context, inst *instance.Instance) error {
 	return inst.Process.KillTree(ctx)
 }
 
-// These timeouts are short because a primary that is to be restored may be broken.
+// These timeouts limit the time without progress. They are short because a primary that is to be restored may be broken.
 const (
 	finalCheckpointTimeout = 30 * time.Second
 	finalCommitTimeout     = 3 * time.Second
@@ -170,11 +180,9 @@ const (
 
 // fence shuts a primary down for a restore. Unlike other shutdowns, it waits for the archiver, because no other server
 // will have this WAL.
-func (m *Manager) fence(ctx context.Context, inst *instance.Instance) error {
+func (m *Manager) fence(ctx context.Context, inst *instance.Instance, progress func(done, total pg.Bytes)) error {
 	if m.latest.Observation().Server.State == pg.ServerRunning {
-		checkpoint, cancel := context.WithTimeout(ctx, finalCheckpointTimeout)
-		defer cancel()
-		if err := inst.Replication.PrepareShutdown(checkpoint); err != nil {
+		if err := inst.Replication.PrepareShutdown(ctx, finalCheckpointTimeout); err != nil {
 			m.env.Log.Warn().Err(err).Msg("could not perform a checkpoint before the shutdown, which may take longer")
 		}
 		m.commitBeforeRestore(ctx, inst)
@@ -183,7 +191,7 @@ func (m *Manager) fence(ctx context.Context, inst *instance.Instance) error {
 		return err
 	}
 	// PostgreSQL restarts its archiver at most every ten seconds, so it may have had none, as just after a promotion.
-	if err := m.Archive.Flush(ctx, finalFlushTimeout); err != nil {
+	if err := m.Archive.Flush(ctx, finalFlushTimeout, func() { progress(0, 0) }); err != nil {
 		m.env.Log.Warn().Err(err).Msg("could not archive the last WAL before the restore; only the old data directory has it")
 	}
 	return nil

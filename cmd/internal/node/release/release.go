@@ -313,7 +313,7 @@ func (rl *Releaser) prepareRelease(
 		return r, err
 	}
 	r.Files = append(r.Files, outside.ConfigFile{Path: host.Passfile, Text: []byte(line), Mode: 0o600})
-	return r, inst.Replication.PrepareShutdown(ctx)
+	return r, inst.Replication.PrepareShutdown(ctx, control.StopTimeout)
 }
 
 // copyCertificate copies ramd's certificate into the data directory. An existing file at the destination may be the

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/node/control"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/upgrade"
@@ -253,7 +254,7 @@ func (u *Upgrader) runCheck(
 		}
 	}
 	if prepare && connect != nil {
-		_ = inst.Replication.PrepareShutdown(ctx) // only an optimization
+		_ = inst.Replication.PrepareShutdown(ctx, control.StopTimeout) // only an optimization
 	}
 	return found, nil
 }

@@ -38,19 +38,20 @@ type formatTypes struct {
 		Restore      restore.Params      `json:"restore"`
 	} `json:"params"`
 
-	Identity  peer.Identity                                         `json:"identity"`
-	Report    peer.Func[state.Report, agent.Instructions]           `json:"report"`
-	Bootstrap peer.Func[peer.BootstrapRequest, struct{}]            `json:"bootstrap"`
-	Join      peer.Func[peer.JoinRequest, peer.JoinResponse]        `json:"join"`
-	SpecFile  peer.Func[peer.SpecFileChange, string]                `json:"spec-file"`
-	Lease     peer.Func[liveness.LeaseRequest, liveness.LeaseReply] `json:"lease"`
-	Probe     peer.Func[peer.ProbeRequest, bool]                    `json:"probe"`
-	Revoke    peer.Func[peer.RevokeLeasesRequest, struct{}]         `json:"refuse-leases"`
-	Survey    peer.Func[surveyRequest, surveyResponse]              `json:"survey"`
-	Hold      peer.Func[bool, holdResponse]                         `json:"hold"`
-	StagedWAL peer.Func[state.StagedBranch, struct{}]               `json:"staged-wal"`
-	Clone     peer.Func[delta.Request, struct{}]                    `json:"clone"`
-	Requests  operator.Calls                                        `json:"requests"`
+	Identity   peer.Identity                                         `json:"identity"`
+	Report     peer.Func[state.Report, agent.Instructions]           `json:"report"`
+	Bootstrap  peer.Func[peer.BootstrapRequest, struct{}]            `json:"bootstrap"`
+	Join       peer.Func[peer.JoinRequest, peer.JoinResponse]        `json:"join"`
+	SpecFile   peer.Func[peer.SpecFileChange, string]                `json:"spec-file"`
+	Lease      peer.Func[liveness.LeaseRequest, liveness.LeaseReply] `json:"lease"`
+	Probe      peer.Func[peer.ProbeRequest, bool]                    `json:"probe"`
+	Revoke     peer.Func[peer.RevokeLeasesRequest, struct{}]         `json:"refuse-leases"`
+	Survey     peer.Func[surveyRequest, surveyResponse]              `json:"survey"`
+	Hold       peer.Func[bool, holdResponse]                         `json:"hold"`
+	Checkpoint peer.Func[struct{}, checkpointResponse]               `json:"checkpoint"`
+	StagedWAL  peer.Func[state.StagedBranch, struct{}]               `json:"staged-wal"`
+	Clone      peer.Func[delta.Request, struct{}]                    `json:"clone"`
+	Requests   operator.Calls                                        `json:"requests"`
 }
 
 // The list of a released format never changes. To add a field, see "Changing a format" in CONTRIBUTING.md.

@@ -10,12 +10,12 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 const (
-	// handoverTimeout limits the switchover before a host shuts down. It covers the primary's checkpoint and the time
-	// for which poolers hold their clients.
+	// handoverTimeout limits the switchover before a host shuts down. It does not include the primary's checkpoints.
 	handoverTimeout = 2 * time.Minute
 	// stopServerTimeout limits the shutdown of PgBouncer and PostgreSQL when they stop together with ramd.
 	stopServerTimeout = 2 * time.Minute
@@ -28,7 +28,16 @@ const (
 // WAL. The membership must still be running, because it renews the lease and takes part in the switchover.
 func (d *Daemon) prepareHostShutdown(ctx context.Context) {
 	d.log.Info().Msg("the host is shutting down, or ram is being removed; PostgreSQL stops together with ramd")
-	d.opts.Service.ExtendTimeout(handoverTimeout + checkpointTimeout + stopServerTimeout)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	// Checkpoints take as long as they make progress, so the service's timeout is extended repeatedly.
+	extend := func() { d.opts.Service.ExtendTimeout(handoverTimeout + stopServerTimeout) }
+	extend()
+	go func() {
+		for clock.Sleep(ctx, handoverTimeout/2) {
+			extend()
+		}
+	}()
 	d.stopPostgres.Store(true)
 	name := d.start.Node.Name
 	if liveness.HandsOverAtShutdown(d.record(), name) {
@@ -37,10 +46,7 @@ func (d *Daemon) prepareHostShutdown(ctx context.Context) {
 		}
 	}
 	if m := d.membership.Load(); m != nil && d.record().Primary == name {
-		// The shutdown checkpoint then has little to write, and ends before the lease does.
-		ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
-		defer cancel()
-		if _, err := m.checkpoint(ctx, struct{}{}); err != nil {
+		if err := m.checkpoint(ctx); err != nil {
 			d.log.Warn().Err(err).Msg("could not perform a checkpoint before the shutdown, which may take longer")
 		}
 	}
@@ -49,8 +55,10 @@ func (d *Daemon) prepareHostShutdown(ctx context.Context) {
 // handOver requests a switchover to the best standby, as ramctrl would, and waits until it has finished. It gives up
 // if there is no leader, as when all hosts shut down together, while the lease leaves time for a clean shutdown.
 func (d *Daemon) handOver(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timeout := time.AfterFunc(handoverTimeout, func() { cancel(context.DeadlineExceeded) })
+	defer timeout.Stop()
 	name, rec := d.start.Node.Name, d.record()
 	ctx, stop := untilLeaderless(ctx, (rec.Spec.Failover.Lease.Std()-rec.Spec.Failover.Detect.Std())/2, d.hasLeader)
 	defer stop()
@@ -65,6 +73,9 @@ func (d *Daemon) handOver(ctx context.Context) error {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	for clock.Sleep(ctx, handoverInterval) {
+		if switchover.Preparing(d.record()) {
+			timeout.Reset(handoverTimeout) // a preparation that stalls ends by itself
+		}
 		for _, o := range d.record().Operations {
 			switch {
 			case o.ID != begun.Operation || o.InProgress():

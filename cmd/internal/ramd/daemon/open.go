@@ -106,7 +106,8 @@ func (m *membership) openLeader(ctx context.Context) {
 	}
 	m.leader.Leader = leader.New(leader.Config{
 		Name: name, Store: m.store, Group: statestore.NewGroup(m.raft), Logger: m.logs.Component(logs.Leader),
-		Push: m.pusher(ctx), Peers: m.voter, Poolers: newPoolers(m), UnreachableAfter: reportTimeout, Interval: reportInterval,
+		PrepareShutdown: newCheckpointer(m).prepareShutdown,
+		Push:            m.pusher(ctx), Peers: m.voter, Poolers: newPoolers(m), UnreachableAfter: reportTimeout, Interval: reportInterval,
 	})
 }
 

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -14,49 +13,16 @@ import (
 // poolers controls the poolers of all nodes, which hold their clients during a planned change of the primary.
 type poolers struct {
 	*membership
-	checkpointOn peer.Func[struct{}, struct{}]
-	startsOn     peer.Func[[]int, map[int]time.Time]
-	holdOn       peer.Func[bool, holdResponse]
+	startsOn peer.Func[[]int, map[int]time.Time]
+	holdOn   peer.Func[bool, holdResponse]
 }
 
 func newPoolers(m *membership) poolers {
 	return poolers{
-		membership:   m,
-		checkpointOn: remote(m, "checkpoint", m.checkpoint),
-		startsOn:     remote(m, "transactions", m.transactionStarts),
-		holdOn:       remote(m, "hold-clients", m.holdClients),
+		membership: m,
+		startsOn:   remote(m, "transactions", m.transactionStarts),
+		holdOn:     remote(m, "hold-clients", m.holdClients),
 	}
-}
-
-// checkpointTimeout is how long a planned change waits for the primary's checkpoint. The wait is limited because a hung
-// disk may be the very reason for the change. checkpointTimeout plus the longest hold_timeout must be less than both
-// requestTimeout and api.Client's timeout for a switchover.
-const checkpointTimeout = 45 * time.Second
-
-// CheckpointPrimary implements leader.Poolers.
-func (p poolers) CheckpointPrimary(ctx context.Context) {
-	limited, cancel := context.WithTimeout(ctx, checkpointTimeout)
-	defer cancel()
-	rec := p.store.Record()
-	_, err := p.checkpointOn(limited, rec.Primary, struct{}{})
-	if err != nil && ctx.Err() == nil {
-		p.log.Warn().Err(err).Str("primary", rec.Primary).Msg("could not checkpoint the primary before a planned " +
-			"change; the change may take long enough for pooler clients to notice")
-		// If the server has exited, give the leader time to notice, so that clients are not held for a failed primary.
-		clock.Sleep(limited, reportInterval)
-	}
-}
-
-// checkpoint runs a checkpoint on this node's server.
-func (m *membership) checkpoint(ctx context.Context, _ struct{}) (struct{}, error) {
-	if m.host == nil {
-		return struct{}{}, nil
-	}
-	inst, err := m.host.Server.Instance(ctx)
-	if err != nil {
-		return struct{}{}, err
-	}
-	return struct{}{}, inst.Replication.PrepareShutdown(ctx)
 }
 
 // Hold implements leader.Poolers.

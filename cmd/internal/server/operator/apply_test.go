@@ -22,14 +22,9 @@ import (
 
 type fixedLeader struct{ obs state.Observed }
 
-func (l fixedLeader) Leads() bool                          { return true }
-func (l fixedLeader) PrepareChange(context.Context) func() { return func() {} }
-
-func (l fixedLeader) HoldClients(context.Context) string { return "" }
+func (l fixedLeader) Leads() bool { return true }
 
 func (l fixedLeader) Barrier(context.Context) state.Observed { return l.obs }
-
-func (l fixedLeader) ResumeClients(context.Context) {}
 
 func (l fixedLeader) ReadyToDecide() bool                 { return true }
 func (l fixedLeader) Observed() state.Observed            { return l.obs }

@@ -3,14 +3,12 @@ package operator
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/http"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
@@ -21,7 +19,7 @@ import (
 // FailoverService changes the primary, and explains such changes.
 type FailoverService struct {
 	store      statestore.Store
-	leader     Leader
+	leader     Observer
 	hosts      *hostChecker
 	operations *OperationService
 
@@ -92,34 +90,16 @@ func (s *FailoverService) Failover(
 	if !r.At.IsZero() {
 		return s.scheduleSwitchover(ctx, rec, r, p)
 	}
-	planned := kind == state.KindSwitchover
-	if planned {
-		defer s.leader.PrepareChange(ctx)()
-		r.Term = &rec.Term
-		if rec, p, err = s.permit(links, kind, r); err != nil { // the cluster may have changed since
-			return api.FailoverResponse{}, err
-		}
-	}
-	change := switchover.Start(rec, kind, r.To, consentOf(r))
-	if planned {
-		if blocker := s.leader.HoldClients(ctx); blocker != "" {
-			return api.FailoverResponse{}, api.Conflictf(state.CodeSwitchoverAborted,
-				"the switchover was aborted, nothing has changed, and clients have resumed: %s", blocker)
-		}
-		if ctx.Err() != nil { // the requester disconnected, and some clients have already resumed
-			s.leader.ResumeClients(context.WithoutCancel(ctx))
-			return api.FailoverResponse{}, ctx.Err()
-		}
-	}
-	after, err := s.operations.operate(ctx, r.By, change)
+	after, err := s.operations.operate(ctx, r.By, switchover.Start(rec, kind, r.To, consentOf(r)))
 	if err != nil {
-		if planned && !errors.Is(err, raftstore.ErrOutcomeUnknown) { // otherwise the switchover may have begun
-			s.leader.ResumeClients(context.WithoutCancel(ctx))
-		}
 		return api.FailoverResponse{}, err
 	}
+	term := after.Term
+	if kind == state.KindSwitchover {
+		term = rec.Term + 1 // it begins after the preparation
+	}
 	return api.FailoverResponse{
-		Operation: after.LastOperation, Term: after.Term, OldPrimary: p.Primary, Target: p.To, Event: after.LastEvent, Preview: p,
+		Operation: after.LastOperation, Term: term, OldPrimary: p.Primary, Target: p.To, Event: after.LastEvent, Preview: p,
 	}, nil
 }
 

@@ -1,10 +1,7 @@
 package operator
 
 import (
-	"context"
-	"errors"
 	"net/http"
-	"strings"
 	"testing"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -13,68 +10,21 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// preparingLeader calls meanwhile while it prepares the primary for a switchover.
-type preparingLeader struct {
-	fixedLeader
-	meanwhile func()
-	held      *bool
-	reason    string // returned by HoldClients
-}
-
-func (l preparingLeader) PrepareChange(context.Context) func() {
-	l.meanwhile()
-	return func() {}
-}
-
-func (l preparingLeader) HoldClients(context.Context) string {
-	*l.held = true
-	return l.reason
-}
-
 func TestSwitchoverIsRejectedIfTermChanges(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
-	prepared, held := false, false
-	cfg := Config{Store: statestore.Store{FSM: fsm}, Calls: Calls{CheckLinks: noLinkChecks}, Leader: preparingLeader{fixedLeader{w.Observed()}, func() {
-		prepared = true
-		next := *w.Record
-		next.Term++
-		fsm.Set(&next)
-	}, &held, ""}}
-	_, err := New(cfg).Failover.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
-	var rejection *api.Error
-	if !prepared || held || !errors.As(err, &rejection) || rejection.Status != http.StatusConflict {
-		t.Errorf("prepared: %t, clients held: %t, error: %v", prepared, held, err)
+	cfg := Config{Store: statestore.Store{FSM: fsm}, Calls: Calls{CheckLinks: noLinkChecks}, Leader: fixedLeader{w.Observed()}}
+	_, err := New(cfg).Failover.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{Term: new(w.Record.Term - 1)})
+	if api.HTTPStatus(err) != http.StatusConflict {
+		t.Errorf("got %v, want a conflict", err)
 	}
 }
 
-func TestAnAbortedSwitchoverChangesNothing(t *testing.T) {
-	w := reconciletest.ConvergedWorld(t, "a b c")
-	fsm := statestore.NewFSM()
-	fsm.Set(w.Record)
-	held := false
-	// There is no Raft group, so that proposing a change would panic.
-	cfg := Config{Store: statestore.Store{FSM: fsm}, Calls: Calls{CheckLinks: noLinkChecks}, Leader: preparingLeader{fixedLeader{w.Observed()}, func() {}, &held, "a transaction runs"}}
-	_, err := New(cfg).Failover.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
-	var rejection *api.Error
-	if !held || !errors.As(err, &rejection) || rejection.Status != http.StatusConflict || !strings.Contains(rejection.Error(), "nothing has changed, and clients have resumed: a transaction runs") {
-		t.Errorf("clients held: %t, error: %v", held, err)
-	}
-}
+// leavingLeader has transferred its leadership during the request.
+type leavingLeader struct{ fixedLeader }
 
-// leavingLeader transfers its leadership while the primary is prepared for a switchover.
-type leavingLeader struct {
-	fixedLeader
-	left bool
-}
-
-func (l *leavingLeader) PrepareChange(context.Context) func() {
-	l.left = true
-	return func() {}
-}
-
-func (l *leavingLeader) ReadyToDecide() bool { return !l.left }
+func (l *leavingLeader) ReadyToDecide() bool { return false }
 
 func TestSwitchoverIsRetriedAfterALeadershipTransfer(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")

@@ -32,17 +32,6 @@ type Observer interface {
 	Plan(want *spec.Cluster) reconcile.Plan
 }
 
-// Leader is the control loop of the Raft leader, including its part in a switchover.
-type Leader interface {
-	Observer
-	// PrepareChange prepares the primary for a switchover, which may take most of a minute if there are poolers. This
-	// node does not transfer leadership until done is called. HoldClients then pauses the poolers' clients, or returns
-	// the reason why the switchover must be aborted. ResumeClients resumes them if the switchover does not take place.
-	PrepareChange(ctx context.Context) (done func())
-	HoldClients(ctx context.Context) (blocker string)
-	ResumeClients(ctx context.Context)
-}
-
 // Notifier delivers events to the receivers in the spec's notify blocks.
 type Notifier interface {
 	// Status returns the delivery status of each receiver, if this node is the leader.

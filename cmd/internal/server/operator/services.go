@@ -14,7 +14,7 @@ import (
 // Config holds the dependencies of the services. All fields must be set.
 type Config struct {
 	Store        statestore.Store
-	Leader       Leader
+	Leader       Observer
 	Repositories repositories.Set
 	Notifier     Notifier
 	GitSource    GitSource

@@ -1,0 +1,91 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/node/control"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/instance"
+)
+
+// checkpointPoll is how long one call waits for the checkpoints, which can outlast the timeout of any call. It does
+// not divide control.StopTimeout, so that a stall is not detected just between two calls.
+const checkpointPoll = 14 * time.Second
+
+// checkpointer runs the checkpoints that precede a planned stop of the primary.
+type checkpointer struct {
+	*membership
+	awaitOn peer.Func[struct{}, checkpointResponse]
+	running singleflight.Group
+}
+
+// checkpointResponse is the response of checkpointer.await.
+type checkpointResponse struct {
+	// Running is set if the call must be repeated.
+	Running bool `json:"running,omitempty"`
+	// Failure is the text of an instance.ErrCheckpoint.
+	Failure string `json:"failure,omitempty"`
+}
+
+func newCheckpointer(m *membership) *checkpointer {
+	c := &checkpointer{membership: m}
+	c.awaitOn = remote(m, "checkpoint", c.await)
+	return c
+}
+
+// prepareShutdown implements leader.Config.PrepareShutdown.
+func (c *checkpointer) prepareShutdown(ctx context.Context, primary string) error {
+	for {
+		response, err := c.awaitOn(ctx, primary, struct{}{})
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err != nil:
+			// A server that rejects ramd's sessions can still shut down cleanly, and may need the change for that reason.
+			c.log.Warn().Err(err).Str("primary", primary).
+				Msg("could not checkpoint the primary before a planned change; writes may pause for longer")
+			// If the server has exited, give the leader time to notice, so that clients are not held for a failed primary.
+			clock.Sleep(ctx, reportInterval)
+			return nil
+		case response.Failure != "":
+			return fmt.Errorf("node %s would not shut down cleanly, because %s; check its disks and its log",
+				primary, response.Failure)
+		case !response.Running:
+			return nil
+		}
+	}
+}
+
+// await starts the checkpoints of this node's server unless they are running, and waits for up to checkpointPoll.
+func (c *checkpointer) await(ctx context.Context, _ struct{}) (checkpointResponse, error) {
+	ended := c.running.DoChan("", func() (any, error) { return nil, c.checkpoint(context.WithoutCancel(ctx)) })
+	select {
+	case result := <-ended:
+		if errors.Is(result.Err, instance.ErrCheckpoint) {
+			return checkpointResponse{Failure: result.Err.Error()}, nil
+		}
+		return checkpointResponse{}, result.Err
+	case <-time.After(checkpointPoll):
+		return checkpointResponse{Running: true}, nil
+	case <-ctx.Done():
+		return checkpointResponse{}, ctx.Err()
+	}
+}
+
+// checkpoint prepares this node's server for a shutdown.
+func (m *membership) checkpoint(ctx context.Context) error {
+	if m.host == nil {
+		return nil
+	}
+	inst, err := m.host.Server.Instance(ctx)
+	if err != nil {
+		return err
+	}
+	return inst.Replication.PrepareShutdown(ctx, control.StopTimeout)
+}

@@ -1,0 +1,141 @@
+package guard
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"time"
+
+	"github.com/prometheus/procfs"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/sysuser"
+)
+
+// sampleInterval is the time between two inspections of a server that performs a checkpoint.
+const sampleInterval = 100 * time.Millisecond
+
+// ErrStalled is the cause with which a context of UntilStalled ends if the checkpointer is inactive.
+var ErrStalled = errors.New("the checkpointer has made no progress")
+
+// UntilStalled returns a context that is canceled with ErrStalled once the checkpointer of a postmaster has made no
+// progress for timeout. The caller must call stop.
+func UntilStalled(ctx context.Context, postmaster int, timeout time.Duration) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	timer := time.AfterFunc(timeout, func() { cancel(fmt.Errorf("%w for %s", ErrStalled, timeout)) })
+	go func() {
+		defer timer.Stop()
+		WatchCheckpointer(ctx, postmaster, func() { timer.Reset(timeout) })
+	}()
+	return ctx, func() { cancel(nil) }
+}
+
+// WatchCheckpointer calls advanced whenever the checkpointer of a postmaster has made progress, at most ten times a
+// second. It returns when ctx is done. A checkpointer that cannot be inspected never advances.
+//
+// PostgreSQL has no view of a checkpoint's progress, and accepts no sessions during a shutdown, so the evidence comes
+// from the kernel; see proc(5).
+func WatchCheckpointer(ctx context.Context, postmaster int, advanced func()) {
+	var previous workSample
+	for clock.Sleep(ctx, sampleInterval) {
+		current := sampleWork(previous.pid)
+		if current.pid == 0 {
+			current = sampleWork(checkpointerOf(postmaster))
+		} else if current.advancedSince(previous) {
+			advanced()
+		}
+		previous = current
+	}
+}
+
+// workSample holds the kernel's counters of a process. Its pid is zero if the process cannot be inspected.
+type workSample struct {
+	pid          int
+	writtenBytes uint64
+	cpuTicks     uint
+	wakeups      uint64
+	awaitsDisk   bool
+}
+
+func sampleWork(pid int) workSample {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return workSample{}
+	}
+	stat, statErr := proc.Stat()
+	status, statusErr := proc.NewStatus()
+	if statErr != nil || statusErr != nil {
+		return workSample{}
+	}
+	io, _ := proc.IO() // needs the right to trace the process, which root often lacks in a container
+	return workSample{
+		pid: pid, writtenBytes: io.WChar, cpuTicks: stat.UTime + stat.STime,
+		wakeups: status.VoluntaryCtxtSwitches, awaitsDisk: stat.State == "D",
+	}
+}
+
+// advancedSince reports whether the process has worked since the previous sample. Wakeups alone prove nothing, because
+// the checkpointer polls while it waits for a WAL sender, which may never finish.
+func (s workSample) advancedSince(previous workSample) bool {
+	const pollingTicks = 2 // user time and system time can each advance by one tick through rounding
+	writes := s.writtenBytes > previous.writtenBytes
+	flushes := s.awaitsDisk && s.wakeups > previous.wakeups // a disk that hangs completes no request
+	computes := s.cpuTicks > previous.cpuTicks+pollingTicks
+	return writes || flushes || computes
+}
+
+// checkpointerTitle allows for cluster_name, and for the activity that PostgreSQL 14 and later add.
+var checkpointerTitle = regexp.MustCompile(`^postgres: (?:.*: )?checkpointer(?: +performing [a-z -]+)?$`)
+
+// checkpointerOf returns the process ID of a postmaster's checkpointer, or zero.
+func checkpointerOf(postmaster int) int {
+	for _, pid := range childrenOf(postmaster) {
+		if checkpointerTitle.MatchString(titleOf(pid)) {
+			return pid
+		}
+	}
+	return 0
+}
+
+// reachedShutdownCheckpoint reports whether a stopping primary has begun or completed its shutdown checkpoint. It can
+// then never commit again: the postmaster requests that checkpoint only after all sessions have exited, and does not
+// restart after a crash in a shutdown. See PostmasterStateMachine in postmaster.c.
+func reachedShutdownCheckpoint(as sysuser.User, dataDir string) bool {
+	if readLock(filepath.Join(dataDir, "postmaster.pid")).Status != "stopping" {
+		return false // the control file may still describe the previous shutdown
+	}
+	content, _, err := as.ReadFile(filepath.Join(dataDir, "global", "pg_control"))
+	if err != nil {
+		return false
+	}
+	control, err := pg.ParseControlData(content)
+	if err != nil {
+		return false
+	}
+	return control.State == "shutting down" || control.State == "shut down"
+}
+
+// shutdownWatch follows a fast shutdown for the guard's loop, which must never block on a disk. The channels of the
+// zero value deliver nothing.
+type shutdownWatch struct {
+	// advanced receives a value whenever the checkpointer has made progress.
+	advanced chan struct{}
+	// commitsEnded receives one value when reachedShutdownCheckpoint is true.
+	commitsEnded chan struct{}
+}
+
+// watchShutdown starts a shutdownWatch, which ends with the guard's process.
+func watchShutdown(cfg Config, postmaster int) shutdownWatch {
+	w := shutdownWatch{advanced: make(chan struct{}), commitsEnded: make(chan struct{})}
+	go WatchCheckpointer(context.Background(), postmaster, func() { w.advanced <- struct{}{} })
+	go func() {
+		for !reachedShutdownCheckpoint(cfg.User, cfg.DataDir) {
+			time.Sleep(sampleInterval)
+		}
+		w.commitsEnded <- struct{}{}
+	}()
+	return w
+}

@@ -1,0 +1,120 @@
+package switchover
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/readiness"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// A switchover that cannot begin must not stay pending, because it would then begin when no operator expects it.
+const (
+	// successorTimeout limits one wait for the successor.
+	successorTimeout = time.Minute
+	// maxSuccessorWaits limits the number of such waits. Each checkpoint causes full-page writes, and so more lag.
+	maxSuccessorWaits = 10
+)
+
+// Preparing reports whether an immediate switchover has been requested, and has not changed the term yet.
+func Preparing(rec *state.Record) bool {
+	op := rec.ActiveOperation(Name)
+	return op != nil && isPreparing(*op)
+}
+
+func isPreparing(op state.Operation) bool {
+	return op.Phase.Name == prepare.Name || op.Phase.Name == awaitSuccessor.Name
+}
+
+// planPreparation plans the step that begins the switchover, for as long as the preview permits it. The leader runs the
+// primary's checkpoints and holds the poolers' clients before it commits that step, and reports an obstacle in
+// state.Observed.Postponed.
+func planPreparation(in operation.Input, p Params) (r operation.Result) {
+	rec := in.Record
+	if rec.Term >= p.Term {
+		r.Update(in.Finish(state.OutcomeSuperseded,
+			fmt.Sprintf("the cluster is in term %d now: see ramctrl events", rec.Term)))
+		return r
+	}
+	if postponed := in.Observed.Postponed; postponed != nil && !postponed.At.Before(phaseBegan(in)) {
+		if in.Operation.Kind == ScheduledName {
+			r.Update(in.Enter(wait)) // it is retried during Grace
+			return r
+		}
+		return abort(in, postponed.Reason)
+	}
+
+	consent := failover.Consent{Unfit: p.Force, Site: p.Site}
+	preview := dryrun.PreviewOf(rec, in.Observed, state.KindSwitchover, p.To, consent)
+	switch {
+	case preview.Rejected() && mayAwaitSuccessor(in, p, preview):
+		r.Update(in.Observe(awaitSuccessor))
+	case preview.Rejected():
+		return abort(in, preview.Rejections.String())
+	case in.In(awaitSuccessor):
+		r.Update(in.Enter(prepare))
+	default:
+		r.Add(beginStep(in, p, consent, preview))
+	}
+	return r
+}
+
+func phaseBegan(in operation.Input) time.Time {
+	history := in.Operation.History
+	return history[len(history)-1].At
+}
+
+// mayAwaitSuccessor reports whether the rejections of a preview are likely to end soon, and the limits permit a wait.
+func mayAwaitSuccessor(in operation.Input, p Params, preview dryrun.Preview) bool {
+	rec, obs := in.Record, in.Observed
+	waits := 0
+	for _, phase := range in.Operation.History {
+		if phase.Name == awaitSuccessor.Name {
+			waits++
+		}
+	}
+	timedOut := in.In(awaitSuccessor) && obs.Now.Sub(phaseBegan(in)) >= successorTimeout
+	if timedOut || waits > maxSuccessorWaits || !rec.Admits(state.ToFailOver) {
+		return false
+	}
+	lags := slices.ContainsFunc(preview.Rejections, func(r state.Reason) bool { return r.Code == state.CodeReplicationLag })
+	reconnects := dryrun.AwaitsReconnect(rec, obs) || dryrun.AwaitsSite(rec, obs, p.Site)
+	// The request has checked all links, but the reports may not have the results yet.
+	awaitsLinks := len(readiness.Unproven(rec, obs)) > 0
+	return lags || reconnects || awaitsLinks
+}
+
+// abort ends a switchover that has changed nothing.
+func abort(in operation.Input, reason string) (r operation.Result) {
+	if in.Operation.Kind == ScheduledName {
+		return drop(in, reason)
+	}
+	r.Update(in.Finish(state.OutcomeFailed,
+		fmt.Sprintf("nothing has changed, and node %s is still the primary: %s", in.Record.Primary, reason)))
+	return r
+}
+
+// beginStep returns the step that revokes the primary role.
+func beginStep(in operation.Input, p Params, consent failover.Consent, preview dryrun.Preview) operation.Step {
+	rec := in.Record
+	begin := failover.BeginRequested(rec, state.KindSwitchover, p.To, consent)
+	begin.Failover.By = in.Operation.By
+	step := operation.Step{
+		ID: state.StepSwitchover.ID("requested"), Kind: state.StepSwitchover, Node: rec.Primary,
+		Summary: "begin a switchover from node " + rec.Primary, Reason: begin.Failover.Reason,
+		Effect: operation.Effect{Kind: operation.ReplacesPrimary},
+		Change: &state.StateChange{Operation: in.Enter(replace), BeginFailover: begin},
+	}
+	if in.Operation.Kind == ScheduledName {
+		step.ID = state.StepSwitchover.ID("scheduled")
+		step.Reason = "it was scheduled for " + Scheduled(rec).TimeText()
+		// No operator has seen these warnings, so the event records them.
+		begin.Failover.Reason = strings.Join(append([]string{step.Reason}, preview.Warnings...), "; ")
+	}
+	return step
+}
