@@ -46,6 +46,7 @@ func (w *World) splitSites() {
 func (w *World) beginSwap(t *testing.T, site string) {
 	t.Helper()
 	w.moveToSite(t, state.KindSwitchover, failover.Consent{Site: site})
+	w.runUntil(t, "the swap is prepared", func() bool { return w.Record.Failover != nil })
 }
 
 func (w *World) moveToSite(t *testing.T, kind state.FailoverKind, consent failover.Consent) {
