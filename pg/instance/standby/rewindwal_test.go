@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// dropSpareWAL makes a new primary remove all WAL that no slot retains.
+// dropSpareWAL makes a primary remove all WAL that no slot retains.
 func dropSpareWAL(t *testing.T, n *pgtest.Node) {
 	t.Helper()
 	n.SQL(t, "ALTER SYSTEM SET wal_keep_size = 0")
@@ -48,7 +48,8 @@ func TestRewindKeepsTheWALSinceTheLastCommonCheckpoint(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a, b := pgtest.Pair(t, "wal_keep_size = 0")
+			a, b := pgtest.Pair(t)
+			dropSpareWAL(t, a)
 			write(t, a)
 			b.AwaitReplay(t, a)
 			b.SQL(t, "SELECT pg_create_physical_replication_slot('ram_b', true)::text")
