@@ -235,7 +235,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		return majorupgrade.StepSucceeded(s, rec)
 	case state.StepFailover:
 		primary := obs.Nodes[rec.Primary]
-		return primary.Running() && !primary.Report.Server.Recovery
+		return primary.Reachable && primary.Report.OpenToApplications()
 	}
 	return true // The command that began the step also completed it.
 }

@@ -3,6 +3,7 @@ package guard
 import (
 	"bytes"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -95,6 +96,21 @@ func isLogCollector(pid int) bool {
 func titleOf(pid int) string {
 	title, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")
 	return strings.TrimRight(string(title), "\x00 ")
+}
+
+// clientInTitle matches the address of a client in a process title.
+var clientInTitle = regexp.MustCompile(`\(\d+\)|\[local\]`)
+
+// PossibleSessions returns the children of a postmaster that may serve a client. The title of such a process has the
+// client's address or, until the client has sent its startup message, is still the postmaster's command line.
+//
+// See https://www.postgresql.org/docs/current/monitoring-ps.html.
+func PossibleSessions(postmaster int) []int {
+	// The kernel's list of children can omit some while others exit.
+	return slices.DeleteFunc(childrenByParent(postmaster), func(pid int) bool {
+		title := titleOf(pid)
+		return strings.HasPrefix(title, "postgres: ") && !clientInTitle.MatchString(title)
+	})
 }
 
 func killAll(pids []int) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -152,41 +153,67 @@ func (sl *Slots) AdvanceLogicalSlot(ctx context.Context, slot pg.Slot, to pg.LSN
 	return nil
 }
 
-// SkipWAL makes a primary begin new WAL segments until its WAL ends at or after the given position.
-func (sl *Slots) SkipWAL(ctx context.Context, to pg.LSN) error {
-	return sl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
-		for end := pg.LSN(0); end < to; {
-			// A segment without any record is not switched.
-			err := conn.QueryRow(ctx, "SELECT pg_logical_emit_message(false, 'ram', ''), pg_switch_wal(), pg_current_wal_flush_lsn()").
-				Scan(nil, nil, &end)
-			if err != nil {
-				return fmt.Errorf("skip the WAL up to %s: %w", to, err)
-			}
-		}
-		sl.logger.Info().Stringer("to", to).Msg("skipped the WAL positions that logical consumers may have reached")
-		return nil
-	})
-}
+// prepareTimeout limits the creation of one slot, and one switch of WAL segments. Applications wait meanwhile.
+const prepareTimeout = 10 * time.Second
 
-// CreateLogicalSlots creates logical slots at the current position of a primary. Each waits for the transactions that
-// are writing, and gets the option failover if the version has it. It returns an error if one of the slots exists.
-func (sl *Slots) CreateLogicalSlots(ctx context.Context, slots []pg.SlotDefinition) error {
-	for _, slot := range slots {
-		options := ""
-		if slot.TwoPhase {
-			options = ", twophase => true"
-		}
-		if sl.cfg.Major >= pg.FailoverSlotVersion {
-			options += ", failover => true"
-		}
-		conn, err := sl.sessions.ConnectTo(ctx, slot.Database)
-		if err == nil {
-			_, err = conn.Exec(ctx, "SELECT pg_create_logical_replication_slot($1, $2"+options+")", slot.Name, slot.Plugin)
-			session.Close(conn)
-		}
+// SkipWAL makes a primary begin new WAL segments until its WAL ends at or after the given position. It returns an error
+// if one segment takes more than ten seconds.
+func (sl *Slots) SkipWAL(ctx context.Context, to pg.LSN) error {
+	for end := pg.LSN(0); end < to; {
+		var err error
+		end, err = sl.switchWAL(ctx)
 		if err != nil {
-			return fmt.Errorf("create replication slot %s: %w", slot.Name, err)
+			return fmt.Errorf("skip the WAL up to %s: %w", to, err)
 		}
 	}
+	sl.logger.Info().Stringer("to", to).Msg("skipped the WAL positions that logical consumers may have reached")
 	return nil
+}
+
+// switchWAL begins a new segment, and returns the end of the WAL.
+func (sl *Slots) switchWAL(ctx context.Context) (end pg.LSN, err error) {
+	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
+	defer cancel()
+	err = sl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
+		// A segment without any record is not switched.
+		const query = "SELECT pg_logical_emit_message(false, 'ram', ''), pg_switch_wal(), pg_current_wal_flush_lsn()"
+		return conn.QueryRow(ctx, query).Scan(nil, nil, &end)
+	})
+	return end, err
+}
+
+// CreateLogicalSlots creates logical slots at the current position of a primary, with the option failover if the version
+// has it. Each waits for the transactions that are writing. It returns an error if one of the slots exists, or is not
+// ready within ten seconds. After any other failure it continues with the remaining slots.
+func (sl *Slots) CreateLogicalSlots(ctx context.Context, slots []pg.SlotDefinition) error {
+	var failures []error
+	for _, slot := range slots {
+		err := sl.createLogicalSlot(ctx, slot)
+		if err != nil {
+			failures = append(failures, fmt.Errorf("create replication slot %s: %w", slot.Name, err))
+		}
+		if errors.Is(err, context.DeadlineExceeded) {
+			break // the others would wait for the same transaction
+		}
+	}
+	return errors.Join(failures...)
+}
+
+func (sl *Slots) createLogicalSlot(ctx context.Context, slot pg.SlotDefinition) error {
+	ctx, cancel := context.WithTimeout(ctx, prepareTimeout) // pgx then also cancels the statement on the server
+	defer cancel()
+	options := ""
+	if slot.TwoPhase {
+		options = ", twophase => true"
+	}
+	if sl.cfg.Major >= pg.FailoverSlotVersion {
+		options += ", failover => true"
+	}
+	conn, err := sl.sessions.ConnectTo(ctx, slot.Database)
+	if err != nil {
+		return err
+	}
+	defer session.Close(conn)
+	_, err = conn.Exec(ctx, "SELECT pg_create_logical_replication_slot($1, $2"+options+")", slot.Name, slot.Plugin)
+	return err
 }

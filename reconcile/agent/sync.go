@@ -81,7 +81,7 @@ func (a *Agent) syncOnce(ctx context.Context) bool {
 		return false
 	}
 	more := a.execute(ctx, assignment, action)
-	if more && action.Kind == nodeplan.ActPromote {
+	if more && action.Kind == nodeplan.ActPromote && action.Admission == state.AdmissionOpen {
 		time.AfterFunc(promoteGrace, a.SyncNow)
 		return false
 	}
@@ -109,8 +109,8 @@ func (a *Agent) reportNewStamp() {
 	}
 }
 
-// promoteGrace is the pause after a promotion. The first clients of the new primary are
-// connecting, and the rest of the assignment can wait.
+// promoteGrace is the pause after the promotion of an open server. Its first clients are connecting, and the rest
+// of the assignment can wait.
 const promoteGrace = 200 * time.Millisecond
 
 // JustPromoted reports whether the server has been promoted since it was last observed. CurrentReport shows a promotion

@@ -70,7 +70,7 @@ type HostState struct {
 
 // mustWrite reports whether the configuration files have yet to be written for an assignment.
 func (h HostState) mustWrite(a state.Assignment) bool {
-	return h.WrittenSerial != a.Serial || h.FilesOutdated
+	return h.WrittenSerial != a.Serial || h.FilesOutdated || pgconf.WrittenAdmission(h.Files) != WantedAdmission(a, h)
 }
 
 func (h HostState) mayStart(a state.Assignment) bool {
@@ -123,6 +123,9 @@ type Action struct {
 	Reason string
 	// Create and Drop are names of replication slots, for ActSlots.
 	Create, Drop []string
+	// Admission is that of the new primary, for ActPromote. If it is closed, the action first terminates the sessions of
+	// applications, which could otherwise write as soon as recovery has ended.
+	Admission state.Admission
 }
 
 // NextAction returns the next action that brings a host closer to its assignment. The agent executes it, observes the
@@ -226,7 +229,7 @@ func adjustWithoutSession(a state.Assignment, host HostState) Action {
 	case a.Isolated() && !host.StuckRestart.Detaches(a):
 		return Action{Kind: ActKillStuck, Step: state.StepStart, Reason: "the cluster is choosing a new primary"}
 	case awaitsPromotion(a, host) && host.Server.ReplayLSN >= a.Grant.PromoteLSN:
-		return Action{Kind: ActPromote, Step: state.StepFailover, Reason: "this node is the new primary"}
+		return promote(a, host)
 	}
 	return Action{}
 }
@@ -343,6 +346,8 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	if action := stopConflicting(a, host); action.Kind != ActNone {
 		return action
 	}
+	admission := WantedAdmission(a, host)
+	notOpenYet := awaitsPromotion(a, host) || a.Role() == state.RolePrimary && host.Admission() == state.AdmissionClosed
 	switch {
 	case awaitsPromotion(a, host) && a.MissesPromoteLSN(host.Server):
 		return Action{Kind: ActFail, Step: state.StepFailover, Reason: fmt.Sprintf(
@@ -350,26 +355,26 @@ func adjustServer(a state.Assignment, host HostState) Action {
 			host.Server.ReplayLSN, a.Grant.PromoteLSN)}
 	case awaitsPromotion(a, host) && host.Server.ReplayLSN < a.Grant.PromoteLSN:
 		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the server was restarted after it was chosen"}
-	case awaitsPromotion(a, host) && len(a.UnwantedLogicalSlots(host.Server)) > 0:
+	case notOpenYet && len(a.UnwantedLogicalSlots(host.Server)) > 0:
 		return Action{
 			Kind: ActSlots, Step: state.StepFailover, Reason: "their consumers must not continue",
 			Drop: a.UnwantedLogicalSlots(host.Server),
 		}
-	case awaitsPromotion(a, host) && !DefersWrites(a, host) &&
+	case awaitsPromotion(a, host) && admission == state.AdmissionOpen &&
 		host.Server.Settings[pgconf.SyncNamesSetting] == a.Settings[pgconf.SyncNamesSetting]:
 		// The server already has the synchronous_standby_names that its first commit needs. It
 		// is promoted before the configuration files are written, because clients are waiting.
-		return Action{Kind: ActPromote, Step: state.StepFailover, Reason: "this node is the new primary"}
+		return promote(a, host)
 	case host.mustWrite(a):
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
 	case a.Isolated() && host.AppliedSerial < a.Serial:
 		return Action{Kind: ActDetach, Step: state.StepFailover, Reason: "the cluster is choosing a new primary"}
-	case host.LoadedSerial != a.Serial:
+	case host.LoadedSerial != a.Serial, host.Admission() != admission:
 		return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the configuration files have changed"}
 	case awaitsPromotion(a, host):
-		return Action{Kind: ActPromote, Step: state.StepFailover, Reason: "this node is the new primary"}
-	case DefersWrites(a, host) && !host.Server.Recovery:
-		return prepareWrites(a, host)
+		return promote(a, host)
+	case admission == state.AdmissionClosed && !host.Server.Recovery:
+		return prepareSlots(a, host)
 	case host.StartedSerial < a.Restart && host.Rejected == nil && !a.Detached(): // a failover may need the server
 		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
 	case host.AppliedSerial < a.Serial:

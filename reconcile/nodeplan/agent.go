@@ -87,7 +87,7 @@ func (h HostState) Report(stamp Stamp, a state.Assignment) state.Report {
 		Data: h.Data, Server: h.Server, UsedStartPermit: h.UsedStartPermit, SyncEffectiveLSN: h.SyncEffectiveLSN,
 		Drift: h.Drift, KeptDrift: h.KeptDrift, Rejected: h.Rejected, ManualPromotion: h.ManuallyPromoted,
 		WALEnd: h.WALEnd, ReleasedTo: h.ReleasedTo, Upgrade: h.Upgrade,
-		StuckRestart: h.StuckRestart, RejectedReload: h.RejectedReload,
+		StuckRestart: h.StuckRestart, RejectedReload: h.RejectedReload, Admission: h.Admission(),
 		Retired: a.Role() == state.RoleRetired && h.Data.State == pg.DirAbsent && h.Server.State == pg.ServerStopped,
 	}
 	if a.Serial != 0 {

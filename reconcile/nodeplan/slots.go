@@ -36,21 +36,6 @@ func SlotsToAdvance(a state.Assignment, s pg.Server, needed map[string]pg.LSN) (
 	return slots
 }
 
-// DefersWrites reports whether a primary must stay read-only, because a logical consumer could miss its commits: its WAL
-// is not known to have reached state.Grant.ResumeLSN, or it has yet to create the slots of a major upgrade.
-func DefersWrites(a state.Assignment, host HostState) bool {
-	return a.Role() == state.RolePrimary && host.Refusal == "" &&
-		(max(host.Server.LSN, host.Data.Checkpoint) < a.Grant.ResumeLSN || len(a.Upgrade().MissingSlots(host.Server)) > 0)
-}
-
-// prepareWrites returns the next action for a running primary for which DefersWrites is true.
-func prepareWrites(a state.Assignment, host HostState) Action {
-	if len(a.Upgrade().MissingSlots(host.Server)) > 0 {
-		return Action{Kind: ActCarrySlots, Step: state.StepUpgrade, Reason: "pg_upgrade has discarded the logical slots"}
-	}
-	return Action{Kind: ActSkipWAL, Step: state.StepFailover, Reason: "a logical consumer may be ahead of this node"}
-}
-
 // CopiesSlots reports whether a standby can make and advance copies of logical slots now: it streams the history of
 // the assigned primary.
 func CopiesSlots(a state.Assignment, host HostState) bool {

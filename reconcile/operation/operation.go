@@ -175,7 +175,7 @@ func (in Input) In(phase state.Phase) bool { return in.Operation.Phase.Name == p
 func (in Input) Serves(node string) bool {
 	view, assigned := in.Observed.Nodes[node], in.Record.Assignments[node]
 	if node == in.Record.Primary {
-		return view.Running() && !view.Report.Server.Recovery && view.Report.ObservedSince(assigned.Grant.StartPermit)
+		return view.Reachable && view.Report.OpenToApplications() && view.Report.ObservedSince(assigned.Grant.StartPermit)
 	}
 	return view.Follows(assigned) && !in.Record.PredatesRestore(view.Report.Data)
 }

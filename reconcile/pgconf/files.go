@@ -46,8 +46,8 @@ type HostValues struct {
 	// standby.signal until then: if the server crashed and started without that file, it would
 	// continue the old timeline.
 	AwaitingPromotion bool
-	// ReadOnly is set for a primary that must not accept writes yet; see nodeplan.DefersWrites.
-	ReadOnly bool
+	// Admission is the result of nodeplan.WantedAdmission.
+	Admission state.Admission
 	// SlowRetry is set for a standby that has failed to stream for some time. It then retries at PostgreSQL's default
 	// interval instead of ram's, because each attempt is logged.
 	SlowRetry bool
@@ -88,7 +88,7 @@ include 'ram.conf'
 
 // Outdated reports whether ramd wrote the files for assignment a under other conditions: with another version of libpq
 // or of the server, with other addresses or another retry interval, before a new cluster had its roles, or before a
-// primary could accept writes. Such files are not drift, but must be written again.
+// primary was opened. Such files are not drift, but must be written again.
 func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	if have == FilesFor(a, host) {
 		return false
@@ -98,7 +98,7 @@ func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	asNew.SystemID = 0
 	for _, host.RequireSCRAM = range []bool{false, true} {
 		for _, host.RestrictsPlugins = range []bool{false, true} {
-			for _, host.ReadOnly = range []bool{false, true} {
+			for _, host.Admission = range []state.Admission{state.AdmissionOpen, state.AdmissionClosed} {
 				if have == FilesFor(a, host) || have == FilesFor(asNew, host) {
 					return true
 				}
@@ -117,6 +117,9 @@ func writtenSlowRetry(f pg.ConfigFiles) bool {
 func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 	a = host.RejectedReload.Effective(a)
 	hba, ident := peerAuthLines(a, host)
+	if host.Admission == state.AdmissionClosed {
+		a.HBA = closedHBA(a.HBA)
+	}
 	return keepDrift(a, pg.ConfigFiles{
 		Main:    mainConf,
 		Managed: pg.RenderConf(managedHeader, managedSettings(a, host)),
@@ -146,8 +149,8 @@ func managedSettings(a state.Assignment, host HostValues) map[string]string {
 	if !host.RestrictsPlugins {
 		delete(settings, pg.OutputPluginsSetting)
 	}
-	if host.ReadOnly {
-		settings[ReadOnlySetting] = "on"
+	if host.Admission != state.AdmissionOpen {
+		settings[AdmissionSetting] = string(host.Admission)
 	}
 	settings[SerialSetting] = strconv.FormatUint(a.Serial, 10)
 	if a.TLS >= state.TLSOffered {

@@ -1,9 +1,10 @@
 package sim
 
 import (
+"strings"
+
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/nodeplan"
-	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -43,11 +44,7 @@ func (w *World) runConsumer(h *host) {
 	if c == nil || !h.server.writable() || !d.logical.exists || len(w.acks.all) == 0 || int(w.now.Seconds())%3 == 0 {
 		return
 	}
-	end := min(d.flushed, w.acks.all[len(w.acks.all)-1].at+maxConsumerLead)
-	for c.position = max(c.position, d.logical.confirmed); c.position < end; c.position++ {
-		c.received[d.wal[c.position].id] = true
-	}
-	d.logical.confirmed = c.position
+	c.read(d, min(d.flushed, w.acks.all[len(w.acks.all)-1].at+maxConsumerLead))
 	for ; c.checked < len(w.acks.all) && w.acks.all[c.checked].at <= c.position; c.checked++ {
 		if a := w.acks.all[c.checked]; a.at > c.began && h.has(a) && !c.received[a.id] {
 			w.violation("the consumer has skipped write %d at %s on %s without an error", a.id, lsn(a.at), h.name)
@@ -107,5 +104,27 @@ func (h *host) skipWAL(a state.Assignment) {
 	}
 }
 
-// isReadOnly reports whether clients commit nothing, because ramd defers the writes.
-func (s *server) isReadOnly() bool { return s.settings[pgconf.ReadOnlySetting] == "on" }
+// carrySlot executes nodeplan.ActCarrySlots. The creation of a slot waits for the commits in progress.
+func (h *host) carrySlot() {
+	if h.server.writable() && len(h.server.waiting) == 0 {
+		h.disk.logical = logicalSlot{true, h.disk.flushed}
+	}
+}
+
+// drainConsumer lets the consumer read all WAL of a primary that has stopped for a major upgrade.
+func (w *World) drainConsumer(d *disk) {
+	if w.consumer != nil && d.logical.exists {
+		w.consumer.read(d, d.flushed)
+	}
+}
+
+// read receives the records up to end, after the consumer's own position and that of its slot.
+func (c *consumer) read(d *disk, end int) {
+	for c.position = max(c.position, d.logical.confirmed); c.position < end; c.position++ {
+		c.received[d.wal[c.position].id] = true
+	}
+	d.logical.confirmed = c.position
+}
+
+// admitsApplications reports whether the loaded pg_hba.conf lets applications log in.
+func (s *server) admitsApplications() bool { return !strings.Contains(s.hba, "host all all all reject") }

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/state"
@@ -68,4 +69,69 @@ func TestAConsumerGetsEveryWriteOrAnError(t *testing.T) {
 			})
 		})
 	}
+}
+
+// crashBehindConsumer crashes the host of the primary when the consumer has WAL that no standby has.
+func (w *World) crashBehindConsumer(t *testing.T) {
+	t.Helper()
+	old := w.byName[w.Record.Primary]
+	for range maxConsumerLead / 2 {
+		w.append(old)
+	}
+	w.drainConsumer(&old.disk)
+	w.crashHost(old)
+	w.runUntil(t, "a failover", func() bool { return w.Record.Primary != "" && w.Record.Primary != old.name })
+}
+
+// switchTo18 runs a major upgrade until its primary may start.
+func (w *World) switchTo18(t *testing.T) {
+	t.Helper()
+	next := *w.Record.Spec
+	next.Postgres.Version = 18
+	if err := w.Accept(&next); err != nil {
+		t.Fatal(err)
+	}
+	w.runUntil(t, "the new system", func() bool { return w.Record.Upgraded() })
+}
+
+func TestAClosedPrimaryOpensWithItsSlotOrReportsTheLoss(t *testing.T) {
+	changes := map[string]func(*World, *testing.T){"failover": (*World).crashBehindConsumer, "upgrade": (*World).switchTo18}
+	for name, change := range changes {
+		for seed := range uint64(6) {
+			fails := seed%2 == 1
+			t.Run(fmt.Sprintf("%s, seed %d, fails=%t", name, seed, fails), func(t *testing.T) {
+				w := withConsumer(t, seed, "a b c")
+				for _, h := range w.hosts {
+					h.slotsFail = fails
+				}
+				change(w, t)
+				writes := len(w.acks.all) + 10
+				w.runUntil(t, "writes resume", func() bool { return len(w.acks.all) >= writes })
+				if !w.acks.all[writes-1].guaranteed {
+					t.Error("commits no longer wait for a standby")
+				}
+				if problem := w.Record.Slots[0].Problem(); (problem != "") != fails {
+					t.Fatalf("got the problem %q for the slot", problem)
+				}
+				if fails && w.byName[w.Record.Primary].disk.logical.exists {
+					t.Error("the consumer can still use the lost slot")
+				}
+				if !fails {
+					w.runUntil(t, "the consumer has every write", func() bool { return w.consumer.checked >= writes })
+				}
+			})
+		}
+	}
+}
+
+func TestASessionFromBeforeThePromotionWouldMakeTheConsumerSkipWrites(t *testing.T) {
+	for seed := range uint64(20) {
+		w := withConsumer(t, seed, "a b c")
+		w.mutation.KeepSessions = true
+		w.crashBehindConsumer(t)
+		if err := w.Run(1000, 0); err != nil && strings.Contains(err.Error(), "the consumer has skipped") {
+			return
+		}
+	}
+	t.Error("the simulation does not notice sessions on a closed primary")
 }

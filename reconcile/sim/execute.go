@@ -31,6 +31,8 @@ func (h *host) begin(a state.Assignment, action nodeplan.Action) (problem string
 		return "input/output error"
 	case action.Kind == nodeplan.ActStart && h.upgradeFault == NewVersionFails && h.disk.version != 0:
 		return "invalid value for a parameter"
+	case (action.Kind == nodeplan.ActSkipWAL || action.Kind == nodeplan.ActCarrySlots) && h.slotsFail:
+return "timeout"
 	case action.Kind == nodeplan.ActUpgrade, action.Kind == nodeplan.ActLink:
 		h.beginConversion(action.Kind)
 	case action.Kind == nodeplan.ActRewind:
@@ -95,7 +97,12 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 	case nodeplan.ActDetach:
 		h.executeDetach(a)
 	case nodeplan.ActPromote:
+		if action.Admission == state.AdmissionClosed && !w.mutation.KeepSessions {
+			s.hasApplications = s.admitsApplications() // they reconnect if they can
+		}
 		h.executePromote(a)
+	case nodeplan.ActCarrySlots:
+		h.carrySlot()
 	case nodeplan.ActSkipWAL:
 		h.skipWAL(a)
 	case nodeplan.ActSlots:

@@ -16,6 +16,8 @@ type Mutation struct {
 	TrustOldAssignment bool
 	// NoColdStart makes an agent trust the disks of its host after a restart.
 	NoColdStart bool
+	// KeepSessions leaves the sessions of applications on a standby that is promoted while it is closed.
+	KeepSessions bool
 	// AnyTimeline lets a promotion begin the timeline that PostgreSQL would choose.
 	AnyTimeline bool
 	// NoCheckpoint makes an agent report a sync set as effective before the checkpointer has read it.

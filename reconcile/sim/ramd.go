@@ -92,7 +92,7 @@ func (h *host) configValues() pgconf.HostValues {
 		SocketDir:        socketDir,
 		OriginalConninfo: h.previousConninfo, OriginalSlot: h.previousSlot(),
 		AwaitingPromotion: h.ramd.assignment.Role() == state.RolePrimary && h.disk.files.Standby,
-		ReadOnly:          h.w.consumer != nil && nodeplan.DefersWrites(h.ramd.assignment, h.ramd.observed),
+		Admission: nodeplan.WantedAdmission(h.ramd.assignment, h.ramd.observed),
 	}
 }
 
@@ -111,11 +111,6 @@ func (h *host) observe() nodeplan.HostState {
 	if h.server != nil && l.Server.State == pg.ServerRunning {
 		l.LoadedSerial = parseNumber(h.server.settings[pgconf.SerialSetting])
 		l.StartedSerial = parseNumber(h.server.settings[pgconf.StartedSetting])
-	}
-	if a := h.ramd.assignment; h.w.consumer != nil && l.WrittenSerial == a.Serial {
-		values := h.configValues()
-		values.ReadOnly = nodeplan.DefersWrites(a, l)
-		l.FilesOutdated = pgconf.Outdated(a, values, h.disk.files)
 	}
 	h.ramd.stuckRestart = h.ramd.stuckRestart.Remaining(h.ramd.assignment, l.Server)
 	l.StuckRestart = h.ramd.stuckRestart

@@ -36,6 +36,8 @@ type server struct {
 	// outlivesLease is set if it still accepted writes when a failover relied on the end of its lease, because its guard
 	// had failed. Nothing can protect the writes that it acknowledges without a standby.
 	outlivesLease bool
+	// hasApplications is set while applications have sessions. These outlast a reload and a promotion.
+	hasApplications bool
 	// checksumFailures counts the reads of a damaged page since the latest crash.
 	checksumFailures int64
 
@@ -142,6 +144,7 @@ func (s *server) reload(f pg.ConfigFiles) {
 // apply makes the server's settings effective. The checkpointer and the walsenders pick them up later.
 func (s *server) apply(f pg.ConfigFiles) {
 	s.hba = f.HBA
+	s.hasApplications = s.hasApplications || s.admitsApplications()
 	s.minimums = s.minimums[:0]
 	for _, name := range pgconf.HotStandbyMinimums {
 		s.minimums = append(s.minimums, int(parseNumber(s.settings[name])))
@@ -249,7 +252,7 @@ func (w *World) append(h *host) int {
 // runClient randomly commits a write. The commit waits for standbys if syncDefined is set.
 func (w *World) runClient(h *host) {
 	s := h.server
-	if !s.writable() || s.isReadOnly() || !w.soon(40) {
+	if !s.writable() || !s.hasApplications || !w.soon(40) {
 		return
 	}
 	at := w.append(h)

@@ -120,6 +120,7 @@ func (h *host) stopForUpgrade(task *state.UpgradeTask) {
 func (h *host) beginConversion(kind nodeplan.ActionKind) {
 	h.upgrade.bundleFrom = slices.Clip(h.disk.wal)
 	if kind == nodeplan.ActUpgrade {
+		h.w.drainConsumer(&h.disk)
 		h.disk.checkpoint = lsn(len(h.disk.wal))
 		h.w.append(h)
 	}

@@ -131,10 +131,15 @@ type SlotCopies struct {
 type SlotChange struct {
 	Before LogicalSlots `json:"before,omitempty"`
 	After  LogicalSlots `json:"after,omitempty"`
+	// Assignments take effect together with the change.
+	Assignments []Assignment `json:"assignments,omitempty"`
 }
 
 // ObservedSlotChange returns the change that brings Record.Slots up to date with the reports, or nil if there is none.
 func ObservedSlotChange(rec *Record, obs Observed) *SlotChange {
+	if change := openWithoutSlots(rec, obs); change != nil {
+ return change
+}
 	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
 	server := view.Report.Server
 	if len(rec.Slots)+len(server.LogicalSlots) == 0 || rec.Spec == nil || !view.Running() || server.Recovery || server.LSN == 0 ||
@@ -159,7 +164,7 @@ func ObservedSlotChange(rec *Record, obs Observed) *SlotChange {
 	if slices.Equal(next, rec.Slots) {
 		return nil
 	}
-	return &SlotChange{rec.Slots, next}
+	return &SlotChange{Before: rec.Slots, After: next}
 }
 
 // observe returns the next state of a slot, given a current report of the primary, and whether it stays in the list.
@@ -215,7 +220,7 @@ func (r *Record) changeSlots(at time.Time, c *SlotChange) error {
 		return fmt.Errorf("%w: the logical slots have changed", ErrStale)
 	}
 	r.setSlots(at, c.After)
-	return nil
+	return r.assignAll(c.Assignments)
 }
 
 // setSlots replaces Slots, and adds the events for their changes.

@@ -49,6 +49,8 @@ type Report struct {
 
 	Data   pg.DataDirectory `json:"data"`
 	Server pg.Server        `json:"server"`
+	// Admission is whether the running server admits applications.
+	Admission Admission `json:"admission,omitempty"`
 	// WALStore is nil except on a witness that has opened its WAL store.
 	WALStore *WALStoreReport `json:"wal_store,omitempty"`
 	// Spool is nil except on a standby in DataSpooled.

@@ -359,7 +359,10 @@ func (s *NodeStatus) addHealth(rec *state.Record, obs state.Observed, view state
 	}
 	switch s.Role {
 	case state.RolePrimary:
-		s.Healthy = assigned.Role() == state.RolePrimary
+		s.Healthy = assigned.Role() == state.RolePrimary && r.OpenToApplications()
+		if !r.OpenToApplications() {
+			s.Reason = cmp.Or(s.Reason, "it is closed to applications until it has prepared the logical slots")
+		}
 	case state.RoleStandby:
 		s.Healthy = assigned.Role() == state.RoleStandby && view.StreamingFrom(assigned.Upstream())
 		if assigned.Delay != 0 && !assigned.StopReceiver {

@@ -191,3 +191,12 @@ func (s *subscriber) received() map[int]bool {
 	}
 	return rows
 }
+
+// skip advances the stored position of a stopped subscriber by a number of bytes.
+func (s *subscriber) skip(c *cluster.Cluster, bytes int) {
+	c.Until("the subscriber has released its origin", func() bool {
+		_, err := s.conn.Exec(s.t.Context(),
+			"SELECT pg_replication_origin_advance(external_id, remote_lsn + $1) FROM pg_replication_origin_status", bytes)
+		return err == nil
+	})
+}

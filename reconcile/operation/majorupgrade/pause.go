@@ -198,6 +198,8 @@ func (p *planner) planStart() {
 	switch {
 	case p.Serves(primary) && r.Data.SystemID == p.upgrade.To.ID && writable, p.lost(primary):
 		s.Change = p.resume(a)
+	case r.FailsToOpen() && a.MustPrepareSlots(r.Server, r.Server.LSN) && p.inPhaseFor() <= PauseLimit(&p.upgrade):
+		// The server runs, and state.ObservedSlotChange is about to open it without the slots.
 	case exited, idle && r.Problem != nil && r.Problem.Attempts >= maxStartAttempts, idle && r.Data.State == pg.DirAbsent,
 		p.inPhaseFor() > PauseLimit(&p.upgrade):
 		s.Change = p.enter(stopPrimary)

@@ -88,7 +88,7 @@ func (c *Controller) ConfigPaths(
 		paths.OriginalConninfo, paths.OriginalSlot = previous.Conninfo, previous.Slot
 	}
 	paths.AwaitingPromotion = a.Role() == state.RolePrimary && observed.Data.Standby && !wasPromoted
-	paths.ReadOnly = nodeplan.DefersWrites(a, observed)
+	paths.Admission = nodeplan.WantedAdmission(a, observed)
 	if _, assigned := a.Settings[pg.OutputPluginsSetting]; assigned {
 		paths.RestrictsPlugins = restrictsPlugins(inst, observed)
 	}
@@ -154,7 +154,7 @@ func (c *Controller) WriteConfig(ctx context.Context, inst *instance.Instance, a
 					"configuration")
 		}
 	}
-	return Reload(ctx, inst, a)
+	return c.reload(ctx, inst, a)
 }
 
 // Detach stops replication from the upstream. From then on the standby acknowledges no write of
@@ -257,18 +257,19 @@ func (c *Controller) StopWithoutReaders(ctx context.Context, inst *instance.Inst
 	return inst.Process.Stop(agent.Committed(ctx), guard.Fast, StopTimeout)
 }
 
-// Reload makes the server read its configuration files, and waits until a session shows the new
+// reload makes the server read its configuration files, and waits until a session shows the new
 // configuration.
-func Reload(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+func (c *Controller) reload(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	if err := inst.Process.Reload(); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
 	defer cancel()
+	admission := nodeplan.WantedAdmission(a, c.latest.Observation())
 	var rejection error
 	for {
 		server, err := inst.Monitor.Probe(ctx, pgconf.WatchedSettings())
-		if err == nil && SerialIn(server, pgconf.SerialSetting) == a.Serial {
+		if err == nil && SerialIn(server, pgconf.SerialSetting) == a.Serial && pgconf.LoadedAdmission(server) == admission {
 			return nil
 		}
 		if ctx.Err() == nil {

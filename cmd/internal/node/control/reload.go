@@ -36,9 +36,10 @@ func (c *Controller) CheckConfig(ctx context.Context, inst *instance.Instance, a
 	return nil
 }
 
-// ReloadConfig is like Reload, but reverts an error that keeps the server from loading any parameter.
+// ReloadConfig makes the server load its configuration files. It reverts an error that keeps the server from loading
+// any parameter.
 func (c *Controller) ReloadConfig(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	err := Reload(ctx, inst, a)
+	err := c.reload(ctx, inst, a)
 	if err != nil && c.latest.Observation().Refusal == "" {
 		if _, revertErr := c.revertErrors(ctx, inst, a); revertErr != nil {
 			return errors.Join(err, revertErr)

@@ -17,6 +17,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/pg/instance/upgrade"
 	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -100,7 +101,7 @@ func (m *Manager) execute(
 		if err := m.sync.prepareStandby(ctx, inst.Replication.Checkpoint, a); err != nil {
 			return err
 		}
-		return promote(ctx, inst, a, m.latest.Observation().Server)
+		return promote(ctx, inst, a, action.Admission, m.latest.Observation().Server)
 	case nodeplan.ActCarrySlots:
 		return inst.Slots.CreateLogicalSlots(ctx, a.Upgrade().MissingSlots(m.latest.Observation().Server))
 	case nodeplan.ActSkipWAL:
@@ -209,7 +210,14 @@ func (m *Manager) commitBeforeRestore(ctx context.Context, inst *instance.Instan
 	}
 }
 
-func promote(ctx context.Context, inst *instance.Instance, a state.Assignment, server pg.Server) error {
+func promote(
+ctx context.Context, inst *instance.Instance, a state.Assignment, admission state.Admission, server pg.Server,
+) error {
+	if admission == state.AdmissionClosed && !server.AwaitsSnapshot() { // without a snapshot it has had no sessions
+		if err := inst.Clients.Disconnect(ctx, pgconf.RolesWhileClosed()); err != nil {
+			return err
+		}
+	}
 	if err := inst.History.RecordStart(a.Serial, a.Grant.Timeline); err != nil {
 		return err
 	}

@@ -86,9 +86,12 @@ func (w *listenWatcher) report(server pg.Server) []state.UnboundAddress {
 // CheckPrimary returns an error unless the latest observation shows a server that accepts writes and, if allAddresses is
 // set, listens on every address of the host.
 func (m *Manager) CheckPrimary(allAddresses bool) error {
-	switch server := m.latest.Observation().Server; {
+	host := m.latest.Observation()
+	switch server := host.Server; {
 	case server.State != pg.ServerRunning || server.Recovery:
 		return errors.New("its server does not accept writes yet")
+	case host.Admission() == state.AdmissionClosed:
+return errors.New("its server is not open to applications yet")
 	case allAddresses && server.Settings[pgconf.ListenSetting] != "*":
 		return errors.New("its server must be restarted to listen on the address")
 	}

@@ -194,6 +194,9 @@ func (b localBackend) localState() httpapi.LocalState {
 	case h.Running:
 		h.Role = state.RolePrimary
 	}
+	if r.Admission == state.AdmissionClosed {
+		h.Running, h.Reason = false, "closed"
+	}
 	if r.LoginFailure != nil { // no new client can use it
 		h.Running, h.Reason = false, "logins_rejected"
 	}
