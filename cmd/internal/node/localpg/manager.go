@@ -155,7 +155,9 @@ func New(c Config) *Manager {
 	m.Disks = disks.NewMonitor(env, m.Server)
 	m.Scratch = jobs.NewScratch(env, m.Server, m.latest, m.passwords)
 	m.Objects = declared.New(env, m.Server, m.latest, policy)
-	m.SlotCopies = slotcopy.New(env, m.Server, m.latest, m.passwords, m.PrimaryWAL.slotPosition)
+	m.SlotCopies = slotcopy.New(env, slotcopy.Config{
+		Opened: m.Server.Opened, Latest: m.latest, Secrets: m.passwords.Secrets, Position: m.PrimaryWAL.slotPosition,
+	})
 	m.certificates = certificates.NewKeeper(env, m.latest)
 	m.control = control.New(env, control.Config{
 		Watchdog: c.Watchdog, Latest: m.latest, Lease: m.Lease, Passwords: m.passwords, Certificates: m.certificates,

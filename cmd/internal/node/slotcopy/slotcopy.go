@@ -40,11 +40,11 @@ const (
 
 // Keeper keeps the copies of the local server. It is safe for concurrent use.
 type Keeper struct {
-	env       local.Environment
-	server    *local.Server
-	latest    *local.Latest
-	passwords *roles.PasswordKeeper
-	position  func(slot string) pg.LSN
+	env      local.Environment
+	opened   func() *instance.Instance
+	latest   *local.Latest
+	secrets  func() (state.Secrets, bool)
+	position func(slot string) pg.LSN
 
 	mu       sync.Mutex // guards the fields below
 	staged   staged
@@ -59,12 +59,20 @@ type staged struct {
 	copies  map[pg.SlotDefinition]*standby.SlotCopy
 }
 
-// New returns a Keeper that does nothing until Run is called. position returns the confirmed position of a slot on the
-// primary, or zero.
-func New(
-	env local.Environment, server *local.Server, latest *local.Latest, passwords *roles.PasswordKeeper, position func(string) pg.LSN,
-) *Keeper {
-	return &Keeper{env: env, server: server, latest: latest, passwords: passwords, position: position}
+// Config is the argument of New. All fields are required.
+type Config struct {
+	// Opened returns the local server, or nil if it has not been opened yet.
+	Opened func() *instance.Instance
+	Latest *local.Latest
+	// Secrets returns the passwords for the primary, and false until this node has them.
+	Secrets func() (state.Secrets, bool)
+	// Position returns the confirmed position of a slot on the primary, or zero.
+	Position func(slot string) pg.LSN
+}
+
+// New returns a Keeper that does nothing until Run is called.
+func New(env local.Environment, c Config) *Keeper {
+	return &Keeper{env: env, opened: c.Opened, latest: c.Latest, secrets: c.Secrets, position: c.Position}
 }
 
 // Report returns the state of the copies for a report about the given server.
@@ -111,7 +119,7 @@ type task struct {
 
 func (k *Keeper) task() (task, state.Assignment, pg.Server) {
 	a, host := k.latest.Assignment(), k.latest.Observation()
-	if !nodeplan.CopiesSlots(a, host) || k.server.Opened() == nil {
+	if !nodeplan.CopiesSlots(a, host) || k.opened() == nil {
 		return task{}, a, host.Server
 	}
 	return task{a.Serial, host.Server.PID}, a, host.Server
@@ -174,7 +182,7 @@ func (k *Keeper) round(ctx context.Context, t task, a state.Assignment, server p
 			}
 		}
 	}()
-	r := round{Keeper: k, inst: k.server.Opened(), a: a, standby: server}
+	r := round{Keeper: k, inst: k.opened(), a: a, standby: server}
 	defer r.close()
 	err = r.stage(ctx)
 	for _, want := range a.ProtectedSlots {
@@ -201,7 +209,7 @@ func (r *round) request(ctx context.Context, f func(context.Context, *standby.Sl
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	if r.source == nil {
-		secrets, ok := r.passwords.Secrets()
+		secrets, ok := r.secrets()
 		if !ok {
 			return roles.ErrNoSecrets
 		}
