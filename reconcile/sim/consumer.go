@@ -1,7 +1,7 @@
 package sim
 
 import (
-"strings"
+	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/nodeplan"
@@ -127,4 +127,6 @@ func (c *consumer) read(d *disk, end int) {
 }
 
 // admitsApplications reports whether the loaded pg_hba.conf lets applications log in.
-func (s *server) admitsApplications() bool { return !strings.Contains(s.hba, "host all all all reject") }
+func (s *server) admitsApplications() bool {
+	return !strings.Contains(s.hba, "host all all all reject")
+}

@@ -32,7 +32,7 @@ func (h *host) begin(a state.Assignment, action nodeplan.Action) (problem string
 	case action.Kind == nodeplan.ActStart && h.upgradeFault == NewVersionFails && h.disk.version != 0:
 		return "invalid value for a parameter"
 	case (action.Kind == nodeplan.ActSkipWAL || action.Kind == nodeplan.ActCarrySlots) && h.slotsFail:
-return "timeout"
+		return "timeout"
 	case action.Kind == nodeplan.ActUpgrade, action.Kind == nodeplan.ActLink:
 		h.beginConversion(action.Kind)
 	case action.Kind == nodeplan.ActRewind:

@@ -34,7 +34,7 @@ type host struct {
 	ioErrors         bool   // I/O in its data directory fails intermittently
 	slowStart        bool   // PostgreSQL takes up to 15 s to start
 	loggedFault      string // as in pg.Diagnostics
-	slotsFail bool // a closed primary can neither skip WAL nor create a slot
+	slotsFail        bool   // a closed primary can neither skip WAL nor create a slot
 	upgradeFault     UpgradeFault
 	olderRamd        bool // its ramd supports only the previous format
 	// noticedAt is when a leader or the primary last had contact with the host, and lostAt is when the host was last

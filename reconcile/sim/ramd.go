@@ -92,7 +92,7 @@ func (h *host) configValues() pgconf.HostValues {
 		SocketDir:        socketDir,
 		OriginalConninfo: h.previousConninfo, OriginalSlot: h.previousSlot(),
 		AwaitingPromotion: h.ramd.assignment.Role() == state.RolePrimary && h.disk.files.Standby,
-		Admission: nodeplan.WantedAdmission(h.ramd.assignment, h.ramd.observed),
+		Admission:         nodeplan.WantedAdmission(h.ramd.assignment, h.ramd.observed),
 	}
 }
 

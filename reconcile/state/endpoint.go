@@ -33,6 +33,10 @@ type EndpointReport struct {
 	// Command is the state of the spec's command in Term, and CommandError is the error of its latest attempt.
 	Command      CommandState `json:"command,omitempty"`
 	CommandError string       `json:"command_error,omitempty"`
+	// WritableTerm is the Record.Term in which a new connection through the endpoint last got a writable session. It is
+	// zero before the first check, and while the checks fail with SessionError.
+	WritableTerm uint64 `json:"writable_term,omitempty"`
+	SessionError string `json:"session_error,omitempty"`
 	// Problem is why the host cannot serve the endpoint, with the remedy; empty if it can.
 	Problem string `json:"problem,omitempty"`
 }

@@ -138,8 +138,8 @@ type SlotChange struct {
 // ObservedSlotChange returns the change that brings Record.Slots up to date with the reports, or nil if there is none.
 func ObservedSlotChange(rec *Record, obs Observed) *SlotChange {
 	if change := openWithoutSlots(rec, obs); change != nil {
- return change
-}
+		return change
+	}
 	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
 	server := view.Report.Server
 	if len(rec.Slots)+len(server.LogicalSlots) == 0 || rec.Spec == nil || !view.Running() || server.Recovery || server.LSN == 0 ||

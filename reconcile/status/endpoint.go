@@ -61,6 +61,10 @@ func endpointStatus(rec *state.Record, obs state.Observed) *EndpointStatus {
 		s.Problem = fmt.Sprintf("its command fails on node %s, and is retried: %s; see the log of that ramd", holder, r.CommandError)
 	case r.Command == state.CommandRunning:
 		s.Problem = "its command has not finished on node " + holder
+	case r.SessionError != "":
+		s.Problem = fmt.Sprintf("a new connection from node %s gets no writable session: %s", holder, r.SessionError)
+	case r.WritableTerm != rec.Term:
+		s.Problem = "no connection through it has reached the new primary yet"
 	}
 	return s
 }

@@ -11,10 +11,12 @@ import (
 func TestEndpointNeedsExactlyOneHolder(t *testing.T) {
 	c := spec.NewCluster("demo")
 	c.Nodes, c.Endpoint = []spec.Node{spec.NewNode("a", 1), spec.NewNode("b", 2)}, &spec.Endpoint{Address: "10.0.0.10"}
-	rec := &state.Record{Spec: c, Endpoint: state.EndpointHolder{Node: "a", Term: 2}}
+	rec := &state.Record{Spec: c, Term: 2, Endpoint: state.EndpointHolder{Node: "a", Term: 2}}
 	type report = state.EndpointReport
 	for want, reports := range map[string][2]report{
-		"":                              {{Term: 2, HasAddress: true, Command: state.CommandSucceeded}, {}},
+		"":                              {{Term: 2, HasAddress: true, Command: state.CommandSucceeded, WritableTerm: 2}, {}},
+		"no writable session: refused":  {{Term: 2, HasAddress: true, SessionError: "refused"}, {}},
+		"reached the new primary yet":   {{Term: 2, HasAddress: true, WritableTerm: 1}, {}},
 		"nodes a, b all have":           {{Term: 2, HasAddress: true}, {HasAddress: true}},
 		"does not hold it: the move":    {{}, {Term: 1, HasAddress: true}},
 		"does not hold it: no subnet":   {{Problem: "no subnet"}, {}},

@@ -27,7 +27,7 @@ var ownConnections = map[string]string{
 	"pg/pgbouncer":                "the Unix socket of the process that runs PgBouncer",
 	"cmd/internal/ramd/systemd":   "systemd's notification socket",
 	"pg/internal/socket":          "Unix sockets of the local programs",
-	"cmd/internal/node/endpoint":  "a raw socket, which resets the connections to a lost host",
+	"cmd/internal/node/endpoint":  "a raw socket, which resets the connections to a lost host; the session check",
 	"pg/backup/wal":               "passes WAL from and to PostgreSQL's commands over a Unix socket",
 	"pg/backup/take":              "uses PostgreSQL's replication protocol, which has its own encryption (sslmode)",
 

@@ -63,6 +63,13 @@ func TestFaultsEndpoint(t *testing.T) {
 			})
 		}
 	})
+	c.Part("health needs a writable session through the address", func(*testing.T) {
+		c.Until("health succeeds", func() bool { return c.Health().Code == 0 })
+		c.ExecPrimary("ALTER ROLE ALL SET default_transaction_read_only = on")
+		c.AwaitHealthFailure("gets no writable session")
+		c.Exec(c.Primary(), "ALTER ROLE ALL RESET default_transaction_read_only")
+		c.Until("health succeeds again", func() bool { return c.Health().Code == 0 })
+	})
 	c.Part("the holder is cut off, and the first announcements are lost", func(*testing.T) {
 		loseHolder(c, VirtualAddress, func(old string) {
 			c.Net.Cut(old)

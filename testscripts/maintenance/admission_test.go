@@ -17,6 +17,7 @@ import (
 
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance/session"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -91,7 +92,8 @@ func (e *eagerClients) checkDelivered(c *cluster.Cluster, to consumer) {
 func published(t *testing.T, major int) cluster.Spec {
 	return cluster.Spec{
 		Nodes: cluster.ABC, Postgres: `hba = ["host all app,writer 127.0.0.0/8 trust"]` + "\n",
-		Parameters: "wal_level = \"logical\"\nauthentication_timeout = \"10min\"\n", Cluster: "pooler {\n}\n",
+		Parameters: "wal_level = \"logical\"\nauthentication_timeout = \"10min\"\n",
+		Cluster:    "pooler {\n}\n",
 	}.OnMajor(t, major)
 }
 
@@ -117,7 +119,14 @@ const gatedSwitch = `CREATE FUNCTION pg_catalog.pg_switch_wal() RETURNS pg_lsn L
 END $$`
 
 func TestANewPrimaryIsClosedUntilItsConsumersAreSafe(t *testing.T) {
-	c, sub := newPublisher(t, published(t, 15).WithFailover())
+	s := published(t, 15).WithFailover()
+	c, sub := newPublisher(t, s)
+	command := filepath.Join(c.Dir("a"), "move")
+	if err := testenv.WriteProgram(command, []byte("#!/bin/sh\n")); err != nil {
+		t.Fatal(err)
+	}
+	s.Cluster += fmt.Sprintf("endpoint {\nnames = [\"db.example.org\"]\ncommand = [%q]\n}\n", command)
+	c.Apply(s.String())
 	c.ExecIn("a", "postgres", "ALTER FUNCTION pg_switch_wal RENAME TO original_switch_wal", gatedSwitch)
 	// The subscriber stores a position beyond the fork, as if the old primary had sent it unacknowledged commits.
 	c.Exec("a", "INSERT INTO public.acknowledged VALUES (0)")
@@ -180,6 +189,7 @@ func TestANewPrimaryIsClosedUntilItsConsumersAreSafe(t *testing.T) {
 	c.Start("a")
 	c.AwaitSlotCopies(2, "subscriber")
 	checkPoolersWritable(t, c)
+	c.Until("health succeeds", func() bool { return c.Health().Code == 0 })
 
 	c.Part("a primary that cannot protect the slot opens without it", func(t *testing.T) {
 		for _, node := range cluster.ABC {

@@ -27,7 +27,7 @@ type tenure struct {
 	state state.EndpointReport
 }
 
-// beginTenure starts the announcements and the command. They end with ctx or the tenure.
+// beginTenure starts the announcements, the command and the session check. They end with ctx or the tenure.
 func (n *Node) beginTenure(ctx context.Context, rec *state.Record, a address) *tenure {
 	t := &tenure{holder: rec.Endpoint, ip: a.ip, command: rec.Spec.Endpoint.Command}
 	t.state.Term = t.holder.Term
@@ -39,6 +39,7 @@ func (n *Node) beginTenure(ctx context.Context, rec *state.Record, a address) *t
 	if a.ip.IsValid() {
 		n.calls.Go(func() { n.announce(ctx, t, a, rec.LongestLease()) })
 	}
+	n.calls.Go(func() { n.checkSessions(ctx, t, n.trySession) })
 	return t
 }
 

@@ -211,7 +211,7 @@ func (m *Manager) commitBeforeRestore(ctx context.Context, inst *instance.Instan
 }
 
 func promote(
-ctx context.Context, inst *instance.Instance, a state.Assignment, admission state.Admission, server pg.Server,
+	ctx context.Context, inst *instance.Instance, a state.Assignment, admission state.Admission, server pg.Server,
 ) error {
 	if admission == state.AdmissionClosed && !server.AwaitsSnapshot() { // without a snapshot it has had no sessions
 		if err := inst.Clients.Disconnect(ctx, pgconf.RolesWhileClosed()); err != nil {

@@ -91,7 +91,7 @@ func (m *Manager) CheckPrimary(allAddresses bool) error {
 	case server.State != pg.ServerRunning || server.Recovery:
 		return errors.New("its server does not accept writes yet")
 	case host.Admission() == state.AdmissionClosed:
-return errors.New("its server is not open to applications yet")
+		return errors.New("its server is not open to applications yet")
 	case allAddresses && server.Settings[pgconf.ListenSetting] != "*":
 		return errors.New("its server must be restarted to listen on the address")
 	}
