@@ -190,6 +190,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.WALStore = edited(r.WALStore, func(w *WALStoreReport) { w.Problem = redact(w.Problem) })
 	r.Endpoint = edited(r.Endpoint, func(e *EndpointReport) {
 		e.Waiting, e.CommandError, e.Problem = redact(e.Waiting), redact(e.CommandError), redact(e.Problem)
+		e.SessionError = redact(e.SessionError)
 	})
 	r.PoolerHook = edited(r.PoolerHook, func(h *HookReport) { h.Problem = redact(h.Problem) })
 	r.SummarizerFailure = redact(r.SummarizerFailure)
