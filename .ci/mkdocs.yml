@@ -58,6 +58,7 @@ nav:
           - examples/guides/monitor.md
           - examples/monitoring/README.md
           - examples/guides/maintenance.md
+          - examples/guides/new-primary.md
           - examples/guides/upgrade.md
           - examples/guides/major-upgrade.md
           - examples/guides/troubleshoot.md

@@ -359,7 +359,7 @@ func (d *reviewer) addWarnings() {
 func (d *reviewer) compareSurvival(before *spec.Cluster) {
 	var was survival.Table
 	if before != nil {
-		sameRules := before.Replication == d.desired.Replication && before.Failover == d.desired.Failover
+		sameRules := before.Replication == d.desired.Replication && reflect.DeepEqual(before.Failover, d.desired.Failover)
 		if sameRules && reflect.DeepEqual(before.Nodes, d.desired.Nodes) {
 			return
 		}

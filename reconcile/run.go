@@ -176,7 +176,7 @@ func newlyAwaitingApply(rec *state.Record, obs state.Observed, p Plan) (nodes []
 // needsNoCommand is the set of step kinds that agents execute without a command from the leader. Such a step may
 // complete before the leader has seen it begin.
 var needsNoCommand = map[state.StepKind]bool{
-	state.StepJoin: true, state.StepStart: true, state.StepFollow: true,
+	state.StepJoin: true, state.StepStart: true, state.StepFollow: true, state.StepPrewarm: true,
 	state.StepSlots: true, state.StepObjects: true, state.StepFailover: true, state.StepRewind: true,
 }
 
@@ -224,6 +224,8 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		return s.Node == rec.Primary && report != nil && !objectsFailed(report)
 	case state.StepSync:
 		return s.Node == rec.Primary && rec.Sync.Settled()
+	case state.StepPrewarm:
+		return view.Report.Cache.Finished() != 0 && view.Report.Cache.Problem == ""
 	case state.StepPrune:
 		last, _ := rec.LastJobOf(func(o state.Operation) bool {
 			return o.Job.Kind == state.JobPrune && state.StepPrune.ID(o.Job.Schedule) == s.ID

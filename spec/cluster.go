@@ -305,7 +305,15 @@ type Failover struct {
 	//
 	// Default: "5m"
 	RestartTimeout Duration `json:"restart_timeout,omitempty"`
+	// Prewarm makes the standbys that can be promoted keep the primary's hot blocks in the kernel's page cache, so that
+	// queries are fast immediately after a failover or a switchover.
+	//
+	// Default: true
+	Prewarm *bool `json:"prewarm,omitempty"`
 }
+
+// Prewarms returns Prewarm, or its default.
+func (f Failover) Prewarms() bool { return f.Prewarm == nil || *f.Prewarm }
 
 // RestartLimit returns RestartTimeout, or its default.
 func (f Failover) RestartLimit() time.Duration {

@@ -93,12 +93,14 @@ SELECT array_agg(name), (SELECT setting::bigint FROM pg_settings WHERE name = 'w
 FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'`
 
 	// Only client sessions are considered, because the WAL sender of a base backup also has an open transaction.
+	// Package recount repeats an interrupted command, so its sessions are of no concern either.
 	transactionsQuery = `
 SELECT coalesce(a.pid, 0), coalesce(a.usename, ''), coalesce(extract(epoch FROM clock_timestamp() - a.xact_start), 0)::float8,
   p.number, coalesce(extract(epoch FROM clock_timestamp() - p.first), 0)::float8, coalesce(p.owner, '')
 FROM (SELECT count(*) AS number, min(prepared) AS first, (array_agg(owner::text ORDER BY prepared))[1] AS owner FROM pg_prepared_xacts) p
 LEFT JOIN (SELECT pid, usename, xact_start FROM pg_stat_activity
-           WHERE backend_type = 'client backend' AND xact_start IS NOT NULL AND pid <> pg_backend_pid()
+           WHERE backend_type = 'client backend' AND xact_start IS NOT NULL AND application_name <> 'ramd-recount'
+             AND pid <> pg_backend_pid()
            ORDER BY xact_start LIMIT 1) a ON true`
 )
 

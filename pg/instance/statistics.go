@@ -146,3 +146,12 @@ func scanStatistic(row pgx.CollectableRow) (Statistic, error) {
 	}
 	return s, err
 }
+
+// BlocksRead returns the number of blocks that the server has read into shared buffers since its statistics were reset,
+// or an error if the server is unavailable. It opens no new session.
+func (mon *Monitor) BlocksRead(ctx context.Context) (blocks int64, err error) {
+	err = mon.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, "SELECT sum(blks_read)::int8 FROM pg_stat_database").Scan(&blocks)
+	})
+	return blocks, err
+}

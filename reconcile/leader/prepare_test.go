@@ -15,7 +15,7 @@ import (
 
 func requestSwitchover(t *testing.T, s *store) {
 	t.Helper()
-	change := switchover.Start(s.Record(), state.KindSwitchover, "b", failover.Consent{})
+	change := switchover.Start(s.Record(), state.Observed{}, state.KindSwitchover, "b", failover.Consent{})
 	if err := s.Propose(t.Context(), state.Command{At: time.Now(), By: "ann", Operate: &change}); err != nil {
 		t.Fatal(err)
 	}

@@ -80,6 +80,7 @@ func (h *host) report() state.Report {
 	r.SecretsVersion, r.Diagnostics = h.secretsVersion, h.diagnostics()
 	r.Lease = h.ramd.timeouts.Report(h.now())
 	h.reportUpgrade(&r)
+	h.reportCache(&r)
 	r.Staging, r.Links = h.ramd.staging, h.checkLinks()
 	h.reportWALStore(&r)
 	h.reportTransfer(&r)

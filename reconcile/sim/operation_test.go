@@ -34,10 +34,11 @@ type operationCase struct {
 func operationCases() map[state.OperationKind]operationCase {
 	rotated := state.Secrets{AdminToken: "admin", PeerToken: "peer", Superuser: "super", Replication: "replication"}
 	replacing := func(kind state.FailoverKind) sim.Starter {
-		return func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
-			return switchover.Start(rec, kind, "", failover.Consent{}), nil
+		return func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+			return switchover.Start(rec, obs, kind, "", failover.Consent{}), nil
 		}
 	}
+	prewarming := func(w *sim.World) { w.DatabaseSize = 1 << 30 }
 	replaced := func(w *sim.World) bool {
 		return slices.ContainsFunc(w.Record.Decisions, func(d state.DecisionRecord) bool { return d.Decision.Chosen != "a" })
 	}
@@ -67,10 +68,10 @@ func operationCases() map[state.OperationKind]operationCase {
 			}),
 			func(w *sim.World) bool { return slices.Equal(w.Record.AcceptedSecrets(), []state.Secrets{rotated}) },
 		},
-		switchover.Name:         {running(func(*sim.World) {}, replacing(state.KindSwitchover)), replaced},
+		switchover.Name:         {running(prewarming, replacing(state.KindSwitchover)), replaced},
 		switchover.FailoverName: {running(func(*sim.World) {}, replacing(state.KindFailover)), replaced},
 		switchover.ScheduledName: {
-			running(func(*sim.World) {}, func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+			running(prewarming, func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
 				return switchover.Schedule(rec, "", obs.Now.Add(100*time.Millisecond), "ann"), nil
 			}),
 			replaced,

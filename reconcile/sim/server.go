@@ -335,7 +335,8 @@ func (h *host) probeServer() pg.Server {
 	out := pg.Server{
 		State: pg.ServerRunning, Guarded: h.guard != nil, Recovery: s.recovery, Timeline: d.timeline(), LSN: lsn(d.flushed),
 		AllWALRead: s.recovery && s.walComplete, OldestWAL: lsn(d.oldest), Slots: d.reportedSlots(),
-		PendingRestart: slices.Clone(s.pendingRestart), Size: 1 << 20, Crashes: s.crashes, LogicalSlots: d.reportedLogicalSlots(),
+		PendingRestart: slices.Clone(s.pendingRestart), Crashes: s.crashes, LogicalSlots: d.reportedLogicalSlots(),
+		Size: max(h.w.DatabaseSize, 1<<20),
 	}
 	out.Binaries = h.binaries()
 	if s.recovery {

@@ -60,7 +60,7 @@ func (w *World) moveToSite(t *testing.T, kind state.FailoverKind, consent failov
 			if p := dryrun.PreviewOf(rec, obs, kind, to, consent); p.Rejected() {
 				return state.StateChange{}, errors.New(p.Rejections.String())
 			}
-			return switchover.Start(rec, kind, to, consent), nil
+			return switchover.Start(rec, obs, kind, to, consent), nil
 		}) == nil
 	})
 }

@@ -560,8 +560,8 @@ func TestRollbackAfterASiteSwap(t *testing.T) {
 	accept(t, w, withVersion(t, twoSites, 18, time.Hour))
 	runUntil(t, w, "the trial", inPhase(w, "trial"))
 	w.Rounds(30)
-	if err := w.Operate(func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
-		return switchover.Start(rec, state.KindSwitchover, "d", failover.Consent{Site: "west"}), nil
+	if err := w.Operate(func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+		return switchover.Start(rec, obs, state.KindSwitchover, "d", failover.Consent{Site: "west"}), nil
 	}); err != nil {
 		t.Fatal(err)
 	}

@@ -24,6 +24,8 @@ type World struct {
 	Record *state.Record
 	// SeenSteps lists the steps planned since the last Accept, in the order in which they first became ready.
 	SeenSteps []string
+	// DatabaseSize is the size that the servers report. Zero means 1 MB, which is not worth prewarming.
+	DatabaseSize pg.Bytes
 
 	random *rand.Rand
 	now    time.Duration

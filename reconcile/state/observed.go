@@ -178,6 +178,8 @@ type Report struct {
 	ListenProblem string `json:"listen_problem,omitempty"`
 	// SlotCopies is the progress of a standby with the copies of logical slots.
 	SlotCopies SlotCopies `json:"slot_copies,omitzero"`
+	// Cache is nil except on a standby that follows the primary's hot blocks.
+	Cache *CacheReport `json:"cache,omitempty" compare:"-"`
 	// Unbound are the items of listen_addresses on which the running server does not listen.
 	Unbound []UnboundAddress `json:"unbound,omitempty"`
 	// LoginFailure is set while the running server rejects every login.

@@ -26,6 +26,7 @@ const (
 	StepLeave      StepKind = "leave"      // a member leaves the Raft group
 	StepFailover   StepKind = "failover"   // another node becomes the primary
 	StepSwitchover StepKind = "switchover" // an operation begins a switchover
+	StepPrewarm    StepKind = "prewarm"    // a standby loads the primary's hot blocks
 	StepRewind     StepKind = "rewind"     // a previous primary is rewound
 	StepRestore    StepKind = "restore"    // a data directory is restored from a backup
 	StepUpgrade    StepKind = "upgrade"    // a data directory is converted to another major version

@@ -158,6 +158,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.Problem = edited(r.Problem, func(p *Problem) { p.Text = redact(p.Text) })
 	r.Transfer = edited(r.Transfer, func(t *TransferReport) { t.Problem = redact(t.Problem) })
 	r.SlotCopies.Problem = redact(r.SlotCopies.Problem)
+	r.Cache = edited(r.Cache, func(c *CacheReport) { c.Problem = redact(c.Problem) })
 	r.Upgrade.Failure, r.UpgradeCheck = redact(r.Upgrade.Failure), r.UpgradeCheck.Redacted(s.redactor)
 	r.Rejected = edited(r.Rejected, func(p *RejectedSettings) { p.Reason = redact(p.Reason) })
 	r.RejectedReload = edited(r.RejectedReload, func(p *RejectedSettings) { p.Reason = redact(p.Reason) })

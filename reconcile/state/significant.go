@@ -15,6 +15,7 @@ var stableReports = StableEqual[Report]()
 func Significant(a, b Report) bool {
 	return !stableReports(&a, &b) || a.Data != b.Data || a.SyncEffectiveLSN != b.SyncEffectiveLSN ||
 		ServerCrossedThreshold(a.Server, b.Server, b.SyncEffectiveLSN) ||
+		a.Cache.Finished() != b.Cache.Finished() ||
 		a.LowDiskSpace() != b.LowDiskSpace() || hasFullDisk(a) != hasFullDisk(b) ||
 		(a.UnresponsiveFor > 0) != (b.UnresponsiveFor > 0) || a.HasReplayedSpool() != b.HasReplayedSpool() ||
 		(a.NotStreamingFor > StreamLossLimit) != (b.NotStreamingFor > StreamLossLimit)

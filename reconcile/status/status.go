@@ -176,6 +176,8 @@ type NodeStatus struct {
 	Binaries *pg.BinaryVersions `json:"binaries,omitempty"`
 	// WALStore is the state of a WAL witness; nil for other nodes.
 	WALStore *state.WALStoreReport `json:"wal_store,omitempty"`
+	// Cache is how warm a standby is; nil if it does not follow the primary's hot blocks.
+	Cache *state.CacheReport `json:"cache,omitempty"`
 	// Activity is set during a long-running action.
 	Activity *state.Activity `json:"activity,omitempty"`
 }
@@ -309,6 +311,9 @@ func nodeStatus(n spec.Node, rec *state.Record, obs state.Observed, raft RaftSta
 			s.addWALStore(rec, obs)
 		}
 		return s
+	}
+	if view.RunsAsStandby() {
+		s.Cache = r.Cache
 	}
 	s.addServer(rec, view, obs.Nodes[rec.Primary])
 	s.addHealth(rec, obs, view, raft)

@@ -159,6 +159,7 @@ func failoverMembers(f *spec.Failover) []member {
 		attr("detect", &f.Detect),
 		attr("lease", &f.Lease),
 		attr("restart_timeout", &f.RestartTimeout),
+		attr("prewarm", &f.Prewarm),
 	}
 }
 

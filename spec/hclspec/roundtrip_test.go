@@ -59,6 +59,7 @@ func (d generator) cluster() *spec.Cluster {
 		d.objects(c)
 	}
 	c.Failover.Automatic = d.chance()
+	c.Failover.Prewarm = pick(d, nil, new(true), new(false))
 	c.Failover.Detect = spec.Duration(time.Duration(100+d.IntN(2000)) * time.Millisecond)
 	c.Failover.Lease = c.Failover.Detect + spec.Duration(time.Second)
 	c.Postgres.RollbackWindow = pick(d, 0, spec.Duration(time.Minute))

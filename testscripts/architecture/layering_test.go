@@ -81,7 +81,7 @@ var nodeLevels = [][]string{
 	{"adopt", "endpoint", "pooler", "repositories", "witness"},
 	{"basebackup", "local"},
 	{"archive", "backupcheck", "certificates", "declared", "disks", "nodetest", "pitr", "roles"},
-	{"control", "jobs", "slotcopy"},
+	{"control", "jobs", "prewarm", "slotcopy", "tablestats"},
 	{"provision", "release", "upgrades"},
 	{"hostcheck"},
 	{"localpg"},

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
 // Timeout limits how long the helpers wait for a condition. It is not a performance target: the machine may be heavily
@@ -140,8 +141,9 @@ func AllowFiles(dir string) error {
 	for _, allowed := range append(filepath.SplitList(os.Getenv("RAM_TEST_BINDIRS")), cmp.Or(binDir(), "/usr")) {
 		binDirs += fmt.Sprintf("%q, ", allowed)
 	}
-	const text = "bin_dirs = [%s]\ndata_dirs = [%q]\nbackup_dirs = [%[2]q]\nkey_files = [%[2]q]\ncommands = [%[2]q]\n"
-	return os.WriteFile(HostFile(dir), fmt.Appendf(nil, text, binDirs, os.TempDir()), 0o644)
+	const text = "bin_dirs = [%s]\ndata_dirs = [%q, %q]\nbackup_dirs = [%[2]q]\n" +
+		"key_files = [%[2]q]\ncommands = [%[2]q]\n"
+	return os.WriteFile(HostFile(dir), fmt.Appendf(nil, text, binDirs, os.TempDir(), testenv.DiskRoot), 0o644)
 }
 
 // Dir returns the directory that contains all files of a node.

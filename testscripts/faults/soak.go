@@ -146,7 +146,7 @@ func newSoak(t testing.TB, l layout, selected []string, onFailure func(check str
 // createApplication creates the roles and the tables of the clients.
 const createApplication = `CREATE ROLE admin SUPERUSER LOGIN PASSWORD 'secret'; CREATE ROLE app LOGIN PASSWORD 'secret';
 	CREATE SCHEMA work; CREATE TABLE ledger (number bigint PRIMARY KEY); GRANT ALL ON ledger TO app;
-	CREATE TABLE work.events (n int); ` + createCache + createDamageable
+	CREATE TABLE work.events (n int); ` + createCache + createConstant + createDamageable
 
 const createCache = "CREATE UNLOGGED TABLE work.cache (n serial, value text); "
 

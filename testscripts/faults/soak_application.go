@@ -20,6 +20,7 @@ var applicationSteps = []soakStep{
 	{"prepared-transaction", 3, "", (*soak).prepareTransaction},
 	{"subscriptions", 2, "", (*soak).addSubscriptions},
 	{"ddl", 2, "", (*soak).changeTables},
+	{"hot-table", 2, "", (*soak).readHotTable},
 	{"large-record", 1, "", func(s *soak, _ string, pick uint64) {
 		s.tryOnPrimary(fmt.Sprintf("SELECT pg_logical_emit_message(false, 'soak', repeat('x', %d))", (1+pick%12)<<20))
 	}},

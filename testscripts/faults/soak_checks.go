@@ -44,6 +44,8 @@ var soakChecks = []soakCheck{
 	{"slots", false, (*soak).checkSlots},
 	{"processes", false, (*soak).checkProcesses},
 	{"directories", false, (*soak).checkDirectories},
+	{"counters", false, (*soak).checkCounters},
+	{"cache", false, (*soak).checkCache},
 	{"version", false, (*soak).checkVersion},
 	{"logs", false, (*soak).checkLogs},
 	{"health", false, (*soak).checkHealth},

@@ -268,6 +268,7 @@ func (s *soak) desiredSpec() cluster.Spec {
 	} else {
 		spec.Parameters += "max_wal_size = \"64MB\"\n"
 	}
+	spec.Parameters += "autovacuum_naptime = \"5s\"\n" // see checkCounters
 	if s.layout.version >= 18 {
 		spec.Parameters += "max_active_replication_origins = 40\n"
 	}

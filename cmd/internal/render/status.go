@@ -216,6 +216,9 @@ func note(n status.NodeStatus) string {
 	if n.Reason != "" {
 		notes = append(notes, oneLine(n.Reason))
 	}
+	if n.Cache != nil {
+		notes = append(notes, oneLine(n.Cache.String()))
+	}
 	return strings.Join(notes, "; ")
 }
 

@@ -28,7 +28,7 @@ func Preparing(rec *state.Record) bool {
 }
 
 func isPreparing(op state.Operation) bool {
-	return op.Phase.Name == prepare.Name || op.Phase.Name == awaitSuccessor.Name
+	return slices.Contains([]string{prewarm.Name, prepare.Name, awaitSuccessor.Name}, op.Phase.Name)
 }
 
 // planPreparation plans the step that begins the switchover, for as long as the preview permits it. The leader runs the
@@ -40,6 +40,9 @@ func planPreparation(in operation.Input, p Params) (r operation.Result) {
 		r.Update(in.Finish(state.OutcomeSuperseded,
 			fmt.Sprintf("the cluster is in term %d now: see ramctrl events", rec.Term)))
 		return r
+	}
+	if in.In(prewarm) && rec.Admits(state.ToFailOver) { // otherwise the preview ends the switchover
+		return planPrewarming(in)
 	}
 	if postponed := in.Observed.Postponed; postponed != nil && !postponed.At.Before(phaseBegan(in)) {
 		if in.Operation.Kind == ScheduledName {

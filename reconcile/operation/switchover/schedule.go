@@ -70,7 +70,7 @@ func planScheduled(in operation.Input, p Params) (r operation.Result) {
 		return drop(in, preview.Rejections.String())
 	}
 	p.From, p.Term = rec.Primary, rec.Term+1
-	u := in.Enter(prepare)
+	u := in.Enter(firstPhase(rec, in.Observed))
 	u.Params = operation.Encode(p)
 	r.Update(u)
 	return r

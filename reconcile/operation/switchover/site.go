@@ -36,7 +36,8 @@ func (t Takeover) Record(old *state.Record) (*state.Record, error) {
 	next.Superseded = old.SupersededBy(t.Site, t.At, next.Timeline)
 	next.Term += state.TermGap
 	next.Pause, next.Sync = nil, state.SyncState{} // the writes that only the old sync sets have are abandoned
-	change := Start(next, state.KindFailover, t.Target, failover.Consent{Loss: true, OldPrimaryStopped: true, Site: t.Site})
+	consent := failover.Consent{Loss: true, OldPrimaryStopped: true, Site: t.Site}
+	change := Start(next, state.Observed{}, state.KindFailover, t.Target, consent)
 	f := &change.BeginFailover.Failover
 	f.Site, f.Reason = t.Site, fmt.Sprintf("site %s takes over, and an operator has confirmed that the old site is stopped", t.Site)
 	p := operation.Params[Params](state.Operation{Params: change.Operation.Params})

@@ -26,6 +26,8 @@ var (
 	wait = state.Phase{
 		Name: "wait", Summary: "waiting for the scheduled time", Cancel: true,
 	}
+	// prewarm precedes prepare, because the primary dirties more buffers while it lasts.
+	prewarm = state.Phase{Name: "prewarm", Summary: "warming the cache of the successor", Cancel: true}
 	// prepare changes neither the term nor an assignment, so the primary keeps its lease however long it takes.
 	prepare = state.Phase{Name: "prepare", Summary: "writing checkpoints while the primary accepts writes", Cancel: true}
 	// awaitSuccessor interrupts prepare while the successor lags or reconnects.
@@ -47,7 +49,7 @@ var (
 // Kind defines the immediate switchover, ScheduledKind the one at a given time, and FailoverKind the manual failover.
 var (
 	Kind = operation.Kind{
-		Name: Name, Phases: []state.Phase{prepare, awaitSuccessor, replace, moveVotes, rejoin},
+		Name: Name, Phases: []state.Phase{prewarm, prepare, awaitSuccessor, replace, moveVotes, rejoin},
 		Next: next, Cancel: cancel, NeverSuspended: true, CheckParams: operation.CheckParams[Params],
 	}
 	FailoverKind = operation.Kind{
@@ -55,7 +57,7 @@ var (
 		Next: next, NeverSuspended: true, CheckParams: Kind.CheckParams,
 	}
 	ScheduledKind = operation.Kind{
-		Name: ScheduledName, Phases: []state.Phase{wait, prepare, awaitSuccessor, replace, rejoin},
+		Name: ScheduledName, Phases: []state.Phase{wait, prewarm, prepare, awaitSuccessor, replace, rejoin},
 		Next: next, Cancel: cancel, NeverSuspended: true, CheckParams: Kind.CheckParams,
 	}
 )
@@ -76,10 +78,12 @@ type Params struct {
 
 // Start returns the change that prepares a switchover, begins a failover, or amends the failover in progress. The
 // caller has checked dryrun.PreviewOf.
-func Start(rec *state.Record, kind state.FailoverKind, to string, consent failover.Consent) state.StateChange {
+func Start(
+	rec *state.Record, obs state.Observed, kind state.FailoverKind, to string, consent failover.Consent,
+) state.StateChange {
 	if kind == state.KindSwitchover {
 		p := Params{From: rec.Primary, To: to, Site: consent.Site, Force: consent.Unfit, Term: rec.Term + 1}
-		return state.StateChange{Operation: operation.Start(Name, prepare, p.summary(), p)}
+		return state.StateChange{Operation: operation.Start(Name, firstPhase(rec, obs), p.summary(), p)}
 	}
 	begin := failover.BeginRequested(rec, kind, to, consent)
 	p := Params{From: begin.Failover.OldPrimary, To: to, Site: consent.Site, Term: rec.Term + 1}

@@ -29,8 +29,8 @@ func TestOutcomes(t *testing.T) {
 		{"all standbys are lost", state.KindSwitchover, "b c", state.OutcomeFailed, "", "node a is the primary again"},
 	} {
 		w := reconciletest.ConvergedWorld(t, "a b c v(witness) w(witness)")
-		err := w.Operate(func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
-			return switchover.Start(rec, c.kind, "c", failover.Consent{}), nil
+		err := w.Operate(func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+			return switchover.Start(rec, obs, c.kind, "c", failover.Consent{}), nil
 		})
 		for i := 0; i < 1000 && err == nil && w.Record.Failover == nil; i++ {
 			err = w.Run(1, 0)
@@ -50,7 +50,7 @@ func TestOutcomes(t *testing.T) {
 
 func TestAnOperationIsSupersededByALaterTerm(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
-	rec := reconciletest.Apply(t, w.Record, state.Command{Operate: new(switchover.Start(w.Record, state.KindSwitchover, "", failover.Consent{}))})
+	rec := reconciletest.Apply(t, w.Record, state.Command{Operate: new(switchover.Start(w.Record, w.Observed(), state.KindSwitchover, "", failover.Consent{}))})
 	rec.Term++
 	if _, next := decide(t, rec, w.Observed(), ten); next.Operations[0].Outcome != state.OutcomeSuperseded {
 		t.Errorf("got operations %+v, want the switchover superseded", next.Operations)
@@ -59,7 +59,7 @@ func TestAnOperationIsSupersededByALaterTerm(t *testing.T) {
 
 func TestAFailoverThatWaitsIsReportedAsBlocked(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
-	rec := reconciletest.Apply(t, w.Record, state.Command{Operate: new(switchover.Start(w.Record, state.KindFailover, "", failover.Consent{}))})
+	rec := reconciletest.Apply(t, w.Record, state.Command{Operate: new(switchover.Start(w.Record, w.Observed(), state.KindFailover, "", failover.Consent{}))})
 	for waited, problems := range map[time.Duration]int{time.Second: 0, time.Minute: 1} {
 		obs := w.Observed()
 		obs.Primary.PromisesRequestedFor = waited
@@ -71,7 +71,7 @@ func TestAFailoverThatWaitsIsReportedAsBlocked(t *testing.T) {
 
 func TestAPreparedSwitchoverWaitsForALaggingSuccessor(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
-	start := switchover.Start(w.Record, state.KindSwitchover, "b", failover.Consent{})
+	start := switchover.Start(w.Record, w.Observed(), state.KindSwitchover, "b", failover.Consent{})
 	rec := reconciletest.Apply(t, w.Record, state.Command{At: ten, Operate: &start})
 	lagging := w.Observed()
 	primary := lagging.Nodes["a"]

@@ -19,11 +19,13 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/hostcheck"
 	"github.com/ramhq/ram/cmd/internal/node/jobs"
 	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/prewarm"
 	"github.com/ramhq/ram/cmd/internal/node/provision"
 	"github.com/ramhq/ram/cmd/internal/node/release"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/cmd/internal/node/roles"
 	"github.com/ramhq/ram/cmd/internal/node/slotcopy"
+	"github.com/ramhq/ram/cmd/internal/node/tablestats"
 	"github.com/ramhq/ram/cmd/internal/node/upgrades"
 	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/reconcile/nodeplan"
@@ -53,6 +55,9 @@ type Manager struct {
 	Objects    *declared.Objects
 	PrimaryWAL *PrimaryWAL
 	SlotCopies *slotcopy.Keeper
+	HotBlocks  *prewarm.Source
+	Warmer     *prewarm.Warmer
+	TableStats *tablestats.Restorer
 	Upgrades   *upgrades.Upgrader
 	Stager     *provision.Stager
 
@@ -107,6 +112,8 @@ type Config struct {
 	// RecordChanged and FetchStagedWAL are as in provision.StagerConfig.
 	RecordChanged  func() <-chan struct{}
 	FetchStagedWAL func(ctx context.Context, node string, b state.StagedBranch) (io.ReadCloser, error)
+	// FetchHotBlocks is prewarm.Config.Fetch.
+	FetchHotBlocks func(ctx context.Context, node string, r prewarm.Request) (prewarm.Response, error)
 	// ReportNow makes the agent send a report. It must not block.
 	ReportNow func()
 	// LoginRejected is called in a goroutine after each probe of a primary that rejects the login for a permanent reason.
@@ -158,6 +165,11 @@ func New(c Config) *Manager {
 	m.SlotCopies = slotcopy.New(env, slotcopy.Config{
 		Opened: m.Server.Opened, Latest: m.latest, Secrets: m.passwords.Secrets, Position: m.PrimaryWAL.slotPosition,
 	})
+	m.HotBlocks = prewarm.NewSource(env, m.Server, m.latest)
+	m.Warmer = prewarm.NewWarmer(env, prewarm.Config{
+		Server: m.Server, Latest: m.latest, Fetch: c.FetchHotBlocks, ReportNow: c.ReportNow,
+	})
+	m.TableStats = tablestats.New(env, m.Server, m.latest)
 	m.certificates = certificates.NewKeeper(env, m.latest)
 	m.control = control.New(env, control.Config{
 		Watchdog: c.Watchdog, Latest: m.latest, Lease: m.Lease, Passwords: m.passwords, Certificates: m.certificates,

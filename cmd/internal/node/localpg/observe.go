@@ -339,6 +339,7 @@ func (m *Manager) AddToReport(r *state.Report) {
 	m.Backups.AddToReport(r)
 	r.Diagnostics, r.Undiagnosed = m.diagnoser.report(r.Server)
 	r.Databases = m.Databases.report(r.Server)
+	r.Cache = m.Warmer.Report()
 	r.LoginFailure, r.Unbound, r.ReceiverError = m.logins.report(r.Server), m.listens.report(r.Server), m.stream.report()
 	m.certificates.AddToReport(r)
 	m.Archive.AddToReport(r)

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/node/prewarm"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 )
 
@@ -66,4 +67,9 @@ func (m *membership) handleCalls() {
 	peer.HandleStream(s, peer.PathClone, m.acceptClone)
 	peer.HandleStream(s, peer.PathStoredWAL, m.acceptFetchWAL)
 	peer.HandleStream(s, peer.PathUpgradeBundle, m.acceptBundle)
+}
+
+// hotBlocks handles the call hot-blocks, which only data nodes register.
+func (m *membership) hotBlocks(_ context.Context, r prewarm.Request) (prewarm.Response, error) {
+	return m.host.HotBlocks.Respond(r)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/node/prewarm"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/reconcile/agent"
@@ -51,6 +52,7 @@ type formatTypes struct {
 	Checkpoint peer.Func[struct{}, checkpointResponse]               `json:"checkpoint"`
 	StagedWAL  peer.Func[state.StagedBranch, struct{}]               `json:"staged-wal"`
 	Clone      peer.Func[delta.Request, struct{}]                    `json:"clone"`
+	HotBlocks  peer.Func[prewarm.Request, prewarm.Response]          `json:"hot-blocks"`
 	Requests   operator.Calls                                        `json:"requests"`
 }
 

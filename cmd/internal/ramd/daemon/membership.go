@@ -147,6 +147,8 @@ func (m *membership) run(ctx context.Context) error {
 		group.Go(func() error { return m.host.Scratch.Watch(ctx) })
 		group.Go(func() error { return m.host.Objects.Run(ctx) })
 		group.Go(func() error { return m.host.SlotCopies.Run(ctx) })
+		group.Go(func() error { return m.host.Warmer.Run(ctx) })
+		group.Go(func() error { return m.host.TableStats.Run(ctx) })
 		group.Go(func() error { return m.pooler.Run(ctx) })
 		group.Go(func() error { return m.endpoint.Run(ctx) })
 	}

@@ -71,6 +71,10 @@ func (n Node) addServer(set Set, r state.Report) {
 			beyondDelay(lag, n.Record.Assignments[r.Node].Delay.Std(), s).Seconds())
 		set.page.With().Gauge("pg_replication_lag_seconds", help, lag.Seconds())
 	}
+	if r.Cache != nil {
+		set.Gauge("ramd_prewarm_hot_bytes", "Size of the primary's hot blocks.", float64(r.Cache.Hot))
+		set.Gauge("ramd_prewarm_cached_bytes", "Size of the hot blocks in the standby's page cache.", float64(r.Cache.Cached))
+	}
 	if running && !s.Recovery && n.Lease > 0 {
 		set.Gauge("ramd_lease_remaining_seconds", "Time until the primary's lease expires unless it is renewed.", n.Lease.Seconds())
 	}

@@ -90,7 +90,7 @@ func (s *FailoverService) Failover(
 	if !r.At.IsZero() {
 		return s.scheduleSwitchover(ctx, rec, r, p)
 	}
-	after, err := s.operations.operate(ctx, r.By, switchover.Start(rec, kind, r.To, consentOf(r)))
+	after, err := s.operations.operate(ctx, r.By, switchover.Start(rec, s.leader.Observed(), kind, r.To, consentOf(r)))
 	if err != nil {
 		return api.FailoverResponse{}, err
 	}

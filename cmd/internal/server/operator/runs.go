@@ -15,6 +15,7 @@ import (
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/restore"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -100,6 +101,9 @@ func progressOf(leader Observer, rec *state.Record, run state.Run, now time.Time
 		Blocked: plan.Blocked,
 	}
 	for name, v := range obs.Nodes {
+		if c := v.Report.Cache; c != nil && switchover.AwaitingCache(rec, name) != 0 {
+			resp.Activities[name] = state.Activity{Step: state.StepPrewarm, Done: c.Cached, Total: c.Hot}
+		}
 		if s := v.Report.Staging; s != nil && s.Activity != nil {
 			resp.Activities[name] = *s.Activity
 		}

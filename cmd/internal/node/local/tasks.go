@@ -1,0 +1,28 @@
+package local
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/pg/clock"
+)
+
+// RunTasks calls current at the given interval, and calls run in another goroutine each time that the result changes to
+// a nonzero task. The context of run is canceled at the next change, and two calls of run never overlap. RunTasks
+// returns when ctx is done and run has returned.
+func RunTasks[T comparable](ctx context.Context, interval time.Duration, current func() T, run func(context.Context, T)) {
+	var none T
+	for ctx.Err() == nil {
+		task := current()
+		taskCtx, cancel := context.WithCancel(ctx)
+		var running sync.WaitGroup
+		if task != none {
+			running.Go(func() { run(taskCtx, task) })
+		}
+		for clock.Sleep(ctx, interval) && current() == task {
+		}
+		cancel()
+		running.Wait()
+	}
+}

@@ -1,0 +1,187 @@
+package prewarm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/instance/hotset"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+const (
+	poll = 250 * time.Millisecond
+	// maxReplayBacklog is the amount of received WAL at which loading leaves the disk to replay.
+	maxReplayBacklog = 64 << 20
+)
+
+// The reasons for which loading stops early.
+var (
+	errMemory = errors.New("limited by memory")
+	errReplay = errors.New("WAL replay takes precedence")
+)
+
+// Config is the argument of NewWarmer. All fields are required.
+type Config struct {
+	Server *local.Server
+	Latest *local.Latest
+	// Fetch calls Source.Respond on a node.
+	Fetch func(ctx context.Context, node string, r Request) (Response, error)
+	// ReportNow makes the agent send a report. It must not block.
+	ReportNow func()
+}
+
+// Warmer loads the primary's hot blocks on the local standby. Report may be called concurrently with Run.
+type Warmer struct {
+	env    local.Environment
+	cfg    Config
+	report atomic.Pointer[state.CacheReport]
+}
+
+// NewWarmer returns a Warmer that does nothing until Run is called.
+func NewWarmer(env local.Environment, cfg Config) *Warmer {
+	return &Warmer{env: env, cfg: cfg}
+}
+
+// Report returns state.Report.Cache, which must not be modified.
+func (w *Warmer) Report() *state.CacheReport { return w.report.Load() }
+
+// task describes what to load. The zero task means that there is no work.
+type task struct {
+	primary    string
+	switchover uint64 // as in Request
+}
+
+func (w *Warmer) task() task {
+	rec := w.env.Record()
+	waiting := switchover.AwaitingCache(rec, w.env.Node)
+	if !nodeplan.Prewarms(rec, w.env.Node, w.cfg.Latest.Observation().Server, waiting != 0) {
+		return task{}
+	}
+	return task{primary: rec.Primary, switchover: waiting}
+}
+
+// Run keeps the cache warm until ctx is done. It always returns nil.
+func (w *Warmer) Run(ctx context.Context) error {
+	local.RunTasks(ctx, poll, w.task, func(ctx context.Context, t task) {
+		defer w.report.Store(nil)
+		f := follower{Warmer: w, task: t}
+		f.run(ctx)
+	})
+	return nil
+}
+
+// follower carries out one task.
+type follower struct {
+	*Warmer
+	task     task
+	hot      Response
+	progress state.CacheReport
+	budget   budget
+	// due is when hot is compared with the page cache again, and loadErr is the result of the latest attempt.
+	due     time.Time
+	loadErr error
+}
+
+func (f *follower) run(ctx context.Context) {
+	// A new primary has no hot blocks yet, and may not have been promoted.
+	if f.task.switchover == 0 && !clock.Sleep(ctx, minInterval) {
+		return
+	}
+	for {
+		err := f.round(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		f.progress.Problem = ""
+		if err != nil {
+			f.progress.Problem = err.Error()
+		}
+		// A switchover continues even after an error, because a warm cache is only an optimization.
+		f.progress.FinishedFor = f.task.switchover
+		f.publish()
+		if f.task.switchover != 0 {
+			f.cfg.ReportNow()
+		}
+		if !clock.Sleep(ctx, minInterval) {
+			return
+		}
+	}
+}
+
+func (f *follower) publish() { f.report.Store(new(f.progress)) }
+
+// round updates the hot blocks, and loads them if they have changed or may have been evicted.
+func (f *follower) round(ctx context.Context) error {
+	if f.replayIsBehind() {
+		f.due = time.Time{}
+		return errReplay
+	}
+	response, err := f.cfg.Fetch(ctx, f.task.primary, Request{Have: f.hot.ID, Switchover: f.task.switchover})
+	if err != nil {
+		return fmt.Errorf("get the hot blocks of node %s: %w", f.task.primary, err)
+	}
+	if response.ID != f.hot.ID {
+		f.hot = response
+		f.due = time.Time{}
+	}
+	if time.Now().Before(f.due) {
+		return f.loadErr
+	}
+	f.loadErr = f.load(ctx)
+	pause := intervalFor(f.hot.Set)
+	if f.loadErr == nil {
+		pause *= 2
+	}
+	f.due = time.Now().Add(pause)
+	return f.loadErr
+}
+
+func (f *follower) replayIsBehind() bool {
+	server := f.cfg.Latest.Observation().Server
+	return server.ReplayLSN.Behind(server.LSN) > maxReplayBacklog
+}
+
+// load reads the hot blocks that are not in the page cache, within the limits for the disk and the memory.
+func (f *follower) load(ctx context.Context) error {
+	dir := dirOf(f.cfg.Server.Opened()) // the agent has observed the server
+	memory, err := readMemory(os.DirFS("/"))
+	if err != nil {
+		return err
+	}
+	found, err := dir.Compare(ctx, f.hot.Set, memory.capacity())
+	if err != nil {
+		return err
+	}
+	f.progress = state.CacheReport{Hot: found.Hot, Cached: found.Cached, FinishedFor: f.progress.FinishedFor}
+	f.budget.refill(memory, time.Now())
+	pace := pacer{urgent: f.task.switchover != 0}
+	var loaded pg.Bytes
+	err = dir.Load(found.Missing, func(read hotset.Read) error {
+		loaded += read.Size
+		f.progress.Cached += read.Hot
+		f.publish()
+		switch {
+		case !f.budget.spend(read.Size):
+			return errMemory
+		case f.replayIsBehind():
+			return errReplay
+		}
+		return pace.wait(ctx, read)
+	})
+	if loaded > 0 {
+		f.env.Log.Debug().Err(err).Stringer("size", loaded).Msg("loaded hot blocks of the primary")
+	}
+	if err == nil && found.Cached+found.Missing.Size() < found.Hot {
+		return errMemory
+	}
+	return err
+}

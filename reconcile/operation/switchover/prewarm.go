@@ -1,0 +1,74 @@
+package switchover
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// prewarmLimit is the longest time for which a switchover waits for a warm cache. It is well within Grace.
+const prewarmLimit = 2 * time.Minute
+
+// firstPhase returns the phase in which a switchover that is due begins.
+func firstPhase(rec *state.Record, obs state.Observed) state.Phase {
+	primary := obs.Nodes[rec.Primary]
+	if rec.Spec.Failover.Prewarms() && primary.Running() && state.WorthPrewarming(primary.Report.Server) {
+		return prewarm
+	}
+	return prepare
+}
+
+// AwaitingCache returns the ID of the latest switchover that waits for a node to load the primary's hot blocks, or zero.
+// A switchover without a target waits for every node that it could choose.
+func AwaitingCache(rec *state.Record, node string) (id uint64) {
+	for _, kind := range []state.OperationKind{Name, ScheduledName} {
+		op := rec.ActiveOperation(kind)
+		if op == nil || op.Phase.Name != prewarm.Name {
+			continue
+		}
+		to := operation.Params[Params](*op).To
+		n, inSpec := rec.Spec.Node(node)
+		if to == node || to == "" && inSpec && rec.Topology().MayPromote(n) {
+			id = max(id, op.ID)
+		}
+	}
+	return id
+}
+
+// planPrewarming waits until the possible successors have loaded all that they can. It never fails a switchover: the
+// next phase decides whether one is still possible.
+func planPrewarming(in operation.Input) (r operation.Result) {
+	rec, id := in.Record, in.Operation.ID
+	var warning string
+	timedOut := in.Observed.Now.Sub(phaseBegan(in)) >= prewarmLimit
+	for _, n := range rec.Spec.Nodes {
+		view := in.Observed.Nodes[n.Name]
+		cache := view.Report.Cache
+		loads := view.Reachable && nodeplan.Prewarms(rec, n.Name, view.Report.Server, true)
+		switch {
+		case AwaitingCache(rec, n.Name) != id, !loads:
+		case cache.Finished() == id:
+			if cache.Problem != "" {
+				warning = fmt.Sprintf("queries on node %s may be slow at first: %s", n.Name, cache)
+			}
+		case timedOut:
+			warning = fmt.Sprintf("queries on node %s may be slow at first: its cache was not warm after %s",
+				n.Name, spec.Duration(prewarmLimit))
+		default:
+			r.Add(operation.Step{
+				ID: state.StepPrewarm.ID(n.Name), Kind: state.StepPrewarm, Node: n.Name,
+				Summary: "load the primary's hot blocks on node " + n.Name, Reason: "it may become the primary",
+			})
+		}
+	}
+	if len(r.Steps) == 0 {
+		u := in.Enter(prepare)
+		u.Warning = warning
+		r.Update(u)
+	}
+	return r
+}
