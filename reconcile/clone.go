@@ -133,6 +133,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	}
 	a, target := d.cloneAssignments(n, current, source)
 	d.setCloneSource(n, view, current, &a, &s)
+	laggard := d.obs.LaggardWithout(d.rec, n.Name)
 	switch {
 	case len(s.After) > 0:
 	case !view.Reachable:
@@ -148,6 +149,8 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	case current.Data.Generation > data.Generation && current.Data.Generation >= d.rec.MinGeneration && current.Equal(a):
 	case awaitsUpstream:
 		s.WaitingFor = fmt.Sprintf("node %s to stream", source)
+	case laggard != "":
+		s.WaitingFor = state.StandbyToCatchUp(laggard)
 	default:
 		s.change = d.assignClone(a, current, data)
 	}

@@ -85,7 +85,7 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	case d.rec.Assignments[joining].HasWALStore():
 		s.WaitingFor, s.change = fmt.Sprintf("witness %s to confirm commits", joining), nil
 	case joining != "":
-		s.WaitingFor, s.change = fmt.Sprintf("standby %s to catch up and confirm commits", joining), nil
+		s.WaitingFor, s.change = state.StandbyToCatchUp(joining), nil
 	case n.Name == d.primary.Name && !d.out.isPreview() && d.obs.Postponed.Waits(d.obs.Now): // a new spec is attempted immediately
 		s.WaitingFor, s.change = fmt.Sprintf("the retry at %s, because %s",
 			d.obs.Postponed.Until.UTC().Format(time.RFC3339), d.obs.Postponed.Reason), nil
@@ -97,7 +97,7 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 // awaitedSyncStandby returns a standby that must catch up before the healthy standby n may stop, or an empty string.
 // The returned standby streams but cannot confirm commits yet, and commits would block without it while n is down. A
 // standby that has just been cloned, upgraded or restarted confirms commits only once it is in the sync set and its WAL
-// sender has left the catchup state. A WAL witness that is down is awaited too.
+// sender has left the catchup state. A standby that lags, and a WAL witness that is down, are awaited too.
 //
 // See https://www.postgresql.org/docs/current/warm-standby.html#SYNCHRONOUS-REPLICATION-HA.
 func (d *restartPlanner) awaitedSyncStandby(n spec.Node) (awaited string) {
@@ -112,7 +112,7 @@ func (d *restartPlanner) awaitedSyncStandby(n spec.Node) (awaited string) {
 		case d.rec.Assignments[name].HasWALStore() && !d.obs.Nodes[name].Reachable:
 			awaited = cmp.Or(awaited, name)
 		case name == n.Name || !d.canJoinSyncSet(name):
-		case !slices.Contains(set.Members, name) || !slices.ContainsFunc(senders, caughtUp):
+		case !slices.Contains(set.Members, name), !slices.ContainsFunc(senders, caughtUp), d.obs.Lags(d.rec, name):
 			awaited = cmp.Or(awaited, name)
 		default:
 			confirming++

@@ -189,3 +189,23 @@ func TestThePrimaryIsRaisedOnlyIfAStandbyThatDoesNotRespondIsStopped(t *testing.
 		}
 	}
 }
+
+func TestASyncSetWaitsForALaggingStandby(t *testing.T) {
+	for _, rule := range []struct {
+		name, before, after string
+		waits               bool
+	}{
+		{"if the other standby is removed", "a b c", "a c(id=3)", true},
+		{"if the other standby no longer confirms commits", "a b c", "a b(priority=0) c", true},
+		{"not if a third one keeps up", "a b c d", "a b(priority=0) c d", false},
+		{"not if the spec requires more copies", "a b c", "a b c; k=2", false},
+		{"unless it prefers availability", "a b c", "a b c; k=2; on_standby_loss=degrade", true},
+	} {
+		w := reconciletest.ConvergedWorld(t, rule.before)
+		plan := reconcile.Diff(reconciletest.MustSpec(t, rule.after), w.Record, reconciletest.Observe(t, w, "c lags 9s"))
+		s, _ := stepOf(plan, "sync/a")
+		if waits := s.WaitingFor == state.StandbyToCatchUp("c"); waits != rule.waits || waits == (s.Change() != nil) {
+			t.Errorf("%s: %+v", rule.name, s)
+		}
+	}
+}

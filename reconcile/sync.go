@@ -40,9 +40,12 @@ func (d *syncPlanner) planSync() {
 		Reason:  fmt.Sprintf("replication mode %s", d.desired.Replication.Mode),
 	}
 	newest := sets.Target()
+	laggard := d.laggardIn(next)
 	switch {
 	case !sets.Settled() && d.syncSetEffective(current, newest):
 		s.change = &state.StateChange{Sync: &newest, SyncActivated: true}
+	case ready && laggard != "":
+		s.WaitingFor = state.StandbyToCatchUp(laggard)
 	case ready && !state.EqualSyncSets(newest, next) && d.primaryTakesWrites() && current.Role() == state.RolePrimary:
 		current.Serial++
 		current.Settings = maps.Clone(current.Settings)
@@ -60,6 +63,16 @@ func (d *syncPlanner) planSync() {
 		s.WaitingFor = d.syncWaitReason(full, next, s.After)
 	}
 	d.out.addStep(s)
+}
+
+// laggardIn returns a lagging standby for which commits would begin to wait under the next sync set, or an empty string.
+// Such a change is postponed: the removal of a node, the end of a stand-in, or the end of degraded replication.
+func (d *syncPlanner) laggardIn(next state.SyncSet) string {
+	needsMoreCopies := next.K > d.rec.Sync.Target().K && d.desired.Replication.OnStandbyLoss != spec.OnStandbyLossDegrade
+	if needsMoreCopies {
+		return "" // the spec prefers waiting commits to too few copies
+	}
+	return d.obs.AwaitedLaggard(d.rec, next)
 }
 
 // syncWaitReason returns the condition that the new sync set waits for. It returns an empty string if the set waits for
@@ -225,7 +238,8 @@ func describeSyncSet(s state.SyncSet) string {
 }
 
 // StopReplicationBlocker returns why an operator may not stop replication to a node, or an empty string. Stopping is
-// rejected if commits would wait indefinitely, unless the spec lets them wait for fewer standbys.
+// rejected if commits would wait for a lagging standby. It is also rejected if they would wait indefinitely, unless the
+// spec lets them wait for fewer standbys.
 func StopReplicationBlocker(rec *state.Record, obs state.Observed, node string) string {
 	if err := rec.Admit(state.ToPlan); err != nil {
 		return err.Error()
@@ -238,6 +252,10 @@ func StopReplicationBlocker(rec *state.Record, obs state.Observed, node string) 
 	}
 	if n, _ := rec.Spec.Node(node); !n.HasData() {
 		return fmt.Sprintf("node %s is a witness, which has no data", node)
+	}
+	if laggard := obs.LaggardWithout(rec, node); laggard != "" {
+		return fmt.Sprintf("without node %s, commits would wait for node %s, which is %s behind: try again when it has "+
+			"caught up (ramctrl replication status)", node, laggard, obs.Nodes[laggard].CommitLag)
 	}
 	r := rec.Spec.Replication
 	if r.Mode != spec.ModeQuorum || r.OnStandbyLoss == spec.OnStandbyLossDegrade {

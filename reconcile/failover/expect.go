@@ -97,10 +97,13 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 	}
 	if kind == state.KindSwitchover {
 		// The old primary stops only after its standbys have received all its WAL, including the last record, so their
-		// current lag is irrelevant.
+		// current lag only breaks ties.
 		for i := range in.Nodes {
 			if in.Nodes[i].Promised {
 				in.Nodes[i].LSN = end
+			}
+			if n := &in.Nodes[i]; n.Unready == "" && obs.Lags(rec, n.Node) {
+				n.Unready = "it lags behind the primary"
 			}
 		}
 	}

@@ -179,6 +179,8 @@ func applyPhrase(v *state.NodeView, phrase string) (err error) {
 		v.NotSentWALFor, err = time.ParseDuration(rest)
 	case "streaming": // how long it has reported a streaming WAL receiver
 		v.StreamingFor, err = time.ParseDuration(rest)
+	case "lags": // how far it trails the acknowledged commits
+		v.CommitLag.Age, err = time.ParseDuration(rest)
 	case "unheard":
 		*v = state.NodeView{}
 	case "pending":

@@ -356,6 +356,8 @@ type NodeView struct {
 	// BehindFor is the age of the oldest WAL that the node has not received, as of the primary's last report. It does
 	// not exceed the duration of the leadership, and is zero in a cluster without sites.
 	BehindFor time.Duration `json:"behind_for_ns,omitempty"`
+	// CommitLag is as of the primary's last report. It is zero while the primary accepts no writes.
+	CommitLag CommitLag `json:"commit_lag,omitzero"`
 	// CatchUpLSN is a WAL position for the node to catch up to. It is the end of the primary's WAL in the primary's
 	// first report after the node began to stream with its current server and assignment. It is zero before that
 	// report, and while the node does not stream.

@@ -131,6 +131,9 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 		}
 		views[name] = v
 	}
+	if primary != nil && acceptsWrites(primary.latest.Server) {
+		rs.addCommitLags(rec, primary, views)
+	}
 	return views
 }
 

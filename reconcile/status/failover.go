@@ -156,6 +156,17 @@ func syncStandbys(rec *state.Record, obs state.Observed) SyncStandbys {
 	return s
 }
 
+// lagWarnings describes the members of the sync set that lag.
+func lagWarnings(rec *state.Record, obs state.Observed) (warnings []string) {
+	for _, name := range rec.Sync.Target().Members {
+		if obs.Lags(rec, name) {
+			warnings = append(warnings, fmt.Sprintf("node %s is %s behind the acknowledged commits, so it cannot take over "+
+				"from another standby at once: check its network and its disk", name, obs.Nodes[name].CommitLag))
+		}
+	}
+	return warnings
+}
+
 // writesWaitPrefix begins the messages about commits that are blocked on synchronous standbys.
 const writesWaitPrefix = "WRITES WAIT: "
 

@@ -249,6 +249,7 @@ func (s Status) collectWarnings(rec *state.Record, obs state.Observed) []string 
 		backupWarnings(rec, obs, s.Backups), hostNameWarnings(obs), stallWarnings(rec, obs), reportedWarnings(obs),
 		singleCopyWarnings(rec, obs), bypassWarnings(rec, s.Nodes), s.conditionWarnings(), overrideWarnings(rec, obs),
 		endpointWarnings(obs, s.Nodes), s.Upgrade.warnings(), s.StandbyBacklogs, lostSlots(rec),
+		lagWarnings(rec, obs),
 	)
 }
 

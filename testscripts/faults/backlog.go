@@ -1,6 +1,11 @@
 package faults
 
-import "github.com/ramhq/ram/pg"
+import (
+	"os/exec"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+)
 
 // WriteBacklog runs a checkpoint, and then writes size bytes of WAL for the new table "backlog". When it returns, all
 // standbys have flushed that WAL. They have also replayed it, except for the node lagging, whose replay is paused until
@@ -29,4 +34,20 @@ func (c *Cluster) WriteBacklog(primary, lagging string, size pg.Bytes) (resume f
 		})
 	}
 	return c.runRepairQueries
+}
+
+// SlowReplication limits the traffic from one node's PostgreSQL port to another host to 125 kB a second, until Repair.
+// The traffic of ramd is unaffected. A node can have one such limit at a time.
+func (c *Cluster) SlowReplication(from, to string) {
+	c.T().Helper()
+	tc := func(command, arguments string) {
+		args := strings.Fields(command + " dev " + deviceName + " " + arguments)
+		if r := c.Run(from, exec.Command("tc", args...)); r.Code != 0 {
+			c.T().Fatal(r)
+		}
+	}
+	tc("qdisc add", "root handle 1: htb")
+	c.repairs = append(c.repairs, func() { tc("qdisc del", "root") })
+	tc("class add", "parent 1: classid 1:1 htb rate 1mbit")
+	tc("filter add", "parent 1: protocol ip u32 match ip sport 5432 0xffff match ip dst "+c.Host(to)+" flowid 1:1")
 }

@@ -35,7 +35,8 @@ func Survival(s survival.Table, style Style) string {
 		}},
 		{title: "COMMITS", cell: func(l line) cell {
 			_, text, _ := l[0].Outcome.Words()
-			return marked(text, l[0].Outcome.Commits == survival.CommitsStop)
+			commits := l[0].Outcome.Commits
+			return marked(text, commits == survival.CommitsStop || commits == survival.CommitsWait)
 		}},
 		{title: "DATA LOSS", cell: func(l line) cell {
 			_, _, text := l[0].Outcome.Words()

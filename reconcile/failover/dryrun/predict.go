@@ -177,10 +177,15 @@ func (p *previewer) checkOldPrimary(expected failover.Prediction) {
 func (p *previewer) checkChosen(node string) {
 	p.checkFitness(node)
 	for _, n := range p.Nodes {
-		if lag := pg.Bytes(n.Lag); n.Node == node && p.Kind == state.KindSwitchover && lag > failover.MaxSwitchoverLag {
+		switch lag := pg.Bytes(n.Lag); {
+		case n.Node != node, p.Kind != state.KindSwitchover:
+		case lag > failover.MaxSwitchoverLag:
 			p.Rejections.Add(state.CodeReplicationLag, "node %s is %s behind, and clients would have to wait until it "+
 				"has caught up: try again when it is less than %s behind (ramctrl status)", node, lag.Human(),
 				failover.MaxSwitchoverLag.Human())
+		case p.obs.Lags(p.rec, node): // on a slow link, little WAL takes long
+			p.Rejections.Add(state.CodeReplicationLag, "node %s is %s behind, and clients would have to wait for it: "+
+				"try again when it has caught up (ramctrl status)", node, p.obs.Nodes[node].CommitLag)
 		}
 	}
 	p.checkReadiness(node)

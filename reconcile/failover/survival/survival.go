@@ -58,7 +58,9 @@ const (
 	CommitsInOneZone Commits = "continue_in_one_zone"
 	// CommitsDegraded means that commits wait for fewer standbys than sync_standbys.
 	CommitsDegraded Commits = "continue_with_fewer_copies"
-	CommitsStop     Commits = "stop"
+	// CommitsWait means that commits depend on a lagging standby, and continue when it has caught up.
+	CommitsWait Commits = "wait_for_a_lagging_standby"
+	CommitsStop Commits = "stop"
 )
 
 // DataLoss is the worst case for the commits that were acknowledged before a loss.

@@ -64,6 +64,8 @@ type scenario struct {
 	voting []string
 	// disconnected are the standbys that receive no WAL.
 	disconnected []string
+	// lagging are the standbys for which state.Observed.Lags is true.
+	lagging []string
 	// ready has the needs that the nodes are not known to meet.
 	ready readiness.Result
 }
@@ -101,6 +103,9 @@ func observedCluster(rec *state.Record, obs state.Observed) scenario {
 		switch view := obs.Nodes[n.Node]; {
 		case !obs.ReceivesWAL(rec, n.Node):
 			s.disconnected = append(s.disconnected, n.Node)
+		case obs.Lags(rec, n.Node):
+			s.lagging = append(s.lagging, n.Node)
+			s.in.Nodes[i].LSN = primary.LSN - pg.LSN(state.Lag(n.Node, view.Report.Server, primary))
 		case state.Synchronous(rec.Sync.All()):
 			s.in.Nodes[i].LSN = primary.LSN
 		default:
@@ -189,14 +194,28 @@ func (s scenario) commitsOn(primary string) Commits {
 	set, enough := failover.SyncSetAmong(t, primary, func(name string) bool { return works[name] && !slices.Contains(s.disconnected, name) })
 	ifConnected, _ := failover.SyncSetAmong(t, primary, func(name string) bool { return works[name] })
 	switch {
-	case !enough && r.OnStandbyLoss == spec.OnStandbyLossDegrade:
-		return CommitsDegraded
-	case !enough:
+	case !enough && r.OnStandbyLoss != spec.OnStandbyLossDegrade:
 		return CommitsStop
+	case s.dependsOnLagging(set):
+		// A standby that lags is not lost, so neither a stand-in nor on_standby_loss replaces it.
+		return CommitsWait
+	case !enough:
+		return CommitsDegraded
 	case !set.ConfinedToZone(t, primary):
 		return CommitsContinue
 	case ifConnected.ConfinedToZone(t, primary), failover.MayStayInZone(s.rec):
 		return CommitsInOneZone
 	}
 	return CommitsStop
+}
+
+// dependsOnLagging reports whether commits under a sync set need a lagging member. With too few members, they need all.
+func (s scenario) dependsOnLagging(set state.SyncSet) bool {
+	keepingUp := 0
+	for _, name := range set.Members {
+		if !slices.Contains(s.lagging, name) {
+			keepingUp++
+		}
+	}
+	return keepingUp < min(set.K, len(set.Members))
 }

@@ -24,6 +24,12 @@ func TestSurvivalOfADamagedCluster(t *testing.T) {
 		{twoZones, "c stopped", "x", "{manual stop recent_commits}"},
 		{twoZones, "c idle; d idle", "w", "{not_needed stop none}"},
 		{"a b c", "c stopped", "b", "{not_needed stop none}"},
+		{"a b c", "c lags 9s", "b", "{not_needed wait_for_a_lagging_standby none}"},
+		{"a b c", "c lags 9s", "a", "{automatic wait_for_a_lagging_standby none}"},
+		{"a b c", "c lags 9s", "c", "{not_needed continue none}"},
+		{"a b c d", "c lags 9s", "b", "{not_needed continue none}"},
+		{"a b c; on_standby_loss=degrade", "c lags 9s", "b", "{not_needed wait_for_a_lagging_standby none}"},
+		{twoZones, "c lags 9s", "d", "{not_needed wait_for_a_lagging_standby none}"},
 		// Established connections hide all of these.
 		{"a b c", "a cannot-reach b raft; c cannot-reach b raft", "a", "{manual stop none}"},
 		{"a b c", "a cannot-reach b api; c cannot-reach b api", "c", "{not_needed stop none}"},

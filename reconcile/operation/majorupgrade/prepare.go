@@ -250,6 +250,8 @@ func (p *planner) awaited() string {
 		case !p.Serves(n.Name) || !view.HasApplied(a) || view.Report.Problem != nil || a.Data.State != state.DataComplete ||
 			view.Report.Upgrade.Progress != "":
 			return fmt.Sprintf("node %s to be healthy", n.Name)
+		case p.Observed.Lags(rec, n.Name): // it would catch up during the pause
+			return fmt.Sprintf("node %s to catch up", n.Name)
 		}
 	}
 	switch conflict, locked := errors.AsType[*state.Conflict](rec.AdmitUpdate(*p.Enter(convert))); {

@@ -233,7 +233,10 @@ func (p *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	again := current.Release() != nil && current.Release().Run < a.Release().Run && view.Report.ReleasedTo == ""
 	// The agent of a lost standby releases the server when it reconnects.
 	lost := current.Role() == state.RoleStandby && p.lostDuringRelease(n.Name)
+	laggard := p.Observed.LaggardWithout(p.Record, n.Name)
 	switch {
+	case current.Release() == nil && laggard != "":
+		s.WaitingFor = state.StandbyToCatchUp(laggard)
 	case current.Data.Spooled() && view.Reachable:
 		s.WaitingFor = fmt.Sprintf("node %s to replay its spool", n.Name)
 	case current.Release() == nil && (view.Reachable || lost), again:

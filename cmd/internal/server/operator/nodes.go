@@ -80,7 +80,8 @@ func (s *NodeService) SetReplication(ctx context.Context, stopped bool, r api.Re
 		return err
 	}
 	if stopped {
-		if reason := reconcile.StopReplicationBlocker(rec, s.leader.Observed(), node); reason != "" {
+		obs := s.leader.Barrier(ctx) // a standby may have fallen behind since the latest reports
+		if reason := reconcile.StopReplicationBlocker(s.store.Record(), obs, node); reason != "" {
 			return api.Errorf(http.StatusConflict, "%s", reason)
 		}
 	}
