@@ -2,6 +2,7 @@ package failover
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -9,7 +10,8 @@ import (
 
 // leaveFullDisk begins a switchover from a primary that is about to run out of disk space, before PostgreSQL stops. It
 // returns nil unless the next primary and enough synchronous standbys have free space. A node does not become the
-// primary again until it has free space, so switchovers cannot loop.
+// primary again until it has free space, and the next one must have room for the files that follow the primary, so
+// switchovers cannot loop.
 func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	disk, full := obs.Nodes[rec.Primary].Report.FullDisk()
 	if !full || disk.Reserve > 0 || !rec.Spec.Failover.Automatic { // PostgreSQL needs the reserve to shut down
@@ -22,13 +24,28 @@ func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	}
 	primary.Report.Server.LSN = max(primary.Report.Server.LSN, obs.Primary.LSN)
 	lags := state.Lag(next, standby, primary.Report.Server) > MaxSwitchoverLag
-	if lags || !hasRoom(obs.Nodes[next]) || !commitsContinue(rec, obs, next) {
+	if lags || !hasRoom(obs.Nodes[next]) || wouldFillToo(obs.Nodes[next], disk) || !commitsContinue(rec, obs, next) {
 		return nil
 	}
 	return begin(rec, state.Failover{
 		Kind: state.KindSwitchover, Phase: state.PhaseDrain, OldPrimary: rec.Primary,
 		Reason: fmt.Sprintf("node %s has only %s, and node %s has enough space", rec.Primary, disk, next),
 	})
+}
+
+// wouldFillToo reports whether a standby lacks room for the unreplicated files on the primary's full disk. The clients
+// would create them again there, while the old primary deletes its own and becomes a candidate.
+func wouldFillToo(standby state.NodeView, full state.FileSystem) bool {
+	return slices.ContainsFunc(standby.Report.FileSystems, func(f state.FileSystem) bool {
+		f.Free -= full.Unreplicated.Total()
+		return slices.Contains(f.Contents, full.Contents[0]) && !f.HasRoom()
+	})
+}
+
+// MayTerminateForSpace reports whether a node may terminate the sessions whose temporary files fill its disk. That takes
+// the place of a switchover, which would end all sessions, and so requires the same permission.
+func MayTerminateForSpace(rec *state.Record, node string) bool {
+	return rec.Spec != nil && rec.Primary == node && rec.Spec.Failover.Automatic && rec.Admits(state.ToFailOver)
 }
 
 func hasRoom(view state.NodeView) bool {

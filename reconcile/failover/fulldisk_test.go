@@ -37,6 +37,17 @@ func TestAPrimaryWithAFullDiskStepsDown(t *testing.T) {
 			t.Errorf("got decisions %q, want none", got)
 		}
 	})
+	t.Run("not if the files that fill it would fill the next one", func(t *testing.T) {
+		for files, want := range map[pg.UnreplicatedSpace][]string{
+			{Temporary: 28 * pg.GB}: nil, {Unlogged: 28 * pg.GB}: nil, {Spilled: 28 * pg.GB}: nil, {Unlogged: 9 * pg.GB}: {toB},
+		} {
+			s := newCluster(t, "a b c", "a free 1GB; b free 30GB; c free 30GB")
+			s.obs.Nodes["a"].Report.FileSystems[0].Unreplicated = files
+			if diff := cmp.Diff(want, s.lines(1)); diff != "" {
+				t.Errorf("%+v: %s", files, diff)
+			}
+		}
+	})
 	t.Run("not while paused or with automatic failover disabled", func(t *testing.T) {
 		s := newCluster(t, "a b c", "a free 1GB")
 		reconciletest.PauseRecord(s.rec)

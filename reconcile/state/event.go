@@ -77,7 +77,8 @@ type Event struct {
 	// Topic is the stable code of the state that has changed, such as "server" or "disk". A later event with the same
 	// node and topic supersedes this one. It is empty if the event reports a single occurrence.
 	Topic Topic `json:"topic,omitempty"`
-	// Subject is the ID of the job that has ended, or the path of the files that the node has moved aside.
+	// Subject is the ID of the job that has ended, the path of the files that the node has moved aside, or the session
+	// that it has terminated.
 	Subject string `json:"subject,omitempty"`
 	// Planned is set if a change of primary is intentional rather than caused by a failure.
 	Planned bool `json:"planned,omitempty"`

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 )
@@ -35,6 +36,15 @@ type FileSystem struct {
 	NoInodes bool `json:"no_inodes,omitempty"`
 	// OldDirectories are old data directories that ramd keeps next to the current one. They are listed only while space is low.
 	OldDirectories []string `json:"old_directories,omitempty"`
+	// Unreplicated is measured only while space is low.
+	Unreplicated pg.UnreplicatedSpace `json:"unreplicated,omitzero"`
+}
+
+// TerminatedSession is a session that ramd has terminated because its temporary files filled a disk.
+type TerminatedSession struct {
+	pg.TemporaryUser
+	// At is the time of the termination, on the node's clock.
+	At time.Time `json:"at"`
 }
 
 // Bounds of the reserve size, on which IsFull, HasRoom and WantedReserve are based. The size is 1% of the file system,
@@ -52,6 +62,17 @@ func (f FileSystem) reserveSize() pg.Bytes {
 
 // IsFull reports whether PostgreSQL is about to run out of space. The reserve is then deleted.
 func (f FileSystem) IsFull() bool { return f.Size > 0 && f.Free < 2*f.reserveSize() }
+
+// TemporaryExcess returns the size of the temporary files that must be removed from a full file system. It is zero if
+// the file system is not full, or if temporary files are not the cause: they are smaller than the reserve, or it would
+// be full without them. Small statements are thus not sacrificed for space that something else is about to take.
+func (f FileSystem) TemporaryExcess() pg.Bytes {
+	excess := max(2*f.reserveSize()-f.Free, f.reserveSize())
+	if !f.IsFull() || f.Unreplicated.Temporary < excess {
+		return 0
+	}
+	return excess
+}
 
 // Spare returns the space that other work may occupy while staying clear of the threshold of IsFull.
 func (f FileSystem) Spare() pg.Bytes { return max(f.Free-3*f.reserveSize(), 0) }

@@ -200,6 +200,8 @@ type Report struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// FreeSpace is the free space in the file system of the data directory.
 	FreeSpace pg.Bytes `json:"free_space,omitempty"`
+	// Terminated are the latest sessions that have recently filled a disk, oldest first.
+	Terminated []TerminatedSession `json:"terminated,omitempty"`
 	// FileSystems are the file systems that the node uses.
 	FileSystems []FileSystem `json:"file_systems,omitempty"`
 }

@@ -3,14 +3,17 @@ package status
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// diskWarnings describes each disk of a node that is low on space, and its main consumers.
+// diskWarnings describes each disk of a node that is low on space, its main consumers, and the latest session
+// that has recently filled one.
 func diskWarnings(node string, v state.NodeView) []string {
 	var list []string
 	for _, f := range v.Report.FileSystems {
@@ -23,7 +26,36 @@ func diskWarnings(node string, v state.NodeView) []string {
 		}
 		list = append(list, text)
 	}
+	if terminated := v.Report.Terminated; v.Reachable && len(terminated) > 0 {
+		e := terminationEvent(node, terminated[len(terminated)-1])
+		list = append(list, e.Message+": "+e.Reason)
+	}
 	return list
+}
+
+func terminationEvent(node string, s state.TerminatedSession) state.Event {
+	return state.Event{
+		Kind: state.EventDisk, Severity: state.Warning, Node: node,
+		Subject: fmt.Sprintf("process %d at %s", s.PID, s.At.UTC().Format(time.RFC3339)),
+		Message: fmt.Sprintf("node %s has terminated a session of user %q in database %q (pid %d)", node, s.User, s.Database, s.PID),
+		Reason: fmt.Sprintf("its %s of temporary files filled the disk; correct the statement, which is in the server log, "+
+			"or set temp_file_limit", s.Size.Human()),
+	}
+}
+
+// sessionsTerminated returns an event for each terminated session that has none yet.
+func sessionsTerminated(rec *state.Record, obs state.Observed) (events []state.Event) {
+	for _, node := range slices.Sorted(maps.Keys(obs.Nodes)) {
+		view := obs.Nodes[node]
+		for _, s := range view.Report.Terminated {
+			e := terminationEvent(node, s)
+			_, reported := rec.LastEventOf(func(old state.Event) bool { return old.Node == node && old.Subject == e.Subject })
+			if view.Reachable && !reported {
+				events = append(events, e)
+			}
+		}
+	}
+	return events
 }
 
 // diskFinding returns the state of a node's fullest disk: Failure if it is full, Warning if it is low on space, and
@@ -62,6 +94,14 @@ func spaceConsumers(f state.FileSystem, r state.Report) []string {
 		r.Server.OldestWAL != 0 && wal > f.Size/consumerDivisor {
 		list = append(list, fmt.Sprintf("WAL takes %s%s", wal.Human(), walRetentionReason(r, wal)))
 	}
+	addUnreplicated := func(files string, size pg.Bytes) {
+		if size > min(f.Size/consumerDivisor, pg.GB) {
+			list = append(list, files+" take "+size.Human())
+		}
+	}
+	addUnreplicated("temporary files", f.Unreplicated.Temporary)
+	addUnreplicated("unlogged tables", f.Unreplicated.Unlogged)
+	addUnreplicated("the spill files of logical decoding", f.Unreplicated.Spilled)
 	if len(f.OldDirectories) > 0 {
 		list = append(list, "old data directories are kept: "+strings.Join(f.OldDirectories, ", "))
 	}

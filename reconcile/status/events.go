@@ -30,7 +30,7 @@ func EventsOf(rec *state.Record, obs state.Observed) []state.Event {
 			}
 		}
 	}
-	return slices.Concat(events, filesKept(rec, obs), acceptsWrites(rec, obs))
+	return slices.Concat(events, filesKept(rec, obs), sessionsTerminated(rec, obs), acceptsWrites(rec, obs))
 }
 
 // leaderlessLimit is the shortest period without a Raft leader that causes an event. An election takes a second or two.

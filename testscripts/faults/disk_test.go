@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // TestFaultsDisksFill checks that a disk can be filled and freed, and then fills the primary's disk.
@@ -39,6 +41,62 @@ func TestFaultsDisksFill(t *testing.T) {
 	c.Form()
 	c.Part("the disk of the primary fills up suddenly", func(*testing.T) { primaryDiskFull(c) })
 	c.Part("the disk of the primary fills up gradually", func(*testing.T) { primaryDiskFills(c) })
+}
+
+// TestFaultsDiskUseFollowsThePrimary fills the primary's disk with files that its clients would create on any primary.
+func TestFaultsDiskUseFollowsThePrimary(t *testing.T) {
+	c := parallel(t, threeNodes, Relaxed)
+	c.MountDisks()
+	c.Form()
+	before := c.AwaitConverged()
+	primary := before.Primary
+	for _, node := range c.Nodes() {
+		c.LeaveSpace(node, DataDisk, 370<<20) // a disk is low below 320 MB, and full below 128 MB
+	}
+	rows := func(megabytes int) string {
+		return fmt.Sprintf("SELECT generate_series(1, %d) n, repeat('x', 950) filler", megabytes<<10)
+	}
+	checkPrimaryStays := func(t *testing.T) {
+		c.Barrier()
+		if now := c.AwaitConverged(); now.Term != before.Term {
+			t.Fatalf("the primary has moved\n%s", c.Dump())
+		}
+	}
+
+	bystander := c.Connect(primary)
+	_, err := bystander.Exec(t.Context(), "DECLARE kept CURSOR WITH HOLD FOR "+rows(80))
+	c.must(err)
+	c.Part("health names temporary files", func(*testing.T) {
+		c.Until("they are named", func() bool { return strings.Contains(c.Health().String(), "temporary files take") })
+	})
+	for name, sql := range map[string]string{
+		"sort":            "SELECT filler, pg_sleep(600) FROM (" + rows(200) + " ORDER BY 1 DESC OFFSET 0) sorted",
+		"temporary table": "CREATE TEMPORARY TABLE large AS " + rows(200) + "; SELECT pg_sleep(600)",
+	} {
+		c.Part("only the session with the runaway "+name+" ends", func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), cluster.Timeout)
+			defer cancel()
+			conn := c.Connect(primary)
+			pid := fmt.Sprintf("(pid %d)", conn.PgConn().PID())
+			if _, err := conn.Exec(ctx, sql); err == nil || !strings.Contains(err.Error(), "57P01") {
+				t.Fatalf("the statement ended with %v\n%s", err, c.Dump())
+			}
+			checkPrimaryStays(t)
+			c.Until("an event and health name the session", func() bool {
+				names := func(e state.Event) bool { return e.Kind == state.EventDisk && strings.Contains(e.Message, pid) }
+				return slices.ContainsFunc(c.Events(), names) && strings.Contains(c.Health().String(), pid)
+			})
+			c.must(bystander.Ping(ctx))
+		})
+	}
+	c.Part("an unlogged table causes no switchover", func(t *testing.T) {
+		_, err := bystander.Exec(t.Context(), "CLOSE kept; CREATE UNLOGGED TABLE large AS "+rows(280))
+		c.must(err)
+		c.awaitStatusText("(?s)THE DISK OF THE PRIMARY IS FULL.*unlogged tables take")
+		c.Barrier()
+		c.Exec(primary, "DROP TABLE large")
+		checkPrimaryStays(t)
+	})
 }
 
 // primaryDiskFills gradually fills the primary's 1 GB disk. ramd must delete its reserve file to give PostgreSQL more

@@ -24,6 +24,8 @@ const (
 	// idleDiskInterval applies.
 	diskInterval     = time.Second
 	idleDiskInterval = 3 * time.Second
+	// urgentDiskInterval applies while a disk is about to be full at its current rate, and until it is reported as full.
+	urgentDiskInterval = 100 * time.Millisecond
 )
 
 // Monitor measures the node's disk space and manages its reserve. It is safe for concurrent use.
@@ -31,13 +33,17 @@ type Monitor struct {
 	env    local.Environment
 	server *local.Server
 
-	mu    sync.Mutex // guards the fields below
-	disks []state.FileSystem
+	// history is by device. Only Watch uses it.
+	history map[uint64]*history
+
+	mu         sync.Mutex // guards the fields below
+	disks      []state.FileSystem
+	terminated []state.TerminatedSession
 }
 
 // NewMonitor returns a Monitor, which has no measurement until Watch runs.
 func NewMonitor(env local.Environment, server *local.Server) *Monitor {
-	return &Monitor{env: env, server: server}
+	return &Monitor{env: env, server: server, history: map[uint64]*history{}}
 }
 
 // Watch monitors the node's disk space until ctx is done, and frees the reserve when PostgreSQL needs it. It runs
@@ -52,10 +58,14 @@ func (d *Monitor) Watch(ctx context.Context) error {
 		interval := idleDiskInterval
 		disks := make([]state.FileSystem, len(found))
 		for i, f := range found {
-			disks[i] = f.FileSystem
-			if f.Free < f.Size/2 {
-				interval = diskInterval
+			if d.history[f.device] == nil {
+				d.history[f.device] = &history{}
 			}
+			h := d.history[f.device]
+			d.measureUnreplicated(&f, h)
+			relieved := d.relieve(ctx, f.FileSystem, h.files)
+			interval = min(interval, h.add(f.FileSystem, relieved, time.Now()))
+			disks[i] = h.reported
 		}
 		d.mu.Lock()
 		d.disks = disks
@@ -134,6 +144,7 @@ func (d *Monitor) diskDirs(as sysuser.User) []diskDir {
 type fileSystem struct {
 	state.FileSystem
 	reserve datadir.Reserve
+	device  uint64
 }
 
 // fileSystems returns the space and the uses of every file system that the node uses.
@@ -156,7 +167,7 @@ func (d *Monitor) fileSystems() []fileSystem {
 				continue
 			}
 			i = len(list)
-			index[stat.Dev], list = i, append(list, fileSystem{FileSystem: f})
+			index[stat.Dev], list = i, append(list, fileSystem{FileSystem: f, device: stat.Dev})
 			if dir.use == state.UseData || dir.use == state.UseWAL {
 				list[i].reserve, list[i].Reserve = datadir.ReserveOf(as, dir.path)
 				list[i].Free += list[i].Reserve

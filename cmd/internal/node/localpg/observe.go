@@ -336,6 +336,7 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, read syncNamesReader
 func (m *Manager) AddToReport(r *state.Report) {
 	m.Objects.AddToReport(r)
 	r.SuperuserRole, r.FileSystems = m.needs.SuperuserRole(), m.Disks.Latest()
+	r.Terminated = m.Disks.Terminated()
 	m.Backups.AddToReport(r)
 	r.Diagnostics, r.Undiagnosed = m.diagnoser.report(r.Server)
 	r.Databases = m.Databases.report(r.Server)

@@ -1,0 +1,137 @@
+package disks
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+const (
+	// confirmTime is how long a disk must be full before that is reported. The files of a statement that has just failed
+	// lose their names before their space is free, so one measurement can miss the cause.
+	confirmTime = time.Second
+	// reliefTime replaces confirmTime if sessions were terminated.
+	reliefTime = 10 * time.Second
+	// terminateTimeout limits the query that terminates sessions.
+	terminateTimeout = 5 * time.Second
+	// At most maxTerminated sessions are reported, each for terminatedMemory.
+	maxTerminated    = 20
+	terminatedMemory = 10 * time.Minute
+)
+
+// history holds the earlier measurements of one file system. The zero value has none.
+type history struct {
+	// reported is the measurement for the node's report.
+	reported state.FileSystem
+	// free is from the latest measurement, which was taken at measuredAt.
+	free       pg.Bytes
+	measuredAt time.Time
+	// fullSince is zero unless the file system is full. That is reported after reportDelay.
+	fullSince   time.Time
+	reportDelay time.Duration
+	// files were found when freeAtScan was free.
+	files      datadir.Unreplicated
+	freeAtScan pg.Bytes
+}
+
+// add records a measurement, and returns the time until the next one. relieved is set if sessions were terminated to
+// free space. A full disk causes a switchover, so it is reported only if it stays full.
+func (h *history) add(f state.FileSystem, relieved bool, now time.Time) time.Duration {
+	isFirst := h.measuredAt.IsZero()
+	soon := f // at the current rate, after two of the longest intervals
+	if taken, elapsed := h.free-f.Free, now.Sub(h.measuredAt); taken > 0 && elapsed > 0 {
+		soon.Free -= pg.Bytes(float64(taken) * float64(2*idleDiskInterval) / float64(elapsed))
+	}
+	h.free, h.measuredAt = f.Free, now
+
+	switch {
+	case !f.IsFull():
+		h.fullSince = time.Time{}
+	case h.fullSince.IsZero():
+		h.fullSince, h.reportDelay = now, confirmTime
+	}
+	if relieved {
+		h.reportDelay = reliefTime
+	}
+	unconfirmed := f.IsFull() && now.Sub(h.fullSince) < h.reportDelay
+	if isFirst || !unconfirmed {
+		h.reported = f
+	}
+
+	switch {
+	case soon.IsFull() && !h.reported.IsFull():
+		return urgentDiskInterval
+	case f.Free < f.Size/2:
+		return diskInterval
+	}
+	return idleDiskInterval
+}
+
+// measureUnreplicated sets f.Unreplicated and h.files. A database may have a million files, so they are listed only
+// while space is low, and again only if the disk is full or its free space has changed by a tenth.
+func (d *Monitor) measureUnreplicated(f *fileSystem, h *history) {
+	as, err := d.server.PostgresUser()
+	change := max(f.Free-h.freeAtScan, h.freeAtScan-f.Free)
+	switch {
+	case err != nil, !f.ForPostgres(), f.Free >= f.WarnBelow():
+		h.files, h.freeAtScan = datadir.Unreplicated{}, 0
+	case f.IsFull(), change > f.Free/10:
+		h.files, h.freeAtScan = datadir.MeasureUnreplicated(as, d.server.DataDir(), f.device), f.Free
+	}
+	f.Unreplicated = h.files.UnreplicatedSpace
+}
+
+// relieve terminates the sessions whose temporary files have filled a file system, and reports whether there were any.
+func (d *Monitor) relieve(ctx context.Context, f state.FileSystem, files datadir.Unreplicated) bool {
+	excess, inst := f.TemporaryExcess(), d.server.Opened()
+	if excess == 0 || inst == nil || !failover.MayTerminateForSpace(d.env.Record(), d.env.Node) {
+		return false
+	}
+	if d.awaitsExit() {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, terminateTimeout)
+	defer cancel()
+	sessions, err := inst.Monitor.FreeTemporarySpace(ctx, files, excess)
+	if err != nil {
+		// The status reports the full disk and its temporary files.
+		d.env.Log.Warn().Err(err).Msg("temporary files fill a disk; end the statements that write them")
+	}
+	for _, s := range sessions {
+		d.addTerminated(s)
+	}
+	return len(sessions) > 0
+}
+
+// awaitsExit reports whether a session was terminated so recently that its space may not be free yet. Another session
+// would meanwhile appear to be the largest.
+func (d *Monitor) awaitsExit() bool {
+	return slices.ContainsFunc(d.Terminated(), func(s state.TerminatedSession) bool { return time.Since(s.At) < confirmTime })
+}
+
+func (d *Monitor) addTerminated(s pg.TemporaryUser) {
+	recent := d.Terminated()
+	if slices.ContainsFunc(recent, func(old state.TerminatedSession) bool { return old.PID == s.PID }) {
+		return // it is slow to exit
+	}
+	d.env.Log.Warn().Int("pid", s.PID).Str("user", s.User).Str("database", s.Database).Stringer("size", s.Size).
+		Msg("terminated a session whose temporary files filled the disk")
+	recent = append(recent, state.TerminatedSession{TemporaryUser: s, At: time.Now()})
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.terminated = recent[max(0, len(recent)-maxTerminated):]
+}
+
+// Terminated returns state.Report.Terminated.
+func (d *Monitor) Terminated() []state.TerminatedSession {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(d.terminated), func(s state.TerminatedSession) bool {
+		return time.Since(s.At) > terminatedMemory
+	})
+}
