@@ -189,7 +189,9 @@ func (d *reviewer) hostRejections() (rejected []Blocker) {
 		if nodesOf[text] == nil {
 			texts = append(texts, text)
 		}
-		nodesOf[text] = append(nodesOf[text], node)
+		if !slices.Contains(nodesOf[text], node) { // one problem may concern several objects
+			nodesOf[text] = append(nodesOf[text], node)
+		}
 		serious[text] = serious[text] || isSerious
 	}
 	objectOf := map[string]string{} // by text

@@ -198,7 +198,7 @@ func requestRestart(a state.Assignment) *state.StateChange {
 // primary's. The latter happens after a failover in the middle of a rolling restart.
 // A standby may also need a restart to stream.
 func (d *restartPlanner) restartIsRepair(n spec.Node) bool {
-	if d.listensElsewhere(n) || d.streamRepair(n.Name) != "" {
+	if d.listensElsewhere(n) || d.lacksOwnAddress(n) || d.streamRepair(n.Name) != "" {
 		return true
 	}
 	return slices.ContainsFunc(pgconf.HotStandbyMinimums, func(name string) bool {
@@ -206,6 +206,11 @@ func (d *restartPlanner) restartIsRepair(n spec.Node) bool {
 		have, err := strconv.ParseInt(d.obs.Nodes[n.Name].Report.Server.Settings[name], 10, 64)
 		return known && err == nil && have < least
 	})
+}
+
+// lacksOwnAddress reports whether a server has failed to bind its node's address, so that no other node can connect.
+func (d *restartPlanner) lacksOwnAddress(n spec.Node) bool {
+	return slices.ContainsFunc(d.obs.Nodes[n.Name].Report.Unbound, func(u state.UnboundAddress) bool { return u.Address == n.Host })
 }
 
 // listensElsewhere reports whether a node has moved to another address, and its server still listens on the old one.

@@ -57,10 +57,15 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		return
 	}
 	other := d.anotherRestarting(n.Name)
-	if n.Name == d.primary.Name || d.healthy(n) {
+	switch {
+	case n.Name == d.primary.Name && d.lacksOwnAddress(n):
+		// No standby can become healthy, or complete its own restart, before this one.
+		other = ""
+		s.After = append(s.After, d.restartsNow...)
+	case n.Name == d.primary.Name, d.healthy(n):
 		s.After = append(s.After, d.restartsBefore(n, *s)...)
 		other = cmp.Or(other, d.anotherUnhealthy(n.Name))
-	} else {
+	default:
 		// The server is unhealthy itself and may need this restart to recover. Waiting for other unhealthy servers
 		// could deadlock. So could waiting for another restart, which ends only when that server streams.
 		if d.streamRepair(n.Name) != "" {

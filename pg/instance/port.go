@@ -42,16 +42,47 @@ func CheckPort(host string, port int, dataDirs ...string) error {
 	return fmt.Errorf("%w: %s; stop it or change ports.postgres", serverlog.ErrPortInUse, address)
 }
 
-// MayListen reports whether the process pid listens on the address, and returns true if the process cannot be
+// CheckAllAddresses returns an error wrapping serverlog.ErrPortInUse if a process other than own listens on the port at
+// any address. own is a PID, or zero for none. PostgreSQL and PgBouncer would nevertheless start with the address "*",
+// but listen only in the other address family.
+func CheckAllAddresses(port, own int) error {
+	others := listeningAt("", port)
+	if own != 0 {
+		open, err := openFiles(own)
+		if err != nil {
+			return nil // its sockets cannot be distinguished
+		}
+		others = slices.DeleteFunc(others, func(socket string) bool { return slices.Contains(open, socket) })
+	}
+	if len(others) == 0 {
+		return nil
+	}
+	_, holder := holderOf(others)
+	return fmt.Errorf("%w: port %d is needed on all addresses of the host, but one is taken (%s); stop that process or "+
+		"choose another port", serverlog.ErrPortInUse, port, holder)
+}
+
+func openFiles(pid int) ([]string, error) {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return nil, err
+	}
+	return proc.FileDescriptorTargets()
+}
+
+// MayListen reports whether the postmaster pid listens on the address, and returns true if the process cannot be
 // inspected. Comparing ports is not enough, because a server may listen on the same port at another address of this
 // host.
 func MayListen(pid int, host string, port int) bool {
-	proc, err := procfs.NewProc(pid)
-	if err != nil {
-		return true
+	// PostgreSQL sets IPV6_V6ONLY, so each of its sockets serves one address family.
+	tables := socketTables
+	if ip := net.ParseIP(host); ip.To4() != nil {
+		tables = []string{ipv4Table}
+	} else if ip != nil {
+		tables = []string{ipv6Table}
 	}
-	open, err := proc.FileDescriptorTargets()
-	return err != nil || slices.ContainsFunc(socketTables, func(table string) bool {
+	open, err := openFiles(pid)
+	return err != nil || slices.ContainsFunc(tables, func(table string) bool {
 		return overlap(open, listening(table, host, port))
 	})
 }
@@ -63,10 +94,15 @@ func overlap(a, b []string) bool {
 // PortHolder returns the process that listens on an address, and a description such as "process 4711, postgres". The
 // description is empty if there is none. Only root can identify the processes of other users; otherwise pid is zero.
 func PortHolder(host string, number int) (pid int, description string) {
-	var sockets []string
-	for _, table := range socketTables {
-		sockets = append(sockets, listening(table, host, number)...)
-	}
+	return holderOf(listeningAt(host, number))
+}
+
+// listeningAt is like listening, for both address families. An empty host matches every address.
+func listeningAt(host string, number int) []string {
+	return append(listening(ipv4Table, host, number), listening(ipv6Table, host, number)...)
+}
+
+func holderOf(sockets []string) (pid int, description string) {
 	if len(sockets) == 0 {
 		return 0, ""
 	}
@@ -91,7 +127,9 @@ func programName(p procfs.Proc) string {
 
 // socketTables are the kernel's lists of TCP sockets. Reading one scans a hash table whose size grows with the host's
 // memory.
-var socketTables = []string{"/proc/net/tcp", "/proc/net/tcp6"}
+var socketTables = []string{ipv4Table, ipv6Table}
+
+const ipv4Table, ipv6Table = "/proc/net/tcp", "/proc/net/tcp6"
 
 // listening returns the sockets in table that listen on the port at host or at the wildcard address, in the format of
 // the links in /proc/PID/fd. The table lists listening sockets first, so reading stops at the first socket in another

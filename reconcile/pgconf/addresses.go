@@ -12,6 +12,11 @@ import (
 // anyAddress are the items of listen_addresses that stand for all addresses of the machine.
 var anyAddress = []string{"*", "0.0.0.0", "::"}
 
+// ListensOnAll reports whether a value of listen_addresses has a wildcard.
+func ListensOnAll(listens string) bool {
+	return slices.ContainsFunc(pg.SplitList(listens), func(item string) bool { return slices.Contains(anyAddress, item) })
+}
+
 // listenAddresses returns the value of listen_addresses: the spec's addresses, then the node's host. The host is
 // omitted if the others include it, because PostgreSQL cannot bind an address twice.
 func listenAddresses(host, named string) string {

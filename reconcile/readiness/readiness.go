@@ -153,7 +153,8 @@ func describeUnbound(node string, u state.UnboundAddress) string {
 	if u.Available {
 		return text + "wait for the planned restart, or run ramctrl restart " + node
 	}
-	return text + "add the address to the host and free its port, or remove it from listen_addresses"
+	return text + "add the address to the host and free its port (with an endpoint or a wildcard, on all addresses), " +
+		"or remove it from listen_addresses"
 }
 
 func describeLogin(node, failure string) string {

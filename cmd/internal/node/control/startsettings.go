@@ -187,10 +187,8 @@ func (c *Controller) TryStart(ctx context.Context, inst *instance.Instance, a st
 	if blockers := pgconf.StartBlockers(a.Settings, server, a.Server.Version); len(blockers) > 0 {
 		return blockers[0], nil
 	}
-	if port, known := observed.Server.Settings[pgconf.PortSetting]; known && port != a.Settings[pgconf.PortSetting] {
-		if err := instance.CheckPort(c.env.Resolver.Address(a.Server.Host), a.Server.Port); err != nil {
-			return err.Error(), nil
-		}
+	if err := c.checkNewSockets(server, a); err != nil {
+		return err.Error(), nil
 	}
 	if a.TLSCAFile == "" && (current.TLS == state.TLSOff || current.TLSCAFile != "") {
 		a.TLS = state.TLSOff // the server gets its certificate when the settings are written
@@ -216,6 +214,22 @@ func (c *Controller) TryStart(ctx context.Context, inst *instance.Instance, a st
 	default:
 		return "", before
 	}
+}
+
+// checkNewSockets returns an error if a running server could not bind a new port, or a new wildcard address.
+func (c *Controller) checkNewSockets(server pg.Server, a state.Assignment) error {
+	changes := func(name string) bool {
+		running, known := server.Settings[name]
+		return known && running != a.Settings[name]
+	}
+	newPort := changes(pgconf.PortSetting)
+	switch {
+	case pgconf.ListensOnAll(a.Settings[pgconf.ListenSetting]) && (newPort || changes(pgconf.ListenSetting)):
+		return instance.CheckAllAddresses(a.Server.Port, server.PID)
+	case newPort:
+		return instance.CheckPort(c.env.Resolver.Address(a.Server.Host), a.Server.Port)
+	}
+	return nil
 }
 
 // rejectSettings records that PostgreSQL does not start with the assigned settings.

@@ -18,6 +18,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/upgrades"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
@@ -154,7 +155,25 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 	if !instance.KeepsPort(ck.env.StateDir) {
 		address := ck.env.Resolver.Address(n.Host)
 		h.add(instance.CheckPort(address, n.Ports.Postgres, ck.server.DataDir(), path), node, "ports.postgres", "host")
+		h.checkEndpointPort(c, n, address, ck.server.DataDir())
 	}
+}
+
+// checkEndpointPort checks that the server or pooler behind a virtual address could listen on all addresses of the host.
+// address is that of the node.
+func (h *hostCheck) checkEndpointPort(c *spec.Cluster, n spec.Node, address, dataDir string) {
+	if !c.Endpoint.HasAddress() {
+		return
+	}
+	port, own := c.EndpointPort(n), guard.Postmaster(dataDir)
+	if c.EndpointIsPooled() {
+		own, _ = instance.PortHolder(address, port)
+	}
+	err := instance.CheckAllAddresses(port, own)
+	// A change of any of these objects can cause the conflict, and is then rejected.
+	h.add(err, "endpoint", "address", "site_addresses."+n.Site)
+	h.add(err, "pooler", "port")
+	h.add(err, "node "+n.Name, "ports.postgres", "host")
 }
 
 // checkEndpointCertificate warns if clients of ramctrl dsn would reject an operator-provided certificate.

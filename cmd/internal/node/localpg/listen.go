@@ -31,21 +31,28 @@ type listenWatcher struct {
 	unbound []state.UnboundAddress
 }
 
-// update checks a server once after its start, and again as long as an address is missing.
-func (w *listenWatcher) update(ctx context.Context, server pg.Server) {
+// update checks a server once after its start, and again as long as an address is missing. host is the node's.
+func (w *listenWatcher) update(ctx context.Context, server pg.Server, host string) {
 	listens, known := server.Settings[pgconf.ListenSetting]
 	if !known || !server.Guarded || server.PID == w.pid && (len(w.unbound) == 0 || time.Since(w.checkedAt) < unboundInterval) {
 		return
 	}
 	var unbound []state.UnboundAddress
-	if items := pg.SplitList(listens); len(items) > 1 { // a server that binds none does not start
-		port, _ := strconv.Atoi(server.Settings[pgconf.PortSetting])
-		isBound := func(addr netip.Addr) bool { return instance.MayListen(server.PID, addr.String(), port) }
+	port, _ := strconv.Atoi(server.Settings[pgconf.PortSetting])
+	isBound := func(addr netip.Addr) bool { return instance.MayListen(server.PID, addr.String(), port) }
+	isMissing := func(addrs []netip.Addr) bool { return len(addrs) > 0 && !slices.ContainsFunc(addrs, isBound) }
+	items := pg.SplitList(listens)
+	if len(items) > 1 { // a server that binds none does not start
 		for _, item := range items {
-			if addrs := w.addressesOf(ctx, item); len(addrs) > 0 && !slices.ContainsFunc(addrs, isBound) {
+			if addrs := w.addressesOf(ctx, item); isMissing(addrs) {
 				unbound = append(unbound, state.UnboundAddress{Address: item, Available: canBind(addrs, port)})
 			}
 		}
+	}
+	// A wildcard stands for the node's address, but may have been bound only in the other address family.
+	if pgconf.ListensOnAll(listens) && !slices.Contains(items, host) && isMissing(w.addressesOf(ctx, host)) {
+		available := instance.CheckAllAddresses(port, server.PID) == nil
+		unbound = append(unbound, state.UnboundAddress{Address: host, Available: available})
 	}
 	w.checkedAt = time.Now()
 	w.mu.Lock()

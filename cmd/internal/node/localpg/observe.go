@@ -88,7 +88,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	probe, cancel := context.WithTimeout(ctx, control.ProbeTimeout)
 	defer cancel()
 	observed.Server, err = inst.Monitor.Probe(probe, pgconf.WatchedSettings())
-	m.listens.update(ctx, observed.Server)
+	m.listens.update(ctx, observed.Server, a.Server.Host)
 	observed.Server.Settings = m.control.Settings.RestoreListenName(observed.Server.Settings)
 	switch {
 	case err == nil:
