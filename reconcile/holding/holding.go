@@ -103,10 +103,39 @@ func RoundAt(held, lease time.Duration) Round {
 	return Round{Tickle: held < lease+5*time.Minute, Probe: true, Pause: 5 * time.Second}
 }
 
-// MayMove reports whether the leader moves the endpoint when its holder fails. An endpoint without poolers moves only
-// with the primary.
+// MayMove reports whether the leader can move the endpoint. An endpoint without poolers moves only with the primary.
 func MayMove(rec *state.Record) bool {
-	return rec.Endpoint.Node != "" && rec.Spec.EndpointIsPooled() && rec.Pause == nil
+	return rec.Endpoint.Node != "" && rec.Spec.EndpointIsPooled()
+}
+
+// Evidence is what the leader has observed about the holder of a pooled endpoint.
+type Evidence struct {
+	// SinceService is the time since a heartbeat or a probe last showed that it serves the endpoint.
+	SinceService time.Duration
+	// SinceHeartbeat is the time since its latest heartbeat, from which the following fields are.
+	SinceHeartbeat time.Duration
+	// Primary is the primary in its cluster state, to which its pooler leads; empty if there is none or it is unknown.
+	Primary string
+	// Leaving is set if its pooler is about to be stopped.
+	Leaving bool
+}
+
+// CauseToMove returns why a pooled endpoint must move, or an empty cause.
+func CauseToMove(rec *state.Record, e Evidence) state.MoveCause {
+	detect := rec.Timeouts().Detect
+	switch {
+	case e.Leaving: // an operator's action, which a pause does not prevent
+		return state.HolderStops
+	case rec.Pause != nil:
+		return ""
+	case e.SinceService >= detect:
+		return state.HolderFailed
+	case e.SinceHeartbeat >= detect && rec.Primary != "" && e.Primary != rec.Primary:
+		// A pooler works without its ramd, but only with the same primary. An earlier move would close the connections
+		// at each restart of ramd.
+		return state.HolderOutdated
+	}
+	return ""
 }
 
 // Successor returns the node that replaces a failed holder, or "" if no other node has a working pooler. It prefers the

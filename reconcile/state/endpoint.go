@@ -16,9 +16,20 @@ type EndpointHolder struct {
 // MoveEndpoint gives a pooled endpoint to another node.
 type MoveEndpoint struct {
 	// From must be the current holder.
-	From EndpointHolder `json:"from"`
-	To   string         `json:"to"`
+	From  EndpointHolder `json:"from"`
+	To    string         `json:"to"`
+	Cause MoveCause      `json:"cause"`
 }
+
+// MoveCause is why a pooled endpoint leaves its holder. It continues a sentence that begins with that node.
+type MoveCause string
+
+// The causes of a move. Only HolderStops is planned.
+const (
+	HolderFailed   MoveCause = "does not serve it"
+	HolderStops    MoveCause = "is about to stop"
+	HolderOutdated MoveCause = "cannot follow the change of the primary, because its ramd does not respond"
+)
 
 // EndpointReport is the state of the endpoint on a data node.
 type EndpointReport struct {
@@ -73,7 +84,11 @@ func (r *Record) moveEndpoint(at time.Time, cmd MoveEndpoint) error {
 	if cmd.From != r.Endpoint || cmd.From.Node == "" || !r.Spec.EndpointIsPooled() || !r.MayHoldEndpoint(cmd.To) {
 		return fmt.Errorf("%w: the endpoint cannot move from node %s to node %s", ErrStale, cmd.From.Node, cmd.To)
 	}
-	r.setEndpoint(at, cmd.To, Warning, "node "+cmd.From.Node+" does not serve it")
+	severity := Warning
+	if cmd.Cause == HolderStops {
+		severity = Info
+	}
+	r.setEndpoint(at, cmd.To, severity, "node "+cmd.From.Node+" "+string(cmd.Cause))
 	return nil
 }
 

@@ -2,6 +2,7 @@ package faults
 
 import (
 	"net"
+	"slices"
 	"strings"
 	"testing"
 
@@ -49,4 +50,50 @@ func TestFaultsEndpointPortIsTaken(t *testing.T) {
 		c.Apply("")
 		c.AwaitConverged()
 	})
+}
+
+// standbyHolder makes a standby the holder of a pooled endpoint, and returns it.
+func (c *Cluster) standbyHolder() string {
+	c.T().Helper()
+	c.Repair()
+	if c.awaitStablePrimary() == c.awaitHolder() {
+		c.CtlOK("switchover", "--auto-approve")
+		c.awaitStablePrimary()
+	}
+	return c.awaitHolder()
+}
+
+func TestFaultsEndpointOnAStandby(t *testing.T) {
+	c := formedWithEndpoint(t, withPoolers(withEndpoint(VirtualAddress, "")))
+	checkMoved := func(from string) {
+		holder := c.awaitHolder(from)
+		c.Until("only the new holder has the address", func() bool {
+			return slices.Equal(c.hostsWith(VirtualAddress), []string{holder})
+		})
+		closeNow(c.connectToEndpoint(VirtualAddress, "--pooled").PgConn())
+	}
+	c.Part("it is stopped during a pause", func(t *testing.T) {
+		holder := c.standbyHolder()
+		c.CtlOK("pause", "--reason", "maintenance")
+		c.stopRamd(holder, "--postgres")
+		if len(c.hostsWith(VirtualAddress)) == 0 {
+			t.Fatal("no host has the address")
+		}
+		checkMoved(holder)
+		c.Repair()
+		c.awaitReports()
+		c.CtlOK("resume")
+	})
+	c.Part("its ramd is stopped during a switchover", func(*testing.T) {
+		holder := c.standbyHolder()
+		next := c.Others(holder, c.Primary())[0]
+		c.stopRamd(holder)
+		c.Until("the switchover is accepted", func() bool {
+			return c.Ctl("switchover", "--auto-approve", "--detach", "--to", next).Code == 0
+		})
+		c.AwaitPrimary(next)
+		checkMoved(holder)
+	})
+	c.Repair()
+	c.AwaitConverged()
 }

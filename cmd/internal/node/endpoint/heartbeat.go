@@ -5,8 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/cmd/internal/base/transport"
-	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile/holding"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -16,6 +14,9 @@ type Heartbeat struct {
 	// Holder is the sender, with the term in its cluster state. Serving is set if clients can use it.
 	Holder  state.EndpointHolder `json:"holder"`
 	Serving bool                 `json:"serving,omitempty"`
+	// Primary and Leaving are as in holding.Evidence.
+	Primary string `json:"primary,omitempty"`
+	Leaving bool   `json:"leaving,omitempty"`
 	// Version identifies Connections, which are all connections to the sender's virtual address. Both are zero if the
 	// receiver has that version, or does not need it.
 	Version     int64        `json:"version,omitempty"`
@@ -38,6 +39,9 @@ type peerState struct {
 	// version and connections are from the member's own heartbeats.
 	version     int64
 	connections []Connection
+	// received is the member's latest heartbeat.
+	received   Heartbeat
+	receivedAt time.Time
 }
 
 // sentHeartbeat is the latest heartbeat of this node.
@@ -62,6 +66,7 @@ func (n *Node) sendHeartbeats(ctx context.Context, rec *state.Record, serving bo
 		return left
 	}
 	n.sent.at, n.sent.Holder, n.sent.Serving = time.Now(), holder, serving
+	n.sent.Primary, n.sent.Leaving = rec.Primary, n.leaving.Load()
 	if n.tenure != nil && n.held.IsValid() {
 		connections, err := connectionsTo(n.held)
 		n.cfg.Warnings.Update(n.cfg.Logger, err, "could not list the connections to the endpoint, which may hang if this host is lost",
@@ -122,6 +127,7 @@ func (n *Node) Receive(_ context.Context, h Heartbeat) (reply Reply, _ error) {
 		n.decideAgain()
 	}
 	p := n.peer(h.Holder.Node)
+	p.received, p.receivedAt = h, time.Now()
 	if h.Version != 0 {
 		p.version, p.connections = h.Version, h.Connections
 	}
@@ -137,76 +143,4 @@ func (n *Node) connectionsOfOthers() (all []Connection) {
 		all = append(all, p.connections...)
 	}
 	return all
-}
-
-func (n *Node) setAlive(holder state.EndpointHolder) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if holder.Term >= n.alive.Term {
-		n.alive, n.aliveAt = holder, time.Now()
-	}
-}
-
-// silence returns how long ago a holder was last known to serve the endpoint. For a holder that never was, the time
-// counts from the first call.
-func (n *Node) silence(holder state.EndpointHolder) time.Duration {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.alive != holder {
-		n.alive, n.aliveAt = holder, time.Now()
-	}
-	return time.Since(n.aliveAt)
-}
-
-// Leader is the access of Node.Lead to the cluster.
-type Leader struct {
-	Observed func() state.Observed
-	Propose  func(context.Context, state.Command) error
-	// Responds reports whether a server or pooler responds at host:port.
-	Responds func(ctx context.Context, addr string) bool
-}
-
-// Lead moves a pooled endpoint whose holder has not served it for failover.detect, until ctx is done. Only the Raft
-// leader calls it.
-func (n *Node) Lead(ctx context.Context, l Leader) {
-	for ctx.Err() == nil {
-		changed := n.cfg.Changed()
-		rec := n.cfg.Record()
-		if !holding.MayMove(rec) {
-			select {
-			case <-ctx.Done():
-			case <-changed:
-			}
-			continue
-		}
-		detect := rec.Timeouts().Detect
-		if left := detect/2 - n.silence(rec.Endpoint); left > 0 {
-			clock.Sleep(ctx, left)
-			continue
-		}
-		if n.probeHolder(ctx, rec, l) || n.silence(rec.Endpoint) < detect {
-			clock.Sleep(ctx, detect/10)
-			continue
-		}
-		move := state.MoveEndpoint{From: rec.Endpoint, To: holding.Successor(n.cfg.Record(), l.Observed())}
-		if move.To == "" || l.Propose(ctx, state.Command{At: time.Now().UTC(), MoveEndpoint: &move}) != nil {
-			clock.Sleep(ctx, detect/10)
-		}
-	}
-}
-
-// probeHolder reports whether the holder's pooler responds, as it does while only its ramd is down.
-func (n *Node) probeHolder(ctx context.Context, rec *state.Record, l Leader) bool {
-	ctx, cancel := context.WithTimeout(ctx, rec.Timeouts().Detect/2)
-	defer cancel()
-	holder, _ := rec.Spec.Node(rec.Endpoint.Node)
-	host := holder.Host
-	if ip := rec.Spec.Endpoint.AddressIn(holder.Site); ip.IsValid() {
-		host = ip.String()
-	}
-	responds := l.Responds(ctx, transport.Address(host, rec.Spec.EndpointPort(holder)))
-	if responds {
-		n.setAlive(rec.Endpoint)
-	}
-	return responds
 }

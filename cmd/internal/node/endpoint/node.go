@@ -9,12 +9,15 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/base/logs"
+	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/holding"
 	"github.com/ramhq/ram/reconcile/state"
@@ -54,6 +57,8 @@ type Node struct {
 	cfg Config
 	// wake makes Run decide again. It has a buffer of one.
 	wake chan struct{}
+	// leaving is set once Leave has been called for a pooled endpoint.
+	leaving atomic.Bool
 
 	// Only the goroutine of Run uses the following fields.
 	calls   sync.WaitGroup
@@ -148,8 +153,12 @@ func (n *Node) update(ctx context.Context, rec *state.Record) time.Duration {
 			report = n.tenure.report()
 		}
 	}
-	if report.HasAddress = a.added; err != nil {
+	report.HasAddress = a.added
+	switch {
+	case err != nil:
 		report.Problem = err.Error()
+	case n.leaving.Load(): // it must not be chosen as a successor
+		report.Problem = "it is about to stop"
 	}
 	if rec.Endpoint.Node != n.cfg.Node {
 		report.Waiting = ""
@@ -200,6 +209,32 @@ func (n *Node) endTenure() {
 		n.tenure.cancel()
 		n.tenure = nil
 	}
+}
+
+// leaveTimeout is how long a successor may take to serve the endpoint, in addition to failover.detect.
+const leaveTimeout = 5 * time.Second
+
+// Leave requests that a pooled endpoint moves away, because this node's pooler is about to be stopped. Run must be
+// running. Leave waits until another node serves the endpoint, and returns an error if none does in time. Only the
+// first call has an effect.
+func (n *Node) Leave(ctx context.Context) error {
+	rec := n.cfg.Record()
+	if !holding.MayMove(rec) || n.leaving.Swap(true) {
+		return nil
+	}
+	n.decideAgain()
+	maySucceed := func(other spec.Node) bool { return other.Name != n.cfg.Node && rec.MayHoldEndpoint(other.Name) }
+	if rec.Endpoint.Node != n.cfg.Node || !slices.ContainsFunc(rec.Spec.Nodes, maySucceed) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, rec.Timeouts().Detect+leaveTimeout)
+	defer cancel()
+	for n.host(rec).Replaced <= rec.Endpoint.Term {
+		if !clock.Sleep(ctx, promotionPoll) {
+			return fmt.Errorf("wait for another node to serve the endpoint: %w", context.Cause(ctx))
+		}
+	}
+	return nil
 }
 
 // Release stops serving the endpoint, and removes the address. It must not be called while Run runs.

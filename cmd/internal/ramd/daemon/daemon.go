@@ -142,6 +142,7 @@ func runAs(ctx context.Context, opts Options, s Start, output *logs.Log) (err er
 		defer cancel()
 		if opts.Service.HostIsStopping(running) {
 			d.prepareHostShutdown(running)
+			d.leaveEndpoint(running)
 		}
 	})()
 	return d.run(running)
@@ -369,6 +370,11 @@ func (d *Daemon) stop(postgres bool) {
 	d.stopOnce.Do(func() {
 		d.stopPostgres.Store(postgres)
 		// Leave time to respond to the stop request.
-		time.AfterFunc(100*time.Millisecond, d.cancel)
+		time.AfterFunc(100*time.Millisecond, func() {
+			if postgres {
+				d.leaveEndpoint(context.Background())
+			}
+			d.cancel()
+		})
 	})
 }
