@@ -21,8 +21,8 @@ type NextAction struct {
 	Begin *state.BeginFailover
 	// Complete completes a failover with the chosen primary.
 	Complete *state.CompleteFailover
-	// Evict begins a switchover from a primary that is no longer in the spec, or whose disk is full. If it fails, the
-	// leader retries with backoff.
+	// Evict begins a switchover from a primary that is no longer in the spec, has a full disk, or has lost the
+	// endpoint. If it fails, the leader retries with backoff.
 	Evict *state.BeginFailover
 	// Urgent is set if Evict cannot wait for client transactions.
 	Urgent bool
@@ -98,7 +98,7 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	if failure == "" {
 		next := NextAction{ProbePrimary: liveness.ShouldProbe(rec, obs), Evict: leaveFullDisk(rec, obs)}
 		if next.Urgent = next.Evict != nil; !next.Urgent {
-			next.Evict = evictRemovedPrimary(rec, obs)
+			next.Evict = cmp.Or(leaveLostEndpoint(rec, obs), evictRemovedPrimary(rec, obs))
 		}
 		return next
 	}

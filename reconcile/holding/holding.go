@@ -4,6 +4,7 @@ package holding
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
@@ -136,6 +137,21 @@ func CauseToMove(rec *state.Record, e Evidence) state.MoveCause {
 		return state.HolderOutdated
 	}
 	return ""
+}
+
+// MayBeCutOff reports whether the holder of a pooled endpoint appears to lack a connection to a working primary that
+// could replace it. Reports may be outdated, so the caller must confirm that with new checks.
+func MayBeCutOff(rec *state.Record, obs state.Observed) bool {
+	if rec.Pause != nil || !obs.Nodes[rec.Primary].Running() || Successor(rec, obs) != rec.Primary {
+		return false
+	}
+	holder := obs.Nodes[rec.Endpoint.Node]
+	linkFails := slices.ContainsFunc(holder.Report.Links, func(l state.LinkResult) bool {
+		return l.To == rec.Primary && l.Service == state.ServiceReplication && l.Error != ""
+	})
+	// Sessions are checked far more often than links, but also fail for other reasons.
+	sessionFails := holder.Report.Endpoint != nil && holder.Report.Endpoint.SessionError != ""
+	return holder.Reachable && (linkFails || sessionFails)
 }
 
 // Successor returns the node that replaces a failed holder, or "" if no other node has a working pooler. It prefers the

@@ -14,6 +14,7 @@
 //	the other nodes accept its certificate                                       x
 //	PostgreSQL's disks have space, and can be written                   x        x
 //	its WAL summarizer works, without which it keeps all WAL                     x
+//	its host can hold the endpoint (with poolers, only to hold it)               x
 //	a witness can store WAL                                             x
 //
 // These needs are in addition to a node that reports, and to a server that runs and has the WAL. The result is no
@@ -27,6 +28,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // Ability is something that the cluster may require of a node after a failure.
@@ -36,6 +38,7 @@ const (
 	Vote    Ability = "vote"
 	Confirm Ability = "confirm_commits"
 	Serve   Ability = "serve_as_primary"
+	Hold    Ability = "hold_endpoint"
 )
 
 // Need is the stable code of a requirement. A connection has the code of its state.Service.
@@ -46,6 +49,7 @@ const (
 	NeedLogin       Need = Need(state.ServiceLogin)
 	NeedCertificate Need = "certificate"
 	NeedDisk        Need = "disk"
+	NeedEndpoint    Need = "endpoint"
 	NeedSummarizer  Need = "wal_summarizer"
 	NeedWALStore    Need = "wal_store"
 )
@@ -71,7 +75,7 @@ type Result map[string][]Unmet
 func Of(rec *state.Record, obs state.Observed) Result {
 	r := Result{}
 	for name, view := range obs.Nodes {
-		if unmet := ownFaults(rec.Assignments[name], view); len(unmet) > 0 {
+		if unmet := ownFaults(rec.Spec, rec.Assignments[name], view); len(unmet) > 0 {
 			r[name] = unmet
 		}
 	}
@@ -114,7 +118,7 @@ func (r Result) Without(lost ...string) Result {
 }
 
 // ownFaults returns the unmet needs that follow from a node's own report.
-func ownFaults(a state.Assignment, view state.NodeView) (unmet []Unmet) {
+func ownFaults(c *spec.Cluster, a state.Assignment, view state.NodeView) (unmet []Unmet) {
 	if !view.Reachable {
 		return nil
 	}
@@ -138,6 +142,13 @@ func ownFaults(a state.Assignment, view state.NodeView) (unmet []Unmet) {
 		add(NeedDisk, "only "+full.String(), Confirm, Serve)
 	} else if fault := r.UnwritableDisk(); fault != "" {
 		add(NeedDisk, fault, Confirm, Serve)
+	}
+	if e := r.Endpoint; c != nil && e != nil && e.Problem != "" {
+		lacks := []Ability{Hold}
+		if !c.EndpointIsPooled() {
+			lacks = append(lacks, Serve)
+		}
+		add(NeedEndpoint, "it cannot serve the endpoint: "+e.Problem, lacks...)
 	}
 	if r.SummarizerFailure != "" {
 		add(NeedSummarizer, "it keeps all WAL, because "+r.SummarizerFailure, Serve)

@@ -29,6 +29,7 @@ const (
 	HolderFailed   MoveCause = "does not serve it"
 	HolderStops    MoveCause = "is about to stop"
 	HolderOutdated MoveCause = "cannot follow the change of the primary, because its ramd does not respond"
+	HolderCutOff   MoveCause = "cannot connect to the primary"
 )
 
 // EndpointReport is the state of the endpoint on a data node.

@@ -76,13 +76,3 @@ func endpointReport(obs state.Observed, node string) state.EndpointReport {
 	}
 	return state.EndpointReport{}
 }
-
-// endpointWarnings lists the nodes that could not take over the endpoint.
-func endpointWarnings(obs state.Observed, nodes []NodeStatus) (warnings []string) {
-	for _, n := range nodes {
-		if problem := endpointReport(obs, n.Name).Problem; problem != "" {
-			warnings = append(warnings, fmt.Sprintf("node %s cannot serve the endpoint: %s", n.Name, problem))
-		}
-	}
-	return warnings
-}

@@ -248,7 +248,7 @@ func (s Status) collectWarnings(rec *state.Record, obs state.Observed) []string 
 		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
 		backupWarnings(rec, obs, s.Backups), hostNameWarnings(obs), stallWarnings(rec, obs), reportedWarnings(obs),
 		singleCopyWarnings(rec, obs), bypassWarnings(rec, s.Nodes), s.conditionWarnings(), overrideWarnings(rec, obs),
-		endpointWarnings(obs, s.Nodes), s.Upgrade.warnings(), s.StandbyBacklogs, lostSlots(rec),
+		s.Upgrade.warnings(), s.StandbyBacklogs, lostSlots(rec),
 		lagWarnings(rec, obs),
 	)
 }

@@ -94,6 +94,41 @@ func TestFaultsEndpointOnAStandby(t *testing.T) {
 		c.AwaitPrimary(next)
 		checkMoved(holder)
 	})
+	c.Part("it cannot connect to the primary", func(*testing.T) {
+		holder := c.standbyHolder()
+		rule := strings.Fields("to " + c.Host(c.Primary()) + " ipproto tcp dport 5432 prohibit")
+		c.runOn(holder, append([]string{"ip", "rule", "add"}, rule...)...)
+		c.Barrier()
+		checkMoved(holder)
+		c.runOn(holder, append([]string{"ip", "rule", "del"}, rule...)...)
+	})
 	c.Repair()
 	c.AwaitConverged()
+}
+
+// The applications have a network of their own, so the cluster keeps working without it.
+func TestFaultsEndpointInterfaceIsDown(t *testing.T) {
+	const address = "10.78.0.200"
+	c := parallel(t, withEndpoint(address, ""), Relaxed)
+	ip := func(node, args string) { c.runOn(node, strings.Fields("ip "+args)...) }
+	for _, node := range c.Nodes() {
+		ip(node, "link add apps up type veth peer name switch")
+		ip(node, "link set switch up")
+		ip(node, "address add 10.78.0.1/24 dev apps")
+	}
+	c.Form()
+	primary := c.awaitStablePrimary()
+	preferred, other := c.Others(primary)[0], c.Others(primary)[1]
+	c.Part("a standby without a carrier is not ready", func(t *testing.T) {
+		ip(preferred, "link set switch down")
+		c.AwaitHealthFailure("the interface apps is down")
+		if r := c.Ctl("switchover", "--auto-approve", "--to", preferred); !strings.Contains(r.String(), "is not ready") {
+			t.Fatal(r)
+		}
+	})
+	c.Part("the primary moves to a node that can hold the address", func(*testing.T) {
+		ip(primary, "link set apps down")
+		c.AwaitPrimary(other)
+		c.Until("only it has the address", func() bool { return slices.Equal(c.hostsWith(address), []string{other}) })
+	})
 }

@@ -2,6 +2,7 @@ package endpoint
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
@@ -42,6 +43,8 @@ type Leader struct {
 	Propose  func(context.Context, state.Command) error
 	// Responds reports whether a server or pooler responds at host:port.
 	Responds func(ctx context.Context, addr string) bool
+	// CheckLinks makes a node check connections now, and returns the results of all its links.
+	CheckLinks func(ctx context.Context, node string, links []state.Link) ([]state.LinkResult, error)
 }
 
 // Lead moves a pooled endpoint whenever its holder cannot keep it, until ctx is done. Only the Raft leader calls it.
@@ -67,6 +70,9 @@ func (n *Node) checkHolder(ctx context.Context, rec *state.Record, l Leader) tim
 	}
 	evidence := n.evidence(rec.Endpoint)
 	cause := holding.CauseToMove(rec, evidence)
+	if cause == "" && evidence.SinceHeartbeat < detect/2 && n.isCutOff(ctx, rec, l) {
+		cause = state.HolderCutOff
+	}
 	if cause == "" {
 		return max(detect/2-evidence.SinceService, detect/10)
 	}
@@ -89,4 +95,49 @@ func (n *Node) probeHolder(ctx context.Context, rec *state.Record, l Leader) {
 	if l.Responds(ctx, transport.Address(host, rec.Spec.EndpointPort(holder))) {
 		n.setAlive(rec.Endpoint)
 	}
+}
+
+const (
+	// cutOffInterval is the minimum time between two checks of isCutOff.
+	cutOffInterval = 3 * time.Second
+	// cutOffTimeout limits one. It covers two attempts to connect that time out.
+	cutOffTimeout = 10 * time.Second
+)
+
+// cutOffCheckIsDue returns true at most once in cutOffInterval.
+func (n *Node) cutOffCheckIsDue() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if time.Since(n.cutOffCheckedAt) < cutOffInterval {
+		return false
+	}
+	n.cutOffCheckedAt = time.Now()
+	return true
+}
+
+// isCutOff reports whether the holder cannot connect to the primary's server, although that accepts sessions.
+func (n *Node) isCutOff(ctx context.Context, rec *state.Record, l Leader) bool {
+	if rec.Endpoint.Node == rec.Primary || !n.cutOffCheckIsDue() || !holding.MayBeCutOff(rec, l.Observed()) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, cutOffTimeout)
+	defer cancel()
+	check := func(from string, service state.Service) (works, fails bool) {
+		link := state.Link{To: rec.Primary, Service: service}
+		results, err := l.CheckLinks(ctx, from, []state.Link{link})
+		i := slices.IndexFunc(results, func(r state.LinkResult) bool { return r.Link == link })
+		if err != nil || i < 0 {
+			return false, false
+		}
+		return results[i].Error == "", results[i].Error != ""
+	}
+	// The primary must work before and after the attempt. Otherwise it may have been starting, or have just been lost.
+	if works, _ := check(rec.Primary, state.ServiceLogin); !works {
+		return false
+	}
+	if _, fails := check(rec.Endpoint.Node, state.ServiceReplication); !fails {
+		return false
+	}
+	works, _ := check(rec.Primary, state.ServiceLogin)
+	return works && n.cfg.Record().Term == rec.Term
 }

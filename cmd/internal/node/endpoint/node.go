@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"slices"
@@ -79,6 +80,8 @@ type Node struct {
 	// alive is the latest holder that was known to serve the endpoint, and aliveAt is when.
 	alive   state.EndpointHolder
 	aliveAt time.Time
+	// cutOffCheckedAt is when this node, as the leader, last checked the holder's connection to the primary.
+	cutOffCheckedAt time.Time
 }
 
 // NewNode returns a Node that does nothing until Run is called.
@@ -153,7 +156,7 @@ func (n *Node) update(ctx context.Context, rec *state.Record) time.Duration {
 			report = n.tenure.report()
 		}
 	}
-	report.HasAddress = a.added
+	report.HasAddress = a.added || a.configured
 	switch {
 	case err != nil:
 		report.Problem = err.Error()
@@ -255,6 +258,9 @@ func (n *Node) checkHost(e *spec.Endpoint, site string) (a address, err error) {
 	if ip := e.AddressIn(site); ip.IsValid() {
 		if a, err = locate(ip); a.configured {
 			err = fmt.Errorf("this host already has the address %s: remove it, and stop the program that adds it", ip)
+		}
+		if err == nil && a.link.Flags&net.FlagRunning == 0 {
+			err = fmt.Errorf("the interface %s is down or has no carrier: repair it", a.link.Name)
 		}
 		if err == nil {
 			err = checkPrivileges()

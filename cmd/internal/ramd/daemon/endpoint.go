@@ -41,7 +41,9 @@ func (m *membership) checkEndpointService(c *spec.Cluster) error {
 
 // leadEndpoint moves a pooled endpoint away from a failed holder while this node is the Raft leader.
 func (m *membership) leadEndpoint(ctx context.Context) {
-	m.endpoint.Lead(ctx, endpoint.Leader{Observed: m.leader.Observed, Propose: m.store.Propose, Responds: m.postgresResponds})
+	m.endpoint.Lead(ctx, endpoint.Leader{
+		Observed: m.leader.Observed, Propose: m.store.Propose, Responds: m.postgresResponds, CheckLinks: m.checkLinksOn,
+	})
 }
 
 // leaveEndpoint hands a pooled endpoint to another node before this node's pooler stops. Like handOver, it gives up

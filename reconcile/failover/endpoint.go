@@ -1,0 +1,32 @@
+package failover
+
+import (
+	"fmt"
+
+	"github.com/ramhq/ram/reconcile/readiness"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// leaveLostEndpoint begins a switchover from a primary that applications cannot reach, because its host cannot hold the
+// address of an endpoint without poolers. It returns nil until the address has expired, so that a brief loss of the
+// carrier moves nothing, and unless the next primary is ready. The old one is not, so switchovers cannot loop.
+func leaveLostEndpoint(rec *state.Record, obs state.Observed) *state.BeginFailover {
+	primary := obs.Nodes[rec.Primary]
+	e := primary.Report.Endpoint
+	lost := primary.Running() && e != nil && e.Problem != "" && !e.HasAddress
+	if !lost || !rec.Spec.Endpoint.HasAddress() || rec.Spec.EndpointIsPooled() || !rec.Spec.Failover.Automatic {
+		return nil
+	}
+	next := Predict(Expect(rec, obs, state.KindSwitchover, "", false)).Chosen
+	standby := obs.Nodes[next].Report
+	switch {
+	case standby.Endpoint == nil, !readiness.Of(rec, obs).Can(next, readiness.Serve), rec.Unfit.Has(next):
+		return nil
+	case obs.Lags(rec, next), standby.Server.ReplayStuck(), len(rec.Slots.MissingOn(standby.Server)) > 0:
+		return nil
+	}
+	return begin(rec, state.Failover{
+		Kind: state.KindSwitchover, Phase: state.PhaseDrain, OldPrimary: rec.Primary, Target: next,
+		Reason: fmt.Sprintf("node %s cannot serve the endpoint: %s", rec.Primary, e.Problem),
+	})
+}
