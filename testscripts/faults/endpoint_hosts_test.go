@@ -2,9 +2,11 @@ package faults
 
 import (
 	"net"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -130,5 +132,30 @@ func TestFaultsEndpointInterfaceIsDown(t *testing.T) {
 		ip(primary, "link set apps down")
 		c.AwaitPrimary(other)
 		c.Until("only it has the address", func() bool { return slices.Equal(c.hostsWith(address), []string{other}) })
+	})
+}
+
+func TestFaultsEndpointResetsClientsBehindNAT(t *testing.T) {
+	c := formedWithEndpoint(t, withEndpoint(VirtualAddress, ""))
+	// With other ports, a packet reaches its socket only if connection tracking translates it.
+	nat := exec.Command("nft", "add table ip nat; add chain ip nat out { type nat hook postrouting priority 100; }; "+
+		"add rule ip nat out ip daddr "+VirtualAddress+" tcp dport 5432 masquerade to :20000-29999")
+	c.must(c.Client.Start(nat))
+	c.must(nat.Wait())
+	primary := c.awaitStablePrimary()
+	var clients []<-chan struct{}
+	for range 10 { // whether a wrong sequence number passes depends on the random right one
+		clients = append(clients, c.startSleep(primary, c.connectToEndpoint(VirtualAddress)))
+	}
+	loseHolder(c, VirtualAddress, func(old string) {
+		c.Net.Cut(old)
+		timeout := time.After(cluster.Timeout)
+		for i, ended := range clients {
+			select {
+			case <-ended:
+			case <-timeout:
+				t.Fatalf("client %d still waits for node %s", i, old)
+			}
+		}
 	})
 }

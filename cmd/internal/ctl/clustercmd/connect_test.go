@@ -101,6 +101,9 @@ func TestDSNUsesTheEndpoint(t *testing.T) {
 		if got.Code != 0 || !strings.Contains(got.Stdout, c.want) {
 			t.Errorf("%q: %+v\nwant %s", c.args, got, c.want)
 		}
+		if slices.Contains(c.args, "--driver") && !strings.Contains(got.Stderr, "this driver can wait") {
+			t.Errorf("%q: there is no advice on timeouts: %+v", c.args, got)
+		}
 	}
 }
 

@@ -93,7 +93,8 @@ func (e destination) spreads() bool { return e.pool != "" && len(e.hosts) > 1 }
 // application's code must do instead.
 func (e destination) timeoutNotes(advice string) []string {
 	if e.resets {
-		return nil
+		return []string{"If a host is lost and a firewall drops the reset from the next one, this driver can wait for 15 " +
+			"minutes or longer. " + advice}
 	}
 	return []string{"If a host is lost, this driver can wait for it for 15 minutes or longer. " + advice}
 }

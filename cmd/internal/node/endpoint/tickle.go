@@ -37,6 +37,10 @@ func connectionsTo(ip netip.Addr) ([]Connection, error) {
 // It sends each an ACK with a wrong sequence number. The client responds with an ACK that has the right one, and this
 // host's kernel, which has no such connection, responds to that with a reset. A connection that does exist on this host
 // is unaffected. See https://www.rfc-editor.org/rfc/rfc9293#section-3.5.1; CTDB introduced the technique.
+//
+// Linux's connection tracking does not translate an ACK outside the window, so that never reaches a client behind NAT.
+// It does pass a SYN-ACK, to which the client responds in the same way. See
+// https://www.rfc-editor.org/rfc/rfc5961#section-4.2. Both are sent, because other firewalls drop an unexpected SYN-ACK.
 func tickle(ip netip.Addr, connections []Connection) error {
 	if len(connections) == 0 {
 		return nil
@@ -53,19 +57,24 @@ func tickle(ip netip.Addr, connections []Connection) error {
 	for _, c := range connections {
 		if client := c.Client.Addr(); client.Is4() == ip.Is4() {
 			// A client may be unreachable, and the next round tries again.
-			_, _ = conn.WriteToIP(emptyACK(ip, c), &net.IPAddr{IP: client.AsSlice()})
+			for _, flags := range []byte{flagSYN | flagACK, flagACK} {
+				_, _ = conn.WriteToIP(emptySegment(ip, c, flags), &net.IPAddr{IP: client.AsSlice()})
+			}
 		}
 	}
 	return errors.Join(err, conn.Close())
 }
 
-// emptyACK returns a TCP header whose sequence and acknowledgment numbers are zero. See RFC 9293, section 3.1.
-func emptyACK(from netip.Addr, c Connection) []byte {
-	const size, atOffset, atFlags, atWindow, atChecksum, ack = 20, 12, 13, 14, 16, 0x10
+// Control bits of a TCP header.
+const flagSYN, flagACK = 0x02, 0x10
+
+// emptySegment returns a TCP header whose sequence and acknowledgment numbers are zero. See RFC 9293, section 3.1.
+func emptySegment(from netip.Addr, c Connection, flags byte) []byte {
+	const size, atOffset, atFlags, atWindow, atChecksum = 20, 12, 13, 14, 16
 	header := make([]byte, size)
 	binary.BigEndian.PutUint16(header, c.Port)
 	binary.BigEndian.PutUint16(header[2:], c.Client.Port())
-	header[atOffset], header[atFlags] = size/4<<4, ack
+	header[atOffset], header[atFlags] = size/4<<4, flags
 	binary.BigEndian.PutUint16(header[atWindow:], 1024)
 	sum := uint32(unix.IPPROTO_TCP + size) // with the addresses, this is the pseudo-header of both IPv4 and IPv6
 	for word := range slices.Chunk(slices.Concat(from.AsSlice(), c.Client.Addr().AsSlice(), header), 2) {
