@@ -66,6 +66,8 @@ type roundState struct {
 	step   plannedStep
 	// disturbed is set once a fault was injected, or a command was interrupted. Later commands may then fail.
 	disturbed bool
+	// lackedCopies is set if a step began while a node was not known to have a copy of the consumer's slot.
+	lackedCopies bool
 	// overflowed is set while a transaction has many subtransactions. A standby that starts then accepts no connections,
 	// so an operation that restarts one waits for that transaction.
 	overflowed bool
@@ -180,6 +182,9 @@ func (s *soak) play(steps soakRound) {
 	for _, step := range steps {
 		if !step.isPlanned() {
 			s.report("planned", s.endPlanned())
+		}
+		if s.consumer != nil && !s.round.lackedCopies {
+			s.round.lackedCopies = !s.hasSlotCopies()
 		}
 		s.round.step = step
 		f := step.fault()

@@ -34,6 +34,7 @@ var soakChecks = []soakCheck{
 	{"planned", false, (*soak).endPlanned},
 	{"events", false, (*soak).checkEvents},
 	{"outage", false, (*soak).checkOutage},
+	{"clients", false, (*soak).checkClients},
 	{"rows", false, (*soak).checkRows},
 	{"consumer", false, (*soak).checkConsumer},
 	{"subscription", false, (*soak).checkSubscription},

@@ -229,11 +229,6 @@ func (s *soak) awaitSlotWithinLimit() (invalidated bool) {
 	return invalidated
 }
 
-// mayLoseSlot reports whether the consumer may get an error: after a fault, a loss of data, or with limits on WAL.
-func (s *soak) mayLoseSlot() bool {
-	return s.round.disturbed || s.round.discarded || s.layout.has("limits")
-}
-
 // forgetUnacknowledged removes the rows from the consumer that the cluster lacks and that no client saw committed, if an
 // event has warned of them. Only before PostgreSQL 17 can a consumer receive such rows.
 func (s *soak) forgetUnacknowledged(present []int64) {
