@@ -237,11 +237,9 @@ func (p *Process) dropConflictSlot() error {
 	if p.cfg.Major < pg.ConflictSlotVersion {
 		return nil
 	}
-	user, slot := p.dir.User, filepath.Join(p.cfg.DataDir, "pg_replslot", pg.ConflictSlot)
-	_, err := user.Lstat(filepath.Join(p.cfg.DataDir, datadir.StandbySignal))
+	_, err := p.dir.User.Lstat(filepath.Join(p.cfg.DataDir, datadir.StandbySignal))
 	if err == nil {
-		// A slot without its state file would prevent the start. PostgreSQL deletes a directory with this suffix itself.
-		err = errors.Join(user.RemoveAll(slot+".tmp"), user.Rename(slot, slot+".tmp"))
+		err = standby.RemoveSlot(p.dir, pg.ConflictSlot)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -135,7 +135,12 @@ func (c consumed) play(change, consumers string) {
 func TestLogicalConsumers(t *testing.T) {
 	c := newConsumed(t, withConsumers, "")
 	c.awaitCopies()
+	const tableCopy = "pg_16400_sync_16390_7000000000000000000" // as a subscription names it
+	c.Exec("a", "SELECT pg_create_logical_replication_slot('"+tableCopy+"', 'pgoutput')::text")
 	c.play("switchover", "lagging")
+	if slots := c.ReplicationSlots("a"); strings.Contains(slots, tableCopy) {
+		t.Fatalf("the old primary has kept the slot of a table copy: %s", slots)
+	}
 	c.play("failover", "running")
 	c.play("switchover", "away")
 	c.checkRows()

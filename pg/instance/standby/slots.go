@@ -204,3 +204,24 @@ func UnsyncSlots(d *datadir.Dir) error {
 	}
 	return err
 }
+
+// RemoveTableSyncSlots removes the slots for which pg.Slot.SyncsTable is true from the directory of a stopped server.
+func RemoveTableSyncSlots(d *datadir.Dir) error {
+	entries, err := d.User.ReadDir(filepath.Join(d.Path, slotsDir))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // PostgreSQL reports that
+	}
+	for _, e := range entries {
+		if (pg.Slot{Name: e.Name()}).SyncsTable() {
+			err = errors.Join(err, RemoveSlot(d, e.Name()))
+		}
+	}
+	return err
+}
+
+// RemoveSlot removes a slot from the directory of a stopped server. The error wraps fs.ErrNotExist if there is none.
+func RemoveSlot(d *datadir.Dir, name string) error {
+	// A slot without its state file would prevent the start. PostgreSQL deletes a directory with this suffix itself.
+	slot := filepath.Join(d.Path, slotsDir, name)
+	return errors.Join(d.User.RemoveAll(slot+".tmp"), d.User.Rename(slot, slot+".tmp"))
+}

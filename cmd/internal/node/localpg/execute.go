@@ -15,6 +15,7 @@ import (
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/recovery"
+	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/pg/instance/upgrade"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/pgconf"
@@ -133,6 +134,12 @@ func reportCheckpoints(ctx context.Context, inst *instance.Instance, progress fu
 
 // start starts the server for its assignment, whatever the origin of its data directory.
 func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.Assignment, holdsClients bool) error {
+	if a.Duty.Kind == state.DutyFollow && m.latest.Observation().Data.WasPrimary() {
+		// Their subscribers connect to the new primary, and would never drop them here.
+		if err := standby.RemoveTableSyncSlots(inst.Data); err != nil {
+			return fmt.Errorf("remove the slots of unfinished table copies: %w", err)
+		}
+	}
 	m.SlotCopies.Install(inst, a)
 	return upgrade.New(inst.Data).RecordStart(m.control.Start(ctx, inst, a, holdsClients))
 }
