@@ -30,8 +30,8 @@ type Diagnostics struct {
 	// RoleSettings are at most 50 entries of pg_db_role_setting that may conflict with the spec, followed by the
 	// synchronous_commit of at most 10 subscriptions.
 	RoleSettings []RoleSetting `json:"role_settings,omitempty"`
-	// FailingSubscriptions are the names of a primary's enabled subscriptions whose apply worker was absent, or had been
-	// restarted, at each check for half a minute. At most 10 are listed.
+	// FailingSubscriptions describes at most 10 subscriptions of a primary that do not receive all changes. Each text
+	// begins with the name of the subscription, and continues with the cause.
 	FailingSubscriptions []string `json:"failing_subscriptions,omitempty"`
 	// Error is set if the checks have failed for a minute. The other fields are then out of date.
 	Error string `json:"error,omitempty"`

@@ -128,13 +128,21 @@ func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.
 	batch.Queue(subscriptionsQuery).Query(addSettings)
 	batch.Queue(applyWorkersQuery).Query(func(rows pgx.Rows) error {
 		workers, err := pgx.CollectRows(rows, pgx.RowToStructByPos[applyWorker])
-		d.FailingSubscriptions = mon.applyWorkers.update(workers, time.Now())
+		for _, name := range mon.applyWorkers.update(workers, time.Now()) {
+			d.FailingSubscriptions = append(d.FailingSubscriptions, name+" has an apply worker that keeps failing")
+		}
 		return err
 	})
 	err := mon.sessions.withCachedSession(ctx, func(conn *pgx.Conn) (err error) {
 		if err = conn.SendBatch(ctx, batch).Close(); err == nil {
 			d.Horizon, err = mon.horizon(ctx, conn, pg.MinHorizonAge)
 		}
+		if err != nil {
+			return err
+		}
+		stalled, err := mon.stalledSubscriptions(ctx, conn)
+		failing := append(d.FailingSubscriptions, stalled...)
+		d.FailingSubscriptions = failing[:min(len(failing), maxFailingSubscriptions)]
 		return err
 	})
 	if err != nil {
@@ -177,7 +185,7 @@ type applyWorkers map[string]struct {
 	worked time.Time
 }
 
-// update records the current workers, and returns pg.Diagnostics.FailingSubscriptions.
+// update records the current workers, and returns the subscriptions whose worker keeps failing.
 func (w *applyWorkers) update(workers []applyWorker, now time.Time) (failing []string) {
 	next := make(applyWorkers, len(workers))
 	for _, worker := range workers {
@@ -187,7 +195,7 @@ func (w *applyWorkers) update(workers []applyWorker, now time.Time) (failing []s
 		}
 		last.pid = worker.PID
 		next[worker.Subscription] = last
-		if now.Sub(last.worked) >= failingAfter && len(failing) < 10 {
+		if now.Sub(last.worked) >= failingAfter {
 			failing = append(failing, worker.Subscription)
 		}
 	}
@@ -283,6 +291,8 @@ type diagnosis struct {
 	waitingCommits waitingCommits
 	applyWorkers   applyWorkers
 	logTail        serverlog.Tail
+	// resolvedCopyErrors holds, by OID, the number of failed table copies when a subscription last had all its tables.
+	resolvedCopyErrors map[uint32]int64
 	// horizonXID is the transaction ID of the latest pg.Horizon, which was first seen at horizonSince.
 	horizonXID   string
 	horizonSince time.Time

@@ -37,7 +37,7 @@ const (
 	IncompatibleHost ConditionType = "incompatible_host"
 	// BrokenSequences is a primary with unlogged sequences that cannot be used.
 	BrokenSequences ConditionType = "broken_sequences"
-	// SubscriptionFailing is a primary with a subscription whose apply worker keeps exiting.
+	// SubscriptionFailing is a primary with a subscription that fails to apply changes or to copy a table.
 	SubscriptionFailing ConditionType = "subscription_failing"
 	// ChecksFailing is a node whose other conditions are unknown.
 	ChecksFailing ConditionType = "checks_failing"
@@ -128,8 +128,8 @@ func checkSubscriptions(_ *spec.Cluster, r state.Report) (state.Severity, string
 	if len(r.Diagnostics.FailingSubscriptions) == 0 {
 		return "", ""
 	}
-	return state.Warning, fmt.Sprintf("the apply worker of subscription %s keeps failing: correct the error in the server "+
-		"log, or disable the subscription", strings.Join(r.Diagnostics.FailingSubscriptions, ", "))
+	return state.Failure, fmt.Sprintf("subscription %s: correct the error in the server log and enable the subscription, "+
+		"or disable it with disable_on_error off", strings.Join(r.Diagnostics.FailingSubscriptions, "; subscription "))
 }
 
 func checkWrites(c *spec.Cluster, r state.Report) (state.Severity, string) {

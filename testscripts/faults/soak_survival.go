@@ -130,7 +130,8 @@ func (s *soak) checkDataLoss(l loss, last int64) error {
 		return fmt.Errorf("the data nodes %v remain", l.remaining)
 	}
 	// Without a primary, only a witness may have the write. The check of the rows covers that after the repair.
-	if l.Outcome.DataLoss != survival.LosesNothing || last == 0 || !l.exact && l.Outcome.Commits == survival.CommitsStop {
+	keepsCommits := l.Outcome.DataLoss == survival.LosesNothing || l.Outcome.DataLoss == survival.LosesSubscribed
+	if !keepsCommits || last == 0 || !l.exact && l.Outcome.Commits == survival.CommitsStop {
 		return nil
 	}
 	return retry(checkPatience, func() error {

@@ -238,6 +238,7 @@ func TestLogicalSlotsThatAreLost(t *testing.T) {
 		c.Exec("a", "CREATE SUBSCRIPTION orders CONNECTION 'host=127.0.0.1 port=1' PUBLICATION p WITH (connect = false)")
 		c.Exec("a", "ALTER SUBSCRIPTION orders ENABLE")
 		c.AwaitEvent(last, "node a has a failing subscription", "orders in database postgres")
+		c.AwaitHealthFailure("subscription orders")
 		c.Exec("a", "ALTER SUBSCRIPTION orders DISABLE")
 		c.Exec("a", "ALTER SUBSCRIPTION orders SET (slot_name = NONE)")
 		c.Exec("a", "DROP SUBSCRIPTION orders")

@@ -68,6 +68,9 @@ type DataLoss string
 
 const (
 	LosesNothing DataLoss = "none"
+	// LosesSubscribed means the rows that a subscription of the cluster has confirmed to its publisher without waiting
+	// for a standby. The commits of clients are kept.
+	LosesSubscribed DataLoss = "subscribed_rows"
 	// LosesRecent means the commits that the remaining standbys have not received.
 	LosesRecent DataLoss = "recent_commits"
 	// LosesAll means that no data directory remains.

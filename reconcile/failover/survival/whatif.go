@@ -49,9 +49,21 @@ func Now(rec *state.Record, obs state.Observed) Table {
 	}
 	rows, now := domainsOf(rec.Spec), observedCluster(rec, obs)
 	for i, row := range rows {
-		rows[i].Outcome = now.without(row.Nodes)
+		outcome := now.without(row.Nodes)
+		losesPrimary := slices.Contains(row.Nodes, rec.Primary)
+		if losesPrimary && outcome.DataLoss == LosesNothing && hasAsyncSubscription(rec.Spec, primary.Report) {
+			outcome.DataLoss = LosesSubscribed
+		}
+		rows[i].Outcome = outcome
 	}
 	return rows
+}
+
+// hasAsyncSubscription reports whether a primary has a subscription whose commits do not wait for the standbys.
+func hasAsyncSubscription(c *spec.Cluster, r state.Report) bool {
+	return r.Diagnostics != nil && slices.ContainsFunc(r.Diagnostics.RoleSettings, func(s pg.RoleSetting) bool {
+		return s.Subscription && c.UnsafeReason(s.Name, s.Value) != ""
+	})
 }
 
 // scenario is a cluster immediately before a loss.

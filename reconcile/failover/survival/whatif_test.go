@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/preview"
 	"github.com/ramhq/ram/reconcile/reconciletest"
@@ -58,6 +59,20 @@ func TestSurvivalDoesNotCountOnAWitnessWithAFullDisk(t *testing.T) {
 	obs.Nodes["w"] = view
 	if row := survival.Now(w.Record, obs)[0]; row.Outcome.Commits != survival.CommitsStop {
 		t.Errorf("no other node could confirm the commits of the next primary, but the table has %+v", row)
+	}
+}
+
+func TestSurvivalOfASubscriptionThatDoesNotWaitForStandbys(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	obs := reconciletest.Observe(t, w, "")
+	view := obs.Nodes["a"]
+	view.Report.Diagnostics = &pg.Diagnostics{
+		RoleSettings: []pg.RoleSetting{{Name: "synchronous_commit", Value: "off", Subscription: true}},
+	}
+	obs.Nodes["a"] = view
+	rows := survival.Now(w.Record, obs)
+	if rows[0].Outcome.DataLoss != survival.LosesSubscribed || rows[1].Outcome.DataLoss != survival.LosesNothing {
+		t.Errorf("got %+v, want a loss only with the primary", rows)
 	}
 }
 
