@@ -366,7 +366,13 @@ type Publication struct {
 	Publish []string `json:"publish,omitempty"`
 	// ViaPartitionRoot publishes the changes of partitions as changes of the partitioned table.
 	ViaPartitionRoot bool `json:"via_partition_root,omitempty"`
+	// GeneratedColumns publishes stored generated columns too. It requires PostgreSQL 18, which rejects UPDATE and DELETE
+	// without it if a table's replica identity has such a column. On a subscriber, these must be ordinary columns.
+	GeneratedColumns bool `json:"generated_columns,omitempty"`
 }
+
+// GeneratedColumnsVersion is the first major version that supports Publication.GeneratedColumns.
+const GeneratedColumnsVersion = 18
 
 // PublishedOperations returns the allowed values of Publication.Publish.
 func PublishedOperations() []string { return []string{"insert", "update", "delete", "truncate"} }

@@ -399,6 +399,7 @@ func (v objectRules) publication(at string, d Database, p Publication) {
 		v.errorf(at+".all_tables", "remove it, or remove schemas and tables", "all_tables excludes schemas and tables")
 	}
 	v.requires(15, len(p.Schemas) > 0, at, "schemas")
+	v.requires(GeneratedColumnsVersion, p.GeneratedColumns, at, "generated_columns")
 	for i, name := range p.Schemas {
 		v.schemaReference(indexPath(at+".schemas", i), d, name)
 	}

@@ -103,6 +103,7 @@ func (r role) block() spec.Role {
 
 func (p publication) block() spec.Publication {
 	block := spec.Publication{Name: p.Name, AllTables: p.AllTables, ViaPartitionRoot: p.ViaPartitionRoot}
+	block.GeneratedColumns = p.GeneratedColumns
 	block.Schemas = append(block.Schemas, p.Schemas...)
 	if len(p.Publish) < len(spec.PublishedOperations()) {
 		block.Publish = p.Publish

@@ -13,6 +13,7 @@ type publications struct{}
 type publication struct {
 	Name                        string
 	AllTables, ViaPartitionRoot bool
+	GeneratedColumns            bool
 	// Publish is in the order of spec.PublishedOperations.
 	Publish []string
 	Schemas []string
@@ -42,6 +43,7 @@ func (publications) observe(s *scope) []Query {
 	const tables = `SELECT nspname AS schema, relname AS name FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE `
 	return []Query{{
 		Into: &s.have.Publications, SQL: `SELECT pubname AS name, puballtables AS alltables, pubviaroot AS viapartitionroot,
+			to_jsonb(p) @> '{"pubgencols": "s"}' AS generatedcolumns,
 			array_remove(ARRAY[CASE WHEN pubinsert THEN 'insert' END, CASE WHEN pubupdate THEN 'update' END,
 				CASE WHEN pubdelete THEN 'delete' END, CASE WHEN pubtruncate THEN 'truncate' END], NULL) AS publish,
 			` + schemas + ` AS schemas, ` + filtered + ` AS filtered,
@@ -75,6 +77,7 @@ func (publications) diff(s *scope) {
 // resolve returns a declared publication with observed names, and without the tables that do not exist.
 func (s *scope) resolve(path string, want spec.Publication) publication {
 	p := publication{Name: want.Name, AllTables: want.AllTables, ViaPartitionRoot: want.ViaPartitionRoot}
+	p.GeneratedColumns = want.GeneratedColumns
 	p.Publish = slices.DeleteFunc(spec.PublishedOperations(), func(op string) bool {
 		return len(want.Publish) > 0 && !slices.Contains(want.Publish, op)
 	})
@@ -117,6 +120,13 @@ func (s *scope) diffPublication(path string, want, have publication, exists bool
 		s.emit(PhaseContents, path, "CREATE PUBLICATION %s WITH %s", name, options)
 	case !slices.Equal(want.Publish, have.Publish) || want.ViaPartitionRoot != have.ViaPartitionRoot:
 		s.emit(PhaseContents, path, "ALTER PUBLICATION %s SET %s", name, options)
+	}
+	if want.GeneratedColumns != have.GeneratedColumns { // only then, because older versions lack the option
+		columns := "none"
+		if want.GeneratedColumns {
+			columns = "stored"
+		}
+		s.emit(PhaseContents, path, "ALTER PUBLICATION %s SET (publish_generated_columns = %s)", name, columns)
 	}
 	wanted, present := want.members(), have.members()
 	for _, member := range present {

@@ -27,7 +27,7 @@ func SystemOf(c *spec.Cluster) System {
 
 // Spec returns c as it applies to the system. If c has another version, the result is a copy with the system's Version
 // and BinDir. The copy omits parameters that are unknown or have an invalid value in that version, including those of
-// roles and databases.
+// roles and databases, and the options of publications that it lacks.
 func (s System) Spec(c *spec.Cluster) *spec.Cluster {
 	if c.Postgres.Version == s.Version {
 		return c
@@ -56,6 +56,10 @@ func (s System) Spec(c *spec.Cluster) *spec.Cluster {
 		db.RoleSettings = mapped(db.RoleSettings, func(r spec.RoleSettings) spec.RoleSettings {
 			r.Parameters = supported(r.Parameters)
 			return r
+		})
+		db.Publications = mapped(db.Publications, func(p spec.Publication) spec.Publication {
+			p.GeneratedColumns = p.GeneratedColumns && s.Version >= spec.GeneratedColumnsVersion
+			return p
 		})
 		return db
 	})

@@ -98,6 +98,7 @@ func publicationMembers(p *spec.Publication) []member {
 		nameList("tables", &p.Tables),
 		nameList("publish", &p.Publish),
 		attr("via_partition_root", &p.ViaPartitionRoot),
+		attr("generated_columns", &p.GeneratedColumns),
 	}
 }
 

@@ -337,6 +337,7 @@ func (d generator) objects(c *spec.Cluster) {
 			{Name: "some", Tables: []string{"sales.orders"}},
 		},
 	}
+	db.Publications[0].GeneratedColumns = c.Postgres.Version >= spec.GeneratedColumnsVersion
 	if c.Postgres.Version >= 17 {
 		app.Memberships[0].Inherit, app.Memberships[0].Set, db.BuiltinLocale = new(d.chance()), new(d.chance()), "C"
 	} else if c.Postgres.Version >= 15 {

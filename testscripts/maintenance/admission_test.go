@@ -216,7 +216,24 @@ func TestMajorUpgradeWithASubscriberAndEagerClients(t *testing.T) {
 		clients.start(t, writerAt(c, "a", 5432))
 	}
 	clients.awaitRow(c)
-	c.Apply(published(t, 18).String())
+
+	// PostgreSQL 18 rejects updates of the first three tables, unless their generated columns are published.
+	const columns = "(n int, twice int GENERATED ALWAYS AS (2 * n) STORED"
+	c.Exec("a", "CREATE DATABASE shop")
+	c.ExecIn("a", "shop",
+		"CREATE TABLE public.whole "+columns+")", "ALTER TABLE public.whole REPLICA IDENTITY FULL",
+		"CREATE TABLE public.keyed "+columns+" PRIMARY KEY)",
+		"CREATE TABLE public.parent "+columns+") PARTITION BY LIST (n)",
+		"CREATE TABLE public.part PARTITION OF public.parent DEFAULT", "ALTER TABLE public.part REPLICA IDENTITY FULL",
+		"CREATE TABLE public.harmless "+columns+", PRIMARY KEY (n) INCLUDE (twice))",
+		"CREATE PUBLICATION cdc FOR ALL TABLES WITH (publish_via_partition_root)")
+	next := published(t, 18)
+	cluster.CheckContains(t, c.Ctl("upgrade", "rehearse", "--to", "18", "--bin-dir", next.BinDir).String(),
+		"exit code 1", "UPDATE and DELETE on public.keyed, public.part, public.whole in database shop")
+	next.Cluster += "database \"shop\" {\npublication \"cdc\" {\nall_tables = true\ngenerated_columns = true\n}\n}\n"
+
+	c.Apply(next.String())
+	c.ExecIn("a", "shop", "DELETE FROM public.whole", "DELETE FROM public.keyed", "DELETE FROM public.part")
 	clients.checkDelivered(c, sub)
 	checkPoolersWritable(t, c)
 }

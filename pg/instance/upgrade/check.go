@@ -315,7 +315,7 @@ func (c *checker) checkDatabase(ctx context.Context, database string, conn *pgx.
 	err := conn.QueryRow(ctx, `SELECT sum(pg_total_relation_size(oid))::bigint FROM pg_class
 		WHERE oid < 16384 AND relkind = 'r' AND NOT `+dataRelations).Scan(&size)
 	c.catalogs += pg.Bytes(size)
-	return errors.Join(extensionsErr, librariesErr, versionsErr, err)
+	return errors.Join(extensionsErr, librariesErr, versionsErr, err, c.checkPublications(ctx, database, conn))
 }
 
 // A rule finds objects that prevent or affect an upgrade.

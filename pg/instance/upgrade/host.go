@@ -16,6 +16,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/strictjson"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // Host upgrades one data directory. State and OpenBundle may be called at any time. Check, Rehearse and Finish may run
@@ -55,6 +56,8 @@ type Target struct {
 	// Slots names the logical slots that ramd creates again if pg_upgrade discards them. For Convert, their consumers
 	// must have confirmed all changes.
 	Slots []string
+	// Databases are those that the spec for the new version declares.
+	Databases []spec.Database
 }
 
 // programs returns the runner for the programs of the new version.

@@ -101,6 +101,9 @@ func (u *Upgrader) convert(
 		return errors.Join(err, host.Fail(err))
 	}
 	to, began := upgrade.Target{Binaries: binaries, Settings: task.Settings}, time.Now()
+	if c := u.env.Record().Spec; c != nil {
+		to.Databases = c.Databases
+	}
 	to.Slots, u.drained = slices.DeleteFunc(u.drained, func(slot string) bool { return !a.Protects(slot) }), nil
 	if kind == nodeplan.ActUpgrade {
 		err = host.Convert(ctx, to)

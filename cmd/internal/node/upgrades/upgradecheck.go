@@ -276,6 +276,7 @@ func (u *Upgrader) target(ctx context.Context, c *spec.Cluster) (*instance.Insta
 	rec := u.env.Record()
 	libraries := spec.ExtensionLibraries(rec.Spec, c, rec.Libraries, rec.PendingObjects)
 	to := upgrade.Target{Settings: pgconf.SettingsFor(c, n, libraries...), HBA: pgconf.HBAFor(c, u.latest.Assignment().TLS)}
+	to.Databases = c.Databases
 	for _, slot := range rec.Slots.Protected() {
 		to.Slots = append(to.Slots, slot.Name)
 	}
