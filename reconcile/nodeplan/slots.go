@@ -88,23 +88,46 @@ type CopyRestart struct {
 	History CopyHistory
 	Slot    pg.SlotDefinition
 	At      time.Time
+	// Dropped is set once the slot is no longer protected. Another slot may have its name later.
+	Dropped bool
 }
 
 // CopyRestarts is a list of restarts. Its methods do not modify it.
 type CopyRestarts []CopyRestart
 
-// Recent returns the restarts that still count, for the slots that an assignment protects.
-func (l CopyRestarts) Recent(a state.Assignment, now time.Time) CopyRestarts {
-	return slices.DeleteFunc(slices.Clone(l), func(r CopyRestart) bool {
-		return !a.Protects(r.Slot.Name) || now.Sub(r.At) >= copyRestartPeriod
-	})
+// Recent returns the restarts that still count, and marks those for slots that an assignment does not protect.
+func (l CopyRestarts) Recent(a state.Assignment, now time.Time) (recent CopyRestarts) {
+	for _, r := range l {
+		if now.Sub(r.At) < copyRestartPeriod {
+			r.Dropped = r.Dropped || !a.Protects(r.Slot.Name)
+			recent = append(recent, r)
+		}
+	}
+	return recent
+}
+
+// firstMinSlotAge is the result of MinSlotAge after one restart for a slot that was then dropped.
+const firstMinSlotAge = 15 * time.Second
+
+// MinSlotAge returns how long an undeclared slot must have existed before a standby is restarted for it. It is zero unless
+// a recent restart was for a slot that has been dropped since, and doubles with each such restart. A client that keeps
+// creating and dropping slots therefore causes few restarts.
+func (l CopyRestarts) MinSlotAge(history CopyHistory, now time.Time) (age time.Duration) {
+	var previous time.Time // one restart has an entry for each of its slots
+	for _, r := range l {
+		if r.Dropped && r.History == history && now.Sub(r.At) < copyRestartPeriod && !r.At.Equal(previous) {
+			age = max(2*age, firstMinSlotAge)
+			previous = r.At
+		}
+	}
+	return age
 }
 
 // Blocker returns why another restart for a slot is unlikely to help, or an empty string.
 func (l CopyRestarts) Blocker(history CopyHistory, slot pg.SlotDefinition, now time.Time) string {
 	n := 0
 	for _, r := range l {
-		if r.History == history && r.Slot == slot && now.Sub(r.At) < copyRestartPeriod {
+		if r.History == history && r.Slot == slot && !r.Dropped && now.Sub(r.At) < copyRestartPeriod {
 			n++
 		}
 	}

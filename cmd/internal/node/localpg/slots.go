@@ -1,6 +1,7 @@
 package localpg
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/node/control"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance"
@@ -65,6 +67,8 @@ func dropSlot(ctx context.Context, inst *instance.Instance, name string) error {
 // It is safe for concurrent use.
 type PrimaryWAL struct {
 	log zerolog.Logger
+	// inactiveSince is when the slot of each disconnected node was first seen unused. Only advanceSlots uses it.
+	inactiveSince map[string]time.Time
 
 	mu sync.Mutex // guards the fields below
 	// primarySlots holds the position from which each slot on the primary retains WAL. primaryLSN is the last known end
@@ -108,7 +112,7 @@ func (p *PrimaryWAL) ReplayLag(replayed pg.LSN) (lag pg.Bytes, known bool) {
 // slotAdvanceInterval is how often a node advances its slots.
 const slotAdvanceInterval = 10 * time.Second
 
-// advanceSlots applies nodeplan.SlotsToAdvance, at most once per slotAdvanceInterval.
+// advanceSlots applies nodeplan.SlotsToAdvance and releaseRows, at most once per slotAdvanceInterval.
 func (p *PrimaryWAL) advanceSlots(ctx context.Context, inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) {
 	p.mu.Lock()
 	due := observed.Server.State == pg.ServerRunning && time.Since(p.slotsAdvancedAt) > slotAdvanceInterval
@@ -121,6 +125,7 @@ func (p *PrimaryWAL) advanceSlots(ctx context.Context, inst *instance.Instance, 
 	if !due {
 		return
 	}
+	p.releaseRows(ctx, inst.Slots.ReleaseRows, observed.Server, time.Now())
 	for _, slot := range nodeplan.SlotsToAdvance(a, observed.Server, primarySlots) {
 		err := inst.Slots.AdvanceSlot(ctx, slot.Name, slot.RestartLSN)
 		if err == nil && strings.HasPrefix(slot.Name, pg.SlotPrefix) {
@@ -131,4 +136,28 @@ func (p *PrimaryWAL) advanceSlots(ctx context.Context, inst *instance.Instance, 
 				Msg("could not advance the replication slot; it keeps more WAL than necessary until the next attempt")
 		}
 	}
+}
+
+// feedbackGrace is how long the queries of a disconnected standby hold back VACUUM. Those that outlast it may be canceled
+// when the standby reconnects.
+const feedbackGrace = time.Minute
+
+// releaseRows calls release for the slots of the nodes that have been disconnected for feedbackGrace, and again after each
+// further such period.
+func (p *PrimaryWAL) releaseRows(ctx context.Context, release func(context.Context, string) error, s pg.Server, now time.Time) {
+	ctx, cancel := context.WithTimeout(ctx, control.ProbeTimeout)
+	defer cancel()
+	inactiveSince := map[string]time.Time{}
+	for _, slot := range s.Slots {
+		if slot.Active || !strings.HasPrefix(slot.Name, pg.SlotPrefix) {
+			continue
+		}
+		since := cmp.Or(p.inactiveSince[slot.Name], now)
+		if now.Sub(since) < feedbackGrace {
+			inactiveSince[slot.Name] = since
+		} else if err := release(ctx, slot.Name); err != nil { // the condition vacuum_held reports a lasting failure
+			p.log.Debug().Err(err).Str("slot", slot.Name).Msg("a disconnected standby still holds back VACUUM")
+		}
+	}
+	p.inactiveSince = inactiveSince
 }

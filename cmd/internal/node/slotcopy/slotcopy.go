@@ -50,6 +50,8 @@ type Keeper struct {
 	staged   staged
 	problem  string
 	restarts nodeplan.CopyRestarts
+	// assignedAt is when each protected slot was first seen in an assignment. It is replaced, never modified.
+	assignedAt map[string]time.Time
 }
 
 // staged holds the copies that one run of a standby could load. Their positions are in WAL that it has replayed.
@@ -95,8 +97,9 @@ func (k *Keeper) Install(inst *instance.Instance, a state.Assignment) {
 	k.mu.Lock()
 	s := k.staged
 	k.staged = staged{}
+	now := time.Now()
 	for slot := range s.copies {
-		k.restarts = append(k.restarts, nodeplan.CopyRestart{History: s.history, Slot: slot, At: time.Now()})
+		k.restarts = append(k.restarts, nodeplan.CopyRestart{History: s.history, Slot: slot, At: now})
 	}
 	k.mu.Unlock()
 	if len(s.copies) == 0 || nodeplan.CopyBlocker(a, s.server) != "" {
@@ -128,13 +131,17 @@ func (k *Keeper) task() (task, state.Assignment, pg.Server) {
 // Run keeps the copies until ctx is done. It always returns nil.
 func (k *Keeper) Run(ctx context.Context) error {
 	var last task
+	var serial uint64
 	var due time.Time
 	for failures := 0; clock.Sleep(ctx, poll); {
 		t, a, server := k.task()
 		if t != last {
 			last, due, failures = t, time.Time{}, 0
 			k.setProblem(nil)
-			k.forgetRestarts(a)
+		}
+		if a.Serial != serial {
+			serial = a.Serial
+			k.trackSlots(a, time.Now())
 		}
 		if t == (task{}) || time.Now().Before(due) {
 			continue
@@ -154,11 +161,23 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return nil
 }
 
-// forgetRestarts removes the old restarts, and those for slots that have been dropped.
-func (k *Keeper) forgetRestarts(a state.Assignment) {
+// trackSlots records which slots a new assignment has added and removed.
+func (k *Keeper) trackSlots(a state.Assignment, now time.Time) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.restarts = k.restarts.Recent(a, time.Now())
+	k.restarts = k.restarts.Recent(a, now)
+	assignedAt := make(map[string]time.Time, len(a.ProtectedSlots))
+	for _, slot := range a.ProtectedSlots {
+		assignedAt[slot.Name] = cmp.Or(k.assignedAt[slot.Name], now)
+	}
+	k.assignedAt = assignedAt
+	// The copy of a dropped slot must not be loaded for a later slot with that name, whose consumer would receive changes
+	// from before its creation.
+	for slot := range k.staged.copies {
+		if !a.Protects(slot.Name) {
+			delete(k.staged.copies, slot)
+		}
+	}
 }
 
 func (k *Keeper) setProblem(err error) {
@@ -230,10 +249,14 @@ func (r *round) close() {
 // stage replaces the staged copies with those of the slots that the standby lacks.
 func (r *round) stage(ctx context.Context) (err error) {
 	r.mu.Lock()
-	earlier := r.restarts
+	earlier, assignedAt := r.restarts, r.assignedAt
 	r.mu.Unlock()
 	next := staged{nodeplan.CopyHistoryOf(r.a, r.latest.Observation().Data), r.standby, map[pg.SlotDefinition]*standby.SlotCopy{}}
 	for _, slot := range nodeplan.SlotsToCopy(r.a, r.standby) {
+		mayBeShortLived := time.Since(assignedAt[slot.Name]) < earlier.MinSlotAge(next.history, time.Now())
+		if mayBeShortLived && !r.a.Declares(slot.Name) {
+			continue
+		}
 		failure := r.request(ctx, func(ctx context.Context, source *standby.SlotSource) error {
 			if blocker := cmp.Or(nodeplan.CopyBlocker(r.a, r.standby), earlier.Blocker(next.history, slot, time.Now())); blocker != "" {
 				return errors.New(blocker)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/node/local"
@@ -154,5 +155,56 @@ func TestASlotThatCannotBeCopiedDoesNotHoldBackTheOthers(t *testing.T) {
 	<-stopped
 	if !p.restart() {
 		t.Error("the other slot was not copied")
+	}
+}
+
+func TestASlotThatIsCreatedAgainGetsNoOldCopyAndNoImmediateRestart(t *testing.T) {
+	p := newPair(t)
+	createAgain := func(age time.Duration) {
+		p.trackSlots(state.Assignment{}, time.Now())
+		p.trackSlots(p.assignment, time.Now().Add(-age))
+	}
+	isLoadable := func() bool { return len(p.Report(p.observe()).Loadable) > 0 }
+	p.mustRunRound()
+	createAgain(0)
+	if isLoadable() {
+		t.Error("the copy of the dropped slot is still staged")
+	}
+
+	p.mustRunRound()
+	p.restart()
+	p.standby.SQL(t, "SELECT pg_drop_replication_slot('cdc')::text")
+	for age, want := range map[time.Duration]bool{0: false, time.Minute: true} {
+		p.observe()
+		createAgain(age)
+		p.mustRunRound()
+		if got := isLoadable(); got != want {
+			t.Errorf("at the age %s, loadable is %t, want %t", age, got, want)
+		}
+	}
+}
+
+func TestALostStandbyKeepsItsWALAndCatalogRowsButNoOtherRows(t *testing.T) {
+	p := newPair(t)
+	p.standby.SQL(t, "ALTER SYSTEM SET hot_standby_feedback = on")
+	p.standby.SQL(t, "ALTER SYSTEM SET wal_receiver_status_interval = '1s'")
+	p.mustRunRound()
+	p.restart()
+	name := p.observe().Receiver.Slot
+	slot := func(column string) string {
+		return p.primary.SQL(t, "SELECT concat("+column+") FROM pg_replication_slots WHERE slot_name = '"+name+"'")
+	}
+	pgtest.WaitFor(t, "the feedback", func() bool { return slot("xmin") != "" && slot("catalog_xmin") != "" })
+	p.standby.MustStop(t)
+	pgtest.WaitFor(t, "the slot to be free", func() bool { return slot("active") == "f" })
+	p.consume()
+
+	const kept = "restart_lsn, ' ', catalog_xmin"
+	before := slot(kept)
+	if err := p.primary.Slots.ReleaseRows(t.Context(), name); err != nil {
+		t.Fatal(err)
+	}
+	if xmin, after := slot("xmin"), slot(kept); xmin != "" || after != before {
+		t.Errorf("got the xmin %q with %s, want none with %s", xmin, after, before)
 	}
 }
