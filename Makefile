@@ -146,7 +146,8 @@ integration-clusters: integration-prerequisites
 	    gitea=$$(.ci/gitea.sh); drivers=$$(.ci/drivers.sh); cron=$$(.ci/pg_cron.sh); \
 	    export RAM_TEST_GITEA=$$gitea RAM_TEST_DRIVERS=$$drivers RAM_TEST_PG_CRON=$$cron; \
 	  fi; \
-	  RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) \
+	  pgbouncer=$$(.ci/pgbouncer.sh || true); \
+	  RAM_TEST_BINDIRS=$$postgres RAM_TEST_PGBOUNCER=$$pgbouncer $(RUNTESTS) -strict -tests -- $(TESTFLAGS) \
 	  -p $(words $(CLUSTER_TESTS)) -parallel 6 -run '$(RUN)' -skip '^TestMainPath' $(CLUSTER_TESTS)
 
 # The race detector makes compression and checksums several times slower. Each commit therefore uses it only for the

@@ -16,6 +16,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile/pooling"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 const (
@@ -45,7 +46,8 @@ const readerAvoidPeriod = 3 * time.Second
 // observeQuery needs no privileges. The name of a WAL file begins with the timeline.
 const observeQuery = `SELECT NOT pg_is_in_recovery(), (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint,
   CASE WHEN pg_is_in_recovery() THEN '0' ELSE left(pg_walfile_name(pg_current_wal_lsn()), 8) END,
-  CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END`
+  CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END,
+  current_setting('` + state.AdmissionSetting + `', true)`
 
 // watch polls servers continuously for their role and position.
 type watch struct {
@@ -192,6 +194,9 @@ func observe(ctx context.Context, conn *pgconn.PgConn, server pooling.Server) (p
 		return pooling.Observation{}, fmt.Errorf("node %s returned an unexpected result", server.Node)
 	}
 	row := results[0].Rows[0]
+	if state.Admission(row[4]) == state.AdmissionClosed {
+		return pooling.Observation{Server: server}, nil // it would reject writers and readers alike
+	}
 	s := pooling.Observation{Server: server, Primary: string(row[0]) == "t"}
 	if s.Started, err = strconv.ParseInt(string(row[1]), 10, 64); err != nil {
 		return s, err

@@ -8,13 +8,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// AdmissionSetting has the state.Admission for which pg_hba.conf was written. PostgreSQL ignores it, but loads both at the
-// same time. It is absent from the files of an open server.
-const AdmissionSetting = "ram.admission"
-
 // WrittenAdmission returns the admission in configuration files.
 func WrittenAdmission(f pg.ConfigFiles) state.Admission {
-	if strings.Contains(f.Managed, "\n"+AdmissionSetting+" = '"+string(state.AdmissionClosed)+"'\n") {
+	if strings.Contains(f.Managed, "\n"+state.AdmissionSetting+" = '"+string(state.AdmissionClosed)+"'\n") {
 		return state.AdmissionClosed
 	}
 	return state.AdmissionOpen
@@ -22,15 +18,11 @@ func WrittenAdmission(f pg.ConfigFiles) state.Admission {
 
 // LoadedAdmission returns the admission that a server has loaded. It is meaningful only if the server could be queried.
 func LoadedAdmission(s pg.Server) state.Admission {
-	return state.Admission(s.Settings[AdmissionSetting])
+	return state.Admission(s.Settings[state.AdmissionSetting])
 }
 
-// RolesWhileClosed returns the roles that can log in to a closed server. The role of the poolers is not among them, so that
-// they route no client to it.
-func RolesWhileClosed() []string { return []string{pg.OwnSuperuser, state.ReplicationRole} }
-
 // closedHBA returns the lines of pg_hba.conf for a closed server, given the assigned ones. It keeps those for
-// RolesWhileClosed. The others are omitted and not merely overridden, because PostgreSQL would keep its previous rules if
+// OwnRoles. The others are omitted and not merely overridden, because PostgreSQL would keep its previous rules if
 // one of them were invalid.
 func closedHBA(assigned []string) []string {
 	const roleField = 2
@@ -40,12 +32,9 @@ func closedHBA(assigned []string) []string {
 		if len(fields) <= roleField {
 			continue
 		}
-		switch roles := fields[roleField]; {
-		case slices.Contains(RolesWhileClosed(), roles):
+		roles := fields[roleField]
+		if slices.Contains(OwnRoles(), roles) || roles == strings.Join(OwnRoles(), ",") { // see linesForOwnRoles
 			lines = append(lines, line)
-		case roles == strings.Join(OwnRoles(), ","): // see linesForOwnRoles
-			fields[roleField] = strings.Join(RolesWhileClosed(), ",")
-			lines = append(lines, strings.Join(fields, " "))
 		}
 	}
 	// The lines that the drift policy keeps come after these.

@@ -150,7 +150,7 @@ func managedSettings(a state.Assignment, host HostValues) map[string]string {
 		delete(settings, pg.OutputPluginsSetting)
 	}
 	if host.Admission != state.AdmissionOpen {
-		settings[AdmissionSetting] = string(host.Admission)
+		settings[state.AdmissionSetting] = string(host.Admission)
 	}
 	settings[SerialSetting] = strconv.FormatUint(a.Serial, 10)
 	if a.TLS >= state.TLSOffered {

@@ -56,7 +56,7 @@ const retrySetting, fastRetry, slowRetry = "wal_retrieve_retry_interval", "100ms
 func WatchedSettings() []string {
 	return append([]string{
 		SyncNamesSetting, PortSetting, ListenSetting, SlotSetting, SerialSetting,
-		StartedSetting, AdmissionSetting, walLevelSetting, pg.OutputPluginsSetting,
+		StartedSetting, state.AdmissionSetting, walLevelSetting, pg.OutputPluginsSetting,
 	}, HotStandbyMinimums...)
 }
 

@@ -12,10 +12,14 @@ type Admission string
 const (
 	// AdmissionOpen means that the assigned pg_hba.conf applies.
 	AdmissionOpen Admission = ""
-	// AdmissionClosed means that only ramd and the standbys can log in. A new primary is closed for as long as a logical
+	// AdmissionClosed means that only ram's own roles can log in. A new primary is closed for as long as a logical
 	// consumer could miss its commits.
 	AdmissionClosed Admission = "closed"
 )
+
+// AdmissionSetting is the parameter with the Admission for which pg_hba.conf was written. PostgreSQL ignores it, but loads
+// both at the same time. It is absent from the files of an open server.
+const AdmissionSetting = "ram.admission"
 
 // OpenToApplications reports whether the server runs as a primary and admits applications.
 func (r Report) OpenToApplications() bool {

@@ -18,7 +18,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/pg/instance/upgrade"
 	"github.com/ramhq/ram/reconcile/nodeplan"
-	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -221,7 +220,8 @@ func promote(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, admission state.Admission, server pg.Server,
 ) error {
 	if admission == state.AdmissionClosed && !server.AwaitsSnapshot() { // without a snapshot it has had no sessions
-		if err := inst.Clients.Disconnect(ctx, pgconf.RolesWhileClosed()); err != nil {
+		// The poolers are disconnected too, which makes them move their readers to another server at once.
+		if err := inst.Clients.Disconnect(ctx, []string{pg.OwnSuperuser, state.ReplicationRole}); err != nil {
 			return err
 		}
 	}
