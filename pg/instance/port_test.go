@@ -14,11 +14,16 @@ func TestMayListenComparesAddresses(t *testing.T) {
 		want    map[string]bool
 	}{
 		{"127.0.0.1:0", map[string]bool{"127.0.0.1": true, "127.0.0.2": false, "::1": false}},
-		{"0.0.0.0:0", map[string]bool{"127.0.0.1": true, "127.0.0.2": true}},
+		{"0.0.0.0:0", map[string]bool{"127.0.0.1": true, "127.0.0.2": true, "::1": false}},
 		{"[::1]:0", map[string]bool{"127.0.0.1": false, "::1": true}},
-		{"[::]:0", map[string]bool{"127.0.0.2": true, "::1": true}},
+		{"[::]:0", map[string]bool{"127.0.0.2": false, "::1": true}},
 	} {
-		listener, err := net.Listen("tcp", c.listens)
+		// Like PostgreSQL's, these sockets serve one address family. With "tcp", a wildcard would serve both.
+		network := "tcp4"
+		if c.listens[0] == '[' {
+			network = "tcp6"
+		}
+		listener, err := net.Listen(network, c.listens)
 		if err != nil {
 			t.Log(err) // a host without IPv6
 			continue
