@@ -34,7 +34,8 @@ const loadLead = 25 * time.Second
 func (s *soak) createLoadTables() {
 	s.Pgbench("--initialize", "--quiet", "--scale", strconv.Itoa(BusyScale))
 	s.query("CREATE TABLE orders (number bigint PRIMARY KEY); GRANT ALL ON orders, pgbench_accounts TO app")
-	s.SyncVolumes() // the servers of the option adopted were created without fsync
+	s.query("CHECKPOINT") // a backup from a standby includes all WAL since the last one
+	s.SyncVolumes()       // the servers of the option adopted were created without fsync
 }
 
 // startLoad starts pgbench, lib/pq and pgx, each both directly and on the route of applicationConfig. finish must be
