@@ -167,3 +167,26 @@ func parseChecks(text string) ([]string, error) {
 	}
 	return names, nil
 }
+
+// The check planned depends on the wording of two logs.
+func TestSoakDetectsCrashesAndClones(t *testing.T) {
+	s := &soak{Cluster: formed(t, threeNodes, LongLease)}
+	standby := s.Others(s.Primary())[0]
+	expect := func(text string, cause func()) {
+		t.Helper()
+		s.beginPlanned()
+		postmaster := s.Postmaster(standby)
+		cause()
+		s.Until("a new server runs", func() bool {
+			replaced := s.Postmaster(standby) != postmaster
+			_, err := s.tryQuery(standby, "SELECT 1")
+			return replaced && err == nil
+		})
+		s.AwaitConverged()
+		if err := s.endPlanned(); err == nil || !strings.Contains(err.Error(), text) {
+			t.Errorf("the check returned %v, want an error with %q", err, text)
+		}
+	}
+	expect(`"act":"clone"`, func() { s.CtlOK("reinit", standby, "--auto-approve") })
+	expect("was interrupted", func() { s.KillPostmaster(standby) })
+}
