@@ -181,6 +181,12 @@ func (d *deployment) startReads(accounts int, nodes ...string) (wait func() floa
 
 func (d *deployment) measureIdleCPU() sample {
 	d.prepareHotSet(d.accounts())
+	if d.contender == ramBusy { // the cluster is not idle while it makes up for the power cut in prepareHotSet
+		d.Until("ram has analyzed the tables", func() bool {
+			return d.Query(d.primary(), `SELECT (coalesce(last_analyze, last_autoanalyze) IS NOT NULL)::text
+				FROM pg_stat_user_tables WHERE relname = 'pgbench_accounts'`)[0] == "true"
+		})
+	}
 	used := func() (total time.Duration) {
 		for _, node := range d.Nodes() {
 			total += d.NodeCPU(node)
