@@ -29,7 +29,7 @@ func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 		{"the archive has the WAL", gone + ", fetched 1s", true, false, "it needs WAL that primary a no longer has, and gets it from the archive"},
 		{"the archive has supplied WAL for a long time", gone + ", apart 1h, fetched 1s", true, false, "it needs WAL that primary a no longer has, and gets it from the archive"},
 		{"the archive lacks the WAL", gone + ", apart 2m", true, true, "if the archive lacks it too, ramd will re-clone it"},
-		{"the archive has only part of the WAL", gone + ", apart 1h, fetched 2m", true, true, "no longer has"},
+		{"the archive has only part of the WAL", gone + ", apart 1h, fetched 2m", true, true, "ramd will re-clone it"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			w := reconciletest.ConvergedWorld(t, "a b c")
@@ -68,5 +68,17 @@ func TestAStandbyThatReplaysLocalWALIsNotRecloned(t *testing.T) {
 	}
 	if c := status.Of(w.Record, obs, plan, status.RaftStatus{HasQuorum: true}).Nodes[2]; !strings.Contains(c.Reason, "is replaying its local WAL") {
 		t.Errorf("node c is %s with reason %q; want a reason that mentions its local WAL", c.State, c.Reason)
+	}
+}
+
+func TestAStandbyThatReplaysTheArchiveShowsNoOldError(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	obs := reconciletest.Observe(t, w, "c idle, apart 5m, fetched 1s")
+	view := obs.Nodes["c"]
+	view.Report.ReceiverError = "requested WAL segment has already been removed"
+	obs.Nodes["c"] = view
+	got := status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Nodes[2].Reason
+	if want := "it is replaying WAL from the archive, and will stream afterwards"; got != want {
+		t.Errorf("the reason is %q, want %q", got, want)
 	}
 }

@@ -12,6 +12,11 @@ import (
 // fetchPause is how long a standby may get no new WAL from the archive and still be shown as getting it.
 const fetchPause = 15 * time.Second
 
+// fetchesFromArchive reports whether a standby that does not stream has just received new WAL from the archive.
+func fetchesFromArchive(r state.Report) bool {
+	return r.SinceArchiveFetch > 0 && r.SinceArchiveFetch < min(r.NotStreamingFor, fetchPause)
+}
+
 // missingWALReason describes the WAL that a standby lacks, and how it will be obtained. It returns an empty string if the
 // primary can send it.
 func missingWALReason(node string, rec *state.Record, view, primary state.NodeView) string {
@@ -39,10 +44,11 @@ func missingWALReason(node string, rec *state.Record, view, primary state.NodeVi
 	if r.Server.AwaitedWAL != 0 && r.Server.AwaitedWAL >= primary.Report.Server.OldestWAL {
 		needs = fmt.Sprintf("it needs WAL that primary %s does not send", rec.Primary)
 	}
-	fetching := r.SinceArchiveFetch > 0 && r.SinceArchiveFetch < min(r.NotStreamingFor, fetchPause)
 	switch missing := reconcile.MissingWAL(node, view, primary); {
-	case starting && fetching:
+	case starting && fetchesFromArchive(r):
 		return needs + ", and gets it from the archive"
+	case fetchesFromArchive(r):
+		return "it is replaying WAL from the archive, and will stream afterwards"
 	case !missing && r.Server.AwaitedWAL != 0:
 		return fmt.Sprintf("it waits for WAL from primary %s, and accepts no connections until it arrives", rec.Primary)
 	case !missing && view.Running() && r.Server.Recovery && !r.Server.AllWALRead:

@@ -385,7 +385,9 @@ func (s *NodeStatus) addHealth(rec *state.Record, obs state.Observed, view state
 	if !s.Healthy && s.Reason == "" && s.State == NodeRunning {
 		s.Reason = unhealthyReason(s.Role, assigned, view.SinceReport)
 	}
-	if !s.Healthy && view.Reachable && r.ReceiverError != "" && r.Problem == nil {
+	// A standby does not try to connect while the archive has more WAL, so its last error may be long resolved.
+	receiverFails := r.ReceiverError != "" && r.Problem == nil && !fetchesFromArchive(r)
+	if !s.Healthy && view.Reachable && receiverFails {
 		s.Reason = cmp.Or(s.Reason, "it receives no WAL") + ": " + r.ReceiverError
 	}
 }
