@@ -209,3 +209,14 @@ func TestASyncSetWaitsForALaggingStandby(t *testing.T) {
 		}
 	}
 }
+
+func TestALaggingStandbyDoesNotKeepOthersOutOfADegradedSyncSet(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c; k=2; on_standby_loss=degrade")
+	degraded := *w.Record
+	degraded.Sync = state.SyncState{}
+	s, _ := stepOf(reconcile.Diff(degraded.Spec, &degraded, reconciletest.Observe(t, w, "c lags 9s")), "sync/a")
+	want := state.SyncSet{K: 1, Members: []string{"b"}}
+	if s.Change() == nil || !state.EqualSyncSets(*s.Change().Sync, want) {
+		t.Errorf("got %+v, want a change to %+v", s, want)
+	}
+}

@@ -41,6 +41,10 @@ func (d *syncPlanner) planSync() {
 	}
 	newest := sets.Target()
 	laggard := d.laggardIn(next)
+	if partial := d.withoutLaggards(next); laggard != "" && partial.K > newest.K {
+		// Degraded replication regains the copies that it can have without waiting.
+		next, laggard = partial, ""
+	}
 	switch {
 	case !sets.Settled() && d.syncSetEffective(current, newest):
 		s.change = &state.StateChange{Sync: &newest, SyncActivated: true}
@@ -73,6 +77,13 @@ func (d *syncPlanner) laggardIn(next state.SyncSet) string {
 		return "" // the spec prefers waiting commits to too few copies
 	}
 	return d.obs.AwaitedLaggard(d.rec, next)
+}
+
+// withoutLaggards returns a sync set without its lagging members, in which commits wait for at most all others.
+func (d *syncPlanner) withoutLaggards(set state.SyncSet) state.SyncSet {
+	set.Members = slices.DeleteFunc(slices.Clone(set.Members), func(name string) bool { return d.obs.Lags(d.rec, name) })
+	set.K = min(set.K, len(set.Members))
+	return set
 }
 
 // syncWaitReason returns the condition that the new sync set waits for. It returns an empty string if the set waits for
