@@ -24,6 +24,8 @@ func leaveLostEndpoint(rec *state.Record, obs state.Observed) *state.BeginFailov
 		return nil
 	case obs.Lags(rec, next), standby.Server.ReplayStuck(), len(rec.Slots.MissingOn(standby.Server)) > 0:
 		return nil
+	case state.ReplayLag(next, standby.Server, primary.Report.Server) > MaxSwitchoverLag:
+		return nil // all writes would stop for its replay, even if the address returns
 	}
 	return begin(rec, state.Failover{
 		Kind: state.KindSwitchover, Phase: state.PhaseDrain, OldPrimary: rec.Primary, Target: next,

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"net/netip"
 	"os"
@@ -62,12 +63,15 @@ type Node struct {
 	leaving atomic.Bool
 
 	// Only the goroutine of Run uses the following fields.
-	calls   sync.WaitGroup
-	tenure  *tenure // nil while this node does not serve the endpoint
-	served  uint64  // see holding.Host
-	held    netip.Addr
-	expires time.Time // when the kernel removes held
-	sent    sentHeartbeat
+	calls  sync.WaitGroup
+	tenure *tenure // nil while this node does not serve the endpoint
+	served uint64  // see holding.Host
+	// denied is the error with which the kernel has forbidden deniedAddress, or nil.
+	denied        error
+	deniedAddress netip.Addr
+	held          netip.Addr
+	expires       time.Time // when the kernel removes held
+	sent          sentHeartbeat
 	// assigned is the latest holder in the cluster state, and assignedAt is when Run first saw it.
 	assigned   state.EndpointHolder
 	assignedAt time.Time
@@ -152,14 +156,21 @@ func (n *Node) update(ctx context.Context, rec *state.Record) time.Duration {
 	case service != nil && n.served != rec.Endpoint.Term:
 		report.Waiting = service.Error()
 	default:
-		if err = n.hold(ctx, rec, &a, until); err == nil {
+		err = n.hold(ctx, rec, &a, until)
+		if err == nil {
 			report = n.tenure.report()
+			n.denied = nil
+		} else if errors.Is(err, fs.ErrPermission) {
+			n.denied, n.deniedAddress = err, a.ip
 		}
 	}
 	report.HasAddress = a.added || a.configured
 	switch {
 	case err != nil:
 		report.Problem = err.Error()
+	case n.denied != nil && n.deniedAddress == a.ip:
+		// Only a holder gets this error. If it ended with the role, the role would keep moving among such hosts.
+		report.Problem = n.denied.Error() + "; permit it, and restart ramd"
 	case n.leaving.Load(): // it must not be chosen as a successor
 		report.Problem = "it is about to stop"
 	}
