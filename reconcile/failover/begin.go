@@ -22,6 +22,8 @@ type Consent struct {
 	OldPrimaryStopped bool
 	// Unfit permits a switchover to the requested node although it is unfit.
 	Unfit bool
+	// ColdCache accepts a successor that has not loaded the primary's hot blocks.
+	ColdCache bool
 	// Site is a passive site that is to become active. The requested node must be in it; see TargetIn.
 	Site string
 }

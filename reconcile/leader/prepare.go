@@ -3,7 +3,6 @@ package leader
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/pooling"
@@ -18,12 +17,10 @@ const (
 	optional necessity = iota
 	// remedial stops may be the remedy for a server that cannot checkpoint, so only open transactions postpone them.
 	remedial
-	// urgent stops are never postponed, and wait for the checkpoints for at most urgentCheckpointTimeout.
+	// urgent stops are never postponed. They still wait for the checkpoints, because a shutdown would first complete
+	// the one in progress, and the lease would expire meanwhile.
 	urgent
 )
-
-// urgentCheckpointTimeout is short because the primary's disk is about to fill up.
-const urgentCheckpointTimeout = 10 * time.Second
 
 // preparation is the work that precedes a planned stop of the primary: checkpoints, and then a hold of the poolers'
 // clients. It revokes nothing, so it can be abandoned at any time.
@@ -32,7 +29,6 @@ type preparation struct {
 	checkpointed     <-chan struct{}
 	checkpointErr    error
 	cancelCheckpoint context.CancelFunc
-	began            time.Time
 	// held is closed when all clients are held, after which open is valid. It is nil until the hold begins.
 	held <-chan struct{}
 	open []pooling.OpenTransaction
@@ -48,8 +44,7 @@ func (l *leadership) readyToStop(ctx context.Context, rec *state.Record, need ne
 	}
 	p := l.preparing
 	if !finished(p.checkpointed) {
-		overdue := need == urgent && time.Since(p.began) > urgentCheckpointTimeout
-		if overdue || !l.Observed().Nodes[rec.Primary].Reachable {
+		if !l.Observed().Nodes[rec.Primary].Reachable {
 			p.cancelCheckpoint()
 		}
 		return false
@@ -69,7 +64,7 @@ func (l *leadership) readyToStop(ctx context.Context, rec *state.Record, need ne
 
 func (l *leadership) beginPreparation(ctx context.Context, primary string) *preparation {
 	ctx, cancel := context.WithCancel(ctx)
-	p := &preparation{cancelCheckpoint: cancel, began: time.Now()}
+	p := &preparation{cancelCheckpoint: cancel}
 	p.checkpointed = l.inBackground(func() {
 		defer cancel()
 		if l.cfg.PrepareShutdown != nil {

@@ -22,6 +22,8 @@ type FailoverRequest struct {
 	// Force permits an immediate switchover to the node To although its host is unfit for the databases, or it
 	// lacks something that a primary needs.
 	Force bool `json:"force,omitempty"`
+	// ColdCache begins a switchover without waiting for a warm cache, because the host may lose power soon.
+	ColdCache bool `json:"cold_cache,omitempty" api:"internal"`
 	// At is when a switchover begins. Zero means now.
 	At time.Time `json:"at,omitzero"`
 	By string    `json:"by,omitempty"`

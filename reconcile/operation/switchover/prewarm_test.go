@@ -22,12 +22,14 @@ func TestASwitchoverWaitsForAWarmCache(t *testing.T) {
 		to      string
 		cache   state.CacheReport // of node b
 		after   time.Duration
+		consent failover.Consent
 		begins  bool
 		warning string
 	}{
 		{rule: "a report from before the request does not count", to: "b", cache: state.CacheReport{Hot: 1, Cached: 1}},
 		{rule: "only the target counts", to: "b", cache: finished, begins: true},
 		{rule: "without a target, every candidate counts", cache: finished},
+		{rule: "a host that shuts down does not wait", consent: failover.Consent{ColdCache: true}, begins: true},
 		{rule: "the wait is limited", to: "b", after: 2 * time.Minute, begins: true, warning: "not warm after 2m"},
 		{
 			rule: "a problem is only a warning", to: "b", cache: state.CacheReport{FinishedFor: 1, Problem: "no memory"},
@@ -35,7 +37,7 @@ func TestASwitchoverWaitsForAWarmCache(t *testing.T) {
 		},
 	} {
 		obs := w.Observed()
-		start := switchover.Start(w.Record, obs, state.KindSwitchover, c.to, failover.Consent{})
+		start := switchover.Start(w.Record, obs, state.KindSwitchover, c.to, c.consent)
 		rec := reconciletest.Apply(t, w.Record, state.Command{At: ten, Operate: &start})
 		b := obs.Nodes["b"]
 		b.Report.Cache = &c.cache

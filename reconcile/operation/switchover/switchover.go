@@ -83,7 +83,11 @@ func Start(
 ) state.StateChange {
 	if kind == state.KindSwitchover {
 		p := Params{From: rec.Primary, To: to, Site: consent.Site, Force: consent.Unfit, Term: rec.Term + 1}
-		return state.StateChange{Operation: operation.Start(Name, firstPhase(rec, obs), p.summary(), p)}
+		phase := firstPhase(rec, obs)
+		if consent.ColdCache {
+			phase = prepare
+		}
+		return state.StateChange{Operation: operation.Start(Name, phase, p.summary(), p)}
 	}
 	begin := failover.BeginRequested(rec, kind, to, consent)
 	p := Params{From: begin.Failover.OldPrimary, To: to, Site: consent.Site, Term: rec.Term + 1}

@@ -41,11 +41,15 @@ func newCheckpointer(m *membership) *checkpointer {
 
 // prepareShutdown implements leader.Config.PrepareShutdown.
 func (c *checkpointer) prepareShutdown(ctx context.Context, primary string) error {
+	running := false
 	for {
 		response, err := c.awaitOn(ctx, primary, struct{}{})
 		switch {
 		case ctx.Err() != nil:
 			return nil
+		case err != nil && running:
+			// The checkpoint continues without the call, and the shutdown would have to wait for it.
+			clock.Sleep(ctx, reportInterval)
 		case err != nil:
 			// A server that rejects ramd's sessions can still shut down cleanly, and may need the change for that reason.
 			c.log.Warn().Err(err).Str("primary", primary).
@@ -59,6 +63,7 @@ func (c *checkpointer) prepareShutdown(ctx context.Context, primary string) erro
 		case !response.Running:
 			return nil
 		}
+		running = response.Running
 	}
 }
 

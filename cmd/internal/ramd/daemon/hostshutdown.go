@@ -45,7 +45,8 @@ func (d *Daemon) prepareHostShutdown(ctx context.Context) {
 			d.log.Warn().Err(err).Msg("could not switch over before the host shuts down; stopping the primary anyway")
 		}
 	}
-	if m := d.membership.Load(); m != nil && d.record().Primary == name {
+	// Without a leader the lease is about to expire, and only a shutdown checkpoint may outlast it.
+	if m := d.membership.Load(); m != nil && d.record().Primary == name && d.hasLeader() {
 		if err := m.checkpoint(ctx); err != nil {
 			d.log.Warn().Err(err).Msg("could not perform a checkpoint before the shutdown, which may take longer")
 		}
@@ -68,7 +69,7 @@ func (d *Daemon) handOver(ctx context.Context) error {
 	}
 	// With the term, the request is rejected if another node has become the primary meanwhile.
 	begun, err := cluster.Failover(ctx, state.KindSwitchover,
-		api.FailoverRequest{By: "the shutdown of the host of node " + name, Term: &rec.Term})
+		api.FailoverRequest{By: "the shutdown of the host of node " + name, Term: &rec.Term, ColdCache: true})
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}

@@ -73,7 +73,9 @@ func (s *FailoverService) targetOf(kind state.FailoverKind, r api.FailoverReques
 }
 
 func consentOf(r api.FailoverRequest) failover.Consent {
-	return failover.Consent{Loss: r.AcceptLoss, OldPrimaryStopped: r.OldPrimaryStopped, Unfit: r.Force, Site: r.Site}
+	return failover.Consent{
+		Loss: r.AcceptLoss, OldPrimaryStopped: r.OldPrimaryStopped, Unfit: r.Force, ColdCache: r.ColdCache, Site: r.Site,
+	}
 }
 
 // Failover implements api.FailoverService. It starts a failover or a switchover, or schedules a switchover, unless the
