@@ -18,10 +18,11 @@ const (
 )
 
 // PostgreSQL does not record why a subscription is disabled, and its counters do not survive a failover. A subscription
-// without a slot was detached on purpose.
+// without a slot was detached on purpose. PostgreSQL 19 has renamed the counter.
 const subscriptionErrorsQuery = `
-SELECT s.oid, format('%I in database %I', s.subname, datname), datname, subenabled, sync_error_count
-FROM pg_subscription s JOIN pg_database d ON d.oid = subdbid JOIN pg_stat_subscription_stats ON subid = s.oid
+SELECT s.oid, format('%I in database %I', s.subname, datname), datname, subenabled,
+  coalesce(to_jsonb(stats) ->> 'sync_table_error_count', to_jsonb(stats) ->> 'sync_error_count')::bigint
+FROM pg_subscription s JOIN pg_database d ON d.oid = subdbid JOIN pg_stat_subscription_stats stats ON subid = s.oid
 WHERE (subenabled OR subdisableonerr AND subslotname IS NOT NULL) AND NOT pg_is_in_recovery() ORDER BY 2`
 
 // subscriptionErrors is a row of subscriptionErrorsQuery.
