@@ -198,6 +198,8 @@ type Report struct {
 	Rebuild *RebuildProblem `json:"rebuild,omitempty"`
 	// Warnings describe the lasting problems of this ramd that need an operator and that no other field reports.
 	Warnings []string `json:"warnings,omitempty"`
+	// Conditions are the lasting problems that the node has detected itself. No decision reads them.
+	Conditions []Condition `json:"conditions,omitempty" compare:"-"`
 	// FreeSpace is the free space in the file system of the data directory.
 	FreeSpace pg.Bytes `json:"free_space,omitempty"`
 	// Terminated are the latest sessions that have recently filled a disk, oldest first.

@@ -155,6 +155,11 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 		})
 		o.Drift, o.Reverted = mapped(o.Drift, s.RedactDrift), mapped(o.Reverted, s.redactReverted)
 	})
+	r.Conditions = mapped(r.Conditions, func(c Condition) Condition {
+		c.Message = redact(c.Message)
+		c.Remedy = redact(c.Remedy)
+		return c
+	})
 	r.Problem = edited(r.Problem, func(p *Problem) { p.Text = redact(p.Text) })
 	r.Transfer = edited(r.Transfer, func(t *TransferReport) { t.Problem = redact(t.Problem) })
 	r.SlotCopies.Problem = redact(r.SlotCopies.Problem)
