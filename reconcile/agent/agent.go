@@ -143,13 +143,10 @@ type Agent struct {
 	lastStreaming time.Time
 	// lastAdvance is when an observation last had a new WAL position, or a new serial in its stamp.
 	lastAdvance time.Time
-	// lastProbeSuccess is when the last successful probe ended, as a value of activeTime.
-	lastProbeSuccess time.Duration
-	probeSucceeded   bool
-	// probeIdle is set during the pause that follows a successful probe. probeIdleEnded is when the last such pause
-	// ended, as a value of activeTime.
-	probeIdle      bool
-	probeIdleEnded time.Duration
+	// probeUnanswered is set from the start of a probe until one succeeds. unansweredSince is that start, as a value of
+	// activeTime.
+	probeUnanswered bool
+	unansweredSince time.Duration
 	// cancelAction cancels the running action, except for the part that Committed protects; abortAction cancels the
 	// whole action. Both are nil if no action is running.
 	cancelAction, abortAction context.CancelFunc

@@ -33,6 +33,8 @@ type host struct {
 	// observeHangs makes Observe block until its context is done. probeErr is returned by Probe.
 	observeHangs bool
 	probeErr     error
+	// probeDelay is how long Probe takes. It must be set before the agent runs.
+	probeDelay time.Duration
 	// observeGate, unless it is nil, delays each return of Observe until it receives from it.
 	observeGate chan struct{}
 	// errs are the errors that actions return. Actions in blocking run until their context is done. durations overrides
@@ -134,6 +136,7 @@ func (h *host) RenewLease(_ context.Context, _ uint64, until time.Time) error {
 }
 
 func (h *host) Probe(context.Context) error {
+	time.Sleep(h.probeDelay)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.probeErr

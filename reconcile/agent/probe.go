@@ -15,6 +15,7 @@ import (
 func (a *Agent) probeLoop(ctx context.Context) error {
 	for {
 		if a.hasRunningPrimary() {
+			a.beginProbe()
 			probeCtx, cancel := context.WithTimeout(ctx, max(a.timeouts().Lease, time.Second))
 			err := a.cfg.Host.Probe(probeCtx)
 			cancel()
@@ -48,16 +49,10 @@ func (a *Agent) pauseProbes(ctx context.Context) bool {
 		}
 		slept += step
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.probeIdle {
-		a.probeIdle, a.probeIdleEnded = false, a.activeTime()
-	}
 	return true
 }
 
-// probeInterval returns the time between probes. Each probe may take as long as a lease. The interval is short enough
-// that an unresponsive server has failed two probes soon after its lease expires.
+// probeInterval returns the time between probes. A server that hangs is detected after a lease plus at most this time.
 func (a *Agent) probeInterval() time.Duration { return max(a.timeouts().Lease/2, time.Second) }
 
 // hasRunningPrimary reports whether the local server is a primary that should respond. That includes a server that was
@@ -77,31 +72,44 @@ func (a *Agent) recordResponse() {
 	a.lastResponse, a.lastKnown = time.Now(), a.activeTime()
 }
 
+// beginProbe starts the time for which the server is unresponsive, unless the previous probe has failed.
+func (a *Agent) beginProbe() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.probeUnanswered {
+		a.probeUnanswered = true
+		a.unansweredSince = a.activeTime()
+	}
+}
+
 // recordProbe stores the result of a probe. A failure is reported to the leader immediately.
 func (a *Agent) recordProbe(succeeded bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if succeeded {
-		a.lastProbeSuccess, a.probeSucceeded, a.probeIdle = a.activeTime(), true, true
+		a.probeUnanswered = false
 		return
 	}
 	signal(a.reportSignal)
 }
 
-// unresponsiveFor returns how long the local primary has failed every probe, or zero while it responds. The caller
-// holds mu.
+// slowProbe is how long a probe may take before the server is reported as unresponsive.
+const slowProbe = time.Second
+
+// unresponsiveFor returns how long the local primary has failed every probe, or zero while it responds. The pause
+// before the first of those probes does not count: a busy disk would cause a failover by delaying one commit for half
+// a lease. The caller holds mu.
 func (a *Agent) unresponsiveFor() time.Duration {
-	s := a.hostState.Server.State
-	if !a.probeSucceeded || a.probeIdle || a.assignment.Role() != state.RolePrimary ||
-		s != pg.ServerRunning && s != pg.ServerUnresponsive {
+	server := a.hostState.Server.State
+	started := server == pg.ServerRunning || server == pg.ServerUnresponsive
+	if !a.probeUnanswered || !started || a.assignment.Role() != state.RolePrimary {
 		return 0
 	}
-	// If the lease has been shortened, the last pause may have exceeded the interval. The excess does not count.
-	interval := a.probeInterval()
-	if since := a.activeTime() - max(a.lastProbeSuccess, a.probeIdleEnded-interval); since > interval+time.Second {
-		return since
+	waited := a.activeTime() - a.unansweredSince
+	if waited <= slowProbe {
+		return 0
 	}
-	return 0
+	return waited
 }
 
 // watchServer pings the server at every interval until ctx ends, because the host is not observed during an action.

@@ -265,7 +265,7 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 	a.startedPrimary = err == nil && action.Kind == nodeplan.ActStart && assignment.Role() == state.RolePrimary &&
 		!a.hostState.Data.Standby
 	if a.startedPrimary {
-		a.lastProbeSuccess = a.activeTime() // probes that failed during a slow shutdown do not count against this server
+		a.unansweredSince = a.activeTime() // probes that failed during a slow shutdown do not count against this server
 	}
 	if err == nil {
 		a.failure.Succeeded(action)

@@ -171,6 +171,25 @@ func TestAShortenedLeaseDoesNotMakeThePrimaryUnresponsive(t *testing.T) {
 	})
 }
 
+// A checkpoint on a slow disk delays commits for seconds.
+func TestAPrimaryThatRespondsWithinTheLeaseHasNotFailed(t *testing.T) {
+	assigned := primary(1)
+	assigned.Grant.StartPermit = 1
+	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: assigned}}
+	h.state.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: 1}
+	h.probeDelay = timeouts().Lease * 9 / 10
+	run(t, h, l, func(a *agent.Agent) {
+		var longest time.Duration
+		for range 300 {
+			wait(100 * time.Millisecond)
+			longest = max(longest, a.CurrentReport().UnresponsiveFor)
+		}
+		if longest == 0 || longest > h.probeDelay {
+			t.Errorf("a server whose probes take %s is unresponsive for %s", h.probeDelay, longest)
+		}
+	})
+}
+
 func TestAShortenedLeaseAppliesToTheNextProbe(t *testing.T) {
 	assigned := primary(1)
 	assigned.Grant.StartPermit = 1
@@ -184,9 +203,10 @@ func TestAShortenedLeaseAppliesToTheNextProbe(t *testing.T) {
 		h.probeErr = errors.New("timeout")
 		h.mu.Unlock()
 		lease := timeouts().Lease
-		wait(lease + time.Second)
+		limit := lease + lease/2 + time.Second // the next probe begins within half a lease
+		wait(limit)
 		if got := a.CurrentReport().UnresponsiveFor; got < lease || got > 2*lease {
-			t.Errorf("%s after the failure, the server is unresponsive for %s", lease+time.Second, got)
+			t.Errorf("%s after the failure, the server is unresponsive for %s", limit, got)
 		}
 	})
 }
