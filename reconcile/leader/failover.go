@@ -19,7 +19,7 @@ func (l *leadership) handleFailover(ctx context.Context) (more bool) {
 		return false
 	}
 	next := failover.Decide(rec, l.Observed())
-	l.logWaitingFor(next.WaitingFor)
+	l.logWaitingFor(rec, next.WaitingFor)
 	if next.ProbePrimary {
 		l.observer.probePrimary(ctx, rec)
 	}
@@ -99,8 +99,12 @@ func (l *leadership) advanceSpools(ctx context.Context, change *state.StateChang
 }
 
 // logWaitingFor logs the condition that a failover waits for, if it has changed.
-func (l *leadership) logWaitingFor(reason string) {
-	if reason != "" && reason != l.waitingFor {
+func (l *leadership) logWaitingFor(rec *state.Record, reason string) {
+	switch {
+	case reason == "", reason == l.waitingFor:
+	case rec.Failover != nil && rec.Failover.Kind == state.KindSwitchover:
+		l.cfg.Logger.Info().Str("waiting_for", reason).Msg("the switchover cannot promote a standby yet")
+	default:
 		l.cfg.Logger.Warn().Str("waiting_for", reason).Msg("the cluster has no working primary, and no standby can be promoted yet")
 	}
 	l.waitingFor = reason
@@ -167,6 +171,11 @@ func (l *leadership) leavePrimary(ctx context.Context) {
 	idle := (rec.Run == nil || rec.Run.Window != nil) && l.ReadyToDecide()
 	to := failover.BetterLeader(rec, obs)
 	if to == "" || !idle && !failover.MustLeaveZone(rec, obs) {
+		return
+	}
+	if !obs.Nodes[to].HasReceived(rec.Assignments[to]) {
+		// A primary that has just failed still counts as reachable. Raft accepts no command until a transfer to it has
+		// timed out, which would delay the end of the failover.
 		return
 	}
 	if !l.limiter.try("transfer leadership", time.Now()) {

@@ -1,6 +1,7 @@
 package leader_test
 
 import (
+	"cmp"
 	"context"
 	"reflect"
 	"slices"
@@ -22,9 +23,11 @@ import (
 
 // peers simulates the other nodes' view of a primary whose heartbeats can be stopped.
 type peers struct {
-	poolers leader.Poolers // may be nil
-	pooler  bool           // whether the initial spec has a pooler
-	held    func() bool    // whether the pooler of node c holds its clients; may be nil
+	leader    string         // the Raft leader; empty means b
+	transfers atomic.Int32   // of the Raft leadership
+	poolers   leader.Poolers // may be nil
+	pooler    bool           // whether the initial spec has a pooler
+	held      func() bool    // whether the pooler of node c holds its clients; may be nil
 	// checkpoint is leader.Config.PrepareShutdown.
 	checkpoint func(context.Context, string) error
 	// edit, if not nil, modifies each report before it is sent.
@@ -91,7 +94,8 @@ func leadConverged(t *testing.T, p *peers, silent []string, test func(s *store))
 		}
 		l := leader.New(leader.Config{
 			PrepareShutdown: p.checkpoint,
-			Name:            "b", Store: s, Group: group{[]string{"a", "b", "c"}}, Peers: p, Poolers: p.poolers, Logger: zerolog.Nop(),
+			Name:            cmp.Or(p.leader, "b"), Store: s, Group: group{[]string{"a", "b", "c"}, &p.transfers},
+			Peers: p, Poolers: p.poolers, Logger: zerolog.Nop(),
 			UnreachableAfter: 5 * time.Second, Interval: time.Second,
 		})
 		p.wake = l.Wake
@@ -276,4 +280,20 @@ func TestOtherStepsWaitAfterADecisionAboutThePrimary(t *testing.T) {
 			t.Error("a failover that takes longer is not shown as a step")
 		}
 	})
+}
+
+func TestTheLeadershipMovesOnlyToANodeThatHasReceivedItsAssignment(t *testing.T) {
+	for _, received := range []bool{true, false} {
+		p := &peers{leader: "a", edit: func(_ *state.Record, r *state.Report) {
+			if r.Node != "a" && !received {
+				r.Serial--
+			}
+		}}
+		leadConverged(t, p, nil, func(*store) {
+			time.Sleep(10 * time.Second)
+			if transferred := p.transfers.Load() > 0; transferred != received {
+				t.Errorf("assignment received: %t, leadership transferred: %t", received, transferred)
+			}
+		})
+	}
 }

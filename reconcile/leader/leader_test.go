@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -54,7 +55,11 @@ func (s *store) Propose(_ context.Context, cmd state.Command) error {
 }
 
 // group is a Raft group in which every member votes.
-type group struct{ names []string }
+type group struct {
+	names []string
+	// transfers counts the calls of TransferLeadership.
+	transfers *atomic.Int32
+}
 
 func (g group) Members() []state.RaftMember {
 	var list []state.RaftMember
@@ -68,7 +73,10 @@ func (group) SetVoter(context.Context, string, bool) error { return nil }
 
 func (group) SetAddress(context.Context, string, state.RamdAddress) error { return nil }
 
-func (group) TransferLeadership(context.Context, string) error { return nil }
+func (g group) TransferLeadership(context.Context, string) error {
+	g.transfers.Add(1)
+	return nil
+}
 
 func (group) Remove(context.Context, string) error { return nil }
 
@@ -98,7 +106,7 @@ func lead(t *testing.T, test func(c *cluster)) {
 		c.propose(state.Command{Bootstrap: &state.Bootstrap{Cluster: "test", Members: members}})
 		c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Spec: desired, Trigger: state.TriggerApply}})
 		c.leader = leader.New(leader.Config{
-			Name: "a", Store: c.store, Group: group{[]string{"a", "b"}}, Logger: zerolog.Nop(),
+			Name: "a", Store: c.store, Group: group{[]string{"a", "b"}, new(atomic.Int32)}, Logger: zerolog.Nop(),
 			UnreachableAfter: 5 * time.Second, Interval: time.Second,
 			Push: func(node string, _ state.Assignment) {
 				c.mu.Lock()
