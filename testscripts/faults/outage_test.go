@@ -56,6 +56,21 @@ func BenchmarkOutage(b *testing.B) {
 	}
 }
 
+// BenchmarkOutageWithSlot is like BenchmarkOutage for a cluster with a logical slot. Its new primary admits applications
+// only once that slot is safe.
+func BenchmarkOutageWithSlot(b *testing.B) {
+	withSlot := threeNodes
+	withSlot.Cluster = "slot \"declared\" {\n plugin = \"test_decoding\"\n database = \"postgres\"\n}\n"
+	for _, o := range outages {
+		b.Run(o.name, func(b *testing.B) {
+			compareBuilds(b, withSlot, detectAfter(b, "1s"), func(c *Cluster) time.Duration {
+				c.AwaitSlotCopies(2, "declared")
+				return c.measure(o)
+			})
+		})
+	}
+}
+
 // compareBuilds calls measure on a new cluster, and reports like reportOutages. If RAM_BENCH_BASELINE names a directory
 // with the ramd and ramctrl of another build, it alternates with a cluster of that build, and reports like reportPairs.
 func compareBuilds(b *testing.B, s cluster.Spec, timing Timing, measure func(*Cluster) time.Duration) {

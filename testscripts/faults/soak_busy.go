@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"regexp"
 	"slices"
 	"strconv"
 	"sync"
@@ -48,9 +49,9 @@ func (s *soak) startLoad() (finish func()) {
 	direct.User, direct.Password = routed.User, routed.Password
 	clients := []*loadClient{
 		{name: "lib/pq, directly", connector: s.libpqConnector(direct)},
-		{name: "lib/pq", connector: s.libpqConnector(routed)},
+		{name: "lib/pq", connector: s.libpqConnector(routed), routed: s.routesToPrimary()},
 		{name: "pgx, directly", connector: s.pgxConnector(direct)},
-		{name: "pgx", connector: s.pgxConnector(routed)},
+		{name: "pgx", connector: s.pgxConnector(routed), routed: s.routesToPrimary()},
 	}
 	ctx, cancel := context.WithCancel(s.T().Context())
 	var running sync.WaitGroup
@@ -102,12 +103,20 @@ func (s *soak) checkLoad(clients []*loadClient) error {
 type loadClient struct {
 	name      string
 	connector driver.Connector
+	// routed is set if ram chooses the client's server. No session may then be read-only.
+	routed bool
 
 	mu           sync.Mutex
 	acknowledged []int64
 	lastCommit   time.Time
 	lastError    error
+	// readOnlyError is the latest error that was caused by a read-only session.
+	readOnlyError error
 }
+
+// readOnlyMessage matches PostgreSQL's errors for a write in a read-only session, and those of the drivers for
+// target_session_attrs.
+var readOnlyMessage = regexp.MustCompile(`read[- ]only|read-write mode|hot standby`)
 
 // run inserts the next of the numbers into the table orders four times per second, until ctx is done.
 func (c *loadClient) run(ctx context.Context, numbers *atomic.Int64) {
@@ -118,6 +127,9 @@ func (c *loadClient) run(ctx context.Context, numbers *atomic.Int64) {
 		err := insertOrder(ctx, db, number)
 		c.mu.Lock()
 		c.lastError = err
+		if err != nil && readOnlyMessage.MatchString(err.Error()) {
+			c.readOnlyError = fmt.Errorf("at %s: %w", timeOfDay(time.Now()), err)
+		}
 		if err == nil {
 			c.acknowledged = append(c.acknowledged, number)
 			c.lastCommit = time.Now()
@@ -138,10 +150,14 @@ func insertOrder(ctx context.Context, db *sql.DB, number int64) error {
 	return tx.Commit()
 }
 
-// result returns the acknowledged numbers in order, or an error if the client has not committed since a time.
+// result returns the acknowledged numbers in order, or an error if the client has not committed since a time, or
+// was routed to a read-only session.
 func (c *loadClient) result(since time.Time) ([]int64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.routed && c.readOnlyError != nil {
+		return nil, fmt.Errorf("%s: %w", c.name, c.readOnlyError)
+	}
 	if c.lastCommit.Before(since) {
 		return nil, fmt.Errorf("%s: no commit since %s (last error: %v)", c.name, timeOfDay(since), c.lastError)
 	}

@@ -13,8 +13,8 @@ import (
 func (s *soak) checkClients() error {
 	const clients = 10
 	config := s.applicationConfig()
-	if s.layout.has("endpoint") || s.layout.has("pooler") {
-		config.ValidateConnect = nil // every address must lead to the primary
+	if s.routesToPrimary() {
+		config.ValidateConnect = nil
 	}
 	var problems []string
 	for range clients {
@@ -25,6 +25,9 @@ func (s *soak) checkClients() error {
 	}
 	return summarizeErrors("new clients that cannot write", problems)
 }
+
+// routesToPrimary reports whether every address of applicationConfig must lead to the primary.
+func (s *soak) routesToPrimary() bool { return s.layout.has("endpoint") || s.layout.has("pooler") }
 
 // hasSlotCopies reports whether every node that can be promoted is known to have the consumer's slot.
 func (s *soak) hasSlotCopies() bool {
