@@ -20,7 +20,8 @@ names() {
   values code '\bCode += "\K' reconcile/state cmd/internal/ctl/cli
   values role '\bRole += "\K' reconcile/state reconcile/access
   values node-state '\bNodeState += "\K' reconcile/status
-  values condition '\bConditionType += "\K' reconcile/status
+  values condition '\bConditionCode += "\K' reconcile cmd
+  values condition '\bcode: +"\K' reconcile/health
   values event '\b(EventKind|Severity|Topic) += "\K' reconcile/state
   values operation '\b(OperationKind|JobKind) += "\K' reconcile
   values run-state '\bRunState += "\K' reconcile/state

@@ -33,8 +33,22 @@ type Diagnostics struct {
 	// FailingSubscriptions describes at most 10 subscriptions of a primary that do not receive all changes. Each text
 	// begins with the name of the subscription, and continues with the cause.
 	FailingSubscriptions []string `json:"failing_subscriptions,omitempty"`
+	// Load is for display only.
+	Load Load `json:"load,omitzero"`
 	// Error is set if the checks have failed for a minute. The other fields are then out of date.
 	Error string `json:"error,omitempty"`
+}
+
+// Load is a measurement of the use of a server. It includes ramd's own sessions. The zero value means unknown.
+type Load struct {
+	// At is the time of the measurement, on the server's clock.
+	At time.Time `json:"at"`
+	// Connections is the number of client sessions, which MaxConnections limits.
+	Connections    int `json:"connections"`
+	MaxConnections int `json:"max_connections"`
+	// Commits is the sum of pg_stat_database.xact_commit, which counts read-only transactions too. It falls after a
+	// crash, a reset of the statistics and DROP DATABASE.
+	Commits int64 `json:"commits"`
 }
 
 // ServerProcess is a child process of the postmaster.

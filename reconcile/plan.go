@@ -31,8 +31,8 @@ type Plan struct {
 	// Blocked lists the problems that prevent progress, with reasons for the operator.
 	Blocked  []Blocker `json:"blocked"`
 	Warnings []string  `json:"warnings"`
-	// Defects are warnings about the known defects of the releases of PostgreSQL that the cluster runs. They do not
-	// depend on the spec, and Diff does not set them.
+	// Defects has one line if the running release of PostgreSQL has known defects. It does not depend on the spec, and
+	// Diff does not set it.
 	Defects []string `json:"defects,omitempty"`
 	// Undeclared lists the paths of roles, databases, and objects in declared databases that exist but have no block.
 	Undeclared []string `json:"undeclared,omitempty"`

@@ -29,6 +29,6 @@ inhibit_rules:
   - source_matchers: [alertname = "RamNoQuorum"]
     target_matchers: [alertname = "RamNoPrimary"]
     equal: [cluster]
-  - source_matchers: [severity = "critical"]
-    target_matchers: [alertname =~ "RamNodeUnhealthy|RamReplicationLag|RamArchiveBehind"]
+  - source_matchers: [alertname = "RamNoPrimary"]
+    target_matchers: [code =~ "no_primary|failover_in_progress|node_unhealthy|endpoint_unavailable"]
     equal: [cluster]

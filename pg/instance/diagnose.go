@@ -31,6 +31,10 @@ FROM (SELECT datname, age(datfrozenxid) FROM valid ORDER BY 2 DESC, 1 LIMIT 1) x
 SELECT coalesce(sum(checksum_failures), 0)::bigint, coalesce((array_agg(datname ORDER BY checksum_failures DESC))[1], '')
 FROM pg_stat_database WHERE checksum_failures > 0`
 
+	loadQuery = `
+SELECT clock_timestamp(), (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'),
+  current_setting('max_connections')::int, (SELECT sum(pg_stat_get_db_xact_commit(oid))::bigint FROM pg_database)`
+
 	// The archiver appears in pg_stat_activity from PostgreSQL 14 on.
 	processesQuery = `
 SELECT pid, backend_type FROM pg_stat_activity
@@ -107,6 +111,9 @@ func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.
 	batch.Queue(agesQuery).QueryRow(func(row pgx.Row) error {
 		return row.Scan(&d.XID.Database, &d.XID.Age, &d.XID.FreezeMaxAge,
 			&d.MultiXact.Database, &d.MultiXact.Age, &d.MultiXact.FreezeMaxAge)
+	})
+	batch.Queue(loadQuery).QueryRow(func(row pgx.Row) error {
+		return row.Scan(&d.Load.At, &d.Load.Connections, &d.Load.MaxConnections, &d.Load.Commits)
 	})
 	batch.Queue(checksumsQuery).QueryRow(func(row pgx.Row) error { return row.Scan(&d.ChecksumFailures, &d.ChecksumDatabase) })
 	batch.Queue(waitingQuery).QueryRow(func(row pgx.Row) error { return row.Scan(&waiting) })

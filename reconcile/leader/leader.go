@@ -3,6 +3,7 @@ package leader
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -72,6 +74,9 @@ type Leader struct {
 	observer atomic.Pointer[observer] // nil while this node is not the leader
 	// postponed is the latest aborted planned change, or nil if another change has begun since. See postponedFor.
 	postponed atomic.Pointer[postponement]
+
+	trendMu sync.Mutex // guards trend
+	trend   status.Trend
 }
 
 // New returns a Leader that does nothing until Run is called.
@@ -136,4 +141,17 @@ func (l *Leader) ReadyToDecide() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.reports.Complete(rec, time.Now())
+}
+
+// Samples returns the load during the parts of the last hour in which this node was the leader, oldest first.
+func (l *Leader) Samples() []status.Sample {
+	l.trendMu.Lock()
+	defer l.trendMu.Unlock()
+	return l.trend.Samples()
+}
+
+func (l *Leader) addSample(rec *state.Record, obs state.Observed) {
+	l.trendMu.Lock()
+	defer l.trendMu.Unlock()
+	l.trend.Add(rec, obs)
 }

@@ -246,21 +246,21 @@ func TestEventsReportAnUnreachableAndAReturningNode(t *testing.T) {
 	lead(t, func(c *cluster) {
 		c.report(emptyNode("a"))
 		c.report(emptyNode("b"))
-		for range 8 {
+		for range 18 {
 			time.Sleep(time.Second)
 			c.report(emptyNode("a"))
 		}
 		if v := c.leader.Observed().Nodes["b"]; !v.Reported || v.Reachable {
-			t.Errorf("after eight seconds without a report: %+v", v)
+			t.Errorf("after 18 seconds without a report: %+v", v)
 		}
 		c.report(emptyNode("b"))
 		var messages []string
 		for _, e := range c.store.Record().Events {
-			if e.Kind == state.EventNode {
+			if e.Topic == "node_unreachable" {
 				messages = append(messages, e.Message)
 			}
 		}
-		if !slices.Equal(messages, []string{"node b does not respond", "node b responds again"}) {
+		if !slices.Equal(messages, []string{"node b does not respond", "resolved: node b does not respond"}) {
 			t.Errorf("events: %q", messages)
 		}
 	})
@@ -269,7 +269,7 @@ func TestEventsReportAnUnreachableAndAReturningNode(t *testing.T) {
 // A node often fails together with the previous leader, which ran on the same host.
 func TestANewLeaderReportsChangesFromTheLeaderlessPeriod(t *testing.T) {
 	lead(t, func(c *cluster) {
-		for range 7 {
+		for range 17 {
 			c.report(emptyNode("a"))
 			time.Sleep(time.Second)
 		}

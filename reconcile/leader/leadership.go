@@ -17,6 +17,7 @@ import (
 	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -33,8 +34,7 @@ type leadership struct {
 	// lastDecision is when the last decision about the primary was committed.
 	lastDecision time.Time
 	began        time.Time // of this leadership
-	// writesWaitSince is when this leader first saw that commits wait for standbys; zero while they do not.
-	writesWaitSince time.Time
+	conditions   health.Tracker
 	// replan delivers a value when the plan may have changed without an event. It is nil until that first happens.
 	replan <-chan time.Time
 	// changeWanted is set if a planned change of the primary is about to begin in this round, as soon as it is prepared.
@@ -129,12 +129,13 @@ func (l *leadership) reconcile(ctx context.Context) {
 	if failover.MayNeedStandIns(rec, obs) {
 		l.replan = time.After(replanDelay)
 	}
+	l.addSample(rec, obs)
 	l.endOrphanedHold(ctx, rec, obs)
 	plan := reconcile.Diff(rec.Spec, rec, obs)
 	progress := reconcile.UpdateRun(rec, obs, plan)
 	progress.Unfit, progress.Slots = state.UnfitChange(rec, obs), state.ObservedSlotChange(rec, obs)
 	progress.Events = append(progress.Events, status.EventsOf(rec, obs)...)
-	progress.Events = append(progress.Events, status.WaitingWrites(rec, obs, l.writesWaitFor(rec, obs))...)
+	progress.Alerts = l.conditions.Update(rec, obs, health.Of(rec, obs, plan, true), time.Now())
 	if led := time.Since(l.began); led < leaderlessPeriod {
 		progress.Events = append(progress.Events, status.Leaderless(rec, obs, led)...)
 	}
@@ -167,18 +168,6 @@ func (l *leadership) reconcile(ctx context.Context) {
 			l.logError(ctx, "recording the WAL position of the primary", err)
 		}
 	}
-}
-
-// writesWaitFor returns how long this leader has observed commits waiting because too few standbys replicate.
-func (l *leadership) writesWaitFor(rec *state.Record, obs state.Observed) time.Duration {
-	switch {
-	case !status.WritesWait(rec, obs):
-		l.writesWaitSince = time.Time{}
-		return 0
-	case l.writesWaitSince.IsZero():
-		l.writesWaitSince = time.Now()
-	}
-	return time.Since(l.writesWaitSince)
 }
 
 // updateJob records the result of a backup job, begins a job that is due, or stops one that delays a scheduled backup.

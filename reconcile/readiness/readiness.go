@@ -213,10 +213,10 @@ func (r Result) addLinks(rec *state.Record, obs state.Observed) {
 			}
 		case isReached[end{c.To, c.Service}] && !connects[end{c.from, c.Service}]:
 			r.add(c.from, Unmet{Need: need, Lacks: port.outgoing, Peer: c.To, Message: fmt.Sprintf(
-				"it cannot connect to the %s of node %s: %s; %s", port.name, c.To, c.Error, remedy)})
+				"it cannot connect to the %s of node %s: %s; %s", port.name, c.To, c.Error, LinkRemedy)})
 		default:
 			r.add(c.To, Unmet{Need: need, Lacks: port.incoming, Peer: c.from, Message: fmt.Sprintf(
-				"node %s cannot connect to its %s: %s; %s", c.from, port.name, c.Error, remedy)})
+				"node %s cannot connect to its %s: %s; %s", c.from, port.name, c.Error, LinkRemedy)})
 		}
 	}
 	for _, c := range unknown {
@@ -244,7 +244,8 @@ func (r Result) addUnknown(c check, reached bool) {
 
 func (r Result) add(node string, u Unmet) { r[node] = append(r[node], u) }
 
-const remedy = "check the firewalls, and host and ports in the spec"
+// LinkRemedy ends the message about a failed connection, after a semicolon.
+const LinkRemedy = "check the firewalls, and host and ports in the spec"
 
 // ports has, for each service, the abilities that depend on accepting its connections and on making them.
 var ports = map[state.Service]struct {

@@ -188,6 +188,9 @@ type Progress struct {
 	Dropped  []string  `json:"dropped,omitempty"`
 	Finish   bool      `json:"finish,omitempty"`
 	Events   []Event   `json:"events,omitempty"`
+	// Alerts are added to Record.Alerts, or replace those with the same ID. One whose event has the severity Info is
+	// removed instead. Each event is logged, unless it already has a number.
+	Alerts Alerts `json:"alerts,omitempty"`
 	// Incomplete holds RunStep.Incomplete, by step ID, for the dropped steps that were still needed.
 	Incomplete map[string]string `json:"incomplete,omitempty"`
 	// Operations are the state changes that operations make outside any step.
@@ -236,6 +239,6 @@ type RequestAction struct {
 // Empty reports whether the progress changes nothing.
 func (p Progress) Empty() bool {
 	return p.BeginRun == "" && p.Objects == nil && len(p.AddSteps) == 0 && len(p.Started) == 0 && len(p.Done) == 0 &&
-		len(p.Dropped) == 0 && !p.Finish && len(p.Events) == 0 && len(p.AwaitApply) == 0 &&
+		len(p.Dropped) == 0 && !p.Finish && len(p.Events) == 0 && len(p.Alerts) == 0 && len(p.AwaitApply) == 0 &&
 		p.Unfit == nil && p.Slots == nil && p.Window == nil && !p.Resumed && p.RolledOut == 0 && len(p.Operations) == 0
 }

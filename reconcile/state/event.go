@@ -38,31 +38,18 @@ const (
 	EventSlot      EventKind = "slot"
 )
 
-// Topic is the stable code of a state whose changes are reported by events. The latest event about a topic gives its
-// current state, which is healthy if the severity is Info. The topic of an EventHealth is the type of its condition.
+// Topic is the stable code of a state whose changes are reported by events. It is a ConditionCode, or one of the
+// constants below.
 type Topic string
 
-// The topics. All but TopicSyncQuorum belong to the event's node.
+// The topics that are not conditions. Their events have the severity Info.
 const (
-	TopicRamd            Topic = "ramd"             // ramd is reachable
-	TopicServer          Topic = "server"           // PostgreSQL is running
-	TopicWritable        Topic = "writable"         // a new primary accepts writes
-	TopicCrash           Topic = "crash"            // no process of a running postmaster has crashed recently
-	TopicAgent           Topic = "agent"            // the agent can apply its assignment
-	TopicSettings        Topic = "settings"         // PostgreSQL starts with the assigned settings
-	TopicManualPromotion Topic = "manual_promotion" // a standby has no writes from a manual promotion
-	TopicSpecFile        Topic = "spec_file"        // the watched spec file is applied
-	TopicWarnings        Topic = "warnings"         // the node reports no warnings
-	TopicArchive         Topic = "archive"          // WAL is archived
-	TopicDestinations    Topic = "destinations"     // the further destinations of the WAL keep up
-	TopicSummarizer      Topic = "summarizer"       // the WAL summarizer does not fail
-	TopicBackupDelay     Topic = "backup_delay"     // the node delays no scheduled backup
-	TopicRebuild         Topic = "rebuild"          // the cluster could be rebuilt from its repository
-	TopicDrift           Topic = "drift"            // there is no drift to revert
-	TopicKeptDrift       Topic = "kept_drift"       // there is no drift that the policy reports
-	TopicDisk            Topic = "disk"             // the disks have enough free space
-	TopicSyncQuorum      Topic = "sync_quorum"      // commits wait for sync_standbys standbys, and are not blocked
+	TopicServer   Topic = "server"   // PostgreSQL has started or stopped
+	TopicWritable Topic = "writable" // a new primary accepts writes
 )
+
+// IsCondition reports whether the events with this topic are the start and the end of a condition.
+func (t Topic) IsCondition() bool { return t != "" && t != TopicServer && t != TopicWritable }
 
 // Event is an entry in the cluster's event log. Message and Reason are for people; code must use the other fields.
 type Event struct {
@@ -74,11 +61,11 @@ type Event struct {
 	Run      uint64    `json:"run,omitempty"`
 	Message  string    `json:"message"`
 	Reason   string    `json:"reason,omitempty"`
-	// Topic is the stable code of the state that has changed, such as "server" or "disk". A later event with the same
-	// node and topic supersedes this one. It is empty if the event reports a single occurrence.
+	// Topic is the code of a condition, "server" or "writable". The event that ends a condition has the severity
+	// "info". It is empty if the event reports a single occurrence.
 	Topic Topic `json:"topic,omitempty"`
-	// Subject is the ID of the job that has ended, the path of the files that the node has moved aside, or the session
-	// that it has terminated.
+	// Subject is that of the condition, the ID of the job that has ended, the path of the files that the node has moved
+	// aside, the session that it has terminated, or the state of its server.
 	Subject string `json:"subject,omitempty"`
 	// Planned is set if a change of primary is intentional rather than caused by a failure.
 	Planned bool `json:"planned,omitempty"`
@@ -112,14 +99,13 @@ func (r *Record) addEvent(at time.Time, e Event) {
 // LastEventOf returns the latest stored event that matches.
 func (r *Record) LastEventOf(match func(Event) bool) (Event, bool) { return findLast(r.Events, match) }
 
-// EnoughStandbys is the Reason of the event that reports that synchronous replication is back at full strength, or that
-// commits no longer block.
-const EnoughStandbys = "enough standbys are back"
-
 // Concerns reports whether a notify block subscribes to the event.
 func (e Event) Concerns(n spec.Notify) bool {
 	if n.SetsCommitStatus() {
 		return e.CommitState != ""
+	}
+	if e.Topic.IsCondition() && slices.Contains(n.Events, spec.NotifyHealth) {
+		return true
 	}
 	return slices.Contains(n.Events, spec.NotifyAll) || slices.Contains(n.Events, e.notifyName())
 }
@@ -147,7 +133,7 @@ func (e Event) notifyName() string {
 	case EventSource:
 		return spec.NotifySource
 	case EventSync:
-		if e.Topic == TopicSyncQuorum {
+		if e.Topic.IsCondition() {
 			return spec.NotifySync
 		}
 	case EventEndpoint:
@@ -155,7 +141,8 @@ func (e Event) notifyName() string {
 			return spec.NotifyNode
 		}
 	case EventJob:
-		if e.Severity != Info {
+		// The remarks of a job that has succeeded or was canceled are for its author.
+		if e.Severity == Failure || e.Topic.IsCondition() {
 			return spec.NotifyBackup
 		}
 	}

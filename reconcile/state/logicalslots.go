@@ -226,10 +226,9 @@ func (r *Record) changeSlots(at time.Time, c *SlotChange) error {
 // setSlots replaces Slots, and adds the events for their changes.
 func (r *Record) setSlots(at time.Time, next LogicalSlots) {
 	for _, s := range next {
-		switch before, _ := r.Slots.Named(s.Name); {
-		case s.Problem() != "" && before.Problem() == "":
-			r.addEvent(at, Event{Kind: EventSlot, Severity: Failure, Message: s.Problem()})
-		case s.Fork != before.Fork && s.Fork != (SlotFork{}):
+		before, _ := r.Slots.Named(s.Name)
+		forked := s.Fork != before.Fork && s.Fork != (SlotFork{})
+		if forked && s.Problem() == "" { // a lost slot is a condition
 			r.addEvent(at, Event{
 				Kind: EventSlot, Severity: Warning, Message: DescribeFork([]string{s.Name}, s.Fork.LSN),
 				Reason: fmt.Sprintf("commits resume at %s, so that the consumer skips none; if it has stored a higher "+

@@ -154,7 +154,7 @@ func (r *Record) recordObjects(at time.Time, p *ObjectProgress) {
 	for _, e := range p.Reverted {
 		r.addReverted(e.At, e.Node, []Drift{e.Drift})
 		r.addEvent(at, Event{
-			Kind: EventDrift, Topic: TopicDrift, Severity: Warning, Node: e.Node,
+			Kind: EventDrift, Severity: Warning, Node: e.Node,
 			Message: "reverted a manual change of " + e.Drift.Path, Reason: "executed " + e.Drift.Want,
 		})
 	}

@@ -196,8 +196,6 @@ type Report struct {
 	UnusableBackups map[string]UnusableBackup `json:"unusable_backups,omitempty"`
 	// Rebuild is the result of the primary's latest check of the repository; nil if it found no problem.
 	Rebuild *RebuildProblem `json:"rebuild,omitempty"`
-	// Warnings describe the lasting problems of this ramd that need an operator and that no other field reports.
-	Warnings []string `json:"warnings,omitempty"`
 	// Conditions are the lasting problems that the node has detected itself. No decision reads them.
 	Conditions []Condition `json:"conditions,omitempty" compare:"-"`
 	// FreeSpace is the free space in the file system of the data directory.

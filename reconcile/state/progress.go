@@ -75,6 +75,9 @@ func (r *Record) recordProgress(at time.Time, p Progress) error {
 	for _, e := range p.Events {
 		r.addEvent(at, e)
 	}
+	for _, a := range p.Alerts {
+		r.updateAlert(at, a)
+	}
 	if len(p.AwaitApply) > 0 {
 		r.AwaitingApply = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.AwaitingApply, p.AwaitApply))))
 	}

@@ -126,6 +126,8 @@ type Record struct {
 	// Events are the latest events, oldest first.
 	Events    []Event `json:"events,omitempty"`
 	LastEvent uint64  `json:"last_event"`
+	// Alerts are the conditions whose start has been logged, and whose end has not.
+	Alerts Alerts `json:"alerts,omitempty"`
 	// Notified is the delivery position of each notify block in the spec, by block name.
 	Notified map[string]DeliveryPosition `json:"notified,omitempty"`
 }

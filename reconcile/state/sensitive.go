@@ -141,7 +141,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	}
 	redact := s.redactor.Redact
 	r.TLSProblem, r.CertificateProblem = redact(r.TLSProblem), redact(r.CertificateProblem)
-	r.SpecFileProblem, r.Warnings = redact(r.SpecFileProblem), mapped(r.Warnings, redact)
+	r.SpecFileProblem = redact(r.SpecFileProblem)
 	r.UpgradeUnfinished, r.Data.RestoreWarnings = redact(r.UpgradeUnfinished), redact(r.Data.RestoreWarnings)
 	r.Objects = edited(r.Objects, func(o *ObjectReport) {
 		o.Problems, o.Warnings = mapped(o.Problems, redact), mapped(o.Warnings, redact)
@@ -158,6 +158,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.Conditions = mapped(r.Conditions, func(c Condition) Condition {
 		c.Message = redact(c.Message)
 		c.Remedy = redact(c.Remedy)
+		c.Detail = redact(c.Detail)
 		return c
 	})
 	r.Problem = edited(r.Problem, func(p *Problem) { p.Text = redact(p.Text) })

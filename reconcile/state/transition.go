@@ -42,7 +42,7 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 	case cmd.AcceptSpec != nil:
 		err = next.acceptSpec(cmd.At, cmd.By, *cmd.AcceptSpec)
 	case cmd.HoldSpec != nil:
-		next.holdSpec(cmd.At, *cmd.HoldSpec)
+		next.PendingSpec = cmd.HoldSpec.Proposal
 	case cmd.UpdateSource != nil:
 		err = next.updateSource(cmd.At, cmd.By, *cmd.UpdateSource)
 	case cmd.AddMember != nil:
@@ -175,25 +175,6 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		r.beginRun(at, by, cmd.Trigger, cmd.Steps)
 	}
 	return nil
-}
-
-func (r *Record) holdSpec(at time.Time, cmd HoldSpec) {
-	before := r.PendingSpec
-	r.PendingSpec = cmd.Proposal
-	switch {
-	case cmd.Proposal == nil && before != nil:
-		r.addEvent(at, Event{
-			Kind: EventSpecFile, Severity: Info, Message: "the changed spec file no longer needs approval",
-			Reason: "the change was undone",
-		})
-	case cmd.Proposal == nil, before != nil && before.Spec.Digest() == cmd.Proposal.Spec.Digest():
-	default:
-		r.addEvent(at, Event{
-			Kind: EventSpecFile, Severity: Warning,
-			Message: "the changed spec file needs approval: run ramctrl apply --allow-destroy",
-			Reason:  cmd.Proposal.Reason,
-		})
-	}
 }
 
 func (r *Record) addMember(at time.Time, cmd AddMember) error {
@@ -435,7 +416,7 @@ func (r *Record) changeSync(at time.Time, change StateChange) error {
 	return nil
 }
 
-// syncEvent returns the event that reports the current sync set.
+// syncEvent returns the event that reports the current sync set. Whether that is a problem is left to package health.
 func (r *Record) syncEvent() Event {
 	current := r.Sync.Current
 	e := Event{Kind: EventSync, Severity: Info, Message: "commits wait for no standby"}
@@ -443,20 +424,12 @@ func (r *Record) syncEvent() Event {
 		e.Message = fmt.Sprintf("commits wait for %d of %s", current.K, strings.Join(current.Members, ", "))
 	}
 	if r.Spec == nil || r.Spec.Replication.Mode != spec.ModeQuorum || current.K >= r.Spec.Replication.SyncStandbys {
-		if zone := r.SingleZone(); zone != "" {
-			e.Topic, e.Severity, e.Message, e.Reason = TopicSyncQuorum, Warning, DescribeSingleZone(zone), e.Message
-			return e
-		}
-		if last, _ := r.LastEventOf(func(e Event) bool { return e.Kind == EventSync }); last.Severity == Warning {
-			e.Topic, e.Reason = TopicSyncQuorum, EnoughStandbys
-		}
 		return e
 	}
 	state := "OFF"
 	if current.K > 0 {
 		state = "REDUCED"
 	}
-	e.Topic, e.Severity = TopicSyncQuorum, Warning
 	e.Message = fmt.Sprintf("SYNCHRONOUS REPLICATION IS %s: %s, but sync_standbys is %d", state, e.Message, r.Spec.Replication.SyncStandbys)
 	return e
 }

@@ -1,12 +1,8 @@
 package status
 
 import (
-	"fmt"
-	"maps"
 	"slices"
 	"time"
-
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 const (
@@ -37,24 +33,4 @@ func SlowInterval(checks []time.Time, now time.Time) time.Duration {
 		return 0
 	}
 	return interval.Round(time.Second)
-}
-
-// balancerWarnings lists the load balancers that are slow to detect a change of primary.
-func balancerWarnings(obs state.Observed) (warnings []string) {
-	intervals := map[string]time.Duration{}
-	for _, v := range obs.Nodes {
-		if !v.Reachable {
-			continue
-		}
-		for address, interval := range v.Report.SlowBalancers {
-			intervals[address] = max(intervals[address], interval)
-		}
-	}
-	for _, address := range slices.Sorted(maps.Keys(intervals)) {
-		warnings = append(warnings, fmt.Sprintf("the load balancer at %s checks only every %s which node is the "+
-			"primary, so its clients wait for seconds after a failover or switchover: "+
-			"use the intervals that ramctrl example haproxy prints. If it is a monitoring system, point it at "+
-			"/health", address, intervals[address]))
-	}
-	return warnings
 }

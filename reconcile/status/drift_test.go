@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -35,12 +36,13 @@ func TestDriftIsRevertedReportedOrIgnored(t *testing.T) {
 	if len(s.ReportedDrift) != 1 || !s.Converged || len(s.Problems()) > 0 {
 		t.Errorf("reported %+v, converged %v, problems %q", s.ReportedDrift, s.Converged, s.Problems())
 	}
-	events := status.EventsOf(rec, obs)
-	if text := fmt.Sprint(events); !strings.Contains(text, "node b has drift that is kept work_mem (ALTER SYSTEM)") || strings.Contains(text, "log_statement") {
+	var tracker health.Tracker
+	alerts := tracker.Update(rec, obs, s.Conditions, obs.Now)
+	if text := fmt.Sprint(alerts); !strings.Contains(text, "manual changes that are kept: work_mem (ALTER SYSTEM)") || strings.Contains(text, "log_statement") {
 		t.Errorf("events: %s", text)
 	}
-	rec = reconciletest.Apply(t, rec, state.Command{Progress: &state.Progress{Events: events}})
-	if again := status.EventsOf(rec, obs); len(again) > 0 {
+	rec = reconciletest.Apply(t, rec, state.Command{Progress: &state.Progress{Alerts: alerts}})
+	if again := tracker.Update(rec, obs, s.Conditions, obs.Now); len(again) > 0 {
 		t.Errorf("reported twice: %+v", again)
 	}
 
@@ -93,8 +95,8 @@ func TestDriftOfASQLObjectIsReportedLikeThatOfAParameter(t *testing.T) {
 	if e := rec.Events[len(rec.Events)-1]; e.Kind != state.EventDrift || !strings.Contains(e.Reason, change.Want) {
 		t.Errorf("event: %+v", e)
 	}
-	if events := status.EventsOf(rec, obs); len(events) != 1 || events[0].Kind != state.EventDrift || events[0].Severity != state.Info {
-		t.Errorf("the warning is not resolved: %+v", events)
+	if len(rec.Alerts) > 0 {
+		t.Errorf("a reverted change remains an alert: %+v", rec.Alerts)
 	}
 	declared := *rec.Spec
 	declared.Roles = []spec.Role{{Name: "app", PasswordFile: "/etc/ram/app.password"}}

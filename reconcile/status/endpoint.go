@@ -1,12 +1,8 @@
 package status
 
 import (
-	"cmp"
-	"fmt"
-	"strings"
-
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/spec"
 )
 
 // EndpointStatus is the state of the spec's endpoint.
@@ -32,47 +28,10 @@ func endpointStatus(rec *state.Record, obs state.Observed) *EndpointStatus {
 	if address := e.AddressIn(rec.ActiveSite); address.IsValid() {
 		s.Address = address.String()
 	}
-	if !e.HasHolder() {
-		return s
-	}
-	var hosts []string
-	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
-		if endpointReport(obs, n.Name).HasAddress && e.AddressIn(n.Site) == e.AddressIn(rec.ActiveSite) {
-			hosts = append(hosts, n.Name)
-		}
-	}
-	r := endpointReport(obs, holder)
-	if r.Term == rec.Endpoint.Term {
+	view := obs.Nodes[holder]
+	if r := view.Report.Endpoint; view.Reachable && r != nil && r.Term == rec.Endpoint.Term {
 		s.Command = r.Command
 	}
-	switch {
-	case holder == "":
-		s.Problem = "no node holds it before there is a primary"
-	case len(hosts) > 1:
-		s.Problem = "nodes " + strings.Join(hosts, ", ") + " all have its address: see their logs if this lasts"
-	case !obs.Nodes[holder].Reachable:
-		s.Problem = "its holder, node " + holder + ", does not report"
-	case r.Term != rec.Endpoint.Term || s.Address != "" && !r.HasAddress:
-		s.Problem = "node " + holder + " does not hold it: " + cmp.Or(r.Problem, r.Waiting, "the move is in progress")
-	case r.Duplicate != "":
-		s.Problem = fmt.Sprintf("besides node %s, the host with the hardware address %s has its address: remove it there",
-			holder, r.Duplicate)
-	case r.Command == state.CommandFailing:
-		s.Problem = fmt.Sprintf("its command fails on node %s, and is retried: %s; see the log of that ramd", holder, r.CommandError)
-	case r.Command == state.CommandRunning:
-		s.Problem = "its command has not finished on node " + holder
-	case r.SessionError != "":
-		s.Problem = fmt.Sprintf("a new connection from node %s gets no writable session: %s", holder, r.SessionError)
-	case r.WritableTerm != rec.Term:
-		s.Problem = "no connection through it has reached the new primary yet"
-	}
+	s.Problem = health.EndpointProblem(rec, obs)
 	return s
-}
-
-// endpointReport returns the zero report for a node that is unreachable or has none.
-func endpointReport(obs state.Observed, node string) state.EndpointReport {
-	if view := obs.Nodes[node]; view.Reachable && view.Report.Endpoint != nil {
-		return *view.Report.Endpoint
-	}
-	return state.EndpointReport{}
 }

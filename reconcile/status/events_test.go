@@ -11,7 +11,6 @@ import (
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
-	"github.com/ramhq/ram/spec"
 )
 
 // eventLines formats the message and reason of each event.
@@ -39,32 +38,8 @@ func TestEveryObservationIsReportedOnce(t *testing.T) {
 		{"b stopping", "PostgreSQL on node b is stopping"},
 		{"b stopped", ""},
 		{"", "PostgreSQL on node b is running"},
-		{"b silent 5s", "node b does not respond (the Raft leader has had no report from its ramd for 5s: check the host and ramd)"},
-		{"b silent 9s", ""},
-		{"b unheard", ""},
-		{"b stopped", "node b responds again; PostgreSQL on node b is stopped"},
-		{"", "PostgreSQL on node b is running"},
-		{"b crashes 1", "node b had a crash of a PostgreSQL process (PostgreSQL terminated all sessions and began crash recovery (crash 1 in a row); its log has the cause)"},
-		{"b crashes 1", ""},
-		{"b crashes 2", "node b had a crash of a PostgreSQL process (PostgreSQL terminated all sessions and began crash recovery (crash 2 in a row); its log has the cause)"},
-		{"", "node b has had no further crash"},
-		{"a problem disk full", "node a is stuck (disk full)"},
-		{"a problem disk full", ""},
-		{"a problem no permission", "node a is stuck (no permission)"},
-		{"a unsettled", ""},
-		{"", "node a is no longer stuck"},
-		{"a problem disk full", "node a is stuck (disk full)"},
-		{"", "node a is no longer stuck"},
-		{"a drift work_mem", "node a was changed manually (work_mem (ALTER SYSTEM))"},
-		{"", "the manual changes on node a were reverted"},
-		{"b free 50GB", ""},
-		{"b free 14GB", "a disk of node b is filling up (14 GB free of 100 GB on the disk with data, WAL, ramd)"},
-		{"b free 16GB", ""},
-		{"b free 13GB", ""},
-		{"b free 1GB", "a disk of node b is full (1.0 GB free of 100 GB on the disk with data, WAL, ramd)"},
-		{"b free 3GB", ""},
-		{"b free 1GB", ""},
-		{"b free 40GB", "the disks of node b have enough free space again"},
+		{"b silent 5s", ""},
+		{"b stopped", "PostgreSQL on node b is stopped"},
 	} {
 		events := status.EventsOf(rec, reconciletest.Observe(t, w, observe.seen))
 		if diff := cmp.Diff(observe.want, eventLines(events)); diff != "" {
@@ -72,49 +47,6 @@ func TestEveryObservationIsReportedOnce(t *testing.T) {
 		}
 		for i := range events {
 			events[i].Message = "reworded"
-		}
-		rec = reconciletest.Apply(t, rec, state.Command{Progress: &state.Progress{Events: events}})
-	}
-}
-
-// As above, any observation may be made by a new leader.
-func TestWritesThatWaitAreReportedOnce(t *testing.T) {
-	const waiting = "WRITES WAIT: commits need 1 of b, and 0 of them replicate (commits block until enough standbys replicate: start the others)"
-	w := reconciletest.ConvergedWorld(t, "a b w(witness)")
-	rec := w.Record
-	byDefault := spec.NewNotify("x")
-	for _, observe := range []struct {
-		seen   string
-		waited time.Duration
-		change func(*state.Record)
-		want   string
-	}{
-		{"", 0, nil, ""},
-		{"b stopped", 3 * time.Second, nil, ""},
-		{"", 0, nil, ""},
-		{"b silent; a without-sender b", 5 * time.Second, nil, waiting},
-		{"b silent; a without-sender b", time.Minute, nil, ""},
-		{"b silent; a without-sender b", 0, nil, ""},
-		{"a silent; b silent; a without-sender b", 0, nil, ""},
-		{"", 0, nil, "writes no longer wait (enough standbys are back)"},
-		{"", 0, nil, ""},
-		{"b idle", 5 * time.Second, nil, waiting},
-		{"b idle", 0, reconciletest.WithoutSyncQuorum, "writes no longer wait (commits need 0 standbys now)"},
-		{"b idle", 0, nil, ""},
-	} {
-		if observe.change != nil {
-			next := *rec
-			observe.change(&next)
-			rec = &next
-		}
-		events := status.WaitingWrites(rec, reconciletest.Observe(t, w, observe.seen), observe.waited)
-		if diff := cmp.Diff(observe.want, eventLines(events)); diff != "" {
-			t.Errorf("%q after %s: %s", observe.seen, observe.waited, diff)
-		}
-		for _, e := range events {
-			if !e.Concerns(byDefault) {
-				t.Errorf("a notify block with the default events does not receive %q", e.Message)
-			}
 		}
 		rec = reconciletest.Apply(t, rec, state.Command{Progress: &state.Progress{Events: events}})
 	}
@@ -146,9 +78,8 @@ func TestDivergedWritesAreReportedOnce(t *testing.T) {
 		want    string
 	}{
 		{nil, nil, ""},
-		{written, nil, "node b was promoted manually (the primary lacks the writes made on it since: " + since + ")"},
 		{written, nil, ""},
-		{nil, kept, "node b no longer has diverged writes; node b has moved aside /data.ram-wal-1 (node a lacks them: " + since + ")"},
+		{nil, kept, "node b has moved aside /data.ram-wal-1 (node a lacks them: " + since + ")"},
 		{nil, kept, ""},
 		{nil, nil, ""},
 	} {
@@ -197,28 +128,5 @@ func TestATimeWithoutALeaderIsReportedByTheNextOne(t *testing.T) {
 				t.Errorf("the next leader reports the outage again: %q", eventLines(again))
 			}
 		})
-	}
-}
-
-func TestAFailedActionIsAnErrorOnlyIfItsRetryFailsToo(t *testing.T) {
-	w := reconciletest.ConvergedWorld(t, "a b")
-	for problem, want := range map[state.Problem]state.Severity{
-		{Text: "failed", Attempts: 1}:                   state.Warning,
-		{Text: "failed", Attempts: 2}:                   state.Failure,
-		{Text: "failed", Attempts: 1, Impossible: true}: state.Failure,
-	} {
-		obs := reconciletest.Observe(t, w, "")
-		view := obs.Nodes["b"]
-		view.Report.Problem = &problem
-		obs.Nodes["b"] = view
-		var got state.Severity
-		for _, e := range status.EventsOf(w.Record, obs) {
-			if e.Topic == state.TopicAgent {
-				got = e.Severity
-			}
-		}
-		if got != want {
-			t.Errorf("%+v has the severity %q, want %q", problem, got, want)
-		}
 	}
 }

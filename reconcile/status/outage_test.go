@@ -33,8 +33,9 @@ func TestOnlyAPassiveSiteWithoutContactIsCutOff(t *testing.T) {
 		{"d", "a unheard; b unheard", false},
 		{"c", "a unheard; b unheard", false},
 	} {
-		var s status.Status
-		if s.WithoutQuorum(w.Record, reconciletest.Observe(t, w, rule.seen), rule.node); (s.CutOff != nil) != rule.cutOff {
+		obs := reconciletest.Observe(t, w, rule.seen)
+		obs.Leader = rule.node
+		if s := status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{}); (s.CutOff != nil) != rule.cutOff {
 			t.Errorf("%+v: got %+v, %q", rule, s.CutOff, s.Warnings)
 		}
 	}

@@ -22,7 +22,7 @@ func TestStatusNamesAPoolerThatIsFull(t *testing.T) {
 		obs.Nodes[node] = v
 	}
 	got := strings.Join(status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "\n")
-	if strings.Count(got, "is full") != 1 || !strings.Contains(got, "the pooler of node b is full") {
+	if strings.Count(got, "is full") != 1 || !strings.Contains(got, "node b: its pooler is full") {
 		t.Errorf("the warnings are:\n%s", got)
 	}
 }

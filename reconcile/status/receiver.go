@@ -1,10 +1,9 @@
 package status
 
 import (
-	"fmt"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/health"
 )
 
 // ReceiverStatus is the delivery status of one notify block.
@@ -19,13 +18,12 @@ type ReceiverStatus struct {
 	FailingSince time.Time `json:"failing_since,omitzero"`
 }
 
-// ReceiverWarnings returns a warning for each receiver whose deliveries fail.
-func ReceiverWarnings(receivers []ReceiverStatus) (warnings []string) {
+// AddReceivers sets Notify, and adds a condition for each receiver whose deliveries fail.
+func (s *Status) AddReceivers(receivers []ReceiverStatus) {
+	s.Notify = receivers
 	for _, r := range receivers {
 		if r.Failure != "" {
-			warnings = append(warnings, fmt.Sprintf("notify %s could not deliver %s since %s: %s; test it with ramctrl notify test %s",
-				r.Name, state.Count(r.Waiting, "event"), r.FailingSince.UTC().Format(time.RFC3339), r.Failure, r.Name))
+			s.addConditions(health.List{health.OfReceiver(r.Name, r.Waiting, r.FailingSince, r.Failure)})
 		}
 	}
-	return warnings
 }

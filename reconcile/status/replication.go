@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -48,7 +49,7 @@ type StandbyStatus struct {
 
 // ReplicationOf returns the state of replication. The status must have been computed from rec and obs.
 func ReplicationOf(rec *state.Record, obs state.Observed, s Status) Replication {
-	primary, sync := obs.Nodes[rec.Primary].Report.Server, awaitedStandbys(rec, rec.Sync.Current)
+	primary, sync := obs.Nodes[rec.Primary].Report.Server, health.AwaitedStandbys(rec, rec.Sync.Current)
 	r := Replication{
 		Primary: rec.Primary, SyncStandbys: sync.K, Synchronous: append([]string{}, sync.Members...),
 		Standbys: []StandbyStatus{}, Slots: []SlotStatus{},

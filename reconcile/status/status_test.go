@@ -50,18 +50,18 @@ func TestStatusDescribesNodes(t *testing.T) {
 		{"a standby with priority 0 is not synchronous", "a b c(priority=0)", "", true, "a primary running; b standby running quorum; c standby running async"},
 		{"an unreachable node", "a b", "b silent", false, "a primary running; b unknown unreachable unhealthy: its ramd does not respond"},
 		{"a node that has not reported", "a b", "b unheard", false, "a primary running; b unknown unreachable unhealthy: its ramd has not reported yet"},
-		{"a stopped server", "a b", "b stopped", false, "a primary running; b unknown stopped unhealthy"},
-		{"a starting server", "a b", "b starting", false, "a primary running; b unknown starting unhealthy"},
-		{"an unresponsive server", "a b", "b hung", false, "a primary running; b unknown starting unhealthy"},
-		{"a failed probe", "a b", "b unknown, unreadable", false, "a primary running; b unknown unknown unhealthy: pg_control is damaged"},
-		{"a stopped server with unreadable data", "a b", "b stopped, unreadable", false, "a primary running; b unknown stopped unhealthy: pg_control is damaged"},
-		{"a running server with unreadable data", "a b", "a unreadable", false, "a primary running unhealthy: pg_control is damaged; b standby running quorum"},
-		{"missing data", "a b", "b absent", false, "a primary running; b unknown absent unhealthy"},
+		{"a stopped server", "a b", "b stopped", false, "a primary running; b unknown stopped unhealthy: PostgreSQL is stopped"},
+		{"a starting server", "a b", "b starting", false, "a primary running; b unknown starting unhealthy: PostgreSQL is starting"},
+		{"an unresponsive server", "a b", "b hung", false, "a primary running; b unknown starting unhealthy: PostgreSQL does not respond"},
+		{"a failed probe", "a b", "b unknown, unreadable", false, "a primary running; b unknown unknown unhealthy: its data directory cannot be read; pg_control is damaged"},
+		{"a stopped server with unreadable data", "a b", "b stopped, unreadable", false, "a primary running; b unknown stopped unhealthy: its data directory cannot be read; pg_control is damaged"},
+		{"a running server with unreadable data", "a b", "a unreadable", false, "a primary running unhealthy: its data directory cannot be read; pg_control is damaged; b standby running quorum"},
+		{"missing data", "a b", "b absent", false, "a primary running; b unknown absent unhealthy: it has no data"},
 		{"a standby that does not stream", "a b", "b idle", false, "a primary running; b standby running quorum unhealthy: it does not replicate from node a"},
 		{"a problem that the agent reports", "a b", "b problem disk full", false, "a primary running; b standby running quorum: disk full"},
 		{"a full disk on the primary", "a b", "a free 1GB", false, "a primary running unhealthy: only 1.0 GB free of 100 GB on the disk with data, WAL, ramd; b standby running quorum"},
 		{"low disk space does not affect health", "a b", "a free 3GB", true, "a primary running; b standby running quorum"},
-		{"a blocked port", "a b", "a cannot-reach b raft", false, "a primary running; b standby running quorum unhealthy: node a cannot connect to its Raft port: timeout; check the firewalls, and host and ports in the spec"},
+		{"a blocked port", "a b", "a cannot-reach b raft", false, "a primary running; b standby running quorum unhealthy: node a cannot connect to its Raft port: timeout"},
 		{"unknown is not healthy", "a b c", "b unchecked", false, "a primary running; b standby running quorum unhealthy: its logins have not been checked yet; c standby running quorum"},
 		{"rejected logins", "a b", "b rejects-logins 2s", false, "a primary running; b standby running quorum unhealthy: PostgreSQL rejects every login: could not open shared memory segment; remove the cause, and run ramctrl restart b"},
 		{"a pending restart", "a b", "b pending shared_buffers", false, "a primary running; b standby running quorum pending-restart"},
@@ -215,7 +215,7 @@ func TestStatusWarns(t *testing.T) {
 		prepare          func(*state.Record)
 		want             string
 	}{
-		{"writes wait because an operator has stopped replication", "a b c", "b silent; c idle; a without-sender b", stopped, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate: start the others, or see their notes above. An operator has stopped replication to c; to resume it, run ramctrl replication start c"},
+		{"writes wait because an operator has stopped replication", "a b c", "b silent; c idle; a without-sender b", stopped, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate: start the others, or see their conditions. An operator has stopped replication to c; to resume it, run ramctrl replication start c"},
 		{"synchronous replication is off", "a b c", "", reconciletest.AllowDegraded, "SYNCHRONOUS REPLICATION IS OFF: commits wait for no standby (on_standby_loss is degrade)"},
 		{"synchronous replication is not on yet", "a b c", "", reconciletest.WithoutSyncQuorum, "SYNCHRONOUS REPLICATION IS NOT ON YET"},
 		{"too few synchronous standbys", "a b c", "", two, "SYNCHRONOUS REPLICATION IS REDUCED: commits wait for 1 standby, but sync_standbys is 2"},
@@ -225,7 +225,7 @@ func TestStatusWarns(t *testing.T) {
 		{"the cluster is paused", "a b c", "", reconciletest.PauseRecord, "paused by ann: nothing is changed and no failover happens until ramctrl resume"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			got := strings.Join(statusOf(t, rule.spec, rule.seen, rule.prepare).Warnings, "; ")
+			got := strings.Join(statusOf(t, rule.spec, rule.seen, rule.prepare).Conditions.Select("writes_blocked", "sync_reduced", "paused").Texts(), "; ")
 			if rule.want == "" && got != "" || !strings.HasPrefix(got, rule.want) {
 				t.Errorf("%q", got)
 			}
@@ -266,7 +266,7 @@ func TestStatusReportsUnusedSlots(t *testing.T) {
 		obs.Nodes[name] = view
 	}
 	got := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
-	if len(got.Warnings) != 1 || !strings.HasPrefix(got.Warnings[0], "physical slot barman on standby b holds 3.0 MB of WAL, ") ||
+	if len(got.Warnings) != 1 || !strings.HasPrefix(got.Warnings[0], "node b: physical slot barman holds 3.0 MB of WAL, ") ||
 		!strings.Contains(got.Warnings[0], `ramctrl psql --node b -- -c "SELECT pg_drop_replication_slot('barman')"`) {
 		t.Errorf("warnings = %q, want one about slot barman on b", got.Warnings)
 	}
@@ -293,7 +293,7 @@ func TestStatusNamesLogicalSlotsThatAFailoverWouldLose(t *testing.T) {
 	if got := warnings(true); got != "" {
 		t.Errorf("with a copy on b: %s", got)
 	}
-	if got := warnings(false); !strings.HasPrefix(got, "standby b has no copy of logical slot changes yet") || strings.Contains(got, "\n") {
+	if got := warnings(false); !strings.HasPrefix(got, "node b: it has no copy of logical slot changes yet") || strings.Contains(got, "\n") {
 		t.Errorf("without the copy: %s", got)
 	}
 }
@@ -306,7 +306,7 @@ func TestStatusExplainsWhyAFailedPrimaryIsNotReplaced(t *testing.T) {
 	obs := reconciletest.Observe(t, w, "a silent")
 	obs.Primary = state.PrimaryHealth{SinceContact: time.Minute, ProbesFailed: true}
 	warnings := func(raft status.RaftStatus) string {
-		return strings.Join(status.Of(&rec, obs, reconcile.Plan{}, raft).Warnings, "; ")
+		return strings.Join(status.Of(&rec, obs, reconcile.Plan{}, raft).Conditions.Select("no_primary").Texts(), "; ")
 	}
 	if got := warnings(status.RaftStatus{HasQuorum: true}); !strings.HasPrefix(got, "THE PRIMARY HAS FAILED") || !strings.Contains(got, "ramctrl failover") {
 		t.Errorf("%q", got)

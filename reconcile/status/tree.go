@@ -1,8 +1,6 @@
 package status
 
 import (
-	"fmt"
-
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -92,15 +90,4 @@ func (s *NodeStatus) addReplication(rec *state.Record, obs state.Observed) {
 	if received, replayed, known := cascadeLag(s.Name, rec, obs); known {
 		s.LagBytes, s.ReplayLagBytes = int64(received), int64(max(received, replayed))
 	}
-}
-
-// bypassWarnings names the standbys that cannot stream from a working upstream.
-func bypassWarnings(rec *state.Record, nodes []NodeStatus) (warnings []string) {
-	for _, n := range nodes {
-		if bypassed := rec.Assignments[n.Name].Duty.Follow.Bypassed; bypassed != "" {
-			warnings = append(warnings, fmt.Sprintf("node %s could not stream from node %s, and uses node %s for now: "+
-				"check its server log and the network between them", n.Name, bypassed, n.Upstream))
-		}
-	}
-	return warnings
 }

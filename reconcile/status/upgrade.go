@@ -31,24 +31,14 @@ func upgradeStatus(rec *state.Record) *UpgradeStatus {
 	return &UpgradeStatus{From: u.From.Version, To: u.To.Version, Fallback: u.Fallback, Deadline: deadline.UTC()}
 }
 
-// warnings returns the warning about reduced redundancy, or nil if u is nil.
-func (u *UpgradeStatus) warnings() []string {
-	if u == nil {
-		return nil
-	}
-	return []string{fmt.Sprintf("reduced redundancy: standby %s stays on PostgreSQL %d until %s, receives no writes and "+
-		"cannot be promoted; run ramctrl upgrade finalize to upgrade it now, or ramctrl upgrade rollback to return to it",
-		u.Fallback, u.From, u.Deadline.Format(time.RFC3339))}
-}
-
 // describeFallback corrects the status of the fallback, which is healthy without replicating. Its WAL positions are
 // not comparable with the primary's. u may be nil.
-func (u *UpgradeStatus) describeFallback(node *NodeStatus, view state.NodeView) {
+func (u *UpgradeStatus) describeFallback(node *NodeStatus) {
 	if u == nil || node.Name != u.Fallback {
 		return
 	}
 	node.LagBytes, node.ReplayLagBytes, node.Sync = -1, -1, ""
-	if view.Running() && view.Report.Server.Recovery && view.Report.Problem == nil {
-		node.Healthy, node.Reason = true, fmt.Sprintf("kept on PostgreSQL %d", u.From)
+	if node.Healthy {
+		node.Reason = fmt.Sprintf("kept on PostgreSQL %d", u.From)
 	}
 }

@@ -40,7 +40,7 @@ var levels = [][]string{
 	7:  {"reconcile/operation"},
 	8:  {"reconcile/operation/..."},
 	9:  {"reconcile"},
-	10: {"reconcile/approval", "reconcile/gitsync", "reconcile/preview"},
+	10: {"reconcile/approval", "reconcile/gitsync", "reconcile/health", "reconcile/preview"},
 	11: {"reconcile/status", "reconcile/sim"},
 	12: {"spec/hclspec", "raftstore", "pg/guard", "pg/delta", "pg/walstore", "pg/backup", "spec/ramdconf", "spec/hostfile"},
 	13: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},

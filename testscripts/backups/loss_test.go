@@ -24,7 +24,7 @@ func rebuiltFrom(url, attributes string) cluster.Spec {
 func awaitUnhealthy(c *cluster.Cluster, parts ...string) {
 	c.Until("the status reports "+strings.Join(parts, ", "), func() bool {
 		s, _ := c.Status()
-		return cluster.HasLine(strings.Join(s.Warnings, "\n"), parts)
+		return cluster.HasLine(strings.Join(s.Problems(), "\n"), parts)
 	})
 	c.Until("ramctrl health fails with "+strings.Join(parts, ", "), func() bool {
 		health := c.Health()

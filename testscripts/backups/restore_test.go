@@ -231,7 +231,7 @@ func rejectsUnreachable(t *testing.T, c *cluster.Cluster, first string) {
 	after := c.AwaitConverged()
 	// On a busy machine, a ramd or a server may respond late, and other tests may fill the disk.
 	events := slices.DeleteFunc(c.Since(seq), func(e state.Event) bool {
-		return e.Topic == state.TopicRamd || e.Topic == state.TopicServer || e.Topic == state.TopicDisk
+		return slices.Contains([]state.Topic{"node_unreachable", "node_unhealthy", state.TopicServer, "disk_space"}, e.Topic)
 	})
 	if after.Term != before.Term || after.Timeline != before.Timeline || len(events) > 0 {
 		t.Errorf("the cluster has changed: term %d, timeline %d; events %v", after.Term, after.Timeline, events)

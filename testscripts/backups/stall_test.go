@@ -50,7 +50,7 @@ func TestStalledRecoveryIsReportedAndCanceled(t *testing.T) {
 
 	// cancelStalled waits for the warning, and runs the command that it names.
 	cancelStalled := func(work string) {
-		warning := regexp.MustCompile(work + ` on node a has made no progress for \S+( at LSN 0/\w+)?, .* run ramctrl (.*)`)
+		warning := regexp.MustCompile(`node a: .*` + work + ` has made no progress for \S+( at LSN 0/\w+)?, .* run ramctrl (.*)`)
 		var match []string
 		c.Until("status reports that "+work+" has stalled", func() bool {
 			s, _ := c.Status()

@@ -44,6 +44,8 @@ func TestLivePage(t *testing.T) {
 
 	s.logIn(s.token("ann", "operator"))
 	s.awaitPrimary("a")
+	page.Await("each node shows its connections and a disk", "document.querySelectorAll('.node meter').length >= 6")
+	page.Await("both graphs have a line", `document.querySelectorAll('.graph path[d*="L"]').length == 2`)
 	s.save("desktop", Screen{Width: 1280, Height: 900})
 	s.save("dark", Screen{Width: 1280, Height: 900, Dark: true})
 	s.save("phone", Screen{Width: 390, Height: 844, Phone: true})
@@ -81,6 +83,8 @@ func TestLivePage(t *testing.T) {
 	s.save("lost", Screen{Width: 1280, Height: 900})
 	page.Await("a standby is the primary",
 		"['b', 'c'].includes(document.querySelector('.node.primary.healthy h2')?.textContent)")
+	page.Await("the lost node is a condition",
+		"document.querySelector('#conditions').textContent.includes('node_unreachable, since')")
 	s.save("failover", Screen{Width: 1280, Height: 900})
 	c.Start("a")
 	page.Await("the page returns to its own node", "document.querySelector('#connection').hidden")

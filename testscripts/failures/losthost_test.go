@@ -78,8 +78,8 @@ func TestBlockedWritesAreReportedEverywhere(t *testing.T) {
 	// MoveLeader would kill a second voter. A leader on the primary's host hands over by itself.
 	c.Until("the witness is the Raft leader", func() bool { return c.Leader() == "w" })
 	c.Start("b")
-	c.AwaitEvent(seq, "writes no longer wait", "enough standbys are back")
-	c.Until("a notify block with the default events reports the end", isNotified("writes no longer wait"))
+	c.AwaitEvent(seq, "resolved: "+waits)
+	c.Until("a notify block with the default events reports the end", isNotified("resolved: "+waits))
 	c.CheckHealthy()
 	var events int
 	for _, e := range c.Since(seq) {

@@ -34,7 +34,7 @@ func awaitHeldPrimary(t *testing.T, c *cluster.Cluster, primary string, reasons 
 		if cluster.NodeStatus(s, primary).State == status.NodeRunning {
 			t.Fatalf("node %s was started as the primary without the rows that it has acknowledged", primary)
 		}
-		text := strings.Join(s.Warnings, "\n")
+		text := strings.Join(s.Conditions.Texts(), "\n")
 		if s.Failover != nil {
 			text += s.Failover.WaitingFor
 		}

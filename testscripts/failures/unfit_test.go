@@ -93,8 +93,8 @@ func TestUnfitHost(t *testing.T) {
 
 	c.Part("status, health and the plan report the node and its indexes", func(*testing.T) {
 		c.Until("lookups on node b miss rows", func() bool { return found("b") != "1000" })
-		c.AwaitHealthFailure("node b: it is unfit to be the primary or to serve reads; collation public.words of " +
-			"database postgres has version 9.99 on this host")
+		c.AwaitHealthFailure("node b: it is unfit to be the primary or to serve reads")
+		c.AwaitHealthFailure("node b: collation public.words of database postgres has version 9.99 on this host")
 		for _, args := range [][]string{{"status"}, {"plan", c.SpecFile("a")}} {
 			c.Until(args[0]+" lists the index", func() bool {
 				return strings.Contains(strings.Join(strings.Fields(c.Ctl(args...).Stdout), " "), "affected indexes: public.names_pkey")

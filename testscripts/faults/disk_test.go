@@ -67,7 +67,7 @@ func TestFaultsDiskUseFollowsThePrimary(t *testing.T) {
 	_, err := bystander.Exec(t.Context(), "DECLARE kept CURSOR WITH HOLD FOR "+rows(80))
 	c.must(err)
 	c.Part("health names temporary files", func(*testing.T) {
-		c.Until("they are named", func() bool { return strings.Contains(c.Health().String(), "temporary files take") })
+		c.Until("they are named", func() bool { return strings.Contains(c.Ctl("health").String(), "temporary files take") })
 	})
 	for name, sql := range map[string]string{
 		"sort":            "SELECT filler, pg_sleep(600) FROM (" + rows(200) + " ORDER BY 1 DESC OFFSET 0) sorted",
@@ -84,7 +84,7 @@ func TestFaultsDiskUseFollowsThePrimary(t *testing.T) {
 			checkPrimaryStays(t)
 			c.Until("an event and health name the session", func() bool {
 				names := func(e state.Event) bool { return e.Kind == state.EventDisk && strings.Contains(e.Message, pid) }
-				return slices.ContainsFunc(c.Events(), names) && strings.Contains(c.Health().String(), pid)
+				return slices.ContainsFunc(c.Events(), names) && strings.Contains(c.Ctl("health").String(), pid)
 			})
 			c.must(bystander.Ping(ctx))
 		})
@@ -92,7 +92,7 @@ func TestFaultsDiskUseFollowsThePrimary(t *testing.T) {
 	c.Part("an unlogged table causes no switchover", func(t *testing.T) {
 		_, err := bystander.Exec(t.Context(), "CLOSE kept; CREATE UNLOGGED TABLE large AS "+rows(280))
 		c.must(err)
-		c.awaitStatusText("(?s)THE DISK OF THE PRIMARY IS FULL.*unlogged tables take")
+		c.awaitStatusText("(?s)THE DISK OF THE PRIMARY IS FULL.*unlogged tables take.* -> .*truncate the unlogged tables")
 		c.Barrier()
 		c.Exec(primary, "DROP TABLE large")
 		checkPrimaryStays(t)

@@ -37,7 +37,7 @@ func TestFaultsLaggingStandby(t *testing.T) {
 	c.Part("the survival table shows that commits would wait", func(*testing.T) {
 		c.awaitStatusText(`(?m)^  node ` + fast + ` +not needed +wait for a lagging standby +none`)
 		c.awaitStatusText(`(?m)^  node ` + primary + ` +automatic +wait for a lagging standby +none`)
-		c.awaitStatusText(`node ` + slow + ` is .* behind the acknowledged commits`)
+		c.awaitStatusText(`node ` + slow + `: it is .* behind the acknowledged commits.* -> check its disk, and the network`)
 	})
 	c.Part("a switchover to it is rejected", func(t *testing.T) {
 		checkRejected(t, "switchover", "--auto-approve", "--to", slow)

@@ -37,6 +37,7 @@ func portBlocked(c *Cluster, port int, name, ifLost string) {
 		c.T().Fatalf("the switchover must be rejected because of the %s: %s", name, r)
 	}
 	c.AwaitHealthFailure("cannot connect to its " + name)
+	c.awaitStatusText("cannot connect to its " + name + `.*\[connection_failing.* -> check the firewalls`)
 	c.awaitStatusText(`(?m)^  node (\w+, |\w+ or )*` + primary + `\b.*  ` + ifLost)
 	c.Net.Heal()
 	c.AwaitConverged()

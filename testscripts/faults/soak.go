@@ -66,6 +66,8 @@ type roundState struct {
 	step   plannedStep
 	// disturbed is set once a fault was injected, or a command was interrupted. Later commands may then fail.
 	disturbed bool
+	// alarming is set once a step has begun that may cause a warning.
+	alarming bool
 	// lackedCopies is set if a step began while a node was not known to have a copy of the consumer's slot.
 	lackedCopies bool
 	// overflowed is set while a transaction has many subtransactions. A standby that starts then accepts no connections,
@@ -182,6 +184,9 @@ func (s *soak) play(steps soakRound) {
 	for _, step := range steps {
 		if !step.isPlanned() {
 			s.report("planned", s.endPlanned())
+		}
+		if step.causesAlarm() {
+			s.report("notifications", s.endQuiet())
 		}
 		if s.consumer != nil && !s.round.lackedCopies {
 			s.round.lackedCopies = !s.hasSlotCopies()

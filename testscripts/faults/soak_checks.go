@@ -50,6 +50,7 @@ var soakChecks = []soakCheck{
 	{"version", false, (*soak).checkVersion},
 	{"logs", false, (*soak).checkLogs},
 	{"health", false, (*soak).checkHealth},
+	{"notifications", false, (*soak).checkNotifications},
 }
 
 // checkEvents checks that an undisturbed round has raised no error event, except for an expected loss of the slot.
@@ -337,12 +338,17 @@ func (s *soak) checkHealth() error {
 	})
 }
 
-// awaitUnhealthy returns an error unless ramctrl health fails with text in its output, within 20 s.
+// awaitUnhealthy returns an error unless ramctrl health fails with text in its output, within 20 s. That failure must
+// then be notified.
 func (s *soak) awaitUnhealthy(text string, cause error) error {
-	return retry(20*time.Second, func() error {
+	err := retry(20*time.Second, func() error {
 		if r := s.Health(); r.Code != 1 || !strings.Contains(r.Stdout, text) {
 			return fmt.Errorf("ramctrl health does not report this: %w\n%s", cause, r)
 		}
 		return nil
 	})
+	if err == nil && slices.Contains(s.selected, "notifications") {
+		s.report("notifications", s.awaitNotification())
+	}
+	return err
 }

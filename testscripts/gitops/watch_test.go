@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -152,8 +153,8 @@ func (w *watched) awaitRevision(want uint64) {
 // awaitWatch waits until one watch line of the status contains all of parts.
 func (w *watched) awaitWatch(parts ...string) {
 	w.Await(fmt.Sprintf("the status of the watch is %q", parts), func(s status.Status) error {
-		if !cluster.HasLine(strings.Join(s.Watch, "\n"), parts) {
-			return fmt.Errorf("the message is %q", s.Watch)
+		if !cluster.HasLine(strings.Join(watchProblems(s), "\n"), parts) {
+			return fmt.Errorf("the message is %q", watchProblems(s))
 		}
 		return nil
 	})
@@ -162,8 +163,8 @@ func (w *watched) awaitWatch(parts ...string) {
 // awaitAgreement waits until all copies match the current spec.
 func (w *watched) awaitAgreement() {
 	w.Await("all spec files match the current revision", func(s status.Status) error {
-		if len(s.Watch) > 0 {
-			return fmt.Errorf("the watch reports %q", s.Watch)
+		if len(watchProblems(s)) > 0 {
+			return fmt.Errorf("the watch reports %q", watchProblems(s))
 		}
 		return cluster.Converged(s)
 	})
@@ -322,8 +323,8 @@ func (w *watched) followREST(t *testing.T) {
 		}
 		w.write(t, string(text), "b", "c")
 		w.Await("all spec files match the current revision", func(s status.Status) error {
-			if s.Revision != revision+1 || len(s.Watch) > 0 {
-				return fmt.Errorf("revision %d, the watch reports %q", s.Revision, s.Watch)
+			if s.Revision != revision+1 || len(watchProblems(s)) > 0 {
+				return fmt.Errorf("revision %d, the watch reports %q", s.Revision, watchProblems(s))
 			}
 			return nil
 		})
@@ -338,4 +339,8 @@ func (w *watched) followREST(t *testing.T) {
 		strings.TrimSpace(string(after)) != strings.TrimSpace(string(before)) {
 		t.Errorf("the file was\n%s\nand is\n%s\n%v", before, after, err)
 	}
+}
+
+func watchProblems(s status.Status) []string {
+	return s.Conditions.Select(health.SpecFileProblem, health.ApprovalRequired).Texts()
 }

@@ -76,16 +76,16 @@ func TestAlertsAndDashboard(t *testing.T) {
 	c.Until("alerts report the lost node", func() bool {
 		firing := p.firing()
 		return strings.Contains(firing["RamdUnreachable"], c.Host(lost)) &&
-			firing["RamNodeUnhealthy"] == "Node "+lost+" of cluster test is unhealthy" && firing["RamFailover"] != ""
+			strings.Contains(firing["RamConditionError"], "node_unreachable on node "+lost) && firing["RamFailover"] != ""
 	})
 	c.Start(lost)
 	c.CheckHealthy()
 	c.Until("only the failover alert remains once the cluster is healthy", func() bool {
 		firing := p.firing()
-		delete(firing, "RamDiskFillsUp") // depends on the test machine's disk
 		return len(firing) == 1 && firing["RamFailover"] != ""
 	})
 	queries := append(p.metricsOfAlerts(), queriesOfDashboard(t)...)
+	queries = cluster.Except(queries, "ramd_condition") // it has fired above, and a healthy cluster may have no series
 	defer func() {
 		if len(queries) > 0 {
 			t.Errorf("no data for %q", queries)
@@ -197,7 +197,7 @@ func (p prometheus) firing() map[string]string {
 	}
 	firing := map[string]string{}
 	for _, a := range all.Alerts {
-		if a.State == "firing" {
+		if a.State == "firing" && a.Labels["code"] != "disk_space" { // that depends on the test machine
 			firing[a.Labels["alertname"]] += a.Annotations["summary"]
 		}
 	}

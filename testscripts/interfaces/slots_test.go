@@ -48,7 +48,7 @@ func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
 		}
 		return nil
 	})
-	cluster.CheckContains(t, c.CtlOK("status"), "physical slot forgotten on standby a holds",
+	cluster.CheckContains(t, c.CtlOK("status"), "node a: physical slot forgotten holds",
 		"pg_drop_replication_slot('forgotten')")
 
 	// The backup tool has received everything from b, so a retains no WAL for it.

@@ -8,6 +8,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -49,7 +50,7 @@ func TestMinorUpgrade(t *testing.T) {
 			t.Errorf("the servers were %s, and are %s", postmasters, now)
 		}
 		waits := fmt.Sprintf("PostgreSQL on a, b, c: %s runs, %s is installed", before, pg.ReleaseOf(installed.Version))
-		cluster.CheckContains(t, c.CtlOK("status"), "PostgreSQL "+before, waits, status.MinorUpgradeCommand)
+		cluster.CheckContains(t, c.CtlOK("status"), "PostgreSQL "+before, waits, health.MinorUpgradeCommand)
 		cluster.CheckContains(t, c.CtlOK("plan"), waits, "nothing to do")
 		c.Until("the cluster is healthy", func() bool { return c.Ctl("health").Code == 0 }) // a heartbeat can be late
 	})

@@ -110,7 +110,7 @@ func (o externalPoolers) spec(timeout string) string {
 func awaitHookWarning(c *cluster.Cluster, text string) {
 	c.Await("the warnings about the hook match "+text, func(s status.Status) error {
 		all := strings.Join(s.Warnings, "\n")
-		if strings.Contains(all, "the hook fails on node") != (text != "") || !strings.Contains(all, text) {
+		if strings.Contains(all, "because the hook fails") != (text != "") || !strings.Contains(all, text) {
 			return fmt.Errorf("warnings: %q", s.Warnings)
 		}
 		return nil

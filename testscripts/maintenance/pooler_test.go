@@ -195,7 +195,7 @@ func poolerStartsAgain(c *cluster.Cluster) func(t *testing.T) {
 		})
 		c.Await("status names the process that has the pooler's port", func(s status.Status) error {
 			if !strings.Contains(strings.Join(s.Warnings, "\n"),
-				"applications cannot use the pooler of node b: port 6432 is taken by process "+strconv.Itoa(os.Getpid())) {
+				"node b: applications cannot use its pooler: port 6432 is taken by process "+strconv.Itoa(os.Getpid())) {
 				return fmt.Errorf("warnings: %q", s.Warnings)
 			}
 			return nil

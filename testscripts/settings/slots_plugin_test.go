@@ -28,9 +28,10 @@ func TestDeclaredSlotMayUseAnyPlugin(t *testing.T) {
 			c := cluster.NewHealthy(t, s)
 			release := pg.ParseRelease(c.Query("a", "SHOW server_version")[0])
 			for _, defect := range pg.DefectsOf(release) {
-				c.Until("an empty plan warns: "+defect.Warning(release), func() bool {
+				c.Until("an empty plan has one line, and the status has the detail: "+defect.String(), func() bool {
 					plan := c.CtlOK("plan")
-					return strings.Contains(plan, defect.Warning(release)) && strings.Contains(plan, "No changes")
+					return strings.Count(plan, "known defect") == 1 && strings.Contains(plan, "No changes") &&
+						strings.Contains(c.CtlOK("status", "--verbose"), defect.String())
 				})
 			}
 

@@ -77,8 +77,10 @@ func replaceAll(text string, replacements []replacement) string {
 
 // variableText lists the text that differs between runs, in the order in which it is replaced.
 var variableText = []replacement{
-	{regexp.MustCompile(`(?m)^Warnings about known defects:\n\n(  ! .*\n)+\n`), ""}, // depends on the minor release
-	{regexp.MustCompile(`(?m)^\nDisks:\n(  ! .*\n)+`), ""},                          // other tests may fill the disk
+	// The known defects depend on the minor release, and other tests may fill the disk.
+	{regexp.MustCompile(`(?m)^PostgreSQL \S+ has \d+ known defect.*\n\n`), ""},
+	{regexp.MustCompile(`(?m)^  \w+ .* \[(known_defects|disk_space)\b.*\n`), ""},
+	{regexp.MustCompile(`\nConditions:\n(\n|$)`), "$1"},
 	{regexp.MustCompile(`raft leader [a-d],`), "raft leader NODE,"},
 	{regexp.MustCompile(`PostgreSQL \d+(\.\d+|beta\d+|rc\d+|devel)?`), "PostgreSQL $$VERSION"},
 	{regexp.MustCompile(`( version += )\d+`), "$1$$VERSION"},
@@ -149,8 +151,8 @@ func TestNormalize(t *testing.T) {
   a     127.50.7.1:5432  0/1300A060       -        12s
   b     127.50.7.2:5432  0/03000060  1.5 kB      1m02s  lease = "9s"
 
-Disks:
-  ! node a has little space
+Conditions:
+  warning  node a has little space [disk_space]
 `,
 	} {
 		if diff := cmp.Diff(want, normalize(text, variable)); diff != "" {

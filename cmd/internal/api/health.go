@@ -48,7 +48,7 @@ type ClusterHealth struct {
 
 func clusterHealth(s StatusService, ctx context.Context) (ClusterHealth, error) {
 	current, err := s.Status(ctx)
-	problems := current.ProblemReasons()
+	problems := current.Conditions.Reasons()
 	return ClusterHealth{
 		Healthy: len(problems) == 0, Reasons: problems.Messages(), Problems: problems, Warnings: current.Warnings,
 	}, err

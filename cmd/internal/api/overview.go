@@ -20,7 +20,7 @@ type Overview struct {
 	Nodes []OverviewNode `json:"nodes"`
 	// Backups is empty if the spec has no repository.
 	Backups []OverviewLine `json:"backups"`
-	// Notes is the text that ramctrl status prints around its table: a failover in progress, warnings and blockers.
+	// Notes is the text that ramctrl status prints around its table, such as a failover in progress.
 	Notes string `json:"notes"`
 	// Plan is the output of ramctrl plan for the current spec.
 	Plan string `json:"plan"`
@@ -28,6 +28,8 @@ type Overview struct {
 	Source string `json:"source"`
 	// History is the output of ramctrl history for the latest revisions.
 	History string `json:"history"`
+	// Samples are those of the last hour that the leader has in memory, oldest first.
+	Samples []status.Sample `json:"samples,omitempty"`
 }
 
 // OverviewNode holds the details that the live page shows for a node in addition to its status.
@@ -41,6 +43,17 @@ type OverviewNode struct {
 	State    string `json:"state"`
 	Lag      string `json:"lag"`
 	Note     string `json:"note"`
+	// Gauges are the node's connections and disks.
+	Gauges []OverviewGauge `json:"gauges,omitempty"`
+}
+
+// OverviewGauge is the use of a limited resource.
+type OverviewGauge struct {
+	Name string `json:"name"`
+	Text string `json:"text"`
+	// Used is the fraction that is in use, and High the fraction above which that needs attention.
+	Used float64 `json:"used"`
+	High float64 `json:"high"`
 }
 
 // OverviewLine is a labelled line of text. A line without a name continues the previous one.

@@ -149,7 +149,7 @@ func TestEveryFlagOfStartHasAVariable(t *testing.T) {
 func TestHealthNamesTheReasons(t *testing.T) {
 	healthy := status.Status{Cluster: "demo", Revision: 1, Converged: true, Raft: status.RaftStatus{HasQuorum: true}}
 	unhealthy := healthy
-	unhealthy.Nodes = []status.NodeStatus{{Name: "b", Role: state.RoleStandby, State: status.NodeStopped}}
+	unhealthy.Conditions = []state.Condition{{Severity: state.Failure, Message: "node b is stopped"}}
 	for _, test := range []struct {
 		now    status.Status
 		format string

@@ -7,8 +7,8 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// statusEndpoint writes the names and the holder of the endpoint, if there is one, and its problem.
-func statusEndpoint(out *strings.Builder, e *status.EndpointStatus, style Style) {
+// statusEndpoint writes the names and the holder of the endpoint, if there is one.
+func statusEndpoint(out *strings.Builder, e *status.EndpointStatus) {
 	if e == nil {
 		return
 	}
@@ -22,9 +22,6 @@ func statusEndpoint(out *strings.Builder, e *status.EndpointStatus, style Style)
 	}
 	if e.Command != "" {
 		out.WriteString(", command " + string(e.Command))
-	}
-	if e.Problem != "" {
-		out.WriteString("\n    " + style.Bad(e.Problem))
 	}
 	out.WriteString("\n")
 }

@@ -24,8 +24,8 @@ func TestStatusDuringAFailover(t *testing.T) {
 			Kind: state.KindFailover, OldPrimary: "a", Target: "c", Reason: "no heartbeat from a for 1s", By: "b",
 			ElapsedMS: 1700, AcceptLoss: true, Disconnected: []string{"b"}, Standbys: 2, WaitingFor: "2 of b, c must promise, 1 have",
 		},
-		Nodes:    []status.NodeStatus{{Name: "a", Role: state.RoleUnknown, State: status.NodeDemoted, Host: "10.0.0.11", Port: 5432, LastSeen: 40, Reason: "it waits"}},
-		Warnings: []string{"SYNCHRONOUS REPLICATION IS OFF"},
+		Nodes:      []status.NodeStatus{{Name: "a", Role: state.RoleUnknown, State: status.NodeDemoted, Host: "10.0.0.11", Port: 5432, LastSeen: 40, Reason: "it waits"}},
+		Conditions: []state.Condition{{Code: "sync_reduced", Severity: state.Warning, Message: "SYNCHRONOUS REPLICATION IS OFF"}},
 	}
 	want := `Cluster demo  NO PRIMARY: no writes until the failover is complete
   primary NONE (failover in progress, term 5)   raft leader b, 3 voters, quorum   revision 3
@@ -38,10 +38,10 @@ func TestStatusDuringAFailover(t *testing.T) {
     waiting       2 of b, c must promise, 1 have
 
   NODE  ROLE     STATE   ADDRESS         TIMELINE  LSN  RECEIVE LAG  REPLAY LAG  SYNC  LAST SEEN  NOTE
-  a     unknown  fenced  10.0.0.11:5432         -  -              -           -  -          0.0s  it waits
+  a     unknown  fenced  10.0.0.11:5432         -  -              -           -  -          0.0s
 
-Warnings:
-  ! SYNCHRONOUS REPLICATION IS OFF
+Conditions:
+  warning  SYNCHRONOUS REPLICATION IS OFF [sync_reduced]
 `
 	out := Status(s, Style{})
 	if diff := cmp.Diff(want, out); diff != "" {

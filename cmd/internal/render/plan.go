@@ -52,7 +52,11 @@ func (r *planText) body() {
 	r.printf("%s\n", r.style.Bold(PlanSummary(r.plan)))
 }
 
-func (r *planText) defects() { r.list(r.style.Notice("Warnings about known defects:"), r.plan.Defects) }
+func (r *planText) defects() {
+	for _, text := range r.plan.Defects {
+		r.printf("%s (see ramctrl status --verbose).\n\n", oneLine(text))
+	}
+}
 
 func revisions(p reconcile.Plan) string {
 	switch {

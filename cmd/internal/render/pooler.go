@@ -15,7 +15,7 @@ type pooler struct {
 }
 
 // statusPoolers writes a line for each PgBouncer. The poolers that route to the primary come first, followed by the
-// poolers on read_port. Pooler problems appear among the warnings.
+// poolers on read_port. Pooler problems appear among the conditions.
 func statusPoolers(out *strings.Builder, s status.Status, style Style) {
 	var writes, reads []pooler
 	for _, n := range s.Nodes {

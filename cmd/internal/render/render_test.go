@@ -81,12 +81,13 @@ func TestStatusListsProblems(t *testing.T) {
 			{Name: "d", Role: state.RoleUnknown, State: status.NodeUnreachable, Host: "10.0.0.14", Port: 5432, LastSeen: -1, Reason: "its ramd has not reported yet"},
 			{Name: "w", Role: state.RoleWitness, State: status.NodeAbsent, Host: "10.0.0.15", Healthy: true, LastSeen: 33},
 		},
-		Blocked: []reconcile.Blocker{{Node: "d", Reason: "node d: its ramd has not reported yet"}, {Reason: "the disk of b is full"}},
-		Drift: []reconcile.Change{{Object: "node b", Attributes: []reconcile.Attribute{
-			{Name: "work_mem (ALTER SYSTEM)", Old: "1GB"},
-		}}},
-		Watch:    []string{"a changed spec waits for ramctrl apply --allow-destroy: node c leaves"},
-		Warnings: []string{"commits wait for no standby"},
+		Conditions: []state.Condition{
+			{
+				Code: "node_unreachable", Node: "d", Severity: state.Failure, Since: atTwo.Now.Add(-3 * time.Minute),
+				Message: "its ramd has not reported yet", Remedy: "check that host 10.0.0.14 and its ramd are running, and that no firewall blocks it",
+			},
+			{Code: "known_defects", Severity: state.Info, Message: "it has 2 known defects", Detail: "one\ntwo"},
+		},
 	}
 	want := `Cluster demo  run 7 in progress
   primary a (term 2, timeline 2)   raft leader b, 3 voters, quorum   revision 3
@@ -95,24 +96,46 @@ func TestStatusListsProblems(t *testing.T) {
   a     primary  running      10.0.0.11:5432         2  0/5000060            -           -  -            0.0s
   b     standby  running      10.0.0.12:5432         2  0/5000000         96 B       36 MB  quorum       0.0s  settings need a restart; WAL replay is paused
   c     unknown  cloning      10.0.0.13:5432         -  -                    -           -  -            0.0s  cloning, 412 MB of 1.2 GB
-  d     unknown  unreachable  10.0.0.14:5432         -  -                    -           -  -           never  its ramd has not reported yet
+  d     unknown  unreachable  10.0.0.14:5432         -  -                    -           -  -           never
   w     witness  voting       10.0.0.15              -  -                    -           -  -            0.0s
 
-Blocked:
-  ! the disk of b is full
-
-Changed manually, to be corrected:
-  ! node b: work_mem (ALTER SYSTEM) is "1GB", in the spec it is not set
-
-Watched file:
-  ! a changed spec waits for ramctrl apply --allow-destroy: node c leaves
-
-Warnings:
-  ! commits wait for no standby
+Conditions:
+  error    node d: its ramd has not reported yet [node_unreachable] -> check that host 10.0.0.14 and its ramd are running, and that no firewall blocks it
+  notice   it has 2 known defects [known_defects]
 `
-	out := Status(s, Style{})
-	if diff := cmp.Diff(want, out); diff != "" {
+	if diff := cmp.Diff(want, Status(s, Style{})); diff != "" {
 		t.Error(diff)
+	}
+	if diff := cmp.Diff(want+"           - one\n           - two\n", Status(s, Style{Verbose: true})); diff != "" {
+		t.Error(diff)
+	}
+	narrow := `Cluster demo  run 7 in progress
+  primary a (term 2, timeline 2)   raft leader b, 3 voters, quorum   revision 3
+
+  NODE  ROLE     STATE        ADDRESS         RECEIVE LAG  REPLAY LAG  SYNC
+  a     primary  running      10.0.0.11:5432            -           -  -
+  b     standby  running      10.0.0.12:5432         96 B       36 MB  quorum
+  c     unknown  cloning      10.0.0.13:5432            -           -  -
+  d     unknown  unreachable  10.0.0.14:5432            -           -  -
+  w     witness  voting       10.0.0.15                 -           -  -
+  node b: settings need a restart; WAL replay is paused
+  node c: cloning, 412 MB of 1.2 GB
+
+Conditions:
+  error    node d: its ramd has not reported yet [node_unreachable, for 3m00s]
+           -> check that host 10.0.0.14 and its ramd are running, and that no
+           firewall blocks it
+  notice   it has 2 known defects [known_defects]
+`
+	if diff := cmp.Diff(narrow, Status(s, Style{Width: 80, Now: atTwo.Now})); diff != "" {
+		t.Error(diff)
+	}
+	for width := 55; width < 160; width++ {
+		for line := range strings.SplitSeq(Status(s, Style{Width: width, Color: true}), "\n") {
+			if visible(line) > width {
+				t.Errorf("wider than %d columns: %q", width, line)
+			}
+		}
 	}
 }
 

@@ -17,20 +17,20 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Status formats the status of a cluster: a heading, a table of nodes, and any problems and warnings.
+// Status formats the status of a cluster: a heading, a table of nodes, the conditions, and further tables.
 func Status(s status.Status, style Style) string {
-	var out strings.Builder
-	statusHeading(&out, s, style)
-	out.WriteString(statusNodes(s, style))
-	statusSites(&out, s.Sites, style)
-	statusTree(&out, s)
+	var above, below strings.Builder
+	statusHeading(&above, s, style)
+	statusConditions(&below, s.Conditions, style)
+	statusSites(&below, s.Sites, style)
+	statusTree(&below, s)
 	if len(s.Survival) > 0 {
-		out.WriteString("\n" + Survival(s.Survival, style))
+		below.WriteString("\n" + Survival(s.Survival, style))
 	}
-	statusPoolers(&out, s, style)
-	statusBackups(&out, s.Backups, style)
-	statusProblems(&out, s, style)
-	return out.String()
+	statusPoolers(&below, s, style)
+	statusBackups(&below, s.Backups, style)
+	statusKept(&below, s)
+	return wrapLines(above.String(), style.Width) + statusNodes(s, style) + wrapLines(below.String(), style.Width)
 }
 
 func statusHeading(out *strings.Builder, s status.Status, style Style) {
@@ -60,7 +60,7 @@ func statusHeading(out *strings.Builder, s status.Status, style Style) {
 	fmt.Fprintf(out, "  primary %s   raft leader %s, %s, %s   revision %d%s\n",
 		primary, leader, state.Count(len(s.Raft.Voters), "voter"), quorum, s.Revision, runningReleases(s))
 	statusVersions(out, s)
-	statusEndpoint(out, s.Endpoint, style)
+	statusEndpoint(out, s.Endpoint)
 	statusSource(out, s.Source, style)
 	out.WriteString("\n")
 	statusOperations(out, s)
@@ -108,6 +108,8 @@ func statusVerdict(s status.Status, style Style) string {
 		return style.Bad("WRITES WAIT: " + s.WritesWait)
 	case s.Paused:
 		return style.Notice("paused: the cluster makes no automatic changes until ramctrl resume")
+	case s.Converged && len(s.Conditions.Errors()) > 0:
+		return style.Bad("not healthy: see the conditions below")
 	case s.Converged && s.Source != nil && s.Source.State != gitsync.Synced:
 		return style.Good("converged") + ", source " + sourceState(s.Source.State, style)
 	case s.Converged:
@@ -147,7 +149,30 @@ func statusNodes(s status.Status, style Style) string {
 		{title: "LAST SEEN", right: true, cell: func(n node) cell { return plain(lastSeen(n.LastSeen)) }},
 		{title: "NOTE", cell: func(n node) cell { return plain(note(n)) }},
 	}}
-	return t.format(s.Nodes)
+	if style.Verbose {
+		return t.format(s.Nodes)
+	}
+	// In a narrow terminal, the notes move below the table, and then the least urgent columns are omitted.
+	notes := ""
+	for _, title := range []string{"NOTE", "LSN", "TIMELINE", "LAST SEEN", "ADDRESS", "SYNC"} {
+		if fits(t.format(s.Nodes), style.Width) {
+			break
+		}
+		t.columns = slices.DeleteFunc(t.columns, func(c column[node]) bool { return c.title == title })
+		notes = nodeNotes(s.Nodes)
+	}
+	return t.format(s.Nodes) + wrapLines(notes, style.Width)
+}
+
+// nodeNotes returns a line for each node that has a note.
+func nodeNotes(nodes []status.NodeStatus) string {
+	var out strings.Builder
+	for _, n := range nodes {
+		if text := note(n); text != "" {
+			fmt.Fprintf(&out, "  node %s: %s\n", n.Name, printable(text))
+		}
+	}
+	return out.String()
 }
 
 func statusRole(role state.Role) cell {
@@ -213,53 +238,10 @@ func note(n status.NodeStatus) string {
 	case n.ReplayWait != "" && n.Reason == "":
 		notes = append(notes, "WAL replay does not advance: "+n.ReplayWait.Cause())
 	}
-	if n.Reason != "" {
-		notes = append(notes, oneLine(n.Reason))
-	}
 	if n.Cache != nil {
 		notes = append(notes, oneLine(n.Cache.String()))
 	}
 	return strings.Join(notes, "; ")
-}
-
-// statusProblems lists the reasons why the cluster does not match its spec, except those already shown in the node
-// table.
-func statusProblems(out *strings.Builder, s status.Status, style Style) {
-	var shown []string
-	for _, n := range s.Nodes {
-		shown = append(shown, n.Reason, fmt.Sprintf("node %s: %s", n.Name, n.Reason))
-	}
-	var blocked []string
-	for _, b := range s.Blocked {
-		if !slices.Contains(shown, b.Reason) {
-			blocked = append(blocked, b.Reason)
-		}
-	}
-	var drift []string
-	for _, c := range s.Drift {
-		for _, a := range c.Attributes {
-			drift = append(drift, fmt.Sprintf("%s: %s is %s, in the spec it is %s", c.Object, a.Name, driftSide(a.Old),
-				driftSide(a.New)))
-		}
-	}
-	list(out, style.Bad("Blocked:"), blocked)
-	list(out, style.Notice("Changed manually, to be corrected:"), drift)
-	var reported []string
-	for _, d := range s.ReportedDrift {
-		x := d.Change
-		if x.Where == state.InSQL {
-			reported = append(reported, fmt.Sprintf("node %s: %s was changed; to revert it: %s", d.Node, x.Name, x.Want))
-			continue
-		}
-		reported = append(reported, fmt.Sprintf("node %s: %s (%s) is %s; in the spec it is %s", d.Node, x.Name,
-			x.Where, driftSide(x.Have), driftSide(x.Want)))
-	}
-	list(out, style.Notice("Reported drift (see ramctrl drift):"), reported)
-	list(out, style.Notice("Watched file:"), s.Watch)
-	list(out, style.Notice("Disks:"), s.Disks)
-	list(out, style.Notice("Certificates to replace:"), s.Certificates)
-	list(out, style.Notice("Warnings:"), s.Warnings)
-	statusKept(out, s)
 }
 
 func driftSide(v string) string {
@@ -292,12 +274,31 @@ func Overview(s status.Status, p reconcile.Plan, style Style) api.Overview {
 		}
 	}
 	var notes strings.Builder
-	statusEndpoint(&notes, s.Endpoint, style)
+	statusEndpoint(&notes, s.Endpoint)
 	statusOperations(&notes, s)
 	statusFailover(&notes, s, style)
 	statusSites(&notes, s.Sites, style)
 	statusPoolers(&notes, s, style)
-	statusProblems(&notes, s, style)
+	statusKept(&notes, s)
 	o.Notes, o.Plan = strings.Trim(notes.String(), "\n"), Plan(p, style)
 	return o
+}
+
+// Gauges returns the use of a node's connections and disks, for the web page. It is empty for an unreachable node.
+func Gauges(view state.NodeView) (gauges []api.OverviewGauge) {
+	if d := view.Report.Diagnostics; view.Running() && d != nil && d.Load.MaxConnections > 0 {
+		gauges = append(gauges, api.OverviewGauge{
+			Name: "Connections", Text: fmt.Sprintf("%d of %d", d.Load.Connections, d.Load.MaxConnections),
+			Used: float64(d.Load.Connections) / float64(d.Load.MaxConnections), High: 0.9,
+		})
+	}
+	for _, f := range view.Report.FileSystems {
+		if view.Reachable && f.Size > 0 {
+			gauges = append(gauges, api.OverviewGauge{
+				Name: "Disk: " + f.Uses(), Text: (f.Size - f.Free).Human() + " of " + f.Size.Human(),
+				Used: 1 - float64(f.Free)/float64(f.Size), High: 1 - float64(f.WarnBelow())/float64(f.Size),
+			})
+		}
+	}
+	return gauges
 }

@@ -2,11 +2,14 @@ package logs
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // lastsAfter is how long a problem must persist before Warnings.Lasting returns it. A retry resolves most sooner.
@@ -20,8 +23,8 @@ type Warnings struct {
 }
 
 type warning struct {
-	text  string
-	since time.Time
+	text, remedy string
+	since        time.Time
 }
 
 // Update records the result of an attempt: an error opens the problem, and nil resolves it. problem is a constant that
@@ -40,8 +43,9 @@ func (w *Warnings) Update(log zerolog.Logger, err error, problem, remedy string)
 	if !isOpen {
 		current.since = time.Now()
 	}
-	if text := fmt.Sprintf("%s: %v; %s", problem, err, remedy); text != current.text {
+	if text := fmt.Sprintf("%s: %v", problem, err); text != current.text {
 		current.text = text
+		current.remedy = remedy
 		log.Warn().Err(err).Msg(problem + "; " + remedy)
 	}
 	if w.open == nil {
@@ -50,18 +54,19 @@ func (w *Warnings) Update(log zerolog.Logger, err error, problem, remedy string)
 	w.open[problem] = current
 }
 
-// Lasting returns the sorted descriptions of the problems that have been open for some seconds.
-func (w *Warnings) Lasting() (texts []string) {
+// Lasting returns the problems that have been open for some seconds, sorted, for state.Report.Conditions.
+func (w *Warnings) Lasting() (conditions []state.Condition) {
 	if w == nil {
 		return nil
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, open := range w.open {
-		if time.Since(open.since) >= lastsAfter {
-			texts = append(texts, open.text)
+	for _, problem := range slices.Sorted(maps.Keys(w.open)) {
+		if open := w.open[problem]; time.Since(open.since) >= lastsAfter {
+			conditions = append(conditions, state.Condition{
+				Code: state.RamdWarning, Subject: problem, Severity: state.Warning, Message: open.text, Remedy: open.remedy,
+			})
 		}
 	}
-	slices.Sort(texts)
-	return texts
+	return conditions
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/reconcile/health"
 )
 
 func TestAWarningIsListedWhileItsProblemLasts(t *testing.T) {
@@ -23,14 +25,14 @@ func TestAWarningIsListedWhileItsProblemLasts(t *testing.T) {
 			logged int
 		}{
 			{"a new problem is only logged", errors.New("busy"), lastsAfter / 2, nil, 1},
-			{"a repeated error is not logged", errors.New("busy"), lastsAfter / 2, []string{"no port: busy; free it"}, 1},
-			{"another error replaces the text", errors.New("denied"), 0, []string{"no port: denied; free it"}, 2},
+			{"a repeated error is not logged", errors.New("busy"), lastsAfter / 2, []string{"no port: busy: free it"}, 1},
+			{"another error replaces the text", errors.New("denied"), 0, []string{"no port: denied: free it"}, 2},
 			{"success resolves it", nil, 0, nil, 2},
 			{"a recurrence is new", errors.New("denied"), 0, nil, 3},
 		} {
 			w.Update(zerolog.New(&logged), step.err, "no port", "free it")
 			time.Sleep(step.wait)
-			if got, lines := w.Lasting(), strings.Count(logged.String(), "\n"); !slices.Equal(got, step.want) || lines != step.logged {
+			if got, lines := health.List(w.Lasting()).Texts(), strings.Count(logged.String(), "\n"); !slices.Equal(got, step.want) || lines != step.logged {
 				t.Errorf("%s: got %q and %d lines, want %q and %d", step.rule, got, lines, step.want, step.logged)
 			}
 		}

@@ -67,7 +67,11 @@ func (a *App) HumanOut() io.Writer {
 
 // Style returns the style for human-readable text.
 func (a *App) Style() render.Style {
-	return render.Style{Color: a.Sys.colors() && !a.JSON(), Zone: a.Sys.Zone, Now: time.Now()}
+	style := render.Style{Color: a.Sys.colors() && !a.JSON(), Zone: a.Sys.Zone, Now: time.Now()}
+	if a.Sys.Size != nil {
+		style.Width, _ = a.Sys.Size()
+	}
+	return style
 }
 
 // Info writes a line to [App.HumanOut].

@@ -2,14 +2,13 @@ package clustercmd
 
 import (
 	"context"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -52,7 +51,9 @@ type healthOutput struct {
 	Disks []string `json:"disks,omitempty"`
 	// Certificates lists certificates that expire soon. Only an expired one makes the cluster unhealthy.
 	Certificates []string `json:"certificates,omitempty"`
-	// Warnings lists the warnings of the status that do not repeat a reason, and the lack of a first backup.
+	// Conditions is the list from which the other fields are derived.
+	Conditions health.List `json:"conditions,omitempty"`
+	// Warnings lists the conditions that do not make the cluster unhealthy.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
@@ -63,16 +64,12 @@ func (a app) health(ctx context.Context, client *api.Client) error {
 	}
 	out := healthOutput{
 		Format: cli.OutputFormat, Cluster: status.Cluster, Paused: status.Paused,
-		Reasons: status.Problems(), Disks: status.Disks, Certificates: status.Certificates,
+		Reasons: status.Problems(), Problems: status.Conditions.Reasons(), Conditions: status.Conditions,
+		Disks:        status.Conditions.Select(health.DiskSpace, health.SessionTerminated).Texts(),
+		Certificates: status.Conditions.Select(health.CertificateExpiring).Texts(),
+		Warnings:     status.Conditions.Warnings().Texts(),
 	}
-	out.Problems = status.ProblemReasons()
 	out.Healthy = len(out.Reasons) == 0
-	out.Warnings = slices.DeleteFunc(status.Warnings, func(warning string) bool {
-		return slices.ContainsFunc(out.Reasons, func(reason string) bool { return strings.HasPrefix(warning, reason) })
-	})
-	if b := status.Backups; b != nil && b.Rebuild != nil && b.Rebuild.NoBackup {
-		out.Warnings = append(out.Warnings, b.Rebuild.Reason)
-	}
 	switch {
 	case a.JSON():
 		err = a.PrintJSON(out)
@@ -81,12 +78,6 @@ func (a app) health(ctx context.Context, client *api.Client) error {
 			len(status.Nodes), status.Revision)
 	default:
 		a.Info("Cluster %s is not healthy:\n%s", status.Cluster, render.Alerts(out.Reasons))
-	}
-	if len(out.Disks) > 0 {
-		a.Info("Low disk space:\n%s", render.Alerts(out.Disks))
-	}
-	if len(out.Certificates) > 0 {
-		a.Info("Certificates to replace:\n%s", render.Alerts(out.Certificates))
 	}
 	if len(out.Warnings) > 0 {
 		a.Info("Warnings:\n%s", render.Alerts(out.Warnings))

@@ -14,14 +14,14 @@ import (
 )
 
 func (a app) statusCommand() *cobra.Command {
-	var watch bool
+	var watch, verbose bool
 	var many fleet.Flags
 	var values specfile.Options
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the status of the cluster and its nodes",
 		Long: `Show the primary, the Raft group, each node's role, state, WAL position and lag,
-and anything that prevents the cluster from matching its spec.
+and the conditions: all current problems, each with its remedy.
 
 LAST SEEN is the time since the node's last report. SYNC shows whether commits
 wait for the standby (quorum) or not (async). IF LOST shows what would happen if
@@ -37,10 +37,12 @@ directory. ramctrl connects to the hosts in each spec, using a token from
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh every second until you press q or Ctrl-C")
+	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "show all columns, and the details of conditions")
 	many.Add(cmd)
 	cmd.Flags().StringArrayVar(&values.Vars, "var", nil, "set a spec variable as `NAME=VALUE`, with --recursive (repeatable)")
 	cmd.Flags().StringArrayVar(&values.VarFiles, "var-file", nil, "load variable values from `FILE`, with --recursive (repeatable)")
 	cmd.MarkFlagsMutuallyExclusive("recursive", "watch")
+	cmd.MarkFlagsMutuallyExclusive("verbose", "watch")
 	cmd.RunE = a.Do(func(ctx context.Context, cmd *cobra.Command, args []string) error {
 		if err := many.Check(cmd, args); err != nil {
 			return err
@@ -55,17 +57,19 @@ directory. ramctrl connects to the hosts in each spec, using a token from
 		if watch {
 			return a.watchStatus(ctx, client)
 		}
-		return a.status(ctx, client)
+		return a.status(ctx, client, verbose)
 	})
 	return cmd
 }
 
-func (a app) status(ctx context.Context, client *api.Client) error {
+func (a app) status(ctx context.Context, client *api.Client, verbose bool) error {
 	s, err := a.currentStatus(ctx, client)
 	if err != nil {
 		return err
 	}
-	return a.Show(s, render.Status(s, a.Style()))
+	style := a.Style()
+	style.Verbose = verbose
+	return a.Show(s, render.Status(s, style))
 }
 
 // currentStatus returns the status, preferably from a node that has a quorum. If the first node has no quorum, it may

@@ -161,43 +161,23 @@ func TestStatusWatchOnATerminalKeepsTheLastStatus(t *testing.T) {
 }
 
 func TestHealth(t *testing.T) {
-	unhealthy := ctltest.Status()
-	unhealthy.Converged = false
-	unhealthy.Nodes[1].Healthy, unhealthy.Nodes[1].Reason = false, "its ramd does not respond"
-	busy := ctltest.Status()
-	busy.Converged, busy.Run = false, 7
-	different := ctltest.Status()
-	different.Converged = false
-	paused := ctltest.Status()
-	paused.Paused, paused.Warnings = true, []string{"paused by ann"}
-	gap := ctltest.Status()
-	gap.Warnings = []string{"node a: repository offsite lacks 00000003.history"}
-	rejected := ctltest.Status()
-	rejected.Watch = []string{"node b: spec file /etc/ram/cluster.hcl is not valid"}
-	unarchived := ctltest.Status()
-	unarchived.Backups = &status.BackupStatus{Archive: &state.ArchiveReport{Backlog: 1, Failure: "the key file does not exist"}}
-	filling := ctltest.Status()
-	filling.Disks = []string{"node a:\n9 GB\a free"} // control characters are removed
-	failover := ctltest.Status()
-	failover.Converged, failover.Primary = false, ""
-	failover.Failover = &status.FailoverStatus{Kind: state.KindFailover, OldPrimary: "a"}
-	failover.Nodes[0] = status.NodeStatus{Name: "a", State: status.NodeUnreachable, Reason: "its ramd does not respond"}
-	failover.Nodes[1].Healthy, failover.Nodes[1].Reason = false, "it waits for the new primary"
+	with := func(conditions ...state.Condition) status.Status {
+		s := ctltest.Status()
+		s.Conditions = conditions
+		return s
+	}
+	down := state.Condition{Severity: state.Failure, Node: "b", Message: "its ramd does not respond", Remedy: "start it"}
+	paused := state.Condition{Severity: state.Info, Message: "paused by ann"}
+	filling := state.Condition{Severity: state.Warning, Node: "a", Message: "only\n9 GB\a free"} // control characters are removed
 	cases := map[string]struct {
 		status   status.Status
 		code     int
 		wantText string
 	}{
-		"converged is healthy":                          {ctltest.Status(), 0, "Cluster demo is healthy: primary a, 2 nodes, revision 3.\n"},
-		"a pause is reported, but healthy":              {paused, 0, "revision 3.\nWarnings:\n  ! paused by ann\n"},
-		"a gap in a destination is a warning":           {gap, 0, "revision 3.\nWarnings:\n  ! node a: repository offsite lacks 00000003.history\n"},
-		"low disk space is reported, but healthy":       {filling, 0, "revision 3.\nLow disk space:\n  ! node a: 9 GB free\n"},
-		"an unreachable node is unhealthy":              {unhealthy, 1, "  ! node b: its ramd does not respond\n"},
-		"a run in progress is unhealthy":                {busy, 1, "  ! run 7 is in progress\n"},
-		"a rejected spec file is unhealthy":             {rejected, 1, "  ! node b: spec file /etc/ram/cluster.hcl is not valid\n"},
-		"a failing archive is unhealthy":                {unarchived, 1, "  ! WAL is not archived: the key file does not exist\n"},
-		"waiting standbys are not listed in a failover": {failover, 1, "not healthy:\n  ! there is no primary: a failover from node a is in progress\n  ! node a: its ramd does not respond\n"},
-		"a pending plan is unhealthy":                   {different, 1, "  ! the cluster does not match its spec: see ramctrl plan\n"},
+		"converged is healthy":               {with(), 0, "Cluster demo is healthy: primary a, 2 nodes, revision 3.\n"},
+		"a notice is reported, but healthy":  {with(paused), 0, "revision 3.\nWarnings:\n  ! paused by ann\n"},
+		"a warning is reported, but healthy": {with(filling), 0, "revision 3.\nWarnings:\n  ! node a: only 9 GB free\n"},
+		"an error is unhealthy":              {with(down, paused), 1, "not healthy:\n  ! node b: its ramd does not respond: start it\nWarnings:\n  ! paused by ann\n"},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -210,19 +190,6 @@ func TestHealth(t *testing.T) {
 				}
 			})
 		})
-	}
-}
-
-func TestHealthOmitsWarningsThatRepeatAReason(t *testing.T) {
-	s := ctltest.Status()
-	s.StandbyBacklogs = []string{"node b keeps WAL"}
-	s.Warnings = []string{"node b keeps WAL: see its log", "a restore is held"}
-	f := newCluster(t)
-	f.Always("GET /status", s)
-	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "health")
-	const want = "Cluster demo is not healthy:\n  ! node b keeps WAL\nWarnings:\n  ! a restore is held\n"
-	if got.Code != 1 || got.Stdout != want {
-		t.Errorf("%+v", got)
 	}
 }
 

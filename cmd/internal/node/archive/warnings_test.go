@@ -42,12 +42,12 @@ func TestStatusWarnsOfADestinationWhoseBackupsDoNotReachThePresent(t *testing.T)
 		{"failovers", failovers, "", nil},
 		{"a file of the backlog is deleted", failovers, "00000003.history", []string{
 			"node a: WAL was missing from the archive, so a destination's earlier backups recover only up to it: " +
-				"archive_command lacks 00000003.history, repository offsite lacks 00000003.history; take a new backup " +
+				"archive_command lacks 00000003.history, repository offsite lacks 00000003.history: take a new backup " +
 				"for that destination, unless you have (this warning lasts a week)",
 		}},
 		{"a takeover skips timelines", []archivedFile{failovers[0], {"00000022.history", third}}, "", []string{
 			"node a: by default, earlier backups of archive_command's tool recover only to the end of an old timeline: " +
-				"00000022.history follows a skipped timeline number; take a new backup with that tool, and restore " +
+				"00000022.history follows a skipped timeline number: take a new backup with that tool, and restore " +
 				"earlier ones with the current timeline as recovery_target_timeline, or pgBackRest's --target-timeline " +
 				"(this warning lasts a week)",
 		}},
@@ -63,7 +63,7 @@ func TestStatusWarnsOfADestinationWhoseBackupsDoNotReachThePresent(t *testing.T)
 			synctest.Test(t, func(*testing.T) {
 				s.warnOfDestinations()
 				time.Sleep(time.Minute)
-				primary.Report.Warnings = s.archive.env.Warnings.Lasting()
+				primary.Report.Conditions = s.archive.env.Warnings.Lasting()
 			})
 			obs.Nodes["a"] = primary
 			after := statusNow()

@@ -69,7 +69,7 @@ func TestCertificateWarningsEndWithTLS(t *testing.T) {
 			var r state.Report
 			k.AddToReport(&r)
 			if want := a.TLS != state.TLSOff; (r.CertificateProblem != "") != want || (k.env.Warnings.Lasting() != nil) != want {
-				t.Errorf("with TLS %v: problem %q, warnings %q", a.TLS, r.CertificateProblem, k.env.Warnings.Lasting())
+				t.Errorf("with TLS %v: problem %q, warnings %v", a.TLS, r.CertificateProblem, k.env.Warnings.Lasting())
 			}
 		}
 	})

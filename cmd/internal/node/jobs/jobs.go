@@ -223,9 +223,9 @@ func (r Runner) backupResult(b basebackup.Result) state.JobResult {
 	}
 	result.Text = fmt.Sprintf("%s, %s stored as %s (%s)", b.ID, result.Size.Human(), result.Added.Human(),
 		state.DescribeMethod(result.Method))
-	// A fallback is expected, and needs no warning, if the spec disables WAL summaries.
+	// A fallback needs no explanation if the spec disables WAL summaries.
 	if b.Fallback != "" && r.latest.Assignment().Settings[pgconf.SummarizeSetting] == "on" {
-		result.Warning = "all pages were read instead of using WAL summaries: " + b.Fallback
+		result.Text += "; all pages were read instead of using WAL summaries: " + b.Fallback
 	}
 	return result
 }

@@ -18,9 +18,9 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 )
 
 // backend returns the services of a node with a membership.
@@ -180,10 +180,9 @@ func (b localBackend) localState() httpapi.LocalState {
 	if disk, full := r.FullDisk(); full {
 		h.Reason = disk.Name() + " is full"
 	}
-	conditions, _ := status.Conditions(rec.Spec, r)
-	for _, c := range conditions {
+	for _, c := range health.OfServer(rec.Spec, r) {
 		if c.Severity == state.Failure && h.Reason == "" {
-			h.Reason = string(c.Type) // not the message: it names database objects, and health checks need no token
+			h.Reason = string(c.Code) // not the message: it names database objects, and health checks need no token
 		}
 	}
 	switch {

@@ -306,7 +306,7 @@ func (m *membership) addToReport(r *state.Report) {
 	r.SincePreviousLeader = m.lastLeader.sincePrevious(time.Now())
 	r.SlowBalancers, r.UnresolvedHosts = m.balancers.Slow(time.Now()), m.unresolvedHosts()
 	r.Links, r.ListenProblem = m.links.Results(), m.listenProblem()
-	r.Warnings = m.warnings.Lasting()
+	r.Conditions = m.warnings.Lasting()
 	if m.witness != nil {
 		m.witness.AddToReport(r)
 	}

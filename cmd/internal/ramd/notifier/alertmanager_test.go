@@ -62,8 +62,8 @@ func TestAnAlertFiresAsLongAsItsProblemLasts(t *testing.T) {
 		s, receiver := newStore(t, block), &alertmanager{ends: map[string]time.Time{}}
 		s.rec.Members = map[string]state.Member{"a": {Name: "a"}}
 		disk := func(severity state.Severity) {
-			events := []state.Event{{Kind: state.EventDisk, Topic: state.TopicDisk, Severity: severity, Node: "a", Message: "the disk of a"}}
-			if err := s.Propose(t.Context(), state.Command{At: time.Now(), Progress: &state.Progress{Events: events}}); err != nil {
+			alerts := state.Alerts{{Event: state.Event{Kind: state.EventDisk, Topic: "disk_space", Severity: severity, Node: "a", Message: "the disk of a"}}}
+			if err := s.Propose(t.Context(), state.Command{At: time.Now(), Progress: &state.Progress{Alerts: alerts}}); err != nil {
 				t.Fatal(err)
 			}
 		}

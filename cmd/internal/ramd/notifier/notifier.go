@@ -122,7 +122,7 @@ func (n *Notifier) sendDue(ctx context.Context, sending *sync.WaitGroup, rec *st
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	next, now := idle, time.Now()
-	open := sync.OnceValue(func() []state.Event { return status.OpenProblems(rec) })
+	open := rec.Alerts.Events()
 	for _, block := range rec.Spec.Notify {
 		recorded, known := rec.Notified[block.Name]
 		if !known {
@@ -138,7 +138,7 @@ func (n *Notifier) sendDue(ctx context.Context, sending *sync.WaitGroup, rec *st
 		}
 		m, after, ok := notify.Next(rec, block, notify.EffectivePosition(recorded, r.unsaved))
 		if block.Format == spec.NotifyAlertmanager {
-			m = m.WithAlerts(rec.Cluster, block, open(), r.fired, now)
+			m = m.WithAlerts(rec.Cluster, block, open, r.fired, now)
 			repeatIn := r.deliveredAt.Add(notify.AlertInterval).Sub(now)
 			ok = ok || len(m.Resolved) > 0 || len(m.Firing) > 0 && repeatIn <= 0
 			if !ok && len(m.Firing) > 0 {
@@ -254,7 +254,7 @@ func (n *Notifier) Status(rec *state.Record) (list []status.ReceiverStatus) {
 		m, _, _ := notify.Next(rec, block, notify.EffectivePosition(rec.Notified[block.Name], r.unsaved))
 		waiting := len(m.Events) + m.Dropped
 		if waiting == 0 && r.failure != "" { // alerts could not be repeated or resolved
-			m = m.WithAlerts(rec.Cluster, block, status.OpenProblems(rec), r.fired, time.Now())
+			m = m.WithAlerts(rec.Cluster, block, rec.Alerts.Events(), r.fired, time.Now())
 			waiting = len(m.Firing) + len(m.Resolved)
 		}
 		list = append(list, status.ReceiverStatus{

@@ -19,7 +19,8 @@ import (
 var stableFields = map[string]string{
 	"status.Status": `cluster revision converged paused raft primary term timeline nodes sites endpoint source
 		scheduled_switchover failover operations upgrade logical_slots backups run awaiting_window blocked writes_wait
-		no_primary survival warnings cluster_version`,
+		no_primary survival warnings cluster_version conditions`,
+	"state.Condition":   "code node subject severity since message remedy detail",
 	"status.RaftStatus": "leader voters has_quorum",
 	"status.NodeStatus": `name role state host port timeline lsn lag_bytes replay_lag_bytes upstream delay_seconds
 		replay_paused sync healthy conditions unmet unfit incompatibilities disk_full pending_restart last_seen_ms reason

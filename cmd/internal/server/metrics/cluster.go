@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -34,7 +35,7 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 				float64(n.ReplayLagBytes))
 		}
 		peer.Flag("ramd_node_replay_paused", "1 if WAL replay is paused on a standby.", n.ReplayPaused)
-		addConditions(peer, n.Conditions)
+		addServerConditions(peer, n.Conditions)
 		if n.LastSeen >= 0 {
 			peer.Gauge("ramd_node_last_seen_seconds", "The time since the last report of a node.",
 				(time.Duration(n.LastSeen) * time.Millisecond).Seconds())
@@ -66,6 +67,7 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 				"new one was seen to accept writes.", last.Took.Seconds())
 		}
 	}
+	addConditions(set, s.Conditions, rec.Alerts)
 	addSites(set, s.Sites)
 	addSlots(set, s.Slots)
 	for _, r := range s.Notify {
@@ -78,6 +80,21 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 	}
 	if s.Backups != nil {
 		addBackups(set, *s.Backups)
+	}
+}
+
+// addConditions adds one series for each code, node and severity that occurs. The subject is no label, because its
+// values are unbounded.
+func addConditions(set Set, conditions health.List, alerts state.Alerts) {
+	isAlert := map[state.Condition]bool{}
+	for _, c := range conditions {
+		labels := state.Condition{Code: c.Code, Node: c.Node, Severity: c.Severity}
+		_, isOpen := alerts.Of(c.ID())
+		isAlert[labels] = isAlert[labels] || isOpen
+	}
+	for labels, value := range isAlert {
+		set.With("code", string(labels.Code)).With("peer", labels.Node).With("severity", string(labels.Severity)).
+			Flag("ramd_condition", "Present while the cluster has a condition: 1 once it is an alert, and 0 before.", value)
 	}
 }
 
@@ -105,17 +122,17 @@ func addSlots(set Set, slots []status.SlotStatus) {
 	}
 }
 
-// addConditions adds one series for each type of condition, so that alerts can distinguish an absent condition from
+// addServerConditions adds one series for each type of condition, so that alerts can distinguish an absent condition from
 // missing data.
-func addConditions(peer Set, conditions []status.Condition) {
-	levels := map[status.ConditionType]float64{}
+func addServerConditions(peer Set, conditions []status.Condition) {
+	levels := map[state.ConditionCode]float64{}
 	for _, c := range conditions {
 		levels[c.Type] = 1
 		if c.Severity == state.Failure {
 			levels[c.Type] = 2
 		}
 	}
-	for _, t := range status.ConditionTypes() {
+	for _, t := range health.ServerCodes() {
 		peer.With("condition", string(t)).Gauge("ramd_node_condition",
 			"1 if a node has the condition as a warning, 2 if it is critical, and 0 otherwise.", levels[t])
 	}

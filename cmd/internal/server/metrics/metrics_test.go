@@ -12,6 +12,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -154,13 +155,21 @@ func TestClusterMetrics(t *testing.T) {
 		},
 	}
 	page := NewPage()
+	rec.Alerts = state.Alerts{{ID: state.ConditionID{Code: "disk_space", Node: "a", Subject: "data"}}}
 	AddCluster(page.With("cluster", "shop"), rec, status.Status{
 		Nodes:   []status.NodeStatus{{Name: "a", LagBytes: -1, ReplayLagBytes: -1, LastSeen: 2500}, {Name: "b", Healthy: true, ReplayLagBytes: 36, ReplayPaused: true, LastSeen: -1}},
-		Backups: &status.BackupStatus{Last: &state.CatalogBackup{Finished: at}}, SyncStandbys: status.SyncStandbys{Needed: 1, Replicating: 2},
+		Backups: &status.BackupStatus{Last: &state.CatalogBackup{Finished: at}}, SyncStandbys: health.SyncStandbys{Needed: 1, Replicating: 2},
 		SingleZone: "north",
+		Conditions: health.List{
+			{Code: "disk_space", Node: "a", Subject: "data", Severity: state.Warning},
+			{Code: "disk_space", Node: "a", Subject: "WAL", Severity: state.Warning},
+			{Code: "node_unhealthy", Node: "b", Severity: state.Failure},
+		},
 	})
 	got := text(t, page)
 	for _, want := range []string{
+		`ramd_condition{cluster="shop",code="disk_space",peer="a",severity="warning"} 1`,
+		`ramd_condition{cluster="shop",code="node_unhealthy",peer="b",severity="error"} 0`,
 		`ramd_cluster_nodes_total{cluster="shop"} 2`, `ramd_cluster_healthy_nodes_total{cluster="shop"} 1`, `ramd_node_last_seen_seconds{cluster="shop",peer="a"} 2.5`,
 		`ramd_node_lag_bytes{cluster="shop",peer="b"} 0`, `ramd_node_replay_lag_bytes{cluster="shop",peer="b"} 36`,
 		`ramd_node_replay_paused{cluster="shop",peer="b"} 1`, `ramd_single_zone{cluster="shop"} 1`,

@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 )
@@ -87,7 +87,8 @@ func (s *SpecService) planResponse(plan reconcile.Plan, desired *spec.Cluster) a
 			"To update a spec file instead, run ramctrl spec pull", earlier, rec.Revision))
 	}
 	obs := s.leader.Observed()
-	plan.Warnings, plan.Defects = append(plan.Warnings, status.ProgramWarnings(obs)...), status.DefectWarnings(obs)
+	plan.Warnings = append(plan.Warnings, health.OutdatedBinaries(obs).Texts()...)
+	plan.Defects = health.Defects(obs).Texts()
 	plan.Spec = desired.PublicDigest()
 	return api.PlanResponse{Plan: plan, Spec: newSealer(rec).seal(desired), Override: overrideWarning(rec, desired)}
 }

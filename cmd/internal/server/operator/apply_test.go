@@ -17,10 +17,13 @@ import (
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
 )
 
 type fixedLeader struct{ obs state.Observed }
+
+func (l fixedLeader) Samples() []status.Sample { return nil }
 
 func (l fixedLeader) Leads() bool { return true }
 

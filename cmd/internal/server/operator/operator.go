@@ -30,6 +30,7 @@ type Observer interface {
 	// in the result.
 	Barrier(ctx context.Context) state.Observed
 	Plan(want *spec.Cluster) reconcile.Plan
+	Samples() []status.Sample
 }
 
 // Notifier delivers events to the receivers in the spec's notify blocks.

@@ -44,6 +44,7 @@ func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Ov
 	}
 	style := render.Style{Color: true, Zone: zone, Now: time.Now()}
 	o := render.Overview(current, plan, style)
+	o.Samples = s.leader.Samples()
 	o.History = render.RecentHistory(rec.History, style)
 	if current.Source != nil {
 		pending := pendingPlan(s.gitSource.Head(), rec, obs)
@@ -55,6 +56,7 @@ func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Ov
 	holder := api.HolderIn(ctx)
 	o.Token, o.CanOperate = holder.Token, holder.Role.Includes(access.Operator)
 	for i, n := range o.Nodes {
+		o.Nodes[i].Gauges = render.Gauges(obs.Nodes[n.Name])
 		if m, is := rec.Members[n.Name]; is {
 			o.Nodes[i].API = transport.Address(m.Host, m.APIPort)
 		}

@@ -54,14 +54,12 @@ func (s *StatusService) statusAndPlan(
 	var plan reconcile.Plan
 	if raft.HasQuorum {
 		plan = currentPlan(rec, obs)
+	} else {
+		obs.Leader = s.lastReport().Node // the status is the view of this node
 	}
 	current := status.Of(rec, obs, plan, raft)
-	current.Notify = s.notifier.Status(rec)
-	current.Warnings = slices.Concat(current.Warnings, status.ReceiverWarnings(current.Notify))
+	current.AddReceivers(s.notifier.Status(rec))
 	current.Source = sourceStatus(s.gitSource, rec, plan)
-	if !current.Raft.HasQuorum {
-		current.WithoutQuorum(rec, obs, s.lastReport().Node)
-	}
 	return current, plan
 }
 

@@ -2,6 +2,7 @@
 import { $, element, show } from "./text.js";
 import { ResponseError, NoResponseError, currentHost, switchBack, follow, usesOtherNode, setNodes, get, token, switchToNext } from "./cluster.js";
 import { draw } from "./picture.js";
+import { drawGraphs } from "./graphs.js";
 import { fill } from "./actions.js";
 
 const interval = 2000; // milliseconds between polls when there are no events
@@ -126,6 +127,8 @@ function showOverview(overview) {
     const possible = promotable ? ["switchover", "restart"] : ["primary", "standby"].includes(node.role) ? ["restart"] : [];
     fill(place, operates ? possible : [], node.name);
   });
+  showConditions(status.conditions ?? []);
+  drawGraphs(overview.samples ?? []);
   const { raft } = status;
   show($("facts"), `Term ${status.term} · revision ${status.revision} · Raft leader ${raft.leader || "none"}, ${raft.voters.length} voters`);
   show($("notes"), overview.notes);
@@ -136,6 +139,26 @@ function showOverview(overview) {
   show($("history"), overview.history || "No spec has been applied yet.");
   showBackups(overview.backups);
   show($("who"), `Logged in with the token ${overview.token}.`);
+}
+
+function showConditions(conditions) {
+  const place = $("conditions");
+  const text = JSON.stringify(conditions);
+  if (place.shown === text) return;
+  place.shown = text;
+  place.hidden = !conditions.length;
+  const expanded = place.querySelector("details[open]") !== null;
+  place.replaceChildren(...conditions.map((condition) => conditionItem(condition, expanded)));
+}
+
+function conditionItem({ code, node, severity, since, message, remedy, detail }, expanded) {
+  const color = { warning: "warn", error: "bad" }[severity] || "faint";
+  const label = element("span", { class: `bold ${color}` }, severity === "info" ? "notice" : severity);
+  const tag = element("code", { class: "faint" }, since ? `${code}, since ${moment(new Date(since))}` : code);
+  const body = element("div", {}, element("p", {}, node ? `node ${node}: ${message} ` : `${message} `, tag));
+  if (remedy) body.append(element("p", { class: "info" }, `→ ${remedy}`));
+  if (detail) body.append(element("details", expanded ? { open: "" } : {}, element("summary", {}, "Details"), detail));
+  return element("li", {}, label, body);
 }
 
 function showBackups(lines) {

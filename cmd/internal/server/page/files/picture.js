@@ -13,11 +13,12 @@ function newCard(name) {
     role: element("span", { class: "role" }),
     state: element("p", { class: "state" }),
     facts: element("dl"),
+    gauges: element("div", { class: "gauges" }),
     note: element("p", { class: "note" }),
     buttons: element("div", { class: "buttons" }),
   };
   const title = element("div", { class: "title" }, element("h2", {}, name), card.role);
-  card.whole.append(title, card.state, card.facts, card.note, card.buttons);
+  card.whole.append(title, card.state, card.facts, card.gauges, card.note, card.buttons);
   return card;
 }
 
@@ -33,6 +34,11 @@ function factsOf(node, more, site) {
   return facts;
 }
 
+function gauge({ name, text, used, high }) {
+  const meter = element("meter", { value: used, high, optimum: 0 });
+  return element("label", {}, element("span", { class: "faint" }, name), element("span", {}, text), meter);
+}
+
 function update(card, node, more, site, buttons) {
   const health = node.healthy ? "healthy" : "unhealthy";
   card.whole.className = `node ${node.role} ${health}`;
@@ -45,6 +51,7 @@ function update(card, node, more, site, buttons) {
     card.factsShown = text;
     card.facts.replaceChildren(...facts.map(([name, value]) => element("div", {}, element("dt", {}, name), element("dd", {}, value))));
   }
+  card.gauges.replaceChildren(...(more.gauges ?? []).map(gauge));
   buttons(card.buttons, node, site);
 }
 

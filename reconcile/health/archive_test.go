@@ -1,11 +1,9 @@
-package status_test
+package health_test
 
 import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
@@ -16,27 +14,24 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// eventsOfKind returns the new events of one kind as text, and the cluster state with all new events.
+// eventsOfKind returns the events of one kind that a new leader logs if an observation has lasted for a minute, and the
+// cluster state with all new events.
 func eventsOfKind(t *testing.T, rec *state.Record, obs state.Observed, kind state.EventKind) (string, *state.Record) {
 	t.Helper()
-	all := status.EventsOf(rec, obs)
-	var matching []state.Event
-	for _, e := range all {
+	l := leader{t: t, rec: rec, now: obs.Now.Add(-time.Minute)}
+	var lines []string
+	for _, e := range l.observe(obs, time.Minute) {
 		if e.Kind == kind {
-			matching = append(matching, e)
+			lines = append(lines, e.Message+" ("+e.Reason+")")
 		}
 	}
-	rec, err := state.Transition(rec, state.Command{At: obs.Now, Progress: &state.Progress{Events: all}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return eventLines(matching), rec
+	return strings.Join(lines, "; "), l.rec
 }
 
 func TestAStandbyThatKeepsArchivedWALIsUnhealthy(t *testing.T) {
 	const (
 		slow  = "archiving is too slow; waiting in pg_wal: 64 files (1.0 GB), the oldest for 4m"
-		keeps = "node b keeps WAL that it has not found in the archive"
+		keeps = "node b: it keeps WAL that it has not found in the archive"
 	)
 	w := reconciletest.ConvergedWorld(t, "a b")
 	rec, now := w.Record, time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -48,11 +43,11 @@ func TestAStandbyThatKeepsArchivedWALIsUnhealthy(t *testing.T) {
 		event, problem string
 	}{
 		{"a new backlog is normal", 0, idle, &state.ArchiveReport{Backlog: 64, Bytes: pg.GB, Oldest: time.Second}, "", ""},
-		{"the primary's backlog explains the standby's", time.Hour, behind, behind, "WAL of node a is not archived (" + slow + ")", ""},
-		{"the standby catches up after the primary", time.Hour, idle, behind, "WAL of node a is archived again", ""},
+		{"the primary's backlog explains the standby's", time.Hour, behind, behind, "WAL is not archived: " + slow, ""},
+		{"the standby catches up after the primary", time.Hour, idle, behind, "resolved: WAL is not archived", ""},
 		{"that takes some seconds", 5 * time.Second, idle, behind, "", ""},
-		{"but not minutes", 2 * time.Minute, idle, behind, keeps + " (" + slow + ")", keeps + ": " + slow},
-		{"the standby recovers", time.Second, idle, idle, "WAL of node b is archived again", ""},
+		{"but not minutes", 2 * time.Minute, idle, behind, keeps + ": " + slow, keeps + ": " + slow},
+		{"the standby recovers", time.Second, idle, idle, "resolved: " + keeps, ""},
 	} {
 		obs := reconciletest.Observe(t, w, "")
 		now = now.Add(step.after)
@@ -64,15 +59,13 @@ func TestAStandbyThatKeepsArchivedWALIsUnhealthy(t *testing.T) {
 		}
 		var events string
 		events, rec = eventsOfKind(t, rec, obs, state.EventArchive)
-		if diff := cmp.Diff(step.event, events); diff != "" {
-			t.Errorf("%s: %s", step.rule, diff)
+		if !strings.HasPrefix(events, step.event) || step.event == "" && events != "" {
+			t.Errorf("%s: got the events %q, want %q", step.rule, events, step.event)
 		}
 		s := status.Of(rec, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
-		for _, list := range [][]string{s.Problems(), s.Warnings} {
-			text := strings.Join(list, "\n")
-			if !strings.Contains(text, step.problem) || step.problem == "" && strings.Contains(text, keeps) {
-				t.Errorf("%s: got %q, want %q", step.rule, text, step.problem)
-			}
+		text := strings.Join(s.Problems(), "\n")
+		if !strings.Contains(text, step.problem) || step.problem == "" && strings.Contains(text, keeps) {
+			t.Errorf("%s: got %q, want %q", step.rule, text, step.problem)
 		}
 	}
 }
@@ -83,7 +76,7 @@ func TestAFailingSummarizerIsUnhealthy(t *testing.T) {
 	v := obs.Nodes["b"]
 	v.Report.SummarizerFailure = "it has failed"
 	obs.Nodes["b"] = v
-	events, _ := eventsOfKind(t, w.Record, obs, state.EventArchive)
+	events, _ := eventsOfKind(t, w.Record, obs, state.EventNode)
 	problems := status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Problems()
 	for _, text := range []string{events, strings.Join(problems, "\n")} {
 		if !strings.Contains(text, "node b") || !strings.Contains(text, "it has failed") {
@@ -137,9 +130,8 @@ func TestADelayedBackupIsReported(t *testing.T) {
 
 func TestADestinationThatLacksWALIsUnhealthy(t *testing.T) {
 	const (
-		warns   = "node a cannot send WAL to every destination"
 		fails   = "repository offsite lacks 9 WAL files, the oldest for 2m30s: no route"
-		resolve = "node a no longer reports a destination that lacks WAL"
+		resolve = "resolved: " + fails
 	)
 	w := reconciletest.ConvergedWorld(t, "a b")
 	rec := *w.Record
@@ -152,7 +144,7 @@ func TestADestinationThatLacksWALIsUnhealthy(t *testing.T) {
 		event, problem string
 	}{
 		{"a short outage is normal", state.DestinationReport{Backlog: 2, Oldest: time.Minute, Failure: "no route", Failing: time.Minute}, "", ""},
-		{"a longer one is not", state.DestinationReport{Backlog: 9, Oldest: 150 * time.Second, Failure: "no route", Failing: 150 * time.Second}, warns, fails},
+		{"a longer one is not", state.DestinationReport{Backlog: 9, Oldest: 150 * time.Second, Failure: "no route", Failing: 150 * time.Second}, fails, fails},
 		{"the problem lasts while it catches up", state.DestinationReport{Backlog: 5, Oldest: time.Hour}, "", "it is catching up"},
 		{"it has caught up", state.DestinationReport{}, resolve, ""},
 	} {
@@ -167,11 +159,9 @@ func TestADestinationThatLacksWALIsUnhealthy(t *testing.T) {
 			t.Errorf("%s: got the events %q, want %q", step.rule, events, step.event)
 		}
 		s := status.Of(current, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
-		for _, list := range [][]string{s.Problems(), s.Warnings} {
-			text := strings.Join(list, "\n")
-			if !strings.Contains(text, step.problem) || step.problem == "" && strings.Contains(text, "offsite") {
-				t.Errorf("%s: got %q, want %q", step.rule, text, step.problem)
-			}
+		text := strings.Join(s.Problems(), "\n")
+		if !strings.Contains(text, step.problem) || step.problem == "" && strings.Contains(text, "offsite") {
+			t.Errorf("%s: got %q, want %q", step.rule, text, step.problem)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package status_test
+package health_test
 
 import (
 	"slices"
@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
@@ -16,7 +17,7 @@ import (
 )
 
 func TestStatusReportsAnUnusableBackup(t *testing.T) {
-	const advice = ". If the key was changed, add the old key after the new one in the key file, or take a new backup with ramctrl backup create"
+	const advice = ": if the key was changed, add the old key after the new one in the key file, or take a new backup with ramctrl backup create"
 	for _, rule := range []struct {
 		name  string
 		nodes map[string]string // the problem that each node reports
@@ -25,8 +26,8 @@ func TestStatusReportsAnUnusableBackup(t *testing.T) {
 		{"all nodes can restore it", nil, nil},
 		{"nodes with the same reason are grouped", map[string]string{"b": "no key decrypts it", "a": "no key decrypts it"}, []string{"the newest backup in repository main cannot be restored on a, b: no key decrypts it" + advice}},
 		{"nodes with different reasons are listed separately", map[string]string{"a": "no key decrypts it", "b": "key file /k: missing"}, []string{
-			"the newest backup in repository main cannot be restored on b: key file /k: missing" + advice,
 			"the newest backup in repository main cannot be restored on a: no key decrypts it" + advice,
+			"the newest backup in repository main cannot be restored on b: key file /k: missing" + advice,
 		}},
 		{"an unauthenticated backup is only a warning", map[string]string{"a": "not authenticated"}, nil},
 		{"a lost node's report is ignored", map[string]string{"c": "no key decrypts it"}, nil},
@@ -43,11 +44,11 @@ func TestStatusReportsAnUnusableBackup(t *testing.T) {
 				obs.Nodes[name] = v
 			}
 			got := status.Of(&rec, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
-			if diff := cmp.Diff(rule.want, got.Backups.Unusable); diff != "" {
+			if diff := cmp.Diff(rule.want, got.Conditions.Select(health.BackupUnusable).Errors().Texts()); diff != "" {
 				t.Error(diff)
 			}
 			for _, problem := range rule.nodes {
-				if reported := strings.Contains(strings.Join(got.Warnings, "\n"), problem); reported != (rule.name != "a lost node's report is ignored") {
+				if reported := strings.Contains(strings.Join(got.Conditions.Texts(), "\n"), problem); reported != (rule.name != "a lost node's report is ignored") {
 					t.Errorf("%q is reported: %t", problem, reported)
 				}
 			}
@@ -86,7 +87,7 @@ func TestStatusWarnsWhileARestorePostponesRetention(t *testing.T) {
 }
 
 func TestStatusWarnsOfAHeldRestore(t *testing.T) {
-	const next = "; run ramctrl backup restore commit, or ramctrl operation cancel 1"
+	const next = ": run ramctrl backup restore commit, or ramctrl operation cancel 1"
 	for phase, want := range map[string]string{
 		"hold":         "A RESTORE to restore point p IS HELD: writes are accepted, but are discarded when it is committed" + next,
 		"hold-offline": "A RESTORE to restore point p IS HELD: the cluster accepts no writes" + next,

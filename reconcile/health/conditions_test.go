@@ -1,4 +1,4 @@
-package status_test
+package health_test
 
 import (
 	"slices"
@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -66,7 +67,7 @@ func TestDiagnosticsReachStatusAndHealth(t *testing.T) {
 		{"b", pg.Diagnostics{XID: aged(21e8)}, "", ""}, // the primary reports it
 		{"a", pg.Diagnostics{MultiXact: aged(21e8)}, "multixact IDs", ""},
 		{"a", pg.Diagnostics{WriteError: "test error"}, "rejects writes: test error", ""},
-		{"a", pg.Diagnostics{CommitWait: time.Minute}, "WRITES WAIT", "no confirmation for 1m"},
+		{"a", pg.Diagnostics{CommitWait: time.Minute}, "no confirmation for 1m", ""},
 		{"b", pg.Diagnostics{ChecksumFailures: 1, ChecksumDatabase: "shop"}, "ramctrl reinit b", ""},
 		{"b", pg.Diagnostics{LoggedFault: "an I/O error"}, "", "has logged an I/O error"},
 		{"a", pg.Diagnostics{Stopped: []pg.ServerProcess{{PID: 7, Type: "checkpointer"}}}, "kill -CONT 7", ""},
@@ -107,7 +108,7 @@ func TestSlotsAreReportedWithTheirUser(t *testing.T) {
 		{pg.Slot{Name: "ram_b", RestartLSN: end, Active: true}, 1 << 40, feedback, "see the same warning of node b"},
 		{pg.Slot{Name: "ram_b", RestartLSN: end - 1<<30}, 1 << 40, feedback, "waits for node b, and retains 1.0 GB of WAL (bring that node back"},
 	} {
-		conditions, _ := status.Conditions(c, state.Report{
+		conditions := health.OfServer(c, state.Report{
 			Node: "a", Diagnostics: &pg.Diagnostics{Horizon: test.horizon},
 			Server:      pg.Server{State: pg.ServerRunning, LSN: end, Slots: []pg.Slot{test.slot}},
 			FileSystems: []state.FileSystem{{Size: test.disk, Free: test.disk, Contents: []state.DiskUse{state.UseWAL}}},
@@ -142,26 +143,6 @@ func TestOnlyStuckReplayIsAProblem(t *testing.T) {
 		if len(s.Problems()) != c.problems || len(s.Warnings) != c.warnings || s.Nodes[1].ReplayWait != c.wait {
 			t.Errorf("%s for %s: problems %q, warnings %q, node %+v", c.wait, c.lasted, s.Problems(), s.Warnings, s.Nodes[1])
 		}
-	}
-}
-
-func TestAConditionIsAnEventWhenItBeginsWorsensAndEnds(t *testing.T) {
-	w := reconciletest.ConvergedWorld(t, "a b c")
-	rec := w.Record
-	var got []state.Severity
-	for _, age := range []int64{1e8, 11e8, 12e8, 21e8, 21e8, 1e8, 1e8} {
-		events := status.EventsOf(rec, diagnosed(w.Observed(), "a", pg.Diagnostics{XID: aged(age)}))
-		isHealth := func(e state.Event) bool { return e.Kind == state.EventHealth }
-		if i := slices.IndexFunc(events, isHealth); i >= 0 {
-			got = append(got, events[i].Severity)
-			rec = reconciletest.Apply(t, rec, state.Command{Progress: &state.Progress{Events: events}})
-		}
-		if open := slices.ContainsFunc(status.OpenProblems(rec), isHealth); open != (age > 1e9) {
-			t.Errorf("at age %d the problem is open: %t", age, open)
-		}
-	}
-	if want := []state.Severity{state.Warning, state.Failure, state.Info}; !slices.Equal(got, want) {
-		t.Errorf("got events %q, want %q", got, want)
 	}
 }
 
@@ -209,19 +190,19 @@ func TestConditionsFromDisksAndKeptDrift(t *testing.T) {
 		disks []state.FileSystem
 		kept  []state.Drift
 		roles []pg.RoleSetting
-		want  status.ConditionType
+		want  state.ConditionCode
 	}{
-		"no inodes for data":           {disks: noInodes(state.UseData), want: status.StorageFault},
+		"no inodes for data":           {disks: noInodes(state.UseData), want: "storage_fault"},
 		"no inodes for backups":        {disks: noInodes(state.UseBackups)},
-		"ALTER SYSTEM":                 {kept: []state.Drift{auto("on")}, want: status.WritesRejected},
-		"a name in mixed case":         {kept: []state.Drift{file}, want: status.WritesRejected},
+		"ALTER SYSTEM":                 {kept: []state.Drift{auto("on")}, want: "writes_rejected"},
+		"a name in mixed case":         {kept: []state.Drift{file}, want: "writes_rejected"},
 		"ALTER SYSTEM over a file":     {kept: []state.Drift{auto("off"), {Where: file.Where, Name: readOnly, Have: "on"}}},
 		"ALTER ROLE ALL over the rest": {kept: []state.Drift{auto("on")}, roles: []pg.RoleSetting{{Name: readOnly, Value: "off"}}},
 	} {
 		r := w.Observed().Nodes["a"].Report
 		r.FileSystems, r.KeptDrift, r.Diagnostics = c.disks, c.kept, &pg.Diagnostics{RoleSettings: c.roles}
-		got, _ := status.Conditions(w.Record.Spec, r)
-		if c.want == "" && len(got) > 0 || c.want != "" && (len(got) != 1 || got[0].Type != c.want || got[0].Severity != state.Failure) {
+		got := health.OfServer(w.Record.Spec, r)
+		if c.want == "" && len(got) > 0 || c.want != "" && (len(got) != 1 || got[0].Code != c.want || got[0].Severity != state.Failure) {
 			t.Errorf("%s: got %+v, want %q", name, got, c.want)
 		}
 	}

@@ -1,9 +1,11 @@
-package status
+package health_test
 
 import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -28,8 +30,7 @@ func TestEndpointNeedsExactlyOneHolder(t *testing.T) {
 			"a": {Reachable: true, Report: state.Report{Endpoint: &reports[0]}},
 			"b": {Reachable: true, Report: state.Report{Endpoint: &reports[1]}},
 		}}
-		s := Status{Revision: 1, Converged: true, Raft: RaftStatus{HasQuorum: true}, Endpoint: endpointStatus(rec, obs)}
-		if got := s.ProblemReasons().String(); !strings.Contains(got, want) || (got == "") != (want == "") {
+		if got := health.Of(rec, obs, reconcile.Plan{}, true).Select("endpoint_unavailable").Reasons().String(); !strings.Contains(got, want) || (got == "") != (want == "") {
 			t.Errorf("the problems are %q, want %q", got, want)
 		}
 	}

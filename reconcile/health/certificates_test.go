@@ -1,4 +1,4 @@
-package status_test
+package health_test
 
 import (
 	"strings"
@@ -23,11 +23,11 @@ func TestStatusReportsExpiringCertificates(t *testing.T) {
 		return status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
 	}
 	s := show(now.Add(time.Hour))
-	if got := strings.Join(s.Certificates, "; "); got != "node b: /etc/ram/b.crt: it expires soon" || len(s.Problems()) > 0 {
+	if got := strings.Join(s.Warnings, "; "); got != "node b: /etc/ram/b.crt: it expires soon" || len(s.Problems()) > 0 {
 		t.Errorf("a certificate that expires soon: %q, %q", got, s.Problems())
 	}
 	s = show(now)
-	if got := strings.Join(s.Problems(), "; "); got != "node b: the certificate /etc/ram/b.crt expired on 2026-01-31 12:00:00" || !s.Nodes[1].Healthy {
+	if got := strings.Join(s.Problems(), "; "); got != "node b: the certificate /etc/ram/b.crt expired on 2026-01-31 12:00:00: replace that file" || !s.Nodes[1].Healthy {
 		t.Errorf("an expired certificate: %q", got)
 	}
 }

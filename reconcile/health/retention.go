@@ -1,4 +1,4 @@
-package status
+package health
 
 import (
 	"cmp"
@@ -16,10 +16,10 @@ import (
 
 // checkHorizon reports the oldest holder on each server. If that is a standby's feedback, the same condition of that
 // standby names the session or slot behind it.
-func checkHorizon(c *spec.Cluster, r state.Report) (state.Severity, string) {
+func checkHorizon(c *spec.Cluster, r state.Report) List {
 	h := r.Diagnostics.Horizon
 	if h == nil || !h.Old() {
-		return "", ""
+		return nil
 	}
 	extent := fmt.Sprintf("%d transactions", h.Age)
 	if h.Age >= 2e6 {
@@ -28,8 +28,8 @@ func checkHorizon(c *spec.Cluster, r state.Report) (state.Severity, string) {
 	if h.HeldFor >= time.Minute {
 		extent += " and at least " + spec.Duration(h.HeldFor.Truncate(time.Minute)).String()
 	}
-	return state.Warning, fmt.Sprintf("tables grow, because VACUUM has been held back for %s by %s", extent,
-		describeHolder(c, r, *h))
+	return warning(fmt.Sprintf("tables grow, because VACUUM has been held back for %s by %s", extent,
+		describeHolder(c, r, *h)), "")
 }
 
 // describeHolder describes the holder of a server's horizon, and the action that removes it.
@@ -97,8 +97,8 @@ func nodeOfSlot(c *spec.Cluster, slot string) string {
 const minRetainedWAL, maxRetainedWAL pg.Bytes = 1 << 30, 16 << 30
 
 // checkRetainedWAL reports the slots of a primary. The slots that standbys keep for a failover retain the same WAL, and
-// slotWarnings covers their other slots.
-func checkRetainedWAL(c *spec.Cluster, r state.Report) (state.Severity, string) {
+// checkUnusedSlots covers their other slots.
+func checkRetainedWAL(c *spec.Cluster, r state.Report) List {
 	limit := maxRetainedWAL
 	for _, f := range r.FileSystems {
 		if slices.Contains(f.Contents, state.UseWAL) {
@@ -114,5 +114,5 @@ func checkRetainedWAL(c *spec.Cluster, r state.Report) (state.Severity, string) 
 		holder, remedy := describeSlot(c, r, s)
 		parts = append(parts, fmt.Sprintf("%s of WAL are retained by %s (%s)", r.Server.HeldBy(s).Human(), holder, remedy))
 	}
-	return state.Warning, strings.Join(parts, "; ")
+	return warning(strings.Join(parts, "; "), "")
 }

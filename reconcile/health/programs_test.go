@@ -1,4 +1,4 @@
-package status_test
+package health_test
 
 import (
 	"strings"
@@ -7,6 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -41,9 +42,22 @@ func TestServersThatWaitForARestartAreNamed(t *testing.T) {
 	for _, n := range servers("a:15.17/15.18 b:15.18/15.18 c:15.17/15.18 d:15.16/15.18 e:15.17/15.18").Nodes {
 		obs.Nodes[n.Name] = state.NodeView{Reachable: n.Name != "e", Report: state.Report{Server: pg.Server{State: pg.ServerRunning, Binaries: n.Binaries}}}
 	}
-	const how = "; to restart while the poolers hold their clients, run ramctrl upgrade --minor"
+	const how = ": to restart while the poolers hold their clients, run ramctrl upgrade --minor"
 	want := []string{"PostgreSQL on d: 15.16 runs, 15.18 is installed" + how, "PostgreSQL on a, c: 15.17 runs, 15.18 is installed" + how}
-	if diff := cmp.Diff(want, status.ProgramWarnings(obs)); diff != "" {
+	if diff := cmp.Diff(want, health.OutdatedBinaries(obs).Texts()); diff != "" {
 		t.Error(diff)
+	}
+}
+
+func TestKnownDefectsAreOneLine(t *testing.T) {
+	for version, want := range map[int]string{
+		150018: "PostgreSQL 15.18 has 6 known defects: install 15.20 or later",
+		130023: "PostgreSQL 13.23 has 4 known defects: upgrade to a later major version",
+		150099: "",
+	} {
+		view := state.NodeView{Reachable: true, Report: state.Report{Server: pg.Server{State: pg.ServerRunning, Version: version}}}
+		if got := strings.Join(health.Defects(state.Observed{Nodes: map[string]state.NodeView{"a": view}}).Texts(), ""); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }

@@ -1,0 +1,244 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile/backups"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// BackupUnusable is a repository whose newest backup cannot be restored. Its subject is the repository.
+const BackupUnusable state.ConditionCode = "backup_unusable"
+
+var backupRules = []rule{
+	{
+		code: BackupUnusable, meaning: "A node cannot restore the newest backup of a repository.",
+		onCluster: checkNewestBackups, reason: state.CodeBackupUnusable, kind: state.EventArchive, delay: shortDelay,
+	},
+	{
+		code: "repository_incomplete", meaning: "The cluster [could not be rebuilt](backups.md#incomplete-repositories) " +
+			"from its repository. Before the first backup, it is a notice.",
+		onCluster: checkRebuild, reason: state.CodeBackupUnusable, kind: state.EventArchive, uncertain: isNotRunning,
+	},
+	{
+		code: "backup_failed", meaning: "The latest backup or verification of a schedule has failed.",
+		onCluster: checkFailedJobs, kind: state.EventJob, logged: true,
+	},
+	{
+		code: "backup_unprotected", meaning: "The latest backup of a schedule could not extend object locks or re-encrypt files.",
+		onCluster: checkBackupUpkeep, kind: state.EventJob,
+	},
+	{
+		code: "backup_delayed", meaning: "A scheduled backup has been unable to begin for five minutes.",
+		onCluster: checkDelays, kind: state.EventJob,
+	},
+	{
+		code: "backup_invalid", meaning: "A verification has found that a backup cannot be restored.",
+		onCluster: eachCatalog(checkInvalidBackups), kind: state.EventJob,
+	},
+	{
+		code: "database_damaged", meaning: "The latest verification has found damage in the database itself.",
+		onCluster: eachCatalog(checkDatabaseDamage), kind: state.EventJob,
+	},
+	{
+		code: "backup_unauthenticated", meaning: "A repository has backups that the current keys do not authenticate.",
+		onCluster: eachCatalog(checkAuthentication), kind: state.EventJob,
+	},
+	{
+		code: "retention_postponed", meaning: "Notice: an operation keeps expired backups from being deleted.",
+		onCluster: checkRetention,
+	},
+	{
+		code: "job_stalled", meaning: "A restore or a backup job makes no progress.",
+		onNode: checkStalls, kind: state.EventJob, delay: retryDelay,
+	},
+}
+
+// checkNewestBackups groups the nodes that have the same reason.
+func checkNewestBackups(c *cluster) (found List) {
+	for _, r := range c.rec.Spec.Repositories {
+		var problems []state.UnusableBackup
+		nodes := map[string][]string{} // by reason
+		for _, n := range c.reachable {
+			problem := n.view.Report.UnusableBackups[r.Name]
+			if problem.Reason != "" && nodes[problem.Reason] == nil {
+				problems = append(problems, problem)
+			}
+			nodes[problem.Reason] = append(nodes[problem.Reason], n.name)
+		}
+		for _, problem := range problems {
+			message := fmt.Sprintf("the newest backup in repository %s cannot be restored on %s: %s", r.Name,
+				strings.Join(nodes[problem.Reason], ", "), problem.Reason)
+			severity := state.Warning // a backup that is older than the key is not authenticated
+			remedy := "take a new backup with ramctrl backup create"
+			if !problem.Unauthenticated {
+				severity = state.Failure
+				remedy = "if the key was changed, add the old key after the new one in the key file, or " + remedy
+			}
+			found = append(found, condition(severity, message, remedy).about(r.Name)...)
+		}
+	}
+	return found
+}
+
+func checkRebuild(c *cluster) List {
+	problem := RebuildProblem(c.rec, c.obs.Nodes[c.rec.Primary].Report)
+	switch {
+	case problem == nil:
+		return nil
+	case problem.NoBackup:
+		return notice(problem.Reason, "")
+	}
+	return failure(problem.Reason, "")
+}
+
+// RebuildProblem returns the problem that a primary reports, as a complete sentence, or nil.
+func RebuildProblem(rec *state.Record, r state.Report) *state.RebuildProblem {
+	if r.Rebuild == nil || rec.Spec == nil || rec.Spec.Archive == nil {
+		return nil
+	}
+	problem := *r.Rebuild
+	problem.Reason = fmt.Sprintf("the cluster could not be rebuilt from repository %s: %s",
+		rec.Spec.Archive.Repository, problem.Reason)
+	return &problem
+}
+
+// lastScheduled returns the latest job of a schedule that was not canceled, or the zero Operation.
+func lastScheduled(rec *state.Record, kind state.JobKind, block string) state.Operation {
+	last, _ := rec.LastJobOf(func(o state.Operation) bool {
+		return state.Scheduled(kind, block)(o) && o.Outcome != state.OutcomeCanceled
+	})
+	return last
+}
+
+func checkFailedJobs(c *cluster) (found List) {
+	check := func(subject string, o state.Operation) {
+		if o.Outcome == state.OutcomeFailed {
+			message := fmt.Sprintf("the latest scheduled job failed (%s): %s", o.Job.Title(), o.Message)
+			found = append(found, warning(message, fmt.Sprintf("see ramctrl operation show %d", o.ID)).about(subject)...)
+		}
+	}
+	for _, b := range c.rec.Spec.Backups {
+		check("backup "+b.Name, lastScheduled(c.rec, state.JobBackup, b.Name))
+		if b.Verify != nil {
+			check("verify "+b.Name, lastScheduled(c.rec, state.JobVerify, b.Name))
+		}
+	}
+	// The backup after an upgrade or a restore need not belong to a schedule.
+	last, ok := c.rec.LastJobOf(func(o state.Operation) bool { return o.Job.Kind == state.JobBackup })
+	if ok && len(found) == 0 && (last.Job.By == backups.ByUpgrade || last.Job.By == backups.ByRestore) {
+		check("", last)
+	}
+	return found
+}
+
+func checkBackupUpkeep(c *cluster) (found List) {
+	for _, b := range c.rec.Spec.Backups {
+		if last := lastScheduled(c.rec, state.JobBackup, b.Name); last.Warning != "" {
+			found = append(found, warning("backup "+b.Name+": "+last.Warning, "").about(b.Name)...)
+		}
+	}
+	return found
+}
+
+func checkDelays(c *cluster) (found List) {
+	for _, d := range backups.Delays(c.rec, c.obs) {
+		found = append(found, warning(d.Message, d.Reason)...)
+	}
+	return found
+}
+
+// eachCatalog returns a check that applies another to the backups of each repository.
+func eachCatalog(check func(repository string, list []state.CatalogBackup) List) func(*cluster) List {
+	return func(c *cluster) (found List) {
+		for _, r := range c.rec.Spec.Repositories {
+			found = append(found, check(r.Name, c.rec.Catalogs[r.Name].Backups).about(r.Name)...)
+		}
+		return found
+	}
+}
+
+func checkInvalidBackups(_ string, list []state.CatalogBackup) (found List) {
+	for _, b := range list {
+		if b.Invalid != "" && !b.Unauthenticated {
+			found = append(found, warning("backup "+b.ID+" cannot be restored: "+b.Invalid,
+				"repair it and verify it again, or delete it once a newer backup has been verified")...)
+		}
+	}
+	return found
+}
+
+// checkDatabaseDamage considers only the newest backup whose database was checked.
+func checkDatabaseDamage(_ string, list []state.CatalogBackup) List {
+	for _, b := range slices.Backward(list) {
+		switch {
+		case b.Unauthenticated, !b.Useful():
+		case b.DatabaseDamage != "":
+			return warning("backup "+b.ID+" can be restored, but "+b.DatabaseDamage, state.RepairDatabase)
+		case !b.VerifiedAt.IsZero():
+			return nil
+		}
+	}
+	return nil
+}
+
+func checkAuthentication(repository string, list []state.CatalogBackup) List {
+	count := 0
+	for _, b := range list {
+		if b.Unauthenticated {
+			count++
+		}
+	}
+	if count == 0 {
+		return nil
+	}
+	return warning(fmt.Sprintf("backups in repository %s that are not authenticated and will not be restored: %d. They "+
+		"were taken without the key, or with a different key", repository, count), "see ramctrl backup list")
+}
+
+// checkRetention reports each backup block whose deletions are due, but wait for a lock. The locks of jobs are ignored,
+// because jobs end by themselves.
+func checkRetention(c *cluster) (found List) {
+	withoutJobs := *c.rec
+	withoutJobs.Operations = slices.DeleteFunc(c.rec.ActiveOperations(), func(o state.Operation) bool { return o.Job != nil })
+	for _, b := range c.rec.Spec.Backups {
+		conflict := withoutJobs.Admit(state.Job{Kind: state.JobPrune, Repository: b.Repository}.Claim())
+		if conflict == nil {
+			continue
+		}
+		if due := backups.Prune(b, c.rec.Catalogs[b.Repository].Backups, c.obs.Now); len(due.Delete)+len(due.Standalone) > 0 {
+			message := fmt.Sprintf("the retention of backup %s is postponed, so repository %s keeps growing; %s",
+				b.Name, b.Repository, conflict)
+			found = append(found, notice(message, "").about(b.Name)...)
+		}
+	}
+	return found
+}
+
+func checkStalls(n node) (found List) {
+	check := func(work string, s *state.Stall, operation uint64) {
+		if s == nil {
+			return
+		}
+		remedy := "check the repository, and the disks and processes of that host"
+		if operation != 0 {
+			remedy += fmt.Sprintf("; or run ramctrl operation cancel %d", operation)
+		}
+		found = append(found, warning(fmt.Sprintf("%s has made %s, in the phase %q", work, s, s.Phase), remedy).about(work)...)
+	}
+	r := n.view.Report
+	if r.Activity != nil {
+		check("the restore", r.Activity.Stall, 0)
+	}
+	if r.Staging != nil && r.Staging.Activity != nil {
+		check("the restore", r.Staging.Activity.Stall, r.Staging.ID.Operation)
+	}
+	for _, job := range r.Jobs {
+		if op, known := n.rec.Operation(job.ID); known && op.InProgress() {
+			check(op.Title(), job.Stall, job.ID)
+		}
+	}
+	return found
+}

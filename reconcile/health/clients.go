@@ -1,0 +1,139 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// clientRules are about the paths by which applications reach the servers.
+var clientRules = []rule{
+	{
+		code: "endpoint_unavailable", meaning: "A new connection to the endpoint may not reach the primary.",
+		onCluster: checkEndpoint, reason: state.CodeEndpointUnavailable, delay: shortDelay, planned: plannedOutage,
+	},
+	{
+		code: "pooler_unusable", meaning: "The PgBouncer of a node does not accept clients.",
+		onNode: checkPoolers, delay: shortDelay, planned: plannedTransition,
+	},
+	{
+		code: "pooler_full", meaning: "A PgBouncer has `max_client_conn` clients.",
+		onNode: checkPoolerClients, delay: shortDelay,
+	},
+	{
+		code: "pooler_hook_failing", meaning: "The hook that pauses your own poolers has failed.",
+		onNode: checkPoolerHook,
+	},
+	{
+		code: "slow_load_balancer", meaning: "Notice: a [load balancer](#load-balancers) checks too rarely for the primary.",
+		onCluster: checkBalancers,
+	},
+}
+
+func checkEndpoint(c *cluster) List {
+	problem := EndpointProblem(c.rec, c.obs)
+	if problem == "" {
+		return nil
+	}
+	return failure("endpoint: "+problem, "")
+}
+
+// EndpointProblem returns why applications may not reach the holder through the endpoint, or an empty string. rec must
+// have a spec.
+func EndpointProblem(rec *state.Record, obs state.Observed) string {
+	e := rec.Spec.Endpoint
+	if e == nil || !e.HasHolder() {
+		return ""
+	}
+	holder := rec.Endpoint.Node
+	var hosts []string
+	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
+		if endpointReport(obs, n.Name).HasAddress && e.AddressIn(n.Site) == e.AddressIn(rec.ActiveSite) {
+			hosts = append(hosts, n.Name)
+		}
+	}
+	r := endpointReport(obs, holder)
+	switch {
+	case holder == "":
+		return "no node holds it before there is a primary"
+	case len(hosts) > 1:
+		return "nodes " + strings.Join(hosts, ", ") + " all have its address: see their logs if this lasts"
+	case !obs.Nodes[holder].Reachable:
+		return "its holder, node " + holder + ", does not report"
+	case r.Term != rec.Endpoint.Term || e.AddressIn(rec.ActiveSite).IsValid() && !r.HasAddress:
+		return "node " + holder + " does not hold it: " + cmp.Or(r.Problem, r.Waiting, "the move is in progress")
+	case r.Duplicate != "":
+		return fmt.Sprintf("besides node %s, the host with the hardware address %s has its address: remove it there",
+			holder, r.Duplicate)
+	case r.Command == state.CommandFailing:
+		return fmt.Sprintf("its command fails on node %s, and is retried: %s; see the log of that ramd", holder, r.CommandError)
+	case r.Command == state.CommandRunning:
+		return "its command has not finished on node " + holder
+	case r.SessionError != "":
+		return fmt.Sprintf("a new connection from node %s gets no writable session: %s", holder, r.SessionError)
+	case r.WritableTerm != rec.Term:
+		return "no connection through it has reached the new primary yet"
+	}
+	return ""
+}
+
+// endpointReport returns the zero report for a node that is unreachable or has none.
+func endpointReport(obs state.Observed, node string) state.EndpointReport {
+	if view := obs.Nodes[node]; view.Reachable && view.Report.Endpoint != nil {
+		return *view.Report.Endpoint
+	}
+	return state.EndpointReport{}
+}
+
+func checkPoolers(n node) (found List) {
+	check := func(subject, name string, p *state.PoolerReport) {
+		if p != nil && p.Problem != "" {
+			found = append(found, warning("applications cannot use "+name+": "+p.Problem, seeLogs(n.name)).about(subject)...)
+		}
+	}
+	check("port", "its pooler", n.view.Report.Pooler)
+	check("read_port", "the read_port of its pooler", n.view.Report.ReadPooler)
+	return found
+}
+
+func checkPoolerClients(n node) List {
+	if n.rec.Spec == nil || n.rec.Spec.Pooler == nil {
+		return nil
+	}
+	limit := n.rec.Spec.Pooler.MaxClientConn
+	isFull := func(p *state.PoolerReport) bool { return p != nil && p.Clients >= limit }
+	if !isFull(n.view.Report.Pooler) && !isFull(n.view.Report.ReadPooler) {
+		return nil
+	}
+	return warning("its pooler is full and rejects new clients", fmt.Sprintf("raise pooler.max_client_conn, which is %d", limit))
+}
+
+func checkPoolerHook(n node) List {
+	hook := n.view.Report.PoolerHook
+	if hook == nil || hook.Problem == "" {
+		return nil
+	}
+	return warning("clients of your poolers may notice planned changes, because the hook fails: "+hook.Problem, seeLogs(n.name))
+}
+
+func checkBalancers(c *cluster) (found List) {
+	intervals := map[string]time.Duration{}
+	for _, n := range c.reachable {
+		for address, interval := range n.view.Report.SlowBalancers {
+			intervals[address] = max(intervals[address], interval)
+		}
+	}
+	const remedy = "use the intervals that ramctrl example haproxy prints. If it is a monitoring system, point it at /health"
+	for _, address := range slices.Sorted(maps.Keys(intervals)) {
+		message := fmt.Sprintf("the load balancer at %s checks only every %s which node is the primary, so its clients "+
+			"wait for seconds after a failover or switchover", address, intervals[address])
+		found = append(found, notice(message, remedy).about(address)...)
+	}
+	return found
+}

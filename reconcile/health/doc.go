@@ -1,0 +1,10 @@
+// Package health derives the list of a cluster's problems, its conditions, from the cluster state, the reports and the
+// plan. ramctrl health, the status, the web page, the metric ramd_condition, events and notifications all show that
+// list. No decision about a server reads it.
+//
+// [Of] returns the list. A [Tracker] turns its changes into alerts, which are logged as events and delivered to the
+// notify blocks.
+//
+// Each kind of condition is one rule, in the file of its subject. A problem that only a node can detect arrives in
+// state.Report.Conditions instead. Either needs an entry in the troubleshooting guide.
+package health

@@ -1,0 +1,89 @@
+package health
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// List is a list of conditions.
+type List []state.Condition
+
+// With returns the conditions of both lists, sorted by severity and then by the order of the rules.
+func (l List) With(more List) List {
+	severities := []state.Severity{state.Failure, state.Warning, state.Info}
+	position := func(c state.Condition) int {
+		return slices.IndexFunc(rules, func(r rule) bool { return r.code == c.Code })
+	}
+	all := slices.Concat(l, more)
+	slices.SortStableFunc(all, func(a, b state.Condition) int {
+		bySeverity := slices.Index(severities, a.Severity) - slices.Index(severities, b.Severity)
+		return cmp.Or(bySeverity, position(a)-position(b))
+	})
+	return all
+}
+
+func (l List) filter(keep func(state.Condition) bool) (kept List) {
+	for _, c := range l {
+		if keep(c) {
+			kept = append(kept, c)
+		}
+	}
+	return kept
+}
+
+// Select returns the conditions that have one of the codes.
+func (l List) Select(codes ...state.ConditionCode) List {
+	return l.filter(func(c state.Condition) bool { return slices.Contains(codes, c.Code) })
+}
+
+// Errors returns the conditions that make the cluster unhealthy.
+func (l List) Errors() List {
+	return l.filter(func(c state.Condition) bool { return c.Severity == state.Failure })
+}
+
+// Warnings returns the other conditions, except for the known defects, which almost every release has.
+func (l List) Warnings() List {
+	return l.filter(func(c state.Condition) bool { return c.Severity != state.Failure && c.Code != KnownDefects })
+}
+
+// Texts returns each condition as one line, with its node and its remedy.
+func (l List) Texts() (texts []string) {
+	for _, c := range l {
+		texts = append(texts, c.String())
+	}
+	return texts
+}
+
+// Reasons returns the errors in the form of the API's health checks. The result is never nil.
+func (l List) Reasons() state.Reasons {
+	reasons := state.Reasons{}
+	for _, c := range l.Errors() {
+		reasons.Add(cmp.Or(ruleOf(c.Code).reason, state.CodeNodeUnhealthy), "%s", c)
+	}
+	return reasons
+}
+
+// OfNode reports whether a node is healthy, and returns the messages of the conditions that make it unhealthy. A failing
+// action is included even if the node works.
+func (l List) OfNode(name string) (healthy bool, reason string) {
+	healthy = true
+	var messages []string
+	for _, c := range l {
+		if c.Node != name {
+			continue
+		}
+		r := ruleOf(c.Code)
+		// A standby that waits for a new primary has only a notice, but is not healthy either.
+		fails := c.Code == NodeUnhealthy || c.Severity == state.Failure && (r.failsNode || r.onServer != nil)
+		if fails {
+			healthy = false
+		}
+		if fails || c.Code == actionFailing {
+			messages = append(messages, c.Message)
+		}
+	}
+	return healthy, strings.Join(messages, "; ")
+}

@@ -1,0 +1,75 @@
+package health
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/operation/restore"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+const notifyFailing state.ConditionCode = "notify_failing"
+
+// operationRules are mostly states that an operator has requested, and must not forget.
+var operationRules = []rule{
+	{code: "paused", meaning: "Notice: the cluster is paused, and does not fail over.", onCluster: checkPause, beforeSpec: true},
+	{code: "restore_in_progress", meaning: "Notice: a restore is in progress or held.", onCluster: checkRestore},
+	{code: "upgrade_not_finalized", meaning: "Notice: a standby stays on the old major version.", onCluster: checkUpgrade},
+	{code: notifyFailing, meaning: "The receiver of a `notify` block does not accept messages."},
+}
+
+func checkPause(c *cluster) List {
+	p := c.rec.Pause
+	if p == nil {
+		return nil
+	}
+	text := "paused by " + p.By
+	if p.Reason != "" {
+		text += " (" + p.Reason + ")"
+	}
+	return notice(text+": nothing is changed and no failover happens until ramctrl resume", "")
+}
+
+func checkRestore(c *cluster) List {
+	const discarded = "writes are accepted, but are discarded when it is committed"
+	offline, stopsWrites := restore.StopsWrites(c.rec)
+	if op, p, err := restore.Held(c.rec); err == nil {
+		writes := discarded
+		if stopsWrites {
+			writes = "the cluster accepts no writes"
+		}
+		return notice(fmt.Sprintf("A RESTORE to %s IS HELD: %s", p.Source.Target, writes),
+			fmt.Sprintf("run ramctrl backup restore commit, or ramctrl operation cancel %d", op.ID))
+	}
+	if stopsWrites {
+		return notice(fmt.Sprintf("THE CLUSTER IS BEING RESTORED to %s on node %s, and accepts no writes until that is done",
+			offline.Source.Target, offline.Node), "")
+	}
+	if p, staged := restore.Uncommitted(c.rec); staged {
+		return notice(fmt.Sprintf("A RESTORE to %s IS IN PROGRESS: %s", p.Source.Target, discarded),
+			fmt.Sprintf("see ramctrl operation show %d", c.rec.ActiveOperation(restore.Name).ID))
+	}
+	return nil
+}
+
+func checkUpgrade(c *cluster) List {
+	deadline := majorupgrade.Deadline(c.rec)
+	if deadline.IsZero() {
+		return nil
+	}
+	u := c.rec.Upgrade
+	return notice(fmt.Sprintf("reduced redundancy: standby %s stays on PostgreSQL %d until %s, receives no writes and "+
+		"cannot be promoted", u.Fallback, u.From.Version, deadline.UTC().Format(time.RFC3339)),
+		"run ramctrl upgrade finalize to upgrade it now, or ramctrl upgrade rollback to return to it")
+}
+
+// OfReceiver returns the condition of a notify block whose deliveries fail. Only the notifier has that state, so Of does
+// not return it, and it causes no further message.
+func OfReceiver(name string, waiting int, since time.Time, cause string) state.Condition {
+	return state.Condition{
+		Code: notifyFailing, Subject: name, Severity: state.Warning, Since: since.UTC(),
+		Message: fmt.Sprintf("notify %s could not deliver %s: %s", name, state.Count(waiting, "event"), cause),
+		Remedy:  "test it with ramctrl notify test " + name,
+	}
+}

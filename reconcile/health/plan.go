@@ -1,0 +1,154 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+const (
+	// SpecFileProblem is a node whose watched spec file is not applied.
+	SpecFileProblem state.ConditionCode = "spec_file_problem"
+	// ApprovalRequired is a destructive change of the watched spec file.
+	ApprovalRequired state.ConditionCode = "approval_required"
+)
+
+// planRules are the reasons why the cluster differs from its spec. The last ones cover whatever has no other rule.
+var planRules = []rule{
+	{
+		code: "settings_rejected", meaning: "PostgreSQL rejects settings of the spec, and keeps those that last worked.",
+		onNode: checkRejectedSettings, reason: state.CodeSettingsRejected,
+		title: "keeps the settings that last worked", kind: state.EventNode, repeats: true, uncertain: isUnsettled,
+	},
+	{
+		code: SpecFileProblem, meaning: "A watched spec file is invalid, or differs from those of the other hosts.",
+		onNode: func(n node) List { return failure(n.view.Report.SpecFileProblem, "") }, reason: state.CodeSpecFileProblem,
+		title: "does not apply its watched spec file", kind: state.EventSpecFile, delay: shortDelay, repeats: true,
+	},
+	{
+		code: ApprovalRequired, meaning: "A change of the watched spec file would destroy data.",
+		onCluster: checkApproval, reason: state.CodeSpecFileProblem, kind: state.EventSpecFile, repeats: true,
+	},
+	{
+		code: "drift", meaning: "A node has manual changes, which are about to be reverted.",
+		onNode: func(n node) List { return describeDrift("to be reverted", n.view.Report.Drift) },
+		title:  "was changed manually", kind: state.EventDrift, repeats: true, uncertain: hasNotComparedFiles,
+	},
+	{
+		code: "drift_kept", meaning: "A node has manual changes that the `drift` block reports.",
+		onNode: func(n node) List { return describeDrift("that are kept", n.rec.ReportedDrift(n.view.Report)) },
+		title:  "has drift that is kept", kind: state.EventDrift, repeats: true, uncertain: hasNotComparedFiles,
+	},
+	{
+		code: "setting_overridden", meaning: "Notice: a role or database setting overrides a parameter of the spec.",
+		onCluster: checkOverrides,
+	},
+	{
+		code: "plan_blocked", meaning: "The plan cannot continue.",
+		onCluster: checkBlockers, reason: state.CodeNotConverged, delay: retryDelay, planned: plannedTransition, symptom: true,
+	},
+	{
+		code: "run_in_progress", meaning: "A plan is being carried out. Each completed step restarts the delay.",
+		onCluster: checkRun, reason: state.CodeRunInProgress, delay: 15 * time.Minute, planned: plannedTransition,
+		symptom: true,
+	},
+	{
+		code: "not_converged", meaning: "The cluster differs from its spec for no other known reason.",
+		onCluster: checkConvergence, reason: state.CodeNotConverged, delay: longDelay,
+	},
+}
+
+func checkRejectedSettings(n node) List {
+	rejected := cmp.Or(n.view.Report.Rejected, n.view.Report.RejectedReload)
+	if rejected == nil {
+		return nil
+	}
+	for _, b := range n.plan.Blocked {
+		if b.Code == state.CodeSettingsRejected && b.Node == n.name {
+			return failure(strings.TrimPrefix(b.Reason, "node "+n.name+": "), "")
+		}
+	}
+	// The plan has other settings for the node, or has not reached it.
+	return warning(rejected.Reason, "see ramctrl plan")
+}
+
+func checkApproval(c *cluster) List {
+	if c.rec.PendingSpec == nil {
+		return nil
+	}
+	return failure("the changed spec file needs approval: "+c.rec.PendingSpec.Reason, "run ramctrl apply --allow-destroy")
+}
+
+func describeDrift(fate string, drift []state.Drift) List {
+	if len(drift) == 0 {
+		return nil
+	}
+	return warning("it has manual changes "+fate+": "+state.DescribeDrift(drift), "see ramctrl drift")
+}
+
+func hasNotComparedFiles(n node) bool {
+	return isNotRunning(n) || isUnsettled(n) || n.view.Report.Unassigned()
+}
+
+// checkOverrides reports the role and database settings that are neither drift nor another condition.
+func checkOverrides(c *cluster) List {
+	primary := c.obs.Nodes[c.rec.Primary]
+	if !primary.Running() || primary.Report.Diagnostics == nil {
+		return nil
+	}
+	var list []string
+	for _, o := range pgconf.Overrides(c.rec.Spec, primary.Report.Diagnostics.RoleSettings) {
+		isDrift := o.Revert || o.Kept
+		rejectsWrites := o.ReadOnly && o.Global()
+		if !isDrift && !rejectsWrites && o.Unsafe == "" {
+			list = append(list, o.Describe())
+		}
+	}
+	return notice(strings.Join(firstOverrides(list), "; "), "")
+}
+
+func checkBlockers(c *cluster) (found List) {
+	for _, b := range c.plan.Blocked {
+		// The planner quotes the problems that nodes report.
+		isQuoted := func(other state.Condition) bool { return other.String() == b.Reason }
+		onlyUnreachable := b.Code == state.CodeNodeUnreachable && strings.HasPrefix(b.Reason, "ramd on node ")
+		if !onlyUnreachable && !slices.ContainsFunc(c.found, isQuoted) {
+			found = append(found, failure(b.Reason, "").about(b.Node)...)
+		}
+	}
+	return found
+}
+
+// isIdle reports whether the plan is empty, or waits only for a maintenance window or for the end of an upgrade.
+func (c *cluster) isIdle() bool {
+	awaitsFinalize := c.plan.AwaitsFinalize() && !majorupgrade.Deadline(c.rec).IsZero()
+	return len(c.plan.Blocked) == 0 && (c.plan.Empty() || c.plan.AwaitsWindow() || awaitsFinalize)
+}
+
+func checkRun(c *cluster) List {
+	run := c.rec.Run
+	if run == nil || c.isIdle() {
+		return nil
+	}
+	done := 0
+	for _, s := range run.Steps {
+		if s.State == state.StepDone {
+			done++
+		}
+	}
+	// With the step as the subject, only a run that does not advance becomes an alert.
+	return failure(fmt.Sprintf("run %d is in progress", run.ID), "see ramctrl plan").about(fmt.Sprint("step ", done+1))
+}
+
+func checkConvergence(c *cluster) List {
+	if c.isIdle() || len(c.found.Errors()) > 0 {
+		return nil
+	}
+	return failure("the cluster does not match its spec", "see ramctrl plan")
+}

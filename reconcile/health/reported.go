@@ -1,0 +1,11 @@
+package health
+
+import "github.com/ramhq/ram/reconcile/state"
+
+// reportedRules describe the conditions in state.Report.Conditions. A node reports one only when it has lasted.
+var reportedRules = []rule{
+	{
+		code: state.RamdWarning, meaning: "A task of ramd has failed for 10 s, such as opening a port or the kernel watchdog.",
+		title: "has a warning", kind: state.EventNode,
+	},
+}

@@ -1,0 +1,144 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// CertificateExpiring is an operator-supplied certificate that must be replaced.
+const CertificateExpiring state.ConditionCode = "certificate_expiring"
+
+var securityRules = []rule{
+	{
+		code: "certificate_expired", meaning: "A certificate of ramd or PostgreSQL has expired.",
+		onNode: checkExpiry, reason: state.CodeCertificateExpired,
+	},
+	{
+		code: CertificateExpiring, meaning: "One of your own certificates expires within ten days, or cannot be loaded.",
+		onNode: func(n node) List { return warning(n.view.Report.CertificateProblem, "") }, delay: retryDelay,
+	},
+	{
+		code: "tls_off", meaning: "One node keeps the cluster from encrypting the connections between its servers.",
+		onCluster: checkTLS, delay: longDelay,
+	},
+	{
+		code: "cluster_key", meaning: "The hosts have different cluster keys, or a change of the key is incomplete.",
+		onCluster: checkKeys, beforeSpec: true, delay: time.Hour, // an operator copies a new key by hand
+	},
+	{
+		code: "password_key", meaning: "A host's cluster key file cannot decrypt the passwords in the spec.",
+		onCluster: checkPasswordKeys, delay: longDelay,
+	},
+}
+
+func checkExpiry(n node) (found List) {
+	for _, c := range n.view.Report.Certificates {
+		if !c.Expired {
+			continue
+		}
+		remedy := "replace that file"
+		if c.File == "" { // ramd should have renewed it
+			remedy = "check the host's clock, and " + seeLogs(n.name)
+		}
+		message := fmt.Sprintf("the certificate %s expired on %s", cmp.Or(c.File, "for "+string(c.Use)),
+			c.NotAfter.Format(time.DateTime))
+		found = append(found, failure(message, remedy).about(string(c.Use))...)
+	}
+	return found
+}
+
+func checkTLS(c *cluster) List {
+	for _, n := range c.nodes {
+		problem := n.view.Report.TLSProblem
+		if problem != "" && c.rec.Assignments[n.name].TLS == state.TLSOff && c.rec.Spec.ManagesTLS() {
+			return warning("CONNECTIONS BETWEEN THE NODES ARE NOT ENCRYPTED because of node "+n.name+": "+problem, "")
+		}
+	}
+	return nil
+}
+
+// checkKeys reports the nodes that could not rejoin after losing their disk, because they lack the current cluster key,
+// and the nodes that still have the previous key. When all have only the new key, the CA has to follow it.
+func checkKeys(c *cluster) List {
+	rec, obs := c.rec, c.obs
+	var without, behind, keeping []string
+	ids, previous, unreachable := map[string]bool{}, map[string]bool{}, false
+	members := slices.Sorted(maps.Keys(rec.Members))
+	for _, name := range members {
+		v := obs.Nodes[name]
+		switch {
+		case !v.Reachable:
+			unreachable = true
+		case v.Report.KeyID == "":
+			without = append(without, name)
+		default:
+			ids[v.Report.KeyID] = true
+			if v.Report.PreviousKeyID != "" {
+				previous[v.Report.PreviousKeyID] = true
+				keeping = append(keeping, name)
+			}
+		}
+	}
+	for _, name := range members {
+		if v := obs.Nodes[name]; v.Reachable && previous[v.Report.KeyID] {
+			behind = append(behind, name)
+		}
+	}
+	file := "/etc/ram/" + rec.Cluster + ".key"
+	switch {
+	case len(ids) == 0:
+		return nil
+	case len(without) > 0:
+		return warning(have(without)+" no cluster key",
+			"copy the file of another host, usually "+file+", to "+theirHosts(without)+", and restart ramd there")
+	case len(ids) == 2 && len(behind) > 0:
+		return warning(have(behind)+" the old cluster key", "copy the latest file, usually "+file+", to "+theirHosts(behind))
+	case len(ids) > 1:
+		return warning("the nodes have different cluster keys", "copy the latest file, usually "+file+", to every host")
+	case len(keeping) > 0 && !unreachable:
+		return warning("all nodes have the new cluster key, and "+have(keeping)+" the old one too; a host that joins with a "+
+			"copy of their key file would still trust the old key", "run ramctrl keygen --drop-old "+file+" on "+theirHosts(keeping))
+	case !ids[rec.Secrets.CA.KeyID] && !rec.Rotation.InProgress():
+		return warning("the CA in ca.crt does not belong to the current cluster key, so clients would reject a rebuilt "+
+			"cluster, and holders of an earlier key may be able to impersonate the servers",
+			"run ramctrl secrets rotate, and give clients the new ca.crt")
+	}
+	return nil
+}
+
+// checkPasswordKeys is needed because the running cluster uses the copy of the key in the cluster state. A lost key
+// would otherwise be noticed only after a restore.
+func checkPasswordKeys(c *cluster) List {
+	var lacking []string
+	for _, n := range c.reachable {
+		if n.view.Report.LacksPasswordKey {
+			lacking = append(lacking, n.name)
+		}
+	}
+	if len(lacking) == 0 || !slices.ContainsFunc(c.rec.Spec.Roles, func(r spec.Role) bool { return r.Password != "" }) {
+		return nil
+	}
+	return warning(have(lacking)+" a cluster key file that cannot decrypt the passwords in the spec, so a cluster restored "+
+		"with it could not either", "restore the original file, or use password_file")
+}
+
+func have(nodes []string) string {
+	if len(nodes) == 1 {
+		return "node " + nodes[0] + " has"
+	}
+	return "nodes " + strings.Join(nodes, ", ") + " have"
+}
+
+func theirHosts(nodes []string) string {
+	if len(nodes) == 1 {
+		return "its host"
+	}
+	return "their hosts"
+}

@@ -1,0 +1,214 @@
+package health_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/health"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// leader commits the alerts of its observations.
+type leader struct {
+	t       *testing.T
+	rec     *state.Record
+	tracker health.Tracker
+	now     time.Time
+}
+
+// observe makes an observation at the start and at the end of a period, and returns the events. A notify block with the
+// default events must receive all of them.
+func (l *leader) observe(obs state.Observed, period time.Duration) (events []state.Event) {
+	l.t.Helper()
+	end := l.now.Add(period)
+	for _, l.now = range []time.Time{l.now, end} {
+		list := health.Of(l.rec, obs, reconcile.Diff(l.rec.Spec, l.rec, obs), true)
+		alerts := l.tracker.Update(l.rec, obs, list, l.now)
+		next, err := state.Transition(l.rec, state.Command{At: end, Progress: &state.Progress{Alerts: alerts}})
+		if err != nil {
+			l.t.Fatal(err)
+		}
+		events = append(events, next.Events[len(l.rec.Events):]...)
+		l.rec = next
+	}
+	for _, e := range events {
+		if !e.Concerns(spec.NewNotify("default")) {
+			l.t.Errorf("a notify block with the default events does not receive %+v", e)
+		}
+	}
+	return events
+}
+
+// summarize returns the severity, the code and the node of each event.
+func summarize(events []state.Event) string {
+	var lines []string
+	for _, e := range events {
+		lines = append(lines, strings.TrimSpace(fmt.Sprintf("%s %s %s", e.Severity, e.Topic, e.Node)))
+	}
+	return strings.Join(lines, "; ")
+}
+
+// changed returns the observation of a healthy cluster, with a change of one report.
+func changed(obs state.Observed, node string, change func(*state.Report)) state.Observed {
+	view := obs.Nodes[node]
+	change(&view.Report)
+	obs.Nodes[node] = view
+	return obs
+}
+
+// Each observation is made by a new leader, after the event log has been truncated.
+func TestEveryConditionIsReportedOnce(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	rec := w.Record
+	for i, step := range []struct{ seen, want string }{
+		{"", ""},
+		{"b stopping", "error node_unhealthy b"},
+		{"b stopped", ""},
+		{"b silent 5s", "error node_unreachable b"},
+		{"b unheard", ""},
+		{"b stopped", "info node_unreachable b"},
+		{"", "info node_unhealthy b"},
+		{"b crashes 1", "warning process_crashed b"},
+		{"b crashes 1", ""},
+		{"b crashes 2", "warning process_crashed b"},
+		{"", "info process_crashed b"},
+		{"a drift work_mem", "warning drift a"},
+		{"a unsettled", ""},
+		{"", "info drift a"},
+		{"b free 50GB", ""},
+		{"b free 14GB", "warning disk_space b"},
+		{"b free 16GB", ""},
+		{"b free 13GB", ""},
+		{"b free 1GB", "error disk_space b"},
+		{"b free 3GB", ""},
+		{"b free 1GB", ""},
+		{"b free 40GB", "info disk_space b"},
+		{"b idle; c idle", "error writes_blocked; error node_unhealthy b; error node_unhealthy c"},
+		{"a silent; b idle; c idle", "error node_unreachable a"},
+		{"b idle; c idle", "info node_unreachable a"},
+		{"b idle", "info writes_blocked; info node_unhealthy c"},
+	} {
+		rec.Events = nil
+		l := leader{t: t, rec: rec}
+		if got := summarize(l.observe(reconciletest.Observe(t, w, step.seen), time.Minute)); got != step.want {
+			t.Errorf("step %d, %q: got %q, want %q", i, step.seen, got, step.want)
+		}
+		rec = l.rec
+	}
+}
+
+func TestWhateverFailsHealthIsNotifiedAndResolved(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	faults := map[string]state.Observed{
+		"a rejected commit": diagnosed(w.Observed(), "a", pg.Diagnostics{WriteError: "no"}),
+		"an expired certificate": changed(w.Observed(), "b", func(r *state.Report) {
+			r.Certificates = []state.Certificate{{Use: state.ForClients, Expired: true}}
+		}),
+		"a manual promotion":   changed(w.Observed(), "b", func(r *state.Report) { r.ManualPromotion = &pg.DivergedWAL{} }),
+		"an invalid spec file": changed(w.Observed(), "b", func(r *state.Report) { r.SpecFileProblem = "it is invalid" }),
+		"a code of a later version": changed(w.Observed(), "b", func(r *state.Report) {
+			r.Conditions = []state.Condition{{Code: "new", Severity: state.Failure, Message: "it is new"}}
+		}),
+	}
+	for _, seen := range []string{
+		"b silent", "b hung", "b absent", "b problem disk full", "a cannot-reach b raft", "b unchecked",
+		"b rejects-logins 2s", "b pending shared_buffers", "a free 1GB",
+	} {
+		faults[seen] = reconciletest.Observe(t, w, seen)
+	}
+	for name, obs := range faults {
+		l := leader{t: t, rec: w.Record}
+		if events := l.observe(obs, time.Hour); len(events) != 1 || events[0].Severity != state.Failure {
+			t.Errorf("%s begins: %s", name, summarize(events))
+		}
+		if events := l.observe(obs, time.Hour); len(events) > 0 {
+			t.Errorf("%s lasts: %s", name, summarize(events))
+		}
+		repaired := diagnosed(reconciletest.Observe(t, w, "a free 50GB"), "a", pg.Diagnostics{})
+		if events := l.observe(repaired, 0); len(events) != 1 || len(l.rec.Alerts) > 0 {
+			t.Errorf("%s ends: %s", name, summarize(events))
+		}
+	}
+}
+
+func TestPlannedWorkIsNotifiedOnlyIfItStalls(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	seen := func(text string) state.Observed { return reconciletest.Observe(t, w, text) }
+	cloning := changed(seen("b absent"), "b", func(r *state.Report) { r.Activity = &state.Activity{Step: state.StepClone} })
+	for _, c := range []struct {
+		rule    string
+		trigger state.Trigger
+		obs     state.Observed
+		period  time.Duration
+		want    string
+	}{
+		{"a restart of a standby", state.TriggerRestart, seen("b stopped"), time.Minute, ""},
+		{"a restart of the primary", state.TriggerApply, seen("a starting; b idle; c idle"), time.Minute, ""},
+		{"a long clone", state.TriggerReinit, cloning, 5 * time.Hour, ""},
+		{"a restart that does not end", state.TriggerRestart, seen("b stopped"), 3 * time.Minute, "error node_unhealthy b"},
+		{"a quick repair", state.TriggerReconcile, seen("b stopped"), 3 * time.Second, ""},
+		{"a slow repair", state.TriggerReconcile, cloning, time.Minute, "error node_unhealthy b"},
+		{"a host is lost meanwhile", state.TriggerRestart, seen("b stopped; c silent 9s; a without-sender c"), 6 * time.Second, "error writes_blocked"},
+	} {
+		rec := *w.Record
+		rec.Run = &state.Run{ID: 7, Trigger: c.trigger}
+		l := leader{t: t, rec: &rec}
+		if got := summarize(l.observe(c.obs, c.period)); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.rule, got, c.want)
+		}
+	}
+}
+
+func TestAFailedActionIsNotifiedOnlyIfItsRetryFailsToo(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	for problem, want := range map[state.Problem]string{
+		{Text: "failed", Attempts: 1}:                   "",
+		{Text: "failed", Attempts: 2}:                   "error action_failing b",
+		{Text: "failed", Attempts: 1, Impossible: true}: "error action_failing b",
+	} {
+		l := leader{t: t, rec: w.Record}
+		obs := changed(w.Observed(), "b", func(r *state.Report) { r.Problem = &problem })
+		if got := summarize(l.observe(obs, time.Minute)); got != want {
+			t.Errorf("%+v: got %q, want %q", problem, got, want)
+		}
+	}
+}
+
+func TestTheAlertsOfANodeEndWhenItLeaves(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	l := leader{t: t, rec: w.Record}
+	obs := reconciletest.Observe(t, w, "c silent")
+	l.observe(obs, time.Minute)
+	delete(l.rec.Members, "c")
+	if got := summarize(l.observe(obs, 0)); got != "info node_unreachable c" {
+		t.Error(got)
+	}
+}
+
+func TestOnlyAFailedJobIsNotified(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	job := &state.Job{Kind: state.JobBackup, Schedule: "nightly"}
+	failed := state.Operation{ID: 1, Job: job, Outcome: state.OutcomeFailed}
+	l := leader{t: t, rec: reconciletest.Apply(t, w.Record, state.Command{Progress: &state.Progress{Events: []state.Event{failed.JobEndEvent()}}})}
+	l.rec.Spec.Backups = []spec.Backup{{Name: "nightly"}}
+	l.rec.Operations = []state.Operation{failed}
+	if events := l.observe(w.Observed(), 0); len(events) > 0 || len(l.rec.Alerts) != 1 {
+		t.Errorf("the event of the job is not that of the alert: %+v, %+v", events, l.rec.Alerts)
+	}
+	done := state.Operation{ID: 2, Job: job, Outcome: state.OutcomeDone}
+	l.rec.Operations = append(l.rec.Operations, done)
+	if got := summarize(l.observe(w.Observed(), 0)); got != "info backup_failed" {
+		t.Error(got)
+	}
+	done.Warning = "a remark"
+	byDefault := spec.NewNotify("default")
+	if done.JobEndEvent().Concerns(byDefault) || !failed.JobEndEvent().Concerns(byDefault) {
+		t.Error("the wrong job is notified")
+	}
+}
