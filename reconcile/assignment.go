@@ -34,7 +34,7 @@ type assigner struct {
 // those of the current assignment.
 func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	current := d.rec.Assignments[n.Name]
-	a := state.Assignment{
+	target := state.Assignment{
 		Serial: current.Serial, Node: n.Name, Term: max(d.rec.Term, 1), SystemID: d.rec.SystemID,
 		Restart: current.Restart, Task: d.rec.UpgradeTask(),
 		Data: state.Data{Generation: current.Data.Generation, MovedFrom: current.Data.MovedFrom},
@@ -47,54 +47,62 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 		},
 	}
 	if current.Adoption() != nil {
-		a.Data.Origin = adopt.Remaining(d.operationInput(), n, current, d.readyToClone(n.Name))
+		target.Data.Origin = adopt.Remaining(d.operationInput(), n, current, d.readyToClone(n.Name))
 	}
-	d.setTLS(&a, d.tls.Next)
-	d.assignSlots(&a, n, current)
+	d.setTLS(&target, d.tls.Next)
+	d.assignSlots(&target, n, current)
 	if n.Name == d.primary.Name && d.rec.SystemID != 0 {
-		a.Server.DataDir = current.Server.DataDir // only a standby can be cloned to a new path
+		target.Server.DataDir = current.Server.DataDir // only a standby can be cloned to a new path
 	}
-	if previous := current.Server.DataDir; current.Role() != "" && previous != a.Server.DataDir {
-		a.Data.MovedFrom = &previous
+	if previous := current.Server.DataDir; current.Role() != "" && previous != target.Server.DataDir {
+		target.Data.MovedFrom = &previous
 	}
 	if r := d.obs.Nodes[n.Name].Report; rejectedSettings(r, current) != nil {
-		a.Restart = r.WithdrawnRestart(a) // the node skips this restart
+		target.Restart = r.WithdrawnRestart(target) // the node skips this restart
 	}
 	if n.Name == d.primary.Name {
-		a.Duty = state.Primary{Branched: current.KeepsOwnHistory()}.Duty()
-		if was, task := current.Upgrade(), a.Upgrade(); was != nil && task != nil && !d.obs.Nodes[n.Name].Report.HasFinished(current) {
+		target.Duty = state.Primary{Branched: current.KeepsOwnHistory()}.Duty()
+		finished := d.obs.Nodes[n.Name].Report.HasFinished(current)
+		was := current.Upgrade()
+		task := target.Upgrade()
+		if was != nil && task != nil && !finished {
 			task.Slots = was.Slots // it may not have created them yet
 		}
-		a.Grant, a.Data.Source = current.Grant, state.RestoreFrom(current.Restore())
-		pgconf.SetSyncSet(a.Settings, d.rec.Sync.Target())
-		if a.Adoption() != nil && a.Adoption().SyncStandbys > 0 {
-			pgconf.KeepSynchronous(a.Settings, a.Adoption().SyncStandbys)
+		target.Grant = current.Grant
+		target.Data.Source = state.RestoreFrom(current.Restore())
+		pgconf.SetSyncSet(target.Settings, d.rec.Sync.Target())
+		if target.Adoption() != nil && target.Adoption().SyncStandbys > 0 {
+			pgconf.KeepSynchronous(target.Settings, target.Adoption().SyncStandbys)
 		}
-		return a
+		return target
 	}
 	if n.Promotable() {
-		pgconf.SetSyncSet(a.Settings, failover.AllSyncCandidates(d.topology(), n.Name))
+		// The first commit after a promotion must wait already, so the standby gets its future sync set in advance.
+		pgconf.SetSyncSet(target.Settings, failover.AllSyncCandidates(d.topology(), n.Name))
 	} else {
-		pgconf.SetSyncSet(a.Settings, state.SyncSet{})
+		pgconf.SetSyncSet(target.Settings, state.SyncSet{})
 	}
-	a.Duty = state.Follow{
-		Rewind:       current.Duty.Follow.Rewind && current.Term == a.Term || d.diverged(n.Name),
+	// The flag stays for the term, because a server that has stopped for the rewind no longer shows its divergence.
+	rewindAssigned := current.Duty.Follow.Rewind && current.Term == target.Term
+	target.Duty = state.Follow{
+		Rewind:       rewindAssigned || d.diverged(n.Name),
 		FinishReplay: d.mustFinishReplay(n.Name),
 	}.Duty()
-	d.setUpstream(&a, d.upstreamNow(n))
+	d.setUpstream(&target, d.upstreamNow(n))
 	if n.Delay != 0 && !d.inSyncSet(n.Name) { // a failover may need the promise of a member, and so its replay
-		a.Delay = n.Delay
+		target.Delay = n.Delay
 	}
-	_, a.StopReceiver = d.rec.StoppedReplication[n.Name]
+	_, target.StopReceiver = d.rec.StoppedReplication[n.Name]
 	switch {
 	case current.Data.Spooled(): // failover.Decide ends a spool
-		if a.Data.State = state.DataSpooled; !a.StopReceiver {
-			a.Duty.Follow.Spool = current.Duty.Follow.Spool
+		target.Data.State = state.DataSpooled
+		if !target.StopReceiver {
+			target.Duty.Follow.Spool = current.Duty.Follow.Spool
 		}
 	case current.Data.CatchingUp() && !d.caughtUp(n.Name), hasDamagedWAL(d.obs.Nodes[n.Name], current):
-		a.Data.State = state.DataCatchingUp
+		target.Data.State = state.DataCatchingUp
 	}
-	return a
+	return target
 }
 
 // memberSlot is the replication slot of a node or, if node is empty, of an external consumer.
@@ -176,7 +184,8 @@ func (d *assigner) slotsExcept(node string) []string {
 // assignSlots adds the replication slots to a target assignment: those for the other nodes, and those that the spec
 // declares for external consumers.
 func (d *assigner) assignSlots(a *state.Assignment, n spec.Node, current state.Assignment) {
-	a.Slots, a.DropUndeclaredSlots = d.slotsFor(n), d.desired.Replication.DropUndeclaredSlots
+	a.Slots = d.slotsFor(n)
+	a.DropUndeclaredSlots = d.desired.Replication.DropUndeclaredSlots
 	for _, s := range d.desired.Slots {
 		if s.Logical() {
 			a.LogicalSlots = append(a.LogicalSlots, s)
@@ -249,7 +258,8 @@ func (d *assigner) setTLS(a *state.Assignment, phase state.TLSPhase) {
 	if d.hba[phase] == nil {
 		d.hba[phase] = state.Intern(pgconf.HBAFor(d.hbaFor, phase), d.rec.Assignments[d.rec.Primary].HBA)
 	}
-	a.TLS, a.HBA = phase, d.hba[phase]
+	a.TLS = phase
+	a.HBA = d.hba[phase]
 }
 
 // differsInTLS reports whether next differs from target only in the TLS phase.
@@ -265,7 +275,8 @@ func (d *assigner) differsInTLS(next, target state.Assignment) bool {
 // replayed its local WAL, so a standby whose replay is paused, delayed, blocked or stuck never reconnects. ram does
 // not intervene as long as other standbys confirm the commits.
 func (d *assigner) mustFinishReplay(name string) bool {
-	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
+	view := d.obs.Nodes[name]
+	current := d.rec.Assignments[name]
 	if current.Data.Spooled() {
 		return current.Duty.Follow.FinishReplay // the spool implies it
 	}

@@ -32,7 +32,10 @@ func newBuilder(c *cluster) *builder {
 		Spec:     c.desired.Digest(),
 		Changes:  []Change{}, Steps: []Step{}, Blocked: []Blocker{}, Warnings: []string{},
 	}
-	if applied := c.rec.Spec; applied == nil || applied != c.desired && applied.Digest() != plan.Spec {
+	applied := c.rec.Spec
+	// The leader's own plans pass the same pointer, which saves computing a second digest.
+	isApplied := applied != nil && (applied == c.desired || applied.Digest() == plan.Spec)
+	if !isApplied {
 		plan.Revision++
 		objects, warnings := objectChanges(applied, c.desired, plan.Revision)
 		plan.Changes = append(append(plan.Changes, specChanges(applied, c.desired)...), objects...)
@@ -64,7 +67,8 @@ func (d *builder) warn(format string, args ...any) {
 func ramdToRespond(node string) string { return fmt.Sprintf("ramd on node %s to respond", node) }
 
 func (d *builder) addStep(s Step) {
-	s.Disruption, s.Interrupts = cmp.Or(s.effect.Disruption(), s.Disruption), s.effect.Describe(d.rec.Spec)
+	s.Disruption = cmp.Or(s.effect.Disruption(), s.Disruption)
+	s.Interrupts = s.effect.Describe(d.rec.Spec)
 	d.gate(&s)
 	if s.change != nil {
 		s.change.Revision = d.rec.Revision
@@ -101,7 +105,9 @@ func (d *builder) summary() Summary {
 			s.Destroy++
 		}
 		isBackup := strings.HasPrefix(c.Object, "backup ") || strings.HasPrefix(c.Object, "repository ")
-		s.Destructive = s.Destructive || c.Destroys != "" && d.protected(isBackup)
+		if c.Destroys != "" && d.protected(isBackup) {
+			s.Destructive = true
+		}
 	}
 	for _, step := range d.plan.Steps {
 		switch step.Kind {
@@ -111,8 +117,12 @@ func (d *builder) summary() Summary {
 		case state.StepRestart, state.StepAdopt, state.StepRelease:
 			s.Restarts++
 		}
-		s.WritesInterrupted = s.WritesInterrupted || step.interruptsWrites()
-		s.Destructive = s.Destructive || step.Destroys != "" && d.protected(step.Kind == state.StepPrune)
+		if step.interruptsWrites() {
+			s.WritesInterrupted = true
+		}
+		if step.Destroys != "" && d.protected(step.Kind == state.StepPrune) {
+			s.Destructive = true
+		}
 	}
 	return s
 }

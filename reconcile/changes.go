@@ -18,10 +18,12 @@ import (
 // yet.
 func specChanges(before, after *spec.Cluster) []Change {
 	var changes []Change
-	oldObjects, newObjects := specObjects(before), specObjects(after)
+	oldObjects := specObjects(before)
+	newObjects := specObjects(after)
 	defaults := defaultObjects(after)
 	renumbered := renumberedNodes(before, after)
-	oldMarks, newMarks := marksOf(before), marksOf(after)
+	oldMarks := marksOf(before)
+	newMarks := marksOf(after)
 	for _, name := range objectOrder(before, after, oldObjects, newObjects) {
 		was, existed := oldObjects[name]
 		is, wanted := newObjects[name]
@@ -65,7 +67,8 @@ func renumberedNodes(before, after *spec.Cluster) map[string]bool {
 	if before == nil {
 		return nil
 	}
-	was, is := positionalIDs(before), positionalIDs(after)
+	was := positionalIDs(before)
+	is := positionalIDs(after)
 	renumbered := map[string]bool{}
 	last := 0
 	for _, n := range spec.NodesByID(after.Nodes) {
@@ -269,14 +272,15 @@ func marksOf(c *spec.Cluster) map[string]marks {
 func (a *Attribute) mask(before, after marks) {
 	name := strings.TrimPrefix(a.Name, "parameters.")
 	isLine := strings.HasSuffix(a.Name, "]") && a.Old != a.New
-	hideOld := before.has(a.Name) || spec.IsPlaceholder(a.Old) || spec.LooksSecret(name, a.Old) ||
-		isLine && slices.Contains(slices.Collect(maps.Values(after)), a.Old) // the line has moved and is now marked as sensitive
+	movedAndMarked := isLine && slices.Contains(slices.Collect(maps.Values(after)), a.Old)
+	hideOld := before.has(a.Name) || spec.IsPlaceholder(a.Old) || spec.LooksSecret(name, a.Old) || movedAndMarked
 	hideNew := after.has(a.Name) || spec.IsPlaceholder(a.New) || spec.LooksSecret(name, a.New)
 	a.Sensitive = hideOld || hideNew
-	if hideOld || a.Sensitive && !isLine {
+	hideBoth := a.Sensitive && !isLine
+	if hideOld || hideBoth {
 		a.Old = spec.Masked(a.Old)
 	}
-	if hideNew || a.Sensitive && !isLine {
+	if hideNew || hideBoth {
 		a.New = spec.Masked(a.New)
 	}
 }

@@ -20,10 +20,11 @@ const MaxClones = 4
 
 // planStandby plans a clone for a standby that has no usable data, and changes to its server otherwise.
 func (d *dataPlanner) planStandby(n spec.Node) {
-	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
+	view := d.obs.Nodes[n.Name]
+	current := d.rec.Assignments[n.Name]
 	switch {
 	case d.rec.OnOldVersion(n.Name), d.hasOtherSystem(n.Name):
-		return
+		return // the major upgrade converts or replaces its data
 	case current.Role() == "" && d.awaitsApply(n):
 		return
 	case adopt.IsLate(d.desired, d.rec, d.obs, n.Name):
@@ -78,7 +79,7 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 	case current.Server.DataDir != n.DataDir:
 		return "its data directory moves to " + state.DataDirName(n)
 	case !view.Reported:
-		return ""
+		return "" // a missing report never implies missing data
 	case data.State == pg.DirUnknown && data.Generation == 0:
 		return "" // the agent does not replace a directory that it cannot identify
 	case data.State == pg.DirAbsent:
@@ -110,73 +111,79 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.Assignment, reason string) {
 	source := d.cloneUpstream(n)
 	awaitsUpstream := source != d.primary.Name && !d.canFeed(source, n.Name)
-	s := Step{
+	step := Step{
 		ID: state.StepClone.ID(n.Name), Kind: state.StepClone, Node: n.Name,
 		Summary: fmt.Sprintf("clone node %s from node %s", n.Name, source),
 		Reason:  reason,
 		From:    source,
 		Bytes:   d.obs.Nodes[d.primary.Name].Report.Server.Size,
 	}
-	s.After = d.out.planned(state.StepJoin.ID(n.Name), state.StepInit.ID(d.primary.Name),
+	step.After = d.out.planned(state.StepJoin.ID(n.Name), state.StepInit.ID(d.primary.Name),
 		state.StepAdopt.ID(d.primary.Name), state.StepStart.ID(d.primary.Name))
 	data := view.Report.Data
 	if !d.isMember(n.Name) && (d.rec.SystemID != 0 || state.ExistingData(d.desired) != nil) {
-		s.Details = []string{fmt.Sprintf("if node %s already has a running standby or a pre-seeded data directory "+
+		step.Details = []string{fmt.Sprintf("if node %s already has a running standby or a pre-seeded data directory "+
 			"when it joins, ram uses that instead", n.Name)}
 	}
 	// Moving the data directory of a working standby is not a repair, so the move is scheduled like a restart.
 	moves := current.Role() == state.RoleStandby && current.Server.DataDir != n.DataDir && d.restarts.healthy(n)
 	if moves {
-		s.After = slices.Concat(s.After, d.cloneSteps, d.waitingMoves)
+		step.After = slices.Concat(step.After, d.cloneSteps, d.waitingMoves)
 	} else if len(d.cloneSteps) >= MaxClones {
-		s.After = append(s.After, d.cloneSteps[len(d.cloneSteps)-MaxClones])
+		step.After = append(step.After, d.cloneSteps[len(d.cloneSteps)-MaxClones])
 	}
-	a, target := d.cloneAssignments(n, current, source)
-	d.setCloneSource(n, view, current, &a, &s)
+	next, target := d.cloneAssignments(n, current, source)
+	d.setCloneSource(n, view, current, &next, &step)
 	laggard := d.obs.LaggardWithout(d.rec, n.Name)
+	assigned := current.Data.Generation > data.Generation && current.Data.Generation >= d.rec.MinGeneration
 	switch {
-	case len(s.After) > 0:
+	case len(step.After) > 0:
 	case !view.Reachable:
-		s.WaitingFor = ramdToRespond(n.Name)
+		step.WaitingFor = ramdToRespond(n.Name)
 	case data.State == pg.DirUnknown && data.Generation == 0 && view.Report.Problem == nil:
 		// An agent inspects the data directory before its first report, unless its node was a witness when ramd
 		// started. An unknown directory without a problem therefore indicates a former witness.
-		s.WaitingFor = fmt.Sprintf("ramd on node %s to be restarted with this spec", n.Name)
+		step.WaitingFor = fmt.Sprintf("ramd on node %s to be restarted with this spec", n.Name)
 		d.out.block(state.CodeRamdRestartRequired, n.Name, "ramd on node %s was started when the node was a "+
 			"witness: restart ramd there with this spec", n.Name)
 	case !d.readyToClone(n.Name):
-		s.WaitingFor = fmt.Sprintf("replication slot %s on node %s", pg.SlotName(n.Name), d.primary.Name)
-	case current.Data.Generation > data.Generation && current.Data.Generation >= d.rec.MinGeneration && current.Equal(a):
+		step.WaitingFor = fmt.Sprintf("replication slot %s on node %s", pg.SlotName(n.Name), d.primary.Name)
+	case assigned && current.Equal(next):
+		// The agent is carrying out this clone.
 	case awaitsUpstream:
-		s.WaitingFor = fmt.Sprintf("node %s to stream", source)
+		step.WaitingFor = fmt.Sprintf("node %s to stream", source)
 	case laggard != "":
-		s.WaitingFor = state.StandbyToCatchUp(laggard)
+		step.WaitingFor = state.StandbyToCatchUp(laggard)
 	default:
-		s.change = d.assignClone(a, current, data)
+		step.change = d.assignClone(next, current, data)
 	}
 	if moves {
-		d.restarts.scheduleRestart(n, &s)
+		d.restarts.scheduleRestart(n, &step)
 	}
 	switch {
 	case !view.Reachable, view.Report.Problem != nil, awaitsUpstream:
 		// A clone that cannot begin, or that fails, does not count towards MaxClones.
-	case moves && s.change == nil:
-		d.waitingMoves = append(d.waitingMoves, s.ID)
+	case moves && step.change == nil:
+		d.waitingMoves = append(d.waitingMoves, step.ID)
 	default:
-		d.cloneSteps = append(d.cloneSteps, s.ID)
+		d.cloneSteps = append(d.cloneSteps, step.ID)
 	}
 	if view.StreamingFrom(current.Upstream()) {
-		s.effect = d.effectOfStopping(n)
+		step.effect = d.effectOfStopping(n)
 	}
-	d.out.addStep(s)
-	if later := d.settingsNeedingRestart(a.Settings, target.Settings); len(later) > 0 {
+	d.out.addStep(step)
+	if later := d.settingsNeedingRestart(next.Settings, target.Settings); len(later) > 0 {
 		restart := restartStep(n.Name)
-		restart.Reason, restart.After, restart.elective = strings.Join(later, ", "), []string{s.ID}, true
+		restart.Reason = strings.Join(later, ", ")
+		restart.After = []string{step.ID}
+		restart.elective = true
 		d.restarts.addAfterClones(restart)
 	}
 	// The clone is the remedy for a damaged directory, so that problem does not block the plan.
 	damaged := data.State == pg.DirUnknown && data.Generation != 0
-	if p := view.Report.Problem; p != nil && !(damaged && p.Step == "") {
+	problem := view.Report.Problem
+	remedied := damaged && problem != nil && problem.Step == ""
+	if problem != nil && !remedied {
 		d.out.blockOnProblem(n.Name)
 	}
 }
@@ -193,7 +200,8 @@ func (d *dataPlanner) cloneAssignments(
 	if current.Role() == state.RoleStandby { // a new node has no earlier settings to keep
 		next = d.restarts.assignableNow(n, next)
 	}
-	next.Server.DataDir, next.Data.Origin = target.Server.DataDir, state.DataOrigin{}
+	next.Server.DataDir = target.Server.DataDir
+	next.Data.Origin = state.DataOrigin{}
 	if d.obs.Nodes[n.Name].Report.Data.Copied {
 		next.Data.Replaces = state.ReplacesPreseeded
 	}
@@ -204,8 +212,11 @@ func (d *dataPlanner) cloneAssignments(
 // generation, and thus resumes, unless its source has changed or a restore has made that generation obsolete.
 func (d *dataPlanner) assignClone(a, current state.Assignment, data pg.DataDirectory) *state.StateChange {
 	a.Serial = d.nextSerial(a.Node)
-	complete := current.Data.Generation <= data.Generation || data.Copied && current.Data.Replaces == state.ReplacesOwn
-	if complete || cloneSourceChanged(d.rec.Requests[a.Node], current) || current.Data.Generation < d.rec.MinGeneration {
+	// The generation of a pre-seeded directory is another node's, and shows nothing about a clone.
+	newlyPreseeded := data.Copied && current.Data.Replaces == state.ReplacesOwn
+	complete := current.Data.Generation <= data.Generation || newlyPreseeded
+	predatesRestore := current.Data.Generation < d.rec.MinGeneration
+	if complete || cloneSourceChanged(d.rec.Requests[a.Node], current) || predatesRestore {
 		a.Data.Generation = max(current.Data.Generation, data.Generation, d.rec.MinGeneration) + 1
 	}
 	if complete && a.Server.DataDir == current.Server.DataDir {
@@ -219,9 +230,12 @@ func (d *dataPlanner) setCloneSource(n spec.Node, view state.NodeView, current s
 	a.Data.KeepOldCopy = current.Data.KeepOldCopy && view.Report.Data.Generation < d.rec.MinGeneration
 	switch request := d.rec.Requests[n.Name]; {
 	case current.Data.Generation > view.Report.Data.Generation && !cloneSourceChanged(request, current):
-		a.Data.Source, a.Data.FullCopy = current.Data.Source, current.Data.FullCopy // the clone is in progress
+		// The clone is in progress.
+		a.Data.Source = current.Data.Source
+		a.Data.FullCopy = current.Data.FullCopy
 	case request.Reinit:
-		a.Data.Source, a.Data.FullCopy = state.RestoreFrom(request.Restore), request.FullCopy
+		a.Data.Source = state.RestoreFrom(request.Restore)
+		a.Data.FullCopy = request.FullCopy
 	}
 	// Until the clone is in place, a failover uses the old data directory, which keeps its state. It never uses a
 	// pre-seeded one.
@@ -229,6 +243,7 @@ func (d *dataPlanner) setCloneSource(n spec.Node, view state.NodeView, current s
 		a.Data.State = state.DataComplete
 	}
 	if a.Restore() != nil {
+		// The backup may lack commits that the node has acknowledged (S2).
 		a.Data.State = state.DataCatchingUp
 		d.raiseForReplay(a, view, current)
 		s.From = "repository " + a.Restore().Repository
@@ -244,8 +259,11 @@ func cloneSourceChanged(request state.Request, current state.Assignment) bool {
 	if request.FullCopy && !current.Data.FullCopy {
 		return true
 	}
-	if !request.Reinit || request.Restore == nil || current.Restore() == nil {
-		return request.Reinit && request.Restore != current.Restore()
+	if !request.Reinit {
+		return false
+	}
+	if request.Restore == nil || current.Restore() == nil {
+		return request.Restore != current.Restore() // nil stands for a clone from the cluster
 	}
 	return *request.Restore != *current.Restore()
 }
@@ -253,10 +271,13 @@ func cloneSourceChanged(request state.Request, current state.Assignment) bool {
 // NoRoomToClone returns why a node has too little disk space for a clone of the primary, or an empty string. The
 // current data directory is kept until the clone streams.
 func NoRoomToClone(rec *state.Record, obs state.Observed, node string) string {
-	size, free, known := obs.Nodes[rec.Primary].Report.Server.Size, pg.Bytes(0), false
+	size := obs.Nodes[rec.Primary].Report.Server.Size
+	free := pg.Bytes(0)
+	known := false
 	for _, f := range obs.Nodes[node].Report.FileSystems {
 		if slices.Contains(f.Contents, state.UseData) || slices.Contains(f.Contents, state.UseTablespaces) {
-			free, known = free+f.Free, true
+			free += f.Free
+			known = true
 		}
 	}
 	if !known || size <= free {
@@ -287,7 +308,8 @@ func (d *dataPlanner) raiseForReplay(a *state.Assignment, view state.NodeView, c
 func (d *dataPlanner) backupStarted(source state.RestoreSource) time.Time {
 	var started time.Time
 	for _, b := range d.rec.Catalogs[source.Repository].Backups {
-		if b.ID == source.Backup || source.Backup == state.BackupLatest && b.Useful() && b.Started.After(started) {
+		latestSoFar := source.Backup == state.BackupLatest && b.Useful() && b.Started.After(started)
+		if b.ID == source.Backup || latestSoFar {
 			started = b.Started
 		}
 	}
@@ -299,7 +321,8 @@ func (d *dataPlanner) backupStarted(source state.RestoreSource) time.Time {
 func (d *dataPlanner) highestSince(name string, since time.Time) int64 {
 	var highest int64
 	for i, r := range d.rec.History {
-		if i+1 < len(d.rec.History) && d.rec.History[i+1].At.Before(since) {
+		replacedEarlier := i+1 < len(d.rec.History) && d.rec.History[i+1].At.Before(since)
+		if replacedEarlier {
 			continue
 		}
 		for j, n := range r.Spec.Nodes {

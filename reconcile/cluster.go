@@ -34,7 +34,8 @@ type cluster struct {
 
 func (d *cluster) setDesired(desired *spec.Cluster) {
 	if desired != d.desired {
-		d.desired, d.nodes = desired, spec.NodesByID(desired.Nodes)
+		d.desired = desired
+		d.nodes = spec.NodesByID(desired.Nodes)
 	}
 }
 
@@ -132,12 +133,14 @@ func RemovedNodes(rec *state.Record, obs state.Observed) []string {
 // replication slot. That is the case if it never had data, has stopped PostgreSQL permanently, has data that belongs to
 // another cluster or was not adopted, or has been unreachable for RemovalTimeout.
 func (d *cluster) canBeDropped(name string) bool {
-	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
+	view := d.obs.Nodes[name]
+	current := d.rec.Assignments[name]
 	data := view.Report.Data
-	foreign := data.State == pg.DirForeign || data.State == pg.DirCluster && data.SystemID != d.rec.SystemID &&
-		!d.hasOtherSystem(name)
-	return current.Role() == "" || current.Role() == state.RoleRetired && view.Report.Retired || foreign ||
-		d.notAdopted(name) || removalTimedOut(view)
+	neverHadData := current.Role() == ""
+	retired := current.Role() == state.RoleRetired && view.Report.Retired
+	ofAnotherCluster := data.State == pg.DirCluster && data.SystemID != d.rec.SystemID && !d.hasOtherSystem(name)
+	unmanaged := data.State == pg.DirForeign || ofAnotherCluster || d.notAdopted(name)
+	return neverHadData || retired || unmanaged || removalTimedOut(view)
 }
 
 // notAdopted reports whether a node has an externally created server, which is left unchanged when the node is removed.
@@ -190,7 +193,10 @@ func nodesByName(c *spec.Cluster) map[string]spec.Node {
 // currentObjects returns the primary's latest report of its objects, unless it predates the revision or the run.
 func currentObjects(rec *state.Record, obs state.Observed) *state.ObjectReport {
 	r := obs.Nodes[rec.Primary].Report.Objects
-	if r == nil || r.Revision != rec.Revision || awaitsObjects(rec) && r.Run < rec.Run.ID {
+	if r == nil || r.Revision != rec.Revision {
+		return nil
+	}
+	if awaitsObjects(rec) && r.Run < rec.Run.ID {
 		return nil
 	}
 	return r

@@ -101,6 +101,10 @@ func wrongData(n spec.Node, view state.NodeView, id pg.SystemID) string {
 // node's agent converts or replaces such a directory.
 func (d *cluster) hasOtherSystem(node string) bool {
 	r := d.obs.Nodes[node].Report
-	return d.rec.Upgrade != nil && r.Data.State == pg.DirCluster && r.Data.SystemID != d.rec.SystemID &&
-		(d.rec.Assignments[node].Upgrade().Involves(r.Data.SystemID) || r.Upgrade.Progress != "")
+	if d.rec.Upgrade == nil || r.Data.State != pg.DirCluster || r.Data.SystemID == d.rec.SystemID {
+		return false
+	}
+	// The primary creates the new system before the leader can record its identifier.
+	convertedHere := r.Upgrade.Progress != ""
+	return d.rec.Assignments[node].Upgrade().Involves(r.Data.SystemID) || convertedHere
 }

@@ -20,8 +20,8 @@ func DriftToRevert(current state.Assignment, view state.NodeView) []state.Drift 
 // marked them as lost.
 func slotDrift(current state.Assignment, r state.Report) []state.Drift {
 	return slices.DeleteFunc(unusableSlots(current, r), func(x state.Drift) bool {
-		return current.Role() == state.RolePrimary && x.Have == state.SlotDropped &&
-			current.DriftPolicy.Keeps(x.Path, current.Server.Version)
+		droppedOnPrimary := current.Role() == state.RolePrimary && x.Have == state.SlotDropped
+		return droppedOnPrimary && current.DriftPolicy.Keeps(x.Path, current.Server.Version)
 	})
 }
 
@@ -49,7 +49,8 @@ func unusableSlots(current state.Assignment, r state.Report) []state.Drift {
 // change. The slot then counts as undeclared until it exists on the primary again. Its copies on the standbys are
 // dropped, because they would retain WAL indefinitely.
 func (d *cluster) staysAbsent(slot string) bool {
-	current, r := d.rec.Assignments[d.primary.Name], d.obs.Nodes[d.primary.Name].Report
+	current := d.rec.Assignments[d.primary.Name]
+	r := d.obs.Nodes[d.primary.Name].Report
 	switch {
 	case !d.desired.Drift.Keeps(spec.SlotsPath+slot, d.major()):
 		return false

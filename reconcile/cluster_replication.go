@@ -21,7 +21,8 @@ func (d *cluster) primaryTakesWrites() bool {
 // began. The primary's latest position alone is a moving target: under constant writes a standby may never be seen to
 // reach it.
 func (d *cluster) caughtUp(node string) bool {
-	view, target := d.obs.Nodes[node], d.obs.Nodes[d.primary.Name].Report.Server.LSN
+	view := d.obs.Nodes[node]
+	target := d.obs.Nodes[d.primary.Name].Report.Server.LSN
 	if view.CatchUpLSN != 0 && view.Freshness(d.rec.Assignments[node]) == state.Current {
 		target = min(target, view.CatchUpLSN)
 	}
@@ -32,22 +33,28 @@ func (d *cluster) caughtUp(node string) bool {
 // the primary's timeline branched off. The primary does not have that WAL, so the standby must be
 // rewound.
 func (d *cluster) diverged(node string) bool {
-	view, current := d.obs.Nodes[node], d.rec.Assignments[node]
-	up, s := d.obs.Nodes[d.primary.Name].Report.Server, view.Report.Server
-	if !d.primaryTakesWrites() || !view.RunsAsStandby() || current.StopReceiver || s.Timeline == 0 ||
-		s.Timeline >= up.Timeline || s.Receiver.Streaming() {
+	view := d.obs.Nodes[node]
+	current := d.rec.Assignments[node]
+	primary := d.obs.Nodes[d.primary.Name].Report.Server
+	standby := view.Report.Server
+	if !d.primaryTakesWrites() || !view.RunsAsStandby() || current.StopReceiver {
+		return false
+	}
+	onOlderTimeline := standby.Timeline != 0 && standby.Timeline < primary.Timeline
+	if !onOlderTimeline || standby.Receiver.Streaming() {
 		return false
 	}
 	if current.Data.Spooled() {
 		return false // the end of its WAL is not known yet
 	}
-	if current.AwaitsDelay(s) {
+	if current.AwaitsDelay(standby) {
 		return false // a rewind would end its delay, so it first replays its WAL
 	}
 	// If the standby is more than one timeline behind, the end of its timeline is unknown here. pg_rewind finds it.
-	unknown := s.Timeline+1 < up.Timeline && view.HasApplied(current) && view.Freshness(current) == state.Current &&
-		!d.canCatchUpFromArchive(view)
-	return s.LSN > up.SwitchPoint || unknown
+	skipsTimelines := standby.Timeline+1 < primary.Timeline
+	hasUpstream := view.HasApplied(current) && view.Freshness(current) == state.Current
+	unknown := skipsTimelines && hasUpstream && !d.canCatchUpFromArchive(view)
+	return standby.LSN > primary.SwitchPoint || unknown
 }
 
 // fullSyncSet returns the sync set that applies once all standbys stream. It excludes standbys whose replication was
@@ -79,26 +86,29 @@ func (d *cluster) canJoinSyncSet(name string) bool {
 		return false // it has not been seen to stream from the primary itself
 	}
 	named := d.rec.Assignments[name].Adoption() == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
-	return named && d.streamsOnTimeline(name) && !d.receiverHangs(name) && d.obs.Nodes[name].Report.Data.State == pg.DirCluster
+	readable := d.obs.Nodes[name].Report.Data.State == pg.DirCluster
+	return named && d.streamsOnTimeline(name) && !d.receiverHangs(name) && readable
 }
 
 // standbyLost reports whether a member of the sync set will not stream soon. That is the case if the member is
 // unreachable, reports a problem, is being cloned or rewound, or receives no WAL while it runs or waits to become
 // consistent. A standby that is restarting or changing its upstream is not lost.
 func (d *cluster) standbyLost(name string) bool {
-	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
-	r := view.Report
+	view := d.obs.Nodes[name]
+	current := d.rec.Assignments[name]
+	report := view.Report
 	switch {
 	case current.HasWALStore():
 		return d.witnessLost(name)
-	case !view.Reachable, r.Problem != nil, r.Data.State != pg.DirCluster,
-		r.Data.Generation < current.Data.Generation, r.Data.Rewinding:
+	case !view.Reachable, report.Problem != nil, report.Data.State != pg.DirCluster,
+		report.Data.Generation < current.Data.Generation, report.Data.Rewinding:
 		return true
-	case r.Server.State == pg.ServerStopped && r.Data.WasPrimary():
+	case report.Server.State == pg.ServerStopped && report.Data.WasPrimary():
 		return true // it has to be rewound
-	case r.Activity != nil && (r.Activity.Step == state.StepClone || r.Activity.Step == state.StepRewind):
+	case report.Activity != nil && (report.Activity.Step == state.StepClone || report.Activity.Step == state.StepRewind):
 		return true
-	case current.Data.Spooled(), r.Server.AwaitsSnapshot():
+	case current.Data.Spooled(), report.Server.AwaitsSnapshot():
+		// Only the primary shows whether such a standby confirms commits.
 		return view.UnconfirmedFor > state.StreamLossLimit
 	}
 	return d.streamLost(name) || d.receiverHangs(name)
@@ -135,42 +145,52 @@ func MissingWAL(node string, v, upstream state.NodeView) bool {
 	if !v.Reachable || v.Report.Server.Receiver.Streaming() || !upstream.Running() {
 		return false
 	}
-	up, server := upstream.Report.Server, v.Report.Server
-	slot, _ := slotOf(up, node)
+	sender := upstream.Report.Server
+	server := v.Report.Server
+	slot, _ := slotOf(sender, node)
 	switch {
 	case slot.WALStatus == "lost":
 		return true
-	case server.AwaitsSnapshot() && up.SendsTo(node):
+	case server.AwaitsSnapshot() && sender.SendsTo(node):
 		return false
 	case server.State == pg.ServerStarting && !server.AwaitsSnapshot():
-		return server.AwaitedWAL != 0 && !up.SendsTo(node) && (server.AwaitedWAL < up.OldestWAL ||
-			v.Report.NotStreamingFor >= archiveFetchTimeout)
+		if server.AwaitedWAL == 0 || sender.SendsTo(node) {
+			return false
+		}
+		removed := server.AwaitedWAL < sender.OldestWAL
+		return removed || v.Report.NotStreamingFor >= archiveFetchTimeout
 	case !server.IsStandby():
 		return false
 	}
-	behind := server.AllWALRead && up.OldestWAL != 0 && server.LSN != 0 && server.LSN < up.OldestWAL
-	return behind || up.Timeline != 0 && server.Timeline > up.Timeline
+	endKnown := server.AllWALRead && server.LSN != 0
+	behind := endKnown && sender.OldestWAL != 0 && server.LSN < sender.OldestWAL
+	onLaterTimeline := sender.Timeline != 0 && server.Timeline > sender.Timeline
+	return behind || onLaterTimeline
 }
 
 // canCatchUpFromArchive reports whether a standby that cannot stream may still get the missing
 // WAL from the backup repository.
 func (d *cluster) canCatchUpFromArchive(v state.NodeView) bool {
-	r := v.Report
-	if d.rec.Spec == nil || d.rec.Spec.Archive == nil || !v.Running() && r.Server.State != pg.ServerStarting {
+	report := v.Report
+	hasArchive := d.rec.Spec != nil && d.rec.Spec.Archive != nil
+	hasServer := v.Running() || report.Server.State == pg.ServerStarting
+	if !hasArchive || !hasServer {
 		return false
 	}
-	up := d.obs.Nodes[d.rec.Primary].Report.Server
-	if up.Timeline != 0 && r.Server.Timeline > up.Timeline {
-		return false
+	primary := d.obs.Nodes[d.rec.Primary].Report.Server
+	if primary.Timeline != 0 && report.Server.Timeline > primary.Timeline {
+		return false // no WAL leads back to the primary's timeline
 	}
-	return r.NotStreamingFor < archiveFetchTimeout || r.SinceArchiveFetch > 0 && r.SinceArchiveFetch < archiveFetchTimeout
+	fetchedRecently := report.SinceArchiveFetch > 0 && report.SinceArchiveFetch < archiveFetchTimeout
+	return report.NotStreamingFor < archiveFetchTimeout || fetchedRecently
 }
 
 // readyToClone reports whether a standby can be cloned from the primary now. That requires the replication role, and
 // the slot that retains WAL on the primary until the standby streams.
 func (d *cluster) readyToClone(node string) bool {
 	view := d.obs.Nodes[d.primary.Name]
-	if d.rec.SystemID == 0 || !view.Running() || view.Report.Server.Recovery || view.Report.AppliesFirst() {
+	// The primary creates the replication role when it finishes its first assignment.
+	if d.rec.SystemID == 0 || !d.primaryTakesWrites() || view.Report.AppliesFirst() {
 		return false
 	}
 	slot, found := slotOf(view.Report.Server, node)
@@ -195,8 +215,8 @@ const commitWaitLimit = 5 * time.Second
 func (d *cluster) commitsAreStuck() bool {
 	var available []string
 	for _, n := range d.rec.Spec.Nodes {
-		if d.rec.Topology().MayConfirm(n, d.primary.Name) && d.obs.Nodes[n.Name].NotSentWALFor <= commitWaitLimit &&
-			!d.rec.Assignments[n.Name].Cascaded() {
+		connected := d.obs.Nodes[n.Name].NotSentWALFor <= commitWaitLimit && !d.rec.Assignments[n.Name].Cascaded()
+		if d.rec.Topology().MayConfirm(n, d.primary.Name) && connected {
 			available = append(available, n.Name)
 		}
 	}

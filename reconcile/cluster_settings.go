@@ -46,7 +46,8 @@ func (d *cluster) settingValue(value, name string) int64 {
 	if value == "" {
 		return d.defaultMinimum(name)
 	}
-	if n, err := strconv.ParseInt(value, 10, 64); err == nil && (value == "0" || value[0] != '0') {
+	mayBeOctal := value != "0" && value[0] == '0'
+	if n, err := strconv.ParseInt(value, 10, 64); err == nil && !mayBeOctal {
 		return n // a plain decimal number, as nearly always
 	}
 	if s, ok := pg.LookupSetting(name, d.major()); ok {
@@ -113,9 +114,11 @@ func (d *cluster) onlyLowersMinimums() bool {
 // PostgreSQL's default.
 func (d *cluster) settingsNeedingRestart(from, to map[string]string) []string {
 	return slices.DeleteFunc(pgconf.ChangedSettings(from, to, d.major()), func(name string) bool {
-		known := slices.Contains(pgconf.HotStandbyMinimums, name)
-		return !pgconf.NeedsRestart(name, d.major()) ||
-			known && d.settingValue(from[name], name) == d.settingValue(to[name], name)
+		if !pgconf.NeedsRestart(name, d.major()) {
+			return true
+		}
+		isMinimum := slices.Contains(pgconf.HotStandbyMinimums, name)
+		return isMinimum && d.settingValue(from[name], name) == d.settingValue(to[name], name)
 	})
 }
 
@@ -123,11 +126,13 @@ func (d *cluster) settingsNeedingRestart(from, to map[string]string) []string {
 // complete. It is complete when the server has applied the assignment and, on a standby,
 // streams again.
 func (d *cluster) restartInProgress(n spec.Node, view state.NodeView, current state.Assignment) bool {
-	if current.Restart == 0 || current.Restart != current.Serial || !view.Reachable {
+	requested := current.Restart != 0 && current.Restart == current.Serial
+	if !requested || !view.Reachable {
 		return false
 	}
 	step := stateInRun(d.rec, state.StepRestart.ID(n.Name))
-	if view.Report.Server.State != pg.ServerRunning && step != state.StepRunning && step != state.StepPending {
+	unfinishedInRun := step == state.StepRunning || step == state.StepPending
+	if view.Report.Server.State != pg.ServerRunning && !unfinishedInRun {
 		return false // the server was restarted and has exited since
 	}
 	complete := view.HasApplied(current) && !view.Report.AwaitsRestart(current)
@@ -198,7 +203,8 @@ func (d *cluster) libraryWarnings() (warnings []string) {
 func (d *cluster) addressNow(standby string, upstream spec.Node, followed *state.Upstream) *state.Upstream {
 	address := state.UpstreamOf(standby, upstream.Name, upstream.Host, upstream.Ports.Postgres)
 	if current := d.rec.Assignments[upstream.Name]; current.HoldsData() {
-		address.Host, address.Port = current.Server.Host, current.Server.Port
+		address.Host = current.Server.Host
+		address.Port = current.Server.Port
 	}
 	running := d.obs.Nodes[upstream.Name].Report.Server.Settings
 	if listens := running[pgconf.ListenSetting]; listens != "" {

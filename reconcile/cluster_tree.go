@@ -41,18 +41,19 @@ func (d *cluster) intendedUpstream(n spec.Node) string {
 
 // mustConfirm reports whether commits need a node, which must then be connected to the primary.
 func (d *cluster) mustConfirm(n spec.Node) bool {
-	r, t := d.desired.Replication, d.topology()
-	if r.Mode != spec.ModeQuorum || !t.MayConfirm(n, d.primary.Name) {
+	replication := d.desired.Replication
+	topology := d.topology()
+	if replication.Mode != spec.ModeQuorum || !topology.MayConfirm(n, d.primary.Name) {
 		return false
 	}
-	preferred := t.SyncCandidates(d.primary.Name)
+	preferred := topology.SyncCandidates(d.primary.Name)
 	if slices.Contains(preferred, n.Name) {
 		return true
 	}
 	lost := func(name string) bool {
 		return d.rec.ReplicationSuspended(name) || d.rec.Sync.Target().K > 0 && d.isCutOff(name)
 	}
-	return len(slices.DeleteFunc(preferred, lost)) < r.SyncStandbys
+	return len(slices.DeleteFunc(preferred, lost)) < replication.SyncStandbys
 }
 
 // upstreamNow returns the upstream that a standby with data may have now: the intended one, or else the relay of its
@@ -68,6 +69,7 @@ func (d *cluster) upstreamNow(n spec.Node) string {
 	if d.tree.upstreams == nil {
 		d.tree.upstreams = map[string]string{}
 	}
+	// The default is stored first, because mayStreamFrom calls this function again through isSettled.
 	d.tree.upstreams[n.Name] = d.primary.Name
 	for _, upstream := range []string{intended, d.relayOf(n)} {
 		if upstream != "" && d.mayStreamFrom(n.Name, upstream) {
@@ -81,7 +83,8 @@ func (d *cluster) upstreamNow(n spec.Node) string {
 // needsPrimary reports whether a standby must be connected to the primary: commits may wait for it, or it is being
 // adopted or repaired.
 func (d *cluster) needsPrimary(name string) bool {
-	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
+	view := d.obs.Nodes[name]
+	current := d.rec.Assignments[name]
 	repaired := current.Data.State != state.DataComplete || hasDamagedWAL(view, current) ||
 		current.HasUnverifiedTimeline(view.Report.Server)
 	return repaired || current.KeepsOriginalUpstream() || d.inSyncSet(name)
@@ -96,10 +99,12 @@ func (d *cluster) mayStreamFrom(name, upstream string) bool {
 	if d.rec.SenderOf(name) == upstream {
 		return d.rec.Assignments[name].Term == d.rec.Term && !d.isCutOff(upstream)
 	}
-	own, other := d.obs.Nodes[name].Report.Server, d.obs.Nodes[upstream].Report.Server
+	own := d.obs.Nodes[name].Report.Server
+	other := d.obs.Nodes[upstream].Report.Server
 	primary := d.obs.Nodes[d.primary.Name].Report.Server
-	hasWAL := other.OldestWAL <= own.LSN && state.Lag(upstream, other, primary) <= state.Lag(name, own, primary)+maxUpstreamLag
-	return hasWAL && d.streamsOnTimeline(name) && d.canFeed(upstream, name)
+	retainsWAL := other.OldestWAL <= own.LSN
+	keepsUp := state.Lag(upstream, other, primary) <= state.Lag(name, own, primary)+maxUpstreamLag
+	return retainsWAL && keepsUp && d.streamsOnTimeline(name) && d.canFeed(upstream, name)
 }
 
 // canFeed reports whether the standby upstream can accept another standby now.
@@ -115,7 +120,8 @@ func (d *cluster) isSettled(name string) bool {
 		return d.primaryTakesWrites()
 	}
 	n, inSpec := d.desired.Node(name)
-	current, sender := d.rec.Assignments[name], d.rec.SenderOf(name)
+	current := d.rec.Assignments[name]
+	sender := d.rec.SenderOf(name)
 	if !inSpec || current.Data.State != state.DataComplete || d.isCutOff(name) {
 		return false
 	}
@@ -125,19 +131,23 @@ func (d *cluster) isSettled(name string) bool {
 
 // isCutOff reports whether a standby has received no WAL for state.StreamLossLimit, although the primary works.
 func (d *cluster) isCutOff(name string) bool {
-	view, primary := d.obs.Nodes[name], d.obs.Nodes[d.primary.Name]
+	view := d.obs.Nodes[name]
+	primary := d.obs.Nodes[d.primary.Name]
 	if view.Running() && view.Report.Server.Receiver.Streaming() {
 		return d.receiverHangs(name)
 	}
-	return d.primaryTakesWrites() && !primary.NewlyWritable && view.NotSentWALFor-primary.SinceReport > state.StreamLossLimit
+	unsentFor := view.NotSentWALFor - primary.SinceReport // as of the primary's last report
+	return d.primaryTakesWrites() && !primary.NewlyWritable && unsentFor > state.StreamLossLimit
 }
 
 // bypassed returns state.Follow.Bypassed for a standby.
 func (d *cluster) bypassed(name string) string {
-	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
+	view := d.obs.Nodes[name]
+	current := d.rec.Assignments[name]
 	fails := view.Report.NotStreamingFor > bypassAfter && !view.Report.Server.Replaying()
 	switch upstream := d.rec.SenderOf(name); {
 	case current.Cascaded() && fails && d.streamLost(name) && !d.isCutOff(upstream):
+		// Both the primary and the upstream work, so the fault is in this connection.
 		return upstream
 	case view.StreamingFor > bypassFor:
 		return ""
@@ -179,8 +189,11 @@ func (d *cluster) chooseRelay(site string) string {
 		return ""
 	}
 	return slices.MaxFunc(candidates, func(a, b spec.Node) int {
-		return cmp.Or(cmp.Compare(d.relayFitness(a.Name), d.relayFitness(b.Name)),
-			cmp.Compare(users[a.Name], users[b.Name]), cmp.Compare(a.Priority, b.Priority))
+		return cmp.Or(
+			cmp.Compare(d.relayFitness(a.Name), d.relayFitness(b.Name)),
+			cmp.Compare(users[a.Name], users[b.Name]),
+			cmp.Compare(a.Priority, b.Priority),
+		)
 	}).Name
 }
 
@@ -207,15 +220,22 @@ func (d *cluster) relayFitness(name string) relayFitness {
 // cloneUpstream returns the node from which a standby is cloned. That is its intended upstream if that node works or is
 // about to, so that the data of a new site crosses the WAN once. A clone that fails continues from the primary.
 func (d *cluster) cloneUpstream(n spec.Node) string {
-	view, current, upstream := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name], d.intendedUpstream(n)
+	view := d.obs.Nodes[n.Name]
+	current := d.rec.Assignments[n.Name]
+	upstream := d.intendedUpstream(n)
 	fromBackup := d.rec.Requests[n.Name].Restore != nil
 	if upstream == d.primary.Name || view.Report.Problem != nil || fromBackup || d.needsPrimary(n.Name) {
 		return d.primary.Name
 	}
-	switch inProgress := current.Data.Generation > view.Report.Data.Generation; {
-	case inProgress && d.rec.SenderOf(n.Name) == upstream && d.mayStreamFrom(n.Name, upstream):
-		return upstream
-	case !inProgress && (d.isSettled(upstream) || !current.HoldsData() && d.willStream(upstream)):
+	if inProgress := current.Data.Generation > view.Report.Data.Generation; inProgress {
+		if d.rec.SenderOf(n.Name) == upstream && d.mayStreamFrom(n.Name, upstream) {
+			return upstream
+		}
+		return d.primary.Name
+	}
+	// Only the first clone of a node waits for its upstream.
+	awaitsUpstream := !current.HoldsData() && d.willStream(upstream)
+	if d.isSettled(upstream) || awaitsUpstream {
 		return upstream
 	}
 	return d.primary.Name
@@ -229,18 +249,23 @@ func (d *cluster) willStream(name string) bool {
 
 // setUpstream sets the upstream in the target assignment of a standby.
 func (d *cluster) setUpstream(a *state.Assignment, upstream string) {
-	current, follow := d.rec.Assignments[a.Node], &a.Duty.Follow
+	current := d.rec.Assignments[a.Node]
+	follow := &a.Duty.Follow
 	primary := state.UpstreamOf(a.Node, d.primary.Name, d.primary.Host, d.primary.Ports.Postgres)
-	follow.Upstream, follow.Primary, follow.Bypassed = primary, nil, d.bypassed(a.Node)
+	follow.Upstream = primary
+	follow.Primary = nil
+	follow.Bypassed = d.bypassed(a.Node)
 	a.Data.CascadeTimeline = current.Data.CascadeTimeline
 	if upstream == d.primary.Name {
 		if !current.Cascaded() && d.obs.Nodes[a.Node].HasApplied(current) && d.streamsOnTimeline(a.Node) {
+			// Streaming from the primary itself proves that its WAL is the primary's.
 			a.Data.CascadeTimeline = 0
 		}
 		return
 	}
 	n, _ := d.desired.Node(upstream)
-	follow.Upstream, follow.Primary = d.addressNow(a.Node, n, current.Upstream()), primary
+	follow.Upstream = d.addressNow(a.Node, n, current.Upstream())
+	follow.Primary = primary
 	if !current.Cascaded() {
 		a.Data.CascadeTimeline = d.obs.Nodes[d.primary.Name].Report.Server.Timeline
 	}

@@ -22,7 +22,8 @@ func (d *cluster) witnessLost(name string) bool {
 		return false
 	case state.StoreDisconnected: // the primary itself may be lost
 		primary := d.obs.Nodes[d.primary.Name]
-		return !primary.NewlyWritable && view.NotSentWALFor-primary.SinceReport > state.StreamLossLimit
+		unsentFor := view.NotSentWALFor - primary.SinceReport // as of the primary's last report
+		return !primary.NewlyWritable && unsentFor > state.StreamLossLimit
 	}
 	return true
 }

@@ -19,65 +19,74 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 	id := state.StepConfigure.ID(n.Name)
 	inWindow := d.restarts.nextAssignment(n, target)
 	next := d.restarts.assignableNow(n, inWindow)
-	s := Step{
+	step := Step{
 		ID: id, Kind: state.StepConfigure, Node: n.Name,
 		Summary: fmt.Sprintf("write and reload the configuration of node %s", n.Name),
 	}
-	r := view.Report
+	report := view.Report
 	applied := isConfigured(view, current)
-	drift := slotDrift(current, r)
-	if r.Server.State == pg.ServerRunning {
+	drift := slotDrift(current, report)
+	if report.Server.State == pg.ServerRunning {
 		// Files count as drift only while the server runs. The agent rewrites them before every start, and a new clone
 		// always has the source node's files.
-		drift = slices.Concat(r.Drift, drift)
+		drift = slices.Concat(report.Drift, drift)
 	}
-	hasNext, hasTarget := current.Equal(next), current.Equal(target)
+	hasNext := current.Equal(next)
+	hasTarget := current.Equal(target)
 	switch {
 	case !hasNext && view.Reachable && !d.primaryTakesWrites() && changesUpstream(current, next):
-		s.Reason = d.describeChanges(current, next)
-		s.WaitingFor = fmt.Sprintf("node %s to accept writes", d.primary.Name)
+		step.Reason = d.describeChanges(current, next)
+		step.WaitingFor = fmt.Sprintf("node %s to accept writes", d.primary.Name)
 	case !hasNext:
-		s.Reason = d.describeChanges(current, next)
+		step.Reason = d.describeChanges(current, next)
 		next.Serial = current.Serial + 1
-		s.change = &state.StateChange{Assignments: []state.Assignment{next}, Reverts: drift}
+		step.change = &state.StateChange{Assignments: []state.Assignment{next}, Reverts: drift}
+
+	// The node is assigned all that it may have now, but may not have applied it.
 	case !view.Reachable && hasTarget:
 		return
 	case !view.Reachable:
-		s.Reason = d.describeChanges(current, target)
+		step.Reason = d.describeChanges(current, target)
 	case !applied && d.coveredByAnotherStep(n, view, current):
 		return
-	case !applied && view.Freshness(current) == state.Current && len(r.Drift) > 0:
-		d.out.addDrift(n, r.Drift)
-		s.Reason = "changed manually: " + state.DescribeDrift(r.Drift)
+	case !applied && view.Freshness(current) == state.Current && len(report.Drift) > 0:
+		d.out.addDrift(n, report.Drift)
+		step.Reason = "changed manually: " + state.DescribeDrift(report.Drift)
 	case !applied:
-		s.Reason = inProgress
+		step.Reason = inProgress
+
+	// It has applied its assignment. A new serial makes its agent write the files again.
 	case len(drift) > 0:
 		d.out.addDrift(n, drift)
-		s.Reason = "changed manually: " + state.DescribeDrift(drift)
-		s.change = operation.Reissue(current)
-		s.change.Reverts = drift
+		step.Reason = "changed manually: " + state.DescribeDrift(drift)
+		step.change = operation.Reissue(current)
+		step.change.Reverts = drift
 	case d.rec.Requests[n.Name].Reload:
-		s.Reason = "an operator requested a reload"
-		s.change = operation.Reissue(current)
-	case r.RejectedReload != nil:
-		d.blockRejectedReload(&s, *r.RejectedReload)
+		step.Reason = "an operator requested a reload"
+		step.change = operation.Reissue(current)
+	case report.RejectedReload != nil:
+		d.blockRejectedReload(&step, *report.RejectedReload)
+
+	// The rest of the target is withheld.
 	case !current.Equal(inWindow):
 		// The step has no effect itself, but waits for the window together with the restart that it requires.
-		s.Reason, s.elective = d.describeChanges(current, inWindow), true
-		s.Disruption = d.effectOfStopping(n).Disruption()
+		step.Reason = d.describeChanges(current, inWindow)
+		step.elective = true
+		step.Disruption = d.effectOfStopping(n).Disruption()
 	case !hasTarget && d.targets.differsInTLS(next, target):
-		s.Reason, s.WaitingFor = d.describeChanges(current, target), d.targets.tls.WaitingFor
+		step.Reason = d.describeChanges(current, target)
+		step.WaitingFor = d.targets.tls.WaitingFor
 	case !hasTarget:
-		s.Reason = d.describeChanges(current, target)
-		s.WaitingFor = d.holdForTarget(n, current, target)
+		step.Reason = d.describeChanges(current, target)
+		step.WaitingFor = d.holdForTarget(n, current, target)
 	default:
 		return
 	}
 	if !view.Reachable {
-		s.WaitingFor = ramdToRespond(n.Name)
-		s.change = nil
+		step.WaitingFor = ramdToRespond(n.Name)
+		step.change = nil
 	}
-	d.out.addStep(s)
+	d.out.addStep(step)
 }
 
 // holdForTarget records that a node cannot be assigned its target settings yet. It returns what the node waits for,
@@ -102,7 +111,8 @@ func (d *serverPlanner) blockRejectedReload(s *Step, rejected state.RejectedSett
 	if len(rejected.Names) > 0 {
 		kept = "; it keeps the last working " + strings.Join(rejected.Names, ", ")
 	}
-	s.Reason, s.WaitingFor = "PostgreSQL has rejected it", "a corrected spec, or ramctrl reload "+s.Node
+	s.Reason = "PostgreSQL has rejected it"
+	s.WaitingFor = "a corrected spec, or ramctrl reload " + s.Node
 	d.out.plan.Blocked = append(d.out.plan.Blocked, Blocker{
 		Code: state.CodeSettingsRejected, Node: s.Node, StartFails: true,
 		Reason: fmt.Sprintf("node %s: %s%s: change the spec, or repair the host and then run ramctrl reload %[1]s",
@@ -118,8 +128,8 @@ func changesUpstream(from, to state.Assignment) bool {
 // coveredByAnotherStep reports whether another step of the plan already shows the agent's remaining work on its
 // assignment.
 func (d *serverPlanner) coveredByAnotherStep(n spec.Node, view state.NodeView, current state.Assignment) bool {
-	return d.out.ids[state.StepStart.ID(n.Name)] || d.restartInProgress(n, view, current) ||
-		n.Name == d.primary.Name && d.rec.Sync.Next != nil
+	changesSyncSet := n.Name == d.primary.Name && d.rec.Sync.Next != nil
+	return d.out.ids[state.StepStart.ID(n.Name)] || d.restartInProgress(n, view, current) || changesSyncSet
 }
 
 // describeChanges describes the differences between two assignments, as the reason of a step.
@@ -161,7 +171,9 @@ func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 	if from.KeepsOriginalUpstream() && !to.KeepsOriginalUpstream() {
 		parts = append(parts, "ram's replication role and slot")
 	}
-	if was, is := from.Adoption(), to.Adoption(); was != nil && is != nil && was.PreviousSlot != is.PreviousSlot {
+	was := from.Adoption()
+	is := to.Adoption()
+	if was != nil && is != nil && was.PreviousSlot != is.PreviousSlot {
 		parts = append(parts, "its previous slot "+was.PreviousSlot+" is gone")
 	}
 	if to.Data.CatchingUp() && !from.Data.CatchingUp() {
@@ -173,7 +185,8 @@ func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 	if to.FinishesReplay() && !from.FinishesReplay() {
 		parts = append(parts, "commits wait for it, so WAL replay is resumed")
 	}
-	if to.Upgrade() != nil && to.Upgrade().Stage == state.UpgradeCleanUp && from.Upgrade() != nil && from.Upgrade().Stage != state.UpgradeCleanUp {
+	inUpgrade := from.Upgrade() != nil && to.Upgrade() != nil
+	if inUpgrade && to.Upgrade().Stage == state.UpgradeCleanUp && from.Upgrade().Stage != state.UpgradeCleanUp {
 		parts = append(parts, "remove the data directory of the old version")
 	}
 	if from.Upgrade() != nil && to.Upgrade() == nil {
@@ -212,7 +225,8 @@ func (d *serverPlanner) awaitsReplay(n spec.Node, target state.Assignment) bool 
 	for _, name := range pgconf.HotStandbyMinimums {
 		least := d.obs.Nodes[n.Name].Report.Data.StandbyMinimum.Of(name)
 		running, known := d.runningOnPrimary(name)
-		if n.Name != d.primary.Name && known && running < least && d.settingValue(target.Settings[name], name) < least {
+		loweredOnPrimary := known && running < least
+		if n.Name != d.primary.Name && loweredOnPrimary && d.settingValue(target.Settings[name], name) < least {
 			return true
 		}
 	}

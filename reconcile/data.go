@@ -31,6 +31,7 @@ func (d *dataPlanner) planData() {
 	if d.rec.SystemID == 0 {
 		d.planInit()
 	}
+	// restartPlanner requires that the nodes are planned in the order in which they restart.
 	if d.restarts.primaryFirst && d.rec.SystemID != 0 {
 		d.servers.planExisting(d.primary)
 	}
@@ -51,11 +52,12 @@ func (d *dataPlanner) planInit() {
 		return
 	}
 	name := d.primary.Name
-	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
+	view := d.obs.Nodes[name]
+	current := d.rec.Assignments[name]
 	if d.isMember(name) && view.Reachable && current.Role() != state.RolePrimary && d.awaitsApply(d.primary) {
 		return
 	}
-	s := Step{
+	step := Step{
 		ID: state.StepInit.ID(name), Kind: state.StepInit, Node: name,
 		Summary: fmt.Sprintf("initialize PostgreSQL %d on node %s and start it as primary", d.desired.Postgres.Version, name),
 		Reason:  "the cluster has no data yet",
@@ -63,35 +65,39 @@ func (d *dataPlanner) planInit() {
 	}
 	source := state.BootstrapSource(d.desired)
 	if source != nil {
-		s.Kind, s.From = state.StepRestore, "repository "+source.Repository
-		s.Summary = fmt.Sprintf("restore node %s from backup %s of repository %s to %s and start it as primary",
+		step.Kind = state.StepRestore
+		step.From = "repository " + source.Repository
+		step.Summary = fmt.Sprintf("restore node %s from backup %s of repository %s to %s and start it as primary",
 			name, source.Backup, source.Repository, source.Target)
 		if source.AcceptGap != "" {
-			s.Summary += fmt.Sprintf("; if WAL file %s is missing, lose all later commits", source.AcceptGap)
+			step.Summary += fmt.Sprintf("; if WAL file %s is missing, lose all later commits", source.AcceptGap)
 		}
 		if source.IfExists {
-			s.Summary += "; initialize it if the repository has no backup"
+			step.Summary += "; initialize it if the repository has no backup"
 		}
 	}
 	switch {
 	case !d.isMember(name):
+		// The step comes after the join.
 	case !view.Reachable:
-		s.WaitingFor = ramdToRespond(name)
+		step.WaitingFor = ramdToRespond(name)
 	case current.Role() == state.RolePrimary:
-		s.change = d.continueInit(view, current, source)
+		step.change = d.continueInit(view, current, source)
 	case view.Report.Data.State == "":
-		s.WaitingFor = fmt.Sprintf("ramd on node %s to inspect its data directory", name)
+		step.WaitingFor = fmt.Sprintf("ramd on node %s to inspect its data directory", name)
 	default:
 		a := d.targets.targetAssignment(d.primary)
-		a.Term, a.Data.Generation, a.Serial = d.rec.Term+1, 1, d.nextSerial(name)
+		a.Term = d.rec.Term + 1
+		a.Data.Generation = 1
+		a.Serial = d.nextSerial(name)
 		a.Data.Source = state.RestoreFrom(source)
 		a.PermitStart(view.Report)
-		s.change = &state.StateChange{
+		step.change = &state.StateChange{
 			GrantPrimary: &state.GrantPrimary{Node: name, Term: d.rec.Term + 1},
 			Assignments:  []state.Assignment{a},
 		}
 	}
-	d.out.addStep(s)
+	d.out.addStep(step)
 	d.out.blockOnProblem(name)
 }
 
@@ -99,7 +105,8 @@ func (d *dataPlanner) planInit() {
 // has been corrected, or the system identifier once the server runs. It returns nil while the agent is working.
 func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment, source *state.RestoreSource) *state.StateChange {
 	a := d.targets.targetAssignment(d.primary)
-	a.Data.Source, a.Data.Origin = state.RestoreFrom(source), state.DataOrigin{}
+	a.Data.Source = state.RestoreFrom(source)
+	a.Data.Origin = state.DataOrigin{}
 	if a.Server.DataDir != current.Server.DataDir {
 		a.Data.Generation++ // ignore any data at the previous path
 	}
@@ -110,7 +117,8 @@ func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment
 	case data.State == pg.DirCluster && data.Generation >= current.Data.Generation && view.HasApplied(current):
 		change := &state.StateChange{SystemID: data.SystemID}
 		if source != nil && data.Timeline > 1 { // with if_exists, initdb may have created the data
-			change.SourceRepository, change.Events = source.Repository, d.bootstrapEvents(data)
+			change.SourceRepository = source.Repository
+			change.Events = d.bootstrapEvents(data)
 		}
 		return change
 	}

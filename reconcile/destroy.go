@@ -51,7 +51,8 @@ func (d *reviewer) markMovedRetention() {
 		if _, known := d.catalog(b.Repository); known || i < 0 || d.rec.SystemID == 0 {
 			continue
 		}
-		object, previous := "backup "+b.Name, d.rec.Spec.Backups[i].Repository
+		object := "backup " + b.Name
+		previous := d.rec.Spec.Backups[i].Repository
 		if state.RepositoryURL(d.rec.Spec, previous) == state.RepositoryURL(d.desired, b.Repository) {
 			continue
 		}
@@ -75,8 +76,11 @@ func (d *reviewer) warnOfIrreversible(before *spec.Cluster) {
 	if d.rec.SystemID == 0 {
 		return
 	}
-	if before.Archive != nil && (d.desired.Archive == nil || d.desired.Archive.Repository != before.Archive.Repository &&
-		!slices.Contains(d.desired.Archive.CopyTo, before.Archive.Repository)) {
+	stillGetsWAL := func(repository string) bool {
+		archive := d.desired.Archive
+		return archive != nil && (archive.Repository == repository || slices.Contains(archive.CopyTo, repository))
+	}
+	if before.Archive != nil && !stillGetsWAL(before.Archive.Repository) {
 		d.out.warn("repository %s gets no more WAL: "+
 			"its backups can never be recovered to a later time, even if archiving is resumed", before.Archive.Repository)
 	}
@@ -98,7 +102,8 @@ func (d *reviewer) warnOfIrreversible(before *spec.Cluster) {
 		unlimited int
 	}{{"max_slot_wal_keep_size", -1}, {"idle_replication_slot_timeout", 0}} {
 		next := value(d.desired, limit.name)
-		if len(d.desired.Slots) > 0 && next != "" && next != strconv.Itoa(limit.unlimited) && next != value(before, limit.name) {
+		limited := next != "" && next != strconv.Itoa(limit.unlimited)
+		if len(d.desired.Slots) > 0 && limited && next != value(before, limit.name) {
 			d.out.warn("PostgreSQL invalidates a slot that exceeds the new %s, and its consumer loses its position", limit.name)
 		}
 	}

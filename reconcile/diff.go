@@ -29,7 +29,8 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	switch {
 	case len(rejected) > 0 && rejected[0].Code == state.CodeWrongCluster:
 		// The differences between two unrelated clusters would only bury the error.
-		out.plan.Changes, out.plan.Blocked = []Change{}, rejected[:1]
+		out.plan.Changes = []Change{}
+		out.plan.Blocked = rejected[:1]
 	case len(rejected) > 0:
 		out.plan.Blocked = rejected
 	case desired.ReleaseTo != "": // the other warnings apply only to a cluster that ram continues to manage
@@ -71,12 +72,14 @@ func planSteps(c *cluster, out *builder) {
 	reached, admitted := members.planMoves()
 	c.setDesired(reached)
 	c.primary = c.firstPrimary()
-	targets.hbaFor, targets.tls = admitted, tlsrollout.Choose(c.desired, c.rec, c.obs)
+	targets.hbaFor = admitted
+	targets.tls = tlsrollout.Choose(c.desired, c.rec, c.obs)
 
 	if slices.ContainsFunc(operations.pending, func(op activeOperation) bool { return op.exclusive }) {
 		operations.planOperations(func(op activeOperation) bool { return op.exclusive || op.kind.NeverSuspended })
 		return
 	}
+	// The order matters, because builder.planned finds only the steps that earlier passes have added.
 	members.planMembers()
 	targets.collectSlots()
 	restarts := &restartPlanner{
@@ -107,8 +110,10 @@ func (d *reviewer) releaseRejections() []Blocker {
 	in := (&assigner{cluster: d.cluster, preview: true}).operationInput()
 	in.Primary = primaryNode(d.rec, d.desired)
 	reason := release.Rejection(in, func(current *spec.Cluster) (blocker, step string) {
-		rec, obs := *d.rec, d.obs
-		rec.Spec, obs.HostChecks = current, nil
+		rec := *d.rec
+		obs := d.obs
+		rec.Spec = current
+		obs.HostChecks = nil
 		plan := Diff(current, &rec, obs)
 		if len(plan.Blocked) > 0 {
 			blocker = plan.Blocked[0].Reason

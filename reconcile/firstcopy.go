@@ -22,7 +22,9 @@ func (d *dataPlanner) awaitsApply(n spec.Node) bool {
 		})
 		return true
 	}
-	if !slices.Contains(d.rec.AwaitingApply, n.Name) || d.obs.HostChecks != nil || d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster {
+	isOperatorsPlan := d.obs.HostChecks != nil // applying it ends the wait
+	hasData := d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster
+	if !slices.Contains(d.rec.AwaitingApply, n.Name) || isOperatorsPlan || hasData {
 		return false
 	}
 	d.out.block(state.CodeApplyRequired, n.Name, "node %s has no data yet, because its data directory was occupied; "+
@@ -35,9 +37,10 @@ func (d *dataPlanner) awaitsApply(n spec.Node) bool {
 func (d *dataPlanner) isPreseeded(n spec.Node, view state.NodeView, current state.Assignment) bool {
 	r := view.Report
 	preseeded := !r.Server.Guarded && r.Data.Copied && !r.Data.Rewinding && r.Data.SystemID == d.rec.SystemID
-	return preseeded && current.Role() == state.RoleStandby && current.Release() == nil &&
-		current.Server.DataDir == n.DataDir &&
-		current.Data.Replaces == state.ReplacesOwn && !d.rec.Requests[n.Name].Reinit
+	managedStandby := current.Role() == state.RoleStandby && current.Release() == nil
+	moves := current.Server.DataDir != n.DataDir
+	replaced := current.Data.Replaces != state.ReplacesOwn || d.rec.Requests[n.Name].Reinit
+	return preseeded && managedStandby && !moves && !replaced
 }
 
 // planLateAdoption plans to restart an external standby in place; see adopt.IsLate.
@@ -62,8 +65,10 @@ func (d *dataPlanner) planPreseeded(n spec.Node, view state.NodeView, current st
 	}
 	a := d.restarts.nextAssignment(n, d.targets.targetAssignment(n))
 	a.AbandonSpool()
-	a.Data.Generation, a.Data.State = max(1, data.Generation, current.Data.Generation), state.DataCatchingUp
-	a.Duty.Follow.Rewind, a.Data.Origin = false, state.DataOrigin{}
+	a.Data.Generation = max(1, data.Generation, current.Data.Generation)
+	a.Data.State = state.DataCatchingUp
+	a.Duty.Follow.Rewind = false
+	a.Data.Origin = state.DataOrigin{}
 	d.addFirstAssignment(s, a)
 	if p := view.Report.Problem; view.Reachable && p != nil && p.Impossible {
 		d.out.block(p.Code, n.Name, "node %s: %s: move it away so that ram clones the node, or run ramctrl reinit "+
@@ -76,7 +81,8 @@ func (d *dataPlanner) planPreseeded(n spec.Node, view state.NodeView, current st
 // addFirstAssignment adds step s for a standby with existing data. The step gives the standby the assignment a as soon
 // as the primary has a slot for it.
 func (d *dataPlanner) addFirstAssignment(s Step, a state.Assignment) {
-	view, current := d.obs.Nodes[s.Node], d.rec.Assignments[s.Node]
+	view := d.obs.Nodes[s.Node]
+	current := d.rec.Assignments[s.Node]
 	switch {
 	case len(s.After) > 0:
 	case !view.Reachable:

@@ -17,8 +17,9 @@ const goneAfter = 15 * time.Second
 // still match the primary's settings. A standby is not considered lost just after a restart of the primary either.
 func (d *restartPlanner) isGone(name string) bool {
 	view := d.obs.Nodes[name]
-	return name != d.primary.Name && !view.Reachable && view.SinceReport >= goneAfter &&
-		d.obs.Nodes[d.primary.Name].Running() && view.NotSentWALFor >= goneAfter
+	silent := !view.Reachable && view.SinceReport >= goneAfter
+	disconnected := d.obs.Nodes[d.primary.Name].Running() && view.NotSentWALFor >= goneAfter
+	return name != d.primary.Name && silent && disconnected
 }
 
 // restartsWithout reports whether node may restart although the standby absent is unavailable.
@@ -66,7 +67,8 @@ func (d *restartPlanner) restartsHeldBy(node string) []string {
 		changed = false
 		for _, s := range d.out.plan.Steps {
 			if !slices.Contains(held, s.ID) && slices.ContainsFunc(s.After, func(id string) bool { return slices.Contains(held, id) }) {
-				held, changed = append(held, s.ID), true
+				held = append(held, s.ID)
+				changed = true
 			}
 		}
 	}

@@ -38,7 +38,11 @@ func (d *memberPlanner) planMembers() {
 	for _, vote := range []bool{true, false} { // votes are added before any is removed
 		for _, n := range d.nodes {
 			m, known := raft[n.Name]
-			if known && d.isMember(n.Name) && m.Voter != vote && slices.Contains(voters, n.Name) == vote {
+			if !known || !d.isMember(n.Name) {
+				continue
+			}
+			shouldVote := slices.Contains(voters, n.Name)
+			if shouldVote == vote && m.Voter != vote {
 				d.planVote(n.Name, vote)
 			}
 		}
@@ -66,7 +70,8 @@ func (d *memberPlanner) planVote(node string, vote bool) {
 		d.awaitQuorumWithout(node, &s)
 	case !d.obs.Nodes[node].Reachable:
 		// An unreachable voter makes a majority harder to reach.
-		s.WaitingFor, s.change = ramdToRespond(node), nil
+		s.WaitingFor = ramdToRespond(node)
+		s.change = nil
 	default:
 		d.voterChanges = append(d.voterChanges, s.ID)
 	}
@@ -77,7 +82,8 @@ func (d *memberPlanner) planVote(node string, vote bool) {
 // node. Voters change one at a time, and new voters are added first. A majority of the remaining voters must be
 // reachable: otherwise the group could never change its membership again.
 func (d *memberPlanner) awaitQuorumWithout(node string, s *Step) {
-	remaining, reachable := 0, 0
+	remaining := 0
+	reachable := 0
 	voter := false
 	for _, m := range d.obs.Raft {
 		switch {
@@ -95,9 +101,11 @@ func (d *memberPlanner) awaitQuorumWithout(node string, s *Step) {
 	}
 	s.After = append(s.After, d.out.planned(d.voterChanges...)...)
 	if 2*reachable <= remaining {
-		s.WaitingFor, s.change = fmt.Sprintf("a majority of the voters other than node %s to respond", node), nil
+		s.WaitingFor = fmt.Sprintf("a majority of the voters other than node %s to respond", node)
+		s.change = nil
 	}
-	if s.change != nil && s.WaitingFor == "" && len(s.After) == 0 {
+	beginsNow := s.change != nil && s.WaitingFor == "" && len(s.After) == 0
+	if beginsNow {
 		d.voterChanges = append(d.voterChanges, s.ID)
 	}
 }
@@ -137,7 +145,8 @@ func (d *memberPlanner) planMoves() (reachable, admitted *spec.Cluster) {
 		}
 		moving = append(moving, n)
 		d.out.addStep(s)
-		nodes[slices.IndexFunc(nodes, func(x spec.Node) bool { return x.Name == n.Name })].Host = m.Host
+		i := slices.IndexFunc(nodes, func(x spec.Node) bool { return x.Name == n.Name })
+		nodes[i].Host = m.Host
 	}
 	if len(moving) == 0 {
 		return d.desired, d.desired

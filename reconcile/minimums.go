@@ -60,13 +60,15 @@ func (d *restartPlanner) standbysNotReady(target state.Assignment) bool {
 	needs := d.raisedMinimums(target)
 	for _, n := range d.nodes {
 		current := d.rec.Assignments[n.Name]
-		if current.Role() != state.RoleStandby || n.Name == d.primary.Name ||
-			d.restartsWithout(d.primary.Name, n.Name) {
+		if current.Role() != state.RoleStandby || n.Name == d.primary.Name {
+			continue
+		}
+		if d.restartsWithout(d.primary.Name, n.Name) {
 			continue // a lost standby receives its settings before it starts
 		}
 		view := d.obs.Nodes[n.Name]
 		if view.Running() && !view.Report.HasLoaded(current) {
-			return true
+			return true // only the reload shows whether it needs a restart
 		}
 		for name, need := range needs {
 			if !d.hasAtLeast(view, current, name, need) {
@@ -101,8 +103,8 @@ func (d *restartPlanner) hasAtLeast(view state.NodeView, current state.Assignmen
 	case pg.ServerStarting, pg.ServerUnresponsive, pg.ServerUnknown:
 		return false // its postmaster may have started before the files were written, and crash recovery keeps its values
 	}
-	return view.Reachable && r.Rejected == nil && !filesUncertain(view, current) && r.HasWritten(current) &&
-		d.settingValue(current.Settings[name], name) >= need
+	startsAsAssigned := r.Rejected == nil && !filesUncertain(view, current) && r.HasWritten(current)
+	return view.Reachable && startsAsAssigned && d.settingValue(current.Settings[name], name) >= need
 }
 
 // filesUncertain reports whether the configuration files of a stopped server may differ from its assignment although

@@ -13,7 +13,8 @@ import (
 // objectChanges compares the role and database blocks of two specs. before is nil for a cluster without a spec, and
 // revision is the number that after will have.
 func objectChanges(before, after *spec.Cluster, revision uint64) (changes []Change, warnings []string) {
-	old, declared := map[string]spec.Object{}, map[string]bool{}
+	old := map[string]spec.Object{}
+	declared := map[string]bool{}
 	for _, o := range before.Objects() {
 		old[o.Path] = o
 	}
@@ -25,7 +26,8 @@ func objectChanges(before, after *spec.Cluster, revision uint64) (changes []Chan
 		case o.Absent && before == nil:
 			continue
 		case o.NewlyAbsent(was):
-			c.Action, c.Destroys = ActionDestroy, o.Title+", if it exists"
+			c.Action = ActionDestroy
+			c.Destroys = o.Title + ", if it exists"
 			if o.DatabaseRenamedFrom != "" {
 				c.Destroys += ", in the database that is renamed from " + o.DatabaseRenamedFrom
 			}
@@ -68,11 +70,18 @@ func unmanaged(o spec.Object) Change {
 // dropped.
 func superseded(o spec.Object, after *spec.Cluster) bool {
 	within := func(path string) bool { return o.Path == path || strings.HasPrefix(o.Path, path+".") }
-	return slices.ContainsFunc(after.Roles, func(r spec.Role) bool {
+	byRole := func(r spec.Role) bool {
+		if r.RenamedFrom == "" {
+			return false
+		}
 		forRole := func(kind string) bool { return strings.HasSuffix(o.Path, "."+kind+"."+r.RenamedFrom) }
-		return r.RenamedFrom != "" && (o.Path == spec.RolePath(r.RenamedFrom) || forRole("grant") || forRole("role_settings"))
-	}) || slices.ContainsFunc(after.Databases, func(db spec.Database) bool {
-		return within(spec.DatabasePath(db.RenamedFrom)) || db.Ensure == spec.Absent && within(spec.DatabasePath(db.Name)) ||
-			slices.ContainsFunc(db.Schemas, func(s spec.Schema) bool { return o.Path == db.Path("schema", s.RenamedFrom) })
-	})
+		return o.Path == spec.RolePath(r.RenamedFrom) || forRole("grant") || forRole("role_settings")
+	}
+	byDatabase := func(db spec.Database) bool {
+		renamed := within(spec.DatabasePath(db.RenamedFrom))
+		dropped := db.Ensure == spec.Absent && within(spec.DatabasePath(db.Name))
+		bySchema := func(s spec.Schema) bool { return o.Path == db.Path("schema", s.RenamedFrom) }
+		return renamed || dropped || slices.ContainsFunc(db.Schemas, bySchema)
+	}
+	return slices.ContainsFunc(after.Roles, byRole) || slices.ContainsFunc(after.Databases, byDatabase)
 }

@@ -54,7 +54,8 @@ func (d *builder) refusedObjects() (rejected []Blocker) {
 	if r == nil || !d.isPreview() {
 		return nil
 	}
-	declared, pending := d.desired.Objects(), d.pendingObjects()
+	declared := d.desired.Objects()
+	pending := d.pendingObjects()
 	for _, c := range r.Conflicts {
 		i := slices.IndexFunc(declared, func(o spec.Object) bool { return o.Path == c.Path })
 		if i >= 0 && slices.Contains(pending, c.Path) {
@@ -70,7 +71,8 @@ func (d *builder) planObjects() {
 	if d.desired.ReleaseTo != "" {
 		return
 	}
-	node, r := d.primary.Name, d.objectReport()
+	node := d.primary.Name
+	r := d.objectReport()
 	step := Step{
 		ID: state.StepObjects.ID(node), Kind: state.StepObjects, Node: node,
 		Summary: "update roles and databases on node " + node, Reason: "the spec declares them",
@@ -137,7 +139,8 @@ func (d *builder) addObjectFindings(r *state.ObjectReport) {
 			d.plan.Changes = append(d.plan.Changes, Change{Action: ActionUpdate, Object: c.Path, Drift: true, Attributes: []Attribute{}})
 		}
 	}
-	conflicts, problems := slices.Clone(r.Conflicts), r.Problems
+	conflicts := slices.Clone(r.Conflicts)
+	problems := r.Problems
 	if len(r.Changes) > 0 && !d.isPreview() { // only the report has the failures of statements
 		reported := cmp.Or(currentObjects(d.rec, d.obs), r)
 		problems = slices.Concat(problems, reported.Problems)
@@ -153,13 +156,15 @@ func (d *builder) addObjectFindings(r *state.ObjectReport) {
 	for _, problem := range slices.Compact(slices.Sorted(slices.Values(problems))) {
 		d.block(state.CodeActionFailed, d.primary.Name, "node %s: %s", d.primary.Name, problem)
 	}
-	d.plan.Warnings, d.plan.Undeclared = append(d.plan.Warnings, r.Warnings...), r.Undeclared
+	d.plan.Warnings = append(d.plan.Warnings, r.Warnings...)
+	d.plan.Undeclared = r.Undeclared
 }
 
 // planLogicalSlots shows the logical slots that the primary lacks, with their statements if those are known.
 func (d *builder) planLogicalSlots(sql []state.ObjectChange) {
 	node := d.primary.Name
-	view, target := d.obs.Nodes[node], state.Assignment{Duty: state.Primary{}.Duty()}
+	view := d.obs.Nodes[node]
+	target := state.Assignment{Duty: state.Primary{}.Duty()}
 	target.LogicalSlots = slices.DeleteFunc(slices.Clone(d.desired.Slots), func(s spec.Slot) bool { return !s.Logical() })
 	missing := target.SlotsToCreate(view.Report.Server, d.rec.Slots)
 	if !view.Reachable || len(missing) == 0 || d.rec.Assignments[node].Role() != state.RolePrimary {

@@ -69,7 +69,8 @@ func (d *cluster) activeOperations() (active []activeOperation) {
 		}
 	}
 	for _, kind := range OperationKinds {
-		op, summary := d.rec.ActiveOperation(kind.Name), ""
+		op := d.rec.ActiveOperation(kind.Name)
+		summary := ""
 		if op != nil {
 			if err := kind.Check(*op); err != nil {
 				active = append(active, unsupported(*op, err))
@@ -81,11 +82,13 @@ func (d *cluster) activeOperations() (active []activeOperation) {
 		}
 		suspended := slices.ContainsFunc(active, func(op activeOperation) bool { return op.exclusive })
 		if op == nil && summary != "" && !suspended {
+			// It has no ID until addResult starts it.
 			op = &state.Operation{Kind: kind.Name, Summary: summary, Phase: kind.Phases[0]}
 		}
 		if op != nil {
 			withdrawn := kind.Implied != nil && summary == ""
-			active = append(active, activeOperation{kind, *op, op.Phase.Locks.Excludes(state.ToPlan) && !withdrawn})
+			exclusive := op.Phase.Locks.Excludes(state.ToPlan) && !withdrawn
+			active = append(active, activeOperation{kind, *op, exclusive})
 		}
 	}
 	return active
@@ -108,7 +111,8 @@ func (d *operationPlanner) planOperations(match func(activeOperation) bool) {
 	for _, op := range d.pending {
 		if match(op) {
 			in := d.targets.operationInput()
-			in.Operation, in.Busy = op.Operation, busy
+			in.Operation = op.Operation
+			in.Busy = busy
 			d.addResult(op.Operation, op.kind.Next(in))
 		}
 	}
@@ -119,7 +123,8 @@ func (d *operationPlanner) planOperations(match func(activeOperation) bool) {
 // they may be the remedy: a server cannot load the libraries of a later minor release until it is upgraded.
 func failing(s Step, r state.Report) bool {
 	runsSQL := s.Kind == state.StepObjects || s.Kind == state.StepSlots
-	return r.Problem != nil || runsSQL && r.Objects != nil && len(r.Objects.Problems)+len(r.Objects.Conflicts) > 0
+	sqlFails := r.Objects != nil && len(r.Objects.Problems)+len(r.Objects.Conflicts) > 0
+	return r.Problem != nil || runsSQL && sqlFails
 }
 
 func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
@@ -128,10 +133,12 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 			d.out.addSettingChanges(s.Node, s.Settings)
 		}
 		step := d.out.stepOf(d.awaitLocks(s))
-		begun := s.Change == nil && s.WaitingFor == "" && len(s.After) == 0
+		unblocked := s.WaitingFor == "" && len(s.After) == 0
+		begun := unblocked && s.Change == nil
 		step.elective = op.Elective() && !begun
 		d.out.addStep(step)
-		if s.WaitingFor == "" && len(s.After) == 0 && !d.out.isDeferred(s.ID) {
+		if unblocked && !d.out.isDeferred(s.ID) {
+			// Otherwise a series of scheduled jobs could keep the locks from it; see Plan.Postpones.
 			d.reserveLocks(s.Change)
 		}
 	}
@@ -153,7 +160,8 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 		if u.Outcome != "" || completed {
 			return
 		}
-		u.Kind, u.Summary = op.Kind, op.Summary
+		u.Kind = op.Kind
+		u.Summary = op.Summary
 	}
 	d.reserveLocks(r.Change)
 	if d.rec.AdmitUpdate(*r.Change.Operation) == nil {
@@ -167,7 +175,8 @@ func (d *operationPlanner) awaitLocks(s operation.Step) operation.Step {
 		return s
 	}
 	if conflict, ok := errors.AsType[*state.Conflict](d.rec.AdmitUpdate(*s.Change.Operation)); ok {
-		s.Change, s.WaitingFor = nil, conflict.Awaited
+		s.Change = nil
+		s.WaitingFor = conflict.Awaited
 	}
 	return s
 }

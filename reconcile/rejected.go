@@ -50,9 +50,11 @@ func StartDryRuns(desired *spec.Cluster, rec *state.Record, obs state.Observed) 
 		needed := len(d.settingsNeedingRestart(a.Settings, settings)) > 0 || d.changesStringParameter(n)
 		if n.HasData() && obs.Nodes[n.Name].Running() && needed {
 			if a.Role() == "" { // it has yet to be adopted
-				a.Node, a.Server = n.Name, state.ServerOf(d.desired, n)
+				a.Node = n.Name
+				a.Server = state.ServerOf(d.desired, n)
 			}
-			a.Settings, a.Server.Port = settings, n.Ports.Postgres
+			a.Settings = settings
+			a.Server.Port = n.Ports.Postgres
 			dryRuns[n.Name] = a
 		}
 	}
@@ -90,6 +92,7 @@ func Reject(p Plan, reasons map[string]string) Plan {
 // Reject adds a reason why the spec is rejected, and removes the steps.
 func (p *Plan) Reject(b Blocker) {
 	b.Rejected = true
-	p.Steps, p.Blocked = []Step{}, append(p.Blocked, b)
+	p.Steps = []Step{}
+	p.Blocked = append(p.Blocked, b)
 	p.Summary = Summary{Create: p.Summary.Create, Update: p.Summary.Update, Destroy: p.Summary.Destroy}
 }

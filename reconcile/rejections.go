@@ -48,7 +48,9 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 			reject(state.CodeUnsupportedChange, "", "%s", reason)
 		}
 	}
-	if primary, inSpec := keepRemovedPrimary(rec, desired).Node(rec.Primary); rec.Primary != "" && !inSpec && !adopt.Pending(rec, desired) {
+	primary, inSpec := keepRemovedPrimary(rec, desired).Node(rec.Primary)
+	// No failover is possible before an adoption, so a primary that is lost then must be removable.
+	if rec.Primary != "" && !inSpec && !adopt.Pending(rec, desired) {
 		reject(state.CodeSwitchoverRequired, rec.Primary, "node %s is the primary and cannot be removed: "+
 			"make another node the primary first (ramctrl switchover)", rec.Primary)
 	} else if rec.Primary != "" && !primary.HasData() {
@@ -268,10 +270,12 @@ func (d *reviewer) unreadableBackups(node string, r spec.Repository) string {
 
 // changes reports whether the plan changes the part of the spec that a finding is about.
 func (d *reviewer) changes(f state.HostFinding) bool {
+	concerned := func(a Attribute) bool { return slices.Contains(f.Attributes, a.Name) }
 	return slices.ContainsFunc(d.out.plan.Changes, func(c Change) bool {
-		return c.Object == f.Object && (c.Action == ActionCreate || slices.ContainsFunc(c.Attributes, func(a Attribute) bool {
-			return slices.Contains(f.Attributes, a.Name)
-		}))
+		if c.Object != f.Object {
+			return false
+		}
+		return c.Action == ActionCreate || slices.ContainsFunc(c.Attributes, concerned)
 	})
 }
 
@@ -280,7 +284,8 @@ func (d *reviewer) changes(f state.HostFinding) bool {
 func (d *reviewer) dataDirRejection(n spec.Node, check state.HostCheck) Blocker {
 	current := d.rec.Assignments[n.Name]
 	moves := current.Role() != "" && current.Server.DataDir != n.DataDir
-	if check.Data.State == "" || current.Role() != "" && !moves {
+	staysInPlace := current.Role() != "" && !moves
+	if check.Data.State == "" || staysInPlace {
 		return Blocker{}
 	}
 	if moves && check.Data.State != pg.DirAbsent {
@@ -398,7 +403,8 @@ func (d *reviewer) warnOfOverrides() {
 // warnOfIncompatibleHosts adds a warning for each node whose host does not meet the requirements of the databases.
 func (d *reviewer) warnOfIncompatibleHosts() {
 	for _, n := range d.nodes {
-		node, problem := "node "+n.Name, d.rec.Unfit[n.Name]
+		node := "node " + n.Name
+		problem := d.rec.Unfit[n.Name]
 		if d.rec.Unfit.Has(n.Name) {
 			node += " is unfit to be the primary"
 		}

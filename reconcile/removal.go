@@ -38,7 +38,8 @@ func (d *memberPlanner) planRemovals() {
 
 // planRetire plans to stop PostgreSQL permanently on a removed node.
 func (d *memberPlanner) planRetire(name string) {
-	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
+	view := d.obs.Nodes[name]
+	current := d.rec.Assignments[name]
 	s := Step{
 		ID: state.StepRetire.ID(name), Kind: state.StepRetire, Node: name,
 		effect:  operation.Effect{Kind: operation.StopsStandby},
@@ -52,6 +53,7 @@ func (d *memberPlanner) planRetire(name string) {
 	s.After = append(s.After, d.clonesBeforeRetiring(name)...)
 	switch {
 	case d.inSyncSet(name):
+		// Commits may wait for it, and a failover may need its promise (S2).
 		if len(s.After) == 0 {
 			s.WaitingFor = outOfSyncNames(name)
 		}
@@ -70,16 +72,20 @@ func (d *memberPlanner) planRetire(name string) {
 // removed keeps running until these steps complete, so that a replacement never reduces the number of copies.
 func (d *memberPlanner) clonesBeforeRetiring(name string) (ids []string) {
 	view := d.obs.Nodes[name]
+	worksAsStandby := d.rec.Assignments[name].Role() == state.RoleStandby && view.Running() && view.Report.Problem == nil
+	if !worksAsStandby {
+		return nil
+	}
 	// Do not wait if the primary needs a restart for the new slots: that restart itself waits for the removal.
 	maxSlots, _ := strconv.Atoi(d.rec.Assignments[d.primary.Name].Settings["max_replication_slots"])
-	if d.rec.Assignments[name].Role() != state.RoleStandby || !view.Running() || view.Report.Problem != nil ||
-		len(d.targets.slots) > maxSlots {
+	if len(d.targets.slots) > maxSlots {
 		return nil
 	}
 	for _, n := range d.nodes {
 		hasCopy := d.rec.Assignments[n.Name].Role() != "" && d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster
 		switch {
 		case d.conflictsWith(n, name):
+			// Each would wait for the other.
 		case !hasCopy:
 			ids = append(ids, d.out.planned(state.StepClone.ID(n.Name), state.StepAdopt.ID(n.Name))...)
 		case stateInRun(d.rec, state.StepClone.ID(n.Name)) == state.StepRunning: // a clone counts once its server has started
@@ -91,9 +97,11 @@ func (d *memberPlanner) clonesBeforeRetiring(name string) (ids []string) {
 
 // conflictsWith reports whether n cannot run before a removed node has released one of its ports or its data directory.
 func (d *memberPlanner) conflictsWith(n spec.Node, removed string) bool {
-	m, server := d.rec.Members[removed], d.rec.Assignments[removed].Server
-	return m.Host == n.Host && (m.APIPort == n.Ports.API || m.RaftPort == n.Ports.Raft ||
-		server.Port == n.Ports.Postgres || n.DataDir != "" && server.DataDir == n.DataDir)
+	m := d.rec.Members[removed]
+	server := d.rec.Assignments[removed].Server
+	sharesPort := m.APIPort == n.Ports.API || m.RaftPort == n.Ports.Raft || server.Port == n.Ports.Postgres
+	sharesDataDir := n.DataDir != "" && server.DataDir == n.DataDir
+	return m.Host == n.Host && (sharesPort || sharesDataDir)
 }
 
 // planLeave plans to end the membership of a removed node.
@@ -115,7 +123,8 @@ func (d *memberPlanner) planLeave(name string) {
 			"the data directory", name)
 	}
 	if d.inSyncSet(name) && len(s.After) == 0 {
-		s.WaitingFor, s.change = outOfSyncNames(name), nil
+		s.WaitingFor = outOfSyncNames(name)
+		s.change = nil
 	}
 	d.awaitQuorumWithout(name, &s)
 	if len(s.After) > 0 {
@@ -131,7 +140,8 @@ func (d *memberPlanner) remains(name string) string {
 }
 
 func (d *memberPlanner) remainingFiles(name string) string {
-	host, view := d.rec.Members[name].Host, d.obs.Nodes[name]
+	host := d.rec.Members[name].Host
+	view := d.obs.Nodes[name]
 	switch left := view.Report.Leftovers; {
 	case left != nil:
 		return left.Describe(host)

@@ -32,80 +32,87 @@ func (d *restartPlanner) deferRestartSettings(from, to map[string]string) map[st
 func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, target state.Assignment) {
 	inRestart := d.restartInProgress(n, view, current)
 	if view.Reachable && view.Report.Server.State != pg.ServerRunning && !inRestart {
-		return
+		return // its next start applies the settings
 	}
-	r := view.Report
-	s := restartStep(n.Name)
-	s.effect = d.effectOfStopping(n)
+	report := view.Report
+	step := restartStep(n.Name)
+	step.effect = d.effectOfStopping(n)
 	urgent := d.rec.UrgentRestart(n.Name) || d.restartIsRepair(n)
-	needing := d.awaitedSettings(n, current, target, urgent)
-	s.elective = !urgent
-	if rejected := rejectedSettings(r, current); rejected != nil && len(needing) == 0 && !d.rec.Requests[n.Name].Restart {
-		d.planRejected(n, s, *rejected)
+	unassigned := d.awaitedSettings(n, current, target, urgent)
+	step.elective = !urgent
+	rejected := rejectedSettings(report, current)
+	if rejected != nil && len(unassigned) == 0 && !d.rec.Requests[n.Name].Restart {
+		d.planRejected(n, step, *rejected)
 		return
 	}
 	configure := state.StepConfigure.ID(n.Name)
 	held := slices.Contains(d.heldConfigs, configure)
 	// A repair or an operator's request does not wait for the correction of a rejected reload.
-	overtakes := r.RejectedReload != nil && (urgent || d.rec.Requests[n.Name].Restart) && isConfigured(view, current)
+	overtakes := report.RejectedReload != nil && (urgent || d.rec.Requests[n.Name].Restart) && isConfigured(view, current)
 	if !held && !d.out.isDeferred(configure) && !overtakes {
-		s.After = d.out.planned(configure)
+		step.After = d.out.planned(configure)
 	}
-	pending := pendingRestart(current, r)
+	pending := pendingRestart(current, report)
 	switch {
-	case !view.Reported && len(needing) == 0:
+	case !view.Reported && len(unassigned) == 0:
 		return // nothing is known about this node
-	case inRestart, r.AwaitsRestart(current):
-		s.Reason, s.elective = inProgress, false
+	case inRestart, report.AwaitsRestart(current):
+		step.Reason = inProgress
+		step.elective = false
 		if !view.Reachable {
-			s.WaitingFor = ramdToRespond(n.Name)
+			step.WaitingFor = ramdToRespond(n.Name)
 		}
-	case r.HasLoaded(current) && portChanged(current, r):
+	case report.HasLoaded(current) && portChanged(current, report):
 		// The port is on the server's command line, which a reload does not change.
-		s.Reason = "port"
-		s.change = requestRestart(current)
-	case len(pending) > 0 && !r.StartedFor(current):
-		s.Reason = strings.Join(pending, ", ")
-		s.change = requestRestart(current)
-	case len(needing) > 0 && held && n.Name != d.primary.Name:
+		step.Reason = "port"
+		step.change = requestRestart(current)
+	case len(pending) > 0 && !report.StartedFor(current):
+		step.Reason = strings.Join(pending, ", ")
+		step.change = requestRestart(current)
+	case len(unassigned) > 0 && held && n.Name != d.primary.Name:
 		// The standby can have these settings only after the primary's restart.
-		s.Reason = strings.Join(needing, ", ")
-		s.After = d.out.planned(configure)
-		d.out.addStep(s)
+		step.Reason = strings.Join(unassigned, ", ")
+		step.After = d.out.planned(configure)
+		d.out.addStep(step)
 		return
-	case len(needing) > 0:
-		s.Reason = strings.Join(needing, ", ")
-		if s.After = d.out.planned(configure); len(s.After) == 0 {
-			s.WaitingFor = fmt.Sprintf("node %s to reload its configuration", n.Name)
+	case len(unassigned) > 0:
+		step.Reason = strings.Join(unassigned, ", ")
+		step.After = d.out.planned(configure)
+		if len(step.After) == 0 {
+			step.WaitingFor = fmt.Sprintf("node %s to reload its configuration", n.Name)
 		}
 	case len(pending) > 0:
+		// It was started with this assignment, so another restart would not help.
 		d.out.block(state.CodeRestartIneffective, n.Name, "PostgreSQL on node %s was restarted and still reports "+
 			"settings that need a restart: %s", n.Name, strings.Join(pending, ", "))
 		return
 	case d.rec.Requests[n.Name].Restart:
-		s.Reason = "an operator requested it"
-		s.change = requestRestart(current)
+		step.Reason = "an operator requested it"
+		step.change = requestRestart(current)
 	case d.streamRepair(n.Name) != "":
-		s.Reason, s.effect = d.streamRepair(n.Name), operation.Effect{Kind: operation.StopsStandby}
-		s.change = requestRestart(current)
-	case slices.ContainsFunc(r.Unbound, func(u state.UnboundAddress) bool { return u.Available }):
-		s.Reason = "an item of listen_addresses has become available since it started"
-		s.change = requestRestart(current)
-	case len(loadableSlots(current, r)) > 0:
-		s.Reason, s.elective = "it loads its copy of "+state.DescribeSlots(loadableSlots(current, r)), false
+		step.Reason = d.streamRepair(n.Name)
+		step.effect = operation.Effect{Kind: operation.StopsStandby}
+		step.change = requestRestart(current)
+	case slices.ContainsFunc(report.Unbound, func(u state.UnboundAddress) bool { return u.Available }):
+		step.Reason = "an item of listen_addresses has become available since it started"
+		step.change = requestRestart(current)
+	case len(loadableSlots(current, report)) > 0:
+		// This waits for no window, because a failover would lose the slots meanwhile.
+		step.Reason = "it loads its copy of " + state.DescribeSlots(loadableSlots(current, report))
+		step.elective = false
 		if backup, ok := d.backupOn(n); ok && !urgent {
-			s.WaitingFor = fmt.Sprintf("%s to end, because the restart would abort it "+
+			step.WaitingFor = fmt.Sprintf("%s to end, because the restart would abort it "+
 				"(ramctrl operation cancel %d ends it now)", backup.Title(), backup.ID)
-			d.out.addStep(s) // no other restart waits for this one
+			d.out.addStep(step) // no other restart waits for this one
 			return
 		}
-		s.change = requestRestart(current)
+		step.change = requestRestart(current)
 	default:
 		return
 	}
-	d.addRestart(n, s)
+	d.addRestart(n, step)
 	// Other restarts do not wait. A backup that runs in every maintenance window would delay them indefinitely.
-	if backup, ok := d.backupOn(n); ok && !d.out.isDeferred(s.ID) {
+	if backup, ok := d.backupOn(n); ok && !d.out.isDeferred(step.ID) {
 		d.out.warn("the restart of node %s aborts %s if that is still running; a scheduled backup is retried, and reuses "+
 			"what it has stored", n.Name, backup.Title())
 	}
@@ -222,7 +229,8 @@ func (d *restartPlanner) listensElsewhere(n spec.Node) bool {
 // planRejected adds the restart step and the blocker for a node that does not start with its settings. Later restarts
 // wait for this step, so that the other nodes keep their working settings.
 func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.RejectedSettings) {
-	what, kept := "its settings", "it keeps running with its current settings"
+	what := "its settings"
+	kept := "it keeps running with its current settings"
 	if len(rejected.Names) > 0 {
 		what = strings.Join(rejected.Names, ", ")
 		kept = "it keeps the last working " + what

@@ -53,10 +53,12 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		return
 	}
 	if !d.obs.Nodes[n.Name].Reachable {
-		s.WaitingFor, s.change = ramdToRespond(n.Name), nil
+		s.WaitingFor = ramdToRespond(n.Name)
+		s.change = nil
 		return
 	}
 	other := d.anotherRestarting(n.Name)
+	// other becomes the node for which the step waits; empty for none.
 	switch {
 	case n.Name == d.primary.Name && d.lacksOwnAddress(n):
 		// No standby can become healthy, or complete its own restart, before this one.
@@ -83,18 +85,25 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	switch {
 	case d.rec.OnOldVersion(other):
 		s.WaitingFor = "the major upgrade to be finalized (ramctrl upgrade finalize)"
-		s.awaitsFinalize, s.change = true, nil
+		s.awaitsFinalize = true
+		s.change = nil
 	case other != "":
 		d.held[other] = append(d.held[other], s.ID)
-		s.WaitingFor, s.change = fmt.Sprintf("node %s to be healthy, because only one server may be down at a time", other), nil
+		s.WaitingFor = fmt.Sprintf("node %s to be healthy, because only one server may be down at a time", other)
+		s.change = nil
 	case d.rec.Assignments[joining].HasWALStore():
-		s.WaitingFor, s.change = fmt.Sprintf("witness %s to confirm commits", joining), nil
+		s.WaitingFor = fmt.Sprintf("witness %s to confirm commits", joining)
+		s.change = nil
 	case joining != "":
-		s.WaitingFor, s.change = state.StandbyToCatchUp(joining), nil
+		s.WaitingFor = state.StandbyToCatchUp(joining)
+		s.change = nil
 	case n.Name == d.primary.Name && !d.out.isPreview() && d.obs.Postponed.Waits(d.obs.Now): // a new spec is attempted immediately
-		s.WaitingFor, s.change = fmt.Sprintf("the retry at %s, because %s",
-			d.obs.Postponed.Until.UTC().Format(time.RFC3339), d.obs.Postponed.Reason), nil
-	case len(s.After) == 0 && !(s.elective && d.out.closedWindow() != nil):
+		s.WaitingFor = fmt.Sprintf("the retry at %s, because %s",
+			d.obs.Postponed.Until.UTC().Format(time.RFC3339), d.obs.Postponed.Reason)
+		s.change = nil
+	case len(s.After) > 0, s.elective && d.out.closedWindow() != nil:
+		// It does not begin now, so the restart of an unhealthy server need not wait for it.
+	default:
 		d.restartsNow = append(d.restartsNow, s.ID)
 	}
 }
@@ -106,7 +115,8 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 //
 // See https://www.postgresql.org/docs/current/warm-standby.html#SYNCHRONOUS-REPLICATION-HA.
 func (d *restartPlanner) awaitedSyncStandby(n spec.Node) (awaited string) {
-	set, senders := d.rec.Sync.Target(), d.obs.Nodes[d.primary.Name].Report.Server.Senders
+	set := d.rec.Sync.Target()
+	senders := d.obs.Nodes[d.primary.Name].Report.Server.Senders
 	if !slices.Contains(set.Members, n.Name) || !d.healthy(n) {
 		return ""
 	}
@@ -149,9 +159,16 @@ func (d *restartPlanner) restartsBefore(n spec.Node, s Step) []string {
 // healthy reports whether, as of its last report, a node is a running primary, or a streaming standby whose data is not
 // about to be replaced by a clone.
 func (d *restartPlanner) healthy(n spec.Node) bool {
-	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
-	return view.Running() && !view.Report.Server.ReplayStuck() && !d.receiverHangs(n.Name) &&
-		(n.Name == d.primary.Name || view.Follows(current) && view.Report.Data.Generation >= current.Data.Generation)
+	view := d.obs.Nodes[n.Name]
+	current := d.rec.Assignments[n.Name]
+	if !view.Running() || view.Report.Server.ReplayStuck() || d.receiverHangs(n.Name) {
+		return false
+	}
+	if n.Name == d.primary.Name {
+		return true
+	}
+	awaitsClone := view.Report.Data.Generation < current.Data.Generation
+	return view.Follows(current) && !awaitsClone
 }
 
 // anotherUnhealthy returns the name of an unhealthy node other than the given one, or an empty
@@ -172,7 +189,8 @@ func (d *restartPlanner) anotherUnhealthy(node string) string {
 // not wait for it.
 func (d *restartPlanner) firstCloneFails(n spec.Node) bool {
 	view := d.obs.Nodes[n.Name]
-	return view.Reachable && view.Report.Problem != nil && view.Report.Data.State == pg.DirAbsent && !d.inSyncSet(n.Name)
+	failsWithoutData := view.Reachable && view.Report.Problem != nil && view.Report.Data.State == pg.DirAbsent
+	return failsWithoutData && !d.inSyncSet(n.Name)
 }
 
 // anotherRestarting returns a node other than the given one whose requested restart is not complete, or an empty
@@ -181,7 +199,8 @@ func (d *restartPlanner) anotherRestarting(node string) string {
 	if d.restartingNodes == nil {
 		d.restartingNodes = []string{}
 		for _, n := range d.nodes {
-			view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
+			view := d.obs.Nodes[n.Name]
+			current := d.rec.Assignments[n.Name]
 			if view.Report.AwaitsRestart(current) || d.restartInProgress(n, view, current) {
 				d.restartingNodes = append(d.restartingNodes, n.Name)
 			}
@@ -225,7 +244,8 @@ func (d *restartPlanner) orderSteps() {
 			before := fmt.Sprintf("node %s to apply this change first", d.primary.Name)
 			s.After = d.out.planned(restart)
 			if s.Node == d.primary.Name {
-				s.After, before = d.out.planned(d.standbyRestarts...), "the standbys to apply this change first"
+				s.After = d.out.planned(d.standbyRestarts...)
+				before = "the standbys to apply this change first"
 			}
 			if len(s.After) == 0 {
 				s.WaitingFor = before

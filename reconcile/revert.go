@@ -84,7 +84,8 @@ func managedParts(c *spec.Cluster, names newNames) (parts []managedPart) {
 			continue
 		}
 		name := names.of("database ", db.Name)
-		database, schemas := "database "+name, "schema "+name+"."
+		database := "database " + name
+		schemas := "schema " + name + "."
 		add(database, drop)
 		attribute("owner", db.Owner, database)
 		for _, s := range db.Schemas {
@@ -110,7 +111,8 @@ func managedParts(c *spec.Cluster, names newNames) (parts []managedPart) {
 			add("role_settings "+name+"."+role, "to reset them, keep the block without parameters", database, "role "+role)
 		}
 		for _, g := range db.Grants {
-			g.Role, g.Schema = names.of("role ", g.Role), names.of(schemas, g.Schema)
+			g.Role = names.of("role ", g.Role)
+			g.Schema = names.of(schemas, g.Schema)
 			parts = append(parts, grantParts(name, g)...)
 		}
 	}
@@ -136,7 +138,8 @@ func grantParts(database string, g spec.Grant) (parts []managedPart) {
 	}
 	for _, object := range g.Objects {
 		named := whole
-		named.part, named.coveredBy = part{on + "some " + g.On + " in " + g.Schema, object}, whole.title
+		named.part = part{on + "some " + g.On + " in " + g.Schema, object}
+		named.coveredBy = whole.title
 		parts = append(parts, named)
 	}
 	return parts
@@ -148,7 +151,8 @@ func unmanagedParts(before, after *spec.Cluster) (parts []managedPart) {
 	if !before.HasObjects() || before == after {
 		return nil
 	}
-	managed, settled := map[part]bool{}, map[string]bool{} // settled has the titles that are dropped or in the result
+	managed := map[part]bool{}
+	settled := map[string]bool{} // settled has the titles that are dropped or in the result
 	for _, p := range managedParts(after, nil) {
 		managed[p.part] = true
 	}
@@ -158,7 +162,8 @@ func unmanagedParts(before, after *spec.Cluster) (parts []managedPart) {
 	for _, p := range managedParts(before, newNamesIn(after)) {
 		isSettled := settled[p.title] || slices.ContainsFunc(p.dependsOn, func(title string) bool { return settled[title] })
 		if !isSettled && !managed[p.part] && !managed[part{title: p.coveredBy}] {
-			parts, settled[p.title] = append(parts, p), true
+			parts = append(parts, p)
+			settled[p.title] = true
 		}
 	}
 	return parts
@@ -259,12 +264,15 @@ func revertedRenames(rec *state.Record, desired *spec.Cluster) (rejected []Block
 		return nil
 	}
 	for _, kind := range renameKinds(desired) {
-		current, mentioned, added := map[string]bool{}, map[string]bool{}, map[string]bool{}
+		current := map[string]bool{}
+		mentioned := map[string]bool{}
+		added := map[string]bool{}
 		for _, b := range kind.blocks(rec.Spec) {
 			current[b.name] = true
 		}
 		for _, b := range kind.blocks(desired) {
-			mentioned[b.name], mentioned[b.from] = true, true
+			mentioned[b.name] = true
+			mentioned[b.from] = true
 			added[b.name] = !b.absent && !current[b.name] && !current[b.from]
 		}
 		for _, removed := range kind.blocks(rec.Spec) {

@@ -11,7 +11,8 @@ import (
 // differences between their inputs. Files are listed without their digests. Neither result is nil. Inputs are compared
 // only if both revisions recorded them. A rollback or a change through the API records no inputs.
 func RevisionChanges(from, to state.Revision) (changes, inputs []Change) {
-	changes, inputs = allChanges(from.Spec, to.Spec), []Change{}
+	changes = allChanges(from.Spec, to.Spec)
+	inputs = []Change{}
 	recorded := func(r state.Revision) bool { return r.Origin != nil || len(r.Inputs.Variables)+len(r.Inputs.Files) > 0 }
 	if !recorded(from) || !recorded(to) {
 		return changes, inputs
@@ -21,7 +22,8 @@ func RevisionChanges(from, to state.Revision) (changes, inputs []Change) {
 	}
 	if files := attributeChanges(from.Inputs.Files, to.Inputs.Files, nil, nil); len(files) > 0 {
 		for i := range files {
-			files[i].Old, files[i].New = "", ""
+			files[i].Old = ""
+			files[i].New = ""
 		}
 		inputs = append(inputs, Change{Action: ActionUpdate, Object: "files", Attributes: files})
 	}
@@ -43,7 +45,8 @@ func allChanges(before, after *spec.Cluster) []Change {
 	objects, _ := objectChanges(before, after, 0)
 	for _, c := range objects {
 		if c.Destroys != "" {
-			c.Action, c.Destroys = ActionUpdate, ""
+			c.Action = ActionUpdate
+			c.Destroys = ""
 			c.Attributes = []Attribute{{Action: ActionUpdate, Name: "ensure", Old: spec.Present, New: spec.Absent}}
 		}
 		changes = append(changes, c)

@@ -29,7 +29,9 @@ func (d *syncPlanner) planSync() {
 	full := d.fullSyncSet()
 	sets := d.rec.Sync
 	next, ready := d.nextSyncSet(full)
-	if sets.Settled() && state.EqualSyncSets(sets.Current, full) && (!ready || state.EqualSyncSets(next, full)) {
+	hasFullSet := sets.Settled() && state.EqualSyncSets(sets.Current, full)
+	mustLeaveFullSet := ready && !state.EqualSyncSets(next, full)
+	if hasFullSet && !mustLeaveFullSet {
 		return
 	}
 	primary := d.primary.Name
@@ -43,18 +45,23 @@ func (d *syncPlanner) planSync() {
 	laggard := d.laggardIn(next)
 	if partial := d.withoutLaggards(next); laggard != "" && partial.K > newest.K {
 		// Degraded replication regains the copies that it can have without waiting.
-		next, laggard = partial, ""
+		next = partial
+		laggard = ""
 	}
+	primaryWorks := d.primaryTakesWrites() && current.Role() == state.RolePrimary
 	switch {
 	case !sets.Settled() && d.syncSetEffective(current, newest):
+		// This retires the earlier sets. state.Transition does not repeat the proof, so S2 depends on this condition.
 		s.change = &state.StateChange{Sync: &newest, SyncActivated: true}
 	case ready && laggard != "":
 		s.WaitingFor = state.StandbyToCatchUp(laggard)
-	case ready && !state.EqualSyncSets(newest, next) && d.primaryTakesWrites() && current.Role() == state.RolePrimary:
+	case ready && !state.EqualSyncSets(newest, next) && primaryWorks:
+		// One entry records the set and assigns it, so the primary never uses a set that a failover would overlook.
 		current.Serial++
 		current.Settings = maps.Clone(current.Settings)
 		pgconf.SetSyncSet(current.Settings, next)
 		if current.Adoption() != nil {
+			// The sync set replaces the adoption's wait for standbys of any name.
 			adoption := *current.Adoption()
 			adoption.SyncStandbys = 0
 			current.Data.Origin = adoption.Origin()
@@ -62,6 +69,7 @@ func (d *syncPlanner) planSync() {
 		s.Summary = "make " + describeSyncSet(next)
 		s.change = &state.StateChange{Sync: &next, Assignments: []state.Assignment{current}}
 	case !sets.Settled():
+		// The newest set is assigned, and has yet to be proven effective.
 	default:
 		s.After = d.out.planned(d.standbyStepIDs()...)
 		s.WaitingFor = d.syncWaitReason(full, next, s.After)
@@ -115,24 +123,35 @@ func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready
 		return full, true
 	}
 	next.K = full.K
-	members, confirming := d.rec.Sync.Current.Members, 0
-	starting, connecting, unreported, remaining := false, false, false, []string{}
+	members := d.rec.Sync.Current.Members
+	var (
+		remaining  []string // the current members that are also in the full set
+		confirming int      // how many of those stream
+		starting   bool     // a standby outside the set is about to start
+		connecting bool     // a standby outside the set runs, and is about to stream
+		unreported bool     // a node has yet to report to a new leader
+	)
 	for _, name := range full.Members {
 		view := d.obs.Nodes[name]
 		member := slices.Contains(members, name)
-		unreported = unreported || d.isMember(name) && !view.Reported && view.SinceReport < state.FirstReportLimit
+		if failover.AwaitingFirstReport(d.rec, d.obs, name) {
+			unreported = true
+		}
 		streams := d.canJoinSyncSet(name)
 		if member && streams {
 			confirming++
 		}
+		usable := view.Reachable && view.Report.Problem == nil && view.Report.Data.State == pg.DirCluster
+		mayStillConnect := view.Report.NotStreamingFor <= state.StreamLossLimit || d.obs.Nodes[d.primary.Name].NewlyWritable
 		switch {
 		case streams, member && !d.standbyLost(name):
 			next.Members = append(next.Members, name)
 		case d.rec.Assignments[name].Data.Spooled(): // it connects only after its replay
-		case !member && view.Reachable && view.Report.Problem == nil && view.Report.Data.State == pg.DirCluster &&
-			(view.Report.NotStreamingFor <= state.StreamLossLimit || d.obs.Nodes[d.primary.Name].NewlyWritable):
-			starting = starting || !view.Running()
-			connecting = connecting || view.Running() && view.Report.Server.Recovery && !d.diverged(name)
+		case member, !usable, !mayStillConnect: // it is not worth waiting for
+		case !view.Running():
+			starting = true
+		case view.Report.Server.Recovery && !d.diverged(name):
+			connecting = true
 		}
 		if member {
 			remaining = append(remaining, name)
@@ -146,8 +165,10 @@ func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready
 		next, ready = d.syncSetOnStandbyLoss(next, remaining, connecting)
 		return next, ready && !unreported
 	}
-	memberRemoved, commitsWait := len(remaining) < len(members), confirming < d.rec.Sync.Current.K
-	return next, (!starting || memberRemoved || commitsWait) && !unreported
+	memberRemoved := len(remaining) < len(members)
+	commitsWait := confirming < d.rec.Sync.Current.K
+	awaitsStart := starting && !memberRemoved && !commitsWait
+	return next, !awaitsStart && !unreported
 }
 
 // syncSetWithStandIns returns the sync set to use while too few sync candidates confirm commits. needed is false if
@@ -156,16 +177,21 @@ func (d *syncPlanner) syncSetWithStandIns() (set state.SyncSet, needed bool) {
 	if !d.primaryTakesWrites() || d.rec.Spec == nil {
 		return set, false
 	}
-	t, primary := d.topology(), d.primary.Name
-	set, enough := failover.SyncSetAmong(t, primary, d.confirmsNow)
-	if !failover.UsesStandIns(t, primary, set) {
+	topology := d.topology()
+	primary := d.primary.Name
+	set, enough := failover.SyncSetAmong(topology, primary, d.confirmsNow)
+	if !failover.UsesStandIns(topology, primary, set) {
 		return set, false
 	}
 	if !enough {
 		set.K = len(set.Members)
 		return set, d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade
 	}
-	return set, !set.ConfinedToZone(t, primary) || failover.MayStayInZone(d.rec) || failover.OtherZonesLost(d.rec, d.obs)
+	if !set.ConfinedToZone(topology, primary) {
+		return set, true
+	}
+	// Commits under this set would be lost with the primary's zone, so a stalled link does not justify it.
+	return set, failover.MayStayInZone(d.rec) || failover.OtherZonesLost(d.rec, d.obs)
 }
 
 // confirmsNow reports whether commits that depend on a standby would wait at most briefly.
@@ -176,9 +202,8 @@ func (d *syncPlanner) confirmsNow(name string) bool {
 	case slices.Contains(d.rec.Sync.Current.Members, name) && !d.standbyLost(name):
 		return true
 	}
-	return d.canJoinSyncSet(name) && slices.ContainsFunc(d.obs.Nodes[d.primary.Name].Report.Server.Senders, func(s pg.WALSender) bool {
-		return s.Application == pg.ApplicationName(name) && s.State == "streaming"
-	})
+	caughtUp := func(s pg.WALSender) bool { return s.Application == pg.ApplicationName(name) && s.State == "streaming" }
+	return d.canJoinSyncSet(name) && slices.ContainsFunc(d.obs.Nodes[d.primary.Name].Report.Server.Senders, caughtUp)
 }
 
 // syncSetOnStandbyLoss returns the results of nextSyncSet while there are fewer standbys than commits must wait for.
@@ -191,6 +216,7 @@ func (d *syncPlanner) syncSetOnStandbyLoss(next state.SyncSet, remaining []strin
 	if d.dependsOnRemoved() {
 		return d.rec.Sync.Current, true
 	}
+	// The lost members stay, so that commits wait for them and continue as soon as they return.
 	for _, name := range remaining {
 		if !slices.Contains(next.Members, name) {
 			next.Members = append(next.Members, name)
@@ -227,18 +253,22 @@ func (d *syncPlanner) standbyStepIDs() []string {
 // reload, it reads its new configuration before it processes the reply.
 func (d *syncPlanner) syncSetEffective(current state.Assignment, set state.SyncSet) bool {
 	view := d.obs.Nodes[d.primary.Name]
-	r, names := view.Report, pgconf.SyncNames(set)
-	runs := view.HasApplied(current) && !r.Server.Recovery && r.SyncEffectiveLSN != 0 &&
-		current.Settings[pgconf.SyncNamesSetting] == names && r.Server.Settings[pgconf.SyncNamesSetting] == names
+	report := view.Report
+	names := pgconf.SyncNames(set)
+	observed := view.HasApplied(current) && !report.Server.Recovery && report.SyncEffectiveLSN != 0
+	assigned := current.Settings[pgconf.SyncNamesSetting] == names
+	loaded := report.Server.Settings[pgconf.SyncNamesSetting] == names
 	flushed := 0
 	for _, member := range set.Members {
-		if slices.ContainsFunc(r.Server.Senders, func(s pg.WALSender) bool {
-			return s.Application == pg.ApplicationName(member) && s.State == "streaming" && s.FlushLSN >= r.SyncEffectiveLSN
-		}) {
+		hasFlushed := func(s pg.WALSender) bool {
+			streams := s.Application == pg.ApplicationName(member) && s.State == "streaming"
+			return streams && s.FlushLSN >= report.SyncEffectiveLSN
+		}
+		if slices.ContainsFunc(report.Server.Senders, hasFlushed) {
 			flushed++
 		}
 	}
-	return runs && flushed >= set.K
+	return observed && assigned && loaded && flushed >= set.K
 }
 
 func describeSyncSet(s state.SyncSet) string {
@@ -268,23 +298,23 @@ func StopReplicationBlocker(rec *state.Record, obs state.Observed, node string) 
 		return fmt.Sprintf("without node %s, commits would wait for node %s, which is %s behind: try again when it has "+
 			"caught up (ramctrl replication status)", node, laggard, obs.Nodes[laggard].CommitLag)
 	}
-	r := rec.Spec.Replication
-	if r.Mode != spec.ModeQuorum || r.OnStandbyLoss == spec.OnStandbyLossDegrade {
+	replication := rec.Spec.Replication
+	if replication.Mode != spec.ModeQuorum || replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
 		return ""
 	}
 	left := 0
 	for _, n := range rec.Spec.Nodes {
 		_, stopped := rec.StoppedReplication[n.Name] // it may still stream for a moment
-		if n.Name != node && !stopped && rec.Topology().MayConfirm(n, rec.Primary) &&
-			obs.Nodes[n.Name].StreamingFrom(rec.Assignments[n.Name].Upstream()) {
+		streams := !stopped && obs.Nodes[n.Name].StreamingFrom(rec.Assignments[n.Name].Upstream())
+		if n.Name != node && rec.Topology().MayConfirm(n, rec.Primary) && streams {
 			left++
 		}
 	}
-	if left >= r.SyncStandbys {
+	if left >= replication.SyncStandbys {
 		return ""
 	}
 	return fmt.Sprintf("commits would wait forever: replication.sync_standbys is %d, and without node %s there "+
 		"would be %s. Wait until another standby streams, or allow fewer with on_standby_loss = \"degrade\" "+
 		"in the spec",
-		r.SyncStandbys, node, state.Count(left, "standby"))
+		replication.SyncStandbys, node, state.Count(left, "standby"))
 }

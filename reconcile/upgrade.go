@@ -13,22 +13,25 @@ import (
 
 // versionRejection returns why the cluster cannot move to the major version of a spec, or an empty string.
 func versionRejection(rec *state.Record, desired *spec.Cluster) string {
-	now, wanted, u := rec.System().Version, desired.Postgres.Version, rec.Upgrade
+	running := rec.System().Version
+	wanted := desired.Postgres.Version
+	upgrade := rec.Upgrade
 	switch {
 	case rec.SystemID == 0:
+		// A cluster without data can begin with any version.
 	case desired.ReleaseTo != "" && rec.UpgradeFor(desired) != nil:
 		return "the servers cannot be released during a major upgrade: finalize it, or set postgres.version back first"
 	case rec.RemovedDuringUpgrade(desired) != "":
 		return fmt.Sprintf("node %s cannot be removed while %s", rec.RemovedDuringUpgrade(desired),
 			rec.Admit(state.ToPlan))
-	case wanted < now && rec.Upgraded() && wanted == u.From.Version && u.Fallback != "":
+	case wanted < running && rec.Upgraded() && wanted == upgrade.From.Version && upgrade.Fallback != "":
 		return fmt.Sprintf("postgres.version cannot return from %d to %d by a change of the spec, because that discards "+
-			"the writes since the upgrade: run ramctrl upgrade rollback first, or keep %[1]d", now, wanted)
-	case wanted < now:
+			"the writes since the upgrade: run ramctrl upgrade rollback first, or keep %[1]d", running, wanted)
+	case wanted < running:
 		return fmt.Sprintf("postgres.version cannot change from %d to %d, because PostgreSQL has no downgrade: keep "+
-			"%[1]d, or restore a backup of PostgreSQL %[2]d into a new cluster", now, wanted)
-	case wanted > now && rec.Upgraded():
-		return fmt.Sprintf("the upgrade to PostgreSQL %d is not complete: run ramctrl upgrade finalize first", now)
+			"%[1]d, or restore a backup of PostgreSQL %[2]d into a new cluster", running, wanted)
+	case wanted > running && rec.Upgraded():
+		return fmt.Sprintf("the upgrade to PostgreSQL %d is not complete: run ramctrl upgrade finalize first", running)
 	}
 	return ""
 }

@@ -15,7 +15,8 @@ func (d *builder) closedWindow() *state.WindowWait {
 		windows := d.rec.Windows(d.written, d.obs.IgnoreWindows)
 		// Allow twice the measured duration for a major upgrade, as for a restart.
 		expected := max(d.rec.ExpectedRestart(), (2 * majorupgrade.ExpectedPause(d.written, d.rec, d.obs)).Round(time.Second))
-		d.window, d.windowKnown = state.AwaitWindow(windows, d.obs.Now, expected), true
+		d.window = state.AwaitWindow(windows, d.obs.Now, expected)
+		d.windowKnown = true
 	}
 	return d.window
 }
@@ -25,7 +26,10 @@ func (d *builder) gate(s *Step) {
 	if s.Disruption == state.DisruptsNothing || !s.elective || d.closedWindow() == nil {
 		return
 	}
-	s.Deferred, s.WaitingFor, s.awaitsFinalize, s.change = true, d.window.String(), false, nil
+	s.Deferred = true
+	s.WaitingFor = d.window.String()
+	s.awaitsFinalize = false
+	s.change = nil
 	if d.plan.Window == nil && d.window.Window == "" {
 		d.block(state.CodeWindowTooShort, "", "no maintenance window is longer than a restart is expected to take (%s): "+
 			"lengthen a window and run ramctrl apply --now", d.window.Expected)
@@ -39,7 +43,8 @@ func (d *builder) deferDependents() {
 		changed = false
 		for i, s := range d.plan.Steps {
 			if !s.Deferred && slices.ContainsFunc(s.After, d.isDeferred) {
-				d.plan.Steps[i].Deferred, changed = true, true
+				d.plan.Steps[i].Deferred = true
+				changed = true
 			}
 		}
 	}

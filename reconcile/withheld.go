@@ -15,6 +15,7 @@ import (
 func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) state.Assignment {
 	current := d.rec.Assignments[n.Name]
 	if d.awaitsSlots(current, target) {
+		// PostgreSQL does not start with a logical slot and a lower wal_level.
 		target.Settings = maps.Clone(target.Settings)
 		pgconf.KeepWALLevel(target.Settings)
 	}
@@ -48,16 +49,19 @@ func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) st
 // for a window. Such changes stay out of the configuration files, so that a restart after a crash does not apply them,
 // and a later revision can withdraw them without a restart.
 func (d *restartPlanner) assignableNow(n spec.Node, next state.Assignment) state.Assignment {
-	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
+	view := d.obs.Nodes[n.Name]
+	current := d.rec.Assignments[n.Name]
 	if len(d.settingsNeedingRestart(current.Settings, next.Settings)) == 0 || d.out.closedWindow() == nil {
 		return next
 	}
 	// The new settings may be the remedy for a server that cannot start.
 	problem := view.Report.Problem
-	if view.Report.Rejected != nil || problem != nil && problem.Step == state.StepStart && !view.Running() || d.listensElsewhere(n) {
+	startFails := problem != nil && problem.Step == state.StepStart && !view.Running()
+	if view.Report.Rejected != nil || startFails || d.listensElsewhere(n) {
 		return next
 	}
-	next.Settings, next.Server.Port = d.deferRestartSettings(current.Settings, next.Settings), current.Server.Port
+	next.Settings = d.deferRestartSettings(current.Settings, next.Settings)
+	next.Server.Port = current.Server.Port
 	if n.Name != d.primary.Name {
 		d.raiseToMinimums(n, next.Settings)
 	}

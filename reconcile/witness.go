@@ -28,7 +28,9 @@ func (d *witnessPlanner) planWitnesses() {
 
 // planReceive plans to connect a WAL witness to the primary.
 func (d *witnessPlanner) planReceive(n spec.Node) {
-	view, current, primary := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name], d.primary.Name
+	view := d.obs.Nodes[n.Name]
+	current := d.rec.Assignments[n.Name]
+	primary := d.primary.Name
 	s := Step{
 		ID: state.StepFollow.ID(n.Name), Kind: state.StepFollow, Node: n.Name,
 		Summary: fmt.Sprintf("witness %s receives WAL from node %s", n.Name, primary),
@@ -55,7 +57,8 @@ func (d *witnessPlanner) planReceive(n spec.Node) {
 
 // witnessAssignment returns the assignment of a WAL witness. It is known once the primary can serve the witness.
 func (d *witnessPlanner) witnessAssignment(n spec.Node) (_ state.Assignment, known bool) {
-	view, primary := d.obs.Nodes[d.primary.Name], d.rec.Assignments[d.primary.Name]
+	view := d.obs.Nodes[d.primary.Name]
+	primary := d.rec.Assignments[d.primary.Name]
 	server := view.Report.Server
 	port, err := strconv.Atoi(server.Settings[pgconf.PortSetting]) // the assigned port may await a restart
 	primary.Server.Port = port
@@ -66,7 +69,8 @@ func (d *witnessPlanner) witnessAssignment(n spec.Node) (_ state.Assignment, kno
 
 // planDiscard plans to delete the WAL of a witness that no longer has wal = true, once no commit depends on that WAL.
 func (d *witnessPlanner) planDiscard(name string) {
-	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
+	view := d.obs.Nodes[name]
+	current := d.rec.Assignments[name]
 	discarding := current.Duty.Kind == state.DutyDiscard && view.Reachable && !view.Report.HasFinished(current)
 	if !current.HasWALStore() && !discarding {
 		return
@@ -79,6 +83,7 @@ func (d *witnessPlanner) planDiscard(name string) {
 	case discarding:
 		d.out.blockOnProblem(name)
 	case d.inSyncSet(name):
+		// It may have the only second copy of a commit (S2).
 		s.WaitingFor = outOfSyncNames(name)
 	default:
 		current.Serial++

@@ -12,7 +12,8 @@ import (
 // required: the agent does not start the server without a permit, and a restarted agent would not repeat the
 // confirmation.
 func HasSteppedDown(rec *state.Record, obs state.Observed) bool {
-	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
+	view := obs.Nodes[rec.Primary]
+	assigned := rec.Assignments[rec.Primary]
 	r := view.Report
 	confirmed := rec.SystemID != 0 || r.HasFinished(assigned)
 	return assigned.StepsDown() && view.Idle(assigned) && confirmed && r.Server.State == pg.ServerStopped
@@ -24,7 +25,8 @@ func HasSteppedDown(rec *state.Record, obs state.Observed) bool {
 func replaceAdoptedPrimary(rec *state.Record, obs state.Observed) NextAction {
 	primary := rec.Primary
 	if assigned := rec.Assignments[primary]; assigned.StepsDown() && rec.SystemID != 0 {
-		if AwaitingFirstReport(rec, obs, primary) || obs.Nodes[primary].Freshness(assigned) == state.Stale {
+		stale := obs.Nodes[primary].Freshness(assigned) == state.Stale
+		if AwaitingFirstReport(rec, obs, primary) || stale {
 			return NextAction{WaitingFor: fmt.Sprintf("ramd on node %s has yet to report whether PostgreSQL has stopped", primary)}
 		}
 	}
@@ -36,7 +38,9 @@ func replaceAdoptedPrimary(rec *state.Record, obs state.Observed) NextAction {
 	if AwaitingFirstReport(rec, obs, successor) {
 		return NextAction{WaitingFor: fmt.Sprintf("ramd on node %s has yet to report to this leader", successor)}
 	}
-	if view := obs.Nodes[successor]; stopped.ControlState != "shut down" || !view.Running() || !view.Report.Server.Recovery {
+	view := obs.Nodes[successor]
+	successorIsStandby := view.Running() && view.Report.Server.Recovery
+	if stopped.ControlState != "shut down" || !successorIsStandby {
 		return NextAction{}
 	}
 	next := begin(rec, state.Failover{
@@ -45,6 +49,7 @@ func replaceAdoptedPrimary(rec *state.Record, obs state.Observed) NextAction {
 	})
 	for i := range next.Assignments {
 		if a := &next.Assignments[i]; a.Node != rec.Primary && a.HoldsData() {
+			// Without the shutdown checkpoint on a standby, the old primary would be chosen again.
 			a.Duty.Replay.CatchUpTo = stopped.Checkpoint
 		}
 	}

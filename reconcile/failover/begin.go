@@ -32,7 +32,8 @@ type Consent struct {
 // counts only together with Loss.
 func (c Consent) WithStored(f *state.Failover) Consent {
 	if f != nil {
-		c.Loss, c.OldPrimaryStopped = c.Loss || f.AcceptLoss, c.OldPrimaryStopped || f.OldPrimaryStopped
+		c.Loss = c.Loss || f.AcceptLoss
+		c.OldPrimaryStopped = c.OldPrimaryStopped || f.OldPrimaryStopped
 	}
 	c.OldPrimaryStopped = c.OldPrimaryStopped && c.Loss
 	return c
@@ -54,9 +55,12 @@ func BeginRequested(rec *state.Record, kind state.FailoverKind, target string, c
 		})
 	}
 	f := *rec.Failover
-	f.Target, f.AcceptLoss, f.OldPrimaryStopped = cmp.Or(target, f.Target), consent.Loss, consent.OldPrimaryStopped
+	f.Target = cmp.Or(target, f.Target)
+	f.AcceptLoss = consent.Loss
+	f.OldPrimaryStopped = consent.OldPrimaryStopped
 	f.Transfers = nil // their sources may have been repaired, or have received more WAL
 	if kind == state.KindFailover {
+		// This turns a switchover into a failover, which does not wait for a clean shutdown.
 		f.Kind = state.KindFailover
 		if f.Phase == state.PhaseDrain {
 			f.Phase = state.PhaseChoose
@@ -75,7 +79,9 @@ func DetachAll(rec *state.Record) []state.Assignment {
 	list := detachAssignments(rec, rec.Term+1, state.Failover{Phase: state.PhaseChoose})
 	list = slices.DeleteFunc(list, state.Assignment.HasWALStore) // state.ResetCluster seals them
 	for i := range list {
-		list[i].Duty, list[i].Grant.PromoteLSN = state.Detach(state.Replay{}), 0 // their WAL is discarded
+		// Their WAL is discarded, so no position in it has to be reached.
+		list[i].Duty = state.Detach(state.Replay{})
+		list[i].Grant.PromoteLSN = 0
 		list[i].Grant.ResumeLSN = 0
 		list[i].AbandonSpool()
 	}
@@ -94,16 +100,19 @@ func detachAssignments(rec *state.Record, term uint64, f state.Failover) []state
 			list = append(list, a.Sealed(term))
 		}
 		unchanged := a.Detached() && a.Term == term && a.Draining() == drains
-		if !a.HoldsData() || unchanged || drains && name != f.OldPrimary {
+		keepsUpstream := drains && name != f.OldPrimary
+		if !a.HoldsData() || unchanged || keepsUpstream {
 			continue
 		}
 		var replay state.Replay
 		if rec.Spec != nil {
 			n, inSpec := rec.Spec.Node(name)
+			// A target in a passive site makes the nodes of that site promotable too.
 			replay.Finish = inSpec && (rec.Topology().MayPromote(n) || rec.Topology().Under(f.Target).MayPromote(n))
 		}
 		a.Serial++
-		a.Term, a.Duty = term, state.Detach(replay)
+		a.Term = term
+		a.Duty = state.Detach(replay)
 		if drains {
 			a.Duty = state.Drain(replay)
 		}
@@ -115,7 +124,8 @@ func detachAssignments(rec *state.Record, term uint64, f state.Failover) []state
 // awaitShutdown continues a switchover when the old primary has shut down, cannot be reached, or has
 // made no progress for shutdownTimeout. It does not wait for the last processes of the old server.
 func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
-	f, old := *rec.Failover, oldPrimaryOf(rec, obs)
+	f := *rec.Failover
+	old := oldPrimaryOf(rec, obs)
 	stopped := old.Dead || old.ShutDownCleanly
 	// It sends no heartbeats while it shuts down, and probes fail as soon as its postmaster has exited.
 	silence := min(obs.Primary.SinceContact, obs.Nodes[f.OldPrimary].SinceReport)
@@ -126,6 +136,7 @@ func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 	}
 	f.Phase = state.PhaseChoose
 	list := detachAssignments(rec, rec.Term, f)
+	// A stopped old primary keeps its assignment: a new one would make the report of its shutdown stale.
 	list = slices.DeleteFunc(list, func(a state.Assignment) bool { return a.Node == f.OldPrimary && stopped })
 	for i := range list {
 		if old.ShutDownCleanly && list[i].HoldsData() {
@@ -139,8 +150,8 @@ func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 // timeline. It wins ties, so it is replaced only if another node has more WAL or it fails.
 func beginBranch(rec *state.Record, reason string) *state.BeginFailover {
 	cmd := begin(rec, state.Failover{Kind: state.KindFailover, Phase: state.PhaseChoose, OldPrimary: rec.Primary, Reason: reason})
-	a := &cmd.Assignments[slices.IndexFunc(cmd.Assignments, func(a state.Assignment) bool { return a.Node == rec.Primary })]
-	keepOwnHistory(a)
+	i := slices.IndexFunc(cmd.Assignments, func(a state.Assignment) bool { return a.Node == rec.Primary })
+	keepOwnHistory(&cmd.Assignments[i])
 	return cmd
 }
 
@@ -152,7 +163,8 @@ func keepOwnHistory(a *state.Assignment) {
 
 // promoteDiverged lets a previous primary take part in the failover with its own history.
 func promoteDiverged(rec *state.Record, decision state.Decision) *state.BeginFailover {
-	f, node := *rec.Failover, decision.PromoteDiverged
+	f := *rec.Failover
+	node := decision.PromoteDiverged
 	f.Reason = decision.Reason
 	a := rec.Assignments[node]
 	a.Serial++

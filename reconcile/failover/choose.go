@@ -49,6 +49,7 @@ func rank(in state.FailoverInput) *chooser {
 	_, oldPromised := c.promiseOf(old.Node)
 	switch awaited := c.storageWaitReason(); {
 	case old.WAL.State == state.WALBranching && !oldPromised:
+		// Without the end of its WAL, it cannot be compared with the standbys.
 		c.wait("%s", old.WAL.Reason)
 	case in.Site != "":
 		c.chooseInTakeover()
@@ -61,7 +62,8 @@ func rank(in state.FailoverInput) *chooser {
 	default:
 		c.chooseByLease()
 	}
-	if d := c.decision; d.Chosen == "" && d.PromoteDiverged == "" && old.WAL.State == state.WALBehind && !c.expectsPromises() {
+	undecided := c.decision.Chosen == "" && c.decision.PromoteDiverged == ""
+	if undecided && old.WAL.State == state.WALBehind && !c.expectsPromises() {
 		c.chooseLastResort()
 	}
 	return c
@@ -109,10 +111,13 @@ func (c *chooser) lossless(n state.Candidate) (promotion.Grounds, *promotion.Obj
 	}
 	var objection *promotion.Objection
 	for _, g := range candidates {
-		switch o := c.verify(n.Node, g); {
-		case o == nil:
+		o := c.verify(n.Node, g)
+		if o == nil {
 			return g, nil
-		case objection == nil, !o.Is(promotion.NoGrounds) && n.CanBeChosen():
+		}
+		// NoGrounds only means that these grounds do not apply, which explains nothing about n.
+		moreSpecific := !o.Is(promotion.NoGrounds) && n.CanBeChosen()
+		if objection == nil || moreSpecific {
 			objection = o
 		}
 	}
@@ -130,10 +135,14 @@ func (c *chooser) promote(n state.Candidate, g promotion.Grounds, reason, loss s
 		return
 	}
 	c.decide(state.Decision{Chosen: n.Node, Grounds: g, Reason: reason, PossibleLoss: loss})
+
+	proofWaived := c.in.AcceptLoss && old.WAL.State == state.WALBranching
+	oldWALUnavailable := !old.DataIntact && !old.ShutDownCleanly && c.rule.Old.WAL < promotion.Acknowledged
 	switch {
-	case g == promotion.OwnWAL && (c.rule.Old.WAL == promotion.Unproven || c.in.AcceptLoss && old.WAL.State == state.WALBranching):
+	case g == promotion.OwnWAL && (c.rule.Old.WAL == promotion.Unproven || proofWaived):
 		c.decision.PossibleLoss = fmt.Sprintf("any writes that node %s has lost and only a missing standby has", old.Node)
-	case g == promotion.Quorum && !old.DataIntact && !old.ShutDownCleanly && c.rule.Old.WAL < promotion.Acknowledged:
+	case g == promotion.Quorum && oldWALUnavailable:
+		// Only that WAL could show whether a standby has returned from a snapshot.
 		c.decision.Warning = wording.ColdStart(old.Node, promotion.TrustedAfterColdStart(c.rule, n.Node))
 	}
 }
@@ -143,13 +152,15 @@ func (c *chooser) promote(n state.Candidate, g promotion.Grounds, reason, loss s
 func (c *chooser) restartOld(reason string) {
 	old := c.in.OldPrimary
 	pending := old.WAL.State == state.WALPending
-	abandonsStandbys := c.in.AcceptLoss && old.WAL.End != state.Position{} && !c.expectsPromises()
+	endKnown := old.WAL.End != state.Position{}
+	abandonsStandbys := c.in.AcceptLoss && endKnown && !c.expectsPromises()
 	switch {
 	case c.verify(old.Node, promotion.OwnWAL) == nil:
 		c.decide(state.Decision{Chosen: old.Node, Grounds: promotion.OwnWAL, Reason: reason})
 	case pending && !abandonsStandbys:
 		c.wait("%s", old.WAL.Reason)
 	case c.rule.Old.WAL == promotion.Acknowledged, c.rule.PermitsUnproven():
+		// An unseen node may have WAL that it lacks. On a new timeline, that WAL counts as diverged (S4).
 		c.branchOld()
 	default:
 		c.wait("%s; %s", old.WAL.Reason, startMissingNodes)
@@ -172,7 +183,8 @@ func (c *chooser) branch(node, reason string) {
 }
 
 func (c *chooser) decide(d state.Decision) {
-	d.Format, d.Term = state.FailoverFormat, c.in.Term
+	d.Format = state.FailoverFormat
+	d.Term = c.in.Term
 	c.decision = d
 }
 
@@ -182,10 +194,10 @@ func (c *chooser) compare(a, b state.Candidate) int {
 	branching := old.WAL.State == state.WALBranching
 	inOldZone := func(n state.Candidate) bool { return n.Zone != "" && n.Zone == old.Zone }
 	// The intact WAL of a damaged node may end on an earlier timeline than the one that it reports.
-	unfit := func(n state.Candidate) bool { return n.Damaged() && !c.in.AcceptLoss && c.rule.Synchronous() }
+	disqualified := func(n state.Candidate) bool { return n.Damaged() && !c.in.AcceptLoss && c.rule.Synchronous() }
 	return cmp.Or(
 		trueFirst(a.CanBeChosen(), b.CanBeChosen()),
-		trueFirst(!unfit(a), !unfit(b)),
+		trueFirst(!disqualified(a), !disqualified(b)),
 		highestFirst(a.Timeline, b.Timeline),
 		highestFirst(a.LSN, b.LSN),
 		trueFirst(!a.Damaged(), !b.Damaged()),
@@ -194,6 +206,7 @@ func (c *chooser) compare(a, b state.Candidate) int {
 		trueFirst(a.Unfit == "", b.Unfit == ""),
 		trueFirst(a.Replay == "", b.Replay == ""),
 		cmp.Compare(len(a.MissingSlots), len(b.MissingSlots)),
+		// The old primary comes first if it is branching, and otherwise last.
 		trueFirst((a.Node == old.Node) == branching, (b.Node == old.Node) == branching),
 		trueFirst(a.Unready == "", b.Unready == ""),
 		trueFirst(a.StorageFault == "", b.StorageFault == ""),
@@ -221,8 +234,8 @@ func trueFirst(a, b bool) int {
 
 // expectsPromises reports whether a reachable node may still promise before the timeout.
 func (c *chooser) expectsPromises() bool {
-	return c.in.WaitedFor < c.in.WaitLimit &&
-		slices.ContainsFunc(c.in.Nodes, func(n state.Candidate) bool { return n.Reachable && !n.Promised && !n.IsBystander() })
+	mayPromise := func(n state.Candidate) bool { return n.Reachable && !n.Promised && !n.IsBystander() }
+	return c.in.WaitedFor < c.in.WaitLimit && slices.ContainsFunc(c.in.Nodes, mayPromise)
 }
 
 // promisedTarget returns the node that the operator requested, if it has promised and is eligible.

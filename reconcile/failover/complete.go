@@ -22,14 +22,18 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	// If a re-clone was assigned but has not happened, keep the existing data directory.
 	present := obs.Nodes[node].Report.Data.Generation
 	if present < primary.Data.Generation && primary.Data.MovedFrom != nil {
-		primary.Server.DataDir, primary.Data.MovedFrom = *primary.Data.MovedFrom, nil
+		primary.Server.DataDir = *primary.Data.MovedFrom
+		primary.Data.MovedFrom = nil
 	}
 	// If that directory is lost, a backup must not replace it: the archive may lack acknowledged writes (S2).
-	primary.Data.Generation, primary.Data.Source = present, state.DataSource{}
+	primary.Data.Generation = present
+	primary.Data.Source = state.DataSource{}
 	// Likewise, a restart that was assigned to the standby must not interrupt the new primary.
 	primary.Restart = obs.Nodes[node].Report.WithdrawnRestart(primary)
-	primary.Term, primary.StopReceiver = rec.Term, false
-	primary.Delay, primary.Data.CascadeTimeline = 0, 0
+	primary.Term = rec.Term
+	primary.StopReceiver = false
+	primary.Delay = 0
+	primary.Data.CascadeTimeline = 0
 	// A stopped server reports no position.
 	primary.Grant.PromoteLSN = cmp.Or(obs.Nodes[node].Report.Server.ReplayLSN, primary.Grant.PromoteLSN)
 	primary.Settings = maps.Clone(primary.Settings)
@@ -42,7 +46,10 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		if mayHideTimeline(rec, obs, in) {
 			cmd.Timeline++
 		}
-		if replaces && branched || chosen.Damaged() || chosen.Timeline+1 != cmd.Timeline {
+		leavesOlderHistory := replaces && branched
+		// The intact WAL of a damaged node may end on an earlier timeline than the one that it reports.
+		mayHaveOtherParent := leavesOlderHistory || chosen.Damaged() || chosen.Timeline+1 != cmd.Timeline
+		if mayHaveOtherParent {
 			// The new timeline does not branch from the timeline whose ID precedes it. The planner checks for
 			// divergence on every standby that is more than one timeline behind, so skipping an ID makes it check all
 			// standbys.
@@ -63,7 +70,9 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		}
 		a := rec.Assignments[n.Node]
 		a.Serial++
-		a.Grant.PromoteLSN, a.Data.CascadeTimeline = 0, 0
+		a.Grant.PromoteLSN = 0
+		a.Data.CascadeTimeline = 0
+		// PostgreSQL connects to the new primary only after it has replayed its own WAL.
 		lags := n.Unreplayed > 0 || n.Replay != "" || obs.Nodes[n.Node].Report.Server.ReplayPaused
 		a.Duty = state.Follow{
 			Upstream:     state.UpstreamOf(n.Node, node, primary.Server.Host, primary.Server.Port),
@@ -87,7 +96,8 @@ func WithdrawStaged(rec *state.Record, next []state.Assignment) []state.Assignme
 		i := slices.IndexFunc(next, func(n state.Assignment) bool { return n.Node == name })
 		if i < 0 {
 			a.Serial++
-			i, next = len(next), append(next, a)
+			i = len(next)
+			next = append(next, a)
 		}
 		next[i].Data.Source = state.DataSource{}
 	}
@@ -114,11 +124,14 @@ func NextTimeline(rec *state.Record, obs state.Observed) pg.Timeline {
 // mayHideTimeline reports whether a promotable cascading standby may be on a timeline that no report shows. It would
 // have followed its upstream through a manual promotion, and both nodes would be unreachable.
 func mayHideTimeline(rec *state.Record, obs state.Observed, in state.FailoverInput) bool {
-	unreachable, cascaded := 0, false
+	unreachable := 0
+	cascaded := false
 	for _, n := range in.Nodes {
 		if !obs.Nodes[n.Node].Reachable {
 			unreachable++
-			cascaded = cascaded || n.CanBeChosen() && rec.Assignments[n.Node].Data.CascadeTimeline != 0
+			if n.CanBeChosen() && rec.Assignments[n.Node].Data.CascadeTimeline != 0 {
+				cascaded = true
+			}
 		}
 	}
 	return cascaded && unreachable >= 2
@@ -141,8 +154,12 @@ func canFollow(n state.Candidate, in state.FailoverInput, node string) bool {
 	if n.Damaged() || chosen.Damaged() {
 		return false
 	}
-	if node == old.Node && old.WAL.State != state.WALBranching && !(isStandby && chosen.ColdStart) {
+	// After a cold start, the old primary may lack WAL that it has sent.
+	mayLackSentWAL := old.WAL.State == state.WALBranching || isStandby && chosen.ColdStart
+	if node == old.Node && !mayLackSentWAL {
 		return n.Promised
 	}
-	return (n.Promised || n.Reachable && old.EndsWithin(chosen)) && n.Timeline == chosen.Timeline && n.LSN <= chosen.LSN
+	cannotOvertake := n.Promised || n.Reachable && old.EndsWithin(chosen)
+	notAhead := n.Timeline == chosen.Timeline && n.LSN <= chosen.LSN
+	return cannotOvertake && notAhead
 }

@@ -42,11 +42,13 @@ type NextAction struct {
 
 // Decide returns the next action. The leader calls it whenever it has observed something new.
 func Decide(rec *state.Record, obs state.Observed) NextAction {
-	if rec.Spec == nil || rec.SystemID == 0 || !rec.Admits(state.ToChange) {
+	initialized := rec.Spec != nil && rec.SystemID != 0
+	if !initialized || !rec.Admits(state.ToChange) {
 		return NextAction{}
 	}
 	switch spools := advanceSpools(rec, obs); {
 	case spools != nil:
+		// This precedes a failover, because a node gives no promise until its spool has ended.
 		return NextAction{Spools: spools}
 	case !rec.Admits(state.ToFailOver) && !rec.Releasing(): // a release still restarts its primary
 		return renewPermit(rec, obs)
@@ -64,16 +66,16 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 	case previous != "" && !rec.Assignments[previous].KeepsOwnHistory():
 		return NextAction{Begin: promoteDiverged(rec, decision)}
 	case decision.Transfer.To != "" && !obs.Nodes[decision.Transfer.To].RunsAsStandby():
+		// It has promised, but fetches nothing until its server runs again.
 		return NextAction{WaitingFor: decision.Reason, RevokeLeases: !in.OldPrimary.Dead}
 	case decision.Transfer.To != "":
 		return NextAction{Begin: beginTransfer(rec, decision.Transfer)}
 	case decision.AwaitReplay != "" && !rec.Assignments[decision.AwaitReplay].FinishesReplay():
 		return NextAction{Begin: requestReplay(rec, decision.AwaitReplay)}
 	case decision.Chosen == "":
-		return NextAction{
-			WaitingFor: decision.Reason, RevokeLeases: !in.OldPrimary.Dead && !in.OldPrimary.ShutDownCleanly,
-			Recovering: decision.AwaitReplay != "" && candidateNamed(in, decision.AwaitReplay).Replay == "",
-		}
+		oldMayCommit := !in.OldPrimary.Dead && !in.OldPrimary.ShutDownCleanly
+		replayWorks := decision.AwaitReplay != "" && candidateNamed(in, decision.AwaitReplay).Replay == ""
+		return NextAction{WaitingFor: decision.Reason, RevokeLeases: oldMayCommit, Recovering: replayWorks}
 	}
 	if late := latePromise(rec, obs, in, decision.Chosen); late != "" {
 		return NextAction{WaitingFor: "node " + late + " is about to disconnect from the old primary"}
@@ -85,7 +87,8 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 // promoted, a failover begins. Otherwise a stopped primary is restarted.
 func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	assigned := rec.Assignments[rec.Primary]
-	if assigned.Role() != state.RolePrimary || assigned.Release() != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
+	released := assigned.Release() != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != ""
+	if assigned.Role() != state.RolePrimary || released {
 		return NextAction{}
 	}
 	failure, dead := liveness.PrimaryFailure(rec, obs)
@@ -97,7 +100,8 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	}
 	if failure == "" {
 		next := NextAction{ProbePrimary: liveness.ShouldProbe(rec, obs), Evict: leaveFullDisk(rec, obs)}
-		if next.Urgent = next.Evict != nil; !next.Urgent {
+		next.Urgent = next.Evict != nil // PostgreSQL is about to stop for lack of space
+		if !next.Urgent {
 			next.Evict = cmp.Or(leaveLostEndpoint(rec, obs), evictRemovedPrimary(rec, obs))
 		}
 		return next
@@ -110,19 +114,25 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 
 // restartOrReplace decides the next action for a stopped primary that has a data directory.
 func restartOrReplace(rec *state.Record, obs state.Observed, failure string) NextAction {
-	wal, automatic := checkWAL(rec, obs), rec.Spec.Failover.Automatic
+	wal := checkWAL(rec, obs)
+	automatic := rec.Spec.Failover.Automatic
 	hasSuccessor := automatic && successorBlocker(rec, obs) == ""
 	switch {
+	// A primary that has lost WAL must not continue its timeline (S4).
 	case wal.State == state.WALBehind && hasSuccessor:
 		return beginFailover(rec, wal.Reason)
 	case wal.State == state.WALBehind && automatic && state.Synchronous(rec.Sync.All()):
 		return NextAction{WaitingFor: fmt.Sprintf("%s; %s; %s", wal.Reason, successorBlocker(rec, obs), startMissingNodes)}
 	case wal.State == state.WALBehind:
 		return replacePrimary(rec, obs, wal.Reason, true)
+
 	case hasSuccessor && !prefersRestart(rec, obs):
 		return beginFailover(rec, failure)
 	case automatic && !hasSuccessor && anyAwaitingFirstReport(rec, obs):
+		// A successor may be among the nodes that have yet to report.
 		return NextAction{WaitingFor: failure + notAllReported}
+
+	// How it continues depends on what is proven about its WAL.
 	case wal.State == state.WALComplete:
 		return NextAction{Restart: restartPrimary(rec, obs)}
 	case wal.State == state.WALPending:
@@ -130,6 +140,7 @@ func restartOrReplace(rec *state.Record, obs state.Observed, failure string) Nex
 	case wal.State == state.WALAcknowledged:
 		return NextAction{Begin: beginBranch(rec, wal.Reason)}
 	case hasSuccessor, automatic && Expect(rec, obs, state.KindFailover, "", false).Case().PermitsUnproven():
+		// Its WAL is unproven. A failover either replaces it, or gives it a new timeline.
 		return beginFailover(rec, wal.Reason)
 	}
 	return NextAction{WaitingFor: wal.Reason + "; " + startMissingNodes}
@@ -143,6 +154,7 @@ func prefersRestart(rec *state.Record, obs state.Observed) bool {
 	}
 	// Without a sync quorum a failover may lose writes. With a spool, it waits for the replay of a backlog.
 	costly := !state.Synchronous(rec.Sync.All()) || anySpools(rec)
+	// If a restart has been tried already, another would probably not help.
 	return costly && !rec.Assignments[rec.Primary].Duty.Primary.RestartedInPlace
 }
 
@@ -167,7 +179,8 @@ func replacePrimary(rec *state.Record, obs state.Observed, failure string, dead 
 // RestoreAdvice returns the next action for a failed primary whose standbys have yet to be cloned after a restore. It
 // returns an empty string if a standby may have the restored data. No decision depends on it.
 func RestoreAdvice(rec *state.Record, obs state.Observed) string {
-	primary, outdated := liveness.MonitoredNode(rec), false
+	primary := liveness.MonitoredNode(rec)
+	outdated := false
 	for _, n := range rec.DataNodes() {
 		switch view := obs.Nodes[n.Name]; {
 		case n.Name == primary:
@@ -193,7 +206,8 @@ func beginFailover(rec *state.Record, reason string) NextAction {
 // renewPermit replaces a permit that an operation has issued, and that a cold start has invalidated before its use. The
 // operation controls the primary's data, so only evidence against that data counts.
 func renewPermit(rec *state.Record, obs state.Observed) NextAction {
-	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
+	view := obs.Nodes[rec.Primary]
+	assigned := rec.Assignments[rec.Primary]
 	r := view.Report
 	idle := view.Idle(assigned) && r.Server.State == pg.ServerStopped
 	invalidated := assigned.MayStart(r.UsedStartPermit) && !r.HasValidPermit(assigned)
@@ -201,7 +215,8 @@ func renewPermit(rec *state.Record, obs state.Observed) NextAction {
 	if !awaitsStart || !idle || !invalidated {
 		return NextAction{}
 	}
-	if reading := r.WALEnd != nil && r.WALEnd.LSN == 0; reading || checkWAL(rec, obs).State == state.WALBehind {
+	readsWAL := r.WALEnd != nil && r.WALEnd.LSN == 0
+	if readsWAL || checkWAL(rec, obs).State == state.WALBehind {
 		return NextAction{}
 	}
 	return NextAction{Restart: restartPrimary(rec, obs)}
@@ -223,15 +238,17 @@ func hasIntactData(rec *state.Record, obs state.Observed) bool {
 // because it had the most WAL. It returns nil until another standby has caught up.
 func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	primary := obs.Nodes[rec.Primary]
-	if _, inSpec := rec.Spec.Node(rec.Primary); inSpec || !rec.Spec.Failover.Automatic || !primary.Running() ||
-		primary.Report.Server.Recovery {
+	_, inSpec := rec.Spec.Node(rec.Primary)
+	writable := primary.Running() && !primary.Report.Server.Recovery
+	if inSpec || !rec.Spec.Failover.Automatic || !writable {
 		return nil
 	}
 	promotable := func(n spec.Node) bool {
-		view := obs.Nodes[n.Name]
-		return rec.Topology().MayPromote(n) && !rec.Unfit.Has(n.Name) && Replicates(rec, obs, n.Name) &&
-			len(rec.Slots.MissingOn(view.Report.Server)) == 0 &&
-			state.ReplayLag(n.Name, view.Report.Server, primary.Report.Server) <= MaxSwitchoverLag
+		standby := obs.Nodes[n.Name].Report.Server
+		eligible := rec.Topology().MayPromote(n) && !rec.Unfit.Has(n.Name)
+		hasSlots := len(rec.Slots.MissingOn(standby)) == 0
+		caughtUp := state.ReplayLag(n.Name, standby, primary.Report.Server) <= MaxSwitchoverLag
+		return eligible && Replicates(rec, obs, n.Name) && hasSlots && caughtUp
 	}
 	if !slices.ContainsFunc(rec.Spec.Nodes, promotable) {
 		return nil
@@ -255,7 +272,7 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 		obs.Nodes[name] = view
 	}
 	c := newChooser(Expect(rec, obs, state.KindFailover, "", false))
-	c.rule.Confirmed = 0
+	c.rule.Confirmed = 0 // the standbys' reports may be older than the watermark
 	_, _, hasRemoved := c.removedSuccessor()
 	best := c.best()
 	_, objection := c.lossless(best)
@@ -263,6 +280,7 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 	isSuccessor := func(n state.Candidate) bool { return n.CanBeChosen() && n.Node != rec.Primary }
 	switch {
 	case hasRemoved && c.rule.Synchronous():
+		return "" // a node that is no longer in the spec can be promoted temporarily
 	case !slices.ContainsFunc(c.promised, isSuccessor):
 		return "no standby can be promoted"
 	case best.Node == rec.Primary:
@@ -270,6 +288,7 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 	case objection.Is(promotion.TooFewPromises):
 		return "to lose no acknowledged write, " + wording.Objection(c.in, best, objection)
 	case c.rule.Synchronous():
+		return "" // the remaining objections concern only a choice by lease
 	case lease.Is(promotion.NoGrounds):
 		return "synchronous replication is not active, so only this node has every acknowledged write"
 	case lease.Is(promotion.ExceedsMaxLag):

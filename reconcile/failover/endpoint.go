@@ -12,9 +12,14 @@ import (
 // carrier moves nothing, and unless the next primary is ready. The old one is not, so switchovers cannot loop.
 func leaveLostEndpoint(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	primary := obs.Nodes[rec.Primary]
-	e := primary.Report.Endpoint
-	lost := primary.Running() && e != nil && e.Problem != "" && !e.HasAddress
-	if !lost || !rec.Spec.Endpoint.HasAddress() || rec.Spec.EndpointIsPooled() || !rec.Spec.Failover.Automatic {
+	endpoint := primary.Report.Endpoint
+	lost := primary.Running() && endpoint != nil && endpoint.Problem != "" && !endpoint.HasAddress
+	if !lost {
+		return nil
+	}
+	// A pooled endpoint moves to another node without a switchover.
+	addressFollowsPrimary := rec.Spec.Endpoint.HasAddress() && !rec.Spec.EndpointIsPooled()
+	if !addressFollowsPrimary || !rec.Spec.Failover.Automatic {
 		return nil
 	}
 	next := Predict(Expect(rec, obs, state.KindSwitchover, "", false)).Chosen
@@ -29,6 +34,6 @@ func leaveLostEndpoint(rec *state.Record, obs state.Observed) *state.BeginFailov
 	}
 	return begin(rec, state.Failover{
 		Kind: state.KindSwitchover, Phase: state.PhaseDrain, OldPrimary: rec.Primary, Target: next,
-		Reason: fmt.Sprintf("node %s cannot serve the endpoint: %s", rec.Primary, e.Problem),
+		Reason: fmt.Sprintf("node %s cannot serve the endpoint: %s", rec.Primary, endpoint.Problem),
 	})
 }

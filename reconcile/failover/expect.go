@@ -36,7 +36,7 @@ func Predict(in state.FailoverInput) Prediction {
 		p.MissingPromises = wording.Objection(in, c.best(), objection)
 	}
 	p.Quorum = c.rule.Synchronous() && p.MissingPromises == ""
-	c.rule.OldPrimaryStopped = false
+	c.rule.OldPrimaryStopped = false // Expect has only assumed the operator's confirmation
 	p.OldPrimaryMayCommit = c.rule.Fence() != nil
 	return p
 }
@@ -50,29 +50,35 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 		next.Term++
 	}
 	in := GatherInput(&next, obs)
-	in.WaitedFor = in.WaitLimit
+	in.WaitedFor = in.WaitLimit // so that the choice does not wait for further promises
 	if rec.Failover == nil && liveness.PromotionNotStarted(rec, obs, rec.Primary) {
 		in.OldPrimary.PromotionNotStarted = true
-		if in = in.WithTerms(&next); in.OldPrimary.PromotionNotStarted {
+		in = in.WithTerms(&next) // clears the flag unless the previous decision confirms it
+		if in.OldPrimary.PromotionNotStarted {
+			// It is still a standby, and will promise like the others.
 			n, _ := rec.Spec.Node(rec.Primary)
-			n.Name = rec.Primary
+			n.Name = rec.Primary // it may no longer be in the spec
 			in.Nodes = append(in.Nodes, newCandidate(rec, n, obs.Nodes[n.Name].Report))
 		}
 	}
-	old, primary := &in.OldPrimary, obs.Nodes[liveness.MonitoredNode(rec)]
+	old := &in.OldPrimary
+	primary := obs.Nodes[liveness.MonitoredNode(rec)]
 	if primary.Running() {
 		in.Confirmed = 0 // the standbys' reports may be older than the watermark
 	}
-	old.LeaseExpired, old.ShutDownCleanly = true, old.ShutDownCleanly || kind == state.KindSwitchover
+	old.LeaseExpired = true
+	old.ShutDownCleanly = old.ShutDownCleanly || kind == state.KindSwitchover
 	// A reachable agent stops its server. If a failover waits despite accepted data loss, the agent has failed to do so.
-	if data := primary.Report.Data; primary.Reachable && (rec.Failover == nil || !rec.Failover.AcceptLoss) {
+	failedToStop := rec.Failover != nil && rec.Failover.AcceptLoss
+	if primary.Reachable && !failedToStop {
+		data := primary.Report.Data
 		old.Dead = true
 		old.DataIntact = data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.Rewinding
 		if old.DataIntact && primary.Report.Server.State == pg.ServerStopped && rec.Failover == nil {
 			old.WAL = checkWAL(rec, obs)
 		}
 	}
-	end := old.LSN + 1
+	end := old.LSN + 1 // beyond the start of the last record, as OldPrimary.EndsWithin requires
 	for i, n := range in.Nodes {
 		view := obs.Nodes[n.Node]
 		n.NotPromisedReason = PromiseBlocker(rec, obs, kind, n.Node)
@@ -81,14 +87,19 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 		}
 		n.Promised = n.NotPromisedReason == ""
 		n.Reachable = n.Promised
-		if s := view.Report.Server; s.ReplayLSN != 0 && !n.Damaged() && s.ReplayLSN.Behind(s.LSN) > MaxSwitchoverLag {
-			n.Unreplayed = s.ReplayLSN.Behind(s.LSN) // a smaller backlog may be gone in a moment
+		server := view.Report.Server
+		backlog := server.ReplayLSN.Behind(server.LSN)
+		if server.ReplayLSN != 0 && !n.Damaged() && backlog > MaxSwitchoverLag {
+			n.Unreplayed = backlog // a smaller one may be gone in a moment
 		}
 		expectSpoolReplay(rec, view.Report, &n)
 		if WillNeedRewind(rec, view) && kind == state.KindFailover {
-			n.Promised, n.NeedsRewind, n.IntactOldPrimary = true, true, !view.Report.Data.Rewinding
+			n.Promised = true
+			n.NeedsRewind = true
+			n.IntactOldPrimary = !view.Report.Data.Rewinding
 			n.ManualPromotion = view.Report.ManualPromotion != nil
-			n.Timeline, n.LSN = max(view.Report.Data.Timeline, view.Report.Data.RecoveryTimeline), 0
+			n.Timeline = max(view.Report.Data.Timeline, view.Report.Data.RecoveryTimeline)
+			n.LSN = 0
 		}
 		if n.Promised {
 			end = max(end, n.LSN)
@@ -113,7 +124,8 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 
 // PromiseBlocker returns the reason why a node could not give its promise in a failover now, or an empty string.
 func PromiseBlocker(rec *state.Record, obs state.Observed, kind state.FailoverKind, node string) string {
-	view, assigned := obs.Nodes[node], rec.Assignments[node]
+	view := obs.Nodes[node]
+	assigned := rec.Assignments[node]
 	r := view.Report
 	switch {
 	case assigned.HasWALStore():
@@ -156,7 +168,8 @@ func WillNeedRewind(rec *state.Record, view state.NodeView) bool {
 // Replicates reports whether both ends report each replication connection between the primary and a standby. The
 // standby's report alone may predate a restart of the primary.
 func Replicates(rec *state.Record, obs state.Observed, node string) bool {
-	assigned, sender := rec.Assignments[node], rec.SenderOf(node)
+	assigned := rec.Assignments[node]
+	sender := rec.SenderOf(node)
 	if assigned.Cascaded() && !Replicates(rec, obs, sender) {
 		return false
 	}
@@ -166,5 +179,6 @@ func Replicates(rec *state.Record, obs state.Observed, node string) bool {
 	// An adopted standby keeps its original application_name until it reconnects, which it does with its own slot.
 	receiver := obs.Nodes[node].Report.Server.Receiver
 	reconnected := !assigned.KeepsOriginalUpstream() && receiver != nil && receiver.Slot == pg.SlotName(node)
-	return assigned.Adoption() != nil && !reconnected || obs.Nodes[sender].Report.Server.SendsTo(node)
+	mayHaveOtherName := assigned.Adoption() != nil && !reconnected
+	return mayHaveOtherName || obs.Nodes[sender].Report.Server.SendsTo(node)
 }

@@ -20,7 +20,8 @@ func (c *chooser) restartOldOrRequireLoss(problem string) {
 // restartOldOrPromotePrevious restarts the old primary if possible. Otherwise a previous primary can continue with its
 // own data. An operator must name that node, because all writes made since it was the primary are lost.
 func (c *chooser) restartOldOrPromotePrevious(problem string) {
-	previous, old := c.intactPreviousPrimary(), c.in.OldPrimary.Node
+	previous := c.intactPreviousPrimary()
+	old := c.in.OldPrimary.Node
 	stuck := slices.IndexFunc(c.promised, func(n state.Candidate) bool {
 		return n.Promotable() && n.Replay == state.ReplayStuckAgain
 	})
@@ -51,7 +52,9 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 // writes made elsewhere since.
 func (c *chooser) targetIsManuallyPromoted() bool {
 	n, _ := c.promiseOf(c.in.Target)
-	return c.in.AcceptLoss && c.in.Kind == state.KindFailover && n.ManualPromotion && n.IntactOldPrimary && n.Promotable()
+	consented := c.in.AcceptLoss && c.in.Kind == state.KindFailover
+	usable := n.IntactOldPrimary && n.Promotable()
+	return consented && n.ManualPromotion && usable
 }
 
 // chooseManuallyPromoted lets a manually promoted node take part in the failover with its own history.
@@ -68,6 +71,7 @@ func (c *chooser) chooseManuallyPromoted() {
 func (c *chooser) chooseLastResort() {
 	switch old := c.in.OldPrimary; {
 	case c.in.AcceptLoss && !c.best().CanBeChosen() && old.Dead && old.DataIntact:
+		// No standby can be promoted, so the WAL that it still has is the best that remains.
 		c.branchOld()
 	case c.rule.Synchronous() && !c.in.AcceptLoss:
 		c.wait("%s; no standby is known to have every acknowledged write: %s", old.WAL.Reason, startMissingNodes)

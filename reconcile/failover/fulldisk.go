@@ -14,17 +14,27 @@ import (
 // switchovers cannot loop.
 func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	disk, full := obs.Nodes[rec.Primary].Report.FullDisk()
-	if !full || disk.Reserve > 0 || !rec.Spec.Failover.Automatic { // PostgreSQL needs the reserve to shut down
+	if !full || !rec.Spec.Failover.Automatic {
 		return nil
+	}
+	if disk.Reserve > 0 {
+		return nil // its ramd has yet to delete the reserve, and PostgreSQL needs that space to shut down
 	}
 	next := Predict(Expect(rec, obs, state.KindSwitchover, "", false)).Chosen
-	primary, standby := obs.Nodes[rec.Primary], obs.Nodes[next].Report.Server
-	if next == "" || next == rec.Primary || !primary.Running() || rec.Unfit.Has(next) || standby.ReplayStuck() {
+	primary := obs.Nodes[rec.Primary]
+	standby := obs.Nodes[next].Report.Server
+	hasSuccessor := next != "" && next != rec.Primary
+	if !hasSuccessor || !primary.Running() || rec.Unfit.Has(next) || standby.ReplayStuck() {
 		return nil
 	}
+	// A heartbeat may be newer than the report.
 	primary.Report.Server.LSN = max(primary.Report.Server.LSN, obs.Primary.LSN)
 	lags := state.Lag(next, standby, primary.Report.Server) > MaxSwitchoverLag
-	if lags || !hasRoom(obs.Nodes[next]) || wouldFillToo(obs.Nodes[next], disk) || !commitsContinue(rec, obs, next) {
+	if lags {
+		return nil
+	}
+	hasSpace := hasRoom(obs.Nodes[next]) && !wouldFillToo(obs.Nodes[next], disk)
+	if !hasSpace || !commitsContinue(rec, obs, next) {
 		return nil
 	}
 	return begin(rec, state.Failover{
@@ -55,32 +65,38 @@ func hasRoom(view state.NodeView) bool {
 // commitsContinue reports whether a new primary would have enough synchronous standbys with free disk space. Otherwise
 // writes would block there too.
 func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool {
-	r := rec.Spec.Replication
-	if r.Mode != spec.ModeQuorum || r.OnStandbyLoss == spec.OnStandbyLossDegrade {
+	replication := rec.Spec.Replication
+	if replication.Mode != spec.ModeQuorum || replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
 		return true
 	}
 	standbys := 0
 	for _, n := range rec.Spec.Nodes {
 		view := obs.Nodes[n.Name]
 		streams := view.StreamingFrom(rec.Assignments[n.Name].Upstream())
-		if rec.Topology().MayConfirm(n, primary) && (hasRoom(view) || n.IsWALWitness()) && streams {
+		storesMoreWAL := hasRoom(view) || n.IsWALWitness()
+		if rec.Topology().MayConfirm(n, primary) && storesMoreWAL && streams {
 			standbys++
 		}
 	}
-	return standbys >= r.SyncStandbys
+	return standbys >= replication.SyncStandbys
 }
 
 // storageWaitReason returns the reason why a switchover waits for another standby: the best standby that has promised
 // is unready, low on disk space, or has a storage fault. It returns an empty string if no better standby may still promise, or
 // after the timeout.
 func (c *chooser) storageWaitReason() string {
-	if c.in.Kind != state.KindSwitchover || c.in.Target != "" || c.in.WaitedFor >= c.in.WaitLimit || len(c.promised) == 0 {
+	switchoverToAny := c.in.Kind == state.KindSwitchover && c.in.Target == ""
+	timedOut := c.in.WaitedFor >= c.in.WaitLimit
+	if !switchoverToAny || timedOut || len(c.promised) == 0 {
 		return ""
 	}
 	best := c.promised[0]
 	for _, n := range c.in.Nodes {
+		mayPromise := n.CanBeChosen() && n.Reachable && !n.Promised
+		if !mayPromise || n.StorageFault != "" {
+			continue
+		}
 		switch {
-		case !n.CanBeChosen() || !n.Reachable || n.Promised || n.StorageFault != "":
 		case best.Unready != "" && n.Unready == "":
 			return fmt.Sprintf("node %s, which is ready to be the primary, must first receive all WAL that node %s has", n.Node, best.Node)
 		case best.StorageFault != "":

@@ -25,33 +25,36 @@ const UnverifiedTimeline = "it has followed another standby to a timeline that m
 
 // GatherInput collects everything that ChoosePrimary depends on. A failover must be in progress.
 func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
-	f := rec.Failover
+	failover := rec.Failover
 	in := state.FailoverInput{WaitedFor: obs.Primary.PromisesRequestedFor, WaitLimit: promiseTimeout}
 	in.OldPrimary = oldPrimaryOf(rec, obs)
 	branching := in.OldPrimary.WAL.State == state.WALBranching
-	in.OldPrimary.PromotionNotStarted = neverPromoted(rec, obs) && !branching && in.OldPrimary.Dead &&
-		liveness.PromotionNotStarted(rec, obs, f.OldPrimary)
+	remainedStandby := neverPromoted(rec, obs) && !branching && in.OldPrimary.Dead
+	in.OldPrimary.PromotionNotStarted = remainedStandby && liveness.PromotionNotStarted(rec, obs, failover.OldPrimary)
 	in = in.WithTerms(rec)
 	in.Transfers = endedTransfers(rec, obs)
 	for _, n := range rec.DataNodes() {
-		if n.Name == f.OldPrimary && branching {
+		if n.Name == failover.OldPrimary && branching {
 			n.Priority = max(n.Priority, 1) // it would have been restarted whatever its priority
 		}
-		if n.Name != f.OldPrimary || neverPromoted(rec, obs) {
+		if n.Name != failover.OldPrimary || neverPromoted(rec, obs) {
 			in.Nodes = append(in.Nodes, candidateOf(rec, obs, n))
 		}
 	}
-	ready := readiness.During(rec, obs, f.Kind, f.OldPrimary)
+	ready := readiness.During(rec, obs, failover.Kind, failover.OldPrimary)
 	for i, n := range in.Nodes {
 		in.Nodes[i].Unready, in.Nodes[i].Unchecked = ready.Obstacles(n.Node)
-		if f.Kind == state.KindSwitchover && n.Node == f.Target && rec.Passive(n.Node) && !n.Promised {
+		swapsSites := failover.Kind == state.KindSwitchover && n.Node == failover.Target && rec.Passive(n.Node)
+		if swapsSites && !n.Promised {
 			in.WaitLimit = SwapTimeout
 		}
-		if f.AcceptLoss && obs.Nodes[n.Node].Running() && rec.Assignments[n.Node].Data.Spooled() {
-			in.WaitLimit += in.WaitedFor // a choice without its promise would lose more than necessary
+		replaysSpool := obs.Nodes[n.Node].Running() && rec.Assignments[n.Node].Data.Spooled()
+		if failover.AcceptLoss && replaysSpool {
+			// A choice without its promise would lose more than necessary, so the limit recedes while it replays.
+			in.WaitLimit += in.WaitedFor
 		}
 	}
-	if f.Site != "" {
+	if failover.Site != "" {
 		restrictToSite(rec, &in)
 	}
 	in.Nodes = append(in.Nodes, witnessCandidates(rec, obs)...)
@@ -79,67 +82,84 @@ func newCandidate(rec *state.Record, n spec.Node, r state.Report) state.Candidat
 	return c
 }
 
+// candidateOf returns a data node as a candidate, with its promise or the reason why it has given none. S2 depends on
+// this function, because promotion.Verify trusts every promise.
 func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candidate {
-	view, assigned := obs.Nodes[n.Name], rec.Assignments[n.Name]
-	r := view.Report
-	c := newCandidate(rec, n, r)
-	usable := r.Data.State == pg.DirCluster && r.Data.SystemID == rec.SystemID && !r.Data.Rewinding &&
-		!rec.PredatesRestore(r.Data) && !isPreseeded(r) && !rec.OnOldVersion(n.Name)
+	view := obs.Nodes[n.Name]
+	assigned := rec.Assignments[n.Name]
+	report := view.Report
+	candidate := newCandidate(rec, n, report)
+	hasClusterData := report.Data.State == pg.DirCluster && report.Data.SystemID == rec.SystemID && !report.Data.Rewinding
+	outdated := rec.PredatesRestore(report.Data) || rec.OnOldVersion(n.Name)
+	usable := hasClusterData && !outdated && !isPreseeded(report)
 	unreported := AwaitingFirstReport(rec, obs, n.Name) && !rec.OnOldVersion(n.Name)
-	c.Reachable = assigned.Detached() && (unreported || view.Reachable && usable && r.Problem == nil)
+	works := view.Reachable && usable && report.Problem == nil
+	// The failover waits for reachable nodes, so a node counts until it has had time to report to a new leader.
+	candidate.Reachable = assigned.Detached() && (unreported || works)
+
+	// After an observation under an earlier assignment, the node may have received more WAL.
 	detached := assigned.Detached() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current
-	if detached && needsRewind(rec, view) && r.Activity == nil {
-		c.Promised, c.NeedsRewind, c.IntactOldPrimary = true, true, !r.Data.Rewinding
-		c.ManualPromotion, c.CatchingUp = r.ManualPromotion != nil, assigned.Data.State != state.DataComplete
-		c.Timeline, c.LSN = max(r.Data.Timeline, r.Data.RecoveryTimeline), 0
-		return c
+	if detached && needsRewind(rec, view) && report.Activity == nil {
+		candidate.Promised = true
+		candidate.NeedsRewind = true
+		candidate.IntactOldPrimary = !report.Data.Rewinding
+		candidate.ManualPromotion = report.ManualPromotion != nil
+		candidate.CatchingUp = assigned.Data.State != state.DataComplete
+		candidate.Timeline = max(report.Data.Timeline, report.Data.RecoveryTimeline)
+		candidate.LSN = 0
+		return candidate
 	}
 	switch {
 	case assigned.Role() == "":
-		c.NotPromisedReason = "it has no data yet"
+		candidate.NotPromisedReason = "it has no data yet"
 	case rec.OnOldVersion(n.Name):
-		c.NotPromisedReason = "it still has the old major version"
+		candidate.NotPromisedReason = "it still has the old major version"
 	case unreported:
-		c.NotPromisedReason = "it has not reported to this leader yet"
+		candidate.NotPromisedReason = "it has not reported to this leader yet"
 	case !view.Reachable:
-		c.NotPromisedReason = "its ramd does not respond"
-	case rec.PredatesRestore(r.Data):
-		c.NotPromisedReason = state.DataPredateRestore
-	case isPreseeded(r):
-		c.NotPromisedReason = "it has a pre-seeded data directory that it has not used yet"
+		candidate.NotPromisedReason = "its ramd does not respond"
+	case rec.PredatesRestore(report.Data):
+		candidate.NotPromisedReason = state.DataPredateRestore
+	case isPreseeded(report):
+		candidate.NotPromisedReason = "it has a pre-seeded data directory that it has not used yet"
 	case !usable:
-		c.NotPromisedReason = "it has no usable data directory"
-	case r.Server.State == pg.ServerRunning && !r.Server.Recovery:
-		c.NotPromisedReason = "its PostgreSQL is not running as a standby"
-	case assigned.HasUnverifiedTimeline(r.Server):
-		c.Reachable, c.NotPromisedReason = false, UnverifiedTimeline
-	case assigned.AwaitsDelay(r.Server) && !r.Server.AllWALRead && !assigned.FinishesReplay():
-		c.Reachable, c.NotPromisedReason = false, "it is delayed, and has not read all of its WAL yet"
+		candidate.NotPromisedReason = "it has no usable data directory"
+	case report.Server.State == pg.ServerRunning && !report.Server.Recovery:
+		candidate.NotPromisedReason = "its PostgreSQL is not running as a standby"
+	case assigned.HasUnverifiedTimeline(report.Server):
+		candidate.Reachable = false
+		candidate.NotPromisedReason = UnverifiedTimeline
+	case assigned.AwaitsDelay(report.Server) && !report.Server.AllWALRead && !assigned.FinishesReplay():
+		candidate.Reachable = false
+		candidate.NotPromisedReason = "it is delayed, and has not read all of its WAL yet"
 	case assigned.Data.Spooled():
-		c.NotPromisedReason = "it has not replayed the WAL in its spool yet"
+		candidate.NotPromisedReason = "it has not replayed the WAL in its spool yet"
 	case assigned.FetchesWAL():
-		c.NotPromisedReason = "it fetches the WAL that it lacks"
-	case detached && r.HasWritten(assigned) && hasRestartedWithoutSession(assigned, r):
-		c.Promised = true
-	case detached && r.HasWritten(assigned) && isRestartingStuck(assigned, r):
+		candidate.NotPromisedReason = "it fetches the WAL that it lacks"
+	case detached && report.HasWritten(assigned) && hasRestartedWithoutSession(assigned, report):
+		candidate.Promised = true
+	case detached && report.HasWritten(assigned) && isRestartingStuck(assigned, report):
 		// No process that had an upstream is left, and the configuration files name none.
-		c.Promised, c.Timeline, c.LSN = true, max(c.Timeline, r.StuckRestart.Timeline), max(c.LSN, r.StuckRestart.LSN)
-		c.Replay = cmp.Or(c.Replay, state.ReplayRestarting)
-		if p := r.Problem; p != nil && p.Step == state.StepStart && p.Attempts >= liveness.MaxStartAttempts {
-			c.Replay = state.ReplayStuckAgain
+		candidate.Promised = true
+		candidate.Timeline = max(candidate.Timeline, report.StuckRestart.Timeline)
+		candidate.LSN = max(candidate.LSN, report.StuckRestart.LSN)
+		candidate.Replay = cmp.Or(candidate.Replay, state.ReplayRestarting)
+		if p := report.Problem; p != nil && p.Step == state.StepStart && p.Attempts >= liveness.MaxStartAttempts {
+			candidate.Replay = state.ReplayStuckAgain
 		}
-	case r.Problem != nil:
-		c.NotPromisedReason = r.Problem.Text
-	case r.Server.State != pg.ServerRunning && !r.Server.AwaitsSnapshot():
-		c.NotPromisedReason = fmt.Sprintf("its PostgreSQL is %s", r.Server.State)
-	case !detached || !r.HasLoaded(assigned) || !r.HasFinished(assigned):
-		c.NotPromisedReason = "it has not disconnected from the old primary yet"
-	case !r.Server.AllWALRead:
-		c.NotPromisedReason = "it has not read all of its WAL yet"
+	case report.Problem != nil:
+		candidate.NotPromisedReason = report.Problem.Text
+	case report.Server.State != pg.ServerRunning && !report.Server.AwaitsSnapshot():
+		candidate.NotPromisedReason = fmt.Sprintf("its PostgreSQL is %s", report.Server.State)
+	case !detached || !report.HasLoaded(assigned) || !report.HasFinished(assigned):
+		candidate.NotPromisedReason = "it has not disconnected from the old primary yet"
+	case !report.Server.AllWALRead:
+		// Until then, its position may be lower than one that it has confirmed.
+		candidate.NotPromisedReason = "it has not read all of its WAL yet"
 	default:
-		c.Promised = true
+		candidate.Promised = true
 	}
-	return c
+	return candidate
 }
 
 // NotPromisedReason returns why a standby does not count as disconnected from the old primary in the failover in
@@ -158,9 +178,12 @@ func NotPromisedReason(rec *state.Record, obs state.Observed, node string) strin
 // needsRewind reports whether a reachable node is a stopped previous primary. It can no longer acknowledge writes, so
 // its promise counts, but it must be rewound before it can be promoted.
 func needsRewind(rec *state.Record, view state.NodeView) bool {
-	d := view.Report.Data
-	return view.Reachable && view.Report.Server.State == pg.ServerStopped && d.State == pg.DirCluster &&
-		d.SystemID == rec.SystemID && (d.WasPrimary() && !d.Copied || d.Rewinding)
+	data := view.Report.Data
+	stopped := view.Reachable && view.Report.Server.State == pg.ServerStopped
+	hasClusterData := data.State == pg.DirCluster && data.SystemID == rec.SystemID
+	// A pre-seeded copy of a primary only has that primary's control file.
+	ranAsPrimary := data.WasPrimary() && !data.Copied
+	return stopped && hasClusterData && (ranAsPrimary || data.Rewinding)
 }
 
 // isPreseeded reports whether a node's data directory has been replaced with a pre-seeded one, which may lack writes

@@ -11,7 +11,9 @@ import (
 // promises of a sync quorum.
 func MayHaveLost(rec *state.Record, node string) bool {
 	for _, d := range slices.Backward(rec.Decisions) {
-		switch in, decision := d.Input, d.Decision; {
+		in := d.Input
+		decision := d.Decision
+		switch {
 		case in.AcceptLoss, decision.PossibleLoss != "", !state.Synchronous(slices.Concat(in.SyncSets, in.PreviousSyncSets)):
 			return true
 		case anyColdStart(in):
@@ -20,5 +22,5 @@ func MayHaveLost(rec *state.Record, node string) bool {
 			return false // it was the primary until then
 		}
 	}
-	return true
+	return true // the decision that replaced it is not stored
 }

@@ -30,16 +30,20 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	case data.OfAnotherNode(), rec.PredatesRestore(data):
 		return old // the state of the old primary's data is unknown
 	}
-	old.DataIntact = old.Dead && data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.Rewinding &&
-		rec.Members[name].Name != ""
+	hasClusterData := data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.Rewinding
+	isMember := rec.Members[name].Name != ""
+	old.DataIntact = old.Dead && hasClusterData && isMember
 	if old.DataIntact {
 		old.WAL = checkWAL(rec, obs)
 	}
 	if obs.Nodes[name].Report.ColdStart() && old.WAL.State != state.WALBehind {
 		old.LSN = max(old.LSN, old.WAL.End.LSN) // its last heartbeat may be much older
 	}
-	if (old.Dead || shutDown(rec, obs)) && data.ControlState == "shut down" && isLatestShutdown(rec, obs, old.WAL) {
-		old.ShutDownCleanly, old.LSN, old.EndTimeline = true, data.Checkpoint, data.Timeline
+	stopped := old.Dead || shutDown(rec, obs)
+	if stopped && data.ControlState == "shut down" && isLatestShutdown(rec, obs, old.WAL) {
+		old.ShutDownCleanly = true
+		old.LSN = data.Checkpoint
+		old.EndTimeline = data.Timeline
 	}
 	return old
 }
@@ -49,14 +53,16 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 func isLatestShutdown(rec *state.Record, obs state.Observed, wal state.WALCheck) bool {
 	r := obs.Nodes[rec.Failover.OldPrimary].Report
 	if r.ColdStart() {
-		return (wal.State == state.WALComplete || wal.State == state.WALAcknowledged) && wal.End != state.Position{}
+		proven := wal.State == state.WALComplete || wal.State == state.WALAcknowledged
+		return proven && wal.End != state.Position{}
 	}
 	return wal.State != state.WALBehind
 }
 
 // isBranching reports whether the old primary is assigned to replay its WAL as a standby, and is able to.
 func isBranching(rec *state.Record, obs state.Observed) bool {
-	view, assigned := obs.Nodes[rec.Failover.OldPrimary], rec.Assignments[rec.Failover.OldPrimary]
+	view := obs.Nodes[rec.Failover.OldPrimary]
+	assigned := rec.Assignments[rec.Failover.OldPrimary]
 	isAble := view.Reachable && view.Report.Problem == nil && view.Report.Data.State != pg.DirAbsent
 	return assigned.Duty.Kind == state.DutyBranch && isAble
 }
@@ -76,35 +82,42 @@ func switchPoint(rec *state.Record, node string) pg.LSN {
 // file as shut down once all client sessions have exited and the last WAL record is on disk, while walsenders may still
 // be running. The result must not change in a later stage of the exit, because the new primary may be chosen in any.
 func shutDown(rec *state.Record, obs state.Observed) bool {
-	view, assigned := obs.Nodes[rec.Failover.OldPrimary], rec.Assignments[rec.Failover.OldPrimary]
+	view := obs.Nodes[rec.Failover.OldPrimary]
+	assigned := rec.Assignments[rec.Failover.OldPrimary]
 	server := view.Report.Server.State
-	return assigned.Draining() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current &&
-		(server == pg.ServerStopping || server == pg.ServerStopped)
+	drains := assigned.Draining() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current
+	return drains && (server == pg.ServerStopping || server == pg.ServerStopped)
 }
 
 // neverPromoted reports whether the old primary was replaced before its server was promoted. It is
 // then a standby like the others. So is an old primary that is to begin a new timeline.
 func neverPromoted(rec *state.Record, obs state.Observed) bool {
-	view, assigned := obs.Nodes[rec.Failover.OldPrimary], rec.Assignments[rec.Failover.OldPrimary]
+	view := obs.Nodes[rec.Failover.OldPrimary]
+	assigned := rec.Assignments[rec.Failover.OldPrimary]
 	r := view.Report
 	if rec.PrimaryWatermark().Term != 0 && !assigned.KeepsOwnHistory() {
 		return false // it was promoted, whatever its data directory shows
 	}
-	return assigned.Detached() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current &&
-		r.Data.State == pg.DirCluster && r.Data.Standby && !r.Data.WasPrimary() && (r.Server.State == pg.ServerStopped || r.Server.Recovery)
+	detached := assigned.Detached() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current
+	hasStandbyData := r.Data.State == pg.DirCluster && r.Data.Standby && !r.Data.WasPrimary()
+	acceptsNoWrites := r.Server.State == pg.ServerStopped || r.Server.Recovery
+	return detached && hasStandbyData && acceptsNoWrites
 }
 
 // confirmedDead reports whether the old primary's agent, which holds an assignment of the new term,
 // has confirmed that no process of the old server is left.
 func confirmedDead(rec *state.Record, obs state.Observed) bool {
-	view, assigned := obs.Nodes[rec.Failover.OldPrimary], rec.Assignments[rec.Failover.OldPrimary]
-	r := view.Report
+	view := obs.Nodes[rec.Failover.OldPrimary]
+	assigned := rec.Assignments[rec.Failover.OldPrimary]
+	report := view.Report
 	if assigned.Term != rec.Term || !view.Idle(assigned) {
+		// An action in progress, or one for an earlier assignment, may have started the server since.
 		return false
 	}
 	// A server that was never promoted is started again as a standby, and may have promised.
-	s := r.Server
-	promised := s.State == pg.ServerRunning && s.Recovery && s.AllWALRead && assigned.Detached() &&
-		r.HasLoaded(assigned) && r.HasFinished(assigned)
-	return s.State == pg.ServerStopped || promised || hasRestartedWithoutSession(assigned, r)
+	server := report.Server
+	runsAsStandby := server.State == pg.ServerRunning && server.Recovery
+	detached := assigned.Detached() && report.HasLoaded(assigned) && report.HasFinished(assigned)
+	promised := runsAsStandby && detached && server.AllWALRead
+	return server.State == pg.ServerStopped || promised || hasRestartedWithoutSession(assigned, report)
 }

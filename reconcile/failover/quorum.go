@@ -16,9 +16,11 @@ func (c *chooser) chooseByPromises() {
 	best := c.best()
 	grounds, objection := c.lossless(best)
 	if !best.CanBeChosen() && !objection.Is(promotion.TooFewPromises) {
+		// The rule ignores priorities, so it may admit a node that must not be chosen.
 		objection = &promotion.Objection{Defect: promotion.NotAStandby}
 	}
-	problem, tooFew := wording.Objection(c.in, best, objection), objection.Is(promotion.TooFewPromises)
+	problem := wording.Objection(c.in, best, objection)
+	tooFew := objection.Is(promotion.TooFewPromises)
 	target, targetReady := c.promisedTarget()
 	removed, removedGrounds, hasRemoved := c.removedSuccessor()
 	switch restartable := c.in.OldPrimary.Restartable(); {
@@ -26,10 +28,14 @@ func (c *chooser) chooseByPromises() {
 		c.wait("%s", problem)
 	case !best.CanBeChosen() && c.expectsPromises():
 		c.wait("the reachable nodes must disconnect from the old primary first; %s", problem)
+
 	case !tooFew && c.in.AcceptLoss && targetReady:
+		// With that consent, the target is chosen even if another standby has more WAL.
 		c.promoteWithConsent(target, "requested by an operator")
 	case objection == nil:
 		c.chooseBest(best, grounds)
+
+	// The best standby is not admitted, but these alternatives lose nothing either.
 	case restartable && tooFew:
 		c.restartOld("it has every acknowledged write and can be restarted; " + problem)
 	case restartable:
@@ -37,6 +43,8 @@ func (c *chooser) chooseByPromises() {
 	case hasRemoved:
 		c.promote(removed, removedGrounds, "it may have acknowledged writes that the other standbys lack; it is no longer "+
 			"in the spec, so a switchover to another node follows", "")
+
+	// Any remaining choice may lose writes.
 	case tooFew && !c.in.AcceptLoss:
 		c.wait("%s; %s", problem, c.promiseAdvice())
 	case c.rule.Fence().Is(promotion.LeaseValid):
@@ -56,10 +64,11 @@ func (c *chooser) chooseByPromises() {
 // requested a node that may still catch up.
 func (c *chooser) chooseBest(best state.Candidate, grounds promotion.Grounds) {
 	old := c.in.OldPrimary
+	targetMayCatchUp := c.in.Target != "" && c.in.WaitedFor < c.in.WaitLimit && c.isReachable(c.in.Target)
 	switch {
 	case c.oldPrimaryMayHaveMore(best):
 		c.restartOld("it has more WAL than the standbys, and the host of a standby has restarted")
-	case c.in.Target != "" && best.Node != c.in.Target && c.in.WaitedFor < c.in.WaitLimit && c.isReachable(c.in.Target):
+	case targetMayCatchUp && best.Node != c.in.Target:
 		c.wait("node %s, which an operator requested, must first receive all WAL that node %s has", c.in.Target, best.Node)
 	case c.lacksShutdownCheckpoint(best) && !old.Dead:
 		c.wait("node %s must stop first: no standby has received the last WAL record of its shutdown (at %s)", old.Node, old.LSN)
@@ -94,6 +103,7 @@ func (c *chooser) promoteWithConsent(n state.Candidate, reason string) {
 	case objection == nil:
 		c.promote(n, grounds, reason, "")
 	case furthest.End.After(n.End()) && furthest.End.LSN >= c.in.Confirmed:
+		// That member has every acknowledged write, so its position bounds the loss.
 		c.promote(n, promotion.Consent, reason,
 			fmt.Sprintf("WAL of node %s after %s, at most %s", furthest.Node, n.LSN, n.LSN.Behind(furthest.End.LSN).Human()))
 	default:
@@ -104,17 +114,20 @@ func (c *chooser) promoteWithConsent(n state.Candidate, reason string) {
 // promiseAdvice returns the operator's next action while promises are missing. It mentions data loss only if those of
 // all reachable nodes would not suffice.
 func (c *chooser) promiseAdvice() string {
-	in, pending := c.in, []string{}
+	in := c.in
+	pending := []string{}
 	in.Nodes = slices.Clone(in.Nodes)
 	for i, n := range in.Nodes {
 		if n.Reachable && !n.Promised {
-			in.Nodes[i].Promised, in.Nodes[i].Spooled = true, false
+			in.Nodes[i].Promised = true
+			in.Nodes[i].Spooled = false
 			pending = append(pending, n.Node)
 		}
 	}
 	hoped := newChooser(in)
 	_, objection := hoped.lossless(hoped.best())
-	if len(pending) > 0 && !objection.Is(promotion.TooFewPromises) && !hoped.rule.Fence().Is(promotion.RunsWithoutLease) {
+	wouldSuffice := !objection.Is(promotion.TooFewPromises) && !hoped.rule.Fence().Is(promotion.RunsWithoutLease)
+	if len(pending) > 0 && wouldSuffice {
 		return fmt.Sprintf("ramd is still working on that: if this persists, see the server log on %s, or start node %s",
 			strings.Join(pending, ", "), c.in.OldPrimary.Node)
 	}

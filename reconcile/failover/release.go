@@ -32,11 +32,15 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 // the reason why that is not possible. The request is not stored, because it could otherwise start the primary after an
 // operator has promoted another server.
 func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string) (change *state.StateChange, blocker string) {
-	if assigned := rec.Assignments[rec.Primary]; assigned.Role() != state.RolePrimary ||
-		assigned.Release() != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
+	assigned := rec.Assignments[rec.Primary]
+	released := assigned.Release() != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != ""
+	if assigned.Role() != state.RolePrimary || released {
 		return nil, "the servers are no longer managed by ram: restart them on their hosts"
 	}
-	if _, dead := liveness.PrimaryFailure(rec, obs); !dead || !hasIntactData(rec, obs) || len(nodes) != 1 || nodes[0] != rec.Primary {
+	_, dead := liveness.PrimaryFailure(rec, obs)
+	restartable := dead && hasIntactData(rec, obs)
+	namesOnlyPrimary := len(nodes) == 1 && nodes[0] == rec.Primary
+	if !restartable || !namesOnlyPrimary {
 		return nil, fmt.Sprintf("ram is releasing the servers, which restarts each of them: the only permitted "+
 			"restart is ramctrl restart %[1]s, if PostgreSQL on node %[1]s has stopped", rec.Primary)
 	}
@@ -47,7 +51,8 @@ func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string)
 // if there is none.
 func otherPrimary(rec *state.Record, obs state.Observed) string {
 	for _, n := range rec.DataNodes() {
-		view, released := obs.Nodes[n.Name], rec.Assignments[n.Name].Release() != nil
+		view := obs.Nodes[n.Name]
+		released := rec.Assignments[n.Name].Release() != nil
 		switch {
 		case n.Name == rec.Primary:
 		case view.Reachable && view.Report.Data.State == pg.DirCluster && !view.Report.Data.Standby:
@@ -64,7 +69,9 @@ func otherPrimary(rec *state.Record, obs state.Observed) string {
 // empty string.
 func PromotedDuringRelease(rec *state.Record, obs state.Observed) string {
 	for _, n := range rec.DataNodes() {
-		if r := obs.Nodes[n.Name].Report; n.Name != rec.Primary && r.ReleasedTo != "" && r.Data.State == pg.DirCluster && !r.Data.Standby {
+		report := obs.Nodes[n.Name].Report
+		hasPrimaryData := report.Data.State == pg.DirCluster && !report.Data.Standby
+		if n.Name != rec.Primary && report.ReleasedTo != "" && hasPrimaryData {
 			return n.Name
 		}
 	}
@@ -82,14 +89,20 @@ func ManualPromotionHint(rec *state.Record, obs state.Observed) string {
 			"configure them to replicate from it", promoted)
 	}
 	better := func(a, b string) bool {
-		x, y := obs.Nodes[a].Report.Server, obs.Nodes[b].Report.Server
+		x := obs.Nodes[a].Report.Server
+		y := obs.Nodes[b].Report.Server
 		order := cmp.Or(cmp.Compare(x.Timeline, y.Timeline), cmp.Compare(x.LSN, y.LSN))
-		return order > 0 || order == 0 && rec.Assignments[a].Release() != nil && rec.Assignments[b].Release() == nil
+		if order != 0 {
+			return order > 0
+		}
+		// A released server wins a tie, because ram does not stop it after a manual promotion.
+		return rec.Assignments[a].Release() != nil && rec.Assignments[b].Release() == nil
 	}
 	best := ""
 	for _, n := range rec.DataNodes() {
-		if v := obs.Nodes[n.Name]; n.Name != rec.Primary && v.Running() && v.Report.Server.Recovery &&
-			(best == "" || better(n.Name, best)) {
+		view := obs.Nodes[n.Name]
+		runsAsStandby := n.Name != rec.Primary && view.Running() && view.Report.Server.Recovery
+		if runsAsStandby && (best == "" || better(n.Name, best)) {
 			best = n.Name
 		}
 	}

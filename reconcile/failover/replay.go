@@ -11,12 +11,16 @@ import (
 // finish, so the old primary is restarted instead as soon as that is safe.
 func (c *chooser) awaitReplay() {
 	n, promised := c.promiseOf(c.decision.Chosen)
-	switch old := c.in.OldPrimary; {
-	case !promised, n.Unreplayed == 0 && n.Replay == "":
+	old := c.in.OldPrimary
+	wasStuck := n.Replay != ""
+	replayed := n.Unreplayed == 0 && !wasStuck
+	restartLosesNothing := old.Restartable() && c.rule.Old.WAL >= promotion.Acknowledged
+	switch {
+	case !promised, replayed:
 		return
-	case n.Replay == "":
+	case !wasStuck:
 		c.wait("node %s must replay %s of WAL before it can be promoted", n.Node, n.Unreplayed.Human())
-	case c.in.WaitedFor >= c.in.WaitLimit && old.Restartable() && c.rule.Old.WAL >= promotion.Acknowledged:
+	case c.in.WaitedFor >= c.in.WaitLimit && restartLosesNothing:
 		c.restartOld(fmt.Sprintf("WAL replay was stuck on node %s, and has not finished since its restart", n.Node))
 		return
 	default:
@@ -36,8 +40,9 @@ func setReplay(c *state.Candidate, rec *state.Record, r state.Report) {
 	case server.ReplayStuck():
 		c.Replay = state.ReplayRestarting
 	}
-	if c.DamagedUpTo = rec.Assignments[c.Node].DamagedUpTo(server); c.Damaged() {
-		c.LSN = server.ReplayLSN
+	c.DamagedUpTo = rec.Assignments[c.Node].DamagedUpTo(server)
+	if c.Damaged() {
+		c.LSN = server.ReplayLSN // a promotion would end at the damage
 	} else if server.ReplayPending {
 		c.Unreplayed = server.ReplayLSN.Behind(server.LSN)
 	}

@@ -25,40 +25,44 @@ func retention(rec *state.Record, obs state.Observed) pg.WALRetention {
 	if !current || !view.Running() || view.Report.Server.Recovery {
 		return pg.WALRetention{}
 	}
-	t, primary := rec.Topology(), view.Report
-	candidates := t.SyncCandidates(rec.Primary)
+	topology := rec.Topology()
+	primary := view.Report
+	candidates := topology.SyncCandidates(rec.Primary)
 	var needed, flushed, confirmed []pg.LSN
 	for _, n := range rec.Spec.Nodes {
 		// Commits wait for the previous sync set until that of a new spec has taken effect.
-		counts := t.MayConfirm(n, rec.Primary) || slices.Contains(rec.Sync.Current.Members, n.Name)
+		counts := topology.MayConfirm(n, rec.Primary) || slices.Contains(rec.Sync.Current.Members, n.Name)
 		if !n.HasData() || !counts || rec.OnOldVersion(n.Name) {
 			continue
 		}
 		at := flushedOnTimeline(rec, obs, n.Name)
-		if flushed = append(flushed, at); slices.Contains(candidates, n.Name) {
+		flushed = append(flushed, at)
+		if slices.Contains(candidates, n.Name) {
 			confirmed = append(confirmed, at)
 		}
 		if at == 0 {
+			// The slot proves no copy, but shows which WAL the standby will request.
 			at = slotPosition(primary.Server, n.Name)
 		}
 		if at != 0 && at >= primary.Server.OldestWAL {
 			needed = append(needed, at)
 		}
 	}
-	r := pg.WALRetention{
+	keep := pg.WALRetention{
 		Oldest: primary.Server.OldestWAL, From: reachedBy(needed, len(needed)), Everywhere: reachedBy(flushed, len(flushed)),
 		Confirmed: rec.PrimaryWatermark().Confirmed,
 	}
-	r.Elsewhere = max(r.Everywhere, reachedBy(confirmed, rec.Spec.Replication.SyncStandbys))
+	keep.Elsewhere = max(keep.Everywhere, reachedBy(confirmed, rec.Spec.Replication.SyncStandbys))
 	if !rec.Assignments[rec.Primary].KeepsOwnHistory() {
-		r.Elsewhere = max(r.Elsewhere, primary.Server.SwitchPoint) // another data node has written that WAL
+		keep.Elsewhere = max(keep.Elsewhere, primary.Server.SwitchPoint) // another data node has written that WAL
 	}
 	if archived := archivedUpTo(primary); rec.Spec.Archive != nil && archived != 0 {
-		r.Elsewhere, r.From = max(r.Elsewhere, archived), cmp.Or(r.From, max(archived, r.Oldest))
+		keep.Elsewhere = max(keep.Elsewhere, archived)
+		keep.From = cmp.Or(keep.From, max(archived, keep.Oldest))
 	}
 	// A store also confirms the waiting commits that precede it, and a new slot may be ahead of its standby (S2).
-	r.From = min(r.From, cmp.Or(max(r.Elsewhere, r.Confirmed, r.Oldest), r.From))
-	return r
+	keep.From = min(keep.From, cmp.Or(max(keep.Elsewhere, keep.Confirmed, keep.Oldest), keep.From))
+	return keep
 }
 
 // reachedBy returns the highest position that k of the positions have reached, or zero.

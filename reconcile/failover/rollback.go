@@ -18,38 +18,43 @@ import (
 // applies promotion.CheckWAL, but first waits for the positions that will be reported shortly.
 func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	node := liveness.MonitoredNode(rec)
-	r, assigned, mark := obs.Nodes[node].Report, rec.Assignments[node], rec.PrimaryWatermark()
+	report := obs.Nodes[node].Report
+	assigned := rec.Assignments[node]
+	mark := rec.PrimaryWatermark()
 	check := state.WALCheck{}
 	result := func(s state.WALState, format string, args ...any) state.WALCheck {
-		check.State, check.Reason = s, fmt.Sprintf(format, args...)
+		check.State = s
+		check.Reason = fmt.Sprintf(format, args...)
 		return check
 	}
 	const rolledBack = ", so its disks may have returned to an earlier state"
-	unpromoted := r.Data.ControlState != "" && !r.Data.HasControlFileOfPrimary()
+	unpromoted := report.Data.ControlState != "" && !report.Data.HasControlFileOfPrimary()
 	switch {
-	case r.Server.State == pg.ServerRunning && !r.Server.Recovery:
+	// The zero State is WALComplete, so returning check unchanged permits a restart.
+	case report.Server.State == pg.ServerRunning && !report.Server.Recovery:
 		return check
 	case unpromoted && mark.Term != 0:
 		return result(state.WALBehind, "node %s has the data directory of a standby, although it was promoted"+rolledBack, node)
 	case unpromoted:
 		check.End.Timeline = assigned.Grant.Timeline // no standby may have WAL of a timeline that it has yet to begin
-	case r.WALEnd == nil && !r.ColdStart():
+	case report.WALEnd == nil && !report.ColdStart():
 		return check
-	case r.WALEnd == nil, *r.WALEnd == state.Position{}:
+	case report.WALEnd == nil, *report.WALEnd == state.Position{}:
 		return result(state.WALPending, "node %s is reading its WAL", node)
 	default:
-		check.End = *r.WALEnd
+		check.End = *report.WALEnd
 	}
-	c, starting := otherHolders(rec, obs)
-	own := promotion.Evidence{End: check.End, ColdStart: r.ColdStart()}
-	completeness, holders := promotion.CheckWAL(c, own, assigned.Grant.Timeline, mark.Flushed)
+	rule, starting := otherHolders(rec, obs)
+	own := promotion.Evidence{End: check.End, ColdStart: report.ColdStart()}
+	completeness, holders := promotion.CheckWAL(rule, own, assigned.Grant.Timeline, mark.Flushed)
 	var names []string
 	for _, e := range holders {
 		names = append(names, e.Node)
 	}
 	// A node that cannot have confirmed a commit is awaited only briefly, because a new timeline makes it irrelevant.
 	starting = slices.DeleteFunc(starting, func(name string) bool {
-		needed := c.IsMember(name) || completeness == promotion.Unproven && slices.Contains(names, name)
+		neededForProof := completeness == promotion.Unproven && slices.Contains(names, name)
+		needed := rule.IsMember(name) || neededForProof
 		return !needed && !startsShortly(rec, obs, name)
 	})
 	switch list := strings.Join(names, ", "); {
@@ -141,9 +146,13 @@ const (
 // standbyPosition returns how much WAL a standby is known to have while the primary is stopped. The position is zero
 // and final for a node that has no usable WAL of the primary's timeline.
 func standbyPosition(rec *state.Record, obs state.Observed, node string) (state.Position, positionProgress) {
-	view, assigned := obs.Nodes[node], rec.Assignments[node]
-	r, server := view.Report, view.Report.Server
-	hasOurData := r.Data.State == pg.DirCluster && r.Data.SystemID == rec.SystemID && !rec.PredatesRestore(r.Data)
+	view := obs.Nodes[node]
+	assigned := rec.Assignments[node]
+	report := view.Report
+	server := view.Report.Server
+	hasClusterData := report.Data.State == pg.DirCluster && report.Data.SystemID == rec.SystemID
+	hasOurData := hasClusterData && !rec.PredatesRestore(report.Data)
+	awaitsRepair := state.NeedsRewind(assigned, report.Data) || report.Data.Generation < assigned.Data.Generation
 	switch {
 	case assigned.HasWALStore():
 		return witnessPosition(rec, obs, node)
@@ -151,26 +160,27 @@ func standbyPosition(rec *state.Record, obs state.Observed, node string) (state.
 		return state.Position{}, positionFinal
 	case AwaitingFirstReport(rec, obs, node):
 		return state.Position{}, positionExpected
-	case !view.Reachable, r.Data.State == pg.DirUnknown:
+	case !view.Reachable, report.Data.State == pg.DirUnknown:
 		return state.Position{}, positionUnavailable
 	case assigned.Data.Spooled():
 		return spoolPosition(view, assigned)
-	case !hasOurData, r.Data.Rewinding, r.Data.WasPrimary(), isPreseeded(r):
+	case !hasOurData, report.Data.Rewinding, report.Data.WasPrimary(), isPreseeded(report):
 		return state.Position{}, positionFinal
-	case server.State == pg.ServerStopped && (state.NeedsRewind(assigned, r.Data) || r.Data.Generation < assigned.Data.Generation):
+	case server.State == pg.ServerStopped && awaitsRepair:
 		return state.Position{}, positionFinal // it starts only after the primary
-	case server.AwaitedWAL != 0:
-		return state.Position{Timeline: r.Data.Timeline, LSN: server.AwaitedWAL}, positionUninvolved // it is not consistent
+	case server.AwaitedWAL != 0: // it is not consistent
+		return state.Position{Timeline: report.Data.Timeline, LSN: server.AwaitedWAL}, positionUninvolved
 	}
 	position := state.Position{Timeline: server.Timeline, LSN: max(server.LSN, server.DamagedUpTo)}
+	overdue := report.NotStreamingFor > promiseTimeout
 	switch {
 	case server.IsStandby() && server.AllWALRead && !server.Receiver.Streaming():
 		return position, positionFinal
 	case assigned.Cascaded() && view.StreamingFrom(assigned.Upstream()):
 		return position, positionFinal // it receives only WAL that its upstream has, which is checked too
-	case assigned.AwaitsDelay(server), view.Running() && !mayHaveConfirmed(rec, node) && r.NotStreamingFor > promiseTimeout:
+	case assigned.AwaitsDelay(server), overdue && view.Running() && !mayHaveConfirmed(rec, node):
 		return position, positionUninvolved // its replay may take hours
-	case r.Problem != nil, r.NotStreamingFor > promiseTimeout:
+	case report.Problem != nil, overdue:
 		return position, positionUnavailable
 	}
 	return position, positionExpected
@@ -183,10 +193,12 @@ const startMissingNodes = "start the missing standbys, or continue without them 
 // may have lost acknowledged writes that the old primary still has.
 func (c *chooser) oldPrimaryMayHaveMore(best state.Candidate) bool {
 	old := c.in.OldPrimary
-	if !c.in.OldPrimary.Restartable() || old.RestartedBefore || c.in.Target != "" || !anyColdStart(c.in) {
+	mayRetryOld := old.Restartable() && !old.RestartedBefore && c.in.Target == ""
+	if !mayRetryOld || !anyColdStart(c.in) {
 		return false
 	}
-	return old.WAL.End == state.Position{} || old.WAL.End.After(state.Position{Timeline: best.Timeline, LSN: best.LSN})
+	endUnknown := old.WAL.End == state.Position{}
+	return endUnknown || old.WAL.End.After(best.End())
 }
 
 func anyColdStart(in state.FailoverInput) bool {

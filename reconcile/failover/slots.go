@@ -27,7 +27,8 @@ func SlotsAfter(rec *state.Record, obs state.Observed, in state.FailoverInput, d
 	if len(rec.Slots) == 0 {
 		return nil
 	}
-	node, old := decision.Chosen, in.OldPrimary
+	node := decision.Chosen
+	old := in.OldPrimary
 	server := obs.Nodes[node].Report.Server
 	fork := state.SlotFork{Position: state.Position{Timeline: server.Timeline, LSN: server.LSN}}
 	if fork.LSN == 0 { // a stopped server reports no position
@@ -51,6 +52,7 @@ func SlotsAfter(rec *state.Record, obs state.Observed, in state.FailoverInput, d
 			slots[i] = s.Lose(state.SlotDiscarded, "its consumer may have received commits after %s, which the "+
 				"failover to node %s has lost", fork.LSN, node)
 		case hasAllWAL, s.Failover && consumersWait:
+			// The consumer cannot have received WAL that the new primary lacks.
 		case fork.LSN.Behind(fork.ResumeLSN) > maxSkippedWAL:
 			slots[i] = s.Lose(state.SlotDiscarded, "its consumer may be far beyond %s, where the WAL of node %s ended", fork.LSN, node)
 		default:
@@ -71,7 +73,8 @@ func handOverSlots(
 	for _, s := range slots {
 		primary.Grant.ResumeLSN = max(primary.Grant.ResumeLSN, s.Fork.ResumeLSN) // an earlier primary may not have reached it
 		if s.State != state.SlotProtected {
-			primary.DropSlots = slices.Compact(slices.Sorted(slices.Values(append(slices.Clip(primary.DropSlots), s.Name))))
+			drop := append(slices.Clip(primary.DropSlots), s.Name)
+			primary.DropSlots = slices.Compact(slices.Sorted(slices.Values(drop)))
 		}
 	}
 	if slices.Equal(slots, rec.Slots) {

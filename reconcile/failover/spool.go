@@ -30,7 +30,8 @@ func beginSpools(rec *state.Record, obs state.Observed, cmd *state.CompleteFailo
 	if cmd.Sync == nil || rec.Upgrade != nil {
 		return
 	}
-	in, confirming := cmd.Decision.Input, 0
+	in := cmd.Decision.Input
+	confirming := 0
 	var lagging []*state.Assignment
 	for i := range cmd.Assignments {
 		a := &cmd.Assignments[i]
@@ -39,9 +40,11 @@ func beginSpools(rec *state.Record, obs state.Observed, cmd *state.CompleteFailo
 		}
 		switch n := candidateNamed(in, a.Node); {
 		case n.NeedsRewind, n.Replay != "", a.Data.Spooled():
+			// It confirms nothing soon, and a new spool would not change that.
 		case !exceedsSpoolBacklog(n.Unreplayed, obs.Nodes[a.Node].Report):
 			confirming++
 		case n.Promised && !n.CatchingUp:
+			// The spool begins within the standby's WAL. If that were incomplete, it would confirm a gap (S2).
 			lagging = append(lagging, a)
 		}
 	}
@@ -88,18 +91,23 @@ func advanceSpools(rec *state.Record, obs state.Observed) *state.StateChange {
 
 // advanceSpool returns the assignment of a node with the next state of its spool.
 func advanceSpool(rec *state.Record, obs state.Observed, node string) state.Assignment {
-	view, a := obs.Nodes[node], rec.Assignments[node]
-	r := view.Report
+	view := obs.Nodes[node]
+	a := rec.Assignments[node]
+	report := view.Report
 	switch {
 	case !view.HasCurrentSpool(a):
+		// The positions of a sealed spool are final only under the assignment that has sealed it.
 	case a.Spools():
-		caughtUp := view.Running() && !r.Server.Replaying() && !exceedsSpoolBacklog(r.Server.ReplayLSN.Behind(r.Spool.End), r)
-		if caughtUp || cannotReplaySpool(a, r) || othersConfirm(rec, obs) {
-			a.Duty.Follow.Spool = state.Spool{}
+		backlog := report.Server.ReplayLSN.Behind(report.Spool.End)
+		caughtUp := view.Running() && !report.Server.Replaying() && !exceedsSpoolBacklog(backlog, report)
+		if caughtUp || cannotReplaySpool(a, report) || othersConfirm(rec, obs) {
+			a.Duty.Follow.Spool = state.Spool{} // seals the spool
 		}
-	case r.Spool.Confirmed == 0, r.HasReplayedSpool() && r.Spool.Confirmed <= r.Spool.End:
+	case report.Spool.Confirmed == 0, report.HasReplayedSpool() && report.Spool.Confirmed <= report.Spool.End:
+		// PostgreSQL has all WAL that the spool has confirmed.
 		a.Data.State = state.DataComplete
-	case r.HasReplayedSpool(), cannotReplaySpool(a, r) && mayAbandonSpool(rec, obs):
+	case report.HasReplayedSpool(), cannotReplaySpool(a, report) && mayAbandonSpool(rec, obs):
+		// The node lacks WAL that it may have confirmed, so its promise must not count until it has caught up (S2).
 		a.AbandonSpool()
 	}
 	return a
@@ -113,7 +121,8 @@ func cannotReplaySpool(a state.Assignment, r state.Report) bool {
 	case r.Data.State != pg.DirCluster, r.Data.Generation < a.Data.Generation, r.Data.WasPrimary(), isPreseeded(r):
 		return true
 	}
-	return r.Server.StuckAtDamage() || r.Server.ReplayStuck() && r.StuckRestart != nil
+	stuckAgain := r.Server.ReplayStuck() && r.StuckRestart != nil
+	return r.Server.StuckAtDamage() || stuckAgain
 }
 
 // mayAbandonSpool reports whether the WAL in a spool is not needed: a working primary has it, or an operator has
@@ -128,7 +137,8 @@ func mayAbandonSpool(rec *state.Record, obs state.Observed) bool {
 
 // othersConfirm reports whether the primary could commit without any spool.
 func othersConfirm(rec *state.Record, obs state.Observed) bool {
-	set, confirming := rec.Sync.Current, 0
+	set := rec.Sync.Current
+	confirming := 0
 	for _, name := range set.Members {
 		if !rec.Assignments[name].Data.Spooled() && obs.Nodes[rec.Primary].Report.Server.ConfirmedBy(name) {
 			confirming++
@@ -164,7 +174,8 @@ func expectSpoolReplay(rec *state.Record, r state.Report, n *state.Candidate) {
 	case r.Spool.Confirmed == pg.UnknownLSN, cannotReplaySpool(a, r):
 		n.CatchingUp = true
 	default:
-		n.Timeline, n.LSN = max(n.Timeline, r.Spool.Timeline), max(n.LSN, r.Spool.End)
+		n.Timeline = max(n.Timeline, r.Spool.Timeline)
+		n.LSN = max(n.LSN, r.Spool.End)
 	}
 }
 

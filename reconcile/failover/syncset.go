@@ -25,7 +25,8 @@ func AllSyncCandidates(t spec.Topology, primary string) state.SyncSet {
 func SyncSetAmong(t spec.Topology, primary string, available func(node string) bool) (set state.SyncSet, enough bool) {
 	missing := func(name string) bool { return !available(name) }
 	set = AllSyncCandidates(t, primary)
-	if set.Members = slices.DeleteFunc(set.Members, missing); len(set.Members) < set.K {
+	set.Members = slices.DeleteFunc(set.Members, missing)
+	if len(set.Members) < set.K {
 		set.Members = t.SyncMembersAmong(primary, slices.DeleteFunc(t.Confirmers(primary), missing))
 	}
 	return set, len(set.Members) >= set.K
@@ -56,6 +57,7 @@ func usableSyncSet(rec *state.Record, in state.FailoverInput, chosen string) (se
 func firstSyncSet(rec *state.Record, obs state.Observed, in state.FailoverInput, primary string) state.SyncSet {
 	t := rec.Topology().Under(primary)
 	if usable, enough := usableSyncSet(rec, in, primary); enough && UsesStandIns(t, primary, usable) {
+		// Commits are confined to one zone only if no standby of another is about to promise.
 		if !usable.ConfinedToZone(t, primary) || expectedElsewhere(rec, obs, in, primary) == "" {
 			return usable
 		}
@@ -73,7 +75,7 @@ func firstSyncSet(rec *state.Record, obs state.Observed, in state.FailoverInput,
 // a set that blocks all commits until the first standby has joined it.
 func BlockingIfEmpty(set state.SyncSet, primary string) state.SyncSet {
 	if set.K > 0 && len(set.Members) == 0 {
-		return state.SyncSet{K: 2, Members: []string{primary}}
+		return state.SyncSet{K: 2, Members: []string{primary}} // one name can never give two confirmations
 	}
 	return set
 }
@@ -113,16 +115,18 @@ func latePromise(rec *state.Record, obs state.Observed, in state.FailoverInput, 
 		return ""
 	}
 	candidates := AllSyncCandidates(rec.Topology(), chosen)
-	late, following := "", 0
+	late := ""
+	following := 0
 	for _, n := range in.Nodes {
 		s := obs.Nodes[n.Node].Report.Server
 		_, stopped := rec.StoppedReplication[n.Node]
+		aboutToPromise := n.Reachable && !n.Promised && s.Recovery && s.AllWALRead
 		switch {
 		case n.Node == chosen || !slices.Contains(candidates.Members, n.Node):
 		case stopped || n.CatchingUp: // it will not stream soon
 		case n.Promised && !n.NeedsRewind && canFollow(n, in, chosen):
 			following++
-		case late == "" && n.Reachable && !n.Promised && s.Recovery && s.AllWALRead && mayHaveDiverged(in, chosen, n.Node):
+		case late == "" && aboutToPromise && mayHaveDiverged(in, chosen, n.Node):
 			late = n.Node
 		}
 	}

@@ -60,9 +60,12 @@ func (c *chooser) sources(to state.Candidate) (list []string) {
 	isAhead := func(n state.Candidate) bool { return !n.NeedsRewind && n.IsAheadOf(to) }
 	lacksWAL := to.Damaged() || to.LSN < c.in.Confirmed || slices.ContainsFunc(c.promised, isAhead)
 	withheld := c.decision.Chosen == "" && lacksWAL && !c.expectsPromises()
-	useAll := to.Replay == "" && (withheld || c.decision.Chosen == to.Node && c.decision.PossibleLoss != "")
+	losesWAL := c.decision.Chosen == to.Node && c.decision.PossibleLoss != ""
+	replayWorks := to.Replay == ""
+	useAll := replayWorks && (withheld || losesWAL)
 	for _, n := range c.donors(to) {
-		if useAll || n.Store != nil && c.rule.IsMember(n.Node) {
+		confirmingWitness := n.Store != nil && c.rule.IsMember(n.Node)
+		if useAll || confirmingWitness {
 			list = append(list, n.Node)
 		}
 	}
@@ -92,24 +95,26 @@ func (c *chooser) nextTransfer(to state.Candidate) (retry state.Transfer) {
 func (c *chooser) awaitTransfer() {
 	to, found := c.recipient()
 	restartsOld := c.decision.Chosen == c.in.OldPrimary.Node && c.decision.Chosen != to.Node
-	if !found || c.decision.PromoteDiverged != "" || restartsOld && c.in.WaitedFor >= c.in.WaitLimit {
+	restartStands := restartsOld && c.in.WaitedFor >= c.in.WaitLimit
+	if !found || c.decision.PromoteDiverged != "" || restartStands {
 		return
 	}
-	t := c.nextTransfer(to)
-	if t.To == "" {
+	transfer := c.nextTransfer(to)
+	if transfer.To == "" {
 		c.describeTransfers(to)
 		return
 	}
-	c.decision = state.Decision{Format: state.FailoverFormat, Term: c.in.Term, Transfer: t}
-	if source, isNode := c.promiseOf(t.From); isNode {
-		c.wait("node %s must fetch %s of WAL from %s", to.Node, to.LSN.Behind(source.LSN).Human(), c.sourceName(t.From))
+	c.decision = state.Decision{Format: state.FailoverFormat, Term: c.in.Term, Transfer: transfer}
+	if source, isNode := c.promiseOf(transfer.From); isNode {
+		c.wait("node %s must fetch %s of WAL from %s",
+			to.Node, to.LSN.Behind(source.LSN).Human(), c.sourceName(transfer.From))
 		if source.Store == nil && !source.CanBeChosen() {
 			c.decision.Reason += ", which cannot be promoted because " + source.WhyNeverChosen()
 		}
 	} else {
 		c.wait("node %s must replay the WAL that the archive has after %s", to.Node, to.LSN)
 	}
-	if e, stalled := c.in.Ended(t); stalled {
+	if e, stalled := c.in.Ended(transfer); stalled {
 		c.decision.Reason += fmt.Sprintf(", but %s; remove the cause, start node %s, or lose that WAL (ramctrl failover "+
 			"--accept-data-loss)", e.Failure, c.in.OldPrimary.Node)
 	}
@@ -149,7 +154,8 @@ func assumeTransfer(in *state.FailoverInput) {
 	for _, n := range c.donors(to) {
 		if _, stalled := in.Ended(state.Transfer{From: n.Node, To: to.Node}); found && !stalled {
 			i := slices.IndexFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == to.Node })
-			in.Nodes[i].Timeline, in.Nodes[i].LSN = n.Timeline, n.LSN
+			in.Nodes[i].Timeline = n.Timeline
+			in.Nodes[i].LSN = n.LSN
 			return
 		}
 	}
@@ -167,26 +173,28 @@ func runningTransfer(rec *state.Record) state.Transfer {
 
 // endedTransfers returns FailoverInput.Transfers, which include the running transfer if it has come to an end.
 func endedTransfers(rec *state.Record, obs state.Observed) []state.EndedTransfer {
-	e := state.EndedTransfer{Transfer: runningTransfer(rec)}
-	view := obs.Nodes[e.To]
+	ended := state.EndedTransfer{Transfer: runningTransfer(rec)}
+	view := obs.Nodes[ended.To]
 	switch r := view.Report; {
-	case r.Transfer == nil, view.Freshness(rec.Assignments[e.To]) != state.Current, r.Server.ReplayPending:
+	case r.Transfer == nil, view.Freshness(rec.Assignments[ended.To]) != state.Current, r.Server.ReplayPending:
 		return rec.Failover.Transfers
 	case r.Transfer.Exhausted:
-	case r.Transfer.IdleFor < stallTimeout(rec.Failover, e.From):
+		// The end of the archive is not a failure.
+	case r.Transfer.IdleFor < stallTimeout(rec.Failover, ended.From):
 		return rec.Failover.Transfers
 	case r.Transfer.Problem != "":
-		e.Failure = "it cannot be read: " + r.Transfer.Problem
+		ended.Failure = "it cannot be read: " + r.Transfer.Problem
 	default:
-		e.Failure = fmt.Sprintf("no WAL arrives from it (see the server log of node %s)", e.To)
+		ended.Failure = fmt.Sprintf("no WAL arrives from it (see the server log of node %s)", ended.To)
 	}
-	isSame := func(o state.EndedTransfer) bool { return o.Transfer == e.Transfer }
-	return append(slices.DeleteFunc(slices.Clone(rec.Failover.Transfers), isSame), e)
+	isSame := func(o state.EndedTransfer) bool { return o.Transfer == ended.Transfer }
+	return append(slices.DeleteFunc(slices.Clone(rec.Failover.Transfers), isSame), ended)
 }
 
 // beginTransfer enters state.PhaseTransfer.
 func beginTransfer(rec *state.Record, t state.Transfer) *state.BeginFailover {
-	f, a := *rec.Failover, rec.Assignments[t.To]
+	f := *rec.Failover
+	a := rec.Assignments[t.To]
 	f.Phase = state.PhaseTransfer
 	a.Serial++
 	a.Duty.Replay = state.Replay{Finish: true, FetchFrom: t.From}
@@ -199,9 +207,11 @@ func beginTransfer(rec *state.Record, t state.Transfer) *state.BeginFailover {
 // continueTransfer waits as long as ChoosePrimary would request the same transfer. It then returns to
 // state.PhaseChoose, in which the standby promises again. The safety of a choice thus never depends on a transfer.
 func continueTransfer(rec *state.Record, obs state.Observed) NextAction {
-	in, running := GatherInput(rec, obs), runningTransfer(rec)
+	in := GatherInput(rec, obs)
+	running := runningTransfer(rec)
 	for i, n := range in.Nodes {
 		if n.Node == running.To {
+			// It gives no promise while it fetches WAL, but ChoosePrimary considers only nodes that have promised.
 			in.Nodes[i].Promised = n.Reachable && obs.Nodes[n.Node].RunsAsStandby()
 		}
 	}
@@ -210,10 +220,12 @@ func continueTransfer(rec *state.Record, obs state.Observed) NextAction {
 		return NextAction{WaitingFor: d.Reason, RevokeLeases: !in.OldPrimary.Dead, Recovering: !stalled}
 	}
 	cmd := &state.BeginFailover{Term: rec.Term, Failover: *rec.Failover}
-	cmd.Failover.Phase, cmd.Failover.Transfers = state.PhaseChoose, in.Transfers
+	cmd.Failover.Phase = state.PhaseChoose
+	cmd.Failover.Transfers = in.Transfers
 	if a := rec.Assignments[running.To]; running.To != "" {
 		a.Serial++
-		a.Duty.Replay.FetchFrom, a.Duty.Replay.Standby = "", nil
+		a.Duty.Replay.FetchFrom = ""
+		a.Duty.Replay.Standby = nil
 		cmd.Assignments = []state.Assignment{a}
 	}
 	return NextAction{Begin: cmd}

@@ -32,6 +32,7 @@ func (c *chooser) avoidsUnfit(n state.Candidate) bool {
 	return true
 }
 
+// DescribeUnfit returns the message for an unfit node, given its entry in state.Record.Unfit.
 func DescribeUnfit(node, reason string) string {
 	return fmt.Sprintf("node %s is unfit to be the primary, because %s", node, reason)
 }

@@ -26,8 +26,10 @@ func walWitnesses(rec *state.Record) []string {
 // witnessCandidates returns the WAL witnesses as candidates that are never chosen.
 func witnessCandidates(rec *state.Record, obs state.Observed) (list []state.Candidate) {
 	for _, name := range walWitnesses(rec) {
-		view, assigned := obs.Nodes[name], rec.Assignments[name]
-		wal, open := rec.StoredWAL(view), view.WALStoreState() != ""
+		view := obs.Nodes[name]
+		assigned := rec.Assignments[name]
+		wal := rec.StoredWAL(view)
+		open := view.WALStoreState() != ""
 		c := state.Candidate{
 			Node: name, Store: &wal, Timeline: wal.Timeline(), LSN: wal.End,
 			Passive:    rec.Passive(name) && !mayHaveConfirmed(rec, name),
@@ -36,7 +38,8 @@ func witnessCandidates(rec *state.Record, obs state.Observed) (list []state.Cand
 			NotPromisedReason: witnessBlocker(view, assigned),
 		}
 		isSealed := assigned.Duty.Kind == state.DutySeal && assigned.Term == rec.Term
-		if !isSealed || view.Freshness(assigned) != state.Current || !view.Report.HasFinished(assigned) {
+		applied := view.Freshness(assigned) == state.Current && view.Report.HasFinished(assigned)
+		if !isSealed || !applied {
 			c.NotPromisedReason = cmp.Or(c.NotPromisedReason, "it has not disconnected from the old primary yet")
 		}
 		c.Promised = c.NotPromisedReason == ""
@@ -69,6 +72,7 @@ func witnessPosition(rec *state.Record, obs state.Observed, node string) (state.
 	case !view.Reachable, view.Report.Problem != nil:
 		return state.Position{}, positionUnavailable
 	case s == "", s == state.StoreStreaming:
+		// Its store is not open yet, or may still receive WAL.
 		return position, positionExpected
 	}
 	return position, positionFinal

@@ -24,8 +24,11 @@ const (
 // itself. A standby that runs, but cannot reach the primary, is not gone. Nor is one that replicates without its ramd.
 func StandbyGone(rec *state.Record, obs state.Observed, node string) bool {
 	view := obs.Nodes[node]
-	if view.UnconfirmedFor <= confirmLimit || obs.Nodes[rec.Primary].NewlyWritable {
+	if view.UnconfirmedFor <= confirmLimit {
 		return false
+	}
+	if obs.Nodes[rec.Primary].NewlyWritable {
+		return false // the standby may not have had time to connect
 	}
 	detect := rec.Spec.Failover.Detect.Std()
 	if !view.Reported {
@@ -37,7 +40,9 @@ func StandbyGone(rec *state.Record, obs state.Observed, node string) bool {
 // MayNeedStandIns reports whether commits depend on standbys whose reports are late, but which are not yet unreachable.
 // No event marks the moment at which they are gone, so the leader then plans frequently.
 func MayNeedStandIns(rec *state.Record, obs state.Observed) bool {
-	set, punctual, late := rec.Sync.Target(), 0, 0
+	set := rec.Sync.Target()
+	punctual := 0
+	late := 0
 	for _, name := range set.Members {
 		switch view := obs.Nodes[name]; {
 		case view.SinceReport <= reportDue:
@@ -82,9 +87,10 @@ func OtherZonesLost(rec *state.Record, obs state.Observed) bool {
 func otherZonesGone(rec *state.Record, obs state.Observed) bool {
 	t := rec.Topology()
 	local := t.InZoneOf(rec.Primary)
-	return t.SurvivesZone() && !slices.ContainsFunc(t.Confirmers(rec.Primary), func(name string) bool {
+	remainsElsewhere := func(name string) bool {
 		return !local[name] && !rec.ReplicationSuspended(name) && !StandbyGone(rec, obs, name)
-	})
+	}
+	return t.SurvivesZone() && !slices.ContainsFunc(t.Confirmers(rec.Primary), remainsElsewhere)
 }
 
 // MustLeaveZone reports whether commits wait for the transfer of the Raft leadership to BetterLeader.
@@ -158,7 +164,8 @@ func rankAsLeader(rec *state.Record, node string) leaderRank {
 // failure; or an empty string. A failover pushes an assignment to every node, so a node that works reports at once.
 func expectedElsewhere(rec *state.Record, obs state.Observed, in state.FailoverInput, chosen string) string {
 	t := rec.Topology().Under(chosen)
-	local, confirmers := t.InZoneOf(chosen), t.Confirmers(chosen)
+	local := t.InZoneOf(chosen)
+	confirmers := t.Confirmers(chosen)
 	for _, n := range in.Nodes {
 		if local[n.Node] || rec.ReplicationSuspended(n.Node) || !slices.Contains(confirmers, n.Node) {
 			continue

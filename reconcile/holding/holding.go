@@ -49,20 +49,28 @@ const (
 // replays its log, so it never suffices to take the address, nor to remove one that an earlier process has added.
 func Decide(rec *state.Record, h Host, now time.Time) (action Action, until time.Time) {
 	granted := h.Grant.Holder
+	holdsByState := rec.Endpoint.Node == h.Node
+	// A grant that is older than the cluster state denies nothing.
 	denied := granted.Term > 0 && granted.Term >= rec.Endpoint.Term && granted.Node != h.Node
+	notTheHolder := denied || !holdsByState
+	hasServed := h.Served > 0
+	successorServes := hasServed && h.Replaced > h.Served
 	switch {
-	case h.Served == 0 && denied:
-		return Release, until
-	case h.Served > 0 && h.Replaced > h.Served && (denied || rec.Endpoint.Node != h.Node):
-		return Release, until
-	case h.Served > 0 && rec.Endpoint.Node != "" && addressOf(rec, rec.Endpoint.Node) != addressOf(rec, h.Node):
-		return Release, until // no successor would reset the connections that it accepts meanwhile
-	case denied || rec.Endpoint.Node != h.Node:
+	case !hasServed && denied:
+		return Release, time.Time{} // an earlier process may have left the address
+	case successorServes && notTheHolder:
+		return Release, time.Time{}
+	case hasServed && rec.Endpoint.Node != "" && addressOf(rec, rec.Endpoint.Node) != addressOf(rec, h.Node):
+		return Release, time.Time{} // no successor would reset the connections that it accepts meanwhile
+	case notTheHolder:
 		// Until the next holder serves, this host refuses connections. If no host had the address, they would be
 		// dropped, and clients would retry them only after a second.
-		return Expire, until
+		return Expire, time.Time{}
 	}
-	if granted == rec.Endpoint && (h.Served == granted.Term || h.Grant.Revision == rec.Revision) {
+	// A node begins to serve only with the leader's revision, because an earlier spec may have another address.
+	hasCurrentSpec := h.Grant.Revision == rec.Revision
+	servesAlready := h.Served == granted.Term
+	if granted == rec.Endpoint && (servesAlready || hasCurrentSpec) {
 		until = h.Grant.Until
 	}
 	if rec.Primary == h.Node && h.PrimaryLease.After(until) { // the voters renew it even while they have no leader
@@ -159,9 +167,15 @@ func MayBeCutOff(rec *state.Record, obs state.Observed) bool {
 func Successor(rec *state.Record, obs state.Observed) (successor string) {
 	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
 		view := obs.Nodes[n.Name]
-		pooler, host := view.Report.Pooler, view.Report.Endpoint
-		usable := view.Reachable && pooler != nil && pooler.Problem == "" && host != nil && host.Problem == ""
-		if usable && n.Name != rec.Endpoint.Node && rec.MayHoldEndpoint(n.Name) && (successor == "" || n.Name == rec.Primary) {
+		pooler := view.Report.Pooler
+		host := view.Report.Endpoint
+		poolerWorks := pooler != nil && pooler.Problem == ""
+		hostCanHold := host != nil && host.Problem == ""
+		usable := view.Reachable && poolerWorks && hostCanHold
+		if !usable || n.Name == rec.Endpoint.Node || !rec.MayHoldEndpoint(n.Name) {
+			continue
+		}
+		if successor == "" || n.Name == rec.Primary {
 			successor = n.Name
 		}
 	}

@@ -39,13 +39,15 @@ func (l *Leader) Barrier(ctx context.Context) state.Observed {
 	defer cancel()
 	for {
 		passed := l.ReadyToDecide()
-		rec, obs := l.cfg.Store.Record(), l.Observed()
+		rec := l.cfg.Store.Record()
+		obs := l.Observed()
 		for name, v := range obs.Nodes {
 			v.Barrier = epoch
 			obs.Nodes[name] = v
 			passed = passed && v.Freshness(rec.Assignments[name]) != state.Stale
 		}
-		if passed || l.observer.Load() != o || !clock.Sleep(ctx, barrierPollInterval) {
+		leadershipLost := l.observer.Load() != o
+		if passed || leadershipLost || !clock.Sleep(ctx, barrierPollInterval) {
 			return obs
 		}
 	}

@@ -26,19 +26,33 @@ func (l *Leader) hasPoolers(rec *state.Record) bool {
 // endOrphanedHold resumes clients that are held although no change is pending: the leader that held them was lost, or
 // their ramd missed the abort. If a change has begun, the clients resume automatically when the change completes.
 func (l *leadership) endOrphanedHold(ctx context.Context, rec *state.Record, obs state.Observed) {
-	held := false
-	for _, v := range obs.Nodes {
-		for _, p := range []*state.PoolerReport{v.Report.Pooler, v.Report.ReadPooler} {
-			held = held || v.Reachable && p != nil && p.Held
-		}
-		held = held || v.Reachable && v.Report.PoolerHook != nil && v.Report.PoolerHook.Held
+	if !anyClientsHeld(obs) || l.cfg.Poolers == nil {
+		return
 	}
-	if !held || l.cfg.Poolers == nil || l.preparing != nil || changingPrimary(rec, obs) ||
-		time.Since(l.resumedAt) < resumeInterval {
+	changePending := l.preparing != nil || changingPrimary(rec, obs)
+	if changePending || time.Since(l.resumedAt) < resumeInterval {
 		return
 	}
 	l.resumedAt = time.Now()
 	l.resumeClients(ctx)
+}
+
+// anyClientsHeld reports whether a pooler or the hook of a reachable node holds its clients.
+func anyClientsHeld(obs state.Observed) bool {
+	for _, view := range obs.Nodes {
+		if !view.Reachable {
+			continue
+		}
+		for _, pooler := range []*state.PoolerReport{view.Report.Pooler, view.Report.ReadPooler} {
+			if pooler != nil && pooler.Held {
+				return true
+			}
+		}
+		if hook := view.Report.PoolerHook; hook != nil && hook.Held {
+			return true
+		}
+	}
+	return false
 }
 
 // resumeInterval is the time allowed for nodes to report that their clients have resumed.
@@ -47,8 +61,9 @@ const resumeInterval = 2 * time.Second
 // changingPrimary reports whether the primary is being replaced or restarted.
 func changingPrimary(rec *state.Record, obs state.Observed) bool {
 	primary := obs.Nodes[rec.Primary]
-	return rec.Failover != nil || majorupgrade.PausesWrites(rec) || !primary.Running() || primary.Report.Server.Recovery ||
-		primary.Report.AwaitsRestart(rec.Assignments[rec.Primary])
+	writable := primary.Running() && !primary.Report.Server.Recovery
+	restarts := primary.Report.AwaitsRestart(rec.Assignments[rec.Primary])
+	return rec.Failover != nil || majorupgrade.PausesWrites(rec) || !writable || restarts
 }
 
 func (l *leadership) resumeClients(ctx context.Context) {

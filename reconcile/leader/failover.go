@@ -35,12 +35,14 @@ func (l *leadership) handleFailover(ctx context.Context) (more bool) {
 		return l.commitDecision(ctx, state.Command{CompleteFailover: next.Complete}, next.Complete.Assignments)
 	case next.Evict != nil:
 		// An automatic switchover may fail, and is retried with backoff.
-		key, now := "evict/"+next.Evict.Failover.OldPrimary, time.Now()
+		key := "evict/" + next.Evict.Failover.OldPrimary
+		now := time.Now()
 		mayTry := l.limiter.allows(key, now) && (next.Urgent || !l.postponedFor(rec).Waits(now))
 		need := optional
 		if next.Urgent {
 			need = urgent
 		}
+		// The preparation takes several rounds, so the attempt is counted only when it is complete.
 		if mayTry && l.readyToStop(ctx, rec, need) && l.limiter.try(key, time.Now()) {
 			return l.beginFailover(ctx, zerolog.InfoLevel, next.Evict)
 		}
@@ -170,7 +172,10 @@ func (l *leadership) leavePrimary(ctx context.Context) {
 	obs := l.Observed()
 	idle := (rec.Run == nil || rec.Run.Window != nil) && l.ReadyToDecide()
 	to := failover.BetterLeader(rec, obs)
-	if to == "" || !idle && !failover.MustLeaveZone(rec, obs) {
+	if to == "" {
+		return
+	}
+	if !idle && !failover.MustLeaveZone(rec, obs) {
 		return
 	}
 	if !obs.Nodes[to].HasReceived(rec.Assignments[to]) {

@@ -110,14 +110,18 @@ func (l *Leader) Observed() state.Observed {
 	rec := l.cfg.Store.Record()
 	obs := o.observed(rec)
 	obs.Leader = l.cfg.Name
-	obs.Raft, obs.Now, obs.Postponed = l.cfg.Group.Members(), time.Now().UTC(), l.postponedFor(rec)
+	obs.Raft = l.cfg.Group.Members()
+	obs.Now = time.Now().UTC()
+	obs.Postponed = l.postponedFor(rec)
 	return obs
 }
 
 // PrimaryWAL returns the result of state.Reports.SlotPositions, and the end of WAL in the primary's latest report. Both
 // are empty if there is no such report.
 func (l *Leader) PrimaryWAL() (slots map[string]pg.LSN, end pg.LSN) {
-	o, rec, now := l.observer.Load(), l.cfg.Store.Record(), time.Now()
+	o := l.observer.Load()
+	rec := l.cfg.Store.Record()
+	now := time.Now()
 	if o == nil {
 		return nil, 0
 	}
@@ -134,7 +138,8 @@ func (l *Leader) Plan(desired *spec.Cluster) reconcile.Plan {
 // ReadyToDecide reports whether every member in the active site has reported to this leader, or
 // Config.UnreachableAfter has passed. No step begins until then.
 func (l *Leader) ReadyToDecide() bool {
-	o, rec := l.observer.Load(), l.cfg.Store.Record()
+	o := l.observer.Load()
+	rec := l.cfg.Store.Record()
 	if o == nil {
 		return false
 	}

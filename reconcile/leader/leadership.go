@@ -80,6 +80,7 @@ func (l *Leader) Run(ctx context.Context) error {
 	ticker := time.NewTicker(l.cfg.Interval)
 	defer ticker.Stop()
 	for planToo := true; ; {
+		// The channel is taken before the cluster state is read, so that no change is missed.
 		changed := l.cfg.Store.Changed()
 		lead.changeWanted = false
 		if lead.handleFailover(ctx) {
@@ -133,7 +134,8 @@ func (l *leadership) reconcile(ctx context.Context) {
 	l.endOrphanedHold(ctx, rec, obs)
 	plan := reconcile.Diff(rec.Spec, rec, obs)
 	progress := reconcile.UpdateRun(rec, obs, plan)
-	progress.Unfit, progress.Slots = state.UnfitChange(rec, obs), state.ObservedSlotChange(rec, obs)
+	progress.Unfit = state.UnfitChange(rec, obs)
+	progress.Slots = state.ObservedSlotChange(rec, obs)
 	progress.Events = append(progress.Events, status.EventsOf(rec, obs)...)
 	progress.Alerts = l.conditions.Update(rec, obs, health.Of(rec, obs, plan, true), time.Now())
 	if led := time.Since(l.began); led < leaderlessPeriod {
@@ -194,14 +196,15 @@ func (l *leadership) beginStep(ctx context.Context, step reconcile.Step) error {
 	level := zerolog.DebugLevel
 	if !recordsOnly {
 		level = zerolog.InfoLevel
-		key, rec := changeKey(step.ID, *change), l.cfg.Store.Record()
+		key := changeKey(step.ID, *change)
+		rec := l.cfg.Store.Record()
 		if !l.limiter.allows(key, time.Now()) {
 			return nil
 		}
 		if need, stops := stopsPrimary(rec, step); stops && !l.readyToStop(ctx, rec, need) {
 			return nil
 		}
-		l.limiter.try(key, time.Now())
+		l.limiter.try(key, time.Now()) // the rounds spent in readyToStop do not count as attempts
 	}
 	l.cfg.Logger.WithLevel(level).Str("step", step.ID).Str("reason", step.Reason).Msg(step.Summary)
 	if err := l.changeMembership(ctx, *change); err != nil {
@@ -224,7 +227,10 @@ func changeKey(step string, c state.StateChange) string {
 	c.Assignments = slices.Clone(c.Assignments)
 	for i := range c.Assignments {
 		a := &c.Assignments[i]
-		a.Serial, a.Restart, a.Grant.StartPermit, a.Grant.ColdStartID = 0, 0, 0, ""
+		a.Serial = 0
+		a.Restart = 0
+		a.Grant.StartPermit = 0
+		a.Grant.ColdStartID = ""
 	}
 	c.Reverts = nil // drift with another value is still a repetition
 	text, err := json.Marshal(c)
@@ -250,7 +256,8 @@ func (l *leadership) changeMembership(ctx context.Context, c state.StateChange) 
 }
 
 func (l *leadership) propose(ctx context.Context, cmd state.Command) error {
-	cmd.At, cmd.By = time.Now().UTC(), l.cfg.Name
+	cmd.At = time.Now().UTC()
+	cmd.By = l.cfg.Name
 	return l.cfg.Store.Propose(ctx, cmd)
 }
 

@@ -89,7 +89,8 @@ func (o *observer) probePrimary(ctx context.Context, rec *state.Record) {
 	o.mu.Lock()
 	busy := o.probing || o.peers == nil || now.Sub(o.lastProbe) < timeout/probesPerTimeout
 	if !busy {
-		o.probing, o.lastProbe = true, now
+		o.probing = true
+		o.lastProbe = now
 	}
 	o.mu.Unlock()
 	if busy {
@@ -136,7 +137,8 @@ func (o *observer) revokeLeases(ctx context.Context, rec *state.Record, voters [
 	busy := o.peers == nil || o.revoking || !o.monitor.AwaitsRevocation(rec.Term) ||
 		now.Sub(o.lastRevocation) < revocationRetryDelay
 	if !busy {
-		o.revoking, o.lastRevocation = true, now
+		o.revoking = true
+		o.lastRevocation = now
 	}
 	o.mu.Unlock()
 	if busy {

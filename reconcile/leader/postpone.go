@@ -35,7 +35,12 @@ type postponement struct {
 // exempt. A postponement expires if the change is not retried in time, because the next change is then unrelated.
 func (l *Leader) postponedFor(rec *state.Record) *state.Postponed {
 	p := l.postponed.Load()
-	if p == nil || p.revision != rec.Revision || p.term != rec.Term || time.Since(p.Until) > maxPostponement {
+	if p == nil {
+		return nil
+	}
+	superseded := p.revision != rec.Revision || p.term != rec.Term
+	expired := time.Since(p.Until) > maxPostponement
+	if superseded || expired {
 		return nil
 	}
 	protectsTransactions := l.hasPoolers(rec) && rec.Spec.Pooler.HoldTimeoutAction == spec.HoldFail
@@ -43,7 +48,7 @@ func (l *Leader) postponedFor(rec *state.Record) *state.Postponed {
 		return nil
 	}
 	if p.cause == failedCheckpoint && operatorRestarts(rec) {
-		return nil
+		return nil // the restart may be the remedy
 	}
 	return &p.Postponed
 }
@@ -51,7 +56,8 @@ func (l *Leader) postponedFor(rec *state.Record) *state.Postponed {
 // postpone delays planned changes of the primary, with a backoff that grows until such a change begins. Only the first
 // postponement records an event.
 func (l *leadership) postpone(ctx context.Context, rec *state.Record, cause obstacle, reason string) {
-	now, pause := time.Now(), firstPostponement
+	now := time.Now()
+	pause := firstPostponement
 	before := l.postponedFor(rec)
 	reported := before != nil && before.Until.After(before.At)
 	retried := !switchover.Preparing(rec)

@@ -142,6 +142,8 @@ func NextAction(a state.Assignment, host HostState) Action {
 	default:
 		return Action{}
 	}
+	// The first rule that applies decides. An upgrade comes first, because it handles a directory of its other system,
+	// which foreignData would reject.
 	if action, decided := upgrade(a, host); decided {
 		return action
 	}
@@ -227,6 +229,7 @@ func adjustWithoutSession(a state.Assignment, host HostState) Action {
 	case host.mustWrite(a):
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
 	case a.Isolated() && !host.StuckRestart.Detaches(a):
+		// The previous case has removed the upstream from its files, so it does not reconnect after the restart.
 		return Action{Kind: ActKillStuck, Step: state.StepStart, Reason: "the cluster is choosing a new primary"}
 	case awaitsPromotion(a, host) && host.Server.ReplayLSN >= a.Grant.PromoteLSN:
 		return promote(a, host)
@@ -240,17 +243,19 @@ func foreignData(a state.Assignment, host HostState) string {
 	switch {
 	case host.Data.State == pg.DirForeign:
 		return "the data directory is not empty and is not a PostgreSQL data directory: empty it, or choose another data_dir"
-	case host.Data.State == pg.DirCluster && a.Server.Version != 0 && host.Data.Version != a.Server.Version:
+	case host.Data.State != pg.DirCluster:
+		return ""
+	case a.Server.Version != 0 && host.Data.Version != a.Server.Version:
 		return fmt.Sprintf("the data directory was created by PostgreSQL %d, but this node runs version %d: "+
 			"move it away, or choose another data_dir", host.Data.Version, a.Server.Version)
-	case host.Data.State == pg.DirCluster && a.SystemID != 0 && host.Data.SystemID != a.SystemID:
+	case a.SystemID != 0 && host.Data.SystemID != a.SystemID:
 		return fmt.Sprintf("the data directory belongs to another PostgreSQL cluster (system identifier %s, this "+
 			"cluster has %s): move it away", host.Data.SystemID, a.SystemID)
-	case host.Data.State == pg.DirCluster && a.Adoption() != nil && host.Data.SystemID != a.Adoption().SystemID:
+	case a.Adoption() != nil && host.Data.SystemID != a.Adoption().SystemID:
 		return fmt.Sprintf("the data directory has the system identifier %s, but the spec expects %s: "+
 			"choose another data_dir, or correct bootstrap.existing", host.Data.SystemID, a.Adoption().SystemID)
-	case host.Data.State == pg.DirCluster && a.SystemID == 0 && a.Adoption() == nil &&
-		host.Data.Generation != a.Data.Generation:
+	case a.SystemID == 0 && a.Adoption() == nil && host.Data.Generation != a.Data.Generation:
+		// A new cluster has no identifier yet, so only the generation shows that this ramd has created the directory.
 		return fmt.Sprintf("the data directory already holds a PostgreSQL cluster (system identifier %s): "+
 			"move it away, or choose another data_dir", host.Data.SystemID)
 	}
@@ -264,7 +269,7 @@ func provideData(a state.Assignment, host HostState) Action {
 		return Action{}
 	}
 	if a.Detached() {
-		return Action{}
+		return Action{} // there is no upstream to clone, and the failover may need the old directory
 	}
 	// A primary is restored only until the cluster has data. If it loses that data later, a standby has newer data.
 	if a.Restore() != nil && (a.Role() == state.RoleStandby || a.SystemID == 0) {
@@ -277,6 +282,7 @@ func provideData(a state.Assignment, host HostState) Action {
 		}
 	}
 	if a.Role() == state.RolePrimary {
+		// Only a cluster without data runs initdb. Any other primary would come back empty.
 		if a.SystemID != 0 && host.Data.State == pg.DirCluster {
 			return Action{Kind: ActFail, Reason: state.DataPredateRestore + ": run ramctrl backup restore again"}
 		}
@@ -300,18 +306,23 @@ func provideData(a state.Assignment, host HostState) Action {
 
 // startServer returns the next action for a stopped server.
 func startServer(a state.Assignment, host HostState) Action {
+	isStandby := a.Role() == state.RoleStandby
+	needsRewind := isStandby && state.NeedsRewind(a, host.Data)
+	// A primary with unarchived WAL starts again instead, because no other server would archive that WAL.
+	stepsDown := a.StepsDown() && !host.Unarchived
+	wouldStartAsPrimary := isStandby && !host.Data.Standby
 	switch {
 	case host.Data.State != pg.DirCluster:
 		return Action{}
-	case a.StepsDown() && !host.Unarchived && host.AppliedSerial < a.Serial:
+	case stepsDown && host.AppliedSerial < a.Serial:
 		return Action{Kind: ActStepDown, Step: state.StepAdopt, Reason: "a standby becomes the primary"}
-	case a.StepsDown() && !host.Unarchived:
+	case stepsDown:
 		return Action{}
 	case a.Role() == state.RolePrimary && !host.mayStart(a) && a.SystemID != 0:
 		// The server may already have been started as a primary with this permit. Only the leader decides whether it may
 		// start again (S4).
 		return Action{}
-	case a.Role() == state.RoleStandby && host.Data.Rewinding:
+	case isStandby && host.Data.Rewinding:
 		return Action{
 			Kind: ActFail, Step: state.StepRewind,
 			Reason: "pg_rewind was interrupted, which leaves the data unusable: ramd re-clones the node",
@@ -323,19 +334,20 @@ func startServer(a state.Assignment, host HostState) Action {
 			Kind: ActFail, Step: state.StepStart,
 			Reason: "no space is left on " + host.NoSpace + ": free some, and PostgreSQL starts automatically",
 		}
-	case a.Detached() && state.NeedsRewind(a, host.Data):
+	case needsRewind && a.Detached():
 		return Action{} // there is no new primary yet from which it could replicate
-	case a.Role() == state.RoleStandby && state.NeedsRewind(a, host.Data) && host.ManuallyPromoted != nil:
+	case needsRewind && host.ManuallyPromoted != nil:
+		// A rewind would discard writes that only this node has (S7).
 		return Action{
 			Kind: ActFail, Step: state.StepRewind,
 			Reason: state.DescribeManualPromotion(a.Node, a.Primary().Node, *host.ManuallyPromoted, false),
 		}
-	case a.Role() == state.RoleStandby && state.NeedsRewind(a, host.Data):
+	case needsRewind:
 		return Action{
 			Kind: ActRewind, Step: state.StepRewind,
 			Reason: "its data may have writes that node " + a.Primary().Node + " does not have",
 		}
-	case host.mustWrite(a) || len(host.Drift) > 0 || a.Role() == state.RoleStandby && !host.Data.Standby:
+	case host.mustWrite(a) || len(host.Drift) > 0 || wouldStartAsPrimary:
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the server is about to start"}
 	}
 	return Action{Kind: ActStart, Step: state.StepStart, Reason: "the server is stopped and should run"}
@@ -347,40 +359,50 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		return action
 	}
 	admission := WantedAdmission(a, host)
-	notOpenYet := awaitsPromotion(a, host) || a.Role() == state.RolePrimary && host.Admission() == state.AdmissionClosed
+	mustPromote := awaitsPromotion(a, host)
+	closedPrimary := a.Role() == state.RolePrimary && host.Admission() == state.AdmissionClosed
+	notOpenYet := mustPromote || closedPrimary
+	hasSyncSet := host.Server.Settings[pgconf.SyncNamesSetting] == a.Settings[pgconf.SyncNamesSetting]
 	switch {
-	case awaitsPromotion(a, host) && a.MissesPromoteLSN(host.Server):
+	case mustPromote && a.MissesPromoteLSN(host.Server):
 		return Action{Kind: ActFail, Step: state.StepFailover, Reason: fmt.Sprintf(
 			"WAL replay ends at %s, but the node was chosen at %s: its WAL is damaged, so it is not promoted",
 			host.Server.ReplayLSN, a.Grant.PromoteLSN)}
-	case awaitsPromotion(a, host) && host.Server.ReplayLSN < a.Grant.PromoteLSN:
+	case mustPromote && host.Server.ReplayLSN < a.Grant.PromoteLSN:
 		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the server was restarted after it was chosen"}
 	case notOpenYet && len(a.UnwantedLogicalSlots(host.Server)) > 0:
 		return Action{
 			Kind: ActSlots, Step: state.StepFailover, Reason: "their consumers must not continue",
 			Drop: a.UnwantedLogicalSlots(host.Server),
 		}
-	case awaitsPromotion(a, host) && admission == state.AdmissionOpen &&
-		host.Server.Settings[pgconf.SyncNamesSetting] == a.Settings[pgconf.SyncNamesSetting]:
+	case mustPromote && admission == state.AdmissionOpen && hasSyncSet:
 		// The server already has the synchronous_standby_names that its first commit needs. It
 		// is promoted before the configuration files are written, because clients are waiting.
 		return promote(a, host)
 	case host.mustWrite(a):
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
 	case a.Isolated() && host.AppliedSerial < a.Serial:
+		// The files were written first, because they make the promise durable.
 		return Action{Kind: ActDetach, Step: state.StepFailover, Reason: "the cluster is choosing a new primary"}
 	case host.LoadedSerial != a.Serial, host.Admission() != admission:
 		return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the configuration files have changed"}
-	case awaitsPromotion(a, host):
+	case mustPromote:
+		// It has now loaded the sync set and the admission that its first commit needs.
 		return promote(a, host)
 	case admission == state.AdmissionClosed && !host.Server.Recovery:
 		return prepareSlots(a, host)
-	case host.StartedSerial < a.Restart && host.Rejected == nil && !a.Detached(): // a failover may need the server
+	case restartIsDue(a, host):
 		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
 	case host.AppliedSerial < a.Serial:
 		return finish(a, host)
 	}
 	return maintainServer(a, host)
+}
+
+// restartIsDue reports whether a requested restart is carried out now. It is not if PostgreSQL would reject its settings,
+// or if the node is detached, because the failover may need the server.
+func restartIsDue(a state.Assignment, host HostState) bool {
+	return host.StartedSerial < a.Restart && host.Rejected == nil && !a.Detached()
 }
 
 // stopConflicting returns the next action to stop a server, or its previous manager, that must not keep running under an
@@ -392,10 +414,12 @@ func stopConflicting(a state.Assignment, host HostState) Action {
 	case a.Role() == state.RoleStandby && !host.Server.Recovery:
 		return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server runs as a primary, but this node is a standby now"}
 	case a.Role() == state.RoleStandby && host.Promoting:
+		// PostgreSQL cannot withdraw a request for promotion.
 		return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server is being promoted, but this node is a standby now"}
 	case !host.Server.Guarded:
+		// Nothing would enforce its lease.
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
-	case host.Manager && !a.KeepsOriginalUpstream() && !a.Detached() && !awaitsPromotion(a, host) && !connectsToNext(a, host):
+	case host.Manager && !a.KeepsOriginalUpstream() && !hasFailoverWork(a, host):
 		// From now on the standbys connect with ram's application names, which would make Patroni disable synchronous
 		// replication.
 		return Action{Kind: ActStopManager, Step: state.StepAdopt, Reason: "the cluster is now managed by ram"}
@@ -413,6 +437,11 @@ func stopConflicting(a state.Assignment, host HostState) Action {
 		}
 	}
 	return Action{}
+}
+
+// hasFailoverWork reports whether a failover, or the first commits after it, may be waiting for the node.
+func hasFailoverWork(a state.Assignment, host HostState) bool {
+	return a.Detached() || awaitsPromotion(a, host) || connectsToNext(a, host)
 }
 
 // maintainServer returns the next action for a running server that has applied its assignment.
@@ -471,8 +500,9 @@ func restartsStuck(a state.Assignment, host HostState) bool {
 		return false
 	}
 	detaches := a.Detached() && host.AppliedSerial < a.Serial
-	restarts := host.StartedSerial < a.Restart && host.Rejected == nil && !a.Detached() // a shutdown would hang
-	return detaches || restarts || a.FinishesReplay() && host.Server.Replaying() || awaitsPromotion(a, host)
+	restarts := restartIsDue(a, host) // a shutdown would hang
+	mustReplay := a.FinishesReplay() && host.Server.Replaying()
+	return detaches || restarts || mustReplay || awaitsPromotion(a, host)
 }
 
 // connectsToNext reports whether a standby has yet to be configured for the new primary. Commits may be waiting for
@@ -524,12 +554,13 @@ func dropUndeclared(a state.Assignment, host HostState) Action {
 // retire returns the next action on a node that was removed from the spec: stop PostgreSQL,
 // then rename the data directory.
 func retire(a state.Assignment, host HostState) Action {
-	if host.Data.State == pg.DirForeign || host.Data.State == pg.DirCluster && host.Data.SystemID != a.SystemID &&
-		!a.Upgrade().Involves(host.Data.SystemID) {
+	ownSystem := host.Data.SystemID == a.SystemID || a.Upgrade().Involves(host.Data.SystemID)
+	ofAnotherCluster := host.Data.State == pg.DirCluster && !ownSystem
+	if host.Data.State == pg.DirForeign || ofAnotherCluster {
 		return Action{} // the data is not this cluster's (S6)
 	}
 	if host.Data.NotAdopted(host.Server) {
-		return Action{}
+		return Action{} // ram has never managed this server
 	}
 	if host.Server.State != pg.ServerStopped {
 		return Action{Kind: ActStop, Step: state.StepRetire, Reason: "the node was removed from the spec"}

@@ -10,8 +10,9 @@ import (
 // isLateAdoption reports whether a node of an already managed cluster has an externally created standby that ramd has yet
 // to restart. An assignment for a clone has no Adoption.
 func isLateAdoption(a state.Assignment, host HostState) bool {
-	return a.Adoption() != nil && a.SystemID != 0 && a.Role() == state.RoleStandby &&
-		host.Data.State == pg.DirCluster && host.Data.Generation < a.Data.Generation && !host.Server.Guarded
+	assigned := a.Adoption() != nil && a.SystemID != 0 && a.Role() == state.RoleStandby
+	dataNotAdopted := host.Data.State == pg.DirCluster && host.Data.Generation < a.Data.Generation
+	return assigned && dataNotAdopted && !host.Server.Guarded
 }
 
 // adopt returns the next action to adopt an externally started server. The server's data directory is never initialized
@@ -60,12 +61,14 @@ func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 // role. It is empty if the server has the assigned role.
 func OtherRole(a state.Assignment, host HostState) string {
 	queryable := host.Server.State == pg.ServerRunning && host.Refusal == ""
+	seemsPrimary := !host.Data.Standby || queryable && !host.Server.Recovery
+	seemsStandby := host.Data.Standby || queryable && host.Server.Recovery
 	switch {
-	case a.Role() == state.RoleStandby && (!host.Data.Standby || queryable && !host.Server.Recovery):
+	case a.Role() == state.RoleStandby && seemsPrimary:
 		return fmt.Sprintf("PostgreSQL is a primary now, but was to be adopted as a standby of %s: ram leaves it "+
 			"untouched. Decide which of the two has the right data, and remove the other node from the spec",
 			upstreamName(a))
-	case a.Role() == state.RolePrimary && (host.Data.Standby || queryable && host.Server.Recovery):
+	case a.Role() == state.RolePrimary && seemsStandby:
 		return "PostgreSQL is a standby now, but was to be adopted as the primary: ram leaves it untouched. " +
 			"Make it the primary again, as you did before"
 	}

@@ -15,7 +15,10 @@ import (
 // responses may arrive out of order. A push is also ignored until a response to a report of this process has brought an
 // assignment: the push may be stale, and its sender may no longer be the leader (S4).
 func Accepts(current, received state.Assignment, pushed bool) bool {
-	return received.Serial >= current.Serial && (current.Serial > 0 || !pushed)
+	if pushed && current.Serial == 0 {
+		return false
+	}
+	return received.Serial >= current.Serial
 }
 
 // Rejection returns the problem for which an agent does not carry out an assignment, or nil if the assignment is valid
@@ -44,15 +47,11 @@ func LeaseTerm(current, rejected state.Assignment) (term uint64, granted bool) {
 // Interrupts reports whether an action that is running for the current assignment is canceled when the agent accepts
 // the next one. paused is set if the agent must change nothing from now on.
 func Interrupts(current, next state.Assignment, paused bool) bool {
-	switch {
-	case paused:
-	case next.Role() != current.Role(), next.Draining() != current.Draining(), upstreamOf(next) != upstreamOf(current):
-	case next.Data.Generation != current.Data.Generation:
-	case next.Fenced() != current.Fenced():
-	default:
-		return next.Upgrade().Interrupts(current.Upgrade())
-	}
-	return true
+	otherDuty := next.Role() != current.Role() || next.Draining() != current.Draining()
+	otherUpstream := upstreamOf(next) != upstreamOf(current)
+	otherData := next.Data.Generation != current.Data.Generation
+	otherTask := next.Fenced() != current.Fenced() || next.Upgrade().Interrupts(current.Upgrade())
+	return paused || otherDuty || otherUpstream || otherData || otherTask
 }
 
 func upstreamOf(a state.Assignment) string {
@@ -94,7 +93,8 @@ func (h HostState) Report(stamp Stamp, a state.Assignment) state.Report {
 		r.ColdStartID = h.ColdStartID
 	}
 	if a.Serial != stamp.Serial {
-		r.PendingSerial, r.Retired = a.Serial, false // a clone for the earlier assignment may still create the directory
+		r.PendingSerial = a.Serial
+		r.Retired = false // a clone for the earlier assignment may still create the directory
 	}
 	return r
 }
@@ -125,6 +125,7 @@ func NewColdStart(id string) *ColdStart { return &ColdStart{id} }
 
 // Observe records an observation of the server, and returns the HostState.ColdStartID for it.
 func (c *ColdStart) Observe(a state.Assignment, s pg.Server) string {
+	// WAL from a spool or a transfer does not come from a working primary.
 	streams := s.Receiver.Streaming() && !a.Data.Spooled() && !a.FetchesWAL()
 	works := s.State == pg.ServerRunning && s.LSN != 0 && (!s.Recovery || streams)
 	// A server without a guard was started by something else, without a check of its data. It counts only until an
@@ -138,8 +139,9 @@ func (c *ColdStart) Observe(a state.Assignment, s pg.Server) string {
 // NeedsWALEnd reports whether an observation must include WALEnd: the host has a stopped primary that the leader may
 // restart.
 func (h HostState) NeedsWALEnd(a state.Assignment) bool {
-	return h.Server.State == pg.ServerStopped && h.Data.HasControlFileOfPrimary() && !h.Data.Rewinding &&
-		(a.Role() == state.RolePrimary && !h.mayStart(a) || a.Detached())
+	stoppedPrimary := h.Server.State == pg.ServerStopped && h.Data.HasControlFileOfPrimary() && !h.Data.Rewinding
+	awaitsPermit := a.Role() == state.RolePrimary && !h.mayStart(a)
+	return stoppedPrimary && (awaitsPermit || a.Detached())
 }
 
 // Failure is the latest failure of an action or, with ActFail, a state in which no action is possible. The zero Failure

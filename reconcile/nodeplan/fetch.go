@@ -23,7 +23,8 @@ func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Durati
 	if a.Duty.Kind != state.DutyFollow || a.Data.Spooled() {
 		return false
 	}
-	return host.Data.Rewinding || !a.StopReceiver && LacksStream(a, host.Server) && notStreamingFor >= fetchDelay
+	streamFails := !a.StopReceiver && LacksStream(a, host.Server) && notStreamingFor >= fetchDelay
+	return host.Data.Rewinding || streamFails
 }
 
 // LacksStream reports whether a server runs as a standby and receives no WAL. A standby that is not yet consistent
@@ -36,9 +37,11 @@ func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Durati
 func LacksStream(a state.Assignment, s pg.Server) bool {
 	switch s.State {
 	case pg.ServerStarting:
-		return a.Role() == state.RoleStandby && (s.AwaitedWAL != 0 || s.AwaitsSnapshot() && !s.Receiver.Streaming())
+		consistentButIdle := s.AwaitsSnapshot() && !s.Receiver.Streaming()
+		return a.Role() == state.RoleStandby && (s.AwaitedWAL != 0 || consistentButIdle)
 	case pg.ServerRunning:
-		return s.Recovery && !s.Receiver.Streaming() && !a.AwaitsDelay(s) && !(a.Data.Spooled() && s.Replaying())
+		replaysBeforeSpool := a.Data.Spooled() && s.Replaying()
+		return s.Recovery && !s.Receiver.Streaming() && !a.AwaitsDelay(s) && !replaysBeforeSpool
 	}
 	return false
 }

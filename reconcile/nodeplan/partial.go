@@ -28,16 +28,19 @@ func (h HostState) Partial(err error) HostState {
 // replaced if its ram.json identifies it as this node's and the leader has assigned a newer generation.
 func actOnPartial(a state.Assignment, host HostState) Action {
 	server := host.Server
-	if action, _ := restoreCluster(a, host); action.Kind != ActNone && (host.Data.Generation != 0 || action.Kind == ActFence) {
+	identified := host.Data.Generation != 0 // by its ram.json
+	// A fence only stops the server, whereas the other actions of a restore give up its directory.
+	if action, _ := restoreCluster(a, host); action.Kind != ActNone && (identified || action.Kind == ActFence) {
 		return action
 	}
 	if a.Role() != state.RoleStandby || a.Release() != nil {
 		return Action{Kind: ActFail, Reason: host.Failure}
 	}
-	if server.State == pg.ServerRunning && server.Guarded && host.Refusal == "" && !server.Recovery {
-		return adjustServer(a, host)
+	runsAsPrimary := server.State == pg.ServerRunning && host.Refusal == "" && !server.Recovery
+	if runsAsPrimary && server.Guarded {
+		return adjustServer(a, host) // stops it, because the node is a standby now
 	}
-	if host.Data.Generation == 0 {
+	if !identified {
 		return Action{Kind: ActFail, Reason: host.Failure}
 	}
 	if host.Data.Generation < a.Data.Generation && !a.Detached() {

@@ -7,8 +7,9 @@ import (
 
 // isPreseeded reports whether a standby has a pre-seeded data directory that the leader has not decided to replace.
 func isPreseeded(a state.Assignment, host HostState) bool {
-	return a.Role() == state.RoleStandby && host.Data.Copied && !host.Data.Rewinding &&
-		host.Server.State == pg.ServerStopped && a.Restore() == nil && a.Data.Replaces == state.ReplacesOwn
+	unusedCopy := host.Data.Copied && !host.Data.Rewinding && host.Server.State == pg.ServerStopped
+	replaced := a.Restore() != nil || a.Data.Replaces != state.ReplacesOwn
+	return a.Role() == state.RoleStandby && unusedCopy && !replaced
 }
 
 // usePreseeded returns the next action for a pre-seeded data directory. The directory may lack commits that this node has

@@ -26,6 +26,7 @@ func SlotsToAdvance(a state.Assignment, s pg.Server, needed map[string]pg.LSN) (
 		}
 		target, known := needed[slot.Name]
 		if s.Recovery && (!known || s.ReplayLSN < target) {
+			// PostgreSQL advances a standby's slot only up to the replay position.
 			target = s.ReplayLSN
 		}
 		if target > slot.RestartLSN {
@@ -39,8 +40,9 @@ func SlotsToAdvance(a state.Assignment, s pg.Server, needed map[string]pg.LSN) (
 // CopiesSlots reports whether a standby can make and advance copies of logical slots now: it streams the history of
 // the assigned primary.
 func CopiesSlots(a state.Assignment, host HostState) bool {
-	return len(a.ProtectedSlots) > 0 && a.Duty.Kind == state.DutyFollow && a.Release() == nil && !a.KeepsOriginalUpstream() &&
-		host.LoadedSerial == a.Serial && host.Server.State == pg.ServerRunning && host.Server.Receiver.Streaming()
+	follows := a.Duty.Kind == state.DutyFollow && a.Release() == nil && !a.KeepsOriginalUpstream()
+	streams := host.LoadedSerial == a.Serial && host.Server.State == pg.ServerRunning && host.Server.Receiver.Streaming()
+	return len(a.ProtectedSlots) > 0 && follows && streams
 }
 
 // SlotsToCopy returns the logical slots that a standby must load from new copies.
@@ -115,7 +117,8 @@ const firstMinSlotAge = 15 * time.Second
 func (l CopyRestarts) MinSlotAge(history CopyHistory, now time.Time) (age time.Duration) {
 	var previous time.Time // one restart has an entry for each of its slots
 	for _, r := range l {
-		if r.Dropped && r.History == history && now.Sub(r.At) < copyRestartPeriod && !r.At.Equal(previous) {
+		counts := r.History == history && now.Sub(r.At) < copyRestartPeriod
+		if counts && r.Dropped && !r.At.Equal(previous) {
 			age = max(2*age, firstMinSlotAge)
 			previous = r.At
 		}
@@ -127,7 +130,8 @@ func (l CopyRestarts) MinSlotAge(history CopyHistory, now time.Time) (age time.D
 func (l CopyRestarts) Blocker(history CopyHistory, slot pg.SlotDefinition, now time.Time) string {
 	n := 0
 	for _, r := range l {
-		if r.History == history && r.Slot == slot && !r.Dropped && now.Sub(r.At) < copyRestartPeriod {
+		counts := r.History == history && now.Sub(r.At) < copyRestartPeriod
+		if counts && r.Slot == slot && !r.Dropped {
 			n++
 		}
 	}

@@ -29,7 +29,8 @@ const (
 
 // upgrade returns the next action for a node's part in a major upgrade. If decided is false, the ordinary actions apply.
 func upgrade(a state.Assignment, host HostState) (next Action, decided bool) {
-	task, data := a.Upgrade(), host.Data
+	task := a.Upgrade()
+	data := host.Data
 	if task == nil || data.State == pg.DirForeign {
 		return Action{}, false
 	}
@@ -37,7 +38,7 @@ func upgrade(a state.Assignment, host HostState) (next Action, decided bool) {
 	created := host.Upgrade.Progress == state.UpgradeConverted || host.Upgrade.Progress == state.UpgradeIncomplete
 	unrecorded := task.To.ID == 0 && created && host.Upgrade.Attempt == task.Attempt
 	if data.State == pg.DirCluster && !task.Involves(data.SystemID) && !unrecorded {
-		return Action{}, false // S6
+		return Action{}, false // it belongs to neither system, so foreignData rejects it (S6)
 	}
 	switch task.Stage {
 	case state.UpgradeConvert, state.UpgradeStop, state.UpgradeLink:
@@ -47,26 +48,33 @@ func upgrade(a state.Assignment, host HostState) (next Action, decided bool) {
 	case state.UpgradeRevert:
 		next = leaveNewSystem(a, host)
 	case state.UpgradeHold:
+		// The fallback runs like any detached standby.
 	}
 	return next, next.Kind != ActNone
 }
 
 // convert returns the next action in the stages in which the server does not run.
 func convert(a state.Assignment, host HostState) (next Action, decided bool) {
-	task, local := a.Upgrade(), host.Upgrade
-	stopped, old := host.Server.State == pg.ServerStopped, host.Data.SystemID == task.From.ID
+	task := a.Upgrade()
+	local := host.Upgrade
+	stopped := host.Server.State == pg.ServerStopped
+	hasOldSystem := host.Data.SystemID == task.From.ID
+	stoppedCleanly := local.Progress == state.UpgradeStopped && local.Attempt == task.Attempt && local.Checkpoint != 0
 	switch {
-	case local.Progress == "" && old:
-		if stopped && a.Detached() && host.Data.Checkpoint < task.Checkpoint && !host.Data.WasPrimary() {
+	case local.Progress == "" && hasOldSystem:
+		standbyIsBehind := host.Data.Checkpoint < task.Checkpoint && !host.Data.WasPrimary()
+		if stopped && a.Detached() && standbyIsBehind {
 			return Action{}, false // start it, so that it replays its local WAL
 		}
-		if !stopped && a.Delay != 0 && a.FinishesReplay() && host.AppliedSerial < a.Serial {
+		stillDelays := a.Delay != 0 && a.FinishesReplay() && host.AppliedSerial < a.Serial
+		if !stopped && stillDelays {
 			return Action{}, false // its configuration must suspend the delay first
 		}
 		return upgradeAction(ActStopForUpgrade, "the cluster is being upgraded"), true
 	case !stopped:
 		return upgradeAction(ActStop, "no server may run in this phase of the upgrade"), true
-	case local.Progress != state.UpgradeStopped || local.Attempt != task.Attempt || local.Checkpoint == 0:
+	case !stoppedCleanly:
+		// The conversion is complete, has failed or is impossible. It is never repeated, so the leader decides.
 	case task.Stage == state.UpgradeConvert:
 		return upgradeAction(ActUpgrade, "the primary has shut down cleanly"), true
 	case task.Stage == state.UpgradeLink && local.Checkpoint == task.Checkpoint:
@@ -96,6 +104,7 @@ func leaveNewSystem(a state.Assignment, host HostState) Action {
 	upgraded := host.Data.State == pg.DirCluster && host.Data.SystemID != a.Upgrade().From.ID
 	switch {
 	case local.Started, local.Progress == state.UpgradeSetAside, upgraded && local.Progress == "":
+		// The host has no old directory to which it could return; see state.LocalUpgrade.Started.
 		return whenStopped(host, ActSetAside, "the upgrade is rolled back, so the node is cloned")
 	case local.Progress != "":
 		return whenStopped(host, ActRevertUpgrade, "the upgrade is rolled back")

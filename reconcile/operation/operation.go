@@ -173,9 +173,12 @@ func (in Input) In(phase state.Phase) bool { return in.Operation.Phase.Name == p
 
 // Serves reports whether a node performs its role: the primary accepts writes, and a standby replicates as assigned.
 func (in Input) Serves(node string) bool {
-	view, assigned := in.Observed.Nodes[node], in.Record.Assignments[node]
+	view := in.Observed.Nodes[node]
+	assigned := in.Record.Assignments[node]
 	if node == in.Record.Primary {
-		return view.Reachable && view.Report.OpenToApplications() && view.Report.ObservedSince(assigned.Grant.StartPermit)
+		// An earlier observation may show the server of a previous term.
+		sincePermit := view.Report.ObservedSince(assigned.Grant.StartPermit)
+		return view.Reachable && view.Report.OpenToApplications() && sincePermit
 	}
 	return view.Follows(assigned) && !in.Record.PredatesRestore(view.Report.Data)
 }
@@ -185,7 +188,8 @@ func (in Input) Serves(node string) bool {
 func (in Input) NoRoomForSlots() string {
 	const name = "max_replication_slots"
 	server := in.Observed.Nodes[in.Primary.Name].Report.Server
-	have, standbys := len(server.Slots)+len(server.LogicalSlots), 0
+	have := len(server.Slots) + len(server.LogicalSlots)
+	standbys := 0
 	for _, n := range in.Spec.Nodes {
 		if n.StoresWAL() && n.Name != in.Primary.Name {
 			standbys++

@@ -102,7 +102,9 @@ type Primary struct {
 
 // PrecedesEnd reports whether WAL that ends at a position includes the last record that the old primary wrote.
 func (p Primary) PrecedesEnd(end pg.Position) bool {
-	return p.Dead && p.Shutdown.Timeline != 0 && end.Timeline == p.Shutdown.Timeline && end.LSN > p.Shutdown.LSN
+	shutDownCleanly := p.Dead && p.Shutdown.Timeline != 0
+	// Shutdown is where that record begins, so WAL that ends exactly there lacks it.
+	return shutDownCleanly && end.Timeline == p.Shutdown.Timeline && end.LSN > p.Shutdown.LSN
 }
 
 // Lag returns how far WAL that ends at a position is behind the last known position of the old primary. WAL of an

@@ -32,8 +32,9 @@ func CheckWAL(c *Case, own Evidence, timeline pg.Timeline, flushed pg.Position) 
 		return Lost, nil
 	}
 	for _, e := range c.Holders {
-		// A higher timeline comes from a manual promotion.
-		if e.End.After(own.End) && e.End.Timeline <= max(own.End.Timeline, timeline) {
+		// A higher timeline comes from a manual promotion, so this primary never had that WAL.
+		sameHistory := e.End.Timeline <= max(own.End.Timeline, timeline)
+		if sameHistory && e.End.After(own.End) {
 			return Lost, []Evidence{e}
 		}
 	}
@@ -63,6 +64,7 @@ func (c *Case) NeededForProof() []Evidence {
 	return nil
 }
 
+// below returns the holders whose standing is lower than s.
 func (c *Case) below(s Standing) []Evidence {
 	return slices.DeleteFunc(slices.Clone(c.Holders), func(e Evidence) bool { return e.Standing >= s })
 }

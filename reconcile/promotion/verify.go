@@ -68,29 +68,63 @@ func require(condition bool, otherwise Defect) *Objection {
 
 // Verify returns nil if a node may become the primary on the given grounds, and otherwise the first objection.
 func Verify(c *Case, node string, g Grounds) *Objection {
-	n, old := c.holder(node), c.holder(c.Old.Node)
-	ownWAL := c.Old.WAL >= Acknowledged || c.Old.WAL == Unproven && c.PermitsUnproven()
-	standby := require(n.Holder == Standby && n.Standing == Promised, NotAStandby)
-	var o *Objection
+	candidate := c.holder(node)
+	isStandby := require(candidate.Holder == Standby && candidate.Standing == Promised, NotAStandby)
+	// A stopped old primary is not among the holders. It is started again as a primary, without a promotion.
+	restartsOld := node == c.Old.Node && candidate.Node == ""
+
+	// Each requirement is nil if it is met, so cmp.Or returns the first that is not. Callers depend on the order.
+	var objection *Objection
 	switch {
-	case g == OwnWAL && node == c.Old.Node && n.Node == "": // it is started again as a primary
+	case g == OwnWAL && restartsOld:
+		// It continues its timeline, for which Acknowledged is not enough; see MayContinueTimeline.
 		return require(c.Old.Dead && c.Old.WAL == Complete, NoGrounds)
 	case g == OwnWAL:
-		o = cmp.Or(require(ownWAL && old.Standing == Promised && n.covers(old), NoGrounds), standby, c.lacksNothing(n))
+		old := c.holder(c.Old.Node)
+		unprovenSuffices := c.Old.WAL == Unproven && c.PermitsUnproven()
+		oldHasItsWrites := c.Old.WAL >= Acknowledged || unprovenSuffices
+		hasWALOfOld := old.Standing == Promised && candidate.covers(old)
+		objection = cmp.Or(
+			require(oldHasItsWrites && hasWALOfOld, NoGrounds),
+			isStandby,
+			c.lacksNothing(candidate),
+		)
 	case g == Quorum:
-		o = cmp.Or(c.quorum(n), standby, require(n.DamagedUpTo == 0, DamagedWAL), c.lacksNothing(n))
+		objection = cmp.Or(
+			c.quorum(candidate),
+			isStandby,
+			require(candidate.DamagedUpTo == 0, DamagedWAL),
+			c.lacksNothing(candidate),
+		)
 	case g == ShutdownCheckpoint:
-		o = cmp.Or(require(c.Old.PrecedesEnd(n.End), NoGrounds), standby, c.lacksNothing(n))
+		objection = cmp.Or(
+			require(c.Old.PrecedesEnd(candidate.End), NoGrounds),
+			isStandby,
+			c.lacksNothing(candidate),
+		)
 	case g == ExpiredLease:
-		withinLag := c.Old.LSN != 0 && c.Old.Lag(n.End) <= c.MaxLag
-		o = cmp.Or(require(!c.Synchronous() && (c.Async || c.Degrade), NoGrounds), standby,
-			require(withinLag, ExceedsMaxLag), c.Fence(), c.hasFetchedArchive(node))
+		specPermitsLoss := c.Async || c.Degrade
+		// Without a position of the old primary, nothing bounds the loss.
+		withinLag := c.Old.LSN != 0 && c.Old.Lag(candidate.End) <= c.MaxLag
+		objection = cmp.Or(
+			require(!c.Synchronous() && specPermitsLoss, NoGrounds),
+			isStandby,
+			require(withinLag, ExceedsMaxLag),
+			c.Fence(),
+			c.hasFetchedArchive(node),
+		)
 	case g == Consent:
-		o = cmp.Or(require(c.AcceptLoss, NoGrounds), standby, c.Fence(), c.hasFetchedArchive(node))
+		objection = cmp.Or(
+			require(c.AcceptLoss, NoGrounds),
+			isStandby,
+			c.Fence(),
+			c.hasFetchedArchive(node),
+		)
 	default:
 		return &Objection{Defect: NoGrounds}
 	}
-	return cmp.Or(o, require(!n.Replaying, Unfinished))
+	// Unfinished comes last, because it implies that nothing else is in the way.
+	return cmp.Or(objection, require(!candidate.Replaying, Unfinished))
 }
 
 // quorum requires enough promises for n in every sync set that applies.
@@ -104,6 +138,7 @@ func (c *Case) quorum(n Evidence) *Objection {
 		return o
 	}
 	if n.hasReached(c.Old.Timeline) {
+		// The old primary began that timeline with every write that was acknowledged under the earlier sets.
 		return nil
 	}
 	// A former primary may be the only member with a write that it confirmed before its own term.
@@ -113,21 +148,24 @@ func (c *Case) quorum(n Evidence) *Objection {
 }
 
 // promises requires that in each set, fewer than k members lack a promise that counts.
-func (c *Case) promises(sets []SyncSet, d Defect, counts func(Evidence) bool) *Objection {
-	for _, s := range sets {
-		o := Objection{Defect: d, Set: s}
-		for _, member := range s.Members {
+func (c *Case) promises(sets []SyncSet, defect Defect, counts func(Evidence) bool) *Objection {
+	for _, set := range sets {
+		objection := Objection{Defect: defect, Set: set}
+		for _, member := range set.Members {
 			e := c.holder(member)
 			promised := e.Standing == Promised && e.Holder != Spool
 			if promised && counts(e) {
 				continue
 			}
-			if o.Absent = append(o.Absent, member); promised && e.DamagedUpTo != 0 && !e.Incomplete {
-				o.Holder = e
+			objection.Absent = append(objection.Absent, member)
+			onlyDamaged := promised && e.DamagedUpTo != 0 && !e.Incomplete
+			if onlyDamaged {
+				objection.Holder = e
 			}
 		}
-		if len(o.Absent) >= s.K {
-			return new(o)
+		if len(objection.Absent) >= set.K {
+			// These members alone could have confirmed a commit.
+			return new(objection)
 		}
 	}
 	return nil
@@ -153,7 +191,8 @@ func (c *Case) FurthestMember() Evidence {
 
 func (c *Case) furthest(matches func(Evidence) bool) (furthest Evidence) {
 	for _, e := range c.Holders {
-		if e.Standing == Promised && e.DamagedUpTo == 0 && e.End.After(furthest.End) && matches(e) {
+		intactPromise := e.Standing == Promised && e.DamagedUpTo == 0
+		if intactPromise && e.End.After(furthest.End) && matches(e) {
 			furthest = e
 		}
 	}
@@ -172,17 +211,22 @@ func (c *Case) hasFetchedArchive(node string) *Objection {
 // its server running without a lease. Only a running ramd can apply a later set without standbys, so the sets that
 // precede it need their promises, or an operator must confirm that the server is stopped.
 func (c *Case) Fence() *Objection {
-	quorum := c.quorum(c.furthest(func(e Evidence) bool { return e.Holder == Standby }))
+	bestStandby := c.furthest(func(e Evidence) bool { return e.Holder == Standby })
+	noQuorum := c.quorum(bestStandby)
+	knownStopped := c.OldPrimaryStopped || c.Old.Shutdown != pg.Position{}
 	switch {
-	case c.Old.Dead, quorum == nil:
+	case c.Old.Dead:
 		return nil
+	case noQuorum == nil:
+		return nil // too few members remain to confirm its commits
 	case !c.Old.LeaseExpired:
 		return &Objection{Defect: LeaseValid}
-	case c.AcceptLoss && (c.OldPrimaryStopped || c.Old.Shutdown != pg.Position{}):
+	// From here on, only a server that runs without a lease can commit.
+	case c.AcceptLoss && knownStopped:
 		return nil
-	case quorum.Is(TooFewPromises):
-		quorum.Defect = RunsWithoutLease
-		return quorum
+	case noQuorum.Is(TooFewPromises):
+		noQuorum.Defect = RunsWithoutLease
+		return noQuorum
 	case len(c.EarlierSets) > 0 && !synchronous(c.EarlierSets):
 		return nil // it has never been permitted to run without a lease
 	}
@@ -197,11 +241,13 @@ func (c *Case) Fence() *Objection {
 // disks of one have returned to a state after Case.Confirmed, the writes that only it and the old primary had are lost.
 // No evidence distinguishes that from a power failure in which the old primary was destroyed.
 func TrustedAfterColdStart(c *Case, node string) (names []string) {
+	// Repeat the check as if each of those members had lost WAL.
 	warm := *c
 	warm.Holders = slices.Clone(c.Holders)
 	for i, e := range warm.Holders {
 		if e.ColdStart && e.Standing == Promised && c.IsMember(e.Node) {
-			warm.Holders[i].Incomplete, names = true, append(names, e.Node)
+			warm.Holders[i].Incomplete = true
+			names = append(names, e.Node)
 		}
 	}
 	if warm.quorum(c.holder(node)) == nil {

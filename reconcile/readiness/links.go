@@ -44,13 +44,15 @@ func (m mesh) linksOf(node string) (links []state.Link) {
 	if !slices.ContainsFunc(m.nodes, func(n spec.Node) bool { return n.Name == node }) {
 		return nil
 	}
-	isHub, hasServer := slices.Contains(m.hubs, node), m.hasManagedServer(node)
+	isHub := slices.Contains(m.hubs, node)
+	hasServer := m.hasManagedServer(node)
 	replicates := hasServer || m.rec.Assignments[node].HasWALStore()
 	if hasServer {
 		links = append(links, state.Link{To: node, Service: state.ServiceLogin})
 	}
 	for _, n := range m.nodes {
-		if n.Name == node || !isHub && !slices.Contains(m.hubs, n.Name) {
+		includesHub := isHub || slices.Contains(m.hubs, n.Name)
+		if n.Name == node || !includesHub {
 			continue
 		}
 		links = append(links, state.Link{To: n.Name, Service: state.ServiceRaft}, state.Link{To: n.Name, Service: state.ServiceAPI})
@@ -70,11 +72,19 @@ func (m mesh) hasManagedServer(node string) bool {
 // Checkable returns, by node, the links whose result matters now: both ramds report, and the server that the link leads
 // to, if any, is running. The other links fail for a reason that is known already.
 func Checkable(rec *state.Record, obs state.Observed) map[string][]state.Link {
-	m, all := newMesh(rec), map[string][]state.Link{}
+	m := newMesh(rec)
+	all := map[string][]state.Link{}
 	isDown := func(l state.Link) bool {
 		to := obs.Nodes[l.To]
 		toServer := l.Service == state.ServiceReplication || l.Service == state.ServiceLogin
-		return !to.Reachable || toServer && (!to.Running() || to.Report.Displayed().Server.State != to.Report.Server.State)
+		if !to.Reachable {
+			return true
+		}
+		if !toServer {
+			return false
+		}
+		stoppedSinceObservation := to.Report.Displayed().Server.State != to.Report.Server.State
+		return !to.Running() || stoppedSinceObservation
 	}
 	for _, n := range m.nodes {
 		if !obs.Nodes[n.Name].Reachable {

@@ -188,7 +188,8 @@ type end struct {
 // reached, unless other nodes reach it and the connecting node reaches none.
 func (r Result) addLinks(rec *state.Record, obs state.Observed) {
 	var failed, unknown []check
-	connects, isReached := map[end]bool{}, map[end]bool{}
+	connects := map[end]bool{}
+	isReached := map[end]bool{}
 	checkable := Checkable(rec, obs)
 	for _, from := range slices.Sorted(maps.Keys(checkable)) {
 		results := resultsOf(obs.Nodes[from].Report)
@@ -200,12 +201,14 @@ func (r Result) addLinks(rec *state.Record, obs state.Observed) {
 			case failure != "":
 				failed = append(failed, c)
 			default:
-				connects[end{from, l.Service}], isReached[end{l.To, l.Service}] = true, true
+				connects[end{from, l.Service}] = true
+				isReached[end{l.To, l.Service}] = true
 			}
 		}
 	}
 	for _, c := range failed {
-		port, need := ports[c.Service], Need(c.Service)
+		port := ports[c.Service]
+		need := Need(c.Service)
 		switch {
 		case c.Service == state.ServiceLogin:
 			if obs.Nodes[c.from].Report.LoginFailure == nil {
@@ -234,10 +237,12 @@ func (r Result) addUnknown(c check, reached bool) {
 		return
 	}
 	if !reached {
-		u.Peer, u.Message = c.from, fmt.Sprintf("no node has checked its %s yet", port.name)
+		u.Peer = c.from
+		u.Message = fmt.Sprintf("no node has checked its %s yet", port.name)
 		r.add(c.To, u)
 	}
-	u.Lacks, u.Peer = port.outgoing, c.To
+	u.Lacks = port.outgoing
+	u.Peer = c.To
 	u.Message = fmt.Sprintf("it has not checked its connection to the %s of node %s yet", port.name, c.To)
 	r.add(c.from, u)
 }

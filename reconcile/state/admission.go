@@ -48,7 +48,8 @@ func (a Assignment) MustPrepareSlots(server pg.Server, end pg.LSN) bool {
 // openWithoutSlots returns the change that discards the slots for which the primary fails to open, and lets it open. It
 // returns nil if there is no such failure. The term, the start permit and the sync set stay as they are (S1 to S4).
 func openWithoutSlots(rec *Record, obs Observed) *SlotChange {
-	view, a := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
+	view := obs.Nodes[rec.Primary]
+	a := rec.Assignments[rec.Primary]
 	server := view.Report.Server
 	if !view.Report.FailsToOpen() || view.Freshness(a) != Current || !a.MustPrepareSlots(server, server.LSN) {
 		return nil

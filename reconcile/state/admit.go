@@ -55,7 +55,9 @@ func (c Claim) conflictsWith(other Claim) bool {
 	if c.Owner != "" && c.Owner == other.Owner {
 		return false
 	}
-	return c.Locks.contested(other.Locks)&^c.Scope.separate(other.Scope) != 0
+	contested := c.Locks.contested(other.Locks)
+	inOtherScope := c.Scope.separate(other.Scope)
+	return contested&^inOtherScope != 0
 }
 
 // Conflict is the error for a claim that is not admitted. Its message ends with the operator's next action. It matches

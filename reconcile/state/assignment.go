@@ -170,7 +170,8 @@ func UpstreamOf(standby, node, host string, port int) *Upstream {
 
 // PermitStart issues a StartPermit for the assignment's Serial, based on a report of its node.
 func (a *Assignment) PermitStart(r Report) {
-	a.Grant.StartPermit, a.Grant.ColdStartID = a.Serial, r.ColdStartID
+	a.Grant.StartPermit = a.Serial
+	a.Grant.ColdStartID = r.ColdStartID
 }
 
 // MayStart reports whether the server may be started as a primary, given the last permit that was used.
@@ -190,7 +191,10 @@ func (a Assignment) MayStartAfter(usedPermit uint64, coldStartID string) bool {
 
 // MissesPromoteLSN reports whether a running standby has reached the end of its valid WAL before PromoteLSN.
 func (a Assignment) MissesPromoteLSN(s pg.Server) bool {
-	replayed := s.State == pg.ServerRunning && s.Recovery && !s.Replaying() || s.AwaitsSnapshot() && s.AllWALRead
+	replayEnded := s.State == pg.ServerRunning && s.Recovery && !s.Replaying()
+	// If the standby accepts no connections, its agent finds the end of the WAL by reading it.
+	endFound := s.AwaitsSnapshot() && s.AllWALRead
+	replayed := replayEnded || endFound
 	return replayed && s.ReplayLSN < a.Grant.PromoteLSN
 }
 
@@ -212,7 +216,9 @@ func (a Assignment) DamagedUpTo(s pg.Server) pg.LSN {
 //
 // See https://www.postgresql.org/docs/current/app-pgrewind.html.
 func NeedsRewind(a Assignment, d pg.DataDirectory) bool {
-	return (d.WasPrimary() || a.Duty.Follow.Rewind) && d.RewoundForTerm != a.Term && !a.KeepsOwnHistory()
+	mayHaveDiverged := d.WasPrimary() || a.Duty.Follow.Rewind
+	rewound := d.RewoundForTerm == a.Term
+	return mayHaveDiverged && !rewound && !a.KeepsOwnHistory()
 }
 
 var equalAssignments = newEqual[Assignment]()
@@ -233,5 +239,9 @@ func Intern(list, like []string) []string {
 
 // EqualLists reports whether two lists, which are often the same slice, have the same elements.
 func EqualLists(a, b []string) bool {
-	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b))
+	if len(a) != len(b) {
+		return false
+	}
+	sameSlice := len(a) == 0 || &a[0] == &b[0]
+	return sameSlice || slices.Equal(a, b)
 }

@@ -36,6 +36,7 @@ func (r *Record) SenderOf(standby string) string {
 
 // closesCycle reports whether an assignment would make a node receive WAL from itself, through other standbys.
 func (r *Record) closesCycle(a Assignment) bool {
+	// The loop ends, because every stored assignment has passed this check.
 	for next := a; next.Cascaded(); next = r.Assignments[next.Upstream().Node] {
 		if next.Upstream().Node == a.Node {
 			return true
@@ -50,7 +51,8 @@ func (r *Record) closesCycle(a Assignment) bool {
 // A cascading standby does not use its slot on the primary. Its position comes from its own report or from that of its
 // upstream, so the slot advances as long as one of the two ramds runs.
 func (rs *Reports) SlotPositions(rec *Record, now time.Time) map[string]pg.LSN {
-	primary, positions := rs.Latest(rec.Primary, now).Report, map[string]pg.LSN{}
+	primary := rs.Latest(rec.Primary, now).Report
+	positions := map[string]pg.LSN{}
 	for _, s := range primary.Server.Slots {
 		if s.WALStatus != "" {
 			positions[s.Name] = s.RestartLSN
@@ -67,7 +69,8 @@ func (rs *Reports) SlotPositions(rec *Record, now time.Time) map[string]pg.LSN {
 	for _, n := range rs.nodes {
 		s := &n.latest.Server
 		sameHistory := n.latest.Data.SystemID == primary.Data.SystemID && s.Timeline == primary.Server.Timeline
-		if !sameHistory || !s.Receiver.Streaming() || now.Sub(n.at) > rs.UnreachableAfter {
+		unreachable := now.Sub(n.at) > rs.UnreachableAfter
+		if !sameHistory || !s.Receiver.Streaming() || unreachable {
 			continue
 		}
 		advance(s.Receiver.Slot, s.LSN)

@@ -52,7 +52,8 @@ func (o Observed) Lags(rec *Record, node string) bool {
 // AwaitedLaggard returns a member of a sync set that lags, and for which commits under that set would wait. The members
 // named in without do not count. The result is empty if enough members keep up, or if none lags.
 func (o Observed) AwaitedLaggard(rec *Record, set SyncSet, without ...string) string {
-	laggard, keepingUp := "", 0
+	laggard := ""
+	keepingUp := 0
 	for _, name := range set.Members {
 		switch {
 		case slices.Contains(without, name), rec.ReplicationSuspended(name):

@@ -120,7 +120,10 @@ func (s DataSource) validate(duty DutyKind) error {
 	default:
 		return fmt.Errorf("unknown data source %q", s.Kind)
 	}
-	if staged := s.Kind == FromStaged; staged != (s.Staged != 0) || staged != (s.Branch.ID != "") {
+	staged := s.Kind == FromStaged
+	namesOperation := s.Staged != 0
+	namesBranch := s.Branch.ID != ""
+	if staged != namesOperation || staged != namesBranch {
 		return fmt.Errorf("the data source %q must name an operation and a branch if and only if it uses a staged copy", s.Kind)
 	}
 	if (s.Kind == FromBackup) != (s.Restore != nil) {

@@ -109,7 +109,8 @@ func (p OldPrimary) Restartable() bool { return p.Dead && p.DataIntact && p.WAL.
 // EndsWithin reports whether n has the last record of a clean shutdown. The last processes of the old server may still
 // be running, but they write no WAL.
 func (p OldPrimary) EndsWithin(n Candidate) bool {
-	return p.ShutDownCleanly && n.LSN > p.LSN && (p.EndTimeline == 0 || n.Timeline == p.EndTimeline)
+	sameTimeline := p.EndTimeline == 0 || n.Timeline == p.EndTimeline
+	return p.ShutDownCleanly && sameTimeline && n.LSN > p.LSN
 }
 
 // WALCheck is the result of checking whether a stopped primary still has all the WAL that it wrote.

@@ -85,10 +85,15 @@ func (r *Record) addReverted(at time.Time, node string, drift []Drift) {
 // RedactDrift returns a manual change without sensitive values. A value that was set manually for a sensitive
 // parameter is probably a secret too, and so is an edited form of a sensitive line.
 func (s *SensitiveValues) RedactDrift(d Drift) Drift {
-	d.Have, d.Want, d.Found = s.redactor.Redact(d.Have), s.redactor.Redact(d.Want), s.redactor.Redact(d.Found)
+	d.Have = s.redactor.Redact(d.Have)
+	d.Want = s.redactor.Redact(d.Want)
+	d.Found = s.redactor.Redact(d.Found)
 	for value, marked := range s.values {
-		if strings.EqualFold(value.name, d.Name) || marked && d.Path == "postgres."+value.name {
-			d.Have, d.Want = spec.Masked(d.Have), spec.Masked(d.Want)
+		sameParameter := strings.EqualFold(value.name, d.Name)
+		sameFile := marked && d.Path == "postgres."+value.name
+		if sameParameter || sameFile {
+			d.Have = spec.Masked(d.Have)
+			d.Want = spec.Masked(d.Want)
 		}
 	}
 	return d

@@ -44,9 +44,11 @@ func (e edit) empty() bool {
 func difference(before, after reflect.Value) (edit, error) {
 	switch kind := after.Kind(); {
 	case !before.IsValid():
+		// A new map entry is written whole.
 	case same(before, after):
 		return edit{}, nil
 	case encodesItself(after.Type()):
+		// Its JSON form need not correspond to its fields, so it is written whole too.
 	case kind == reflect.Struct:
 		return structDifference(before, after)
 	case kind == reflect.Pointer && !before.IsNil() && !after.IsNil():

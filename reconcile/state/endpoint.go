@@ -82,7 +82,8 @@ func (r *Record) placeEndpoint(at time.Time) {
 }
 
 func (r *Record) moveEndpoint(at time.Time, cmd MoveEndpoint) error {
-	if cmd.From != r.Endpoint || cmd.From.Node == "" || !r.Spec.EndpointIsPooled() || !r.MayHoldEndpoint(cmd.To) {
+	fromHolder := cmd.From == r.Endpoint && cmd.From.Node != ""
+	if !fromHolder || !r.Spec.EndpointIsPooled() || !r.MayHoldEndpoint(cmd.To) {
 		return fmt.Errorf("%w: the endpoint cannot move from node %s to node %s", ErrStale, cmd.From.Node, cmd.To)
 	}
 	severity := Warning

@@ -34,7 +34,8 @@ func EncodeEntry(rec *Record, cmd Command) ([]byte, error) {
 	changed := *next
 	changed.Version = rec.Version + 1
 	e := entry{Format: next.Format, Base: rec.Version}
-	if e.Changes, err = difference(reflect.ValueOf(*rec), reflect.ValueOf(changed)); err != nil {
+	e.Changes, err = difference(reflect.ValueOf(*rec), reflect.ValueOf(changed))
+	if err != nil {
 		return nil, err
 	}
 	return json.Marshal(e)

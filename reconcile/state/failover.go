@@ -91,7 +91,8 @@ type DecisionRecord struct {
 
 // checkRelease rejects a spec that starts a release that is not admitted, or that changes a release that has begun.
 func (r *Record) checkRelease(next *spec.Cluster) error {
-	released, starts := r.ToRelease(), next.ReleaseTo != "" && !r.Releasing()
+	released := r.ToRelease()
+	starts := next.ReleaseTo != "" && !r.Releasing()
 	switch {
 	case starts:
 		return r.Admit(ToRelease)
@@ -108,18 +109,21 @@ func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error
 	if err := r.Admit(ToFailOver); err != nil {
 		return err
 	}
-	next, current := cmd.Failover, r.Failover
+	next := cmd.Failover
+	current := r.Failover
 	if next.Phase != PhaseDrain && next.Phase != PhaseChoose && next.Phase != PhaseTransfer {
 		return fmt.Errorf("unknown phase %q of a failover", next.Phase)
 	}
 	if current != nil {
+		// The failover in progress is amended in its own term, so the promises that were given stay valid.
 		if current.Phase != PhaseDrain && next.Phase == PhaseDrain {
 			return fmt.Errorf("%w: the failover has left the phase %s", ErrStale, PhaseDrain)
 		}
 		if next.OldPrimary != current.OldPrimary {
 			return fmt.Errorf("%w: the failover in progress is from node %s", ErrStale, current.OldPrimary)
 		}
-		next.At, next.By = current.At, current.By
+		next.At = current.At
+		next.By = current.By
 		r.reportDiverged(at, cmd)
 		r.Failover = &next
 		return r.assignAll(cmd.Assignments)
@@ -127,17 +131,21 @@ func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error
 	if next.OldPrimary == "" || next.OldPrimary != r.Primary {
 		return fmt.Errorf("%w: node %s is not the primary", ErrStale, next.OldPrimary)
 	}
-	r.Term, r.Primary = r.Term+1, ""
+	// One entry begins the term and revokes the primary role (S1).
+	r.Term++
+	r.Primary = ""
 	e := Event{
 		Kind: EventFailover, Severity: Warning, Node: next.OldPrimary, Reason: next.Reason,
 		Message: fmt.Sprintf("failover in progress (term %d): node %s is no longer the primary", r.Term, next.OldPrimary),
 	}
 	if next.Kind == KindSwitchover {
-		e.Severity, e.Planned = Info, true
+		e.Severity = Info
+		e.Planned = true
 		e.Message = fmt.Sprintf("switchover in progress (term %d): node %s shuts down, then a standby is promoted", r.Term, next.OldPrimary)
 	}
 	r.addEvent(at, e)
-	next.At, next.By = at, by
+	next.At = at
+	next.By = by
 	r.Failover = &next
 	return r.assignAll(cmd.Assignments)
 }
@@ -173,17 +181,24 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 	if err := r.Admit(ToChange); err != nil {
 		return err
 	}
+	// The command is trusted only for its observations. The sync sets and the consent come from the cluster state.
 	cmd.Decision.Input = cmd.Decision.Input.WithTerms(r)
 	if err := admitPrimary(cmd); err != nil {
 		return err
 	}
-	oldPrimary, decision, planned := r.Failover.OldPrimary, cmd.Decision.Decision, r.Failover.Kind == KindSwitchover
+	oldPrimary := r.Failover.OldPrimary
+	decision := cmd.Decision.Decision
+	planned := r.Failover.Kind == KindSwitchover
 	if cmd.Timeline == 0 && r.PrimaryWatermark().Term != 0 {
 		r.Watermark.Term = r.Term // the old primary continues its timeline
 	}
-	r.Primary, r.Failover, r.Timeline = cmd.Node, nil, max(r.Timeline, cmd.Timeline)
+	r.Primary = cmd.Node
+	r.Failover = nil
+	r.Timeline = max(r.Timeline, cmd.Timeline)
 	r.replaceSyncSets(cmd)
-	asStandby, requested := r.Assignments[cmd.Node], r.Requests[cmd.Node]
+	// assignAll replaces both of these.
+	asStandby := r.Assignments[cmd.Node]
+	requested := r.Requests[cmd.Node]
 	if err := r.assignAll(cmd.Assignments); err != nil {
 		return err
 	}
@@ -203,7 +218,8 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 		e.Reason += "; " + decision.Warning
 	}
 	r.addEvent(at, e)
-	cmd.Decision.Event, cmd.Decision.At = r.LastEvent, at
+	cmd.Decision.Event = r.LastEvent
+	cmd.Decision.At = at
 	r.Decisions = appendBounded(r.Decisions, maxDecisions, cmd.Decision)
 	return r.changeSlots(at, cmd.Slots)
 }
@@ -212,13 +228,16 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 // restart stays requested if mayRestart is set, that is, if a restart of the old primary was also requested. Diff plans
 // another restart if the settings need one.
 func (r *Record) cancelStandbyWork(at time.Time, asStandby Assignment, requested Request, mayRestart bool) {
-	node, now := r.Primary, r.Assignments[r.Primary]
-	restart := requested.Restart || now.Restart < asStandby.Restart
+	node := r.Primary
+	asPrimary := r.Assignments[r.Primary]
+	restartWithdrawn := asPrimary.Restart < asStandby.Restart
+	restart := requested.Restart || restartWithdrawn
 	r.setRequest(node, Request{Restart: restart && mayRestart})
 	if restart && !mayRestart {
 		r.cancelStep(at, StepRestart, "restart PostgreSQL on "+node)
 	}
-	if requested.Reinit || now.Data.Generation < asStandby.Data.Generation {
+	cloneWithdrawn := asPrimary.Data.Generation < asStandby.Data.Generation
+	if requested.Reinit || cloneWithdrawn {
 		r.cancelStep(at, StepClone, "clone "+node)
 	}
 }

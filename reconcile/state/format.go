@@ -44,7 +44,8 @@ func CheckFormat(format int) error {
 func LackingFormat(rec *Record, obs Observed, format int) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(rec.Members)), func(name string) bool {
 		view := obs.Nodes[name]
-		return view.Reachable && view.Report.Incarnation == rec.Members[name].Incarnation && view.Report.RecordFormat >= format
+		reports := view.Reachable && view.Report.Incarnation == rec.Members[name].Incarnation
+		return reports && view.Report.RecordFormat >= format
 	})
 }
 

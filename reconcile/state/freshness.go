@@ -13,7 +13,10 @@ type Epoch struct {
 
 // Reaches reports whether e is known to be the same as other, or later.
 func (e Epoch) Reaches(other Epoch) bool {
-	return other.Number == 0 || e.Leadership == other.Leadership && e.Number >= other.Number
+	if other.Number == 0 {
+		return true
+	}
+	return e.Leadership == other.Leadership && e.Number >= other.Number
 }
 
 // Freshness is the relation of a node's latest observation to its assignment.

@@ -27,10 +27,13 @@ func (r *Record) RevisionsBackward() iter.Seq[Revision] {
 		for _, revision := range slices.Backward(r.History) {
 			if d := revision.Objects; d != nil {
 				c := *revision.Spec
-				c.Roles, c.Databases = applyRuns(next.Roles, d.Roles, d.RoleRuns), applyRuns(next.Databases, d.Databases, d.DatabaseRuns)
-				revision.Spec, revision.Objects = &c, nil
+				c.Roles = applyRuns(next.Roles, d.Roles, d.RoleRuns)
+				c.Databases = applyRuns(next.Databases, d.Databases, d.DatabaseRuns)
+				revision.Spec = &c
+				revision.Objects = nil
 			}
-			if next = revision.Spec; !yield(revision) {
+			next = revision.Spec
+			if !yield(revision) {
 				return
 			}
 		}
@@ -57,11 +60,14 @@ func appendRevision(history []Revision, current Revision) []Revision {
 	if len(previous.Spec.Roles)+len(previous.Spec.Databases) == 0 {
 		return history
 	}
-	c, d := *previous.Spec, &ObjectsDelta{}
+	c := *previous.Spec
+	d := &ObjectsDelta{}
 	d.Roles, d.RoleRuns = findRuns(c.Roles, current.Spec.Roles, func(r spec.Role) string { return r.Name })
 	d.Databases, d.DatabaseRuns = findRuns(c.Databases, current.Spec.Databases, func(db spec.Database) string { return db.Name })
-	c.Roles, c.Databases = nil, nil
-	previous.Spec, previous.Objects = &c, d
+	c.Roles = nil
+	c.Databases = nil
+	previous.Spec = &c
+	previous.Objects = d
 	return history
 }
 
@@ -74,9 +80,12 @@ func findRuns[T any](blocks, next []T, name func(T) string) (own []T, runs []int
 	for _, block := range blocks {
 		at, found := positions[name(block)]
 		if !found || !reflect.DeepEqual(block, next[at]) {
-			at, own = len(next)+len(own), append(own, block)
+			at = len(next) + len(own)
+			own = append(own, block)
 		}
-		if n := len(runs); n > 0 && runs[n-2]+runs[n-1] == at {
+		n := len(runs)
+		continuesLastRun := n > 0 && runs[n-2]+runs[n-1] == at
+		if continuesLastRun {
 			runs[n-1]++
 		} else {
 			runs = append(runs, at, 1)
@@ -92,7 +101,7 @@ func applyRuns[T any](next, own []T, runs []int) (blocks []T) {
 	for run := range slices.Chunk(runs, 2) {
 		part := next[run[0] : run[0]+run[1]]
 		if len(runs) == 2 {
-			return slices.Clip(part)
+			return slices.Clip(part) // a single run needs no copy
 		}
 		blocks = append(blocks, part...)
 	}

@@ -42,7 +42,9 @@ func ReceivedLSN(node string, v NodeView, primary pg.Server) pg.LSN {
 			received = max(received, sender.FlushLSN)
 		}
 	}
-	if received != 0 || v.Reported && v.Report.Data.State != pg.DirCluster {
+	// The slot of a node outlasts its data directory.
+	hasNoData := v.Reported && v.Report.Data.State != pg.DirCluster
+	if received != 0 || hasNoData {
 		return received
 	}
 	if i := slices.IndexFunc(primary.Slots, func(s pg.Slot) bool { return s.Name == pg.SlotName(node) }); i >= 0 {

@@ -50,7 +50,8 @@ func (r *Record) confirmLease(cmd ConfirmLease) error {
 
 // acceptLease updates EarlierLease before a spec with the given lease replaces the current one.
 func (r *Record) acceptLease(next time.Duration) {
-	if r.EarlierLease = r.LongestLease(); r.EarlierLease <= next {
+	r.EarlierLease = r.LongestLease()
+	if r.EarlierLease <= next {
 		r.EarlierLease = 0
 	}
 }

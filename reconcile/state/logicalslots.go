@@ -48,7 +48,9 @@ const (
 
 // Lose returns the slot in the state to, which is SlotDiscarded or SlotLost.
 func (s LogicalSlot) Lose(to SlotState, format string, args ...any) LogicalSlot {
-	s.State, s.Reason, s.Fork = to, fmt.Sprintf(format, args...), SlotFork{}
+	s.State = to
+	s.Reason = fmt.Sprintf(format, args...)
+	s.Fork = SlotFork{}
 	return s
 }
 
@@ -93,7 +95,8 @@ func (l LogicalSlots) MissingOn(server pg.Server) (names []string) {
 func (l LogicalSlots) ToDrop(primary pg.Server) (names []string) {
 	for _, s := range l {
 		slot, found := primary.LogicalSlot(s.Name)
-		if s.State == SlotDiscarded || s.State == SlotResetting && found && slotDefect(primary, slot) != "" {
+		unusable := found && slotDefect(primary, slot) != ""
+		if s.State == SlotDiscarded || s.State == SlotResetting && unusable {
 			names = append(names, s.Name)
 		}
 	}
@@ -140,12 +143,20 @@ func ObservedSlotChange(rec *Record, obs Observed) *SlotChange {
 	if change := openWithoutSlots(rec, obs); change != nil {
 		return change
 	}
-	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
+	view := obs.Nodes[rec.Primary]
+	assigned := rec.Assignments[rec.Primary]
 	server := view.Report.Server
-	if len(rec.Slots)+len(server.LogicalSlots) == 0 || rec.Spec == nil || !view.Running() || server.Recovery || server.LSN == 0 ||
-		view.Freshness(assigned) != Current || assigned.Term != rec.Term || view.Report.Data.SystemID != rec.SystemID ||
-		len(assigned.Upgrade().MissingSlots(server)) > 0 && !view.HasApplied(assigned) {
+	if len(rec.Slots)+len(server.LogicalSlots) == 0 || rec.Spec == nil {
 		return nil
+	}
+	// A slot that the report lacks is considered lost, so only a current report of the working primary counts.
+	writable := view.Running() && !server.Recovery && server.LSN != 0
+	current := view.Freshness(assigned) == Current && assigned.Term == rec.Term
+	if !writable || !current || view.Report.Data.SystemID != rec.SystemID {
+		return nil
+	}
+	if len(assigned.Upgrade().MissingSlots(server)) > 0 && !view.HasApplied(assigned) {
+		return nil // it has yet to create the slots that pg_upgrade has discarded
 	}
 	slots := slices.Clone(rec.Slots)
 	for _, slot := range server.LogicalSlots {
@@ -169,17 +180,23 @@ func ObservedSlotChange(rec *Record, obs Observed) *SlotChange {
 
 // observe returns the next state of a slot, given a current report of the primary, and whether it stays in the list.
 func (s LogicalSlot) observe(rec *Record, obs Observed) (next LogicalSlot, stays bool) {
-	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
+	view := obs.Nodes[rec.Primary]
+	assigned := rec.Assignments[rec.Primary]
 	slot, found := view.Report.Server.LogicalSlot(s.Name)
 	defect := slotDefect(view.Report.Server, slot)
 	declared := slices.ContainsFunc(rec.Spec.Slots, func(d spec.Slot) bool { return d.Name == s.Name })
 	s.Declared = s.Declared || declared
+	removedFromSpec := s.Declared && !declared
+	// A slot that exists after its drop was applied is a new one, which a client has created.
+	dropApplied := view.HasApplied(assigned) && slices.Contains(assigned.DropSlots, s.Name)
 	switch {
-	case !found && (s.State == SlotResetting || s.Declared && !declared):
+	case !found && (s.State == SlotResetting || removedFromSpec):
 		return s, false
 	case s.State == SlotResetting && defect == "":
-		s.State, s.Reason = SlotProtected, "" // a client has created it again
-	case s.State == SlotDiscarded && (!found || view.HasApplied(assigned) && slices.Contains(assigned.DropSlots, s.Name)):
+		// A client has created it again.
+		s.State = SlotProtected
+		s.Reason = ""
+	case s.State == SlotDiscarded && (!found || dropApplied):
 		s.State = SlotLost
 	}
 	switch {
@@ -195,7 +212,8 @@ func (s LogicalSlot) observe(rec *Record, obs Observed) (next LogicalSlot, stays
 		return s.Lose(SlotDiscarded, "a previous primary has written beyond %s, so its consumer may have skipped commits",
 			s.Fork.ResumeLSN), true
 	}
-	s.SlotDefinition, s.Term = slot.Definition(), rec.Term
+	s.SlotDefinition = slot.Definition()
+	s.Term = rec.Term
 	return s, true
 }
 
@@ -203,7 +221,12 @@ func (s LogicalSlot) observe(rec *Record, obs Observed) (next LogicalSlot, stays
 func (f SlotFork) exceededBy(obs Observed) bool {
 	for _, view := range obs.Nodes {
 		for _, kept := range view.Report.Kept {
-			if w := kept.WAL; w != nil && f.ResumeLSN != 0 && w.Timeline == f.Timeline && w.From <= f.LSN && w.To >= f.ResumeLSN {
+			wal := kept.WAL
+			if wal == nil || f.ResumeLSN == 0 {
+				continue
+			}
+			divergedAtFork := wal.Timeline == f.Timeline && wal.From <= f.LSN
+			if divergedAtFork && wal.To >= f.ResumeLSN {
 				return true
 			}
 		}
@@ -278,7 +301,8 @@ func (r *Record) resetSlot(at time.Time, by string, cmd ResetSlot) error {
 		return fmt.Errorf("%w: %s", ErrStale, reason)
 	}
 	r.Slots = slices.Clone(r.Slots)
-	r.Slots[slices.IndexFunc(r.Slots, func(s LogicalSlot) bool { return s.Name == cmd.Name })].State = SlotResetting
+	i := slices.IndexFunc(r.Slots, func(s LogicalSlot) bool { return s.Name == cmd.Name })
+	r.Slots[i].State = SlotResetting
 	r.addEvent(at, Event{
 		Kind: EventSlot, Severity: Info, Message: fmt.Sprintf("logical slot %s is reset", cmd.Name), Reason: "requested by " + by,
 	})

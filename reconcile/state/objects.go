@@ -76,7 +76,8 @@ type ObjectDrift struct {
 // Into returns a report in which d replaces the result of the primary's last periodic comparison.
 func (d ObjectDrift) Into(r Report, revision uint64) Report {
 	others := slices.DeleteFunc(slices.Clone(r.KeptDrift), func(x Drift) bool { return x.Where == InSQL })
-	r.KeptDrift, r.Objects = append(others, d.Kept...), &ObjectReport{Revision: revision, Drift: d.Pending}
+	r.KeptDrift = append(others, d.Kept...)
+	r.Objects = &ObjectReport{Revision: revision, Drift: d.Pending}
 	return r
 }
 

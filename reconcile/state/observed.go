@@ -462,8 +462,11 @@ func (v NodeView) StreamingFrom(upstream *Upstream) bool {
 		return upstream != nil && v.Report.WALStore.Upstream == *upstream
 	}
 	s := v.Report.Server
-	return v.Running() && s.Recovery && s.Receiver.Streaming() &&
-		upstream != nil && s.Receiver.Host == upstream.Host && s.Receiver.Port == upstream.Port
+	streams := v.Running() && s.Recovery && s.Receiver.Streaming()
+	if !streams || upstream == nil {
+		return false
+	}
+	return s.Receiver.Host == upstream.Host && s.Receiver.Port == upstream.Port
 }
 
 // Follows reports whether a standby replicates as assigned: it streams from its upstream, or does not stream if an
@@ -483,7 +486,8 @@ func (v NodeView) Follows(a Assignment) bool {
 // was replaced. Each new WAL receiver loads the library libpqwalreceiver from disk, and the library of a later minor
 // release may need symbols that the running server lacks.
 func (o Observed) NeedsRestartToStream(rec *Record, node string) bool {
-	view, assigned := o.Nodes[node], rec.Assignments[node]
+	view := o.Nodes[node]
+	assigned := rec.Assignments[node]
 	server := view.Report.Server
 	switch {
 	case !view.Running(), !server.Binaries.ServerReplaced(), server.Binaries.Installed == "":
@@ -502,27 +506,31 @@ const receiverHangLimit = 15 * time.Second
 // connection does not count, because the upstream's report may be older.
 func (o Observed) ReceiverHangs(rec *Record, standby string) bool {
 	sender := rec.SenderOf(standby)
-	s, p := o.Nodes[standby], o.Nodes[sender]
+	view := o.Nodes[standby]
+	upstream := o.Nodes[sender]
 	if a := rec.Assignments[standby]; a.KeepsOriginalUpstream() || a.Release() != nil {
 		return false // it may replicate under another application name
 	}
-	if s.Report.Spool != nil {
+	if view.Report.Spool != nil {
 		return false // its connection is to the local ramd
 	}
-	promoting := sender == rec.Primary && p.Report.Server.Recovery
-	if !p.Running() || promoting || s.StreamingFor <= receiverHangLimit {
+	promoting := sender == rec.Primary && upstream.Report.Server.Recovery
+	if !upstream.Running() || promoting || view.StreamingFor <= receiverHangLimit {
 		return false
 	}
-	return !p.Report.Server.SendsTo(standby) && s.NotSentWALFor-p.SinceReport > receiverHangLimit
+	closedFor := view.NotSentWALFor - upstream.SinceReport // as of the upstream's last report
+	return !upstream.Report.Server.SendsTo(standby) && closedFor > receiverHangLimit
 }
 
 // StreamLost reports whether a standby has received no WAL for StreamLossLimit, although the primary has since reported
 // that it accepts writes. Without such a report, the primary itself may be lost. Time in which a restart or failover
 // left the standby without a primary does not count toward the limit.
 func (o Observed) StreamLost(standby, primary string) bool {
-	s, p := o.Nodes[standby], o.Nodes[primary]
-	lostFor := s.Report.NotStreamingFor + s.SinceReport - p.SinceReport // as of the primary's last report
-	return p.Running() && !p.Report.Server.Recovery && !p.NewlyWritable && s.Report.NotStreamingFor > 0 && lostFor > StreamLossLimit
+	view := o.Nodes[standby]
+	upstream := o.Nodes[primary]
+	lostFor := view.Report.NotStreamingFor + view.SinceReport - upstream.SinceReport // as of the primary's last report
+	primaryWorks := upstream.Running() && !upstream.Report.Server.Recovery && !upstream.NewlyWritable
+	return primaryWorks && view.Report.NotStreamingFor > 0 && lostFor > StreamLossLimit
 }
 
 // DescribeManualPromotion describes the diverged writes of a manually promoted node, and the operator's choices. In a

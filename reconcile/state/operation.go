@@ -121,7 +121,8 @@ func (o Operation) PhaseAborted(i int) bool {
 		return o.History[i].Reverts != o.History[i+1].Reverts
 	}
 	rolledBack := o.Phase.Reverts && o.Outcome != OutcomeSuperseded
-	return !o.InProgress() && o.Outcome != OutcomeDone && o.Outcome != o.Phase.Outcome && !rolledBack
+	reachedGoal := o.Outcome == OutcomeDone || o.Outcome == o.Phase.Outcome
+	return !o.InProgress() && !reachedGoal && !rolledBack
 }
 
 // Elective reports whether maintenance windows apply to the operation now.
@@ -183,7 +184,7 @@ func (r *Record) updateOperation(at time.Time, by string, u OperationUpdate) err
 	if i < 0 || !r.Operations[i].InProgress() || r.Operations[i].Phase.Name != u.From {
 		return fmt.Errorf("%w: operation %d is no longer in phase %s", ErrStale, u.ID, u.From)
 	}
-	r.Operations = slices.Clone(r.Operations)
+	r.Operations = slices.Clone(r.Operations) // the previous Record shares the list
 	o := &r.Operations[i]
 	o.apply(at, u)
 	if !o.InProgress() {
@@ -231,10 +232,12 @@ func (r *Record) newOperation(at time.Time, by string, u OperationUpdate) Operat
 
 // addOperation appends an operation, and trims the history of its kind.
 func (r *Record) addOperation(o Operation) {
-	kept, finished := []Operation{o}, 0
+	kept := []Operation{o}
+	finished := 0
 	for _, old := range slices.Backward(r.Operations) {
 		if old.Kind == o.Kind && !old.InProgress() {
-			if finished++; finished > maxFinishedOperations {
+			finished++
+			if finished > maxFinishedOperations {
 				continue
 			}
 		}
@@ -249,7 +252,8 @@ func (r *Record) addOperation(o Operation) {
 func (r *Record) withdrawRestarts(id uint64) {
 	for node, request := range r.Requests {
 		if request.RestartFor == id {
-			request.Restart, request.RestartFor = false, 0
+			request.Restart = false
+			request.RestartFor = 0
 			r.setRequest(node, request)
 		}
 	}
@@ -266,8 +270,10 @@ func (o *Operation) apply(at time.Time, u OperationUpdate) {
 	}
 	o.Summary = cmp.Or(u.Summary, o.Summary)
 	o.Immediate = o.Immediate || u.Immediate
-	o.Message, o.Warning = cmp.Or(u.Message, o.Message), cmp.Or(u.Warning, o.Warning)
+	o.Message = cmp.Or(u.Message, o.Message)
+	o.Warning = cmp.Or(u.Warning, o.Warning)
 	if u.Outcome != "" {
-		o.Outcome, o.Finished = u.Outcome, at
+		o.Outcome = u.Outcome
+		o.Finished = at
 	}
 }

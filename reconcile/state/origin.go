@@ -83,7 +83,8 @@ func (a Assignment) KeepsOriginalUpstream() bool {
 // StepsDown reports whether an adopted primary must stop and stay down so that a standby can replace it. If no standby
 // can take over, the leader permits the primary to start again.
 func (a Assignment) StepsDown() bool {
-	return a.Role() == RolePrimary && a.Adoption() != nil && a.Adoption().SwitchoverTo != "" && a.Grant.StartPermit == 0
+	hasSuccessor := a.Adoption() != nil && a.Adoption().SwitchoverTo != ""
+	return a.Role() == RolePrimary && hasSuccessor && a.Grant.StartPermit == 0
 }
 
 // ExistingData returns the existing cluster that the spec adopts, or nil if ram creates the data.

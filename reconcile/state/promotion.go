@@ -13,22 +13,42 @@ import (
 // WithTerms returns in with the fields that the cluster state determines: the request, the spec, the sync sets and the
 // watermark. A failover must be in progress. Only the remaining fields, which are observations, depend on the leader.
 func (in FailoverInput) WithTerms(r *Record) FailoverInput {
-	f, replication, old := r.Failover, r.Spec.Replication, &in.OldPrimary
-	in.Format, in.Term, in.Kind, in.Target, in.Site = FailoverFormat, r.Term, f.Kind, f.Target, f.Site
-	in.AcceptLoss, in.OldPrimaryStopped = f.AcceptLoss, f.OldPrimaryStopped
-	in.Mode, in.OnStandbyLoss, in.MaxLag = replication.Mode, replication.OnStandbyLoss, pg.Bytes(replication.MaxLag)
-	in.SyncSets, in.PreviousSyncSets, in.Confirmed = r.Sync.CurrentTerm(), r.Sync.Previous, r.PrimaryWatermark().Confirmed
-	in.Archive, in.Transfers = r.Spec.Archive != nil, f.Transfers
-	old.Node, old.Timeline = f.OldPrimary, r.Assignments[f.OldPrimary].Grant.Timeline
+	failover := r.Failover
+	replication := r.Spec.Replication
+	old := &in.OldPrimary
+
+	in.Format = FailoverFormat
+	in.Term = r.Term
+	in.Kind = failover.Kind
+	in.Target = failover.Target
+	in.Site = failover.Site
+	in.AcceptLoss = failover.AcceptLoss
+	in.OldPrimaryStopped = failover.OldPrimaryStopped
+
+	in.Mode = replication.Mode
+	in.OnStandbyLoss = replication.OnStandbyLoss
+	in.MaxLag = pg.Bytes(replication.MaxLag)
+	in.SyncSets = r.Sync.CurrentTerm()
+	in.PreviousSyncSets = r.Sync.Previous
+	in.Confirmed = r.PrimaryWatermark().Confirmed
+	in.Archive = r.Spec.Archive != nil
+	in.Transfers = failover.Transfers
+
+	old.Node = failover.OldPrimary
+	old.Timeline = r.Assignments[failover.OldPrimary].Grant.Timeline
 
 	// The sync set of a standby that was chosen but never promoted has not taken effect, so the terms on which it was
 	// chosen still apply. completeFailover has stored them.
 	last, _ := findLast(r.Decisions, func(d DecisionRecord) bool { return d.Input.Term == r.Term-1 })
 	before := last.Input.OldPrimary
-	old.PromotionNotStarted = old.PromotionNotStarted && last.Decision.Chosen == old.Node && before.Node != old.Node
+	chosenAsStandby := last.Decision.Chosen == old.Node && before.Node != old.Node
+	old.PromotionNotStarted = old.PromotionNotStarted && chosenAsStandby
 	if old.PromotionNotStarted {
-		in.SyncSets, in.PreviousSyncSets = last.Input.SyncSets, last.Input.PreviousSyncSets
-		old.Timeline, old.SwitchPoint, old.LSN = before.Timeline, before.SwitchPoint, max(old.LSN, before.LSN)
+		in.SyncSets = last.Input.SyncSets
+		in.PreviousSyncSets = last.Input.PreviousSyncSets
+		old.Timeline = before.Timeline
+		old.SwitchPoint = before.SwitchPoint
+		old.LSN = max(old.LSN, before.LSN)
 	}
 	return in
 }
@@ -95,6 +115,7 @@ func (p OldPrimary) Evidence() promotion.Primary {
 	return e
 }
 
+// oldPrimaryWAL returns how much of its own WAL the old primary is known to have.
 func (in FailoverInput) oldPrimaryWAL() promotion.Completeness {
 	wal := in.OldPrimary.WAL
 	standby, isStandby := in.Candidate(in.OldPrimary.Node)
@@ -104,7 +125,7 @@ func (in FailoverInput) oldPrimaryWAL() promotion.Completeness {
 	case wal.State == WALBranching, isStandby && (standby.ColdStart || in.Site != ""):
 		return promotion.Unproven // it may only appear not to have been promoted
 	case isStandby:
-		return promotion.Complete
+		return promotion.Complete // it was never promoted, so it has written nothing
 	case !in.OldPrimary.DataIntact, wal.State == WALBehind:
 		return promotion.Lost
 	case wal.State == WALComplete:
@@ -123,7 +144,8 @@ func (in FailoverInput) HasShutdownCheckpoint(n Candidate) bool {
 // admitPrimary returns an error unless the rule admits the new primary of a failover, and its timeline. The error wraps
 // ErrStale, because the request or the spec may have changed since the decision.
 func admitPrimary(cmd CompleteFailover) error {
-	c, grounds := cmd.Decision.Input.Case(), cmd.Decision.Decision.Grounds
+	c := cmd.Decision.Input.Case()
+	grounds := cmd.Decision.Decision.Grounds
 	if o := promotion.Verify(c, cmd.Node, grounds); o != nil {
 		return fmt.Errorf("%w: node %s may not become the primary on the grounds %q: %s", ErrStale, cmd.Node, grounds, o.Defect)
 	}

@@ -36,7 +36,9 @@ func (r *Record) rebuildClaims(source *RestoreSource) (claims []Claim) {
 // claimsOfStandby returns the locks that a node holds. A request replaces the rebuild in progress at once, so that an
 // operator can release the locks of an unreachable node.
 func (r *Record) claimsOfStandby(node string) []Claim {
-	switch request, a := r.Requests[node], r.Assignments[node]; {
+	request := r.Requests[node]
+	a := r.Assignments[node]
+	switch {
 	case request.Restore != nil:
 		return r.rebuildClaims(request.Restore)
 	case !request.Reinit && a.Role() == RoleStandby && a.Data.CatchingUp():

@@ -45,7 +45,8 @@ func acceptsWrites(s pg.Server) bool { return s.State == pg.ServerRunning && !s.
 // Add records a report that the leader received at the given time.
 func (rs *Reports) Add(r Report, at time.Time) {
 	if rs.nodes == nil {
-		rs.nodes, rs.lastSent = map[string]*nodeReports{}, map[string]time.Time{}
+		rs.nodes = map[string]*nodeReports{}
+		rs.lastSent = map[string]time.Time{}
 		rs.confirmed = map[string]confirmation{}
 	}
 	if rs.nodes[r.Node] == nil {
@@ -62,13 +63,17 @@ func (rs *Reports) Add(r Report, at time.Time) {
 		rs.written.add(r.Server.LSN, at)
 	}
 	for _, s := range r.Server.Senders {
-		if s.FlushLSN >= s.SentLSN || s.FlushLSN != rs.confirmed[s.Application].lsn {
+		hasFlushedAll := s.FlushLSN >= s.SentLSN
+		progressed := s.FlushLSN != rs.confirmed[s.Application].lsn
+		if hasFlushedAll || progressed {
 			rs.confirmed[s.Application] = confirmation{s.FlushLSN, at}
 		}
 	}
 	for _, n := range rs.nodes {
 		if n.latest.Server.Receiver.Streaming() && n.catchUpWith != r.Node {
-			n.catchUpWith, n.catchUpLSN = r.Node, r.Server.LSN
+			// The position is set only once. Under load, a standby would never reach one that moves.
+			n.catchUpWith = r.Node
+			n.catchUpLSN = r.Server.LSN
 		}
 	}
 }
@@ -86,9 +91,11 @@ func (n *nodeReports) add(r Report, at time.Time) {
 		n.streamingSince = at
 	}
 	if restarted || r.Serial != n.latest.Serial || !r.Server.Receiver.Streaming() {
-		n.catchUpWith, n.catchUpLSN = "", 0
+		n.catchUpWith = ""
+		n.catchUpLSN = 0
 	}
-	n.latest, n.at = r, at
+	n.latest = r
+	n.at = at
 }
 
 // Latest returns the latest report of a node and its age, even if the sender is no longer a member. For a node that has
@@ -104,34 +111,38 @@ func (rs *Reports) Latest(node string, now time.Time) NodeView {
 
 // Nodes returns Observed.Nodes: the view of every member. A report from an earlier incarnation of a member is omitted.
 func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
-	views, primary := make(map[string]NodeView, len(rec.Members)), rs.nodes[rec.Primary]
+	views := make(map[string]NodeView, len(rec.Members))
+	primary := rs.nodes[rec.Primary]
+	primaryRuns := primary != nil && primary.latest.Server.State == pg.ServerRunning
+	primaryWritable := primary != nil && acceptsWrites(primary.latest.Server)
 	for name, m := range rec.Members {
-		v := NodeView{SinceReport: now.Sub(rs.Since)}
+		view := NodeView{SinceReport: now.Sub(rs.Since)}
 		if rs.hasReported(m) {
-			v = rs.Latest(name, now)
+			view = rs.Latest(name, now)
 		}
-		if primary != nil && primary.latest.Server.State == pg.ServerRunning {
-			v.NotSentWALFor = min(now.Sub(primary.runningSince), now.Sub(rs.lastSent[pg.ApplicationName(name)]))
+		// The time before the primary ran, or accepted writes, does not count against a standby.
+		if primaryRuns {
+			view.NotSentWALFor = min(now.Sub(primary.runningSince), now.Sub(rs.lastSent[pg.ApplicationName(name)]))
 		}
-		if primary != nil && acceptsWrites(primary.latest.Server) {
+		if primaryWritable {
 			confirmedAt := rs.confirmed[pg.ApplicationName(name)].at
-			v.UnconfirmedFor = max(0, min(primary.at.Sub(primary.writableSince), primary.at.Sub(confirmedAt)))
+			view.UnconfirmedFor = max(0, min(primary.at.Sub(primary.writableSince), primary.at.Sub(confirmedAt)))
 		}
 		if n := rs.nodes[name]; n != nil {
-			v.NewlyWritable = acceptsWrites(n.latest.Server) && n.at.Sub(n.writableSince) < StreamLossLimit
-			if v.Report.Server.Receiver.Streaming() {
-				v.StreamingFor = n.at.Sub(n.streamingSince)
+			view.NewlyWritable = acceptsWrites(n.latest.Server) && n.at.Sub(n.writableSince) < StreamLossLimit
+			if view.Report.Server.Receiver.Streaming() {
+				view.StreamingFor = n.at.Sub(n.streamingSince)
 			}
 			if n.catchUpWith == rec.Primary {
-				v.CatchUpLSN = n.catchUpLSN
+				view.CatchUpLSN = n.catchUpLSN
 			}
 		}
 		if primary != nil && rec.ActiveSite != "" {
-			v.BehindFor = rs.written.ageAfter(ReceivedLSN(name, v, primary.latest.Server), primary.at)
+			view.BehindFor = rs.written.ageAfter(ReceivedLSN(name, view, primary.latest.Server), primary.at)
 		}
-		views[name] = v
+		views[name] = view
 	}
-	if primary != nil && acceptsWrites(primary.latest.Server) {
+	if primaryWritable {
 		rs.addCommitLags(rec, primary, views)
 	}
 	return views

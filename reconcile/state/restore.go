@@ -97,8 +97,11 @@ func (r *Record) reset(at time.Time, cmd *ResetCluster) error {
 	if cmd.Term != r.Term {
 		return fmt.Errorf("%w: this was decided in term %d, and the cluster is in term %d", ErrStale, cmd.Term, r.Term)
 	}
-	r.Term, r.Primary, r.Failover = r.Term+1, cmd.Primary, nil
-	r.MinGeneration, r.Timeline = cmd.MinGeneration, max(r.Timeline, cmd.Timeline)
+	r.Term++
+	r.Primary = cmd.Primary
+	r.Failover = nil
+	r.MinGeneration = cmd.MinGeneration
+	r.Timeline = max(r.Timeline, cmd.Timeline)
 	r.sealWitnesses()
 	r.Sync = cmd.Sync
 	if cmd.DiscardSlots != "" {
@@ -114,15 +117,23 @@ const RestoreOperation OperationKind = "restore"
 // a description of the effect. Without such a restore it returns r and an empty string. The fence is lifted without a
 // new serial, so the caller must begin a failover before any node receives the result.
 func (r *Record) WithoutRestore(at time.Time) (_ *Record, effect string) {
-	if op := r.ActiveOperation(RestoreOperation); op == nil || !(op.Phase.Cancel || op.Phase.Locks.Excludes(ToFailOver)) {
+	restore := r.ActiveOperation(RestoreOperation)
+	if restore == nil {
+		return r, ""
+	}
+	// A restore can be canceled until its commit, and then excludes failovers until it starts the primary.
+	primaryStarted := !restore.Phase.Cancel && !restore.Phase.Locks.Excludes(ToFailOver)
+	if primaryStarted {
 		return r, ""
 	}
 	next := *r
 	next.Operations = slices.Clone(r.Operations)
 	op := next.findActive(func(o *Operation) bool { return o.Kind == RestoreOperation })
-	outcome, effect := OutcomeSuperseded, op.Title()+" is committed, so the takeover continues with the restored data"
+	outcome := OutcomeSuperseded
+	effect = op.Title() + " is committed, so the takeover continues with the restored data"
 	if op.Phase.Cancel {
-		outcome, effect = OutcomeCanceled, op.Title()+" is canceled by the takeover, and has changed no data"
+		outcome = OutcomeCanceled
+		effect = op.Title() + " is canceled by the takeover, and has changed no data"
 	}
 	op.apply(at, OperationUpdate{Outcome: outcome, Message: effect})
 	if a := r.Assignments[r.Primary]; a.Fenced() {

@@ -132,9 +132,13 @@ func (r *Record) advanceRotation(from uint64) error {
 	case from != r.Rotation.Version || !r.Rotation.InProgress():
 		return fmt.Errorf("%w: the secrets have version %d, not %d", ErrStale, r.Rotation.Version, from)
 	case r.Rotation.Next != nil:
+		// Every member accepts the new secrets, so they can be used.
 		r.Secrets = *r.Rotation.Next
-		r.Rotation.Version, r.Rotation.Next, r.Rotation.Previous = from+1, nil, &old
+		r.Rotation.Version = from + 1
+		r.Rotation.Next = nil
+		r.Rotation.Previous = &old
 	default:
+		// Every member uses the new secrets, so the old ones can be invalidated.
 		previous := *r.Rotation.Previous
 		r.Rotation = Rotation{
 			Version: from + 1, Replaced: appendBounded(r.Rotation.Replaced, maxReplaced, ReplacedMark(previous.PeerToken)),
@@ -157,7 +161,8 @@ func (r *Record) HolderOf(secret string, now time.Time) (access.Holder, error) {
 }
 
 func (r *Record) changeTokens(at time.Time, by string, change access.Change) (err error) {
-	if r.Tokens, err = r.Tokens.Changed(change, at, by); err != nil {
+	r.Tokens, err = r.Tokens.Changed(change, at, by)
+	if err != nil {
 		return err
 	}
 	message := "token " + change.Revoke + " was revoked"

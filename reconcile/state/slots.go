@@ -63,9 +63,10 @@ func (a Assignment) UnwantedSlots(s pg.Server) []string {
 	var names []string
 	for _, slot := range s.Slots {
 		_, assigned := slices.BinarySearch(a.Slots, slot.Name)
-		switch {
-		case assigned && slot.WALStatus == "lost",
-			!assigned && (strings.HasPrefix(slot.Name, pg.SlotPrefix) || slices.Contains(a.DropSlots, slot.Name)):
+		lost := assigned && slot.WALStatus == "lost"
+		ofRemovedNode := !assigned && strings.HasPrefix(slot.Name, pg.SlotPrefix)
+		dropped := !assigned && slices.Contains(a.DropSlots, slot.Name)
+		if lost || ofRemovedNode || dropped {
 			names = append(names, slot.Name)
 		}
 	}
@@ -85,7 +86,7 @@ func (a Assignment) UnwantedLogicalSlots(s pg.Server) (names []string) {
 // SlotsToCreate returns the declared logical slots that a running primary lacks, and that are not among those that the
 // cluster has had.
 func (a Assignment) SlotsToCreate(s pg.Server, had LogicalSlots) []spec.Slot {
-	if len(a.LogicalSlots) == 0 || a.Role() != RolePrimary || s.State != pg.ServerRunning || s.Recovery {
+	if len(a.LogicalSlots) == 0 || a.Role() != RolePrimary || !acceptsWrites(s) {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(a.LogicalSlots), func(declared spec.Slot) bool {

@@ -173,12 +173,13 @@ func (r *Record) updateSource(at time.Time, by string, cmd UpdateSource) error {
 // overrideSource records that the current revision did not come from the source. The argument before is the spec that
 // the revision replaced.
 func (r *Record) overrideSource(at time.Time, by string, before *spec.Cluster) {
-	had, has := before != nil && before.Source != nil, r.Spec.Source != nil
-	if !had || !has {
-		if had || has {
+	hadSource := before != nil && before.Source != nil
+	hasSource := r.Spec.Source != nil
+	if !hadSource || !hasSource {
+		if hadSource || hasSource {
 			r.Source = Source{Version: r.Source.Version + 1}
 		}
-		if had {
+		if hadSource {
 			r.addEvent(at, Event{
 				Kind: EventSource, Severity: Warning,
 				Message: "the cluster no longer follows a Git source", Reason: "removed by " + by,
@@ -188,7 +189,9 @@ func (r *Record) overrideSource(at time.Time, by string, before *spec.Cluster) {
 	}
 	s := &r.Source
 	s.Version++
-	s.Unapproved, s.Approval, s.Override = nil, nil, nil
+	s.Unapproved = nil
+	s.Approval = nil
+	s.Override = nil
 	if before.Source.AllowedSigners != r.Spec.Source.AllowedSigners {
 		s.Signers = ""
 	}
@@ -204,7 +207,8 @@ func (r *Record) overrideSource(at time.Time, by string, before *spec.Cluster) {
 
 // redacted returns the state without the digests of specs, which depend on sensitive values.
 func (s Source) redacted() Source {
-	s.Digest, s.HeadDigest = "", ""
+	s.Digest = ""
+	s.HeadDigest = ""
 	s.Failed = edited(s.Failed, func(f *FailedCommit) { f.Digest = "" })
 	s.Override = edited(s.Override, func(o *Override) { o.HeadDigest = "" })
 	return s

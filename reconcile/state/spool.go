@@ -32,7 +32,8 @@ func (a Assignment) Receive() Receive {
 // AbandonSpool ends the node's spool, if it has one, although PostgreSQL may not have replayed it.
 func (a *Assignment) AbandonSpool() {
 	if a.Data.Spooled() {
-		a.Data.State, a.Duty.Follow.Spool = DataCatchingUp, Spool{}
+		a.Data.State = DataCatchingUp
+		a.Duty.Follow.Spool = Spool{}
 	}
 }
 

@@ -25,8 +25,11 @@ func NewStuckRestart(a Assignment, timeline pg.Timeline, end pg.LSN) *StuckResta
 
 // Remaining returns r, or nil once the standby streams again, is detached since, or is in another term. r may be nil.
 func (r *StuckRestart) Remaining(a Assignment, s pg.Server) *StuckRestart {
-	if r == nil || r.Term != a.Term || s.Receiver.Streaming() || a.Detached() && r.LSN == 0 {
+	if r == nil || r.Term != a.Term || s.Receiver.Streaming() {
 		return nil
+	}
+	if a.Detached() && r.LSN == 0 {
+		return nil // it was killed while it had an upstream, so its promise may need another kill
 	}
 	return r
 }

@@ -28,6 +28,7 @@ const (
 func (r *Record) ForNewGroup(clusterID string, self Member) *Record {
 	next := *r
 	next.ClusterID = clusterID
+	// The digests are dropped, because the marks of the old group do not end the new one.
 	next.Absent = mapped(r.Absent, func(m AbsentMember) AbsentMember { return AbsentMember{Member: m.Member} })
 	next.Members = withEntry(r.Members, self.Name, self)
 	next.Assignments = maps.Clone(r.Assignments)
@@ -134,7 +135,9 @@ func (r *Record) addAbsent(node string) {
 		if !found {
 			continue
 		}
-		if m, isMember := r.Members[node]; isMember && len(revision.Spec.Sites()) > 1 && n.Site != r.ActiveSite {
+		m, isMember := r.Members[node]
+		passive := len(revision.Spec.Sites()) > 1 && n.Site != r.ActiveSite
+		if isMember && passive {
 			r.Absent = appendBounded(r.Absent, maxAbsent, AbsentMember{Member: m, Digests: mapped(r.GroupMarks(), digestOf)})
 		}
 		return

@@ -34,6 +34,7 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 	if !rec.Formed() && cmd.Bootstrap == nil {
 		return rec, ErrNotFormed
 	}
+	// The copy is shallow, so each of the following methods clones a map or slice before it changes it.
 	next := *rec
 	var err error
 	switch {
@@ -102,6 +103,7 @@ func (r *Record) derive(before *Record, at time.Time) error {
 	r.ActiveSite = r.activeSiteIn(r.Spec)
 	r.placeEndpoint(at)
 	if r.SystemID != before.SystemID || r.Upgraded() != before.Upgraded() {
+		// CatalogBackup.RelativeTo depends on both.
 		for repository, c := range r.Catalogs {
 			r.setCatalog(repository, c)
 		}
@@ -114,7 +116,9 @@ func (r *Record) bootstrap(at time.Time, cmd Bootstrap) error {
 		return fmt.Errorf("%w: cluster %q has already been formed", ErrStale, r.Cluster)
 	}
 	r.Format = RecordFormat
-	r.Cluster, r.ClusterID, r.Secrets = cmd.Cluster, cmd.ClusterID, cmd.Secrets
+	r.Cluster = cmd.Cluster
+	r.ClusterID = cmd.ClusterID
+	r.Secrets = cmd.Secrets
 	r.Members = make(map[string]Member, len(cmd.Members))
 	r.Assignments = map[string]Assignment{}
 	names := make([]string, 0, len(cmd.Members))
@@ -154,7 +158,8 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		r.acceptLease(cmd.Spec.Failover.Lease.Std())
 		before := r.Spec
 		r.Libraries = spec.ExtensionLibraries(before, cmd.Spec, r.Libraries, r.PendingObjects)
-		r.Spec, r.PendingObjects = cmd.Spec, spec.PendingObjects(before, cmd.Spec, r.PendingObjects)
+		r.Spec = cmd.Spec
+		r.PendingObjects = spec.PendingObjects(before, cmd.Spec, r.PendingObjects)
 		r.History = appendRevision(r.History, Revision{
 			Number: r.Revision, Digest: digest, Spec: cmd.Spec, Source: cmd.Source,
 			By: by, At: at, Message: cmd.Message, Origin: cmd.Origin, Inputs: cmd.Inputs,
@@ -169,7 +174,8 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 			r.overrideSource(at, by, before)
 		}
 	}
-	r.PendingSpec, r.AwaitingApply = nil, nil
+	r.PendingSpec = nil
+	r.AwaitingApply = nil
 	r.updateSchedules(at)
 	if len(cmd.Steps) > 0 {
 		r.beginRun(at, by, cmd.Trigger, cmd.Steps)
@@ -255,7 +261,8 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 	}
 	for _, node := range change.RequestRestart {
 		if request := r.Requests[node]; !request.Restart {
-			request.Restart, request.RestartFor = true, change.Operation.ID
+			request.Restart = true
+			request.RestartFor = change.Operation.ID
 			r.setRequest(node, request)
 		}
 	}
@@ -330,7 +337,8 @@ func (r *Record) grantPrimary(at time.Time, g *GrantPrimary) error {
 	if g.Term != r.Term+1 {
 		return fmt.Errorf("%w: term %d does not follow term %d", ErrStale, g.Term, r.Term)
 	}
-	r.Primary, r.Term = g.Node, g.Term
+	r.Primary = g.Node
+	r.Term = g.Term
 	r.addEvent(at, Event{
 		Kind: EventPrimary, Severity: Info, Node: g.Node, Planned: true,
 		Message: fmt.Sprintf("node %s is the primary of term %d", g.Node, g.Term),
@@ -355,6 +363,7 @@ func (r *Record) assign(a Assignment) error {
 	before := r.Assignments[a.Node]
 	first := before.Serial == 0 && a.Serial > 0
 	if a.Serial != before.Serial+1 && !first {
+		// Of two decisions that were made from the same state, this rejects the second.
 		return fmt.Errorf("%w: assignment %d of node %s does not follow %d", ErrStale, a.Serial, a.Node, before.Serial)
 	}
 	if _, known := r.Members[a.Node]; !known {
@@ -382,7 +391,8 @@ func (r *Record) assign(a Assignment) error {
 		unfulfilled.RestartFor = request.RestartFor
 	}
 	if unfulfilled.Reinit {
-		unfulfilled.Restore, unfulfilled.FullCopy = request.Restore, request.FullCopy
+		unfulfilled.Restore = request.Restore
+		unfulfilled.FullCopy = request.FullCopy
 	}
 	r.setRequest(a.Node, unfulfilled)
 	return nil
@@ -400,18 +410,22 @@ func (r *Record) setRequest(node string, request Request) {
 }
 
 func (r *Record) changeSync(at time.Time, change StateChange) error {
-	switch {
-	case change.SyncActivated && (r.Sync.Settled() || change.Sync != nil && !EqualSyncSets(*change.Sync, r.Sync.Target())):
-		return fmt.Errorf("%w: this is not the next sync set", ErrStale)
-	case change.Sync != nil && !change.SyncActivated:
+	if change.SyncActivated {
+		namesOtherSet := change.Sync != nil && !EqualSyncSets(*change.Sync, r.Sync.Target())
+		if r.Sync.Settled() || namesOtherSet {
+			return fmt.Errorf("%w: this is not the next sync set", ErrStale)
+		}
+		// The planner has proven that only this set is effective, so no other constrains a failover any longer.
+		r.Sync = SyncState{Current: r.Sync.Target()}
+		r.addEvent(at, r.syncEvent())
+		return nil
+	}
+	if change.Sync != nil {
+		// The primary may have used the set that is replaced, so a failover still needs its promises (S2).
 		if before := r.Sync.Next; before != nil && !containsSyncSet(r.Sync.Superseded, *before) {
 			r.Sync.Superseded = append(slices.Clip(r.Sync.Superseded), *before)
 		}
 		r.Sync.Next = change.Sync
-	}
-	if change.SyncActivated {
-		r.Sync = SyncState{Current: r.Sync.Target()}
-		r.addEvent(at, r.syncEvent())
 	}
 	return nil
 }
@@ -438,7 +452,8 @@ func (r *Record) removeMember(at time.Time, node, leftovers string) {
 	if _, known := r.Members[node]; !known {
 		return
 	}
-	r.Members, r.Assignments = withoutEntry(r.Members, node), withoutEntry(r.Assignments, node)
+	r.Members = withoutEntry(r.Members, node)
+	r.Assignments = withoutEntry(r.Assignments, node)
 	r.StoppedReplication = withoutEntry(r.StoppedReplication, node)
 	r.setRequest(node, Request{})
 	r.addEvent(at, Event{
@@ -484,11 +499,14 @@ func (r *Record) requestAction(at time.Time, by string, cmd RequestAction) error
 		request := r.Requests[node]
 		switch cmd.Trigger {
 		case TriggerRestart:
-			request.Restart, request.RestartFor = true, 0
+			request.Restart = true
+			request.RestartFor = 0
 		case TriggerReload:
 			request.Reload = true
 		case TriggerReinit:
-			request.Reinit, request.Restore, request.FullCopy = true, cmd.Restore, cmd.FullCopy
+			request.Reinit = true
+			request.Restore = cmd.Restore
+			request.FullCopy = cmd.FullCopy
 		default:
 			return fmt.Errorf("unknown request %q", cmd.Trigger)
 		}

@@ -41,12 +41,13 @@ func UnfitChange(rec *Record, obs Observed) *UnfitNodes {
 // primary's check may be older or incomplete. The node is then unfit until a later check shows that the primary is no
 // better, because the opposite error can corrupt indexes.
 func unfitReason(node, primary NodeView) (reason string, known bool) {
-	own, reference := node.Report.Databases, primary.Report.Databases
+	own := node.Report.Databases
+	reference := primary.Report.Databases
 	switch {
 	case own == nil || !node.Reachable:
 		return "", false
 	case len(own.Incompatibilities) == 0:
-		return "", own.Error == ""
+		return "", own.Error == "" // an incomplete check proves no fitness
 	case reference == nil:
 		return "", false
 	}

@@ -42,8 +42,10 @@ func (s System) Spec(c *spec.Cluster) *spec.Cluster {
 		return parameters
 	}
 	out := *c
-	out.Postgres.Version, out.Postgres.BinDir = s.Version, s.BinDir
-	out.Postgres.Parameters, out.Nodes = supported(c.Postgres.Parameters), slices.Clone(c.Nodes)
+	out.Postgres.Version = s.Version
+	out.Postgres.BinDir = s.BinDir
+	out.Postgres.Parameters = supported(c.Postgres.Parameters)
+	out.Nodes = slices.Clone(c.Nodes)
 	for i, n := range out.Nodes {
 		out.Nodes[i].Parameters = supported(n.Parameters)
 	}
@@ -229,7 +231,8 @@ type UpgradeCheck struct {
 // Redacted returns a copy of the check without sensitive values, or nil for nil. The messages quote PostgreSQL.
 func (c *UpgradeCheck) Redacted(r *spec.Redactor) *UpgradeCheck {
 	return edited(c, func(c *UpgradeCheck) {
-		c.Problems, c.Warnings = mapped(c.Problems, r.Redact), mapped(c.Warnings, r.Redact)
+		c.Problems = mapped(c.Problems, r.Redact)
+		c.Warnings = mapped(c.Warnings, r.Redact)
 	})
 }
 
@@ -275,6 +278,7 @@ func (r *Record) RunningSpec(c *spec.Cluster) *spec.Cluster {
 func (r *Record) UpgradeFor(next *spec.Cluster) *Upgrade {
 	switch u := r.Upgrade; {
 	case u != nil && (u.Halted == "" || u.To.Version == next.Postgres.Version):
+		// A halted upgrade stays halted while the spec has its version. Otherwise every revision would repeat it.
 		return u
 	case r.SystemID != 0 && r.Spec != nil && next.Postgres.Version > r.System().Version:
 		return &Upgrade{From: r.System(), To: SystemOf(next)}
@@ -294,7 +298,8 @@ func (r *Record) UpgradeTask() Task {
 // or an empty string. Such a spec is rejected, because commits may depend on the node and the sync set cannot change
 // until writes resume.
 func (r *Record) RemovedDuringUpgrade(next *spec.Cluster) string {
-	if r.Upgrade == nil || r.Upgrade.Attempt == 0 || r.LockedBy(LockServers) == nil {
+	inWritePause := r.Upgrade != nil && r.Upgrade.Attempt != 0 && r.LockedBy(LockServers) != nil
+	if !inWritePause {
 		return ""
 	}
 	for _, n := range r.Spec.Nodes {
@@ -308,8 +313,11 @@ func (r *Record) RemovedDuringUpgrade(next *spec.Cluster) string {
 // acceptVersion records the upgrade that the next spec implies. The plan has checked the same rules, but the cluster
 // may have moved to the new system since.
 func (r *Record) acceptVersion(next *spec.Cluster) error {
-	if now, to := r.System().Version, next.Postgres.Version; r.SystemID != 0 && to < now || r.Upgraded() && to != now {
-		return fmt.Errorf("%w: the cluster has been upgraded to PostgreSQL %d", ErrStale, now)
+	running := r.System().Version
+	downgrades := r.SystemID != 0 && next.Postgres.Version < running
+	changesBeforeCleanUp := r.Upgraded() && next.Postgres.Version != running
+	if downgrades || changesBeforeCleanUp {
+		return fmt.Errorf("%w: the cluster has been upgraded to PostgreSQL %d", ErrStale, running)
 	}
 	if node := r.RemovedDuringUpgrade(next); node != "" {
 		return fmt.Errorf("%w: node %s takes part in a major upgrade", ErrStale, node)
@@ -327,11 +335,13 @@ func (r *Record) setUpgrade(cmd *SetUpgrade) error {
 		return fmt.Errorf("%w: the spec has PostgreSQL %d", ErrStale, r.Spec.Postgres.Version)
 	case cmd.Switch == 0:
 	case u != nil && cmd.Switch == u.To.ID && u.To.Version == r.Spec.Postgres.Version:
-		r.SystemID, r.Timeline = u.To.ID, 1
+		r.SystemID = u.To.ID
+		r.Timeline = 1 // pg_upgrade begins a new history
 		// The parameters that the old version lacked are yet to be applied. They would otherwise count as drift.
 		r.PendingObjects = spec.PendingObjects(u.From.Spec(r.Spec), r.Spec, r.PendingObjects)
 	case u != nil && cmd.Switch == u.From.ID:
-		r.SystemID, r.Timeline = u.From.ID, u.Timeline
+		r.SystemID = u.From.ID
+		r.Timeline = u.Timeline
 	default:
 		return fmt.Errorf("%w: system %s is not part of the upgrade to the version in the spec", ErrStale, cmd.Switch)
 	}

@@ -78,7 +78,8 @@ func (r *Record) ReceiveFrom(node string, primary Assignment, timeline pg.Timeli
 // Sealed returns the next assignment of a WAL witness, which requests its promise for a term.
 func (a Assignment) Sealed(term uint64) Assignment {
 	a.Serial++
-	a.Term, a.Duty = term, Duty{Kind: DutySeal}
+	a.Term = term
+	a.Duty = Duty{Kind: DutySeal}
 	return a
 }
 

@@ -60,7 +60,8 @@ func (r *Record) Windows(next *spec.Cluster, immediate bool) []spec.MaintenanceW
 // UrgentRestart reports whether a node has a requested restart that does not wait for a maintenance window.
 func (r *Record) UrgentRestart(node string) bool {
 	request := r.Requests[node]
-	return request.Restart && r.findActive(func(o *Operation) bool { return o.ID == request.RestartFor && o.Elective() }) == nil
+	requestedByElective := func(o *Operation) bool { return o.ID == request.RestartFor && o.Elective() }
+	return request.Restart && r.findActive(requestedByElective) == nil
 }
 
 // WindowWait describes the wait for a maintenance window. It is comparable.

@@ -21,7 +21,8 @@ func (p *previewer) predict() {
 	expected := failover.Predict(in)
 	decision := expected.Decision
 	chosen := decision.Chosen
-	p.To, p.Reason = chosen, decision.Reason
+	p.To = chosen
+	p.Reason = decision.Reason
 	p.describeNodes(in, decision)
 	switch previous := decision.PromoteDiverged; {
 	case previous != "":
@@ -136,6 +137,7 @@ func (p *previewer) possibleLoss(in state.FailoverInput, decision failover.Predi
 		}
 	}
 	if decision.Quorum {
+		// A node that has promised has every acknowledged write, so the furthest one bounds the loss.
 		missing := chosen.LSN.Behind(furthest.LSN)
 		return &Loss{
 			Bytes: int64(missing), AtMost: true,
@@ -204,8 +206,8 @@ func (p *previewer) checkChosen(node string) {
 
 // checkSyncStandbys warns if commits on the new primary would wait for more standbys than there are.
 func (p *previewer) checkSyncStandbys(primary string) {
-	r := p.rec.Spec.Replication
-	if r.Mode != spec.ModeQuorum || r.SyncStandbys == 0 {
+	replication := p.rec.Spec.Replication
+	if replication.Mode != spec.ModeQuorum || replication.SyncStandbys == 0 {
 		return
 	}
 	standbys := 0
@@ -214,23 +216,25 @@ func (p *previewer) checkSyncStandbys(primary string) {
 		if !p.rec.Topology().Under(primary).MayConfirm(n, primary) {
 			continue
 		}
-		if failover.PromiseBlocker(p.rec, p.obs, p.Kind, n.Name) == "" ||
-			n.Name == p.Primary && view.Running() && p.Kind == state.KindSwitchover {
+		// After a clean shutdown, the old primary becomes a standby at once.
+		rejoins := n.Name == p.Primary && view.Running() && p.Kind == state.KindSwitchover
+		if failover.PromiseBlocker(p.rec, p.obs, p.Kind, n.Name) == "" || rejoins {
 			standbys++
 		}
 	}
-	if standbys >= r.SyncStandbys {
+	if standbys >= replication.SyncStandbys {
 		return
 	}
 	effect := "writes will wait until enough standbys replicate"
-	if r.OnStandbyLoss == spec.OnStandbyLossDegrade {
+	if replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
 		effect = "writes will be acknowledged without them (on_standby_loss is degrade), and may be lost in another failover"
 	}
 	available := "no standby"
 	if standbys > 0 {
 		available = "only " + state.Count(standbys, "standby")
 	}
-	p.warn("sync_standbys is %d, but %s would replicate from node %s: %s", r.SyncStandbys, available, primary, effect)
+	p.warn("sync_standbys is %d, but %s would replicate from node %s: %s",
+		replication.SyncStandbys, available, primary, effect)
 }
 
 // checkOngoingWork warns of work on the primary that its shutdown would abort or leave unfinished.
@@ -268,15 +272,20 @@ const usualArchiveDelay = 5 * time.Second
 // See https://www.postgresql.org/docs/current/warm-standby.html#CONTINUOUS-ARCHIVING-IN-STANDBY.
 func (p *previewer) leavesGap(archive *state.ArchiveReport) bool {
 	mode := p.rec.Assignments[p.Primary].Settings["archive_mode"]
-	return archive != nil && archive.Oldest > usualArchiveDelay && mode != "" && !strings.EqualFold(mode, "always")
+	waiting := archive != nil && archive.Oldest > usualArchiveDelay
+	onlyPrimaryArchives := mode != "" && !strings.EqualFold(mode, "always")
+	return waiting && onlyPrimaryArchives
 }
+
+// isForcedTo reports whether the operator has named a node, and accepts it whatever it lacks.
+func (p *previewer) isForcedTo(node string) bool { return p.acceptUnfit && node == p.target }
 
 // checkFitness rejects a switchover to an unfit node unless it is forced, and otherwise warns of that node.
 func (p *previewer) checkFitness(node string) {
 	reason := p.rec.Unfit[node]
 	switch {
 	case reason == "":
-	case p.Kind == state.KindSwitchover && (!p.acceptUnfit || node != p.target):
+	case p.Kind == state.KindSwitchover && !p.isForcedTo(node):
 		p.Rejections.Add(state.CodeTargetUnfit, "%s: correct its host (ramctrl status), or switch over regardless with "+
 			"--to %s --force", failover.DescribeUnfit(node, reason), node)
 	default:
@@ -295,14 +304,14 @@ func (p *previewer) checkSlots(in state.FailoverInput, decision state.Decision) 
 	missing := p.rec.Slots.MissingOn(p.obs.Nodes[node].Report.Server)
 	switch {
 	case len(missing) == 0:
-	case p.Kind == state.KindSwitchover && (!p.acceptUnfit || node != p.target):
+	case p.Kind == state.KindSwitchover && !p.isForcedTo(node):
 		p.Rejections.Add(state.CodeTargetUnfit, "node %[1]s has no copy of %[2]s yet: try again when it has one (ramctrl "+
 			"replication status), or switch over regardless with --to %[1]s --force", node, state.DescribeSlots(missing))
 	default:
 		p.warn("%s would be lost, because node %s has no copy", state.DescribeSlots(missing), node)
 	}
 	if p.Kind == state.KindSwitchover {
-		return
+		return // the new primary will have all WAL, so no consumer can be ahead
 	}
 	for i, s := range failover.SlotsAfter(p.rec, p.obs, in, decision) {
 		switch before := p.rec.Slots[i]; {
@@ -322,7 +331,7 @@ func (p *previewer) checkReadiness(node string) {
 	unmet, lacks := readiness.During(p.rec, p.obs, p.Kind, p.Primary).Lacks(node, readiness.Serve)
 	switch {
 	case !lacks:
-	case p.Kind == state.KindSwitchover && (!p.acceptUnfit || node != p.target):
+	case p.Kind == state.KindSwitchover && !p.isForcedTo(node):
 		p.Rejections.Add(state.CodeTargetUnfit, "node %[1]s is not ready to be the primary: %[2]s; then try again, or switch "+
 			"over regardless with --to %[1]s --force", node, unmet.Message)
 	default:

@@ -91,7 +91,8 @@ func PreviewOf(rec *state.Record, obs state.Observed, kind state.FailoverKind, t
 		p.Primary = rec.Failover.OldPrimary
 	}
 	for _, check := range []func(){p.checkCluster, p.checkKind, p.checkSite, p.checkTarget} {
-		if check(); p.Rejected() {
+		check()
+		if p.Rejected() {
 			return p.Preview
 		}
 	}
@@ -129,7 +130,8 @@ func (p *previewer) checkCluster() {
 
 // checkKind checks whether the state of the cluster permits the requested kind of change.
 func (p *previewer) checkKind() {
-	current, primary := p.rec.Failover, p.obs.Nodes[p.Primary]
+	current := p.rec.Failover
+	primary := p.obs.Nodes[p.Primary]
 	switch switchover := p.Kind == state.KindSwitchover; {
 	case switchover && current != nil:
 		p.Rejections.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d): wait until it is "+
@@ -165,8 +167,10 @@ func (p *previewer) checkKind() {
 
 // changes reports whether the request would change the failover that is in progress.
 func (p *previewer) changes(current state.Failover) bool {
-	return p.target != "" && p.target != current.Target || current.Kind == state.KindSwitchover ||
-		p.acceptLoss != current.AcceptLoss || p.oldPrimaryStopped != current.OldPrimaryStopped
+	newTarget := p.target != "" && p.target != current.Target
+	newConsent := p.acceptLoss != current.AcceptLoss || p.oldPrimaryStopped != current.OldPrimaryStopped
+	becomesFailover := current.Kind == state.KindSwitchover
+	return newTarget || newConsent || becomesFailover
 }
 
 // checkTarget checks the node that the operator requested.
@@ -192,7 +196,8 @@ func (p *previewer) rejectStuck(node string) {
 // isUsablePreviousPrimary reports whether a node is a previous primary that can continue with its own data, because the
 // operator accepts the loss of later writes.
 func (p *previewer) isUsablePreviousPrimary(view state.NodeView) bool {
-	return p.acceptLoss && p.Kind == state.KindFailover && failover.WillNeedRewind(p.rec, view) && !view.Report.Data.Rewinding
+	consented := p.acceptLoss && p.Kind == state.KindFailover
+	return consented && failover.WillNeedRewind(p.rec, view) && !view.Report.Data.Rewinding
 }
 
 // InvalidTarget returns why a node can never be the target of a switchover from the current primary, or an empty string.

@@ -29,8 +29,8 @@ func AwaitsReconnect(rec *state.Record, obs state.Observed) bool {
 		}
 		view := obs.Nodes[n.Name]
 		mayConnect := view.Running() && view.Report.Problem == nil && !rec.Assignments[n.Name].StopReceiver
-		if restartPending(rec, obs, n.Name) ||
-			mayConnect && view.NotSentWALFor < ReconnectTimeout && !failover.Replicates(rec, obs, n.Name) {
+		reconnecting := mayConnect && view.NotSentWALFor < ReconnectTimeout && !failover.Replicates(rec, obs, n.Name)
+		if restartPending(rec, obs, n.Name) || reconnecting {
 			return true
 		}
 	}
@@ -40,7 +40,9 @@ func AwaitsReconnect(rec *state.Record, obs state.Observed) bool {
 // restartPending reports whether a node is carrying out a planned restart. A stopped server reports no StartedSerial,
 // so it counts as restarting only while the node's latest assignment is the one that requested the restart.
 func restartPending(rec *state.Record, obs state.Observed, node string) bool {
-	view, assigned := obs.Nodes[node], rec.Assignments[node]
-	return view.Reachable && view.Report.Problem == nil && view.Report.AwaitsRestart(assigned) &&
-		(view.Running() || assigned.Restart == assigned.Serial)
+	view := obs.Nodes[node]
+	assigned := rec.Assignments[node]
+	works := view.Reachable && view.Report.Problem == nil
+	justRequested := assigned.Restart == assigned.Serial
+	return works && view.Report.AwaitsRestart(assigned) && (view.Running() || justRequested)
 }

@@ -16,16 +16,22 @@ import (
 // Naming the promoted node begins a failover in the same command, so that a stopped primary is not started in between.
 // oldPrimaryStopped is as in Consent; a repeated request can add it to that failover.
 func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStopped bool) (*state.SetPause, error) {
-	primary, target := rec.Primary, ""
+	primary := rec.Primary
+	target := ""
 	if f := rec.Failover; f != nil {
-		primary, target = f.OldPrimary, f.Target
+		primary = f.OldPrimary
+		target = f.Target
 	}
 	promoted := manuallyPromoted(rec, obs)
 	consent := failover.Consent{Loss: true, OldPrimaryStopped: oldPrimaryStopped}
+	keepsPrimary := keep != "" && keep == primary
+	keepsTarget := keep != "" && keep == target // implies a failover in progress
+	lacksConfirmation := keepsTarget && rec.Failover.AcceptLoss && !rec.Failover.OldPrimaryStopped
+	needsChoice := len(promoted) > 0 && rec.Pause != nil
 	switch {
-	case keep != "" && keep == target && oldPrimaryStopped && rec.Failover.AcceptLoss && !rec.Failover.OldPrimaryStopped:
+	case lacksConfirmation && oldPrimaryStopped:
 		return &state.SetPause{Failover: failover.BeginRequested(rec, state.KindFailover, keep, consent)}, nil
-	case keep == "" && (len(promoted) == 0 || rec.Pause == nil), keep != "" && (keep == primary || keep == target):
+	case keep == "" && !needsChoice, keepsPrimary, keepsTarget:
 		return &state.SetPause{}, nil
 	case keep == "":
 		return nil, errors.New(describeChoices(obs, primary, promoted))

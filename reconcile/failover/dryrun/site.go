@@ -24,13 +24,18 @@ func TargetIn(rec *state.Record, obs state.Observed, kind state.FailoverKind, si
 	ready := func(n spec.Node) bool { return failover.PromiseBlocker(rec, obs, kind, n.Name) == "" }
 	direct := func(n spec.Node) bool { return obs.Nodes[rec.Primary].Report.Server.SendsTo(n.Name) }
 	return slices.MinFunc(nodes, func(a, b spec.Node) int {
-		x, y := positionOf(obs.Nodes[a.Name].Report), positionOf(obs.Nodes[b.Name].Report)
+		x := positionOf(obs.Nodes[a.Name].Report)
+		y := positionOf(obs.Nodes[b.Name].Report)
 		if kind == state.KindSwitchover {
 			x = y // each will receive all WAL
 		}
-		return cmp.Or(trueFirst(ready(a), ready(b)), trueFirst(x.After(y), y.After(x)),
-			trueFirst(!rec.Unfit.Has(a.Name), !rec.Unfit.Has(b.Name)), cmp.Compare(b.Priority, a.Priority),
-			trueFirst(direct(a), direct(b)))
+		return cmp.Or(
+			trueFirst(ready(a), ready(b)),
+			trueFirst(x.After(y), y.After(x)),
+			trueFirst(!rec.Unfit.Has(a.Name), !rec.Unfit.Has(b.Name)),
+			cmp.Compare(b.Priority, a.Priority),
+			trueFirst(direct(a), direct(b)),
+		)
 	}).Name
 }
 
@@ -95,8 +100,12 @@ const tooFewInSite = `site %s has fewer standbys than sync_standbys, so commits 
 // AwaitsSite is like AwaitsReconnect for a switchover to a site, whose nodes may be changing their upstreams or may have
 // yet to report to a new leader. It returns false for an empty site.
 func AwaitsSite(rec *state.Record, obs state.Observed, site string) bool {
-	return site != "" && rec.Spec != nil && slices.ContainsFunc(rec.Spec.SiteNodes(site), func(n spec.Node) bool {
-		connects := n.Promotable() && n.Name != rec.Primary && obs.Nodes[n.Name].Running() && !failover.Replicates(rec, obs, n.Name)
+	if site == "" || rec.Spec == nil {
+		return false
+	}
+	return slices.ContainsFunc(rec.Spec.SiteNodes(site), func(n spec.Node) bool {
+		runningCandidate := n.Promotable() && n.Name != rec.Primary && obs.Nodes[n.Name].Running()
+		connects := runningCandidate && !failover.Replicates(rec, obs, n.Name)
 		return connects || failover.AwaitingFirstReport(rec, obs, n.Name)
 	})
 }

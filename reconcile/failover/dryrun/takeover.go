@@ -25,7 +25,8 @@ func PreviewTakeover(rec *state.Record, obs state.Observed, site, founder string
 	}}
 	if rec.Pause != nil {
 		resumed := *rec
-		resumed.Pause, p.rec = nil, &resumed
+		resumed.Pause = nil
+		p.rec = &resumed
 		p.warn("the cluster was paused by %s, and is resumed", rec.Pause.By)
 	}
 	if without, effect := p.rec.WithoutRestore(obs.Now); effect != "" {
@@ -34,7 +35,8 @@ func PreviewTakeover(rec *state.Record, obs state.Observed, site, founder string
 	}
 	checkKeys := func() { p.checkKeys(founder) }
 	for _, check := range []func(){p.checkCluster, p.checkSurvivors, p.checkOtherSites, checkKeys, p.predictTakeover} {
-		if check(); p.Rejected() {
+		check()
+		if p.Rejected() {
 			break
 		}
 	}
@@ -59,7 +61,8 @@ func (p *previewer) checkSurvivors() {
 	}
 	// Of two equal halves, the one with the first node counts as the majority.
 	firstIsSilent := len(members) == 0 || slices.Contains(silent, members[0])
-	if 2*len(silent) > len(members) || 2*len(silent) == len(members) && firstIsSilent {
+	losesTie := 2*len(silent) == len(members) && firstIsSilent
+	if 2*len(silent) > len(members) || losesTie {
 		p.Rejections.Add(state.CodeNoQuorum, "a takeover needs a majority of site %s: start ramd on %s, or see ramd "+
 			"recover --help if those hosts are lost", p.Site, strings.Join(silent, ", "))
 	}
@@ -67,7 +70,8 @@ func (p *previewer) checkSurvivors() {
 
 // checkOtherSites rejects a takeover if there is evidence that the cluster still works.
 func (p *previewer) checkOtherSites() {
-	voters, responding := 0, 0
+	voters := 0
+	responding := 0
 	for _, m := range p.obs.Raft {
 		if m.Voter {
 			voters++
@@ -126,7 +130,7 @@ func (p *previewer) takeoverBlocker(n spec.Node) string {
 	case !n.Promotable():
 		return "it is never promoted"
 	case p.awaitsSwap(n.Name):
-		return ""
+		return "" // the staged copy replaces the directory that the next cases examine
 	case !p.rec.Assignments[n.Name].HoldsData(), data.State != pg.DirCluster, data.Rewinding, data.SystemID != p.rec.SystemID:
 		return "it has no usable data directory"
 	case p.rec.PredatesRestore(data):
@@ -144,9 +148,11 @@ func (p *previewer) takeoverBlocker(n spec.Node) string {
 // without an assignment reports no manual promotion.
 func (p *previewer) isLatestPrimary(node string) bool {
 	r := p.obs.Nodes[node].Report
-	promotedSince := r.UsedStartPermit > p.rec.Assignments[node].Serial && r.Data.WasPrimary() && !r.Data.Copied &&
-		max(r.Data.Timeline, r.Data.RecoveryTimeline) > p.rec.Timeline
-	return node == p.Primary || promotedSince && r.ManualPromotion == nil
+	usedUnknownPermit := r.UsedStartPermit > p.rec.Assignments[node].Serial
+	ranAsPrimary := r.Data.WasPrimary() && !r.Data.Copied
+	onUnknownTimeline := max(r.Data.Timeline, r.Data.RecoveryTimeline) > p.rec.Timeline
+	promotedSince := usedUnknownPermit && ranAsPrimary && onUnknownTimeline && r.ManualPromotion == nil
+	return node == p.Primary || promotedSince
 }
 
 // awaitsSwap reports whether a node has yet to replace its data with the staged copy of a committed restore.
@@ -164,11 +170,13 @@ func (p *previewer) predictTakeover() {
 			"create a new cluster from a backup", p.Site)
 	} else {
 		p.To = slices.MinFunc(eligible, func(a, b spec.Node) int {
-			x, y := position(a.Name), position(b.Name)
+			x := position(a.Name)
+			y := position(b.Name)
 			return cmp.Or(trueFirst(p.isLatestPrimary(a.Name), p.isLatestPrimary(b.Name)),
 				trueFirst(x.After(y), y.After(x)), cmp.Compare(b.Priority, a.Priority))
 		}).Name
-		p.Reason, p.Loss = "it has the most WAL in site "+p.Site, p.takeoverLoss(position(p.To))
+		p.Reason = "it has the most WAL in site " + p.Site
+		p.Loss = p.takeoverLoss(position(p.To))
 		p.deductArchive()
 		if p.awaitsSwap(p.To) {
 			p.Loss.Text = "everything that was written after the target of the restore"

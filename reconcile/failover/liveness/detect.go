@@ -41,47 +41,56 @@ const MaxStartAttempts = 3
 // only if the agent has no valid permit to start it: otherwise the agent is about to start it. During a
 // planned restart, a server that is slow or unresponsive is no evidence, but a missing heartbeat is.
 func PrimaryFailure(rec *state.Record, obs state.Observed) (reason string, dead bool) {
-	name, limits := rec.Primary, rec.Spec.Failover
-	view, assigned := obs.Nodes[name], rec.Assignments[name]
-	r := view.Report
-	received, current, idle := view.HasReceived(assigned), view.Freshness(assigned) == state.Current, view.Idle(assigned)
-	stopped := r.Server.State == pg.ServerStopped
-	startFailed := r.Problem != nil && r.Problem.Attempts >= MaxStartAttempts
-	restarting := received && inPlannedRestart(assigned, r)
-	starting := received && !restarting && r.Activity != nil && r.Activity.Step == state.StepStart
-	unreadable := current && r.Data.State == pg.DirUnknown
+	name := rec.Primary
+	limits := rec.Spec.Failover
+	view := obs.Nodes[name]
+	assigned := rec.Assignments[name]
+	report := view.Report
+	received := view.HasReceived(assigned)
+	current := view.Freshness(assigned) == state.Current
+	idle := view.Idle(assigned)
+	stopped := report.Server.State == pg.ServerStopped
+	startFailed := report.Problem != nil && report.Problem.Attempts >= MaxStartAttempts
+	restarting := received && inPlannedRestart(assigned, report)
+	starting := received && !restarting && report.Activity != nil && report.Activity.Step == state.StepStart
+	unreadable := current && report.Data.State == pg.DirUnknown
+	slowStart := starting && report.Activity.For >= limits.Lease.Std()
 	crash := crashFailure(rec, obs)
 	switch {
-	case restarting && r.Activity.For >= limits.RestartLimit():
+	case restarting && report.Activity.For >= limits.RestartLimit():
 		return fmt.Sprintf("the planned restart of PostgreSQL on node %s has exceeded failover.restart_timeout (%s)",
 			name, spec.Duration(limits.RestartLimit())), false
-	case idle && stopped && r.Data.State == pg.DirAbsent:
+	case idle && stopped && report.Data.State == pg.DirAbsent:
 		return fmt.Sprintf("the data directory of node %s is gone", name), true
 	case idle && stopped && unreadable:
 		return fmt.Sprintf("PostgreSQL on node %s has stopped, and its data directory cannot be read", name), true
-	case idle && stopped && rec.PredatesRestore(r.Data):
+	case idle && stopped && rec.PredatesRestore(report.Data):
 		return fmt.Sprintf("node %s cannot start: %s", name, state.DataPredateRestore), false
-	case received && r.UnknownFor >= limits.Lease.Std():
+	case received && report.UnknownFor >= limits.Lease.Std():
 		return fmt.Sprintf("the state of PostgreSQL on node %s has been unknown for %s", name, limits.Lease), false
-	case idle && (stopped || r.Server.KillingOrphans) && !r.HasValidPermit(assigned):
+	case idle && (stopped || report.Server.KillingOrphans) && !report.HasValidPermit(assigned):
 		return fmt.Sprintf("PostgreSQL on node %s has stopped", name), true
 	case runsBehindWatermark(rec, obs):
 		return fmt.Sprintf("PostgreSQL on node %s has lost WAL that it had written up to %s", name, rec.PrimaryWatermark().Flushed), false
 	case current && crash != "":
 		return crash, false
-	case received && !restarting && r.UnresponsiveFor >= limits.Lease.Std():
+	case received && !restarting && report.UnresponsiveFor >= limits.Lease.Std():
 		return fmt.Sprintf("PostgreSQL on node %s has not responded for %s", name, limits.Lease), false
 	case received && !restarting && rejectsLogins(rec, obs):
-		return fmt.Sprintf("PostgreSQL on node %s has rejected every login for %s: %s", name, limits.Lease, r.LoginFailure.Error), false
-	case starting && r.Activity.For >= limits.Lease.Std() && state.Synchronous(rec.Sync.All()) && !RestartedInTerm(rec, rec.Term):
+		return fmt.Sprintf("PostgreSQL on node %s has rejected every login for %s: %s",
+			name, limits.Lease, report.LoginFailure.Error), false
+	case slowStart && state.Synchronous(rec.Sync.All()) && !RestartedInTerm(rec, rec.Term):
+		// Without a quorum, a failover could lose writes. And if one has just chosen this node again, another would
+		// probably only interrupt its recovery.
 		return fmt.Sprintf("PostgreSQL on node %s has been starting for more than %s", name, limits.Lease), false
 	case idle && stopped && startFailed:
-		return fmt.Sprintf("PostgreSQL on node %s cannot be started: %s", name, r.Problem.Text), true
-	case (PromotionNotStarted(rec, obs, name) || unreadable && r.Server.Recovery) && startFailed:
-		return fmt.Sprintf("PostgreSQL on node %s cannot be promoted: %s", name, r.Problem.Text), false
+		return fmt.Sprintf("PostgreSQL on node %s cannot be started: %s", name, report.Problem.Text), true
+	case (PromotionNotStarted(rec, obs, name) || unreadable && report.Server.Recovery) && startFailed:
+		return fmt.Sprintf("PostgreSQL on node %s cannot be promoted: %s", name, report.Problem.Text), false
 	case CannotBePromoted(rec, obs):
 		return fmt.Sprintf("PostgreSQL on node %s cannot replay the WAL for which it was chosen", name), false
 	case obs.Primary.SinceContact > limits.Detect.Std() && obs.Primary.ProbesFailed:
+		// Missing heartbeats alone may only mean that its ramd is being restarted.
 		return fmt.Sprintf("no heartbeat from node %s for more than %s, and no other node can reach its PostgreSQL",
 			name, limits.Detect), false
 	case obs.Primary.SinceContact > limits.Lease.Std() && !view.Reachable && promotionUnseen(rec, obs):
@@ -108,7 +117,8 @@ func rejectsLogins(rec *state.Record, obs state.Observed) bool {
 // a lease behind. Logins are checked every half lease, so its last check then followed the replay of any cause that is a
 // lease old. Under write load the lag in bytes is never zero.
 func replaysPromptly(rec *state.Record, obs state.Observed, node string) bool {
-	view, primary := obs.Nodes[node], obs.Nodes[rec.Primary].Report.Server
+	view := obs.Nodes[node]
+	primary := obs.Nodes[rec.Primary].Report.Server
 	if !view.StreamingFrom(rec.Assignments[node].Upstream()) {
 		return false
 	}
@@ -116,14 +126,19 @@ func replaysPromptly(rec *state.Record, obs state.Observed, node string) bool {
 		return s.Application == pg.ApplicationName(node) && s.ReplayLag > 0 && s.ReplayLag <= rec.Spec.Failover.Lease.Std()/4
 	}
 	standby := view.Report.Server
-	return state.ReplayLag(node, standby, primary) == 0 || !standby.ReplayPaused && slices.ContainsFunc(primary.Senders, isRecent)
+	caughtUp := state.ReplayLag(node, standby, primary) == 0
+	closeBehind := !standby.ReplayPaused && slices.ContainsFunc(primary.Senders, isRecent)
+	return caughtUp || closeBehind
 }
 
 // inPlannedRestart reports whether the primary's agent is stopping or starting its server for Assignment.Restart. Every
 // other start of a primary needs a later StartPermit.
 func inPlannedRestart(a state.Assignment, r state.Report) bool {
-	return a.Restart > a.Grant.StartPermit && r.AwaitsRestart(a) && r.Activity != nil &&
-		(r.Activity.Step == state.StepRestart || r.Activity.Step == state.StepStart)
+	restartDue := a.Restart > a.Grant.StartPermit && r.AwaitsRestart(a)
+	if !restartDue || r.Activity == nil {
+		return false
+	}
+	return r.Activity.Step == state.StepRestart || r.Activity.Step == state.StepStart
 }
 
 // promotionUnseen reports whether other nodes are running and none of them is on the timeline that the primary was to
@@ -158,10 +173,13 @@ func ProbeTimeout(detect time.Duration) time.Duration { return detect / 2 }
 // PromotionNotStarted reports whether a node was chosen as the primary, but its agent has not started the promotion
 // yet. No write was acknowledged in that term.
 func PromotionNotStarted(rec *state.Record, obs state.Observed, node string) bool {
-	view, assigned := obs.Nodes[node], rec.Assignments[node]
-	return view.Freshness(assigned) == state.Current &&
-		view.Report.UsedStartPermit < assigned.Grant.StartPermit &&
-		view.Running() && view.Report.Server.Recovery && view.Report.Data.Standby && !view.Report.Data.WasPrimary()
+	view := obs.Nodes[node]
+	assigned := rec.Assignments[node]
+	// The agent records the use of a permit before it requests the promotion.
+	permitUnused := view.Report.UsedStartPermit < assigned.Grant.StartPermit
+	runsAsStandby := view.Running() && view.Report.Server.Recovery
+	hasStandbyData := view.Report.Data.Standby && !view.Report.Data.WasPrimary()
+	return view.Freshness(assigned) == state.Current && permitUnused && runsAsStandby && hasStandbyData
 }
 
 // RestartedInTerm reports whether the latest decision was made in the given term and chose the old
@@ -177,6 +195,7 @@ func RestartedInTerm(rec *state.Record, term uint64) bool {
 // CannotBePromoted reports whether the chosen primary was restarted before its promotion, and can no longer replay the
 // WAL for which it was chosen.
 func CannotBePromoted(rec *state.Record, obs state.Observed) bool {
-	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
+	view := obs.Nodes[rec.Primary]
+	assigned := rec.Assignments[rec.Primary]
 	return view.Freshness(assigned) == state.Current && assigned.MissesPromoteLSN(view.Report.Server)
 }

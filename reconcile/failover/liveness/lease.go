@@ -44,7 +44,9 @@ func HeartbeatInterval(detect time.Duration) time.Duration { return max(detect/4
 func ReplyToLease(
 	rec *state.Record, r LeaseRequest, highestTerm uint64, uptime, lease time.Duration,
 ) (reply LeaseReply, asLeader bool) {
-	if r.Term < highestTerm || rec.Term == r.Term && rec.Primary != r.Node {
+	// A request of a later term is not rejected, because this voter's cluster state may lag.
+	notThePrimary := rec.Term == r.Term && rec.Primary != r.Node
+	if r.Term < highestTerm || notThePrimary {
 		return LeaseReply{Term: highestTerm}, false
 	}
 	return LeaseReply{Term: highestTerm, Voter: uptime > LeaseExpiryWait(lease)}, rec.Term == r.Term
@@ -60,7 +62,8 @@ func LeaseGranted(replies []LeaseReply, voters int) (granted bool, age time.Dura
 			renewing++
 		}
 		if r.Leader {
-			granted, age = true, r.Age
+			granted = true
+			age = r.Age
 		}
 	}
 	if 2*renewing > voters {

@@ -34,34 +34,39 @@ func MonitoredNode(rec *state.Record) string {
 // Health returns the health of MonitoredNode, given the age of its last heartbeat and the end of WAL in that heartbeat.
 // The durations of a failover count from the first call that sees it.
 func (m *Monitor) Health(rec *state.Record, now time.Time, sinceContact time.Duration, lsn pg.LSN) state.PrimaryHealth {
-	h := state.PrimaryHealth{SinceContact: sinceContact, LSN: lsn}
+	health := state.PrimaryHealth{SinceContact: sinceContact, LSN: lsn}
 	if rec.Spec != nil && m.probedNode == MonitoredNode(rec) && !m.probesFailedAt.IsZero() {
-		h.ProbesFailed = now.Sub(m.probesFailedAt) < rec.Spec.Failover.Detect.Std()
+		// An older failure shows nothing about the present state of the server.
+		health.ProbesFailed = now.Sub(m.probesFailedAt) < rec.Spec.Failover.Detect.Std()
 	}
 	if rec.Failover == nil {
 		m.term = 0
-		return h
+		return health
 	}
 	if m.term != rec.Term {
-		m.term, m.since, m.promisesRequestedSince = rec.Term, now, time.Time{}
-		m.leasesRevokedAt, m.revokedVoters = time.Time{}, map[string]bool{}
+		m.term = rec.Term
+		m.since = now
+		m.promisesRequestedSince = time.Time{}
+		m.leasesRevokedAt = time.Time{}
+		m.revokedVoters = map[string]bool{}
 	}
-	h.FailoverFor = now.Sub(m.since)
+	health.FailoverFor = now.Sub(m.since)
 	if m.promisesRequestedSince.IsZero() && rec.Failover.Phase != state.PhaseDrain {
 		m.promisesRequestedSince = now
 	}
 	if !m.promisesRequestedSince.IsZero() {
-		h.PromisesRequestedFor = now.Sub(m.promisesRequestedSince)
+		health.PromisesRequestedFor = now.Sub(m.promisesRequestedSince)
 	}
 	if !m.leasesRevokedAt.IsZero() {
-		h.LeasesRevokedFor = now.Sub(m.leasesRevokedAt)
+		health.LeasesRevokedFor = now.Sub(m.leasesRevokedAt)
 	}
-	return h
+	return health
 }
 
 // RecordProbes records the end of a round of probes of a node's server. reached is set if any probe got a response.
 func (m *Monitor) RecordProbes(node string, reached bool, at time.Time) {
-	m.probedNode, m.probesFailedAt = node, at
+	m.probedNode = node
+	m.probesFailedAt = at
 	if reached {
 		m.probesFailedAt = time.Time{}
 	}

@@ -13,16 +13,20 @@ const WatermarkInterval = 5 * time.Second
 
 // NextWatermark returns the watermark that the leader should record now, or nil.
 func NextWatermark(rec *state.Record, obs state.Observed) *state.Watermark {
-	view, last := obs.Nodes[rec.Primary], rec.PrimaryWatermark()
+	view := obs.Nodes[rec.Primary]
+	last := rec.PrimaryWatermark()
 	server := view.Report.Server
-	if rec.Failover != nil || !RunsAsAssignedPrimary(rec, obs) || obs.Now.Sub(last.At).Abs() < WatermarkInterval {
+	// The wall clock may have been set back, or differ from that of the previous leader.
+	recent := obs.Now.Sub(last.At).Abs() < WatermarkInterval
+	if rec.Failover != nil || !RunsAsAssignedPrimary(rec, obs) || recent {
 		return nil
 	}
 	next := state.Watermark{
 		Term: rec.Term, At: obs.Now, Flushed: state.Position{Timeline: server.Timeline, LSN: server.LSN},
 		Confirmed: max(last.Confirmed, confirmedLSN(rec, server)),
 	}
-	advanced := next.Flushed.After(last.Flushed) || next.Flushed == last.Flushed && next.Confirmed > last.Confirmed
+	confirmedMore := next.Flushed == last.Flushed && next.Confirmed > last.Confirmed
+	advanced := next.Flushed.After(last.Flushed) || confirmedMore
 	if !advanced {
 		return nil
 	}
@@ -31,7 +35,8 @@ func NextWatermark(rec *state.Record, obs state.Observed) *state.Watermark {
 
 // RunsAsAssignedPrimary reports whether the primary's latest report shows its WAL position in the current term.
 func RunsAsAssignedPrimary(rec *state.Record, obs state.Observed) bool {
-	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
+	view := obs.Nodes[rec.Primary]
+	assigned := rec.Assignments[rec.Primary]
 	r := view.Report
 	writable := view.Running() && !r.Server.Recovery && r.Server.Guarded && r.Server.LSN != 0
 	hasAssignedData := r.Data.SystemID == rec.SystemID && r.Data.Generation >= assigned.Data.Generation

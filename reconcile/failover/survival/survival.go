@@ -193,7 +193,8 @@ func (s Table) with(kind DomainKind, name string, n spec.Node) Table {
 	row := Row{Kind: kind, Name: name}
 	i := slices.IndexFunc(s, row.sameDomain)
 	if i < 0 {
-		i, s = len(s), append(s, row)
+		i = len(s)
+		s = append(s, row)
 	}
 	s[i].Nodes = append(s[i].Nodes, n.Name)
 	return s

@@ -20,7 +20,8 @@ func Of(t spec.Topology) Table {
 	if len(promotable) == 0 {
 		return nil
 	}
-	rows, voters := domainsOf(t.Cluster), t.Voters()
+	rows := domainsOf(t.Cluster)
+	voters := t.Voters()
 	// Most nodes of a large cluster are promotable non-voters, and those of one zone have the same outcome.
 	byZone := map[string]LossOutcome{}
 	for i, row := range rows {
@@ -47,7 +48,8 @@ func Now(rec *state.Record, obs state.Observed) Table {
 	if rec.Spec == nil || len(obs.Raft) == 0 || !writable {
 		return nil
 	}
-	rows, now := domainsOf(rec.Spec), observedCluster(rec, obs)
+	rows := domainsOf(rec.Spec)
+	now := observedCluster(rec, obs)
 	for i, row := range rows {
 		outcome := now.without(row.Nodes)
 		losesPrimary := slices.Contains(row.Nodes, rec.Primary)
@@ -90,10 +92,14 @@ func healthyCluster(t spec.Topology, primary string) scenario {
 		Sync: state.SyncState{Current: failover.AllSyncCandidates(t, primary)},
 	}
 	s := scenario{rec: rec, in: inputIfLost(rec, state.Observed{}), voting: t.Voters()}
-	s.voters, s.in.OldPrimary.LSN = len(s.voting), lsn
+	s.voters = len(s.voting)
+	s.in.OldPrimary.LSN = lsn
 	for i := range s.in.Nodes {
 		n := &s.in.Nodes[i]
-		n.Reachable, n.Promised, n.Timeline, n.LSN = true, true, 1, lsn
+		n.Reachable = true
+		n.Promised = true
+		n.Timeline = 1
+		n.LSN = lsn
 	}
 	return s
 }
@@ -130,7 +136,9 @@ func observedCluster(rec *state.Record, obs state.Observed) scenario {
 // inputIfLost returns the input that ChoosePrimary will have if the primary's host is lost now.
 func inputIfLost(rec *state.Record, obs state.Observed) state.FailoverInput {
 	in := failover.Expect(rec, obs, state.KindFailover, "", false)
-	in.OldPrimary.Reachable, in.OldPrimary.Dead, in.OldPrimary.DataIntact = false, false, false
+	in.OldPrimary.Reachable = false
+	in.OldPrimary.Dead = false
+	in.OldPrimary.DataIntact = false
 	return in
 }
 
@@ -145,7 +153,8 @@ func (s scenario) without(lost []string) LossOutcome {
 	if !isLost(s.rec.Primary) {
 		return LossOutcome{TakeoverNotNeeded, s.commitsOn(s.rec.Primary), LosesNothing}
 	}
-	decision, loss := failover.Predict(s.in), LosesRecent
+	decision := failover.Predict(s.in)
+	loss := LosesRecent
 	if decision.Quorum && decision.PossibleLoss == "" {
 		loss = LosesNothing
 	}
@@ -172,7 +181,8 @@ func (s scenario) mayChooseUnready(chosen string) bool {
 			return false
 		}
 		n, _ := s.rec.Spec.Node(c.Node)
-		return c.Node == chosen || c.Promised && s.rec.Topology().MayPromote(n) && !slices.Contains(s.disconnected, c.Node)
+		mayHaveMostWAL := c.Promised && s.rec.Topology().MayPromote(n) && !slices.Contains(s.disconnected, c.Node)
+		return c.Node == chosen || mayHaveMostWAL
 	})
 }
 
@@ -192,33 +202,35 @@ func (s scenario) remains(matches func(spec.Node) bool) bool {
 
 // commitsOn returns whether a primary can commit with the remaining nodes.
 func (s scenario) commitsOn(primary string) Commits {
-	t, r := s.rec.Topology(), s.rec.Spec.Replication
+	topology := s.rec.Topology()
+	replication := s.rec.Spec.Replication
 	switch {
 	case !s.hasMajority(): // its lease expires
 		return CommitsStop
-	case r.Mode != spec.ModeQuorum, r.SyncStandbys == 0:
+	case replication.Mode != spec.ModeQuorum, replication.SyncStandbys == 0:
 		return CommitsContinue
 	}
 	works := map[string]bool{}
 	for _, n := range s.in.Nodes {
 		works[n.Node] = n.Promised && !s.rec.ReplicationSuspended(n.Node) && s.ready.Can(n.Node, readiness.Confirm)
 	}
-	set, enough := failover.SyncSetAmong(t, primary, func(name string) bool { return works[name] && !slices.Contains(s.disconnected, name) })
-	ifConnected, _ := failover.SyncSetAmong(t, primary, func(name string) bool { return works[name] })
+	streams := func(name string) bool { return works[name] && !slices.Contains(s.disconnected, name) }
+	set, enough := failover.SyncSetAmong(topology, primary, streams)
+	ifConnected, _ := failover.SyncSetAmong(topology, primary, func(name string) bool { return works[name] })
 	switch {
-	case !enough && r.OnStandbyLoss != spec.OnStandbyLossDegrade:
+	case !enough && replication.OnStandbyLoss != spec.OnStandbyLossDegrade:
 		return CommitsStop
 	case s.dependsOnLagging(set):
 		// A standby that lags is not lost, so neither a stand-in nor on_standby_loss replaces it.
 		return CommitsWait
 	case !enough:
 		return CommitsDegraded
-	case !set.ConfinedToZone(t, primary):
+	case !set.ConfinedToZone(topology, primary):
 		return CommitsContinue
-	case ifConnected.ConfinedToZone(t, primary), failover.MayStayInZone(s.rec):
+	case ifConnected.ConfinedToZone(topology, primary), failover.MayStayInZone(s.rec):
 		return CommitsInOneZone
 	}
-	return CommitsStop
+	return CommitsStop // a standby in another zone is only disconnected, so no stand-in replaces it
 }
 
 // dependsOnLagging reports whether commits under a sync set need a lagging member. With too few members, they need all.

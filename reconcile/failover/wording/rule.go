@@ -44,7 +44,9 @@ func Objection(in state.FailoverInput, n state.Candidate, o *promotion.Objection
 }
 
 func missingPromises(o *promotion.Objection) string {
-	n, members, missing := len(o.Set.Members), strings.Join(o.Set.Members, ", "), strings.Join(o.Absent, ", ")
+	n := len(o.Set.Members)
+	members := strings.Join(o.Set.Members, ", ")
+	missing := strings.Join(o.Absent, ", ")
 	switch damaged := o.Holder; {
 	case damaged.Node != "":
 		return fmt.Sprintf("another standby must have the WAL up to %s (node %s may have acknowledged it, but its WAL is "+

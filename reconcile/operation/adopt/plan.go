@@ -17,17 +17,20 @@ import (
 
 func (p *planner) planAdoption(existing state.Adoption) {
 	if reason := p.blocker(existing); reason != "" {
-		p.Blocked = append(p.Blocked, operation.Blocker{
-			Node:   p.Primary.Name,
-			Reason: reason, Rejected: p.Observed.HostChecks != nil && p.unreported() == "",
-		})
+		// Only an operator's plan has host checks. It is rejected only if no missing report could remove the reason.
+		rejected := p.Observed.HostChecks != nil && p.unreported() == ""
+		p.Blocked = append(p.Blocked, operation.Blocker{Node: p.Primary.Name, Reason: reason, Rejected: rejected})
 		return
 	}
 	p.warnOfOtherStandbys()
 	p.warnOfStandbysWithoutArchive()
-	var before []string
+	primaryAssigned := p.Record.Primary == p.Primary.Name
+	var before []string // each step waits for the previous one
 	for _, n := range p.nodes {
-		if p.Record.Primary != p.Primary.Name && n.Name != p.Primary.Name && p.isExisting(n) && !p.isAdoptedStandby(n) {
+		if primaryAssigned || n.Name == p.Primary.Name {
+			continue
+		}
+		if p.isExisting(n) && !p.isAdoptedStandby(n) {
 			before = []string{p.planStandby(n, existing, before)}
 		}
 	}
@@ -36,33 +39,36 @@ func (p *planner) planAdoption(existing state.Adoption) {
 
 // blocker returns why the existing cluster cannot be adopted, or an empty string.
 func (p *planner) blocker(existing state.Adoption) string {
-	n := p.Primary
-	if _, stays := p.Spec.Node(p.Record.Primary); !stays && !p.isExistingPrimary(n) {
+	primary := p.Primary
+	if _, stays := p.Spec.Node(p.Record.Primary); !stays && !p.isExistingPrimary(primary) {
 		if missing := p.unreported(); missing != "" {
 			return fmt.Sprintf("ramd on node %s has not yet reported whether it has the primary of the existing "+
 				"cluster: check that it runs", missing)
 		}
-		if reason := Mismatch(n, p.Observed.Nodes[n.Name].Report.Data, existing); reason != "" {
+		if reason := Mismatch(primary, p.Observed.Nodes[primary.Name].Report.Data, existing); reason != "" {
 			return reason
 		}
 		return "none of the nodes has the primary of the existing cluster: add its node to the spec"
 	}
 	for _, other := range p.nodes {
-		if other.Name != n.Name && p.isExistingPrimary(other) {
+		if other.Name != primary.Name && p.isExistingPrimary(other) {
 			return fmt.Sprintf("%s on node %s and %s on node %s both belong to a primary: decide which has the "+
-				"right data, and move the other one away", state.DataDirName(n), n.Name, state.DataDirName(other),
+				"right data, and move the other one away", state.DataDirName(primary), primary.Name, state.DataDirName(other),
 				other.Name)
 		}
 	}
-	if to, wanted := p.Spec.Node(p.successor()); wanted && p.Record.Primary != n.Name &&
-		p.Observed.Nodes[to.Name].Report.Data.State != "" && !p.isExisting(to) {
+	to, wanted := p.Spec.Node(p.successor())
+	switchoverPending := wanted && p.Record.Primary != primary.Name
+	inspected := p.Observed.Nodes[to.Name].Report.Data.State != ""
+	if switchoverPending && inspected && !p.isExisting(to) {
 		return fmt.Sprintf("node %s has no data of the existing cluster, but switchover_to in bootstrap.existing "+
 			"names it: name an existing standby, or remove switchover_to", to.Name)
 	}
-	if !n.Promotable() {
-		return fmt.Sprintf("node %s has the primary of the existing cluster, and priority 0 in the spec: raise its priority", n.Name)
+	if !primary.Promotable() {
+		return fmt.Sprintf("node %s has the primary of the existing cluster, and priority 0 in the spec: raise its priority",
+			primary.Name)
 	}
-	if p.Record.Assignments[n.Name].Role() == "" {
+	if p.Record.Assignments[primary.Name].Role() == "" {
 		return cmp.Or(p.NoRoomForSlots(), p.delayedStandby())
 	}
 	return ""
@@ -93,47 +99,51 @@ func isManaged(view state.NodeView, current state.Assignment) bool {
 // isAdoptedStandby reports whether a standby was adopted and is replicating again. If its primary was lost meanwhile,
 // the standby cannot replicate until the next primary is adopted, and counts as adopted without replicating.
 func (p *planner) isAdoptedStandby(n spec.Node) bool {
-	view, current := p.Observed.Nodes[n.Name], p.Record.Assignments[n.Name]
+	view := p.Observed.Nodes[n.Name]
+	current := p.Record.Assignments[n.Name]
 	s := view.Report.Server
 	lostUpstream := current.Upstream() != nil && current.Upstream().Node != p.Primary.Name
-	return current.Role() == state.RoleStandby && isManaged(view, current) && s.Recovery &&
-		(s.Receiver.Streaming() || lostUpstream)
+	managedStandby := current.Role() == state.RoleStandby && isManaged(view, current) && s.Recovery
+	return managedStandby && (s.Receiver.Streaming() || lostUpstream)
 }
 
 // planStandby plans to restart a standby in place. It returns the ID of the step.
 func (p *planner) planStandby(n spec.Node, existing state.Adoption, before []string) string {
-	view, current := p.Observed.Nodes[n.Name], p.Record.Assignments[n.Name]
-	s := standbyStep(n.Name, "the spec has bootstrap.existing")
-	s.After = append([]string{state.StepJoin.ID(n.Name)}, before...)
+	view := p.Observed.Nodes[n.Name]
+	current := p.Record.Assignments[n.Name]
+	step := standbyStep(n.Name, "the spec has bootstrap.existing")
+	step.After = append([]string{state.StepJoin.ID(n.Name)}, before...)
 	if names := p.Observed.Nodes[p.Primary.Name].Report.Server.Settings[pgconf.SyncNamesSetting]; names != "" {
-		s.Effect = operation.Effect{Kind: operation.AdoptsSyncStandby}
+		step.Effect = operation.Effect{Kind: operation.AdoptsSyncStandby}
 	}
-	a := p.Planner.TargetAssignment(n)
-	a.Settings = p.withPrimarysMinimums(n, a.Settings)
-	if existing.KeepUpstreamTerm = a.Term; current.Adoption() != nil {
+	target := p.Planner.TargetAssignment(n)
+	target.Settings = p.withPrimarysMinimums(n, target.Settings)
+	existing.KeepUpstreamTerm = target.Term // ram's role and slots exist only on an adopted primary
+	if current.Adoption() != nil {
 		existing.PreviousSlot = current.Adoption().PreviousSlot
 	} else {
 		existing.PreviousSlot = slotOf(view.Report.Server)
 	}
-	a.Data.Origin = existing.Origin()
-	s.Details, s.Settings = describe(p.Spec, p.Observed, a)
+	target.Data.Origin = existing.Origin()
+	step.Details, step.Settings = describe(p.Spec, p.Observed, target)
 	// With PostgreSQL's default, commits would wait for 5 s after the restart of the primary.
-	a.Settings["wal_retrieve_retry_interval"] = "100ms"
+	target.Settings["wal_retrieve_retry_interval"] = "100ms"
 	switch {
 	case !p.isMember(n.Name):
 	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
+		step.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
 	case current.Role() == "":
-		a.Data.Generation, a.Serial = view.Report.Data.Generation+1, p.Planner.NextSerial(n.Name)
-		s.Change = operation.Assign(a)
-	case !current.Equal(a):
-		s.Change = operation.Reissue(a)
+		target.Data.Generation = view.Report.Data.Generation + 1
+		target.Serial = p.Planner.NextSerial(n.Name)
+		step.Change = operation.Assign(target)
+	case !current.Equal(target):
+		step.Change = operation.Reissue(target)
 	}
-	p.Add(s)
+	p.Add(step)
 	if problem := view.Report.Problem; view.Reachable && problem != nil {
 		p.Block(n.Name, "node %s: %s", n.Name, problem.Text)
 	}
-	return s.ID
+	return step.ID
 }
 
 // withPrimarysMinimums raises a standby's settings to the HotStandbyMinimums of the primary, which still runs with its
@@ -164,47 +174,55 @@ func (p *planner) successor() string {
 // from then on.
 func (p *planner) planPrimary(existing state.Adoption, before []string) {
 	name := p.Primary.Name
-	view, current := p.Observed.Nodes[name], p.Record.Assignments[name]
-	s := operation.Step{
+	view := p.Observed.Nodes[name]
+	current := p.Record.Assignments[name]
+	step := operation.Step{
 		ID: state.StepAdopt.ID(name), Kind: state.StepAdopt, Node: name,
 		Summary: fmt.Sprintf("adopt PostgreSQL on node %s: restart it in place, as the primary", name),
 		Reason:  "the spec has bootstrap.existing",
 		Effect:  operation.Effect{Kind: operation.RestartsUnmanaged},
 		After:   append([]string{state.StepJoin.ID(name)}, before...),
 	}
-	if existing.SwitchoverTo = p.successor(); existing.SwitchoverTo != "" {
-		s.Summary = fmt.Sprintf("adopt PostgreSQL on node %s: stop it, and make node %s the primary", name, existing.SwitchoverTo)
-		s.Effect = operation.Effect{Kind: operation.ReplacesUnmanaged, Node: existing.SwitchoverTo}
+	existing.SwitchoverTo = p.successor()
+	if existing.SwitchoverTo != "" {
+		step.Summary = fmt.Sprintf("adopt PostgreSQL on node %s: stop it, and make node %s the primary",
+			name, existing.SwitchoverTo)
+		step.Effect = operation.Effect{Kind: operation.ReplacesUnmanaged, Node: existing.SwitchoverTo}
 	}
-	a := p.Planner.TargetAssignment(p.Primary)
-	if existing.SyncStandbys = p.standbysToWaitFor(current); existing.SyncStandbys > 0 {
-		pgconf.KeepSynchronous(a.Settings, existing.SyncStandbys)
+	target := p.Planner.TargetAssignment(p.Primary)
+	existing.SyncStandbys = p.standbysToWaitFor(current)
+	if existing.SyncStandbys > 0 {
+		pgconf.KeepSynchronous(target.Settings, existing.SyncStandbys)
 	}
-	a.Data.Origin = existing.Origin()
-	s.Details, s.Settings = describe(p.Spec, p.Observed, a)
-	s.Details = append(p.explainMethod(existing.SwitchoverTo), s.Details...)
+	target.Data.Origin = existing.Origin()
+	step.Details, step.Settings = describe(p.Spec, p.Observed, target)
+	step.Details = append(p.explainMethod(existing.SwitchoverTo), step.Details...)
 	switch {
 	case !p.isMember(name):
 	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", name)
+		step.WaitingFor = fmt.Sprintf("ramd on node %s to respond", name)
 	case current.Role() == state.RolePrimary:
-		s.After, s.Change = nil, p.continueAdoption(view, current, a)
+		step.After = nil
+		step.Change = p.continueAdoption(view, current, target)
 	case p.unreported() != "":
-		s.WaitingFor = fmt.Sprintf("ramd on node %s to report whether it has a standby", p.unreported())
+		step.WaitingFor = fmt.Sprintf("ramd on node %s to report whether it has a standby", p.unreported())
 	default:
-		a.Term, a.Data.Generation, a.Serial = p.Record.Term+1, view.Report.Data.Generation+1, p.Planner.NextSerial(name)
+		target.Term = p.Record.Term + 1
+		target.Data.Generation = view.Report.Data.Generation + 1
+		target.Serial = p.Planner.NextSerial(name)
 		if current.Role() == state.RoleStandby { // it was promoted manually, and may already be adopted
-			a.Data.Generation = current.Data.Generation
+			target.Data.Generation = current.Data.Generation
 		}
 		if existing.SwitchoverTo == "" {
-			a.PermitStart(view.Report)
+			// A primary that steps down gets no permit, and so stays stopped.
+			target.PermitStart(view.Report)
 		}
-		s.Change = &state.StateChange{
+		step.Change = &state.StateChange{
 			GrantPrimary: &state.GrantPrimary{Node: name, Term: p.Record.Term + 1},
-			Assignments:  []state.Assignment{a},
+			Assignments:  []state.Assignment{target},
 		}
 	}
-	p.Add(s)
+	p.Add(step)
 	if other, certain := OtherPrimary(p.Record, p.Observed, name); other != "" && !certain {
 		p.Block(name, "PostgreSQL on node %s is not started, because node %[2]s may have a primary now and its ramd "+
 			"is unreachable: start ramd on node %[2]s, or remove node %[2]s from the spec if its host is lost",
@@ -251,14 +269,17 @@ func (p *planner) logicalSlotsWithout(standby string) (names []string) {
 // standbysToWaitFor returns Adoption.SyncStandbys for the primary being adopted. Commits that were synchronous before
 // stay synchronous if the spec has quorum mode. With on_standby_loss = "degrade", they do not wait for lost standbys.
 func (p *planner) standbysToWaitFor(current state.Assignment) int {
-	r, server := p.Spec.Replication, p.Observed.Nodes[p.Primary.Name].Report.Server
+	replication := p.Spec.Replication
+	server := p.Observed.Nodes[p.Primary.Name].Report.Server
+	// Once the adoption is assigned, the server's own setting is replaced, so only the recorded number shows it.
+	assigned := current.Role() == state.RolePrimary && current.Adoption() != nil
 	switch {
-	case r.Mode != spec.ModeQuorum:
+	case replication.Mode != spec.ModeQuorum:
 		return 0
-	case current.Role() == state.RolePrimary && current.Adoption() != nil && r.OnStandbyLoss == spec.OnStandbyLossDegrade:
-		return min(current.Adoption().SyncStandbys, r.SyncStandbys, p.standbysLeft())
-	case current.Role() == state.RolePrimary && current.Adoption() != nil:
-		return min(current.Adoption().SyncStandbys, r.SyncStandbys)
+	case assigned && replication.OnStandbyLoss == spec.OnStandbyLossDegrade:
+		return min(current.Adoption().SyncStandbys, replication.SyncStandbys, p.standbysLeft())
+	case assigned:
+		return min(current.Adoption().SyncStandbys, replication.SyncStandbys)
 	case server.Settings[pgconf.SyncNamesSetting] == "":
 		return 0
 	}
@@ -274,7 +295,7 @@ func (p *planner) standbysToWaitFor(current state.Assignment) int {
 			following++
 		}
 	}
-	return min(r.SyncStandbys, max(streaming, following))
+	return min(replication.SyncStandbys, max(streaming, following))
 }
 
 // standbysLeft returns the number of standbys that are streaming or are expected to reconnect soon.
@@ -301,11 +322,11 @@ func (p *planner) unreported() string {
 // returns nil while the agent is working.
 func (p *planner) continueAdoption(view state.NodeView, current, target state.Assignment) *state.StateChange {
 	data := view.Report.Data
+	dataAdopted := data.State == pg.DirCluster && data.Generation >= current.Data.Generation
 	switch {
 	case !current.Equal(target):
 		return operation.Reissue(target)
-	case data.State == pg.DirCluster && data.Generation >= current.Data.Generation && (isManaged(view, current) ||
-		failover.HasSteppedDown(p.Record, p.Observed)):
+	case dataAdopted && (isManaged(view, current) || failover.HasSteppedDown(p.Record, p.Observed)):
 		return p.complete(data.SystemID)
 	}
 	return nil

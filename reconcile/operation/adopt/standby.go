@@ -42,7 +42,8 @@ func Remaining(in operation.Input, n spec.Node, current state.Assignment, hasSlo
 // original upstream.
 func (p *planner) isGone(slot string) bool {
 	return !slices.ContainsFunc(p.nodes, func(n spec.Node) bool {
-		view, current := p.Observed.Nodes[n.Name], p.Record.Assignments[n.Name]
+		view := p.Observed.Nodes[n.Name]
+		current := p.Record.Assignments[n.Name]
 		has := slices.ContainsFunc(view.Report.Server.Slots, func(s pg.Slot) bool { return s.Name == slot })
 		return n.HasData() && (has || !view.HasApplied(current) || current.KeepsOriginalUpstream())
 	})
@@ -51,9 +52,13 @@ func (p *planner) isGone(slot string) bool {
 // catchesUpInCascade reports whether an adopted standby replicates from another standby and has yet to reach the WAL
 // that the primary retains for it. Switching it to the primary now would require a re-clone.
 func (p *planner) catchesUpInCascade(name string) bool {
-	current, s := p.Record.Assignments[name], p.Observed.Nodes[name].Report.Server
-	if !current.KeepsOriginalUpstream() || !s.Receiver.Streaming() || s.Receiver.Host == current.Upstream().Host &&
-		s.Receiver.Port == current.Upstream().Port {
+	current := p.Record.Assignments[name]
+	s := p.Observed.Nodes[name].Report.Server
+	if !current.KeepsOriginalUpstream() || !s.Receiver.Streaming() {
+		return false
+	}
+	streamsFromPrimary := s.Receiver.Host == current.Upstream().Host && s.Receiver.Port == current.Upstream().Port
+	if streamsFromPrimary {
 		return false
 	}
 	return slices.ContainsFunc(p.Observed.Nodes[p.Primary.Name].Report.Server.Slots, func(slot pg.Slot) bool {
@@ -65,7 +70,8 @@ func (p *planner) catchesUpInCascade(name string) bool {
 // exist on the node that was the primary before the adoption.
 func PreviousSlots(desired *spec.Cluster, rec *state.Record, obs state.Observed, primary, node string) (names []string) {
 	for _, n := range desired.Nodes {
-		adoption, r := rec.Assignments[n.Name].Adoption(), obs.Nodes[n.Name].Report.Server.Receiver
+		adoption := rec.Assignments[n.Name].Adoption()
+		r := obs.Nodes[n.Name].Report.Server.Receiver
 		hasOwn := n.Name == primary || r.Streaming() && r.Slot == pg.SlotName(n.Name)
 		if adoption == nil || adoption.PreviousSlot == "" || !hasOwn {
 			continue
@@ -81,32 +87,41 @@ func PreviousSlots(desired *spec.Cluster, rec *state.Record, obs state.Observed,
 // IsExternalStandby reports whether a node of a managed cluster runs an externally created standby that can be adopted
 // in place. If it replicates from a node of the cluster, its data is complete and has not diverged.
 func IsExternalStandby(desired *spec.Cluster, rec *state.Record, obs state.Observed, node string) bool {
-	r := obs.Nodes[node].Report
-	s, primary := r.Server, obs.Nodes[rec.Primary].Report.Server
-	isCopy := rec.SystemID != 0 && r.Data.SystemID == rec.SystemID && r.Data.Version == desired.Postgres.Version && r.Data.Standby
-	replicates := s.State == pg.ServerRunning && s.Recovery && s.Receiver.Streaming() && s.Receiver.Timeline == primary.Timeline
-	if !isCopy || !replicates || s.Guarded || state.ExistingData(desired) == nil {
+	report := obs.Nodes[node].Report
+	server := report.Server
+	primary := obs.Nodes[rec.Primary].Report.Server
+	sameSystem := rec.SystemID != 0 && report.Data.SystemID == rec.SystemID
+	isCopy := sameSystem && report.Data.Version == desired.Postgres.Version && report.Data.Standby
+	streams := server.State == pg.ServerRunning && server.Recovery && server.Receiver.Streaming()
+	replicates := streams && server.Receiver.Timeline == primary.Timeline
+	if !isCopy || !replicates || server.Guarded || state.ExistingData(desired) == nil {
 		return false
 	}
 	for _, a := range rec.Assignments {
-		if a.Server.Host == s.Receiver.Host && a.Server.Port == s.Receiver.Port {
+		if a.Server.Host == server.Receiver.Host && a.Server.Port == server.Receiver.Port {
 			return true
 		}
 	}
-	return slices.ContainsFunc(primary.Slots, func(slot pg.Slot) bool { return slot.Active && slot.Name == s.Receiver.Slot })
+	// It may reach the primary under another address than the spec's.
+	isItsSlot := func(slot pg.Slot) bool { return slot.Active && slot.Name == server.Receiver.Slot }
+	return slices.ContainsFunc(primary.Slots, isItsSlot)
 }
 
 // IsLate reports whether a node has an external standby that it has yet to restart; see IsExternalStandby. Its
 // assignment is catching up until then. A directory with too low a generation under any other assignment has replaced
 // the adopted one, and is adopted only if it qualifies itself.
 func IsLate(desired *spec.Cluster, rec *state.Record, obs state.Observed, node string) bool {
-	r, current := obs.Nodes[node].Report, rec.Assignments[node]
+	r := obs.Nodes[node].Report
+	current := rec.Assignments[node]
 	if current.Role() == "" {
 		return IsExternalStandby(desired, rec, obs, node)
 	}
-	return current.Adoption() != nil && current.Role() == state.RoleStandby && !rec.Requests[node].Reinit &&
-		r.Data.SystemID == rec.SystemID && r.Data.Generation < current.Data.Generation && !r.Server.Guarded &&
-		(current.Data.CatchingUp() || IsExternalStandby(desired, rec, obs, node))
+	assigned := current.Adoption() != nil && current.Role() == state.RoleStandby && !rec.Requests[node].Reinit
+	dataNotAdopted := r.Data.SystemID == rec.SystemID && r.Data.Generation < current.Data.Generation
+	if !assigned || !dataNotAdopted || r.Server.Guarded {
+		return false
+	}
+	return current.Data.CatchingUp() || IsExternalStandby(desired, rec, obs, node)
 }
 
 // Late returns the step that restarts the external standby of a node in place, and the assignment for it; see IsLate.
@@ -114,7 +129,8 @@ func IsLate(desired *spec.Cluster, rec *state.Record, obs state.Observed, node s
 func Late(in operation.Input, a state.Assignment) (operation.Step, state.Assignment) {
 	r := in.Observed.Nodes[a.Node].Report
 	a.Data.State = state.DataCatchingUp // until it runs as assigned
-	if a.Data.Origin = in.Record.Assignments[a.Node].Data.Origin; a.Adoption() == nil {
+	a.Data.Origin = in.Record.Assignments[a.Node].Data.Origin
+	if a.Adoption() == nil {
 		existing := state.ExistingData(in.Spec)
 		existing.PreviousSlot = r.Server.Receiver.Slot
 		a.Data.Origin = existing.Origin()

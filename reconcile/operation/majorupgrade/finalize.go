@@ -58,8 +58,9 @@ func (p *planner) planTrial() {
 // string. The primary's step ends that way if the upgrade fails and is rolled back. If the update of extensions and
 // statistics does, the upgrade continues regardless.
 func StepFailure(id string, rec *state.Record, obs state.Observed) string {
-	if op := rec.ActiveOperation(Name); op != nil && id == state.StepUpgrade.ID(rec.Primary) &&
-		operation.Params[Params](*op).Outcome == state.OutcomeFailed {
+	op := rec.ActiveOperation(Name)
+	isPrimaryStep := id == state.StepUpgrade.ID(rec.Primary)
+	if op != nil && isPrimaryStep && operation.Params[Params](*op).Outcome == state.OutcomeFailed {
 		return op.Message
 	}
 	r := obs.Nodes[rec.Primary].Report
@@ -73,26 +74,27 @@ func StepFailure(id string, rec *state.Record, obs state.Observed) string {
 // written since the pause. If linking fails, the standby is still assigned to the new system, and ordinary planning
 // clones it.
 func (p *planner) planLateStandby(n spec.Node) {
-	s, current := p.standbyStep(n.Name), p.Record.Assignments[n.Name]
+	step := p.standbyStep(n.Name)
+	current := p.Record.Assignments[n.Name]
 	var next state.Assignment
 	switch {
 	case !p.Observed.Nodes[n.Name].Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
+		step.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
 	case !p.Serves(p.Record.Primary):
-		s.WaitingFor = fmt.Sprintf("node %s to accept writes", p.Record.Primary)
+		step.WaitingFor = fmt.Sprintf("node %s to accept writes", p.Record.Primary)
 	case current.Upgrade() == nil || current.Upgrade().Stage != state.UpgradeLink:
 		next = p.detached(n.Name, state.UpgradeLink)
 	case p.converted(n.Name):
 		next = p.standbyOf(p.Record.Assignments[p.Record.Primary], n)
 	case p.conversionFailure(n.Name) != "":
-		s.Reason = "it is cloned instead: " + p.conversionFailure(n.Name)
+		step.Reason = "it is cloned instead: " + p.conversionFailure(n.Name)
 		next = p.standbyOf(p.Record.Assignments[p.Record.Primary], n)
 	}
 	if next.Serial != 0 {
-		s.Change = &state.StateChange{Operation: p.Enter(p.Operation.Phase)}
-		assign(s.Change, next)
+		step.Change = &state.StateChange{Operation: p.Enter(p.Operation.Phase)}
+		assign(step.Change, next)
 	}
-	p.Add(s)
+	p.Add(step)
 }
 
 // finalizeReason returns the reason to finalize the upgrade now, or an empty string if there is none.
@@ -119,8 +121,9 @@ func (p *planner) finalizeReason() string {
 			replicating++
 		}
 	}
-	r := p.Spec.Replication
-	if r.Mode == spec.ModeQuorum && r.OnStandbyLoss != spec.OnStandbyLossDegrade && replicating < r.SyncStandbys {
+	replication := p.Spec.Replication
+	needsStandbys := replication.Mode == spec.ModeQuorum && replication.OnStandbyLoss != spec.OnStandbyLossDegrade
+	if needsStandbys && replicating < replication.SyncStandbys {
 		return fmt.Sprintf("commits have waited for a standby for %s, and need node %s", spec.Duration(standbyWaitLimit), fallback)
 	}
 	return ""

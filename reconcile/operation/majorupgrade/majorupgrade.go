@@ -118,7 +118,7 @@ func newPlanner(in operation.Input) *planner {
 
 func next(in operation.Input) operation.Result {
 	claim := state.ToPlan
-	claim.Owner = Name
+	claim.Owner = Name                                  // the locks of its own phase do not suspend it
 	if !in.In(stopWrites) && !in.Record.Admits(claim) { // stop-writes has begun a failover itself
 		return operation.Result{}
 	}
@@ -146,7 +146,8 @@ func next(in operation.Input) operation.Result {
 
 // enter returns the change that records upgrade and params, and moves the operation to a phase.
 func (p *planner) enter(phase state.Phase) *state.StateChange {
-	upgrade, update := p.upgrade, p.Enter(phase)
+	upgrade := p.upgrade
+	update := p.Enter(phase)
 	update.Params = operation.Encode(p.params)
 	return &state.StateChange{Operation: update, Upgrade: &state.SetUpgrade{Upgrade: &upgrade}}
 }

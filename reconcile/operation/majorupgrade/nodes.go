@@ -40,7 +40,7 @@ func (p *planner) mayConfirm(n spec.Node) bool { return p.Topology().MayConfirm(
 // chooseFallback returns the standby that stays on the old version: the promotable standby that is least likely to be
 // promoted. It is empty if no promotable standby can be spared.
 func (p *planner) chooseFallback() string {
-	p.upgrade.Fallback = ""
+	p.upgrade.Fallback = "" // standbys would omit an earlier choice
 	candidates := slices.DeleteFunc(p.standbys(), func(n spec.Node) bool { return !p.mayConfirm(n) })
 	if len(candidates) <= p.neededStandbys() {
 		return ""
@@ -52,7 +52,7 @@ func (p *planner) chooseFallback() string {
 			candidates = inZone // commits need the only standby of another zone
 		}
 	}
-	slices.Reverse(candidates)
+	slices.Reverse(candidates) // a tie goes to the highest ID
 	return slices.MinFunc(candidates, func(a, b spec.Node) int { return a.Priority - b.Priority }).Name
 }
 
@@ -88,18 +88,21 @@ func (p *planner) converted(node string) bool {
 // conversionFailure returns the reason why a node cannot complete the assigned conversion of its data directory, or an
 // empty string.
 func (p *planner) conversionFailure(node string) string {
-	r, idle := p.idle(node)
+	report, idle := p.idle(node)
 	switch local := p.local(node); {
-	case !idle, local.Progress == state.UpgradeConverted && r.Data.State != pg.DirAbsent:
+	case !idle:
+		// An action in progress may still change the result.
+	case local.Progress == state.UpgradeConverted && report.Data.State != pg.DirAbsent:
 	case local.Progress == state.UpgradeIncomplete && local.Failure != "":
 		return local.Failure
 	case local.Progress == state.UpgradeIncomplete:
 		return "the conversion was interrupted"
-	case r.Problem != nil:
-		return r.Problem.Text
-	case r.Data.State == pg.DirAbsent:
+	case report.Problem != nil:
+		return report.Problem.Text
+	case report.Data.State == pg.DirAbsent:
 		return "its data directory is missing"
 	case local.Progress != state.UpgradeStopped:
+		// Its checkpoint is known only once it has stopped.
 	case local.Checkpoint == 0:
 		return "PostgreSQL did not shut down cleanly"
 	case p.upgrade.Checkpoint != 0 && local.Checkpoint != p.upgrade.Checkpoint:
@@ -129,7 +132,8 @@ func (p *planner) detached(node string, stage state.UpgradeStage) state.Assignme
 // settingsOn returns the settings of a node for a system. The port and the listen addresses keep their current values,
 // because the other nodes connect to them.
 func (p *planner) settingsOn(system state.System, n spec.Node) map[string]string {
-	settings, current := p.Planner.Settings(system.Spec(p.Written), n), p.Record.Assignments[n.Name].Settings
+	settings := p.Planner.Settings(system.Spec(p.Written), n)
+	current := p.Record.Assignments[n.Name].Settings
 	for _, name := range []string{pgconf.PortSetting, pgconf.ListenSetting} {
 		settings[name] = current[name]
 	}
@@ -142,10 +146,17 @@ func (p *planner) assignmentOn(system state.System, n spec.Node, term uint64) st
 	a := p.withTask(n.Name, p.upgrade.Stage)
 	a.Settings = maps.Clone(a.Settings)
 	if a.SystemID != system.ID {
-		a.SystemID, a.Server.Version, a.Server.BinDir = system.ID, system.Version, system.BinDir
-		a.Settings, a.HBA = p.settingsOn(system, n), pgconf.HBAFor(system.Spec(p.Written), a.TLS)
-		a.Duty, a.Grant.Timeline, a.Grant.PromoteLSN = state.Duty{}, 0, 0
-		a.Data.Source, a.Data.KeepOldCopy, a.Data.Origin = state.DataSource{}, false, state.DataOrigin{}
+		a.SystemID = system.ID
+		a.Server.Version = system.Version
+		a.Server.BinDir = system.BinDir
+		a.Settings = p.settingsOn(system, n)
+		a.HBA = pgconf.HBAFor(system.Spec(p.Written), a.TLS)
+		a.Duty = state.Duty{}
+		a.Grant.Timeline = 0
+		a.Grant.PromoteLSN = 0
+		a.Data.Source = state.DataSource{}
+		a.Data.KeepOldCopy = false
+		a.Data.Origin = state.DataOrigin{}
 	}
 	a.Term = term
 	return a
@@ -170,10 +181,13 @@ func (p *planner) standbyOf(primary state.Assignment, n spec.Node) state.Assignm
 		Rewind:   a.Duty.Follow.Rewind,
 	}.Duty()
 	for _, name := range pgconf.HotStandbyMinimums {
-		if least := primary.Settings[name]; p.Planner.SettingValue(a.Settings[name], name) < p.Planner.SettingValue(least, name) {
-			if a.Settings[name] = least; least == "" {
-				delete(a.Settings, name)
-			}
+		least := primary.Settings[name]
+		switch {
+		case p.Planner.SettingValue(a.Settings[name], name) >= p.Planner.SettingValue(least, name):
+		case least == "":
+			delete(a.Settings, name) // the primary has PostgreSQL's default
+		default:
+			a.Settings[name] = least
 		}
 	}
 	var set state.SyncSet
@@ -192,11 +206,15 @@ func assign(change *state.StateChange, a state.Assignment) {
 // allServe reports whether every data node has received its assignment for the current upgrade stage, and is running in
 // the assigned role.
 func (p *planner) allServe() bool {
-	return !slices.ContainsFunc(p.dataNodes(), func(n spec.Node) bool {
+	for _, n := range p.dataNodes() {
 		a := p.Record.Assignments[n.Name]
-		return a.Upgrade() == nil || a.Upgrade().Stage != p.upgrade.Stage || !p.Serves(n.Name) ||
-			p.Observed.Nodes[n.Name].Freshness(a) != state.Current
-	})
+		inStage := a.Upgrade() != nil && a.Upgrade().Stage == p.upgrade.Stage
+		current := p.Observed.Nodes[n.Name].Freshness(a) == state.Current
+		if !inStage || !p.Serves(n.Name) || !current {
+			return false
+		}
+	}
+	return true
 }
 
 // hasLeftovers reports whether a node may still have files of the upgrade. A node that is being removed counts too:

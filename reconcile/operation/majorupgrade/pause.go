@@ -23,8 +23,9 @@ func PauseLimit(u *state.Upgrade) time.Duration { return max(pauseFactor*u.Pause
 // planConversion plans the phase in which the primary runs pg_upgrade and the standbys link their files. No server of
 // the new system starts in this phase, so every node can return to its old data directory.
 func (p *planner) planConversion() {
-	u, primary := &p.upgrade, p.Record.Primary
-	if wanted := p.Written.Postgres.Version; wanted != u.To.Version {
+	upgrade := &p.upgrade
+	primary := p.Record.Primary
+	if wanted := p.Written.Postgres.Version; wanted != upgrade.To.Version {
 		p.abort(state.OutcomeCanceled, fmt.Sprintf("the spec has PostgreSQL %d now", wanted))
 		return
 	}
@@ -32,20 +33,23 @@ func (p *planner) planConversion() {
 		p.abort(state.OutcomeFailed, failure)
 		return
 	}
-	s := p.primaryStep()
+	step := p.primaryStep()
 	switch local := p.local(primary); {
-	case u.Checkpoint == 0 && local.Checkpoint != 0:
-		u.Checkpoint = local.Checkpoint
-		s.Change = p.stopStandbys()
-	case u.Checkpoint != 0 && local.Progress == state.UpgradeConverted:
-		u.To.ID = p.Observed.Nodes[primary].Report.Data.SystemID
-		if p.converted(primary) && u.To.ID != u.From.ID && p.enoughConverted() &&
-			(u.Fallback == "" || p.hasAllOldWAL(u.Fallback)) {
-			s.Change = p.switchSystem()
+	case upgrade.Checkpoint == 0 && local.Checkpoint != 0:
+		// The primary has stopped. The standbys can replay up to its checkpoint while pg_upgrade runs.
+		upgrade.Checkpoint = local.Checkpoint
+		step.Change = p.stopStandbys()
+	case upgrade.Checkpoint != 0 && local.Progress == state.UpgradeConverted:
+		upgrade.To.ID = p.Observed.Nodes[primary].Report.Data.SystemID
+		primaryReady := p.converted(primary) && upgrade.To.ID != upgrade.From.ID
+		// A rollback to a fallback without that WAL would lose writes from before the upgrade.
+		fallbackReady := upgrade.Fallback == "" || p.hasAllOldWAL(upgrade.Fallback)
+		if primaryReady && p.enoughConverted() && fallbackReady {
+			step.Change = p.switchSystem()
 		}
 	}
-	p.Add(s)
-	p.addPausedSteps(s.ID)
+	p.Add(step)
+	p.addPausedSteps(step.ID)
 }
 
 // addPausedSteps adds the steps that upgrade the standbys, and the statistics step that follows the write pause.
@@ -58,12 +62,12 @@ func (p *planner) addPausedSteps(primaryStep string) {
 
 // failure returns why the conversion cannot succeed, or an empty string.
 func (p *planner) failure() string {
-	u := p.upgrade
+	upgrade := p.upgrade
 	reason := func(node string) string {
 		if p.lost(node) {
 			return fmt.Sprintf("ramd on node %s is unreachable", node)
 		}
-		if node == u.Fallback {
+		if node == upgrade.Fallback {
 			return p.fallbackFailure()
 		}
 		if text := p.conversionFailure(node); text != "" {
@@ -74,22 +78,26 @@ func (p *planner) failure() string {
 	if text := reason(p.Record.Primary); text != "" {
 		return text
 	}
-	if u.Fallback != "" && reason(u.Fallback) != "" {
-		return reason(u.Fallback)
+	if upgrade.Fallback != "" && reason(upgrade.Fallback) != "" {
+		return reason(upgrade.Fallback)
 	}
-	remaining, last := 0, ""
+	remaining := 0
+	lastFailure := ""
 	for _, n := range p.standbys() {
-		if text := reason(n.Name); p.mayConfirm(n) && text == "" {
+		if !p.mayConfirm(n) {
+			continue // commits do not need it, so it can be cloned later
+		}
+		if text := reason(n.Name); text == "" {
 			remaining++
-		} else if p.mayConfirm(n) {
-			last = text
+		} else {
+			lastFailure = text
 		}
 	}
 	switch {
 	case remaining < p.neededStandbys():
-		return "too few standbys can be upgraded: " + last
-	case p.inPhaseFor() > PauseLimit(&u):
-		return fmt.Sprintf("the conversion has taken more than %s", spec.Duration(PauseLimit(&u)))
+		return "too few standbys can be upgraded: " + lastFailure
+	case p.inPhaseFor() > PauseLimit(&upgrade):
+		return fmt.Sprintf("the conversion has taken more than %s", spec.Duration(PauseLimit(&upgrade)))
 	}
 	return ""
 }
@@ -98,22 +106,23 @@ func (p *planner) failure() string {
 func (p *planner) hasAllOldWAL(node string) bool {
 	view := p.Observed.Nodes[node]
 	r := view.Report
-	return view.Running() && r.Server.Recovery && r.Data.SystemID == p.upgrade.From.ID &&
-		r.Server.ReplayLSN > p.upgrade.Checkpoint
+	oldStandby := view.Running() && r.Server.Recovery && r.Data.SystemID == p.upgrade.From.ID
+	return oldStandby && r.Server.ReplayLSN > p.upgrade.Checkpoint // Checkpoint is where that record begins
 }
 
 // fallbackFailure returns why the fallback will never have all WAL of the old system, or an empty string.
 func (p *planner) fallbackFailure() string {
 	node := p.upgrade.Fallback
-	r, idle := p.idle(node)
+	report, idle := p.idle(node)
 	detached := idle && p.upgrade.Checkpoint != 0 && p.Observed.Nodes[node].HasApplied(p.Record.Assignments[node])
+	keepsFailing := report.Problem != nil && (report.Problem.Impossible || report.Problem.Attempts >= maxStartAttempts)
 	switch {
 	case p.hasAllOldWAL(node):
-	case idle && r.Data.State == pg.DirAbsent:
+	case idle && report.Data.State == pg.DirAbsent:
 		return fmt.Sprintf("node %s: its data directory is missing", node)
-	case idle && r.Problem != nil && (r.Problem.Impossible || r.Problem.Attempts >= maxStartAttempts):
-		return fmt.Sprintf("node %s: %s", node, r.Problem.Text)
-	case detached && r.Server.AllWALRead && !r.Server.Replaying():
+	case idle && keepsFailing:
+		return fmt.Sprintf("node %s: %s", node, report.Problem.Text)
+	case detached && report.Server.AllWALRead && !report.Server.Replaying():
 		return fmt.Sprintf("node %s has not received the last checkpoint of the primary", node)
 	}
 	return ""
@@ -146,31 +155,36 @@ func (p *planner) convertedCandidates() (names []string) {
 // enoughConverted reports whether the converted standbys can confirm commits. If they are all in the primary's zone,
 // a standby of another zone is awaited for as long as its conversion can succeed.
 func (p *planner) enoughConverted() bool {
-	t, primary, converted := p.Topology(), p.Record.Primary, p.convertedCandidates()
+	t := p.Topology()
+	primary := p.Record.Primary
+	converted := p.convertedCandidates()
 	if len(t.SpanningMembers(primary, converted)) >= p.neededStandbys() {
 		return true
 	}
 	local := t.InZoneOf(primary)
-	return len(converted) >= p.neededStandbys() && !slices.ContainsFunc(p.standbys(), func(n spec.Node) bool {
+	awaited := func(n spec.Node) bool {
 		maySucceed := !p.lost(n.Name) && p.conversionFailure(n.Name) == ""
 		return !local[n.Name] && p.mayConfirm(n) && maySucceed
-	})
+	}
+	return len(converted) >= p.neededStandbys() && !slices.ContainsFunc(p.standbys(), awaited)
 }
 
 // switchSystem returns the change that switches the cluster to the new system, and starts its primary in a new term.
 // The primary starts with a sync set of converted standbys, which have all earlier writes (S2).
 func (p *planner) switchSystem() *state.StateChange {
-	rec, u := p.Record, &p.upgrade
+	rec := p.Record
+	upgrade := &p.upgrade
 	var set state.SyncSet
 	if k := failover.AllSyncCandidates(p.Topology(), rec.Primary).K; k > 0 && p.neededStandbys() > 0 {
 		set = state.SyncSet{K: k, Members: p.Topology().SyncMembersAmong(rec.Primary, p.convertedCandidates())}
 	}
-	u.To.BinDir, u.Stage = p.Written.Postgres.BinDir, state.UpgradeKeep
+	upgrade.To.BinDir = p.Written.Postgres.BinDir
+	upgrade.Stage = state.UpgradeKeep
 	p.params.Start = p.Observed.Nodes[rec.Primary].Report.Data.Checkpoint
 	change := p.enter(startPrimary)
-	change.Upgrade.Switch = u.To.ID
+	change.Upgrade.Switch = upgrade.To.ID
 	change.Reset = p.reset(rec.Primary, state.SyncState{Current: set})
-	primary := p.primaryOn(u.To, rec.Primary, rec.Term+1, set)
+	primary := p.primaryOn(upgrade.To, rec.Primary, rec.Term+1, set)
 	p.carrySlots(primary.Upgrade())
 	assign(change, primary)
 	return change
@@ -191,28 +205,34 @@ func (p *planner) reset(primary string, sync state.SyncState) *state.ResetCluste
 // return to their old data directories if the primary fails to start.
 func (p *planner) planStart() {
 	primary := p.Record.Primary
-	s, a := p.primaryStep(), p.Record.Assignments[primary]
-	r, idle := p.idle(primary)
-	exited := idle && r.Server.State == pg.ServerStopped && !a.MayStart(r.UsedStartPermit)
-	writable := a.Upgrade() == nil || len(a.Upgrade().Slots) == 0 || r.HasFinished(a)
+	step := p.primaryStep()
+	assigned := p.Record.Assignments[primary]
+	report, idle := p.idle(primary)
+	exited := idle && report.Server.State == pg.ServerStopped && !assigned.MayStart(report.UsedStartPermit)
+	keepsFailing := idle && report.Problem != nil && report.Problem.Attempts >= maxStartAttempts
+	dataMissing := idle && report.Data.State == pg.DirAbsent
+	timedOut := p.inPhaseFor() > PauseLimit(&p.upgrade)
+	slotsCarried := assigned.Upgrade() == nil || len(assigned.Upgrade().Slots) == 0 || report.HasFinished(assigned)
 	switch {
-	case p.Serves(primary) && r.Data.SystemID == p.upgrade.To.ID && writable, p.lost(primary):
-		s.Change = p.resume(a)
-	case r.FailsToOpen() && a.MustPrepareSlots(r.Server, r.Server.LSN) && p.inPhaseFor() <= PauseLimit(&p.upgrade):
+	case p.Serves(primary) && report.Data.SystemID == p.upgrade.To.ID && slotsCarried:
+		step.Change = p.resume(assigned)
+	case p.lost(primary):
+		// It may have accepted writes, which a rollback would lose. A failover on the new version replaces it.
+		step.Change = p.resume(assigned)
+	case report.FailsToOpen() && assigned.MustPrepareSlots(report.Server, report.Server.LSN) && !timedOut:
 		// The server runs, and state.ObservedSlotChange is about to open it without the slots.
-	case exited, idle && r.Problem != nil && r.Problem.Attempts >= maxStartAttempts, idle && r.Data.State == pg.DirAbsent,
-		p.inPhaseFor() > PauseLimit(&p.upgrade):
-		s.Change = p.enter(stopPrimary)
-		s.Change.Operation.Message = fmt.Sprintf("PostgreSQL %d does not start on node %s", p.upgrade.To.Version, primary)
-		if r.Problem != nil {
-			s.Change.Operation.Message += ": " + r.Problem.Text
+	case exited, keepsFailing, dataMissing, timedOut:
+		step.Change = p.enter(stopPrimary)
+		step.Change.Operation.Message = fmt.Sprintf("PostgreSQL %d does not start on node %s", p.upgrade.To.Version, primary)
+		if report.Problem != nil {
+			step.Change.Operation.Message += ": " + report.Problem.Text
 		} else if failure := p.local(primary).Failure; failure != "" { // the agent has used its permit, and does not retry
-			s.Change.Operation.Message += ": " + failure
+			step.Change.Operation.Message += ": " + failure
 		}
-		assign(s.Change, p.withTask(primary, state.UpgradeStop))
+		assign(step.Change, p.withTask(primary, state.UpgradeStop))
 	}
-	p.Add(s)
-	p.addPausedSteps(s.ID)
+	p.Add(step)
+	p.addPausedSteps(step.ID)
 }
 
 // maxStartAttempts is the number of failed attempts of the new primary or the fallback after which the upgrade is rolled
@@ -224,7 +244,7 @@ const maxStartAttempts = 3
 // applies.
 func (p *planner) planFailedStart() {
 	primary := p.Record.Primary
-	s := p.primaryStep()
+	step := p.primaryStep()
 	r, idle := p.idle(primary)
 	stopped := idle && r.Server.State == pg.ServerStopped
 	switch {
@@ -234,25 +254,28 @@ func (p *planner) planFailedStart() {
 	case stopped, p.lost(primary):
 		a := p.primaryOn(p.upgrade.To, primary, p.Record.Term, p.Record.Sync.Current)
 		p.carrySlots(a.Upgrade())
-		s.Change = p.resume(a)
-		assign(s.Change, a)
+		step.Change = p.resume(a)
+		assign(step.Change, a)
 	}
-	p.Add(s)
-	p.addPausedSteps(s.ID)
+	p.Add(step)
+	p.addPausedSteps(step.ID)
 }
 
 // resume returns the change that starts the converted standbys, and permits failover and planning again.
 func (p *planner) resume(primary state.Assignment) *state.StateChange {
 	u := p.upgrade
 	p.params.Resumed = p.Observed.Now
-	phase, reason := trial, fmt.Sprintf("standby %s stays on PostgreSQL %d until the upgrade is finalized", u.Fallback, u.From.Version)
+	phase := trial
+	reason := fmt.Sprintf("standby %s stays on PostgreSQL %d until the upgrade is finalized", u.Fallback, u.From.Version)
 	if u.Fallback == "" {
-		phase, reason = finalize, ""
+		phase = finalize
+		reason = ""
 	}
 	change := p.enter(phase)
 	change.Operation.Message = fmt.Sprintf("the cluster runs PostgreSQL %d", u.To.Version)
 	change.Operation.Event = event(state.Info, change.Operation.Message, reason)
 	for _, n := range p.standbys() {
+		// A member of the sync set was converted before the switch, even if this leader has no report of it.
 		if p.converted(n.Name) || slices.Contains(p.Record.Sync.Current.Members, n.Name) {
 			assign(change, p.standbyOf(primary, n))
 		}

@@ -77,8 +77,11 @@ func addFinding(list []string, node, text string) []string {
 func (p *planner) findings() (f Findings) {
 	for _, n := range p.dataNodes() {
 		check := p.Observed.Nodes[n.Name].Report.UpgradeCheck
-		if check != nil && (check.Version != p.Written.Postgres.Version || !p.Preview && check.ID != p.upgrade.Check) {
-			check = nil
+		if check != nil {
+			requested := p.Preview || check.ID == p.upgrade.Check
+			if check.Version != p.Written.Postgres.Version || !requested {
+				check = nil
+			}
 		}
 		f.Add(n.Name, check)
 	}
@@ -106,21 +109,25 @@ func (p *planner) planPreparation() {
 		return
 	}
 	p.upgrade.To = wanted
-	f := p.findings()
+	findings := p.findings()
 	outdated := p.upgrade.Check == "" || p.params.Checked != p.Record.Revision
 	expired := p.Observed.Now.Sub(p.upgrade.CheckedAt) > checkLifetime
 	if p.In(rehearse) || p.Preview {
-		p.planCheck(f)
+		p.planCheck(findings)
 	}
 	stop := p.describeConversion()
+	checkEnded := p.In(rehearse) && findings.Running == ""
+	checkFailed := checkEnded && len(findings.Problems) > 0
 	switch {
 	case p.Preview:
-	case outdated, p.In(rehearse) && f.Running == "" && len(f.Problems) > 0 && expired:
+	case outdated, checkFailed && expired:
 		p.Change = p.requestCheck()
-	case p.In(rehearse) && f.Running == "" && len(f.Problems) == 0:
-		p.upgrade.Pause, p.upgrade.CheckedAt = f.Pause, p.Observed.Now
+	case checkEnded && !checkFailed:
+		p.upgrade.Pause = findings.Pause
+		p.upgrade.CheckedAt = p.Observed.Now
 		p.Change = p.enter(wait)
 	case p.In(rehearse):
+		// The check is running, or has failed recently.
 	case p.awaited() != "":
 		stop.WaitingFor = p.awaited()
 	case expired:
@@ -128,7 +135,7 @@ func (p *planner) planPreparation() {
 	default:
 		stop.Change = p.stopForUpgrade()
 	}
-	if p.In(rehearse) && f.Running == "" && len(f.Problems) > 0 {
+	if checkFailed {
 		return // without steps, ramctrl apply ends and shows the problems
 	}
 	if p.In(wait) && stop.Change == nil && stop.WaitingFor == "" {
@@ -172,7 +179,8 @@ func (p *planner) planCheck(f Findings) {
 }
 
 func (p *planner) requestCheck() *state.StateChange {
-	p.params.Checked, p.upgrade.CheckedAt = p.Record.Revision, p.Observed.Now
+	p.params.Checked = p.Record.Revision
+	p.upgrade.CheckedAt = p.Observed.Now
 	p.upgrade.Check = fmt.Sprint("state-", p.Record.LastEvent, "-", p.Observed.Now.UnixMilli())
 	return p.enter(rehearse)
 }
@@ -190,7 +198,7 @@ func (p *planner) describeConversion() operation.Step {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("no standby can be spared to stay on PostgreSQL %d: after the "+
 			"first write on PostgreSQL %d, a rollback requires restoring a backup", p.upgrade.From.Version, p.upgrade.To.Version))
 	}
-	p.upgrade.Fallback = p.Record.UpgradeFor(p.Written).Fallback
+	p.upgrade.Fallback = p.Record.UpgradeFor(p.Written).Fallback // only stopForUpgrade records the choice
 	return s
 }
 
@@ -242,13 +250,15 @@ func (p *planner) addLaterSteps(after string) {
 func (p *planner) awaited() string {
 	rec := p.Record
 	for _, n := range spec.NodesByID(p.Spec.Nodes) {
-		a, view := rec.Assignments[n.Name], p.Observed.Nodes[n.Name]
+		a := rec.Assignments[n.Name]
+		view := p.Observed.Nodes[n.Name]
+		works := p.Serves(n.Name) && view.HasApplied(a) && view.Report.Problem == nil
+		hasEarlierAttempt := view.Report.Upgrade.Progress != ""
 		switch {
 		case !n.HasData():
 		case a.StopReceiver:
 			return fmt.Sprintf("replication to node %s to be started again", n.Name)
-		case !p.Serves(n.Name) || !view.HasApplied(a) || view.Report.Problem != nil || a.Data.State != state.DataComplete ||
-			view.Report.Upgrade.Progress != "":
+		case !works, a.Data.State != state.DataComplete, hasEarlierAttempt:
 			return fmt.Sprintf("node %s to be healthy", n.Name)
 		case p.Observed.Lags(rec, n.Name): // it would catch up during the pause
 			return fmt.Sprintf("node %s to catch up", n.Name)
@@ -278,12 +288,16 @@ func (p *planner) hasRemovedNodes() bool {
 
 // stopForUpgrade returns the change that begins the write pause.
 func (p *planner) stopForUpgrade() *state.StateChange {
-	u, primary := &p.upgrade, p.Record.Primary
+	u := &p.upgrade
+	primary := p.Record.Primary
 	u.Fallback = p.chooseFallback()
-	u.Attempt, u.StoppedAt, u.Check = p.Operation.ID, p.Observed.Now, ""
+	u.Attempt = p.Operation.ID
+	u.StoppedAt = p.Observed.Now
+	u.Check = ""
 	u.Timeline = max(p.Record.Timeline, p.Observed.Nodes[primary].Report.Server.Timeline)
 	p.params.Sync = p.Record.Sync
-	change, a := p.enter(convert), p.withTask(primary, state.UpgradeConvert)
+	change := p.enter(convert)
+	a := p.withTask(primary, state.UpgradeConvert)
 	a.Task.Upgrade.Settings = p.settingsOn(u.To, p.Primary)
 	assign(change, a)
 	return change
@@ -293,7 +307,8 @@ func (p *planner) stopForUpgrade() *state.StateChange {
 // upgrade is pending, if one is in progress in a phase other than rehearse, or if operation.CheckStart rejects a new
 // operation.
 func Retry(rec *state.Record) (state.StateChange, error) {
-	op, u := rec.ActiveOperation(Name), rec.Upgrade
+	op := rec.ActiveOperation(Name)
+	u := rec.Upgrade
 	switch {
 	case u == nil:
 		return state.StateChange{}, errors.New("no major upgrade is pending: raise postgres.version in the spec")

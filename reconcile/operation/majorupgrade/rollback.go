@@ -25,17 +25,23 @@ func (p *planner) rollbackStep(reason string) operation.Step {
 // abort plans a rollback before any server of the new system has run. No write is lost: the primary restarts with its
 // old data directory or, if its node has failed, is replaced by a failover.
 func (p *planner) abort(outcome state.Outcome, reason string) {
-	rec, u := p.Record, &p.upgrade
-	u.Stage, u.Fallback, p.params.Outcome = state.UpgradeRevert, "", outcome
-	change, term := p.enter(rollBack), rec.Term
+	rec := p.Record
+	upgrade := &p.upgrade
+	upgrade.Stage = state.UpgradeRevert
+	upgrade.Fallback = ""
+	p.params.Outcome = outcome
+	change := p.enter(rollBack)
+	term := rec.Term
 	if rec.Upgraded() {
-		change.Upgrade.Switch, change.Reset = u.From.ID, p.reset(rec.Primary, p.params.Sync)
+		// The switch has replaced the system and the sync sets, so a further term restores both.
+		change.Upgrade.Switch = upgrade.From.ID
+		change.Reset = p.reset(rec.Primary, p.params.Sync)
 		term++
 	}
 	change.Operation.Message = fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back, and no write was lost: %s",
-		u.To.Version, reason)
-	change.Operation.Event = event(state.Warning, fmt.Sprintf("rolling back to PostgreSQL %d", u.From.Version), reason)
-	primary := p.primaryOn(u.From, rec.Primary, term, p.params.Sync.Current)
+		upgrade.To.Version, reason)
+	change.Operation.Event = event(state.Warning, fmt.Sprintf("rolling back to PostgreSQL %d", upgrade.From.Version), reason)
+	primary := p.primaryOn(upgrade.From, rec.Primary, term, p.params.Sync.Current)
 	assign(change, primary)
 	for _, n := range p.standbys() {
 		assign(change, p.standbyOf(primary, n))
@@ -80,7 +86,8 @@ func Rollback(rec *state.Record, obs state.Observed, by string) (state.StateChan
 	plan := RollbackPlan{Node: u.Fallback, From: u.To.Version, To: u.From.Version, Since: u.StoppedAt}
 	for _, n := range p.dataNodes() {
 		if r := obs.Nodes[n.Name].Report; !rec.OnOldVersion(n.Name) {
-			plan.Cloned, plan.WAL = append(plan.Cloned, n.Name), max(plan.WAL, p.params.Start.Behind(r.Server.LSN))
+			plan.Cloned = append(plan.Cloned, n.Name)
+			plan.WAL = max(plan.WAL, p.params.Start.Behind(r.Server.LSN))
 		}
 	}
 	p.params.RollbackBy = by
@@ -100,27 +107,28 @@ func Rollback(rec *state.Record, obs state.Observed, by string) (state.StateChan
 
 // planStopWrites promotes the fallback as soon as the new system can no longer acknowledge writes.
 func (p *planner) planStopWrites() {
-	u := &p.upgrade
-	s := p.rollbackStep("requested by " + p.params.RollbackBy)
-	s.Effect = operation.Effect{Kind: operation.PromotesFallback, Node: u.Fallback}
-	_, inSpec := p.Spec.Node(u.Fallback)
+	upgrade := &p.upgrade
+	step := p.rollbackStep("requested by " + p.params.RollbackBy)
+	step.Effect = operation.Effect{Kind: operation.PromotesFallback, Node: upgrade.Fallback}
+	_, inSpec := p.Spec.Node(upgrade.Fallback)
+	fallbackLost := !p.hasAllOldWAL(upgrade.Fallback) && p.inPhaseFor() > 2*p.Spec.Failover.Lease.Std()
 	switch {
-	case p.Record.Failover == nil, !inSpec, !p.hasAllOldWAL(u.Fallback) && p.inPhaseFor() > 2*p.Spec.Failover.Lease.Std():
-		reason := fmt.Sprintf("node %s is not available", u.Fallback)
+	case p.Record.Failover == nil, !inSpec, fallbackLost:
+		reason := fmt.Sprintf("node %s is not available", upgrade.Fallback)
 		if p.Record.Failover == nil {
 			reason = "a failover has completed meanwhile: run ramctrl upgrade rollback again"
 		}
 		p.Change = p.enter(trial)
 		p.Change.Operation.Event = event(state.Warning, "the rollback was abandoned, and nothing was discarded", reason)
 		return
-	case !p.hasAllOldWAL(u.Fallback):
-		s.WaitingFor = fmt.Sprintf("PostgreSQL on node %s to run", u.Fallback)
+	case !p.hasAllOldWAL(upgrade.Fallback):
+		step.WaitingFor = fmt.Sprintf("PostgreSQL on node %s to run", upgrade.Fallback)
 	case !p.fenced():
-		s.WaitingFor = fmt.Sprintf("PostgreSQL on node %s to stop", p.Record.Failover.OldPrimary)
+		step.WaitingFor = fmt.Sprintf("PostgreSQL on node %s to stop", p.Record.Failover.OldPrimary)
 	default:
-		s.Change = p.promoteFallback()
+		step.Change = p.promoteFallback()
 	}
-	p.Add(s)
+	p.Add(step)
 }
 
 // fenced reports whether the primary of the new system can no longer acknowledge writes. Either the primary has
@@ -137,21 +145,26 @@ func (p *planner) fenced() bool {
 // promoteFallback returns the change that switches the cluster back to the old system. As after a restore, the sync
 // set is never weaker than the spec, so in quorum mode commits wait until ordinary planning has added a clone to it.
 func (p *planner) promoteFallback() *state.StateChange {
-	u, term := &p.upgrade, p.Record.Term+1
-	node := u.Fallback
-	u.Stage, u.Fallback, p.params.Outcome = state.UpgradeRevert, "", state.OutcomeCanceled
+	upgrade := &p.upgrade
+	term := p.Record.Term + 1
+	node := upgrade.Fallback
+	upgrade.Stage = state.UpgradeRevert
+	upgrade.Fallback = ""
+	p.params.Outcome = state.OutcomeCanceled
 	change := p.enter(rollBack)
 	set, _ := failover.SyncSetAmong(p.Topology().Under(node), node, func(string) bool { return false })
 	set = failover.BlockingIfEmpty(set, node)
-	change.Upgrade.Switch, change.Reset = u.From.ID, p.reset(node, state.SyncState{Current: set})
-	change.Reset.Timeline = u.Timeline + 1
-	change.Reset.DiscardSlots = fmt.Sprintf("the rollback of the upgrade has returned to %s", u.Checkpoint)
+	change.Upgrade.Switch = upgrade.From.ID
+	change.Reset = p.reset(node, state.SyncState{Current: set})
+	change.Reset.Timeline = upgrade.Timeline + 1
+	change.Reset.DiscardSlots = fmt.Sprintf("the rollback of the upgrade has returned to %s", upgrade.Checkpoint)
 	update := change.Operation
-	update.Message = fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back by %s", u.To.Version, p.params.RollbackBy)
+	update.Message = fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back by %s",
+		upgrade.To.Version, p.params.RollbackBy)
 	update.Warning = fmt.Sprintf("the writes since %s are discarded; the upgraded data directories are kept",
-		u.StoppedAt.UTC().Format(time.RFC3339))
+		upgrade.StoppedAt.UTC().Format(time.RFC3339))
 	update.Event = event(state.Warning, update.Message, update.Warning)
-	primary := p.primaryOn(u.From, node, term, set)
+	primary := p.primaryOn(upgrade.From, node, term, set)
 	primary.Grant.Timeline = change.Reset.Timeline
 	assign(change, primary)
 	for _, n := range slices.DeleteFunc(p.dataNodes(), func(n spec.Node) bool { return n.Name == node }) {
@@ -165,9 +178,10 @@ func (p *planner) promoteFallback() *state.StateChange {
 // planRollback ends the upgrade when every node runs the old system again. The spec may still have the new version, so
 // the upgrade is marked as halted until an operator retries it.
 func (p *planner) planRollback() {
-	u, wanted := p.upgrade, state.SystemOf(p.Written)
-	halted := state.Upgrade{From: u.From, To: wanted, Halted: p.Operation.Message}
-	if wanted.Version == u.To.Version && p.params.Outcome == state.OutcomeFailed {
+	upgrade := p.upgrade
+	wanted := state.SystemOf(p.Written)
+	halted := state.Upgrade{From: upgrade.From, To: wanted, Halted: p.Operation.Message}
+	if wanted.Version == upgrade.To.Version && p.params.Outcome == state.OutcomeFailed {
 		p.Block("", "%s", halted.DescribeHalt())
 	}
 	if p.Busy || !p.allServe() || p.hasLeftovers() {
@@ -179,10 +193,10 @@ func (p *planner) planRollback() {
 	p.Change = &state.StateChange{
 		Operation: p.Finish(cmp.Or(p.params.Outcome, state.OutcomeFailed), ""), Upgrade: &state.SetUpgrade{},
 	}
-	if wanted.Version != u.To.Version {
-		halted.Halted = ""
+	if wanted.Version != upgrade.To.Version {
+		halted.Halted = "" // an upgrade to another version is not a repetition
 	}
-	if wanted.Version > u.From.Version {
+	if wanted.Version > upgrade.From.Version {
 		p.Change.Upgrade.Upgrade = &halted
 	}
 }

@@ -73,15 +73,17 @@ func Start(rec *state.Record, plan Plan, confirmed *Plan) (state.StateChange, er
 // next requests restarts, which ordinary planning carries out one at a time. The remaining work always follows from
 // the reports, so a failover between two steps needs no special case.
 func next(in operation.Input) (r operation.Result) {
-	p, plan := operation.Params[Params](in.Operation), PlanOf(in.Record, in.Observed)
+	params := operation.Params[Params](in.Operation)
+	plan := PlanOf(in.Record, in.Observed)
 	for _, rejection := range plan.Rejections {
 		r.Block("", "%s", rejection.Message)
 	}
-	ready := len(plan.Rejections) == 0 && settled(in, slices.Concat(p.Standbys, p.Primaries))
+	ready := len(plan.Rejections) == 0 && settled(in, slices.Concat(params.Standbys, params.Primaries))
+	// These servers have been stopped once already, so another restart would not help.
 	unchanged := slices.DeleteFunc(slices.Clone(plan.Standbys), func(node string) bool {
-		return !slices.Contains(p.Standbys, node)
+		return !slices.Contains(params.Standbys, node)
 	})
-	if slices.Contains(p.Primaries, plan.Primary) {
+	if slices.Contains(params.Primaries, plan.Primary) {
 		unchanged = append(unchanged, plan.Primary)
 	}
 	switch {
@@ -93,16 +95,16 @@ func next(in operation.Input) (r operation.Result) {
 			"PostgreSQL on %s still uses replaced files after a restart: see ramctrl status",
 			strings.Join(unchanged, ", "))))
 	case len(plan.Standbys) > 0:
-		p.Standbys = append(p.Standbys, plan.Standbys...)
-		r.Change = &state.StateChange{Operation: enter(in, restartStandbys, p), RequestRestart: plan.Standbys}
+		params.Standbys = append(params.Standbys, plan.Standbys...)
+		r.Change = &state.StateChange{Operation: enter(in, restartStandbys, params), RequestRestart: plan.Standbys}
 	case !in.In(replacePrimary):
 		r.Update(in.Enter(replacePrimary))
 	case plan.InPlace:
-		p.Primaries = append(p.Primaries, plan.Primary)
-		r.Change = &state.StateChange{Operation: enter(in, replacePrimary, p), RequestRestart: []string{plan.Primary}}
+		params.Primaries = append(params.Primaries, plan.Primary)
+		r.Change = &state.StateChange{Operation: enter(in, replacePrimary, params), RequestRestart: []string{plan.Primary}}
 	}
-	if plan.Primary != "" && !plan.InPlace && !slices.Contains(p.Primaries, plan.Primary) {
-		planSwitchover(in, p, ready && r.Change == nil, &r)
+	if plan.Primary != "" && !plan.InPlace && !slices.Contains(params.Primaries, plan.Primary) {
+		planSwitchover(in, params, ready && r.Change == nil, &r)
 	}
 	return r
 }
@@ -130,7 +132,8 @@ func planSwitchover(in operation.Input, p Params, ready bool, r *operation.Resul
 		r.Block(rec.Primary, "the switchover was postponed: %s", postponed.Reason)
 	default:
 		begin := failover.BeginRequested(rec, state.KindSwitchover, "", failover.Consent{})
-		begin.Failover.Reason, begin.Failover.By = "a minor upgrade replaces the primary", in.Operation.By
+		begin.Failover.Reason = "a minor upgrade replaces the primary"
+		begin.Failover.By = in.Operation.By
 		p.Primaries = append(p.Primaries, rec.Primary)
 		s.Change = &state.StateChange{Operation: enter(in, replacePrimary, p), BeginFailover: begin}
 	}
@@ -140,12 +143,19 @@ func planSwitchover(in operation.Input, p Params, ready bool, r *operation.Resul
 // planning is idle.
 func settled(in operation.Input, restarted []string) bool {
 	rec := in.Record
-	return !in.Busy && !slices.ContainsFunc(append(restarted, rec.Primary), func(node string) bool {
-		_, inSpec := rec.Spec.Node(node)
-		pending := rec.Requests[node].Restart ||
-			in.Observed.Nodes[node].Report.AwaitsRestart(rec.Assignments[node])
-		return inSpec && (pending || !in.Serves(node))
-	})
+	if in.Busy {
+		return false
+	}
+	for _, node := range append(restarted, rec.Primary) {
+		if _, inSpec := rec.Spec.Node(node); !inSpec {
+			continue
+		}
+		pending := rec.Requests[node].Restart || in.Observed.Nodes[node].Report.AwaitsRestart(rec.Assignments[node])
+		if pending || !in.Serves(node) {
+			return false
+		}
+	}
+	return true
 }
 
 func enter(in operation.Input, phase state.Phase, p Params) *state.OperationUpdate {

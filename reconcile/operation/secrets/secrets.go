@@ -39,9 +39,9 @@ func Start(rec *state.Record, to state.Secrets) (state.StateChange, error) {
 		return state.StateChange{}, fmt.Errorf("the new passwords would not reach node %s, which is kept on "+
 			"PostgreSQL %d: run ramctrl upgrade finalize first", u.Fallback, u.From.Version)
 	}
-	for _, node := range slices.Sorted(maps.Keys(rec.StoppedReplication)) {
+	if stopped := slices.Sorted(maps.Keys(rec.StoppedReplication)); len(stopped) > 0 {
 		return state.StateChange{}, fmt.Errorf("the tokens and passwords cannot be replaced without %s",
-			rec.AwaitedReplication(node))
+			rec.AwaitedReplication(stopped[0]))
 	}
 	return state.StateChange{
 		Operation:   operation.Start(Name, distribute, "replace the tokens and passwords of the cluster", nil),
@@ -72,13 +72,15 @@ func next(in operation.Input) (r operation.Result) {
 	if in.In(distribute) {
 		steps[1].After = []string{steps[0].ID}
 	} else {
-		steps, update = steps[1:], in.Finish(state.OutcomeDone, "the cluster has new tokens and passwords")
+		steps = steps[1:]
+		update = in.Finish(state.OutcomeDone, "the cluster has new tokens and passwords")
 		update.Event = &state.Event{
 			Kind: state.EventSecrets, Severity: state.Info,
 			Message: "the cluster has new tokens and passwords, and rejects the old ones",
 		}
 	}
-	if steps[0].WaitingFor = awaited(in); steps[0].WaitingFor == "" {
+	steps[0].WaitingFor = awaited(in)
+	if steps[0].WaitingFor == "" {
 		steps[0].Change = &state.StateChange{Operation: update, SecretsVersion: in.Record.Rotation.Version}
 	}
 	return operation.Result{Steps: steps}
@@ -88,7 +90,8 @@ func next(in operation.Input) (r operation.Result) {
 // previous change: a member that missed a change could no longer authenticate to the others.
 func awaited(in operation.Input) string {
 	for _, name := range slices.Sorted(maps.Keys(in.Record.Members)) {
-		view, stopped := in.Observed.Nodes[name], in.Record.AwaitedReplication(name)
+		view := in.Observed.Nodes[name]
+		stopped := in.Record.AwaitedReplication(name)
 		switch {
 		case !Lags(in.Record, view.Report):
 		case view.Reported && !view.Reachable:

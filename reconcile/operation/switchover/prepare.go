@@ -44,6 +44,7 @@ func planPreparation(in operation.Input, p Params) (r operation.Result) {
 	if in.In(prewarm) && rec.Admits(state.ToFailOver) { // otherwise the preview ends the switchover
 		return planPrewarming(in)
 	}
+	// A postponement from before this phase concerns another attempt.
 	if postponed := in.Observed.Postponed; postponed != nil && !postponed.At.Before(phaseBegan(in)) {
 		if in.Operation.Kind == ScheduledName {
 			r.Update(in.Enter(wait)) // it is retried during Grace
@@ -74,7 +75,8 @@ func phaseBegan(in operation.Input) time.Time {
 
 // mayAwaitSuccessor reports whether the rejections of a preview are likely to end soon, and the limits permit a wait.
 func mayAwaitSuccessor(in operation.Input, p Params, preview dryrun.Preview) bool {
-	rec, obs := in.Record, in.Observed
+	rec := in.Record
+	obs := in.Observed
 	waits := 0
 	for _, phase := range in.Operation.History {
 		if phase.Name == awaitSuccessor.Name {

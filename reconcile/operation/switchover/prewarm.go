@@ -32,7 +32,8 @@ func AwaitingCache(rec *state.Record, node string) (id uint64) {
 		}
 		to := operation.Params[Params](*op).To
 		n, inSpec := rec.Spec.Node(node)
-		if to == node || to == "" && inSpec && rec.Topology().MayPromote(n) {
+		mayBeChosen := to == "" && inSpec && rec.Topology().MayPromote(n)
+		if to == node || mayBeChosen {
 			id = max(id, op.ID)
 		}
 	}
@@ -42,7 +43,8 @@ func AwaitingCache(rec *state.Record, node string) (id uint64) {
 // planPrewarming waits until the possible successors have loaded all that they can. It never fails a switchover: the
 // next phase decides whether one is still possible.
 func planPrewarming(in operation.Input) (r operation.Result) {
-	rec, id := in.Record, in.Operation.ID
+	rec := in.Record
+	id := in.Operation.ID
 	var warning string
 	timedOut := in.Observed.Now.Sub(phaseBegan(in)) >= prewarmLimit
 	for _, n := range rec.Spec.Nodes {

@@ -34,7 +34,8 @@ func Scheduled(rec *state.Record) *state.ScheduledSwitchover {
 // Schedule returns the change that schedules a switchover, replacing any that is already scheduled. The caller must
 // have checked PreviewScheduled.
 func Schedule(rec *state.Record, to string, at time.Time, by string) state.StateChange {
-	p, when := Params{From: rec.Primary, To: to, At: at.UTC()}, at.UTC().Format(time.RFC3339)
+	p := Params{From: rec.Primary, To: to, At: at.UTC()}
+	when := at.UTC().Format(time.RFC3339)
 	u := operation.Start(ScheduledName, wait, p.summary()+" at "+when, p)
 	u.Event = &state.Event{
 		Kind: state.EventScheduled, Severity: state.Info, Node: to, Message: "a switchover is scheduled for " + when,
@@ -51,10 +52,12 @@ func Schedule(rec *state.Record, to string, at time.Time, by string) state.State
 // which no safety rule depends.
 func planScheduled(in operation.Input, p Params) (r operation.Result) {
 	rec := in.Record
-	late, postponed := in.Observed.Now.Sub(p.At), in.Observed.Postponed
+	late := in.Observed.Now.Sub(p.At)
+	postponed := in.Observed.Postponed
 	attempted := postponed != nil && !postponed.At.Before(p.At)
+	awaitsRetry := attempted && late <= Grace && postponed.Waits(in.Observed.Now)
 	switch {
-	case late < 0, attempted && late <= Grace && postponed.Waits(in.Observed.Now):
+	case late < 0, awaitsRetry:
 		return r
 	case attempted && late > Grace:
 		return drop(in, postponed.Reason)
@@ -63,13 +66,14 @@ func planScheduled(in operation.Input, p Params) (r operation.Result) {
 	case p.To == "" && rec.Failover == nil && rec.Primary != p.From:
 		return drop(in, fmt.Sprintf("the primary has since changed from node %s to node %s", p.From, rec.Primary))
 	case late < dryrun.ReconnectTimeout && (dryrun.AwaitsReconnect(rec, in.Observed) || len(readiness.Unproven(rec, in.Observed)) > 0):
-		return r
+		return r // the preview would drop it for a condition that is about to end
 	}
 	preview := dryrun.PreviewOf(rec, in.Observed, state.KindSwitchover, p.To, failover.Consent{})
 	if preview.Rejected() {
 		return drop(in, preview.Rejections.String())
 	}
-	p.From, p.Term = rec.Primary, rec.Term+1
+	p.From = rec.Primary
+	p.Term = rec.Term + 1
 	u := in.Enter(firstPhase(rec, in.Observed))
 	u.Params = operation.Encode(p)
 	r.Update(u)
@@ -78,7 +82,8 @@ func planScheduled(in operation.Input, p Params) (r operation.Result) {
 
 // drop ends a scheduled switchover that cannot begin.
 func drop(in operation.Input, reason string) (r operation.Result) {
-	s, u := Scheduled(in.Record), in.Finish(state.OutcomeFailed, reason)
+	s := Scheduled(in.Record)
+	u := in.Finish(state.OutcomeFailed, reason)
 	u.Event = &state.Event{
 		Kind: state.EventScheduled, Severity: state.Warning, Node: s.To, Message: s.Describe() + " is dropped",
 		Reason: reason,
@@ -125,12 +130,14 @@ func PreviewScheduled(rec *state.Record, obs state.Observed, to string, at, now 
 	for _, rejection := range p.Rejections {
 		warnings = append(warnings, "it would be rejected if it began now: "+rejection.Message)
 	}
-	p.Rejections, p.Warnings = state.Reasons{}, slices.Insert(p.Warnings, 0, warnings...)
+	p.Rejections = state.Reasons{}
+	p.Warnings = slices.Insert(p.Warnings, 0, warnings...)
 	if before := Scheduled(rec); before != nil {
 		p.Warnings = append(p.Warnings, before.Describe()+" is replaced")
 	}
 	if err := CheckScheduled(rec, to, at, now); err != nil {
-		p.Rejections, p.Warnings = state.Reasons{{Code: state.CodeInvalidRequest, Message: err.Error()}}, []string{}
+		p.Rejections = state.Reasons{{Code: state.CodeInvalidRequest, Message: err.Error()}}
+		p.Warnings = []string{}
 	}
 	return p
 }

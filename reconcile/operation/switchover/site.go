@@ -35,14 +35,17 @@ func (t Takeover) Record(old *state.Record) (*state.Record, error) {
 	next.Timeline += state.TimelineGap * pg.Timeline(slices.Index(old.Spec.Sites(), t.Site))
 	next.Superseded = old.SupersededBy(t.Site, t.At, next.Timeline)
 	next.Term += state.TermGap
-	next.Pause, next.Sync = nil, state.SyncState{} // the writes that only the old sync sets have are abandoned
+	next.Pause = nil
+	next.Sync = state.SyncState{} // the writes that only the old sync sets have are abandoned
 	consent := failover.Consent{Loss: true, OldPrimaryStopped: true, Site: t.Site}
 	change := Start(next, state.Observed{}, state.KindFailover, t.Target, consent)
 	f := &change.BeginFailover.Failover
-	f.Site, f.Reason = t.Site, fmt.Sprintf("site %s takes over, and an operator has confirmed that the old site is stopped", t.Site)
+	f.Site = t.Site
+	f.Reason = fmt.Sprintf("site %s takes over, and an operator has confirmed that the old site is stopped", t.Site)
 	p := operation.Params[Params](state.Operation{Params: change.Operation.Params})
 	p.To = "" // another node may turn out to have more WAL
-	change.Operation.Params, change.Operation.Summary = operation.Encode(p), "take over in site "+t.Site
+	change.Operation.Params = operation.Encode(p)
+	change.Operation.Summary = "take over in site " + t.Site
 	return state.Transition(next, state.Command{At: t.At, By: t.By, Operate: &change})
 }
 

@@ -92,7 +92,7 @@ func Start(
 	begin := failover.BeginRequested(rec, kind, to, consent)
 	p := Params{From: begin.Failover.OldPrimary, To: to, Site: consent.Site, Term: rec.Term + 1}
 	if rec.Failover != nil {
-		p.Term = rec.Term
+		p.Term = rec.Term // amending a failover begins no term
 	}
 	return state.StateChange{Operation: operation.Start(FailoverName, replace, p.summary(), p), BeginFailover: begin}
 }
@@ -108,7 +108,8 @@ func (p Params) summary() string {
 const stalledAfter = 3 * time.Second
 
 func next(in operation.Input) (r operation.Result) {
-	rec, p := in.Record, operation.Params[Params](in.Operation)
+	rec := in.Record
+	p := operation.Params[Params](in.Operation)
 	switch {
 	case in.In(wait):
 		return planScheduled(in, p)
@@ -153,29 +154,33 @@ func conclude(in operation.Input, p Params) *state.OperationUpdate {
 			decision = d
 		}
 	}
-	primary, explain := in.Record.Primary, fmt.Sprintf("ramctrl explain %d", decision.Event)
-	u := in.Enter(rejoin)
+	primary := in.Record.Primary
+	explain := fmt.Sprintf("ramctrl explain %d", decision.Event)
+	update := in.Enter(rejoin)
+	// Continuing on a new timeline, or in a takeover, is a valid outcome for the old primary.
+	mayStayPrimary := decision.Input.OldPrimary.WAL.State == state.WALBranching || decision.Input.Site != ""
 	switch {
-	case primary == p.From && decision.Input.OldPrimary.WAL.State != state.WALBranching && decision.Input.Site == "":
-		u = in.Finish(state.OutcomeFailed, fmt.Sprintf("node %s is the primary again: %s; see %s",
+	case primary == p.From && !mayStayPrimary:
+		update = in.Finish(state.OutcomeFailed, fmt.Sprintf("node %s is the primary again: %s; see %s",
 			primary, decision.Decision.Reason, explain))
 	case p.To != "" && primary != p.To:
-		u = in.Finish(state.OutcomeFailed, fmt.Sprintf("node %s became the primary instead of node %s: %s; see %s",
+		update = in.Finish(state.OutcomeFailed, fmt.Sprintf("node %s became the primary instead of node %s: %s; see %s",
 			primary, p.To, decision.Decision.Reason, explain))
 	default:
-		u.Message = fmt.Sprintf("node %s accepts writes as the primary of term %d; %s shows why it was chosen",
+		update.Message = fmt.Sprintf("node %s accepts writes as the primary of term %d; %s shows why it was chosen",
 			primary, p.Term, explain)
 		if p.Site != "" {
-			u.Phase, u.Message = moveVotes, fmt.Sprintf("site %s is active, and %s", p.Site, u.Message)
+			update.Phase = moveVotes
+			update.Message = fmt.Sprintf("site %s is active, and %s", p.Site, update.Message)
 		} else if hasRejoined(in, p) {
-			u.Outcome = state.OutcomeDone
+			update.Outcome = state.OutcomeDone
 		}
 	}
 	if decision.Input.Kind == state.KindSwitchover && !decision.Input.OldPrimary.ShutDownCleanly {
-		u.Warning = fmt.Sprintf("node %s did not shut down cleanly, and may need crash recovery: see its log", p.From)
+		update.Warning = fmt.Sprintf("node %s did not shut down cleanly, and may need crash recovery: see its log", p.From)
 	}
 	if loss := decision.Decision.PossibleLoss; loss != "" {
-		u.Warning = "acknowledged writes may have been lost: " + loss
+		update.Warning = "acknowledged writes may have been lost: " + loss
 	}
-	return u
+	return update
 }

@@ -36,7 +36,8 @@ type node struct {
 
 // KeepCA copies the CA and the certificate of the current assignment to a.
 func KeepCA(a *state.Assignment, current state.Assignment) {
-	a.TLSCAFile, a.Settings = current.TLSCAFile, maps.Clone(a.Settings)
+	a.TLSCAFile = current.TLSCAFile
+	a.Settings = maps.Clone(a.Settings)
 	for _, name := range []string{"ssl_cert_file", "ssl_key_file"} {
 		if v, set := current.Settings[name]; set {
 			a.Settings[name] = v
@@ -57,9 +58,11 @@ func wantedPhase(c *spec.Cluster) state.TLSPhase {
 // servers change to certificates from a different CA, standbys do not verify certificates.
 func choose(wanted state.TLSPhase, nodes []node) Rollout {
 	assigned := slices.DeleteFunc(slices.Clone(nodes), func(n node) bool { return !n.HasAssignment })
-	low, high := state.TLSRequired, state.TLSOff
+	low := state.TLSRequired
+	high := state.TLSOff
 	for _, n := range assigned {
-		low, high = min(low, n.Assigned), max(high, n.Assigned)
+		low = min(low, n.Assigned)
+		high = max(high, n.Assigned)
 	}
 	if high == state.TLSOff && slices.ContainsFunc(nodes, func(n node) bool { return n.Problem != "" }) {
 		wanted = state.TLSOff // the cluster continues without TLS until the problem is fixed
@@ -68,21 +71,25 @@ func choose(wanted state.TLSPhase, nodes []node) Rollout {
 	if otherCA {
 		wanted = min(wanted, state.TLSOffered)
 	}
+	// The certificates change only when no node is assigned to verify them.
+	keepsCA := otherCA && high > state.TLSOffered
 	switch {
 	case len(assigned) == 0:
-		return Rollout{Now: wanted, Next: wanted}
+		return Rollout{Now: wanted, Next: wanted} // a new cluster has no replication to interrupt
+	// Nodes in two phases first agree on the one that is nearer to the goal.
 	case low != high && wanted > low:
-		return Rollout{Now: high, Next: high, KeepsCA: otherCA && high > state.TLSOffered}
+		return Rollout{Now: high, Next: high, KeepsCA: keepsCA}
 	case low != high:
-		return Rollout{Now: low, Next: low, KeepsCA: otherCA && high > state.TLSOffered}
+		return Rollout{Now: low, Next: low, KeepsCA: keepsCA}
 	}
 	next := low.Towards(wanted)
 	for _, n := range assigned {
 		if waits := n.awaited(low, next, otherCA); waits != "" {
+			// A node that has yet to apply TLSOffered may still verify certificates.
 			return Rollout{Now: low, Next: next, WaitingFor: waits, KeepsCA: otherCA && high >= state.TLSOffered}
 		}
 	}
-	return Rollout{Now: next, Next: next, KeepsCA: otherCA && high > state.TLSOffered}
+	return Rollout{Now: next, Next: next, KeepsCA: keepsCA}
 }
 
 // awaited returns the condition that a node must meet before the cluster advances to the next phase or CA, or an empty

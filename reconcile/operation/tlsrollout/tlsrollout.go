@@ -44,7 +44,8 @@ func CAFile(c *spec.Cluster) string {
 func nodesOf(desired *spec.Cluster, rec *state.Record, obs state.Observed) (nodes []node) {
 	caFile := CAFile(desired)
 	for _, n := range spec.NodesByID(desired.Nodes) {
-		view, a := obs.Nodes[n.Name], rec.Assignments[n.Name]
+		view := obs.Nodes[n.Name]
+		a := rec.Assignments[n.Name]
 		if n.HasData() {
 			nodes = append(nodes, node{
 				Name: n.Name, Assigned: a.TLS, HasAssignment: a.HoldsData(), OtherCA: a.TLSCAFile != caFile,
@@ -56,7 +57,8 @@ func nodesOf(desired *spec.Cluster, rec *state.Record, obs state.Observed) (node
 }
 
 func implied(in operation.Input) string {
-	phase, caFile := wantedPhase(in.Spec), CAFile(in.Spec)
+	phase := wantedPhase(in.Spec)
+	caFile := CAFile(in.Spec)
 	differs := func(n spec.Node) bool {
 		a := in.Record.Assignments[n.Name]
 		return a.HoldsData() && (a.TLS != phase || a.TLSCAFile != caFile)
