@@ -29,22 +29,30 @@ func locate(ip netip.Addr) (address, error) {
 	if err != nil {
 		return address{}, fmt.Errorf("list the addresses of the host: %w", err)
 	}
-	a, index, longest := address{ip: ip}, 0, -1
+	a := address{ip: ip}
+	linkIndex := 0
+	longestPrefix := -1
 	for _, own := range all {
 		bits, size := own.Mask.Size()
+		isVirtual := own.IP.Equal(ip.AsSlice())
+		// renew adds the address without a subnet, and with a lifetime.
+		addedByRamd := bits == size && own.Flags&unix.IFA_F_PERMANENT == 0
 		switch {
-		case own.IP.Equal(ip.AsSlice()) && bits == size && own.Flags&unix.IFA_F_PERMANENT == 0:
-			a.added, index, longest = true, own.LinkIndex, size
-		case own.IP.Equal(ip.AsSlice()):
+		case isVirtual && addedByRamd:
+			a.added = true
+			linkIndex = own.LinkIndex
+			longestPrefix = size
+		case isVirtual:
 			a.configured = true
-		case own.Contains(ip.AsSlice()) && bits > longest:
-			index, longest = own.LinkIndex, bits
+		case own.Contains(ip.AsSlice()) && bits > longestPrefix:
+			linkIndex = own.LinkIndex
+			longestPrefix = bits
 		}
 	}
-	if index == 0 {
+	if linkIndex == 0 {
 		return a, fmt.Errorf("the address %s is in no subnet of this host: choose one in the subnet of the nodes", ip)
 	}
-	a.link, err = net.InterfaceByIndex(index)
+	a.link, err = net.InterfaceByIndex(linkIndex)
 	return a, err
 }
 
@@ -96,7 +104,8 @@ func removeAddress(ip netip.Addr) error {
 // checkPrivileges returns an error if this process cannot add and announce addresses.
 func checkPrivileges() error {
 	const needed = 1<<unix.CAP_NET_ADMIN | 1<<unix.CAP_NET_RAW
-	header, sets := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
+	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
+	sets := [2]unix.CapUserData{}
 	if err := unix.Capget(&header, &sets[0]); err != nil || sets[0].Effective&needed != needed {
 		return errors.New("ramd needs the capabilities NET_ADMIN and NET_RAW for a virtual address: with the package, " +
 			"copy /usr/share/ram/endpoint.conf to /etc/systemd/system/ramd@.service.d/, reload systemd and restart ramd")

@@ -60,34 +60,46 @@ func (n *Node) peer(name string) *peerState {
 
 // sendHeartbeats sends a heartbeat to each member if one is due, and returns the time until the next one.
 func (n *Node) sendHeartbeats(ctx context.Context, rec *state.Record, serving bool) time.Duration {
-	timeouts, holder := rec.Timeouts(), state.EndpointHolder{Node: n.cfg.Node, Term: rec.Endpoint.Term}
+	timeouts := rec.Timeouts()
+	holder := state.EndpointHolder{Node: n.cfg.Node, Term: rec.Endpoint.Term}
 	interval := holding.HeartbeatInterval(timeouts.Detect)
-	if left := interval - time.Since(n.sent.at); left > 0 && n.sent.Holder == holder && n.sent.Serving == serving {
+	unchanged := n.sent.Holder == holder && n.sent.Serving == serving
+	if left := interval - time.Since(n.sent.at); left > 0 && unchanged {
 		return left
 	}
-	n.sent.at, n.sent.Holder, n.sent.Serving = time.Now(), holder, serving
-	n.sent.Primary, n.sent.Leaving = rec.Primary, n.leaving.Load()
+	n.sent.at = time.Now()
+	n.sent.Holder = holder
+	n.sent.Serving = serving
+	n.sent.Primary = rec.Primary
+	n.sent.Leaving = n.leaving.Load()
 	if n.tenure != nil && n.held.IsValid() {
 		connections, err := connectionsTo(n.held)
 		n.cfg.Warnings.Update(n.cfg.Logger, err, "could not list the connections to the endpoint, which may hang if this host is lost",
 			"load the kernel module tcp_diag")
 		if err == nil && (n.sent.Version == 0 || !slices.Equal(connections, n.sent.Connections)) {
-			n.sent.Version, n.sent.Connections = n.sent.at.UnixNano(), connections
+			n.sent.Version = n.sent.at.UnixNano()
+			n.sent.Connections = connections
 		}
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, member := range rec.Spec.Nodes {
 		mayHold := member.HasData() && n.held.IsValid() && rec.Spec.Endpoint.AddressIn(member.Site) == n.held
-		p, h := n.peer(member.Name), n.sent
-		if _, joined := rec.Members[member.Name]; p.pending || !joined || rec.Passive(member.Name) && !mayHold {
+		peer := n.peer(member.Name)
+		heartbeat := n.sent
+		_, joined := rec.Members[member.Name]
+		uninvolved := rec.Passive(member.Name) && !mayHold
+		if peer.pending || !joined || uninvolved {
 			continue
 		}
-		if !mayHold || member.Name == n.cfg.Node || p.confirmed == h.Version {
-			h.Version, h.Connections = 0, nil
+		// Only a possible successor needs the connections, in order to reset them.
+		needsConnections := mayHold && member.Name != n.cfg.Node && peer.confirmed != heartbeat.Version
+		if !needsConnections {
+			heartbeat.Version = 0
+			heartbeat.Connections = nil
 		}
-		p.pending = true
-		n.calls.Go(func() { n.send(ctx, member.Name, h, timeouts) })
+		peer.pending = true
+		n.calls.Go(func() { n.send(ctx, member.Name, heartbeat, timeouts) })
 	}
 	return interval
 }
@@ -99,15 +111,21 @@ func (n *Node) send(ctx context.Context, to string, h sentHeartbeat, timeouts st
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	p := n.peer(to)
-	if p.pending = false; err != nil {
+	p.pending = false
+	if err != nil {
 		return
 	}
 	p.confirmed = reply.Version
-	if g, before := reply.Grant, n.grant; g.Holder.Term > 0 && g.Holder.Term >= before.Holder.Term {
-		g.Until = h.at.Add(timeouts.Lease)
-		if n.grant = g; g.Holder != before.Holder || time.Now().After(before.Until) {
-			n.decideAgain()
-		}
+
+	grant := reply.Grant
+	before := n.grant
+	if grant.Holder.Term == 0 || grant.Holder.Term < before.Holder.Term {
+		return // the receiver is not the leader, or its reply is outdated
+	}
+	grant.Until = h.at.Add(timeouts.Lease) // a lease counts from before its request (S5)
+	n.grant = grant
+	if grant.Holder != before.Holder || time.Now().After(before.Until) {
+		n.decideAgain()
 	}
 }
 
@@ -127,9 +145,11 @@ func (n *Node) Receive(_ context.Context, h Heartbeat) (reply Reply, _ error) {
 		n.decideAgain()
 	}
 	p := n.peer(h.Holder.Node)
-	p.received, p.receivedAt = h, time.Now()
+	p.received = h
+	p.receivedAt = time.Now()
 	if h.Version != 0 {
-		p.version, p.connections = h.Version, h.Connections
+		p.version = h.Version
+		p.connections = h.Connections
 	}
 	reply.Version = p.version
 	return reply, nil

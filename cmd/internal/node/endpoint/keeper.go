@@ -64,7 +64,9 @@ func (n *Node) startKeeper() error {
 		return err
 	}
 	cmd := exec.Command(n.cfg.KeeperCommand[0], append(slices.Clone(n.cfg.KeeperCommand[1:]), n.keeperFile())...)
-	cmd.Dir, cmd.Env, cmd.SysProcAttr = "/", []string{}, &syscall.SysProcAttr{Setsid: true}
+	cmd.Dir = "/"
+	cmd.Env = []string{}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
@@ -91,10 +93,13 @@ func KeeperMain(file string, responds func(ctx context.Context, addrs ...string)
 		ctx, cancel := context.WithTimeout(context.Background(), keeperInterval)
 		inUse := responds(ctx, task.Service.String())
 		cancel()
-		var current keeperTask
 		a, err := locate(ip)
-		if err != nil || !a.added || statedir.ReadJSON(file, &current) != nil || current != task {
+		if err != nil || !a.added {
 			return err
+		}
+		var current keeperTask
+		if statedir.ReadJSON(file, &current) != nil || current != task {
+			return nil // the next ramd has removed or replaced the file
 		}
 		if inUse {
 			_ = a.renew(keeperLifetime) // retried until the address has expired

@@ -15,7 +15,8 @@ func (n *Node) setAlive(holder state.EndpointHolder) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if holder.Term >= n.alive.Term {
-		n.alive, n.aliveAt = holder, time.Now()
+		n.alive = holder
+		n.aliveAt = time.Now()
 	}
 }
 
@@ -25,11 +26,13 @@ func (n *Node) evidence(holder state.EndpointHolder) holding.Evidence {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.alive != holder {
-		n.alive, n.aliveAt = holder, time.Now()
+		n.alive = holder
+		n.aliveAt = time.Now()
 	}
 	p := n.peer(holder.Node)
 	if p.received.Holder != holder {
-		p.received, p.receivedAt = Heartbeat{Holder: holder}, time.Now()
+		p.received = Heartbeat{Holder: holder}
+		p.receivedAt = time.Now()
 	}
 	return holding.Evidence{
 		SinceService: time.Since(n.aliveAt), SinceHeartbeat: time.Since(p.receivedAt),
@@ -70,7 +73,8 @@ func (n *Node) checkHolder(ctx context.Context, rec *state.Record, l Leader) tim
 	}
 	evidence := n.evidence(rec.Endpoint)
 	cause := holding.CauseToMove(rec, evidence)
-	if cause == "" && evidence.SinceHeartbeat < detect/2 && n.isCutOff(ctx, rec, l) {
+	ramdResponds := evidence.SinceHeartbeat < detect/2 // isCutOff needs it for a check
+	if cause == "" && ramdResponds && n.isCutOff(ctx, rec, l) {
 		cause = state.HolderCutOff
 	}
 	if cause == "" {

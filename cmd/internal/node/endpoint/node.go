@@ -133,19 +133,24 @@ func (n *Node) update(ctx context.Context, rec *state.Record) time.Duration {
 		return 0
 	}
 	if n.assigned != rec.Endpoint {
-		n.assigned, n.assignedAt = rec.Endpoint, time.Now()
+		n.assigned = rec.Endpoint
+		n.assignedAt = time.Now()
 	}
 	var report state.EndpointReport
-	a, err := n.checkHost(rec.Spec.Endpoint, own.Site)
+	virtual, err := n.checkHost(rec.Spec.Endpoint, own.Site)
 	if n.held.IsValid() && n.held != rec.Spec.Endpoint.AddressIn(own.Site) {
+		// The spec has another address now.
 		n.Release()
 	}
-	service := n.cfg.CheckService(rec.Spec)
+	serviceErr := n.cfg.CheckService(rec.Spec)
 	action, until := holding.Decide(rec, n.host(rec), time.Now())
+	servedThisTerm := n.served == rec.Endpoint.Term
 	switch {
 	case action == holding.Release:
-		if a.added {
-			n.held, a.added = a.ip, false
+		if virtual.added {
+			// An earlier process may have added it, and Release removes only n.held.
+			n.held = virtual.ip
+			virtual.added = false
 		}
 		n.Release()
 	case action == holding.Expire:
@@ -153,35 +158,40 @@ func (n *Node) update(ctx context.Context, rec *state.Record) time.Duration {
 		report.Waiting = "the Raft leader has not confirmed it"
 	case err != nil:
 		n.endTenure()
-	case service != nil && n.served != rec.Endpoint.Term:
-		report.Waiting = service.Error()
+	case serviceErr != nil && !servedThisTerm:
+		// Do not attract clients before the server can accept them.
+		report.Waiting = serviceErr.Error()
 	default:
-		err = n.hold(ctx, rec, &a, until)
+		err = n.hold(ctx, rec, &virtual, until)
 		if err == nil {
 			report = n.tenure.report()
 			n.denied = nil
 		} else if errors.Is(err, fs.ErrPermission) {
-			n.denied, n.deniedAddress = err, a.ip
+			n.denied = err
+			n.deniedAddress = virtual.ip
 		}
 	}
-	report.HasAddress = a.added || a.configured
+	report.HasAddress = virtual.added || virtual.configured
 	switch {
 	case err != nil:
 		report.Problem = err.Error()
-	case n.denied != nil && n.deniedAddress == a.ip:
+	case n.denied != nil && n.deniedAddress == virtual.ip:
 		// Only a holder gets this error. If it ended with the role, the role would keep moving among such hosts.
 		report.Problem = n.denied.Error() + "; permit it, and restart ramd"
 	case n.leaving.Load(): // it must not be chosen as a successor
 		report.Problem = "it is about to stop"
 	}
-	if rec.Endpoint.Node != n.cfg.Node {
+	isHolder := rec.Endpoint.Node == n.cfg.Node
+	if !isHolder {
 		report.Waiting = ""
 	}
 	n.setReport(&report)
-	if rec.Endpoint.Node != n.cfg.Node && !a.added {
+	if !isHolder && !virtual.added {
 		return idleInterval
 	}
-	pause := n.sendHeartbeats(ctx, rec, report.Term != 0 && service == nil)
+	// A former holder that still has the address sends heartbeats too, because the leader's reply can release it.
+	serving := report.Term != 0 && serviceErr == nil
+	pause := n.sendHeartbeats(ctx, rec, serving)
 	if report.Waiting != "" && time.Since(n.assignedAt) < promotionWait {
 		return min(pause, promotionPoll)
 	}
@@ -198,21 +208,25 @@ func (n *Node) host(rec *state.Record) holding.Host {
 // hold serves the endpoint until the given time. a is the zero address if the endpoint has none.
 func (n *Node) hold(ctx context.Context, rec *state.Record, a *address, until time.Time) error {
 	// Other programs are notified of each renewal, so the lifetime is replaced only after a noticeable change.
-	if a.ip.IsValid() && (!a.added || until.Sub(n.expires).Abs() > min(time.Second, rec.Timeouts().Lease/5)) {
+	lifetimeChanged := until.Sub(n.expires).Abs() > min(time.Second, rec.Timeouts().Lease/5)
+	if a.ip.IsValid() && (!a.added || lifetimeChanged) {
 		if err := a.renew(time.Until(until)); err != nil {
 			return err
 		}
 		if !a.added {
 			n.endTenure() // the address must be announced again
 		}
-		n.held, n.expires, a.added = a.ip, until, true
+		n.held = a.ip
+		n.expires = until
+		a.added = true
 	}
 	if n.tenure != nil && !n.tenure.isFor(rec, a.ip) {
 		n.endTenure()
 	}
 	if n.tenure == nil {
 		n.cfg.Logger.Info().Uint64("endpoint_term", rec.Endpoint.Term).Msg("serving the endpoint")
-		n.tenure, n.served = n.beginTenure(ctx, rec, *a), rec.Endpoint.Term
+		n.tenure = n.beginTenure(ctx, rec, *a)
+		n.served = rec.Endpoint.Term
 	}
 	return nil
 }
@@ -266,18 +280,20 @@ func (n *Node) Release() {
 // checkHost returns an error if this host cannot serve an endpoint in a site. It also returns the virtual address, if
 // the endpoint has one.
 func (n *Node) checkHost(e *spec.Endpoint, site string) (a address, err error) {
-	if ip := e.AddressIn(site); ip.IsValid() {
-		if a, err = locate(ip); a.configured {
-			err = fmt.Errorf("this host already has the address %s: remove it, and stop the program that adds it", ip)
-		}
-		if err == nil && a.link.Flags&net.FlagRunning == 0 {
-			err = fmt.Errorf("the interface %s is down or has no carrier: repair it", a.link.Name)
-		}
-		if err == nil {
-			err = checkPrivileges()
-		}
+	ip := e.AddressIn(site)
+	if !ip.IsValid() {
+		return address{}, nil
 	}
-	return a, err
+	a, err = locate(ip)
+	switch {
+	case a.configured:
+		return a, fmt.Errorf("this host already has the address %s: remove it, and stop the program that adds it", ip)
+	case err != nil:
+		return a, err
+	case a.link.Flags&net.FlagRunning == 0:
+		return a, fmt.Errorf("the interface %s is down or has no carrier: repair it", a.link.Name)
+	}
+	return a, checkPrivileges()
 }
 
 // checkCommand returns an error if this host lacks a command or does not allow it.
@@ -304,10 +320,12 @@ func (n *Node) CheckSpec(c *spec.Cluster) (findings []state.HostFinding) {
 	}
 	a, err := n.checkHost(c.Endpoint, own.Site)
 	current := n.cfg.Record().Spec
+	// The current address is not probed, because its holder would respond.
 	isNew := a.ip.IsValid() && (current == nil || current.Endpoint.AddressIn(own.Site) != a.ip)
 	if err == nil && isNew && probes(c.Endpoint.Command) {
 		var other string
-		if other, err = a.probe(); other != "" || a.added {
+		other, err = a.probe()
+		if other != "" || a.added {
 			err = errors.New("the address " + a.ip.String() + " is in use: choose another, or remove it from the host that has it")
 		}
 	}

@@ -47,9 +47,11 @@ func (n *Node) checkSessions(ctx context.Context, t *tenure, try func(context.Co
 		t.change(func(r *state.EndpointReport) {
 			switch {
 			case err == nil:
-				r.WritableTerm, r.SessionError = rec.Term, ""
+				r.WritableTerm = rec.Term
+				r.SessionError = ""
 			case failures > 1: // a single session may have been terminated
-				r.WritableTerm, r.SessionError = 0, strings.Join(strings.Fields(err.Error()), " ")
+				r.WritableTerm = 0
+				r.SessionError = strings.Join(strings.Fields(err.Error()), " ")
 			}
 		})
 		n.decideAgain()
@@ -114,9 +116,11 @@ func (n *Node) trySession(ctx context.Context, rec *state.Record) (err error) {
 // connect logs in at the endpoint's address or, if it has none, at this node's. It sends none of pg.SessionSettings,
 // which would hide the defaults that applications get.
 func (n *Node) connect(ctx context.Context, rec *state.Record, secrets state.Secrets) (*pgx.Conn, error) {
-	role, password := pg.OwnSuperuser, secrets.Superuser
+	role := pg.OwnSuperuser
+	password := secrets.Superuser
 	if rec.Spec.EndpointIsPooled() { // a pooler admits no superuser
-		role, password = pooling.LoginRole, secrets.Pooler()
+		role = pooling.LoginRole
+		password = secrets.Pooler()
 	}
 	own, _ := rec.Spec.Node(n.cfg.Node)
 	server := &state.Upstream{Host: own.Host, Port: rec.Spec.EndpointPort(own)}
@@ -127,7 +131,8 @@ func (n *Node) connect(ctx context.Context, rec *state.Record, secrets state.Sec
 	if err != nil {
 		return nil, err
 	}
-	config.Password, config.RequireAuth = password, pg.SCRAM
+	config.Password = password
+	config.RequireAuth = pg.SCRAM
 	config.RuntimeParams = map[string]string{"application_name": "ramd endpoint check"}
 	config.DefaultQueryExecMode = pgx.QueryExecModeExec // an older PgBouncer has no prepared statements
 

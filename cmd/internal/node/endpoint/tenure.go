@@ -109,10 +109,16 @@ func (n *Node) runCommand(ctx context.Context, t *tenure, rec *state.Record) {
 		}
 		n.cfg.Logger.Info().Err(err).Str("output", output).Msg("the command of the endpoint exited")
 		if err == nil {
-			t.change(func(r *state.EndpointReport) { r.Command, r.CommandError = state.CommandSucceeded, "" })
+			t.change(func(r *state.EndpointReport) {
+				r.Command = state.CommandSucceeded
+				r.CommandError = ""
+			})
 			return
 		}
-		t.change(func(r *state.EndpointReport) { r.Command, r.CommandError = state.CommandFailing, err.Error() })
+		t.change(func(r *state.EndpointReport) {
+			r.Command = state.CommandFailing
+			r.CommandError = err.Error()
+		})
 		if !clock.Sleep(ctx, backoff.Delay(commandRetry, maxCommandRetry, retry)) {
 			return
 		}

@@ -70,11 +70,18 @@ const flagSYN, flagACK = 0x02, 0x10
 
 // emptySegment returns a TCP header whose sequence and acknowledgment numbers are zero. See RFC 9293, section 3.1.
 func emptySegment(from netip.Addr, c Connection, flags byte) []byte {
-	const size, atOffset, atFlags, atWindow, atChecksum = 20, 12, 13, 14, 16
+	const (
+		size       = 20
+		atOffset   = 12
+		atFlags    = 13
+		atWindow   = 14
+		atChecksum = 16
+	)
 	header := make([]byte, size)
 	binary.BigEndian.PutUint16(header, c.Port)
 	binary.BigEndian.PutUint16(header[2:], c.Client.Port())
-	header[atOffset], header[atFlags] = size/4<<4, flags
+	header[atOffset] = size / 4 << 4 // the length in 32-bit words, in the upper four bits
+	header[atFlags] = flags
 	binary.BigEndian.PutUint16(header[atWindow:], 1024)
 	sum := uint32(unix.IPPROTO_TCP + size) // with the addresses, this is the pseudo-header of both IPv4 and IPv6
 	for word := range slices.Chunk(slices.Concat(from.AsSlice(), c.Client.Addr().AsSlice(), header), 2) {
