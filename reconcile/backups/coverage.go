@@ -47,8 +47,9 @@ func CoverageOf(c *spec.Cluster, backups []state.CatalogBackup, now time.Time) C
 
 // uncovered returns Coverage.Missing for one block, given its usable backups, oldest first.
 func uncovered(b spec.Backup, own []state.CatalogBackup, now time.Time) string {
-	if len(own) == 0 || len(own) < b.Keep.Last {
-		return fmt.Sprintf("backup %s has %d of %s", b.Name, len(own), state.Count(b.Keep.Last, "backup"))
+	// Further backups within one period of the schedule reach back no further.
+	if n := len(byPeriod(b, own)); n == 0 || n < b.Keep.Last {
+		return fmt.Sprintf("backup %s has %d of %s", b.Name, n, state.Count(b.Keep.Last, "backup"))
 	}
 	// Retention deletes a backup when it is keep.days old, so the oldest one is up to one interval younger.
 	oldest := now.AddDate(0, 0, -b.Keep.Days)

@@ -27,6 +27,7 @@ func TestCoverage(t *testing.T) {
 		{"keep.days retains no older backup", spec.Keep{Last: 1, Days: 7}, 7, unchanged, ""},
 		{"none is verified", spec.Keep{Last: 3}, 3, func(c []state.CatalogBackup) { c[0].VerifiedAt = time.Time{} }, "not been verified"},
 		{"a broken backup does not count", spec.Keep{Last: 3}, 3, func(c []state.CatalogBackup) { c[2].Invalid = "damaged" }, "2 of 3"},
+		{"nor does a second one of a night", spec.Keep{Last: 3}, 3, func(c []state.CatalogBackup) { c[2].Started = now }, "2 of 3"},
 		{"nor does one without WAL", spec.Keep{Last: 3}, 3, func(c []state.CatalogBackup) { c[2].Standalone = true }, "2 of 3"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

@@ -26,6 +26,8 @@ type Verdict struct {
 // The rules are independent: a backup is kept if any of them selects it. The rules in windowRules also keep the
 // archived WAL from the backup onwards. The calendar rules and KeepUntil keep only the backup.
 //
+// Backups on request cannot shorten the period that the schedule and b.Keep.Last give; see periodStarts.
+//
 // A restore makes no backup expire. A backup on a timeline that it has abandoned is kept for as long as it would have
 // been without the restore, but displaces no backup of the cluster's current history.
 //
@@ -52,12 +54,23 @@ func Retain(b spec.Backup, backups []state.CatalogBackup, now time.Time) []Verdi
 	sorted := slices.SortedStableFunc(slices.Values(backups), func(a, b state.CatalogBackup) int { return a.Started.Compare(b.Started) })
 	firstOwn := slices.IndexFunc(sorted, func(c state.CatalogBackup) bool { return !c.OtherSystem && !c.Unauthenticated })
 	current, withoutRestores := newPolicy(b.Keep, zone, now), newPolicy(b.Keep, zone, now)
+	var counted []state.CatalogBackup // the backups from which a point in time can be restored
+	isRolledBack := func(i int) bool { return sorted[i].OtherSystem && firstOwn >= 0 && firstOwn < i }
+	for i, c := range sorted {
+		if c.Name == b.Name && c.Invalid == "" && !c.Unauthenticated && !c.Standalone && !isRolledBack(i) {
+			counted = append(counted, c)
+		}
+	}
+	withoutRestores.window.starts = periodStarts(b, counted)
+	isAbandoned := func(c state.CatalogBackup) bool { return c.OnAbandonedTimeline }
+	current.window.starts = periodStarts(b, slices.DeleteFunc(counted, isAbandoned))
+
 	var verdicts []Verdict
 	for i, c := range slices.Backward(sorted) {
 		if c.Name != b.Name {
 			continue
 		}
-		rolledBack := c.OtherSystem && firstOwn >= 0 && firstOwn < i
+		rolledBack := isRolledBack(i)
 		v := withoutRestores.verdict(c, rolledBack)
 		if !c.OnAbandonedTimeline {
 			v = current.verdict(c, rolledBack)
@@ -66,6 +79,46 @@ func Retain(b spec.Backup, backups []state.CatalogBackup, now time.Time) []Verdi
 	}
 	slices.Reverse(verdicts)
 	return verdicts
+}
+
+// byPeriod groups backups, oldest first, by the periods between the scheduled times of b. Periods without a backup are
+// omitted. It returns nil if the schedule is invalid.
+func byPeriod(b spec.Backup, backups []state.CatalogBackup) (periods [][]state.CatalogBackup) {
+	zone, err := spec.LoadTimezone(b.Timezone)
+	if err != nil {
+		return nil
+	}
+	schedule, err := spec.ParseSchedule(b.Schedule, zone)
+	if err != nil {
+		return nil
+	}
+	var end time.Time
+	for _, c := range backups {
+		if !c.Started.Before(end) {
+			periods = append(periods, nil)
+			end = schedule.Next(c.Started)
+		}
+		last := len(periods) - 1
+		periods[last] = append(periods[last], c)
+	}
+	return periods
+}
+
+// periodStarts returns the IDs of the backups that b.Keep.Last would retain if no backups were taken on request: the
+// first one in each of that many periods of the schedule. backups must be sorted oldest first.
+func periodStarts(b spec.Backup, backups []state.CatalogBackup) map[string]bool {
+	if b.Keep.Last <= 1 {
+		return nil // every scheduled backup ends the recovery window too, so no period is promised
+	}
+	starts := map[string]bool{}
+	periods := byPeriod(b, backups)
+	for _, period := range periods[max(0, len(periods)-b.Keep.Last):] {
+		for i, c := range period {
+			// No WAL leads across a major upgrade, so each system needs its own backup.
+			starts[c.ID] = i == 0 || c.SystemID != period[i-1].SystemID
+		}
+	}
+	return starts
 }
 
 // policy holds all rules of a keep block. It is applied to backups from newest to oldest.
@@ -115,8 +168,9 @@ func holdReasons(c state.CatalogBackup, now time.Time) []string {
 // windowRules are the rules that determine the point-in-time recovery window. They are applied to backups from newest to
 // oldest.
 type windowRules struct {
-	keep spec.Keep
-	now  time.Time
+	keep   spec.Keep
+	now    time.Time
+	starts map[string]bool // see periodStarts
 
 	usable, unusable   int  // the numbers of backups so far
 	verified, fallback bool // set once the rule has selected a backup
@@ -124,6 +178,8 @@ type windowRules struct {
 
 func (w *windowRules) reasons(c state.CatalogBackup, usable bool) (reasons []string) {
 	switch {
+	case w.usable >= w.keep.Last && w.starts[c.ID]:
+		reasons = append(reasons, fmt.Sprintf("last %d periods of the schedule", w.keep.Last))
 	case w.usable >= w.keep.Last:
 	case usable || c.Unauthenticated:
 		reasons = append(reasons, fmt.Sprint("last ", w.keep.Last))

@@ -136,11 +136,14 @@ func TestScheduledBackups(t *testing.T) {
 				verified = b.ID
 			}
 		}
+		first := backups(c)[0].ID // it begins the period of the schedule
 		newest = []string{c.BackUp()}
 		c.AwaitConverged() // if the schedule has fired twice, retention already deletes a backup
 		newest = append(newest, c.BackUp())
-		awaitBackups(c, verified, newest[0], newest[1])
+		awaitBackups(c, slices.Compact([]string{first, verified, newest[0], newest[1]})...)
 		c.CtlOK("backup", "verify", newest[1])
+		awaitBackups(c, first, newest[0], newest[1])
+		c.CtlOK("backup", "delete", first, "--auto-approve")
 		awaitBackups(c, newest...)
 	})
 	c.Part("a backup that is kept until a date outlasts its archived WAL, and passes verification", func(t *testing.T) {
