@@ -107,6 +107,9 @@ func (u *fileUpload) commit() error {
 	if err := u.f.Sync(); err != nil {
 		return u.d.failure(u.name, err)
 	}
+	if u.ctx.Err() != nil {
+		return context.Cause(u.ctx) // the caller may have abandoned the upload long ago
+	}
 	if err := u.publish(); err != nil {
 		return err
 	}

@@ -88,7 +88,7 @@ func openStore(l location, c Config) (store, error) {
 		return nil, fmt.Errorf("repository %s: as_of is in the future; specify a time before the damage", l)
 	}
 	if l.scheme == "file" {
-		return &directory{path: l.path}, nil
+		return newInterruptible(&directory{path: l.path}, l.path), nil
 	}
 	return openBucket(l, c)
 }

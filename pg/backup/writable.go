@@ -13,15 +13,15 @@ import (
 // CheckWritable checks that this host can write to the repository, by writing and deleting a small object. It does not claim
 // the repository. It returns ErrUnavailable if the repository is not writable.
 func (r *Repository) CheckWritable(ctx context.Context) error {
-	if d, is := r.store.(*directory); is {
-		root, err := d.root()
+	if s, isDirectory := r.store.(interruptible); isDirectory {
+		d := &directory{path: s.path}
+		err := s.begin(ctx, d.checkClaimed, nil)
 		if errors.Is(err, errNoRepository) {
-			return d.checkCreatable()
+			return s.begin(ctx, d.checkCreatable, nil)
 		}
 		if err != nil {
 			return err
 		}
-		root.Close()
 	}
 	name := checkPrefix + rand.Text()
 	err := r.putRaw(ctx, name, false, []byte("write test by ram; this object can be deleted\n"))
@@ -32,6 +32,15 @@ func (r *Repository) CheckWritable(ctx context.Context) error {
 		err = b.checkLock(ctx, name)
 	}
 	return errors.Join(err, r.store.remove(ctx, name))
+}
+
+// checkClaimed returns the error of root.
+func (d *directory) checkClaimed() error {
+	root, err := d.root()
+	if err != nil {
+		return err
+	}
+	return root.Close()
 }
 
 // checkCreatable checks that the first write would be able to create the directory.

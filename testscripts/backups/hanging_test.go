@@ -1,0 +1,69 @@
+package backups
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// mountFreezable mounts a new file system. After freeze, all writes to it block until thaw, which also unmounts it.
+// A shell does that when its input ends, so that a killed test leaves no blocked process.
+func mountFreezable(t *testing.T) (dir string, freeze, thaw func()) {
+	dir = t.TempDir()
+	shell := exec.Command("sh", "-ec", `truncate -s 64M "$0.img"; mkfs.ext4 -q "$0.img" >&2; mount -o loop "$0.img" "$0"
+		trap 'fsfreeze -u "$0" || true; umount -l "$0"' EXIT
+		echo; read line; fsfreeze -f "$0"; echo; read line`, dir)
+	shell.Stderr = os.Stderr
+	shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	in, inErr := shell.StdinPipe()
+	out, outErr := shell.StdoutPipe()
+	if err := errors.Join(inErr, outErr, shell.Start()); err != nil {
+		t.Fatal(err)
+	}
+	thaw = sync.OnceFunc(func() {
+		in.Close()
+		_ = shell.Wait() // its last read fails
+	})
+	awaitShell := func() {
+		if _, err := out.Read(make([]byte, 1)); err != nil {
+			t.Fatalf("mount or freeze %s: %v", dir, err)
+		}
+	}
+	freeze = func() {
+		fmt.Fprintln(in)
+		awaitShell()
+	}
+	awaitShell()
+	return dir, freeze, thaw
+}
+
+func TestAHangingRepositoryCanBeReplaced(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	cluster.NeedRoot(t)
+	cluster.NeedPrograms(t, "mkfs.ext4", "fsfreeze")
+	t.Parallel()
+	dir, freeze, thaw := mountFreezable(t)
+	defer thaw()
+	c := cluster.NewHealthy(t, cluster.OneNode.WithBackups(cluster.RepositoryAt("file://"+dir+"/repository")))
+	c.ArchiveWAL()
+	freeze()
+	c.Write()
+	blocked := c.Query("a", "SELECT pg_walfile_name(pg_switch_wal())")[0]
+	cluster.CheckContains(t, c.CtlOK("plan", c.SpecFile("a")), "its file system does not respond")
+
+	next, url := cluster.EmptyRepository(t)
+	c.Apply(cluster.OneNode.WithBackups(cluster.RepositoryAt(url)).String(), "--allow-destroy")
+	c.Until("the new repository has the blocked segment", func() bool {
+		found, _ := filepath.Glob(filepath.Join(next, "wal", "*", "*", blocked+".*"))
+		return len(found) == 1
+	})
+}
