@@ -229,12 +229,8 @@ func (r *recordReader) isSegmentSwitch() bool {
 	return len(r.header) == recordHeaderSize && r.header[managerOffset] == xlogManager && r.header[infoOffset]&0xF0 == xlogSwitch
 }
 
-// MaxSegmentSize is the largest wal_segment_size that ram supports, and PostgreSQL's default. The search for the end of
-// WAL, the timeouts of a failover and the margins of disk space depend on it.
-const MaxSegmentSize = 16 * MB
-
-// maxWALGap is how many bytes of invalid pages WALBeyondDamage skips in search of a valid page.
-const maxWALGap = LSN(2 * MaxSegmentSize)
+// maxWALGap is how many bytes of invalid pages are skipped in search of a valid page: two segments of the default size.
+const maxWALGap = 32 << 20
 
 // WALBeyondDamage distinguishes damage from the end of WAL when replay has stopped at the position at and the true end
 // is unknown. If the next record is invalid and valid pages follow it, WALBeyondDamage returns the start of the last
@@ -249,13 +245,35 @@ func WALBeyondDamage(wal WAL, at LSN) LSN {
 
 // lastPage returns the start of the last valid page after the position at, or that of the page that contains at.
 func lastPage(wal io.ReaderAt, at LSN) LSN {
-	header, last := make([]byte, walPageHeader), at-at%walPage
-	for start := last + walPage; start <= last+maxWALGap; start += walPage {
-		if readPage(wal, start, header) {
-			last = start
+	header := make([]byte, walPageHeader)
+	for last := at - at%walPage; ; {
+		for start := last + walPage; start <= last+maxWALGap; start += walPage {
+			if readPage(wal, start, header) {
+				last = start
+			}
+		}
+		next, found := nextLargeSegment(wal, last)
+		if !found {
+			return last
+		}
+		last = next
+	}
+}
+
+// nextLargeSegment returns the start of one of the two segments after a page, if it has been written and segments are
+// so large that maxWALGap does not cover both. A segment switch leaves the rest of its segment without valid pages.
+func nextLargeSegment(wal io.ReaderAt, page LSN) (start LSN, found bool) {
+	const sizeOffset = 32 // of xlp_seg_size
+	header := make([]byte, walSegmentHeader)
+	for size := LSN(maxWALGap); ValidSegmentSize(int64(size)); size *= 2 {
+		next := alignLSN(page+1, size)
+		for _, start := range []LSN{next, next + size} {
+			if readPage(wal, start, header) && LSN(binary.NativeEndian.Uint32(header[sizeOffset:])) == size {
+				return start, true
+			}
 		}
 	}
-	return last
+	return 0, false
 }
 
 // WALEndAfter returns a position at or before which all complete records of wal end, and which does not lie beyond the

@@ -37,7 +37,9 @@ func SlotsAfter(rec *state.Record, obs state.Observed, in state.FailoverInput, d
 	for _, n := range in.Nodes {
 		fork.ResumeLSN = max(fork.ResumeLSN, n.LSN)
 	}
-	unseen := min(unseenWAL, cmp.Or(unseenSegments*obs.Nodes[node].Report.Data.SegmentSize, unseenWAL))
+	segment := obs.Nodes[node].Report.Data.SegmentSize
+	unseen := min(unseenWAL, cmp.Or(unseenSegments*segment, unseenWAL))
+	unseen = max(unseen, segment) // a single segment switch advances the position that far
 	fork.ResumeLSN = max(fork.ResumeLSN, fork.LSN, old.LSN, old.WAL.End.LSN) + pg.LSN(unseen)
 	hasAllWAL := old.EndsWithin(candidateNamed(in, node))
 	consumersWait := decision.Grounds == promotion.Quorum && pgconf.ConsumersWait(rec.Assignments[old.Node].Settings)

@@ -83,26 +83,36 @@ func TestAdoptionRestoresOriginalConfigurationIfStartFails(t *testing.T) {
 	writer.CheckLedger(t, c, "a")
 }
 
-func TestAdoptionRejectsLargeWALSegments(t *testing.T) {
-	testenv.Nightly(t)
+func TestLargeWALSegments(t *testing.T) {
 	t.Parallel()
-	one := cluster.Spec{Nodes: []string{"a"}}
-	c := cluster.New(t, one.WithDefaults().String())
+	c := cluster.New(t, cluster.ThreeNodes.WithDefaults().String())
 	c.InitUnmanaged("a")
-	resize := func(megabytes int) {
-		c.PgCtl("a", "stop", "-w", "-m", "fast")
-		c.SetSegmentSize("a", megabytes)
-		c.StartUnmanaged("a")
-	}
-	resize(32)
-	spec := existing(c, one, "a")
+	c.PgCtl("a", "stop", "-w", "-m", "fast")
+	c.SetSegmentSize("a", 64)
+	c.Append("a", "postgresql.auto.conf", "min_wal_size = '128MB'\n")
+	c.StartUnmanaged("a")
+	_, url := cluster.EmptyRepository(t)
+	spec := existing(c, cluster.ThreeNodes.WithFailover().WithBackups(cluster.RepositoryAt(url)), "a")
+	spec = strings.Replace(spec, `min_wal_size = "32MB"`, `min_wal_size = "128MB"`, 1)
 	c.SetSpec(spec)
-	c.Start("a")
+	c.Start(cluster.ABC...)
 	c.AwaitUnmanaged()
-	cluster.CheckContains(t, c.TryApply(spec).String(), "exit code 1", "Rejected:", "wal_segment_size is 32 MB", "pg_resetwal")
-	resize(16)
 	c.Apply(spec)
 	c.CheckHealthy()
+
+	c.Part("a backup is verified", func(*testing.T) { c.CtlOK("backup", "verify", c.BackUp()) })
+	c.Part("a failover keeps a commit that follows a segment switch and was never replayed", func(t *testing.T) {
+		c.Exec("b", "SELECT pg_wal_replay_pause()::text")
+		c.Exec("c", "SELECT pg_wal_replay_pause()::text")
+		c.Write()
+		c.Exec("a", "SELECT pg_switch_wal()::text")
+		c.Exec("a", "CREATE TABLE switched AS SELECT 'kept' AS state")
+		c.KillTree(cluster.ABC...)
+		c.Start("b", "c")
+		if got := c.Query(c.AwaitNewPrimary("a"), "SELECT state FROM switched"); len(got) != 1 {
+			t.Errorf("the new primary has the rows %q", got)
+		}
+	})
 }
 
 // startFakePatroni starts a process that ramd identifies as the node's Patroni. dynamic is Patroni's shared dynamic

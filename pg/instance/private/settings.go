@@ -74,7 +74,8 @@ func ForUpgrade(settings map[string]string) map[string]string {
 	return subset(settings, func(name string) bool {
 		_, isCapacity := capacities[name]
 		return isCapacity || slices.Contains(recorded, name) || slices.Contains(ofHost, name) || isOfLibrary(name) ||
-			name == pg.OutputPluginsSetting || name == "fsync"
+			name == pg.OutputPluginsSetting || name == "fsync" ||
+			name == "min_wal_size" || name == "max_wal_size" // the defaults are too low for large segments
 	})
 }
 

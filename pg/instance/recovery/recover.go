@@ -124,6 +124,9 @@ func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOpti
 // have yet to be archived.
 const keptSegments = 4
 
+// maxReplayedWAL is the room that the choice of a node leaves for replayed WAL, which stays until a restartpoint.
+const maxReplayedWAL = 256 * pg.MB
+
 // deriveSettings replaces the server's settings with those that its data directory requires.
 func (s *tempServer) deriveSettings(ctx context.Context) error {
 	dir := s.r.dir
@@ -135,7 +138,10 @@ func (s *tempServer) deriveSettings(ctx context.Context) error {
 		s.sources.Own = s.r.configuredIn(dir.Path)
 	}
 	s.settings, s.segmentSize = s.sources.Settings(), control.SegmentSize
-	s.settings["wal_keep_size"] = fmt.Sprintf("%dMB", int64(keptSegments*control.SegmentSize)>>20)
+	s.settings["wal_keep_size"] = (keptSegments * control.SegmentSize).String()
+	// PostgreSQL does not start unless both limits are at least two segments.
+	s.settings["min_wal_size"] = (2 * control.SegmentSize).String()
+	s.settings["max_wal_size"] = max(maxReplayedWAL, 2*control.SegmentSize).String()
 	return err
 }
 

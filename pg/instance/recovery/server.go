@@ -62,8 +62,6 @@ func (s *tempServer) configuration() map[string]string {
 		"primary_conninfo": "", "primary_slot_name": "",
 		// Everything is flushed once at the end. If the host crashes before then, the restore starts over.
 		"fsync": "off", "full_page_writes": "on", "checkpoint_timeout": "15min",
-		// Replayed WAL stays in pg_wal until a restartpoint. This is the room that the choice of a node leaves for it.
-		"max_wal_size":    "256MB",
 		"log_destination": "stderr", "log_line_prefix": "", "log_min_messages": "warning",
 		"log_checkpoints": "off", "log_connections": "off", "log_statement": "none", "log_min_duration_statement": "-1",
 		"lc_messages": "C", "timezone": "UTC", "log_timezone": "UTC",

@@ -330,3 +330,29 @@ func TestVerifyIgnoresTheLocksOfPreparedTransactions(t *testing.T) {
 		t.Errorf("got %+v, %v", got, err)
 	}
 }
+
+// A standby that missed the WAL after a segment switch would promise less than it has confirmed (S2).
+func TestTheEndOfWALIsFoundAfterTheSwitchOfALargeSegment(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	w := pgtest.NewArchivedPrimary(t, "min_wal_size = '128MB'")
+	w.MustStop(t)
+	resize := program.Command{Program: "pg_resetwal", Args: []string{"--wal-segsize=64", w.DataDir()}}
+	if err := w.Programs.Run(t.Context(), resize); err != nil {
+		t.Fatal(err)
+	}
+	w.MustStart(t)
+	known := w.LSN(t, "pg_current_wal_flush_lsn()")
+	w.LSN(t, "pg_switch_wal()")
+	w.SQL(t, "CREATE TABLE public.t (n int)")
+	committed := w.LSN(t, "pg_current_wal_flush_lsn()")
+	reader, err := w.Data.WAL.Open(t.Context(), known)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reader.Close()
+	if end := pg.WALEndAfter(reader, known); end < committed {
+		t.Errorf("the WAL after %s ends at %s, before the commit at %s", known, end, committed)
+	}
+}

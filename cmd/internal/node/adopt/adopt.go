@@ -260,13 +260,6 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (origina
 	if blockers := outside.Blockers(ctx, s.Instance.SystemUser(), server, s.Instance.DataDir(), found); len(blockers) > 0 {
 		return original, found, errors.New(blockers[0])
 	}
-	data, err := s.Instance.Data.Inspect(ctx)
-	if err == nil {
-		err = CheckSegmentSize(data)
-	}
-	if err != nil {
-		return original, found, err
-	}
 	original = Original{
 		Server: server, ConfigFile: found.Setting("config_file"),
 		PIDFile: found.Setting("external_pid_file"), Slot: found.Setting("primary_slot_name"),
@@ -358,15 +351,6 @@ func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) e
 	}
 	original.Adopted = true
 	return inst.Data.State.Write(OriginalFile, original)
-}
-
-// CheckSegmentSize returns an error if the WAL segments of a data directory exceed pg.MaxSegmentSize.
-func CheckSegmentSize(data pg.DataDirectory) error {
-	if data.SegmentSize <= pg.MaxSegmentSize {
-		return nil
-	}
-	return fmt.Errorf("wal_segment_size is %s, and ram supports at most %s: shut the primary down cleanly, change the size "+
-		"with pg_resetwal --wal-segsize, and create its standbys and backups again", data.SegmentSize.Human(), pg.MaxSegmentSize.Human())
 }
 
 // ReadSettings reads the settings and the valid pg_hba.conf rules of a running server. It returns an error if it cannot

@@ -38,7 +38,6 @@ func (h *hostCheck) checkAdoption(ctx context.Context, ck *Checker, c *spec.Clus
 			"and restart it"), object, attribute)
 		return
 	}
-	h.add(adopt.CheckSegmentSize(h.Data), object, attribute)
 	found, err := adopt.ReadSettings(ctx, server, as, existing.Superuser, c.Postgres.Version)
 	if err != nil {
 		h.add(fmt.Errorf("ramd cannot log in to the running PostgreSQL as role %s, through the socket in %s and as "+
