@@ -75,6 +75,8 @@ type Instructions struct {
 	Retention pg.WALRetention `json:"retention,omitzero"`
 	// Revision is the revision of the spec that the leader has.
 	Revision uint64 `json:"revision,omitempty"`
+	// Version is the state.Record.Version of the leader.
+	Version uint64 `json:"version,omitempty"`
 	// Jobs are the operations in progress whose jobs the node runs, oldest first.
 	Jobs []state.Operation `json:"jobs,omitempty"`
 }

@@ -104,6 +104,20 @@ func TestAGapInTheArchiveMustBeAccepted(t *testing.T) {
 		c.CheckValue("SELECT string_agg(name, ', ') FROM marks", "before the gap")
 		c.Until("the cluster is healthy again", func() bool { return c.Ctl("health").Code == 0 })
 	})
+	c.Part("the restore is not staged again when its Raft entries are replayed", func(t *testing.T) {
+		const staging = "staging a restore"
+		before := strings.Count(c.Log("a"), staging)
+		c.Kill9("a")
+		// A power cut loses this file, which is not flushed.
+		if err := os.Remove(filepath.Join(c.StateDir("a"), "raft", "applied")); err != nil {
+			t.Fatal(err)
+		}
+		c.Start("a")
+		c.AwaitConverged()
+		if again := strings.Count(c.Log("a"), staging) - before; again > 0 {
+			t.Errorf("staging began %d more times", again)
+		}
+	})
 	c.Part("a missing pack is reported too", func(t *testing.T) {
 		removeFromRepository(t, dir, backupOf(c, lost).Objects[1].Name)
 		c.CtlOK("backup", "keep", lost, "--until", "2999-01-01") // any job causes another check

@@ -97,7 +97,9 @@ func (s *walService) role() wal.Role {
 	role := s.archive.role()
 	// The service is about to be restarted. A file that it archived meanwhile would never reach the command.
 	skipsCommand := s.repositories.Record().Spec.ForwardsToCommand() && !s.spec.ForwardsToCommand()
-	if role != wal.Stopping && role != wal.ExternalPrimary && (s.repository() == "" || !s.servesData() || skipsCommand) {
+	// The spec of an earlier cluster state may name another repository.
+	outdated := skipsCommand || !s.archive.env.CatchUp.Done()
+	if role != wal.Stopping && role != wal.ExternalPrimary && (s.repository() == "" || !s.servesData() || outdated) {
 		return wal.NoRole
 	}
 	return role

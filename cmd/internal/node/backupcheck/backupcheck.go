@@ -54,6 +54,7 @@ func New(env local.Environment, server *local.Server, latest *local.Latest) *Che
 // would otherwise go unnoticed until a restore. It reads a few kilobytes after each change and every hour. It also
 // runs checkRebuild. It always returns nil.
 func (b *Checker) Watch(ctx context.Context) error {
+	b.env.CatchUp.Wait(ctx)
 	tried := map[string]backupCheck{}
 	var rebuild rebuildCheck
 	for clock.Sleep(ctx, pollInterval) {

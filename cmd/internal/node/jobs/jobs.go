@@ -109,6 +109,7 @@ const phaseWaiting = "waiting for the repository"
 func (r Runner) RunJob(
 	ctx context.Context, job state.Job, progress func(phase string, done, total pg.Bytes),
 ) (state.JobResult, error) {
+	r.env.CatchUp.Wait(ctx) // an earlier spec may have other repositories and destinations
 	// A job needs much more memory than ramd needs otherwise.
 	defer debug.FreeOSMemory()
 	r.env.Repositories.Retry = backup.Retry{For: outageLimit, Notify: func(err error) {

@@ -73,6 +73,7 @@ const scratchInterval = 5 * time.Second
 
 // Watch removes the leftovers of jobs that were killed, and expired dumps, until ctx is done. It always returns nil.
 func (s *Scratch) Watch(ctx context.Context) error {
+	s.env.CatchUp.Wait(ctx)
 	dropped := map[string]bool{}
 	for clock.Sleep(ctx, scratchInterval) {
 		inst := s.server.Opened()

@@ -34,6 +34,7 @@ type Environment struct {
 	Log           zerolog.Logger
 	Warnings      *logs.Warnings
 	Repositories  repositories.Set
+	CatchUp       *CatchUp
 	Resolver      *transport.Resolver
 	Lifetime      context.Context // for background work; canceled by localpg.Manager.Close
 }

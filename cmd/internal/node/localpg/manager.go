@@ -38,8 +38,10 @@ import (
 // called concurrently, and delegates the work to its parts. Each part guards its own state, and none refers back to
 // the Manager.
 type Manager struct {
-	env    local.Environment
-	cancel context.CancelFunc // ends the lifetime of env
+	// CatchUp must receive the responses of the leader.
+	CatchUp *local.CatchUp
+	env     local.Environment
+	cancel  context.CancelFunc // ends the lifetime of env
 
 	// The daemon uses these parts directly. They are never nil.
 	Server     *local.Server
@@ -130,13 +132,14 @@ func New(c Config) *Manager {
 	env := local.Environment{
 		Cluster: c.Spec.Name, Node: c.Node.Name, StateDir: c.DataDir, GuardCommand: c.GuardCommand,
 		Repositories: repositories.New(c.Record, c.DataDir), Resolver: c.Resolver, Lifetime: lifetime,
-		Log: c.Logger, Warnings: c.Warnings,
+		Log: c.Logger, Warnings: c.Warnings, CatchUp: local.NewCatchUp(c.Record),
 	}
 	env.Repositories.Allow = c.Host.CheckRepository
 	m := &Manager{
 		env:        env,
 		cancel:     cancel,
 		Lease:      local.NewLease(env.Log, c.Spec.Failover.Lease.Std()),
+		CatchUp:    env.CatchUp,
 		PrimaryWAL: &PrimaryWAL{log: env.Log},
 		latest:     &local.Latest{},
 		coldStart:  nodeplan.NewColdStart(rand.Text()),

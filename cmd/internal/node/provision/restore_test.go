@@ -3,10 +3,13 @@ package provision
 import (
 	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/jobs"
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/nodetest"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -112,4 +115,30 @@ func TestPruneOfStandaloneAndKeptBackups(t *testing.T) {
 	if result := run(state.Job{Kind: state.JobPrune, Delete: []string{nodetest.BeforeUpgrade}}); len(result.Catalog.Backups) != 1 {
 		t.Errorf("deleting it after the hold was cleared: %+v", result)
 	}
+}
+
+func TestAJobWaitsUntilTheNodeHasCaughtUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var version atomic.Uint64
+		var finished atomic.Bool
+		env := nodetest.UpgradedRepository(t)
+		env.CatchUp = local.NewCatchUp(func() *state.Record { return &state.Record{Version: version.Load()} })
+		go func() {
+			job := state.Job{Kind: state.JobKeep, Repository: "main", Backup: nodetest.AfterUpgrade}
+			_, err := jobs.NewRunner(env, jobs.Config{}).RunJob(t.Context(), job, func(string, pg.Bytes, pg.Bytes) {})
+			finished.Store(err == nil)
+		}()
+		check := func(when string, want bool) {
+			time.Sleep(time.Minute)
+			if finished.Load() != want {
+				t.Errorf("%s, the job has finished: %t", when, !want)
+			}
+		}
+		check("without a leader", false)
+		env.CatchUp.SetLeaderVersion(9)
+		version.Store(8)
+		check("during the replay", false)
+		version.Store(9)
+		check("after the replay", true)
+	})
 }

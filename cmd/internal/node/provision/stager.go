@@ -60,6 +60,7 @@ var errNoSpace = errors.New("free some space")
 
 // Run carries out the node's staging tasks and discards unused copies until ctx is done. It always returns nil.
 func (s *Stager) Run(ctx context.Context) error {
+	s.pr.env.CatchUp.Wait(ctx)
 	var last state.StagingID
 	for ctx.Err() == nil {
 		changed := s.cfg.RecordChanged()

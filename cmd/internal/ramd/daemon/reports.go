@@ -29,6 +29,7 @@ func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instruct
 		m.witness.SetRetention(resp.Assignment.Term, resp.Retention)
 	}
 	if err == nil && m.host != nil {
+		m.host.CatchUp.SetLeaderVersion(resp.Version)
 		m.host.PrimaryWAL.Set(resp.PrimarySlots, resp.PrimaryLSN)
 		m.host.Objects.SetLeaderRevision(resp.Revision)
 	}
@@ -131,6 +132,7 @@ func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.In
 func (m *membership) instructionsFor(rec *state.Record, node string, isAssigned bool) agent.Instructions {
 	in := m.instructions(rec, node, rec.Assignments[node], isAssigned)
 	in.Paused, in.LatestRun, in.Revision = in.Paused || rec.Pause != nil, rec.LastRun, rec.Revision
+	in.Version = rec.Version
 	in.Jobs = slices.DeleteFunc(rec.ActiveJobs(), func(op state.Operation) bool { return op.Job.Node != node })
 	return in
 }
