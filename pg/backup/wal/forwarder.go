@@ -10,6 +10,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/sysuser"
 )
@@ -29,6 +30,8 @@ type ForwarderConfig struct {
 	Role func() Role
 	// Term returns a number that changes whenever another node may have been the primary.
 	Term func() uint64
+	// Superseded returns the highest timeline that a takeover has left to the old site, or zero. It may be nil.
+	Superseded func() pg.Timeline
 	// DataDir returns the server's data directory, which holds a copy of each file while it is being sent. User is its
 	// owner.
 	DataDir func() string
@@ -58,7 +61,8 @@ type DestinationState struct {
 	Error      string
 	ErrorSince time.Time
 	// Gap is a file that the destination has not received, because the archive lacked it. Jump is a history file that a
-	// command has received after a skipped timeline number. Each is the latest of the past week, or empty.
+	// command has received after a skipped timeline number without a placeholder. Each is the latest of the past week, or
+	// empty.
 	Gap, Jump string
 }
 

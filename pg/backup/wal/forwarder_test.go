@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
@@ -324,24 +325,40 @@ func TestAGapInADestinationIsReportedByLaterPrimaries(t *testing.T) {
 	}
 }
 
-func TestASkippedTimelineIsReportedForACommand(t *testing.T) {
-	for histories, want := range map[string]string{
-		"2<1:5 3<2:7": "",
-		"2<1:5 3<1:3": "", // a restore
-		"2<1:5 4<2:7": "00000004.history",
+func TestACommandGetsAHistoryFileForEveryTimelineNumber(t *testing.T) {
+	for _, rule := range []struct {
+		name, histories string
+		superseded      pg.Timeline
+		want            []pg.Timeline
+		jump            string
+	}{
+		{"a failover", "2<1:5 3<2:7", 0, []pg.Timeline{2, 3}, ""},
+		{"a restore", "2<1:5 3<1:3", 0, []pg.Timeline{2, 3}, ""},
+		{"skipped numbers", "2<1:5 5<2:7", 0, []pg.Timeline{2, 5, 4, 3}, ""},
+		{"a number that the old site may use is reported instead", "2<1:5 4<2:7", 3, []pg.Timeline{2, 4}, "00000004.history"},
 	} {
-		repo := newRepository(t, systemID)
-		for timeline, text := range historyTexts(t, histories) {
-			storeFile(t, repo, timeline.HistoryFileName(), []byte(text))
-		}
-		err := writePosition(t.Context(), openRepository(t, repo), toCommand, position{From: segmentFile(1)}, backup.CreateOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		sendBacklog(t, newSteppedSender(t, repo, &testCommand{}))
-		if got := newSteppedSender(t, repo, &testCommand{}).state(); got.Jump != want || got.Last == "" {
-			t.Errorf("%s: %+v, want the jump %q", histories, got, want)
-		}
+		t.Run(rule.name, func(t *testing.T) {
+			repo := newRepositoryWithBacklog(t, []string{segmentFile(1)})
+			for timeline, text := range historyTexts(t, rule.histories) {
+				storeFile(t, repo, timeline.HistoryFileName(), []byte(text))
+			}
+			want := []string{segmentFile(1)}
+			for _, timeline := range rule.want {
+				want = append(want, timeline.HistoryFileName())
+			}
+			command := &testCommand{}
+			for range want { // another primary sends each file
+				s := newSteppedSender(t, repo, command)
+				s.cfg.Superseded = func() pg.Timeline { return rule.superseded }
+				if _, err := s.step(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+			}
+			command.check(t, want...)
+			if got := newSteppedSender(t, repo, command).state(); got.Jump != rule.jump || got.Backlog > 0 {
+				t.Errorf("the state is %+v, want no backlog and the jump %q", got, rule.jump)
+			}
+		})
 	}
 }
 

@@ -46,7 +46,10 @@ type position struct {
 	Received []fileRange `json:"received,omitempty"`
 	// Gap is the latest file that the archive lacked when the destination was to receive it.
 	Gap incident `json:"gap,omitzero"`
-	// Jump is the latest history file that a command has received without one for the preceding timeline number.
+	// Placeholders are the history files of skipped timeline numbers that a command has yet to receive. Received
+	// already includes them, so that the command never gets two versions of a file.
+	Placeholders []string `json:"placeholders,omitempty"`
+	// Jump is the latest history file that a command has received after a skipped number that gets no placeholder.
 	Jump incident `json:"jump,omitzero"`
 }
 

@@ -126,6 +126,9 @@ func (s *sender) step(ctx context.Context) (sent bool, err error) {
 	if err := s.refresh(ctx); err != nil {
 		return false, err
 	}
+	if s.position != nil && len(s.position.Placeholders) > 0 {
+		return true, s.sendPlaceholder(ctx)
+	}
 	s.mu.Lock()
 	if len(s.backlog) == 0 {
 		s.mu.Unlock()
@@ -145,7 +148,7 @@ func (s *sender) step(ctx context.Context) (sent bool, err error) {
 	} else if err != nil {
 		return false, fmt.Errorf("read %s from the archive: %w", next.name, err)
 	}
-	jumps, err := s.jumps(ctx, next.name)
+	skipped, err := s.skippedBefore(ctx, next.name)
 	if err != nil {
 		return false, fmt.Errorf("read the archive: %w", err)
 	}
@@ -156,10 +159,7 @@ func (s *sender) step(ctx context.Context) (sent bool, err error) {
 		if missing := p.missingBefore(s.destination, next.name, size); missing != "" && time.Since(next.archived) > maxDisorder {
 			p = s.withGap(p, missing) // it was deleted before this primary listed the archive
 		}
-		if jumps {
-			p.Jump = incident{next.name, time.Now()}
-		}
-		return p.with(next.name, size)
+		return s.withSkipped(p, next.name, skipped).with(next.name, size)
 	})
 	// Some commands reject a file that they have, so the position is stored even if ramd is stopping.
 	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
@@ -180,22 +180,6 @@ func (s *sender) withGap(p position, file string) position {
 		Msg("a WAL file is missing from the archive and cannot be sent; take a new backup for this destination")
 	p.Gap = incident{file, time.Now()}
 	return p
-}
-
-// jumps reports whether the destination is a command, and a file is the history of a timeline that follows a skipped
-// number. PostgreSQL's search for the latest timeline ends at that number. ram's own restores list the history files.
-func (s *sender) jumps(ctx context.Context, file string) (jumps bool, err error) {
-	f, _ := pg.ParseWALFile(file)
-	if s.target != nil || f.Kind != pg.TimelineHistoryFile {
-		return false, nil
-	}
-	err = s.source.use(ctx, func(r *cachedRepository) error {
-		all, err := readHistories(ctx, r.Repository)
-		_, archived := all.known[f.Timeline-1]
-		jumps = !archived && all.origins[f.Timeline].Timeline != f.Timeline-1
-		return err
-	})
-	return jumps, err
 }
 
 // save stores the position if it has changed, unless another primary has stored a later one.
@@ -288,14 +272,22 @@ func (s *sender) dequeue(file string, change func(position) position) {
 	s.unsaved = true
 }
 
+// emptyDir creates s.dir without any files.
+func (s *sender) emptyDir() error {
+	as := s.cfg.User
+	parent := filepath.Dir(s.dir())
+	_, err := as.Lstat(parent)
+	if err != nil { // PostgreSQL creates it on demand
+		err = as.MakeDir(parent)
+	}
+	return cmp.Or(err, recreateDir(as, s.dir()), as.MakeDir(statusDir(s.dir())))
+}
+
 // fetch copies a file from the archive to s.dir, and returns its size. It returns ErrNotFound if the archive lacks it.
 func (s *sender) fetch(ctx context.Context, w waitingFile) (size int64, err error) {
-	as, dir := s.cfg.User, s.dir()
-	to := filepath.Join(dir, w.name)
-	if _, err = as.Lstat(filepath.Dir(dir)); err != nil { // PostgreSQL creates it on demand
-		err = as.MakeDir(filepath.Dir(dir))
-	}
-	if err := cmp.Or(err, recreateDir(as, dir), as.MakeDir(statusDir(dir))); err != nil {
+	as := s.cfg.User
+	to := filepath.Join(s.dir(), w.name)
+	if err := s.emptyDir(); err != nil {
 		return 0, err
 	}
 	var file *os.File
@@ -367,6 +359,7 @@ func (s *sender) state() DestinationState {
 	state := DestinationState{Name: s.destination.Name, Backlog: len(s.backlog), Error: s.failure, ErrorSince: s.failedFrom}
 	if s.position != nil {
 		state.Last, state.Gap, state.Jump = s.position.last(), s.position.Gap.recent(), s.position.Jump.recent()
+		state.Backlog += len(s.position.Placeholders)
 	}
 	if len(s.backlog) > 0 {
 		state.Oldest = max(0, time.Since(s.backlog[0].archived))

@@ -28,8 +28,9 @@ func (s *walService) newForwarder() *wal.Forwarder {
 	return wal.NewForwarder(wal.ForwarderConfig{
 		Destinations: repositories.Destinations(s.spec), Open: s.openForWriting, OpenDestination: s.openDestination,
 		RunCommand: s.runCommand, Role: s.role, ListInterval: repositories.ListInterval(first),
-		Term:    func() uint64 { return s.archive.latest.Assignment().Term },
-		DataDir: s.archive.server.DataDir, User: s.user, Logger: s.archive.archiveLog,
+		Term:       func() uint64 { return s.archive.latest.Assignment().Term },
+		Superseded: func() pg.Timeline { return s.repositories.Record().LastSupersededTimeline() },
+		DataDir:    s.archive.server.DataDir, User: s.user, Logger: s.archive.archiveLog,
 	})
 }
 

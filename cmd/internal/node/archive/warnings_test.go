@@ -17,6 +17,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/node/nodetest"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile"
@@ -111,6 +112,7 @@ func forwardFiles(t *testing.T, files []archivedFile, deleted string) *walServic
 			return s.openDestination(ctx, name, used)
 		},
 		RunCommand: func(ctx context.Context, _ string) error { return awaitConnection(ctx) },
+		Superseded: func() pg.Timeline { return 0x21 },
 		Role:       isPrimary, Term: func() uint64 { return 1 }, DataDir: func() string { return dataDir }, ListInterval: time.Hour,
 	})
 	archiver, err := wal.NewArchiver(wal.ArchiverConfig{

@@ -1,0 +1,75 @@
+package wal
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// PostgreSQL's search for the latest timeline ends at the first number without a history file, and ram skips numbers.
+// A command therefore gets a placeholder for each. ram's own restores list the history files instead.
+
+// placeholderHistory is a history file without entries.
+const placeholderHistory = "# ram has skipped this timeline\n"
+
+// skippedBefore returns the unused timeline numbers that directly precede a history file, in descending order. There are
+// none for other files, or if the destination is a repository.
+func (s *sender) skippedBefore(ctx context.Context, file string) (skipped []pg.Timeline, err error) {
+	f, _ := pg.ParseWALFile(file)
+	if s.target != nil || f.Kind != pg.TimelineHistoryFile {
+		return nil, nil
+	}
+	err = s.source.use(ctx, func(r *cachedRepository) error {
+		all, err := readHistories(ctx, r.Repository)
+		for t := f.Timeline - 1; t > 1; t-- {
+			if _, used := all.origins[t]; used || all.unreadable[t] != nil {
+				break
+			}
+			skipped = append(skipped, t)
+		}
+		return err
+	})
+	return skipped, err
+}
+
+// withSkipped returns the position that records the result of skippedBefore for a file that has been sent. The
+// placeholders follow that file, in descending order, so that PostgreSQL's search never ends at one of them.
+func (s *sender) withSkipped(p position, file string, skipped []pg.Timeline) position {
+	for _, t := range skipped {
+		name := t.HistoryFileName()
+		leftToOldSite := s.cfg.Superseded != nil && t <= s.cfg.Superseded()
+		switch {
+		case leftToOldSite, name < p.From:
+			// The command may have the real file from another cluster, and one would replace or block the other.
+			p.Jump = incident{file, time.Now()}
+		case p.lacks(s.destination, name):
+			p = p.with(name, 0)
+			p.Placeholders = append(slices.Clip(p.Placeholders), name)
+		}
+	}
+	return p
+}
+
+// sendPlaceholder sends the first of the position's placeholders.
+func (s *sender) sendPlaceholder(ctx context.Context) error {
+	name := s.position.Placeholders[0]
+	defer s.cfg.User.RemoveAll(s.dir())
+	if err := s.emptyDir(); err != nil {
+		return err
+	}
+	if err := s.cfg.User.WriteFile(filepath.Join(s.dir(), name), []byte(placeholderHistory)); err != nil {
+		return err
+	}
+	if err := s.deliver(ctx, name); err != nil {
+		return fmt.Errorf("send %s: %w", name, err)
+	}
+	s.mu.Lock()
+	s.position.Placeholders = s.position.Placeholders[1:]
+	s.mu.Unlock()
+	s.unsaved = true
+	return s.save(ctx)
+}
