@@ -24,7 +24,8 @@ type ForwarderConfig struct {
 	// an empty repository must not be claimed.
 	OpenDestination func(ctx context.Context, name string, used bool) (*backup.Repository, error)
 	// RunCommand passes a file to the destination without a URL. The path is relative to the data directory, and
-	// ends in the file's name.
+	// ends in the file's name. The command may continue after ctx is canceled, if it holds a lock on the file's
+	// directory, and marks its success with SentSuffix.
 	RunCommand func(ctx context.Context, path string) error
 	// Role returns the node's current role. Only a Primary sends files.
 	Role func() Role
@@ -40,6 +41,9 @@ type ForwarderConfig struct {
 	ListInterval time.Duration
 	Logger       zerolog.Logger
 }
+
+// SentSuffix turns the path of a file into that of the mark which shows that a command has succeeded for it.
+const SentSuffix = ".sent"
 
 // Forwarder sends the files of the archive to further destinations, each at its own pace. It never reads pg_wal, and
 // keeps its positions in the archive's repository, so that any later primary can continue. Each file is sent at least

@@ -57,8 +57,8 @@ func (s *sender) withSkipped(p position, file string, skipped []pg.Timeline) pos
 // sendPlaceholder sends the first of the position's placeholders.
 func (s *sender) sendPlaceholder(ctx context.Context) error {
 	name := s.position.Placeholders[0]
-	defer s.cfg.User.RemoveAll(s.dir())
-	if err := s.emptyDir(); err != nil {
+	defer s.cleanUp(ctx)
+	if err := s.prepareDir(name); err != nil {
 		return err
 	}
 	if err := s.cfg.User.WriteFile(filepath.Join(s.dir(), name), []byte(placeholderHistory)); err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/ramhq/ram/pg/backoff"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/flock"
 )
 
 // sender sends files to one destination, one at a time and in the order of their names.
@@ -126,6 +127,9 @@ func (s *sender) step(ctx context.Context) (sent bool, err error) {
 	if err := s.refresh(ctx); err != nil {
 		return false, err
 	}
+	if s.commandRuns() {
+		return false, errCommandRuns
+	}
 	if s.position != nil && len(s.position.Placeholders) > 0 {
 		return true, s.sendPlaceholder(ctx)
 	}
@@ -137,7 +141,7 @@ func (s *sender) step(ctx context.Context) (sent bool, err error) {
 	next := s.backlog[0]
 	s.mu.Unlock()
 
-	defer s.cfg.User.RemoveAll(s.dir())
+	defer s.cleanUp(ctx)
 	size, err := s.fetch(ctx, next)
 	if errors.Is(err, ErrNotFound) {
 		s.dequeue(next.name, func(p position) position { return s.withGap(p, next.name) })
@@ -272,9 +276,38 @@ func (s *sender) dequeue(file string, change func(position) position) {
 	s.unsaved = true
 }
 
-// emptyDir creates s.dir without any files.
-func (s *sender) emptyDir() error {
+// errCommandRuns is returned while a command from before a restart still uses s.dir.
+var errCommandRuns = errors.New("the previous archive_command is still running; end its process if it hangs")
+
+// commandRuns reports whether a command holds the lock on s.dir; see ForwarderConfig.RunCommand.
+func (s *sender) commandRuns() bool {
+	dir, err := s.cfg.User.OpenDir(s.dir())
+	if err != nil {
+		return false
+	}
+	defer dir.Close()
+	return errors.Is(flock.Lock(dir, 0), flock.ErrLocked)
+}
+
+// wasSent reports whether a command has succeeded for a file in s.dir.
+func (s *sender) wasSent(file string) bool {
+	_, err := s.cfg.User.Lstat(filepath.Join(s.dir(), file+SentSuffix))
+	return err == nil
+}
+
+// cleanUp removes s.dir, unless the sender is being stopped, which leaves a command running.
+func (s *sender) cleanUp(ctx context.Context) {
+	if !errors.Is(ctx.Err(), context.Canceled) {
+		_ = s.cfg.User.RemoveAll(s.dir()) // prepareDir reports a lasting failure
+	}
+}
+
+// prepareDir makes s.dir ready for a copy of a file.
+func (s *sender) prepareDir(file string) error {
 	as := s.cfg.User
+	if s.wasSent(file) {
+		return as.RemoveAll(filepath.Join(s.dir(), file)) // the mark must stay for deliver
+	}
 	parent := filepath.Dir(s.dir())
 	_, err := as.Lstat(parent)
 	if err != nil { // PostgreSQL creates it on demand
@@ -287,7 +320,7 @@ func (s *sender) emptyDir() error {
 func (s *sender) fetch(ctx context.Context, w waitingFile) (size int64, err error) {
 	as := s.cfg.User
 	to := filepath.Join(s.dir(), w.name)
-	if err := s.emptyDir(); err != nil {
+	if err := s.prepareDir(w.name); err != nil {
 		return 0, err
 	}
 	var file *os.File
@@ -327,6 +360,9 @@ func (s *sender) fetch(ctx context.Context, w waitingFile) (size int64, err erro
 func (s *sender) deliver(ctx context.Context, name string) error {
 	if s.target != nil {
 		return s.target.store(ctx, name, compressors)
+	}
+	if s.wasSent(name) {
+		return nil // by a command that has outlived the previous sender
 	}
 	// Asynchronous archivers ignore their argument, and send the files that have this status beside it.
 	if err := s.cfg.User.CreateFlag(filepath.Join(statusDir(s.dir()), name+readySuffix)); err != nil {

@@ -1,22 +1,25 @@
 package archive
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
-	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/flock"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -92,20 +95,83 @@ func (sh commandShell) run(ctx context.Context, c *spec.Cluster, name, path stri
 		return err
 	}
 	sensitive := slices.ContainsFunc(c.Values(), func(v spec.Value) bool { return v.Text == command && v.Sensitive() })
-	lines := 0
-	err = program.Runner{Binaries: program.Binaries{Dir: "/bin"}, User: sh.user}.Run(ctx, program.Command{
-		// Some tools print their errors to standard output.
-		Program: "sh", Args: []string{"-c", "umask " + umask + "; exec >&2; " + expandCommand(command, path)},
-		Dir: sh.dataDir, Env: sh.env, LeavesProcesses: true,
-		Line: func(string) bool { lines++; return !sensitive && lines <= errorLines },
-	})
+	err = sh.execute(ctx, umask, expandCommand(command, path), path)
 	switch {
 	case err == nil:
 		return nil
 	case sensitive:
 		return fmt.Errorf("%w (the command is sensitive, so run it by hand to see its output)", err)
 	}
-	return errors.New(spec.NewRedactor(c.Values()).Redact(err.Error()))
+	return errors.New(spec.NewRedactor(c.Values()).Redact(err.Error() + sh.firstLines(path)))
+}
+
+// outputSuffix turns the path of a file into that of the command's output. A pipe would break when ramd exits.
+const outputSuffix = ".output"
+
+// execute runs a shell command for a path in the data directory, and kills it at the deadline of ctx. If ctx is
+// canceled or ramd exits, the command continues: half a file would block many destinations forever.
+func (sh commandShell) execute(ctx context.Context, umask, command, path string) error {
+	path = filepath.Join(sh.dataDir, path)
+	dir, err := sh.user.OpenDir(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if err := flock.Lock(dir, time.Second); err != nil {
+		return err
+	}
+	output, err := sh.user.OpenOrCreate(path + outputSuffix)
+	if err != nil {
+		return err
+	}
+	defer output.Close()
+
+	// Only the outer shell keeps the lock, because the command may leave background processes. The mark cannot be
+	// written if a start of PostgreSQL has removed the directory, which is no failure of the command.
+	cmd := exec.Command("/bin/sh", "-c", `umask "$0"; /bin/sh -c "$1" 3<&- || exit; true >"$2"; exit 0`,
+		umask, command, path+wal.SentSuffix)
+	cmd.Dir = sh.dataDir
+	cmd.Env = sh.env
+	cmd.Stdout = output // some tools print their errors there
+	cmd.Stderr = output
+	cmd.ExtraFiles = []*os.File{dir}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Credential: sh.user.Credential()}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	exited := make(chan error, 1)
+	go func() {
+		if deadline, limited := ctx.Deadline(); limited {
+			kill := func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+			defer time.AfterFunc(time.Until(deadline), kill).Stop()
+		}
+		exited <- cmd.Wait()
+	}()
+	select {
+	case err := <-exited:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// firstLines returns the beginning of the command's output for a path, as the suffix of an error message.
+func (sh commandShell) firstLines(path string) string {
+	output, err := sh.user.OpenRegular(filepath.Join(sh.dataDir, path+outputSuffix))
+	if err != nil {
+		return ""
+	}
+	defer output.Close()
+	var lines []string
+	for scanner := bufio.NewScanner(output); len(lines) < errorLines && scanner.Scan(); {
+		if line := strings.TrimSpace(scanner.Text()); line != "" {
+			lines = append(lines, line)
+		}
+	}
+	if len(lines) == 0 {
+		return ""
+	}
+	return ": " + strings.Join(lines, "; ")
 }
 
 // checkSystem returns an error unless the data directory belongs to the system of the WAL. A major upgrade replaces the
