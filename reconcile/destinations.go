@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"slices"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
@@ -26,23 +27,28 @@ func (d *reviewer) warnOfDestinations() {
 	for _, old := range before.Destinations() {
 		isCommand := old.Name == spec.ArchiveCommand
 		// PostgreSQL runs the command itself once there is no archive block.
-		handedBack := isCommand && next.Archive == nil && hasArchiveCommand(next)
+		handedBack := isCommand && next.Archive == nil && next.HasArchiveCommand()
 		released := next.ReleaseTo != "" && before.ReleaseTo == "" && !handedBack
-		switch cause := interruptsForwarding(before, next); {
+		subject := state.DescribeDestination(old.Name)
+		switch {
 		case handedBack && !enablesArchiver(next):
-			d.out.warn("archive_command gets no more WAL, not even its present backlog, because archive_mode is off " +
-				"without the archive block: to keep it, set archive_mode = \"on\" in parameters, and take a new " +
-				"backup for it afterwards")
+			d.out.warn("archive_command gets no more WAL after its present backlog, because archive_mode is off " +
+				"without the archive block: to keep it, set archive_mode = \"on\" in parameters")
 		case released && isCommand:
-			d.out.warn("archive_command gets no more WAL after the release, not even its present backlog, because a " +
-				"released server archives only as it did before an adoption: check archive_mode and archive_command " +
-				"on every server afterwards, and then take a new backup for it")
-		case released, !handedBack && !slices.Contains(next.Destinations(), old):
+			d.out.warn("archive_command gets no more WAL after the release, unless the server had it before an " +
+				"adoption: check archive_mode and archive_command on every server afterwards, and take a new backup " +
+				"for it if you must set them")
+		case released:
+			d.out.warn("%s gets no more WAL after the release: its backups can never be recovered to a later time", subject)
+		case !handedBack && !slices.Contains(next.Destinations(), old):
 			d.out.warn("%s gets no more WAL, not even its present backlog: its backups can never be recovered to a "+
-				"later time", state.DescribeDestination(old.Name))
-		case cause != "":
-			d.out.warn("%s never gets the WAL that it has not received before %s: check its backlog with ramctrl "+
-				"status, and take a new backup for it afterwards", state.DescribeDestination(old.Name), cause)
+				"later time", subject)
+		case next.Postgres.Version != before.Postgres.Version:
+			d.out.warn("%s never gets the WAL that it has not received before the change of the major version: check "+
+				"its backlog with ramctrl status, and take a new backup for it afterwards", subject)
+		case slices.Contains(before.DestinationsToDrain(next), old):
+			d.out.warn("%s gets its backlog from the previous archive: keep that repository available, and the "+
+				"primary's ramd running, until it has caught up", subject)
 		}
 	}
 	if next.ForwardsToPgBackRest() && before != nil && next.Postgres.Version != before.Postgres.Version {
@@ -51,8 +57,32 @@ func (d *reviewer) warnOfDestinations() {
 	}
 }
 
-func hasArchiveCommand(c *spec.Cluster) bool {
-	return slices.ContainsFunc(c.Nodes, func(n spec.Node) bool { return c.Parameter(n, spec.ArchiveCommand) != "" })
+// maxBacklogAge is how far a destination may be behind when archiving ends. A busy one always lacks a few files.
+const maxBacklogAge = time.Minute
+
+// backlogRejections rejects a release, or the removal of the archive block, while a destination is unlikely to receive
+// its backlog soon. No later primary would send it. A move of the archive is never rejected, because the failure of the
+// old repository may be its reason.
+func (d *reviewer) backlogRejections() (rejected []Blocker) {
+	before := d.rec.Spec
+	report := d.obs.Nodes[d.rec.Primary].Report.Archive
+	if !d.out.isPreview() || before == nil || report == nil {
+		return nil
+	}
+	releases := d.written.ReleaseTo != "" && before.ReleaseTo == ""
+	handsBack := before.Archive != nil && d.written.Archive == nil && d.written.HasArchiveCommand()
+	for _, r := range report.Destinations {
+		needsBacklog := releases || handsBack && r.Name == spec.ArchiveCommand
+		stuck := r.Backlog > 0 && (r.Failure != "" || r.Oldest > maxBacklogAge)
+		if needsBacklog && stuck {
+			rejected = append(rejected, Blocker{
+				Code: state.CodeOperationBlocked, Rejected: true,
+				Reason: state.DescribeDestination(r.Name) + " lacks WAL that only ram's archive has: retry when ramctrl " +
+					"status shows that it has caught up, or give that WAL up by first applying a spec without that destination",
+			})
+		}
+	}
+	return rejected
 }
 
 // enablesArchiver reports whether the parameters turn archive_mode on for every node that can become the primary.
@@ -62,20 +92,4 @@ func enablesArchiver(c *spec.Cluster) bool {
 		mode := setting.Normalize(c.Parameter(n, "archive_mode"))
 		return n.HasData() && n.Promotable() && mode != "on" && mode != "always"
 	})
-}
-
-// interruptsForwarding returns the change after which the backlog of a destination is no longer sent, or an empty
-// string. before must have an archive block.
-func interruptsForwarding(before, next *spec.Cluster) string {
-	switch {
-	case next.ReleaseTo != "" && before.ReleaseTo == "":
-		return "the release"
-	case next.Postgres.Version != before.Postgres.Version:
-		return "the change of the major version"
-	case next.Archive == nil:
-		return "the archive block is removed"
-	case state.RepositoryURL(next, next.Archive.Repository) != state.RepositoryURL(before, before.Archive.Repository):
-		return "the archive moves to another repository"
-	}
-	return ""
 }

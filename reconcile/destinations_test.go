@@ -27,13 +27,13 @@ func TestPlanWarnsOfDestinations(t *testing.T) {
 		{"a new repository takes nothing away", func(c *spec.Cluster) { c.Archive.CopyTo = nil }, unchanged, ""},
 		{"a repository is removed", unchanged, func(c *spec.Cluster) { c.Archive.CopyTo = nil }, "repository offsite gets no more WAL"},
 		{"the command is removed", unchanged, func(c *spec.Cluster) { c.Postgres.Parameters = nil }, "archive_command gets no more WAL"},
-		{"PostgreSQL runs the command again", unchanged, noArchive, "archive_command never gets the WAL that it has not received"},
+		{"PostgreSQL runs the command again", unchanged, noArchive, "archive_command gets its backlog from the previous archive"},
 		{"PostgreSQL does not run it without archive_mode", unchanged, func(c *spec.Cluster) {
 			c.Archive = nil
 			delete(c.Postgres.Parameters, "archive_mode")
 		}, "because archive_mode is off"},
 		{"a major upgrade", unchanged, func(c *spec.Cluster) { c.Postgres.Version++ }, "pgbackrest stanza-upgrade"},
-		{"the archive moves", unchanged, func(c *spec.Cluster) { c.Repositories[0].URL += "2" }, "before the archive moves"},
+		{"the archive moves", unchanged, func(c *spec.Cluster) { c.Repositories[0].URL += "2" }, "repository offsite gets its backlog"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			newSpec := func(change func(*spec.Cluster)) *spec.Cluster {

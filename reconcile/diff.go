@@ -22,6 +22,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	review := &reviewer{cluster: c, out: out}
 	rejected := append(Rejections(rec, desired), review.hostRejections()...)
 	rejected = slices.Concat(rejected, formatRejections(rec, desired, obs), review.releaseRejections(), out.refusedObjects())
+	rejected = append(rejected, review.backlogRejections()...)
 	c.setDesired(rec.RunningSpec(desired))
 	if out.isPreview() {
 		rejected = append(rejected, startRejections(rec.Spec, c.desired, obs)...)

@@ -33,6 +33,30 @@ func (c *Cluster) Destinations() (all []Destination) {
 	return all
 }
 
+// DestinationsToDrain returns the destinations that the spec next keeps, although it removes the archive or moves it to
+// another URL. They need their backlog from the archive of c, which may be nil.
+func (c *Cluster) DestinationsToDrain(next *Cluster) []Destination {
+	return slices.DeleteFunc(c.Destinations(), func(d Destination) bool {
+		kept := slices.Contains(next.Destinations(), d) || d.Name == ArchiveCommand && next.HasArchiveCommand()
+		return !kept || next.archiveURL() == c.archiveURL()
+	})
+}
+
+// archiveURL returns an empty string without an archive block.
+func (c *Cluster) archiveURL() string {
+	for _, r := range c.Repositories {
+		if c.Archive != nil && r.Name == c.Archive.Repository {
+			return r.URL
+		}
+	}
+	return ""
+}
+
+// HasArchiveCommand reports whether any node has an archive_command, with or without an archive block.
+func (c *Cluster) HasArchiveCommand() bool {
+	return slices.ContainsFunc(c.Nodes, func(n Node) bool { return c.Parameter(n, ArchiveCommand) != "" })
+}
+
 // ForwardsToCommand reports whether the spec has both an archive block and an archive_command. ramd then runs the
 // command in place of PostgreSQL. c may be nil.
 func (c *Cluster) ForwardsToCommand() bool {

@@ -18,6 +18,8 @@ import (
 // ForwarderConfig configures a Forwarder.
 type ForwarderConfig struct {
 	Destinations []Destination
+	// URL is that of the archive's repository.
+	URL string
 	// Open opens the archive's repository, as ArchiverConfig.Open does.
 	Open func(context.Context) (*backup.Repository, error)
 	// OpenDestination is like Open for a destination with a URL. used is set if that has received files before, so that
@@ -108,6 +110,17 @@ func (f *Forwarder) Run(ctx context.Context) error {
 	select {
 	case <-stopped:
 	case <-time.After(stopTimeout):
+	}
+	return nil
+}
+
+// Drain sends the named destination every file of the archive that it lacks, regardless of the node's role. It is for
+// an archive that no primary continues, and may be called during and after Run. It returns the first error.
+func (f *Forwarder) Drain(ctx context.Context, destination string) error {
+	for _, s := range f.all() {
+		if s.destination.Name == destination {
+			return s.drain(ctx)
+		}
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package wal
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
@@ -30,10 +31,12 @@ type sender struct {
 	woken       chan struct{} // capacity 1
 	begun       atomic.Bool   // set once the destination is known to have a position
 
-	// Only run uses these fields.
-	listAt  time.Time // of the next listing
-	unsaved bool      // the stored position is outdated
-	term    uint64    // in which position was read
+	// stepping is held during each step, and guards the fields of this group.
+	stepping sync.Mutex
+	draining bool      // the step belongs to drain
+	listAt   time.Time // of the next listing
+	unsaved  bool      // the stored position is outdated
+	term     uint64    // in which position was read
 
 	mu         sync.Mutex
 	position   *position // nil until this primary has read it
@@ -71,17 +74,19 @@ const tempDir = "base/pgsql_tmp"
 
 // relativeDir returns the directory for the file that is being sent, which is laid out like pg_wal. It is inside the
 // data directory, because pgBackRest's asynchronous mode reads nothing else.
-func (s *sender) relativeDir() string { return tempDir + "/pgsql_tmp.ram-" + s.destination.Name }
+func (s *sender) relativeDir() string {
+	source := sha256.Sum256([]byte(s.cfg.URL)) // a previous archive may be drained meanwhile
+	return fmt.Sprintf("%s/pgsql_tmp.ram-%s-%x", tempDir, s.destination.Name, source[:4])
+}
 
 func (s *sender) dir() string { return filepath.Join(s.cfg.DataDir(), s.relativeDir()) }
 
 func (s *sender) run(ctx context.Context) {
-	defer s.source.close()
-	if s.target != nil {
-		defer s.target.repository.close()
-	}
+	defer s.close()
 	for failures := 0; ; {
+		s.stepping.Lock()
 		sent, err := s.step(ctx)
+		s.stepping.Unlock()
 		if ctx.Err() != nil {
 			return
 		}
@@ -98,6 +103,29 @@ func (s *sender) run(ctx context.Context) {
 		case <-ctx.Done():
 		case <-s.woken:
 		case <-time.After(idleInterval):
+		}
+	}
+}
+
+// close closes the repositories, which a later step opens again.
+func (s *sender) close() {
+	s.source.close()
+	if s.target != nil {
+		s.target.repository.close()
+	}
+}
+
+// drain implements Forwarder.Drain.
+func (s *sender) drain(ctx context.Context) error {
+	s.stepping.Lock()
+	defer s.stepping.Unlock()
+	defer s.close()
+	s.draining = true
+	defer func() { s.draining = false }()
+	s.listAt = time.Time{} // the last uploads may not have been announced
+	for {
+		if sent, err := s.step(ctx); !sent || err != nil {
+			return err
 		}
 	}
 }
@@ -173,7 +201,10 @@ func (s *sender) step(ctx context.Context) (sent bool, err error) {
 
 // mayHaveSuccessor reports whether another primary may have advanced the position. The role alone does not show that,
 // because the node can lose and regain it while a command hangs, or between two attempts.
-func (s *sender) mayHaveSuccessor() bool { return s.cfg.Role() != Primary || s.cfg.Term() != s.term }
+func (s *sender) mayHaveSuccessor() bool {
+	maySend := s.draining || s.cfg.Role() == Primary
+	return !maySend || s.cfg.Term() != s.term
+}
 
 // maxDisorder is how much later than its successor a segment is expected to reach the archive at most.
 const maxDisorder = time.Hour
@@ -207,7 +238,7 @@ func (s *sender) save(ctx context.Context) error {
 
 // refresh reads the position if it is unknown, and adds the files of the archive to the backlog if a listing is due.
 func (s *sender) refresh(ctx context.Context) error {
-	// Only run assigns s.position, so it can read it without the mutex.
+	// Only a step assigns s.position, so it can read it without the mutex.
 	if (s.position != nil || !s.begun.Load()) && time.Now().Before(s.listAt) {
 		return nil
 	}

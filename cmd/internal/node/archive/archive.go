@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -27,6 +28,8 @@ type Archive struct {
 	lease      *local.Lease
 	// observedSystem is the system identifier of the data directory at the last observation, or zero.
 	observedSystem atomic.Uint64
+	// released is set by Drain.
+	released atomic.Bool
 
 	// service is nil until Serve has started one.
 	service atomic.Pointer[walService]
@@ -45,12 +48,20 @@ func New(
 // Serve moves WAL between PostgreSQL and the repository until ctx is done, and then returns nil. It retries until it
 // can create the directory for its socket, which requires PostgreSQL's system user to exist.
 func (ar *Archive) Serve(ctx context.Context) error {
+	var draining sync.WaitGroup
+	defer draining.Wait()
 	for ctx.Err() == nil {
 		err := ar.runWALService(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
 		if errors.Is(err, errRepositoryChanged) {
+			previous := ar.service.Load()
+			rec := ar.env.Record()
+			wasSending := rec.Primary == ar.env.Node && rec.SystemID != 0 && !rec.Isolated() && ar.env.CatchUp.Done()
+			if wasSending && len(previous.spec.DestinationsToDrain(rec.Spec)) > 0 {
+				draining.Go(func() { previous.drainPrevious(ctx) })
+			}
 			continue
 		}
 		ar.warnUnserved(err)
@@ -125,6 +136,8 @@ func (ar *Archive) role() wal.Role {
 	a, stopping := ar.latest.Activity()
 	hasLease := ar.lease.Holds(a.Term)
 	switch {
+	case ar.released.Load():
+		return wal.NoRole
 	case pgconf.HasExternalArchiver(a) && a.Role() == state.RolePrimary && hasLease && !stopping:
 		return wal.ExternalPrimary
 	case pgconf.HasExternalArchiver(a): // another tool archives the files in pg_wal

@@ -27,9 +27,15 @@ import (
 
 // newForwarder returns the Forwarder for the service's destinations, or nil if there are none.
 func (s *walService) newForwarder() *wal.Forwarder {
-	first, _ := s.repositories.Find(s.repository())
+	if len(s.spec.Destinations()) == 0 {
+		return nil
+	}
+	first, _ := s.initialRepositories().Find(s.spec.Archive.Repository)
+	open := func(ctx context.Context) (*backup.Repository, error) {
+		return s.initialRepositories().OpenForWriting(ctx, first.Name)
+	}
 	return wal.NewForwarder(wal.ForwarderConfig{
-		Destinations: repositories.Destinations(s.spec), Open: s.openForWriting, OpenDestination: s.openDestination,
+		Destinations: repositories.Destinations(s.spec), URL: first.URL, Open: open, OpenDestination: s.openDestination,
 		RunCommand: s.runCommand, Role: s.role, ListInterval: repositories.ListInterval(first),
 		Term:       func() uint64 { return s.archive.latest.Assignment().Term },
 		Superseded: func() pg.Timeline { return s.repositories.Record().LastSupersededTimeline() },

@@ -192,7 +192,7 @@ func New(c Config) *Manager {
 		Server: m.Server, Policy: policy, Objects: m.Objects, Upgrades: m.Upgrades,
 	})
 	m.releaser = release.New(env, release.Config{
-		Latest: m.latest, Lease: m.Lease, Passwords: m.passwords, Control: m.control,
+		Latest: m.latest, Lease: m.Lease, Passwords: m.passwords, Control: m.control, Archive: m.Archive,
 	})
 	m.Jobs = jobs.NewRunner(env, jobs.Config{
 		Server: m.Server, Latest: m.latest, Passwords: m.passwords, Archive: m.Archive,

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/cmd/internal/node/adopt"
+	"github.com/ramhq/ram/cmd/internal/node/archive"
 	"github.com/ramhq/ram/cmd/internal/node/control"
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/roles"
@@ -71,6 +72,7 @@ type Releaser struct {
 	lease     *local.Lease
 	passwords *roles.PasswordKeeper
 	control   *control.Controller
+	archive   *archive.Archive
 }
 
 // Config is the argument of New. All fields are required.
@@ -79,11 +81,14 @@ type Config struct {
 	Lease     *local.Lease
 	Passwords *roles.PasswordKeeper
 	Control   *control.Controller
+	Archive   *archive.Archive
 }
 
 // New returns the Releaser of the local server.
 func New(env local.Environment, c Config) *Releaser {
-	return &Releaser{env: env, latest: c.Latest, lease: c.Lease, passwords: c.Passwords, control: c.Control}
+	return &Releaser{
+		env: env, latest: c.Latest, lease: c.Lease, passwords: c.Passwords, control: c.Control, archive: c.Archive,
+	}
 }
 
 // ReadState returns the saved state of the release. known is false if none was saved for this cluster.
@@ -121,6 +126,13 @@ func (rl *Releaser) Release(ctx context.Context, inst *instance.Instance, a stat
 	if r.Patroni != "" && a.Role() == state.RolePrimary {
 		if _, err := conn.Exec(ctx, allowRewind); err != nil {
 			return fmt.Errorf("grant role %s the privileges for pg_rewind: %w", state.StandbyRole, err)
+		}
+	}
+	// Only now is the backlog final. The server already accepts writes again.
+	if a.Role() == state.RolePrimary {
+		if err := rl.archive.Drain(ctx); err != nil {
+			return fmt.Errorf("PostgreSQL runs without ram, but a destination lacks WAL: %w; remove the cause, or stop "+
+				"ramd and take a new backup for that destination", err)
 		}
 	}
 	if err := r.removeOthers(inst); err != nil {
