@@ -26,7 +26,8 @@ type Restore struct {
 	// Allowed: the name of the first missing WAL file, as shown by the rejection
 	AcceptGap string `json:"accept_gap,omitempty"`
 	// IfExists initializes an empty cluster if the repository has no backup, so that one spec serves both the first
-	// installation and a rebuild. A repository that cannot be read is an error, not an empty one.
+	// installation and a rebuild. A repository that cannot be read is an error, not an empty one. So is a backup in
+	// another repository to which the spec writes.
 	IfExists bool `json:"if_exists,omitempty"`
 }
 

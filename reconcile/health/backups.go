@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -101,7 +102,7 @@ func RebuildProblem(rec *state.Record, r state.Report) *state.RebuildProblem {
 	}
 	problem := *r.Rebuild
 	problem.Reason = fmt.Sprintf("the cluster could not be rebuilt from repository %s: %s",
-		rec.Spec.Archive.Repository, problem.Reason)
+		cmp.Or(problem.Copy, rec.Spec.Archive.Repository), problem.Reason)
 	return &problem
 }
 

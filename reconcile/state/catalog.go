@@ -23,8 +23,10 @@ type UnusableBackup struct {
 }
 
 // RebuildProblem is the reason why the present state of the cluster could not be rebuilt from the repository of its
-// archive.
+// archive, or from one of copy_to.
 type RebuildProblem struct {
+	// Copy names the repository if it is one of copy_to.
+	Copy   string `json:"copy,omitempty"`
 	Reason string `json:"reason"`
 	// NoBackup is set if the cluster awaits its first backup.
 	NoBackup bool `json:"no_backup,omitempty"`

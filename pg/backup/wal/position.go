@@ -200,3 +200,14 @@ func awaitedBy(ctx context.Context, r *backup.Repository, destinations []Destina
 		return false
 	}, nil
 }
+
+// Pending returns a function that reports whether a destination is still to receive a file from the archive in r, also
+// one that has yet to be written. That is so for all files until it has received its first. Pending returns an error if
+// the destination's position cannot be read.
+func Pending(ctx context.Context, r *backup.Repository, d Destination) (func(file string) bool, error) {
+	p, err := readPosition(ctx, r, d)
+	if err != nil && !errors.Is(err, backup.ErrNotFound) {
+		return nil, err
+	}
+	return func(file string) bool { return p.last() == "" || p.lacks(d, file) && file != p.Gap.File }, nil
+}

@@ -92,6 +92,14 @@ func (w RecoveryWindow) CheckGaps(accepted string) error {
 		"commits after %s; put the missing WAL back into the repository", w.Gaps[0], w.To, since)
 }
 
+// FirstMissing returns the name of the file that would extend the window.
+func (w RecoveryWindow) FirstMissing() string {
+	if len(w.Gaps) > 0 {
+		return w.Gaps[0].First
+	}
+	return w.listing.file(w.end)
+}
+
 // gapTimeout is how long AwaitUploads waits.
 const gapTimeout = 10 * time.Second
 

@@ -1,6 +1,7 @@
 package backupcheck
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,15 +53,20 @@ func New(env local.Environment, server *local.Server, latest *local.Latest) *Che
 
 // Watch checks, until ctx is done, that this node can still read the newest backup in each repository. A changed key
 // would otherwise go unnoticed until a restore. It reads a few kilobytes after each change and every hour. It also
-// runs checkRebuild. It always returns nil.
+// runs checkRebuild and checkCopies. It always returns nil.
 func (b *Checker) Watch(ctx context.Context) error {
 	b.env.CatchUp.Wait(ctx)
 	tried := map[string]backupCheck{}
 	var rebuild rebuildCheck
+	copies := map[string]rebuildCheck{}
 	for clock.Sleep(ctx, pollInterval) {
 		rebuild = b.checkRebuild(ctx, rebuild)
+		problem := rebuild.problem
+		if problem == nil || problem.NoBackup {
+			problem = cmp.Or(b.checkCopies(ctx, copies), problem)
+		}
 		b.mu.Lock()
-		b.rebuildProblem = rebuild.problem
+		b.rebuildProblem = problem
 		b.mu.Unlock()
 		rec := b.env.Record()
 		if rec.Spec == nil || rec.LockedBy(state.LockCatalog) != nil {
