@@ -19,6 +19,9 @@ func (d *cluster) settingsFor(n spec.Node) map[string]string { return d.settings
 
 func (d *cluster) settingsOf(c *spec.Cluster, n spec.Node) map[string]string {
 	settings := pgconf.SettingsFor(c, n, d.libraries...)
+	if d.rec.Isolated() {
+		pgconf.SuspendArchiver(settings)
+	}
 	pgconf.KeepCronDatabase(settings, d.rec.Assignments[d.rec.Primary].Settings, d.libraries)
 	pgconf.SetLoginTimeout(settings)
 	pgconf.SetForPgraft(settings, c, n)

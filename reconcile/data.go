@@ -133,6 +133,9 @@ func (d *dataPlanner) bootstrapEvents(data pg.DataDirectory) (events []state.Eve
 	if d.rec.Secrets.CA == (state.DerivedCA{}) {
 		warnings = append(warnings, "the hosts have no cluster key, so the CA is new; give clients the new ca.crt")
 	}
+	if d.rec.Isolated() {
+		warnings = append(warnings, state.IsolationReason+"; "+state.IsolationRemedy)
+	}
 	for line := range strings.Lines(data.RestoreWarnings) {
 		warnings = append(warnings, strings.TrimSpace(line))
 	}

@@ -1,6 +1,7 @@
 package reconcile_test
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -95,5 +96,15 @@ func TestAdoptionWithAnArchiveBlockKeepsTheCommand(t *testing.T) {
 				t.Errorf("rejected: %t, %+v", got, plan.Blocked)
 			}
 		})
+	}
+}
+
+func TestPostgreSQLDoesNotRunTheCommandOfACopy(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c; archive_mode=on; archive_command=true")
+	rec := *w.Record
+	rec.UnconfirmedCopy = true
+	steps := reconcile.Diff(rec.Spec, &rec, w.Observed()).Steps
+	if text := fmt.Sprint(steps); !strings.Contains(text, "archive_command") {
+		t.Errorf("no step replaces the command: %s", text)
 	}
 }

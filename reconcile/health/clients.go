@@ -60,6 +60,8 @@ func EndpointProblem(rec *state.Record, obs state.Observed) string {
 	}
 	r := endpointReport(obs, holder)
 	switch {
+	case rec.UnconfirmedCopy:
+		return "no node holds it in a cluster that was created from a backup: see ramctrl backup claim --help"
 	case holder == "":
 		return "no node holds it before there is a primary"
 	case len(hosts) > 1:

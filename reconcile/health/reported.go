@@ -5,6 +5,10 @@ import "github.com/ramhq/ram/reconcile/state"
 // reportedRules describe the conditions in state.Report.Conditions. A node reports one only when it has lasted.
 var reportedRules = []rule{
 	{
+		code: state.IsolatedCopy, meaning: "A cluster from a backup [is isolated](backups.md#what-a-copy-disables).",
+		title: "is the primary of an isolated copy", kind: state.EventRestore,
+	},
+	{
 		code: state.RamdWarning, meaning: "A task of ramd has failed for 10 s, such as opening a port or the kernel watchdog.",
 		title: "has a warning", kind: state.EventNode,
 	},

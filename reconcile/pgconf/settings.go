@@ -278,3 +278,12 @@ func ChangedSettings(from, to map[string]string, major int) []string {
 	slices.Sort(names)
 	return names
 }
+
+// SuspendArchiver makes an archiver other than ramd fail, so that PostgreSQL keeps the WAL for it.
+func SuspendArchiver(settings map[string]string) {
+	if settings[archiveCommandSetting] == "" && settings["archive_library"] == "" {
+		return
+	}
+	delete(settings, "archive_library")
+	settings[archiveCommandSetting] = "false # suspended until ramctrl backup claim"
+}

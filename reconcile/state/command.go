@@ -35,6 +35,9 @@ type Command struct {
 	BeginJob *BeginJob `json:"begin_job,omitempty"`
 	EndJob   *EndJob   `json:"end_job,omitempty"`
 
+	// EndIsolation confirms that a cluster from a backup may act on the outside; see Record.Isolated.
+	EndIsolation bool `json:"end_isolation,omitempty"`
+
 	// Operate starts or cancels an operation on request. Unlike BeginStep, it does not depend on a revision, and is
 	// accepted while the cluster is paused.
 	Operate *StateChange `json:"operate,omitempty"`

@@ -7,7 +7,7 @@ import (
 
 // EndpointHolder is the node that serves the spec's endpoint.
 type EndpointHolder struct {
-	// Node is empty if the endpoint has no address or command, and before the first primary.
+	// Node is empty if the endpoint has no address or command, before the first primary, and while Record.Isolated.
 	Node string `json:"node,omitempty"`
 	// Term increases with each change of the holder. It is at least Record.Term at the time of that change.
 	Term uint64 `json:"term"`
@@ -73,7 +73,7 @@ func (r *Record) MayHoldEndpoint(node string) bool {
 // While there is no primary, the old one remains the holder, so that it can close its connections.
 func (r *Record) placeEndpoint(at time.Time) {
 	switch {
-	case r.Spec == nil || !r.Spec.Endpoint.HasHolder():
+	case r.Spec == nil || !r.Spec.Endpoint.HasHolder() || r.Isolated():
 		r.Endpoint.Node = ""
 	case r.Primary == "" || r.Primary == r.Endpoint.Node:
 	case !r.Spec.EndpointIsPooled() || !r.MayHoldEndpoint(r.Endpoint.Node):

@@ -111,6 +111,8 @@ type Record struct {
 	// SourceRepository names the repository from which the cluster was created. It is empty if there is none, or if its
 	// URL has changed since. No node takes that repository for a new one when its file system is not mounted.
 	SourceRepository string `json:"source_repository,omitempty"`
+	// UnconfirmedCopy is set from the creation of the cluster from a backup until Command.EndIsolation; see Isolated.
+	UnconfirmedCopy bool `json:"unconfirmed_copy,omitempty"`
 	// Catalogs lists the contents of each repository, by repository name.
 	Catalogs map[string]Catalog `json:"catalogs,omitempty"`
 

@@ -79,6 +79,8 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		err = next.beginJob(cmd.At, *cmd.BeginJob)
 	case cmd.EndJob != nil:
 		err = next.endJob(cmd.At, *cmd.EndJob)
+	case cmd.EndIsolation:
+		next.endIsolation(cmd.At, cmd.By)
 	case cmd.Operate != nil:
 		err = next.applyChange(cmd.At, cmd.By, *cmd.Operate)
 	case cmd.ChangeTokens != nil:
@@ -294,6 +296,9 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 		return fmt.Errorf("the system identifier of the cluster is %s, not %s", r.SystemID, change.SystemID)
 	}
 	if change.SystemID != 0 {
+		if r.SystemID == 0 {
+			r.UnconfirmedCopy = r.Isolated() && change.SourceRepository != ""
+		}
 		r.setSystemID(change.SystemID)
 		r.SourceRepository = change.SourceRepository
 	}

@@ -1,10 +1,14 @@
 package backups
 
 import (
+	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -59,13 +63,58 @@ func TestTheSecondRepositoryReplacesTheFirst(t *testing.T) {
 		rebuilt.AwaitFormed()
 		rebuilt.Apply("", "--detach")
 		rebuilt.Await("the rebuild is blocked", cluster.Blocked(`repository = "offsite"`))
-		rebuilt.Apply(withEmptyMain("offsite").String(), "--detach")
+		outside := newOutside(t)
+		rebuilt.Apply(outside.addTo(withEmptyMain("offsite")).String(), "--detach")
 		rebuilt.AwaitConverged()
 		rebuilt.CheckValue("SELECT string_agg(name, ', ') FROM marks", "one, two, three")
+
+		rebuilt.Part("it acts on the outside only after the claim", func(t *testing.T) {
+			rebuilt.Until("the command is due", func() bool {
+				return strings.Contains(rebuilt.Ctl("status").Stdout, "the command is suspended")
+			})
+			if effects := outside.effects(); len(effects) > 0 {
+				t.Errorf("the copy has caused %q", effects)
+			}
+			rebuilt.CtlOK("backup", "claim", "--end-isolation", "--auto-approve")
+			rebuilt.Until("all three have acted", func() bool { return len(outside.effects()) == 3 })
+		})
 	})
 	c.Part("a gap in it is reported", func(t *testing.T) {
 		removeFromRepository(t, object(segments[1]))
 		c.CtlOK("backup", "keep", id, "--repository", "offsite", "--until", "2999-01-01") // any job causes another check
 		awaitUnhealthy(c, "could not be rebuilt from repository offsite", segments[1])
 	})
+}
+
+// outside is a directory in which an archive_command, an endpoint and a notify block each leave a file.
+type outside string
+
+func newOutside(t *testing.T) outside {
+	dir := testenv.TempDir(t)
+	// The host policy of the tests allows only commands in temporary directories.
+	err := errors.Join(os.Mkdir(dir+"/bin", 0o755), os.Mkdir(dir+"/effects", 0o755), os.Chmod(dir+"/effects", 0o777),
+		testenv.WriteProgram(dir+"/bin/touch", []byte("#!/bin/sh\n: >\"$1\"\n")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return outside(dir)
+}
+
+func (o outside) addTo(s cluster.Spec) cluster.Spec {
+	s.Parameters += fmt.Sprintf("archive_command = \"touch %s/effects/archived\"\n", o)
+	s.Cluster += fmt.Sprintf(`endpoint {
+  names   = ["localhost"]
+  command = ["%s/bin/touch", "%[1]s/effects/moved"]
+}
+notify "pager" {
+  command = ["%[1]s/bin/touch", "%[1]s/effects/notified"]
+  events  = ["all"]
+}
+`, o)
+	return s
+}
+
+func (o outside) effects() []string {
+	files, _ := filepath.Glob(filepath.Join(string(o), "effects", "*"))
+	return files
 }

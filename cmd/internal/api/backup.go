@@ -145,6 +145,9 @@ type RecoveryRange struct {
 // ClaimRepositoryRequest claims a repository for this cluster.
 type ClaimRepositoryRequest struct {
 	Repository string `json:"repository,omitempty"`
+	// EndIsolation claims no repository, and returns an empty response. It only lets a cluster that was created from a
+	// backup use its archive_command, endpoint and notifications, as the claim of another cluster's repository does.
+	EndIsolation bool `json:"end_isolation,omitempty"`
 	// DryRun only returns the current owner.
 	DryRun bool   `json:"dry_run,omitempty"`
 	By     string `json:"by,omitempty"`

@@ -11,7 +11,7 @@ import (
 )
 
 func (a app) claimCommand() *cobra.Command {
-	var approve bool
+	var approve, endIsolation bool
 	var repository string
 	cmd := &cobra.Command{
 		Use:   "claim",
@@ -22,6 +22,11 @@ original cluster is permanently gone. The previous owner then loses write
 access: if it is still running, its WAL archiving fails and its disk fills up.
 The claim is rejected if this cluster's WAL conflicts with the archive.
 
+Until the claim, such a cluster is isolated: it runs no archive_command, holds
+no endpoint and sends no notifications, because its spec may have those of the
+original. If the original still runs, give the copy its own, and use
+--end-isolation, which claims no repository.
+
 ramd treats a repository that has been emptied as an unmounted file system. If
 you emptied it intentionally, run this command to use it again.`,
 		Example: `  ramctrl backup claim
@@ -30,7 +35,12 @@ you emptied it intentionally, run this command to use it again.`,
 	}
 	cmd.Flags().BoolVar(&approve, "auto-approve", false, "skip interactive approval")
 	names.AddRepositoryFlag(a.App, cmd, &repository)
+	cmd.Flags().BoolVar(&endIsolation, "end-isolation", false, "only end the isolation of a copy")
+	cmd.MarkFlagsMutuallyExclusive("end-isolation", "repository")
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
+		if endIsolation {
+			return a.endIsolation(ctx, client, approve)
+		}
 		r := api.ClaimRepositoryRequest{Repository: repository, By: a.Sys.User, DryRun: true}
 		found, err := client.ClaimRepository(ctx, r)
 		if err != nil {
@@ -55,4 +65,17 @@ you emptied it intentionally, run this command to use it again.`,
 		return a.Show(found, "Repository "+found.Repository+" now belongs to this cluster.\n")
 	})
 	return cmd
+}
+
+func (a app) endIsolation(ctx context.Context, client *api.Client, approve bool) error {
+	const question = "Use the archive_command, the endpoint and the notifications of the spec?\n" +
+		"Continue only if they are not those of another cluster."
+	if err := a.Confirm(ctx, question, approve); err != nil {
+		return err
+	}
+	response, err := client.ClaimRepository(ctx, api.ClaimRepositoryRequest{EndIsolation: true, By: a.Sys.User})
+	if err != nil {
+		return err
+	}
+	return a.Show(response, "The cluster is not isolated.\n")
 }

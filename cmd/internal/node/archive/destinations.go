@@ -66,6 +66,9 @@ const errorLines = 4
 // runCommand runs the spec's archive_command for a file, with the user, directory and environment that PostgreSQL would
 // give it. The host policy does not apply, as it does not when PostgreSQL runs the command.
 func (s *walService) runCommand(ctx context.Context, path string) error {
+	if s.repositories.Record().Isolated() {
+		return errors.New("the command is suspended in a cluster that was created from a backup; see ramctrl backup claim --help")
+	}
 	inst, err := s.archive.server.Instance(ctx)
 	if err != nil {
 		return err

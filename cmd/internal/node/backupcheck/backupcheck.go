@@ -96,6 +96,11 @@ func (b *Checker) AddToReport(r *state.Report) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r.UnusableBackups, r.Rebuild = b.unusableBackups, b.rebuildProblem
+	if rec := b.env.Record(); rec.UnconfirmedCopy && rec.Primary == b.env.Node && state.ActsOnOutside(rec.Spec) {
+		r.Conditions = append(r.Conditions, state.Condition{
+			Code: state.IsolatedCopy, Severity: state.Warning, Message: state.IsolationReason, Remedy: state.IsolationRemedy,
+		})
+	}
 }
 
 // checkBackup checks a backup, unless the previous result is still valid.

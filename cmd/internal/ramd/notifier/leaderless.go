@@ -41,7 +41,7 @@ func (n *Notifier) WatchLeader(ctx context.Context, leaderSeen func() time.Time)
 		}
 		since := seen()
 		delivered = n.notifyWhile(ctx, lacksLeader, before.Spec.Notify, func(ctx context.Context, block spec.Notify) bool {
-			return n.notifyLeaderless(ctx, before, block, since)
+			return !before.Isolated() && n.notifyLeaderless(ctx, before, block, since)
 		})
 	}
 }

@@ -116,7 +116,7 @@ const idle = time.Hour
 
 // sendDue starts sending all messages that are due, and returns the time until the next message is due.
 func (n *Notifier) sendDue(ctx context.Context, sending *sync.WaitGroup, rec *state.Record) time.Duration {
-	if rec.Spec == nil {
+	if rec.Spec == nil || rec.Isolated() {
 		return idle
 	}
 	n.mu.Lock()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"time"
@@ -126,6 +127,9 @@ func (s *BackupService) ClaimRepository(
 	ctx context.Context, r api.ClaimRepositoryRequest,
 ) (api.ClaimRepositoryResponse, error) {
 	var resp api.ClaimRepositoryResponse
+	if r.EndIsolation {
+		return resp, s.endIsolation(ctx, r)
+	}
 	repository, err := s.catalog.openRepository(ctx, r.Repository)
 	if err != nil {
 		return resp, err
@@ -159,7 +163,26 @@ func (s *BackupService) ClaimRepository(
 	if err := s.checkClaim(ctx, repository.name); err != nil || r.DryRun {
 		return resp, err
 	}
-	return resp, repository.TransferOwnership(ctx, self)
+	if err := repository.TransferOwnership(ctx, self); err != nil {
+		return resp, err
+	}
+	if err := s.endIsolation(ctx, r); err != nil {
+		return resp, fmt.Errorf("the repository was claimed, but the cluster is still isolated: %w; run ramctrl backup "+
+			"claim --end-isolation", err)
+	}
+	return resp, nil
+}
+
+// endIsolation does nothing in a dry run, or unless state.Record.Isolated.
+func (s *BackupService) endIsolation(ctx context.Context, r api.ClaimRepositoryRequest) error {
+	rec := s.store.Record()
+	if r.DryRun || !rec.Isolated() {
+		return nil
+	}
+	if rec.SystemID == 0 {
+		return api.Conflictf(state.CodeNoPrimary, "the cluster is still being restored: retry when it has a primary")
+	}
+	return s.store.Propose(ctx, state.Command{At: time.Now().UTC(), By: requestedBy(ctx, r.By), EndIsolation: true})
 }
 
 // checkClaimTimeout limits the comparison of a primary with a repository.
