@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -74,6 +75,10 @@ func Fetch(ctx context.Context, o Options) error {
 	if o.Workers <= 0 {
 		o.Workers = defaultWorkers()
 	}
+	// Earlier versions of ram have listed in-place tablespaces too. They stay in the data directory.
+	o.Entry.Tablespaces = slices.DeleteFunc(slices.Clone(o.Entry.Tablespaces), func(t backup.Tablespace) bool {
+		return t.Location == fmt.Sprint("pg_tblspc/", t.OID)
+	})
 	started := time.Now()
 	if err := fetchFiles(ctx, o); err != nil {
 		return fmt.Errorf("backup %s: %w", o.Entry.ID, err)

@@ -39,9 +39,17 @@ func (o Options) receive(w *blocks.Writer, src *source) (result, error) {
 	return received, advise(err, src.role)
 }
 
+// announcesInPlace is a major version from which the server sends each in-place tablespace as a separate archive.
+const announcesInPlace = 17
+
 // receiveInto reads the server's entire response. Reading is interrupted when the writer's context is done.
 func (o Options) receiveInto(w *blocks.Writer, src *source) (result, error) {
 	options := slices.Clone(repositoryOptions)
+	if o.InPlaceTablespaces && src.major < announcesInPlace {
+		// With this option, the server silently skips the directories in pg_tblspc. Without it, the backup fails if the
+		// path of another tablespace is too long for a tar header.
+		options = slices.DeleteFunc(options, func(option string) bool { return option == "TABLESPACE_MAP" })
+	}
 	if o.Summaries != nil {
 		if err := o.uploadManifest(w, src); err != nil {
 			return result{}, err

@@ -56,6 +56,8 @@ type Options struct {
 	Descendant pg.Timeline
 	// Summaries, if not nil, requests an incremental backup from the server. It requires Parent and Descendant.
 	Summaries *Summaries
+	// InPlaceTablespaces must be set if the server has a tablespace that is a directory in pg_tblspc.
+	InPlaceTablespaces bool
 	// PackSize is the uncompressed size of a pack. Zero means blocks.DefaultPackSize.
 	PackSize pg.Bytes
 	// ScratchDir is the directory for temporary files of about 0.4 % of the parent's size. If it is empty, os.TempDir is
@@ -200,7 +202,7 @@ func (o Options) entry(src *source, r result) backup.Entry {
 		e.Role = "standby"
 	}
 	for _, t := range r.tablespaces {
-		if t.oid != 0 {
+		if t.isLinked() { // the files of an in-place tablespace belong to the data directory
 			e.Tablespaces = append(e.Tablespaces, backup.Tablespace{OID: t.oid, Location: t.location, Size: r.sizes[t.oid]})
 		}
 	}

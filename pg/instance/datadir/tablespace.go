@@ -116,6 +116,13 @@ func TablespaceLinks(as sysuser.User, dir string) (map[string]string, error) {
 	return links, nil
 }
 
+// HasInPlaceTablespaces reports whether pg_tblspc has a tablespace that is a directory instead of a link. It returns an
+// error if pg_tblspc cannot be read.
+func HasInPlaceTablespaces(as sysuser.User, dir string) (bool, error) {
+	entries, err := as.ReadDir(filepath.Join(dir, "pg_tblspc"))
+	return slices.ContainsFunc(entries, fs.DirEntry.IsDir), err
+}
+
 // AllowTablespaces allows or prevents the creation of tablespaces in a data directory by changing the mode of
 // pg_tblspc. It returns an error if the mode cannot be changed. Preventing the creation protects other servers on this
 // host: replay of CREATE TABLESPACE uses the original location, which may contain their files.

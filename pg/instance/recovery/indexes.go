@@ -92,10 +92,16 @@ func (s *tempServer) checkDatabase(
 	ctx context.Context, database string, progress func(RecoveryProgress), checked *Checked,
 ) (damaged []string, err error) {
 	conn, err := s.session(ctx, database)
+	if session.HasCode(err, "3D000", "58P01") { // the database has no directory, or a catalog has no file
+		return nil, fmt.Errorf("%w: %w", ErrMissingFiles, err)
+	}
 	if err != nil {
 		return nil, asCorrupt(err)
 	}
 	defer session.Close(conn)
+	if err := checkFiles(ctx, conn); err != nil {
+		return nil, asCorrupt(fmt.Errorf("database %s: %w", database, err))
+	}
 	function, err := amcheckFunction(ctx, conn)
 	if err != nil {
 		return nil, asCorrupt(fmt.Errorf("database %s: %w", database, err))
@@ -126,6 +132,25 @@ func (s *tempServer) checkDatabase(
 	}
 	checked.Databases++
 	return damaged, nil
+}
+
+// missingFilesQuery lists the permanent relations with storage whose first file does not exist.
+const missingFilesQuery = `
+SELECT pg_catalog.format('%s (%s)', c.oid::pg_catalog.regclass, path)
+FROM pg_catalog.pg_class c, pg_catalog.pg_relation_filepath(c.oid::pg_catalog.regclass) path
+WHERE c.relpersistence = 'p' AND path IS NOT NULL AND (pg_catalog.pg_stat_file(path, true)).size IS NULL
+ORDER BY c.oid LIMIT $1`
+
+// checkFiles returns ErrMissingFiles unless every relation of a database has a file. No other check finds that, because
+// the manifest and pg_checksums cover only the files that the server has sent.
+func checkFiles(ctx context.Context, conn *pgx.Conn) error {
+	rows, _ := conn.Query(ctx, missingFilesQuery, maxNamed)
+	missing, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil || len(missing) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w: %s; check them on the server, and run ramctrl backup create --full", ErrMissingFiles,
+		strings.Join(missing, ", "))
 }
 
 // amcheckFunction returns the name, with schema, of the function that checks an index. It is

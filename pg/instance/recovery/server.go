@@ -69,6 +69,10 @@ func (s *tempServer) configuration() map[string]string {
 	if s.r.dir.Major >= 15 {
 		set["log_startup_progress_interval"] = "1s"
 	}
+	// Recovery would otherwise take such a directory for damage. The server reports an unreadable pg_tblspc itself.
+	if inPlace, _ := datadir.HasInPlaceTablespaces(s.r.dir.User, s.dir); inPlace {
+		set["allow_in_place_tablespaces"] = "on"
+	}
 	maps.Copy(set, s.settings)
 	maps.Copy(set, s.recovery)
 	return set

@@ -50,12 +50,16 @@ var ErrCorrupt = errors.New("the restored database is damaged")
 // and may be damaged only on the server from which the backup was taken.
 var ErrPageChecksums = fmt.Errorf("%w", ErrCorrupt)
 
+// ErrMissingFiles is returned when a relation or a database of the restored cluster has no files.
+var ErrMissingFiles = errors.New("the backup lacks the files of relations")
+
 // Verify restores a backup in a scratch directory, recovers it, verifies every page checksum and compares every B-tree
 // index with its table. The node's own server may be running and is not affected. Verify removes the scratch directory
 // and its processes; if ramd is killed, RemoveAbandonedScratch or the next Verify does so.
 //
-// It returns ErrCorrupt for damaged data, a *TargetError if the available WAL does not contain the target, and
-// ErrScratchBusy if another verification is running. The result reflects the checks completed so far, even on error.
+// It returns ErrCorrupt or ErrMissingFiles for damaged data, a *TargetError if the available WAL does not contain the
+// target, and ErrScratchBusy if another verification is running. The result reflects the checks completed so far, even
+// on error.
 func (r *Recoverer) Verify(ctx context.Context, o VerifyOptions) (checked Checked, err error) {
 	if o.Target.Kind == "" {
 		o.Target.Kind = TargetImmediate

@@ -19,6 +19,7 @@ import (
 	"github.com/ramhq/ram/pg/backup/take"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/reconcile/backups"
 )
 
@@ -51,6 +52,11 @@ type Result struct {
 // summaries are unusable, it retries once without them. It also retries once after a torn control file.
 func (r Request) Take(ctx context.Context) (Result, error) {
 	r.Options.ScratchDir = filepath.Dir(r.Server.DataDir())
+	inPlace, err := datadir.HasInPlaceTablespaces(r.Server.SystemUser(), r.Server.DataDir())
+	if err != nil {
+		return Result{}, err
+	}
+	r.Options.InPlaceTablespaces = inPlace
 	fallback, err := r.prepare(ctx)
 	if err != nil {
 		return Result{}, fmt.Errorf("prepare the server for a backup: %w", err)

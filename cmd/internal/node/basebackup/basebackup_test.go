@@ -21,6 +21,7 @@ import (
 	"github.com/ramhq/ram/pg/backup/restore"
 	"github.com/ramhq/ram/pg/backup/take"
 	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
@@ -35,6 +36,11 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T, major int) *fixture {
+	t.Helper()
+	return newFixtureWith(t, major, settings...)
+}
+
+func newFixtureWith(t *testing.T, major int, settings ...string) *fixture {
 	t.Helper()
 	f := &fixture{primary: pgtest.StartPrimaryOf(t, major, settings...)}
 	f.exec(t, "CREATE TABLE public.t (id int PRIMARY KEY, v text DEFAULT repeat('x', 200))",
@@ -309,4 +315,35 @@ func TestPromotionAtRecoveryTarget(t *testing.T) {
 	f.checkBackup(t, b, backup.MethodPages, "beyond the end of the timeline")
 	f.exec(t, update)
 	backUp(t, f.request(t, b), backup.MethodSummaries, "")
+}
+
+func TestAnInPlaceTablespaceIsRestoredAndVerified(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	for _, major := range []int{15, 18} {
+		t.Run(strconv.Itoa(major), func(t *testing.T) {
+			f := newFixtureWith(t, major, "allow_in_place_tablespaces = on")
+			f.exec(t, "CREATE TABLESPACE inside LOCATION ''",
+				"CREATE TABLE public.placed TABLESPACE inside AS SELECT generate_series(1, 100)")
+			entry := backUp(t, f.request(t, f.primary), backup.MethodFull, "")
+			n := pgtest.New(t, "restored", pgtest.WithVersion(t, major))
+			fetch := func(ctx context.Context, dir string) error {
+				return restore.Fetch(ctx, restore.Options{Repository: f.repository, Entry: entry, Dir: dir, User: n.SystemUser()})
+			}
+			if _, err := n.Recovery.Restore(t.Context(), recovery.RestoreOptions{Generation: 1, Fetch: fetch, Files: pgtest.Files()}); err != nil {
+				t.Fatal(err)
+			}
+			n.MustStart(t)
+			if rows := n.SQL(t, "SELECT count(*)::text FROM public.placed"); rows != "100" {
+				t.Errorf("the restored table has %s rows, want 100", rows)
+			}
+
+			file := f.primary.SQL(t, "SELECT pg_relation_filepath('public.placed')")
+			_, err := n.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: func(ctx context.Context, dir string) error {
+				return errors.Join(fetch(ctx, dir), os.Remove(filepath.Join(dir, file)))
+			}})
+			pgtest.WantError(t, err, recovery.ErrMissingFiles, "placed ("+file+");")
+		})
+	}
 }

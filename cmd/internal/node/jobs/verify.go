@@ -167,7 +167,7 @@ func (r Runner) saveVerification(
 
 // isBackupFault reports whether an error is caused by the backup rather than by the host that restores it.
 func isBackupFault(err error) bool {
-	return errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrNotFound) ||
+	return errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrNotFound) || errors.Is(err, recovery.ErrMissingFiles) ||
 		errors.Is(err, recovery.ErrCorrupt) || errors.Is(err, recovery.ErrTarget) || errors.Is(err, take.ErrStale)
 }
 
