@@ -78,7 +78,7 @@ var sameLevel = map[string]string{
 
 // nodeLevels orders the packages below nodePrefix, which share one of the levels, in the same way.
 var nodeLevels = [][]string{
-	{"adopt", "endpoint", "pooler", "repositories", "witness"},
+	{"adopt", "endpoint", "memory", "pooler", "repositories", "witness"},
 	{"basebackup", "local"},
 	{"archive", "backupcheck", "certificates", "declared", "disks", "nodetest", "pitr", "roles"},
 	{"control", "jobs", "prewarm", "slotcopy", "tablestats"},

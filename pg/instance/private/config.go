@@ -9,6 +9,9 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
+// DefaultBuffers is the shared_buffers that WriteConfig selects.
+const DefaultBuffers = 128 * pg.MB
+
 // WriteConfig writes settings to the configuration file at path, and the authentication files next to it. It returns
 // the settings for the server's command line, which select these files and isolate the server. They take precedence
 // over settings and over postgresql.auto.conf. WriteConfig returns an error if a file cannot be written.
@@ -20,7 +23,7 @@ func WriteConfig(as sysuser.User, path string, settings map[string]string) (over
 	overrides = map[string]string{
 		"config_file": path, "hba_file": hba, "ident_file": ident,
 		"ssl": "off", "synchronous_standby_names": "", "logging_collector": "off",
-		"shared_buffers": "128MB", "huge_pages": "off", "superuser_reserved_connections": "0",
+		"shared_buffers": DefaultBuffers.String(), "huge_pages": "off", "superuser_reserved_connections": "0",
 		// No background activity: no jobs of extensions, no subscriptions.
 		"max_worker_processes": "0", "max_logical_replication_workers": "0", "autovacuum": "off",
 	}

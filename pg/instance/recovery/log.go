@@ -64,6 +64,7 @@ func (l *recoveryLog) line(text string) bool {
 			l.reached.Time = t.UTC()
 		}
 	}
+	at.Replayed = at.Replayed || l.reached.LSN != 0 || strings.Contains(text, targetShutdown)
 	l.missed = l.missed || strings.Contains(text, targetMissed)
 	l.early = l.early || strings.Contains(text, targetEarly)
 	if at != l.at {

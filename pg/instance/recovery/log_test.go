@@ -15,6 +15,7 @@ func TestFetchingHistoryFilesIsProgress(t *testing.T) {
 		`LOG:  restored log file "000000CC.history" from archive`,
 		`LOG:  entering standby mode`,
 		`LOG:  restored log file "000000CD.history" from archive`,
+		`LOG:  redo done at 0/2000100`,
 	} {
 		l.line(line)
 	}
@@ -22,6 +23,7 @@ func TestFetchingHistoryFilesIsProgress(t *testing.T) {
 		{Phase: PhaseRecover, LSN: 0x2000000},
 		{Phase: PhaseRecover, LSN: 0x2000000, History: 204},
 		{Phase: PhaseRecover, LSN: 0x2000000, History: 205},
+		{Phase: PhaseRecover, LSN: 0x2000000, History: 205, Replayed: true},
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("the reported progress (-want +got):\n%s", diff)

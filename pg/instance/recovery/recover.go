@@ -38,6 +38,8 @@ type RecoveryProgress struct {
 	// History is the timeline whose history file the recovery has fetched last. An old cluster has hundreds of them, and
 	// PostgreSQL fetches each before it replays.
 	History pg.Timeline
+	// Replayed is set once replay has ended. The checkpoint that follows reports no progress, and may take minutes.
+	Replayed bool
 }
 
 // RecoveryOptions control the recovery of a base backup.
@@ -58,6 +60,9 @@ type RecoveryOptions struct {
 	BackupEnded time.Time
 	// AtLeast is a position that the recovery must reach, regardless of the target. Zero disables this check.
 	AtLeast pg.LSN
+	// Buffers, if not nil, returns the shared_buffers for a server that is about to replay WAL. A value below
+	// private.DefaultBuffers is ignored.
+	Buffers func() pg.Bytes `json:"-"`
 	// Progress may be nil. It is never called concurrently.
 	Progress func(RecoveryProgress) `json:"-"`
 }
@@ -76,6 +81,7 @@ func (o RecoveryOptions) check() error {
 // shuts it down cleanly. Afterwards the directory is that of an ordinary primary on a new
 // timeline. Nothing has been flushed to disk yet.
 func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOptions) (datadir.Recovered, error) {
+	s.buffers = o.Buffers
 	if err := s.deriveSettings(ctx); err != nil {
 		return datadir.Recovered{}, err
 	}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 
@@ -36,7 +37,8 @@ type tempServer struct {
 	own         *pg.ConfigFiles
 	sources     private.Recovery // of settings; set by deriveSettings
 	progress    func(RecoveryProgress)
-	segmentSize pg.Bytes // of WAL; set by deriveSettings
+	buffers     func() pg.Bytes // RecoveryOptions.Buffers
+	segmentSize pg.Bytes        // of WAL; set by deriveSettings
 	// afterRecovery, if not nil, is called with the running server after its first promotion.
 	afterRecovery func(context.Context, *tempServer) error
 
@@ -62,6 +64,7 @@ func (s *tempServer) configuration() map[string]string {
 		"primary_conninfo": "", "primary_slot_name": "",
 		// Everything is flushed once at the end. If the host crashes before then, the restore starts over.
 		"fsync": "off", "full_page_writes": "on", "checkpoint_timeout": "15min",
+		"wal_recycle":     "off", // the final flush would write the recycled segments too
 		"log_destination": "stderr", "log_line_prefix": "", "log_min_messages": "warning",
 		"log_checkpoints": "off", "log_connections": "off", "log_statement": "none", "log_min_duration_statement": "-1",
 		"lc_messages": "C", "timezone": "UTC", "log_timezone": "UTC",
@@ -84,12 +87,22 @@ func (s *tempServer) start(ctx context.Context) error {
 	for {
 		s.log = nil
 		err := s.startOnce(ctx)
+		if err != nil && s.log != nil && s.buffers != nil && noSharedMemory.MatchString(err.Error()) {
+			s.buffers = nil // the kernel's limits are lower than its spare memory
+			continue
+		}
 		if err == nil || ctx.Err() != nil || s.log == nil || !s.sources.Relieve(s.settings, strings.Join(s.log.lines, "\n")) {
 			return err
 		}
 		s.r.dir.Logger.Info().Err(err).Msg("starting the temporary server again with the settings that its data needs")
 	}
 }
+
+var noSharedMemory = regexp.MustCompile(`could not (?:map anonymous|create) shared memory`)
+
+// preferForOOMKill makes the children of the postmaster the first victims if memory runs out, so that the node's own
+// server is not. See https://www.postgresql.org/docs/current/kernel-resources.html#LINUX-MEMORY-OVERCOMMIT.
+var preferForOOMKill = []string{"PG_OOM_ADJUST_FILE=/proc/self/oom_score_adj", "PG_OOM_ADJUST_VALUE=1000"}
 
 // startOnce is like start, but never changes the settings.
 func (s *tempServer) startOnce(ctx context.Context) error {
@@ -99,6 +112,9 @@ func (s *tempServer) startOnce(ctx context.Context) error {
 	overrides, err := private.WriteConfig(s.r.dir.User, filepath.Join(s.aux, "private.conf"), s.configuration())
 	if err != nil {
 		return err
+	}
+	if replays := s.recovery != nil; replays && s.buffers != nil {
+		overrides["shared_buffers"] = fmt.Sprintf("%dMB", int64(max(s.buffers(), private.DefaultBuffers)/pg.MB))
 	}
 	maps.Copy(overrides, s.overrides)
 	file, err := os.OpenFile(s.logFile(), os.O_CREATE|os.O_WRONLY|os.O_APPEND|syscall.O_NOFOLLOW, 0o600)
@@ -110,7 +126,7 @@ func (s *tempServer) startOnce(ctx context.Context) error {
 	s.log = &recoveryLog{file: file, progress: s.progress, segmentSize: s.segmentSize}
 	s.process = private.Start(private.Options{
 		Programs: s.r.dir.Runner, DataDir: s.dir, SocketDir: s.r.dir.State.SocketDir(), Port: s.port,
-		Overrides: overrides, Command: program.Command{Line: s.log.line, DeathSignal: syscall.SIGQUIT},
+		Overrides: overrides, Command: program.Command{Env: preferForOOMKill, Line: s.log.line, DeathSignal: syscall.SIGQUIT},
 		OnExit: func() { file.Close() }, Logger: s.r.dir.Logger,
 	})
 	err = s.process.AwaitReady(ctx)

@@ -182,7 +182,7 @@ func (s Staged) resume(ctx context.Context, o StageOptions, usable func(stageFil
 func (s Staged) server(o StageOptions) *tempServer {
 	return &tempServer{
 		r: s.r, dir: s.dir.DataDir(), aux: s.dir.Path(), name: "restore", port: s.r.tempPort(stagePort),
-		progress: o.Progress,
+		progress: o.Progress, buffers: o.Buffers,
 	}
 }
 

@@ -88,6 +88,16 @@ func TestVerifyChecksAllPagesAndIndexesWhileServerRuns(t *testing.T) {
 			t.Errorf("got %+v, want a later LSN, a commit time and checked indexes", further)
 		}
 	})
+	t.Run("with more buffers than the kernel grants", func(t *testing.T) {
+		if mode, _ := os.ReadFile("/proc/sys/vm/overcommit_memory"); string(mode) == "1\n" {
+			t.Skip("optional: this kernel grants any amount")
+		}
+		o := recovery.VerifyOptions{Fetch: w.Fetch}
+		o.Buffers = func() pg.Bytes { return 7 * pg.TB }
+		if _, err := w.Recovery.Verify(t.Context(), o); err != nil {
+			t.Error(err)
+		}
+	})
 	t.Run("backup of another cluster", func(t *testing.T) {
 		_, err := w.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, SystemID: id + 1})
 		pgtest.WantError(t, err, datadir.ErrWrongSystem)

@@ -106,7 +106,7 @@ func (r Runner) prepareRecovery(
 	}
 	o.RecoveryOptions = recovery.RecoveryOptions{
 		Target: target, RestoreCommand: source.RestoreCommand, BackupEnded: entry.Finished,
-		AtLeast: pitr.MinRecoveredLSN(target, entry, window),
+		AtLeast: pitr.MinRecoveredLSN(target, entry, window), Buffers: pitr.Buffers(&r.env, entry, window.To),
 	}
 	return source, nil
 }

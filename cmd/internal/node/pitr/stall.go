@@ -51,7 +51,7 @@ func (w *StallWatch) Stall() *state.Stall {
 	defer w.mu.Unlock()
 	p, limit := w.position, coarseStallAfter
 	transfers := p.Done < p.Total && p.Phase != recovery.PhaseIndexes
-	if transfers || p.Phase == recovery.PhaseRecover {
+	if transfers || p.Phase == recovery.PhaseRecover && !p.Replayed {
 		limit = stallAfter
 	}
 	if w.since.IsZero() || time.Since(w.since) < limit {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/node/memory"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance/hotset"
@@ -47,8 +48,8 @@ type budget struct {
 	refilledAt   time.Time
 }
 
-func (b *budget) refill(m memory, now time.Time) {
-	b.limit = m.spare * 3 / 4
+func (b *budget) refill(m memory.Available, now time.Time) {
+	b.limit = m.Spare * 3 / 4
 	share := min(now.Sub(b.refilledAt).Seconds()/refillTime.Seconds(), 1)
 	b.spent = max(b.spent-pg.Bytes(share*float64(b.limit)), 0)
 	b.refilledAt = now

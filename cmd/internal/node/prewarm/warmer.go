@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/memory"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance/hotset"
@@ -153,16 +154,17 @@ func (f *follower) replayIsBehind() bool {
 // load reads the hot blocks that are not in the page cache, within the limits for the disk and the memory.
 func (f *follower) load(ctx context.Context) error {
 	dir := dirOf(f.cfg.Server.Opened()) // the agent has observed the server
-	memory, err := readMemory(os.DirFS("/"))
+	available, err := memory.Read(os.DirFS("/"))
 	if err != nil {
 		return err
 	}
-	found, err := dir.Compare(ctx, f.hot.Set, memory.capacity())
+	capacity := available.Total * 9 / 10 // the remainder is for WAL and for replay
+	found, err := dir.Compare(ctx, f.hot.Set, capacity)
 	if err != nil {
 		return err
 	}
 	f.progress = state.CacheReport{Hot: found.Hot, Cached: found.Cached, FinishedFor: f.progress.FinishedFor}
-	f.budget.refill(memory, time.Now())
+	f.budget.refill(available, time.Now())
 	pace := pacer{urgent: f.task.switchover != 0}
 	var loaded pg.Bytes
 	err = dir.Load(found.Missing, func(read hotset.Read) error {

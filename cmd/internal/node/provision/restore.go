@@ -89,7 +89,7 @@ func (pr *Provisioner) restoreBackup(
 		Fetch: pitr.FetchBackup(pr.env, inst, repository, entry, tablespacesFor(inst, a.Data.Generation), pr.basis(inst, a), progress),
 		RecoveryOptions: recovery.RecoveryOptions{
 			Target: target, RestoreCommand: source.RestoreCommand, MinTimeline: minTimeline, BackupEnded: entry.Finished,
-			AtLeast: pitr.MinRecoveredLSN(target, entry, window),
+			AtLeast: pitr.MinRecoveredLSN(target, entry, window), Buffers: pitr.Buffers(&pr.env, entry, window.To),
 			Progress: func(p recovery.RecoveryProgress) {
 				pr.RestoreStalls.Record(p)
 				pr.env.Log.Debug().Str("phase", p.Phase).Stringer("lsn", p.LSN).

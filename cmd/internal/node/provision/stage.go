@@ -135,6 +135,7 @@ func (t *stagingAttempt) withTarget(ctx context.Context, run func(context.Contex
 		return err
 	}
 	t.window, t.options.Target, t.options.AtLeast = window, target, pitr.MinRecoveredLSN(target, t.entry, window)
+	t.options.Buffers = pitr.Buffers(&t.stager.pr.env, t.entry, window.To)
 	return explainGap(t.withWAL(ctx, pitr.NeededSegments(ctx, t.repository, t.entry, window, target), run), window)
 }
 
@@ -187,6 +188,7 @@ func (t *stagingAttempt) replay(ctx context.Context) error {
 func (t *stagingAttempt) follow(ctx context.Context) error {
 	b, size := t.task.Branch, t.entry.SegmentSize
 	t.result.Branch = b
+	t.options.Buffers = pitr.Buffers(&t.stager.pr.env, t.entry, b.SwitchPoint)
 	needed := func(segment pg.WALFile) bool {
 		end := segment.StartLSN(size) + pg.LSN(size)
 		return end > t.entry.StopLSN && end <= b.SwitchPoint

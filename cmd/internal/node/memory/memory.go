@@ -1,4 +1,5 @@
-package prewarm
+// Package memory determines how much memory the host and its control groups can spare.
+package memory
 
 import (
 	"errors"
@@ -11,16 +12,13 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// memory is the memory that the page cache can use for the reads of this process.
-type memory struct {
-	// spare is free, or caches pages that are not in active use. The kernel reclaims those first.
-	spare pg.Bytes
-	// total also includes the cached pages that are in active use.
-	total pg.Bytes
+// Available is the memory that the page cache can use for the reads of this process.
+type Available struct {
+	// Spare is free, or caches pages that are not in active use. The kernel reclaims those first.
+	Spare pg.Bytes
+	// Total also includes the cached pages that are in active use.
+	Total pg.Bytes
 }
-
-// capacity returns the size of the largest set to keep in the cache. The remainder is for WAL and for replay.
-func (m memory) capacity() pg.Bytes { return m.total * 9 / 10 }
 
 // controller names the files of a version of the memory controller.
 //
@@ -37,14 +35,15 @@ var controllers = []controller{
 	{name: "memory", limits: []string{"memory.limit_in_bytes"}, usage: "memory.usage_in_bytes", statPrefix: "total_"},
 }
 
-// readMemory returns the least memory that the host and the control groups of this process provide.
-func readMemory(root fs.FS) (memory, error) {
+// Read returns the least memory that the host and the control groups of this process provide. root is the root
+// directory. It returns an error if that has no /proc/meminfo.
+func Read(root fs.FS) (Available, error) {
 	kilobytes := readTable(root, "proc/meminfo")
 	if len(kilobytes) == 0 {
-		return memory{}, errors.New("cannot read /proc/meminfo")
+		return Available{}, errors.New("cannot read /proc/meminfo")
 	}
-	m := memory{spare: (kilobytes["MemFree:"] + kilobytes["Inactive(file):"]) << 10}
-	m.total = m.spare + kilobytes["Active(file):"]<<10
+	m := Available{Spare: (kilobytes["MemFree:"] + kilobytes["Inactive(file):"]) << 10}
+	m.Total = m.Spare + kilobytes["Active(file):"]<<10
 	groups, _ := fs.ReadFile(root, "proc/self/cgroup") // the kernel may have no control groups
 	for line := range strings.Lines(string(groups)) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
@@ -58,7 +57,7 @@ func readMemory(root fs.FS) (memory, error) {
 }
 
 // restrict applies the limits of a group and of its ancestors. In a container, only the root may be visible.
-func (c controller) restrict(m memory, root fs.FS, group string) memory {
+func (c controller) restrict(m Available, root fs.FS, group string) Available {
 	dir := path.Join("sys/fs/cgroup", c.name, group)
 	for _, name := range c.limits {
 		limit, limited := readNumber(root, path.Join(dir, name))
@@ -68,10 +67,10 @@ func (c controller) restrict(m memory, root fs.FS, group string) memory {
 		usage, _ := readNumber(root, path.Join(dir, c.usage))
 		stat := readTable(root, path.Join(dir, "memory.stat"))
 		// Version 1 has nearly the highest integer for no limit, which must not overflow.
-		free := min(max(limit-usage, 0), m.total)
+		free := min(max(limit-usage, 0), m.Total)
 		spare := free + stat[c.statPrefix+"inactive_file"]
-		m.spare = min(m.spare, spare)
-		m.total = min(m.total, spare+stat[c.statPrefix+"active_file"])
+		m.Spare = min(m.Spare, spare)
+		m.Total = min(m.Total, spare+stat[c.statPrefix+"active_file"])
 	}
 	if group == "/" {
 		return m

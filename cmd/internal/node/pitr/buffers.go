@@ -1,0 +1,47 @@
+package pitr
+
+import (
+	"os"
+
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/memory"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// maxBuffers limits shared_buffers, because the replay of each DROP or TRUNCATE may scan all of them.
+const maxBuffers = 16 * pg.GB
+
+// Buffers returns recovery.RecoveryOptions.Buffers for the recovery of a backup that ends at or before a position.
+func Buffers(env *local.Environment, e backup.Entry, end pg.LSN) func() pg.Bytes {
+	return func() pg.Bytes {
+		available, _ := memory.Read(os.DirFS("/")) // zero selects the smallest size
+		replayed := pg.Bytes(max(end, e.StopLSN) - e.StartLSN)
+		return buffersFor(replayed, available.Spare, ownBuffers(env.Record(), env.Node))
+	}
+}
+
+// buffersFor returns the shared_buffers for the replay of an amount of WAL. own is the setting of the server that runs
+// beside the recovery.
+func buffersFor(wal, spare, own pg.Bytes) pg.Bytes {
+	// That server may not have touched its buffers yet, in which case the kernel counts them as free.
+	spare = max(spare-own, 0)
+	// A restore and a job can recover at the same time. The last third is left for sessions and the page cache.
+	affordable := spare / 3
+	// The WAL has an image of most pages that it changes, but that image may be compressed.
+	useful := 2 * wal
+	return min(useful, affordable, maxBuffers)
+}
+
+// ownBuffers returns the shared_buffers that are assigned to a node. It returns zero for PostgreSQL's small default, and
+// in a new cluster, which has no running server.
+func ownBuffers(rec *state.Record, node string) pg.Bytes {
+	if rec.SystemID == 0 {
+		return 0
+	}
+	a := rec.Assignments[node]
+	setting, _ := pg.LookupSetting("shared_buffers", a.Server.Version)
+	size, _ := pg.ParseBytes(setting.Normalize(a.Settings["shared_buffers"]))
+	return size
+}
