@@ -15,13 +15,14 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// blockRecoveryAt makes the restore_command of a node's temporary servers hang when it is called for a WAL segment. It
-// replaces the file of the running ramd with a script.
-func blockRecoveryAt(t *testing.T, c *cluster.Cluster, node, segment string) {
+// blockRecoveryAtEnd makes the restore_command of a node's temporary servers hang at the end of the archive.
+func blockRecoveryAtEnd(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	program := filepath.Join(c.Dir(node), "ramd")
-	script := fmt.Sprintf("#!/bin/sh\ncase \"$*\" in *--strict*%s*) exec sleep 600;; esac\nexec '%s.real' \"$@\"\n",
-		segment, program)
+	script := fmt.Sprintf(`#!/bin/sh
+case "$*" in *--strict*RECOVERYXLOG) '%s.real' "$@" || exec sleep 600; exit;; esac
+exec '%[1]s.real' "$@"
+`, program)
 	if err := os.Rename(program, program+".real"); err != nil {
 		t.Fatal(err)
 	}
@@ -44,9 +45,8 @@ func TestStalledRecoveryIsReportedAndCanceled(t *testing.T) {
 		c.Exec("a", "SELECT pg_switch_wal()::text")
 	}
 	c.Write()
-	segment := c.Query("a", "SELECT pg_walfile_name(pg_current_wal_lsn())")[0]
 	c.ArchiveWAL()
-	blockRecoveryAt(t, c, "a", segment)
+	blockRecoveryAtEnd(t, c, "a")
 
 	// cancelStalled waits for the warning, and runs the command that it names.
 	cancelStalled := func(work string) {
@@ -81,7 +81,7 @@ func TestStalledRecoveryIsReportedAndCanceled(t *testing.T) {
 	})
 }
 
-// suspendVerification starts a verification, which runs no restore_command, and stops its postmaster with a signal. It
+// suspendVerification starts a verification, and stops its postmaster with a signal. It
 // reports false if the recovery had ended by then, or another verification is running.
 func suspendVerification(c *cluster.Cluster, node string) bool {
 	if c.Ctl("backup", "verify", "--detach").Code != 0 {

@@ -71,8 +71,16 @@ func RestoreCommand(ramd, socket, flag string) string {
 // command retries and eventually stops the server. If it reported the file as missing instead, PostgreSQL would assume
 // that it had reached the end of WAL, and would finish recovery before the target. A server stopped this way resumes
 // recovery when it is restarted.
-func RecoveryCommand(ramd, socket string) string {
-	return "exec " + quote(ramd) + " wal fetch --strict --socket " + quote(socket) + ` %f "%p"`
+//
+// cache is the CacheDir of a Fetcher with FetcherConfig.Shared, and may be empty. Moving a segment from there takes a
+// fraction of the time that ramd needs to start and to copy it. A segment with a switchpoint is never there, because
+// only FetchVia stores it for the earlier timeline too.
+func RecoveryCommand(ramd, socket, cache string) string {
+	fetch := "exec " + quote(ramd) + " wal fetch --strict --socket " + quote(socket) + ` %f "%p"`
+	if cache == "" {
+		return fetch
+	}
+	return "mv " + quote(cache) + `/%f "%p" 2>/dev/null || ` + fetch
 }
 
 // quote quotes a path as one shell word and escapes PostgreSQL's % placeholders.

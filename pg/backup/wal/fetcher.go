@@ -2,6 +2,7 @@ package wal
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // ErrNotFound indicates that the repository is available but does not contain the file.
@@ -23,9 +25,14 @@ type FetcherConfig struct {
 	// Open opens the repository. The Fetcher calls it before first use and again after errors, and closes the result.
 	Open func(context.Context) (*backup.Repository, error)
 	// CacheDir is the directory for fetched files, for the Fetcher's exclusive use. NewFetcher creates and empties it.
-	// Its files are readable only by ramd's user.
+	// Its files are readable only by User.
 	CacheDir string
-	Logger   zerolog.Logger
+	// User owns CacheDir. The zero value is ramd's own user.
+	User sysuser.User
+	// Shared is set if the command of RecoveryCommand takes prefetched segments out of CacheDir. User must then be
+	// PostgreSQL's user.
+	Shared bool
+	Logger zerolog.Logger
 }
 
 // Fetcher fetches WAL files from a repository. While Run is running and segments are requested in
@@ -53,21 +60,20 @@ type prefetch struct {
 // created or emptied.
 func NewFetcher(cfg FetcherConfig) (*Fetcher, error) {
 	f := &Fetcher{cfg: cfg, repository: newRepositoryCache(cfg.Open), plans: make(chan plan, 1), prefetches: map[string]*prefetch{}}
-	if err := f.emptyCache(); err != nil {
+	if err := recreateDir(cfg.User, cfg.CacheDir); err != nil {
 		return nil, fmt.Errorf("cache of fetched WAL: %w", err)
 	}
 	return f, nil
 }
 
-func (f *Fetcher) emptyCache() error {
-	if err := os.Mkdir(f.cfg.CacheDir, 0o700); err != nil && !os.IsExist(err) {
+// createTemp creates a file in the cache whose name is not that of a WAL file. The caller must close and remove it.
+func (f *Fetcher) createTemp(name string) (file *os.File, path string, err error) {
+	path = filepath.Join(f.cfg.CacheDir, name+"."+rand.Text())
+	err = f.cfg.User.At(path, func(path string) (err error) {
+		file, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 		return err
-	}
-	entries, err := os.ReadDir(f.cfg.CacheDir)
-	for _, e := range entries {
-		err = errors.Join(err, os.Remove(filepath.Join(f.cfg.CacheDir, e.Name())))
-	}
-	return err
+	})
+	return file, path, err
 }
 
 // Open fetches an archived file, verifies that its content matches its name, and returns it. The returned file is
@@ -82,7 +88,10 @@ func (f *Fetcher) Open(ctx context.Context, name string) (*os.File, error) {
 		return nil, ErrNotFound
 	}
 	if parsed.Kind == pg.WALSegment {
+		f.mu.Lock()
+		f.observeTaken()
 		f.observe(parsed)
+		f.mu.Unlock()
 		if file, err := f.openPrefetched(ctx, name); file != nil || err != nil {
 			return file, err
 		}
@@ -111,21 +120,21 @@ func (f *Fetcher) openPrefetched(ctx context.Context, name string) (*os.File, er
 	delete(f.prefetches, name)
 	f.hits++
 	path := filepath.Join(f.cfg.CacheDir, name)
-	file, err := os.Open(path)
+	file, err := f.cfg.User.OpenRegular(path)
 	if err != nil {
 		return nil, nil
 	}
-	_ = os.Remove(path)
+	_ = f.cfg.User.Remove(path)
 	return file, nil
 }
 
 // openStored fetches a file that was not prefetched.
 func (f *Fetcher) openStored(ctx context.Context, name string, parsed pg.WALFile) (*os.File, error) {
-	file, err := os.CreateTemp(f.cfg.CacheDir, name+".*")
+	file, temp, err := f.createTemp(name)
 	if err != nil {
 		return nil, err
 	}
-	_ = os.Remove(file.Name())
+	_ = f.cfg.User.Remove(temp)
 	if err := f.copyStored(ctx, name, parsed, file); err != nil {
 		file.Close()
 		return nil, err

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -117,6 +119,31 @@ func TestSegmentsArePrefetchedWhenRequestedInOrder(t *testing.T) {
 			t.Errorf("%d of 18 were prefetched", f.hits)
 		}
 	})
+}
+
+func TestARecoveryTakesPrefetchedSegmentsWithoutRamd(t *testing.T) {
+	const count = sharedWindow + 6
+	_, repo := newTestFetcher(t, count)
+	cache := filepath.Join(testenv.TempDir(t), "it's shared")
+	f, err := NewFetcher(FetcherConfig{Open: opener(repo), CacheDir: cache, Shared: true, Logger: zerolog.Nop()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	run(t, f.Run)
+	to := filepath.Join(testenv.TempDir(t), "RECOVERYXLOG")
+	for n := range count {
+		name := segmentFile(n)
+		want := segment(t, name, systemID, uint64(n))
+		if n < 2 { // two requests start the prefetching
+			fetch(t, f, name, want)
+			continue
+		}
+		command := strings.NewReplacer("%f", name, "%p", to).Replace(RecoveryCommand("false", "", cache))
+		waitFor(t, name+" to be prefetched", func() bool { return exec.Command("sh", "-c", command).Run() == nil })
+		if got, err := os.ReadFile(to); err != nil || !bytes.Equal(got, want) {
+			t.Fatalf("%s has the wrong content (%v)", name, err)
+		}
+	}
 }
 
 func TestUnusedPrefetchedSegmentsAreDeleted(t *testing.T) {

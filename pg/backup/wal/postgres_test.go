@@ -262,7 +262,7 @@ func TestRecoveryUsesPrefetchedWAL(t *testing.T) {
 		t.Fatal(err)
 	}
 	copied.account.own(t, copied.data())
-	copied.start(t, "restore_command="+RecoveryCommand(testBinary(t), f.socket), "recovery_target_action=promote")
+	copied.start(t, "restore_command="+RecoveryCommand(testBinary(t), f.socket, ""), "recovery_target_action=promote")
 	waitFor(t, "the end of recovery", func() bool { return copied.sql(t, "SELECT pg_is_in_recovery()::text") == "false" })
 	if n := copied.sql(t, "SELECT count(*)::text FROM t"); n != "25" {
 		t.Errorf("%s rows of 25", n)
@@ -313,7 +313,7 @@ func TestRecoveryCrossesATimelineSwitchWithAPreparedTransaction(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := newDaemon(t, copied, repo, NoRole)
-		copied.start(t, "restore_command="+RecoveryCommand(testBinary(t), f.socket), prepared,
+		copied.start(t, "restore_command="+RecoveryCommand(testBinary(t), f.socket, ""), prepared,
 			"recovery_target_name="+target, "recovery_target_action=promote")
 		waitFor(t, "the end of recovery", func() bool { return copied.sql(t, "SELECT pg_is_in_recovery()::text") == "false" })
 		if got := copied.sql(t, "SELECT gid FROM pg_prepared_xacts"); got != "pending" {
@@ -347,7 +347,7 @@ func TestRecoveryWaitsForAnUnavailableArchive(t *testing.T) {
 		t.Fatal(err)
 	}
 	copied.account.own(t, copied.data())
-	restore := "restore_command=" + RecoveryCommand(testBinary(t), f.socket)
+	restore := "restore_command=" + RecoveryCommand(testBinary(t), f.socket, "")
 	// retries runs act and waits until restore_command reports one more failure that it will retry.
 	retries := func(failure string, act func()) {
 		t.Helper()

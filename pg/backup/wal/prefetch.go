@@ -3,7 +3,7 @@ package wal
 import (
 	"cmp"
 	"context"
-	"os"
+	"errors"
 	"path/filepath"
 	"slices"
 	"time"
@@ -14,6 +14,10 @@ import (
 const (
 	// prefetchWindow is the number of segments to prefetch, and prefetchWorkers the number fetched concurrently.
 	prefetchWindow, prefetchWorkers = 8, 4
+	// sharedWindow and sharedWorkers apply with FetcherConfig.Shared. They hide 100 ms of latency at 300 MB/s.
+	sharedWindow, sharedWorkers = 24, 8
+	// takenInterval is how often a shared cache is checked for the segments that PostgreSQL has taken.
+	takenInterval = 25 * time.Millisecond
 	// maxPrefetchBytes limits the total size of the prefetched segments. At least one segment is always prefetched.
 	maxPrefetchBytes = 128 << 20
 	// idleTimeout is how long prefetched segments are kept after the last request.
@@ -57,15 +61,48 @@ type plan struct {
 	next    []string
 }
 
-// observe records a request and, if requests are sequential, sends a new plan to Run.
+// limits returns the number of segments to prefetch, and the number to fetch concurrently.
+func (f *Fetcher) limits() (window, workers int) {
+	if f.cfg.Shared {
+		return sharedWindow, sharedWorkers
+	}
+	return prefetchWindow, prefetchWorkers
+}
+
+// observeTaken records the segments that have left a shared cache as requests. The caller holds mu.
+func (f *Fetcher) observeTaken() {
+	for f.cfg.Shared && len(f.prefetches) > 0 {
+		name := f.sequence.next(1)[0]
+		p := f.prefetches[name]
+		if p == nil || !p.isDone() {
+			return
+		}
+		if _, err := f.cfg.User.Lstat(filepath.Join(f.cfg.CacheDir, name)); err == nil {
+			return
+		}
+		delete(f.prefetches, name)
+		segment, _ := pg.ParseWALFile(name)
+		f.observe(segment)
+	}
+}
+
+func (p *prefetch) isDone() bool {
+	select {
+	case <-p.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// observe records a request and, if requests are sequential, sends a new plan to Run. The caller holds mu.
 func (f *Fetcher) observe(segment pg.WALFile) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	if !f.sequence.continuedBy(segment, time.Now()) {
 		return
 	}
 	size := f.sequence.segmentSize
-	p := plan{current: pg.SegmentName(segment.Timeline, segment.Number(size), size), next: f.sequence.next(prefetchWindow)}
+	window, _ := f.limits()
+	p := plan{current: pg.SegmentName(segment.Timeline, segment.Number(size), size), next: f.sequence.next(window)}
 	select {
 	case <-f.plans: // discard the pending plan
 	default:
@@ -88,7 +125,11 @@ func (f *Fetcher) Run(ctx context.Context) error {
 	defer f.repository.close()
 	defer f.discardExcept(nil)
 	defer p.awaitAll()
-	tick := time.NewTicker(idleTimeout / 6)
+	interval := idleTimeout / 6
+	if f.cfg.Shared {
+		interval = takenInterval
+	}
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
 		select {
@@ -103,6 +144,9 @@ func (f *Fetcher) Run(ctx context.Context) error {
 				p.queue = nil
 			}
 		case <-tick.C:
+			f.mu.Lock()
+			f.observeTaken()
+			f.mu.Unlock()
 			if f.idle() {
 				p.queue = nil
 				f.discardExcept(nil)
@@ -120,7 +164,8 @@ func (p *prefetcher) awaitAll() {
 
 // startAll assigns queued segments to idle workers.
 func (p *prefetcher) startAll(ctx context.Context) {
-	for len(p.queue) > 0 && p.running < prefetchWorkers {
+	_, workers := p.limits()
+	for len(p.queue) > 0 && p.running < workers {
 		name := p.queue[0]
 		p.queue = p.queue[1:]
 		started := &prefetch{done: make(chan struct{})}
@@ -159,15 +204,21 @@ func (f *Fetcher) writeCache(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	file, err := os.CreateTemp(f.cfg.CacheDir, name+".*")
+	file, temp, err := f.createTemp(name)
 	if err != nil {
 		return err
 	}
-	defer os.Remove(file.Name()) // has no effect after the rename
-	if err := cmp.Or(f.copyStored(ctx, name, parsed, file), file.Close()); err != nil {
+	defer f.cfg.User.Remove(temp) // has no effect after the rename
+	err = f.copyStored(ctx, name, parsed, file)
+	if err == nil && f.cfg.Shared {
+		if header, _ := readHeader(file, parsed, 0); header.timeline != parsed.Timeline {
+			err = errors.New("a segment with a switchpoint must be requested") // see RecoveryCommand
+		}
+	}
+	if err := cmp.Or(err, file.Close()); err != nil {
 		return err
 	}
-	return os.Rename(file.Name(), filepath.Join(f.cfg.CacheDir, name))
+	return f.cfg.User.Rename(temp, filepath.Join(f.cfg.CacheDir, name))
 }
 
 func (f *Fetcher) idle() bool {
@@ -182,14 +233,9 @@ func (f *Fetcher) discardExcept(keep []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for name, p := range f.prefetches {
-		if slices.Contains(keep, name) {
-			continue
-		}
-		select {
-		case <-p.done:
+		if p.isDone() && !slices.Contains(keep, name) {
 			delete(f.prefetches, name)
-			_ = os.Remove(filepath.Join(f.cfg.CacheDir, name))
-		default:
+			_ = f.cfg.User.Remove(filepath.Join(f.cfg.CacheDir, name))
 		}
 	}
 }

@@ -253,7 +253,7 @@ func TestCommandsAreQuotedForPostgreSQLAndTheShell(t *testing.T) {
 	const fetchArgs = "wal fetch --socket DIR/sock%p " + "000000010000000000000001 pg_wal/RECOVERYXLOG"
 	check(RestoreCommand(ramd, socket, ""), fetchArgs, 0)
 	check(RestoreCommand(ramd, socket, flag), fetchArgs, 0)
-	check(RecoveryCommand(ramd, socket), "wal fetch --strict --socket DIR/sock%p 000000010000000000000001 pg_wal/RECOVERYXLOG", 0)
+	check(RecoveryCommand(ramd, socket, "/empty"), "wal fetch --strict --socket DIR/sock%p 000000010000000000000001 pg_wal/RECOVERYXLOG", 0)
 	restoreSwitch := NewRestoreSwitch(sysuser.User{}, flag)
 	for range 2 {
 		if err := restoreSwitch.Disable(); err != nil || !restoreSwitch.Disabled() {

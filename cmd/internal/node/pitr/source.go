@@ -18,8 +18,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/recovery"
 )
 
-// Names of the sources, which can run concurrently. Each has a socket in the run directory, and a cache in ramd's
-// directory.
+// Names of the sources, which can run concurrently. Each has a socket and a cache in the run directory.
 const (
 	RestoreService = "recover"
 	StageService   = "stage"
@@ -28,7 +27,7 @@ const (
 
 // CacheDir returns the directory in which the named Source stores the WAL that it has fetched.
 func CacheDir(env *local.Environment, name string) string {
-	return filepath.Join(env.StateDir, name+"-cache")
+	return filepath.Join(env.RunDir(), name+"-cache")
 }
 
 // Source serves the WAL of any repository to a server that recovers from a backup.
@@ -60,18 +59,19 @@ func NewSource(
 	from := env.Repositories
 	from.System = system
 	socket := filepath.Join(env.RunDir(), name+".sock")
-	fetcher, err := wal.NewFetcher(wal.FetcherConfig{
-		Open:     func(ctx context.Context) (*backup.Repository, error) { return from.Open(ctx, repository) },
-		CacheDir: CacheDir(env, name), Logger: env.Log,
-	})
-	if err != nil {
-		return nil, err
-	}
 	user, err := server.PostgresUser()
 	if err != nil {
 		return nil, err
 	}
-	s := &Source{RestoreCommand: wal.RecoveryCommand(env.Executable(), socket), done: make(chan struct{})}
+	cache := CacheDir(env, name)
+	fetcher, err := wal.NewFetcher(wal.FetcherConfig{
+		Open:     func(ctx context.Context) (*backup.Repository, error) { return from.Open(ctx, repository) },
+		CacheDir: cache, User: user, Shared: true, Logger: env.Log,
+	})
+	if err != nil {
+		return nil, err
+	}
+	s := &Source{RestoreCommand: wal.RecoveryCommand(env.Executable(), socket, cache), done: make(chan struct{})}
 	fetch := func(ctx context.Context, name string) (*os.File, error) {
 		file, err := fetcher.Open(ctx, name)
 		if !errors.Is(err, backup.ErrUnauthenticated) && !errors.Is(err, backup.ErrKey) && !errors.Is(err, backup.ErrDamaged) {
