@@ -39,10 +39,18 @@ type Chain struct {
 	To pg.LSN
 	// LastTransaction is the last commit or abort between the end of the backup and To.
 	LastTransaction TransactionEnd
+
+	read map[storedSegment]segmentSummary // the intact segments
 }
 
-// concurrentReads is the number of segments that VerifyChain reads concurrently.
-const concurrentReads = 4
+// storedSegment identifies one version of a segment's object.
+type storedSegment struct {
+	file string
+	reachableSegment
+}
+
+// VerifyChain reads firstBatch segments concurrently, and doubles that up to maxBatch, which hides the store's latency.
+const firstBatch, maxBatch = 4, 16
 
 // VerifyChain reads the segments of a backup's recovery window up to target. A listing alone cannot show whether an
 // object is truncated or undecryptable, or whether a commit follows a given time.
@@ -52,28 +60,41 @@ const concurrentReads = 4
 func VerifyChain(ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, target Target,
 	limit time.Duration,
 ) (Chain, error) {
+	return Chain{}.Repeat(ctx, r, e, window, target, limit)
+}
+
+// Repeat is like VerifyChain, but does not read the segments of c again if they are listed with the same size and time.
+// c must be a recent result for the same repository, or zero.
+func (c Chain) Repeat(ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, target Target,
+	limit time.Duration,
+) (Chain, error) {
 	started := time.Now()
-	chain := Chain{To: window.From}
+	chain := Chain{To: window.From, read: map[storedSegment]segmentSummary{}}
 	if window.To <= window.From {
 		return chain, nil
 	}
-	known, err := readHistories(ctx, r)
-	if err != nil {
-		return chain, fmt.Errorf("verify the WAL after backup %s: %w", e.ID, err)
+	stored := func(number uint64) storedSegment {
+		return storedSegment{window.listing.file(number), window.listing.segment(number)}
 	}
+	batchSize := uint64(firstBatch)
 	size := uint64(e.SegmentSize)
 	for next, end := uint64(window.From)/size, uint64(window.To)/size; next < end; {
 		if chain.To > window.From && limit > 0 && time.Since(started) > limit {
 			chain.Unread = int(end - next)
 			break
 		}
-		batch := make([]segmentSummary, min(concurrentReads, end-next))
+		batch := make([]segmentSummary, min(batchSize, end-next))
+		batchSize = min(2*batchSize, maxBatch)
 		errs := make([]error, len(batch))
 		var reads sync.WaitGroup
 		for i := range batch {
-			file := segmentOf(known.of(window.Timeline), next+uint64(i), e.SegmentSize)
+			segment := stored(next + uint64(i))
+			if summary, known := c.read[segment]; known {
+				batch[i] = summary
+				continue
+			}
 			scanner := recordScanner{visit: batch[i].add}
-			reads.Go(func() { errs[i] = scanner.read(ctx, r, file, e.SystemID) })
+			reads.Go(func() { errs[i] = scanner.read(ctx, r, segment.file, e.SystemID) })
 		}
 		reads.Wait()
 		for i, s := range batch {
@@ -88,6 +109,7 @@ func VerifyChain(ctx context.Context, r *backup.Repository, e backup.Entry, wind
 			if errs[i] != nil {
 				return chain, fmt.Errorf("verify the WAL after backup %s: %w", e.ID, errs[i])
 			}
+			chain.read[stored(next)] = s
 			next++
 			chain.To = pg.LSN(next * size)
 			if s.lastTransaction.LSN >= window.From {

@@ -104,7 +104,17 @@ func TestVerifyChain(t *testing.T) {
 	if c := verify(time.Nanosecond); c.To != 7<<20 || c.Unread != 3 {
 		t.Errorf("with an expired time limit: %+v", c)
 	}
+	intact := verify(0)
 	truncateObject(t, repo, pg.SegmentName(2, 8, 1<<20), half)
+	if c, err := intact.Repeat(t.Context(), r, e, window, Target{}, 0); err != nil || c.To != intact.To {
+		t.Errorf("with an unchanged listing, a segment was read again: %+v, %v", c, err)
+	}
+	if window, err = FindRecoveryWindow(t.Context(), r, e); err != nil {
+		t.Fatal(err)
+	}
+	if c, err := intact.Repeat(t.Context(), r, e, window, Target{}, 0); err != nil || c.Damage == nil {
+		t.Errorf("a changed object was not read again: %+v, %v", c, err)
+	}
 	if c := verify(0); !errors.Is(c.Damage, backup.ErrDamaged) || c.To != 8<<20 {
 		t.Errorf("with a truncated object: %+v", c)
 	}

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -32,6 +33,33 @@ type RestoreService struct {
 
 	callCheckRestore peer.Func[state.Assignment, string]
 	callSwitchWAL    peer.Func[struct{}, pg.LSN]
+
+	// planned is from the latest dry run, so that the request which follows it need not read the same WAL. It may be nil.
+	planned atomic.Pointer[plannedWAL]
+}
+
+// plannedWAL is the WAL that a dry run has verified.
+type plannedWAL struct {
+	repository string
+	chain      wal.Chain
+	at         time.Time
+}
+
+// plannedWALLifetime is how long a plannedWAL is trusted.
+const plannedWALLifetime = 5 * time.Minute
+
+// verifyWAL calls chosen.verifyWAL with the result of a preceding dry run.
+func (s *RestoreService) verifyWAL(ctx context.Context, chosen *chosenBackup, from namedRepository, r api.RestoreRequest) error {
+	planned := s.planned.Swap(nil)
+	isRecent := planned != nil && time.Since(planned.at) < plannedWALLifetime
+	if isRecent && planned.repository == from.name && !r.DryRun {
+		chosen.chain = planned.chain
+	}
+	err := chosen.verifyWAL(ctx, from.Repository, r.Target)
+	if err == nil && r.DryRun {
+		s.planned.Store(&plannedWAL{repository: from.name, chain: chosen.chain, at: time.Now()})
+	}
+	return err
 }
 
 // Restore implements api.RestoreService. An unreachable target is rejected before anything is changed.
@@ -173,7 +201,7 @@ func (s *RestoreService) prepareSource(
 		err = chosen.checkComplete(r)
 	}
 	if err == nil {
-		err = chosen.verifyWAL(ctx, repository.Repository, r.Target)
+		err = s.verifyWAL(ctx, &chosen, repository, r)
 	}
 	if err != nil {
 		return source, resp, err
@@ -280,6 +308,8 @@ type chosenBackup struct {
 	goal     wal.Target
 	// reached is set if verifyWAL has found the target in the archive.
 	reached bool
+	// chain is the WAL that has been read.
+	chain wal.Chain
 }
 
 // checkComplete returns an error if objects that a restore needs are known to be missing. An extraction does not need
@@ -329,11 +359,13 @@ func (c *chosenBackup) verifyWAL(ctx context.Context, repository *backup.Reposit
 	if c.archived.Timeline == 0 {
 		return nil
 	}
-	chain, err := wal.VerifyChain(ctx, repository, c.entry, c.archived, c.goal, walReadLimit)
+	chain, err := c.chain.Repeat(ctx, repository, c.entry, c.archived, c.goal, walReadLimit)
 	if err != nil {
 		return unavailable(err)
 	}
-	if c.reached = chain.Reached; chain.Unread > 0 {
+	c.chain = chain
+	c.reached = chain.Reached
+	if chain.Unread > 0 {
 		c.warnings = append(c.warnings, unverifiedWarning(chain))
 	}
 	if reason := chainProblem(target, chain, c.window.UntilNow, c.timeline != 0); reason != "" {
