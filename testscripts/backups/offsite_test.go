@@ -57,6 +57,12 @@ func TestTheSecondRepositoryReplacesTheFirst(t *testing.T) {
 		})
 	}
 
+	c.Part("a verification replays its WAL", func(t *testing.T) {
+		end := c.RunJob("verify", "--repository", "offsite").Result.LSN
+		if got := c.Query("a", "SELECT pg_walfile_name($1::text::pg_lsn)", end.String())[0]; got < segments[2] {
+			t.Errorf("it ended in %s, before %s", got, segments[2])
+		}
+	})
 	t.Run("a rebuild does not begin empty", func(t *testing.T) {
 		rebuilt := cluster.New(t, withEmptyMain("main").String())
 		rebuilt.Start("a")
@@ -79,10 +85,17 @@ func TestTheSecondRepositoryReplacesTheFirst(t *testing.T) {
 			rebuilt.Until("all three have acted", func() bool { return len(outside.effects()) == 3 })
 		})
 	})
+	// This copy is made while the WAL is complete, and claims the repository last.
+	outside := newOutside(t)
+	heir := newEmptyCluster(t, outside.addTo(withEmptyMain("offsite")))
 	c.Part("a gap in it is reported", func(t *testing.T) {
 		removeFromRepository(t, object(segments[1]))
-		c.CtlOK("backup", "keep", id, "--repository", "offsite", "--until", "2999-01-01") // any job causes another check
+		c.CtlFails([]string{id + " is intact", "lacks WAL file " + segments[1]}, "backup", "verify", "--repository", "offsite")
 		awaitUnhealthy(c, "could not be rebuilt from repository offsite", segments[1])
+	})
+	heir.Part("the claim of the repository ends the isolation too", func(*testing.T) {
+		heir.CtlOK("backup", "claim", "--repository", "offsite", "--auto-approve")
+		heir.Until("the cluster acts on the outside", func() bool { return len(outside.effects()) > 0 })
 	})
 }
 

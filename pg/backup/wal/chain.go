@@ -39,8 +39,11 @@ type Chain struct {
 	To pg.LSN
 	// LastTransaction is the last commit or abort between the end of the backup and To.
 	LastTransaction TransactionEnd
+	// BeforeTablespace is like LastTransaction, but precedes the first segment with a CREATE TABLESPACE.
+	BeforeTablespace TransactionEnd
 
-	read map[storedSegment]segmentSummary // the intact segments
+	read              map[storedSegment]segmentSummary // the intact segments
+	createsTablespace bool
 }
 
 // storedSegment identifies one version of a segment's object.
@@ -112,15 +115,24 @@ func (c Chain) Repeat(ctx context.Context, r *backup.Repository, e backup.Entry,
 			chain.read[stored(next)] = s
 			next++
 			chain.To = pg.LSN(next * size)
-			if s.lastTransaction.LSN >= window.From {
-				chain.LastTransaction = s.lastTransaction
-			}
+			chain.addTransactions(s, window.From)
 			if chain.Reached = s.reaches(target); chain.Reached {
 				return chain, nil
 			}
 		}
 	}
 	return chain, nil
+}
+
+// addTransactions adds those of the next segment. from is the end of the backup.
+func (c *Chain) addTransactions(s segmentSummary, from pg.LSN) {
+	if s.lastTransaction.LSN >= from {
+		c.LastTransaction = s.lastTransaction
+	}
+	c.createsTablespace = c.createsTablespace || s.createsTablespace
+	if !c.createsTablespace {
+		c.BeforeTablespace = c.LastTransaction
+	}
 }
 
 // isDamage reports whether err is a problem with the object itself rather than with access to the repository.

@@ -59,11 +59,13 @@ type segmentSummary struct {
 	lastRecord      pg.LSN // start of the last record
 	lastTransaction TransactionEnd
 	// latest is the latest transaction timestamp. Timestamps are not strictly in record order.
-	latest time.Time
+	latest            time.Time
+	createsTablespace bool
 }
 
 func (s *segmentSummary) add(rec record) {
 	s.lastRecord = rec.start
+	s.createsTablespace = s.createsTablespace || rec.effect == createsTablespace
 	if rec.effect == endsTransaction {
 		s.lastTransaction = TransactionEnd{LSN: rec.start, Time: rec.time}
 		if rec.time.After(s.latest) {

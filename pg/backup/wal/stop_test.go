@@ -128,6 +128,11 @@ func TestRecoveryStopsBeforeChangesThatDoNotRollBack(t *testing.T) {
 	}
 
 	create := cases[len(cases)-1]
+	chain, err := VerifyChain(t.Context(), r, e, window, Target{}, 0)
+	if err != nil || chain.BeforeTablespace.LSN >= create.target.lsn || chain.LastTransaction.LSN < create.target.lsn {
+		t.Errorf("the transactions before the tablespace end at %s, and all at %s (%v); it is created after %s",
+			chain.BeforeTablespace.LSN, chain.LastTransaction.LSN, err, create.target.lsn)
+	}
 	for target, want := range map[Target]bool{
 		{Time: create.target.time}: false, {LSN: create.target.lsn}: false,
 		{Time: create.end.time}: true, {LSN: create.end.lsn}: true, {}: true,

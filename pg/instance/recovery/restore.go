@@ -242,12 +242,16 @@ func (r *Recoverer) fetch(ctx context.Context, dir string, fetch FetchFunc, want
 
 // tablespaceDenied matches PostgreSQL's message when datadir.AllowTablespaces has forbidden
 // new tablespaces.
-var tablespaceDenied = regexp.MustCompile(`could not (?:create|remove) symbolic link "pg_tblspc/`)
+var tablespaceDenied = regexp.MustCompile(`could not (?:create|remove) (?:symbolic link|directory) "pg_tblspc/\d+"`)
+
+// ErrNewTablespace is returned if a recovery would have to replay CREATE TABLESPACE where that is unsafe.
+var ErrNewTablespace = errors.New("a tablespace was created after the backup began")
 
 func (r *Recoverer) explainTablespaces(err error, dir string) error {
 	if !tablespaceDenied.MatchString(err.Error()) {
 		return err
 	}
-	return fmt.Errorf("%w; a tablespace was created after the backup began, and another data directory beside %s may use its location; "+
-		"choose an earlier target or a later backup, or restore the backup as a new cluster on other hosts", err, filepath.Dir(dir))
+	return fmt.Errorf("%w; %w, and another data directory beside %s may use its location; "+
+		"choose an earlier target or a later backup, or restore the backup as a new cluster on other hosts",
+		err, ErrNewTablespace, filepath.Dir(dir))
 }

@@ -99,7 +99,7 @@ func (r Runner) prepareRecovery(
 		return nil, fmt.Errorf("the archive ends at LSN %s, and the primary has not archived the rest; "+
 			"see ramctrl status, or choose an earlier target", window.To)
 	}
-	source, err := pitr.NewSource(ctx, &r.env, r.server, pitr.ExtractService, from.Repository, repository.SystemID(),
+	source, err := pitr.NewSource(ctx, &r.env, r.server, pitr.ScratchService, from.Repository, repository.SystemID(),
 		pitr.NeededSegments(ctx, repository, entry, window, target))
 	if err != nil {
 		return nil, err

@@ -96,7 +96,7 @@ func (s *Scratch) removeFiles(ctx context.Context, inst *instance.Instance) erro
 	removed, err := inst.Recovery.RemoveAbandonedScratch(ctx)
 	if removed {
 		s.env.Log.Info().Msg("removed the scratch directory of an interrupted verification or extraction")
-		err = inst.SystemUser().RemoveAll(pitr.CacheDir(&s.env, pitr.ExtractService))
+		err = inst.SystemUser().RemoveAll(pitr.CacheDir(&s.env, pitr.ScratchService))
 	}
 	user := inst.SystemUser()
 	dumps, _ := user.PathsWithPrefix(inst.Data.Path + dumpInfix) // the parent may not exist yet

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/basebackup"
-	"github.com/ramhq/ram/cmd/internal/node/pitr"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -41,7 +40,8 @@ func (r Runner) verify(ctx context.Context, job state.Job, progress jobProgress)
 		return r.checkStored(ctx, repository, entry, progress)
 	}
 	started := time.Now()
-	checked, err := r.testRestore(ctx, repository, entry, progress)
+	test := restoreTest{Runner: r, repository: repository, name: job.Repository, entry: entry, progress: progress}
+	checked, err := test.run(ctx)
 	var fault backup.Fault
 	indexDamage := errors.Is(err, recovery.ErrCorrupt) && !errors.Is(err, recovery.ErrPageChecksums)
 	if checked.LSN != 0 && indexDamage { // found by the check that follows the recovery
@@ -74,6 +74,10 @@ func (r Runner) verify(ctx context.Context, job state.Job, progress jobProgress)
 	}, err)
 	if fault == backup.FaultDatabase {
 		err = fmt.Errorf("%w. The backup can be restored; %s", err, state.RepairDatabase)
+	}
+	if err == nil && test.walErr != nil {
+		err = fmt.Errorf("backup %s is intact, but its recovery with the archived WAL fails: %w; a new backup does not "+
+			"need that WAL", entry.ID, test.walErr)
 	}
 	return result, err
 }
@@ -119,23 +123,6 @@ func (r Runner) checkStored(
 		return result, err
 	}
 	return r.saveVerification(ctx, repository, result, backup.Verification{Took: time.Since(started)}, err)
-}
-
-func (r Runner) testRestore(
-	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
-) (recovery.Checked, error) {
-	inst, release, err := r.server.InstanceOfVersion(ctx, entry.Version)
-	if err != nil {
-		return recovery.Checked{}, fmt.Errorf("backup %s is of PostgreSQL %d: %w; or choose another node with --node, "+
-			"or check only the stored files with --quick", entry.ID, entry.Version, err)
-	}
-	defer release()
-	return inst.Recovery.Verify(ctx, recovery.VerifyOptions{
-		SystemID: entry.SystemID,
-		Fetch: pitr.FetchBackup(r.env, inst, repository, entry, scratchTablespaces, "",
-			progress.in("restoring")),
-		RecoveryOptions: recovery.RecoveryOptions{Progress: r.ofRecovery(progress)},
-	})
 }
 
 // saveVerification stores the result of a verification with the backup. fault is nil if the backup is valid. If the

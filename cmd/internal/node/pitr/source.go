@@ -22,7 +22,7 @@ import (
 const (
 	RestoreService = "recover"
 	StageService   = "stage"
-	ExtractService = "extract"
+	ScratchService = "scratch" // verifications and extractions
 )
 
 // CacheDir returns the directory in which the named Source stores the WAL that it has fetched.

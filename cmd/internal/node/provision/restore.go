@@ -386,11 +386,11 @@ func (pr *Provisioner) checkRestore(ctx context.Context, a state.Assignment) err
 	return pr.checkTablespaces(ctx, repository, entry, *a.Restore())
 }
 
-// checkSpace returns errNoSpace if a backup does not fit beside the data directory dir.
+// checkSpace returns disks.ErrNearlyFull if a backup does not fit beside the data directory dir.
 func checkSpace(entry backup.Entry, dir string) error {
 	if needed, free := restore.DataDirSize(entry), disks.SpareSpace(dir); needed > free {
 		return fmt.Errorf("backup %s needs %s beside the present data in %s, and %s are available: %w",
-			entry.ID, needed.Human(), dir, free.Human(), errNoSpace)
+			entry.ID, needed.Human(), dir, free.Human(), disks.ErrNearlyFull)
 	}
 	return nil
 }

@@ -3,7 +3,6 @@ package provision
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"runtime/debug"
 	"sync"
@@ -53,10 +52,7 @@ func NewStager(pr *Provisioner, c StagerConfig) *Stager { return &Stager{pr: pr,
 const (
 	maxStagingAttempts = 3
 	stagingRetryDelay  = 2 * time.Second
-	spaceCheckInterval = 200 * time.Millisecond
 )
-
-var errNoSpace = errors.New("free some space")
 
 // Run carries out the node's staging tasks and discards unused copies until ctx is done. It always returns nil.
 func (s *Stager) Run(ctx context.Context) error {
@@ -136,7 +132,7 @@ func (s *Stager) carryOut(ctx context.Context, task state.StagingTask) {
 			return
 		}
 		log.Warn().Err(err).Int("attempt", attempt).Msg("could not stage a restore")
-		if attempt == maxStagingAttempts || errors.Is(err, recovery.ErrTarget) || errors.Is(err, errNoSpace) {
+		if attempt == maxStagingAttempts || errors.Is(err, recovery.ErrTarget) || errors.Is(err, disks.ErrNearlyFull) {
 			s.fail(task, err)
 			return
 		}
@@ -172,23 +168,9 @@ func (s *Stager) attempt(ctx context.Context, task state.StagingTask) error {
 	if err != nil || inst.Recovery.Staged().IsAhead(task.ID.Operation, task.ID.Version) {
 		return err // if there is no error, the local cluster state is outdated
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	var watcher sync.WaitGroup
-	defer watcher.Wait()
-	defer cancel(nil)
-	watcher.Go(func() {
-		for clock.Sleep(ctx, spaceCheckInterval) {
-			for _, dir := range inst.Data.Restore.Locations() {
-				if disks.SpareSpace(dir) == 0 {
-					cancel(fmt.Errorf("the disk of %s is nearly full: %w", dir, errNoSpace))
-				}
-			}
-		}
+	return disks.WhileSpare(ctx, inst.Data.Restore.Locations, func(ctx context.Context) error {
+		return s.stage(ctx, inst, task)
 	})
-	if err = s.stage(ctx, inst, task); err != nil && ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	return err
 }
 
 func (s *Stager) publish(r state.StagingReport) {

@@ -1,0 +1,125 @@
+package jobs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/disks"
+	"github.com/ramhq/ram/cmd/internal/node/pitr"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/recovery"
+)
+
+// maxReplay limits the archived WAL that a verification replays.
+const maxReplay = pg.GB
+
+// restoreTest restores one backup in the scratch directory.
+type restoreTest struct {
+	Runner
+	repository *backup.Repository
+	name       string // of the repository
+	entry      backup.Entry
+	progress   jobProgress
+
+	// walErr is the reason why the backup cannot be recovered to the end of the archive. It is no fault of the backup.
+	walErr error
+	// began has the start of each recovery phase in the latest attempt.
+	began map[string]time.Time
+}
+
+// run recovers the backup as a restore would, with the first part of the archived WAL, and checks the result. If that
+// fails, it tests the backup alone, so that the returned error is never caused by the archive.
+func (t *restoreTest) run(ctx context.Context) (recovery.Checked, error) {
+	inst, release, err := t.server.InstanceOfVersion(ctx, t.entry.Version)
+	if err != nil {
+		return recovery.Checked{}, fmt.Errorf("backup %s is of PostgreSQL %d: %w; or choose another node with --node, "+
+			"or check only the stored files with --quick", t.entry.ID, t.entry.Version, err)
+	}
+	defer release()
+	var target recovery.Target
+	target, t.walErr = t.findTarget(ctx)
+	if target.LSN == 0 {
+		return t.attempt(ctx, inst, recovery.RecoveryOptions{})
+	}
+
+	checked, err := t.attemptWithWAL(ctx, inst, target)
+	fetchFailed := !t.began[recovery.PhaseFetch].IsZero() && t.began[recovery.PhaseRecover].IsZero()
+	lacksSpace := errors.Is(err, disks.ErrNearlyFull)
+	if err == nil || ctx.Err() != nil || fetchFailed && !lacksSpace {
+		return checked, err
+	}
+	replayErr := err
+	t.env.Log.Info().Err(replayErr).Msg("verifying the backup again without the archived WAL")
+	checked, err = t.attempt(ctx, inst, recovery.RecoveryOptions{})
+	limitOfThisHost := errors.Is(replayErr, recovery.ErrNewTablespace) || lacksSpace
+	if err == nil && !limitOfThisHost {
+		t.walErr = replayErr
+	}
+	return checked, err
+}
+
+// findTarget returns the last transaction to replay from the archive, or the zero Target for none. The error describes
+// WAL that is missing or unreadable; the target precedes that WAL.
+func (t *restoreTest) findTarget(ctx context.Context) (recovery.Target, error) {
+	e := t.entry
+	if e.Retention.Standalone || e.CheckUsable() != nil {
+		return recovery.Target{}, nil
+	}
+	window, err := wal.FindRecoveryWindow(ctx, t.repository, e)
+	if err == nil {
+		window, err = wal.AwaitUploads(ctx, t.repository, e, window, "")
+	}
+	if err != nil {
+		return recovery.Target{}, err
+	}
+	chain, err := wal.VerifyChain(ctx, t.repository, e, window, wal.Target{LSN: e.StopLSN + pg.LSN(maxReplay)}, 0)
+	// The node's own server uses the location of a new tablespace.
+	target := recovery.Target{
+		Kind: recovery.TargetLSN, LSN: chain.BeforeTablespace.LSN, Inclusive: true, Timeline: window.Timeline,
+	}
+	return target, cmp.Or(err, chain.Damage, chain.KeyError, window.CheckGaps(""))
+}
+
+func (t *restoreTest) attemptWithWAL(
+	ctx context.Context, inst *instance.Instance, target recovery.Target,
+) (checked recovery.Checked, err error) {
+	needed := func(segment pg.WALFile) bool {
+		start := segment.StartLSN(t.entry.SegmentSize)
+		return start+pg.LSN(t.entry.SegmentSize) > t.entry.StopLSN && start <= target.LSN
+	}
+	source, err := pitr.NewSource(ctx, &t.env, t.server, pitr.ScratchService, t.name, t.repository.SystemID(), needed)
+	if err != nil {
+		return checked, err
+	}
+	defer source.Close()
+	// The node was chosen for the size of the backup, but a little WAL can copy a whole database.
+	scratch := func() []string { return []string{filepath.Dir(inst.DataDir())} }
+	err = disks.WhileSpare(ctx, scratch, func(ctx context.Context) (err error) {
+		checked, err = t.attempt(ctx, inst, recovery.RecoveryOptions{Target: target, RestoreCommand: source.RestoreCommand})
+		return err
+	})
+	return checked, source.Explain(err)
+}
+
+func (t *restoreTest) attempt(ctx context.Context, inst *instance.Instance, o recovery.RecoveryOptions) (recovery.Checked, error) {
+	t.began = map[string]time.Time{}
+	report := t.ofRecovery(t.progress)
+	o.Progress = func(p recovery.RecoveryProgress) {
+		if t.began[p.Phase].IsZero() {
+			t.began[p.Phase] = time.Now()
+		}
+		report(p)
+	}
+	o.Buffers = pitr.Buffers(&t.env, t.entry, o.Target.LSN)
+	return inst.Recovery.Verify(ctx, recovery.VerifyOptions{
+		SystemID: t.entry.SystemID, RecoveryOptions: o,
+		Fetch: pitr.FetchBackup(t.env, inst, t.repository, t.entry, scratchTablespaces, "", t.progress.in("restoring")),
+	})
+}
