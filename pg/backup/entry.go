@@ -122,6 +122,10 @@ type Verification struct {
 	Pages            int64  `json:"pages"`             // pages with a valid checksum
 	Indexes          int64  `json:"indexes"`           // indexes that passed amcheck
 	AmcheckDatabases int    `json:"amcheck_databases"` // databases with the amcheck extension
+	// FetchTime is the time in which the files were restored, and ReplayTime that of the recovery from Entry.StartLSN to
+	// RestoredLSN. Both are in nanoseconds, and zero if they are unknown.
+	FetchTime  time.Duration `json:"fetch_time,omitempty"`
+	ReplayTime time.Duration `json:"replay_time,omitempty"`
 	// Fault is the cause of the failure. It is empty if OK is set, or if the cause is unknown.
 	Fault Fault `json:"fault,omitempty"`
 }

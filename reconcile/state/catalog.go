@@ -101,6 +101,9 @@ type CatalogBackup struct {
 	Standalone bool `json:"standalone,omitempty"`
 	// VerifiedAt is when the backup was last restored successfully as a test; zero for never.
 	VerifiedAt time.Time `json:"verified_at,omitzero"`
+	// FetchRate and ReplayRate are the bytes of files and of WAL that this test restored per second; zero if unknown.
+	FetchRate  pg.Bytes `json:"fetch_rate,omitempty"`
+	ReplayRate pg.Bytes `json:"replay_rate,omitempty"`
 	// Invalid is why the backup cannot be restored; empty if no reason is known.
 	Invalid string `json:"invalid,omitempty"`
 	// UnsupportedFormat is set if this version of ram cannot read the backup's format. Such a backup never expires.

@@ -16,6 +16,8 @@ type BackupStatus struct {
 	Last         *state.CatalogBackup `json:"last,omitempty"`
 	LastVerified time.Time            `json:"last_verified,omitzero"`
 	Count        int                  `json:"count"`
+	// RecoveryTime estimates the duration of a restore to the present; zero until a backup has been verified.
+	RecoveryTime time.Duration `json:"recovery_time_ns,omitempty"`
 	// Next lists the next run of each schedule, in the order of the spec.
 	Next []Upcoming `json:"next,omitempty"`
 	// Running lists the jobs in progress, oldest first.
@@ -74,6 +76,7 @@ func backupStatus(rec *state.Record, obs state.Observed, conditions health.List)
 			s.Coverage.Missing = "the backups or the archive have a problem: see ramctrl health"
 		}
 	}
+	s.RecoveryTime = backups.RecoveryTimeToPresent(rec, obs)
 	s.Next = upcoming(rec, obs.Now)
 	scheduled := func(o state.Operation) bool {
 		j := o.Job

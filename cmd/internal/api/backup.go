@@ -213,6 +213,8 @@ type RestoreResponse struct {
 	Target    state.RecoveryTarget `json:"target,omitzero"`
 	Range     *RecoveryRange       `json:"range,omitempty"`
 	Node      string               `json:"node"`
+	// RecoveryTime estimates the duration of a new restore. It is zero until a backup in the repository is verified.
+	RecoveryTime time.Duration `json:"recovery_time_ns,omitempty"`
 	// Steps describes the steps in order.
 	Steps []string `json:"steps"`
 	// DataLoss describes the data that the restore discards.

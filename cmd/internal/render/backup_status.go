@@ -26,6 +26,9 @@ func statusBackupLines(s *status.BackupStatus, style Style) (lines []namedLine) 
 	if s.Last != nil {
 		line("verified", lastVerified(s, style))
 	}
+	if s.RecoveryTime > 0 {
+		line("recovery", estimated(s.RecoveryTime)+" to the present")
+	}
 	if text := archiveBacklog(s.Archive); text != "" {
 		line("archive", style.Notice(text))
 	}

@@ -3,8 +3,10 @@ package render
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/spec"
 )
 
 // Restore formats the plan of a cluster restore, including the data that would be lost.
@@ -20,6 +22,9 @@ func Restore(cluster string, r api.RestoreResponse, style Style) string {
 		line(l.name, l.text)
 	}
 	line("primary", r.Node)
+	if r.RecoveryTime > 0 {
+		line("duration", estimated(r.RecoveryTime))
+	}
 	out.WriteString("\nSteps:\n")
 	for i, step := range r.Steps {
 		fmt.Fprintf(&out, "  %d. %s\n", i+1, oneLine(step))
@@ -31,4 +36,12 @@ func Restore(cluster string, r api.RestoreResponse, style Style) string {
 		fmt.Fprintf(&out, "\n%s\n  ! %s\n", style.Bad("THIS DATA IS LOST:"), oneLine(r.DataLoss))
 	}
 	return out.String()
+}
+
+// estimated formats an estimate of the recovery time.
+func estimated(d time.Duration) string {
+	if d > 5*time.Minute {
+		d = d.Round(time.Minute)
+	}
+	return "about " + spec.Duration(d).String()
 }

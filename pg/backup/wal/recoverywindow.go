@@ -59,6 +59,16 @@ func (w RecoveryWindow) StoredUpTo(target Target) (size int64) {
 	return size
 }
 
+// EndOf estimates the position at which a recovery to target ends, in the same way as StoredUpTo.
+func (w RecoveryWindow) EndOf(target Target) pg.LSN {
+	for number := w.first; number < w.end; number++ {
+		if s := w.listing.segment(number); s.reaches(target) {
+			return s.end
+		}
+	}
+	return w.To
+}
+
 // StoredSince returns the window without the leading segments that were stored before t.
 func (w RecoveryWindow) StoredSince(t time.Time) RecoveryWindow {
 	for w.first < w.end && w.listing.segment(w.first).at.Before(t) {

@@ -123,3 +123,13 @@ func (t *restoreTest) attempt(ctx context.Context, inst *instance.Instance, o re
 		Fetch: pitr.FetchBackup(t.env, inst, t.repository, t.entry, scratchTablespaces, "", t.progress.in("restoring")),
 	})
 }
+
+// times returns backup.Verification.FetchTime and ReplayTime of the latest attempt.
+func (t *restoreTest) times() (fetch, replay time.Duration) {
+	fetched := t.began[recovery.PhaseRecover]
+	replayed := cmp.Or(t.began[recovery.PhasePages], t.began[recovery.PhaseIndexes])
+	if replayed.IsZero() {
+		return 0, 0
+	}
+	return fetched.Sub(t.began[recovery.PhaseFetch]), replayed.Sub(fetched)
+}

@@ -87,10 +87,25 @@ func CatalogEntry(e backup.Entry, history wal.ClusterHistory) state.CatalogBacku
 		SystemID: e.SystemID, Major: e.Version, KeepUntil: e.Retention.KeepUntil, Standalone: e.Retention.Standalone,
 		Added: pg.Bytes(e.Added), Method: string(e.Method), UnsupportedFormat: e.UnsupportedFormat,
 	}
-	if e.Verification != nil && e.Verification.OK {
-		c.VerifiedAt = e.Verification.At
+	if v := e.Verification; v != nil && v.OK {
+		c.VerifiedAt = v.At
+		c.FetchRate = perSecond(c.Size, v.FetchTime)
+		if v.RestoredLSN >= e.StartLSN+minMeasuredWAL {
+			c.ReplayRate = perSecond(pg.Bytes(v.RestoredLSN-e.StartLSN), v.ReplayTime)
+		}
 	}
 	return c
+}
+
+// minMeasuredWAL is the number of bytes below which the time of a recovery is mostly that of the server's start.
+const minMeasuredWAL = 64 << 20
+
+// perSecond returns zero if the time is unknown.
+func perSecond(size pg.Bytes, took time.Duration) pg.Bytes {
+	if took <= 0 {
+		return 0
+	}
+	return pg.Bytes(float64(size) / took.Seconds())
 }
 
 // HistoryOf returns the cluster's timeline history as stored in a repository. If the history cannot be read, it returns

@@ -172,6 +172,10 @@ func addBackups(set Set, b status.BackupStatus) {
 	set.Gauge("ramd_backup_last_timestamp_seconds", "Unix time of the latest backup; 0 if there is none.", float64(last.Unix()))
 	set.Gauge("ramd_backup_last_verification_timestamp_seconds", "Unix time of the latest test restore; 0 if there is none.",
 		float64(verified.Unix()))
+	if b.RecoveryTime > 0 {
+		set.Gauge("ramd_backup_recovery_estimate_seconds", "The estimated duration of a restore to the present.",
+			b.RecoveryTime.Seconds())
+	}
 	set.Gauge("ramd_backups", "Backups in all repositories.", float64(b.Count))
 	set.Flag("ramd_backup_failed", "1 if the latest scheduled backup or verification has failed.", b.Failed != nil)
 	set.Flag("ramd_backup_incomplete", "1 if the cluster could not be rebuilt from its repository.",

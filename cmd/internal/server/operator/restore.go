@@ -18,6 +18,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -108,6 +109,7 @@ func (s *RestoreService) MoveRestore(ctx context.Context, r api.MoveRestoreReque
 	if err != nil {
 		return resp, err
 	}
+	resp.RecoveryTime = 0 // the backup is already staged
 	change, err := restore.Move(s.store.Record(), source, by)
 	if err != nil {
 		return resp, conflict(err)
@@ -218,9 +220,11 @@ func (s *RestoreService) prepareSource(
 	} else if r.Target == (state.RecoveryTarget{}) && chosen.needsLatestWAL(r.Target) && archivesTo(rec, repository.name) {
 		source.ArchivedUpTo = chosen.window.From // a primary may be back before the restore is committed
 	}
+	info := s.catalog.backupInfo(repository.name, chosen.entry, wal.ClusterHistory{})
 	return source, api.RestoreResponse{
-		Backup: s.catalog.backupInfo(repository.name, chosen.entry, wal.ClusterHistory{}), Target: r.Target,
-		Range: chosen.window, Warnings: append(chosen.warnings, warnings...), DataLoss: chosen.dataLoss(r.Target),
+		Backup: info, Target: r.Target,
+		RecoveryTime: backups.RecoveryTime(rec.Catalogs[repository.name], info.CatalogBackup, chosen.archived.EndOf(chosen.goal)),
+		Range:        chosen.window, Warnings: append(chosen.warnings, warnings...), DataLoss: chosen.dataLoss(r.Target),
 	}, nil
 }
 
