@@ -241,7 +241,8 @@ bench: prerequisites ## benchmarks, including clusters; results in bin/bench.txt
 .PHONY: compare
 compare: build ## measure ram, Patroni and pgBackRest, and write tables and charts (root); see BENCHMARKS.md
 	@.ci/prerequisites.sh --compare
-	@TMPDIR=$${TMPDIR:-/var/tmp} RAM_TEST_PROGRAMS='$(CURDIR)/bin' RAM_TEST_DRIVERS=$$(.ci/drivers.sh || true) \
+	@peers=$$(.ci/peers.sh) && PATH=$$peers:$$PATH \
+	  TMPDIR=$${TMPDIR:-/var/tmp} RAM_TEST_PROGRAMS='$(CURDIR)/bin' RAM_TEST_DRIVERS=$$(.ci/drivers.sh || true) \
 	  $(RUNTESTS) -strict -verbose -- -count=1 -vet=off -timeout 0 -run '^TestCompare$$' ./testscripts/compare -args \
 	  -out '$(abspath $(OUT))' -rows '$(value ROWS)' -contenders '$(value CONTENDERS)' -runs $(RUNS) \
 	  -scale $(SCALE) -backup-scale $(BACKUP_SCALE) -busy-scale $(BUSY_SCALE) -duration $(DURATION) \

@@ -26,3 +26,14 @@ download_packages() {
   )
   apt-get -q "${options[@]}" update && apt-get -q -y "${options[@]}" install --download-only "$@"
 }
+
+# relink PATCHELF ROOT PROGRAM OUTPUT: writes a copy of a program that uses the libraries which are unpacked in ROOT.
+# PATCHELF is the directory of that unpacked package. With a wrapper script instead, /proc/PID/exe would be the dynamic
+# loader.
+relink() {
+  local patchelf=$1/usr/bin/patchelf libc loader
+  libc=$(find "$2" -name libc.so.6)
+  loader=$("$patchelf" --print-interpreter "$3")
+  # Unlike the default RUNPATH, an RPATH also applies to the dependencies of the libraries.
+  "$patchelf" --set-interpreter "${libc%/*}/${loader##*/}" --force-rpath --set-rpath "${libc%/*}" --output "$4" "$3"
+}

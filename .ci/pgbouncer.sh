@@ -11,11 +11,9 @@ umask 022
 source "$(dirname "${BASH_SOURCE[0]}")/provide.sh" pgbouncer
 source "$(dirname "${BASH_SOURCE[0]}")/debian.sh"
 
-# from_unstable DIRECTORY: unpacks PgBouncer and its libraries, and links it to them. With a wrapper script instead,
-# /proc/PID/exe would be the dynamic loader.
+# from_unstable DIRECTORY: unpacks PgBouncer and its libraries, and links it to them.
 from_unstable() {
-  local apt=$1/apt root=$1/root package libc loader
-  local patchelf=$apt/patchelf/usr/bin/patchelf
+  local apt=$1/apt root=$1/root package
   mkdir -p "$apt" "$1/bin"
   echo "deb $(find_mirror) sid main" >"$apt/sources.list"
   download_packages "$apt" pgbouncer || return
@@ -23,11 +21,7 @@ from_unstable() {
   for package in "$apt"/archives/{pgbouncer_,lib,zlib}*.deb; do
     dpkg-deb --extract "$package" "$root" || return
   done
-  libc=$(find "$root" -name libc.so.6)
-  loader=$("$patchelf" --print-interpreter "$root/usr/sbin/pgbouncer")
-  # Unlike the default RUNPATH, an RPATH also applies to the dependencies of the libraries.
-  "$patchelf" --set-interpreter "${libc%/*}/${loader##*/}" --force-rpath --set-rpath "${libc%/*}" \
-    --output "$1/bin/pgbouncer" "$root/usr/sbin/pgbouncer" || return
+  relink "$apt/patchelf" "$root" "$root/usr/sbin/pgbouncer" "$1/bin/pgbouncer" || return
   rm -r "$apt"
   "$1/bin/pgbouncer" --version
 }

@@ -22,7 +22,7 @@ if [[ ${1:-} == --integration ]]; then
   )
 elif [[ ${1:-} == --compare ]]; then
   others=(
-    [patroni]=patroni [etcd]=etcd-server [pgbackrest]=pgbackrest [keepalived]=keepalived [curl]=curl
+    [etcd]=etcd-server [keepalived]=keepalived [curl]=curl
     [pgbouncer]=pgbouncer [javac]=default-jdk-headless [mkfs.ext4]=e2fsprogs
   )
   keep_postgres=1

@@ -31,6 +31,13 @@ type backupTool interface {
 	backUp(extent)
 	// restore replaces the running server with the newest backup, recovered to the end of that backup.
 	restore(extent)
+	// recoverLatest replaces the running server with all files of the newest backup, recovered to the end of the archive.
+	recoverLatest()
+	// estimate verifies the newest backup, and returns the predicted duration of recoverLatest, or zero for none.
+	estimate() time.Duration
+	// destroy kills the server and deletes its data. rebuild then is like recoverLatest.
+	destroy()
+	rebuild()
 	// tidy does the work that remains once a restored server accepts writes.
 	tidy()
 }
@@ -55,27 +62,26 @@ func (d *deployment) measureBackup(e extent) sample {
 	return sample{elapsedMetric: elapsed.Seconds(), storedMetric: float64(added) / 1e6}
 }
 
+// contents summarizes the table that the measurements change.
+const contents = "SELECT count(*) || ' rows, sum ' || sum(abalance) FROM pgbench_accounts"
+
+func (d *deployment) awaitWrites() {
+	d.UntilFor("the restored server accepts writes", d.dataTimeout(), func() bool {
+		_, err := cluster.Column[string](d.Cluster.Cluster, backupNode, "UPDATE pgbench_branches SET bbalance = 0")
+		if err != nil {
+			time.Sleep(150 * time.Millisecond) // each login takes processor time from the recovery
+		}
+		return err == nil
+	})
+}
+
 func (d *deployment) measureRestore(e extent) sample {
-	const contents = "SELECT count(*) || ' rows, sum ' || sum(abalance) FROM pgbench_accounts"
 	want := d.Query(backupNode, contents)[0]
 	d.drainArchive()
 	d.backups.backUp(delta)
 	d.changePages()
 	d.drainArchive()
-
-	begun := time.Now()
-	d.backups.restore(e)
-	d.Until("the restored server accepts writes", func() bool {
-		_, err := cluster.Column[string](d.Cluster.Cluster, backupNode, "UPDATE pgbench_branches SET bbalance = 0")
-		return err == nil
-	})
-	elapsed := time.Since(begun)
-
-	d.backups.tidy()
-	if got := d.Query(backupNode, contents)[0]; got != want {
-		d.T().Fatalf("the restored table has %s, want %s", got, want)
-	}
-	return sample{elapsedMetric: elapsed.Seconds()}
+	return sample{elapsedMetric: d.timeRecovery(func() { d.backups.restore(e) }, want)}
 }
 
 // changeRows updates one row in about a hundredth of the pages of pgbench_accounts. A hash of the page number and $1
@@ -101,9 +107,12 @@ func (d *deployment) drainArchive() {
 func (d *deployment) awaitArchiver() {
 	session := d.Session(backupNode)
 	defer session.Close()
-	// The limit grows with the data, whose load may have left a backlog.
-	timeout := cluster.Timeout + time.Duration(d.options.BackupScale)*time.Second
-	d.UntilFor("all WAL is archived", timeout, func() bool {
+	d.UntilFor("all WAL is archived", d.dataTimeout(), func() bool {
 		return len(session.Query("SELECT name FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'")) == 0
 	})
+}
+
+// dataTimeout limits a wait whose duration depends on the amount of data.
+func (d *deployment) dataTimeout() time.Duration {
+	return cluster.Timeout + time.Duration(d.options.BackupScale)*5*time.Second
 }

@@ -41,6 +41,8 @@ type deployment struct {
 	witnesses []string
 	// route is how applications connect; nil if they are not measured.
 	route route
+	// blocks are the additional blocks of ram's spec.
+	blocks string
 	// changes counts the calls of changePages.
 	changes int
 	// hot is set by prepareHotSet, and cleared by the rows that change the caches.

@@ -3,8 +3,13 @@ package compare
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/testscripts/s3server"
 )
 
 // pgBackRestTool is pgBackRest as a backup tool, on a server without a manager.
@@ -38,21 +43,53 @@ pg1-socket-path=%[1]s
 pg1-user=postgres
 `
 
-func deployPgBackRest(d *deployment) string {
+func deployPgBackRest(d *deployment) string { return deployPgBackRestWith(d, "") }
+
+// asynchronous returns the options for asynchronous archiving and fetching with a number of processes.
+func (d *deployment) asynchronous(processes int) string {
+	return fmt.Sprintf("archive-async=y\nspool-path=%s/spool\nprocess-max=%d\n", d.home(backupNode), processes)
+}
+
+func deployPgBackRestRecovery(d *deployment) string {
+	return deployPgBackRestWith(d, d.asynchronous(runtime.GOMAXPROCS(0)))
+}
+
+// pgBackRestS3 has the port, the CA file, the bucket and the credentials as its arguments.
+const pgBackRestS3 = `repo1-type=s3
+repo1-s3-endpoint=127.0.0.1
+repo1-s3-uri-style=path
+repo1-s3-region=us-east-1
+repo1-storage-port=%s
+repo1-storage-ca-file=%s
+repo1-s3-bucket=%s
+repo1-s3-key=%s
+repo1-s3-key-secret=%s
+`
+
+func deployPgBackRestRemote(d *deployment) string {
+	store, caFile := d.startDistantStore()
+	port := strings.TrimPrefix(store.Endpoint, "https://127.0.0.1:")
+	options := fmt.Sprintf(pgBackRestS3, port, caFile, s3server.Bucket, s3server.AccessKey, s3server.SecretKey)
+	return deployPgBackRestWith(d, options+d.asynchronous(8))
+}
+
+// deployPgBackRestWith adds lines to the section [global] of pgBackRestConfig.
+func deployPgBackRestWith(d *deployment, options string) string {
 	var major, minor int
 	_, err := fmt.Sscanf(d.noteVersion("pgBackRest", "pgbackrest", "version"), "%d.%d", &major, &minor)
 	d.must(err)
-	var options string
 	if major > 2 || minor >= 46 {
-		options = "repo1-block=y"
+		options += "repo1-block=y"
 	}
 	home, cores := d.home(backupNode), runtime.GOMAXPROCS(0)
 	p := pgBackRestTool{d, d.writeFile(backupNode, "pgbackrest.conf", fmt.Sprintf(pgBackRestConfig,
 		home, d.DataDir(backupNode), options, min(cores, max(cores/2, 4), 16), min(max(2*cores, 4), 32)))}
 	d.backups = p
+	program, err := exec.LookPath("pgbackrest") // the server may have another PATH
+	d.must(err)
 	d.initdb(backupNode, map[string]string{
 		"archive_mode": "on", "archive_timeout": "60s", // the timeout that ram sets
-		"archive_command": "pgbackrest --config=" + p.configFile + " --stanza=main archive-push %p",
+		"archive_command": program + " --config=" + p.configFile + " --stanza=main archive-push %p",
 	})
 	d.startServer(backupNode)
 	p.pgBackRest("stanza-create")
@@ -60,7 +97,9 @@ func deployPgBackRest(d *deployment) string {
 }
 
 func (p pgBackRestTool) pgBackRest(args ...string) {
-	p.run(backupNode, "pgbackrest", append([]string{"--config=" + p.configFile, "--stanza=main"}, args...)...)
+	program, err := exec.LookPath("pgbackrest") // a restore writes this path to restore_command
+	p.must(err)
+	p.run(backupNode, program, append([]string{"--config=" + p.configFile, "--stanza=main"}, args...)...)
 }
 
 func (p pgBackRestTool) repository() string { return filepath.Join(p.home(backupNode), "repository") }
@@ -83,6 +122,24 @@ func (p pgBackRestTool) restore(e extent) {
 		args = append(args, "--delta")
 	}
 	p.pgBackRest(args...)
+	p.startServer(backupNode)
+}
+
+func (p pgBackRestTool) recoverLatest() {
+	p.pgCtl(backupNode, "stop", "--mode=fast")
+	p.must(os.Rename(p.DataDir(backupNode), p.oldDataDir()))
+	p.rebuild()
+}
+
+func (pgBackRestTool) estimate() time.Duration { return 0 }
+
+func (p pgBackRestTool) destroy() {
+	p.pgCtl(backupNode, "stop", "--mode=immediate")
+	p.must(os.RemoveAll(p.DataDir(backupNode)))
+}
+
+func (p pgBackRestTool) rebuild() {
+	p.pgBackRest("restore")
 	p.startServer(backupNode)
 }
 

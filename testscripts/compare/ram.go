@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/s3server"
 )
 
 // ramCluster is ram as a manager and as a backup tool.
@@ -30,8 +32,22 @@ func deployRamBackup(d *deployment) string {
 // createArchive creates the directory of a repository, and returns the blocks that archive WAL to it.
 func (r ramCluster) createArchive() string {
 	r.must(os.MkdirAll(r.repository(), 0o700))
-	return fmt.Sprintf("repository \"main\" {\nurl = %q\n}\narchive {\nrepository = \"main\"\n}\n",
-		"file://"+r.repository())
+	return archiveBlocks("file://" + r.repository())
+}
+
+func archiveBlocks(url string) string {
+	return fmt.Sprintf("repository \"main\" {\nurl = %q\n}\narchive {\nrepository = \"main\"\n}\n", url)
+}
+
+func deployRamRemote(d *deployment) string {
+	r := ramCluster{d}
+	d.backups = r
+	store, caFile := d.startDistantStore()
+	for name, value := range s3server.Env() {
+		d.Setenv(name, value)
+	}
+	d.Setenv("AWS_CA_BUNDLE", caFile)
+	return r.form(archiveBlocks(store.URL("main")))
 }
 
 // spec returns the cluster's spec with additional blocks.
@@ -51,6 +67,7 @@ func (r ramCluster) spec(blocks string) string {
 
 // form creates the cluster with additional blocks in its spec, and returns the superuser's password.
 func (r ramCluster) form(blocks string) string {
+	r.blocks = blocks
 	r.SetSpec(r.spec(blocks))
 	r.Form()
 	version, _, _ := strings.Cut(r.CtlOK("version"), "\n")
@@ -82,6 +99,25 @@ func (r ramCluster) backUp(e extent) { r.ctl(e, "backup", "create") }
 
 func (r ramCluster) restore(e extent) {
 	r.ctl(e, "backup", "restore", "--backup", "latest", "--to-backup-end", "--auto-approve")
+}
+
+func (r ramCluster) recoverLatest() { r.ctl(full, "backup", "restore", "--auto-approve") }
+
+func (r ramCluster) estimate() time.Duration {
+	r.ctl(delta, "backup", "verify")
+	return r.AwaitConverged().Backups.RecoveryTime
+}
+
+func (r ramCluster) destroy() {
+	r.KillTree(backupNode)
+	r.must(errors.Join(os.RemoveAll(r.DataDir(backupNode)), os.RemoveAll(r.StateDir(backupNode))))
+}
+
+func (r ramCluster) rebuild() {
+	r.SetSpec(r.spec(r.blocks + "bootstrap {\nrestore {\nrepository = \"main\"\n}\n}\n"))
+	r.Start(backupNode)
+	r.AwaitToken(backupNode)
+	r.Apply("", "--detach")
 }
 
 // tidy waits until ramd has no work left.

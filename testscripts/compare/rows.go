@@ -101,6 +101,7 @@ var (
 var contenders = []*contender{
 	unmanaged, ram, patroniDefault, patroniFastest, ramZones, ramSites, ramSitesArchive, ramDistant,
 	ramWitness, ramEndpoint, ramPooler, ramDSN, patroniKeepalived, ramBackup, pgBackRest,
+	ramRecovery, pgBackRestRecovery, ramRemote, pgBackRestRemote,
 	ramBusy, earlierBusy, patroniBusy,
 }
 
@@ -198,4 +199,5 @@ var sections = []section{
 			{"restore-delta", "Restore that reuses the old files", func(d *deployment) sample { return d.measureRestore(delta) }},
 		},
 	},
+	recoverySection,
 }

@@ -26,7 +26,7 @@ func (d *deployment) noteVersion(product, program, argument string) string {
 	out, err := exec.Command(program, argument).CombinedOutput()
 	version := versionNumber.FindString(string(out))
 	if version == "" {
-		d.T().Fatalf("%s %s printed no version (error: %v); run .ci/prerequisites.sh --compare", program, argument, err)
+		d.T().Fatalf("%s %s printed no version (error: %v); make compare installs it", program, argument, err)
 	}
 	d.noteProduct(product + " " + version)
 	return version

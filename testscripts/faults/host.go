@@ -96,6 +96,15 @@ func (h *Host) Dial(ctx context.Context, network, addr string) (net.Conn, error)
 	return conn, err
 }
 
+// Listen listens on a TCP address of the host.
+func (h *Host) Listen(addr string) (listener net.Listener, err error) {
+	err = h.space.do(func() (err error) {
+		listener, err = net.Listen("tcp", addr)
+		return err
+	})
+	return listener, err
+}
+
 // PIDs returns the live processes on the host, excluding zombies and the test process.
 func (h *Host) PIDs() []int { return pidsIn(map[string]bool{h.space.id: true}) }
 
