@@ -16,11 +16,22 @@ import (
 // A Condition returns nil if a status satisfies it, and otherwise an error that describes what is missing.
 type Condition func(s status.Status) error
 
+// SetTimeout replaces the constant Timeout for Await, Until and Ctl.
+func (c *Cluster) SetTimeout(timeout time.Duration) { c.timeout = timeout }
+
+// Timeout returns the limit of Await, Until and Ctl.
+func (c *Cluster) Timeout() time.Duration {
+	if c.timeout == 0 {
+		return Timeout
+	}
+	return c.timeout
+}
+
 // Await waits until the cluster status satisfies condition, and returns that status. After Timeout it fails the test
 // with a dump of the cluster.
 func (c *Cluster) Await(description string, condition Condition) status.Status {
 	c.t.Helper()
-	return c.AwaitFor(description, Timeout, condition)
+	return c.AwaitFor(description, c.Timeout(), condition)
 }
 
 // AwaitFor is like Await, with an explicit timeout.
@@ -82,7 +93,7 @@ func (c *Cluster) AwaitReported(description string, condition Condition) status.
 // cluster.
 func (c *Cluster) Until(description string, condition func() bool) {
 	c.t.Helper()
-	c.UntilFor(description, Timeout, condition)
+	c.UntilFor(description, c.Timeout(), condition)
 }
 
 // UntilFor is like Until, with an explicit timeout.

@@ -87,7 +87,7 @@ func (c *Cluster) CtlEnv() []string { return c.ctlCommand(c.Running(), c.Token()
 func (c *Cluster) ctl(nodes []string, token string, args []string) Result {
 	var timeout time.Duration
 	if c.remote {
-		timeout = Timeout
+		timeout = c.Timeout()
 	}
 	return run(c.ctlCommand(nodes, token, args), c.network.StartClient, timeout)
 }

@@ -42,6 +42,8 @@ type Cluster struct {
 	programs string
 	// release unlocks dir.
 	release func()
+	// timeout is the argument of SetTimeout, or zero.
+	timeout time.Duration
 	// pollInterval is the time between the status requests of Await.
 	pollInterval time.Duration
 

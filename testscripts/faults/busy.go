@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -14,6 +15,9 @@ import (
 
 // BusyScale is pgbench's scale factor on busy hosts, which gives about 600 MB.
 const BusyScale = 40
+
+// busyTimeout replaces cluster.Timeout. A major upgrade under the load takes up to four minutes.
+const busyTimeout = 7 * time.Minute
 
 // BusyParameters returns PostgreSQL's settings on busy hosts.
 func BusyParameters() map[string]string {
@@ -31,6 +35,7 @@ func (c *Cluster) MountVolumes() {
 		c.HostOf(node).volume = v
 	}
 	c.saveLogsAtEnd()
+	c.SetTimeout(busyTimeout)
 }
 
 // KillTree is like the method of cluster.Cluster. A host with a volume also loses its cache, as in a reboot, but none

@@ -261,7 +261,7 @@ func (s *soak) settle() {
 	})
 }
 
-// run runs ramctrl, and returns an error unless it succeeds within cluster.Timeout.
+// run runs ramctrl, and returns an error unless it succeeds within s.Timeout.
 func (s *soak) run(args ...string) error { return commandError(args, s.Ctl(args...)) }
 
 func commandError(args []string, r cluster.Result) error {
@@ -274,7 +274,7 @@ func commandError(args []string, r cluster.Result) error {
 // operate runs an operator's command, and reports whether it has succeeded. It must succeed unless the round is
 // disturbed. A quarter of the commands are interrupted, so that the next step begins while their work continues.
 func (s *soak) operate(args ...string) bool {
-	f, limit := s.round.step.fault(), cluster.Timeout
+	f, limit := s.round.step.fault(), s.Timeout()
 	switch {
 	case f.pick>>32%4 == 0:
 		limit = f.delay / 2
@@ -290,7 +290,7 @@ func (s *soak) operate(args ...string) bool {
 	err := commandError(args, r)
 	switch {
 	case err == nil:
-	case s.round.disturbed, r.Code == -1 && limit < cluster.Timeout:
+	case s.round.disturbed, r.Code == -1 && limit < s.Timeout():
 		s.T().Log(err)
 	default:
 		s.report("commands", err)
@@ -301,10 +301,10 @@ func (s *soak) operate(args ...string) bool {
 
 var pruneInProgress = regexp.MustCompile(`operation (\d+) \(prune\) is in progress`)
 
-// await retries attempt until it returns nil. After cluster.Timeout it fails the test.
+// await retries attempt until it returns nil. After s.Timeout it fails the test.
 func (s *soak) await(description string, attempt func() error) {
 	s.T().Helper()
-	if err := retry(cluster.Timeout, attempt); err != nil {
+	if err := retry(s.Timeout(), attempt); err != nil {
 		s.T().Fatalf("timed out waiting until %s: %v\n%s", description, err, s.Dump())
 	}
 }
