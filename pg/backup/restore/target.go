@@ -288,7 +288,7 @@ func (f *diskFile) allocate(size int64) error {
 }
 
 // WriteAt implements io.WriterAt. It starts writeback for a range only once the range is complete, so that scattered
-// blocks do not cause scattered I/O. Writeback errors are ignored here, because finish flushes everything.
+// blocks do not cause scattered I/O.
 func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
 	n, err := f.File.WriteAt(p, offset)
 	for at, end := offset, offset+int64(n); at < end && at/writeBackInterval < int64(len(f.written)); {
@@ -296,10 +296,29 @@ func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
 		next := min(end, (i+1)*writeBackInterval)
 		if f.written[i].Add(int32(next-at)) == writeBackInterval {
 			_ = unix.SyncFileRange(int(f.Fd()), i*writeBackInterval, writeBackInterval, unix.SYNC_FILE_RANGE_WRITE)
+			if err := f.awaitWriteBack(next - maxWriteBack); err != nil {
+				return n, err
+			}
 		}
 		at = next
 	}
 	return n, err
+}
+
+// maxWriteBack limits the bytes of a file that are queued for the disk. The commits of a server on a throttled disk
+// wait behind them.
+const maxWriteBack = 64 << 20
+
+// awaitWriteBack waits for the writes that have been started before an offset, which may be negative.
+func (f *diskFile) awaitWriteBack(offset int64) error {
+	if offset <= 0 {
+		return nil
+	}
+	err := unix.SyncFileRange(int(f.Fd()), 0, offset, unix.SYNC_FILE_RANGE_WAIT_BEFORE)
+	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
+		return &os.PathError{Op: "write", Path: f.Name(), Err: err}
+	}
+	return nil
 }
 
 // finish makes all files durable, and then writes pg_control and PG_VERSION. Until these two exist, PostgreSQL rejects

@@ -81,7 +81,7 @@ func (s Staged) Follow(ctx context.Context, o StageOptions, b Branch, open func(
 		return err
 	}
 	defer in.Close()
-	return s.change(o, &stageFile{Stage: stageFollowing, Branch: b}, func() error {
+	return s.change(ctx, o, &stageFile{Stage: stageFollowing, Branch: b}, func() error {
 		if err := s.receiveWAL(tar.NewReader(in)); err != nil {
 			return fmt.Errorf("receive the WAL of timeline %d: %w", b.Timeline, err)
 		}
@@ -97,7 +97,7 @@ func (s Staged) Replay(ctx context.Context, o StageOptions) error {
 	if err != nil || f.Stage != stageFetched {
 		return err
 	}
-	return s.change(o, &stageFile{Stage: stageReplayed, Target: o.Target}, func() error {
+	return s.change(ctx, o, &stageFile{Stage: stageReplayed, Target: o.Target}, func() error {
 		if err := s.replayStandby(ctx, o); o.Target.mayBeAtEnd(err) == nil {
 			return err
 		}

@@ -43,7 +43,7 @@ func (s Staged) Inspect(ctx context.Context, o StageOptions, serving func(contex
 	// A hot standby would stop at each record that raises a limit such as max_connections, so the WAL is replayed first.
 	var atEnd *TargetError
 	f = stageFile{Stage: stageReplayed, Target: o.Target}
-	if err := s.change(o, &f, func() error {
+	if err := s.change(ctx, o, &f, func() error {
 		err := s.r.protectTablespaces(server.dir, func() error { return server.replayTo(ctx, o.Target, o.RestoreCommand) })
 		if atEnd = o.Target.mayBeAtEnd(err); atEnd != nil {
 			return nil

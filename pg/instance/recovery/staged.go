@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -9,8 +10,12 @@ import (
 	"math"
 	"path/filepath"
 	"strconv"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/history"
 	"github.com/ramhq/ram/pg/strictjson"
@@ -105,11 +110,11 @@ func (s Staged) save(f stageFile) error {
 }
 
 // change calls modify, which runs servers without fsync, and records f once the files are durable again.
-func (s Staged) change(o StageOptions, f *stageFile, modify func() error) error {
+func (s Staged) change(ctx context.Context, o StageOptions, f *stageFile, modify func() error) error {
 	if err := s.save(stageFile{Version: o.Version}); err != nil {
 		return err
 	}
-	if err := modify(); err != nil {
+	if err := s.withWriteBack(ctx, modify); err != nil {
 		return err
 	}
 	report(o.Progress, RecoveryProgress{Phase: PhaseFlush})
@@ -118,6 +123,36 @@ func (s Staged) change(o StageOptions, f *stageFile, modify func() error) error 
 	}
 	f.Version = o.Version
 	return s.save(*f)
+}
+
+// writeBackPause is the time between two passes of withWriteBack. It is far less than the 30 s after which Linux writes
+// a whole file at once (vm.dirty_expire_centisecs).
+const writeBackPause = 2 * time.Second
+
+// withWriteBack calls modify, and writes its changes to disk gradually, because the node's own server shares that disk.
+func (s Staged) withWriteBack(ctx context.Context, modify func() error) error {
+	systems, err := datadir.OpenFileSystems(s.r.dir.User, s.dir.DataDir())
+	if err != nil {
+		return err
+	}
+	defer systems.Close()
+
+	modifying, stop := context.WithCancel(ctx)
+	var background errgroup.Group
+	background.Go(func() error {
+		for clock.Sleep(modifying, writeBackPause) {
+			if err := systems.WriteBack(ctx); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	err = modify()
+	stop()
+	if err := cmp.Or(err, background.Wait()); err != nil {
+		return err
+	}
+	return systems.WriteBack(ctx)
 }
 
 // IsAhead reports whether the copy has been changed for a later request than the given one.
@@ -195,7 +230,7 @@ func (s Staged) Promote(ctx context.Context, o StageOptions) (datadir.Recovered,
 	}
 	f, err := s.resume(ctx, o, func(f stageFile) bool { return f.Stage == stagePromoted || s.precedes(ctx, f, o.Target) })
 	if err == nil && f.Branch.Timeline != o.MinTimeline {
-		err = s.change(o, &f, func() error { return s.promote(ctx, o, &f) })
+		err = s.change(ctx, o, &f, func() error { return s.promote(ctx, o, &f) })
 	}
 	return f.Reached, f.Branch, err
 }
