@@ -67,6 +67,12 @@ func (s *soak) startLoad() (finish func()) {
 		stopUpdates()
 		cancel()
 		running.Wait()
+		if s.round.discarded {
+			return // a restore may start the old primary as a standby first; see examples/guides/applications.md
+		}
+		for _, client := range clients {
+			s.report("load", client.checkRoute())
+		}
 	}
 }
 
@@ -150,18 +156,24 @@ func insertOrder(ctx context.Context, db *sql.DB, number int64) error {
 	return tx.Commit()
 }
 
-// result returns the acknowledged numbers in order, or an error if the client has not committed since a time, or
-// was routed to a read-only session.
+// result returns the acknowledged numbers in order, or an error if the client has not committed since a time.
 func (c *loadClient) result(since time.Time) ([]int64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.routed && c.readOnlyError != nil {
-		return nil, fmt.Errorf("%s: %w", c.name, c.readOnlyError)
-	}
 	if c.lastCommit.Before(since) {
 		return nil, fmt.Errorf("%s: no commit since %s (last error: %v)", c.name, timeOfDay(since), c.lastError)
 	}
 	return slices.Clone(c.acknowledged), nil
+}
+
+// checkRoute returns an error if ram has given the client a read-only session.
+func (c *loadClient) checkRoute() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.routed && c.readOnlyError != nil {
+		return fmt.Errorf("%s: %w", c.name, c.readOnlyError)
+	}
+	return nil
 }
 
 func (s *soak) libpqConnector(route *pgx.ConnConfig) driver.Connector {
