@@ -107,6 +107,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		if planned || completing[k.ID] || suspended && k.Kind != state.StepRestore {
 			continue
 		}
+		clone, replaced := replacingClone(k, p)
 		switch failure := majorupgrade.StepFailure(k.ID, rec, obs); {
 		case !begun && k.State != state.StepPending:
 		case failure != "":
@@ -116,6 +117,13 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			progress.Done = append(progress.Done, k.ID)
 			if k.Kind == state.StepRelease {
 				progress.Events = append(progress.Events, release.Event(k.Node, obs.Nodes[k.Node].Report.ReleasedTo))
+			}
+		case replaced:
+			// The server that runs after the clone would otherwise count as the outcome of this step.
+			progress.Dropped = append(progress.Dropped, k.ID)
+			if k.Kind == state.StepRewind {
+				incomplete[k.ID] = "the node is cloned instead: " + clone.Reason
+				progress.Incomplete = incomplete
 			}
 		case len(p.Steps) == 0:
 			progress.Dropped = append(progress.Dropped, k.ID)
@@ -130,6 +138,24 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		return state.Progress{}
 	}
 	return progress
+}
+
+// replacingClone returns the planned clone that discards the data directory on which an unfinished step works.
+func replacingClone(s state.RunStep, p Plan) (clone Step, found bool) {
+	switch s.Kind {
+	case state.StepRewind, state.StepStart, state.StepFollow:
+	case state.StepConfigure, state.StepRestart:
+		if s.State != state.StepRunning {
+			return Step{}, false // it may be needed after the clone
+		}
+	default:
+		return Step{}, false
+	}
+	i := slices.IndexFunc(p.Steps, func(planned Step) bool { return planned.ID == state.StepClone.ID(s.Node) })
+	if i < 0 {
+		return Step{}, false
+	}
+	return p.Steps[i], true
 }
 
 func requestsRestart(c state.StateChange) bool { return len(c.RequestRestart) > 0 }
@@ -210,7 +236,9 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 	case state.StepStart:
 		return view.Running()
 	case state.StepRewind:
-		return view.Running() && view.Report.Server.Recovery && !data.Rewinding
+		rewound := view.Reachable && data.RewoundForTerm != 0 && data.RewoundForTerm == assigned.Term
+		runsAsStandby := view.Running() && view.Report.Server.Recovery
+		return (rewound || runsAsStandby) && !data.Rewinding
 	case state.StepRestart:
 		return view.HasApplied(assigned) && !view.Report.AwaitsRestart(assigned)
 	case state.StepFollow: // the step of an earlier term names another primary

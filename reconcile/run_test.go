@@ -148,6 +148,34 @@ func TestAStepIsDoneOnlyWhenItsOutcomeIsObserved(t *testing.T) {
 	}
 }
 
+func TestARewindThatACloneReplacesIsNeverDone(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	rec := *w.Record
+	rec.Run = run("start/c:running rewind/c:running")
+	got := reconcile.UpdateRun(&rec, reconciletest.Observe(t, w, "c stopped"), planOf("clone/c"))
+	if progressLine(got) != "add clone/c; started clone/c; dropped start/c rewind/c" || got.Incomplete["rewind/c"] == "" {
+		t.Errorf("when the clone begins: %+v", got)
+	}
+	cloning := reconciletest.Apply(t, &rec, state.Command{Progress: &got})
+	if got := progressLine(reconcile.UpdateRun(cloning, w.Observed(), reconcile.Plan{})); got != "done clone/c; finish" {
+		t.Errorf("when the standby runs: %s", got)
+	}
+}
+
+func TestAChangeOfRamdIsOneEvent(t *testing.T) {
+	rec := reconciletest.ConvergedWorld(t, "a b c").Record
+	before := len(rec.Events)
+	for _, version := range []string{"v1", "v1", "", "v2", "v2"} {
+		obs := state.Observed{Nodes: map[string]state.NodeView{"b": {Report: state.Report{Ramd: version}}}}
+		if progress := (state.Progress{RamdVersions: state.NewRamdVersions(rec, obs)}); !progress.Empty() {
+			rec = reconciletest.Apply(t, rec, state.Command{Progress: &progress})
+		}
+	}
+	if got := rec.Events[before:]; len(got) != 1 || got[0].Message != "node b now runs ramd v2 instead of v1" {
+		t.Errorf("events: %+v", got)
+	}
+}
+
 func TestAFailedStepIsNotDone(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec, obs := *w.Record, w.Observed()

@@ -76,8 +76,9 @@ func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current stat
 		!justStarted && !manualPromotion || r.Data.State != pg.DirCluster {
 		return
 	}
-	if manualPromotion || current.Role() == state.RoleStandby && current.Upstream() != nil &&
-		serverState == pg.ServerStopped && state.NeedsRewind(current, r.Data) {
+	stoppedStandby := current.Role() == state.RoleStandby && current.Upstream() != nil && serverState == pg.ServerStopped
+	mayHaveDiverged := stoppedStandby && state.NeedsRewind(current, r.Data) && !d.handedOverAllWAL(n.Name, r.Data)
+	if manualPromotion || mayHaveDiverged {
 		d.out.addStep(Step{
 			ID: state.StepRewind.ID(n.Name), Kind: state.StepRewind, Node: n.Name, From: d.primary.Name,
 			Summary: fmt.Sprintf("rewind node %s to follow primary %s", n.Name, d.primary.Name),
@@ -93,6 +94,19 @@ func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current stat
 		ID: state.StepStart.ID(n.Name), Kind: state.StepStart, Node: n.Name,
 		Summary: fmt.Sprintf("start PostgreSQL on node %s", n.Name), Reason: reason,
 	})
+}
+
+// handedOverAllWAL reports whether a node was shut down cleanly as the previous primary, and its successor received all
+// of its WAL. This selects only the step that is displayed: the agent compares the two histories in any case.
+func (d *serverPlanner) handedOverAllWAL(node string, data pg.DataDirectory) bool {
+	if len(d.rec.Decisions) == 0 {
+		return false
+	}
+	input := d.rec.Decisions[len(d.rec.Decisions)-1].Input
+	old := input.OldPrimary
+	successor, _ := input.Candidate(d.primary.Name)
+	unchangedSince := data.ControlState == "shut down" && data.Checkpoint == old.LSN
+	return old.Node == node && old.EndsWithin(successor) && unchangedSince
 }
 
 // planFollow adds a step for a standby that is running but not streaming. It reconnects without a command from the

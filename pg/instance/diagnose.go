@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -270,6 +272,36 @@ func (mon *Monitor) collectorLog() string {
 		return path
 	}
 	return filepath.Join(mon.cfg.DataDir, path)
+}
+
+// maxCollectorLogs limits the result of CollectorLogs.
+const maxCollectorLogs = 3
+
+// CollectorLogs returns the paths of the latest files of the logging collector, oldest first, or nil if there are none.
+// PostgreSQL's user controls them, so they must be opened with its privileges. It may be called at any time.
+func (mon *Monitor) CollectorLogs() []string {
+	current := mon.collectorLog()
+	if current == "" {
+		return nil
+	}
+	dir := filepath.Dir(current)
+	if !strings.HasPrefix(dir, mon.cfg.DataDir+"/") {
+		return []string{current} // other servers may log to the same directory
+	}
+	modified := map[string]time.Time{}
+	entries, _ := mon.dir.User.ReadDir(dir) // the caller gets the error when it opens the current file
+	for _, entry := range entries {
+		path := filepath.Join(dir, entry.Name())
+		if path == current || filepath.Ext(path) != filepath.Ext(current) {
+			continue
+		}
+		if info, err := mon.dir.User.Lstat(path); err == nil && info.Mode().IsRegular() {
+			modified[path] = info.ModTime()
+		}
+	}
+	paths := slices.SortedFunc(maps.Keys(modified), func(a, b string) int { return modified[a].Compare(modified[b]) })
+	paths = append(paths, current)
+	return paths[max(0, len(paths)-maxCollectorLogs):]
 }
 
 // currentLog returns the file to which the server logs, and the user as which it is read.

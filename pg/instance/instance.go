@@ -205,13 +205,16 @@ func (in *installation) LogFile() string { return LogFileIn(in.cfg.StateDir) }
 // LogFileIn returns the path that LogFile returns for an Instance with the given Config.StateDir.
 func LogFileIn(stateDir string) string { return filepath.Join(stateDir, "postgresql.log") }
 
+// GuardLogIn returns the path of the guard's log, given Config.StateDir.
+func GuardLogIn(stateDir string) string { return filepath.Join(stateDir, "guard.log") }
+
 const guardSocketName = "guard.sock"
 
 func (in *installation) guardSocket() string { return filepath.Join(in.cfg.StateDir, guardSocketName) }
 
 func (in *installation) exitFile() string { return filepath.Join(in.cfg.StateDir, "guard.exit") }
 
-func (in *installation) guardLog() string { return filepath.Join(in.cfg.StateDir, "guard.log") }
+func (in *installation) guardLog() string { return GuardLogIn(in.cfg.StateDir) }
 
 // PrepareStateDir creates the directories below StateDir. Call it before creating other sockets in SocketDir. It
 // returns an error if they cannot be created, or if PostgreSQL's user cannot reach them.
@@ -253,6 +256,7 @@ func (i *Instance) Close() error {
 	i.Process.server = nil
 	i.Process.mu.Unlock()
 	i.Sessions.cached.close()
+	i.Monitor.closeProbeSession()
 	i.Monitor.statistics.close()
 	if client == nil {
 		return nil

@@ -29,6 +29,8 @@ type Monitor struct {
 	statistics statistics
 	// requirements is from the latest call of CheckDatabases.
 	requirements atomic.Pointer[requirementsByDatabase]
+	// probeSession is the idle session of WriteProbe, or nil.
+	probeSession atomic.Pointer[probeSession]
 }
 
 // cachedSession caches one session with the server and the results of slow queries. Its fields are guarded by busy.
@@ -37,6 +39,8 @@ type cachedSession struct {
 	busy chan struct{}
 	// sessionPID is the result of Monitor.SessionPID. Any goroutine may read it.
 	sessionPID atomic.Uint32
+	// takenAt is when acquireSession last took conn, or nil. Any goroutine may read it.
+	takenAt atomic.Pointer[time.Time]
 
 	conn    *pgx.Conn
 	slow    cachedFacts
@@ -59,6 +63,12 @@ func (m *cachedSession) lock(ctx context.Context) error {
 }
 
 func (m *cachedSession) unlock() { <-m.busy }
+
+// wasJustTaken reports whether acquireSession has taken the session within the last second.
+func (m *cachedSession) wasJustTaken() bool {
+	at := m.takenAt.Load()
+	return at != nil && time.Since(*at) < time.Second
+}
 
 // drop closes the session. The next probe opens another.
 func (m *cachedSession) drop() {
@@ -86,6 +96,17 @@ func (m *cachedSession) close() {
 // PID are then unknown. If the postmaster has died and left child processes behind, Probe kills them and reports
 // ServerStopping until they have exited.
 func (mon *Monitor) Probe(ctx context.Context, names []string) (pg.Server, error) {
+	for {
+		server, err := mon.lockAndProbe(ctx, names)
+		// On a server without a free connection, the probe can only wait until the cached session is returned.
+		awaitsSession := session.HasCode(err, sqlStateTooManyConnections) && mon.sessions.cached.wasJustTaken()
+		if !awaitsSession || sleep(ctx, refusedRetryDelay) != nil {
+			return server, err
+		}
+	}
+}
+
+func (mon *Monitor) lockAndProbe(ctx context.Context, names []string) (pg.Server, error) {
 	if err := mon.sessions.cached.lock(ctx); err != nil {
 		return pg.Server{}, fmt.Errorf("another probe is still running: %w", err)
 	}
@@ -230,9 +251,10 @@ func (mon *Monitor) connectAndQuery(ctx context.Context, postmaster int, names [
 }
 
 const (
-	sqlStateCannotConnectNow = "57P03"
-	sqlStateAdminShutdown    = "57P01"
-	sqlStateCrashShutdown    = "57P02"
+	sqlStateTooManyConnections = "53300"
+	sqlStateCannotConnectNow   = "57P03"
+	sqlStateAdminShutdown      = "57P01"
+	sqlStateCrashShutdown      = "57P02"
 )
 
 // classifyFailure derives the state of a server from a failed query and the status in postmaster.pid. It returns an

@@ -3,7 +3,9 @@ package instance
 import (
 	"context"
 	"fmt"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -21,6 +23,7 @@ type Sessions struct {
 	externalRole atomic.Pointer[string] // see SetExternalRole; nil for none
 	loginCache   session.LoginCache
 	cached       cachedSession
+	requestMu    sync.Mutex // serializes withAnySession
 }
 
 // SetExternalRole sets the superuser with which ramd logs in to an externally managed server that is to be adopted. If
@@ -95,7 +98,10 @@ func (ss *Sessions) acquireSession(ctx context.Context) (*pgx.Conn, error) {
 		return nil, fmt.Errorf("another probe is still running: %w", err)
 	}
 	conn := m.conn
-	m.conn = nil
+	if conn != nil {
+		m.conn = nil
+		m.takenAt.Store(new(time.Now()))
+	}
 	m.unlock()
 	if conn != nil {
 		if conn.Ping(ctx) == nil {

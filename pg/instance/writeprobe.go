@@ -3,23 +3,81 @@ package instance
 import (
 	"context"
 	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// The session has synchronous_commit = local. From PostgreSQL 18 on, log_connections is a list or a Boolean.
+const writeProbeQuery = `
+SELECT CASE WHEN pg_is_in_recovery() THEN NULL ELSE pg_logical_emit_message(true, 'ram', '') END,
+  lower(current_setting('log_connections')) NOT IN ('', 'off', 'false', 'no', '0')`
+
+// loggedLoginInterval is the time between the logins of WriteProbe if the server logs them. A session cannot disable
+// log_connections for itself, because PostgreSQL applies its options after the authentication.
+const loggedLoginInterval = 30 * time.Second
+
+// probeSession is a session of WriteProbe.
+type probeSession struct {
+	conn   *pgx.Conn
+	opened time.Time
+}
+
 // WriteProbe opens a new session and, on a primary, commits a WAL record that must be flushed to the local disk. It
 // does not wait for standbys. If the server or its disk hangs, WriteProbe returns an error when ctx is done. It shares
 // no session or lock with Probe, so neither delays the other.
+//
+// With log_connections, it reuses its session for 30 seconds, unless a probe fails or the postmaster may be hung.
 func (mon *Monitor) WriteProbe(ctx context.Context) error {
+	if kept := mon.takeProbeSession(); kept != nil {
+		err := mon.writeIn(ctx, kept)
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+		// The session may have been terminated, which does not show that the server has a problem.
+	}
 	conn, err := mon.sessions.login().Connect(ctx)
 	if err != nil {
 		return fmt.Errorf("write probe: open a session: %w", err)
 	}
-	defer session.Close(conn)
-	// The session has synchronous_commit = local.
-	_, err = conn.Exec(ctx, "SELECT CASE WHEN pg_is_in_recovery() THEN NULL ELSE pg_logical_emit_message(true, 'ram', '') END")
-	if err != nil {
+	return mon.writeIn(ctx, &probeSession{conn: conn, opened: time.Now()})
+}
+
+// takeProbeSession returns the session of the previous probe, or nil if this probe must log in.
+func (mon *Monitor) takeProbeSession() *probeSession {
+	kept := mon.probeSession.Swap(nil)
+	if kept == nil {
+		return nil
+	}
+	// Only a login shows whether a postmaster that is stopped, busy or waiting for a disk still accepts connections.
+	pid, _ := mon.process.postmaster()
+	stat, err := processStat(pid)
+	postmasterSleeps := err == nil && stat.State == "S"
+	if postmasterSleeps && time.Since(kept.opened) < loggedLoginInterval {
+		return kept
+	}
+	session.Close(kept.conn)
+	return nil
+}
+
+// writeIn runs one probe, and then keeps or closes its session.
+func (mon *Monitor) writeIn(ctx context.Context, s *probeSession) error {
+	var logsLogins bool
+	if err := s.conn.QueryRow(ctx, writeProbeQuery, pgx.QueryExecModeExec).Scan(nil, &logsLogins); err != nil {
+		session.Close(s.conn)
 		return fmt.Errorf("write probe: %w", err)
 	}
+	keep := logsLogins && mon.sessions.loginCache.IsReusable(s.conn)
+	if !keep || !mon.probeSession.CompareAndSwap(nil, s) {
+		session.Close(s.conn)
+	}
 	return nil
+}
+
+func (mon *Monitor) closeProbeSession() {
+	if kept := mon.probeSession.Swap(nil); kept != nil {
+		session.Close(kept.conn)
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/contention"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -25,6 +26,10 @@ var clientRules = []rule{
 	{
 		code: "pooler_full", meaning: "A PgBouncer has `max_client_conn` clients.",
 		onNode: checkPoolerClients, delay: shortDelay,
+	},
+	{
+		code: contention.PoolerClientsWaiting, meaning: "A client of a PgBouncer has waited 10 s for a server connection.",
+		onCluster: checkWaitingClients, planned: plannedOutage,
 	},
 	{
 		code: "pooler_hook_failing", meaning: "The hook that pauses your own poolers has failed.",
@@ -115,6 +120,8 @@ func checkPoolerClients(n node) List {
 	}
 	return warning("its pooler is full and rejects new clients", fmt.Sprintf("raise pooler.max_client_conn, which is %d", limit))
 }
+
+func checkWaitingClients(c *cluster) List { return contention.WaitingClients(c.rec, c.obs) }
 
 func checkPoolerHook(n node) List {
 	hook := n.view.Report.PoolerHook

@@ -1,6 +1,9 @@
 package health
 
-import "github.com/ramhq/ram/reconcile/state"
+import (
+	"github.com/ramhq/ram/reconcile/contention"
+	"github.com/ramhq/ram/reconcile/state"
+)
 
 // reportedRules describe the conditions in state.Report.Conditions. A node reports one only when it has lasted.
 var reportedRules = []rule{
@@ -12,4 +15,10 @@ var reportedRules = []rule{
 		code: state.RamdWarning, meaning: "A task of ramd has failed for 10 s, such as opening a port or the kernel watchdog.",
 		title: "has a warning", kind: state.EventNode,
 	},
+	{
+		code: contention.LockQueue, meaning: "One transaction has blocked other [sessions](#sessions) for 10 s. With fewer " +
+			"than five, it is a notice.",
+	},
+	{code: contention.ConnectionsExhausted, meaning: "A server has had no free connection for 10 s."},
+	{code: contention.ReplayBlocked, meaning: "A query has blocked the replay of a standby for 10 s."},
 }

@@ -136,6 +136,7 @@ func (l *leadership) reconcile(ctx context.Context) {
 	progress := reconcile.UpdateRun(rec, obs, plan)
 	progress.Unfit = state.UnfitChange(rec, obs)
 	progress.Slots = state.ObservedSlotChange(rec, obs)
+	progress.RamdVersions = state.NewRamdVersions(rec, obs)
 	progress.Events = append(progress.Events, status.EventsOf(rec, obs)...)
 	progress.Alerts = l.conditions.Update(rec, obs, health.Of(rec, obs, plan, true), time.Now())
 	if led := time.Since(l.began); led < leaderlessPeriod {

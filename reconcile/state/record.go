@@ -240,6 +240,8 @@ type Member struct {
 	APIPort     int       `json:"api_port"`
 	RaftPort    int       `json:"raft_port"`
 	JoinedAt    time.Time `json:"joined_at"`
+	// Ramd is the version that the member last reported; empty until a leader has recorded it.
+	Ramd string `json:"ramd,omitempty"`
 }
 
 // RamdAddress is the host and ports on which a ramd listens.

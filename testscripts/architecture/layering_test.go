@@ -30,7 +30,7 @@ var levels = [][]string{
 		"pg/backup/internal/manifest", "pg/backup/objstore/...",
 	},
 	2: {"reconcile/state", "reconcile/pooling"},
-	3: {"reconcile/readiness", "reconcile/pgconf", "reconcile/holding"},
+	3: {"reconcile/readiness", "reconcile/pgconf", "reconcile/holding", "reconcile/contention"},
 	4: {"reconcile/failover/liveness", "reconcile/failover/wording"},
 	5: {
 		"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify",
@@ -78,7 +78,7 @@ var sameLevel = map[string]string{
 
 // nodeLevels orders the packages below nodePrefix, which share one of the levels, in the same way.
 var nodeLevels = [][]string{
-	{"adopt", "endpoint", "memory", "pooler", "repositories", "witness"},
+	{"adopt", "endpoint", "logfiles", "memory", "pooler", "repositories", "witness"},
 	{"basebackup", "local"},
 	{"archive", "backupcheck", "certificates", "declared", "disks", "nodetest", "pitr", "roles"},
 	{"control", "jobs", "prewarm", "slotcopy", "tablestats"},

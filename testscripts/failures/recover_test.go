@@ -64,7 +64,7 @@ func listing(t *testing.T, dir string) []string {
 // runRecover runs "ramd recover", which must succeed, and returns its output.
 func runRecover(t *testing.T, c *cluster.Cluster, node string, flags ...string) string {
 	t.Helper()
-	r := c.Ramd(node, append([]string{"recover", "--force-new-cluster", "--yes"}, flags...)...)
+	r := c.Ramd(node, append([]string{"recover", "--force-new-cluster", "--auto-approve"}, flags...)...)
 	if r.Code != 0 {
 		t.Fatalf("recover: %s", r)
 	}

@@ -47,6 +47,7 @@ var soakChecks = []soakCheck{
 	{"directories", false, (*soak).checkDirectories},
 	{"counters", false, (*soak).checkCounters},
 	{"cache", false, (*soak).checkCache},
+	{"on-call", false, (*soak).checkOnCall},
 	{"version", false, (*soak).checkVersion},
 	{"logs", false, (*soak).checkLogs},
 	{"health", false, (*soak).checkHealth},

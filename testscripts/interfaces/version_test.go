@@ -30,6 +30,11 @@ func TestOneVersion(t *testing.T) {
 	c.Part("the functions of the extension pgraft work on every node", func(t *testing.T) { checkExtension(t, c) })
 	c.Part("programs written for Patroni read the cluster", func(t *testing.T) { checkPatroni(t, c) })
 	c.Part("Prometheus gets the metrics", func(t *testing.T) { checkMetrics(t, c) })
+	c.Part("sessions are listed and terminated", func(t *testing.T) {
+		pid := leaveOpen(t, c.Connect("b"), "SELECT 'forgotten'")
+		cluster.CheckContains(t, c.CtlOK("sessions"), pid+"  idle in transaction", "forgotten")
+		c.CtlOK("sessions", "terminate", "b", pid, "--auto-approve")
+	})
 	c.Part("events are streamed", func(t *testing.T) { checkStream(t, c) })
 	c.Part("roles, databases and their contents are declared and imported", func(t *testing.T) {
 		declaresObjects(t, c, base)

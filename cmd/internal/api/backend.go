@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
@@ -33,6 +34,7 @@ type Backend struct {
 	Tokens     TokenService
 	Secrets    SecretService
 	Logs       LogService
+	Sessions   SessionService
 	Notify     NotifyService
 	Daemon     DaemonService
 	Health     HealthService
@@ -188,12 +190,24 @@ type SecretService interface {
 	RotateSecrets(ctx context.Context, r RotateSecretsRequest) (RotationStarted, error)
 }
 
-// LogService reads the members' audit logs, and sets their log levels.
+// LogService reads the members' logs and audit logs, and sets their log levels.
 type LogService interface {
 	// AuditLog returns the merged audit logs of the nodes.
 	AuditLog(ctx context.Context, r AuditRequest) (AuditResponse, error)
 	// SetLogLevel sets the log level of one ramd or of all.
 	SetLogLevel(ctx context.Context, r LogLevelRequest) (LogLevelResponse, error)
+	// ReadLogs returns the merged logs of ramd, PostgreSQL, its guard and the pooler.
+	ReadLogs(ctx context.Context, r LogsRequest) (LogsResponse, error)
+	// BugReport returns ramd's logs with the spec, the status and the events.
+	BugReport(ctx context.Context) (BugReport, error)
+}
+
+// SessionService lists and ends the sessions of the PostgreSQL servers.
+type SessionService interface {
+	// Sessions returns the sessions of one node, or of all data nodes if node is empty.
+	Sessions(ctx context.Context, node string) (SessionsResponse, error)
+	// SignalSession fails with status 409 if the signal is unsafe or useless.
+	SignalSession(ctx context.Context, node string, s pg.BackendSignal) error
 }
 
 // NotifyService tests the delivery of notifications.

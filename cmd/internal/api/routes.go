@@ -104,6 +104,21 @@ var Routes = []Route{
 	{"GET", "/node/health", Public, ThisNode, read(nodeHealth), "Check the health of PostgreSQL on the node that receives the request."},
 	{"POST", "/stop", Admin, ThisNode, command(DaemonService.Stop), "Stop the ramd that receives the request."},
 
+	{
+		"GET", "/sessions", Viewer, ThisNode, query(sessions, "node").internal(),
+		"List the sessions of all nodes, with their statements for the role admin.",
+	},
+	{
+		"POST", "/sessions/{node}/{pid}/cancel", Operator, ThisNode, signalSession(false).internal(),
+		"Cancel the statement of a session.",
+	},
+	{"POST", "/sessions/{node}/{pid}/terminate", Operator, ThisNode, signalSession(true).internal(), "Terminate a session."},
+	{
+		"GET", "/logs", Admin, ThisNode, query(readLogs, "since", "limit", "node", "source", "cursor").internal(),
+		"Return the merged logs of ramd, PostgreSQL and the pooler of all nodes.",
+	},
+	{"GET", "/bug-report", Admin, PreferLeader, read(LogService.BugReport).internal(), "Return the files for a bug report."},
+
 	{"GET", "/spec", Viewer, PreferLeader, read(SpecService.Spec), "Return the current spec."},
 	{
 		"GET", "/history", Viewer, PreferLeader, read(HistoryService.History),

@@ -132,7 +132,7 @@ func TestRolesOfRoutes(t *testing.T) {
 
 // pathExample returns a path that the pattern of a route matches.
 func pathExample(r Route) string {
-	return strings.NewReplacer("{number}", "7", "{event}", "7", "{id}", "latest", "{cause}", "failover", "{action}", "restart").Replace(r.Path)
+	return strings.NewReplacer("{number}", "7", "{node}", "latest", "{pid}", "7", "{event}", "7", "{id}", "latest", "{cause}", "failover", "{action}", "restart").Replace(r.Path)
 }
 
 // A client can send a body without Content-Length.

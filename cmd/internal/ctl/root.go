@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
 	"github.com/ramhq/ram/cmd/internal/ctl/backupcmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/clustercmd"
@@ -37,6 +38,9 @@ Exit codes: 0 success, 1 error, 2 invalid usage.`,
   ramctrl apply cluster.hcl
   ramctrl status --watch`,
 	}
+	root.Version = buildinfo.String()
+	root.SetVersionTemplate("ramctrl {{.Version}}\n")
+	root.Flags().Bool("version", false, "print the version of ramctrl")
 	root.CompletionOptions.DisableDefaultCmd = true
 	a.AddFlags(root)
 	addGroup(root, "spec", "Spec:", append(speccmd.Commands(a), sourcecmd.Commands(a)...))

@@ -119,6 +119,11 @@ Exit codes: 0 success, 1 error, 2 usage error, 3 ramd is not running on this hos
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
+	root.Version = buildinfo.String()
+	root.SetVersionTemplate("ramd {{.Version}}\n")
+	root.Flags().Bool("version", false, "print the version of ramd")
+	// Only ramd recover prompts, and defines the flag itself. The other commands accept it, as those of ramctrl do.
+	root.PersistentFlags().Bool("auto-approve", false, "skip interactive approval")
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return errUsage{err} })
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return setFromEnvironment(cmd) }
 	root.AddCommand(startCommand(), stopCommand(), restartCommand(), statusCommand(), healthCommand(), infoCommand(),

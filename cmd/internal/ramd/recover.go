@@ -68,7 +68,8 @@ PostgreSQL is stopped on the old primary; ramd cannot verify this.`,
 	fs := cmd.Flags()
 	fs.Lookup("spec").Usage = "the cluster's spec, which must contain this node and has its addresses; with --node it replaces --data-dir"
 	fs.BoolVar(&f.force, "force-new-cluster", false, "create a new Raft group with only this node (required)")
-	fs.BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
+	fs.BoolVar(&f.yes, "auto-approve", false, "skip interactive approval")
+	fs.BoolVar(&f.yes, "yes", false, "the same as --auto-approve")
 	fs.BoolVar(&f.acceptLoss, "accept-data-loss", false, "let this node become the primary although it may lack acknowledged writes")
 	fs.StringArrayVar(&f.Vars, "var", nil, "value of a variable in the spec: name=value")
 	fs.StringVar(&f.SpecRoot, "spec-root", "", "directory inside which the spec may read modules and files")

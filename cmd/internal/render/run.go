@@ -74,7 +74,9 @@ func Unfinished(run state.Run) []Problem {
 	}
 	var list []Problem
 	for _, s := range run.Steps {
-		if s.Incomplete != "" && !(s.Kind == state.StepRetire && left[s.Node]) {
+		removedAnyway := s.Kind == state.StepRetire && left[s.Node]
+		clonedInstead := s.Kind == state.StepRewind && run.Step(state.StepClone.ID(s.Node)) >= 0
+		if s.Incomplete != "" && !removedAnyway && !clonedInstead {
 			list = append(list, Problem{"unfinished " + s.ID, "not completed: " + oneLine(s.Summary+": "+s.Incomplete)})
 		}
 	}

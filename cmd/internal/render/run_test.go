@@ -23,6 +23,16 @@ func TestRemovedUnreachableNodeHasNoUnfinishedSteps(t *testing.T) {
 	}
 }
 
+func TestARunDoesNotFailForARewindThatACloneHasReplaced(t *testing.T) {
+	run := state.Run{Steps: []state.RunStep{
+		{ID: "rewind/a", Kind: state.StepRewind, Node: "a", State: state.StepDropped, Incomplete: "cloned instead"},
+		{ID: "clone/a", Kind: state.StepClone, Node: "a", State: state.StepDone},
+	}}
+	if work := Run(api.RunResponse{Run: run}); len(work.Problems) > 0 || !work.Tasks[0].Unfinished {
+		t.Errorf("%+v", work)
+	}
+}
+
 func TestProgressOfAnOperation(t *testing.T) {
 	at := func(second int64) time.Time { return time.Unix(second, 0) }
 	restore := state.PhaseEntry{Summary: "restore", At: at(0)}

@@ -45,6 +45,8 @@ type Log struct {
 	out  io.Writer
 	file *file // nil if there is none
 	node string
+	// recent has the lines for KeepRecent.
+	recent lineQueue
 	// redactor is shared with the copies returned by OfNode.
 	redactor *atomic.Pointer[func() *spec.Redactor]
 }
@@ -82,6 +84,8 @@ func Open(w *os.File, o Options) (*Log, error) {
 		}
 		l.out = zerolog.MultiLevelWriter(l.out, l.file)
 	}
+	l.recent = make(lineQueue, recentQueueLength)
+	l.out = zerolog.MultiLevelWriter(l.out, l.recent)
 	return l, nil
 }
 

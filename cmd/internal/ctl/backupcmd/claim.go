@@ -11,7 +11,7 @@ import (
 )
 
 func (a app) claimCommand() *cobra.Command {
-	var approve, endIsolation bool
+	var endIsolation bool
 	var repository string
 	cmd := &cobra.Command{
 		Use:   "claim",
@@ -33,13 +33,12 @@ you emptied it intentionally, run this command to use it again.`,
   ramctrl backup claim --repository main --auto-approve`,
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVar(&approve, "auto-approve", false, "skip interactive approval")
 	names.AddRepositoryFlag(a.App, cmd, &repository)
 	cmd.Flags().BoolVar(&endIsolation, "end-isolation", false, "only end the isolation of a copy")
 	cmd.MarkFlagsMutuallyExclusive("end-isolation", "repository")
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		if endIsolation {
-			return a.endIsolation(ctx, client, approve)
+			return a.endIsolation(ctx, client)
 		}
 		r := api.ClaimRepositoryRequest{Repository: repository, By: a.Sys.User, DryRun: true}
 		found, err := client.ClaimRepository(ctx, r)
@@ -55,7 +54,7 @@ you emptied it intentionally, run this command to use it again.`,
 		if found.ClusterID == "" {
 			question = fmt.Sprintf("Repository %s is empty and belongs to no cluster.\nShould this cluster use it again?", found.Repository)
 		}
-		if err := a.Confirm(ctx, question, approve); err != nil {
+		if err := a.Confirm(ctx, question); err != nil {
 			return err
 		}
 		r.DryRun = false
@@ -67,10 +66,10 @@ you emptied it intentionally, run this command to use it again.`,
 	return cmd
 }
 
-func (a app) endIsolation(ctx context.Context, client *api.Client, approve bool) error {
+func (a app) endIsolation(ctx context.Context, client *api.Client) error {
 	const question = "Use the archive_command, the endpoint and the notifications of the spec?\n" +
 		"Continue only if they are not those of another cluster."
-	if err := a.Confirm(ctx, question, approve); err != nil {
+	if err := a.Confirm(ctx, question); err != nil {
 		return err
 	}
 	response, err := client.ClaimRepository(ctx, api.ClaimRepositoryRequest{EndIsolation: true, By: a.Sys.User})

@@ -30,7 +30,6 @@ In a non-interactive session, --auto-approve is required.`,
 		ValidArgsFunction: names.CompleteArgs(a.App, 0, names.BackupIDs),
 	}
 	f.Add(cmd)
-	f.AddApprove(cmd)
 	names.AddRepositoryFlag(a.App, cmd, &repository)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		r := api.DeleteBackupsRequest{Repository: repository, By: a.Sys.User}
@@ -65,7 +64,7 @@ func (a app) deleteBackups(ctx context.Context, r api.DeleteBackupsRequest, f fo
 	if err := a.Print(render.Backups(chosen, a.Style())); err != nil {
 		return err
 	}
-	if err := a.Confirm(ctx, deleteQuestion(chosen), f.AutoApprove); err != nil {
+	if err := a.Confirm(ctx, deleteQuestion(chosen)); err != nil {
 		return err
 	}
 	return a.startJob(ctx, f, func(*api.Client) (api.OperationResponse, error) {

@@ -52,7 +52,6 @@ func (a app) extractCommand() *cobra.Command {
 		Args: cobra.NoArgs,
 	}
 	f.Flags.Add(cmd)
-	f.AddApprove(cmd)
 	f.targetFlags.add(cmd)
 	flags, r := cmd.Flags(), &f.request
 	flags.StringVar(&r.Table, "table", "", "`TABLE` to extract with its partitions, such as public.orders")
@@ -127,7 +126,7 @@ func (a app) extract(ctx context.Context, f extractFlags) error {
 	if r.DryRun {
 		return a.PrintResult(extractPlan{cli.OutputFormat, plan})
 	}
-	if err := a.Confirm(ctx, "\nStart the extraction?", f.AutoApprove); err != nil {
+	if err := a.Confirm(ctx, "\nStart the extraction?"); err != nil {
 		return err
 	}
 	// Use the backup and the node that were confirmed.

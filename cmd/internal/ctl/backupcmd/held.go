@@ -26,7 +26,6 @@ session, --auto-approve is required.`,
 		Args:    cobra.NoArgs,
 	}
 	f.Add(cmd)
-	f.AddApprove(cmd)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		client, err := a.Client()
 		if err != nil {
@@ -36,7 +35,7 @@ session, --auto-approve is required.`,
 		if err != nil {
 			return err
 		}
-		if err := a.confirmRestore(ctx, client, plan, replacesData, f.AutoApprove); err != nil {
+		if err := a.confirmRestore(ctx, client, plan, replacesData); err != nil {
 			return err
 		}
 		if plan, err = client.CommitRestore(ctx, api.CommitRestoreRequest{Target: plan.Target, By: a.Sys.User}); err != nil {

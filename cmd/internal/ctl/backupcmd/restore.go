@@ -60,7 +60,6 @@ spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
 		Args: cobra.NoArgs,
 	}
 	f.Flags.Add(cmd)
-	f.AddApprove(cmd)
 	f.targetFlags.add(cmd)
 	cmd.Flags().StringVar(&f.backup, "backup", "", "`ID` of the backup to restore (default: the newest that can reach the target)")
 	cmd.Flags().StringVar(&f.node, "node", "", "`NODE` to restore and promote (default: the current primary)")
@@ -106,7 +105,7 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 	if r.Hold {
 		effect, verdict = "This stages a restore of the whole cluster", "staged"
 	}
-	if err := a.confirmRestore(ctx, client, plan, effect, f.AutoApprove); err != nil {
+	if err := a.confirmRestore(ctx, client, plan, effect); err != nil {
 		return err
 	}
 	// Restore the backup that was confirmed, even if a newer one has completed since.
@@ -128,7 +127,7 @@ const replacesData = "This replaces the data of the whole cluster"
 
 // confirmRestore shows a plan and its effect, and prompts for the name of the cluster.
 func (a app) confirmRestore(
-	ctx context.Context, client *api.Client, plan api.RestoreResponse, effect string, approved bool,
+	ctx context.Context, client *api.Client, plan api.RestoreResponse, effect string,
 ) error {
 	s, err := client.Status(ctx)
 	if err != nil {
@@ -137,5 +136,5 @@ func (a app) confirmRestore(
 	if err := a.Print(render.Restore(s.Cluster, plan, a.Style())); err != nil {
 		return err
 	}
-	return a.ConfirmWord(ctx, fmt.Sprintf("\n%s. Type its name, %s, to confirm: ", effect, s.Cluster), s.Cluster, approved)
+	return a.ConfirmWord(ctx, fmt.Sprintf("\n%s. Type its name, %s, to confirm: ", effect, s.Cluster), s.Cluster)
 }

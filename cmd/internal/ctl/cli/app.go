@@ -22,6 +22,8 @@ type App struct {
 	Timing Timing
 	// Transport overrides the HTTP transport. If nil, the real network is used.
 	Transport http.RoundTripper
+	// AutoApprove skips all prompts. Every command accepts the flag, so that scripts need not list those that prompt.
+	AutoApprove bool
 
 	addr      string
 	tokenFile string
@@ -61,6 +63,7 @@ func (a *App) AddFlags(root *cobra.Command) {
 	flags := root.PersistentFlags()
 	flags.StringVar(&a.addr, "addr", "", "comma-separated `HOST:PORT` addresses of nodes (RAM_ADDR; default: the local ramd)")
 	flags.StringVar(&a.tokenFile, "token-file", "", "read the API token from `FILE` (RAM_TOKEN_FILE, RAM_TOKEN)")
+	flags.BoolVar(&a.AutoApprove, "auto-approve", false, "skip interactive approval")
 	flags.StringVarP(&a.output, "output", "o", outputText, "output `FORMAT`: text or json")
 }
 

@@ -11,14 +11,14 @@ import (
 var errNotConfirmed = errors.New("not confirmed: nothing was changed")
 
 // Confirm prompts the operator to type "yes". It returns errors as [App.ConfirmWord] does.
-func (a *App) Confirm(ctx context.Context, question string, autoApprove bool) error {
-	return a.ConfirmWord(ctx, question+"\nType yes to confirm: ", "yes", autoApprove)
+func (a *App) Confirm(ctx context.Context, question string) error {
+	return a.ConfirmWord(ctx, question+"\nType yes to confirm: ", "yes")
 }
 
 // ConfirmWord prints question and reads one line. It returns an error if the line is not word, standard input is not a
-// terminal, or ctx is canceled. With autoApprove, it returns nil without prompting.
-func (a *App) ConfirmWord(ctx context.Context, question, word string, autoApprove bool) error {
-	if autoApprove {
+// terminal, or ctx is canceled. With --auto-approve, it returns nil without prompting.
+func (a *App) ConfirmWord(ctx context.Context, question, word string) error {
+	if a.AutoApprove {
 		return nil
 	}
 	if !a.Sys.InteractiveIn {

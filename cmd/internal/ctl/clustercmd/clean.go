@@ -14,7 +14,6 @@ import (
 )
 
 func (a app) cleanCommand() *cobra.Command {
-	var approve bool
 	cmd := &cobra.Command{
 		Use:   "clean NODE",
 		Short: "Delete unused data retained on a node",
@@ -25,9 +24,8 @@ This cannot be undone.`,
   ramctrl nodes clean b`,
 		Args: cli.OneArg,
 	}
-	cmd.Flags().BoolVar(&approve, "auto-approve", false, "skip interactive approval")
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
-		return a.clean(ctx, client, args[0], approve)
+		return a.clean(ctx, client, args[0])
 	})
 	return cmd
 }
@@ -40,7 +38,7 @@ type cleanOutput struct {
 	InProgress bool           `json:"in_progress"`
 }
 
-func (a app) clean(ctx context.Context, client *api.Client, name string, approve bool) error {
+func (a app) clean(ctx context.Context, client *api.Client, name string) error {
 	cluster, node, err := findNode(ctx, client, name)
 	if err != nil {
 		return err
@@ -59,7 +57,7 @@ func (a app) clean(ctx context.Context, client *api.Client, name string, approve
 	if len(lines) > 0 {
 		question := fmt.Sprintf("Permanently delete these files on node %s of cluster %s?\n%s", name, cluster,
 			strings.Join(lines, "\n"))
-		if err := a.Confirm(ctx, question, approve); err != nil {
+		if err := a.Confirm(ctx, question); err != nil {
 			return err
 		}
 		resp, err := client.Clean(ctx, request)

@@ -16,6 +16,7 @@ func Commands(of *cli.App) []*cobra.Command {
 	return []*cobra.Command{
 		a.statusCommand(), a.nodesCommand(), a.eventsCommand(), a.auditCommand(), a.logLevelCommand(),
 		a.healthCommand(), a.notifyCommand(), a.dsnCommand(), a.psqlCommand(), a.exampleCommand(),
+		a.sessionsCommand(), a.logsCommand(), a.bugReportCommand(),
 	}
 }
 

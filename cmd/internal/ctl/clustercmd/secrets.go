@@ -47,7 +47,6 @@ with "ramctrl token rotate".`,
 		Args:    cobra.NoArgs,
 	}
 	f.Add(cmd)
-	f.AddApprove(cmd)
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		return a.rotate(ctx, client, f)
 	})
@@ -64,7 +63,7 @@ Clients that use the admin token need the new admin.token from any host. `+
 		`The CA changes too, unless it is derived from the current cluster key. `+
 		`API clients that verify ramd with ca.crt, such as curl, then need the new ca.crt immediately; `+
 		`PostgreSQL clients need it soon.`, status.Cluster)
-	if err := a.Confirm(ctx, question, f.AutoApprove); err != nil {
+	if err := a.Confirm(ctx, question); err != nil {
 		return err
 	}
 	started, err := client.RotateSecrets(ctx, api.RotateSecretsRequest{By: a.Sys.User})

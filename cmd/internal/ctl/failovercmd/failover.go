@@ -30,7 +30,6 @@ type failoverFlags struct {
 
 func (f *failoverFlags) add(cmd *cobra.Command) {
 	f.Flags.Add(cmd)
-	f.AddApprove(cmd)
 	cmd.Flags().StringVar(&f.to, "to", "", "`NODE` to promote (default: the best candidate)")
 	cmd.Flags().StringVar(&f.site, "site", "", "make the passive site `NAME` the active one")
 }
@@ -137,7 +136,7 @@ func (a app) switchoverCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&f.force, "force", false, "promote the node given with --to even if it is unfit")
 	cmd.MarkFlagsMutuallyExclusive("force", "at")
 	cmd.MarkFlagsMutuallyExclusive("site", "at")
-	for _, other := range []string{"at", "to", "site", "force", "auto-approve", "detach", "timeout"} {
+	for _, other := range []string{"at", "to", "site", "force", "detach", "timeout"} {
 		cmd.MarkFlagsMutuallyExclusive("cancel", other)
 	}
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
@@ -185,12 +184,12 @@ func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f fail
 		return result.Print(a.App, api.Conflictf(p.Rejections[0].Code,
 			"the cluster rejected this %s for the reasons above; nothing was changed", cause))
 	}
-	if err := a.Confirm(ctx, "\n"+render.FailoverQuestion(p, a.Style()), f.AutoApprove); err != nil {
+	if err := a.Confirm(ctx, "\n"+render.FailoverQuestion(p, a.Style())); err != nil {
 		return err
 	}
 	if f.when.IsZero() {
 		request.Term = &p.Term // the request is rejected if the primary has changed since the preview
-		if cause == state.KindSwitchover && !f.AutoApprove {
+		if cause == state.KindSwitchover && !a.AutoApprove {
 			// The operator has confirmed this node. Without a target, the cluster would choose again after the shutdown.
 			request.To = cmp.Or(request.To, p.To)
 		}

@@ -78,17 +78,16 @@ func (a app) showRehearsal(r api.RehearseResponse, binDir string) error {
 // response to confirm. It then sends the real request, and follows the operation with the settings in until.
 func (a app) upgradeAction(
 	cmd *cobra.Command, send func(*api.Client, context.Context, api.UpgradeRequest) (api.UpgradeResponse, error),
-	confirm func(ctx context.Context, preview api.UpgradeResponse, approved bool) error, until follow.Operation,
+	confirm func(ctx context.Context, preview api.UpgradeResponse) error, until follow.Operation,
 ) *cobra.Command {
 	cmd.Args = cobra.NoArgs
 	until.Add(cmd)
-	until.AddApprove(cmd)
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		preview, err := send(client, ctx, api.UpgradeRequest{DryRun: true})
 		if err != nil {
 			return err
 		}
-		if err := confirm(ctx, preview, until.AutoApprove); err != nil {
+		if err := confirm(ctx, preview); err != nil {
 			return err
 		}
 		started, err := send(client, ctx, api.UpgradeRequest{Operation: preview.Operation, By: a.Sys.User})
@@ -114,8 +113,8 @@ writes. Afterwards "ramctrl upgrade rollback" is no longer possible.
 The upgrade is finalized automatically when postgres.rollback_window has passed.`,
 		Example: "  ramctrl upgrade finalize",
 	}
-	confirm := func(ctx context.Context, _ api.UpgradeResponse, approved bool) error {
-		return a.Confirm(ctx, "Finalize the upgrade? It can then no longer be rolled back.", approved)
+	confirm := func(ctx context.Context, _ api.UpgradeResponse) error {
+		return a.Confirm(ctx, "Finalize the upgrade? It can then no longer be rolled back.")
 	}
 	return a.upgradeAction(cmd, (*api.Client).FinalizeUpgrade, confirm, follow.Operation{})
 }
@@ -129,8 +128,8 @@ pass, upgrade the cluster. An upgrade that was rolled back is never repeated
 without this command.`,
 		Example: "  ramctrl upgrade retry",
 	}
-	confirm := func(ctx context.Context, _ api.UpgradeResponse, approved bool) error {
-		return a.Confirm(ctx, "Start the upgrade again? It pauses writes.", approved)
+	confirm := func(ctx context.Context, _ api.UpgradeResponse) error {
+		return a.Confirm(ctx, "Start the upgrade again? It pauses writes.")
 	}
 	return a.upgradeAction(cmd, (*api.Client).RetryUpgrade, confirm, follow.Operation{})
 }
@@ -151,12 +150,12 @@ In quorum mode, commits wait until the first clone is complete.
 Afterwards, set postgres.version in the spec back to the old version.`,
 		Example: "  ramctrl upgrade rollback",
 	}
-	confirm := func(ctx context.Context, preview api.UpgradeResponse, approved bool) error {
+	confirm := func(ctx context.Context, preview api.UpgradeResponse) error {
 		if preview.Rollback == nil {
 			return errors.New("the cluster did not describe the rollback: nothing was changed")
 		}
 		a.Info("%s", describeRollback(*preview.Rollback))
-		return a.ConfirmWord(ctx, "\nType discard to confirm: ", "discard", approved)
+		return a.ConfirmWord(ctx, "\nType discard to confirm: ", "discard")
 	}
 	// A successful rollback ends the upgrade operation with the outcome canceled.
 	until := follow.Operation{Want: state.OutcomeCanceled, Verdict: follow.Done}

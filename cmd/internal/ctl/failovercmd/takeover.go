@@ -41,7 +41,6 @@ non-interactive session, --auto-approve is required.`,
 		Args: cobra.NoArgs,
 	}
 	flags.Add(cmd)
-	flags.AddApprove(cmd)
 	cmd.Flags().StringVar(&request.Site, "site", "", "`NAME` of the surviving site (required)")
 	cmd.Flags().BoolVar(&request.OldSiteStopped, "old-site-stopped", false, "confirm that the old site accepts no writes")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
@@ -79,7 +78,7 @@ func (a app) takeOver(ctx context.Context, request api.TakeoverRequest, flags fo
 			"cut it off from all clients, and add --old-site-stopped", rejected.Reason))
 	}
 	question := fmt.Sprintf("\nMake site %s active, and accept the data loss described above?\nType its name to confirm: ", p.Site)
-	if err := a.ConfirmWord(ctx, question, p.Site, flags.AutoApprove); err != nil {
+	if err := a.ConfirmWord(ctx, question, p.Site); err != nil {
 		return err
 	}
 	request.DryRun, request.To = false, p.To

@@ -50,7 +50,6 @@ required.`,
 	cmd.Flags().BoolVar(&minor, "minor", false, "upgrade to the installed minor release of the same major version")
 	cmd.Flags().BoolVar(&now, "now", false, "do not wait for a maintenance window")
 	f.Add(cmd)
-	f.AddApprove(cmd)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		if !minor {
 			return cli.Usagef("use ramctrl upgrade --minor or, for a major upgrade, raise postgres.version in the spec")
@@ -99,7 +98,7 @@ func (a app) upgradeMinor(ctx context.Context, f follow.Flags, now bool) error {
 	if preview.Window != nil && !now {
 		question = fmt.Sprintf("\nThe upgrade waits for %s. Schedule it?", preview.Window)
 	}
-	if err := a.Confirm(ctx, question, f.AutoApprove); err != nil {
+	if err := a.Confirm(ctx, question); err != nil {
 		return err
 	}
 	started, err := client.UpgradeMinor(ctx, api.MinorUpgradeRequest{Confirmed: &preview.Plan, Now: now, By: a.Sys.User})
@@ -111,7 +110,7 @@ func (a app) upgradeMinor(ctx context.Context, f follow.Flags, now bool) error {
 
 // expediteUpgrade exempts the upgrade in progress from maintenance windows.
 func (a app) expediteUpgrade(ctx context.Context, client *api.Client, id uint64, f follow.Flags) error {
-	if err := a.Confirm(ctx, fmt.Sprintf("Continue operation %d outside of maintenance windows?", id), f.AutoApprove); err != nil {
+	if err := a.Confirm(ctx, fmt.Sprintf("Continue operation %d outside of maintenance windows?", id)); err != nil {
 		return err
 	}
 	_, err := client.UpgradeMinor(ctx, api.MinorUpgradeRequest{Now: true, By: a.Sys.User})

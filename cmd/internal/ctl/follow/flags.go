@@ -8,9 +8,8 @@ import (
 
 // Flags control how a command follows the work that it starts.
 type Flags struct {
-	AutoApprove bool
-	Detach      bool
-	Timeout     time.Duration
+	Detach  bool
+	Timeout time.Duration
 }
 
 // Add adds --detach and --timeout.
@@ -18,9 +17,4 @@ func (f *Flags) Add(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.Detach, "detach", false, "return immediately instead of following the progress")
 	cmd.Flags().DurationVar(&f.Timeout, "timeout", 0, "stop following after `TIME`, such as 10m, with exit code 1; "+
 		"the cluster continues (0: never)")
-}
-
-// AddApprove adds --auto-approve.
-func (f *Flags) AddApprove(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&f.AutoApprove, "auto-approve", false, "skip interactive approval")
 }

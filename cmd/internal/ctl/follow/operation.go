@@ -135,7 +135,7 @@ func (o Operation) Cancel(ctx context.Context, a *cli.App, client *api.Client) e
 	if err != nil {
 		return err
 	}
-	if err := a.Confirm(ctx, fmt.Sprintf("Cancel operation %d (%s)?", op.ID, op.Summary), o.AutoApprove); err != nil {
+	if err := a.Confirm(ctx, fmt.Sprintf("Cancel operation %d (%s)?", op.ID, op.Summary)); err != nil {
 		return err
 	}
 	request.DryRun = false

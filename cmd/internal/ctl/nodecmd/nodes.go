@@ -34,7 +34,6 @@ next restarts. Clients of the primary are disconnected while it restarts.`,
   ramctrl restart --auto-approve`,
 	}
 	f.Add(cmd)
-	f.AddApprove(cmd)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		return a.onNodes(ctx, args, f, nodeAction{
 			begin: (*api.Client).Restart,
@@ -93,7 +92,7 @@ func (a app) onNodes(ctx context.Context, nodes []string, f follow.Flags, act no
 		}
 	}
 	if act.question != nil {
-		if err := a.Confirm(ctx, act.question(status), f.AutoApprove); err != nil {
+		if err := a.Confirm(ctx, act.question(status)); err != nil {
 			return err
 		}
 	}

@@ -44,7 +44,6 @@ are compared by content, so damaged blocks are replaced too.`,
 		Args: cli.OneArg,
 	}
 	f.Add(cmd)
-	f.AddApprove(cmd)
 	cmd.Flags().StringVar(&from, "from", sourcePrimary, "`SOURCE` to clone from: primary, backup (the latest) or backup:ID")
 	cmd.Flags().BoolVar(&full, "full", false, "transfer all blocks, without reading the old data directory")
 	names.AddRepositoryFlag(a.App, cmd, &repository)

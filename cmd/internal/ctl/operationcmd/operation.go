@@ -125,7 +125,6 @@ session, --auto-approve is required.`,
   ramctrl operation cancel 12 --auto-approve`,
 	}
 	o.Add(cmd)
-	o.AddApprove(cmd)
 	return a.withID(cmd, onlyCancelable, func(ctx context.Context, client *api.Client, id uint64) error {
 		o.ID = id
 		return o.Cancel(ctx, a.App, client)

@@ -142,7 +142,6 @@ to stop those too.`,
 }
 
 func (a app) resumeCommand() *cobra.Command {
-	var autoApprove bool
 	cmd := &cobra.Command{
 		Use:   "resume",
 		Short: "Resume applying commits and clear any override",
@@ -156,7 +155,6 @@ and the command first shows the plan and prompts for confirmation.`,
   ramctrl source resume --auto-approve`,
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVar(&autoApprove, "auto-approve", false, "skip interactive approval")
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		response, err := client.Source(ctx)
 		if err != nil {
@@ -164,7 +162,7 @@ and the command first shows the plan and prompts for confirmation.`,
 		}
 		if o := response.Source.Override; o != nil {
 			question := fmt.Sprintf("This undoes the manual change of revision %d. Resume the source?", o.Revision)
-			if err := a.confirm(ctx, response, question, autoApprove); err != nil {
+			if err := a.confirm(ctx, response, question); err != nil {
 				return err
 			}
 		}
@@ -177,16 +175,15 @@ and the command first shows the plan and prompts for confirmation.`,
 }
 
 // confirm shows the state of the source with its pending plan, and prompts for confirmation.
-func (a app) confirm(ctx context.Context, response api.SourceResponse, question string, autoApprove bool) error {
+func (a app) confirm(ctx context.Context, response api.SourceResponse, question string) error {
 	if err := a.Print(render.Source(response, a.Style())); err != nil {
 		return err
 	}
 	a.Info("")
-	return a.Confirm(ctx, question, autoApprove)
+	return a.Confirm(ctx, question)
 }
 
 func (a app) approveCommand() *cobra.Command {
-	var autoApprove bool
 	cmd := &cobra.Command{
 		Use:   "approve COMMIT",
 		Short: "Approve a pending commit",
@@ -202,7 +199,6 @@ commit or an additional effect requires a new approval.`,
 			return cli.OneArg(cmd, args)
 		},
 	}
-	cmd.Flags().BoolVar(&autoApprove, "auto-approve", false, "skip interactive approval")
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
 		commit, err := commitID(args[0])
 		if err != nil {
@@ -221,7 +217,7 @@ commit or an additional effect requires a new approval.`,
 			return fmt.Errorf("commit %s awaits approval, not %s; review it with ramctrl source status", s.HeadInfo.Short(), commit)
 		}
 		question := fmt.Sprintf("Commit %s %s. Approve it?", s.HeadInfo.Short(), strings.Join(s.Effects, "; it "))
-		if err := a.confirm(ctx, response, question, autoApprove); err != nil {
+		if err := a.confirm(ctx, response, question); err != nil {
 			return err
 		}
 		request := api.ApproveCommitRequest{Commit: commit, Effects: s.Effects, By: a.Sys.User}

@@ -25,7 +25,6 @@ type applyFlags struct {
 
 func (f *applyFlags) add(cmd *cobra.Command) {
 	f.Flags.Add(cmd)
-	f.AddApprove(cmd)
 	cmd.Flags().BoolVar(&f.allowDestroy, "allow-destroy", false, "allow destructive changes")
 	cmd.Flags().StringVarP(&f.message, "message", "m", "", "`TEXT` to record with the revision as its message")
 }
@@ -72,7 +71,7 @@ ramctrl then shows the reason, and the cluster keeps retrying.`,
 	f.add(cmd)
 	f.addNow(cmd)
 	cmd.Flags().Uint64Var(&run, "follow", 0, "follow an existing `RUN` instead of applying")
-	for _, other := range []string{"spec", "var", "var-file", "allow-destroy", "auto-approve", "detach", "message", "now"} {
+	for _, other := range []string{"spec", "var", "var-file", "allow-destroy", "detach", "message", "now"} {
 		cmd.MarkFlagsMutuallyExclusive("follow", other)
 	}
 	cmd.RunE = a.Do(func(ctx context.Context, cmd *cobra.Command, args []string) error {
@@ -189,7 +188,7 @@ func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, 
 		return nil, a.notApplied(plan, follow.Rejected, "nothing was changed, because the plan is destructive: "+
 			"review it, and add --allow-destroy to proceed")
 	}
-	return plan, a.Confirm(ctx, "\nApply this plan?", f.AutoApprove)
+	return plan, a.Confirm(ctx, "\nApply this plan?")
 }
 
 // notApplied prints the result for a plan that cannot be applied, and returns an error whose text is reason.

@@ -38,7 +38,6 @@ user. Rerun the command to print the instructions again.`,
   ramctrl release --to patroni`,
 	}
 	f.Flags.Add(cmd)
-	f.AddApprove(cmd)
 	cmd.Flags().StringVar(&to, "to", "", "hand the servers to `TARGET`: service (on each host) or patroni (default: "+
 		"service, or the target already chosen)")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {

@@ -27,6 +27,8 @@ const (
 	sessionRetry    = 100 * time.Millisecond
 	maxSessionRetry = time.Second
 	sessionTimeout  = 5 * time.Second
+	// loggedSessionInterval replaces sessionInterval if PostgreSQL logs each check.
+	loggedSessionInterval = 30 * time.Second
 )
 
 // checkSessions calls try periodically and after each change of the primary, and reports the results, until ctx is done.
@@ -37,7 +39,7 @@ func (n *Node) checkSessions(ctx context.Context, t *tenure, try func(context.Co
 		if rec.Primary != "" {
 			err = try(ctx, rec)
 		}
-		pause := sessionInterval
+		pause := sessionIntervalOf(rec)
 		if err == nil {
 			failures = 0
 		} else {
@@ -57,6 +59,18 @@ func (n *Node) checkSessions(ctx context.Context, t *tenure, try func(context.Co
 		n.decideAgain()
 		n.awaitOtherPrimary(ctx, rec, pause)
 	}
+}
+
+// sessionIntervalOf returns the time between two checks of a working endpoint.
+func sessionIntervalOf(rec *state.Record) time.Duration {
+	switch strings.ToLower(rec.Assignments[rec.Primary].Settings["log_connections"]) {
+	case "", "off", "false", "no", "0":
+		return sessionInterval
+	}
+	if rec.Spec.EndpointIsPooled() {
+		return sessionInterval // the pooler reuses its connection to the server
+	}
+	return loggedSessionInterval
 }
 
 // awaitOtherPrimary returns when the primary or its term is no longer that of rec, after the timeout, or when ctx is done.

@@ -14,6 +14,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/control"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/reconcile/contention"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -43,6 +44,10 @@ type diagnostics struct {
 	loggedFault string
 	loggedAt    time.Time
 	generation  uint64
+	// waits and conditions are from the latest sample of the sessions. conditions is never modified.
+	waits      contention.History
+	conditions []state.Condition
+	sampledAt  time.Time
 }
 
 // diagnoser runs the periodic checks of the server. It is safe for concurrent use.
@@ -71,12 +76,15 @@ func (dg *diagnoser) diagnose(
 	dg.mu.Unlock()
 	if d.pid != server.PID {
 		d.pid, d.latest, d.due, d.succeededAt = server.PID, nil, now, now
+		d.forgetSessions()
 	}
 	yields := d.latest == nil && observed.AppliedSerial < a.Serial && now.Sub(d.succeededAt) < shortInterval
 	if !yields && !now.Before(d.due) {
 		d.readLog(inst, observed.Data.Generation, now)
 		if err := d.check(ctx, inst, c, now); err != nil {
 			dg.log.Debug().Err(err).Msg("could not check the local PostgreSQL; retrying")
+		} else if err := d.checkSessions(ctx, inst, contention.Sample{Node: a.Node, Server: server, At: now}); err != nil {
+			dg.log.Debug().Err(err).Msg("could not check the sessions; retrying")
 		}
 	}
 	dg.mu.Lock()
@@ -122,6 +130,34 @@ func (d *diagnostics) check(ctx context.Context, inst *instance.Instance, c *spe
 	}
 	found.LoggedFault, d.latest = d.loggedFault, &found
 	return err
+}
+
+// checkSessions completes a sample with the server's sessions, and derives their conditions.
+func (d *diagnostics) checkSessions(ctx context.Context, inst *instance.Instance, sample contention.Sample) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, control.ProbeTimeout)
+	defer cancel()
+	sample.Activity, err = inst.Monitor.SampleActivity(ctx)
+	if err != nil {
+		return err
+	}
+	d.waits, d.conditions = d.waits.Next(sample)
+	d.sampledAt = sample.At
+	return nil
+}
+
+func (d *diagnostics) forgetSessions() {
+	d.waits = contention.History{}
+	d.conditions = nil
+}
+
+// sessionConditions returns the conditions of a server's sessions, or nil if there is no recent sample.
+func (dg *diagnoser) sessionConditions(server pg.Server) []state.Condition {
+	dg.mu.Lock()
+	defer dg.mu.Unlock()
+	if dg.diagnostics.pid != server.PID || time.Since(dg.diagnostics.sampledAt) > diagnoseGrace {
+		return nil
+	}
+	return dg.diagnostics.conditions
 }
 
 // report returns Report.Diagnostics for a server, with secrets masked, and Report.Undiagnosed.

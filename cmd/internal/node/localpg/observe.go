@@ -339,6 +339,7 @@ func (m *Manager) AddToReport(r *state.Report) {
 	r.Terminated = m.Disks.Terminated()
 	m.Backups.AddToReport(r)
 	r.Diagnostics, r.Undiagnosed = m.diagnoser.report(r.Server)
+	r.Conditions = append(r.Conditions, m.diagnoser.sessionConditions(r.Server)...)
 	r.Databases = m.Databases.report(r.Server)
 	r.Cache = m.Warmer.Report()
 	r.LoginFailure, r.Unbound, r.ReceiverError = m.logins.report(r.Server), m.listens.report(r.Server), m.stream.report()

@@ -104,6 +104,9 @@ func (n *Node) keep(ctx context.Context, s *service) {
 	}
 }
 
+// LogFiles returns the paths of the poolers' logs, which need not exist.
+func (n *Node) LogFiles() []string { return []string{n.writes.logFile, n.reads.logFile} }
+
 // AddToReport adds the state of PgBouncer, or of the hook that replaces it, to r if the spec has a pooler.
 func (n *Node) AddToReport(r *state.Report) {
 	r.Pooler, r.ReadPooler = n.writes.report.Load(), n.reads.report.Load()

@@ -100,7 +100,7 @@ func (a *auditLog) Audit(entry api.AuditEntry) {
 	case entry.Status == http.StatusForbidden && !a.forbidden.allow(&entry):
 		return
 	}
-	shorten(&entry.Who, &entry.By, &entry.Client, &entry.Method, &entry.Path, &entry.Result)
+	shorten(&entry.Who, &entry.By, &entry.Client, &entry.Method, &entry.Path, &entry.Action, &entry.Result)
 	b, err := json.Marshal(entry)
 	if err != nil {
 		return

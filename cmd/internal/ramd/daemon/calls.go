@@ -44,6 +44,9 @@ func (m *membership) operatorCalls() operator.Calls {
 
 		CheckLinks:    m.checkLinksOn,
 		CurrentReport: remote(m, "current-report", m.currentReport),
+		ReadLogs:      remote(m, "logs", m.readLogs),
+		ReadSessions:  remote(m, "sessions", m.readSessions),
+		SignalSession: remote(m, "signal-session", m.signalSession),
 	}
 }
 

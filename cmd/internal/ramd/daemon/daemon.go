@@ -107,6 +107,8 @@ func runAs(ctx context.Context, opts Options, s Start, output *logs.Log) (err er
 		return err
 	}
 	defer release()
+	stopLogCopy := output.KeepRecent(filepath.Join(dataDir, recentLogFile))
+	defer stopLogCopy()
 	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	d := &Daemon{

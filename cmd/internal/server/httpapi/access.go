@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -73,9 +74,10 @@ func errInClearText(holder access.Holder) error {
 
 // isAudited reports whether a request is written to the audit log. A request is logged if it failed authentication or
 // authorization, or if it needs more than the viewer role because it changes something or returns a secret. A client
-// that follows the audit log is logged only once; otherwise each poll would produce the next entry.
+// that follows a log is logged only once; otherwise each poll would produce an entry.
 func isAudited(r api.Route, request *http.Request, status int) bool {
-	follows := r.Path == "/audit" && request.URL.Query().Has("latest")
+	query := request.URL.Query()
+	follows := r.Path == "/audit" && query.Has("latest") || r.Path == "/logs" && query.Has("cursor")
 	return r.Role != api.Viewer && r.Role != api.Public && !follows || status == http.StatusUnauthorized || status == http.StatusForbidden
 }
 
@@ -84,6 +86,9 @@ func (s *Server) audit(route api.Route, r *http.Request, who string, err error) 
 	entry := api.AuditEntry{
 		At: time.Now().UTC(), Who: who, By: api.ClaimIn(r.Context()), Remote: r.RemoteAddr, Client: r.Header.Get(api.ClientHeader),
 		Method: r.Method, Path: r.URL.Path, Action: route.Summary, Status: api.HTTPStatus(err),
+	}
+	if pid := r.PathValue("pid"); pid != "" {
+		entry.Action = fmt.Sprintf("%s (PID %s on node %s).", strings.TrimSuffix(route.Summary, "."), pid, r.PathValue("node"))
 	}
 	if err != nil {
 		entry.Result = err.Error()

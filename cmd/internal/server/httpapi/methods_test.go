@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
@@ -19,7 +20,7 @@ func (m *methods) backend() api.Backend {
 	return api.Backend{
 		Status: m, Events: m, Page: m, Spec: m, History: m, Source: m, Nodes: m, Runs: m, Pause: m, Operations: m,
 		Failover: m, Upgrades: m, Backups: m, Jobs: m, Restore: m, Extract: m, Tokens: m, Secrets: m, Logs: m,
-		Notify: m, Daemon: m, Health: m,
+		Notify: m, Sessions: m, Daemon: m, Health: m,
 	}
 }
 
@@ -264,6 +265,23 @@ func (m *methods) RevokeToken(_ context.Context, _ api.RevokeTokenRequest) error
 
 func (m *methods) AuditLog(_ context.Context, _ api.AuditRequest) (api.AuditResponse, error) {
 	return record[api.AuditResponse](m, "AuditLog")
+}
+
+func (m *methods) ReadLogs(context.Context, api.LogsRequest) (api.LogsResponse, error) {
+	return record[api.LogsResponse](m, "ReadLogs")
+}
+
+func (m *methods) BugReport(context.Context) (api.BugReport, error) {
+	return record[api.BugReport](m, "BugReport")
+}
+
+func (m *methods) Sessions(context.Context, string) (api.SessionsResponse, error) {
+	return record[api.SessionsResponse](m, "Sessions")
+}
+
+func (m *methods) SignalSession(context.Context, string, pg.BackendSignal) error {
+	_, err := record[struct{}](m, "SignalSession")
+	return err
 }
 
 func (m *methods) TestNotify(_ context.Context, _ api.TestNotifyRequest) ([]api.NotifyTestResult, error) {

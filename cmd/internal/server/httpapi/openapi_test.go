@@ -44,7 +44,7 @@ func TestOpenAPIIsUpToDate(t *testing.T) {
 
 // topics are the groups of routes in the document, with the first segments of their paths.
 var topics = []struct{ name, about, paths string }{
-	{"cluster", "Status, events and maintenance of the cluster and its nodes.", "status nodes overview preview events runs observed barrier restart reload reinit clean pause resume cluster replication notify"},
+	{"cluster", "Status, events and maintenance of the cluster and its nodes.", "status nodes overview preview events runs observed barrier restart reload reinit clean pause resume cluster replication notify sessions logs bug-report"},
 	{"node", "The ramd that receives the request.", "info stop health node log-level"},
 	{"spec", "The desired state of the cluster, its history and plans.", "spec history drift plan apply"},
 	{"source", "The Git branch that the cluster follows.", "source"},
@@ -58,6 +58,9 @@ var topics = []struct{ name, about, paths string }{
 
 // parameters describes the query and path parameters.
 var parameters = map[string]object{
+	"pid":                 {{"description", "The process ID of the session."}, {"schema", object{{"type", "integer"}, {"minimum", 1}}}, {"example", 7}},
+	"source":              {{"description", "The program whose log is returned."}, {"schema", object{{"type", "string"}, {"enum", []string{"ramd", "postgres", "guard", "pooler"}}}}, {"example", "ramd"}},
+	"cursor":              {{"description", "The cursor of an earlier response, as JSON."}, {"schema", object{{"type", "string"}}}, {"example", "{}"}},
 	"number":              {{"description", "The number of the revision, run or operation."}, {"schema", object{{"type", "integer"}, {"minimum", 0}}}, {"example", 7}},
 	"event":               {{"description", "The number of an event, or latest."}, {"schema", object{{"type", "string"}}}, {"example", "latest"}},
 	"id":                  {{"description", "The ID of a backup, or latest; for a commit, its ID or at least the first seven digits."}, {"schema", object{{"type", "string"}}}, {"example", "latest"}},

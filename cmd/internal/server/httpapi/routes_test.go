@@ -106,5 +106,5 @@ func TestOversizedBodyGetsErrorResponse(t *testing.T) {
 
 // pathExample returns a path that matches the pattern of a route.
 func pathExample(r api.Route) string {
-	return strings.NewReplacer("{number}", "7", "{event}", "7", "{id}", "latest", "{cause}", "failover", "{action}", "restart").Replace(r.Path)
+	return strings.NewReplacer("{number}", "7", "{node}", "latest", "{pid}", "7", "{event}", "7", "{id}", "latest", "{cause}", "failover", "{action}", "restart").Replace(r.Path)
 }

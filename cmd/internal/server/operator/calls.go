@@ -38,4 +38,10 @@ type Calls struct {
 	// CurrentReport returns the report that the node would send to a leader.
 	CurrentReport peer.Func[struct{}, state.Report]
 	SetLogLevel   peer.Func[api.LogLevelRequest, struct{}]
+	// ReadLogs returns the node's own logs.
+	ReadLogs peer.Func[api.LogsRequest, api.LogsResponse]
+	// ReadSessions returns the processes of the node's server, with their statements if the argument is true.
+	ReadSessions peer.Func[bool, pg.Activity]
+	// SignalSession cancels a statement, or terminates a session.
+	SignalSession peer.Func[pg.BackendSignal, string]
 }

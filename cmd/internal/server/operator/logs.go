@@ -14,22 +14,25 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
-// LogService reads the members' audit logs, and sets their log levels.
+// LogService reads the members' logs and audit logs, and sets their log levels.
 type LogService struct {
-	store statestore.Store
+	store  statestore.Store
+	status *StatusService
 
+	callReadLogs    peer.Func[api.LogsRequest, api.LogsResponse]
 	callReadAudit   peer.Func[api.AuditRequest, []api.AuditEntry]
 	callSetLogLevel peer.Func[api.LogLevelRequest, struct{}]
 }
 
-// ramdTimeout is how long a node may take to read its audit log or to set its log level.
+// ramdTimeout is how long a node may take to read its logs or sessions, or to set its log level.
 const ramdTimeout = 5 * time.Second
 
 // AuditLog implements api.LogService. It collects the audit logs of the members. It does not require a leader.
 func (s *LogService) AuditLog(ctx context.Context, r api.AuditRequest) (api.AuditResponse, error) {
-	nodes, err := s.selectMembers(r.Node)
+	nodes, err := selectMembers(s.store.Record(), r.Node)
 	if err != nil {
 		return api.AuditResponse{}, err
 	}
@@ -70,12 +73,45 @@ func (s *LogService) AuditLog(ctx context.Context, r api.AuditRequest) (api.Audi
 	return resp, nil
 }
 
+// ReadLogs implements api.LogService. It does not require a leader.
+func (s *LogService) ReadLogs(ctx context.Context, r api.LogsRequest) (api.LogsResponse, error) {
+	nodes, err := selectMembers(s.store.Record(), r.Node)
+	if err != nil {
+		return api.LogsResponse{}, err
+	}
+	merged := api.LogsResponse{Lines: []api.LogLine{}, Cursor: map[string]api.LogOffsets{}}
+	maps.Copy(merged.Cursor, r.Cursor) // an unreachable node continues at its position when it returns
+	for _, log := range s.logsOf(ctx, nodes, r) {
+		merged.Lines = append(merged.Lines, log.Lines...)
+		merged.Unread = append(merged.Unread, log.Unread...)
+		merged.More = merged.More || log.More
+		maps.Copy(merged.Cursor, log.Cursor)
+	}
+	merged.KeepLatest(r.Limit)
+	return merged, nil
+}
+
+// logsOf returns the logs of each node, in the order of nodes. That of a node that does not respond has only Unread.
+func (s *LogService) logsOf(ctx context.Context, nodes []string, r api.LogsRequest) []api.LogsResponse {
+	ctx, cancel := context.WithTimeout(ctx, ramdTimeout)
+	defer cancel()
+	responses := make([]api.LogsResponse, len(nodes))
+	for i, result := range s.callReadLogs.OnEach(ctx, nodes, r) {
+		if result.Err != nil {
+			responses[i].Unread = []string{"the logs of node " + result.Node + ": " + describeCallError(result.Err)}
+			continue
+		}
+		responses[i] = result.Value
+	}
+	return responses
+}
+
 // SetLogLevel implements api.LogService. It does not require a leader.
 func (s *LogService) SetLogLevel(ctx context.Context, r api.LogLevelRequest) (api.LogLevelResponse, error) {
 	if err := logs.Check(r.Component, r.Level); err != nil {
 		return api.LogLevelResponse{}, badRequest(err)
 	}
-	nodes, err := s.selectMembers(r.Node)
+	nodes, err := selectMembers(s.store.Record(), r.Node)
 	if err != nil {
 		return api.LogLevelResponse{}, err
 	}
@@ -93,8 +129,8 @@ func (s *LogService) SetLogLevel(ctx context.Context, r api.LogLevelRequest) (ap
 }
 
 // selectMembers returns the sorted names of the members that a request is for: node, or all of them if node is empty.
-func (s *LogService) selectMembers(node string) ([]string, error) {
-	members := s.store.Record().Members
+func selectMembers(rec *state.Record, node string) ([]string, error) {
+	members := rec.Members
 	if node == "" {
 		return slices.Sorted(maps.Keys(members)), nil
 	}

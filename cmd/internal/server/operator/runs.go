@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -117,12 +118,32 @@ func progressOf(leader Observer, rec *state.Record, run state.Run, now time.Time
 	return resp
 }
 
+// rejoinOrder is the order in which an agent completes these steps. The leader may have begun several of them, but the
+// agent works on one at a time.
+var rejoinOrder = []state.StepKind{state.StepClone, state.StepRewind, state.StepStart, state.StepConfigure, state.StepFollow}
+
+// precedingStep returns the running step that the agent of a node must complete before s.
+func precedingStep(run state.Run, plan reconcile.Plan, s state.RunStep) (first state.RunStep, found bool) {
+	position := slices.Index(rejoinOrder, s.Kind)
+	for _, kind := range rejoinOrder[:max(position, 0)] {
+		id := kind.ID(s.Node)
+		planned := slices.ContainsFunc(plan.Steps, func(p reconcile.Step) bool { return p.ID == id })
+		if i := run.Step(id); planned && i >= 0 && run.Steps[i].State == state.StepRunning {
+			return run.Steps[i], true
+		}
+	}
+	return state.RunStep{}, false
+}
+
 // waitsOf returns the wait reason of each step, by ID. A step that has started may have to wait again: for its node, or
 // for other steps after the plan has changed.
 func waitsOf(rec *state.Record, run state.Run, plan reconcile.Plan, obs state.Observed) map[string]string {
 	waits, running, summaries := map[string]string{}, map[string]bool{}, map[string]string{}
 	for _, s := range run.Steps {
 		running[s.ID] = s.State == state.StepRunning
+		if first, found := precedingStep(run, plan, s); found && running[s.ID] {
+			waits[s.ID] = "another step: " + first.Summary
+		}
 		if v, member := obs.Nodes[s.Node]; running[s.ID] && member && !v.Reachable {
 			waits[s.ID] = fmt.Sprintf("ramd on node %s to respond", s.Node)
 		}

@@ -2,6 +2,7 @@ package operator
 
 import (
 	"context"
+	"maps"
 	"net/http"
 	"testing"
 
@@ -81,5 +82,17 @@ func TestStepsWaitForARestoreThatSuspendsPlanning(t *testing.T) {
 	want := map[string]string{"sync/a": "the restore of the cluster"}
 	if difference := cmp.Diff(want, waitsOf(rec, run, reconcile.Plan{}, state.Observed{})); difference != "" {
 		t.Error(difference)
+	}
+}
+
+func TestANodeRunsOneStepOfItsRejoinAtATime(t *testing.T) {
+	var run state.Run
+	for _, kind := range []state.StepKind{state.StepStart, state.StepConfigure, state.StepRewind} {
+		run.Steps = append(run.Steps, state.RunStep{ID: kind.ID("a"), Kind: kind, Node: "a", Summary: string(kind), State: state.StepRunning})
+	}
+	plan := reconcile.Plan{Steps: []reconcile.Step{{ID: "rewind/a"}, {ID: "configure/a"}}}
+	want := map[string]string{"start/a": "another step: rewind", "configure/a": "another step: rewind"}
+	if got := waitsOf(&state.Record{}, run, plan, state.Observed{}); !maps.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

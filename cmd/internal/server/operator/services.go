@@ -58,6 +58,7 @@ type Services struct {
 	Tokens     *TokenService
 	Secrets    *SecretService
 	Logs       *LogService
+	Sessions   *SessionService
 	Notify     *NotifyService
 
 	// Planner and SpecFile have no routes. They serve the Git source and the nodes that watch a spec file.
@@ -84,7 +85,13 @@ func New(c Config) Services {
 	s.Events = &EventService{store: c.Store}
 	s.History = &HistoryService{store: c.Store}
 	s.Tokens = &TokenService{store: c.Store}
-	s.Logs = &LogService{store: c.Store, callReadAudit: c.Calls.ReadAudit, callSetLogLevel: c.Calls.SetLogLevel}
+	s.Logs = &LogService{
+		store: c.Store, status: s.Status, callReadAudit: c.Calls.ReadAudit, callReadLogs: c.Calls.ReadLogs,
+		callSetLogLevel: c.Calls.SetLogLevel,
+	}
+	s.Sessions = &SessionService{
+		store: c.Store, callReadSessions: c.Calls.ReadSessions, callSignalSession: c.Calls.SignalSession,
+	}
 	s.Notify = &NotifyService{store: c.Store, notifier: c.Notifier, raft: c.Raft}
 	s.Pause = &PauseService{store: c.Store, leader: c.Leader, push: c.Push, pushPause: c.PushPause}
 
@@ -150,6 +157,7 @@ func (s Services) Backend() api.Backend {
 		Tokens:     s.Tokens,
 		Secrets:    s.Secrets,
 		Logs:       s.Logs,
+		Sessions:   s.Sessions,
 		Notify:     s.Notify,
 	}
 }

@@ -1,0 +1,66 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"reflect"
+	"strconv"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// SessionsResponse holds the processes of the PostgreSQL servers. It has their statements only for the role admin.
+type SessionsResponse struct {
+	Nodes map[string]pg.Activity `json:"nodes"`
+	// Missing maps each data node whose sessions could not be read to the reason.
+	Missing map[string]string `json:"missing,omitempty"`
+}
+
+// SignalRequest identifies the session and the statement that the operator has seen. The node and the PID are in the
+// path, so that the audit log has them.
+type SignalRequest struct {
+	// Started and StateChanged are those of the session.
+	Started      time.Time `json:"started"`
+	StateChanged time.Time `json:"state_changed,omitzero"`
+	By           string    `json:"by,omitempty"`
+}
+
+func sessions(s SessionService, r *http.Request) (SessionsResponse, error) {
+	return s.Sessions(r.Context(), r.URL.Query().Get("node"))
+}
+
+func signalSession(terminate bool) binding {
+	return query(func(s SessionService, r *http.Request) (none struct{}, err error) {
+		var request SignalRequest
+		if err := decodeBody(r, &request); err != nil {
+			return none, err
+		}
+		pid, err := strconv.ParseUint(r.PathValue("pid"), 10, 31)
+		if err != nil {
+			return none, Errorf(http.StatusBadRequest, "%q is not a process ID", r.PathValue("pid"))
+		}
+		return none, s.SignalSession(r.Context(), r.PathValue("node"), pg.BackendSignal{
+			PID: int(pid), Terminate: terminate, Started: request.Started, StateChanged: request.StateChanged,
+		})
+	}).withBody(reflect.TypeFor[SignalRequest]())
+}
+
+// Sessions returns the sessions of one node, or of all data nodes if node is empty.
+func (c *Client) Sessions(ctx context.Context, node string) (SessionsResponse, error) {
+	return getQuery[SessionsResponse](ctx, c, "/sessions", url.Values{"node": {node}})
+}
+
+// CancelStatement cancels the current statement of a session. It fails with status 409 if that is unsafe or useless.
+func (c *Client) CancelStatement(ctx context.Context, node string, pid uint64, request SignalRequest) error {
+	_, err := post[struct{}](ctx, c, fmt.Sprintf("/sessions/%s/%d/cancel", node, pid), request)
+	return err
+}
+
+// TerminateSession terminates a session. It fails with status 409 if that is unsafe, or the session has ended.
+func (c *Client) TerminateSession(ctx context.Context, node string, pid uint64, request SignalRequest) error {
+	_, err := post[struct{}](ctx, c, fmt.Sprintf("/sessions/%s/%d/terminate", node, pid), request)
+	return err
+}

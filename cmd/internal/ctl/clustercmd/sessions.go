@@ -1,0 +1,158 @@
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/pg"
+)
+
+func (a app) sessionsCommand() *cobra.Command {
+	var node string
+	var options render.SessionOptions
+	cmd := &cobra.Command{
+		Use:   "sessions",
+		Short: "Show the sessions of PostgreSQL, and which block others",
+		Long: `Show the sessions of all nodes. A session that waits for a lock is shown below
+the one that blocks it. Only the admin role sees the statements, because they can
+contain secrets. With -o json, the output has every process of each server.
+
+The command needs neither a quorum nor a free connection. Nodes that cannot be
+read produce a warning, and the exit code is 1 if no node can.`,
+		Example: `  ramctrl sessions
+  ramctrl sessions --node b --all
+  ramctrl sessions terminate a 4711`,
+	}
+	cmd.Flags().StringVar(&node, "node", "", "show only the sessions of this `NODE`")
+	cmd.Flags().BoolVar(&options.All, "all", false, "also show idle sessions, ramd's own, and all members of long queues")
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
+		resp, err := client.Sessions(ctx, node)
+		if err != nil {
+			return err
+		}
+		return a.showSessions(resp, options)
+	})
+	cmd.AddCommand(a.cancelStatementCommand(), a.terminateSessionCommand())
+	return cmd
+}
+
+// sessionsOutput is the JSON output of sessions.
+type sessionsOutput struct {
+	Format int `json:"format"`
+	api.SessionsResponse
+}
+
+func (a app) showSessions(resp api.SessionsResponse, options render.SessionOptions) error {
+	if a.Sys.InteractiveOut && a.Sys.Size != nil {
+		options.Width, _ = a.Sys.Size()
+	}
+	for _, node := range slices.Sorted(maps.Keys(resp.Missing)) {
+		a.Warn("Warning: could not read the sessions of node %s: %s", node, resp.Missing[node])
+	}
+	if len(resp.Nodes) == 0 {
+		return errors.New("no server has returned its sessions: see ramctrl status")
+	}
+	var trees []string
+	for _, node := range slices.Sorted(maps.Keys(resp.Nodes)) {
+		trees = append(trees, render.Sessions(node, resp.Nodes[node], options, a.Style()))
+	}
+	return a.Show(sessionsOutput{cli.OutputFormat, resp}, strings.Join(trees, "\n"))
+}
+
+func (a app) cancelStatementCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "cancel NODE PID",
+		Short: "Cancel the current statement of a session",
+		Long: `Cancel the statement that a session is running. Its client receives an error, and
+stays connected. Requires the operator role, and is audited.
+
+With synchronous replication, a transaction that has written data can be canceled
+only while it waits for a lock, because PostgreSQL acknowledges a canceled commit
+without a standby. Terminate such a session instead.`,
+		Example: `  ramctrl sessions cancel a 4711`,
+		Args:    cobra.ExactArgs(2),
+		RunE: a.Do(a.signalSession(sessionSignal{
+			question: "Cancel this statement?",
+			result:   "Canceled the statement of",
+			send:     (*api.Client).CancelStatement,
+		})),
+	}
+}
+
+func (a app) terminateSessionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "terminate NODE PID",
+		Short: "Terminate a session",
+		Long: `Disconnect a session, which rolls back its transaction and releases its locks.
+Requires the operator role, and is audited.
+
+A session whose commit waits for a standby is not terminated, because other
+sessions would then see a commit that a failover could lose.`,
+		Example: `  ramctrl sessions terminate a 4711`,
+		Args:    cobra.ExactArgs(2),
+		RunE: a.Do(a.signalSession(sessionSignal{
+			question: "Terminate this session, and roll back its transaction?",
+			result:   "Terminated",
+			send:     (*api.Client).TerminateSession,
+		})),
+	}
+}
+
+// sessionSignal holds the differences between sessions cancel and sessions terminate.
+type sessionSignal struct {
+	question, result string
+	send             func(c *api.Client, ctx context.Context, node string, pid uint64, r api.SignalRequest) error
+}
+
+// signalOutput is the JSON output of sessions cancel and sessions terminate.
+type signalOutput struct {
+	Format  int        `json:"format"`
+	Node    string     `json:"node"`
+	Session pg.Backend `json:"session"`
+}
+
+func (a app) signalSession(signal sessionSignal) cli.Action {
+	return func(ctx context.Context, _ *cobra.Command, args []string) error {
+		node := args[0]
+		pid, err := strconv.ParseUint(args[1], 10, 31)
+		if err != nil || pid == 0 {
+			return cli.Usagef("invalid PID %q: use a number that ramctrl sessions shows", args[1])
+		}
+		client, err := a.Client()
+		if err != nil {
+			return err
+		}
+		resp, err := client.Sessions(ctx, node)
+		if err != nil {
+			return err
+		}
+		if reason, missing := resp.Missing[node]; missing {
+			return fmt.Errorf("could not read the sessions of node %s: %s: see ramctrl status", node, reason)
+		}
+		activity := resp.Nodes[node]
+		i := slices.IndexFunc(activity.Backends, func(b pg.Backend) bool { return b.PID == int(pid) })
+		if i < 0 {
+			return fmt.Errorf("node %s has no session %d: see ramctrl sessions", node, pid)
+		}
+		session := activity.Backends[i]
+		if err := a.Confirm(ctx, render.Session(activity, session, a.Style())+"\n"+signal.question); err != nil {
+			return err
+		}
+		request := api.SignalRequest{Started: session.Started, StateChanged: session.StateChanged, By: a.Sys.User}
+		if err := signal.send(client, ctx, node, pid, request); err != nil {
+			return err
+		}
+		text := fmt.Sprintf("%s session %d on node %s.\n", signal.result, pid, node)
+		return a.Show(signalOutput{cli.OutputFormat, node, session}, text)
+	}
+}

@@ -1,0 +1,90 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/node/logfiles"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
+)
+
+// recentLogFile is the name of the copy of ramd's log in ramd's directory.
+const recentLogFile = "ramd-recent.jsonl"
+
+// readSessions handles operator.Calls.ReadSessions.
+func (m *membership) readSessions(ctx context.Context, withStatements bool) (pg.Activity, error) {
+	inst, err := m.openedInstance()
+	if err != nil {
+		return pg.Activity{}, err
+	}
+	return inst.Monitor.Activity(ctx, withStatements)
+}
+
+// signalSession handles operator.Calls.SignalSession.
+func (m *membership) signalSession(ctx context.Context, s pg.BackendSignal) (rejection string, err error) {
+	inst, err := m.openedInstance()
+	if err != nil {
+		return "", err
+	}
+	return inst.Monitor.Signal(ctx, s)
+}
+
+func (m *membership) openedInstance() (*instance.Instance, error) {
+	if m.host == nil {
+		return nil, errors.New("a witness has no PostgreSQL server")
+	}
+	inst := m.host.Server.Opened()
+	if inst == nil {
+		return nil, errors.New("PostgreSQL has not been observed yet")
+	}
+	return inst, nil
+}
+
+// readLogs handles operator.Calls.ReadLogs.
+func (m *membership) readLogs(_ context.Context, r api.LogsRequest) (api.LogsResponse, error) {
+	files := logfiles.WithRotated(api.LogRamd, filepath.Join(m.dataDir, recentLogFile))
+	var unread []string
+	if m.host != nil {
+		files = append(files, logfiles.WithRotated(api.LogGuard, instance.GuardLogIn(m.dataDir))...)
+		for _, path := range m.pooler.LogFiles() {
+			files = append(files, logfiles.WithRotated(api.LogPooler, path)...)
+		}
+	}
+	// The other logs must remain readable if the disk of the data directory hangs.
+	if m.host != nil && (r.Source == "" || r.Source == api.LogPostgres) {
+		server, missing := m.serverLogs()
+		files = append(files, server...)
+		if missing != "" {
+			unread = append(unread, fmt.Sprintf("the server log of node %s: %s", m.start.Node.Name, missing))
+		}
+	}
+	resp := logfiles.Read(m.start.Node.Name, files, r, m.sensitive.of(m.store.Record()).Redactor().Redact)
+	resp.Unread = append(resp.Unread, unread...)
+	return resp, nil
+}
+
+// serverLogs returns PostgreSQL's log files and, if they may lack its messages, the reason.
+func (m *membership) serverLogs() (files []logfiles.File, missing string) {
+	files = logfiles.WithRotated(api.LogPostgres, instance.LogFileIn(m.dataDir))
+	inst, err := m.openedInstance()
+	if err != nil {
+		return files, err.Error() + ", so any files of logging_collector are unknown"
+	}
+	collected := inst.Monitor.CollectorLogs()
+	for _, path := range collected {
+		files = append(files, logfiles.File{Source: api.LogPostgres, Path: path, As: inst.SystemUser()})
+	}
+	destination := m.store.Record().Assignments[m.start.Node.Name].Settings["log_destination"]
+	if strings.EqualFold(strings.TrimSpace(destination), "syslog") {
+		return files, "log_destination is syslog; read it on that host, or add stderr"
+	}
+	if _, external := inst.Sessions.ExternalServer(); external && len(collected) == 0 {
+		return files, "ramd has not started this server; read its log on that host"
+	}
+	return files, ""
+}

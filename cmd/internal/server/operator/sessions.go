@@ -1,0 +1,65 @@
+package operator
+
+import (
+	"context"
+	"net/http"
+	"slices"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/pg"
+)
+
+// SessionService lists and ends the sessions of the PostgreSQL servers. It does not require a leader.
+type SessionService struct {
+	store statestore.Store
+
+	callReadSessions  peer.Func[bool, pg.Activity]
+	callSignalSession peer.Func[pg.BackendSignal, string]
+}
+
+// Sessions implements api.SessionService.
+func (s *SessionService) Sessions(ctx context.Context, node string) (api.SessionsResponse, error) {
+	rec := s.store.Record()
+	nodes, err := selectMembers(rec, node)
+	if err != nil {
+		return api.SessionsResponse{}, err
+	}
+	if node == "" && rec.Spec != nil {
+		nodes = slices.DeleteFunc(nodes, func(name string) bool {
+			n, known := rec.Spec.Node(name)
+			return known && !n.HasData()
+		})
+	}
+	withStatements := api.HolderIn(ctx).Role.Includes(api.Admin)
+	ctx, cancel := context.WithTimeout(ctx, ramdTimeout)
+	defer cancel()
+	resp := api.SessionsResponse{Nodes: map[string]pg.Activity{}, Missing: map[string]string{}}
+	for _, result := range s.callReadSessions.OnEach(ctx, nodes, withStatements) {
+		if result.Err != nil {
+			resp.Missing[result.Node] = rec.SensitiveValues().Redactor().Redact(describeCallError(result.Err))
+			continue
+		}
+		resp.Nodes[result.Node] = result.Value
+	}
+	return resp, nil
+}
+
+// SignalSession implements api.SessionService.
+func (s *SessionService) SignalSession(ctx context.Context, node string, signal pg.BackendSignal) error {
+	if _, known := s.store.Record().Members[node]; !known {
+		return errNoNode(node)
+	}
+	ctx, cancel := context.WithTimeout(ctx, ramdTimeout)
+	defer cancel()
+	rejection, err := s.callSignalSession(ctx, node, signal)
+	if err != nil {
+		return api.Errorf(http.StatusServiceUnavailable, "node %s: %s: check the result with ramctrl sessions",
+			node, describeCallError(err))
+	}
+	if rejection != "" {
+		return api.Errorf(http.StatusConflict, "session %d on node %s was not signaled, because %s", signal.PID, node, rejection)
+	}
+	return nil
+}

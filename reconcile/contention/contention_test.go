@@ -1,0 +1,91 @@
+package contention
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// queued returns a server on which sessions wait for a lock, each behind the previous one and the first behind head.
+func queued(head pg.Backend, waiters int, lock string) Sample {
+	backends := []pg.Backend{head}
+	for i := range waiters {
+		backends = append(backends, pg.Backend{
+			PID: 100 + i, Type: pg.BackendClient, User: "web", WaitType: "Lock", WaitEvent: lock, BlockedBy: []int{backends[i].PID},
+		})
+	}
+	return Sample{Node: "a", Activity: pg.Activity{ConnectionLimit: 10, Backends: backends}}
+}
+
+func TestConditionsOfTwoSamples(t *testing.T) {
+	holder := pg.Backend{PID: 7, Type: pg.BackendClient, User: "app", Database: "shop", State: "active"}
+	later := holder
+	later.TransactionStarted = time.Unix(5, 0)
+	committing := holder
+	committing.WaitEvent = "SyncRep"
+	deadlocked := holder
+	deadlocked.BlockedBy = []int{100}
+	reading := holder
+	reading.SnapshotAge = new(int64)
+	standby := queued(reading, 0, "")
+	standby.Server = pg.Server{ReplayWait: pg.ReplayWaitQuery, ReplayWaitFor: 12 * time.Second}
+	long := queued(holder, 5, "tuple")
+	full := queued(committing, 9, "tuple")
+
+	for _, rule := range []struct {
+		name          string
+		first, second Sample
+		want          string
+	}{
+		{"a long queue names its head", long, long, "error lock_queue: session 7 (user app, database shop, active) blocks 5 sessions"},
+		{"a new queue", Sample{}, long, ""},
+		{"a queue that has ended", long, queued(holder, 0, ""), ""},
+		{"a queue that moves", long, queued(later, 5, "tuple"), ""},
+		{"a short queue", long, queued(holder, 4, "tuple"), "info lock_queue"},
+		{"an election", long, queued(holder, 5, "advisory"), "info lock_queue"},
+		{"a commit that waits for standbys", long, queued(committing, 5, "tuple"), ""},
+		{"a deadlock", long, queued(deadlocked, 1, "tuple"), ""},
+		{"a peak of connections", long, full, ""},
+		{"exhausted connections", full, full, "error connections_exhausted: all 10 connections are in use; user web has 9"},
+		{
+			"a snapshot conflict", long, standby,
+			"warning replay_blocked: a query has blocked WAL replay for 12s; the oldest snapshot is that of session 7",
+		},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			rule.first.At = time.Unix(0, 0)
+			rule.second.At = time.Unix(10, 0)
+			history, _ := History{}.Next(rule.first)
+			_, conditions := history.Next(rule.second)
+			got := ""
+			for _, c := range conditions {
+				got += fmt.Sprintf("%s %s: %s\n", c.Severity, c.Code, c.Message)
+			}
+			if !strings.HasPrefix(got, rule.want) || (got == "") != (rule.want == "") {
+				t.Errorf("got %q, want %q", got, rule.want)
+			}
+		})
+	}
+}
+
+func TestOnlyAWaitForThePoolIsACondition(t *testing.T) {
+	for name, rule := range map[string]struct {
+		pooler state.PoolerReport
+		want   int
+	}{
+		"a long wait":   {state.PoolerReport{Server: "a", LongestWait: time.Minute}, 1},
+		"a short wait":  {state.PoolerReport{Server: "a", LongestWait: time.Second}, 0},
+		"planned work":  {state.PoolerReport{Server: "a", LongestWait: time.Minute, Held: true}, 0},
+		"a lost server": {state.PoolerReport{Server: "b", LongestWait: time.Minute}, 0},
+	} {
+		report := state.Report{Pooler: &rule.pooler, Server: pg.Server{State: pg.ServerRunning}}
+		obs := state.Observed{Nodes: map[string]state.NodeView{"a": {Reachable: true, Report: report}}}
+		if got := WaitingClients(&state.Record{}, obs); len(got) != rule.want {
+			t.Errorf("%s: got %+v", name, got)
+		}
+	}
+}
