@@ -124,6 +124,8 @@ const scatteredUpdates = `UPDATE pgbench_accounts SET abalance = abalance + 1 WH
 
 // prepareRecovery takes a backup, and archives the WAL of later updates. It returns their amount.
 func (d *deployment) prepareRecovery() sample {
+	// Autovacuum would give the contenders different amounts of WAL.
+	d.Exec(backupNode, "ALTER TABLE pgbench_accounts SET (autovacuum_enabled = off)")
 	d.drainArchive()
 	d.backups.backUp(full)
 	before := d.walPosition()
