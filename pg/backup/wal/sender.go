@@ -194,7 +194,7 @@ func (s *sender) step(ctx context.Context) (sent bool, err error) {
 		return s.withSkipped(p, next.name, skipped).with(next.name, size)
 	})
 	// Some commands reject a file that they have, so the position is stored even if ramd is stopping.
-	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	return true, s.save(ctx)
 }

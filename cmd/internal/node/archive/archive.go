@@ -28,7 +28,7 @@ type Archive struct {
 	lease      *local.Lease
 	// observedSystem is the system identifier of the data directory at the last observation, or zero.
 	observedSystem atomic.Uint64
-	// released is set by Drain.
+	// released is set by Drain, and cleared by Resume.
 	released atomic.Bool
 
 	// service is nil until Serve has started one.
@@ -58,7 +58,7 @@ func (ar *Archive) Serve(ctx context.Context) error {
 		if errors.Is(err, errRepositoryChanged) {
 			previous := ar.service.Load()
 			rec := ar.env.Record()
-			wasSending := rec.Primary == ar.env.Node && rec.SystemID != 0 && !rec.Isolated() && ar.env.CatchUp.Done()
+			wasSending := rec.Primary == ar.env.Node && rec.SystemID != 0 && !rec.Isolated() && previous.wasPrimary.Load()
 			if wasSending && len(previous.spec.DestinationsToDrain(rec.Spec)) > 0 {
 				draining.Go(func() { previous.drainPrevious(ctx) })
 			}

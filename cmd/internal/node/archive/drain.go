@@ -31,6 +31,9 @@ func (ar *Archive) Drain(ctx context.Context) error {
 	return service.drain(ctx, destinations)
 }
 
+// Resume continues archiving after Drain, for a server that has returned to ram.
+func (ar *Archive) Resume() { ar.released.Store(false) }
+
 func (s *walService) drain(ctx context.Context, destinations []spec.Destination) error {
 	var failures []error
 	for _, d := range destinations {

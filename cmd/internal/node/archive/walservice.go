@@ -42,6 +42,8 @@ type walService struct {
 	// observed is signaled after each observation of the host. Its capacity is 1.
 	observed chan struct{}
 	fetches  fetchProgress
+	// wasPrimary is set once role has returned wal.Primary. Until then, spec may be that of an earlier cluster state.
+	wasPrimary atomic.Bool
 	// rewinding is set while pg_rewind may request WAL.
 	rewinding atomic.Bool
 	// histories caches a wal.ClusterHistory for each pg.Timeline.
@@ -82,6 +84,9 @@ func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 
 // openForWriting opens the archive's repository.
 func (s *walService) openForWriting(ctx context.Context) (*backup.Repository, error) {
+	if s.skipsDestination(s.repositories.Record().Spec) {
+		return nil, errRepositoryChanged
+	}
 	return s.repositories.OpenForWriting(ctx, s.repository())
 }
 
@@ -95,14 +100,21 @@ func (s *walService) servesData() bool {
 // role returns the local server's role in archiving. It is called frequently.
 func (s *walService) role() wal.Role {
 	role := s.archive.role()
-	// The service is about to be restarted. A file that it archived meanwhile would never reach the command.
-	skipsCommand := s.repositories.Record().Spec.ForwardsToCommand() && !s.spec.ForwardsToCommand()
 	// The spec of an earlier cluster state may name another repository.
-	outdated := skipsCommand || !s.archive.env.CatchUp.Done()
+	outdated := s.skipsDestination(s.repositories.Record().Spec) || !s.archive.env.CatchUp.Done()
 	if role != wal.Stopping && role != wal.ExternalPrimary && (s.repository() == "" || !s.servesData() || outdated) {
 		return wal.NoRole
 	}
+	if role == wal.Primary {
+		s.wasPrimary.Store(true)
+	}
 	return role
+}
+
+// skipsDestination reports whether a file that the service archived according to the current spec would never reach one
+// of the destinations. Such a service is about to be restarted.
+func (s *walService) skipsDestination(current *spec.Cluster) bool {
+	return current.ForwardsToCommand() && !s.spec.ForwardsToCommand() || len(s.spec.DestinationsToDrain(current)) > 0
 }
 
 // repository returns the name of the repository that WAL is archived to, or an empty string.

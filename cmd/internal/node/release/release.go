@@ -208,6 +208,7 @@ func (rl *Releaser) rollBack(
 		return nil // ramd is exiting or the cluster was paused; the release resumes later
 	}
 	rl.env.Log.Error().Err(failure).Msg("PostgreSQL does not start without ram: starting it again as before")
+	rl.archive.Resume()
 	if r.Debian != (outside.DebianCluster{}) {
 		if err := r.Debian.Disable(inst.SystemUser()); err != nil {
 			failure = fmt.Errorf("%w; the host may start PostgreSQL at the next boot, outside of ram (%w): "+
