@@ -22,6 +22,8 @@ type VerifyOptions struct {
 	// Fetch must place tablespaces below the parent of dir, which is the scratch directory. Verify rejects other
 	// locations before it starts a server.
 	Fetch FetchFunc `json:"-"`
+	// ReplayOnly omits the checks that follow the recovery.
+	ReplayOnly bool
 	// RecoveryOptions specify the recovery target. Unlike in Restore, the default is the end of the backup.
 	RecoveryOptions
 }
@@ -72,6 +74,9 @@ func (r *Recoverer) Verify(ctx context.Context, o VerifyOptions) (checked Checke
 		server := s.server("verify", o.Progress)
 		if checked.Recovered, err = s.restore(ctx, server, o.SystemID, o.Fetch, o.RecoveryOptions); err != nil {
 			return r.explainTablespaces(err, s.data())
+		}
+		if o.ReplayOnly {
+			return nil
 		}
 		if err := r.checkPages(ctx, s.data(), o.Progress, &checked); err != nil {
 			return err

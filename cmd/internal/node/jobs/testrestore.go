@@ -30,12 +30,15 @@ type restoreTest struct {
 
 	// walErr is the reason why the backup cannot be recovered to the end of the archive. It is no fault of the backup.
 	walErr error
-	// began has the start of each recovery phase in the latest attempt.
-	began map[string]time.Time
+	// phase is the last recovery phase that the latest attempt has begun.
+	phase string
+	// fetchTime and replayTime are those of backup.Verification, for the last successful attempt.
+	fetchTime, replayTime time.Duration
 }
 
-// run recovers the backup as a restore would, with the first part of the archived WAL, and checks the result. If that
-// fails, it tests the backup alone, so that the returned error is never caused by the archive.
+// run recovers the backup to its end and checks the result. It then recovers it again as a restore would, with the
+// first part of the archived WAL. A single recovery is not enough, because that WAL can overwrite a damaged page. The
+// returned error is never caused by the archive.
 func (t *restoreTest) run(ctx context.Context) (recovery.Checked, error) {
 	inst, release, err := t.server.InstanceOfVersion(ctx, t.entry.Version)
 	if err != nil {
@@ -45,24 +48,23 @@ func (t *restoreTest) run(ctx context.Context) (recovery.Checked, error) {
 	defer release()
 	var target recovery.Target
 	target, t.walErr = t.findTarget(ctx)
-	if target.LSN == 0 {
-		return t.attempt(ctx, inst, recovery.RecoveryOptions{})
-	}
-
-	checked, err := t.attemptWithWAL(ctx, inst, target)
-	fetchFailed := !t.began[recovery.PhaseFetch].IsZero() && t.began[recovery.PhaseRecover].IsZero()
-	lacksSpace := errors.Is(err, disks.ErrNearlyFull)
-	if err == nil || ctx.Err() != nil || fetchFailed && !lacksSpace {
+	checked, err := t.attempt(ctx, inst, recovery.RecoveryOptions{})
+	if err != nil || target.LSN == 0 {
 		return checked, err
 	}
-	replayErr := err
-	t.env.Log.Info().Err(replayErr).Msg("verifying the backup again without the archived WAL")
-	checked, err = t.attempt(ctx, inst, recovery.RecoveryOptions{})
-	limitOfThisHost := errors.Is(replayErr, recovery.ErrNewTablespace) || lacksSpace
-	if err == nil && !limitOfThisHost {
-		t.walErr = replayErr
+
+	replayed, err := t.attemptWithWAL(ctx, inst, target)
+	switch {
+	case err == nil:
+		checked.Recovered = replayed.Recovered
+	case errors.Is(err, recovery.ErrNewTablespace), errors.Is(err, disks.ErrNearlyFull):
+		t.env.Log.Info().Err(err).Msg("verified the backup without the archived WAL, which this host cannot replay")
+	case ctx.Err() != nil, t.phase == recovery.PhaseFetch:
+		return checked, err
+	default:
+		t.walErr = err
 	}
-	return checked, err
+	return checked, nil
 }
 
 // findTarget returns the last transaction to replay from the archive, or the zero Target for none. The error describes
@@ -109,27 +111,23 @@ func (t *restoreTest) attemptWithWAL(
 }
 
 func (t *restoreTest) attempt(ctx context.Context, inst *instance.Instance, o recovery.RecoveryOptions) (recovery.Checked, error) {
-	t.began = map[string]time.Time{}
+	began := map[string]time.Time{}
 	report := t.ofRecovery(t.progress)
 	o.Progress = func(p recovery.RecoveryProgress) {
-		if t.began[p.Phase].IsZero() {
-			t.began[p.Phase] = time.Now()
+		if began[p.Phase].IsZero() {
+			t.phase, began[p.Phase] = p.Phase, time.Now()
 		}
 		report(p)
 	}
 	o.Buffers = pitr.Buffers(&t.env, t.entry, o.Target.LSN)
-	return inst.Recovery.Verify(ctx, recovery.VerifyOptions{
-		SystemID: t.entry.SystemID, RecoveryOptions: o,
+	checked, err := inst.Recovery.Verify(ctx, recovery.VerifyOptions{
+		SystemID: t.entry.SystemID, RecoveryOptions: o, ReplayOnly: o.Target.LSN != 0,
 		Fetch: pitr.FetchBackup(t.env, inst, t.repository, t.entry, scratchTablespaces, "", t.progress.in("restoring")),
 	})
-}
-
-// times returns backup.Verification.FetchTime and ReplayTime of the latest attempt.
-func (t *restoreTest) times() (fetch, replay time.Duration) {
-	fetched := t.began[recovery.PhaseRecover]
-	replayed := cmp.Or(t.began[recovery.PhasePages], t.began[recovery.PhaseIndexes])
-	if replayed.IsZero() {
-		return 0, 0
+	if err == nil {
+		fetched := began[recovery.PhaseRecover]
+		replayed := cmp.Or(began[recovery.PhasePages], began[recovery.PhaseIndexes], time.Now())
+		t.fetchTime, t.replayTime = fetched.Sub(began[recovery.PhaseFetch]), replayed.Sub(fetched)
 	}
-	return fetched.Sub(t.began[recovery.PhaseFetch]), replayed.Sub(fetched)
+	return checked, err
 }

@@ -68,11 +68,10 @@ func (r Runner) verify(ctx context.Context, job state.Job, progress jobProgress)
 	if sampled > 0 {
 		result.Text += fmt.Sprintf(", compared a sample of %d pages with node %s", sampled, r.env.Node)
 	}
-	fetchTime, replayTime := test.times()
 	result, err = r.saveVerification(ctx, repository, result, backup.Verification{
 		Took: time.Since(started), RestoredLSN: checked.LSN, Timeline: checked.Timeline,
 		Pages: checked.Pages, Indexes: checked.Indexes, AmcheckDatabases: checked.Databases, Fault: fault,
-		FetchTime: fetchTime, ReplayTime: replayTime,
+		FetchTime: test.fetchTime, ReplayTime: test.replayTime,
 	}, err)
 	if fault == backup.FaultDatabase {
 		err = fmt.Errorf("%w. The backup can be restored; %s", err, state.RepairDatabase)
