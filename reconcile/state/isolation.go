@@ -11,8 +11,8 @@ import (
 const IsolatedCopy ConditionCode = "isolated_copy"
 
 // IsolationRemedy is the advice for a cluster that is isolated.
-const IsolationRemedy = "if the original cluster is gone, run ramctrl backup claim; otherwise remove or change them " +
-	"in the spec, and run ramctrl backup claim --end-isolation"
+const IsolationRemedy = "if the original cluster is gone, run ramctrl backup claim for the repository of that backup; " +
+	"otherwise remove or change them in the spec, and run ramctrl backup claim --end-isolation"
 
 // IsolationReason describes the state of Record.Isolated.
 const IsolationReason = "archive_command, the endpoint and notifications are suspended, because the spec of a " +
