@@ -46,6 +46,20 @@ func TestNoWALIsArchivedOrFetchedForAnotherSystem(t *testing.T) {
 	}
 }
 
+func TestAServiceWithDestinationsDoesNotFollowTheArchiveToAnotherURL(t *testing.T) {
+	withArchiveAt := func(url string) *spec.Cluster {
+		return &spec.Cluster{
+			Repositories: []spec.Repository{{Name: "main", URL: url}, {Name: "offsite", URL: "file:///offsite"}},
+			Archive:      &spec.Archive{Repository: "main", CopyTo: []string{"offsite"}},
+		}
+	}
+	s := &walService{spec: withArchiveAt("file:///old")}
+	s.repositories.Record = func() *state.Record { return &state.Record{Spec: withArchiveAt("file:///new")} }
+	if _, err := s.openForWriting(t.Context()); !errors.Is(err, errRepositoryChanged) {
+		t.Errorf("opening the archive returned %v, want %v", err, errRepositoryChanged)
+	}
+}
+
 func TestAfterATakeoverNoHistoryOfAnotherSiteIsFetched(t *testing.T) {
 	s := &walService{repositories: nodetest.UpgradedRepository(t).Repositories}
 	rec := s.repositories.Record()

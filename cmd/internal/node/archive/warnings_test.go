@@ -92,7 +92,7 @@ func forwardFiles(t *testing.T, files []archivedFile, deleted string) *walServic
 	c.Repositories, c.Nodes = append(c.Repositories, offsite), specWithCommand("true").Nodes
 	c.Archive = &spec.Archive{Repository: "main", CopyTo: []string{"offsite"}}
 
-	s := &walService{archive: &Archive{env: env}, repositories: env.Repositories}
+	s := &walService{archive: &Archive{env: env}, repositories: env.Repositories, spec: c}
 	dataDir, walDir, connected := newDataDir(t, 7), t.TempDir(), make(chan struct{})
 	isPrimary := func() wal.Role { return wal.Primary }
 	awaitConnection := func(ctx context.Context) error {
