@@ -248,8 +248,8 @@ func (h *backupHistory) backUp() {
 	}
 	r := done.Result
 	h.t.Logf("backup from %s (primary %s): %s %s", from, primary, r.Text, r.Warning)
-	if strings.Contains(r.Warning, take.ErrStale.Error()) {
-		h.t.Errorf("the backup was correct only because the sample check detected stale blocks: %s", r.Warning)
+	if strings.Contains(r.Text, take.ErrStale.Error()) {
+		h.t.Errorf("the backup was correct only because the sample check detected stale blocks: %s", r.Text)
 	}
 	h.digests[r.Backup] = digest
 	h.methods[r.Method]++
