@@ -37,6 +37,7 @@ type history struct {
 	// files were found when freeAtScan was free.
 	files      datadir.Unreplicated
 	freeAtScan pg.Bytes
+	scannedAt  time.Time
 }
 
 // add records a measurement, and returns the time until the next one. relieved is set if sessions were terminated to
@@ -73,14 +74,16 @@ func (h *history) add(f state.FileSystem, relieved bool, now time.Time) time.Dur
 }
 
 // measureUnreplicated sets f.Unreplicated and h.files. A database may have a million files, so they are listed only
-// while space is low, and again only if the disk is full or its free space has changed by a tenth.
+// while space is low, and again only if the disk is full or its free space has changed by a tenth. A smaller
+// change waits for a minute; without that, a scan during the growth of a file could remain the last.
 func (d *Monitor) measureUnreplicated(f *fileSystem, h *history) {
 	as, err := d.server.PostgresUser()
 	change := max(f.Free-h.freeAtScan, h.freeAtScan-f.Free)
 	switch {
 	case err != nil, !f.ForPostgres(), f.Free >= f.WarnBelow():
 		h.files, h.freeAtScan = datadir.Unreplicated{}, 0
-	case f.IsFull(), change > f.Free/10:
+	case f.IsFull(), change > f.Free/10, change > f.Free/100 && time.Since(h.scannedAt) > time.Minute:
+		h.scannedAt = time.Now()
 		h.files, h.freeAtScan = datadir.MeasureUnreplicated(as, d.server.DataDir(), f.device), f.Free
 	}
 	f.Unreplicated = h.files.UnreplicatedSpace
