@@ -108,22 +108,6 @@ groups:
           summary: "No backup of cluster {{ $labels.cluster }} has ever been verified by a test restore"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#rambackupneververified
 
-      - alert: RamSourceFailed
-        expr: max by (cluster) (ramd_source_state{state="failed"}) == 1
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "Cluster {{ $labels.cluster }} cannot apply the head of its Git source"
-          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramsourcefailed
-
-      - alert: RamSourceUnreachable
-        expr: max by (cluster) (ramd_source_state{state="unreachable"}) == 1
-        for: 30m
-        labels: {severity: warning}
-        annotations:
-          summary: "Cluster {{ $labels.cluster }} cannot fetch its Git source"
-          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramsourceunreachable
-
       - alert: RamSourceNotSynced
         expr: max by (cluster) (ramd_source_state{state=~"out_of_sync|awaiting_approval|suspended"}) == 1
         for: 1h

@@ -54,8 +54,6 @@ tests:
           - { labels: '{alertname="RamPaused"}', value: 1 }
           - { labels: '{alertname="RamBackupOld"}', value: 1 }
           - { labels: '{alertname="RamBackupVerificationOld"}', value: 1 }
-          - { labels: '{alertname="RamSourceFailed"}', value: 1 }
-          - { labels: '{alertname="RamSourceUnreachable"}', value: 1 }
           - { labels: '{alertname="RamSourceNotSynced"}', value: 1 }
           - { labels: '{alertname="RamNotifyFailing"}', value: 1 }
           - { labels: '{alertname="RamCertificateExpires"}', value: 1 }

@@ -25,11 +25,11 @@ var clientRules = []rule{
 	},
 	{
 		code: "pooler_full", meaning: "A PgBouncer has `max_client_conn` clients.",
-		onNode: checkPoolerClients, delay: shortDelay,
+		onNode: checkPoolerClients, delay: shortDelay, endDelay: retryDelay,
 	},
 	{
 		code: contention.PoolerClientsWaiting, meaning: "A client of a PgBouncer has waited 10 s for a server connection.",
-		onCluster: checkWaitingClients, planned: plannedOutage,
+		onCluster: checkWaitingClients, endDelay: retryDelay, planned: plannedOutage,
 	},
 	{
 		code: "pooler_hook_failing", meaning: "The hook that pauses your own poolers has failed.",

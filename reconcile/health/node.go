@@ -37,10 +37,12 @@ var nodeRules = []rule{
 		code: NodeUnhealthy, meaning: "PostgreSQL is not running in its role, or a standby or WAL witness receives no WAL.",
 		onNode: checkRole, failsNode: true,
 		title: "is unhealthy", kind: state.EventNode, delay: shortDelay, planned: plannedTransition, symptom: true,
+		lastsAsNotice: true,
 	},
 	{
 		code: actionFailing, meaning: "An action of ramd, such as a start or a clone, fails. The first failure is a notice.",
 		onNode: checkAgent, title: "is stuck", kind: state.EventNode, repeats: true, uncertain: isUnsettled,
+		lastsAsNotice: true,
 	},
 	{
 		code: "process_crashed", meaning: "A process of PostgreSQL has crashed recently, which ended all sessions.",
@@ -59,6 +61,7 @@ var nodeRules = []rule{
 	{
 		code: "connection_failing", meaning: "New connections between two nodes fail, as when a firewall blocks a port.",
 		onNode: checkConnections, failsNode: true, kind: state.EventNode, delay: retryDelay, planned: plannedTransition,
+		endDelay: retryDelay,
 	},
 	{
 		code: "node_unchecked", meaning: "The checks of a node have had no result since it started.",
@@ -113,8 +116,8 @@ func checkAgent(n node) List {
 	switch {
 	case p == nil:
 		return nil
-	case p.Attempts == 1 && !p.Impossible:
-		// The server may have changed since it was observed, and a retry follows.
+	case p.Attempts <= 1 && !p.Impossible:
+		// The server may have changed since it was observed, and a retry follows. A new run resets the count.
 		return notice(p.Text, "")
 	}
 	return failure(p.Text, "")

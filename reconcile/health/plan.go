@@ -61,6 +61,7 @@ var planRules = []rule{
 	{
 		code: "not_converged", meaning: "The cluster differs from its spec for no other known reason.",
 		onCluster: checkConvergence, reason: state.CodeNotConverged, delay: longDelay,
+		uncertain: func(n node) bool { return len(n.found.Errors()) > 0 }, // any other error replaces it
 	},
 }
 

@@ -28,7 +28,7 @@ var replicationRules = []rule{
 	{
 		code: "standby_lagging", meaning: "A standby receives or replays WAL 30 s late, or a synchronous one receives it " +
 			"3 s late or 16 MB behind the others.",
-		onNode: checkLag, title: "lags", delay: longDelay, planned: plannedTransition,
+		onNode: checkLag, title: "lags", delay: longDelay, endDelay: retryDelay, planned: plannedTransition,
 	},
 	{
 		code: "upstream_bypassed", meaning: "A standby cannot stream from its `upstream`, and uses another node.",

@@ -22,3 +22,12 @@ var reportedRules = []rule{
 	{code: contention.ConnectionsExhausted, meaning: "A server has had no free connection for 10 s."},
 	{code: contention.ReplayBlocked, meaning: "A query has blocked the replay of a standby for 10 s."},
 }
+
+// withEndDelay keeps the alerts of reported conditions open while a ramd that has restarted detects them again.
+func withEndDelay(reported []rule) (delayed []rule) {
+	for _, r := range reported {
+		r.endDelay = retryDelay
+		delayed = append(delayed, r)
+	}
+	return delayed
+}

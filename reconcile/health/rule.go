@@ -34,6 +34,10 @@ type rule struct {
 	kind state.EventKind
 	// delay is how long the condition lasts before it becomes an alert.
 	delay time.Duration
+	// endDelay is how long the condition is absent before its alert ends.
+	endDelay time.Duration
+	// lastsAsNotice is set if an alert stays when its condition becomes a notice.
+	lastsAsNotice bool
 	// planned is set if planned work can cause the condition.
 	planned plannedEffect
 	// symptom is set if the condition is no alert while another error explains it.
@@ -58,8 +62,8 @@ const (
 )
 
 // rules has all rules, in the order of display within each severity. planRules depend on the results of the others.
-var rules = slices.Concat(outageRules, nodeRules, diskRules, serverRules, reportedRules, replicationRules, slotRules,
-	clientRules, archiveRules, backupRules, securityRules, hostRules, operationRules, planRules)
+var rules = slices.Concat(outageRules, nodeRules, diskRules, serverRules, withEndDelay(reportedRules), replicationRules,
+	slotRules, clientRules, archiveRules, backupRules, securityRules, hostRules, operationRules, sourceRules, planRules)
 
 // ruleOf returns the rule of a code. A node with a later version of ramd may report a code that has none.
 func ruleOf(code state.ConditionCode) rule {

@@ -2,6 +2,7 @@ package health
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
@@ -13,6 +14,8 @@ import (
 // is not safe for concurrent use.
 type Tracker struct {
 	current map[state.ConditionID]episode
+	// absentSince has the open alerts whose condition is known to be absent.
+	absentSince map[state.ConditionID]time.Time
 }
 
 // episode is one uninterrupted occurrence of a condition.
@@ -31,7 +34,8 @@ func (t *Tracker) Update(rec *state.Record, obs state.Observed, list List, now t
 	previous := t.current
 	t.current = map[state.ConditionID]episode{}
 	for _, found := range list {
-		if _, duplicate := t.current[found.ID()]; duplicate {
+		_, isDuplicate := t.current[found.ID()]
+		if isDuplicate || found.Severity == state.Info && !ruleOf(found.Code).lastsAsNotice {
 			continue
 		}
 		e, known := previous[found.ID()]
@@ -51,9 +55,24 @@ func (t *Tracker) Update(rec *state.Record, obs state.Observed, list List, now t
 			changes = append(changes, alert)
 		}
 	}
-	for _, alert := range rec.Alerts {
-		if _, lasts := t.current[alert.ID]; !lasts && !c.mayLast(alert.ID) {
-			alert.Event = endEvent(alert, now)
+	return append(changes, t.ended(c, now)...)
+}
+
+// ended returns the alerts whose conditions have been absent for long enough, each with the event for its end.
+func (t *Tracker) ended(c *cluster, now time.Time) (changes state.Alerts) {
+	previous := t.absentSince
+	t.absentSince = map[state.ConditionID]time.Time{}
+	for _, alert := range c.rec.Alerts {
+		if _, lasts := t.current[alert.ID]; lasts || c.mayLast(alert.ID) {
+			continue
+		}
+		since, known := previous[alert.ID]
+		if !known {
+			since = now
+		}
+		t.absentSince[alert.ID] = since
+		if now.Sub(since) >= ruleOf(alert.ID.Code).endDelay {
+			alert.Event = endEvent(alert, since)
 			changes = append(changes, alert)
 		}
 	}
@@ -68,7 +87,7 @@ func (e *episode) advance(c *cluster, found state.Condition, now time.Time) bool
 		e.planned = (e.planned || c.hasPlannedWork(found.Node)) && !c.hasLostNode()
 	}
 	isExpected := e.planned && c.hasLongWork(r.planned, found.Node)
-	isExplained := r.symptom && c.found.explains(found)
+	isExplained := r.symptom && c.found.explains(found, e.since)
 	if isExpected || isExplained || found.Severity == state.Info {
 		e.delayedFrom = now
 		return false
@@ -81,13 +100,19 @@ func (e *episode) advance(c *cluster, found state.Condition, now time.Time) bool
 
 // explains reports whether the list has another error that is the likely cause of a symptom: one of the same node, or
 // any for a symptom of the whole cluster. Of two symptoms, the earlier one explains the later.
-func (l List) explains(symptom state.Condition) bool {
+func (l List) explains(symptom state.Condition, since time.Time) bool {
 	isEarlier := true
 	for _, other := range l.Errors() {
 		if other.ID() == symptom.ID() {
 			isEarlier = false
 		}
 		isRelated := symptom.Node == "" || other.Node == symptom.Node
+		// An error that has long existed without the symptom is not its cause, unless it blocks all work on its node.
+		isOld := !other.Since.IsZero() && since.Sub(other.Since) > longDelay
+		blocksWork := slices.Contains([]state.ConditionCode{NodeUnreachable, actionFailing, "settings_rejected"}, other.Code)
+		if isOld && !blocksWork {
+			continue
+		}
 		if isRelated && (isEarlier || !ruleOf(other.Code).symptom) {
 			return true
 		}

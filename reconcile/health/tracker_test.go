@@ -106,7 +106,7 @@ func TestEveryConditionIsReportedOnce(t *testing.T) {
 func TestWhateverFailsHealthIsNotifiedAndResolved(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	faults := map[string]state.Observed{
-		"a rejected commit": diagnosed(w.Observed(), "a", pg.Diagnostics{WriteError: "no"}),
+		"a rejected write": diagnosed(w.Observed(), "a", pg.Diagnostics{WriteError: "no"}),
 		"an expired certificate": changed(w.Observed(), "b", func(r *state.Report) {
 			r.Certificates = []state.Certificate{{Use: state.ForClients, Expired: true}}
 		}),
@@ -131,7 +131,7 @@ func TestWhateverFailsHealthIsNotifiedAndResolved(t *testing.T) {
 			t.Errorf("%s lasts: %s", name, summarize(events))
 		}
 		repaired := diagnosed(reconciletest.Observe(t, w, "a free 50GB"), "a", pg.Diagnostics{})
-		if events := l.observe(repaired, 0); len(events) != 1 || len(l.rec.Alerts) > 0 {
+		if events := l.observe(repaired, time.Minute); len(events) != 1 || len(l.rec.Alerts) > 0 {
 			t.Errorf("%s ends: %s", name, summarize(events))
 		}
 	}
@@ -168,6 +168,7 @@ func TestPlannedWorkIsNotifiedOnlyIfItStalls(t *testing.T) {
 func TestAFailedActionIsNotifiedOnlyIfItsRetryFailsToo(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	for problem, want := range map[state.Problem]string{
+		{Text: "failed"}:                                "",
 		{Text: "failed", Attempts: 1}:                   "",
 		{Text: "failed", Attempts: 2}:                   "error action_failing b",
 		{Text: "failed", Attempts: 1, Impossible: true}: "error action_failing b",
@@ -210,5 +211,52 @@ func TestOnlyAFailedJobIsNotified(t *testing.T) {
 	byDefault := spec.NewNotify("default")
 	if done.JobEndEvent().Concerns(byDefault) || !failed.JobEndEvent().Concerns(byDefault) {
 		t.Error("the wrong job is notified")
+	}
+}
+
+func TestAProblemOfTheGitSourceIsNotified(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	for _, c := range []struct {
+		source state.Source
+		want   string
+	}{
+		{state.Source{Rejection: "it is invalid"}, "error source_failed"},
+		{state.Source{HeadDigest: "1", Failed: &state.FailedCommit{Digest: "1"}}, "error source_failed"},
+		{state.Source{HeadDigest: "2", Failed: &state.FailedCommit{Digest: "1"}}, ""},
+		{state.Source{FetchError: &state.FetchError{Unreachable: true}}, "warning source_unreachable"},
+		{state.Source{Unapproved: []string{"restarts node a"}}, ""},
+	} {
+		rec := *w.Record
+		rec.Source = c.source
+		l := leader{t: t, rec: &rec}
+		if got := summarize(l.observe(w.Observed(), time.Hour)); got != c.want {
+			t.Errorf("%+v: got %q, want %q", c.source, got, c.want)
+		}
+	}
+}
+
+func TestAnAlertNeitherFlapsNorHidesLaterProblems(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	queue := func(seen string, severity state.Severity) state.Observed {
+		return changed(reconciletest.Observe(t, w, seen), "b", func(r *state.Report) {
+			r.Conditions = []state.Condition{{Code: "lock_queue", Severity: severity, Message: "sessions wait"}}
+		})
+	}
+	l := leader{t: t, rec: w.Record, now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
+	for _, step := range []struct {
+		rule   string
+		obs    state.Observed
+		period time.Duration
+		want   string
+	}{
+		{"it begins", queue("", state.Failure), 0, "error lock_queue b"},
+		{"ramd restarts", w.Observed(), 20 * time.Second, ""},
+		{"it is detected again", queue("", state.Failure), time.Hour, ""},
+		{"it does not explain a later symptom", queue("b idle", state.Failure), time.Minute, "error node_unhealthy b"},
+		{"a notice ends it", queue("", state.Info), time.Minute, "info node_unhealthy b; info lock_queue b"},
+	} {
+		if got := summarize(l.observe(step.obs, step.period)); got != step.want {
+			t.Errorf("%s: got %q, want %q", step.rule, got, step.want)
+		}
 	}
 }

@@ -443,6 +443,10 @@ func (r *Record) syncEvent() Event {
 		e.Message = fmt.Sprintf("commits wait for %d of %s", current.K, strings.Join(current.Members, ", "))
 	}
 	if r.Spec == nil || r.Spec.Replication.Mode != spec.ModeQuorum || current.K >= r.Spec.Replication.SyncStandbys {
+		if zone := r.SingleZone(); zone != "" {
+			e.Reason = e.Message
+			e.Message = DescribeSingleZone(zone)
+		}
 		return e
 	}
 	state := "OFF"

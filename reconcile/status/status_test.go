@@ -97,7 +97,7 @@ func TestStatusBeforeTheFirstSpecNamesTheMembers(t *testing.T) {
 func TestDriftShowsInStatus(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	obs := reconciletest.Observe(t, w, "b drift work_mem")
-	status := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{})
+	status := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
 	if len(status.Drift) != 1 || status.Drift[0].Object != "node b" || status.Converged {
 		t.Errorf("drift = %+v, want one change on node b and no convergence", status.Drift)
 	}

@@ -75,7 +75,7 @@ func TestASwitchoverIsScheduled(t *testing.T) {
 	if got, want := lastEvent(rec), "planned info: a switchover is scheduled for 2026-01-31T10:00:00Z; by ann"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
-	s := status.Of(rec, obs, reconcile.Diff(rec.Spec, rec, obs), status.RaftStatus{})
+	s := status.Of(rec, obs, reconcile.Diff(rec.Spec, rec, obs), status.RaftStatus{HasQuorum: true})
 	if s.Scheduled == nil || s.Scheduled.To != "b" || !s.Converged {
 		t.Errorf("status: scheduled %+v, converged %v", s.Scheduled, s.Converged)
 	}
