@@ -97,7 +97,7 @@ func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current stat
 }
 
 // handedOverAllWAL reports whether a node was shut down cleanly as the previous primary, and its successor received all
-// of its WAL. This selects only the step that is displayed: the agent compares the two histories in any case.
+// of its WAL. Safety does not depend on it: the agent compares the two histories in any case.
 func (d *serverPlanner) handedOverAllWAL(node string, data pg.DataDirectory) bool {
 	if len(d.rec.Decisions) == 0 {
 		return false

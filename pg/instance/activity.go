@@ -41,7 +41,8 @@ ORDER BY xact_start, pid`
 	// (S2). A running transaction that has written may be committing, unless it waits for a lock. COMMIT PREPARED has no
 	// transaction ID. A termination acknowledges nothing, but makes a waiting commit visible to other sessions.
 	//
-	// The checks and the signal are one statement, so that the session has almost no time to advance between them.
+	// The checks and the signal are one statement, but a session can still reach its commit between them. Only a
+	// termination is free of that race.
 	signalQuery = `
 SELECT CASE
   WHEN backend_type NOT IN ('client backend', 'autovacuum worker') OR pid = pg_backend_pid() THEN 'internal'

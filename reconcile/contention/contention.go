@@ -27,6 +27,8 @@ const (
 	// longQueue is the number of waiting sessions from which a lock queue is an error. A few may wait by design, as
 	// CREATE INDEX CONCURRENTLY does.
 	longQueue = 5
+	// exhaustionGap is how long a server that is nearly full still counts as exhausted.
+	exhaustionGap = 30 * time.Second
 )
 
 // Sample is one observation of a running server.
@@ -40,8 +42,9 @@ type Sample struct {
 
 // History records when the current waits of one server were first observed. The zero value has none. It is immutable.
 type History struct {
-	blockingSince  map[transaction]time.Time
-	exhaustedSince time.Time
+	blockingSince map[transaction]time.Time
+	// firstExhausted and lastExhausted are the times of the first and the latest sample without a free connection.
+	firstExhausted, lastExhausted time.Time
 }
 
 // transaction identifies a transaction by its process and its start, in microseconds since the epoch.
@@ -69,11 +72,20 @@ func (h History) Next(s Sample) (History, []state.Condition) {
 		conditions = append(conditions, s.lockCondition(longest))
 	}
 
-	if clients := s.Activity.Clients(); len(clients) > 0 && len(clients) >= s.Activity.ConnectionLimit {
-		next.exhaustedSince = cmp.Or(h.exhaustedSince, s.At)
-		if s.At.Sub(next.exhaustedSince) >= minDuration {
-			conditions = append(conditions, s.connectionsCondition(clients))
-		}
+	clients := s.Activity.Clients()
+	limit := s.Activity.ConnectionLimit
+	switch {
+	case len(clients) == 0:
+	case len(clients) >= limit:
+		next.firstExhausted = cmp.Or(h.firstExhausted, s.At)
+		next.lastExhausted = s.At
+	case len(clients) >= limit*9/10 && s.At.Sub(h.lastExhausted) < exhaustionGap:
+		// Clients that reconnect leave a few connections free in some samples.
+		next.firstExhausted = h.firstExhausted
+		next.lastExhausted = h.lastExhausted
+	}
+	if next.lastExhausted.Sub(next.firstExhausted) >= minDuration {
+		conditions = append(conditions, s.connectionsCondition(clients))
 	}
 
 	if s.Server.ReplayWait == pg.ReplayWaitQuery && s.Server.ReplayWaitFor >= minDuration {
@@ -120,12 +132,13 @@ func (s Sample) lockCondition(q queue) state.Condition {
 	}
 	c := state.Condition{
 		Code:     LockQueue,
-		Severity: state.Info,
+		Severity: state.Failure,
 		Message:  fmt.Sprintf("%s blocks %s", s.describe(q.head), waiters),
 		Remedy:   s.remedy(q.head),
 	}
-	if q.unintended >= longQueue {
-		c.Severity = state.Failure
+	if q.unintended < longQueue {
+		c.Severity = state.Info
+		c.Subject = "short" // a permanent waiter would otherwise keep the alert of an earlier queue open
 	}
 	return c
 }

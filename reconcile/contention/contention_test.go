@@ -72,6 +72,21 @@ func TestConditionsOfTwoSamples(t *testing.T) {
 	}
 }
 
+func TestOneFreeConnectionDoesNotEndAnExhaustionAtOnce(t *testing.T) {
+	var history History
+	got := ""
+	for i, clients := range []int{10, 9, 10, 9, 9, 9, 10, 10, 5} {
+		s := queued(pg.Backend{WaitEvent: "SyncRep"}, clients, "tuple")
+		s.At = time.Unix(int64(10*i), 0)
+		var conditions []state.Condition
+		history, conditions = history.Next(s)
+		got += fmt.Sprint(len(conditions))
+	}
+	if want := "001110010"; got != want {
+		t.Errorf("the numbers of conditions are %s, want %s", got, want)
+	}
+}
+
 func TestOnlyAWaitForThePoolIsACondition(t *testing.T) {
 	for name, rule := range map[string]struct {
 		pooler state.PoolerReport

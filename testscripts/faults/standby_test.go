@@ -202,6 +202,7 @@ func rewindWithoutWAL(c *Cluster, watch *Watch) {
 			c.must(os.Remove(filepath.Join(dir, file.Name())))
 		}
 	}
+	seq := c.LastEvent()
 	c.Start(old)
 	c.Until("node "+old+" has been re-cloned", func() bool { return c.cloneCount(old) > before })
 	c.Until("the old data directory is removed", func() bool {
@@ -212,6 +213,12 @@ func rewindWithoutWAL(c *Cluster, watch *Watch) {
 		"SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'")
 	if err != nil || !slices.Contains(streaming, pg.ApplicationName(old)) {
 		c.T().Errorf("the old data directory on %s was removed, but only %v stream from %s: %v", old, streaming, next, err)
+	}
+	c.AwaitEvent(seq, "done: clone node "+old)
+	for _, e := range c.Since(seq) {
+		if strings.HasPrefix(e.Message, "done: rewind node "+old) {
+			c.T().Errorf("the failed rewind is reported as %q", e.Message)
+		}
 	}
 }
 

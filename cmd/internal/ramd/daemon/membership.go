@@ -13,6 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/singleflight"
 
 	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
@@ -50,6 +51,8 @@ type membership struct {
 	// specFileEdit is the value of Report.SpecFileEdit.
 	specFileEdit atomicString
 	sensitive    sensitiveCache
+	// collectorLookup finds the files of the logging collector.
+	collectorLookup singleflight.Group
 
 	identity    *peer.IdentityFile
 	credentials *transport.Credentials    // for the calls between members

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/node/logfiles"
@@ -55,7 +56,6 @@ func (m *membership) readLogs(_ context.Context, r api.LogsRequest) (api.LogsRes
 			files = append(files, logfiles.WithRotated(api.LogPooler, path)...)
 		}
 	}
-	// The other logs must remain readable if the disk of the data directory hangs.
 	if m.host != nil && (r.Source == "" || r.Source == api.LogPostgres) {
 		server, missing := m.serverLogs()
 		files = append(files, server...)
@@ -68,6 +68,9 @@ func (m *membership) readLogs(_ context.Context, r api.LogsRequest) (api.LogsRes
 	return resp, nil
 }
 
+// collectorLookupTimeout limits the search for the files of the logging collector.
+const collectorLookupTimeout = 3 * time.Second
+
 // serverLogs returns PostgreSQL's log files and, if they may lack its messages, the reason.
 func (m *membership) serverLogs() (files []logfiles.File, missing string) {
 	files = logfiles.WithRotated(api.LogPostgres, instance.LogFileIn(m.dataDir))
@@ -75,7 +78,14 @@ func (m *membership) serverLogs() (files []logfiles.File, missing string) {
 	if err != nil {
 		return files, err.Error() + ", so any files of logging_collector are unknown"
 	}
-	collected := inst.Monitor.CollectorLogs()
+	// The other logs must remain readable if the disk of the data directory hangs. Requests share one blocked call.
+	var collected []string
+	select {
+	case result := <-m.collectorLookup.DoChan("", func() (any, error) { return inst.Monitor.CollectorLogs(), nil }):
+		collected = result.Val.([]string)
+	case <-time.After(collectorLookupTimeout):
+		return files, "the data directory does not respond, so any files of logging_collector are unknown"
+	}
 	for _, path := range collected {
 		files = append(files, logfiles.File{Source: api.LogPostgres, Path: path, As: inst.SystemUser()})
 	}

@@ -74,10 +74,9 @@ func errInClearText(holder access.Holder) error {
 
 // isAudited reports whether a request is written to the audit log. A request is logged if it failed authentication or
 // authorization, or if it needs more than the viewer role because it changes something or returns a secret. A client
-// that follows a log is logged only once; otherwise each poll would produce an entry.
+// that follows the audit log is logged only once; otherwise each poll would produce the next entry.
 func isAudited(r api.Route, request *http.Request, status int) bool {
-	query := request.URL.Query()
-	follows := r.Path == "/audit" && query.Has("latest") || r.Path == "/logs" && query.Has("cursor")
+	follows := r.Path == "/audit" && request.URL.Query().Has("latest")
 	return r.Role != api.Viewer && r.Role != api.Public && !follows || status == http.StatusUnauthorized || status == http.StatusForbidden
 }
 
@@ -92,6 +91,13 @@ func (s *Server) audit(route api.Route, r *http.Request, who string, err error) 
 	}
 	if err != nil {
 		entry.Result = err.Error()
+	}
+	if err == nil && route.Path == "/logs" {
+		// ramctrl logs --follow polls every second. A cursor alone must not avoid the audit, because it can be forged.
+		minute := entry.At.Unix() / 60
+		if previous, _ := s.logsReadIn.Swap(who, minute); previous == minute && r.URL.Query().Has("cursor") {
+			return
+		}
 	}
 	if isAudited(route, r, entry.Status) {
 		s.Audit.Audit(entry)

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/reconcile/access"
@@ -87,6 +89,22 @@ func TestEachRouteRequiresItsRole(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestPollsOfTheLogsAreAuditedOncePerMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rest := &recorder{}
+		handler := (&Server{Backend: new(methods).backend(), Access: rest, Forward: rest, Audit: rest}).Handler()
+		for range 4 {
+			request := httptest.NewRequest(http.MethodGet, api.Prefix+"/logs?cursor=null", nil)
+			request.Header.Set("Authorization", "Bearer "+string(access.Admin))
+			handler.ServeHTTP(httptest.NewRecorder(), request)
+			time.Sleep(30 * time.Second)
+		}
+		if len(rest.audit) != 2 {
+			t.Errorf("the audit log has %+v", rest.audit)
+		}
+	})
 }
 
 // remover is a backend that records the author of a node's removal.

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/server/page"
@@ -34,6 +35,9 @@ type Server struct {
 	Webhook func(*http.Request) error
 	// OnPrimaryCheck is called for each health check of the primary role. It may be nil.
 	OnPrimaryCheck func(*http.Request)
+
+	// logsReadIn maps the name of a token to the minute, since the epoch, in which it last read the logs.
+	logsReadIn sync.Map
 }
 
 // metricsPath serves the metrics below the API root, for clients that expect them there.

@@ -35,11 +35,15 @@ func (s *SessionService) Sessions(ctx context.Context, node string) (api.Session
 	withStatements := api.HolderIn(ctx).Role.Includes(api.Admin)
 	ctx, cancel := context.WithTimeout(ctx, ramdTimeout)
 	defer cancel()
+	redactor := rec.SensitiveValues().Redactor()
 	resp := api.SessionsResponse{Nodes: map[string]pg.Activity{}, Missing: map[string]string{}}
 	for _, result := range s.callReadSessions.OnEach(ctx, nodes, withStatements) {
 		if result.Err != nil {
-			resp.Missing[result.Node] = rec.SensitiveValues().Redactor().Redact(describeCallError(result.Err))
+			resp.Missing[result.Node] = redactor.Redact(describeCallError(result.Err))
 			continue
+		}
+		for i, b := range result.Value.Backends {
+			result.Value.Backends[i].Statement = redactor.Redact(b.Statement)
 		}
 		resp.Nodes[result.Node] = result.Value
 	}
