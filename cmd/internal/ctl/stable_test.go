@@ -23,7 +23,7 @@ func TestStableOutputOfCommands(t *testing.T) {
 	const backup = `{"id": "1", "repository": "main"}`
 	for _, test := range []struct{ command, call, response, keys string }{
 		{"status", "GET /status", `{"nodes": [{"name": "a"}]}`, "primary nodes.name"},
-		{"health", "GET /status", `{}`, "cluster healthy paused problems.code problems.message"},
+		{"health", "GET /status", `{"conditions": [{"code": "no_primary", "severity": "error", "message": "no primary"}]}`, "cluster healthy paused problems.code problems.message"},
 		{"nodes", "GET /nodes", `[{"name": "a"}]`, "nodes.name nodes.voter"},
 		{"events", "GET /events", `{"events": [{"seq": 1}]}`, "seq severity"},
 		{"audit", "GET /audit", `{"entries": [{"node": "a"}]}`, "at who"},

@@ -1,0 +1,43 @@
+package health
+
+import (
+	"time"
+
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// sourceRules are about the Git source. Its state is zero if the spec has none.
+var sourceRules = []rule{
+	{
+		code: "source_failed", meaning: "The head of the Git source is rejected or has failed, or its branch is gone.",
+		onCluster: checkHead, beforeSpec: true, reason: state.CodeSpecFileProblem, delay: shortDelay,
+	},
+	{
+		code: "source_unreachable", meaning: "The Git source cannot be fetched. The cluster keeps its spec.",
+		onCluster: checkFetch, beforeSpec: true, delay: 10 * time.Minute,
+	},
+}
+
+func checkHead(c *cluster) List {
+	const remedy = "push a commit that corrects or reverts it, or repair the host; see ramctrl source status"
+	s := c.rec.Source
+	switch {
+	case s.Suspension != nil: // an operator has chosen not to follow the source
+	case s.FetchError != nil && !s.FetchError.Unreachable:
+		return failure("the Git source cannot be used: "+s.FetchError.Message, "see ramctrl source status")
+	case s.Rejection != "":
+		return failure("commit "+s.Head.Short()+" is rejected: "+s.Rejection, remedy)
+	case s.Failed != nil && s.Failed.Digest == s.HeadDigest && s.Override == nil:
+		return failure("commit "+state.ShortID(s.Failed.Commit)+" has failed: "+s.Failed.Reason, remedy)
+	}
+	return nil
+}
+
+func checkFetch(c *cluster) List {
+	failed := c.rec.Source.FetchError
+	if failed == nil || !failed.Unreachable {
+		return nil
+	}
+	return warning("the Git source cannot be fetched: "+failed.Message,
+		"repair the Git server, the network or the credentials, and run ramctrl source sync")
+}
