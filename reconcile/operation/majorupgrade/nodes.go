@@ -59,7 +59,7 @@ func (p *planner) chooseFallback() string {
 // lost reports whether a node is unreachable and has not reported for two lease periods, so that its lease has expired.
 func (p *planner) lost(node string) bool {
 	view := p.Observed.Nodes[node]
-	return !view.Reachable && view.SinceReport > 2*p.Spec.Failover.Lease.Std()
+	return !view.Reachable && view.SinceReport > 2*p.Record.LongestLease()
 }
 
 // idle returns the report of a node, and whether its agent has received the current assignment and is not executing an

@@ -139,7 +139,7 @@ func (p *planner) fenced() bool {
 		return true
 	}
 	connected := slices.ContainsFunc(in.Nodes, func(n state.Candidate) bool { return n.Reachable && !n.Promised })
-	return p.lost(in.OldPrimary.Node) && !connected && p.Observed.Primary.FailoverFor > 2*p.Spec.Failover.Lease.Std()
+	return p.lost(in.OldPrimary.Node) && !connected && p.Observed.Primary.FailoverFor > 2*p.Record.LongestLease()
 }
 
 // promoteFallback returns the change that switches the cluster back to the old system. As after a restore, the sync
