@@ -30,7 +30,7 @@ var securityRules = []rule{
 	},
 	{
 		code: "cluster_key", meaning: "The hosts have different cluster keys, or a change of the key is incomplete.",
-		onCluster: checkKeys, beforeSpec: true, delay: time.Hour, // an operator copies a new key by hand
+		onCluster: checkKeys, beforeSpec: true, delay: time.Hour, // an operator copies a new key manually
 	},
 	{
 		code: "password_key", meaning: "A host's cluster key file cannot decrypt the passwords in the spec.",

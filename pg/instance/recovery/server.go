@@ -87,7 +87,8 @@ func (s *tempServer) start(ctx context.Context) error {
 	for {
 		s.log = nil
 		err := s.startOnce(ctx)
-		if err != nil && s.log != nil && s.buffers != nil && noSharedMemory.MatchString(err.Error()) {
+		failedWithLargerBuffers := err != nil && s.log != nil && s.buffers != nil
+		if failedWithLargerBuffers && noSharedMemory.MatchString(err.Error()) {
 			s.buffers = nil // the kernel's limits are lower than its spare memory
 			continue
 		}
