@@ -1,6 +1,6 @@
 # `make` lists the targets. Variables may be set on the command line:
 #   make test PKG=./pg/... RUN=TestParseLSN    make test-integration AREA=clusters RUN='Patroni|Repmgr'
-#   make bench PKG=./reconcile BENCH=Diff BENCHTIME=2s
+#   make bench PKG=./reconcile/planner BENCH=Diff BENCHTIME=2s
 #   make compare ROWS=switchover RUNS=1
 #   make sim SEEDS=10000                    make faults HOURS=1 SEED=7 NODES=5
 #   make soak HOURS=6 SEED=7                make soak LAYOUT=three,18 STEPS='backup switchover+loss'
@@ -128,7 +128,7 @@ test-integration: ## the other tests of each commit (root); AREA selects among c
 	done; exit $$failed
 
 # Packages without goroutines do not need the race detector.
-PURE = $(addprefix ./reconcile,/. /backups /failover /sim /state /status)
+PURE = $(addprefix ./reconcile,/planner /backups /failover /sim /state /status)
 
 # The area clusters has every package whose tests import testscripts/cluster, unless it has its own target.
 IMPORTS_CLUSTER = {{range .TestImports}}{{if eq . "github.com/ramhq/ram/testscripts/cluster"}}{{$$.ImportPath}}{{end}}{{end}}

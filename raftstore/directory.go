@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/renameio/v2"
 
-	"github.com/ramhq/ram/pg/flock"
+	"github.com/ramhq/ram/pg/base/flock"
 )
 
 // directoryFormat is the directory format version that this package writes. Older versions can also be read.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/preview"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -52,7 +52,7 @@ func (w *world) change(what string) error {
 	case "silent": // its ramd does not respond
 		view.Reachable, view.SinceReport = false, 12*time.Second
 	case "gone": // its ramd has not responded for a long time
-		view.Reachable, view.SinceReport = false, 2*reconcile.RemovalTimeout
+		view.Reachable, view.SinceReport = false, 2*planner.RemovalTimeout
 	case "unseen": // its ramd has never reported
 		view = state.NodeView{}
 	case "stopped": // its PostgreSQL is not running

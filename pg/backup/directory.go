@@ -15,7 +15,7 @@ import (
 	"syscall"
 
 	"github.com/ramhq/ram/pg/backup/objstore"
-	"github.com/ramhq/ram/pg/flock"
+	"github.com/ramhq/ram/pg/base/flock"
 )
 
 // tempDir holds objects that are being written. It cannot collide with an object, because object names never begin with

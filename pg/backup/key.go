@@ -13,7 +13,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/secretfile"
+	"github.com/ramhq/ram/pg/base/secretfile"
 )
 
 // keyring holds the decryption keys and the encryption key. The zero value has no keys.

@@ -13,7 +13,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg/backup/objstore"
-	"github.com/ramhq/ram/pg/strictjson"
+	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
 // formatVersion is the format version of the records that this package writes. It reads all formats from oldestFormat,

@@ -8,9 +8,9 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/ramhq/ram/pg/backoff"
 	"github.com/ramhq/ram/pg/backup/objstore"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/backoff"
+	"github.com/ramhq/ram/pg/base/clock"
 )
 
 // Retry configures retries during an object store outage. It applies to transient errors: connection failures,

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 )
 
 // Each side sends heartbeats, so that a lost or suspended host is detected even during a long checkpoint. If the

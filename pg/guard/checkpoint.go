@@ -11,8 +11,8 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // sampleInterval is the time between two inspections of a server that performs a checkpoint.

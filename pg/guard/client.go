@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/pg/strictjson"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
 // ErrLost is returned when the connection to a guard closes before the guard has reported that all server processes

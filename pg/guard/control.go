@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ramhq/ram/pg/base/strictjson"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/internal/socket"
-	"github.com/ramhq/ram/pg/strictjson"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // writeTimeout is the timeout for writing to a client.

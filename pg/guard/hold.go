@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/internal/socket"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // Hold configures the guard to make new clients wait while a server restarts, instead of refusing their connections.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/ramhq/ram/pg/flock"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/flock"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // report is the line that a guard writes to its standard output when it has started.

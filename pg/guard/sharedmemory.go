@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // The layout, on 64-bit machines, of PostgreSQL's System V shared memory block (PGShmemHeader), and of the control

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 )
 
 // Spawn starts a guard, which starts the postmaster, and connects to it. command is the command line of a process that

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/backoff"
+	"github.com/ramhq/ram/pg/base/backoff"
 )
 
 // databaseSize caches the total size of all databases, because computing it requires a stat of every file. The size is

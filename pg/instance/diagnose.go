@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/serverlog"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // These queries read only shared memory and small shared catalogs, and assign no transaction ID.

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/serverlog"
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // Standby c has WAL beyond the switchpoint, and has already received the history of the new primary's timeline when it

@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/history"
-	"github.com/ramhq/ram/pg/strictjson"
 )
 
 // History records starts and promotions in ramd's directory, and inspects the timelines and WAL of the data directory.

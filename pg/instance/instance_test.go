@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 func TestOpenRejectsInvalidConfig(t *testing.T) {

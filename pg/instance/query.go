@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/history"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // cachedFacts are the results of slow queries, which are not repeated for each probe.

@@ -14,11 +14,11 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/serverlog"
 	"github.com/ramhq/ram/pg/instance/standby"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // StartOptions are the options of Process.Start.

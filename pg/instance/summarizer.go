@@ -12,11 +12,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/history"
 	"github.com/ramhq/ram/pg/internal/lastsegment"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 const (

@@ -4,10 +4,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/serverlog"
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // After a power failure, a primary may have WAL that no other server has. It must still be recognized as a former

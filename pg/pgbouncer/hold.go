@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/spec"
 )

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/ramhq/ram/pg/strictjson"
+	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/spec"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/pooling"
 )
 

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // Installation is a copy of PostgreSQL's binaries. Tests replace its files to simulate a package upgrade.

@@ -17,13 +17,13 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // Password is the superuser's password. ReplicatorPassword is that of the role Replicator.

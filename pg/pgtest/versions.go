@@ -11,11 +11,11 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/upgrade"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // BinDirOf returns the directory of the programs of a major version, for tests that need more than one. It searches the

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/ramhq/ram/pg/strictjson"
+	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
 func TestUnreadableControlFileIsNotAnEmptyStore(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ramhq/ram/pg/backoff"
+	"github.com/ramhq/ram/pg/base/backoff"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )

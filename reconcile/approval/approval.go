@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/preview"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -21,7 +21,7 @@ const (
 
 // Effects returns the effects of accepting next that need approval under the current revision, or nil if it may be
 // applied. plan is the plan for next. Each effect completes the sentence "The spec ...".
-func Effects(rec *state.Record, next *spec.Cluster, plan reconcile.Plan) []string {
+func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) []string {
 	return append(planEffects(rec, next, plan), ruleEffects(rec.Spec, next)...)
 }
 
@@ -34,7 +34,7 @@ func levelOf(c *spec.Cluster) string {
 }
 
 // planEffects returns the effects of a plan that need approval.
-func planEffects(rec *state.Record, next *spec.Cluster, plan reconcile.Plan) (effects []string) {
+func planEffects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects []string) {
 	if plan.Summary.Destructive {
 		for _, destroyed := range plan.Destroyed() {
 			effects = append(effects, "destroys "+destroyed)
@@ -48,7 +48,7 @@ func planEffects(rec *state.Record, next *spec.Cluster, plan reconcile.Plan) (ef
 	if rec.Spec == nil {
 		return effects
 	}
-	effects = append(effects, reconcile.UnrestoredEffects(rec, next)...)
+	effects = append(effects, planner.UnrestoredEffects(rec, next)...)
 	level := levelOf(rec.Spec)
 	if level != spec.ApproveDestructive && disrupts(rec, next, plan) {
 		effects = append(effects, effectDisrupts)
@@ -80,12 +80,12 @@ func ruleEffects(current, next *spec.Cluster) (effects []string) {
 // disrupts reports whether the plan for next has a disruptive step that is not already part of the current run, or
 // whether a healthy cluster would need one. The plan alone does not suffice, because no steps are planned during a
 // failover or for a stopped server.
-func disrupts(rec *state.Record, next *spec.Cluster, plan reconcile.Plan) bool {
-	disruptive := func(s reconcile.Step) bool { return s.Disruption != state.DisruptsNothing }
+func disrupts(rec *state.Record, next *spec.Cluster, plan planner.Plan) bool {
+	disruptive := func(s planner.Step) bool { return s.Disruption != state.DisruptsNothing }
 	if healthy, err := preview.Plan(rec.Spec, next); err != nil || slices.ContainsFunc(healthy.Steps, disruptive) {
 		return true
 	}
-	return slices.ContainsFunc(plan.Steps, func(s reconcile.Step) bool {
+	return slices.ContainsFunc(plan.Steps, func(s planner.Step) bool {
 		if !disruptive(s) {
 			return false
 		}

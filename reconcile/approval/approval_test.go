@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/approval"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/spec"
 )
@@ -20,7 +20,7 @@ func TestASpecWithoutASourceHasTheDefaultLevel(t *testing.T) {
 		"destroys the data on node c": reconciletest.MustSpec(t, "a b"),
 		`removes "data" from protect`: unprotected,
 	} {
-		got := strings.Join(approval.Effects(w.Record, next, reconcile.Diff(next, w.Record, w.Observed())), "; ")
+		got := strings.Join(approval.Effects(w.Record, next, planner.Diff(next, w.Record, w.Observed())), "; ")
 		if (got == "") != (want == "") || !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -62,8 +62,8 @@ func Track(rec *state.Record, obs state.Observed, now time.Time) *state.UpdateSo
 	if !s.RollingOut || rec.Spec.Digest() != s.Digest {
 		return u.command()
 	}
-	plan := reconcile.Diff(rec.Spec, rec, obs)
-	i := slices.IndexFunc(plan.Blocked, func(o reconcile.Blocker) bool {
+	plan := planner.Diff(rec.Spec, rec, obs)
+	i := slices.IndexFunc(plan.Blocked, func(o planner.Blocker) bool {
 		if o.Code == state.CodeUnsupportedChange {
 			return true
 		}

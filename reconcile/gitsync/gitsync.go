@@ -23,8 +23,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/approval"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -54,7 +54,7 @@ type Candidate struct {
 	Spec   *spec.Cluster
 	Text   string // the files of the spec, as kept with a revision
 	Inputs state.Inputs
-	// Positions has the file and line of the blocks; see reconcile.Plan.Locate.
+	// Positions has the file and line of the blocks; see planner.Plan.Locate.
 	Positions map[string]string
 	// Signers is the content of the commit's allowed_signers file.
 	Signers string
@@ -82,7 +82,7 @@ func CheckSpec(cluster string, c *spec.Cluster) error {
 }
 
 // Planner returns the plan for a spec, including the checks on the hosts. Decide calls it at most once.
-type Planner func(*spec.Cluster) reconcile.Plan
+type Planner func(*spec.Cluster) planner.Plan
 
 // Decide returns the update that follows from a successful fetch, or nil if nothing changes. The candidate must have
 // been inspected under the current Rules.
@@ -244,12 +244,12 @@ func (u *update) setApplied(c Candidate) {
 }
 
 // apply accepts the spec of a commit as a new revision, if its plan permits that.
-func (u *update) apply(c Candidate, plan reconcile.Plan) {
+func (u *update) apply(c Candidate, plan planner.Plan) {
 	s := &u.Source
 	plan.Locate(c.Positions)
-	rejections := slices.DeleteFunc(slices.Clone(plan.Blocked), func(o reconcile.Blocker) bool { return !o.Rejected })
+	rejections := slices.DeleteFunc(slices.Clone(plan.Blocked), func(o planner.Blocker) bool { return !o.Rejected })
 	// An occupied data directory needs an approval, so that merely emptying it does not create a server.
-	if i := slices.IndexFunc(rejections, func(o reconcile.Blocker) bool { return !o.AwaitsApply }); i >= 0 {
+	if i := slices.IndexFunc(rejections, func(o planner.Blocker) bool { return !o.AwaitsApply }); i >= 0 {
 		u.reject(rejections[i].Reason)
 		if rejections[i].StartFails {
 			s.Failed = &state.FailedCommit{Commit: c.Commit.ID, Digest: c.Spec.Digest(), Reason: rejections[i].Reason}
@@ -269,7 +269,7 @@ func (u *update) apply(c Candidate, plan reconcile.Plan) {
 	}
 	u.Accept = &state.AcceptSpec{
 		Spec: c.Spec, Source: c.Text, Inputs: c.Inputs, Origin: origin, Message: c.Commit.Subject,
-		Base: plan.Base.Revision, Trigger: state.TriggerSource, Steps: reconcile.StepsOfRun(plan),
+		Base: plan.Base.Revision, Trigger: state.TriggerSource, Steps: planner.StepsOfRun(plan),
 	}
 	u.setApplied(c)
 	s.RollingOut, s.Override = true, nil

@@ -11,8 +11,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
@@ -85,11 +85,11 @@ func rewritten(c *gitsync.Candidate) { c.Rewritten = true }
 
 func (s *cluster) decide() *state.UpdateSource {
 	s.head.Base = s.w.Record.Source.Applied.ID
-	return gitsync.Decide(s.w.Record, s.head, func(c *spec.Cluster) reconcile.Plan {
+	return gitsync.Decide(s.w.Record, s.head, func(c *spec.Cluster) planner.Plan {
 		s.plans++
-		plan := reconcile.Diff(c, s.w.Record, s.w.Observed())
+		plan := planner.Diff(c, s.w.Record, s.w.Observed())
 		if s.startFails {
-			return reconcile.Reject(plan, map[string]string{"b": "PostgreSQL would not start"})
+			return planner.Reject(plan, map[string]string{"b": "PostgreSQL would not start"})
 		}
 		return plan
 	}, s.now)
@@ -126,8 +126,8 @@ func (s *cluster) approve(commit int) {
 	s.propose(u)
 }
 
-func (s *cluster) plan() reconcile.Plan {
-	return reconcile.Diff(s.w.Record.Spec, s.w.Record, s.w.Observed())
+func (s *cluster) plan() planner.Plan {
+	return planner.Diff(s.w.Record.Spec, s.w.Record, s.w.Observed())
 }
 
 // want checks the state, the number of the applied commit, and a part of the reason.
@@ -239,8 +239,8 @@ func TestADisruptionNeedsApprovalEvenIfItsStepsAreNotPlannedYet(t *testing.T) {
 	for _, next := range []string{"a b c(dir=/srv/new)", "a b c(port=5433)", "a b c; max_connections=200"} {
 		s := newCluster(t, "a b c", spec.ApproveDisruptive)
 		head := gitsync.Candidate{Commit: state.Commit{ID: id(2)}, Base: id(1), Spec: s.spec(next)}
-		s.propose(gitsync.Decide(s.w.Record, head, func(c *spec.Cluster) reconcile.Plan {
-			plan := reconcile.Diff(c, s.w.Record, s.w.Observed())
+		s.propose(gitsync.Decide(s.w.Record, head, func(c *spec.Cluster) planner.Plan {
+			plan := planner.Diff(c, s.w.Record, s.w.Observed())
 			plan.Steps = nil // as during a failover
 			return plan
 		}, s.now))

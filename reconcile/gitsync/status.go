@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -58,7 +58,7 @@ type Status struct {
 
 // StatusOf returns the status of the source, or nil if rules is nil. The argument rules is the result of Rules, and
 // plan is the plan for the current revision.
-func StatusOf(rec *state.Record, rules *spec.Source, plan reconcile.Plan, now time.Time) *Status {
+func StatusOf(rec *state.Record, rules *spec.Source, plan planner.Plan, now time.Time) *Status {
 	if rules == nil {
 		return nil
 	}
@@ -107,7 +107,7 @@ func headState(rec *state.Record, now time.Time) (State, string) {
 }
 
 // rolloutState returns the state of the applied commit's rollout, and its reason.
-func rolloutState(rec *state.Record, plan reconcile.Plan) (State, string) {
+func rolloutState(rec *state.Record, plan planner.Plan) (State, string) {
 	s := rec.Source
 	switch {
 	case s.Override != nil:
@@ -150,7 +150,7 @@ type Ancestry struct{ OfApplied, OfHead bool }
 
 // CommitStatusOf returns the outcome of a commit, given by its ID or a prefix. The argument plan is the plan for the
 // current revision.
-func CommitStatusOf(rec *state.Record, commit string, in Ancestry, plan reconcile.Plan, now time.Time) CommitStatus {
+func CommitStatusOf(rec *state.Record, commit string, in Ancestry, plan planner.Plan, now time.Time) CommitStatus {
 	s := rec.Source
 	c := CommitStatus{Commit: commit, State: state.CommitPending, Revision: rec.Revision}
 	head, headReason := headState(rec, now)

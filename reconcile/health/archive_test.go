@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
@@ -62,7 +62,7 @@ func TestAStandbyThatKeepsArchivedWALIsUnhealthy(t *testing.T) {
 		if !strings.HasPrefix(events, step.event) || step.event == "" && events != "" {
 			t.Errorf("%s: got the events %q, want %q", step.rule, events, step.event)
 		}
-		s := status.Of(rec, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
+		s := status.Of(rec, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true})
 		text := strings.Join(s.Problems(), "\n")
 		if !strings.Contains(text, step.problem) || step.problem == "" && strings.Contains(text, keeps) {
 			t.Errorf("%s: got %q, want %q", step.rule, text, step.problem)
@@ -77,7 +77,7 @@ func TestAFailingSummarizerIsUnhealthy(t *testing.T) {
 	v.Report.SummarizerFailure = "it has failed"
 	obs.Nodes["b"] = v
 	events, _ := eventsOfKind(t, w.Record, obs, state.EventNode)
-	problems := status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Problems()
+	problems := status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true}).Problems()
 	for _, text := range []string{events, strings.Join(problems, "\n")} {
 		if !strings.Contains(text, "node b") || !strings.Contains(text, "it has failed") {
 			t.Errorf("got %q", text)
@@ -116,7 +116,7 @@ func TestADelayedBackupIsReported(t *testing.T) {
 		obs := reconciletest.Observe(t, w, c.seen)
 		obs.Now = midnight.Add(c.after)
 		events, rec := eventsOfKind(t, c.rec, obs, state.EventJob)
-		warnings := strings.Join(status.Of(rec, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "\n")
+		warnings := strings.Join(status.Of(rec, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "\n")
 		for _, text := range []string{events, warnings} {
 			if !strings.Contains(text, c.want) || strings.Contains(text, "backup nightly has been due") != (c.want != "") {
 				t.Errorf("%s: got %q, want %q", c.rule, text, c.want)
@@ -158,7 +158,7 @@ func TestADestinationThatLacksWALIsUnhealthy(t *testing.T) {
 			step.event == "" && events != "" {
 			t.Errorf("%s: got the events %q, want %q", step.rule, events, step.event)
 		}
-		s := status.Of(current, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
+		s := status.Of(current, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true})
 		text := strings.Join(s.Problems(), "\n")
 		if !strings.Contains(text, step.problem) || step.problem == "" && strings.Contains(text, "offsite") {
 			t.Errorf("%s: got %q, want %q", step.rule, text, step.problem)

@@ -7,9 +7,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/operation/restore"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -43,7 +43,7 @@ func TestStatusReportsAnUnusableBackup(t *testing.T) {
 				v.Report.UnusableBackups = map[string]state.UnusableBackup{"main": {Reason: problem, Unauthenticated: problem == "not authenticated"}}
 				obs.Nodes[name] = v
 			}
-			got := status.Of(&rec, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
+			got := status.Of(&rec, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true})
 			if diff := cmp.Diff(rule.want, got.Conditions.Select(health.BackupUnusable).Errors().Texts()); diff != "" {
 				t.Error(diff)
 			}
@@ -79,7 +79,7 @@ func TestStatusWarnsWhileARestorePostponesRetention(t *testing.T) {
 		{"a job", state.Command{BeginJob: &backUp}, 1, false},
 	} {
 		next.Backups = []spec.Backup{{Name: "nightly", Repository: "main", Timezone: "UTC", Keep: spec.Keep{Last: rule.keep}}}
-		got := status.Of(reconciletest.Apply(t, &rec, rule.holder), obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
+		got := status.Of(reconciletest.Apply(t, &rec, rule.holder), obs, planner.Plan{}, status.RaftStatus{HasQuorum: true})
 		if strings.Contains(strings.Join(got.Warnings, "\n"), "retention of backup nightly is postponed") != rule.warns {
 			t.Errorf("%s: %q", rule.name, got.Warnings)
 		}
@@ -103,7 +103,7 @@ func TestStatusWarnsOfAHeldRestore(t *testing.T) {
 			op := &rec.Operations[len(rec.Operations)-1]
 			op.ID = 1
 			op.Phase = restore.Kind.Phases[slices.IndexFunc(restore.Kind.Phases, func(p state.Phase) bool { return p.Name == phase })]
-			got := status.Of(rec, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
+			got := status.Of(rec, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true})
 			if !slices.Equal(got.Warnings, []string{want}) {
 				t.Errorf("got %q, want %q", got.Warnings, want)
 			}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -22,7 +22,7 @@ func TestStatusNamesEachSlowLoadBalancerOnce(t *testing.T) {
 		v.Report.SlowBalancers, v.Reachable = slow, node != "c"
 		obs.Nodes[node] = v
 	}
-	got := strings.Join(status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "\n")
+	got := strings.Join(status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "\n")
 	if strings.Count(got, "load balancer") != 1 || !strings.Contains(got, "10.0.0.5 checks only every 3s") {
 		t.Errorf("the warnings are:\n%s", got)
 	}

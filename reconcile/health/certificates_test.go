@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -20,7 +20,7 @@ func TestStatusReportsExpiringCertificates(t *testing.T) {
 		v.Report.CertificateProblem = "/etc/ram/b.crt: it expires soon"
 		v.Report.Certificates = []state.Certificate{state.NewCertificate(state.ForClients, "/etc/ram/b.crt", expires, now)}
 		obs.Nodes["b"] = v
-		return status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
+		return status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true})
 	}
 	s := show(now.Add(time.Hour))
 	if got := strings.Join(s.Warnings, "; "); got != "node b: /etc/ram/b.crt: it expires soon" || len(s.Problems()) > 0 {

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/health"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -34,7 +34,7 @@ func TestAServerIsUnhealthyUntilItsFirstCheck(t *testing.T) {
 	b := obs.Nodes["b"]
 	b.Report.Undiagnosed = true
 	obs.Nodes["b"] = b
-	s := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
+	s := status.Of(w.Record, obs, planner.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
 	if want := []string{"node b: PostgreSQL has not been checked since its start"}; !slices.Equal(s.Problems(), want) {
 		t.Errorf("the problems are %q, want %q", s.Problems(), want)
 	}
@@ -77,7 +77,7 @@ func TestDiagnosticsReachStatusAndHealth(t *testing.T) {
 		{"a", setting("app", "work_mem", "55MB"), "", "overrides the spec"},
 	} {
 		obs := diagnosed(w.Observed(), c.node, c.found)
-		plan := reconcile.Diff(w.Record.Spec, w.Record, obs)
+		plan := planner.Diff(w.Record.Spec, w.Record, obs)
 		s := status.Of(w.Record, obs, plan, status.RaftStatus{HasQuorum: true})
 		for want, list := range map[*string][]string{&c.problem: s.Problems(), &c.warning: s.Warnings} {
 			if got := strings.Join(list, "\n"); (got == "") != (*want == "") || !strings.Contains(got, *want) {
@@ -139,7 +139,7 @@ func TestOnlyStuckReplayIsAProblem(t *testing.T) {
 		b := obs.Nodes["b"]
 		b.Report.Server.ReplayWait, b.Report.Server.ReplayWaitFor = c.wait, c.lasted
 		obs.Nodes["b"] = b
-		s := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
+		s := status.Of(w.Record, obs, planner.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
 		if len(s.Problems()) != c.problems || len(s.Warnings) != c.warnings || s.Nodes[1].ReplayWait != c.wait {
 			t.Errorf("%s for %s: problems %q, warnings %q, node %+v", c.wait, c.lasted, s.Problems(), s.Warnings, s.Nodes[1])
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/health"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -49,7 +49,7 @@ func TestStatusReportsDiskConsumers(t *testing.T) {
 			v.Report.FileSystems = []state.FileSystem{rule.disk}
 			rule.change(&v.Report)
 			obs.Nodes["a"] = v
-			got := strings.Join(health.Of(w.Record, obs, reconcile.Plan{}, true).Select(health.DiskSpace).Texts(), "\n")
+			got := strings.Join(health.Of(w.Record, obs, planner.Plan{}, true).Select(health.DiskSpace).Texts(), "\n")
 			if diff := cmp.Diff(rule.want, got); diff != "" {
 				t.Error(diff)
 			}

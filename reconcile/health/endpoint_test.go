@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/health"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -30,7 +30,7 @@ func TestEndpointNeedsExactlyOneHolder(t *testing.T) {
 			"a": {Reachable: true, Report: state.Report{Endpoint: &reports[0]}},
 			"b": {Reachable: true, Report: state.Report{Endpoint: &reports[1]}},
 		}}
-		if got := health.Of(rec, obs, reconcile.Plan{}, true).Select("endpoint_unavailable").Reasons().String(); !strings.Contains(got, want) || (got == "") != (want == "") {
+		if got := health.Of(rec, obs, planner.Plan{}, true).Select("endpoint_unavailable").Reasons().String(); !strings.Contains(got, want) || (got == "") != (want == "") {
 			t.Errorf("the problems are %q, want %q", got, want)
 		}
 	}

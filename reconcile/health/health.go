@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -14,7 +14,7 @@ import (
 type cluster struct {
 	rec       *state.Record
 	obs       state.Observed
-	plan      reconcile.Plan
+	plan      planner.Plan
 	hasQuorum bool
 	// nodes are those of Nodes, and reachable those among them that are members and report.
 	nodes, reachable []node
@@ -39,7 +39,7 @@ func (n node) isMember() bool {
 
 // Of returns the conditions of a cluster: the errors, the warnings and then the notices. The plan must have been computed
 // from rec and obs, or be empty if there is no quorum. Only a condition that has an alert has a Since.
-func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, hasQuorum bool) List {
+func Of(rec *state.Record, obs state.Observed, plan planner.Plan, hasQuorum bool) List {
 	c := &cluster{rec: rec, obs: obs, plan: plan, hasQuorum: hasQuorum, unmet: readiness.Of(rec, obs)}
 	for _, declared := range Nodes(rec) {
 		n := c.node(declared.Name)

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -44,7 +44,7 @@ func missingWALReason(node string, rec *state.Record, view, primary state.NodeVi
 	if r.Server.AwaitedWAL != 0 && r.Server.AwaitedWAL >= primary.Report.Server.OldestWAL {
 		needs = fmt.Sprintf("it needs WAL that primary %s does not send", rec.Primary)
 	}
-	switch missing := reconcile.MissingWAL(node, view, primary); {
+	switch missing := planner.MissingWAL(node, view, primary); {
 	case starting && fetchesFromArchive(r):
 		return needs + ", and gets it from the archive"
 	case fetchesFromArchive(r):

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/health"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -38,7 +38,7 @@ func TestASlowStandbyHasItsCauseAndRemedy(t *testing.T) {
 			}
 		})
 		obs = changed(obs, c.node, func(r *state.Report) { r.Server.ReplayPaused = c.paused })
-		got := strings.Join(health.Of(w.Record, obs, reconcile.Plan{}, true).Select("standby_lagging").Texts(), "")
+		got := strings.Join(health.Of(w.Record, obs, planner.Plan{}, true).Select("standby_lagging").Texts(), "")
 		if !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%+v: got %q", c, got)
 		}

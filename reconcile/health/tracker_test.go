@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/health"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -28,7 +28,7 @@ func (l *leader) observe(obs state.Observed, period time.Duration) (events []sta
 	l.t.Helper()
 	end := l.now.Add(period)
 	for _, l.now = range []time.Time{l.now, end} {
-		list := health.Of(l.rec, obs, reconcile.Diff(l.rec.Spec, l.rec, obs), true)
+		list := health.Of(l.rec, obs, planner.Diff(l.rec.Spec, l.rec, obs), true)
 		alerts := l.tracker.Update(l.rec, obs, list, l.now)
 		next, err := state.Transition(l.rec, state.Command{At: end, Progress: &state.Progress{Alerts: alerts}})
 		if err != nil {

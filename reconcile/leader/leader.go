@@ -10,7 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
@@ -131,8 +131,8 @@ func (l *Leader) PrimaryWAL() (slots map[string]pg.LSN, end pg.LSN) {
 }
 
 // Plan returns the plan that would make the cluster match the desired spec.
-func (l *Leader) Plan(desired *spec.Cluster) reconcile.Plan {
-	return reconcile.Diff(desired, l.cfg.Store.Record(), l.Observed())
+func (l *Leader) Plan(desired *spec.Cluster) planner.Plan {
+	return planner.Diff(desired, l.cfg.Store.Record(), l.Observed())
 }
 
 // ReadyToDecide reports whether every member in the active site has reported to this leader, or

@@ -13,11 +13,11 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/health"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -132,8 +132,8 @@ func (l *leadership) reconcile(ctx context.Context) {
 	}
 	l.addSample(rec, obs)
 	l.endOrphanedHold(ctx, rec, obs)
-	plan := reconcile.Diff(rec.Spec, rec, obs)
-	progress := reconcile.UpdateRun(rec, obs, plan)
+	plan := planner.Diff(rec.Spec, rec, obs)
+	progress := planner.UpdateRun(rec, obs, plan)
 	progress.Unfit = state.UnfitChange(rec, obs)
 	progress.Slots = state.ObservedSlotChange(rec, obs)
 	progress.RamdVersions = state.NewRamdVersions(rec, obs)
@@ -153,7 +153,7 @@ func (l *leadership) reconcile(ctx context.Context) {
 		return
 	}
 	if rec.Admits(state.ToChange) {
-		for _, step := range reconcile.ReadySteps(plan) {
+		for _, step := range planner.ReadySteps(plan) {
 			if err := l.beginStep(ctx, step); err != nil {
 				l.logError(ctx, "beginning step "+step.ID, err)
 				return
@@ -174,7 +174,7 @@ func (l *leadership) reconcile(ctx context.Context) {
 }
 
 // updateJob records the result of a backup job, begins a job that is due, or stops one that delays a scheduled backup.
-func (l *leadership) updateJob(ctx context.Context, rec *state.Record, obs state.Observed, plan reconcile.Plan) error {
+func (l *leadership) updateJob(ctx context.Context, rec *state.Record, obs state.Observed, plan planner.Plan) error {
 	begin, end := backups.NextJob(rec, obs)
 	switch {
 	case end != nil:
@@ -189,7 +189,7 @@ func (l *leadership) updateJob(ctx context.Context, rec *state.Record, obs state
 }
 
 // beginStep commits a step's change to the cluster state and pushes the assignments that it contains.
-func (l *leadership) beginStep(ctx context.Context, step reconcile.Step) error {
+func (l *leadership) beginStep(ctx context.Context, step planner.Step) error {
 	change := step.Change()
 	// A step that only records an observation needs no backoff. It is logged at debug level, since the step that led to
 	// the observation was already logged.

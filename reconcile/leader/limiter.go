@@ -4,7 +4,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/ramhq/ram/pg/backoff"
+	"github.com/ramhq/ram/pg/base/backoff"
 )
 
 // limiter limits how often the leader repeats a step that has no lasting effect. The first attempts are not delayed;

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/ramhq/ram/pg/backoff"
+	"github.com/ramhq/ram/pg/base/backoff"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"

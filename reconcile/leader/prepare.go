@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -137,7 +137,7 @@ func (l *leadership) endUnusedPreparation(ctx context.Context) {
 }
 
 // stopsPrimary reports whether a step closes the primary's connections and, if so, how necessary that is.
-func stopsPrimary(rec *state.Record, step reconcile.Step) (need necessity, stops bool) {
+func stopsPrimary(rec *state.Record, step planner.Step) (need necessity, stops bool) {
 	change := step.Change()
 	converts := slices.ContainsFunc(change.Assignments, func(a state.Assignment) bool {
 		return a.Upgrade() != nil && a.Upgrade().Stage == state.UpgradeConvert

@@ -1,7 +1,7 @@
 // Package operation defines the kinds of multi-step operations, such as a restore or an upgrade.
 //
 // Each kind is a subpackage with a table of phases and a pure function. That function computes the next steps from the
-// operation, the cluster state and the observations. reconcile.Diff calls it for every operation in progress and adds
+// operation, the cluster state and the observations. planner.Diff calls it for every operation in progress and adds
 // the steps to the plan. The leader and the simulation therefore need no code for any kind, and an operation survives a
 // change of leader like any other plan (S9).
 package operation
@@ -12,7 +12,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/ramhq/ram/pg/strictjson"
+	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -103,7 +103,7 @@ type Result struct {
 	Change *state.StateChange
 }
 
-// Step is a step of an operation. The fields are those of reconcile.Step.
+// Step is a step of an operation. The fields are those of planner.Step.
 type Step struct {
 	ID              string
 	Kind            state.StepKind
@@ -118,7 +118,7 @@ type Step struct {
 	Change *state.StateChange
 }
 
-// Blocker is a problem that needs an operator. The fields are those of reconcile.Blocker.
+// Blocker is a problem that needs an operator. The fields are those of planner.Blocker.
 type Blocker struct {
 	Node, Reason string
 	Rejected     bool

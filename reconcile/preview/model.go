@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -84,12 +84,12 @@ func (m *Model) Converge(c *spec.Cluster) error {
 	if err := m.apply(state.Command{AcceptSpec: &accept}); err != nil {
 		return err
 	}
-	var plan reconcile.Plan
+	var plan planner.Plan
 	for range 50 + 5*len(c.Nodes) {
-		if plan = reconcile.Diff(c, m.Record, m.Observed); plan.Empty() {
+		if plan = planner.Diff(c, m.Record, m.Observed); plan.Empty() {
 			break
 		}
-		for _, step := range reconcile.ReadySteps(plan) {
+		for _, step := range planner.ReadySteps(plan) {
 			if err := m.apply(state.Command{BeginStep: &state.BeginStep{Step: step.ID, Change: *step.Change()}}); err != nil {
 				return err
 			}

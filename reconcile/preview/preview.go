@@ -1,5 +1,5 @@
 // Package preview plans the change from one spec to another without a cluster. It has no rules of its own: it runs
-// [reconcile.Diff] against a [Model] that has converged to the first spec.
+// [planner.Diff] against a [Model] that has converged to the first spec.
 package preview
 
 import (
@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -18,23 +18,23 @@ import (
 // The plan assumes that ramd runs on new nodes. It also assumes that the primary is the highest-priority node that is
 // promotable in both specs. The plan omits everything that depends on the state of a real cluster: drift, sizes, host
 // checks and expiring backups. Its revision numbers are those of the model, and it cannot be applied.
-func Plan(before, after *spec.Cluster) (reconcile.Plan, error) {
+func Plan(before, after *spec.Cluster) (planner.Plan, error) {
 	model, err := NewModel(cmp.Or(before, after))
 	if err != nil {
-		return reconcile.Plan{}, err
+		return planner.Plan{}, err
 	}
 	if before != nil {
 		if err := model.Converge(running(before, after)); err != nil {
-			return reconcile.Plan{}, err
+			return planner.Plan{}, err
 		}
 		record := *model.Record
 		record.Spec = before
 		model.Record = &record
 		if err := model.Join(after); err != nil {
-			return reconcile.Plan{}, err
+			return planner.Plan{}, err
 		}
 	}
-	plan := reconcile.Diff(after, model.Record, model.Observed)
+	plan := planner.Diff(after, model.Record, model.Observed)
 	plan.Spec, plan.Base.Observed = after.PublicDigest(), ""
 	if before == nil {
 		return plan, nil

@@ -7,7 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/preview"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
@@ -17,13 +17,13 @@ import (
 
 // effects are the parts of a plan that a reviewer relies on.
 type effects struct {
-	Changes                                  []reconcile.Change
+	Changes                                  []planner.Change
 	Restarts                                 []string
 	Destroyed                                int
 	WritesInterrupted, Destructive, Rejected bool
 }
 
-func effectsOf(p reconcile.Plan, existing *spec.Cluster) effects {
+func effectsOf(p planner.Plan, existing *spec.Cluster) effects {
 	e := effects{
 		Changes: p.Changes, Destroyed: len(p.Destroyed()),
 		WritesInterrupted: p.Summary.WritesInterrupted, Destructive: p.Summary.Destructive, Rejected: p.Rejected(),
@@ -54,7 +54,7 @@ func TestPlanMatchesSimulatedCluster(t *testing.T) {
 			if err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
-			want := effectsOf(reconcile.Diff(after, w.Record, w.Observed()), before)
+			want := effectsOf(planner.Diff(after, w.Record, w.Observed()), before)
 			if diff := cmp.Diff(want, effectsOf(plan, before)); diff != "" {
 				t.Errorf("seed %d (-simulated +preview):\n%s", seed, diff)
 			}

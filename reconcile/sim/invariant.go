@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -259,15 +259,15 @@ func (w *World) inSpec(h *host) bool {
 
 // checkPlan checks the sync members of every plan. For a sample of plans it also checks that planning is deterministic
 // and independent of the order of nodes.
-func (w *World) checkPlan(plan reconcile.Plan, rec *state.Record, obs state.Observed) {
-	for _, s := range reconcile.ReadySteps(plan) {
+func (w *World) checkPlan(plan planner.Plan, rec *state.Record, obs state.Observed) {
+	for _, s := range planner.ReadySteps(plan) {
 		w.checkNewSyncMembers(rec, *s.Change(), func(node string) state.Report { return obs.Nodes[node].Report })
 	}
 	if w.plans++; w.plans%16 != 1 || w.skipChecks {
 		return
 	}
 	want := encode(plan)
-	if got := encode(reconcile.Diff(rec.Spec, rec, obs)); string(got) != string(want) {
+	if got := encode(planner.Diff(rec.Spec, rec, obs)); string(got) != string(want) {
 		w.violation("S10: the same input gave two plans:\n%s\n%s", want, got)
 	}
 	permuted := *rec.Spec
@@ -276,7 +276,7 @@ func (w *World) checkPlan(plan reconcile.Plan, rec *state.Record, obs state.Obse
 		permuted.Nodes[i], permuted.Nodes[j] = permuted.Nodes[j], permuted.Nodes[i]
 	})
 	w.random.Shuffle(len(obs.Raft), func(i, j int) { obs.Raft[i], obs.Raft[j] = obs.Raft[j], obs.Raft[i] })
-	again := reconcile.Diff(&permuted, rec, obs)
+	again := planner.Diff(&permuted, rec, obs)
 	// The spec's digest, and hence the revision number, depends on the order.
 	again.Spec, again.Revision = plan.Spec, plan.Revision
 	if got := encode(again); string(got) != string(want) {

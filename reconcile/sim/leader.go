@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -105,14 +105,14 @@ func (w *World) runLeader(h *host) (idle bool) {
 			return false
 		}
 	}
-	plan := reconcile.Diff(rec.Spec, rec, obs)
+	plan := planner.Diff(rec.Spec, rec, obs)
 	w.checkPlan(plan, rec, obs)
 	for _, s := range plan.Steps {
 		if len(s.After) == 0 && s.WaitingFor == "" && !slices.Contains(w.SeenSteps, s.ID) {
 			w.SeenSteps = append(w.SeenSteps, s.ID)
 		}
 	}
-	p := reconcile.UpdateRun(rec, obs, plan)
+	p := planner.UpdateRun(rec, obs, plan)
 	if p.Slots = state.ObservedSlotChange(rec, obs); !p.Empty() {
 		what := fmt.Sprintf("run %d: began %v, ended %v, all done: %v", p.Run, p.Started, p.Done, p.Finish)
 		if w.decide(h, state.Command{Progress: &p}, what) != nil {
@@ -122,7 +122,7 @@ func (w *World) runLeader(h *host) (idle bool) {
 	if rec.Pause != nil {
 		return false
 	}
-	for _, s := range reconcile.ReadySteps(plan) {
+	for _, s := range planner.ReadySteps(plan) {
 		if h.ramd.leadership == nil || !w.beginStep(h, s) {
 			return false
 		}
@@ -173,7 +173,7 @@ func (w *World) decideAboutPrimary(h *host) bool {
 
 // beginStep commits the change of a step. Like the real leader, it changes the Raft membership first. It reports
 // whether the next step may begin.
-func (w *World) beginStep(h *host, s reconcile.Step) bool {
+func (w *World) beginStep(h *host, s planner.Step) bool {
 	change := *s.Change()
 	var err error
 	switch {

@@ -12,7 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/leader"

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -307,12 +307,12 @@ func applySlotPhrase(r *state.Report, how, slot string) error {
 
 // PlanLines formats a plan with one line per step and per blocked node. "!" marks a step that may begin now, "<"
 // precedes its dependencies, and the condition that it waits for is in brackets.
-func PlanLines(p reconcile.Plan) []string {
+func PlanLines(p planner.Plan) []string {
 	var lines []string
-	ready := reconcile.ReadySteps(p)
+	ready := planner.ReadySteps(p)
 	for _, s := range p.Steps {
 		line := s.ID
-		if slices.ContainsFunc(ready, func(r reconcile.Step) bool { return r.ID == s.ID }) {
+		if slices.ContainsFunc(ready, func(r planner.Step) bool { return r.ID == s.ID }) {
 			line += " !"
 		}
 		if len(s.After) > 0 {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -33,7 +33,7 @@ func Cancel(kind state.OperationKind) Starter {
 		if op == nil {
 			return state.StateChange{}, fmt.Errorf("no %s is in progress", kind)
 		}
-		return reconcile.CancelOperation(rec, obs, *op, "operator")
+		return planner.CancelOperation(rec, obs, *op, "operator")
 	}
 }
 

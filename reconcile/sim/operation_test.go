@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
@@ -18,6 +17,7 @@ import (
 	"github.com/ramhq/ram/reconcile/operation/secrets"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -126,7 +126,7 @@ func impliedBy(change func(*spec.Cluster)) func(*testing.T, *sim.World) {
 
 // forOperations runs a test for every kind of operation, and fails for a kind without a case.
 func forOperations(t *testing.T, test func(*testing.T, *operation.Kind, operationCase)) {
-	for _, kind := range reconcile.OperationKinds {
+	for _, kind := range planner.OperationKinds {
 		t.Run(string(kind.Name), func(t *testing.T) {
 			t.Parallel()
 			c, found := operationCases()[kind.Name]

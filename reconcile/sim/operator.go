@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -195,7 +195,7 @@ func (w *World) changeSettings(*host) {
 func (w *World) acceptFrom(h *host, next *spec.Cluster, what string) {
 	rec := h.appliedRecord()
 	repairTree(next)
-	if len(reconcile.Rejections(rec, next)) > 0 || next.Replication.Mode == spec.ModeQuorum && next.Replication.SyncStandbys < 1 {
+	if len(planner.Rejections(rec, next)) > 0 || next.Replication.Mode == spec.ModeQuorum && next.Replication.SyncStandbys < 1 {
 		return
 	}
 	for _, n := range next.Nodes {

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -32,7 +32,7 @@ func (w *World) accept(desired *spec.Cluster, immediate bool) error {
 	if h == nil {
 		return errors.New("there is no leader")
 	}
-	plan := reconcile.Diff(desired, h.appliedRecord(), h.observed())
+	plan := planner.Diff(desired, h.appliedRecord(), h.observed())
 	if plan.Rejected() {
 		return fmt.Errorf("rejected: %s", plan.Blocked[0].Reason)
 	}
@@ -41,7 +41,7 @@ func (w *World) accept(desired *spec.Cluster, immediate bool) error {
 	}
 	w.SeenSteps = nil
 	return w.decide(h, state.Command{AcceptSpec: &state.AcceptSpec{
-		Spec: desired, Base: h.appliedRecord().Revision, Trigger: state.TriggerApply, Steps: reconcile.StepsOfRun(plan),
+		Spec: desired, Base: h.appliedRecord().Revision, Trigger: state.TriggerApply, Steps: planner.StepsOfRun(plan),
 		Immediate: immediate,
 	}}, fmt.Sprintf("OPERATOR revision %d", plan.Revision))
 }
@@ -245,7 +245,7 @@ func (w *World) PendingWork() string {
 	if rec.Spec == nil {
 		return "there is no spec"
 	}
-	plan := reconcile.Diff(rec.Spec, rec, obs)
+	plan := planner.Diff(rec.Spec, rec, obs)
 	text := failover.Decide(rec, obs).WaitingFor
 	for _, s := range plan.Steps {
 		if plan.AwaitsWindow() {

@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -99,10 +99,10 @@ func TestAPlanPredictsTheStepsOfItsRun(t *testing.T) {
 		w, g, c := converged(t, seed)
 		for range 4 {
 			next := g.Change(c, w.Record.Primary)
-			plan := reconcile.Diff(next, w.Record, w.Observed())
+			plan := planner.Diff(next, w.Record, w.Observed())
 			accept(t, w, next)
 			converge(t, w)
-			predicted := stepIDs(reconcile.StepsOfRun(plan))
+			predicted := stepIDs(planner.StepsOfRun(plan))
 			shown := importantSteps(w.SeenSteps)
 			if diff := cmp.Diff(predicted, shown); diff != "" {
 				t.Fatalf("predicted (-) and shown (+):\n%s\n%s", diff, w.Transcript(80))

@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -170,7 +170,7 @@ func TestSlotsOfALostSiteDoNotFillTheDisk(t *testing.T) {
 		primary.Report.FileSystems = []state.FileSystem{fileSystemWith(2 * pg.GB)}
 		obs.Nodes["a"] = primary
 		slots := w.Record.Assignments["a"].Slots
-		for _, s := range reconcile.ReadySteps(reconcile.Diff(w.Record.Spec, w.Record, obs)) {
+		for _, s := range planner.ReadySteps(planner.Diff(w.Record.Spec, w.Record, obs)) {
 			if s.ID == state.StepConfigure.ID("a") {
 				slots = s.Change().Assignments[0].Slots
 			}
@@ -190,7 +190,7 @@ func TestSpecCannotSwapSites(t *testing.T) {
 		for i, site := range strings.Fields(sites) {
 			next.Nodes[i].Site = site
 		}
-		if got := reconcile.Rejections(w.Record, &next); (len(got) > 0) != wantRejected {
+		if got := planner.Rejections(w.Record, &next); (len(got) > 0) != wantRejected {
 			t.Errorf("%s: %+v", sites, got)
 		}
 	}

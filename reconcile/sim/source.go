@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -136,7 +136,7 @@ func (w *World) followSource(h *host) {
 		}
 	}
 	if l.fetched != nil && w.soon(50) {
-		plan := func(c *spec.Cluster) reconcile.Plan { return reconcile.Diff(c, rec, h.observed()) }
+		plan := func(c *spec.Cluster) planner.Plan { return planner.Diff(c, rec, h.observed()) }
 		w.updateSource(h, gitsync.Decide(rec, *l.fetched, plan, w.time()), "decides about commit "+l.fetched.Commit.ID)
 	}
 }
@@ -157,7 +157,7 @@ func (w *World) SyncGit(rounds int) error {
 			continue
 		}
 		rec := h.appliedRecord()
-		s = gitsync.StatusOf(rec, rec.Spec.Source, reconcile.Plan{}, w.time())
+		s = gitsync.StatusOf(rec, rec.Spec.Source, planner.Plan{}, w.time())
 		if s.State == gitsync.Synced && s.Commit == w.git.head.id {
 			if rec.Spec.Digest() != w.git.head.spec.Digest() {
 				w.violation("the source is synced, but the spec is not that of the head")

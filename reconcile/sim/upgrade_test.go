@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
@@ -291,7 +291,7 @@ func TestRevertingTheSpecNeverDiscardsWrites(t *testing.T) {
 	w := inTrial(t, 1)
 	for version, want := range map[int]string{15: "ramctrl upgrade rollback", 17: "no downgrade", 19: "ramctrl upgrade finalize"} {
 		desired := withVersion(t, operationSpec, version, 0)
-		if got := reconcile.Rejections(w.Record, desired); len(got) != 1 || !strings.Contains(got[0].Reason, want) {
+		if got := planner.Rejections(w.Record, desired); len(got) != 1 || !strings.Contains(got[0].Reason, want) {
 			t.Errorf("version %d: %+v, want %q", version, got, want)
 		}
 		planned := state.Command{AcceptSpec: &state.AcceptSpec{Spec: desired, Base: w.Record.Revision}}
@@ -388,7 +388,7 @@ func TestARestartThatWaitsForFinalizeIsNotAHealthProblem(t *testing.T) {
 		w.Rounds(30)
 		for seen, healthy := range map[string]bool{"": true, "b stopped": false, "c silent": false} {
 			obs := reconciletest.Observe(t, w, seen)
-			plan := reconcile.Diff(w.Record.Spec, w.Record, obs)
+			plan := planner.Diff(w.Record.Spec, w.Record, obs)
 			s := status.Of(w.Record, obs, plan, status.RaftStatus{HasQuorum: true})
 			if s.Converged || s.Upgrade.RestartsWait != healthy || (len(s.Problems()) == 0) != healthy {
 				t.Errorf("%s, %q: problems %q with the plan %q", setting, seen, s.Problems(), sim.PlanLines(plan))
@@ -417,8 +417,8 @@ func TestThePlanShowsAnUpgradeThatReplacesAnother(t *testing.T) {
 	accept(t, w, withVersion(t, operationSpec, 18, time.Second))
 	w.Rounds(20)
 	for version, want := range map[int]bool{15: false, 17: true} {
-		plan := reconcile.Diff(withVersion(t, operationSpec, version, time.Second), w.Record, w.Observed())
-		upgrades := slices.ContainsFunc(plan.Steps, func(s reconcile.Step) bool {
+		plan := planner.Diff(withVersion(t, operationSpec, version, time.Second), w.Record, w.Observed())
+		upgrades := slices.ContainsFunc(plan.Steps, func(s planner.Step) bool {
 			return strings.Contains(s.Summary, fmt.Sprint("upgrade primary a to PostgreSQL ", version))
 		})
 		if upgrades != want {

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover/survival"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -120,7 +120,7 @@ func randomLayout(seed uint64) string {
 			panic(err)
 		}
 		invalid := slices.ContainsFunc(c.Validate(), func(p spec.Problem) bool { return p.Severity == spec.SeverityError })
-		if !invalid && len(reconcile.Rejections(&state.Record{}, c)) == 0 {
+		if !invalid && len(planner.Rejections(&state.Record{}, c)) == 0 {
 			return text
 		}
 	}

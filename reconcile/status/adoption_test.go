@@ -3,7 +3,7 @@ package status_test
 import (
 	"testing"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -25,7 +25,7 @@ func TestAReleasedStandbyIsHealthyUnderANewApplicationName(t *testing.T) {
 		c := obs.Nodes["c"]
 		c.Report.ReleasedTo, c.SinceReport = released, obs.Nodes["a"].SinceReport+1
 		obs.Nodes["c"] = c
-		if got := status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Nodes[2]; got.Healthy != (released != "") {
+		if got := status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true}).Nodes[2]; got.Healthy != (released != "") {
 			t.Errorf("released to %q: healthy is %t, %s", released, got.Healthy, got.Reason)
 		}
 	}

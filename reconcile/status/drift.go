@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/objects"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -40,7 +40,7 @@ type NodeDrift struct {
 func DriftOf(rec *state.Record, obs state.Observed) []NodeDrift {
 	current := reportedDrift(rec, obs)
 	for name, v := range obs.Nodes {
-		pending := reconcile.DriftToRevert(rec.Assignments[name], v)
+		pending := planner.DriftToRevert(rec.Assignments[name], v)
 		if r := v.Report.Objects; r != nil && v.Reachable && r.Revision == rec.Revision {
 			pending = slices.Concat(pending, r.Drift)
 		}

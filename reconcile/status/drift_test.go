@@ -7,8 +7,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/health"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -32,7 +32,7 @@ func TestDriftIsRevertedReportedOrIgnored(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
-	s := status.Of(rec, obs, reconcile.Diff(rec.Spec, rec, obs), status.RaftStatus{HasQuorum: true})
+	s := status.Of(rec, obs, planner.Diff(rec.Spec, rec, obs), status.RaftStatus{HasQuorum: true})
 	if len(s.ReportedDrift) != 1 || !s.Converged || len(s.Problems()) > 0 {
 		t.Errorf("reported %+v, converged %v, problems %q", s.ReportedDrift, s.Converged, s.Problems())
 	}

@@ -3,7 +3,7 @@ package status_test
 import (
 	"testing"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -16,7 +16,7 @@ func TestNoPrimaryWithoutAFailover(t *testing.T) {
 		"a rejects-logins 1s": "PostgreSQL on node a rejects every login",
 		"a silent":            "", // only its ramd may be down
 	} {
-		s := status.Of(w.Record, reconciletest.Observe(t, w, seen), reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
+		s := status.Of(w.Record, reconciletest.Observe(t, w, seen), planner.Plan{}, status.RaftStatus{HasQuorum: true})
 		if s.NoPrimary != want {
 			t.Errorf("%s: got %q, want %q", seen, s.NoPrimary, want)
 		}
@@ -35,7 +35,7 @@ func TestOnlyAPassiveSiteWithoutContactIsCutOff(t *testing.T) {
 	} {
 		obs := reconciletest.Observe(t, w, rule.seen)
 		obs.Leader = rule.node
-		if s := status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{}); (s.CutOff != nil) != rule.cutOff {
+		if s := status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{}); (s.CutOff != nil) != rule.cutOff {
 			t.Errorf("%+v: got %+v, %q", rule, s.CutOff, s.Warnings)
 		}
 	}

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -21,7 +21,7 @@ func TestStatusNamesAPoolerThatIsFull(t *testing.T) {
 		v.Report.Pooler = &state.PoolerReport{Clients: clients}
 		obs.Nodes[node] = v
 	}
-	got := strings.Join(status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "\n")
+	got := strings.Join(status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "\n")
 	if strings.Count(got, "is full") != 1 || !strings.Contains(got, "node b: its pooler is full") {
 		t.Errorf("the warnings are:\n%s", got)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -33,7 +33,7 @@ func TestReplicationOf(t *testing.T) {
 	primary.Report.Server.Slots = []pg.Slot{{Name: "ram_b", RestartLSN: end - 20}, {Name: "fresh"}}
 	primary.Report.Server.LogicalSlots = []pg.Slot{{Name: "cdc", RestartLSN: end - 30}}
 	obs.Nodes["a"] = primary
-	got := status.ReplicationOf(w.Record, obs, status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}))
+	got := status.ReplicationOf(w.Record, obs, status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true}))
 	want := `a, any 1 of [b c]
 2 b streaming from "a", lag 10 1.5s, quorum
 3 c stopped from "a", lag 0 -1.0s, quorum

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/health"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -55,8 +55,8 @@ type Status struct {
 	// window. Converged is false meanwhile.
 	Window *state.WindowWait `json:"awaiting_window,omitempty"`
 	// Blocked lists the blockers that prevent convergence, and Drift the manual changes.
-	Blocked []reconcile.Blocker `json:"blocked,omitempty"`
-	Drift   []reconcile.Change  `json:"drift,omitempty"`
+	Blocked []planner.Blocker `json:"blocked,omitempty"`
+	Drift   []planner.Change  `json:"drift,omitempty"`
 	// ReportedDrift lists the manual changes that the drift policy keeps and reports. They do not affect Converged.
 	ReportedDrift []NodeDrift `json:"reported_drift,omitempty"`
 	// Notify is the delivery status of the spec's notify blocks. Only the Raft leader reports it.
@@ -176,7 +176,7 @@ type NodeStatus struct {
 
 // Of returns the status of the cluster. The plan must have been computed from rec and obs. Before the first spec is
 // accepted, the members are listed as nodes. It leaves Survival to the callers that display it.
-func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftStatus) Status {
+func Of(rec *state.Record, obs state.Observed, plan planner.Plan, raft RaftStatus) Status {
 	s := Status{
 		Cluster: rec.Cluster, Revision: rec.Revision, Paused: rec.Pause != nil, Raft: raft,
 		Primary: rec.Primary, Term: rec.Term, Nodes: []NodeStatus{}, Blocked: plan.Blocked, Scheduled: switchover.Scheduled(rec),

@@ -11,8 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/operation/restore"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -69,7 +69,7 @@ func TestStatusDescribesNodes(t *testing.T) {
 		t.Run(rule.name, func(t *testing.T) {
 			w := reconciletest.ConvergedWorld(t, rule.spec)
 			obs := reconciletest.Observe(t, w, rule.seen)
-			status := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
+			status := status.Of(w.Record, obs, planner.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
 			var lines []string
 			for _, n := range status.Nodes {
 				lines = append(lines, describe(n))
@@ -88,7 +88,7 @@ func TestStatusBeforeTheFirstSpecNamesTheMembers(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	rec := *w.Record
 	rec.Spec, rec.Revision = nil, 0
-	status := status.Of(&rec, state.Observed{}, reconcile.Plan{}, status.RaftStatus{})
+	status := status.Of(&rec, state.Observed{}, planner.Plan{}, status.RaftStatus{})
 	if len(status.Nodes) != 2 || status.Nodes[0].Name != "a" || status.Nodes[0].LastSeen != -1 || status.Converged {
 		t.Errorf("status = %+v, want two unseen members and no convergence", status)
 	}
@@ -97,7 +97,7 @@ func TestStatusBeforeTheFirstSpecNamesTheMembers(t *testing.T) {
 func TestDriftShowsInStatus(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	obs := reconciletest.Observe(t, w, "b drift work_mem")
-	status := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
+	status := status.Of(w.Record, obs, planner.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
 	if len(status.Drift) != 1 || status.Drift[0].Object != "node b" || status.Converged {
 		t.Errorf("drift = %+v, want one change on node b and no convergence", status.Drift)
 	}
@@ -109,7 +109,7 @@ func statusOf(t *testing.T, spec, seenText string, prepare func(*state.Record)) 
 	rec := *w.Record
 	prepare(&rec)
 	obs := reconciletest.Observe(t, w, seenText)
-	return status.Of(&rec, obs, reconcile.Diff(rec.Spec, &rec, obs), status.RaftStatus{Leader: "a", HasQuorum: true})
+	return status.Of(&rec, obs, planner.Diff(rec.Spec, &rec, obs), status.RaftStatus{Leader: "a", HasQuorum: true})
 }
 
 // failoverFromA begins a failover from a in which all nodes are assigned to disconnect.
@@ -194,7 +194,7 @@ func TestStatusNamesNodesWithoutTheClusterKey(t *testing.T) {
 			case "4 4 4":
 				rec.Secrets.CA.KeyID = ""
 			}
-			got := strings.Join(status.Of(&rec, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "; ")
+			got := strings.Join(status.Of(&rec, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "; ")
 			if rule.want == "" && got != "" || !strings.Contains(got, rule.want) {
 				t.Errorf("%q", got)
 			}
@@ -247,7 +247,7 @@ func TestStatusDuringARestore(t *testing.T) {
 	a := obs.Nodes["a"]
 	a.Report.Server, a.Report.Activity = pg.Server{State: pg.ServerStopped}, &state.Activity{Step: state.StepRestore}
 	obs.Nodes["a"] = a
-	s := status.Of(rec, obs, reconcile.Diff(rec.Spec, rec, obs), status.RaftStatus{HasQuorum: true})
+	s := status.Of(rec, obs, planner.Diff(rec.Spec, rec, obs), status.RaftStatus{HasQuorum: true})
 	if s.Nodes[0].State != status.NodeRestoring {
 		t.Errorf("node a is %s", s.Nodes[0].State)
 	}
@@ -265,7 +265,7 @@ func TestStatusReportsUnusedSlots(t *testing.T) {
 		s.Slots = append(slices.Clone(s.Slots), pg.Slot{Name: "barman", RestartLSN: pg.LSN(2 * pg.MB), WALStatus: "reserved", Active: name == "c"})
 		obs.Nodes[name] = view
 	}
-	got := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
+	got := status.Of(w.Record, obs, planner.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
 	if len(got.Warnings) != 1 || !strings.HasPrefix(got.Warnings[0], "node b: physical slot barman holds 3.0 MB of WAL, ") ||
 		!strings.Contains(got.Warnings[0], `ramctrl psql --node b -- -c "SELECT pg_drop_replication_slot('barman')"`) {
 		t.Errorf("warnings = %q, want one about slot barman on b", got.Warnings)
@@ -288,7 +288,7 @@ func TestStatusNamesLogicalSlotsThatAFailoverWouldLose(t *testing.T) {
 			b.Report.Server.LogicalSlots = []pg.Slot{{Name: "changes", RestartLSN: b.Report.Server.LSN}}
 		}
 		obs.Nodes["b"] = b
-		return strings.Join(status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true}).Warnings, "\n")
+		return strings.Join(status.Of(w.Record, obs, planner.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true}).Warnings, "\n")
 	}
 	if got := warnings(true); got != "" {
 		t.Errorf("with a copy on b: %s", got)
@@ -306,7 +306,7 @@ func TestStatusExplainsWhyAFailedPrimaryIsNotReplaced(t *testing.T) {
 	obs := reconciletest.Observe(t, w, "a silent")
 	obs.Primary = state.PrimaryHealth{SinceContact: time.Minute, ProbesFailed: true}
 	warnings := func(raft status.RaftStatus) string {
-		return strings.Join(status.Of(&rec, obs, reconcile.Plan{}, raft).Conditions.Select("no_primary").Texts(), "; ")
+		return strings.Join(status.Of(&rec, obs, planner.Plan{}, raft).Conditions.Select("no_primary").Texts(), "; ")
 	}
 	if got := warnings(status.RaftStatus{HasQuorum: true}); !strings.HasPrefix(got, "THE PRIMARY HAS FAILED") || !strings.Contains(got, "ramctrl failover") {
 		t.Errorf("%q", got)
@@ -338,7 +338,7 @@ func TestLagAndPositionComeFromOneReport(t *testing.T) {
 			a := obs.Nodes["a"]
 			a.Report.Server.Senders = []pg.WALSender{{Application: pg.ApplicationName("b"), FlushLSN: rule.flushed}}
 			obs.Nodes["a"] = a
-			b := status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Nodes[1]
+			b := status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true}).Nodes[1]
 			if b.LSN != rule.lsn || b.LagBytes != rule.lag {
 				t.Errorf("LSN %s, lag %d, want %s and %d", b.LSN, b.LagBytes, rule.lsn, rule.lag)
 			}
@@ -375,7 +375,7 @@ func TestAnOldPrimarysLastReportIsMarkedStale(t *testing.T) {
 	a := obs.Nodes["a"]
 	a.SinceReport = 2 * time.Second
 	obs.Nodes["a"], w.Record.Assignments["a"] = a, w.Record.Assignments["b"] // a standby
-	s := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
+	s := status.Of(w.Record, obs, planner.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
 	if want := "it was the primary when it last reported, 2s ago, and is now assigned to be a standby"; s.Nodes[0].Reason != want {
 		t.Errorf("got %q", s.Nodes[0].Reason)
 	}
@@ -408,7 +408,7 @@ func TestAnOldReportDoesNotShowThatANodeIsHealthy(t *testing.T) {
 		t.Run(rule.name, func(t *testing.T) {
 			obs := reconciletest.Observe(t, w, "")
 			rule.change(&obs)
-			s := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
+			s := status.Of(w.Record, obs, planner.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
 			if got := s.Nodes[0].Reason + s.Nodes[1].Reason; got != rule.want || s.Converged != (rule.want == "") {
 				t.Errorf("converged %v, %q", s.Converged, got)
 			}
@@ -427,12 +427,12 @@ func TestStatusExplainsWhyTLSIsOff(t *testing.T) {
 	v := obs.Nodes["b"]
 	v.Report.TLSProblem = "no OpenSSL"
 	obs.Nodes["b"] = v
-	plan := reconcile.Diff(rec.Spec, &rec, obs)
+	plan := planner.Diff(rec.Spec, &rec, obs)
 	got := status.Of(&rec, obs, plan, status.RaftStatus{Leader: "a", HasQuorum: true}).Warnings
 	if len(got) != 1 || !strings.Contains(got[0], "NOT ENCRYPTED because of node b: no OpenSSL") {
 		t.Errorf("%q", got)
 	}
-	if i := slices.IndexFunc(plan.Steps, func(s reconcile.Step) bool { return strings.Contains(s.Reason, "offers TLS") }); i >= 0 {
+	if i := slices.IndexFunc(plan.Steps, func(s planner.Step) bool { return strings.Contains(s.Reason, "offers TLS") }); i >= 0 {
 		t.Errorf("a node is assigned to use TLS: %+v", plan.Steps[i])
 	}
 }

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/backups"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
@@ -16,7 +16,7 @@ import (
 func TestTheLagOfASiteGrowsWhileItIsDown(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a(site=one) b(site=one) c(site=one) x(site=two) y(site=two) z(site=two)")
 	passive := func() status.SiteStatus {
-		return status.Of(w.Record, w.Observed(), reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Sites[1]
+		return status.Of(w.Record, w.Observed(), planner.Plan{}, status.RaftStatus{HasQuorum: true}).Sites[1]
 	}
 	if s := passive(); s.Active || !slices.Equal(s.Relays, []string{"x"}) || s.LagBytes != 0 || s.LagSeconds != 0 {
 		t.Errorf("the current site is %+v", s)
@@ -37,7 +37,7 @@ func TestTheLagOfACascadeIsTheSumOfItsConnections(t *testing.T) {
 		server := obs.Nodes[node].Report.Server
 		server.Senders[0].FlushLSN = server.LSN - 100
 	}
-	c := status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Nodes[2]
+	c := status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true}).Nodes[2]
 	if !c.Healthy || c.Upstream != "b" || c.LagBytes != 200 {
 		t.Errorf("the status of c is %+v", c)
 	}

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/ramhq/ram/pg/secretfile"
+	"github.com/ramhq/ram/pg/base/secretfile"
 	"github.com/ramhq/ram/spec"
 )
 

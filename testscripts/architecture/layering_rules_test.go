@@ -10,7 +10,7 @@ import (
 func TestLayeringRulesReject(t *testing.T) {
 	const ram = modulePath + "/"
 	cases := []struct{ rule, from, to, want string }{
-		{"a lower level may be imported", "reconcile", ram + "spec", ""},
+		{"a lower level may be imported", "reconcile/planner", ram + "spec", ""},
 		{"levels may be skipped", "cmd/internal/api", ram + "pg", ""},
 		{"spec may import pg", "spec", ram + "pg", ""},
 		{"pg must not import spec", "pg", ram + "spec", "pg imports spec, which is above it: imports go down only"},
@@ -28,8 +28,8 @@ func TestLayeringRulesReject(t *testing.T) {
 			"raftstore imports spec/hclspec beside it: let a package above join the two",
 		},
 		{
-			"a higher level must not be imported", "reconcile", ram + "pg/instance",
-			"reconcile imports pg/instance, which is above it: imports go down only",
+			"a higher level must not be imported", "reconcile/planner", ram + "pg/instance",
+			"reconcile/planner imports pg/instance, which is above it: imports go down only",
 		},
 		{
 			"a subpackage of a higher level must not be imported", "spec", ram + "spec/hclspec",
@@ -53,7 +53,7 @@ func TestLayeringRulesReject(t *testing.T) {
 			"the leader loop does not import I/O packages", "reconcile/leader", ram + "raftstore",
 			"reconcile/leader imports raftstore: declare the methods that the loop needs, and let cmd/internal pass them in",
 		},
-		{"the simulation may import decision packages", "reconcile/sim", ram + "reconcile", ""},
+		{"the simulation may import decision packages", "reconcile/sim", ram + "reconcile/planner", ""},
 		{
 			"production code does not import the simulation", "reconcile/leader", ram + "reconcile/sim",
 			"reconcile/leader imports reconcile/sim: that package is for tests only",
@@ -75,20 +75,20 @@ func TestLayeringRulesReject(t *testing.T) {
 			"an imported package needs a level", "cmd/ramd", ram + "pg/vacuum",
 			"cmd/ramd imports pg/vacuum, which has no level: add it to the table",
 		},
-		{"decisions do not access files", "reconcile", "os", "reconcile imports os: decisions are pure; pass the value in"},
+		{"decisions do not access files", "reconcile/planner", "os", "reconcile/planner imports os: decisions are pure; pass the value in"},
 		{"decisions start no programs", "pg", "os/exec", "pg imports os/exec: decisions are pure; pass the value in"},
 		{"decisions do not access the network", "spec", "net", "spec imports net: decisions are pure; pass the value in"},
 		{
-			"decisions serve no requests", "reconcile", "net/http",
-			"reconcile imports net/http: decisions are pure; pass the value in",
+			"decisions serve no requests", "reconcile/planner", "net/http",
+			"reconcile/planner imports net/http: decisions are pure; pass the value in",
 		},
 		{
-			"decisions do not log", "reconcile", "github.com/rs/zerolog",
-			"reconcile imports github.com/rs/zerolog: decisions are pure; pass the value in",
+			"decisions do not log", "reconcile/planner", "github.com/rs/zerolog",
+			"reconcile/planner imports github.com/rs/zerolog: decisions are pure; pass the value in",
 		},
 		{
-			"decisions use no randomness", "reconcile", "math/rand/v2",
-			"reconcile imports math/rand/v2: decisions are pure; pass the value in",
+			"decisions use no randomness", "reconcile/planner", "math/rand/v2",
+			"reconcile/planner imports math/rand/v2: decisions are pure; pass the value in",
 		},
 		{"the simulation may use seeded randomness", "reconcile/sim", "math/rand/v2", ""},
 		{"addresses may be parsed", "spec", "net/netip", ""},

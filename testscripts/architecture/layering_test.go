@@ -24,9 +24,9 @@ const modulePath = "github.com/ramhq/ram"
 // levels lists the packages from the bottom up: a package imports only packages of levels before its own.
 // A name that ends in "/..." stands for everything below it.
 var levels = [][]string{
-	0: {"pg", "pg/backoff", "pg/flock", "pg/sysuser", "pg/secretfile", "pg/strictjson", "pg/backup/objstore"},
+	0: {"pg", "pg/base/backoff", "pg/base/flock", "pg/base/sysuser", "pg/base/secretfile", "pg/base/strictjson", "pg/backup/objstore"},
 	1: {
-		"spec", "reconcile/access", "reconcile/promotion", "pg/clock", "pg/internal/...", "pg/backup/ident",
+		"spec", "reconcile/access", "reconcile/promotion", "pg/base/clock", "pg/internal/...", "pg/backup/ident",
 		"pg/backup/internal/manifest", "pg/backup/objstore/...",
 	},
 	2: {"reconcile/state", "reconcile/pooling"},
@@ -39,7 +39,7 @@ var levels = [][]string{
 	6:  {"reconcile/failover/dryrun", "reconcile/failover/survival"},
 	7:  {"reconcile/operation"},
 	8:  {"reconcile/operation/..."},
-	9:  {"reconcile"},
+	9:  {"reconcile/planner"},
 	10: {"reconcile/approval", "reconcile/gitsync", "reconcile/health", "reconcile/preview"},
 	11: {"reconcile/status", "reconcile/sim"},
 	12: {"spec/hclspec", "raftstore", "pg/guard", "pg/delta", "pg/walstore", "pg/backup", "spec/ramdconf", "spec/hostfile"},
@@ -109,7 +109,7 @@ func purity(name string) (pure, seeded bool) {
 	switch name {
 	case "reconcile/agent", "reconcile/leader", "reconcile/reconciletest":
 		return false, false
-	case "spec", "pg", "pg/backoff", "pg/strictjson", "reconcile":
+	case "spec", "pg", "pg/base/backoff", "pg/base/strictjson":
 		return true, false
 	}
 	return strings.HasPrefix(name, "reconcile/"), name == "reconcile/sim"

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// plannerParts lists the files of package reconcile by part, from the bottom up. A file uses only its own part and
+// plannerParts lists the files of package planner by part, from the bottom up. A file uses only its own part and
 // earlier ones. reconcile/DESIGN.md describes the parts.
 var plannerParts = [][]string{
 	{"doc", "plan", "fingerprint"},
@@ -40,7 +40,7 @@ func TestLayeringPlannerPartsDependOnEarlierOnes(t *testing.T) {
 		name := strings.TrimSuffix(filepath.Base(path), ".go")
 		return slices.IndexFunc(plannerParts, func(files []string) bool { return slices.Contains(files, name) })
 	}
-	paths, err := filepath.Glob("../../reconcile/*.go")
+	paths, err := filepath.Glob("../../reconcile/planner/*.go")
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("found no files: %v", err)
 	}
@@ -61,7 +61,7 @@ func TestLayeringPlannerPartsDependOnEarlierOnes(t *testing.T) {
 	}
 	// Only the package's own names matter, so its imports stay unresolved, and the resulting errors are ignored.
 	config, info := types.Config{Error: func(error) {}}, types.Info{Uses: map[*ast.Ident]types.Object{}}
-	planner, _ := config.Check("reconcile", fset, files, &info)
+	planner, _ := config.Check("planner", fset, files, &info)
 	for use, object := range info.Uses {
 		from, to := fset.Position(use.Pos()), fset.Position(object.Pos())
 		if object.Pkg() == planner && partOf(to.Filename) > partOf(from.Filename) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -79,7 +79,7 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 			}
 			c.CtlOK("resume", "--primary", "a")
 			c.Await("b is stopped, and the choices are shown", func(s status.Status) error {
-				n, suggestsReinit := cluster.NodeStatus(s, "b"), func(o reconcile.Blocker) bool {
+				n, suggestsReinit := cluster.NodeStatus(s, "b"), func(o planner.Blocker) bool {
 					return strings.Contains(o.Reason, "ramctrl reinit b")
 				}
 				if n.State != status.NodeStopped || !strings.Contains(n.Reason, "it was promoted manually") ||

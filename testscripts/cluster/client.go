@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -146,10 +146,10 @@ func (c *Cluster) TryApply(spec string, flags ...string) Result {
 }
 
 // Plan returns the plan for spec. An empty spec means the one last set.
-func (c *Cluster) Plan(spec string) reconcile.Plan {
+func (c *Cluster) Plan(spec string) planner.Plan {
 	c.t.Helper()
 	r := c.Ctl("plan", c.ApplyFile(spec), "-o", "json")
-	var p reconcile.Plan
+	var p planner.Plan
 	if err := json.Unmarshal([]byte(r.Stdout), &p); err != nil {
 		c.t.Fatalf("plan: %s\n%s", r, c.Dump())
 	}

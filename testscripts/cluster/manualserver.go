@@ -9,9 +9,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // ManualServer runs PostgreSQL's programs without ram, as the baseline of a benchmark. Its data directories are

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 )
 
 // OrdersBlocks declares the database orders and its roles. It is a format with two arguments: the password file of the
@@ -67,7 +67,7 @@ func (c *Cluster) CheckImportedObjects(s Spec, blocks ...string) {
 	CheckContains(c.t, imported, blocks...)
 	s.Cluster += imported
 	plan := c.Plan(s.String())
-	if len(plan.Blocked) > 0 || slices.ContainsFunc(plan.Steps, func(s reconcile.Step) bool { return len(s.SQL) > 0 }) {
+	if len(plan.Blocked) > 0 || slices.ContainsFunc(plan.Steps, func(s planner.Step) bool { return len(s.SQL) > 0 }) {
 		c.t.Errorf("the imported blocks differ from the server: %+v\n%s", plan, imported)
 	}
 	c.Apply(s.String())

@@ -9,12 +9,12 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 // PlannedRestarts returns the nodes that a plan restarts, in order.
-func PlannedRestarts(p reconcile.Plan) []string {
+func PlannedRestarts(p planner.Plan) []string {
 	nodes := []string{}
 	for _, s := range p.Steps {
 		if s.Kind == state.StepRestart {

@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -106,9 +106,9 @@ func (c *Cluster) CheckHealthy() {
 }
 
 // CurrentPlan returns the plan for the current spec. It returns an error if no node responds successfully.
-func (c *Cluster) CurrentPlan() (reconcile.Plan, error) {
+func (c *Cluster) CurrentPlan() (planner.Plan, error) {
 	var response struct {
-		Plan reconcile.Plan `json:"plan"`
+		Plan planner.Plan `json:"plan"`
 	}
 	err := errors.New("no ramd is running")
 	for _, name := range c.Running() {

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 

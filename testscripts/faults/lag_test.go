@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -26,8 +26,8 @@ func TestFaultsLaggingStandby(t *testing.T) {
 			t.Fatalf("the request must be rejected because of the lag: %s", r)
 		}
 	}
-	checkWaits := func(t *testing.T, plan reconcile.Plan, kind state.StepKind) {
-		waits := func(s reconcile.Step) bool { return s.Kind == kind && s.WaitingFor == state.StandbyToCatchUp(slow) }
+	checkWaits := func(t *testing.T, plan planner.Plan, kind state.StepKind) {
+		waits := func(s planner.Step) bool { return s.Kind == kind && s.WaitingFor == state.StandbyToCatchUp(slow) }
 		if !slices.ContainsFunc(plan.Steps, waits) {
 			t.Fatalf("no %s step waits for node %s: %+v", kind, slow, plan.Steps)
 		}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 )
 
 // readersLoseTheirHost partitions the standby to which the primary's pooler routes readers. Every reader must continue

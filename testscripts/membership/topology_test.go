@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -265,7 +265,7 @@ func TestTopologyForeignDataIsNeverTouched(t *testing.T) {
 			put("a")
 			before := fingerprint(t, c.DataDir("a"))
 			c.Until("the plan is blocked", func() bool {
-				return slices.ContainsFunc(c.Plan("").Blocked, func(b reconcile.Blocker) bool {
+				return slices.ContainsFunc(c.Plan("").Blocked, func(b planner.Blocker) bool {
 					return b.Node == "a" && strings.Contains(b.Reason, c.DataDir("a")) ||
 						strings.Contains(b.Reason, "data directory")
 				})

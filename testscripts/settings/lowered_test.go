@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -16,7 +16,7 @@ func checkLowered(t *testing.T, c *cluster.Cluster, spec, before, after string) 
 	c.Exec("b", "SELECT pg_wal_replay_pause()::text")
 	c.TryApply(spec, "--detach")
 	c.Until("the plan shows that b must replay first", func() bool {
-		return slices.ContainsFunc(c.Plan("").Steps, func(s reconcile.Step) bool {
+		return slices.ContainsFunc(c.Plan("").Steps, func(s planner.Step) bool {
 			return s.Node == "b" && strings.Contains(s.WaitingFor, "replay the WAL in which primary a lowered these settings")
 		})
 	})

@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -42,7 +42,7 @@ func TestSettingsThatPreventStartup(t *testing.T) {
 	rejected := func(t *testing.T, spec string, parts ...string) {
 		t.Helper()
 		plan := c.Plan(spec)
-		reported := slices.ContainsFunc(plan.Blocked, func(b reconcile.Blocker) bool {
+		reported := slices.ContainsFunc(plan.Blocked, func(b planner.Blocker) bool {
 			return strings.Contains(b.Reason, parts[0])
 		})
 		if !plan.Rejected() || !reported {

@@ -5,7 +5,7 @@ package api
 import (
 	"time"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
@@ -28,8 +28,8 @@ type PlanRequest struct {
 
 // PlanResponse is a plan and its target spec.
 type PlanResponse struct {
-	Plan reconcile.Plan `json:"plan"`
-	Spec *spec.Cluster  `json:"spec"`
+	Plan planner.Plan  `json:"plan"`
+	Spec *spec.Cluster `json:"spec"`
 	// Override is a warning, set if applying the spec would override the cluster's Git source.
 	Override string `json:"override,omitempty"`
 	// Rehearse is set if the spec implies a major upgrade that the client may rehearse. A plan that is requested after
@@ -49,7 +49,7 @@ type ApplyRequest struct {
 	Inputs state.Inputs `json:"inputs,omitzero" api:"internal"`
 	// Base is the base of the plan that the operator reviewed. The request is rejected if the cluster has changed
 	// since. If it is omitted, the current plan is applied.
-	Base *reconcile.Base `json:"base,omitempty"`
+	Base *planner.Base `json:"base,omitempty"`
 	// Now exempts the steps of the plan from maintenance windows.
 	Now bool `json:"now,omitempty"`
 	// AllowDestroy permits steps that delete data.
@@ -61,8 +61,8 @@ type ApplyRequest struct {
 type ApplyResponse struct {
 	Revision uint64 `json:"revision"`
 	// Run is zero if there was nothing to do.
-	Run  uint64         `json:"run"`
-	Plan reconcile.Plan `json:"plan"`
+	Run  uint64       `json:"run"`
+	Plan planner.Plan `json:"plan"`
 	// Override is a warning, set if the revision overrides the cluster's Git source.
 	Override string `json:"override,omitempty"`
 }
@@ -78,8 +78,8 @@ type RunResponse struct {
 	Activities map[string]state.Activity `json:"activities,omitempty" api:"internal"`
 	Problems   map[string]state.Problem  `json:"problems,omitempty" api:"internal"`
 	// Waits describes the condition that each step is waiting for, keyed by step ID.
-	Waits   map[string]string   `json:"waits,omitempty" api:"internal"`
-	Blocked []reconcile.Blocker `json:"blocked,omitempty"`
+	Waits   map[string]string `json:"waits,omitempty" api:"internal"`
+	Blocked []planner.Blocker `json:"blocked,omitempty"`
 	// Leftovers describes the files that remain on the hosts of removed nodes, and the commands that delete them.
 	Leftovers []string `json:"leftovers,omitempty"`
 	// Failovers describes each failover and switchover that was completed during a run that has ended, oldest first.

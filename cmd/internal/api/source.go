@@ -7,8 +7,8 @@ import (
 	"net/url"
 	"strconv"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -22,7 +22,7 @@ type SourceResponse struct {
 	Source gitsync.Status `json:"source"`
 	// Pending is the plan that leads to the spec of the head commit. It is omitted if that spec is invalid or is
 	// already the current one.
-	Pending *reconcile.Plan `json:"pending,omitempty"`
+	Pending *planner.Plan `json:"pending,omitempty"`
 }
 
 // SyncSourceRequest starts a fetch. The source's status has fetching = true until the fetch has finished.
@@ -62,9 +62,9 @@ type RevisionDiff struct {
 	From state.Revision `json:"from"`
 	To   state.Revision `json:"to"`
 	// Changes are the differences between the evaluated specs.
-	Changes []reconcile.Change `json:"changes"`
+	Changes []planner.Change `json:"changes"`
 	// Inputs are the variables and the files read by file() that differ, as the objects "variables" and "files".
-	Inputs []reconcile.Change `json:"inputs"`
+	Inputs []planner.Change `json:"inputs"`
 }
 
 func commitStatus(s SourceService, r *http.Request) (gitsync.CommitStatus, error) {

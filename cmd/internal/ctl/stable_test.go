@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
 	"github.com/ramhq/ram/cmd/internal/ctl/follow"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -62,7 +62,7 @@ func allCommands(a *cli.App) []*cobra.Command {
 }
 
 func TestStableOutputOfResults(t *testing.T) {
-	plan := &reconcile.Plan{}
+	plan := &planner.Plan{}
 	for keys, result := range map[string]any{
 		"outcome reason revision run steps.state plan.summary": follow.RunResult{
 			Reason: "x", Revision: 1, Run: 1, Steps: []state.RunStep{{}}, Plan: plan,

@@ -9,9 +9,9 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -88,7 +88,7 @@ Lost with the old primary:
 	if diff := cmp.Diff(want, preview); diff != "" {
 		t.Error(diff)
 	}
-	plan := Plan(reconcile.Plan{Cluster: "demo", Steps: []reconcile.Step{{ID: "restart/a"}}, LostState: lost}, Style{})
+	plan := Plan(planner.Plan{Cluster: "demo", Steps: []planner.Step{{ID: "restart/a"}}, LostState: lost}, Style{})
 	if want := "Lost in the restart of the primary:\n\n  ! content of unlogged table"; !strings.Contains(plan, want) {
 		t.Errorf("want %q in\n%s", want, plan)
 	}

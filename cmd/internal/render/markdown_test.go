@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 )
 
 func markdown(clusters ...render.ClusterPlan) string {
@@ -14,11 +14,11 @@ func markdown(clusters ...render.ClusterPlan) string {
 }
 
 func changedPlan(name string, attributes int, destroys string) render.ClusterPlan {
-	change := reconcile.Change{Action: reconcile.ActionUpdate, Object: "postgres", Destroys: destroys}
+	change := planner.Change{Action: planner.ActionUpdate, Object: "postgres", Destroys: destroys}
 	for i := range attributes {
-		change.Attributes = append(change.Attributes, reconcile.Attribute{Name: fmt.Sprint("p", i), Old: "1", New: "2"})
+		change.Attributes = append(change.Attributes, planner.Attribute{Name: fmt.Sprint("p", i), Old: "1", New: "2"})
 	}
-	plan := reconcile.Plan{Cluster: name, Base: reconcile.Base{Revision: 1}, Changes: []reconcile.Change{change}}
+	plan := planner.Plan{Cluster: name, Base: planner.Base{Revision: 1}, Changes: []planner.Change{change}}
 	return render.NewClusterPlan("clusters/"+name, plan)
 }
 

@@ -7,13 +7,13 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 // Plan formats a plan for review: its changes, steps and blockers, and a one-line summary. An empty plan is a single
 // line after the known defects.
-func Plan(p reconcile.Plan, style Style) string {
+func Plan(p planner.Plan, style Style) string {
 	var out strings.Builder
 	r := planText{out: &out, style: style, plan: p}
 	if p.Empty() && len(p.Blocked) == 0 && len(p.Warnings) == 0 {
@@ -31,7 +31,7 @@ func Plan(p reconcile.Plan, style Style) string {
 type planText struct {
 	out   *strings.Builder
 	style Style
-	plan  reconcile.Plan
+	plan  planner.Plan
 }
 
 func (r *planText) printf(format string, args ...any) { fmt.Fprintf(r.out, format, args...) }
@@ -58,7 +58,7 @@ func (r *planText) defects() {
 	}
 }
 
-func revisions(p reconcile.Plan) string {
+func revisions(p planner.Plan) string {
 	switch {
 	case p.Revision == p.Base.Revision:
 		return fmt.Sprintf("revision %d", p.Revision)
@@ -68,17 +68,17 @@ func revisions(p reconcile.Plan) string {
 	return fmt.Sprintf("revision %d -> %d", p.Base.Revision, p.Revision)
 }
 
-func (r *planText) symbol(a reconcile.Action) string {
+func (r *planText) symbol(a planner.Action) string {
 	switch a {
-	case reconcile.ActionCreate:
+	case planner.ActionCreate:
 		return r.style.Good("+")
-	case reconcile.ActionDestroy:
+	case planner.ActionDestroy:
 		return r.style.Bad("-")
 	}
 	return r.style.Notice("~")
 }
 
-func (r *planText) change(c reconcile.Change) {
+func (r *planText) change(c planner.Change) {
 	remark := ""
 	if c.Drift {
 		remark = r.style.Notice("  # drift: changed manually, will be corrected")
@@ -102,15 +102,15 @@ const maxNameWidth = 40
 
 // attributeLine is one line below an object.
 type attributeLine struct {
-	action reconcile.Action
+	action planner.Action
 	name   string
 	text   string
 	forces string
 }
 
 // attributeLines returns the lines below an object.
-func attributeLines(c reconcile.Change) []attributeLine {
-	if c.Action == reconcile.ActionCreate || c.Action == reconcile.ActionDestroy {
+func attributeLines(c planner.Change) []attributeLine {
+	if c.Action == planner.ActionCreate || c.Action == planner.ActionDestroy {
 		return wholeObjectLines(c.Attributes)
 	}
 	lines := make([]attributeLine, len(c.Attributes))
@@ -122,7 +122,7 @@ func attributeLines(c reconcile.Change) []attributeLine {
 
 // wholeObjectLines returns the lines of an object that is created or destroyed. The elements of a list, hba[0],
 // hba[1], ..., share one line.
-func wholeObjectLines(attributes []reconcile.Attribute) []attributeLine {
+func wholeObjectLines(attributes []planner.Attribute) []attributeLine {
 	var lines []attributeLine
 	elements := map[string][]string{}
 	for _, a := range attributes {
@@ -145,7 +145,7 @@ func wholeObjectLines(attributes []reconcile.Attribute) []attributeLine {
 }
 
 // changedText formats a change as "old -> new". With drift, a setting may be missing on either side.
-func changedText(c reconcile.Change, a reconcile.Attribute) string {
+func changedText(c planner.Change, a planner.Attribute) string {
 	side := func(v string) string {
 		if v == "" && c.Drift {
 			return "(not set)"
@@ -153,9 +153,9 @@ func changedText(c reconcile.Change, a reconcile.Attribute) string {
 		return value(v)
 	}
 	switch a.Action {
-	case reconcile.ActionCreate:
+	case planner.ActionCreate:
 		return value(a.New)
-	case reconcile.ActionDestroy:
+	case planner.ActionDestroy:
 		return value(a.Old)
 	}
 	return side(a.Old) + " -> " + side(a.New)
@@ -195,7 +195,7 @@ func (r *planText) steps() {
 	r.printf("\n")
 }
 
-func (r *planText) step(lead string, s reconcile.Step, numbers map[string]int) {
+func (r *planText) step(lead string, s planner.Step, numbers map[string]int) {
 	size := ""
 	if s.Kind == state.StepClone && s.Bytes > 0 {
 		size = ", " + s.Bytes.Human()
@@ -272,7 +272,7 @@ func (r *planText) list(head string, texts []string) {
 }
 
 // PlanSummary summarizes a plan in one line.
-func PlanSummary(p reconcile.Plan) string {
+func PlanSummary(p planner.Plan) string {
 	s := p.Summary
 	switch {
 	case p.Rejected():

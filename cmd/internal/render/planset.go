@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -40,12 +40,12 @@ type ClusterPlan struct {
 	Outcome Outcome `json:"outcome"`
 	// Plan is nil if planning was not possible. Error is then the reason for OutcomeFailed, OutcomeRejected and
 	// OutcomeUnknown, in one or more lines.
-	Plan  *reconcile.Plan `json:"plan,omitempty"`
-	Error string          `json:"error,omitempty"`
+	Plan  *planner.Plan `json:"plan,omitempty"`
+	Error string        `json:"error,omitempty"`
 }
 
 // NewClusterPlan returns the result for a cluster that has a plan.
-func NewClusterPlan(path string, p reconcile.Plan) ClusterPlan {
+func NewClusterPlan(path string, p planner.Plan) ClusterPlan {
 	c := ClusterPlan{Path: path, Cluster: p.Cluster, Outcome: OutcomeChanged, Plan: &p}
 	switch {
 	case p.Rejected():
@@ -78,7 +78,7 @@ type PlanSet struct {
 
 // NewPlanSet returns the plans with their totals.
 func NewPlanSet(base string, clusters []ClusterPlan) PlanSet {
-	s := PlanSet{Format: reconcile.PlanFormat, Base: base, Outcomes: map[Outcome]int{}, Clusters: clusters}
+	s := PlanSet{Format: planner.PlanFormat, Base: base, Outcomes: map[Outcome]int{}, Clusters: clusters}
 	for _, outcome := range outcomes {
 		s.Outcomes[outcome] = 0
 	}

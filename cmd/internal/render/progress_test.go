@@ -12,7 +12,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -41,7 +41,7 @@ func TestProgressInALog(t *testing.T) {
 	p.Lost(now, errors.New("there is no leader"))
 	failing := cloning(0, state.StepRunning)
 	failing.Problems = map[string]state.Problem{"b": {Text: "disk full", Attempts: 2}}
-	failing.Blocked = []reconcile.Blocker{{Node: "b", Reason: "node b: disk full"}}
+	failing.Blocked = []planner.Blocker{{Node: "b", Reason: "node b: disk full"}}
 	p.Update(now, Run(failing))
 	p.Update(now.Add(3*time.Second), Run(failing))
 	p.Update(now.Add(4*time.Second), Run(failing))

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -195,7 +195,7 @@ func TestEventsShowSeverityAndLocalTime(t *testing.T) {
 }
 
 func TestColorIsOnlyForTerminals(t *testing.T) {
-	p := reconcile.Plan{Cluster: "demo", Changes: []reconcile.Change{{Action: reconcile.ActionDestroy, Object: "node c"}}}
+	p := planner.Plan{Cluster: "demo", Changes: []planner.Change{{Action: planner.ActionDestroy, Object: "node c"}}}
 	for _, style := range []Style{{}, {Color: true}} {
 		out := Plan(p, style)
 		if got := strings.Contains(out, "\x1b["); got != style.Color {
@@ -205,18 +205,18 @@ func TestColorIsOnlyForTerminals(t *testing.T) {
 }
 
 func TestPlanSummary(t *testing.T) {
-	steps := []reconcile.Step{{ID: "x"}, {ID: "y"}}
-	base := reconcile.Base{Revision: 1}
-	cases := map[string]reconcile.Plan{
+	steps := []planner.Step{{ID: "x"}, {ID: "y"}}
+	base := planner.Base{Revision: 1}
+	cases := map[string]planner.Plan{
 		"Plan: 1 to add, 2 to change, 0 to destroy; 1 clone (412 MB), 2 restarts; writes are interrupted.": {
 			Base: base, Steps: steps,
-			Summary: reconcile.Summary{Create: 1, Update: 2, Clones: 1, Bytes: 412 * pg.MB, Restarts: 2, WritesInterrupted: true},
+			Summary: planner.Summary{Create: 1, Update: 2, Clones: 1, Bytes: 412 * pg.MB, Restarts: 2, WritesInterrupted: true},
 		},
 		"Plan: 0 to add, 0 to change, 1 to destroy; 2 steps; writes continue; needs --allow-destroy.": {
-			Base: base, Steps: steps, Summary: reconcile.Summary{Destroy: 1, Destructive: true},
+			Base: base, Steps: steps, Summary: planner.Summary{Destroy: 1, Destructive: true},
 		},
 		"Plan: 0 to add, 0 to change, 0 to destroy; 2 clones.": {
-			Steps: steps, Summary: reconcile.Summary{Clones: 2},
+			Steps: steps, Summary: planner.Summary{Clones: 2},
 		},
 		"Plan: nothing to do.": {},
 	}
@@ -228,10 +228,10 @@ func TestPlanSummary(t *testing.T) {
 }
 
 func TestEscapeSequencesAreRemoved(t *testing.T) {
-	p := reconcile.Plan{
+	p := planner.Plan{
 		Cluster: "demo",
-		Steps:   []reconcile.Step{{ID: "x", Summary: "go\x1b[2J\n", Reason: "\x9b1A", WaitingFor: "a\tb", Interrupts: "\x07", Destroys: "\r"}},
-		Blocked: []reconcile.Blocker{{Reason: "x\x1b]0;title\x07"}},
+		Steps:   []planner.Step{{ID: "x", Summary: "go\x1b[2J\n", Reason: "\x9b1A", WaitingFor: "a\tb", Interrupts: "\x07", Destroys: "\r"}},
+		Blocked: []planner.Blocker{{Reason: "x\x1b]0;title\x07"}},
 	}
 	out := Plan(p, Style{})
 	if strings.ContainsAny(out, "\x1b\x07\r\t\u009b") {

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -99,7 +99,7 @@ func RevisionDiff(d api.RevisionDiff, style Style) string {
 
 // inputChange writes changed variables or files. The value of a variable is already an HCL expression, so it is not
 // quoted. A file is shown without a value.
-func (r *planText) inputChange(c reconcile.Change) {
+func (r *planText) inputChange(c planner.Change) {
 	r.printf("  %s %s\n", r.symbol(c.Action), r.style.Bold(c.Object))
 	for _, a := range c.Attributes {
 		text := a.Name

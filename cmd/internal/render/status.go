@@ -11,8 +11,8 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -259,7 +259,7 @@ func list(out *strings.Builder, head string, lines []string) {
 }
 
 // Overview returns the content of the web page for a status and the pending plan, worded as in [Status] and [Plan].
-func Overview(s status.Status, p reconcile.Plan, style Style) api.Overview {
+func Overview(s status.Status, p planner.Plan, style Style) api.Overview {
 	o := api.Overview{Status: s, Verdict: statusVerdict(s, style), Nodes: []api.OverviewNode{}, Backups: []api.OverviewLine{}}
 	for _, n := range s.Nodes {
 		state := statusState(n)

@@ -16,8 +16,8 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/ident"
-	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // Options configures Fetch.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/blocks"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 const testID = "20260102T020000Z-nightly"

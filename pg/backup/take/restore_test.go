@@ -8,7 +8,7 @@ import (
 
 	"github.com/ramhq/ram/pg/backup"
 	fetch "github.com/ramhq/ram/pg/backup/restore"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // restore starts a server on the files of a backup. It puts each tablespace into a directory named after its OID.

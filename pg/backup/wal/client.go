@@ -10,7 +10,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/ramhq/ram/pg/strictjson"
+	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
 // Exit codes of the client. PostgreSQL treats a code above 128 like termination by a signal: the PostgreSQL process

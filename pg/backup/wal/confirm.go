@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/backoff"
 	"github.com/ramhq/ram/pg/backup"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/backoff"
+	"github.com/ramhq/ram/pg/base/clock"
 )
 
 // A standby that is waiting for the primary to archive a file polls the repository with exponential backoff.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // ForwarderConfig configures a Forwarder.

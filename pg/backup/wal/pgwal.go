@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // localWAL is a listing of a server's pg_wal.

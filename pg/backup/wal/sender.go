@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/backoff"
 	"github.com/ramhq/ram/pg/backup"
-	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/pg/flock"
+	"github.com/ramhq/ram/pg/base/backoff"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/flock"
 )
 
 // sender sends files to one destination, one at a time and in the order of their names.

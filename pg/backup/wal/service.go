@@ -13,10 +13,10 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/strictjson"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/internal/socket"
-	"github.com/ramhq/ram/pg/strictjson"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // ServiceConfig configures a Service.

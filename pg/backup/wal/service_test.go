@@ -15,8 +15,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // newTestService starts a service backed by the given functions and returns its socket.

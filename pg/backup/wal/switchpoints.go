@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/internal/lastsegment"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // recoverySegment is the file in pg_wal to which a recovering server restores each segment. pg_rewind uses other names.

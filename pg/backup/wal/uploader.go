@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/backoff"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/base/backoff"
 )
 
 const (

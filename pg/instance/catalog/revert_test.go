@@ -10,8 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -137,7 +137,7 @@ func revertIsApplied(t *testing.T, s *server, first, second *spec.Cluster) bool 
 		rec = reconciletest.Apply(t, rec, state.Command{AcceptSpec: &state.AcceptSpec{Spec: commit(c), Base: rec.Revision}})
 	}
 	rec.PendingObjects, rec.Source.Override = nil, nil
-	plan := func(c *spec.Cluster) reconcile.Plan { return reconcile.Diff(c, rec, w.Observed()) }
+	plan := func(c *spec.Cluster) planner.Plan { return planner.Diff(c, rec, w.Observed()) }
 	update := gitsync.Decide(rec, gitsync.Candidate{Commit: state.Commit{ID: "1"}, Spec: commit(first)}, plan, time.Time{})
 	if update.Accept == nil {
 		if update.Source.Rejection == "" && len(update.Source.Unapproved) == 0 {

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // Adoption takes over the data directory of an existing server, and keeps its original configuration files.

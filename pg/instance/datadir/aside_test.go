@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 func TestRetiredDirectoryIsKept(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"syscall"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // The configuration files that ramd writes.

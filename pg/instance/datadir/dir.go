@@ -11,9 +11,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/flock"
+	"github.com/ramhq/ram/pg/base/flock"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/program"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // Config describes a data directory and the programs that work on it.

@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/strictjson"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/guard"
-	"github.com/ramhq/ram/pg/strictjson"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // Inspect describes the data directory. It modifies nothing, except that it first finishes a swap if ramd was killed

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/strictjson"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/strictjson"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // MarkerFile is the name of the file in a data directory that contains its Marker. While a new data directory is being

@@ -4,9 +4,9 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/pg/strictjson"
 )
 
 func TestUnreadableMarkerIsAnErrorUnlessARewindHasTornIt(t *testing.T) {

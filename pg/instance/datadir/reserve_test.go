@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/datadir"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 func TestReserveAllocateAndFree(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/strictjson"
+	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
 const rewindFile = "rewinding.json"

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"github.com/ramhq/ram/pg/strictjson"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/strictjson"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // StateDir manages ramd's private directory, which holds state files and the server's socket. Its content survives the

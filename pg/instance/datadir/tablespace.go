@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // Tablespaces places, creates and removes the directories outside a data directory: those of its tablespaces, and the

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // pg_wal may be a symlink to another disk. The link's target is treated like a tablespace: a new clone gets a new

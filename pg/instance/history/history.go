@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // Path returns the path of a timeline's history file.

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // reservedHistory is the content of a history file that only reserves a timeline number. It names no parent timeline.

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/outside"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 func TestUserConfigFilesAreNeverLost(t *testing.T) {

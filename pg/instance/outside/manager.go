@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/guard"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // Manager is a running Patroni or repmgrd process, which manages a server and may promote that server or another one.

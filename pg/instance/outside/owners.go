@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // Blockers returns the adoption blockers caused by other software that would start or stop the server, or promote

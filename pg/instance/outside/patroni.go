@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/procfs"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // patroniDynamic is a file that Patroni keeps in every data directory that it manages. It holds the cluster-wide

@@ -16,8 +16,8 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // findRepmgrd returns the repmgrd process that manages dataDir or, failing that, one whose data directory cannot be

@@ -16,12 +16,12 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/serverlog"
 	"github.com/ramhq/ram/pg/instance/session"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // Server describes a running server and how it was started. The zero value means no server.

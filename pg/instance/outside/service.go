@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // DebianCluster is a server managed by Debian's postgresql-common tools. The zero value means none.

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 func TestFindRequiresAllPrograms(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/spec"
 )
 

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // Command is one invocation of a PostgreSQL program, with a clean environment. The process is killed when ramd dies,

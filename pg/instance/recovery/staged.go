@@ -15,10 +15,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/history"
-	"github.com/ramhq/ram/pg/strictjson"
 )
 
 // Staged is the copy of a backup that a restore of the cluster prepares beside the node's data directory, while the

@@ -10,11 +10,11 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // rewindOptions returns the options for rewinding node n to the primary of term 7.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 func TestCloneOfTablespaces(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 	"github.com/klauspost/compress/s2"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/pg/instance/datadir"
-	"github.com/ramhq/ram/pg/strictjson"
 )
 
 // LinkOptions are the arguments of Link.

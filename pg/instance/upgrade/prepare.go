@@ -11,9 +11,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
-	"github.com/ramhq/ram/pg/strictjson"
 )
 
 // preparedFile exists only while newDir has been initialized and not yet used by pg_upgrade.

@@ -12,7 +12,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // Complete creates the last segment of the timeline that ends at end, in the directory walDir. It copies the WAL before

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // ErrInUse means that another process is listening on the path.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/internal/socket"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 func TestListen(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 
 	"github.com/prometheus/procfs"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // Account returns the user that runs PostgreSQL, which cannot run as root. It returns nil for the user of this process.

@@ -11,8 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
@@ -121,7 +121,7 @@ func TestStartIsRejected(t *testing.T) {
 
 // advance records the progress of one plan.
 func advance(t *testing.T, rec *state.Record, obs state.Observed) *state.Record {
-	progress := reconcile.UpdateRun(rec, obs, reconcile.Diff(rec.Spec, rec, obs))
+	progress := planner.UpdateRun(rec, obs, planner.Diff(rec.Spec, rec, obs))
 	return reconciletest.Apply(t, rec, state.Command{Progress: &progress})
 }
 
@@ -182,7 +182,7 @@ func TestCancelWithdrawsTheRestarts(t *testing.T) {
 		t.Fatal(err)
 	}
 	rec = reconciletest.Apply(t, rec, state.Command{Operate: &change})
-	if plan := reconcile.Diff(rec.Spec, rec, obs); !plan.Empty() || rec.Operations[0].Outcome != state.OutcomeCanceled {
+	if plan := planner.Diff(rec.Spec, rec, obs); !plan.Empty() || rec.Operations[0].Outcome != state.OutcomeCanceled {
 		t.Errorf("%v after %+v", sim.PlanLines(plan), rec.Operations)
 	}
 }

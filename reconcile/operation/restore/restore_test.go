@@ -10,10 +10,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/secrets"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
@@ -90,7 +90,7 @@ func fenced(t *testing.T, source state.RestoreSource) (*state.Record, state.Obse
 // commitCommand returns the command of the only step that is ready.
 func commitCommand(t *testing.T, rec *state.Record, obs state.Observed) state.Command {
 	t.Helper()
-	steps := reconcile.ReadySteps(reconcile.Diff(rec.Spec, rec, obs))
+	steps := planner.ReadySteps(planner.Diff(rec.Spec, rec, obs))
 	if len(steps) != 1 {
 		t.Fatalf("ready steps: %+v", steps)
 	}
@@ -153,8 +153,8 @@ func TestALostNodeBlocksARestore(t *testing.T) {
 		obs := w.Observed()
 		for _, lost := range []bool{true, false} { // otherwise the leader is new
 			obs.Nodes["b"] = state.NodeView{Reported: lost}
-			advises := func(b reconcile.Blocker) bool { return strings.Contains(b.Reason, "backup restore --node") }
-			if blockers := reconcile.Diff(w.Record.Spec, w.Record, obs).Blocked; slices.ContainsFunc(blockers, advises) != lost {
+			advises := func(b planner.Blocker) bool { return strings.Contains(b.Reason, "backup restore --node") }
+			if blockers := planner.Diff(w.Record.Spec, w.Record, obs).Blocked; slices.ContainsFunc(blockers, advises) != lost {
 				t.Errorf("%s, lost %t: blockers %+v", phase, lost, blockers)
 			}
 		}
@@ -208,7 +208,7 @@ func TestTheEndOfTheArchiveIsStagedAfterThePrimaryHasStopped(t *testing.T) {
 			rule.modify(&old)
 		}
 		obs.Nodes["a"], obs.Now = old, obs.Now.Add(rule.elapsed)
-		progress := reconcile.UpdateRun(rec, obs, reconcile.Diff(rec.Spec, rec, obs))
+		progress := planner.UpdateRun(rec, obs, planner.Diff(rec.Spec, rec, obs))
 		rec = reconciletest.Apply(t, rec, state.Command{Progress: &progress})
 		op := rec.ActiveOperation(restore.Name)
 		if (op.Phase.Name == "stage-offline") != rule.begins || (op.Warning != "") != rule.warning {
@@ -258,11 +258,11 @@ func TestARestoreOfANewerVersionIsReportedAndLeftUnchanged(t *testing.T) {
 			rec.Operations = slices.Clone(rec.Operations)
 			op := &rec.Operations[len(rec.Operations)-1]
 			change(op)
-			plan := reconcile.Diff(rec.Spec, &rec, w.Observed())
+			plan := planner.Diff(rec.Spec, &rec, w.Observed())
 			if len(plan.Steps) > 0 || len(plan.Blocked) != 1 || !strings.Contains(plan.Blocked[0].Reason, want) {
 				t.Errorf("the plan has the steps %+v and the blockers %+v", plan.Steps, plan.Blocked)
 			}
-			if _, err := reconcile.CancelOperation(&rec, w.Observed(), *op, "ann"); err == nil {
+			if _, err := planner.CancelOperation(&rec, w.Observed(), *op, "ann"); err == nil {
 				t.Error("the operation can be canceled")
 			}
 			task, _ := restore.TaskOf(&rec, "a")

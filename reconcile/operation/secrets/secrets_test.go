@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/operation/secrets"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
@@ -62,7 +62,7 @@ func TestSecretsAreReplacedWhenAllNodesAreReady(t *testing.T) {
 				v.Report.SecretsVersion = version
 				obs.Nodes[name] = v
 			}
-			plan := reconcile.Diff(rec.Spec, &rec, obs)
+			plan := planner.Diff(rec.Spec, &rec, obs)
 			var got []string
 			for _, line := range sim.PlanLines(plan) {
 				if strings.HasPrefix(line, "secrets/") {
@@ -72,7 +72,7 @@ func TestSecretsAreReplacedWhenAllNodesAreReady(t *testing.T) {
 			if text := strings.Join(got, "\n"); text != c.want {
 				t.Errorf("%s\nwant %s", text, c.want)
 			}
-			ready := slices.DeleteFunc(reconcile.ReadySteps(plan), func(s reconcile.Step) bool { return s.Kind != state.StepSecrets })
+			ready := slices.DeleteFunc(planner.ReadySteps(plan), func(s planner.Step) bool { return s.Kind != state.StepSecrets })
 			if len(ready) != c.ready {
 				t.Errorf("%d steps begin", len(ready))
 			}

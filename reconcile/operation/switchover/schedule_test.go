@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -40,13 +40,13 @@ func scheduled(t *testing.T, to string) (*state.Record, state.Observed) {
 func decide(t *testing.T, rec *state.Record, obs state.Observed, now time.Time) (begin *state.Command, next *state.Record) {
 	t.Helper()
 	obs.Now = now
-	plan := reconcile.Diff(rec.Spec, rec, obs)
-	for _, s := range reconcile.ReadySteps(plan) {
+	plan := planner.Diff(rec.Spec, rec, obs)
+	for _, s := range planner.ReadySteps(plan) {
 		if s.Kind == state.StepSwitchover {
 			begin = &state.Command{At: now, By: "b", BeginStep: &state.BeginStep{Step: s.ID, Change: *s.Change()}}
 		}
 	}
-	next = reconciletest.Apply(t, rec, state.Command{At: now, Progress: new(reconcile.UpdateRun(rec, obs, plan))})
+	next = reconciletest.Apply(t, rec, state.Command{At: now, Progress: new(planner.UpdateRun(rec, obs, plan))})
 	if last := len(rec.Operations) - 1; last >= 0 && rec.Operations[last].Phase.Name != next.Operations[last].Phase.Name {
 		return decide(t, next, obs, now) // the leader plans again after each change
 	}
@@ -55,7 +55,7 @@ func decide(t *testing.T, rec *state.Record, obs state.Observed, now time.Time) 
 
 func cancel(t *testing.T, rec *state.Record) *state.Record {
 	t.Helper()
-	change, err := reconcile.CancelOperation(rec, state.Observed{}, *rec.ActiveOperation(switchover.ScheduledName), "bob")
+	change, err := planner.CancelOperation(rec, state.Observed{}, *rec.ActiveOperation(switchover.ScheduledName), "bob")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +75,7 @@ func TestASwitchoverIsScheduled(t *testing.T) {
 	if got, want := lastEvent(rec), "planned info: a switchover is scheduled for 2026-01-31T10:00:00Z; by ann"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
-	s := status.Of(rec, obs, reconcile.Diff(rec.Spec, rec, obs), status.RaftStatus{HasQuorum: true})
+	s := status.Of(rec, obs, planner.Diff(rec.Spec, rec, obs), status.RaftStatus{HasQuorum: true})
 	if s.Scheduled == nil || s.Scheduled.To != "b" || !s.Converged {
 		t.Errorf("status: scheduled %+v, converged %v", s.Scheduled, s.Converged)
 	}

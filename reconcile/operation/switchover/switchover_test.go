@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
@@ -63,7 +63,7 @@ func TestAFailoverThatWaitsIsReportedAsBlocked(t *testing.T) {
 	for waited, problems := range map[time.Duration]int{time.Second: 0, time.Minute: 1} {
 		obs := w.Observed()
 		obs.Primary.PromisesRequestedFor = waited
-		if blocked := reconcile.Diff(rec.Spec, rec, obs).Blocked; len(blocked) != problems {
+		if blocked := planner.Diff(rec.Spec, rec, obs).Blocked; len(blocked) != problems {
 			t.Errorf("after %s: %+v", waited, blocked)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/google/renameio/v2"
 
 	"github.com/ramhq/ram/cmd/internal/base/password"
-	"github.com/ramhq/ram/pg/secretfile"
+	"github.com/ramhq/ram/pg/base/secretfile"
 )
 
 // prefix starts each line that holds a key. The number is the format version.

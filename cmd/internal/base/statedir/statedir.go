@@ -14,7 +14,7 @@ import (
 	"github.com/google/renameio/v2"
 	"github.com/rs/zerolog"
 
-	"github.com/ramhq/ram/pg/strictjson"
+	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
 // AdminToken is the name of the file in ramd's directory that contains the admin token.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ramhq/ram/pg/secretfile"
+	"github.com/ramhq/ram/pg/base/secretfile"
 )
 
 // CertificateFiles names an operator-supplied certificate and its key. The zero value means none.

@@ -12,7 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 )
 
 const (

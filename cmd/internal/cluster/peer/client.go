@@ -14,7 +14,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
-	"github.com/ramhq/ram/pg/strictjson"
+	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
 // Node identifies the ramd of a node by its name and the host:port of its API.

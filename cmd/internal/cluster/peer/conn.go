@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/pg/strictjson"
+	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
 // A persistent connection carries the calls of one ramd to another, one at a time. It begins as an HTTP request with an

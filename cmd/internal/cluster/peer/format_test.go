@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/pg/strictjson"
+	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
 func TestCallsHaveTheCommittedFormat(t *testing.T) {

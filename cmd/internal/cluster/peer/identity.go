@@ -16,7 +16,7 @@ import (
 	"github.com/google/renameio/v2"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/strictjson"
+	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
 // Identity identifies a ramd's cluster independently of the cluster state. The peer token authenticates the ramd to

@@ -6,7 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 
-	"github.com/ramhq/ram/pg/strictjson"
+	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
 // JoinRequest is a request to the leader to add a node to the cluster. The response is a JoinResponse.

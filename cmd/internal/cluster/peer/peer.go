@@ -103,7 +103,7 @@ type SpecFileChange struct {
 	// Baseline is the content of the file when it last matched the applied spec.
 	Baseline filechange.Baseline `json:"baseline"`
 	Apply    api.ApplyRequest    `json:"apply"`
-	// Positions maps blocks to their file and line; see reconcile.Plan.Locate.
+	// Positions maps blocks to their file and line; see planner.Plan.Locate.
 	Positions map[string]string `json:"positions,omitempty"`
 }
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/pg/strictjson"
+	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
 // A stream carries bulk data between two members, in both directions and without a limit on its size or duration. It

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/pg/backup/ident"
-	"github.com/ramhq/ram/pg/secretfile"
+	"github.com/ramhq/ram/pg/base/secretfile"
 )
 
 func (a app) keygenCommand() *cobra.Command {

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec/specfile"
 )

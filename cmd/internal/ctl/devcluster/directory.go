@@ -13,7 +13,7 @@ import (
 
 	"github.com/google/renameio/v2"
 
-	"github.com/ramhq/ram/pg/flock"
+	"github.com/ramhq/ram/pg/base/flock"
 )
 
 // savedState is the content of dev.json. It marks the directory as created by ramctrl, and records how the cluster was

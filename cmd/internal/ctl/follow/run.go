@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -25,7 +25,7 @@ type RunResult struct {
 	Reason    string          `json:"reason,omitempty"`
 	ElapsedMS int64           `json:"elapsed_ms,omitempty"`
 	Steps     []state.RunStep `json:"steps,omitempty"`
-	Plan      *reconcile.Plan `json:"plan,omitempty"`
+	Plan      *planner.Plan   `json:"plan,omitempty"`
 	// Window is set if the outcome is Waiting.
 	Window *state.WindowWait `json:"window,omitempty"`
 	// Leftovers lists the files that removed nodes left on their hosts, with the commands that delete them.
@@ -161,8 +161,8 @@ func isStuck(resp api.RunResponse) bool {
 
 // statementFails reports whether a step executes SQL that the primary retries after an error. Such errors are blockers,
 // and not among the problems of nodes.
-func statementFails(s state.RunStep, blocked []reconcile.Blocker) bool {
-	return (s.Kind == state.StepObjects || s.Kind == state.StepSlots) && slices.ContainsFunc(blocked, func(b reconcile.Blocker) bool {
+func statementFails(s state.RunStep, blocked []planner.Blocker) bool {
+	return (s.Kind == state.StepObjects || s.Kind == state.StepSlots) && slices.ContainsFunc(blocked, func(b planner.Blocker) bool {
 		return b.Node == s.Node && (b.Code == state.CodeActionFailed || b.Code == state.CodeUnsupportedChange)
 	})
 }

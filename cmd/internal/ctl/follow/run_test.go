@@ -4,14 +4,14 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 func TestRunIsStuckWhenRunningStepIsBlocked(t *testing.T) {
 	resp := api.RunResponse{
 		Run:     state.Run{Steps: []state.RunStep{{ID: "restart/b", State: state.StepRunning}, {ID: "restart/c", State: state.StepPending}}},
-		Blocked: []reconcile.Blocker{{Node: "b", Reason: "it does not respond"}},
+		Blocked: []planner.Blocker{{Node: "b", Reason: "it does not respond"}},
 	}
 	if isStuck(resp) {
 		t.Error("a run counts as stuck while a step runs")

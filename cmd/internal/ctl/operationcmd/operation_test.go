@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
 	"github.com/ramhq/ram/cmd/internal/ctl/follow"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -45,7 +45,7 @@ Done after 1.5s: the work has ended.
 
 func TestFollowOutcomes(t *testing.T) {
 	running, done, stuck := ctltest.Operation7(""), ctltest.Operation7(state.OutcomeDone), ctltest.Operation7("")
-	stuck.Progress = api.RunResponse{Blocked: []reconcile.Blocker{{Node: "c", Reason: "node c is down"}}}
+	stuck.Progress = api.RunResponse{Blocked: []planner.Blocker{{Node: "c", Reason: "node c is down"}}}
 	effective := stuck
 	effective.Operation.Phase.Outcome = state.OutcomeDone
 	const next = "Follow it with: ramctrl operation follow 7. Cancel it with: ramctrl operation cancel 7"

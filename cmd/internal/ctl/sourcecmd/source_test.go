@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -36,7 +36,7 @@ func TestResumePromptsBeforeUndoingAnOverride(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			f := ctltest.NewCluster(t, Commands)
 			f.Always("GET /source", api.SourceResponse{
-				Source: gitsync.Status{State: gitsync.OutOfSync, Override: c.override}, Pending: &reconcile.Plan{},
+				Source: gitsync.Status{State: gitsync.OutOfSync, Override: c.override}, Pending: &planner.Plan{},
 			})
 			f.Always("POST /source/resume", nil)
 			got := ctltest.Operator{Cluster: f, Input: c.input}.Run(t.Context(), append([]string{"source", "resume"}, c.flags...)...)

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/follow"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -166,7 +166,7 @@ func (a app) waitingSpec(ctx context.Context, client *api.Client, p proposal) (p
 }
 
 // confirmPlan shows the plan and prompts for confirmation. It returns no plan when there is nothing to do.
-func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, f applyFlags) (*reconcile.Plan, error) {
+func (a app) confirmPlan(ctx context.Context, plan *planner.Plan, p proposal, f applyFlags) (*planner.Plan, error) {
 	if p.plan != nil {
 		if err := p.checkAgainst(*plan); err != nil {
 			return nil, err
@@ -192,7 +192,7 @@ func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, 
 }
 
 // notApplied prints the result for a plan that cannot be applied, and returns an error whose text is reason.
-func (a app) notApplied(plan *reconcile.Plan, outcome, reason string) error {
+func (a app) notApplied(plan *planner.Plan, outcome, reason string) error {
 	result := follow.RunResult{Outcome: outcome, Revision: plan.Base.Revision, Reason: reason, Plan: plan}
 	if err := result.Print(a.App); err != nil {
 		return err
@@ -201,7 +201,7 @@ func (a app) notApplied(plan *reconcile.Plan, outcome, reason string) error {
 }
 
 // isStale reports whether the spec was rejected because the cluster has changed since the plan was made.
-func (a app) isStale(ctx context.Context, client *api.Client, applyErr error, p proposal, base reconcile.Base) bool {
+func (a app) isStale(ctx context.Context, client *api.Client, applyErr error, p proposal, base planner.Base) bool {
 	if errors.Is(applyErr, api.ErrStalePlan) {
 		return true // even if the cluster has since changed back
 	}

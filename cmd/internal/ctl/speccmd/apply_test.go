@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
 	"github.com/ramhq/ram/cmd/internal/ctl/follow"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -51,7 +51,7 @@ func TestApplyShowsThePlanAndFollowsTheRun(t *testing.T) {
 		f.Sent("POST /apply", &request)
 		want := api.ApplyRequest{
 			By: "ann@desk", Message: "more memory", Cause: state.TriggerApply,
-			Base: &reconcile.Base{Revision: 3, Observed: "x"},
+			Base: &planner.Base{Revision: 3, Observed: "x"},
 		}
 		if diff := cmp.Diff(want, request); diff != "" {
 			t.Error(diff)
@@ -82,12 +82,12 @@ func TestApplySendsTheSpecWithItsText(t *testing.T) {
 func TestApplyNeedsConfirmation(t *testing.T) {
 	destructive := onePlan("x")
 	destructive.Summary.Destructive = true
-	blocked := reconcile.Plan{Cluster: "demo", Blocked: []reconcile.Blocker{{Reason: "node b is unreachable"}}}
+	blocked := planner.Plan{Cluster: "demo", Blocked: []planner.Blocker{{Reason: "node b is unreachable"}}}
 	rejected := onePlan("x")
-	rejected.Blocked = []reconcile.Blocker{{Reason: "no major upgrades", Rejected: true}}
+	rejected.Blocked = []planner.Blocker{{Reason: "no major upgrades", Rejected: true}}
 	no, short := "no\n", "y\n"
 	cases := map[string]struct {
-		plan     reconcile.Plan
+		plan     planner.Plan
 		input    *string
 		args     []string
 		code     int
@@ -99,7 +99,7 @@ func TestApplyNeedsConfirmation(t *testing.T) {
 		"a destructive plan": {destructive, nil, []string{"--auto-approve"}, 1, "add --allow-destroy to proceed"},
 		"a rejected plan":    {rejected, nil, []string{"--auto-approve"}, 1, "the cluster rejected this spec"},
 		"a blocked plan":     {blocked, nil, []string{"--auto-approve"}, 1, "nothing can be changed now"},
-		"an empty plan":      {reconcile.Plan{Cluster: "demo", Revision: 3}, nil, nil, 0, ""},
+		"an empty plan":      {planner.Plan{Cluster: "demo", Revision: 3}, nil, nil, 0, ""},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -214,27 +214,27 @@ func TestApplyReportsOtherConflicts(t *testing.T) {
 // A saved plan is rejected if it differs from the cluster's plan for its spec.
 func TestApplyVerifiesSavedPlan(t *testing.T) {
 	for name, test := range map[string]struct {
-		now      reconcile.Plan // the plan that the cluster returns when the file is applied
-		applyErr error          // the response to the apply request
+		now      planner.Plan // the plan that the cluster returns when the file is applied
+		applyErr error        // the response to the apply request
 		applies  int
 		want     string // the command's error message; empty if it succeeds
 	}{
 		"nothing has changed":                    {now: onePlan("x"), applies: 1},
 		"the cluster has changed":                {now: onePlan("later"), want: "the saved plan is stale"},
 		"the cluster changes at the last moment": {onePlan("x"), ctltest.HTTPError{Status: http.StatusConflict, Message: "made from another observation"}, 1, "made from another observation"},
-		"a maintenance window has closed": {now: func() reconcile.Plan {
+		"a maintenance window has closed": {now: func() planner.Plan {
 			p := onePlan("x")
 			p.Steps[0].Deferred, p.Steps[0].WaitingFor = true, "a maintenance window"
 			return p
 		}(), applies: 1},
-		"the file hides an interruption": {now: func() reconcile.Plan {
+		"the file hides an interruption": {now: func() planner.Plan {
 			p := onePlan("x")
 			p.Steps[0].Interrupts = "writes"
 			return p
 		}(), want: "does not match its spec, so it was altered"},
-		"the file shows other changes": {now: func() reconcile.Plan {
+		"the file shows other changes": {now: func() planner.Plan {
 			p := onePlan("x")
-			p.Changes = append(p.Changes, reconcile.Change{Action: reconcile.ActionUpdate, Object: "access"})
+			p.Changes = append(p.Changes, planner.Change{Action: planner.ActionUpdate, Object: "access"})
 			return p
 		}(), want: "does not match its spec, so it was altered"},
 	} {
@@ -259,7 +259,7 @@ func TestApplyVerifiesSavedPlan(t *testing.T) {
 				}
 				var request api.ApplyRequest
 				f.Sent("POST /apply", &request)
-				if diff := cmp.Diff(&reconcile.Base{Revision: 3, Observed: "x"}, request.Base); diff != "" || request.Spec.Name != "demo" {
+				if diff := cmp.Diff(&planner.Base{Revision: 3, Observed: "x"}, request.Base); diff != "" || request.Spec.Name != "demo" {
 					t.Errorf("%s spec %+v", diff, request.Spec)
 				}
 			})
@@ -286,10 +286,10 @@ func TestApplyJSONIsOneDocumentOnStandardOutput(t *testing.T) {
 func TestApplyJSONReportsWhyNothingWasApplied(t *testing.T) {
 	destructive, rejected := onePlan("x"), onePlan("x")
 	destructive.Summary.Destructive = true
-	rejected.Blocked = []reconcile.Blocker{{Reason: "no major upgrades", Rejected: true}}
-	blocked := reconcile.Plan{Cluster: "demo", Base: reconcile.Base{Revision: 3}, Blocked: []reconcile.Blocker{{Reason: "node b is unreachable"}}}
+	rejected.Blocked = []planner.Blocker{{Reason: "no major upgrades", Rejected: true}}
+	blocked := planner.Plan{Cluster: "demo", Base: planner.Base{Revision: 3}, Blocked: []planner.Blocker{{Reason: "node b is unreachable"}}}
 	for _, test := range []struct {
-		plan reconcile.Plan
+		plan planner.Plan
 		want string
 	}{{destructive, follow.Rejected}, {rejected, follow.Rejected}, {blocked, follow.Blocked}} {
 		synctest.Test(t, func(t *testing.T) {

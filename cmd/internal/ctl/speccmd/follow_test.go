@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -21,14 +21,14 @@ import (
 func failing(attempts int) api.RunResponse {
 	resp := ctltest.Run7(state.RunRunning, state.StepRunning)
 	resp.Problems = map[string]state.Problem{"b": {Text: "disk full", Attempts: attempts}}
-	resp.Blocked = []reconcile.Blocker{{Node: "b", Reason: "node b: disk full"}}
+	resp.Blocked = []planner.Blocker{{Node: "b", Reason: "node b: disk full"}}
 	return resp
 }
 
 // waiting returns a run with no running step.
 func waiting() api.RunResponse {
 	resp := ctltest.Run7(state.RunRunning, state.StepPending)
-	resp.Blocked = []reconcile.Blocker{{Node: "b", Reason: "ramd on node b does not answer"}}
+	resp.Blocked = []planner.Blocker{{Node: "b", Reason: "ramd on node b does not answer"}}
 	return resp
 }
 
@@ -56,7 +56,7 @@ func TestFollowOutcomes(t *testing.T) {
 	noLeader := ctltest.HTTPError{Status: http.StatusServiceUnavailable, Message: "there is no leader"}
 	superseded := ctltest.Run7(state.RunSuperseded, state.StepPending)
 	doneBlocked := done
-	doneBlocked.Blocked = []reconcile.Blocker{{Reason: "node c: occupied"}}
+	doneBlocked.Blocked = []planner.Blocker{{Reason: "node c: occupied"}}
 	unfinished := ctltest.Run7(state.RunDone, state.StepDropped)
 	unfinished.Run.Steps[0].Started = time.Unix(1, 0)
 	unfinished.Run.Steps[0].Incomplete = "node b does not answer"

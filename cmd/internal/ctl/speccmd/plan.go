@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
 	"github.com/ramhq/ram/cmd/internal/ctl/follow"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -131,7 +131,7 @@ func (a app) plan(ctx context.Context, f planFlags, args []string) error {
 	return detailedExit(resp.Plan)
 }
 
-func detailedExit(p reconcile.Plan) error {
+func detailedExit(p planner.Plan) error {
 	switch {
 	case !p.Empty():
 		return cli.ExitChanges
@@ -214,7 +214,7 @@ func planOffline(path string, p proposal) (api.PlanResponse, error) {
 		return api.PlanResponse{}, cli.Usagef("%s has no applied spec: specify the spec to plan", path)
 	}
 	want = want.Redacted() // the saved cluster state is redacted too
-	plan := reconcile.Diff(want, file.Record, file.Observed)
+	plan := planner.Diff(want, file.Record, file.Observed)
 	if want.HasSensitive() && file.Record.Spec.HasSensitive() {
 		plan.Warnings = append(plan.Warnings, "sensitive values were not compared, because the saved state does not contain them")
 	}
@@ -233,7 +233,7 @@ func (a app) saveObserved(ctx context.Context, client *api.Client, path string) 
 	return nil
 }
 
-func (a app) showPlan(p reconcile.Plan) error {
+func (a app) showPlan(p planner.Plan) error {
 	if a.JSON() {
 		return a.PrintJSON(p)
 	}

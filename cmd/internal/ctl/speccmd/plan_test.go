@@ -12,7 +12,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -85,7 +85,7 @@ func TestPlanLocatesRejectedObjects(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := newCluster(t)
-	f.Always("POST /plan", api.PlanResponse{Spec: ctltest.Spec(), Plan: reconcile.Plan{Blocked: []reconcile.Blocker{
+	f.Always("POST /plan", api.PlanResponse{Spec: ctltest.Spec(), Plan: planner.Plan{Blocked: []planner.Blocker{
 		{Object: "database orders", Rejected: true, Reason: "encoding"},
 		{Object: "extension orders.postgis", Rejected: true, Reason: "not installed"},
 	}}})

@@ -6,20 +6,20 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 // onePlan returns a plan that has one step. observed is the value of Base.Observed.
-func onePlan(observed string) reconcile.Plan {
-	return reconcile.Plan{
-		Format: reconcile.PlanFormat, Cluster: "demo", Revision: 4,
-		Base: reconcile.Base{Revision: 3, Observed: observed},
-		Changes: []reconcile.Change{{Action: reconcile.ActionUpdate, Object: "postgres", Attributes: []reconcile.Attribute{
-			{Action: reconcile.ActionCreate, Name: "parameters.work_mem", New: "8MB", Forces: "reload"},
+func onePlan(observed string) planner.Plan {
+	return planner.Plan{
+		Format: planner.PlanFormat, Cluster: "demo", Revision: 4,
+		Base: planner.Base{Revision: 3, Observed: observed},
+		Changes: []planner.Change{{Action: planner.ActionUpdate, Object: "postgres", Attributes: []planner.Attribute{
+			{Action: planner.ActionCreate, Name: "parameters.work_mem", New: "8MB", Forces: "reload"},
 		}}},
-		Steps:   []reconcile.Step{{ID: "configure/b", Kind: state.StepConfigure, Node: "b", Summary: "write and load the configuration of b"}},
-		Summary: reconcile.Summary{Update: 1, Steps: 1},
+		Steps:   []planner.Step{{ID: "configure/b", Kind: state.StepConfigure, Node: "b", Summary: "write and load the configuration of b"}},
+		Summary: planner.Summary{Update: 1, Steps: 1},
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 )
 
 func TestARecursivePlanReportsEveryCluster(t *testing.T) {
@@ -46,7 +46,7 @@ func TestARecursivePlanReportsEveryCluster(t *testing.T) {
 		if !up {
 			return nil, ctltest.HTTPError{Status: http.StatusInternalServerError, Message: "failure on " + r.URL.Hostname()}
 		}
-		return api.PlanResponse{Plan: reconcile.Plan{Cluster: name}}, nil
+		return api.PlanResponse{Plan: planner.Plan{Cluster: name}}, nil
 	})
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "plan", "-r", "all", "--tokens-file", "secrets/tokens", "-o", "json")
 	var set render.PlanSet

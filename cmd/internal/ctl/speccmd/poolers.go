@@ -9,15 +9,15 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/spec"
 )
 
 // concernsPoolers reports whether the plan may start or restart poolers.
-func concernsPoolers(plan reconcile.Plan, c *spec.Cluster) bool {
+func concernsPoolers(plan planner.Plan, c *spec.Cluster) bool {
 	return c != nil && c.Pooler != nil && c.ReleaseTo == "" &&
-		slices.ContainsFunc(plan.Changes, func(change reconcile.Change) bool {
+		slices.ContainsFunc(plan.Changes, func(change planner.Change) bool {
 			return change.Object == "pooler" || strings.HasPrefix(change.Object, "node ")
 		})
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -25,7 +25,7 @@ func TestApplyTimesOutWaitingForPoolers(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f, plan, c, pooler := planning(t), onePlan("x"), ctltest.Spec(), spec.NewPooler()
-			c.Pooler, plan.Changes = &pooler, []reconcile.Change{{Action: reconcile.ActionCreate, Object: "pooler"}}
+			c.Pooler, plan.Changes = &pooler, []planner.Change{{Action: planner.ActionCreate, Object: "pooler"}}
 			f.Always("POST /plan", api.PlanResponse{Plan: plan, Spec: c})
 			f.Always("POST /apply", api.ApplyResponse{Revision: 4, Run: 7, Plan: plan})
 			f.Always("GET /status", ctltest.Status())

@@ -11,7 +11,7 @@ import (
 	"github.com/google/renameio/v2"
 
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
@@ -25,7 +25,7 @@ type proposal struct {
 	source string
 	inputs state.Inputs
 	// plan is set when the proposal was read from a saved plan.
-	plan    *reconcile.Plan
+	plan    *planner.Plan
 	cause   state.Trigger
 	message string
 	// positions is specfile.Loaded.Positions.
@@ -34,11 +34,11 @@ type proposal struct {
 
 // savedPlan is the file format written by plan --out and read by apply.
 type savedPlan struct {
-	Kind   string         `json:"kind"`
-	Format int            `json:"format"`
-	Plan   reconcile.Plan `json:"plan"`
-	Spec   *spec.Cluster  `json:"spec"`
-	Source string         `json:"source,omitempty"`
+	Kind   string        `json:"kind"`
+	Format int           `json:"format"`
+	Plan   planner.Plan  `json:"plan"`
+	Spec   *spec.Cluster `json:"spec"`
+	Source string        `json:"source,omitempty"`
 }
 
 const (
@@ -69,7 +69,7 @@ func readSavedPlan(path string) (savedPlan, bool, error) {
 	if err := json.Unmarshal(text, &saved); err != nil || saved.Kind != savedPlanKind {
 		return saved, true, fmt.Errorf("%s is neither a spec nor a plan saved by ramctrl plan --out", path)
 	}
-	if saved.Format > savedPlanFormat || saved.Plan.Format > reconcile.PlanFormat {
+	if saved.Format > savedPlanFormat || saved.Plan.Format > planner.PlanFormat {
 		return saved, true, fmt.Errorf("the plan in %s was saved by a newer ramctrl: plan again with this version", path)
 	}
 	if saved.Spec == nil {
@@ -91,7 +91,7 @@ func (s savedPlan) verifiedSource(ctx context.Context) string {
 
 // checkAgainst compares a saved plan with a fresh plan for the same spec. The file may have been tampered with, so it
 // is trusted only if the saved spec produces exactly the changes that the saved plan shows.
-func (p proposal) checkAgainst(now reconcile.Plan) error {
+func (p proposal) checkAgainst(now planner.Plan) error {
 	if p.plan.Base != now.Base && p.plan.Spec == now.Spec {
 		return errors.New("the saved plan is stale, because the cluster has changed since: plan again")
 	}
@@ -112,10 +112,10 @@ func (p proposal) checkAgainst(now reconcile.Plan) error {
 
 // effects returns copies of the steps with only the fields that do not change over time. It omits sizes, transaction
 // ages, and wait reasons, which depend on maintenance windows.
-func effects(steps []reconcile.Step) []reconcile.Step {
-	list := make([]reconcile.Step, len(steps))
+func effects(steps []planner.Step) []planner.Step {
+	list := make([]planner.Step, len(steps))
 	for i, s := range steps {
-		list[i] = reconcile.Step{
+		list[i] = planner.Step{
 			ID: s.ID, Kind: s.Kind, Node: s.Node, Summary: s.Summary, From: s.From, Interrupts: s.Interrupts, Destroys: s.Destroys,
 		}
 	}

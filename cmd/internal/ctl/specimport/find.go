@@ -16,8 +16,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/session"
-	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/spec"
 )
 

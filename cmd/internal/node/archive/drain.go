@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
-	"github.com/ramhq/ram/pg/backoff"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/backoff"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )

@@ -20,7 +20,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
@@ -58,7 +58,7 @@ func TestStatusWarnsOfADestinationWhoseBackupsDoNotReachThePresent(t *testing.T)
 			w := reconciletest.ConvergedWorld(t, "a b")
 			obs := reconciletest.Observe(t, w, "")
 			statusNow := func() status.Status {
-				return status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
+				return status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true})
 			}
 			before, primary := statusNow(), obs.Nodes["a"]
 			synctest.Test(t, func(*testing.T) {

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 )
 
 // ErrNearlyFull is returned by WhileSpare.

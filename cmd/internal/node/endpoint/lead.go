@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/holding"
 	"github.com/ramhq/ram/reconcile/state"
 )

@@ -19,8 +19,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/base/logs"
-	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/reconcile/holding"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/backoff"
+	"github.com/ramhq/ram/pg/base/backoff"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/pooling"

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ramhq/ram/pg/backoff"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/backoff"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/reconcile/holding"
 	"github.com/ramhq/ram/reconcile/state"

@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/pitr"
 	"github.com/ramhq/ram/cmd/internal/node/roles"
 	"github.com/ramhq/ram/pg/backup"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/state"
 )

@@ -10,8 +10,8 @@ import (
 	"syscall"
 
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/datadir"
-	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec/hostfile"
 )

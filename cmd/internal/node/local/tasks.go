@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 )
 
 // RunTasks calls current at the given interval, and calls run in another goroutine each time that the result changes to

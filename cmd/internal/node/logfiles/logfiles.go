@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // Limits in bytes: the part at the end of a file that is read, the text of one line, and that of a response.

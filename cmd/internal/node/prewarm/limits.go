@@ -6,7 +6,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/node/memory"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance/hotset"
 )
 

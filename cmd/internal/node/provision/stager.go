@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/disks"
 	"github.com/ramhq/ram/cmd/internal/node/pitr"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/reconcile/operation/restore"

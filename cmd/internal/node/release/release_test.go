@@ -10,9 +10,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/node/adopt"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/outside"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 func TestReleasedServerNeverUsesTheManagedConfiguration(t *testing.T) {

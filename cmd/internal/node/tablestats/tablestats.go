@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
-	"github.com/ramhq/ram/pg/backoff"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/backoff"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance/recount"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 )

@@ -18,7 +18,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/walstore"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"

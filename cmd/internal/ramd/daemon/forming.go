@@ -19,7 +19,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/ramd/gitsource"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hostfile"
 	"github.com/ramhq/ram/spec/specfile"

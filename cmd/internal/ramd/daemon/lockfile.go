@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
-	"github.com/ramhq/ram/pg/flock"
+	"github.com/ramhq/ram/pg/base/flock"
 )
 
 // LockPath returns the file that a ramd keeps locked.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )

@@ -29,9 +29,9 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/raftstore"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/leader"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
@@ -127,7 +127,7 @@ func (m *membership) openOperator(ctx context.Context, host hostfile.Host) {
 	m.notifier = notifier.New(notifier.Config{Node: name, Store: m.store, Send: m.sender.Send, Logger: log})
 	m.gitSource = gitsource.New(gitsource.Config{
 		Node: name, Reader: m.opts.gitReader(m.dataDir), Bootstrap: m.opts.bootstrapSource(), Store: m.store, Leader: m.leader,
-		Plan: func(ctx context.Context, c *spec.Cluster) reconcile.Plan {
+		Plan: func(ctx context.Context, c *spec.Cluster) planner.Plan {
 			return m.operator.Planner.PlanOnHosts(ctx, c, false)
 		},
 		Audit: m.audit.Audit, Logger: log,

@@ -15,8 +15,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/gitrepo"
@@ -48,7 +48,7 @@ type Config struct {
 	Store     Store
 	Leader    Leader
 	// Plan returns the plan for a spec, including the checks on the hosts.
-	Plan   func(context.Context, *spec.Cluster) reconcile.Plan
+	Plan   func(context.Context, *spec.Cluster) planner.Plan
 	Audit  func(api.AuditEntry)
 	Logger zerolog.Logger
 }
@@ -84,7 +84,7 @@ func (l *Loop) Sync() {
 
 // Status returns the status of the source, or nil if the cluster follows none. plan is the plan for the current
 // revision.
-func (l *Loop) Status(rec *state.Record, plan reconcile.Plan) *gitsync.Status {
+func (l *Loop) Status(rec *state.Record, plan planner.Plan) *gitsync.Status {
 	s := gitsync.StatusOf(rec, gitsync.Rules(rec, l.cfg.Bootstrap), plan, time.Now())
 	if s != nil {
 		l.mu.Lock()
@@ -297,7 +297,7 @@ func (l *leadership) decide(ctx context.Context, rec *state.Record) (*state.Reco
 // decideCommit returns the update for a fetched commit, or nil. A commit that changes where the cluster fetches is
 // rejected unless that source works. It is tried last, so that no credential goes to a URL that awaits approval.
 func (l *leadership) decideCommit(ctx context.Context, rec *state.Record, c gitsync.Candidate) *state.UpdateSource {
-	plan := func(c *spec.Cluster) reconcile.Plan { return l.cfg.Plan(ctx, c) }
+	plan := func(c *spec.Cluster) planner.Plan { return l.cfg.Plan(ctx, c) }
 	update := gitsync.Decide(rec, c, plan, time.Now().UTC())
 	if update == nil || update.Accept == nil || c.Spec.Source.SameFetch(*l.rules) {
 		return update

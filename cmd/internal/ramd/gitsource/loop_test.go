@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
@@ -45,8 +45,8 @@ func newSteppedLoop(t *testing.T) *steppedLoop {
 	}})
 	l.lead = leadership{results: make(chan result, 1), Loop: New(Config{
 		Reader: Reader{Dir: filepath.Join(gittest.TempDir(t), "git")}, Bootstrap: &l.rules, Store: l, Leader: l,
-		Plan: func(_ context.Context, c *spec.Cluster) reconcile.Plan {
-			return reconcile.Plan{Base: reconcile.Diff(c, l.rec, l.Observed()).Base}
+		Plan: func(_ context.Context, c *spec.Cluster) planner.Plan {
+			return planner.Plan{Base: planner.Diff(c, l.rec, l.Observed()).Base}
 		},
 		Audit: func(api.AuditEntry) {},
 	})}
@@ -91,10 +91,10 @@ func TestStatusOfStaleRecordIsFetching(t *testing.T) {
 	l.writeSpec("orders", "nonsense = 1")
 	l.Commit("a mistake")
 	l.sync(t)
-	if s := l.lead.Status(before, reconcile.Plan{}); !s.Fetching {
+	if s := l.lead.Status(before, planner.Plan{}); !s.Fetching {
 		t.Errorf("the state %s from before the fetch is reported as final", s.State)
 	}
-	if s := l.lead.Status(l.rec, reconcile.Plan{}); s.Fetching || s.State != gitsync.Failed {
+	if s := l.lead.Status(l.rec, planner.Plan{}); s.Fetching || s.State != gitsync.Failed {
 		t.Errorf("state %s and Fetching %t after the fetch, want %s and false", s.State, s.Fetching, gitsync.Failed)
 	}
 }

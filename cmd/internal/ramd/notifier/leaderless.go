@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/notify"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"

@@ -19,8 +19,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/server/console"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/sysuser"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/pg/base/sysuser"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
@@ -38,11 +38,11 @@ type fakeCluster struct {
 }
 
 func (c fakeCluster) Plan(_ context.Context, r api.PlanRequest) (api.PlanResponse, error) {
-	steps := []reconcile.Step{{Node: "b", Destroys: c.destroys}}
+	steps := []planner.Step{{Node: "b", Destroys: c.destroys}}
 	if _, stays := r.Spec.Node("a"); !stays {
-		steps = append(steps, reconcile.Step{Node: "a", Destroys: "the data directory of a"})
+		steps = append(steps, planner.Step{Node: "a", Destroys: "the data directory of a"})
 	}
-	return api.PlanResponse{Plan: reconcile.Plan{Base: reconcile.Base{Revision: 4}, Steps: steps}}, nil
+	return api.PlanResponse{Plan: planner.Plan{Base: planner.Base{Revision: 4}, Steps: steps}}, nil
 }
 
 func (c fakeCluster) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyResponse, error) {

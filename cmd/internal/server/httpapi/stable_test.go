@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/cmd/internal/server/patroni"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -44,12 +44,12 @@ var stableFields = map[string]string{
 	"state.Event":          "seq at kind severity node run message reason topic commit",
 	"state.Reason":         "code message",
 
-	"reconcile.Plan":       "format cluster base revision changes steps blocked warnings survival window summary",
-	"reconcile.Change":     "action object drift attributes destroys",
-	"reconcile.Attribute":  "action name old new sensitive",
-	"reconcile.Step":       "id kind node summary reason disruption deferred destroys",
-	"reconcile.Blocker":    "code node reason object rejected",
-	"reconcile.Summary":    "create update destroy steps clones restarts writes_interrupted destructive",
+	"planner.Plan":         "format cluster base revision changes steps blocked warnings survival window summary",
+	"planner.Change":       "action object drift attributes destroys",
+	"planner.Attribute":    "action name old new sensitive",
+	"planner.Step":         "id kind node summary reason disruption deferred destroys",
+	"planner.Blocker":      "code node reason object rejected",
+	"planner.Summary":      "create update destroy steps clones restarts writes_interrupted destructive",
 	"state.WindowWait":     "window until",
 	"state.Revision":       "number digest spec source by at message",
 	"state.Run":            "id trigger by revision state started finished steps window",
@@ -72,7 +72,7 @@ var stableFields = map[string]string{
 }
 
 // opaqueTypes are the types whose values a client only passes from a response to a request.
-var opaqueTypes = []reflect.Type{reflect.TypeFor[spec.Cluster](), reflect.TypeFor[reconcile.Base]()}
+var opaqueTypes = []reflect.Type{reflect.TypeFor[spec.Cluster](), reflect.TypeFor[planner.Base]()}
 
 // opaque is the schema of opaqueTypes.
 var opaque = object{{"type", "object"}, {"description", "Its content is internal: pass it on unchanged."}}

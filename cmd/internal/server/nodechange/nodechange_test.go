@@ -9,7 +9,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/server/nodechange"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 )
@@ -17,7 +17,7 @@ import (
 // cluster has the nodes a and b in revision 4.
 type cluster struct {
 	applied *api.ApplyRequest
-	steps   []reconcile.Step
+	steps   []planner.Step
 	stale   int // how many plans are stale
 	empty   bool
 }
@@ -44,7 +44,7 @@ func (c *cluster) Spec(context.Context) (api.SpecResponse, error) {
 }
 
 func (c *cluster) Plan(context.Context, api.PlanRequest) (api.PlanResponse, error) {
-	return api.PlanResponse{Plan: reconcile.Plan{Base: reconcile.Base{Revision: 4}, Steps: c.steps}}, nil
+	return api.PlanResponse{Plan: planner.Plan{Base: planner.Base{Revision: 4}, Steps: c.steps}}, nil
 }
 
 func (c *cluster) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyResponse, error) {
@@ -95,15 +95,15 @@ func TestDefaultsOfANewNode(t *testing.T) {
 }
 
 func TestARemovalDestroysOnlyTheNamedNode(t *testing.T) {
-	dataOfB := reconcile.Step{Node: "b", Destroys: "the data directory of b"}
+	dataOfB := planner.Step{Node: "b", Destroys: "the data directory of b"}
 	for name, c := range map[string]struct {
 		node  api.NodeRef
-		steps []reconcile.Step
+		steps []planner.Step
 		want  string
 	}{
-		"by number":                  {"2", []reconcile.Step{dataOfB}, ""},
-		"by name":                    {"b", []reconcile.Step{dataOfB}, ""},
-		"another destructive change": {"b", []reconcile.Step{dataOfB, {Node: "a", Destroys: "all backups"}}, "409 this would also destroy all backups"},
+		"by number":                  {"2", []planner.Step{dataOfB}, ""},
+		"by name":                    {"b", []planner.Step{dataOfB}, ""},
+		"another destructive change": {"b", []planner.Step{dataOfB, {Node: "a", Destroys: "all backups"}}, "409 this would also destroy all backups"},
 		"a node that is unknown":     {"7", nil, "404 the spec has no node 7"},
 	} {
 		t.Run(name, func(t *testing.T) {

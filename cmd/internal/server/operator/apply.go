@@ -13,9 +13,9 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/password"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/health"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
@@ -79,7 +79,7 @@ func (s *SpecService) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResp
 // planResponse adds two kinds of warnings to a plan. One is for a spec that equals an earlier revision, which happens
 // if nodes were added through REST or SQL and the spec file was not updated. The other lists the servers that need
 // ramctrl upgrade, because no plan restarts them. It also adds the known defects of the running releases.
-func (s *SpecService) planResponse(plan reconcile.Plan, desired *spec.Cluster) api.PlanResponse {
+func (s *SpecService) planResponse(plan planner.Plan, desired *spec.Cluster) api.PlanResponse {
 	rec := s.store.Record()
 	if earlier := earlierRevision(rec.History, desired.Digest()); earlier != 0 {
 		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the spec is that of revision %d, but the current revision "+
@@ -140,7 +140,7 @@ func (s *SpecService) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyR
 	}
 	after, err := s.store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: r.By, AcceptSpec: &state.AcceptSpec{
 		Spec: desired, Source: storedSource(r), Message: r.Message, Base: plan.Base.Revision, Trigger: r.Cause,
-		Steps: reconcile.StepsOfRun(plan), Inputs: r.Inputs, Immediate: r.Now,
+		Steps: planner.StepsOfRun(plan), Inputs: r.Inputs, Immediate: r.Now,
 	}})
 	if err != nil {
 		return resp, err
@@ -158,7 +158,7 @@ func storedSource(r api.ApplyRequest) string {
 	return string(hclspec.WithoutSensitiveDefaults([]byte(r.Source)))
 }
 
-func checkApply(rec *state.Record, plan reconcile.Plan, r api.ApplyRequest) error {
+func checkApply(rec *state.Record, plan planner.Plan, r api.ApplyRequest) error {
 	if err := rec.Admit(state.ToChange); err != nil {
 		return conflict(err)
 	}

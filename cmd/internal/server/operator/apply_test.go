@@ -13,8 +13,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -29,9 +29,9 @@ func (l fixedLeader) Leads() bool { return true }
 
 func (l fixedLeader) Barrier(context.Context) state.Observed { return l.obs }
 
-func (l fixedLeader) ReadyToDecide() bool                 { return true }
-func (l fixedLeader) Observed() state.Observed            { return l.obs }
-func (l fixedLeader) Plan(_ *spec.Cluster) reconcile.Plan { return reconcile.Plan{} }
+func (l fixedLeader) ReadyToDecide() bool               { return true }
+func (l fixedLeader) Observed() state.Observed          { return l.obs }
+func (l fixedLeader) Plan(_ *spec.Cluster) planner.Plan { return planner.Plan{} }
 
 // roleTokens implements a server's other dependencies. It accepts any token whose secret is the name of a role.
 type roleTokens struct{}

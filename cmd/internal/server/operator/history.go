@@ -6,7 +6,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -48,6 +48,6 @@ func (s *HistoryService) RevisionDiff(_ context.Context, from, to uint64) (api.R
 		stored[i].Spec, stored[i].Inputs.Variables = sensitive.Mark(stored[i].Spec), shown[i].Inputs.Variables
 		shown[i].Spec, shown[i].Source, shown[i].Inputs = nil, "", state.Inputs{}
 	}
-	changes, inputs := reconcile.RevisionChanges(stored[0], stored[1])
+	changes, inputs := planner.RevisionChanges(stored[0], stored[1])
 	return api.RevisionDiff{From: shown[0], To: shown[1], Changes: changes, Inputs: inputs}, nil
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/server/nodechange"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -81,7 +81,7 @@ func (s *NodeService) SetReplication(ctx context.Context, stopped bool, r api.Re
 	}
 	if stopped {
 		obs := s.leader.Barrier(ctx) // a standby may have fallen behind since the latest reports
-		if reason := reconcile.StopReplicationBlocker(s.store.Record(), obs, node); reason != "" {
+		if reason := planner.StopReplicationBlocker(s.store.Record(), obs, node); reason != "" {
 			return api.Errorf(http.StatusConflict, "%s", reason)
 		}
 	}

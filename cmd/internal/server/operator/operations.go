@@ -9,8 +9,8 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/operation/restore"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -118,7 +118,7 @@ func (s *OperationService) CancelOperation(ctx context.Context, r api.CancelOper
 	if op.Kind == restore.Name && !api.HolderIn(ctx).Role.Includes(api.Admin) {
 		return op, api.Errorf(http.StatusForbidden, "canceling a restore requires a token with the role %s", api.Admin)
 	}
-	change, err := reconcile.CancelOperation(rec, s.leader.Observed(), op, requestedBy(ctx, r.By))
+	change, err := planner.CancelOperation(rec, s.leader.Observed(), op, requestedBy(ctx, r.By))
 	if err != nil {
 		return op, conflict(err)
 	}

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/notify"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
@@ -29,7 +29,7 @@ type Observer interface {
 	// Barrier waits for observations that begin after the call. Those that take more than a few seconds are state.Stale
 	// in the result.
 	Barrier(ctx context.Context) state.Observed
-	Plan(want *spec.Cluster) reconcile.Plan
+	Plan(want *spec.Cluster) planner.Plan
 	Samples() []status.Sample
 }
 

@@ -12,9 +12,9 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
@@ -40,7 +40,7 @@ func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Ov
 	current, plan := s.status.statusAndPlan(rec, obs, raft)
 	isPlanned := s.leader.Leads() && raft.HasQuorum
 	if isPlanned && rec.Spec == nil {
-		plan = reconcile.Diff(s.startSpec, rec, obs)
+		plan = planner.Diff(s.startSpec, rec, obs)
 	}
 	style := render.Style{Color: true, Zone: zone, Now: time.Now()}
 	o := render.Overview(current, plan, style)
@@ -112,7 +112,7 @@ func (s *PageService) previewResume() (api.PreviewResponse, error) {
 		return api.PreviewResponse{Text: render.Capital(err.Error())}, nil
 	}
 	desired, _ := s.specs.desired(nil)
-	plan := reconcile.Diff(desired, s.store.Record(), s.leader.Observed())
+	plan := planner.Diff(desired, s.store.Record(), s.leader.Observed())
 	return api.PreviewResponse{Text: render.Plan(plan, previewStyle), Prompt: "Resume the cluster?"}, nil
 }
 

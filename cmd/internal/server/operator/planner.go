@@ -11,9 +11,9 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -36,7 +36,7 @@ const maxUncheckedBytes = 256 << 10
 
 // planUnchecked plans a spec for a client that may not apply it. Nothing is checked on the hosts, because starting
 // PostgreSQL with the client's settings would let the client run arbitrary code.
-func (p *Planner) planUnchecked(desired *spec.Cluster, now bool) reconcile.Plan {
+func (p *Planner) planUnchecked(desired *spec.Cluster, now bool) planner.Plan {
 	p.unchecked.Lock()
 	defer p.unchecked.Unlock()
 	rec, obs := p.store.Record(), p.leader.Observed()
@@ -44,14 +44,14 @@ func (p *Planner) planUnchecked(desired *spec.Cluster, now bool) reconcile.Plan 
 	for _, n := range desired.Nodes {
 		obs.HostChecks[n.Name] = state.HostCheck{Unchecked: "that needs a token with the role admin"}
 	}
-	return reconcile.Diff(desired, rec, obs)
+	return planner.Diff(desired, rec, obs)
 }
 
 // tryTimeout bounds the wait for nodes to test new settings.
 const tryTimeout = 20 * time.Second
 
 // plan returns the plan for a spec, including the host checks and the state that a restart of the primary would lose.
-func (p *Planner) plan(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
+func (p *Planner) plan(ctx context.Context, desired *spec.Cluster, now bool) planner.Plan {
 	checks, cancel := context.WithTimeout(ctx, hostChecksTimeout+tryTimeout)
 	defer cancel()
 	plan := p.PlanOnHosts(ctx, desired, now)
@@ -65,17 +65,17 @@ func (p *Planner) plan(ctx context.Context, desired *spec.Cluster, now bool) rec
 // PlanOnHosts returns the plan for a spec, including the host checks. Each server that would have to restart first
 // tests whether PostgreSQL starts with its new settings; if not, the plan is rejected. So it is if a check does
 // not finish on a node that keeps reporting.
-func (p *Planner) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
+func (p *Planner) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bool) planner.Plan {
 	checks := p.hosts.checkHosts(ctx, desired)
 	rec, obs := p.store.Record(), p.leader.Observed()
 	obs.HostChecks, obs.IgnoreWindows = checks, now
-	plan := reconcile.Diff(desired, rec, obs)
+	plan := planner.Diff(desired, rec, obs)
 	if plan.Rejected() || plan.Revision == rec.Revision {
 		return plan
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, tryTimeout, fmt.Errorf("no result within %s", spec.Duration(tryTimeout)))
 	defer cancel()
-	dryRuns, reasons := reconcile.StartDryRuns(desired, rec, obs), map[string]string{}
+	dryRuns, reasons := planner.StartDryRuns(desired, rec, obs), map[string]string{}
 	results := peer.FanOut(slices.Sorted(maps.Keys(dryRuns)), func(node string) (string, error) {
 		n, _ := desired.Node(node)
 		call := func(ctx context.Context) (string, error) { return p.callTryStart(ctx, node, dryRuns[node]) }
@@ -89,23 +89,23 @@ func (p *Planner) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bo
 		case errors.Is(r.Err, errUnreachable):
 			plan.Warnings = append(plan.Warnings, untested)
 		case r.Err != nil:
-			plan.Reject(reconcile.Blocker{
+			plan.Reject(planner.Blocker{
 				Code: state.CodeHostCheckFailed, Node: r.Node, Reason: untested + "; see the node's log, and try again",
 			})
 		case r.Value != "":
 			reasons[r.Node] = redactor.Redact(r.Value)
 		}
 	}
-	return reconcile.Reject(plan, reasons)
+	return planner.Reject(plan, reasons)
 }
 
 // checkSource rejects a plan if its spec changes the source to one that cannot be fetched before ctx is done.
-func (p *Planner) checkSource(ctx context.Context, plan *reconcile.Plan, desired *spec.Cluster) {
+func (p *Planner) checkSource(ctx context.Context, plan *planner.Plan, desired *spec.Cluster) {
 	current, next := gitsync.Rules(p.store.Record(), nil), desired.Source
 	if p.gitSource == nil || plan.Rejected() || next == nil || current != nil && current.SameFetch(*next) {
 		return
 	}
 	if err := p.gitSource.TryFetch(ctx, *next); err != nil {
-		plan.Reject(reconcile.Blocker{Code: state.CodeHostCheckFailed, Object: "source", Reason: err.Error()})
+		plan.Reject(planner.Blocker{Code: state.CodeHostCheckFailed, Object: "source", Reason: err.Error()})
 	}
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -92,7 +92,7 @@ func failoversDuring(rec *state.Record, run state.Run) (list []string) {
 // progressOf returns the progress of a running run.
 func progressOf(leader Observer, rec *state.Record, run state.Run, now time.Time) api.RunResponse {
 	obs := leader.Observed()
-	plan := reconcile.Diff(rec.Spec, rec, obs)
+	plan := planner.Diff(rec.Spec, rec, obs)
 	if !leader.ReadyToDecide() {
 		plan.Blocked = nil // a new leader has no reports yet
 	}
@@ -123,11 +123,11 @@ func progressOf(leader Observer, rec *state.Record, run state.Run, now time.Time
 var rejoinOrder = []state.StepKind{state.StepClone, state.StepRewind, state.StepStart, state.StepConfigure, state.StepFollow}
 
 // precedingStep returns the running step that the agent of a node must complete before s.
-func precedingStep(run state.Run, plan reconcile.Plan, s state.RunStep) (first state.RunStep, found bool) {
+func precedingStep(run state.Run, plan planner.Plan, s state.RunStep) (first state.RunStep, found bool) {
 	position := slices.Index(rejoinOrder, s.Kind)
 	for _, kind := range rejoinOrder[:max(position, 0)] {
 		id := kind.ID(s.Node)
-		planned := slices.ContainsFunc(plan.Steps, func(p reconcile.Step) bool { return p.ID == id })
+		planned := slices.ContainsFunc(plan.Steps, func(p planner.Step) bool { return p.ID == id })
 		if i := run.Step(id); planned && i >= 0 && run.Steps[i].State == state.StepRunning {
 			return run.Steps[i], true
 		}
@@ -137,7 +137,7 @@ func precedingStep(run state.Run, plan reconcile.Plan, s state.RunStep) (first s
 
 // waitsOf returns the wait reason of each step, by ID. A step that has started may have to wait again: for its node, or
 // for other steps after the plan has changed.
-func waitsOf(rec *state.Record, run state.Run, plan reconcile.Plan, obs state.Observed) map[string]string {
+func waitsOf(rec *state.Record, run state.Run, plan planner.Plan, obs state.Observed) map[string]string {
 	waits, running, summaries := map[string]string{}, map[string]bool{}, map[string]string{}
 	for _, s := range run.Steps {
 		running[s.ID] = s.State == state.StepRunning
@@ -263,7 +263,7 @@ func (s *RunService) checkReclone(
 			"ramd on node %s cannot identify its data directory, so it does not replace it: %s", node, r.Problem.Text)
 	}
 	if source == nil {
-		if blocker := reconcile.NoRoomToClone(rec, s.leader.Observed(), node); blocker != "" {
+		if blocker := planner.NoRoomToClone(rec, s.leader.Observed(), node); blocker != "" {
 			return api.Errorf(http.StatusConflict, "%s", blocker)
 		}
 		return nil

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -24,7 +24,7 @@ func TestStepsOfARunWaitAgainWhenThePlanHasChanged(t *testing.T) {
 		{ID: "configure/d", Node: "d", State: state.StepRunning},
 		{ID: "configure/e", Node: "e", State: state.StepRunning},
 	}}
-	plan := reconcile.Plan{Steps: []reconcile.Step{
+	plan := planner.Plan{Steps: []planner.Step{
 		{ID: "restart/b", Node: "b", Summary: "restart PostgreSQL on b", WaitingFor: "other settings"},
 		{ID: "restart/c", Node: "c", Summary: "restart PostgreSQL on c", After: []string{"restart/b"}},
 		{ID: "configure/a", Node: "a", After: []string{"restart/b", "restart/c"}},
@@ -80,7 +80,7 @@ func TestStepsWaitForARestoreThatSuspendsPlanning(t *testing.T) {
 		{ID: "restore-fence/1/a", Kind: state.StepRestore, State: state.StepRunning},
 	}}
 	want := map[string]string{"sync/a": "the restore of the cluster"}
-	if difference := cmp.Diff(want, waitsOf(rec, run, reconcile.Plan{}, state.Observed{})); difference != "" {
+	if difference := cmp.Diff(want, waitsOf(rec, run, planner.Plan{}, state.Observed{})); difference != "" {
 		t.Error(difference)
 	}
 }
@@ -90,7 +90,7 @@ func TestANodeRunsOneStepOfItsRejoinAtATime(t *testing.T) {
 	for _, kind := range []state.StepKind{state.StepStart, state.StepConfigure, state.StepRewind} {
 		run.Steps = append(run.Steps, state.RunStep{ID: kind.ID("a"), Kind: kind, Node: "a", Summary: string(kind), State: state.StepRunning})
 	}
-	plan := reconcile.Plan{Steps: []reconcile.Step{{ID: "rewind/a"}, {ID: "configure/a"}}}
+	plan := planner.Plan{Steps: []planner.Step{{ID: "rewind/a"}, {ID: "configure/a"}}}
 	want := map[string]string{"start/a": "another step: rewind", "configure/a": "another step: rewind"}
 	if got := waitsOf(&state.Record{}, run, plan, state.Observed{}); !maps.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -88,7 +88,7 @@ func TestASensitiveValueIsHiddenInTheWholeState(t *testing.T) {
 	rec.SensitiveValues().RedactReport(&report)
 	check(report, nil)
 
-	if plan := reconcile.Diff(markedSpec(t).Redacted(), rec.Redacted(), w.Observed()); !plan.Empty() {
+	if plan := planner.Diff(markedSpec(t).Redacted(), rec.Redacted(), w.Observed()); !plan.Empty() {
 		t.Errorf("the offline plan of the current spec is not empty: %+v", plan)
 	}
 	active, _ := services.Spec.Spec(t.Context())

@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/operation/secrets"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -31,7 +31,7 @@ func (s *SecretService) RotateSecrets(ctx context.Context, r api.RotateSecretsRe
 	if rec.Spec == nil {
 		return api.RotationStarted{}, errNoSpec
 	}
-	if leaving := reconcile.RemovedNodes(rec, s.leader.Observed()); len(leaving) > 0 {
+	if leaving := planner.RemovedNodes(rec, s.leader.Observed()); len(leaving) > 0 {
 		return api.RotationStarted{}, api.Errorf(http.StatusConflict, "%s has not left the cluster yet, and would "+
 			"receive the new tokens and passwords: retry when ramctrl nodes no longer lists it",
 			strings.Join(leaving, ", "))

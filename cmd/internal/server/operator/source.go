@@ -9,9 +9,9 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -28,7 +28,7 @@ type SourceService struct {
 type GitSource interface {
 	// Status returns the status of the source, or nil if the cluster follows none. plan is the plan for the current
 	// revision.
-	Status(rec *state.Record, plan reconcile.Plan) *gitsync.Status
+	Status(rec *state.Record, plan planner.Plan) *gitsync.Status
 	// Head returns the spec of the head commit; nil if there is no valid one.
 	Head() *spec.Cluster
 	// Sync requests a fetch and returns immediately.
@@ -42,7 +42,7 @@ var errNoSource = api.Errorf(http.StatusConflict,
 	`the cluster follows no Git source: add a source "git" block to its spec and apply it`)
 
 // sourceStatus describes the source; nil if the cluster follows none.
-func sourceStatus(source GitSource, rec *state.Record, plan reconcile.Plan) *gitsync.Status {
+func sourceStatus(source GitSource, rec *state.Record, plan planner.Plan) *gitsync.Status {
 	if source == nil {
 		return nil
 	}
@@ -50,11 +50,11 @@ func sourceStatus(source GitSource, rec *state.Record, plan reconcile.Plan) *git
 }
 
 // currentPlan returns the plan for the current revision; an empty one if there is none.
-func currentPlan(rec *state.Record, obs state.Observed) reconcile.Plan {
+func currentPlan(rec *state.Record, obs state.Observed) planner.Plan {
 	if rec.Spec == nil {
-		return reconcile.Plan{}
+		return planner.Plan{}
 	}
-	return reconcile.Diff(rec.Spec, rec, obs)
+	return planner.Diff(rec.Spec, rec, obs)
 }
 
 // Source implements api.SourceService.
@@ -75,11 +75,11 @@ func (s *SourceService) Source(ctx context.Context) (api.SourceResponse, error) 
 }
 
 // pendingPlan returns the plan that leads to the spec of the head commit, or nil if head is nil or the current spec.
-func pendingPlan(head *spec.Cluster, rec *state.Record, obs state.Observed) *reconcile.Plan {
+func pendingPlan(head *spec.Cluster, rec *state.Record, obs state.Observed) *planner.Plan {
 	if head == nil || rec.Spec != nil && rec.Spec.Digest() == head.Digest() {
 		return nil
 	}
-	plan := reconcile.Diff(head, rec, obs)
+	plan := planner.Diff(head, rec, obs)
 	plan.Spec = head.PublicDigest()
 	return &plan
 }
@@ -105,7 +105,7 @@ func (s *SourceService) updateSource(
 ) error {
 	for {
 		rec := s.store.Record()
-		if sourceStatus(s.gitSource, rec, reconcile.Plan{}) == nil {
+		if sourceStatus(s.gitSource, rec, planner.Plan{}) == nil {
 			return errNoSource
 		}
 		update, err := decide(rec)

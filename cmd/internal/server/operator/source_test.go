@@ -8,8 +8,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -23,7 +23,7 @@ type heldCommit struct {
 
 func (h heldCommit) Head() *spec.Cluster { return h.head }
 
-func (heldCommit) Status(*state.Record, reconcile.Plan) *gitsync.Status {
+func (heldCommit) Status(*state.Record, planner.Plan) *gitsync.Status {
 	return &gitsync.Status{State: gitsync.AwaitingApproval, Effects: []string{"destroys database orders, if it exists"}}
 }
 

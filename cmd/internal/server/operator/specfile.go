@@ -11,9 +11,9 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/approval"
 	"github.com/ramhq/ram/reconcile/filechange"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -68,7 +68,7 @@ func (s *SpecFileService) applyOrHold(
 	plan.Locate(positions)
 	rec := s.store.Record()
 	// An occupied data directory needs an approval, so that merely emptying it does not create a server.
-	if slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Rejected && !o.AwaitsApply }) {
+	if slices.ContainsFunc(plan.Blocked, func(o planner.Blocker) bool { return o.Rejected && !o.AwaitsApply }) {
 		return "", checkApply(rec, plan, r)
 	}
 	if effects := approval.Effects(rec, r.Spec, plan); len(effects) > 0 {

@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover/survival"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -50,8 +50,8 @@ func (s *StatusService) statusOf(rec *state.Record, obs state.Observed, raft sta
 // or no quorum.
 func (s *StatusService) statusAndPlan(
 	rec *state.Record, obs state.Observed, raft status.RaftStatus,
-) (status.Status, reconcile.Plan) {
-	var plan reconcile.Plan
+) (status.Status, planner.Plan) {
+	var plan planner.Plan
 	if raft.HasQuorum {
 		plan = currentPlan(rec, obs)
 	} else {

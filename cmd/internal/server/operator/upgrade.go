@@ -11,9 +11,9 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -30,8 +30,8 @@ type UpgradeService struct {
 
 // needsRehearsal returns the value of api.PlanResponse.Rehearse: whether desired begins a major upgrade, and the plan
 // is not rejected. A rejection by an earlier rehearsal is ignored.
-func needsRehearsal(rec *state.Record, desired *spec.Cluster, plan reconcile.Plan) bool {
-	rejected := slices.ContainsFunc(plan.Blocked, func(b reconcile.Blocker) bool {
+func needsRehearsal(rec *state.Record, desired *spec.Cluster, plan planner.Plan) bool {
+	rejected := slices.ContainsFunc(plan.Blocked, func(b planner.Blocker) bool {
 		return b.Rejected && b.Code != state.CodeOperationBlocked
 	})
 	return rec.Upgrade == nil && rec.UpgradeFor(desired) != nil && !rejected

@@ -11,8 +11,8 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/server/patroni"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -41,7 +41,7 @@ func clusterOf(t *testing.T, spec, seen string, prepare func(*state.Record)) pat
 		prepare(&rec)
 	}
 	obs := reconciletest.Observe(t, w, seen)
-	nodes := status.Of(&rec, obs, reconcile.Diff(rec.Spec, &rec, obs), status.RaftStatus{HasQuorum: true}).Nodes
+	nodes := status.Of(&rec, obs, planner.Diff(rec.Spec, &rec, obs), status.RaftStatus{HasQuorum: true}).Nodes
 	reports := map[string]state.Report{}
 	for name, view := range obs.Nodes {
 		reports[name] = view.Report

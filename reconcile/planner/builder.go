@@ -1,0 +1,167 @@
+package planner
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// builder holds the plan under construction. All passes add their steps through it, so that each step is classified
+// and checked against the maintenance windows.
+type builder struct {
+	*cluster
+	plan Plan
+	ids  map[string]bool // IDs of the plan's steps
+
+	// window is valid once windowKnown is set; see closedWindow.
+	window      *state.WindowWait
+	windowKnown bool
+}
+
+// newBuilder returns a builder whose plan lists the changes to the spec and has no steps yet.
+func newBuilder(c *cluster) *builder {
+	plan := Plan{
+		Format: PlanFormat, Cluster: c.desired.Name,
+		Base:     Base{Revision: c.rec.Revision},
+		Revision: c.rec.Revision,
+		Spec:     c.desired.Digest(),
+		Changes:  []Change{}, Steps: []Step{}, Blocked: []Blocker{}, Warnings: []string{},
+	}
+	applied := c.rec.Spec
+	// The leader's own plans pass the same pointer, which saves computing a second digest.
+	isApplied := applied != nil && (applied == c.desired || applied.Digest() == plan.Spec)
+	if !isApplied {
+		plan.Revision++
+		objects, warnings := objectChanges(applied, c.desired, plan.Revision)
+		plan.Changes = append(append(plan.Changes, specChanges(applied, c.desired)...), objects...)
+		c.libraries = spec.ExtensionLibraries(applied, c.desired, c.rec.Libraries, c.rec.PendingObjects)
+		plan.Warnings = append(append(plan.Warnings, warnings...), c.libraryWarnings()...)
+	}
+	return &builder{cluster: c, plan: plan, ids: map[string]bool{}}
+}
+
+// isPreview reports whether the plan is for a spec that has not been accepted yet.
+func (d *builder) isPreview() bool { return d.plan.Revision > d.rec.Revision }
+
+func (d *builder) block(code state.Code, node, format string, args ...any) {
+	d.plan.Blocked = append(d.plan.Blocked, Blocker{Code: code, Node: node, Reason: fmt.Sprintf(format, args...)})
+}
+
+// blockOnProblem adds a blocker if a reachable node reports a problem.
+func (d *builder) blockOnProblem(node string) {
+	if view := d.obs.Nodes[node]; view.Reachable && view.Report.Problem != nil {
+		d.block(view.Report.Problem.Code, node, "node %s: %s", node, view.Report.Problem.Text)
+	}
+}
+
+func (d *builder) warn(format string, args ...any) {
+	d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf(format, args...))
+}
+
+// ramdToRespond returns Step.WaitingFor for a step whose node is unreachable.
+func ramdToRespond(node string) string { return fmt.Sprintf("ramd on node %s to respond", node) }
+
+func (d *builder) addStep(s Step) {
+	s.Disruption = cmp.Or(s.effect.Disruption(), s.Disruption)
+	s.Interrupts = s.effect.Describe(d.rec.Spec)
+	d.gate(&s)
+	if s.change != nil {
+		s.change.Revision = d.rec.Revision
+	}
+	switch s.Kind {
+	case state.StepRestart, state.StepAdopt, state.StepRelease:
+		s.Details = append(s.Details, d.longTransactionNote(s.Node)...)
+	}
+	d.plan.Steps = append(d.plan.Steps, s)
+	d.ids[s.ID] = true
+}
+
+// planned returns those of ids that are steps of the plan. Step.After is built with planned, so Step.After never names
+// a completed step.
+func (d *builder) planned(ids ...string) []string {
+	var found []string
+	for _, id := range ids {
+		if d.ids[id] {
+			found = append(found, id)
+		}
+	}
+	return found
+}
+
+func (d *builder) summary() Summary {
+	s := Summary{Steps: len(d.plan.Steps)}
+	for _, c := range d.plan.Changes {
+		switch c.Action {
+		case ActionCreate:
+			s.Create++
+		case ActionUpdate:
+			s.Update++
+		case ActionDestroy:
+			s.Destroy++
+		}
+		isBackup := strings.HasPrefix(c.Object, "backup ") || strings.HasPrefix(c.Object, "repository ")
+		if c.Destroys != "" && d.protected(isBackup) {
+			s.Destructive = true
+		}
+	}
+	for _, step := range d.plan.Steps {
+		switch step.Kind {
+		case state.StepClone:
+			s.Clones++
+			s.Bytes += step.Bytes
+		case state.StepRestart, state.StepAdopt, state.StepRelease:
+			s.Restarts++
+		}
+		if step.interruptsWrites() {
+			s.WritesInterrupted = true
+		}
+		if step.Destroys != "" && d.protected(step.Kind == state.StepPrune) {
+			s.Destructive = true
+		}
+	}
+	return s
+}
+
+// addSettingChanges adds the changed settings of a running server to the plan.
+func (d *builder) addSettingChanges(name string, changed []pgconf.ChangedSetting) {
+	c := Change{Action: ActionUpdate, Object: "PostgreSQL on " + name, Attributes: []Attribute{}}
+	marked := marks{}
+	for _, v := range d.desired.Values() {
+		if v.Marked {
+			marked[v.Name] = v.Text
+		}
+	}
+	for _, s := range changed {
+		a := Attribute{Action: ActionUpdate, Name: s.Name, Old: s.From, New: s.To}
+		a.mask(nil, marked)
+		c.Attributes = append(c.Attributes, a)
+	}
+	if len(c.Attributes) > 0 {
+		d.plan.Changes = append(d.plan.Changes, c)
+	}
+}
+
+// addDrift adds a node's manual changes to the changes of the plan.
+func (d *builder) addDrift(n spec.Node, drift []state.Drift) {
+	c := Change{Action: ActionUpdate, Object: "node " + n.Name, Drift: true}
+	for _, x := range drift {
+		c.Attributes = append(c.Attributes, Attribute{
+			Action: ActionUpdate, Name: fmt.Sprintf("%s (%s)", x.Name, x.Where), Old: x.Have, New: x.Want,
+		})
+	}
+	d.plan.Changes = append(d.plan.Changes, c)
+}
+
+// stepOf converts the step of an operation. It keeps only the dependencies that are in the plan.
+func (d *builder) stepOf(s operation.Step) Step {
+	return Step{
+		ID: s.ID, Kind: s.Kind, Node: s.Node, From: s.From, Summary: s.Summary, Reason: s.Reason,
+		Details: s.Details, After: d.planned(s.After...), WaitingFor: s.WaitingFor,
+		change: s.Change, effect: s.Effect,
+	}
+}

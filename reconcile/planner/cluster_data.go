@@ -1,0 +1,110 @@
+package planner
+
+import (
+	"fmt"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/operation/adopt"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// hasNoData reports whether a node has none of the cluster's data yet, so that all its attributes can still change.
+func hasNoData(rec *state.Record, node string) bool {
+	return rec.Assignments[node].Role() == "" || rec.SystemID == 0
+}
+
+// dataDirBlocker returns why a node's data directory cannot be created at its path (S6), with the remedy. It is empty if the
+// path is free or holds usable data.
+func (d *cluster) dataDirBlocker(n spec.Node) string {
+	data := d.obs.Nodes[n.Name].Report.Data
+	if data.State == "" || data.State == pg.DirAbsent {
+		return ""
+	}
+	if existing := adopt.Existing(d.rec, d.desired); existing != nil {
+		return adopt.Mismatch(n, data, *existing)
+	}
+	if d.rec.SystemID == 0 || data.SystemID != d.rec.SystemID {
+		return foreignData(n, d.obs.Nodes[n.Name].Report)
+	}
+	switch reason := d.preseedBlocker(data); {
+	case reason == "", adopt.IsExternalStandby(d.desired, d.rec, d.obs, n.Name):
+	case reason == noMarker && state.ExistingData(d.desired) != nil:
+		return fmt.Sprintf("%s on node %s belongs to a standby that ramd did not create and that is not replicating "+
+			"from this cluster: to have it adopted without cloning, start it as before, with the spec's host and "+
+			"port of node %s in primary_conninfo; or move it away, and run ramctrl apply",
+			state.DataDirName(n), n.Name, d.rec.Primary)
+	default:
+		return fmt.Sprintf("%s on node %s holds a copy of this cluster's data that ramd did not create and cannot "+
+			"use, because %s: move it away, and run ramctrl apply", state.DataDirName(n), n.Name, reason)
+	}
+	return ""
+}
+
+// noMarker is the blocker for a directory that was neither created by ramd nor copied from a server that ramd manages.
+const noMarker = "it has neither ram.json nor backup_label, so it may be incomplete"
+
+// preseedBlocker returns why a node cannot replicate with a pre-seeded data directory, or an empty string. Such a
+// directory is never rewound, because it may have writes that its owner needs. If it was copied from a primary, the
+// agent checks for such writes.
+func (d *cluster) preseedBlocker(data pg.DataDirectory) string {
+	primary := d.obs.Nodes[d.rec.Primary].Report.Server
+	switch {
+	case data.Version != d.major():
+		return fmt.Sprintf("it was created by PostgreSQL %d", data.Version)
+	case primary.Timeline != 0 && data.Timeline > primary.Timeline:
+		return fmt.Sprintf("it is on timeline %d, which is not in the primary's history", data.Timeline)
+	case data.Timeline < primary.Timeline && primary.SwitchPoint != 0 && data.Checkpoint > primary.SwitchPoint:
+		return fmt.Sprintf("its latest checkpoint is at %s on timeline %d, which the primary left at %s",
+			data.Checkpoint, data.Timeline, primary.SwitchPoint)
+	case d.rec.PredatesRestore(data):
+		return state.DataPredateRestore
+	case data.Generation == 0 && !data.BackupLabel:
+		return noMarker
+	case data.Rewinding:
+		return "it is not complete"
+	case data.NextWAL != 0 && data.NextWAL < primary.OldestWAL && d.desired.Archive == nil:
+		return fmt.Sprintf("primary %s has removed the WAL from %s to %s, which it needs", d.rec.Primary, data.NextWAL, primary.OldestWAL)
+	}
+	return ""
+}
+
+// foreignData returns the blocker for a data directory that ramd did not create and must not touch (S6).
+func foreignData(n spec.Node, r state.Report) string {
+	if r.Data.State == pg.DirForeign {
+		return fmt.Sprintf("%s on node %s is not empty and is not a PostgreSQL data directory: "+
+			"empty it, or choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name)
+	}
+	if r.Data.SystemID == 0 { // it is unknown for another major version
+		return fmt.Sprintf("%s on node %s was created by PostgreSQL %d, which is not the cluster's version: move it away, "+
+			"or choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name, r.Data.Version)
+	}
+	return fmt.Sprintf("%s on node %s already holds a PostgreSQL cluster (system identifier %s): move it away, or "+
+		"choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name, r.Data.SystemID)
+}
+
+// wrongData returns the reason why ramd must not touch a node's data directory (S6), or an
+// empty string when the data belongs to this cluster.
+func wrongData(n spec.Node, view state.NodeView, id pg.SystemID) string {
+	data := view.Report.Data
+	switch {
+	case data.State == pg.DirForeign, data.State == pg.DirCluster && (id == 0 || data.SystemID == 0):
+		return foreignData(n, view.Report)
+	case data.State == pg.DirCluster && data.SystemID != id:
+		return fmt.Sprintf("node %s holds data of another PostgreSQL cluster (system identifier %s, this cluster "+
+			"has %s): move that data away, then ramd clones the node", n.Name, data.SystemID, id)
+	}
+	return ""
+}
+
+// hasOtherSystem reports whether a node's data directory belongs to the inactive one of an upgrade's two systems. The
+// node's agent converts or replaces such a directory.
+func (d *cluster) hasOtherSystem(node string) bool {
+	r := d.obs.Nodes[node].Report
+	if d.rec.Upgrade == nil || r.Data.State != pg.DirCluster || r.Data.SystemID == d.rec.SystemID {
+		return false
+	}
+	// The primary creates the new system before the leader can record its identifier.
+	convertedHere := r.Upgrade.Progress != ""
+	return d.rec.Assignments[node].Upgrade().Involves(r.Data.SystemID) || convertedHere
+}

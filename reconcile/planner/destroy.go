@@ -1,0 +1,110 @@
+package planner
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// markDestructiveChanges sets Change.Destroys where accepting the spec destroys something that no step shows.
+//
+// Approval is checked once, when the spec is accepted, but the leader plans further steps later. The need for approval
+// must therefore not depend on the steps that are possible now: no steps are planned for a blocked node, or during a
+// failover or restore.
+func (d *reviewer) markDestructiveChanges() {
+	if d.rec.Spec == nil {
+		return
+	}
+	stepsDeferred := !d.rec.Admits(state.ToPlan)
+	for i := range d.out.plan.Changes {
+		c := &d.out.plan.Changes[i]
+		kind, name, _ := strings.Cut(c.Object, " ")
+		switch {
+		case kind == "slot" && c.Action == ActionDestroy && d.hasServers():
+			c.Destroys = fmt.Sprintf("replication slot %s, whose consumer loses its position", name)
+		case kind == "replication" && d.hasServers() &&
+			d.desired.Replication.DropUndeclaredSlots && !d.rec.Spec.Replication.DropUndeclaredSlots:
+			c.Destroys = "the inactive replication slots on standbys that no slot block declares"
+		case kind == "node" && c.Action == ActionDestroy && stepsDeferred && d.rec.Assignments[name].Data.Generation > 0:
+			c.Destroys = fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
+		case kind == "backup" && c.Action != ActionDestroy:
+			b := d.desired.Backups[slices.IndexFunc(d.desired.Backups, func(b spec.Backup) bool { return b.Name == name })]
+			if stepsDeferred || d.pruneConflict(b) != nil {
+				c.Destroys = d.destroyedBackups(b, d.pruning(b))
+			}
+		}
+	}
+	d.markMovedRetention()
+}
+
+// markMovedRetention marks changes that apply an existing retention rule to a location whose content is unknown. The
+// catalog of that location is read only after the spec is accepted, and the backups that have expired there are then
+// deleted.
+func (d *reviewer) markMovedRetention() {
+	for _, b := range d.desired.Backups {
+		i := slices.IndexFunc(d.rec.Spec.Backups, func(old spec.Backup) bool { return old.Name == b.Name })
+		if _, known := d.catalog(b.Repository); known || i < 0 || d.rec.SystemID == 0 {
+			continue
+		}
+		object := "backup " + b.Name
+		previous := d.rec.Spec.Backups[i].Repository
+		if state.RepositoryURL(d.rec.Spec, previous) == state.RepositoryURL(d.desired, b.Repository) {
+			continue
+		}
+		if previous == b.Repository {
+			object = "repository " + b.Repository
+		}
+		j := slices.IndexFunc(d.out.plan.Changes, func(c Change) bool { return c.Object == object })
+		c := &d.out.plan.Changes[j]
+		if c.Destroys != "" {
+			c.Destroys += "; "
+		}
+		c.Destroys += fmt.Sprintf("any older backups of %s that the new location already holds (%s)", b.Name, describeKeep(b.Keep))
+	}
+}
+
+// hasServers reports whether ram manages any server, so that replication slots may exist.
+func (d *reviewer) hasServers() bool { return d.rec.SystemID != 0 || d.rec.Primary != "" }
+
+// warnOfIrreversible warns of changes that delete nothing directly, but whose effect a rollback cannot undo.
+func (d *reviewer) warnOfIrreversible(before *spec.Cluster) {
+	if d.rec.SystemID == 0 {
+		return
+	}
+	stillGetsWAL := func(repository string) bool {
+		archive := d.desired.Archive
+		return archive != nil && (archive.Repository == repository || slices.Contains(archive.CopyTo, repository))
+	}
+	if before.Archive != nil && !stillGetsWAL(before.Archive.Repository) {
+		d.out.warn("repository %s gets no more WAL: "+
+			"its backups can never be recovered to a later time, even if archiving is resumed", before.Archive.Repository)
+	}
+	// value returns a parameter of the primary as SHOW prints it, or an empty string for the default.
+	value := func(c *spec.Cluster, name string) string {
+		primary, _ := c.Node(d.rec.Primary)
+		setting, known := pg.LookupSetting(name, d.major())
+		if text := c.Parameter(primary, name); known && text != "" {
+			return setting.Normalize(text)
+		}
+		return ""
+	}
+	const timestamps = "track_commit_timestamp"
+	if value(before, timestamps) == "on" && value(d.desired, timestamps) != "on" {
+		d.out.warn("PostgreSQL deletes all commit timestamps when it starts without %s", timestamps)
+	}
+	for _, limit := range []struct {
+		name      string
+		unlimited int
+	}{{"max_slot_wal_keep_size", -1}, {"idle_replication_slot_timeout", 0}} {
+		next := value(d.desired, limit.name)
+		limited := next != "" && next != strconv.Itoa(limit.unlimited)
+		if len(d.desired.Slots) > 0 && limited && next != value(before, limit.name) {
+			d.out.warn("PostgreSQL invalidates a slot that exceeds the new %s, and its consumer loses its position", limit.name)
+		}
+	}
+}

@@ -1,0 +1,87 @@
+package planner
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// objectChanges compares the role and database blocks of two specs. before is nil for a cluster without a spec, and
+// revision is the number that after will have.
+func objectChanges(before, after *spec.Cluster, revision uint64) (changes []Change, warnings []string) {
+	old := map[string]spec.Object{}
+	declared := map[string]bool{}
+	for _, o := range before.Objects() {
+		old[o.Path] = o
+	}
+	for _, o := range after.Objects() {
+		was, existed := old[o.Path]
+		declared[o.Path] = true
+		c := Change{Action: ActionCreate, Object: o.Title, Attributes: []Attribute{}}
+		switch {
+		case o.Absent && before == nil:
+			continue
+		case o.NewlyAbsent(was):
+			c.Action = ActionDestroy
+			c.Destroys = o.Title + ", if it exists"
+			if o.DatabaseRenamedFrom != "" {
+				c.Destroys += ", in the database that is renamed from " + o.DatabaseRenamedFrom
+			}
+			if after.Archive != nil {
+				c.Destroys += " (after restore point " + state.DropRestorePoint(revision) + ")"
+			}
+			changes = append(changes, c)
+			continue
+		case reflect.DeepEqual(was.Declaration, o.Declaration):
+			continue
+		case existed && was.Absent == o.Absent:
+			c.Action = ActionUpdate
+		default:
+			was = spec.Object{}
+		}
+		for _, a := range attributeChanges(flatten(was.Declaration), flatten(o.Declaration), nil, nil) {
+			a.mask(nil, nil)
+			c.Attributes = append(c.Attributes, a)
+		}
+		changes = append(changes, c)
+	}
+	for _, o := range before.Objects() {
+		if !declared[o.Path] && !o.Absent && !superseded(o, after) {
+			changes = append(changes, unmanaged(o))
+		}
+	}
+	for _, p := range unmanagedParts(before, after) {
+		warnings = append(warnings, fmt.Sprintf("%s is no longer managed, and stays as it is; %s", p.title, p.remedy))
+	}
+	return changes, warnings
+}
+
+// unmanaged returns the change for an object whose block is removed.
+func unmanaged(o spec.Object) Change {
+	managed := Attribute{Action: ActionUpdate, Name: "managed", Old: "true", New: "false"}
+	return Change{Action: ActionUpdate, Object: o.Title, Attributes: []Attribute{managed}}
+}
+
+// superseded reports whether an object's block was removed because the object is renamed, or its database is renamed or
+// dropped.
+func superseded(o spec.Object, after *spec.Cluster) bool {
+	within := func(path string) bool { return o.Path == path || strings.HasPrefix(o.Path, path+".") }
+	byRole := func(r spec.Role) bool {
+		if r.RenamedFrom == "" {
+			return false
+		}
+		forRole := func(kind string) bool { return strings.HasSuffix(o.Path, "."+kind+"."+r.RenamedFrom) }
+		return o.Path == spec.RolePath(r.RenamedFrom) || forRole("grant") || forRole("role_settings")
+	}
+	byDatabase := func(db spec.Database) bool {
+		renamed := within(spec.DatabasePath(db.RenamedFrom))
+		dropped := db.Ensure == spec.Absent && within(spec.DatabasePath(db.Name))
+		bySchema := func(s spec.Schema) bool { return o.Path == db.Path("schema", s.RenamedFrom) }
+		return renamed || dropped || slices.ContainsFunc(db.Schemas, bySchema)
+	}
+	return slices.ContainsFunc(after.Roles, byRole) || slices.ContainsFunc(after.Databases, byDatabase)
+}

@@ -1,0 +1,145 @@
+package planner_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile/planner"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+func TestOnlyAnAbsentBlockIsDestructive(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	rec, applied := *w.Record, *w.Record.Spec
+	applied.Databases = []spec.Database{{Name: "orders", Schemas: []spec.Schema{{Name: "sales"}}}}
+	rec.Spec = &applied
+	next := applied
+	for _, c := range []struct {
+		databases          []spec.Database
+		destroyed, warning string
+	}{
+		{nil, "", "database orders is no longer managed"},
+		{[]spec.Database{{Name: "orders", Ensure: spec.Absent}}, "database orders, if it exists", ""},
+		{[]spec.Database{{Name: "orders", Schemas: []spec.Schema{{Name: "sales", Ensure: spec.Absent}}}}, "schema orders.sales, if it exists", ""},
+	} {
+		next.Databases = c.databases
+		plan := planner.Diff(&next, &rec, w.Observed())
+		warnings := fmt.Sprint(plan.Warnings)
+		if strings.Join(plan.Destroyed(), "") != c.destroyed || plan.Summary.Destructive != (c.destroyed != "") ||
+			!strings.Contains(warnings, c.warning) || c.warning == "" && strings.Contains(warnings, "no longer managed") {
+			t.Errorf("%+v: destroys %q, warnings %q", c.databases, plan.Destroyed(), plan.Warnings)
+		}
+		if pending := spec.PendingObjects(nil, &next, nil); c.destroyed != "" && slices.Contains(pending, next.Objects()[len(next.Objects())-1].Path) {
+			t.Errorf("a first revision, which needs no approval, would drop one of %q", pending)
+		}
+	}
+}
+
+func TestOnlyPreloadedExtensionsAwaitWindow(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b; window=0 2 * * * for 2h")
+	next, obs := *w.Record.Spec, w.Observed()
+	next.Databases = []spec.Database{{Name: "orders", Extensions: []spec.Extension{{Name: "pg_stat_statements"}}}}
+	report := &state.ObjectReport{Changes: []state.ObjectChange{
+		{Path: "database.orders", SQL: "CREATE DATABASE"},
+		{Path: "database.orders.extension.pg_stat_statements", SQL: "CREATE EXTENSION", AfterRestart: true},
+	}}
+	obs.HostChecks, obs.Now = map[string]state.HostCheck{"a": {Objects: report}}, reconciletest.ParseTime(t, "2026-11-20 12:00:00")
+	plan := planner.Diff(&next, w.Record, obs)
+	deferred := map[string]bool{}
+	for _, s := range plan.Steps {
+		for _, c := range s.SQL {
+			deferred[c.SQL] = s.Deferred
+		}
+	}
+	if fmt.Sprint(deferred) != "map[CREATE DATABASE:false CREATE EXTENSION:true]" || !plan.Restarts("a") || !plan.Restarts("b") {
+		t.Errorf("got steps %+v; want both nodes restarted, and only CREATE EXTENSION deferred", plan.Steps)
+	}
+
+	report.Changes[0].SQL = "ALTER DATABASE"
+	if planner.Diff(&next, w.Record, obs).Base == plan.Base {
+		t.Error("different SQL does not make the plan stale")
+	}
+	report.Conflicts = []state.ObjectConflict{{Path: "database.orders", Text: "encoding cannot change"}}
+	if !planner.Diff(&next, w.Record, obs).Rejected() {
+		t.Error("a conflict does not reject the spec")
+	}
+}
+
+func TestAnApprovedDropDoesNotMoveToARenamedDatabase(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	rec, applied := *w.Record, *w.Record.Spec
+	absent := []spec.Schema{{Name: "public", Ensure: spec.Absent}}
+	applied.Databases = []spec.Database{{Name: "scratch", Schemas: absent}}
+	rec.Spec, rec.PendingObjects = &applied, []string{"database.scratch.schema.public"}
+	next := applied
+	next.Databases = []spec.Database{{Name: "scratch", RenamedFrom: "orders", Schemas: absent}}
+	if plan := planner.Diff(&next, &rec, w.Observed()); !plan.Summary.Destructive || !strings.Contains(fmt.Sprint(plan.Destroyed()), "renamed from orders") {
+		t.Errorf("destroys %q", plan.Destroyed())
+	}
+	if pending := spec.PendingObjects(&next, &applied, nil); slices.Contains(pending, rec.PendingObjects[0]) {
+		t.Errorf("removing renamed_from repeats the drop: %q", pending)
+	}
+}
+
+func TestObjectsCannotShareAPath(t *testing.T) {
+	c := *reconciletest.ConvergedWorld(t, "a b").Record.Spec
+	c.Databases = []spec.Database{{Name: "d", Schemas: []spec.Schema{{Name: "s"}}}, {Name: "d.schema.s", Ensure: spec.Absent}}
+	if problems := fmt.Sprint(c.Validate()); !strings.Contains(problems, "schema d.s and database d.schema.s have the same path") {
+		t.Error(problems)
+	}
+}
+
+func TestRejectionsNameTheirObject(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	next, obs := *w.Record.Spec, w.Observed()
+	next.Databases = []spec.Database{{Name: "orders", Encoding: "LATIN1", Extensions: []spec.Extension{{Name: "postgis"}}}}
+	obs.HostChecks = map[string]state.HostCheck{"a": {
+		Findings: []state.HostFinding{{Object: "extension orders.postgis", Text: "it is not installed"}},
+		Objects:  &state.ObjectReport{Conflicts: []state.ObjectConflict{{Path: "database.orders", Text: "encoding cannot change"}}},
+	}}
+	blocked := planner.Diff(&next, w.Record, obs).Blocked
+	if len(blocked) != 2 || blocked[0].Object != "extension orders.postgis" || blocked[1].Object != "database orders" {
+		t.Errorf("got blockers %+v, want one for the extension and one for the database", blocked)
+	}
+}
+
+func TestRemovingAnExtensionBlockKeepsItsLibrary(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	version := func(parameter string, extensions ...spec.Extension) *spec.Cluster {
+		c := *w.Record.Spec
+		c.Databases = []spec.Database{{Name: "orders", Extensions: extensions}}
+		if parameter != "" {
+			c.Postgres.Parameters = map[string]string{spec.LibrariesParameter: parameter}
+		}
+		return &c
+	}
+	audit, cron := spec.Extension{Name: "pgaudit"}, spec.Extension{Name: "pg_cron"}
+	rec := w.Record
+	for _, step := range []struct {
+		name               string
+		spec               *spec.Cluster
+		applied            bool
+		libraries, warning string
+	}{
+		{"declared", version("", audit, cron), true, "[pgaudit pg_cron]", ""},
+		{"removed", version("", cron), true, "[pgaudit pg_cron]", "library pgaudit stays preloaded"},
+		{"absent", version("", spec.Extension{Name: "pg_cron", Ensure: spec.Absent}), true, "[pgaudit]", "library pg_cron is no longer preloaded"},
+		{"declared again", version("", cron), false, "[pgaudit pg_cron]", ""},
+		{"removed before it was applied", version(""), true, "[pgaudit]", "library pg_cron is no longer preloaded"},
+		{"listed in the parameter", version("pgaudit"), true, "[]", ""},
+	} {
+		warnings := fmt.Sprint(planner.Diff(step.spec, rec, w.Observed()).Warnings)
+		rec = reconciletest.Apply(t, rec, state.Command{AcceptSpec: &state.AcceptSpec{Spec: step.spec, Base: rec.Revision}})
+		if step.applied {
+			rec.PendingObjects = nil
+		}
+		if fmt.Sprint(rec.Libraries) != step.libraries || !strings.Contains(warnings, step.warning) ||
+			step.warning == "" && strings.Contains(warnings, "library") {
+			t.Errorf("%s: libraries %q, warnings %s", step.name, rec.Libraries, warnings)
+		}
+	}
+}

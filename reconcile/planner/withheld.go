@@ -1,0 +1,69 @@
+package planner
+
+import (
+	"maps"
+
+	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// nextAssignment returns the part of the target assignment that the node may have now. The rest is withheld: for
+// instance, the primary gets a higher max_connections only after the standbys. A node that is cloned for the first time
+// has no earlier settings to keep.
+func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) state.Assignment {
+	current := d.rec.Assignments[n.Name]
+	if d.awaitsSlots(current, target) {
+		// PostgreSQL does not start with a logical slot and a lower wal_level.
+		target.Settings = maps.Clone(target.Settings)
+		pgconf.KeepWALLevel(target.Settings)
+	}
+	d.targets.setTLS(&target, d.targets.tls.Now)
+	if d.targets.tls.KeepsCA && current.Role() != "" {
+		tlsrollout.KeepCA(&target, current)
+	}
+	next := target
+	if n.Name == d.primary.Name {
+		if !d.primaryFirst && d.standbysNotReady(target) {
+			next.Settings = d.deferRestartSettings(current.Settings, target.Settings)
+			next.Server = current.Server
+		}
+		return next
+	}
+	next.Settings = maps.Clone(target.Settings)
+	if d.primaryFirst && current.Role() == state.RoleStandby {
+		next.Settings = d.deferRestartSettings(current.Settings, target.Settings)
+		next.Server = current.Server
+	}
+	d.raiseToMinimums(n, next.Settings)
+	if primary := d.addressNow(n.Name, d.primary, current.Primary()); next.Cascaded() {
+		next.Duty.Follow.Primary = primary
+	} else {
+		next.Duty.Follow.Upstream = primary
+	}
+	return next
+}
+
+// assignableNow returns the node's next assignment without the changes that need a restart, if that restart must wait
+// for a window. Such changes stay out of the configuration files, so that a restart after a crash does not apply them,
+// and a later revision can withdraw them without a restart.
+func (d *restartPlanner) assignableNow(n spec.Node, next state.Assignment) state.Assignment {
+	view := d.obs.Nodes[n.Name]
+	current := d.rec.Assignments[n.Name]
+	if len(d.settingsNeedingRestart(current.Settings, next.Settings)) == 0 || d.out.closedWindow() == nil {
+		return next
+	}
+	// The new settings may be the remedy for a server that cannot start.
+	problem := view.Report.Problem
+	startFails := problem != nil && problem.Step == state.StepStart && !view.Running()
+	if view.Report.Rejected != nil || startFails || d.listensElsewhere(n) {
+		return next
+	}
+	next.Settings = d.deferRestartSettings(current.Settings, next.Settings)
+	next.Server.Port = current.Server.Port
+	if n.Name != d.primary.Name {
+		d.raiseToMinimums(n, next.Settings)
+	}
+	return next
+}
