@@ -33,6 +33,9 @@ func fingerprint(p Plan, rec *state.Record, obs state.Observed) string {
 			fmt.Fprintf(hash, "sql %q %q\n", c.Database, c.SQL)
 		}
 	}
+	for _, e := range p.Effects {
+		fmt.Fprintf(hash, "effect %q %q %q %t\n", e.Impact, e.Object, e.Text, e.Cleared)
+	}
 	for _, b := range p.Blocked {
 		fmt.Fprintf(hash, "blocked %q %t %t\n", b.Node, b.Rejected, b.AwaitsApply)
 	}

@@ -28,6 +28,9 @@ type Plan struct {
 	Spec    string   `json:"spec"`
 	Changes []Change `json:"changes"`
 	Steps   []Step   `json:"steps"`
+	// Effects lists what the new spec means for clients and for the protection of the data, apart from the steps that
+	// roll it out. It is empty for the first spec, and for one that has already been accepted.
+	Effects []Effect `json:"effects,omitempty"`
 	// Blocked lists the problems that prevent progress, with reasons for the operator.
 	Blocked  []Blocker `json:"blocked"`
 	Warnings []string  `json:"warnings"`
@@ -142,6 +145,21 @@ type Attribute struct {
 	Sensitive bool `json:"sensitive,omitempty"`
 	// Forces is "restart" or "reload" when PostgreSQL needs that to apply the change.
 	Forces string `json:"forces,omitempty"`
+}
+
+// Effect is one harmful consequence of accepting a spec.
+type Effect struct {
+	Impact spec.Impact `json:"impact"`
+	// Object is the object whose change has the effect, named as in Change.Object.
+	Object string `json:"object"`
+	// Text completes the sentence "The spec ...", as in "locks out app from 10.0.3.7 on orders". Approvals and
+	// Base.Observed are bound to it, so it never contains a value that changes over time, such as a count.
+	Text string `json:"text"`
+	// Detail is a remark that may change over time, such as "14 sessions now". Nothing is bound to it.
+	Detail string `json:"detail,omitempty"`
+	// Cleared is set if the effect is a possible lockout, and a live plan has found that it affects no recently seen
+	// client. Such an effect is shown, but needs no approval.
+	Cleared bool `json:"cleared,omitempty"`
 }
 
 // Step is one step of a plan, such as cloning a standby or restarting a server.
