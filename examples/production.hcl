@@ -4,12 +4,14 @@ cluster "orders" {
   postgres {
     version = 15
 
+    # shared_buffers, work_mem and others follow from these, unless parameters sets them.
+    resources {
+      memory = "32GB"
+      cpus   = 8
+    }
+
     parameters = {
       max_connections            = 300
-      shared_buffers             = "8GB"
-      effective_cache_size       = "24GB"
-      maintenance_work_mem       = "1GB"
-      work_mem                   = "32MB"
       checkpoint_timeout         = "15min"
       max_wal_size               = "16GB"
       max_slot_wal_keep_size     = "64GB" # limits the WAL that a lost standby retains
@@ -47,7 +49,7 @@ cluster "orders" {
     zone       = "west"
     priority   = 50
     data_dir   = "/var/lib/postgresql/15/orders"
-    parameters = { work_mem = "256MB" }
+    parameters = { work_mem = "64MB" }
     tags       = { rack = "w1" }
   }
 

@@ -107,6 +107,8 @@ type Postgres struct {
 	//
 	// Default: none; ramd issues the certificates
 	TLSCAFile string `json:"tls_ca_file,omitempty"`
+	// Resources are those of every data node that does not state its own.
+	Resources Resources `json:"resources,omitzero"`
 	// Parameters are settings for postgresql.conf. Parameters that ramd manages, such as port, are rejected unless they
 	// have the value that ramd would set.
 	//
@@ -196,6 +198,8 @@ type Node struct {
 	// Default: "8GB"
 	WALLimit pg.Bytes `json:"wal_limit,omitempty"`
 	Ports    Ports    `json:"ports"`
+	// Resources override those in the postgres block, attribute by attribute.
+	Resources Resources `json:"resources,omitzero"`
 	// Parameters are settings for postgresql.conf on this node only. They override those in the postgres block.
 	Parameters map[string]string `json:"parameters,omitempty"`
 	// Tags are arbitrary key-value labels. They appear in status, and health checks can select nodes by tag.

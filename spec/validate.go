@@ -29,6 +29,7 @@ func (c *Cluster) Validate() []Problem {
 	}
 	c.validatePostgres(&p)
 	c.validateNodes(&p)
+	c.warnOfSizes(&p)
 	c.validateReplication(&p)
 	c.validateFailover(&p)
 	c.validateAPI(&p)
@@ -79,6 +80,7 @@ func (c *Cluster) validatePostgres(p *problems) {
 			"rollback_window must not be negative")
 	}
 	c.validateTLS(p)
+	postgres.Resources.validate(p, "postgres.resources")
 	c.validateParameters(p, "postgres.parameters", postgres.Parameters, nil)
 	validateHBA(p, "postgres.hba", postgres.HBA, postgres.Version)
 	for i, line := range postgres.Ident {

@@ -66,6 +66,7 @@ func (c *Cluster) validateNode(p *problems, at string, n Node) {
 	if n.Workers < 0 || n.Workers > maxWorkers {
 		p.errorf(at+".workers", "leave it out to derive it from the host", "workers must be from 1 to %d", maxWorkers)
 	}
+	n.Resources.validate(p, at+".resources")
 	c.validateParameters(p, at+".parameters", n.Parameters, &n)
 }
 
@@ -82,6 +83,9 @@ func validateWitness(p *problems, at string, n Node) {
 	}
 	if n.Workers != 0 {
 		p.errorf(at+".workers", detail, "witness %q takes no backups, so it has no workers", n.Name)
+	}
+	if n.Resources != (Resources{}) {
+		p.errorf(at+".resources", detail, "witness %q runs no PostgreSQL, so it has no resources", n.Name)
 	}
 	if len(n.Parameters) > 0 {
 		p.errorf(at+".parameters", detail, "witness %q runs no PostgreSQL, so it has no parameters", n.Name)

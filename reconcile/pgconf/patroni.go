@@ -65,8 +65,11 @@ func patroniConfig(a state.Assignment, c *spec.Cluster, host ReleasedHost, setti
 		running[strings.ToLower(s.Name)] = s.Value
 	}
 	shared, own := map[string]any{}, map[string]any{}
+	derivedForNode := c.DerivedParameters(node)
+	derivedForAll := c.DerivedParameters(spec.Node{})
 	for name, value := range settings {
-		ofNode := slices.ContainsFunc(slices.Collect(maps.Keys(node.Parameters)), func(p string) bool { return strings.EqualFold(p, name) })
+		setByNode := slices.ContainsFunc(slices.Collect(maps.Keys(node.Parameters)), func(p string) bool { return strings.EqualFold(p, name) })
+		ofNode := setByNode || derivedForNode[name] != derivedForAll[name]
 		switch {
 		case slices.Contains(fixedByPatroni, name):
 		case ofNode && !slices.Contains(sharedByPatroni, name), name == SocketDirsSetting, strings.Contains(value, host.Patroni.DataDir):

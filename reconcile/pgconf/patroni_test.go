@@ -86,3 +86,30 @@ func TestStandbysReleasedToPatroniUseItsNames(t *testing.T) {
 		}
 	}
 }
+
+// Patroni applies the shared parameters to every node, so those of a larger node must not be among them.
+func TestPatroniDoesNotShareTheDerivedParametersOfOneNode(t *testing.T) {
+	c := spec.NewCluster("shop")
+	c.Postgres.Version = 15
+	c.ReleaseTo = spec.ReleaseToPatroni
+	c.Postgres.Resources = spec.Resources{Memory: 8 * pg.GB, CPUs: 4}
+	c.Nodes = []spec.Node{{Name: "a", Resources: spec.Resources{Memory: 64 * pg.GB}}, {Name: "b"}}
+	a := state.Assignment{
+		Node: "a", Task: state.Release{Superuser: "admin"}.Task(), Duty: state.Primary{}.Duty(),
+		Config: state.Config{Server: state.Server{Version: 15}},
+	}
+	files := pgconf.ReleasedFilesFor(a, c, pgconf.ReleasedHost{
+		Running: []pg.RunningSetting{
+			{Name: "shared_buffers", Value: "16GB", Configured: true},
+			{Name: "max_parallel_workers", Value: "4", Configured: true},
+		},
+		Patroni: pgconf.PatroniHost{DataDir: "/data"},
+	})
+	shared, own, _ := strings.Cut(files.Patroni, "\npostgresql:\n")
+	if strings.Contains(shared, "shared_buffers") || !strings.Contains(own, "shared_buffers") {
+		t.Errorf("shared_buffers is not local:\n%s", files.Patroni)
+	}
+	if !strings.Contains(shared, "max_parallel_workers") {
+		t.Errorf("max_parallel_workers is not shared:\n%s", files.Patroni)
+	}
+}

@@ -2,6 +2,7 @@ package pgconf
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -102,6 +103,7 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 	}
 	libraries = addedLibraries(c, n, libraries)
 	setDefaultsForLibraries(s, c, n, libraries)
+	maps.Copy(s, c.DerivedParameters(n))
 	// PostgreSQL ignores the case of names. Parameters of the node override those of the cluster.
 	for _, parameters := range []map[string]string{c.Postgres.Parameters, n.Parameters} {
 		for name, v := range parameters {

@@ -24,14 +24,17 @@ func specChanges(before, after *spec.Cluster) []Change {
 	renumbered := renumberedNodes(before, after)
 	oldMarks := marksOf(before)
 	newMarks := marksOf(after)
+	derived := derivedChanges(before, after)
 	for _, name := range objectOrder(before, after, oldObjects, newObjects) {
 		was, existed := oldObjects[name]
 		is, wanted := newObjects[name]
-		if existed && wanted && reflect.DeepEqual(was, is) && maps.Equal(oldMarks[name], newMarks[name]) {
+		sameAsWritten := reflect.DeepEqual(was, is) && maps.Equal(oldMarks[name], newMarks[name])
+		if sameAsWritten && len(derived[name]) == 0 {
 			continue
 		}
 		c := Change{Object: name, Action: ActionUpdate}
 		c.Attributes = attributeChanges(flatten(was), flatten(is), oldMarks[name], newMarks[name])
+		c.Attributes = withDerived(c.Attributes, derived[name])
 		switch {
 		case !existed:
 			c.Action = ActionCreate

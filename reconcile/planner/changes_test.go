@@ -22,6 +22,9 @@ func changeLines(changes []planner.Change) string {
 	for _, c := range changes {
 		for _, a := range c.Attributes {
 			line := fmt.Sprintf("%s%s %s: %s -> %s", signs[c.Action], signs[a.Action], c.Object+" "+a.Name, a.Old, a.New)
+			if a.Derived {
+				line += " (derived)"
+			}
 			if a.Forces != "" {
 				line += " # " + a.Forces
 			}

@@ -145,6 +145,9 @@ type Attribute struct {
 	Sensitive bool `json:"sensitive,omitempty"`
 	// Forces is "restart" or "reload" when PostgreSQL needs that to apply the change.
 	Forces string `json:"forces,omitempty"`
+	// Derived is set for a parameter whose value follows from a resources block. That value is New, or Old if the
+	// parameter is removed.
+	Derived bool `json:"derived,omitempty"`
 }
 
 // Effect is one harmful consequence of accepting a spec.

@@ -217,6 +217,9 @@ func (d *reviewer) hostRejections() (rejected []Blocker) {
 				add(n.Name, f.Text, false)
 			}
 		}
+		for _, text := range d.sizingWarnings(n, check) {
+			add(n.Name, text, false)
+		}
 		if found := check.PgBouncer; found != nil && found.Problem != "" {
 			add(n.Name, found.Problem, false) // PgBouncer is started as soon as it is installed
 		}

@@ -63,6 +63,10 @@ func parseNode(word string, position int) (spec.Node, error) {
 			n.Ports.API = number
 		case "id":
 			n.ID = number
+		case "memory":
+			n.Resources.Memory, err = pg.ParseBytes(value)
+		case "cpus":
+			n.Resources.CPUs = number
 		case "site":
 			n.Site, err = value, nil
 		case "upstream":
@@ -118,6 +122,12 @@ func parseClause(c *spec.Cluster, clause string) error {
 		return err
 	case key == "version":
 		c.Postgres.Version, _ = strconv.Atoi(value)
+	case key == "memory":
+		return c.Postgres.Resources.Memory.UnmarshalText([]byte(value))
+	case key == "cpus":
+		cpus, err := strconv.Atoi(value)
+		c.Postgres.Resources.CPUs = cpus
+		return err
 	case key == "on_standby_loss":
 		c.Replication.OnStandbyLoss = spec.OnStandbyLoss(value)
 	case key == "survive":

@@ -17,6 +17,10 @@ type HostCheck struct {
 	DataDir   string           `json:"data_dir,omitempty"`
 	Data      pg.DataDirectory `json:"data,omitzero"`
 	FreeSpace pg.Bytes         `json:"free_space,omitempty"`
+	// Memory is that of the host, or the limit of ramd's control group if that is lower. CPUs is the number of logical
+	// processors on which ramd may run. Both are zero if unknown.
+	Memory pg.Bytes `json:"memory,omitempty"`
+	CPUs   int      `json:"cpus,omitempty"`
 	// Findings are the parts of the spec that cannot work on this host.
 	Findings []HostFinding `json:"findings,omitempty"`
 	// Warnings are the parts of the spec that work, but need attention.

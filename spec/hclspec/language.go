@@ -100,7 +100,12 @@ func postgresMembers(p *spec.Postgres) []member {
 		collection("hba", &p.HBA, `["host all all 10.0.0.0/8 scram-sha-256"]`, (*block).rejectHBASecret),
 		attr("hba_first", &p.HBAFirst),
 		collection("ident", &p.Ident, `["admins ann postgres"]`, nil),
+		resourcesBlock(&p.Resources),
 	}
+}
+
+func resourcesBlock(r *spec.Resources) member {
+	return implicit("resources", attr("memory", &r.Memory), attr("cpus", &r.CPUs))
 }
 
 func nodeMembers(n *spec.Node) []member {
@@ -132,6 +137,7 @@ func nodeMembers(n *spec.Node) []member {
 		attr("wal_limit", &n.WALLimit),
 		collection("parameters", &n.Parameters, `{ work_mem = "64MB" }`, (*block).rejectLiteralSecret),
 		collection("tags", &n.Tags, `{ rack = "r1" }`, (*block).rejectPublicSecret),
+		resourcesBlock(&n.Resources),
 		implicit("ports",
 			attr("postgres", &n.Ports.Postgres),
 			attr("api", &n.Ports.API),

@@ -156,13 +156,23 @@ func (m implicitBlock) read(b *block) {
 	b.one(m.kind, func(inner *block) { inner.readMembers(m.attributes) })
 }
 
-func (m implicitBlock) write(w writer, byDefault member) {
+// omittable is a member of an implicitBlock: an attribute, or another implicitBlock.
+type omittable interface{ omitted(byDefault member) bool }
+
+// omitted reports whether write skips the block.
+func (m implicitBlock) omitted(byDefault member) bool {
 	defaults := byDefault.(implicitBlock).attributes
 	for i, a := range m.attributes {
-		if !a.(attribute).omitted(defaults[i]) {
-			w.block(m.kind).writeMembers(m.attributes, defaults)
-			return
+		if !a.(omittable).omitted(defaults[i]) {
+			return false
 		}
+	}
+	return true
+}
+
+func (m implicitBlock) write(w writer, byDefault member) {
+	if !m.omitted(byDefault) {
+		w.block(m.kind).writeMembers(m.attributes, byDefault.(implicitBlock).attributes)
 	}
 }
 

@@ -62,6 +62,7 @@ func (d generator) cluster() *spec.Cluster {
 	c.Failover.Prewarm = pick(d, nil, new(true), new(false))
 	c.Failover.Detect = spec.Duration(time.Duration(100+d.IntN(2000)) * time.Millisecond)
 	c.Failover.Lease = c.Failover.Detect + spec.Duration(time.Second)
+	c.Postgres.Resources = spec.Resources{Memory: pick(d, 0, 16*pg.GB), CPUs: pick(d, 0, 4)}
 	c.Postgres.RollbackWindow = pick(d, 0, spec.Duration(time.Minute))
 	c.Failover.RestartTimeout = pick(d, 0, spec.Duration(time.Minute))
 	if d.chance() {
@@ -186,6 +187,7 @@ func (d generator) node(i int) spec.Node {
 	n.DataDir = pick(d, "", "/srv/pg")
 	n.MinFreeSpace = pick(d, 0, 50*pg.GB)
 	n.Workers = pick(d, 0, 16)
+	n.Resources = spec.Resources{Memory: pick(d, 0, 64*pg.GB), CPUs: pick(d, 0, 16)}
 	n.Parameters = d.parameters()
 	return n
 }

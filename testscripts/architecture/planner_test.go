@@ -15,13 +15,13 @@ import (
 // earlier ones. reconcile/DESIGN.md describes the parts.
 var plannerParts = [][]string{
 	{"doc", "plan", "fingerprint"},
-	{"changes", "revert", "objectchanges", "revisions"},
+	{"changes", "derived", "revert", "objectchanges", "revisions"},
 	{"cluster", "cluster_backups", "cluster_data", "cluster_drift", "cluster_replication", "cluster_settings", "cluster_tree", "cluster_witness"},
 	{"run"},
 	{"builder", "window"},
 	{"assignment"},
 	{"upgrade"},
-	{"rejections", "rejected", "destroy", "destinations", "format"},
+	{"rejections", "rejected", "destroy", "destinations", "format", "sizing"},
 	{"noprimary"},
 	{"members", "removal"},
 	{"restart", "restartorder", "slotcopies", "withheld", "minimums", "gone"},

@@ -106,6 +106,8 @@ type attributeLine struct {
 	name   string
 	text   string
 	forces string
+	// derived is set if the value is not written in the spec.
+	derived bool
 }
 
 // attributeLines returns the lines below an object.
@@ -115,7 +117,7 @@ func attributeLines(c planner.Change) []attributeLine {
 	}
 	lines := make([]attributeLine, len(c.Attributes))
 	for i, a := range c.Attributes {
-		lines[i] = attributeLine{action: a.Action, name: a.Name, text: changedText(c, a), forces: a.Forces}
+		lines[i] = attributeLine{action: a.Action, name: a.Name, text: changedText(c, a), forces: a.Forces, derived: a.Derived}
 	}
 	return lines
 }
@@ -134,7 +136,7 @@ func wholeObjectLines(attributes []planner.Attribute) []attributeLine {
 		if text == "" || len(elements[name]) > 1 {
 			continue
 		}
-		lines = append(lines, attributeLine{action: a.Action, name: name, text: value(text)})
+		lines = append(lines, attributeLine{action: a.Action, name: name, text: value(text), derived: a.Derived})
 	}
 	for i, l := range lines {
 		if list, ok := elements[l.name]; ok {
@@ -163,6 +165,9 @@ func changedText(c planner.Change, a planner.Attribute) string {
 
 func (r *planText) attribute(l attributeLine, width int) {
 	line := fmt.Sprintf("      %s %-*s = %s", r.symbol(l.action), width, l.name, l.text)
+	if l.derived {
+		line += " " + r.style.Faint("(derived)")
+	}
 	if l.forces != "" {
 		line += "  " + r.forces(l.forces)
 	}

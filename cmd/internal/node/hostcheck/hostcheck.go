@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/declared"
 	"github.com/ramhq/ram/cmd/internal/node/disks"
 	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/memory"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/cmd/internal/node/upgrades"
 	"github.com/ramhq/ram/pg"
@@ -71,6 +73,10 @@ func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostChe
 	checks.Go(func() { objects, objectsErr = ck.objects.Plan(ctx, c) })
 	found.checkServer(ctx, ck, c, n)
 	found.tryPasswords(ck, c)
+	if available, err := memory.Read(os.DirFS("/")); err == nil { // otherwise the plan only lacks some warnings
+		found.Memory = available.Limit
+		found.CPUs = runtime.NumCPU()
+	}
 	checks.Wait()
 	if found.Objects = objects; objectsErr != nil {
 		found.ObjectsError = objectsErr.Error()

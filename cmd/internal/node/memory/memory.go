@@ -18,6 +18,8 @@ type Available struct {
 	Spare pg.Bytes
 	// Total also includes the cached pages that are in active use.
 	Total pg.Bytes
+	// Limit is the size of the host's memory, or the lowest limit of a control group, however much of it is in use.
+	Limit pg.Bytes
 }
 
 // controller names the files of a version of the memory controller.
@@ -44,6 +46,7 @@ func Read(root fs.FS) (Available, error) {
 	}
 	m := Available{Spare: (kilobytes["MemFree:"] + kilobytes["Inactive(file):"]) << 10}
 	m.Total = m.Spare + kilobytes["Active(file):"]<<10
+	m.Limit = kilobytes["MemTotal:"] << 10
 	groups, _ := fs.ReadFile(root, "proc/self/cgroup") // the kernel may have no control groups
 	for line := range strings.Lines(string(groups)) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
@@ -64,6 +67,7 @@ func (c controller) restrict(m Available, root fs.FS, group string) Available {
 		if !limited {
 			continue
 		}
+		m.Limit = min(m.Limit, limit)
 		usage, _ := readNumber(root, path.Join(dir, c.usage))
 		stat := readTable(root, path.Join(dir, "memory.stat"))
 		// Version 1 has nearly the highest integer for no limit, which must not overflow.
