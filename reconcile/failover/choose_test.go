@@ -187,6 +187,7 @@ func parseOldPrimary(d *state.OldPrimary, text string) (err error) {
 			d.Dead = true
 		case key == "intact":
 			d.DataIntact = true
+			d.WAL.State = state.WALComplete
 		case key == "clean":
 			d.ShutDownCleanly, d.EndTimeline = true, 1
 		case key == "lease-expired":

@@ -76,6 +76,8 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 		old.DataIntact = data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.Rewinding
 		if old.DataIntact && primary.Report.Server.State == pg.ServerStopped && rec.Failover == nil {
 			old.WAL = checkWAL(rec, obs)
+		} else if old.DataIntact && old.WAL.State == state.WALUnchecked {
+			old.WAL.State = state.WALComplete // a server that its agent stops loses no WAL
 		}
 	}
 	end := old.LSN + 1 // beyond the start of the last record, as OldPrimary.EndsWithin requires

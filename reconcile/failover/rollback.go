@@ -30,15 +30,14 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	const rolledBack = ", so its disks may have returned to an earlier state"
 	unpromoted := report.Data.ControlState != "" && !report.Data.HasControlFileOfPrimary()
 	switch {
-	// The zero State is WALComplete, so returning check unchanged permits a restart.
 	case report.Server.State == pg.ServerRunning && !report.Server.Recovery:
-		return check
+		return result(state.WALComplete, "")
 	case unpromoted && mark.Term != 0:
 		return result(state.WALBehind, "node %s has the data directory of a standby, although it was promoted"+rolledBack, node)
 	case unpromoted:
 		check.End.Timeline = assigned.Grant.Timeline // no standby may have WAL of a timeline that it has yet to begin
 	case report.WALEnd == nil && !report.ColdStart():
-		return check
+		return result(state.WALComplete, "")
 	case report.WALEnd == nil, *report.WALEnd == state.Position{}:
 		return result(state.WALPending, "node %s is reading its WAL", node)
 	default:
@@ -59,7 +58,7 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	})
 	switch list := strings.Join(names, ", "); {
 	case completeness == promotion.Complete:
-		return check
+		return result(state.WALComplete, "")
 	case completeness == promotion.Lost && list == "":
 		return result(state.WALBehind, "the WAL of node %s ends at %s, but had reached %s"+rolledBack, node, check.End, mark.Flushed)
 	case completeness == promotion.Lost:

@@ -193,7 +193,7 @@ func (l *leadership) beginStep(ctx context.Context, step planner.Step) error {
 	change := step.Change()
 	// A step that only records an observation needs no backoff. It is logged at debug level, since the step that led to
 	// the observation was already logged.
-	recordsOnly := change.SyncActivated || change.SystemID != 0
+	recordsOnly := change.ActivateSync != nil || change.SystemID != 0
 	level := zerolog.DebugLevel
 	if !recordsOnly {
 		level = zerolog.InfoLevel

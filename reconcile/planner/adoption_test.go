@@ -269,7 +269,10 @@ func TestPrimaryStaysStoppedWhileAnotherNodeMayBeThePrimary(t *testing.T) {
 		}
 	}
 	c.propose(state.Command{BeginStep: &state.BeginStep{Change: state.StateChange{
-		Revision: c.rec.Revision, GrantPrimary: &state.GrantPrimary{Node: "b", Term: c.rec.Term + 1},
+		Revision: c.rec.Revision, GrantPrimary: &state.GrantPrimary{
+			Node: "b", Term: c.rec.Term + 1,
+			Grounds: state.ExistingPrimary, Evidence: state.DataEvidenceOf(c.rec, c.obs, "b"),
+		},
 	}}})
 	if other, _ := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "b" {
 		t.Errorf("a may start as soon as b is adopted as the primary")

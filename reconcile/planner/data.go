@@ -93,7 +93,7 @@ func (d *dataPlanner) planInit() {
 		a.Data.Source = state.RestoreFrom(source)
 		a.PermitStart(view.Report)
 		step.change = &state.StateChange{
-			GrantPrimary: &state.GrantPrimary{Node: name, Term: d.rec.Term + 1},
+			GrantPrimary: &state.GrantPrimary{Node: name, Term: d.rec.Term + 1, Grounds: state.NoData},
 			Assignments:  []state.Assignment{a},
 		}
 	}

@@ -27,6 +27,8 @@ func formatRejections(rec *state.Record, desired *spec.Cluster, obs state.Observ
 		next := "try again in a few seconds"
 		if len(nodes) > 0 {
 			next = "first upgrade the ramd of " + strings.Join(nodes, ", ")
+		} else if rec.Pause != nil {
+			next = "the pause holds the cluster version, so run ramctrl resume first"
 		}
 		rejected = append(rejected, Blocker{
 			Code: state.CodeUnsupportedChange, Rejected: true,

@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -23,8 +24,8 @@ type syncPlanner struct {
 // set when it streams, and leaves when it is lost and enough others remain.
 //
 // During a change both the old and the new set apply, as in Raft's joint consensus (section 6 of
-// https://raft.github.io/raft.pdf): a failover needs standbys of each. Only the new set applies once syncSetEffective is
-// true.
+// https://raft.github.io/raft.pdf): a failover needs standbys of each. Only the new set applies once
+// promotion.Activation proves it.
 func (d *syncPlanner) planSync() {
 	full := d.fullSyncSet()
 	sets := d.rec.Sync
@@ -49,10 +50,10 @@ func (d *syncPlanner) planSync() {
 		laggard = ""
 	}
 	primaryWorks := d.primaryTakesWrites() && current.Role() == state.RolePrimary
+	activation := d.activationOf(current, newest)
 	switch {
-	case !sets.Settled() && d.syncSetEffective(current, newest):
-		// This retires the earlier sets. state.Transition does not repeat the proof, so S2 depends on this condition.
-		s.change = &state.StateChange{Sync: &newest, SyncActivated: true}
+	case !sets.Settled() && activation.Proves(promotion.SyncSet(newest)):
+		s.change = &state.StateChange{ActivateSync: &state.ActivateSync{Set: newest, Evidence: activation}}
 	case ready && laggard != "":
 		s.WaitingFor = state.StandbyToCatchUp(laggard)
 	case ready && !state.EqualSyncSets(newest, next) && primaryWorks:
@@ -247,28 +248,27 @@ func (d *syncPlanner) standbyStepIDs() []string {
 	return ids
 }
 
-// syncSetEffective reports whether earlier sync sets no longer count. There are two conditions. First, a new session on
-// the primary has shown this set in synchronous_standby_names. Second, enough members of the set have flushed all WAL
-// up to that moment (SyncEffectiveLSN). Later WAL is acknowledged only by this set: if a walsender sends WAL after the
-// reload, it reads its new configuration before it processes the reply.
-func (d *syncPlanner) syncSetEffective(current state.Assignment, set state.SyncSet) bool {
+// activationOf returns the evidence that a sync set is in effect on the primary, whose assignment is current. It returns
+// the zero Activation until a new session has shown the set in synchronous_standby_names.
+func (d *syncPlanner) activationOf(current state.Assignment, set state.SyncSet) promotion.Activation {
 	view := d.obs.Nodes[d.primary.Name]
 	report := view.Report
 	names := pgconf.SyncNames(set)
-	observed := view.HasApplied(current) && !report.Server.Recovery && report.SyncEffectiveLSN != 0
+	observed := view.HasApplied(current) && !report.Server.Recovery
 	assigned := current.Settings[pgconf.SyncNamesSetting] == names
 	loaded := report.Server.Settings[pgconf.SyncNamesSetting] == names
-	flushed := 0
+	if !observed || !assigned || !loaded {
+		return promotion.Activation{}
+	}
+	activation := promotion.Activation{Term: d.rec.Term, Since: report.SyncEffectiveLSN, Flushed: map[string]pg.LSN{}}
 	for _, member := range set.Members {
-		hasFlushed := func(s pg.WALSender) bool {
-			streams := s.Application == pg.ApplicationName(member) && s.State == "streaming"
-			return streams && s.FlushLSN >= report.SyncEffectiveLSN
-		}
-		if slices.ContainsFunc(report.Server.Senders, hasFlushed) {
-			flushed++
+		for _, sender := range report.Server.Senders {
+			if sender.Application == pg.ApplicationName(member) && sender.State == "streaming" {
+				activation.Flushed[member] = max(activation.Flushed[member], sender.FlushLSN)
+			}
 		}
 	}
-	return observed && assigned && loaded && flushed >= set.K
+	return activation
 }
 
 func describeSyncSet(s state.SyncSet) string {

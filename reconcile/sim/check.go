@@ -78,7 +78,7 @@ func (w *World) checkCommand(before, after *state.Record, cmd state.Command) {
 	if cmd.BeginStep != nil {
 		w.checkStep(before, after, *cmd.BeginStep)
 	}
-	if cmd.BeginStep != nil && cmd.BeginStep.Change.SyncActivated {
+	if cmd.BeginStep != nil && cmd.BeginStep.Change.ActivateSync != nil {
 		w.logf("only sync set %+v is active", after.Sync.Current)
 		w.acks.lastSet = pg.SyncNames{}
 		w.updateGuarantees(after)

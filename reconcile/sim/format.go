@@ -94,6 +94,9 @@ func (w *World) checkFormat(before, after *state.Record, cmd state.Command) {
 		w.violation("format: it changes from %d to %d: %s", before.Format, after.Format, encode(cmd))
 		return
 	}
+	if before.Pause != nil {
+		w.violation("format: it rises to %d while the cluster is paused", after.Format)
+	}
 	recent := w.rise.decided[cmd.RaiseFormat] - w.unreachableAfter*102/100 // the margin covers the rate of the clock
 	for _, name := range slices.Sorted(maps.Keys(after.Members)) {
 		at, reported := w.rise.reported[after.Members[name].Incarnation]

@@ -118,10 +118,10 @@ func (w *World) checkStep(before, after *state.Record, step state.BeginStep) {
 	if before.Pause != nil {
 		w.violation("step %s began while the cluster was paused", step.Step)
 	}
-	if change.Sync != nil && !change.SyncActivated && len(change.Sync.Members) < change.Sync.K {
+	if change.Sync != nil && len(change.Sync.Members) < change.Sync.K {
 		w.violation("sync set %+v has too few members", *change.Sync)
 	}
-	if change.SyncActivated {
+	if change.ActivateSync != nil {
 		w.checkSyncEffective(after)
 	}
 	if change.RemoveMember != "" {
@@ -142,7 +142,7 @@ func (w *World) checkStep(before, after *state.Record, step state.BeginStep) {
 
 // checkNewSyncMembers checks that every node that a step adds to the sync set streams on the primary's timeline.
 func (w *World) checkNewSyncMembers(rec *state.Record, change state.StateChange, report func(node string) state.Report) {
-	if change.Sync == nil || change.SyncActivated {
+	if change.Sync == nil {
 		return
 	}
 	for _, name := range change.Sync.Members {

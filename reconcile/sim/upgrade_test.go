@@ -96,7 +96,7 @@ func wantVersion(t *testing.T, w *sim.World, version int) {
 }
 
 func rollBack(rec *state.Record, obs state.Observed) (state.StateChange, error) {
-	change, _, err := majorupgrade.Rollback(rec, obs, "ann")
+	change, _, err := majorupgrade.Rollback(rec, obs, "ann", false)
 	return change, err
 }
 
@@ -324,6 +324,35 @@ func TestRollbackSurvivesTheLossOfAnyHost(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A ramd that stops cleanly leaves its server running without a lease, and the standby still confirms its commits.
+func TestRollbackNeedsProofThatThePrimaryCannotCommit(t *testing.T) {
+	const nodes = "a b c v(witness) w(witness)"
+	w := runningCluster(t, 1, nodes)
+	accept(t, w, withVersion(t, nodes, 18, time.Hour))
+	runUntil(t, w, "the trial", inPhase(w, "trial"))
+	acknowledgesWrites(t, w)
+	w.InjectFault(sim.RamdShutsDown, "b")
+	w.InjectFault(sim.RamdShutsDown, "a")
+	runUntil(t, w, "the request", func() bool { return w.Operate(rollBack) == nil })
+	runUntil(t, w, "a decision", func() bool { return !inPhase(w, "stop-writes")() })
+	acknowledgesWrites(t, w)
+	if !w.Record.Upgraded() {
+		t.Fatalf("the fallback was promoted while node a commits\n%s", w.Transcript(60))
+	}
+
+	w.InjectFault(sim.HostDies, "a")
+	err := w.Operate(func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+		change, _, err := majorupgrade.Rollback(rec, obs, "ann", true)
+		return change, err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	runUntil(t, w, "the promotion", func() bool { return w.Record.Primary == "c" })
+	upgradeEnded(t, w)
+	wantVersion(t, w, 15)
 }
 
 // This guards against bugs seen in other tools: running pg_upgrade on a standby or on a cluster that was down, and

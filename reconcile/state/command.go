@@ -6,6 +6,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -115,10 +116,10 @@ type StateChange struct {
 	// was restored, if any.
 	SystemID         pg.SystemID `json:"system_id,omitempty"`
 	SourceRepository string      `json:"source_repository,omitempty"`
-	// Sync is the next sync set. SyncActivated records that the next sync set has been observed to be active; Sync must
-	// then be that set.
-	Sync          *SyncSet `json:"sync,omitempty"`
-	SyncActivated bool     `json:"sync_activated,omitempty"`
+	// Sync is the next sync set.
+	Sync *SyncSet `json:"sync,omitempty"`
+	// ActivateSync makes the newest sync set the only one that applies.
+	ActivateSync *ActivateSync `json:"activate_sync,omitempty"`
 	// Voter and Nonvoter change a member's voting status in Raft. RemoveMember removes a member from Raft and from the
 	// cluster state.
 	Voter        string `json:"voter,omitempty"`
@@ -173,10 +174,20 @@ type MoveMember struct {
 	To   RamdAddress `json:"to"`
 }
 
-// GrantPrimary makes Node the primary of Term.
+// GrantPrimary makes Node the primary of Term, in a cluster that has no data yet.
 type GrantPrimary struct {
 	Node string `json:"node"`
 	Term uint64 `json:"term"`
+	// Grounds are NoData or ExistingPrimary, and Evidence concerns Node.
+	Grounds  promotion.Grounds `json:"grounds"`
+	Evidence DataEvidence      `json:"evidence,omitzero"`
+}
+
+// ActivateSync retires all sync sets but Set, which must be the newest. It is rejected unless Evidence proves that no
+// acknowledged write depends on another.
+type ActivateSync struct {
+	Set      SyncSet              `json:"set"`
+	Evidence promotion.Activation `json:"evidence"`
 }
 
 // Progress records changes in the state of steps, and other events. If Run is zero, no run is changed.

@@ -104,7 +104,7 @@ type OldPrimary struct {
 }
 
 // Restartable reports whether its server can be started again, on its own timeline or on a new one.
-func (p OldPrimary) Restartable() bool { return p.Dead && p.DataIntact && p.WAL.State != WALBehind }
+func (p OldPrimary) Restartable() bool { return p.Dead && p.DataIntact && p.WAL.State.mayContinue() }
 
 // EndsWithin reports whether n has the last record of a clean shutdown. The last processes of the old server may still
 // be running, but they write no WAL.
@@ -120,7 +120,7 @@ type WALCheck struct {
 	End Position `json:"end,omitzero"`
 	// Missing is set in WALBranching if it could lack an acknowledged write, and names the nodes that would show that.
 	Missing []string `json:"missing,omitempty"`
-	// Reason explains any state but WALComplete.
+	// Reason explains any state but WALUnchecked and WALComplete.
 	Reason string `json:"reason,omitempty"`
 }
 
@@ -128,8 +128,10 @@ type WALCheck struct {
 type WALState string
 
 const (
+	// WALUnchecked means that its WAL has not been compared, as while it runs or is unreachable. It permits nothing.
+	WALUnchecked WALState = ""
 	// WALComplete permits the primary to continue its timeline.
-	WALComplete WALState = ""
+	WALComplete WALState = "complete"
 	// WALPending means that a position which the check needs will be reported shortly.
 	WALPending WALState = "pending"
 	// WALAcknowledged means that its host has restarted and it has every acknowledged write, but that some node is not
@@ -142,6 +144,9 @@ const (
 	// WALBranching means that it is being started as a standby, in order to begin a new timeline.
 	WALBranching WALState = "branching"
 )
+
+// mayContinue reports whether the WAL was checked, and no loss was found.
+func (s WALState) mayContinue() bool { return s != WALUnchecked && s != WALBehind }
 
 // Candidate is a node that may become the primary, or whose promise may count toward a quorum.
 type Candidate struct {

@@ -49,8 +49,12 @@ func LackingFormat(rec *Record, obs Observed, format int) []string {
 	})
 }
 
-// SupportedFormat returns the format to which the cluster can rise, or zero if it must keep its format.
+// SupportedFormat returns the format to which the cluster can rise, or zero if it must keep its format. A paused cluster
+// keeps it, so that an operator can try a new ramd on every node and still return to the previous one.
 func SupportedFormat(rec *Record, obs Observed) int {
+	if !rec.Admits(ToChange) {
+		return 0
+	}
 	for format := RecordFormat; format > rec.Format; format-- {
 		if len(LackingFormat(rec, obs, format)) == 0 {
 			return format
@@ -150,6 +154,16 @@ func (d *downgrade) applyToStruct(v reflect.Value, path string) (changed reflect
 		changed.Field(i).Set(value)
 	}
 	return changed
+}
+
+// dropNewerDiagnostics removes the fields that the cluster's format lacks from the parts of the state that only describe
+// what has happened. checkFields would otherwise reject the command, which may be a failover, and the lost host would
+// keep the format from rising.
+func (r *Record) dropNewerDiagnostics() {
+	r.Decisions, _ = InFormat(r.Decisions, r.Format)
+	r.Events, _ = InFormat(r.Events, r.Format)
+	r.Alerts, _ = InFormat(r.Alerts, r.Format)
+	r.Run, _ = InFormat(r.Run, r.Format)
 }
 
 // checkFields returns an error if the cluster state has a field that would stop a member with an older ramd.

@@ -63,6 +63,19 @@ func TestFormatRisesWhenEveryMemberSupportsIt(t *testing.T) {
 	}
 }
 
+func TestAPauseHoldsTheFormat(t *testing.T) {
+	rec := &Record{Format: RecordFormat - 1, Members: map[string]Member{"a": {Incarnation: "1"}}, Pause: &Pause{By: "ann"}}
+	obs := Observed{Nodes: map[string]NodeView{"a": {Reachable: true, Report: Report{Incarnation: "1", RecordFormat: RecordFormat}}}}
+	if got := SupportedFormat(rec, obs); got != 0 {
+		t.Errorf("the format rises to %d", got)
+	}
+	// The leader may have decided just before the pause.
+	raise := Command{RaiseFormat: &RaiseFormat{Format: RecordFormat, Members: rec.Members}}
+	if _, err := Transition(rec, raise); !errors.Is(err, ErrStale) {
+		t.Errorf("got %v, want ErrStale", err)
+	}
+}
+
 func TestEntriesHaveTheCommittedFormat(t *testing.T) {
 	rec := &Record{Format: RecordFormat - 1, Members: map[string]Member{"a": {Incarnation: "1"}}}
 	formatOf := func(cmd Command) (int, error) {

@@ -126,7 +126,7 @@ func (in FailoverInput) oldPrimaryWAL() promotion.Completeness {
 		return promotion.Unproven // it may only appear not to have been promoted
 	case isStandby:
 		return promotion.Complete // it was never promoted, so it has written nothing
-	case !in.OldPrimary.DataIntact, wal.State == WALBehind:
+	case !in.OldPrimary.DataIntact, !wal.State.mayContinue():
 		return promotion.Lost
 	case wal.State == WALComplete:
 		return promotion.Complete

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -80,6 +81,11 @@ type ResetCluster struct {
 	// Term is the term in which the command was computed.
 	Term    uint64 `json:"term"`
 	Primary string `json:"primary"`
+	// Grounds are those of a restore or a major upgrade, such as StagedCopy. Evidence concerns Primary. Fence is needed
+	// only for FallbackData.
+	Grounds  promotion.Grounds `json:"grounds"`
+	Evidence DataEvidence      `json:"evidence,omitzero"`
+	Fence    *FenceEvidence    `json:"fence,omitempty"`
 	// MinGeneration replaces Record.MinGeneration.
 	MinGeneration uint64 `json:"min_generation,omitempty"`
 	// Timeline is the timeline that the primary begins; zero if it continues its own.

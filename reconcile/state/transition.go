@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -110,6 +111,7 @@ func (r *Record) derive(before *Record, at time.Time) error {
 			r.setCatalog(repository, c)
 		}
 	}
+	r.dropNewerDiagnostics()
 	return r.checkFields()
 }
 
@@ -212,6 +214,10 @@ func (r *Record) raiseFormat(at time.Time, cmd RaiseFormat) error {
 	if cmd.Format <= r.Format || !maps.Equal(cmd.Members, r.Members) {
 		return fmt.Errorf("%w: the cluster has version %d, or other members", ErrStale, r.Format)
 	}
+	// The rise cannot be undone, so a pause holds it like any other change.
+	if err := r.Admit(ToChange); err != nil {
+		return err
+	}
 	r.addEvent(at, Event{
 		Kind: EventMember, Severity: Info, Message: fmt.Sprintf("the cluster version has risen from %d to %d", r.Format, cmd.Format),
 		Reason: "every node supports it; no node can return to a ramd that does not",
@@ -241,10 +247,11 @@ func (r *Record) beginStep(at time.Time, cmd BeginStep) error {
 
 // applyOperationChange applies the parts of a change that only operations make.
 func (r *Record) applyOperationChange(at time.Time, by string, change StateChange) error {
-	// Any other new term must pass promotion.Verify.
-	switchesSystem := change.Upgrade != nil && change.Upgrade.Switch != 0
-	if change.Reset != nil && !switchesSystem && r.ActiveOperation(RestoreOperation) == nil {
-		return fmt.Errorf("%w: only a restore or a major upgrade names a primary without a failover", ErrStale)
+	// The grounds are checked against the state in which the change was planned, before the operation leaves its phase.
+	if reset := change.Reset; reset != nil {
+		if err := admitOnGrounds(reset.Primary, reset.Grounds, r.resetRequirements(change)); err != nil {
+			return err
+		}
 	}
 	// If the operation enters a phase that forbids failovers, begin its failover first, while that is still permitted.
 	if u := change.Operation; change.BeginFailover != nil && u != nil && u.Phase.Locks.Excludes(ToFailOver) {
@@ -289,7 +296,7 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 	if err := r.applyOperationChange(at, by, change); err != nil {
 		return err
 	}
-	if err := r.grantPrimary(at, change.GrantPrimary); err != nil {
+	if err := r.grantPrimary(at, change); err != nil {
 		return err
 	}
 	if change.SystemID != 0 && r.SystemID != 0 && r.SystemID != change.SystemID {
@@ -329,18 +336,19 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 	return nil
 }
 
-func (r *Record) grantPrimary(at time.Time, g *GrantPrimary) error {
+func (r *Record) grantPrimary(at time.Time, change StateChange) error {
+	g := change.GrantPrimary
 	if g == nil {
 		return nil
 	}
 	if r.Failover != nil {
 		return fmt.Errorf("%w: a failover is in progress in term %d, and chooses the primary", ErrStale, r.Term)
 	}
-	if r.SystemID != 0 && g.Node != r.Primary {
-		return fmt.Errorf("%w: the cluster has data, so only a failover makes node %s the primary", ErrStale, g.Node)
-	}
 	if g.Term != r.Term+1 {
 		return fmt.Errorf("%w: term %d does not follow term %d", ErrStale, g.Term, r.Term)
+	}
+	if err := admitOnGrounds(g.Node, g.Grounds, r.grantRequirements(change)); err != nil {
+		return err
 	}
 	r.Primary = g.Node
 	r.Term = g.Term
@@ -415,15 +423,8 @@ func (r *Record) setRequest(node string, request Request) {
 }
 
 func (r *Record) changeSync(at time.Time, change StateChange) error {
-	if change.SyncActivated {
-		namesOtherSet := change.Sync != nil && !EqualSyncSets(*change.Sync, r.Sync.Target())
-		if r.Sync.Settled() || namesOtherSet {
-			return fmt.Errorf("%w: this is not the next sync set", ErrStale)
-		}
-		// The planner has proven that only this set is effective, so no other constrains a failover any longer.
-		r.Sync = SyncState{Current: r.Sync.Target()}
-		r.addEvent(at, r.syncEvent())
-		return nil
+	if change.ActivateSync != nil {
+		return r.activateSync(at, *change.ActivateSync)
 	}
 	if change.Sync != nil {
 		// The primary may have used the set that is replaced, so a failover still needs its promises (S2).
@@ -432,6 +433,23 @@ func (r *Record) changeSync(at time.Time, change StateChange) error {
 		}
 		r.Sync.Next = change.Sync
 	}
+	return nil
+}
+
+func (r *Record) activateSync(at time.Time, cmd ActivateSync) error {
+	if r.Sync.Settled() || !EqualSyncSets(cmd.Set, r.Sync.Target()) {
+		return fmt.Errorf("%w: this is not the next sync set", ErrStale)
+	}
+	// A later primary may have the same set, but has inherited writes about which this evidence shows nothing.
+	if r.Primary == "" || cmd.Evidence.Term != r.Term {
+		return fmt.Errorf("%w: the sync set was observed in term %d, and the cluster is in term %d", ErrStale,
+			cmd.Evidence.Term, r.Term)
+	}
+	if !cmd.Evidence.Proves(promotion.SyncSet(cmd.Set)) {
+		return errors.New("acknowledged writes may depend on an earlier sync set")
+	}
+	r.Sync = SyncState{Current: r.Sync.Target()}
+	r.addEvent(at, r.syncEvent())
 	return nil
 }
 

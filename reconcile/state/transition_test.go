@@ -7,6 +7,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -39,9 +41,9 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 		{"an assignment that repeats a serial", change(state.StateChange{Revision: 1, Assignments: next(serial)}), "has changed"},
 		{"an assignment for an unknown node", change(state.StateChange{Revision: 1, Assignments: []state.Assignment{{Node: "z", Serial: 1}}}), "not a member"},
 		{"a term that is not the next one", change(state.StateChange{Revision: 1, GrantPrimary: &state.GrantPrimary{Node: "b", Term: 9}}), "has changed"},
-		{"a new primary without a failover", change(state.StateChange{Revision: 1, Reset: &state.ResetCluster{Term: rec.Term, Primary: "b"}}), "only a restore"},
+		{"a new primary without a failover", change(state.StateChange{Revision: 1, Reset: &state.ResetCluster{Term: rec.Term, Primary: "b"}}), "no grounds"},
 		{"another system identifier", change(state.StateChange{Revision: 1, SystemID: 9}), "system identifier"},
-		{"activating a sync set that was never the next one", change(state.StateChange{Revision: 1, SyncActivated: true}), "has changed"},
+		{"activating a sync set that was never the next one", change(state.StateChange{Revision: 1, ActivateSync: &state.ActivateSync{Set: rec.Sync.Current}}), "has changed"},
 		{"restarting an unknown node", state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"z"}}}, "not a member"},
 		{"restarting a witness", state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"w"}}}, "holds no data"},
 		{"a clone of the primary", state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReinit, Nodes: []string{"a"}}}, "is the primary"},
@@ -58,7 +60,7 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		reconciletest.WantRejected(t, pending, change(state.StateChange{Revision: 1, SyncActivated: true, Sync: &state.SyncSet{K: 1}}), "not the next")
+		reconciletest.WantRejected(t, pending, change(state.StateChange{Revision: 1, ActivateSync: &state.ActivateSync{Set: state.SyncSet{K: 1}}}), "not the next")
 	})
 	t.Run("a step while paused", func(t *testing.T) {
 		paused, err := state.Transition(rec, state.Command{Pause: &state.SetPause{Paused: true}})
@@ -164,7 +166,15 @@ func TestASupersededSyncSetStillApplies(t *testing.T) {
 	if diff := cmp.Diff([]state.SyncSet{{}, first, second}, rec.Sync.All()); diff != "" {
 		t.Errorf("sync sets that apply (-want +got):\n%s", diff)
 	}
-	rec, err := state.Transition(rec, change(state.StateChange{Revision: 1, Sync: &second, SyncActivated: true}))
+	activate := func(term uint64, since pg.LSN, flushed map[string]pg.LSN) state.Command {
+		evidence := promotion.Activation{Term: term, Since: since, Flushed: flushed}
+		return change(state.StateChange{Revision: 1, ActivateSync: &state.ActivateSync{Set: second, Evidence: evidence}})
+	}
+	const unproven = "may depend on an earlier sync set"
+	reconciletest.WantRejected(t, rec, activate(rec.Term, 0, map[string]pg.LSN{"b": 100}), unproven)
+	reconciletest.WantRejected(t, rec, activate(rec.Term, 100, map[string]pg.LSN{"b": 99, "c": 100}), unproven)
+	reconciletest.WantRejected(t, rec, activate(rec.Term-1, 100, map[string]pg.LSN{"b": 100}), "observed in term")
+	rec, err := state.Transition(rec, activate(rec.Term, 100, map[string]pg.LSN{"b": 100}))
 	if err != nil {
 		t.Fatal(err)
 	}

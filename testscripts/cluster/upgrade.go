@@ -39,14 +39,16 @@ func BuildEdited(t testing.TB, version string, edits ...Edit) string {
 	return buildVersion(t, root, version, "-overlay", filepath.Join(scratch, "overlay.json"))
 }
 
-// nextFormat turns the working tree into a later version of ram, which has a higher format and new fields in the spec and
-// in its reports.
+// nextFormat turns the working tree into a later version of ram, which has a higher format and new fields in the spec, in
+// its reports, and in the input of a failover.
 var nextFormat = []Edit{
 	{File: "reconcile/state/format.go", Old: fmt.Sprint("RecordFormat = ", state.RecordFormat), New: fmt.Sprint("RecordFormat = ", state.RecordFormat+1)},
 	{File: "spec/cluster.go", Old: "type Cluster struct {", New: "type Cluster struct {\n" + newField("Team", "team")},
 	{File: "spec/hclspec/language.go", Old: `attr("release_to", &c.ReleaseTo),`, New: `attr("release_to", &c.ReleaseTo), attr("team", &c.Team),`},
 	{File: "reconcile/state/observed.go", Old: "type Report struct {", New: "type Report struct {\n" + newField("Rack", "rack")},
 	{File: "reconcile/agent/report.go", Old: "r.Node, r.Incarnation,", New: `r.Rack = "r1"; r.Node, r.Incarnation,`},
+	{File: "reconcile/state/decision.go", Old: "type Candidate struct {", New: "type Candidate struct {\n" + newField("Remark", "remark")},
+	{File: "reconcile/failover/input.go", Old: "c := state.Candidate{", New: `c := state.Candidate{Remark: "only for display",`},
 }
 
 func newField(name, key string) string {

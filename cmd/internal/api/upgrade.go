@@ -35,7 +35,9 @@ type UpgradeRequest struct {
 	// Operation is the ID of the upgrade that the operator reviewed. If it is set, the request fails if another upgrade
 	// is current.
 	Operation uint64 `json:"operation,omitempty"`
-	By        string `json:"by,omitempty"`
+	// OldPrimaryStopped confirms, for a rollback, that PostgreSQL is stopped on the primary.
+	OldPrimaryStopped bool   `json:"old_primary_stopped,omitempty"`
+	By                string `json:"by,omitempty"`
 }
 
 // UpgradeResponse identifies the operation that a request concerns.

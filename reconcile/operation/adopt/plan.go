@@ -218,8 +218,11 @@ func (p *planner) planPrimary(existing state.Adoption, before []string) {
 			target.PermitStart(view.Report)
 		}
 		step.Change = &state.StateChange{
-			GrantPrimary: &state.GrantPrimary{Node: name, Term: p.Record.Term + 1},
-			Assignments:  []state.Assignment{target},
+			GrantPrimary: &state.GrantPrimary{
+				Node: name, Term: p.Record.Term + 1,
+				Grounds: state.ExistingPrimary, Evidence: state.DataEvidenceOf(p.Record, p.Observed, name),
+			},
+			Assignments: []state.Assignment{target},
 		}
 	}
 	p.Add(step)

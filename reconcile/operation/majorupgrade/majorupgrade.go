@@ -81,6 +81,8 @@ type Params struct {
 	Resumed time.Time `json:"resumed,omitzero"`
 	// RollbackBy is the operator who has requested a rollback.
 	RollbackBy string `json:"rollback_by,omitempty"`
+	// PrimaryStopped is set if that operator has confirmed that PostgreSQL is stopped on the primary.
+	PrimaryStopped bool `json:"primary_stopped,omitempty"`
 	// Outcome is the outcome of an upgrade that is being rolled back.
 	Outcome state.Outcome `json:"outcome,omitempty"`
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -183,7 +184,7 @@ func (p *planner) switchSystem() *state.StateChange {
 	p.params.Start = p.Observed.Nodes[rec.Primary].Report.Data.Checkpoint
 	change := p.enter(startPrimary)
 	change.Upgrade.Switch = upgrade.To.ID
-	change.Reset = p.reset(rec.Primary, state.SyncState{Current: set})
+	change.Reset = p.reset(rec.Primary, state.ConvertedData, state.SyncState{Current: set})
 	primary := p.primaryOn(upgrade.To, rec.Primary, rec.Term+1, set)
 	p.carrySlots(primary.Upgrade())
 	assign(change, primary)
@@ -197,8 +198,12 @@ func (p *planner) carrySlots(task *state.UpgradeTask) {
 	}
 }
 
-func (p *planner) reset(primary string, sync state.SyncState) *state.ResetCluster {
-	return &state.ResetCluster{Term: p.Record.Term, Primary: primary, MinGeneration: p.Record.MinGeneration, Sync: sync}
+// reset returns the command that begins the term of a primary on another system.
+func (p *planner) reset(primary string, grounds promotion.Grounds, sync state.SyncState) *state.ResetCluster {
+	return &state.ResetCluster{
+		Term: p.Record.Term, Primary: primary, MinGeneration: p.Record.MinGeneration, Sync: sync,
+		Grounds: grounds, Evidence: state.DataEvidenceOf(p.Record, p.Observed, primary),
+	}
 }
 
 // planStart plans the first start of the new primary. The standbys start after the primary, so that they can still

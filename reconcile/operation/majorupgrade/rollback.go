@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -35,7 +36,7 @@ func (p *planner) abort(outcome state.Outcome, reason string) {
 	if rec.Upgraded() {
 		// The switch has replaced the system and the sync sets, so a further term restores both.
 		change.Upgrade.Switch = upgrade.From.ID
-		change.Reset = p.reset(rec.Primary, p.params.Sync)
+		change.Reset = p.reset(rec.Primary, state.UnusedSystem, p.params.Sync)
 		term++
 	}
 	change.Operation.Message = fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back, and no write was lost: %s",
@@ -72,7 +73,12 @@ type RollbackPlan struct {
 //
 // The change begins a failover to fence the primary, but prevents that failover from completing. If the fallback is
 // lost before it is promoted, the failover completes on the new version instead, and nothing is discarded.
-func Rollback(rec *state.Record, obs state.Observed, by string) (state.StateChange, RollbackPlan, error) {
+//
+// primaryStopped is the operator's confirmation that the primary's server is stopped. It is needed only if neither the
+// primary's ramd nor enough of its standbys are reachable.
+func Rollback(
+	rec *state.Record, obs state.Observed, by string, primaryStopped bool,
+) (state.StateChange, RollbackPlan, error) {
 	p, err := inTrial(rec, obs)
 	if err != nil {
 		return state.StateChange{}, RollbackPlan{}, err
@@ -91,6 +97,7 @@ func Rollback(rec *state.Record, obs state.Observed, by string) (state.StateChan
 		}
 	}
 	p.params.RollbackBy = by
+	p.params.PrimaryStopped = primaryStopped
 	change := p.enter(stopWrites)
 	if rec.Failover == nil {
 		begin := failover.BeginRequested(rec, state.KindFailover, "", failover.Consent{})
@@ -113,13 +120,17 @@ func (p *planner) planStopWrites() {
 	_, inSpec := p.Spec.Node(upgrade.Fallback)
 	fallbackLost := !p.hasAllOldWAL(upgrade.Fallback) && p.inPhaseFor() > 2*p.Spec.Failover.Lease.Std()
 	switch {
-	case p.Record.Failover == nil, !inSpec, fallbackLost:
-		reason := fmt.Sprintf("node %s is not available", upgrade.Fallback)
-		if p.Record.Failover == nil {
-			reason = "a failover has completed meanwhile: run ramctrl upgrade rollback again"
-		}
-		p.Change = p.enter(trial)
-		p.Change.Operation.Event = event(state.Warning, "the rollback was abandoned, and nothing was discarded", reason)
+	case p.Record.Failover == nil:
+		p.abandonRollback("a failover has completed meanwhile: run ramctrl upgrade rollback again")
+		return
+	case !inSpec, fallbackLost:
+		p.abandonRollback(fmt.Sprintf("node %s is not available", upgrade.Fallback))
+		return
+	case p.primaryLost() && p.fence().Objection(p.Record).Is(promotion.RunsWithoutLease):
+		// No timeout ends this state, and the phase excludes the commands that would.
+		p.abandonRollback(fmt.Sprintf("PostgreSQL on node %s may still accept writes, because neither its ramd nor "+
+			"those of its standbys respond: start one of them and repeat the command, or stop that server and run "+
+			"ramctrl upgrade rollback --old-primary-stopped", p.Record.Failover.OldPrimary))
 		return
 	case !p.hasAllOldWAL(upgrade.Fallback):
 		step.WaitingFor = fmt.Sprintf("PostgreSQL on node %s to run", upgrade.Fallback)
@@ -131,15 +142,32 @@ func (p *planner) planStopWrites() {
 	p.Add(step)
 }
 
-// fenced reports whether the primary of the new system can no longer acknowledge writes. Either the primary has
-// stopped, or all of these hold: it is lost, its lease has expired, and its standbys have disconnected.
-func (p *planner) fenced() bool {
-	in := failover.GatherInput(p.Record, p.Observed)
-	if in.OldPrimary.Dead {
-		return true
-	}
+// abandonRollback returns to the trial, in which the failover that the rollback has begun may complete.
+func (p *planner) abandonRollback(reason string) {
+	p.Change = p.enter(trial)
+	p.Change.Operation.Event = event(state.Warning, "the rollback was abandoned, and nothing was discarded", reason)
+}
+
+// fence returns the evidence on whether the primary of the new system can still acknowledge writes.
+func (p *planner) fence() state.FenceEvidence {
+	return state.FenceEvidence{Input: failover.GatherInput(p.Record, p.Observed), ConfirmedStopped: p.params.PrimaryStopped}
+}
+
+// primaryLost reports whether the primary of the new system has been unreachable for longer than its lease, and the
+// standbys that are reachable have disconnected from it.
+func (p *planner) primaryLost() bool {
+	in := p.fence().Input
 	connected := slices.ContainsFunc(in.Nodes, func(n state.Candidate) bool { return n.Reachable && !n.Promised })
-	return p.lost(in.OldPrimary.Node) && !connected && p.Observed.Primary.FailoverFor > 2*p.Record.LongestLease()
+	leaseOver := p.Observed.Primary.FailoverFor > 2*p.Record.LongestLease()
+	return p.lost(in.OldPrimary.Node) && leaseOver && !connected
+}
+
+// fenced reports whether the primary of the new system can no longer acknowledge writes (S1). Even if the promises of its
+// standbys show that, it is given the time to stop, because clients could still read the writes that are discarded.
+func (p *planner) fenced() bool {
+	fence := p.fence()
+	stoppedOrLost := fence.Input.OldPrimary.Dead || p.primaryLost()
+	return stoppedOrLost && fence.Objection(p.Record) == nil
 }
 
 // promoteFallback returns the change that switches the cluster back to the old system. As after a restore, the sync
@@ -155,7 +183,8 @@ func (p *planner) promoteFallback() *state.StateChange {
 	set, _ := failover.SyncSetAmong(p.Topology().Under(node), node, func(string) bool { return false })
 	set = failover.BlockingIfEmpty(set, node)
 	change.Upgrade.Switch = upgrade.From.ID
-	change.Reset = p.reset(node, state.SyncState{Current: set})
+	change.Reset = p.reset(node, state.FallbackData, state.SyncState{Current: set})
+	change.Reset.Fence = new(p.fence())
 	change.Reset.Timeline = upgrade.Timeline + 1
 	change.Reset.DiscardSlots = fmt.Sprintf("the rollback of the upgrade has returned to %s", upgrade.Checkpoint)
 	update := change.Operation

@@ -34,6 +34,7 @@ func (p *planner) planCommit() {
 	set := failover.BlockingIfEmpty(state.SyncSet{K: failover.AllSyncCandidates(rec.Topology(), params.Node).K}, params.Node)
 	reset := &state.ResetCluster{
 		Term: rec.Term, Primary: params.Node, MinGeneration: rec.MinGeneration + 1, Sync: state.SyncState{Current: set},
+		Grounds: state.StagedCopy, Evidence: state.DataEvidenceOf(rec, p.Observed, params.Node),
 	}
 	reset.DiscardSlots = fmt.Sprintf("the cluster was restored to %s", p.report(params.Node).History.Begin())
 	for name, a := range rec.Assignments {
@@ -171,6 +172,7 @@ func (p *planner) start() *state.StateChange {
 	}
 	reset := &state.ResetCluster{
 		Term: rec.Term, Primary: node, MinGeneration: rec.MinGeneration, Sync: state.SyncState{Current: set},
+		Grounds: state.RestoredData, Evidence: state.DataEvidenceOf(rec, p.Observed, node),
 	}
 	u := p.Enter(startPrimary)
 	if len(set.Members) < set.K {

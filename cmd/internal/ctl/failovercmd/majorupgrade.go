@@ -159,7 +159,13 @@ Afterwards, set postgres.version in the spec back to the old version.`,
 	}
 	// A successful rollback ends the upgrade operation with the outcome canceled.
 	until := follow.Operation{Want: state.OutcomeCanceled, Verdict: follow.Done}
-	return a.upgradeAction(cmd, (*api.Client).RollBackUpgrade, confirm, until)
+	stopped := cmd.Flags().Bool("old-primary-stopped", false,
+		"confirm that PostgreSQL is stopped on the primary, whose ramd is unreachable")
+	send := func(client *api.Client, ctx context.Context, r api.UpgradeRequest) (api.UpgradeResponse, error) {
+		r.OldPrimaryStopped = *stopped
+		return client.RollBackUpgrade(ctx, r)
+	}
+	return a.upgradeAction(cmd, send, confirm, until)
 }
 
 func describeRollback(p majorupgrade.RollbackPlan) string {
@@ -170,6 +176,6 @@ func describeRollback(p majorupgrade.RollbackPlan) string {
               write pause that began at %[4]s (%[5]s of WAL so far)
 
 The upgraded data directories on %[6]s are kept under another name; ramctrl status lists them.
-These nodes are cloned from node %[1]s, and commits wait for no standby until one is ready.`,
+These nodes are cloned from node %[1]s, and in quorum mode commits wait until one is ready.`,
 		p.Node, p.To, p.From, p.Since.UTC().Format(time.RFC3339), p.WAL.Human(), strings.Join(p.Cloned, ", "))
 }

@@ -118,7 +118,7 @@ func (s *UpgradeService) RetryUpgrade(ctx context.Context, r api.UpgradeRequest)
 func (s *UpgradeService) RollBackUpgrade(ctx context.Context, r api.UpgradeRequest) (api.UpgradeResponse, error) {
 	var plan majorupgrade.RollbackPlan
 	out, err := s.changeUpgrade(ctx, r, func(rec *state.Record) (change state.StateChange, err error) {
-		change, plan, err = majorupgrade.Rollback(rec, s.leader.Observed(), requestedBy(ctx, r.By))
+		change, plan, err = majorupgrade.Rollback(rec, s.leader.Observed(), requestedBy(ctx, r.By), r.OldPrimaryStopped)
 		return change, err
 	})
 	out.Rollback = &plan
