@@ -132,9 +132,7 @@ func watchShutdown(cfg Config, postmaster int) shutdownWatch {
 	w := shutdownWatch{advanced: make(chan struct{}), commitsEnded: make(chan struct{})}
 	go WatchCheckpointer(context.Background(), postmaster, func() { w.advanced <- struct{}{} })
 	go func() {
-		for !reachedShutdownCheckpoint(cfg.User, cfg.DataDir) {
-			time.Sleep(sampleInterval)
-		}
+		clock.Poll(context.Background(), sampleInterval, func() bool { return reachedShutdownCheckpoint(cfg.User, cfg.DataDir) })
 		w.commitsEnded <- struct{}{}
 	}()
 	return w

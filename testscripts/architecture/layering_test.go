@@ -24,9 +24,9 @@ const modulePath = "github.com/ramhq/ram"
 // levels lists the packages from the bottom up: a package imports only packages of levels before its own.
 // A name that ends in "/..." stands for everything below it.
 var levels = [][]string{
-	0: {"pg", "pg/base/backoff", "pg/base/flock", "pg/base/sysuser", "pg/base/secretfile", "pg/base/strictjson", "pg/backup/objstore"},
+	0: {"pg", "pg/base/backoff", "pg/base/clock", "pg/base/sysuser", "pg/base/secretfile", "pg/base/strictjson", "pg/backup/objstore"},
 	1: {
-		"spec", "reconcile/access", "reconcile/promotion", "pg/base/clock", "pg/internal/...", "pg/backup/ident",
+		"spec", "reconcile/access", "reconcile/promotion", "pg/base/flock", "pg/internal/...", "pg/backup/ident",
 		"pg/backup/internal/manifest", "pg/backup/objstore/...",
 	},
 	2: {"reconcile/state", "reconcile/pooling"},

@@ -1,8 +1,8 @@
 package api
 
 import (
+	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"io"
 	"maps"
@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -185,24 +186,38 @@ func decodeBody(r *http.Request, in any) error {
 				"the request has the content type %q: send JSON, with the header Content-Type: application/json", sent)
 		}
 	}
+	text, err := readBody(r)
+	if err != nil {
+		return err
+	}
+	if len(bytes.TrimSpace(text)) > 0 {
+		if invalid, ok := errors.AsType[*strictjson.Error](strictjson.Decode(text, in)); ok {
+			response := Errorf(http.StatusBadRequest, "request body: %s", invalid.Cause)
+			if errors.Is(invalid.Kind, strictjson.ErrNewer) {
+				return UnknownFieldError{response}
+			}
+			return response
+		}
+	}
+	clientIn(r.Context()).setAuthor(in)
+	return nil
+}
+
+// readBody returns a request body of at most MaxBody bytes.
+func readBody(r *http.Request) ([]byte, error) {
+	var text []byte
 	err := error(&http.MaxBytesError{Limit: MaxBody})
 	if r.ContentLength <= MaxBody {
-		decoder := json.NewDecoder(http.MaxBytesReader(nil, r.Body, MaxBody))
-		decoder.DisallowUnknownFields()
-		err = decoder.Decode(in)
+		text, err = io.ReadAll(http.MaxBytesReader(nil, r.Body, MaxBody))
 	}
-	if err == nil || errors.Is(err, io.EOF) {
-		clientIn(r.Context()).setAuthor(in)
-		return nil
+	if err == nil {
+		return text, nil
 	}
 	_, _ = io.CopyN(io.Discard, r.Body, maxDiscarded)
 	if tooLarge, ok := errors.AsType[*http.MaxBytesError](err); ok {
-		return Errorf(http.StatusRequestEntityTooLarge, "request body: exceeds the limit of %s", pg.Bytes(tooLarge.Limit).Human())
+		return nil, Errorf(http.StatusRequestEntityTooLarge, "request body: exceeds the limit of %s", pg.Bytes(tooLarge.Limit).Human())
 	}
-	if strings.HasPrefix(err.Error(), "json: unknown field") { // encoding/json has no type for this error
-		return UnknownFieldError{Errorf(http.StatusBadRequest, "request body: %s", err)}
-	}
-	return Errorf(http.StatusBadRequest, "request body: %s", err)
+	return nil, Errorf(http.StatusBadRequest, "request body: %s", err)
 }
 
 // command returns a binding with a JSON body and no response data.

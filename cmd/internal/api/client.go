@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -281,9 +282,10 @@ func checkSpecs(data json.RawMessage) error {
 		return err
 	}
 	for _, text := range []json.RawMessage{in.Spec, in.Waiting.Spec} {
-		decoder := json.NewDecoder(bytes.NewReader(text))
-		decoder.DisallowUnknownFields()
-		if err := decoder.Decode(new(spec.Cluster)); len(text) > 0 && err != nil {
+		if len(text) == 0 {
+			continue
+		}
+		if err := strictjson.Decode(text, new(spec.Cluster)); err != nil {
 			return err
 		}
 	}

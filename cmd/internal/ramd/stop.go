@@ -113,13 +113,10 @@ func describeAfterStop(info api.Info, known bool, f stopFlags) string {
 }
 
 func awaitExit(ctx context.Context, pid int, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	for isRunning(pid) {
-		if !clock.Sleep(ctx, 20*time.Millisecond) {
-			return fmt.Errorf("ramd (pid %d) did not stop within %s: see its log, or use ramd stop --force",
-				pid, spec.Duration(timeout))
-		}
+	exited := clock.PollFor(ctx, timeout, 20*time.Millisecond, func() bool { return !isRunning(pid) })
+	if !exited {
+		return fmt.Errorf("ramd (pid %d) did not stop within %s: see its log, or use ramd stop --force",
+			pid, spec.Duration(timeout))
 	}
 	return nil
 }

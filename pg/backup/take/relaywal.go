@@ -115,12 +115,12 @@ const slotTimeout = time.Minute
 
 // start begins streaming. slot may be empty.
 func (r *walRelay) start(slot string) error {
-	for deadline := time.Now().Add(slotTimeout); ; {
-		err := r.beginCopy(slot)
-		if !replication.SlotInUse(err) || time.Now().After(deadline) || !clock.Sleep(r.ctx, 250*time.Millisecond) {
-			return err
-		}
-	}
+	var err error
+	clock.PollFor(r.ctx, slotTimeout, 250*time.Millisecond, func() bool {
+		err = r.beginCopy(slot)
+		return !replication.SlotInUse(err)
+	})
+	return err
 }
 
 // beginCopy requests the stream once. If the server rejects that, the connection remains usable.

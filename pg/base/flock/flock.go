@@ -5,11 +5,14 @@
 package flock
 
 import (
+	"context"
 	"errors"
 	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/pg/base/clock"
 )
 
 // ErrLocked is returned if another open file description holds the lock.
@@ -21,11 +24,12 @@ const pollInterval = 5 * time.Millisecond
 // ErrLocked if the timeout expires, or the error of the system call, for example if the file system does not support
 // locks.
 func Lock(f *os.File, timeout time.Duration) error {
-	for deadline := time.Now().Add(timeout); ; time.Sleep(pollInterval) {
-		if err := try(f, unix.LOCK_EX); !errors.Is(err, ErrLocked) || !time.Now().Before(deadline) {
-			return err
-		}
-	}
+	var err error
+	clock.PollFor(context.Background(), timeout, pollInterval, func() bool {
+		err = try(f, unix.LOCK_EX)
+		return !errors.Is(err, ErrLocked)
+	})
+	return err
 }
 
 // Held reports whether the file at path is locked exclusively. It is false if the file cannot be opened.

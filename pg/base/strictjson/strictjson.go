@@ -20,7 +20,24 @@ var (
 	ErrNewer = errors.New("written by a newer version of ram")
 )
 
-// Decode decodes one JSON value into v. After ErrNewer, v has all known fields. After ErrDamaged, it must not be used.
+// Error is the error of Decode.
+type Error struct {
+	// Kind is ErrDamaged or ErrNewer.
+	Kind error
+	// Cause is the error of encoding/json.
+	Cause error
+}
+
+// Error returns the kind, followed by the cause in parentheses.
+func (e *Error) Error() string {
+	return fmt.Sprintf("%s (%s)", e.Kind, strings.TrimPrefix(e.Cause.Error(), "json: "))
+}
+
+// Unwrap returns the kind and the cause.
+func (e *Error) Unwrap() []error { return []error{e.Kind, e.Cause} }
+
+// Decode decodes one JSON value into v. Its error is an *Error. After ErrNewer, v has all known fields. After
+// ErrDamaged, it must not be used.
 func Decode(text []byte, v any) error {
 	strict := json.NewDecoder(bytes.NewReader(text))
 	strict.DisallowUnknownFields()
@@ -30,9 +47,9 @@ func Decode(text []byte, v any) error {
 	}
 	// encoding/json has no error type for an unknown field. This also rejects text after the value.
 	if err := json.Unmarshal(text, v); err != nil {
-		return fmt.Errorf("%w (%w)", ErrDamaged, err)
+		return &Error{Kind: ErrDamaged, Cause: err}
 	}
-	return fmt.Errorf("%w (%s)", ErrNewer, strings.TrimPrefix(fmt.Sprint(unknown), "json: "))
+	return &Error{Kind: ErrNewer, Cause: unknown}
 }
 
 // DecodeFile is Decode for the content of a file. The error names the file and ends with the next action, which is

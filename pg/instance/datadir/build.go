@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/program"
 )
@@ -204,13 +205,15 @@ func (s *Staging) discardBuild() error {
 	}
 	s.dir.Step("removing leftovers")
 	var err error
-	for range 20 {
-		if err = s.dir.User.RemoveAll(s.buildData()); err == nil {
-			if err = s.dir.User.RemoveAll(s.buildDir()); err == nil {
-				return nil
-			}
+	removed := clock.PollFor(context.Background(), time.Second, 50*time.Millisecond, func() bool {
+		err = s.dir.User.RemoveAll(s.buildData())
+		if err == nil {
+			err = s.dir.User.RemoveAll(s.buildDir())
 		}
-		time.Sleep(50 * time.Millisecond)
+		return err == nil
+	})
+	if removed {
+		return nil
 	}
 	return fmt.Errorf("remove the files of an earlier attempt: %w", err)
 }

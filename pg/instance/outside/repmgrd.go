@@ -137,16 +137,16 @@ func (m Manager) AwaitPaused(ctx context.Context, connect func(ctx context.Conte
 		return fmt.Errorf("connect to the database of repmgr: %w", err)
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	for {
+	ended := clock.Poll(ctx, reconnectPollInterval, func() bool {
 		var paused bool
-		if err := conn.QueryRow(ctx, "SELECT coalesce(repmgr.repmgrd_is_paused(), false)").Scan(&paused); err != nil || paused {
-			return err
-		}
-		if !clock.Sleep(ctx, reconnectPollInterval) {
-			return fmt.Errorf("%s has not yet detected that PostgreSQL was restarted, "+
-				"and might promote this standby: see its log, or stop it", m)
-		}
+		err = conn.QueryRow(ctx, "SELECT coalesce(repmgr.repmgrd_is_paused(), false)").Scan(&paused)
+		return err != nil || paused
+	})
+	if !ended {
+		return fmt.Errorf("%s has not yet detected that PostgreSQL was restarted, "+
+			"and might promote this standby: see its log, or stop it", m)
 	}
+	return err
 }
 
 // repmgrdDefaults is the file that controls whether Debian's init script starts repmgrd.

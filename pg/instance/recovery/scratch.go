@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
@@ -167,11 +168,12 @@ func (s *scratchDir) clear(ctx context.Context) error {
 	_, _ = s.r.dir.User.Remove(socket), s.r.dir.User.Remove(socket+".lock")
 	_ = datadir.AllowTablespaces(s.r.dir.User, s.data(), true) // otherwise its content cannot be removed
 	var err error
-	for range 20 {
-		if err = s.removeAll(); err == nil {
-			return nil
-		}
-		time.Sleep(50 * time.Millisecond)
+	removed := clock.PollFor(context.WithoutCancel(ctx), time.Second, 50*time.Millisecond, func() bool {
+		err = s.removeAll()
+		return err == nil
+	})
+	if removed {
+		return nil
 	}
 	return fmt.Errorf("remove the scratch directory: %w", err)
 }

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -122,19 +123,7 @@ func (p *clusterDir) awaitExit(ctx context.Context, timeout time.Duration, proce
 
 // waitFor waits until done returns true. It returns false after the timeout.
 func waitFor(ctx context.Context, timeout time.Duration, done func() bool) bool {
-	limit := time.After(timeout)
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for !done() {
-		select {
-		case <-tick.C:
-		case <-limit:
-			return done()
-		case <-ctx.Done():
-			return done()
-		}
-	}
-	return true
+	return clock.PollFor(ctx, timeout, 10*time.Millisecond, done)
 }
 
 // stopServers stops all servers concurrently through their guards. Unless keep is set, it uses an immediate shutdown,

@@ -1,9 +1,9 @@
 package failovercmd
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -14,6 +14,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -137,10 +138,8 @@ func (a app) readDecision(path string) (choice api.DecisionResponse, hasDecision
 	if _, whole := keys["input"]; !whole {
 		into = &choice.Input
 	}
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.DisallowUnknownFields()
-	if err := decoder.Decode(into); err != nil {
-		return choice, false, fmt.Errorf("%w (%w)", errNotADecision(path), err)
+	if invalid, ok := errors.AsType[*strictjson.Error](strictjson.Decode(text, into)); ok {
+		return choice, false, fmt.Errorf("%w (%w)", errNotADecision(path), invalid.Cause)
 	}
 	_, hasDecision = keys["decision"]
 	return choice, hasDecision, checkInput(path, choice.Input)

@@ -11,6 +11,7 @@ import (
 	"github.com/google/renameio/v2"
 
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -66,10 +67,13 @@ func readSavedPlan(path string) (savedPlan, bool, error) {
 	if err != nil || !bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
 		return saved, false, nil
 	}
-	if err := json.Unmarshal(text, &saved); err != nil || saved.Kind != savedPlanKind {
+	err = strictjson.Decode(text, &saved)
+	if errors.Is(err, strictjson.ErrDamaged) || saved.Kind != savedPlanKind {
 		return saved, true, fmt.Errorf("%s is neither a spec nor a plan saved by ramctrl plan --out", path)
 	}
-	if saved.Format > savedPlanFormat || saved.Plan.Format > planner.PlanFormat {
+	// An attribute of the spec that this version lacks would be applied as removed.
+	hasUnknownField := errors.Is(err, strictjson.ErrNewer)
+	if hasUnknownField || saved.Format > savedPlanFormat || saved.Plan.Format > planner.PlanFormat {
 		return saved, true, fmt.Errorf("the plan in %s was saved by a newer ramctrl: plan again with this version", path)
 	}
 	if saved.Spec == nil {

@@ -383,16 +383,15 @@ const unarchivedTimeout = time.Minute
 
 // awaitArchived waits until the server has archived its WAL.
 func awaitArchived(ctx context.Context, inst *instance.Instance) error {
-	ctx, cancel := context.WithTimeout(ctx, unarchivedTimeout)
-	defer cancel()
-	for {
-		waiting, err := inst.Data.WAL.Unarchived()
-		if err != nil || waiting == 0 {
-			return err
-		}
-		if !clock.Sleep(ctx, 100*time.Millisecond) {
-			return fmt.Errorf("archive_command has yet to archive %s, for which clients would wait: "+
-				"correct archive_command, and the adoption continues", state.Count(waiting, "WAL segment"))
-		}
+	var waiting int
+	var err error
+	ended := clock.PollFor(ctx, unarchivedTimeout, 100*time.Millisecond, func() bool {
+		waiting, err = inst.Data.WAL.Unarchived()
+		return err != nil || waiting == 0
+	})
+	if !ended {
+		return fmt.Errorf("archive_command has yet to archive %s, for which clients would wait: "+
+			"correct archive_command, and the adoption continues", state.Count(waiting, "WAL segment"))
 	}
+	return err
 }

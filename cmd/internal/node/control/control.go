@@ -267,21 +267,20 @@ func (c *Controller) reload(ctx context.Context, inst *instance.Instance, a stat
 	defer cancel()
 	admission := nodeplan.WantedAdmission(a, c.latest.Observation())
 	var rejection error
-	for {
+	loaded := clock.Poll(ctx, 10*time.Millisecond, func() bool {
 		server, err := inst.Monitor.Probe(ctx, pgconf.WatchedSettings())
-		if err == nil && SerialIn(server, pgconf.SerialSetting) == a.Serial && pgconf.LoadedAdmission(server) == admission {
-			return nil
-		}
-		if ctx.Err() == nil {
+		if ctx.Err() == nil { // a probe that the timeout interrupts shows nothing about the server
 			rejection = err
 		}
-		if !clock.Sleep(ctx, 10*time.Millisecond) {
-			if rejection != nil {
-				return fmt.Errorf("PostgreSQL still rejects ramd's queries after a configuration reload: %w", rejection)
-			}
-			return fmt.Errorf("PostgreSQL did not load its new configuration within %s: see %s", reloadTimeout, inst.LogFile())
-		}
+		return err == nil && SerialIn(server, pgconf.SerialSetting) == a.Serial && pgconf.LoadedAdmission(server) == admission
+	})
+	switch {
+	case loaded:
+		return nil
+	case rejection != nil:
+		return fmt.Errorf("PostgreSQL still rejects ramd's queries after a configuration reload: %w", rejection)
 	}
+	return fmt.Errorf("PostgreSQL did not load its new configuration within %s: see %s", reloadTimeout, inst.LogFile())
 }
 
 // SerialIn returns the assignment serial in a setting of the server, or zero.

@@ -257,10 +257,9 @@ func (n *Node) Leave(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, rec.Timeouts().Detect+leaveTimeout)
 	defer cancel()
-	for n.host(rec).Replaced <= rec.Endpoint.Term {
-		if !clock.Sleep(ctx, promotionPoll) {
-			return fmt.Errorf("wait for another node to serve the endpoint: %w", context.Cause(ctx))
-		}
+	successorServes := func() bool { return n.host(rec).Replaced > rec.Endpoint.Term }
+	if !clock.Poll(ctx, promotionPoll, successorServes) {
+		return fmt.Errorf("wait for another node to serve the endpoint: %w", context.Cause(ctx))
 	}
 	return nil
 }

@@ -153,15 +153,16 @@ const primaryTimeout = time.Minute
 
 // await retries conninfo until it succeeds, primaryTimeout has passed, or ctx is done.
 func (p primaryLogin) await(ctx context.Context, inst *instance.Instance) (pg.Conninfo, error) {
-	for deadline := time.Now().Add(primaryTimeout); ; {
-		c, err := p.conninfo(inst)
-		if err == nil || time.Now().After(deadline) {
-			return c, err
-		}
-		if !clock.Sleep(ctx, 100*time.Millisecond) {
-			return nil, ctx.Err()
-		}
+	var conninfo pg.Conninfo
+	var err error
+	found := clock.PollFor(ctx, primaryTimeout, 100*time.Millisecond, func() bool {
+		conninfo, err = p.conninfo(inst)
+		return err == nil
+	})
+	if !found && ctx.Err() != nil {
+		return nil, ctx.Err()
 	}
+	return conninfo, err
 }
 
 func (p primaryLogin) conninfo(inst *instance.Instance) (pg.Conninfo, error) {

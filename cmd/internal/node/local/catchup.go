@@ -38,6 +38,5 @@ const catchUpPoll = 50 * time.Millisecond
 
 // Wait blocks until the node has caught up, or ctx is done.
 func (c *CatchUp) Wait(ctx context.Context) {
-	for !c.Done() && clock.Sleep(ctx, catchUpPoll) {
-	}
+	clock.Poll(ctx, catchUpPoll, c.Done)
 }

@@ -35,16 +35,16 @@ func awaitWindow(ctx context.Context, source state.RestoreSource, find func() (w
 	if source.ArchivedUpTo == 0 {
 		return nil
 	}
-	for deadline := time.Now().Add(archiveTimeout); time.Now().Before(deadline); {
-		window, err := find()
-		if err != nil || window.To >= source.ArchivedUpTo {
-			return err
-		}
-		if !clock.Sleep(ctx, 500*time.Millisecond) {
-			return ctx.Err()
-		}
+	var err error
+	ended := clock.PollFor(ctx, archiveTimeout, 500*time.Millisecond, func() bool {
+		var window wal.RecoveryWindow
+		window, err = find()
+		return err != nil || window.To >= source.ArchivedUpTo
+	})
+	if !ended {
+		return ctx.Err() // nil after the timeout
 	}
-	return nil
+	return err
 }
 
 // ResolveTarget returns the target for PostgreSQL and the range of WAL that is available for it. The timeline is the

@@ -126,13 +126,12 @@ const recordTimeout = 10 * time.Second
 // empty if none of them was acknowledged to a client. That is known only once the local cluster state includes the
 // choice of the new primary, so keepWALReason waits for it.
 func (pr *Provisioner) keepWALReason(ctx context.Context, a state.Assignment) string {
-	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
-	defer cancel()
-	rec := pr.env.Record()
-	for rec.Assignments[pr.env.Node].Serial < a.Serial && clock.Sleep(ctx, 50*time.Millisecond) {
+	var rec *state.Record
+	caughtUp := clock.PollFor(ctx, recordTimeout, 50*time.Millisecond, func() bool {
 		rec = pr.env.Record()
-	}
-	if rec.Assignments[pr.env.Node].Serial >= a.Serial && !failover.MayHaveLost(rec, pr.env.Node) {
+		return rec.Assignments[pr.env.Node].Serial >= a.Serial
+	})
+	if caughtUp && !failover.MayHaveLost(rec, pr.env.Node) {
 		return ""
 	}
 	primary := "the primary"

@@ -273,8 +273,7 @@ func (r *round) stage(ctx context.Context) (err error) {
 	}
 	// A failover could abandon WAL that the standby has not replayed yet, and the copy would then refer to other records.
 	for c := range maps.Values(next.copies) {
-		for r.latest.Observation().Server.ReplayLSN < c.State.ConfirmedLSN() && clock.Sleep(ctx, poll) {
-		}
+		clock.Poll(ctx, poll, func() bool { return r.latest.Observation().Server.ReplayLSN >= c.State.ConfirmedLSN() })
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -134,10 +134,11 @@ func (m *membership) checkClaim(ctx context.Context, repository string) (blocker
 		return "", errors.New("a witness has no WAL")
 	}
 	// A single observation can fail on a busy host.
-	server := m.agent.CurrentReport().Server
-	for i := 0; i < 100 && server.State != pg.ServerRunning && clock.Sleep(ctx, 100*time.Millisecond); i++ {
+	var server pg.Server
+	clock.PollFor(ctx, 10*time.Second, 100*time.Millisecond, func() bool {
 		server = m.agent.CurrentReport().Server
-	}
+		return server.State == pg.ServerRunning
+	})
 	return m.host.Checker.CheckClaim(ctx, repository, server)
 }
 

@@ -92,9 +92,10 @@ func (d *Daemon) serveHealthPort(ctx context.Context) error {
 		serving, stop := context.WithCancel(ctx)
 		go func() {
 			defer stop()
-			for now := port; now == port && clock.Sleep(serving, time.Second); {
-				now, _ = d.healthPort()
-			}
+			clock.Poll(serving, time.Second, func() bool {
+				configured, _ := d.healthPort()
+				return configured != port
+			})
 		}()
 		err = d.serveClients(serving, d.credentials.WithTLS(listener, nil), d.requestHandler())
 		stop()
@@ -179,14 +180,10 @@ func (u *activeConns) changed(conn net.Conn, state http.ConnState) {
 
 // await waits until the set is empty or limit has elapsed.
 func (u *activeConns) await(limit time.Duration) {
-	for deadline := time.Now().Add(limit); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
-		none := true
-		u.conns.Range(func(any, any) bool {
-			none = false
+	clock.PollFor(context.Background(), limit, 5*time.Millisecond, func() bool {
+		for range u.conns.Range {
 			return false
-		})
-		if none {
-			return
 		}
-	}
+		return true
+	})
 }

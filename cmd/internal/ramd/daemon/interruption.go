@@ -50,15 +50,14 @@ const rulesTimeout = 30 * time.Second
 
 // awaitMembership waits until an interruption has ended and the membership is ready, or has lasted for timeout.
 func (d *Daemon) awaitMembership(ctx context.Context, timeout time.Duration, ready func(*membership) bool) {
-	for {
-		i := d.interrupted.Load()
-		if i == nil || time.Since(i.began) >= timeout {
-			return
+	clock.Poll(ctx, 10*time.Millisecond, func() bool {
+		interruption := d.interrupted.Load()
+		if interruption == nil || time.Since(interruption.began) >= timeout {
+			return true
 		}
-		if m := d.membership.Load(); m != nil && ready(m) || !clock.Sleep(ctx, 10*time.Millisecond) {
-			return
-		}
-	}
+		m := d.membership.Load()
+		return m != nil && ready(m)
+	})
 }
 
 // hasObservedPostgres reports whether this ramd has observed its PostgreSQL server and, for a standby, its lag. Responding to

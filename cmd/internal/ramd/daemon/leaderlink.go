@@ -13,6 +13,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/leader"
 	"github.com/ramhq/ram/reconcile/state"
@@ -184,10 +185,10 @@ const (
 
 // Leads implements api.Forwarder.
 func (l informedLink) Leads() bool {
-	for deadline := time.Now().Add(informedTimeout); l.leader.Leads(); time.Sleep(informedPollInterval) {
-		if l.leader.ReadyToDecide() || time.Now().After(deadline) {
-			return true
-		}
-	}
-	return false
+	leads := false
+	clock.PollFor(context.Background(), informedTimeout, informedPollInterval, func() bool {
+		leads = l.leader.Leads()
+		return !leads || l.leader.ReadyToDecide()
+	})
+	return leads
 }

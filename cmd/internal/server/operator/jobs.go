@@ -39,8 +39,7 @@ func afterPruning[Request, Response any](
 		return store.Record().ActiveOperation(state.OperationKind(state.JobPrune)) != nil && time.Now().Before(deadline)
 	}
 	for {
-		for waits() && clock.Sleep(ctx, 50*time.Millisecond) {
-		}
+		clock.Poll(ctx, 50*time.Millisecond, func() bool { return !waits() })
 		response, err := handle(ctx, r)
 		if err == nil || api.CodeOf(err) != state.CodeOperationInProgress || ctx.Err() != nil || !waits() {
 			return response, err

@@ -58,10 +58,7 @@ func errNoNode(name string) error {
 
 // await polls the leader's observations until done returns true, the timeout expires, or ctx ends.
 func await(ctx context.Context, leader Observer, timeout time.Duration, done func(state.Observed) bool) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	for !done(leader.Observed()) && clock.Sleep(ctx, 20*time.Millisecond) {
-	}
+	clock.PollFor(ctx, timeout, 20*time.Millisecond, func() bool { return done(leader.Observed()) })
 }
 
 // conflict, badRequest and unavailable return err as an API error with status 409, 400 and 503.
