@@ -31,7 +31,9 @@ func (f *followerContacts) record(
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.term != req.Term {
-		f.term, f.contact, f.entry = req.Term, map[raft.ServerID]time.Duration{}, map[raft.ServerID]uint64{}
+		f.term = req.Term
+		f.contact = map[raft.ServerID]time.Duration{}
+		f.entry = map[raft.ServerID]uint64{}
 	}
 	f.contact[id] = max(f.contact[id], sent)
 	if resp.Success { // a heartbeat carries no entries and leaves the index unchanged

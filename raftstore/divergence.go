@@ -38,7 +38,9 @@ type position struct{ index, term uint64 }
 
 // conflicts reports whether no log can contain both entries. The terms in a log never decrease.
 func (p position) conflicts(q position) bool {
-	return p.index <= q.index && p.term > q.term || p.index >= q.index && p.term < q.term
+	fallsAfterP := p.index <= q.index && p.term > q.term
+	fallsAfterQ := q.index <= p.index && q.term > p.term
+	return fallsAfterP || fallsAfterQ
 }
 
 // screenRequests passes the requests of other members on to Raft, until the store has stopped. A request that this node

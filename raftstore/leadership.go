@@ -173,7 +173,8 @@ func (s *Store) TransferLeadership(ctx context.Context, to string) error {
 		return nil
 	}
 	voters := slices.DeleteFunc(s.Members(), func(m Member) bool {
-		return !m.Voter || m.Name == s.name || to != "" && m.Name != to
+		isWanted := to == "" || m.Name == to
+		return !m.Voter || m.Name == s.name || !isWanted
 	})
 	switch {
 	case len(voters) > 0:

@@ -117,7 +117,9 @@ func (r *Recovery) readSnapshot() (configuration raft.Configuration, err error) 
 		return configuration, err
 	}
 	newest := stored[0]
-	r.Last, r.LastTerm, r.Committed = newest.Index, newest.Term, max(r.Committed, newest.Index)
+	r.Last = newest.Index
+	r.LastTerm = newest.Term
+	r.Committed = max(r.Committed, newest.Index)
 	var name storedSnapshot
 	if _, err := fmt.Sscanf(newest.ID, "%d-%d-%d", &name.term, &name.index, &name.millis); err == nil {
 		r.Written = time.UnixMilli(int64(name.millis)).UTC()
@@ -144,7 +146,9 @@ func (r *Recovery) readLog(configuration raft.Configuration) (raft.Configuration
 		if entry.Type == raft.LogConfiguration {
 			configuration = raft.DecodeConfiguration(entry.Data)
 		}
-		r.Last, r.LastTerm, r.Written = index, entry.Term, entry.AppendedAt.UTC()
+		r.Last = index
+		r.LastTerm = entry.Term
+		r.Written = entry.AppendedAt.UTC()
 	}
 	return configuration, s.fsm.replay(s.log, max(first, s.Applied()+1), last)
 }

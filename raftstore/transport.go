@@ -94,7 +94,8 @@ func skipClosed(send func() error) error {
 	for range maxPool {
 		err := send()
 		_, rejected := errors.AsType[*rejectedError](err) // the connection was a new one
-		if rejected || !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
+		wasClosed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+		if rejected || !wasClosed {
 			return err
 		}
 	}

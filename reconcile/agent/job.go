@@ -69,7 +69,9 @@ func (a *Agent) runJob(ctx context.Context, r *runningJob) {
 	result, err := a.cfg.JobRunner.RunJob(ctx, r.job, func(phase string, done, total pg.Bytes) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		r.report.Phase, r.report.Done, r.report.Total = phase, done, total
+		r.report.Phase = phase
+		r.report.Done = done
+		r.report.Total = total
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()

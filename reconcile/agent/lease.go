@@ -117,9 +117,11 @@ func (a *Agent) renewLease(ctx context.Context) {
 // needsLease reports whether the server runs as the primary, or is starting or being promoted. Startup and promotion
 // replay WAL first, which may take longer than a lease. The caller holds mu.
 func (a *Agent) needsLease() bool {
-	if r := a.action; r != nil && (r.step == state.StepStart || r.step == state.StepAdopt ||
-		r.step == state.StepRelease || r.step == state.StepFailover) {
-		return true
+	if a.action != nil {
+		switch a.action.step {
+		case state.StepStart, state.StepAdopt, state.StepRelease, state.StepFailover:
+			return true
+		}
 	}
 	// A server in an unknown state may be the only working primary. The leader decides whether to replace it.
 	s := a.hostState.Server

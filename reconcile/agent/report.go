@@ -79,8 +79,12 @@ func (a *Agent) CurrentReport() state.Report {
 		stamp = a.nextStamp() // the report itself is the observation
 	}
 	r := l.Report(stamp, a.assignment)
-	r.Node, r.Incarnation, r.Ramd, r.RecordFormat = a.cfg.Name, a.cfg.Incarnation, a.cfg.Version, state.RecordFormat
-	r.UnresponsiveFor, r.SpecFileProblem = a.unresponsiveFor(), a.specFileProblem
+	r.Node = a.cfg.Name
+	r.Incarnation = a.cfg.Incarnation
+	r.Ramd = a.cfg.Version
+	r.RecordFormat = state.RecordFormat
+	r.UnresponsiveFor = a.unresponsiveFor()
+	r.SpecFileProblem = a.specFileProblem
 	r.NotStreamingFor = a.hostState.NotStreamingFor(a.assignment, time.Since(a.lastStreaming))
 	r.Transfer = nodeplan.TransferReport(stamp, a.assignment, time.Since(a.lastAdvance))
 	r.Lease = a.latestTimeouts.report()
@@ -91,7 +95,8 @@ func (a *Agent) CurrentReport() state.Report {
 			Done: p.done, Total: p.total, Rate: p.rate(time.Now()), Server: a.serverDuringAction(),
 		}
 	}
-	if r.Problem = a.failure.Report(); r.Problem != nil {
+	r.Problem = a.failure.Report()
+	if r.Problem != nil {
 		r.Problem.RetryIn = max(0, time.Until(a.retryAt))
 	}
 	if a.rejection != nil {

@@ -38,7 +38,8 @@ func CoverageOf(c *spec.Cluster, backups []state.CatalogBackup, now time.Time) C
 			continue
 		}
 		own := slices.DeleteFunc(slices.Clone(usable), func(b state.CatalogBackup) bool { return b.Name != block.Name })
-		if coverage.Missing = uncovered(block, own, now); coverage.Missing != "" {
+		coverage.Missing = uncovered(block, own, now)
+		if coverage.Missing != "" {
 			break
 		}
 	}

@@ -86,7 +86,8 @@ type dueBackup struct {
 // dueBackups returns the backups that are due and may be scheduled. The one that has waited longest is first, so that a
 // frequent backup cannot delay another indefinitely.
 func dueBackups(rec *state.Record, obs state.Observed) (list []dueBackup) {
-	if rec.Spec == nil || obs.Now.IsZero() || rec.SystemID == 0 || !rec.Admits(state.ToScheduleJob) {
+	hasData := rec.Spec != nil && rec.SystemID != 0
+	if !hasData || obs.Now.IsZero() || !rec.Admits(state.ToScheduleJob) {
 		return nil
 	}
 	for _, b := range rec.Spec.Backups {

@@ -82,7 +82,8 @@ func ChooseMethod(parent Parent, source pg.BackupSource, start pg.LSN) Method {
 		return Method{}
 	}
 	err := CheckSummarizable(parent, source)
-	if err == nil && source.Standby && (start < parent.StopLSN || start <= parent.StartLSN) {
+	precedesParent := start < parent.StopLSN || start <= parent.StartLSN
+	if err == nil && source.Standby && precedesParent {
 		err = fmt.Errorf("the standby has not replayed a checkpoint that follows backup %s", parent.ID)
 	}
 	var summaries []pg.WALSummary
@@ -134,7 +135,8 @@ func summariesSince(parent Parent, source pg.BackupSource, end pg.LSN) ([]pg.WAL
 		}
 		covered, until := from, min(timeline.LSN, end)
 		for _, s := range source.Summaries {
-			if s.Timeline != timeline.Timeline || s.End <= from || s.Start > until || s.Start >= end {
+			overlaps := s.End > from && s.Start <= until && s.Start < end
+			if s.Timeline != timeline.Timeline || !overlaps {
 				continue
 			}
 			// A standby summarizes the WAL that it receives. If it is promoted before it has replayed a truncation,

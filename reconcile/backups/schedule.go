@@ -222,7 +222,8 @@ func verifyingNodes(rec *state.Record, b spec.Backup, n int) map[string]bool {
 
 func newestOf(backups []state.CatalogBackup, name string) (state.CatalogBackup, bool) {
 	for _, b := range slices.Backward(backups) {
-		if b.Name == name && !b.Unauthenticated && !b.OnAbandonedTimeline && !b.OtherSystem {
+		ofThisHistory := !b.OnAbandonedTimeline && !b.OtherSystem
+		if b.Name == name && !b.Unauthenticated && ofThisHistory {
 			return b, true
 		}
 	}
@@ -277,7 +278,9 @@ func freshestStandby(rec *state.Record, obs state.Observed) string {
 	primary := obs.Nodes[rec.Primary].Report.Server
 	for _, n := range rec.Spec.SiteNodes(rec.ActiveSite) {
 		v, a := obs.Nodes[n.Name], rec.Assignments[n.Name]
-		if !n.HasData() || n.Delay != 0 || n.Name == rec.Primary || !v.StreamingFrom(a.Upstream()) || v.Report.AwaitsRestart(a) {
+		isCurrentStandby := n.HasData() && n.Delay == 0 && n.Name != rec.Primary
+		// A restart would abort the backup.
+		if !isCurrentStandby || !v.StreamingFrom(a.Upstream()) || v.Report.AwaitsRestart(a) {
 			continue
 		}
 		if l := state.ReplayLag(n.Name, v.Report.Server, primary); best == "" || l < behind {

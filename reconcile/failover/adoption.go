@@ -16,7 +16,8 @@ func HasSteppedDown(rec *state.Record, obs state.Observed) bool {
 	assigned := rec.Assignments[rec.Primary]
 	r := view.Report
 	confirmed := rec.SystemID != 0 || r.HasFinished(assigned)
-	return assigned.StepsDown() && view.Idle(assigned) && confirmed && r.Server.State == pg.ServerStopped
+	stopped := view.Idle(assigned) && r.Server.State == pg.ServerStopped
+	return assigned.StepsDown() && stopped && confirmed
 }
 
 // replaceAdoptedPrimary begins the second half of a switchover, once the primary of a newly adopted cluster has stepped down.

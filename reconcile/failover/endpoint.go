@@ -13,7 +13,8 @@ import (
 func leaveLostEndpoint(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	primary := obs.Nodes[rec.Primary]
 	endpoint := primary.Report.Endpoint
-	lost := primary.Running() && endpoint != nil && endpoint.Problem != "" && !endpoint.HasAddress
+	lacksAddress := endpoint != nil && endpoint.Problem != "" && !endpoint.HasAddress
+	lost := primary.Running() && lacksAddress
 	if !lost {
 		return nil
 	}

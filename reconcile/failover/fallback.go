@@ -39,7 +39,10 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 		c.branch(previous, fmt.Sprintf("%s: node %s, a previous primary, continues with its own data", problem, previous))
 	default:
 		better := "start node " + old
-		lacksPriority := func(n state.Candidate) bool { return !n.NeedsRewind && !n.Removed && !n.Passive && n.Store == nil }
+		lacksPriority := func(n state.Candidate) bool {
+			isStandby := n.Store == nil && !n.NeedsRewind
+			return isStandby && !n.Removed && !n.Passive
+		}
 		if i := slices.IndexFunc(c.promised, lacksPriority); i >= 0 {
 			better = fmt.Sprintf("%s, give node %s a priority above 0", better, c.promised[i].Node)
 		}

@@ -120,7 +120,8 @@ func latePromise(rec *state.Record, obs state.Observed, in state.FailoverInput, 
 	for _, n := range in.Nodes {
 		s := obs.Nodes[n.Node].Report.Server
 		_, stopped := rec.StoppedReplication[n.Node]
-		aboutToPromise := n.Reachable && !n.Promised && s.Recovery && s.AllWALRead
+		hasReadItsWAL := s.Recovery && s.AllWALRead
+		aboutToPromise := n.Reachable && !n.Promised && hasReadItsWAL
 		switch {
 		case n.Node == chosen || !slices.Contains(candidates.Members, n.Node):
 		case stopped || n.CatchingUp: // it will not stream soon

@@ -42,7 +42,8 @@ func (c *chooser) recipient() (state.Candidate, bool) {
 // must be on the same timeline, because reports do not show where a later one has branched off.
 func (c *chooser) donors(to state.Candidate) (list []state.Candidate) {
 	for _, n := range c.promised {
-		continues := n.Reachable && n.Timeline == to.Timeline && !n.NeedsRewind && !n.Damaged()
+		canSend := n.Reachable && !n.NeedsRewind && !n.Damaged()
+		continues := canSend && n.Timeline == to.Timeline
 		if n.Store != nil {
 			continues = n.Store.Continues(to.Timeline, to.LSN)
 		}

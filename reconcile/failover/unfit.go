@@ -15,11 +15,15 @@ func (c *chooser) avoidsUnfit(n state.Candidate) bool {
 	if n.Unfit == "" || n.Node == c.in.Target {
 		return false
 	}
-	isAwaited := func(o state.Candidate) bool { return o.Unfit == "" && o.CanBeChosen() && o.Reachable && !o.Promised }
+	isAwaited := func(other state.Candidate) bool {
+		isAlternative := other.Unfit == "" && other.CanBeChosen()
+		return isAlternative && other.Reachable && !other.Promised
+	}
 	old := c.in.OldPrimary
 	prefersOld := c.in.Kind == state.KindSwitchover || !old.RestartedBefore
 	restartable := old.Restartable() && c.rule.Old.WAL >= promotion.Acknowledged
-	awaitsOld := prefersOld && old.Reachable && (!old.Dead || old.WAL.State == state.WALPending)
+	oldUndecided := !old.Dead || old.WAL.State == state.WALPending
+	awaitsOld := prefersOld && old.Reachable && oldUndecided
 	switch {
 	case c.in.WaitedFor < c.in.WaitLimit && (awaitsOld || slices.ContainsFunc(c.in.Nodes, isAwaited)):
 		c.wait("node %s is unfit to be the primary, and another node may still become available", n.Node)

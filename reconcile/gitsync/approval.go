@@ -19,14 +19,17 @@ func (u *update) rewriteEffects(c Candidate) []string {
 // approval.
 func (u *update) approved(c Candidate, effects []string) bool {
 	s := &u.Source
-	if len(effects) == 0 || s.Approval != nil && s.Approval.Commit == c.Commit.ID && isSubset(effects, s.Approval.Effects) {
+	isCovered := s.Approval != nil && s.Approval.Commit == c.Commit.ID && isSubset(effects, s.Approval.Effects)
+	if len(effects) == 0 || isCovered {
 		return true
 	}
 	if !slices.Equal(s.Unapproved, effects) {
 		u.commitEvent(s.Head, state.CommitPending, state.Warning, "awaits approval: ramctrl source approve "+c.Commit.Short(),
 			"it "+strings.Join(effects, "; it "))
 	}
-	s.Rejection, s.Unapproved, s.Approval = "", effects, nil
+	s.Rejection = ""
+	s.Unapproved = effects
+	s.Approval = nil
 	return false
 }
 

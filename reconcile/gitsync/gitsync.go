@@ -165,7 +165,9 @@ func (u *update) commitEvent(c state.Commit, outcome state.CommitState, severity
 func (u *update) setHead(c Candidate) {
 	s := &u.Source
 	if c.Commit.ID != s.Head.ID {
-		s.Rejection, s.Unapproved, s.Approval = "", nil, nil
+		s.Rejection = ""
+		s.Unapproved = nil
+		s.Approval = nil
 	}
 	s.Head = c.Commit
 	if c.Commit.ID == s.Applied.ID {
@@ -186,7 +188,10 @@ func (u *update) reject(reason string) {
 func (u *update) consider(c Candidate, plan Planner) {
 	s, digest := &u.Source, c.Spec.Digest()
 	unchanged := u.rec.Spec != nil && u.rec.Spec.Digest() == digest
-	overridden := s.Override != nil && !unchanged && (digest == s.Override.HeadDigest || c.Commit.ID == s.Applied.ID && digest == s.Digest)
+	// An operator's override lasts until a commit brings another spec than the source had at that time.
+	wasHead := s.Override != nil && digest == s.Override.HeadDigest
+	wasApplied := s.Override != nil && c.Commit.ID == s.Applied.ID && digest == s.Digest
+	overridden := !unchanged && (wasHead || wasApplied)
 	if err := CheckSpec(u.rec.Cluster, c.Spec); err != nil {
 		u.reject(err.Error())
 		return
@@ -216,7 +221,10 @@ func (u *update) advance(c Candidate, current bool) {
 	if !isNew && !endsOverride {
 		return
 	}
-	s.RollingOut = s.RollingOut || current && (endsOverride || s.Digest != c.Spec.Digest())
+	changesCluster := endsOverride || s.Digest != c.Spec.Digest()
+	if current && changesCluster {
+		s.RollingOut = true
+	}
 	u.setApplied(c)
 	if current {
 		s.Override = nil
@@ -236,8 +244,12 @@ func (u *update) setApplied(c Candidate) {
 	if c.Commit.ID != s.Applied.ID {
 		s.Applied = c.Commit
 	}
-	s.Digest, s.Signers = c.Spec.Digest(), c.Signers
-	s.HeadDigest, s.Rejection, s.Unapproved, s.Approval = s.Digest, "", nil, nil
+	s.Digest = c.Spec.Digest()
+	s.Signers = c.Signers
+	s.HeadDigest = s.Digest
+	s.Rejection = ""
+	s.Unapproved = nil
+	s.Approval = nil
 	if s.Failed != nil && s.Failed.Digest != s.Digest {
 		s.Failed = nil
 	}

@@ -134,8 +134,8 @@ const (
 func (o *observer) revokeLeases(ctx context.Context, rec *state.Record, voters []string) {
 	now := time.Now()
 	o.mu.Lock()
-	busy := o.peers == nil || o.revoking || !o.monitor.AwaitsRevocation(rec.Term) ||
-		now.Sub(o.lastRevocation) < revocationRetryDelay
+	triedRecently := o.revoking || now.Sub(o.lastRevocation) < revocationRetryDelay
+	busy := o.peers == nil || triedRecently || !o.monitor.AwaitsRevocation(rec.Term)
 	if !busy {
 		o.revoking = true
 		o.lastRevocation = now

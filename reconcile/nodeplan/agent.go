@@ -127,7 +127,8 @@ func NewColdStart(id string) *ColdStart { return &ColdStart{id} }
 func (c *ColdStart) Observe(a state.Assignment, s pg.Server) string {
 	// WAL from a spool or a transfer does not come from a working primary.
 	streams := s.Receiver.Streaming() && !a.Data.Spooled() && !a.FetchesWAL()
-	works := s.State == pg.ServerRunning && s.LSN != 0 && (!s.Recovery || streams)
+	runs := s.State == pg.ServerRunning && s.LSN != 0
+	works := runs && (!s.Recovery || streams)
 	// A server without a guard was started by something else, without a check of its data. It counts only until an
 	// adoption has established the cluster's data.
 	if works && (s.Guarded || a.BeingAdopted()) {

@@ -281,7 +281,8 @@ func (d *assigner) mustFinishReplay(name string) bool {
 		return current.Duty.Follow.FinishReplay // the spool implies it
 	}
 	_, stopped := d.rec.StoppedReplication[name]
-	if stopped || !view.Reachable || !view.Report.Server.Replaying() || !d.isPromotable(name) {
+	replays := view.Reachable && view.Report.Server.Replaying()
+	if stopped || !replays || !d.isPromotable(name) {
 		return false
 	}
 	return current.FinishesReplay() || d.commitsAreStuck()

@@ -54,7 +54,8 @@ func (d *dataPlanner) planInit() {
 	name := d.primary.Name
 	view := d.obs.Nodes[name]
 	current := d.rec.Assignments[name]
-	if d.isMember(name) && view.Reachable && current.Role() != state.RolePrimary && d.awaitsApply(d.primary) {
+	readyForGrant := d.isMember(name) && view.Reachable && current.Role() != state.RolePrimary
+	if readyForGrant && d.awaitsApply(d.primary) {
 		return
 	}
 	step := Step{

@@ -48,7 +48,8 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	configure := state.StepConfigure.ID(n.Name)
 	held := slices.Contains(d.heldConfigs, configure)
 	// A repair or an operator's request does not wait for the correction of a rejected reload.
-	overtakes := report.RejectedReload != nil && (urgent || d.rec.Requests[n.Name].Restart) && isConfigured(view, current)
+	cannotWait := urgent || d.rec.Requests[n.Name].Restart
+	overtakes := report.RejectedReload != nil && cannotWait && isConfigured(view, current)
 	if !held && !d.out.isDeferred(configure) && !overtakes {
 		step.After = d.out.planned(configure)
 	}

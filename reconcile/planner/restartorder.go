@@ -177,7 +177,9 @@ func (d *restartPlanner) anotherUnhealthy(node string) string {
 	if d.unhealthyNodes == nil {
 		d.unhealthyNodes = []string{}
 		for _, n := range d.nodes {
-			if _, assigned := d.rec.Assignments[n.Name]; assigned && n.HasData() && !d.healthy(n) && !d.firstCloneFails(n) {
+			_, assigned := d.rec.Assignments[n.Name]
+			hasServer := assigned && n.HasData()
+			if hasServer && !d.healthy(n) && !d.firstCloneFails(n) {
 				d.unhealthyNodes = append(d.unhealthyNodes, n.Name)
 			}
 		}

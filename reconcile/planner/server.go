@@ -72,8 +72,9 @@ func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current stat
 	serverState := r.Server.State
 	justStarted := !r.Unassigned() && r.StartedFor(current) && !view.HasApplied(current)
 	manualPromotion := current.Role() == state.RoleStandby && serverState == pg.ServerRunning && !r.Server.Recovery
-	if d.restartInProgress(n, view, current) || !view.Reachable || serverState == pg.ServerRunning &&
-		!justStarted && !manualPromotion || r.Data.State != pg.DirCluster {
+	runsAsAssigned := serverState == pg.ServerRunning && !justStarted && !manualPromotion
+	canStart := view.Reachable && r.Data.State == pg.DirCluster
+	if d.restartInProgress(n, view, current) || !canStart || runsAsAssigned {
 		return
 	}
 	stoppedStandby := current.Role() == state.RoleStandby && current.Upstream() != nil && serverState == pg.ServerStopped
@@ -132,7 +133,8 @@ func (d *serverPlanner) planFollow(n spec.Node, view state.NodeView, current sta
 // planCatchUp adds a step for a standby that streams but is not yet eligible for failover (Data.CatchingUp). The
 // cluster has not converged until the standby is eligible.
 func (d *serverPlanner) planCatchUp(n spec.Node, view state.NodeView, current state.Assignment) {
-	if !current.Data.CatchingUp() || current.StopReceiver || !view.StreamingFrom(current.Upstream()) || d.caughtUp(n.Name) {
+	streams := !current.StopReceiver && view.StreamingFrom(current.Upstream())
+	if !current.Data.CatchingUp() || !streams || d.caughtUp(n.Name) {
 		return
 	}
 	d.out.addStep(Step{

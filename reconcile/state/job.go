@@ -172,7 +172,9 @@ func (r *Record) beginJob(at time.Time, cmd BeginJob) error {
 	o := r.newOperation(at, job.By, OperationUpdate{
 		Kind: OperationKind(job.Kind), Summary: job.Summary(), Scope: job.Claim().Scope, Phase: JobPhases[job.Kind],
 	})
-	job.ID, job.Started, job.SystemID = o.ID, at, r.SystemID
+	job.ID = o.ID
+	job.Started = at
+	job.SystemID = r.SystemID
 	o.Job = &job
 	r.addOperation(o)
 	if cmd.ScheduleName != "" {

@@ -173,13 +173,20 @@ func (u *Upgrade) Task(stage UpgradeStage) Task {
 
 // Involves reports whether id identifies one of the two systems. t may be nil.
 func (t *UpgradeTask) Involves(id pg.SystemID) bool {
-	return t != nil && id != 0 && (id == t.From.ID || id == t.To.ID)
+	if t == nil || id == 0 {
+		return false
+	}
+	return id == t.From.ID || id == t.To.ID
 }
 
 // Interrupts reports whether t cancels the conversion that was begun for an earlier task. Either task may be nil.
 func (t *UpgradeTask) Interrupts(earlier *UpgradeTask) bool {
 	converts := earlier != nil && (earlier.Stage == UpgradeConvert || earlier.Stage == UpgradeLink)
-	return converts && (t == nil || t.Stage != earlier.Stage || t.Source != earlier.Source)
+	if !converts {
+		return false
+	}
+	continues := t != nil && t.Stage == earlier.Stage && t.Source == earlier.Source
+	return !continues
 }
 
 // UpgradeProgress is how far the data directory of a node has been converted.

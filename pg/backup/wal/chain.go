@@ -116,7 +116,8 @@ func (c Chain) Repeat(ctx context.Context, r *backup.Repository, e backup.Entry,
 			next++
 			chain.To = pg.LSN(next * size)
 			chain.addTransactions(s, window.From)
-			if chain.Reached = s.reaches(target); chain.Reached {
+			chain.Reached = s.reaches(target)
+			if chain.Reached {
 				return chain, nil
 			}
 		}

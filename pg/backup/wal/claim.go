@@ -44,7 +44,8 @@ func CheckClaim(ctx context.Context, r *backup.Repository, c Claimant) error {
 		return err
 	}
 	for _, e := range entries {
-		if e.CheckUsable() == nil && (e.Timeline > c.Timeline || e.Timeline == c.Timeline && e.StopLSN > c.LSN) {
+		backupEnd := pg.Position{Timeline: e.Timeline, LSN: e.StopLSN}
+		if e.CheckUsable() == nil && backupEnd.After(pg.Position{Timeline: c.Timeline, LSN: c.LSN}) {
 			return c.behind("backup " + e.ID)
 		}
 	}

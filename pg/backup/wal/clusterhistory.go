@@ -36,7 +36,8 @@ func ParseClusterHistory(t pg.Timeline, text string) (c ClusterHistory, known bo
 // follow that timeline. IsAbandoned reports false for other kinds of files and for timelines beyond the history.
 func (c ClusterHistory) IsAbandoned(file string, size int64) bool {
 	f, err := pg.ParseWALFile(file)
-	if err != nil || f.Kind != pg.WALSegment || f.Timeline >= c.history.Timeline || !pg.ValidSegmentSize(size) {
+	ofEarlierTimeline := err == nil && f.Kind == pg.WALSegment && f.Timeline < c.history.Timeline
+	if !ofEarlierTimeline || !pg.ValidSegmentSize(size) {
 		return false
 	}
 	return !c.history.Contains(f.Timeline, f.StartLSN(size)+pg.LSN(size))

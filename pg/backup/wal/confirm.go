@@ -48,7 +48,12 @@ type confirmation struct {
 // One listing thus confirms up to a directory of segments, however distant the store is.
 func (u *uploader) startConfirmation(ctx context.Context) {
 	now := time.Now()
-	if u.confirming || len(u.unconfirmed) == 0 && (now.Sub(u.lastScan) < scanInterval || u.cfg.Role() != Standby) {
+	if u.confirming {
+		return
+	}
+	// Only a standby has files that another node has archived.
+	scanDue := func() bool { return now.Sub(u.lastScan) >= scanInterval && u.cfg.Role() == Standby }
+	if len(u.unconfirmed) == 0 && !scanDue() {
 		return
 	}
 	c := confirmation{requests: u.unconfirmed}

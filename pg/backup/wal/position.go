@@ -81,7 +81,10 @@ type fileRange struct {
 func (p position) lacks(d Destination, file string) bool {
 	f, err := pg.ParseWALFile(file)
 	isHistory := f.Kind == pg.TimelineHistoryFile
-	if err != nil || f.Kind != pg.WALSegment && !isHistory || file < p.From && (!isHistory || d.URL == "") {
+	isRead := err == nil && (f.Kind == pg.WALSegment || isHistory)
+	isHistoryForRepository := isHistory && d.URL != ""
+	isWanted := file >= p.From || isHistoryForRepository
+	if !isRead || !isWanted {
 		return false
 	}
 	i := p.search(file)
@@ -123,7 +126,8 @@ func (p position) missingBefore(d Destination, file string, size int64) string {
 	}
 	e, _ := pg.ParseWALFile(earlier)
 	f, _ := pg.ParseWALFile(file)
-	if e.Kind != pg.WALSegment || f.Kind != pg.WALSegment || e.Timeline != f.Timeline || !pg.ValidSegmentSize(size) {
+	onOneTimeline := e.Kind == pg.WALSegment && f.Kind == pg.WALSegment && e.Timeline == f.Timeline
+	if !onOneTimeline || !pg.ValidSegmentSize(size) {
 		return ""
 	}
 	if before := pg.SegmentName(f.Timeline, f.Number(size)-1, size); p.lacks(d, before) {
@@ -154,7 +158,8 @@ func readPosition(ctx context.Context, r *backup.Repository, d Destination) (p p
 	if err == nil {
 		err = backup.DecodeJSON(text, &p)
 	}
-	if err != nil && !errors.Is(err, backup.ErrNotFound) && !errors.Is(err, backup.ErrUnavailable) && ctx.Err() == nil {
+	temporary := errors.Is(err, backup.ErrUnavailable) || ctx.Err() != nil
+	if err != nil && !errors.Is(err, backup.ErrNotFound) && !temporary {
 		err = fmt.Errorf("the position of %s cannot be read: %w; if it is damaged or older than the repository's key, "+
 			"delete the object %s%s, and take a new backup for that destination", d.Name, err, r.Prefix(), d.positionName())
 	}

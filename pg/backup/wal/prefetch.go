@@ -34,9 +34,10 @@ type sequence struct {
 // continuedBy records a request. It reports whether the requested segment follows the previous one.
 func (s *sequence) continuedBy(f pg.WALFile, now time.Time) bool {
 	last := s.last
-	s.last, s.requestedAt = f, now
-	return s.segmentSize > 0 && last.Kind == pg.WALSegment && last.Timeline == f.Timeline &&
-		f.Number(s.segmentSize) == last.Number(s.segmentSize)+1
+	s.last = f
+	s.requestedAt = now
+	sameTimeline := last.Kind == pg.WALSegment && last.Timeline == f.Timeline
+	return s.segmentSize > 0 && sameTimeline && f.Number(s.segmentSize) == last.Number(s.segmentSize)+1
 }
 
 // next returns the names of the segments to prefetch after the last requested one.

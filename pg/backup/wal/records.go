@@ -78,7 +78,9 @@ func (s *segmentSummary) add(rec record) {
 // stops after the first record that begins at or after that LSN. With a time target, it stops before the first commit
 // or abort after that time. See recoveryStopsAfter and recoveryStopsBefore in PostgreSQL's xlogrecovery.c.
 func (s *segmentSummary) reaches(t Target) bool {
-	return t.LSN != 0 && s.lastRecord >= t.LSN || !t.Time.IsZero() && s.latest.After(t.Time)
+	reachesLSN := t.LSN != 0 && s.lastRecord >= t.LSN
+	reachesTime := !t.Time.IsZero() && s.latest.After(t.Time)
+	return reachesLSN || reachesTime
 }
 
 // read scans a segment in the repository.
@@ -219,7 +221,8 @@ func parseRecord(start pg.LSN, prefix []byte) record {
 			rec.effect = permanent
 		}
 	case resourceManagerTablespace:
-		if rec.effect = permanent; operation == tablespaceCreate {
+		rec.effect = permanent
+		if operation == tablespaceCreate {
 			rec.effect = createsTablespace
 		}
 	case resourceManagerHeap:

@@ -43,7 +43,9 @@ type reachableSegment struct {
 
 // reaches estimates from the listing whether a target is in or before the segment.
 func (s reachableSegment) reaches(target Target) bool {
-	return target.LSN != 0 && s.end > target.LSN || !target.Time.IsZero() && s.at.After(target.Time)
+	reachesLSN := target.LSN != 0 && s.end > target.LSN
+	reachesTime := !target.Time.IsZero() && s.at.After(target.Time)
+	return reachesLSN || reachesTime
 }
 
 // StoredUpTo estimates the stored bytes of the segments that a recovery to target reads. For a target time, it counts

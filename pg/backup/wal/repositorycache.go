@@ -67,9 +67,13 @@ func (c *repositoryCache) use(ctx context.Context, f func(*cachedRepository) err
 
 // needsReopening reports whether reopening the repository might fix err.
 func needsReopening(ctx context.Context, err error) bool {
+	if err == nil || ctx.Err() != nil {
+		return false
+	}
+	// The repository has responded if the error concerns a single file.
 	_, ofFile := errors.AsType[fileError](err)
-	return err != nil && ctx.Err() == nil && !ofFile && !errors.Is(err, backup.ErrNotFound) &&
-		!errors.Is(err, ErrNotFound) && !errors.Is(err, backup.ErrUnauthenticated)
+	missing := errors.Is(err, backup.ErrNotFound) || errors.Is(err, ErrNotFound)
+	return !ofFile && !missing && !errors.Is(err, backup.ErrUnauthenticated)
 }
 
 func (c *repositoryCache) acquire(ctx context.Context) (*cachedRepository, error) {

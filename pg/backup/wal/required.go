@@ -70,7 +70,8 @@ func requiredBy(kept []backup.Entry, known histories) (RequiredWAL, error) {
 // small and all other files depend on them. Files with unrecognized names are retained too.
 func (r RequiredWAL) Contains(file string) bool {
 	f, err := pg.ParseWALFile(file)
-	if err != nil || r.segmentSize == 0 || f.Kind != pg.WALSegment && f.Kind != pg.PartialWALSegment {
+	isSegment := err == nil && (f.Kind == pg.WALSegment || f.Kind == pg.PartialWALSegment)
+	if !isSegment || r.segmentSize == 0 {
 		return true
 	}
 	if !f.Fits(r.segmentSize) {

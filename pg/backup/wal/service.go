@@ -102,7 +102,8 @@ func (s *Service) serve(ctx context.Context, conn *net.UnixConn) {
 	_ = conn.SetReadDeadline(time.Now().Add(requestTimeout))
 	line, err := lines.ReadBytes('\n')
 	var r request
-	if err != nil || strictjson.Decode(line, &r) != nil || r.V < 1 || r.V > protocolVersion {
+	decoded := err == nil && strictjson.Decode(line, &r) == nil
+	if !decoded || r.V < 1 || r.V > protocolVersion {
 		_ = send(conn, response{Code: codeRejected, Error: "invalid request; if a newer version of ramd was " +
 			"installed, restart ramd"})
 		return
@@ -133,7 +134,9 @@ func (s *Service) authorize(conn *net.UnixConn) error {
 	if err != nil {
 		return err
 	}
-	if uid := int(peer.Uid); uid != 0 && uid != os.Geteuid() && (!s.cfg.User.Other || uid != int(s.cfg.User.UID)) {
+	uid := int(peer.Uid)
+	isPostgres := s.cfg.User.Other && uid == int(s.cfg.User.UID)
+	if uid != 0 && uid != os.Geteuid() && !isPostgres {
 		return fmt.Errorf("user %d may not archive or fetch WAL: only root, ramd's user and PostgreSQL's user may", uid)
 	}
 	return nil

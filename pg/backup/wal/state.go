@@ -174,7 +174,8 @@ func readyFiles(as sysuser.User, dir string) ([]string, error) {
 // recordPush records the result for a file that PostgreSQL requested.
 func (a *Archiver) recordPush(file string, err error) {
 	switch {
-	case errors.Is(err, ErrStopping) || errors.Is(err, ErrNotYetArchived) || errors.Is(err, ErrNoRole) || errors.Is(err, ErrClosed):
+	case errors.Is(err, ErrStopping), errors.Is(err, ErrNotYetArchived), errors.Is(err, ErrNoRole), errors.Is(err, ErrClosed):
+		// No upload has failed, and PostgreSQL repeats the request.
 	case err != nil:
 		a.recordFailure(file, err)
 	default:
@@ -236,5 +237,7 @@ func (a *Archiver) clearFailure() {
 		return
 	}
 	a.cfg.Logger.Info().Dur("failed_for", time.Since(a.status.ErrorSince)).Msg("WAL archiving works again")
-	a.status.Error, a.failedFile, a.status.ErrorSince = "", "", time.Time{}
+	a.status.Error = ""
+	a.status.ErrorSince = time.Time{}
+	a.failedFile = ""
 }

@@ -168,7 +168,8 @@ func (u *uploader) startUploads(ctx context.Context) {
 		u.start(ctx, request.file, request.reply)
 	}
 	now := time.Now()
-	if len(u.running) >= limit || now.Before(u.backoffUntil) || u.cfg.Role() != Primary || !u.cfg.Forwarder.begun() {
+	hasCapacity := len(u.running) < limit && !now.Before(u.backoffUntil)
+	if !hasCapacity || u.cfg.Role() != Primary || !u.cfg.Forwarder.begun() {
 		return
 	}
 	if len(u.ready) == 0 && u.scanDue(now) {

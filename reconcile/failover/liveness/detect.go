@@ -52,8 +52,11 @@ func PrimaryFailure(rec *state.Record, obs state.Observed) (reason string, dead 
 	stopped := report.Server.State == pg.ServerStopped
 	startFailed := report.Problem != nil && report.Problem.Attempts >= MaxStartAttempts
 	restarting := received && inPlannedRestart(assigned, report)
-	starting := received && !restarting && report.Activity != nil && report.Activity.Step == state.StepStart
+	runsStartAction := report.Activity != nil && report.Activity.Step == state.StepStart
+	starting := received && !restarting && runsStartAction
 	unreadable := current && report.Data.State == pg.DirUnknown
+	unreadableStandby := unreadable && report.Server.Recovery
+	exited := stopped || report.Server.KillingOrphans
 	slowStart := starting && report.Activity.For >= limits.Lease.Std()
 	crash := crashFailure(rec, obs)
 	switch {
@@ -68,7 +71,7 @@ func PrimaryFailure(rec *state.Record, obs state.Observed) (reason string, dead 
 		return fmt.Sprintf("node %s cannot start: %s", name, state.DataPredateRestore), false
 	case received && report.UnknownFor >= limits.Lease.Std():
 		return fmt.Sprintf("the state of PostgreSQL on node %s has been unknown for %s", name, limits.Lease), false
-	case idle && (stopped || report.Server.KillingOrphans) && !report.HasValidPermit(assigned):
+	case idle && exited && !report.HasValidPermit(assigned):
 		return fmt.Sprintf("PostgreSQL on node %s has stopped", name), true
 	case runsBehindWatermark(rec, obs):
 		return fmt.Sprintf("PostgreSQL on node %s has lost WAL that it had written up to %s", name, rec.PrimaryWatermark().Flushed), false
@@ -85,7 +88,7 @@ func PrimaryFailure(rec *state.Record, obs state.Observed) (reason string, dead 
 		return fmt.Sprintf("PostgreSQL on node %s has been starting for more than %s", name, limits.Lease), false
 	case idle && stopped && startFailed:
 		return fmt.Sprintf("PostgreSQL on node %s cannot be started: %s", name, report.Problem.Text), true
-	case (PromotionNotStarted(rec, obs, name) || unreadable && report.Server.Recovery) && startFailed:
+	case (PromotionNotStarted(rec, obs, name) || unreadableStandby) && startFailed:
 		return fmt.Sprintf("PostgreSQL on node %s cannot be promoted: %s", name, report.Problem.Text), false
 	case CannotBePromoted(rec, obs):
 		return fmt.Sprintf("PostgreSQL on node %s cannot replay the WAL for which it was chosen", name), false

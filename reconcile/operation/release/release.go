@@ -131,8 +131,9 @@ const lostStandbyLimit = 10 * time.Minute
 // release, the standby need not be replicating, because that release restarts the primary.
 func (p *planner) streamsReleased(name string) bool {
 	v := p.Observed.Nodes[name]
-	return v.Report.ReleasedTo != "" && (v.Reachable && v.Report.Server.Receiver.Streaming() ||
-		p.Record.Assignments[p.Primary.Name].Release() != nil)
+	streams := v.Reachable && v.Report.Server.Receiver.Streaming()
+	primaryIsReleased := p.Record.Assignments[p.Primary.Name].Release() != nil
+	return v.Report.ReleasedTo != "" && (streams || primaryIsReleased)
 }
 
 // planPermanentReplication plans to give the primary the role and slots that released standbys need. It returns a list

@@ -44,7 +44,8 @@ func (p *planner) planCommit() {
 	assignments := failover.DetachAll(rec)
 	for i := range assignments {
 		a := &assignments[i]
-		if p.commitNode(a, reset.MinGeneration); a.Data.Source.Kind == state.FromStaged {
+		p.commitNode(a, reset.MinGeneration)
+		if a.Data.Source.Kind == state.FromStaged {
 			params.Staged = append(params.Staged, a.Node)
 		}
 		if a.Node == params.Node {
@@ -53,7 +54,8 @@ func (p *planner) planCommit() {
 		}
 	}
 	u := p.update(activate, params)
-	u.Message, u.Warning = "the restore is committed", p.commitWarning()
+	u.Message = "the restore is committed"
+	u.Warning = p.commitWarning()
 	s := p.activationStep()
 	s.Change = &state.StateChange{Operation: u, Reset: reset, Assignments: assignments, Restored: &state.Restored{
 		Source: params.Source, History: p.report(params.Node).History,
@@ -64,7 +66,8 @@ func (p *planner) planCommit() {
 // commitNode completes the detached assignment of a node. Without a staged copy the node keeps its generation, which
 // now predates the restore, so that ordinary planning clones it.
 func (p *planner) commitNode(a *state.Assignment, generation uint64) {
-	data, isPrimary := p.Observed.Nodes[a.Node].Report.Data, a.Node == p.params.Node
+	data := p.Observed.Nodes[a.Node].Report.Data
+	isPrimary := a.Node == p.params.Node
 	stillToKeep := a.Data.KeepOldCopy && data.Generation < p.Record.MinGeneration // since an earlier restore
 	// If the previous primary has failed, any standby may have the only copy of its last writes (S7).
 	mayHaveLastWrites := a.Node == liveness.MonitoredNode(p.Record) || !p.stoppedCleanly()
@@ -73,13 +76,19 @@ func (p *planner) commitNode(a *state.Assignment, generation uint64) {
 	if a.Fenced() {
 		a.Task = p.Record.UpgradeTask()
 	}
-	if isPrimary || p.isStaged(a.Node) && !data.Copied {
+	// A pre-seeded data directory is the operator's choice for this node, and is not replaced.
+	usesStagedCopy := p.isStaged(a.Node) && !data.Copied
+	if isPrimary || usesStagedCopy {
 		source := state.DataSource{Kind: state.FromStaged, Staged: p.Operation.ID, Branch: p.params.Branch}
 		a.Data = state.Data{Generation: generation, Source: source, KeepOldCopy: a.Data.KeepOldCopy, MovedFrom: a.Data.MovedFrom}
 	}
 	if isPrimary {
-		a.Duty, a.Task, a.Grant = state.Primary{}.Duty(), state.Fence(), state.Grant{Timeline: p.params.Timeline}
-		a.StopReceiver, a.Delay = false, 0
+		// The fence keeps its server stopped until the previous primary can no longer write; see planActivation.
+		a.Duty = state.Primary{}.Duty()
+		a.Task = state.Fence()
+		a.Grant = state.Grant{Timeline: p.params.Timeline}
+		a.StopReceiver = false
+		a.Delay = 0
 	}
 }
 
@@ -121,7 +130,8 @@ func (p *planner) hasSwapped(node string) bool {
 func (p *planner) isAboutToSwap(node string) bool {
 	view, a := p.Observed.Nodes[node], p.Record.Assignments[node]
 	fails := view.Idle(a) && view.Report.Problem != nil
-	return !p.hasSwapped(node) && !fails && !view.KnownUnreachable() && p.inPhaseFor() < swapTimeout
+	worthWaiting := !fails && !view.KnownUnreachable() && p.inPhaseFor() < swapTimeout
+	return !p.hasSwapped(node) && worthWaiting
 }
 
 // planActivation waits until the nodes have replaced their data directories, and then lets the primary start.
@@ -154,15 +164,19 @@ func (p *planner) previousMayWrite() bool {
 
 // start returns the change that begins the term of the restored primary.
 func (p *planner) start() *state.StateChange {
-	rec, node, set := p.Record, p.params.Node, p.firstSyncSet()
-	server, assignments := rec.Assignments[node].Server, failover.DetachAll(rec)
+	rec := p.Record
+	node := p.params.Node
+	set := p.firstSyncSet()
+	server := rec.Assignments[node].Server
+	assignments := failover.DetachAll(rec)
 	for i := range assignments {
 		a := &assignments[i]
 		a.Data.Source = state.DataSource{}
 		a.Data.KeepOldCopy = a.Data.KeepOldCopy && !p.hasSwapped(a.Node)
 		switch {
 		case a.Node == node:
-			a.Duty, a.Task = state.Primary{}.Duty(), rec.UpgradeTask()
+			a.Duty = state.Primary{}.Duty()
+			a.Task = rec.UpgradeTask()
 			a.PermitStart(p.Observed.Nodes[node].Report)
 			a.Settings = maps.Clone(a.Settings)
 			pgconf.SetSyncSet(a.Settings, set)
