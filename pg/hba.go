@@ -145,6 +145,14 @@ type hbaRule struct {
 	options map[string]string
 	// otherHosts is set if the rule matches clients from other hosts.
 	otherHosts bool
+
+	databases, roles hbaField
+	// host is the address field. If that is a network, network is its address, and mask has the same length.
+	host    hbaToken
+	network netip.Addr
+	mask    []byte
+	// unparsed is the text of a line that NewHBA could not parse. The other fields are zero then.
+	unparsed string
 }
 
 // next consumes the next field and returns its token. It returns an error if the field is missing or is a list.
@@ -191,12 +199,14 @@ func (r *hbaRule) checkType() error {
 }
 
 func (r *hbaRule) checkLists() error {
-	for _, what := range []string{"database", "user"} {
-		if len(r.fields) == 0 {
+	for i, what := range []string{"database", "user"} {
+		if len(r.fields) <= i {
 			return fmt.Errorf("the line ends before its %s; %s", what, r.form())
 		}
-		r.fields = r.fields[1:]
 	}
+	r.databases = r.fields[0]
+	r.roles = r.fields[1]
+	r.fields = r.fields[2:]
 	return nil
 }
 
@@ -208,6 +218,7 @@ func (r *hbaRule) checkAddress() error {
 	if err != nil {
 		return err
 	}
+	r.host = token
 	switch {
 	case !token.quoted && slices.Contains([]string{"all", "samehost", "samenet"}, token.text):
 		r.otherHosts = token.text != "samehost"
@@ -256,6 +267,8 @@ func (r *hbaRule) checkCIDR(text string) error {
 		return fmt.Errorf("address %q: the mask length is a number from 0 to %d", text, addr.BitLen())
 	}
 	r.otherHosts = !addr.IsLoopback() || int(n) < loopbackBits(addr)
+	r.network = addr
+	r.mask = prefixMask(int(n), addr.BitLen()/8)
 	return nil
 }
 
@@ -295,6 +308,8 @@ func (r *hbaRule) checkMask(addr netip.Addr) error {
 	if mask.Is4() != addr.Is4() {
 		return fmt.Errorf("one of address %s and mask %s is IPv4 and the other is IPv6; use the same for both", addr, mask)
 	}
+	r.network = addr
+	r.mask = mask.AsSlice()
 	// A mask need not be contiguous: any zero bit within the loopback prefix admits other hosts.
 	r.otherHosts = !addr.IsLoopback() || slices.ContainsFunc(mask.AsSlice()[:loopbackBits(addr)/8], func(b byte) bool { return b != 0xff })
 	return nil

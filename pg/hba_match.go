@@ -1,0 +1,222 @@
+package pg
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// Encryption is the transport encryption of a connection. The zero value means none.
+type Encryption string
+
+// Kinds of encryption.
+const (
+	EncryptionTLS Encryption = "tls"
+	EncryptionGSS Encryption = "gss"
+)
+
+// Client has the properties of a connection by which pg_hba.conf selects a line.
+type Client struct {
+	Role string `json:"role"`
+	// Database is empty for physical replication.
+	Database string `json:"database,omitempty"`
+	// Address is the client's IP address, or empty for a Unix socket. Any other text stands for an unknown IP address.
+	Address    string     `json:"address,omitempty"`
+	Encryption Encryption `json:"encryption,omitempty"`
+	// Replication is set for a physical or logical replication connection.
+	Replication bool `json:"replication,omitempty"`
+}
+
+// Methods of pg_hba.conf that do not depend on the client's credentials.
+const (
+	MethodTrust  = "trust"
+	MethodReject = "reject"
+)
+
+// HBA is a parsed pg_hba.conf. The zero value has no lines.
+type HBA struct{ rules []hbaRule }
+
+// NewHBA parses the lines of pg_hba.conf for a major version. A line that CheckHBA rejects, such as an include
+// directive, may match any client, with an unknown method.
+func NewHBA(lines []string, major int) HBA {
+	var hba HBA
+	for _, line := range lines {
+		rule, err := parseHBA(line, major)
+		switch {
+		case err != nil:
+			hba.rules = append(hba.rules, hbaRule{unparsed: line})
+		case rule.kind != "": // otherwise the line is blank or a comment
+			hba.rules = append(hba.rules, rule)
+		}
+	}
+	return hba
+}
+
+// HBAMatch is a line of pg_hba.conf that matches a client, or may match it. Its texts may contain secrets.
+type HBAMatch struct {
+	// Condition identifies what else must be true for the line to match. It is empty if the line certainly matches.
+	// For one client, equal conditions are either both true or both false.
+	Condition string
+	// Method is the authentication method, or empty if it is unknown.
+	Method  string
+	Options map[string]string
+}
+
+// Match returns the lines that the server may choose for a client, in order. The server chooses the first one whose
+// Condition is true. Only the last one has no Condition; it has MethodReject if no line certainly matches.
+//
+// groups has the client's role and all roles of which it is directly or indirectly a member, or is nil if those are
+// unknown. Host names, samehost, samenet and regular expressions are never evaluated, because they depend on the
+// server's resolver, its network interfaces and its dialect of regular expressions.
+//
+// See https://www.postgresql.org/docs/current/auth-pg-hba-conf.html.
+func (h HBA) Match(c Client, groups []string) []HBAMatch {
+	var matches []HBAMatch
+	for _, rule := range h.rules {
+		condition, possible := rule.match(c, groups)
+		if !possible {
+			continue
+		}
+		matches = append(matches, HBAMatch{Condition: condition, Method: rule.method, Options: rule.options})
+		if condition == "" {
+			return matches
+		}
+	}
+	return append(matches, HBAMatch{Method: MethodReject})
+}
+
+// fieldMatch is the result of comparing a client with a field of a line, or with one of its items.
+type fieldMatch int
+
+const (
+	matchesNever fieldMatch = iota
+	matchesMaybe
+	matchesAlways
+)
+
+func matchesIf(condition bool) fieldMatch {
+	if condition {
+		return matchesAlways
+	}
+	return matchesNever
+}
+
+// match reports whether the rule can match a client, and returns HBAMatch.Condition.
+func (r hbaRule) match(c Client, groups []string) (condition string, possible bool) {
+	if r.unparsed != "" {
+		return r.unparsed, true
+	}
+	if !r.matchesTransport(c) {
+		return "", false
+	}
+	database, role := matchesNever, matchesNever
+	for _, item := range r.databases {
+		database = max(database, r.matchDatabase(item, c, groups))
+	}
+	for _, item := range r.roles {
+		role = max(role, r.matchRole(item, c, groups))
+	}
+	address := r.matchAddress(c)
+	if min(database, role, address) == matchesNever {
+		return "", false
+	}
+	if database == matchesMaybe {
+		condition += fmt.Sprintln("database", r.databases)
+	}
+	if role == matchesMaybe {
+		condition += fmt.Sprintln("role", r.roles)
+	}
+	if address == matchesMaybe {
+		condition += fmt.Sprintln("address", r.host, r.network, r.mask)
+	}
+	return condition, true
+}
+
+func (r hbaRule) matchesTransport(c Client) bool {
+	if c.Address == "" {
+		return r.kind == "local"
+	}
+	switch r.kind {
+	case "hostssl":
+		return c.Encryption == EncryptionTLS
+	case "hostnossl":
+		return c.Encryption != EncryptionTLS
+	case "hostgssenc":
+		return c.Encryption == EncryptionGSS
+	case "hostnogssenc":
+		return c.Encryption != EncryptionGSS
+	}
+	return r.kind == "host"
+}
+
+func (t hbaToken) isKeyword(word string) bool { return !t.quoted && t.text == word }
+
+func (r hbaRule) matchDatabase(item hbaToken, c Client, groups []string) fieldMatch {
+	// Physical replication matches only this keyword, and not "all". Logical replication is an ordinary connection.
+	isPhysical := c.Replication && c.Database == ""
+	switch {
+	case isPhysical, item.isKeyword("replication"):
+		return matchesIf(isPhysical && item.isKeyword("replication"))
+	case item.isKeyword("sameuser"):
+		return matchesIf(c.Database == c.Role)
+	case item.isKeyword("samerole"), item.isKeyword("samegroup"):
+		return matchGroup(c.Database, c, groups)
+	}
+	return r.matchName(item, c.Database)
+}
+
+func (r hbaRule) matchRole(item hbaToken, c Client, groups []string) fieldMatch {
+	if group, isGroup := strings.CutPrefix(item.text, "+"); isGroup && !item.quoted {
+		return matchGroup(group, c, groups)
+	}
+	return r.matchName(item, c.Role)
+}
+
+// matchGroup tests a membership. Unlike in SQL, a superuser is a member only of the roles that were granted to it.
+func matchGroup(group string, c Client, groups []string) fieldMatch {
+	if groups == nil && group != c.Role {
+		return matchesMaybe
+	}
+	return matchesIf(group == c.Role || slices.Contains(groups, group))
+}
+
+// hbaRegexpMajor is the first major version in which a name that begins with a slash is a regular expression.
+const hbaRegexpMajor = 16
+
+func (r hbaRule) matchName(item hbaToken, name string) fieldMatch {
+	if r.major >= hbaRegexpMajor && strings.HasPrefix(item.text, "/") {
+		return matchesMaybe
+	}
+	return matchesIf(item.isKeyword("all") || item.text == name)
+}
+
+func (r hbaRule) matchAddress(c Client) fieldMatch {
+	if r.kind == "local" || r.host.isKeyword("all") {
+		return matchesAlways
+	}
+	client, err := netip.ParseAddr(c.Address)
+	if err != nil || !r.network.IsValid() {
+		return matchesMaybe
+	}
+	if client.Is4() != r.network.Is4() {
+		return matchesNever
+	}
+	// A mask need not be contiguous, and the network may have bits outside it.
+	have, want := client.AsSlice(), r.network.AsSlice()
+	for i, bits := range r.mask {
+		if have[i]&bits != want[i]&bits {
+			return matchesNever
+		}
+	}
+	return matchesAlways
+}
+
+// prefixMask returns the mask of the given prefix length, for an address of size bytes.
+func prefixMask(length, size int) []byte {
+	mask := make([]byte, size)
+	for bit := range length {
+		mask[bit/8] |= 0x80 >> (bit % 8)
+	}
+	return mask
+}
