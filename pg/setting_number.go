@@ -50,9 +50,9 @@ func unitNames(base string) string {
 // cSpace contains the characters for which C's isspace is true.
 const cSpace = " \t\n\v\f\r"
 
-// number reads a value as PostgreSQL does: a number in C's notation (010 is eight and 0x10 is sixteen) and an optional
+// Number reads a value as PostgreSQL does: a number in C's notation (010 is eight and 0x10 is sixteen) and an optional
 // unit, with white space around both. The result is in the setting's own unit.
-func (s Setting) number(value string) (float64, error) {
+func (s Setting) Number(value string) (float64, error) {
 	scan := scanFloat
 	if s.Type == SettingInteger {
 		scan = scanInteger

@@ -33,7 +33,7 @@ func (s Setting) Check(value string) error {
 }
 
 func (s Setting) checkNumber(value string) error {
-	v, err := s.number(value)
+	v, err := s.Number(value)
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (s Setting) Normalize(value string) string {
 			return boolText(v)
 		}
 	case SettingInteger, SettingReal:
-		if v, err := s.number(value); err == nil {
+		if v, err := s.Number(value); err == nil {
 			return s.numberText(v)
 		}
 	case SettingEnum:

@@ -15,15 +15,10 @@ import (
 // These effects do not depend on the plan's details. An approval is bound to the text of each effect, so a text must
 // not contain a value that changes over time, such as a size.
 const (
-	effectDisrupts = "restarts PostgreSQL or interrupts clients"
-	effectChanges  = "changes the spec"
+	effectDisrupts      = "restarts PostgreSQL or interrupts clients"
+	effectChanges       = "changes the spec"
+	effectOutsideWindow = "interrupts clients without waiting for a maintenance window"
 )
-
-// Effects returns the effects of accepting next that need approval under the current revision, or nil if it may be
-// applied. plan is the plan for next. Each effect completes the sentence "The spec ...".
-func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) []string {
-	return append(planEffects(rec, next, plan), ruleEffects(rec.Spec, next)...)
-}
 
 // levelOf returns require_approval_for, which has its default without a source block.
 func levelOf(c *spec.Cluster) string {
@@ -33,8 +28,9 @@ func levelOf(c *spec.Cluster) string {
 	return c.Source.RequireApprovalFor
 }
 
-// planEffects returns the effects of a plan that need approval.
-func planEffects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects []string) {
+// Effects returns the effects of accepting next that need approval under the current revision, or nil if it may be
+// applied. plan is the plan for next. Each effect completes the sentence "The spec ...".
+func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects []string) {
 	if plan.Summary.Destructive {
 		for _, destroyed := range plan.Destroyed() {
 			effects = append(effects, "destroys "+destroyed)
@@ -50,29 +46,21 @@ func planEffects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effe
 	}
 	effects = append(effects, planner.UnrestoredEffects(rec, next)...)
 	level := levelOf(rec.Spec)
+	for _, e := range plan.Effects {
+		// Clients recover from an interruption by themselves. Every other effect lasts.
+		isTolerated := e.Impact == spec.ImpactInterrupt && level == spec.ApproveDestructive
+		if !e.Cleared && !isTolerated {
+			effects = append(effects, e.Text)
+		}
+	}
+	if plan.Summary.OutsideWindow {
+		effects = append(effects, effectOutsideWindow)
+	}
 	if level != spec.ApproveDestructive && disrupts(rec, next, plan) {
 		effects = append(effects, effectDisrupts)
 	}
 	if level == spec.ApproveAll {
 		effects = append(effects, effectChanges)
-	}
-	return effects
-}
-
-// ruleEffects returns the ways in which next weakens the approval rules. Weakening them must itself need approval;
-// otherwise one change could lift the rules for the next one. The argument current is nil before the first revision.
-func ruleEffects(current, next *spec.Cluster) (effects []string) {
-	if current == nil {
-		return nil
-	}
-	levels := []string{spec.ApproveDestructive, spec.ApproveDisruptive, spec.ApproveAll}
-	if level := levelOf(next); slices.Index(levels, level) < slices.Index(levels, levelOf(current)) {
-		effects = append(effects, fmt.Sprintf("lowers require_approval_for to %q", level))
-	}
-	for _, what := range []string{spec.ProtectData, spec.ProtectBackups} {
-		if current.Protects(what) && !next.Protects(what) {
-			effects = append(effects, fmt.Sprintf("removes %q from protect", what))
-		}
 	}
 	return effects
 }

@@ -26,3 +26,27 @@ func TestASpecWithoutASourceHasTheDefaultLevel(t *testing.T) {
 		}
 	}
 }
+
+func TestAnInterruptionNeedsApprovalOutsideTheWindows(t *testing.T) {
+	const base = "a b c; window=0 2 * * * for 2h"
+	w := reconciletest.ConvergedWorld(t, base)
+	next := reconciletest.MustSpec(t, base+"; statement_timeout=1s")
+	for now, want := range map[string]int{"2026-01-31 02:30:00": 0, "2026-01-31 12:00:00": 1} {
+		obs := w.Observed()
+		obs.Now = reconciletest.ParseTime(t, now)
+		if got := approval.Effects(w.Record, next, planner.Diff(next, w.Record, obs)); len(got) != want {
+			t.Errorf("at %s: got %q, want %d effects", now, got, want)
+		}
+	}
+}
+
+func TestAClearedLockoutNeedsNoApproval(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c; hba host all all 10.0.0.0/8 md5")
+	next := reconciletest.MustSpec(t, "a b c")
+	for cleared, want := range map[bool]int{false: 1, true: 0} {
+		plan := planner.Plan{Effects: []planner.Effect{{Impact: spec.ImpactLockout, Text: "can lock out", Cleared: cleared}}}
+		if got := approval.Effects(w.Record, next, plan); len(got) != want {
+			t.Errorf("cleared = %t: got %q, want %d effects", cleared, got, want)
+		}
+	}
+}

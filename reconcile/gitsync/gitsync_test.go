@@ -206,6 +206,11 @@ func TestEffectsThatNeedApproval(t *testing.T) {
 		{spec.ApproveDestructive, base + "; max_connections=200", ""},
 		{spec.ApproveDestructive, "a b c", "destroys replication slot cdc"},
 		{spec.ApproveDestructive, "a b; slot=cdc", "destroys the data on node c"},
+		{spec.ApproveDestructive, base + "; hba host all all 10.0.0.0/8 scram-sha-256", ""},
+		{spec.ApproveDestructive, base + "; statement_timeout=1s", ""},
+		{spec.ApproveDestructive, base + "; max_connections=50", "can lock out clients"},
+		{spec.ApproveDestructive, base + "; async", "recent commits can be lost"},
+		{spec.ApproveDisruptive, base + "; statement_timeout=1s", "exceed the new statement_timeout"},
 		{spec.ApproveDisruptive, base + "; work_mem=8MB", ""},
 		{spec.ApproveDisruptive, base + "; max_connections=200", "restarts PostgreSQL"},
 		{spec.ApproveDisruptive, "a b c(dir=/srv/new); slot=cdc", "restarts PostgreSQL"},
@@ -294,7 +299,11 @@ func TestARevertOfSeveralCommitsDoesNotReplaceAnObject(t *testing.T) {
 	s := newCluster(t, "a b", spec.ApproveDestructive)
 	s.push("a b", declare(spec.Database{Name: "orders"}))
 	s.push("a b", declare(spec.Database{Name: "shop", RenamedFrom: "orders"}))
+	s.approve(3)
+	s.fetch()
 	s.push("a b", declare(spec.Database{Name: "store", RenamedFrom: "shop"}))
+	s.approve(4)
+	s.fetch()
 	s.push("a b", declare(spec.Database{Name: "store"}))
 	s.push("a b", declare(spec.Database{Name: "orders"}))
 	s.want(gitsync.Failed, 5, `add renamed_from = "store"`)
@@ -512,6 +521,9 @@ func TestAFailedRollout(t *testing.T) {
 func TestARolloutWaitsForTheWindowOfThePreviousRevision(t *testing.T) {
 	s := newCluster(t, "a b c; window=0 2 29 2 * for 1h", spec.ApproveDestructive)
 	s.push("a b c; max_connections=200")
+	s.want(gitsync.AwaitingApproval, 1, "removes all maintenance windows")
+	s.approve(2)
+	s.fetch()
 	s.w.Rounds(20)
 	s.track("")
 	s.want(gitsync.AwaitingWindow, 2, "maintenance window w1")

@@ -15,7 +15,7 @@ import (
 const (
 	// SpecFileProblem is a node whose watched spec file is not applied.
 	SpecFileProblem state.ConditionCode = "spec_file_problem"
-	// ApprovalRequired is a destructive change of the watched spec file.
+	// ApprovalRequired is a change of the watched spec file that needs approval.
 	ApprovalRequired state.ConditionCode = "approval_required"
 )
 
@@ -32,7 +32,7 @@ var planRules = []rule{
 		title: "does not apply its watched spec file", kind: state.EventSpecFile, delay: shortDelay, repeats: true,
 	},
 	{
-		code: ApprovalRequired, meaning: "A change of the watched spec file would destroy data.",
+		code: ApprovalRequired, meaning: "A change of the watched spec file needs approval.",
 		onCluster: checkApproval, reason: state.CodeSpecFileProblem, kind: state.EventSpecFile, repeats: true,
 	},
 	{

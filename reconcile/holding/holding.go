@@ -181,16 +181,3 @@ func Successor(rec *state.Record, obs state.Observed) (successor string) {
 	}
 	return successor
 }
-
-// Warnings returns the effects that a change of the spec has on the clients of the endpoint and the poolers.
-func Warnings(before, after *spec.Cluster) (warnings []string) {
-	if before.Endpoint.HasHolder() && after.Endpoint.HasHolder() && before.EndpointIsPooled() != after.EndpointIsPooled() {
-		warnings = append(warnings, "the endpoint leads to a pooler only while ramd runs poolers, so its port changes: "+
-			"give its applications the new string from ramctrl dsn")
-	}
-	if before.EndpointIsPooled() && after.EndpointIsPooled() && before.Endpoint.HasAddress() != after.Endpoint.HasAddress() {
-		warnings = append(warnings, "the poolers restart to change the addresses on which they listen, "+
-			"which closes their connections")
-	}
-	return warnings
-}

@@ -138,11 +138,3 @@ func TestEndpointFollowsThePrimaryUnlessItIsPooled(t *testing.T) {
 		t.Error("a move from an earlier term is accepted")
 	}
 }
-
-func TestPlanWarnsOfChangesThatAffectClients(t *testing.T) {
-	direct, pooled, noEndpoint := record().Spec, record().Spec, record().Spec
-	pooled.Pooler, noEndpoint.Pooler, noEndpoint.Endpoint = new(spec.NewPooler()), new(spec.NewPooler()), nil
-	if len(Warnings(direct, pooled)) != 1 || len(Warnings(noEndpoint, pooled)) != 1 || len(Warnings(pooled, pooled)) != 0 {
-		t.Errorf("%q, %q, %q", Warnings(direct, pooled), Warnings(noEndpoint, pooled), Warnings(pooled, pooled))
-	}
-}

@@ -63,6 +63,8 @@ func (d *builder) warn(format string, args ...any) {
 	d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf(format, args...))
 }
 
+func (d *builder) addEffect(e Effect) { d.plan.Effects = append(d.plan.Effects, e) }
+
 // ramdToRespond returns Step.WaitingFor for a step whose node is unreachable.
 func ramdToRespond(node string) string { return fmt.Sprintf("ramd on node %s to respond", node) }
 
@@ -94,7 +96,7 @@ func (d *builder) planned(ids ...string) []string {
 }
 
 func (d *builder) summary() Summary {
-	s := Summary{Steps: len(d.plan.Steps)}
+	s := Summary{Steps: len(d.plan.Steps), OutsideWindow: d.interruptsOutsideWindows()}
 	for _, c := range d.plan.Changes {
 		switch c.Action {
 		case ActionCreate:

@@ -3,10 +3,8 @@ package planner
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -71,8 +69,8 @@ func (d *reviewer) markMovedRetention() {
 // hasServers reports whether ram manages any server, so that replication slots may exist.
 func (d *reviewer) hasServers() bool { return d.rec.SystemID != 0 || d.rec.Primary != "" }
 
-// warnOfIrreversible warns of changes that delete nothing directly, but whose effect a rollback cannot undo.
-func (d *reviewer) warnOfIrreversible(before *spec.Cluster) {
+// warnOfArchiveGap warns of a gap in the archived WAL, which a rollback cannot undo.
+func (d *reviewer) warnOfArchiveGap(before *spec.Cluster) {
 	if d.rec.SystemID == 0 {
 		return
 	}
@@ -83,28 +81,5 @@ func (d *reviewer) warnOfIrreversible(before *spec.Cluster) {
 	if before.Archive != nil && !stillGetsWAL(before.Archive.Repository) {
 		d.out.warn("repository %s gets no more WAL: "+
 			"its backups can never be recovered to a later time, even if archiving is resumed", before.Archive.Repository)
-	}
-	// value returns a parameter of the primary as SHOW prints it, or an empty string for the default.
-	value := func(c *spec.Cluster, name string) string {
-		primary, _ := c.Node(d.rec.Primary)
-		setting, known := pg.LookupSetting(name, d.major())
-		if text := c.Parameter(primary, name); known && text != "" {
-			return setting.Normalize(text)
-		}
-		return ""
-	}
-	const timestamps = "track_commit_timestamp"
-	if value(before, timestamps) == "on" && value(d.desired, timestamps) != "on" {
-		d.out.warn("PostgreSQL deletes all commit timestamps when it starts without %s", timestamps)
-	}
-	for _, limit := range []struct {
-		name      string
-		unlimited int
-	}{{"max_slot_wal_keep_size", -1}, {"idle_replication_slot_timeout", 0}} {
-		next := value(d.desired, limit.name)
-		limited := next != "" && next != strconv.Itoa(limit.unlimited)
-		if len(d.desired.Slots) > 0 && limited && next != value(before, limit.name) {
-			d.out.warn("PostgreSQL invalidates a slot that exceeds the new %s, and its consumer loses its position", limit.name)
-		}
 	}
 }

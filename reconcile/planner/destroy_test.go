@@ -11,7 +11,6 @@ import (
 )
 
 func TestIrreversibleChangesNeedApprovalOrWarn(t *testing.T) {
-	const parameters = "; track_commit_timestamp=on"
 	backup := func(repository string, keep int) []spec.Backup {
 		return []spec.Backup{{Name: "nightly", Repository: repository, Timezone: "UTC", Keep: spec.Keep{Last: keep}}}
 	}
@@ -44,21 +43,15 @@ func TestIrreversibleChangesNeedApprovalOrWarn(t *testing.T) {
 			destroys: "the new location",
 		},
 		"archiving ends": {edit: func(c *spec.Cluster) { c.Archive = nil }, warns: "gets no more WAL"},
-		"commit timestamps are disabled": {
-			edit: func(c *spec.Cluster) { c.Postgres.Parameters = nil }, warns: "deletes all commit timestamps",
-		},
-		"slots get a limit": {
-			edit: func(c *spec.Cluster) { c.Postgres.Parameters["max_slot_wal_keep_size"] = "1GB" }, warns: "invalidates a slot",
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			newSpec := func() *spec.Cluster {
-				c := reconciletest.MustSpec(t, "a b c d"+parameters)
+				c := reconciletest.MustSpec(t, "a b c d")
 				c.Slots, c.Backups, c.Archive = []spec.Slot{barman, changes}, backup("main", 2), &spec.Archive{Repository: "main"}
 				c.Repositories = []spec.Repository{{Name: "main", URL: "file:///main"}, {Name: "other", URL: "file:///other"}}
 				return c
 			}
-			w := reconciletest.ConvergedWorld(t, "a b c d"+parameters)
+			w := reconciletest.ConvergedWorld(t, "a b c d")
 			rec, obs, next := *w.Record, w.Observed(), newSpec()
 			obs.Now = reconciletest.ParseTime(t, "2026-11-22 12:00:00")
 			var catalog state.Catalog

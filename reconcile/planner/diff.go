@@ -35,9 +35,11 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	case len(rejected) > 0:
 		out.plan.Blocked = rejected
 	case desired.ReleaseTo != "": // the other warnings apply only to a cluster that ram continues to manage
+		review.addDeclaredEffects()
 		review.warnOfDestinations()
 		planSteps(c, out)
 	default:
+		review.addDeclaredEffects()
 		review.addWarnings()
 		planSteps(c, out)
 		out.blockHaltedUpgrade()

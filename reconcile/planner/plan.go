@@ -91,6 +91,11 @@ func (p Plan) Destroyed() (list []string) {
 	return slices.DeleteFunc(list, func(text string) bool { return text == "" })
 }
 
+// Has reports whether the plan has an effect with an impact, other than a cleared one.
+func (p Plan) Has(impact spec.Impact) bool {
+	return slices.ContainsFunc(p.Effects, func(e Effect) bool { return e.Impact == impact && !e.Cleared })
+}
+
 // Restarts reports whether a step restarts the server of a node.
 func (p Plan) Restarts(node string) bool {
 	return slices.ContainsFunc(p.Steps, func(s Step) bool { return s.Kind == state.StepRestart && s.Node == node })
@@ -163,6 +168,9 @@ type Effect struct {
 	// Cleared is set if the effect is a possible lockout, and a live plan has found that it affects no recently seen
 	// client. Such an effect is shown, but needs no approval.
 	Cleared bool `json:"cleared,omitempty"`
+	// AtLogin is set for a possible lockout that concerns only whether a client can log in. No other effect can be
+	// cleared, because the sessions of a client do not show which privileges or how many connections it needs.
+	AtLogin bool `json:"-"`
 }
 
 // Step is one step of a plan, such as cloning a standby or restarting a server.
@@ -241,6 +249,9 @@ type Summary struct {
 	WritesInterrupted bool `json:"writes_interrupted"`
 	// Destructive is set when the operator has to allow the plan with --allow-destroy.
 	Destructive bool `json:"destructive"`
+	// OutsideWindow is set if an effect interrupts clients and no maintenance window is open. The operator then has to
+	// allow the plan with --now. An offline plan treats every window as closed.
+	OutsideWindow bool `json:"outside_window,omitempty"`
 }
 
 // inProgress is the reason of a step that an agent is already executing.

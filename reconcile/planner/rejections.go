@@ -9,7 +9,6 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/survival"
-	"github.com/ramhq/ram/reconcile/holding"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/pooling"
@@ -336,8 +335,7 @@ func (d *reviewer) addWarnings() {
 	if before == nil {
 		return
 	}
-	d.warnOfIrreversible(before)
-	d.out.plan.Warnings = append(d.out.plan.Warnings, holding.Warnings(before, d.desired)...)
+	d.warnOfArchiveGap(before)
 	for _, title := range redeclared(d.rec, d.written) {
 		d.out.warn("%s was declared absent, and declaring it again does not undo its drop: "+
 			"to recover data, see ramctrl backup restore and ramctrl backup extract", title)
@@ -365,7 +363,7 @@ func (d *reviewer) addWarnings() {
 	}
 }
 
-// compareSurvival sets Plan.Survival, and warns of the rows that become worse. before is nil for the first spec.
+// compareSurvival sets Plan.Survival, and adds effects for the rows that become worse. before is nil for the first spec.
 func (d *reviewer) compareSurvival(before *spec.Cluster) {
 	var was survival.Table
 	if before != nil {
@@ -383,9 +381,11 @@ func (d *reviewer) compareSurvival(before *spec.Cluster) {
 		return
 	}
 	worse := next.Regressions(was, d.rec.Topology())
-	d.out.plan.Warnings = append(d.out.plan.Warnings, worse...)
 	if len(worse) == 0 && d.rec.Topology().SurvivesZone() && !d.topology().SurvivesZone() {
-		d.out.warn("commits and votes are no longer spread over zones")
+		worse = []string{"stops spreading commits and votes over zones"}
+	}
+	for _, text := range worse {
+		d.out.addEffect(Effect{Impact: spec.ImpactWeaken, Object: "cluster", Text: text})
 	}
 }
 

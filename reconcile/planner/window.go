@@ -6,6 +6,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // closedWindow returns the wait for the maintenance window, or nil if a restart may begin now. The result is the same
@@ -52,4 +53,10 @@ func (d *builder) deferDependents() {
 
 func (d *builder) isDeferred(id string) bool {
 	return d.plan.Window != nil && slices.ContainsFunc(d.plan.Steps, func(s Step) bool { return s.ID == id && s.Deferred })
+}
+
+// interruptsOutsideWindows returns Summary.OutsideWindow. Unlike a step, an effect cannot be deferred: poolers, the
+// endpoint and sessions follow a spec as soon as it is accepted.
+func (d *builder) interruptsOutsideWindows() bool {
+	return d.plan.Has(spec.ImpactInterrupt) && d.closedWindow() != nil
 }

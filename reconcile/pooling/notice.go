@@ -30,16 +30,10 @@ func ClientsNotice(c *spec.Cluster) string {
 	return notice
 }
 
-// Warnings returns the restrictions and disconnections that a change of the spec causes for pooled clients. before is
-// nil for a new cluster. tooOld lists the nodes whose PgBouncer does not support prepared statements.
+// Warnings returns the restrictions that a change of the spec causes for pooled clients. before is nil for a new
+// cluster. tooOld lists the nodes whose PgBouncer does not support prepared statements.
 func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) {
 	old, next := ownPooler(before), ownPooler(after)
-	for i, port := range ports(old) {
-		if port != 0 && port != ports(next)[i] {
-			warnings = append(warnings, fmt.Sprintf("pooler: connections to port %d are closed, and the port is no "+
-				"longer served as before: give its clients another address first", port))
-		}
-	}
 	if tooMany := connectionLimitWarning(after); tooMany != "" && tooMany != connectionLimitWarning(before) {
 		warnings = append(warnings, tooMany)
 	}
@@ -66,14 +60,6 @@ func ownPooler(c *spec.Cluster) *spec.Pooler {
 		return nil
 	}
 	return c.Pooler
-}
-
-// ports returns port and read_port; zero for none.
-func ports(p *spec.Pooler) [2]int {
-	if p == nil {
-		return [2]int{}
-	}
-	return [2]int{p.Port, p.ReadPort}
 }
 
 // connectionLimitWarning returns a warning if the pools of one application can use up the connections of the primary.

@@ -30,12 +30,8 @@ func TestAPlanListsTheLimitationsOfPoolers(t *testing.T) {
 		{"session mode has prepared statements", none, sessions, []string{"a"}, []string{"disconnects existing clients"}},
 		{"another mode", sessions, usual, nil, []string{"LISTEN"}},
 		{"the warning appears only once", usual, with(func(p *spec.Pooler) { p.PoolSize = 5 }), []string{"a"}, nil},
-		{"another port", usual, with(func(p *spec.Pooler) { p.Port = 6000 }), nil, []string{"port 6432 are closed"}},
-		{"the pooler block is removed", with(func(p *spec.Pooler) { p.ReadPort = 6433 }), none, nil, []string{"port 6432 are closed", "port 6433 are closed"}},
-		{"the ports are swapped", with(func(p *spec.Pooler) { p.ReadPort = 6433 }), with(func(p *spec.Pooler) { p.Port, p.ReadPort = 6433, 6432 }), nil, []string{"port 6432 are closed", "port 6433 are closed"}},
 		{"the pools can exhaust max_connections", usual, with(func(p *spec.Pooler) { p.PoolSize = 50 }), nil, []string{"100 connections"}},
 		{"max_connections is matched in any case", usual, raised, nil, nil},
-		{"external poolers replace the built-in ones", usual, hook, nil, []string{"port 6432 are closed"}},
 		{"external poolers cause no warning", none, hook, nil, nil},
 	} {
 		got := pooling.Warnings(test.before, test.after, test.tooOld)

@@ -36,7 +36,7 @@ var levels = [][]string{
 		"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify",
 		"reconcile/objects",
 	},
-	6:  {"reconcile/failover/dryrun", "reconcile/failover/survival"},
+	6:  {"reconcile/impact", "reconcile/failover/dryrun", "reconcile/failover/survival"},
 	7:  {"reconcile/operation"},
 	8:  {"reconcile/operation/..."},
 	9:  {"reconcile/planner"},

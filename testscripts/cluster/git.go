@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/status"
@@ -50,6 +51,30 @@ func (g *GitCluster) Sync(commit string) {
 	g.T().Helper()
 	g.CtlOK("source", "sync")
 	g.AwaitCommit(commit)
+}
+
+// Approve fetches, checks that a commit awaits approval for a reason that contains the given text, and approves it.
+func (g *GitCluster) Approve(commit, reason string) {
+	g.T().Helper()
+	g.SyncTo(gitsync.AwaitingApproval, reason)
+	g.CtlOK("source", "approve", commit, "--auto-approve")
+}
+
+// ApproveIfHeld approves a commit whenever it awaits approval, which may depend on the sessions that the nodes have
+// seen. It returns when the commit is accepted or has failed, or after the time limit.
+func (c *Cluster) ApproveIfHeld(commit string, limit time.Duration) {
+	for deadline := time.Now().Add(limit); time.Now().Before(deadline); time.Sleep(200 * time.Millisecond) {
+		s, ok := c.Status()
+		if !ok || s.Source == nil || s.Source.Head != commit {
+			continue
+		}
+		if s.Source.Commit == commit || s.Source.State == gitsync.Failed {
+			return
+		}
+		if s.Source.State == gitsync.AwaitingApproval {
+			c.CtlFor(limit, "source", "approve", commit, "--auto-approve") // a failure is retried
+		}
+	}
 }
 
 // AwaitCommit waits until a commit is applied on all nodes.

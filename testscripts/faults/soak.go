@@ -139,7 +139,7 @@ func newSoak(t testing.TB, l layout, selected []string, onFailure func(check str
 		s.consumer = &consumer{}
 		if l.has("busy") && l.has("slot") {
 			s.publishSpec()
-			s.await("the slot is declared", func() error { return s.run(s.applyCommand()...) })
+			s.await("the slot is declared", func() error { return s.run(s.approvedCommand()...) })
 			s.AwaitConverged()
 		}
 		s.resetConsumer()
@@ -161,7 +161,7 @@ func (s *soak) form() {
 	s.publishSpec()
 	s.Start(s.names...)
 	s.AwaitFormed()
-	s.await("the spec is applied", func() error { return s.run(s.applyCommand()...) })
+	s.await("the spec is applied", func() error { return s.run(s.approvedCommand()...) })
 	s.AwaitConverged()
 }
 

@@ -320,23 +320,28 @@ func (s *soak) applyCommand() []string {
 		return []string{"apply", s.ApplyFile(""), "--auto-approve", "--allow-destroy"}
 	}
 	s.ctlFor(10*time.Second, "source", "sync")
-	head := s.git.Git("rev-parse", "HEAD")
-	if len(s.removed) > 0 {
-		s.ctlFor(10*time.Second, "source", "approve", head, "--auto-approve")
+	return []string{"source", "wait", "--commit", s.git.Git("rev-parse", "HEAD")}
+}
+
+// approvedCommand is like applyCommand, and first approves a commit that needs it, as one that removes a node does.
+func (s *soak) approvedCommand() []string {
+	command := s.applyCommand()
+	if s.git != nil {
+		s.ApproveIfHeld(s.git.Git("rev-parse", "HEAD"), 20*time.Second)
 	}
-	return []string{"source", "wait", "--commit", head}
+	return command
 }
 
 // changeSpec rolls out the desired spec. If that fails or is interrupted, it is repeated after the repair.
 func (s *soak) changeSpec() {
 	s.publishSpec()
-	if !s.operate(s.applyCommand()...) {
+	if !s.operate(s.approvedCommand()...) {
 		s.round.pending = append(s.round.pending, func() {
 			s.await("the spec is applied", func() error {
 				if slices.Contains(s.removed, s.Primary()) { // ram rejects its removal
 					s.ctlFor(cluster.Timeout, "switchover", "--auto-approve")
 				}
-				return s.run(s.applyCommand()...)
+				return s.run(s.approvedCommand()...)
 			})
 		})
 	}

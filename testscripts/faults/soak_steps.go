@@ -285,7 +285,7 @@ func (s *soak) upgradeMajor(_ string, pick uint64) {
 	}
 	s.layout, next = next, s.layout
 	s.publishSpec()
-	if err := s.run(s.applyCommand()...); err != nil {
+	if err := s.run(s.approvedCommand()...); err != nil {
 		s.report("commands", err)
 		s.layout, s.round.disturbed = next, true
 		s.changeSpec()

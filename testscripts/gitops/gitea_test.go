@@ -132,7 +132,10 @@ func (g giteaScenario) https(*testing.T) {
 	g.gitea.must(os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: front.Certificate().Raw}), 0o600))
 	g.Source = fmt.Sprintf("url = %q\ntoken_file = %q\nca_file = %q\n", front.URL+"/ops/databases.git", g.gitea.token,
 		ca) + g.common
-	g.AwaitCommit(g.push("fetch over HTTPS"))
+	moved := g.push("fetch over HTTPS")
+	g.AwaitSource(gitsync.AwaitingApproval, "follows another repository")
+	g.CtlOK("source", "approve", moved, "--auto-approve")
+	g.AwaitCommit(moved)
 
 	g.gitea.must(os.Remove(g.gitea.deployKey))
 	g.Spec.Parameters = `work_mem = "7MB"`

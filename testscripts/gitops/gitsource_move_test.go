@@ -48,6 +48,7 @@ func TestHostsMoveWithAGitSource(t *testing.T) {
 				return g.Get(node, "/info", nil) == nil
 			})
 		}
+		g.ApproveIfHeld(commit, cluster.Timeout) // clients may use the previous addresses
 		return commit
 	}
 	g.Part("one host moves", func(t *testing.T) {

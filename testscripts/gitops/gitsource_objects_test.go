@@ -30,6 +30,9 @@ func TestObjectsFromGit(t *testing.T) {
 		g.Blocks = blocks
 		commit := g.Commit(subject)
 		g.Ctl("source", "sync")
+		if strings.Contains(blocks, "renamed_from") { // clients may use the previous name
+			g.ApproveIfHeld(commit, cluster.Timeout)
+		}
 		return commit
 	}
 	// planRejects repeats the plan, because the checks of a busy host can time out.

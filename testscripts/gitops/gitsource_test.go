@@ -342,8 +342,7 @@ func (g gitScenario) window(t *testing.T) {
 	g.Blocks = fmt.Sprintf("maintenance_window \"rare\" {\nschedule = %q\nduration = \"1h\"\n}\n", cluster.Never)
 	g.Sync(g.Commit("add a window"))
 	g.Blocks, g.Spec.Node = "", cluster.Everywhere(`parameters = { max_files_per_process = 900 }`)
-	g.Commit("remove the window, and change a setting that needs a restart")
-	g.CtlOK("source", "sync")
+	g.Approve(g.Commit("remove the window, and change a setting that needs a restart"), "removes all maintenance windows")
 	g.AwaitSource(gitsync.AwaitingWindow, "maintenance window rare")
 	g.Spec.Node = nil
 	g.Sync(g.Commit("revert the setting"))
@@ -370,7 +369,9 @@ func (g gitScenario) signatures(t *testing.T) {
 
 	g.Commit("stop requiring signatures")
 	g.SyncTo(gitsync.Failed, "the commit is not signed")
-	g.Sync(g.Commit("stop requiring signatures", "--amend", ann))
+	signed := g.Commit("stop requiring signatures", "--amend", ann)
+	g.Approve(signed, "stops checking commits")
+	g.AwaitCommit(signed)
 	for _, command := range [][]string{{"status"}, {"history"}, {"events"}} {
 		cluster.CheckContains(t, strings.ReplaceAll(g.CtlOK(command...), "<ann@example.org>", ""), "ann@example.org")
 	}
@@ -473,7 +474,8 @@ func (g gitScenario) detach(t *testing.T) {
 func (g gitScenario) rebuild(t *testing.T) {
 	g.Spec.AutoFailover = false
 	head := g.Commit("disable automatic failover")
-	g.Sync(head)
+	g.Approve(head, "failover is manual")
+	g.AwaitCommit(head)
 	g.Exec(g.Primary(), "CREATE TABLE survivor AS SELECT 'restored' AS word")
 	g.BackUp("--from", "primary")
 	g.KillTree(cluster.ABC...)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 const (
@@ -23,8 +24,9 @@ const (
 )
 
 // PlansMarkdown formats plans as a comment for a pull request on GitHub, GitLab or Gitea: a summary, a table, and the
-// text of each plan. Failures and destructive plans come first. The output has at most 60,000 bytes and states what it
-// omits. Text from specs appears only as code, so that it cannot add markup, mention users or run GitLab quick actions.
+// text of each plan. Failures and plans that do lasting harm come first. The output has at most 60,000 bytes and
+// states what it omits. Text from specs appears only as code, so that it cannot add markup, mention users or run GitLab
+// quick actions.
 func PlansMarkdown(s PlanSet) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "<!-- ramctrl plan -->\n### ramctrl plan\n\n**%s**\n\n", s.summary())
@@ -51,9 +53,9 @@ func PlansMarkdown(s PlanSet) string {
 func (c ClusterPlan) urgency() int {
 	rank := 3 * slices.Index(outcomes, c.Outcome)
 	switch {
-	case c.destructive():
+	case c.destructive(), c.has(spec.ImpactLockout), c.has(spec.ImpactWeaken), c.has(spec.ImpactDestroy):
 		return 1 // directly after failures
-	case c.Plan != nil && c.Plan.Summary.WritesInterrupted:
+	case c.Plan != nil && c.Plan.Summary.WritesInterrupted, c.has(spec.ImpactInterrupt):
 		return rank - 1
 	}
 	return rank
@@ -63,23 +65,26 @@ func markdownTable(out *strings.Builder, clusters []ClusterPlan) {
 	if len(clusters) == 0 {
 		return
 	}
-	out.WriteString("| Cluster | Result | Restarts | Writes | Destroys |\n|---|---|--:|---|---|\n")
+	out.WriteString("| Cluster | Result | Restarts | Writes | Effects | Destroys |\n|---|---|--:|---|---|---|\n")
 	for i, c := range clusters {
 		if out.Len() > maxTableBytes {
-			fmt.Fprintf(out, "| and %d more | | | | |\n", len(clusters)-i)
+			fmt.Fprintf(out, "| and %d more | | | | | |\n", len(clusters)-i)
 			break
 		}
-		var restarts, writes, destroys string
+		var restarts, writes, effects, destroys string
 		if c.Plan != nil {
 			restarts = fmt.Sprint(c.Plan.Summary.Restarts)
 			if c.Plan.Summary.WritesInterrupted {
 				writes = "**interrupted**"
 			}
+			if texts := impacts(*c.Plan); len(texts) > 0 {
+				effects = "**" + strings.Join(texts, "; ") + "**"
+			}
 		}
 		if c.destructive() {
 			destroys = tableCode(strings.Join(c.Plan.Destroyed(), "; "))
 		}
-		fmt.Fprintf(out, "| %s | %s | %s | %s | %s |\n", tableCode(c.title()), c.Outcome, restarts, writes, destroys)
+		fmt.Fprintf(out, "| %s | %s | %s | %s | %s | %s |\n", tableCode(c.title()), c.Outcome, restarts, writes, effects, destroys)
 	}
 	out.WriteString("\n")
 }

@@ -51,7 +51,7 @@ func TestMarkdownShowsUntrustedTextOnlyAsCode(t *testing.T) {
 			inBlock = !inBlock
 			continue
 		}
-		if strings.HasPrefix(line, "/") || strings.HasPrefix(line, "|") && strings.Count(line, "|") != 6 {
+		if strings.HasPrefix(line, "/") || strings.HasPrefix(line, "|") && strings.Count(line, "|") != 7 {
 			t.Errorf("line %q", line)
 		}
 		for i, part := range strings.Split(line, "`") {

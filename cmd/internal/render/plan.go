@@ -45,6 +45,7 @@ func (r *planText) body() {
 	if len(r.plan.Survival) > 0 {
 		r.printf("With this spec:\n%s\n", Survival(r.plan.Survival, r.style))
 	}
+	r.effects()
 	r.blocked()
 	r.list(r.style.Notice("Lost in the restart of the primary:"), lostState(r.plan.LostState))
 	r.list(r.style.Notice("Warnings:"), r.plan.Warnings)
@@ -183,7 +184,8 @@ func (r *planText) forces(what string) string {
 
 func (r *planText) steps() {
 	if len(r.plan.Steps) == 0 {
-		if len(r.plan.Changes) > 0 && !r.plan.Rejected() {
+		isHarmless := len(r.plan.Effects) == 0 && !r.plan.Rejected()
+		if len(r.plan.Changes) > 0 && isHarmless {
 			r.printf("No node has to change: only the stored spec does.\n\n")
 		}
 		return
@@ -301,16 +303,23 @@ func PlanSummary(p planner.Plan) string {
 	if len(costs) > 0 {
 		line += "; " + strings.Join(costs, ", ")
 	}
-	if s.WritesInterrupted {
+	switch {
+	case s.WritesInterrupted:
 		line += "; writes are interrupted"
-	} else if len(p.Steps) > 0 && p.Base.Revision > 0 {
+	case len(p.Steps) > 0 && p.Base.Revision > 0 && !affectsClients(p):
 		line += "; writes continue"
+	}
+	for _, text := range impacts(p) {
+		line += "; " + text
 	}
 	if p.Window != nil {
 		line += "; restarts wait for " + p.Window.String()
 	}
 	if s.Destructive {
 		line += "; needs --allow-destroy"
+	}
+	if s.OutsideWindow {
+		line += "; needs a maintenance window or --now"
 	}
 	return line + "."
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // Outcome classifies the result of planning one cluster.
@@ -99,6 +100,8 @@ func NewPlanSet(base string, clusters []ClusterPlan) PlanSet {
 
 func (c ClusterPlan) destructive() bool { return c.Plan != nil && len(c.Plan.Destroyed()) > 0 }
 
+func (c ClusterPlan) has(impact spec.Impact) bool { return c.Plan != nil && c.Plan.Has(impact) }
+
 // notable reports whether the cluster has anything to show: an outcome other than unchanged, a moved spec, or warnings.
 func (c ClusterPlan) notable() bool {
 	return c.Outcome != OutcomeUnchanged || c.MovedFrom != "" || c.Plan != nil && len(c.Plan.Warnings) > 0
@@ -147,6 +150,17 @@ func (s PlanSet) summary() string {
 	}
 	if s.WritesInterrupted > 0 {
 		line += "; writes are interrupted in " + state.Count(s.WritesInterrupted, "cluster")
+	}
+	for _, i := range impactTexts {
+		affected := 0
+		for _, c := range s.Clusters {
+			if c.has(i.impact) {
+				affected++
+			}
+		}
+		if affected > 0 {
+			line += "; " + i.text + " in " + state.Count(affected, "cluster")
+		}
 	}
 	if s.Destructive > 0 {
 		line += "; destructive changes in " + state.Count(s.Destructive, "cluster")

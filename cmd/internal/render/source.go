@@ -67,7 +67,9 @@ func Source(r api.SourceResponse, style Style) string {
 	if r.Pending != nil {
 		fmt.Fprintf(&out, "\nNot applied from commit %s:\n", s.HeadInfo.Short())
 		plan := *r.Pending
-		plan.Summary.Destructive = false // omits "needs --allow-destroy", because a commit needs ramctrl source approve instead
+		// Omit the flags of ramctrl apply, because a commit needs ramctrl source approve instead.
+		plan.Summary.Destructive = false
+		plan.Summary.OutsideWindow = false
 		out.WriteString(Plan(plan, style))
 	}
 	return out.String()

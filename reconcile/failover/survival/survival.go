@@ -103,9 +103,9 @@ func comesAfter[T comparable](a, b T, order ...T) bool {
 	return slices.Index(order, a) > slices.Index(order, b)
 }
 
-// Regressions returns warnings for the rows of s that are worse than the same rows of before, the table of the
-// topology t.
-func (s Table) Regressions(before Table, t spec.Topology) (warnings []string) {
+// Regressions describes the rows of s that are worse than the same rows of before, the table of the topology t. Each
+// text completes the sentence "The spec ...".
+func (s Table) Regressions(before Table, t spec.Topology) (texts []string) {
 	affected := map[string]Table{}
 	var effects []string
 	for _, row := range s {
@@ -124,10 +124,10 @@ func (s Table) Regressions(before Table, t spec.Topology) (warnings []string) {
 		affected[effect] = append(affected[effect], row)
 	}
 	for _, effect := range effects {
-		warnings = append(warnings, fmt.Sprintf("the cluster survives less than before: after the loss of %s, %s",
+		texts = append(texts, fmt.Sprintf("lets the cluster survive less: after the loss of %s, %s",
 			affected[effect].Domains(), effect))
 	}
-	return warnings
+	return texts
 }
 
 func (r Row) sameDomain(other Row) bool {

@@ -76,20 +76,24 @@ func TestSurvivalOfASubscriptionThatDoesNotWaitForStandbys(t *testing.T) {
 	}
 }
 
-func TestSurvivalRegressionsWarnInOfflinePlans(t *testing.T) {
+func TestSurvivalRegressionsAreEffectsInOfflinePlans(t *testing.T) {
 	strong, weak := reconciletest.MustSpec(t, twoZones), reconciletest.MustSpec(t, twoZones+"; survive=node")
 	for _, rule := range []struct {
 		before, after *spec.Cluster
 		want          []string
 	}{
-		{weak, strong, []string{}},
-		{strong, reconciletest.MustSpec(t, "a b c d w(witness)"), []string{"commits and votes are no longer spread over zones"}},
-		{strong, weak, []string{"the cluster survives less than before: after the loss of zone x or y, " +
+		{weak, strong, nil},
+		{strong, reconciletest.MustSpec(t, "a b c d w(witness)"), []string{"stops spreading commits and votes over zones"}},
+		{strong, weak, []string{"lets the cluster survive less: after the loss of zone x or y, " +
 			"failover is manual, commits stop, recent commits can be lost"}},
 	} {
 		plan, err := preview.Plan(rule.before, rule.after)
-		if diff := cmp.Diff(rule.want, plan.Warnings); err != nil || diff != "" || plan.Survival == nil {
-			t.Errorf("error %v, table %v, warnings (-want +got):\n%s", err, plan.Survival, diff)
+		var got []string
+		for _, e := range plan.Effects {
+			got = append(got, e.Text)
+		}
+		if diff := cmp.Diff(rule.want, got); err != nil || diff != "" || plan.Survival == nil {
+			t.Errorf("error %v, table %v, effects (-want +got):\n%s", err, plan.Survival, diff)
 		}
 	}
 }

@@ -187,8 +187,11 @@ func (a app) confirmPlan(ctx context.Context, plan *planner.Plan, p proposal, f 
 	case plan.Summary.Destructive && !f.allowDestroy:
 		return nil, a.notApplied(plan, follow.Rejected, "nothing was changed, because the plan is destructive: "+
 			"review it, and add --allow-destroy to proceed")
+	case plan.Summary.OutsideWindow:
+		return nil, a.notApplied(plan, follow.Rejected, "nothing was changed, because the spec interrupts clients as soon "+
+			"as it is applied: repeat in a maintenance window, or add --now")
 	}
-	return plan, a.Confirm(ctx, "\nApply this plan?")
+	return plan, a.Confirm(ctx, "\n"+render.PlanQuestion(*plan))
 }
 
 // notApplied prints the result for a plan that cannot be applied, and returns an error whose text is reason.
@@ -224,7 +227,11 @@ func (a app) followApplied(ctx context.Context, client *api.Client, resp api.App
 		return fmt.Errorf("applied revision %d, but nothing can be changed now: %s. "+
 			"The cluster continues automatically once this is resolved", resp.Revision, result.Reason)
 	case resp.Run == 0:
-		a.Info("Applied revision %d. No node had to change.", resp.Revision)
+		if len(resp.Plan.Effects) > 0 {
+			a.Info("Applied revision %d. It takes effect immediately.", resp.Revision)
+		} else {
+			a.Info("Applied revision %d. No node had to change.", resp.Revision)
+		}
 		result.Outcome = follow.Done
 		return result.Print(a.App)
 	case f.Detach:

@@ -171,6 +171,9 @@ func checkApply(rec *state.Record, plan planner.Plan, r api.ApplyRequest) error 
 	case plan.Summary.Destructive && !r.AllowDestroy:
 		return api.Conflictf(state.CodeDestructive,
 			"the plan destroys %s: repeat with --allow-destroy if that is intended", strings.Join(plan.Destroyed(), "; "))
+	case plan.Summary.OutsideWindow:
+		return api.Conflictf(state.CodeConflict, "the spec interrupts clients as soon as it is applied, and no "+
+			"maintenance window is open: repeat in a window, or with --now")
 	}
 	return nil
 }
