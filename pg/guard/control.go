@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ramhq/ram/pg/base/socket"
 	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/pg/base/sysuser"
-	"github.com/ramhq/ram/pg/internal/socket"
 )
 
 // writeTimeout is the timeout for writing to a client.

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/socket"
 	"github.com/ramhq/ram/pg/base/sysuser"
-	"github.com/ramhq/ram/pg/internal/socket"
 )
 
 // Hold configures the guard to make new clients wait while a server restarts, instead of refusing their connections.

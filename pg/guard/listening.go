@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ramhq/ram/pg/internal/socket"
+	"github.com/ramhq/ram/pg/base/socket"
 )
 
 // copyListeners duplicates the TCP sockets on which a process listens. While a duplicate is open, the port stays open

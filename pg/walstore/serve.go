@@ -14,9 +14,9 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/socket"
 	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/internal/replication"
-	"github.com/ramhq/ram/pg/internal/socket"
 )
 
 // sendSize is the most WAL in one message. It divides every segment size.

@@ -253,7 +253,7 @@ func TestADisruptionNeedsApprovalEvenIfItsStepsAreNotPlannedYet(t *testing.T) {
 	}
 }
 
-// The counterpart for roles and databases is in pg/instance/catalog.
+// The counterpart for roles and databases is in cmd/internal/catalog.
 func TestARevertRestoresTheAssignmentsOrWaits(t *testing.T) {
 	restored := 0
 	for seed := range uint64(20) {

@@ -65,7 +65,7 @@ type HostState struct {
 	// HasReplacedDataDir is set while a data directory that a clone replaced is still on disk.
 	HasReplacedDataDir bool
 	// Upgrade is as in state.Report.
-	Upgrade state.LocalUpgrade
+	Upgrade pg.LocalUpgrade
 }
 
 // mustWrite reports whether the configuration files have yet to be written for an assignment.

@@ -35,7 +35,7 @@ func upgrade(a state.Assignment, host HostState) (next Action, decided bool) {
 		return Action{}, false
 	}
 	// The primary creates the new system before the leader can record its identifier.
-	created := host.Upgrade.Progress == state.UpgradeConverted || host.Upgrade.Progress == state.UpgradeIncomplete
+	created := host.Upgrade.Progress == pg.UpgradeConverted || host.Upgrade.Progress == pg.UpgradeIncomplete
 	unrecorded := task.To.ID == 0 && created && host.Upgrade.Attempt == task.Attempt
 	if data.State == pg.DirCluster && !task.Involves(data.SystemID) && !unrecorded {
 		return Action{}, false // it belongs to neither system, so foreignData rejects it (S6)
@@ -59,7 +59,7 @@ func convert(a state.Assignment, host HostState) (next Action, decided bool) {
 	local := host.Upgrade
 	stopped := host.Server.State == pg.ServerStopped
 	hasOldSystem := host.Data.SystemID == task.From.ID
-	stoppedCleanly := local.Progress == state.UpgradeStopped && local.Attempt == task.Attempt && local.Checkpoint != 0
+	stoppedCleanly := local.Progress == pg.UpgradeStopped && local.Attempt == task.Attempt && local.Checkpoint != 0
 	switch {
 	case local.Progress == "" && hasOldSystem:
 		standbyIsBehind := host.Data.Checkpoint < task.Checkpoint && !host.Data.WasPrimary()
@@ -88,7 +88,7 @@ func convert(a state.Assignment, host HostState) (next Action, decided bool) {
 // leaveOldSystem returns the next action that removes the old system from a host.
 func leaveOldSystem(a state.Assignment, host HostState) Action {
 	switch {
-	case host.Upgrade.Progress == state.UpgradeIncomplete:
+	case host.Upgrade.Progress == pg.UpgradeIncomplete:
 		return whenStopped(host, ActRevertUpgrade, "the new data directory is incomplete")
 	case host.Data.State == pg.DirCluster && host.Data.SystemID == a.Upgrade().From.ID:
 		return whenStopped(host, ActSetAside, "its data could not be upgraded, so the node is cloned")
@@ -103,8 +103,8 @@ func leaveNewSystem(a state.Assignment, host HostState) Action {
 	local := host.Upgrade
 	upgraded := host.Data.State == pg.DirCluster && host.Data.SystemID != a.Upgrade().From.ID
 	switch {
-	case local.Started, local.Progress == state.UpgradeSetAside, upgraded && local.Progress == "":
-		// The host has no old directory to which it could return; see state.LocalUpgrade.Started.
+	case local.Started, local.Progress == pg.UpgradeSetAside, upgraded && local.Progress == "":
+		// The host has no old directory to which it could return; see pg.LocalUpgrade.Started.
 		return whenStopped(host, ActSetAside, "the upgrade is rolled back, so the node is cloned")
 	case local.Progress != "":
 		return whenStopped(host, ActRevertUpgrade, "the upgrade is rolled back")

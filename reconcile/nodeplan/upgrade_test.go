@@ -9,7 +9,7 @@ import (
 )
 
 // stoppedForUpgrade returns a stopped standby in an upgrade from system 7 to system 8, whose checkpoint is 100.
-func stoppedForUpgrade(stage state.UpgradeStage, data pg.SystemID, local state.LocalUpgrade) (state.Assignment, nodeplan.HostState) {
+func stoppedForUpgrade(stage state.UpgradeStage, data pg.SystemID, local pg.LocalUpgrade) (state.Assignment, nodeplan.HostState) {
 	u := state.Upgrade{From: state.System{Version: 15, ID: 7}, To: state.System{Version: 18, ID: 8}, Attempt: 3, Checkpoint: 100}
 	a := assigned("detached")
 	a.Task = u.Task(stage)
@@ -24,8 +24,8 @@ func TestAnUpgradeNeverTouchesAnotherClustersData(t *testing.T) {
 		state.UpgradeConvert, state.UpgradeStop, state.UpgradeLink, state.UpgradeHold, state.UpgradeKeep,
 		state.UpgradeCleanUp, state.UpgradeRevert,
 	} {
-		for _, progress := range []state.UpgradeProgress{"", state.UpgradeStopped, state.UpgradeConverted} {
-			local := state.LocalUpgrade{Attempt: 3, Progress: progress, Checkpoint: 100, Started: true}
+		for _, progress := range []pg.UpgradeProgress{"", pg.UpgradeStopped, pg.UpgradeConverted} {
+			local := pg.LocalUpgrade{Attempt: 3, Progress: progress, Checkpoint: 100, Started: true}
 			if got := nodeplan.NextAction(stoppedForUpgrade(stage, 9, local)); got.Kind != nodeplan.ActFail {
 				t.Errorf("stage %s, progress %q: %+v", stage, progress, got)
 			}
@@ -36,15 +36,15 @@ func TestAnUpgradeNeverTouchesAnotherClustersData(t *testing.T) {
 func TestAStandbyLinksOnlyAtTheLastCheckpointOfThePrimary(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		local state.LocalUpgrade
+		local pg.LocalUpgrade
 		want  nodeplan.ActionKind
 	}{
-		{"the same checkpoint", state.LocalUpgrade{Attempt: 3, Progress: state.UpgradeStopped, Checkpoint: 100}, nodeplan.ActLink},
-		{"an earlier checkpoint", state.LocalUpgrade{Attempt: 3, Progress: state.UpgradeStopped, Checkpoint: 99}, nodeplan.ActNone},
-		{"a later checkpoint", state.LocalUpgrade{Attempt: 3, Progress: state.UpgradeStopped, Checkpoint: 101}, nodeplan.ActNone},
-		{"no clean shutdown", state.LocalUpgrade{Attempt: 3, Progress: state.UpgradeStopped}, nodeplan.ActNone},
-		{"another attempt", state.LocalUpgrade{Attempt: 2, Progress: state.UpgradeStopped, Checkpoint: 100}, nodeplan.ActNone},
-		{"interrupted", state.LocalUpgrade{Attempt: 3, Progress: state.UpgradeIncomplete, Checkpoint: 100}, nodeplan.ActNone},
+		{"the same checkpoint", pg.LocalUpgrade{Attempt: 3, Progress: pg.UpgradeStopped, Checkpoint: 100}, nodeplan.ActLink},
+		{"an earlier checkpoint", pg.LocalUpgrade{Attempt: 3, Progress: pg.UpgradeStopped, Checkpoint: 99}, nodeplan.ActNone},
+		{"a later checkpoint", pg.LocalUpgrade{Attempt: 3, Progress: pg.UpgradeStopped, Checkpoint: 101}, nodeplan.ActNone},
+		{"no clean shutdown", pg.LocalUpgrade{Attempt: 3, Progress: pg.UpgradeStopped}, nodeplan.ActNone},
+		{"another attempt", pg.LocalUpgrade{Attempt: 2, Progress: pg.UpgradeStopped, Checkpoint: 100}, nodeplan.ActNone},
+		{"interrupted", pg.LocalUpgrade{Attempt: 3, Progress: pg.UpgradeIncomplete, Checkpoint: 100}, nodeplan.ActNone},
 	} {
 		if got := nodeplan.NextAction(stoppedForUpgrade(state.UpgradeLink, 7, c.local)); got.Kind != c.want {
 			t.Errorf("%s: %+v, want %q", c.name, got, c.want)

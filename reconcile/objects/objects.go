@@ -1,7 +1,7 @@
 // Package objects computes the SQL that makes a server's roles, databases and their contents match a spec.
 //
 // Each type of object is a [resource] in a separate file, with the queries that observe it and the comparison that
-// yields statements. [Observe] runs the queries through the caller's [Reader], [Diff] is pure, and pg/instance/catalog
+// yields statements. [Observe] runs the queries through the caller's [Reader], [Diff] is pure, and cmd/internal/catalog
 // applies the statements of all types in the same way.
 //
 // Statements run as a superuser with search_path set to pg_catalog, and qualify and quote every name. Renames come

@@ -125,7 +125,7 @@ func (h *host) executeStart(a state.Assignment) {
 	// A starting server reads and flushes all WAL in its directory, including WAL that a killed walreceiver had
 	// written but not flushed.
 	h.disk.flushed = len(h.disk.wal)
-	h.upgrade.Started = h.upgrade.Progress == state.UpgradeConverted
+	h.upgrade.Started = h.upgrade.Progress == pg.UpgradeConverted
 	h.installSlotCopy(a)
 	h.startServer(a)
 }

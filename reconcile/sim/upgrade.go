@@ -29,7 +29,7 @@ const RehearsedPause = 20 * time.Minute
 
 // hostUpgrade is the durable state of a major upgrade on a host.
 type hostUpgrade struct {
-	state.LocalUpgrade
+	pg.LocalUpgrade
 	// old is the data directory of the old system, from the beginning of its conversion.
 	old disk
 	// bundle is the primary's new data directory before its first start. bundleFrom is the WAL of the old data
@@ -110,7 +110,7 @@ func (h *host) stopForUpgrade(task *state.UpgradeTask) {
 		d.checkpoint = min(task.Checkpoint, lsn(d.flushed-1))
 		h.terminateServer()
 	}
-	h.upgrade.LocalUpgrade = state.LocalUpgrade{Attempt: task.Attempt, Progress: state.UpgradeStopped}
+	h.upgrade.LocalUpgrade = pg.LocalUpgrade{Attempt: task.Attempt, Progress: pg.UpgradeStopped}
 	if d.controlState == "shut down" || d.controlState == "shut down in recovery" {
 		h.upgrade.Checkpoint = d.checkpoint
 	}
@@ -124,7 +124,7 @@ func (h *host) beginConversion(kind nodeplan.ActionKind) {
 		h.disk.checkpoint = lsn(len(h.disk.wal))
 		h.w.append(h)
 	}
-	h.upgrade.Progress, h.upgrade.old, h.disk = state.UpgradeIncomplete, h.disk, disk{}
+	h.upgrade.Progress, h.upgrade.old, h.disk = pg.UpgradeIncomplete, h.disk, disk{}
 }
 
 // awaitsBundle reports whether a standby's link has to wait for pg_upgrade on its source.
@@ -168,7 +168,7 @@ func (h *host) convert(a state.Assignment, kind nodeplan.ActionKind) (problem st
 		}
 		u.bundle = source.bundle
 	}
-	h.disk, u.Progress = *u.bundle, state.UpgradeConverted
+	h.disk, u.Progress = *u.bundle, pg.UpgradeConverted
 	h.disk.generation, h.disk.files = u.old.generation, u.old.files
 	if kind == nodeplan.ActLink {
 		h.disk.controlState = "shut down in recovery"
@@ -189,7 +189,7 @@ func (h *host) undoUpgrade(task *state.UpgradeTask, kind nodeplan.ActionKind) {
 	case kind == nodeplan.ActSetAside:
 		h.disk = disk{}
 		if task.Stage != state.UpgradeRevert {
-			h.upgrade.Attempt, h.upgrade.Progress = task.Attempt, state.UpgradeSetAside
+			h.upgrade.Attempt, h.upgrade.Progress = task.Attempt, pg.UpgradeSetAside
 		}
 	}
 }

@@ -55,7 +55,7 @@ type DataEvidence struct {
 	// Staged is the ID of the restore for which it has promoted a staged copy; zero for none.
 	Staged uint64 `json:"staged,omitempty"`
 	// Upgrade is the state of a major upgrade on its host.
-	Upgrade LocalUpgrade `json:"upgrade,omitzero"`
+	Upgrade pg.LocalUpgrade `json:"upgrade,omitzero"`
 }
 
 // DataEvidenceOf returns the evidence in the latest report of a node.
@@ -165,7 +165,7 @@ func (r *Record) upgradeRequirements(change StateChange) []requirement {
 	}
 	evidence := reset.Evidence
 	target := change.Upgrade.Switch
-	converted := evidence.Upgrade.Attempt == upgrade.Attempt && evidence.Upgrade.Progress == UpgradeConverted
+	converted := evidence.Upgrade.Attempt == upgrade.Attempt && evidence.Upgrade.Progress == pg.UpgradeConverted
 	isPrimary := requirement{reset.Primary == r.Primary, "it is not the primary"}
 	returns := requirement{r.Upgraded() && target == upgrade.From.ID, "the cluster does not return to the old system"}
 	switch reset.Grounds {

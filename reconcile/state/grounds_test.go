@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/promotion"
 	"github.com/ramhq/ram/spec"
 )
@@ -143,7 +144,7 @@ func upgradeCase(grounds promotion.Grounds, target System) groundsCase {
 	if target.ID == oldSystem {
 		rec.SystemID = newSystem
 	}
-	evidence := DataEvidence{SystemID: newSystem, Stopped: true, Upgrade: LocalUpgrade{Attempt: 3, Progress: UpgradeConverted}}
+	evidence := DataEvidence{SystemID: newSystem, Stopped: true, Upgrade: pg.LocalUpgrade{Attempt: 3, Progress: pg.UpgradeConverted}}
 	return groundsCase{rec: rec, change: StateChange{
 		Upgrade: &SetUpgrade{Upgrade: rec.Upgrade, Switch: target.ID},
 		Reset:   &ResetCluster{Primary: "a", Grounds: grounds, Evidence: evidence},

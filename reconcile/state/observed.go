@@ -131,7 +131,7 @@ type Report struct {
 	// the path of the configuration file. It is empty while ramd manages the server.
 	ReleasedTo string `json:"released_to,omitempty"`
 	// Upgrade is the state of a major upgrade on the host.
-	Upgrade LocalUpgrade `json:"upgrade,omitzero"`
+	Upgrade pg.LocalUpgrade `json:"upgrade,omitzero"`
 	// UpgradeCheck is the latest check for a major upgrade; nil if there is none, or if it is outdated.
 	UpgradeCheck *UpgradeCheck `json:"upgrade_check,omitempty"`
 	// UpgradeAnalyzed is the Upgrade.Attempt after which this primary has updated extensions and planner statistics.

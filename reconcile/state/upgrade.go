@@ -104,12 +104,6 @@ func (u Upgrade) DescribeHalt() string {
 	return fmt.Sprintf("%s; set postgres.version back to %d, or run ramctrl upgrade retry", u.Halted, u.From.Version)
 }
 
-// SlotUpgradeVersion is the first major version whose logical replication slots pg_upgrade carries over. It discards
-// those of an older server without a message.
-//
-// See https://www.postgresql.org/docs/current/logical-replication-upgrade.html.
-const SlotUpgradeVersion = 17
-
 // UpgradeStage is the part of a major upgrade that a node is assigned.
 type UpgradeStage string
 
@@ -187,37 +181,6 @@ func (t *UpgradeTask) Interrupts(earlier *UpgradeTask) bool {
 	}
 	continues := t != nil && t.Stage == earlier.Stage && t.Source == earlier.Source
 	return !continues
-}
-
-// UpgradeProgress is how far the data directory of a node has been converted.
-type UpgradeProgress string
-
-const (
-	// UpgradeStopped: the server of the old system was stopped for the upgrade, and its directory is unchanged.
-	UpgradeStopped UpgradeProgress = "stopped"
-	// UpgradeIncomplete: a conversion or its reversal has failed or was interrupted. It is never resumed, only reverted.
-	UpgradeIncomplete UpgradeProgress = "incomplete"
-	// UpgradeConverted: the data directory is that of the new system, flushed to disk. The old one and the bundle are kept.
-	UpgradeConverted UpgradeProgress = "converted"
-	// UpgradeSetAside: the directory of the old system was moved away, so that the node can be cloned.
-	UpgradeSetAside UpgradeProgress = "set-aside"
-)
-
-// LocalUpgrade is the durable state of a major upgrade on one host. The zero LocalUpgrade means that no upgrade has
-// changed anything there, or that its files have been removed.
-type LocalUpgrade struct {
-	// Attempt is that of the task for which the state was recorded.
-	Attempt  uint64          `json:"attempt,omitempty"`
-	Progress UpgradeProgress `json:"progress,omitempty"`
-	// Checkpoint is the latest checkpoint in the old control file when the server had stopped. It is zero unless the
-	// shutdown was clean.
-	Checkpoint pg.LSN `json:"checkpoint,omitempty"`
-	// Failure is why the conversion is incomplete, or why the converted server last failed to start. It is empty if the
-	// conversion was interrupted.
-	Failure string `json:"failure,omitempty"`
-	// Started is set if a server may have written to the converted directory. That directory shares its files with the
-	// old directory, so the old one is then unusable.
-	Started bool `json:"started,omitempty"`
 }
 
 // UpgradeCheck is the result of checking on one host whether the cluster can be upgraded. On the primary it includes a

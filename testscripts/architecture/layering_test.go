@@ -26,8 +26,8 @@ const modulePath = "github.com/ramhq/ram"
 var levels = [][]string{
 	0: {"pg", "pg/base/backoff", "pg/base/clock", "pg/base/sysuser", "pg/base/secretfile", "pg/base/strictjson", "pg/backup/objstore"},
 	1: {
-		"spec", "reconcile/access", "reconcile/promotion", "pg/base/flock", "pg/internal/...", "pg/backup/ident",
-		"pg/backup/internal/manifest", "pg/backup/objstore/...",
+		"spec", "reconcile/access", "reconcile/promotion", "pg/base/flock", "pg/base/socket", "pg/internal/...",
+		"pg/backup/ident", "pg/backup/internal/manifest", "pg/backup/objstore/...",
 	},
 	2: {"reconcile/state", "reconcile/pooling"},
 	3: {"reconcile/readiness", "reconcile/pgconf", "reconcile/holding", "reconcile/contention"},
@@ -44,10 +44,10 @@ var levels = [][]string{
 	11: {"reconcile/status", "reconcile/sim"},
 	12: {"spec/hclspec", "raftstore", "pg/guard", "pg/delta", "pg/walstore", "pg/backup", "spec/ramdconf", "spec/hostfile"},
 	13: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
-	14: {"pg/instance", "pg/pgraft", "pg/pgbouncer"},
+	14: {"pg/instance", "pg/pgraft"},
 	15: {"reconcile/agent", "reconcile/leader"},
 	16: {"cmd/internal/base/..."},
-	17: {"cmd/internal/api"},
+	17: {"cmd/internal/api", "cmd/internal/catalog"},
 	18: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
 	19: {"cmd/internal/server/..."},
 	20: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
@@ -78,6 +78,7 @@ var sameLevel = map[string]string{
 
 // nodeLevels orders the packages below nodePrefix, which share one of the levels, in the same way.
 var nodeLevels = [][]string{
+	{"pgbouncer"},
 	{"adopt", "endpoint", "logfiles", "memory", "pooler", "repositories", "witness"},
 	{"basebackup", "local"},
 	{"archive", "backupcheck", "certificates", "declared", "disks", "nodetest", "pitr", "roles"},
@@ -129,6 +130,23 @@ func TestLayeringImportsGoDownOnly(t *testing.T) {
 	for _, p := range listPackages(t) {
 		for _, violation := range importViolations(p) {
 			t.Error(violation)
+		}
+	}
+}
+
+// The levels alone would allow it, because the pure decisions are below all packages that do I/O.
+func TestLayeringPgDoesNotImportReconcile(t *testing.T) {
+	const format = `{{.ImportPath}} {{join .Imports " "}} {{join .TestImports " "}} {{join .XTestImports " "}}`
+	out, err := exec.Command("go", "list", "-f", format, "../../pg/...").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(out)) {
+		name, imports, _ := strings.Cut(line, " ")
+		for imported := range strings.FieldsSeq(imports) {
+			if strings.HasPrefix(imported, modulePath+"/reconcile/") {
+				t.Errorf("%s imports %s: move the type to pg, or the code that executes decisions to cmd/internal", name, imported)
+			}
 		}
 	}
 }

@@ -25,7 +25,7 @@ var update = flag.Bool("update", false, "write the list of stored fields of a fo
 // storingPackages write JSON that another version of ram may read: the objects of repositories, local files, and the
 // messages to processes that outlive ramd.
 var storingPackages = []string{
-	"./pg/backup/...", "./pg/guard", "./pg/instance/...", "./pg/pgbouncer", "./pg/walstore", "./raftstore",
+	"./pg/backup/...", "./pg/guard", "./pg/instance/...", "./pg/walstore", "./raftstore",
 	"./cmd/internal/base/...", "./cmd/internal/node/...", "./cmd/internal/ramd/...",
 }
 

@@ -70,7 +70,7 @@ func restoresDroppedDatabase(t *testing.T, c *cluster.Cluster, absent cluster.Sp
 	cluster.CheckContains(t, c.CtlOK("plan"), "database.scratch is declared absent but exists")
 }
 
-// The SQL is tested in pg/instance/catalog. This test covers the path from ramctrl to the primary.
+// The SQL is tested in cmd/internal/catalog. This test covers the path from ramctrl to the primary.
 func TestDeclaredObjects(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "app.password")

@@ -14,9 +14,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/socket"
 	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/pg/base/sysuser"
-	"github.com/ramhq/ram/pg/internal/socket"
 )
 
 // ServiceConfig configures a Service.

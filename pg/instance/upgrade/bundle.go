@@ -22,7 +22,6 @@ import (
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/datadir"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 // The bundle is a tar archive of the primary's new data directory before its first start. It is compressed with S2,
@@ -314,12 +313,12 @@ func (h *Host) bundleState(attempt uint64) (complete bool, err error) {
 	switch {
 	case err != nil:
 		return false, err
-	case r.Attempt != attempt || r.Progress == state.UpgradeSetAside:
+	case r.Attempt != attempt || r.Progress == pg.UpgradeSetAside:
 		return false, errors.New("this node has no bundle of the upgrade")
 	case r.Failure != "":
 		return false, errors.New("the upgrade has failed on this node")
 	}
-	return r.Progress == state.UpgradeConverted || h.exists(h.work(bundleFile)), nil
+	return r.Progress == pg.UpgradeConverted || h.exists(h.work(bundleFile)), nil
 }
 
 // bundleReader reads a bundle that may still be growing.

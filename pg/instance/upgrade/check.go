@@ -19,7 +19,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/private"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/serverlog"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 // Findings are the results of Check. Each message ends with the action to take.
@@ -352,7 +351,7 @@ var rules = []rule{
 		query: "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary",
 		text: "the logical replication slot %s would be lost, because pg_upgrade keeps such slots only from PostgreSQL 17 " +
 			"on, and no consumer has confirmed all its changes on the primary: let its consumer catch up, or drop the slot",
-		before: state.SlotUpgradeVersion,
+		before: pg.SlotUpgradeVersion,
 		declared: "the logical replication slot %s is created again; the upgrade is rolled back unless its consumer " +
 			"confirms all changes during the write pause",
 		onStandby: true,

@@ -18,7 +18,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/private"
 	"github.com/ramhq/ram/pg/instance/program"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 // Convert upgrades the data directory of a primary after RecordStop, and creates the bundle. When it returns nil, the
@@ -45,11 +44,11 @@ func (h *Host) convert(ctx context.Context, to int, build func(record, pg.Contro
 		if err != nil {
 			return err
 		}
-		if r.Progress != state.UpgradeStopped {
+		if r.Progress != pg.UpgradeStopped {
 			return errors.New("the server was not stopped for an upgrade")
 		}
 		if err = h.buildAndSwap(ctx, &r, to, build); err == nil {
-			r.Progress = state.UpgradeConverted
+			r.Progress = pg.UpgradeConverted
 			return h.write(r)
 		}
 		if ctx.Err() != nil {
@@ -66,7 +65,7 @@ func (h *Host) Fail(reason error) error {
 	if err != nil {
 		return err
 	}
-	if r.Progress = state.UpgradeIncomplete; reason != nil {
+	if r.Progress = pg.UpgradeIncomplete; reason != nil {
 		r.Failure = reason.Error()
 	}
 	return h.write(r)
@@ -90,7 +89,7 @@ func (h *Host) buildAndSwap(
 	if err = errors.Join(err, h.dir.CheckStopped(), h.checkUnused(to)); err != nil {
 		return err
 	}
-	r.Progress, r.To = state.UpgradeIncomplete, to
+	r.Progress, r.To = pg.UpgradeIncomplete, to
 	if err := h.write(*r); err != nil {
 		return err
 	}

@@ -14,13 +14,12 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/upgrade"
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 // pg_upgrade would succeed, and discard the slot and the position of the subscription.
 func TestConvertRejectsObjectsThatWereCreatedAfterTheCheck(t *testing.T) {
 	t.Parallel()
-	if pgtest.Major(t) >= state.SlotUpgradeVersion {
+	if pgtest.Major(t) >= pg.SlotUpgradeVersion {
 		t.Skip("optional: pg_upgrade keeps the logical slots of this version")
 	}
 	to := targetFor(t, pgtest.Major(t), map[string]string{"wal_level": "logical"})
@@ -70,14 +69,14 @@ func TestConvertDoesNotVacuumOldTables(t *testing.T) {
 func TestConvertKeepsALogicalSlotThatHasCaughtUp(t *testing.T) {
 	t.Parallel()
 	const plugin = "test_decoding.so" // stands for a plugin that is not in PostgreSQL's default list
-	to := targetFor(t, state.SlotUpgradeVersion, map[string]string{"wal_level": "logical"})
+	to := targetFor(t, pg.SlotUpgradeVersion, map[string]string{"wal_level": "logical"})
 	settings := []string{"wal_level = logical", "autovacuum = off"}
-	old, err := program.Find(pgtest.BinDirOf(t, state.SlotUpgradeVersion), state.SlotUpgradeVersion, sysuser.User{})
+	old, err := program.Find(pgtest.BinDirOf(t, pg.SlotUpgradeVersion), pg.SlotUpgradeVersion, sysuser.User{})
 	must(t, err)
 	if pg.ParseRelease(old.Version).RestrictsOutputPlugins() {
 		settings = append(settings, pg.OutputPluginsSetting+" = '"+plugin+"'")
 	}
-	n := pgtest.StartPrimaryOf(t, state.SlotUpgradeVersion, settings...)
+	n := pgtest.StartPrimaryOf(t, pg.SlotUpgradeVersion, settings...)
 	exec(t, n, "SELECT pg_create_logical_replication_slot('events', '"+plugin+"')::text")
 	wantText(t, upgrade.New(n.Data).Check(t.Context(), to, n.Sessions.ConnectTo).Problems, "does not permit the plugin "+plugin)
 	to.Settings[pg.OutputPluginsSetting] = plugin

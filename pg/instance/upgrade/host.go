@@ -15,7 +15,6 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
-	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -88,7 +87,7 @@ const (
 
 // record is the durable state of an upgrade.
 type record struct {
-	state.LocalUpgrade
+	pg.LocalUpgrade
 	// From and To are the major versions. To is zero until the conversion begins. Once To is set, every directory of
 	// version To in a tablespace belongs to this upgrade.
 	From int `json:"from"`
@@ -136,9 +135,9 @@ func (h *Host) makeWorkDir() error {
 
 // State returns the state of the upgrade, or the zero value if there is none. It returns an error if the state file is
 // unreadable or malformed.
-func (h *Host) State() (state.LocalUpgrade, error) {
+func (h *Host) State() (pg.LocalUpgrade, error) {
 	r, err := h.read()
-	if err == nil && r.Progress == state.UpgradeConverted {
+	if err == nil && r.Progress == pg.UpgradeConverted {
 		r.Started = h.started(r)
 	}
 	return r.LocalUpgrade, err
@@ -171,7 +170,7 @@ func (h *Host) RecordStop(ctx context.Context, attempt uint64) error {
 	if err != nil {
 		return err
 	}
-	r := record{LocalUpgrade: state.LocalUpgrade{Attempt: attempt, Progress: state.UpgradeStopped}, From: h.dir.Major}
+	r := record{LocalUpgrade: pg.LocalUpgrade{Attempt: attempt, Progress: pg.UpgradeStopped}, From: h.dir.Major}
 	if endsAtCheckpoint(control) {
 		r.Checkpoint = control.Checkpoint
 	}
@@ -185,7 +184,7 @@ func (h *Host) RecordStart(failure error) error {
 		return nil
 	}
 	r, err := h.read()
-	if err != nil || r.Progress != state.UpgradeConverted {
+	if err != nil || r.Progress != pg.UpgradeConverted {
 		return failure
 	}
 	r.Failure = failure.Error()

@@ -13,7 +13,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/upgrade"
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 func TestMain(m *testing.M) {
@@ -75,10 +74,10 @@ func stop(t *testing.T, n *pgtest.Node) pg.LSN {
 	t.Helper()
 	n.MustStop(t)
 	must(t, upgrade.New(n.Data).RecordStop(t.Context(), attempt))
-	return wantProgress(t, n, state.UpgradeStopped).Checkpoint
+	return wantProgress(t, n, pg.UpgradeStopped).Checkpoint
 }
 
-func wantProgress(t *testing.T, n *pgtest.Node, want state.UpgradeProgress) state.LocalUpgrade {
+func wantProgress(t *testing.T, n *pgtest.Node, want pg.UpgradeProgress) pg.LocalUpgrade {
 	t.Helper()
 	got, err := upgrade.New(n.Data).State()
 	if err != nil || got.Progress != want {

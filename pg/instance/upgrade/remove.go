@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 // ErrStarted is returned by Revert if a server has run on the new data directory.
@@ -29,10 +29,10 @@ func (h *Host) Revert(ctx context.Context) error {
 			return err
 		}
 		defer lock.Close()
-		if r.Progress == state.UpgradeConverted && (h.dir.CheckStopped() != nil || h.started(r)) {
+		if r.Progress == pg.UpgradeConverted && (h.dir.CheckStopped() != nil || h.started(r)) {
 			return ErrStarted
 		}
-		if r.Progress == state.UpgradeSetAside {
+		if r.Progress == pg.UpgradeSetAside {
 			return errors.New("the old data directory was set aside for a clone")
 		}
 		if r.To != 0 {
@@ -47,7 +47,7 @@ func (h *Host) Revert(ctx context.Context) error {
 // revert undoes the completed steps of a conversion.
 func (h *Host) revert(ctx context.Context, r record) error {
 	as, path := h.dir.User, h.dir.Path
-	if r.Progress = state.UpgradeIncomplete; datadir.VersionOf(as, path) == r.To {
+	if r.Progress = pg.UpgradeIncomplete; datadir.VersionOf(as, path) == r.To {
 		files, err := h.dir.Conf.Read()
 		if err = errors.Join(err, h.write(r)); err != nil {
 			return err
@@ -115,7 +115,7 @@ func (h *Host) SetAside(attempt uint64) error {
 			return fmt.Errorf("%s is left from an earlier upgrade: move it away", h.oldDir())
 		}
 		r := record{From: datadir.VersionOf(h.dir.User, h.dir.Path)}
-		r.Attempt, r.Progress = attempt, state.UpgradeSetAside
+		r.Attempt, r.Progress = attempt, pg.UpgradeSetAside
 		if err := h.write(r); err != nil {
 			return err
 		}
@@ -149,7 +149,7 @@ func (h *Host) CleanUp() error {
 		if err != nil || r.Progress == "" {
 			return err
 		}
-		if r.Progress == state.UpgradeIncomplete || r.Progress == state.UpgradeConverted && !h.started(r) {
+		if r.Progress == pg.UpgradeIncomplete || r.Progress == pg.UpgradeConverted && !h.started(r) {
 			return errors.New("the old data directory is kept until a server has run on the new one")
 		}
 		if err := errors.Join(h.removeTablespaces(h.oldDir(), r.From), h.removeWAL(h.oldDir())); err != nil {

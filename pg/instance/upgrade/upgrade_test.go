@@ -23,7 +23,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/upgrade"
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 const digest = `SELECT concat_ws(' ', (SELECT sum(hashtext(t::text)) FROM public.near t),
@@ -158,7 +157,7 @@ exit 1
 		conn.Close()
 		t.Error("clients can reach the server of pg_upgrade")
 	}
-	wantProgress(t, cl.a, state.UpgradeIncomplete)
+	wantProgress(t, cl.a, pg.UpgradeIncomplete)
 	must(t, h.Revert(t.Context()))
 	wantFiles(t, cl.a, before...)
 	cl.a.MustStart(t)
@@ -205,7 +204,7 @@ func (cl *cluster) convert(t *testing.T) {
 	if _, err := os.Stat(archived); err == nil {
 		t.Error("a server of pg_upgrade has archived WAL")
 	}
-	if got := wantProgress(t, cl.a, state.UpgradeConverted); got.Started || got.Checkpoint != checkpoint {
+	if got := wantProgress(t, cl.a, pg.UpgradeConverted); got.Started || got.Checkpoint != checkpoint {
 		t.Errorf("the state is %+v, want not started, with the shutdown checkpoint", got)
 	}
 	control, err := onVersion(t, cl.a, cl.to).Data.Control.Read(t.Context())
@@ -220,13 +219,13 @@ func (cl *cluster) convert(t *testing.T) {
 
 func (cl *cluster) rejectStandbyConversion(t *testing.T) {
 	h := upgrade.New(cl.c.Data)
-	before := wantProgress(t, cl.c, state.UpgradeStopped)
+	before := wantProgress(t, cl.c, pg.UpgradeStopped)
 	wantText(t, []string{fmt.Sprint(h.Convert(t.Context(), cl.to))}, "is that of a standby")
 	_, err := h.OpenBundle(t.Context(), attempt)
 	wantText(t, []string{fmt.Sprint(err)}, "has failed on this node")
 	must(t, h.Revert(t.Context()))
 	must(t, h.RecordStop(t.Context(), attempt))
-	if after := wantProgress(t, cl.c, state.UpgradeStopped); after.Checkpoint != before.Checkpoint {
+	if after := wantProgress(t, cl.c, pg.UpgradeStopped); after.Checkpoint != before.Checkpoint {
 		t.Errorf("a server has run: the checkpoint has moved from %s to %s", before.Checkpoint, after.Checkpoint)
 	}
 }
@@ -267,7 +266,7 @@ func (cl *cluster) rejectBundle(t *testing.T) {
 		open := func(context.Context) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(c.bundle)), nil }
 		err := upgrade.New(cl.b.Data).Link(t.Context(), upgrade.LinkOptions{To: cl.to, SystemID: c.id, Open: open})
 		wantText(t, []string{fmt.Sprint(err)}, c.want)
-		wantText(t, []string{wantProgress(t, cl.b, state.UpgradeIncomplete).Failure}, c.want)
+		wantText(t, []string{wantProgress(t, cl.b, pg.UpgradeIncomplete).Failure}, c.want)
 		cl.revertLink(t)
 	}
 }
@@ -275,13 +274,13 @@ func (cl *cluster) rejectBundle(t *testing.T) {
 func (cl *cluster) killLink(t *testing.T) {
 	for _, step := range []string{"upgrade incomplete", "upgraded directory built", "old version aside", "new version in place"} {
 		pgtest.DieAt(t, pgtest.RamdTask{Config: cl.b.Plain(), Upgrade: cl.linkTask(), DieAt: step})
-		wantProgress(t, cl.b, state.UpgradeIncomplete)
+		wantProgress(t, cl.b, pg.UpgradeIncomplete)
 		cl.revertLink(t)
 	}
 	for _, step := range []string{"upgrade incomplete", "new version aside", "old version in place", "upgrade files removed"} {
 		must(t, cl.linkTask().Run(t.Context(), cl.b.Instance))
 		pgtest.DieAt(t, pgtest.RamdTask{Config: cl.b.Plain(), Upgrade: &pgtest.UpgradeTask{Method: "Revert"}, DieAt: step})
-		wantProgress(t, cl.b, state.UpgradeIncomplete)
+		wantProgress(t, cl.b, pg.UpgradeIncomplete)
 		cl.revertLink(t)
 	}
 }
@@ -308,7 +307,7 @@ func (cl *cluster) failStart(t *testing.T) {
 	if err := a.Process.Start(t.Context(), instance.StartOptions{}); err == nil {
 		t.Fatal("the server has started")
 	}
-	if wantProgress(t, a, state.UpgradeConverted).Started {
+	if wantProgress(t, a, pg.UpgradeConverted).Started {
 		t.Error("the server counts as started")
 	}
 	wantText(t, []string{fmt.Sprint(upgrade.New(a.Data).CleanUp())}, "is kept until")
@@ -362,7 +361,7 @@ func (cl *cluster) cloneEarlyStandby(t *testing.T) {
 func (cl *cluster) cleanUp(t *testing.T) {
 	for _, step := range []string{"old tablespaces removed", "upgrade files removed"} {
 		pgtest.DieAt(t, pgtest.RamdTask{Config: cl.b.Plain(), Upgrade: &pgtest.UpgradeTask{Method: "CleanUp"}, DieAt: step})
-		wantProgress(t, cl.b, state.UpgradeConverted)
+		wantProgress(t, cl.b, pg.UpgradeConverted)
 	}
 	must(t, upgrade.New(cl.b.Data).CleanUp())
 	wantFiles(t, cl.b, "data", "wal.ram-b-2", fmt.Sprint("PG_", cl.to.Binaries.Major))

@@ -71,17 +71,17 @@ func (p *planner) idle(node string) (state.Report, bool) {
 
 // local returns a node's state for the current upgrade attempt, or the zero value if its report concerns another
 // attempt.
-func (p *planner) local(node string) state.LocalUpgrade {
+func (p *planner) local(node string) pg.LocalUpgrade {
 	if local := p.Observed.Nodes[node].Report.Upgrade; local.Attempt == p.upgrade.Attempt {
 		return local
 	}
-	return state.LocalUpgrade{}
+	return pg.LocalUpgrade{}
 }
 
 // converted reports whether a node has a complete data directory of the new system.
 func (p *planner) converted(node string) bool {
 	data := p.Observed.Nodes[node].Report.Data
-	return p.local(node).Progress == state.UpgradeConverted && data.State == pg.DirCluster &&
+	return p.local(node).Progress == pg.UpgradeConverted && data.State == pg.DirCluster &&
 		data.SystemID == p.upgrade.To.ID
 }
 
@@ -92,16 +92,16 @@ func (p *planner) conversionFailure(node string) string {
 	switch local := p.local(node); {
 	case !idle:
 		// An action in progress may still change the result.
-	case local.Progress == state.UpgradeConverted && report.Data.State != pg.DirAbsent:
-	case local.Progress == state.UpgradeIncomplete && local.Failure != "":
+	case local.Progress == pg.UpgradeConverted && report.Data.State != pg.DirAbsent:
+	case local.Progress == pg.UpgradeIncomplete && local.Failure != "":
 		return local.Failure
-	case local.Progress == state.UpgradeIncomplete:
+	case local.Progress == pg.UpgradeIncomplete:
 		return "the conversion was interrupted"
 	case report.Problem != nil:
 		return report.Problem.Text
 	case report.Data.State == pg.DirAbsent:
 		return "its data directory is missing"
-	case local.Progress != state.UpgradeStopped:
+	case local.Progress != pg.UpgradeStopped:
 		// Its checkpoint is known only once it has stopped.
 	case local.Checkpoint == 0:
 		return "PostgreSQL did not shut down cleanly"

@@ -40,7 +40,7 @@ func (p *planner) planConversion() {
 		// The primary has stopped. The standbys can replay up to its checkpoint while pg_upgrade runs.
 		upgrade.Checkpoint = local.Checkpoint
 		step.Change = p.stopStandbys()
-	case upgrade.Checkpoint != 0 && local.Progress == state.UpgradeConverted:
+	case upgrade.Checkpoint != 0 && local.Progress == pg.UpgradeConverted:
 		upgrade.To.ID = p.Observed.Nodes[primary].Report.Data.SystemID
 		primaryReady := p.converted(primary) && upgrade.To.ID != upgrade.From.ID
 		// A rollback to a fallback without that WAL would lose writes from before the upgrade.
@@ -193,7 +193,7 @@ func (p *planner) switchSystem() *state.StateChange {
 
 // carrySlots has a new primary that has not accepted writes yet create the logical slots that pg_upgrade has discarded.
 func (p *planner) carrySlots(task *state.UpgradeTask) {
-	if p.upgrade.From.Version < state.SlotUpgradeVersion {
+	if p.upgrade.From.Version < pg.SlotUpgradeVersion {
 		task.Slots = p.Record.Slots.Protected()
 	}
 }

@@ -7,8 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ramhq/ram/cmd/internal/catalog"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/instance/catalog"
 	"github.com/ramhq/ram/reconcile/objects"
 	"github.com/ramhq/ram/spec/hclspec"
 )

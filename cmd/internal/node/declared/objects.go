@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/password"
+	"github.com/ramhq/ram/cmd/internal/catalog"
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/base/secretfile"
 	"github.com/ramhq/ram/pg/instance"
-	"github.com/ramhq/ram/pg/instance/catalog"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/reconcile/objects"
 	"github.com/ramhq/ram/reconcile/state"

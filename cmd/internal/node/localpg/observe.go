@@ -78,7 +78,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	if observed.Upgrade, err = upgrade.New(inst.Data).State(); err != nil {
 		return observed, err
 	}
-	if observed.Upgrade.Progress == state.UpgradeIncomplete {
+	if observed.Upgrade.Progress == pg.UpgradeIncomplete {
 		// The directory cannot be read. Only a server started by pg_upgrade can be running on it, and reverting the
 		// upgrade stops that server.
 		observed.Server.State, observed.Data.State = pg.ServerStopped, pg.DirAbsent

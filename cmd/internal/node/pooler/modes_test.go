@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/ramhq/ram/pg/pgbouncer"
+	"github.com/ramhq/ram/cmd/internal/node/pgbouncer"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/pooling"

@@ -11,8 +11,8 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/node/pgbouncer"
 	"github.com/ramhq/ram/pg/instance"
-	"github.com/ramhq/ram/pg/pgbouncer"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"

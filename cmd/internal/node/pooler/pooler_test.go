@@ -17,8 +17,8 @@ import (
 	"github.com/prometheus/procfs"
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/node/pgbouncer"
 	"github.com/ramhq/ram/pg/instance"
-	"github.com/ramhq/ram/pg/pgbouncer"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"

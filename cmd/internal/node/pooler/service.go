@@ -15,9 +15,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/node/pgbouncer"
 	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance"
-	"github.com/ramhq/ram/pg/pgbouncer"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -128,7 +128,7 @@ func (s *service) spawn(ctx context.Context, settings pgbouncer.Settings, as sys
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), outWriter, logs
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: as.Credential()}
 	if settings.Hook == nil {
-		cmd.SysProcAttr.AmbientCaps = pgbouncer.FilterCapability() // see pg/pgbouncer/sockets.go
+		cmd.SysProcAttr.AmbientCaps = pgbouncer.FilterCapability() // see cmd/internal/node/pgbouncer/sockets.go
 	}
 	err = cmd.Start()
 	outWriter.Close()

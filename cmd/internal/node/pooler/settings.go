@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/node/pgbouncer"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/session"
-	"github.com/ramhq/ram/pg/pgbouncer"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"

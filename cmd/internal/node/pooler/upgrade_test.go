@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ramhq/ram/pg/pgbouncer"
+	"github.com/ramhq/ram/cmd/internal/node/pgbouncer"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"

@@ -150,7 +150,7 @@ func (u *Upgrader) stopServer(ctx context.Context, inst *instance.Instance, chec
 		return u.control.StopWithoutReaders(ctx, inst)
 	}
 	ctx = agent.Committed(ctx)
-	if len(server.LogicalSlots) > 0 && inst.Data.Major < state.SlotUpgradeVersion {
+	if len(server.LogicalSlots) > 0 && inst.Data.Major < pg.SlotUpgradeVersion {
 		var err error
 		if u.drained, err = inst.Replication.DrainConsumers(ctx, drainTimeout); err != nil {
 			u.env.Log.Warn().Err(err).Msg("the logical consumers may lack changes, so the upgrade will be rolled back")

@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/ramhq/ram/pg/instance/catalog"
+	"github.com/ramhq/ram/cmd/internal/catalog"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgtest"
 )

@@ -1,4 +1,4 @@
-package instance_test
+package roles_test
 
 import (
 	"fmt"
@@ -12,6 +12,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
+
+func TestMain(m *testing.M) { pgtest.Main(m) }
 
 // In a container network, a reverse DNS lookup of a container's address does not return the name that its peers use.
 func TestStandbyConnectsDespiteReverseDNSMismatch(t *testing.T) {

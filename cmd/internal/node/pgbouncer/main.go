@@ -18,9 +18,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg/base/flock"
+	"github.com/ramhq/ram/pg/base/socket"
 	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/pg/base/sysuser"
-	"github.com/ramhq/ram/pg/internal/socket"
 )
 
 // Main supervises PgBouncer and returns the exit code of the process. It reads its Settings as JSON from in, and writes

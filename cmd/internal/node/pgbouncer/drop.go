@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ramhq/ram/pg/internal/socket"
+	"github.com/ramhq/ram/pg/base/socket"
 )
 
 // ports identifies one of PgBouncer's connections to a server.

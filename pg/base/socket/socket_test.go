@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/base/socket"
 	"github.com/ramhq/ram/pg/base/sysuser"
-	"github.com/ramhq/ram/pg/internal/socket"
 )
 
 func TestListen(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/ramhq/ram/pg/instance/catalog"
+	"github.com/ramhq/ram/cmd/internal/catalog"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/objects"
