@@ -17,6 +17,8 @@ type Backend struct {
 	Application string `json:"application,omitempty"`
 	// Client is the client's IP address; empty for a Unix socket.
 	Client string `json:"client,omitempty"`
+	// Encryption is "tls" or "gss"; empty if the connection is not encrypted.
+	Encryption Encryption `json:"encryption,omitempty"`
 	// State is, for example, "active" or "idle in transaction".
 	State     string `json:"state,omitempty"`
 	WaitType  string `json:"wait_event_type,omitempty"`
@@ -41,6 +43,7 @@ const (
 	BackendClient     = "client backend"
 	BackendAutovacuum = "autovacuum worker"
 	BackendStartup    = "startup"
+	BackendWALSender  = "walsender"
 	// BackendPrepared is not a process. It represents the prepared transactions that block others, and has the PID 0.
 	BackendPrepared = "prepared transaction"
 )

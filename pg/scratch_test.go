@@ -35,7 +35,7 @@ func TestAgainstPostgreSQL(t *testing.T) {
 	t.Run("postmaster.pid matches the server", srv.checkPostmasterPID)
 }
 
-// scratch is a temporary server that listens only on a Unix socket.
+// scratch is a temporary server. By default it listens only on a Unix socket.
 type scratch struct {
 	dir   string // contains the data directory and the socket
 	major int
@@ -44,6 +44,12 @@ type scratch struct {
 }
 
 func startScratch(t *testing.T) *scratch {
+	t.Helper()
+	return startScratchOn(t, 5432, func(string) []string { return nil })
+}
+
+// startScratchOn starts a server with the settings that prepare returns for its data directory. It must use port then.
+func startScratchOn(t *testing.T, port int, prepare func(data string) []string) *scratch {
 	t.Helper()
 	bin := testenv.BinDir(t)
 	dir := testenv.TempDir(t)
@@ -63,13 +69,16 @@ func startScratch(t *testing.T) *scratch {
 	}
 	t.Cleanup(func() { log.Close() })
 	server := exec.Command(filepath.Join(bin, "postgres"), "-D", srv.data(), "-k", dir, "-c", "listen_addresses=", "-F")
+	for _, setting := range prepare(srv.data()) {
+		server.Args = append(server.Args, "-c", setting)
+	}
 	server.Dir = dir
 	server.Stdout, server.Stderr = log, log
 	// The server exits with the test binary, even if that is killed.
 	server.SysProcAttr = &syscall.SysProcAttr{Credential: owner, Pdeathsig: syscall.SIGQUIT}
 	runChild(t, server)
 	srv.pid = server.Process.Pid
-	srv.connect(t)
+	srv.connect(t, port)
 	return srv
 }
 
@@ -122,9 +131,9 @@ func runChild(t *testing.T, cmd *exec.Cmd) {
 	})
 }
 
-func (s *scratch) connect(t *testing.T) {
+func (s *scratch) connect(t *testing.T, port int) {
 	t.Helper()
-	config, err := pgx.ParseConfig(fmt.Sprintf("host=%s port=5432 user=postgres dbname=postgres sslmode=disable", s.dir))
+	config, err := pgx.ParseConfig(fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres sslmode=disable", s.dir, port))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -33,7 +33,10 @@ SELECT pid, backend_type, coalesce(usename, ''), coalesce(datname, ''), coalesce
   WHEN wait_event_type = 'Lock'
     AND row_number() OVER (PARTITION BY wait_event_type ORDER BY state_change) <= $1
     THEN (pg_blocking_pids(pid))[1:10] END,
-  CASE WHEN $2 THEN coalesce(query, '') ELSE '' END
+  CASE WHEN $2 THEN coalesce(query, '') ELSE '' END,
+  CASE WHEN client_addr IS NULL THEN ''
+    WHEN pid IN (SELECT pid FROM pg_stat_ssl WHERE ssl) THEN 'tls'
+    WHEN pid IN (SELECT pid FROM pg_stat_gssapi WHERE encrypted) THEN 'gss' ELSE '' END
 FROM pg_stat_activity a WHERE backend_type IS NOT NULL AND backend_start IS NOT NULL
 ORDER BY xact_start, pid`
 
@@ -117,7 +120,7 @@ func scanBackend(row pgx.CollectableRow) (pg.Backend, error) {
 	var b pg.Backend
 	var transactionStarted, stateChanged pgtype.Timestamptz
 	err := row.Scan(&b.PID, &b.Type, &b.User, &b.Database, &b.Application, &b.Client, &b.State, &b.WaitType, &b.WaitEvent,
-		&b.Started, &transactionStarted, &stateChanged, &b.SnapshotAge, &b.BlockedBy, &b.Statement)
+		&b.Started, &transactionStarted, &stateChanged, &b.SnapshotAge, &b.BlockedBy, &b.Statement, &b.Encryption)
 	b.TransactionStarted = transactionStarted.Time
 	b.StateChanged = stateChanged.Time
 	return b, err

@@ -5,6 +5,7 @@ package approval
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/preview"
@@ -19,6 +20,17 @@ const (
 	effectChanges       = "changes the spec"
 	effectOutsideWindow = "interrupts clients without waiting for a maintenance window"
 )
+
+// maxJoined limits the effects in a message. A spec can lock out hundreds of kinds of client.
+const maxJoined = 20
+
+// Join returns effects as the rest of a sentence that begins with "it", for an event or a status.
+func Join(effects []string) string {
+	if extra := len(effects) - maxJoined; extra > 0 {
+		effects = append(effects[:maxJoined:maxJoined], "has "+state.Count(extra, "further effect")+", which its plan shows")
+	}
+	return strings.Join(effects, "; it ")
+}
 
 // levelOf returns require_approval_for, which has its default without a source block.
 func levelOf(c *spec.Cluster) string {

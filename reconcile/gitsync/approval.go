@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ramhq/ram/reconcile/approval"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -25,7 +26,7 @@ func (u *update) approved(c Candidate, effects []string) bool {
 	}
 	if !slices.Equal(s.Unapproved, effects) {
 		u.commitEvent(s.Head, state.CommitPending, state.Warning, "awaits approval: ramctrl source approve "+c.Commit.Short(),
-			"it "+strings.Join(effects, "; it "))
+			"it "+approval.Join(effects))
 	}
 	s.Rejection = ""
 	s.Unapproved = effects
@@ -55,7 +56,7 @@ func Approve(rec *state.Record, commit string, effects []string, by string) (*st
 	}
 	s.Approval = &state.Approval{Commit: s.Head.ID, Effects: s.Unapproved, By: by}
 	s.Unapproved = nil
-	u.event(state.Info, fmt.Sprintf("commit %s was approved by %s", s.Head.Short(), by), "it "+strings.Join(s.Approval.Effects, "; it "))
+	u.event(state.Info, fmt.Sprintf("commit %s was approved by %s", s.Head.Short(), by), "it "+approval.Join(s.Approval.Effects))
 	return u.command(), nil
 }
 

@@ -3,9 +3,9 @@ package gitsync
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/approval"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -101,7 +101,7 @@ func headState(rec *state.Record, now time.Time) (State, string) {
 		return Failed, fmt.Sprintf("commit %s is rejected: %s", s.Head.Short(), s.Rejection)
 	case len(s.Unapproved) > 0:
 		return AwaitingApproval, fmt.Sprintf("commit %s %s; to apply it: ramctrl source approve %[1]s",
-			s.Head.Short(), strings.Join(s.Unapproved, "; it "))
+			s.Head.Short(), approval.Join(s.Unapproved))
 	}
 	return "", ""
 }

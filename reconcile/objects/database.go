@@ -20,6 +20,8 @@ type database struct {
 	ConnectionLimit          int
 	Connectable              bool
 	Settings                 []string
+	// Connect are the grantees of the privilege CONNECT.
+	Connect []string
 	// Size and Sessions are observed only for a database that is declared absent.
 	Size     int64
 	Sessions int
@@ -62,11 +64,14 @@ func (databases) observe(s *scope) []Query {
 			CASE j->>'datlocprovider' WHEN 'i' THEN coalesce(j->>'datlocale', j->>'daticulocale') END AS iculocale,
 			CASE j->>'datlocprovider' WHEN 'b' THEN j->>'datlocale' END AS builtinlocale,
 			datconnlimit AS connectionlimit, datallowconn AS connectable, setconfig AS settings,
+			ARRAY(SELECT DISTINCT ` + granteeName + ` FROM ` + explodedACL + `
+				WHERE a.privilege_type = 'CONNECT' ORDER BY 1) AS connect,
 			CASE WHEN absent THEN pg_database_size(d.oid) END AS size,
 			CASE WHEN absent THEN (SELECT count(*) FROM pg_stat_activity WHERE datid = d.oid) END AS sessions
 		FROM pg_database d JOIN pg_tablespace t ON t.oid = dattablespace
 		LEFT JOIN pg_db_role_setting ON setdatabase = d.oid AND setrole = 0,
-		LATERAL (SELECT to_jsonb(d) AS j, datname = ANY($1::text[]::name[]) AS absent) more ORDER BY 1`},
+		LATERAL (SELECT to_jsonb(d) AS j, datname = ANY($1::text[]::name[]) AS absent,
+			coalesce(datacl, acldefault('d', datdba)) AS acl) more ORDER BY 1`},
 		{Into: &s.Catalog.Tablespaces, SQL: `SELECT spcname AS name FROM pg_tablespace`},
 	}
 }

@@ -208,6 +208,9 @@ type Plan struct {
 	Unfinished []string
 	// Undeclared has the paths of objects that exist without a block, in the server and in declared databases.
 	Undeclared []string
+
+	// differ has the input of Diff, for Logins.
+	differ *differ
 }
 
 // Diff returns the plan that makes the catalog match the spec. It does not modify its input.
@@ -230,6 +233,7 @@ func Diff(in Input) Plan {
 	d.addNeeds()
 	d.addFound(d.plan.Statements, d.kept)
 	d.plan.Kept = ManualChanges(d.kept)
+	d.plan.differ = d
 	return d.plan
 }
 

@@ -221,6 +221,17 @@ func peerAuthLines(a state.Assignment, host HostValues) (hba, ident string) {
 	return hba, ident
 }
 
+// EffectiveHBA returns all lines of pg_hba.conf that ramd writes on an open server which has converged to a spec.
+func EffectiveHBA(c *spec.Cluster) []string {
+	tls := state.TLSOff
+	if c.ManagesTLS() {
+		tls = state.TLSRequired
+	}
+	assigned := state.Assignment{Config: state.Config{HBA: HBAFor(c, tls)}}
+	local, _ := peerAuthLines(assigned, HostValues{PeerAuthUsers: []string{c.Postgres.User}})
+	return append(strings.Split(local, "\n"), assigned.HBA...)
+}
+
 func joinLines(lines []string) string {
 	if len(lines) == 0 {
 		return ""

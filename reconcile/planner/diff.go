@@ -47,9 +47,11 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 		review.markDestructiveChanges()
 		review.warnOfOverrides()
 		review.warnOfIncompatibleHosts()
+		review.checkClients()
 	}
 	out.plan.Summary = out.summary()
 	out.plan.Base.Observed = fingerprint(out.plan, rec, obs)
+	out.plan.Base.Lockouts = lockoutDigests(out.plan)
 	out.plan.redact(desired)
 	return out.plan
 }

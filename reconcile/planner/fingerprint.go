@@ -34,7 +34,9 @@ func fingerprint(p Plan, rec *state.Record, obs state.Observed) string {
 		}
 	}
 	for _, e := range p.Effects {
-		fmt.Fprintf(hash, "effect %q %q %q %t\n", e.Impact, e.Object, e.Text, e.Cleared)
+		if !e.AtLogin { // see lockoutDigests
+			fmt.Fprintf(hash, "effect %q %q %q\n", e.Impact, e.Object, e.Text)
+		}
 	}
 	for _, b := range p.Blocked {
 		fmt.Fprintf(hash, "blocked %q %t %t\n", b.Node, b.Rejected, b.AwaitsApply)
@@ -52,4 +54,16 @@ func fingerprint(p Plan, rec *state.Record, obs state.Observed) string {
 	byName := func(a, b state.RaftMember) int { return strings.Compare(a.Name, b.Name) }
 	fmt.Fprintf(hash, "raft %v\n", slices.SortedFunc(slices.Values(obs.Raft), byName))
 	return "sha256:" + hex.EncodeToString(hash.Sum(nil))
+}
+
+// lockoutDigests returns Base.Lockouts.
+func lockoutDigests(p Plan) string {
+	var digests []string
+	for _, e := range p.Effects {
+		if e.AtLogin && !e.Cleared {
+			sum := sha256.Sum256([]byte(e.Text))
+			digests = append(digests, hex.EncodeToString(sum[:8]))
+		}
+	}
+	return strings.Join(digests, " ")
 }

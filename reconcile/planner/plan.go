@@ -2,6 +2,7 @@ package planner
 
 import (
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/ramhq/ram/pg"
@@ -60,6 +61,18 @@ type Base struct {
 	Revision uint64 `json:"revision"`
 	// Observed is the digest of the plan's steps and of the condition of each node.
 	Observed string `json:"observed"`
+	// Lockouts has a digest of each effect that keeps clients from logging in, separated by spaces. These effects depend
+	// on the recent clients, which come and go, so they are not part of Observed.
+	Lockouts string `json:"lockouts,omitempty"`
+}
+
+// Covers reports whether a plan with the base b may still be applied, given the base of a new plan for the same spec.
+// The new plan may lock out fewer kinds of client, but no others.
+func (b Base) Covers(now Base) bool {
+	reviewed := strings.Fields(b.Lockouts)
+	isNew := func(digest string) bool { return !slices.Contains(reviewed, digest) }
+	isCurrent := b.Revision == now.Revision && b.Observed == now.Observed
+	return isCurrent && !slices.ContainsFunc(strings.Fields(now.Lockouts), isNew)
 }
 
 // Empty reports whether there is nothing to do.

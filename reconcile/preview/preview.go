@@ -35,7 +35,8 @@ func Plan(before, after *spec.Cluster) (planner.Plan, error) {
 		}
 	}
 	plan := planner.Diff(after, model.Record, model.Observed)
-	plan.Spec, plan.Base.Observed = after.PublicDigest(), ""
+	plan.Spec = after.PublicDigest()
+	plan.Base = planner.Base{Revision: plan.Base.Revision}
 	if before == nil {
 		return plan, nil
 	}

@@ -35,6 +35,10 @@ type HostCheck struct {
 	Objects *ObjectReport `json:"objects,omitempty"`
 	// ObjectsError is the reason why Objects is nil although the node is a primary that may be running.
 	ObjectsError string `json:"objects_error,omitempty"`
+	// Logins is the effect of the spec on the catalogs that decide a login. It is set together with Objects.
+	Logins *LoginChange `json:"logins,omitempty"`
+	// Clients are the node's recent clients; nil on a witness, and for the spec that is already applied.
+	Clients *SeenClients `json:"clients,omitempty"`
 	// Unchecked is the reason why the host was not checked; empty if it was.
 	Unchecked string `json:"unchecked,omitempty"`
 	// Unfinished is the reason why the check of a reachable host has no result. The spec is then rejected.

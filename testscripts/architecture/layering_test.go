@@ -31,7 +31,7 @@ var levels = [][]string{
 	},
 	2: {"reconcile/state", "reconcile/pooling"},
 	3: {"reconcile/readiness", "reconcile/pgconf", "reconcile/holding", "reconcile/contention"},
-	4: {"reconcile/failover/liveness", "reconcile/failover/wording"},
+	4: {"reconcile/failover/liveness", "reconcile/failover/wording", "reconcile/lockout"},
 	5: {
 		"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify",
 		"reconcile/objects",

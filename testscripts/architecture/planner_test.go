@@ -21,7 +21,7 @@ var plannerParts = [][]string{
 	{"builder", "window"},
 	{"assignment"},
 	{"upgrade"},
-	{"rejections", "rejected", "effects", "destroy", "destinations", "format", "sizing"},
+	{"rejections", "rejected", "effects", "destroy", "destinations", "lockouts", "format", "sizing"},
 	{"noprimary"},
 	{"members", "removal"},
 	{"restart", "restartorder", "slotcopies", "withheld", "minimums", "gone"},

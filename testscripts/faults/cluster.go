@@ -28,6 +28,8 @@ type Cluster struct {
 	names   []string     // node names, in address order
 	removed []string     // nodes that were removed from the spec
 	tables  int          // created by newTable
+	// firstHBA are the lines that UseSpec puts before the one that clients need.
+	firstHBA []string
 	// superuser caches the result of Superuser until the spec changes.
 	superuser *pgx.ConnConfig
 
@@ -108,7 +110,11 @@ func (c *Cluster) generateKey() {
 func (c *Cluster) UseSpec(s cluster.Spec) {
 	c.superuser = nil
 	s.UseDefaults, s.Cluster = true, c.timing.block()+s.Cluster
-	hba := `"host all all 10.77.0.0/16 scram-sha-256"`
+	hba := ""
+	for _, line := range c.firstHBA {
+		hba += fmt.Sprintf("%q, ", line)
+	}
+	hba += `"host all all 10.77.0.0/16 scram-sha-256"`
 	if c.Net.bridged {
 		hba += `, "host all all fd77::/64 scram-sha-256"`
 	}

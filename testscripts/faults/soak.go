@@ -44,6 +44,8 @@ type soak struct {
 	// nextRamd is a ramd with a higher format, or empty if there is none. upgradedRamd is set once it is installed.
 	nextRamd     string
 	upgradedRamd bool
+	// access is nil except during the step access.
+	access *accessRules
 
 	writer   *Writer   // nil between rounds
 	consumer *consumer // nil unless its check is selected

@@ -31,6 +31,7 @@ var soakChecks = []soakCheck{
 	{"commands", false, nil}, // see operate
 	{"survival", false, nil}, // see inflictLoss
 	{"load", false, nil},     // see startLoad
+	{"lockouts", false, nil}, // see changeAccess
 	{"planned", false, (*soak).endPlanned},
 	{"events", false, (*soak).checkEvents},
 	{"outage", false, (*soak).checkOutage},

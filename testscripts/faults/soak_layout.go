@@ -298,14 +298,20 @@ func (s *soak) desiredSpec() cluster.Spec {
 	if s.git != nil {
 		spec.Cluster += fmt.Sprintf("source \"git\" {\nurl = %q\npath = %q\n}\n", s.git.URL(), cluster.GitSpecDir)
 	}
+	s.addAccessRules(&spec)
 	return spec
+}
+
+// writeSpec writes the desired spec to the operator's file.
+func (s *soak) writeSpec() {
+	superuser := s.superuser
+	s.UseSpec(s.desiredSpec())
+	s.superuser = superuser
 }
 
 // publishSpec writes the desired spec to the file that applyCommand applies, or commits it.
 func (s *soak) publishSpec() {
-	superuser := s.superuser
-	s.UseSpec(s.desiredSpec())
-	s.superuser = superuser
+	s.writeSpec()
 	if s.git != nil {
 		text, err := os.ReadFile(s.ApplyFile(""))
 		s.must(err)

@@ -36,6 +36,7 @@ var operatorSteps = []soakStep{
 	{"reinit", 2, "", (*soak).reinit},
 	{"resize", 2, "", (*soak).resize},
 	{"parameters", 2, "", (*soak).changeParameters},
+	{"access", 2, "", (*soak).changeAccess},
 	{"backup", 5, "", (*soak).backUp},
 	{"verify", 3, "", func(s *soak, _ string, _ uint64) { s.operate("backup", "verify") }},
 	{"prune", 1, "", (*soak).prune},

@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -87,12 +89,13 @@ func (s *story) ramd(node string, args []string) cluster.Result {
 // sqlTarget matches [USER:PASSWORD@]NODE[,NODE...][/DATABASE].
 var sqlTarget = regexp.MustCompile(`^(?:(\w+):(.+)@)?([a-z,]+)(?:/(\w+))?$`)
 
-func (s *story) sql(target, statement string, parameters []string) (r cluster.Result) {
+// logins returns the nodes of a target, and the parameters with which to connect to each.
+func (s *story) logins(target string) (nodes []string, servers []pg.Conninfo) {
 	m := sqlTarget.FindStringSubmatch(target)
 	if m == nil {
 		s.ts.Fatalf("%q is not [USER:PASSWORD@]NODE[,NODE...][/DATABASE]", target)
 	}
-	role, nodes, database := cluster.Credentials{User: m[1], Password: m[2]}, m[3], cmp.Or(m[4], pg.Database)
+	role, database := cluster.Credentials{User: m[1], Password: m[2]}, cmp.Or(m[4], pg.Database)
 	if role.User == "" {
 		s.cluster.Until("a node returns the superuser's credentials", func() bool {
 			var err error
@@ -100,11 +103,41 @@ func (s *story) sql(target, statement string, parameters []string) (r cluster.Re
 			return err == nil
 		})
 	}
-	for node := range strings.SplitSeq(nodes, ",") {
-		rows, err := query(pg.Conninfo{
+	nodes = strings.Split(m[3], ",")
+	for _, node := range nodes {
+		servers = append(servers, pg.Conninfo{
 			"host": s.cluster.Host(node), "port": "5432", "dbname": database, "sslmode": "prefer",
 			"user": role.User, "password": role.Password,
-		}, statement, parameters)
+		})
+	}
+	return nodes, servers
+}
+
+func (s *story) connect(args []string) {
+	count, err := strconv.Atoi(args[0])
+	s.ts.Check(err)
+	_, servers := s.logins(args[1])
+	ctx, cancel := context.WithTimeout(context.Background(), cluster.Timeout)
+	defer cancel()
+	for _, server := range slices.Repeat(servers, count) {
+		conn, err := pgconn.Connect(ctx, server.String())
+		s.ts.Check(err)
+		s.sessions = append(s.sessions, conn)
+	}
+	s.ts.Defer(func() { s.disconnect(nil) })
+}
+
+func (s *story) disconnect([]string) {
+	for _, conn := range s.sessions {
+		_ = conn.Close(context.Background()) // the server may have ended the session
+	}
+	s.sessions = nil
+}
+
+func (s *story) sql(target, statement string, parameters []string) (r cluster.Result) {
+	nodes, servers := s.logins(target)
+	for i, node := range nodes {
+		rows, err := query(servers[i], statement, parameters)
 		if err != nil {
 			r.Code, r.Stderr = 1, r.Stderr+fmt.Sprintf("%s: %v\n", node, err)
 		}

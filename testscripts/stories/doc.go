@@ -29,6 +29,10 @@
 //		Replaces every occurrence of OLD, of which there must be at least one.
 //	append FILE LINE
 //		Appends a line to a file.
+//	connect COUNT [USER:PASSWORD@]NODE[,NODE...][/DATABASE]
+//		Opens sessions as sql does, and keeps them until the command disconnect or the end of the story.
+//	disconnect
+//		Closes all those sessions.
 //	commit SUBJECT
 //		Commits cluster.hcl to the Git repository $REPOSITORY, and sets $COMMIT to the ID of the commit.
 //

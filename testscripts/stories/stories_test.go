@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/ramhq/ram/pg/pgtest"
@@ -33,18 +34,20 @@ func runStories(t *testing.T, dir string) {
 		Dir: dir, RequireUniqueNames: true,
 		Setup: func(env *testscript.Env) error { return setUp(env, dir) },
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"node":    command("start|kill NODE...", 2, (*story).node),
-			"healthy": command("", 0, (*story).healthy),
-			"barrier": command("[NODE...]", 0, func(s *story, nodes []string) { s.cluster.Barrier(nodes...) }),
-			"edit":    command("FILE OLD NEW", 3, (*story).edit),
-			"append":  command("FILE LINE", 2, (*story).appendLine),
-			"commit":  command("SUBJECT", 1, (*story).commit),
-			"golden":  command("FILE CLIENT...", 2, (*story).golden),
-			"capture": command("NAME PATTERN", 2, (*story).capture),
-			"await":   await,
-			"ramctrl": client("ramctrl"),
-			"ramd":    client("ramd"),
-			"sql":     client("sql"),
+			"node":       command("start|kill NODE...", 2, (*story).node),
+			"healthy":    command("", 0, (*story).healthy),
+			"barrier":    command("[NODE...]", 0, func(s *story, nodes []string) { s.cluster.Barrier(nodes...) }),
+			"edit":       command("FILE OLD NEW", 3, (*story).edit),
+			"append":     command("FILE LINE", 2, (*story).appendLine),
+			"commit":     command("SUBJECT", 1, (*story).commit),
+			"golden":     command("FILE CLIENT...", 2, (*story).golden),
+			"capture":    command("NAME PATTERN", 2, (*story).capture),
+			"connect":    command("COUNT [USER:PASSWORD@]NODE[/DATABASE]", 2, (*story).connect),
+			"disconnect": command("", 0, (*story).disconnect),
+			"await":      await,
+			"ramctrl":    client("ramctrl"),
+			"ramd":       client("ramd"),
+			"sql":        client("sql"),
 		},
 	})
 }
@@ -59,6 +62,8 @@ type story struct {
 	cluster *cluster.Cluster
 	repo    *gittest.Repo
 	formed  bool // the first nodes have formed a cluster
+	// sessions are those of the command connect.
+	sessions []*pgconn.PgConn
 }
 
 // storyKey is the key of the story among the values of a script.

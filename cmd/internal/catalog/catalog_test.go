@@ -3,18 +3,23 @@ package catalog_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/cmd/internal/catalog"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/objects"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 )
@@ -91,14 +96,34 @@ func (s *server) apply(c *spec.Cluster) string {
 	return script(done)
 }
 
-// applyAsPlanned also requires the executed statements to be exactly those of the plan.
+// applyAsPlanned also requires the executed statements to be exactly those of the plan, and the rights to log in
+// to be as the plan predicts.
 func (s *server) applyAsPlanned(c *spec.Cluster) string {
 	s.t.Helper()
-	planned := script(s.plan(c).Statements)
+	plan := s.plan(c)
+	planned := script(plan.Statements)
+	predicted := plan.Logins(s.spec).After
 	if done := s.apply(c); done != planned {
 		s.t.Fatalf("planned:\n%sexecuted:\n%s", planned, done)
 	}
+	if predicted != nil {
+		s.checkRights(*predicted, s.plan(c).Logins(c).Before, planned)
+	}
 	return planned
+}
+
+func (s *server) checkRights(predicted, observed state.LoginRights, statements string) {
+	s.t.Helper()
+	maps.DeleteFunc(observed.Databases, func(name string, _ state.DatabaseRights) bool {
+		_, existed := predicted.Databases[name]
+		return !existed && strings.Contains(statements, "CREATE DATABASE "+pgx.Identifier{name}.Sanitize())
+	})
+	asSet := cmp.Transformer("set", func(names []string) string {
+		return fmt.Sprint(slices.Compact(slices.Sorted(slices.Values(names))))
+	})
+	if diff := cmp.Diff(predicted, observed, asSet, cmpopts.IgnoreFields(state.RoleRights{}, "NewPassword")); diff != "" {
+		s.t.Fatalf("the rights to log in differ (-predicted +observed):\n%s\n%s", diff, statements)
+	}
 }
 
 func (s *server) session(database string) *pgx.Conn {

@@ -212,7 +212,7 @@ func (a app) isStale(ctx context.Context, client *api.Client, applyErr error, p 
 		return false
 	}
 	now, err := client.Plan(ctx, api.PlanRequest{Spec: p.spec})
-	return err == nil && now.Plan.Base != base
+	return err == nil && !base.Covers(now.Plan.Base)
 }
 
 // followApplied follows the run that an apply has started.

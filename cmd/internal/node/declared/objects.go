@@ -327,7 +327,7 @@ func (o *Objects) RolePassword(r spec.Role) (string, error) {
 
 // Plan compares the local server with a spec. It returns nil if the server is not a primary that may be running, and an
 // error if the comparison fails or takes longer than state.ComparisonTimeout.
-func (o *Objects) Plan(ctx context.Context, c *spec.Cluster) (*state.ObjectReport, error) {
+func (o *Objects) Plan(ctx context.Context, c *spec.Cluster) (*objects.Plan, error) {
 	rec := o.env.Record()
 	inst, server := o.server.Opened(), o.latest.Observation().Server
 	if inst == nil || rec.Primary != o.env.Node || rec.SystemID == 0 || rec.Releasing() || server.Recovery ||
@@ -345,5 +345,5 @@ func (o *Objects) Plan(ctx context.Context, c *spec.Cluster) (*state.ObjectRepor
 	if err = cmp.Or(context.Cause(ctx), err); err != nil {
 		return nil, err
 	}
-	return new(plan.FullReport()), nil
+	return &plan, nil
 }

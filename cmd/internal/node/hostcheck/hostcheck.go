@@ -25,6 +25,7 @@ import (
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/reconcile/objects"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hostfile"
@@ -68,9 +69,9 @@ func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostChe
 		checks.Go(func() { repositories[i], keys[i] = ck.checkRepository(ctx, c, r) })
 	}
 	var found hostCheck
-	var objects *state.ObjectReport
+	var comparison *objects.Plan
 	var objectsErr error
-	checks.Go(func() { objects, objectsErr = ck.objects.Plan(ctx, c) })
+	checks.Go(func() { comparison, objectsErr = ck.objects.Plan(ctx, c) })
 	found.checkServer(ctx, ck, c, n)
 	found.tryPasswords(ck, c)
 	if available, err := memory.Read(os.DirFS("/")); err == nil { // otherwise the plan only lacks some warnings
@@ -78,7 +79,11 @@ func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostChe
 		found.CPUs = runtime.NumCPU()
 	}
 	checks.Wait()
-	if found.Objects = objects; objectsErr != nil {
+	if comparison != nil {
+		found.Objects = new(comparison.FullReport())
+		found.Logins = new(comparison.Logins(ck.env.Record().Spec))
+	}
+	if objectsErr != nil {
 		found.ObjectsError = objectsErr.Error()
 	}
 	found.Findings = append(found.Findings, slices.Concat(repositories...)...)

@@ -15,6 +15,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/contention"
+	"github.com/ramhq/ram/reconcile/lockout"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -52,7 +53,8 @@ type diagnostics struct {
 
 // diagnoser runs the periodic checks of the server. It is safe for concurrent use.
 type diagnoser struct {
-	log zerolog.Logger
+	log     zerolog.Logger
+	clients clientMemory
 
 	mu          sync.Mutex // guards the fields below
 	diagnostics diagnostics
@@ -81,9 +83,10 @@ func (dg *diagnoser) diagnose(
 	yields := d.latest == nil && observed.AppliedSerial < a.Serial && now.Sub(d.succeededAt) < shortInterval
 	if !yields && !now.Before(d.due) {
 		d.readLog(inst, observed.Data.Generation, now)
+		sample := contention.Sample{Node: a.Node, Server: server, At: now}
 		if err := d.check(ctx, inst, c, now); err != nil {
 			dg.log.Debug().Err(err).Msg("could not check the local PostgreSQL; retrying")
-		} else if err := d.checkSessions(ctx, inst, contention.Sample{Node: a.Node, Server: server, At: now}); err != nil {
+		} else if err := d.checkSessions(ctx, inst, sample, &dg.clients); err != nil {
 			dg.log.Debug().Err(err).Msg("could not check the sessions; retrying")
 		}
 	}
@@ -132,8 +135,10 @@ func (d *diagnostics) check(ctx context.Context, inst *instance.Instance, c *spe
 	return err
 }
 
-// checkSessions completes a sample with the server's sessions, and derives their conditions.
-func (d *diagnostics) checkSessions(ctx context.Context, inst *instance.Instance, sample contention.Sample) (err error) {
+// checkSessions completes a sample with the server's sessions, derives their conditions, and adds them to clients.
+func (d *diagnostics) checkSessions(
+	ctx context.Context, inst *instance.Instance, sample contention.Sample, clients *clientMemory,
+) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, control.ProbeTimeout)
 	defer cancel()
 	sample.Activity, err = inst.Monitor.SampleActivity(ctx)
@@ -142,6 +147,7 @@ func (d *diagnostics) checkSessions(ctx context.Context, inst *instance.Instance
 	}
 	d.waits, d.conditions = d.waits.Next(sample)
 	d.sampledAt = sample.At
+	clients.add(lockout.SampleOf(sample.Activity))
 	return nil
 }
 

@@ -134,6 +134,8 @@ func (p *process) execute(ctx context.Context, r request) (resp Response) {
 		}
 	case r.Op == opResume:
 		p.resumeClients()
+	case r.Op == opClients:
+		resp.Clients, err = p.sampleClients(ctx)
 	default:
 		err = fmt.Errorf("the pooler process of an older ramd does not support operation %q", r.Op)
 	}

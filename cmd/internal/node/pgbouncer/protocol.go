@@ -98,6 +98,7 @@ const (
 	opSettings = "settings"
 	opHold     = "hold"
 	opResume   = "resume"
+	opClients  = "clients"
 	opStop     = "stop"
 )
 
@@ -107,13 +108,15 @@ type Response struct {
 	// Idle is the result of opHold: whether all transactions have finished.
 	Idle bool `json:"idle,omitempty"`
 	// Open lists transactions that are still running if Idle is false. The list may be truncated.
-	Open  []pooling.OpenTransaction `json:"open,omitempty"`
-	Error string                    `json:"error,omitempty"`
+	Open []pooling.OpenTransaction `json:"open,omitempty"`
+	// Clients is the result of opClients.
+	Clients ClientSample `json:"clients,omitzero"`
+	Error   string       `json:"error,omitempty"`
 }
 
 // MaxResponse limits the size of a response in bytes. The peer is not trusted, because PostgreSQL's user could replace
-// the supervisor with another process.
-const MaxResponse = 64 << 10
+// the supervisor with another process. The largest response is a ClientSample.
+const MaxResponse = 512 << 10
 
 // call sends a request to the process that uses a directory.
 func call(ctx context.Context, dir string, r request) (resp Response, err error) {
@@ -163,6 +166,11 @@ func (c Client) Hold(ctx context.Context, limit time.Duration) (Response, error)
 // Resume ends a hold.
 func (c Client) Resume(ctx context.Context) (Response, error) {
 	return call(ctx, c.Dir, request{Op: opResume})
+}
+
+// Clients returns the state of PgBouncer, and Response.Clients.
+func (c Client) Clients(ctx context.Context) (Response, error) {
+	return call(ctx, c.Dir, request{Op: opClients})
 }
 
 // Stop stops PgBouncer and the supervisor.

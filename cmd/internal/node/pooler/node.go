@@ -44,6 +44,7 @@ type Node struct {
 	cfg Config
 	// writes routes to the primary. reads routes to the standbys if the spec has a read_port.
 	writes, reads *service
+	clients       clientMemory
 
 	// databases lists the databases in which poolers are known to be able to look up roles. loginEnsured is when the
 	// primary's databases were last checked. Only the goroutine that runs keep for writes uses these and the following
@@ -137,6 +138,7 @@ func (n *Node) update(ctx context.Context, s *service) (again bool) {
 	status, err := n.keepRunning(ctx, rec, s)
 	if !errors.Is(ctx.Err(), context.Canceled) {
 		s.recordStatus(rec.Spec.Pooler, status, err)
+		n.sampleIfDue(ctx, s, status)
 	}
 	return true
 }

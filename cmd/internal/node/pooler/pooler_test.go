@@ -254,6 +254,7 @@ func TestClientsThatWaitForAConnectionAreReported(t *testing.T) {
 	if r.Pooler.Clients != 2 || r.Pooler.Waiting != 1 || r.Pooler.Connections == 0 || r.ReadPooler.Clients != 0 {
 		t.Errorf("the poolers have %+v and %+v", r.Pooler, r.ReadPooler)
 	}
+	h.wantRecentClient(2)
 	if err := tx.Commit(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -262,6 +263,31 @@ func TestClientsThatWaitForAConnectionAreReported(t *testing.T) {
 		h.node.AddToReport(&r)
 		return r.Pooler.Waiting == 0 && r.Pooler.LongestWait == 0
 	})
+	busy.Close(t.Context())
+	waiting.Close(t.Context())
+	pgtest.WaitFor(t, "the clients have disconnected", func() bool {
+		h.node.AddToReport(&r)
+		return r.Pooler.Clients == 0
+	})
+	h.wantRecentClient(0)
+}
+
+// wantRecentClient checks that the poolers have seen only the role app, which has the given number of sessions now.
+func (h *host) wantRecentClient(sessions int) {
+	h.Helper()
+	var seen state.SeenClients
+	h.node.AddClients(h.Context(), &seen)
+	if len(seen.Clients) != 1 || seen.Problem != "" || seen.PoolerAddress != "127.0.0.1" {
+		h.Fatalf("the recent clients are %+v", seen)
+	}
+	got := seen.Clients[0]
+	want := state.ClientKind{Route: state.ViaPooler}
+	want.Client.Role = "app"
+	want.Client.Database = "postgres"
+	want.Client.Address = "127.0.0.1"
+	if got.Kind != want || got.Sessions != sessions {
+		h.Errorf("the recent client is %+v, want %+v with %d sessions", got, want, sessions)
+	}
 }
 
 func TestAHoldEnds(t *testing.T) {

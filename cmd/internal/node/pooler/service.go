@@ -29,7 +29,8 @@ type service struct {
 	reads bool // whether it serves read_port
 	// dir is for the sockets and files of the process.
 	dir, logFile string
-	logged       string // the most recently logged problem; only Node.keep uses it
+	logged       string    // the most recently logged problem; only Node.keep uses it
+	sampledAt    time.Time // of the latest periodic sample of the clients; only Node.keep uses it
 
 	// report is the state of PgBouncer, or nil if the spec does not enable it.
 	report atomic.Pointer[state.PoolerReport]

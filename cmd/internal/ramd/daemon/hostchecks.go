@@ -25,6 +25,7 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 		check.Findings = append(check.Findings, m.checkHook(c)...)
 		check.Findings = append(check.Findings, m.endpoint.CheckSpec(c)...)
 		check.PgBouncer = pooler.CheckHost(ctx, c)
+		check.Clients = m.recentClients(ctx, c)
 	}
 	check.Findings = append(check.Findings, witness.CheckHost(c, m.start.Node.Name)...)
 	if !c.Topology().Votes(m.start.Node) {
@@ -47,6 +48,16 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 		}
 	}
 	return check, nil
+}
+
+// recentClients returns state.HostCheck.Clients for the proposed spec c.
+func (m *membership) recentClients(ctx context.Context, c *spec.Cluster) *state.SeenClients {
+	if applied := m.store.Record().Spec; applied == nil || applied.Digest() == c.Digest() {
+		return nil
+	}
+	seen := m.host.Clients(ctx)
+	m.pooler.AddClients(ctx, &seen)
+	return &seen
 }
 
 // checkHook checks that this host has and allows the hook commands for external poolers.

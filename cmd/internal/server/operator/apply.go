@@ -165,7 +165,7 @@ func checkApply(rec *state.Record, plan planner.Plan, r api.ApplyRequest) error 
 	switch {
 	case plan.Rejected():
 		return api.Conflictf(plan.Blocked[0].Code, "%s", plan.Blocked[0].Reason)
-	case r.Base != nil && *r.Base != plan.Base:
+	case r.Base != nil && !r.Base.Covers(plan.Base):
 		return api.Errorf(http.StatusPreconditionFailed, "the plan is stale: it was made for revision %d, but the "+
 			"current revision is %d or a node has changed since; plan again", r.Base.Revision, plan.Base.Revision)
 	case plan.Summary.Destructive && !r.AllowDestroy:

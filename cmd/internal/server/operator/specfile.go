@@ -72,7 +72,7 @@ func (s *SpecFileService) applyOrHold(
 		return "", checkApply(rec, plan, r)
 	}
 	if effects := approval.Effects(rec, r.Spec, plan); len(effects) > 0 {
-		return s.hold(ctx, r, r.By+": it "+strings.Join(effects, "; it "))
+		return s.hold(ctx, r, r.By+": it "+approval.Join(effects))
 	}
 	_, err = s.specs.Apply(ctx, r)
 	if errors.Is(err, state.ErrStale) {

@@ -1,0 +1,194 @@
+package objects
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Logins returns the parts of the catalog that decide a login, as observed and as the plan's statements leave them. It
+// disregards the statements that are still pending for the spec applied, which may be nil. The plan must be a result
+// of Diff.
+func (p Plan) Logins(applied *spec.Cluster) state.LoginChange {
+	d := p.differ
+	change := state.LoginChange{Before: d.observedRights()}
+	if len(p.Statements) == 0 {
+		return change
+	}
+	// An object without statements stays as it is, even if it differs from its block: the drift policy keeps that.
+	changed := map[string]bool{}
+	redeclared := spec.PendingObjects(applied, d.Spec, nil)
+	for _, s := range p.Statements {
+		changed[s.Path] = !d.pending[s.Path] || slices.Contains(redeclared, s.Path)
+	}
+	after := d.observedRights()
+	for _, want := range d.Spec.Roles {
+		if changed[spec.RolePath(want.Name)] && want.Ensure != spec.Absent {
+			after.Roles[d.role(want.Name)] = d.declaredRights(want)
+		}
+	}
+	for _, want := range d.Spec.Databases {
+		d.changeDatabaseRights(after, want, changed)
+	}
+	// As in the statements, drops and renames come last.
+	for _, want := range d.Spec.Roles {
+		if want.Ensure == spec.Absent && changed[spec.RolePath(want.Name)] {
+			dropRoleRights(after, want.Name, d.role(want.ReassignTo))
+		}
+	}
+	for _, want := range d.Spec.Roles {
+		if old := d.role(want.Name); old != want.Name && changed[spec.RolePath(want.Name)] {
+			renameRoleRights(after, old, want.Name)
+		}
+	}
+	change.After = &after
+	return change
+}
+
+func (d *differ) observedRights() state.LoginRights {
+	rights := state.LoginRights{Roles: map[string]state.RoleRights{}, Databases: map[string]state.DatabaseRights{}}
+	inheritsAll := map[string]bool{}
+	for _, r := range d.Catalog.Roles {
+		role := state.RoleRights{
+			Login: r.Login, Superuser: r.Superuser, Replication: r.Replication, NoConnections: r.ConnectionLimit == 0,
+		}
+		if r.ValidUntil != nil {
+			role.ValidUntil = time.Unix(*r.ValidUntil, 0).UTC()
+		}
+		rights.Roles[r.Name] = role
+		inheritsAll[r.Name] = r.Inherit
+	}
+	for _, m := range d.Catalog.Memberships {
+		member := rights.Roles[m.Member]
+		member.MemberOf = append(member.MemberOf, m.Role)
+		inherits := m.Inherit
+		if d.major() < membershipOptionsVersion {
+			inherits = inheritsAll[m.Member]
+		}
+		if inherits {
+			member.Inherits = append(member.Inherits, m.Role)
+		}
+		rights.Roles[m.Member] = member
+	}
+	for _, db := range d.Catalog.Databases {
+		rights.Databases[db.Name] = state.DatabaseRights{
+			Owner: db.Owner, NoConnections: db.ConnectionLimit == 0, Connect: slices.Clone(db.Connect),
+		}
+	}
+	return rights
+}
+
+// declaredRights returns the rights of a role that matches its block, with observed role names.
+func (d *differ) declaredRights(want spec.Role) state.RoleRights {
+	role := state.RoleRights{
+		Login: want.Login, Superuser: want.Superuser, Replication: want.Replication,
+		NoConnections: valueOr(want.ConnectionLimit, -1) == 0, NewPassword: d.StalePasswords[want.Name],
+	}
+	if until, err := time.Parse(time.RFC3339, want.ValidUntil); err == nil {
+		role.ValidUntil = until.UTC()
+	}
+	for _, m := range want.AllMemberships() {
+		role.MemberOf = append(role.MemberOf, d.role(m.Name))
+		if valueOr(m.Inherit, valueOr(want.Inherit, true)) {
+			role.Inherits = append(role.Inherits, d.role(m.Name))
+		}
+	}
+	for _, m := range d.Catalog.Memberships {
+		if m.Member == d.role(want.Name) && m.automatic(want) {
+			role.MemberOf = append(role.MemberOf, m.Role)
+		}
+	}
+	return role
+}
+
+// changeDatabaseRights applies the block of a database to rights. changed has the paths of the objects with statements.
+// A new database is omitted, because it has no clients.
+func (d *differ) changeDatabaseRights(rights state.LoginRights, want spec.Database, changed map[string]bool) {
+	have, exists := d.Catalog.database(want)
+	if !exists {
+		return
+	}
+	db := rights.Databases[have.Name]
+	name := have.Name
+	if changed[spec.DatabasePath(want.Name)] {
+		delete(rights.Databases, have.Name)
+		if want.Ensure == spec.Absent {
+			return
+		}
+		name = want.Name
+		db.NoConnections = valueOr(want.ConnectionLimit, -1) == 0
+		if want.Owner != "" {
+			db = withOwner(db, d.role(want.Owner))
+		}
+	}
+	connects := map[string]bool{} // by grantee; several blocks for one role are combined
+	for _, g := range want.Grants {
+		grantee := d.role(g.Role)
+		if g.On == spec.OnDatabase && grantee != db.Owner && changed[want.Path("grant", g.Role)] {
+			_, granted := privileges{}.with(g, d.major())["connect"]
+			connects[grantee] = connects[grantee] || granted
+		}
+	}
+	for grantee, granted := range connects {
+		db.Connect = without(db.Connect, grantee)
+		if granted {
+			db.Connect = append(db.Connect, grantee)
+		}
+	}
+	slices.Sort(db.Connect)
+	rights.Databases[name] = db
+}
+
+// withOwner returns a database after ALTER DATABASE OWNER, which transfers the old owner's privileges.
+func withOwner(db state.DatabaseRights, owner string) state.DatabaseRights {
+	replaceAll(db.Connect, db.Owner, owner)
+	db.Owner = owner
+	return db
+}
+
+// dropRoleRights removes a role. heir receives its databases.
+func dropRoleRights(rights state.LoginRights, name, heir string) {
+	delete(rights.Roles, name)
+	for member, role := range rights.Roles {
+		role.MemberOf = without(role.MemberOf, name)
+		role.Inherits = without(role.Inherits, name)
+		rights.Roles[member] = role
+	}
+	for database, db := range rights.Databases {
+		if db.Owner == name {
+			db = withOwner(db, heir)
+		}
+		db.Connect = without(db.Connect, name)
+		rights.Databases[database] = db
+	}
+}
+
+func renameRoleRights(rights state.LoginRights, from, to string) {
+	rights.Roles[to] = rights.Roles[from]
+	delete(rights.Roles, from)
+	for _, role := range rights.Roles {
+		replaceAll(role.MemberOf, from, to)
+		replaceAll(role.Inherits, from, to)
+	}
+	for database, db := range rights.Databases {
+		replaceAll(db.Connect, from, to)
+		if db.Owner == from {
+			db.Owner = to
+		}
+		rights.Databases[database] = db
+	}
+}
+
+func without(names []string, name string) []string {
+	return slices.DeleteFunc(names, func(other string) bool { return other == name })
+}
+
+func replaceAll(names []string, from, to string) {
+	for i, name := range names {
+		if name == from {
+			names[i] = to
+		}
+	}
+}

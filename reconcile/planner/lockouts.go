@@ -1,0 +1,60 @@
+package planner
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/lockout"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// checkClients adds an effect for each kind of recent client that the desired spec locks out. If the check is complete
+// and there is none, it clears the declared effects that have AtLogin.
+func (d *reviewer) checkClients() {
+	isLive := d.obs.HostChecks != nil && d.rec.SystemID != 0
+	if !isLive || d.rec.Spec == nil || !d.out.isPreview() {
+		return
+	}
+	result := lockout.Check(d.rec.Spec, d.written, d.rec.Primary, d.obs)
+	plan := &d.out.plan
+	for i := range plan.Effects {
+		switch e := &plan.Effects[i]; {
+		case !e.AtLogin:
+		case len(result.Unchecked) > 0:
+			e.Detail = "the check of recent clients did not finish: " + strings.Join(result.Unchecked, "; ")
+		case len(result.Findings) == 0:
+			e.Cleared = true
+			e.Detail = "but none that was seen in the last " + roundedDuration(result.Period)
+		}
+	}
+	for _, f := range result.Findings {
+		plan.Effects = append(plan.Effects, lockoutEffect(f))
+	}
+}
+
+func lockoutEffect(f lockout.Finding) Effect {
+	verb := "locks out "
+	if !f.Certain {
+		verb = "may lock out "
+	}
+	presence := state.Count(f.Sessions, "session") + " now"
+	if f.Sessions == 0 {
+		presence = "last seen " + roundedDuration(f.Ago) + " ago"
+	}
+	return Effect{
+		Impact: spec.ImpactLockout, Object: f.Object, Text: verb + f.Client, Detail: presence + "; " + f.Reason, AtLogin: true,
+	}
+}
+
+// roundedDuration formats a duration in its largest unit, rounded down.
+func roundedDuration(d time.Duration) string {
+	switch {
+	case d < time.Minute:
+		return fmt.Sprintf("%ds", d/time.Second)
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%dm", d/time.Minute)
+	}
+	return fmt.Sprintf("%dh", d/time.Hour)
+}

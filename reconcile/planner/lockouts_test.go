@@ -1,0 +1,93 @@
+package planner_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/approval"
+	"github.com/ramhq/ram/reconcile/planner"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+func TestLockoutsOfRecentClients(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	rec, applied, next := *w.Record, *w.Record.Spec, *w.Record.Spec
+	applied.Postgres.HBA = []string{"host all all 10.0.0.0/16 scram-sha-256"}
+	next.Postgres.HBA = []string{"host all all 10.0.9.0/24 scram-sha-256"}
+	rec.Spec = &applied
+	client := func(address string, sessions int) state.SeenClient {
+		kind := state.ClientKind{Client: pg.Client{Role: "app", Database: "orders", Address: address}}
+		return state.SeenClient{Kind: kind, Sessions: sessions, Ago: 5 * time.Hour}
+	}
+	planWith := func(b state.HostCheck, clients ...state.SeenClient) planner.Plan {
+		obs := w.Observed()
+		obs.HostChecks = map[string]state.HostCheck{"a": {Clients: &state.SeenClients{Clients: clients, Period: 9 * time.Hour}}, "b": b}
+		return planner.Diff(&next, &rec, obs)
+	}
+	idle := state.HostCheck{Clients: &state.SeenClients{Period: 7 * time.Hour}}
+	reviewed := planWith(idle, client("10.0.3.7", 14), client("10.0.3.8", 0))
+	approved := approval.Effects(&rec, &next, reviewed)
+
+	if cleared := planWith(idle); cleared.Base.Covers(planWith(state.HostCheck{}).Base) {
+		t.Error("a plan without affected clients stays valid although a node can no longer be checked")
+	}
+
+	const (
+		declared = "can lock out clients that pg_hba.conf admits now"
+		reason   = "; no line of pg_hba.conf admits it)"
+	)
+	for name, c := range map[string]struct {
+		plan planner.Plan
+		want []string
+		// needsApproval applies without an approval, and isCovered to the reviewed plan and its approval.
+		needsApproval, isCovered bool
+	}{
+		"affected clients are named": {reviewed, []string{
+			declared + " ()",
+			"locks out app from 10.0.3.7 on orders (14 sessions now" + reason,
+			"locks out app from 10.0.3.8 on orders (last seen 5h ago" + reason,
+		}, true, true},
+		"a count changes, a kind ages out, and an unaffected one appears": {
+			planWith(idle, client("10.0.3.7", 1), client("10.0.9.1", 3)),
+			[]string{declared + " ()", "locks out app from 10.0.3.7 on orders (1 session now" + reason},
+			true, true,
+		},
+		"no client is affected": {
+			planWith(idle, client("10.0.9.1", 3)), []string{declared + " (but none that was seen in the last 7h)"}, false, true,
+		},
+		"another kind is affected": {
+			planWith(idle, client("10.0.3.9", 1)),
+			[]string{declared + " ()", "locks out app from 10.0.3.9 on orders (1 session now" + reason},
+			true, false,
+		},
+		"a node is not checked": {
+			planWith(state.HostCheck{}),
+			[]string{declared + " (the check of recent clients did not finish: node b: its ramd does not respond)"},
+			true, true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var got []string
+			for _, e := range c.plan.Effects {
+				got = append(got, fmt.Sprintf("%s (%s)", e.Text, e.Detail))
+			}
+			if diff := cmp.Diff(c.want, got); diff != "" {
+				t.Error(diff)
+			}
+			effects := approval.Effects(&rec, &next, c.plan)
+			if needed := len(effects) > 0; needed != c.needsApproval {
+				t.Errorf("the effects %q need an approval", effects)
+			}
+			isApproved := !slices.ContainsFunc(effects, func(e string) bool { return !slices.Contains(approved, e) })
+			if isCurrent := reviewed.Base.Covers(c.plan.Base); isCurrent != c.isCovered || isApproved != c.isCovered {
+				t.Errorf("the reviewed plan is current: %t, its approval applies: %t; want %t", isCurrent, isApproved, c.isCovered)
+			}
+		})
+	}
+}
