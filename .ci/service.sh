@@ -1,6 +1,6 @@
 #!/bin/bash
 # Tests the deb package and examples/ansible on three machines with systemd, SSH and a private network. The playbook
-# installs the example's cluster, replaces it with one that follows Git, and upgrades that. The script then restarts,
+# installs the cluster of ramctrl init, replaces it with one that follows Git, and upgrades that. The script then restarts,
 # upgrades, reboots and removes ram on the primary's machine. PostgreSQL must keep running except during the reboot and
 # the removal, and a load balancer's connections must never be refused. Both must begin with a switchover.
 #
@@ -28,7 +28,7 @@ make_root() {
   mount -t overlay overlay -o "lowerdir=/,upperdir=$work/base/changed,workdir=$work/base/overlay" "$root"
   find "$root/etc/systemd/system" -mindepth 1 -delete
   rm -rf "$root"/etc/{fstab,ram} "$root"/var/{lib/ram,log/journal} "$root"/{etc,var/lib}/postgresql/*
-  mkdir -p "$root"/etc/systemd/system "$root/tmp"
+  mkdir -p "$root"/etc/systemd/system "$root/tmp" "$work/backups"
 }
 
 # prepare_root installs an SSH server, and a user with sudo for Ansible. The machines cannot reach Debian's mirror, so
@@ -99,7 +99,7 @@ boot() {
   for name in "$@"; do
     # "ip netns exec" cannot be used, because it hides the control groups.
     nsenter --net="/run/netns/$network" systemd-nspawn -q -D "$work/$name/root" -M "$network-$name" --register=no --keep-unit \
-      --network-bridge=bridge -b </dev/null >"$work/console-$name" 2>&1 &
+      --network-bridge=bridge --bind "$work/backups:/mnt/backups" -b </dev/null >"$work/console-$name" 2>&1 &
     machine[$name]=$!
   done
   for name in "$@"; do await_boot "$name" || return 1; done
@@ -195,14 +195,14 @@ hang_ramd() {
   return 1
 }
 
-# playbook ARGUMENT... runs the example's playbook, with as much output as a user might request. The output of the last
+# playbook ARGUMENT... runs the playbook in $project, with as much output as a user might request. The output of the last
 # run is in $work/play, and that of all runs in $work/plays.
 playbook() {
   local status=0
   LC_ALL=C.UTF-8 ANSIBLE_HOME=$work/ansible ANSIBLE_PIPELINING=1 ANSIBLE_NOCOLOR=1 ANSIBLE_PYTHON_INTERPRETER=/usr/bin/python3 \
     nsenter --net="/run/netns/$network" ansible-playbook -vvv --diff --user deploy --private-key "$work/ssh-key" \
     --ssh-common-args "-F none -o UserKnownHostsFile=$work/known_hosts" "${variables[@]}" "$@" \
-    -i examples/ansible/inventory.yml examples/ansible/playbook.yml </dev/null >"$work/play" 2>&1 || status=$?
+    -i "$project/inventory.yml" "$project/playbook.yml" </dev/null >"$work/play" 2>&1 || status=$?
   cat "$work/play" >>"$work/plays"
   return "$status"
 }
@@ -229,7 +229,17 @@ package_versions() { each dpkg-query --show --showformat '${Version}\n' ram; }
 
 postmasters() { each sh -c 'head -n1 /var/lib/ram/orders/*/postgres/postmaster.pid'; }
 
+# as_application STATEMENT runs the statement from the control node, as the README does.
+as_application() { nsenter --net="/run/netns/$network" psql "$(cat "$project/secrets/app.uri")" -wqXAt -c "$1"; }
+
+# check_installation follows the README.
 check_installation() {
+  project=$work/databases
+  secrets=$project/secrets/orders
+  STORE_KEY=first bin/ramctrl init "$project" --name orders --hosts 10.0.0.11,10.0.0.12,10.0.0.13 --postgres 15 \
+    --memory 1GB --cpus 2 --disk 10GB --clients 10.0.0.0/24 --backup-url file:///mnt/backups/orders --backup-env STORE_KEY \
+    >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "ramctrl init failed"; }
+
   on c pg_createcluster 15 main >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "Debian's cluster cannot be created"; }
   play_fails 'Require that none starts on the port'
   grep -q 'cluster 15/main uses port 5432' "$work/play" || { show_play; fail "the cluster is not named"; }
@@ -242,20 +252,31 @@ check_installation() {
   on c test -x /usr/sbin/logrotate || fail "the other packages are not installed"
   say "the playbook has installed three machines"
 
+  local session
+  session=$(as_application "CREATE TABLE t ();
+    SELECT user, ssl, current_setting('shared_buffers') FROM pg_stat_ssl WHERE pid = pg_backend_pid()")
+  [[ $session == 'app|t|256MB' ]] || fail "the application's session has: $session"
+  grep -q 'sslmode=verify-full' "$project/secrets/app.uri" || fail "the application does not verify the server"
+  on a ramctrl operation list >"$work/log"
+  grep -q 'verify.*done' "$work/log" || { cat "$work/log" >&2; fail "no backup is verified"; }
+  git -C "$project" init --quiet
+  ! git -C "$project" ls-files --others --exclude-standard | grep -E '^(secrets|packages)/' || fail "Git would commit these files"
+  say "the application is connected to a tuned cluster with a verified backup"
+
   play
   [[ $(grep -c ' changed=0 ' "$work/play") == 3 ]] || { show_play; fail "the second run has changed something"; }
   say "a second run changed nothing"
 
   # The control node has lost one key, of which only the last host has a copy, and has a wrong version of the other.
-  mv "$work/secrets" "$work/keys"
-  mkdir "$work/secrets"
+  mv "$secrets" "$work/keys"
+  mkdir "$secrets"
   on a ramctrl keygen /root/other.key >/dev/null
-  cp "$work/a/root/root/other.key" "$work/secrets/orders.key"
+  cp "$work/a/root/root/other.key" "$secrets/orders.key"
   for name in a b; do on "$name" rm /etc/ram/backup.key; done
   play_fails 'Require the same secrets'
-  cp "$work/keys/orders.key" "$work/secrets/"
+  cp "$work/keys/orders.key" "$secrets/"
   for key in orders.key backup.key; do
-    for dir in "$work/secrets" "$work"/{a,b,c}/root/etc/ram; do
+    for dir in "$secrets" "$work"/{a,b,c}/root/etc/ram; do
       cmp -s "$work/keys/$key" "$dir/$key" || fail "$dir/$key is not the original key"
     done
   done
@@ -292,14 +313,38 @@ check_logs() {
   say "no key was logged"
 }
 
-# install_from_git replaces the cluster with one that follows Git. Its keys come from Ansible Vault.
-install_from_git() {
+remove_cluster() {
   for name in c b a; do
     on "$name" sh -c 'systemctl disable ramd@orders && dpkg --purge ram && rm -r /var/lib/ram /etc/ram' >"$work/log" 2>&1 ||
       { cat "$work/log" >&2; fail "the package cannot be removed"; }
   done
+}
+
+# has_variable NAME=VALUE succeeds if ramd has the variable on all machines.
+has_variable() {
+  [[ $(each sh -c 'grep -zcx "$1" "/proc/$(systemctl show -P MainPID ramd@orders)/environ"' - "$1") == '1 1 1' ]]
+}
+
+# check_environment changes the credentials of a bucket, first for a running cluster and then before the first revision.
+check_environment() {
+  echo 'STORE_KEY: second' >"$project/secrets/environment.yml"
+  play
+  has_variable STORE_KEY=first || fail "ramd lacks the variable of ramctrl init, or the playbook has restarted it"
+  remove_cluster
+  play -e ram_apply=false
+  echo 'STORE_KEY: third' >"$project/secrets/environment.yml"
+  play -e ram_apply=false
+  has_variable STORE_KEY=third || fail "ramd lacks the corrected variable"
+  say "a changed environment restarted ramd only before the first revision"
+}
+
+# install_from_git replaces the cluster with the example's, which follows Git. Its keys come from Ansible Vault.
+install_from_git() {
+  remove_cluster
+  project=examples/ansible
+  variables=(-e "ram_secrets_dir=$secrets")
   echo password >"$work/vault"
-  LC_ALL=C.UTF-8 ANSIBLE_HOME=$work/ansible ansible-vault encrypt --vault-password-file "$work/vault" "$work"/secrets/* \
+  LC_ALL=C.UTF-8 ANSIBLE_HOME=$work/ansible ansible-vault encrypt --vault-password-file "$work/vault" "$secrets"/* \
     </dev/null >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the keys cannot be encrypted"; }
   export ANSIBLE_VAULT_PASSWORD_FILE=$work/vault
   variables+=(-e '{ram_environment: {RAMD_GIT_URL: "file:///srv/databases", RAMD_GIT_PATH: orders.hcl}}')
@@ -310,12 +355,12 @@ main() {
   ((EUID == 0)) || fail "only root can boot a machine"
   work=$(mktemp -d)
   root=$work/debian
-  variables=(-e "ram_secrets_dir=$work/secrets")
+  variables=()
   trap clean_up EXIT
   type -P systemd systemctl systemd-nspawn ansible-playbook >/dev/null ||
     DEBIAN_FRONTEND=noninteractive apt-get -q install -y --no-install-recommends systemd systemd-container dbus ansible-core >"$work/log" 2>&1 ||
     fail "cannot install systemd and Ansible: $(tail -n1 "$work/log")"
-  make --no-print-directory packages ARCHITECTURES="$(dpkg --print-architecture)"
+  make --no-print-directory build packages ARCHITECTURES="$(dpkg --print-architecture)"
   make_root
   CGO_ENABLED=0 go build -trimpath -buildvcs=false -o "$work/programs/" \
     -ldflags '-s -w -X github.com/ramhq/ram/cmd/internal/base/buildinfo.Version=v9002' ./cmd/ramd ./cmd/ramctrl
@@ -328,6 +373,7 @@ main() {
   boot a b c || fail "the machines do not boot"
   for name in a b c; do on "$name" systemctl start ssh || fail "the SSH server does not start"; done
   check_installation
+  check_environment
   install_from_git
   on a ramctrl source wait --commit "$(on a git -C /srv/databases rev-parse HEAD)" --timeout 3m >"$work/log" 2>&1 ||
     { cat "$work/log" >&2; fail "the commit is not applied; does the unit let ramd run git?"; }

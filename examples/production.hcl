@@ -15,6 +15,7 @@ cluster "orders" {
       checkpoint_timeout         = "15min"
       max_wal_size               = "16GB"
       max_slot_wal_keep_size     = "64GB" # limits the WAL that a lost standby retains
+      temp_file_limit            = "32GB" # limits the temporary files of one process
       log_min_duration_statement = "500ms"
       log_lock_waits             = true
       shared_preload_libraries   = "pg_stat_statements"

@@ -33,6 +33,16 @@ func TrustsNetwork(line string, major int) bool {
 	return err == nil && rule.method == "trust" && rule.otherHosts
 }
 
+// AdmitsClearText reports whether a line that CheckHBA accepts lets clients from other hosts connect without encryption.
+func AdmitsClearText(line string, major int) bool {
+	rule, err := parseHBA(line, major)
+	if err != nil || rule.method == "reject" {
+		return false
+	}
+	encrypted := rule.kind == "hostssl" || rule.kind == "hostgssenc"
+	return rule.otherHosts && !encrypted
+}
+
 func parseHBA(line string, major int) (hbaRule, error) {
 	fields, err := hbaFields(line)
 	if err != nil || len(fields) == 0 {

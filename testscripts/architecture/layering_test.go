@@ -29,7 +29,7 @@ var levels = [][]string{
 		"spec", "reconcile/access", "reconcile/promotion", "pg/base/flock", "pg/base/socket", "pg/internal/...",
 		"pg/backup/ident", "pg/backup/internal/manifest", "pg/backup/objstore/...",
 	},
-	2: {"reconcile/state", "reconcile/pooling"},
+	2: {"reconcile/state", "reconcile/pooling", "examples"},
 	3: {"reconcile/readiness", "reconcile/pgconf", "reconcile/holding", "reconcile/contention"},
 	4: {"reconcile/failover/liveness", "reconcile/failover/wording", "reconcile/lockout"},
 	5: {
@@ -37,7 +37,7 @@ var levels = [][]string{
 		"reconcile/objects",
 	},
 	6:  {"reconcile/impact", "reconcile/failover/dryrun", "reconcile/failover/survival"},
-	7:  {"reconcile/operation"},
+	7:  {"reconcile/operation", "reconcile/checklist"},
 	8:  {"reconcile/operation/..."},
 	9:  {"reconcile/planner"},
 	10: {"reconcile/approval", "reconcile/gitsync", "reconcile/health", "reconcile/preview"},
@@ -100,7 +100,7 @@ func nodeLevelOf(name string) int {
 // testOnly packages and their subpackages may import anything, and production code must not import them. The exceptions
 // are reconcile/sim and nodetest, which also have levels and may import only lower levels.
 var testOnly = []string{
-	"reconcile/sim", "reconcile/reconciletest", "pg/pgtest", "spec/gitrepo/gittest", "testscripts", "examples",
+	"reconcile/sim", "reconcile/reconciletest", "pg/pgtest", "spec/gitrepo/gittest", "testscripts",
 	"cmd/internal/node/nodetest",
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/failovercmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/nodecmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/operationcmd"
+	"github.com/ramhq/ram/cmd/internal/ctl/scaffold"
 	"github.com/ramhq/ram/cmd/internal/ctl/sourcecmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/speccmd"
 )
@@ -43,7 +44,9 @@ Exit codes: 0 success, 1 error, 2 invalid usage.`,
 	root.Flags().Bool("version", false, "print the version of ramctrl")
 	root.CompletionOptions.DisableDefaultCmd = true
 	a.AddFlags(root)
-	addGroup(root, "spec", "Spec:", append(speccmd.Commands(a), sourcecmd.Commands(a)...))
+	addGroup(root, "spec", "Spec:", slices.Concat(
+		[]*cobra.Command{scaffold.Command(a)}, speccmd.Commands(a), sourcecmd.Commands(a),
+	))
 	addGroup(root, "cluster", "Cluster:", append(clustercmd.Commands(a), failovercmd.Explain(a)))
 	addGroup(root, "actions", "Actions:", slices.Concat(
 		nodecmd.Commands(a), failovercmd.Commands(a), clustercmd.PauseCommands(a),

@@ -25,24 +25,33 @@ func (a *App) ConfirmWord(ctx context.Context, question, word string) error {
 		return errors.New("cannot prompt for confirmation without a terminal, so nothing was changed: " +
 			"add --auto-approve to skip the prompt")
 	}
+	if line, err := a.Prompt(ctx, question); err != nil || line != word {
+		return errNotConfirmed
+	}
+	fmt.Fprintln(a.HumanOut())
+	return nil
+}
+
+// Prompt prints question, and returns one line of standard input without surrounding space. It returns an error at the
+// end of the input, or if ctx is canceled; it must not be called again after that.
+func (a *App) Prompt(ctx context.Context, question string) (string, error) {
 	fmt.Fprint(a.HumanOut(), question)
 	if a.input == nil {
 		a.input = bufio.NewReader(a.Sys.Stdin)
 	}
-	in, resp := a.input, make(chan string, 1)
+	lines := make(chan string, 1)
 	go func() { // blocks until the process exits if there is no input
-		line, _ := in.ReadString('\n')
-		resp <- strings.TrimSpace(line)
+		line, _ := a.input.ReadString('\n')
+		lines <- line
 	}()
 	select {
 	case <-ctx.Done():
 		fmt.Fprintln(a.HumanOut())
-		return errNotConfirmed
-	case text := <-resp:
-		if text != word {
-			return errNotConfirmed
+		return "", ctx.Err()
+	case line := <-lines:
+		if line == "" { // an empty line would have its newline
+			return "", errors.New("the input has ended")
 		}
+		return strings.TrimSpace(line), nil
 	}
-	fmt.Fprintln(a.HumanOut())
-	return nil
 }

@@ -2,6 +2,7 @@ package speccmd
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -9,6 +10,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
 	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/reconcile/checklist"
 	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec/hclspec"
@@ -17,6 +19,7 @@ import (
 func (a app) validateCommand() *cobra.Command {
 	var f specFlags
 	var many fleet.Flags
+	var list checklistFlags
 	cmd := &cobra.Command{
 		Use:   "validate [PATH...]",
 		Short: "Check whether specs are valid",
@@ -30,22 +33,75 @@ standard input. It defaults to --spec, RAM_SPEC or ./cluster.hcl, in that order.
 The exit code is 1 if any spec has errors; warnings do not affect it.
 
 With --recursive, check all specs under a directory in parallel, and print the
-diagnostics and one summary.`,
+diagnostics and one summary.
+
+With --checklist, also name each item of the production checklist that a spec
+misses, with its remedy. The exit code is then 1 too if a spec misses an item
+that --accept does not list.`,
 		Example: `  ramctrl validate cluster.hcl
   ramctrl validate examples/*.hcl
   ramctrl validate --recursive clusters
+  ramctrl validate --checklist --accept zones cluster.hcl
   ramctrl validate -o json cluster.hcl | jq '.specs[].diagnostics[]'`,
 	}
 	f.add(cmd)
 	many.AddDir(cmd)
+	list.add(cmd)
 	cmd.MarkFlagsMutuallyExclusive("recursive", "spec")
 	cmd.RunE = a.Do(func(ctx context.Context, cmd *cobra.Command, args []string) error {
 		if err := many.Check(cmd, args); err != nil {
 			return err
 		}
-		return a.validate(ctx, f, many.Dir, args)
+		if err := list.check(); err != nil {
+			return err
+		}
+		return a.validate(ctx, f, list, many.Dir, args)
 	})
 	return cmd
+}
+
+// checklistFlags select the items of the production checklist that validate requires.
+type checklistFlags struct {
+	enabled  bool
+	accepted []string
+}
+
+func (f *checklistFlags) add(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&f.enabled, "checklist", false, "also check the production checklist")
+	cmd.Flags().StringSliceVar(&f.accepted, "accept", nil, "comma-separated `ITEMS` of the checklist that a spec may miss")
+	items := cobra.FixedCompletions(checklist.Items(), cobra.ShellCompDirectiveNoFileComp)
+	_ = cmd.RegisterFlagCompletionFunc("accept", items)
+}
+
+func (f checklistFlags) check() error {
+	if len(f.accepted) > 0 && !f.enabled {
+		return cli.Usagef("--accept needs --checklist")
+	}
+	for _, item := range f.accepted {
+		if !slices.Contains(checklist.Items(), item) {
+			return cli.Usagef("invalid --accept %s: the items are %s", item, strings.Join(checklist.Items(), ", "))
+		}
+	}
+	return nil
+}
+
+// checklistResult has the items of the production checklist that a spec misses.
+type checklistResult struct {
+	// Missed lacks those of --accept, which are in Accepted.
+	Missed   []checklist.Miss `json:"missed"`
+	Accepted []checklist.Miss `json:"accepted"`
+}
+
+func (f checklistFlags) result(misses []checklist.Miss) *checklistResult {
+	r := &checklistResult{Missed: []checklist.Miss{}, Accepted: []checklist.Miss{}}
+	for _, miss := range misses {
+		if slices.Contains(f.accepted, miss.Item) {
+			r.Accepted = append(r.Accepted, miss)
+		} else {
+			r.Missed = append(r.Missed, miss)
+		}
+	}
+	return r
 }
 
 // validation is the JSON output of validate.
@@ -55,6 +111,8 @@ type validation struct {
 	Errors   int             `json:"errors"`
 	Warnings int             `json:"warnings"`
 	Specs    []validatedSpec `json:"specs"`
+	// Missed is the total of the specs' checklistResult.Missed.
+	Missed int `json:"missed,omitempty"`
 }
 
 // validatedSpec is one spec of a validation. Cluster and Digest are empty if it is not valid.
@@ -66,11 +124,13 @@ type validatedSpec struct {
 	Diagnostics hclspec.Diagnostics `json:"diagnostics"`
 	// Survival is what a healthy cluster with this spec survives.
 	Survival survival.Table `json:"survival,omitempty"`
+	// Checklist is set for a valid spec with --checklist.
+	Checklist *checklistResult `json:"checklist,omitempty"`
 	// Error is set when the spec could not be read at all.
 	Error string `json:"error,omitempty"`
 }
 
-func (a app) validate(ctx context.Context, f specFlags, dir string, args []string) error {
+func (a app) validate(ctx context.Context, f specFlags, list checklistFlags, dir string, args []string) error {
 	paths, err := a.validatedPaths(f, dir, args)
 	if err != nil {
 		return err
@@ -80,6 +140,10 @@ func (a app) validate(ctx context.Context, f specFlags, dir string, args []strin
 	result := validation{Format: cli.OutputFormat, Valid: true, Specs: []validatedSpec{}}
 	for _, loaded := range fleet.Load(ctx, paths, opts) {
 		v := validated(loaded)
+		if list.enabled && v.Valid {
+			v.Checklist = list.result(checklist.Check(loaded.Cluster))
+			result.Missed += len(v.Checklist.Missed)
+		}
 		result.Valid = result.Valid && v.Valid
 		result.Errors += v.Diagnostics.Errors()
 		if v.Error != "" {
@@ -93,7 +157,7 @@ func (a app) validate(ctx context.Context, f specFlags, dir string, args []strin
 	} else {
 		err = a.showValidation(result, dir != "")
 	}
-	if err == nil && !result.Valid {
+	if err == nil && (!result.Valid || result.Missed > 0) {
 		err = cli.ExitError
 	}
 	return err
@@ -151,9 +215,15 @@ func (a app) showValidation(result validation, summary bool) error {
 		if len(v.Survival) > 0 && !summary {
 			a.Info("%s", strings.TrimSuffix(render.Survival(v.Survival, a.Style()), "\n"))
 		}
+		if list := v.Checklist; list != nil && (len(list.Missed) > 0 || !summary) {
+			a.Info("%s", strings.TrimSuffix(render.Checklist(v.Path, list.Missed, list.Accepted), "\n"))
+		}
 	}
 	if summary {
 		a.Info("%s: %d valid, %d not valid.", state.Count(len(result.Specs), "spec"), len(result.Specs)-invalid, invalid)
+	}
+	if summary && result.Missed > 0 {
+		a.Info("They miss %s of the production checklist in all.", state.Count(result.Missed, "item"))
 	}
 	return nil
 }

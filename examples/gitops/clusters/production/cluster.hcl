@@ -3,7 +3,8 @@ module "postgres" {
   path       = "clusters/production"
   branch     = "production"
   backup_url = "s3://example-backups/production?region=eu-north-1"
-  parameters = { shared_buffers = "8GB" }
+  resources  = { memory = "32GB", cpus = 8 }
+  parameters = { max_wal_size = "16GB" }
 
   nodes = {
     a = { host = "10.0.0.11", zone = "north" }

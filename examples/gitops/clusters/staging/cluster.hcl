@@ -3,6 +3,7 @@ module "postgres" {
   path       = "clusters/staging"
   branch     = "main"
   backup_url = "s3://example-backups/staging?region=eu-north-1"
+  resources  = { memory = "4GB", cpus = 2 }
 
   nodes = {
     a = { host = "10.1.0.11" }

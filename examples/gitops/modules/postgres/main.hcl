@@ -12,10 +12,15 @@ cluster {
     version = 17
     hba     = ["hostssl all all 10.0.0.0/8 scram-sha-256"]
 
+    resources {
+      memory = var.resources.memory
+      cpus   = var.resources.cpus
+    }
+
     parameters = merge({
       max_connections            = 200
-      shared_buffers             = "1GB"
       max_slot_wal_keep_size     = "32GB"
+      temp_file_limit            = "16GB"
       log_min_duration_statement = "500ms"
     }, var.parameters)
   }

@@ -18,6 +18,11 @@ variable "nodes" {
   }
 }
 
+variable "resources" {
+  type        = object({ memory = string, cpus = number })
+  description = "memory and processors of each host"
+}
+
 variable "parameters" {
   type        = map(string)
   default     = {}

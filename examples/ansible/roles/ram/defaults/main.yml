@@ -19,7 +19,19 @@ ram_postgres_port: 5432
 ram_apply: true
 
 # The variables in /etc/ram/CLUSTER.env, such as RAMD_GIT_URL. A change takes effect at the next start of ramd.
-ram_environment: {}
+ram_environment: >-
+  {{ (lookup('ansible.builtin.file', ram_environment_file) | from_yaml if ram_environment_file is file else {}) or {} }}
+
+# A YAML file on the control node with the default of ram_environment. It may be missing, or encrypted with Ansible Vault.
+ram_environment_file: "{{ playbook_dir }}/secrets/environment.yml"
+
+# Whether to take a backup if the cluster has none, and to verify one if none is verified. It needs a backup block.
+ram_first_backup: false
+
+# The application's role and database, as in { user: app, dbname: orders }. If they are set, and ram_secrets_dir has the
+# password as USER.password, the role saves USER.uri, USER.pgpass and ca.crt in ram_client_dir on the control node.
+ram_client: {}
+ram_client_dir: "{{ playbook_dir }}/secrets"
 
 # The directory on the control node with the cluster's keys. Its files may be encrypted with Ansible Vault.
 ram_secrets_dir: "{{ playbook_dir }}/secrets/{{ ram_cluster }}"

@@ -1,4 +1,4 @@
-# Installs what is missing on the hosts of a cluster. It never upgrades or restarts anything; see upgrade.yml.
+# Installs what is missing on the hosts of a cluster. It never upgrades or restarts a running cluster; see upgrade.yml.
 
 - name: Inspect the host
   ansible.builtin.import_tasks: inspect.yml
@@ -102,8 +102,25 @@
     dest: /etc/ram/{{ ram_cluster }}.env
     mode: "0600"
   when: ram_environment | length > 0
+  register: ram_environment_copy
   no_log: true
   diff: false
+
+# The first revision is rejected if the credentials of a bucket are wrong, and ramd reads them only when it starts.
+- name: Apply a changed environment, unless the cluster has a revision
+  when: ram_environment_copy is changed and ram_installed_version | length > 0
+  block:
+    - name: Query the revision
+      ansible.builtin.command: ramctrl status -o json
+      register: ram_earlier_status
+      changed_when: false
+      failed_when: false
+
+    - name: Restart ramd
+      ansible.builtin.systemd:
+        name: ramd@{{ ram_cluster }}
+        state: restarted
+      when: ram_earlier_status.rc == 0 and (ram_earlier_status.stdout | from_json).revision == 0
 
 - name: Enable and start the service
   ansible.builtin.systemd:
@@ -130,3 +147,13 @@
     - name: Wait until the cluster is healthy
       ansible.builtin.import_tasks: health.yml
       when: ram_apply | bool
+
+    - name: Take the first backup
+      ansible.builtin.import_tasks: backup.yml
+      when: ram_apply | bool and ram_first_backup | bool
+
+    - name: Save the files of a client
+      ansible.builtin.import_tasks: client.yml
+      when:
+        - ram_apply | bool and ram_client | length > 0
+        - (ram_secrets_dir ~ '/' ~ ram_client.user ~ '.password') is file

@@ -1,0 +1,237 @@
+// Package scaffold implements ramctrl init, which writes the directory of a new cluster: its spec, an Ansible playbook
+// that installs it, and a workflow for pull requests.
+package scaffold
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/reconcile/checklist"
+)
+
+type app struct{ *cli.App }
+
+// Command returns the command init.
+func Command(of *cli.App) *cobra.Command {
+	a := app{of}
+	cmd := &cobra.Command{
+		Use:   "init DIRECTORY",
+		Short: "Write the spec and the Ansible playbook of a new cluster",
+		Long: `Write a directory that is ready to commit: a spec that meets the production
+checklist, an Ansible playbook that installs it, and a GitHub workflow that
+plans pull requests. The application's password and ram's deb packages go to
+subdirectories that Git ignores. The command contacts no host and overwrites no
+file. It prints the command that installs the cluster.
+
+If a required flag is missing, init prompts for the values that were not given.
+Without a terminal, that is an error. Lists are separated by commas.`,
+		Example: `  ramctrl init databases
+  ramctrl init databases --name orders --hosts 10.0.0.11,10.0.0.12,10.0.0.13 \
+    --postgres 17 --memory 16GB --cpus 4 --disk 500GB --clients 10.0.0.0/16 \
+    --backup-url 's3://backups/orders?region=eu-north-1'`,
+		Args: cli.OneArg,
+	}
+	cmd.Flags().SortFlags = false
+	for _, q := range questions(a.Sys.LookupEnv) {
+		usage := q.text
+		if q.fallback != "" {
+			usage += " (default: " + q.fallback + ")"
+		}
+		cmd.Flags().String(q.flag, "", usage)
+	}
+	packages := cmd.Flags().String("packages", "", "`DIRECTORY` with ram's deb packages (default: packages beside ramctrl)")
+	cmd.RunE = a.Do(func(ctx context.Context, cmd *cobra.Command, args []string) error {
+		given := map[string]string{}
+		for _, q := range questions(a.Sys.LookupEnv) {
+			if cmd.Flags().Changed(q.flag) {
+				given[q.flag] = cmd.Flags().Lookup(q.flag).Value.String()
+			}
+		}
+		return a.initialize(ctx, args[0], given, *packages)
+	})
+	return cmd
+}
+
+// result is the JSON output of init.
+type result struct {
+	Format    int    `json:"format"`
+	Directory string `json:"directory"`
+	// Files are relative to Directory, and sorted.
+	Files []string `json:"files"`
+	// Checklist has the items of the production checklist that the spec misses, because of the given zones.
+	Checklist []checklist.Miss `json:"checklist,omitempty"`
+	// Next are the shell commands that install the cluster and connect to it.
+	Next []string `json:"next"`
+}
+
+// initialize writes the directory. given holds the values of the questions' flags, by name.
+func (a app) initialize(ctx context.Context, dir string, given map[string]string, packageDir string) error {
+	// Report what can be known already, before the user has answered any question.
+	packages, err := findPackages(packageDir)
+	if err != nil {
+		return err
+	}
+	files, err := placeholders().commonFiles(buildinfo.Version)
+	if err != nil {
+		return err
+	}
+	if err := checkAbsent(dir, files); err != nil {
+		return err
+	}
+
+	o, err := a.collect(ctx, given)
+	if err != nil {
+		return err
+	}
+	s, err := o.spec()
+	if err != nil {
+		return err
+	}
+	files, err = o.commonFiles(buildinfo.Version)
+	if err != nil {
+		return err
+	}
+	files = slices.Concat(files, o.clusterFiles(s), packages)
+	if err := writeAll(dir, files); err != nil {
+		return err
+	}
+
+	fmt.Fprint(a.Sys.Stderr, s.warnings.Text(a.Style().Color))
+	r := result{Format: cli.OutputFormat, Directory: dir, Checklist: checklist.Check(s.cluster), Next: nextCommands(dir)}
+	for _, f := range files {
+		r.Files = append(r.Files, f.path)
+	}
+	slices.Sort(r.Files)
+	return a.Show(r, r.text(o, len(packages) > 0))
+}
+
+// findPackages returns the packages in dir, which must have one. If dir is empty, it returns any that make packages has
+// written beside this program.
+func findPackages(dir string) ([]file, error) {
+	if dir == "" {
+		program, err := os.Executable()
+		if err != nil {
+			return nil, err
+		}
+		return packageFiles(filepath.Join(filepath.Dir(program), packagesDir))
+	}
+	files, err := packageFiles(dir)
+	if err == nil && len(files) == 0 {
+		return nil, cli.Usagef("invalid --packages: %s has no file ram_*.deb; download a release's, or run make packages", dir)
+	}
+	return files, err
+}
+
+// collect returns the options from the flags in given and, if a required one is missing, from the terminal.
+func (a app) collect(ctx context.Context, given map[string]string) (options, error) {
+	all := questions(a.Sys.LookupEnv)
+	var missing []string
+	for _, q := range all {
+		if _, isGiven := given[q.flag]; !isGiven && q.fallback == "" {
+			missing = append(missing, "--"+q.flag)
+		}
+	}
+	interactive := len(missing) > 0
+	if interactive && !a.Sys.InteractiveIn {
+		return options{}, cli.Usagef("cannot prompt without a terminal, so nothing was written: add %s",
+			strings.Join(missing, ", "))
+	}
+
+	o := placeholders()
+	for _, q := range all {
+		var err error
+		value, isGiven := given[q.flag]
+		applies := q.applies == nil || q.applies(o)
+		switch {
+		case isGiven:
+			o, err = o.answer(q, value)
+			if err != nil {
+				return o, cli.Usagef("invalid --%s: %v", q.flag, err)
+			}
+		case interactive && applies:
+			o, err = a.ask(ctx, o, q)
+			if err != nil {
+				return o, err
+			}
+		}
+	}
+	return o, nil
+}
+
+// ask prompts until the answer is valid, and returns o with it.
+func (a app) ask(ctx context.Context, o options, q question) (options, error) {
+	hint := "for example " + q.example
+	if q.fallback != "" {
+		hint += "; default: " + q.fallback
+	}
+	a.Info("--%s: %s\n(%s)", q.flag, strings.ReplaceAll(q.text, "`", ""), hint)
+	for {
+		line, err := a.Prompt(ctx, "> ")
+		if err != nil {
+			return o, fmt.Errorf("no value for --%s, so nothing was written: %w", q.flag, err)
+		}
+		answered, err := o.answer(q, line)
+		if err == nil {
+			a.Info("")
+			return answered, nil
+		}
+		a.Info("Not valid: %v", err)
+	}
+}
+
+func nextCommands(dir string) []string {
+	in := func(name string) string { return shellQuote(filepath.Join(dir, name)) }
+	return []string{
+		fmt.Sprintf("ansible-playbook -i %s %s", in(inventoryFile), in(playbookFile)),
+		fmt.Sprintf(`psql "$(cat %s)"`, in(uriFile)),
+	}
+}
+
+var plainWord = regexp.MustCompile(`^[\w./-]+$`)
+
+func shellQuote(word string) string {
+	if plainWord.MatchString(word) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+}
+
+// text describes the directory and the next steps.
+func (r result) text(o options, hasPackages bool) string {
+	var text strings.Builder
+	fmt.Fprintf(&text, "Wrote %s, which is ready to commit:\n\n", r.Directory)
+	for _, row := range [][2]string{
+		{o.specFile(), "the spec"},
+		{inventoryFile, "the hosts, for playbook.yml and roles/"},
+		{".github/", "the workflow that plans pull requests"},
+		{secretsDir + "/", "passwords and keys; Git ignores them, so keep a copy elsewhere"},
+	} {
+		fmt.Fprintf(&text, "  %-*s  %s\n", max(len(inventoryFile), len(o.specFile())), row[0], row[1])
+	}
+	text.WriteString("\n")
+	if len(r.Checklist) > 0 {
+		text.WriteString(render.Checklist(o.specFile(), r.Checklist, nil) + "\n")
+	}
+	if !hasPackages {
+		fmt.Fprintf(&text, "No package of ram was found. Download ram_VERSION_ARCHITECTURE.deb from a release to %s/.\n\n",
+			filepath.Join(r.Directory, packagesDir))
+	}
+	if o.usesBucket() && len(o.Environment) == 0 {
+		fmt.Fprintf(&text, "Unless the hosts have access to the bucket, put its credentials in %s.\n\n",
+			filepath.Join(r.Directory, environmentFile))
+	}
+	text.WriteString("Install the cluster, with --user if your SSH user on the hosts has another name:\n\n")
+	fmt.Fprintf(&text, "  %s\n\n", r.Next[0])
+	fmt.Fprintf(&text, "Then connect as the application:\n\n  %s\n", r.Next[1])
+	return text.String()
+}
