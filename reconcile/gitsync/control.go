@@ -64,7 +64,7 @@ func Track(rec *state.Record, obs state.Observed, now time.Time) *state.UpdateSo
 	}
 	plan := planner.Diff(rec.Spec, rec, obs)
 	i := slices.IndexFunc(plan.Blocked, func(o planner.Blocker) bool {
-		if o.Code == state.CodeUnsupportedChange {
+		if o.Code == state.CodeUnsupportedChange || o.Code == state.CodeChangeHeld {
 			return true
 		}
 		// An older report concerns the settings of the previous commit.

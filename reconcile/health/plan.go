@@ -50,6 +50,10 @@ var planRules = []rule{
 		onCluster: checkOverrides,
 	},
 	{
+		code: "change_held", meaning: "A database was in use, and is not renamed or dropped until the next `ramctrl apply`.",
+		onCluster: checkHeldChanges, reason: state.CodeChangeHeld, delay: shortDelay, endDelay: retryDelay,
+	},
+	{
 		code: "plan_blocked", meaning: "The plan cannot continue.",
 		onCluster: checkBlockers, reason: state.CodeNotConverged, delay: retryDelay, planned: plannedTransition, symptom: true,
 	},
@@ -114,8 +118,21 @@ func checkOverrides(c *cluster) List {
 	return notice(strings.Join(firstOverrides(list), "; "), "")
 }
 
+func checkHeldChanges(c *cluster) List {
+	var reasons []string
+	for _, b := range c.plan.Blocked {
+		if b.Code == state.CodeChangeHeld {
+			reasons = append(reasons, b.Reason)
+		}
+	}
+	return failure(strings.Join(reasons, "; "), "")
+}
+
 func checkBlockers(c *cluster) (found List) {
 	for _, b := range c.plan.Blocked {
+		if b.Code == state.CodeChangeHeld { // it has its own rule
+			continue
+		}
 		// The planner quotes the problems that nodes report.
 		isQuoted := func(other state.Condition) bool { return other.String() == b.Reason }
 		onlyUnreachable := b.Code == state.CodeNodeUnreachable && strings.HasPrefix(b.Reason, "ramd on node ")

@@ -3,6 +3,7 @@ package objects
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -22,12 +23,39 @@ type database struct {
 	Settings                 []string
 	// Connect are the grantees of the privilege CONNECT.
 	Connect []string
-	// Size and Sessions are observed only for a database that is declared absent.
-	Size     int64
-	Sessions int
+	// Size is observed only for a database that is declared absent.
+	Size int64
+	// The other counts are also observed for a database that is to be renamed. Sessions omits those of ramd, which are
+	// short, and autovacuum, which PostgreSQL cancels.
+	Sessions, PreparedTransactions, ActiveSlots, Subscriptions int
 }
 
 func (d database) objectName() string { return d.Name }
+
+// preventsDrop describes the users of the database that DROP DATABASE WITH (FORCE) does not remove.
+//
+// See https://www.postgresql.org/docs/current/sql-dropdatabase.html.
+func (d database) preventsDrop() string {
+	return describeUsers(map[string]int{
+		"prepared transaction": d.PreparedTransactions, "active logical slot": d.ActiveSlots, "subscription": d.Subscriptions,
+	})
+}
+
+// preventsRename describes the users of the database for which ALTER DATABASE RENAME would wait.
+func (d database) preventsRename() string {
+	return describeUsers(map[string]int{"session": d.Sessions, "prepared transaction": d.PreparedTransactions})
+}
+
+// describeUsers lists the counts that are not zero. The keys are singular nouns.
+func describeUsers(counts map[string]int) string {
+	var users []string
+	for _, noun := range slices.Sorted(maps.Keys(counts)) {
+		if counts[noun] > 0 {
+			users = append(users, state.Count(counts[noun], noun))
+		}
+	}
+	return strings.Join(users, " and ")
+}
 
 func (c *Catalog) database(want spec.Database) (database, bool) {
 	return find(c.Databases, want.Name, want.RenamedFrom)
@@ -51,15 +79,17 @@ func (c *Catalog) NewLocales(want *spec.Cluster) (locales []string) {
 }
 
 func (databases) observe(s *scope) []Query {
-	absent := []string{}
+	absent, renamed := []string{}, []string{}
 	for _, db := range s.Spec.Databases {
 		if db.Ensure == spec.Absent {
 			absent = append(absent, db.Name)
+		} else if db.RenamedFrom != "" {
+			renamed = append(renamed, db.RenamedFrom)
 		}
 	}
 	// The columns of locale providers differ between versions, so they are read from JSON.
 	return []Query{
-		{Into: &s.Catalog.Databases, Args: []any{absent}, SQL: `SELECT datname AS name, pg_get_userbyid(datdba) AS owner,
+		{Into: &s.Catalog.Databases, Args: []any{absent, renamed}, SQL: `SELECT datname AS name, pg_get_userbyid(datdba) AS owner,
 			pg_encoding_to_char(encoding) AS encoding, datcollate AS lccollate, datctype AS lcctype, spcname AS tablespace,
 			CASE j->>'datlocprovider' WHEN 'i' THEN coalesce(j->>'datlocale', j->>'daticulocale') END AS iculocale,
 			CASE j->>'datlocprovider' WHEN 'b' THEN j->>'datlocale' END AS builtinlocale,
@@ -67,10 +97,16 @@ func (databases) observe(s *scope) []Query {
 			ARRAY(SELECT DISTINCT ` + granteeName + ` FROM ` + explodedACL + `
 				WHERE a.privilege_type = 'CONNECT' ORDER BY 1) AS connect,
 			CASE WHEN absent THEN pg_database_size(d.oid) END AS size,
-			CASE WHEN absent THEN (SELECT count(*) FROM pg_stat_activity WHERE datid = d.oid) END AS sessions
+			CASE WHEN absent OR renamed THEN (SELECT count(*) FROM pg_stat_activity WHERE datid = d.oid
+				AND usename IS DISTINCT FROM session_user AND backend_type <> 'autovacuum worker') END AS sessions,
+			CASE WHEN absent OR renamed THEN (SELECT count(*) FROM pg_prepared_xacts WHERE database = d.datname)
+				END AS preparedtransactions,
+			CASE WHEN absent THEN (SELECT count(*) FROM pg_replication_slots WHERE datoid = d.oid AND active) END AS activeslots,
+			CASE WHEN absent THEN (SELECT count(*) FROM pg_subscription WHERE subdbid = d.oid) END AS subscriptions
 		FROM pg_database d JOIN pg_tablespace t ON t.oid = dattablespace
 		LEFT JOIN pg_db_role_setting ON setdatabase = d.oid AND setrole = 0,
 		LATERAL (SELECT to_jsonb(d) AS j, datname = ANY($1::text[]::name[]) AS absent,
+			datname = ANY($2::text[]::name[]) AS renamed,
 			coalesce(datacl, acldefault('d', datdba)) AS acl) more ORDER BY 1`},
 		{Into: &s.Catalog.Tablespaces, SQL: `SELECT spcname AS name FROM pg_tablespace`},
 	}
@@ -87,8 +123,9 @@ func (databases) diff(s *scope) {
 		switch {
 		case want.Ensure == spec.Absent:
 			if exists && s.mayDrop(path) {
-				s.add(destructive(s.statement(PhaseDropDatabases, path, "DROP DATABASE %s WITH (FORCE)", ident(want.Name)),
-					fmt.Sprintf("the database has %s and %s", pg.Bytes(have.Size).Human(), state.Count(have.Sessions, "session"))))
+				drop := destructive(s.statement(PhaseDropDatabases, path, "DROP DATABASE %s WITH (FORCE)", ident(want.Name)),
+					fmt.Sprintf("the database has %s and %s", pg.Bytes(have.Size).Human(), state.Count(have.Sessions, "session")))
+				s.addExclusive(drop, exclusiveUse{database: have.Name, action: "drop", users: have.preventsDrop()})
 			}
 		case exists:
 			s.checkImmutable(want, have)
@@ -230,6 +267,8 @@ func (d *differ) diffDatabase(want spec.Database, have database, inside *content
 	}
 	d.plan.Statements = append(d.plan.Statements, s.last...)
 	if have.Name != want.Name {
-		(&scope{differ: d}).emit(PhaseRenames, path, "ALTER DATABASE %s RENAME TO %s", name, ident(want.Name))
+		rename := (&scope{differ: d}).statement(PhaseRenames, path, "ALTER DATABASE %s RENAME TO %s", name, ident(want.Name))
+		rename.renames = true
+		d.addExclusive(rename, exclusiveUse{database: have.Name, action: "rename", users: have.preventsRename()})
 	}
 }

@@ -79,6 +79,7 @@ func (extensions) diff(s *scope) {
 		case want.Ensure == spec.Absent:
 			if exists && s.mayDrop(path) {
 				drop := s.statement(PhaseContents, path, "DROP EXTENSION %s", ident(want.Name))
+				drop.LocksTables = true
 				s.addLast(destructive(drop, s.describeDependents("extension", want.Name)))
 			}
 		case !exists:
@@ -125,17 +126,22 @@ func (s *scope) createExtension(want spec.Extension, waiting map[string]bool) {
 // the database.
 func (s *scope) alterExtension(want spec.Extension, have extension) {
 	path, name := s.db.Path("extension", want.Name), ident(want.Name)
+	alter := func(change string) {
+		statement := s.statement(PhaseContents, path, "ALTER EXTENSION %s %s", name, change)
+		statement.LocksTables = true
+		s.add(statement)
+	}
 	if have.NoUpdate {
 		s.conflict(path, "version is %q and has no update path to %q; declare the present version, or a later one",
 			have.Version, want.Version)
 	} else if want.Version != "" && want.Version != have.Version {
-		s.emit(PhaseContents, path, "ALTER EXTENSION %s UPDATE TO %s", name, literal(want.Version))
+		alter("UPDATE TO " + literal(want.Version))
 	}
 	switch {
 	case want.Schema == "" || s.schema(want.Schema) == have.Schema:
 	case have.Fixed:
 		s.conflict(path, "it is in schema %q and is not relocatable; declare that schema, or none", have.Schema)
 	default:
-		s.emit(PhaseContents, path, "ALTER EXTENSION %s SET SCHEMA %s", name, ident(s.schema(want.Schema)))
+		alter("SET SCHEMA " + ident(s.schema(want.Schema)))
 	}
 }

@@ -181,6 +181,8 @@ type Statement struct {
 	Trial string
 	// Destructive statements are preceded by a restore point.
 	Destructive bool
+	// LocksTables is set if the statement takes locks that block queries, so that clients queue behind it while it waits.
+	LocksTables bool
 	// Needs has the paths of the objects whose earlier statements must have succeeded, such as the grants that replace a
 	// revoked membership. The failure of any other object does not postpone the statement.
 	Needs []string
@@ -189,6 +191,10 @@ type Statement struct {
 	disinherits []string
 	// found is state.Drift.Found for the object of a statement that reverts drift.
 	found string
+	// renames is set if the statement gives its object the declared name.
+	renames bool
+	// exclusive is nil unless the statement fails while its database is in use; see Plan.Hold.
+	exclusive *exclusiveUse
 }
 
 // Plan is the result of Diff. Its messages are for operators.
@@ -198,6 +204,8 @@ type Plan struct {
 	Conflicts []state.ObjectConflict
 	Problems  []string
 	Warnings  []string
+	// Held has the statements that Hold has removed, each with its remedy.
+	Held []state.ObjectConflict
 	// Unreadable has the paths of Input.Pending in databases that could not be observed.
 	Unreadable []string
 	// NotCompared has those of Problems that may hide a difference, such as a database that could not be observed.
@@ -254,6 +262,7 @@ func (p Plan) FullReport() state.ObjectReport {
 		r = p.ShortReport(maxShortened)
 	}
 	r.Undeclared = p.Undeclared
+	r.Warnings = slices.Concat(r.Warnings, p.inUseWarnings())
 	return r
 }
 
@@ -262,7 +271,7 @@ func (p Plan) FullReport() state.ObjectReport {
 func (p Plan) ShortReport(limit int) state.ObjectReport {
 	const maxSQL = 1000
 	r := state.ObjectReport{
-		Conflicts: p.Conflicts, Problems: p.Problems, Warnings: p.Warnings, Unfinished: p.Unfinished,
+		Conflicts: p.Conflicts, Problems: p.Problems, Warnings: p.Warnings, Unfinished: p.Unfinished, Held: p.Held,
 		Omitted: max(len(p.Statements)-limit, 0),
 	}
 	for _, s := range p.Statements[:len(p.Statements)-r.Omitted] {

@@ -110,3 +110,39 @@ func TestManualChangesHaveOneBoundedEntryForEachObject(t *testing.T) {
 		t.Errorf("got %+v, want one change with %q", got, want)
 	}
 }
+
+func TestHold(t *testing.T) {
+	renamed := spec.Database{Name: "shop", RenamedFrom: "orders"}
+	dropped := spec.Database{Name: "orders", Ensure: spec.Absent}
+	for _, c := range []struct {
+		rule               string
+		declared           spec.Database
+		users              string
+		waiting, requested bool
+		held               string
+	}{
+		{rule: "an unused database is renamed on request", declared: renamed, requested: true},
+		{rule: "a session holds a rename", declared: renamed, users: `, "Sessions": 2`, requested: true, held: "has 2 sessions"},
+		{rule: "a new primary does not rename", declared: renamed, held: "its clients may return"},
+		{rule: "another commit does not release it", declared: renamed, waiting: true, requested: true, held: "its clients may return"},
+		{rule: "a new primary continues a drop, despite sessions", declared: dropped, users: `, "Sessions": 2`},
+		{rule: "a consumer holds a drop", declared: dropped, users: `, "ActiveSlots": 1`, requested: true, held: "1 active logical slot"},
+		{rule: "a drop stays held when its consumer disconnects", declared: dropped, waiting: true, held: "its clients may return"},
+	} {
+		in := objects.Input{Spec: spec.NewCluster("test"), Pending: []string{spec.DatabasePath(c.declared.Name)}}
+		in.Spec.Databases = []spec.Database{c.declared}
+		observed := `{"Server": [{}], "Contents": {"orders": {}}, "Databases": [{"Name": "orders", "ConnectionLimit": -1` + c.users + `}]}`
+		if err := json.Unmarshal([]byte(observed), &in.Catalog); err != nil {
+			t.Fatal(err)
+		}
+		var waiting []string
+		if c.waiting {
+			waiting = in.Pending
+		}
+		plan := objects.Diff(in).Hold(waiting, c.requested)
+		runs := len(plan.Statements) == 1
+		if runs != (c.held == "") || !strings.Contains(fmt.Sprint(plan.Held), c.held) || len(plan.Unfinished) != 1 {
+			t.Errorf("%s: got %s, held %v, unfinished %q", c.rule, describe(plan), plan.Held, plan.Unfinished)
+		}
+	}
+}

@@ -128,6 +128,7 @@ func (s *scope) configureRole(want spec.Role, have role) {
 	s.diffSettings(PhaseRoles, path, "ROLE "+ident(name), want.Parameters, have.Settings)
 	if name != want.Name {
 		rename := s.statement(PhaseRenames, path, "ALTER ROLE %s RENAME TO %s", ident(name), ident(want.Name))
+		rename.renames = true
 		if strings.HasPrefix(have.Verifier, "md5") && !s.StalePasswords[want.Name] {
 			rename.Details = []string{"the rename clears the role's MD5 password"}
 		}
@@ -217,6 +218,7 @@ func (s *scope) dropRole(want spec.Role, have role) {
 	}
 	for _, statement := range disown {
 		statement.disinherits = members
+		statement.LocksTables = true
 		s.add(destructive(statement))
 	}
 	drop := destructive(s.statement(PhaseDropRoles, path, "DROP ROLE %s", name), details...)

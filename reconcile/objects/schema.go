@@ -101,6 +101,7 @@ func (schemas) diff(s *scope) {
 		case want.Ensure == spec.Absent:
 			if exists && s.mayDrop(path) {
 				drop := s.statement(PhaseContents, path, "DROP SCHEMA %s CASCADE", ident(want.Name))
+				drop.LocksTables = true
 				s.addLast(destructive(drop, s.describeDependents("schema", want.Name)))
 			}
 			continue
@@ -118,7 +119,9 @@ func (schemas) diff(s *scope) {
 		}
 		s.schemas[want.Name] = have
 		if have.Name != want.Name {
-			s.addLast(s.statement(PhaseContents, path, "ALTER SCHEMA %s RENAME TO %s", ident(have.Name), ident(want.Name)))
+			rename := s.statement(PhaseContents, path, "ALTER SCHEMA %s RENAME TO %s", ident(have.Name), ident(want.Name))
+			rename.renames = true
+			s.addLast(rename)
 		}
 	}
 	listUndeclared(s.differ, s.have.Schemas, known, func(name string) string { return s.db.Path("schema", name) })

@@ -37,7 +37,7 @@ func newBuilder(c *cluster) *builder {
 	isApplied := applied != nil && (applied == c.desired || applied.Digest() == plan.Spec)
 	if !isApplied {
 		plan.Revision++
-		objects, warnings := objectChanges(applied, c.desired, plan.Revision)
+		objects, warnings := objectChanges(c.rec, c.desired, plan.Revision)
 		plan.Changes = append(append(plan.Changes, specChanges(applied, c.desired)...), objects...)
 		c.libraries = spec.ExtensionLibraries(applied, c.desired, c.rec.Libraries, c.rec.PendingObjects)
 		plan.Warnings = append(append(plan.Warnings, warnings...), c.libraryWarnings()...)

@@ -10,9 +10,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// objectChanges compares the role and database blocks of two specs. before is nil for a cluster without a spec, and
+// objectChanges compares the role and database blocks of the current spec, which may be nil, with those of after.
 // revision is the number that after will have.
-func objectChanges(before, after *spec.Cluster, revision uint64) (changes []Change, warnings []string) {
+func objectChanges(rec *state.Record, after *spec.Cluster, revision uint64) (changes []Change, warnings []string) {
+	before := rec.Spec
 	old := map[string]spec.Object{}
 	declared := map[string]bool{}
 	for _, o := range before.Objects() {
@@ -49,12 +50,13 @@ func objectChanges(before, after *spec.Cluster, revision uint64) (changes []Chan
 		}
 		changes = append(changes, c)
 	}
+	renaming, warnings := withOppositeRenames(rec, after)
 	for _, o := range before.Objects() {
-		if !declared[o.Path] && !o.Absent && !superseded(o, after) {
+		if !declared[o.Path] && !o.Absent && !superseded(o, renaming) {
 			changes = append(changes, unmanaged(o))
 		}
 	}
-	for _, p := range unmanagedParts(before, after) {
+	for _, p := range unmanagedParts(before, renaming) {
 		warnings = append(warnings, fmt.Sprintf("%s is no longer managed, and stays as it is; %s", p.title, p.remedy))
 	}
 	return changes, warnings

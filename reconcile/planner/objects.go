@@ -141,9 +141,11 @@ func (d *builder) addObjectFindings(r *state.ObjectReport) {
 	}
 	conflicts := slices.Clone(r.Conflicts)
 	problems := r.Problems
+	held := r.Held
 	if len(r.Changes) > 0 && !d.isPreview() { // only the report has the failures of statements
 		reported := cmp.Or(currentObjects(d.rec, d.obs), r)
 		problems = slices.Concat(problems, reported.Problems)
+		held = reported.Held
 		for _, c := range reported.Conflicts {
 			if !slices.Contains(conflicts, c) {
 				conflicts = append(conflicts, c)
@@ -152,6 +154,9 @@ func (d *builder) addObjectFindings(r *state.ObjectReport) {
 	}
 	for _, c := range conflicts {
 		d.block(state.CodeUnsupportedChange, d.primary.Name, "%s: %s", c.Path, c.Text)
+	}
+	for _, h := range held {
+		d.block(state.CodeChangeHeld, d.primary.Name, "%s", h.Text)
 	}
 	for _, problem := range slices.Compact(slices.Sorted(slices.Values(problems))) {
 		d.block(state.CodeActionFailed, d.primary.Name, "node %s: %s", d.primary.Name, problem)

@@ -143,3 +143,43 @@ func TestRemovingAnExtensionBlockKeepsItsLibrary(t *testing.T) {
 		}
 	}
 }
+
+func TestARenameIsJudgedByItsOutcome(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	version := func(name, from string, schema spec.Schema) *spec.Cluster {
+		c := *w.Record.Spec
+		c.Databases = []spec.Database{{Name: name, RenamedFrom: from, Owner: "app", Schemas: []spec.Schema{schema}}}
+		return &c
+	}
+	sales := spec.Schema{Name: "sales"}
+	retail := spec.Schema{Name: "retail", RenamedFrom: "sales"}
+	const database, schema = "database.shop", "database.shop.schema.retail"
+	for _, c := range []struct {
+		rule             string
+		pending, waiting []string
+		next             *spec.Cluster
+		rejection        string
+	}{
+		{"a revert withdraws", []string{database, schema}, []string{database, schema}, version("orders", "", sales), ""},
+		{"both have happened", nil, nil, version("orders", "", sales), "database orders was renamed to shop"},
+		{"the outcome is unknown", []string{database}, nil, version("orders", "", sales), "orders may have been renamed"},
+		{"only the schema was renamed", []string{database}, []string{database}, version("orders", "", sales), "schema orders.sales was renamed"},
+		{"renamed_from is removed early", []string{database}, []string{database}, version("shop", "", retail), "has not been renamed to shop yet"},
+		{"a second rename assumes the first", []string{database}, []string{database}, version("store", "shop", retail), `use renamed_from = "orders"`},
+		{"a second rename replaces the first", []string{database}, []string{database}, version("store", "orders", retail), ""},
+	} {
+		rec := w.Record
+		for _, revision := range []*spec.Cluster{version("orders", "", sales), version("shop", "orders", retail)} {
+			rec = reconciletest.Apply(t, rec, state.Command{AcceptSpec: &state.AcceptSpec{Spec: revision, Base: rec.Revision}})
+		}
+		rec.PendingObjects = c.pending
+		rec.WaitingObjects = c.waiting
+		plan := planner.Diff(c.next, rec, w.Observed())
+		if plan.Rejected() != (c.rejection != "") || !strings.Contains(fmt.Sprint(plan.Blocked), c.rejection) {
+			t.Errorf("%s: got blockers %v, want %q", c.rule, plan.Blocked, c.rejection)
+		}
+		if effects := planner.UnrestoredEffects(rec, c.next); !plan.Rejected() && len(effects) > 0 {
+			t.Errorf("%s: the spec needs an approval, because it %q", c.rule, effects)
+		}
+	}
+}

@@ -18,6 +18,7 @@ import (
 // UnrestoredEffects returns the ways in which desired, if it reverts an earlier change, does not restore the state
 // before that change. Each completes the sentence "The spec ...".
 func UnrestoredEffects(rec *state.Record, desired *spec.Cluster) (effects []string) {
+	desired, _ = withOppositeRenames(rec, desired)
 	for _, p := range unmanagedParts(rec.Spec, desired) {
 		effects = append(effects, fmt.Sprintf("stops managing %s, which stays as it is", p.title))
 	}
@@ -224,45 +225,59 @@ type renameKind struct {
 }
 
 type renameBlock struct {
-	name, from string
-	absent     bool
+	name, from, path string
+	absent           bool
+}
+
+var roleKind = renameKind{"role ", func(c *spec.Cluster) (blocks []renameBlock) {
+	for _, r := range c.Roles {
+		blocks = append(blocks, renameBlock{r.Name, r.RenamedFrom, spec.RolePath(r.Name), r.Ensure == spec.Absent})
+	}
+	return blocks
+}}
+
+var databaseKind = renameKind{"database ", func(c *spec.Cluster) (blocks []renameBlock) {
+	for _, db := range c.Databases {
+		blocks = append(blocks, renameBlock{db.Name, db.RenamedFrom, spec.DatabasePath(db.Name), db.Ensure == spec.Absent})
+	}
+	return blocks
+}}
+
+// schemaKind returns the schemas of a database, under its declared or its previous name.
+func schemaKind(of spec.Database) renameKind {
+	return renameKind{"schema " + of.Name + ".", func(c *spec.Cluster) (blocks []renameBlock) {
+		for _, db := range c.Databases {
+			if db.Name != of.Name && db.Name != of.RenamedFrom {
+				continue
+			}
+			for _, s := range db.Schemas {
+				blocks = append(blocks, renameBlock{s.Name, s.RenamedFrom, db.Path("schema", s.Name), s.Ensure == spec.Absent})
+			}
+		}
+		return blocks
+	}}
 }
 
 // renameKinds returns the roles, the databases, and the schemas of each database in c.
 func renameKinds(c *spec.Cluster) []renameKind {
-	kinds := []renameKind{{"role ", func(c *spec.Cluster) (blocks []renameBlock) {
-		for _, r := range c.Roles {
-			blocks = append(blocks, renameBlock{r.Name, r.RenamedFrom, r.Ensure == spec.Absent})
-		}
-		return blocks
-	}}, {"database ", func(c *spec.Cluster) (blocks []renameBlock) {
-		for _, db := range c.Databases {
-			blocks = append(blocks, renameBlock{db.Name, db.RenamedFrom, db.Ensure == spec.Absent})
-		}
-		return blocks
-	}}}
-	for _, of := range c.Databases {
-		kinds = append(kinds, renameKind{"schema " + of.Name + ".", func(c *spec.Cluster) (blocks []renameBlock) {
-			for _, db := range c.Databases {
-				if db.Name != of.Name && db.Name != of.RenamedFrom {
-					continue
-				}
-				for _, s := range db.Schemas {
-					blocks = append(blocks, renameBlock{s.Name, s.RenamedFrom, s.Ensure == spec.Absent})
-				}
-			}
-			return blocks
-		}})
+	kinds := []renameKind{roleKind, databaseKind}
+	for _, db := range c.Databases {
+		kinds = append(kinds, schemaKind(db))
 	}
 	return kinds
 }
 
 // revertedRenames rejects a spec that replaces the block of a renamed object with one for an earlier name of that object,
-// unless the block declares the rename. Otherwise an empty object would be created, and clients would use it.
+// unless the block declares the rename. Otherwise an empty object would be created, and clients would use it. A
+// rename that has not happened can be withdrawn.
 func revertedRenames(rec *state.Record, desired *spec.Cluster) (rejected []Blocker) {
 	if rec.Spec == nil || rec.Spec == desired {
 		return nil
 	}
+	for _, kind := range renameKinds(desired) {
+		rejected = append(rejected, assumedRenames(rec, desired, kind)...)
+	}
+	desired, _ = withOppositeRenames(rec, desired)
 	for _, kind := range renameKinds(desired) {
 		current := map[string]bool{}
 		mentioned := map[string]bool{}
@@ -284,13 +299,26 @@ func revertedRenames(rec *state.Record, desired *spec.Cluster) (rejected []Block
 				title := kind.prefix + earlier[i]
 				rejected = append(rejected, Blocker{
 					Code: state.CodeUnsupportedChange, Object: title, Rejected: true,
-					Reason: fmt.Sprintf("%s was renamed to %s, and this spec would create an empty one: "+
-						"to undo the rename, add renamed_from = %[2]q to its block", title, removed.name),
+					Reason: revertedRenameReason(rec, title, removed),
 				})
 			}
 		}
 	}
 	return rejected
+}
+
+// revertedRenameReason returns why a spec cannot declare the object of a current block under an earlier title.
+func revertedRenameReason(rec *state.Record, title string, current renameBlock) string {
+	name := current.name
+	switch {
+	case current.waits(rec): // only its latest rename has not happened
+		name = current.from
+	case current.from != "" && slices.Contains(rec.PendingObjects, current.path):
+		return fmt.Sprintf("%s may have been renamed to %s, and this spec would then create an empty one: try again when "+
+			"the primary has reported the outcome, or add renamed_from = %[2]q to its block", title, name)
+	}
+	return fmt.Sprintf("%s was renamed to %s, and this spec would create an empty one: "+
+		"to undo the rename, add renamed_from = %[2]q to its block", title, name)
 }
 
 // earlierNames returns the names that an object has had in the retained revisions, from the newest.

@@ -273,7 +273,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 // objectsFailed reports whether a problem has left declared objects unfinished, such as a failed comparison or a missing
 // password file. No statement is planned for such objects, so their step leaves the plan.
 func objectsFailed(r *state.ObjectReport) bool {
-	return len(r.Unfinished) > 0 && len(r.Problems)+len(r.Conflicts) > 0
+	return len(r.Unfinished) > 0 && len(r.Problems)+len(r.Conflicts)+len(r.Held) > 0
 }
 
 // incompleteReason returns why a step that has begun was not seen to complete, given a plan without steps. The result

@@ -105,6 +105,8 @@ const (
 	CodeActionFailed Code = "action_failed"
 	// CodeActionImpossible: an action failed, and a retry cannot succeed.
 	CodeActionImpossible Code = "action_impossible"
+	// CodeChangeHeld: a database was in use, and is not renamed or dropped until the next apply.
+	CodeChangeHeld Code = "change_held"
 	// CodeObservationFailed: the agent cannot observe its host.
 	CodeObservationFailed Code = "observation_failed"
 	// CodeDataDirUnusable: the data directory is missing, or has unexpected contents.

@@ -21,6 +21,10 @@ type ObjectReport struct {
 	// Unfinished has the pending objects for which work remains; see Record.PendingObjects.
 	Unfinished []string         `json:"unfinished,omitempty"`
 	Conflicts  []ObjectConflict `json:"conflicts,omitempty"`
+	// Held has the renames and drops of databases that await another apply. Waiting has their paths, and those of the
+	// other objects that still have their previous name. Neither is set in a HostCheck.
+	Held    []ObjectConflict `json:"held,omitempty"`
+	Waiting []string         `json:"waiting,omitempty"`
 	// Problems are failures and blockers that may be temporary. The primary retries.
 	Problems []string `json:"problems,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
@@ -103,9 +107,12 @@ func (r *Record) HasRestorePoint(p RestorePoint) bool {
 
 // ObjectProgress records the primary's progress in applying the declared objects.
 type ObjectProgress struct {
-	// Pending replaces Record.PendingObjects if the cluster state is still at Revision.
+	// Pending replaces Record.PendingObjects if the cluster state is still at Revision. Waiting replaces
+	// Record.WaitingObjects if, in addition, no apply has begun since Run.
 	Revision uint64          `json:"revision"`
 	Pending  []string        `json:"pending,omitempty"`
+	Waiting []string `json:"waiting,omitempty"`
+	Run uint64 `json:"run,omitempty"`
 	Reverted []RevertedDrift `json:"reverted,omitempty"`
 	// RestorePoint, if not nil, is added to Record.RestorePoints.
 	RestorePoint *RestorePoint `json:"restore_point,omitempty"`
@@ -120,7 +127,7 @@ func (r *Record) NewObjectProgress(report *ObjectReport) *ObjectProgress {
 	if report == nil || report.Revision != r.Revision {
 		return nil
 	}
-	p := ObjectProgress{Revision: r.Revision}
+	p := ObjectProgress{Revision: r.Revision, Waiting: report.Waiting, Run: report.Run}
 	p.Pending = slices.DeleteFunc(slices.Clone(r.PendingObjects), func(path string) bool {
 		return !slices.Contains(report.Unfinished, path)
 	})
@@ -130,10 +137,25 @@ func (r *Record) NewObjectProgress(report *ObjectReport) *ObjectProgress {
 			return e.Node == reported.Node && e.Drift == reported.Drift && e.At.Equal(reported.At)
 		})
 	})
-	if len(p.Pending) == len(r.PendingObjects) && len(p.Reverted) == 0 {
+	waitingChanges := p.Run >= r.LastApply && !slices.Equal(p.Waiting, r.WaitingObjects)
+	if len(p.Pending) == len(r.PendingObjects) && len(p.Reverted) == 0 && !waitingChanges {
 		return nil
 	}
 	return &p
+}
+
+// stillWaiting returns the paths of WaitingObjects whose blocks are the same in the next spec.
+func (r *Record) stillWaiting(next *spec.Cluster) (paths []string) {
+	if len(r.WaitingObjects) == 0 {
+		return nil
+	}
+	changed := spec.PendingObjects(r.Spec, next, nil)
+	for _, o := range next.Objects() {
+		if slices.Contains(r.WaitingObjects, o.Path) && !slices.Contains(changed, o.Path) {
+			paths = append(paths, o.Path)
+		}
+	}
+	return paths
 }
 
 func (r *Record) recordObjects(at time.Time, p *ObjectProgress) {
@@ -142,6 +164,9 @@ func (r *Record) recordObjects(at time.Time, p *ObjectProgress) {
 	}
 	if p.Revision == r.Revision {
 		r.PendingObjects = append([]string(nil), p.Pending...)
+		if p.Run >= r.LastApply {
+			r.WaitingObjects = append([]string(nil), p.Waiting...)
+		}
 	}
 	if p.RestorePoint != nil && !r.HasRestorePoint(*p.RestorePoint) {
 		point := *p.RestorePoint

@@ -45,6 +45,11 @@ type Record struct {
 	// PendingObjects has the paths of the SQL objects whose declaration the primary has yet to apply; see
 	// spec.PendingObjects. A difference in any other object is drift. Only pending objects are dropped.
 	PendingObjects []string `json:"pending_objects,omitempty"`
+	// WaitingObjects has the paths of the objects whose rename or drop has certainly not happened, according to the
+	// primary; see ObjectReport.Waiting. No primary renames or drops a database while its path is listed.
+	WaitingObjects []string `json:"waiting_objects,omitempty"`
+	// LastApply is the ID of the latest run that ramctrl apply has begun, or zero. Such a run empties WaitingObjects.
+	LastApply uint64 `json:"last_apply,omitempty"`
 	// Libraries are the libraries to preload for extensions that are or were declared; see spec.ExtensionLibraries.
 	Libraries []string `json:"libraries,omitempty"`
 	// PendingSpec is a destructive change to a watched spec file. It is held until an operator runs ramctrl apply

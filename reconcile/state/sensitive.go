@@ -145,10 +145,12 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.UpgradeUnfinished, r.Data.RestoreWarnings = redact(r.UpgradeUnfinished), redact(r.Data.RestoreWarnings)
 	r.Objects = edited(r.Objects, func(o *ObjectReport) {
 		o.Problems, o.Warnings = mapped(o.Problems, redact), mapped(o.Warnings, redact)
-		o.Conflicts = mapped(o.Conflicts, func(c ObjectConflict) ObjectConflict {
+		redactText := func(c ObjectConflict) ObjectConflict {
 			c.Text = redact(c.Text)
 			return c
-		})
+		}
+		o.Conflicts = mapped(o.Conflicts, redactText)
+		o.Held = mapped(o.Held, redactText)
 		o.Changes = mapped(o.Changes, func(c ObjectChange) ObjectChange {
 			c.SQL, c.Details = redact(c.SQL), mapped(c.Details, redact)
 			return c

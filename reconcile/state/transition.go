@@ -162,6 +162,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		r.acceptLease(cmd.Spec.Failover.Lease.Std())
 		before := r.Spec
 		r.Libraries = spec.ExtensionLibraries(before, cmd.Spec, r.Libraries, r.PendingObjects)
+		r.WaitingObjects = r.stillWaiting(cmd.Spec)
 		r.Spec = cmd.Spec
 		r.PendingObjects = spec.PendingObjects(before, cmd.Spec, r.PendingObjects)
 		r.History = appendRevision(r.History, Revision{
@@ -183,6 +184,11 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	r.updateSchedules(at)
 	if len(cmd.Steps) > 0 {
 		r.beginRun(at, by, cmd.Trigger, cmd.Steps)
+		if cmd.Trigger == TriggerApply {
+			// The operator has reviewed a plan with the held statements, so the primary attempts them once more.
+			r.LastApply = r.LastRun
+			r.WaitingObjects = nil
+		}
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 // earlier ones. reconcile/DESIGN.md describes the parts.
 var plannerParts = [][]string{
 	{"doc", "plan", "fingerprint"},
-	{"changes", "derived", "revert", "objectchanges", "revisions"},
+	{"changes", "derived", "revert", "waitingrenames", "objectchanges", "revisions"},
 	{"cluster", "cluster_backups", "cluster_data", "cluster_drift", "cluster_replication", "cluster_settings", "cluster_tree", "cluster_witness"},
 	{"run"},
 	{"builder", "window"},

@@ -40,6 +40,10 @@ type Server struct {
 	BeforeDrop func(context.Context) error
 	// LockTimeout is how long a statement in a transaction may wait for a lock. Zero means 2 seconds.
 	LockTimeout time.Duration
+	// Waiting and Requested are the arguments of objects.Plan.Hold for Converge. Only the first attempt after a request
+	// waits for the whole LockTimeout with a statement that blocks queries.
+	Waiting   []string
+	Requested bool
 	// Cache, if not nil, saves the logins to unchanged databases. Calls must then not be concurrent.
 	Cache *Cache
 }
@@ -214,6 +218,8 @@ func (s Server) Converge(ctx context.Context, c *spec.Cluster, pending []string)
 		if rest, err = s.Plan(ctx, c, pending); err != nil {
 			return rest, run.done, err
 		}
+		rest = rest.Hold(s.Waiting, s.Requested)
+		run.isRetry = pass > 0 || !s.Requested
 		statements := rest.Runnable()
 		conflicts := run.conflictsIn(statements)
 		switch {
@@ -237,6 +243,8 @@ type execution struct {
 	Server
 	spec *spec.Cluster
 	done []objects.Statement
+	// isRetry is set unless the current pass is the first one after a request.
+	isRetry bool
 
 	// These fields describe the failures of the current pass: the messages of those that may be temporary, the
 	// permanent errors, whether any was transient, and the affected objects and databases.
@@ -353,6 +361,10 @@ const hideStatements = `SET log_min_error_statement = panic; SET track_activitie
 // slotTimeout limits the creation of a logical slot, which waits for all running transactions without blocking any.
 const slotTimeout = `SET lock_timeout = '1min'`
 
+// retryLockTimeout is the lock timeout of repeated attempts to lock tables. Queries queue behind each attempt, and a
+// long transaction can cause many attempts.
+const retryLockTimeout = 100 * time.Millisecond
+
 // run executes a batch. It stores each statement in *at before executing it, so that the caller can identify the one
 // that failed.
 func (e *execution) run(ctx context.Context, conn *pgx.Conn, batch []objects.Statement, at *objects.Statement) error {
@@ -360,8 +372,12 @@ func (e *execution) run(ctx context.Context, conn *pgx.Conn, batch []objects.Sta
 	if slices.ContainsFunc(batch, func(s objects.Statement) bool { return s.PasswordOf != "" }) {
 		before = append(before, hideStatements)
 	}
-	if e.LockTimeout > 0 && !at.Phase.Standalone() {
-		before = append(before, fmt.Sprintf("SET lock_timeout = %d", e.LockTimeout.Milliseconds()))
+	lockTimeout := e.LockTimeout
+	if e.isRetry && slices.ContainsFunc(batch, func(s objects.Statement) bool { return s.LocksTables }) {
+		lockTimeout = retryLockTimeout
+	}
+	if lockTimeout > 0 && !at.Phase.Standalone() {
+		before = append(before, fmt.Sprintf("SET lock_timeout = %d", lockTimeout.Milliseconds()))
 	}
 	if at.Phase == objects.PhaseSlots {
 		before = append(before, slotTimeout)

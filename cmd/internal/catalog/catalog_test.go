@@ -43,7 +43,7 @@ func start(t *testing.T, settings ...string) *server {
 	s := &server{t: t, node: node, major: node.Config.Major, spec: spec.NewCluster("test")}
 	login := node.Session()
 	s.Server = catalog.Server{
-		Connect: login.ConnectTo, Verifies: new(session.VerifierCache).Verifies,
+		Connect: login.ConnectTo, Verifies: new(session.VerifierCache).Verifies, Requested: true,
 		Password: func(r spec.Role) (string, error) { return marker + r.PasswordFile, nil },
 	}
 	return s

@@ -122,7 +122,10 @@ func (w *runWatcher) read(now time.Time, resp api.RunResponse) Result {
 		w.stuck = blockerTimer{}
 		return Result{}
 	case state.RunDone:
+		isHeld := func(b planner.Blocker) bool { return b.Code == state.CodeChangeHeld }
 		switch {
+		case slices.ContainsFunc(resp.Blocked, isHeld): // the cluster does not retry
+			return endWithProblems(Failed, resp)
 		case len(resp.Blocked) > 0:
 			return endWithProblems(Blocked, resp)
 		case len(render.Unfinished(resp.Run)) > 0:

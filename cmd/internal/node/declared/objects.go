@@ -99,6 +99,26 @@ func (t objectTask) continues(other objectTask) bool {
 	return t.revision == other.revision && t.paused == other.paused && t.pid == other.pid
 }
 
+// request identifies the latest revision and the latest apply that a server process has received as the primary.
+type request struct {
+	pid             int
+	revision, apply uint64
+}
+
+func latestRequest(rec *state.Record, pid int) request {
+	return request{pid: pid, revision: rec.Revision, apply: rec.LastApply}
+}
+
+// primaryPID returns the PID of the postmaster if the local server runs as the cluster's primary, and zero otherwise.
+func (o *Objects) primaryPID(rec *state.Record) int {
+	server := o.latest.Observation().Server
+	isAssigned := rec.Primary == o.env.Node && o.latest.Assignment().Role() == state.RolePrimary
+	if !isAssigned || server.State != pg.ServerRunning || server.Recovery {
+		return 0
+	}
+	return server.PID
+}
+
 // task returns the current task and the cluster state that it is for.
 func (o *Objects) task() (objectTask, *state.Record) {
 	rec := o.env.Record()
@@ -125,8 +145,13 @@ func (o *Objects) Run(ctx context.Context) error {
 	var last objectTask
 	var due, filesDue time.Time
 	var files string
+	var handled request
 	for clock.Sleep(ctx, objectPoll) {
 		task, rec := o.task()
+		if pid := o.primaryPID(rec); pid != 0 && pid != handled.pid {
+			// Earlier requests were made while the clients were connected to another server.
+			handled = latestRequest(rec, pid)
+		}
 		if task == (objectTask{}) {
 			last, o.catalogs = task, catalog.Cache{}
 			o.setReport(nil, nil)
@@ -139,7 +164,10 @@ func (o *Objects) Run(ctx context.Context) error {
 			filesDue = time.Now().Add(objectRetry)
 		}
 		if task != last || time.Now().After(due) {
-			delay := o.converge(ctx, task, rec)
+			latest := latestRequest(rec, task.pid)
+			requested := latest.pid == handled.pid && latest != handled
+			handled = latest
+			delay := o.converge(ctx, task, rec, requested)
 			last, due = task, time.Now().Add(delay)
 		}
 	}
@@ -166,8 +194,9 @@ func passwordFileStamps(c *spec.Cluster) string {
 	return stamps.String()
 }
 
-// converge performs one task, and returns the delay until it should be repeated.
-func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Record) time.Duration {
+// converge performs one task, and returns the delay until it should be repeated. requested is as in
+// objects.Plan.Hold.
+func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Record, requested bool) time.Duration {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -187,6 +216,8 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	inst := o.server.Opened()
 	server := o.catalogOf(inst)
 	server.Cache = &o.catalogs
+	server.Waiting = rec.WaitingObjects
+	server.Requested = requested
 	if c.Archive != nil {
 		server.BeforeDrop = func(ctx context.Context) error {
 			point, err := o.writeRestorePoint(ctx, task, rec, inst.Replication.RestorePoint)
@@ -201,6 +232,7 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	var err error
 	if task.paused {
 		plan, err = server.Plan(ctx, &c, rec.PendingObjects)
+		plan = plan.Hold(rec.WaitingObjects, false)
 	} else {
 		plan, done, err = server.Converge(ctx, &c, rec.PendingObjects)
 	}
@@ -208,7 +240,9 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	if ctx.Err() != nil {
 		return 0
 	}
+	waiting := plan.Waiting()
 	if err != nil {
+		waiting = rec.WaitingObjects // a failed comparison must not release a held statement
 		plan = objects.Plan{
 			Problems: []string{"compare roles and databases with the spec: " + err.Error()}, Unfinished: rec.PendingObjects,
 		}
@@ -216,8 +250,9 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	report := plan.ShortReport(reportedStatements)
 	report.Revision, report.Run, report.Drift = task.revision, task.run, objects.ManualChanges(plan.Statements)
 	report.Drift = report.Drift[:min(len(report.Drift), reportedChanges)]
+	report.Waiting = waiting
 	o.setReport(&report, plan.Kept)
-	if len(plan.Problems)+len(plan.Conflicts)+len(done) > 0 {
+	if len(plan.Problems)+len(plan.Conflicts)+len(plan.Held)+len(done) > 0 {
 		return min(objectRetry, c.Drift.CheckInterval())
 	}
 	return c.Drift.CheckInterval()

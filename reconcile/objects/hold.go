@@ -1,0 +1,83 @@
+package objects
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// PostgreSQL neither renames nor drops a database that is in use, and retrying does harm. ALTER DATABASE RENAME blocks
+// all logins to the database while it waits 5 seconds for the sessions to end. Either statement would then succeed as
+// soon as the clients happen to be disconnected, as in a switchover. Such a statement is therefore held until an
+// operator requests it again.
+
+// exclusiveUse describes a statement that fails while its database is in use.
+type exclusiveUse struct {
+	// database is the observed name, and action is "rename" or "drop".
+	database, action string
+	// users describes the present users, such as "3 sessions". It is empty if there are none.
+	users string
+}
+
+// addExclusive adds a statement that needs an unused database.
+func (d *differ) addExclusive(s Statement, use exclusiveUse) {
+	s.exclusive = &use
+	d.add(s)
+}
+
+// inUseWarnings returns a warning for each statement that would be held if it were requested now.
+func (p Plan) inUseWarnings() (warnings []string) {
+	for _, s := range p.Statements {
+		if use := s.exclusive; use != nil && use.users != "" {
+			warnings = append(warnings, fmt.Sprintf("database %s has %s; unless it is unused when the plan is applied, "+
+				"its %s is held until the next ramctrl apply", use.database, use.users, use.action))
+		}
+	}
+	return warnings
+}
+
+// Hold returns the plan without the renames and drops of databases that must not be attempted now. It lists them in
+// Plan.Held. waiting is state.Record.WaitingObjects. requested is set for the first comparison after this server, while
+// it was the primary, has received a new revision or an apply.
+func (p Plan) Hold(waiting []string, requested bool) Plan {
+	statements := p.Statements
+	p.Statements = nil
+	for _, s := range statements {
+		use := s.exclusive
+		if use == nil {
+			p.Statements = append(p.Statements, s)
+			continue
+		}
+		// A server that has just become the primary has no sessions yet, so their absence proves nothing. A drop does
+		// not depend on sessions, because it terminates them.
+		unrequestedRename := s.renames && !requested
+		var text string
+		switch {
+		case use.users != "":
+			text = fmt.Sprintf("the %s of database %s is held, because it has %s; end them and run ramctrl apply",
+				use.action, use.database, use.users)
+		case unrequestedRename, slices.Contains(waiting, s.Path):
+			text = fmt.Sprintf("the %s of database %s is held, because its clients may return; if they have stopped, "+
+				"run ramctrl apply", use.action, use.database)
+		default:
+			p.Statements = append(p.Statements, s)
+			continue
+		}
+		p.Held = append(slices.Clip(p.Held), state.ObjectConflict{Path: s.Path, Text: text + ", or revert the change"})
+	}
+	return p
+}
+
+// Waiting returns the paths of the objects that are held, or that still have their previous name.
+func (p Plan) Waiting() (paths []string) {
+	for _, held := range p.Held {
+		paths = append(paths, held.Path)
+	}
+	for _, s := range p.Statements {
+		if s.renames {
+			paths = append(paths, s.Path)
+		}
+	}
+	return paths
+}
