@@ -97,6 +97,9 @@ type Config struct {
 	FollowWAL func(ctx context.Context, a state.Assignment)
 	// AddToReport adds further information about the host to a report. It may be nil.
 	AddToReport func(*state.Report)
+	// ExpireChecks makes the next Host.Observe repeat the checks whose results it otherwise reuses. It is called for each
+	// barrier, and must not block. It may be nil.
+	ExpireChecks func()
 	// Timeouts returns the timeouts in this node's copy of the cluster state.
 	Timeouts func() state.Timeouts
 	Logger   zerolog.Logger
@@ -231,6 +234,13 @@ func (a *Agent) SetSpecFileProblem(text string) {
 	}
 }
 
+// EnterEpoch makes the agent observe its host and report, unless it has already received the epoch.
+func (a *Agent) EnterEpoch(epoch state.Epoch) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.enterEpoch(epoch)
+}
+
 // SyncNow wakes the sync loop.
 func (a *Agent) SyncNow() { signal(a.syncSignal) }
 
@@ -315,6 +325,9 @@ func (a *Agent) enterEpoch(epoch state.Epoch) {
 		return
 	}
 	a.epoch = epoch
+	if a.cfg.ExpireChecks != nil {
+		a.cfg.ExpireChecks()
+	}
 	if a.cfg.Host == nil {
 		signal(a.reportSignal)
 	} else {

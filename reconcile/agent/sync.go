@@ -197,8 +197,9 @@ func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 	if advanced || stamp.Serial != a.stamp.Serial {
 		a.lastAdvance = time.Now()
 	}
+	barrierWaits := stamp.Epoch != a.stamp.Epoch
 	a.observingSince, a.stamp = time.Time{}, stamp
-	due := !a.hasObserved || time.Since(a.lastReport) > a.cfg.Interval*3/4
+	due := !a.hasObserved || barrierWaits || time.Since(a.lastReport) > a.cfg.Interval*3/4
 	due = due || a.assignment.StreamsFromRamd() && advanced // commits wait for that position
 	due = due || a.assignment.FetchesWAL() && time.Since(a.lastReport) > transferReportInterval
 	a.hostState, a.hasObserved, a.promoted, a.startedPrimary = host, true, false, false

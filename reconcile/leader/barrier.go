@@ -25,8 +25,8 @@ func (l *Leader) Epoch() state.Epoch {
 }
 
 // Barrier is like Observed, but an observation in its result is state.Current only if it began after the call. It waits
-// until the leader is ready to decide and no observation is state.Stale, which takes up to one interval between
-// reports. It returns earlier if barrierTimeout expires, ctx ends or the leadership is lost.
+// until the leader is ready to decide and no observation is state.Stale. It returns earlier if barrierTimeout
+// expires, ctx ends or the leadership is lost.
 //
 // The barrier does not apply to the leader's own loop, so it never delays a failover.
 func (l *Leader) Barrier(ctx context.Context) state.Observed {
@@ -35,6 +35,11 @@ func (l *Leader) Barrier(ctx context.Context) state.Observed {
 		return state.Observed{}
 	}
 	epoch := state.Epoch{Leadership: o.id, Number: o.epoch.Add(1)}
+	if l.cfg.PushEpoch != nil {
+		for name := range l.cfg.Store.Record().Members {
+			l.cfg.PushEpoch(name, epoch)
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, barrierTimeout)
 	defer cancel()
 	for {

@@ -39,11 +39,14 @@ func (v NodeView) Freshness(a Assignment) Freshness {
 	switch {
 	case !v.Reachable:
 		return Unknown
-	case v.Report.Serial != a.Serial, !v.Report.Epoch.Reaches(v.Barrier):
+	case v.Report.Serial != a.Serial, !v.PassedBarrier():
 		return Stale
 	}
 	return Current
 }
+
+// PassedBarrier reports whether the observation began after the barrier, if there is one.
+func (v NodeView) PassedBarrier() bool { return v.Report.Epoch.Reaches(v.Barrier) }
 
 // Idle reports whether the observation is Current, and the agent has begun no action since.
 func (v NodeView) Idle(a Assignment) bool {

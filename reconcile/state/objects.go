@@ -111,8 +111,8 @@ type ObjectProgress struct {
 	// Record.WaitingObjects if, in addition, no apply has begun since Run.
 	Revision uint64          `json:"revision"`
 	Pending  []string        `json:"pending,omitempty"`
-	Waiting []string `json:"waiting,omitempty"`
-	Run uint64 `json:"run,omitempty"`
+	Waiting  []string        `json:"waiting,omitempty"`
+	Run      uint64          `json:"run,omitempty"`
 	Reverted []RevertedDrift `json:"reverted,omitempty"`
 	// RestorePoint, if not nil, is added to Record.RestorePoints.
 	RestorePoint *RestorePoint `json:"restore_point,omitempty"`

@@ -75,6 +75,8 @@ func UncomparedNodes(rec *state.Record, obs state.Observed) (list []string) {
 			list = append(list, "the configuration of node "+n.Name+": its ramd is unreachable")
 		case !v.Running():
 			list = append(list, "the configuration of node "+n.Name+": PostgreSQL does not accept connections")
+		case !v.PassedBarrier():
+			list = append(list, "the configuration of node "+n.Name+": its ramd has not observed the host in time")
 		}
 	}
 	return list

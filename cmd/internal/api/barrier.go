@@ -2,9 +2,14 @@ package api
 
 import (
 	"context"
+	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
 )
+
+// ObservationTimeout limits the barrier before a report of the cluster's state. A node that is being cloned or has just
+// failed makes no observation, and must not delay the report for long.
+const ObservationTimeout = 2 * time.Second
 
 // BarrierResponse is the result of waiting for new observations.
 type BarrierResponse struct {

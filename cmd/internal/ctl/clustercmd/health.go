@@ -58,7 +58,7 @@ type healthOutput struct {
 }
 
 func (a app) health(ctx context.Context, client *api.Client) error {
-	status, err := client.Status(ctx)
+	status, err := observedStatus(ctx, client)
 	if err != nil {
 		return err
 	}

@@ -72,10 +72,25 @@ func (a app) status(ctx context.Context, client *api.Client, verbose bool) error
 	return a.Show(s, render.Status(s, style))
 }
 
+// observedStatus returns a status for which the nodes have observed their hosts after the call, as far as they do so
+// within api.ObservationTimeout.
+func observedStatus(ctx context.Context, client *api.Client) (status.Status, error) {
+	first, err := client.Status(ctx)
+	if err != nil || !first.Raft.HasQuorum {
+		return first, err // a barrier needs a leader
+	}
+	barrier, cancel := context.WithTimeout(ctx, api.ObservationTimeout)
+	defer cancel()
+	if _, err := client.Barrier(barrier); err != nil && barrier.Err() == nil {
+		return first, nil // an older status is more useful than an error
+	}
+	return client.Status(ctx)
+}
+
 // currentStatus returns the status, preferably from a node that has a quorum. If the first node has no quorum, it may
 // be partitioned, or an election may be in progress. currentStatus then polls all nodes for up to quorumTimeout.
 func (a app) currentStatus(ctx context.Context, client *api.Client) (status.Status, error) {
-	first, err := client.Status(ctx)
+	first, err := observedStatus(ctx, client)
 	if err != nil || first.Raft.HasQuorum {
 		return first, err
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -55,6 +56,8 @@ type diagnostics struct {
 type diagnoser struct {
 	log     zerolog.Logger
 	clients clientMemory
+	// expired makes the next check due at once.
+	expired atomic.Bool
 
 	mu          sync.Mutex // guards the fields below
 	diagnostics diagnostics
@@ -79,6 +82,9 @@ func (dg *diagnoser) diagnose(
 	if d.pid != server.PID {
 		d.pid, d.latest, d.due, d.succeededAt = server.PID, nil, now, now
 		d.forgetSessions()
+	}
+	if dg.expired.Swap(false) {
+		d.due = now
 	}
 	yields := d.latest == nil && observed.AppliedSerial < a.Serial && now.Sub(d.succeededAt) < shortInterval
 	if !yields && !now.Before(d.due) {

@@ -49,6 +49,12 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	return observed, err
 }
 
+// ExpireChecks makes the next Observe repeat the periodic checks of the server. It may be called at any time.
+func (m *Manager) ExpireChecks() {
+	m.diagnoser.expired.Store(true)
+	m.needs.Invalidate()
+}
+
 // warnAboutServer updates the warnings about features that the server has started without.
 func (m *Manager) warnAboutServer() {
 	var sockets, watchdog, version error

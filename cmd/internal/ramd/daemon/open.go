@@ -107,6 +107,7 @@ func (m *membership) openLeader(ctx context.Context) {
 	m.leader.Leader = leader.New(leader.Config{
 		Name: name, Store: m.store, Group: statestore.NewGroup(m.raft), Logger: m.logs.Component(logs.Leader),
 		PrepareShutdown: newCheckpointer(m).prepareShutdown,
+		PushEpoch:       m.epochPusher(ctx),
 		Push:            m.pusher(ctx), Peers: m.voter, Poolers: newPoolers(m), UnreachableAfter: reportTimeout, Interval: reportInterval,
 	})
 }
@@ -115,6 +116,21 @@ func (m *membership) openLeader(ctx context.Context) {
 func (m *membership) pusher(ctx context.Context) func(node string, a state.Assignment) {
 	return func(node string, a state.Assignment) {
 		m.assignments.Go(func() { m.sendAssignment(ctx, node, m.instructions(m.store.Record(), node, a, true)) })
+	}
+}
+
+// epochPusher returns a function that sends the epoch of a barrier to a node in the background.
+func (m *membership) epochPusher(ctx context.Context) func(node string, epoch state.Epoch) {
+	enterEpoch := remote(m, "enter-epoch", func(_ context.Context, epoch state.Epoch) (struct{}, error) {
+		m.agent.EnterEpoch(epoch)
+		return struct{}{}, nil
+	})
+	return func(node string, epoch state.Epoch) {
+		m.assignments.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, reportInterval)
+			defer cancel()
+			_, _ = enterEpoch(ctx, node, epoch) // the response to the node's next report has the epoch too
+		})
 	}
 }
 
@@ -242,6 +258,7 @@ func (m *membership) openAgent(host hostfile.Host) {
 			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive), Warnings: m.warnings,
 		})
 		cfg.Host, cfg.JobRunner = m.host, m.host.Jobs
+		cfg.ExpireChecks = m.host.ExpireChecks
 		m.spool = witness.NewSpool(store, witness.Relay{Instance: m.host.Server.Instance, Dial: m.fetchWAL, Logger: cfg.Logger})
 		cfg.FollowWAL = m.spool.Follow
 		m.pooler = pooler.NewNode(pooler.Config{

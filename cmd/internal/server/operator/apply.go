@@ -63,6 +63,7 @@ func (s *SpecService) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResp
 	if err != nil {
 		return api.PlanResponse{}, err
 	}
+	awaitObservations(ctx, s.leader)
 	desired, _ := s.desired(given)
 	if r.Spec != nil && !api.HolderIn(ctx).Role.Includes(access.Admin) {
 		if text, err := json.Marshal(desired); err != nil || len(text) > maxUncheckedBytes {

@@ -44,6 +44,10 @@ func TestDriftNamesWhatWasNotCompared(t *testing.T) {
 			},
 		},
 		{
+			rule: "an observation predates the request", node: "b", edit: func(v *state.NodeView) { v.Barrier.Number = 1 },
+			want: []string{"the configuration of node b: its ramd has not observed the host in time"},
+		},
+		{
 			rule: "a standby is unreachable", node: "b", edit: func(v *state.NodeView) { v.Reachable = false },
 			want: []string{"the configuration of node b: its ramd is unreachable"},
 		},

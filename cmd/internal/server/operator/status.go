@@ -107,6 +107,13 @@ func (s *StatusService) Barrier(ctx context.Context) (api.BarrierResponse, error
 	return api.BarrierResponse{Nodes: nodes}, nil
 }
 
+// awaitObservations passes a barrier, so that the leader's observations include manual changes before the request.
+func awaitObservations(ctx context.Context, leader Observer) {
+	ctx, cancel := context.WithTimeout(ctx, api.ObservationTimeout)
+	defer cancel()
+	leader.Barrier(ctx)
+}
+
 // Nodes implements api.StatusService.
 func (s *StatusService) Nodes(ctx context.Context) ([]api.NodeInfo, error) {
 	rec, obs := s.observe(ctx)
@@ -126,14 +133,16 @@ func (s *StatusService) Nodes(ctx context.Context) ([]api.NodeInfo, error) {
 }
 
 // Observed implements api.StatusService. The returned cluster state has no secrets.
-func (s *StatusService) Observed(context.Context) (api.ObservedFile, error) {
+func (s *StatusService) Observed(ctx context.Context) (api.ObservedFile, error) {
+	awaitObservations(ctx, s.leader)
 	return api.ObservedFile{Format: api.ObservedFormat, Record: s.store.Record().Redacted(), Observed: s.leader.Observed()}, nil
 }
 
-// Drift implements api.StatusService. A running primary compares its roles and databases with the spec for each call,
-// because its report can be as old as the spec's drift interval.
+// Drift implements api.StatusService. All nodes observe their hosts again for each call, and a running primary compares
+// its roles and databases with the spec, because its report can be as old as the spec's drift interval.
 func (s *StatusService) Drift(ctx context.Context) (api.DriftResponse, error) {
-	rec, obs := s.store.Record(), s.leader.Observed()
+	obs := s.leader.Barrier(ctx)
+	rec := s.store.Record()
 	notCompared := status.UncomparedNodes(rec, obs)
 	switch primary := obs.Nodes[rec.Primary]; {
 	case !rec.Spec.HasObjects():
@@ -162,6 +171,7 @@ func (s *StatusService) Drift(ctx context.Context) (api.DriftResponse, error) {
 
 // Replication implements api.StatusService.
 func (s *StatusService) Replication(ctx context.Context) (status.Replication, error) {
+	awaitObservations(ctx, s.leader)
 	rec, obs := s.observe(ctx)
 	return status.ReplicationOf(rec, obs, s.statusOf(rec, obs, s.raft())), nil
 }
