@@ -13,9 +13,10 @@ const (
 	// Viewer can read everything except credentials, and cannot change anything.
 	Viewer Role = "viewer"
 	// Operator can also run routine operations: switchover, failover, restart, reload, reinit, pause, backups and their
-	// verification.
+	// verification. It cannot accept a loss of data.
 	Operator Role = "operator"
-	// Admin can also change the spec, read credentials and the audit log, restore, delete, and create tokens.
+	// Admin can also change the spec, read credentials and the audit log, restore, delete, create tokens, and accept a
+	// loss of data.
 	Admin Role = "admin"
 )
 

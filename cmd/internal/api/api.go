@@ -174,10 +174,10 @@ type RotationStarted struct {
 type ResumeRequest struct {
 	// Primary is the node whose data the cluster continues with. It is required if a manually promoted standby has
 	// commits that the primary lacks. Naming that standby begins a failover, and accepts the loss of the commits that
-	// only the primary has.
+	// only the primary has, which needs the role admin.
 	Primary string `json:"primary,omitempty"`
 	// OldPrimaryStopped confirms, for such a failover, that PostgreSQL does not run on an unreachable primary.
-	OldPrimaryStopped bool   `json:"old_primary_stopped,omitempty"`
+	OldPrimaryStopped bool   `json:"old_primary_stopped,omitempty" admin:"confirming that the old primary is stopped"`
 	By                string `json:"by,omitempty"`
 }
 

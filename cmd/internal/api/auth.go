@@ -30,6 +30,34 @@ func clientIn(ctx context.Context) *client {
 	return &client{}
 }
 
+// RequireAdmin returns an *Error with status 403 unless the sender of the request with this context has the role admin.
+// action is the subject of the message, such as "canceling a restore".
+func RequireAdmin(ctx context.Context, action string) error {
+	holder := HolderIn(ctx)
+	if holder.Role.Includes(Admin) {
+		return nil
+	}
+	return Errorf(http.StatusForbidden, "%s needs a token with the role %s, and token %s has the role %s",
+		action, Admin, holder.Token, holder.Role)
+}
+
+// authorizeFields calls RequireAdmin for each field of a request that is set and has the tag admin, whose value is the
+// action. request is a pointer.
+func authorizeFields(ctx context.Context, request any) error {
+	v := reflect.ValueOf(request).Elem()
+	if v.Kind() != reflect.Struct {
+		return nil
+	}
+	for field, value := range v.Fields() {
+		if action := field.Tag.Get("admin"); action != "" && !value.IsZero() {
+			if err := RequireAdmin(ctx, action); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // setAuthor prefixes the request's By field, which is unverified, with the name of the token. The combined value, such
 // as "ci (ann@desk)", appears in events and in the spec history.
 func (c *client) setAuthor(request any) {

@@ -177,7 +177,8 @@ func (e UnknownFieldError) Unwrap() error { return e.error }
 
 // decodeBody decodes a JSON request body into the struct that in points to, and adds the name of the token to the
 // struct's By field. If the body is empty, only By is set. An unknown field at any depth is an error, so that a ramd
-// never executes a part of a newer client's request. A node that forwards a request does not decode it.
+// never executes a part of a newer client's request. A node that forwards a request does not decode it. A field that
+// needs the role admin is an error for other senders; see authorizeFields.
 func decodeBody(r *http.Request, in any) error {
 	if sent := r.Header.Get("Content-Type"); sent != "" {
 		if kind, _, err := mime.ParseMediaType(sent); err != nil || kind != "application/json" {
@@ -200,7 +201,7 @@ func decodeBody(r *http.Request, in any) error {
 		}
 	}
 	clientIn(r.Context()).setAuthor(in)
-	return nil
+	return authorizeFields(r.Context(), in)
 }
 
 // readBody returns a request body of at most MaxBody bytes.

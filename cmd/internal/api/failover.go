@@ -14,14 +14,14 @@ type FailoverRequest struct {
 	To string `json:"to,omitempty"`
 	// Site is a passive site that becomes the active one. To must then be empty, or a node of that site.
 	Site string `json:"site,omitempty"`
-	// AcceptLoss permits a failover that loses acknowledged writes.
-	AcceptLoss bool `json:"accept_data_loss,omitempty"`
+	// AcceptLoss permits a failover that loses acknowledged writes. It needs the role admin.
+	AcceptLoss bool `json:"accept_data_loss,omitempty" admin:"accepting a loss of data"`
 	// OldPrimaryStopped confirms that PostgreSQL is not running on the old primary. It is required with AcceptLoss when
-	// the cluster cannot verify this.
-	OldPrimaryStopped bool `json:"old_primary_stopped,omitempty"`
+	// the cluster cannot verify this, and needs the role admin.
+	OldPrimaryStopped bool `json:"old_primary_stopped,omitempty" admin:"confirming that the old primary is stopped"`
 	// Force permits an immediate switchover to the node To although its host is unfit for the databases, or it
-	// lacks something that a primary needs.
-	Force bool `json:"force,omitempty"`
+	// lacks something that a primary needs. It needs the role admin, because an unfit host can corrupt indexes.
+	Force bool `json:"force,omitempty" admin:"forcing a switchover"`
 	// ColdCache begins a switchover without waiting for a warm cache, because the host may lose power soon.
 	ColdCache bool `json:"cold_cache,omitempty" api:"internal"`
 	// At is when a switchover begins. Zero means now.

@@ -96,7 +96,7 @@ var Routes = []Route{
 		"Stop replication to a standby until it is started again.",
 	},
 	{"POST", "/replication/start", Operator, Leader, command(setReplication(false)).idempotent(), "Resume replication to a standby."},
-	{"POST", "/replication/reset", Operator, Leader, command(NodeService.ResetSlot), "Reset a logical slot that is lost."},
+	{"POST", "/replication/reset", Admin, Leader, command(NodeService.ResetSlot), "Reset a logical slot that is lost."},
 	{
 		"GET", "/health", Public, ThisNode, read(HealthService.RamdHealth),
 		"Check the health of the ramd that receives the request.",
@@ -168,7 +168,7 @@ var Routes = []Route{
 	},
 	{
 		"POST", "/operations/cancel", Operator, Leader, body(OperationService.CancelOperation),
-		"Cancel an operation; a restore requires the role admin.",
+		"Cancel an operation; a restore, an extraction or a change of retention requires the role admin.",
 	},
 	{
 		"POST", "/upgrade/minor", Operator, Leader, body(UpgradeService.UpgradeMinor).internal(),

@@ -85,7 +85,7 @@ func (s *FailoverService) Failover(
 ) (api.FailoverResponse, error) {
 	links := s.prepare(ctx, kind, r)
 	r.To = s.targetOf(kind, r)
-	rec, p, err := s.permit(links, kind, r)
+	rec, p, err := s.permit(ctx, links, kind, r)
 	if err != nil {
 		return api.FailoverResponse{}, err
 	}
@@ -107,9 +107,15 @@ func (s *FailoverService) Failover(
 
 // permit returns the cluster state and the preview of a failover or switchover, or an error if it is rejected.
 func (s *FailoverService) permit(
-	links linkResults, kind state.FailoverKind, r api.FailoverRequest,
+	ctx context.Context, links linkResults, kind state.FailoverKind, r api.FailoverRequest,
 ) (*state.Record, dryrun.Preview, error) {
 	rec := s.store.Record()
+	if rec.Failover != nil && rec.Failover.AcceptLoss {
+		// The request inherits that consent, and another target could lose more.
+		if err := api.RequireAdmin(ctx, "changing a failover that may lose data"); err != nil {
+			return nil, dryrun.Preview{}, err
+		}
+	}
 	if r.Term != nil && *r.Term != rec.Term {
 		return nil, dryrun.Preview{}, api.Conflictf(state.CodeStateChanged, "the primary has changed in the "+
 			"meantime (from term %d to term %d): check ramctrl status, and repeat the command if it is still needed",

@@ -105,6 +105,11 @@ func stepsDuring(rec *state.Record, op state.Operation) []state.RunStep {
 	return all.Steps
 }
 
+// canceledByAdmin has the kinds of operations with which an admin recovers data, or protects a backup from deletion.
+var canceledByAdmin = []state.OperationKind{
+	restore.Name, state.OperationKind(state.JobExtract), state.OperationKind(state.JobKeep),
+}
+
 // CancelOperation implements api.OperationService.
 func (s *OperationService) CancelOperation(ctx context.Context, r api.CancelOperationRequest) (state.Operation, error) {
 	if !s.leader.ReadyToDecide() {
@@ -115,8 +120,10 @@ func (s *OperationService) CancelOperation(ctx context.Context, r api.CancelOper
 	if err != nil {
 		return op, err
 	}
-	if op.Kind == restore.Name && !api.HolderIn(ctx).Role.Includes(api.Admin) {
-		return op, api.Errorf(http.StatusForbidden, "canceling a restore requires a token with the role %s", api.Admin)
+	if slices.Contains(canceledByAdmin, op.Kind) {
+		if err := api.RequireAdmin(ctx, "canceling "+op.Title()); err != nil {
+			return op, err
+		}
 	}
 	change, err := planner.CancelOperation(rec, s.leader.Observed(), op, requestedBy(ctx, r.By))
 	if err != nil {

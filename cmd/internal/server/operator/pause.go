@@ -49,6 +49,12 @@ func (s *PauseService) Resume(ctx context.Context, r api.ResumeRequest) error {
 	if err != nil {
 		return api.Conflictf(state.CodeManuallyPromoted, "%s", err)
 	}
+	if cmd.Failover != nil {
+		action := "continuing with node " + r.Primary + " discards the commits that only the primary has, so it"
+		if err := api.RequireAdmin(ctx, action); err != nil {
+			return err
+		}
+	}
 	if err := s.store.Propose(ctx, state.Command{At: time.Now().UTC(), By: r.By, Pause: cmd}); err != nil {
 		return err
 	}

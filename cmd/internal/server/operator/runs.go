@@ -213,6 +213,9 @@ func (s *RunService) StartNodeAction(
 		}
 	}
 	if action == state.TriggerReinit {
+		if err := s.authorizeReclone(ctx, nodes); err != nil {
+			return api.RunStarted{}, err
+		}
 		for _, node := range nodes {
 			if err := s.checkReclone(ctx, rec, node, r.Restore); err != nil {
 				return api.RunStarted{}, err
@@ -251,6 +254,26 @@ func (s *RunService) restartDuringRelease(
 		s.push(a.Node, a)
 	}
 	return api.RunStarted{Run: after.LastRun}, nil
+}
+
+// authorizeReclone requires the role admin if one of the nodes may have commits that no running primary has.
+func (s *RunService) authorizeReclone(ctx context.Context, nodes []string) error {
+	if api.HolderIn(ctx).Role.Includes(api.Admin) {
+		return nil
+	}
+	obs := s.leader.Barrier(ctx) // a node may have been promoted a moment ago
+	primary := obs.Nodes[s.store.Record().Primary]
+	for _, node := range nodes {
+		switch view := obs.Nodes[node]; {
+		case view.Report.ManualPromotion != nil:
+			return api.RequireAdmin(ctx, "re-cloning node "+node+" discards its commits from a manual promotion, so it")
+		case !view.Reachable:
+			return api.RequireAdmin(ctx, "re-cloning node "+node+" while its data cannot be examined")
+		case !primary.Running():
+			return api.RequireAdmin(ctx, "re-cloning node "+node+" while no primary is running")
+		}
+	}
+	return nil
 }
 
 // checkReclone returns an error if a node cannot be re-cloned now. The clone is from a backup or, if source is nil,
