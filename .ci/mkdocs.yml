@@ -62,6 +62,7 @@ nav:
           - examples/guides/upgrade.md
           - examples/guides/major-upgrade.md
           - examples/guides/troubleshoot.md
+          - examples/guides/known-issues.md
           - examples/guides/release.md
   - Examples:
       - examples/README.md
