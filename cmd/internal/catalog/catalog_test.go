@@ -205,6 +205,7 @@ func TestObjectsOnARealServer(t *testing.T) {
 	s.part("a new owner keeps its privileges", newOwner)
 	s.part("the owner of a database cannot redirect the session", pinnedSession)
 	s.part("locks postpone only what depends on them", lockedObjects)
+	s.part("a drop that has to wait does no harm", waitingDrops)
 	s.part("accepted drift has an empty plan", acceptedDrift)
 	s.part("impossible declarations are conflicts", impossibleDeclarations)
 	s.part("unusual names, renames, publications and slots", unusualNames)
@@ -456,6 +457,39 @@ func lockedObjects(t *testing.T, s *server) {
 	}
 	s.apply(c)
 	s.wantTrue("locked", "has_table_privilege('mover', 'public.t', 'select')", "NOT pg_has_role('mover', 'old', 'member')")
+}
+
+func waitingDrops(t *testing.T, s *server) {
+	const absent = `ensure = "absent"`
+	s.apply(s.parse(database("subscriber") + database("d", `schema "queried" {}`)))
+	s.exec("subscriber", "CREATE SUBSCRIPTION feed CONNECTION '' PUBLICATION p WITH (connect = false, slot_name = NONE)")
+	s.exec("d", "CREATE TABLE queried.t ()")
+	reader := s.session("d")
+	if _, err := reader.Exec(t.Context(), "BEGIN; TABLE queried.t"); err != nil {
+		t.Fatal(err)
+	}
+	c := s.parse(database("subscriber", absent) + database("d", `schema "queried" { `+absent+` }`))
+	retry := s.Server
+	retry.Requested = false
+	retry.LockTimeout = time.Hour // queries would queue for this long, and the test would time out
+	rest, _, err := retry.Converge(t.Context(), c, spec.PendingObjects(s.spec, c, nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	contains(t, fmt.Sprint(rest.Problems), "DROP SCHEMA", "lock timeout")
+	contains(t, fmt.Sprint(rest.Held), "the drop of database subscriber is held, because it has 1 subscription")
+
+	if _, err := reader.Exec(t.Context(), "ROLLBACK"); err != nil {
+		t.Fatal(err)
+	}
+	s.exec("subscriber", "DROP SUBSCRIPTION feed")
+	retry.Waiting = rest.Waiting()
+	if _, _, err := retry.Converge(t.Context(), c, spec.PendingObjects(s.spec, c, nil)); err != nil {
+		t.Fatal(err)
+	}
+	s.wantTrue("d", "to_regnamespace('queried') IS NULL", "EXISTS (SELECT FROM pg_database WHERE datname = 'subscriber')")
+	s.apply(c)
+	s.wantTrue("d", "NOT EXISTS (SELECT FROM pg_database WHERE datname = 'subscriber')")
 }
 
 func acceptedDrift(t *testing.T, s *server) {
