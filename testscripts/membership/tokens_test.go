@@ -48,6 +48,10 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 				"403 Forbidden: this needs a token with the role operator, and token eve has the role viewer")
 			rejected(operator, http.MethodGet, "/credentials", "the role admin, and token oscar has the role operator")
 			rejected(operator, http.MethodPost, "/tokens/create", "the role admin")
+			lossy := c.RequestAs(operator, node, http.MethodPost, "/failover", map[string]bool{"accept_data_loss": true}, nil)
+			if lossy == nil || !strings.Contains(lossy.Error(), "accepting a loss of data needs a token with the role admin") {
+				t.Errorf("node %s, a failover with loss by an operator: %v", node, lossy)
+			}
 			if err := c.RequestAs(viewer, node, http.MethodGet, "/status", nil, nil); err != nil {
 				t.Errorf("node %s does not let a viewer read: %v", node, err)
 			}
