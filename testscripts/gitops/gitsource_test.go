@@ -474,8 +474,7 @@ func (g gitScenario) detach(t *testing.T) {
 func (g gitScenario) rebuild(t *testing.T) {
 	g.Spec.AutoFailover = false
 	head := g.Commit("disable automatic failover")
-	g.Approve(head, "failover is manual")
-	g.AwaitCommit(head)
+	g.Sync(head)
 	g.Exec(g.Primary(), "CREATE TABLE survivor AS SELECT 'restored' AS word")
 	g.BackUp("--from", "primary")
 	g.KillTree(cluster.ABC...)
