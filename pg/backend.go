@@ -63,13 +63,19 @@ func (b Backend) OfRamd() bool {
 type Activity struct {
 	// At is the time of the snapshot on the server's clock.
 	At time.Time `json:"at"`
-	// ConnectionLimit is max_connections without the reserved connections.
-	ConnectionLimit int `json:"connection_limit"`
+	// MaxConnections is max_connections. Only privileged roles get the last ReservedConnections of them.
+	MaxConnections      int `json:"max_connections"`
+	ReservedConnections int `json:"reserved_connections"`
+	// Synchronous is set on a primary whose commits may wait for standbys.
+	Synchronous bool `json:"synchronous,omitempty"`
 	// Backends are ordered by the start of their transactions, oldest first. Those without a transaction are last.
 	Backends []Backend `json:"sessions"`
 }
 
-// Clients returns the processes that count towards ConnectionLimit, in the order of Backends.
+// ConnectionLimit returns the number of clients from which the server rejects the logins of applications.
+func (a Activity) ConnectionLimit() int { return a.MaxConnections - a.ReservedConnections }
+
+// Clients returns the processes that count towards MaxConnections, in the order of Backends.
 func (a Activity) Clients() []Backend {
 	var clients []Backend
 	for _, b := range a.Backends {
@@ -122,8 +128,8 @@ func RootBlocker(blockers map[int]Backend, b Backend) Backend {
 type BackendSignal struct {
 	PID       int  `json:"pid"`
 	Terminate bool `json:"terminate,omitempty"`
-	// Started and StateChanged are as in Backend. They prevent a signal to a later session, and the cancellation of a
-	// later statement.
+	// Started and StateChanged are as in Backend. They prevent a signal to a later session, and to a later statement. If
+	// StateChanged is zero, the signal applies to any statement.
 	Started      time.Time `json:"started"`
 	StateChanged time.Time `json:"state_changed,omitzero"`
 }

@@ -15,10 +15,14 @@ import (
 )
 
 const (
+	// synchronousCondition is true if commits may wait for standbys. Any session can enable synchronous_commit.
+	synchronousCondition = `(NOT pg_is_in_recovery() AND current_setting('synchronous_standby_names') <> '')`
+
 	// reserved_connections is new in PostgreSQL 16.
-	connectionLimitQuery = `
-SELECT clock_timestamp(), current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
-  - coalesce(current_setting('reserved_connections', true)::int, 0)`
+	activitySettingsQuery = `
+SELECT clock_timestamp(), current_setting('max_connections')::int,
+  current_setting('superuser_reserved_connections')::int + coalesce(current_setting('reserved_connections', true)::int, 0),
+  ` + synchronousCondition
 
 	// pg_blocking_pids briefly locks the whole lock table, so it is called only for the $1 processes that have waited
 	// longest. It returns nothing for the startup process, which only waits for exclusive locks on relations.
@@ -41,20 +45,19 @@ FROM pg_stat_activity a WHERE backend_type IS NOT NULL AND backend_start IS NOT 
 ORDER BY xact_start, pid`
 
 	// A cancellation that arrives during a commit ends the wait for standbys, and PostgreSQL then acknowledges the commit
-	// (S2). A running transaction that has written may be committing, unless it waits for a lock. COMMIT PREPARED has no
-	// transaction ID. A termination acknowledges nothing, but makes a waiting commit visible to other sessions.
+	// (S2). No check of a session can exclude that, because it may reach a commit between the check and the signal. A
+	// client of a synchronous primary is therefore never canceled, whatever it is doing. A termination acknowledges
+	// nothing, but makes a waiting commit visible to other sessions. See SyncRepWaitForLSN in PostgreSQL's syncrep.c.
 	//
-	// The checks and the signal are one statement, but a session can still reach its commit between them. Only a
-	// termination is free of that race.
+	// $3 requests a termination, and $4 is the start of the statement, or null for any.
 	signalQuery = `
 SELECT CASE
   WHEN backend_type NOT IN ('client backend', 'autovacuum worker') OR pid = pg_backend_pid() THEN 'internal'
   WHEN wait_event = 'SyncRep' THEN 'unreplicated'
+  WHEN NOT $3 AND state IS DISTINCT FROM 'active' THEN 'idle'
+  WHEN $4::timestamptz IS NOT NULL AND state_change IS DISTINCT FROM $4 THEN 'advanced'
   WHEN $3 THEN CASE WHEN pg_terminate_backend(pid) THEN '' ELSE 'ended' END
-  WHEN state IS DISTINCT FROM 'active' THEN 'idle'
-  WHEN state_change IS DISTINCT FROM $4 THEN 'advanced'
-  WHEN (backend_xid IS NOT NULL OR query ~* 'commit\s+prepared') AND wait_event_type IS DISTINCT FROM 'Lock'
-    AND current_setting('synchronous_standby_names') <> '' THEN 'writing'
+  WHEN backend_type = 'client backend' AND ` + synchronousCondition + ` THEN 'synchronous'
   WHEN pg_cancel_backend(pid) THEN ''
   ELSE 'ended' END
 FROM pg_stat_activity WHERE pid = $1 AND backend_start = $2`
@@ -67,9 +70,9 @@ var signalRejections = map[string]string{
 	"unreplicated": "its commit waits for a standby, and would become visible although a failover could lose it: " +
 		"repair the replication, see ramctrl status",
 	"idle":     "it runs no statement: to end its transaction, use ramctrl sessions terminate",
-	"advanced": "it has begun another statement: see ramctrl sessions",
-	"writing": "it has written data, and PostgreSQL would acknowledge a canceled commit without a standby: " +
-		"use ramctrl sessions terminate",
+	"advanced": "its statement has ended: see ramctrl sessions",
+	"synchronous": "a cancellation could arrive during its commit, which PostgreSQL would then acknowledge without a " +
+		"standby: use ramctrl sessions terminate",
 }
 
 // The numbers of waiting processes whose blockers are read periodically, and on request.
@@ -105,7 +108,9 @@ func readActivity(ctx context.Context, conn *pgx.Conn, waiters int, withStatemen
 		a.Backends, err = pgx.CollectRows(rows, scanBackend)
 		return err
 	})
-	batch.Queue(connectionLimitQuery).QueryRow(func(row pgx.Row) error { return row.Scan(&a.At, &a.ConnectionLimit) })
+	batch.Queue(activitySettingsQuery).QueryRow(func(row pgx.Row) error {
+		return row.Scan(&a.At, &a.MaxConnections, &a.ReservedConnections, &a.Synchronous)
+	})
 	if err := conn.SendBatch(ctx, batch).Close(); err != nil {
 		return pg.Activity{}, fmt.Errorf("read the sessions: %w", err)
 	}
@@ -130,8 +135,9 @@ func scanBackend(row pgx.CollectableRow) (pg.Backend, error) {
 // returns the reason with the next action, and sends no signal. It may be called like Activity.
 func (mon *Monitor) Signal(ctx context.Context, s pg.BackendSignal) (rejection string, err error) {
 	var result string
+	stateChanged := pgtype.Timestamptz{Time: s.StateChanged, Valid: !s.StateChanged.IsZero()}
 	err = mon.sessions.withAnySession(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		return conn.QueryRow(ctx, signalQuery, s.PID, s.Started, s.Terminate, s.StateChanged).Scan(&result)
+		return conn.QueryRow(ctx, signalQuery, s.PID, s.Started, s.Terminate, stateChanged).Scan(&result)
 	})
 	if errors.Is(err, pgx.ErrNoRows) {
 		return signalRejections["ended"], nil

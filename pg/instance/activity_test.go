@@ -52,18 +52,20 @@ func TestSignal(t *testing.T) {
 			t.Fatalf("got the rejection %q, %v; want %q", got, err, want)
 		}
 	}
-	t.Run("only the observed statement is canceled", func(t *testing.T) {
+	t.Run("only the observed statement is stopped", func(t *testing.T) {
 		s, result := beginWaiting(t, n, "SELECT pg_sleep(600)", "PgSleep")
-		send(t, pg.BackendSignal{PID: s.PID, Started: s.Started.Add(-time.Second), Terminate: true}, "it has ended")
-		send(t, pg.BackendSignal{PID: s.PID, Started: s.Started, StateChanged: s.Started}, "another statement")
-		send(t, s, "")
-		pgtest.WantError(t, <-result, nil, "57014")
-	})
-	t.Run("a transaction that may be committing can only be terminated (S2)", func(t *testing.T) {
-		s, result := beginWaiting(t, n, "INSERT INTO public.signaled VALUES (1); SELECT pg_sleep(600)", "PgSleep")
-		send(t, s, "it has written data")
 		s.Terminate = true
+		send(t, pg.BackendSignal{PID: s.PID, Started: s.Started.Add(-time.Second), Terminate: true}, "it has ended")
+		send(t, pg.BackendSignal{PID: s.PID, Started: s.Started, StateChanged: s.Started, Terminate: true}, "statement has ended")
 		send(t, s, "")
+		pgtest.WantError(t, <-result, nil)
+	})
+	t.Run("no statement of a synchronous primary is canceled, because any may commit next (S2)", func(t *testing.T) {
+		holder, _ := beginWaiting(t, n, "SELECT pg_advisory_lock(2), pg_sleep(600)", "PgSleep")
+		waiter, result := beginWaiting(t, n, "SELECT pg_advisory_lock(2); INSERT INTO public.signaled VALUES (1)", "advisory")
+		send(t, holder, "without a standby")
+		send(t, waiter, "without a standby")
+		send(t, pg.BackendSignal{PID: waiter.PID, Started: waiter.Started, Terminate: true}, "")
 		pgtest.WantError(t, <-result, nil)
 	})
 	t.Run("an unreplicated commit is neither acknowledged nor made visible (S2)", func(t *testing.T) {
@@ -83,6 +85,18 @@ func TestSignal(t *testing.T) {
 			t.Errorf("the blocker is %+v, %v", got, err)
 		}
 	})
+	t.Run("without synchronous replication, a statement is canceled", func(t *testing.T) {
+		n.SQL(t, "ALTER SYSTEM SET synchronous_standby_names = ''")
+		n.SQL(t, "SELECT pg_reload_conf()")
+		pgtest.WaitFor(t, "the reload", func() bool {
+			activity, err := n.Monitor.Activity(t.Context(), false)
+			return err == nil && !activity.Synchronous
+		})
+		s, result := beginWaiting(t, n, "INSERT INTO public.signaled VALUES (3); SELECT pg_sleep(600)", "PgSleep")
+		send(t, pg.BackendSignal{PID: s.PID, Started: s.Started, StateChanged: s.Started}, "statement has ended")
+		send(t, s, "")
+		pgtest.WantError(t, <-result, nil, "57014")
+	})
 }
 
 func TestWriteProbeWithLoggedConnections(t *testing.T) {
@@ -101,6 +115,16 @@ func TestWriteProbeWithLoggedConnections(t *testing.T) {
 		before := probe()
 		return before > 0 && probe() == before
 	})
+
+	before := probe()
+	conn, err := n.Sessions.ConnectTo(t.Context(), "template1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	session.Close(conn)
+	if log, _ := os.ReadFile(n.LogFile()); strings.Count(string(log), "connection authorized") != before+1 {
+		t.Errorf("want one login for a session in another database:\n%s", log)
+	}
 
 	n.SQL(t, "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename = user AND pid <> pg_backend_pid()")
 	probe()

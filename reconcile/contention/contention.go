@@ -73,7 +73,7 @@ func (h History) Next(s Sample) (History, []state.Condition) {
 	}
 
 	clients := s.Activity.Clients()
-	limit := s.Activity.ConnectionLimit
+	limit := s.Activity.ConnectionLimit()
 	switch {
 	case len(clients) == 0:
 	case len(clients) >= limit:
@@ -156,8 +156,9 @@ func (s Sample) connectionsCondition(clients []pg.Backend) state.Condition {
 	return state.Condition{
 		Code:     ConnectionsExhausted,
 		Severity: state.Failure,
-		Message: fmt.Sprintf("all %d connections are in use; user %s has %d from %s, such as %s",
-			s.Activity.ConnectionLimit, top.User, countOf(top), cmp.Or(top.Client, "the local socket"), s.describe(top)),
+		Message: fmt.Sprintf("all connections are in use (max_connections is %d, with %d reserved); user %s has %d from %s, "+
+			"such as %s", s.Activity.MaxConnections, s.Activity.ReservedConnections, top.User, countOf(top),
+			cmp.Or(top.Client, "the local socket"), s.describe(top)),
 		Remedy: fmt.Sprintf("see ramctrl sessions --all --node %s, and terminate sessions or reduce that client's pool", s.Node),
 	}
 }
@@ -212,7 +213,8 @@ func (s Sample) remedy(b pg.Backend) string {
 	case pg.BackendPrepared:
 		return "find it in pg_prepared_xacts, and run COMMIT PREPARED or ROLLBACK PREPARED"
 	case pg.BackendClient:
-		return fmt.Sprintf("see ramctrl sessions, and end it with ramctrl sessions terminate %s %d", s.Node, b.PID)
+		// The command comes first, so that a narrow terminal does not split it.
+		return fmt.Sprintf("end it with ramctrl sessions terminate %s %d; ramctrl sessions shows its statement", s.Node, b.PID)
 	case pg.BackendStartup:
 		return "see ramctrl sessions, and end the transaction on the primary"
 	}

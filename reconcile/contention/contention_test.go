@@ -18,7 +18,7 @@ func queued(head pg.Backend, waiters int, lock string) Sample {
 			PID: 100 + i, Type: pg.BackendClient, User: "web", WaitType: "Lock", WaitEvent: lock, BlockedBy: []int{backends[i].PID},
 		})
 	}
-	return Sample{Node: "a", Activity: pg.Activity{ConnectionLimit: 10, Backends: backends}}
+	return Sample{Node: "a", Activity: pg.Activity{MaxConnections: 13, ReservedConnections: 3, Backends: backends}}
 }
 
 func TestConditionsOfTwoSamples(t *testing.T) {
@@ -50,7 +50,8 @@ func TestConditionsOfTwoSamples(t *testing.T) {
 		{"a commit that waits for standbys", long, queued(committing, 5, "tuple"), ""},
 		{"a deadlock", long, queued(deadlocked, 1, "tuple"), ""},
 		{"a peak of connections", long, full, ""},
-		{"exhausted connections", full, full, "error connections_exhausted: all 10 connections are in use; user web has 9"},
+		{"exhausted connections", full, full, "error connections_exhausted: all connections are in use " +
+			"(max_connections is 13, with 3 reserved); user web has 9"},
 		{
 			"a snapshot conflict", long, standby,
 			"warning replay_blocked: a query has blocked WAL replay for 12s; the oldest snapshot is that of session 7",

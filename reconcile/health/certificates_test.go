@@ -17,17 +17,21 @@ func TestStatusReportsExpiringCertificates(t *testing.T) {
 	now := time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC)
 	show := func(expires time.Time) status.Status {
 		v := obs.Nodes["b"]
-		v.Report.CertificateProblem = "/etc/ram/b.crt: it expires soon"
+		v.Report.CertificateProblem = "/etc/ram/b.crt: it is valid until noon only"
 		v.Report.Certificates = []state.Certificate{state.NewCertificate(state.ForClients, "/etc/ram/b.crt", expires, now)}
 		obs.Nodes["b"] = v
 		return status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true})
 	}
 	s := show(now.Add(time.Hour))
-	if got := strings.Join(s.Warnings, "; "); got != "node b: /etc/ram/b.crt: it expires soon" || len(s.Problems()) > 0 {
+	const want = "node b: /etc/ram/b.crt: it is valid until noon only: replace that file; no restart is needed"
+	if got := strings.Join(s.Warnings, "; "); got != want || len(s.Problems()) > 0 {
 		t.Errorf("a certificate that expires soon: %q, %q", got, s.Problems())
 	}
 	s = show(now)
 	if got := strings.Join(s.Problems(), "; "); got != "node b: the certificate /etc/ram/b.crt expired on 2026-01-31 12:00:00: replace that file" || !s.Nodes[1].Healthy {
 		t.Errorf("an expired certificate: %q", got)
+	}
+	if len(s.Warnings) > 0 {
+		t.Errorf("a warning repeats the expiry: %q", s.Warnings)
 	}
 }

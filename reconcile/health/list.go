@@ -49,6 +49,15 @@ func (l List) Warnings() List {
 	return l.filter(func(c state.Condition) bool { return c.Severity != state.Failure && c.Code != KnownDefects })
 }
 
+// WithoutAdvancingRun omits the condition of a run that has not stalled. It fails the health check, so that scripts wait
+// for the run, but is no problem that an operator must act on.
+func (l List) WithoutAdvancingRun() List {
+	return l.filter(func(c state.Condition) bool {
+		isAlert := !c.Since.IsZero()
+		return c.Code != runInProgress || isAlert
+	})
+}
+
 // Texts returns each condition as one line, with its node and its remedy.
 func (l List) Texts() (texts []string) {
 	for _, c := range l {

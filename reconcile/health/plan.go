@@ -17,6 +17,8 @@ const (
 	SpecFileProblem state.ConditionCode = "spec_file_problem"
 	// ApprovalRequired is a change of the watched spec file that needs approval.
 	ApprovalRequired state.ConditionCode = "approval_required"
+
+	runInProgress state.ConditionCode = "run_in_progress"
 )
 
 // planRules are the reasons why the cluster differs from its spec. The last ones cover whatever has no other rule.
@@ -58,7 +60,7 @@ var planRules = []rule{
 		onCluster: checkBlockers, reason: state.CodeNotConverged, delay: retryDelay, planned: plannedTransition, symptom: true,
 	},
 	{
-		code: "run_in_progress", meaning: "A plan is being carried out. Each completed step restarts the delay.",
+		code: runInProgress, meaning: "A plan is being carried out. Each completed step restarts the delay.",
 		onCluster: checkRun, reason: state.CodeRunInProgress, delay: 15 * time.Minute, planned: plannedTransition,
 		symptom: true,
 	},

@@ -78,8 +78,11 @@ func describeSlot(c *spec.Cluster, r state.Report, s pg.Slot) (holder, remedy st
 		return holder + ", which waits for node " + node, "bring that node back, or remove it from the spec"
 	case s.Active:
 		return holder + ", which is in use", "check why its consumer lags"
+	case slices.ContainsFunc(c.Slots, func(declared spec.Slot) bool { return declared.Name == s.Name }):
+		return holder + ", which is not in use", "start its consumer, or remove the slot from the spec"
 	}
-	return holder + ", which is not in use", "start its consumer, or drop it"
+	drop := fmt.Sprintf(`ramctrl psql --node %s -- -c "SELECT pg_drop_replication_slot('%s')"`, r.Node, s.Name)
+	return holder + ", which is not in use", "start its consumer, or drop it with " + drop
 }
 
 // nodeOfSlot returns the node for which ram has created a slot, or an empty string.

@@ -22,7 +22,7 @@ var securityRules = []rule{
 	},
 	{
 		code: CertificateExpiring, meaning: "One of your own certificates expires within ten days, or cannot be loaded.",
-		onNode: func(n node) List { return warning(n.view.Report.CertificateProblem, "") }, delay: retryDelay,
+		onNode: checkOwnCertificate, delay: retryDelay, uncertain: repeatsExpiry,
 	},
 	{
 		code: "tls_off", meaning: "One node keeps the cluster from encrypting the connections between its servers.",
@@ -36,6 +36,21 @@ var securityRules = []rule{
 		code: "password_key", meaning: "A host's cluster key file cannot decrypt the passwords in the spec.",
 		onCluster: checkPasswordKeys, delay: longDelay,
 	},
+}
+
+func checkOwnCertificate(n node) List {
+	if repeatsExpiry(n) {
+		return nil
+	}
+	return warning(n.view.Report.CertificateProblem, "replace that file; no restart is needed")
+}
+
+// repeatsExpiry reports whether the problem of a node's certificate is with a file that checkExpiry reports.
+func repeatsExpiry(n node) bool {
+	r := n.view.Report
+	return slices.ContainsFunc(r.Certificates, func(c state.Certificate) bool {
+		return c.Expired && c.File != "" && strings.HasPrefix(r.CertificateProblem, c.File+": it is valid until")
+	})
 }
 
 func checkExpiry(n node) (found List) {

@@ -154,6 +154,13 @@ func (in Input) Enter(phase state.Phase) *state.OperationUpdate {
 	return &state.OperationUpdate{ID: in.Operation.ID, From: in.Operation.Phase.Name, Phase: phase}
 }
 
+// Interrupt is like Enter, but records that the work of the current phase is incomplete.
+func (in Input) Interrupt(phase state.Phase) *state.OperationUpdate {
+	u := in.Enter(phase)
+	u.Interrupts = true
+	return u
+}
+
 // Observe is like Enter, for a phase that is derived from the observations. It returns nil if the recorded operation is
 // already in that phase.
 func (in Input) Observe(phase state.Phase) *state.OperationUpdate {

@@ -289,3 +289,10 @@ func SuspendArchiver(settings map[string]string) {
 	delete(settings, "archive_library")
 	settings[archiveCommandSetting] = "false # suspended until ramctrl backup claim"
 }
+
+// LogsConnections reports whether the server of an assignment logs each login. From PostgreSQL 18 on, log_connections is
+// a list or a Boolean.
+func LogsConnections(a state.Assignment) bool {
+	disabled := []string{"", "off", "false", "no", "0"}
+	return !slices.Contains(disabled, strings.ToLower(a.Settings["log_connections"]))
+}

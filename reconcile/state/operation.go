@@ -83,6 +83,8 @@ type PhaseEntry struct {
 	At      time.Time `json:"at"`
 	// Reverts is Phase.Reverts.
 	Reverts bool `json:"reverts,omitempty"`
+	// Interrupted is set if the operation has left the phase before its work was complete.
+	Interrupted bool `json:"interrupted,omitempty"`
 }
 
 // OperationUpdate starts, advances or finishes an operation. Zero fields leave the operation unchanged.
@@ -101,6 +103,8 @@ type OperationUpdate struct {
 	Outcome Outcome         `json:"outcome,omitempty"`
 	Message string          `json:"message,omitempty"`
 	Warning string          `json:"warning,omitempty"`
+	// Interrupts is set if the work of the phase From is incomplete. It applies only if the update leaves that phase.
+	Interrupts bool `json:"interrupts,omitempty"`
 	// Immediate sets Operation.Immediate.
 	Immediate bool `json:"immediate,omitempty"`
 	// Event replaces the generic event that reports the start or the outcome.
@@ -114,9 +118,13 @@ const maxFinishedOperations = 50
 // InProgress reports whether the operation has no outcome yet.
 func (o Operation) InProgress() bool { return o.Outcome == "" }
 
-// PhaseAborted reports whether the phase History[i] has ended before it was complete. That is the case if a rollback
-// began or was abandoned during the phase, or if the operation ended in it with an outcome that it does not lead to.
+// PhaseAborted reports whether the phase History[i] has ended before it was complete. That is the case if it was
+// interrupted, if a rollback began or was abandoned during it, or if the operation ended in it with an outcome that it
+// does not lead to.
 func (o Operation) PhaseAborted(i int) bool {
+	if o.History[i].Interrupted {
+		return true
+	}
 	if i+1 < len(o.History) {
 		return o.History[i].Reverts != o.History[i+1].Reverts
 	}
@@ -208,8 +216,9 @@ func (r *Record) startOperation(at time.Time, by string, u OperationUpdate) {
 	r.Operations = slices.Clone(r.Operations)
 	if old := r.ActiveOperation(u.Kind); old != nil {
 		old.apply(at, OperationUpdate{
-			Outcome: cmp.Or(old.Phase.Outcome, OutcomeSuperseded),
-			Message: cmp.Or(old.Message, o.Title()+" replaced it"),
+			Outcome:    cmp.Or(old.Phase.Outcome, OutcomeSuperseded),
+			Message:    cmp.Or(old.Message, o.Title()+" replaced it"),
+			Interrupts: true,
 		})
 		r.withdrawRestarts(old.ID)
 	}
@@ -260,7 +269,13 @@ func (r *Record) withdrawRestarts(id uint64) {
 }
 
 func (o *Operation) apply(at time.Time, u OperationUpdate) {
-	if u.Phase.Name != "" && u.Phase.Name != o.Phase.Name {
+	entersPhase := u.Phase.Name != "" && u.Phase.Name != o.Phase.Name
+	leavesPhase := len(o.History) > 0 && (entersPhase || u.Outcome != "")
+	if leavesPhase && u.Interrupts {
+		o.History = slices.Clone(o.History) // the previous Record shares the list
+		o.History[len(o.History)-1].Interrupted = true
+	}
+	if entersPhase {
 		o.Phase = u.Phase
 		entry := PhaseEntry{Name: u.Phase.Name, Summary: u.Phase.Summary, At: at, Reverts: u.Phase.Reverts}
 		o.History = append(slices.Clip(o.History), entry)

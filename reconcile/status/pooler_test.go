@@ -51,3 +51,20 @@ func TestPoolersMissing(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUnreachableNodeHasNoPooler(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	obs := reconciletest.Observe(t, w, "")
+	for node, v := range obs.Nodes {
+		v.Report.Pooler = &state.PoolerReport{Server: "a", Clients: 5}
+		v.Report.ReadPooler = v.Report.Pooler
+		v.Reachable = node != "c"
+		obs.Nodes[node] = v
+	}
+	for _, n := range status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true}).Nodes {
+		want := n.Name != "c"
+		if (n.Pooler != nil) != want || (n.ReadPooler != nil) != want {
+			t.Errorf("node %s has the poolers %+v and %+v", n.Name, n.Pooler, n.ReadPooler)
+		}
+	}
+}

@@ -160,9 +160,9 @@ type NodeStatus struct {
 	UndeclaredSlots []state.UndeclaredSlot `json:"undeclared_slots,omitempty"`
 	// Certificates are the server certificates of ramd and PostgreSQL on the node.
 	Certificates []state.Certificate `json:"certificates,omitempty"`
-	// Pooler is the state of PgBouncer on the node; nil if the spec has no pooler.
+	// Pooler is the state of PgBouncer on the node; nil if the spec has no pooler, or the node is unreachable.
 	Pooler *state.PoolerReport `json:"pooler,omitempty"`
-	// ReadPooler is the state of the PgBouncer on the pooler's read_port; nil if the spec has none.
+	// ReadPooler is the state of the PgBouncer on the pooler's read_port; nil like Pooler, or if the spec has none.
 	ReadPooler *state.PoolerReport `json:"read_pooler,omitempty"`
 	// Binaries compares the running PostgreSQL binaries with the installed ones; nil if unknown.
 	Binaries *pg.BinaryVersions `json:"binaries,omitempty"`
@@ -250,8 +250,12 @@ func nodeStatus(n spec.Node, rec *state.Record, obs state.Observed) NodeStatus {
 		Name: n.Name, Role: state.RoleUnknown, State: nodeState(view, rec.Assignments[n.Name]),
 		Host: cmp.Or(rec.Assignments[n.Name].Server.Host, n.Host), Port: n.Ports.Postgres,
 		Zone: n.Zone, Tags: n.Tags, Activity: r.Activity, LastSeen: -1, ManualPromotion: r.ManualPromotion, Kept: r.Kept,
-		Certificates: r.Certificates, Pooler: r.Pooler, ReadPooler: r.ReadPooler,
-		Ramd: r.Ramd, SupportedVersion: r.RecordFormat,
+		Certificates: r.Certificates, Ramd: r.Ramd, SupportedVersion: r.RecordFormat,
+	}
+	// The last report of an unreachable node would show a pooler that seems to work, and may name an earlier primary.
+	if view.Reachable {
+		s.Pooler = r.Pooler
+		s.ReadPooler = r.ReadPooler
 	}
 	if view.Reported {
 		s.LastSeen = int64(view.SinceReport / time.Millisecond)

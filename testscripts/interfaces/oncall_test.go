@@ -111,6 +111,14 @@ func blockedSessions(t *testing.T, c *cluster.Cluster) {
 	reader := leaveOpen(t, c.Connect("b"), "TABLE public.reports")
 	c.Exec("a", "DROP TABLE reports")
 
+	onStandby := c.Connect("c")
+	sleeper := fmt.Sprint(onStandby.PgConn().PID())
+	slept := make(chan error, 1)
+	go func() {
+		_, err := onStandby.Exec(t.Context(), "SELECT pg_sleep(3600)")
+		slept <- err
+	}()
+
 	// The blocker takes the only connection of the pool.
 	waiters := []*pgx.Conn{workload.ConnectPooled(t, c, "c")}
 	blocker := leaveOpen(t, workload.ConnectPooled(t, c, "c"), "LOCK sales IN SHARE MODE /* "+planted+" */")
@@ -129,7 +137,7 @@ func blockedSessions(t *testing.T, c *cluster.Cluster) {
 	}
 
 	awaitCondition(c, "a", "lock_queue", "idle in transaction", "blocks 6 sessions", "ramctrl sessions terminate a "+blocker)
-	awaitCondition(c, "a", "connections_exhausted", "all 27 connections", "user postgres")
+	awaitCondition(c, "a", "connections_exhausted", "max_connections is 30, with 3 reserved", "user postgres")
 	awaitCondition(c, "b", "replay_blocked", "ramctrl sessions terminate b "+reader)
 	awaitCondition(c, "c", "pooler_clients_waiting", "1 client", "session "+blocker)
 
@@ -139,7 +147,8 @@ func blockedSessions(t *testing.T, c *cluster.Cluster) {
 	tree := c.CtlOK("sessions")
 	t.Log(tree)
 	releaseMore := exhaustConnections(t, superuser) // ramd may have closed one of its own meanwhile
-	cluster.CheckContains(t, tree, "\n  "+blocker+"  idle in transaction", "blocks 6", planted, "WAL replay")
+	cluster.CheckContains(t, tree, "\n  "+blocker+"  idle in transaction", "blocks 6", planted, "WAL replay",
+		" of 30 connections (3 reserved)")
 	for _, token := range []string{viewer, operator} {
 		r := c.CtlAs(token, "sessions", "-o", "json")
 		if !strings.Contains(r.Stdout, `"pid": `+blocker) || strings.Contains(r.Stdout, planted) {
@@ -147,8 +156,8 @@ func blockedSessions(t *testing.T, c *cluster.Cluster) {
 		}
 	}
 
-	signal := func(action, node, pid string) {
-		if r := c.CtlAs(operator, "sessions", action, node, pid, "--auto-approve"); r.Code != 0 {
+	signal := func(command, action, node, pid string) {
+		if r := c.CtlAs(operator, "sessions", command, node, pid, "--auto-approve"); r.Code != 0 {
 			t.Fatal(r)
 		}
 		path := "/api/v1/sessions/" + node + "/" + pid + "/" + action
@@ -157,14 +166,18 @@ func blockedSessions(t *testing.T, c *cluster.Cluster) {
 		}
 	}
 	c.CtlFails([]string{"it runs no statement"}, "sessions", "cancel", "a", blocker, "--auto-approve")
-	signal("cancel", "a", canceled)
-	if err := <-results; !session.HasCode(err, "57014") {
-		t.Errorf("the canceled statement returned %v", err)
+	signal("cancel", "terminate", "a", canceled) // the primary is synchronous (S2)
+	if err := <-results; !session.HasCode(err, "57P01") {
+		t.Errorf("the statement on the primary returned %v", err)
 	}
-	signal("terminate", "b", reader)
+	signal("cancel", "cancel", "c", sleeper)
+	if err := <-slept; !session.HasCode(err, "57014") {
+		t.Errorf("the statement on the standby returned %v", err)
+	}
+	signal("terminate", "terminate", "b", reader)
 	release()
 	releaseMore()
-	signal("terminate", "a", blocker)
+	signal("terminate", "terminate", "a", blocker)
 	for range len(waiters) - 1 {
 		if err := <-results; err != nil {
 			t.Errorf("after the termination of the blocker: %v", err)

@@ -22,7 +22,7 @@ type SessionsResponse struct {
 // SignalRequest identifies the session and the statement that the operator has seen. The node and the PID are in the
 // path, so that the audit log has them.
 type SignalRequest struct {
-	// Started and StateChanged are those of the session.
+	// Started and StateChanged are those of the session. Without StateChanged, the request applies to any statement.
 	Started      time.Time `json:"started"`
 	StateChanged time.Time `json:"state_changed,omitzero"`
 	By           string    `json:"by,omitempty"`

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/reconcile/objects"
 )
@@ -15,7 +16,49 @@ import (
 // Cache holds the query results of the latest plan, so that the next one logs in only to the databases whose catalogs
 // may have changed. The zero value is empty. A Cache is not safe for concurrent use.
 type Cache struct {
+	// KeepSession keeps one session in pg.Database open between plans, until Reset is called. That saves a login for
+	// each plan, but takes a connection.
+	KeepSession bool
+
 	results map[request]result
+	session *pgx.Conn // nil if none is kept
+}
+
+// Reset empties the cache, and closes its session.
+func (c *Cache) Reset() {
+	c.results = nil
+	c.closeSession()
+}
+
+func (c *Cache) closeSession() {
+	if c.session != nil {
+		session.Close(c.session)
+		c.session = nil
+	}
+}
+
+// inAnyDatabase calls read with the kept session or a new one. read must change nothing, because it may be repeated.
+func (c *Cache) inAnyDatabase(ctx context.Context, connect Connect, read func(*pgx.Conn) error) error {
+	if c.KeepSession && c.session != nil && read(c.session) == nil {
+		return nil
+	}
+	c.closeSession() // it may have been terminated
+	if !c.KeepSession {
+		return connect.with(ctx, "", read)
+	}
+	conn, err := connect(ctx, "")
+	if err != nil {
+		return err
+	}
+	c.session = conn
+	if _, err = conn.Exec(ctx, prepareSession); err == nil {
+		err = read(conn)
+	}
+	// A session in the fallback database, a template, would block CREATE DATABASE.
+	if err != nil || conn.Config().Database != pg.Database {
+		c.closeSession()
+	}
+	return err
 }
 
 // request identifies the queries of one call of an objects.Reader.
@@ -37,7 +80,7 @@ func (c *Cache) reader(ctx context.Context, connect Connect) objects.Reader {
 	c.results = map[request]result{}
 	return func(database string, queries []objects.Query) (err error) {
 		if database == "" {
-			return connect.with(ctx, "", func(conn *pgx.Conn) (err error) {
+			return c.inAnyDatabase(ctx, connect, func(conn *pgx.Conn) (err error) {
 				if stamps == nil {
 					if stamps, err = session.ReadCatalogStamps(ctx, conn); err != nil {
 						return err

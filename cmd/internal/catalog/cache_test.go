@@ -130,3 +130,39 @@ database "shop" {
 		}
 	}
 }
+
+func TestCacheKeepsItsSession(t *testing.T) {
+	s := start(t)
+	c := s.parse(`role "app" { connection_limit = 5 }`)
+	s.apply(c)
+	logins := 0
+	cached := s.Server
+	cached.Cache = &catalog.Cache{KeepSession: true}
+	defer cached.Cache.Reset()
+	var latest *pgx.Conn
+	cached.Connect = func(ctx context.Context, database string) (conn *pgx.Conn, err error) {
+		logins++
+		latest, err = s.Connect(ctx, database)
+		return latest, err
+	}
+	check := func(when string, wantLogins, wantStatements int) {
+		t.Helper()
+		p, err := cached.Plan(t.Context(), c, nil)
+		if err != nil || logins != wantLogins || len(p.Statements) != wantStatements {
+			t.Fatalf("%s: %d logins, the plan %q, %v", when, logins, script(p.Statements), err)
+		}
+	}
+	check("at first", 1, 0)
+	s.exec("", "ALTER ROLE app CONNECTION LIMIT 6")
+	check("after a manual change", 1, 1)
+
+	pid := latest.PgConn().PID()
+	s.exec("", fmt.Sprintf("SELECT pg_terminate_backend(%d)", pid))
+	pgtest.WaitFor(t, "the session to end", func() bool { return latest.Ping(t.Context()) != nil })
+	check("after a termination", 2, 1)
+
+	cached.Cache.Reset()
+	if !latest.IsClosed() {
+		t.Error("Reset has left the session open")
+	}
+}

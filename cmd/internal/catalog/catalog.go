@@ -27,8 +27,8 @@ import (
 // Connect opens a superuser session with pg.SessionSettings in a database. An empty name stands for any database.
 type Connect func(ctx context.Context, database string) (*pgx.Conn, error)
 
-// Server manages the objects of a primary. Its methods are safe for concurrent use. They keep no session open between
-// calls, because that would prevent dropping or renaming a database.
+// Server manages the objects of a primary. Its methods are safe for concurrent use. They keep no session in a declared
+// database between calls, because that would prevent dropping or renaming it.
 type Server struct {
 	Connect Connect
 	// Password returns the declared password of a role, which may be hashed. Its errors must not contain the password.

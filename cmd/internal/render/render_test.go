@@ -89,7 +89,7 @@ func TestStatusListsProblems(t *testing.T) {
 			{Code: "known_defects", Severity: state.Info, Message: "it has 2 known defects", Detail: "one\ntwo"},
 		},
 	}
-	want := `Cluster demo  run 7 in progress
+	want := `Cluster demo  not healthy: see the conditions below; run 7 in progress
   primary a (term 2, timeline 2)   raft leader b, 3 voters, quorum   revision 3
 
   NODE  ROLE     STATE        ADDRESS         TIMELINE  LSN        RECEIVE LAG  REPLAY LAG  SYNC    LAST SEEN  NOTE
@@ -109,7 +109,7 @@ Conditions:
 	if diff := cmp.Diff(want+"           - one\n           - two\n", Status(s, Style{Verbose: true})); diff != "" {
 		t.Error(diff)
 	}
-	narrow := `Cluster demo  run 7 in progress
+	narrow := `Cluster demo  not healthy: see the conditions below; run 7 in progress
   primary a (term 2, timeline 2)   raft leader b, 3 voters, quorum   revision 3
 
   NODE  ROLE     STATE        ADDRESS         RECEIVE LAG  REPLAY LAG  SYNC
@@ -159,6 +159,61 @@ func TestStatusVerdicts(t *testing.T) {
 		if out := Status(s, Style{}); !strings.Contains(out, want) {
 			t.Errorf("no %q in %q", want, out)
 		}
+	}
+}
+
+func TestARunIsShownAsAnErrorOnlyIfItHasStalled(t *testing.T) {
+	for _, alertSince := range []time.Time{{}, time.Unix(1, 0)} {
+		s := status.Status{Revision: 1, Run: 2, Raft: status.RaftStatus{HasQuorum: true}}
+		s.Conditions = append(s.Conditions, state.Condition{Code: "run_in_progress", Severity: state.Failure, Since: alertSince})
+		stalled := !alertSince.IsZero()
+		if out := Status(s, Style{}); strings.Contains(out, "error") != stalled || !strings.Contains(out, "run 2 in progress") {
+			t.Errorf("stalled: %t\n%s", stalled, out)
+		}
+		if onPage := Overview(s, planner.Plan{}, Style{}).Status.Conditions; (len(onPage) > 0) != stalled {
+			t.Errorf("stalled: %t; the page shows %v", stalled, onPage)
+		}
+	}
+}
+
+func TestTheHeadingPointsToErrors(t *testing.T) {
+	brief := state.Condition{Code: "connection_failing", Severity: state.Failure}
+	lasting := brief
+	lasting.Since = time.Unix(1, 0)
+	for _, c := range []struct {
+		run       uint64
+		condition state.Condition
+		want      string
+	}{
+		{0, brief, "not healthy: see the conditions below"},
+		{3, brief, "run 3 in progress"},
+		{3, lasting, "not healthy: see the conditions below; run 3 in progress"},
+	} {
+		s := status.Status{Revision: 1, Run: c.run, Raft: status.RaftStatus{HasQuorum: true}}
+		s.Conditions = append(s.Conditions, c.condition)
+		if got := statusVerdict(s, Style{}); got != c.want {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
+
+func TestReplicationFitsTheTerminal(t *testing.T) {
+	standby := status.StandbyStatus{Receiver: "streaming", ReplayLSN: "1A/1C3D0300", LagSeconds: 28}
+	standby.LSN = standby.ReplayLSN
+	out := Replication(status.Replication{Primary: "a", Standbys: []status.StandbyStatus{standby}}, Style{Width: 80})
+	if !fits(out, 80) || !strings.Contains(out, "28s") {
+		t.Errorf("want the delay within 80 columns:\n%s", out)
+	}
+}
+
+func TestReservedConnectionsDoNotExceedTheLimit(t *testing.T) {
+	backends := make([]pg.Backend, 38)
+	for i := range backends {
+		backends[i] = pg.Backend{PID: i + 1, Type: pg.BackendClient, State: "idle"}
+	}
+	got := Sessions("a", pg.Activity{MaxConnections: 40, ReservedConnections: 3, Backends: backends}, SessionOptions{}, Style{})
+	if want := "Node a  38 of 40 connections (3 reserved), 38 idle, 0 blocked\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -45,7 +45,7 @@ func Replication(r status.Replication, style Style) string {
 	}
 	text := commitsWaitFor(r) + "\n"
 	if len(r.Standbys) > 0 {
-		text += "\n" + standbys.format(r.Standbys)
+		text += "\n" + standbys.fitted(r.Standbys, "REPLAYED", "RECEIVED").format(r.Standbys)
 	}
 	if len(r.Slots) > 0 {
 		text += "\n" + slots.format(r.Slots)

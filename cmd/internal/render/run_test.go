@@ -39,6 +39,7 @@ func TestProgressOfAnOperation(t *testing.T) {
 	stop := state.PhaseEntry{Summary: "stop", At: at(2), Reverts: true}
 	rollBack := state.PhaseEntry{Summary: "roll back", At: at(3), Reverts: true}
 	resume := state.PhaseEntry{Summary: "restore", At: at(3)}
+	interrupted := state.PhaseEntry{Summary: "restore", At: at(0), Interrupted: true}
 	for _, c := range []struct {
 		name    string
 		history []state.PhaseEntry
@@ -54,6 +55,11 @@ func TestProgressOfAnOperation(t *testing.T) {
 		{"a rollback is abandoned", []state.PhaseEntry{restore, stop, resume}, state.OutcomeDone, `
   left  phase: restore (not completed)
   left  phase: stop (not completed)
+  done  start a [0.0s]
+  done  phase: restore [2.0s]
+`},
+		{"an interrupted phase is repeated", []state.PhaseEntry{interrupted, resume}, state.OutcomeDone, `
+  left  phase: restore (not completed)
   done  start a [0.0s]
   done  phase: restore [2.0s]
 `},

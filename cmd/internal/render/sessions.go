@@ -44,8 +44,8 @@ func Sessions(node string, a pg.Activity, o SessionOptions, style Style) string 
 			idle++
 		}
 	}
-	fmt.Fprintf(&t.out, "%s  %d of %d connections, %d idle, %d blocked\n",
-		style.Bold("Node "+node), len(clients), a.ConnectionLimit, idle, len(blockers))
+	fmt.Fprintf(&t.out, "%s  %d of %d connections (%d reserved), %d idle, %d blocked\n",
+		style.Bold("Node "+node), len(clients), a.MaxConnections, a.ReservedConnections, idle, len(blockers))
 	for _, b := range t.blockersFirst(roots) {
 		isSession := b.Type == pg.BackendClient || b.Type == pg.BackendAutovacuum
 		isBusy := b.State != "idle" && !b.OfRamd()

@@ -21,7 +21,7 @@ import (
 func Status(s status.Status, style Style) string {
 	var above, below strings.Builder
 	statusHeading(&above, s, style)
-	statusConditions(&below, s.Conditions, style)
+	statusConditions(&below, s.Conditions.WithoutAdvancingRun(), style) // the heading has the run
 	statusSites(&below, s.Sites, style)
 	statusTree(&below, s)
 	if len(s.Survival) > 0 {
@@ -91,6 +91,9 @@ func statusVersions(out *strings.Builder, s status.Status) {
 }
 
 func statusVerdict(s status.Status, style Style) string {
+	const notHealthy = "not healthy: see the conditions below"
+	errors := s.Conditions.Errors()
+	isAlert := func(c state.Condition) bool { return !c.Since.IsZero() }
 	switch {
 	case s.CutOff != nil:
 		return style.Bad("CUT OFF: " + s.CutOff.String())
@@ -108,8 +111,8 @@ func statusVerdict(s status.Status, style Style) string {
 		return style.Bad("WRITES WAIT: " + s.WritesWait)
 	case s.Paused:
 		return style.Notice("paused: the cluster makes no automatic changes until ramctrl resume")
-	case s.Converged && len(s.Conditions.Errors()) > 0:
-		return style.Bad("not healthy: see the conditions below")
+	case s.Converged && len(errors) > 0:
+		return style.Bad(notHealthy)
 	case s.Converged && s.Source != nil && s.Source.State != gitsync.Synced:
 		return style.Good("converged") + ", source " + sourceState(s.Source.State, style)
 	case s.Converged:
@@ -122,10 +125,14 @@ func statusVerdict(s status.Status, style Style) string {
 		return style.Bad("THE DISK OF THE PRIMARY IS FULL: writes fail, or will soon")
 	case s.Revision == 0:
 		return style.Notice("no spec applied yet: see ramctrl plan")
+	case s.Run != 0 && slices.ContainsFunc(errors, isAlert): // the steps of a run cause brief errors
+		return style.Bad(fmt.Sprintf("%s; run %d in progress", notHealthy, s.Run))
 	case s.Run != 0:
 		return style.Notice(fmt.Sprintf("run %d in progress", s.Run))
 	case hasFullDisk(s, func(status.NodeStatus) bool { return true }):
 		return style.Bad("a disk is full: see below")
+	case len(errors) > 0:
+		return style.Bad(notHealthy)
 	}
 	return style.Bad("not converged: see below, and ramctrl plan")
 }
@@ -149,19 +156,12 @@ func statusNodes(s status.Status, style Style) string {
 		{title: "LAST SEEN", right: true, cell: func(n node) cell { return plain(lastSeen(n.LastSeen)) }},
 		{title: "NOTE", cell: func(n node) cell { return plain(note(n)) }},
 	}}
-	if style.Verbose {
+	// In a narrow terminal, the notes move below the table, and then the least urgent columns are omitted.
+	narrow := t.fitted(s.Nodes, "NOTE", "LSN", "TIMELINE", "LAST SEEN", "ADDRESS", "SYNC")
+	if len(narrow.columns) == len(t.columns) {
 		return t.format(s.Nodes)
 	}
-	// In a narrow terminal, the notes move below the table, and then the least urgent columns are omitted.
-	notes := ""
-	for _, title := range []string{"NOTE", "LSN", "TIMELINE", "LAST SEEN", "ADDRESS", "SYNC"} {
-		if fits(t.format(s.Nodes), style.Width) {
-			break
-		}
-		t.columns = slices.DeleteFunc(t.columns, func(c column[node]) bool { return c.title == title })
-		notes = nodeNotes(s.Nodes)
-	}
-	return t.format(s.Nodes) + wrapLines(notes, style.Width)
+	return narrow.format(s.Nodes) + wrapLines(nodeNotes(s.Nodes), style.Width)
 }
 
 // nodeNotes returns a line for each node that has a note.
@@ -261,6 +261,7 @@ func list(out *strings.Builder, head string, lines []string) {
 // Overview returns the content of the web page for a status and the pending plan, worded as in [Status] and [Plan].
 func Overview(s status.Status, p planner.Plan, style Style) api.Overview {
 	o := api.Overview{Status: s, Verdict: statusVerdict(s, style), Nodes: []api.OverviewNode{}, Backups: []api.OverviewLine{}}
+	o.Status.Conditions = s.Conditions.WithoutAdvancingRun()
 	for _, n := range s.Nodes {
 		state := statusState(n)
 		o.Nodes = append(o.Nodes, api.OverviewNode{

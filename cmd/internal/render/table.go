@@ -1,6 +1,7 @@
 package render
 
 import (
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -26,6 +27,18 @@ type table[T any] struct {
 	columns []column[T]
 	// untitled omits the header, to continue an earlier table.
 	untitled bool
+}
+
+// fitted returns the table without as many of the optional columns, in their order, as the terminal's width requires.
+// A verbose style keeps all columns.
+func (t table[T]) fitted(values []T, optional ...string) table[T] {
+	for _, title := range optional {
+		if t.style.Verbose || fits(t.format(values), t.style.Width) {
+			break
+		}
+		t.columns = slices.DeleteFunc(slices.Clone(t.columns), func(c column[T]) bool { return c.title == title })
+	}
+	return t
 }
 
 func (t table[T]) format(values []T) string {

@@ -147,9 +147,20 @@ func (c Config) open(ctx context.Context, role, database string) (*pgx.Conn, err
 // ConnectTo opens a superuser session in the given database, or in the same one as Connect if the name is empty. The
 // caller must close it. Errors are as for Connect.
 func (c Config) ConnectTo(ctx context.Context, database string) (*pgx.Conn, error) {
+	if database == "" {
+		return c.Connect(ctx)
+	}
+	// The role of the latest login usually still works, which saves the login that would find one.
+	if c.Role == "" && c.OriginalRole == "" {
+		role, _ := c.LoginCache.last()
+		conn, err := c.open(ctx, roles[role], database)
+		if !HasCode(err, roleRejected...) {
+			return conn, err
+		}
+	}
 	known, err := c.Connect(ctx)
-	if err != nil || database == "" {
-		return known, err
+	if err != nil {
+		return nil, err
 	}
 	defer Close(known)
 	return c.open(ctx, known.Config().User, database)

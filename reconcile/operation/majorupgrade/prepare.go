@@ -182,7 +182,9 @@ func (p *planner) requestCheck() *state.StateChange {
 	p.params.Checked = p.Record.Revision
 	p.upgrade.CheckedAt = p.Observed.Now
 	p.upgrade.Check = fmt.Sprint("state-", p.Record.LastEvent, "-", p.Observed.Now.UnixMilli())
-	return p.enter(rehearse)
+	change := p.enter(rehearse)
+	change.Operation.Interrupts = true // the wait continues after the new rehearsal
+	return change
 }
 
 // describeConversion chooses the fallback, and returns the step that stops and converts the primary.

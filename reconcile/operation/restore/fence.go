@@ -37,6 +37,7 @@ func (p *planner) planFence() {
 		s.Change = operation.Reissue(a)
 	}
 	s.Change.Operation = p.Enter(stopWrites)
+	s.Change.Operation.Interrupts = p.isOffline() // the primary must be stopped again
 	p.Add(s)
 }
 

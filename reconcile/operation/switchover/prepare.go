@@ -47,7 +47,7 @@ func planPreparation(in operation.Input, p Params) (r operation.Result) {
 	// A postponement from before this phase concerns another attempt.
 	if postponed := in.Observed.Postponed; postponed != nil && !postponed.At.Before(phaseBegan(in)) {
 		if in.Operation.Kind == ScheduledName {
-			r.Update(in.Enter(wait)) // it is retried during Grace
+			r.Update(in.Interrupt(wait)) // it is retried during Grace
 			return r
 		}
 		return abort(in, postponed.Reason)
@@ -57,7 +57,9 @@ func planPreparation(in operation.Input, p Params) (r operation.Result) {
 	preview := dryrun.PreviewOf(rec, in.Observed, state.KindSwitchover, p.To, consent)
 	switch {
 	case preview.Rejected() && mayAwaitSuccessor(in, p, preview):
-		r.Update(in.Observe(awaitSuccessor))
+		if !in.In(awaitSuccessor) {
+			r.Update(in.Interrupt(awaitSuccessor))
+		}
 	case preview.Rejected():
 		return abort(in, preview.Rejections.String())
 	case in.In(awaitSuccessor):

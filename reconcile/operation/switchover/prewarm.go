@@ -70,6 +70,7 @@ func planPrewarming(in operation.Input) (r operation.Result) {
 	if len(r.Steps) == 0 {
 		u := in.Enter(prepare)
 		u.Warning = warning
+		u.Interrupts = warning != ""
 		r.Update(u)
 	}
 	return r

@@ -47,5 +47,8 @@ func TestASwitchoverWaitsForAWarmCache(t *testing.T) {
 		if (begin != nil) != c.begins || !strings.Contains(warning, c.warning) || (warning == "") != (c.warning == "") {
 			t.Errorf("%s: begins = %t, warning %q", c.rule, begin != nil, warning)
 		}
+		if aborted := rec.Operations[0].PhaseAborted(0); aborted != (c.warning != "") {
+			t.Errorf("%s: the first phase is aborted: %t", c.rule, aborted)
+		}
 	}
 }

@@ -118,8 +118,11 @@ func next(in operation.Input) (r operation.Result) {
 	case in.In(moveVotes):
 		r.Update(awaitVotes(in, p))
 	case in.In(rejoin):
-		if rec.Term != p.Term || hasRejoined(in, p) {
-			r.Update(in.Finish(state.OutcomeDone, ""))
+		rejoined := hasRejoined(in, p)
+		if rejoined || rec.Term != p.Term {
+			u := in.Finish(state.OutcomeDone, "")
+			u.Interrupts = !rejoined
+			r.Update(u)
 		}
 	case rec.Term != p.Term:
 		r.Update(in.Finish(state.OutcomeSuperseded, fmt.Sprintf("the cluster is in term %d now: see ramctrl events",

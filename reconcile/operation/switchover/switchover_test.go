@@ -82,8 +82,12 @@ func TestAPreparedSwitchoverWaitsForALaggingSuccessor(t *testing.T) {
 	if begin != nil || !rec.Operations[0].InProgress() {
 		t.Fatalf("with lag: began %t, operation %+v", begin != nil, rec.Operations[0])
 	}
-	if begin, _ := decide(t, rec, w.Observed(), ten.Add(time.Second)); begin == nil {
+	begin, resumed := decide(t, rec, w.Observed(), ten.Add(time.Second))
+	if begin == nil {
 		t.Error("the switchover does not begin when the successor has caught up")
+	}
+	if op := resumed.Operations[0]; !op.PhaseAborted(0) || op.PhaseAborted(1) {
+		t.Errorf("want an interrupted preparation and a completed wait: %+v", op.History)
 	}
 	_, rec = decide(t, rec, lagging, ten.Add(time.Hour))
 	if op := rec.Operations[0]; op.Outcome != state.OutcomeFailed || !strings.Contains(op.Message, "behind") {

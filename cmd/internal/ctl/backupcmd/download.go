@@ -94,6 +94,7 @@ func (a app) copyDump(ctx context.Context, client *api.Client, job state.Job, w 
 	view, started := follow.NewProgress(a.App), time.Now()
 	defer view.End()
 	hash := sha256.New()
+	isIntact := func() bool { return hex.EncodeToString(hash.Sum(nil)) == job.Result.SHA256 }
 	for offset := int64(0); offset < int64(job.Result.Size); {
 		chunk, err := client.ReadDump(ctx, job.ID, uint64(offset))
 		if err != nil {
@@ -109,12 +110,12 @@ func (a app) copyDump(ctx context.Context, client *api.Client, job state.Job, w 
 		report := &state.JobReport{Phase: "downloading", Done: pg.Bytes(offset), Total: job.Result.Size, For: time.Since(started)}
 		rate := render.MeanRate(report)
 		task := render.Task{ID: "download", State: state.StepRunning, Elapsed: report.For, Text: render.JobPhase(report, rate)}
-		if report.Done >= report.Total {
+		if report.Done >= report.Total && isIntact() {
 			task.State, task.Text = state.StepDone, render.JobPhaseDone(report.Phase, rate)
 		}
 		view.Update(time.Now(), render.Work{Title: "dump", Elapsed: report.For, Tasks: []render.Task{task}})
 	}
-	if hex.EncodeToString(hash.Sum(nil)) != job.Result.SHA256 {
+	if !isIntact() {
 		return fmt.Errorf("its SHA-256 differs from the one that node %s computed", job.Node)
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -76,16 +77,12 @@ func (a app) cancelStatementCommand() *cobra.Command {
 		Long: `Cancel the statement that a session is running. Its client receives an error, and
 stays connected. Requires the operator role, and is audited.
 
-With synchronous replication, a transaction that has written data can be canceled
-only while it waits for a lock, because PostgreSQL acknowledges a canceled commit
-without a standby. Terminate such a session instead.`,
+On a primary with synchronous replication, the statement is stopped by
+terminating its session, and the prompt states that. A cancellation could arrive
+during a commit, which PostgreSQL would then acknowledge without a standby.`,
 		Example: `  ramctrl sessions cancel a 4711`,
 		Args:    cobra.ExactArgs(2),
-		RunE: a.Do(a.signalSession(sessionSignal{
-			question: "Cancel this statement?",
-			result:   "Canceled the statement of",
-			send:     (*api.Client).CancelStatement,
-		})),
+		RunE:    a.Do(a.signalSession(cancellationOf)),
 	}
 }
 
@@ -100,18 +97,31 @@ A session whose commit waits for a standby is not terminated, because other
 sessions would then see a commit that a failover could lose.`,
 		Example: `  ramctrl sessions terminate a 4711`,
 		Args:    cobra.ExactArgs(2),
-		RunE: a.Do(a.signalSession(sessionSignal{
-			question: "Terminate this session, and roll back its transaction?",
-			result:   "Terminated",
-			send:     (*api.Client).TerminateSession,
-		})),
+		RunE:    a.Do(a.signalSession(terminationOf)),
 	}
 }
 
-// sessionSignal holds the differences between sessions cancel and sessions terminate.
+// sessionSignal is the way in which a command stops a statement or a session.
 type sessionSignal struct {
-	question, result string
-	send             func(c *api.Client, ctx context.Context, node string, pid uint64, r api.SignalRequest) error
+	// note explains a signal that differs from the command's name; empty otherwise.
+	note      string
+	terminate bool
+	// statement is the start of the only statement that may be stopped; zero for any.
+	statement time.Time
+}
+
+func terminationOf(pg.Activity, pg.Backend) sessionSignal { return sessionSignal{terminate: true} }
+
+// cancellationOf returns the mildest safe signal that stops the statement of a session. The server checks it again.
+func cancellationOf(activity pg.Activity, session pg.Backend) sessionSignal {
+	signal := sessionSignal{statement: session.StateChanged}
+	runsForClient := session.Type == pg.BackendClient && session.State == "active"
+	if activity.Synchronous && runsForClient {
+		signal.terminate = true
+		signal.note = "With synchronous replication, only a termination stops a statement safely:\n" +
+			"a canceled commit would be acknowledged without a standby."
+	}
+	return signal
 }
 
 // signalOutput is the JSON output of sessions cancel and sessions terminate.
@@ -119,9 +129,11 @@ type signalOutput struct {
 	Format  int        `json:"format"`
 	Node    string     `json:"node"`
 	Session pg.Backend `json:"session"`
+	// Terminated is set if the session was terminated, and not only its statement canceled.
+	Terminated bool `json:"terminated"`
 }
 
-func (a app) signalSession(signal sessionSignal) cli.Action {
+func (a app) signalSession(choose func(pg.Activity, pg.Backend) sessionSignal) cli.Action {
 	return func(ctx context.Context, _ *cobra.Command, args []string) error {
 		node := args[0]
 		pid, err := strconv.ParseUint(args[1], 10, 31)
@@ -145,14 +157,32 @@ func (a app) signalSession(signal sessionSignal) cli.Action {
 			return fmt.Errorf("node %s has no session %d: see ramctrl sessions", node, pid)
 		}
 		session := activity.Backends[i]
-		if err := a.Confirm(ctx, render.Session(activity, session, a.Style())+"\n"+signal.question); err != nil {
-			return err
-		}
-		request := api.SignalRequest{Started: session.Started, StateChanged: session.StateChanged, By: a.Sys.User}
-		if err := signal.send(client, ctx, node, pid, request); err != nil {
-			return err
-		}
-		text := fmt.Sprintf("%s session %d on node %s.\n", signal.result, pid, node)
-		return a.Show(signalOutput{cli.OutputFormat, node, session}, text)
+		return a.sendSignal(ctx, client, node, activity, session, choose(activity, session))
 	}
+}
+
+// sendSignal shows a session, and signals it after confirmation.
+func (a app) sendSignal(
+	ctx context.Context, client *api.Client, node string, activity pg.Activity, session pg.Backend, signal sessionSignal,
+) error {
+	question := "Cancel this statement?"
+	result := "Canceled the statement of"
+	send := client.CancelStatement
+	if signal.terminate {
+		question = "Terminate this session, and roll back its transaction?"
+		result = "Terminated"
+		send = client.TerminateSession
+	}
+	if signal.note != "" {
+		a.Warn("%s", signal.note)
+	}
+	if err := a.Confirm(ctx, render.Session(activity, session, a.Style())+"\n"+question); err != nil {
+		return err
+	}
+	request := api.SignalRequest{Started: session.Started, StateChanged: signal.statement, By: a.Sys.User}
+	if err := send(ctx, node, uint64(session.PID), request); err != nil {
+		return err
+	}
+	text := fmt.Sprintf("%s session %d on node %s.\n", result, session.PID, node)
+	return a.Show(signalOutput{cli.OutputFormat, node, session, signal.terminate}, text)
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/reconcile/objects"
+	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -142,6 +143,7 @@ func (o *Objects) task() (objectTask, *state.Record) {
 
 // Run periodically reconciles the server's objects with the spec until ctx is done. It always returns nil.
 func (o *Objects) Run(ctx context.Context) error {
+	defer o.catalogs.Reset()
 	var last objectTask
 	var due, filesDue time.Time
 	var files string
@@ -153,7 +155,8 @@ func (o *Objects) Run(ctx context.Context) error {
 			handled = latestRequest(rec, pid)
 		}
 		if task == (objectTask{}) {
-			last, o.catalogs = task, catalog.Cache{}
+			last = task
+			o.catalogs.Reset()
 			o.setReport(nil, nil)
 			continue
 		}
@@ -213,6 +216,7 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 		_, existed := rec.Slots.Named(s.Name)
 		return existed || applied < a.Serial || !slices.Contains(a.LogicalSlots, s)
 	})
+	o.catalogs.KeepSession = pgconf.LogsConnections(a)
 	inst := o.server.Opened()
 	server := o.catalogOf(inst)
 	server.Cache = &o.catalogs

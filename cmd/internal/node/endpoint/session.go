@@ -63,8 +63,7 @@ func (n *Node) checkSessions(ctx context.Context, t *tenure, try func(context.Co
 
 // sessionIntervalOf returns the time between two checks of a working endpoint.
 func sessionIntervalOf(rec *state.Record) time.Duration {
-	switch strings.ToLower(rec.Assignments[rec.Primary].Settings["log_connections"]) {
-	case "", "off", "false", "no", "0":
+	if !pgconf.LogsConnections(rec.Assignments[rec.Primary]) {
 		return sessionInterval
 	}
 	if rec.Spec.EndpointIsPooled() {

@@ -55,3 +55,14 @@ func TestPace(t *testing.T) {
 		})
 	}
 }
+
+func TestAWarmCacheIsComparedLessOften(t *testing.T) {
+	for warmRounds, want := range []time.Duration{10 * time.Second, 20 * time.Second, 30 * time.Second, 30 * time.Second} {
+		if got := pauseAfterLoad(hotset.Set{}, nil, warmRounds); got != want {
+			t.Errorf("after %d comparisons without a missing block: got %s, want %s", warmRounds, got, want)
+		}
+	}
+	if got := pauseAfterLoad(hotset.Set{}, errReplay, maxWarmRounds); got != minInterval {
+		t.Errorf("after an error: got %s", got)
+	}
+}

@@ -90,6 +90,8 @@ type follower struct {
 	// due is when hot is compared with the page cache again, and loadErr is the result of the latest attempt.
 	due     time.Time
 	loadErr error
+	// warmRounds counts the comparisons in a row that have found all of hot in the page cache.
+	warmRounds int
 }
 
 func (f *follower) run(ctx context.Context) {
@@ -132,18 +134,29 @@ func (f *follower) round(ctx context.Context) error {
 	}
 	if response.ID != f.hot.ID {
 		f.hot = response
+		f.warmRounds = 0
 		f.due = time.Time{}
 	}
 	if time.Now().Before(f.due) {
 		return f.loadErr
 	}
 	f.loadErr = f.load(ctx)
-	pause := intervalFor(f.hot.Set)
-	if f.loadErr == nil {
-		pause *= 2
-	}
-	f.due = time.Now().Add(pause)
+	f.due = time.Now().Add(pauseAfterLoad(f.hot.Set, f.loadErr, f.warmRounds))
 	return f.loadErr
+}
+
+// maxWarmRounds limits the growth of pauseAfterLoad.
+const maxWarmRounds = 2
+
+// pauseAfterLoad returns the time until the next comparison with the page cache. It grows while the kernel evicts
+// nothing, because the comparisons are then most of what warming costs.
+func pauseAfterLoad(set hotset.Set, loadErr error, warmRounds int) time.Duration {
+	interval := intervalFor(set)
+	if loadErr != nil {
+		return interval
+	}
+	slowdown := 1 + min(warmRounds, maxWarmRounds)
+	return 2 * min(time.Duration(slowdown)*interval, maxInterval)
 }
 
 func (f *follower) replayIsBehind() bool {
@@ -162,6 +175,11 @@ func (f *follower) load(ctx context.Context) error {
 	found, err := dir.Compare(ctx, f.hot.Set, capacity)
 	if err != nil {
 		return err
+	}
+	if found.Cached < found.Hot {
+		f.warmRounds = 0
+	} else {
+		f.warmRounds++
 	}
 	f.progress = state.CacheReport{Hot: found.Hot, Cached: found.Cached, FinishedFor: f.progress.FinishedFor}
 	f.budget.refill(available, time.Now())
