@@ -63,6 +63,21 @@ func TestFaultsEndpoint(t *testing.T) {
 			})
 		}
 	})
+	c.Part("another address interrupts clients, and so needs an open window", func(t *testing.T) {
+		defer c.UseSpec(c.base)
+		moved := withEndpoint("fd77::200", "")
+		moved.Cluster += fmt.Sprintf("maintenance_window \"rare\" {\nschedule = %q\nduration = \"1h\"\n}\n", cluster.Never)
+		c.UseSpec(moved)
+		var r cluster.Result
+		c.Until("the apply is refused", func() bool { // a probe of the address may fail on a stalled host
+			r = c.Ctl("apply", c.ApplyFile(""), "--auto-approve")
+			return r.Code == 0 || strings.Contains(r.Stderr, "repeat in a maintenance window")
+		})
+		cluster.CheckContains(t, r.Stdout, "open connections to "+VirtualAddress, "clients that connect to "+VirtualAddress)
+		if r.Code == 0 || strings.Contains(r.Stdout, "No node has to change") || strings.Contains(r.Stdout, "writes continue") {
+			t.Fatalf("the plan hides the outage, or was applied: %s", r)
+		}
+	})
 	c.Part("health needs a writable session through the address", func(*testing.T) {
 		c.Until("health succeeds", func() bool { return c.Health().Code == 0 })
 		c.ExecPrimary("ALTER ROLE ALL SET default_transaction_read_only = on")

@@ -13,6 +13,8 @@
 //
 // These commands change the hosts, or wait for them:
 //
+//	install MAJOR...
+//		Sets $BINDIR_MAJOR to the programs of each major version, or skips the story if one is not installed.
 //	node start NODE... [FLAG...]
 //		Starts ramd on the nodes, with additional flags. At its first start, a node gets a copy of cluster.hcl,
 //		as $CLUSTER/NODE/cluster.hcl. The first node start waits until the nodes have formed a cluster.

@@ -34,6 +34,7 @@ func runStories(t *testing.T, dir string) {
 		Dir: dir, RequireUniqueNames: true,
 		Setup: func(env *testscript.Env) error { return setUp(env, dir) },
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
+			"install":    command("MAJOR...", 1, (*story).install),
 			"node":       command("start|kill NODE...", 2, (*story).node),
 			"healthy":    command("", 0, (*story).healthy),
 			"barrier":    command("[NODE...]", 0, func(s *story, nodes []string) { s.cluster.Barrier(nodes...) }),
@@ -57,6 +58,7 @@ const specFile = "cluster.hcl"
 
 // story is the state of one running script.
 type story struct {
+	t       testing.TB
 	ts      *testscript.TestScript
 	path    string // of the script
 	cluster *cluster.Cluster
@@ -96,7 +98,9 @@ func setUp(env *testscript.Env, dir string) error {
 	// These directories are created before the cluster, so that they are removed after it has stopped.
 	backups, repo := t.TempDir(), gittest.New(t)
 	c := cluster.New(t, "")
-	env.Values[storyKey{}] = &story{path: filepath.Join(dir, filepath.Base(t.Name())+".txtar"), cluster: c, repo: repo}
+	env.Values[storyKey{}] = &story{
+		t: t, path: filepath.Join(dir, filepath.Base(t.Name())+".txtar"), cluster: c, repo: repo,
+	}
 	for _, node := range nodeNames {
 		env.Setenv(node, c.Host(node))
 	}
@@ -125,3 +129,12 @@ func setUp(env *testscript.Env, dir string) error {
 
 // nodeNames are the nodes that a story may use.
 var nodeNames = []string{"a", "b", "c", "d"}
+
+// install sets a variable to the directory of each major version. It skips the story if one is not installed.
+func (s *story) install(majors []string) {
+	for _, text := range majors {
+		major, err := strconv.Atoi(text)
+		s.ts.Check(err)
+		s.ts.Setenv("BINDIR_"+text, pgtest.BinDirOf(s.t, major))
+	}
+}
