@@ -82,6 +82,7 @@ func TestObjectsFromGit(t *testing.T) {
 		source := g.Source
 		g.Source += "branch = \"mian\"\n"
 		bad := push("follow another branch", g.Blocks)
+		g.ApproveIfHeld(bad, cluster.Timeout) // a new source is not contacted before it is approved
 		g.AwaitSource(gitsync.Failed, "the new source was not found: branch mian")
 		g.CtlFails([]string{"branch mian"}, "source", "wait", "--commit", bad)
 		planRejects("was not found: branch mian")
