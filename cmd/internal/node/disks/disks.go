@@ -33,8 +33,9 @@ type Monitor struct {
 	env    local.Environment
 	server *local.Server
 
-	// history is by device. Only Watch uses it.
-	history map[uint64]*history
+	// history is by device, and repositories by path. Only Watch uses them.
+	history      map[uint64]*history
+	repositories map[string]*remoteDir
 
 	mu         sync.Mutex // guards the fields below
 	disks      []state.FileSystem
@@ -43,7 +44,7 @@ type Monitor struct {
 
 // NewMonitor returns a Monitor, which has no measurement until Watch runs.
 func NewMonitor(env local.Environment, server *local.Server) *Monitor {
-	return &Monitor{env: env, server: server, history: map[uint64]*history{}}
+	return &Monitor{env: env, server: server, history: map[uint64]*history{}, repositories: map[string]*remoteDir{}}
 }
 
 // Watch monitors the node's disk space until ctx is done, and frees the reserve when PostgreSQL needs it. It runs
@@ -156,18 +157,15 @@ func (d *Monitor) fileSystems() []fileSystem {
 		return nil // PostgreSQL cannot have files if its user does not exist
 	}
 	for _, dir := range d.diskDirs(as) {
-		var stat unix.Stat_t
-		if unix.Stat(dir.path, &stat) != nil {
+		found := d.measureDir(dir)
+		if !found.valid {
 			continue
 		}
-		i, known := index[stat.Dev]
+		i, known := index[found.device]
 		if !known {
-			f, err := spaceAt(dir.path)
-			if err != nil {
-				continue
-			}
 			i = len(list)
-			index[stat.Dev], list = i, append(list, fileSystem{FileSystem: f, device: stat.Dev})
+			index[found.device] = i
+			list = append(list, fileSystem{FileSystem: found.space, device: found.device})
 			if dir.use == state.UseData || dir.use == state.UseWAL {
 				list[i].reserve, list[i].Reserve = datadir.ReserveOf(as, dir.path)
 				list[i].Free += list[i].Reserve
@@ -193,6 +191,17 @@ func (d *Monitor) fileSystems() []fileSystem {
 		}
 	}
 	return list
+}
+
+// measureDir measures a directory. A repository that hangs must not end the protection of PostgreSQL's disks.
+func (d *Monitor) measureDir(dir diskDir) measurement {
+	if dir.use != state.UseBackups {
+		return measure(dir.path)
+	}
+	if d.repositories[dir.path] == nil {
+		d.repositories[dir.path] = &remoteDir{}
+	}
+	return d.repositories[dir.path].measure(func() measurement { return measure(dir.path) })
 }
 
 // spaceAt returns the space available to unprivileged users on the file system of path.
