@@ -433,8 +433,8 @@ type Backup struct {
 // only by the other attributes can be restored only to the time at which it finished. Calendar periods use the time
 // zone of the backup block.
 type Keep struct {
-	// Last is the number of most recent backups to retain. If it is 2 or more, the first backup in each of that many
-	// periods of the schedule is retained too, so that backups on request do not shorten the recovery window.
+	// Last is the number of most recent backups to retain. The first backup in each of that many periods of the schedule
+	// is retained too, so that backups on request do not shorten the recovery window.
 	//
 	// Allowed: 1 or more
 	Last int `json:"last"`

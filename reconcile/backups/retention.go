@@ -107,9 +107,6 @@ func byPeriod(b spec.Backup, backups []state.CatalogBackup) (periods [][]state.C
 // periodStarts returns the IDs of the backups that b.Keep.Last would retain if no backups were taken on request: the
 // first one in each of that many periods of the schedule. backups must be sorted oldest first.
 func periodStarts(b spec.Backup, backups []state.CatalogBackup) map[string]bool {
-	if b.Keep.Last <= 1 {
-		return nil // every scheduled backup ends the recovery window too, so no period is promised
-	}
 	starts := map[string]bool{}
 	periods := byPeriod(b, backups)
 	for _, period := range periods[max(0, len(periods)-b.Keep.Last):] {
@@ -179,7 +176,7 @@ type windowRules struct {
 func (w *windowRules) reasons(c state.CatalogBackup, usable bool) (reasons []string) {
 	switch {
 	case w.usable >= w.keep.Last && w.starts[c.ID]:
-		reasons = append(reasons, fmt.Sprintf("last %d periods of the schedule", w.keep.Last))
+		reasons = append(reasons, "last "+state.Count(w.keep.Last, "period")+" of the schedule")
 	case w.usable >= w.keep.Last:
 	case usable || c.Unauthenticated:
 		reasons = append(reasons, fmt.Sprint("last ", w.keep.Last))

@@ -149,24 +149,29 @@ func TestBackupInAnUnsupportedFormatIsDeletedOnlyOnRequest(t *testing.T) {
 }
 
 func TestBackupsOnRequestDoNotShortenTheRecoveryWindow(t *testing.T) {
-	b := spec.NewBackup("nightly")
-	b.Schedule = "0 2 * * *"
-	first := reconciletest.ParseTime(t, "2026-11-01 02:00:01")
-	var catalog []state.CatalogBackup
-	for day := range 20 {
-		for hour := range 10 { // the scheduled backup, and nine more
-			now := first.AddDate(0, 0, day).Add(time.Duration(hour) * time.Hour)
-			catalog = append(catalog, state.CatalogBackup{ID: now.String(), Name: b.Name, Started: now, Finished: now})
-			p := backups.Prune(b, catalog, now)
-			catalog = slices.DeleteFunc(catalog, func(c state.CatalogBackup) bool { return slices.Contains(p.Delete, c.ID) })
+	for _, last := range []int{1, 2, 7} {
+		t.Run(fmt.Sprint("last = ", last), func(t *testing.T) {
+			b := spec.NewBackup("nightly")
+			b.Schedule = "0 2 * * *"
+			b.Keep.Last = last
+			first := reconciletest.ParseTime(t, "2026-11-01 02:00:01")
+			var catalog []state.CatalogBackup
+			for day := range 20 {
+				for hour := range 10 { // the scheduled backup, and nine more
+					now := first.AddDate(0, 0, day).Add(time.Duration(hour) * time.Hour)
+					catalog = append(catalog, state.CatalogBackup{ID: now.String(), Name: b.Name, Started: now, Finished: now})
+					p := backups.Prune(b, catalog, now)
+					catalog = slices.DeleteFunc(catalog, func(c state.CatalogBackup) bool { return slices.Contains(p.Delete, c.ID) })
 
-			oldest := first.AddDate(0, 0, max(0, day-6))
-			if !catalog[0].Started.Equal(oldest) || len(p.Standalone) > 0 {
-				t.Fatalf("at %s the oldest backup is %s, want %s; without WAL: %q", now, catalog[0].ID, oldest, p.Standalone)
+					oldest := first.AddDate(0, 0, max(0, day+1-last))
+					if !catalog[0].Started.Equal(oldest) || len(p.Standalone) > 0 {
+						t.Fatalf("at %s the oldest backup is %s, want %s; without WAL: %q", now, catalog[0].ID, oldest, p.Standalone)
+					}
+					if len(catalog) > 2*last {
+						t.Fatalf("at %s, %d backups are kept", now, len(catalog))
+					}
+				}
 			}
-			if len(catalog) > 14 {
-				t.Fatalf("at %s, %d backups are kept", now, len(catalog))
-			}
-		}
+		})
 	}
 }

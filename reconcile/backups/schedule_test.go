@@ -498,7 +498,9 @@ func TestARestoreRemainsReversible(t *testing.T) {
 	old, undo := backup("old", "2026-10-01 02:00:00", 1, 0x100), backup("undo", "2026-12-01 02:00:00", 1, 0x800)
 	old.Standalone = true
 	pruned := func(at string) string {
-		p := backups.Prune(b, c.rec.Catalogs["main"].Backups, reconciletest.ParseTime(t, at))
+		daily := b
+		daily.Schedule = "0 2 * * *" // otherwise undo is kept as the first backup of the month
+		p := backups.Prune(daily, c.rec.Catalogs["main"].Backups, reconciletest.ParseTime(t, at))
 		return strings.Join(append(p.Delete, p.Standalone...), " ")
 	}
 	c.at("2026-12-01 02:00:00")

@@ -121,8 +121,9 @@ func TestPgBackRestKeepsWorkingAfterAnAdoption(t *testing.T) {
 		}
 		must(old.run(c.DataDir("a"), socket, "--archive-mode-check=n", "check"))
 	})
+	var first string
 	c.Part("status shows when ram's backups cover the retention period", func(t *testing.T) {
-		c.BackUp("--schedule", "nightly")
+		first = c.BackUp("--schedule", "nightly")
 		cluster.CheckContains(t, c.CtlOK("status"), "do not cover the retention period yet: backup nightly has not been verified")
 		c.CtlOK("backup", "verify", "--repository", "main")
 		c.Until("the period is covered", func() bool { return strings.Contains(c.CtlOK("status"), "verified backups cover") })
@@ -155,6 +156,7 @@ func TestPgBackRestKeepsWorkingAfterAnAdoption(t *testing.T) {
 		seq := c.LastEvent()
 		c.BackUp("--schedule", "nightly")
 		c.CtlOK("backup", "verify", "--repository", "main")
+		c.CtlOK("backup", "delete", first, "--auto-approve")
 		c.AwaitEvent(seq, "a further destination lacks that WAL")
 	})
 

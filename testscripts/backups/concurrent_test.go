@@ -21,6 +21,7 @@ func TestConcurrentJobs(t *testing.T) {
 	c.CheckHealthy()
 	primary := c.Primary()
 	workload.CreateAccounts(c, primary, 10)
+	first := c.BackUp() // it begins the period of the schedule, and so does not expire
 	older, newer := c.BackUp(), c.BackUp()
 
 	const slow = `max_rate = "32kB"` // a backup takes a quarter of an hour
@@ -57,7 +58,7 @@ func TestConcurrentJobs(t *testing.T) {
 		release()
 		c.CtlOK("operation", "follow", fmt.Sprint(extraction.ID))
 		c.CheckValue("SELECT count(*)::text FROM back.accounts", "9000")
-		awaitBackups(c, newer)
+		awaitBackups(c, first, newer)
 		checkRepositoryClean(t, c, dir)
 		checkNoSiblingDirs(t, c)
 	})

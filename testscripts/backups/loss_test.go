@@ -196,6 +196,7 @@ func TestARestoreCanBeReversed(t *testing.T) {
 	spec := cluster.OneNode.WithBackups(cluster.RepositoryAt(url))
 	spec.Cluster = strings.Replace(spec.Cluster, "  schedule =", keepLast(1)+"\n  schedule =", 1)
 	c := cluster.NewHealthy(t, spec)
+	periodStart := c.BackUp() // otherwise the next one would keep its WAL
 	mark(t, c, "a", "first")
 	first := c.BackUp()
 	c.CtlOK("backup", "keep", first, "--until", "2999-01-01")
@@ -203,6 +204,7 @@ func TestARestoreCanBeReversed(t *testing.T) {
 	verified := c.BackUp()
 	c.Until("the WAL after the first backup has expired", func() bool { return backupOf(c, first).Standalone })
 	c.AwaitConverged()
+	c.CtlOK("backup", "delete", periodStart, "--auto-approve")
 	c.CtlOK("backup", "verify", verified)
 	last := c.BackUp()
 	mark(t, c, "a", "third")

@@ -128,6 +128,7 @@ func TestScheduledBackups(t *testing.T) {
 		c.Apply(rare)
 		awaitNoJob(c)
 	})
+	var first string // it begins the period of the schedule
 	var newest []string
 	c.Part("expired backups are deleted, but never the newest verified one", func(t *testing.T) {
 		var verified string
@@ -136,15 +137,13 @@ func TestScheduledBackups(t *testing.T) {
 				verified = b.ID
 			}
 		}
-		first := backups(c)[0].ID // it begins the period of the schedule
+		first = backups(c)[0].ID
 		newest = []string{c.BackUp()}
 		c.AwaitConverged() // if the schedule has fired twice, retention already deletes a backup
 		newest = append(newest, c.BackUp())
 		awaitBackups(c, slices.Compact([]string{first, verified, newest[0], newest[1]})...)
 		c.CtlOK("backup", "verify", newest[1])
 		awaitBackups(c, first, newest[0], newest[1])
-		c.CtlOK("backup", "delete", first, "--auto-approve")
-		awaitBackups(c, newest...)
 	})
 	c.Part("a backup that is kept until a date outlasts its archived WAL, and passes verification", func(t *testing.T) {
 		c.CtlOK("backup", "keep", newest[0], "--until", "2999-01-01")
@@ -162,11 +161,12 @@ func TestScheduledBackups(t *testing.T) {
 			t.Errorf("an apply that deletes WAL: %s", r)
 		}
 		c.Apply(fewer, "--allow-destroy")
-		c.Until("its WAL is deleted", func() bool {
+		c.Until("it no longer keeps WAL", func() bool {
 			jobs := c.Jobs()
 			last := jobs[len(jobs)-1]
 			return last.Outcome == state.OutcomeDone && slices.Equal(last.Job.Standalone, newest[:1])
 		})
+		c.CtlOK("backup", "delete", first, "--auto-approve") // and with it that WAL
 		c.CtlFails([]string{"--to-backup-end"}, "backup", "restore", "--backup", newest[0], "--auto-approve")
 		c.CtlOK("backup", "verify", newest[0])
 		c.Apply(rare)

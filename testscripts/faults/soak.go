@@ -79,6 +79,8 @@ type roundState struct {
 	forked bool
 	// discarded is set if the cluster may have lost commits with the operator's consent.
 	discarded bool
+	// restoresEarliest makes the check restore use the earliest moment instead of a random one.
+	restoresEarliest bool
 	// planned has the nodes that must neither crash nor be cloned, with the start of the round in their logs.
 	planned map[string]logPosition
 	// pending completes the steps whose outcome is known only after the repair.

@@ -177,7 +177,10 @@ func (s *soak) site(line string) []string {
 	return slices.DeleteFunc(slices.Clone(s.hosts), func(n string) bool { return !strings.Contains(s.base.Node[n], line) })
 }
 
-// soakBackups are the blocks for backups, given the repository's directory and the key file.
+// soakKeepLast is the keep.last of the soak's backups.
+const soakKeepLast = 3
+
+// soakBackups are the blocks for backups, given the repository's block, the schedule and keep.last.
 const soakBackups = `%s
 archive {
   repository = "main"
@@ -186,7 +189,7 @@ backup "nightly" {
   repository = "main"
   schedule   = %q
   keep {
-    last = 3
+    last = %d
   }
 }
 `
@@ -280,7 +283,7 @@ func (s *soak) desiredSpec() cluster.Spec {
 			"test -s %p && system=$(od -An -tu8 -N8 global/pg_control) && touch "+s.forwarded()+"/$(echo $system)-%f")
 	}
 	spec.Cluster = fmt.Sprintf(soakBackups,
-		cluster.EncryptedRepository("file://"+s.repository, s.backupKey()), cluster.Never) + s.bootstrapBlock()
+		cluster.EncryptedRepository("file://"+s.repository, s.backupKey()), cluster.Never, soakKeepLast) + s.bootstrapBlock()
 	if s.layout.has("pooler") {
 		spec.Cluster += "pooler {\n}\n"
 	}

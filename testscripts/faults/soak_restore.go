@@ -15,7 +15,11 @@ import (
 // checkRestore checks that a random earlier moment can be restored, with exactly the rows of that moment. It uses
 // ramctrl backup extract, and plain PostgreSQL in a quarter of the rounds and for a moment before a major upgrade.
 func (s *soak) checkRestore() error {
-	m, ok := s.pickMoment(s.round.random.Uint64())
+	pick := s.round.random.Uint64()
+	if s.round.restoresEarliest {
+		pick = 0
+	}
+	m, ok := s.pickMoment(pick)
 	if !ok {
 		return nil
 	}

@@ -38,6 +38,7 @@ var operatorSteps = []soakStep{
 	{"parameters", 2, "", (*soak).changeParameters},
 	{"access", 2, "", (*soak).changeAccess},
 	{"backup", 5, "", (*soak).backUp},
+	{"backup-burst", 1, "", (*soak).backUpRepeatedly},
 	{"verify", 3, "", func(s *soak, _ string, _ uint64) { s.operate("backup", "verify") }},
 	{"prune", 1, "", (*soak).prune},
 	{"restore", 6, "", (*soak).restore},
@@ -124,6 +125,25 @@ func (s *soak) backUp(_ string, pick uint64) {
 	if s.operate(append([]string{"backup", "create"}, flags...)...) && pick>>8%2 == 0 {
 		s.operate("backup", "verify")
 	}
+}
+
+// backUpRepeatedly takes more backups than retention keeps, as a pipeline does that takes one before each deployment.
+// The schedule has not fired meanwhile, so the earliest moment must remain restorable.
+func (s *soak) backUpRepeatedly(string, uint64) {
+	before := s.storedBackups()
+	for range soakKeepLast + 1 {
+		if !s.operate("backup", "create") {
+			return
+		}
+	}
+	if s.round.disturbed || len(before) == 0 {
+		return // a fault may have made a backup unusable, and it then expires
+	}
+	s.settle() // retention has finished
+	if stored := s.storedBackups(); !slices.Contains(stored, before[0]) {
+		s.report("restore", fmt.Errorf("backups on request have displaced the oldest one, %s; %v remain", before[0], stored))
+	}
+	s.round.restoresEarliest = true
 }
 
 // prune deletes a backup. ram may reject that, for example if the backup is needed to reverse a restore.

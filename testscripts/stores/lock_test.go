@@ -217,10 +217,11 @@ backup "nightly" {
 	}
 	c.Start("a")
 	c.Apply("")
+	c.CtlOK("backup", "create") // it begins the period of the schedule, and so does not expire
 	c.CtlOK("backup", "create")
 	c.Exec("a", "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
 	c.CtlOK("backup", "create")
-	c.Until("the first backup is pruned", func() bool {
+	c.Until("the second backup is pruned", func() bool {
 		jobs := c.Jobs()
 		last := jobs[len(jobs)-1]
 		if last.Outcome == state.OutcomeFailed || last.Warning != "" {
@@ -242,7 +243,7 @@ backup "nightly" {
 	earlier := fmt.Sprintf("repository \"before\" {\n  url = %q\n  as_of = %q\n}\n", b.url("cluster"),
 		at.Format(time.RFC3339))
 	c.Apply(spec("replacement", earlier), "--allow-destroy")
-	if list := c.CtlOK("backup", "list", "--repository", "before"); strings.Count(list, "Z-nightly") != 1 {
+	if list := c.CtlOK("backup", "list", "--repository", "before"); strings.Count(list, "Z-nightly") != 2 {
 		t.Errorf("the earlier repository has:\n%s", list)
 	}
 	if r := c.Ctl("backup", "create", "--repository", "before"); r.Code == 0 || !strings.Contains(r.String(), "read-only") {
