@@ -33,8 +33,9 @@ type backupTool interface {
 	restore(extent)
 	// recoverLatest replaces the running server with all files of the newest backup, recovered to the end of the archive.
 	recoverLatest()
-	// estimate verifies the newest backup, and returns the predicted duration of recoverLatest, or zero for none.
-	estimate() time.Duration
+	// rehearse measures the recoveries that leave the server running, and the estimate for recoverLatest. It returns nil
+	// if the tool has none.
+	rehearse() sample
 	// destroy kills the server and deletes its data. rebuild then is like recoverLatest.
 	destroy()
 	rebuild()

@@ -45,13 +45,18 @@ type deployment struct {
 	blocks string
 	// changes counts the calls of changePages.
 	changes int
+	// backedUpAt is the walPosition after the backup of prepareRecovery, or zero.
+	backedUpAt float64
 	// hot is set by prepareHotSet, and cleared by the rows that change the caches.
 	hot hotSet
 }
 
 // parameters are the settings that are chosen for the comparison. Patroni creates the slot of an old primary only after
-// the promotion, so wal_keep_size must cover the WAL that the old primary needs to rejoin.
-var parameters = map[string]string{"shared_buffers": "1GB", "wal_keep_size": "1GB"}
+// the promotion, so wal_keep_size must cover the WAL that the old primary needs to rejoin. The limits of
+// pg_wal are PostgreSQL's defaults, which ram has, but which initdb lowers for small segments.
+var parameters = map[string]string{
+	"shared_buffers": "1GB", "wal_keep_size": "1GB", "max_wal_size": "1GB", "min_wal_size": "80MB",
+}
 
 // initdbOptions are the options of ram's initdb that affect performance.
 var initdbOptions = []string{"data-checksums", "wal-segsize=4", "encoding=UTF8", "locale=C.UTF-8"}
@@ -72,7 +77,8 @@ func deploy(t *testing.T, c *contender, o Options) *deployment {
 		create = faults.NewBridged
 	}
 	d := &deployment{Cluster: create(t, cluster.Spec{Nodes: c.nodes}, faults.Defaults), contender: c, options: o}
-	d.parameters = parameters
+	d.parameters = maps.Clone(parameters)
+	maps.Copy(d.parameters, c.overrides)
 	if c.busy {
 		d.parameters = faults.BusyParameters()
 		d.MountVolumes()

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
-	"time"
 
 	"github.com/ramhq/ram/testscripts/s3server"
 )
@@ -131,7 +130,7 @@ func (p pgBackRestTool) recoverLatest() {
 	p.rebuild()
 }
 
-func (pgBackRestTool) estimate() time.Duration { return 0 }
+func (pgBackRestTool) rehearse() sample { return nil }
 
 func (p pgBackRestTool) destroy() {
 	p.pgCtl(backupNode, "stop", "--mode=immediate")

@@ -103,9 +103,17 @@ func (r ramCluster) restore(e extent) {
 
 func (r ramCluster) recoverLatest() { r.ctl(full, "backup", "restore", "--auto-approve") }
 
-func (r ramCluster) estimate() time.Duration {
-	r.ctl(delta, "backup", "verify")
-	return r.AwaitConverged().Backups.RecoveryTime
+func (r ramCluster) rehearse() sample {
+	timed := func(args ...string) float64 {
+		begun := time.Now()
+		r.ctl(delta, args...)
+		return time.Since(begun).Seconds()
+	}
+	measured := sample{verifyMetric: timed("backup", "verify")}
+	measured[estimateMetric] = r.AwaitConverged().Backups.RecoveryTime.Seconds()
+	measured[extractMetric] = timed("backup", "extract", "--table", "pgbench_branches", "--as", "extracted", "--auto-approve")
+	r.Exec(backupNode, "DROP TABLE extracted")
+	return measured
 }
 
 func (r ramCluster) destroy() {

@@ -2,6 +2,7 @@ package compare
 
 import (
 	"encoding/pem"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -16,50 +17,64 @@ import (
 
 // This file contains the measurements of archiving, and of recoveries that replay much WAL.
 
+// rareCheckpoints gives all contenders the same WAL. Each checkpoint would add another image of most pages.
+var rareCheckpoints = map[string]string{"max_wal_size": "8GB", "checkpoint_timeout": "1h"}
+
 var (
 	ramRecovery = &contender{
 		name: "ram-recovery", label: "ram, directory", color: 0, nodes: oneNode, archives: true, deploy: deployRamBackup,
-		settings: "One node with the defaults, and a repository on the same file system.",
+		overrides: rareCheckpoints,
+		settings:  "One node with the defaults, and a repository on the same file system.",
 	}
 	pgBackRestRecovery = &contender{
 		name: "pgbackrest-recovery", label: "pgBackRest, directory", color: 2, nodes: oneNode, archives: true,
-		deploy:   deployPgBackRestRecovery,
+		overrides: rareCheckpoints, deploy: deployPgBackRestRecovery,
 		settings: "pgBackRest as above, with `archive-async` and one process for each core.",
 	}
 	ramRemote = &contender{
 		name: "ram-s3", label: "ram, S3", color: 0, nodes: oneNode, archives: true, deploy: deployRamRemote,
+		overrides: rareCheckpoints,
 		settings: "One node with the defaults. The repository is in versitygw, behind a TLS proxy that delays each " +
 			"request by 50 ms.",
 	}
 	pgBackRestRemote = &contender{
 		name: "pgbackrest-s3", label: "pgBackRest, S3", color: 2, nodes: oneNode, archives: true,
-		deploy:   deployPgBackRestRemote,
+		overrides: rareCheckpoints, deploy: deployPgBackRestRemote,
 		settings: "The same store, with `archive-async` and eight processes, which is as many segments as ram fetches at a time.",
 	}
 )
 
 const (
 	estimateMetric = "estimate_s"
+	verifyMetric   = "verify_s"
+	extractMetric  = "extract_s"
 	walMetric      = "wal_mb"
 	archiveMetric  = "archived_mb_s"
 )
 
 var recoverySection = section{
 	title: "Archiving and recovery",
-	method: "The rate of archiving is the WAL of two copies of pgbench's largest table, divided by the time from the " +
-		"first statement until all of it is archived.\n\nBefore a recovery, half as many scattered updates as the table " +
+	method: "The rate of archiving is an amount of WAL, divided by the time from the first statement until all of it " +
+		"is archived. A bulk load inserts two copies of pgbench's largest table, and competes with the archiver for the " +
+		"cores. A burst writes as much WAL as logical messages, which cost the server little.\n\nBefore a recovery, half as many scattered updates as the table " +
 		"has rows follow a backup. All files are restored, and all WAL is replayed. The time ends when the server " +
 		"commits a write, and its data is checked. A restore begins with a running server, and a rebuild with an empty " +
-		"host, on which ram also forms a cluster. The estimate is that of `ramctrl status` after a verification.",
+		"host, on which ram also forms a cluster. It replays the same WAL, and any that followed the restore. " +
+		"The estimate is that of `ramctrl status` after a verification. That and " +
+		"the extraction of a small table replay the same WAL. The servers have `max_wal_size=8GB` and " +
+		"`checkpoint_timeout=1h`.",
 	contenders: []*contender{ramRecovery, pgBackRestRecovery, ramRemote, pgBackRestRemote},
 	metrics: []metric{
 		{name: elapsedMetric, title: "Duration of a recovery", unit: "s"},
 		{name: estimateMetric, title: "Estimated duration", unit: "s"},
+		{name: verifyMetric, title: "Duration of a verification", unit: "s"},
+		{name: extractMetric, title: "Duration of an extraction", unit: "s"},
 		{name: walMetric, title: "Replayed WAL", unit: "MB"},
 		{name: archiveMetric, title: "Rate of archiving", unit: "MB/s"},
 	},
 	rows: []row{
 		{"wal-archive", "Bulk load", (*deployment).measureArchiving},
+		{"wal-burst", "Burst", (*deployment).measureBurst},
 		{"wal-restore", "Restore to the end of the archive", (*deployment).measureRecovery},
 		{"wal-rebuild", "Rebuild", (*deployment).measureRebuild}, // last, because ram's new cluster does not archive
 	},
@@ -102,33 +117,60 @@ func (d *deployment) walPosition() float64 {
 const accountsPerScale = 100_000
 
 func (d *deployment) measureArchiving() sample {
-	d.drainArchive()
 	session := d.Session(backupNode)
 	defer session.Close()
 	session.Query("CREATE TABLE loaded (LIKE pgbench_accounts)")
+	defer session.Query("DROP TABLE loaded")
+	return d.timeArchiving(func() {
+		for range 2 * d.options.BackupScale {
+			session.Query("INSERT INTO loaded SELECT * FROM pgbench_accounts WHERE aid <= $1", accountsPerScale)
+		}
+	})
+}
+
+// burst writes the text of 10,000 rows, which is about 1 MB, to the WAL $1 times.
+const burst = `WITH payload AS MATERIALIZED (SELECT string_agg(a::text, '') AS rows FROM pgbench_accounts a WHERE aid <= 10000)
+	SELECT count(pg_logical_emit_message(false, 'burst', rows))::text FROM payload, generate_series(1, $1::int)`
+
+// measureBurst writes WAL with almost no processor time, so that the archiver limits the rate.
+func (d *deployment) measureBurst() sample {
+	session := d.Session(backupNode)
+	defer session.Close()
+	return d.timeArchiving(func() { session.Query(burst, 30*d.options.BackupScale) })
+}
+
+// timeArchiving returns the rate at which the WAL of write is produced and archived.
+func (d *deployment) timeArchiving(write func()) sample {
+	d.drainArchive()
 	before := d.walPosition()
 	begun := time.Now()
-	for range 2 * d.options.BackupScale {
-		session.Query("INSERT INTO loaded SELECT * FROM pgbench_accounts WHERE aid <= $1", accountsPerScale)
-	}
-	session.Query("SELECT pg_switch_wal()::text")
+	write()
+	d.Query(backupNode, "SELECT pg_switch_wal()::text")
 	d.awaitArchiver()
-	rate := (d.walPosition() - before) / time.Since(begun).Seconds()
-	session.Query("DROP TABLE loaded")
-	return sample{archiveMetric: rate}
+	return sample{archiveMetric: (d.walPosition() - before) / time.Since(begun).Seconds()}
 }
 
 // scatteredUpdates updates 1,000 of $2 rows. A hash with the seed $1 selects the same ones for all contenders.
 const scatteredUpdates = `UPDATE pgbench_accounts SET abalance = abalance + 1 WHERE aid = ANY (ARRAY(
 	SELECT (1 + abs(hashint4extended(n, $1::int) % $2::int))::int FROM generate_series(1, 1000) AS n))`
 
-// prepareRecovery takes a backup, and archives the WAL of later updates. It returns their amount.
-func (d *deployment) prepareRecovery() sample {
-	// Autovacuum would give the contenders different amounts of WAL.
-	d.Exec(backupNode, "ALTER TABLE pgbench_accounts SET (autovacuum_enabled = off)")
+// prepareRecovery takes a backup and updates rows, unless an earlier row has done so, and archives all WAL. It returns
+// the amount of WAL since the backup, and the result of the query contents.
+func (d *deployment) prepareRecovery() (measured sample, want string) {
+	if d.backedUpAt == 0 {
+		// Autovacuum would give the contenders different amounts of WAL.
+		d.Exec(backupNode, "ALTER TABLE pgbench_accounts SET (autovacuum_enabled = off)")
+		d.drainArchive()
+		d.backups.backUp(full)
+		d.backedUpAt = d.walPosition()
+		d.updateScatteredRows()
+	}
+	want = d.Query(backupNode, contents)[0] // it writes WAL too, for hint bits
 	d.drainArchive()
-	d.backups.backUp(full)
-	before := d.walPosition()
+	return sample{walMetric: d.walPosition() - d.backedUpAt}, want
+}
+
+func (d *deployment) updateScatteredRows() {
 	session := d.Session(backupNode)
 	defer session.Close()
 	rows := accountsPerScale * d.options.BackupScale
@@ -136,16 +178,11 @@ func (d *deployment) prepareRecovery() sample {
 		d.changes++
 		session.Query(scatteredUpdates, d.changes, rows)
 	}
-	d.drainArchive()
-	return sample{walMetric: d.walPosition() - before}
 }
 
 func (d *deployment) measureRecovery() sample {
-	measured := d.prepareRecovery()
-	want := d.Query(backupNode, contents)[0]
-	if estimate := d.backups.estimate(); estimate > 0 {
-		measured[estimateMetric] = estimate.Seconds()
-	}
+	measured, want := d.prepareRecovery()
+	maps.Copy(measured, d.backups.rehearse())
 	d.drainArchive()
 	measured[elapsedMetric] = d.timeRecovery(d.backups.recoverLatest, want)
 	return measured
@@ -155,8 +192,7 @@ func (d *deployment) measureRebuild() sample {
 	// The password of ram's own superuser does not survive a rebuild.
 	d.Exec(backupNode, "CREATE ROLE survivor SUPERUSER LOGIN PASSWORD '"+peerPassword+"'")
 	d.UseSuperuser(cluster.Credentials{User: "survivor", Password: peerPassword})
-	measured := d.prepareRecovery()
-	want := d.Query(backupNode, contents)[0]
+	measured, want := d.prepareRecovery()
 	d.backups.destroy()
 	syscall.Sync()
 	measured[elapsedMetric] = d.timeRecovery(d.backups.rebuild, want)

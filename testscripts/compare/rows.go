@@ -12,6 +12,8 @@ type contender struct {
 	nodes    []string
 	// archives is set if the contender has a backup repository, and the data size is Options.BackupScale.
 	archives bool
+	// overrides replace the common parameters of the servers.
+	overrides map[string]string
 	// bridged is set if the hosts use ARP; see faults.NewBridged.
 	bridged bool
 	// busy is set if the hosts have throttled volumes and faults.BusyParameters, and the data size is Options.BusyScale.
