@@ -38,14 +38,17 @@ func (c *Cluster) Destinations() (all []Destination) {
 func (c *Cluster) DestinationsToDrain(next *Cluster) []Destination {
 	return slices.DeleteFunc(c.Destinations(), func(d Destination) bool {
 		kept := slices.Contains(next.Destinations(), d) || d.Name == ArchiveCommand && next.HasArchiveCommand()
-		return !kept || next.archiveURL() == c.archiveURL()
+		return !kept || next.ArchiveURL() == c.ArchiveURL()
 	})
 }
 
-// archiveURL returns an empty string without an archive block.
-func (c *Cluster) archiveURL() string {
+// ArchiveURL returns the URL of the archive's repository, or an empty string if c is nil or has no archive block.
+func (c *Cluster) ArchiveURL() string {
+	if c == nil || c.Archive == nil {
+		return ""
+	}
 	for _, r := range c.Repositories {
-		if c.Archive != nil && r.Name == c.Archive.Repository {
+		if r.Name == c.Archive.Repository {
 			return r.URL
 		}
 	}

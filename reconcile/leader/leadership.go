@@ -137,6 +137,7 @@ func (l *leadership) reconcile(ctx context.Context) {
 	progress.Unfit = state.UnfitChange(rec, obs)
 	progress.Slots = state.ObservedSlotChange(rec, obs)
 	progress.RamdVersions = state.NewRamdVersions(rec, obs)
+	progress.DrainedArchives = state.DrainedArchives(rec, obs)
 	progress.Events = append(progress.Events, status.EventsOf(rec, obs)...)
 	progress.Alerts = l.conditions.Update(rec, obs, health.Of(rec, obs, plan, true), time.Now())
 	if led := time.Since(l.began); led < leaderlessPeriod {

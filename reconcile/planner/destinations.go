@@ -47,8 +47,8 @@ func (d *reviewer) warnOfDestinations() {
 			d.out.warn("%s never gets the WAL that it has not received before the change of the major version: check "+
 				"its backlog with ramctrl status, and take a new backup for it afterwards", subject)
 		case slices.Contains(before.DestinationsToDrain(next), old):
-			d.out.warn("%s gets its backlog from the previous archive: keep that repository available, and the "+
-				"primary's ramd running, until it has caught up", subject)
+			d.out.warn("%s gets its backlog from the previous archive: keep that repository available until it "+
+				"has caught up", subject)
 		}
 	}
 	if next.ForwardsToPgBackRest() && before != nil && next.Postgres.Version != before.Postgres.Version {
@@ -57,30 +57,56 @@ func (d *reviewer) warnOfDestinations() {
 	}
 }
 
+// warnOfIsolation announces that a cluster from a backup will not use the parts of the spec that act on the outside.
+func (d *reviewer) warnOfIsolation() {
+	if !state.ActsOnOutside(d.written) {
+		return
+	}
+	// With if_exists there may be no backup. The run then warns when it has restored one.
+	willRestore := d.rec.SystemID == 0 && state.BootstrapSource(d.written) != nil && !d.written.Bootstrap.Restore.IfExists
+	if willRestore || d.rec.UnconfirmedCopy {
+		d.out.warn("%s; %s", state.IsolationReason, state.IsolationRemedy)
+	}
+}
+
 // maxBacklogAge is how far a destination may be behind when archiving ends. A busy one always lacks a few files.
 const maxBacklogAge = time.Minute
 
 // backlogRejections rejects a release, or the removal of the archive block, while a destination is unlikely to receive
-// its backlog soon. No later primary would send it. A move of the archive is never rejected, because the failure of the
+// its backlog soon. A move of the archive is never rejected, because the failure of the
 // old repository may be its reason.
 func (d *reviewer) backlogRejections() (rejected []Blocker) {
 	before := d.rec.Spec
-	report := d.obs.Nodes[d.rec.Primary].Report.Archive
-	if !d.out.isPreview() || before == nil || report == nil {
+	if !d.out.isPreview() || before == nil {
 		return nil
 	}
 	releases := d.written.ReleaseTo != "" && before.ReleaseTo == ""
 	handsBack := before.Archive != nil && d.written.Archive == nil && d.written.HasArchiveCommand()
-	for _, r := range report.Destinations {
-		needsBacklog := releases || handsBack && r.Name == spec.ArchiveCommand
-		stuck := r.Backlog > 0 && (r.Failure != "" || r.Oldest > maxBacklogAge)
-		if needsBacklog && stuck {
-			rejected = append(rejected, Blocker{
-				Code: state.CodeOperationBlocked, Rejected: true,
-				Reason: state.DescribeDestination(r.Name) + " lacks WAL that only ram's archive has: retry when ramctrl " +
-					"status shows that it has caught up, or give that WAL up by first applying a spec without that destination",
-			})
+	var behind []string
+	if report := d.obs.Nodes[d.rec.Primary].Report.Archive; report != nil {
+		for _, r := range report.Destinations {
+			needsBacklog := releases || handsBack && r.Name == spec.ArchiveCommand
+			stuck := r.Backlog > 0 && (r.Failure != "" || r.Oldest > maxBacklogAge)
+			if needsBacklog && stuck {
+				behind = append(behind, r.Name)
+			}
 		}
+	}
+	if releases {
+		for _, ended := range d.rec.EndedArchives {
+			_, destinations := d.rec.BacklogOf(ended)
+			for _, destination := range destinations {
+				behind = append(behind, destination.Name)
+			}
+		}
+	}
+	slices.Sort(behind)
+	for _, name := range slices.Compact(behind) {
+		rejected = append(rejected, Blocker{
+			Code: state.CodeOperationBlocked, Rejected: true,
+			Reason: state.DescribeDestination(name) + " lacks WAL that only ram's archive has: retry when ramctrl " +
+				"status shows that it has caught up, or give that WAL up by first applying a spec without that destination",
+		})
 	}
 	return rejected
 }

@@ -108,3 +108,72 @@ func TestPostgreSQLDoesNotRunTheCommandOfACopy(t *testing.T) {
 		t.Errorf("no step replaces the command: %s", text)
 	}
 }
+
+func TestPlanWarnsOfTheIsolation(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c; archive; archive_command=true")
+	restoring := *w.Record.Spec
+	restoring.Bootstrap = &spec.Bootstrap{Restore: &spec.Restore{Repository: "main"}}
+	for _, rule := range []struct {
+		name   string
+		change func(*state.Record)
+		want   bool
+	}{
+		{"before the restore", func(r *state.Record) { r.SystemID = 0 }, true},
+		{"until the claim", func(r *state.Record) { r.UnconfirmedCopy = true }, true},
+		{"not afterwards", func(*state.Record) {}, false},
+	} {
+		rec := *w.Record
+		rule.change(&rec)
+		plan := planner.Diff(&restoring, &rec, w.Observed())
+		if got := strings.Contains(strings.Join(plan.Warnings, "\n"), "ramctrl backup claim"); got != rule.want {
+			t.Errorf("%s, the warnings are %q; blocked: %+v", rule.name, plan.Warnings, plan.Blocked)
+		}
+	}
+}
+
+func TestTheBacklogOfAnEndedArchiveIsKeptUntilItIsSent(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c; archive; archive_command=true")
+	do := func(rec *state.Record, cmd state.Command) *state.Record {
+		next, err := state.Transition(rec, cmd)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return next
+	}
+	accept := func(rec *state.Record, change func(*spec.Cluster)) *state.Record {
+		next := *rec.Spec
+		change(&next)
+		return do(rec, state.Command{AcceptSpec: &state.AcceptSpec{Base: rec.Revision, Spec: &next}})
+	}
+	ended := accept(w.Record, func(c *spec.Cluster) { c.Archive = nil })
+	reports := w.Observed()
+	primary := reports.Nodes[ended.Primary]
+	primary.Report.DrainedArchives = []uint64{w.Record.Revision}
+	reports.Nodes[ended.Primary] = primary
+
+	for _, rule := range []struct {
+		name    string
+		rec     *state.Record
+		pending bool
+	}{
+		{"after the removal", ended, true},
+		{"after another revision", accept(ended, func(c *spec.Cluster) { c.Protect = []string{} }), true},
+		{"without the destination", accept(ended, func(c *spec.Cluster) { c.Postgres.Parameters = nil }), false},
+		{"after the primary's report", do(ended, state.Command{Progress: &state.Progress{
+			DrainedArchives: state.DrainedArchives(ended, reports),
+		}}), false},
+	} {
+		if got := rule.rec.DestinationsServedBy(w.Record.Spec.ArchiveURL()); (len(got) > 0) != rule.pending {
+			t.Errorf("%s, retention keeps WAL for %v", rule.name, got)
+		}
+		release := *rule.rec.Spec
+		release.ReleaseTo = spec.ReleaseToService
+		blocked := fmt.Sprint(planner.Diff(&release, rule.rec, w.Observed()).Blocked)
+		if strings.Contains(blocked, "archive_command lacks WAL") != rule.pending {
+			t.Errorf("%s, a release has the blockers %s", rule.name, blocked)
+		}
+	}
+	if resumed := accept(ended, func(c *spec.Cluster) { c.Archive = w.Record.Spec.Archive }); len(resumed.EndedArchives) > 0 {
+		t.Errorf("an archive that is used again is still drained: %+v", resumed.EndedArchives)
+	}
+}

@@ -332,6 +332,7 @@ func (d *reviewer) addWarnings() {
 	d.out.plan.Warnings = append(d.out.plan.Warnings, pooling.Warnings(before, d.desired, d.withoutPreparedStatements())...)
 	d.compareSurvival(before)
 	d.warnOfDestinations()
+	d.warnOfIsolation()
 	if before == nil {
 		return
 	}

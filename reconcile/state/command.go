@@ -213,6 +213,8 @@ type Progress struct {
 	AwaitApply []string `json:"await_apply,omitempty"`
 	// RamdVersions holds new values of Member.Ramd, by node.
 	RamdVersions map[string]string `json:"ramd_versions,omitempty"`
+	// DrainedArchives are the revisions of the elements to remove from Record.EndedArchives.
+	DrainedArchives []uint64 `json:"drained_archives,omitempty"`
 	// Unfit replaces Record.Unfit; nil if unchanged.
 	Unfit *UnfitNodes `json:"unfit,omitempty"`
 	// Slots changes Record.Slots; nil if unchanged.
@@ -256,6 +258,6 @@ type RequestAction struct {
 func (p Progress) Empty() bool {
 	return p.BeginRun == "" && p.Objects == nil && len(p.AddSteps) == 0 && len(p.Started) == 0 && len(p.Done) == 0 &&
 		len(p.Dropped) == 0 && !p.Finish && len(p.Events) == 0 && len(p.Alerts) == 0 && len(p.AwaitApply) == 0 &&
-		len(p.RamdVersions) == 0 &&
+		len(p.RamdVersions) == 0 && len(p.DrainedArchives) == 0 &&
 		p.Unfit == nil && p.Slots == nil && p.Window == nil && !p.Resumed && p.RolledOut == 0 && len(p.Operations) == 0
 }

@@ -192,6 +192,8 @@ type Report struct {
 	Archive *ArchiveReport `json:"archive,omitempty" compare:"-"`
 	// SummarizerFailure is set, with the next action, once the WAL summarizer has been failing for 30 s.
 	SummarizerFailure string `json:"summarizer_failure,omitempty"`
+	// DrainedArchives has the EndedArchive.Revision of each backlog that this node has sent.
+	DrainedArchives []uint64 `json:"drained_archives,omitempty"`
 	// UnusableBackups holds, by repository, the reason why this node cannot restore the newest backup.
 	UnusableBackups map[string]UnusableBackup `json:"unusable_backups,omitempty"`
 	// Rebuild is the result of the primary's latest check of the repository; nil if it found no problem.

@@ -70,6 +70,7 @@ func (r *Record) recordProgress(at time.Time, p Progress) error {
 	}
 	r.recordObjects(at, p.Objects)
 	r.recordRamdVersions(at, p.RamdVersions)
+	r.forgetEndedArchives(p.DrainedArchives)
 	if p.Unfit != nil {
 		r.Unfit = *p.Unfit
 	}

@@ -118,6 +118,8 @@ type Record struct {
 	SourceRepository string `json:"source_repository,omitempty"`
 	// UnconfirmedCopy is set from the creation of the cluster from a backup until Command.EndIsolation; see Isolated.
 	UnconfirmedCopy bool `json:"unconfirmed_copy,omitempty"`
+	// EndedArchives are the earlier archives from which a destination may still lack WAL, oldest first.
+	EndedArchives []EndedArchive `json:"ended_archives,omitempty"`
 	// Catalogs lists the contents of each repository, by repository name.
 	Catalogs map[string]Catalog `json:"catalogs,omitempty"`
 

@@ -105,6 +105,9 @@ func (r *Record) derive(before *Record, at time.Time) error {
 	r.StoppedReplication = withoutEntry(r.StoppedReplication, r.Primary) // a primary has no upstream
 	r.ActiveSite = r.activeSiteIn(r.Spec)
 	r.placeEndpoint(at)
+	if r.SystemID != before.SystemID {
+		r.EndedArchives = nil // a major upgrade abandons every backlog
+	}
 	if r.SystemID != before.SystemID || r.Upgraded() != before.Upgraded() {
 		// CatalogBackup.RelativeTo depends on both.
 		for repository, c := range r.Catalogs {
@@ -175,6 +178,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 			Reason:  fmt.Sprintf("%s by %s", cmd.Trigger, by),
 		})
 		r.beginNotified()
+		r.updateEndedArchives(at)
 		if cmd.Origin == nil {
 			r.overrideSource(at, by, before)
 		}

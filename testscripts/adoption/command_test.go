@@ -91,10 +91,12 @@ func TestArchiveCommandLosesNoWAL(t *testing.T) {
 			t.Errorf("the command has received files twice: %q", repeated)
 		}
 	})
-	c.Part("the backlog is sent after the archive and its repository are removed", func(*testing.T) {
+	c.Part("the backlog is sent after the archive and its repository are removed, despite a restart", func(*testing.T) {
 		segments := backlog("pause")
 		c.Apply(plain, "--detach", "--allow-destroy")
 		c.Until("the node has the new spec", func() bool { return strings.Contains(c.ReadData("a", "ram.conf"), path("command")) })
+		c.Stop("a")
+		c.Start("a")
 		resume("pause", segments)
 		c.AwaitConverged()
 	})

@@ -70,7 +70,8 @@ func TestTheSecondRepositoryReplacesTheFirst(t *testing.T) {
 		rebuilt.Apply("", "--detach")
 		rebuilt.Await("the rebuild is blocked", cluster.Blocked(`repository = "offsite"`))
 		outside := newOutside(t)
-		rebuilt.Apply(outside.addTo(withEmptyMain("offsite")).String(), "--detach")
+		applied := rebuilt.TryApply(outside.addTo(withEmptyMain("offsite")).String())
+		cluster.CheckContains(t, applied.String(), "the endpoint and notifications are suspended", "ramctrl backup claim")
 		rebuilt.AwaitConverged()
 		rebuilt.CheckValue("SELECT string_agg(name, ', ') FROM marks", "one, two, three")
 
@@ -78,6 +79,7 @@ func TestTheSecondRepositoryReplacesTheFirst(t *testing.T) {
 			rebuilt.Until("the command is due", func() bool {
 				return strings.Contains(rebuilt.Ctl("status").Stdout, "the command is suspended")
 			})
+			awaitUnhealthy(rebuilt, "endpoint: no node holds it", "ramctrl backup claim")
 			if effects := outside.effects(); len(effects) > 0 {
 				t.Errorf("the copy has caused %q", effects)
 			}
@@ -93,8 +95,9 @@ func TestTheSecondRepositoryReplacesTheFirst(t *testing.T) {
 		c.CtlFails([]string{id + " is intact", "lacks WAL file " + segments[1]}, "backup", "verify", "--repository", "offsite")
 		awaitUnhealthy(c, "could not be rebuilt from repository offsite", segments[1])
 	})
-	heir.Part("the claim of the repository ends the isolation too", func(*testing.T) {
-		heir.CtlOK("backup", "claim", "--repository", "offsite", "--auto-approve")
+	heir.Part("the claim of the repository ends the isolation too", func(t *testing.T) {
+		cluster.CheckContains(t, heir.CtlOK("backup", "claim", "--repository", "main", "--auto-approve"), "still isolated")
+		cluster.CheckContains(t, heir.CtlOK("backup", "claim", "--repository", "offsite", "--auto-approve"), "isolation has ended")
 		heir.Until("the cluster acts on the outside", func() bool { return len(outside.effects()) > 0 })
 	})
 }

@@ -1,13 +1,16 @@
 package backups
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -43,10 +46,48 @@ func checkEastStops(c *cluster.Cluster) {
 	})
 }
 
+// addArchiveCommand gives a spec a command that copies to the returned directory, and never replaces a file.
+func addArchiveCommand(t *testing.T, s *cluster.Spec) (dir string) {
+	dir = testenv.TempDir(t)
+	if err := os.Chmod(dir, 0o777); err != nil {
+		t.Fatal(err)
+	}
+	s.Parameters += fmt.Sprintf("archive_mode = \"on\"\narchive_command = \"cp -n %%p %s/%%f; cmp %%p %[1]s/%%f\"\n", dir)
+	return dir
+}
+
+// awaitAllHistories waits until PostgreSQL's search for the latest timeline in dir would find that of a takeover.
+func awaitAllHistories(c *cluster.Cluster, primary, dir string) {
+	c.T().Helper()
+	segment, err := pg.ParseWALFile(c.Query(primary, "SELECT pg_walfile_name(pg_current_wal_lsn())")[0])
+	if err != nil || segment.Timeline <= state.TimelineGap {
+		c.T().Fatalf("the primary is on timeline %d (error: %v)", segment.Timeline, err)
+	}
+	for t := segment.Timeline; t > 1; t-- {
+		c.Until("the command has "+t.HistoryFileName(), func() bool {
+			_, err := os.Stat(filepath.Join(dir, t.HistoryFileName()))
+			return err == nil
+		})
+	}
+}
+
+func TestTakeoverLeavesNoGapInTheHistoriesThatPostgreSQLArchives(t *testing.T) {
+	t.Parallel()
+	s := twoSites
+	otherTool := addArchiveCommand(t, &s)
+	c := cluster.NewHealthy(t, s)
+	c.KillTree("a", "d")
+	takeOverInWest(c, c.Token())
+	awaitAllHistories(c, "d", otherTool)
+}
+
 func TestTakeoverAndTheArchive(t *testing.T) {
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
-	c := cluster.NewHealthy(t, twoSites.WithBackups(cluster.RepositoryAt(url)))
+	s := twoSites.WithBackups(cluster.RepositoryAt(url))
+	otherTool := addArchiveCommand(t, &s)
+	c := cluster.NewHealthy(t, s)
+	c.ArchiveWAL()
 	c.Part("the new primary has the archived commits", func(t *testing.T) {
 		c.KillTree("d")
 		for range 3 {
@@ -60,6 +101,9 @@ func TestTakeoverAndTheArchive(t *testing.T) {
 			t.Errorf("node d has %s of the %s archived rows", got, want)
 		}
 		cluster.CheckContains(t, output, "except for the WAL in the archive", "has replayed the archive to its end")
+	})
+	c.Part("archive_command gets a history file for every timeline number", func(*testing.T) {
+		awaitAllHistories(c, "d", otherTool)
 	})
 	c.Part("the old site finds the takeover in the repository", func(*testing.T) {
 		c.Write()

@@ -161,6 +161,8 @@ type ClaimRepositoryResponse struct {
 	Since      time.Time `json:"since"`
 	// Own is set if the owner is this cluster.
 	Own bool `json:"own"`
+	// Isolated is set if, after the request, the cluster still uses no archive_command, endpoint or notifications.
+	Isolated bool `json:"isolated,omitempty"`
 }
 
 // RestoreRequest restores the whole cluster to a point in time.

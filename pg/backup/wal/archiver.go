@@ -31,7 +31,7 @@ const (
 	// Stopping means that the server is shutting down, which PostgreSQL's archiver must not delay.
 	Stopping
 	// ExternalPrimary is a primary whose files another tool archives. The Archiver only marks complete files that have
-	// no status as ready, which PostgreSQL would do before it removes them.
+	// no status as ready, which PostgreSQL would do before it removes them, and the placeholders of skipped timelines.
 	ExternalPrimary
 )
 
@@ -83,10 +83,11 @@ type Archiver struct {
 	repository  *repositoryCache
 	throttle    *throttle
 	requests    chan pushRequest
-	done        chan struct{} // closed by Run
-	newTimeline chan struct{} // capacity 1; signaled by the first Push, and by that of a history file
-	requested   atomic.Bool   // set by the first Push, which shows that archive_mode is not off
-	awake       atomic.Bool   // set if the last Push succeeded, or Wake was called since
+	done        chan struct{}    // closed by Run
+	newTimeline chan struct{}    // capacity 1; signaled by the first Push, and by that of a history file
+	requested   atomic.Bool      // set by the first Push, which shows that archive_mode is not off
+	awake       atomic.Bool      // set if the last Push succeeded, or Wake was called since
+	offer       placeholderOffer // only queueMissing uses it
 
 	mu sync.Mutex
 	// status contains the results of archiving; its backlog fields are unused. failedFile is the file that caused the

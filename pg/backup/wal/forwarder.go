@@ -10,7 +10,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/base/sysuser"
 )
@@ -33,8 +32,6 @@ type ForwarderConfig struct {
 	Role func() Role
 	// Term returns a number that changes whenever another node may have been the primary.
 	Term func() uint64
-	// Superseded returns the highest timeline that a takeover has left to the old site, or zero. It may be nil.
-	Superseded func() pg.Timeline
 	// DataDir returns the server's data directory, which holds a copy of each file while it is being sent. User is its
 	// owner.
 	DataDir func() string
@@ -115,11 +112,12 @@ func (f *Forwarder) Run(ctx context.Context) error {
 }
 
 // Drain sends the named destination every file of the archive that it lacks, regardless of the node's role. It is for
-// an archive that no primary continues, and may be called during and after Run. It returns the first error.
-func (f *Forwarder) Drain(ctx context.Context, destination string) error {
+// an archive that no primary continues, and may be called with or without Run. It returns the first error, or ErrNoRole
+// if maySend, which it calls before each file, returns false.
+func (f *Forwarder) Drain(ctx context.Context, destination string, maySend func() bool) error {
 	for _, s := range f.all() {
 		if s.destination.Name == destination {
-			return s.drain(ctx)
+			return s.drain(ctx, maySend)
 		}
 	}
 	return nil

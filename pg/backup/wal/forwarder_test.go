@@ -328,14 +328,12 @@ func TestAGapInADestinationIsReportedByLaterPrimaries(t *testing.T) {
 func TestACommandGetsAHistoryFileForEveryTimelineNumber(t *testing.T) {
 	for _, rule := range []struct {
 		name, histories string
-		superseded      pg.Timeline
 		want            []pg.Timeline
-		jump            string
 	}{
-		{"a failover", "2<1:5 3<2:7", 0, []pg.Timeline{2, 3}, ""},
-		{"a restore", "2<1:5 3<1:3", 0, []pg.Timeline{2, 3}, ""},
-		{"skipped numbers", "2<1:5 5<2:7", 0, []pg.Timeline{2, 5, 4, 3}, ""},
-		{"a number that the old site may use is reported instead", "2<1:5 4<2:7", 3, []pg.Timeline{2, 4}, "00000004.history"},
+		{"a failover", "2<1:5 3<2:7", []pg.Timeline{2, 3}},
+		{"a restore", "2<1:5 3<1:3", []pg.Timeline{2, 3}},
+		{"skipped numbers", "2<1:5 5<2:7", []pg.Timeline{2, 5, 4, 3}},
+		{"a takeover after a failover of the old site", "2<1:5 3<2:9 6<2:7", []pg.Timeline{2, 3, 6, 5, 4}},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			repo := newRepositoryWithBacklog(t, []string{segmentFile(1)})
@@ -348,15 +346,13 @@ func TestACommandGetsAHistoryFileForEveryTimelineNumber(t *testing.T) {
 			}
 			command := &testCommand{}
 			for range want { // another primary sends each file
-				s := newSteppedSender(t, repo, command)
-				s.cfg.Superseded = func() pg.Timeline { return rule.superseded }
-				if _, err := s.step(t.Context()); err != nil {
+				if _, err := newSteppedSender(t, repo, command).step(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 			}
 			command.check(t, want...)
-			if got := newSteppedSender(t, repo, command).state(); got.Jump != rule.jump || got.Backlog > 0 {
-				t.Errorf("the state is %+v, want no backlog and the jump %q", got, rule.jump)
+			if got := newSteppedSender(t, repo, command).state(); got.Jump != "" || got.Backlog > 0 {
+				t.Errorf("the state is %+v, want no backlog and no jump", got)
 			}
 		})
 	}

@@ -29,7 +29,7 @@ func (a *Archiver) queueMissing(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-a.newTimeline:
-		case <-time.After(scanInterval):
+		case <-time.After(a.offer.nextScan()):
 		}
 		switch role := a.cfg.Role(); {
 		case role == Primary && a.requested.Load() && a.cfg.Forwarder.begun(), role == ExternalPrimary:
@@ -71,6 +71,9 @@ func (a *Archiver) queueMissingOnce(ctx context.Context, role Role, checked pg.T
 		case status[file] == doneSuffix && role == Primary && local.history.Timeline != checked:
 			done = append(done, file)
 		}
+	}
+	if role == ExternalPrimary {
+		err = errors.Join(err, a.offerPlaceholder(local, status))
 	}
 	if err != nil || len(done) == 0 {
 		return local.history.Timeline, err

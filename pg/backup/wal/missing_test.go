@@ -3,6 +3,7 @@ package wal
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -107,4 +108,67 @@ func TestPaddingOfASwitchedSegmentIsNotCompared(t *testing.T) {
 	content[8000]++
 	b.write(t, segmentFile(3), content)
 	wantError(t, b.Push(t.Context(), segmentFile(3)), ErrContentMismatch)
+}
+
+func TestAnExternalArchiverGetsThePlaceholdersOfSkippedTimelines(t *testing.T) {
+	const promotion = "1\t0/400000\tno recovery target specified\n"
+	for _, rule := range []struct {
+		name, history string
+		rejected      string        // a file that the command never accepts
+		outage        time.Duration // for which the command fails after the real history file
+		want          []pg.Timeline
+	}{
+		{"they follow the real file in descending order", promotion, "", 0, []pg.Timeline{5, 4, 3, 2}},
+		{"one that the command rejects blocks no later file", promotion, "00000003.history", 0, []pg.Timeline{5, 4, 2}},
+		{"an outage of the command omits none", promotion, "", 20 * time.Minute, []pg.Timeline{5, 4, 3, 2}},
+		{"the timelines that a restore abandons get none", "1\t0/400000\tbefore LSN 0/400000\n", "", 0, []pg.Timeline{5}},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newTestArchiver(t, ExternalPrimary)
+				statusOf := func(file string) string { return filepath.Join(statusDir(b.dir), file) }
+				markReady := func(file string) {
+					if err := os.WriteFile(statusOf(file)+readySuffix, nil, 0o600); err != nil {
+						t.Fatal(err)
+					}
+				}
+				for timeline := pg.Timeline(2); timeline < 5; timeline++ {
+					b.write(t, timeline.HistoryFileName(), []byte("# reserved\n"))
+				}
+				b.write(t, "00000005.history", []byte(rule.history))
+				markReady("00000005.history")
+
+				// Like PostgreSQL, archive history files first, and stop at the first failure.
+				var received []pg.Timeline
+				archive := func(fails bool) (waiting []string) {
+					ready, _ := readyFiles(b.cfg.User, b.dir)
+					slices.SortStableFunc(ready, func(a, b string) int { return len(a) - len(b) })
+					for i, file := range ready {
+						if fails || file == rule.rejected {
+							return ready[i:]
+						}
+						if f, _ := pg.ParseWALFile(file); f.Kind == pg.TimelineHistoryFile {
+							received = append(received, f.Timeline)
+						}
+						if err := os.Rename(statusOf(file)+readySuffix, statusOf(file)+doneSuffix); err != nil {
+							t.Fatal(err)
+						}
+					}
+					return nil
+				}
+				waiting := archive(false)
+				for minute := range 30 {
+					segment := pg.SegmentName(5, uint64(4+minute), 1<<20)
+					b.put(t, segment, 1)
+					markReady(segment)
+					time.Sleep(time.Minute)
+					synctest.Wait()
+					waiting = archive(time.Duration(minute)*time.Minute < rule.outage)
+				}
+				if diff := cmp.Diff(rule.want, received); diff != "" || len(waiting) > 0 {
+					t.Errorf("these files wait: %q; the history files (-want +got):\n%s", waiting, diff)
+				}
+			})
+		})
+	}
 }

@@ -41,10 +41,10 @@ func (s *sender) skippedBefore(ctx context.Context, file string) (skipped []pg.T
 func (s *sender) withSkipped(p position, file string, skipped []pg.Timeline) position {
 	for _, t := range skipped {
 		name := t.HistoryFileName()
-		leftToOldSite := s.cfg.Superseded != nil && t <= s.cfg.Superseded()
 		switch {
-		case leftToOldSite, name < p.From:
-			// The command may have the real file from another cluster, and one would replace or block the other.
+		case name < p.From:
+			// Another archive may have sent the command a real file, and one would replace or block the other. The old
+			// site of a takeover cannot do that from this archive, which it no longer owns.
 			p.Jump = incident{file, time.Now()}
 		case p.lacks(s.destination, name):
 			p = p.with(name, 0)
@@ -65,7 +65,8 @@ func (s *sender) sendPlaceholder(ctx context.Context) error {
 		return err
 	}
 	if err := s.deliver(ctx, name); err != nil {
-		return fmt.Errorf("send %s: %w", name, err)
+		return fmt.Errorf("send %s, the placeholder of a skipped timeline: %w; if the command has another file of that "+
+			"name, move that away", name, err)
 	}
 	s.mu.Lock()
 	s.position.Placeholders = s.position.Placeholders[1:]

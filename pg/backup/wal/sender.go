@@ -116,18 +116,19 @@ func (s *sender) close() {
 }
 
 // drain implements Forwarder.Drain.
-func (s *sender) drain(ctx context.Context) error {
+func (s *sender) drain(ctx context.Context, maySend func() bool) error {
 	s.stepping.Lock()
 	defer s.stepping.Unlock()
 	defer s.close()
 	s.draining = true
 	defer func() { s.draining = false }()
 	s.listAt = time.Time{} // the last uploads may not have been announced
-	for {
+	for maySend() {
 		if sent, err := s.step(ctx); !sent || err != nil {
 			return err
 		}
 	}
+	return ErrNoRole
 }
 
 func (s *sender) wake() {

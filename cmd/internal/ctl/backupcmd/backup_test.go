@@ -237,6 +237,7 @@ func TestClaimNeedsConfirmation(t *testing.T) {
 		output  string
 	}{
 		{"already owned by this cluster", api.ClaimRepositoryResponse{Repository: "main", Own: true}, nil, 0, false, "already belongs to this cluster"},
+		{"the cluster stays isolated", api.ClaimRepositoryResponse{Repository: "main", Own: true, Isolated: true}, nil, 0, false, "--end-isolation"},
 		{"no prompt is possible", api.ClaimRepositoryResponse{Repository: "main", ClusterID: "x"}, nil, 1, false, "--auto-approve"},
 		{"with --auto-approve", api.ClaimRepositoryResponse{Repository: "main", ClusterID: "x"}, []string{"--auto-approve"}, 0, true, "now belongs to this cluster"},
 	} {

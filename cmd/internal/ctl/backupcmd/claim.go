@@ -8,6 +8,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/names"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 func (a app) claimCommand() *cobra.Command {
@@ -46,11 +47,14 @@ you emptied it intentionally, run this command to use it again.`,
 			return err
 		}
 		if found.Own {
-			return a.Show(found, "Repository "+found.Repository+" already belongs to this cluster.\n")
+			return a.Show(found, "Repository "+found.Repository+" already belongs to this cluster.\n"+isolationNote(found, found))
 		}
 		question := fmt.Sprintf("Repository %s belongs to cluster %q (id %q) since %s.\nClaim it? Continue only if "+
 			"that cluster is permanently gone.",
 			found.Repository, found.Cluster, found.ClusterID, found.Since.Local().Format("2006-01-02 15:04:05"))
+		if found.Isolated {
+			question = "The claim also ends the isolation: " + isolationEffect + "\n" + question
+		}
 		if found.ClusterID == "" {
 			question = fmt.Sprintf("Repository %s is empty and belongs to no cluster.\nShould this cluster use it again?", found.Repository)
 		}
@@ -58,12 +62,27 @@ you emptied it intentionally, run this command to use it again.`,
 			return err
 		}
 		r.DryRun = false
-		if found, err = client.ClaimRepository(ctx, r); err != nil {
+		claimed, err := client.ClaimRepository(ctx, r)
+		if err != nil {
 			return err
 		}
-		return a.Show(found, "Repository "+found.Repository+" now belongs to this cluster.\n")
+		return a.Show(claimed, "Repository "+claimed.Repository+" now belongs to this cluster.\n"+isolationNote(found, claimed))
 	})
 	return cmd
+}
+
+const isolationEffect = "the cluster uses the archive_command, the endpoint and the notifications of its spec."
+
+// isolationNote returns a line about the isolation, given the responses before and after a claim. It is empty if the
+// cluster was not isolated.
+func isolationNote(before, after api.ClaimRepositoryResponse) string {
+	switch {
+	case after.Isolated:
+		return "The cluster is still isolated, and so holds no endpoint: " + state.IsolationRemedy + ".\n"
+	case before.Isolated:
+		return "The isolation has ended: " + isolationEffect + "\n"
+	}
+	return ""
 }
 
 func (a app) endIsolation(ctx context.Context, client *api.Client) error {

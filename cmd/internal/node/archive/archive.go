@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -48,20 +47,12 @@ func New(
 // Serve moves WAL between PostgreSQL and the repository until ctx is done, and then returns nil. It retries until it
 // can create the directory for its socket, which requires PostgreSQL's system user to exist.
 func (ar *Archive) Serve(ctx context.Context) error {
-	var draining sync.WaitGroup
-	defer draining.Wait()
 	for ctx.Err() == nil {
 		err := ar.runWALService(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
 		if errors.Is(err, errRepositoryChanged) {
-			previous := ar.service.Load()
-			rec := ar.env.Record()
-			wasSending := rec.Primary == ar.env.Node && rec.SystemID != 0 && !rec.Isolated() && previous.wasPrimary.Load()
-			if wasSending && len(previous.spec.DestinationsToDrain(rec.Spec)) > 0 {
-				draining.Go(func() { previous.drainPrevious(ctx) })
-			}
 			continue
 		}
 		ar.warnUnserved(err)
@@ -158,6 +149,7 @@ func (ar *Archive) role() wal.Role {
 func (ar *Archive) AddToReport(r *state.Report) {
 	if service := ar.service.Load(); service != nil {
 		r.Archive = service.report(r)
+		r.DrainedArchives = service.drainedArchives()
 		r.SinceArchiveFetch = service.fetches.since(time.Now())
 		if t := service.transfer.Load(); t != nil {
 			t.addTo(r)

@@ -25,21 +25,20 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// newForwarder returns the Forwarder for the service's destinations, or nil if there are none.
-func (s *walService) newForwarder() *wal.Forwarder {
-	if len(s.spec.Destinations()) == 0 {
+// newForwarder returns the Forwarder for the destinations of a spec, or nil if there are none. c may be nil.
+func (s *walService) newForwarder(c *spec.Cluster) *wal.Forwarder {
+	if len(c.Destinations()) == 0 {
 		return nil
 	}
-	first, _ := s.initialRepositories().Find(s.spec.Archive.Repository)
+	first, _ := s.repositoriesOf(c).Find(c.Archive.Repository)
 	open := func(ctx context.Context) (*backup.Repository, error) {
-		return s.initialRepositories().OpenForWriting(ctx, first.Name)
+		return s.repositoriesOf(c).OpenForWriting(ctx, first.Name)
 	}
 	return wal.NewForwarder(wal.ForwarderConfig{
-		Destinations: repositories.Destinations(s.spec), URL: first.URL, Open: open, OpenDestination: s.openDestination,
+		Destinations: repositories.Destinations(c), URL: first.URL, Open: open, OpenDestination: s.openDestination,
 		RunCommand: s.runCommand, Role: s.role, ListInterval: repositories.ListInterval(first),
-		Term:       func() uint64 { return s.archive.latest.Assignment().Term },
-		Superseded: func() pg.Timeline { return s.repositories.Record().LastSupersededTimeline() },
-		DataDir:    s.archive.server.DataDir, User: s.user, Logger: s.archive.archiveLog,
+		Term:    func() uint64 { return s.archive.latest.Assignment().Term },
+		DataDir: s.archive.server.DataDir, User: s.user, Logger: s.archive.archiveLog,
 	})
 }
 

@@ -42,8 +42,8 @@ type walService struct {
 	// observed is signaled after each observation of the host. Its capacity is 1.
 	observed chan struct{}
 	fetches  fetchProgress
-	// wasPrimary is set once role has returned wal.Primary. Until then, spec may be that of an earlier cluster state.
-	wasPrimary atomic.Bool
+	// drained is the result of drainedArchives, or nil. Only drainEndedArchives replaces it.
+	drained atomic.Pointer[[]uint64]
 	// rewinding is set while pg_rewind may request WAL.
 	rewinding atomic.Bool
 	// histories caches a wal.ClusterHistory for each pg.Timeline.
@@ -61,7 +61,7 @@ func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 		observed: make(chan struct{}, 1),
 	}
 	s.repositories.System = ar.assignedSystem()
-	s.forwarder = s.newForwarder()
+	s.forwarder = s.newForwarder(s.spec)
 	log := ar.archiveLog
 	var err error
 	s.archiver, err = wal.NewArchiver(wal.ArchiverConfig{
@@ -105,9 +105,6 @@ func (s *walService) role() wal.Role {
 	if role != wal.Stopping && role != wal.ExternalPrimary && (s.repository() == "" || !s.servesData() || outdated) {
 		return wal.NoRole
 	}
-	if role == wal.Primary {
-		s.wasPrimary.Store(true)
-	}
 	return role
 }
 
@@ -140,6 +137,10 @@ func (s *walService) run(ctx context.Context) error {
 	group.Go(func() error { return s.archiver.Run(ctx) })
 	group.Go(func() error { return s.forwarder.Run(ctx) })
 	group.Go(func() error { return s.fetcher.Run(ctx) })
+	group.Go(func() error {
+		s.drainEndedArchives(ctx)
+		return nil
+	})
 	group.Go(func() error { return s.awaitRepositoryChange(ctx) })
 	return group.Wait()
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/node/nodetest"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/planner"
@@ -46,7 +45,8 @@ func TestStatusWarnsOfADestinationWhoseBackupsDoNotReachThePresent(t *testing.T)
 				"archive_command lacks 00000003.history, repository offsite lacks 00000003.history: take a new backup " +
 				"for that destination, unless you have (this warning lasts a week)",
 		}},
-		{"a takeover skips timelines", []archivedFile{failovers[0], {"00000022.history", third}}, "", []string{
+		{"a takeover skips timelines", []archivedFile{failovers[0], {"00000022.history", third}}, "", nil},
+		{"the archive begins with a takeover", []archivedFile{{"00000022.history", third}}, "", []string{
 			"node a: by default, earlier backups of archive_command's tool recover only to the end of an old timeline: " +
 				"00000022.history follows a skipped timeline number: take a new backup with that tool, and restore " +
 				"earlier ones with the current timeline as recovery_target_timeline, or pgBackRest's --target-timeline " +
@@ -112,7 +112,6 @@ func forwardFiles(t *testing.T, files []archivedFile, deleted string) *walServic
 			return s.openDestination(ctx, name, used)
 		},
 		RunCommand: func(ctx context.Context, _ string) error { return awaitConnection(ctx) },
-		Superseded: func() pg.Timeline { return 0x21 },
 		Role:       isPrimary, Term: func() uint64 { return 1 }, DataDir: func() string { return dataDir }, ListInterval: time.Hour,
 	})
 	archiver, err := wal.NewArchiver(wal.ArchiverConfig{

@@ -372,8 +372,9 @@ func (r Runner) deleteUnneeded(ctx context.Context, repository string, system *b
 		return wal.ExpireAll(ctx, system)
 	}
 	var destinations []wal.Destination
-	if c := r.env.Record().Spec; c.Archive != nil && c.Archive.Repository == repository {
-		destinations = repositories.Destinations(c)
+	rec := r.env.Record()
+	for _, d := range rec.DestinationsServedBy(state.RepositoryURL(rec.Spec, repository)) {
+		destinations = append(destinations, wal.Destination(d))
 	}
 	return wal.Expire(ctx, system, remaining, destinations...)
 }

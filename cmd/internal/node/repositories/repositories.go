@@ -159,6 +159,21 @@ func CheckWritable(r spec.Repository) error {
 	return nil
 }
 
+// HasOwner opens a repository, and reports whether it has an owner. It returns the errors of Open, and one for an empty
+// repository that this cluster has used.
+func (s Set) HasOwner(ctx context.Context, name string) (bool, error) {
+	block, err := s.Find(name)
+	if err != nil {
+		return false, err
+	}
+	repository, err := s.Open(ctx, name)
+	if err != nil {
+		return false, err
+	}
+	defer repository.Close()
+	return s.hasOwner(ctx, block, repository)
+}
+
 // hasOwner reports whether a repository has an owner. It returns an error if the repository has no owner although this
 // cluster was restored from it, has written to it, or has tried to while it had one.
 func (s Set) hasOwner(ctx context.Context, block spec.Repository, repository *backup.Repository) (bool, error) {

@@ -126,6 +126,12 @@ func recoveryRange(e backup.Entry, found wal.RecoveryWindow) *api.RecoveryRange 
 func (s *BackupService) ClaimRepository(
 	ctx context.Context, r api.ClaimRepositoryRequest,
 ) (api.ClaimRepositoryResponse, error) {
+	resp, err := s.claim(ctx, r)
+	resp.Isolated = s.store.Record().Isolated()
+	return resp, err
+}
+
+func (s *BackupService) claim(ctx context.Context, r api.ClaimRepositoryRequest) (api.ClaimRepositoryResponse, error) {
 	var resp api.ClaimRepositoryResponse
 	if r.EndIsolation {
 		return resp, s.endIsolation(ctx, r)
