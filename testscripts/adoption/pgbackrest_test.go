@@ -156,7 +156,7 @@ func TestPgBackRestKeepsWorkingAfterAnAdoption(t *testing.T) {
 		seq := c.LastEvent()
 		c.BackUp("--schedule", "nightly")
 		c.CtlOK("backup", "verify", "--repository", "main")
-		c.CtlOK("backup", "delete", first, "--auto-approve")
+		c.CtlOK("backup", "delete", first, "--repository", "main", "--auto-approve")
 		c.AwaitEvent(seq, "a further destination lacks that WAL")
 	})
 
