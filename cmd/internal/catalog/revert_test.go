@@ -139,7 +139,13 @@ func revertIsApplied(t *testing.T, s *server, first, second *spec.Cluster) bool 
 	rec.PendingObjects, rec.Source.Override = nil, nil
 	plan := func(c *spec.Cluster) planner.Plan { return planner.Diff(c, rec, w.Observed()) }
 	update := gitsync.Decide(rec, gitsync.Candidate{Commit: state.Commit{ID: "1"}, Spec: commit(first)}, plan, time.Time{})
-	if update.Accept == nil {
+	// A revert that revokes a privilege needs an approval like any other commit, but must then restore the objects too.
+	isDeclared := func(effect string) bool {
+		return slices.ContainsFunc(plan(commit(first)).Effects, func(e planner.Effect) bool { return e.Text == effect })
+	}
+	held := update.Source.Unapproved
+	onlyDeclaredEffects := len(held) > 0 && len(slices.DeleteFunc(slices.Clone(held), isDeclared)) == 0
+	if update.Accept == nil && !onlyDeclaredEffects {
 		if update.Source.Rejection == "" && len(update.Source.Unapproved) == 0 {
 			t.Errorf("the revert is not applied, without a reason: %+v", update.Source)
 		}

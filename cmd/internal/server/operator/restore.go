@@ -244,8 +244,8 @@ func (s *RestoreService) endOfWAL(ctx context.Context, primary string, dryRun bo
 	return cmp.Or(switched, s.leader.Observed().Nodes[primary].Report.Server.LSN)
 }
 
-// undoOrWarn returns the result of undoBackup, with a warning in place of an error. It also warns of the logical slots,
-// whose loss no later restore undoes.
+// undoOrWarn returns the result of undoBackup, with a warning in place of an error. It also warns of the effects that no
+// later restore undoes: those on logical slots, and on the backups of another tool.
 func (s *RestoreService) undoOrWarn(ctx context.Context, rec *state.Record) (id string, warnings []string) {
 	id, err := s.undoBackup(ctx, rec)
 	if err != nil {
@@ -255,6 +255,11 @@ func (s *RestoreService) undoOrWarn(ctx context.Context, rec *state.Record) (id 
 	for _, slot := range rec.Slots.Protected() {
 		warnings = append(warnings, fmt.Sprintf("logical slot %s is lost, because its consumer may have received commits "+
 			"after the target: run ramctrl replication reset %[1]s afterwards, and have it copy the data again", slot.Name))
+	}
+	// Only ram's own archive shows which timeline numbers may be given a placeholder.
+	if rec.Spec.Archive == nil && rec.Spec.HasArchiveCommand() {
+		warnings = append(warnings, "the restore may skip timeline numbers, after which the tool of archive_command "+
+			"recovers its earlier backups without the later commits: take a new backup with that tool afterwards")
 	}
 	return id, warnings
 }

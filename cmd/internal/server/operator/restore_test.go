@@ -130,3 +130,15 @@ func TestARestoreWaitsOnlyForWALThatItMayNeed(t *testing.T) {
 		}
 	}
 }
+
+func TestARestoreWithoutAnArchiveWarnsOfAnotherToolsBackups(t *testing.T) {
+	for command, want := range map[string]bool{"": false, "pgbackrest archive-push %p": true} {
+		rec := &state.Record{Spec: spec.NewCluster("test")}
+		rec.Spec.Nodes = []spec.Node{{Name: "a"}}
+		rec.Spec.Postgres.Parameters = map[string]string{spec.ArchiveCommand: command}
+		_, warnings := new(RestoreService).undoOrWarn(t.Context(), rec)
+		if got := strings.Contains(strings.Join(warnings, "\n"), "take a new backup with that tool"); got != want {
+			t.Errorf("with archive_command %q, the warnings are %q", command, warnings)
+		}
+	}
+}
