@@ -140,7 +140,15 @@ func urlContainsSecret(u *url.URL) bool {
 	if u.User != nil {
 		return true
 	}
-	for key := range u.Query() {
+	for key, values := range u.Query() {
+		// A value such as that of endpoint is a URL itself.
+		hasUser := func(value string) bool {
+			inner, err := url.Parse(value)
+			return err == nil && inner.User != nil
+		}
+		if slices.ContainsFunc(values, hasUser) {
+			return true
+		}
 		lower := strings.ToLower(key)
 		if IsSecretName(lower) ||
 			slices.Contains([]string{"sig", "sas", "key", "accesskey", "access_id", "awsaccesskeyid", "x-amz-signature"}, lower) {

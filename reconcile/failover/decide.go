@@ -50,6 +50,9 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 	case spools != nil:
 		// This precedes a failover, because a node gives no promise until its spool has ended.
 		return NextAction{Spools: spools}
+	case rec.Failover != nil && rec.Upgrade != nil && !rec.Admits(state.ToFailOver):
+		// The rollback of a major upgrade holds this failover, but needs its fence.
+		return NextAction{RevokeLeases: !obs.Nodes[rec.Failover.OldPrimary].Reachable}
 	case !rec.Admits(state.ToFailOver) && !rec.Releasing(): // a release still restarts its primary
 		return renewPermit(rec, obs)
 	case rec.Failover == nil:

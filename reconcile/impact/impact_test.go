@@ -48,6 +48,10 @@ func TestEffectsOfEditsAndTheirReverts(t *testing.T) {
 		{"#parameters", `statement_timeout = "1s"`, "interrupt: postgres that exceed the new statement_timeout", ""},
 		{"#node", `parameters = { default_transaction_read_only = "on" }`, "lockout: read-only", ""},
 		{"#role", `parameters = { search_path = "sales, public" }`, "", "lockout: search_path of the clients of role app"},
+		{"#role", `parameters = { session_preload_libraries = "auto_explain" }`, "lockout: new library", ""},
+		{"#parameters", `local_preload_libraries = "auto_explain"`, "lockout: new library", ""},
+		{"#role", `parameters = { role = "staff" }`, "lockout: another role", "lockout: another role"},
+		{"#database", `parameters = { default_transaction_isolation = "serializable" }`, "lockout: standbys reject", ""},
 		{"#database", `parameters = { synchronous_commit = "off" }`, "weaken: clients of database orders", ""},
 		{"#database", `role_settings "app" { parameters = { lock_timeout = 5 } }`, "interrupt: role_settings orders.app", ""},
 
@@ -136,6 +140,23 @@ func TestEffectsOfEditsAndTheirReverts(t *testing.T) {
 			check(t, "its revert", impact.Of(after, before), c.back)
 			check(t, "the edited spec, unchanged,", impact.Of(after, after), "")
 		})
+	}
+}
+
+func TestTheRemovalOfAnOverrideExposesTheValueBelowIt(t *testing.T) {
+	base, err := os.ReadFile("testdata/base.hcl")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, below := range []string{"#database", "#parameters"} {
+		setting := `default_transaction_read_only = "on"`
+		if below == "#database" {
+			setting = "parameters = { " + setting + " }"
+		}
+		readOnly := strings.Replace(string(base), below, setting, 1)
+		exempted := strings.Replace(readOnly, "#role", `parameters = { default_transaction_read_only = "off" }`, 1)
+		check(t, "the removal", impact.Of(parse(t, exempted), parse(t, readOnly)), "lockout: role app read-only")
+		check(t, "the override", impact.Of(parse(t, readOnly), parse(t, exempted)), "")
 	}
 }
 

@@ -139,14 +139,26 @@ var serverParameterRules = table[parameters]{
 // sessionParameters pairs the parameters of the servers, and those of the roles and databases that are in both specs.
 func sessionParameters(before, after *spec.Cluster) []pair[parameters] {
 	pairs := serverParameters(before, after)
-	add := func(object string, removed bool, was, is map[string]string) {
-		pairs = append(pairs, pair[parameters]{object, parametersOf(before, was), parametersOf(after, is), removed})
+	// defaults are the lists whose values the object overrides, from the lowest precedence to the highest.
+	add := func(object string, removed bool, was, is map[string]string, defaults ...map[string]string) {
+		p := pair[parameters]{object, parametersOf(before, was), parametersOf(after, is), removed}
+		// The removal of an override exposes the value below it.
+		for name, value := range parametersOf(after, defaults...).values {
+			if p.was.values[name] != "" && p.is.values[name] == "" {
+				p.is.values[name] = value
+			}
+		}
+		pairs = append(pairs, p)
 	}
+	server := after.Postgres.Parameters
 	for _, r := range roles(before, after) {
-		add(r.object, r.removed, r.was.Parameters, r.is.Parameters)
+		add(r.object, r.removed, r.was.Parameters, r.is.Parameters, server)
+		for _, db := range after.Databases {
+			add(r.object, r.removed, r.was.Parameters, r.is.Parameters, server, db.Parameters)
+		}
 	}
 	for _, db := range databases(before, after) {
-		add(db.object, db.removed, db.was.Parameters, db.is.Parameters)
+		add(db.object, db.removed, db.was.Parameters, db.is.Parameters, server)
 		earlier := map[string]map[string]string{}
 		for _, s := range db.was.RoleSettings {
 			earlier[s.Name] = s.Parameters
@@ -154,7 +166,7 @@ func sessionParameters(before, after *spec.Cluster) []pair[parameters] {
 		for _, s := range db.is.RoleSettings {
 			// A new role has no sessions yet.
 			if slices.ContainsFunc(before.Roles, func(r spec.Role) bool { return r.Name == s.Name }) || earlier[s.Name] != nil {
-				add("role_settings "+db.is.Name+"."+s.Name, false, earlier[s.Name], s.Parameters)
+				add("role_settings "+db.is.Name+"."+s.Name, false, earlier[s.Name], s.Parameters, server, db.is.Parameters)
 			}
 		}
 	}
@@ -184,6 +196,33 @@ var sessionParameterRules = table[parameters]{
 				const name = "default_transaction_read_only"
 				return textIf(c.was.get(name) != "on" && c.is.get(name) == "on",
 					"makes the transactions of the clients of %s read-only", c.object)
+			},
+		},
+		{
+			// Every login fails if such a library is missing, or is in the wrong directory.
+			paths: sessionPaths, impact: spec.ImpactLockout, when: "a library is loaded at each login",
+			effect: func(c change[parameters]) string {
+				gains := func(name string) bool {
+					return len(missing(pg.SplitList(c.is.get(name)), pg.SplitList(c.was.get(name)))) > 0
+				}
+				return textIf(gains("session_preload_libraries") || gains("local_preload_libraries"),
+					"can lock out the clients of %s, whose logins fail if a new library cannot be loaded", c.object)
+			},
+		},
+		{
+			paths: sessionPaths, impact: spec.ImpactLockout, when: "sessions begin with another role",
+			effect: func(c change[parameters]) string {
+				return textIf(c.was.get("role") != c.is.get("role"),
+					"gives the clients of %s the privileges of another role", c.object)
+			},
+		},
+		{
+			// See https://www.postgresql.org/docs/current/hot-standby.html#HOT-STANDBY-CAVEATS.
+			paths: sessionPaths, impact: spec.ImpactLockout, when: "transactions become serializable",
+			effect: func(c change[parameters]) string {
+				const name = "default_transaction_isolation"
+				return textIf(c.was.get(name) != "serializable" && c.is.get(name) == "serializable",
+					"makes the transactions of the clients of %s serializable, which standbys reject", c.object)
 			},
 		},
 		{

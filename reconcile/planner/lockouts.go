@@ -10,6 +10,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// minSampledPeriod is how long all nodes must have sampled their sessions before the absence of a client counts.
+const minSampledPeriod = 10 * time.Minute
+
 // checkClients adds an effect for each kind of recent client that the desired spec locks out. If the check is complete
 // and there is none, it clears the declared effects that have AtLogin.
 func (d *reviewer) checkClients() {
@@ -18,6 +21,11 @@ func (d *reviewer) checkClients() {
 		return
 	}
 	result := lockout.Check(d.rec.Spec, d.written, d.rec.Primary, d.obs)
+	// A node's samples begin when its ramd starts. In a new cluster there were no clients before them.
+	isNewCluster := len(d.rec.History) == 0 || d.obs.Now.Sub(d.rec.History[0].At) < minSampledPeriod
+	if result.Period < minSampledPeriod && !isNewCluster {
+		result.Unchecked = append(result.Unchecked, "a node has samples of only the last "+roundedDuration(result.Period))
+	}
 	plan := &d.out.plan
 	for i := range plan.Effects {
 		switch e := &plan.Effects[i]; {

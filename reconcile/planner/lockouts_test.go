@@ -27,6 +27,7 @@ func TestLockoutsOfRecentClients(t *testing.T) {
 	}
 	planWith := func(b state.HostCheck, clients ...state.SeenClient) planner.Plan {
 		obs := w.Observed()
+		obs.Now = rec.History[0].At.Add(24 * time.Hour)
 		obs.HostChecks = map[string]state.HostCheck{"a": {Clients: &state.SeenClients{Clients: clients, Period: 9 * time.Hour}}, "b": b}
 		return planner.Diff(&next, &rec, obs)
 	}
@@ -65,6 +66,11 @@ func TestLockoutsOfRecentClients(t *testing.T) {
 			planWith(idle, client("10.0.3.9", 1)),
 			[]string{declared + " ()", "locks out app from 10.0.3.9 on orders (1 session now" + reason},
 			true, false,
+		},
+		"a ramd has just started": {
+			planWith(state.HostCheck{Clients: &state.SeenClients{Period: 7 * time.Second}}),
+			[]string{declared + " (the check of recent clients did not finish: a node has samples of only the last 7s)"},
+			true, true,
 		},
 		"a node is not checked": {
 			planWith(state.HostCheck{}),

@@ -19,8 +19,13 @@ func objectChanges(rec *state.Record, after *spec.Cluster, revision uint64) (cha
 	for _, o := range before.Objects() {
 		old[o.Path] = o
 	}
+	renaming, warnings := withOppositeRenames(rec, after)
+	previousPaths := previousPathsIn(renaming)
 	for _, o := range after.Objects() {
 		was, existed := old[o.Path]
+		if !existed && !o.Absent {
+			was, existed = old[previousPaths[o.Path]] // a rename creates nothing
+		}
 		declared[o.Path] = true
 		c := Change{Action: ActionCreate, Object: o.Title, Attributes: []Attribute{}}
 		switch {
@@ -50,7 +55,6 @@ func objectChanges(rec *state.Record, after *spec.Cluster, revision uint64) (cha
 		}
 		changes = append(changes, c)
 	}
-	renaming, warnings := withOppositeRenames(rec, after)
 	for _, o := range before.Objects() {
 		if !declared[o.Path] && !o.Absent && !superseded(o, renaming) {
 			changes = append(changes, unmanaged(o))
@@ -60,6 +64,22 @@ func objectChanges(rec *state.Record, after *spec.Cluster, revision uint64) (cha
 		warnings = append(warnings, fmt.Sprintf("%s is no longer managed, and stays as it is; %s", p.title, p.remedy))
 	}
 	return changes, warnings
+}
+
+// previousPathsIn returns the path that each renamed role and database had, by its new path.
+func previousPathsIn(c *spec.Cluster) map[string]string {
+	paths := map[string]string{}
+	for _, r := range c.Roles {
+		if r.RenamedFrom != "" {
+			paths[spec.RolePath(r.Name)] = spec.RolePath(r.RenamedFrom)
+		}
+	}
+	for _, db := range c.Databases {
+		if db.RenamedFrom != "" {
+			paths[spec.DatabasePath(db.Name)] = spec.DatabasePath(db.RenamedFrom)
+		}
+	}
+	return paths
 }
 
 // unmanaged returns the change for an object whose block is removed.

@@ -112,6 +112,7 @@ func (d *builder) planObjects() {
 	}
 	d.planLogicalSlots(slots)
 	d.addObjectFindings(r)
+	d.addRevocations(r)
 }
 
 // planUncompared adds steps without SQL while the primary has not compared its catalog with the spec. Each of the steps
@@ -128,6 +129,33 @@ func (d *builder) planUncompared(first, later Step) {
 	for _, s := range steps {
 		s.Details = []string{"the SQL is not known until the primary has compared its catalog with this spec"}
 		d.addStep(s)
+	}
+}
+
+// addRevocations adds an effect for each changed grant block whose statements revoke privileges. The specs alone do not
+// show those that were granted manually before the block was added.
+func (d *builder) addRevocations(r *state.ObjectReport) {
+	if !d.isPreview() || d.rec.Spec == nil {
+		return
+	}
+	changed := spec.PendingObjects(d.rec.Spec, d.written, nil)
+	for _, db := range d.written.Databases {
+		for _, g := range db.Grants {
+			path := db.Path("grant", g.Role)
+			revokes := func(c state.ObjectChange) bool { return c.Path == path && strings.HasPrefix(c.SQL, "REVOKE ") }
+			object := "grant " + db.Name + "." + g.Role
+			isListed := slices.ContainsFunc(d.plan.Effects, func(e Effect) bool { return e.Object == object })
+			// Package impact accounts for the defaults of PUBLIC, which a new database has too.
+			if g.Role == spec.Public || isListed || !slices.Contains(changed, path) {
+				continue
+			}
+			if slices.ContainsFunc(r.Changes, revokes) {
+				d.addEffect(Effect{
+					Impact: spec.ImpactLockout, Object: object,
+					Text: fmt.Sprintf("revokes privileges that %s has in database %s, but that no block declares", g.Role, db.Name),
+				})
+			}
+		}
 	}
 }
 

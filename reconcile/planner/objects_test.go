@@ -183,3 +183,59 @@ func TestARenameIsJudgedByItsOutcome(t *testing.T) {
 		}
 	}
 }
+
+// withDatabase returns a copy of a spec with one database.
+func withDatabase(c *spec.Cluster, db spec.Database) *spec.Cluster {
+	next := *c
+	next.Databases = []spec.Database{db}
+	return &next
+}
+
+func TestOnlyAnApplyOfTheSameSpecReleasesAHeldRename(t *testing.T) {
+	rec := reconciletest.ConvergedWorld(t, "a b").Record
+	apply := func(c *spec.Cluster) {
+		rec = reconciletest.Apply(t, rec, state.Command{AcceptSpec: &state.AcceptSpec{
+			Spec: c, Base: rec.Revision, Trigger: state.TriggerApply, Steps: []state.RunStep{{ID: "objects/a"}},
+		}})
+	}
+	apply(withDatabase(rec.Spec, spec.Database{Name: "shop", RenamedFrom: "orders"}))
+	rec.WaitingObjects = []string{"database.shop"}
+
+	unrelated := *rec.Spec
+	unrelated.Postgres.Parameters = map[string]string{"work_mem": "8MB"}
+	apply(&unrelated)
+	if len(rec.WaitingObjects) == 0 {
+		t.Error("another change has released the rename")
+	}
+	apply(&unrelated)
+	if len(rec.WaitingObjects) > 0 {
+		t.Error("an apply of the same spec has not released the rename")
+	}
+}
+
+func TestARenameIsShownAsAnUpdate(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	rec := *w.Record
+	rec.Spec = withDatabase(rec.Spec, spec.Database{Name: "orders"})
+	plan := planner.Diff(withDatabase(rec.Spec, spec.Database{Name: "shop", RenamedFrom: "orders"}), &rec, w.Observed())
+	if plan.Summary.Create != 0 || plan.Summary.Update != 1 {
+		t.Errorf("the changes are %+v, want one update", plan.Changes)
+	}
+}
+
+func TestAFirstGrantBlockThatRevokesManualPrivilegesIsALockout(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	rec := *w.Record
+	rec.Spec = withDatabase(rec.Spec, spec.Database{Name: "orders"})
+	grant := spec.Grant{Role: "app", On: spec.OnTables, Schema: "public", Privileges: []string{"select"}}
+	next := withDatabase(rec.Spec, spec.Database{Name: "orders", Grants: []spec.Grant{grant}})
+	for sql, want := range map[string]bool{"GRANT SELECT ON t TO app": false, "REVOKE INSERT ON t FROM app": true} {
+		obs := w.Observed()
+		report := &state.ObjectReport{Changes: []state.ObjectChange{{Path: "database.orders.grant.app", SQL: sql}}}
+		obs.HostChecks = map[string]state.HostCheck{"a": {Objects: report}}
+		effects := planner.Diff(next, &rec, obs).Effects
+		if got := len(effects) == 1 && effects[0].Impact == spec.ImpactLockout; got != want {
+			t.Errorf("with %s, the effects are %+v", sql, effects)
+		}
+	}
+}

@@ -100,6 +100,12 @@ func rollBack(rec *state.Record, obs state.Observed) (state.StateChange, error) 
 	return change, err
 }
 
+// rollBackStopped is rollBack with the confirmation that the primary is stopped.
+func rollBackStopped(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+	change, _, err := majorupgrade.Rollback(rec, obs, "ann", true)
+	return change, err
+}
+
 func retry(rec *state.Record, _ state.Observed) (state.StateChange, error) {
 	return majorupgrade.Retry(rec)
 }
@@ -269,7 +275,7 @@ func TestAFailoverNeverPromotesTheFallback(t *testing.T) {
 	if err := w.Run(4000, 0); err != nil || w.Record.Primary == "c" || w.Versions()["c"] != 15 {
 		t.Fatalf("%v\n%s", err, w.Transcript(50))
 	}
-	if err := w.Operate(rollBack); err != nil { // a rollback needs neither of the upgraded nodes
+	if err := w.Operate(rollBackStopped); err != nil { // a rollback needs neither of the upgraded nodes
 		t.Fatal(err)
 	}
 	acknowledgesWrites(t, w)
@@ -343,11 +349,7 @@ func TestRollbackNeedsProofThatThePrimaryCannotCommit(t *testing.T) {
 	}
 
 	w.InjectFault(sim.HostDies, "a")
-	err := w.Operate(func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
-		change, _, err := majorupgrade.Rollback(rec, obs, "ann", true)
-		return change, err
-	})
-	if err != nil {
+	if err := w.Operate(rollBackStopped); err != nil {
 		t.Fatal(err)
 	}
 	runUntil(t, w, "the promotion", func() bool { return w.Record.Primary == "c" })

@@ -48,7 +48,8 @@ type Record struct {
 	// WaitingObjects has the paths of the objects whose rename or drop has certainly not happened, according to the
 	// primary; see ObjectReport.Waiting. No primary renames or drops a database while its path is listed.
 	WaitingObjects []string `json:"waiting_objects,omitempty"`
-	// LastApply is the ID of the latest run that ramctrl apply has begun, or zero. Such a run empties WaitingObjects.
+	// LastApply is the ID of the latest run that ramctrl apply has begun for an unchanged spec, or zero. Such a run
+	// empties WaitingObjects.
 	LastApply uint64 `json:"last_apply,omitempty"`
 	// Libraries are the libraries to preload for extensions that are or were declared; see spec.ExtensionLibraries.
 	Libraries []string `json:"libraries,omitempty"`

@@ -158,7 +158,8 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	}
 	r.Rollout = r.RolloutOf(cmd.Spec, cmd.Immediate)
 	digest := cmd.Spec.Digest()
-	if r.Spec == nil || r.Spec.Digest() != digest {
+	isNewRevision := r.Spec == nil || r.Spec.Digest() != digest
+	if isNewRevision {
 		r.Revision++
 		r.skipUnsubscribed()
 		r.forgetRepositories(cmd.Spec)
@@ -188,8 +189,9 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	r.updateSchedules(at)
 	if len(cmd.Steps) > 0 {
 		r.beginRun(at, by, cmd.Trigger, cmd.Steps)
-		if cmd.Trigger == TriggerApply {
-			// The operator has reviewed a plan with the held statements, so the primary attempts them once more.
+		if cmd.Trigger == TriggerApply && !isNewRevision {
+			// The operator has applied the same spec again, so the primary attempts the held statements once more. They
+			// must not come as a side effect of another change.
 			r.LastApply = r.LastRun
 			r.WaitingObjects = nil
 		}

@@ -74,8 +74,8 @@ type RollbackPlan struct {
 // The change begins a failover to fence the primary, but prevents that failover from completing. If the fallback is
 // lost before it is promoted, the failover completes on the new version instead, and nothing is discarded.
 //
-// primaryStopped is the operator's confirmation that the primary's server is stopped. It is needed only if neither the
-// primary's ramd nor enough of its standbys are reachable.
+// primaryStopped is the operator's confirmation that the primary's server is stopped. It is needed only if the
+// primary's ramd is unreachable, and too few of its standbys can promise.
 func Rollback(
 	rec *state.Record, obs state.Observed, by string, primaryStopped bool,
 ) (state.StateChange, RollbackPlan, error) {
@@ -128,9 +128,9 @@ func (p *planner) planStopWrites() {
 		return
 	case p.primaryLost() && p.fence().Objection(p.Record).Is(promotion.RunsWithoutLease):
 		// No timeout ends this state, and the phase excludes the commands that would.
-		p.abandonRollback(fmt.Sprintf("PostgreSQL on node %s may still accept writes, because neither its ramd nor "+
-			"those of its standbys respond: start one of them and repeat the command, or stop that server and run "+
-			"ramctrl upgrade rollback --old-primary-stopped", p.Record.Failover.OldPrimary))
+		p.abandonRollback(fmt.Sprintf("PostgreSQL on node %s may still accept writes, because its ramd does not "+
+			"respond and too few standbys have disconnected from it: start ramd there and repeat the command, or "+
+			"stop that server and run ramctrl upgrade rollback --old-primary-stopped", p.Record.Failover.OldPrimary))
 		return
 	case !p.hasAllOldWAL(upgrade.Fallback):
 		step.WaitingFor = fmt.Sprintf("PostgreSQL on node %s to run", upgrade.Fallback)

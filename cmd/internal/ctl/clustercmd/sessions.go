@@ -74,12 +74,13 @@ func (a app) cancelStatementCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "cancel NODE PID",
 		Short: "Cancel the current statement of a session",
-		Long: `Cancel the statement that a session is running. Its client receives an error, and
-stays connected. Requires the operator role, and is audited.
+		Long: `Stop the statement that a session is running. Requires the operator role, and is
+audited.
 
-On a primary with synchronous replication, the statement is stopped by
-terminating its session, and the prompt states that. A cancellation could arrive
-during a commit, which PostgreSQL would then acknowledge without a standby.`,
+On a primary with synchronous replication, which is the default, this terminates
+the session, and the prompt states that. A cancellation could arrive during a
+commit, which PostgreSQL would then acknowledge without a standby. On other
+servers the client receives an error, and stays connected.`,
 		Example: `  ramctrl sessions cancel a 4711`,
 		Args:    cobra.ExactArgs(2),
 		RunE:    a.Do(a.signalSession(cancellationOf)),

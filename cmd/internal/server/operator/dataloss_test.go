@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -51,6 +52,17 @@ func TestOnlyAnAdminAcceptsALossOfData(t *testing.T) {
 		{
 			want:   "changing a failover that may lose data",
 			record: func(rec *state.Record) { rec.Failover = &state.Failover{OldPrimary: "a", AcceptLoss: true} },
+			request: func(ctx context.Context, s Services) error {
+				_, err := s.Failover.Failover(ctx, state.KindFailover, api.FailoverRequest{To: "c"})
+				return err
+			},
+		},
+		{
+			want: "the writes of a running primary",
+			record: func(rec *state.Record) {
+				reconciletest.AllowDegraded(rec)
+				reconciletest.WithoutSyncQuorum(rec)
+			},
 			request: func(ctx context.Context, s Services) error {
 				_, err := s.Failover.Failover(ctx, state.KindFailover, api.FailoverRequest{To: "c"})
 				return err

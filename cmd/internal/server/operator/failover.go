@@ -125,6 +125,10 @@ func (s *FailoverService) permit(
 	if err == nil && p.Rejected() {
 		err = api.Conflictf(p.Rejections[0].Code, "%s", p.Rejections.String())
 	}
+	// The spec may permit a loss when the primary fails. Abandoning one that works is the requester's own choice.
+	if err == nil && p.Loss != nil && s.leader.Observed().Nodes[rec.Primary].Running() {
+		err = api.RequireAdmin(ctx, "a failover that may lose the writes of a running primary")
+	}
 	return rec, p, err
 }
 
