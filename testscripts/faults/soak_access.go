@@ -183,7 +183,8 @@ func (s *soak) checkLockouts(visitors []visitor) (admitted []visitor) {
 			err = s.eventually("lockouts", logIn)
 			admitted = append(admitted, v)
 		}
-		if s.git != nil && !approved && (certain || possible) {
+		mayLockOut := certain || possible
+		if s.git != nil && mayLockOut && !approved {
 			err = errors.New("the commit needed no approval")
 		}
 		s.logf("      %s: certain %t, possible %t", v.role, certain, possible)

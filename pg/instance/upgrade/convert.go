@@ -65,7 +65,8 @@ func (h *Host) Fail(reason error) error {
 	if err != nil {
 		return err
 	}
-	if r.Progress = pg.UpgradeIncomplete; reason != nil {
+	r.Progress = pg.UpgradeIncomplete
+	if reason != nil {
 		r.Failure = reason.Error()
 	}
 	return h.write(r)

@@ -47,7 +47,8 @@ func (h *Host) Revert(ctx context.Context) error {
 // revert undoes the completed steps of a conversion.
 func (h *Host) revert(ctx context.Context, r record) error {
 	as, path := h.dir.User, h.dir.Path
-	if r.Progress = pg.UpgradeIncomplete; datadir.VersionOf(as, path) == r.To {
+	r.Progress = pg.UpgradeIncomplete
+	if datadir.VersionOf(as, path) == r.To {
 		files, err := h.dir.Conf.Read()
 		if err = errors.Join(err, h.write(r)); err != nil {
 			return err
