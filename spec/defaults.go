@@ -51,7 +51,9 @@ func NewNode(name string, position int) Node {
 
 // SpreadPorts offsets ramd's ports by the number of other nodes on the same host, so that they do not collide.
 func (n *Node) SpreadPorts(others int) {
-	n.Ports.API, n.Ports.Metrics, n.Ports.Raft = n.Ports.API+others, n.Ports.Metrics+others, n.Ports.Raft+others
+	n.Ports.API += others
+	n.Ports.Metrics += others
+	n.Ports.Raft += others
 }
 
 // NewRepository returns a repository with all defaults.

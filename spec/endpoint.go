@@ -120,7 +120,9 @@ func (c *Cluster) validateEndpointNodes(p *problems) {
 }
 
 func (c *Cluster) validateVirtualAddress(p *problems, at, text string) {
-	if address, err := netip.ParseAddr(text); err != nil || !address.IsGlobalUnicast() || address.Is4In6() || address.Zone() != "" {
+	address, err := netip.ParseAddr(text)
+	isPlainUnicast := address.IsGlobalUnicast() && !address.Is4In6() && address.Zone() == ""
+	if err != nil || !isPlainUnicast {
 		p.errorf(at, `write an unused address in the nodes' subnet, without a prefix length, such as "10.0.0.10"`,
 			"%q cannot be a virtual IP address", text)
 	}

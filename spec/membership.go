@@ -28,13 +28,17 @@ func (c *Cluster) AddNode(name string, id int, host string, port int) (*Cluster,
 	if len(c.Nodes) > 0 {
 		added.Ports = c.Nodes[0].Ports
 	}
-	added.Host, added.Ports.Postgres = host, cmp.Or(port, added.Ports.Postgres)
+	added.Host = host
+	added.Ports.Postgres = cmp.Or(port, added.Ports.Postgres)
 	last := 0
 	for _, n := range c.Nodes {
 		last = max(last, n.ID)
+		sameAddress := n.Host == host && n.Ports.Postgres == added.Ports.Postgres
+		nameMatches := name == "" || n.Name == name
+		idMatches := id == 0 || n.ID == id
 		switch {
-		case n.ID != id && n.Name != name:
-		case n.Host == host && n.Ports.Postgres == added.Ports.Postgres && (name == "" || n.Name == name) && (id == 0 || n.ID == id):
+		case n.ID != id && n.Name != name: // an unrelated node
+		case sameAddress && nameMatches && idMatches:
 			return c, nil
 		default:
 			return nil, fmt.Errorf("the spec has another node %s", n.describe(n.ID == id))

@@ -182,7 +182,10 @@ var errHTTPURL = errors.New("not an HTTP or HTTPS URL")
 // text, which may be a secret.
 func ParseHTTPURL(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
-	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
+	if err != nil || u.Host == "" {
+		return nil, errHTTPURL
+	}
+	if u.Scheme != "https" && u.Scheme != "http" {
 		return nil, errHTTPURL
 	}
 	return u, nil

@@ -224,8 +224,10 @@ func (e Extension) Library() string {
 func (c *Cluster) PreloadedLibraries() (libraries []string) {
 	for _, db := range c.Databases {
 		for _, e := range db.Extensions {
-			if l := e.Library(); l != "" && e.Ensure != Absent && db.Ensure != Absent && !slices.Contains(libraries, l) {
-				libraries = append(libraries, l)
+			library := e.Library()
+			present := e.Ensure != Absent && db.Ensure != Absent
+			if present && library != "" && !slices.Contains(libraries, library) {
+				libraries = append(libraries, library)
 			}
 		}
 	}
@@ -406,7 +408,8 @@ type Object struct {
 // previous revision, or the zero Object. If another database is renamed so that its object gets this path, an earlier
 // approval does not cover that object.
 func (o Object) NewlyAbsent(was Object) bool {
-	return o.Absent && (!was.Absent || o.DatabaseRenamedFrom != "" && o.DatabaseRenamedFrom != was.DatabaseRenamedFrom)
+	ofAnotherDatabase := o.DatabaseRenamedFrom != "" && o.DatabaseRenamedFrom != was.DatabaseRenamedFrom
+	return o.Absent && (!was.Absent || ofAnotherDatabase)
 }
 
 // HasObjects reports whether the spec has a role or database block. A nil spec has none.
@@ -433,11 +436,15 @@ func (c *Cluster) Objects() (objects []Object) {
 
 // WithContentsOf returns d with the inner blocks of other. These blocks declare separate objects. The slices are shared.
 func (d Database) WithContentsOf(other Database) Database {
-	d.Schemas, d.Extensions, d.Grants, d.Publications = other.Schemas, other.Extensions, other.Grants, other.Publications
+	d.Schemas = other.Schemas
+	d.Extensions = other.Extensions
+	d.Grants = other.Grants
+	d.Publications = other.Publications
 	d.RoleSettings = other.RoleSettings
 	return d
 }
 
+// objects returns the objects inside the database. All grant blocks of one role form one object.
 func (d Database) objects() (objects []Object) {
 	add := func(kind, name, ensure string, declaration any) {
 		title := kind + " " + d.Name + "." + name
@@ -453,7 +460,8 @@ func (d Database) objects() (objects []Object) {
 	targets := map[string]map[string]string{} // by role: the privileges as text, by target
 	for _, g := range d.Grants {
 		if targets[g.Role] == nil {
-			roles, targets[g.Role] = append(roles, g.Role), map[string]string{}
+			roles = append(roles, g.Role)
+			targets[g.Role] = map[string]string{}
 		}
 		for _, target := range g.targets() {
 			targets[g.Role][target] = strings.TrimPrefix(targets[g.Role][target]+"; "+g.describe(), "; ")
@@ -522,7 +530,8 @@ func PendingObjects(before, after *Cluster, pending []string) (paths []string) {
 // DeclaresSetting reports whether a role or database block declares a setting, under its current or previous name.
 func (c *Cluster) DeclaresSetting(s pg.RoleSetting) bool {
 	has := func(have, name, previous string, parameters map[string]string) bool {
-		return have != "" && (have == name || have == previous) && findKeyFold(parameters, s.Name) != ""
+		isThisObject := have != "" && (have == name || have == previous)
+		return isThisObject && findKeyFold(parameters, s.Name) != ""
 	}
 	inRole := func(r Role) bool { return has(s.Role, r.Name, r.RenamedFrom, r.Parameters) }
 	inDatabase := func(d Database) bool { return has(s.Database, d.Name, d.RenamedFrom, d.Parameters) }

@@ -101,7 +101,8 @@ func (c *Cluster) UnsafeReason(name, value string) string {
 
 // matches reports whether the rule forbids a value, given as SHOW prints it.
 func (rule unsafeValue) matches(c *Cluster, name, value string) bool {
-	return rule.parameter == name && (rule.only == nil || rule.only(c)) && slices.Contains(rule.values, value)
+	applies := rule.parameter == name && (rule.only == nil || rule.only(c))
+	return applies && slices.Contains(rule.values, value)
 }
 
 // validateSafety checks a value that PostgreSQL accepts, given as SHOW prints it.

@@ -225,8 +225,9 @@ func (s *Schedule) instants(date time.Time, hour, minute int) []time.Time {
 	matches := func(at time.Time) bool {
 		return at.Hour() == hour && at.Minute() == minute && at.Day() == day
 	}
+	occursTwice := matches(before) && matches(after) && !before.Equal(after)
 	switch {
-	case matches(before) && matches(after) && !before.Equal(after) && s.hours == everyHour:
+	case occursTwice && s.hours == everyHour:
 		return []time.Time{before, after}
 	case matches(before):
 		return []time.Time{before}

@@ -128,10 +128,14 @@ var reportedParameters = []string{
 
 // validateSensitive checks Cluster.Sensitive, and removes sensitive values from the problems found so far.
 func (c *Cluster) validateSensitive(p *problems) {
-	marked, exists, invalid := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	// The keys are the paths of values.
+	marked := map[string]bool{}
+	exists := map[string]bool{}
+	invalid := map[string]bool{} // marked values that already have an error
 	values := c.Values()
 	for _, v := range values {
-		marked[v.Path], exists[v.Path] = v.Marked, true
+		marked[v.Path] = v.Marked
+		exists[v.Path] = true
 	}
 	redactor := NewRedactor(values)
 	for i := range *p {
@@ -185,9 +189,15 @@ func LooksSecret(name, text string) bool {
 	isSecret := func(part []string) bool {
 		return IsSecretName(strings.ReplaceAll(part[1]+part[2], "-", "_")) // --password-file is not a secret
 	}
-	return text != "" && (IsSecretName(name) || strings.EqualFold(name, "ssl_passphrase_command") ||
-		slices.ContainsFunc(namedPart.FindAllStringSubmatch(text, -1), isSecret) ||
-		slices.ContainsFunc(secretParts, func(p *regexp.Regexp) bool { return p.MatchString(text) }))
+	switch {
+	case text == "":
+		return false
+	case IsSecretName(name), strings.EqualFold(name, "ssl_passphrase_command"):
+		return true
+	case slices.ContainsFunc(namedPart.FindAllStringSubmatch(text, -1), isSecret):
+		return true
+	}
+	return slices.ContainsFunc(secretParts, func(p *regexp.Regexp) bool { return p.MatchString(text) })
 }
 
 // Masked returns Mask, or an empty string for an empty value.

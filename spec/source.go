@@ -159,8 +159,10 @@ func (s Source) validateRemote(p *problems) {
 			`write a URL such as "ssh://git@git.example.org/ops/databases.git"; a token belongs in token_file`, "%s",
 			err)
 	}
+	u, parseErr := url.Parse(s.URL)
+	hasHTTPSUser := parseErr == nil && scheme == "https" && u.User != nil
 	// Forges accept a token as the user name, and the URL is shown to viewers and passed to git as an argument.
-	if u, err := url.Parse(s.URL); err == nil && scheme == "https" && u.User != nil && s.TokenFile == "" {
+	if hasHTTPSUser && s.TokenFile == "" {
 		p.secretf(sourcePath+"url", "remove it, or add token_file; a token belongs in that file",
 			"the URL has a user name, but there is no token_file")
 	}

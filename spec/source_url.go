@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 )
@@ -27,7 +28,8 @@ func GitScheme(text string) (string, error) {
 		return "ssh", nil
 	}
 	u, err := url.Parse(text)
-	if err != nil || !strings.HasPrefix(text, u.Scheme+"://") || u.Scheme != "ssh" && u.Scheme != "https" && u.Scheme != "file" {
+	isURL := err == nil && strings.HasPrefix(text, u.Scheme+"://")
+	if !isURL || !slices.Contains([]string{"ssh", "https", "file"}, u.Scheme) {
 		return "", errors.New("the URL must begin with ssh://, https:// or file://, or have the form user@host:path")
 	}
 	if _, hasPassword := u.User.Password(); hasPassword || strings.ContainsAny(text, "?#") {

@@ -39,7 +39,8 @@ func (t Topology) MayPromote(n Node) bool { return n.Promotable() && !t.Passive(
 // MayConfirm reports whether the node may confirm the commits of the named primary. A commit that only nodes which are
 // never promoted have would be lost with the primary, except that a WAL witness passes it on.
 func (t Topology) MayConfirm(n Node, primary string) bool {
-	return n.Name != primary && (t.MayPromote(n) || n.IsWALWitness() && !t.Passive(n))
+	isActiveWALWitness := n.IsWALWitness() && !t.Passive(n)
+	return n.Name != primary && (t.MayPromote(n) || isActiveWALWitness)
 }
 
 // SyncCandidates returns the sorted names of the nodes that form the sync set of the named primary while all nodes are

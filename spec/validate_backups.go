@@ -101,8 +101,8 @@ func (c *Cluster) validateAsOf(p *problems, at string, r Repository) {
 
 // WritesTo reports whether the archive or a backup block uses a repository.
 func (c *Cluster) WritesTo(repository string) bool {
-	return c.Archive != nil && (c.Archive.Repository == repository || slices.Contains(c.Archive.CopyTo, repository)) ||
-		c.backsUpTo(repository)
+	archivesTo := c.Archive != nil && (c.Archive.Repository == repository || slices.Contains(c.Archive.CopyTo, repository))
+	return archivesTo || c.backsUpTo(repository)
 }
 
 const urlForms = `write "file:///srv/backups", "s3://bucket/prefix?region=eu-north-1", "gs://bucket/prefix" or "azblob://container/prefix"`
@@ -201,7 +201,10 @@ func (c *Cluster) validateExternalArchive(p *problems) {
 		_, command := c.locateParameter(n, "archive_command")
 		_, library := c.locateParameter(n, "archive_library")
 		known, _ := pg.LookupSetting("archive_mode", c.Postgres.Version)
-		if mode = known.Normalize(mode); checked[at] || mode != "on" && mode != "always" || command != "" || library != "" {
+		mode = known.Normalize(mode)
+		archives := mode == "on" || mode == "always"
+		hasArchiver := command != "" || library != ""
+		if checked[at] || !archives || hasArchiver {
 			continue
 		}
 		checked[at] = true

@@ -121,7 +121,8 @@ func (v objectRules) requires(major int, used bool, at, attribute string) {
 }
 
 func (v objectRules) isSuperuser(name string) bool {
-	return name == pg.Superuser || v.c.Bootstrap != nil && v.c.Bootstrap.Existing != nil && name == v.c.Bootstrap.Existing.Superuser
+	adopts := v.c.Bootstrap != nil && v.c.Bootstrap.Existing != nil
+	return name == pg.Superuser || (adopts && name == v.c.Bootstrap.Existing.Superuser)
 }
 
 // reference validates the name of a role that a block refers to.
@@ -190,10 +191,11 @@ func (v objectRules) connectionLimit(at string, limit *int) {
 }
 
 func (v objectRules) password(at string, r Role) {
-	encoded, encrypted := strings.CutPrefix(r.Password, EncryptedPrefix)
+	encoded, hasPrefix := strings.CutPrefix(r.Password, EncryptedPrefix)
 	ciphertext, err := base64.StdEncoding.DecodeString(encoded)
+	encrypted := hasPrefix && err == nil && strings.HasPrefix(string(ciphertext), "age-encryption.org/")
 	switch {
-	case r.Password != "" && (!encrypted || err != nil || !strings.HasPrefix(string(ciphertext), "age-encryption.org/")):
+	case r.Password != "" && !encrypted:
 		v.secretf(at+".password", "write the output of ramctrl encrypt, or use password_file",
 			"the password of role %q is not encrypted", r.Name)
 	case r.Password != "" && r.PasswordFile != "":
@@ -211,7 +213,9 @@ func (v objectRules) parameters(block string, parameters map[string]string) {
 	}
 	seen := map[string]bool{}
 	for _, key := range slices.Sorted(maps.Keys(parameters)) {
-		at, name, value := block+".parameters."+key, strings.ToLower(key), parameters[key]
+		at := block + ".parameters." + key
+		name := strings.ToLower(key)
+		value := parameters[key]
 		setting, known := pg.LookupSetting(name, v.c.Postgres.Version)
 		switch {
 		case seen[name]:
@@ -227,7 +231,7 @@ func (v objectRules) parameters(block string, parameters map[string]string) {
 			}
 		case !known && !customParameter.MatchString(name):
 			v.errorf(at, "correct the name", "PostgreSQL %d has no parameter %q", v.c.Postgres.Version, key)
-		case !known:
+		case !known: // a custom parameter, whose values cannot be checked
 		case setting.Context != pg.ContextUser && setting.Context != pg.ContextSuperuser:
 			v.errorf(at, "move it to postgres.parameters", "%s cannot be set for a role or a database", name)
 		case setting.Check(value) != nil:
@@ -351,6 +355,7 @@ func (v objectRules) grant(at string, d Database, g Grant) {
 		v.errorf(at+".grant_option", "remove it", "public cannot have the grant option")
 	}
 	known := Privileges(g.On, v.c.Postgres.Version)
+	grantsConnect := slices.Contains(g.Privileges, "connect") || slices.Contains(g.Privileges, "all")
 	switch {
 	case known == nil:
 		v.errorf(at+".on", `write "database", "schema", "tables", "sequences" or "functions"`,
@@ -362,8 +367,7 @@ func (v objectRules) grant(at string, d Database, g Grant) {
 		v.errorf(at, `add schema = "public" or another schema`, "a grant on %s needs a schema", g.On)
 	case g.On != OnDatabase:
 		v.schemaReference(at+".schema", d, g.Schema)
-	case d.Name == pg.Database && g.Role == Public && !slices.Contains(g.Privileges, "connect") &&
-		!slices.Contains(g.Privileges, "all"):
+	case d.Name == pg.Database && g.Role == Public && !grantsConnect:
 		v.errorf(at+".privileges", `add "connect", and restrict access with hba`,
 			"the roles of ram must be able to connect to database postgres")
 	}
@@ -374,7 +378,8 @@ func (v objectRules) grant(at string, d Database, g Grant) {
 		}
 	}
 	v.grantObjects(at+".objects", g)
-	if len(g.Creators) > 0 && (g.NoDefaults || !g.OnContents() || len(g.Objects) > 0) {
+	hasDefaults := !g.NoDefaults && g.OnContents() && len(g.Objects) == 0
+	if len(g.Creators) > 0 && !hasDefaults {
 		v.errorf(at+".creators", "remove it", "creators has no effect, because this grant has no default privileges")
 	}
 	for i, name := range g.Creators {

@@ -72,8 +72,9 @@ func (c *Cluster) validateParameter(p *problems, at, name, value string, node *N
 // fails to start with a nonexistent directory.
 func validateAddresses(p *problems, at, name, value string) {
 	for _, item := range pg.SplitList(value) {
+		isAddress := item == "*" || hostPattern.MatchString(item) || isIP(item)
 		switch {
-		case name == "listen_addresses" && item != "*" && !hostPattern.MatchString(item) && !isIP(item):
+		case name == "listen_addresses" && !isAddress:
 			p.errorf(at, `write comma-separated addresses, such as "localhost, 10.0.0.11", or "*" for all`,
 				"%q is neither an address nor a host name", item)
 		case name == "unix_socket_directories" && !path.IsAbs(item) && !strings.HasPrefix(item, "@"):

@@ -45,8 +45,16 @@ const maxName = 63
 // validName reports whether name is a valid token name. Names appear in the audit log and in commands.
 func validName(name string) bool {
 	const special = ".-_@"
-	return name != "" && len(name) <= maxName && name != AdminToken && !strings.ContainsAny(name[:1], special) &&
-		!strings.ContainsFunc(name, func(c rune) bool {
-			return (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && !strings.ContainsRune(special, c)
-		})
+	if name == "" || len(name) > maxName || name == AdminToken {
+		return false
+	}
+	isInvalid := func(c rune) bool {
+		isLower := 'a' <= c && c <= 'z'
+		isUpper := 'A' <= c && c <= 'Z'
+		isDigit := '0' <= c && c <= '9'
+		alphanumeric := isLower || isUpper || isDigit
+		return !alphanumeric && !strings.ContainsRune(special, c)
+	}
+	beginsWithSpecial := strings.ContainsAny(name[:1], special)
+	return !beginsWithSpecial && !strings.ContainsFunc(name, isInvalid)
 }

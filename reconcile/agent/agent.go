@@ -270,7 +270,7 @@ func (a *Agent) follow(in Instructions, pushed bool) {
 		return
 	}
 	if in.OtherPrimary {
-		a.restarting = false
+		a.restarting = false // a server that was stopped for a restart must now stay down
 		if a.abortAction != nil {
 			a.abortAction()
 		}
@@ -279,8 +279,10 @@ func (a *Agent) follow(in Instructions, pushed bool) {
 		a.reject(next, problem)
 		return
 	}
-	a.rejected, a.rejection = state.Assignment{}, nil
-	if next.Serial == a.assignment.Serial && next.SystemID == a.assignment.SystemID && a.paused == in.Paused {
+	a.rejected = state.Assignment{}
+	a.rejection = nil
+	sameAssignment := next.Serial == a.assignment.Serial && next.SystemID == a.assignment.SystemID
+	if sameAssignment && a.paused == in.Paused {
 		return
 	}
 	if a.cancelAction != nil && nodeplan.Interrupts(a.assignment, next, in.Paused) {
@@ -292,7 +294,8 @@ func (a *Agent) follow(in Instructions, pushed bool) {
 		}
 		a.failure = nodeplan.Failure{}
 	}
-	a.assignment, a.paused = next, in.Paused
+	a.assignment = next
+	a.paused = in.Paused
 	signal(a.syncSignal)
 	signal(a.leaseSignal)
 }
@@ -315,7 +318,9 @@ func (a *Agent) reject(next state.Assignment, problem *state.Problem) {
 		}
 		signal(a.reportSignal)
 	}
-	a.rejected, a.rejection, a.paused = next, problem, true
+	a.rejected = next
+	a.rejection = problem
+	a.paused = true
 	signal(a.leaseSignal)
 }
 
@@ -329,7 +334,7 @@ func (a *Agent) enterEpoch(epoch state.Epoch) {
 		a.cfg.ExpireChecks()
 	}
 	if a.cfg.Host == nil {
-		signal(a.reportSignal)
+		signal(a.reportSignal) // a witness has no host to observe
 	} else {
 		signal(a.syncSignal)
 	}

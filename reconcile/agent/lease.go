@@ -100,7 +100,8 @@ func (a *Agent) isPrimary() bool {
 func (a *Agent) renewLease(ctx context.Context) {
 	a.mu.Lock()
 	term, granted := nodeplan.LeaseTerm(a.assignment, a.rejected)
-	needed, unresponsive := a.needsLease(), a.unresponsiveFor()
+	needed := a.needsLease()
+	unresponsive := a.unresponsiveFor()
 	a.mu.Unlock()
 	if !granted {
 		return // the assignment has just changed
@@ -124,8 +125,9 @@ func (a *Agent) needsLease() bool {
 		}
 	}
 	// A server in an unknown state may be the only working primary. The leader decides whether to replace it.
-	s := a.hostState.Server
-	return s.State == pg.ServerUnknown || s.PID != 0 && !s.Recovery
+	server := a.hostState.Server
+	runsAsPrimary := server.PID != 0 && !server.Recovery
+	return server.State == pg.ServerUnknown || runsAsPrimary
 }
 
 var errNoLease = errors.New("no lease: neither the leader nor a majority of the voters confirms that this node is " +
@@ -159,7 +161,8 @@ func (a *Agent) requestLease(ctx context.Context, term uint64) (time.Time, error
 	var age time.Duration
 	for range voters {
 		replies = append(replies, <-received)
-		if granted, age = liveness.LeaseGranted(replies, len(voters)); granted {
+		granted, age = liveness.LeaseGranted(replies, len(voters))
+		if granted {
 			break
 		}
 	}

@@ -60,9 +60,11 @@ func (a *Agent) probeInterval() time.Duration { return max(a.timeouts().Lease/2,
 func (a *Agent) hasRunningPrimary() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	s := a.hostState.Server
-	observed := !s.Recovery && (s.State == pg.ServerRunning || s.State == pg.ServerUnresponsive)
-	return a.assignment.Role() == state.RolePrimary && (observed || a.startedPrimary || a.promoted)
+	server := a.hostState.Server
+	runs := server.State == pg.ServerRunning || server.State == pg.ServerUnresponsive
+	observedAsPrimary := runs && !server.Recovery
+	becamePrimary := a.startedPrimary || a.promoted
+	return a.assignment.Role() == state.RolePrimary && (observedAsPrimary || becamePrimary)
 }
 
 // recordResponse records a successful write probe.

@@ -68,17 +68,18 @@ func (a *Agent) sendReport(ctx context.Context) (Instructions, error) {
 func (a *Agent) CurrentReport() state.Report {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	l := a.hostState
+	host := a.hostState
 	overdue := a.observationOverdue()
 	if overdue {
-		l = nodeplan.HostState{UsedStartPermit: l.UsedStartPermit, ColdStartID: l.ColdStartID}.Partial(errOverdue)
-		l.ReleasedTo = a.hostState.ReleasedTo
+		// Report only the facts that do not become outdated.
+		host = nodeplan.HostState{UsedStartPermit: host.UsedStartPermit, ColdStartID: host.ColdStartID}.Partial(errOverdue)
+		host.ReleasedTo = a.hostState.ReleasedTo
 	}
 	stamp := a.stamp
 	if a.cfg.Host == nil {
 		stamp = a.nextStamp() // the report itself is the observation
 	}
-	r := l.Report(stamp, a.assignment)
+	r := host.Report(stamp, a.assignment)
 	r.Node = a.cfg.Name
 	r.Incarnation = a.cfg.Incarnation
 	r.Ramd = a.cfg.Version
@@ -95,6 +96,7 @@ func (a *Agent) CurrentReport() state.Report {
 			Done: p.done, Total: p.total, Rate: p.rate(time.Now()), Server: a.serverDuringAction(),
 		}
 	}
+	// A report has one problem, so each of the following takes precedence over the previous one.
 	r.Problem = a.failure.Report()
 	if r.Problem != nil {
 		r.Problem.RetryIn = max(0, time.Until(a.retryAt))
@@ -103,9 +105,9 @@ func (a *Agent) CurrentReport() state.Report {
 		r.Problem = new(*a.rejection)
 	}
 	if overdue {
-		r.Problem = &state.Problem{Code: state.CodeObservationFailed, Text: l.Failure, Attempts: 1}
+		r.Problem = &state.Problem{Code: state.CodeObservationFailed, Text: host.Failure, Attempts: 1}
 	}
-	if l.Server.State == pg.ServerUnknown {
+	if host.Server.State == pg.ServerUnknown {
 		r.UnknownFor = a.activeTime() - a.lastKnown
 	}
 	r.Jobs = a.jobReports(time.Now())
@@ -137,6 +139,6 @@ var stableHosts = state.StableEqual[nodeplan.HostState]()
 
 // isSignificant reports whether two observations differ enough to require an immediate report.
 func isSignificant(a, b nodeplan.HostState) bool {
-	return !stableHosts(&a, &b) || a.Data != b.Data || a.SyncEffectiveLSN != b.SyncEffectiveLSN ||
-		state.ServerCrossedThreshold(a.Server, b.Server, b.SyncEffectiveLSN)
+	changed := !stableHosts(&a, &b) || a.Data != b.Data || a.SyncEffectiveLSN != b.SyncEffectiveLSN
+	return changed || state.ServerCrossedThreshold(a.Server, b.Server, b.SyncEffectiveLSN)
 }

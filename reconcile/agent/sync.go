@@ -50,11 +50,12 @@ func (a *Agent) syncOnce(ctx context.Context) bool {
 	if err != nil {
 		host = host.Partial(err)
 	}
-	mayAct := assignment.Serial > 0 && !a.isPaused(host)
+	mayAct := assignment.Serial > 0 && !a.isPaused(host) // the serial is zero until a live leader assigns one (S4)
 	var action nodeplan.Action
 	if mayAct {
 		action = nodeplan.NextAction(assignment, host)
 	}
+	// A partial observation is no failure if it suffices to choose the next action.
 	if err != nil && (!mayAct || action.Kind == nodeplan.ActFail) {
 		a.recordFailure(nodeplan.Action{Kind: nodeplan.ActFail}, state.CodeObservationFailed,
 			cmp.Or(action.Reason, host.Failure))
@@ -142,7 +143,8 @@ func (a *Agent) requeue(ctx context.Context, assignment state.Assignment, host n
 		a.requeues = 0
 		return
 	}
-	if a.requeues++; a.requeues > maxRequeues {
+	a.requeues++
+	if a.requeues > maxRequeues {
 		return
 	}
 	delay := requeueDelay
@@ -159,20 +161,21 @@ func (a *Agent) requeue(ctx context.Context, assignment state.Assignment, host n
 // isTransient reports whether the server is in a state that usually ends soon without an action: it is starting or
 // stopping; a standby is about to connect or to reach the end of its WAL; or a primary has yet to show that its sync
 // set is in effect and that the standbys have received all earlier WAL.
-func isTransient(a state.Assignment, l nodeplan.HostState) bool {
+func isTransient(a state.Assignment, host nodeplan.HostState) bool {
+	server := host.Server
 	switch {
-	case l.Server.State == pg.ServerStarting, l.Server.State == pg.ServerStopping && !l.Server.KillingOrphans:
+	case server.State == pg.ServerStarting, server.State == pg.ServerStopping && !server.KillingOrphans:
 		return true
-	case l.Server.State != pg.ServerRunning:
+	case server.State != pg.ServerRunning:
 		return false
 	case a.Data.Spooled(), a.FetchesWAL():
 		return !a.Spools()
-	case l.Server.Recovery && a.Upstream() != nil:
-		return !l.Server.Receiver.Streaming()
-	case l.Server.Recovery:
-		return l.Server.Replaying()
+	case server.Recovery && a.Upstream() != nil:
+		return !server.Receiver.Streaming()
+	case server.Recovery:
+		return server.Replaying()
 	}
-	return l.SyncEffectiveLSN == 0 || hasStandbyBehind(l)
+	return host.SyncEffectiveLSN == 0 || hasStandbyBehind(host)
 }
 
 // transferReportInterval is the time between the reports of a standby that fetches WAL in a failover.
@@ -185,7 +188,7 @@ func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 	switch {
 	case host.Refusal == "":
 		a.lastQuery = time.Now()
-	case time.Since(a.lastQuery) > a.maxObservationAge():
+	case time.Since(a.lastQuery) > a.maxObservationAge(): // the last successful query is too old to be reported
 		host = withLastObservation(host, nodeplan.HostState{})
 	default:
 		host = withLastObservation(host, before)
@@ -198,13 +201,21 @@ func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 		a.lastAdvance = time.Now()
 	}
 	barrierWaits := stamp.Epoch != a.stamp.Epoch
-	a.observingSince, a.stamp = time.Time{}, stamp
-	due := !a.hasObserved || barrierWaits || time.Since(a.lastReport) > a.cfg.Interval*3/4
-	due = due || a.assignment.StreamsFromRamd() && advanced // commits wait for that position
-	due = due || a.assignment.FetchesWAL() && time.Since(a.lastReport) > transferReportInterval
-	a.hostState, a.hasObserved, a.promoted, a.startedPrimary = host, true, false, false
-	if a.action != nil && a.action.ended {
-		a.action, due = nil, true
+	periodicReportDue := !a.hasObserved || time.Since(a.lastReport) > a.cfg.Interval*3/4
+	commitsWait := a.assignment.StreamsFromRamd() && advanced // for the new position
+	transferReportDue := a.assignment.FetchesWAL() && time.Since(a.lastReport) > transferReportInterval
+	positionDue := commitsWait || transferReportDue
+	due := barrierWaits || periodicReportDue || positionDue
+
+	a.hostState = host
+	a.stamp = stamp
+	a.hasObserved = true
+	a.observingSince = time.Time{}
+	a.promoted = false
+	a.startedPrimary = false
+	if a.action != nil && a.action.ended { // this observation shows its result
+		a.action = nil
+		due = true
 	}
 	if !nodeplan.LacksStream(a.assignment, host.Server) {
 		a.lastStreaming = time.Now()
@@ -220,8 +231,10 @@ func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 // a primary.
 func withLastObservation(host, last nodeplan.HostState) nodeplan.HostState {
 	if last.Server.State == pg.ServerRunning && last.Server.PID == host.Server.PID {
-		host.Server, host.SyncEffectiveLSN = last.Server, last.SyncEffectiveLSN
-		host.LoadedSerial, host.AppliedSerial = last.LoadedSerial, last.AppliedSerial
+		host.Server = last.Server
+		host.SyncEffectiveLSN = last.SyncEffectiveLSN
+		host.LoadedSerial = last.LoadedSerial
+		host.AppliedSerial = last.AppliedSerial
 		return host
 	}
 	if host.Failure != "" {
@@ -234,18 +247,22 @@ func withLastObservation(host, last nodeplan.HostState) nodeplan.HostState {
 
 // execute executes an action. It reports whether to continue immediately with the next one.
 func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action nodeplan.Action) bool {
+	// cancel spares the part of the action that uses Committed; abort ends that part too.
 	committed, abort := context.WithCancel(ctx)
 	defer abort()
 	ctx, cancel := context.WithCancel(context.WithValue(committed, committedKey{}, committed))
 	defer cancel()
 	a.mu.Lock()
-	if a.paused && !a.restarting || a.assignment.Serial != assignment.Serial {
+	paused := a.paused && !a.restarting
+	if paused || a.assignment.Serial != assignment.Serial {
 		a.mu.Unlock()
-		return true // the assignment has changed since the action was chosen
+		return true // the instructions have changed since the action was chosen
 	}
-	a.cancelAction, a.abortAction = cancel, abort
-	a.action = &runningAction{step: action.Step, started: time.Now()}
-	if running := a.action; a.hostState.Server.State == pg.ServerRunning {
+	a.cancelAction = cancel
+	a.abortAction = abort
+	running := &runningAction{step: action.Step, started: time.Now()}
+	a.action = running
+	if a.hostState.Server.State == pg.ServerRunning {
 		a.background.Go(func() { a.watchServer(committed, running) })
 	}
 	a.mu.Unlock()
@@ -260,11 +277,17 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 	}
 
 	a.mu.Lock()
-	a.cancelAction, a.abortAction, a.action.ended = nil, nil, true
-	a.restarting = committed.Err() == nil && (err == nil || ctx.Err() != nil) && (a.restarting || isStopToRestart(action))
+	a.cancelAction = nil
+	a.abortAction = nil
+	a.action.ended = true
+	// A restart continues after a cancellation, as by a pause, but not after a failure or an abort.
+	aborted := committed.Err() != nil
+	failed := err != nil && ctx.Err() == nil
+	inRestart := a.restarting || isStopToRestart(action)
+	a.restarting = inRestart && !aborted && !failed
 	a.promoted = err == nil && action.Kind == nodeplan.ActPromote
-	a.startedPrimary = err == nil && action.Kind == nodeplan.ActStart && assignment.Role() == state.RolePrimary &&
-		!a.hostState.Data.Standby
+	started := err == nil && action.Kind == nodeplan.ActStart
+	a.startedPrimary = started && assignment.Role() == state.RolePrimary && !a.hostState.Data.Standby
 	if a.startedPrimary {
 		a.unansweredSince = a.activeTime() // probes that failed during a slow shutdown do not count against this server
 	}
@@ -290,8 +313,8 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 
 // isStopToRestart reports whether an action stops a server as the first half of a restart.
 func isStopToRestart(action nodeplan.Action) bool {
-	return action.Kind == nodeplan.ActAdopt || action.Kind == nodeplan.ActStop &&
-		(action.Step == state.StepRestart || action.Step == state.StepStart)
+	startFollows := action.Step == state.StepRestart || action.Step == state.StepStart
+	return action.Kind == nodeplan.ActAdopt || (action.Kind == nodeplan.ActStop && startFollows)
 }
 
 type committedKey struct{}
@@ -331,7 +354,7 @@ func (a *Agent) recordProgress(done, total pg.Bytes) {
 
 // hasStandbyBehind reports whether a standby has yet to receive WAL that was written before the current sync set took
 // effect. The leader waits until the standbys have received that WAL.
-func hasStandbyBehind(l nodeplan.HostState) bool {
-	return l.SyncEffectiveLSN != 0 && slices.ContainsFunc(l.Server.Senders,
-		func(s pg.WALSender) bool { return s.FlushLSN < l.SyncEffectiveLSN })
+func hasStandbyBehind(host nodeplan.HostState) bool {
+	isBehind := func(s pg.WALSender) bool { return s.FlushLSN < host.SyncEffectiveLSN }
+	return host.SyncEffectiveLSN != 0 && slices.ContainsFunc(host.Server.Senders, isBehind)
 }

@@ -17,7 +17,9 @@ import (
 func PlaceExtraction(rec *state.Record, obs state.Observed, size pg.Bytes, node string, limit pg.Bytes) (string, pg.Bytes, error) {
 	if node == "" {
 		var err error
-		if node, err = VerifyNode(rec, obs, state.CatalogBackup{ID: "the files", Size: cmp.Or(limit, 2*size)}); err != nil {
+		// The default limit is half of the free space, so the node needs twice the size.
+		node, err = VerifyNode(rec, obs, state.CatalogBackup{ID: "the files", Size: cmp.Or(limit, 2*size)})
+		if err != nil {
 			return "", 0, fmt.Errorf("%w; free some space, or set --node and --disk-limit", err)
 		}
 	}

@@ -32,10 +32,10 @@ type Parent struct {
 func ChooseParent(candidates []Parent, source pg.BackupSource) (parent Parent, ok bool) {
 	for _, p := range slices.Backward(withoutSuspectBlocks(candidates)) {
 		switch {
-		case p.Invalid != "" || p.Unauthenticated || p.SystemID != source.SystemID:
+		case p.Invalid != "" || p.Unauthenticated || p.SystemID != source.SystemID: // it cannot be a parent
 		case p.IsAncestorOf(source):
 			return p, true
-		case !ok:
+		case !ok: // the newest eligible backup is the parent if no ancestor is found
 			parent, ok = p, true
 		}
 	}
@@ -49,9 +49,11 @@ func withoutSuspectBlocks(candidates []Parent) (clean []Parent) {
 	for _, p := range candidates {
 		switch {
 		case p.Suspect:
-			clean, needsFull = nil, true
+			clean = nil
+			needsFull = true
 		case !needsFull || p.Method == "full":
-			clean, needsFull = append(clean, p), false
+			clean = append(clean, p)
+			needsFull = false
 		}
 	}
 	return clean
@@ -133,7 +135,9 @@ func summariesSince(parent Parent, source pg.BackupSource, end pg.LSN) ([]pg.WAL
 		if timeline.Timeline < parent.Timeline || from >= end {
 			continue
 		}
-		covered, until := from, min(timeline.LSN, end)
+		// The summaries of this timeline must cover the WAL between from and until. They do so up to covered.
+		until := min(timeline.LSN, end)
+		covered := from
 		for _, s := range source.Summaries {
 			overlaps := s.End > from && s.Start <= until && s.Start < end
 			if s.Timeline != timeline.Timeline || !overlaps {

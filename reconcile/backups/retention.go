@@ -52,12 +52,18 @@ func Retain(b spec.Backup, backups []state.CatalogBackup, now time.Time) []Verdi
 		return nil // without the time zone, days would have different boundaries
 	}
 	sorted := slices.SortedStableFunc(slices.Values(backups), func(a, b state.CatalogBackup) int { return a.Started.Compare(b.Started) })
+	// A backup of another system precedes an upgrade or, if an older backup has this system, follows one that was rolled
+	// back.
 	firstOwn := slices.IndexFunc(sorted, func(c state.CatalogBackup) bool { return !c.OtherSystem && !c.Unauthenticated })
-	current, withoutRestores := newPolicy(b.Keep, zone, now), newPolicy(b.Keep, zone, now)
-	var counted []state.CatalogBackup // the backups from which a point in time can be restored
 	isRolledBack := func(i int) bool { return sorted[i].OtherSystem && firstOwn >= 0 && firstOwn < i }
+
+	// current counts only the backups of the present history. withoutRestores counts all, and decides on the abandoned ones.
+	current := newPolicy(b.Keep, zone, now)
+	withoutRestores := newPolicy(b.Keep, zone, now)
+	var counted []state.CatalogBackup // the backups from which a point in time can be restored
 	for i, c := range sorted {
-		if c.Name == b.Name && c.Invalid == "" && !c.Unauthenticated && !c.Standalone && !isRolledBack(i) {
+		usable := c.Invalid == "" && !c.Unauthenticated && !isRolledBack(i)
+		if c.Name == b.Name && usable && !c.Standalone {
 			counted = append(counted, c)
 		}
 	}
@@ -71,7 +77,7 @@ func Retain(b spec.Backup, backups []state.CatalogBackup, now time.Time) []Verdi
 			continue
 		}
 		rolledBack := isRolledBack(i)
-		v := withoutRestores.verdict(c, rolledBack)
+		v := withoutRestores.verdict(c, rolledBack) // for every backup, because the policy counts them
 		if !c.OnAbandonedTimeline {
 			v = current.verdict(c, rolledBack)
 		}
@@ -120,7 +126,8 @@ func periodStarts(b spec.Backup, backups []state.CatalogBackup) map[string]bool 
 
 // policy holds all rules of a keep block. It is applied to backups from newest to oldest.
 type policy struct {
-	window                    windowRules
+	window windowRules
+	// periods counts only usable backups. ignoringFailures also counts those that could not be restored in a test.
 	periods, ignoringFailures calendar
 	zone                      *time.Location
 }
@@ -133,7 +140,7 @@ func newPolicy(k spec.Keep, zone *time.Location, now time.Time) *policy {
 func (p *policy) verdict(c state.CatalogBackup, rolledBack bool) Verdict {
 	usable := c.Invalid == "" && !rolledBack
 	v := Verdict{ID: c.ID, Reasons: p.window.reasons(c, usable)}
-	v.Standalone = c.Standalone || len(v.Reasons) == 0
+	v.Standalone = c.Standalone || len(v.Reasons) == 0 // only the window rules keep WAL
 	if usable {
 		v.Reasons = append(v.Reasons, p.periods.reasons(c, p.zone)...)
 	}
@@ -143,10 +150,14 @@ func (p *policy) verdict(c state.CatalogBackup, rolledBack bool) Verdict {
 		}
 	}
 	if c.UnsupportedFormat {
-		v.Reasons, v.Standalone = append(v.Reasons, "unsupported format"), c.Standalone
+		// It keeps its WAL too, because a newer version of ram may restore it.
+		v.Reasons = append(v.Reasons, "unsupported format")
+		v.Standalone = c.Standalone
 	}
 	v.Reasons = append(v.Reasons, holdReasons(c, p.window.now)...)
-	v.Standalone = v.Standalone && len(v.Reasons) > 0
+	if len(v.Reasons) == 0 {
+		v.Standalone = false // it has expired
+	}
 	return v
 }
 
@@ -173,11 +184,14 @@ type windowRules struct {
 	verified, fallback bool // set once the rule has selected a backup
 }
 
+// reasons returns the rules that keep the next older backup, and counts that backup. An unauthenticated backup is never
+// counted, so that it displaces no other.
 func (w *windowRules) reasons(c state.CatalogBackup, usable bool) (reasons []string) {
+	hasEnough := w.usable >= w.keep.Last
 	switch {
-	case w.usable >= w.keep.Last && w.starts[c.ID]:
+	case hasEnough && w.starts[c.ID]:
 		reasons = append(reasons, "last "+state.Count(w.keep.Last, "period")+" of the schedule")
-	case w.usable >= w.keep.Last:
+	case hasEnough:
 	case usable || c.Unauthenticated:
 		reasons = append(reasons, fmt.Sprint("last ", w.keep.Last))
 	case w.unusable < w.keep.Last:
@@ -235,6 +249,7 @@ func calendarRules(k spec.Keep) calendar {
 	}
 }
 
+// reasons returns the rules that keep the next older backup, and counts its periods unless it is unauthenticated.
 func (rules calendar) reasons(c state.CatalogBackup, zone *time.Location) (reasons []string) {
 	for _, r := range rules {
 		period := r.period(c.Started.In(zone))
@@ -242,7 +257,8 @@ func (rules calendar) reasons(c state.CatalogBackup, zone *time.Location) (reaso
 			continue
 		}
 		if !c.Unauthenticated {
-			r.left, r.latest = r.left-1, period
+			r.left--
+			r.latest = period
 		}
 		reasons = append(reasons, r.name+" "+period)
 	}
@@ -287,25 +303,37 @@ func DeletionForbidden(backups []state.CatalogBackup, ids []string, now time.Tim
 		}
 	}
 	remaining := slices.DeleteFunc(slices.Clone(backups), deleted)
-	ofOldVersion := func(b state.CatalogBackup) bool { b.OtherSystem = false; return b.RollbackPossible && b.Useful() }
+	ofOldVersion := func(b state.CatalogBackup) bool {
+		b.OtherSystem = false // as it would be after the rollback
+		return b.RollbackPossible && b.Useful()
+	}
 	if slices.ContainsFunc(backups, ofOldVersion) && !slices.ContainsFunc(remaining, ofOldVersion) {
 		return "no backup would be left if the major upgrade is rolled back: finalize it first (ramctrl upgrade finalize)"
 	}
 	useful := state.CatalogBackup.Useful
 	if !slices.ContainsFunc(backups, useful) {
 		// Without a usable backup, protect unauthenticated backups and those of another system.
-		useful = func(b state.CatalogBackup) bool { b.Unauthenticated, b.OtherSystem = false, false; return b.Useful() }
-	}
-	newestVerified, own := "", false
-	for _, b := range backups {
-		other := b.OtherSystem
-		b.OtherSystem = own && other // a backup from before an upgrade counts until a later one has been verified
-		if useful(b) && !b.VerifiedAt.IsZero() {
-			newestVerified, own = b.ID, !other
+		useful = func(b state.CatalogBackup) bool {
+			b.Unauthenticated = false
+			b.OtherSystem = false
+			return b.Useful()
 		}
 	}
+	newestVerified := ""
+	ownIsVerified := false // whether newestVerified has the cluster's system identifier
+	for _, b := range backups {
+		isOwn := !b.OtherSystem
+		if !ownIsVerified {
+			b.OtherSystem = false // a backup from before an upgrade counts until a later one has been verified
+		}
+		if useful(b) && !b.VerifiedAt.IsZero() {
+			newestVerified = b.ID
+			ownIsVerified = isOwn
+		}
+	}
+	deletesLastUseful := slices.ContainsFunc(backups, useful) && !slices.ContainsFunc(remaining, useful)
 	switch {
-	case len(remaining) == 0, !slices.ContainsFunc(remaining, useful) && slices.ContainsFunc(backups, useful):
+	case len(remaining) == 0, deletesLastUseful:
 		return "no backup would be left from which the cluster can be restored: make another one first (ramctrl backup create)"
 	case slices.Contains(ids, newestVerified):
 		return "backup " + newestVerified + " is the newest that passed a restore test: verify a newer one first (ramctrl backup verify)"

@@ -66,7 +66,8 @@ func NextJob(rec *state.Record, obs state.Observed) (*state.BeginJob, *state.End
 // jobEnd returns the end of an operation's job, or nil while it is running.
 func jobEnd(rec *state.Record, obs state.Observed, op state.Operation) *state.EndJob {
 	job := op.Job
-	v := obs.Nodes[job.Node]
+	view := obs.Nodes[job.Node]
+	nodeLost := !view.Reachable && view.SinceReport > nodeTimeout
 	_, member := rec.Members[job.Node]
 	report := obs.ReportOf(job)
 	switch {
@@ -74,9 +75,9 @@ func jobEnd(rec *state.Record, obs state.Observed, op state.Operation) *state.En
 		return &state.EndJob{ID: job.ID, Outcome: state.OutcomeFailed, Error: fmt.Sprintf("node %s left the cluster", job.Node)}
 	case report != nil && report.Outcome != "":
 		return &state.EndJob{ID: job.ID, Outcome: report.Outcome, Error: report.Error, Result: report.Result}
-	case !v.Reachable && v.SinceReport > nodeTimeout && op.Phase.Reverts:
+	case nodeLost && op.Phase.Reverts:
 		return &state.EndJob{ID: job.ID, Outcome: state.OutcomeCanceled}
-	case !v.Reachable && v.SinceReport > nodeTimeout:
+	case nodeLost:
 		return &state.EndJob{
 			ID: job.ID, Outcome: state.OutcomeFailed,
 			Error: fmt.Sprintf("node %s has been unreachable for %s", job.Node, spec.Duration(nodeTimeout)),
@@ -146,7 +147,8 @@ func dueReplacement(rec *state.Record, obs state.Observed, repository string) *s
 	}
 	attempt := 1
 	last, ok := lastBackupJob(rec, repository)
-	if ok && last.Job.SystemID == rec.SystemID && !last.Started.Before(since) {
+	attemptedSince := ok && last.Job.SystemID == rec.SystemID && !last.Started.Before(since)
+	if attemptedSince {
 		if !mayRetry(last, obs.Now) {
 			return nil
 		}
@@ -158,9 +160,10 @@ func dueReplacement(rec *state.Record, obs state.Observed, repository string) *s
 	}
 	node, note, err := SourceNode(rec, obs, block.From)
 	if err != nil { // the block may name the standby that stays on the old version
-		if node, note, err = SourceNode(rec, obs, spec.FromStandby); err != nil {
-			return nil
-		}
+		node, note, err = SourceNode(rec, obs, spec.FromStandby)
+	}
+	if err != nil {
+		return nil
 	}
 	return &state.BeginJob{Job: state.Job{
 		Kind: state.JobBackup, Name: block.Name, Repository: repository, MaxRate: block.MaxRate,
@@ -182,6 +185,8 @@ func lastBackupJob(rec *state.Record, repository string) (state.Operation, bool)
 	})
 }
 
+// dueVerify returns the scheduled restore test of a backup block's newest backup, or nil if none is due or no node can
+// run it. A retry prefers a node on which the earlier attempts did not run.
 func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.BeginJob {
 	_, name := state.ScheduleNames(b)
 	if name == "" {
@@ -220,6 +225,7 @@ func verifyingNodes(rec *state.Record, b spec.Backup, n int) map[string]bool {
 	return nodes
 }
 
+// newestOf returns the newest authenticated backup with the given name in the cluster's present history.
 func newestOf(backups []state.CatalogBackup, name string) (state.CatalogBackup, bool) {
 	for _, b := range slices.Backward(backups) {
 		ofThisHistory := !b.OnAbandonedTimeline && !b.OtherSystem
@@ -242,6 +248,7 @@ func SourceNode(rec *state.Record, obs state.Observed, from string) (node, note 
 	return node, note, err
 }
 
+// runningSource is SourceNode without the final check for a pending restart.
 func runningSource(rec *state.Record, obs state.Observed, from string) (node, note string, err error) {
 	primary := obs.Nodes[rec.Primary]
 	switch from {
@@ -266,25 +273,31 @@ func runningSource(rec *state.Record, obs state.Observed, from string) (node, no
 	if stopped := rec.AwaitedReplication(from); stopped != "" {
 		return "", "", fmt.Errorf("no backup can be taken from node %s without %s", from, stopped)
 	}
-	v := obs.Nodes[from]
-	if !v.Running() || from != rec.Primary && !v.StreamingFrom(rec.Assignments[from].Upstream()) {
+	view := obs.Nodes[from]
+	hasCurrentData := from == rec.Primary || view.StreamingFrom(rec.Assignments[from].Upstream())
+	if !view.Running() || !hasCurrentData {
 		return "", "", fmt.Errorf("no backup can be taken from node %s: it is not running, or not streaming from the primary", from)
 	}
 	return from, "", nil
 }
 
+// freshestStandby returns the streaming, undelayed standby of the active site that has the least replay lag, or an empty
+// string.
 func freshestStandby(rec *state.Record, obs state.Observed) string {
-	best, behind := "", pg.Bytes(0)
+	var best string
+	var bestLag pg.Bytes
 	primary := obs.Nodes[rec.Primary].Report.Server
 	for _, n := range rec.Spec.SiteNodes(rec.ActiveSite) {
-		v, a := obs.Nodes[n.Name], rec.Assignments[n.Name]
+		view := obs.Nodes[n.Name]
+		assigned := rec.Assignments[n.Name]
 		isCurrentStandby := n.HasData() && n.Delay == 0 && n.Name != rec.Primary
 		// A restart would abort the backup.
-		if !isCurrentStandby || !v.StreamingFrom(a.Upstream()) || v.Report.AwaitsRestart(a) {
+		if !isCurrentStandby || !view.StreamingFrom(assigned.Upstream()) || view.Report.AwaitsRestart(assigned) {
 			continue
 		}
-		if l := state.ReplayLag(n.Name, v.Report.Server, primary); best == "" || l < behind {
-			best, behind = n.Name, l
+		if lag := state.ReplayLag(n.Name, view.Report.Server, primary); best == "" || lag < bestLag {
+			best = n.Name
+			bestLag = lag
 		}
 	}
 	return best
@@ -296,10 +309,11 @@ func VerifyNode(rec *state.Record, obs state.Observed, b state.CatalogBackup) (s
 	return verifyNodeExcept(rec, obs, b, nil)
 }
 
+// verifyNodeExcept is like VerifyNode, but avoids the nodes in tried.
 func verifyNodeExcept(rec *state.Record, obs state.Observed, b state.CatalogBackup, tried map[string]bool) (string, error) {
 	type candidate struct {
 		name string
-		rank int
+		rank int // the lowest wins; each drawback outweighs all lesser ones together
 		free pg.Bytes
 	}
 	var list []candidate

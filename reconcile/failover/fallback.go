@@ -72,8 +72,10 @@ func (c *chooser) chooseManuallyPromoted() {
 
 // chooseLastResort decides when no node has been chosen, and the old primary has lost WAL.
 func (c *chooser) chooseLastResort() {
-	switch old := c.in.OldPrimary; {
-	case c.in.AcceptLoss && !c.best().CanBeChosen() && old.Dead && old.DataIntact:
+	old := c.in.OldPrimary
+	oldCanBranch := old.Dead && old.DataIntact
+	switch {
+	case c.in.AcceptLoss && !c.best().CanBeChosen() && oldCanBranch:
 		// No standby can be promoted, so the WAL that it still has is the best that remains.
 		c.branchOld()
 	case c.rule.Synchronous() && !c.in.AcceptLoss:

@@ -93,7 +93,8 @@ func (c *chooser) removedSuccessor() (_ state.Candidate, _ promotion.Grounds, fo
 }
 
 func (c *chooser) isRemovedMember(n state.Candidate) bool {
-	return n.Removed && !n.NeedsRewind && n.Replay != state.ReplayStuckAgain && c.rule.IsMember(n.Node)
+	isWorkingStandby := !n.NeedsRewind && n.Replay != state.ReplayStuckAgain
+	return n.Removed && isWorkingStandby && c.rule.IsMember(n.Node)
 }
 
 // promoteWithConsent chooses n, which may lack WAL, although there are enough promises.

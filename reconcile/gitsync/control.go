@@ -63,18 +63,20 @@ func Track(rec *state.Record, obs state.Observed, now time.Time) *state.UpdateSo
 		return u.command()
 	}
 	plan := planner.Diff(rec.Spec, rec, obs)
-	i := slices.IndexFunc(plan.Blocked, func(o planner.Blocker) bool {
+	failure := slices.IndexFunc(plan.Blocked, func(o planner.Blocker) bool {
 		if o.Code == state.CodeUnsupportedChange || o.Code == state.CodeChangeHeld {
 			return true
 		}
 		// An older report concerns the settings of the previous commit.
 		return o.StartFails && obs.Nodes[o.Node].Report.HasWritten(rec.Assignments[o.Node])
 	})
+	idle := rec.Run == nil && rec.Failover == nil
+	converged := len(plan.Steps) == 0 && len(plan.Blocked) == 0
 	switch {
-	case i >= 0 && s.Failed == nil:
-		s.Failed = &state.FailedCommit{Commit: s.Applied.ID, Digest: s.Digest, Reason: plan.Blocked[i].Reason}
+	case failure >= 0 && s.Failed == nil:
+		s.Failed = &state.FailedCommit{Commit: s.Applied.ID, Digest: s.Digest, Reason: plan.Blocked[failure].Reason}
 		u.commitEvent(s.Applied, state.CommitFailure, state.Failure, "has failed; its rollout has stopped", s.Failed.Reason)
-	case rec.Run == nil && rec.Failover == nil && len(plan.Steps) == 0 && len(plan.Blocked) == 0:
+	case idle && converged:
 		s.RollingOut = false
 		if s.Failed != nil && s.Failed.Digest == s.Digest {
 			s.Failed = nil

@@ -216,7 +216,8 @@ func (u *update) consider(c Candidate, plan Planner) {
 // advance accepts a commit that needs no new revision. If current is false, an existing override stays in effect.
 func (u *update) advance(c Candidate, current bool) {
 	s := &u.Source
-	isNew, endsOverride := c.Commit.ID != s.Applied.ID, current && s.Override != nil
+	isNew := c.Commit.ID != s.Applied.ID
+	endsOverride := current && s.Override != nil
 	s.Rejection = ""
 	if !isNew && !endsOverride {
 		return

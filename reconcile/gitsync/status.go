@@ -73,7 +73,8 @@ func StatusOf(rec *state.Record, rules *spec.Source, plan planner.Plan, now time
 	if Suspended(rec, now) {
 		s.Suspension = src.Suspension
 	}
-	if s.State, s.Reason = headState(rec, now); s.State == "" {
+	s.State, s.Reason = headState(rec, now)
+	if s.State == "" {
 		s.State, s.Reason = rolloutState(rec, plan)
 	}
 	return s
@@ -151,30 +152,40 @@ type Ancestry struct{ OfApplied, OfHead bool }
 // CommitStatusOf returns the outcome of a commit, given by its ID or a prefix. The argument plan is the plan for the
 // current revision.
 func CommitStatusOf(rec *state.Record, commit string, in Ancestry, plan planner.Plan, now time.Time) CommitStatus {
-	s := rec.Source
-	c := CommitStatus{Commit: commit, State: state.CommitPending, Revision: rec.Revision}
+	source := rec.Source
+	status := CommitStatus{Commit: commit, State: state.CommitPending, Revision: rec.Revision}
 	head, headReason := headState(rec, now)
 	rollout, rolloutReason := rolloutState(rec, plan)
-	matches := rec.Spec != nil && rec.Spec.Digest() == s.Digest
-	switch last := lastOutcome(rec, commit); {
-	case last.CommitState == state.CommitFailure && !HasPrefix(s.Head.ID, commit): // even if a commit that reverts it is applied
-		c.State, c.Reason = state.CommitFailure, last.Message+": "+last.Reason
-	case in.OfApplied && matches && (!s.RollingOut || last.CommitState == state.CommitSuccess):
-		c.State = state.CommitSuccess
-	case in.OfApplied && matches && s.Failed != nil && s.Failed.Digest == s.Digest:
-		c.State, c.Reason = state.CommitFailure, s.Failed.Reason
-	case in.OfApplied && matches && rollout != Failed:
-		c.Reason = rolloutReason
-	case in.OfHead && !in.OfApplied && s.Rejection != "":
-		c.State, c.Reason = state.CommitFailure, fmt.Sprintf("commit %s is rejected: %s", s.Head.Short(), s.Rejection)
-	case head != "" && (in.OfHead || s.FetchError != nil):
-		c.Reason = headReason
+	last := lastOutcome(rec, commit)
+
+	specIsFromSource := rec.Spec != nil && rec.Spec.Digest() == source.Digest
+	applied := in.OfApplied && specIsFromSource
+	rolledOut := !source.RollingOut || last.CommitState == state.CommitSuccess
+	rolloutFailed := source.Failed != nil && source.Failed.Digest == source.Digest
+	unapplied := in.OfHead && !in.OfApplied
+	switch {
+	case last.CommitState == state.CommitFailure && !HasPrefix(source.Head.ID, commit):
+		// The failure stands even if a commit that reverts this one is applied.
+		status.State = state.CommitFailure
+		status.Reason = last.Message + ": " + last.Reason
+	case applied && rolledOut:
+		status.State = state.CommitSuccess
+	case applied && rolloutFailed:
+		status.State = state.CommitFailure
+		status.Reason = source.Failed.Reason
+	case applied && rollout != Failed:
+		status.Reason = rolloutReason
+	case unapplied && source.Rejection != "":
+		status.State = state.CommitFailure
+		status.Reason = fmt.Sprintf("commit %s is rejected: %s", source.Head.Short(), source.Rejection)
+	case head != "" && (in.OfHead || source.FetchError != nil):
+		status.Reason = headReason
 	case in.OfHead || in.OfApplied:
-		c.Reason = rolloutReason
+		status.Reason = rolloutReason
 	default:
-		c.Reason = "the commit has not been fetched"
+		status.Reason = "the commit has not been fetched"
 	}
-	return c
+	return status
 }
 
 // lastOutcome returns the latest event that has a status for the commit, or the zero Event.

@@ -129,7 +129,8 @@ func checkFailedJobs(c *cluster) (found List) {
 	}
 	// The backup after an upgrade or a restore need not belong to a schedule.
 	last, ok := c.rec.LastJobOf(func(o state.Operation) bool { return o.Job.Kind == state.JobBackup })
-	if ok && len(found) == 0 && (last.Job.By == backups.ByUpgrade || last.Job.By == backups.ByRestore) {
+	isReplacement := ok && (last.Job.By == backups.ByUpgrade || last.Job.By == backups.ByRestore)
+	if isReplacement && len(found) == 0 {
 		check("", last)
 	}
 	return found

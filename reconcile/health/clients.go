@@ -64,6 +64,7 @@ func EndpointProblem(rec *state.Record, obs state.Observed) string {
 		}
 	}
 	r := endpointReport(obs, holder)
+	lacksAddress := e.AddressIn(rec.ActiveSite).IsValid() && !r.HasAddress
 	switch {
 	case rec.UnconfirmedCopy:
 		return "no node holds it in a cluster that was created from a backup: see ramctrl backup claim --help"
@@ -73,7 +74,7 @@ func EndpointProblem(rec *state.Record, obs state.Observed) string {
 		return "nodes " + strings.Join(hosts, ", ") + " all have its address: see their logs if this lasts"
 	case !obs.Nodes[holder].Reachable:
 		return "its holder, node " + holder + ", does not report"
-	case r.Term != rec.Endpoint.Term || e.AddressIn(rec.ActiveSite).IsValid() && !r.HasAddress:
+	case r.Term != rec.Endpoint.Term || lacksAddress:
 		return "node " + holder + " does not hold it: " + cmp.Or(r.Problem, r.Waiting, "the move is in progress")
 	case r.Duplicate != "":
 		return fmt.Sprintf("besides node %s, the host with the hardware address %s has its address: remove it there",

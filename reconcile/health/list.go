@@ -85,8 +85,9 @@ func (l List) OfNode(name string) (healthy bool, reason string) {
 			continue
 		}
 		r := ruleOf(c.Code)
+		concernsHealth := r.failsNode || r.onServer != nil
 		// A standby that waits for a new primary has only a notice, but is not healthy either.
-		fails := c.Code == NodeUnhealthy || c.Severity == state.Failure && (r.failsNode || r.onServer != nil)
+		fails := c.Code == NodeUnhealthy || (c.Severity == state.Failure && concernsHealth)
 		if fails {
 			healthy = false
 		}

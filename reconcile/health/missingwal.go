@@ -20,12 +20,14 @@ func fetchesFromArchive(r state.Report) bool {
 // missingWALReason describes the WAL that a standby lacks, and how it will be obtained. It returns an empty string if the
 // primary can send it.
 func missingWALReason(node string, rec *state.Record, view, primary state.NodeView) string {
-	r, assigned := view.Report, rec.Assignments[node]
+	r := view.Report
+	assigned := rec.Assignments[node]
 	if view.Reachable && r.Server.AwaitsSnapshot() && primary.Report.Server.SendsTo(node) {
 		return fmt.Sprintf("it replicates and can be promoted, but accepts no connections until the transactions with more "+
 			"than 64 subtransactions on primary %s have ended", rec.Primary)
 	}
-	if !view.Reachable || r.NotStreamingFor == 0 || assigned.Upstream() == nil || assigned.StopReceiver || assigned.Data.Spooled() {
+	shouldStream := assigned.Upstream() != nil && !assigned.StopReceiver && !assigned.Data.Spooled()
+	if !view.Reachable || !shouldStream || r.NotStreamingFor == 0 {
 		return ""
 	}
 	switch {
@@ -44,14 +46,16 @@ func missingWALReason(node string, rec *state.Record, view, primary state.NodeVi
 	if r.Server.AwaitedWAL != 0 && r.Server.AwaitedWAL >= primary.Report.Server.OldestWAL {
 		needs = fmt.Sprintf("it needs WAL that primary %s does not send", rec.Primary)
 	}
-	switch missing := planner.MissingWAL(node, view, primary); {
+	missing := planner.MissingWAL(node, view, primary)
+	readsLocalWAL := view.Running() && r.Server.Recovery && !r.Server.AllWALRead
+	switch {
 	case starting && fetchesFromArchive(r):
 		return needs + ", and gets it from the archive"
 	case fetchesFromArchive(r):
 		return "it is replaying WAL from the archive, and will stream afterwards"
 	case !missing && r.Server.AwaitedWAL != 0:
 		return fmt.Sprintf("it waits for WAL from primary %s, and accepts no connections until it arrives", rec.Primary)
-	case !missing && view.Running() && r.Server.Recovery && !r.Server.AllWALRead:
+	case !missing && readsLocalWAL:
 		return "it is replaying its local WAL, and will stream afterwards"
 	case !missing || r.Server.Timeline > primary.Report.Server.Timeline:
 		return ""

@@ -99,7 +99,8 @@ func checkPrimary(c *cluster) List {
 // NoPrimaryReason returns why no server accepts writes although no failover has begun, or an empty string. A primary
 // whose ramd does not respond may still accept writes, so that alone is no reason.
 func NoPrimaryReason(rec *state.Record, obs state.Observed) string {
-	if rec.Spec == nil || rec.SystemID == 0 || rec.Primary == "" || rec.Releasing() {
+	initialized := rec.Spec != nil && rec.SystemID != 0
+	if !initialized || rec.Primary == "" || rec.Releasing() {
 		return ""
 	}
 	view := obs.Nodes[rec.Primary]

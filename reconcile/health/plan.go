@@ -148,7 +148,8 @@ func checkBlockers(c *cluster) (found List) {
 // isIdle reports whether the plan is empty, or waits only for a maintenance window or for the end of an upgrade.
 func (c *cluster) isIdle() bool {
 	awaitsFinalize := c.plan.AwaitsFinalize() && !majorupgrade.Deadline(c.rec).IsZero()
-	return len(c.plan.Blocked) == 0 && (c.plan.Empty() || c.plan.AwaitsWindow() || awaitsFinalize)
+	nothingToDo := c.plan.Empty() || c.plan.AwaitsWindow() || awaitsFinalize
+	return len(c.plan.Blocked) == 0 && nothingToDo
 }
 
 func checkRun(c *cluster) List {

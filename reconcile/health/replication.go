@@ -47,7 +47,8 @@ func checkZones(c *cluster) List {
 func checkSyncSet(c *cluster) List {
 	wanted := c.rec.Spec.Replication
 	k := c.rec.Sync.Current.K
-	if c.rec.Primary == "" || wanted.Mode != spec.ModeQuorum || k >= wanted.SyncStandbys || c.primaryIsRestoring() {
+	tooFewStandbys := wanted.Mode == spec.ModeQuorum && k < wanted.SyncStandbys
+	if !tooFewStandbys || c.rec.Primary == "" || c.primaryIsRestoring() {
 		return nil
 	}
 	const remedy = "start the missing standbys, and let them catch up"
@@ -105,7 +106,9 @@ func checkLag(n node) List {
 	source := n.obs.Nodes[upstream]
 	senders := source.Report.Server.Senders
 	i := slices.IndexFunc(senders, func(s pg.WALSender) bool { return s.Application == pg.ApplicationName(n.name) })
-	if i < 0 || !source.Running() || !n.view.Running() || n.rec.Assignments[n.name].Delay != 0 {
+	streams := i >= 0 && source.Running() && n.view.Running()
+	isDelayed := n.rec.Assignments[n.name].Delay != 0
+	if !streams || isDelayed {
 		return nil
 	}
 	sender := senders[i]

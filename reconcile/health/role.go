@@ -180,10 +180,13 @@ const reportLimit = 3 * time.Second
 // a standby.
 func (n node) outdatedReason(isStandby bool) string {
 	rec, obs := n.rec, n.obs
-	age, silence := n.view.SinceReport, obs.Primary.SinceContact
-	assigned, sender, name := rec.Assignments[n.name], obs.Nodes[rec.SenderOf(n.name)], "primary "+rec.Primary
+	age := n.view.SinceReport
+	silence := obs.Primary.SinceContact
+	assigned := rec.Assignments[n.name]
+	sender := obs.Nodes[rec.SenderOf(n.name)]
+	senderTitle := "primary " + rec.Primary
 	if assigned.Cascaded() {
-		name = "standby " + assigned.Upstream().Node
+		senderTitle = "standby " + assigned.Upstream().Node
 	}
 	switch {
 	case age > reportLimit:
@@ -192,12 +195,12 @@ func (n node) outdatedReason(isStandby bool) string {
 		return fmt.Sprintf("it has sent no heartbeat for %s", spec.Duration(silence.Round(10*time.Millisecond)))
 	case n.view.Report.ReleasedTo != "": // a released standby replicates under another application name
 	case obs.ReceiverHangs(rec, n.name):
-		return fmt.Sprintf("its WAL receiver hangs, and %s sends it no WAL: run ramctrl restart %s", name, n.name)
+		return fmt.Sprintf("its WAL receiver hangs, and %s sends it no WAL: run ramctrl restart %s", senderTitle, n.name)
 	case !isStandby, assigned.Delay != 0:
 	case sender.Running() && sender.SinceReport < age && !sender.Report.Server.SendsTo(n.name):
-		return name + " sends it no WAL"
+		return senderTitle + " sends it no WAL"
 	case assigned.Cascaded() && obs.StreamLost(assigned.Upstream().Node, rec.Primary):
-		return fmt.Sprintf("its upstream, %s, receives no WAL", name)
+		return fmt.Sprintf("its upstream, %s, receives no WAL", senderTitle)
 	}
 	return ""
 }

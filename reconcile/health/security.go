@@ -83,8 +83,14 @@ func checkTLS(c *cluster) List {
 // and the nodes that still have the previous key. When all have only the new key, the CA has to follow it.
 func checkKeys(c *cluster) List {
 	rec, obs := c.rec, c.obs
-	var without, behind, keeping []string
-	ids, previous, unreachable := map[string]bool{}, map[string]bool{}, false
+	var (
+		without     []string // the nodes that have no key
+		behind      []string // the nodes whose current key another node has replaced
+		keeping     []string // the nodes that also have a previous key
+		unreachable bool
+	)
+	ids := map[string]bool{}      // of the current keys
+	previous := map[string]bool{} // the IDs of the previous keys
 	members := slices.Sorted(maps.Keys(rec.Members))
 	for _, name := range members {
 		v := obs.Nodes[name]

@@ -137,6 +137,7 @@ func checkSubscriptions(_ *spec.Cluster, r state.Report) List {
 		"correct the error in the server log and enable the subscription, or disable it with disable_on_error off")
 }
 
+// checkWrites reports a server that rejects writes, or whose sessions are read-only by default.
 func checkWrites(c *spec.Cluster, r state.Report) List {
 	if err := r.Diagnostics.WriteError; err != "" {
 		return failure("PostgreSQL rejects writes: "+err, seeLogs(r.Node))

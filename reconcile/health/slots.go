@@ -50,8 +50,9 @@ func CopyHolders(rec *state.Record, obs state.Observed) (nodes []string) {
 		return nil
 	}
 	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
-		if view := obs.Nodes[n.Name]; n.Promotable() && n.Name != rec.Primary && view.Running() && view.Report.Server.Recovery &&
-			!rec.OnOldVersion(n.Name) {
+		view := obs.Nodes[n.Name]
+		runsAsStandby := n.Name != rec.Primary && view.Running() && view.Report.Server.Recovery
+		if runsAsStandby && n.Promotable() && !rec.OnOldVersion(n.Name) {
 			nodes = append(nodes, n.Name)
 		}
 	}

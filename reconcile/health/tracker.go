@@ -35,7 +35,8 @@ func (t *Tracker) Update(rec *state.Record, obs state.Observed, list List, now t
 	t.current = map[state.ConditionID]episode{}
 	for _, found := range list {
 		_, isDuplicate := t.current[found.ID()]
-		if isDuplicate || found.Severity == state.Info && !ruleOf(found.Code).lastsAsNotice {
+		isUntrackedNotice := found.Severity == state.Info && !ruleOf(found.Code).lastsAsNotice
+		if isDuplicate || isUntrackedNotice {
 			continue
 		}
 		e, known := previous[found.ID()]
@@ -47,7 +48,7 @@ func (t *Tracker) Update(rec *state.Record, obs state.Observed, list List, now t
 
 		alert, isOpen := rec.Alerts.Of(found.ID())
 		switch {
-		case found.Severity == state.Info:
+		case found.Severity == state.Info: // a notice opens no alert
 		case !isOpen && isDue:
 			changes = append(changes, state.Alert{ID: found.ID(), Since: e.since.UTC(), Event: startEvent(rec, found)})
 		case isOpen && hasChanged(rec, alert, found):

@@ -63,7 +63,8 @@ func changingPrimary(rec *state.Record, obs state.Observed) bool {
 	primary := obs.Nodes[rec.Primary]
 	writable := primary.Running() && !primary.Report.Server.Recovery
 	restarts := primary.Report.AwaitsRestart(rec.Assignments[rec.Primary])
-	return rec.Failover != nil || majorupgrade.PausesWrites(rec) || !writable || restarts
+	operationPausesWrites := rec.Failover != nil || majorupgrade.PausesWrites(rec)
+	return operationPausesWrites || !writable || restarts
 }
 
 func (l *leadership) resumeClients(ctx context.Context) {

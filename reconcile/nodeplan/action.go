@@ -446,10 +446,11 @@ func hasFailoverWork(a state.Assignment, host HostState) bool {
 
 // maintainServer returns the next action for a running server that has applied its assignment.
 func maintainServer(a state.Assignment, host HostState) Action {
+	restartsForDamage := a.Data.CatchingUp() && a.Upstream() != nil && host.Server.StuckAtDamage()
 	switch {
 	case a.FinishesReplay() && host.Server.Replaying():
 		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the cluster needs this standby"}
-	case a.Data.CatchingUp() && a.Upstream() != nil && host.Server.StuckAtDamage() && host.StartedSerial < a.Serial:
+	case restartsForDamage && host.StartedSerial < a.Serial:
 		// After the restart the server no longer reports how much WAL it had acknowledged, so the leader must set
 		// DataCatchingUp first.
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "its WAL is damaged, and is received again after a restart"}

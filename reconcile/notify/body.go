@@ -54,7 +54,9 @@ func (m Message) alerts() []alert {
 			from, to = time.Time{}, m.ResolvedAt // e.At may be later, by the clock of an earlier leader
 		}
 		if m.Resolves != "" { // the labels must match those of the alert being resolved
-			e.Severity, from, to = state.Failure, time.Time{}, e.At
+			e.Severity = state.Failure
+			from = time.Time{}
+			to = e.At
 		}
 		severity := string(e.Severity)
 		if e.Severity == state.Failure {

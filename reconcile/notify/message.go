@@ -86,7 +86,10 @@ func (m Message) WithAlerts(cluster string, n spec.Notify, open, fired []state.E
 	if n.Format != spec.NotifyAlertmanager {
 		return m
 	}
-	m.Format, m.Cluster, m.Notify, m.ResolvedAt = messageFormat, cluster, n.Name, now.UTC()
+	m.Format = messageFormat
+	m.Cluster = cluster
+	m.Notify = n.Name
+	m.ResolvedAt = now.UTC()
 	m.Firing = slices.DeleteFunc(slices.Clone(open), func(e state.Event) bool { return !e.Concerns(n) })
 	m.Resolved = without(fired, m.Firing)
 	return m

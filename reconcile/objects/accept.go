@@ -26,7 +26,8 @@ func (d *differ) addFound(lists ...[]Statement) {
 	if len(drifted) == 0 {
 		return
 	}
-	// found returns nil for a dropped object, and the declaration itself if no block can describe the change.
+	// record stores the result of found in the statements for path, unless it is too large. found returns nil for a dropped
+	// object, and the declaration itself if no block can describe the change.
 	record := func(path string, declared any, found func() any) {
 		if drifted[path] == nil {
 			return
@@ -98,10 +99,12 @@ func (im *importer) foundRole(want spec.Role) any {
 		return nil
 	}
 	block := have.block()
-	block.Ensure, block.RenamedFrom, block.Parameters = want.Ensure, want.RenamedFrom, foundParameters(want.Parameters, have.Settings)
+	block.Ensure = want.Ensure
+	block.RenamedFrom = want.RenamedFrom
+	block.Parameters = foundParameters(want.Parameters, have.Settings)
 	im.memberships(&block, func(string) bool { return true })
 	if slices.Equal(block.MemberOf, slices.Sorted(slices.Values(want.MemberOf))) {
-		block.MemberOf = want.MemberOf
+		block.MemberOf = want.MemberOf // keep the declared order
 	}
 	return block
 }
@@ -111,7 +114,8 @@ func (im *importer) foundDatabase(want spec.Database) any {
 	if !exists {
 		return nil
 	}
-	want.Owner, want.ConnectionLimit = ifManaged(want.Owner, have.Owner), unless(have.ConnectionLimit, -1)
+	want.Owner = ifManaged(want.Owner, have.Owner)
+	want.ConnectionLimit = unless(have.ConnectionLimit, -1)
 	want.Parameters = foundParameters(want.Parameters, have.Settings)
 	return want
 }
@@ -130,7 +134,8 @@ func (c *contents) foundExtension(want spec.Extension) any {
 	if !exists {
 		return nil
 	}
-	want.Version, want.Schema = ifManaged(want.Version, have.Version), ifManaged(want.Schema, have.Schema)
+	want.Version = ifManaged(want.Version, have.Version)
+	want.Schema = ifManaged(want.Schema, have.Schema)
 	return want
 }
 
@@ -162,11 +167,15 @@ func (im *importer) foundGrants(have *contents, declared []spec.Grant) (blocks [
 		return nil
 	}
 	for i, g := range declared {
-		same := func(other spec.Grant) bool { return other.On == g.On && other.Schema == g.Schema }
-		if _, exists := find(have.Schemas, g.Schema, ""); !exists && g.On != spec.OnDatabase || slices.ContainsFunc(declared[:i], same) {
+		sameTarget := func(other spec.Grant) bool { return other.On == g.On && other.Schema == g.Schema }
+		_, schemaExists := find(have.Schemas, g.Schema, "")
+		targetExists := schemaExists || g.On == spec.OnDatabase
+		handled := slices.ContainsFunc(declared[:i], sameTarget) // together with the first block of its target
+		if !targetExists || handled {
 			continue
 		}
-		found, ok := im.foundTarget(have, slices.DeleteFunc(slices.Clone(declared), func(other spec.Grant) bool { return !same(other) }))
+		ofTarget := slices.DeleteFunc(slices.Clone(declared), func(other spec.Grant) bool { return !sameTarget(other) })
+		found, ok := im.foundTarget(have, ofTarget)
 		if !ok {
 			return declared
 		}
@@ -198,10 +207,11 @@ func (im *importer) foundTarget(have *contents, declared []spec.Grant) (blocks [
 			changed[plainName(name)] = true
 		}
 	}
+	// The declared blocks remain for the unchanged objects.
 	for _, g := range declared {
-		named := len(g.Objects) > 0
+		coversAll := len(g.Objects) == 0
 		g.Objects = slices.DeleteFunc(slices.Clone(g.Objects), func(name string) bool { return changed[name] })
-		if g.OnContents() && (!named || len(g.Objects) > 0) {
+		if g.OnContents() && (coversAll || len(g.Objects) > 0) {
 			blocks = append(blocks, g)
 		}
 	}

@@ -117,7 +117,7 @@ func (databases) diff(s *scope) {
 	for _, want := range s.Spec.Databases {
 		path := spec.DatabasePath(want.Name)
 		have, exists := s.Catalog.database(want)
-		unknown := slices.DeleteFunc(systemLocales(want), func(l string) bool { return !slices.Contains(s.UnknownLocales, l) })
+		missingLocales := slices.DeleteFunc(systemLocales(want), func(l string) bool { return !slices.Contains(s.UnknownLocales, l) })
 		known[have.Name] = true
 		checkRename(s.differ, path, s.Catalog.Databases, want.Name, want.RenamedFrom)
 		switch {
@@ -136,8 +136,8 @@ func (databases) diff(s *scope) {
 				"--database %[1]s --as %[1]s --to-time TIME, create an empty one with SQL, or remove its block", want.Name))
 		case want.Tablespace != "" && !slices.Contains(s.Catalog.Tablespaces, struct{ Name string }{want.Tablespace}):
 			s.conflict(path, "tablespace %q does not exist; create it with CREATE TABLESPACE, or correct the name", want.Tablespace)
-		case len(unknown) > 0:
-			s.conflict(path, "locale %q does not exist; install it on every node, or correct the name", unknown[0])
+		case len(missingLocales) > 0:
+			s.conflict(path, "locale %q does not exist; install it on every node, or correct the name", missingLocales[0])
 		default:
 			s.warnOfNoRename(path, want.RenamedFrom)
 			have = database{Name: want.Name, Owner: cmp.Or(s.role(want.Owner), s.server().Superuser), ConnectionLimit: -1}
@@ -209,6 +209,7 @@ func (s *scope) template(owner string) *contents {
 // databaseOwnerRole is the predefined role whose only member is the owner of the current database.
 const databaseOwnerRole = "pg_database_owner"
 
+// checkImmutable reports a conflict for each declared attribute that differs and that ram cannot change.
 func (s *scope) checkImmutable(want spec.Database, have database) {
 	// PostgreSQL stores "en_US.utf8" as written, but canonicalizes the locales of other providers.
 	plain := strings.NewReplacer("-", "", "_", "")
@@ -220,7 +221,10 @@ func (s *scope) checkImmutable(want spec.Database, have database) {
 		{"builtin_locale", want.BuiltinLocale, have.BuiltinLocale},
 		{"tablespace", want.Tablespace, have.Tablespace},
 	} {
-		same := a.want == a.have || a.name != "tablespace" && strings.EqualFold(plain.Replace(a.want), plain.Replace(a.have))
+		same := a.want == a.have
+		if !same && a.name != "tablespace" {
+			same = strings.EqualFold(plain.Replace(a.want), plain.Replace(a.have))
+		}
 		if a.want != "" && !same {
 			s.conflict(spec.DatabasePath(want.Name),
 				"%s is %q and cannot change to %q; declare the present value, or a new database", a.name, a.have, a.want)
@@ -235,7 +239,8 @@ func (d *differ) unreadable(db spec.Database, reason string) {
 	d.plan.NotCompared = append(d.plan.NotCompared, path+": "+reason)
 	for _, pending := range d.Pending {
 		if strings.HasPrefix(pending, path+".") {
-			d.unfinished[pending], d.plan.Unreadable = true, append(d.plan.Unreadable, pending)
+			d.unfinished[pending] = true
+			d.plan.Unreadable = append(d.plan.Unreadable, pending)
 		}
 	}
 	for _, g := range db.Grants {
@@ -253,10 +258,11 @@ func (d *differ) diffDatabase(want spec.Database, have database, inside *content
 		return
 	}
 	s := &scope{differ: d, db: want, name: have.Name, owner: have.Owner, have: inside}
-	if owner := s.role(want.Owner); owner != "" && owner != have.Owner &&
-		s.emit(PhaseContents, path, "ALTER DATABASE %s OWNER TO %s", name, ident(owner)) {
-		s.owner = owner
-		s.recordGain(path, owner)
+	if owner := s.role(want.Owner); owner != "" && owner != have.Owner {
+		if admitted := s.emit(PhaseContents, path, "ALTER DATABASE %s OWNER TO %s", name, ident(owner)); admitted {
+			s.owner = owner
+			s.recordGain(path, owner)
+		}
 	}
 	if limit := valueOr(want.ConnectionLimit, -1); limit != have.ConnectionLimit {
 		s.emit(PhaseContents, path, "ALTER DATABASE %s CONNECTION LIMIT %d", name, limit)

@@ -48,7 +48,8 @@ func (extensions) observe(s *scope) []Query {
 	names, versions := []string{}, []string{}
 	for _, e := range s.db.Extensions {
 		if e.Version != "" && e.Ensure != spec.Absent {
-			names, versions = append(names, e.Name), append(versions, e.Version)
+			names = append(names, e.Name)
+			versions = append(versions, e.Version)
 		}
 	}
 	available := observeAvailable(&s.have.Available, s.db.Extensions, "ARRAY(SELECT extname FROM pg_extension)")
@@ -56,7 +57,8 @@ func (extensions) observe(s *scope) []Query {
 	available.Volatile = func() bool {
 		return slices.ContainsFunc(s.db.Extensions, func(want spec.Extension) bool {
 			have, installed := find(s.have.Extensions, want.Name, "")
-			return want.Ensure != spec.Absent && (!installed || want.Version != "" && want.Version != have.Version)
+			otherVersion := want.Version != "" && want.Version != have.Version
+			return want.Ensure != spec.Absent && (!installed || otherVersion)
 		})
 	}
 	return []Query{

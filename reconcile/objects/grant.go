@@ -31,13 +31,16 @@ func plainName(quoted string) string {
 	if !isQuoted {
 		return quoted
 	}
-	for name := ""; ; name += `"` {
+	// Inside the quotes, a doubled quote stands for one. The argument types of a function follow the closing quote.
+	name := ""
+	for {
 		part, after, _ := strings.Cut(rest, `"`)
-		var doubled bool
-		if rest, doubled = strings.CutPrefix(after, `"`); !doubled {
-			return name + part + after
-		}
 		name += part
+		if !strings.HasPrefix(after, `"`) {
+			return name + after
+		}
+		name += `"`
+		rest = after[1:]
 	}
 }
 
@@ -87,6 +90,7 @@ func (grants) observe(s *scope) []Query {
 		names[g.Schema] = true
 	}
 	for _, schema := range s.db.Schemas {
+		// A schema that has yet to be renamed is observed under its previous name.
 		names[schema.RenamedFrom] = names[schema.RenamedFrom] || names[schema.Name]
 	}
 	maps.DeleteFunc(names, func(_ string, wanted bool) bool { return !wanted })
@@ -141,7 +145,8 @@ type managedGroup struct {
 	want privileges
 }
 
-// split returns the objects of a group whose privileges the target manages.
+// split returns the objects of a group whose privileges the target manages, grouped by their wanted privileges. The
+// objects of an extension are managed only if a block names them.
 func (t *target) split(g aclGroup) (parts []managedGroup) {
 	others := g
 	if len(t.named) > 0 {
@@ -154,7 +159,8 @@ func (t *target) split(g aclGroup) (parts []managedGroup) {
 			}
 			i := slices.IndexFunc(parts, func(p managedGroup) bool { return maps.Equal(p.want, want) })
 			if i < 0 {
-				i, parts = len(parts), append(parts, managedGroup{g, want})
+				i = len(parts)
+				parts = append(parts, managedGroup{g, want})
 				parts[i].Names = nil
 			}
 			parts[i].Names = append(parts[i].Names, name)
@@ -199,6 +205,7 @@ func (s *scope) warnOfMissing(t *target, acls []aclGroup) {
 		t.path, t.on, t.schema, strings.Join(names, ", "), hint)
 }
 
+// targets merges the grant blocks of the database into targets, in the order of their first blocks.
 func (s *scope) targets() (targets []*target) {
 	byKey := map[[3]string]*target{}
 	for _, g := range s.db.Grants {
@@ -211,11 +218,12 @@ func (s *scope) targets() (targets []*target) {
 		t := byKey[key]
 		if t == nil {
 			t = &target{path: path, role: s.role(g.Role), on: g.On, schema: schema.Name}
-			byKey[key], targets = t, append(targets, t)
+			byKey[key] = t
+			targets = append(targets, t)
 		}
 		t.add(g, s.major())
 		switch {
-		case g.NoDefaults || !g.OnContents() || len(g.Objects) > 0:
+		case g.NoDefaults || !g.OnContents() || len(g.Objects) > 0: // the block has no default privileges
 		case len(g.Creators) == 0:
 			t.creators = append(t.creators, schema.Owner, s.owner)
 		default:
@@ -230,7 +238,7 @@ func (s *scope) targets() (targets []*target) {
 // aclsAfterOwnerChanges returns the ACLs as they will be once the plan has created schemas and changed owners. A new
 // owner replaces the old one in every item.
 func (s *scope) aclsAfterOwnerChanges() []aclGroup {
-	owners := map[string]string{"": s.owner}
+	owners := map[string]string{"": s.owner} // by observed schema name; "" is the database
 	for _, name := range slices.Sorted(maps.Keys(s.schemas)) {
 		if schema := s.schemas[name]; owners[schema.Name] == "" || name != schema.Name { // the declared name has the new owner
 			owners[schema.Name] = schema.Owner
@@ -241,7 +249,8 @@ func (s *scope) aclsAfterOwnerChanges() []aclGroup {
 		if g.On != spec.OnDatabase && g.On != spec.OnSchema {
 			continue
 		}
-		groups[i].Owner, groups[i].Items = owners[g.Schema], slices.Clone(g.Items)
+		groups[i].Owner = owners[g.Schema]
+		groups[i].Items = slices.Clone(g.Items)
 		for j := range g.Items {
 			for _, name := range []*string{&groups[i].Items[j].Grantor, &groups[i].Items[j].Grantee} {
 				if *name == g.Owner {
@@ -251,7 +260,7 @@ func (s *scope) aclsAfterOwnerChanges() []aclGroup {
 		}
 		delete(owners, g.Schema)
 	}
-	for name, owner := range owners {
+	for name, owner := range owners { // the schemas without an observed ACL
 		groups = append(groups, aclGroup{On: spec.OnSchema, Schema: name, Owner: owner})
 	}
 	return groups
@@ -272,7 +281,8 @@ func (g aclGroup) changes(role string, want privileges) (changes []aclChange) {
 	if role == spec.Public {
 		grantee = "PUBLIC"
 	}
-	lists, have := map[aclChange][]string{}, privileges{}
+	lists := map[aclChange][]string{} // the privileges of each change, so that they share one statement
+	have := privileges{}              // those that the owner has granted
 	add := func(c aclChange, privilege string) {
 		if lists[c] == nil {
 			changes = append(changes, c)
@@ -321,6 +331,8 @@ type aclStatement struct {
 	all bool
 }
 
+// statements returns the grants and revocations that the target needs, merged across the groups that need the same
+// change. It leaves the privileges of a role on its own objects unchanged.
 func (t *target) statements(acls []aclGroup) (list []aclStatement) {
 	total := 0
 	for _, g := range acls {
@@ -335,7 +347,8 @@ func (t *target) statements(acls []aclGroup) (list []aclStatement) {
 			for _, c := range part.changes(t.role, part.want) {
 				i := slices.IndexFunc(list, func(s aclStatement) bool { return s.aclChange == c })
 				if i < 0 {
-					i, list = len(list), append(list, aclStatement{aclChange: c, target: t})
+					i = len(list)
+					list = append(list, aclStatement{aclChange: c, target: t})
 				}
 				list[i].groups = append(list[i].groups, part.aclGroup)
 			}
@@ -388,7 +401,7 @@ func (a aclStatement) depth() (depth int) {
 			}
 		}
 		visit(a.grantor)
-		depth = max(depth, len(seen)-2)
+		depth = max(depth, len(seen)-2) // without the two initial entries
 	}
 	return depth
 }
@@ -422,6 +435,7 @@ func (grants) diff(s *scope) {
 // and revoked afterwards.
 func (s *scope) revokeAsGrantor(a aclStatement, acls []aclGroup) {
 	var lend, restore []string
+	// borrow gives the grantor a privilege on g, with the grant option if grantable is set, unless it has that already.
 	borrow := func(g aclGroup, privilege string, grantable bool) {
 		has := func(match func(aclItem) bool) bool {
 			return slices.ContainsFunc(g.Items, func(i aclItem) bool {
@@ -429,7 +443,11 @@ func (s *scope) revokeAsGrantor(a aclStatement, acls []aclGroup) {
 			})
 		}
 		fromOwner := has(func(i aclItem) bool { return i.Grantor == g.Owner })
-		if grantable && has(func(i aclItem) bool { return i.Grantable }) || !grantable && fromOwner {
+		sufficient := fromOwner
+		if grantable {
+			sufficient = has(func(i aclItem) bool { return i.Grantable })
+		}
+		if sufficient {
 			return
 		}
 		sql := func(verb, after string) string {
@@ -437,14 +455,18 @@ func (s *scope) revokeAsGrantor(a aclStatement, acls []aclGroup) {
 			change := aclChange{verb: verb, privileges: privilege, after: after}
 			return aclStatement{aclChange: change, target: on, groups: []aclGroup{g}}.sql(s.name)
 		}
-		to, from, revoke := "TO "+ident(a.grantor), "FROM "+ident(a.grantor), "REVOKE"
+		to := "TO " + ident(a.grantor)
+		from := "FROM " + ident(a.grantor)
 		if grantable {
-			to, from = to+" WITH GRANT OPTION", from+" CASCADE"
+			to += " WITH GRANT OPTION"
+			from += " CASCADE"
 		}
+		revoke := "REVOKE"
 		if fromOwner {
-			revoke += " GRANT OPTION FOR"
+			revoke += " GRANT OPTION FOR" // it keeps the privilege that it had
 		}
-		lend, restore = append(lend, sql("GRANT", to)), append(restore, sql(revoke, from))
+		lend = append(lend, sql("GRANT", to))
+		restore = append(restore, sql(revoke, from))
 	}
 	for _, g := range acls {
 		if g.On == spec.OnSchema && g.Schema == a.schema && a.on != spec.OnSchema {
@@ -472,6 +494,7 @@ func (c *contents) defaults(on, schema, creator string) (g aclGroup, exists bool
 }
 
 // diffDefaults adds the statements that grant the target's privileges on objects that its creators create later.
+// lostExecute records the creators whose new functions PUBLIC will no longer be able to execute.
 //
 // See https://www.postgresql.org/docs/current/sql-alterdefaultprivileges.html.
 func (s *scope) diffDefaults(t *target, lostExecute map[string]bool) {
@@ -485,7 +508,8 @@ func (s *scope) diffDefaults(t *target, lostExecute map[string]bool) {
 			s.emit(PhaseContents, t.path, "%s IN SCHEMA %s %s %s ON %s %s",
 				alter, ident(t.schema), c.verb, c.privileges, strings.ToUpper(t.on), c.after)
 		}
-		if t.role != spec.Public || t.on != spec.OnFunctions || len(t.want) > 0 || lostExecute[creator] {
+		deniesPublicExecute := t.role == spec.Public && t.on == spec.OnFunctions && len(t.want) == 0
+		if !deniesPublicExecute || lostExecute[creator] {
 			continue
 		}
 		// Default privileges of a schema only add to the global ones, in which PUBLIC has EXECUTE.

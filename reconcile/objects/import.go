@@ -22,7 +22,8 @@ func Import(major int, read Reader) (c *spec.Cluster, notes []string, err error)
 	im.c.Postgres.Version = major
 	// Each step adds blocks to im.c, and Observe then reads the catalogs that those blocks need.
 	for _, step := range []func(){im.cluster, im.contents, im.grants} {
-		if im.catalog, err = Observe(im.c, read); err != nil {
+		im.catalog, err = Observe(im.c, read)
+		if err != nil {
 			return nil, nil, err
 		}
 		step()
@@ -126,6 +127,7 @@ func (p publication) unsupported() string {
 	return ""
 }
 
+// cluster adds a block for each role and database that a spec can declare. A locale is omitted if template0 has it.
 func (im *importer) cluster() {
 	for _, r := range im.catalog.Roles {
 		if spec.ReservedRole(r.Name) || r.Name == im.catalog.Server[0].Superuser {
@@ -176,6 +178,7 @@ func (im *importer) memberships(r *spec.Role, include func(role string) bool) {
 	}
 }
 
+// contents adds the schemas, extensions, publications and role settings to each database block.
 func (im *importer) contents() {
 	for i := range im.c.Databases {
 		db := &im.c.Databases[i]
@@ -189,7 +192,8 @@ func (im *importer) contents() {
 		for _, s := range have.Schemas {
 			if !s.OfExtension {
 				db.Schemas = append(db.Schemas, spec.Schema{Name: s.Name, Owner: im.owner(db.Path("schema", s.Name), s.Owner)})
-				db.Grants, declared[s.Name] = append(db.Grants, spec.Grant{Schema: s.Name}), true
+				db.Grants = append(db.Grants, spec.Grant{Schema: s.Name})
+				declared[s.Name] = true
 			}
 		}
 		for _, e := range have.Extensions {
@@ -223,7 +227,8 @@ func (im *importer) grants() {
 	for i := range im.c.Databases {
 		db := &im.c.Databases[i]
 		have := im.catalog.Contents[db.Name]
-		if db.Grants = nil; have == nil {
+		db.Grants = nil
+		if have == nil {
 			continue
 		}
 		groups := map[string][]aclGroup{} // by grantee

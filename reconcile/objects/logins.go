@@ -47,6 +47,7 @@ func (p Plan) Logins(applied *spec.Cluster) state.LoginChange {
 	return change
 }
 
+// observedRights returns the facts of the catalog that determine which roles can log in to which databases.
 func (d *differ) observedRights() state.LoginRights {
 	rights := state.LoginRights{Roles: map[string]state.RoleRights{}, Databases: map[string]state.DatabaseRights{}}
 	inheritsAll := map[string]bool{}

@@ -31,13 +31,16 @@ func (memberships) observe(s *scope) []Query {
 // automatic reports whether the row looks like the membership that PostgreSQL gives a CREATEROLE role in each role that
 // it creates.
 func (m membership) automatic(member spec.Role) bool {
-	return member.CreateRole && m.Primary && m.Admin && !m.Inherit && !m.Set
+	adminOnly := m.Admin && !m.Inherit && !m.Set
+	return member.CreateRole && m.Primary && adminOnly
 }
 
 func (memberships) diff(s *scope) {
-	rows, graph := map[string][]membership{}, s.memberOf // by member
+	rows := map[string][]membership{} // by member
+	graph := s.memberOf               // receives the observed and the declared memberships
 	for _, m := range s.Catalog.Memberships {
-		rows[m.Member], graph[m.Member] = append(rows[m.Member], m), append(graph[m.Member], m.Role)
+		rows[m.Member] = append(rows[m.Member], m)
+		graph[m.Member] = append(graph[m.Member], m.Role)
 	}
 	members := slices.DeleteFunc(slices.Clone(s.Spec.Roles), func(r spec.Role) bool { return r.Ensure == spec.Absent })
 	for _, member := range members {
@@ -48,7 +51,7 @@ func (memberships) diff(s *scope) {
 	for _, member := range members {
 		for _, row := range rows[s.role(member.Name)] {
 			declared := slices.ContainsFunc(member.AllMemberships(), func(m spec.Membership) bool { return s.role(m.Name) == row.Role })
-			if declared && row.Primary || row.automatic(member) {
+			if (declared && row.Primary) || row.automatic(member) {
 				continue
 			}
 			phase := PhaseRevokeMemberships
@@ -82,11 +85,15 @@ func (s *scope) revokeTarget(row membership) string {
 	return target
 }
 
+// grantMembership adds the statements that create a declared membership or correct its options. rows are the observed
+// memberships of member.
 func (s *scope) grantMembership(member spec.Role, want spec.Membership, rows []membership) {
-	path, granted := spec.RolePath(member.Name), s.role(want.Name)
+	path := spec.RolePath(member.Name)
+	granted := s.role(want.Name)
 	var have membership
 	i := slices.IndexFunc(rows, func(m membership) bool { return m.Role == granted && m.Primary })
-	if i >= 0 {
+	isMember := i >= 0
+	if isMember {
 		have = rows[i]
 	}
 	hasOptions := s.major() >= membershipOptionsVersion
@@ -97,12 +104,16 @@ func (s *scope) grantMembership(member spec.Role, want spec.Membership, rows []m
 		s.emit(PhaseRevokeMemberships, path, "REVOKE ADMIN OPTION FOR %s", s.revokeTarget(have))
 	}
 	grant := "GRANT " + ident(granted) + " TO " + ident(s.role(member.Name))
-	inherit, set := valueOr(want.Inherit, valueOr(member.Inherit, true)), valueOr(want.Set, true)
-	if i < 0 {
+	inherit := valueOr(want.Inherit, valueOr(member.Inherit, true))
+	set := valueOr(want.Set, true)
+	if !isMember {
 		s.recordGain(path, s.role(member.Name))
 	}
-	switch missing := i < 0 || want.Admin && !have.Admin; {
-	case hasOptions && (missing || have.Inherit != inherit || have.Set != set):
+	lacksAdmin := want.Admin && !have.Admin
+	missing := !isMember || lacksAdmin
+	optionsDiffer := have.Inherit != inherit || have.Set != set
+	switch {
+	case hasOptions && (missing || optionsDiffer):
 		s.emit(PhaseRoles, path, "%s WITH ADMIN %t, INHERIT %t, SET %t", grant, want.Admin || have.Admin, inherit, set)
 	case missing && want.Admin:
 		s.emit(PhaseRoles, path, "%s WITH ADMIN OPTION", grant)
@@ -116,7 +127,9 @@ func closure(graph map[string][]string, from []string) (roles []string) {
 	seen := map[string]bool{}
 	for queue := slices.Clone(from); len(queue) > 0; queue = queue[1:] {
 		if role := queue[0]; !seen[role] {
-			seen[role], roles, queue = true, append(roles, role), append(queue, graph[role]...)
+			seen[role] = true
+			roles = append(roles, role)
+			queue = append(queue, graph[role]...)
 		}
 	}
 	return roles
@@ -145,7 +158,8 @@ func (d *differ) addNeeds() {
 		if s.Drift || len(s.disinherits) == 0 {
 			continue
 		}
-		for _, role := range append(closure(d.memberOf, closure(members, s.disinherits)), spec.Public) {
+		affected := closure(members, s.disinherits)
+		for _, role := range append(closure(d.memberOf, affected), spec.Public) {
 			s.Needs = append(s.Needs, d.gains[role]...)
 		}
 		d.plan.Statements[i].Needs = slices.Compact(slices.Sorted(slices.Values(s.Needs)))

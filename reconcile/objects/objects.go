@@ -253,12 +253,19 @@ func (p Plan) Runnable() []Statement {
 // FullReport returns the plan for an operator, with the exact text of every statement. Only a plan that would not fit
 // into a response between nodes, at more than 6 MB, is shortened as by ShortReport.
 func (p Plan) FullReport() state.ObjectReport {
-	const maxBytes, maxShortened, overhead = 6 << 20, 2000, 100
-	r, size := p.ShortReport(0), 0
+	const (
+		maxBytes     = 6 << 20
+		maxShortened = 2000 // statements
+		overhead     = 100  // bytes per statement
+	)
+	r := p.ShortReport(0)
+	r.Omitted = 0
+	size := 0
 	for _, s := range p.Statements {
-		r.Changes, size = append(r.Changes, s.ObjectChange), size+len(s.SQL)+overhead
+		r.Changes = append(r.Changes, s.ObjectChange)
+		size += len(s.SQL) + overhead
 	}
-	if r.Omitted = 0; size > maxBytes {
+	if size > maxBytes {
 		r = p.ShortReport(maxShortened)
 	}
 	r.Undeclared = p.Undeclared

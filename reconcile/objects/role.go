@@ -83,9 +83,11 @@ func renamedRoles(in Input) map[string]string {
 }
 
 func (roles) diff(s *scope) {
-	observed, known := map[string]role{}, map[string]bool{}
+	observed := map[string]role{}
+	known := map[string]bool{} // the roles that are not listed as undeclared
 	for _, r := range s.Catalog.Roles {
-		observed[r.Name], known[r.Name] = r, spec.ReservedRole(r.Name) || r.Name == s.server().Superuser
+		observed[r.Name] = r
+		known[r.Name] = spec.ReservedRole(r.Name) || r.Name == s.server().Superuser
 	}
 	var present []spec.Role
 	for _, want := range s.Spec.Roles {
@@ -118,11 +120,13 @@ func (roles) diff(s *scope) {
 	listUndeclared(s.differ, s.Catalog.Roles, known, spec.RolePath)
 }
 
+// configureRole adds the statements for the password, the parameters and the name of a role.
 func (s *scope) configureRole(want spec.Role, have role) {
 	name, path := s.role(want.Name), spec.RolePath(want.Name)
 	if s.StalePasswords[want.Name] {
 		set := s.statement(PhaseRoles, path, "ALTER ROLE %s PASSWORD %s", ident(name), VerifierPlaceholder)
-		set.PasswordOf, set.Drift = want.Name, false // a changed password file is indistinguishable from a manual change
+		set.PasswordOf = want.Name
+		set.Drift = false // a changed password file is indistinguishable from a manual change
 		s.add(set)
 	}
 	s.diffSettings(PhaseRoles, path, "ROLE "+ident(name), want.Parameters, have.Settings)
@@ -185,7 +189,8 @@ func (s *scope) dropRole(want spec.Role, have role) {
 		if dep.Role != want.Name || slices.ContainsFunc(s.Spec.Databases, dropped) {
 			continue
 		}
-		in, where := &scope{differ: s.differ, name: dep.Database}, "in database "+dep.Database
+		in := &scope{differ: s.differ, name: dep.Database}
+		where := "in database " + dep.Database
 		if dep.Database == "" {
 			where = "among the databases and tablespaces"
 		}
@@ -208,7 +213,8 @@ func (s *scope) dropRole(want spec.Role, have role) {
 	}
 	var members []string
 	for _, m := range s.Catalog.Memberships {
-		if m.Role == want.Name || m.Grantor == want.Name && s.major() >= membershipOptionsVersion {
+		grantedByRole := m.Grantor == want.Name && s.major() >= membershipOptionsVersion
+		if m.Role == want.Name || grantedByRole {
 			details = append(details, fmt.Sprintf("%s loses its membership in %s", m.Member, m.Role))
 			members = append(members, m.Member)
 		}
@@ -222,6 +228,7 @@ func (s *scope) dropRole(want spec.Role, have role) {
 		s.add(destructive(statement))
 	}
 	drop := destructive(s.statement(PhaseDropRoles, path, "DROP ROLE %s", name), details...)
-	drop.Needs, drop.disinherits = []string{path}, members
+	drop.Needs = []string{path}
+	drop.disinherits = members
 	s.add(drop)
 }

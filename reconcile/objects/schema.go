@@ -90,7 +90,8 @@ func (schemas) diff(s *scope) {
 	s.schemas = map[string]schema{}
 	known := map[string]bool{"public": true}
 	for _, have := range s.have.Schemas {
-		s.schemas[have.Name], known[have.Name] = have, known[have.Name] || have.OfExtension
+		s.schemas[have.Name] = have
+		known[have.Name] = known[have.Name] || have.OfExtension
 	}
 	for _, want := range s.db.Schemas {
 		path, owner := s.db.Path("schema", want.Name), s.role(want.Owner)

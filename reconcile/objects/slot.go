@@ -26,7 +26,9 @@ func (slots) diff(s *scope) {
 		}
 		create := s.statement(PhaseSlots, spec.SlotsPath+want.Name, "SELECT pg_create_logical_replication_slot(%s, %s%s)",
 			literal(want.Name), literal(want.Plugin), options)
-		create.Database, create.Drift, create.AfterRestart = want.Database, false, s.server().WALLevel != "logical"
+		create.Database = want.Database
+		create.Drift = false
+		create.AfterRestart = s.server().WALLevel != "logical"
 		s.add(create)
 	}
 }

@@ -37,7 +37,8 @@ func Adopted(a state.Assignment, running []pg.RunningSetting) []ChangedSetting {
 	for _, s := range running {
 		to, set := next[strings.ToLower(s.Name)]
 		ofStandby := a.Role() == state.RoleStandby && s.Name == SyncNamesSetting // it applies only after a failover
-		if !set && !s.Configured || slices.Contains(notShown, s.Name) || ofStandby {
+		staysDefault := !set && !s.Configured
+		if staysDefault || slices.Contains(notShown, s.Name) || ofStandby {
 			continue
 		}
 		if !set {

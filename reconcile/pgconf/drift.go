@@ -98,9 +98,13 @@ func keptSettings(a state.Assignment, text string, effective map[string]string) 
 		if len(entries) == 0 {
 			continue
 		}
-		name, value, major := strings.ToLower(entries[0].Name), entries[0].Value, a.Server.Version
-		setting, known := pg.LookupSetting(name, major)
-		valid := known && setting.Check(value) == nil || !known && strings.Contains(name, ".")
+		name := strings.ToLower(entries[0].Name)
+		value := entries[0].Value
+		major := a.Server.Version
+		valid := strings.Contains(name, ".") // PostgreSQL accepts any value for an unknown custom parameter
+		if setting, known := pg.LookupSetting(name, major); known {
+			valid = setting.Check(value) == nil
+		}
 		assigned, isAssigned := a.Settings[name]
 		accepted := isAssigned && (sameValue(name, assigned, value, major) || sameValue(name, assigned, effective[name], major))
 		if valid && !accepted && a.DriftPolicy.Keeps(spec.ParametersPath+name, major) {

@@ -200,7 +200,8 @@ func setWALSettings(settings map[string]string, a state.Assignment, host HostVal
 
 // peerAuthLines returns the lines of pg_hba.conf and pg_ident.conf with which ramd logs in locally.
 func peerAuthLines(a state.Assignment, host HostValues) (hba, ident string) {
-	peerRoles, previous := []string{pg.Superuser, pg.OwnSuperuser}, ""
+	peerRoles := []string{pg.Superuser, pg.OwnSuperuser}
+	previous := ""                 // the superuser from before the adoption
 	if a.KeepsOriginalUpstream() { // ramd's own role reaches the standby only after the primary is adopted
 		previous = a.Adoption().Superuser
 		if !slices.Contains(peerRoles, previous) {
@@ -211,7 +212,9 @@ func peerAuthLines(a state.Assignment, host HostValues) (hba, ident string) {
 	// ramd from logging in as that superuser.
 	isNew := a.Role() == state.RolePrimary && a.SystemID == 0 && a.Adoption() == nil
 	for _, role := range peerRoles {
-		if line := peerLine(role); len(host.PeerAuthUsers) > 0 && (isNew || role == previous || !slices.Contains(a.HBA, line)) {
+		line := peerLine(role)
+		needed := isNew || role == previous || !slices.Contains(a.HBA, line)
+		if needed && len(host.PeerAuthUsers) > 0 {
 			hba += line + "\n"
 		}
 		for _, user := range host.PeerAuthUsers {

@@ -66,6 +66,7 @@ func Overrides(c *spec.Cluster, settings []pg.RoleSetting) []Override {
 	return list
 }
 
+// overrideOf classifies one setting, and reports whether Overrides includes it.
 func overrideOf(c *spec.Cluster, s pg.RoleSetting) (o Override, matters bool) {
 	name, major := strings.ToLower(s.Name), c.Postgres.Version
 	if slices.Contains(OwnRoles(), s.Role) {
@@ -97,9 +98,12 @@ func overrideOf(c *spec.Cluster, s pg.RoleSetting) (o Override, matters bool) {
 		return o, o.ReadOnly && s.Global()
 	}
 	if conflicts && s.Global() {
-		o.Revert, o.Kept = action == spec.DriftRevert, action == spec.DriftReport
+		o.Revert = action == spec.DriftRevert
+		o.Kept = action == spec.DriftReport
 	}
-	return o, conflicts || !inSpec && (s.Global() || o.ReadOnly && s.Role == "")
+	makesDatabaseReadOnly := o.ReadOnly && s.Role == ""
+	affectsAllRoles := s.Global() || makesDatabaseReadOnly
+	return o, conflicts || (!inSpec && affectsAllRoles)
 }
 
 // IsReadOnly reports whether a setting, named in lower case, makes new transactions read-only.

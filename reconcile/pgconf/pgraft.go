@@ -10,14 +10,17 @@ import (
 // no library, so PostgreSQL would not start. The library is removed from the list, and the parameters that it would
 // define are added.
 func SetForPgraft(settings map[string]string, c *spec.Cluster, n spec.Node) {
-	parameters, wanted := c.PgraftParameters(n), false
+	parameters := c.PgraftParameters(n)
+	wanted := false
 	for name := range parameters {
 		_, set := settings[name]
 		wanted = wanted || set
 	}
-	if named := settings[spec.LibrariesParameter]; spec.WithoutPgraft(named) != named {
+	libraries := settings[spec.LibrariesParameter]
+	if others := spec.WithoutPgraft(libraries); others != libraries {
 		wanted = true
-		if settings[spec.LibrariesParameter] = spec.WithoutPgraft(named); settings[spec.LibrariesParameter] == "" {
+		settings[spec.LibrariesParameter] = others
+		if others == "" {
 			delete(settings, spec.LibrariesParameter)
 		}
 	}

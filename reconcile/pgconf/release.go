@@ -95,7 +95,8 @@ func ReleasedFilesFor(a state.Assignment, c *spec.Cluster, host ReleasedHost) Re
 // restoreSettings adds to auto the original settings that a spec cannot express.
 func (f *OriginalFiles) restoreSettings(a state.Assignment, auto map[string]string) {
 	for name, value := range f.Auto {
-		if name == "cluster_name" || name == "restore_command" || archivesWAL(a) && strings.HasPrefix(name, "archive_") {
+		replacedByArchive := archivesWAL(a) && strings.HasPrefix(name, "archive_")
+		if name == "cluster_name" || name == "restore_command" || replacedByArchive {
 			auto[name] = value
 		}
 	}
@@ -132,19 +133,21 @@ var notReleased = append([]string{
 	SocketDirsSetting, SyncNamesSetting, standbySlotsSetting,
 }, notShown...)
 
+// releasedSettings returns the settings that a server keeps after its release, without those that depend on ram.
 func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 	settings := map[string]string{}
 	for _, s := range withAssigned(host.Running, a) {
 		name := strings.ToLower(s.Name)
 		_, inOriginal := host.originalValue(name)
-		ofRam := slices.Contains(notReleased, name) || strings.HasPrefix(name, "ram.") || archivesWAL(a) &&
-			strings.HasPrefix(name, "archive_")
+		ofRamArchive := archivesWAL(a) && strings.HasPrefix(name, "archive_")
+		ofRam := slices.Contains(notReleased, name) || strings.HasPrefix(name, "ram.") || ofRamArchive
 		if name == "recovery_init_sync_method" { // ramd may have chosen the running value for one start
 			s.Value = a.Settings[name]
 			ofRam = s.Value == ""
 		}
 		unset := s.Value == "" && strings.HasPrefix(name, "lc_") // the default, which is not valid in a file
-		if !ofRam && !unset && (s.Configured || inOriginal) {
+		explicit := s.Configured || inOriginal
+		if explicit && !ofRam && !unset {
 			settings[name] = s.Value
 		}
 	}

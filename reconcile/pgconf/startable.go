@@ -25,7 +25,9 @@ func StartBlockers(settings map[string]string, s pg.Server, major int) []string 
 				"are %d %s: %s", name, limit, needed, what, instead))
 		}
 	}
-	if level, ok := settings["wal_level"]; ok && strings.EqualFold(level, "replica") && len(s.LogicalSlots) > 0 && major < dynamicWALLevel {
+	level := settings["wal_level"]
+	needsLogical := len(s.LogicalSlots) > 0 && major < dynamicWALLevel
+	if needsLogical && strings.EqualFold(level, "replica") {
 		reasons = append(reasons, fmt.Sprintf("PostgreSQL would not start with wal_level = %s, because logical "+
 			"replication slots need logical: keep wal_level = logical, or first drop the slots (%s)",
 			level, dropSlots(s.LogicalSlots)))

@@ -297,8 +297,9 @@ func attributeChanges(before, after attributes, oldMarks, newMarks marks) []Attr
 		a := Attribute{Action: ActionUpdate, Name: name, Old: before[name], New: after[name]}
 		_, existed := before[name]
 		_, wanted := after[name]
+		unchanged := a.Old == a.New && oldMarks.has(name) == newMarks.has(name)
 		switch {
-		case existed && wanted && a.Old == a.New && oldMarks.has(name) == newMarks.has(name):
+		case existed && wanted && unchanged:
 			continue
 		case !existed:
 			a.Action = ActionCreate

@@ -144,9 +144,11 @@ func (d *cluster) isCutOff(name string) bool {
 func (d *cluster) bypassed(name string) string {
 	view := d.obs.Nodes[name]
 	current := d.rec.Assignments[name]
-	fails := view.Report.NotStreamingFor > bypassAfter && !view.Report.Server.Replaying()
-	switch upstream := d.rec.SenderOf(name); {
-	case current.Cascaded() && fails && d.streamLost(name) && !d.isCutOff(upstream):
+	failsToStream := view.Report.NotStreamingFor > bypassAfter && !view.Report.Server.Replaying()
+	cascadeFails := current.Cascaded() && failsToStream
+	upstream := d.rec.SenderOf(name)
+	switch {
+	case cascadeFails && d.streamLost(name) && !d.isCutOff(upstream):
 		// Both the primary and the upstream work, so the fault is in this connection.
 		return upstream
 	case view.StreamingFor > bypassFor:

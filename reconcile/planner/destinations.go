@@ -116,6 +116,7 @@ func enablesArchiver(c *spec.Cluster) bool {
 	setting, _ := pg.LookupSetting("archive_mode", c.Postgres.Version)
 	return !slices.ContainsFunc(c.Nodes, func(n spec.Node) bool {
 		mode := setting.Normalize(c.Parameter(n, "archive_mode"))
-		return n.HasData() && n.Promotable() && mode != "on" && mode != "always"
+		archives := mode == "on" || mode == "always"
+		return n.HasData() && n.Promotable() && !archives
 	})
 }

@@ -22,15 +22,18 @@ func (d *reviewer) markDestructiveChanges() {
 	for i := range d.out.plan.Changes {
 		c := &d.out.plan.Changes[i]
 		kind, name, _ := strings.Cut(c.Object, " ")
+		removed := c.Action == ActionDestroy
+		enablesSlotDrops := d.desired.Replication.DropUndeclaredSlots && !d.rec.Spec.Replication.DropUndeclaredSlots
 		switch {
-		case kind == "slot" && c.Action == ActionDestroy && d.hasServers():
+		case kind == "slot" && removed && d.hasServers():
 			c.Destroys = fmt.Sprintf("replication slot %s, whose consumer loses its position", name)
-		case kind == "replication" && d.hasServers() &&
-			d.desired.Replication.DropUndeclaredSlots && !d.rec.Spec.Replication.DropUndeclaredSlots:
+		case kind == "replication" && d.hasServers() && enablesSlotDrops:
 			c.Destroys = "the inactive replication slots on standbys that no slot block declares"
-		case kind == "node" && c.Action == ActionDestroy && stepsDeferred && d.rec.Assignments[name].Data.Generation > 0:
-			c.Destroys = fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
-		case kind == "backup" && c.Action != ActionDestroy:
+		case kind == "node" && removed && stepsDeferred:
+			if hasData := d.rec.Assignments[name].Data.Generation > 0; hasData {
+				c.Destroys = fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
+			}
+		case kind == "backup" && !removed:
 			b := d.desired.Backups[slices.IndexFunc(d.desired.Backups, func(b spec.Backup) bool { return b.Name == name })]
 			if stepsDeferred || d.pruneConflict(b) != nil {
 				c.Destroys = d.destroyedBackups(b, d.pruning(b))

@@ -35,8 +35,9 @@ func (d *dataPlanner) awaitsApply(n spec.Node) bool {
 // isPreseeded reports whether a standby's data directory was replaced by a pre-seeded one. If a server is running on it,
 // the agent stops that server.
 func (d *dataPlanner) isPreseeded(n spec.Node, view state.NodeView, current state.Assignment) bool {
-	r := view.Report
-	preseeded := !r.Server.Guarded && r.Data.Copied && !r.Data.Rewinding && r.Data.SystemID == d.rec.SystemID
+	data := view.Report.Data
+	isCopyOfCluster := data.Copied && !data.Rewinding && data.SystemID == d.rec.SystemID
+	preseeded := isCopyOfCluster && !view.Report.Server.Guarded
 	managedStandby := current.Role() == state.RoleStandby && current.Release() == nil
 	moves := current.Server.DataDir != n.DataDir
 	replaced := current.Data.Replaces != state.ReplacesOwn || d.rec.Requests[n.Name].Reinit

@@ -121,7 +121,8 @@ func (d *builder) planObjects() {
 func (d *builder) planUncompared(first, later Step) {
 	steps := slices.DeleteFunc([]Step{first, later}, func(s Step) bool {
 		progress := stateInRun(d.rec, s.ID)
-		return d.isPreview() || !d.desired.HasObjects() || progress == "" || progress == state.StepDone
+		unfinished := progress != "" && progress != state.StepDone
+		return d.isPreview() || !d.desired.HasObjects() || !unfinished
 	})
 	if len(steps) == 0 && len(d.pendingObjects()) > 0 {
 		steps = append(steps, first)

@@ -280,7 +280,7 @@ func (p Plan) AwaitsWindow() bool {
 // Each other step then waits for the finalization, for another step or for a maintenance window. The cluster is idle,
 // and not stuck.
 func (p Plan) AwaitsFinalize() bool {
-	waits := func(s Step) bool { return s.awaitsFinalize }
-	return slices.ContainsFunc(p.Steps, waits) &&
-		!slices.ContainsFunc(p.Steps, func(s Step) bool { return !waits(s) && !s.Deferred && len(s.After) == 0 })
+	awaitsFinalize := func(s Step) bool { return s.awaitsFinalize }
+	canProceed := func(s Step) bool { return !s.awaitsFinalize && !s.Deferred && len(s.After) == 0 }
+	return slices.ContainsFunc(p.Steps, awaitsFinalize) && !slices.ContainsFunc(p.Steps, canProceed)
 }

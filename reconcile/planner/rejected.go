@@ -71,8 +71,9 @@ func (d *cluster) changesStringParameter(n spec.Node) bool {
 	}
 	return slices.ContainsFunc(pgconf.ParameterNames(d.desired), func(name string) bool {
 		setting, known := pg.LookupSetting(name, d.major())
+		isString := known && setting.Type == pg.SettingString
 		value := d.desired.Parameter(n, name)
-		return known && setting.Type == pg.SettingString && value != "" && value != d.rec.Spec.Parameter(was, name)
+		return isString && value != "" && value != d.rec.Spec.Parameter(was, name)
 	})
 }
 

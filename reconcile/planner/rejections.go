@@ -351,7 +351,8 @@ func (d *reviewer) addWarnings() {
 	for _, r := range d.desired.Repositories {
 		i := slices.IndexFunc(before.Repositories, func(old spec.Repository) bool { return old.Name == r.Name && old.URL == r.URL })
 		stored := slices.ContainsFunc(d.rec.Catalogs[r.Name].Backups, state.CatalogBackup.Useful)
-		if i >= 0 && stored && before.Repositories[i].Encryption == nil && r.Encryption != nil {
+		beginsEncryption := i >= 0 && before.Repositories[i].Encryption == nil && r.Encryption != nil
+		if beginsEncryption && stored {
 			d.out.warn("the existing backups in repository %s can no longer be restored, because they are not encrypted: "+
 				"take a new one with ramctrl backup create", r.Name)
 		}

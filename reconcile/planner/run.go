@@ -94,7 +94,8 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		if i < 0 || known[i].Predates(rec.Term) {
 			progress.AddSteps = append(progress.AddSteps, StepsOfRun(Plan{Steps: []Step{s}})...)
 		}
-		begun := len(s.After) == 0 && s.WaitingFor == "" && s.change == nil && hasAssignment(s, rec, obs)
+		unblocked := len(s.After) == 0 && s.WaitingFor == ""
+		begun := unblocked && s.change == nil && hasAssignment(s, rec, obs)
 		if begun && (i < 0 || known[i].State != state.StepRunning) {
 			progress.Started = append(progress.Started, s.ID)
 		}
@@ -104,15 +105,17 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		// A running step that is now deferred has completed the part that needs no window.
 		begun := k.State == state.StepRunning
 		planned := slices.ContainsFunc(p.Steps, func(s Step) bool { return s.ID == k.ID && !(s.Deferred && begun) })
-		if planned || completing[k.ID] || suspended && k.Kind != state.StepRestore {
+		onHold := suspended && k.Kind != state.StepRestore
+		if planned || completing[k.ID] || onHold {
 			continue
 		}
 		clone, replaced := replacingClone(k, p)
 		switch failure := majorupgrade.StepFailure(k.ID, rec, obs); {
-		case !begun && k.State != state.StepPending:
+		case !begun && k.State != state.StepPending: // it has already ended
 		case failure != "":
 			incomplete[k.ID] = failure
-			progress.Dropped, progress.Incomplete = append(progress.Dropped, k.ID), incomplete
+			progress.Dropped = append(progress.Dropped, k.ID)
+			progress.Incomplete = incomplete
 		case (begun || needsNoCommand[k.Kind]) && outcomeSeen(k, rec, obs):
 			progress.Done = append(progress.Done, k.ID)
 			if k.Kind == state.StepRelease {
@@ -245,8 +248,12 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		return view.Follows(assigned) && (!s.Predates(rec.Term) || s.State != state.StepRunning)
 	case state.StepSlots:
 		server := view.Report.Server
-		needsSlots := s.Node == rec.Primary && !server.Recovery || len(rec.Slots) > 0
-		return needsSlots && view.Running() && len(assigned.SlotsToCreate(server, rec.Slots))+len(rec.Slots.MissingOn(server)) == 0
+		isWritablePrimary := s.Node == rec.Primary && !server.Recovery
+		needsSlots := isWritablePrimary || len(rec.Slots) > 0
+		if !needsSlots || !view.Running() {
+			return false
+		}
+		return len(assigned.SlotsToCreate(server, rec.Slots)) == 0 && len(rec.Slots.MissingOn(server)) == 0
 	case state.StepObjects:
 		report := currentObjects(rec, obs)
 		return s.Node == rec.Primary && report != nil && !objectsFailed(report)

@@ -16,6 +16,7 @@ func versionRejection(rec *state.Record, desired *spec.Cluster) string {
 	running := rec.System().Version
 	wanted := desired.Postgres.Version
 	upgrade := rec.Upgrade
+	returnsToPrevious := wanted < running && rec.Upgraded() && wanted == upgrade.From.Version
 	switch {
 	case rec.SystemID == 0:
 		// A cluster without data can begin with any version.
@@ -24,7 +25,7 @@ func versionRejection(rec *state.Record, desired *spec.Cluster) string {
 	case rec.RemovedDuringUpgrade(desired) != "":
 		return fmt.Sprintf("node %s cannot be removed while %s", rec.RemovedDuringUpgrade(desired),
 			rec.Admit(state.ToPlan))
-	case wanted < running && rec.Upgraded() && wanted == upgrade.From.Version && upgrade.Fallback != "":
+	case returnsToPrevious && upgrade.Fallback != "":
 		return fmt.Sprintf("postgres.version cannot return from %d to %d by a change of the spec, because that discards "+
 			"the writes since the upgrade: run ramctrl upgrade rollback first, or keep %[1]d", running, wanted)
 	case wanted < running:

@@ -63,7 +63,8 @@ func (d *witnessPlanner) witnessAssignment(n spec.Node) (_ state.Assignment, kno
 	port, err := strconv.Atoi(server.Settings[pgconf.PortSetting]) // the assigned port may await a restart
 	primary.Server.Port = port
 	current := view.Freshness(primary) == state.Current && !d.rec.PredatesRestore(view.Report.Data)
-	known = err == nil && current && server.Timeline != 0 && d.readyToClone(n.Name)
+	serverKnown := err == nil && current && server.Timeline != 0
+	known = serverKnown && d.readyToClone(n.Name)
 	return d.rec.ReceiveFrom(n.Name, primary, server.Timeline, n.MaxStoredWAL()), known
 }
 

@@ -182,7 +182,11 @@ func RequiresTLS(hba []string) bool {
 	required := false
 	for _, line := range hba {
 		fields := strings.Fields(line)
-		if len(fields) == 0 || fields[0] == "local" || fields[len(fields)-1] == "reject" || strings.HasPrefix(fields[0], "#") {
+		if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
+			continue
+		}
+		admitsRemoteClients := fields[0] != "local" && fields[len(fields)-1] != "reject"
+		if !admitsRemoteClients {
 			continue
 		}
 		if fields[0] != "hostssl" {
@@ -201,6 +205,6 @@ func Users(password string) string {
 // NeedsRestart reports whether a change of configuration requires a restart of PgBouncer, which disconnects its
 // clients.
 func NeedsRestart(from, to Config) bool {
-	return from.Host != to.Host || from.AllAddresses != to.AllAddresses || from.Pooler.Port != to.Pooler.Port ||
-		from.Dir != to.Dir
+	listensElsewhere := from.Host != to.Host || from.AllAddresses != to.AllAddresses || from.Pooler.Port != to.Pooler.Port
+	return listensElsewhere || from.Dir != to.Dir
 }

@@ -36,11 +36,12 @@ func (p *Progress) Add(seen []Observation, now time.Time) {
 			continue
 		}
 		at, known := p.standbys[s.Node]
-		// A restarted standby resumes slightly before its previous position.
-		if known && s.LSN > at.lsn || found && s.LSN >= p.primary.PreviousLSN {
+		advanced := known && s.LSN > at.lsn
+		caughtUp := found && s.LSN >= p.primary.PreviousLSN
+		if advanced || caughtUp {
 			at.current = now
 		}
-		at.lsn = max(at.lsn, s.LSN)
+		at.lsn = max(at.lsn, s.LSN) // a restarted standby resumes slightly before its previous position
 		p.standbys[s.Node] = at
 	}
 }

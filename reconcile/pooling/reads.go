@@ -72,7 +72,8 @@ func (r Readers) Server(seen []Observation, p Progress, current Server) Server {
 	usable := func(node string) bool {
 		s := byNode[node]
 		lag := s.LSN.Behind(written)
-		return s.isStandby() && r.permits(lag, node == current.Node) && (lag == 0 || p.stalledFor(node) < maxStall)
+		stalled := lag != 0 && p.stalledFor(node) >= maxStall
+		return s.isStandby() && r.permits(lag, node == current.Node) && !stalled
 	}
 	if !found && usable(current.Node) {
 		return current

@@ -53,7 +53,10 @@ func Plan(before, after *spec.Cluster) (planner.Plan, error) {
 // ReleaseTo and MaintenanceWindows, and adjusts the priorities to prefer a primary that is also promotable in after.
 func running(before, after *spec.Cluster) *spec.Cluster {
 	c := *before
-	c.Bootstrap, c.ReleaseTo, c.MaintenanceWindows, c.Nodes = nil, "", nil, slices.Clone(before.Nodes)
+	c.Bootstrap = nil
+	c.ReleaseTo = ""
+	c.MaintenanceWindows = nil
+	c.Nodes = slices.Clone(before.Nodes)
 	for i, n := range c.Nodes {
 		if next, stays := after.Node(n.Name); n.Promotable() && stays && next.Promotable() {
 			c.Nodes[i].Priority++

@@ -79,7 +79,8 @@ func (e Evidence) covers(other Evidence) bool {
 // hasReached reports whether e is a standby on the given timeline or a later one; false for zero. Each primary begins its
 // timeline with every write that was acknowledged on an earlier one, so such a standby has them too.
 func (e Evidence) hasReached(t pg.Timeline) bool {
-	return e.Holder == Standby && e.DamagedUpTo == 0 && t != 0 && e.End.Timeline >= t
+	isIntactStandby := e.Holder == Standby && e.DamagedUpTo == 0
+	return isIntactStandby && t != 0 && e.End.Timeline >= t
 }
 
 // Primary is the evidence about the old primary, that of the previous term. If it runs as a standby, because it was

@@ -34,8 +34,12 @@ func (w *World) runRamd(h *host) {
 func (h *host) refreshObservation() {
 	r := h.ramd
 	before := r.observed.Server
-	r.observed, r.hasObserved, r.lastStep = h.observe(), true, ""
-	if now := r.observed.Server; now.LSN != before.LSN || now.ReplayLSN != before.ReplayLSN || r.stamp.Serial != r.assignment.Serial {
+	r.observed = h.observe()
+	r.hasObserved = true
+	r.lastStep = ""
+	after := r.observed.Server
+	advanced := after.LSN != before.LSN || after.ReplayLSN != before.ReplayLSN
+	if advanced || r.stamp.Serial != r.assignment.Serial {
 		r.lastAdvance = h.clock()
 	}
 	r.stamp = nodeplan.Stamp{Serial: r.assignment.Serial}
@@ -64,14 +68,17 @@ func (h *host) sendReport() {
 	h.w.send(message{from: h.name, to: leaders[h.w.random.IntN(len(leaders))], report: &r, requestedAt: h.clock()})
 }
 
+// report returns the report that the host's ramd would send now.
 func (h *host) report() state.Report {
-	l := h.ramd.observed
-	r := l.Report(h.ramd.stamp, h.ramd.assignment)
-	r.Node, r.Incarnation, r.Problem = h.name, h.id, h.ramd.failure.Report()
+	observed := h.ramd.observed
+	r := observed.Report(h.ramd.stamp, h.ramd.assignment)
+	r.Node = h.name
+	r.Incarnation = h.id
+	r.Problem = h.ramd.failure.Report()
 	if h.w.rise != nil {
 		r.RecordFormat = h.format()
 	}
-	r.NotStreamingFor = l.NotStreamingFor(h.ramd.assignment, h.clock()-h.ramd.lastStreaming)
+	r.NotStreamingFor = observed.NotStreamingFor(h.ramd.assignment, h.clock()-h.ramd.lastStreaming)
 	r.FileSystems = []state.FileSystem{fileSystemWith(100 * pg.GB)}
 	if h.diskFull {
 		r.FileSystems = []state.FileSystem{fileSystemWith(pg.GB)}
@@ -86,7 +93,8 @@ func (h *host) report() state.Report {
 	h.reportTransfer(&r)
 	h.keepSlotCopy(&r)
 	rec := h.appliedRecord()
-	if rec.Primary == h.name && l.Server.State == pg.ServerRunning && !l.Server.Recovery && rec.Spec.HasObjects() {
+	writable := observed.Server.State == pg.ServerRunning && !observed.Server.Recovery
+	if rec.Primary == h.name && writable && rec.Spec.HasObjects() {
 		r.Objects = &state.ObjectReport{Revision: rec.Revision, Run: rec.LastRun} // the simulation applies SQL objects instantly
 	}
 	r.TLSVerified = h.server != nil && h.server.settings["ssl"] == "on"
@@ -104,7 +112,9 @@ func (h *host) report() state.Report {
 
 // receiveInstructions accepts an assignment, as agent.Agent does.
 func (h *host) receiveInstructions(m message) {
-	a, paused, r := m.instructions.assignment, m.instructions.paused, h.ramd
+	r := h.ramd
+	a := m.instructions.assignment
+	paused := m.instructions.paused
 	pushed := m.requestedAt == 0
 	if !pushed && m.requestedAt < r.started {
 		return // the reply is for a previous process
@@ -118,10 +128,14 @@ func (h *host) receiveInstructions(m message) {
 		r.failure = nodeplan.Failure{}
 	}
 	if r.running != nil && nodeplan.Interrupts(r.assignment, a, paused) {
-		r.running, r.lastStep = nil, r.running.action.Step
+		r.lastStep = r.running.action.Step
+		r.running = nil
 	}
-	r.wal.retention, r.wal.retentionTerm = m.instructions.retention, a.Term
-	r.assignment, r.paused, h.lastAssignment = a, paused, a
+	r.wal.retention = m.instructions.retention
+	r.wal.retentionTerm = a.Term
+	r.assignment = a
+	r.paused = paused
+	h.lastAssignment = a
 	if a.Role() == state.RolePrimary && !pushed {
 		h.extendLease(a.Term, m.requestedAt) // in place of the request that agent.Agent sends before an action
 	}

@@ -75,7 +75,9 @@ func (r *repository) recoverTo(target state.RecoveryTarget) (disk, bool) {
 	for !target.Immediate && n < len(archived.wal) && (target.LSN == 0 || lsn(n) < target.LSN) {
 		n++
 	}
-	d.wal, d.flushed, d.files = slices.Clone(archived.wal[:n]), n, pg.ConfigFiles{}
+	d.wal = slices.Clone(archived.wal[:n])
+	d.flushed = n
+	d.files = pg.ConfigFiles{}
 	d.history = slices.DeleteFunc(slices.Clone(archived.history), func(s timelineStart) bool { return s.at >= n })
 	return d, lsn(n) >= target.LSN
 }

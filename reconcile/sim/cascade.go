@@ -86,7 +86,8 @@ func (w *World) checkTree(h *host) {
 		if up.server == nil || up.server.receiver == nil || !up.isSentWAL() {
 			return
 		}
-		if up = up.server.receiver.from; up == h && h.ramd != nil && h.ramd.assignment.Cascaded() {
+		up = up.server.receiver.from
+		if up == h && h.ramd != nil && h.ramd.assignment.Cascaded() {
 			w.violation("%s receives WAL from itself", h.name)
 			return
 		}

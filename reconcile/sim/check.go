@@ -41,7 +41,8 @@ func (w *World) acknowledge(h *host, at int) {
 		return // a restore has abandoned the history of this server
 	}
 	a := ack{id: h.disk.wal[at-1].id, at: at, guaranteed: w.durable(rec)}
-	if h.server.outlivesLease && !h.server.syncDefined || slices.Contains(w.acks.forgotten, a.id) {
+	unfenced := h.server.outlivesLease && !h.server.syncDefined
+	if unfenced || slices.Contains(w.acks.forgotten, a.id) {
 		a.guaranteed = false
 	}
 	if h.name == rec.Primary {
@@ -50,17 +51,20 @@ func (w *World) acknowledge(h *host, at int) {
 	w.checkConfirmed(h, a)
 	w.checkUpgradedAck(h, a)
 	w.checkZones(h, a)
-	p := w.byName[rec.Primary]
-	if p != nil && p != h {
+	primary := w.byName[rec.Primary]
+	if primary != nil && primary != h {
 		// A node that has lost data since it was chosen must not be promoted, which checkPromotion checks.
-		unusable := p.disk.state != pg.DirCluster || w.dataLost && w.lostInTerm == rec.Term && p.disk.timeline() <= h.disk.timeline()
+		lostSinceChosen := w.dataLost && w.lostInTerm == rec.Term && primary.disk.timeline() <= h.disk.timeline()
+		unusable := primary.disk.state != pg.DirCluster || lostSinceChosen
 		// A host that resumes after a suspension still reads the confirmations that its standbys had sent before.
-		replicated := h.server.syncDefined && p.has(a)
+		replicated := h.server.syncDefined && primary.has(a)
+		leaseFences := w.acks.chosenByLease && !w.guardFaults
+		mustHaveWrite := !w.acks.chosenByLease && a.guaranteed && !unusable
 		switch {
-		case w.acks.chosenByLease && p.server.writable() && !w.guardFaults && !replicated:
-			w.violation("S3: %s acknowledges a write while %s is the primary and accepts writes", h.name, p.name)
-		case !w.acks.chosenByLease && a.guaranteed && !p.has(a) && !unusable:
-			w.violation("S2: %s acknowledges write %d at %s, which the primary %s does not have", h.name, a.id, lsn(at), p.name)
+		case leaseFences && primary.server.writable() && !replicated:
+			w.violation("S3: %s acknowledges a write while %s is the primary and accepts writes", h.name, primary.name)
+		case mustHaveWrite && !primary.has(a):
+			w.violation("S2: %s acknowledges write %d at %s, which the primary %s does not have", h.name, a.id, lsn(at), primary.name)
 		case w.acks.chosenByLease:
 			a.guaranteed = false
 		}
@@ -104,7 +108,11 @@ func (w *World) updateGuarantees(after *state.Record) {
 		return
 	}
 	for i, a := range w.acks.all {
-		w.acks.all[i].guaranteed = a.guaranteed && (durable || p.has(a)) || durable && p.has(a)
+		if durable {
+			w.acks.all[i].guaranteed = a.guaranteed || p.has(a)
+		} else {
+			w.acks.all[i].guaranteed = a.guaranteed && p.has(a)
+		}
 	}
 }
 
@@ -112,22 +120,26 @@ func (w *World) updateGuarantees(after *state.Record) {
 // an operator's consent are removed from w.acks.
 func (w *World) checkNewPrimary(before *state.Record, e state.CompleteFailover) {
 	p := w.byName[e.Node]
-	strict := !w.lossAccepted(before) && w.durable(before)
+	strict := !w.lossAccepted(before) && w.durable(before) // whether S2 applies to this failover
 	if old := w.byName[before.Failover.OldPrimary]; strict && old != nil && old != p {
 		w.checkFenced(old, p)
 		w.checkReplayed(p)
 		w.checkFirstSyncSet(p)
 	}
 	for _, h := range w.hosts {
-		if !strict && w.guardFaults && h != p && h.server.writable() {
+		mayStayWritable := !strict && w.guardFaults
+		if mayStayWritable && h != p && h.server.writable() {
 			h.server.outlivesLease = true
 		}
 	}
 	w.contract.lossPending = w.contract.lossPending || before.Failover.AcceptLoss
-	w.acks.chosenByLease, w.acks.lastSet, w.contract.consent = !strict, pg.SyncNames{}, false
+	w.acks.chosenByLease = !strict
+	w.acks.lastSet = pg.SyncNames{}
+	w.contract.consent = false
 	reported, _ := e.Decision.Input.Candidate(e.Node)
 	rolledBack := w.rolledBack && w.lostInTerm == before.Term && lsn(len(p.disk.wal)) < reported.LSN
-	if (p.disk.state != pg.DirCluster || p.disk.beyondDamage != 0 || rolledBack) && strict {
+	lostData := p.disk.state != pg.DirCluster || p.disk.beyondDamage != 0 || rolledBack
+	if strict && lostData {
 		return // p has lost data since its report; the next primary is checked instead
 	}
 	w.acks.all = slices.DeleteFunc(w.acks.all, func(a ack) bool {
@@ -163,17 +175,21 @@ func (w *World) checkPromotion(p *host) {
 func (w *World) check() {
 	rec := w.Record
 	w.checkLeases(rec)
+	writesUnderLease := func(h *host) bool {
+		return h.server.writable() && h.guard != nil && h.guard.lease.until > h.clock()
+	}
 	for i, h := range w.hosts {
-		if !h.server.writable() || h.guard == nil || h.guard.lease.until <= h.clock() {
+		if !writesUnderLease(h) {
 			continue
 		}
-		for _, o := range w.hosts[i+1:] {
-			if o.server.writable() && o.guard != nil && o.guard.lease.until > o.clock() && o.guard.lease.term == h.guard.lease.term {
-				w.violation("S1: %s and %s both hold a lease of term %d", h.name, o.name, h.guard.lease.term)
+		term := h.guard.lease.term
+		for _, other := range w.hosts[i+1:] {
+			if writesUnderLease(other) && other.guard.lease.term == term {
+				w.violation("S1: %s and %s both hold a lease of term %d", h.name, other.name, term)
 			}
 		}
-		if t := h.guard.lease.term; t > rec.Term || t == rec.Term && rec.Primary != h.name {
-			w.violation("S1: %s holds a lease of term %d, of which %q is the primary", h.name, t, rec.Primary)
+		if term > rec.Term || (term == rec.Term && rec.Primary != h.name) {
+			w.violation("S1: %s holds a lease of term %d, of which %q is the primary", h.name, term, rec.Primary)
 		}
 	}
 }
@@ -187,8 +203,11 @@ func (w *World) checkLeases(rec *state.Record) {
 	}
 	for _, h := range w.hosts {
 		g := h.guard
-		if g != nil && h.name != rec.Primary && h.server.writable() && !h.server.syncDefined &&
-			g.lease.until > h.clock() && g.lease.term < rec.Term {
+		if g == nil || h.name == rec.Primary {
+			continue
+		}
+		commitsAlone := h.server.writable() && !h.server.syncDefined
+		if commitsAlone && g.lease.until > h.clock() && g.lease.term < rec.Term {
 			w.violation("S1: %s holds a lease of term %d, and %s was granted term %d", h.name, g.lease.term, rec.Primary, rec.Term)
 		}
 	}

@@ -43,7 +43,9 @@ func (h *host) hasLeft(old *host) bool {
 
 // checkReplayed checks that the chosen node has replayed its WAL. Replay can end early at a damaged record.
 func (w *World) checkReplayed(chosen *host) {
-	if s := chosen.server; s != nil && s.running && s.recovery && s.promotedAt == 0 && s.replayed < chosen.disk.flushed {
+	s := chosen.server
+	runsAsStandby := s != nil && s.running && s.recovery
+	if runsAsStandby && s.promotedAt == 0 && s.replayed < chosen.disk.flushed {
 		w.violation("S2: %s is chosen for its WAL up to %s, but has replayed only up to %s",
 			chosen.name, lsn(chosen.disk.flushed), lsn(s.replayed))
 	}

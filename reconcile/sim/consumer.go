@@ -41,7 +41,10 @@ func (w *World) StartConsumer() {
 // runConsumer lets the consumer read from a running server. It is away for one second in three.
 func (w *World) runConsumer(h *host) {
 	c, d := w.consumer, &h.disk
-	if c == nil || !h.server.writable() || !d.logical.exists || len(w.acks.all) == 0 || int(w.now.Seconds())%3 == 0 {
+	if c == nil || !h.server.writable() || !d.logical.exists {
+		return
+	}
+	if away := int(w.now.Seconds())%3 == 0; away || len(w.acks.all) == 0 {
 		return
 	}
 	c.read(d, min(d.flushed, w.acks.all[len(w.acks.all)-1].at+maxConsumerLead))

@@ -93,8 +93,11 @@ func (w *World) regainCopies() {
 		if !n.HasData() {
 			wal = h.store.disk.wal
 		}
-		caughtUp := len(wal) > 0 && wal[len(wal)-1].id > w.lostAfter && h.disk.damaged == 0 && h.disk.beyondDamage == 0
-		if n.StoresWAL() && !caughtUp || h.acked < len(w.records)-1 && h.votes() {
+		intact := h.disk.damaged == 0 && h.disk.beyondDamage == 0
+		caughtUp := len(wal) > 0 && wal[len(wal)-1].id > w.lostAfter && intact
+		lacksWAL := n.StoresWAL() && !caughtUp
+		lacksRaftLog := h.acked < len(w.records)-1 && h.votes()
+		if lacksWAL || lacksRaftLog {
 			return
 		}
 	}

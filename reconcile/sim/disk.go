@@ -87,8 +87,11 @@ func (d *disk) loseUnflushed() {
 // canConnect reports whether a walsender on up would serve a standby on d, even a diverged one.
 func canConnect(d, up *disk) bool {
 	hasTimeline := slices.ContainsFunc(up.history, func(b timelineStart) bool { return b.timeline == d.timeline() })
-	return d.systemID == up.systemID && len(d.wal) >= up.oldest && hasTimeline &&
-		(d.timeline() != up.timeline() || len(d.wal) <= up.flushed)
+	if d.systemID != up.systemID || len(d.wal) < up.oldest || !hasTimeline {
+		return false
+	}
+	isAhead := d.timeline() == up.timeline() && len(d.wal) > up.flushed
+	return !isAhead
 }
 
 // canFollow reports whether a connected standby on d can continue with the WAL of up. Like PostgreSQL, it compares
@@ -120,10 +123,19 @@ func (d *disk) receive(up *disk, upTo int) {
 
 // copyFrom replaces the WAL and the configuration files with those of another server.
 func (d *disk) copyFrom(up *disk) {
-	d.state, d.systemID, d.controlState = pg.DirCluster, up.systemID, "in archive recovery"
-	d.wal, d.flushed, d.oldest, d.history = slices.Clip(up.wal[:up.flushed]), up.flushed, up.oldest, slices.Clip(up.history)
-	d.version, d.damaged, d.beyondDamage, d.logical = up.version, 0, 0, logicalSlot{}
-	d.files, d.hasReplicationRole = up.files, up.hasReplicationRole
+	d.state = pg.DirCluster
+	d.controlState = "in archive recovery"
+	d.systemID = up.systemID
+	d.version = up.version
+	d.files = up.files
+	d.hasReplicationRole = up.hasReplicationRole
+	d.wal = slices.Clip(up.wal[:up.flushed])
+	d.flushed = up.flushed
+	d.oldest = up.oldest
+	d.history = slices.Clip(up.history)
+	d.damaged = 0
+	d.beyondDamage = 0
+	d.logical = logicalSlot{}
 }
 
 // removeOldWAL removes the WAL that no slot retains, as a checkpoint does.

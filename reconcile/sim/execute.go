@@ -41,9 +41,12 @@ func (h *host) begin(a state.Assignment, action nodeplan.Action) (problem string
 		}
 		h.disk.rewinding = true
 	}
-	repeated := action.Kind == nodeplan.ActReplay || action.Kind == nodeplan.ActStopForUpgrade && h.server != nil ||
-		action.Kind == nodeplan.ActDetach && h.server != nil && h.server.stuckSince != 0 ||
-		h.server != nil && h.server.promotedAt != 0 // these actions repeat until the server has finished
+	// These actions repeat until the server has finished, so they are not logged.
+	repeated := action.Kind == nodeplan.ActReplay
+	if s := h.server; s != nil && !repeated {
+		detachesStuck := action.Kind == nodeplan.ActDetach && s.stuckSince != 0
+		repeated = action.Kind == nodeplan.ActStopForUpgrade || detachesStuck || s.promotedAt != 0
+	}
 	if !repeated {
 		h.w.logf("%s: %s for assignment %d (%s)", h.name, action.Kind, a.Serial, action.Reason)
 	}
@@ -61,7 +64,8 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 	r, w, s := h.ramd, h.w, h.server
 	switch action.Kind {
 	case nodeplan.ActWrite:
-		if h.disk.files = pgconf.FilesFor(a, h.configValues()); h.awaitsSnapshot() {
+		h.disk.files = pgconf.FilesFor(a, h.configValues())
+		if h.awaitsSnapshot() {
 			s.reload(h.disk.files)
 		}
 	case nodeplan.ActStart:
@@ -84,7 +88,9 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		h.release(a)
 	case nodeplan.ActKill:
 		// Killed sessions acknowledge nothing, but linger briefly.
-		s.stoppedAt, s.senders, s.waiting = w.now+w.delay(1, 3), nil, nil
+		s.stoppedAt = w.now + w.delay(1, 3)
+		s.senders = nil
+		s.waiting = nil
 	case nodeplan.ActKillStuck:
 		h.terminateServer()
 		r.stuckRestart = state.NewStuckRestart(a, h.disk.timeline(), lsn(max(len(h.disk.wal), h.disk.beyondDamage)))
@@ -134,7 +140,8 @@ func (h *host) executeStart(a state.Assignment) {
 func (h *host) executeDetach(a state.Assignment) {
 	r, w, s := h.ramd, h.w, h.server
 	s.paused = s.paused && !a.FinishesReplay()
-	if lsn(h.disk.flushed) <= a.Duty.Replay.CatchUpTo && s.receiver != nil && (!w.chance(2) || w.alwaysCatchesUp) {
+	canCatchUp := lsn(h.disk.flushed) <= a.Duty.Replay.CatchUpTo && s.receiver != nil
+	if canCatchUp && (!w.chance(2) || w.alwaysCatchesUp) {
 		return // it has yet to receive the last WAL record
 	}
 	if s.stuckSince != 0 && s.receiver == nil && !r.stuckRestart.Detaches(a) {

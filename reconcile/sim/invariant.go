@@ -68,11 +68,13 @@ func (w *World) checkClone(h *host, a state.Assignment) {
 // checkStop checks that ramd does not stop a server while another is still restarting. A server that is not serving is
 // exempt, because it may need the restart to recover.
 func (w *World) checkStop(h *host, step state.StepKind) {
-	if step != state.StepRestart && step != state.StepClone || !w.isServing(h) {
+	isPlannedStop := step == state.StepRestart || step == state.StepClone
+	if !isPlannedStop || !w.isServing(h) {
 		return
 	}
 	for name, other := range w.restarting {
-		if name != h.name && !w.isServing(w.byName[name]) && (step == state.StepRestart || other == state.StepRestart) {
+		eitherRestarts := step == state.StepRestart || other == state.StepRestart
+		if name != h.name && !w.isServing(w.byName[name]) && eitherRestarts {
 			w.violation("%s is stopped to %s while %s is down to %s", h.name, step, name, other)
 		}
 	}
@@ -89,7 +91,8 @@ func (w *World) isServing(h *host) bool {
 		return true // it streams only after its delay
 	}
 	up := w.byName[w.Record.SenderOf(h.name)]
-	return !h.server.recovery || h.server.receiver != nil || up == nil || up.server == nil
+	upstreamIsDown := up == nil || up.server == nil
+	return !h.server.recovery || h.server.receiver != nil || upstreamIsDown
 }
 
 // checkRemoval checks that no commit waits for a node that is about to be removed.
@@ -107,7 +110,8 @@ func (w *World) checkRemoval(name string) {
 // checkRejection checks that a leader's command failed only for lack of a majority or because the cluster state had
 // changed. A spec may be rejected for other reasons.
 func (w *World) checkRejection(cmd state.Command, err error) {
-	if err != nil && !errors.Is(err, errNotCommitted) && !errors.Is(err, state.ErrStale) && cmd.AcceptSpec == nil {
+	expected := errors.Is(err, errNotCommitted) || errors.Is(err, state.ErrStale) || cmd.AcceptSpec != nil
+	if err != nil && !expected {
 		w.violation("a command of the leader was rejected: %v: %s", err, encode(cmd))
 	}
 }
@@ -127,7 +131,8 @@ func (w *World) checkStep(before, after *state.Record, step state.BeginStep) {
 	if change.RemoveMember != "" {
 		w.checkRemoval(change.RemoveMember)
 	}
-	if after.Primary != before.Primary && before.Primary != "" && change.BeginFailover == nil && change.Reset == nil {
+	mayReplacePrimary := change.BeginFailover != nil || change.Reset != nil
+	if after.Primary != before.Primary && before.Primary != "" && !mayReplacePrimary {
 		w.violation("a step changed the primary from %s to %s", before.Primary, after.Primary)
 	}
 	for _, a := range change.Assignments {

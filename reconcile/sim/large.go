@@ -50,8 +50,12 @@ func (w *World) assignAll() {
 func assignmentLike(a, primary state.Assignment, n spec.Node) state.Assignment {
 	upstream := *a.Upstream()
 	upstream.Slot = pg.SlotName(n.Name)
-	a.Node, a.Duty.Follow.Upstream, a.Serial = n.Name, &upstream, 1
-	a.Server.Host, a.Server.Port, a.Server.DataDir = n.Host, n.Ports.Postgres, n.DataDir
+	a.Node = n.Name
+	a.Serial = 1
+	a.Duty.Follow.Upstream = &upstream
+	a.Server.Host = n.Host
+	a.Server.Port = n.Ports.Postgres
+	a.Server.DataDir = n.DataDir
 	a.Settings = maps.Clone(a.Settings)
 	a.Settings["listen_addresses"] = n.Host
 	a.Slots = nil

@@ -82,14 +82,16 @@ func (w *World) runLeader(h *host) (idle bool) {
 	if h.appliedRecord().Spec == nil || w.decideAboutPrimary(h) || h.ramd.leadership == nil {
 		return false
 	}
-	if w.followSource(h); h.ramd.leadership == nil {
+	w.followSource(h)
+	if h.ramd.leadership == nil {
 		return false
 	}
 	rec, obs := h.appliedRecord(), h.observed()
 	if failover.MustLeaveZone(rec, obs) && w.transferLeadership(h, w.byName[failover.BetterLeader(rec, obs)]) {
 		return false
 	}
-	if l := h.ramd.leadership; l.waits && !l.reports.Complete(rec, h.now()) || !w.soon(30) {
+	awaitsReports := h.ramd.leadership.waits && !h.ramd.leadership.reports.Complete(rec, h.now())
+	if awaitsReports || !w.soon(30) {
 		return false
 	}
 	if w.raiseFormat(h, rec, obs) {
@@ -113,7 +115,8 @@ func (w *World) runLeader(h *host) (idle bool) {
 		}
 	}
 	p := planner.UpdateRun(rec, obs, plan)
-	if p.Slots = state.ObservedSlotChange(rec, obs); !p.Empty() {
+	p.Slots = state.ObservedSlotChange(rec, obs)
+	if !p.Empty() {
 		what := fmt.Sprintf("run %d: began %v, ended %v, all done: %v", p.Run, p.Started, p.Done, p.Finish)
 		if w.decide(h, state.Command{Progress: &p}, what) != nil {
 			return false
@@ -127,7 +130,8 @@ func (w *World) runLeader(h *host) (idle bool) {
 			return false
 		}
 	}
-	return len(plan.Blocked) == 0 && (plan.AwaitsWindow() || len(plan.Steps) == 0 && w.Record.Run == nil)
+	finished := len(plan.Steps) == 0 && w.Record.Run == nil
+	return len(plan.Blocked) == 0 && (plan.AwaitsWindow() || finished)
 }
 
 // decideAboutPrimary commits the next failover decision, and reports whether there was one.
@@ -238,7 +242,9 @@ func (h *host) probePrimary(primary string) {
 func (h *host) receiveProbe(m message) {
 	q := *m.probe
 	if q.reply {
-		if l := h.ramd.leadership; l != nil && q.responds && q.primary == l.probing && m.requestedAt == l.probingSince {
+		l := h.ramd.leadership
+		ofCurrentRound := l != nil && q.primary == l.probing && m.requestedAt == l.probingSince
+		if ofCurrentRound && q.responds {
 			l.endProbes(true, h.now())
 		}
 		return

@@ -75,14 +75,17 @@ func (h *host) silence(r *ramd) time.Duration {
 
 // grantLease records a heartbeat on a voter, and returns the reply.
 func (h *host) grantLease(request liveness.LeaseRequest) liveness.LeaseReply {
-	r, rec, anyTerm := h.ramd, h.appliedRecord(), h.w.mutation.GrantAnyTerm
+	r := h.ramd
+	rec := h.appliedRecord()
+	anyTerm := h.w.mutation.GrantAnyTerm
 	highest := max(rec.Term, r.highestTerm)
 	if request.Term >= highest || anyTerm {
 		r.highestTerm, r.lastHeartbeat = max(highest, request.Term), h.clock()
 		r.heartbeatLSN[request.Node] = max(r.heartbeatLSN[request.Node], request.LSN)
 	}
 	reply, asLeader := liveness.ReplyToLease(rec, request, highest, h.clock()-r.started, h.failoverSpec().Lease.Std())
-	reply.Voter, reply.Leader = reply.Voter || anyTerm, (asLeader || anyTerm) && h.w.hasQuorum(h)
+	reply.Voter = reply.Voter || anyTerm
+	reply.Leader = (asLeader || anyTerm) && h.w.hasQuorum(h)
 	if requester := h.w.byName[request.Node]; reply.Voter || reply.Leader {
 		requester.grantedAt = requester.clock()
 	}

@@ -45,7 +45,9 @@ func (w *World) wipeRamd(h *host) {
 func (w *World) loseData(h *host) {
 	another := slices.ContainsFunc(w.hosts, func(o *host) bool {
 		n, known := w.Record.Spec.Node(o.name)
-		return o != h && known && w.Record.Topology().MayPromote(n) && o.disk.state == pg.DirCluster && !o.disk.rewinding
+		promotable := known && w.Record.Topology().MayPromote(n)
+		hasData := o.disk.state == pg.DirCluster && !o.disk.rewinding
+		return o != h && promotable && hasData
 	})
 	if w.dataLost || !another || h.disk.state != pg.DirCluster {
 		return
@@ -100,10 +102,13 @@ func (w *World) anySlot(h *host) string {
 func (w *World) terminateSlotSender(h *host, name string) {
 	w.logf("FAULT %s: slot %s is dropped or lost", h.name, name)
 	w.tampered = true
-	for _, x := range h.server.senders {
-		o := w.byName[x.standby]
-		if x.slot == h.disk.slots[name] && o.server != nil && o.server.receiver != nil && o.server.receiver.sender == x {
-			o.terminateReceiver()
+	for _, sender := range h.server.senders {
+		if sender.slot != h.disk.slots[name] {
+			continue
+		}
+		standby := w.byName[sender.standby]
+		if s := standby.server; s != nil && s.receiver != nil && s.receiver.sender == sender {
+			standby.terminateReceiver()
 		}
 	}
 }

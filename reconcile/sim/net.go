@@ -51,7 +51,10 @@ type probe struct {
 
 // reaches reports whether packets can travel from one host to the other.
 func (w *World) reaches(from, to string) bool {
-	return from == to || !w.blocked[[2]string{from, to}] && w.byName[from].isRunning() && w.byName[to].isRunning()
+	if from == to {
+		return true
+	}
+	return !w.blocked[[2]string{from, to}] && w.byName[from].isRunning() && w.byName[to].isRunning()
 }
 
 // connected reports whether packets can travel between two hosts in both directions.

@@ -218,11 +218,13 @@ func applyPhrase(v *state.NodeView, phrase string) (err error) {
 		r.FileSystems = []state.FileSystem{fileSystemWith(0)}
 		r.FileSystems[0].Free, err = pg.ParseBytes(rest)
 	case "lsn":
-		if r.Server.LSN, err = pg.ParseLSN(rest); r.Server.Recovery {
+		r.Server.LSN, err = pg.ParseLSN(rest)
+		if r.Server.Recovery {
 			r.Server.ReplayLSN = r.Server.LSN
 		}
 	case "awaits": // a standby that is not yet consistent waits for WAL from this LSN
-		r.Server, r.LoadedSerial, r.StartedSerial = pg.Server{State: pg.ServerStarting}, 0, 0
+		r.Server = pg.Server{State: pg.ServerStarting}
+		r.LoadedSerial, r.StartedSerial = 0, 0
 		r.NotStreamingFor = 10 * time.Second
 		r.Server.AwaitedWAL, err = pg.ParseLSN(rest)
 	case "apart": // the time since it last streamed
@@ -250,12 +252,14 @@ func applyPhrase(v *state.NodeView, phrase string) (err error) {
 func applyStatePhrase(r *state.Report, phrase string) (known bool) {
 	switch phrase {
 	case "stopped", "starting", "hung", "stopping", "unknown":
-		r.Server, r.LoadedSerial, r.StartedSerial = pg.Server{State: pg.ServerState(phrase)}, 0, 0
+		r.Server = pg.Server{State: pg.ServerState(phrase)}
+		r.LoadedSerial, r.StartedSerial = 0, 0
 	case "absent":
 		r.Server, r.Data = pg.Server{State: pg.ServerStopped}, pg.DataDirectory{State: pg.DirAbsent}
 		r.LoadedSerial, r.StartedSerial, r.WrittenSerial = 0, 0, 0
 	case "unreadable": // its control file is damaged, and its marker is intact
-		r.Data, r.WrittenSerial, r.AppliedSerial = pg.DataDirectory{Generation: r.Data.Generation}, 0, 0
+		r.Data = pg.DataDirectory{Generation: r.Data.Generation}
+		r.WrittenSerial, r.AppliedSerial = 0, 0
 		r.Problem = &state.Problem{Code: state.CodeActionFailed, Text: "pg_control is damaged", Attempts: 1}
 	case "witnessing": // its ramd was started as a witness
 		r.Server, r.Data = pg.Server{}, pg.DataDirectory{}
@@ -274,13 +278,21 @@ func applyStatePhrase(r *state.Report, phrase string) (known bool) {
 	case "library-replaced":
 		r.Server.Binaries = &pg.BinaryVersions{Running: "15.18", Installed: "15.18", Replaced: []string{"libssl.so.3"}}
 	case "outlived":
-		r.Server.Receiver, r.Server.LSN, r.Server.AllWALRead = nil, 1, true
+		r.Server.Receiver = nil
+		r.Server.LSN = 1
+		r.Server.AllWALRead = true
 	case "replaying": // it was started, and has later WAL on its disk
-		r.Server.Receiver, r.Server.LSN, r.Server.AllWALRead = nil, 1, false
+		r.Server.Receiver = nil
+		r.Server.LSN = 1
+		r.Server.AllWALRead = false
 	case "paused": // replay is paused and the connection is lost
-		r.Server.Receiver, r.Server.ReplayPaused, r.NotStreamingFor = nil, true, 10*time.Second
+		r.Server.Receiver = nil
+		r.Server.ReplayPaused = true
+		r.NotStreamingFor = 10 * time.Second
 	case "damaged": // the last received record is damaged
-		r.Server.Receiver, r.Server.ReplayLSN, r.Server.DamagedUpTo = nil, r.Server.LSN-0x40, r.Server.LSN
+		r.Server.Receiver = nil
+		r.Server.ReplayLSN = r.Server.LSN - 0x40
+		r.Server.DamagedUpTo = r.Server.LSN
 		r.NotStreamingFor = 10 * time.Second
 	case "branched":
 		r.Server.Receiver, r.Server.Timeline = nil, 9
@@ -289,7 +301,9 @@ func applyStatePhrase(r *state.Report, phrase string) (known bool) {
 		receiver.Timeline = 9
 		r.Server.Receiver = &receiver
 	case "unwritten":
-		r.WrittenSerial, r.LoadedSerial, r.AppliedSerial = r.WrittenSerial-1, r.LoadedSerial-1, r.AppliedSerial-1
+		r.WrittenSerial--
+		r.LoadedSerial--
+		r.AppliedSerial--
 	case "unsettled":
 		r.AppliedSerial--
 	case "restarted-before":

@@ -73,13 +73,16 @@ func (w *World) forceFailover() {
 	p := w.byName[rec.Primary]
 	unusable := p != nil && (p.disk.state != pg.DirCluster || w.rolledBack && p.server == nil)
 	interrupted := w.contract.lossPending && rec.Failover != nil
-	if (!w.dataLost || rec.Failover == nil && !unusable) && !interrupted && !w.evidenceIsLost() {
+	stuckAfterLoss := w.dataLost && (rec.Failover != nil || unusable)
+	if !stuckAfterLoss && !interrupted && !w.evidenceIsLost() {
 		return
 	}
 	target := ""
 	for _, h := range w.hosts {
 		n, known := rec.Spec.Node(h.name)
-		if known && n.Promotable() && h.disk.state == pg.DirCluster && !h.disk.rewinding && h.disk.dataDirectory().WasPrimary() {
+		hasData := h.disk.state == pg.DirCluster && !h.disk.rewinding
+		promotable := known && n.Promotable()
+		if promotable && hasData && h.disk.dataDirectory().WasPrimary() {
 			target = h.name
 		}
 	}
@@ -112,8 +115,10 @@ func (w *World) changeReplication(h *host) {
 	r := &next.Replication
 	for i := range next.Nodes {
 		n := &next.Nodes[i]
-		if n.HasData() && n.Name != rec.Primary && rec.Failover == nil && w.chance(20) {
-			if n.Priority = 50 * w.random.IntN(3); w.dataLost { // it may have the only complete data
+		mayChange := n.HasData() && n.Name != rec.Primary && rec.Failover == nil
+		if mayChange && w.chance(20) {
+			n.Priority = 50 * w.random.IntN(3)
+			if w.dataLost { // it may have the only complete data
 				n.Priority += 50
 			}
 		}

@@ -63,7 +63,10 @@ func (h *host) withProbeFault(l nodeplan.HostState) nodeplan.HostState {
 // which takes up to ten seconds.
 func (w *World) killBackend(h *host) {
 	s := h.server
-	if s == nil || !s.running || !s.postmaster || s.stoppedAt != 0 || s.shuttingDown || s.promotedAt != 0 {
+	if s == nil || !s.running || !s.postmaster {
+		return
+	}
+	if inTransition := s.stoppedAt != 0 || s.shuttingDown || s.promotedAt != 0; inTransition {
 		return
 	}
 	w.logf("FAULT %s: a backend is killed, and PostgreSQL runs crash recovery", h.name)
@@ -73,8 +76,14 @@ func (w *World) killBackend(h *host) {
 			o.terminateReceiver()
 		}
 	}
-	s.running, s.walComplete, s.senders, s.waiting, s.checksumFailures = false, false, nil, nil, 0
-	s.crashes, s.crashedAt, s.startedAt = s.crashes+1, w.now, w.now+w.delay(2, 9)
+	s.running = false
+	s.walComplete = false
+	s.senders = nil
+	s.waiting = nil
+	s.checksumFailures = 0
+	s.crashes++
+	s.crashedAt = w.now
+	s.startedAt = w.now + w.delay(2, 9)
 	if w.chance(30) {
 		s.startedAt += w.delay(0, 1000)
 	}

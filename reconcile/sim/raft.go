@@ -179,8 +179,11 @@ func (w *World) raftMembers() []state.RaftMember {
 
 // electable reports whether h can become the leader now.
 func (w *World) electable(h *host) bool {
-	return h.votes() && h.responsive() && h.acked == len(w.records)-1 &&
-		w.majority(func(v *host) bool { return v.responsive() && w.connected(v.name, h.name) })
+	hasWholeLog := h.acked == len(w.records)-1
+	if !h.votes() || !h.responsive() || !hasWholeLog {
+		return false
+	}
+	return w.majority(func(v *host) bool { return v.responsive() && w.connected(v.name, h.name) })
 }
 
 // becomeLeader makes h the leader of a new Raft term.
@@ -263,10 +266,14 @@ func (w *World) runElections() {
 		l := h.ramd.leadership
 		superseded := h.raftTerm > l.raftTerm || !h.votes()
 		for _, v := range w.hosts {
-			superseded = superseded || v.responsive() && w.connected(v.name, h.name) && v.raftTerm > l.raftTerm
+			reachable := v.responsive() && w.connected(v.name, h.name)
+			if reachable && v.raftTerm > l.raftTerm {
+				superseded = true
+			}
 		}
-		switch {
-		case superseded && w.chance(20), !w.hasQuorum(h) && w.chance(4):
+		// A deposed leader steps down only after a random delay.
+		stepsDown := superseded && w.chance(20)
+		if stepsDown || (!w.hasQuorum(h) && w.chance(4)) {
 			h.ramd.leadership = nil
 			w.logf("%s is no longer the leader", h.name)
 			continue
@@ -331,8 +338,12 @@ func (h *host) endMembership() {
 
 // deleteRamdDir deletes ramd's data directory. The next ramd on the host is a new incarnation.
 func (h *host) deleteRamdDir() {
-	h.ramd, h.lastAssignment, h.parsed = nil, state.Assignment{}, parsedFiles{}
-	h.raftTerm, h.acked, h.snapshot = 0, 0, 0
+	h.ramd = nil
+	h.lastAssignment = state.Assignment{}
+	h.parsed = parsedFiles{}
+	h.raftTerm = 0
+	h.acked = 0
+	h.snapshot = 0
 	h.memberships++
 	h.id = fmt.Sprintf("%s-%d", h.name, h.memberships)
 	h.mayJoin = true

@@ -106,7 +106,9 @@ func (h *host) observe() nodeplan.HostState {
 	}
 	if h.disk.state == pg.DirCluster {
 		h.parseFiles()
-		l.WrittenSerial, l.Drift, l.KeptDrift = h.parsed.written, h.parsed.drift, h.parsed.kept
+		l.WrittenSerial = h.parsed.written
+		l.Drift = h.parsed.drift
+		l.KeptDrift = h.parsed.kept
 	}
 	if h.server != nil && l.Server.State == pg.ServerRunning {
 		l.LoadedSerial = parseNumber(h.server.settings[pgconf.SerialSetting])

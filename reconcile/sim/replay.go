@@ -58,7 +58,8 @@ func (s *server) stuckFor(now time.Duration) time.Duration {
 // Damage to a recently replayed record is rarer, and matters only after a restart.
 func (w *World) damageWAL(h *host) {
 	s, d := h.server, &h.disk
-	if w.dataLost || s == nil || !s.running || !s.recovery || s.promotedAt != 0 {
+	runsAsStandby := s != nil && s.running && s.recovery
+	if w.dataLost || !runsAsStandby || s.promotedAt != 0 {
 		return
 	}
 	intact := s.replayed
@@ -106,7 +107,9 @@ func (h *host) atDamage() bool {
 // hasIntact reports whether the host has replayed a write, or can replay it.
 func (h *host) hasIntact(a ack) bool {
 	damaged := h.disk.damaged
-	return h.has(a) && (damaged == 0 || a.at < damaged || h.server != nil && h.server.replayed >= damaged)
+	precedesDamage := damaged == 0 || a.at < damaged
+	replayedPastDamage := h.server != nil && h.server.replayed >= damaged
+	return h.has(a) && (precedesDamage || replayedPastDamage)
 }
 
 // probeReplay adds the state of replay to the probe of a standby.
@@ -130,7 +133,10 @@ func (h *host) probeReplay(out *pg.Server) {
 // awaitsSnapshot reports whether the host has a standby that works, but accepts no connections.
 func (h *host) awaitsSnapshot() bool {
 	s := h.server
-	return s != nil && s.recovery && s.overflowed != 0 && s.overflowed == h.w.overflowed && s.overflowed == h.disk.timeline()
+	if s == nil || !s.recovery || s.overflowed == 0 {
+		return false
+	}
+	return s.overflowed == h.w.overflowed && s.overflowed == h.disk.timeline()
 }
 
 // probeWithoutSession returns what the files and processes of such a standby show.

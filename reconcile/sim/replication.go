@@ -44,16 +44,19 @@ type receiver struct {
 func (w *World) runStandby(h *host) {
 	s := h.server
 	r := s.receiver
-	reconfigured := r != nil && r.upstream != s.upstream && s.stuckSince == 0 // only the startup process acts on that
-	if r != nil && (reconfigured || r.from.server != r.server || !r.server.postmaster && w.soon(20)) {
-		h.terminateReceiver()
-		return
+	if r != nil {
+		reconfigured := r.upstream != s.upstream && s.stuckSince == 0 // only the startup process acts on that
+		upstreamGone := r.from.server != r.server
+		if reconfigured || upstreamGone || (!r.server.postmaster && w.soon(20)) {
+			h.terminateReceiver()
+			return
+		}
 	}
 	switch {
 	case r == nil && h.replaysArchive():
 		w.fetchFromArchive(h)
-	case s.upstream.host == "" && r == nil || s.promotedAt != 0:
-	case r == nil && s.stuckSince != 0:
+	case r == nil && s.upstream.host == "", s.promotedAt != 0: // it has no upstream, or is being promoted
+	case r == nil && s.stuckSince != 0: // a stuck startup process starts no walreceiver
 	case r == nil && (s.paused || s.replayed < h.disk.flushed): // the startup process replays local WAL first
 	case r != nil && h.atDamage():
 		h.terminateReceiver()
@@ -91,8 +94,10 @@ func (w *World) connectReceiver(h *host) {
 	s := up.server
 	slot := up.disk.slots[want.slot]
 	admitted := s.accepts(h.addr, want.tls) || want.previous && s.listens()
-	if !admitted || s.shuttingDown || s.settings[pgconf.PortSetting] != want.port ||
-		slot == nil || slot.lost || !canConnect(&h.disk, &up.disk) {
+	if !admitted || s.shuttingDown || s.settings[pgconf.PortSetting] != want.port {
+		return
+	}
+	if slot == nil || slot.lost || !canConnect(&h.disk, &up.disk) {
 		return
 	}
 	x := &sender{standby: h.name, application: h.application(), slot: slot, syncNames: s.syncNames()}
@@ -144,7 +149,8 @@ func (w *World) runWALSender(h *host, x *sender) {
 	x.gone = peer.server == nil || peer.server.receiver == nil || peer.server.receiver.sender != x
 	x.gone = x.gone && !peer.storeReceivesFrom(x)
 	const senderTimeout = 10 * time.Second // ram's wal_sender_timeout; the replies of a dead host never arrive
-	if x.gone && (len(x.replies) == 0 || w.now-x.replies[0].due >= senderTimeout) && w.soon(10) {
+	nothingInFlight := len(x.replies) == 0 || w.now-x.replies[0].due >= senderTimeout
+	if x.gone && nothingInFlight && w.soon(10) {
 		s.senders = slices.DeleteFunc(s.senders, func(o *sender) bool { return o == x })
 		return
 	}

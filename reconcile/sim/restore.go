@@ -49,8 +49,8 @@ func (h *host) stage(task state.StagingTask) state.StagingState {
 	switch {
 	case h.diskFull:
 		return state.StagingFailed
-	case task.Goal == state.StageFetch, task.Goal == state.StageReplay:
-	case c.branch.End.Timeline >= task.Timeline && c.branch.ID != "":
+	case task.Goal == state.StageFetch, task.Goal == state.StageReplay: // the model has no work for these goals
+	case c.branch.End.Timeline >= task.Timeline && c.branch.ID != "": // the copy is already on that timeline
 	case task.Goal == state.StageFollow:
 		from := w.byName[task.Primary]
 		if !from.responsive() || !w.connected(h.name, from.name) || from.staged.branch != task.Branch {
@@ -59,8 +59,10 @@ func (h *host) stage(task state.StagingTask) state.StagingState {
 		c.disk.copyFrom(&from.staged.disk)
 		c.disk.wal, c.branch = slices.Clone(c.disk.wal), task.Branch
 	default:
-		if reached := true; c.branch.ID == "" {
-			if c.disk, reached = w.repository.recoverTo(task.Source.Target); !reached {
+		if c.branch.ID == "" {
+			var reached bool
+			c.disk, reached = w.repository.recoverTo(task.Source.Target)
+			if !reached {
 				return state.StagingFailed
 			}
 		}

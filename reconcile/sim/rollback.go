@@ -47,7 +47,10 @@ func (w *World) takeSnapshot(h *host) {
 // rollBack reboots a host from its snapshot, often during a power failure of all hosts.
 func (w *World) rollBack(h *host) {
 	s := h.diskSnapshot
-	if w.dataLost || s == nil || s.id != h.id || s.disk.state != pg.DirCluster && s.store.SystemID == 0 {
+	if w.dataLost || s == nil || s.id != h.id {
+		return
+	}
+	if hasData := s.disk.state == pg.DirCluster || s.store.SystemID != 0; !hasData {
 		return
 	}
 	if w.chance(50) {
@@ -58,8 +61,13 @@ func (w *World) rollBack(h *host) {
 	w.loseCopy()
 	w.rolledBack = true
 	w.forgetRecentConfirmations(h, s)
-	h.raftTerm, h.acked, h.snapshot = s.raftTerm, s.acked, s.raftSnapshot
-	h.disk, h.store, h.hasReplacedCopy, h.usedStartPermit = s.disk, s.store, s.hasReplacedCopy, s.usedStartPermit
+	h.raftTerm = s.raftTerm
+	h.acked = s.acked
+	h.snapshot = s.raftSnapshot
+	h.disk = s.disk
+	h.store = s.store
+	h.hasReplacedCopy = s.hasReplacedCopy
+	h.usedStartPermit = s.usedStartPermit
 	if w.chance(50) {
 		w.startHost(h)
 	}
@@ -80,7 +88,8 @@ func (w *World) forgetRecentConfirmations(h *host, after *diskSnapshot) {
 		if lost && !w.durable(w.Record) && !slices.ContainsFunc(w.hosts, func(o *host) bool { return o != h && o.has(a) }) {
 			return true // since the write, a spec in async mode may have removed the WAL witness that had its other copy
 		}
-		return (lost && !wroteAsPrimary(a) || lostFromStore) && lsn(a.at) > mark.Confirmed
+		lostAsStandby := lost && !wroteAsPrimary(a)
+		return (lostAsStandby || lostFromStore) && lsn(a.at) > mark.Confirmed
 	}
 	for i, a := range w.acks.all {
 		w.acks.all[i].guaranteed = a.guaranteed && !isForgotten(a)

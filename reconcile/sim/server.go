@@ -64,7 +64,11 @@ type upstream struct {
 
 // writable reports whether the server accepts writes.
 func (s *server) writable() bool {
-	return s != nil && s.running && !s.recovery && !s.shuttingDown && (s.stoppedAt == 0 || !s.postmaster)
+	if s == nil || !s.running || s.recovery {
+		return false
+	}
+	stopping := s.shuttingDown || (s.stoppedAt != 0 && s.postmaster)
+	return !stopping
 }
 
 // configured returns the settings in the configuration files, with defaults.
@@ -179,8 +183,10 @@ func (s *server) listens() bool { return s.running && s.postmaster && !s.hung &&
 // accepts reports whether the replication role can connect to the server from an address, with or without TLS.
 func (s *server) accepts(addr string, tls bool) bool {
 	rule := " replication " + state.ReplicationRole + " " + addr + "/32 "
-	return s.listens() && (!tls || s.settings["ssl"] == "on") &&
-		(strings.Contains(s.hba, "host"+rule) || tls && strings.Contains(s.hba, "hostssl"+rule))
+	if !s.listens() || (tls && s.settings["ssl"] != "on") {
+		return false
+	}
+	return strings.Contains(s.hba, "host"+rule) || (tls && strings.Contains(s.hba, "hostssl"+rule))
 }
 
 // runServer advances the processes of a server.
@@ -200,7 +206,8 @@ func (w *World) runServer(h *host) {
 		h.terminateServer()
 		return
 	case s.shuttingDown:
-		if w.shutDown(h); h.server == nil {
+		w.shutDown(h)
+		if h.server == nil {
 			return
 		}
 	case !s.running && w.now >= s.startedAt:
@@ -216,7 +223,9 @@ func (w *World) runServer(h *host) {
 		return
 	}
 	if s.recovery {
-		s.walComplete = s.walComplete || s.stuckSince == 0 && w.soon(30)
+		if !s.walComplete && s.stuckSince == 0 {
+			s.walComplete = w.soon(30)
+		}
 		w.runStandby(h)
 		h.replay()
 	}
@@ -266,10 +275,14 @@ func (w *World) runClient(h *host) {
 // runCheckpointer reloads the checkpointer's configuration, unless it is waiting for a slow disk.
 func (w *World) runCheckpointer(h *host) {
 	s := h.server
-	if !s.reloadPending || !w.soon(15) || h.slow && !w.chance(10) {
+	if !s.reloadPending || !w.soon(15) {
 		return
 	}
-	s.reloadPending, s.syncDefined = false, s.settings[pgconf.SyncNamesSetting] != ""
+	if h.slow && !w.chance(10) {
+		return
+	}
+	s.reloadPending = false
+	s.syncDefined = s.settings[pgconf.SyncNamesSetting] != ""
 	if !s.syncDefined {
 		w.acknowledgeUpTo(h, len(h.disk.wal))
 	}
@@ -279,11 +292,15 @@ func (w *World) runCheckpointer(h *host) {
 // PostgreSQL would choose the next number that is unused locally.
 func (w *World) promote(h *host) {
 	s, d := h.server, &h.disk
-	s.promotedAt, s.recovery, s.receiver = 0, false, nil
+	s.promotedAt = 0
+	s.recovery = false
+	s.receiver = nil
 	if d.damaged > s.replayed {
 		d.cutAtDamage() // PostgreSQL treats an invalid record as the end of WAL
 	}
-	d.flushed, d.damaged, d.beyondDamage = len(d.wal), 0, 0
+	d.flushed = len(d.wal)
+	d.damaged = 0
+	d.beyondDamage = 0
 	w.checkPromotion(h)
 	next := max(d.timeline()+1, s.nextTimeline)
 	if w.mutation.AnyTimeline {
@@ -306,7 +323,12 @@ func (w *World) shutDown(h *host) {
 		s.waiting = nil // the clients get a warning, or no response
 	}
 	for _, x := range s.senders {
-		if !x.gone && x.flush < d.flushed && (!w.chance(2) || w.alwaysCatchesUp || h.upgrades() && w.replicates(h, x)) {
+		if x.gone || x.flush >= d.flushed {
+			continue
+		}
+		// The server usually waits for a standby that lacks WAL, and sometimes exits without it.
+		waits := !w.chance(2) || w.alwaysCatchesUp
+		if waits || (h.upgrades() && w.replicates(h, x)) {
 			return
 		}
 	}

@@ -57,7 +57,9 @@ func (w *World) slowDownStarts(h *host) {
 func (w *World) repairStorage(h *host) {
 	if h.ioErrors || h.slowStart || h.disk.page != pagesIntact {
 		w.logf("%s: the storage works again", h.name)
-		h.ioErrors, h.slowStart, h.disk.page = false, false, pagesIntact
+		h.ioErrors = false
+		h.slowStart = false
+		h.disk.page = pagesIntact
 	}
 }
 
@@ -75,7 +77,8 @@ func (w *World) runStorage(h *host) {
 		d.loseUnflushed()
 		h.loggedFault = "an I/O error"
 		w.logf("%s: PostgreSQL panics after an I/O error", h.name)
-		if w.killBackend(h); s.crashedAt != w.now {
+		w.killBackend(h)
+		if s.crashedAt != w.now {
 			h.terminateServer() // it was starting, stopping or being promoted
 		}
 	case d.page == pageFailsReplay && replays && w.chance(3):
@@ -101,7 +104,10 @@ func (h *host) storageProblem(source *host, clone bool) string {
 // diagnostics returns the findings of a running server's periodic checks, or nil.
 func (h *host) diagnostics() *pg.Diagnostics {
 	s := h.server
-	if s == nil || !s.running || s.checksumFailures == 0 && h.loggedFault == "" {
+	if s == nil || !s.running {
+		return nil
+	}
+	if s.checksumFailures == 0 && h.loggedFault == "" {
 		return nil
 	}
 	return &pg.Diagnostics{ChecksumFailures: s.checksumFailures, LoggedFault: h.loggedFault}

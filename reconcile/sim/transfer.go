@@ -12,8 +12,11 @@ import (
 // that for a standby with an upstream.
 func (h *host) replaysArchive() bool {
 	s := h.server
-	return h.responsive() && h.ramd.assignment.FetchesFromArchive() && s != nil && s.stuckSince == 0 && !s.paused &&
-		s.promotedAt == 0 && s.replayed >= h.disk.flushed
+	if !h.responsive() || !h.ramd.assignment.FetchesFromArchive() || s == nil {
+		return false
+	}
+	replayWorks := s.stuckSince == 0 && !s.paused && s.promotedAt == 0
+	return replayWorks && s.replayed >= h.disk.flushed
 }
 
 // continuation returns the archived WAL with which a standby can continue, or nil.
@@ -45,7 +48,9 @@ func (w *World) fetchFromStandby(h *host) {
 	if up == nil || up.server == nil || !w.connected(h.name, up.name) || !up.server.accepts(h.addr, want.tls) {
 		return
 	}
-	if from := &up.disk; canConnect(&h.disk, from) && canFollow(&h.disk, from) && len(h.disk.wal) < from.flushed && w.soon(30) {
+	from := &up.disk
+	canFetch := canConnect(&h.disk, from) && canFollow(&h.disk, from) && len(h.disk.wal) < from.flushed
+	if canFetch && w.soon(30) {
 		w.fetch(h, from, from.flushed, up.name)
 	}
 }

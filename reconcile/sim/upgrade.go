@@ -86,7 +86,9 @@ func (h *host) upgrades() bool {
 // replicates reports whether the standby of a walsender will receive the WAL that it sends.
 func (w *World) replicates(h *host, x *sender) bool {
 	standby := w.byName[x.standby]
-	receives := standby.storeReceivesFrom(x) && standby.responsive() || standby.server != nil && standby.server.listens()
+	storeReceives := standby.storeReceivesFrom(x) && standby.responsive()
+	serverReceives := standby.server != nil && standby.server.listens()
+	receives := storeReceives || serverReceives
 	return standby.isRunning() && w.connected(h.name, x.standby) && receives
 }
 
@@ -129,15 +131,18 @@ func (h *host) beginConversion(kind nodeplan.ActionKind) {
 
 // awaitsBundle reports whether a standby's link has to wait for pg_upgrade on its source.
 func (h *host) awaitsBundle(a state.Assignment, action nodeplan.Action) bool {
-	return action.Kind == nodeplan.ActLink && a.Upgrade() != nil && a.Upgrade().Stage == state.UpgradeLink &&
-		a.Upgrade().To.ID == 0 && h.bundleOf(a.Upgrade()) == nil
+	task := a.Upgrade()
+	links := action.Kind == nodeplan.ActLink && task != nil && task.Stage == state.UpgradeLink
+	return links && task.To.ID == 0 && h.bundleOf(task) == nil
 }
 
 // bundleOf returns the upgrade state of the task's source node, or nil if that node cannot provide the bundle now.
 func (h *host) bundleOf(task *state.UpgradeTask) *hostUpgrade {
 	source := h.w.byName[task.Source]
-	if source == nil || !source.responsive() || !h.w.connected(h.name, source.name) ||
-		source.upgrade.bundle == nil || source.upgrade.Attempt != task.Attempt {
+	if source == nil || !source.responsive() || !h.w.connected(h.name, source.name) {
+		return nil
+	}
+	if source.upgrade.bundle == nil || source.upgrade.Attempt != task.Attempt {
 		return nil
 	}
 	return &source.upgrade
@@ -217,7 +222,8 @@ func (w *World) checkSwitch(before, after *state.Record) {
 	requested := before.Failover != nil
 	w.acks.all = slices.DeleteFunc(w.acks.all, func(a ack) bool {
 		discarded := requested && lsn(a.at) > before.Upgrade.Checkpoint
-		if !discarded && a.guaranteed && kept.disk.state == pg.DirCluster && !kept.has(a) {
+		mustBeKept := !discarded && a.guaranteed && kept.disk.state == pg.DirCluster
+		if mustBeKept && !kept.has(a) {
 			w.violation("S2: system %s lacks write %d at %s, which was acknowledged", after.SystemID, a.id, lsn(a.at))
 		}
 		return discarded

@@ -158,8 +158,12 @@ func (h *host) servesStore(witness *host, a state.Assignment) bool {
 		parseNumber(h.server.settings[pgconf.PortSetting]) == uint64(a.Upstream().Port)
 }
 
+// connectStore connects the host's WAL store to its upstream, if that server accepts it and still has the WAL that it
+// needs.
 func (w *World) connectStore(h *host) {
-	a, store, retention := h.ramd.wal.assignment, &h.store, h.ramd.wal.retention
+	a := h.ramd.wal.assignment
+	store := &h.store
+	retention := h.ramd.wal.retention
 	up := w.byAddress[a.Upstream().Host]
 	if !w.soon(30) || !w.connected(h.name, up.name) || !up.servesStore(h, a) {
 		return

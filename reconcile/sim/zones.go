@@ -67,7 +67,8 @@ func (w *World) checkZones(p *host, a ack) {
 		return
 	}
 	local := rec.Topology().InZoneOf(p.name)
-	if rec.SingleZone() == "" && !slices.ContainsFunc(w.hosts, func(h *host) bool { return !local[h.name] && (h.has(a) || h.store.has(a)) }) {
+	hasItElsewhere := func(h *host) bool { return !local[h.name] && (h.has(a) || h.store.has(a)) }
+	if rec.SingleZone() == "" && !slices.ContainsFunc(w.hosts, hasItElsewhere) {
 		w.violation("%s acknowledges write %d, which no other zone has", p.name, a.id)
 	}
 }

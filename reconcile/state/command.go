@@ -256,8 +256,12 @@ type RequestAction struct {
 
 // Empty reports whether the progress changes nothing.
 func (p Progress) Empty() bool {
-	return p.BeginRun == "" && p.Objects == nil && len(p.AddSteps) == 0 && len(p.Started) == 0 && len(p.Done) == 0 &&
-		len(p.Dropped) == 0 && !p.Finish && len(p.Events) == 0 && len(p.Alerts) == 0 && len(p.AwaitApply) == 0 &&
-		len(p.RamdVersions) == 0 && len(p.DrainedArchives) == 0 &&
-		p.Unfit == nil && p.Slots == nil && p.Window == nil && !p.Resumed && p.RolledOut == 0 && len(p.Operations) == 0
+	beginsOrEndsRun := p.BeginRun != "" || p.Finish
+	stepChanges := len(p.AddSteps) + len(p.Started) + len(p.Done) + len(p.Dropped)
+	otherItems := len(p.Events) + len(p.Alerts) + len(p.AwaitApply) + len(p.RamdVersions) + len(p.DrainedArchives) +
+		len(p.Operations)
+	recordsObservation := p.Objects != nil || p.Unfit != nil || p.Slots != nil
+	changesRollout := p.Window != nil || p.Resumed || p.RolledOut != 0
+	changesRun := beginsOrEndsRun || stepChanges > 0 || changesRollout
+	return !changesRun && !recordsObservation && otherItems == 0
 }

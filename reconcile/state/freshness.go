@@ -68,7 +68,8 @@ func (v NodeView) HasCurrentSpool(a Assignment) bool {
 // HasApplied reports whether a node's server is running with its current assignment fully applied. An agent that has
 // just started holds no assignment yet; it is then sufficient that the server has loaded the configuration.
 func (v NodeView) HasApplied(a Assignment) bool {
-	return v.Running() && v.Report.HasLoaded(a) && (v.Report.HasFinished(a) || v.Report.Unassigned())
+	agentIsDone := v.Report.HasFinished(a) || v.Report.Unassigned()
+	return v.Running() && v.Report.HasLoaded(a) && agentIsDone
 }
 
 // ReceivedSerial returns the serial of the agent's latest assignment, or zero if its process has received none.

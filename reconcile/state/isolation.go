@@ -31,7 +31,8 @@ func (r *Record) Isolated() bool {
 // ActsOnOutside reports whether a spec has anything that Record.Isolated suspends.
 func ActsOnOutside(c *spec.Cluster) bool {
 	hasLibrary := func(n spec.Node) bool { return c.Parameter(n, "archive_library") != "" }
-	return c.HasArchiveCommand() || slices.ContainsFunc(c.Nodes, hasLibrary) || c.Endpoint.HasHolder() || len(c.Notify) > 0
+	archivesExternally := c.HasArchiveCommand() || slices.ContainsFunc(c.Nodes, hasLibrary)
+	return archivesExternally || c.Endpoint.HasHolder() || len(c.Notify) > 0
 }
 
 // endIsolation implements Command.EndIsolation.

@@ -127,21 +127,25 @@ func (r *Record) NewObjectProgress(report *ObjectReport) *ObjectProgress {
 	if report == nil || report.Revision != r.Revision {
 		return nil
 	}
-	p := ObjectProgress{Revision: r.Revision, Waiting: report.Waiting, Run: report.Run}
-	p.Pending = slices.DeleteFunc(slices.Clone(r.PendingObjects), func(path string) bool {
-		return !slices.Contains(report.Unfinished, path)
-	})
-	p.Reverted = slices.DeleteFunc(slices.Clone(report.Reverted), func(reported RevertedDrift) bool {
+	progress := ObjectProgress{Revision: r.Revision, Waiting: report.Waiting, Run: report.Run}
+	isFinished := func(path string) bool { return !slices.Contains(report.Unfinished, path) }
+	progress.Pending = slices.DeleteFunc(slices.Clone(r.PendingObjects), isFinished)
+
+	wasRecorded := func(reported RevertedDrift) bool {
+		// A full list has dropped its oldest entries, which the report may still have.
 		evicted := len(r.Reverted) == maxReverted && reported.At.Before(r.Reverted[0].At)
 		return evicted || slices.ContainsFunc(r.Reverted, func(e RevertedDrift) bool {
 			return e.Node == reported.Node && e.Drift == reported.Drift && e.At.Equal(reported.At)
 		})
-	})
-	waitingChanges := p.Run >= r.LastApply && !slices.Equal(p.Waiting, r.WaitingObjects)
-	if len(p.Pending) == len(r.PendingObjects) && len(p.Reverted) == 0 && !waitingChanges {
+	}
+	progress.Reverted = slices.DeleteFunc(slices.Clone(report.Reverted), wasRecorded)
+
+	pendingChanges := len(progress.Pending) != len(r.PendingObjects)
+	waitingChanges := progress.Run >= r.LastApply && !slices.Equal(progress.Waiting, r.WaitingObjects)
+	if !pendingChanges && !waitingChanges && len(progress.Reverted) == 0 {
 		return nil
 	}
-	return &p
+	return &progress
 }
 
 // stillWaiting returns the paths of WaitingObjects whose blocks are the same in the next spec.

@@ -13,7 +13,9 @@ import (
 func (r *Record) beginRun(at time.Time, by string, trigger Trigger, steps []RunStep) {
 	if r.Run != nil {
 		old := *r.Run
-		old.State, old.Finished, old.Window = RunSuperseded, at, nil
+		old.State = RunSuperseded
+		old.Finished = at
+		old.Window = nil
 		r.Runs = appendBounded(r.Runs, maxRuns, old)
 	}
 	r.LastRun++
@@ -33,7 +35,9 @@ func (r *Record) moveMember(at time.Time, move MoveMember) {
 	if !known || m.Address() == move.To {
 		return
 	}
-	m.Host, m.APIPort, m.RaftPort = move.To.Host, move.To.APIPort, move.To.RaftPort
+	m.Host = move.To.Host
+	m.APIPort = move.To.APIPort
+	m.RaftPort = move.To.RaftPort
 	r.Members = withEntry(r.Members, m.Name, m)
 	r.addEvent(at, Event{
 		Kind: EventMember, Severity: Info, Node: m.Name,
@@ -98,7 +102,10 @@ func (r *Record) updateRun(at time.Time, p Progress) {
 	for _, s := range r.asPending(p.AddSteps) {
 		if i := run.Step(s.ID); i >= 0 {
 			known := &run.Steps[i]
-			known.Summary, known.Reason, known.From, known.Term = s.Summary, s.Reason, s.From, s.Term
+			known.Summary = s.Summary
+			known.Reason = s.Reason
+			known.From = s.From
+			known.Term = s.Term
 			continue
 		}
 		s.Added = len(r.Run.Steps) > 0 // a run that began without steps gets its first plan here

@@ -140,9 +140,11 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 		return
 	}
 	redact := s.redactor.Redact
-	r.TLSProblem, r.CertificateProblem = redact(r.TLSProblem), redact(r.CertificateProblem)
+	r.TLSProblem = redact(r.TLSProblem)
+	r.CertificateProblem = redact(r.CertificateProblem)
 	r.SpecFileProblem = redact(r.SpecFileProblem)
-	r.UpgradeUnfinished, r.Data.RestoreWarnings = redact(r.UpgradeUnfinished), redact(r.Data.RestoreWarnings)
+	r.UpgradeUnfinished = redact(r.UpgradeUnfinished)
+	r.Data.RestoreWarnings = redact(r.Data.RestoreWarnings)
 	r.Objects = edited(r.Objects, func(o *ObjectReport) {
 		o.Problems, o.Warnings = mapped(o.Problems, redact), mapped(o.Warnings, redact)
 		redactText := func(c ObjectConflict) ObjectConflict {
@@ -167,11 +169,14 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.Transfer = edited(r.Transfer, func(t *TransferReport) { t.Problem = redact(t.Problem) })
 	r.SlotCopies.Problem = redact(r.SlotCopies.Problem)
 	r.Cache = edited(r.Cache, func(c *CacheReport) { c.Problem = redact(c.Problem) })
-	r.Upgrade.Failure, r.UpgradeCheck = redact(r.Upgrade.Failure), r.UpgradeCheck.Redacted(s.redactor)
+	r.Upgrade.Failure = redact(r.Upgrade.Failure)
+	r.UpgradeCheck = r.UpgradeCheck.Redacted(s.redactor)
 	r.Rejected = edited(r.Rejected, func(p *RejectedSettings) { p.Reason = redact(p.Reason) })
 	r.RejectedReload = edited(r.RejectedReload, func(p *RejectedSettings) { p.Reason = redact(p.Reason) })
 	r.Jobs = mapped(r.Jobs, func(j JobReport) JobReport {
-		j.Error, j.Result.Text, j.Result.Warning = redact(j.Error), redact(j.Result.Text), redact(j.Result.Warning)
+		j.Error = redact(j.Error)
+		j.Result.Text = redact(j.Result.Text)
+		j.Result.Warning = redact(j.Result.Warning)
 		j.Result.Catalog = edited(j.Result.Catalog, func(c *Catalog) {
 			c.Backups = mapped(c.Backups, func(b CatalogBackup) CatalogBackup {
 				b.Invalid, b.DatabaseDamage = redact(b.Invalid), redact(b.DatabaseDamage)
@@ -198,7 +203,9 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.Unbound = mapped(r.Unbound, func(u UnboundAddress) UnboundAddress { return UnboundAddress{redact(u.Address), u.Available} })
 	r.WALStore = edited(r.WALStore, func(w *WALStoreReport) { w.Problem = redact(w.Problem) })
 	r.Endpoint = edited(r.Endpoint, func(e *EndpointReport) {
-		e.Waiting, e.CommandError, e.Problem = redact(e.Waiting), redact(e.CommandError), redact(e.Problem)
+		e.Waiting = redact(e.Waiting)
+		e.CommandError = redact(e.CommandError)
+		e.Problem = redact(e.Problem)
 		e.SessionError = redact(e.SessionError)
 	})
 	r.PoolerHook = edited(r.PoolerHook, func(h *HookReport) { h.Problem = redact(h.Problem) })
@@ -213,7 +220,9 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.Pooler = edited(r.Pooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })
 	r.ReadPooler = edited(r.ReadPooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })
 	r.Diagnostics = edited(r.Diagnostics, func(d *pg.Diagnostics) {
-		d.WriteError, d.Error, d.RoleSettings = redact(d.WriteError), redact(d.Error), slices.Clone(d.RoleSettings)
+		d.WriteError = redact(d.WriteError)
+		d.Error = redact(d.Error)
+		d.RoleSettings = slices.Clone(d.RoleSettings)
 		for i, setting := range d.RoleSettings {
 			d.RoleSettings[i].Value = s.RedactDrift(Drift{Name: setting.Name, Have: setting.Value}).Have
 		}
@@ -244,7 +253,9 @@ func mapped[T any](s []T, f func(T) T) []T {
 // sensitive value. A redacted spec can be planned against it.
 func (r *Record) Redacted() *Record {
 	s, out := r.SensitiveValues(), *r
-	out.Secrets, out.Rotation, out.Tokens = Secrets{}, r.Rotation.Masked(), nil
+	out.Secrets = Secrets{}
+	out.Rotation = r.Rotation.Masked()
+	out.Tokens = nil
 	out.Spec, out.PendingSpec = r.Spec.Redacted(), s.Proposal(r.PendingSpec, (*spec.Cluster).Redacted)
 	out.Source = r.Source.redacted()
 	out.History = nil

@@ -37,5 +37,6 @@ func (r *StuckRestart) Remaining(a Assignment, s pg.Server) *StuckRestart {
 // Detaches reports whether the kill has disconnected the standby from the old primary, as the assignment requires. r
 // may be nil.
 func (r *StuckRestart) Detaches(a Assignment) bool {
-	return r != nil && r.Term == a.Term && r.LSN != 0 && a.Detached()
+	killedInThisTerm := r != nil && r.Term == a.Term
+	return killedInThisTerm && r.LSN != 0 && a.Detached()
 }

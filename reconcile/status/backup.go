@@ -72,15 +72,17 @@ func backupStatus(rec *state.Record, obs state.Observed, conditions health.List)
 	if rec.Spec.ForwardsToCommand() {
 		s.Coverage = new(backups.CoverageOf(rec.Spec, rec.Catalogs[rec.Spec.Archive.Repository].Backups, obs.Now))
 		unusable := conditions.Select(health.BackupUnusable).Errors()
-		if s.Coverage.Missing == "" && (s.Rebuild != nil || len(unusable) > 0 || state.ArchiveProblem(s.Archive) != "") {
+		hasProblem := s.Rebuild != nil || len(unusable) > 0 || state.ArchiveProblem(s.Archive) != ""
+		if s.Coverage.Missing == "" && hasProblem {
 			s.Coverage.Missing = "the backups or the archive have a problem: see ramctrl health"
 		}
 	}
 	s.RecoveryTime = backups.RecoveryTimeToPresent(rec, obs)
 	s.Next = upcoming(rec, obs.Now)
 	scheduled := func(o state.Operation) bool {
-		j := o.Job
-		return j.Schedule != "" && j.Kind != state.JobPrune || j.By == backups.ByUpgrade || j.By == backups.ByRestore
+		job := o.Job
+		isReplacement := job.By == backups.ByUpgrade || job.By == backups.ByRestore
+		return isReplacement || (job.Schedule != "" && job.Kind != state.JobPrune)
 	}
 	if last, ok := rec.LastJobOf(scheduled); ok && last.Outcome == state.OutcomeFailed {
 		s.Failed = &last

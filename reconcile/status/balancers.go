@@ -28,8 +28,10 @@ func SlowInterval(checks []time.Time, now time.Time) time.Duration {
 		gaps = append(gaps, checks[i].Sub(checks[i-1]))
 	}
 	interval := slices.Min(gaps)
-	regular, active := slices.Max(gaps) <= interval*3/2, now.Sub(checks[len(checks)-1]) < 3*interval
-	if !regular || !active || interval < minSlowInterval || interval > MaxSlowInterval {
+	regular := slices.Max(gaps) <= interval*3/2
+	active := now.Sub(checks[len(checks)-1]) < 3*interval
+	slow := minSlowInterval <= interval && interval <= MaxSlowInterval
+	if !regular || !active || !slow {
 		return 0
 	}
 	return interval.Round(time.Second)

@@ -100,29 +100,32 @@ func reportedDrift(rec *state.Record, obs state.Observed) (list []NodeDrift) {
 // single nodes. The result is not validated.
 func AcceptDrift(c *spec.Cluster, drift []NodeDrift) (accepted *spec.Cluster, notes []string) {
 	next := *c
-	next.Nodes, next.Slots = slices.Clone(c.Nodes), slices.Clone(c.Slots)
+	next.Nodes = slices.Clone(c.Nodes)
+	next.Slots = slices.Clone(c.Slots)
 	parameters := map[string]map[string]string{} // by name and node
 	for _, d := range drift {
-		x := d.Change
-		name, isParameter := strings.CutPrefix(x.Path, spec.ParametersPath)
+		change := d.Change
+		name, isParameter := strings.CutPrefix(change.Path, spec.ParametersPath)
 		_, managed := c.ManagedParameter(name)
+		settable := isParameter && !managed
 		reason := ""
 		switch {
-		case strings.Contains(x.Have+x.Want+x.Found, spec.Mask):
+		case strings.Contains(change.Have+change.Want+change.Found, spec.Mask):
 			reason = "its value is sensitive"
-		case isParameter && !managed && x.Where == pg.AllRolesScope: // only the primary reports it
+		case settable && change.Where == pg.AllRolesScope: // only the primary reports it
 			for _, n := range c.Nodes {
 				if n.HasData() {
-					parameters[name] = with(parameters[name], n.Name, x.Have)
+					parameters[name] = with(parameters[name], n.Name, change.Have)
 				}
 			}
-		case isParameter && !managed && x.Have != "":
-			parameters[name] = with(parameters[name], d.Node, x.Have)
-		case !acceptOther(&next, x):
+		case settable && change.Have != "":
+			parameters[name] = with(parameters[name], d.Node, change.Have)
+		case !acceptOther(&next, change):
 			reason = "the spec cannot express it"
 		}
 		if reason != "" {
-			notes = append(notes, fmt.Sprintf("%s on node %s is omitted: %s", state.DescribeDrift([]state.Drift{x}), d.Node, reason))
+			notes = append(notes, fmt.Sprintf("%s on node %s is omitted: %s",
+				state.DescribeDrift([]state.Drift{change}), d.Node, reason))
 		}
 	}
 	for name, byNode := range parameters {

@@ -58,7 +58,9 @@ const leaderlessLimit = 10 * time.Second
 // already been logged. sinceElection is the time since the current leader was elected. A leader needs a majority of the
 // voters, so the cluster had no leader during a period in which a majority of the voters observed no leader.
 func Leaderless(rec *state.Record, obs state.Observed, sinceElection time.Duration) []state.Event {
-	voters, known, since := 0, 0, time.Duration(math.MaxInt64)
+	voters := 0
+	known := 0                            // the voters that remember a previous leader
+	since := time.Duration(math.MaxInt64) // the time since any of them last had that leader
 	for _, m := range obs.Raft {
 		if !m.Voter {
 			continue
@@ -100,7 +102,8 @@ func filesKept(rec *state.Record, obs state.Observed) []state.Event {
 			reported := slices.ContainsFunc(rec.Events, func(old state.Event) bool {
 				return old.Node == name && old.Subject == k.Path
 			})
-			if !k.Temporary && !reported && len(rec.Events) > 0 && k.At.After(rec.Events[0].At) {
+			sinceOldestEvent := len(rec.Events) > 0 && k.At.After(rec.Events[0].At)
+			if !k.Temporary && !reported && sinceOldestEvent {
 				events = append(events, e)
 			}
 		}

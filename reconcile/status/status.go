@@ -191,9 +191,11 @@ func Of(rec *state.Record, obs state.Observed, plan planner.Plan, raft RaftStatu
 		}
 	}
 	primary := obs.Nodes[rec.Primary]
-	s.Timeline, s.Upgrade = primary.Report.Server.Timeline, upgradeStatus(rec)
+	s.Timeline = primary.Report.Server.Timeline
+	s.Upgrade = upgradeStatus(rec)
 	s.addConditions(health.Of(rec, obs, plan, raft.HasQuorum))
-	healthy, unmet := true, readiness.Of(rec, obs)
+	unmet := readiness.Of(rec, obs)
+	healthy := true
 	for _, n := range health.Nodes(rec) {
 		node := nodeStatus(n, rec, obs)
 		node.Unmet = unmet[n.Name]
@@ -203,11 +205,15 @@ func Of(rec *state.Record, obs state.Observed, plan planner.Plan, raft RaftStatu
 		healthy = healthy && node.Healthy
 		s.Nodes = append(s.Nodes, node)
 	}
-	s.Failover, s.Operations = failoverStatus(rec, obs, raft), rec.ActiveOperations()
+	s.Failover = failoverStatus(rec, obs, raft)
+	s.Operations = rec.ActiveOperations()
 	s.ReportedDrift = reportedDrift(rec, obs)
-	s.Sites, s.Endpoint, s.Slots = sitesOf(rec, obs), endpointStatus(rec, obs), logicalSlots(rec, obs)
+	s.Sites = sitesOf(rec, obs)
+	s.Endpoint = endpointStatus(rec, obs)
+	s.Slots = logicalSlots(rec, obs)
 	s.Backups = backupStatus(rec, obs, s.Conditions)
-	s.SyncStandbys, s.SingleZone = health.SyncStandbysOf(rec, obs), rec.SingleZone()
+	s.SyncStandbys = health.SyncStandbysOf(rec, obs)
+	s.SingleZone = rec.SingleZone()
 	if !raft.HasQuorum {
 		s.CutOff = health.CutOffOf(rec, obs)
 		return s
@@ -286,8 +292,10 @@ func (s *NodeStatus) addServer(rec *state.Record, view, primary state.NodeView) 
 		if !r.Server.Recovery {
 			s.Role = state.RolePrimary
 		}
-		s.Timeline, s.Binaries = r.Server.Timeline, r.Server.Binaries
-		s.PendingRestart, s.ReplayPaused = len(r.Server.PendingRestart) > 0, r.Server.ReplayPaused
+		s.Timeline = r.Server.Timeline
+		s.Binaries = r.Server.Binaries
+		s.PendingRestart = len(r.Server.PendingRestart) > 0
+		s.ReplayPaused = r.Server.ReplayPaused
 		if r.Server.ReplayWaitFor >= replayWaitLimit {
 			s.ReplayWait = r.Server.ReplayWait
 		}
@@ -295,7 +303,8 @@ func (s *NodeStatus) addServer(rec *state.Record, view, primary state.NodeView) 
 	}
 	if r.Server.LSN != 0 && r.Server.State == pg.ServerRunning {
 		s.LSN, s.LagBytes = position(s.Name, view, primary)
-		if s.ReplayLagBytes = s.LagBytes; s.LagBytes >= 0 && r.Server.Recovery {
+		s.ReplayLagBytes = s.LagBytes
+		if s.LagBytes >= 0 && r.Server.Recovery {
 			s.ReplayLagBytes = max(s.LagBytes, int64(state.ReplayLag(s.Name, r.Server, primary.Report.Server)))
 		}
 	}

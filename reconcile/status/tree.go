@@ -29,12 +29,15 @@ func sitesOf(rec *state.Record, obs state.Observed) (sites []SiteStatus) {
 	return sites
 }
 
+// siteStatus returns the status of a site. The lag of a passive site is that of its promotable node with the most WAL, or
+// -1 if that is unknown.
 func siteStatus(name string, rec *state.Record, obs state.Observed) SiteStatus {
 	s := SiteStatus{Name: name, Active: name == rec.Topology().ActiveSite}
 	if !s.Active {
 		s.LagBytes, s.LagSeconds = -1, -1
 	}
-	primary, furthest := obs.Nodes[rec.Primary], pg.LSN(0)
+	primary := obs.Nodes[rec.Primary]
+	var furthest pg.LSN
 	for _, n := range rec.Spec.SiteNodes(name) {
 		s.Nodes = append(s.Nodes, n.Name)
 		view, assigned := obs.Nodes[n.Name], rec.Assignments[n.Name]
@@ -49,7 +52,8 @@ func siteStatus(name string, rec *state.Record, obs state.Observed) SiteStatus {
 		}
 		if received := state.ReceivedLSN(n.Name, view, primary.Report.Server); received > furthest {
 			furthest = received
-			s.LagBytes, s.LagSeconds = int64(received.Behind(primary.Report.Server.LSN)), view.BehindFor.Seconds()
+			s.LagBytes = int64(received.Behind(primary.Report.Server.LSN))
+			s.LagSeconds = view.BehindFor.Seconds()
 		}
 	}
 	return s
@@ -59,7 +63,8 @@ func siteStatus(name string, rec *state.Record, obs state.Observed) SiteStatus {
 func hasOtherHistory(rec *state.Record, view state.NodeView, primary pg.Server) bool {
 	r := view.Report
 	diverged := r.Server.Timeline != primary.Timeline && r.Server.LSN > primary.SwitchPoint
-	return view.Reported && (diverged || r.Data.SystemID != rec.SystemID || rec.PredatesRestore(r.Data))
+	hasOtherData := r.Data.SystemID != rec.SystemID || rec.PredatesRestore(r.Data)
+	return view.Reported && (diverged || hasOtherData)
 }
 
 // cascadeLag returns how much of the primary's WAL a cascading standby has not received, and not replayed. It adds up
@@ -78,7 +83,8 @@ func cascadeLag(node string, rec *state.Record, obs state.Observed) (received, r
 // addReplication adds the node's place in the replication tree, and its delay.
 func (s *NodeStatus) addReplication(rec *state.Record, obs state.Observed) {
 	assigned := rec.Assignments[s.Name]
-	if s.DelaySeconds = assigned.Delay.Std().Seconds(); assigned.Delay != 0 && s.ReplayWait == pg.ReplayWaitDelay {
+	s.DelaySeconds = assigned.Delay.Std().Seconds()
+	if assigned.Delay != 0 && s.ReplayWait == pg.ReplayWaitDelay {
 		s.ReplayWait = "" // it is intended
 	}
 	if assigned.Upstream() != nil {

@@ -37,7 +37,9 @@ func (u *UpgradeStatus) describeFallback(node *NodeStatus) {
 	if u == nil || node.Name != u.Fallback {
 		return
 	}
-	node.LagBytes, node.ReplayLagBytes, node.Sync = -1, -1, ""
+	node.LagBytes = -1
+	node.ReplayLagBytes = -1
+	node.Sync = ""
 	if node.Healthy {
 		node.Reason = fmt.Sprintf("kept on PostgreSQL %d", u.From)
 	}

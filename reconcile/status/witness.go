@@ -13,7 +13,9 @@ func (s *NodeStatus) addWALStore(rec *state.Record, obs state.Observed) {
 	if view.WALStoreState() == "" {
 		return
 	}
-	s.WALStore, s.State, s.Sync = view.Report.WALStore, NodeRunning, "async"
+	s.WALStore = view.Report.WALStore
+	s.State = NodeRunning
+	s.Sync = "async"
 	if slices.Contains(rec.Sync.Current.Members, s.Name) {
 		s.Sync = "quorum"
 	}

@@ -41,8 +41,10 @@ func (r *Repo) listTree(ctx context.Context, args ...string) ([]treeEntry, error
 	for line := range strings.SplitSeq(out, "\x00") {
 		header, name, _ := strings.Cut(line, "\t")
 		fields := strings.Fields(header) // mode, type, object name, size
-		if len(fields) != 4 || fields[1] != "blob" || !filepath.IsLocal(name) || path.Clean(name) != name ||
-			slices.Contains(strings.Split(strings.ToLower(name), "/"), ".git") {
+		isBlob := len(fields) == 4 && fields[1] == "blob"
+		staysInTree := filepath.IsLocal(name) && path.Clean(name) == name
+		inGitDir := slices.Contains(strings.Split(strings.ToLower(name), "/"), ".git")
+		if !isBlob || !staysInTree || inGitDir {
 			continue
 		}
 		size, err := strconv.ParseInt(fields[3], 10, 64)

@@ -276,7 +276,11 @@ func (m *Mirror) highestTag(ctx context.Context, versions string) (string, error
 	}
 	var highest *semver.Version
 	for _, name := range strings.Fields(out) {
-		if v, err := semver.NewVersion(name); err == nil && constraint.Check(v) && (highest == nil || v.GreaterThan(highest)) {
+		v, err := semver.NewVersion(name)
+		if err != nil || !constraint.Check(v) {
+			continue
+		}
+		if highest == nil || v.GreaterThan(highest) {
 			highest = v
 		}
 	}

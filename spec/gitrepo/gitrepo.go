@@ -57,7 +57,9 @@ func OpenLocal(ctx context.Context, dir string) (repo *Repo, top string, err err
 // command returns a command that runs in the repository. Canceling ctx kills it with all its children.
 func (r *Repo) command(ctx context.Context, program string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Dir, cmd.Env, cmd.WaitDelay = r.dir, r.env, outputDelay
+	cmd.Dir = r.dir
+	cmd.Env = r.env
+	cmd.WaitDelay = outputDelay
 	// Without a controlling terminal, neither git nor ssh can prompt.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: r.user, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }

@@ -54,7 +54,8 @@ func elementRange(expr hclsyntax.Expression, i int) hcl.Range {
 
 // table reads a map of strings, numbers or booleans. Parameters are converted to PostgreSQL's notation.
 func (b *block) table(a attribute, into *map[string]string) {
-	name, hint, asText := a.name, a.example, plainText
+	name, hint := a.name, a.example
+	asText := plainText
 	if name == "parameters" {
 		asText = parameterText
 	}
@@ -109,7 +110,11 @@ func (b *block) keyRanges(name string, expr hclsyntax.Expression) map[string]hcl
 	ranges := make(map[string]hcl.Range, len(object.Items))
 	for _, item := range object.Items {
 		key, diags := item.KeyExpr.Value(b.r.context(expr))
-		if key, _ = key.Unmark(); diags.HasErrors() || key.Type() != cty.String || !key.IsKnown() || key.IsNull() {
+		key, _ = key.Unmark()
+		if diags.HasErrors() {
+			continue
+		}
+		if isString := key.Type() == cty.String && key.IsKnown() && !key.IsNull(); !isString {
 			continue
 		}
 		if first, twice := ranges[key.AsString()]; twice {

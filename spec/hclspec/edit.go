@@ -81,17 +81,19 @@ func applyEdits(text []byte, edits []edit) []byte {
 	slices.SortStableFunc(edits, func(a, b edit) int { return a.from - b.from })
 	var out []byte
 	written := map[int]bool{} // by line of out, from 0
-	done := 0
+	done := 0                 // the offset in text up to which out is complete
 	for _, e := range edits {
 		out = append(out, text[done:max(done, e.from)]...)
-		first, lines := bytes.Count(out, []byte("\n")), strings.Count(e.text, "\n")
+		first := bytes.Count(out, []byte("\n"))
+		lines := strings.Count(e.text, "\n")
 		if e.text != "" && (e.text == "\n" || !strings.HasSuffix(e.text, "\n")) {
 			lines++ // the rest of the last line follows it
 		}
 		for i := range lines {
 			written[first+i] = true
 		}
-		out, done = append(out, e.text...), max(done, e.to)
+		out = append(out, e.text...)
+		done = max(done, e.to)
 	}
 	out = append(out, text[done:]...)
 	if bytes.Equal(hclwrite.Format(text), text) {
@@ -191,7 +193,10 @@ func (e *editor) attribute(blocks []*hclsyntax.Block, path, name string, have, w
 		return nil
 	}
 	i := slices.IndexFunc(blocks, func(b *hclsyntax.Block) bool { return b.Body.Attributes[name] != nil })
-	if len(blocks) == 0 || i < 0 && have != nil && name != "id" && name != "sync_standbys" {
+	// An attribute that has a value although no block sets it is generated, unless it has a computed default.
+	hasComputedDefault := name == "id" || name == "sync_standbys"
+	generated := i < 0 && have != nil && !hasComputedDefault
+	if len(blocks) == 0 || generated {
 		return cannotEdit(path+name, ErrGenerated)
 	}
 	var written *hclsyntax.Attribute
@@ -229,9 +234,12 @@ func (e *editor) add(file string, change edit) { e.edits[file] = append(e.edits[
 // expand converts a single-line block, which can contain only one attribute, to a multi-line block. It returns the
 // offset at which lines can be appended.
 func (e *editor) expand(b *hclsyntax.Block) (end int) {
-	name, start, end := b.Range().Filename, b.OpenBraceRange.End.Byte, b.CloseBraceRange.Start.Byte
+	name := b.Range().Filename
+	start := b.OpenBraceRange.End.Byte
+	end = b.CloseBraceRange.Start.Byte
 	text := e.files[name].Text
-	if rest := bytes.TrimSpace(text[start:lineEnd(text, start)]); len(rest) == 0 || isComment(rest) {
+	afterBrace := bytes.TrimSpace(text[start:lineEnd(text, start)])
+	if isMultiLine := len(afterBrace) == 0 || isComment(afterBrace); isMultiLine {
 		return end
 	}
 	if !e.expanded[b] {
@@ -246,7 +254,8 @@ func (e *editor) expand(b *hclsyntax.Block) (end int) {
 
 // appendAttribute adds a line after the last attribute of a block.
 func (e *editor) appendAttribute(b *hclsyntax.Block, line string) {
-	name, at := b.Range().Filename, e.expand(b)
+	name := b.Range().Filename
+	at := e.expand(b)
 	if !e.expanded[b] {
 		at = b.OpenBraceRange.End.Byte
 		for _, attr := range b.Body.Attributes {

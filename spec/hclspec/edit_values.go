@@ -1,7 +1,6 @@
 package hclspec
 
 import (
-	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -45,7 +44,8 @@ func (e *editor) equal(a, b hclsyntax.Expression) bool {
 	if bs, _, ok := elementsOf(b); ok && isCollection {
 		return slices.EqualFunc(as, bs, func(a, b element) bool { return a.key == b.key && e.equal(a.value, b.value) })
 	}
-	return e.text(a) == e.text(b) || len(a.Variables()) > 0 && len(b.Variables()) > 0
+	bothSensitive := len(a.Variables()) > 0 && len(b.Variables()) > 0 // Encode writes such a value as a variable
+	return bothSensitive || e.text(a) == e.text(b)
 }
 
 // piece is an element of an edited list or map.
@@ -83,11 +83,16 @@ func findKey(elements []element, key string) *element {
 	return nil
 }
 
+// mapPieces returns the items of an edited map: the written ones in their order, without those that want has removed,
+// and then the new ones.
 func (e *editor) mapPieces(written, have, want []element) (pieces []piece) {
 	for i, el := range written {
-		old, next := findKey(have, el.key), findKey(want, el.key)
+		old := findKey(have, el.key)
+		next := findKey(want, el.key)
+		inNeither := old == nil && next == nil
+		unchanged := old != nil && next != nil && e.equal(old.value, next.value)
 		switch {
-		case old == nil && next == nil, old != nil && next != nil && e.equal(old.value, next.value):
+		case inNeither, unchanged:
 			pieces = append(pieces, piece{written: &written[i]})
 		case next != nil:
 			pieces = append(pieces, piece{written: &written[i], wanted: next})
@@ -104,16 +109,17 @@ func (e *editor) mapPieces(written, have, want []element) (pieces []piece) {
 // listPieces returns the elements of want. If an element also occurs in have, in the same relative order, its source
 // text is reused.
 func (e *editor) listPieces(written, have, want []element) (pieces []piece) {
-	next := 0
+	next := 0 // the first element of want that has no piece yet
 	for i, old := range have {
 		skip := slices.IndexFunc(want[next:], func(el element) bool { return e.equal(old.value, el.value) })
-		if skip < 0 {
+		if skip < 0 { // it was removed
 			continue
 		}
 		for j := range skip {
 			pieces = append(pieces, piece{wanted: &want[next+j]})
 		}
-		pieces, next = append(pieces, piece{written: &written[i]}), next+skip+1
+		pieces = append(pieces, piece{written: &written[i]})
+		next += skip + 1
 	}
 	for ; next < len(want); next++ {
 		pieces = append(pieces, piece{wanted: &want[next]})
@@ -125,11 +131,13 @@ func (e *editor) listPieces(written, have, want []element) (pieces []piece) {
 func (e *editor) merged(written hclsyntax.Expression, have, want []element) (string, error) {
 	var changes []string
 	for _, p := range e.mapPieces(have, have, want) {
-		if p.wanted != nil && len(p.wanted.value.Variables()) > 0 {
-			return "", errSensitive
-		} else if p.wanted != nil {
-			changes = append(changes, e.textAt(p.wanted.at))
+		if p.wanted == nil {
+			continue // it is unchanged
 		}
+		if len(p.wanted.value.Variables()) > 0 {
+			return "", errSensitive
+		}
+		changes = append(changes, e.textAt(p.wanted.at))
 	}
 	for _, old := range have {
 		if findKey(want, old.key) == nil {
@@ -144,12 +152,14 @@ func (e *editor) merged(written hclsyntax.Expression, have, want []element) (str
 func (e *editor) rewrite(literal hclsyntax.Expression, written []element, pieces []piece, isMap bool) (string, error) {
 	whole := literal.Range()
 	text := e.files[whole.Filename].Text
-	starts := map[hcl.Range]int{} // where the lines that belong to each element begin
-	head := lineEnd(text, whole.Start.Byte)
-	tail, ownLines := head, true
+	starts := map[hcl.Range]int{}           // where the lines that belong to each element begin
+	head := lineEnd(text, whole.Start.Byte) // the end of the line with the opening bracket
+	tail := head                            // the end of the line of the last element so far
+	ownLines := true                        // no element shares a line with another or with a bracket
 	for _, el := range written {
 		ownLines = ownLines && tail <= el.at.Start.Byte
-		starts[el.at], tail = tail, lineEnd(text, el.at.End.Byte)
+		starts[el.at] = tail
+		tail = lineEnd(text, el.at.End.Byte)
 	}
 	ownLines = ownLines && tail < whole.End.Byte
 	var parts []string
@@ -158,18 +168,21 @@ func (e *editor) rewrite(literal hclsyntax.Expression, written []element, pieces
 		if err != nil {
 			return "", err
 		}
-		before, after := []byte(nil), []byte("\n")
-		if ownLines && p.written != nil {
-			at := p.written.at
-			before, after = text[starts[at]:at.Start.Byte], text[at.End.Byte:lineEnd(text, at.End.Byte)]
+		if !ownLines {
+			parts = append(parts, code)
+			continue
 		}
-		if ownLines && !isMap && !bytes.HasPrefix(bytes.TrimSpace(after), []byte(",")) {
+		before := ""  // the comments above the element, and its indentation
+		after := "\n" // the rest of its line
+		if p.written != nil {
+			at := p.written.at
+			before = string(text[starts[at]:at.Start.Byte])
+			after = string(text[at.End.Byte:lineEnd(text, at.End.Byte)])
+		}
+		if !isMap && !strings.HasPrefix(strings.TrimSpace(after), ",") {
 			code += ","
 		}
-		if ownLines {
-			code = string(before) + code + string(after)
-		}
-		parts = append(parts, code)
+		parts = append(parts, before+code+after)
 	}
 	switch {
 	case ownLines:
@@ -180,6 +193,7 @@ func (e *editor) rewrite(literal hclsyntax.Expression, written []element, pieces
 	return "[" + strings.Join(parts, ", ") + "]", nil
 }
 
+// pieceText returns the source text of an element. A changed item of a map keeps its key as it was written.
 func (e *editor) pieceText(p piece) (string, error) {
 	switch {
 	case p.wanted == nil:

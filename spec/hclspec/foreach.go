@@ -55,13 +55,15 @@ func (r *reader) instancesOf(b *hclsyntax.Block) (instances []instance, ok bool)
 // checkForEach returns why a value cannot be used for for_each, or empty strings if it can.
 func checkForEach(v cty.Value, isSensitive bool) (summary, detail string) {
 	kind := v.Type()
-	isSet := kind.IsSetType() && !v.IsNull() && (kind.ElementType() == cty.String || v.LengthInt() == 0)
+	isSet := kind.IsSetType() && !v.IsNull()
+	isStringSet := isSet && (kind.ElementType() == cty.String || v.LengthInt() == 0)
+	isMap := kind.IsMapType() || kind.IsObjectType()
 	switch {
 	case isSensitive:
 		return "for_each cannot be sensitive, because ram reports the names", "use a variable that is not sensitive"
-	case v.IsNull() || !isSet && !kind.IsMapType() && !kind.IsObjectType():
+	case v.IsNull() || (!isStringSet && !isMap):
 		return "for_each must be a map or a set of strings", `write { a = "10.0.0.11" }, or convert a list with toset(...)`
-	case isSet && v.LengthInt() > 0 && v.HasElement(cty.NullVal(cty.String)).True():
+	case isStringSet && v.LengthInt() > 0 && v.HasElement(cty.NullVal(cty.String)).True():
 		return "for_each contains null", "remove it with compact(...)"
 	case v.LengthInt() > maxInstances:
 		return fmt.Sprintf("for_each has more than %d elements", maxInstances), "remove some of them"

@@ -27,7 +27,7 @@ func Format(name string, text []byte) ([]byte, error) {
 
 // tidyLines removes superfluous empty lines and white space, except inside heredocs and multi-line comments.
 func tidyLines(text []byte) []byte {
-	verbatim := verbatimLines(text)
+	verbatim := verbatimLines(text) // by line number, which begins at 1
 	lines := bytes.Split(bytes.TrimRight(text, "\n"), []byte("\n"))
 	var out [][]byte
 	for i, line := range lines {
@@ -36,10 +36,14 @@ func tidyLines(text []byte) []byte {
 			continue
 		}
 		line = bytes.TrimRight(line, " \t\r")
-		if len(line) == 0 && (len(out) == 0 || opens(out[len(out)-1]) || len(out[len(out)-1]) == 0) {
-			continue
+		followsEmptyLine := len(out) > 0 && len(out[len(out)-1]) == 0
+		if len(line) == 0 {
+			atBlockStart := len(out) == 0 || opens(out[len(out)-1])
+			if atBlockStart || followsEmptyLine {
+				continue
+			}
 		}
-		if closes(line) && len(out) > 0 && len(out[len(out)-1]) == 0 && !verbatim[i] {
+		if closes(line) && followsEmptyLine && !verbatim[i] {
 			out = out[:len(out)-1]
 		}
 		out = append(out, line)

@@ -68,6 +68,8 @@ func (l localValues) declareModule(b *hclsyntax.Block) {
 	l.r.scope.declaredModules = append(l.r.scope.declaredModules, name)
 }
 
+// call evaluates a module block once, after the values that its arguments refer to. After an error its outputs are
+// unknown, so that expressions which use them cause no further errors.
 func (l localValues) call(name string) {
 	b := l.calls[name]
 	if l.state["module."+name] != unvisited || b == nil {
@@ -75,7 +77,8 @@ func (l localValues) call(name string) {
 	}
 	l.state["module."+name] = visiting
 	outputs := cty.DynamicVal
-	if slices.ContainsFunc(inTextOrder(b.Body.Attributes), func(a *hclsyntax.Attribute) bool { return !l.computeDependencies(a) }) {
+	hasCycle := func(a *hclsyntax.Attribute) bool { return !l.computeDependencies(a) }
+	if slices.ContainsFunc(inTextOrder(b.Body.Attributes), hasCycle) {
 		l.r.incomplete = true
 	} else {
 		outputs = l.r.callModule(b)
@@ -97,6 +100,7 @@ func (l localValues) declare(attrs hclsyntax.Attributes) {
 	}
 }
 
+// compute evaluates a local value once, after the values that it refers to. After an error the value is unknown.
 func (l localValues) compute(name string) {
 	attr := l.attrs[name]
 	if l.state["local."+name] != unvisited || attr == nil {

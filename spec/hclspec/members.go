@@ -109,9 +109,11 @@ func (a attribute) omitted(byDefault member) bool {
 	if a.missingHint != "" || a.alwaysWritten {
 		return false
 	}
-	value, other := reflect.ValueOf(a.field).Elem(), reflect.ValueOf(byDefault.(attribute).field).Elem()
+	value := reflect.ValueOf(a.field).Elem()
+	defaultValue := reflect.ValueOf(byDefault.(attribute).field).Elem()
 	isCollection := value.Kind() == reflect.Slice || value.Kind() == reflect.Map
-	return isCollection && value.Len()+other.Len() == 0 || reflect.DeepEqual(value.Interface(), other.Interface())
+	bothEmpty := isCollection && value.Len() == 0 && defaultValue.Len() == 0
+	return bothEmpty || reflect.DeepEqual(value.Interface(), defaultValue.Interface())
 }
 
 func (a attribute) write(w writer, byDefault member) {

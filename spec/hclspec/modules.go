@@ -135,14 +135,16 @@ func (r *reader) bindArguments(call *hclsyntax.Block, arguments []argument, decl
 		if v == nil {
 			detail := fmt.Sprintf("remove it, or add variable %q { } to the module", name)
 			if near := nearest(name, r.scope.declaredVariables); near != "" {
-				detail, misspelled[near] = "write "+near, true
+				detail = "write " + near
+				misspelled[near] = true
 			}
 			r.secretAt(a.attr.NameRange, detail, "module %q has no variable %q", call.Labels[0], name)
 			continue
 		}
 		// The text of a spec is stored and displayed, so passing a literal to a sensitive variable does not make it
 		// secret.
-		if v.sensitive && containsLiteralString(a.value) || spec.IsSecretName(name) && isLiteralString(a.value) {
+		literalForSensitive := v.sensitive && containsLiteralString(a.value)
+		if literalForSensitive || (spec.IsSecretName(name) && isLiteralString(a.value)) {
 			r.reportLiteralSecret(a.attr.Range(), name, a.value)
 		}
 		values[name] = &given{value: a.value, at: a.attr.Expr.Range(), from: "the module block"}
@@ -164,7 +166,8 @@ func containsLiteralString(v cty.Value) bool {
 	if v.HasMark(external) || v.HasMark(sensitive) {
 		return false
 	}
-	if v, _ = v.Unmark(); v.IsKnown() && !v.IsNull() && v.CanIterateElements() {
+	v, _ = v.Unmark()
+	if v.IsKnown() && !v.IsNull() && v.CanIterateElements() {
 		return slices.ContainsFunc(v.AsValueSlice(), containsLiteralString)
 	}
 	return isLiteralString(v)

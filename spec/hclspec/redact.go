@@ -18,7 +18,10 @@ type redactor struct{ spec.Redactor }
 func (r *redactor) hide(v cty.Value) {
 	v, _ = v.UnmarkDeep()
 	_ = cty.Walk(v, func(_ cty.Path, v cty.Value) (bool, error) {
-		if !v.IsKnown() || v.IsNull() || !v.Type().IsPrimitiveType() || v.Type() == cty.Bool {
+		if !v.IsKnown() || v.IsNull() {
+			return true, nil
+		}
+		if isStringOrNumber := v.Type().IsPrimitiveType() && v.Type() != cty.Bool; !isStringOrNumber {
 			return true, nil
 		}
 		if text, err := convert.Convert(v, cty.String); err == nil {
@@ -42,7 +45,7 @@ func WithoutSensitiveDefaults(text []byte) []byte {
 	if f.parse().HasErrors() {
 		return nil
 	}
-	for _, b := range slices.Backward(f.body.Blocks) {
+	for _, b := range slices.Backward(f.body.Blocks) { // backward, so that the earlier offsets stay valid
 		flag, defaultAttr := b.Body.Attributes["sensitive"], b.Body.Attributes["default"]
 		if b.Type != "variable" || flag == nil || defaultAttr == nil {
 			continue
@@ -51,7 +54,8 @@ func WithoutSensitiveDefaults(text []byte) []byte {
 			continue
 		}
 		call, isCall := defaultAttr.Expr.(*hclsyntax.FunctionCallExpr)
-		if isCall && (call.Name == "env" || call.Name == "file") && len(call.Args) == 1 {
+		readsElsewhere := isCall && (call.Name == "env" || call.Name == "file")
+		if readsElsewhere && len(call.Args) == 1 {
 			continue
 		}
 		at := defaultAttr.SrcRange

@@ -43,7 +43,10 @@ func visible(text string) string {
 }
 
 func (d Diagnostic) render(text *strings.Builder, color bool) {
-	d.File, d.Summary, d.Snippet, d.Detail = visible(d.File), visible(d.Summary), visible(d.Snippet), visible(d.Detail)
+	d.File = visible(d.File)
+	d.Summary = visible(d.Summary)
+	d.Snippet = visible(d.Snippet)
+	d.Detail = visible(d.Detail)
 	paint := func(escape, s string) string {
 		if !color || s == "" {
 			return s
@@ -85,7 +88,9 @@ func (d Diagnostic) underline() (line, marker string) {
 	if len(runes) > maxSnippet {
 		from := max(0, min(start-maxSnippet/4, len(runes)-maxSnippet))
 		to := min(len(runes), from+maxSnippet)
-		runes, start, end = runes[from:to], start-from, min(end, to)-from
+		runes = runes[from:to]
+		start -= from
+		end = min(end, to) - from
 	}
 	width := max(1, len([]rune(strings.TrimRight(string(runes[start:end]), " "))))
 	return string(runes), strings.Repeat(" ", start) + strings.Repeat("^", width)

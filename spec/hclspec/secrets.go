@@ -25,7 +25,9 @@ func isEmpty(v cty.Value) bool { return v.IsKnown() && v.CanIterateElements() &&
 // markSensitive returns the spec with a mark on each spec.Value that comes from a sensitive variable. A sensitive
 // variable in any other attribute is reported as an error, because status, events or metrics would show its value.
 func (r *reader) markSensitive(c *spec.Cluster) *spec.Cluster {
-	unmarked := map[string]bool{} // the paths in lower case, as spec.Value has them
+	// unmarked has the sensitive paths, in lower case as spec.Value has them. Those that belong to a spec.Value are then
+	// removed, and the others are errors.
+	unmarked := map[string]bool{}
 	for path := range r.sourceMap.sensitive {
 		unmarked[strings.ToLower(path)] = true
 	}

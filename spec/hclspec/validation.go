@@ -35,7 +35,8 @@ func (r *reader) validate(v *variable) bool {
 			valid = false
 			continue
 		}
-		if result, _ = result.UnmarkDeep(); result.Type() != cty.Bool || result.IsNull() {
+		result, _ = result.UnmarkDeep()
+		if result.Type() != cty.Bool || result.IsNull() {
 			r.errorAt(rule.condition.Range(), "write a comparison, or can(...)", "the condition must be true or false")
 			valid = false
 			continue
@@ -58,7 +59,8 @@ func (r *reader) ruleMessage(rule rule) string {
 	if message.HasMarkDeep(sensitive) || message.HasMarkDeep(private) {
 		return "the error message is not shown, because it may contain a secret"
 	}
-	if message, _ = message.UnmarkDeep(); !ok || textOf(message) == "" {
+	message, _ = message.UnmarkDeep()
+	if !ok || textOf(message) == "" {
 		return "the condition is false"
 	}
 	return strings.Join(strings.Fields(message.AsString()), " ")

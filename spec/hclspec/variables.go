@@ -115,7 +115,9 @@ func (r *reader) readVariable(b *hclsyntax.Block) *variable {
 			r.addHCL(diags)
 			v.broken = true
 		} else {
-			v.kind, v.optional, v.typed = kind, optional, true
+			v.kind = kind
+			v.optional = optional
+			v.typed = true
 		}
 	}
 	if attr := body.take("default"); attr != nil {
@@ -169,6 +171,8 @@ type given struct {
 	from  string    // the origin of value, for messages
 }
 
+// givenValues returns the values from variable files and --var. A later file overrides an earlier one, and --var
+// overrides all files.
 func (r *reader) givenValues(variables map[string]*variable) map[string]*given {
 	values := map[string]*given{}
 	for _, source := range r.opts.VarFiles {
@@ -244,10 +248,15 @@ func (r *reader) variableValue(v *variable, given *given) cty.Value {
 	return value
 }
 
+// convertGiven returns a given value in the type of its variable. If that is impossible, it reports an error, marks the
+// variable as broken, and returns cty.NilVal.
 func (r *reader) convertGiven(v *variable, given *given) cty.Value {
-	value, at, source := given.value, given.at, given.from
-	if value == cty.NilVal {
-		at, source = v.declared, "--var"
+	value := given.value
+	at := given.at
+	source := given.from
+	if value == cty.NilVal { // it is still text, and has no position in a file
+		at = v.declared
+		source = "--var"
 		if v.sensitive {
 			r.secret.Add(given.text)
 		}

@@ -14,7 +14,8 @@ import (
 // CheckUser returns an error if PostgreSQL may not run as the named system user. A user that is already inUse is
 // allowed.
 func (h Host) CheckUser(name string, inUse bool) error {
-	if h.Unrestricted || inUse || name == "" || name == defaultUser {
+	isDefault := name == "" || name == defaultUser
+	if h.Unrestricted || inUse || isDefault {
 		return nil
 	}
 	return h.requireListed(name, "users", "is not an allowed system user for PostgreSQL on this host",
@@ -62,14 +63,17 @@ func writableBy(name string, user uint32) string {
 			return name + " belongs to another user"
 		}
 		// In a directory such as /tmp only the owner of a file can replace it.
-		sticky, link := info.Mode()&os.ModeSticky != 0, info.Mode()&os.ModeSymlink != 0
-		if !link && info.Mode()&0o022 != 0 && (!sticky || innermost) {
+		protectedBySticky := info.Mode()&os.ModeSticky != 0 && !innermost
+		isLink := info.Mode()&os.ModeSymlink != 0
+		othersMayWrite := info.Mode()&0o022 != 0
+		if othersMayWrite && !isLink && !protectedBySticky {
 			return "other users can write to " + name
 		}
 		if name == filepath.Dir(name) {
 			return ""
 		}
-		name, innermost = filepath.Dir(name), false
+		name = filepath.Dir(name)
+		innermost = false
 	}
 }
 

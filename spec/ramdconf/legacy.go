@@ -110,14 +110,14 @@ func (o *legacyConfig) spec() (*spec.Cluster, error) {
 // clientRules returns the api block, or nil if it would contain only defaults.
 func (o *legacyConfig) clientRules() *spec.API {
 	rules, defaults := o.api, spec.NewAPI()
-	set := rules.RateLimit != 0 || rules.MaxConnections != 0 || len(rules.Block) > 0 ||
-		rules.TLSCertFile != "" && rules.TLSKeyFile != ""
-	if !set {
+	hasLimits := rules.RateLimit != 0 || rules.MaxConnections != 0 || len(rules.Block) > 0
+	hasTLS := rules.TLSCertFile != "" && rules.TLSKeyFile != ""
+	if !hasLimits && !hasTLS {
 		return nil
 	}
 	rules.RateLimit = cmp.Or(rules.RateLimit, defaults.RateLimit)
 	rules.MaxConnections = cmp.Or(rules.MaxConnections, defaults.MaxConnections)
-	if rules.TLSCertFile == "" || rules.TLSKeyFile == "" {
+	if !hasTLS {
 		rules.TLSCertFile, rules.TLSKeyFile = "", ""
 	}
 	return &rules

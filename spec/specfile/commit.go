@@ -28,7 +28,10 @@ const (
 // The files are not trusted, so the load is [Options.Confined] to root. Only opts.VarFiles are paths of this host. An
 // error is the reason why the cluster rejects the commit, unless ctx is canceled.
 func LoadCommit(ctx context.Context, root string, s spec.Source, opts Options) (Loaded, error) {
-	opts.Root, opts.Confined, opts.VarFiles, opts.hostVarFiles = root, true, nil, opts.VarFiles
+	opts.Root = root
+	opts.Confined = true
+	opts.hostVarFiles = opts.VarFiles
+	opts.VarFiles = nil
 	var denied atomic.Bool
 	lookup := opts.LookupEnv
 	if lookup == nil {

@@ -29,6 +29,8 @@ func confine() error {
 		return nil
 	}
 	// This can fail in a container with no other user. The limits apply to root as well.
-	_, _, _ = syscall.Setgroups(nil), syscall.Setgid(nobody), syscall.Setuid(nobody)
+	_ = syscall.Setgroups(nil)
+	_ = syscall.Setgid(nobody)
+	_ = syscall.Setuid(nobody)
 	return nil
 }

@@ -124,16 +124,20 @@ func (d *disk) read(path string) ([]byte, error) {
 	}
 	defer f.Close()
 	text, info, err := readRegular(f)
-	if err == nil && !d.confined && onlyRootMayRead(info) && !isInside(path, info) {
+	if err != nil || d.confined {
+		return text, err
+	}
+	if onlyRootMayRead(info) && !isInside(path, info) {
 		return nil, fmt.Errorf("%s is a link to a file elsewhere that only root may read", path)
 	}
-	return text, err
+	return text, nil
 }
 
 // include reads a file for the function file(). The file must be inside the root, or inside a directory that contains
 // one of the spec's files.
 func (d *disk) include(path string) ([]byte, error) {
-	if d.included[path] = true; len(d.included) > maxIncluded {
+	d.included[path] = true
+	if len(d.included) > maxIncluded {
 		return nil, denied(path, "the spec reads too many files")
 	}
 	base, inside, err := d.checkAccess(path)
@@ -202,14 +206,20 @@ var errTooManyBytes = fmt.Errorf("the files of the spec exceed %d MB in total; r
 // checkAccess returns an error if the spec may not read path. It returns the directory that symbolic links must not
 // leave, and the path relative to that directory.
 func (d *disk) checkAccess(path string) (base, inside string, err error) {
-	found, hidden := false, true
+	found := false
+	hidden := true // until a directory is found below which no part of the path begins with a dot
 	for _, dir := range append(slices.Clip(d.dirs), d.root) {
-		if rel, ok := d.within(dir, path); ok {
-			if !found || dir == d.root {
-				base, inside, found = dir, rel, true
-			}
-			hidden = hidden && rel != "." && strings.Contains("/"+rel, "/.")
+		rel, ok := d.within(dir, path)
+		if !ok {
+			continue
 		}
+		if !found || dir == d.root { // the root takes precedence
+			base = dir
+			inside = rel
+			found = true
+		}
+		hasHiddenPart := rel != "." && strings.Contains("/"+rel, "/.")
+		hidden = hidden && hasHiddenPart
 	}
 	switch {
 	case !found && d.root == "":
@@ -267,8 +277,10 @@ func readRegular(f *os.File) ([]byte, fs.FileInfo, error) {
 // onlyRootMayRead reports whether a file is readable only by root.
 func onlyRootMayRead(info fs.FileInfo) bool {
 	owner, ok := info.Sys().(*syscall.Stat_t)
-	group := info.Mode()&0o040 != 0 && owner.Gid != 0
-	return ok && owner.Uid == 0 && !group && info.Mode()&0o004 == 0
+	groupMayRead := info.Mode()&0o040 != 0 && owner.Gid != 0
+	othersMayRead := info.Mode()&0o004 != 0
+	ownedByRoot := ok && owner.Uid == 0
+	return ownedByRoot && !groupMayRead && !othersMayRead
 }
 
 // isInside reports whether path, after following symbolic links, stays inside its parent directory.
@@ -318,7 +330,8 @@ func (d *disk) source(path string) (hclspec.Source, error) {
 		return hclspec.Source{}, fmt.Errorf("read spec: %w", err)
 	}
 	if ramdconf.Is(path, text) {
-		if d.legacy, err = ramdconf.Read(text, 0, ramdconf.Installed); err != nil {
+		d.legacy, err = ramdconf.Read(text, 0, ramdconf.Installed)
+		if err != nil {
 			return hclspec.Source{}, fmt.Errorf("%s: %w", path, err)
 		}
 		text = hclspec.Encode(d.legacy.Spec)
@@ -348,6 +361,7 @@ func (d *disk) expand(paths []string) ([]string, error) {
 	return files, nil
 }
 
+// list returns the spec files that a path names: the file itself, or those directly in the directory, sorted by name.
 func (d *disk) list(path string) ([]string, error) {
 	if path == Stdin && !d.confined {
 		return []string{path}, nil
@@ -371,8 +385,11 @@ func (d *disk) list(path string) ([]string, error) {
 		if !isSpecFile(entry.Name()) {
 			continue
 		}
+		info, err := d.stat(name)
+		isFile := err == nil && !info.IsDir()
 		// In a confined tree, a link that cannot be followed is reported when it is read.
-		if info, err := d.stat(name); err == nil && !info.IsDir() || err != nil && d.confined {
+		reportedLater := err != nil && d.confined
+		if isFile || reportedLater {
 			files = append(files, name)
 		}
 	}

@@ -182,6 +182,8 @@ func (e *evaluation) run(ctx context.Context, command []string, request []byte, 
 		cmp.Or(firstLine, fmt.Sprintf("%v, %s", err, cmd.ProcessState)))
 }
 
+// exchange sends the request to the subprocess, and serves its reads of files, modules and environment variables until
+// the final response arrives. It records a digest of each input.
 func (e *evaluation) exchange(request []byte, stdout io.Reader, stdin io.Writer, opts hclspec.Options) error {
 	if _, err := stdin.Write(request); err != nil {
 		return err
@@ -198,7 +200,8 @@ func (e *evaluation) exchange(request []byte, stdout io.Reader, stdin io.Writer,
 		}
 		key := inputKey{m.ReadFile, m.Env, m.Module}
 		reply := readInput(key, opts)
-		if e.inputs[key] = reply.digest(); len(e.inputs) > maxInputs {
+		e.inputs[key] = reply.digest()
+		if len(e.inputs) > maxInputs {
 			return fmt.Errorf("%w: they read more than %d files and variables", ErrTooExpensive, maxInputs)
 		}
 		if err := out.Encode(reply); err != nil {

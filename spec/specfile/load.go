@@ -166,7 +166,8 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 	if parse.Env == nil {
 		parse.Env = os.LookupEnv
 	}
-	if parse.Vars, err = splitVars(opts.Vars); err != nil {
+	parse.Vars, err = splitVars(opts.Vars)
+	if err != nil {
 		return disk.loaded(nil, sources), nil, err
 	}
 	fromSource := sourceVarFiles(sources, opts)
@@ -188,7 +189,9 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 	if err != nil {
 		return disk.loaded(nil, sources), nil, err
 	}
-	unread := len(result.SourceVarFiles) > 0 && len(fromSource) == 0 && opts.SourceVarFiles == nil && !opts.Confined
+	firstUnconfinedPass := opts.SourceVarFiles == nil && !opts.Confined
+	// The evaluation has found variable files of the source block that were not read before it.
+	unread := firstUnconfinedPass && len(result.SourceVarFiles) > 0 && len(fromSource) == 0
 	switch {
 	case unread && opts.Root != "" && !slices.Contains(paths, Stdin): // the list is computed, or comes from a module
 		opts.SourceVarFiles = result.SourceVarFiles

@@ -132,7 +132,9 @@ func (p *previewer) checkCluster() {
 func (p *previewer) checkKind() {
 	current := p.rec.Failover
 	primary := p.obs.Nodes[p.Primary]
-	switch switchover := p.Kind == state.KindSwitchover; {
+	switchover := p.Kind == state.KindSwitchover
+	primaryAcceptsWrites := primary.Running() && !primary.Report.Server.Recovery
+	switch {
 	case switchover && current != nil:
 		p.Rejections.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d): wait until it is "+
 			"complete (ramctrl status), or intervene with ramctrl failover", current.Kind, p.rec.Term)
@@ -145,7 +147,7 @@ func (p *previewer) checkKind() {
 		p.Rejections.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d), and only --to, "+
 			"--accept-data-loss or --old-primary-stopped would change it: ramctrl status shows what it waits for",
 			current.Kind, p.rec.Term)
-	case !switchover && current == nil && primary.Running() && !primary.Report.Server.Recovery:
+	case !switchover && current == nil && primaryAcceptsWrites:
 		p.warn("node %s is healthy and accepts writes: ramctrl switchover would shut it down cleanly first", p.Primary)
 	}
 	for _, n := range p.rec.DataNodes() {

@@ -95,8 +95,10 @@ func Existing(rec *state.Record, desired *spec.Cluster) *state.Adoption {
 
 // Covers reports whether a node has a server that the pending adoption restarts in place.
 func Covers(rec *state.Record, desired *spec.Cluster, n spec.Node, data pg.DataDirectory) bool {
-	return Pending(rec, desired) && n.HasData() && data.State == pg.DirCluster &&
-		data.SystemID == state.ExistingData(desired).SystemID
+	if !Pending(rec, desired) || !n.HasData() {
+		return false
+	}
+	return data.State == pg.DirCluster && data.SystemID == state.ExistingData(desired).SystemID
 }
 
 func (p *planner) isExisting(n spec.Node) bool {

@@ -44,8 +44,9 @@ func (p *planner) isGone(slot string) bool {
 	return !slices.ContainsFunc(p.nodes, func(n spec.Node) bool {
 		view := p.Observed.Nodes[n.Name]
 		current := p.Record.Assignments[n.Name]
-		has := slices.ContainsFunc(view.Report.Server.Slots, func(s pg.Slot) bool { return s.Name == slot })
-		return n.HasData() && (has || !view.HasApplied(current) || current.KeepsOriginalUpstream())
+		hasSlot := slices.ContainsFunc(view.Report.Server.Slots, func(s pg.Slot) bool { return s.Name == slot })
+		mayHaveSlot := hasSlot || !view.HasApplied(current) || current.KeepsOriginalUpstream()
+		return n.HasData() && mayHaveSlot
 	})
 }
 
@@ -71,9 +72,10 @@ func (p *planner) catchesUpInCascade(name string) bool {
 func PreviousSlots(desired *spec.Cluster, rec *state.Record, obs state.Observed, primary, node string) (names []string) {
 	for _, n := range desired.Nodes {
 		adoption := rec.Assignments[n.Name].Adoption()
-		r := obs.Nodes[n.Name].Report.Server.Receiver
-		hasOwn := n.Name == primary || r.Streaming() && r.Slot == pg.SlotName(n.Name)
-		if adoption == nil || adoption.PreviousSlot == "" || !hasOwn {
+		receiver := obs.Nodes[n.Name].Report.Server.Receiver
+		streamsWithRamSlot := receiver.Streaming() && receiver.Slot == pg.SlotName(n.Name)
+		needsNoPreviousSlot := n.Name == primary || streamsWithRamSlot
+		if adoption == nil || adoption.PreviousSlot == "" || !needsNoPreviousSlot {
 			continue
 		}
 		unused := func(s pg.Slot) bool { return s.Name == adoption.PreviousSlot && (node == primary || !s.Active) }

@@ -21,9 +21,11 @@ var checkStep = state.StepUpgrade.ID("check")
 // StepSucceeded reports whether a step of the upgrade that has left the plan has reached its goal. A step also leaves
 // the plan if the check fails, or if the upgrade or its rollback is abandoned.
 func StepSucceeded(s state.RunStep, rec *state.Record) bool {
-	switch op := rec.ActiveOperation(Name); {
+	op := rec.ActiveOperation(Name)
+	switch {
 	case s.Node != "":
-		return rec.Upgraded() && !rec.OnOldVersion(s.Node) && (op == nil || !op.Phase.Reverts)
+		reverting := op != nil && op.Phase.Reverts
+		return rec.Upgraded() && !rec.OnOldVersion(s.Node) && !reverting
 	case s.ID == checkStep:
 		return op != nil && op.Phase.Name != rehearse.Name
 	case s.ID == rollbackStepID:

@@ -226,12 +226,13 @@ func (p *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 			"if it replaces an original pg_hba.conf or pg_ident.conf that differs from the spec, keeps that file "+
 				"as NAME.before-ram")
 	}
-	a := current
-	a.AbandonSpool()
-	a.Task = state.Release{Superuser: superuserOf(p.Spec), Run: operation.LastApplied(p.Record)}.Task()
-	a.Settings = maps.Clone(current.Settings)
-	a.Settings[pgconf.SyncNamesSetting] = p.syncNames(n.Name, standbys, false)
-	again := current.Release() != nil && current.Release().Run < a.Release().Run && view.Report.ReleasedTo == ""
+	next := current
+	next.AbandonSpool()
+	next.Task = state.Release{Superuser: superuserOf(p.Spec), Run: operation.LastApplied(p.Record)}.Task()
+	next.Settings = maps.Clone(current.Settings)
+	next.Settings[pgconf.SyncNamesSetting] = p.syncNames(n.Name, standbys, false)
+	assignedByEarlierRun := current.Release() != nil && current.Release().Run < next.Release().Run
+	retries := assignedByEarlierRun && view.Report.ReleasedTo == ""
 	// The agent of a lost standby releases the server when it reconnects.
 	lost := current.Role() == state.RoleStandby && p.lostDuringRelease(n.Name)
 	laggard := p.Observed.LaggardWithout(p.Record, n.Name)
@@ -240,8 +241,8 @@ func (p *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 		s.WaitingFor = state.StandbyToCatchUp(laggard)
 	case current.Data.Spooled() && view.Reachable:
 		s.WaitingFor = fmt.Sprintf("node %s to replay its spool", n.Name)
-	case current.Release() == nil && (view.Reachable || lost), again:
-		s.Change = operation.Reissue(a)
+	case current.Release() == nil && (view.Reachable || lost), retries:
+		s.Change = operation.Reissue(next)
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond; the release continues without a standby that is "+
 			"unreachable for %d minutes", n.Name, lostStandbyLimit/time.Minute)

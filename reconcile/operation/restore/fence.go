@@ -75,7 +75,9 @@ func (p *planner) awaitFence() {
 		return
 	}
 	p.addStagingSteps()
-	params, data, warning := p.params, view.Report.Data, ""
+	params := p.params
+	data := view.Report.Data
+	warning := ""
 	switch {
 	case !params.Source.IncludesLatestWrites():
 	case p.stoppedCleanly():
